@@ -82,7 +82,7 @@ func (s *Store) fillGap(finals []block.Final) error {
 		}
 		w.setFinal(f)
 		if f.CTerm != 0 {
-			w.set = append(w.set, pair{heightKey(spaceCTerm, h), encodeUint64(f.CTerm)})
+			w.set = append(w.set, keyValue{heightKey(spaceCTerm, h), encodeUint64(f.CTerm)})
 		}
 		want = b.Header.Parent
 	}

@@ -18,10 +18,10 @@ import (
 // backgroundPause is how long Pebble must wait before it retries failed background work.
 const backgroundPause = 30 * time.Second
 
-// background monitors Pebble's background work. Left alone, Pebble retries a failed compaction, or a failed read of
-// table statistics, immediately and forever. background records the error for [Store.Check] and delays the retry. To
+// backgroundMonitor monitors Pebble's background work. Left alone, Pebble retries a failed compaction, or a failed read
+// of table statistics, immediately and forever. background records the error for [Store.Check] and delays the retry. To
 // be able to delay compactions it acts as Pebble's compaction scheduler, and runs one compaction at a time.
-type background struct {
+type backgroundMonitor struct {
 	db    pebble.DBForCompaction
 	open  context.Context // canceled by Unregister
 	close context.CancelFunc
@@ -34,35 +34,35 @@ type background struct {
 	compactionErr error // set by a failed compaction, cleared by Done
 	failure       error // the latest error from any background work
 	failedAt      time.Time
-	damaged       map[string]bool // paths of corrupt table files
+	corrupted     map[string]bool // paths of corrupt table files
 	// log and manifest are the file names of Pebble's current WAL and manifest.
 	log      string
 	manifest string
 }
 
-// watchBackground creates a background monitor and installs it in opts as compaction scheduler and event listener.
-func watchBackground(opts *pebble.Options) *background {
-	b := &background{damaged: map[string]bool{}}
+// newBackgroundMonitor creates a background monitor and installs it in opts as compaction scheduler and event listener.
+func newBackgroundMonitor(opts *pebble.Options) *backgroundMonitor {
+	b := &backgroundMonitor{corrupted: map[string]bool{}}
 	b.open, b.close = context.WithCancel(context.Background())
 	opts.Experimental.CompactionScheduler = b
 	on := opts.EventListener
 	on.BackgroundError = b.onError
 	on.CompactionEnd = func(i pebble.CompactionInfo) {
-		b.locked(func() { b.compactionErr = cmp.Or(i.Err, b.compactionErr) })
+		b.withLock(func() { b.compactionErr = cmp.Or(i.Err, b.compactionErr) })
 	}
 	on.DataCorruption = func(i pebble.DataCorruptionInfo) {
-		b.locked(func() { b.damaged[i.Path] = true })
+		b.withLock(func() { b.corrupted[i.Path] = true })
 	}
 	on.WALCreated = func(i pebble.WALCreateInfo) {
-		b.locked(func() { b.log = filepath.Base(i.Path) })
+		b.withLock(func() { b.log = filepath.Base(i.Path) })
 	}
 	on.ManifestCreated = func(i pebble.ManifestCreateInfo) {
-		b.locked(func() { b.manifest = filepath.Base(i.Path) })
+		b.withLock(func() { b.manifest = filepath.Base(i.Path) })
 	}
 	return b
 }
 
-func (b *background) locked(f func()) {
+func (b *backgroundMonitor) withLock(f func()) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	f()
@@ -70,7 +70,7 @@ func (b *background) locked(f func()) {
 
 // onError records a background read error (failStopFS handles write errors) and sleeps to delay Pebble's retry. Pebble
 // holds its lock while it reports a failed compaction, so in that case Done sleeps instead.
-func (b *background) onError(err error) {
+func (b *backgroundMonitor) onError(err error) {
 	b.mu.Lock()
 	b.failure = err
 	b.failedAt = time.Now() //nolint:forbidigo // for operators
@@ -81,7 +81,7 @@ func (b *background) onError(err error) {
 	}
 }
 
-func (b *background) pause() {
+func (b *backgroundMonitor) pause() {
 	select {
 	case <-time.After(backgroundPause):
 	case <-b.open.Done():
@@ -90,9 +90,9 @@ func (b *background) pause() {
 
 // check returns an error if a table file that was found to be corrupt still exists, or if background work has failed
 // recently.
-func (b *background) check(fs FS) error {
+func (b *backgroundMonitor) check(fs FS) error {
 	b.mu.Lock()
-	paths := slices.Sorted(maps.Keys(b.damaged))
+	paths := slices.Sorted(maps.Keys(b.corrupted))
 	failure := b.failure
 	since := time.Since(b.failedAt)
 	b.mu.Unlock()
@@ -112,17 +112,17 @@ func (b *background) check(fs FS) error {
 func IsTableCorrupt(err error) bool { return pebble.IsCorruptionError(err) }
 
 // Register implements [pebble.CompactionScheduler].
-func (b *background) Register(_ int, db pebble.DBForCompaction) { b.db = db }
+func (b *backgroundMonitor) Register(_ int, db pebble.DBForCompaction) { b.db = db }
 
 // Unregister implements [pebble.CompactionScheduler].
-func (b *background) Unregister() {
+func (b *backgroundMonitor) Unregister() {
 	b.scheduling.Lock()
 	defer b.scheduling.Unlock()
 	b.close()
 }
 
 // TrySchedule implements [pebble.CompactionScheduler].
-func (b *background) TrySchedule() (bool, pebble.CompactionGrantHandle) {
+func (b *backgroundMonitor) TrySchedule() (bool, pebble.CompactionGrantHandle) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.refused = b.running || b.open.Err() != nil
@@ -135,7 +135,7 @@ func (b *background) TrySchedule() (bool, pebble.CompactionGrantHandle) {
 
 // Done implements [pebble.CompactionGrantHandle]. It starts the next waiting compaction, after a pause if the previous
 // compaction failed.
-func (b *background) Done() {
+func (b *backgroundMonitor) Done() {
 	b.mu.Lock()
 	err := b.compactionErr
 	b.compactionErr = nil
@@ -153,7 +153,7 @@ func (b *background) Done() {
 
 // next offers the free compaction slot to Pebble. If no compaction is waiting, it releases the slot for the next
 // TrySchedule call.
-func (b *background) next() {
+func (b *backgroundMonitor) next() {
 	b.scheduling.Lock()
 	defer b.scheduling.Unlock()
 	for b.open.Err() == nil && !b.db.Schedule(b) {
@@ -171,7 +171,7 @@ func (b *background) next() {
 }
 
 // The remaining methods of [pebble.CompactionScheduler] and [pebble.CompactionGrantHandle] are no-ops.
-func (*background) UpdateGetAllowedWithoutPermission()                {}
-func (*background) Started()                                          {}
-func (*background) MeasureCPU(pebble.CompactionGoroutineKind)         {}
-func (*background) CumulativeStats(pebble.CompactionGrantHandleStats) {}
+func (*backgroundMonitor) UpdateGetAllowedWithoutPermission()                {}
+func (*backgroundMonitor) Started()                                          {}
+func (*backgroundMonitor) MeasureCPU(pebble.CompactionGoroutineKind)         {}
+func (*backgroundMonitor) CumulativeStats(pebble.CompactionGrantHandleStats) {}

@@ -94,14 +94,14 @@ func (b *Batch) canWait() bool {
 
 // clone copies the values behind Cut, Synced, Nacked and Commit, so that the caller may reuse those variables.
 func (b Batch) clone() Batch {
-	b.Cut = cloned(b.Cut)
-	b.Synced = cloned(b.Synced)
-	b.Nacked = cloned(b.Nacked)
-	b.Commit = cloned(b.Commit)
+	b.Cut = clonePtr(b.Cut)
+	b.Synced = clonePtr(b.Synced)
+	b.Nacked = clonePtr(b.Nacked)
+	b.Commit = clonePtr(b.Commit)
 	return b
 }
 
-func cloned[T any](p *T) *T {
+func clonePtr[T any](p *T) *T {
 	if p == nil {
 		return nil
 	}

@@ -26,7 +26,7 @@ var ErrFilesLost = errors.New("data files were deleted or replaced while the nod
 //
 // Check blocks if the disk hangs.
 func (s *Store) Check() (err error) {
-	defer recoverTo(&err, OpCheckFiles) // Pebble panics if the store is closed while we wait for the disk
+	defer recoverAsError(&err, OpCheckFiles) // Pebble panics if the store is closed while we wait for the disk
 	return cmp.Or(s.checkFiles(), s.background.check(s.opts.FS))
 }
 

@@ -37,7 +37,7 @@ func TestCacheHolds(t *testing.T) {
 
 // A flipped bit anywhere in a table file must be reported, and Pebble must pause before it retries the failed work.
 // Without that pause, virtual time would never advance and the test would hang.
-func TestDamagedTableIsReported(t *testing.T) {
+func TestCorruptTableIsReported(t *testing.T) {
 	for name, place := range map[string]func(size int) int{
 		"data":       func(size int) int { return size / 2 },
 		"properties": func(size int) int { return size - 200 },
@@ -68,16 +68,16 @@ func TestDamagedTableIsReported(t *testing.T) {
 					fill()
 				}
 				<-time.After(10 * time.Minute)
-				if err := s.Check(); !IsDamage(err) || !strings.Contains(err.Error(), filepath.Base(table)) {
+				if err := s.Check(); !IsCorruption(err) || !strings.Contains(err.Error(), filepath.Base(table)) {
 					t.Errorf("check: %v", err)
 				}
 				if tries := pebbleDB(s.db).Metrics().Compact.FailedCount; tries == 0 || tries > 21 {
 					t.Errorf("%d compactions have failed", tries)
 				}
 				must(t, s.Close())
-				began := time.Now()
-				if must(t, mustOpen(t, fs).Close()); time.Since(began) > 0 {
-					t.Errorf("a start waits %v for the pause", time.Since(began))
+				startedAt := time.Now()
+				if must(t, mustOpen(t, fs).Close()); time.Since(startedAt) > 0 {
+					t.Errorf("a start waits %v for the pause", time.Since(startedAt))
 				}
 				rep, err := VerifyDir(fs, testDir, nil, block.Hash{})
 				if err != nil || len(rep.Problems) != 1 {

@@ -12,9 +12,9 @@ import (
 )
 
 const (
-	// pieceBytes is the approximate size of each write while a checkpoint is being saved. It is small so that block
-	// writes never wait long behind a checkpoint.
-	pieceBytes = 256 << 10
+	// writeChunkBytes is the approximate size of each write while a checkpoint is being saved. It is small so that
+	// block writes never wait long behind a checkpoint.
+	writeChunkBytes = 256 << 10
 	// chunkIDs is the maximum number of node ids in one retired-nodes record, and therefore the most state nodes that
 	// one pruning step deletes.
 	chunkIDs = 4096
@@ -24,7 +24,7 @@ const (
 // of the chain.
 type backgroundWrite struct {
 	clear      [][2][]byte // key ranges, deleted first
-	set        []pair
+	set        []keyValue
 	del        [][]byte
 	history    *history // derived from the published history while holding Store.maintenance
 	checkpoint *Checkpoint
@@ -34,22 +34,22 @@ type backgroundWrite struct {
 	resetTo    *Checkpoint
 }
 
-type pair struct{ key, value []byte }
+type keyValue struct{ key, value []byte }
 
 // setFinal adds a final block, its index entries and its signature to the write. It does not add the commit
 // certificate, nor a signature for genesis, which is never signed.
 func (w *backgroundWrite) setFinal(f *block.Final) {
 	h, hash := f.Block.Header.Height, f.Block.Hash()
 	w.set = append(w.set,
-		pair{heightKey(spaceBlock, h), encodeBlock(f.Block)},
-		pair{heightKey(spaceHash, h), hash[:]},
-		pair{hashKey(spaceHeight, hash), encodeUint64(uint64(h))},
+		keyValue{heightKey(spaceBlock, h), encodeBlock(f.Block)},
+		keyValue{heightKey(spaceHash, h), hash[:]},
+		keyValue{hashKey(spaceHeight, hash), encodeUint64(uint64(h))},
 	)
 	if h > 0 {
-		w.set = append(w.set, pair{heightKey(spaceSignature, h), f.Signature[:]})
+		w.set = append(w.set, keyValue{heightKey(spaceSignature, h), f.Signature[:]})
 	}
 	for i, tx := range f.Block.Txs {
-		w.set = append(w.set, pair{hashKey(spaceTx, tx.Hash()), txRef{height: h, index: uint32(i)}.encode()})
+		w.set = append(w.set, keyValue{hashKey(spaceTx, tx.Hash()), txRef{height: h, index: uint32(i)}.encode()})
 	}
 }
 
@@ -133,9 +133,9 @@ func (s *Store) saveState(ctx context.Context, m *merkle.Map, height block.Heigh
 	}
 	size := 0
 	put := func(key, value []byte) error {
-		w.set = append(w.set, pair{key, value})
+		w.set = append(w.set, keyValue{key, value})
 		size += len(key) + len(value)
-		if size < s.pieceBytes {
+		if size < s.writeChunkBytes {
 			return nil
 		}
 		full := w
@@ -188,15 +188,15 @@ func (s *Store) clearPartialCheckpoint(last Checkpoint) (*backgroundWrite, error
 }
 
 // Checkpoints returns all readable checkpoints, oldest first. It reads from disk.
-func (s *Store) Checkpoints() ([]Checkpoint, error) { return checkpoints(s.db, 1<<31) }
+func (s *Store) Checkpoints() ([]Checkpoint, error) { return listCheckpoints(s.db, 1<<31) }
 
-// checkpoints returns at most limit checkpoints, oldest first.
-func checkpoints(db database, limit int) ([]Checkpoint, error) {
-	return checkpointsFrom(db, 0, limit)
+// listCheckpoints returns at most limit checkpoints, oldest first.
+func listCheckpoints(db database, limit int) ([]Checkpoint, error) {
+	return listCheckpointsFrom(db, 0, limit)
 }
 
-// checkpointsFrom is like checkpoints, but skips the sequence numbers below seq.
-func checkpointsFrom(db database, seq uint64, limit int) (out []Checkpoint, err error) {
+// listCheckpointsFrom is like checkpoints, but skips the sequence numbers below seq.
+func listCheckpointsFrom(db database, seq uint64, limit int) (out []Checkpoint, err error) {
 	it, err := newIter(db, &pebble.IterOptions{
 		LowerBound: seqKey(spaceCheckpoint, seq),
 		UpperBound: []byte{spaceCheckpoint + 1},
@@ -208,7 +208,7 @@ func checkpointsFrom(db database, seq uint64, limit int) (out []Checkpoint, err 
 	for more := it.First(); more && len(out) < limit; more = it.Next() {
 		c, err := decodeCheckpoint(it.Value())
 		if err != nil || string(it.Key()) != string(seqKey(spaceCheckpoint, c.Seq)) {
-			return nil, corrupt("list checkpoints", c.Height, "key %x: %w", it.Key(), errors.Join(err, errRecord))
+			return nil, corrupt("list checkpoints", c.Height, "key %x: %w", it.Key(), errors.Join(err, errMalformedRecord))
 		}
 		out = append(out, c)
 	}
@@ -218,7 +218,7 @@ func checkpointsFrom(db database, seq uint64, limit int) (out []Checkpoint, err 
 // OldestCheckpoint returns the oldest of the latest n checkpoints, or the zero value if there is no checkpoint.
 func (s *Store) OldestCheckpoint(n int) (Checkpoint, error) {
 	next := s.summary.Load().checkpoint.Seq + 1
-	list, err := checkpointsFrom(s.db, next-min(next, uint64(n)), 1)
+	list, err := listCheckpointsFrom(s.db, next-min(next, uint64(n)), 1)
 	if len(list) == 0 {
 		return Checkpoint{}, err
 	}

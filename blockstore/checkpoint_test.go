@@ -85,7 +85,7 @@ func (l *ledger) run(ctx context.Context, s *Store, saved func()) error {
 		s.Enqueue(b, func(err error) { done <- err })
 		return <-done
 	}
-	s.pieceBytes = 10_000 // small, so that a checkpoint is written in several chunks
+	s.writeChunkBytes = 10_000 // small, so that a checkpoint is written in several chunks
 	m, h := merkle.Empty(s, merkle.WithCacheBytes(0)), 0
 	if c, ok := s.Checkpoint(); ok {
 		var err error

@@ -47,15 +47,15 @@ func newHistory(t *testing.T) *scriptHistory {
 	return h
 }
 
-// checkDamaged opens a directory that was corrupted after acked batches had been acknowledged. There are two acceptable
+// checkCorrupt opens a directory that was corrupted after acked batches had been acknowledged. There are two acceptable
 // outcomes:
 //
 //   - Open refuses the directory as corrupt.
 //   - Open succeeds, and neither the hard state nor the promised position is older than what was acknowledged. Every
 //     block of the chain is readable, is reported as corrupt, or lies above a tip that the store knows to be too low.
 //
-// checkDamaged returns a description of the outcome, or an error if acknowledged data was silently lost.
-func (h *scriptHistory) checkDamaged(t *testing.T, disk vfs.FS, acked int) (outcome string, broken error) {
+// checkCorrupt returns a description of the outcome, or an error if acknowledged data was silently lost.
+func (h *scriptHistory) checkCorrupt(t *testing.T, disk vfs.FS, acked int) (outcome string, broken error) {
 	t.Helper()
 	s, err := Open(testOptions(disk))
 	if err != nil {
@@ -105,18 +105,18 @@ func (h *scriptHistory) checkDamaged(t *testing.T, disk vfs.FS, acked int) (outc
 	return outcome, nil
 }
 
-// damagedRange describes a corrupt byte range in a file.
-type damagedRange struct {
+// corruptRange describes a corrupt byte range in a file.
+type corruptRange struct {
 	file     string
 	at, size int
 	cut      bool // the file is truncated at this offset
 }
 
-func (r damagedRange) String() string {
+func (r corruptRange) String() string {
 	return fmt.Sprintf("%s from %d, %d bytes, cut %t", r.file, r.at, r.size, r.cut)
 }
 
-func (r damagedRange) harm(t *testing.T, disk *vfs.MemFS) {
+func (r corruptRange) corrupt(t *testing.T, disk *vfs.MemFS) {
 	t.Helper()
 	b := readFile(t, disk, r.file)
 	end := min(r.at+r.size, len(b))
@@ -132,9 +132,9 @@ func (r damagedRange) harm(t *testing.T, disk *vfs.MemFS) {
 	writeFile(t, disk, r.file, b)
 }
 
-// randomDamage chooses a random range to corrupt: a byte, a sector, a range shorter than a journal mirror, the end of a
-// file, or an entire file other than the journal.
-func randomDamage(t *testing.T, disk *vfs.MemFS, ring int, rng *rand.Rand) damagedRange {
+// randomCorruption chooses a random range to corrupt: a byte, a sector, a range shorter than a journal mirror, the end
+// of a file, or an entire file other than the journal.
+func randomCorruption(t *testing.T, disk *vfs.MemFS, ring int, rng *rand.Rand) corruptRange {
 	t.Helper()
 	var names []string
 	for _, name := range files(t, disk) {
@@ -142,7 +142,7 @@ func randomDamage(t *testing.T, disk *vfs.MemFS, ring int, rng *rand.Rand) damag
 			names = append(names, name)
 		}
 	}
-	r := damagedRange{file: names[rng.IntN(len(names))]}
+	r := corruptRange{file: names[rng.IntN(len(names))]}
 	if rng.IntN(2) == 0 {
 		r.file = journalName
 	}
@@ -165,7 +165,7 @@ func randomDamage(t *testing.T, disk *vfs.MemFS, ring int, rng *rand.Rand) damag
 //
 // To show that the check can fail, the test also corrupts the latest record in the other mirror. That is equivalent to
 // a journal with a single mirror, so the check must then detect data loss.
-func TestDamageAfterCrash(t *testing.T) {
+func TestCorruptionAfterCrash(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
@@ -185,9 +185,9 @@ func TestDamageAfterCrash(t *testing.T) {
 			rng := rand.New(rand.NewPCG(uint64(k), uint64(i)))
 			for range tries {
 				disk := crashed.CrashClone(vfs.CrashCloneCfg{})
-				r := randomDamage(t, disk, ring, rng)
-				r.harm(t, disk)
-				out, err := h.checkDamaged(t, disk, acked)
+				r := randomCorruption(t, disk, ring, rng)
+				r.corrupt(t, disk)
+				out, err := h.checkCorrupt(t, disk, acked)
 				if err != nil {
 					t.Errorf("unsynced=%s, crash before operation %d, %v: %d batches were acknowledged: %v", kind.name,
 						k, r, acked, err)
@@ -196,15 +196,15 @@ func TestDamageAfterCrash(t *testing.T) {
 			}
 			for mirror := range 2 {
 				disk := crashed.CrashClone(vfs.CrashCloneCfg{})
-				damagedRange{file: journalName, at: mirror * ring, size: ring}.harm(t, disk)
-				if _, err := h.checkDamaged(t, disk, acked); err != nil {
+				corruptRange{file: journalName, at: mirror * ring, size: ring}.corrupt(t, disk)
+				if _, err := h.checkCorrupt(t, disk, acked); err != nil {
 					t.Errorf("unsynced=%s, crash before operation %d, no mirror %d: %v", kind.name, k, mirror, err)
 				}
 				// Corrupt both mirrors, which is equivalent to having only one.
 				disk = crashed.CrashClone(vfs.CrashCloneCfg{})
-				damagedRange{file: journalName, at: mirror * ring, size: ring}.harm(t, disk)
-				newestPage(t, disk, 1-mirror).harm(t, disk)
-				if _, err := h.checkDamaged(t, disk, acked); err != nil {
+				corruptRange{file: journalName, at: mirror * ring, size: ring}.corrupt(t, disk)
+				latestPage(t, disk, 1-mirror).corrupt(t, disk)
+				if _, err := h.checkCorrupt(t, disk, acked); err != nil {
 					broken[kind.name]++
 				}
 			}
@@ -219,21 +219,21 @@ func TestDamageAfterCrash(t *testing.T) {
 	}
 }
 
-// newestPage returns the first page of the latest record in the given mirror.
-func newestPage(t *testing.T, disk vfs.FS, mirror int) damagedRange {
+// latestPage returns the first page of the latest record in the given mirror.
+func latestPage(t *testing.T, disk vfs.FS, mirror int) corruptRange {
 	t.Helper()
 	found, err := scanJournal(disk, testDir)
-	if err != nil || found.newest == nil {
+	if err != nil || found.latest == nil {
 		t.Fatal(err)
 	}
-	return damagedRange{
-		file: journalName, at: mirror*int(found.newest.mirrorBytes) + int(found.newest.at),
+	return corruptRange{
+		file: journalName, at: mirror*int(found.latest.mirrorBytes) + int(found.latest.at),
 		size: pageBytes,
 	}
 }
 
 // This test corrupts each sector of each file in turn, after crashes that do and do not lose the unsynced log.
-func TestDamageOfEachSector(t *testing.T) {
+func TestCorruptionOfEachSector(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
@@ -266,9 +266,9 @@ func TestDamageOfEachSector(t *testing.T) {
 					continue
 				}
 				disk := crashed.CrashClone(vfs.CrashCloneCfg{})
-				r := damagedRange{file: file, at: at, size: 512}
-				r.harm(t, disk)
-				out, err := h.checkDamaged(t, disk, len(batches))
+				r := corruptRange{file: file, at: at, size: 512}
+				r.corrupt(t, disk)
+				out, err := h.checkCorrupt(t, disk, len(batches))
 				if err != nil {
 					t.Errorf("%s, %v: %v", name, r, err)
 				}
@@ -291,7 +291,7 @@ func TestUnreadableSector(t *testing.T) {
 		t.Fatal(err)
 	}
 	for mirror := range 2 {
-		reads, bad := 0, int64(mirror*testRing)+int64(found.newest.at)
+		reads, bad := 0, int64(mirror*testRing)+int64(found.latest.at)
 		fs := errorfs.Wrap(disk.CrashClone(vfs.CrashCloneCfg{}), errorfs.InjectorFunc(func(op errorfs.Op) error {
 			if op.Kind != errorfs.OpFileReadAt || disk.PathBase(op.Path) != journalName {
 				return nil

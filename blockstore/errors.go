@@ -56,14 +56,14 @@ func (e *CorruptionError) Error() string {
 // Unwrap returns Err.
 func (e *CorruptionError) Unwrap() error { return e.Err }
 
-// IsDamage reports whether err is a [*CorruptionError].
-func IsDamage(err error) bool {
+// IsCorruption reports whether err is a [*CorruptionError].
+func IsCorruption(err error) bool {
 	_, ok := errors.AsType[*CorruptionError](err)
 	return ok
 }
 
-// IsStateDamage reports whether err was caused by a corrupt state node, as opposed to a corrupt block.
-func IsStateDamage(err error) bool {
+// IsStateCorruption reports whether err was caused by a corrupt state node, as opposed to a corrupt block.
+func IsStateCorruption(err error) bool {
 	if _, ok := errors.AsType[*merkle.CorruptionError](err); ok {
 		return true
 	}
@@ -74,7 +74,7 @@ func IsStateDamage(err error) bool {
 // IsStateUnusable reports whether err indicates a corrupt or missing state node. Use it only for errors from reading a
 // state that has not been pruned, because missing nodes are normal in a pruned state.
 func IsStateUnusable(err error) bool {
-	return IsStateDamage(err) || !IsDamage(err) && errors.Is(err, ErrNotFound)
+	return IsStateCorruption(err) || !IsCorruption(err) && errors.Is(err, ErrNotFound)
 }
 
 // corrupt returns a CorruptionError with a formatted description.

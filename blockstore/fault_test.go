@@ -170,10 +170,10 @@ func testFailedSync(t *testing.T, ofMark bool) {
 	blocks := chain(3)
 	write(t, s, Batch{Append: blocks[:2]})
 	armed.Store(true)
-	answers := make(chan error, 2)
+	responses := make(chan error, 2)
 	if ofMark {
-		s.Enqueue(Batch{Append: blocks[2:3]}, func(err error) { answers <- err })
-		if err := <-answers; !errors.Is(err, ErrFailed) {
+		s.Enqueue(Batch{Append: blocks[2:3]}, func(err error) { responses <- err })
+		if err := <-responses; !errors.Is(err, ErrFailed) {
 			t.Fatalf("failed sync answered %v", err)
 		}
 	} else {
@@ -182,8 +182,8 @@ func testFailedSync(t *testing.T, ofMark bool) {
 	if err := <-fatal; !errors.Is(err, errDisk) {
 		t.Fatalf("Fatal got %v", err)
 	}
-	s.Enqueue(Batch{Append: blocks[2:3]}, func(err error) { answers <- err })
-	if err := <-answers; !errors.Is(err, ErrFailed) {
+	s.Enqueue(Batch{Append: blocks[2:3]}, func(err error) { responses <- err })
+	if err := <-responses; !errors.Is(err, ErrFailed) {
 		t.Fatalf("later batch answered %v", err)
 	}
 	if n := later.Load(); n != 1 {

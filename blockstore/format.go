@@ -63,7 +63,7 @@ func readFormat(fs vfs.FS, dir string) (f dirFormat, found bool, err error) {
 
 // prepareFormat updates the format file of a locked directory before this binary writes any data. A new directory gets
 // the latest format version, and a directory in an older format is marked as being migrated.
-func prepareFormat(fs vfs.FS, dir string, known formats) error {
+func prepareFormat(fs vfs.FS, dir string, known formatSupport) error {
 	have, found, err := readFormat(fs, dir)
 	if err != nil {
 		return err
@@ -71,14 +71,14 @@ func prepareFormat(fs vfs.FS, dir string, known formats) error {
 	if err := known.check(have); err != nil { // check again: the format may have changed before we acquired the lock
 		return err
 	}
-	want := dirFormat{have.from, known.newest}
+	want := dirFormat{have.from, known.latest}
 	if !found {
 		db, err := pebble.Peek(dir, fs)
 		if err != nil {
 			return fmt.Errorf("look for a database: %w", err)
 		}
 		if !db.Exists {
-			want.from = known.newest
+			want.from = known.latest
 		}
 	}
 	if found && have == want {
@@ -94,18 +94,18 @@ func writeFormat(fs vfs.FS, dir string, f dirFormat) error {
 	return nil
 }
 
-// formats describes the directory formats that a binary supports: the latest format, and the older formats that it can
-// migrate.
-type formats struct {
-	newest uint64
+// formatSupport describes the directory formats that a binary supports: the latest format, and the older formats that
+// it can migrate.
+type formatSupport struct {
+	latest uint64
 	// steps maps each older format version to the migration that upgrades it to the next version.
 	steps map[uint64]migration
-	// pieceBytes is the batch size, in bytes, at which a migration commits its progress.
-	pieceBytes int
+	// writeChunkBytes is the batch size, in bytes, at which a migration commits its progress.
+	writeChunkBytes int
 }
 
-func (k formats) oldest() uint64 {
-	oldest := k.newest
+func (k formatSupport) oldest() uint64 {
+	oldest := k.latest
 	for oldest > 0 && k.steps[oldest-1].change != nil {
 		oldest--
 	}
@@ -114,13 +114,13 @@ func (k formats) oldest() uint64 {
 
 // check returns an error if format f is too new or too old for this binary, which must then leave the directory
 // untouched.
-func (k formats) check(f dirFormat) error {
+func (k formatSupport) check(f dirFormat) error {
 	known := strconv.FormatUint(k.oldest(), 10)
-	if k.oldest() < k.newest {
-		known += fmt.Sprintf(" to %d", k.newest)
+	if k.oldest() < k.latest {
+		known += fmt.Sprintf(" to %d", k.latest)
 	}
 	switch {
-	case f.to > k.newest:
+	case f.to > k.latest:
 		return fmt.Errorf("data directory has format %s, but this binary supports %s: install a newer binary",
 			f, known)
 	case f.from < k.oldest():
@@ -131,7 +131,7 @@ func (k formats) check(f dirFormat) error {
 }
 
 // checkReadable returns an error unless the directory can be read without being migrated first.
-func (k formats) checkReadable(fs vfs.FS, dir string) error {
+func (k formatSupport) checkReadable(fs vfs.FS, dir string) error {
 	have, _, err := readFormat(fs, dir)
 	if err != nil {
 		return err
@@ -139,10 +139,10 @@ func (k formats) checkReadable(fs vfs.FS, dir string) error {
 	if err := k.check(have); err != nil {
 		return err
 	}
-	if have != (dirFormat{k.newest, k.newest}) {
+	if have != (dirFormat{k.latest, k.latest}) {
 		return fmt.Errorf(
 			"data directory has format %s, but this binary reads format %d: start the node once with this binary to "+
-				"migrate the directory", have, k.newest)
+				"migrate the directory", have, k.latest)
 	}
 	return nil
 }

@@ -7,22 +7,22 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 )
 
-// NoteGenesis records that the stored genesis block was built from a source with the given hash. Later starts can then
-// skip rebuilding the block, which is slow for a large genesis file. The write is not synced: if a crash loses it, the
-// block is simply rebuilt.
-func (s *Store) NoteGenesis(source [32]byte) error {
+// RecordGenesis records that the stored genesis block was built from a source with the given hash. Later starts can
+// then skip rebuilding the block, which is slow for a large genesis file. The write is not synced: if a crash loses it,
+// the block is simply rebuilt.
+func (s *Store) RecordGenesis(source [32]byte) error {
 	hash, err := s.HashAt(0)
 	if err != nil {
 		return fmt.Errorf("record genesis: %w", err)
 	}
 	rec := append(source[:], hash[:]...)
-	if err := s.writeBackground(&backgroundWrite{set: []pair{{[]byte(metaGenesis), rec}}}, false); err != nil {
+	if err := s.writeBackground(&backgroundWrite{set: []keyValue{{[]byte(metaGenesis), rec}}}, false); err != nil {
 		return fmt.Errorf("record genesis: %w", err)
 	}
 	return nil
 }
 
-// GenesisFrom returns the genesis block if NoteGenesis recorded it for this source hash, and nil otherwise. It reads
+// GenesisFrom returns the genesis block if RecordGenesis recorded it for this source hash, and nil otherwise. It reads
 // from disk.
 func (s *Store) GenesisFrom(source [32]byte) (*block.Block, error) {
 	return genesisFrom(s.db, s, source)
@@ -38,7 +38,7 @@ type blockReader interface {
 }
 
 func genesisFrom(db database, blocks blockReader, source [32]byte) (*block.Block, error) {
-	noted, ok, err := optional(db, "load recorded genesis", metaGenesis, decodeNotedGenesis)
+	noted, ok, err := readOptional(db, "load recorded genesis", metaGenesis, decodeGenesisRecord)
 	if err != nil || !ok || noted.source != source {
 		return nil, err
 	}
@@ -49,12 +49,12 @@ func genesisFrom(db database, blocks blockReader, source [32]byte) (*block.Block
 	return b, nil
 }
 
-// notedGenesis is the record that NoteGenesis writes.
-type notedGenesis struct{ source, hash block.Hash }
+// genesisRecord is the record that RecordGenesis writes.
+type genesisRecord struct{ source, hash block.Hash }
 
-func decodeNotedGenesis(rec []byte) (n notedGenesis, err error) {
+func decodeGenesisRecord(rec []byte) (n genesisRecord, err error) {
 	if len(rec) != len(n.source)+len(n.hash) {
-		return n, errors.Join(errRecord, fmt.Errorf("%d bytes", len(rec)))
+		return n, errors.Join(errMalformedRecord, fmt.Errorf("%d bytes", len(rec)))
 	}
 	copy(n.source[:], rec)
 	copy(n.hash[:], rec[len(n.source):])

@@ -11,24 +11,24 @@ import (
 
 // GenesisFrom returns the genesis block only if both the source and the block match what was recorded. A malformed
 // record is reported as corruption.
-func TestNotedGenesis(t *testing.T) {
+func TestRecordedGenesis(t *testing.T) {
 	fs := vfs.NewMem()
 	s := mustOpen(t, fs)
 	source, other := [32]byte{1}, [32]byte{2}
-	none := func(why string, source [32]byte) {
+	none := func(reason string, source [32]byte) {
 		t.Helper()
 		if b, err := s.GenesisFrom(source); b != nil || err != nil {
-			t.Errorf("%s: %v %v", why, b, err)
+			t.Errorf("%s: %v %v", reason, b, err)
 		}
 	}
-	if err := s.NoteGenesis(source); err == nil {
+	if err := s.RecordGenesis(source); err == nil {
 		t.Error("an empty store noted its genesis")
 	}
 	none("an empty store", source)
 	zero := genesis()
 	write(t, s, Batch{Append: []*block.Block{zero}})
 	none("before it was noted", source)
-	if err := s.NoteGenesis(source); err != nil {
+	if err := s.RecordGenesis(source); err != nil {
 		t.Fatal(err)
 	}
 	for range 2 {
@@ -43,7 +43,7 @@ func TestNotedGenesis(t *testing.T) {
 	}
 	raw := func(rec []byte) {
 		t.Helper()
-		if err := s.writeBackground(&backgroundWrite{set: []pair{{[]byte(metaGenesis), rec}}}, true); err != nil {
+		if err := s.writeBackground(&backgroundWrite{set: []keyValue{{[]byte(metaGenesis), rec}}}, true); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -52,8 +52,8 @@ func (hi *history) detachedRanges() (ranges []Range) {
 	return ranges
 }
 
-// hides reports whether block h is below the base. Genesis is always visible.
-func (hi *history) hides(h block.Height) bool { return h > 0 && h < hi.base }
+// isHidden reports whether block h is below the base. Genesis is always visible.
+func (hi *history) isHidden(h block.Height) bool { return h > 0 && h < hi.base }
 
 // gapStart returns the first height of the gap that ends just below the base.
 func (hi *history) gapStart() block.Height {
@@ -158,13 +158,13 @@ func (hi *history) encode() []byte {
 
 func decodeHistory(b []byte) (history, error) {
 	if len(b) < historyHeaderBytes {
-		return history{}, errRecord
+		return history{}, errMalformedRecord
 	}
 	hi := history{base: block.Height(binary.BigEndian.Uint64(b))}
 	size := uint64(binary.BigEndian.Uint32(b[8:])) * detachedBytes
 	b = b[historyHeaderBytes:]
 	if size > uint64(len(b)) || len(b[size:])%rangeBytes != 0 {
-		return history{}, errRecord
+		return history{}, errMalformedRecord
 	}
 	for d := range slices.Chunk(b[:size], detachedBytes) {
 		hi.detached = append(hi.detached, detachedRange{decodeRange(d), block.Hash(d[rangeBytes:])})
@@ -173,7 +173,7 @@ func decodeHistory(b []byte) (history, error) {
 		hi.eventGaps = append(hi.eventGaps, decodeRange(gap))
 	}
 	if !hi.valid() {
-		return history{}, errRecord
+		return history{}, errMalformedRecord
 	}
 	return hi, nil
 }

@@ -305,7 +305,7 @@ func TestPruneCorruptDetachedBlock(t *testing.T) {
 	s := l.storeUpTo(t, fs, 5)
 	installEmpty(t, s, l.blocks[10], false)
 	must(t, s.Close())
-	damage(t, fs, func(db *pebble.DB) error { return db.Set(heightKey(spaceBlock, 3), []byte("rot"), pebble.Sync) })
+	corruptStore(t, fs, func(db *pebble.DB) error { return db.Set(heightKey(spaceBlock, 3), []byte("rot"), pebble.Sync) })
 	s = mustOpen(t, fs)
 	if h, err := s.RetainFrom(l.blocks[5].Header.TimeMs); err != nil || h > 4 {
 		t.Errorf("RetainFrom = %d, %v; want at most 4", h, err)

@@ -19,8 +19,8 @@ const (
 	ImportNone ImportState = iota
 	// Importing means that the import is incomplete.
 	Importing
-	// ImportedJoins means that the chain was imported, and must not be used to form a new cluster.
-	ImportedJoins
+	// ImportedJoinOnly means that the chain was imported, and must not be used to form a new cluster.
+	ImportedJoinOnly
 )
 
 // Import returns the import state of the directory.
@@ -40,8 +40,8 @@ func (g *group) setImport(i ImportState) {
 }
 
 func decodeImport(b []byte) (ImportState, error) {
-	if len(b) != 1 || b[0] > byte(ImportedJoins) {
-		return 0, errRecord
+	if len(b) != 1 || b[0] > byte(ImportedJoinOnly) {
+		return 0, errMalformedRecord
 	}
 	return ImportState(b[0]), nil
 }
@@ -92,10 +92,10 @@ func (s *Store) Uncommit() error {
 	return s.writeBackground(w, true)
 }
 
-// Replacing returns a batch that writes the given consecutive blocks, all above the commit height, to the chain. The
-// batch skips blocks that are already stored, and replaces the chain from the first block that differs. Nothing else
-// may write to the store until the batch is applied.
-func (s *Store) Replacing(blocks []*block.Block) (Batch, error) {
+// ReplacementBatch returns a batch that writes the given consecutive blocks, all above the commit height, to the chain.
+// The batch skips blocks that are already stored, and replaces the chain from the first block that differs. Nothing
+// else may write to the store until the batch is applied.
+func (s *Store) ReplacementBatch(blocks []*block.Block) (Batch, error) {
 	for i, b := range blocks {
 		have, err := s.HashAt(b.Header.Height)
 		if err != nil && !errors.Is(err, ErrNotFound) {

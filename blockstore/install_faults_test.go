@@ -43,7 +43,7 @@ func TestMutationBaseIsPublishedLate(t *testing.T) {
 	s := beginInstall(t, func(o *Options) { o.faults = faults{faultBaseLate} })
 	bad := errors.Join(s.wrongReads()...)
 	s.release()
-	if !IsDamage(bad) {
+	if !IsCorruption(bad) {
 		t.Errorf("readers see nothing wrong: %v", bad)
 	}
 }

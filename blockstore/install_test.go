@@ -121,7 +121,7 @@ var backgroundOperations = map[string]struct {
 
 // From the moment an install is queued until it is durable, no other operation may modify the store, even if the disk
 // hangs and the snapshot writer has been closed (R11).
-func TestInstallKeepsOthersOut(t *testing.T) {
+func TestInstallIsExclusive(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
@@ -232,7 +232,7 @@ func TestInstallOnce(t *testing.T) {
 			}()
 			s.Enqueue(Batch{Install: j}, nil)
 		}()
-		if _, err := late.Commit(); !errors.Is(err, errWriterEnded) {
+		if _, err := late.Commit(); !errors.Is(err, errWriterClosed) {
 			t.Errorf("queued before %t: a late part is recorded: %v", queued, err)
 		}
 		if !s.maintenance.TryLock() {

@@ -92,7 +92,7 @@ func (g *group) detachChain() (history, error) {
 	unsigned := max(signed.height+1, first)
 	for h := unsigned; h <= g.next.position.height; h++ {
 		b, err := g.blockAt(h)
-		if IsDamage(err) {
+		if IsCorruption(err) {
 			continue // reads ignore the leftover index entries, and the backfill overwrites them
 		}
 		if err != nil {
@@ -140,11 +140,11 @@ func (g *group) deleteFrom(h block.Height) {
 // height recorded by [Store.TrustUpTo]. This node has not executed the blocks up to a snapshot itself, even if it
 // backfilled them later.
 func (s *Store) UntrustedSnapshot() (block.Height, error) {
-	installed, found, err := optional(s.db, "read installed height", metaInstalled, decodeHeight)
+	installed, found, err := readOptional(s.db, "read installed height", metaInstalled, decodeHeight)
 	if err != nil || !found {
 		return 0, err
 	}
-	trusted, _, err := optional(s.db, "read trusted height", metaTrusted, decodeHeight)
+	trusted, _, err := readOptional(s.db, "read trusted height", metaTrusted, decodeHeight)
 	if err != nil || installed <= trusted {
 		return 0, err
 	}
@@ -154,7 +154,7 @@ func (s *Store) UntrustedSnapshot() (block.Height, error) {
 // TrustUpTo records that the operator trusts the stored chain up to a committed height. It blocks until the record is
 // durable.
 func (s *Store) TrustUpTo(h block.Height) error {
-	w := &backgroundWrite{set: []pair{{[]byte(metaTrusted), encodeUint64(uint64(h))}}}
+	w := &backgroundWrite{set: []keyValue{{[]byte(metaTrusted), encodeUint64(uint64(h))}}}
 	if err := s.writeBackground(w, true); err != nil {
 		return fmt.Errorf("record the trusted height: %w", err)
 	}

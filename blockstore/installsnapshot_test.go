@@ -87,7 +87,7 @@ func (l *ledger) installAt(tb testing.TB, s *Store, h int, synced uint64, stop f
 	err error,
 ) {
 	tb.Helper()
-	s.pieceBytes = 3000
+	s.writeChunkBytes = 3000
 	tr, err := s.NewSnapshotWriter(context.Background())
 	if err != nil {
 		return 0, err
@@ -264,7 +264,7 @@ func TestSnapshotSharesOldState(t *testing.T) {
 
 // A new snapshot writer reuses the subtrees that an interrupted writer recorded, even if it is writing a newer state. A
 // checkpoint deletes those subtrees.
-func TestSnapshotIsContinued(t *testing.T) {
+func TestSnapshotResumes(t *testing.T) {
 	l := newLedger(t, 45)
 	for _, end := range []string{"same", "newer", "checkpoint", "rot"} {
 		fs := vfs.NewMem()
@@ -301,17 +301,17 @@ func TestSnapshotIsContinued(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			damaged := 0
+			corrupted := 0
 			for more := it.SeekGE([]byte{spaceNode}); more && it.Key()[0] == spaceNode; more = it.Next() {
 				v := bytes.Clone(it.Value())
 				v[len(v)/2] ^= 1
 				if err := pebbleDB(s.db).Set(bytes.Clone(it.Key()), v, nil); err != nil {
 					t.Fatal(err)
 				}
-				damaged++
+				corrupted++
 			}
-			if err := it.Close(); err != nil || damaged == 0 {
-				t.Fatal(damaged, err)
+			if err := it.Close(); err != nil || corrupted == 0 {
+				t.Fatal(corrupted, err)
 			}
 			if _, err := l.installAt(t, s, 40, 7, nil); err != nil {
 				t.Fatal(err)

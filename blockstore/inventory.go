@@ -47,8 +47,8 @@ func oldestEvents(db database) (h block.Height, err error) {
 	return h, nil
 }
 
-// LacksDatabase reports whether dir is known to contain no database, although it may contain other files.
-func LacksDatabase(dir string) bool {
+// IsDatabaseMissing reports whether dir is known to contain no database, although it may contain other files.
+func IsDatabaseMissing(dir string) bool {
 	db, err := pebble.Peek(dir, Disk())
 	return err == nil && !db.Exists
 }

@@ -47,8 +47,8 @@ func TestOpenRefusesMismatch(t *testing.T) {
 	blocks := chain(5)
 	stranger := dirAfterKill(t, ackedHistory(blocks)...)
 	for name, c := range map[string]struct {
-		harm func(disk *vfs.MemFS)
-		want string
+		corrupt func(disk *vfs.MemFS)
+		want    string
 	}{
 		"both mirrors unreadable": {func(disk *vfs.MemFS) {
 			writeFile(t, disk, journalName, make([]byte, 2*testRing))
@@ -77,7 +77,7 @@ func TestOpenRefusesMismatch(t *testing.T) {
 			if strings.Contains(name, "another") {
 				disk = dirAfterKill(t, ackedHistory(blocks)...)
 			}
-			c.harm(disk)
+			c.corrupt(disk)
 			refused(t, disk, c.want)
 		})
 	}
@@ -181,8 +181,8 @@ func TestSyncOrder(t *testing.T) {
 			b = largeChild(genesis())
 		}
 		g.armed.Store(true)
-		answer := make(chan error, 1)
-		s.Enqueue(Batch{Append: []*block.Block{b}}, func(err error) { answer <- err })
+		response := make(chan error, 1)
+		s.Enqueue(Batch{Append: []*block.Block{b}}, func(err error) { response <- err })
 		if large {
 			await(t, g.inLog)
 			if len(g.inMark) > 0 {
@@ -194,11 +194,11 @@ func TestSyncOrder(t *testing.T) {
 			await(t, g.inMark)
 			await(t, g.inLog) // the log sync does not wait for the journal
 		}
-		if len(answer) > 0 {
+		if len(response) > 0 {
 			t.Error("acknowledged before the journal was durable")
 		}
 		close(g.journal)
-		if err := <-answer; err != nil {
+		if err := <-response; err != nil {
 			t.Error(err)
 		}
 		if !large {
@@ -218,16 +218,16 @@ func TestStuckLog(t *testing.T) {
 	tip := genesis()
 	write(t, s, Batch{Append: []*block.Block{tip}})
 	g.armed.Store(true)
-	answers := make(chan error, 1)
+	responses := make(chan error, 1)
 	enqueue := func() {
 		tip = child(tip, "hang", 2)
-		s.Enqueue(Batch{Append: []*block.Block{tip}}, func(err error) { answers <- err })
+		s.Enqueue(Batch{Append: []*block.Block{tip}}, func(err error) { responses <- err })
 	}
 	enqueue()
 	answered := block.Height(0)
 	for {
 		select {
-		case err := <-answers:
+		case err := <-responses:
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -236,7 +236,7 @@ func TestStuckLog(t *testing.T) {
 			}
 			enqueue()
 			continue
-		case <-time.After(2 * walStuckAfter):
+		case <-time.After(2 * walStallTimeout):
 		}
 		break
 	}
@@ -248,7 +248,7 @@ func TestStuckLog(t *testing.T) {
 		t.Errorf("%d blocks were acknowledged, a crash left %d", answered, h)
 	}
 	close(g.log)
-	if err := <-answers; err != nil {
+	if err := <-responses; err != nil {
 		t.Error(err)
 	}
 }

@@ -88,9 +88,9 @@ const (
 )
 
 var (
-	castagnoli       = crc32.MakeTable(crc32.Castagnoli)
-	errJournalRecord = errors.New("malformed journal record")
-	errVersion       = errors.New("unknown version")
+	castagnoli                = crc32.MakeTable(crc32.Castagnoli)
+	errMalformedJournalRecord = errors.New("malformed journal record")
+	errUnknownVersion         = errors.New("unknown version")
 )
 
 // encode appends the record to b, padded with zeros to a whole number of pages:
@@ -163,7 +163,7 @@ func looksLikeRecord(b []byte) bool {
 // header or the hard state is corrupt, but simply omits corrupt groups. The returned record aliases b.
 func decodeJournalRecord(b []byte) (*journalRecord, error) {
 	if !looksLikeRecord(b) {
-		return nil, errJournalRecord
+		return nil, errMalformedJournalRecord
 	}
 	at := len(recordMagic)
 	u32 := func() (v uint32) {
@@ -176,7 +176,7 @@ func decodeJournalRecord(b []byte) (*journalRecord, error) {
 	}
 	if v := u32(); v != recordVersion {
 		return nil, fmt.Errorf("journal has version %d, but this binary reads version %d: %w", v, recordVersion,
-			errVersion)
+			errUnknownVersion)
 	}
 	var r journalRecord
 	at += copy(r.directory[:], b[at:])
@@ -191,7 +191,7 @@ func decodeJournalRecord(b []byte) (*journalRecord, error) {
 	r.groups = u32()
 	groups, election := uint64(u32()), uint64(u32())
 	if uint64(recordHeaderBytes)+election+checksumBytes > uint64(len(b)) {
-		return nil, errJournalRecord
+		return nil, errMalformedJournalRecord
 	}
 	end := recordHeaderBytes + int(election)
 	if election > 0 {
@@ -201,7 +201,7 @@ func decodeJournalRecord(b []byte) (*journalRecord, error) {
 		return nil, errors.New("checksum mismatch")
 	}
 	if uint64(r.groups) > r.seq || r.firstUnsynced > r.seq+1 || r.sessionStart > r.number {
-		return nil, errJournalRecord
+		return nil, errMalformedJournalRecord
 	}
 	rest := b[end+checksumBytes:]
 	if groups < uint64(len(rest)) {

@@ -16,9 +16,9 @@ import (
 type journalScan struct {
 	exists bool
 	bytes  int // size of the file
-	// newest is the highest-numbered complete record, or nil if there is none. It may be assembled from parts of both
+	// latest is the highest-numbered complete record, or nil if there is none. It may be assembled from parts of both
 	// mirrors.
-	newest *journalRecord
+	latest *journalRecord
 	// foreign, if not nil, is a record whose directory id differs from the id in newest.
 	foreign *journalRecord
 	// copies holds the write groups journaled since the directory was last opened, keyed by sequence number.
@@ -78,11 +78,11 @@ func (s *journalScan) readAll(file vfs.File) ([]byte, error) {
 	return all, nil
 }
 
-// mirrored holds the copies of one record from the two mirrors. A copy is nil if its header is corrupt.
-type mirrored [2]*journalRecord
+// mirroredRecord holds the copies of one record from the two mirrors. A copy is nil if its header is corrupt.
+type mirroredRecord [2]*journalRecord
 
 // merged returns the record with all groups that are intact in at least one copy.
-func (m mirrored) merged() *journalRecord {
+func (m mirroredRecord) merged() *journalRecord {
 	if m[0] == nil || m[1] == nil || m[0].complete() {
 		if m[0] == nil {
 			return m[1]
@@ -105,13 +105,13 @@ type recordKey struct {
 
 // collect searches every page of the file for the start of a record, and merges the copies from the two mirrors.
 func (s *journalScan) collect(all []byte) {
-	found := map[recordKey]*mirrored{}
+	found := map[recordKey]*mirroredRecord{}
 	for at := 0; at < len(all); at += pageBytes {
 		if !looksLikeRecord(all[at:]) {
 			continue
 		}
 		r, err := decodeJournalRecord(all[at:])
-		if errors.Is(err, errVersion) {
+		if errors.Is(err, errUnknownVersion) {
 			s.damage = append(s.damage, err)
 		}
 		mirror := 0
@@ -123,27 +123,27 @@ func (s *journalScan) collect(all []byte) {
 		}
 		p := recordKey{number: r.number, sessionStart: r.sessionStart, at: r.at}
 		if found[p] == nil {
-			found[p] = &mirrored{}
+			found[p] = &mirroredRecord{}
 		}
 		found[p][mirror] = r
 		s.highestNumber = max(s.highestNumber, r.number)
 	}
 	for _, t := range found {
-		if r := t.merged(); r.complete() && (s.newest == nil || r.number > s.newest.number) {
-			s.newest = r
+		if r := t.merged(); r.complete() && (s.latest == nil || r.number > s.latest.number) {
+			s.latest = r
 		}
 	}
-	if s.newest == nil {
+	if s.latest == nil {
 		return
 	}
 	for _, t := range found {
 		for _, r := range t {
-			if r != nil && r.directory != s.newest.directory {
+			if r != nil && r.directory != s.latest.directory {
 				s.foreign = r
 			}
 		}
 		r := t.merged()
-		if r.number > s.newest.number || r.sessionStart != s.newest.sessionStart {
+		if r.number > s.latest.number || r.sessionStart != s.latest.sessionStart {
 			continue // never acknowledged, or from an earlier run and so already in the database
 		}
 		for _, c := range r.copies {
@@ -155,8 +155,8 @@ func (s *journalScan) collect(all []byte) {
 
 // compareMirrors adds an error to s.damage for each record that is intact in only one mirror, unless a later write may
 // legitimately have overwritten it.
-func (s *journalScan) compareMirrors(found map[recordKey]*mirrored) {
-	n := s.newest
+func (s *journalScan) compareMirrors(found map[recordKey]*mirroredRecord) {
+	n := s.latest
 	// A crash may have torn the write of the next record in either mirror, so ignore corruption in the two ranges
 	// where that record could have been written.
 	share := int(n.mirrorBytes) / maxRecordShare
@@ -172,7 +172,7 @@ func (s *journalScan) compareMirrors(found map[recordKey]*mirrored) {
 		for i := range t {
 			if t[i] == nil || !t[i].complete() {
 				s.damage = append(s.damage,
-					fmt.Errorf("journal mirror %d is corrupt at offset %d: %w", i, r.at, errJournalRecord))
+					fmt.Errorf("journal mirror %d is corrupt at offset %d: %w", i, r.at, errMalformedJournalRecord))
 			}
 		}
 	}
@@ -180,12 +180,12 @@ func (s *journalScan) compareMirrors(found map[recordKey]*mirrored) {
 
 // used reports whether the journal has recorded at least one write group, in which case the database must not be
 // empty.
-func (s *journalScan) used() bool { return s.newest != nil && s.newest.seq > 0 }
+func (s *journalScan) used() bool { return s.latest != nil && s.latest.seq > 0 }
 
 // copiesAfter returns the journaled write groups from sequence number after+1 to the latest group. If a group is
 // missing, it returns the groups before the gap and false.
 func (s *journalScan) copiesAfter(after uint64) (out []groupCopy, all bool) {
-	for seq := after + 1; seq <= s.newest.seq; seq++ {
+	for seq := after + 1; seq <= s.latest.seq; seq++ {
 		c, ok := s.copies[seq]
 		if !ok {
 			return out, false
@@ -195,8 +195,8 @@ func (s *journalScan) copiesAfter(after uint64) (out []groupCopy, all bool) {
 	return out, true
 }
 
-// logDamage logs a warning for each corrupt or unreadable part of the journal.
-func (s *journalScan) logDamage(log zerolog.Logger) {
+// logCorruption logs a warning for each corrupt or unreadable part of the journal.
+func (s *journalScan) logCorruption(log zerolog.Logger) {
 	for _, err := range s.damage {
 		log.Warn().Err(err).Msg("store: part of the journal is corrupt; the other copy is complete")
 	}

@@ -104,7 +104,7 @@ func TestJournalChecksums(t *testing.T) {
 	flip("record", bytes.TrimRight(enc, "\x00"), func(b []byte) error {
 		got, err := decodeJournalRecord(b)
 		if err == nil && !got.complete() {
-			return errJournalRecord
+			return errMalformedJournalRecord
 		}
 		return err
 	})

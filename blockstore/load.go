@@ -42,8 +42,8 @@ func isEmpty(db database) (bool, error) {
 	return !some, nil
 }
 
-// optional reads a record that may be absent.
-func optional[T any](db database, op, key string, decode func([]byte) (T, error)) (v T, ok bool, err error) {
+// readOptional reads a record that may be absent.
+func readOptional[T any](db database, op, key string, decode func([]byte) (T, error)) (v T, ok bool, err error) {
 	v, err = read(db, op, []byte(key), decode)
 	if errors.Is(err, ErrNotFound) {
 		return v, false, nil
@@ -51,12 +51,12 @@ func optional[T any](db database, op, key string, decode func([]byte) (T, error)
 	return v, err == nil, err
 }
 
-// opaque is the decoder for records that this package stores without interpreting. It returns b unchanged.
-func opaque(b []byte) ([]byte, error) { return b, nil }
+// decodeOpaque is the decoder for records that this package stores without interpreting. It returns b unchanged.
+func decodeOpaque(b []byte) ([]byte, error) { return b, nil }
 
 // checkFormat checks the format version stored inside the database. Unlike the format file, that version is updated
 // atomically with the data.
-func checkFormat(db database, known formats) error {
+func checkFormat(db database, known formatSupport) error {
 	format, err := read(db, "load format", []byte(metaFormat), decodeUint64)
 	if errors.Is(err, ErrNotFound) {
 		return corrupt("load format", 0, "not a block store: %w", err)
@@ -71,35 +71,35 @@ func checkFormat(db database, known formats) error {
 func loadSummary(db database) (*summary, error) {
 	var err error
 	st := &summary{}
-	if st.election, _, err = optional(db, "load election", metaElection, opaque); err != nil {
+	if st.election, _, err = readOptional(db, "load election", metaElection, decodeOpaque); err != nil {
 		return nil, err
 	}
-	if st.recovery, _, err = optional(db, "load recovery", metaRecovery, opaque); err != nil {
+	if st.recovery, _, err = readOptional(db, "load recovery", metaRecovery, decodeOpaque); err != nil {
 		return nil, err
 	}
-	if st.recertified, _, err = optional(db, "load certificate", metaRecertified, decodeCommit); err != nil {
+	if st.recertified, _, err = readOptional(db, "load certificate", metaRecertified, decodeCommit); err != nil {
 		return nil, err
 	}
-	if st.nacked, _, err = optional(db, "load nacked", metaNacked, decodeUint64); err != nil {
+	if st.nacked, _, err = readOptional(db, "load nacked", metaNacked, decodeUint64); err != nil {
 		return nil, err
 	}
-	if st.signer, _, err = optional(db, "load signer record", metaSigner, decodeRef); err != nil {
+	if st.signer, _, err = readOptional(db, "load signer record", metaSigner, decodeRef); err != nil {
 		return nil, err
 	}
-	if st.checkpoint, st.hasCheckpoint, err = optional(db, "load checkpoint", metaCheckpoint,
+	if st.checkpoint, st.hasCheckpoint, err = readOptional(db, "load checkpoint", metaCheckpoint,
 		decodeCheckpoint); err != nil {
 		return nil, err
 	}
-	if st.history, _, err = optional(db, "load base", metaBase, decodeHistory); err != nil {
+	if st.history, _, err = readOptional(db, "load base", metaBase, decodeHistory); err != nil {
 		return nil, err
 	}
-	if st.imported, _, err = optional(db, "load import", metaImport, decodeImport); err != nil {
+	if st.imported, _, err = readOptional(db, "load import", metaImport, decodeImport); err != nil {
 		return nil, err
 	}
-	if st.commit, st.hasGenesis, err = optional(db, "load commit", metaCommit, decodeCommit); err != nil {
+	if st.commit, st.hasGenesis, err = readOptional(db, "load commit", metaCommit, decodeCommit); err != nil {
 		return nil, err
 	}
-	pos, _, err := optional(db, "load position", metaPosition, decodeGroupRecord)
+	pos, _, err := readOptional(db, "load position", metaPosition, decodeGroupRecord)
 	if err != nil {
 		return nil, err
 	}
@@ -137,11 +137,11 @@ func checkTail(db database, st *summary) ([]*block.Block, error) {
 	parent := st.commit.Hash
 	for h := st.commit.Height; h <= m.height; h++ {
 		b, err := loadIndexed(db, h)
-		if IsDamage(err) && h > st.commit.Height {
+		if IsCorruption(err) && h > st.commit.Height {
 			st.truncateUnreadable(h-1, parent, err)
 			break
 		}
-		if IsDamage(err) {
+		if IsCorruption(err) {
 			continue // committed block: a later read reports the corruption, so that the caller can repair it
 		}
 		if err != nil {
@@ -170,7 +170,7 @@ func checkTail(db database, st *summary) ([]*block.Block, error) {
 
 // checkNoBlocks returns a corruption error if any block is stored. It is called when no chain position is recorded.
 func checkNoBlocks(db database) error {
-	n, err := count(db, []byte{spaceHash}, []byte{spaceHash + 1})
+	n, err := countKeys(db, []byte{spaceHash}, []byte{spaceHash + 1})
 	if err == nil && n > 0 {
 		err = corrupt("check tail", 0, "%d blocks are stored without a position record", n)
 	}
@@ -179,7 +179,7 @@ func checkNoBlocks(db database) error {
 
 // checkEnd checks that no block is stored above the tip. It ignores corrupt data in that key range.
 func checkEnd(db database, tip block.Height) error {
-	n, err := count(db, heightKey(spaceHash, tip+1), []byte{spaceHash + 1})
+	n, err := countKeys(db, heightKey(spaceHash, tip+1), []byte{spaceHash + 1})
 	if pebble.IsCorruptionError(err) {
 		return nil
 	}
@@ -193,18 +193,18 @@ func checkEnd(db database, tip block.Height) error {
 func loadIndexed(db database, h block.Height) (*block.Block, error) {
 	b, err := readBlock(db, "check tail", h)
 	if err != nil {
-		return nil, missingAsDamage(h, err)
+		return nil, missingAsCorruption(h, err)
 	}
 	hash, err := read(db, "check tail", heightKey(spaceHash, h), decodeHash)
 	if err != nil {
-		return nil, missingAsDamage(h, err)
+		return nil, missingAsCorruption(h, err)
 	}
 	if hash != b.Hash() {
 		return nil, corrupt("check tail", h, "the hash index contains %s, but the block has hash %s", hash, b.Hash())
 	}
 	at, err := read(db, "check tail", hashKey(spaceHeight, hash), decodeHeight)
 	if err != nil {
-		return nil, missingAsDamage(h, err)
+		return nil, missingAsCorruption(h, err)
 	}
 	if at != h {
 		return nil, corrupt("check tail", h, "the height index maps this block to height %d", at)
@@ -216,7 +216,7 @@ func loadIndexed(db database, h block.Height) (*block.Block, error) {
 func checkTxIndex(db database, op string, tx block.Hash, h block.Height, index int) error {
 	r, err := read(db, op, hashKey(spaceTx, tx), decodeTxRef)
 	if err != nil {
-		return missingAsDamage(h, err)
+		return missingAsCorruption(h, err)
 	}
 	if r != (txRef{height: h, index: uint32(index)}) {
 		return corrupt(op, h, "transaction %s is wrongly indexed at height %d, position %d", tx, r.height, r.index)
@@ -224,10 +224,10 @@ func checkTxIndex(db database, op string, tx block.Hash, h block.Height, index i
 	return nil
 }
 
-// missingAsDamage turns ErrNotFound for a record that must exist into a CorruptionError.
-func missingAsDamage(h block.Height, err error) error {
+// missingAsCorruption turns ErrNotFound for a record that must exist into a CorruptionError.
+func missingAsCorruption(h block.Height, err error) error {
 	if errors.Is(err, ErrNotFound) {
 		return &CorruptionError{Op: "check tail", Height: h, Err: err}
 	}
-	return atHeight(h, err)
+	return wrapWithHeight(h, err)
 }

@@ -33,17 +33,17 @@ type migration struct {
 }
 
 // knownFormats returns the directory formats that this binary supports.
-func knownFormats() formats {
-	return formats{newest: formatVersion, pieceBytes: 1 << 20}
+func knownFormats() formatSupport {
+	return formatSupport{latest: formatVersion, writeChunkBytes: 1 << 20}
 }
 
-// migrationReportEvery is the minimum interval between progress reports during a migration.
-const migrationReportEvery = 2 * time.Second
+// migrationReportInterval is the minimum interval between progress reports during a migration.
+const migrationReportInterval = 2 * time.Second
 
 // migrator migrates one directory.
 type migrator struct {
 	db    *pebble.DB
-	known formats
+	known formatSupport
 	log   zerolog.Logger
 	// status, if not nil, receives human-readable progress messages.
 	status func(string)
@@ -56,7 +56,7 @@ type migrator struct {
 func (m *migrator) run() error {
 	for {
 		format, err := read(m.db, "load format", []byte(metaFormat), decodeUint64)
-		if err != nil || format == m.known.newest {
+		if err != nil || format == m.known.latest {
 			return err
 		}
 		m.begun, m.reported = now(), now()
@@ -74,7 +74,7 @@ func now() time.Time { return time.Now() } //nolint:forbidigo // for the progres
 
 func (m *migrator) step(format uint64) (err error) {
 	s := m.known.steps[format]
-	cursor, _, err := optional(m.db, "load migration", metaMigration, func(b []byte) ([]byte, error) { return b, nil })
+	cursor, _, err := readOptional(m.db, "load migration", metaMigration, func(b []byte) ([]byte, error) { return b, nil })
 	if err != nil {
 		return err
 	}
@@ -97,7 +97,7 @@ func (m *migrator) step(format uint64) (err error) {
 		if err := s.change(b, key, bytes.Clone(value)); err != nil {
 			return fmt.Errorf("entry %x: %w", key, err)
 		}
-		if b.Len() < m.known.pieceBytes {
+		if b.Len() < m.known.writeChunkBytes {
 			continue
 		}
 		next := append(key, 0) // the smallest key above this one
@@ -114,9 +114,9 @@ func (m *migrator) step(format uint64) (err error) {
 		b.Commit(pebble.Sync))
 }
 
-// report logs the migration's progress, at most once per migrationReportEvery.
+// report logs the migration's progress, at most once per migrationReportInterval.
 func (m *migrator) report(s migration, cursor []byte) {
-	if now().Sub(m.reported) < migrationReportEvery {
+	if now().Sub(m.reported) < migrationReportInterval {
 		return
 	}
 	m.reported = now()

@@ -27,8 +27,8 @@ func reversed(b []byte) []byte {
 }
 
 // withOldFormat returns formats that can migrate from the fictitious format. It counts the migrated entries in changed.
-func withOldFormat(changed *atomic.Int64) formats {
-	return formats{newest: formatVersion, pieceBytes: 300, steps: map[uint64]migration{formatVersion - 1: {
+func withOldFormat(changed *atomic.Int64) formatSupport {
+	return formatSupport{latest: formatVersion, writeChunkBytes: 300, steps: map[uint64]migration{formatVersion - 1: {
 		from: []byte{spaceOldTx}, to: []byte{spaceOldTx + 1},
 		change: func(b writeBatch, key, value []byte) error {
 			changed.Add(1)
@@ -50,7 +50,7 @@ func oldDir(t *testing.T) (disk *vfs.MemFS, want string, entries int) {
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
-	damage(t, disk, func(db *pebble.DB) error {
+	corruptStore(t, disk, func(db *pebble.DB) error {
 		b := db.NewBatch()
 		it, err := db.NewIter(&pebble.IterOptions{LowerBound: []byte{spaceTx}, UpperBound: []byte{spaceTx + 1}})
 		if err != nil {
@@ -118,7 +118,7 @@ func TestCrashDuringMigration(t *testing.T) {
 			break
 		}
 		older := testOptions(crashed.CrashClone(vfs.CrashCloneCfg{}))
-		older.formats = formats{newest: formatVersion - 1, pieceBytes: 300}
+		older.formats = formatSupport{latest: formatVersion - 1, writeChunkBytes: 300}
 		if s, err := Open(older); err == nil {
 			err = s.Close()
 			if err != nil {

@@ -37,11 +37,11 @@ func (st *summary) promisedPosition() chainPosition {
 // truncateUnreadable lowers the tip to the given height because the next block is unreadable, and remembers the old
 // tip as the promised position. The shortened chain is still a prefix of the chain of the synced term's leader, but it
 // may no longer reach the block at which that leader took over.
-func (st *summary) truncateUnreadable(height block.Height, tip block.Hash, why error) {
+func (st *summary) truncateUnreadable(height block.Height, tip block.Hash, reason error) {
 	if st.missingTail == nil {
 		st.missingTail = &missingTail{promised: st.position}
 	}
-	st.missingTail.cause = why
+	st.missingTail.cause = reason
 	st.position.height, st.position.tip = height, tip
 }
 

@@ -71,7 +71,7 @@ func TestNodeReader(t *testing.T) {
 // A NodeReader returns nodes of any size, but retains only a bounded number of small nodes.
 func TestNodeReaderIsBounded(t *testing.T) {
 	s := mustOpen(t, vfs.NewMem())
-	const last = 2 * keptRuns * runNodes
+	const last = 2 * maxCachedRuns * runNodes
 	node := func(id merkle.NodeID) []byte {
 		if id%1000 == 7 {
 			return bytes.Repeat([]byte{byte(id)}, 2*runBytes)
@@ -80,7 +80,7 @@ func TestNodeReaderIsBounded(t *testing.T) {
 	}
 	w := &backgroundWrite{}
 	for id := merkle.NodeID(1); id <= last; id++ {
-		w.set = append(w.set, pair{seqKey(spaceNode, uint64(id)), node(id)})
+		w.set = append(w.set, keyValue{seqKey(spaceNode, uint64(id)), node(id)})
 	}
 	if err := s.writeBackground(w, false); err != nil {
 		t.Fatal(err)
@@ -91,7 +91,7 @@ func TestNodeReaderIsBounded(t *testing.T) {
 			t.Fatalf("node %d: %d bytes, %v", id, len(got), err)
 		}
 	}
-	if len(n.runs) > keptRuns || n.runs[0][7] != nil {
+	if len(n.runs) > maxCachedRuns || n.runs[0][7] != nil {
 		t.Errorf("%d runs, and %d bytes of a large node", len(n.runs), len(n.runs[0][7]))
 	}
 	if err := n.Close(); err != nil {
@@ -102,10 +102,10 @@ func TestNodeReaderIsBounded(t *testing.T) {
 // A NodeReader stops reading runs of consecutive nodes if it uses only one node from each run.
 func TestNodeReaderWithScatteredNodes(t *testing.T) {
 	s := mustOpen(t, vfs.NewMem())
-	const last = 2 * keptRuns * runNodes
+	const last = 2 * maxCachedRuns * runNodes
 	w := &backgroundWrite{}
 	for id := uint64(1); id <= last; id++ {
-		w.set = append(w.set, pair{seqKey(spaceNode, id), encodeUint64(id)})
+		w.set = append(w.set, keyValue{seqKey(spaceNode, id), encodeUint64(id)})
 	}
 	if err := s.writeBackground(w, false); err != nil {
 		t.Fatal(err)
@@ -116,7 +116,7 @@ func TestNodeReaderWithScatteredNodes(t *testing.T) {
 			t.Fatalf("node %d: %x, %v", id, got, err)
 		}
 	}
-	if n.read > keptRuns*runNodes {
+	if n.read > maxCachedRuns*runNodes {
 		t.Errorf("%d nodes were read ahead", n.read)
 	}
 	if err := n.Close(); err != nil {
@@ -129,7 +129,7 @@ func TestNodeReaderLeavesTheCache(t *testing.T) {
 	s := mustOpen(t, vfs.NewMem())
 	const readers = 10
 	for id := uint64(1); id <= readers; id++ {
-		w := &backgroundWrite{set: []pair{{seqKey(spaceNode, id), encodeUint64(id)}}}
+		w := &backgroundWrite{set: []keyValue{{seqKey(spaceNode, id), encodeUint64(id)}}}
 		if err := s.writeBackground(w, false); err != nil {
 			t.Fatal(err)
 		}

@@ -13,7 +13,7 @@ import (
 // missing.
 func openPebble(dir string, opts *pebble.Options) (*pebble.DB, error) {
 	opts = opts.Clone()
-	opts.FS = withoutOptions{opts.FS}
+	opts.FS = emptyOptionsFS{opts.FS}
 	db, err := pebble.Open(dir, opts)
 	if err == nil {
 		return db, nil
@@ -30,16 +30,16 @@ func openPebble(dir string, opts *pebble.Options) (*pebble.DB, error) {
 	return nil, err
 }
 
-// withoutOptions makes Pebble's OPTIONS files appear empty, so that a corrupt OPTIONS file does not prevent startup.
+// emptyOptionsFS makes Pebble's OPTIONS files appear empty, so that a corrupt OPTIONS file does not prevent startup.
 // Pebble only uses that file for a compatibility check and then rewrites it. Our own format version already provides
 // that check.
-type withoutOptions struct{ vfs.FS }
+type emptyOptionsFS struct{ vfs.FS }
 
-func (f withoutOptions) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
+func (f emptyOptionsFS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
 	if strings.HasPrefix(f.PathBase(name), "OPTIONS-") {
 		return vfs.NewMemFile(nil), nil
 	}
 	return f.FS.Open(name, opts...)
 }
 
-func (f withoutOptions) Unwrap() vfs.FS { return f.FS }
+func (f emptyOptionsFS) Unwrap() vfs.FS { return f.FS }

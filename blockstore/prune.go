@@ -35,7 +35,7 @@ func (s *Store) PruneState(keep int, from block.Height) (more bool, err error) {
 }
 
 func (s *Store) pruneState(keep int, from block.Height) (bool, error) {
-	oldest, err := checkpoints(s.db, 2)
+	oldest, err := listCheckpoints(s.db, 2)
 	if err != nil || len(oldest) == 0 {
 		return false, err
 	}
@@ -151,7 +151,7 @@ func (s *Store) detachedIndexKeys(h block.Height) (keys [][]byte, size int, err 
 	for i, tx := range b.Txs {
 		if err := checkTxIndex(s.db, "prune block", tx.Hash(), h, i); err == nil {
 			keys = append(keys, hashKey(spaceTx, tx.Hash()))
-		} else if !IsDamage(err) {
+		} else if !IsCorruption(err) {
 			return nil, 0, err
 		}
 	}
@@ -162,10 +162,10 @@ func (s *Store) detachedIndexKeys(h block.Height) (keys [][]byte, size int, err 
 // detached block cannot be repaired, and would otherwise stop pruning forever.
 func (s *Store) detachedBlock(h block.Height) (*block.Block, error) {
 	b, err := readBlock(s.db, "read block", h)
-	if IsDamage(err) || errors.Is(err, ErrNotFound) {
+	if IsCorruption(err) || errors.Is(err, ErrNotFound) {
 		return nil, nil
 	}
-	return b, atHeight(h, err)
+	return b, wrapWithHeight(h, err)
 }
 
 // RetainFrom returns the lowest height to retain in order to keep all blocks from timeMs (Unix milliseconds) onward.

@@ -51,7 +51,7 @@ func (s *Store) Base() block.Height { return s.summary.Load().history.base }
 // the cache may still contain such a block. They call it again after a failed lookup, because pruning may have deleted
 // the block in between; see publishBase.
 func (s *Store) checkBase(h block.Height) error {
-	if hi := &s.summary.Load().history; hi.hides(h) {
+	if hi := &s.summary.Load().history; hi.isHidden(h) {
 		return fmt.Errorf("block %d is below the oldest available block %d: %w", h, hi.base, ErrPruned)
 	}
 	return nil
@@ -116,7 +116,7 @@ func (s *Store) explainMissing(h block.Height, err error) error {
 		}
 		return &CorruptionError{Op: "read", Height: h, Err: err}
 	}
-	return atHeight(h, err)
+	return wrapWithHeight(h, err)
 }
 
 // BlockByHash returns the block with the given hash, committed or not. It returns [ErrNotFound] if the block is not in
@@ -165,7 +165,7 @@ func (s *Store) Final(h block.Height) (block.Final, error) {
 	}
 	sig, err := s.Signature(h)
 	if errors.Is(err, ErrNotFound) {
-		return block.Final{}, cmp.Or(s.checkBase(h), unsigned(h, st))
+		return block.Final{}, cmp.Or(s.checkBase(h), unsignedError(h, st))
 	}
 	if err != nil {
 		return block.Final{}, err
@@ -177,9 +177,9 @@ func (s *Store) Final(h block.Height) (block.Final, error) {
 	return block.Final{Block: b, Signature: sig, CTerm: cterm}, nil
 }
 
-// unsigned returns the error for a committed block that has no stored signature. Signatures are stored in height
+// unsignedError returns the error for a committed block that has no stored signature. Signatures are stored in height
 // order, so a gap at or below the highest signed block is corruption. Above it, the block is simply not final yet.
-func unsigned(h block.Height, st *summary) error {
+func unsignedError(h block.Height, st *summary) error {
 	if h > 0 && h <= st.signer.height {
 		return MissingSignature(h)
 	}
@@ -193,11 +193,11 @@ func MissingSignature(h block.Height) error {
 
 // Signature returns the signature of the block at a height, [ErrNotFound] if there is none.
 func (s *Store) Signature(h block.Height) (block.Signature, error) {
-	if s.summary.Load().history.hides(h) {
-		return block.Signature{}, atHeight(h, ErrNotFound)
+	if s.summary.Load().history.isHidden(h) {
+		return block.Signature{}, wrapWithHeight(h, ErrNotFound)
 	}
 	sig, err := readSignature(s.db, "read signature", h)
-	return sig, atHeight(h, err)
+	return sig, wrapWithHeight(h, err)
 }
 
 // readSignature reads the signature of the block at height h. It treats an all-zero record as [ErrNotFound], because a
@@ -215,18 +215,18 @@ func (s *Store) CTermAt(h block.Height) (uint64, error) {
 	if c := s.summary.Load().recertified; h > 0 && h <= c.Height {
 		return c.CTerm, nil
 	}
-	if s.summary.Load().history.hides(h) {
+	if s.summary.Load().history.isHidden(h) {
 		return 0, nil
 	}
 	term, err := read(s.db, "read certificate", heightKey(spaceCTerm, h), decodeUint64)
 	if errors.Is(err, ErrNotFound) {
 		return 0, nil
 	}
-	return term, atHeight(h, err)
+	return term, wrapWithHeight(h, err)
 }
 
-// atHeight adds a height to an error.
-func atHeight(h block.Height, err error) error {
+// wrapWithHeight adds a height to an error.
+func wrapWithHeight(h block.Height, err error) error {
 	if damage, ok := errors.AsType[*CorruptionError](err); ok {
 		return &CorruptionError{Op: damage.Op, Height: h, Err: damage.Err}
 	}
@@ -249,7 +249,7 @@ func (s *Store) Lookup(txHash block.Hash) (h block.Height, index uint32, ok bool
 	if err != nil {
 		return 0, 0, false, err
 	}
-	if hi.hides(r.height) {
+	if hi.isHidden(r.height) {
 		return r.height, 0, false, nil
 	}
 	if r.height > s.summary.Load().commit.Height {
@@ -279,14 +279,14 @@ func (s *Store) DiskUsage() (DiskUsage, error) {
 	return DiskUsage{StoreBytes: used, FreeBytes: u.AvailBytes, TotalBytes: u.TotalBytes}, nil
 }
 
-// Written counts the bytes written since Open to Pebble's WAL, to both mirrors of the journal, to table files by
+// WriteStats counts the bytes written since Open to Pebble's WAL, to both mirrors of the journal, to table files by
 // memtable flushes, and to table files by compactions.
-type Written struct{ Log, Journal, Flushed, Compacted uint64 }
+type WriteStats struct{ Log, Journal, Flushed, Compacted uint64 }
 
-// Written returns the number of bytes written since Open. The WAL count includes framing overhead.
-func (s *Store) Written() Written {
+// WriteStats returns the number of bytes written since Open. The WAL count includes framing overhead.
+func (s *Store) WriteStats() WriteStats {
 	m := pebbleDB(s.db).Metrics()
-	w := Written{Log: m.WAL.BytesWritten, Journal: s.journal.written.Load()}
+	w := WriteStats{Log: m.WAL.BytesWritten, Journal: s.journal.written.Load()}
 	for i := range m.Levels {
 		w.Flushed += m.Levels[i].TableBytesFlushed
 		w.Compacted += m.Levels[i].TableBytesCompacted

@@ -26,8 +26,8 @@ type Reader struct {
 	lock  *pebble.Lock
 	state *summary
 
-	journalDamage []error // corrupt journal records that would not prevent startup
-	unusable      error   // why Open would refuse the directory
+	journalCorruption []error // corrupt journal records that would not prevent startup
+	unusable          error   // why Open would refuse the directory
 }
 
 // OpenReader opens a data directory read-only. A nil fs means the operating system's file system. It returns
@@ -48,9 +48,9 @@ const (
 	PermissionText = "This file permits the node to begin its chain at block 0, once. Never back it up.\n"
 )
 
-// IsData reports whether a directory entry with this name counts as data when deciding whether a data directory is
+// IsDataEntry reports whether a directory entry with this name counts as data when deciding whether a data directory is
 // empty.
-func IsData(name string) bool { return name != "lost+found" && name != PermissionFile }
+func IsDataEntry(name string) bool { return name != "lost+found" && name != PermissionFile }
 
 func openReader(fs vfs.FS, dir string) (_ *Reader, err error) {
 	if fs == nil {
@@ -58,7 +58,7 @@ func openReader(fs vfs.FS, dir string) (_ *Reader, err error) {
 	}
 	if names, err := fs.List(dir); err != nil {
 		return nil, err
-	} else if !slices.ContainsFunc(names, IsData) {
+	} else if !slices.ContainsFunc(names, IsDataEntry) {
 		return nil, fmt.Errorf("the directory is empty: %w", os.ErrNotExist)
 	}
 	if err := knownFormats().checkReadable(fs, dir); err != nil {
@@ -93,7 +93,7 @@ func openReader(fs vfs.FS, dir string) (_ *Reader, err error) {
 	if err != nil {
 		return nil, err
 	}
-	r.journalDamage = found.damage
+	r.journalCorruption = found.damage
 	r.unusable = r.replay(found)
 	if r.state, err = loadSummary(r.db); err != nil {
 		return nil, err
@@ -112,7 +112,7 @@ func (r *Reader) replay(found *journalScan) error {
 	if err := plan.apply(pebbleBatch(r.db)); err != nil {
 		return err
 	}
-	return plan.checkPromises(r.db)
+	return plan.checkHardState(r.db)
 }
 
 // Close closes the directory.
@@ -182,7 +182,7 @@ func (r *Reader) RangeAt(h block.Height) *Reader {
 func (r *Reader) Checkpoint() (Checkpoint, bool) { return r.state.checkpoint, r.state.hasCheckpoint }
 
 // Checkpoints returns all readable checkpoints, oldest first.
-func (r *Reader) Checkpoints() ([]Checkpoint, error) { return checkpoints(r.db, math.MaxInt) }
+func (r *Reader) Checkpoints() ([]Checkpoint, error) { return listCheckpoints(r.db, math.MaxInt) }
 
 // Node returns a stored state node; see [Store.Node].
 func (r *Reader) Node(id merkle.NodeID) ([]byte, error) { return dbNodes{r.db}.Node(id) }
@@ -193,7 +193,7 @@ func (r *Reader) Block(h block.Height) (*block.Block, error) {
 	switch {
 	case !r.state.hasGenesis || h > r.state.position.height:
 		return nil, fmt.Errorf("block %d: %w", h, ErrNotFound)
-	case r.state.history.hides(h):
+	case r.state.history.isHidden(h):
 		return nil, fmt.Errorf("block %d: %w", h, ErrPruned)
 	}
 	b, err := loadIndexed(r.db, h)
@@ -216,10 +216,10 @@ func (r *Reader) Final(h block.Height) (block.Final, error) {
 	}
 	sig, err := readSignature(r.db, "read signature", h)
 	if errors.Is(err, ErrNotFound) {
-		return block.Final{}, unsigned(h, r.state)
+		return block.Final{}, unsignedError(h, r.state)
 	}
 	if err != nil {
-		return block.Final{}, atHeight(h, err)
+		return block.Final{}, wrapWithHeight(h, err)
 	}
 	return block.Final{Block: b, Signature: sig}, nil
 }

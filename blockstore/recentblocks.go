@@ -15,7 +15,7 @@ type recentBlocks struct {
 	limit  int64
 }
 
-func newRecent(limitBytes int64) *recentBlocks {
+func newRecentBlocks(limitBytes int64) *recentBlocks {
 	return &recentBlocks{blocks: make(map[block.Height]*block.Block), limit: limitBytes}
 }
 

@@ -37,7 +37,7 @@ import (
 
 // recoveryPlan describes what must be restored from the journal to bring the database up to date after a crash.
 type recoveryPlan struct {
-	newest     *journalRecord
+	latest     *journalRecord
 	replay     []groupCopy // groups lost from Pebble's WAL that the journal can restore
 	incomplete bool        // the WAL lost a group for which the journal has no copy
 }
@@ -51,7 +51,7 @@ func compareJournal(db database, found *journalScan) (recoveryPlan, error) {
 	if err != nil {
 		return recoveryPlan{}, err
 	}
-	pos, _, err := optional(db, "load position", metaPosition, decodeGroupRecord)
+	pos, _, err := readOptional(db, "load position", metaPosition, decodeGroupRecord)
 	if err != nil {
 		return recoveryPlan{}, err
 	}
@@ -61,8 +61,8 @@ func compareJournal(db database, found *journalScan) (recoveryPlan, error) {
 // planRecovery compares the journal with pos, the record of the database's latest write group, and decides which
 // groups to replay. It returns a *CorruptionError if the two cannot be reconciled.
 func planRecovery(found *journalScan, directory dirID, pos groupRecord) (recoveryPlan, error) {
-	n := found.newest
-	f := recoveryPlan{newest: n}
+	n := found.latest
+	f := recoveryPlan{latest: n}
 	if n == nil {
 		return f, corrupt("check journal", 0, "the journal has no readable record (%w)", found.reason())
 	}
@@ -114,7 +114,7 @@ func (s *journalScan) reason() error {
 	if !s.exists {
 		return errors.New("the file is missing")
 	}
-	return errors.Join(append(s.damage, errJournalRecord)...)
+	return errors.Join(append(s.damage, errMalformedJournalRecord)...)
 }
 
 // openConsistent opens the journal and makes it consistent with the database. In a new directory it initializes both.
@@ -128,7 +128,7 @@ func openConsistent(db *pebble.DB, fs vfs.FS, dir string, found *journalScan, o 
 	if empty {
 		if found.used() {
 			return nil, corrupt("check journal", 0, "the database is empty, but the journal is at height %d",
-				found.newest.position.height)
+				found.latest.position.height)
 		}
 		return initialize(db, fs, dir, o)
 	}
@@ -139,7 +139,7 @@ func openConsistent(db *pebble.DB, fs vfs.FS, dir string, found *journalScan, o 
 	if err != nil {
 		return nil, err
 	}
-	found.logDamage(log)
+	found.logCorruption(log)
 	m, err := openJournal(fs, dir, found)
 	if err != nil {
 		return nil, err
@@ -147,7 +147,7 @@ func openConsistent(db *pebble.DB, fs vfs.FS, dir string, found *journalScan, o 
 	if err := f.restore(db, log); err != nil {
 		return nil, errors.Join(err, m.file.Close())
 	}
-	if err := f.checkPromises(db); err != nil {
+	if err := f.checkHardState(db); err != nil {
 		return nil, errors.Join(err, m.file.Close())
 	}
 	if err := m.renew(db); err != nil {
@@ -164,7 +164,7 @@ func initialize(db *pebble.DB, fs vfs.FS, dir string, o *Options) (*journal, err
 		return nil, err
 	}
 	b := db.NewBatch()
-	err = errors.Join(b.Set([]byte(metaFormat), encodeUint64(o.formats.newest), nil),
+	err = errors.Join(b.Set([]byte(metaFormat), encodeUint64(o.formats.latest), nil),
 		b.Set([]byte(metaDir), m.directory[:], nil))
 	if err == nil {
 		err = b.Commit(pebble.Sync)
@@ -189,8 +189,8 @@ func (f *recoveryPlan) apply(b *pebble.Batch) error {
 		}
 	}
 	if f.incomplete {
-		if err := f.keepPromises(b); err != nil {
-			return fmt.Errorf("restore the hard state of write group %d: %w", f.newest.seq, err)
+		if err := f.restoreHardState(b); err != nil {
+			return fmt.Errorf("restore the hard state of write group %d: %w", f.latest.seq, err)
 		}
 	}
 	return nil
@@ -209,8 +209,8 @@ func (f *recoveryPlan) restore(db *pebble.DB, log zerolog.Logger) error {
 	if err = errors.Join(err, b.Close()); err != nil {
 		return err
 	}
-	log.Warn().Uint64("group", f.newest.seq).Int("restored", len(f.replay)).Uint64("height",
-		uint64(f.newest.position.height)).
+	log.Warn().Uint64("group", f.latest.seq).Int("restored", len(f.replay)).Uint64("height",
+		uint64(f.latest.position.height)).
 		Msg("store: restored the end of the log from the journal")
 	// Flush the restored groups to table files. The end of the WAL could be lost again, and the journal records are
 	// about to be overwritten.
@@ -220,49 +220,49 @@ func (f *recoveryPlan) restore(db *pebble.DB, log zerolog.Logger) error {
 	return nil
 }
 
-// checkPromises verifies that the database and the journal contain the same hard state, if both end with the same
+// checkHardState verifies that the database and the journal contain the same hard state, if both end with the same
 // write group.
 //
 // An intact WAL does not prove that older data is intact. Pebble treats the first corrupt record in its manifest as
 // the end of the manifest, and so silently loses the tables listed in later records, whose data is no longer in any
 // WAL.
-func (f *recoveryPlan) checkPromises(db database) error {
-	pos, _, err := optional(db, "load position", metaPosition, decodeGroupRecord)
-	if err != nil || pos.seq != f.newest.seq {
+func (f *recoveryPlan) checkHardState(db database) error {
+	pos, _, err := readOptional(db, "load position", metaPosition, decodeGroupRecord)
+	if err != nil || pos.seq != f.latest.seq {
 		return err
 	}
-	election, _, err := optional(db, "load election", metaElection, opaque)
+	election, _, err := readOptional(db, "load election", metaElection, decodeOpaque)
 	if err != nil {
 		return err
 	}
-	nacked, _, err := optional(db, "load nacked", metaNacked, decodeUint64)
+	nacked, _, err := readOptional(db, "load nacked", metaNacked, decodeUint64)
 	if err != nil {
 		return err
 	}
-	if !bytes.Equal(election, f.newest.election) || nacked != f.newest.nacked {
-		return corrupt("check journal", f.newest.position.height,
+	if !bytes.Equal(election, f.latest.election) || nacked != f.latest.nacked {
+		return corrupt("check journal", f.latest.position.height,
 			"after write group %d, the database's hard state differs from the journal's: older writes are missing",
 			pos.seq)
 	}
 	return nil
 }
 
-// keepPromises restores the hard state and the promised position from the latest journal record, for the case where
+// restoreHardState restores the hard state and the promised position from the latest journal record, for the case where
 // the blocks themselves cannot be restored.
-func (f *recoveryPlan) keepPromises(b *pebble.Batch) error {
-	pos, _, err := optional(b, "load position", metaPosition, decodeGroupRecord)
+func (f *recoveryPlan) restoreHardState(b *pebble.Batch) error {
+	pos, _, err := readOptional(b, "load position", metaPosition, decodeGroupRecord)
 	if err != nil {
 		return err
 	}
-	p := groupRecord{seq: f.newest.seq, from: f.newest.seq + 1, position: pos.position}
-	if pos.position.less(f.newest.position) {
-		p.promised = &f.newest.position
+	p := groupRecord{seq: f.latest.seq, from: f.latest.seq + 1, position: pos.position}
+	if pos.position.less(f.latest.position) {
+		p.promised = &f.latest.position
 	}
 	err = errors.Join(
-		b.Set([]byte(metaPosition), p.encode(), nil), b.Set([]byte(metaNacked), encodeUint64(f.newest.nacked), nil),
+		b.Set([]byte(metaPosition), p.encode(), nil), b.Set([]byte(metaNacked), encodeUint64(f.latest.nacked), nil),
 	)
-	if err == nil && f.newest.election != nil {
-		err = b.Set([]byte(metaElection), f.newest.election, nil)
+	if err == nil && f.latest.election != nil {
+		err = b.Set([]byte(metaElection), f.latest.election, nil)
 	}
 	return err
 }

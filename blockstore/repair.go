@@ -7,9 +7,9 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 )
 
-// ErrNotOurs is returned by [Store.RepairBlock] if the given block is not the local chain's committed block at that
-// height.
-var ErrNotOurs = errors.New("block does not match the local chain")
+// ErrBlockMismatch is returned by [Store.RepairBlock] if the given block is not the local chain's committed block at
+// that height.
+var ErrBlockMismatch = errors.New("block does not match the local chain")
 
 // TrustedHash returns the hash that the committed block at height h must have, without relying on that block. It takes
 // the hash from the commit record or from the next block's parent hash, and falls back to the hash index only if the
@@ -21,7 +21,7 @@ func (s *Store) TrustedHash(h block.Height) (block.Hash, error) {
 		return block.Hash{}, fmt.Errorf("hash of block %d: %w", h, ErrNotFinal)
 	case h == st.commit.Height:
 		return st.commit.Hash, nil
-	case st.history.hides(h):
+	case st.history.isHidden(h):
 		return block.Hash{}, fmt.Errorf("hash of block %d: %w", h, ErrPruned)
 	}
 	if above, err := loadIndexed(s.db, h+1); err == nil {
@@ -57,7 +57,7 @@ func (s *Store) CheckBlock(h block.Height, want block.Hash, signers *block.Signe
 func (s *Store) checkBlock(h block.Height, want block.Hash, signers *block.Signers) (*block.Block, error) {
 	b, err := readBlock(s.db, "check block", h)
 	if err != nil {
-		return nil, missingAsDamage(h, err)
+		return nil, missingAsCorruption(h, err)
 	}
 	if b.Hash() != want {
 		return nil, corrupt("check block", h, "the stored block has hash %s, expected %s", b.Hash(), want)
@@ -74,7 +74,7 @@ func (s *Store) checkBlock(h block.Height, want block.Hash, signers *block.Signe
 		return b, err
 	}
 	sig, err := s.Signature(h)
-	if errors.Is(err, ErrNotFound) && !IsDamage(err) {
+	if errors.Is(err, ErrNotFound) && !IsCorruption(err) {
 		return b, nil // the signature may not have arrived from the leader yet
 	}
 	if err == nil && signers != nil && !signers.Verify(h, want, sig) {
@@ -88,8 +88,8 @@ func (s *Store) checkBlock(h block.Height, want block.Hash, signers *block.Signe
 // certificate is discarded. want is the expected block hash, obtained from [Store.TrustedHash] or by following parent
 // hashes down from a trusted hash.
 //
-// It returns [ErrNotOurs] if the block has a different hash, and [ErrPruned] if the height has been pruned. It blocks
-// until the repair is durable.
+// It returns [ErrBlockMismatch] if the block has a different hash, and [ErrPruned] if the height has been pruned. It
+// blocks until the repair is durable.
 func (s *Store) RepairBlock(f block.Final, want block.Hash) error {
 	s.maintenance.Lock()
 	defer s.maintenance.Unlock()
@@ -98,18 +98,18 @@ func (s *Store) RepairBlock(f block.Final, want block.Hash) error {
 	st := s.summary.Load()
 	switch {
 	case hash != want:
-		return fmt.Errorf("repair block %d: the replacement has hash %s, expected %s: %w", h, hash, want, ErrNotOurs)
+		return fmt.Errorf("repair block %d: the replacement has hash %s, expected %s: %w", h, hash, want, ErrBlockMismatch)
 	case h > st.commit.Height || h == st.commit.Height && hash != st.commit.Hash:
-		return fmt.Errorf("repair block %d: %w", h, ErrNotOurs)
-	case st.history.hides(h):
+		return fmt.Errorf("repair block %d: %w", h, ErrBlockMismatch)
+	case st.history.isHidden(h):
 		return fmt.Errorf("repair block %d: %w", h, ErrPruned)
 	}
 	w := &backgroundWrite{}
 	w.setFinal(&f)
-	if _, err := s.CTermAt(h); IsDamage(err) {
+	if _, err := s.CTermAt(h); IsCorruption(err) {
 		// Overwrite the record rather than deleting it, because Pebble's lookup of a deleted key would continue into
 		// the corrupt data.
-		w.set = append(w.set, pair{heightKey(spaceCTerm, h), encodeUint64(0)})
+		w.set = append(w.set, keyValue{heightKey(spaceCTerm, h), encodeUint64(0)})
 	}
 	if err := s.writeBackground(w, true); err != nil {
 		return fmt.Errorf("repair block %d: %w", h, err)

@@ -19,7 +19,7 @@ func repairAll(t *testing.T, s *Store, blocks []*block.Block) (repaired []block.
 	want := c.Hash
 	for h := c.Height; ; h-- {
 		if _, err := s.CheckBlock(h, want, testSigners); err != nil {
-			if !IsDamage(err) {
+			if !IsCorruption(err) {
 				t.Fatal(err)
 			}
 			if err := s.RepairBlock(block.Final{Block: blocks[h], Signature: block.Sign(testKey, blocks[h].Hash())},
@@ -75,7 +75,7 @@ func TestRepairBlock(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			fs, _ := goodDir(t)
-			damage(t, fs, c.edit)
+			corruptStore(t, fs, c.edit)
 			s := mustOpen(t, fs)
 			if repaired := repairAll(t, s, blocks); len(repaired) != c.want {
 				t.Errorf("repaired %v", repaired)
@@ -104,7 +104,7 @@ func TestRepairRefusesOtherBlocks(t *testing.T) {
 		{blocks[9], blocks[9].Hash()},
 		{child(blocks[7], "x", 1), child(blocks[7], "x", 1).Hash()},
 	} {
-		if err := s.RepairBlock(block.Final{Block: c.b}, c.want); !errors.Is(err, ErrNotOurs) {
+		if err := s.RepairBlock(block.Final{Block: c.b}, c.want); !errors.Is(err, ErrBlockMismatch) {
 			t.Errorf("%d: %v", c.b.Header.Height, err)
 		}
 	}
@@ -120,7 +120,7 @@ func TestRepairRefusesOtherBlocks(t *testing.T) {
 
 // An unreadable table file is handled like any other corruption: the lost data is detected and rewritten. Afterwards
 // reads, writes and restarts work, even though the corrupt table still exists.
-func TestRepairOfDamagedTables(t *testing.T) {
+func TestRepairOfCorruptTables(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
@@ -136,11 +136,11 @@ func TestRepairOfDamagedTables(t *testing.T) {
 			continue
 		}
 		for at := 100; at < len(readFile(t, disk, name)); at += 1 + len(readFile(t, disk, name))/effort(12, 12, 4) {
-			damaged := disk.CrashClone(vfs.CrashCloneCfg{})
-			flipByte(t, damaged, name, at)
-			s, err := Open(testOptions(damaged))
+			corrupted := disk.CrashClone(vfs.CrashCloneCfg{})
+			flipByte(t, corrupted, name, at)
+			s, err := Open(testOptions(corrupted))
 			if err != nil {
-				continue // Open refuses it, see TestDamageOfAnyByte
+				continue // Open refuses it, see TestCorruptionOfAnyByte
 			}
 			n := len(repairAll(t, s, blocks))
 			repaired += n
@@ -154,7 +154,7 @@ func TestRepairOfDamagedTables(t *testing.T) {
 			if err := s.Close(); err != nil {
 				t.Fatal(err)
 			}
-			again := mustOpen(t, damaged)
+			again := mustOpen(t, corrupted)
 			if left := repairAll(t, again, blocks); len(left) > 0 {
 				t.Errorf("byte %d of %s: after a start %v are damaged again", at, name, left)
 			}
@@ -171,7 +171,7 @@ func TestRepairOfDamagedTables(t *testing.T) {
 // After a power failure during a repair, the block must be either still corrupt or fully repaired.
 func TestRepairSurvivesCrashes(t *testing.T) {
 	fs, blocks := goodDir(t)
-	damage(t, fs, func(db *pebble.DB) error {
+	corruptStore(t, fs, func(db *pebble.DB) error {
 		return db.DeleteRange(heightKey(spaceBlock, 2), heightKey(spaceBlock, 6), pebble.Sync)
 	})
 	_ = fs

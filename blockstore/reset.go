@@ -7,18 +7,18 @@ import (
 	"github.com/baton-ha/baton/blockstore/merkle"
 )
 
-// MarkStateDamaged records that the stored state is corrupt, so that the node does not use it after a restart; see
+// MarkStateCorrupt records that the stored state is corrupt, so that the node does not use it after a restart; see
 // [Store.ResetState]. It blocks until the record is durable.
-func (s *Store) MarkStateDamaged() error {
-	if err := s.writeBackground(&backgroundWrite{set: []pair{{[]byte(metaDamage), []byte{1}}}}, true); err != nil {
+func (s *Store) MarkStateCorrupt() error {
+	if err := s.writeBackground(&backgroundWrite{set: []keyValue{{[]byte(metaStateCorrupt), []byte{1}}}}, true); err != nil {
 		return fmt.Errorf("record corruption: %w", err)
 	}
 	return nil
 }
 
-// StateDamaged reports whether MarkStateDamaged has been called since the last ResetState. It reads from disk.
-func (s *Store) StateDamaged() (bool, error) {
-	_, marked, err := optional(s.db, "load corruption flag", metaDamage, opaque)
+// StateCorrupt reports whether MarkStateCorrupt has been called since the last ResetState. It reads from disk.
+func (s *Store) StateCorrupt() (bool, error) {
+	_, marked, err := readOptional(s.db, "load corruption flag", metaStateCorrupt, decodeOpaque)
 	return marked, err
 }
 
@@ -44,11 +44,11 @@ func (s *Store) WalkState(c Checkpoint, from []byte, visit func(pos []byte, size
 func (s *Store) ResetState(c *Checkpoint) error {
 	s.maintenance.Lock()
 	defer s.maintenance.Unlock()
-	w := &backgroundWrite{resetState: true, resetTo: c, del: [][]byte{[]byte(metaDamage)}}
+	w := &backgroundWrite{resetState: true, resetTo: c, del: [][]byte{[]byte(metaStateCorrupt)}}
 	var to Checkpoint
 	if c != nil {
 		to = *c
-		w.set = []pair{{[]byte(metaCheckpoint), c.encode()}}
+		w.set = []keyValue{{[]byte(metaCheckpoint), c.encode()}}
 	} else {
 		w.del = append(w.del, []byte(metaCheckpoint))
 	}

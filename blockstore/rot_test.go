@@ -114,7 +114,7 @@ func ackedHistory(blocks []*block.Block) []Batch {
 // This test corrupts single bytes throughout a directory, after both a kill and a clean shutdown. Acknowledged data
 // must never be lost silently: either Open refuses the directory, or it reports the missing blocks, or all data is
 // intact. The promised position must never move backward, and the store must never return a wrong block.
-func TestDamageOfAnyByte(t *testing.T) {
+func TestCorruptionOfAnyByte(t *testing.T) {
 	blocks := chain(5)
 	step := effort(131, 499, 499)
 	clean := dirAfterKill(t, ackedHistory(blocks)...)
@@ -132,9 +132,9 @@ func TestDamageOfAnyByte(t *testing.T) {
 				if file == journalName && content[at] == 0 && at%509 > 0 { // mostly empty
 					continue
 				}
-				damaged := disk.CrashClone(vfs.CrashCloneCfg{})
-				flipByte(t, damaged, file, at)
-				outcomes[openDamaged(t, damaged, blocks, fmt.Sprintf("%s: byte %d of %s", name, at, file))]++
+				corrupted := disk.CrashClone(vfs.CrashCloneCfg{})
+				flipByte(t, corrupted, file, at)
+				outcomes[openCorrupt(t, corrupted, blocks, fmt.Sprintf("%s: byte %d of %s", name, at, file))]++
 			}
 		}
 		t.Logf("%s: %v", name, outcomes)
@@ -144,8 +144,8 @@ func TestDamageOfAnyByte(t *testing.T) {
 	}
 }
 
-// openDamaged opens a corrupt directory and checks that no acknowledged data was silently lost.
-func openDamaged(t *testing.T, disk *vfs.MemFS, blocks []*block.Block, what string) string {
+// openCorrupt opens a corrupt directory and checks that no acknowledged data was silently lost.
+func openCorrupt(t *testing.T, disk *vfs.MemFS, blocks []*block.Block, what string) string {
 	t.Helper()
 	s, err := Open(testOptions(disk))
 	if err != nil {
@@ -187,7 +187,7 @@ func openDamaged(t *testing.T, disk *vfs.MemFS, blocks []*block.Block, what stri
 
 // Pebble mistakes corruption at the end of its log for a torn write, and discards the data. Whichever byte is corrupt,
 // the store must restore that data from the journal, and later writes must survive too.
-func TestDamagedEndOfLog(t *testing.T) {
+func TestCorruptEndOfLog(t *testing.T) {
 	blocks := chain(8)
 	batches := append(ackedHistory(blocks), Batch{Append: blocks[6:7], NoSync: true},
 		Batch{Commit: commitTo(blocks[4], 4, 4), Append: blocks[7:]})
@@ -201,9 +201,9 @@ func TestDamagedEndOfLog(t *testing.T) {
 	log := logFile(t, disk)
 	put, step := 0, effort(17, 97, 97)
 	for at := sizes[3]; at < sizes[5]; at += step {
-		damaged := disk.CrashClone(vfs.CrashCloneCfg{})
-		flipByte(t, damaged, log, at)
-		s := mustOpen(t, damaged)
+		corrupted := disk.CrashClone(vfs.CrashCloneCfg{})
+		flipByte(t, corrupted, log, at)
+		s := mustOpen(t, corrupted)
 		if got := fingerprint(t, s); got != want {
 			t.Fatalf("byte %d:\n%swant\n%s", at, got, want)
 		}
@@ -216,7 +216,7 @@ func TestDamagedEndOfLog(t *testing.T) {
 		if err := s.Close(); err != nil {
 			t.Fatal(err)
 		}
-		again := mustOpen(t, damaged)
+		again := mustOpen(t, corrupted)
 		if got := fingerprint(t, again); got != strings.Replace(want, "term 5, vote b", "term 6", 1) {
 			t.Fatalf("byte %d, later:\n%s", at, got)
 		}
@@ -241,7 +241,7 @@ func largeChild(parent *block.Block) *block.Block {
 
 // Corruption at the end of the log can destroy a block that was too large for the journal. The node must then keep its
 // hard state and report the promised position, even across restarts, until it has fetched the block again.
-func TestDamagedLargeWrite(t *testing.T) {
+func TestCorruptLargeWrite(t *testing.T) {
 	blocks := chain(5)
 	big := largeChild(blocks[5])
 	bigger := largeChild(big)
@@ -299,7 +299,7 @@ func checkVerifies(t *testing.T, disk vfs.FS) {
 // An unreadable block above the commit height makes the chain end just below that block, but the promised position does
 // not change. The readable blocks above it are kept until they rejoin the chain or a newer leader's chain replaces
 // them.
-func TestDamageAboveTheCommit(t *testing.T) {
+func TestCorruptionAboveTheCommit(t *testing.T) {
 	blocks := chain(8)
 	fork := child(blocks[5], "fork", 2)
 	for name, repair := range map[string][]Batch{
@@ -308,7 +308,7 @@ func TestDamageAboveTheCommit(t *testing.T) {
 		"cut":      {{Cut: new(block.Height(4)), Synced: new(uint64(5))}},
 	} {
 		disk := dirAfterKill(t, append(ackedHistory(blocks), Batch{Append: blocks[6:]})...)
-		damage(t, disk, func(db *pebble.DB) error {
+		corruptStore(t, disk, func(db *pebble.DB) error {
 			return db.Set(heightKey(spaceBlock, 6), []byte("nonsense"), pebble.Sync)
 		})
 		s := mustOpen(t, disk)

@@ -33,7 +33,7 @@ func (s *Store) ScrubPosition() ScrubPosition {
 // SaveScrubPosition queues a write of p, without an fsync, and returns immediately.
 func (s *Store) SaveScrubPosition(p ScrubPosition) {
 	rec := slices.Concat(encodeUint64(p.Pass), encodeUint64(uint64(p.Height)), p.State)
-	s.enqueueBackground(&backgroundWrite{set: []pair{{[]byte(metaScrub), rec}}}, false)
+	s.enqueueBackground(&backgroundWrite{set: []keyValue{{[]byte(metaScrub), rec}}}, false)
 }
 
 // ScanBlocks checks the final blocks from first to last, where want is the hash of block last. It is much cheaper than

@@ -8,14 +8,15 @@ import (
 )
 
 const (
-	// slowSync is how long a write must wait for the disk before it is reported. A healthy disk needs milliseconds.
-	slowSync = 250 * time.Millisecond
-	// slowSyncLogEvery is the minimum interval between warnings about similarly slow writes.
-	slowSyncLogEvery = 10 * time.Second
+	// slowSyncThreshold is how long a write must wait for the disk before it is reported. A healthy disk needs
+	// milliseconds.
+	slowSyncThreshold = 250 * time.Millisecond
+	// slowSyncLogInterval is the minimum interval between warnings about similarly slow writes.
+	slowSyncLogInterval = 10 * time.Second
 )
 
-// syncWatch times the writer's durable writes, and logs the slow ones.
-type syncWatch struct {
+// syncMonitor times the writer's durable writes, and logs the slow ones.
+type syncMonitor struct {
 	started atomic.Pointer[time.Time] // nil unless the writer is waiting for the disk
 	slowEnd atomic.Pointer[time.Time] // when the last slow write completed
 
@@ -25,18 +26,18 @@ type syncWatch struct {
 	suppressed int // slow writes since then
 }
 
-func (w *syncWatch) begin(now time.Time) { w.started.Store(&now) }
+func (w *syncMonitor) begin(now time.Time) { w.started.Store(&now) }
 
 // end returns how long the write took, and logs a warning if it was slow. A write that took twice as long as the last
 // logged write bypasses the rate limit, so that a brief delay cannot hide a long stall that follows it.
-func (w *syncWatch) end(now time.Time, log *zerolog.Logger) time.Duration {
+func (w *syncMonitor) end(now time.Time, log *zerolog.Logger) time.Duration {
 	defer w.started.Store(nil)
 	wait := now.Sub(*w.started.Load())
-	if wait < slowSync {
+	if wait < slowSyncThreshold {
 		return wait
 	}
 	w.slowEnd.Store(new(now))
-	if now.Sub(w.loggedAt) < slowSyncLogEvery && wait < 2*w.loggedWait {
+	if now.Sub(w.loggedAt) < slowSyncLogInterval && wait < 2*w.loggedWait {
 		w.suppressed++
 		return wait
 	}
@@ -48,9 +49,9 @@ func (w *syncWatch) end(now time.Time, log *zerolog.Logger) time.Duration {
 
 // StalledWithin reports whether a slow write is in progress, or completed less than d ago. It never blocks.
 func (s *Store) StalledWithin(d time.Duration) bool {
-	if started := s.syncWatch.started.Load(); started != nil && time.Since(*started) >= slowSync {
+	if started := s.syncMonitor.started.Load(); started != nil && time.Since(*started) >= slowSyncThreshold {
 		return true
 	}
-	ended := s.syncWatch.slowEnd.Load()
+	ended := s.syncMonitor.slowEnd.Load()
 	return ended != nil && time.Since(*ended) < d
 }

@@ -10,7 +10,7 @@ import (
 
 func TestSlowSyncsAreLoggedAtALimitedRate(t *testing.T) {
 	var (
-		watch syncWatch
+		watch syncMonitor
 		out   strings.Builder
 	)
 	log, now := zerolog.New(&out), time.Unix(1000, 0)
@@ -19,13 +19,13 @@ func TestSlowSyncsAreLoggedAtALimitedRate(t *testing.T) {
 		idle, wait time.Duration
 		want       string // empty if nothing is logged
 	}{
-		{"a fast write", 0, slowSync - 1, ""},
+		{"a fast write", 0, slowSyncThreshold - 1, ""},
 		{"the first slow write", 0, 300 * time.Millisecond, `"took":"300ms","suppressed":0`},
 		{"a similar write", 0, 400 * time.Millisecond, ""},
 		{"a much slower write", 0, 3 * time.Second, `"took":"3s","suppressed":1`},
 		{"another stall", 0, 3 * time.Second, ""},
 		{"a shorter stall", 0, time.Second, ""},
-		{"a slow write after the interval", slowSyncLogEvery, time.Second, `"took":"1s","suppressed":2`},
+		{"a slow write after the interval", slowSyncLogInterval, time.Second, `"took":"1s","suppressed":2`},
 	} {
 		out.Reset()
 		watch.begin(now.Add(step.idle))

@@ -89,12 +89,12 @@ func TestInUseOnlyIfInUse(t *testing.T) {
 
 // A truncated or missing database file must be reported as corruption, with advice on what to do, unless the file
 // contained no data.
-func TestOpenWithCutOrMissingFiles(t *testing.T) {
+func TestOpenWithTruncatedOrMissingFiles(t *testing.T) {
 	cut := func(path string) error { return os.Truncate(path, 300) }
 	for _, test := range []struct {
-		files  string
-		spoil  func(string) error
-		damage bool
+		files   string
+		corrupt func(string) error
+		damage  bool
 	}{
 		{"*.sst", cut, true},
 		{"*.sst", os.Remove, true},
@@ -109,7 +109,7 @@ func TestOpenWithCutOrMissingFiles(t *testing.T) {
 		err := errors.Join(pebbleDB(s.db).Flush(), s.Close())
 		files, _ := filepath.Glob(filepath.Join(o.Dir, test.files))
 		for _, file := range files {
-			err = errors.Join(err, test.spoil(file))
+			err = errors.Join(err, test.corrupt(file))
 		}
 		if err != nil || len(files) == 0 {
 			t.Fatal(files, err)
@@ -121,7 +121,7 @@ func TestOpenWithCutOrMissingFiles(t *testing.T) {
 		if s, err = Open(o); err == nil {
 			err = s.Close()
 		}
-		named := strings.Contains(fmt.Sprint(err), ReinitHint) && IsDamage(readErr)
+		named := strings.Contains(fmt.Sprint(err), ReinitHint) && IsCorruption(readErr)
 		if named != test.damage || !named && errors.Join(err, readErr) != nil || errors.Is(readErr, os.ErrNotExist) {
 			t.Errorf("%s: Open: %v; OpenReader: %v", test.files, err, readErr)
 		}

@@ -188,20 +188,20 @@ func TestClose(t *testing.T) {
 	fs := vfs.NewMem()
 	s := mustOpen(t, fs)
 	blocks := chain(50)
-	answers := make(chan error, len(blocks)+1)
+	responses := make(chan error, len(blocks)+1)
 	for _, b := range blocks {
-		s.Enqueue(Batch{Append: []*block.Block{b}}, func(err error) { answers <- err })
+		s.Enqueue(Batch{Append: []*block.Block{b}}, func(err error) { responses <- err })
 	}
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
 	for range blocks {
-		if err := <-answers; err != nil {
+		if err := <-responses; err != nil {
 			t.Fatal(err)
 		}
 	}
-	s.Enqueue(Batch{Election: []byte("late")}, func(err error) { answers <- err })
-	if err := <-answers; !errors.Is(err, ErrClosed) {
+	s.Enqueue(Batch{Election: []byte("late")}, func(err error) { responses <- err })
+	if err := <-responses; !errors.Is(err, ErrClosed) {
 		t.Errorf("after Close: %v", err)
 	}
 	if h, _ := mustOpen(t, fs).Tip(); h != 50 {

@@ -16,14 +16,14 @@ type SubtreeWriter struct {
 	topOnly bool
 	idRange uint64
 	next    merkle.NodeID // next node id to assign; 0 until the first node is written
-	pending []wanted      // stack of nodes still to be added, with the next node on top
+	pending []wantedNode  // stack of nodes still to be added, with the next node on top
 	open    []*frame      // nodes whose children are not all written yet, root first
 	root    merkle.NodeID
 	w       *backgroundWrite
 	size    int
 }
 
-type wanted struct {
+type wantedNode struct {
 	pos  []byte
 	hash merkle.Hash
 }
@@ -66,7 +66,7 @@ func (p *SubtreeWriter) Add(enc []byte) error {
 		return p.writeComplete()
 	}
 	for _, k := range slices.Backward(node.Children) {
-		p.pending = append(p.pending, wanted{node.Below(pos, k), k.Hash})
+		p.pending = append(p.pending, wantedNode{node.Below(pos, k), k.Hash})
 	}
 	p.open = append(p.open, &frame{enc: bytes.Clone(enc), want: len(node.Children)})
 	return p.writeComplete()
@@ -121,9 +121,9 @@ func (p *SubtreeWriter) put(f *frame) (merkle.NodeID, error) {
 	invariant(id < p.t.rangeStart(p.idRange+1), "a subtree of more than %d nodes", uint64(1)<<idRangeBits)
 	p.next++
 	rec := merkle.AppendStored(make([]byte, 0, len(f.enc)+4*len(f.ids)), f.enc, id, f.ids)
-	p.w.set = append(p.w.set, pair{seqKey(spaceNode, uint64(id)), rec})
+	p.w.set = append(p.w.set, keyValue{seqKey(spaceNode, uint64(id)), rec})
 	p.size += len(rec) + 9
-	if p.size < p.t.s.pieceBytes {
+	if p.size < p.t.s.writeChunkBytes {
 		return id, nil
 	}
 	full, size := p.w, p.size
@@ -146,7 +146,7 @@ func (p *SubtreeWriter) Commit() (merkle.NodeID, error) {
 		p.w.clear = append(p.w.clear, p.t.rangeBounds(old.idRange))
 	}
 	r := subtreeRecord{hash: p.hash, idRange: p.idRange, id: p.root, topOnly: p.topOnly}
-	p.w.set = append(p.w.set, pair{subtreeKey(p.pos), r.encode()})
+	p.w.set = append(p.w.set, keyValue{subtreeKey(p.pos), r.encode()})
 	if err := p.t.write(p.w, p.size); err != nil {
 		return 0, fmt.Errorf("record subtree: %w", err)
 	}
@@ -160,5 +160,5 @@ func (p *SubtreeWriter) Abort() error {
 		return nil
 	}
 	p.next, p.w = 0, nil
-	return p.t.writeSide(&backgroundWrite{clear: [][2][]byte{p.t.rangeBounds(p.idRange)}}, false)
+	return p.t.writeBackground(&backgroundWrite{clear: [][2][]byte{p.t.rangeBounds(p.idRange)}}, false)
 }

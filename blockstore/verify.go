@@ -51,7 +51,7 @@ type Report struct {
 // OK reports whether there are no problems.
 func (r *Report) OK() bool { return len(r.Problems) == 0 }
 
-func (r *Report) problem(err error) {
+func (r *Report) addProblem(err error) {
 	if len(r.Problems) == maxProblems {
 		r.MoreProblems = true
 		return
@@ -76,14 +76,14 @@ func VerifyDir(fs vfs.FS, dir string, signers *block.Signers, genesisHash block.
 	}
 	defer func() { err = errors.Join(err, r.Close()) }()
 	if r.unusable != nil {
-		rep.problem(r.unusable)
+		rep.addProblem(r.unusable)
 	}
-	for _, err := range r.journalDamage {
-		rep.problem(&CorruptionError{Op: "verify journal", Err: err})
+	for _, err := range r.journalCorruption {
+		rep.addProblem(&CorruptionError{Op: "verify journal", Err: err})
 	}
 	v := verifier{db: r.db, signers: signers, genesis: genesisHash, rep: &rep}
 	if err := v.run(r.state); pebble.IsCorruptionError(err) {
-		rep.problem(readError("verify", err))
+		rep.addProblem(readError("verify", err))
 	} else if err != nil {
 		return rep, err
 	}
@@ -102,7 +102,7 @@ func (r *Reader) checkTables(dir string, rep *Report) error {
 	for _, table := range slices.Concat(levels...) {
 		name := tableName(table)
 		if err := checkTable(opts, r.fs.PathJoin(dir, name)); err != nil {
-			rep.problem(&CorruptionError{Op: OpCheckFiles, Err: fmt.Errorf("table file %s: %w", name, err)})
+			rep.addProblem(&CorruptionError{Op: OpCheckFiles, Err: fmt.Errorf("table file %s: %w", name, err)})
 		}
 	}
 	return nil
@@ -136,9 +136,9 @@ type verifier struct {
 func (v *verifier) run(st *summary) error {
 	if l := st.missingTail; l != nil {
 		if l.cause != nil {
-			v.rep.problem(l.cause)
+			v.rep.addProblem(l.cause)
 		}
-		v.rep.problem(corrupt("verify tail", st.position.height+1, "blocks up to %d of term %d are corrupt or missing",
+		v.rep.addProblem(corrupt("verify tail", st.position.height+1, "blocks up to %d of term %d are corrupt or missing",
 			l.promised.height, l.promised.syncedTerm))
 	}
 	if !st.hasGenesis {
@@ -155,7 +155,7 @@ func (v *verifier) run(st *summary) error {
 		return err
 	}
 	if st.signer.height > 0 {
-		v.chainHas(st.signer.height, st.signer.hash, "signer record")
+		v.checkInChain(st.signer.height, st.signer.hash, "signer record")
 	}
 	if st.hasCheckpoint {
 		return v.checkState(st.checkpoint)
@@ -174,7 +174,7 @@ func (v *verifier) checkRanges(ranges []Range) {
 			v.blocks++
 			b, err := loadIndexed(v.db, h)
 			if err != nil {
-				v.rep.problem(err)
+				v.rep.addProblem(err)
 				below = nil
 				continue
 			}
@@ -191,18 +191,18 @@ func (v *verifier) checkRanges(ranges []Range) {
 func (v *verifier) checkBlock(h block.Height, b, below *block.Block) {
 	switch {
 	case h == 0 && !v.genesis.IsZero() && b.Hash() != v.genesis:
-		v.rep.problem(corrupt("verify genesis", h, "block 0 has hash %s, but the genesis file produces %s",
+		v.rep.addProblem(corrupt("verify genesis", h, "block 0 has hash %s, but the genesis file produces %s",
 			b.Hash(), v.genesis))
 	case h == 0 && !b.Header.Parent.IsZero():
-		v.rep.problem(corrupt("verify genesis", h, "the genesis block has a parent hash"))
+		v.rep.addProblem(corrupt("verify genesis", h, "the genesis block has a parent hash"))
 	case h == 0 || below == nil:
 	case b.Header.Parent != below.Hash():
-		v.rep.problem(corrupt("verify block", h, "parent hash is %s, but the previous block has hash %s",
+		v.rep.addProblem(corrupt("verify block", h, "parent hash is %s, but the previous block has hash %s",
 			b.Header.Parent, below.Hash()))
 	case b.Header.TimeMs < below.Header.TimeMs:
-		v.rep.problem(corrupt("verify block", h, "timestamp is earlier than the parent's"))
+		v.rep.addProblem(corrupt("verify block", h, "timestamp is earlier than the parent's"))
 	case b.Header.ChainID != below.Header.ChainID:
-		v.rep.problem(corrupt("verify block", h, "chain id is %q, but the parent's is %q", b.Header.ChainID,
+		v.rep.addProblem(corrupt("verify block", h, "chain id is %q, but the parent's is %q", b.Header.ChainID,
 			below.Header.ChainID))
 	}
 }
@@ -216,11 +216,11 @@ func (v *verifier) checkCommitted(h block.Height, b *block.Block) {
 		case errors.Is(err, ErrNotFound) && h > v.rep.Final:
 			v.rep.Unsigned++
 		case errors.Is(err, ErrNotFound):
-			v.rep.problem(MissingSignature(h))
+			v.rep.addProblem(MissingSignature(h))
 		case err != nil:
-			v.rep.problem(atHeight(h, err))
+			v.rep.addProblem(wrapWithHeight(h, err))
 		case v.signers != nil && !v.signers.Verify(h, b.Hash(), sig):
-			v.rep.problem(corrupt("verify signature", h, "block signature does not verify with this processor key"))
+			v.rep.addProblem(corrupt("verify signature", h, "block signature does not verify with this processor key"))
 		default:
 			v.rep.Signed++
 		}
@@ -228,7 +228,7 @@ func (v *verifier) checkCommitted(h block.Height, b *block.Block) {
 	for i, tx := range b.Txs {
 		v.rep.Transactions++
 		if err := checkTxIndex(v.db, "verify index", tx.Hash(), h, i); err != nil {
-			v.rep.problem(err)
+			v.rep.addProblem(err)
 		}
 	}
 }
@@ -240,10 +240,10 @@ func (v *verifier) checkCertificate(h block.Height, b *block.Block) {
 	switch {
 	case errors.Is(err, ErrNotFound):
 	case err != nil:
-		v.rep.problem(atHeight(h, err))
+		v.rep.addProblem(wrapWithHeight(h, err))
 	case term == 0: // a repair replaced a corrupt certificate with 0
 	case term < b.Header.Term || h == 0:
-		v.rep.problem(corrupt("verify certificate", h, "commit term %d is invalid for a block proposed in term %d",
+		v.rep.addProblem(corrupt("verify certificate", h, "commit term %d is invalid for a block proposed in term %d",
 			term, b.Header.Term))
 	}
 }
@@ -260,52 +260,52 @@ func (v *verifier) checkCounts(st *summary) error {
 		{"heights", spaceHeight, v.blocks},
 		{"transactions", spaceTx, v.rep.Transactions},
 	} {
-		got, err := count(v.db, []byte{c.space}, []byte{c.space + 1})
+		got, err := countKeys(v.db, []byte{c.space}, []byte{c.space + 1})
 		if err != nil {
-			if err := v.unreadable("verify index", err); err != nil {
+			if err := v.reportIfCorrupt("verify index", err); err != nil {
 				return err
 			}
 			continue
 		}
 		if got != c.want && st.missingTail == nil {
-			v.rep.problem(corrupt("verify index", 0, "%d %s are stored, but the chain has %d", got, c.name, c.want))
+			v.rep.addProblem(corrupt("verify index", 0, "%d %s are stored, but the chain has %d", got, c.name, c.want))
 		}
 	}
 	for _, space := range []byte{spaceSignature, spaceCTerm} {
-		got, err := count(v.db, heightKey(space, st.commit.Height+1), []byte{space + 1})
+		got, err := countKeys(v.db, heightKey(space, st.commit.Height+1), []byte{space + 1})
 		if err != nil {
-			if err := v.unreadable("verify index", err); err != nil {
+			if err := v.reportIfCorrupt("verify index", err); err != nil {
 				return err
 			}
 		}
 		if got > 0 {
-			v.rep.problem(corrupt("verify index", st.commit.Height,
+			v.rep.addProblem(corrupt("verify index", st.commit.Height,
 				"%d records with key prefix %q are above the commit height", got, space))
 		}
 	}
 	return nil
 }
 
-// unreadable adds err to the report and returns nil if err is a Pebble corruption error. It returns any other error
-// unchanged.
-func (v *verifier) unreadable(op string, err error) error {
+// reportIfCorrupt adds err to the report and returns nil if err is a Pebble corruption error. It returns any other
+// error unchanged.
+func (v *verifier) reportIfCorrupt(op string, err error) error {
 	if !pebble.IsCorruptionError(err) {
 		return err
 	}
-	v.rep.problem(&CorruptionError{Op: op, Err: err})
+	v.rep.addProblem(&CorruptionError{Op: op, Err: err})
 	return nil
 }
 
-func count(db database, from, to []byte) (n uint64, err error) {
+func countKeys(db database, from, to []byte) (n uint64, err error) {
 	return countUpTo(db, from, to, math.MaxUint64)
 }
 
-func (v *verifier) chainHas(h block.Height, hash block.Hash, what string) {
+func (v *verifier) checkInChain(h block.Height, hash block.Hash, what string) {
 	got, err := read(v.db, "verify "+what, heightKey(spaceHash, h), decodeHash)
 	if err != nil {
-		v.rep.problem(missingAsDamage(h, err))
+		v.rep.addProblem(missingAsCorruption(h, err))
 	} else if got != hash {
-		v.rep.problem(corrupt("verify "+what, h, "the record refers to block %s, but the chain has block %s",
+		v.rep.addProblem(corrupt("verify "+what, h, "the record refers to block %s, but the chain has block %s",
 			hash, got))
 	}
 }
@@ -314,9 +314,9 @@ func (v *verifier) chainHas(h block.Height, hash block.Hash, what string) {
 // an older checkpoint or is listed exactly once as retired.
 func (v *verifier) checkState(c Checkpoint) error {
 	v.rep.Checkpoint = &c
-	v.chainHas(c.Height, c.Hash, "checkpoint")
+	v.checkInChain(c.Height, c.Hash, "checkpoint")
 	if b, err := loadIndexed(v.db, c.Height); err == nil && b.Header.StateRoot != c.Root {
-		v.rep.problem(corrupt("verify state", c.Height,
+		v.rep.addProblem(corrupt("verify state", c.Height,
 			"the checkpoint has state root %s, but its block has state root %s", c.Root, b.Header.StateRoot))
 	}
 	m, err := merkle.Load(dbNodes{v.db}, c.Root, c.RootNode)
@@ -328,34 +328,34 @@ func (v *verifier) checkState(c Checkpoint) error {
 		v.rep.StateNodes, err = v.walk(c, seen)
 	}
 	if err != nil {
-		v.rep.problem(&CorruptionError{Op: "verify state", Height: c.Height, Err: err})
+		v.rep.addProblem(&CorruptionError{Op: "verify state", Height: c.Height, Err: err})
 	}
-	if !v.olderStates(c, seen) {
+	if !v.checkOlderStates(c, seen) {
 		return nil // without the checkpoints the retired nodes cannot be checked
 	}
 	return v.checkRetired(c)
 }
 
-// olderStates verifies the state nodes that belong only to checkpoints older than c. It returns false if the
+// checkOlderStates verifies the state nodes that belong only to checkpoints older than c. It returns false if the
 // checkpoints cannot be listed.
-func (v *verifier) olderStates(c Checkpoint, seen idSet) bool {
-	all, err := checkpoints(v.db, math.MaxInt)
+func (v *verifier) checkOlderStates(c Checkpoint, seen idSet) bool {
+	all, err := listCheckpoints(v.db, math.MaxInt)
 	if err != nil {
-		v.rep.problem(&CorruptionError{Op: "verify state", Height: c.Height, Err: err})
+		v.rep.addProblem(&CorruptionError{Op: "verify state", Height: c.Height, Err: err})
 		return false
 	}
 	if len(all) == 0 || all[len(all)-1] != c || uint64(len(all)) != c.Seq-all[0].Seq+1 {
-		v.rep.problem(corrupt("verify state", c.Height,
+		v.rep.addProblem(corrupt("verify state", c.Height,
 			"the list of %d checkpoints does not end with the latest checkpoint", len(all)))
 	}
 	for _, old := range all[:max(len(all), 1)-1] { // seen skips the many nodes that checkpoints share
 		if b, err := loadIndexed(v.db, old.Height); err == nil &&
 			(b.Hash() != old.Hash || b.Header.StateRoot != old.Root) {
-			v.rep.problem(corrupt("verify state", old.Height,
+			v.rep.addProblem(corrupt("verify state", old.Height,
 				"the checkpoint has state root %s, but its block has state root %s", old.Root, b.Header.StateRoot))
 		}
 		if _, err := v.walk(old, seen); err != nil {
-			v.rep.problem(&CorruptionError{Op: "verify older state", Height: old.Height, Err: err})
+			v.rep.addProblem(&CorruptionError{Op: "verify older state", Height: old.Height, Err: err})
 		}
 	}
 	return true
@@ -406,18 +406,18 @@ func (v *verifier) checkRetired(c Checkpoint) (err error) {
 	for more := it.First(); more; more = it.Next() {
 		ids, err := decodeIDs(it.Value())
 		if err != nil {
-			v.rep.problem(corrupt("verify retired nodes", c.Height, "key %x: %w", it.Key(), err))
+			v.rep.addProblem(corrupt("verify retired nodes", c.Height, "key %x: %w", it.Key(), err))
 		}
 		v.rep.StaleNodes += uint64(len(ids))
 	}
-	stored, err := count(v.db, []byte{spaceNode}, seqKey(spaceNode, uint64(c.NextNode)))
+	stored, err := countKeys(v.db, []byte{spaceNode}, seqKey(spaceNode, uint64(c.NextNode)))
 	if err == nil && stored != v.rep.StateNodes+v.rep.StaleNodes {
-		v.rep.problem(corrupt("verify retired nodes", c.Height,
+		v.rep.addProblem(corrupt("verify retired nodes", c.Height,
 			"%d state nodes are stored, but %d are in use and %d are listed as retired",
 			stored, v.rep.StateNodes, v.rep.StaleNodes))
 	}
 	if err := errors.Join(err, it.Error()); err != nil {
-		return v.unreadable("verify retired nodes", err)
+		return v.reportIfCorrupt("verify retired nodes", err)
 	}
 	return nil
 }

@@ -68,8 +68,8 @@ func TestVerifyGood(t *testing.T) {
 	}
 }
 
-// damage modifies the database of a closed directory.
-func damage(t *testing.T, fs vfs.FS, edit func(db *pebble.DB) error) {
+// corruptStore modifies the database of a closed directory.
+func corruptStore(t *testing.T, fs vfs.FS, edit func(db *pebble.DB) error) {
 	t.Helper()
 	cache := pebble.NewCache(1 << 20)
 	defer cache.Unref()
@@ -94,7 +94,7 @@ const (
 
 // VerifyDir must report every kind of corruption. Open detects corruption at the end of the chain: it reports missing
 // blocks that can be fetched from other nodes, and refuses a directory whose records contradict each other.
-func TestDamage(t *testing.T) {
+func TestCorruption(t *testing.T) {
 	_, blocks := goodDir(t)
 	flip := func(key []byte) func(db *pebble.DB) error {
 		return func(db *pebble.DB) error {
@@ -156,7 +156,7 @@ func TestDamage(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			fs, _ := goodDir(t)
-			damage(t, fs, c.edit)
+			corruptStore(t, fs, c.edit)
 			rep, err := VerifyDir(fs, testDir, testSigners, blocks[0].Hash())
 			if err != nil {
 				t.Fatal(err)
@@ -199,13 +199,13 @@ func TestDamage(t *testing.T) {
 }
 
 // Open must refuse a directory with a corrupt hard-state record, instead of falling back to a zero value.
-func TestDamagedMeta(t *testing.T) {
+func TestCorruptMeta(t *testing.T) {
 	for _, key := range []string{
 		metaFormat, metaDir, metaPosition, metaCommit, metaSigner, metaCheckpoint,
 		metaNacked, metaBase,
 	} {
 		fs, _ := goodDir(t)
-		damage(t, fs, func(db *pebble.DB) error { return db.Set([]byte(key), []byte("short"), pebble.Sync) })
+		corruptStore(t, fs, func(db *pebble.DB) error { return db.Set([]byte(key), []byte("short"), pebble.Sync) })
 		var corruption *CorruptionError
 		if _, err := Open(testOptions(fs)); !errors.As(err, &corruption) {
 			t.Errorf("%s: %v", key, err)
@@ -216,12 +216,12 @@ func TestDamagedMeta(t *testing.T) {
 		}
 	}
 	fs, _ := goodDir(t)
-	damage(t, fs, func(db *pebble.DB) error { return db.Delete([]byte(metaFormat), pebble.Sync) })
+	corruptStore(t, fs, func(db *pebble.DB) error { return db.Delete([]byte(metaFormat), pebble.Sync) })
 	var corruption *CorruptionError
 	if _, err := Open(testOptions(fs)); !errors.As(err, &corruption) {
 		t.Errorf("format lost: %v", err)
 	}
-	damage(t, fs, func(db *pebble.DB) error {
+	corruptStore(t, fs, func(db *pebble.DB) error {
 		return db.Set([]byte(metaFormat), encodeUint64(formatVersion+1), pebble.Sync)
 	})
 	if _, err := Open(testOptions(fs)); err == nil || errors.As(err, &corruption) {
@@ -231,9 +231,9 @@ func TestDamagedMeta(t *testing.T) {
 
 // Reading a corrupt block must return an error that names its height. It must never return a different block or
 // ErrNotFound.
-func TestReadDamage(t *testing.T) {
+func TestReadCorruption(t *testing.T) {
 	fs, _ := goodDir(t)
-	damage(t, fs, func(db *pebble.DB) error {
+	corruptStore(t, fs, func(db *pebble.DB) error {
 		if err := db.Set(heightKey(spaceBlock, 2), []byte("nonsense"), pebble.Sync); err != nil {
 			return err
 		}
@@ -296,7 +296,7 @@ func TestVerifyOlderStates(t *testing.T) {
 		t.Fatal(err)
 	}
 	checkVerifies(t, fs)
-	damage(t, fs, func(db *pebble.DB) error {
+	corruptStore(t, fs, func(db *pebble.DB) error {
 		return db.Set(seqKey(spaceNode, uint64(all[0].RootNode)), []byte("nonsense"), pebble.Sync)
 	})
 	rep, err := VerifyDir(fs, testDir, testSigners, blocks[0].Hash())
@@ -309,7 +309,7 @@ func TestVerifyOlderStates(t *testing.T) {
 // A certificate that is older than its block is invalid.
 func TestVerifyCertificates(t *testing.T) {
 	fs, blocks := goodDir(t)
-	damage(t, fs, func(db *pebble.DB) error {
+	corruptStore(t, fs, func(db *pebble.DB) error {
 		return errors.Join(db.Set(heightKey(spaceCTerm, 0), encodeUint64(7), pebble.Sync),
 			db.Set(heightKey(spaceCTerm, 3), encodeUint64(0), pebble.Sync),
 			db.Set(heightKey(spaceCTerm, 4), []byte("x"), pebble.Sync))
@@ -321,7 +321,7 @@ func TestVerifyCertificates(t *testing.T) {
 }
 
 // VerifyDir must also report corruption that Pebble detects, anywhere in the directory.
-func TestVerifyDamagedTables(t *testing.T) {
+func TestVerifyCorruptTables(t *testing.T) {
 	fs, blocks := goodDir(t)
 	s := mustOpen(t, fs) // moves all data into tables
 	if err := s.Close(); err != nil {

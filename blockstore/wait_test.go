@@ -30,7 +30,7 @@ func TestCanWait(t *testing.T) {
 		{"synced", Batch{Synced: &term, NoSync: true}, false},
 		{"nacked", Batch{Nacked: &term, NoSync: true}, false},
 		{"election", Batch{Election: []byte("x"), NoSync: true}, false},
-		{"nodes", Batch{background: &backgroundWrite{set: []pair{{}}}, NoSync: true}, false},
+		{"nodes", Batch{background: &backgroundWrite{set: []keyValue{{}}}, NoSync: true}, false},
 		{"checkpoint", Batch{background: &backgroundWrite{checkpoint: &Checkpoint{}}, NoSync: true}, false},
 	} {
 		if got := c.batch.canWait(); got != c.want {
@@ -98,12 +98,12 @@ func TestCloseWritesWaitingBatches(t *testing.T) {
 	blocks := chain(1)
 	write(t, s, Batch{Append: blocks})
 	noTimer(s)
-	answer := make(chan error, 1)
-	s.Enqueue(Batch{Commit: commitTo(blocks[1], 1, 1), NoSync: true}, func(err error) { answer <- err })
+	response := make(chan error, 1)
+	s.Enqueue(Batch{Commit: commitTo(blocks[1], 1, 1), NoSync: true}, func(err error) { response <- err })
 	if err := s.Close(); err != nil && !errors.Is(err, ErrClosed) {
 		t.Fatal(err)
 	}
-	if err := <-answer; err != nil {
+	if err := <-response; err != nil {
 		t.Errorf("commit: %v", err)
 	}
 	if c := mustOpen(t, fs).Committed(); c.Height != 1 {
@@ -113,15 +113,15 @@ func TestCloseWritesWaitingBatches(t *testing.T) {
 
 // A group can reach the journal on disk while Pebble is still waiting for a new log file. The group must not be
 // acknowledged until Pebble has applied it too, and a crash before then must lose nothing.
-func TestPebbleIsLaterThanTheJournal(t *testing.T) {
+func TestPebbleLagsJournal(t *testing.T) {
 	mem := vfs.NewCrashableMem()
 	var rotates atomic.Bool
-	waiting, goOn := make(chan struct{}), make(chan struct{})
+	waiting, resume := make(chan struct{}), make(chan struct{})
 	o := testOptions(errorfs.Wrap(mem, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if (op.Kind == errorfs.OpCreate || op.Kind == errorfs.OpReuseForWrite) && strings.HasSuffix(op.Path, ".log") &&
 			rotates.CompareAndSwap(true, false) {
 			close(waiting)
-			<-goOn
+			<-resume
 		}
 		return nil
 	})))
@@ -130,15 +130,15 @@ func TestPebbleIsLaterThanTheJournal(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	tip, answer := genesis(), make(chan error, 1)
+	tip, response := genesis(), make(chan error, 1)
 	write(t, s, Batch{Append: []*block.Block{tip}})
 	rotates.Store(true)
 	for waits := false; !waits; {
 		tip = child(tip, "x", 20)
 		before := s.journal.written.Load()
-		s.Enqueue(Batch{Append: []*block.Block{tip}}, func(err error) { answer <- err })
+		s.Enqueue(Batch{Append: []*block.Block{tip}}, func(err error) { response <- err })
 		select {
-		case err := <-answer:
+		case err := <-response:
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -148,7 +148,7 @@ func TestPebbleIsLaterThanTheJournal(t *testing.T) {
 			}
 		}
 	}
-	if len(answer) > 0 {
+	if len(response) > 0 {
 		t.Error("the group is acknowledged before Pebble has it")
 	}
 	for _, unsynced := range []int{0, 50, 100} {
@@ -158,8 +158,8 @@ func TestPebbleIsLaterThanTheJournal(t *testing.T) {
 			t.Errorf("with %d %% of what was not synced, the tip is %d, want %d", unsynced, h, tip.Header.Height)
 		}
 	}
-	close(goOn)
-	if err := errors.Join(<-answer, s.Close()); err != nil {
+	close(resume)
+	if err := errors.Join(<-response, s.Close()); err != nil {
 		t.Error(err)
 	}
 }

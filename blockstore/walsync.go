@@ -11,9 +11,9 @@ import (
 const (
 	// walSyncDelay is how long we wait after writing a group before we sync Pebble's WAL in the background.
 	walSyncDelay = 200 * time.Millisecond
-	// walStuckAfter is how long a sync of Pebble's WAL may take before the store holds back acknowledgements until the
-	// sync completes.
-	walStuckAfter = time.Second
+	// walStallTimeout is how long a sync of Pebble's WAL may take before the store holds back acknowledgements until
+	// the sync completes.
+	walStallTimeout = time.Second
 )
 
 // walSyncer syncs Pebble's WAL in the background. Acknowledged writes are already durable in the journal, and syncing
@@ -84,11 +84,11 @@ func (w *walSyncer) syncCount() uint64 {
 	return w.syncs
 }
 
-// isStuck reports whether the sync in progress has been running for longer than walStuckAfter.
-func (w *walSyncer) isStuck() bool {
+// isStalled reports whether the sync in progress has been running for longer than walStallTimeout.
+func (w *walSyncer) isStalled() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return !w.syncStarted.IsZero() && time.Since(w.syncStarted) > walStuckAfter
+	return !w.syncStarted.IsZero() && time.Since(w.syncStarted) > walStallTimeout
 }
 
 // nextSync returns a channel that is closed at the end of the next sync.
@@ -147,7 +147,7 @@ func (w *walSyncer) sync() {
 
 // flush syncs the WAL, converting a Pebble panic into an error.
 func (w *walSyncer) flush() (err error) {
-	defer recoverTo(&err, "sync log")
+	defer recoverAsError(&err, "sync log")
 	if err := pebbleDB(w.db).LogData(nil, pebble.Sync); err != nil {
 		return fmt.Errorf("sync log: %w", err)
 	}

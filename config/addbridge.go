@@ -93,7 +93,7 @@ func (p Program) AddBridge(opts BridgeOptions) (*BridgeResult, error) {
 		if old, err := os.Stat(path); err == nil && cfg.private {
 			mode = old.Mode().Perm()
 		}
-		if cfg.secret() {
+		if cfg.mayContainSecret() {
 			res.Needs = []string{accessHint}
 		}
 		err = errors.Join(err, replaceFile(path, cfg.Encode(), mode))
@@ -146,7 +146,7 @@ func (b *bridgeLayout) load() (err error) {
 				"first started",
 				cfg.ID)
 		}
-		if !cfg.Replica() {
+		if !cfg.IsReplica() {
 			b.processors = append(b.processors, cfg)
 		}
 		if _, port, err := net.SplitHostPort(cfg.API.Listen); err == nil {
@@ -166,7 +166,7 @@ func (b *bridgeLayout) load() (err error) {
 		RoleApprover: &b.genesis.Approvers,
 	} {
 		for i := range set.PublicKeys {
-			b.roles = append(b.roles, roleNode{role: role, id: numbered(role, i)})
+			b.roles = append(b.roles, roleNode{role: role, id: numberedName(role, i)})
 		}
 	}
 	slices.SortFunc(b.roles, func(x, y roleNode) int { return bytes.Compare([]byte(x.id), []byte(y.id)) })
@@ -231,7 +231,7 @@ func (b *bridgeLayout) writeKeys() error {
 		return nil
 	}
 	for _, cfg := range b.processors {
-		if err := writeNew(cfg.Resolve(cfg.Keys.Bridge), EncodeWalletKey(b.payments), 0o600); err != nil {
+		if err := writeNewFile(cfg.Resolve(cfg.Keys.Bridge), EncodeWalletKey(b.payments), 0o600); err != nil {
 			return errors.Join(err, b.removeKeys())
 		}
 	}

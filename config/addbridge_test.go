@@ -142,7 +142,7 @@ func TestAddBridgeAfterInterruption(t *testing.T) {
 }
 
 // If AddBridge fails, it changes no file. It deploys the contract only after all other checks have passed.
-func TestAddBridgeRefuses(t *testing.T) {
+func TestAddBridgeErrors(t *testing.T) {
 	dir := bridgeCluster(t)
 	before := dump(t, dir)
 	for name, c := range map[string]struct {
@@ -193,7 +193,7 @@ func TestBridgeConfig(t *testing.T) {
 		`"keys":{"approver":"keys/a.json"},"bridges":[{"name":"eth",` +
 		`"rpc":["https://user:secret@rpc.example/v1?key=secret"]}]}`
 	c, err := baton.Parse([]byte(good), "/etc/baton", nil)
-	if err != nil || !c.Replica() || c.Bridges[0].Finality != "finalized" || c.Bridges[0].Poll != defaultPoll {
+	if err != nil || !c.IsReplica() || c.Bridges[0].Finality != "finalized" || c.Bridges[0].Poll != defaultPoll {
 		t.Fatalf("%+v %v", c, err)
 	}
 	for _, test := range []struct{ old, new, want string }{
@@ -248,7 +248,7 @@ func TestWalletKeyFile(t *testing.T) {
 	}
 }
 
-func TestAddBridgeHidesTheKeysOfProviders(t *testing.T) {
+func TestAddBridgeHidesProviderKeys(t *testing.T) {
 	for url, want := range map[string]os.FileMode{
 		"http://10.0.0.9:8545/":        0o644,
 		"https://rpc.example/v3/KEY":   0o600,

@@ -14,11 +14,11 @@ import (
 	"github.com/baton-ha/baton/config/settings"
 )
 
-// NewNode describes a node for which [Program.Join] should write files.
-type NewNode struct {
+// NodeSpec describes a node for which [Program.Join] should write files.
+type NodeSpec struct {
 	ID string
 	// Host is HOST or HOST:PORT, where PORT is the gossip port. If PORT is omitted, a node that replaces a peer keeps
-	// that peer's ports, and any other node uses the same ports as the [JoinOptions.Like] node. If Host is empty, a
+	// that peer's ports, and any other node uses the same ports as the [JoinOptions.Template] node. If Host is empty, a
 	// replacement also keeps the peer's host. For a machine behind NAT, append "=LOCAL", where LOCAL is the address on
 	// which the node listens.
 	Host string
@@ -28,17 +28,17 @@ type NewNode struct {
 
 // JoinOptions are the options of [Program.Join].
 type JoinOptions struct {
-	// Like is the path of an existing member's config.json, which serves as the template for the new nodes. The
+	// Template is the path of an existing member's config.json, which serves as the template for the new nodes. The
 	// process must be able to read that member's files.
-	Like  string
-	Nodes []NewNode
-	// Replace allows a new node to use an id that is already among the peers in Like. The new node then replaces that
-	// peer.
+	Template string
+	Nodes    []NodeSpec
+	// Replace allows a new node to use an id that is already among the peers in Template. The new node then replaces
+	// that peer.
 	Replace bool
-	// ProcessorKey is the content of the processor key file. It defaults to the key file of the Like node.
+	// ProcessorKey is the content of the processor key file. It defaults to the key file of the Template node.
 	ProcessorKey []byte
 	// Peers and PeerList are the nodes that the cluster currently admits, and their gossip addresses. If not nil, they
-	// replace peer.peers and raftify.peer_list from Like.
+	// replace peer.peers and raftify.peer_list from Template.
 	Peers    []Peer
 	PeerList []string
 }
@@ -65,28 +65,28 @@ type JoinResult struct {
 //
 // Join returns an error if an output directory is not empty. On failure it removes everything that it wrote.
 func (p Program) Join(opts JoinOptions) ([]JoinResult, error) {
-	like, err := p.Load(opts.Like)
+	base, err := p.Load(opts.Template)
 	if err != nil {
 		return nil, err
 	}
-	if _, member := like.Self(); !member {
+	if _, member := base.Self(); !member {
 		return nil, errors.New("a replica is not a cluster member: use the config of a processor")
 	}
 	if opts.Peers != nil {
-		like.Peer.Peers, like.Raftify.PeerList = slices.Clone(opts.Peers), slices.Clone(opts.PeerList)
+		base.Peer.Peers, base.Raftify.PeerList = slices.Clone(opts.Peers), slices.Clone(opts.PeerList)
 	}
 	// Each config must list all the other new nodes, so add them all before writing the first config.
-	machines, err := like.listJoiners(opts)
+	machines, err := base.listJoiners(opts)
 	if err != nil {
 		return nil, err
 	}
-	t, err := p.joinTemplate(like, opts)
+	t, err := p.joinTemplate(base, opts)
 	if err != nil {
 		return nil, err
 	}
 	var written []JoinResult
 	for i, n := range opts.Nodes {
-		if err := prepareOut(n.Out); err != nil {
+		if err := prepareOutputDir(n.Out); err != nil {
 			return nil, errors.Join(err, RemoveFiles(written))
 		}
 		res, err := t.writeJoiner(n, machines[i])
@@ -101,7 +101,7 @@ func (p Program) Join(opts JoinOptions) ([]JoinResult, error) {
 // directories.
 func RemoveFiles(nodes []JoinResult) (err error) {
 	for _, n := range nodes {
-		err = errors.Join(err, clearOut(filepath.Dir(n.Config)))
+		err = errors.Join(err, clearOutputDir(filepath.Dir(n.Config)))
 	}
 	return err
 }
@@ -139,7 +139,7 @@ func (c *Config) listJoiners(opts JoinOptions) ([]machine, error) {
 	return machines, nil
 }
 
-// freeGossipAddr converts a [NewNode.Host] value into a gossip address. It returns an error if one of c's peers
+// freeGossipAddr converts a [NodeSpec.Host] value into a gossip address. It returns an error if one of c's peers
 // already uses that address.
 func (c *Config) freeGossipAddr(given string, defaultPort int) (string, error) {
 	host, port, err := net.SplitHostPort(given)
@@ -166,86 +166,86 @@ func (c *Config) freeGossipAddr(given string, defaultPort int) (string, error) {
 // because those are specific to this machine or this command. The exceptions are listen addresses and file settings
 // such as api.auth, which are taken from the effective config like, so that a new node is never more exposed than the
 // existing node.
-func (p Program) joinTemplate(like *Config, opts JoinOptions) (*template, error) {
-	c, err := p.read(opts.Like)
+func (p Program) joinTemplate(base *Config, opts JoinOptions) (*template, error) {
+	c, err := p.read(opts.Template)
 	if err != nil {
 		return nil, err
 	}
-	c.API.Listen = like.API.Listen
-	c.Sync.Listen = like.Sync.Listen
-	c.Raftify.BindAddr = like.Raftify.BindAddr
-	c.Raftify.BindPort = like.Raftify.BindPort
-	c.Raftify.AdvertiseAddr = like.Raftify.AdvertiseAddr
-	for i, f := range like.optionalFiles() {
+	c.API.Listen = base.API.Listen
+	c.Sync.Listen = base.Sync.Listen
+	c.Raftify.BindAddr = base.Raftify.BindAddr
+	c.Raftify.BindPort = base.Raftify.BindPort
+	c.Raftify.AdvertiseAddr = base.Raftify.AdvertiseAddr
+	for i, f := range base.optionalFiles() {
 		if f.path() != "" {
 			*c.optionalFiles()[i].setting = *f.setting
 		}
 	}
-	n := len(like.Peer.Peers)
-	c.Peer.Peers = like.Peer.Peers
-	c.Raftify.PeerList = like.Raftify.PeerList
-	c.Raftify.MaxNodes = max(like.Raftify.MaxNodes, n)
-	c.Raftify.Expect = min(max(like.Raftify.Expect, n/2+1), n)
+	n := len(base.Peer.Peers)
+	c.Peer.Peers = base.Peer.Peers
+	c.Raftify.PeerList = base.Raftify.PeerList
+	c.Raftify.MaxNodes = max(base.Raftify.MaxNodes, n)
+	c.Raftify.Expect = min(max(base.Raftify.Expect, n/2+1), n)
 
-	shared := *like
+	shared := *base
 	shared.API.TLSCert = "" // the certificate covers only the existing machine's names
 	shared.API.TLSKey = ""
 	t := &template{config: c}
-	if t.files, err = shared.readOptionalFiles(like.readSecret); err != nil {
+	if t.files, err = shared.readOptionalFiles(base.readSecret); err != nil {
 		return nil, err
 	}
-	paths := like.Paths()
+	paths := base.Paths()
 	if t.files[genesisName], err = readBounded(paths.Genesis, maxGenesisBytes); err != nil {
 		return nil, err
 	}
 	if t.files[processorKeyFile] = opts.ProcessorKey; opts.ProcessorKey == nil {
-		if t.files[processorKeyFile], err = like.readSecret(paths.ProcessorKey); err != nil {
+		if t.files[processorKeyFile], err = base.readSecret(paths.ProcessorKey); err != nil {
 			return nil, err
 		}
 	}
-	ownKey, err := like.readSecret(paths.NodeKey)
-	if err == nil && Encrypted(ownKey) {
-		t.passphrase, err = like.passphrase()
+	ownKey, err := base.readSecret(paths.NodeKey)
+	if err == nil && IsEncrypted(ownKey) {
+		t.passphrase, err = base.passphrase()
 	}
 	return t, err
 }
 
 // writeJoiner writes the files of a new member. The result contains the config path even on failure, so that the
 // caller can clean up.
-func (t template) writeJoiner(n NewNode, m machine) (JoinResult, error) {
+func (t template) writeJoiner(n NodeSpec, m machine) (JoinResult, error) {
 	res := JoinResult{
 		Config: filepath.Join(n.Out, configName), ID: m.id, PublicKey: publicHex(m.key), Gossip: m.gossip, Peer: m.peer,
 	}
-	like := *t.config
-	t.config = &like
+	base := *t.config
+	t.config = &base
 	if n.Host != "" {
-		res.Notes = like.dropMachineSettings()
+		res.Notes = base.dropMachineSettings()
 	} else {
 		// The member stays on its machine and keeps its data directory, but we cannot know that path from here.
 		res.Notes = []string{fmt.Sprintf("the new config copies the settings of %s, including data_dir %s: before "+
 			"restarting %s, restore any settings that differed in its old config (such as data_dir, lead or listen "+
 			"addresses)",
-			like.ID, like.DataDir, m.id)}
+			base.ID, base.DataDir, m.id)}
 	}
 	c, notes, err := t.writeNode(n.Out, m)
 	if err != nil {
 		return res, err
 	}
 	res.Notes = append(res.Notes, notes...)
-	res.Needs = c.needs()
+	res.Needs = c.requirements()
 	return res, nil
 }
 
-// needs lists what the operator must provide on a new machine in addition to the node's directory, such as the
+// requirements lists what the operator must provide on a new machine in addition to the node's directory, such as the
 // passphrase or a TLS certificate.
-func (c *Config) needs() (needs []string) {
+func (c *Config) requirements() (needs []string) {
 	values := c.Values()
 	for _, key := range []string{"keys.passphrase", "api.tls_cert", "api.tls_key"} {
 		if values[key] != `""` {
 			needs = append(needs, key+" "+values[key])
 		}
 	}
-	if c.secret() {
+	if c.mayContainSecret() {
 		needs = append(needs, accessHint)
 	}
 	return needs
@@ -274,7 +274,7 @@ func writeReplica(out string, cfg *Config) (string, error) {
 		return "", err
 	}
 	path := filepath.Join(dir, "config.json")
-	return path, writeNew(path, cfg.Encode(), 0o644)
+	return path, writeNewFile(path, cfg.Encode(), 0o644)
 }
 
 // writeSubmitters generates the submitter keys ahead of any bridge, so that operators can fund their addresses with
@@ -285,7 +285,7 @@ func (l *layout) writeSubmitters() error {
 		if err != nil {
 			return err
 		}
-		if err := writeRoleKey(l.Out, numbered(RoleSubmitter, i), RoleSubmitter, key); err != nil {
+		if err := writeRoleKey(l.Out, numberedName(RoleSubmitter, i), RoleSubmitter, key); err != nil {
 			return err
 		}
 	}
@@ -297,6 +297,6 @@ func writeRoleKey(out, id, role string, key *ethsig.PrivateKey) error {
 	keys := filepath.Join(out, id, "keys")
 	return errors.Join(
 		os.MkdirAll(filepath.Dir(keys), 0o755), os.MkdirAll(keys, 0o700),
-		writeNew(filepath.Join(keys, role+".json"), EncodeWalletKey(key), 0o600),
+		writeNewFile(filepath.Join(keys, role+".json"), EncodeWalletKey(key), 0o600),
 	)
 }

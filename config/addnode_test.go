@@ -11,8 +11,8 @@ import (
 	"github.com/baton-ha/baton/config/settings"
 )
 
-func joinOne(like string, n NewNode, replace bool) (JoinResult, error) {
-	written, err := baton.Join(JoinOptions{Like: like, Nodes: []NewNode{n}, Replace: replace})
+func joinOne(base string, n NodeSpec, replace bool) (JoinResult, error) {
+	written, err := baton.Join(JoinOptions{Template: base, Nodes: []NodeSpec{n}, Replace: replace})
 	if err != nil {
 		return JoinResult{}, err
 	}
@@ -28,14 +28,14 @@ func TestJoin(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	like := filepath.Join(dir, "cluster", "node2", "config.json")
+	base := filepath.Join(dir, "cluster", "node2", "config.json")
 	token, _, _ := settings.NewToken("shop", settings.ScopeRead)
 	t.Setenv("BATON_API_AUTH", filepath.Join(dir, "tokens"))
 	if err := os.WriteFile(filepath.Join(dir, "tokens"), []byte(token.String()), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	node4 := NewNode{ID: "node4", Host: "10.0.0.4", Out: filepath.Join(dir, "node4")}
-	res, err := joinOne(like, node4, false)
+	node4 := NodeSpec{ID: "node4", Host: "10.0.0.4", Out: filepath.Join(dir, "node4")}
+	res, err := joinOne(base, node4, false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -43,7 +43,7 @@ func TestJoin(t *testing.T) {
 		t.Errorf("%+v", res)
 	}
 	t.Setenv("BATON_API_AUTH", "")
-	old, err := baton.Open(like)
+	old, err := baton.Open(base)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -68,10 +68,10 @@ func TestJoin(t *testing.T) {
 	if err := n.CheckProcessorKey(); err != nil {
 		t.Error(err)
 	}
-	if _, err := joinOne(like, node4, false); !errors.Is(err, ErrNotEmpty) {
+	if _, err := joinOne(base, node4, false); !errors.Is(err, ErrNotEmpty) {
 		t.Errorf("twice: %v", err)
 	}
-	for _, bad := range []NewNode{
+	for _, bad := range []NodeSpec{
 		{ID: "node3", Host: "10.0.0.4"},
 		{ID: "a b", Host: "10.0.0.4"},
 		{ID: "node5", Host: "0.0.0.0"},
@@ -81,7 +81,7 @@ func TestJoin(t *testing.T) {
 		{ID: "node5", Host: "10.0.0.1"},
 	} {
 		bad.Out = filepath.Join(dir, "bad")
-		if _, err := joinOne(like, bad, false); err == nil {
+		if _, err := joinOne(base, bad, false); err == nil {
 			t.Errorf("%+v is laid out", bad)
 		}
 		if left, err := os.ReadDir(bad.Out); err == nil && len(left) > 0 {
@@ -96,7 +96,7 @@ func TestJoinPorts(t *testing.T) {
 	if _, err := baton.Init(InitOptions{Out: dir, Nodes: 3}); err != nil {
 		t.Fatal(err)
 	}
-	like := filepath.Join(dir, "node2", "config.json")
+	base := filepath.Join(dir, "node2", "config.json")
 	for _, tt := range []struct{ id, host, want string }{
 		{"node3", "127.0.0.1", "127.0.0.1:7020 127.0.0.1:7021 127.0.0.1:7022"},
 		{"node3", "", "127.0.0.1:7020 127.0.0.1:7021 127.0.0.1:7022"},
@@ -107,7 +107,7 @@ func TestJoinPorts(t *testing.T) {
 		{"node3", "127.0.0.1:7000", "node1 already uses the address 127.0.0.1:7000"},
 	} {
 		var c *Config
-		res, err := joinOne(like, NewNode{ID: tt.id, Host: tt.host, Out: t.TempDir()}, true)
+		res, err := joinOne(base, NodeSpec{ID: tt.id, Host: tt.host, Out: t.TempDir()}, true)
 		if err == nil {
 			c, err = baton.Load(res.Config)
 		}
@@ -127,7 +127,7 @@ func TestJoinSeveralNodes(t *testing.T) {
 	if _, err := baton.Init(InitOptions{Out: dir, Hosts: []string{"a", "b", "c"}}); err != nil {
 		t.Fatal(err)
 	}
-	opts := JoinOptions{Like: filepath.Join(dir, "node1", "config.json"), Nodes: []NewNode{
+	opts := JoinOptions{Template: filepath.Join(dir, "node1", "config.json"), Nodes: []NodeSpec{
 		{"node4", "d", t.TempDir()}, {"node5", "e", t.TempDir()}, {"node6", "f", dir},
 	}}
 	if _, err := baton.Join(opts); !errors.Is(err, ErrNotEmpty) {
@@ -183,16 +183,16 @@ func TestCopiesOfAConfigKeepItsSecrets(t *testing.T) {
 			dir := t.TempDir()
 			_, err := baton.Init(InitOptions{Out: dir, Hosts: []string{"10.0.0.1"}})
 			must(err)
-			like := filepath.Join(dir, "node1", "config.json")
-			must(os.Chmod(like, 0o600))
-			must(baton.Edit(like, func(c *Config) error { return c.Set(tt.key, tt.value) }, nil))
-			must(os.Chmod(like, tt.original))
+			base := filepath.Join(dir, "node1", "config.json")
+			must(os.Chmod(base, 0o600))
+			must(baton.Edit(base, func(c *Config) error { return c.Set(tt.key, tt.value) }, nil))
+			must(os.Chmod(base, tt.original))
 
-			joined, err := joinOne(like, NewNode{ID: "node2", Host: "10.0.0.2", Out: t.TempDir()}, false)
+			joined, err := joinOne(base, NodeSpec{ID: "node2", Host: "10.0.0.2", Out: t.TempDir()}, false)
 			must(err)
 			check(joined.Config, tt.joined, joined.Needs)
 
-			n, err := baton.Open(like)
+			n, err := baton.Open(base)
 			must(err)
 			bundle, err := n.Bundle()
 			must(err)

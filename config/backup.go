@@ -116,7 +116,7 @@ func (n *Node) Bundle() (b Bundle, err error) {
 	// A restored config may be world-readable, so do not copy in secrets that the operator deliberately kept out of
 	// the file by using environment variables.
 	defaults := DefaultConfig()
-	for _, v := range (Program{Name: c.program}).Variables(n.Config) {
+	for _, v := range (Program{Name: c.program}).EnvVars(n.Config) {
 		if slices.Contains([]string{"app", "index.database", "bridges"}, v.Key) {
 			c.fields()[v.Key].Set(defaults.fields()[v.Key])
 			b.Notes = append(b.Notes, c.ID+" used the environment variable "+v.Name+", which is not backed up")
@@ -149,16 +149,16 @@ func (p Program) Template(b *Bundle) (*Config, error) {
 // Each host is HOST, or HOST=LOCAL for a machine behind NAT. The nodes get their files from the bundle, and their
 // ports and settings from like, which must come from [Program.Template]. They do not get permission to bootstrap a new
 // chain.
-func (p Program) Restore(b *Bundle, like *Config, hosts []string, out string) (*Restored, error) {
+func (p Program) Restore(b *Bundle, base *Config, hosts []string, out string) (*Restored, error) {
 	var machines []machine
 	for i, host := range hosts {
-		m, err := newMachine(nodeName(i), host, like.Raftify.BindPort, portOf(like.Peer.Listen))
+		m, err := newMachine(nodeName(i), host, base.Raftify.BindPort, portOf(base.Peer.Listen))
 		if err != nil {
 			return nil, err
 		}
 		machines = append(machines, m)
 	}
-	c := *like
+	c := *base
 	c.setMembers(machines) // as in `init`, these machines are the entire cluster
 	t := template{config: &c, files: map[string][]byte{genesisName: b.Genesis, processorKeyFile: b.Processor}}
 	for _, f := range c.optionalFiles() { // use only known names, so that an archive cannot write elsewhere
@@ -167,7 +167,7 @@ func (p Program) Restore(b *Bundle, like *Config, hosts []string, out string) (*
 		}
 	}
 	res := &Restored{Peers: c.Peer.Peers, Notes: append([]string{}, b.Notes...)}
-	if c.secret() {
+	if c.mayContainSecret() {
 		res.Notes = append(res.Notes, "each machine needs "+accessHint)
 	}
 	for _, m := range machines {

@@ -39,10 +39,10 @@ type Bridge struct {
 
 // Default values for the fields of a [Bridge].
 const (
-	defaultFinality   = "finalized"
-	defaultPoll       = settings.Duration(2 * time.Second)
-	defaultPatience   = settings.Duration(time.Minute)
-	defaultMaxFeeGwei = 200
+	defaultFinality    = "finalized"
+	defaultPoll        = settings.Duration(2 * time.Second)
+	defaultResendAfter = settings.Duration(time.Minute)
+	defaultMaxFeeGwei  = 200
 
 	bridgeKeyFile = "keys/bridge.json"
 )
@@ -51,7 +51,7 @@ const (
 func (b Bridge) withDefaults() Bridge {
 	b.Finality = cmp.Or(b.Finality, defaultFinality)
 	b.Poll = cmp.Or(b.Poll, defaultPoll)
-	b.ResendAfter = cmp.Or(b.ResendAfter, defaultPatience)
+	b.ResendAfter = cmp.Or(b.ResendAfter, defaultResendAfter)
 	b.MaxFeeGwei = cmp.Or(b.MaxFeeGwei, defaultMaxFeeGwei)
 	return b
 }
@@ -83,7 +83,7 @@ func (c *Config) validateBridges(p *settings.Problems) {
 	if len(roles) > 0 && len(c.Bridges) == 0 {
 		p.Add("bridges", c.Bridges, "at least one bridge, for the role %q", roles[0].role)
 	}
-	if c.HasRole(RoleApprover) && !c.executesAll() {
+	if c.HasRole(RoleApprover) && !c.executesAllBlocks() {
 		p.Add("sync.mode", string(c.Sync.Mode),
 			"block, or from:HEIGHT with a block at or above that height in sync.pin:"+
 				" an approver must not trust another node's state, see BRIDGE.md")
@@ -102,9 +102,9 @@ func (c *Config) validateBridges(p *settings.Problems) {
 	}
 }
 
-// executesAll reports whether the node executes every block itself, starting either from genesis or from a state that
-// the operator has pinned as trusted.
-func (c *Config) executesAll() bool {
+// executesAllBlocks reports whether the node executes every block itself, starting either from genesis or from a state
+// that the operator has pinned as trusted.
+func (c *Config) executesAllBlocks() bool {
 	if from := c.Sync.Mode.From(); from > 0 {
 		return c.Sync.Pin.Height > 0 && block.Height(c.Sync.Pin.Height) >= from
 	}
@@ -152,7 +152,7 @@ func checkRPC(text string) error {
 }
 
 // loadBridges loads the keys for the node's bridge roles and, on a processor of a chain with bridges, the bridge key.
-func (n *Node) loadBridges(secrets *secrets) error {
+func (n *Node) loadBridges(secrets *secretReader) error {
 	c := n.Config
 	var errs []error
 	load := func(path string, to **ethsig.PrivateKey) {
@@ -160,7 +160,7 @@ func (n *Node) loadBridges(secrets *secrets) error {
 		*to = key
 		errs = append(errs, err)
 	}
-	if !c.Replica() && n.Genesis != nil && n.Genesis.Processor.Bridge != (chain.PublicKey{}) {
+	if !c.IsReplica() && n.Genesis != nil && n.Genesis.Processor.Bridge != (chain.PublicKey{}) {
 		load(c.Keys.Bridge, &n.BridgeKey)
 	}
 	keys := map[string]**ethsig.PrivateKey{

@@ -83,7 +83,7 @@ func edited(t *testing.T, valid []byte, path string, value any) []byte {
 	return data
 }
 
-func TestParseKeepsWhatInitWrote(t *testing.T) {
+func TestParseRoundTripsInitOutput(t *testing.T) {
 	cfg, err := baton.Parse(validJSON(t), "/etc/baton", nil)
 	if err != nil {
 		t.Fatal(err)
@@ -109,7 +109,7 @@ func TestParseKeepsWhatInitWrote(t *testing.T) {
 	}
 }
 
-func TestParseRefuses(t *testing.T) {
+func TestParseRejectsInvalidValues(t *testing.T) {
 	valid := validJSON(t)
 	var tree struct {
 		Peer PeerLink `json:"peer"`
@@ -269,7 +269,7 @@ func TestParseRefuses(t *testing.T) {
 	}
 }
 
-func TestParseRefusesText(t *testing.T) {
+func TestParseRejectsMalformedInput(t *testing.T) {
 	valid := string(validJSON(t))
 	tests := []struct {
 		name, text, want string

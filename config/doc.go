@@ -28,7 +28,7 @@
 // An environment variable can override any key. Its name is BATON and the full key in upper case, joined by
 // underscores: BATON_ID, BATON_API_LISTEN, BATON_RAFTIFY_BIND_PORT. Arrays of strings are comma-separated, and
 // peer.peers is JSON. A variable in the api or keys section that matches no key is an error. Other unknown variables
-// are ignored, as are empty variables; see [Program.Variables]. For a config file in /etc/baton, the variables of its
+// are ignored, as are empty variables; see [Program.EnvVars]. For a config file in /etc/baton, the variables of its
 // systemd unit also apply (see [Service]).
 //
 // # Paths

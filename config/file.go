@@ -22,7 +22,7 @@ import (
 // the basic keys that a new operator needs to see, and any other key whose value differs from the default.
 func (c *Config) Encode() []byte {
 	always := []string{"id", "roles", "data_dir", "genesis_file", "api.listen", "log"}
-	if !c.Replica() {
+	if !c.IsReplica() {
 		always = append(always, "meta_dir", "keys.node", "keys.processor", "raftify", "peer")
 	}
 	short := *c
@@ -36,9 +36,9 @@ func (c *Config) Encode() []byte {
 	return out.Bytes()
 }
 
-// secret reports whether a copy of c may contain a secret and must therefore be hidden from other users. We cannot
-// recognize secrets in the app section, so a config whose original file was private also counts as secret.
-func (c *Config) secret() bool {
+// mayContainSecret reports whether a copy of c may contain a secret and must therefore be hidden from other users. We
+// cannot recognize secrets in the app section, so a config whose original file was private also counts as secret.
+func (c *Config) mayContainSecret() bool {
 	return c.private || strings.HasPrefix(c.Index.Database, "postgres") || len(c.inlineSecrets()) > 0
 }
 
@@ -56,7 +56,7 @@ func (c *Config) inlineSecrets() map[string]string {
 	}
 	for i := range c.Bridges {
 		for _, url := range c.Bridges[i].RPC {
-			if mayHaveKey(url) {
+			if mayContainAPIKey(url) {
 				found[url] = "bridges"
 			}
 		}
@@ -82,15 +82,16 @@ func (c *Config) checkNewSecrets(path string, known map[string]string) error {
 	return nil
 }
 
-// mayHaveKey reports whether url contains user info, a path or a query. RPC providers put API keys in any of these.
-func mayHaveKey(url string) bool {
+// mayContainAPIKey reports whether url contains user info, a path or a query. RPC providers put API keys in any of
+// these.
+func mayContainAPIKey(url string) bool {
 	_, rest, _ := strings.Cut(strings.TrimSuffix(url, "/"), "://")
 	return strings.ContainsAny(rest, "@/?")
 }
 
 // fileMode returns the permissions with which a copy of c should be written.
 func (c *Config) fileMode() os.FileMode {
-	if c.secret() {
+	if c.mayContainSecret() {
 		return 0o600
 	}
 	return 0o644
@@ -232,7 +233,7 @@ func (p Program) Edit(path string, change, check func(*Config) error) error {
 	}
 	defer dir.Close()                                 //nolint:errcheck // only a lock
 	_ = syscall.Flock(int(dir.Fd()), syscall.LOCK_EX) // best effort: some file systems cannot lock directories
-	data, next, err := p.edited(path, change)
+	data, next, err := p.renderEdit(path, change)
 	if err == nil && check != nil {
 		err = check(next)
 	}
@@ -242,8 +243,8 @@ func (p Program) Edit(path string, change, check func(*Config) error) error {
 	return rewriteFile(path, data)
 }
 
-// edited returns the content that [Program.Edit] would write, and the config that a node would load from it.
-func (p Program) edited(path string, change func(*Config) error) ([]byte, *Config, error) {
+// renderEdit returns the content that [Program.Edit] would write, and the config that a node would load from it.
+func (p Program) renderEdit(path string, change func(*Config) error) ([]byte, *Config, error) {
 	c, err := p.read(path)
 	if err != nil {
 		return nil, nil, err

@@ -131,7 +131,7 @@ func TestJoinWritesTheShortForm(t *testing.T) {
 	path := configFile(t)
 	defer syscall.Umask(syscall.Umask(0o077))
 	t.Setenv("BATON_KEYS_PASSPHRASE", "file:/root/passphrase")
-	res, err := joinOne(path, NewNode{ID: "node3", Host: "d", Out: t.TempDir()}, true)
+	res, err := joinOne(path, NodeSpec{ID: "node3", Host: "d", Out: t.TempDir()}, true)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -215,12 +215,12 @@ func TestService(t *testing.T) {
 			t.Errorf("%s: %q, %v", c.Keys.Passphrase, got, err)
 		}
 	}
-	for _, v := range baton.Variables(&Config{}) {
+	for _, v := range baton.EnvVars(&Config{}) {
 		t.Setenv(v.Name, "") // clear any that the developer has set
 	}
 	t.Setenv("BATON_LEAD", "any")
-	want := []Variable{{"BATON_ID", "id", s.Unit}, {"BATON_LEAD", "lead", ""}, {"BATON_LOGLEVEL", "", s.Unit}}
-	if got := baton.Variables(&c); !reflect.DeepEqual(got, want) {
+	want := []EnvVar{{"BATON_ID", "id", s.Unit}, {"BATON_LEAD", "lead", ""}, {"BATON_LOGLEVEL", "", s.Unit}}
+	if got := baton.EnvVars(&c); !reflect.DeepEqual(got, want) {
 		t.Errorf("%+v", got)
 	}
 }

@@ -39,7 +39,7 @@ func TestLoadGenesis(t *testing.T) {
 }
 
 // The error for an invalid genesis file names the file and the problem.
-func TestLoadGenesisRefuses(t *testing.T) {
+func TestLoadGenesisErrors(t *testing.T) {
 	over := "115792089237316195423570985008687907853269984665640564039457584007913129639936" // 2^256
 	tests := []struct{ name, old, new, want string }{
 		{"chain id", `"baton-test"`, `""`, "chain_id"},

@@ -55,7 +55,7 @@ func validDatabase(text string) bool {
 const wantDatabase = `"sqlite:FILE" or "postgres://USER:PASSWORD@HOST/DATABASE"`
 
 func (c *Config) validateIndex(p *settings.Problems) {
-	if d := c.Index.Database; d != "" && !validDatabase(d) && !isFile(d) {
+	if d := c.Index.Database; d != "" && !validDatabase(d) && !isFileRef(d) {
 		p.Add("index.database", "(hidden)", "%s, or file:PATH of a file that contains such a value", wantDatabase)
 	}
 	if c.HasRole(RoleIndexer) && c.HasRole(RoleProcessor) {
@@ -74,7 +74,7 @@ func (c *Config) validateIndex(p *settings.Problems) {
 		if u, err := url.Parse(w.URL); err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" {
 			p.Add(field+"url", "(hidden)", "an http or https URL")
 		}
-		if !isFile(w.Secret) {
+		if !isFileRef(w.Secret) {
 			p.Add(field+"secret", "(hidden)", "file:PATH, because a config must not contain the secret itself")
 		}
 		if _, err := chain.ParseAccount(w.Account); err != nil && w.Account != "" {
@@ -83,11 +83,11 @@ func (c *Config) validateIndex(p *settings.Problems) {
 	}
 }
 
-func isFile(text string) bool { return strings.HasPrefix(text, filePrefix) && text != filePrefix }
+func isFileRef(text string) bool { return strings.HasPrefix(text, filePrefix) && text != filePrefix }
 
-// firstLine reads the secret file that a "file:PATH" value refers to, and returns its first line without surrounding
-// white space.
-func (c *Config) firstLine(s *secrets, file string) (string, error) {
+// readFirstLine reads the secret file that a "file:PATH" value refers to, and returns its first line without
+// surrounding white space.
+func (c *Config) readFirstLine(s *secretReader, file string) (string, error) {
 	path := c.Resolve(strings.TrimPrefix(file, filePrefix))
 	data, err := s.read(path)
 	if err != nil {
@@ -102,9 +102,9 @@ func (c *Config) firstLine(s *secrets, file string) (string, error) {
 
 // database returns the connection string of the index database, or "" if the node has none. A SQLite path is resolved
 // against the config's directory.
-func (c *Config) database(s *secrets) (database string, err error) {
-	if database = c.Index.Database; isFile(database) {
-		if database, err = c.firstLine(s, database); err != nil {
+func (c *Config) database(s *secretReader) (database string, err error) {
+	if database = c.Index.Database; isFileRef(database) {
+		if database, err = c.readFirstLine(s, database); err != nil {
 			return "", fmt.Errorf("index.database: %w", err)
 		}
 		if !validDatabase(database) {
@@ -131,13 +131,13 @@ func (c *Config) SQLiteFile() (string, error) {
 }
 
 // loadIndex loads the database connection string and the webhook secrets that the index section refers to.
-func (n *Node) loadIndex(s *secrets) (err error) {
+func (n *Node) loadIndex(s *secretReader) (err error) {
 	c := n.Config
 	if n.Database, err = c.database(s); err != nil {
 		return err
 	}
 	for i, w := range c.Index.Webhooks {
-		line, err := c.firstLine(s, w.Secret)
+		line, err := c.readFirstLine(s, w.Secret)
 		secret := []byte(line)
 		if encoded, ok := strings.CutPrefix(line, "whsec_"); ok {
 			secret, err = base64.StdEncoding.DecodeString(encoded)

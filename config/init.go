@@ -101,12 +101,12 @@ func (p Program) Init(opts InitOptions) (*InitResult, error) {
 	if err := opts.complete(p); err != nil {
 		return nil, err
 	}
-	if err := prepareOut(opts.Out); err != nil {
+	if err := prepareOutputDir(opts.Out); err != nil {
 		return nil, err
 	}
 	res, err := (&layout{InitOptions: opts, program: p}).write()
 	if err != nil {
-		return nil, errors.Join(err, clearOut(opts.Out))
+		return nil, errors.Join(err, clearOutputDir(opts.Out))
 	}
 	return res, nil
 }
@@ -171,16 +171,16 @@ func (o *InitOptions) complete(program Program) error {
 	return errors.Join(p...)
 }
 
-// others returns the number of nodes that are not processors: replicas, indexers and bridge nodes.
-func (o *InitOptions) others() int {
+// nonProcessorCount returns the number of nodes that are not processors: replicas, indexers and bridge nodes.
+func (o *InitOptions) nonProcessorCount() int {
 	return o.Replicas + o.Indexers + o.Listeners.N + o.Approvers.N + o.Submitters
 }
 
 func (o *InitOptions) lastPort() int {
-	if o.others() == 0 {
+	if o.nonProcessorCount() == 0 {
 		return o.port(o.Nodes-1, portAPI)
 	}
-	return o.BasePort + portsPerNode*(o.Nodes+o.others()-1) + portSync
+	return o.BasePort + portsPerNode*(o.Nodes+o.nonProcessorCount()-1) + portSync
 }
 
 // Offsets of a node's ports from the start of its port range.

@@ -77,7 +77,7 @@ func golden(t *testing.T, path, got string) {
 	}
 }
 
-func TestInitWritesWhatOpenAccepts(t *testing.T) {
+func TestOpenAcceptsInitOutput(t *testing.T) {
 	for name, opts := range map[string]InitOptions{
 		"one":   {Nodes: 1},
 		"three": {},
@@ -107,7 +107,7 @@ func TestInitWritesWhatOpenAccepts(t *testing.T) {
 	}
 }
 
-func TestInitRefuses(t *testing.T) {
+func TestInitErrors(t *testing.T) {
 	full := t.TempDir()
 	if err := os.WriteFile(filepath.Join(full, "x"), nil, 0o600); err != nil {
 		t.Fatal(err)
@@ -150,7 +150,7 @@ func TestInitRefuses(t *testing.T) {
 	}
 }
 
-func TestInitTakesAwayWhatItCouldNotFinish(t *testing.T) {
+func TestInitCleansUpAfterFailure(t *testing.T) {
 	out := t.TempDir()
 	// Block 0 is executed after the listeners' keys have been written, so this failure has files to clean up.
 	opts := InitOptions{Out: out, Listeners: KofN{2, 3}, ChainVersion: "other", Apps: []chain.App{chain.Ledger{}}}
@@ -226,7 +226,7 @@ func TestPermissionOutsideDataDir(t *testing.T) {
 		t.Setenv("BATON_DATA_DIR", dataDir)
 		n, err := baton.Open(filepath.Join(dir, "config.json"))
 		if err == nil {
-			err = n.DropUnusedPermission()
+			err = n.RemoveUnusedPermission()
 		}
 		_, gone := os.Stat(filepath.Join(dir, "data", "bootstrap"))
 		if same := dataDir == "data" || dataDir == link; err != nil || (gone == nil) != same {

@@ -88,12 +88,12 @@ func (p Program) LoadWalletKey(path string) (*ethsig.PrivateKey, error) {
 // WriteKey writes key to a new file with mode 0600 and syncs it. If path already exists, it leaves the file alone and
 // returns an error that matches [os.ErrExist].
 func WriteKey(path string, key ed25519.PrivateKey) error {
-	return writeNew(path, EncodeKey(key), 0o600)
+	return writeNewFile(path, EncodeKey(key), 0o600)
 }
 
-// private reports whether only the node can read a file. Mode 0440 is allowed in two cases. Secret managers use it to
+// isPrivate reports whether only the node can read a file. Mode 0440 is allowed in two cases. Secret managers use it to
 // share a file with the node's group, and systemd protects credentials with an ACL whose mask shows up as that mode.
-func (s Service) private(path string, info os.FileInfo) bool {
+func (s Service) isPrivate(path string, info os.FileInfo) bool {
 	if mode := info.Mode().Perm(); mode != 0o440 {
 		return mode&0o077 == 0
 	}
@@ -122,7 +122,7 @@ func (s Service) readPrivate(path string, limit int64) ([]byte, error) {
 	if !info.Mode().IsRegular() {
 		return nil, fmt.Errorf("key file %s: not a regular file", path)
 	}
-	if mode := info.Mode().Perm(); !s.private(path, info) {
+	if mode := info.Mode().Perm(); !s.isPrivate(path, info) {
 		return nil, fmt.Errorf("%w: %s has mode %04o; run chmod 600 %s", ErrKeyReadable, path, mode,
 			shellquote.Path(path))
 	}
@@ -130,4 +130,4 @@ func (s Service) readPrivate(path string, limit int64) ([]byte, error) {
 }
 
 // secrets returns a reader for the secret files that c refers to.
-func (c *Config) secrets() *secrets { return &secrets{config: c} }
+func (c *Config) secrets() *secretReader { return &secretReader{config: c} }

@@ -41,7 +41,7 @@ func TestKeyRoundTrip(t *testing.T) {
 	}
 }
 
-func TestLoadKeyRefusesWhatOthersMayRead(t *testing.T) {
+func TestLoadKeyRejectsLoosePermissions(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "node.json")
 	if err := WriteKey(path, ed25519.NewKeyFromSeed(testSeed)); err != nil {
 		t.Fatal(err)
@@ -65,7 +65,7 @@ func TestLoadKeyRefusesWhatOthersMayRead(t *testing.T) {
 	}
 }
 
-func TestDecodeKeyRefuses(t *testing.T) {
+func TestDecodeKeyErrors(t *testing.T) {
 	good := string(EncodeKey(ed25519.NewKeyFromSeed(testSeed)))
 	seed := strings.Repeat("07", 32)
 	tests := []struct{ name, text, want string }{
@@ -111,7 +111,7 @@ func TestKeyModes(t *testing.T) {
 		{"/credentials/key", 0o444, other, false},
 	} {
 		info, err := fstest.MapFS{"key": {Mode: c.mode, Sys: &syscall.Stat_t{Gid: c.gid}}}.Stat("key")
-		if err != nil || (Service{}).private(c.path, info) != c.want {
+		if err != nil || (Service{}).isPrivate(c.path, info) != c.want {
 			t.Errorf("%+v: %v", c, err)
 		}
 	}
@@ -139,7 +139,7 @@ func TestClientLoadsKeys(t *testing.T) {
 		"large":        {append(EncodeKey(key), bytes.Repeat([]byte(" "), maxKeyBytes)...), 0o600, nil, "too large"},
 	} {
 		path := filepath.Join(t.TempDir(), "key.json")
-		if err := writeNew(path, c.data, c.mode); err != nil {
+		if err := writeNewFile(path, c.data, c.mode); err != nil {
 			t.Fatal(err)
 		}
 		got, err := client.LoadKey(path)

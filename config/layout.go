@@ -53,11 +53,11 @@ func (l *layout) write() (*InitResult, error) {
 		return nil, err
 	}
 	for i := range l.Replicas + l.Indexers {
-		cfg := replicaConfig(numbered("replica", i), l.nodeConfigs, l.BasePort+portsPerNode*(l.Nodes+i), RoleAPI)
+		cfg := replicaConfig(numberedName("replica", i), l.nodeConfigs, l.BasePort+portsPerNode*(l.Nodes+i), RoleAPI)
 		if i < l.Replicas {
 			cfg.API.Indexers = l.indexers()
 		} else {
-			cfg.ID = numbered(RoleIndexer, i-l.Replicas)
+			cfg.ID = numberedName(RoleIndexer, i-l.Replicas)
 			cfg.Roles = []string{RoleIndexer}
 		}
 		path, err := writeReplica(l.Out, cfg)
@@ -80,13 +80,13 @@ func (l *layout) permitBootstrap() error {
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return err
 	}
-	return writeNew(filepath.Join(dir, blockstore.PermissionFile), []byte(blockstore.PermissionText), 0o600)
+	return writeNewFile(filepath.Join(dir, blockstore.PermissionFile), []byte(blockstore.PermissionText), 0o600)
 }
 
-// DropUnusedPermission removes the bootstrap permission that Init wrote to the default data directory if the node uses
-// a different directory, for example because BATON_DATA_DIR is set. Otherwise a later start without that setting would
-// bootstrap the chain a second time.
-func (n *Node) DropUnusedPermission() error {
+// RemoveUnusedPermission removes the bootstrap permission that Init wrote to the default data directory if the node
+// uses a different directory, for example because BATON_DATA_DIR is set. Otherwise a later start without that setting
+// would bootstrap the chain a second time.
+func (n *Node) RemoveUnusedPermission() error {
 	dir := n.Config.Resolve(defaultDataDir)
 	file := filepath.Join(dir, blockstore.PermissionFile)
 	if _, err := os.Stat(file); err != nil {
@@ -205,7 +205,7 @@ func (l *layout) template() (_ *template, err error) {
 	cfg.Raftify.BindPort = l.BasePort
 	cfg.API.Listen = joinAddr(own, l.BasePort+portAPI)
 	cfg.API.Indexers = l.indexers()
-	if l.others() > 0 {
+	if l.nonProcessorCount() > 0 {
 		cfg.Sync.Listen = joinAddr(own, l.BasePort+portSync) // replicas fetch blocks here
 	}
 	files := map[string][]byte{processorKeyFile: EncodeKey(l.processor)}
@@ -230,7 +230,7 @@ func (l *layout) writeQuorum(name string, q KofN) (chain.SignerSet, error) {
 	}
 	for i := range q.N {
 		key := NewKey()
-		if err := WriteKey(filepath.Join(dir, numbered(name, i)+".json"), key); err != nil {
+		if err := WriteKey(filepath.Join(dir, numberedName(name, i)+".json"), key); err != nil {
 			return set, err
 		}
 		set.PublicKeys = append(set.PublicKeys, chain.PublicKey(PublicKey(key)))
@@ -247,10 +247,11 @@ func randomBytes(n int) []byte {
 	return b
 }
 
-func nodeName(i int) string { return numbered("node", i) }
+func nodeName(i int) string { return numberedName("node", i) }
 
-// numbered appends a one-based number to name for the zero-based index i. For example, numbered("node", 0) is "node1".
-func numbered(name string, i int) string { return name + strconv.Itoa(i+1) }
+// numberedName appends a one-based number to name for the zero-based index i. For example, numbered("node", 0) is
+// "node1".
+func numberedName(name string, i int) string { return name + strconv.Itoa(i+1) }
 
 func publicHex(key ed25519.PrivateKey) string { return hex.EncodeToString(PublicKey(key)) }
 
@@ -259,11 +260,11 @@ func writeJSON(path string, v any) error {
 	if err != nil {
 		return err
 	}
-	return writeNew(path, append(data, '\n'), 0o644)
+	return writeNewFile(path, append(data, '\n'), 0o644)
 }
 
-// prepareOut creates dir, or checks that it is empty.
-func prepareOut(dir string) error {
+// prepareOutputDir creates dir, or checks that it is empty.
+func prepareOutputDir(dir string) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
@@ -277,8 +278,8 @@ func prepareOut(dir string) error {
 	return nil
 }
 
-// clearOut removes the content of dir.
-func clearOut(dir string) error {
+// clearOutputDir removes the content of dir.
+func clearOutputDir(dir string) error {
 	entries, err := os.ReadDir(dir)
 	for _, e := range entries {
 		err = errors.Join(err, os.RemoveAll(filepath.Join(dir, e.Name())))

@@ -64,7 +64,7 @@ func (p Program) Load(path string) (*Config, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := errors.Join(p.complete(cfg, cfg.service.getenv), p.checkVariables(cfg)); err != nil {
+	if err := errors.Join(p.complete(cfg, cfg.service.getenv), p.checkEnvVars(cfg)); err != nil {
 		return nil, fmt.Errorf("config %s: %w", path, err)
 	}
 	return cfg, nil
@@ -103,7 +103,7 @@ func (p Program) read(path string) (*Config, error) {
 	}
 	cfg.dir = filepath.Dir(abs)
 	cfg.program = p.Name
-	cfg.service = serviceOf(abs)
+	cfg.service = findService(abs)
 	if info, err := os.Stat(path); err == nil {
 		cfg.private = info.Mode()&0o004 == 0
 	}
@@ -136,7 +136,7 @@ func decode(data []byte) (*Config, error) {
 // complete applies the environment and the defaults that depend on other keys, and validates the result.
 func (p Program) complete(cfg *Config, getenv func(string) string) error {
 	if getenv != nil {
-		if err := p.override(cfg, getenv); err != nil {
+		if err := p.applyEnv(cfg, getenv); err != nil {
 			return err
 		}
 	}
@@ -158,8 +158,8 @@ func decodeOptions(dc *mapstructure.DecoderConfig) {
 // process a [settings.UnsafeRetention]. It is deliberately not a config key.
 const unsafeRetention = "unsafe.retention.period"
 
-// override applies environment variables to the matching keys of cfg.
-func (p Program) override(cfg *Config, getenv func(string) string) error {
+// applyEnv applies environment variables to the matching keys of cfg.
+func (p Program) applyEnv(cfg *Config, getenv func(string) string) error {
 	var problems []error
 	fields := cfg.fields()
 	for _, key := range slices.Sorted(maps.Keys(fields)) {
@@ -179,12 +179,12 @@ func (p Program) override(cfg *Config, getenv func(string) string) error {
 	return errors.Join(problems...)
 }
 
-// checkVariables returns an error for each environment variable in the api or keys section that matches no key,
+// checkEnvVars returns an error for each environment variable in the api or keys section that matches no key,
 // because a typo there could leave the API unprotected. Other unknown variables may belong to other programs, so they
 // only cause a warning.
-func (p Program) checkVariables(c *Config) error {
+func (p Program) checkEnvVars(c *Config) error {
 	var problems []error
-	for _, v := range p.Variables(c) {
+	for _, v := range p.EnvVars(c) {
 		guarded := strings.HasPrefix(v.Name, EnvName("api.")) || strings.HasPrefix(v.Name, EnvName("keys."))
 		if guarded && v.Key == "" {
 			problems = append(problems, fmt.Errorf("%s matches no config key: rename or unset the variable",
@@ -194,8 +194,8 @@ func (p Program) checkVariables(c *Config) error {
 	return errors.Join(problems...)
 }
 
-// Variable is an environment variable that starts with BATON_.
-type Variable struct {
+// EnvVar is an environment variable that starts with BATON_.
+type EnvVar struct {
 	Name string `json:"name"`
 	// Key is the config key that the variable overrides, or "" if it matches no key.
 	Key string `json:"key"`
@@ -204,7 +204,7 @@ type Variable struct {
 }
 
 // String describes the effect of the variable, without its value.
-func (v Variable) String() string {
+func (v EnvVar) String() string {
 	if v.Key == "" {
 		return v.origin() + " matches no config key and is ignored"
 	}
@@ -212,16 +212,16 @@ func (v Variable) String() string {
 }
 
 // origin describes the variable for use in messages, including the systemd unit that sets it, if any.
-func (v Variable) origin() string {
+func (v EnvVar) origin() string {
 	if v.Unit != "" {
 		return "the environment variable " + v.Name + " of " + v.Unit
 	}
 	return "the environment variable " + v.Name
 }
 
-// Variables returns the environment variables with the prefix BATON_, sorted by name. It includes both the
+// EnvVars returns the environment variables with the prefix BATON_, sorted by name. It includes both the
 // variables that [Program.Load] applied to c and the variables that it ignored because they match no key.
-func (p Program) Variables(c *Config) []Variable {
+func (p Program) EnvVars(c *Config) []EnvVar {
 	keys := map[string]string{EnvName(unsafeRetention): "retention.period"}
 	for key := range c.Values() {
 		keys[EnvName(key)] = key
@@ -237,10 +237,10 @@ func (p Program) Variables(c *Config) []Variable {
 	}
 	delete(units, EnvName("token")) // not a config key: it is the default for --token
 	delete(units, strings.TrimPrefix(string(c.Keys.Passphrase), envPrefixRef))
-	found := []Variable{}
+	found := []EnvVar{}
 	for _, name := range slices.Sorted(maps.Keys(units)) {
 		if strings.HasPrefix(name, EnvName("")) && c.service.getenv(name) != "" {
-			found = append(found, Variable{Name: name, Key: keys[name], Unit: units[name]})
+			found = append(found, EnvVar{Name: name, Key: keys[name], Unit: units[name]})
 		}
 	}
 	return found
@@ -280,15 +280,15 @@ func setValue(v reflect.Value, text string) (err error) {
 	return nil
 }
 
-// ignored is the type of a key that is accepted but has no effect. It is always empty, so a secret in such a key is
-// never printed, copied to another node or backed up.
-type ignored string
+// ignoredValue is the type of a key that is accepted but has no effect. It is always empty, so a secret in such a key
+// is never printed, copied to another node or backed up.
+type ignoredValue string
 
 // UnmarshalJSON discards any value.
-func (*ignored) UnmarshalJSON([]byte) error { return nil }
+func (*ignoredValue) UnmarshalJSON([]byte) error { return nil }
 
 // UnmarshalText discards any value.
-func (*ignored) UnmarshalText([]byte) error { return nil }
+func (*ignoredValue) UnmarshalText([]byte) error { return nil }
 
 // Section is the raw JSON of a config section whose keys are defined by the application. The zero value is an empty
 // section.

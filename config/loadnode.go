@@ -65,19 +65,19 @@ func (p Program) OpenFiles(cfg *Config) (_ *Node, err error) {
 	n.Genesis, err = p.LoadGenesis(paths.Genesis)
 	check(err)
 	secrets := cfg.secrets()
-	if !cfg.Replica() {
+	if !cfg.IsReplica() {
 		check(n.loadProcessor(secrets, paths))
 	}
 	check(n.loadBridges(secrets))
 	check(n.loadIndex(secrets))
 	check(checkDir("data_dir", paths.DataDir))
 	check(checkDir("meta_dir", paths.MetaDir))
-	n.TLS, err = certificate(secrets, paths)
+	n.TLS, err = loadCertificate(secrets, paths)
 	check(err)
-	n.Tokens, err = cfg.tokens()
+	n.Tokens, err = cfg.loadTokens()
 	check(err)
 	if cfg.Keys.Token != "" {
-		if n.Token, err = cfg.token(secrets, cfg.Keys.Token); err != nil {
+		if n.Token, err = cfg.loadToken(secrets, cfg.Keys.Token); err != nil {
 			check(fmt.Errorf("keys.token: %w", err))
 		}
 	}
@@ -88,7 +88,7 @@ func (p Program) OpenFiles(cfg *Config) (_ *Node, err error) {
 }
 
 // loadProcessor loads the keys of a processor.
-func (n *Node) loadProcessor(secrets *secrets, paths Paths) error {
+func (n *Node) loadProcessor(secrets *secretReader, paths Paths) error {
 	var errs [4]error
 	n.NodeKey, errs[0] = secrets.key(paths.NodeKey)
 	n.ProcessorKey, errs[1] = readKey(secrets, paths.ProcessorKey, func(data []byte) (ed25519.PrivateKey, error) {
@@ -109,8 +109,8 @@ func (n *Node) loadProcessor(secrets *secrets, paths Paths) error {
 	return errors.Join(errs[:]...)
 }
 
-// certificate loads the API's certificate, or returns nil if there is none.
-func certificate(s *secrets, paths Paths) (*tls.Certificate, error) {
+// loadCertificate loads the API's certificate, or returns nil if there is none.
+func loadCertificate(s *secretReader, paths Paths) (*tls.Certificate, error) {
 	if paths.TLSCert == "" {
 		return nil, nil
 	}
@@ -146,7 +146,7 @@ func (n *Node) CheckProcessorKey() error {
 // bootstrap permission.
 func (c *Config) HasData() bool {
 	entries, _ := os.ReadDir(c.Paths().DataDir) // a missing directory contains no data
-	return slices.ContainsFunc(entries, func(e os.DirEntry) bool { return blockstore.IsData(e.Name()) })
+	return slices.ContainsFunc(entries, func(e os.DirEntry) bool { return blockstore.IsDataEntry(e.Name()) })
 }
 
 // checkDir returns an error if path exists but is not a directory, or is a dangling symlink.
@@ -190,8 +190,8 @@ func (p Program) LoadGenesis(path string) (*chain.Genesis, error) {
 func (c *Config) objectStore() (o settings.ObjectStore, err error) {
 	s := &c.ObjectStore
 	o = settings.ObjectStore{Endpoint: s.Endpoint, Region: s.Region, AccessKey: s.AccessKey}
-	if isFile(s.SecretKey) {
-		if o.SecretKey, err = c.firstLine(c.secrets(), s.SecretKey); err != nil {
+	if isFileRef(s.SecretKey) {
+		if o.SecretKey, err = c.readFirstLine(c.secrets(), s.SecretKey); err != nil {
 			return o, fmt.Errorf("object_store.secret_key: %w", err)
 		}
 	}

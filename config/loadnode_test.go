@@ -10,9 +10,9 @@ import (
 
 func TestOpenChecksTheFiles(t *testing.T) {
 	tests := []struct {
-		name  string
-		spoil func(dir string) error // dir contains the node directories
-		want  []string
+		name    string
+		corrupt func(dir string) error // dir contains the node directories
+		want    []string
 	}{
 		{"node key open to others", func(dir string) error {
 			return os.Chmod(filepath.Join(dir, "node1/keys/node.json"), 0o644)
@@ -40,7 +40,7 @@ func TestOpenChecksTheFiles(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			dir := testCluster(t, InitOptions{Nodes: 3})
-			if err := tt.spoil(dir); err != nil {
+			if err := tt.corrupt(dir); err != nil {
 				t.Fatal(err)
 			}
 			_, err := baton.Open(filepath.Join(dir, "node1", "config.json"))

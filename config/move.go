@@ -24,7 +24,7 @@ func (p Program) PlanMove(path, host string) (*Move, error) {
 		return nil, err
 	}
 	self, member := c.Self()
-	if c.Replica() || !member {
+	if c.IsReplica() || !member {
 		return nil, errors.New("a replica is not a cluster member: change api.listen to move a replica")
 	}
 	if err := checkHost("host", host); err != nil {
@@ -43,7 +43,7 @@ func (p Program) PlanMove(path, host string) (*Move, error) {
 			m.changes[addr] = net.JoinHostPort(host, port)
 		}
 	}
-	_, next, err := p.edited(path, m.apply)
+	_, next, err := p.renderEdit(path, m.apply)
 	if err != nil {
 		return nil, fmt.Errorf("change the host to %s: %w", host, err)
 	}

@@ -172,7 +172,7 @@ type template struct {
 // operator should check. Init, Join and Restore all create processors through this function.
 func (t *template) writeNode(dir string, m machine) (_ *Config, notes []string, err error) {
 	c := *t.config
-	notes = append(c.nameFiles(t.files), c.moveTo(m)...)
+	notes = append(c.setFilePaths(t.files), c.moveTo(m)...)
 	text := c.Encode()
 	if _, err := (Program{}).Parse(text, "", nil); err != nil {
 		return nil, nil, err
@@ -187,22 +187,22 @@ func (t *template) writeNode(dir string, m machine) (_ *Config, notes []string, 
 	if err := errors.Join(os.MkdirAll(filepath.Join(dir, "keys"), 0o700), os.Chmod(dir, 0o755)); err != nil {
 		return nil, nil, err
 	}
-	errs := []error{writeNew(filepath.Join(dir, nodeKeyFile), key, 0o600)}
+	errs := []error{writeNewFile(filepath.Join(dir, nodeKeyFile), key, 0o600)}
 	for name, data := range t.files {
 		mode := os.FileMode(0o644)
 		if isSecretName(name) {
 			mode = 0o600
 		}
-		errs = append(errs, writeNew(filepath.Join(dir, name), data, mode))
+		errs = append(errs, writeNewFile(filepath.Join(dir, name), data, mode))
 	}
-	errs = append(errs, writeNew(filepath.Join(dir, configName), text, c.fileMode()))
+	errs = append(errs, writeNewFile(filepath.Join(dir, configName), text, c.fileMode()))
 	return &c, notes, errors.Join(errs...)
 }
 
-// nameFiles points the file settings of c at the standard paths in a new directory. It returns a note for each
+// setFilePaths points the file settings of c at the standard paths in a new directory. It returns a note for each
 // optional file whose path changes, because a job that renews the file, such as a certificate, would keep writing to
 // the old path.
-func (c *Config) nameFiles(files map[string][]byte) (notes []string) {
+func (c *Config) setFilePaths(files map[string][]byte) (notes []string) {
 	c.Keys.Node = nodeKeyFile
 	c.Keys.Processor = processorKeyFile
 	if _, has := files[genesisName]; has {

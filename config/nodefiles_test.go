@@ -28,10 +28,10 @@ func firstNode(t *testing.T, host string, settings ...string) string {
 
 // writers contains the two ways to derive a new machine's files from an existing node. Both return the new config file
 // and the notes for the operator.
-var writers = map[string]func(t *testing.T, like, host string) (string, []string){
-	"member": func(t *testing.T, like, host string) (string, []string) {
+var writers = map[string]func(t *testing.T, base, host string) (string, []string){
+	"member": func(t *testing.T, base, host string) (string, []string) {
 		t.Helper()
-		res, err := joinOne(like, NewNode{ID: "node2", Host: host, Out: t.TempDir()}, true)
+		res, err := joinOne(base, NodeSpec{ID: "node2", Host: host, Out: t.TempDir()}, true)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -40,9 +40,9 @@ var writers = map[string]func(t *testing.T, like, host string) (string, []string
 	"restore": restoreOne,
 }
 
-func restoreOne(t *testing.T, like, host string) (string, []string) {
+func restoreOne(t *testing.T, base, host string) (string, []string) {
 	t.Helper()
-	c, err := baton.Load(like)
+	c, err := baton.Load(base)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -78,9 +78,9 @@ func checkValues(t *testing.T, path string, want ...string) {
 }
 
 // A new machine's listeners must not be exposed more widely than the listeners of the node that it is derived from.
-func TestNewMachinesOpenNothing(t *testing.T) {
+func TestNewMachinesExposeNoListeners(t *testing.T) {
 	for name, tt := range map[string]struct {
-		like, listen, host, want string
+		base, listen, host, want string
 		noted                    bool
 	}{
 		"own address":       {"10.0.0.1", "10.0.0.1", "10.0.0.6", "10.0.0.6", false},
@@ -94,8 +94,8 @@ func TestNewMachinesOpenNothing(t *testing.T) {
 	} {
 		for writer, write := range writers {
 			t.Run(name+"/"+writer, func(t *testing.T) {
-				like := firstNode(t, tt.like, "api.listen", tt.listen+":7002", "sync.listen", tt.listen+":7003")
-				path, notes := write(t, like, tt.host)
+				base := firstNode(t, tt.base, "api.listen", tt.listen+":7002", "sync.listen", tt.listen+":7003")
+				path, notes := write(t, base, tt.host)
 				checkValues(t, path, "api.listen", tt.want+":7002", "sync.listen", tt.want+":7003")
 				if noted := strings.Contains(strings.Join(notes, ""), "api.listen"); noted != tt.noted {
 					t.Errorf("notes %q", notes)
@@ -105,11 +105,11 @@ func TestNewMachinesOpenNothing(t *testing.T) {
 	}
 }
 
-func TestNewMachinesInheritNothingOfAnotherMachine(t *testing.T) {
-	like := firstNode(t, "10.0.0.1", "lead", LeadLast, "data_dir", "/srv/baton/data", "log.level", "warn")
+func TestMachineSettingsAreNotInherited(t *testing.T) {
+	base := firstNode(t, "10.0.0.1", "lead", LeadLast, "data_dir", "/srv/baton/data", "log.level", "warn")
 	for writer, write := range writers {
 		t.Run(writer, func(t *testing.T) {
-			path, notes := write(t, like, "10.0.0.6")
+			path, notes := write(t, base, "10.0.0.6")
 			checkValues(t, path, "lead", LeadAny, "data_dir", "/var/lib/baton/data", "log.level", "warn")
 			if !strings.Contains(strings.Join(notes, ""), "/srv/baton/data") {
 				t.Errorf("no note names the old data_dir: %q", notes)
@@ -117,7 +117,7 @@ func TestNewMachinesInheritNothingOfAnotherMachine(t *testing.T) {
 		})
 	}
 	// Without a new host, data_dir is kept, because a member that only gets a new key must find its data again.
-	path, _ := writers["member"](t, like, "")
+	path, _ := writers["member"](t, base, "")
 	checkValues(t, path, "lead", LeadAny, "data_dir", "/srv/baton/data")
 }
 
@@ -147,15 +147,15 @@ func TestMachineBehindNAT(t *testing.T) {
 }
 
 // The certificate renewal job writes to the paths given in the guide, so a restored node must read from those paths.
-func TestRestoredCertificateHasTheNamesOfTheGuide(t *testing.T) {
+func TestRestoredCertificateUsesDocumentedNames(t *testing.T) {
 	for cert, renamed := range map[string]bool{"cert.pem": false, "fullchain.pem": true} {
-		like := firstNode(t, "10.0.0.1", "api.tls_cert", cert, "api.tls_key", "keys/key.pem")
+		base := firstNode(t, "10.0.0.1", "api.tls_cert", cert, "api.tls_key", "keys/key.pem")
 		for _, name := range []string{cert, "keys/key.pem"} {
-			if err := os.WriteFile(filepath.Join(filepath.Dir(like), name), []byte(name), 0o600); err != nil {
+			if err := os.WriteFile(filepath.Join(filepath.Dir(base), name), []byte(name), 0o600); err != nil {
 				t.Fatal(err)
 			}
 		}
-		path, notes := restoreOne(t, like, "10.0.0.6")
+		path, notes := restoreOne(t, base, "10.0.0.6")
 		checkValues(t, path, "api.tls_cert", "cert.pem", "api.tls_key", "keys/key.pem")
 		if data, err := os.ReadFile(filepath.Join(filepath.Dir(path), "cert.pem")); string(data) != cert {
 			t.Errorf("cert.pem has %q: %v", data, err)

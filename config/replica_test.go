@@ -9,7 +9,7 @@ func TestReplicaConfig(t *testing.T) {
 	const good = `{"id":"r1","roles":["api"],"upstream":["http://10.0.0.1:7002"],` +
 		`"sync":{"sources":["http://10.0.0.1:7003"]}}`
 	c, err := baton.Parse([]byte(good), "/etc/baton", nil)
-	if err != nil || !c.Replica() {
+	if err != nil || !c.IsReplica() {
 		t.Fatalf("%+v %v", c, err)
 	}
 	for _, test := range []struct{ old, new, want string }{

@@ -74,7 +74,7 @@ func (c *Config) passphrase() (string, error) {
 	}
 	service := c.service
 	if service.Unit == "" && c.program != "" {
-		service = serviceOf(ServiceConfig) // c may be a new node's config, written here
+		service = findService(ServiceConfig) // c may be a new node's config, written here
 	}
 	var data []byte
 	var err error
@@ -101,15 +101,15 @@ func (c *Config) passphrase() (string, error) {
 	return text, nil
 }
 
-// secrets reads files that contain secrets, and decrypts them if they are encrypted.
-type secrets struct {
+// secretReader reads files that contain secrets, and decrypts them if they are encrypted.
+type secretReader struct {
 	config *Config
 	phrase string // cached passphrase, read on first use
 }
 
 // secrets returns a reader for the secret file at path, for commands that are not given a config. If the file is in a
 // node's keys directory, the reader uses that node's passphrase setting.
-func (p Program) secrets(path string) *secrets {
+func (p Program) secrets(path string) *secretReader {
 	c := &Config{program: p.Name}
 	if dir, _ := filepath.Abs(filepath.Dir(path)); filepath.Base(dir) == "keys" {
 		if node, err := p.Load(filepath.Join(filepath.Dir(dir), "config.json")); err == nil {
@@ -133,9 +133,9 @@ func (p Program) PassphraseFor(path string) (string, error) {
 }
 
 // read returns the decrypted content of a file.
-func (s *secrets) read(path string) ([]byte, error) {
+func (s *secretReader) read(path string) ([]byte, error) {
 	data, err := s.config.readSecret(path)
-	if err != nil || !Encrypted(data) {
+	if err != nil || !IsEncrypted(data) {
 		return data, err
 	}
 	if s.config.Keys.Passphrase == "" {
@@ -154,14 +154,16 @@ func (s *secrets) read(path string) ([]byte, error) {
 }
 
 // key reads a key file of type [KeyType].
-func (s *secrets) key(path string) (ed25519.PrivateKey, error) { return readKey(s, path, DecodeKey) }
+func (s *secretReader) key(path string) (ed25519.PrivateKey, error) {
+	return readKey(s, path, DecodeKey)
+}
 
 // walletKey reads a key file of type [KeyTypeWallet].
-func (s *secrets) walletKey(path string) (*ethsig.PrivateKey, error) {
+func (s *secretReader) walletKey(path string) (*ethsig.PrivateKey, error) {
 	return readKey(s, path, DecodeWalletKey)
 }
 
-func readKey[K any](s *secrets, path string, decode func([]byte) (K, error)) (key K, err error) {
+func readKey[K any](s *secretReader, path string, decode func([]byte) (K, error)) (key K, err error) {
 	data, err := s.read(path)
 	if err != nil {
 		return key, err
@@ -175,8 +177,8 @@ func readKey[K any](s *secrets, path string, decode func([]byte) (K, error)) (ke
 // ageHeader is the start of a binary age file.
 const ageHeader = "age-encryption.org/v1\n"
 
-// Encrypted reports whether data is encrypted by EncryptSecret or by age.
-func Encrypted(data []byte) bool { return keyfile.Encrypted(data) }
+// IsEncrypted reports whether data is encrypted by EncryptSecret or by age.
+func IsEncrypted(data []byte) bool { return keyfile.Encrypted(data) }
 
 // EncryptSecret encrypts the content of a key file with a passphrase. The result is an ASCII-armored age file, which
 // `age --decrypt` can also read. Encryption and decryption each take about 0.2 s and 64 MiB of memory.
@@ -255,13 +257,13 @@ func CheckSecret(plain []byte) error {
 }
 
 // WriteSecretFile writes data to a new file with mode 0600 and syncs it. It fails if the file already exists.
-func WriteSecretFile(path string, data []byte) error { return writeNew(path, data, 0o600) }
+func WriteSecretFile(path string, data []byte) error { return writeNewFile(path, data, 0o600) }
 
-// ProtectLike gives plain the same protection as the file at path. If that file is encrypted, it returns plain
+// MatchEncryption gives plain the same protection as the file at path. If that file is encrypted, it returns plain
 // encrypted with the node's passphrase. Otherwise it returns plain unchanged.
-func (c *Config) ProtectLike(path string, plain []byte) ([]byte, error) {
+func (c *Config) MatchEncryption(path string, plain []byte) ([]byte, error) {
 	model, err := c.readSecret(path)
-	if err != nil || !Encrypted(model) {
+	if err != nil || !IsEncrypted(model) {
 		return plain, err
 	}
 	phrase, err := c.passphrase()
@@ -299,9 +301,9 @@ func readAll(r io.Reader, name string, limit int64) ([]byte, error) {
 	return data, nil
 }
 
-// writeNew writes data to a new file at path, and syncs the file and its directory. It fails if the file already
+// writeNewFile writes data to a new file at path, and syncs the file and its directory. It fails if the file already
 // exists. If writing fails, it removes the incomplete file.
-func writeNew(path string, data []byte, mode fs.FileMode) (err error) {
+func writeNewFile(path string, data []byte, mode fs.FileMode) (err error) {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode)
 	if err != nil {
 		return err
@@ -326,11 +328,11 @@ func replaceFile(path string, data []byte, mode fs.FileMode) error {
 	}
 	next := path + ".baton-part" // a suffix that will not clash with the operator's files
 	_ = os.Remove(next)          // may be left over from an interrupted call
-	if err := writeNew(next, data, mode); err != nil {
+	if err := writeNewFile(next, data, mode); err != nil {
 		return err
 	}
 	if old, err := os.Stat(path); err == nil {
-		if err := KeepOwner(next, old); err != nil {
+		if err := PreserveOwner(next, old); err != nil {
 			return errors.Join(err, os.Remove(next))
 		}
 	}
@@ -349,9 +351,9 @@ func rewriteFile(path string, data []byte) error {
 	return replaceFile(path, data, mode)
 }
 
-// KeepOwner sets the owner and group of path to those of old, the file that it replaces. It does nothing unless the
+// PreserveOwner sets the owner and group of path to those of old, the file that it replaces. It does nothing unless the
 // process runs as root.
-func KeepOwner(path string, old fs.FileInfo) error {
+func PreserveOwner(path string, old fs.FileInfo) error {
 	if s, ok := old.Sys().(*syscall.Stat_t); ok && os.Geteuid() == 0 {
 		return os.Lchown(path, int(s.Uid), int(s.Gid))
 	}

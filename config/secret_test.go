@@ -132,8 +132,8 @@ func TestDecryptSecret(t *testing.T) {
 	if _, err := DecryptSecret([]byte(sealed), "other"); !errors.Is(err, ErrPassphrase) {
 		t.Errorf("another passphrase: %v", err)
 	}
-	damaged := strings.Replace(sealed, "\n", "\nAA", 1)
-	if _, err := DecryptSecret([]byte(damaged), phrase); err == nil {
+	corrupt := strings.Replace(sealed, "\n", "\nAA", 1)
+	if _, err := DecryptSecret([]byte(corrupt), phrase); err == nil {
 		t.Error("a damaged file opens")
 	}
 }

@@ -39,9 +39,9 @@ type Service struct {
 	env      map[string]string
 }
 
-// serviceOf returns the packaged unit that runs the config file at the absolute path, or the zero Service if the file
+// findService returns the packaged unit that runs the config file at the absolute path, or the zero Service if the file
 // is not in [ServiceDir].
-func serviceOf(path string) Service {
+func findService(path string) Service {
 	if filepath.Dir(path) != ServiceDir {
 		return Service{}
 	}

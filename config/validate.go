@@ -34,11 +34,11 @@ func (c *Config) Validate() error {
 		p.Add("keys.passphrase", string(c.Keys.Passphrase), "file:PATH, env:NAME, credential:NAME or no value")
 	}
 	for key, path := range map[string]string{"keys.token": c.Keys.Token, "api.auth": c.API.Auth} {
-		if settings.HasSecret(path) {
+		if settings.ContainsSecret(path) {
 			p.Add(key, "a token", "the path of a file")
 		}
 	}
-	if c.Replica() {
+	if c.IsReplica() {
 		c.validateReplica(&p)
 	} else {
 		c.validateProcessor(&p)
@@ -225,9 +225,9 @@ func (c *Config) validateOrder(p *settings.Problems) {
 func (c *Config) validateListeners(p *settings.Problems) {
 	type listener struct{ key, addr string }
 	var taken []listener
-	check := func(key, addr, orElse string) {
+	check := func(key, addr, fallback string) {
 		if err := checkAddr(addr, false); err != nil {
-			p.Add(key, addr, "%v%s", err, orElse)
+			p.Add(key, addr, "%v%s", err, fallback)
 		}
 		for _, other := range taken {
 			if overlap(addr, other.addr) {
@@ -236,7 +236,7 @@ func (c *Config) validateListeners(p *settings.Problems) {
 		}
 		taken = append(taken, listener{key, addr})
 	}
-	if r := &c.Raftify; !c.Replica() {
+	if r := &c.Raftify; !c.IsReplica() {
 		taken = append(taken, listener{"raftify.bind_port", net.JoinHostPort(r.BindAddr, strconv.Itoa(r.BindPort))})
 		check("peer.listen", c.Peer.Listen, "")
 		if err := checkAddr(c.Peer.Advertise, true); err != nil && c.Peer.Advertise != "" {
@@ -259,7 +259,7 @@ func (o *ObjectStore) validate(p *settings.Problems) {
 		p.Add("object_store.region", o.Region, "letters, digits and dashes")
 	}
 	switch {
-	case o.SecretKey != "" && !isFile(o.SecretKey):
+	case o.SecretKey != "" && !isFileRef(o.SecretKey):
 		p.Add("object_store.secret_key", "(hidden)", "file:PATH, because a config must not contain the secret itself")
 	case (o.SecretKey == "") != (o.AccessKey == ""):
 		p.Add("object_store.access_key", o.AccessKey,

@@ -37,7 +37,7 @@ func (n *Node) SubmitAll(ctx context.Context, txs []*block.Tx, wait api.Wait) []
 
 // SubmitParsed implements server.Backend, see [submit.Tracker.Submit].
 func (n *Node) SubmitParsed(ctx context.Context, txs []chain.Parsed, wait api.Wait) []api.Outcome {
-	if err := n.recovering(); err != nil {
+	if err := n.checkRecovering(); err != nil {
 		return slices.Repeat([]api.Outcome{{Err: err}}, len(txs))
 	}
 	start := time.Now()
@@ -94,14 +94,14 @@ func (n *Node) Status() api.Status {
 		admission, _ := s.Cfg.Admission(m.ID)
 		out.Members = append(out.Members, api.Member{
 			ID: string(m.ID), Addr: m.Addr, Voter: m.Voter, Alive: m.Alive, Height: r.Height,
-			CodeVersions: r.CodeVersions, Held: admission.State == core.AdmissionNoVote, PublicKey: keyIn(admission),
+			CodeVersions: r.CodeVersions, Held: admission.State == core.AdmissionNoVote, PublicKey: admissionKey(admission),
 		})
 	}
 	for _, p := range s.Cfg.Admissions {
 		switch p.State {
 		case core.AdmissionInvited:
 			out.Invited = append(out.Invited, string(p.ID))
-			out.InvitedKeys = append(out.InvitedKeys, keyIn(p))
+			out.InvitedKeys = append(out.InvitedKeys, admissionKey(p))
 		case core.AdmissionRemoved:
 			out.Removed = append(out.Removed, string(p.ID))
 		case core.AdmissionMember, core.AdmissionNoVote:
@@ -110,8 +110,8 @@ func (n *Node) Status() api.Status {
 	return out
 }
 
-// keyIn returns the hex-encoded node key stored in an admission, or "" if the admission contains no key.
-func keyIn(a core.Admission) string {
+// admissionKey returns the hex-encoded node key stored in an admission, or "" if the admission contains no key.
+func admissionKey(a core.Admission) string {
 	info, err := peerapi.DecodeAdmission(a.Info)
 	if err != nil {
 		return ""
@@ -154,34 +154,34 @@ func (n *Node) Cluster() api.Cluster { return n.peerStatus.Cluster() }
 // WatchCluster returns a channel that delivers the result of [Node.Cluster] several times per second.
 func (n *Node) WatchCluster(ctx context.Context) <-chan *api.Cluster { return n.peerStatus.Watch(ctx) }
 
-// selfStatus returns the status report that this node sends to its peers.
-func (n *Node) selfStatus() api.NodeReport {
+// localReport returns the status report that this node sends to its peers.
+func (n *Node) localReport() api.NodeReport {
 	s := n.Status()
 	r := api.NodeReport{
 		State: s.State, Term: s.Term, Leader: s.Leader, Height: s.Height, Tip: n.view.Load().Tip.Height,
 		LeaseMs: s.LeaseMs,
 		Syncing: s.Syncing, Ready: n.Ready() == nil, Health: s.Health, UptimeMs: time.Since(n.start).Milliseconds(),
 		API:          n.apiURL(),
-		CodeVersions: s.CodeVersions, ClockMs: n.clocks.OwnMs(), Version: n.cfg.Version, Problems: s.Problems,
+		CodeVersions: s.CodeVersions, ClockMs: n.clocks.LocalMs(), Version: n.cfg.Version, Problems: s.Problems,
 		Empty: s.ConfigVersion == 0, Starting: n.raft.Status().CheckingDir, Stopping: n.stopping.Load(),
 		StoredHistory: n.base.StoredHistory(), Fingerprints: n.base.Fingerprints,
 	}
-	r.Backup = n.backups.Newest()
+	r.Backup = n.backups.Latest()
 	r.Exporting = n.backups.Exporting()
 	r.FreeBytes = n.health.FreeBytes()
 	r.LeadsLast = n.cfg.LeadLast
 	r.PendingRestart = n.base.PendingRestart()
-	if r.Latency, r.SinceYieldMs = n.speed.Report(); n.health.Impaired() {
+	if r.Latency, r.SinceYieldMs = n.latency.Report(); n.health.Impaired() {
 		r.Latency = api.Latency{}
 	}
 	version := n.raft.Status().Cfg.Version
 	r.ConfigTerm, r.ConfigVersion = uint64(version.CTerm), version.Ver
-	if leader, reason, _ := n.base.Leaders.Present(); leader == n.cfg.ID {
+	if leader, reason, _ := n.base.Leaders.Current(); leader == n.cfg.ID {
 		r.LeaderReason = reason
 	}
 	if r.Empty {
-		r.BootstrapBlocker = n.noBootstrap
-		r.BootstrapPermitted = n.permitted.Load()
+		r.BootstrapBlocker = n.bootstrapBlocker
+		r.BootstrapPermitted = n.bootstrapPermitted.Load()
 	}
 	return r
 }
@@ -258,24 +258,24 @@ func (e engineObserver) Rejected(term core.Term, rejections []execution.Rejectio
 	e.node.submit.Rejected(term, rejections)
 }
 
-// ErrOtherPeers is returned by SetPeers when the set of peers differs from the set that the node was started with.
-var ErrOtherPeers = driver.ErrOtherPeers
+// ErrPeersChanged is returned by SetPeers when the set of peers differs from the set that the node was started with.
+var ErrPeersChanged = driver.ErrPeersChanged
 
 // SetPeers updates the peers' addresses on a running node: links contains their peer link addresses, and gossip their
 // gossip addresses, as in driver.Config. If the peers' ids or keys, or this node's own address, have changed, it
-// returns ErrOtherPeers and changes nothing. Existing connections stay open, and a new address takes effect on the
+// returns ErrPeersChanged and changes nothing. Existing connections stay open, and a new address takes effect on the
 // next dial. An address given with `member add` takes precedence. SetPeers is safe for concurrent use.
 func (n *Node) SetPeers(links []peer.Peer, gossip []core.Peer) error {
-	n.reload.Lock()
-	defer n.reload.Unlock()
+	n.reloadMu.Lock()
+	defer n.reloadMu.Unlock()
 	old := n.peers.Configured()
 	if len(old) != len(links) {
-		return fmt.Errorf("set peers: %w", ErrOtherPeers)
+		return fmt.Errorf("set peers: %w", ErrPeersChanged)
 	}
 	for _, p := range links {
 		i := slices.IndexFunc(old, func(q peer.Peer) bool { return q.ID == p.ID })
 		if i < 0 || !old[i].PublicKey.Equal(p.PublicKey) || p.ID == n.cfg.ID && p.Addr != old[i].Addr {
-			return fmt.Errorf("set peers: %s: %w", p.ID, ErrOtherPeers)
+			return fmt.Errorf("set peers: %s: %w", p.ID, ErrPeersChanged)
 		}
 	}
 	if err := n.raft.SetPeers(gossip); err != nil {
@@ -286,9 +286,9 @@ func (n *Node) SetPeers(links []peer.Peer, gossip []core.Peer) error {
 	return nil
 }
 
-// SetChainLimit changes Limits.GrowthRate and Limits.GrowthBurst, which limit how fast the chain may grow while this
+// SetGrowthLimit changes Limits.GrowthRate and Limits.GrowthBurst, which limit how fast the chain may grow while this
 // node is the leader.
-func (n *Node) SetChainLimit(bytesPerSecond, burst int) {
+func (n *Node) SetGrowthLimit(bytesPerSecond, burst int) {
 	n.growth.Set(time.Now(), bytesPerSecond, burst)
 }
 

@@ -26,8 +26,8 @@ import (
 // before any other node does, and in the same directory. As a result, no permission is left behind on another machine,
 // and no permission outlives the configuration that used it.
 
-// permissionEvery is how often a node without a cluster configuration checks for the bootstrap permission file.
-const permissionEvery = 100 * time.Millisecond
+// permissionInterval is how often a node without a cluster configuration checks for the bootstrap permission file.
+const permissionInterval = 100 * time.Millisecond
 
 // ErrChainExists is returned by [Config.PermitBootstrap] when the node's files show that its chain has already been
 // bootstrapped.
@@ -59,8 +59,8 @@ func (c *Config) PermitBootstrap() error {
 	if c.HasChain() {
 		return fmt.Errorf("%w in %s", ErrChainExists, c.DataDir)
 	}
-	if why := c.whyNoBootstrap(blockstore.ImportNone); why != "" {
-		return fmt.Errorf("%w: %s", ErrChainExists, why)
+	if reason := c.bootstrapBlocker(blockstore.ImportNone); reason != "" {
+		return fmt.Errorf("%w: %s", ErrChainExists, reason)
 	}
 	return c.writePermission()
 }
@@ -95,10 +95,10 @@ func (c *Config) hasPermission() bool {
 	return err == nil
 }
 
-// whyNoBootstrap returns the reason why this node's files rule out a bootstrap, or "" if they allow it.
-func (c *Config) whyNoBootstrap(imported blockstore.ImportState) string {
+// bootstrapBlocker returns the reason why this node's files rule out a bootstrap, or "" if they allow it.
+func (c *Config) bootstrapBlocker(imported blockstore.ImportState) string {
 	switch {
-	case imported == blockstore.ImportedJoins:
+	case imported == blockstore.ImportedJoinOnly:
 		return "its chain was imported"
 	case consensus.NewMarker(c.disk(), c.MetaDir, c.ID, "").Exists():
 		return c.ID + ".member in meta_dir records that it was a cluster member"
@@ -108,9 +108,9 @@ func (c *Config) whyNoBootstrap(imported blockstore.ImportState) string {
 	return ""
 }
 
-// checkFirstState returns an error if this node would be unable to execute block 1 of a new chain. It could not fall
+// checkGenesisState returns an error if this node would be unable to execute block 1 of a new chain. It could not fall
 // back on a snapshot either, because no other node would ever have a state to send.
-func (n *Node) checkFirstState() error {
+func (n *Node) checkGenesisState() error {
 	switch st := n.State(); {
 	case !st.Adopted():
 		return nil
@@ -127,10 +127,10 @@ func (n *Node) checkFirstState() error {
 // the request to the proposer.
 func (n *Node) Bootstrap(ctx context.Context) error {
 	view := n.peerStatus.Collect(ctx)
-	if why := health.WhyNoBootstrap(&view); why != "" {
-		return api.Rejected(fmt.Sprintf("%v: %s", ErrChainExists, why))
+	if reason := health.BootstrapBlocker(&view); reason != "" {
+		return api.Rejected(fmt.Sprintf("%v: %s", ErrChainExists, reason))
 	}
-	if err := n.checkFirstState(); err != nil {
+	if err := n.checkGenesisState(); err != nil {
 		return api.Rejected(err.Error())
 	}
 	proposer := n.cfg.InitialMembers()[0]
@@ -154,11 +154,11 @@ func (p peerHandler) Bootstrap(ctx context.Context) error {
 	return p.node.Bootstrap(ctx)
 }
 
-// followPermission watches the bootstrap permission file and reports its presence to the election, until this node has
+// watchPermission watches the bootstrap permission file and reports its presence to the election, until this node has
 // stored a cluster configuration or ctx is canceled. It deletes the file once the configuration is stored, or as soon
 // as another node reports that the chain already exists.
-func (n *Node) followPermission(ctx context.Context) {
-	cannotStart := n.checkFirstState()
+func (n *Node) watchPermission(ctx context.Context) {
+	cannotStart := n.checkGenesisState()
 	if cannotStart != nil && n.cfg.hasPermission() {
 		n.log.Error().Err(cannotStart).Msg("ignoring the permission to bootstrap")
 	}
@@ -166,7 +166,7 @@ func (n *Node) followPermission(ctx context.Context) {
 		ended := ctx.Err() != nil
 		s, view := n.raft.Status(), n.Cluster()
 		stored := s.DurableCfg.Version.Ver > 0
-		if stored || view.ConfigVersion == 0 && health.WhyNoBootstrap(&view) != "" {
+		if stored || view.ConfigVersion == 0 && health.BootstrapBlocker(&view) != "" {
 			// A crash before this point is harmless: the file is ignored once a configuration is stored, and the next
 			// run deletes it.
 			if err := n.cfg.disk().Remove(n.cfg.permissionFile()); err != nil && !errors.Is(err, os.ErrNotExist) {
@@ -175,13 +175,13 @@ func (n *Node) followPermission(ctx context.Context) {
 				ended = true
 			}
 		}
-		if now := !ended && cannotStart == nil && n.cfg.hasPermission(); n.permitted.Swap(now) != now {
+		if now := !ended && cannotStart == nil && n.cfg.hasPermission(); n.bootstrapPermitted.Swap(now) != now {
 			n.raft.Post(func(_ core.Instant, c *core.Core) { c.PermitBootstrap(now) })
 		}
 		if stored || ended {
 			return
 		}
-		wait.Sleep(ctx, permissionEvery)
+		wait.Sleep(ctx, permissionInterval)
 	}
 }
 

@@ -40,7 +40,7 @@ func (c *testCluster) pruneBelow(h block.Height, is ...int) {
 // within returns a context that times out after patience.
 func within(t *testing.T) context.Context {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	t.Cleanup(cancel)
 	return ctx
 }
@@ -220,7 +220,7 @@ func TestPin(t *testing.T) {
 			if !errors.Is(err, statesync.ErrUntrusted) {
 				t.Errorf("a new block: %v", err)
 			}
-		case <-time.After(patience):
+		case <-time.After(waitTimeout):
 			t.Fatal("the node goes on")
 		}
 		c.nodes[0] = nil

@@ -44,8 +44,8 @@ type testNode struct {
 	done   chan error
 }
 
-// patience is the timeout for every wait, in virtual time.
-const patience = 3 * time.Minute
+// waitTimeout is the timeout for every wait, in virtual time.
+const waitTimeout = 3 * time.Minute
 
 func testKey(seed byte) ed25519.PrivateKey {
 	s := make([]byte, ed25519.SeedSize)
@@ -178,7 +178,7 @@ func (c *testCluster) stop(i int) {
 		if err != nil {
 			c.t.Errorf("node%d stopped with %v", i+1, err)
 		}
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		c.t.Fatalf("node%d does not stop", i+1)
 	}
 }
@@ -192,10 +192,10 @@ func (c *testCluster) stopAll() {
 // until polls ok, with increasing intervals, until it returns true. It fails the test after patience.
 func (c *testCluster) until(what string, ok func() bool) {
 	c.t.Helper()
-	for began := time.Now(); !ok(); {
-		waited := time.Since(began)
-		if waited > patience {
-			c.t.Fatalf("waited %v in vain until %s", patience, what)
+	for started := time.Now(); !ok(); {
+		waited := time.Since(started)
+		if waited > waitTimeout {
+			c.t.Fatalf("waited %v in vain until %s", waitTimeout, what)
 		}
 		<-time.After(waited/8 + time.Millisecond)
 	}

@@ -9,12 +9,12 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 )
 
-// TestCopyOfTheNewestRun_Mutation shows that, with the rule disabled, a node that starts from a stale copy of its
+// TestCopyOfTheLatestRun_Mutation shows that, with the rule disabled, a node that starts from a stale copy of its
 // directory causes a fork. Together with the node that was down, it signs different blocks at heights that were already
 // committed.
-func TestCopyOfTheNewestRun_Mutation(t *testing.T) {
+func TestCopyOfTheLatestRun_Mutation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, copied, away, committed := copyOfTheNewestRun(t)
+		c, copied, away, committed := copyOfTheLatestRun(t)
 		c.cfgs[copied].mutant.rules = []string{anyDir}
 		c.start(copied, away)
 		c.leader()

@@ -62,10 +62,10 @@ func (c *testCluster) copyDir(from, to string) {
 	}
 }
 
-// copyOfTheNewestRun returns a cluster of three stopped nodes. The data directory of node copied has been replaced by a
+// copyOfTheLatestRun returns a cluster of three stopped nodes. The data directory of node copied has been replaced by a
 // stale copy. The copy was taken after the node's last start, so counting starts cannot reveal that it is stale. After
 // the copy was taken, that node and the leader committed three blocks while the third node, away, was down.
-func copyOfTheNewestRun(t *testing.T) (c *testCluster, copied, away int, committed []block.Final) {
+func copyOfTheLatestRun(t *testing.T) (c *testCluster, copied, away int, committed []block.Final) {
 	t.Helper()
 	c = newCluster(t, 3, nil)
 	c.startAll()
@@ -90,11 +90,11 @@ func copyOfTheNewestRun(t *testing.T) (c *testCluster, copied, away int, committ
 	return c, copied, away, committed
 }
 
-// TestCopyOfTheNewestRunIsRefused verifies that the high-water-mark file in meta_dir makes a node refuse a stale copy
+// TestCopyOfTheLatestRunIsRefused verifies that the high-water-mark file in meta_dir makes a node refuse a stale copy
 // that was taken after its last start. The error must say what happened and what to do.
-func TestCopyOfTheNewestRunIsRefused(t *testing.T) {
+func TestCopyOfTheLatestRunIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, copied, _, _ := copyOfTheNewestRun(t)
+		c, copied, _, _ := copyOfTheLatestRun(t)
 		for range 2 {
 			n, err := New(c.cfgs[copied])
 			if err == nil {
@@ -130,9 +130,9 @@ func (n *testNode) alarms(t *testing.T) float64 {
 	return sum
 }
 
-// TestTwoNodesOfOneID sets up two machines with the same ID and key. The first must remain a member, the cluster must
+// TestDuplicateNodeID sets up two machines with the same ID and key. The first must remain a member, the cluster must
 // keep working and raise an alarm, and the second must not be able to join while the first is running.
-func TestTwoNodesOfOneID(t *testing.T) {
+func TestDuplicateNodeID(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}

@@ -44,7 +44,7 @@
 // # Limits
 //
 // Commits and linearizable reads require a majority of the voters. If a transaction has no final result after
-// Limits.PendingFor, the client receives 504 if a leader may have proposed it, and 503 otherwise. A leader whose
+// Limits.PendingTimeout, the client receives 504 if a leader may have proposed it, and 503 otherwise. A leader whose
 // process exits is replaced immediately if its supervisor sends an exit notice. If its whole machine fails, it is
 // replaced after an election timeout.
 package node

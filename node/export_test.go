@@ -117,9 +117,9 @@ func (c *testCluster) export(i int, state bool) []byte {
 	return file.Bytes()
 }
 
-// TestImportedNodeFoundsNothing verifies that a node whose directory was imported in order to join a cluster does not
-// bootstrap a new cluster when it is alone.
-func TestImportedNodeFoundsNothing(t *testing.T) {
+// TestImportedNodeDoesNotBootstrap verifies that a node whose directory was imported in order to join a cluster does
+// not bootstrap a new cluster when it is alone.
+func TestImportedNodeDoesNotBootstrap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, nil)
 		c.startAll()

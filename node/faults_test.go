@@ -17,9 +17,9 @@ import (
 	"github.com/baton-ha/baton/raftify/driver"
 )
 
-// TestNewRefusesWhatDoesNotFit verifies that New refuses a directory that belongs to a different chain or key, or that
-// a running node is using.
-func TestNewRefusesWhatDoesNotFit(t *testing.T) {
+// TestNewRejectsMismatchedConfig verifies that New refuses a directory that belongs to a different chain or key, or
+// that a running node is using.
+func TestNewRejectsMismatchedConfig(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, nil)
 		refused := func(want error, tune func(*Config)) {
@@ -45,9 +45,9 @@ func TestNewRefusesWhatDoesNotFit(t *testing.T) {
 	})
 }
 
-// TestFailureWhileBeingMade covers a store failure that races with New, which is possible because the store reports
+// TestFailureDuringInit covers a store failure that races with New, which is possible because the store reports
 // failures from its own goroutine. Either New must fail, or the node must not take part in elections.
-func TestFailureWhileBeingMade(t *testing.T) {
+func TestFailureDuringInit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		full := errors.New("disk is full")
 		c := newCluster(t, 1, nil)
@@ -64,7 +64,7 @@ func TestFailureWhileBeingMade(t *testing.T) {
 		} {
 			cfg := c.cfgs[0].Config
 			cfg.DataDir += name
-			b, err := base.Open(&cfg, base.Files{})
+			b, err := base.Open(&cfg, base.FDLimits{})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -91,7 +91,7 @@ func TestFailureWhileBeingMade(t *testing.T) {
 			if told == nil {
 				select {
 				case <-n.raft.Stopped():
-				case <-time.After(patience):
+				case <-time.After(waitTimeout):
 					t.Errorf("%s: the election goes on", name)
 				}
 			}
@@ -157,7 +157,7 @@ func TestRefusalsAreFinalOnEveryNode(t *testing.T) {
 // transactions.
 func TestNoncesAheadWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, _ := running(t, 3, func(cfg *Config) { cfg.Limits.AheadWait = patience })
+		c, _ := running(t, 3, func(cfg *Config) { cfg.Limits.AheadWait = waitTimeout })
 		ctx := within(t)
 		errs := make(chan error, 3)
 		for _, nonce := range []uint64{2, 1, 0} {
@@ -203,7 +203,7 @@ func TestHandoverOnStop(t *testing.T) {
 func TestMinorityServesNothingNew(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, func(cfg *Config) {
-			cfg.Limits.PendingFor = 3 * time.Second
+			cfg.Limits.PendingTimeout = 3 * time.Second
 		})
 		c.startAll()
 		lead := c.leader()
@@ -248,7 +248,7 @@ func TestStoreFailureStopsTheNode(t *testing.T) {
 			if !errors.Is(err, want) {
 				t.Fatalf("Run returned %v", err)
 			}
-		case <-time.After(patience):
+		case <-time.After(waitTimeout):
 			t.Fatal("Run does not end")
 		}
 		if n.Leading() {

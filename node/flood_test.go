@@ -61,7 +61,7 @@ func TestClusterUnderFloods(t *testing.T) {
 			}
 			defer user.Close()
 			for nonce := range uint64(5) {
-				ctx, cancel := context.WithTimeout(t.Context(), patience)
+				ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 				if _, err := user.Submit(ctx, c.transfer(i, nonce, pub(c.users[7]), "1")); err != nil {
 					t.Errorf("transaction %d by node%d: %v", nonce, i+1, err)
 				}

@@ -16,7 +16,7 @@ import (
 // the end.
 func TestSyncLog(t *testing.T) {
 	var out bytes.Buffer
-	s := followLog{log: zerolog.New(&out)}
+	s := syncLog{log: zerolog.New(&out)}
 	at := time.Unix(1000, 0)
 	step := func(h block.Height, lines int) {
 		t.Helper()

@@ -39,13 +39,13 @@ func TestImportsRunDownwards(t *testing.T) {
 			t.Errorf("%s is missing from the table of layers", path)
 		}
 	}
-	for name, own := range depth {
+	for name, local := range depth {
 		p, err := build.ImportDir("../"+name, 0)
 		if err != nil {
 			t.Fatal(err)
 		}
 		for _, path := range p.Imports {
-			if other, ok := depth[strings.TrimPrefix(path, "github.com/baton-ha/baton/")]; ok && other <= own {
+			if other, ok := depth[strings.TrimPrefix(path, "github.com/baton-ha/baton/")]; ok && other <= local {
 				t.Errorf("%s imports %s, which is not below it", name, path)
 			}
 		}

@@ -28,22 +28,22 @@ var _ server.Operator = (*Node)(nil)
 
 // Inspect implements server.Operator.
 func (n *Node) Inspect(ctx context.Context, topic api.Topic) []api.Inspection {
-	return cluster.Inspect(ctx, selfOrPeer{n}, n.peers.Allowed(), topic)
+	return cluster.Inspect(ctx, inspector{n}, n.peers.Allowed(), topic)
 }
 
-// selfOrPeer is a cluster.Inspector that queries this node directly and all other nodes over the peer link.
-type selfOrPeer struct{ n *Node }
+// inspector is a cluster.Inspector that queries this node directly and all other nodes over the peer link.
+type inspector struct{ node *Node }
 
 // Inspect implements cluster.Inspector.
-func (s selfOrPeer) Inspect(ctx context.Context, id string, topic api.Topic) (json.RawMessage, error) {
-	if id != s.n.cfg.ID {
-		return s.n.client.Inspect(ctx, id, topic)
+func (s inspector) Inspect(ctx context.Context, id string, topic api.Topic) (json.RawMessage, error) {
+	if id != s.node.cfg.ID {
+		return s.node.client.Inspect(ctx, id, topic)
 	}
-	answer, err := peerHandler{s.n}.Inspect(ctx, topic)
+	resp, err := peerHandler{s.node}.Inspect(ctx, topic)
 	if err != nil {
 		return nil, err
 	}
-	return json.Marshal(answer)
+	return json.Marshal(resp)
 }
 
 // Inspect implements peerapi.Service.
@@ -55,15 +55,15 @@ func (p peerHandler) Inspect(ctx context.Context, topic api.Topic) (any, error) 
 	case api.TopicHistory:
 		return n.journal.Entries(), nil
 	case api.TopicDiagnostics:
-		return n.checkup(ctx), nil
+		return n.diagnostics(ctx), nil
 	case api.TopicSettings:
 		return n.settings(), nil
 	}
 	return nil, fmt.Errorf("this binary does not support the inspection topic %.32q", topic)
 }
 
-func (n *Node) checkup(ctx context.Context) api.Diagnostics {
-	c := api.Diagnostics{Paths: n.prober.Paths(ctx), ElectionTimeoutMs: n.examiner.ElectionTimeout.Milliseconds()}
+func (n *Node) diagnostics(ctx context.Context) api.Diagnostics {
+	c := api.Diagnostics{Paths: n.prober.Paths(ctx), ElectionTimeoutMs: n.detector.ElectionTimeout.Milliseconds()}
 	c.BackupKey = *n.backupKey.Load()
 	health.MeasureFsync(n.cfg.Machine.Disk, n.cfg.DataDir, &c)
 	if offset, known := n.clocks.Offset(); known && n.raft.Status().Cfg.Version.Ver > 0 {
@@ -98,14 +98,14 @@ func (c *Config) Settings() api.Settings {
 }
 
 // Pause implements server.Operator.
-func (n *Node) Pause(ctx context.Context, length time.Duration) (api.Paused, error) {
+func (n *Node) Pause(ctx context.Context, length time.Duration) (api.PauseResult, error) {
 	if n.view.Load().Leader == "" {
-		return api.Paused{}, api.NoLeader(0)
+		return api.PauseResult{}, api.NoLeader(0)
 	}
-	var p api.Paused
+	var p api.PauseResult
 	if length > 0 {
 		offset, _ := n.clocks.Offset()
-		p.Until = n.clocks.OwnMs() + (length - offset).Milliseconds()
+		p.Until = n.clocks.LocalMs() + (length - offset).Milliseconds()
 	}
 	return p, cluster.ChangeRegister(ctx, n.raft, func(r *consensus.Register) { r.PausedUntil = p.Until })
 }
@@ -155,10 +155,10 @@ func (n *Node) Disabled(version string) []string {
 // including the DNS lookup.
 const connectTimeout = 30 * time.Second
 
-// uncounted is a no-op counter.
-type uncounted struct{}
+// noopCounter is a no-op counter.
+type noopCounter struct{}
 
-func (uncounted) Inc() {}
+func (noopCounter) Inc() {}
 
 // Error strings that can appear in the results of [Config.InspectPeers].
 const (
@@ -195,7 +195,7 @@ func (c *Config) InspectPeers(ctx context.Context, topic api.Topic) ([]api.Inspe
 	for waits := true; waits; {
 		waits = slices.ContainsFunc(cfg.Peers, dialling) && wait.Sleep(limit, 10*time.Millisecond)
 	}
-	all := cluster.Inspect(ctx, peerapi.NewClient(link, nil, uncounted{}), cfg.Peers, topic)
+	all := cluster.Inspect(ctx, peerapi.NewClient(link, nil, noopCounter{}), cfg.Peers, topic)
 	for i, a := range all {
 		switch failure, refused := link.Failure(a.ID); {
 		case a.ID == cfg.ID:

@@ -11,9 +11,9 @@ import (
 	"github.com/baton-ha/baton/node/internal/catchup/statesync"
 )
 
-// TestMutationLeaderGoesOnWithItsTransfer shows that, with the rule disabled, a node that is elected while it is
+// TestMutationLeaderContinuesTransfer shows that, with the rule disabled, a node that is elected while it is
 // receiving a snapshot continues the transfer and writes no checkpoints.
-func TestMutationLeaderGoesOnWithItsTransfer(t *testing.T) {
+func TestMutationLeaderContinuesTransfer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, func(cfg *Config) { cfg.State.CheckpointBlocks, cfg.Sync.Mode = 2, settings.ModeBlock })
 		ended := make(chan error, 1)

@@ -15,24 +15,24 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// transfer wraps a catchup.States and replaces its Transfer method with fn.
+// transfer wraps a catchup.SnapshotSource and replaces its Transfer method with fn.
 type transfer struct {
-	catchup.States
-	fn func(ctx context.Context, states catchup.States, into *blockstore.Store,
+	catchup.SnapshotSource
+	fn func(ctx context.Context, states catchup.SnapshotSource, into *blockstore.Store,
 		o statesync.Offer) (*blockstore.SnapshotWriter, *blockstore.SnapshotInstall, error)
 }
 
 func (t transfer) Transfer(ctx context.Context, into *blockstore.Store, o statesync.Offer) (*blockstore.SnapshotWriter,
 	*blockstore.SnapshotInstall, error,
 ) {
-	return t.fn(ctx, t.States, into, o)
+	return t.fn(ctx, t.SnapshotSource, into, o)
 }
 
 // hangingInstaller returns an Installer whose transfer opens the store's snapshot writer and then blocks until its
 // context is done.
 func (n *Node) hangingInstaller() *catchup.Installer {
 	deps := n.base.CatchupDeps()
-	deps.States = transfer{deps.States, func(ctx context.Context, _ catchup.States, into *blockstore.Store,
+	deps.Snapshots = transfer{deps.Snapshots, func(ctx context.Context, _ catchup.SnapshotSource, into *blockstore.Store,
 		_ statesync.Offer,
 	) (*blockstore.SnapshotWriter, *blockstore.SnapshotInstall, error) {
 		w, err := into.NewSnapshotWriter(ctx)
@@ -48,12 +48,12 @@ func (n *Node) hangingInstaller() *catchup.Installer {
 
 // awaiting returns the node's role, and whether the replication core waits for a snapshot instead of fetching blocks.
 func (n *Node) awaiting() (role core.Role, awaits bool) {
-	answer := make(chan struct{})
+	resp := make(chan struct{})
 	n.raft.Post(func(_ core.Instant, c *core.Core) {
 		role, awaits = c.Status().Role, n.loop.FetchPaused()
-		close(answer)
+		close(resp)
 	})
-	<-answer
+	<-resp
 	return role, awaits
 }
 
@@ -115,9 +115,9 @@ func TestInstallOnSlowDisk(t *testing.T) {
 		fetched, slow := make(chan *blockstore.SnapshotWriter, 1), make(chan struct{})
 		c.startWith(away, func(n *Node) {
 			deps := n.base.CatchupDeps()
-			deps.States = transfer{
-				deps.States,
-				func(ctx context.Context, states catchup.States, into *blockstore.Store,
+			deps.Snapshots = transfer{
+				deps.Snapshots,
+				func(ctx context.Context, states catchup.SnapshotSource, into *blockstore.Store,
 					o statesync.Offer,
 				) (*blockstore.SnapshotWriter, *blockstore.SnapshotInstall, error) {
 					w, s, err := states.Transfer(ctx, into, o)

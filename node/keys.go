@@ -11,7 +11,7 @@ import (
 
 // KeyRing returns the settings of the node's processor keys, for [keyring.Open].
 func (c Config) KeyRing() keyring.Config {
-	c.useMachine()
+	c.applyMachine()
 	return keyring.Config{
 		Key: c.ProcessorKey, From: c.ProcessorKeyFrom, Disk: c.Machine.Disk, Dir: c.MetaDir, ID: c.ID,
 		NodeKey: c.Peer.Key,
@@ -31,6 +31,8 @@ func (n *Node) RotateProcessor(ctx context.Context, g block.Grant, force bool) e
 	return n.rotation.Rotate(ctx, g, force)
 }
 
-// Formed returns the term in which a disaster recovery formed this node's cluster, or 0 if this is the chain's
+// FoundedTerm returns the term in which a disaster recovery formed this node's cluster, or 0 if this is the chain's
 // original cluster.
-func (n *Node) Formed() uint64 { return uint64(recovery.FormedIn(block.Hash(n.base.ClusterID()))) }
+func (n *Node) FoundedTerm() uint64 {
+	return uint64(recovery.FoundedTerm(block.Hash(n.base.ClusterID())))
+}

@@ -13,10 +13,10 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// electionEvent counts an election event and logs it, usually at debug level. The events that matter to operators are
+// onElectionEvent counts an election event and logs it, usually at debug level. The events that matter to operators are
 // logged elsewhere: leader and membership changes by the recorder, and alarms and refusals by raftify, which
 // rate-limits them.
-func (n *Node) electionEvent(e core.Event) {
+func (n *Node) onElectionEvent(e core.Event) {
 	n.recorder.Event(e)
 	switch e.Kind {
 	case core.EventRound:
@@ -35,8 +35,8 @@ func (n *Node) electionEvent(e core.Event) {
 			n.metrics.unplanned.Inc()
 		}
 	case core.EventStepDown:
-		if strings.HasPrefix(e.Detail, replication.NoCommitInTime) {
-			n.uncommitted.Add(1)
+		if strings.HasPrefix(e.Detail, replication.ReasonCommitTimeout) {
+			n.commitTimeouts.Add(1)
 		}
 	case core.EventJoined:
 		n.log.Info().Uint64("term", uint64(e.Term)).Stringer("role", e.Role).Uint64("config", e.Cfg.Ver).
@@ -50,21 +50,21 @@ func (n *Node) electionEvent(e core.Event) {
 
 // electionLogger returns the logger for the election, which uses slog.
 func electionLogger(log zerolog.Logger) *slog.Logger {
-	return slog.New(withoutTime{zerolog.NewSlogHandler(log.With().Str("component", "raftify").Logger())})
+	return slog.New(noTimestampHandler{zerolog.NewSlogHandler(log.With().Str("component", "raftify").Logger())})
 }
 
-// withoutTime is a slog.Handler that strips the timestamp from records, because Config.Logger adds its own.
-type withoutTime struct{ slog.Handler }
+// noTimestampHandler is a slog.Handler that strips the timestamp from records, because Config.Logger adds its own.
+type noTimestampHandler struct{ slog.Handler }
 
-func (w withoutTime) Handle(ctx context.Context, r slog.Record) error {
+func (w noTimestampHandler) Handle(ctx context.Context, r slog.Record) error {
 	r.Time = time.Time{}
 	return w.Handler.Handle(ctx, r)
 }
 
-// followLog rate-limits the log lines of a node that is syncing its chain with the leader. It logs one line when the
+// syncLog rate-limits the log lines of a node that is syncing its chain with the leader. It logs one line when the
 // node starts to follow the leader of a term, at most one per second after that, and one when the node has caught up.
 // Only the owner loop may use it.
-type followLog struct {
+type syncLog struct {
 	log    zerolog.Logger
 	term   core.Term
 	logged time.Time // when the last line was logged
@@ -72,26 +72,26 @@ type followLog struct {
 	last   replication.Ref
 }
 
-const followLogEvery = time.Second
+const syncLogInterval = time.Second
 
 // synced records that the local chain matches the chain of the given term's leader up to ref.
-func (f *followLog) synced(ref replication.Ref, term core.Term, now time.Time) {
+func (f *syncLog) synced(ref replication.Ref, term core.Term, now time.Time) {
 	f.last = ref
 	f.count++
-	if term != f.term || now.Sub(f.logged) >= followLogEvery {
+	if term != f.term || now.Sub(f.logged) >= syncLogInterval {
 		f.term, f.logged = term, now
 		f.line("syncing chain with the leader")
 	}
 }
 
 // appended records that the node has appended a block proposed by the leader, which means that it has caught up.
-func (f *followLog) appended() {
+func (f *syncLog) appended() {
 	if f.count > 0 {
 		f.line("caught up with the leader")
 	}
 }
 
-func (f *followLog) line(text string) {
+func (f *syncLog) line(text string) {
 	f.log.Info().Stringer("block", f.last).Uint64("term", uint64(f.term)).Int("records", f.count).Msg(text)
 	f.count = 0
 }

@@ -18,7 +18,7 @@ import (
 	"github.com/baton-ha/baton/raftify/driver"
 )
 
-// memberClient gives package base access to the other members of the cluster. It implements base.Role.Others for a
+// memberClient gives package base access to the other members of the cluster. It implements base.Role.Remote for a
 // processor.
 type memberClient struct {
 	self      string   // this node's id
@@ -32,7 +32,7 @@ type memberClient struct {
 	oldBlocks *statesync.Client
 }
 
-func (c *memberClient) Receipt(ctx context.Context, id string, q peerapi.ReceiptQuery) (peerapi.ReceiptAnswer, error) {
+func (c *memberClient) Receipt(ctx context.Context, id string, q peerapi.ReceiptQuery) (peerapi.ReceiptResponse, error) {
 	return c.client.Receipt(ctx, id, q)
 }
 

@@ -79,7 +79,7 @@ func (n *Node) collectFollowers(ch base.Samples) {
 	if !ok {
 		return
 	}
-	desc := base.Desc("follower_lag_blocks",
+	desc := base.NewDesc("follower_lag_blocks",
 		"Final blocks that a follower has not acknowledged. Only the leader exports it.", "follower")
 	for _, m := range c.Members {
 		height, inThisTerm := acknowledged[core.NodeID(m.ID)]
@@ -100,17 +100,17 @@ func (n *Node) collect(ch base.Samples) {
 	s, v := n.raft.Status(), n.view.Load()
 	gauge("term", "The latest election term that this node knows.", float64(s.Term))
 	for role := core.RoleFollower; role <= core.RoleLearner; role++ {
-		ch <- prometheus.MustNewConstMetric(base.Desc("role", "1 for the node's role in the election.", "role"),
-			prometheus.GaugeValue, base.Truth(role == s.Role), role.String())
+		ch <- prometheus.MustNewConstMetric(base.NewDesc("role", "1 for the node's role in the election.", "role"),
+			prometheus.GaugeValue, base.BoolToFloat(role == s.Role), role.String())
 	}
-	gauge("leading", "1 while this node is the leader and holds a valid lease.", base.Truth(n.raft.Leading()))
+	gauge("leading", "1 while this node is the leader and holds a valid lease.", base.BoolToFloat(n.raft.Leading()))
 	n.collectFollowers(ch)
 	gauge("lease_seconds", "Remaining time of this node's lease.", n.raft.Lease().Seconds())
-	gauge("backup_configured", "1 if backup.to is set on this node.", base.Truth(n.backups.Expected()))
+	gauge("backup_configured", "1 if backup.to is set on this node.", base.BoolToFloat(n.backups.Expected()))
 	gauge("backup_timestamp_seconds", "Unix time of the latest backup that this node knows of, or 0 if there is none.",
-		float64(n.backups.Newest().Time/1000))
+		float64(n.backups.Latest().Time/1000))
 	gauge("tip_height", "Height of this node's latest block, final or not.", float64(v.Tip.Height))
-	ch <- prometheus.MustNewConstMetric(base.Desc("chain_version_info",
+	ch <- prometheus.MustNewConstMetric(base.NewDesc("chain_version_info",
 		"1 for the version of the application that executes the next block.", "version"),
 		prometheus.GaugeValue, 1, n.finals.State().ChainVersion())
 	if offset, known := n.clocks.Offset(); known {
@@ -119,7 +119,7 @@ func (n *Node) collect(ch base.Samples) {
 	waiting, waitingBytes := n.engine.PoolSize()
 	gauge("mempool_transactions", "Transactions waiting to be included in a block.", float64(waiting))
 	gauge("mempool_bytes", "Total size of the transactions waiting to be included in a block.", float64(waitingBytes))
-	if left, limited := n.growth.Left(time.Now()); limited {
+	if left, limited := n.growth.Remaining(time.Now()); limited {
 		gauge("growth_limit_remaining_bytes", "Remaining burst allowance of the chain growth limit, in bytes.", left)
 	}
 	counter("growth_limit_refused_total", "Transactions refused because the chain grew too fast.", n.growth.Refused())
@@ -154,7 +154,7 @@ func (n *Node) collect(ch base.Samples) {
 	counter("store_bytes_total", "Bytes of changes written to the block store.", d.Bytes)
 	counter("store_cache_hits_total", "Table file reads served from the cache.", d.CacheHits)
 	counter("store_cache_misses_total", "Table file reads that missed the cache.", d.CacheMisses)
-	w := n.store.Written()
+	w := n.store.WriteStats()
 	counter("disk_log_bytes_total", "Bytes written to the block store's write-ahead log.", w.Log)
 	counter("disk_journal_bytes_total", "Bytes written to the block store's journal.", w.Journal)
 	counter("disk_flushed_bytes_total", "Bytes written to new tables of the block store.", w.Flushed)
@@ -165,7 +165,7 @@ func (n *Node) collect(ch base.Samples) {
 		buckets[bound.Seconds()] = d.SyncBuckets[i]
 	}
 	ch <- prometheus.MustNewConstHistogram(
-		base.Desc("fsync_seconds", "How long a group of changes to the block store waited for its fsync."),
+		base.NewDesc("fsync_seconds", "How long a group of changes to the block store waited for its fsync."),
 		d.Syncs, d.TotalSync.Seconds(), buckets)
 	if cp, ok := n.store.Checkpoint(); ok {
 		gauge("checkpoint_height",
@@ -176,7 +176,7 @@ func (n *Node) collect(ch base.Samples) {
 		"Bytes of snapshots and blocks sent to nodes that are catching up.", n.base.Sync.Sent())
 	p, syncing := n.base.Installer.Progress()
 	counter("sync_snapshots_total", "Snapshots that this node has installed.", n.finals.Installs())
-	gauge("syncing", "1 while a snapshot is being transferred.", base.Truth(syncing))
+	gauge("syncing", "1 while a snapshot is being transferred.", base.BoolToFloat(syncing))
 	gauge("sync_height", "Height of the snapshot in the current or most recent transfer.", float64(p.Height))
 	gauge("sync_progress_ratio", "Fraction of the current snapshot that has arrived, from 0 to 1.", p.Done)
 	gauge("sync_chunks", "Chunks stored so far from the snapshot that is being transferred.", float64(p.Chunks))
@@ -184,8 +184,8 @@ func (n *Node) collect(ch base.Samples) {
 	gauge("sync_remaining_seconds",
 		"Estimated time until the current snapshot transfer completes.", p.Remaining.Seconds())
 	counter("sync_received_bytes_total", "Bytes received in the current or the last snapshot transfer.", p.Bytes)
-	counter("corruptions_total", "Corrupt blocks and states detected on this node.", n.base.Repairer.Damaged())
-	counter("repaired_blocks_total", "Corrupt blocks that were repaired.", n.base.Repairer.Repaired())
+	counter("corruptions_total", "Corrupt blocks and states detected on this node.", n.base.Repairer.CorruptionCount())
+	counter("repaired_blocks_total", "Corrupt blocks that were repaired.", n.base.Repairer.RepairCount())
 	counter("scrub_passes_total",
 		"Scrub passes, each of which checks the state and all blocks for corruption.", n.base.Scrubber.Passes())
 	counter("scrub_bytes_total",

@@ -59,7 +59,7 @@ func (o loopObserver) recordLeader(v *replication.View) {
 	now := time.Now()
 	// Date the leaderless period from the old leader's last message, not from when this node noticed that the leader
 	// was gone.
-	if old, _, _ := o.node.base.Leaders.Present(); old != leader && old != "" {
+	if old, _, _ := o.node.base.Leaders.Current(); old != leader && old != "" {
 		for _, m := range o.node.raft.Members() {
 			if string(m.ID) == old && m.Heard && !m.Self {
 				o.node.base.Leaders.Record("", v.Term, now.Add(-m.LastHeard))
@@ -76,7 +76,7 @@ func (o loopObserver) recordLeader(v *replication.View) {
 
 // Event updates the metrics and the log for an event from the replication core.
 func (o loopObserver) Event(e replication.Event) {
-	about := func(line *zerolog.Event) *zerolog.Event {
+	withEvent := func(line *zerolog.Event) *zerolog.Event {
 		return line.Str("event", e.Kind.String()).Stringer("block", e.Ref)
 	}
 	switch e.Kind {
@@ -86,35 +86,35 @@ func (o loopObserver) Event(e replication.Event) {
 		}
 	case replication.EventTip:
 	case replication.EventAppended:
-		o.node.followLog.appended()
+		o.node.syncLog.appended()
 	case replication.EventCut:
-		about(o.node.log.Warn()).Msg("truncated uncommitted blocks from the local chain")
+		withEvent(o.node.log.Warn()).Msg("truncated uncommitted blocks from the local chain")
 	case replication.EventSynced:
-		o.node.followLog.synced(e.Ref, e.CTerm, time.Now())
+		o.node.syncLog.synced(e.Ref, e.CTerm, time.Now())
 	case replication.EventTakeover:
-		about(o.node.log.Info()).Uint64("term", uint64(e.CTerm)).Msg("takeover complete, now serving as leader")
+		withEvent(o.node.log.Info()).Uint64("term", uint64(e.CTerm)).Msg("takeover complete, now serving as leader")
 	case replication.EventVoterChainSkipped:
-		about(o.node.log.Warn()).Msg(
+		withEvent(o.node.log.Warn()).Msg(
 			"could not fetch a voter's blocks; taking over without them, since the other voters form a majority")
 	case replication.EventNacked:
-		about(o.node.log.Error()).Str("leader", string(e.Peer)).
+		withEvent(o.node.log.Error()).Str("leader", string(e.Peer)).
 			Msg("failed to reproduce the leader's block; not acknowledging any more blocks in this term")
 		o.node.base.Monitor.Note("refused", health.NewProblem(api.ReasonNondeterminism,
 			"this node computed a different result from the leader %s for block %d",
-			e.Peer, e.Ref.Height), execution.TroubleLasts)
+			e.Peer, e.Ref.Height), execution.ProblemTTL)
 	case replication.EventSnapshotInstalled:
-		about(o.node.log.Info()).Uint64("term", uint64(e.CTerm)).
+		withEvent(o.node.log.Info()).Uint64("term", uint64(e.CTerm)).
 			Msg("installed snapshot; the local chain continues from this committed block")
 	case replication.EventPruned:
-		o.node.base.Installer.Pruned(e.Ref.Height, string(e.Peer))
+		o.node.base.Installer.OnPruned(e.Ref.Height, string(e.Peer))
 	case replication.EventNotReproduced:
-		o.node.base.Installer.NotReproduced(e.Ref,
+		o.node.base.Installer.OnNotReproduced(e.Ref,
 			fmt.Errorf("block %d cannot be reproduced; %w", e.Ref.Height, chain.ErrNondeterministic))
 	case replication.EventRepaired:
-		about(o.node.log.Warn()).Uint64("term", uint64(e.CTerm)).
+		withEvent(o.node.log.Warn()).Uint64("term", uint64(e.CTerm)).
 			Msg("corrupt local blocks were restored, or replaced by a later leader's blocks")
 	case replication.EventAlarm:
 		o.node.base.Monitor.Alarm(health.AlarmReplication)
-		about(o.node.log.Error()).Msg(e.Detail)
+		withEvent(o.node.log.Error()).Msg(e.Detail)
 	}
 }

@@ -5,14 +5,14 @@ import (
 	"testing"
 )
 
-// TestFilesAreDivided verifies that the file descriptors allotted to the node's components add up to less than the
+// TestFDBudget verifies that the file descriptors allotted to the node's components add up to less than the
 // limit, and that each component gets at least its minimum.
-func TestFilesAreDivided(t *testing.T) {
+func TestFDBudget(t *testing.T) {
 	for _, nodes := range []int{1, 3, 64} {
 		for _, limit := range []int{256, 512, 1000, 1024, 4096, 20_000, 65_536, 1 << 20, math.MaxInt32} {
 			cfg := DefaultConfig()
 			cfg.Raftify.MaxNodes = nodes
-			f, err := divideFiles(limit, &cfg)
+			f, err := budgetFDs(limit, &cfg)
 			if err != nil {
 				if limit >= 1024 || nodes == 3 {
 					t.Errorf("%d nodes, limit %d: %v", nodes, limit, err)
@@ -33,7 +33,7 @@ func TestFilesAreDivided(t *testing.T) {
 		}
 	}
 	cfg := DefaultConfig()
-	if _, err := divideFiles(40, &cfg); err == nil {
+	if _, err := budgetFDs(40, &cfg); err == nil {
 		t.Error("40 files are enough")
 	}
 }

@@ -8,10 +8,10 @@ import (
 	"github.com/baton-ha/baton/node/internal/execution"
 )
 
-// TestPaceBlocksNobody uses very tight backpressure limits: a node may execute only one block ahead of its finalizer,
-// and each state must be written before the next block becomes final. The cluster must still make progress, and a node
-// must still be able to catch up block by block.
-func TestPaceBlocksNobody(t *testing.T) {
+// TestPipelineIntervalDoesNotBlock uses very tight backpressure limits: a node may execute only one block ahead of its
+// finalizer, and each state must be written before the next block becomes final. The cluster must still make progress,
+// and a node must still be able to catch up block by block.
+func TestPipelineIntervalDoesNotBlock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const blocks = 30
 		c := newCluster(t, 3, func(cfg *Config) {

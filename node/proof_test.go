@@ -73,9 +73,9 @@ func TestStateIsProvenAndPruned(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			newest := all[len(all)-1]
+			latest := all[len(all)-1]
 			// the states of the latest blocks are kept in memory
-			return newest.Seq > 10 && newest.Height > 50 && len(all) <= 4
+			return latest.Seq > 10 && latest.Height > 50 && len(all) <= 4
 		})
 		c.stop(0)
 		rep, err := blockstore.VerifyDir(c.disk, c.cfgs[0].DataDir, &trusted, c.genesisHash())
@@ -99,9 +99,9 @@ func (c *testCluster) genesisHash() block.Hash {
 	return b.Hash()
 }
 
-// TestAnswersOfAnotherChain verifies that a client rejects proofs, events and blocks from a chain with a different
+// TestResponsesOfAnotherChain verifies that a client rejects proofs, events and blocks from a chain with a different
 // genesis block, even if the chain ID and the processor key match.
-func TestAnswersOfAnotherChain(t *testing.T) {
+func TestResponsesOfAnotherChain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, _ := running(t, 1, nil)
 		c.pay(0, 1)
@@ -110,11 +110,11 @@ func TestAnswersOfAnotherChain(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		own := c.nodes[0].finals.Genesis().Hash()
+		local := c.nodes[0].finals.Genesis().Hash()
 		for wanted, want := range map[client.Chain]error{
-			{ID: "test", Genesis: own}:           nil,
-			{ID: "test", Genesis: block.Hash{1}}: client.ErrOtherChain,
-			{ID: "other"}:                        client.ErrOtherChain,
+			{ID: "test", Genesis: local}:         nil,
+			{ID: "test", Genesis: block.Hash{1}}: client.ErrChainMismatch,
+			{ID: "other"}:                        client.ErrChainMismatch,
 		} {
 			cl, err := client.New([]string{c.url(0)}, client.Options{HTTP: c.http, Chain: wanted, Signers: signers})
 			if err != nil {

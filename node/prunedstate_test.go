@@ -29,9 +29,9 @@ func (c *testCluster) directory() (*blockstore.Store, *chain.Executor) {
 	return store, ex
 }
 
-// TestReadOfAStateThatWasPruned verifies that a client is told to retry if the state that it reads is pruned during a
+// TestReadPrunedState verifies that a client is told to retry if the state that it reads is pruned during a
 // long read. Data that is missing from a recent state must be reported as corruption instead.
-func TestReadOfAStateThatWasPruned(t *testing.T) {
+func TestReadPrunedState(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, nil)
 		_, ex := c.directory()

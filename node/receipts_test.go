@@ -58,12 +58,12 @@ func payLate(t *testing.T, tune func(*Config)) (string, error) {
 	c.startAll()
 	c.pruneBelow(5, 0, 1, 2)
 	close(network.online)
-	answer := <-done
+	resp := <-done
 	account, err := cl.Account(within(t), to)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return account.Balances[chain.NativeAsset], answer
+	return account.Balances[chain.NativeAsset], resp
 }
 
 func TestLateClientPaysOnce(t *testing.T) {

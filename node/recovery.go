@@ -13,7 +13,7 @@ import (
 // Recovery returns the configuration for package recovery. It fails if the genesis is invalid or the stored processor
 // keys cannot be read.
 func (c Config) Recovery() (recovery.Config, error) {
-	c.useMachine()
+	c.applyMachine()
 	ex, err := c.NewExecutor()
 	if err != nil {
 		return recovery.Config{}, err
@@ -42,9 +42,9 @@ func (c *Config) recovery(ex *chain.Executor, keys *keyring.Ring) recovery.Confi
 	return r
 }
 
-// recovering returns an error while a recovered cluster is waiting for more voters. The cluster accepts no
+// checkRecovering returns an error while a recovered cluster is waiting for more voters. The cluster accepts no
 // transactions during that time, because their receipts would be backed by too few disks (PROTOCOL K5).
-func (n *Node) recovering() *api.Error {
+func (n *Node) checkRecovering() *api.Error {
 	wanted := n.rotation.AwaitedVoters()
 	if wanted == 0 {
 		return nil
@@ -54,9 +54,9 @@ func (n *Node) recovering() *api.Error {
 	return err
 }
 
-// watchClusters stops the node if it detects a split brain, that is, another cluster running the same chain (PROTOCOL
+// watchSplitBrain stops the node if it detects a split brain, that is, another cluster running the same chain (PROTOCOL
 // F4).
-func (n *Node) watchClusters(ctx context.Context) {
+func (n *Node) watchSplitBrain(ctx context.Context) {
 	if err := n.agent.Watch(ctx); err != nil {
 		n.base.Fail(err)
 	}

@@ -20,7 +20,7 @@ import (
 func quickRejections(t *testing.T, tune func(*Node)) *testCluster {
 	t.Helper()
 	c := newCluster(t, 3, func(cfg *Config) {
-		cfg.Limits.AheadWait, cfg.askAfter = 150*time.Millisecond, 20*time.Millisecond
+		cfg.Limits.AheadWait, cfg.pollAfter = 150*time.Millisecond, 20*time.Millisecond
 	})
 	for i := range c.cfgs {
 		c.startWith(i, tune)
@@ -50,11 +50,11 @@ func (c *testCluster) submitting(i, leader int, tx *block.Tx, arrives bool) <-ch
 	if !arrives {
 		c.until("no other message is on its way", func() bool { return c.nodes[i].submit.Load().Forwards == 0 })
 	}
-	answer := make(chan error, 1)
+	resp := make(chan error, 1)
 	ctx := within(c.t)
 	go func() {
 		_, err := c.nodes[i].Submit(ctx, tx)
-		answer <- err
+		resp <- err
 	}()
 	c.until("the transaction is on its way", func() bool {
 		if !arrives {
@@ -63,7 +63,7 @@ func (c *testCluster) submitting(i, leader int, tx *block.Tx, arrives bool) <-ch
 		n := c.nodes[leader]
 		return n.submit.Held(c.cfgs[i].ID, n.view.Load().Term, []block.Hash{tx.Hash()})[0] == 1
 	})
-	return answer
+	return resp
 }
 
 // TestRejected409StaysOut delays the messages about a transaction while it waits at the leader for an earlier nonce, so
@@ -76,9 +76,9 @@ func TestRejected409StaysOut(t *testing.T) {
 		o, third := (lead+1)%3, (lead+2)%3
 		c.pay(o, 1)
 		x := c.transfer(5, 1, pub(c.users[1]), "100") // nonce 0 is missing
-		answer := c.submitting(o, lead, x, true)
+		resp := c.submitting(o, lead, x, true)
 		c.cut(o, lead, true)
-		wantBadNonce(t, <-answer, 0)
+		wantBadNonce(t, <-resp, 0)
 		c.cut(o, lead, false)
 		// The client does what the error suggests, and signs the same payment with the expected nonce.
 		if _, err := finally(within(t), c.nodes[third], c.transfer(5, 0, pub(c.users[1]), "100")); err != nil {
@@ -105,9 +105,9 @@ func executedAfter422(t *testing.T, tune func(*Node)) bool {
 	c.pay(o, 1)
 	x := c.transfer(5, 0, pub(c.users[1]), "1500000") // the balance is 1000000
 	c.cut(o, one, true)
-	answer := c.submitting(o, one, x, false)
+	resp := c.submitting(o, one, x, false)
 	c.lead(two)
-	wantAPIError(t, <-answer, 422, "rejected")
+	wantAPIError(t, <-resp, 422, "rejected")
 	c.lead(one)
 	if _, err := finally(within(t), c.nodes[two], c.transfer(6, 0, pub(c.users[5]), "900000")); err != nil {
 		t.Fatal(err)
@@ -196,7 +196,7 @@ func (f panickingApp) Execute(ctx *chain.Context, m chain.Message) error {
 }
 
 // A transaction that makes the application panic is rejected, and the cluster continues.
-func TestPanicOfTheApplicationStopsNoNode(t *testing.T) {
+func TestAppPanicDoesNotStopNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, lead := running(t, 3, func(cfg *Config) { cfg.Apps = []chain.App{panickingApp{}} })
 		for nonce := range uint64(2) {

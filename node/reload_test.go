@@ -19,9 +19,9 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// TestOtherGenesisIsToldOf gives one node a different genesis.json. Both that node and its peers must log the mismatch,
-// and the node must not be ready while it follows a leader with a different file.
-func TestOtherGenesisIsToldOf(t *testing.T) {
+// TestGenesisMismatchIsReported gives one node a different genesis.json. Both that node and its peers must log the
+// mismatch, and the node must not be ready while it follows a leader with a different file.
+func TestGenesisMismatchIsReported(t *testing.T) {
 	for what, change := range map[string]func(g *chain.Genesis){
 		"chain id": func(g *chain.Genesis) { g.ChainID = "other" },
 		"genesis block": func(g *chain.Genesis) {
@@ -68,8 +68,8 @@ func TestSyncRateIsChanged(t *testing.T) {
 		c.leader()
 		c.pay(0, 1)
 		n := c.nodes[0]
-		fetch := func(patience time.Duration) error {
-			ctx, cancel := context.WithTimeout(t.Context(), patience)
+		fetch := func(waitTimeout time.Duration) error {
+			ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 			defer cancel()
 			req, err := http.NewRequestWithContext(ctx, http.MethodGet,
 				"http://"+n.ReadersAddr().String()+"/sync/v1/blocks?from=1&to=1", nil)
@@ -86,13 +86,13 @@ func TestSyncRateIsChanged(t *testing.T) {
 			}
 			return err
 		}
-		c.until("the block is served", func() bool { return fetch(patience) == nil })
+		c.until("the block is served", func() bool { return fetch(waitTimeout) == nil })
 		n.SetSyncRate(1) // one byte a second after an initial burst
 		c.until("an answer is held back", func() bool {
 			return errors.Is(fetch(time.Second), context.DeadlineExceeded)
 		})
 		n.SetSyncRate(0)
-		if err := fetch(patience); err != nil {
+		if err := fetch(waitTimeout); err != nil {
 			t.Errorf("without a limit: %v", err)
 		}
 	})
@@ -132,7 +132,7 @@ func TestPeersAreMoved(t *testing.T) {
 		stranger[2].PublicKey = pubKey(testKey(77))
 		for name, links := range map[string][]peer.Peer{"fewer": before.Peer.Peers[:2], "another key": stranger} {
 			if err := c.nodes[0].SetPeers(links, before.Raftify.Peers); !errors.Is(err,
-				ErrOtherPeers) {
+				ErrPeersChanged) {
 				t.Errorf("%s: %v", name, err)
 			}
 		}

@@ -22,8 +22,8 @@ import (
 // at returns the key of a record in the store. The store's doc.go describes the layout.
 func at(space byte, n uint64) []byte { return binary.BigEndian.AppendUint64([]byte{space}, n) }
 
-// damage corrupts the database of a stopped node by calling edit.
-func (c *testCluster) damage(i int, edit func(db *pebble.DB) error) {
+// corrupt corrupts the database of a stopped node by calling edit.
+func (c *testCluster) corrupt(i int, edit func(db *pebble.DB) error) {
 	c.t.Helper()
 	storetest.Edit(c.t, c.disk, c.cfgs[i].DataDir, edit)
 }
@@ -69,7 +69,7 @@ func TestScrubRepairs(t *testing.T) {
 		}
 		tx := b9.Txs[0].Hash()
 		c.stop(who)
-		c.damage(who, func(db *pebble.DB) error {
+		c.corrupt(who, func(db *pebble.DB) error {
 			return errors.Join(
 				db.Set(at('b', 3), []byte("nonsense"), pebble.Sync),
 				db.DeleteRange(at('b', 5), at('b', 8), pebble.Sync),
@@ -81,10 +81,10 @@ func TestScrubRepairs(t *testing.T) {
 		})
 		c.start(who)
 		n := c.nodes[who]
-		c.until("all of it is repaired", func() bool { return n.base.Repairer.Repaired() >= 9 && n.whole(t) })
+		c.until("all of it is repaired", func() bool { return n.base.Repairer.RepairCount() >= 9 && n.whole(t) })
 		passes := n.base.Scrubber.Passes()
 		c.until("it is looked through again", func() bool { return n.base.Scrubber.Passes() > passes+1 })
-		if got := n.base.Repairer.Repaired(); got != 9 {
+		if got := n.base.Repairer.RepairCount(); got != 9 {
 			t.Errorf("%d repairs", got)
 		}
 		c.settled()
@@ -94,9 +94,9 @@ func TestScrubRepairs(t *testing.T) {
 	})
 }
 
-// TestDamagedBlockIsNeverServed verifies that a request for a corrupt block is served from a peer's copy, which also
+// TestCorruptBlockIsNeverServed verifies that a request for a corrupt block is served from a peer's copy, which also
 // repairs the block. If no peer is available, the response is 503 and the node's status gives the reason.
-func TestDamagedBlockIsNeverServed(t *testing.T) {
+func TestCorruptBlockIsNeverServed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, who := filled(t, 3, 12, func(cfg *Config) { cfg.Scrub.Interval = 0 })
 		want, err := c.nodes[who].Final(t.Context(), 3)
@@ -106,19 +106,19 @@ func TestDamagedBlockIsNeverServed(t *testing.T) {
 		for i := range 3 {
 			c.stop(i)
 		}
-		c.damage(who, func(db *pebble.DB) error { return db.DeleteRange(at('b', 2), at('b', 5), pebble.Sync) })
+		c.corrupt(who, func(db *pebble.DB) error { return db.DeleteRange(at('b', 2), at('b', 5), pebble.Sync) })
 		c.start(who)
 		n := c.nodes[who]
 		for range 3 {
-			var answer *api.Error
-			if f, err := n.Final(t.Context(), 3); !errors.As(err, &answer) || answer.Status != 503 {
+			var resp *api.Error
+			if f, err := n.Final(t.Context(), 3); !errors.As(err, &resp) || resp.Status != 503 {
 				t.Fatalf("alone: %+v %v", f, err)
 			}
 		}
 		c.until("it says that it cannot repair it", func() bool {
 			return strings.Contains(n.Status().Health, "no peer supplied a copy")
 		})
-		if n.whole(t) || n.base.Repairer.Repaired() > 0 {
+		if n.whole(t) || n.base.Repairer.RepairCount() > 0 {
 			t.Error("it was repaired from nothing")
 		}
 		for i := range 3 {
@@ -142,9 +142,9 @@ func TestDamagedBlockIsNeverServed(t *testing.T) {
 	})
 }
 
-// TestScrubTriesAgain verifies that corruption that is found while no peer is reachable is repaired as soon as a peer
+// TestScrubRetries verifies that corruption that is found while no peer is reachable is repaired as soon as a peer
 // returns, without another scrub pass.
-func TestScrubTriesAgain(t *testing.T) {
+func TestScrubRetries(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
@@ -153,10 +153,10 @@ func TestScrubTriesAgain(t *testing.T) {
 		for i := range 3 {
 			c.stop(i)
 		}
-		c.damage(who, func(db *pebble.DB) error { return db.Set(at('b', 3), []byte("nonsense"), pebble.Sync) })
+		c.corrupt(who, func(db *pebble.DB) error { return db.Set(at('b', 3), []byte("nonsense"), pebble.Sync) })
 		c.start(who)
 		n := c.nodes[who]
-		if err := n.base.Scrubber.Pass(t.Context()); !blockstore.IsDamage(err) {
+		if err := n.base.Scrubber.Pass(t.Context()); !blockstore.IsCorruption(err) {
 			t.Fatalf("a pass over a damaged block: %v", err)
 		}
 		for i := range 3 {
@@ -174,7 +174,7 @@ func TestStartRepairsWhatItNeeds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, who := filled(t, 3, 17, func(cfg *Config) { cfg.State.CheckpointBlocks = 1000 })
 		c.stop(who)
-		c.damage(who, func(db *pebble.DB) error {
+		c.corrupt(who, func(db *pebble.DB) error {
 			return errors.Join(db.Set(at('b', 4), []byte("nonsense"), pebble.Sync),
 				db.DeleteRange(at('b', 8), at('b', 11), pebble.Sync))
 		})
@@ -187,15 +187,15 @@ func TestStartRepairsWhatItNeeds(t *testing.T) {
 	})
 }
 
-// TestDamagedStateIsRebuilt verifies that a corrupt state is never used, wherever the corruption is. The node falls
+// TestCorruptStateIsRebuilt verifies that a corrupt state is never used, wherever the corruption is. The node falls
 // back to an older checkpoint or to genesis, and replays the later blocks.
-func TestDamagedStateIsRebuilt(t *testing.T) {
+func TestCorruptStateIsRebuilt(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
 	for name, edit := range map[string]func(db *pebble.DB) error{
 		"all of it":   func(db *pebble.DB) error { return db.DeleteRange([]byte{'n'}, []byte{'n' + 1}, pebble.Sync) },
-		"the newest":  func(db *pebble.DB) error { return damageNewest(db) },
+		"the newest":  func(db *pebble.DB) error { return corruptLatest(db) },
 		"a first one": func(db *pebble.DB) error { return db.Set(at('n', 1), []byte("nonsense"), pebble.Sync) },
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -211,7 +211,7 @@ func TestDamagedStateIsRebuilt(t *testing.T) {
 					return err == nil && stored > 1
 				})
 				c.stop(who)
-				c.damage(who, edit)
+				c.corrupt(who, edit)
 				for {
 					n, err := New(c.cfgs[who])
 					if err != nil {
@@ -230,7 +230,7 @@ func TestDamagedStateIsRebuilt(t *testing.T) {
 					}
 					cancel()
 					err = <-ended
-					if errors.Is(err, ErrStateDamaged) {
+					if errors.Is(err, ErrStateCorrupt) {
 						continue // found while the node ran; the next start repairs it
 					}
 					if err != nil {
@@ -252,8 +252,8 @@ func TestDamagedStateIsRebuilt(t *testing.T) {
 	}
 }
 
-// damageNewest corrupts the state tree node with the highest key.
-func damageNewest(db *pebble.DB) error {
+// corruptLatest corrupts the state tree node with the highest key.
+func corruptLatest(db *pebble.DB) error {
 	it, err := db.NewIter(&pebble.IterOptions{LowerBound: []byte{'n'}, UpperBound: []byte{'n' + 1}})
 	if err != nil {
 		return err

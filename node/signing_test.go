@@ -45,7 +45,7 @@ func (c *testCluster) wantFinals(i int, want []block.Final) {
 func (c *testCluster) loseSignatures(i int, above *block.Block) {
 	c.t.Helper()
 	h, hash := uint64(above.Header.Height), above.Hash()
-	c.damage(i, func(db *pebble.DB) error {
+	c.corrupt(i, func(db *pebble.DB) error {
 		return errors.Join(db.DeleteRange(at('s', h+1), at('s', 1<<60), pebble.Sync),
 			db.Set([]byte("msigner"), append(at(0, h)[1:], hash[:]...), pebble.Sync))
 	})
@@ -86,9 +86,9 @@ func TestSignaturesTravelWithCommitsAndBlocks(t *testing.T) {
 	})
 }
 
-// TestAllNodesLoseTheirNewestSignatures simulates a power failure in which every node loses its latest signatures. Each
+// TestAllNodesLoseTheirLatestSignatures simulates a power failure in which every node loses its latest signatures. Each
 // node must start without them, and the next leader must recreate identical signatures.
-func TestAllNodesLoseTheirNewestSignatures(t *testing.T) {
+func TestAllNodesLoseTheirLatestSignatures(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, _ := filled(t, 3, 12, noCheckpoints)
 		want := c.finals(0, 12)
@@ -146,16 +146,16 @@ func TestTakeoverWithoutSignatures(t *testing.T) {
 	}
 }
 
-// TestSignatureDamagedOnAllNodes corrupts the same signatures, including the latest, on every node. The leader also
+// TestSignatureCorruptOnAllNodes corrupts the same signatures, including the latest, on every node. The leader also
 // loses one of the affected blocks. The nodes must still start, and a new node must be able to catch up past those
 // blocks.
-func TestSignatureDamagedOnAllNodes(t *testing.T) {
+func TestSignatureCorruptOnAllNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, _ := filled(t, 3, 12, func(cfg *Config) { cfg.Sync.Mode = "block" })
 		want := c.finals(0, 12)
 		c.stopAll()
 		for i := range 3 {
-			c.damage(i, func(db *pebble.DB) error {
+			c.corrupt(i, func(db *pebble.DB) error {
 				err := errors.Join(
 					db.Set(at('s', 3), []byte("nonsense"), pebble.Sync), db.Delete(at('s', 5), pebble.Sync),
 					db.Set(at('s', 7), want[6].Signature[:], pebble.Sync), db.Set(at('s', 12), nil, pebble.Sync))
@@ -188,7 +188,7 @@ func TestStartRepairsAnUnsignedBlock(t *testing.T) {
 		want := c.finals(0, 12)
 		c.stopAll()
 		c.loseSignatures(0, want[3].Block)
-		c.damage(1, func(db *pebble.DB) error {
+		c.corrupt(1, func(db *pebble.DB) error {
 			return errors.Join(db.Set(at('b', 5), []byte("nonsense"), pebble.Sync),
 				db.Set(at('s', 5), nil, pebble.Sync))
 		})
@@ -271,7 +271,7 @@ func TestMissingSignatureOfAState(t *testing.T) {
 		c.pruneBelow(20, 0, 1)
 		c.stopAll()
 		for i := range 2 {
-			c.damage(i, func(db *pebble.DB) error { return db.DeleteRange(at('s', 20), at('s', 31), pebble.Sync) })
+			c.corrupt(i, func(db *pebble.DB) error { return db.DeleteRange(at('s', 20), at('s', 31), pebble.Sync) })
 		}
 		c.fresh(2)
 		c.startAll()

@@ -15,9 +15,9 @@ import (
 	"github.com/baton-ha/baton/raftify/driver"
 )
 
-// ErrStateDamaged is returned by Run when the stored state has become unreadable (PROTOCOL R25). The node transfers
+// ErrStateCorrupt is returned by Run when the stored state has become unreadable (PROTOCOL R25). The node transfers
 // leadership before it stops. The next call to New rolls back to an older state and rebuilds the later states.
-var ErrStateDamaged = execution.ErrStateDamaged
+var ErrStateCorrupt = execution.ErrStateCorrupt
 
 // ErrWrongChain is returned by New when the chain in the data directory does not match the genesis file.
 var ErrWrongChain = execution.ErrWrongChain
@@ -31,22 +31,22 @@ func (n *Node) restoreOrRepair(cfg execution.Config) (*execution.Restored, error
 	repaired := map[block.Height]bool{}
 	for {
 		restored, err := execution.Restore(cfg)
-		damage, ok := errors.AsType[*blockstore.CorruptionError](err)
-		if !ok || blockstore.IsStateDamage(err) || repaired[damage.Height] ||
-			damage.Height > n.store.Committed().Height {
+		corruption, ok := errors.AsType[*blockstore.CorruptionError](err)
+		if !ok || blockstore.IsStateCorruption(err) || repaired[corruption.Height] ||
+			corruption.Height > n.store.Committed().Height {
 			return restored, err
 		}
-		repaired[damage.Height] = true
-		if err := n.repairBeforeStart(damage); err != nil {
+		repaired[corruption.Height] = true
+		if err := n.repairBeforeStart(corruption); err != nil {
 			return nil, err
 		}
 	}
 }
 
 // repairBeforeStart replaces a corrupt block with a copy from another member, using a temporary peer link.
-func (n *Node) repairBeforeStart(damage *blockstore.CorruptionError) error {
-	n.log.Warn().Err(damage).Msg("a block required for startup is corrupt; fetching it from the other nodes")
-	link, err := n.linkBeforeStart()
+func (n *Node) repairBeforeStart(corruption *blockstore.CorruptionError) error {
+	n.log.Warn().Err(corruption).Msg("a block required for startup is corrupt; fetching it from the other nodes")
+	link, err := n.startRepairLink()
 	if err != nil {
 		return err
 	}
@@ -58,8 +58,8 @@ func (n *Node) repairBeforeStart(damage *blockstore.CorruptionError) error {
 	n.base.Repairer.Connect(nil, n.base.NewSyncClient(genesis, connectedPeers{link, members, n.cfg.Sync.Sources}))
 	client := peerapi.NewClient(link, storedCluster{n.store}, n.metrics.malformed)
 	n.base.Repairer.SetMembers(repairMembers{client: client})
-	if !n.base.Repairer.RepairNow(n.base.Context(), damage) {
-		err = errors.Join(damage, n.base.Repairer.Failure())
+	if !n.base.Repairer.RepairNow(n.base.Context(), corruption) {
+		err = errors.Join(corruption, n.base.Repairer.Failure())
 	}
 	members.Close()
 	return errors.Join(err, link.Close())
@@ -73,9 +73,9 @@ func (c storedCluster) ClusterID() core.ClusterID {
 	return hs.ClusterID
 }
 
-// linkBeforeStart starts a temporary peer link that serves no requests. It connects to the members of the stored
+// startRepairLink starts a temporary peer link that serves no requests. It connects to the members of the stored
 // configuration, using their current keys. The caller must close it.
-func (n *Node) linkBeforeStart() (*peer.Link, error) {
+func (n *Node) startRepairLink() (*peer.Link, error) {
 	link, err := peer.New(n.cfg.Peer, peer.NoopHandler{}, n.base.Logger("peer"))
 	if err != nil {
 		return nil, fmt.Errorf("peer link: %w", err)
@@ -88,8 +88,8 @@ func (n *Node) linkBeforeStart() (*peer.Link, error) {
 	return link, nil
 }
 
-// hasVote reports whether the node was a voter when it stopped.
-func hasVote(store *blockstore.Store) bool {
+// wasVoter reports whether the node was a voter when it stopped.
+func wasVoter(store *blockstore.Store) bool {
 	hs, err := driver.DecodeState(store.Election())
 	return err == nil && hs.Cfg.IsVoter(hs.ID)
 }

@@ -46,7 +46,7 @@ func TestStalledFollowersAreNamed(t *testing.T) {
 					disk.SetFault(simulated.DiskFault{Hang: true})
 				}
 				go func() {
-					for c.nodes[0].uncommitted.Load() == 0 && t.Context().Err() == nil {
+					for c.nodes[0].commitTimeouts.Load() == 0 && t.Context().Err() == nil {
 						<-time.After(10 * time.Millisecond)
 					}
 					<-time.After(delay)

@@ -33,16 +33,16 @@ func (l slowApp) Execute(ctx *chain.Context, m chain.Message) error {
 	return l.Ledger.Execute(ctx, m)
 }
 
-// strangerTx returns a transaction signed by an unfunded key that is derived from n.
-func strangerTx(n, nonce uint64, messages string) *block.Tx {
+// untrustedTx returns a transaction signed by an unfunded key that is derived from n.
+func untrustedTx(n, nonce uint64, messages string) *block.Tx {
 	key := ed25519.NewKeyFromSeed(fmt.Appendf(nil, "%032d", n))
 	return block.SignTx(key, fmt.Appendf(nil, `{"chain_id":"test","public_key":"%s","nonce":%d,"messages":[%s]}`,
 		pub(key), nonce, messages))
 }
 
-// TestStrangersDelayNobody attacks all nodes from one address with an unlimited number of accounts. An honest client,
-// which uses a follower, must never be refused, and must get each response within 100 ms (S2, S3).
-func TestStrangersDelayNobody(t *testing.T) {
+// TestUntrustedClientsCauseNoDelay attacks all nodes from one address with an unlimited number of accounts. An honest
+// client, which uses a follower, must never be refused, and must get each response within 100 ms (S2, S3).
+func TestUntrustedClientsCauseNoDelay(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
@@ -80,7 +80,7 @@ func TestStrangersDelayNobody(t *testing.T) {
 						for ctx.Err() == nil {
 							list := make([]*block.Tx, attack.count)
 							for i := range list {
-								list[i] = strangerTx(accounts.Add(1), attack.nonce, attack.messages)
+								list[i] = untrustedTx(accounts.Add(1), attack.nonce, attack.messages)
 							}
 							ctx, cancel := context.WithTimeout(ctx, 200*time.Millisecond)
 							stranger.SubmitAll(ctx, list, api.WaitAccepted)
@@ -111,7 +111,7 @@ func payWithin(t *testing.T, c *testCluster, url string, limit time.Duration) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		begun := time.Now()
+		started := time.Now()
 		resp, err := c.http.Do(req)
 		if err != nil {
 			t.Fatal(err)
@@ -120,23 +120,23 @@ func payWithin(t *testing.T, c *testCluster, url string, limit time.Duration) {
 		if err = errors.Join(err, resp.Body.Close()); err != nil || resp.StatusCode != http.StatusOK {
 			t.Fatalf("payment %d: %s %s, %v", c.nonce, resp.Status, text, err)
 		}
-		latencies = append(latencies, time.Since(begun))
+		latencies = append(latencies, time.Since(started))
 	}
 	if slices.Max(latencies) > limit {
 		t.Errorf("latencies: %v", latencies)
 	}
 }
 
-// TestRejectionsEndNoStream verifies that a burst of rejected transactions does not disconnect a subscriber that cannot
-// keep up with the resulting events.
-func TestRejectionsEndNoStream(t *testing.T) {
+// TestRejectionsKeepStreamsOpen verifies that a burst of rejected transactions does not disconnect a subscriber that
+// cannot keep up with the resulting events.
+func TestRejectionsKeepStreamsOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, _ := running(t, 1, nil)
 		c.pay(0, 1)
 		events := c.nodes[0].Subscribe(t.Context())
-		list := make([]*block.Tx, api.MaxList)
+		list := make([]*block.Tx, api.MaxBatchSize)
 		for i := range list {
-			list[i] = strangerTx(uint64(i), 0, `{"type":"cancel_upgrade"}`)
+			list[i] = untrustedTx(uint64(i), 0, `{"type":"cancel_upgrade"}`)
 		}
 		for range 3 {
 			c.nodes[0].SubmitAll(within(t), list, api.WaitFinal)

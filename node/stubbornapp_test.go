@@ -12,22 +12,22 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 )
 
-// stubbornApp is an App whose worker and queries ignore cancellation.
-type stubbornApp struct {
+// hangingApp is an App whose worker and queries ignore cancellation.
+type hangingApp struct {
 	chain.Ledger
-	begun, release, ended chan struct{}
-	read                  *atomic.Bool
+	started, release, ended chan struct{}
+	read                    *atomic.Bool
 }
 
-func (a stubbornApp) Work(context.Context, json.RawMessage, func(context.Context, ...any) (api.Receipt, error)) error {
-	a.begun <- struct{}{}
+func (a hangingApp) Work(context.Context, json.RawMessage, func(context.Context, ...any) (api.Receipt, error)) error {
+	a.started <- struct{}{}
 	<-a.release
 	return nil
 }
 
-func (a stubbornApp) Query(r chain.Reader, _ string, _ url.Values) (any, error) {
+func (a hangingApp) Query(r chain.Reader, _ string, _ url.Values) (any, error) {
 	defer close(a.ended)
-	a.begun <- struct{}{}
+	a.started <- struct{}{}
 	<-a.release
 	err := r.Range(nil, nil, func(_, _ []byte) bool { return true })
 	a.read.Store(true)
@@ -38,8 +38,8 @@ func (a stubbornApp) Query(r chain.Reader, _ string, _ url.Values) (any, error) 
 // read the store afterwards.
 func TestNodeStopsWithoutTheApplication(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		app := stubbornApp{
-			begun: make(chan struct{}), release: make(chan struct{}), ended: make(chan struct{}),
+		app := hangingApp{
+			started: make(chan struct{}), release: make(chan struct{}), ended: make(chan struct{}),
 			read: new(atomic.Bool),
 		}
 		c := newCluster(t, 1, func(cfg *Config) { cfg.Apps = []chain.App{app} })
@@ -50,8 +50,8 @@ func TestNodeStopsWithoutTheApplication(t *testing.T) {
 			_, _, err := n.QueryAt(context.WithoutCancel(t.Context()), "", nil, api.ReadAt{Local: true})
 			asked <- err
 		}()
-		<-app.begun
-		<-app.begun
+		<-app.started
+		<-app.started
 		c.stop(0)
 		if err := <-asked; err == nil {
 			t.Error("the query has an answer")

@@ -37,8 +37,8 @@ func (s *sink) Write(p []byte) (int, error) {
 func recorded(t *testing.T) ([]trace.Event, *block.Block, func(*block.Block) bool) {
 	t.Helper()
 	var sinks []*sink
-	began, lines := time.Now(), atomic.Int64{}
-	now := func() int64 { return int64(time.Since(began)) + lines.Add(1) } // no two lines have the same time
+	started, lines := time.Now(), atomic.Int64{}
+	now := func() int64 { return int64(time.Since(started)) + lines.Add(1) } // no two lines have the same time
 	c := newCluster(t, 3, func(cfg *Config) {
 		s := &sink{}
 		sinks = append(sinks, s)
@@ -73,9 +73,9 @@ func recorded(t *testing.T) ([]trace.Event, *block.Block, func(*block.Block) boo
 	return trace.Merge(traces...), blocks[0], valid
 }
 
-// TestTraceIsJudgedByTheCheckerOfTheSimulator verifies that the simulator's checker accepts a trace from real nodes,
+// TestTracePassesSimulatorChecks verifies that the simulator's checker accepts a trace from real nodes,
 // and finds the expected violation when the trace is tampered with.
-func TestTraceIsJudgedByTheCheckerOfTheSimulator(t *testing.T) {
+func TestTracePassesSimulatorChecks(t *testing.T) {
 	var events []trace.Event
 	var genesis *block.Block
 	var valid func(*block.Block) bool
@@ -94,7 +94,7 @@ func TestTraceIsJudgedByTheCheckerOfTheSimulator(t *testing.T) {
 		t.Fatalf("%d violations, the first is %q", len(broken), broken[0])
 	}
 	for _, k := range []trace.Kind{
-		trace.KindStart, trace.KindHard, trace.KindSend, trace.KindElected, trace.KindBlock, trace.KindWrite,
+		trace.KindStart, trace.KindHardState, trace.KindSend, trace.KindElected, trace.KindBlock, trace.KindWrite,
 		trace.KindDurable,
 		trace.KindProp, trace.KindAck, trace.KindTakeover, trace.KindCommitted, trace.KindCommit, trace.KindSigned,
 		trace.KindLease,

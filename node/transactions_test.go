@@ -71,7 +71,7 @@ func TestFloodOfSelfTransfers(t *testing.T) {
 			cfg.Apps = []chain.App{noteApp{}}
 		})
 		for _, n := range c.nodes {
-			n.SetChainLimit(1, burst) // the budget is not refilled during the test
+			n.SetGrowthLimit(1, burst) // the budget is not refilled during the test
 		}
 		if status, e := c.post(0, c.selfTransfer(0, 0, 0, 1_000_000)); status != 400 || e.Code != api.CodeMalformed {
 			t.Errorf("a megabyte of white space: %d %+v", status, e)

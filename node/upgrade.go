@@ -43,7 +43,7 @@ func (n *Node) checkStalledUpgrade() error {
 }
 
 // SetUpgradeTo changes Config.UpgradeTo, the version that this node proposes automatically while it is the leader.
-func (n *Node) SetUpgradeTo(version string) { n.wanted.Set(version) }
+func (n *Node) SetUpgradeTo(version string) { n.upgradeProposer.SetTarget(version) }
 
 // ProposeUpgrade proposes switching the chain to another code version, and returns once the proposal is final. It
 // returns an [api.Error] if no node has the code for that version, or if the chain rejects the version. The switch
@@ -56,8 +56,8 @@ func (n *Node) ProposeUpgrade(ctx context.Context, version string, force bool) e
 	if err := n.checkStalledUpgrade(); err != nil {
 		return err
 	}
-	if why := n.finals.State().VersionProblem(version); why != "" {
-		return api.Rejected(why)
+	if reason := n.finals.State().VersionProblem(version); reason != "" {
+		return api.Rejected(reason)
 	}
 	if err := n.upgrades.CheckProposal(ctx, version); err != nil {
 		return api.Rejected(err.Error())
@@ -93,7 +93,7 @@ func (n *Node) CancelUpgrade(ctx context.Context) error {
 	if err := n.checkStalledUpgrade(); err != nil {
 		return err
 	}
-	if p := n.finals.State().Proposal(); p != nil && p.Version == n.wanted.Get() {
+	if p := n.finals.State().Proposal(); p != nil && p.Version == n.upgradeProposer.Target() {
 		return api.Rejected(fmt.Sprintf(
 			"upgrade.to is set to version %s, so the leader would propose it again: first change upgrade.to on all "+
 				"nodes and reload them", p.Version))
@@ -112,7 +112,7 @@ func (n *Node) submitUpgrade(ctx context.Context, m chain.UpgradeMessage) error 
 			return err
 		}
 	}
-	key, err := n.keys.Fetch(ctx, st.Signers().Newest().PublicKey)
+	key, err := n.keys.Fetch(ctx, st.Signers().Latest().PublicKey)
 	if err != nil {
 		return api.Rejected(err.Error())
 	}
@@ -124,16 +124,16 @@ func (n *Node) submitUpgrade(ctx context.Context, m chain.UpgradeMessage) error 
 	return err
 }
 
-// upgradeWatch derives upgrade events by comparing each final state with the previous state. Only the goroutine that
+// upgradeWatcher derives upgrade events by comparing each final state with the previous state. Only the goroutine that
 // finalizes blocks may use it.
-type upgradeWatch struct {
+type upgradeWatcher struct {
 	last *chain.State
 	at   time.Time // when last became final
 }
 
 // next returns the upgrade events caused by the block that produced st. If that block is the first of a new version,
 // pause is the time since the previous block. Otherwise pause is 0.
-func (w *upgradeWatch) next(st *chain.State) (events []api.UpgradeEvent, pause time.Duration) {
+func (w *upgradeWatcher) next(st *chain.State) (events []api.UpgradeEvent, pause time.Duration) {
 	last := w.last
 	at := w.at
 	now := time.Now()
@@ -164,7 +164,7 @@ func (w *upgradeWatch) next(st *chain.State) (events []api.UpgradeEvent, pause t
 
 // watchUpgrade publishes the upgrade events, if any, that the latest final block caused.
 func (n *Node) watchUpgrade() {
-	events, pause := n.upgradeWatch.next(n.finals.State())
+	events, pause := n.upgradeWatcher.next(n.finals.State())
 	for i := range events {
 		n.base.Events.Publish(api.Event{Upgrade: &events[i]})
 		if events[i].Change == "activated" {

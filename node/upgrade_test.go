@@ -14,9 +14,9 @@ import (
 	"github.com/baton-ha/baton/node/internal/submit"
 )
 
-// TestOldProgramRefusesNothingAsMalformed verifies that once the chain has switched to a version that a binary does not
+// TestOldBinaryDoesNotRejectAsMalformed verifies that once the chain has switched to a version that a binary does not
 // know, that binary redirects unknown transactions to other nodes instead of rejecting them as malformed.
-func TestOldProgramRefusesNothingAsMalformed(t *testing.T) {
+func TestOldBinaryDoesNotRejectAsMalformed(t *testing.T) {
 	g := &chain.Genesis{
 		ChainID: "test", ChainVersion: "1", Created: time.Unix(1, 0),
 		Processor: chain.Processor{PublicKey: pub(testKey(1))},
@@ -40,7 +40,7 @@ func TestOldProgramRefusesNothingAsMalformed(t *testing.T) {
 	}
 	parse := func(raw *block.Tx) error {
 		n.finals = execution.NewFinalChain(nil, genesis, st)
-		return submit.Refusal(n.ex, n.finals, n.ex.ParseAll([]*block.Tx{raw})[0].Fault)
+		return submit.InvalidTxError(n.ex, n.finals, n.ex.ParseAll([]*block.Tx{raw})[0].Fault)
 	}
 	for _, typ := range []string{chain.ProposeUpgrade, chain.InitiateUpgrade} {
 		if fault, ok := errors.AsType[*chain.TxError](parse(unknown)); !ok || fault.Kind != chain.Malformed {

@@ -38,33 +38,33 @@ import (
 // Creating the peer link first would save a Connect call, but peer.New binds the port. A restarting leader must keep
 // refusing connections while it restores its chain, because the other members' failure detectors rely on the refusals.
 
-// makeParts restores the chain, creates the components that a processor needs in addition to base.Base, and wires them
-// together. It does not start anything.
-func (n *Node) makeParts() (err error) {
+// initComponents restores the chain, creates the components that a processor needs in addition to base.Base, and wires
+// them together. It does not start anything.
+func (n *Node) initComponents() (err error) {
 	cfg, b := &n.cfg, n.base
 	n.Backend = b.Backend
 	n.store = b.Store
 	n.ex = b.Executor
 	n.metrics = newMetrics(b.Metrics)
-	n.followLog.log = n.log
+	n.syncLog.log = n.log
 	n.view.Store(&replication.View{})
 	n.growth.Set(n.start, cfg.Limits.GrowthRate, cfg.Limits.GrowthBurst)
 	if n.agent, err = recovery.NewAgent(cfg.recovery(n.ex, n.keys), n.store, n); err != nil {
 		return err
 	}
-	n.backups = cluster.NewBackups(cluster.BackupsConfig{
+	n.backups = cluster.NewBackupTracker(cluster.BackupTrackerConfig{
 		ID: cfg.ID, MetaDir: cfg.MetaDir, Disk: cfg.Machine.Disk, Store: n.store, Monitor: b.Monitor,
 		Reports: n,
 	})
-	n.backups.Expect(cfg.BackedUp)
+	n.backups.SetExpected(cfg.BackedUp)
 	n.SetBackupRecipient(cfg.BackupRecipient)
-	if err := n.makeEngine(); err != nil {
+	if err := n.initEngine(); err != nil {
 		return b.DirError(err)
 	}
 	if err := n.listenForPeers(); err != nil {
 		return err
 	}
-	if err := n.makeElection(); err != nil {
+	if err := n.initElection(); err != nil {
 		return err
 	}
 	genesis := n.finals.Genesis().Hash()
@@ -75,20 +75,20 @@ func (n *Node) makeParts() (err error) {
 	}
 	err = b.Connect(n.finals, base.Role{
 		Node: n, Health: healthSource{n}, Follower: catchupAdapter{n}, Election: catchupAdapter{n},
-		Members: n.client, Backups: n.backups, Others: others, Blocks: n.oldBlocks,
-		States: b.NewSyncClient(genesis, others),
+		Members: n.client, Backups: n.backups, Remote: others, Blocks: n.oldBlocks,
+		Snapshots: b.NewSyncClient(genesis, others),
 	})
 	if err != nil {
 		return err
 	}
-	n.makeClusterParts()
+	n.initCluster()
 	run := n.raft.Status()
 	n.submit = submit.New(submit.Config{
 		ID: cfg.ID, Inc: run.Inc, Boot: run.Boot, RequireGenesis: cfg.API.RequireGenesis, Logger: n.log,
 		MaxPending: cfg.Limits.PendingTxs, MaxPendingBytes: cfg.Limits.PendingBytes,
-		PendingFor: cfg.Limits.PendingFor, AskAfter: cfg.askAfter,
+		PendingTimeout: cfg.Limits.PendingTimeout, PollAfter: cfg.pollAfter,
 		View: &n.view, Events: &b.Events, Executor: n.ex, Election: n.raft, Health: n.health,
-		Network: &n.speed, Peers: n.client, Pool: n.engine, Chain: n.finals, History: b.History, Reader: n.Reader,
+		Network: &n.latency, Peers: n.client, Pool: n.engine, Chain: n.finals, History: b.History, Reader: n.Reader,
 	})
 	b.Metrics.MustRegister(base.Collector(n.collect))
 	return b.SetElection(n.raft)
@@ -100,15 +100,15 @@ type diskStatus struct{ node *Node }
 
 func (d diskStatus) NoSpace() bool { return d.node.health.NoSpace() }
 
-// makeEngine restores the chain from the store and creates the execution engine.
-func (n *Node) makeEngine() error {
+// initEngine restores the chain from the store and creates the execution engine.
+func (n *Node) initEngine() error {
 	if n.store.Import() == blockstore.Importing {
 		return blockstore.ErrImporting
 	}
 	cfg := n.base.ExecutionConfig(engineObserver{n})
 	cfg.Keys = n.keys
 	cfg.Cluster = n
-	cfg.MayObserve = !hasVote(n.store)
+	cfg.MayObserve = !wasVoter(n.store)
 	cfg.Backpressure = n.cfg.backpressure
 	cfg.Growth = &n.growth
 	cfg.AppSection = n.cfg.AppSection
@@ -118,14 +118,14 @@ func (n *Node) makeEngine() error {
 	cfg.Clock = blockClock{n}
 	cfg.Disk = diskStatus{n}
 	cfg.Backups = n.backups
-	cfg.Speed = &n.speed
+	cfg.Latency = &n.latency
 	restored, err := n.restoreOrRepair(cfg)
 	if err != nil {
 		return err
 	}
 	n.engine = execution.New(cfg, restored)
 	n.finals = restored.Final
-	n.upgradeWatch = upgradeWatch{last: n.finals.State(), at: n.start}
+	n.upgradeWatcher = upgradeWatcher{last: n.finals.State(), at: n.start}
 	return catchup.CheckStored(n.store, statesync.Pinned(n.cfg.Sync.Pin))
 }
 
@@ -148,8 +148,8 @@ func (n *Node) listenForPeers() (err error) {
 	return nil
 }
 
-// makeElection creates the election core, the replication core and the driver that runs them.
-func (n *Node) makeElection() (err error) {
+// initElection creates the election core, the replication core and the driver that runs them.
+func (n *Node) initElection() (err error) {
 	cfg, clock := &n.cfg, n.cfg.Machine.Clock
 	n.marker = consensus.NewMarker(cfg.Machine.Disk, cfg.MetaDir, cfg.ID, cfg.Genesis.ChainID)
 	loop := consensus.Config{
@@ -161,17 +161,17 @@ func (n *Node) makeElection() (err error) {
 	if err := n.loop.Open(loop, clock.Now()); err != nil {
 		return n.base.DirError(err)
 	}
-	n.noBootstrap = cfg.whyNoBootstrap(n.store.Import())
-	n.permitted.Store(n.noBootstrap == "" && cfg.hasPermission())
+	n.bootstrapBlocker = cfg.bootstrapBlocker(n.store.Import())
+	n.bootstrapPermitted.Store(n.bootstrapBlocker == "" && cfg.hasPermission())
 	n.peers = cluster.NewPeerList(cfg.Peer, n.storedPeers, n.link, n.log)
 	rcfg := cfg.Raftify
 	rcfg.ServiceAddr = cfg.Peer.Self().Addr
 	n.raft, err = n.loop.NewElection(driver.Options{
-		Config: rcfg, Logger: electionLogger(n.log), OnEvent: n.electionEvent, Fatal: n.base.Fail,
+		Config: rcfg, Logger: electionLogger(n.log), OnEvent: n.onElectionEvent, Fatal: n.base.Fail,
 		Clock: clock, Net: cfg.Machine.Net, Rand: cfg.Machine.Rand,
-		NodeKey: cfg.Peer.Key, PeerKey: n.peers.Key, OnJoinAnswer: n.peers.Offer,
-		LastAddrs: n.storedPeers.GossipAddrs(), AwaitPermission: !n.permitted.Load(),
-		PeerInfo: cluster.FirstAdmissions(cfg.Peer.Peers, cfg.Raftify.Peers),
+		NodeKey: cfg.Peer.Key, PeerKey: n.peers.Key, OnJoinResponse: n.peers.Offer,
+		LastAddrs: n.storedPeers.GossipAddrs(), AwaitPermission: !n.bootstrapPermitted.Load(),
+		PeerInfo: cluster.InitialAdmissions(cfg.Peer.Peers, cfg.Raftify.Peers),
 	})
 	if errors.Is(err, driver.ErrStaleDir) {
 		return n.base.DirError(err)
@@ -179,26 +179,26 @@ func (n *Node) makeElection() (err error) {
 	if err != nil {
 		return err
 	}
-	n.link.Follow(n.raft)
+	n.link.SetDirectory(n.raft)
 	if err := n.peers.Start(n.raft.Status().Cfg); err != nil {
 		return fmt.Errorf("peer link: %w", err)
 	}
 	return nil
 }
 
-// makeClusterParts creates the components that monitor the other members and carry out operator requests, such as
+// initCluster creates the components that monitor the other members and carry out operator requests, such as
 // membership changes.
-func (n *Node) makeClusterParts() {
+func (n *Node) initCluster() {
 	cfg, view := &n.cfg, &n.view
 	timings := cfg.Raftify.Timings()
-	n.clocks = cluster.NewClocks(cluster.ClocksConfig{
+	n.clocks = cluster.NewClockMonitor(cluster.ClockMonitorConfig{
 		ID: cfg.ID, Clock: cfg.Machine.Clock, Election: n.raft, Chain: n.finals,
 	})
 	var recoveredAt int64
 	if at, _ := n.agent.Recovered(); !at.IsZero() {
 		recoveredAt = at.UnixMilli()
 	}
-	n.peerStatus = cluster.NewPeerStatus(cluster.StatusConfig{
+	n.peerStatus = cluster.NewStatusPoller(cluster.StatusConfig{
 		Self: peerHandler{n}, Election: n.raft, View: view, Clocks: n.clocks, Events: &n.base.Events,
 		Lease: timings.LeaseDuration(), Leaders: n.base.Leaders, RecoveredAt: recoveredAt,
 	}, n.client)
@@ -210,23 +210,23 @@ func (n *Node) makeClusterParts() {
 		ID: cfg.ID, Ring: n.keys, Election: n.raft, Cluster: n, View: view, Chain: n.finals, Engine: n.engine,
 		Client: n.client, MaxNodes: cfg.Raftify.MaxNodes,
 	})
-	n.speed.Connect(cluster.SpeedConfig{
+	n.latency.Connect(cluster.LatencyConfig{
 		ID: cfg.ID, LeadLast: cfg.LeadLast, Election: n.raft, Link: n.link, Client: n.client, Peers: n.peerStatus,
 	})
 	n.health = cluster.NewHealth(cluster.HealthConfig{
 		Disk: cfg.Machine.Disk, DataDir: cfg.DataDir, FreeBytes: uint64(cfg.Limits.MinFreeBytes), Code: n.base,
-		Clock: n.clocks, Keys: n.rotation, App: cfg.Health, Store: n.store, Speed: &n.speed, LeadLast: cfg.LeadLast,
+		Clock: n.clocks, Keys: n.rotation, App: cfg.Health, Store: n.store, Latency: &n.latency, LeadLast: cfg.LeadLast,
 		MetaDir: cfg.MetaDir,
 	}, n.raft)
 	upgrade := cluster.UpgradeConfig{
 		ID: cfg.ID, Election: n.raft, View: view, Chain: n.finals, Engine: n.engine, Client: n.client, Proposer: n,
 		Logger: n.log,
 	}
-	n.upgrades = cluster.NewUpgrades(upgrade)
-	n.wanted = cluster.NewWantedVersion(cfg.UpgradeTo, upgrade)
+	n.upgrades = cluster.NewUpgradeCoordinator(upgrade)
+	n.upgradeProposer = cluster.NewUpgradeProposer(cfg.UpgradeTo, upgrade)
 	n.failures = cluster.NewFailureDetector(n.raft, n.client, n.peers, timings, n.link.Network())
-	n.genesisCheck = cluster.NewGenesisCheck(peerHandler{n}.ChainIdentity(), n.client, n.log)
-	n.examiner.ElectionTimeout = timings.MinElection
+	n.genesisCheck = cluster.NewGenesisChecker(peerHandler{n}.ChainIdentity(), n.client, n.log)
+	n.detector.ElectionTimeout = timings.MinElection
 	n.prober = cluster.NewProber(n.raft, n.client)
 	var err error
 	if n.journal, err = history.Open(cfg.Machine.Disk, cfg.MetaDir, cfg.ID); err != nil {

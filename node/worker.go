@@ -45,7 +45,7 @@ var ErrNoWork = errors.New("the context does not come from Worker.Work")
 // subject to the same limits as a query, and must not retain r. ReadState returns [ErrNoWork], the error from read, or
 // an error from [chain.State.Read].
 func ReadState(ctx context.Context, read func(r chain.Reader) error) error {
-	w, ok := ctx.Value(workKey{}).(work)
+	w, ok := ctx.Value(workKey{}).(workCall)
 	if !ok {
 		return ErrNoWork
 	}
@@ -62,8 +62,8 @@ func ReadState(ctx context.Context, read func(r chain.Reader) error) error {
 	return st.Read(ctx, w.app.Name(), read)
 }
 
-// work describes one call to Worker.Work. It is stored in that call's context under workKey.
-type work struct {
+// workCall describes one call to Worker.Work. It is stored in that call's context under workKey.
+type workCall struct {
 	ctx  context.Context
 	node workNode
 	app  chain.App
@@ -72,11 +72,11 @@ type work struct {
 type workKey struct{}
 
 const (
-	// workRetry is the delay before Work is called again after it has returned an error.
-	workRetry = 3 * time.Second
-	// versionPoll is how often the node checks whether the chain has switched to a version other than the running
-	// Worker's.
-	versionPoll = time.Second
+	// workerRetryDelay is the delay before Work is called again after it has returned an error.
+	workerRetryDelay = 3 * time.Second
+	// versionPollInterval is how often the node checks whether the chain has switched to a version other than the
+	// running Worker's.
+	versionPollInterval = time.Second
 )
 
 // worker runs the application's Worker whenever this node is the leader.
@@ -94,7 +94,7 @@ type worker struct {
 // workNode is the subset of Node that a worker uses.
 type workNode interface {
 	appVersion() string
-	workFailed(err error)
+	reportWorkerFailure(err error)
 	awaitLease(ctx context.Context) (context.Context, error)
 	ConsistentState(ctx context.Context) (*chain.State, error)
 }
@@ -102,11 +102,11 @@ type workNode interface {
 // appVersion returns the code version of the application's state.
 func (n *Node) appVersion() string { return n.finals.State().AppVersion() }
 
-// workFailed reports a health problem that stays active for as long as the Worker keeps failing.
-func (n *Node) workFailed(err error) {
+// reportWorkerFailure reports a health problem that stays active for as long as the Worker keeps failing.
+func (n *Node) reportWorkerFailure(err error) {
 	n.base.Monitor.Note("work",
 		health.NewProblem(api.ReasonApplication, "the application's worker is failing: %.300v", err),
-		10*workRetry)
+		10*workerRetryDelay)
 }
 
 // awaitLease blocks until this node holds the leader lease, and returns a context that is canceled when the lease
@@ -117,7 +117,7 @@ func (n *Node) awaitLease(ctx context.Context) (context.Context, error) {
 
 func (n *Node) newWorker() *worker {
 	w := &worker{
-		apps: n.cfg.Apps, section: n.cfg.AppSection, log: n.log, retry: workRetry, poll: versionPoll, node: n,
+		apps: n.cfg.Apps, section: n.cfg.AppSection, log: n.log, retry: workerRetryDelay, poll: versionPollInterval, node: n,
 	}
 	if n.cfg.AppKey != nil {
 		w.sender = n.NewSender(n.cfg.AppKey)
@@ -125,15 +125,15 @@ func (n *Node) newWorker() *worker {
 	return w
 }
 
-// workEnd is how long a stopping node waits for the Worker to return after canceling its context.
-const workEnd = time.Second
+// workerStopTimeout is how long a stopping node waits for the Worker to return after canceling its context.
+const workerStopTimeout = time.Second
 
-// awaitWork waits up to workEnd for the Worker to return. A Worker that keeps running is harmless, because it can no
-// longer read the state or send transactions.
-func (n *Node) awaitWork() {
+// awaitWorker waits up to workerStopTimeout for the Worker to return. A Worker that keeps running is harmless, because
+// it can no longer read the state or send transactions.
+func (n *Node) awaitWorker() {
 	select {
-	case <-n.workEnded:
-	case <-time.After(workEnd):
+	case <-n.workerDone:
+	case <-time.After(workerStopTimeout):
 		n.log.Error().Msg(
 			"the application's worker did not return after its context was canceled; shutting down anyway")
 	}
@@ -163,10 +163,10 @@ func (w *worker) work(lease context.Context) {
 	version := w.node.appVersion()
 	ctx, cancel := context.WithCancel(lease)
 	defer cancel()
-	go w.endWithVersion(ctx, cancel, version)
+	go w.cancelOnUpgrade(ctx, cancel, version)
 	for _, app := range w.apps {
 		if is, ok := app.(Worker); ok && app.CodeVersion() == version {
-			err = callWorker(context.WithValue(ctx, workKey{}, work{ctx, w.node, app}), is, w.section, w.sendFor(app))
+			err = callWorker(context.WithValue(ctx, workKey{}, workCall{ctx, w.node, app}), is, w.section, w.newSendFunc(app))
 		}
 	}
 	if err == nil || ctx.Err() != nil {
@@ -174,15 +174,15 @@ func (w *worker) work(lease context.Context) {
 		return
 	}
 	w.log.Error().Err(err).Msg("the application's worker failed; restarting it shortly")
-	w.node.workFailed(err)
+	w.node.reportWorkerFailure(err)
 	wait.Sleep(ctx, w.retry)
 }
 
 // errNoAppKey is returned when a Worker sends a transaction on a node without keys.app.
 var errNoAppKey = errors.New("keys.app is not set, so the node has no key to sign the worker's transactions")
 
-// sendFor returns the send function that is passed to app's Work method.
-func (w *worker) sendFor(app chain.App) func(ctx context.Context, messages ...any) (api.Receipt, error) {
+// newSendFunc returns the send function that is passed to app's Work method.
+func (w *worker) newSendFunc(app chain.App) func(ctx context.Context, messages ...any) (api.Receipt, error) {
 	var logged sync.Once // log the error once, because the Worker may ignore it
 	return func(ctx context.Context, messages ...any) (api.Receipt, error) {
 		texts := make([]json.RawMessage, len(messages))
@@ -202,8 +202,8 @@ func (w *worker) sendFor(app chain.App) func(ctx context.Context, messages ...an
 	}
 }
 
-// endWithVersion calls end when the chain switches away from version, unless ctx is canceled first.
-func (w *worker) endWithVersion(ctx context.Context, end func(), version string) {
+// cancelOnUpgrade calls end when the chain switches away from version, unless ctx is canceled first.
+func (w *worker) cancelOnUpgrade(ctx context.Context, end func(), version string) {
 	for w.node.appVersion() == version {
 		if !wait.Sleep(ctx, w.poll) {
 			return

@@ -117,7 +117,7 @@ type fakeWorkNode struct {
 	workNode
 }
 
-func (l *fakeWorkNode) workFailed(error) { l.failures++ }
+func (l *fakeWorkNode) reportWorkerFailure(error) { l.failures++ }
 
 func (l *fakeWorkNode) appVersion() string { return l.version.Load().(string) }
 

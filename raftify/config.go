@@ -89,8 +89,8 @@ func LoadConfig(path string) (Config, error) {
 	}, nil
 }
 
-// forDriver converts c to a driver.Config, fills in the defaults and validates the result.
-func (c Config) forDriver() (driver.Config, error) {
+// driverConfig converts c to a driver.Config, fills in the defaults and validates the result.
+func (c Config) driverConfig() (driver.Config, error) {
 	d := driver.Config{
 		ID: core.NodeID(c.ID), Encrypt: c.Encrypt, EncryptAlso: c.EncryptAlso,
 		BindAddr: c.BindAddr, BindPort: c.BindPort, AdvertiseAddr: c.AdvertiseAddr,

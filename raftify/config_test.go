@@ -11,7 +11,7 @@ import (
 	"github.com/baton-ha/baton/raftify/driver"
 )
 
-func TestNodeIsAloneOnlyIfAsked(t *testing.T) {
+func TestSingleNodeMustBeExplicit(t *testing.T) {
 	key := make([]byte, 16)
 	three := map[string]string{"a": "a:1", "b": "b:1", "c": "c:1"}
 	for _, tc := range []struct {
@@ -36,7 +36,7 @@ func TestDefaultBindAddress(t *testing.T) {
 	for own, want := range map[string]string{
 		"10.0.0.1:5": "0.0.0.0", "a.example:5": "0.0.0.0", "[fd00::1]:5": "::", "127.0.0.2:5": "127.0.0.2",
 	} {
-		d, err := Config{ID: "a", Encrypt: make([]byte, 16), Peers: map[string]string{"a": own, "b": "b:1"}}.forDriver()
+		d, err := Config{ID: "a", Encrypt: make([]byte, 16), Peers: map[string]string{"a": own, "b": "b:1"}}.driverConfig()
 		if err != nil || d.BindAddr != want || d.BindPort != 5 {
 			t.Errorf("%s: %s, port %d, %v", own, d.BindAddr, d.BindPort, err)
 		}
@@ -44,7 +44,7 @@ func TestDefaultBindAddress(t *testing.T) {
 }
 
 // A config file written for the original Raftify is either accepted, or rejected with an error that says how to fix it.
-func TestFilesOfTheOriginal(t *testing.T) {
+func TestOriginalRaftifyConfigs(t *testing.T) {
 	const (
 		key      = `"encrypt": "000102030405060708090a0b0c0d0e0f",`
 		bind     = `"bind_addr": "10.0.0.1",`
@@ -79,7 +79,7 @@ func TestFilesOfTheOriginal(t *testing.T) {
 		if err == nil {
 			got = fmt.Sprintf("%s listens on %s:%d at level %d", c.ID, c.BindAddr, c.BindPort, c.Performance)
 			direct, _ := driver.LoadConfig(path)
-			if converted, err := c.forDriver(); err != nil || !reflect.DeepEqual(converted, direct) {
+			if converted, err := c.driverConfig(); err != nil || !reflect.DeepEqual(converted, direct) {
 				t.Errorf("%s: the driver gets %+v, %v, want %+v", name, converted, err, direct)
 			}
 		}

@@ -41,7 +41,7 @@ func TestRollingRestartWithLeave(t *testing.T) {
 	})
 }
 
-func TestLeaveToOneVoterMustBeAskedFor(t *testing.T) {
+func TestLeaveToOneVoterRequiresOption(t *testing.T) {
 	inCluster(t, "abc", func(t *testing.T, c *cluster) {
 		leave := func(id string, want error, voters int, options ...LeaveOption) {
 			if err := c.nodes[id].Leave(t.Context(), options...); !errors.Is(err, want) {
@@ -74,13 +74,13 @@ func TestLastNodeDoesNotLead(t *testing.T) {
 	})
 }
 
-func TestDirOfASingleNodeIsRefusedInACluster(t *testing.T) {
+func TestSingleNodeDirIsRejectedInCluster(t *testing.T) {
 	inCluster(t, "a", func(t *testing.T, c *cluster) {
 		c.start(work, "a")
 		c.active()
 		c.close("a")
 		c.ids = []string{"a", "b", "c"}
-		if _, err := c.open("a"); !errors.Is(err, driver.ErrOtherCluster) {
+		if _, err := c.open("a"); !errors.Is(err, driver.ErrClusterMismatch) {
 			t.Fatal(err)
 		}
 	})
@@ -213,8 +213,8 @@ func (c *cluster) ready(id string) bool {
 // await advances virtual time in steps of one millisecond until the condition holds.
 func (c *cluster) await(what string, holds func() bool) {
 	c.t.Helper()
-	for began := time.Now(); !holds(); c.after(time.Millisecond) {
-		if time.Since(began) > settle {
+	for startedAt := time.Now(); !holds(); c.after(time.Millisecond) {
+		if time.Since(startedAt) > settle {
 			c.t.Fatalf("never: %s", what)
 		}
 	}

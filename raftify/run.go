@@ -12,10 +12,10 @@ import (
 )
 
 const (
-	// minPause and maxPause bound the delay before we restart a job that returned while the node was still the leader.
-	// The delay doubles with each consecutive failure.
-	minPause = time.Second
-	maxPause = 30 * time.Second
+	// minRetryDelay and maxRetryDelay bound the delay before we restart a job that returned while the node was still
+	// the leader. The delay doubles with each consecutive failure.
+	minRetryDelay = time.Second
+	maxRetryDelay = 30 * time.Second
 	// stopGrace is how long a node that is shutting down holds on to leadership while it waits for its job to return.
 	stopGrace = time.Second
 )
@@ -69,7 +69,7 @@ func (n *Node) Run(ctx context.Context, job func(ctx context.Context) error) err
 		case <-ctx.Done():
 		}
 	}()
-	err := n.repeat(ctx, job)
+	err := n.runJobLoop(ctx, job)
 	if ctx.Err() != nil || errors.Is(err, ErrClosed) {
 		err = n.driver.Err()
 	}
@@ -79,10 +79,10 @@ func (n *Node) Run(ctx context.Context, job func(ctx context.Context) error) err
 	return nil
 }
 
-// repeat calls job each time this node gains leadership. It loops until ctx is done or the driver fails, and returns
-// the error that stopped it.
-func (n *Node) repeat(ctx context.Context, job func(context.Context) error) error {
-	backoff := minPause
+// runJobLoop calls job each time this node gains leadership. It loops until ctx is done or the driver fails, and
+// returns the error that stopped it.
+func (n *Node) runJobLoop(ctx context.Context, job func(context.Context) error) error {
+	backoff := minRetryDelay
 	for ctx.Err() == nil {
 		n.driver.SetFitness(core.Fit)
 		turn, endTurn := context.WithCancel(ctx)
@@ -91,12 +91,12 @@ func (n *Node) repeat(ctx context.Context, job func(context.Context) error) erro
 			endTurn()
 			return err
 		}
-		began := time.Now()
-		err = n.call(lead, job) //nolint:contextcheck // lead is derived from ctx
+		startedAt := time.Now()
+		err = n.callJob(lead, job) //nolint:contextcheck // lead is derived from ctx
 		ended := lead.Err() != nil
 		endTurn()
-		if err == nil || time.Since(began) > maxPause {
-			backoff = minPause
+		if err == nil || time.Since(startedAt) > maxRetryDelay {
+			backoff = minRetryDelay
 		}
 		switch {
 		case ended:
@@ -104,21 +104,21 @@ func (n *Node) repeat(ctx context.Context, job func(context.Context) error) erro
 				n.log.Warn("job returned an error after its leadership ended", "error", err)
 			}
 		case err == nil:
-			wait.Sleep(ctx, minPause)
+			wait.Sleep(ctx, minRetryDelay)
 		default:
 			n.jobFailures.Add(1)
 			n.log.Error("the job failed", "error", err, "retry_in", backoff)
 			n.driver.SetFitness(core.Unfit)
 			wait.Sleep(ctx, backoff)
-			backoff = min(2*backoff, maxPause)
+			backoff = min(2*backoff, maxRetryDelay)
 		}
 	}
 	return ctx.Err()
 }
 
-// call runs job once and waits for it to return. If the job keeps running after its leadership has ended, the node
+// callJob runs job once and waits for it to return. If the job keeps running after its leadership has ended, the node
 // avoids becoming the leader in the meantime, because it could not start a second job.
-func (n *Node) call(lead *driver.Leadership, job func(context.Context) error) error {
+func (n *Node) callJob(lead *driver.Leadership, job func(context.Context) error) error {
 	n.jobStarts.Add(1)
 	n.jobRunning.Store(true)
 	defer n.jobRunning.Store(false)
@@ -137,7 +137,7 @@ func (n *Node) call(lead *driver.Leadership, job func(context.Context) error) er
 		wait.Sleep(running, stopGrace)
 	}
 	n.driver.SetFitness(core.Unable)
-	for wait.Sleep(running, warnEvery) {
+	for wait.Sleep(running, warnInterval) {
 		n.log.Warn("job is still running after its context was cancelled", "token", lead.Token())
 	}
 	return err
@@ -154,7 +154,9 @@ type Leadership struct {
 
 // FromContext returns the Leadership associated with a job's context, or with any context derived from it. For other
 // contexts it returns the zero value.
-func FromContext(ctx context.Context) Leadership { return Leadership{driver.LeadershipOf(ctx)} }
+func FromContext(ctx context.Context) Leadership {
+	return Leadership{driver.LeadershipFromContext(ctx)}
+}
 
 // Err checks the lease against the clock, and returns nil while the leadership is valid. Afterwards it returns
 // [ErrLeadershipLost], or the error of the context that was passed to Run. Call it immediately before each side

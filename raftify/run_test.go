@@ -111,7 +111,7 @@ func TestCloseWaitsForTheJobForASecond(t *testing.T) {
 	}
 }
 
-func TestRunReturnsErrorsOfTheNode(t *testing.T) {
+func TestRunReturnsNodeErrors(t *testing.T) {
 	inCluster(t, "a", func(t *testing.T, c *cluster) {
 		c.start(nil, "a")
 		if _, err := c.open("a"); !errors.Is(err, driver.ErrLocked) {

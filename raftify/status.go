@@ -12,8 +12,8 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// warnEvery is the interval at which we repeat the warning about a persistent problem.
-const warnEvery = 5 * time.Second
+// warnInterval is the interval at which we repeat the warning about a persistent problem.
+const warnInterval = 5 * time.Second
 
 // Status is a snapshot of one node's view of the cluster. It may already be stale when you read it, and State can be
 // "leader" on two nodes at the same time. To decide whether this node may act as the leader, use [Node.IsLeader] or a
@@ -102,14 +102,14 @@ func (n *Node) warnWithoutLeader() {
 		select {
 		case <-n.driver.Stopped():
 			return
-		case <-time.After(max(warnEvery, 10*n.electionTimeout)):
-			n.driver.Post(n.explainNoLeader)
+		case <-time.After(max(warnInterval, 10*n.electionTimeout)):
+			n.driver.Post(n.logNoLeader)
 		}
 	}
 }
 
-// explainNoLeader logs the likely cause if no leader is known. It runs in the owner loop.
-func (n *Node) explainNoLeader(now core.Instant, c *core.Core) {
+// logNoLeader logs the likely cause if no leader is known. It runs in the owner loop.
+func (n *Node) logNoLeader(now core.Instant, c *core.Core) {
 	s := c.Status()
 	if s.Leader != "" {
 		return
@@ -137,8 +137,8 @@ func (n *Node) explainNoLeader(now core.Instant, c *core.Core) {
 	}
 }
 
-// notReady returns the reason why the cluster cannot rely on this node's vote, or "" if the node is ready.
-func (n *Node) notReady() string {
+// notReadyReason returns the reason why the cluster cannot rely on this node's vote, or "" if the node is ready.
+func (n *Node) notReadyReason() string {
 	s := n.driver.Status()
 	self, _ := s.DurableCfg.Member(n.driver.ID())
 	switch {
@@ -167,12 +167,12 @@ func (n *Node) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
 		_ = json.NewEncoder(w).Encode(n.Status()) // fails only if the client has disconnected
 	case "healthz":
-		answerProbe(w, !n.stopped(), "the node has stopped")
+		writeProbeResponse(w, !n.stopped(), "the node has stopped")
 	case "readyz":
-		problem := n.notReady()
-		answerProbe(w, problem == "", problem)
+		problem := n.notReadyReason()
+		writeProbeResponse(w, problem == "", problem)
 	case "leader":
-		answerProbe(w, n.driver.Leading(), "this node is not the leader")
+		writeProbeResponse(w, n.driver.Leading(), "this node is not the leader")
 	case "metrics":
 		w.Header().Set("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
 		n.writeMetrics(w)
@@ -190,7 +190,7 @@ func (n *Node) stopped() bool {
 	}
 }
 
-func answerProbe(w http.ResponseWriter, ok bool, problem string) {
+func writeProbeResponse(w http.ResponseWriter, ok bool, problem string) {
 	if !ok {
 		http.Error(w, problem, http.StatusServiceUnavailable)
 		return
@@ -206,15 +206,15 @@ func (n *Node) writeMetrics(w io.Writer) {
 	s := n.Status()
 	var voters, alive uint64
 	for _, m := range s.Members {
-		voters += oneIf(m.Voter)
-		alive += oneIf(m.Voter && m.Alive)
+		voters += boolToInt(m.Voter)
+		alive += boolToInt(m.Voter && m.Alive)
 	}
-	write("is_leader", "gauge", "Whether this node is the leader (1) or not (0).", oneIf(n.driver.Leading()))
-	write("has_leader", "gauge", "Whether this node knows of a leader (1) or not (0).", oneIf(s.Leader != ""))
+	write("is_leader", "gauge", "Whether this node is the leader (1) or not (0).", boolToInt(n.driver.Leading()))
+	write("has_leader", "gauge", "Whether this node knows of a leader (1) or not (0).", boolToInt(s.Leader != ""))
 	write("term", "gauge", "Current election term.", s.Term)
 	write("voters", "gauge", "Number of voting members.", voters)
 	write("voters_alive", "gauge", "Number of voting members that appear to be alive.", alive)
-	write("job_running", "gauge", "Whether the job is running on this node (1) or not (0).", oneIf(s.JobRunning))
+	write("job_running", "gauge", "Whether the job is running on this node (1) or not (0).", boolToInt(s.JobRunning))
 	write("job_starts_total", "counter", "Number of times the job was started on this node.", n.jobStarts.Load())
 	write("job_failures_total", "counter", "Number of times the job failed while this node was the leader.",
 		n.jobFailures.Load())
@@ -222,7 +222,7 @@ func (n *Node) writeMetrics(w io.Writer) {
 		n.driver.Stats().Malformed)
 }
 
-func oneIf(b bool) uint64 {
+func boolToInt(b bool) uint64 {
 	if b {
 		return 1
 	}

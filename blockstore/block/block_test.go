@@ -172,7 +172,7 @@ func TestDecodeRefuses(t *testing.T) {
 	}
 }
 
-func TestNewHoldsLimits(t *testing.T) {
+func TestNewEnforcesLimits(t *testing.T) {
 	for name, fn := range map[string]func(){
 		"text":    func() { block.New(block.Header{ChainID: strings.Repeat("x", block.MaxStringBytes+1)}, nil) },
 		"UTF-8":   func() { block.New(block.Header{Proposer: "\xff"}, nil) },

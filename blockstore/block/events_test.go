@@ -34,7 +34,7 @@ func TestEventsRoundTrip(t *testing.T) {
 }
 
 // Hash processes the encoding in chunks. The result must not depend on where the chunk boundaries fall.
-func TestEventsHashIsThatOfTheEncoding(t *testing.T) {
+func TestEventsHashMatchesEncoding(t *testing.T) {
 	e := testEvents()
 	for n := range 60 {
 		e.List = append(e.List, Event{Tx: 9, Type: "t", Fields: fmt.Appendf(nil, `{"a":"%*s"}`, n*n, "")})

@@ -104,19 +104,19 @@ func (h *Header) append(buf []byte) []byte {
 	} else {
 		buf = append(append(buf, layoutWithGenesis), h.Genesis[:]...)
 	}
-	buf = appendText(buf, h.ChainID)
+	buf = appendString(buf, h.ChainID)
 	buf = binary.BigEndian.AppendUint64(buf, uint64(h.Height))
 	buf = append(buf, h.Parent[:]...)
 	buf = binary.BigEndian.AppendUint64(buf, uint64(h.TimeMs))
-	buf = appendText(buf, h.ChainVersion)
+	buf = appendString(buf, h.ChainVersion)
 	buf = append(buf, h.StateRoot[:]...)
-	buf = appendText(buf, h.Proposer)
+	buf = appendString(buf, h.Proposer)
 	buf = binary.BigEndian.AppendUint64(buf, h.Term)
 	buf = append(buf, h.TxRoot[:]...)
 	return binary.BigEndian.AppendUint32(buf, h.TxCount)
 }
 
-func appendText(buf []byte, s string) []byte {
+func appendString(buf []byte, s string) []byte {
 	buf = binary.BigEndian.AppendUint16(buf, uint16(len(s)))
 	return append(buf, s...)
 }
@@ -149,13 +149,13 @@ func (h *Header) decode(r *reader) error {
 	case r.err == nil && v != layoutPlain:
 		return fmt.Errorf("unsupported header version %d: %w", v, ErrMalformed)
 	}
-	h.ChainID = r.text()
+	h.ChainID = r.string()
 	h.Height = Height(r.u64())
 	h.Parent = r.hash()
 	h.TimeMs = int64(r.u64())
-	h.ChainVersion = r.text()
+	h.ChainVersion = r.string()
 	h.StateRoot = r.hash()
-	h.Proposer = r.text()
+	h.Proposer = r.string()
 	h.Term = r.u64()
 	h.TxRoot = r.hash()
 	h.TxCount = r.u32()

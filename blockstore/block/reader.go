@@ -60,7 +60,7 @@ func (r *reader) hash() (h Hash) {
 	return h
 }
 
-func (r *reader) text() string {
+func (r *reader) string() string {
 	n := int(r.u16())
 	if r.err == nil && n > MaxStringBytes {
 		r.err = fmt.Errorf("string of %d bytes: %w", n, ErrTooLarge)

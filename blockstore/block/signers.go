@@ -129,9 +129,9 @@ type Rotation struct {
 	Grant
 	// From is the height of the block that contains the rotation. The new key signs that block and all later blocks.
 	From Height `json:"from"`
-	// Formed identifies the cluster that made the rotation, by the term in which disaster recovery formed that
+	// FoundedTerm identifies the cluster that made the rotation, by the term in which disaster recovery formed that
 	// cluster. It is 0 for the chain's original cluster.
-	Formed uint64 `json:"founded"`
+	FoundedTerm uint64 `json:"founded"`
 	// Acceptance is the new key's signature over all other fields and the previous rotation. It prevents the holder of
 	// an older key from changing the height or rewriting earlier rotations.
 	Acceptance Signature `json:"acceptance"`
@@ -140,7 +140,7 @@ type Rotation struct {
 // Encode returns the binary encoding of the rotation, as described in the package documentation.
 func (r *Rotation) Encode() []byte {
 	buf := append([]byte{rotationLayout}, r.PublicKey[:]...)
-	for _, n := range []uint64{r.Serial, uint64(r.From), r.Formed} {
+	for _, n := range []uint64{r.Serial, uint64(r.From), r.FoundedTerm} {
 		buf = binary.BigEndian.AppendUint64(buf, n)
 	}
 	return append(appendKeySignatures(buf, r.Signatures), r.Acceptance[:]...)
@@ -160,7 +160,7 @@ func DecodeRotations(data []byte) (list []Rotation, err error) {
 		x.PublicKey = Key(r.hash())
 		x.Serial = r.u64()
 		x.From = Height(r.u64())
-		x.Formed = r.u64()
+		x.FoundedTerm = r.u64()
 		x.Signatures = r.keySignatures(MaxRootKeys)
 		copy(x.Acceptance[:], r.take(SignatureBytes))
 		if r.err != nil {
@@ -190,18 +190,18 @@ type Signers struct {
 // At returns the processor key that signs the block at height h.
 func (s Signers) At(h Height) Key {
 	s.Rotations = s.Rotations[:sort.Search(len(s.Rotations), func(i int) bool { return s.Rotations[i].From > h })]
-	return s.Newest().PublicKey
+	return s.Latest().PublicKey
 }
 
 // Verify reports whether sig is a valid signature of the block hash by the processor key for height h.
 func (s Signers) Verify(h Height, hash Hash, sig Signature) bool {
 	key := s.At(h)
-	return SafeKey(key) && VerifySignature(key[:], hash, sig)
+	return IsSafeKey(key) && VerifySignature(key[:], hash, sig)
 }
 
-// Newest returns the latest rotation. If the key has never been rotated, it returns a Rotation in which only PublicKey
+// Latest returns the latest rotation. If the key has never been rotated, it returns a Rotation in which only PublicKey
 // is set, to s.First.
-func (s Signers) Newest() Rotation {
+func (s Signers) Latest() Rotation {
 	if n := len(s.Rotations); n > 0 {
 		return s.Rotations[n-1]
 	}
@@ -220,24 +220,24 @@ func (s Signers) Find(key Key) (Rotation, bool) {
 // CheckGrant checks that g is a valid grant for the next rotation (PROTOCOL K2). If it is not, the error wraps
 // [ErrBadRotation] and gives the reason.
 func (s Signers) CheckGrant(genesis Hash, g *Grant) error {
-	newest := s.Newest()
+	latest := s.Latest()
 	by, who := s.Root, "root key"
-	if g.Serial == newest.Serial {
-		by, who = Root{1, []Key{newest.PublicKey}}, "current processor key"
+	if g.Serial == latest.Serial {
+		by, who = Root{1, []Key{latest.PublicKey}}, "current processor key"
 	}
 	_, used := s.Find(g.PublicKey)
 	byRoot := len(g.Signatures) > 0 && slices.Contains(s.Root.PublicKeys, g.Signatures[0].PublicKey)
 	switch {
 	case len(s.Rotations) >= MaxRotations:
 		return badRotation("the chain has reached the limit of %d rotations", MaxRotations)
-	case len(s.Rotations) >= MaxRotations-reservedRotations && g.Serial == newest.Serial:
+	case len(s.Rotations) >= MaxRotations-reservedRotations && g.Serial == latest.Serial:
 		return badRotation("after %d rotations, only the root key can grant another rotation",
 			MaxRotations-reservedRotations)
-	case used || !SafeKey(g.PublicKey) || slices.Contains(s.Root.PublicKeys, g.PublicKey):
+	case used || !IsSafeKey(g.PublicKey) || slices.Contains(s.Root.PublicKeys, g.PublicKey):
 		return badRotation("key %s is already used or is unsafe", g.PublicKey)
-	case g.Serial < newest.Serial || g.Serial == newest.Serial && g.Serial > 0 && byRoot:
+	case g.Serial < latest.Serial || g.Serial == latest.Serial && g.Serial > 0 && byRoot:
 		return badRotation("the grant is outdated: the root key has since granted another key")
-	case g.Serial-newest.Serial > maxSerialStep:
+	case g.Serial-latest.Serial > maxSerialStep:
 		return badRotation("serial %d is more than 2^40 above the current serial", g.Serial)
 	case by.Quorum == 0:
 		return badRotation("the genesis file has no root key")
@@ -262,17 +262,17 @@ func badRotation(format string, args ...any) error {
 	return fmt.Errorf("%w: %s", ErrBadRotation, fmt.Sprintf(format, args...))
 }
 
-// acceptedBytes returns the message that the new key must sign to accept r as the next rotation.
-func (s Signers) acceptedBytes(genesis Hash, r Rotation) []byte {
-	newest := s.Newest()
-	previous := sha256.Sum256(newest.Encode())
+// acceptanceBytes returns the message that the new key must sign to accept r as the next rotation.
+func (s Signers) acceptanceBytes(genesis Hash, r Rotation) []byte {
+	latest := s.Latest()
+	previous := sha256.Sum256(latest.Encode())
 	own := r.Encode()
 	return slices.Concat([]byte(acceptDomain), genesis[:], previous[:], own[:len(own)-SignatureBytes])
 }
 
 // Accept returns r with its Acceptance signed by key, the new processor key, so that r can be appended to s.
 func (s Signers) Accept(genesis Hash, r Rotation, key ed25519.PrivateKey) Rotation {
-	r.Acceptance = Signature(sign(key, s.acceptedBytes(genesis, r)))
+	r.Acceptance = Signature(sign(key, s.acceptanceBytes(genesis, r)))
 	return r
 }
 
@@ -281,10 +281,10 @@ func (s Signers) Append(genesis Hash, r Rotation) (Signers, error) {
 	if err := s.CheckGrant(genesis, &r.Grant); err != nil {
 		return s, err
 	}
-	if newest := s.Newest(); r.From <= newest.From {
-		return s, badRotation("rotation height %d is not above the previous rotation's height %d", r.From, newest.From)
+	if latest := s.Latest(); r.From <= latest.From {
+		return s, badRotation("rotation height %d is not above the previous rotation's height %d", r.From, latest.From)
 	}
-	if !verify(r.PublicKey[:], s.acceptedBytes(genesis, r), r.Acceptance[:]) {
+	if !verify(r.PublicKey[:], s.acceptanceBytes(genesis, r), r.Acceptance[:]) {
 		return s, badRotation("the acceptance signature of new key %s is invalid for this height and key list",
 			r.PublicKey)
 	}
@@ -311,7 +311,7 @@ func (s Signers) Merge(genesis Hash, rotations []Rotation) (_ Signers, err error
 			return s, err
 		}
 	}
-	switch own, theirs := s.Newest().Serial, other.Newest().Serial; {
+	switch own, theirs := s.Latest().Serial, other.Latest().Serial; {
 	case common == len(s.Rotations) || theirs > own:
 		return other, nil
 	case theirs < own:

@@ -77,7 +77,7 @@ func TestBadRotations(t *testing.T) {
 		"to a root key":              rotation(s, 101, 20, 5, 2),
 		"at the same height":         rotation(s, 3, 10, 5, 2),
 		"moved to another height":    changed(func(r *Rotation) { r.From++ }),
-		"of another cluster":         changed(func(r *Rotation) { r.Formed++ }),
+		"of another cluster":         changed(func(r *Rotation) { r.FoundedTerm++ }),
 		"accepted after another one": rotation(rotated(t, firstSigners, 2, 9, 5, 101, 102), 3, 20, 5, 2),
 	} {
 		if got, err := s.Append(someGenesis, r); !errors.Is(err, ErrBadRotation) || len(got.Rotations) != 1 {
@@ -95,7 +95,7 @@ func TestBadRotations(t *testing.T) {
 	}
 }
 
-func TestThiefCannotUseUpTheRotations(t *testing.T) {
+func TestAttackerCannotExhaustRotations(t *testing.T) {
 	s := rotated(t, firstSigners, 66, 1, 0, 1)
 	s.Rotations = slices.Repeat(s.Rotations, MaxRotations-reservedRotations)
 	if _, err := s.Append(someGenesis, rotation(s, 67, 2, 0, 66)); !errors.Is(err, ErrBadRotation) {
@@ -111,7 +111,7 @@ func TestMergeKeepsTheNewerList(t *testing.T) {
 	byRoot := rotated(t, planned, 4, 30, 9, 101, 102)
 	// The attacker has seen the root-key grant, which is public, and tries to insert its own key before it.
 	spliced := stolen
-	spliced.Rotations = []Rotation{stolen.Rotations[0], stolen.Rotations[1], byRoot.Newest()}
+	spliced.Rotations = []Rotation{stolen.Rotations[0], stolen.Rotations[1], byRoot.Latest()}
 	for _, c := range []struct {
 		name            string
 		own, seen, want Signers
@@ -127,13 +127,13 @@ func TestMergeKeepsTheNewerList(t *testing.T) {
 	} {
 		got, err := c.own.Merge(someGenesis, c.seen.Rotations)
 		if !errors.Is(err, c.err) || !reflect.DeepEqual(got, c.want) {
-			t.Errorf("%s: ends with %s, %v", c.name, got.Newest().PublicKey, err)
+			t.Errorf("%s: ends with %s, %v", c.name, got.Latest().PublicKey, err)
 		}
 	}
 }
 
 func TestGoldenKeys(t *testing.T) {
-	r := rotated(t, rotated(t, firstSigners, 2, 10, 0, 1), 3, 11, 5, 101, 103).Newest()
+	r := rotated(t, rotated(t, firstSigners, 2, 10, 0, 1), 3, 11, 5, 101, 103).Latest()
 	tx := SignTx(numbered(1), []byte("{}"))
 	tx.Signatures = r.Signatures
 	b := New(Header{ChainID: "test"}, []*Tx{tx, SignTx(numbered(2), []byte("[]"))})

@@ -40,12 +40,12 @@ var smallOrderY = [...][32]byte{
 	},
 }
 
-// SafeKey reports whether a public key is allowed to own an account. This rule is consensus-critical.
+// IsSafeKey reports whether a public key is allowed to own an account. This rule is consensus-critical.
 //
 // It returns false for small-order keys, for which anyone can forge signatures without a private key. It also returns
 // false for non-canonical encodings (y >= 2^255-19), which no key generator produces. It does not check that the key
 // is a point on the curve, because no signature is valid for a key that is not.
-func SafeKey(pub [ed25519.PublicKeySize]byte) bool {
+func IsSafeKey(pub [ed25519.PublicKeySize]byte) bool {
 	pub[31] &= 0x7f // clear the sign bit of x
 	if pub[31] == 0x7f && pub[0] >= 0xed && bytes.Count(pub[1:31], []byte{0xff}) == 30 {
 		return false
@@ -58,8 +58,8 @@ func SafeKey(pub [ed25519.PublicKeySize]byte) bool {
 	return true
 }
 
-// OnCurve reports whether pub encodes a point on the curve. No signature is valid for a key that does not.
-func OnCurve(pub [ed25519.PublicKeySize]byte) bool {
+// IsOnCurve reports whether pub encodes a point on the curve. No signature is valid for a key that does not.
+func IsOnCurve(pub [ed25519.PublicKeySize]byte) bool {
 	_, err := voi.NewExpandedPublicKey(pub[:])
 	return err == nil
 }

@@ -41,19 +41,19 @@ type cacheShard struct {
 	segmentSize int   // in bytes
 }
 
-// place locates a cache entry by segment number and offset. Each queue numbers its segments independently.
-type place struct {
+// location locates a cache entry by segment number and offset. Each queue numbers its segments independently.
+type location struct {
 	segment uint32
-	at      uint32 // offset in the segment << placeBits, plus the flags below
+	at      uint32 // offset in the segment << locationBits, plus the flags below
 }
 
 const (
-	placeUsed = 1 << iota // the entry has been read since it was added
-	placeMain             // the entry is in the main queue
-	placeBits = iota
+	locationUsed = 1 << iota // the entry has been read since it was added
+	locationMain             // the entry is in the main queue
+	locationBits = iota
 )
 
-func (p place) offset() int { return int(p.at >> placeBits) }
+func (p location) offset() int { return int(p.at >> locationBits) }
 
 // queue is a FIFO queue of cache segments. Entries are only appended to the last segment.
 type queue struct {
@@ -87,8 +87,8 @@ func (c *cache) get(id NodeID) []byte {
 	if at == nil {
 		return nil
 	}
-	at.place.at |= placeUsed
-	return s.segmentOf(at.place).entry(at.place.offset())
+	at.location.at |= locationUsed
+	return s.segmentOf(at.location).entry(at.location.offset())
 }
 
 // put caches a copy of rec, unless the node is already cached or is too large. If fresh is true, as for the nodes of a
@@ -113,14 +113,14 @@ func (c *cache) put(id NodeID, rec []byte, fresh bool) {
 	s.add(q, id, rec)
 }
 
-// forget evicts a node that an update has replaced. Older maps that still need the node read it from the store.
-func (c *cache) forget(id NodeID) {
+// remove evicts a node that an update has replaced. Older maps that still need the node read it from the store.
+func (c *cache) remove(id NodeID) {
 	s := &c.shards[id%cacheShards]
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if at := s.index.get(id); at != nil {
-		seg := s.segmentOf(at.place)
-		seg.dead += entryHeaderBytes + len(seg.entry(at.place.offset()))
+		seg := s.segmentOf(at.location)
+		seg.dead += entryHeaderBytes + len(seg.entry(at.location.offset()))
 		s.index.del(id)
 	}
 }
@@ -138,9 +138,9 @@ func (c *cache) bytes() (sum int64) {
 
 func (c *cache) limit() int64 { return cacheShards * c.shards[0].limit }
 
-func (s *cacheShard) segmentOf(p place) *segment {
+func (s *cacheShard) segmentOf(p location) *segment {
 	q := &s.probation
-	if p.at&placeMain != 0 {
+	if p.at&locationMain != 0 {
 		q = &s.main
 	}
 	return q.segments[p.segment-q.first]
@@ -184,9 +184,9 @@ func (s *cacheShard) add(q *queue, id NodeID, rec []byte) {
 		q.segments = append(q.segments, last)
 		q.bytes += last.cost()
 	}
-	p := place{segment: q.first + uint32(len(q.segments)-1), at: uint32(len(last.content)) << placeBits}
+	p := location{segment: q.first + uint32(len(q.segments)-1), at: uint32(len(last.content)) << locationBits}
 	if q == &s.main {
-		p.at |= placeMain
+		p.at |= locationMain
 	}
 	last.content = binary.BigEndian.AppendUint64(last.content, uint64(id))
 	last.content = binary.BigEndian.AppendUint32(last.content, uint32(len(rec)))
@@ -215,10 +215,10 @@ func (s *cacheShard) evict() bool {
 	for at := 0; at < len(seg.content); {
 		id, rec := NodeID(binary.BigEndian.Uint64(seg.content[at:])), seg.entry(at)
 		if have := s.index.get(id); have != nil {
-			p := have.place
-			if p.segment == number && p.offset() == at && (p.at&placeMain != 0) == isMain {
+			p := have.location
+			if p.segment == number && p.offset() == at && (p.at&locationMain != 0) == isMain {
 				s.index.del(id)
-				if stay || p.at&placeUsed != 0 {
+				if stay || p.at&locationUsed != 0 {
 					s.add(&s.main, id, rec)
 				}
 			}

@@ -27,9 +27,9 @@ func checkShards(t *testing.T, c *cache) {
 				inQueue += int64(cap(seg.content) + segmentHeaderBytes)
 				for at := 0; at < len(seg.content); {
 					id := NodeID(binary.BigEndian.Uint64(seg.content[at:]))
-					if have := s.index.get(id); have != nil && have.place.segment == q.first+uint32(n) &&
-						have.place.offset() == at &&
-						s.segmentOf(have.place) == seg {
+					if have := s.index.get(id); have != nil && have.location.segment == q.first+uint32(n) &&
+						have.location.offset() == at &&
+						s.segmentOf(have.location) == seg {
 						found++
 					}
 					at += entryHeaderBytes + len(seg.entry(at))
@@ -63,7 +63,7 @@ func TestCacheIsBounded(t *testing.T) {
 			}
 			switch rng.IntN(8) {
 			case 0:
-				c.forget(id)
+				c.remove(id)
 				forgotten[id] = true
 			case 1, 2, 3:
 				c.put(id, cached(id, size), rng.IntN(2) == 0)
@@ -99,7 +99,7 @@ func TestIndexAgainstMap(t *testing.T) {
 	for seed := range uint64(20) {
 		rng := rand.New(rand.NewPCG(seed, 5))
 		var x index
-		want := map[NodeID]place{}
+		want := map[NodeID]location{}
 		ids := 1 + rng.IntN(400)
 		for i := range 4000 {
 			id := NodeID(1+rng.IntN(ids)) * cacheShards
@@ -109,17 +109,17 @@ func TestIndexAgainstMap(t *testing.T) {
 				x.del(id)
 				delete(want, id)
 			case !there:
-				want[id] = place{segment: uint32(i), at: uint32(id)}
+				want[id] = location{segment: uint32(i), at: uint32(id)}
 				x.set(id, want[id])
 			}
 			probe := NodeID(1+rng.IntN(ids)) * cacheShards
 			have := x.get(probe)
-			if p, ok := want[probe]; ok != (have != nil) || ok && have.place != p {
+			if p, ok := want[probe]; ok != (have != nil) || ok && have.location != p {
 				t.Fatalf("seed %d: id %d is %v, want %v", seed, probe, have, p)
 			}
 		}
 		for id, p := range want {
-			if have := x.get(id); have == nil || have.place != p {
+			if have := x.get(id); have == nil || have.location != p {
 				t.Fatalf("seed %d: id %d is %v, want %v", seed, id, have, p)
 			}
 		}

@@ -12,8 +12,8 @@ type index struct {
 
 // slot is one entry in the hash table. It is free if id is 0.
 type slot struct {
-	id    NodeID
-	place place
+	id       NodeID
+	location location
 }
 
 const (
@@ -50,7 +50,7 @@ func (ix *index) get(id NodeID) *slot {
 }
 
 // set inserts id, which must not already be in the index, and grows the table if necessary.
-func (ix *index) set(id NodeID, p place) {
+func (ix *index) set(id NodeID, p location) {
 	if 4*(ix.used+1) > 3*len(ix.slots) {
 		old := ix.slots
 		ix.slots = make([]slot, max(minSlots, 2*len(old)))
@@ -61,7 +61,7 @@ func (ix *index) set(id NodeID, p place) {
 		}
 	}
 	ix.used++
-	ix.slots[ix.find(id)] = slot{id: id, place: p}
+	ix.slots[ix.find(id)] = slot{id: id, location: p}
 }
 
 // del removes id, which must be in the index. It shifts later entries back to close the gap, so that linear probing

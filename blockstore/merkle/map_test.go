@@ -126,14 +126,14 @@ func check(t *testing.T, rng *rand.Rand, m *Map, want map[string]string) {
 		t.Fatalf("Range(%x, %x) = %q, want %q", from, to, got, expect)
 	}
 	got = nil
-	if err := m.RangeBack(from, to, func(k, v []byte) bool {
+	if err := m.RangeReverse(from, to, func(k, v []byte) bool {
 		got = append(got, string(k)+"="+string(v))
 		return true
 	}); err != nil {
 		t.Fatal(err)
 	}
 	if slices.Reverse(got); !slices.Equal(got, expect) {
-		t.Fatalf("RangeBack(%x, %x) reversed = %q, want %q", from, to, got, expect)
+		t.Fatalf("RangeReverse(%x, %x) reversed = %q, want %q", from, to, got, expect)
 	}
 	var all []Change
 	for k, v := range want { // Go's map order is random
@@ -309,13 +309,13 @@ func TestCorruptionIsDetected(t *testing.T) {
 		bad := slices.Clone(enc)
 		bad[int(id)%len(bad)] ^= 1
 		store.nodes[id] = bad
-		var damage *CorruptionError
+		var corruption *CorruptionError
 		err := m.Range(nil, nil, func(_, _ []byte) bool { return true })
-		if !errors.As(err, &damage) && !errors.Is(err, errMissing) || !strings.Contains(err.Error(), "node") {
+		if !errors.As(err, &corruption) && !errors.Is(err, errMissing) || !strings.Contains(err.Error(), "node") {
 			t.Fatalf("damaged node %d: %v", id, err) // a corrupt child id leads to a missing node or a hash mismatch
 		}
 		if _, err := Load(store, root, store.root); id == store.root && int(id)%len(bad) < 3 &&
-			!errors.As(err, &damage) {
+			!errors.As(err, &corruption) {
 			t.Fatalf("damaged root: %v", err)
 		}
 		delete(store.nodes, id)
@@ -335,8 +335,8 @@ func TestMisplacedNode(t *testing.T) {
 	} {
 		store := newMemStore()
 		store.nodes[1] = encoded(n)
-		var damage *CorruptionError
-		if _, err := Load(store, HashNode(store.nodes[1]), 1); !errors.As(err, &damage) {
+		var corruption *CorruptionError
+		if _, err := Load(store, HashNode(store.nodes[1]), 1); !errors.As(err, &corruption) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

@@ -169,12 +169,12 @@ func FuzzDecodeNode(f *testing.F) {
 			if !bytes.Equal(reencode(r), rec) {
 				t.Fatal("accepted bytes have a second form")
 			}
-		} else if !errors.Is(err, errNode) {
+		} else if !errors.Is(err, errMalformedNode) {
 			t.Fatalf("unnamed error %v", err)
 		}
 		r, hashed, err := decodeStored(rec, NodeID(id))
 		if err != nil {
-			if !errors.Is(err, errNode) {
+			if !errors.Is(err, errMalformedNode) {
 				t.Fatalf("unnamed error %v", err)
 			}
 			return

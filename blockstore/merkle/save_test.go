@@ -234,5 +234,5 @@ func (m *Map) EachNode(fn func(id NodeID) error) error {
 	if m.root == nil {
 		return nil
 	}
-	return m.tree.eachNode(ref{link: m.root}, 0, fn)
+	return m.tree.forEachNode(ref{link: m.root}, 0, fn)
 }

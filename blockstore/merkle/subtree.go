@@ -168,7 +168,7 @@ func (m *Map) RetiredBy(next *Map, fn func(id NodeID) error) error {
 	case m.root == nil:
 		return nil
 	case next.root == nil:
-		return m.tree.eachNode(ref{link: m.root}, 0, fn)
+		return m.tree.forEachNode(ref{link: m.root}, 0, fn)
 	}
 	return m.tree.retiredBy(ref{link: m.root}, nil, next.tree, placedRef{ref: ref{link: next.root}}, fn)
 }
@@ -203,7 +203,7 @@ func (t *tree) retiredBy(r ref, pos []byte, next *tree, other placedRef, fn func
 // Check reads and verifies every node of the stored subtree with the given root hash and root id. depth is the length
 // of the subtree's position, in nibbles. Check returns the first error that it encounters.
 func Check(store NodeStore, hash Hash, id NodeID, depth int) error {
-	return newTree(store, []Option{WithCacheBytes(0)}).eachNode(ref{id: id, hash: hash[:]}, depth, func(NodeID) error {
+	return newTree(store, []Option{WithCacheBytes(0)}).forEachNode(ref{id: id, hash: hash[:]}, depth, func(NodeID) error {
 		return nil
 	})
 }

@@ -12,7 +12,7 @@ import (
 )
 
 // An application in a separate Go module can be built and tested with only baton's exported API.
-func TestModuleOfSomebodyElse(t *testing.T) {
+func TestExternalModule(t *testing.T) {
 	run := newModule(t, "counter")
 	run("go", "test", "-vet=off", "-mod=mod", "./...")
 	run("go", "build", "-mod=mod", "-o", "bin/counter", ".")

@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	rpcPoll = 200 * time.Millisecond
+	rpcPollInterval = 200 * time.Millisecond
 	// maxLag is how many blocks an RPC node may trail the cluster's last signed height before the status warns that
 	// the node is behind.
 	maxLag = 20
@@ -45,7 +45,7 @@ var (
 type chainReader struct {
 	chain   string
 	address crypto.Address // the validator's address
-	nodes   []rpc
+	nodes   []rpcClient
 	dropped error // errors of the endpoints that were removed from nodes, or nil
 }
 
@@ -69,7 +69,7 @@ func newChainReader(c chainConfig, urls []string) (*chainReader, error) {
 
 // tip is one node's view of the head of the chain.
 type tip struct {
-	node      rpc
+	node      rpcClient
 	earliest  int64 // height of the oldest block that the node stores
 	block     int64
 	blockTime time.Time
@@ -84,13 +84,13 @@ type tip struct {
 // watch searches the commits down to height from for the validator's last vote. If from is negative, it starts at the
 // block that was the latest when it was called.
 func (r *chainReader) watch(ctx context.Context, from int64, limit time.Duration, halted bool,
-) (*signstate.Sight, error) {
+) (*signstate.Observation, error) {
 	start := time.Now()
 	first, err := r.pollNodes(ctx)
 	if err != nil {
 		return nil, err
 	}
-	s, last := &signstate.Sight{Signature: first.vote}, first
+	s, last := &signstate.Observation{Signature: first.vote}, first
 	for s.Fresh == 0 || last.block < s.Fresh+settleBlocks {
 		still := halted && last.block == first.block
 		late := time.Since(start) > limit
@@ -105,7 +105,7 @@ func (r *chainReader) watch(ctx context.Context, from int64, limit time.Duration
 				"whole chain is stalled", errNoBlocks, last.block-first.block, limit,
 				last.blockTime.Format(time.RFC3339))
 		}
-		if !wait.Sleep(ctx, rpcPoll) {
+		if !wait.Sleep(ctx, rpcPollInterval) {
 			return nil, ctx.Err()
 		}
 		var next tip
@@ -132,7 +132,7 @@ func (r *chainReader) watch(ctx context.Context, from int64, limit time.Duration
 	if from < 0 || from > first.block {
 		from = first.block
 	}
-	committed, err := r.newestPrecommit(ctx, last, from)
+	committed, err := r.latestPrecommit(ctx, last, from)
 	s.Signature = signstate.Later(s.Signature, committed)
 	s.Height = last.now.Height
 	s.Round = last.now.Round
@@ -144,10 +144,10 @@ func (r *chainReader) watch(ctx context.Context, from int64, limit time.Duration
 func (r *chainReader) pollNodes(ctx context.Context) (tip, error) {
 	var best tip
 	var vote signstate.HRS
-	var responded []rpc
+	var responded []rpcClient
 	var errs []error
 	for _, node := range r.nodes {
-		t, err := r.tipOf(ctx, node)
+		t, err := r.fetchTip(ctx, node)
 		if errors.Is(err, errOtherChain) {
 			return tip{}, err
 		}
@@ -174,7 +174,7 @@ func (r *chainReader) pollNodes(ctx context.Context) (tip, error) {
 // the round and the vote type.
 var votePattern = regexp.MustCompile(`Vote\{\d+:([0-9A-F]{12}) (\d+)/(\d+)/\w+\((Prevote|Precommit)\)`)
 
-func (r *chainReader) tipOf(ctx context.Context, node rpc) (tip, error) {
+func (r *chainReader) fetchTip(ctx context.Context, node rpcClient) (tip, error) {
 	blocks, err := node.readSync(ctx, r.chain)
 	if err != nil {
 		return tip{}, err
@@ -224,9 +224,9 @@ func (r *chainReader) tipOf(ctx context.Context, node rpc) (tip, error) {
 	return t, nil
 }
 
-// newestPrecommit searches the node's commits backwards, from the latest block down to height from, and returns the
+// latestPrecommit searches the node's commits backwards, from the latest block down to height from, and returns the
 // HRS of the validator's latest precommit. It returns the zero HRS if it finds none.
-func (r *chainReader) newestPrecommit(ctx context.Context, t tip, from int64) (signstate.HRS, error) {
+func (r *chainReader) latestPrecommit(ctx context.Context, t tip, from int64) (signstate.HRS, error) {
 	for height := t.block; height >= max(from, t.earliest, t.block-maxCommits, 1); height-- {
 		vote, _, err := t.node.readPrecommit(ctx, height, r.address)
 		if err != nil {

@@ -56,11 +56,11 @@ func openCluster(cfg *config, opt driver.Options) (*cluster, error) {
 func (c *cluster) decide(ctx context.Context, v *validator, key signstate.Key, want signstate.Entry) (signstate.Entry,
 	error,
 ) {
-	c.letLeaderBegin(ctx, v.ID, want.HRS)
+	c.waitForLeaderHeadStart(ctx, v.ID, want.HRS)
 	self, now := signstate.MachineOf(string(c.node.ID())), time.Now().UnixNano()
 	state, err := c.update(ctx, signstate.SignRequest(v.ID, key, self, want, now))
 	if chain, ok := signstate.Find(state, v.ID); ok { // even a refused request returns the committed state
-		v.memory.Add(chain)
+		v.decisions.Add(chain)
 		if request := signstate.WitnessRequest(chain, self, want.Height, now); request != nil {
 			_, _ = c.update(ctx, request) // best effort: the decision stands, and the next vote retries
 		}
@@ -68,12 +68,12 @@ func (c *cluster) decide(ctx context.Context, v *validator, key signstate.Key, w
 	if err != nil {
 		return signstate.Entry{}, err
 	}
-	return signstate.Decided(state, v.ID, want.HRS)
+	return signstate.DecidedEntry(state, v.ID, want.HRS)
 }
 
-// letLeaderBegin blocks on a follower until the leader has installed an entry at or above p, or until leaderHeadStart
-// has passed. It returns immediately if this machine is the leader or there is no leader.
-func (c *cluster) letLeaderBegin(ctx context.Context, chain string, p signstate.HRS) {
+// waitForLeaderHeadStart blocks on a follower until the leader has installed an entry at or above p, or until
+// leaderHeadStart has passed. It returns immediately if this machine is the leader or there is no leader.
+func (c *cluster) waitForLeaderHeadStart(ctx context.Context, chain string, p signstate.HRS) {
 	ctx, cancel := context.WithTimeout(ctx, leaderHeadStart)
 	defer cancel()
 	for {

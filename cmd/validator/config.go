@@ -61,7 +61,7 @@ type chainConfig struct {
 	MaxSilence string `json:"max_silence,omitempty"`
 
 	nodes      []nodeAddress
-	rpcs       []rpc
+	rpcs       []rpcClient
 	key        crypto.PrivKey
 	maxSilence time.Duration
 }

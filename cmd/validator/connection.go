@@ -20,9 +20,9 @@ import (
 )
 
 const (
-	// maxRequest limits the size of a request from the node. The largest request is a vote with an extension, which
-	// CometBFT limits to 1 MiB.
-	maxRequest = 2 << 20
+	// maxRequestBytes limits the size of a request from the node. The largest request is a vote with an extension,
+	// which CometBFT limits to 1 MiB.
+	maxRequestBytes = 2 << 20
 	// redialInterval is the delay between attempts to connect to the node. It is short because a starting node waits
 	// only 3 seconds for its signer.
 	redialInterval = 50 * time.Millisecond
@@ -89,7 +89,7 @@ func (c *connection) serveOnce(ctx context.Context) error {
 	}
 	defer link.Close() //nolint:errcheck // all answers were sent
 	defer context.AfterFunc(ctx, func() { _ = link.Close() })()
-	in, out := protoio.NewDelimitedReader(link, maxRequest), protoio.NewDelimitedWriter(link)
+	in, out := protoio.NewDelimitedReader(link, maxRequestBytes), protoio.NewDelimitedWriter(link)
 	for {
 		if err := link.SetReadDeadline(time.Now().Add(idleTimeout)); err != nil {
 			return err
@@ -183,7 +183,7 @@ type validator struct {
 	chainConfig
 	connections []*connection
 	watchers    []*watcher
-	memory      signstate.Memory
+	decisions   signstate.DecisionCache
 	advanced    atomic.Pointer[time.Time] // when this machine last saw a new HRS in the register
 }
 

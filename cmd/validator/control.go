@@ -25,8 +25,8 @@ import (
 const (
 	// controlTimeout limits how long the signer works on an operator command. A command that needs a majority fails
 	// after this time if none is available.
-	controlTimeout = 15 * time.Second
-	maxControl     = 1 << 20
+	controlTimeout  = 15 * time.Second
+	maxControlBytes = 1 << 20
 )
 
 type (
@@ -54,8 +54,8 @@ type (
 // errNoQuorum is returned when a command times out waiting for the other machines.
 var errNoQuorum = errors.New("the cluster has no quorum")
 
-// control serves operator commands, such as status and import, over a Unix socket in the data directory.
-type control struct {
+// controlServer serves operator commands, such as status and import, over a Unix socket in the data directory.
+type controlServer struct {
 	cfg        *config
 	cluster    *cluster
 	validators []*validator
@@ -64,7 +64,7 @@ type control struct {
 
 func controlPath(cfg *config) string { return filepath.Join(cfg.DataDir, "control") }
 
-func (c *control) handler() http.Handler {
+func (c *controlServer) handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /status", endpoint(func(context.Context, struct{}) (statusResponse, error) {
 		return c.status(), nil
@@ -77,7 +77,7 @@ func (c *control) handler() http.Handler {
 
 // register applies an encoded signstate request to the replicated register and returns the new state. An empty request
 // reads the state without changing it.
-func (c *control) register(ctx context.Context, request []byte) (registerResponse, error) {
+func (c *controlServer) register(ctx context.Context, request []byte) (registerResponse, error) {
 	state, err := c.cluster.update(ctx, request)
 	switch {
 	case err != nil && ctx.Err() != nil && len(request) > 0:
@@ -96,7 +96,7 @@ func (c *control) register(ctx context.Context, request []byte) (registerRespons
 	return out, nil
 }
 
-func (c *control) transfer(ctx context.Context, r transferRequest) (string, error) {
+func (c *controlServer) transfer(ctx context.Context, r transferRequest) (string, error) {
 	node := c.cluster.node
 	err := node.Transfer(ctx, core.NodeID(r.To))
 	leader := string(node.Leader())
@@ -115,14 +115,14 @@ func (c *control) transfer(ctx context.Context, r transferRequest) (string, erro
 // On a machine with an empty data directory, member succeeds without doing anything: the machine does not belong to a
 // cluster yet, so the command only has to edit its config. This lets the remaining machines form a new cluster without
 // a machine that is permanently lost.
-func (c *control) member(ctx context.Context, r memberRequest) (memberResponse, error) {
+func (c *controlServer) member(ctx context.Context, r memberRequest) (memberResponse, error) {
 	node, id := c.cluster.node, core.NodeID(r.ID)
 	if s := node.Status(); s.Cfg.Version.Ver == 0 && s.Leader == "" {
 		return memberResponse{}, nil
 	}
 	leader, err := node.WaitLeader(ctx)
 	if err != nil {
-		return memberResponse{}, fmt.Errorf("%w, so nothing was changed: %s", errNoQuorum, whyNoLeader(node))
+		return memberResponse{}, fmt.Errorf("%w, so nothing was changed: %s", errNoQuorum, noLeaderReason(node))
 	}
 	members := node.Status().Cfg
 	_, member := members.Member(id)
@@ -145,7 +145,7 @@ func (c *control) member(ctx context.Context, r memberRequest) (memberResponse, 
 func endpoint[In, Out any](do func(context.Context, In) (Out, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		var in In
-		if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxControl)).Decode(&in); err != nil {
+		if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxControlBytes)).Decode(&in); err != nil {
 			http.Error(w, err.Error(), http.StatusBadRequest)
 			return
 		}
@@ -208,7 +208,7 @@ func callControl(ctx context.Context, cfg *config, name string, in, out any) err
 		return fmt.Errorf("cannot reach the local signer (is `baton-validator run` running on this machine?): %w", err)
 	}
 	defer response.Body.Close() //nolint:errcheck // only read from
-	data, err := io.ReadAll(io.LimitReader(response.Body, maxControl))
+	data, err := io.ReadAll(io.LimitReader(response.Body, maxControlBytes))
 	if err != nil {
 		return err
 	}

@@ -19,13 +19,13 @@ const (
 	// leaves some tolerance, so that a 31 ms round trip does not require a higher performance level than a 30 ms round
 	// trip.
 	timeoutRoundTrips = 9
-	// measureEvery is the interval between round-trip measurements to each machine.
-	measureEvery = time.Minute
-	// measureAgain is the delay before we repeat a measurement that failed, or that was too slow and needs more
+	// measureInterval is the interval between round-trip measurements to each machine.
+	measureInterval = time.Minute
+	// measureRetryDelay is the delay before we repeat a measurement that failed, or that was too slow and needs more
 	// samples to confirm it.
-	measureAgain = 2 * time.Second
-	// keptRoundTrips is the number of recent round-trip samples that are kept for each machine.
-	keptRoundTrips = 5
+	measureRetryDelay = 2 * time.Second
+	// maxRTTSamples is the number of recent round-trip samples that are kept for each machine.
+	maxRTTSamples = 5
 )
 
 // performanceFor returns the lowest raftify.performance level whose election timeout is long enough for the given
@@ -51,7 +51,7 @@ func (d *peerRTTs) get(id core.NodeID) time.Duration {
 	return slices.Min(d.roundTrips[id])
 }
 
-// add records a round-trip sample, and reports whether the machine now has a full set of keptRoundTrips samples.
+// add records a round-trip sample, and reports whether the machine now has a full set of maxRTTSamples samples.
 func (d *peerRTTs) add(id core.NodeID, roundTrip time.Duration) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -59,8 +59,8 @@ func (d *peerRTTs) add(id core.NodeID, roundTrip time.Duration) bool {
 		d.roundTrips = map[core.NodeID][]time.Duration{}
 	}
 	all := append(d.roundTrips[id], roundTrip)
-	d.roundTrips[id] = all[max(0, len(all)-keptRoundTrips):]
-	return len(all) >= keptRoundTrips
+	d.roundTrips[id] = all[max(0, len(all)-maxRTTSamples):]
+	return len(all) >= maxRTTSamples
 }
 
 // measure probes the other machines until ctx is canceled, and logs an error if a round trip is too long for the
@@ -70,7 +70,7 @@ func (d *peerRTTs) measure(ctx context.Context, node *driver.Node, performance i
 	measured, logged := map[core.NodeID]time.Time{}, map[core.NodeID]bool{}
 	for ctx.Err() == nil {
 		for _, m := range node.Members() {
-			if m.Self || time.Since(measured[m.ID]) < measureEvery {
+			if m.Self || time.Since(measured[m.ID]) < measureInterval {
 				continue
 			}
 			p := node.Probe(ctx, m.ID)
@@ -90,6 +90,6 @@ func (d *peerRTTs) measure(ctx context.Context, node *driver.Node, performance i
 			logged[m.ID] = needed > performance
 			measured[m.ID] = time.Now()
 		}
-		wait.Sleep(ctx, measureAgain)
+		wait.Sleep(ctx, measureRetryDelay)
 	}
 }

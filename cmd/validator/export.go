@@ -63,7 +63,7 @@ func (e *exporter) run(cmd *cobra.Command, cfg *config) error {
 		return err
 	}
 	for _, path := range states {
-		if err := writeState(path, format, chain, exported.Newest()); err != nil {
+		if err := writeState(path, format, chain, exported.Latest()); err != nil {
 			return fmt.Errorf("the cluster has stopped signing, but writing the state file failed: %w", err)
 		}
 	}
@@ -77,8 +77,8 @@ func (e *exporter) run(cmd *cobra.Command, cfg *config) error {
 		rest = fmt.Sprintf("warning: the cluster still signs for %s with the same key. Export every chain that the "+
 			"next signer might ever run.", strings.Join(others, ", "))
 	}
-	return report(cmd, "stopped signing for %s; the next signer will resume above height/round/step %v\n"+
-		"state: %s\nkey: %s\n%s\n%s", chain.ID, exported.Newest(), strings.Join(states, ", "), key, format.advice(),
+	return printLine(cmd, "stopped signing for %s; the next signer will resume above height/round/step %v\n"+
+		"state: %s\nkey: %s\n%s\n%s", chain.ID, exported.Latest(), strings.Join(states, ", "), key, format.advice(),
 		rest)
 }
 
@@ -151,10 +151,10 @@ func closeChain(
 		return after, nil, fmt.Errorf("the cluster has no state for chain %q (never imported, or lost) and is not "+
 			"signing for that chain; any import in progress has been canceled", chain.ID)
 	}
-	if after.Foreign.Compare(after.Newest()) > 0 {
+	if after.Foreign.Compare(after.Latest()) > 0 {
 		return after, nil, fmt.Errorf("the cluster has stopped signing, but no files were written because its state "+
 			"is stale (last signed %v, but another signer has voted at %v): use the other signer's state file",
-			after.Newest(), after.Foreign)
+			after.Latest(), after.Foreign)
 	}
 	for _, c := range state.Chains {
 		if c.Open() && c.Key == after.Key {
@@ -162,7 +162,7 @@ func closeChain(
 		}
 	}
 	if !before.Open() {
-		err = report(cmd, "warning: the chain was already exported or closed. If another signer has run since then, "+
+		err = printLine(cmd, "warning: the chain was already exported or closed. If another signer has run since then, "+
 			"do not overwrite that signer's newer state with this export")
 	}
 	return after, others, err
@@ -204,17 +204,17 @@ func forgetCommand() *cobra.Command {
 			}
 			chain, found := signstate.Find(response.State, id)
 			if !found {
-				return report(cmd, "nothing was changed: the cluster has no state for chain %q", id)
+				return printLine(cmd, "nothing was changed: the cluster has no state for chain %q", id)
 			}
 			if _, err := callRegister(cmd.Context(), cfg, signstate.ForgetRequest(response.State, id)); err != nil {
 				return err
 			}
 			signed := signstate.Later(chain.LastSigned(), chain.Foreign)
 			if signed == (signstate.HRS{}) {
-				return report(cmd, "forgot chain %s; the cluster had signed nothing since importing "+
-					"height/round/step %v", id, chain.Newest())
+				return printLine(cmd, "forgot chain %s; the cluster had signed nothing since importing "+
+					"height/round/step %v", id, chain.Latest())
 			}
-			return report(cmd, "forgot chain %s; the last signed height/round/step was %v\n"+
+			return printLine(cmd, "forgot chain %s; the last signed height/round/step was %v\n"+
 				"warning: someone may hold those votes. Signing at or below height %d under this chain ID again can "+
 				"get the validator slashed", id, signed, signed.Height)
 		}),

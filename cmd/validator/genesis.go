@@ -32,19 +32,19 @@ func readGenesis(path string) (string, *signstate.Genesis, error) {
 	return file.ID, g, nil
 }
 
-// started reports whether the chain with genesis g has started, meaning that some node has a block of that chain or a
-// vote by the validator. A node that reports a different chain ID is assumed to be waiting for its upgrade, and is not
-// queried again. started returns errNoRPC if no node responds.
-func (r *chainReader) started(ctx context.Context, g *signstate.Genesis) (bool, error) {
+// hasStarted reports whether the chain with genesis g has started, meaning that some node has a block of that chain or
+// a vote by the validator. A node that reports a different chain ID is assumed to be waiting for its upgrade, and is
+// not queried again. started returns errNoRPC if no node responds.
+func (r *chainReader) hasStarted(ctx context.Context, g *signstate.Genesis) (bool, error) {
 	var started, responded bool
-	var asked []rpc
+	var requested []rpcClient
 	for _, at := range r.nodes {
 		node, err := at.readSync(ctx, r.chain)
 		if errors.Is(err, errOtherChain) {
 			responded = true
 			continue
 		}
-		asked = append(asked, at)
+		requested = append(requested, at)
 		switch {
 		case err != nil:
 		case node.Height > 0 && (node.Earliest < g.Height || node.EarliestTime.UnixNano() < g.Time):
@@ -53,7 +53,7 @@ func (r *chainReader) started(ctx context.Context, g *signstate.Genesis) (bool, 
 		case node.Height > 0:
 			started = true
 		default:
-			t, err := r.tipOf(ctx, at) // fails while the node is still catching up
+			t, err := r.fetchTip(ctx, at) // fails while the node is still catching up
 			if err == nil && t.block == 0 && t.now.Height != g.Height {
 				return false, fmt.Errorf("node %v starts at height %d, but this genesis file starts at height %d", at,
 					t.now.Height, g.Height)
@@ -62,7 +62,7 @@ func (r *chainReader) started(ctx context.Context, g *signstate.Genesis) (bool, 
 			started = started || t.block > 0 || t.vote != signstate.HRS{}
 		}
 	}
-	r.nodes = asked
+	r.nodes = requested
 	if !started && !responded {
 		return false, errNoRPC
 	}

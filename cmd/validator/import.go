@@ -62,12 +62,12 @@ func importCommand() *cobra.Command {
 
 func (i *importer) run(cmd *cobra.Command, cfg *config) error {
 	ctx := cmd.Context()
-	chain, genesis, err := i.choose(cfg)
+	chain, genesis, err := i.selectChain(cfg)
 	if err != nil {
 		return err
 	}
 	in := signstate.Import{Chain: chain.ID, Key: keyOf(chain.key), Genesis: genesis, Time: time.Now().UnixNano()}
-	if in.File, err = i.newestFile(cmd, chain); err != nil {
+	if in.File, err = i.latestFile(cmd, chain); err != nil {
 		return err
 	}
 	before, err := callRegister(ctx, cfg, nil)
@@ -75,12 +75,12 @@ func (i *importer) run(cmd *cobra.Command, cfg *config) error {
 		return err
 	}
 	var running bool
-	if in.Asked, running = before.Requested[chain.ID]; !running {
+	if in.RequestedHeight, running = before.Requested[chain.ID]; !running {
 		return fmt.Errorf("the running signer is not configured for chain %q: restart the signer to load the current "+
 			"config",
 			chain.ID)
 	}
-	if in.Sight, err = i.watch(cmd, chain, in); err != nil {
+	if in.Observation, err = i.watch(cmd, chain, in); err != nil {
 		return err
 	}
 	now, err := callRegister(ctx, cfg, nil)
@@ -93,8 +93,8 @@ func (i *importer) run(cmd *cobra.Command, cfg *config) error {
 	}
 	old, _ := signstate.Find(now.State, chain.ID)
 	if request == nil {
-		return report(cmd, "nothing was changed: the cluster is already signing for %s, above height/round/step %v",
-			chain.ID, old.Newest())
+		return printLine(cmd, "nothing was changed: the cluster is already signing for %s, above height/round/step %v",
+			chain.ID, old.Latest())
 	}
 	after, err := callRegister(ctx, cfg, request)
 	if err != nil {
@@ -102,18 +102,18 @@ func (i *importer) run(cmd *cobra.Command, cfg *config) error {
 	}
 	got, _ := signstate.Find(after.State, chain.ID)
 	note := ""
-	if got.Newest().Compare(old.Newest()) < 0 {
-		note = fmt.Sprintf("; this replaces %v, which the chain has not reached", old.Newest())
+	if got.Latest().Compare(old.Latest()) < 0 {
+		note = fmt.Sprintf("; this replaces %v, which the chain has not reached", old.Latest())
 	}
-	if in.Asked > 0 && (in.Sight == nil || in.Sight.Fresh == 0) {
+	if in.RequestedHeight > 0 && (in.Observation == nil || in.Observation.Fresh == 0) {
 		note += "\nA node does not retry a refused request, so restart it if the chain is waiting for this validator."
 	}
-	return report(cmd, "now signing for %s, above height/round/step %v%s", chain.ID, got.Newest(), note)
+	return printLine(cmd, "now signing for %s, above height/round/step %v%s", chain.ID, got.Latest(), note)
 }
 
-// choose returns the config of the chain to import. With --genesis, it also returns the chain's initial height and
+// selectChain returns the config of the chain to import. With --genesis, it also returns the chain's initial height and
 // genesis time.
-func (i *importer) choose(cfg *config) (chainConfig, *signstate.Genesis, error) {
+func (i *importer) selectChain(cfg *config) (chainConfig, *signstate.Genesis, error) {
 	if i.genesis == "" {
 		chain, err := cfg.selectChain(i.chainID)
 		return chain, nil, err
@@ -129,39 +129,39 @@ func (i *importer) choose(cfg *config) (chainConfig, *signstate.Genesis, error) 
 	return chain, genesis, err
 }
 
-// newestFile returns the latest height/round/step in the --state files, or nil if the import uses --from-chain or
+// latestFile returns the latest height/round/step in the --state files, or nil if the import uses --from-chain or
 // --genesis.
-func (i *importer) newestFile(cmd *cobra.Command, chain chainConfig) (*signstate.HRS, error) {
+func (i *importer) latestFile(cmd *cobra.Command, chain chainConfig) (*signstate.HRS, error) {
 	if i.fromChain || i.genesis != "" {
 		return nil, nil
 	}
 	if len(i.files) == 0 {
 		return nil, errors.New("specify a state file with --state, or use --from-chain")
 	}
-	var newest signstate.HRS
+	var latest signstate.HRS
 	for _, path := range i.files {
 		last, origin, err := readState(path, chain)
 		if err == nil {
-			err = report(cmd, "%s is %s; last signed height/round/step: %v", path, origin, last)
+			err = printLine(cmd, "%s is %s; last signed height/round/step: %v", path, origin, last)
 		}
 		if err != nil {
 			return nil, err
 		}
-		newest = signstate.Later(newest, last)
+		latest = signstate.Later(latest, last)
 	}
-	return &newest, nil
+	return &latest, nil
 }
 
 // watch observes the chain for votes by the validator and returns what it saw. It returns nil if the chain has not
 // started yet, or if no RPC endpoint is available and --force permits importing without one. If the operator
 // passed --rpc, it is always an error if none of those endpoints is available.
-func (i *importer) watch(cmd *cobra.Command, chain chainConfig, in signstate.Import) (*signstate.Sight, error) {
+func (i *importer) watch(cmd *cobra.Command, chain chainConfig, in signstate.Import) (*signstate.Observation, error) {
 	reader, err := newChainReader(chain, i.rpc)
 	if err != nil {
 		return nil, err
 	}
 	if g := in.Genesis; g != nil {
-		switch started, err := reader.started(cmd.Context(), g); {
+		switch started, err := reader.hasStarted(cmd.Context(), g); {
 		case errors.Is(err, errNoRPC) && len(i.rpc) > 0:
 			return nil, fmt.Errorf("%w: specify a running node with --rpc", err)
 		case errors.Is(err, errNoRPC) && (i.force || g.Time > in.Time):
@@ -173,7 +173,7 @@ func (i *importer) watch(cmd *cobra.Command, chain chainConfig, in signstate.Imp
 			return nil, errors.New("the chain's genesis_time has passed, so the configured node may be hiding its " +
 				"blocks: specify a node with --rpc (--force is safe only if the key has never signed on this chain)")
 		case err == nil && !started && g.Time <= in.Time:
-			return nil, report(cmd, "warning: the genesis_time has passed, but no RPC endpoint has a block of this "+
+			return nil, printLine(cmd, "warning: the genesis_time has passed, but no RPC endpoint has a block of this "+
 				"chain. If the key has already voted on this chain, run `baton-validator export --chain-id %s --out "+
 				"DIR` now", shellquote.Word(chain.ID))
 		case !started:
@@ -190,18 +190,18 @@ func (i *importer) watch(cmd *cobra.Command, chain chainConfig, in signstate.Imp
 		return nil, errors.New("importing the last signed height from the chain requires a trusted node: add --rpc " +
 			"with the URL of a node that someone else runs")
 	}
-	if err := report(cmd, "watching the chain for votes by validator %v", chain.key.PubKey().Address()); err != nil {
+	if err := printLine(cmd, "watching the chain for votes by validator %v", chain.key.PubKey().Address()); err != nil {
 		return nil, err
 	}
-	sight, err := reader.watch(cmd.Context(), from, i.wait, i.halted)
+	observation, err := reader.watch(cmd.Context(), from, i.wait, i.halted)
 	switch {
 	case errors.Is(err, errNoRPC) && i.force && len(i.rpc) == 0:
-		return nil, report(cmd, "warning: no RPC endpoint is available, so a stale state file or a running signer "+
+		return nil, printLine(cmd, "warning: no RPC endpoint is available, so a stale state file or a running signer "+
 			"cannot be detected. If the file does not match the chain's height, nothing will be signed")
 	case errors.Is(err, errNoRPC):
 		return nil, fmt.Errorf("%w: specify a running node with --rpc", err)
-	case err == nil && sight.Fresh == 0:
-		err = report(cmd, "warning: the chain is stalled, so another signer that is still running cannot be detected")
+	case err == nil && observation.Fresh == 0:
+		err = printLine(cmd, "warning: the chain is stalled, so another signer that is still running cannot be detected")
 	}
-	return sight, err
+	return observation, err
 }

@@ -89,9 +89,9 @@ func hostWithChain(t *testing.T, key ed25519.PrivKey) (*host, *fakeChain) {
 	return h, c
 }
 
-// TestImportAsksTheChain checks that import rejects a state file that it cannot reconcile with the chain, and that
+// TestImportQueriesChain checks that import rejects a state file that it cannot reconcile with the chain, and that
 // --force overrides neither an RPC endpoint that responds nor an unreachable --rpc.
-func TestImportAsksTheChain(t *testing.T) {
+func TestImportQueriesChain(t *testing.T) {
 	key := ed25519.GenPrivKey()
 	halt := func(c *fakeChain) {
 		c.halted = true
@@ -139,9 +139,9 @@ func TestImportAsksTheChain(t *testing.T) {
 	}
 }
 
-// TestShortWaitIsNoHalt checks that --halted with a short --wait does not mistake the normal interval between two
+// TestShortWaitIsNotAHalt checks that --halted with a short --wait does not mistake the normal interval between two
 // blocks for a halt.
-func TestShortWaitIsNoHalt(t *testing.T) {
+func TestShortWaitIsNotAHalt(t *testing.T) {
 	t.Parallel()
 	key := ed25519.GenPrivKey()
 	c := &fakeChain{id: chain, address: key.PubKey().Address().String(), height: 100}
@@ -153,8 +153,8 @@ func TestShortWaitIsNoHalt(t *testing.T) {
 	defer server.Close()
 	r, err := newChainReader(chainConfig{ID: chain, key: key}, []string{server.URL})
 	must(t, err)
-	if sight, err := r.watch(t.Context(), -1, time.Millisecond, true); !errors.Is(err, errNoBlocks) {
-		t.Errorf("%+v, %v", sight, err)
+	if observation, err := r.watch(t.Context(), -1, time.Millisecond, true); !errors.Is(err, errNoBlocks) {
+		t.Errorf("%+v, %v", observation, err)
 	}
 }
 
@@ -194,7 +194,7 @@ func TestCommandsIgnoreStrangers(t *testing.T) {
 
 // The first rpc entry is a compromised node. If --rpc points to an honest node, the compromised node can neither lower
 // nor raise the imported height.
-func TestImportBesideACompromisedRPC(t *testing.T) {
+func TestImportWithCompromisedRPC(t *testing.T) {
 	t.Parallel()
 	h, first := hostWithChain(t, ed25519.GenPrivKey())
 	honest := httptest.NewServer(&fakeChain{id: chain, address: first.address, height: 7000, voted: 95})

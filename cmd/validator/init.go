@@ -28,8 +28,8 @@ const (
 // defaultNode is the address of a machine's CometBFT node if no --node flag applies to that machine.
 const defaultNode = "tcp://127.0.0.1:26659"
 
-// setup holds the flags of the init command, which describe the machines of a new cluster.
-type setup struct {
+// initOptions holds the flags of the init command, which describe the machines of a new cluster.
+type initOptions struct {
 	hosts     []string
 	port      uint16
 	roundTrip time.Duration
@@ -41,7 +41,7 @@ type setup struct {
 }
 
 func initCommand() *cobra.Command {
-	var s setup
+	var s initOptions
 	cmd := &cobra.Command{
 		Use:   "init --hosts IP,IP,IP --chain-id ID --key priv_validator_key.json --out DIR",
 		Short: "Generate the configs and keys for all machines of a new cluster",
@@ -51,7 +51,7 @@ func initCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return report(cmd, "%sthen delete %s, because it contains the validator key", text, s.out)
+			return printLine(cmd, "%sthen delete %s, because it contains the validator key", text, s.out)
 		},
 	}
 	f := cmd.Flags()
@@ -77,7 +77,7 @@ func machineID(i int) string { return string(rune('a' + i)) }
 
 // write creates the output directory with one subdirectory per machine, and returns installation instructions for the
 // operator. If it fails, it removes everything that it created.
-func (s *setup) write() (string, error) {
+func (s *initOptions) write() (string, error) {
 	machines, err := s.files()
 	if err != nil {
 		return "", err
@@ -129,7 +129,7 @@ func describeMachine(dir string, c *config) string {
 }
 
 // files generates the config and keys of every machine. It returns one map per machine, from file name to contents.
-func (s *setup) files() ([]map[string][]byte, error) {
+func (s *initOptions) files() ([]map[string][]byte, error) {
 	if n := len(s.hosts); n != 3 && n != 5 {
 		return nil, fmt.Errorf("--hosts lists %d addresses: must be 3 or 5", n)
 	}
@@ -153,7 +153,7 @@ func (s *setup) files() ([]map[string][]byte, error) {
 		c.PeerKeys[machineID(i)] = publicKeyOf(seed)
 		machines = append(machines, map[string][]byte{nodeKeyFile: keyText(seed), validatorKeyFile: validatorKey})
 	}
-	nodes, err := s.nodesOfMachines()
+	nodes, err := s.nodesByMachine()
 	if err != nil {
 		return nil, err
 	}
@@ -173,9 +173,9 @@ func (s *setup) files() ([]map[string][]byte, error) {
 	return machines, nil
 }
 
-// nodesOfMachines returns each machine's CometBFT node addresses according to the --node flags. A machine without any
+// nodesByMachine returns each machine's CometBFT node addresses according to the --node flags. A machine without any
 // gets defaultNode.
-func (s *setup) nodesOfMachines() ([][]string, error) {
+func (s *initOptions) nodesByMachine() ([][]string, error) {
 	nodes := make([][]string, len(s.hosts))
 	for _, flag := range s.nodes {
 		id, addr, ok := strings.Cut(flag, "=")

@@ -94,15 +94,15 @@ func transferCommand() *cobra.Command {
 			if err := callControl(cmd.Context(), cfg, "transfer", transferRequest{To: to}, &leader); err != nil {
 				return err
 			}
-			return report(cmd, "machine %s is the leader", leader)
+			return printLine(cmd, "machine %s is the leader", leader)
 		}),
 	}
 	cmd.Flags().StringVar(&to, "to", "", "ID of the new leader (chosen automatically by default)")
 	return cmd
 }
 
-// report prints a line of command output to stdout, made safe for display in a terminal.
-func report(cmd *cobra.Command, format string, args ...any) error {
+// printLine prints a line of command output to stdout, made safe for display in a terminal.
+func printLine(cmd *cobra.Command, format string, args ...any) error {
 	_, err := fmt.Fprintln(cmd.OutOrStdout(), terminal.Printable(fmt.Sprintf(format, args...)))
 	return err
 }

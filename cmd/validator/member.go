@@ -52,7 +52,7 @@ func memberRemoveCommand() *cobra.Command {
 			case id == cfg.raftify.ID:
 				return fmt.Errorf("machine %s cannot remove itself: run the command on the other machines", id)
 			case !member && len(peers) == len(cfg.raftify.Peers):
-				return report(cmd, "nothing was changed: there is no machine %s", id)
+				return printLine(cmd, "nothing was changed: there is no machine %s", id)
 			case len(peers) < minMachines:
 				return fmt.Errorf("fewer than %d machines would remain: add a machine first", minMachines)
 			}
@@ -125,7 +125,7 @@ func (m *newMember) add(cmd *cobra.Command, cfg *config) error {
 	if err != nil {
 		return errors.Join(err, os.RemoveAll(m.out))
 	}
-	return report(cmd, "on the other machines run: baton-validator member add %s --public-key %s\n"+
+	return printLine(cmd, "on the other machines run: baton-validator member add %s --public-key %s\n"+
 		"%sits node, sentries, rpc and metrics settings were copied from this machine: edit them if they should differ",
 		shellquote.Word(fmt.Sprintf("%s@%s", id, m.peer.Addr)), m.publicKey, describeMachine(m.out, written))
 }
@@ -189,7 +189,7 @@ func changeMembers(cmd *cobra.Command, cfg *config, r memberRequest, peers []cor
 	if response.Pending != "" {
 		pending = fmt.Sprintf("; the change takes effect once you run the command on the leader, %s", response.Pending)
 	}
-	return report(cmd, "%s now lists %d machines%s\nonce all configs are updated, restart the signers one at a time",
+	return printLine(cmd, "%s now lists %d machines%s\nonce all configs are updated, restart the signers one at a time",
 		cfg.path, len(peers), pending)
 }
 

@@ -20,13 +20,13 @@ var (
 	outcomes = []outcome{
 		{nil, "signed", "none"},
 		{errNoDecision, "missed", "no_majority"},
-		{signstate.ErrPassed, "refused", "passed"},
+		{signstate.ErrRegression, "refused", "passed"},
 		{signstate.ErrConflict, "refused", "conflict"},
 		{signstate.ErrNotImported, "refused", "not_imported"},
-		{signstate.ErrForeign, "refused", "foreign_signature"},
+		{signstate.ErrForeignSignature, "refused", "foreign_signature"},
 		{signstate.ErrImportDistance, "refused", "old_import"},
-		{signstate.ErrJump, "refused", "jump"},
-		{signstate.ErrKey, "refused", "key_mismatch"},
+		{signstate.ErrTooFarAhead, "refused", "jump"},
+		{signstate.ErrKeyMismatch, "refused", "key_mismatch"},
 		{signstate.ErrVersion, "refused", "unreadable_state"},
 		{errOtherChain, "refused", "chain_mismatch"},
 	}
@@ -78,7 +78,7 @@ func (m *metrics) reporter(chain string) func(error, time.Duration) {
 
 // statusCollector exports the signer's status as gauges. The status command and the alerts thus use the same data and
 // cannot disagree.
-type statusCollector struct{ control *control }
+type statusCollector struct{ control *controlServer }
 
 // Describe implements prometheus.Collector. It sends no descriptors, because the set of series changes with the
 // cluster's membership.

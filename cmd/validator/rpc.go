@@ -36,24 +36,24 @@ const (
 	maxConsensusResponse = 32 << 20
 )
 
-// rpc is a client for the RPC endpoint of one CometBFT node.
-type rpc struct {
+// rpcClient is a client for the RPC endpoint of one CometBFT node.
+type rpcClient struct {
 	base   *url.URL
 	client *http.Client
 }
 
 // parseRPC returns a client for an RPC URL, which may include a password, a path and a query. The error omits the URL
 // because it may contain secrets.
-func parseRPC(text string) (rpc, error) {
+func parseRPC(text string) (rpcClient, error) {
 	u, err := url.Parse(text)
 	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
-		return rpc{}, errors.New("must be a URL, such as http://127.0.0.1:26657")
+		return rpcClient{}, errors.New("must be a URL, such as http://127.0.0.1:26657")
 	}
 	// Disable compression and HTTP/2. With either, a hostile server could cause unbounded work with only a few bytes
 	// of response.
 	var plain http.Protocols
 	plain.SetHTTP1(true)
-	return rpc{base: u, client: &http.Client{
+	return rpcClient{base: u, client: &http.Client{
 		Timeout: rpcTimeout,
 		Transport: &http.Transport{
 			Protocols: &plain, DisableCompression: true, MaxResponseHeaderBytes: maxStatusResponse,
@@ -68,11 +68,11 @@ func parseRPC(text string) (rpc, error) {
 }
 
 // String returns only the host, because the rest of the URL may contain a password or an API key.
-func (r rpc) String() string { return r.base.Host }
+func (r rpcClient) String() string { return r.base.Host }
 
 // get requests an RPC route and returns the response body, which must not exceed limit bytes. A height of 0 omits the
 // height parameter. Errors never quote the body, because it could echo secrets from the URL.
-func (r rpc) get(ctx context.Context, route string, height, limit int64) ([]byte, error) {
+func (r rpcClient) get(ctx context.Context, route string, height, limit int64) ([]byte, error) {
 	u := r.base.JoinPath(route)
 	if height > 0 {
 		if u.RawQuery != "" {
@@ -87,14 +87,14 @@ func (r rpc) get(ctx context.Context, route string, height, limit int64) ([]byte
 	return body, nil
 }
 
-func (r rpc) fetch(ctx context.Context, u *url.URL, limit int64) ([]byte, error) {
+func (r rpcClient) fetch(ctx context.Context, u *url.URL, limit int64) ([]byte, error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, u.String(), nil)
 	if err != nil {
-		return nil, withoutSecrets(err)
+		return nil, redactError(err)
 	}
 	response, err := r.client.Do(request)
 	if err != nil {
-		return nil, withoutSecrets(err)
+		return nil, redactError(err)
 	}
 	defer response.Body.Close() //nolint:errcheck // only read from
 	if response.StatusCode != http.StatusOK {
@@ -106,14 +106,14 @@ func (r rpc) fetch(ctx context.Context, u *url.URL, limit int64) ([]byte, error)
 		return nil, fmt.Errorf("response exceeds %d bytes", limit)
 	}
 	if err != nil {
-		return nil, withoutSecrets(err)
+		return nil, redactError(err)
 	}
 	return body, nil
 }
 
-// withoutSecrets converts a net/http error into one that is safe to log. It drops the URL, which may contain
+// redactError converts a net/http error into one that is safe to log. It drops the URL, which may contain
 // credentials, and any bytes sent by the server, which could echo the request.
-func withoutSecrets(err error) error {
+func redactError(err error) error {
 	if network, ok := errors.AsType[*net.OpError](err); ok {
 		return network
 	}
@@ -149,7 +149,7 @@ type syncInfo struct {
 }
 
 // readSync fetches the node's sync status. It returns errOtherChain if the node reports a different chain ID.
-func (r rpc) readSync(ctx context.Context, chain string) (syncInfo, error) {
+func (r rpcClient) readSync(ctx context.Context, chain string) (syncInfo, error) {
 	body, err := r.get(ctx, "status", 0, maxStatusResponse)
 	if err != nil {
 		return syncInfo{}, err
@@ -170,7 +170,7 @@ func (r rpc) readSync(ctx context.Context, chain string) (syncInfo, error) {
 
 // readPrecommit fetches the commit at height and returns the given validator's precommit, or nil if the commit
 // contains none. It does not verify the signature. size is the length of the response in bytes.
-func (r rpc) readPrecommit(ctx context.Context, height int64, of crypto.Address) (_ *cmtproto.Vote, size int, _ error) {
+func (r rpcClient) readPrecommit(ctx context.Context, height int64, of crypto.Address) (_ *cmtproto.Vote, size int, _ error) {
 	body, err := r.get(ctx, "commit", height, maxRPCResponse)
 	if err != nil {
 		return nil, 0, err

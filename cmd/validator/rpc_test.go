@@ -33,7 +33,7 @@ func hostileResponses() map[string]string {
 	}
 }
 
-func TestHostileAnswersNeedLittleMemory(t *testing.T) { // not parallel: it measures process-wide allocations
+func TestHostileResponsesUseBoundedMemory(t *testing.T) { // not parallel: it measures process-wide allocations
 	for name, text := range hostileResponses() {
 		body := []byte(text)
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -113,7 +113,7 @@ func emptyChain(r *http.Request, height int64) (status int, body string) {
 }
 
 // A watcher backs off from an endpoint that fails, and throttles itself when an endpoint always has large new commits.
-func TestWatchIsPaced(t *testing.T) {
+func TestWatchIsThrottled(t *testing.T) {
 	for name, c := range map[string]struct {
 		fails    bool
 		requests int64 // maximum number of requests in one minute
@@ -163,7 +163,7 @@ func TestWatchCatchesUpAtARateLimit(t *testing.T) {
 	})
 }
 
-func TestMissingCommitHidesNoOther(t *testing.T) {
+func TestMissingCommitDoesNotHideOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, err := parseRPC("http://node")
 		must(t, err)
@@ -185,7 +185,7 @@ func TestMissingCommitHidesNoOther(t *testing.T) {
 
 // A provider's URL can contain a password, and API keys in its path and query. All of them must reach the server, and
 // none may appear in command output or in the log.
-func TestSecretsOfAnRPC(t *testing.T) {
+func TestRPCSecretsAreRedacted(t *testing.T) {
 	t.Parallel()
 	key := ed25519.GenPrivKey()
 	c := &fakeChain{id: chain, address: key.PubKey().Address().String(), height: 100}

@@ -64,7 +64,7 @@ func run(ctx context.Context, cfg *config, log zerolog.Logger, more ...prometheu
 
 	m := newMetrics()
 	validators := newValidators(cfg, c, m, log)
-	control := &control{cfg: cfg, cluster: c, validators: validators, peerRTTs: &peerRTTs{}}
+	control := &controlServer{cfg: cfg, cluster: c, validators: validators, peerRTTs: &peerRTTs{}}
 	m.registry.MustRegister(append(more, statusCollector{control})...)
 	if cfg.Metrics != "" {
 		mux := http.NewServeMux()
@@ -87,7 +87,7 @@ func run(ctx context.Context, cfg *config, log zerolog.Logger, more ...prometheu
 	}
 	wg.Go(func() { c.watchNodes(serving, control.validators) })
 	wg.Go(func() { control.peerRTTs.measure(serving, c.node, cfg.raftify.Performance, log) })
-	wg.Go(func() { noteMissingLeader(serving, c.node, log) })
+	wg.Go(func() { warnIfNoLeader(serving, c.node, log) })
 
 	select {
 	case err := <-failed:
@@ -115,7 +115,7 @@ func newValidators(cfg *config, c *cluster, m *metrics, log zerolog.Logger) []*v
 		}
 		for _, r := range ch.rpcs {
 			v.watchers = append(v.watchers, &watcher{
-				chain: ch, rpc: r, update: c.update, memory: &v.memory, state: watchState{err: errNotDialed},
+				chain: ch, rpc: r, update: c.update, decisions: &v.decisions, state: watchState{err: errNotDialed},
 				log: log.With().Str("chain", ch.ID).Logger(),
 			})
 		}
@@ -124,18 +124,18 @@ func newValidators(cfg *config, c *cluster, m *metrics, log zerolog.Logger) []*v
 	return validators
 }
 
-// noteMissingLeader logs a single warning if no leader has been elected shortly after startup.
-func noteMissingLeader(ctx context.Context, node *driver.Node, log zerolog.Logger) {
+// warnIfNoLeader logs a single warning if no leader has been elected shortly after startup.
+func warnIfNoLeader(ctx context.Context, node *driver.Node, log zerolog.Logger) {
 	first, cancel := context.WithTimeout(ctx, leaderWarningDelay)
 	defer cancel()
 	if _, err := node.WaitLeader(first); err == nil || ctx.Err() != nil {
 		return
 	}
-	log.Warn().Str("reason", whyNoLeader(node)).Msg("no leader elected yet; cannot sign")
+	log.Warn().Str("reason", noLeaderReason(node)).Msg("no leader elected yet; cannot sign")
 }
 
-// whyNoLeader returns an explanation for the operator of why this machine has no leader.
-func whyNoLeader(node *driver.Node) string {
+// noLeaderReason returns an explanation for the operator of why this machine has no leader.
+func noLeaderReason(node *driver.Node) string {
 	const guide = `If a machine will not return, see "A machine is gone and another has lost its disk" in OPERATING.md`
 	members := node.Members()
 	var silent []string

@@ -63,7 +63,7 @@ func (n *fakeNode) vote(t *testing.T, chain string, v *cmtproto.Vote) *privval.R
 	var response privval.Message
 	_, err := protoio.NewDelimitedWriter(n.link).WriteMsg(request)
 	if err == nil {
-		_, err = protoio.NewDelimitedReader(n.link, maxRequest).ReadMsg(&response)
+		_, err = protoio.NewDelimitedReader(n.link, maxRequestBytes).ReadMsg(&response)
 	}
 	if err != nil {
 		t.Fatal(err)

@@ -29,9 +29,9 @@ type signer struct {
 	report func(err error, took time.Duration) // records metrics; err is nil if the request was signed
 
 	mu sync.Mutex
-	// asked is the HRS of the node's most recent request. We do not track the highest HRS, because one bogus request
-	// would then stick forever.
-	asked signstate.HRS
+	// requested is the HRS of the node's most recent request. We do not track the highest HRS, because one bogus
+	// request would then stick forever.
+	requested signstate.HRS
 }
 
 // errNoDecision is returned when a sign request times out waiting for a majority of the machines.
@@ -43,18 +43,18 @@ func keyOf(key crypto.PrivKey) signstate.Key { return signstate.Key(key.PubKey()
 func (s *signer) latest() signstate.HRS {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.asked
+	return s.requested
 }
 
 func (s *signer) setLatest(p signstate.HRS) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.asked = p
+	s.requested = p
 }
 
-// agree asks the cluster for permission to sign want, and returns the decided entry. That entry has the same
+// requestApproval asks the cluster for permission to sign want, and returns the decided entry. That entry has the same
 // height/round/step and hash as want, but its timestamp may come from another machine's request.
-func (s *signer) agree(ctx context.Context, want signstate.Entry) (signstate.Entry, error) {
+func (s *signer) requestApproval(ctx context.Context, want signstate.Entry) (signstate.Entry, error) {
 	s.setLatest(want.HRS)
 	start := time.Now()
 	ctx, cancel := context.WithTimeout(ctx, decisionTimeout)
@@ -113,7 +113,7 @@ func (s *signer) signVote(ctx context.Context, vote *cmtproto.Vote) error {
 	if !extended && len(vote.Extension) > 0 {
 		return errors.New("only a precommit for a block may have an extension")
 	}
-	entry, err := s.agree(ctx, want)
+	entry, err := s.requestApproval(ctx, want)
 	if err != nil {
 		return err
 	}
@@ -137,7 +137,7 @@ func (s *signer) signProposal(ctx context.Context, p *cmtproto.Proposal) error {
 		return err
 	}
 	bytes := types.ProposalSignBytes(s.chain, p)
-	_, err := s.agree(ctx, signstate.Entry{
+	_, err := s.requestApproval(ctx, signstate.Entry{
 		HRS: signstate.HRS{Height: p.Height, Round: p.Round, Step: signstate.Propose}, Hash: sha256.Sum256(bytes),
 	})
 	if err != nil {

@@ -37,7 +37,7 @@ func machines(t *testing.T, n int) ([]*signer, *[]error) {
 					return signstate.Entry{}, err
 				}
 				state = next
-				return signstate.Decided(state, chain, want.HRS)
+				return signstate.DecidedEntry(state, chain, want.HRS)
 			},
 		}
 	}

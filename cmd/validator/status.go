@@ -121,7 +121,7 @@ func (s *statusResponse) add(r reason, format string, args ...any) {
 }
 
 // status returns this machine's local view of the cluster. It does not contact the other machines.
-func (c *control) status() statusResponse {
+func (c *controlServer) status() statusResponse {
 	election := c.cluster.node.Status()
 	s := statusResponse{ID: string(c.cluster.node.ID()), Leader: string(election.Leader), Problems: []problem{}}
 	state, unreadable := signstate.Parse(election.Cfg.Register)
@@ -130,12 +130,12 @@ func (c *control) status() statusResponse {
 			"not run import or empty any data directory)", unreadable)
 	}
 	if s.Leader == "" {
-		s.add(reasonNoLeader, "this machine cannot sign because there is no leader: %s", whyNoLeader(c.cluster.node))
+		s.add(reasonNoLeader, "this machine cannot sign because there is no leader: %s", noLeaderReason(c.cluster.node))
 	}
-	c.examineMachines(&s, election.Cfg)
+	c.checkMachines(&s, election.Cfg)
 	for _, v := range c.validators {
 		// A machine that has not joined the cluster yet has no copy of the sign state.
-		s.examineChain(v, state, unreadable == nil && election.Cfg.Version.Ver > 0)
+		s.checkChain(v, state, unreadable == nil && election.Cfg.Version.Ver > 0)
 	}
 	for _, chain := range state.Chains {
 		if !slices.ContainsFunc(c.validators, func(v *validator) bool { return v.ID == chain.ID }) {
@@ -148,7 +148,7 @@ func (c *control) status() statusResponse {
 	return s
 }
 
-func (c *control) examineMachines(s *statusResponse, members core.Configuration) {
+func (c *controlServer) checkMachines(s *statusResponse, members core.Configuration) {
 	listed := c.cfg.raftify.Peers
 	var longest time.Duration
 	for _, m := range c.cluster.node.Members() {
@@ -179,9 +179,9 @@ func (c *control) examineMachines(s *statusResponse, members core.Configuration)
 	}
 }
 
-// examineChain adds a chain and its problems to the status. known is false if this machine has no readable copy of the
+// checkChain adds a chain and its problems to the status. known is false if this machine has no readable copy of the
 // sign state.
-func (s *statusResponse) examineChain(v *validator, state signstate.State, known bool) {
+func (s *statusResponse) checkChain(v *validator, state signstate.State, known bool) {
 	chain, _ := state.Find(v.ID)
 	// Measure the time since the last signature in two ways and take the longer. The local measurement is immune to a
 	// wrong clock on a node, while the last vote's timestamp survives a restart of this signer.
@@ -191,11 +191,11 @@ func (s *statusResponse) examineChain(v *validator, state signstate.State, known
 	}
 	out := chainStatus{
 		ID: v.ID, Open: chain.Open(), KeyMismatch: chain.Open() && chain.Key != keyOf(v.key),
-		Last: chain.Newest().String(), Height: chain.LastSigned().Height, Round: chain.LastSigned().Round,
+		Last: chain.Latest().String(), Height: chain.LastSigned().Height, Round: chain.LastSigned().Round,
 		Silence: silence.Seconds(),
 	}
-	out.Watched = s.examineWatch(v, chain)
-	why := "no node is connected to this signer"
+	out.Watched = s.checkWatcher(v, chain)
+	cause := "no node is connected to this signer"
 	for _, l := range v.connections {
 		down, refusal := l.state()
 		listen, _ := l.addr.listenAddress(l.identity) // loadConfig has already validated the key
@@ -204,12 +204,12 @@ func (s *statusResponse) examineChain(v *validator, state signstate.State, known
 		case down != nil:
 			s.add(reasonNodeDown, "chain %s: no connection to the node at %v: %v. Check that the node is running "+
 				"with priv_validator_laddr = %q", v.ID, l.addr, down, listen)
-		case errors.Is(refusal, signstate.ErrPassed):
-			why = "the last request failed: " + refusal.Error() + ". " + signstate.AheadAdvice
+		case errors.Is(refusal, signstate.ErrRegression):
+			cause = "the last request failed: " + refusal.Error() + ". " + signstate.AheadAdvice
 		case refusal != nil:
-			why = "the last request failed: " + refusal.Error()
+			cause = "the last request failed: " + refusal.Error()
 		case !out.Connected:
-			why = "the node is not requesting signatures: it is catching up or has no peers, the validator is jailed " +
+			cause = "the node is not requesting signatures: it is catching up or has no peers, the validator is jailed " +
 				"or not in the active set, or the chain is stalled"
 		}
 		out.Connected = out.Connected || down == nil
@@ -219,13 +219,13 @@ func (s *statusResponse) examineChain(v *validator, state signstate.State, known
 	case !known, chain.Alarmed():
 	case !chain.Open() && len(chain.Entries) > 0:
 		s.add(reasonNotImported, "chain %s: exported at %v, so the cluster is not signing for this chain",
-			v.ID, chain.Newest())
+			v.ID, chain.Latest())
 	case !chain.Open():
 		s.add(reasonNotImported, "chain %s: not imported, so the cluster is not signing for this chain", v.ID)
 	case chain.Imported():
-		s.add(reasonSilent, "chain %s: nothing has been signed since the import at %v; %s", v.ID, chain.Newest(), why)
+		s.add(reasonSilent, "chain %s: nothing has been signed since the import at %v; %s", v.ID, chain.Latest(), cause)
 	case silence > v.maxSilence:
-		s.add(reasonSilent, "chain %s: nothing has been signed for %v; %s", v.ID, silence.Round(time.Second), why)
+		s.add(reasonSilent, "chain %s: nothing has been signed for %v; %s", v.ID, silence.Round(time.Second), cause)
 	default:
 		s.checkCommits(v, out.Height)
 	}
@@ -254,10 +254,10 @@ func (s *statusResponse) checkCommits(v *validator, signed int64) {
 	}
 }
 
-// examineWatch reports a problem if another signer has used the chain's key, or if this machine could fail to detect
+// checkWatcher reports a problem if another signer has used the chain's key, or if this machine could fail to detect
 // that. It returns the latest height checked through the first RPC endpoint. The other endpoints are untrusted: each
 // can raise a warning, but none can suppress one.
-func (s *statusResponse) examineWatch(v *validator, chain signstate.Chain) (height int64) {
+func (s *statusResponse) checkWatcher(v *validator, chain signstate.Chain) (height int64) {
 	if len(v.watchers) > 0 {
 		height = v.watchers[0].status().height
 	}
@@ -336,7 +336,7 @@ func awaitStatus(ctx context.Context, cfg *config, limit time.Duration) (statusR
 		if err == nil && s.Verdict == verdictOK || time.Since(start) >= limit {
 			return s, err
 		}
-		if !wait.Sleep(ctx, rpcPoll) {
+		if !wait.Sleep(ctx, rpcPollInterval) {
 			return s, ctx.Err()
 		}
 	}

@@ -48,7 +48,7 @@ func (h *host) reports(r reason, want verdict, text string) {
 	}
 }
 
-func TestStatusSaysWhy(t *testing.T) {
+func TestStatusReasons(t *testing.T) {
 	h := newWatchedHost(t)
 	node := h.node
 	h.show(h.precommit(7, block(1)))

@@ -19,7 +19,7 @@ const (
 	// maxMissed is the number of consecutive commits without the validator's vote at which the status becomes critical.
 	// A failover or an import misses fewer.
 	maxMissed = 10
-	// maxBackoff caps the exponential backoff after RPC errors, which starts from rpcPoll.
+	// maxBackoff caps the exponential backoff after RPC errors, which starts from rpcPollInterval.
 	maxBackoff = 5 * time.Second
 	// maxFailures is how many consecutive attempts must fail without progress before an RPC endpoint is considered
 	// down. This takes about ten seconds, so that an occasional error from a provider does not raise a warning.
@@ -34,11 +34,11 @@ const (
 // a vote that was signed with the validator's key, but not by this cluster (M13). The watcher does not trust the node,
 // and signing never waits for the watcher.
 type watcher struct {
-	chain  chainConfig
-	rpc    rpc
-	update updateRegister
-	memory *signstate.Memory
-	log    zerolog.Logger
+	chain     chainConfig
+	rpc       rpcClient
+	update    updateRegister
+	decisions *signstate.DecisionCache
+	log       zerolog.Logger
 
 	// voted is the height above which no commit that was read contains a valid vote by the validator, and latest is the
 	// node's last status. Only run accesses them.
@@ -67,11 +67,11 @@ func (w *watcher) status() watchState {
 
 // run polls the node for new commits until ctx is canceled, backing off after errors.
 func (w *watcher) run(ctx context.Context) {
-	for pause := rpcPoll; ctx.Err() == nil; {
+	for pause := rpcPollInterval; ctx.Err() == nil; {
 		height, err := w.readFrom(ctx, w.status().height)
 		w.record(height, err)
 		if err == nil {
-			pause = rpcPoll
+			pause = rpcPollInterval
 		} else {
 			pause = min(2*pause, maxBackoff)
 		}
@@ -147,8 +147,8 @@ func (w *watcher) readHeight(ctx context.Context, height int64) error {
 	if ok {
 		w.voted = max(w.voted, height)
 	}
-	if ok && !w.memory.Has(vote) {
-		if err := w.judge(ctx, vote); err != nil {
+	if ok && !w.decisions.Has(vote) {
+		if err := w.checkVote(ctx, vote); err != nil {
 			return err
 		}
 	}
@@ -156,15 +156,15 @@ func (w *watcher) readHeight(ctx context.Context, height int64) error {
 	return nil
 }
 
-// judge checks whether another signer made the vote and, if so, stops the cluster from signing for the chain. It waits
-// for a majority without a timeout, so that the evidence is not lost during an outage.
-func (w *watcher) judge(ctx context.Context, vote signstate.Entry) error {
+// checkVote checks whether another signer made the vote and, if so, stops the cluster from signing for the chain. It
+// waits for a majority without a timeout, so that the evidence is not lost during an outage.
+func (w *watcher) checkVote(ctx context.Context, vote signstate.Entry) error {
 	state, err := w.update(ctx, nil)
 	if err != nil {
 		return err
 	}
 	chain, _ := signstate.Find(state, w.chain.ID)
-	if chain.Key != keyOf(w.chain.key) || !w.memory.Foreign(chain, vote) {
+	if chain.Key != keyOf(w.chain.key) || !w.decisions.Foreign(chain, vote) {
 		return nil
 	}
 	w.log.Error().Stringer("hrs", vote.HRS).Msg("detected another signer using the validator key; the cluster will " +

@@ -28,7 +28,7 @@ type watchedHost struct {
 	rpc  *httptest.Server
 
 	mu        sync.Mutex
-	newest    *types.Commit
+	latest    *types.Commit
 	blockTime time.Time
 	earliest  int64 // if not 0, the commits from this height up to newest are served without votes
 }
@@ -36,7 +36,7 @@ type watchedHost struct {
 // newWatchedHost starts a signer and imports a state at height 7.
 func newWatchedHost(t *testing.T) *watchedHost {
 	t.Helper()
-	w := &watchedHost{key: ed25519.GenPrivKey(), node: newFakeNode(t), newest: &types.Commit{}}
+	w := &watchedHost{key: ed25519.GenPrivKey(), node: newFakeNode(t), latest: &types.Commit{}}
 	w.rpc = httptest.NewServer(w)
 	t.Cleanup(w.rpc.Close)
 	w.host = newHost(t, w.key, chainConfig{
@@ -64,9 +64,9 @@ func (w *watchedHost) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 	case "/status":
 		_, _ = fmt.Fprintf(out, `{"result": {"node_info": {"network": %q}, "sync_info": {"catching_up": true,
 			"earliest_block_height": "%d", "latest_block_height": "%d", "latest_block_time": %q}}}`, chain,
-			cmp.Or(w.earliest, w.newest.Height), w.newest.Height, w.blockTime.Format(time.RFC3339))
+			cmp.Or(w.earliest, w.latest.Height), w.latest.Height, w.blockTime.Format(time.RFC3339))
 	case "/commit":
-		commit := w.newest
+		commit := w.latest
 		if height, _ := strconv.ParseInt(r.FormValue("height"), 10, 64); w.earliest > 0 && height != commit.Height {
 			commit = &types.Commit{Height: height, Signatures: []types.CommitSig{types.NewCommitSigAbsent()}}
 		}
@@ -108,7 +108,7 @@ func commitOf(v *types.Vote) *types.Commit {
 func (w *watchedHost) show(v *types.Vote) {
 	w.t.Helper()
 	w.mu.Lock()
-	w.newest = commitOf(v)
+	w.latest = commitOf(v)
 	w.mu.Unlock()
 	w.until("the block is read", func(s statusResponse) bool { return s.Chains[0].Watched == v.Height })
 }
@@ -245,9 +245,9 @@ func TestForgetReportsVotesBeforeTheImport(t *testing.T) {
 	w.prints("the last signed height/round/step was 8/0/3", "forget", "--chain-id", chain)
 }
 
-// TestTestnetBeginsAgain resets a testnet under the same chain ID. Votes from the old chain are still validly signed
+// TestTestnetReset resets a testnet under the same chain ID. Votes from the old chain are still validly signed
 // and are above the new chain's HRS, but must not raise an alarm. Another chain with the same key must keep its state.
-func TestTestnetBeginsAgain(t *testing.T) {
+func TestTestnetReset(t *testing.T) {
 	t.Parallel()
 	w, mainnet := newWatchedHost(t), newFakeNode(t)
 	old := w.own(8)

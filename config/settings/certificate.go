@@ -8,7 +8,7 @@ import (
 )
 
 // Validity is the period in which clients accept a certificate.
-type Validity struct{ From, Until time.Time }
+type Validity struct{ NotBefore, NotAfter time.Time }
 
 // ValidityOf returns the period in which every certificate in chain is valid. It skips certificates that cannot be
 // parsed.
@@ -18,11 +18,11 @@ func ValidityOf(chain *tls.Certificate) (v Validity) {
 		if err != nil {
 			continue
 		}
-		if cert.NotBefore.After(v.From) {
-			v.From = cert.NotBefore
+		if cert.NotBefore.After(v.NotBefore) {
+			v.NotBefore = cert.NotBefore
 		}
-		if v.Until.IsZero() || cert.NotAfter.Before(v.Until) {
-			v.Until = cert.NotAfter
+		if v.NotAfter.IsZero() || cert.NotAfter.Before(v.NotAfter) {
+			v.NotAfter = cert.NotAfter
 		}
 	}
 	return v
@@ -30,14 +30,16 @@ func ValidityOf(chain *tls.Certificate) (v Validity) {
 
 // Check returns an error if the certificate has expired.
 func (v Validity) Check(now time.Time) error {
-	if now.After(v.Until) {
+	if now.After(v.NotAfter) {
 		return fmt.Errorf("api.tls_cert: the certificate, or an issuer in its file, expired at %s",
-			v.Until.UTC().Format(time.DateTime+" MST"))
+			v.NotAfter.UTC().Format(time.DateTime+" MST"))
 	}
 	return nil
 }
 
-// EndsSoon reports whether less than a sixth of the validity period remains. Tools usually renew a certificate when a
-// third remains, so reaching this point means that renewal has failed, whether the certificate lasts for days or for
+// ExpiresSoon reports whether less than a sixth of the validity period remains. Tools usually renew a certificate when
+// a third remains, so reaching this point means that renewal has failed, whether the certificate lasts for days or for
 // years.
-func (v Validity) EndsSoon(now time.Time) bool { return v.Until.Sub(now) < v.Until.Sub(v.From)/6 }
+func (v Validity) ExpiresSoon(now time.Time) bool {
+	return v.NotAfter.Sub(now) < v.NotAfter.Sub(v.NotBefore)/6
+}

@@ -25,7 +25,7 @@ func (e *FieldError) Error() string {
 	case string, []string:
 		value = fmt.Sprintf("%q", e.Value)
 	}
-	return fmt.Sprintf("%s is %s: want %s", e.Field, HideURLSecrets(value), e.Want)
+	return fmt.Sprintf("%s is %s: want %s", e.Field, RedactURLs(value), e.Want)
 }
 
 var (
@@ -35,10 +35,10 @@ var (
 	urlLike = regexp.MustCompile(`://|^(?i:https?):|^\w+:.*@.*:\d`)
 )
 
-// HideURLSecrets redacts the URLs inside the double-quoted strings of text, which may be JSON. It hides the parts that
+// RedactURLs redacts the URLs inside the double-quoted strings of text, which may be JSON. It hides the parts that
 // could contain a password or an API key: the user info, the query, and the path unless it is a database name or a
 // bucket prefix. A redacted URL is deliberately invalid, so validation catches it if it is copied back into a config.
-func HideURLSecrets(text string) string {
+func RedactURLs(text string) string {
 	return quotedString.ReplaceAllStringFunc(text, func(quoted string) string {
 		value := quoted[1 : len(quoted)-1] // not unescaped: a URL with escapes is partly or fully hidden
 		if !urlLike.MatchString(value) {
@@ -96,7 +96,7 @@ func (p *Problems) ID(field, value string) {
 	}
 }
 
-func positive[T int | time.Duration](p *Problems, field string, value T) {
+func checkPositive[T int | time.Duration](p *Problems, field string, value T) {
 	if value <= 0 {
 		p.Add(field, value, "more than 0")
 	}

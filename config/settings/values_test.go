@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestHideURLSecrets(t *testing.T) {
+func TestRedactURLs(t *testing.T) {
 	const rest, all = " (the rest is hidden)", "(a hidden URL)"
 	for text, want := range map[string]string{
 		"http://node:7003/": "", "http://localhost:*": "", "s3://bucket/path": "", "postgres://db/baton": "",
@@ -25,7 +25,7 @@ func TestHideURLSecrets(t *testing.T) {
 		if want == "" {
 			want = text
 		}
-		if got := HideURLSecrets(fmt.Sprintf("[%q,1]", text)); got != fmt.Sprintf("[%q,1]", want) {
+		if got := RedactURLs(fmt.Sprintf("[%q,1]", text)); got != fmt.Sprintf("[%q,1]", want) {
 			t.Errorf("%s: %s", text, got)
 		}
 	}

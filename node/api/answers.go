@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// retryAfter is the default value of the Retry-After header.
-const retryAfter = time.Second
+// defaultRetryAfter is the default value of the Retry-After header.
+const defaultRetryAfter = time.Second
 
 // Malformed returns the 400 error for a malformed request or transaction.
 func Malformed(reason string) *Error {
@@ -72,10 +72,10 @@ func Overloaded(after time.Duration) *Error {
 	}
 }
 
-// ChainLimit returns the 429 error for a transaction that would exceed the chain's growth limit. The transaction is
+// GrowthLimit returns the 429 error for a transaction that would exceed the chain's growth limit. The transaction is
 // not in any block, and no node will forward it to a leader later. after sets Retry-After, and defaults to one second
 // if it is 0.
-func ChainLimit(after time.Duration) *Error {
+func GrowthLimit(after time.Duration) *Error {
 	return &Error{
 		Status: http.StatusTooManyRequests, Code: CodeOverloaded, RetryAfter: orDefault(after),
 		Message: "the chain has reached the growth rate allowed by limits.growth_rate, and large transactions are " +
@@ -123,13 +123,13 @@ func Gone(what string) *Error {
 // Unavailable returns the 503 error for a request that this node temporarily cannot serve.
 func Unavailable(message string) *Error {
 	return &Error{
-		Status: http.StatusServiceUnavailable, Code: CodeUnavailable, Message: message, RetryAfter: retryAfter,
+		Status: http.StatusServiceUnavailable, Code: CodeUnavailable, Message: message, RetryAfter: defaultRetryAfter,
 	}
 }
 
 func orDefault(after time.Duration) time.Duration {
 	if after <= 0 {
-		return retryAfter
+		return defaultRetryAfter
 	}
 	return after
 }

@@ -196,8 +196,8 @@ type PauseRequest struct {
 	DurationMs int64 `json:"duration_ms"`
 }
 
-// Paused is the response to POST /pause.
-type Paused struct {
+// PauseResult is the response to POST /pause.
+type PauseResult struct {
 	// Until is the end of the pause in Unix milliseconds, or 0 if no pause is in effect.
 	Until int64 `json:"until"`
 }

@@ -92,9 +92,9 @@ type AccountChange struct {
 	Balance string `json:"balance"`
 }
 
-// Moment selects a point in the chain's history. If Time is set, it selects the last block at or before that time, in
-// Unix milliseconds. Otherwise it selects the block at Height.
-type Moment struct {
+// PointInTime selects a point in the chain's history. If Time is set, it selects the last block at or before that time,
+// in Unix milliseconds. Otherwise it selects the block at Height.
+type PointInTime struct {
 	Height block.Height
 	Time   *int64
 }

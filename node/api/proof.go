@@ -164,7 +164,7 @@ func (p *StateProof) Recompute() (block.Hash, error) {
 // rotations.
 //
 // If Verify returns nil, Key had Value (or was absent, if Present is false) after block Header.Height of that chain.
-// Otherwise the error matches [ErrOtherChain], [ErrBlockSignature], [ErrUnsigned], or an error of
+// Otherwise the error matches [ErrChainMismatch], [ErrBlockSignature], [ErrUnsigned], or an error of
 // [StateProof.Recompute] or [block.Signers.Merge]. A proof for height 0 is always unsigned.
 func (p *StateProof) Verify(genesis block.Hash, signers block.Signers) error {
 	hash, err := p.Recompute()

@@ -171,8 +171,8 @@ type TransferRequest struct {
 	To string `json:"to"`
 }
 
-// Reloaded is the response to POST /reload. It refers to settings by their full config keys, such as log.level.
-type Reloaded struct {
+// ReloadResult is the response to POST /reload. It refers to settings by their full config keys, such as log.level.
+type ReloadResult struct {
 	// Changed lists the keys whose new values are now in effect.
 	Changed []string `json:"changed"`
 	// Restart lists the changed keys that will take effect only after a restart.

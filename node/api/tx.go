@@ -7,8 +7,8 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 )
 
-// MaxList is the maximum number of transactions in a batch request.
-const MaxList = 512
+// MaxBatchSize is the maximum number of transactions in a batch request.
+const MaxBatchSize = 512
 
 // Wait is the wait parameter of POST /v1/transactions. It determines how long the server waits before it responds.
 type Wait string
@@ -28,9 +28,9 @@ type Outcome struct {
 	Err     error
 }
 
-// TxRequest is the body of POST /v1/transactions. To submit a batch, send a JSON array of up to [MaxList] requests.
-// The response to a batch has status 200 and is an array in the same order. Each element is either the response that
-// the transaction would get on its own, or an error that includes its own status (see [Error.ListBody]).
+// TxRequest is the body of POST /v1/transactions. To submit a batch, send a JSON array of up to [MaxBatchSize]
+// requests. The response to a batch has status 200 and is an array in the same order. Each element is either the
+// response that the transaction would get on its own, or an error that includes its own status (see [Error.BatchBody]).
 type TxRequest struct {
 	// Payload is the transaction's JSON as a string, exactly as it was signed.
 	Payload string `json:"payload"`

@@ -35,13 +35,13 @@ type UpgradeProposal struct {
 	ProposedAt block.Height `json:"proposed_at"`
 	Phase      UpgradePhase `json:"phase"`
 	// Force is true if the chain switches as soon as a majority of the voters is ready.
-	Force     bool      `json:"force,omitempty"`
-	Listeners Confirmed `json:"listeners"`
-	Approvers Confirmed `json:"approvers"`
+	Force     bool          `json:"force,omitempty"`
+	Listeners Confirmations `json:"listeners"`
+	Approvers Confirmations `json:"approvers"`
 	// Ready lists the members that can execute the proposed version. Missing lists the voters that cannot, and any
 	// learners that run a different build.
-	Ready   []string   `json:"ready"`
-	Missing []NotReady `json:"missing"`
+	Ready   []string        `json:"ready"`
+	Missing []UnreadyMember `json:"missing"`
 	// Problem is the leader's latest error from the migration, if it has failed. In the phase "activating", the chain
 	// is stalled. In any other phase, the current version keeps running and the leader retries.
 	Problem string `json:"problem,omitempty"`
@@ -58,14 +58,14 @@ const (
 	PhaseActivating UpgradePhase = "activating" // the leader is producing the new version's first block
 )
 
-// Confirmed reports how many keys of a group have confirmed an upgrade, and how many confirmations are required.
-type Confirmed struct {
+// Confirmations reports how many keys of a group have confirmed an upgrade, and how many confirmations are required.
+type Confirmations struct {
 	Have int `json:"have"`
 	Need int `json:"need"`
 }
 
-// NotReady identifies a member that is not ready for the proposed version, and gives the reason.
-type NotReady struct {
+// UnreadyMember identifies a member that is not ready for the proposed version, and gives the reason.
+type UnreadyMember struct {
 	ID     string `json:"id"`
 	Reason string `json:"reason"`
 }

@@ -172,23 +172,23 @@ func TestChain(t *testing.T) {
 	}
 }
 
-// failing is a testing.TB that records a failure instead of failing the real test.
-type failing struct {
+// recordingTB is a testing.TB that records a failure instead of failing the real test.
+type recordingTB struct {
 	*testing.T
 	text     string
 	log      string
 	cleanups []func()
 }
 
-func (f *failing) Failed() bool                      { return f.text != "" }
-func (f *failing) Cleanup(fn func())                 { f.cleanups = append(f.cleanups, fn) }
-func (f *failing) Logf(format string, args ...any)   { f.log += fmt.Sprintf(format+"\n", args...) }
-func (f *failing) Fatal(args ...any)                 { f.fail(fmt.Sprint(args...)) }
-func (f *failing) Fatalf(format string, args ...any) { f.fail(fmt.Sprintf(format, args...)) }
-func (f *failing) fail(text string)                  { f.text = text; panic(f) }
+func (f *recordingTB) Failed() bool                      { return f.text != "" }
+func (f *recordingTB) Cleanup(fn func())                 { f.cleanups = append(f.cleanups, fn) }
+func (f *recordingTB) Logf(format string, args ...any)   { f.log += fmt.Sprintf(format+"\n", args...) }
+func (f *recordingTB) Fatal(args ...any)                 { f.fail(fmt.Sprint(args...)) }
+func (f *recordingTB) Fatalf(format string, args ...any) { f.fail(fmt.Sprintf(format, args...)) }
+func (f *recordingTB) fail(text string)                  { f.text = text; panic(f) }
 
 // Each source of nondeterminism must fail the test, with a report that names the affected state key.
-func TestFaultsAreNamed(t *testing.T) {
+func TestAppFaultsAreReported(t *testing.T) {
 	for how, want := range map[string]string{
 		"clock": `the key "now"`, "chance": `the key "chance"`, "map": `the key "first"`, "event": "event 0",
 		"refusal": "not at",
@@ -219,7 +219,7 @@ func TestCluster(t *testing.T) {
 		priceOf := func(leader int) string { return fmt.Sprint(21 + leader) }
 		awaitFeed := func(leader int) {
 			t.Helper()
-			c.until("the feed of the leader has set the price", func() bool {
+			c.waitFor("the feed of the leader has set the price", func() bool {
 				text, _, err := c.nodes[leader].State().View("market").Get([]byte("price"))
 				return err == nil && string(text) == priceOf(leader)
 			})
@@ -232,7 +232,7 @@ func TestCluster(t *testing.T) {
 		awaitFeed(second)
 		c.Send("ann", buy{"book"})
 		c.Start(first)
-		c.Same()
+		c.RequireConverged()
 
 		var sold []*client.BlockEvents
 		for e, err := range c.Client().AppEvents(t.Context(), 1, client.AppFilter{Types: []string{"sold"}}) {
@@ -281,7 +281,7 @@ func TestCluster(t *testing.T) {
 
 // A transaction that produces a different result on every node is rejected, and the cluster continues. It causes one
 // leader change.
-func TestClusterOutlivesAnUndeterministicApplication(t *testing.T) {
+func TestClusterSurvivesNondeterministicApp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := NewCluster(t, 3, newMarket(), options())
 		c.Send("ann", buy{"pen"})
@@ -289,13 +289,13 @@ func TestClusterOutlivesAnUndeterministicApplication(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 		defer cancel()
 		if _, err := c.Sender("ann").Send(ctx, text); !client.IsCode(err, api.CodeRejected) ||
 			!strings.Contains(err.Error(), "not deterministic") {
 			t.Errorf("the transaction: %v", err)
 		}
 		c.Send("bob", buy{"book"})
-		c.Same()
+		c.RequireConverged()
 	})
 }

@@ -64,7 +64,7 @@ func New(tb testing.TB, app chain.App, o Options) *Chain {
 	c.indexer = indexer{dir: tb.TempDir(), genesis: first, first: state}
 	tb.Cleanup(c.indexer.close)
 	tb.Cleanup(c.checkAtEnd)
-	c.again(func() error {
+	c.repeat(func() error {
 		if b, _, err := ex.Genesis(nil); err != nil || b.Hash() != first.Hash() {
 			return fmt.Errorf(
 				"the application is not deterministic: running Genesis again produced a different state (%w)", err)
@@ -81,8 +81,8 @@ func (c *Chain) checkAtEnd() {
 	if c.t.Failed() { // further checks would only repeat the failure
 		return
 	}
-	if err := executeAgain(c.ex, c.indexer.first, c.blocks); err != nil {
-		c.t.Fatalf("%s: %v", notDeterministic, err)
+	if err := replayChain(c.ex, c.indexer.first, c.blocks); err != nil {
+		c.t.Fatalf("%s: %v", failNondeterminism, err)
 	}
 	if err := checkState(c.t.Context(), c.ex, c.state, c.state.AppVersion()); err != nil {
 		c.t.Fatal(err)
@@ -93,9 +93,9 @@ func (c *Chain) checkAtEnd() {
 // map with two entries is iterated in its less common order only one time in eight.
 const rounds = 100
 
-// again checks for nondeterminism by calling fn c.rounds times, and then on a different date. Under
+// repeat checks for nondeterminism by calling fn c.rounds times, and then on a different date. Under
 // [CheckTimeZones], it also calls fn in different time zones. If fn returns an error, the test fails.
-func (c *Chain) again(fn func() error) {
+func (c *Chain) repeat(fn func() error) {
 	c.t.Helper()
 	var err error
 	for i := 0; i < c.rounds && err == nil; i++ {
@@ -160,15 +160,15 @@ func (c *Chain) execute(from string, messages []any) (api.Receipt, *chain.TxErro
 		return api.Receipt{}, refused
 	}
 	spec := chain.BuildSpec{Proposer: "apptest", Term: 1, NowMs: c.nowMs}
-	b, next, results, err := c.buildWithAnswers(&spec, tx)
+	b, next, results, err := c.buildWithOracle(&spec, tx)
 	if err != nil {
 		c.t.Fatal(err)
 	}
 	if refused := results[0].Err; refused != nil {
-		if mapChanged(refused.Message) {
+		if isSchemaError(refused.Message) {
 			c.t.Fatalf("%s sent %+v, which was rejected: %v", from, messages, refused)
 		}
-		c.again(func() error {
+		c.repeat(func() error {
 			_, _, results, err := c.ex.Build(c.state, spec, []*chain.Tx{tx})
 			switch {
 			case err != nil:
@@ -215,7 +215,7 @@ func (c *Chain) check(b *block.Block) {
 		c.t.Fatal(err)
 	}
 	c.warnings.add(first.Usage())
-	c.again(func() error {
+	c.repeat(func() error {
 		second, err := c.ex.Record(c.state, b)
 		if err != nil {
 			return err

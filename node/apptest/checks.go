@@ -13,10 +13,10 @@ import (
 
 // This file contains the checks shared by Chain, Cluster and Simulate.
 
-// executeAgain replays blocks, starting from state st, and returns an error if any block produces a different result.
+// replayChain replays blocks, starting from state st, and returns an error if any block produces a different result.
 // This detects state kept in Go variables, such as a cache, which by now holds later values than the block originally
 // saw.
-func executeAgain(ex *chain.Executor, st *chain.State, blocks []*block.Block) error {
+func replayChain(ex *chain.Executor, st *chain.State, blocks []*block.Block) error {
 	for _, b := range blocks {
 		next, err := ex.Replay(st, b)
 		if err != nil {
@@ -39,16 +39,16 @@ func checkState(ctx context.Context, ex *chain.Executor, st *chain.State, versio
 	return nil
 }
 
-// mapChanged reports whether a failure reason was caused by [chain.ErrMapChanged]. That error always indicates a bug,
-// even in a test that expects a rejection. We match on the message because the executor returns reasons only as
+// isSchemaError reports whether a failure reason was caused by [chain.ErrMapChanged]. That error always indicates a
+// bug, even in a test that expects a rejection. We match on the message because the executor returns reasons only as
 // strings.
-func mapChanged(reason string) bool { return strings.Contains(reason, chain.ErrMapChanged.Error()) }
+func isSchemaError(reason string) bool { return strings.Contains(reason, chain.ErrMapChanged.Error()) }
 
 // checkPostponed returns an error if a scheduled message was postponed because of [chain.ErrMapChanged]. events may be
 // nil.
 func checkPostponed(events *block.Events) error {
 	for i := 0; events != nil && i < len(events.List); i++ {
-		if e := events.List[i]; e.Type == chain.EventTimerPostponed && mapChanged(string(e.Fields)) {
+		if e := events.List[i]; e.Type == chain.EventTimerPostponed && isSchemaError(string(e.Fields)) {
 			return fmt.Errorf("a scheduled message was postponed in block %d: %s", events.Height, e.Fields)
 		}
 	}
@@ -75,14 +75,14 @@ func (w *limitWarnings) add(usage []chain.Usage) {
 	defer w.mu.Unlock()
 	for _, u := range usage {
 		if 2*u.Used > u.Limit {
-			w.keep(u)
+			w.record(u)
 		}
 	}
 }
 
-func (w *limitWarnings) keep(u chain.Usage) {
+func (w *limitWarnings) record(u chain.Usage) {
 	for i, known := range w.highest {
-		if known.Call == u.Call && known.What == u.What {
+		if known.Call == u.Call && known.Unit == u.Unit {
 			w.highest[i].Used = max(known.Used, u.Used)
 			return
 		}

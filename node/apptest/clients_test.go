@@ -63,13 +63,13 @@ func TestDryRunOnNodes(t *testing.T) {
 	})
 }
 
-// stuck is like heights, but every message blocks until release is closed.
-type stuck struct {
+// blockingApp is like heights, but every message blocks until release is closed.
+type blockingApp struct {
 	heights
 	release chan struct{}
 }
 
-func (s stuck) Execute(*chain.Context, chain.Message) error {
+func (s blockingApp) Execute(*chain.Context, chain.Message) error {
 	<-s.release
 	return nil
 }
@@ -77,7 +77,7 @@ func (s stuck) Execute(*chain.Context, chain.Message) error {
 // Dry runs that never finish must not use up the slots for queries.
 func TestEndlessDryRunsBlockNoQuery(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		app := stuck{newHeights(), make(chan struct{})}
+		app := blockingApp{newHeights(), make(chan struct{})}
 		c := NewCluster(t, 1, app, Options{Virtual: true})
 		defer close(app.release)
 		m, _ := chain.EncodeMessage(app, payBob(1))

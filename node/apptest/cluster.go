@@ -30,9 +30,9 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// patience is the timeout for every wait. It is generous because the machine may be slow and the race detector may be
-// enabled.
-const patience = 2 * time.Minute
+// waitTimeout is the timeout for every wait. It is generous because the machine may be slow and the race detector may
+// be enabled.
+const waitTimeout = 2 * time.Minute
 
 // Cluster runs an application on real nodes inside the test process, each with its own directories and ports. Nodes
 // are identified by index, starting at 0. Its methods fail the test on any error that they do not return. It is not
@@ -41,7 +41,7 @@ type Cluster struct {
 	t       testing.TB
 	app     chain.App
 	cfgs    []node.Config
-	nodes   []*running // nil for a node that is down
+	nodes   []*runningNode // nil for a node that is down
 	senders map[string]*client.Sender
 	client  *client.Client
 	http    *http.Client
@@ -66,13 +66,13 @@ func (l *testLog) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-func (l *testLog) end() {
+func (l *testLog) close() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.t = nil
 }
 
-type running struct {
+type runningNode struct {
 	*node.Node
 	stop context.CancelFunc
 	done chan error
@@ -83,7 +83,7 @@ type running struct {
 func NewCluster(tb testing.TB, nodes int, app chain.App, o Options) *Cluster {
 	tb.Helper()
 	c := &Cluster{
-		t: tb, app: app, nodes: make([]*running, nodes), senders: map[string]*client.Sender{},
+		t: tb, app: app, nodes: make([]*runningNode, nodes), senders: map[string]*client.Sender{},
 		log: &testLog{t: tb},
 	}
 	dial := (&net.Dialer{Timeout: 2 * time.Second}).DialContext
@@ -105,15 +105,15 @@ func NewCluster(tb testing.TB, nodes int, app chain.App, o Options) *Cluster {
 	tb.Cleanup(func() {
 		c.checkAtEnd()
 		for i := range c.nodes {
-			c.end(i, (*running).kill) // in a graceful shutdown, the last nodes would wait for a majority
+			c.stopNode(i, (*runningNode).kill) // in a graceful shutdown, the last nodes would wait for a majority
 		}
-		c.log.end()
+		c.log.close()
 		if o.Virtual {
 			<-time.After(2 * time.Minute) // let timers and idle connections expire before the synctest bubble ends
 		}
 	})
 	var urls []string
-	for i := range len(c.cfgs) - o.later {
+	for i := range len(c.cfgs) - o.unstartedNodes {
 		c.Start(i)
 		urls = append(urls, c.URL(i))
 	}
@@ -129,7 +129,7 @@ func NewCluster(tb testing.TB, nodes int, app chain.App, o Options) *Cluster {
 // checkAtEnd fails the test if the running application version cannot read its maps, or if a migration has stalled.
 func (c *Cluster) checkAtEnd() {
 	c.t.Helper()
-	i := slices.IndexFunc(c.nodes, func(n *running) bool { return n != nil })
+	i := slices.IndexFunc(c.nodes, func(n *runningNode) bool { return n != nil })
 	if i < 0 || c.t.Failed() {
 		return
 	}
@@ -143,7 +143,7 @@ func (c *Cluster) checkAtEnd() {
 	}
 	if err := checkMigration(st); err != nil {
 		c.t.Error(err)
-	} else if p, _ := st.Postponed(); mapChanged(p.Reason) {
+	} else if p, _ := st.Postponed(); isSchemaError(p.Reason) {
 		c.t.Errorf("scheduled message %s was postponed: %s", p.Type, p.Reason)
 	}
 }
@@ -241,15 +241,15 @@ func (c *Cluster) Start(i int) {
 	}
 	// not the test's context, which is canceled before cleanup runs
 	ctx, cancel := context.WithCancel(context.Background())
-	r := &running{Node: n, stop: cancel, done: make(chan error, 1)}
+	r := &runningNode{Node: n, stop: cancel, done: make(chan error, 1)}
 	go func() { r.done <- n.Run(ctx) }()
 	c.nodes[i] = r
 	select {
 	case <-n.Started():
 	case err := <-r.done:
 		c.t.Fatalf("node %d: %v", i, err)
-	case <-time.After(patience):
-		c.t.Fatalf("node %d did not start within %v", i, patience)
+	case <-time.After(waitTimeout):
+		c.t.Fatalf("node %d did not start within %v", i, waitTimeout)
 	}
 }
 
@@ -271,7 +271,7 @@ func (c *Cluster) Propose(version string) {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(c.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(c.t.Context(), waitTimeout)
 	defer cancel()
 	if _, err := c.Sender(processor).Send(ctx, m); err != nil {
 		c.t.Fatalf("propose version %s: %v", version, err)
@@ -281,7 +281,7 @@ func (c *Cluster) Propose(version string) {
 // AwaitVersion waits until all running nodes have switched to the given application version.
 func (c *Cluster) AwaitVersion(version string) {
 	c.t.Helper()
-	c.until("the chain runs version "+version, func() bool {
+	c.waitFor("the chain runs version "+version, func() bool {
 		for _, n := range c.nodes {
 			if n != nil && (n.State().ChainVersion() != version || n.State().SwitchFrom() != "") {
 				return false
@@ -294,19 +294,19 @@ func (c *Cluster) AwaitVersion(version string) {
 // Kill stops node i abruptly, as a crash would, without transferring leadership.
 func (c *Cluster) Kill(i int) {
 	c.t.Helper()
-	c.end(i, (*running).kill)
+	c.stopNode(i, (*runningNode).kill)
 }
 
 // Stop shuts down node i gracefully. If the node is the leader, it transfers leadership first.
 func (c *Cluster) Stop(i int) {
 	c.t.Helper()
-	c.end(i, (*running).cancel)
+	c.stopNode(i, (*runningNode).cancel)
 }
 
-func (r *running) cancel() { r.stop() }
-func (r *running) kill()   { r.Kill() }
+func (r *runningNode) cancel() { r.stop() }
+func (r *runningNode) kill()   { r.Kill() }
 
-func (c *Cluster) end(i int, how func(*running)) {
+func (c *Cluster) stopNode(i int, how func(*runningNode)) {
 	c.t.Helper()
 	r := c.nodes[i]
 	if r == nil {
@@ -320,8 +320,8 @@ func (c *Cluster) end(i int, how func(*running)) {
 		if err != nil && !errors.Is(err, node.ErrKilled) {
 			c.t.Errorf("node %d: %v", i, err)
 		}
-	case <-time.After(patience):
-		c.t.Fatalf("node %d did not stop within %v", i, patience)
+	case <-time.After(waitTimeout):
+		c.t.Fatalf("node %d did not stop within %v", i, waitTimeout)
 	}
 }
 
@@ -329,7 +329,7 @@ func (c *Cluster) end(i int, how func(*running)) {
 func (c *Cluster) Leader() int {
 	c.t.Helper()
 	leader := -1
-	c.until("a leader is elected", func() bool {
+	c.waitFor("a leader is elected", func() bool {
 		for i, n := range c.nodes {
 			if n != nil && n.Leading() {
 				leader = i
@@ -340,11 +340,11 @@ func (c *Cluster) Leader() int {
 	return leader
 }
 
-func (c *Cluster) until(what string, ok func() bool) {
+func (c *Cluster) waitFor(what string, ok func() bool) {
 	c.t.Helper()
-	for deadline := time.Now().Add(patience); !ok(); {
+	for deadline := time.Now().Add(waitTimeout); !ok(); {
 		if time.Now().After(deadline) {
-			c.t.Fatalf("timed out after %v waiting until %s", patience, what)
+			c.t.Fatalf("timed out after %v waiting until %s", waitTimeout, what)
 		}
 		time.Sleep(2 * time.Millisecond) //nolint:forbidigo // polls a condition
 	}
@@ -373,7 +373,7 @@ func (c *Cluster) Send(from string, messages ...any) api.Receipt {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(c.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(c.t.Context(), waitTimeout)
 	defer cancel()
 	r, err := c.Sender(from).Send(ctx, texts...)
 	if err != nil {
@@ -384,23 +384,23 @@ func (c *Cluster) Send(from string, messages ...any) api.Receipt {
 
 // versions returns the installed application versions, starting with the version that will execute the next block.
 func (c *Cluster) versions() []chain.App {
-	var newest *chain.State
+	var latest *chain.State
 	var apps []chain.App
 	for i, n := range c.nodes {
 		apps = append(apps, c.cfgs[i].Apps...)
-		if n != nil && (newest == nil || n.State().Height() > newest.Height()) {
-			newest = n.State()
+		if n != nil && (latest == nil || n.State().Height() > latest.Height()) {
+			latest = n.State()
 		}
 	}
-	if newest == nil {
+	if latest == nil {
 		return apps
 	}
-	return runningFirst(apps, newest.ChainVersion())
+	return runningFirst(apps, latest.ChainVersion())
 }
 
-// Same waits until all running nodes have caught up with the highest final block, and fails the test if they disagree
-// about that block or its state.
-func (c *Cluster) Same() {
+// RequireConverged waits until all running nodes have caught up with the highest final block, and fails the test if
+// they disagree about that block or its state.
+func (c *Cluster) RequireConverged() {
 	c.t.Helper()
 	var highest block.Height
 	for _, n := range c.nodes {
@@ -408,7 +408,7 @@ func (c *Cluster) Same() {
 			highest = max(highest, n.State().Height())
 		}
 	}
-	c.until(fmt.Sprintf("all nodes have block %d", highest), func() bool {
+	c.waitFor(fmt.Sprintf("all nodes have block %d", highest), func() bool {
 		for _, n := range c.nodes {
 			if n != nil && n.State().Height() < highest {
 				return false

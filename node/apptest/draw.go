@@ -19,21 +19,21 @@ import (
 // reuse these values, so that they refer to things that exist.
 type seenValues map[string][]json.RawMessage
 
-// keptValues is how many values seenValues keeps per field name. It is small so that simulated clients often contend
+// maxSeenValues is how many values seenValues keeps per field name. It is small so that simulated clients often contend
 // for the same item.
-const keptValues = 8
+const maxSeenValues = 8
 
 // add records the field values of a JSON-encoded message or event.
 func (s seenValues) add(object []byte) {
 	var fields map[string]json.RawMessage
 	_ = json.Unmarshal(object, &fields) // messages and events are always JSON objects
 	for name, value := range fields {
-		s[name] = append(s[name][max(0, len(s[name])-keptValues+1):], value)
+		s[name] = append(s[name][max(0, len(s[name])-maxSeenValues+1):], value)
 	}
 }
 
-// drawer generates random messages based on the types of their fields.
-type drawer struct {
+// messageGenerator generates random messages based on the types of their fields.
+type messageGenerator struct {
 	rng      *rand.Rand
 	accounts []string
 	assets   []string
@@ -41,18 +41,18 @@ type drawer struct {
 	now      time.Time // timestamp of a recent block
 }
 
-func newDrawer(rng *rand.Rand, balances Balances, seen seenValues, now time.Time) *drawer {
+func newMessageGenerator(rng *rand.Rand, balances Balances, seen seenValues, now time.Time) *messageGenerator {
 	assets := map[string]uint64{chain.NativeAsset: 0}
 	for _, of := range balances {
 		maps.Copy(assets, of)
 	}
-	return &drawer{rng, slices.Sorted(maps.Keys(balances)), slices.Sorted(maps.Keys(assets)), seen, now.UTC()}
+	return &messageGenerator{rng, slices.Sorted(maps.Keys(balances)), slices.Sorted(maps.Keys(assets)), seen, now.UTC()}
 }
 
 func pick[T any](rng *rand.Rand, of []T) T { return of[rng.IntN(len(of))] }
 
 // message returns a random sender, and a random message of one of the application's message types.
-func (d *drawer) message(app chain.Describer) (from string, message any) {
+func (d *messageGenerator) message(app chain.Describer) (from string, message any) {
 	from = pick(d.rng, d.accounts)
 	typ := pick(d.rng, app.Messages())
 	fields := map[string]any{"type": typ.Name}
@@ -66,7 +66,7 @@ func (d *drawer) message(app chain.Describer) (from string, message any) {
 
 // field returns a random value for a message field. It always consumes the same amount of randomness from d.rng,
 // regardless of the values seen so far, so that a message changes little when shrinking removes earlier steps.
-func (d *drawer) field(name string, typ reflect.Type) any {
+func (d *messageGenerator) field(name string, typ reflect.Type) any {
 	own := *d
 	own.rng = rand.New(rand.NewPCG(d.rng.Uint64(), 0))
 	if seen := d.seen[name]; d.rng.IntN(2) == 0 && len(seen) > 0 {
@@ -74,16 +74,16 @@ func (d *drawer) field(name string, typ reflect.Type) any {
 			return value
 		}
 	}
-	return own.fresh(name, typ, 0)
+	return own.randomValue(name, typ, 0)
 }
 
 // edgeEvery makes one in edgeEvery generated values an edge case for its type. Messages with edge cases are mostly
 // rejected, and a run needs enough accepted messages to build up some state.
 const edgeEvery = 5
 
-// edges returns edge-case values for typ: values that overflow arithmetic, or that code often fails to handle. It
+// edgeValues returns edge-case values for typ: values that overflow arithmetic, or that code often fails to handle. It
 // returns nil for types that have none.
-func edges(typ reflect.Type) []any {
+func edgeValues(typ reflect.Type) []any {
 	switch zero := reflect.Zero(typ); {
 	case typ == reflect.TypeFor[chain.Amount]():
 		var amounts []any
@@ -106,9 +106,9 @@ func edges(typ reflect.Type) []any {
 	return nil
 }
 
-// fresh generates a random value whose JSON encoding can be decoded into typ.
-func (d *drawer) fresh(name string, typ reflect.Type, depth int) any {
-	if edges := edges(typ); edges != nil && d.rng.IntN(edgeEvery) == 0 {
+// randomValue generates a random value whose JSON encoding can be decoded into typ.
+func (d *messageGenerator) randomValue(name string, typ reflect.Type, depth int) any {
+	if edges := edgeValues(typ); edges != nil && d.rng.IntN(edgeEvery) == 0 {
 		return pick(d.rng, edges)
 	}
 	number := pick(d.rng, []int{0, 1, 1, 2, 2, 3, 5, 10, 20, 1 + d.rng.IntN(100)})
@@ -132,14 +132,14 @@ func (d *drawer) fresh(name string, typ reflect.Type, depth int) any {
 	case kind == reflect.Slice:
 		list := []any{}
 		for range d.rng.IntN(max(1, 4-depth)) {
-			list = append(list, d.fresh(name, typ.Elem(), depth+1))
+			list = append(list, d.randomValue(name, typ.Elem(), depth+1))
 		}
 		return list
 	case kind == reflect.Struct:
 		object := map[string]any{}
 		for _, f := range reflect.VisibleFields(typ) {
 			if name, _, _ := strings.Cut(f.Tag.Get("json"), ","); name != "" && name != "-" {
-				object[name] = d.fresh(name, f.Type, depth+1)
+				object[name] = d.randomValue(name, f.Type, depth+1)
 			}
 		}
 		return object

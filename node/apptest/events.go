@@ -27,7 +27,7 @@ func checkEventTypes(app chain.App, events *block.Events) error {
 		typed := reflect.New(types[i].Fields).Interface()
 		err := json.Unmarshal(e.Fields, typed)
 		again, _ := json.Marshal(typed)
-		if err != nil || !reflect.DeepEqual(untyped(e.Fields), untyped(again)) {
+		if err != nil || !reflect.DeepEqual(decodeUntyped(e.Fields), decodeUntyped(again)) {
 			return fmt.Errorf("the application emitted event %q with fields %s, which do not match type %s", e.Type,
 				e.Fields, types[i].Fields)
 		}
@@ -35,8 +35,8 @@ func checkEventTypes(app chain.App, events *block.Events) error {
 	return nil
 }
 
-// untyped decodes JSON into generic Go values. It returns nil if text is not valid JSON.
-func untyped(text []byte) (v any) {
+// decodeUntyped decodes JSON into generic Go values. It returns nil if text is not valid JSON.
+func decodeUntyped(text []byte) (v any) {
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.UseNumber()
 	if d.Decode(&v) != nil {

@@ -13,7 +13,7 @@ func (emitter) EventTypes() []chain.EventType {
 	return []chain.EventType{chain.Emits[struct{ A, B int }]("sold")}
 }
 
-func TestEventsMustFitTheirDescription(t *testing.T) {
+func TestEventsMustMatchDeclaredTypes(t *testing.T) {
 	for _, c := range []struct {
 		typ, fields string
 		fits        bool

@@ -18,7 +18,7 @@ func TestSwitchIsQuick_Mutation(t *testing.T) {
 			synctest.Wait()
 			c.nodes[2].Break(string(submit.FaultHoldClients))
 		})
-		if waited <= promisedPause {
+		if waited <= maxUpgradePause {
 			t.Errorf("clients have waited only %v", waited)
 		}
 	})

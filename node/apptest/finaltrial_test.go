@@ -36,7 +36,7 @@ func clusterWith(t *testing.T, nodes int, versions ...chain.App) *Cluster {
 // awaitUpgradeProblem waits until the upgrade status of node i reports a problem that contains want.
 func (c *Cluster) awaitUpgradeProblem(i int, phase api.UpgradePhase, want string) {
 	c.t.Helper()
-	c.until("the upgrade status reports "+want, func() bool {
+	c.waitFor("the upgrade status reports "+want, func() bool {
 		u, err := c.nodes[i].UpgradeStatus(c.t.Context())
 		return err == nil && u.Proposal != nil && u.Proposal.Phase == phase && strings.Contains(u.Proposal.Problem, want)
 	})
@@ -64,13 +64,13 @@ func TestRepairUnderLiveTraffic(t *testing.T) {
 		c.fillSavings()
 		traffic := c.watch("cy", 0, 1, 2)
 		c.Propose("2")
-		c.until("the leader checks the readiness", spent.Load) // asking for the status would start a trial too
+		c.waitFor("the leader checks the readiness", spent.Load) // asking for the status would start a trial too
 		for i := range c.nodes {
 			c.awaitUpgradeProblem(i, api.PhaseWaiting, "insufficient funds")
 		}
 		transfer("bob", "ann")
 		c.AwaitVersion("2")
-		if waited := c.longestWait(traffic); waited > promisedPause {
+		if waited := c.longestWait(traffic); waited > maxUpgradePause {
 			t.Errorf("a payment waited %v", waited)
 		}
 		if left, err := c.nodes[0].State().View("bank").Balance(Account("ann"), "native"); left.String() != "50" {
@@ -117,9 +117,9 @@ func TestFailedFinalTrial(t *testing.T) {
 				c.Propose("2")
 				c.awaitUpgradeProblem(0, api.PhaseWaiting, want)
 				for range 10 {
-					began := time.Now()
+					startedAt := time.Now()
 					c.Send("ann", payment{chain.NewAmount(1)})
-					if waited := time.Since(began); waited > promisedPause {
+					if waited := time.Since(startedAt); waited > maxUpgradePause {
 						t.Errorf("a payment waited %v", waited)
 					}
 					<-time.After(time.Second) // virtual
@@ -127,13 +127,13 @@ func TestFailedFinalTrial(t *testing.T) {
 				if got := trials.Load(); got > 4 { // after 0, 1, 3 and 7 s
 					t.Errorf("%d final trials in 10 s", got)
 				}
-				if v := health.Judge(new(n.Cluster())); !strings.Contains(v.Next, "upgrade cancel") {
+				if v := health.Evaluate(new(n.Cluster())); !strings.Contains(v.Next, "upgrade cancel") {
 					t.Errorf("verdict: %+v", v)
 				}
 				if err := n.CancelUpgrade(t.Context()); err != nil || n.State().ChainVersion() != "1" {
 					t.Fatalf("cancel: version %s, %v", n.State().ChainVersion(), err)
 				}
-				c.until("the problem is gone", func() bool { return len(n.Cluster().Problems) == 0 })
+				c.waitFor("the problem is gone", func() bool { return len(n.Cluster().Problems) == 0 })
 			})
 		})
 	}
@@ -146,7 +146,7 @@ func TestMigrationRepeatsFinalTrial(t *testing.T) {
 		var inputs sync.Map
 		var runs atomic.Int64
 		migrate := atSwitch(&leader, func(ctx *chain.Context) error {
-			timer, err := ctx.At(ctx.Time().Add(time.Hour), faulty{})
+			timer, err := ctx.Schedule(ctx.Time().Add(time.Hour), faulty{})
 			inputs.Store(fmt.Sprint(ctx.Height(), ctx.TimeMs(), timer), true)
 			if runs.Add(1) == 2 { // the first leader's real migration
 				<-t.Context().Done()
@@ -157,7 +157,7 @@ func TestMigrationRepeatsFinalTrial(t *testing.T) {
 		first := c.Leader()
 		leader.Store(c.nodes[first].Node)
 		c.Propose("2")
-		c.until("the leader runs the real migration", func() bool { return runs.Load() == 2 })
+		c.waitFor("the leader runs the real migration", func() bool { return runs.Load() == 2 })
 		c.Kill(first)
 		c.AwaitVersion("2")
 		var distinct []any
@@ -191,7 +191,7 @@ func TestMigrationFailsAfterTheSwitch(t *testing.T) {
 				c.reinstall(0, two, one)
 				c.reinstall(1, two, one)
 				old.Store(c.nodes[2].Node)
-				c.until("the old binary leads", func() bool {
+				c.waitFor("the old binary leads", func() bool {
 					_ = c.nodes[c.Leader()].LeaderTransfer(t.Context(), c.cfgs[2].ID) // retried until it succeeds
 					return c.Leader() == 2
 				})
@@ -200,8 +200,8 @@ func TestMigrationFailsAfterTheSwitch(t *testing.T) {
 				}
 				for i, n := range c.nodes {
 					c.awaitUpgradeProblem(i, api.PhaseActivating, want)
-					c.until("the status names the cause", func() bool {
-						v := health.Judge(new(n.Cluster()))
+					c.waitFor("the status names the cause", func() bool {
+						v := health.Evaluate(new(n.Cluster()))
 						return strings.HasPrefix(v.Text, "STALLED") && strings.Contains(fmt.Sprint(v.Notes), want) &&
 							strings.Contains(v.Next, "UPGRADES.md")
 					})

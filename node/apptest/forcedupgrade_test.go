@@ -50,14 +50,14 @@ func TestForcedUpgrade(t *testing.T) {
 		if err := c.nodes[0].ProposeUpgrade(t.Context(), "tally-2", true); err != nil {
 			t.Fatal(err)
 		}
-		c.until("the chain has switched", func() bool {
+		c.waitFor("the chain has switched", func() bool {
 			return c.nodes[0].State().SwitchFrom() == "" && c.nodes[0].State().ChainVersion() == "tally-2"
 		})
 		c.Send("ann", payment{Amount: chain.NewAmount(1)})
-		c.until("the third node is at the last old block", func() bool {
+		c.waitFor("the third node is at the last old block", func() bool {
 			return c.nodes[2].State().SwitchFrom() == "tally-1"
 		})
-		c.until("the third node is not ready", func() bool {
+		c.waitFor("the third node is not ready", func() bool {
 			err := c.nodes[2].Ready()
 			return err != nil && strings.Contains(err.Error(),
 				"the chain runs tally-2, but this binary contains only tally-1: install the newer binary")
@@ -69,7 +69,7 @@ func TestForcedUpgrade(t *testing.T) {
 		c.Install(2, two, one)
 		c.Start(2)
 		c.AwaitVersion("tally-2")
-		c.Same()
+		c.RequireConverged()
 		m := c.metrics(0)
 		if !strings.Contains(m, "\nbaton_code_missing 0\n") ||
 			!strings.Contains(m, `baton_chain_version_info{version="tally-2"} 1`) ||
@@ -78,7 +78,7 @@ func TestForcedUpgrade(t *testing.T) {
 			t.Errorf("metrics after the switch:\n%s", m)
 		}
 		var steps []string
-		c.until("there are three events", func() bool {
+		c.waitFor("there are three events", func() bool {
 			select {
 			case e := <-events:
 				if e.Upgrade != nil {

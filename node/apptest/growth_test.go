@@ -55,7 +55,7 @@ func newWarehouse() bank {
 				err = ctx.Set(key, entry[8:])
 			}
 			if m.Again && err == nil {
-				_, err = ctx.At(ctx.Time(), m)
+				_, err = ctx.Schedule(ctx.Time(), m)
 			}
 			return err
 		}),
@@ -140,10 +140,10 @@ func TestDefaultGrowthAllows10000Transfers(t *testing.T) {
 		}
 		txs = append(txs, tx)
 	}
-	c.ownBlock(txs...)
+	c.addSystemBlock(txs...)
 	b := c.blocks[0]
 	each := (b.Size() + c.state.ResultBytes()) / transfers
-	rate := nodesettings.DefaultChainBytes / each
+	rate := nodesettings.DefaultGrowthRate / each
 	t.Logf("a transfer counts %d bytes, so the default allows %d per second", each, rate)
 	if len(b.Txs) != transfers || rate < 10_000 {
 		t.Errorf("%d of %d transfers are in the block, and the rate must be 10,000", len(b.Txs), transfers)
@@ -172,7 +172,7 @@ func TestWritesCountTowardsTheGrowthLimit(t *testing.T) {
 			}
 		}
 		c.Send("bob", toNewAccount(0))
-		c.Same()
+		c.RequireConverged()
 		if left := c.limitLeft(); stored != 20e6 || left > float64(burst-stored) {
 			t.Errorf("%d bytes were stored, and %.0f are left", stored, left)
 		}
@@ -186,7 +186,7 @@ func TestSeriesStopsAtTheGrowthLimit(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			const burst = 2 << 20
 			c := NewCluster(t, 1, newWarehouse(), growthOptions(1<<30, true))
-			c.nodes[0].SetChainLimit(1, burst)
+			c.nodes[0].SetGrowthLimit(1, burst)
 			c.Send("ann", store{Count: 1, Bytes: size, Again: true})
 			<-time.After(10 * time.Second) // virtual time, enough for 10,000 blocks
 			if left := c.limitLeft(); left < 0 || left > burst/16 {
@@ -204,7 +204,7 @@ func TestDefaultGrowthFillsNoDiskOvernight(t *testing.T) {
 		diskBytes      = 500e9
 		diskPerCounted = 1.03 // the worst case in BenchmarkDiskGrowth, rounded up
 	)
-	seconds := (diskBytes/diskPerCounted - nodesettings.DefaultChainBurst) / nodesettings.DefaultChainBytes
+	seconds := (diskBytes/diskPerCounted - nodesettings.DefaultGrowthBurst) / nodesettings.DefaultGrowthRate
 	if hours := seconds / time.Hour.Seconds(); hours < 12 {
 		t.Errorf("the default limit fills 500 GB in %.1f hours, want at least 12", hours)
 	}
@@ -363,7 +363,7 @@ func BenchmarkCatchUp(b *testing.B) {
 			for ; ; <-time.After(time.Millisecond) {
 				// Send what is due, so that a slow block does not reduce the average rate.
 				var txs []*block.Tx
-				due := uint64(time.Since(begun).Seconds() * nodesettings.DefaultChainBytes / txBytes)
+				due := uint64(time.Since(begun).Seconds() * nodesettings.DefaultGrowthRate / txBytes)
 				for ; sent < due && len(txs) < 8; sent++ {
 					txs = append(txs, signed(b, id, "ann", sent, message(sent)))
 				}
@@ -376,7 +376,7 @@ func BenchmarkCatchUp(b *testing.B) {
 					}
 				} else if st := c.nodes[2].Status(); st.Height+inFlight >= height && st.Base <= 1 {
 					break
-				} else if time.Since(joined) > patience {
+				} else if time.Since(joined) > waitTimeout {
 					b.Fatalf("the new node has the blocks %d to %d of %d", st.Base, st.Height, height)
 				}
 			}

@@ -85,11 +85,11 @@ func (App) Fetch(ctx context.Context, section json.RawMessage, request string) (
 		return nil, err
 	}
 	defer resp.Body.Close()
-	return io.ReadAll(io.LimitReader(resp.Body, chain.MaxAnswerBytes))
+	return io.ReadAll(io.LimitReader(resp.Body, chain.MaxResponseBytes))
 }
 
-// CheckAnswer runs on every node, and must be deterministic.
-func (App) CheckAnswer(r chain.Reader, request string, answer []byte) error {
+// CheckResponse runs on every node, and must be deterministic.
+func (App) CheckResponse(r chain.Reader, request string, answer []byte) error {
 	if _, err := strconv.ParseUint(string(answer), 10, 64); err != nil {
 		return fmt.Errorf("%s is no number in block %d", request, r.Height())
 	}

@@ -71,7 +71,7 @@ func (o oracle) Fetch(ctx context.Context, section json.RawMessage, request stri
 	return fmt.Appendf(nil, "quote %d by %s", n, section), err
 }
 
-func (oracle) CheckAnswer(_ chain.Reader, _ string, answer []byte) error {
+func (oracle) CheckResponse(_ chain.Reader, _ string, answer []byte) error {
 	if !bytes.HasPrefix(answer, []byte("quote")) {
 		return errors.New("it is no quote")
 	}
@@ -98,24 +98,24 @@ func TestLoadAlone(t *testing.T) {
 	}
 }
 
-// moody has a nondeterministic CheckAnswer, which fails on every fifth call.
-type moody struct {
+// flakyOracle has a nondeterministic CheckResponse, which fails on every fifth call.
+type flakyOracle struct {
 	oracle
 	checks *atomic.Int64
 }
 
-func (m moody) CheckAnswer(chain.Reader, string, []byte) error {
+func (m flakyOracle) CheckResponse(chain.Reader, string, []byte) error {
 	if m.checks.Add(1)%5 == 0 {
 		return errors.New("not today")
 	}
 	return nil
 }
 
-func TestCheckOfAnswerMustBeDeterministic(t *testing.T) {
-	f := &failing{T: t}
+func TestCheckResponseMustBeDeterministic(t *testing.T) {
+	f := &recordingTB{T: t}
 	func() {
 		defer func() { _ = recover() }()
-		New(f, moody{newOracle(t), new(atomic.Int64)}, Options{}).Send("ann", quote{"1ns"})
+		New(f, flakyOracle{newOracle(t), new(atomic.Int64)}, Options{}).Send("ann", quote{"1ns"})
 	}()
 	if !strings.Contains(f.text, "not deterministic") || !strings.Contains(f.text, "not today") {
 		t.Errorf("the test fails with %q", f.text)
@@ -134,11 +134,11 @@ func payDuringFetch(c *Cluster, app oracle, request string) time.Duration {
 			c.t.Errorf("%s: %v", request, err)
 		}
 	})
-	c.until("the fetch has begun", func() bool { return app.fetches.Load() > before })
-	began := time.Now()
+	c.waitFor("the fetch has begun", func() bool { return app.fetches.Load() > before })
+	startedAt := time.Now()
 	c.Send("bob", json.RawMessage(`{"type":"transfer","asset":"native","amount":"1","to":"`+
 		Account("ann").String()+`"}`))
-	return time.Since(began)
+	return time.Since(startedAt)
 }
 
 func TestLoadInCluster(t *testing.T) {
@@ -146,7 +146,7 @@ func TestLoadInCluster(t *testing.T) {
 		app := newOracle(t)
 		c := NewCluster(t, 3, app, Options{Virtual: true, Node: sectionIsID, Balances: Balances{"bob": {"native": 9}}})
 		stored := func() string {
-			c.Same()
+			c.RequireConverged()
 			got, _, _ := c.nodes[c.Leader()].State().View("oracle").Get([]byte("quote"))
 			return string(got)
 		}

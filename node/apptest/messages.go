@@ -45,14 +45,14 @@ func typeOf(message json.RawMessage) string {
 	return head.Type
 }
 
-// buildWithAnswers builds a block containing tx as a leader would, fetching any external data that the transaction
+// buildWithOracle builds a block containing tx as a leader would, fetching any external data that the transaction
 // requests. It saves the responses in spec, so that re-executions do not fetch them again.
-func (c *Chain) buildWithAnswers(
+func (c *Chain) buildWithOracle(
 	spec *chain.BuildSpec, tx *chain.Tx,
 ) (*block.Block, *chain.State, []chain.TxResult, error) {
 	c.t.Helper()
 	spec.Key = Key(processor)
-	spec.Answers = map[block.Hash][]chain.Answer{}
+	spec.Responses = map[block.Hash][]chain.OracleResponse{}
 	for {
 		b, next, results, err := c.ex.Build(c.state, *spec, []*chain.Tx{tx})
 		if err != nil || results[0].Outcome != chain.OutcomeLoading {
@@ -64,7 +64,7 @@ func (c *Chain) buildWithAnswers(
 		if err != nil {
 			c.t.Logf("fetch %q: %v", a.Request, err)
 		}
-		spec.Answers[tx.Hash()] = append(spec.Answers[tx.Hash()], a)
+		spec.Responses[tx.Hash()] = append(spec.Responses[tx.Hash()], a)
 	}
 }
 

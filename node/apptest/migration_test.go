@@ -78,14 +78,14 @@ func TestOversizedEntryInALargeMap(t *testing.T) {
 			t.Fatalf("rehearse: %v", err)
 		}
 		c.Propose("2")
-		c.until("the status names the map, the index and the limit", func() bool {
+		c.waitFor("the status names the map, the index and the limit", func() bool {
 			return oversizedKey.MatchString(fmt.Sprint(n.Cluster().Problems))
 		})
 		if checkMigration(n.State()) == nil {
 			t.Error("the stall would not fail a test that ends here")
 		}
 		c.Propose("3")
-		c.until("the migration has ended", func() bool { return n.State().Migration() == nil })
+		c.waitFor("the migration has ended", func() bool { return n.State().Migration() == nil })
 	})
 }
 
@@ -103,7 +103,7 @@ func TestRehearsalReportsOnlyRealDifferences(t *testing.T) {
 			return newBank(name, append(more, chain.Uses(marks),
 				chain.OnTime("remind", func(*chain.Context, remind) error { return nil }),
 				chain.On("mark", func(ctx *chain.Context, _ mark) error {
-					if _, err := ctx.At(ctx.Time().Add(time.Hour), remind{}); err != nil {
+					if _, err := ctx.Schedule(ctx.Time().Add(time.Hour), remind{}); err != nil {
 						return err
 					}
 					return marks.Set(ctx, text)

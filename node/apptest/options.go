@@ -32,7 +32,7 @@ type Options struct {
 	// testing/synctest bubble.
 	Virtual bool
 
-	later int // NewCluster does not start the last this many nodes
+	unstartedNodes int // NewCluster does not start the last this many nodes
 }
 
 // chainID is the chain id of every test chain.

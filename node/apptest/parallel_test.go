@@ -40,7 +40,7 @@ func TestParallelMachines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		one, two := newTally("tally-1", 1), newTally("tally-2", 2)
 		const payers = 2
-		o := Options{Balances: Balances{}, later: 3, Virtual: true, Node: func(cfg *node.Config) {
+		o := Options{Balances: Balances{}, unstartedNodes: 3, Virtual: true, Node: func(cfg *node.Config) {
 			if strings.Contains("node1 node2 node3", cfg.ID) {
 				cfg.Peer.Peers = cfg.Peer.Peers[:3]
 				cfg.Raftify.Peers = cfg.Raftify.Peers[:3]
@@ -73,7 +73,7 @@ func TestParallelMachines(t *testing.T) {
 		}
 		more := func() {
 			want := paid.Load() + 5*payers
-			c.until("payments go on", func() bool { return paid.Load() >= want })
+			c.waitFor("payments go on", func() bool { return paid.Load() >= want })
 		}
 
 		more()
@@ -82,7 +82,7 @@ func TestParallelMachines(t *testing.T) {
 			c.Install(i, two)
 			c.Start(i)
 		}
-		c.until("the new nodes are members", func() bool { return len(c.nodes[c.Leader()].Status().Members) == 6 })
+		c.waitFor("the new nodes are members", func() bool { return len(c.nodes[c.Leader()].Status().Members) == 6 })
 		for i, n := range c.nodes {
 			if s := n.Status(); s.Observing != (len(s.CodeVersions) == 1 && s.CodeVersions[0] != s.ChainVersion) {
 				t.Errorf("node%d has the code of %v: observing is %v", i+1, s.CodeVersions, s.Observing)
@@ -92,7 +92,7 @@ func TestParallelMachines(t *testing.T) {
 		if err := c.nodes[c.Leader()].ProposeUpgrade(t.Context(), "tally-2", false); err != nil {
 			t.Fatal(err)
 		}
-		c.until("the new nodes run the new version", func() bool {
+		c.waitFor("the new nodes run the new version", func() bool {
 			for _, n := range c.nodes[3:] {
 				if st := n.State(); st.ChainVersion() != "tally-2" || st.SwitchFrom() != "" {
 					return false
@@ -101,7 +101,7 @@ func TestParallelMachines(t *testing.T) {
 			return true
 		})
 		more()
-		c.until("the new nodes have the votes", func() bool {
+		c.waitFor("the new nodes have the votes", func() bool {
 			voters := 0
 			for _, m := range c.nodes[3].Status().Members {
 				if m.Voter {
@@ -119,7 +119,7 @@ func TestParallelMachines(t *testing.T) {
 		more()
 		stop()
 		load.Wait()
-		c.Same()
+		c.RequireConverged()
 
 		st := c.nodes[3].State()
 		n, err1 := count(st.View("tally"), "n")

@@ -179,15 +179,15 @@ func TestAddIndexUnderLiveTraffic(t *testing.T) {
 
 		c.Propose("2")
 		c.AwaitVersion("2")
-		c.until("the migration has ended", func() bool { return c.nodes[0].State().Migration() == nil })
+		c.waitFor("the migration has ended", func() bool { return c.nodes[0].State().Migration() == nil })
 		if r := c.rehearse("3", 1000); len(r.Warnings)+r.RejectedCount+r.DifferenceCount > 0 {
 			t.Errorf("version 3: %+v", r)
 		}
 		c.Propose("3")
 		c.AwaitVersion("3")
 		waited := c.longestWait(traffic)
-		if t.Logf("%d blocks, longest wait %v", c.nodes[0].State().Height(), waited); waited > promisedPause {
-			t.Errorf("a payment waited longer than %v", promisedPause)
+		if t.Logf("%d blocks, longest wait %v", c.nodes[0].State().Height(), waited); waited > maxUpgradePause {
+			t.Errorf("a payment waited longer than %v", maxUpgradePause)
 		}
 	})
 }

@@ -48,7 +48,7 @@ func newEscrow[V held | renamedHeld](version string, used *chain.Map[uint64, V],
 			if err != nil {
 				return err
 			}
-			_, err = ctx.At(ctx.Time().Add(time.Minute), refund{id})
+			_, err = ctx.Schedule(ctx.Time().Add(time.Minute), refund{id})
 			amount := uint64(m.Amount)
 			return errors.Join(err, ctx.Transfer(ctx.Sender(), escrowAccount(), "native", chain.NewAmount(amount)),
 				used.Set(ctx, id, V(held{ctx.Sender(), amount})))
@@ -102,7 +102,7 @@ func TestChangedMapFailsTheTests(t *testing.T) {
 		t.Run(want, func(t *testing.T) {
 			s := newSimulator(t, firstEscrow(), func(chain.Reader) error { return nil },
 				Simulation{Options: escrowOptions(), Upgrades: []chain.App{next}, Sends: 30})
-			if r := s.run(1, s.plan(1, nil)); r.failure == nil || r.failure.kind != unreadableMap {
+			if r := s.run(1, s.plan(1, nil)); r.failure == nil || r.failure.kind != failUnreadableState {
 				t.Errorf("Simulate: %+v", r.failure)
 			}
 		})
@@ -122,7 +122,7 @@ func TestErrMapChangedFailsEveryTest(t *testing.T) {
 			c.Upgrade(next)
 			use(c)
 		})
-		if !mapChanged(text) {
+		if !isSchemaError(text) {
 			t.Errorf("%s: %q", name, text)
 		}
 	}
@@ -214,18 +214,18 @@ func TestFailedRefundWaitsForTheNextVersion(t *testing.T) {
 			return strings.Contains(fmt.Sprint(c.nodes[c.Leader()].Cluster().Problems), "such as refund until")
 		}
 		<-time.After(70 * time.Second) // virtual
-		c.until("the status has the refund", shown)
+		c.waitFor("the status has the refund", shown)
 		old := c.Leader()
 		c.Kill(old)
-		c.until("the status of the next leader has the refund", shown)
+		c.waitFor("the status of the next leader has the refund", shown)
 		c.Start(old)
-		began := time.Now()
+		startedAt := time.Now()
 		c.Propose("2")
-		c.until("the refund has left the status", func() bool { return !shown() })
-		c.Same()
+		c.waitFor("the refund has left the status", func() bool { return !shown() })
+		c.RequireConverged()
 		left, err := c.nodes[0].State().View("bank").Balance(escrowAccount(), "native")
-		if err != nil || !left.IsZero() || time.Since(began) > 10*time.Second {
-			t.Errorf("the escrow has %s after %v, %v", left, time.Since(began), err)
+		if err != nil || !left.IsZero() || time.Since(startedAt) > 10*time.Second {
+			t.Errorf("the escrow has %s after %v, %v", left, time.Since(startedAt), err)
 		}
 	})
 }
@@ -274,14 +274,14 @@ func TestSimulateFindsAnOverflow(t *testing.T) {
 		return errors.Join(err1, err2)
 	}, Simulation{})
 	for seed := range uint64(s.Runs) {
-		if r := s.run(seed+1, s.plan(seed+1, nil)); r.failure != nil && r.failure.kind == brokenRule {
+		if r := s.run(seed+1, s.plan(seed+1, nil)); r.failure != nil && r.failure.kind == failInvariant {
 			return
 		}
 	}
 	t.Error("the default runs have not found it")
 }
 
-func TestHalfOfALimitIsAWarning(t *testing.T) {
+func TestWarnsAtHalfOfLimit(t *testing.T) {
 	type say struct {
 		Bytes uint32 `json:"bytes"`
 	}

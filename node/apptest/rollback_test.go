@@ -134,7 +134,7 @@ func TestRollbackOnACluster(t *testing.T) {
 					t.Fatal(err)
 				}
 				c.AwaitVersion("2")
-				c.until("the migration has ended", func() bool { return n.State().Migration() == nil })
+				c.waitFor("the migration has ended", func() bool { return n.State().Migration() == nil })
 				c.Send("ann", visit{1})
 				const refusals = 2 // one from the rehearsal and one from the proposal
 				if err := release("old"); err == nil ||

@@ -27,22 +27,22 @@ type failure struct{ kind, text string }
 
 // Kinds of failure. When a failed run is shrunk, a shorter run is accepted only if it fails with the same kind.
 const (
-	brokenRule       = "invariant violated"
-	appPanics        = "application panic"
-	notDeterministic = "the application is not deterministic"
-	unreadableMap    = "the state cannot be read"
-	indexFails       = "the application's index failed"
-	clusterFails     = "the cluster failed"
-	wrongAnswer      = "a client received an incorrect response"
-	badSimulation    = "the simulation cannot run"
+	failInvariant       = "invariant violated"
+	failPanic           = "application panic"
+	failNondeterminism  = "the application is not deterministic"
+	failUnreadableState = "the state cannot be read"
+	failIndex           = "the application's index failed"
+	failCluster         = "the cluster failed"
+	failResponse        = "a client received an incorrect response"
+	failSetup           = "the simulation cannot run"
 )
 
 const (
-	// followEvery is the interval at which a run polls a node for new blocks.
-	followEvery = 50 * time.Millisecond
-	// repeatShare is the fraction of sends in which the client resends the same signed transaction. twiceShare is the
+	// followInterval is the interval at which a run polls a node for new blocks.
+	followInterval = 50 * time.Millisecond
+	// resendRate is the fraction of sends in which the client resends the same signed transaction. duplicateRate is the
 	// fraction in which it signs the same message again, as a second transaction.
-	repeatShare, twiceShare = 0.25, 0.1
+	resendRate, duplicateRate = 0.25, 0.1
 )
 
 // simRun is one run of a simulation. The goroutine that calls execute performs the plan's steps, and each client step
@@ -50,41 +50,41 @@ const (
 // executor.
 type simRun struct {
 	*simulator
-	seed  uint64
-	plan  *sim.Plan
-	began time.Time
+	seed      uint64
+	plan      *sim.Plan
+	startedAt time.Time
 
 	cluster *sim.AppRun
 	client  *client.Client
 	ex      *chain.Executor
 	indexer indexer            // used only by the follow goroutine
 	worker  string             // public key of the worker account, in hex
-	end     context.CancelFunc // stops the steps and the clients
+	cancel  context.CancelFunc // stops the steps and the clients
 	clients sync.WaitGroup
 	turns   map[string]chan struct{} // per account: closed when its latest send completes
 	steps   []*step
 	sent    []*sentTx
 
-	mu      sync.Mutex
-	failure *failure
-	state   *chain.State
-	blocks  []*block.Block             // all blocks applied so far
-	places  map[block.Hash]api.Receipt // block hash and index of each transaction in the chain
-	seen    seenValues
-	work    []*step // the worker's transactions, timestamped with when the run observed them
+	mu          sync.Mutex
+	failure     *failure
+	state       *chain.State
+	blocks      []*block.Block             // all blocks applied so far
+	receipts    map[block.Hash]api.Receipt // block hash and index of each transaction in the chain
+	seen        seenValues
+	workerSteps []*step // the worker's transactions, timestamped with when the run observed them
 }
 
 // step records a step of the plan that was performed: either an injected fault or a client's send.
 type step struct {
 	sim.Fault
-	began time.Duration
-	text  string    // description, if the step is a fault
-	txs   []*sentTx // transactions sent, if the step is a send
+	startedAt time.Duration
+	text      string    // description, if the step is a fault
+	txs       []*sentTx // transactions sent, if the step is a send
 }
 
-// ofMachine reports whether the step is an infrastructure fault, such as a crash, which the application can observe
+// isFault reports whether the step is an infrastructure fault, such as a crash, which the application can observe
 // only through the order and timing of transactions.
-func (s *step) ofMachine() bool {
+func (s *step) isFault() bool {
 	return !slices.Contains([]string{sim.Send, "upgrade", "time-passes"}, s.Kind)
 }
 
@@ -115,52 +115,52 @@ func (r *simRun) fail(kind, format string, args ...any) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.failure == nil {
-		r.failure = &failure{kind, r.names(fmt.Sprintf(format, args...))}
+		r.failure = &failure{kind, r.replaceKeys(fmt.Sprintf(format, args...))}
 	}
-	r.end()
+	r.cancel()
 }
 
 // execute runs the plan. It must be called inside a synctest bubble.
 func (r *simRun) execute(t *testing.T) {
 	t.Helper()
 	ctx, end := context.WithCancel(t.Context())
-	r.end = end
+	r.cancel = end
 	r.indexer.dir = t.TempDir()
 	defer end()
 	g := r.genesis(t, r.versions[0])
 	wait.Sleep(ctx, time.Until(g.Created)) // skip ahead to the genesis time; the synctest clock starts in 2000
 	if err := r.start(g); err != nil {
-		r.fail(badSimulation, "%v", err)
+		r.fail(failSetup, "%v", err)
 		return
 	}
 	defer r.cluster.Stop()
-	r.began = time.Now()
+	r.startedAt = time.Now()
 	var following sync.WaitGroup
 	following.Go(func() { r.follow(ctx) })
 	defer following.Wait()
 	defer end()
 
-	r.takeSteps(ctx)
+	r.runSteps(ctx)
 	r.clients.Wait()
 	if ctx.Err() != nil {
 		return
 	}
-	newest := r.cluster.Settle()
+	latest := r.cluster.Settle()
 	r.checkCluster()
 	for _, s := range r.sent {
-		newest = max(newest, s.receipt.Height)
+		latest = max(latest, s.receipt.Height)
 	}
-	for deadline := time.Now().Add(patience); r.newestState().Height() < newest && wait.Sleep(ctx, followEvery); {
+	for deadline := time.Now().Add(waitTimeout); r.latestState().Height() < latest && wait.Sleep(ctx, followInterval); {
 		if time.Now().After(deadline) {
-			r.fail(clusterFails, "no node returned block %d", r.newestState().Height()+1)
+			r.fail(failCluster, "no node returned block %d", r.latestState().Height()+1)
 		}
 	}
-	r.checkAnswers()
+	r.checkResponses()
 }
 
 func (r *simRun) start(g *chain.Genesis) (err error) {
 	r.turns = map[string]chan struct{}{}
-	r.places = map[block.Hash]api.Receipt{}
+	r.receipts = map[block.Hash]api.Receipt{}
 	r.seen = seenValues{}
 	if r.ex, err = chain.New(g, r.versions...); err != nil {
 		return err
@@ -192,14 +192,14 @@ func (r *simRun) newClient(urls ...string) (*client.Client, error) {
 	return client.New(urls, client.Options{HTTP: r.cluster.HTTP()})
 }
 
-func (r *simRun) takeSteps(ctx context.Context) {
+func (r *simRun) runSteps(ctx context.Context) {
 	last := time.Duration(0)
 	for i, f := range r.plan.Faults {
 		if r.checkCluster(); !wait.Sleep(ctx, f.At-last) {
 			return
 		}
 		last = f.At
-		s := &step{Fault: f, began: time.Since(r.began)}
+		s := &step{Fault: f, startedAt: time.Since(r.startedAt)}
 		if f.Kind == sim.Send {
 			r.beginSend(ctx, s)
 		} else {
@@ -215,31 +215,31 @@ func (r *simRun) takeSteps(ctx context.Context) {
 
 func (r *simRun) checkCluster() {
 	if problems := r.cluster.Problems(); len(problems) > 0 {
-		r.fail(clusterFails, "%s", problems[0])
+		r.fail(failCluster, "%s", problems[0])
 	}
 }
 
-func (r *simRun) newestState() *chain.State {
+func (r *simRun) latestState() *chain.State {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.state
 }
 
-// draw generates the sender and message for a send step. The message is nil if there is nothing to send.
-func (r *simRun) draw(s *step) (from string, message json.RawMessage, err error) {
-	st := r.newestState()
+// generate generates the sender and message for a send step. The message is nil if there is nothing to send.
+func (r *simRun) generate(s *step) (from string, message json.RawMessage, err error) {
+	st := r.latestState()
 	versions := runningFirst(r.versions, st.ChainVersion())
 	rng := rand.New(rand.NewPCG(r.seed, uint64(s.ID)))
 	var m any
 	if r.Next != nil {
-		err = protect(func() error {
+		err = recoverPanic(func() error {
 			from, m = r.Next(r.reader(st), rng)
 			return nil
 		})
 	}
 	if app, ok := versions[0].(chain.Describer); ok && m == nil && len(app.Messages()) > 0 {
 		r.mu.Lock()
-		from, m = newDrawer(rng, r.Balances, r.seen, time.UnixMilli(st.TimeMs())).message(app)
+		from, m = newMessageGenerator(rng, r.Balances, r.seen, time.UnixMilli(st.TimeMs())).message(app)
 		r.mu.Unlock()
 	}
 	if m == nil || err != nil {
@@ -252,8 +252,8 @@ func (r *simRun) draw(s *step) (from string, message json.RawMessage, err error)
 	return from, texts[0], nil
 }
 
-// protect calls fn, which runs user-supplied test code, and converts a panic into an error.
-func protect(fn func() error) (err error) {
+// recoverPanic calls fn, which runs user-supplied test code, and converts a panic into an error.
+func recoverPanic(fn func() error) (err error) {
 	defer func() {
 		if v := recover(); v != nil {
 			err = fmt.Errorf("panic: %v\n%s", v, debug.Stack())
@@ -265,15 +265,15 @@ func protect(fn func() error) (err error) {
 // beginSend starts a goroutine that sends the step's transactions. It first waits for earlier sends from the same
 // account, so that each account's transactions are sent sequentially.
 func (r *simRun) beginSend(ctx context.Context, s *step) {
-	from, message, err := r.draw(s)
+	from, message, err := r.generate(s)
 	if err != nil {
-		r.fail(badSimulation, "generate the next message: %v", err)
+		r.fail(failSetup, "generate the next message: %v", err)
 	}
 	if message == nil {
 		return
 	}
 	s.txs = []*sentTx{{from: from, message: message, outcome: "no response yet"}}
-	if s.Force < twiceShare {
+	if s.Force < duplicateRate {
 		s.txs = append(s.txs, new(*s.txs[0]))
 	}
 	r.sent = append(r.sent, s.txs...)
@@ -285,7 +285,7 @@ func (r *simRun) beginSend(ctx context.Context, s *step) {
 			<-before
 		}
 		for _, tx := range s.txs {
-			r.send(ctx, tx, s.Force > 1-repeatShare)
+			r.send(ctx, tx, s.Force > 1-resendRate)
 		}
 	})
 }
@@ -293,13 +293,13 @@ func (r *simRun) beginSend(ctx context.Context, s *step) {
 // send submits a transaction and waits until it is final or rejected. If repeat is true, it later resends a final
 // transaction, like a client that missed the response.
 func (r *simRun) send(run context.Context, s *sentTx, repeat bool) {
-	ctx, cancel := context.WithTimeout(run, patience)
+	ctx, cancel := context.WithTimeout(run, waitTimeout)
 	defer cancel()
 	key := Account(s.from)
 	account, err := r.client.Account(ctx, key[:])
 	var tx *block.Tx
 	if err == nil {
-		tx, err = client.Build(client.Chain{ID: r.newestState().ChainID()}, Key(s.from), account.Nonce, 0, s.message)
+		tx, err = client.Build(client.Chain{ID: r.latestState().ChainID()}, Key(s.from), account.Nonce, 0, s.message)
 	}
 	if err == nil {
 		s.receipt, err = r.client.Submit(ctx, tx)
@@ -311,11 +311,11 @@ func (r *simRun) send(run context.Context, s *sentTx, repeat bool) {
 		s.final = true
 		s.outcome = fmt.Sprintf("in block %d", s.receipt.Height)
 		if repeat {
-			r.clients.Go(func() { r.repeat(run, tx, s.receipt) })
+			r.clients.Go(func() { r.resend(run, tx, s.receipt) })
 		}
 	case run.Err() != nil:
 	case !answered || ctx.Err() != nil:
-		r.fail(clusterFails, "%v: %v", s, err)
+		r.fail(failCluster, "%v: %v", s, err)
 	default:
 		s.outcome = "rejected, " + refused.Message
 		r.checkReason(refused.Message, s.String())
@@ -326,17 +326,17 @@ func (r *simRun) send(run context.Context, s *sentTx, repeat bool) {
 // intentional rejection.
 func (r *simRun) checkReason(reason, of string) {
 	if strings.Contains(reason, "the application panicked") {
-		r.fail(appPanics, "%s", of)
-	} else if strings.Contains(reason, notDeterministic) {
-		r.fail(notDeterministic, "%s", of)
-	} else if mapChanged(reason) {
-		r.fail(unreadableMap, "%s", of)
+		r.fail(failPanic, "%s", of)
+	} else if strings.Contains(reason, failNondeterminism) {
+		r.fail(failNondeterminism, "%s", of)
+	} else if isSchemaError(reason) {
+		r.fail(failUnreadableState, "%s", of)
 	}
 }
 
-// repeat resends an already final transaction after one second, and checks that it gets the original receipt.
-func (r *simRun) repeat(run context.Context, tx *block.Tx, first api.Receipt) {
-	ctx, cancel := context.WithTimeout(run, patience)
+// resend resends an already final transaction after one second, and checks that it gets the original receipt.
+func (r *simRun) resend(run context.Context, tx *block.Tx, first api.Receipt) {
+	ctx, cancel := context.WithTimeout(run, waitTimeout)
 	defer cancel()
 	wait.Sleep(ctx, time.Second)
 	again, err := r.client.Submit(ctx, tx)
@@ -345,19 +345,20 @@ func (r *simRun) repeat(run context.Context, tx *block.Tx, first api.Receipt) {
 		return
 	}
 	if err != nil || again.Height != first.Height || again.Index != first.Index {
-		r.fail(wrongAnswer, "%s was in block %d, but resending it returned block %d (%v)", tx.Payload, first.Height,
+		r.fail(failResponse, "%s was in block %d, but resending it returned block %d (%v)", tx.Payload, first.Height,
 			again.Height, err)
 	}
 }
 
-// checkAnswers checks that each receipt that a client received matches the transaction's actual position in the chain.
-func (r *simRun) checkAnswers() {
+// checkResponses checks that each receipt that a client received matches the transaction's actual position in the
+// chain.
+func (r *simRun) checkResponses() {
 	for _, s := range r.sent {
 		r.mu.Lock()
-		place := r.places[s.hash]
+		place := r.receipts[s.hash]
 		r.mu.Unlock()
 		if s.final && (place.BlockHash != s.receipt.BlockHash || place.Index != s.receipt.Index) {
-			r.fail(wrongAnswer, "%v, but the transaction is not at that position in the chain", s)
+			r.fail(failResponse, "%v, but the transaction is not at that position in the chain", s)
 		}
 	}
 }
@@ -368,17 +369,17 @@ func (r *simRun) follow(ctx context.Context) {
 	for _, url := range r.cluster.URLs() {
 		c, err := r.newClient(url)
 		if err != nil {
-			r.fail(badSimulation, "%v", err)
+			r.fail(failSetup, "%v", err)
 			return
 		}
 		nodes = append(nodes, c)
 	}
-	r.checkRule(r.newestState())
+	r.checkInvariant(r.latestState())
 	defer r.indexer.close()
-	for i := 0; wait.Sleep(ctx, followEvery); i++ {
-		asking, cancel := context.WithTimeout(ctx, followEvery)
+	for i := 0; wait.Sleep(ctx, followInterval); i++ {
+		asking, cancel := context.WithTimeout(ctx, followInterval)
 		// ignore errors: the node may be down
-		blocks, _ := nodes[i%len(nodes)].Blocks(asking, r.newestState().Height()+1, 100)
+		blocks, _ := nodes[i%len(nodes)].Blocks(asking, r.latestState().Height()+1, 100)
 		cancel()
 		for _, b := range blocks {
 			if ctx.Err() == nil {
@@ -389,17 +390,17 @@ func (r *simRun) follow(ctx context.Context) {
 }
 
 func (r *simRun) apply(ctx context.Context, b *block.Block) {
-	parent := r.newestState()
+	parent := r.latestState()
 	next, err := r.ex.Apply(parent, b)
 	if err != nil {
-		r.fail(notDeterministic, "%v", r.ex.Diagnose(parent, b, block.Result{}))
+		r.fail(failNondeterminism, "%v", r.ex.Diagnose(parent, b, block.Result{}))
 		return
 	}
 	r.mu.Lock()
 	r.state = next
 	r.blocks = append(r.blocks, b)
 	for i, tx := range b.Txs {
-		r.places[tx.Hash()] = api.Receipt{BlockHash: b.Hash(), Index: uint32(i)}
+		r.receipts[tx.Hash()] = api.Receipt{BlockHash: b.Hash(), Index: uint32(i)}
 		var payload struct {
 			Sender   string            `json:"public_key"`
 			Messages []json.RawMessage `json:"messages"`
@@ -411,7 +412,7 @@ func (r *simRun) apply(ctx context.Context, b *block.Block) {
 		if payload.Sender == r.worker {
 			text := fmt.Sprintf("the worker of %s sends %s: in block %d", b.Header.Proposer, payload.Messages,
 				b.Header.Height)
-			r.work = append(r.work, &step{began: time.Since(r.began), text: text})
+			r.workerSteps = append(r.workerSteps, &step{startedAt: time.Since(r.startedAt), text: text})
 		}
 	}
 	var events []block.Event
@@ -428,7 +429,7 @@ func (r *simRun) apply(ctx context.Context, b *block.Block) {
 				e.Fields))
 		}
 	}
-	r.checkRule(next)
+	r.checkInvariant(next)
 	r.checkState(ctx, next)
 	// an error is unlikely, since Apply just executed the same block
 	if rec, err := r.ex.Record(parent, b); err == nil {
@@ -437,7 +438,7 @@ func (r *simRun) apply(ctx context.Context, b *block.Block) {
 	newestFirst := slices.Clone(r.versions)
 	slices.Reverse(newestFirst)
 	if err := r.indexer.add(ctx, b, next.Events(), newestFirst); err != nil {
-		r.fail(indexFails, "%v", err)
+		r.fail(failIndex, "%v", err)
 	}
 }
 
@@ -446,8 +447,8 @@ func (r *simRun) replay() {
 	if r.failure != nil {
 		return
 	}
-	if err := executeAgain(r.ex, r.indexer.first, r.blocks); err != nil {
-		r.failure = &failure{notDeterministic, fmt.Sprint("with the clock set to a different date, ", err)}
+	if err := replayChain(r.ex, r.indexer.first, r.blocks); err != nil {
+		r.failure = &failure{failNondeterminism, fmt.Sprint("with the clock set to a different date, ", err)}
 	}
 }
 
@@ -461,17 +462,17 @@ func (r *simRun) checkState(ctx context.Context, st *chain.State) {
 		versions = versions[:1]
 	}
 	if err := checkMigration(st); err != nil {
-		r.fail(unreadableMap, "%v", err)
+		r.fail(failUnreadableState, "%v", err)
 	}
 	for _, v := range versions {
 		if err := checkState(ctx, r.ex, st, v.CodeVersion()); err != nil {
-			r.fail(unreadableMap, "%v", err)
+			r.fail(failUnreadableState, "%v", err)
 		}
 	}
 }
 
-func (r *simRun) checkRule(st *chain.State) {
-	if err := protect(func() error { return r.check(r.reader(st)) }); err != nil {
-		r.fail(brokenRule, "after block %d: %v", st.Height(), err)
+func (r *simRun) checkInvariant(st *chain.State) {
+	if err := recoverPanic(func() error { return r.check(r.reader(st)) }); err != nil {
+		r.fail(failInvariant, "after block %d: %v", st.Height(), err)
 	}
 }

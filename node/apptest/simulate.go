@@ -46,11 +46,11 @@ const (
 )
 
 const (
-	// maxShortenings is the maximum number of extra runs used to shrink a failed run to the steps that cause the
+	// maxShrinkRuns is the maximum number of extra runs used to shrink a failed run to the steps that cause the
 	// failure.
-	maxShortenings = 200
-	// shownWork is how many of the worker's latest transactions a failure report shows.
-	shownWork = 10
+	maxShrinkRuns = 200
+	// maxShownWorkerSteps is how many of the worker's latest transactions a failure report shows.
+	maxShownWorkerSteps = 10
 )
 
 // Simulate runs an application on three complete nodes in virtual time, while it sends random messages and injects
@@ -141,7 +141,7 @@ func (s *simulator) runAll() string {
 		r := s.run(seed, plan)
 		if r.failure != nil {
 			if only == nil {
-				r = s.shorten(r)
+				r = s.shrink(r)
 			}
 			return r.report(s.t.Name(), len(plan.Faults))
 		}
@@ -186,7 +186,7 @@ func (s *simulator) selection() (first, last uint64, only []int) {
 
 // plan generates the plan for a seed. If only is not nil, the plan keeps only the steps with those ids.
 func (s *simulator) plan(seed uint64, only []int) *sim.Plan {
-	plan := sim.DrawAppPlan(seed, s.Sends, len(s.Upgrades))
+	plan := sim.RandomAppPlan(seed, s.Sends, len(s.Upgrades))
 	if only != nil {
 		plan.Keep(only)
 	}
@@ -212,11 +212,11 @@ func (s *simulator) run(seed uint64, plan *sim.Plan) (r *simRun) {
 	return r
 }
 
-// shorten shrinks a failed run, and returns the shortest run that it finds with the same kind of failure.
-func (s *simulator) shorten(shortest *simRun) *simRun {
+// shrink shrinks a failed run, and returns the shortest run that it finds with the same kind of failure.
+func (s *simulator) shrink(shortest *simRun) *simRun {
 	runs := 0
 	fails := func(part []int) bool {
-		if runs++; runs > maxShortenings {
+		if runs++; runs > maxShrinkRuns {
 			return false
 		}
 		r := s.run(shortest.seed, s.plan(shortest.seed, append([]int{}, part...)))
@@ -227,8 +227,8 @@ func (s *simulator) shorten(shortest *simRun) *simRun {
 		return same
 	}
 	// First try without any infrastructure faults. Most failures do not need them, and such runs are faster.
-	fails(stepIDs(slices.DeleteFunc(slices.Clone(shortest.steps), func(s *step) bool { return s.ofMachine() })))
-	sim.Shorten(stepIDs(shortest.steps), fails)
+	fails(stepIDs(slices.DeleteFunc(slices.Clone(shortest.steps), func(s *step) bool { return s.isFault() })))
+	sim.Shrink(stepIDs(shortest.steps), fails)
 	return shortest
 }
 
@@ -241,14 +241,14 @@ func stepIDs(steps []*step) (ids []int) {
 
 // report formats a failed run for the user, with its steps and a command to reproduce it. drawn is the number of steps
 // before the run was shrunk.
-func (r *simRun) report(test string, drawn int) string {
+func (r *simRun) report(test string, generated int) string {
 	var text strings.Builder
 	fmt.Fprintf(&text, "%s: %s\n%d of the %d steps of seed %d reproduce the failure:\n", r.failure.kind, r.failure.text,
-		len(r.steps), drawn, r.seed)
-	lines := slices.Concat(r.steps, r.work[max(0, len(r.work)-shownWork):])
-	slices.SortStableFunc(lines, func(a, b *step) int { return cmp.Compare(a.began, b.began) })
+		len(r.steps), generated, r.seed)
+	lines := slices.Concat(r.steps, r.workerSteps[max(0, len(r.workerSteps)-maxShownWorkerSteps):])
+	slices.SortStableFunc(lines, func(a, b *step) int { return cmp.Compare(a.startedAt, b.startedAt) })
 	for _, s := range lines {
-		fmt.Fprintf(&text, "%8.3fs  %s\n", s.began.Seconds(), r.names(s.String()))
+		fmt.Fprintf(&text, "%8.3fs  %s\n", s.startedAt.Seconds(), r.replaceKeys(s.String()))
 	}
 	var ids []string
 	for _, s := range r.steps {
@@ -259,8 +259,8 @@ func (r *simRun) report(test string, drawn int) string {
 	return text.String()
 }
 
-// names replaces the public keys of test accounts in text with the account names, for readability.
-func (s *simulator) names(text string) string {
+// replaceKeys replaces the public keys of test accounts in text with the account names, for readability.
+func (s *simulator) replaceKeys(text string) string {
 	for name := range s.Balances {
 		text = strings.ReplaceAll(text, Account(name).String(), "<"+name+">")
 	}

@@ -40,7 +40,7 @@ func newTickets(version, flaw string) tickets {
 			case n > 0 && flaw == "panics":
 				panic("taken")
 			case n > 0 && flaw != "sells twice":
-				return chain.RejectForNow("seat_taken", "taken")
+				return chain.RejectRetryable("seat_taken", "taken")
 			case flaw == "throws dice":
 				return ctx.Set([]byte("dice"), fmt.Append(nil, rand.Int64()))
 			case flaw == "reads the date":
@@ -98,7 +98,7 @@ func TestRejection(t *testing.T) {
 }
 
 // When an upgrade introduces an Index method, the earlier blocks are indexed too. An error from Index fails the test.
-func TestIndexOfAChain(t *testing.T) {
+func TestChainIndex(t *testing.T) {
 	var rows int
 	text := failureOf(t, newTickets("1", ""), Options{}, func(c *Chain) {
 		c.Send("ann", seat{"a\x00"})
@@ -135,10 +135,10 @@ func TestSimulateWithLoads(t *testing.T) {
 	}
 }
 
-// eager books a seat whenever its node becomes the leader, without checking whether an earlier leader already has.
-type eager struct{ tickets }
+// workerApp books a seat whenever its node becomes the leader, without checking whether an earlier leader already has.
+type workerApp struct{ tickets }
 
-func (eager) Work(ctx context.Context, _ json.RawMessage, send func(context.Context, ...any) (api.Receipt, error),
+func (workerApp) Work(ctx context.Context, _ json.RawMessage, send func(context.Context, ...any) (api.Receipt, error),
 ) error {
 	_, err := send(ctx, seat{"a"})
 	return err
@@ -170,7 +170,7 @@ func TestSimulate(t *testing.T) {
 }
 
 // Simulate must find each deliberate bug, and shrink the failing run to the steps that matter.
-func TestSimulateShortens(t *testing.T) {
+func TestSimulateShrinks(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
@@ -185,23 +185,23 @@ func TestSimulateShortens(t *testing.T) {
 		want  []string
 	}{
 		"twice": {
-			newTickets("1", "sells twice"), Simulation{}, 2, []string{brokenRule, "is sold 2 times", `"type":"book"`},
+			newTickets("1", "sells twice"), Simulation{}, 2, []string{failInvariant, "is sold 2 times", `"type":"book"`},
 		},
-		"panic": {newTickets("1", "panics"), Simulation{}, 2, []string{appPanics, "taken"}},
-		"dice":  {newTickets("1", "throws dice"), Simulation{}, 1, []string{notDeterministic}},
-		"date":  {newTickets("1", "reads the date"), Simulation{}, 1, []string{notDeterministic, "different date"}},
-		"index": {bookings{newTickets("1", "")}, Simulation{Next: pays}, 2, []string{indexFails, "UNIQUE"}},
+		"panic": {newTickets("1", "panics"), Simulation{}, 2, []string{failPanic, "taken"}},
+		"dice":  {newTickets("1", "throws dice"), Simulation{}, 1, []string{failNondeterminism}},
+		"date":  {newTickets("1", "reads the date"), Simulation{}, 1, []string{failNondeterminism, "different date"}},
+		"index": {bookings{newTickets("1", "")}, Simulation{Next: pays}, 2, []string{failIndex, "UNIQUE"}},
 		"migration": {
 			newTickets("1", ""),
 			Simulation{Next: booksA, Upgrades: []chain.App{newTickets("2", "migrates badly")}},
 			2,
-			[]string{brokenRule, "ann sends", "the next version"},
+			[]string{failInvariant, "ann sends", "the next version"},
 		},
 		"worker": {
-			eager{newTickets("1", "sells twice")},
+			workerApp{newTickets("1", "sells twice")},
 			Simulation{Next: pays},
 			1,
-			[]string{brokenRule, "the worker of node"},
+			[]string{failInvariant, "the worker of node"},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -16,8 +16,8 @@ import (
 	"github.com/baton-ha/baton/node/client"
 )
 
-// promisedPause is the longest that a client may have to wait because of a version switch, measured in virtual time.
-const promisedPause = 100 * time.Millisecond
+// maxUpgradePause is the longest that a client may have to wait because of a version switch, measured in virtual time.
+const maxUpgradePause = 100 * time.Millisecond
 
 // watchedClient sends payments continuously, and records its longest wait.
 type watchedClient struct {
@@ -48,7 +48,7 @@ func (c *Cluster) watch(payer string, nodes ...int) *watchedClient {
 	c.t.Cleanup(running.Wait)
 	running.Go(func() {
 		for ctx := c.t.Context(); ctx.Err() == nil; <-time.After(5 * time.Millisecond) {
-			began := time.Now()
+			startedAt := time.Now()
 			tx, err := client.Build(client.Chain{ID: chainID}, Key(payer), nonce, 0,
 				[]byte(`{"type":"pay","amount":"1"}`))
 			if err == nil {
@@ -59,7 +59,7 @@ func (c *Cluster) watch(payer string, nodes ...int) *watchedClient {
 			}
 			w.mu.Lock()
 			w.paid++
-			w.longest = max(w.longest, time.Since(began))
+			w.longest = max(w.longest, time.Since(startedAt))
 			w.mu.Unlock()
 		}
 	})
@@ -69,7 +69,7 @@ func (c *Cluster) watch(payer string, nodes ...int) *watchedClient {
 // longestWait waits for a few more payments, and returns the longest wait since the previous call.
 func (c *Cluster) longestWait(w *watchedClient) (longest time.Duration) {
 	want := -1
-	c.until("payments go on", func() bool {
+	c.waitFor("payments go on", func() bool {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		if want < 0 {
@@ -86,7 +86,7 @@ func (c *Cluster) reinstall(i int, apps ...chain.App) {
 	c.Stop(i)
 	c.Install(i, apps...)
 	c.Start(i)
-	c.until("the node is ready", func() bool { return c.nodes[i].Ready() == nil })
+	c.waitFor("the node is ready", func() bool { return c.nodes[i].Ready() == nil })
 }
 
 // A forced switch does not wait for a voter that lacks the new version. That node must report the switch, and must not
@@ -99,8 +99,8 @@ func TestSwitchIsQuick(t *testing.T) {
 			}
 			synctest.Test(t, func(t *testing.T) {
 				c, waited := switchBeside(t, third, func(*Cluster) {})
-				if t.Logf("clients have waited %v", waited); waited > promisedPause {
-					t.Errorf("that is more than %v", promisedPause)
+				if t.Logf("clients have waited %v", waited); waited > maxUpgradePause {
+					t.Errorf("that is more than %v", maxUpgradePause)
 				}
 				if len(c.cfgs[2].Apps) == 1 {
 					checkOldNode(t, c, 2)
@@ -122,7 +122,7 @@ func switchBeside(t *testing.T, third string, prepare func(*Cluster)) (_ *Cluste
 	if third == "leads" {
 		leader = 2
 	}
-	c.until("the right node leads", func() bool {
+	c.waitFor("the right node leads", func() bool {
 		_ = c.nodes[c.Leader()].LeaderTransfer(t.Context(), c.cfgs[leader].ID) // retried until it succeeds
 		return c.Leader() == leader
 	})
@@ -140,7 +140,7 @@ func switchBeside(t *testing.T, third string, prepare func(*Cluster)) (_ *Cluste
 	if err := c.nodes[leader].ProposeUpgrade(t.Context(), "tally-2", true); err != nil {
 		t.Fatal(err)
 	}
-	c.until("the last old block is final", func() bool { return c.nodes[0].State().ChainVersion() == "tally-2" })
+	c.waitFor("the last old block is final", func() bool { return c.nodes[0].State().ChainVersion() == "tally-2" })
 	if third == "returns" {
 		c.Start(2)
 	}
@@ -158,7 +158,7 @@ func checkOldNode(t *testing.T, c *Cluster, i int) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	began := time.Now()
+	startedAt := time.Now()
 	_, sent := n.Submit(t.Context(), tx)
 	_, read := n.Account(t.Context(), Account("ann"), false)
 	for _, err := range []error{sent, read} {
@@ -166,10 +166,10 @@ func checkOldNode(t *testing.T, c *Cluster, i int) {
 			t.Errorf("the old node answers %v", err)
 		}
 	}
-	if waited := time.Since(began); waited > promisedPause {
+	if waited := time.Since(startedAt); waited > maxUpgradePause {
 		t.Errorf("the old node answers after %v", waited)
 	}
-	c.until("the old node reports the switch", func() bool {
+	c.waitFor("the old node reports the switch", func() bool {
 		u, err := n.UpgradeStatus(t.Context())
 		return err == nil && u.ChainVersion == "tally-2" && u.Proposal == nil
 	})
@@ -185,7 +185,7 @@ func TestSwitchToOtherMachines(t *testing.T) {
 		one, two := newTally("tally-1", 1), newTally("tally-2", 2)
 		funds := map[string]uint64{"native": 1 << 40}
 		c := NewCluster(t, 6, one, Options{
-			Balances: Balances{"ann": funds, "bob": funds}, later: 3, Virtual: true, Node: func(cfg *node.Config) {
+			Balances: Balances{"ann": funds, "bob": funds}, unstartedNodes: 3, Virtual: true, Node: func(cfg *node.Config) {
 				if cfg.ID <= "node3" {
 					cfg.Peer.Peers = cfg.Peer.Peers[:3]
 					cfg.Raftify.Peers = cfg.Raftify.Peers[:3]
@@ -199,18 +199,18 @@ func TestSwitchToOtherMachines(t *testing.T) {
 			c.Install(i, two)
 			c.Start(i)
 		}
-		c.until("the new nodes are members", func() bool { return len(c.nodes[c.Leader()].Status().Members) == 6 })
+		c.waitFor("the new nodes are members", func() bool { return len(c.nodes[c.Leader()].Status().Members) == 6 })
 		clients := []*watchedClient{c.watch("ann", 0, 1, 2, 3, 4, 5), c.watch("bob", 5, 4, 3, 2, 1, 0)}
 		for i, w := range clients {
-			if waited := c.longestWait(w); waited > promisedPause {
+			if waited := c.longestWait(w); waited > maxUpgradePause {
 				t.Errorf("client %d has waited %v before the switch", i, waited)
 			}
 		}
 		if err := c.nodes[4].ProposeUpgrade(t.Context(), "tally-2", false); err != nil {
 			t.Fatal(err)
 		}
-		c.until("all nodes report the switch", func() bool {
-			return !slices.ContainsFunc(c.nodes, func(n *running) bool {
+		c.waitFor("all nodes report the switch", func() bool {
+			return !slices.ContainsFunc(c.nodes, func(n *runningNode) bool {
 				u, err := n.UpgradeStatus(t.Context())
 				return err != nil || u.ChainVersion != "tally-2" || u.Proposal != nil
 			})

@@ -39,7 +39,7 @@ func (c *Chain) WaitUntil(t time.Time) (events []block.Event) {
 			c.nowMs = t.UnixMilli()
 			return events
 		}
-		if blocks == thoroughBlocks {
+		if blocks == fullyCheckedBlocks {
 			c.rounds = 1
 		}
 		typ, err := c.state.Backlog()
@@ -51,7 +51,7 @@ func (c *Chain) WaitUntil(t time.Time) (events []block.Event) {
 				runawayBlocks, cmp.Or(err, errors.New("does it reschedule itself without a delay?")))
 		}
 		c.nowMs = max(c.nowMs, dueMs)
-		events = append(events, c.ownBlock()...)
+		events = append(events, c.addSystemBlock()...)
 	}
 }
 
@@ -59,16 +59,16 @@ func (c *Chain) WaitUntil(t time.Time) (events []block.Event) {
 // message is rescheduling itself in an endless loop.
 const runawayBlocks = 500
 
-// thoroughBlocks is how many blocks in one WaitUntil call get the full number of determinism rounds. Later blocks get
-// one round, because otherwise a year of hourly messages would take minutes.
-const thoroughBlocks = 3
+// fullyCheckedBlocks is how many blocks in one WaitUntil call get the full number of determinism rounds. Later blocks
+// get one round, because otherwise a year of hourly messages would take minutes.
+const fullyCheckedBlocks = 3
 
-// ownBlock adds a block that contains no client transactions, only due scheduled messages and the given system
+// addSystemBlock adds a block that contains no client transactions, only due scheduled messages and the given system
 // transactions, and returns its events.
-func (c *Chain) ownBlock(txs ...*chain.Tx) []block.Event {
+func (c *Chain) addSystemBlock(txs ...*chain.Tx) []block.Event {
 	c.t.Helper()
 	spec := chain.BuildSpec{Proposer: "apptest", Term: 1, NowMs: c.nowMs}
-	spec.OnScheduled = func(s chain.Scheduled) {
+	spec.OnScheduled = func(s chain.ScheduledResult) {
 		if s.Fault != nil {
 			c.t.Logf("%s failed at %v: %s\n%s", s.Name, c.Now(), s.Fault.Message, s.Fault.Stack)
 		}
@@ -113,7 +113,7 @@ func (c *Chain) Upgrade(next chain.App) {
 		if err != nil {
 			c.t.Fatal(err)
 		}
-		c.ownBlock(tx)
+		c.addSystemBlock(tx)
 	}
 }
 

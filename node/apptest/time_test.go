@@ -58,7 +58,7 @@ func newBank(version string, more ...chain.Handler) bank {
 			if m.How == "time" {
 				at = at.Add(rand.N(time.Hour))
 			}
-			_, err := ctx.At(at, faulty(m))
+			_, err := ctx.Schedule(at, faulty(m))
 			return err
 		}),
 		chain.OnTime("faulty", executeFaulty),
@@ -75,7 +75,7 @@ type interest struct {
 func bankWithInterest(period time.Duration) bank {
 	scheduleAfter := func(ctx *chain.Context, last time.Time) error {
 		next := last.Add(period)
-		_, err := ctx.At(next, interest{next})
+		_, err := ctx.Schedule(next, interest{next})
 		return err
 	}
 	b := newBank("1", chain.OnTime("interest", func(ctx *chain.Context, m interest) error {
@@ -100,7 +100,7 @@ func movedSavings(value func(old uint64) uint64) chain.Handler {
 
 func unchanged(n uint64) uint64 { return n }
 
-func TestClockOfAChain(t *testing.T) {
+func TestChainClock(t *testing.T) {
 	start := time.Date(2031, 12, 30, 23, 0, 0, 0, time.UTC)
 	c := New(t, bankWithInterest(24*time.Hour), Options{Start: start})
 	c.Send("ann", open{})
@@ -126,9 +126,9 @@ func failureOf(t *testing.T, app chain.App, o Options, test func(c *Chain)) stri
 }
 
 // outcomeOf runs test and its cleanup functions on a new Chain, and returns the recorded outcome.
-func outcomeOf(t *testing.T, app chain.App, o Options, test func(c *Chain)) *failing {
+func outcomeOf(t *testing.T, app chain.App, o Options, test func(c *Chain)) *recordingTB {
 	t.Helper()
-	f := &failing{T: t}
+	f := &recordingTB{T: t}
 	run := func(part func()) {
 		defer func() {
 			if v := recover(); v != nil && v != any(f) {
@@ -148,7 +148,7 @@ func outcomeOf(t *testing.T, app chain.App, o Options, test func(c *Chain)) *fai
 	return f
 }
 
-func TestFaultsOfScheduledAreNamed(t *testing.T) {
+func TestTimerFaultsAreReported(t *testing.T) {
 	app := newBank("1")
 	for how, want := range map[string]string{
 		"clock": `the key "now"`, "map": `the key "first"`, "time": "timer 1",
@@ -171,10 +171,10 @@ func TestFaultsOfScheduledAreNamed(t *testing.T) {
 	}
 }
 
-func TestRunawayTimerIsNamed(t *testing.T) {
+func TestRunawayTimerIsReported(t *testing.T) {
 	type again struct{}
 	schedule := func(ctx *chain.Context, _ again) error {
-		_, err := ctx.At(ctx.Time(), again{})
+		_, err := ctx.Schedule(ctx.Time(), again{})
 		return err
 	}
 	app := newBank("1", chain.OnTime("again", schedule),
@@ -190,7 +190,7 @@ func TestRunawayTimerIsNamed(t *testing.T) {
 
 // A recurring message runs without any client. It is executed exactly once for each scheduled time, including times at
 // which no node was running.
-func TestSeriesOnACluster(t *testing.T) {
+func TestRecurringTimerOnCluster(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
@@ -200,7 +200,7 @@ func TestSeriesOnACluster(t *testing.T) {
 		gold := func(minutes time.Duration) string {
 			t.Helper()
 			<-time.After(time.Until(start.Add(minutes*time.Minute + 30*time.Second)))
-			c.Same()
+			c.RequireConverged()
 			st := c.nodes[c.Leader()].State()
 			amount, err := st.View("bank").Balance(Account("ann"), "gold")
 			if err != nil {
@@ -226,7 +226,7 @@ func TestSeriesOnACluster(t *testing.T) {
 
 // Scheduled work on whose result the nodes disagree is postponed, and the chain continues. Here, 100 such messages are
 // due at once.
-func TestUndeterministicWorkIsPostponed(t *testing.T) {
+func TestNondeterministicTimerIsPostponed(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
@@ -243,7 +243,7 @@ func TestUndeterministicWorkIsPostponed(t *testing.T) {
 				app := newBank("1", chain.OnTime("local", local))
 				app.genesis = func(ctx *chain.Context) error {
 					for hour := range time.Duration(100) {
-						if _, err := ctx.At(ctx.Time().Add(hour*time.Hour), struct{}{}); err != nil {
+						if _, err := ctx.Schedule(ctx.Time().Add(hour*time.Hour), struct{}{}); err != nil {
 							return err
 						}
 					}
@@ -252,7 +252,7 @@ func TestUndeterministicWorkIsPostponed(t *testing.T) {
 				cfg.Apps = []chain.App{app}
 			}, Start: time.Now().Add(-100 * time.Hour)})
 			r := c.Send("ann", open{0, 1})
-			c.Same()
+			c.RequireConverged()
 			if dueMs, _ := c.nodes[0].State().NextDue(); dueMs <= time.Now().UnixMilli() ||
 				dueMs > time.Now().Add(time.Minute).UnixMilli() {
 				t.Errorf("%s: after block %d the work is due at %v", how, r.Height, time.UnixMilli(dueMs))
@@ -284,9 +284,9 @@ func TestRehearsalEstimatesAMigration(t *testing.T) {
 		}
 		c.Propose("2")
 		c.AwaitVersion("2")
-		began := time.Now()
-		c.until("the migration has ended", func() bool { return c.nodes[0].State().Migration() == nil })
-		st, took := c.nodes[0].State(), time.Since(began).Milliseconds()
+		startedAt := time.Now()
+		c.waitFor("the migration has ended", func() bool { return c.nodes[0].State().Migration() == nil })
+		st, took := c.nodes[0].State(), time.Since(startedAt).Milliseconds()
 		if blocks := int(st.Height() - st.LastSwitch() - 1); blocks != m.Blocks || took < m.Millis*9/10 ||
 			took > m.Millis*3/2 {
 			t.Errorf("%d blocks in %d ms, estimated: %+v", blocks, took, m)

@@ -140,7 +140,7 @@ func TestRollingUpgrade(t *testing.T) {
 		}
 		more := func() { // waits for further payments to complete
 			want := paid.Load() + 2*payers
-			c.until("payments go on", func() bool { return paid.Load() >= want })
+			c.waitFor("payments go on", func() bool { return paid.Load() >= want })
 		}
 
 		more()
@@ -158,7 +158,7 @@ func TestRollingUpgrade(t *testing.T) {
 			c.Start(i)
 			moment.know(i, c.nodes[i].Node)
 		}
-		c.until("the leader migrates", func() bool { return len(moment.migrating) > 0 })
+		c.waitFor("the leader migrates", func() bool { return len(moment.migrating) > 0 })
 		leader := <-moment.migrating
 		c.nodes[leader].Kill()
 		close(moment.dead)
@@ -170,7 +170,7 @@ func TestRollingUpgrade(t *testing.T) {
 		stop()
 		load.Wait()
 		c.AwaitVersion("tally-2")
-		c.Same()
+		c.RequireConverged()
 
 		st := c.nodes[leader].State()
 		view := st.View("tally")
@@ -214,7 +214,7 @@ func TestRollingUpgrade(t *testing.T) {
 
 // A binary that lacks the new version must refuse to start on a data directory whose chain has already switched, and
 // must not modify the directory.
-func TestOldProgramAfterTheSwitch(t *testing.T) {
+func TestOldBinaryAfterUpgrade(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		one, two := newTally("tally-1", 1), newTally("tally-2", 2)
 		c := NewCluster(t, 1, one, Options{

@@ -25,7 +25,7 @@ func TestLocalZoneIsUnchanged(t *testing.T) {
 	}
 }
 
-func TestZoneDependenceIsNamed(t *testing.T) {
+func TestZoneDependenceIsReported(t *testing.T) {
 	for name, message := range map[string]any{"transaction": faulty{"zone"}, "timer (scheduled)": later{"zone"}} {
 		t.Run(name, func(t *testing.T) {
 			c := New(t, newMarket(), options())

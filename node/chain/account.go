@@ -130,11 +130,11 @@ func decodeAccountParts(data []byte, withHoldings bool) (account, error) {
 		a.holdings = make([]holding, count)
 	}
 	for i := range count {
-		asset, rest, ok := codec.TakeShort(data, codec.MaxNameBytes)
+		asset, rest, ok := codec.CutShortBytes(data, codec.MaxNameBytes)
 		if !ok || len(asset) == 0 {
 			return bad("asset name truncated or of invalid length")
 		}
-		number, rest, ok := codec.TakeShort(rest, AmountBytes)
+		number, rest, ok := codec.CutShortBytes(rest, AmountBytes)
 		if !ok {
 			return bad("amount truncated or too long")
 		}
@@ -169,10 +169,10 @@ func DecodeAccount(value []byte) (Account, error) {
 	if err != nil {
 		return Account{}, err
 	}
-	return a.public(), nil
+	return a.export(), nil
 }
 
-func (a *account) public() Account {
+func (a *account) export() Account {
 	balances := make(map[string]string, len(a.holdings))
 	for _, h := range a.holdings {
 		balances[h.asset] = h.amount.String()

@@ -30,7 +30,7 @@ func TestAccountBytes(t *testing.T) {
 	}
 }
 
-func TestDecodeAccountRefuses(t *testing.T) {
+func TestDecodeAccountErrors(t *testing.T) {
 	for name, text := range map[string]string{
 		"empty":           "",
 		"short":           "01000000000000000000",

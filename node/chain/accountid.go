@@ -28,13 +28,13 @@ func ParseAccount(text string) (PublicKey, error) {
 func (k PublicKey) CheckOwner() error {
 	_, wallet := k.EVMAddress()
 	switch padding := make([]byte, len(k)-ethsig.AddressBytes); {
-	case !block.SafeKey(k):
+	case !block.IsSafeKey(k):
 		return fmt.Errorf("%w: anybody can sign for this key", ErrNoOwner)
 	case wallet:
 		return nil
 	case bytes.HasSuffix(k[:], padding):
 		return fmt.Errorf("%w: an Ethereum address must start with 0x, or be padded with 24 zeros in front", ErrNoOwner)
-	case !block.OnCurve(k):
+	case !block.IsOnCurve(k):
 		return fmt.Errorf("%w: the account ID is not a valid Ed25519 key", ErrNoOwner)
 	}
 	return nil

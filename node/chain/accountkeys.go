@@ -79,7 +79,7 @@ func (m *KeyMessage) execute(r *execution, ctx *Context) error {
 			keys.Quorum,
 			len(keys.PublicKeys))
 	}
-	changed := r.overlay.change(cell)
+	changed := r.overlay.mutableAccount(cell)
 	changed.keys = &keys
 	if len(keys.PublicKeys) == 1 && keys.PublicKeys[0] == id {
 		changed.keys = nil
@@ -104,7 +104,7 @@ func (m *KeyMessage) apply(keys *SignerSet, wallets bool) error {
 		return fmt.Errorf("an account can have at most %d keys", MaxAccountKeys)
 	case wallet && !wallets:
 		return errors.New("external wallets can sign only on a chain with a bridge")
-	case !wallet && !block.OnCurve(m.PublicKey):
+	case !wallet && !block.IsOnCurve(m.PublicKey):
 		return fmt.Errorf("%s is not a valid Ed25519 key", m.PublicKey)
 	default:
 		keys.PublicKeys = slices.Insert(keys.PublicKeys, i, m.PublicKey)
@@ -134,7 +134,7 @@ func signersOf(raw *block.Tx, own, account PublicKey) (signers []PublicKey, faul
 		}
 		signers = append(signers, PublicKey(s.PublicKey))
 	}
-	if i := slices.IndexFunc(signers, func(k PublicKey) bool { return !block.SafeKey(k) }); i >= 0 {
+	if i := slices.IndexFunc(signers, func(k PublicKey) bool { return !block.IsSafeKey(k) }); i >= 0 {
 		return nil, txErrorf(BadSignature, "signer %s is %s", signers[i], ErrUnsafeKey)
 	}
 	return signers, nil
@@ -155,9 +155,9 @@ func (t *Tx) appendChecks(checks []block.Check) []block.Check {
 	return checks
 }
 
-// authorizes returns nil if the signers of tx may act for this account: each of them must be a key of the account, and
+// authorize returns nil if the signers of tx may act for this account: each of them must be a key of the account, and
 // together they must meet its threshold (PROTOCOL K7). Otherwise it returns the reason.
-func (a *account) authorizes(tx *Tx) *TxError {
+func (a *account) authorize(tx *Tx) *TxError {
 	signers := tx.signers
 	if signers == nil {
 		if a.keys == nil {
@@ -185,5 +185,5 @@ func (s *State) CheckSender(tx *Tx) (next uint64, fault *TxError, err error) {
 	if err != nil || tx.nonce < a.nonce {
 		return a.nonce, nil, err
 	}
-	return a.nonce, a.authorizes(tx), nil
+	return a.nonce, a.authorize(tx), nil
 }

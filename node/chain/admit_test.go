@@ -29,10 +29,10 @@ func TestSpamProtectionIsExplicit(t *testing.T) {
 		app  App
 		want string
 	}{
-		"OnAdmit keeps it":   {newHooked(LedgerVersion, OnAdmit(admitAll)), "holds a balance"},
-		"turned off":         {newHooked(LedgerVersion, AdmitEmptyAccounts()), ""},
-		"renamed":            {Renamed(newHooked("0", AdmitEmptyAccounts()), []string{LedgerVersion})[0], ""},
-		"OnAdmit still runs": {newHooked(LedgerVersion, AdmitEmptyAccounts(), paused), "paused"},
+		"OnAdmit keeps it":   {newHookedApp(LedgerVersion, OnAdmit(admitAll)), "holds a balance"},
+		"turned off":         {newHookedApp(LedgerVersion, AdmitEmptyAccounts()), ""},
+		"renamed":            {Renamed(newHookedApp("0", AdmitEmptyAccounts()), []string{LedgerVersion})[0], ""},
+		"OnAdmit still runs": {newHookedApp(LedgerVersion, AdmitEmptyAccounts(), paused), "paused"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			e, s := newChain(t, testGenesis(nil), c.app)
@@ -100,7 +100,7 @@ func TestSalt(t *testing.T) {
 func TestAdmitComesFirst(t *testing.T) {
 	ws := newWallets(2)
 	var seen []string
-	e, s := newChain(t, testGenesis(ws), newHooked(LedgerVersion, OnAdmit(func(ctx *Context, tx TxInfo) error {
+	e, s := newChain(t, testGenesis(ws), newHookedApp(LedgerVersion, OnAdmit(func(ctx *Context, tx TxInfo) error {
 		held, err := ctx.Balance(ctx.Sender(), NativeAsset)
 		seen = append(seen, fmt.Sprint(len(tx.Messages), " ", tx.Messages[0].Type, " ", held))
 		if ctx.Sender() == ws[1].pub {
@@ -128,7 +128,7 @@ func TestAdmitComesFirst(t *testing.T) {
 func brokenAdmitChain(t *testing.T) (*Executor, *State, []*Tx) {
 	t.Helper()
 	e, s := newChain(t, testGenesis(nil),
-		newHooked(LedgerVersion, OnAdmit(func(*Context, TxInfo) error { panic("a bug") })))
+		newHookedApp(LedgerVersion, OnAdmit(func(*Context, TxInfo) error { panic("a bug") })))
 	processor, listener := newWallet(1_000_000), newWallet(1_000_001)
 	return e, s, mustParse(t, e,
 		processor.messages(0, 0, `{"type":"propose_upgrade","version":"2"}`),
@@ -192,7 +192,7 @@ func (m *meter) End(candidate int) bool {
 
 func TestMeterCountsRejections(t *testing.T) {
 	ws := newWallets(2)
-	e, s := newChain(t, testGenesis(ws), newHooked(LedgerVersion, OnAdmit(func(ctx *Context, _ TxInfo) error {
+	e, s := newChain(t, testGenesis(ws), newHookedApp(LedgerVersion, OnAdmit(func(ctx *Context, _ TxInfo) error {
 		if ctx.Sender() == ws[1].pub {
 			runtime.Goexit()
 		}

@@ -185,7 +185,7 @@ func TestRefusedAppWritesAreUndone(t *testing.T) {
 }
 
 // A transaction is executed by the App for the chain's current version, even if another version's App decoded it.
-func TestCodeOfTheChainVersionExecutes(t *testing.T) {
+func TestChainVersionSelectsApp(t *testing.T) {
 	ws := newWallets(2)
 	g := testGenesis(ws)
 	e, s := newChain(t, g, counter{"c1"}, renamed{version: "9"}, Ledger{})

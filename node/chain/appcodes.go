@@ -52,8 +52,8 @@ var sentinelCodes = []struct {
 	{ErrBadName, codeBadName},
 }
 
-// builtInCode returns the code for the built-in error that err wraps, or "" if there is none.
-func builtInCode(err error) string {
+// builtinCode returns the code for the built-in error that err wraps, or "" if there is none.
+func builtinCode(err error) string {
 	if _, panicked := errors.AsType[*panicError](err); panicked {
 		return codeAppFailed
 	}

@@ -30,7 +30,7 @@ func TestBuiltInRejectionsHaveCodes(t *testing.T) {
 
 func TestBuiltInErrorsDoNotDropTimers(t *testing.T) {
 	for _, s := range sentinelCodes {
-		if isFinal(s.err) {
+		if isPermanent(s.err) {
 			t.Errorf("a scheduled message that fails with %s is not retried", s.code)
 		}
 	}

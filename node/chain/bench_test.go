@@ -74,7 +74,7 @@ func BenchmarkApply(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {
 				if !seen {
-					e.verified = newVerifiedSet(rememberedSignatures)
+					e.verified = newSigCache(sigCacheSize)
 				}
 				if _, err := e.Apply(s, blk); err != nil {
 					b.Fatal(err)

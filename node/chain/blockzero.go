@@ -166,7 +166,7 @@ func (e *Executor) executeGenesis(store merkle.NodeStore, opts ...merkle.Option)
 	if err := o.markMigrations(); err != nil {
 		return nil, nil, fmt.Errorf("genesis state: %w", err)
 	}
-	if err := protect(o, func() error {
+	if err := recoverPanic(o, func() error {
 		own := e.genesis.clone()
 		err := app.Genesis(&Context{overlay: o, app: app.Name(), timeMs: timeMs}, own)
 		if err = cmp.Or(o.fatal, err); err != nil {

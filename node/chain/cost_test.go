@@ -112,7 +112,7 @@ func inflateAccount(ctx *Context, i uint64) error {
 		return err
 	}
 	for asset := range maxHoldings - 1 {
-		ctx.overlay.change(cell).set(fmt.Sprintf("z%05d", asset), NewAmount(1))
+		ctx.overlay.mutableAccount(cell).set(fmt.Sprintf("z%05d", asset), NewAmount(1))
 	}
 	return nil
 }
@@ -182,7 +182,7 @@ func BenchmarkWorstTransaction(b *testing.B) {
 		}},
 		"nested Try": {step: nest},
 		"timers": {step: func(ctx *Context, _ uint64) error {
-			_, err := ctx.At(time.Time{}, struct{}{})
+			_, err := ctx.Schedule(time.Time{}, struct{}{})
 			return err
 		}},
 		"large values": {
@@ -196,7 +196,7 @@ func BenchmarkWorstTransaction(b *testing.B) {
 			func(ctx *Context, i uint64) error {
 				return cmp.Or(ctx.Set(append(deepKey(i), 'a'), nil), ctx.Set(append(deepKey(i), 'A'), nil))
 			}, longKey,
-			func(ctx *Context, _ uint64) error { return ctx.RangeBack(nil, nil, stop) },
+			func(ctx *Context, _ uint64) error { return ctx.RangeReverse(nil, nil, stop) },
 		},
 		"large accounts": {inflateAccount, 110, readInflatedAccount},
 		"new holdings": {inflateAccount, 1, func(ctx *Context, _ uint64) error {

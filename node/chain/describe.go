@@ -26,7 +26,7 @@ type Description struct {
 type QueryType struct {
 	Path   string
 	Args   []MessageField
-	Answer reflect.Type
+	Result reflect.Type
 }
 
 // EventType describes one type of event. Create it with [Emits].
@@ -73,7 +73,7 @@ func Describe(app App, modules ...Module) Description {
 	if e, ok := app.(Emitter); ok {
 		d.Events = e.EventTypes()
 	}
-	d.Events = slices.Concat(d.Events, movementTypes(), ofModules, dueEventTypes())
+	d.Events = slices.Concat(d.Events, movementTypes(), ofModules, timerEventTypes())
 	if q, ok := app.(interface{ QueryTypes() []QueryType }); ok {
 		d.Queries = q.QueryTypes()
 	}
@@ -95,10 +95,10 @@ func (e *Executor) Describe(s *State) Description {
 func (e *Executor) Fingerprints() map[string]string {
 	all := map[string]string{}
 	for _, c := range e.apps {
-		lines := slices.Clone(c.dueTypes)
+		lines := slices.Clone(c.timerTypes)
 		for _, x := range handlersOf(c.app) {
 			if x.handle != nil {
-				lines = append(lines, fmt.Sprintf("%q %v %s", x.typ, x.dueOnly, shapeOf(x.message)))
+				lines = append(lines, fmt.Sprintf("%q %v %s", x.typ, x.timerOnly, jsonShape(x.message)))
 			}
 		}
 		slices.Sort(lines)
@@ -108,23 +108,23 @@ func (e *Executor) Fingerprints() map[string]string {
 	return all
 }
 
-// shapeOf returns a canonical description of the JSON that the Go type t accepts. It ignores Go type and field names,
+// jsonShape returns a canonical description of the JSON that the Go type t accepts. It ignores Go type and field names,
 // so renaming them does not change a fingerprint.
-func shapeOf(t reflect.Type) string {
+func jsonShape(t reflect.Type) string {
 	switch {
 	case t == reflect.TypeFor[PublicKey](), t == reflect.TypeFor[Amount](), t == reflect.TypeFor[time.Time]():
 		return t.Name()
 	case isText(t):
 		return "text"
 	case t.Kind() == reflect.Slice:
-		return "[]" + shapeOf(t.Elem())
+		return "[]" + jsonShape(t.Elem())
 	case t.Kind() != reflect.Struct:
 		return t.Kind().String()
 	}
 	layout, _ := layoutAt(t, 1) // New has already validated the type
 	fields := make([]string, len(layout))
 	for i, f := range layout {
-		fields[i] = fmt.Sprintf("%q %v %s", f.Name, f.Optional, shapeOf(f.Type))
+		fields[i] = fmt.Sprintf("%q %v %s", f.Name, f.Optional, jsonShape(f.Type))
 	}
 	slices.Sort(fields)
 	return "{" + strings.Join(fields, ",") + "}"
@@ -133,7 +133,7 @@ func shapeOf(t reflect.Type) string {
 // MessageTypes returns the App's message types in the given code version, including those registered with [OnTime].
 func (e *Executor) MessageTypes(version string) []string {
 	if c := e.codeFor(version); c != nil {
-		return slices.Clone(c.dueTypes)
+		return slices.Clone(c.timerTypes)
 	}
 	return nil
 }
@@ -167,13 +167,13 @@ func movementTypes() []EventType {
 	}
 }
 
-// dueEventTypes describes the events emitted for scheduled messages and migrations.
-func dueEventTypes() []EventType {
+// timerEventTypes describes the events emitted for scheduled messages and migrations.
+func timerEventTypes() []EventType {
 	type migratedFields struct {
 		Name    string `json:"name"`
 		Entries uint64 `json:"entries"`
 	}
 	return []EventType{
-		Emits[dueEvent](EventTimerFailed), Emits[dueEvent](EventTimerPostponed), Emits[migratedFields](EventMigrated),
+		Emits[timerEvent](EventTimerFailed), Emits[timerEvent](EventTimerPostponed), Emits[migratedFields](EventMigrated),
 	}
 }

@@ -44,7 +44,7 @@ func (e *Executor) Record(parent *State, b *block.Block) (*Recording, error) {
 		if fault == nil {
 			recorded.types = tx.Types()
 			call = r.callName(tx)
-			if fault, err = r.attempt(func() (*TxError, error) { return r.checkAndExecute(tx) }); err != nil {
+			if fault, err = r.runIsolated(func() (*TxError, error) { return r.checkAndExecute(tx) }); err != nil {
 				return nil, fmt.Errorf("record block %d: %w", b.Header.Height, err)
 			}
 		}
@@ -135,10 +135,10 @@ func (r *Recording) Compare(other *Recording) *NondeterminismError {
 	return nil
 }
 
-// Differing returns the transactions whose results differ between two recordings of the same block. It considers only
-// scheduled messages and transactions with the message types typ, because other transactions may differ merely as a
-// side effect.
-func (r *Recording) Differing(other *Recording, typ string) (txs []block.Hash) {
+// DifferingTxs returns the transactions whose results differ between two recordings of the same block. It considers
+// only scheduled messages and transactions with the message types typ, because other transactions may differ merely as
+// a side effect.
+func (r *Recording) DifferingTxs(other *Recording, typ string) (txs []block.Hash) {
 	for i := range min(len(r.txs), len(other.txs)) {
 		a, b := &r.txs[i], &other.txs[i]
 		if (a.types == RunTimer || a.types == typ) &&
@@ -161,20 +161,20 @@ const diagnoseRounds = 32
 // either by comparing with stored or by executing the block repeatedly. stored is the block's original result, and may
 // be incomplete or zero.
 func (e *Executor) Diagnose(parent *State, b *block.Block, stored block.Result) error {
-	return fmt.Errorf("block %d cannot be reproduced: %s; %w", b.Header.Height, e.difference(parent, b, stored),
+	return fmt.Errorf("block %d cannot be reproduced: %s; %w", b.Header.Height, e.describeDifference(parent, b, stored),
 		ErrNondeterministic)
 }
 
-func (e *Executor) difference(parent *State, b *block.Block, stored block.Result) string {
+func (e *Executor) describeDifference(parent *State, b *block.Block, stored block.Result) string {
 	const unknown = "executing the block produces a different state"
 	now, err := e.Record(parent, b)
 	if err != nil || len(now.txs) == 0 {
 		return unknown
 	}
 	if last := len(now.txs) - 1; now.txs[last].fault != "" {
-		return fmt.Sprintf("%s is now %s", now.name(last), outcomeText(now.txs[last].fault))
+		return fmt.Sprintf("%s is now %s", now.txName(last), outcomeText(now.txs[last].fault))
 	}
-	if text := cmp.Or(now.otherWrite(parent, stored.WriteSet), now.otherEvent(stored.Events)); text != "" {
+	if text := cmp.Or(now.diffWrites(parent, stored.WriteSet), now.diffEvents(stored.Events)); text != "" {
 		return text
 	}
 	for range diagnoseRounds {
@@ -183,23 +183,23 @@ func (e *Executor) difference(parent *State, b *block.Block, stored block.Result
 			break
 		}
 		if d := now.Compare(again); d != nil {
-			return fmt.Sprintf("%s was executed twice, and %s was first %s and then %s", now.name(d.Index),
+			return fmt.Sprintf("%s was executed twice, and %s was first %s and then %s", now.txName(d.Index),
 				cmp.Or(d.Key, "the result"), d.First, d.Second)
 		}
 	}
 	if len(now.txs) == 1 {
-		return now.name(0) + " produces a different state"
+		return now.txName(0) + " produces a different state"
 	}
 	return unknown
 }
 
-func (r *Recording) name(i int) string {
+func (r *Recording) txName(i int) string {
 	return fmt.Sprintf("transaction %s (index %d)", r.txs[i].hash, i)
 }
 
-// otherWrite describes the first state entry whose value differs between the recording and the block's original write
+// diffWrites describes the first state entry whose value differs between the recording and the block's original write
 // set. It returns "" if there is no such entry.
-func (r *Recording) otherWrite(parent *State, writeSet []byte) string {
+func (r *Recording) diffWrites(parent *State, writeSet []byte) string {
 	changes, _, err := decodeWriteSet(writeSet)
 	if err != nil {
 		return ""
@@ -224,7 +224,7 @@ func (r *Recording) otherWrite(parent *State, writeSet []byte) string {
 		}
 		switch i, writes := writer[key]; {
 		case writes && !bytes.Equal(r.txs[i].changes[key], old):
-			return fmt.Sprintf("after %s, %s is %s, but the chain recorded %s", r.name(i), describeKey(key),
+			return fmt.Sprintf("after %s, %s is %s, but the chain recorded %s", r.txName(i), describeKey(key),
 				describeValue(r.txs[i].changes[key], true), describeValue(old, wrote))
 		case !writes && !bytes.Equal(before, old):
 			return fmt.Sprintf("%s is unchanged, but the chain recorded %s", describeKey(key), describeValue(old, true))
@@ -233,9 +233,9 @@ func (r *Recording) otherWrite(parent *State, writeSet []byte) string {
 	return ""
 }
 
-// otherEvent describes the first of the block's original events that is missing or different in the recording. It
+// diffEvents describes the first of the block's original events that is missing or different in the recording. It
 // returns "" if there is no such event.
-func (r *Recording) otherEvent(events *block.Events) string {
+func (r *Recording) diffEvents(events *block.Events) string {
 	counts := map[uint32]int{}
 	for i := 0; events != nil && i < len(events.List) && int(events.List[i].Tx) < len(r.txs); i++ {
 		e := events.List[i]
@@ -245,7 +245,7 @@ func (r *Recording) otherEvent(events *block.Events) string {
 			if emitted {
 				text = describeValue(now, true)
 			}
-			return fmt.Sprintf("in %s, %s is %s, but the chain recorded %s", r.name(int(e.Tx)), describeKey(key), text,
+			return fmt.Sprintf("in %s, %s is %s, but the chain recorded %s", r.txName(int(e.Tx)), describeKey(key), text,
 				describeValue(then, true))
 		}
 		counts[e.Tx]++

@@ -33,13 +33,14 @@
 //
 //   - To store typed data with indexes and pagination, use [Map], [Index], [Value] and [Counter], and register them
 //     with [Uses].
-//   - To store raw bytes, use [Context.Get], [Context.Set], [Context.Delete], [Context.Range] and [Context.RangeBack].
+//   - To store raw bytes, use [Context.Get], [Context.Set], [Context.Delete], [Context.Range] and
+//     [Context.RangeReverse].
 //   - To move, create or destroy assets, use [Context.Transfer], [Context.Mint] and [Context.Burn]. A [ModuleAccount]
 //     can hold funds in escrow, and [Transfers] lets users pay each other.
-//   - To reject a transaction with a machine-readable error code, return [Reject] or [RejectForNow].
+//   - To reject a transaction with a machine-readable error code, return [Reject] or [RejectRetryable].
 //   - To roll back part of a handler's work and continue, use [Context.Try].
 //   - To charge a fee, enforce an allowlist or pause the chain, use [OnAdmit].
-//   - To run a message at a later time, schedule it with [Context.At] and handle it with [OnTime].
+//   - To run a message at a later time, schedule it with [Context.Schedule] and handle it with [OnTime].
 //   - To migrate the state during an upgrade, use [OnMigrate], or [MovedMap] if there are many entries.
 //   - To tell clients what happened, use [Context.Emit]. Events appear in receipts and in GET /v1/events.
 //   - To read settings from the genesis file, pass [Genesis.AppFields] to [ReadFields].
@@ -60,14 +61,14 @@
 // that take or return them, are exported only for the node, its modules and its tools:
 //
 //   - Execution: [Executor], [State], [GenesisStore], [Tx], [Parsed], [TxError], [ErrorKind] and [AccountNonce].
-//   - Block building: [BuildSpec], [TxResult], [TxOutcome], [Meter], [Growth], [Watch], [Work] and [Scheduled].
+//   - Block building: [BuildSpec], [TxResult], [TxOutcome], [Meter], [Growth], [Watch], [Work] and [ScheduledResult].
 //   - Serving the API: [Account], [DryRun], [BalanceChange], [Description], [MapEntry], [MapProof], [MapType],
 //     [MapKeyField] and [Postponed].
 //   - Upgrades: [UpgradeMessage], [Proposal], [VersionRange], [MigrationProgress], [MigrationTrial], [Rehearsal],
 //     [RejectedTx], [Difference] and [MapOrder].
 //   - Diagnostics: [Recording], [NondeterminismError], [QueryPanicError] and [Usage].
 //   - Modules and built-in messages: [Module], [ModuleMessage], [ModuleMessageType], [Host], [CoreParams],
-//     [KeyMessage] and [Answer].
+//     [KeyMessage] and [OracleResponse].
 //
 // Like an App, the Executor is deterministic: it reads no clock, holds no chain state, and performs no I/O except
 // reading nodes of the state tree.

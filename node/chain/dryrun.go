@@ -55,8 +55,8 @@ func (e *Executor) DryRun(
 		return nil, err
 	}
 	ex.overlay.ctx = ctx
-	ex.due.over = true
-	fault, err := ex.attempt(func() (*TxError, error) { return ex.checkAndExecute(tx) })
+	ex.due.done = true
+	fault, err := ex.runIsolated(func() (*TxError, error) { return ex.checkAndExecute(tx) })
 	switch {
 	case ctx.Err() != nil:
 		return nil, fmt.Errorf("dry run: %w", ctx.Err())
@@ -64,7 +64,7 @@ func (e *Executor) DryRun(
 		return nil, fmt.Errorf("dry run: %w", err)
 	case ex.loads.missing != "":
 		return nil, rejectf(codeOracleFailed, "a dry run cannot fetch oracle data (request %s)",
-			codec.Quoted([]byte(ex.loads.missing)))
+			codec.Quote([]byte(ex.loads.missing)))
 	case fault != nil:
 		return nil, fault
 	}

@@ -31,18 +31,18 @@ const (
 // Per-block limits on scheduled messages. Once a block reaches any of them, the remaining due messages wait for the
 // next block (PROTOCOL W2).
 const (
-	maxScheduled     = 256
-	maxDueAccesses   = 10_000
-	maxDueEventBytes = 1 << 20
+	maxScheduled       = 256
+	maxTimerAccesses   = 10_000
+	maxTimerEventBytes = 1 << 20
 )
 
 const (
 	// maxReasonBytes limits the length of the failure reason that a block records for a scheduled message.
 	maxReasonBytes = 512
-	// Retries of a postponed message back off exponentially: the delay starts at firstPostponement and doubles up to
-	// longestPostponement.
-	firstPostponement   = time.Minute
-	longestPostponement = 1024 * time.Minute
+	// Retries of a postponed message back off exponentially: the delay starts at minPostponeDelay and doubles up to
+	// maxPostponeDelay.
+	minPostponeDelay = time.Minute
+	maxPostponeDelay = 1024 * time.Minute
 )
 
 // Timekeeper returns the account that sends [RunTimer] transactions, which execute scheduled messages. Using a
@@ -58,20 +58,20 @@ func timekeeperKey() ed25519.PrivateKey {
 	return ed25519.NewKeyFromSeed(seed[:])
 }
 
-// dueMessage is the content of a [RunTimer] message. If the scheduled message fails, the leader records the reason here
-// and all nodes use that string. Nodes therefore need not produce identical error messages, which can vary between
+// timerMessage is the content of a [RunTimer] message. If the scheduled message fails, the leader records the reason
+// here and all nodes use that string. Nodes therefore need not produce identical error messages, which can vary between
 // releases of Go or of a library.
-type dueMessage struct {
+type timerMessage struct {
 	Type  string `json:"type"`
 	Timer Timer  `json:"timer"`
 	// Failed is the reason why the scheduled message fails. Every node verifies that it does fail (PROTOCOL W3).
 	Failed string `json:"failed,omitempty"`
-	// Postponed is the reason why the leader cannot execute the scheduled message (see [BuildSpec.Refuse]).
+	// Postponed is the reason why the leader cannot execute the scheduled message (see [BuildSpec.Veto]).
 	Postponed string `json:"postponed,omitempty"`
 }
 
-func decodeDue(f *Fields) (*dueMessage, error) {
-	m := &dueMessage{Type: RunTimer, Timer: Timer(f.Uint64("timer"))}
+func decodeTimerMessage(f *Fields) (*timerMessage, error) {
+	m := &timerMessage{Type: RunTimer, Timer: Timer(f.Uint64("timer"))}
 	if f.Has("failed") {
 		m.Failed = f.String("failed")
 	} else if f.Has("postponed") {
@@ -83,16 +83,16 @@ func decodeDue(f *Fields) (*dueMessage, error) {
 	return m, f.Err()
 }
 
-func (t *Tx) runsDue() bool {
-	_, ok := t.messages[0].own.(*dueMessage)
+func (t *Tx) runsTimer() bool {
+	_, ok := t.messages[0].builtin.(*timerMessage)
 	return ok
 }
 
-// dueProgress tracks the scheduled messages executed so far in the current block.
-type dueProgress struct {
+// timerProgress tracks the scheduled messages executed so far in the current block.
+type timerProgress struct {
 	count    int
 	accesses int
-	over     bool // no more messages are due in this block
+	done     bool // no more messages are due in this block
 }
 
 // nextDue returns the scheduled message that must run as the next transaction, or nil if there is none. It never
@@ -100,29 +100,29 @@ type dueProgress struct {
 func (ex *execution) nextDue() (*scheduledMessage, error) {
 	d, p := &ex.due, ex.parent.params
 	switch {
-	case p.dueMs == 0, p.dueMs > ex.timeMs, d.over:
+	case p.dueMs == 0, p.dueMs > ex.timeMs, d.done:
 		return nil, nil
 	// nothing may follow InitiateUpgrade or precede ActivateUpgrade (PROTOCOL U5, U6)
 	case ex.initiated, p.switchFrom != "" && ex.included == 0:
 		return nil, nil
-	case d.count >= maxScheduled || d.accesses >= maxDueAccesses || ex.overlay.eventBytes >= maxDueEventBytes:
+	case d.count >= maxScheduled || d.accesses >= maxTimerAccesses || ex.overlay.eventBytes >= maxTimerEventBytes:
 		return nil, nil
 	}
-	first, err := ex.overlay.firstQueued(p.switches())
+	first, err := ex.overlay.firstQueued(p.upgradeCount())
 	if err != nil {
 		return nil, err
 	}
-	d.over = first.timer == 0 || first.dueMs > ex.timeMs
-	if d.over {
+	d.done = first.timer == 0 || first.dueMs > ex.timeMs
+	if d.done {
 		return nil, nil
 	}
 	return ex.overlay.scheduled(first.timer)
 }
 
-// checkDue enforces the rules for scheduled messages: only the timekeeper sends RunTimer, and due messages run before
-// client transactions. Its results have the same meaning as those of check.
-func (ex *execution) checkDue(tx *Tx) (TxOutcome, *TxError, error) {
-	if tx.runsDue() != (tx.sender == ex.timekeeper) {
+// checkTimerRules enforces the rules for scheduled messages: only the timekeeper sends RunTimer, and due messages run
+// before client transactions. Its results have the same meaning as those of check.
+func (ex *execution) checkTimerRules(tx *Tx) (TxOutcome, *TxError, error) {
+	if tx.runsTimer() != (tx.sender == ex.timekeeper) {
 		return OutcomeRejected, rejectf(codeLeaderOnly,
 			"only the timekeeper account can send %s, and that account cannot send other message types", RunTimer), nil
 	}
@@ -139,7 +139,7 @@ func (ex *execution) checkDue(tx *Tx) (TxOutcome, *TxError, error) {
 	return OutcomeIncluded, nil, nil
 }
 
-func (m *dueMessage) execute(r *execution, ctx *Context) error {
+func (m *timerMessage) execute(r *execution, ctx *Context) error {
 	w, err := r.nextDue()
 	if err != nil {
 		return err
@@ -154,7 +154,7 @@ func (m *dueMessage) execute(r *execution, ctx *Context) error {
 	case m.Failed != "":
 		err = r.recordFailure(ctx, w, m.Failed)
 	default:
-		err = r.run(ctx, w)
+		err = r.runScheduled(ctx, w)
 	}
 	if err != nil {
 		return err
@@ -165,10 +165,10 @@ func (m *dueMessage) execute(r *execution, ctx *Context) error {
 	return nil
 }
 
-// run removes a scheduled message from the queue and executes it as part of the current transaction.
-func (ex *execution) run(ctx *Context, w *scheduledMessage) error {
+// runScheduled removes a scheduled message from the queue and executes it as part of the current transaction.
+func (ex *execution) runScheduled(ctx *Context, w *scheduledMessage) error {
 	own := *ctx
-	if w.migrates() {
+	if w.isMigrationStep() {
 		own.tx = nil
 		_, err := ex.step(&own)
 		return err
@@ -184,7 +184,7 @@ func (ex *execution) run(ctx *Context, w *scheduledMessage) error {
 	}
 	// Derive the handler's TxHash from a payload without a failure reason, so that the handler sees the same hash when
 	// nodes run it again to verify a failure.
-	plain := block.Tx{Payload: ex.duePayload(ctx.tx.nonce, dueMessage{Timer: w.timer})}
+	plain := block.Tx{Payload: ex.timerPayload(ctx.tx.nonce, timerMessage{Timer: w.timer})}
 	own.tx = &Tx{hash: plain.Hash(), sender: w.sender}
 	own.dueMs = w.dueMs
 	return ex.call(&own, m)
@@ -195,9 +195,9 @@ func (ex *execution) run(ctx *Context, w *scheduledMessage) error {
 // by an upgrade, so the message is postponed instead (PROTOCOL W3).
 func (ex *execution) recordFailure(ctx *Context, w *scheduledMessage, reason string) error {
 	var returned error // stays nil if the App calls runtime.Goexit
-	fault, err := ex.attempt(func() (*TxError, error) {
-		returned = ex.run(ctx, w)
-		return asFault(returned), ex.overlay.err
+	fault, err := ex.runIsolated(func() (*TxError, error) {
+		returned = ex.runScheduled(ctx, w)
+		return toTxError(returned), ex.overlay.err
 	})
 	if err != nil {
 		return err
@@ -210,38 +210,38 @@ func (ex *execution) recordFailure(ctx *Context, w *scheduledMessage, reason str
 	if err != nil {
 		return err
 	}
-	ex.overlay.change(cell).nonce = ctx.tx.nonce + 1 // the rollback also undid the nonce increment
-	if !isFinal(returned) || w.migrates() {
+	ex.overlay.mutableAccount(cell).nonce = ctx.tx.nonce + 1 // the rollback also undid the nonce increment
+	if !isPermanent(returned) || w.isMigrationStep() {
 		return ex.postpone(ctx, w, reason)
 	}
-	ctx.emitOwn(EventTimerFailed, w.event(reason))
+	ctx.emitBuiltin(EventTimerFailed, w.event(reason))
 	return ex.overlay.removeScheduled(w)
 }
 
 // postpone reschedules a message for a later time, so that it is not lost and a fixed binary can still execute it.
 func (ex *execution) postpone(ctx *Context, w *scheduledMessage, reason string) error {
 	later := *w
-	later.switches = ex.parent.params.switches()
-	if later.switches != w.switches { // an upgrade resets the backoff
+	later.upgradeCount = ex.parent.params.upgradeCount()
+	if later.upgradeCount != w.upgradeCount { // an upgrade resets the backoff
 		later.postponed = 0
 	}
-	delay := firstPostponement << later.postponed
-	if delay < longestPostponement {
+	delay := minPostponeDelay << later.postponed
+	if delay < maxPostponeDelay {
 		later.postponed++
 	}
 	later.queuedMs = ex.timeMs + delay.Milliseconds()
-	if w.migrates() {
-		if err := ex.noteMigrationProblem(reason); err != nil {
+	if w.isMigrationStep() {
+		if err := ex.recordMigrationError(reason); err != nil {
 			return err
 		}
 	}
 	event := w.event(reason)
 	event.Until = later.queuedMs
-	ctx.emitOwn(EventTimerPostponed, event)
+	ctx.emitBuiltin(EventTimerPostponed, event)
 	return errors.Join(ex.overlay.removeScheduled(w), ex.overlay.putScheduled(&later, reason))
 }
 
-type dueEvent struct {
+type timerEvent struct {
 	Timer   Timer           `json:"timer"`
 	Due     int64           `json:"due"`
 	Until   int64           `json:"until,omitempty"`
@@ -249,20 +249,20 @@ type dueEvent struct {
 	Reason  string          `json:"reason"`
 }
 
-func (w *scheduledMessage) event(reason string) dueEvent {
-	return dueEvent{Timer: w.timer, Due: w.dueMs, Message: w.message, Reason: reason}
+func (w *scheduledMessage) event(reason string) timerEvent {
+	return timerEvent{Timer: w.timer, Due: w.dueMs, Message: w.message, Reason: reason}
 }
 
-func asFault(err error) *TxError {
+func toTxError(err error) *TxError {
 	if err == nil {
 		return nil
 	}
 	return txErrorf(Rejected, "%v", err)
 }
 
-// attempt runs do, which calls into the App. If the App's goroutine exits through runtime.Goexit, attempt returns the
-// cause as a fault.
-func (ex *execution) attempt(do func() (*TxError, error)) (fault *TxError, err error) {
+// runIsolated runs do, which calls into the App. If the App's goroutine exits through runtime.Goexit, attempt returns
+// the cause as a fault.
+func (ex *execution) runIsolated(do func() (*TxError, error)) (fault *TxError, err error) {
 	err = ex.forEach(1, func(int) (err error) {
 		fault, err = do()
 		return err
@@ -273,7 +273,7 @@ func (ex *execution) attempt(do func() (*TxError, error)) (fault *TxError, err e
 	return fault, err
 }
 
-func (ex *execution) duePayload(nonce uint64, m dueMessage) []byte {
+func (ex *execution) timerPayload(nonce uint64, m timerMessage) []byte {
 	m.Type = RunTimer
 	text, err := codec.CompactJSON(m)
 	invariant(err == nil, "encode %s: %v", RunTimer, err)
@@ -281,8 +281,8 @@ func (ex *execution) duePayload(nonce uint64, m dueMessage) []byte {
 		ex.parent.params.chainID, ex.timekeeper, nonce, text)
 }
 
-// addDue adds a RunTimer transaction for each scheduled message that is due in this block.
-func (b *blockBuilder) addDue() error {
+// addTimers adds a RunTimer transaction for each scheduled message that is due in this block.
+func (b *blockBuilder) addTimers() error {
 	for !b.closed {
 		w, err := b.execution.nextDue()
 		if w == nil {
@@ -299,77 +299,77 @@ func (b *blockBuilder) addDue() error {
 // transaction that records the failure, and as a last resort a transaction that postpones the message.
 func (b *blockBuilder) addScheduled(w *scheduledMessage) error {
 	typ := w.messageType()
-	fault, refused, err := b.tryDue(typ, dueMessage{Timer: w.timer})
+	fault, refused, err := b.tryTimer(typ, timerMessage{Timer: w.timer})
 	if b.spec.OnScheduled != nil && err == nil {
-		b.spec.OnScheduled(Scheduled{Type: typ, Name: w, Fault: fault})
+		b.spec.OnScheduled(ScheduledResult{Type: typ, Name: w, Fault: fault})
 	}
 	if fault == nil || err != nil {
 		return err
 	}
 	if !refused {
-		fault, _, err = b.tryDue(typ, dueMessage{Timer: w.timer, Failed: shortReason(fault.Message)})
+		fault, _, err = b.tryTimer(typ, timerMessage{Timer: w.timer, Failed: truncateReason(fault.Message)})
 		if fault == nil || err != nil {
 			return err
 		}
 	}
-	fault, _, err = b.tryDue(typ, dueMessage{Timer: w.timer, Postponed: shortReason(fault.Message)})
+	fault, _, err = b.tryTimer(typ, timerMessage{Timer: w.timer, Postponed: truncateReason(fault.Message)})
 	invariant(fault == nil || err != nil, "%s cannot be postponed: %v", w, fault)
 	return err
 }
 
-func noRoomFault() *TxError {
+func growthLimitError() *TxError {
 	return txErrorf(Rejected, "executing the scheduled messages that are due would exceed limits.growth_rate")
 }
 
-func shortReason(text string) string {
+func truncateReason(text string) string {
 	return cmp.Or(strings.ToValidUTF8(text[:min(len(text), maxReasonBytes)], ""), "error with an empty message")
 }
 
-// tryDue executes a RunTimer transaction for a scheduled message of type typ, and adds it to the block unless it
+// tryTimer executes a RunTimer transaction for a scheduled message of type typ, and adds it to the block unless it
 // results in a fault. refused is true if the fault comes from the leader's own policy, which other nodes cannot verify.
-func (b *blockBuilder) tryDue(typ string, m dueMessage) (fault *TxError, refused bool, err error) {
+func (b *blockBuilder) tryTimer(typ string, m timerMessage) (fault *TxError, refused bool, err error) {
 	ex := b.execution
 	cell, err := ex.overlay.account(ex.timekeeper)
 	if err != nil {
 		return nil, false, err
 	}
-	tx, fault := b.executor.decode(block.SignTx(b.executor.timekeeper, ex.duePayload(cell.account.nonce, m)))
+	tx, fault := b.executor.decode(block.SignTx(b.executor.timekeeper, ex.timerPayload(cell.account.nonce, m)))
 	invariant(fault == nil, "decode %s: %v", RunTimer, fault)
-	if b.spec.Refuse != nil && m.Postponed == "" {
-		if reason := b.spec.Refuse(tx.hash); reason != "" {
+	if b.spec.Veto != nil && m.Postponed == "" {
+		if reason := b.spec.Veto(tx.hash); reason != "" {
 			b.closeIfWatched()
 			return txErrorf(Rejected, "%s", reason), true, nil
 		}
 	}
 	if m.Postponed == "" && slices.Contains(b.spec.Disabled, typ) {
-		return disabledFault(typ), true, nil
+		return disabledError(typ), true, nil
 	}
 	// The growth limit applies only to ordinary executions. Migration steps are small and finite, and recording a
 	// failure or a postponement writes almost nothing.
 	needsRoom := typ != "" && m.Failed == "" && m.Postponed == ""
-	if needsRoom && b.undoneAccesses >= maxDueAccesses {
+	if needsRoom && b.undoneAccesses >= maxTimerAccesses {
 		// Rolled-back executions are not part of the block, so the per-block limits (PROTOCOL W2) do not bound them.
 		// Postpone the remaining messages without running them, so that client transactions get their turn.
-		return noRoomFault(), true, nil
+		return growthLimitError(), true, nil
 	}
-	if err := b.announce(tx, func() string { return typ }); err != nil {
+	if err := b.notifyWatch(tx, func() string { return typ }); err != nil {
 		return nil, false, err
 	}
 	before, progress := ex.overlay.accesses, ex.due
-	fault, err = ex.attempt(func() (*TxError, error) { return ex.execute(tx) })
+	fault, err = ex.runIsolated(func() (*TxError, error) { return ex.execute(tx) })
 	ex.overlay.accesses = before
-	if err = cmp.Or(err, b.announce(nil, nil)); fault != nil || err != nil {
+	if err = cmp.Or(err, b.notifyWatch(nil, nil)); fault != nil || err != nil {
 		return fault, false, err
 	}
 	if needsRoom && !b.admitsWrites(tx) {
 		b.undoneAccesses += ex.due.accesses - progress.accesses
 		ex.undo()
 		ex.due = progress
-		return noRoomFault(), true, nil
+		return growthLimitError(), true, nil
 	}
 	b.txs = append(b.txs, tx.raw)
 	b.format.bytes -= tx.Size()
 	b.format.txs--
-	b.left = remaining{bytes: min(b.left.bytes, b.format.bytes), txs: min(b.left.txs, b.format.txs)}
+	b.budget = blockBudget{bytes: min(b.budget.bytes, b.format.bytes), txs: min(b.budget.txs, b.format.txs)}
 	return nil, false, nil
 }

@@ -47,7 +47,7 @@ func newSchedulerApp(version string, more ...Handler) schedulerApp {
 
 func executePlan(ctx *Context, m plan) error {
 	for range max(m.Count, 1) {
-		if _, err := ctx.At(ctx.Time().Add(time.Duration(m.In)*time.Millisecond), note{m.Text}); err != nil {
+		if _, err := ctx.Schedule(ctx.Time().Add(time.Duration(m.In)*time.Millisecond), note{m.Text}); err != nil {
 			return err
 		}
 	}
@@ -55,7 +55,7 @@ func executePlan(ctx *Context, m plan) error {
 }
 
 func executeStop(ctx *Context, m stop) error {
-	stopped, err := ctx.Stop(m.Timer)
+	stopped, err := ctx.CancelTimer(m.Timer)
 	if err == nil && !stopped {
 		return errors.New("nothing waits")
 	}
@@ -66,7 +66,7 @@ func executeNote(ctx *Context, m note) error {
 	text := m.Text
 	switch m.Text {
 	case "due":
-		text = ctx.Due().Format("02T15:04")
+		text = ctx.ScheduledTime().Format("02T15:04")
 	case "sender":
 		text = ctx.Sender().String()
 	}
@@ -86,7 +86,7 @@ func executeNote(ctx *Context, m note) error {
 	case "stop 2":
 		return executeStop(ctx, stop{2})
 	case "heavy":
-		for range maxDueAccesses * 2 / 5 {
+		for range maxTimerAccesses * 2 / 5 {
 			_, _, err = ctx.Get([]byte("notes"))
 		}
 	case "bad error":
@@ -96,7 +96,7 @@ func executeNote(ctx *Context, m note) error {
 	case "bad pair":
 		return errors.Join(Reject("no", "it is refused"), ErrOverflow)
 	case "bad for now":
-		return RejectForNow("not_yet", "it is early")
+		return RejectRetryable("not_yet", "it is early")
 	case "bad bytes":
 		for i := 0; err == nil; i++ {
 			err = ctx.Set(fmt.Append(nil, i), make([]byte, 1<<20))
@@ -228,8 +228,8 @@ func (l *timedChain) events() eventList {
 	return l.state.Events().List
 }
 
-// dueTx returns a transaction signed with the timekeeper key, which is public, so anybody could create it.
-func (l *timedChain) dueTx(message string) *block.Tx {
+// timerTx returns a transaction signed with the timekeeper key, which is public, so anybody could create it.
+func (l *timedChain) timerTx(message string) *block.Tx {
 	l.t.Helper()
 	a, err := l.state.Account(Timekeeper())
 	if err != nil {
@@ -278,7 +278,7 @@ func TestScheduledRunsInOrder(t *testing.T) {
 	}
 }
 
-func TestWorkThatRepeatsItselfWaitsForTheNextBlock(t *testing.T) {
+func TestRepeatingTimerWaitsForNextBlock(t *testing.T) {
 	l := newTimedChain(t, newSchedulerApp("a"))
 	l.send(plan{Text: "again"})
 	l.after(time.Hour)
@@ -288,7 +288,7 @@ func TestWorkThatRepeatsItselfWaitsForTheNextBlock(t *testing.T) {
 	l.wantNotes("again")
 }
 
-func TestStop(t *testing.T) {
+func TestCancelTimer(t *testing.T) {
 	l := newTimedChain(t, newSchedulerApp("a"))
 	l.send(plan{In: 5, Text: "stop 2"}, plan{In: 5, Text: "b"}, plan{In: 1, Text: "c"}, plan{In: 5, Text: "d"})
 	l.send(stop{3})
@@ -324,7 +324,7 @@ func TestScheduledIsBounded(t *testing.T) {
 
 // However a scheduled message fails, its only effect is one event, and the messages after it still run. A message that
 // the handler rejects is dropped; after any other failure it is postponed.
-func TestFailureOfScheduledIsAnEvent(t *testing.T) {
+func TestFailedTimerEmitsEvent(t *testing.T) {
 	for text, reason := range map[string]string{
 		"bad error": "it is", "bad silence": "with an empty message", "bad panic": "panicked: it is bad",
 		"bad exit": "called runtime.Goexit", "bad loop": "state accesses",
@@ -333,7 +333,7 @@ func TestFailureOfScheduledIsAnEvent(t *testing.T) {
 	} {
 		l := newTimedChain(t, newSchedulerApp("a"))
 		var logged []string
-		l.spec.OnScheduled = func(s Scheduled) {
+		l.spec.OnScheduled = func(s ScheduledResult) {
 			if s.Fault != nil {
 				logged = append(logged, s.Name.String())
 			}
@@ -366,10 +366,10 @@ func TestFailureOfScheduledIsAnEvent(t *testing.T) {
 
 // A scheduled message that the leader refuses to run because it crashed a node is not lost. It is postponed with
 // exponential backoff.
-func TestRefusedWorkIsPostponed(t *testing.T) {
+func TestVetoedTimerIsPostponed(t *testing.T) {
 	l := newTimedChain(t, newSchedulerApp("a"))
 	l.send(plan{In: 1, Text: "due"})
-	l.spec.Refuse = func(block.Hash) string { return "this node died" }
+	l.spec.Veto = func(block.Hash) string { return "this node died" }
 	wait := time.Millisecond
 	for i := range 13 {
 		l.after(wait)
@@ -378,7 +378,7 @@ func TestRefusedWorkIsPostponed(t *testing.T) {
 			t.Fatalf("postponement %d by %d ms, events %s", i, due-l.nowMs, l.events())
 		}
 	}
-	l.spec.Refuse = nil
+	l.spec.Veto = nil
 	l.after(wait)
 	l.wantNotes("02T03:04")
 }
@@ -386,13 +386,13 @@ func TestRefusedWorkIsPostponed(t *testing.T) {
 // After an upgrade, all postponed messages are retried immediately, ahead of the messages that become due normally. The
 // cost of the switch itself does not depend on how many there are. A message that fails again restarts its backoff at
 // the shortest delay.
-func TestNewVersionTriesPostponedWorkAtOnce(t *testing.T) {
+func TestUpgradeRetriesPostponedTimers(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
 	const many = 3 * maxScheduled
 	user := newWallet(0).pub
-	cured := schedulerApp{version: "b", Handlers: Handlers{
+	fixed := schedulerApp{version: "b", Handlers: Handlers{
 		On("plan", executePlan),
 		OnTime("note", func(ctx *Context, m note) error {
 			if m.Text == "bad silence" {
@@ -401,7 +401,7 @@ func TestNewVersionTriesPostponedWorkAtOnce(t *testing.T) {
 			return executeNote(ctx, m)
 		}),
 	}}
-	l := newTimedChain(t, newSchedulerApp("a"), cured)
+	l := newTimedChain(t, newSchedulerApp("a"), fixed)
 	l.send(plan{In: 1, Text: "bad silence", Count: many}, plan{In: 1, Text: "bad for now"})
 	for range 3 {
 		l.runAllDue(time.Hour)
@@ -416,7 +416,7 @@ func TestNewVersionTriesPostponedWorkAtOnce(t *testing.T) {
 	l.wantNotes("on time")
 	p, err := l.state.Postponed()
 	if gold := balance(t, l.state, l.user.pub, "gold"); err != nil || gold != fmt.Sprint(50+many) || p.Count != 1 ||
-		p.UntilMs != l.nowMs+firstPostponement.Milliseconds() {
+		p.UntilMs != l.nowMs+minPostponeDelay.Milliseconds() {
 		t.Errorf("%s gold, postponed %+v at %d, %v", gold, p, l.nowMs, err)
 	}
 }
@@ -426,7 +426,7 @@ func TestNewVersionTriesPostponedWorkAtOnce(t *testing.T) {
 func wrongBlocks(l *timedChain) map[string]func() bool {
 	l.send(plan{In: 1000, Text: "a"}, plan{In: 1000, Text: "b"})
 	due := func(d time.Duration, message string) func() bool {
-		return func() bool { return l.accepts(d, l.dueTx(`{"type":"run_timer",`+message+`}`)) }
+		return func() bool { return l.accepts(d, l.timerTx(`{"type":"run_timer",`+message+`}`)) }
 	}
 	return map[string]func() bool{
 		"client first":  func() bool { return l.accepts(time.Second, l.tx(stop{1}).raw) },
@@ -436,7 +436,7 @@ func wrongBlocks(l *timedChain) map[string]func() bool {
 		"other account": func() bool {
 			return l.accepts(time.Second, newWallet(7).messages(0, 0, `{"type":"run_timer","timer":1}`))
 		},
-		"other message": func() bool { return l.accepts(0, l.dueTx(`{"type":"stop","timer":1}`)) },
+		"other message": func() bool { return l.accepts(0, l.timerTx(`{"type":"stop","timer":1}`)) },
 	}
 }
 
@@ -447,7 +447,7 @@ func TestFollowersVerifyScheduled(t *testing.T) {
 			t.Errorf("%s: accepted", name)
 		}
 	}
-	if !l.accepts(time.Second, l.dueTx(`{"type":"run_timer","timer":1}`)) {
+	if !l.accepts(time.Second, l.timerTx(`{"type":"run_timer","timer":1}`)) {
 		t.Error("the right block is refused")
 	}
 }
@@ -461,13 +461,13 @@ func TestClientsCannotSendScheduled(t *testing.T) {
 		t.Errorf("described are %+v", types)
 	}
 	l.send(plan{In: 1, Text: "a"})
-	forged := mustParse(t, l.leader, l.dueTx(`{"type":"run_timer","timer":1,"postponed":"by a stranger"}`))[0]
+	forged := mustParse(t, l.leader, l.timerTx(`{"type":"run_timer","timer":1,"postponed":"by a stranger"}`))[0]
 	if b, _ := l.after(time.Second, forged); b != nil || !forged.LeaderOnly() {
 		t.Error("a stranger postpones work")
 	}
 }
 
-func TestAtRefuses(t *testing.T) {
+func TestScheduleErrors(t *testing.T) {
 	l := newTimedChain(t, newSchedulerApp("a"))
 	ex, err := l.leader.start(l.state, l.nowMs)
 	if err != nil {
@@ -477,20 +477,20 @@ func TestAtRefuses(t *testing.T) {
 	for _, m := range []any{
 		struct{}{},
 		5,
-		note{strings.Repeat("x", maxWorkBytes)},
+		note{strings.Repeat("x", maxScheduledBytes)},
 		UpgradeMessage{Type: CancelUpgrade},
 		map[string]string{"type": "note"},
 	} {
-		if _, err := ctx.At(ctx.Time(), m); !errors.Is(err, ErrBadSchedule) {
+		if _, err := ctx.Schedule(ctx.Time(), m); !errors.Is(err, ErrBadSchedule) {
 			t.Errorf("%T: %v", m, err)
 		}
 	}
-	if _, err := ctx.At(time.Unix(1<<50, 0), note{}); !errors.Is(err, ErrBadSchedule) || ex.overlay.queueChanged {
+	if _, err := ctx.Schedule(time.Unix(1<<50, 0), note{}); !errors.Is(err, ErrBadSchedule) || ex.overlay.queueChanged {
 		t.Errorf("a time far away: %v", err)
 	}
 }
 
-func TestBadDeclarationsOfWork(t *testing.T) {
+func TestInvalidTimerHandlers(t *testing.T) {
 	for i, handlers := range []Handlers{
 		{OnTime("plan", executeNote)},
 		{OnTime(RunTimer, executeNote)},
@@ -502,9 +502,9 @@ func TestBadDeclarationsOfWork(t *testing.T) {
 	}
 }
 
-func TestTimeOfAMessageIsInUTC(t *testing.T) {
+func TestMessageTimeIsUTC(t *testing.T) {
 	type deadline struct{ End time.Time }
-	code := &appCode{app: newSchedulerApp("a", On[deadline]("deadline", nil)), dueTypes: []string{"deadline"}}
+	code := &appCode{app: newSchedulerApp("a", On[deadline]("deadline", nil)), timerTypes: []string{"deadline"}}
 	m, err := code.decodeScheduled([]byte(`{"type":"deadline","End":"2026-03-29T01:30:00+01:00"}`))
 	if want := (deadline{time.Date(2026, 3, 29, 0, 30, 0, 0, time.UTC)}); err != nil || m.Value != want {
 		t.Errorf("%v, %v", m.Value, err)
@@ -522,7 +522,7 @@ func TestSupply(t *testing.T) {
 
 // If a new version cannot decode a scheduled message, because it lacks the handler or requires a new field, the message
 // waits for a later version. Dropping it could lose funds, such as an escrow.
-func TestWorkThatAVersionCannotDecodeWaitsForAnother(t *testing.T) {
+func TestUndecodableTimerWaitsForUpgrade(t *testing.T) {
 	type signedNote struct {
 		Text   string `json:"text"`
 		Author string `json:"author"`
@@ -534,7 +534,7 @@ func TestWorkThatAVersionCannotDecodeWaitsForAnother(t *testing.T) {
 		if fault := l.upgrade(version); fault != nil {
 			t.Fatal(fault)
 		}
-		l.after(firstPostponement)
+		l.after(minPostponeDelay)
 	}
 	l.wantNotes("kept")
 }

@@ -56,14 +56,14 @@ func checkMovements(tb testing.TB, before, after *State) {
 	}
 }
 
-// scripted is an App whose only message runs a function.
-type scripted struct{ Handlers }
+// scriptedApp is an App whose only message runs a function.
+type scriptedApp struct{ Handlers }
 
-func (scripted) Name() string                     { return "scripted" }
-func (scripted) CodeVersion() string              { return LedgerVersion }
-func (scripted) Genesis(*Context, *Genesis) error { return nil }
+func (scriptedApp) Name() string                     { return "scripted" }
+func (scriptedApp) CodeVersion() string              { return LedgerVersion }
+func (scriptedApp) Genesis(*Context, *Genesis) error { return nil }
 
-func TestEventsOfBalances(t *testing.T) {
+func TestBalanceEvents(t *testing.T) {
 	ws := newWallets(2)
 	ann, bob, five := ws[0].pub, ws[1].pub, NewAmount(5)
 	emit := func(typ string) func(*Context) error { return func(c *Context) error { return c.Emit(typ, nil) } }
@@ -98,7 +98,7 @@ func TestEventsOfBalances(t *testing.T) {
 		"too many payments": {run: payOften(20_000), refusal: "so many asset transfers"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			app := scripted{Handlers{On("run", func(ctx *Context, _ struct{}) error { return c.run(ctx) })}}
+			app := scriptedApp{Handlers{On("run", func(ctx *Context, _ struct{}) error { return c.run(ctx) })}}
 			e, s := newChain(t, testGenesis(ws), app)
 			_, next, results := mustBuild(t, e, s, mustParse(t, e, ws[0].messages(0, 0, `{"type":"run"}`))...)
 			if fault := results[0].Err; (fault != nil) != (c.refusal != "") ||

@@ -99,7 +99,7 @@ func TestBuildWithoutTransactions(t *testing.T) {
 	}
 }
 
-func TestMessagesTakeEffectAllOrNone(t *testing.T) {
+func TestTransactionIsAtomic(t *testing.T) {
 	ws := newWallets(3)
 	e, s := newChain(t, testGenesis(ws))
 	pay := func(amounts ...string) string {
@@ -167,7 +167,7 @@ func TestMaxHeight(t *testing.T) {
 	}
 }
 
-func TestBlockTimeNeverFalls(t *testing.T) {
+func TestBlockTimeIsMonotonic(t *testing.T) {
 	ws := newWallets(2)
 	e, s := newChain(t, testGenesis(ws))
 	b, _, _, err := e.Build(s, BuildSpec{NowMs: s.TimeMs() - 5000}, mustParse(t, e, ws[0].transfer(0, ws[1].pub, "1")))
@@ -176,7 +176,7 @@ func TestBlockTimeNeverFalls(t *testing.T) {
 	}
 }
 
-func TestBuildKeepsItsLimits(t *testing.T) {
+func TestBuildRespectsLimits(t *testing.T) {
 	ws := newWallets(3)
 	e, s := newChain(t, testGenesis(ws))
 	small := mustParse(t, e, ws[0].transfer(0, ws[1].pub, "1"), ws[1].transfer(0, ws[2].pub, "1"))
@@ -313,28 +313,28 @@ func TestApplyDoesNotVerifyTwice(t *testing.T) {
 		raw[i] = w.transfer(0, ws[0].pub, "1")
 	}
 	b, _, _ := mustBuild(t, e, s, mustParse(t, e, raw...)...)
-	if !e.verified.has(verifiedKey{raw[7].Hash(), raw[7].Signature}) {
+	if !e.verified.has(sigCacheKey{raw[7].Hash(), raw[7].Signature}) {
 		t.Error("a parsed signature is not remembered")
 	}
 	forged := raw[7].Signature
 	forged[0] ^= 1
-	if e.verified.has(verifiedKey{raw[7].Hash(), forged}) {
+	if e.verified.has(sigCacheKey{raw[7].Hash(), forged}) {
 		t.Error("another signature of the same payload is taken for verified")
 	}
 	other := newExecutor(t, testGenesis(ws))
 	if _, err := other.Apply(s, b); err != nil {
 		t.Fatal(err)
 	}
-	if !other.verified.has(verifiedKey{raw[39].Hash(), raw[39].Signature}) {
+	if !other.verified.has(sigCacheKey{raw[39].Hash(), raw[39].Signature}) {
 		t.Error("Apply does not remember what it verified")
 	}
 }
 
-func TestVerifiedSetIsBounded(t *testing.T) {
+func TestSigCacheIsBounded(t *testing.T) {
 	const size, all = 1000, 5000
-	s := newVerifiedSet(size)
-	key := func(i int) verifiedKey { return verifiedKey{hash: sha256.Sum256(fmt.Append(nil, i))} }
-	if s.has(verifiedKey{}) {
+	s := newSigCache(size)
+	key := func(i int) sigCacheKey { return sigCacheKey{hash: sha256.Sum256(fmt.Append(nil, i))} }
+	if s.has(sigCacheKey{}) {
 		t.Error("an empty set has the zero key")
 	}
 	forgotten := 0
@@ -398,7 +398,7 @@ func TestLoadState(t *testing.T) {
 }
 
 // A node that cannot read its state must report a store error, rather than declare a transaction or block invalid.
-func TestStoreErrorsDecideNothing(t *testing.T) {
+func TestStoreErrorsDoNotRejectTransactions(t *testing.T) {
 	ws := newWallets(30)
 	store := nodeMap{}
 	e := newExecutor(t, testGenesis(ws))

@@ -116,7 +116,7 @@ func TestMutationLoads(t *testing.T) {
 		"refused answer": FaultUncheckedAnswer, "no answers": FaultIgnoredLoad, "unused answer": FaultAnyAnswers,
 		"stranger": FaultAnyAnswers,
 	} {
-		e, s := newChain(t, testGenesis(ws), newLoading())
+		e, s := newChain(t, testGenesis(ws), newOracleApp())
 		e.Break(rule)
 		if _, err := e.Apply(s, blocks[name]); err != nil {
 			t.Errorf("%s is refused without %s: %v", name, rule, err)
@@ -144,7 +144,7 @@ func TestMutationScheduled(t *testing.T) {
 	}
 
 	l.leader.Break(FaultStrangerPostpones)
-	forged := mustParse(t, l.leader, l.dueTx(`{"type":"run_timer","timer":1,"postponed":"by a stranger"}`))
+	forged := mustParse(t, l.leader, l.timerTx(`{"type":"run_timer","timer":1,"postponed":"by a stranger"}`))
 	if b, _, _ := mustBuild(t, l.leader, l.state, forged...); b == nil {
 		t.Errorf("%s: refused without the rule", FaultStrangerPostpones)
 	}

@@ -49,7 +49,7 @@ func (f *Fields) Err() error {
 	}
 	for i := range f.list {
 		if f.used&(1<<i) == 0 {
-			return fmt.Errorf("%w: unknown field %s", ErrBadField, codec.Quoted(f.list[i].name))
+			return fmt.Errorf("%w: unknown field %s", ErrBadField, codec.Quote(f.list[i].name))
 		}
 	}
 	return nil
@@ -110,15 +110,15 @@ func (f *Fields) String(name string) string {
 // Uint64 returns a number field, which must be a plain integer from 0 to 2^64-1.
 func (f *Fields) Uint64(name string) uint64 {
 	v, _ := f.take(name, kindNumber)
-	n, ok := plainUint64(v.text)
+	n, ok := parsePlainUint64(v.text)
 	if !ok {
 		f.Fail(name, "is not a plain integer from 0 to 2^64-1")
 	}
 	return n
 }
 
-// plainUint64 parses an unsigned integer that consists only of digits, without leading zeros.
-func plainUint64(text []byte) (uint64, bool) {
+// parsePlainUint64 parses an unsigned integer that consists only of digits, without leading zeros.
+func parsePlainUint64(text []byte) (uint64, bool) {
 	if len(text) == 0 || (text[0] == '0' && len(text) > 1) {
 		return 0, false
 	}
@@ -132,24 +132,24 @@ func plainUint64(text []byte) (uint64, bool) {
 }
 
 // PublicKey returns a string field that holds a public key as 64 hex digits. It rejects unsafe keys (see
-// [block.SafeKey]).
+// [block.IsSafeKey]).
 func (f *Fields) PublicKey(name string) PublicKey {
 	v, _ := f.take(name, kindString)
-	k, problem := safeKey(v.text)
+	k, problem := parseSafeKey(v.text)
 	if problem != "" {
 		f.Fail(name, problem)
 	}
 	return k
 }
 
-// safeKey parses a hex-encoded public key and checks that it is safe. problem describes why the key is invalid, or is
-// empty if it is valid.
-func safeKey(text []byte) (k PublicKey, problem string) {
+// parseSafeKey parses a hex-encoded public key and checks that it is safe. problem describes why the key is invalid, or
+// is empty if it is valid.
+func parseSafeKey(text []byte) (k PublicKey, problem string) {
 	k, err := parsePublicKey(text)
 	switch {
 	case err != nil:
 		return PublicKey{}, "is " + err.Error()
-	case !block.SafeKey(k):
+	case !block.IsSafeKey(k):
 		return PublicKey{}, "is " + ErrUnsafeKey.Error()
 	}
 	return k, ""
@@ -177,16 +177,16 @@ func (f *Fields) anyKey(name string) PublicKey {
 // Amount returns a string field that holds a plain decimal integer, 0 < amount < 2^256.
 func (f *Fields) Amount(name string) Amount {
 	v, _ := f.take(name, kindString)
-	a, problem := amountOf(v.text, false)
+	a, problem := parseAmountValue(v.text, false)
 	if problem != "" {
 		f.Fail(name, problem)
 	}
 	return a
 }
 
-// amountOf parses a decimal amount, allowing 0 only if zero is true. problem describes why the amount is invalid, or
-// is empty if it is valid.
-func amountOf(text []byte, zero bool) (a Amount, problem string) {
+// parseAmountValue parses a decimal amount, allowing 0 only if zero is true. problem describes why the amount is
+// invalid, or is empty if it is valid.
+func parseAmountValue(text []byte, zero bool) (a Amount, problem string) {
 	a, err := ParseAmount(string(text))
 	switch {
 	case err != nil:

@@ -84,7 +84,7 @@ func (g *Genesis) AppFields() *Fields {
 	return f
 }
 
-func appLimits() limits { return limits{depth: maxPayloadDepth, values: 1 << 20} }
+func appLimits() scanLimits { return scanLimits{depth: maxPayloadDepth, values: 1 << 20} }
 
 // canonicalApp returns the "app" section as canonical JSON, the form in which it is stored in the state. Sections with
 // equal content produce identical bytes.
@@ -144,7 +144,7 @@ func (g Genesis) MarshalJSON() ([]byte, error) {
 // ParseGenesis parses and validates a genesis file. It rejects unknown, missing and duplicate fields, and sections
 // that belong to a module that is not in modules. Errors match [ErrBadGenesis].
 func ParseGenesis(data []byte, modules ...Module) (*Genesis, error) {
-	v, err := scanJSON(data, limits{depth: 1 + maxPayloadDepth, values: 1 << 24})
+	v, err := scanJSON(data, scanLimits{depth: 1 + maxPayloadDepth, values: 1 << 24})
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrBadGenesis, err)
 	}
@@ -226,8 +226,8 @@ func readModules(file *Fields, modules []Module) (used []Module, err error) {
 	return used, nil
 }
 
-// wallets reports whether Ethereum wallets own accounts on the chain (PROTOCOL B12).
-func (g *Genesis) wallets() bool { return slices.ContainsFunc(g.Modules, Module.Wallets) }
+// allowsWallets reports whether Ethereum wallets own accounts on the chain (PROTOCOL B12).
+func (g *Genesis) allowsWallets() bool { return slices.ContainsFunc(g.Modules, Module.Wallets) }
 
 // ReadSignerSet reads an object with the fields quorum and public_keys. It does not check [SignerSet.Problem].
 func ReadSignerSet(f *Fields) (SignerSet, error) {
@@ -256,7 +256,7 @@ func readBalances(v value) (map[PublicKey]map[string]Amount, error) {
 		name, holdings := v.list[i].name, v.list[i].value
 		k, err := parsePublicKey(name)
 		if err != nil {
-			return nil, fmt.Errorf("%s: %w", codec.Quoted(name), err)
+			return nil, fmt.Errorf("%s: %w", codec.Quote(name), err)
 		}
 		if _, twice := balances[k]; twice {
 			return nil, fmt.Errorf("%s appears twice", k)
@@ -271,7 +271,7 @@ func readBalances(v value) (map[PublicKey]map[string]Amount, error) {
 			if err != nil || number.kind != kindString {
 				return nil, fmt.Errorf("%s: the amount of %s must be a string containing a plain decimal integer "+
 					"below 2^256", k,
-					codec.Quoted(asset))
+					codec.Quote(asset))
 			}
 			byAsset[string(asset)] = a
 		}
@@ -289,14 +289,14 @@ func (g *Genesis) Validate() error {
 	for _, f := range []struct{ field, value string }{{"chain_id", g.ChainID}, {"chain_version", g.ChainVersion}} {
 		if !codec.ValidName(f.value) {
 			report("%s: %s is not a valid name (1 to %d characters from A-Z a-z 0-9 . _ : / -)", f.field,
-				codec.Quoted([]byte(f.value)),
+				codec.Quote([]byte(f.value)),
 				codec.MaxNameBytes)
 		}
 	}
 	if g.Created.IsZero() || g.Created.UnixMilli() < 0 || g.Created.UTC().Year() > 9999 {
 		report("created: %s is not between 1970 and 9999", g.Created.Format(time.RFC3339))
 	}
-	if !block.SafeKey(g.Processor.PublicKey) {
+	if !block.IsSafeKey(g.Processor.PublicKey) {
 		report("processor.public_key is %s", ErrUnsafeKey)
 	}
 	for _, s := range []struct {
@@ -318,7 +318,7 @@ func (g *Genesis) Validate() error {
 			report("app: %v", err)
 		}
 	}
-	if g.Processor.Bridge != (PublicKey{}) && !g.wallets() {
+	if g.Processor.Bridge != (PublicKey{}) && !g.allowsWallets() {
 		report("processor.bridge is set, but the chain has no bridges")
 	}
 	for i, m := range g.Modules {
@@ -337,7 +337,7 @@ func (g *Genesis) validateBalances(report func(format string, args ...any)) {
 		full = full && codec.ValidName(asset)
 	}
 	for k, byAsset := range g.Balances {
-		full = full && block.SafeKey(k) && len(byAsset) <= maxHoldings
+		full = full && block.IsSafeKey(k) && len(byAsset) <= maxHoldings
 	}
 	if !full {
 		g.reportBalances(report)
@@ -354,7 +354,7 @@ func (g *Genesis) validateBalances(report func(format string, args ...any)) {
 func (g *Genesis) reportBalances(report func(format string, args ...any)) {
 	for _, k := range g.accounts() {
 		byAsset := g.Balances[k]
-		if !block.SafeKey(k) {
+		if !block.IsSafeKey(k) {
 			report("balances.%s is %s", k, ErrUnsafeKey)
 		}
 		if len(byAsset) == 0 {
@@ -366,7 +366,7 @@ func (g *Genesis) reportBalances(report func(format string, args ...any)) {
 		for _, asset := range slices.Sorted(maps.Keys(byAsset)) {
 			if !codec.ValidName(asset) {
 				report("balances.%s: asset %s is not a valid name (1 to %d characters from A-Z a-z 0-9 . _ : / -)",
-					k, codec.Quoted([]byte(asset)), codec.MaxNameBytes)
+					k, codec.Quote([]byte(asset)), codec.MaxNameBytes)
 			}
 			if byAsset[asset].IsZero() {
 				report("balances.%s.%s is zero", k, asset)
@@ -390,7 +390,7 @@ func (s *SignerSet) Problem() string {
 		return "a public key appears twice"
 	}
 	for _, k := range s.PublicKeys {
-		if !block.SafeKey(k) {
+		if !block.IsSafeKey(k) {
 			return fmt.Sprintf("%s is %s", k, ErrUnsafeKey)
 		}
 	}

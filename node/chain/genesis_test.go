@@ -37,7 +37,7 @@ func genesisText() string {
 		"balances":{"%s":{"native":"5"},"%s":{"gold":"6","native":"7"}}}`, a, a, b, a, b)
 }
 
-func TestParseGenesisRefuses(t *testing.T) {
+func TestParseGenesisErrors(t *testing.T) {
 	good := genesisText()
 	if _, err := ParseGenesis([]byte(good)); err != nil {
 		t.Fatal(err)
@@ -89,7 +89,7 @@ func TestParseGenesisRefuses(t *testing.T) {
 
 // The genesis file limits the number of assets per account. Otherwise the account could exceed the maximum size of a
 // state entry, and no node could build another block.
-func TestGenesisBoundsTheAssetsOfAnAccount(t *testing.T) {
+func TestGenesisLimitsAssetsPerAccount(t *testing.T) {
 	w := newWallet(0)
 	g := testGenesis([]wallet{w})
 	for i := range maxHoldings - len(g.Balances[w.pub]) {
@@ -187,7 +187,7 @@ func TestGenesisGolden(t *testing.T) {
 	}
 }
 
-func TestNewRefuses(t *testing.T) {
+func TestNewErrors(t *testing.T) {
 	g := testGenesis(newWallets(1))
 	if _, err := New(g); !errors.Is(err, ErrBadApp) {
 		t.Errorf("no app: %v", err)
@@ -281,7 +281,7 @@ func TestSourcesOfBlockZero(t *testing.T) {
 	}
 }
 
-func TestExecutorKeepsItsOwnGenesis(t *testing.T) {
+func TestExecutorCopiesGenesis(t *testing.T) {
 	ws := newWallets(2)
 	g := testGenesis(ws)
 	e := newExecutor(t, g)

@@ -69,27 +69,27 @@ func TestLargeAccountsCountAsWrites(t *testing.T) {
 			t.Errorf("%d accounts: %d accesses, want %d", paid, used, want)
 		}
 	}
-	l.spec.Growth = room(300_000)
+	l.spec.Growth = growthBudget(300_000)
 	if _, results := l.after(0, l.tx(fill{0, 1})); results[0].Outcome != OutcomeRejected {
 		t.Errorf("the limit of growth does not count the account: %+v", results[0])
 	}
 }
 
-// room is a fake growth limit. Its value is the number of bytes that remain.
-type room int
+// growthBudget is a fake growth limit. Its value is the number of bytes that remain.
+type growthBudget int
 
-func (r room) Admits(bytes, held int) bool { return bytes+held <= int(r) }
+func (r growthBudget) Admits(bytes, held int) bool { return bytes+held <= int(r) }
 
 // The growth limit rejects a small transaction that writes a lot of state, just as it rejects a large transaction. The
 // rejected transaction has no effect.
 func TestGrowthCountsWhatATransactionWrites(t *testing.T) {
 	l := newTimedChain(t, newSchedulerApp("a", On("store", executeStore)))
-	l.spec.Growth = room(1e6)
+	l.spec.Growth = growthBudget(1e6)
 	heavy := `{"type":"store","count":6,"bytes":100000}`
 	txs := mustParse(t, l.leader, l.user.messages(0, 0, heavy), l.user.messages(1, 0, heavy),
 		l.user.messages(1, 0, `{"type":"store","count":1,"bytes":1000}`))
 	_, results := l.after(0, txs...)
-	if results[0].Outcome != OutcomeIncluded || results[1].Err == nil || results[1].Err.Kind != ChainLimit ||
+	if results[0].Outcome != OutcomeIncluded || results[1].Err == nil || results[1].Err.Kind != GrowthLimit ||
 		results[2].Outcome != OutcomeIncluded || l.state.ResultBytes() > 610_000 {
 		t.Errorf("%+v, %d bytes", results, l.state.ResultBytes())
 	}
@@ -105,13 +105,13 @@ func TestScheduledWithoutRoomIsPostponed(t *testing.T) {
 	})
 	many := On("many", func(ctx *Context, f fill) (err error) {
 		for n := f.From; n < f.To && err == nil; n++ {
-			_, err = ctx.At(ctx.Time(), map[string]any{"type": "heavy", "timer": 0})
+			_, err = ctx.Schedule(ctx.Time(), map[string]any{"type": "heavy", "timer": 0})
 		}
 		return err
 	})
 	l := newTimedChain(t, newSchedulerApp("a", heavy, many))
 	l.send(fill{0, 2 * maxScheduled})
-	l.spec.Growth = room(100_000)
+	l.spec.Growth = growthBudget(100_000)
 	_, results := l.after(time.Second, l.tx(plan{In: 1e6}))
 	p, err := l.state.Postponed()
 	if err != nil || results[0].Outcome != OutcomeIncluded || p.Count != maxScheduled || executed != 2 {

@@ -19,8 +19,8 @@ type Handler struct {
 	handle  messageHandler
 	err     error // set if the declaration is invalid; reported by New
 
-	dueOnly bool // clients cannot send this message type
-	maps    []declaredMap
+	timerOnly bool // clients cannot send this message type
+	maps      []declaredMap
 
 	admitsEmpty bool
 	admit       func(ctx *Context, tx TxInfo) error
@@ -67,14 +67,14 @@ func (h handlerFunc[M]) execute(ctx *Context, m Message) error {
 //	func New() App { return App{chain.Handlers{chain.On("buy", buy), chain.On("sell", sell)}} }
 type Handlers []Handler
 
-// public returns the Handlers of the messages that clients can send.
-func (h Handlers) public() Handlers {
-	return slices.DeleteFunc(slices.Clone(h), func(x Handler) bool { return x.dueOnly })
+// clientHandlers returns the Handlers of the messages that clients can send.
+func (h Handlers) clientHandlers() Handlers {
+	return slices.DeleteFunc(slices.Clone(h), func(x Handler) bool { return x.timerOnly })
 }
 
 // MessageTypes returns the types of messages that clients can send, in the order of the Handlers.
 func (h Handlers) MessageTypes() []string {
-	h = h.public()
+	h = h.clientHandlers()
 	types := make([]string, len(h))
 	for i := range h {
 		types[i] = h[i].typ
@@ -134,7 +134,7 @@ type Describer interface{ Messages() []MessageType }
 
 // Messages describes the messages that clients can send.
 func (h Handlers) Messages() []MessageType {
-	h = h.public()
+	h = h.clientHandlers()
 	types := make([]MessageType, len(h))
 	for i := range h {
 		types[i].Name = h[i].typ
@@ -145,11 +145,11 @@ func (h Handlers) Messages() []MessageType {
 	return types
 }
 
-// problem returns the errors in the Handlers' declarations, or nil if all are valid.
-func (h Handlers) problem() error {
+// validateHandlers returns the errors in the Handlers' declarations, or nil if all are valid.
+func (h Handlers) validateHandlers() error {
 	var problems []error
 	for i := range h {
-		if h[i].handle == nil && !h[i].dueOnly {
+		if h[i].handle == nil && !h[i].timerOnly {
 			problems = append(problems, errors.New("a Handler is empty: create handlers with chain.On"))
 		} else if h[i].handle == nil {
 			problems = append(problems, h[i].err)

@@ -30,14 +30,14 @@ func (c *appCode) readHooks() error {
 	if admits > 1 {
 		return errors.New("OnAdmit is registered twice: combine the checks in one function")
 	}
-	c.admit = admitOf(c.app)
+	c.admit = admitHook(c.app)
 	return checkMethods(c.app)
 }
 
 // checkMethods returns an error if an App has a method that looks like a hook but would never be called. Optional
 // interfaces are found by type assertion, so the compiler cannot report these mistakes.
 func checkMethods(app App) error {
-	if renamed, ok := app.(otherVersion); ok {
+	if renamed, ok := app.(renamedApp); ok {
 		return checkMethods(renamed.App)
 	}
 	passed := reflect.TypeOf(app)

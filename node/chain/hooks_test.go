@@ -7,36 +7,36 @@ import (
 	"testing"
 )
 
-// hooked is an App that supports transfers, plus the hooks that a test registers.
-type hooked struct {
+// hookedApp is an App that supports transfers, plus the hooks that a test registers.
+type hookedApp struct {
 	Handlers
 	version string
 }
 
-func newHooked(version string, hooks ...Handler) hooked {
-	return hooked{append(Handlers{Transfers()}, hooks...), version}
+func newHookedApp(version string, hooks ...Handler) hookedApp {
+	return hookedApp{append(Handlers{Transfers()}, hooks...), version}
 }
 
-func (hooked) Name() string                     { return "ledger" }
-func (h hooked) CodeVersion() string            { return h.version }
-func (hooked) Genesis(*Context, *Genesis) error { return nil }
+func (hookedApp) Name() string                     { return "ledger" }
+func (h hookedApp) CodeVersion() string            { return h.version }
+func (hookedApp) Genesis(*Context, *Genesis) error { return nil }
 
 // Each of these types has one method that the chain would not call. Only the name and the receiver matter.
 type (
-	valueAdmit         struct{ hooked }
-	pointerAdmit       struct{ hooked }
-	valueMigrate       struct{ hooked }
-	pointerMigrate     struct{ hooked }
-	pointerQuery       struct{ hooked }
-	pointerQueryTypes  struct{ hooked }
-	pointerFetch       struct{ hooked }
-	pointerCheckAnswer struct{ hooked }
-	pointerIndex       struct{ hooked }
-	pointerIndexSchema struct{ hooked }
-	pointerMessages    struct{ hooked }
-	pointerEventTypes  struct{ hooked }
-	pointerWork        struct{ hooked }
-	pointerCommands    struct{ hooked }
+	valueAdmit           struct{ hookedApp }
+	pointerAdmit         struct{ hookedApp }
+	valueMigrate         struct{ hookedApp }
+	pointerMigrate       struct{ hookedApp }
+	pointerQuery         struct{ hookedApp }
+	pointerQueryTypes    struct{ hookedApp }
+	pointerFetch         struct{ hookedApp }
+	pointerCheckResponse struct{ hookedApp }
+	pointerIndex         struct{ hookedApp }
+	pointerIndexSchema   struct{ hookedApp }
+	pointerMessages      struct{ hookedApp }
+	pointerEventTypes    struct{ hookedApp }
+	pointerWork          struct{ hookedApp }
+	pointerCommands      struct{ hookedApp }
 )
 
 func (valueAdmit) Admit(*Context, TxInfo) error        { return nil }
@@ -46,7 +46,7 @@ func (*pointerMigrate) Migrate(*Context, string) error { return nil }
 func (*pointerQuery) Query()                           {}
 func (*pointerQueryTypes) QueryTypes()                 {}
 func (*pointerFetch) Fetch()                           {}
-func (*pointerCheckAnswer) CheckAnswer()               {}
+func (*pointerCheckResponse) CheckResponse()           {}
 func (*pointerIndex) Index()                           {}
 func (*pointerIndexSchema) IndexSchema()               {}
 func (*pointerMessages) Messages()                     {}
@@ -57,8 +57,8 @@ func (*pointerCommands) Commands()                     {}
 // wrapper forwards only the methods of App, so it hides the Handlers of the App inside.
 type wrapper struct{ App }
 
-// delegating keeps its Handlers in a named field.
-type delegating struct {
+// delegatingApp keeps its Handlers in a named field.
+type delegatingApp struct {
 	Ledger
 	inner Handlers
 }
@@ -66,24 +66,24 @@ type delegating struct {
 func TestHiddenHookIsRejected(t *testing.T) {
 	admit, migrate := OnAdmit(admitAll), OnMigrate("0", func(*Context) error { return nil })
 	for name, app := range map[string]App{
-		"OnAdmit":      wrapper{newHooked("1", admit)},
-		"OnMigrate":    wrapper{newHooked("1", migrate)},
-		"two wrappers": &wrapper{wrapper{new(newHooked("1", admit))}},
-		"renamed":      Renamed(wrapper{newHooked("1", admit)}, []string{"2"})[0],
-		"named field":  delegating{inner: Handlers{admit}},
+		"OnAdmit":      wrapper{newHookedApp("1", admit)},
+		"OnMigrate":    wrapper{newHookedApp("1", migrate)},
+		"two wrappers": &wrapper{wrapper{new(newHookedApp("1", admit))}},
+		"renamed":      Renamed(wrapper{newHookedApp("1", admit)}, []string{"2"})[0],
+		"named field":  delegatingApp{inner: Handlers{admit}},
 	} {
 		_, err := New(testGenesis(nil), app)
 		if !errors.Is(err, ErrBadApp) || !strings.Contains(err.Error(), "does not embed its Handlers") {
 			t.Errorf("%s: got %v", name, err)
 		}
 	}
-	if _, err := New(testGenesis(nil), wrapper{newHooked("1")}); err != nil {
+	if _, err := New(testGenesis(nil), wrapper{newHookedApp("1")}); err != nil {
 		t.Errorf("a wrapper that hides no hook: %v", err)
 	}
 }
 
 func TestLostHookIsRejected(t *testing.T) {
-	h := newHooked("1")
+	h := newHookedApp("1")
 	admit, migrate := OnAdmit(admitAll), OnMigrate("0", func(*Context) error { return nil })
 	for _, test := range []struct {
 		app  App
@@ -98,19 +98,19 @@ func TestLostHookIsRejected(t *testing.T) {
 		{pointerQuery{h}, "method Query is"},
 		{pointerQueryTypes{h}, "method QueryTypes is"},
 		{pointerFetch{h}, "method Fetch is"},
-		{pointerCheckAnswer{h}, "method CheckAnswer is"},
+		{pointerCheckResponse{h}, "method CheckAnswer is"},
 		{pointerIndex{h}, "method Index is"},
 		{pointerIndexSchema{h}, "method IndexSchema is"},
 		{pointerMessages{h}, "method Messages is"},
 		{pointerEventTypes{h}, "method EventTypes is"},
 		{pointerWork{h}, "method Work is"},
 		{pointerCommands{h}, "method Commands is"},
-		{newHooked("1", admit, admit), "OnAdmit is registered twice"},
-		{newHooked("1", migrate, migrate), "OnMigrate is registered twice"},
-		{newHooked("0", migrate), "pass the previous version"},
-		{newHooked("1", OnAdmit(nil)), "OnAdmit: the function is nil"},
-		{newHooked("1", OnMigrate("0", nil)), "OnMigrate: the function is nil"},
-		{newHooked("1", OnMigrate("", migrate.migrate)), "OnMigrate: version"},
+		{newHookedApp("1", admit, admit), "OnAdmit is registered twice"},
+		{newHookedApp("1", migrate, migrate), "OnMigrate is registered twice"},
+		{newHookedApp("0", migrate), "pass the previous version"},
+		{newHookedApp("1", OnAdmit(nil)), "OnAdmit: the function is nil"},
+		{newHookedApp("1", OnMigrate("0", nil)), "OnMigrate: the function is nil"},
+		{newHookedApp("1", OnMigrate("", migrate.migrate)), "OnMigrate: version"},
 	} {
 		_, err := New(testGenesis(nil), test.app)
 		if !errors.Is(err, ErrBadApp) || !strings.Contains(err.Error(), test.want) {
@@ -137,13 +137,13 @@ func TestMigrationIsNotInherited(t *testing.T) {
 		next         App
 		ran, refusal string
 	}{
-		{newHooked("c", from("a")), "", "has a migration from a, but the chain is upgrading from b"},
-		{newHooked("c", from("a"), from("b")), "b", "<nil>"},
-		{newHooked("c"), "", "<nil>"},
-		{Renamed(newHooked("b", from("a")), []string{"c"})[0], "", "<nil>"},
+		{newHookedApp("c", from("a")), "", "has a migration from a, but the chain is upgrading from b"},
+		{newHookedApp("c", from("a"), from("b")), "b", "<nil>"},
+		{newHookedApp("c"), "", "<nil>"},
+		{Renamed(newHookedApp("b", from("a")), []string{"c"})[0], "", "<nil>"},
 	} {
 		ran = nil
-		e, s := newChain(t, g, test.next, newHooked("b", from("a")))
+		e, s := newChain(t, g, test.next, newHookedApp("b", from("a")))
 		_, err := e.TryMigrate(t.Context(), s, "c")
 		if strings.Join(ran, " ") != test.ran || !strings.Contains(fmt.Sprint(err), test.refusal) {
 			t.Errorf("got migrations %q and %v, want %q and %s", ran, err, test.ran, test.refusal)
@@ -151,13 +151,13 @@ func TestMigrationIsNotInherited(t *testing.T) {
 	}
 }
 
-// ownDecoder decodes its own messages, and embeds Handlers only to register a hook.
-type ownDecoder struct{ hooked }
+// customDecoder decodes its own messages, and embeds Handlers only to register a hook.
+type customDecoder struct{ hookedApp }
 
-func (ownDecoder) MessageTypes() []string { return []string{"raw"} }
+func (customDecoder) MessageTypes() []string { return []string{"raw"} }
 
 func TestHooksDoNotHideOpaqueMessages(t *testing.T) {
-	d := Describe(ownDecoder{hooked{Handlers{OnAdmit(admitAll)}, "1"}})
+	d := Describe(customDecoder{hookedApp{Handlers{OnAdmit(admitAll)}, "1"}})
 	if len(d.Opaque) != 1 || d.Opaque[0] != "raw" {
 		t.Errorf("the opaque message types are %q", d.Opaque)
 	}
@@ -177,20 +177,20 @@ func TestUpgradeWarnings(t *testing.T) {
 	ledger := func(version string, hooks ...Handler) App {
 		return Renamed(hookedLedger{hookList: hookList{hooks}}, []string{version})[0]
 	}
-	_, s := newChain(t, upgradeGenesis(nil), newHooked("a"))
+	_, s := newChain(t, upgradeGenesis(nil), newHookedApp("a"))
 	for name, test := range map[string]struct {
 		apps []App
 		want string
 	}{
-		"kept":            {[]App{newHooked("a", admit), newHooked("b", admit)}, "[]"},
-		"added":           {[]App{newHooked("a"), newHooked("b", admit)}, "[]"},
-		"never had":       {[]App{newHooked("a"), newHooked("b")}, "[]"},
-		"dropped":         {[]App{newHooked("a", admit), newHooked("b")}, "[version b drops"},
+		"kept":            {[]App{newHookedApp("a", admit), newHookedApp("b", admit)}, "[]"},
+		"added":           {[]App{newHookedApp("a"), newHookedApp("b", admit)}, "[]"},
+		"never had":       {[]App{newHookedApp("a"), newHookedApp("b")}, "[]"},
+		"dropped":         {[]App{newHookedApp("a", admit), newHookedApp("b")}, "[version b drops"},
 		"fee kept":        {[]App{ledger("a"), ledger("b")}, "[]"},
 		"only fee left":   {[]App{ledger("a", admit), ledger("b")}, "[version b drops"},
-		"only old":        {[]App{newHooked("a", admit)}, "[cannot check"},
-		"only new":        {[]App{newHooked("b")}, "[cannot check"},
-		"only new, admit": {[]App{newHooked("b", admit)}, "[]"},
+		"only old":        {[]App{newHookedApp("a", admit)}, "[cannot check"},
+		"only new":        {[]App{newHookedApp("b")}, "[cannot check"},
+		"only new, admit": {[]App{newHookedApp("b", admit)}, "[]"},
 	} {
 		got := newExecutor(t, upgradeGenesis(nil), test.apps...).UpgradeWarnings(s, "b")
 		if !strings.HasPrefix(fmt.Sprint(got), test.want) {

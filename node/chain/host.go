@@ -92,7 +92,7 @@ func (h Host) Burn(from PublicKey, asset string, amount Amount) error {
 func (h Host) CheckFunds(of PublicKey, asset string, amount Amount) error {
 	cell, err := h.ctx.overlay.account(of)
 	if err == nil {
-		_, err = cell.account.without(asset, amount)
+		_, err = cell.account.balanceAfterDebit(asset, amount)
 	}
 	return err
 }
@@ -104,7 +104,7 @@ func (h Host) CanReceive(to PublicKey, asset string, amount Amount) (bool, error
 	if err != nil {
 		return false, err
 	}
-	_, err = cell.account.with(asset, amount)
+	_, err = cell.account.balanceAfterCredit(asset, amount)
 	return err == nil, nil
 }
 
@@ -118,10 +118,10 @@ func (h Host) Supply(asset string) (total Amount, exists bool, err error) {
 }
 
 // Emit emits an event with the JSON encoding of fields. The limits on an App's events do not apply.
-func (h Host) Emit(typ string, fields any) { h.ctx.emitOwn(typ, fields) }
+func (h Host) Emit(typ string, fields any) { h.ctx.emitBuiltin(typ, fields) }
 
-// RoomForMovement returns [ErrBadEvent] if one more balance change could exceed the transaction's event size limit.
-func (h Host) RoomForMovement() error { return h.ctx.roomForMovement() }
+// CheckMovementLimit returns [ErrBadEvent] if one more balance change could exceed the transaction's event size limit.
+func (h Host) CheckMovementLimit() error { return h.ctx.checkMovementLimit() }
 
 // Charge accounts for module work that takes about as long as the given number of state accesses. The work counts
 // towards filling the block. It does not count towards the transaction's access limit, unless [Context.Try] rolls it

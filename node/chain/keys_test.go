@@ -106,7 +106,7 @@ func TestAccountKeys(t *testing.T) {
 
 // Every signature in a transaction's signature list is verified. Having accepted the payload with a valid list must not
 // make the executor accept it with a forged or incomplete list.
-func TestListOfSignatures(t *testing.T) {
+func TestMultipleSignatures(t *testing.T) {
 	ws := newWallets(2)
 	e, s := newChain(t, testGenesis(ws))
 	s, _ = try(t, e, s, ws[0].messages(0, 0, keyJSON(AddKey, ws[1].pub, 2)))
@@ -148,7 +148,7 @@ func rotationTo(t *testing.T, e *Executor, s *State, to, by wallet, serial uint6
 	genesis, _ := e.genesisHash()
 	r := block.Rotation{Grant: block.Grant{PublicKey: block.Key(to.pub), Serial: serial}, From: from}
 	r.Sign(genesis, by.key)
-	tx, err := e.signOwn(s, to.key, rotationMessage{RotateProcessor, s.Signers().Accept(genesis, r, to.key)})
+	tx, err := e.signBuiltin(s, to.key, rotationMessage{RotateProcessor, s.Signers().Accept(genesis, r, to.key)})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -24,27 +24,27 @@ type Loader interface {
 	//
 	// An error rejects the transaction. The error message is logged but not sent to the client, because it may contain
 	// secrets.
-	Fetch(ctx context.Context, section json.RawMessage, request string) (answer []byte, err error)
-	// CheckAnswer validates an oracle response, for example by checking the source's signature or the response's age.
+	Fetch(ctx context.Context, section json.RawMessage, request string) (response []byte, err error)
+	// CheckResponse validates an oracle response, for example by checking the source's signature or the response's age.
 	// It runs on every node and must be deterministic. r provides the state as the transaction sees it, and the block
 	// time. If it returns an error, the leader rejects the transaction, and other nodes refuse a block that contains
-	// it. Anything that CheckAnswer does not verify is taken on trust from the leader.
-	CheckAnswer(r Reader, request string, answer []byte) error
+	// it. Anything that CheckResponse does not verify is taken on trust from the leader.
+	CheckResponse(r Reader, request string, response []byte) error
 }
 
 // The limits of [Context.Load].
 const (
 	// MaxLoads is the maximum number of distinct oracle requests per transaction.
 	MaxLoads = 8
-	// MaxRequestBytes and MaxAnswerBytes are the maximum sizes of an oracle request and of its response.
-	MaxRequestBytes = 2 << 10
-	MaxAnswerBytes  = 64 << 10
+	// MaxRequestBytes and MaxResponseBytes are the maximum sizes of an oracle request and of its response.
+	MaxRequestBytes  = 2 << 10
+	MaxResponseBytes = 64 << 10
 	// FetchTimeout is the time limit for fetching one oracle response.
 	FetchTimeout = 2 * time.Second
 )
 
-// Answer is an oracle request together with its response.
-type Answer struct {
+// OracleResponse is an oracle request together with its response.
+type OracleResponse struct {
 	Request string `json:"request"`
 	Data    []byte `json:"response"`
 	// Failed is set if the fetch failed. A failed Answer is never stored in a block.
@@ -66,38 +66,38 @@ func (c *Context) Load(request string) ([]byte, error) {
 	if l == nil || c.tx == nil {
 		return nil, fmt.Errorf("%w outside a client transaction", ErrLoad)
 	}
-	c.overlay.access()
+	c.overlay.chargeAccess()
 	if l.err != nil {
 		return nil, l.err
 	}
-	// Set the error in advance, so that the transaction still fails if CheckAnswer panics and the App recovers.
-	l.err = fmt.Errorf("%w %s: CheckAnswer did not return", ErrLoad, codec.Quoted([]byte(request)))
-	answer, err := l.load(readOnly{c}, c.txIndex, request)
+	// Set the error in advance, so that the transaction still fails if CheckResponse panics and the App recovers.
+	l.err = fmt.Errorf("%w %s: CheckAnswer did not return", ErrLoad, codec.Quote([]byte(request)))
+	response, err := l.load(readOnly{c}, c.txIndex, request)
 	if l.err = nil; err != nil {
-		l.err = fmt.Errorf("%w %s: %w", ErrLoad, codec.Quoted([]byte(request)), err)
+		l.err = fmt.Errorf("%w %s: %w", ErrLoad, codec.Quote([]byte(request)), err)
 	}
-	c.overlay.chargeRead(len(answer))
-	c.overlay.endIfExhausted()
-	return answer, l.err
+	c.overlay.chargeRead(len(response))
+	c.overlay.abortIfExhausted()
+	return response, l.err
 }
 
-// txLoads tracks the oracle requests and responses of one transaction.
-type txLoads struct {
-	block   *block.Block // the block being applied; nil while building or rehearsing
-	fetched []Answer     // the responses available to the transaction
+// oracleState tracks the oracle requests and responses of one transaction.
+type oracleState struct {
+	block   *block.Block     // the block being applied; nil while building or rehearsing
+	fetched []OracleResponse // the responses available to the transaction
 
 	tx      block.Hash
 	app     App
-	used    []Answer
+	used    []OracleResponse
 	missing string // the request for which no response was available
 	err     error  // the error from the first Load that failed
 }
 
 // beginLoads resets the oracle state for tx and returns it. It returns nil if tx is not a client transaction, because
 // only those may call Load.
-func (ex *execution) beginLoads(tx *Tx) *txLoads {
+func (ex *execution) beginLoads(tx *Tx) *oracleState {
 	l := &ex.loads
-	*l = txLoads{block: l.block, fetched: l.fetched, tx: tx.hash, app: ex.code.app}
+	*l = oracleState{block: l.block, fetched: l.fetched, tx: tx.hash, app: ex.code.app}
 	if tx.LeaderOnly() {
 		return nil
 	}
@@ -105,7 +105,7 @@ func (ex *execution) beginLoads(tx *Tx) *txLoads {
 }
 
 // load looks up and validates the response to an oracle request. index is the transaction's position in the block.
-func (l *txLoads) load(r Reader, index uint32, request string) ([]byte, error) {
+func (l *oracleState) load(r Reader, index uint32, request string) ([]byte, error) {
 	loader, ok := l.app.(Loader)
 	switch {
 	case !ok:
@@ -113,9 +113,9 @@ func (l *txLoads) load(r Reader, index uint32, request string) ([]byte, error) {
 	case !validRequest(request):
 		return nil, fmt.Errorf("an oracle request must be 1 to %d bytes of UTF-8", MaxRequestBytes)
 	case l.block != nil && len(l.used) == 0:
-		l.fetched = recordedAnswers(l.block, int(index))
+		l.fetched = recordedResponses(l.block, int(index))
 	}
-	matches := func(a Answer) bool { return a.Request == request }
+	matches := func(a OracleResponse) bool { return a.Request == request }
 	i := slices.IndexFunc(l.fetched, matches)
 	if i < 0 {
 		l.missing = request
@@ -125,7 +125,7 @@ func (l *txLoads) load(r Reader, index uint32, request string) ([]byte, error) {
 	if a.Failed {
 		return nil, &Rejection{Message: "the leader failed to fetch the oracle response, see its log", Retryable: true}
 	}
-	if err := loader.CheckAnswer(r, request, bytes.Clone(a.Data)); err != nil {
+	if err := loader.CheckResponse(r, request, bytes.Clone(a.Data)); err != nil {
 		return nil, fmt.Errorf("the oracle response was rejected: %w", err)
 	}
 	if !slices.ContainsFunc(l.used, matches) {
@@ -138,27 +138,27 @@ func validRequest(request string) bool {
 	return request != "" && len(request) <= MaxRequestBytes && utf8.ValidString(request)
 }
 
-// recordedAnswers returns the oracle responses for transaction i of b, which are stored in the transaction that
-// follows it. executeAnswers validates that transaction when execution reaches it.
-func recordedAnswers(b *block.Block, i int) []Answer {
+// recordedResponses returns the oracle responses for transaction i of b, which are stored in the transaction that
+// follows it. executeOracleMessage validates that transaction when execution reaches it.
+func recordedResponses(b *block.Block, i int) []OracleResponse {
 	if i+1 >= len(b.Txs) {
 		return nil
 	}
-	if m, ok := ownType(OracleResponses).firstMessage(b.Txs[i+1]).(*answersMessage); ok {
-		return m.Answers
+	if m, ok := builtinType(OracleResponses).firstMessage(b.Txs[i+1]).(*oracleMessage); ok {
+		return m.Responses
 	}
 	return nil
 }
 
-// answersMessage is the content of [OracleResponses].
-type answersMessage struct {
-	Type    string     `json:"type"`
-	Tx      block.Hash `json:"tx"`
-	Answers []Answer   `json:"responses"`
+// oracleMessage is the content of [OracleResponses].
+type oracleMessage struct {
+	Type      string           `json:"type"`
+	Tx        block.Hash       `json:"tx"`
+	Responses []OracleResponse `json:"responses"`
 }
 
-func decodeAnswers(f *Fields) (*answersMessage, error) {
-	m := &answersMessage{Type: OracleResponses}
+func decodeOracleMessage(f *Fields) (*oracleMessage, error) {
+	m := &oracleMessage{Type: OracleResponses}
 	f.Text("tx", &m.Tx)
 	for _, o := range f.Objects("responses") {
 		request := o.String("request")
@@ -166,79 +166,79 @@ func decodeAnswers(f *Fields) (*answersMessage, error) {
 		if err = errors.Join(o.Err(), err); err != nil {
 			return nil, err
 		}
-		if !validRequest(request) || len(data) > MaxAnswerBytes {
+		if !validRequest(request) || len(data) > MaxResponseBytes {
 			return nil, fmt.Errorf("an oracle request (%d bytes) or its response (%d bytes) has an invalid size",
 				len(request), len(data))
 		}
-		m.Answers = append(m.Answers, Answer{Request: request, Data: data})
+		m.Responses = append(m.Responses, OracleResponse{Request: request, Data: data})
 	}
-	if n := len(m.Answers); f.Err() == nil && (n == 0 || n > MaxLoads) {
+	if n := len(m.Responses); f.Err() == nil && (n == 0 || n > MaxLoads) {
 		return nil, fmt.Errorf("the message contains %d oracle responses, expected 1 to %d", n, MaxLoads)
 	}
 	return m, f.Err()
 }
 
-// answers returns the transaction's [OracleResponses] message, or nil if it is a different kind of transaction.
-func (t *Tx) answers() *answersMessage {
-	m, _ := t.messages[0].own.(*answersMessage)
+// oracleResponses returns the transaction's [OracleResponses] message, or nil if it is a different kind of transaction.
+func (t *Tx) oracleResponses() *oracleMessage {
+	m, _ := t.messages[0].builtin.(*oracleMessage)
 	return m
 }
 
 // execute checks that the processor key signed the message, and that the preceding transaction used exactly these
 // oracle responses (PROTOCOL L2).
-func (m *answersMessage) execute(r *execution, ctx *Context) error {
+func (m *oracleMessage) execute(r *execution, ctx *Context) error {
 	now, err := r.params()
 	switch {
 	case err != nil:
 		return err
 	case ctx.tx.sender != now.processor || ctx.tx.signers != nil:
 		return errors.New("the oracle responses are not signed by the processor key")
-	case m.Tx != r.loads.tx || len(m.Answers) != len(r.loads.used):
+	case m.Tx != r.loads.tx || len(m.Responses) != len(r.loads.used):
 		return errors.New("the preceding transaction did not use these oracle responses")
 	}
 	r.loads.used = nil
 	return nil
 }
 
-// executeAnswers executes a [OracleResponses] transaction. It does not modify the state, and in particular does not
-// consume the processor account's nonce, which operators need for their own transactions.
-func (ex *execution) executeAnswers(tx *Tx) (*TxError, error) {
-	fault := asFault(tx.answers().execute(ex, &Context{tx: tx}))
+// executeOracleMessage executes a [OracleResponses] transaction. It does not modify the state, and in particular does
+// not consume the processor account's nonce, which operators need for their own transactions.
+func (ex *execution) executeOracleMessage(tx *Tx) (*TxError, error) {
+	fault := toTxError(tx.oracleResponses().execute(ex, &Context{tx: tx}))
 	if fault == nil {
 		ex.included++
 	}
 	return fault, ex.overlay.err
 }
 
-// needsAnswer returns the result for a candidate that made an oracle request whose response has not been fetched yet.
-func (b *blockBuilder) needsAnswer() TxResult {
+// needsResponse returns the result for a candidate that made an oracle request whose response has not been fetched yet.
+func (b *blockBuilder) needsResponse() TxResult {
 	l := &b.execution.loads
-	why := ""
+	reason := ""
 	switch {
 	case b.spec.Key == nil:
-		why = "only the leader can fetch oracle responses"
+		reason = "only the leader can fetch oracle responses"
 	case len(l.fetched) >= MaxLoads: // also stops a transaction that makes a new request on every execution
-		why = fmt.Sprintf("the transaction has made more than %d different oracle requests", MaxLoads)
+		reason = fmt.Sprintf("the transaction has made more than %d different oracle requests", MaxLoads)
 	default:
 		return TxResult{Outcome: OutcomeLoading, Request: l.missing}
 	}
-	fault := rejectf(codeOracleFailed, "%v %s: %s", ErrLoad, codec.Quoted([]byte(l.missing)), why)
+	fault := rejectf(codeOracleFailed, "%v %s: %s", ErrLoad, codec.Quote([]byte(l.missing)), reason)
 	return TxResult{Outcome: OutcomeRejected, Err: fault}
 }
 
-// appendWithAnswers adds an executed transaction to the block, followed by the OracleResponses transaction that holds
+// appendWithResponses adds an executed transaction to the block, followed by the OracleResponses transaction that holds
 // its oracle responses. If the pair does not fit, it rolls the transaction back.
-func (b *blockBuilder) appendWithAnswers(tx *Tx) (TxResult, error) {
+func (b *blockBuilder) appendWithResponses(tx *Tx) (TxResult, error) {
 	ex := b.execution
 	payload, err := codec.CompactJSON(map[string]any{
 		"chain_id": ex.parent.params.chainID, "genesis": ex.genesis, "public_key": block.KeyOf(b.spec.Key), "nonce": 0,
-		"messages": []answersMessage{{OracleResponses, tx.hash, ex.loads.used}},
+		"messages": []oracleMessage{{OracleResponses, tx.hash, ex.loads.used}},
 	})
 	if err != nil {
 		return TxResult{}, fmt.Errorf("encode oracle responses: %w", err)
 	}
 	answers := block.SignTx(b.spec.Key, payload)
-	if tx.Size()+answers.Size() > b.left.bytes || b.left.txs < 2 {
+	if tx.Size()+answers.Size() > b.budget.bytes || b.budget.txs < 2 {
 		ex.undo()
 		return b.noRoom(), nil
 	}
@@ -249,27 +249,27 @@ func (b *blockBuilder) appendWithAnswers(tx *Tx) (TxResult, error) {
 }
 
 // Fetch calls [Loader.Fetch] on the App of the given code version, and returns the response for use in
-// BuildSpec.Answers. If the App returns an error or panics, the returned Answer has Failed set. The caller must
+// BuildSpec.Responses. If the App returns an error or panics, the returned Answer has Failed set. The caller must
 // enforce [FetchTimeout] through ctx.
-func (e *Executor) Fetch(ctx context.Context, version string, section json.RawMessage, request string) (Answer, error) {
+func (e *Executor) Fetch(ctx context.Context, version string, section json.RawMessage, request string) (OracleResponse, error) {
 	var loader Loader
 	if code := e.codeFor(version); code != nil {
 		loader, _ = code.app.(Loader)
 	}
-	failed := Answer{Request: request, Failed: true}
+	failed := OracleResponse{Request: request, Failed: true}
 	if loader == nil {
 		return failed, fmt.Errorf("%w: version %q does not implement Fetch", ErrNoCode, version)
 	}
 	var data []byte
-	err := protect(nil, func() (err error) {
+	err := recoverPanic(nil, func() (err error) {
 		data, err = loader.Fetch(ctx, section, request)
 		return err
 	})
 	if err != nil {
 		return failed, err
 	}
-	if len(data) > MaxAnswerBytes {
-		return failed, fmt.Errorf("the oracle response has %d bytes, the limit is %d", len(data), MaxAnswerBytes)
+	if len(data) > MaxResponseBytes {
+		return failed, fmt.Errorf("the oracle response has %d bytes, the limit is %d", len(data), MaxResponseBytes)
 	}
-	return Answer{Request: request, Data: append([]byte{}, data...)}, nil
+	return OracleResponse{Request: request, Data: append([]byte{}, data...)}, nil
 }

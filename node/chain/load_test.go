@@ -12,15 +12,15 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 )
 
-// loading is an App that stores the oracle response to each request in a message, and ignores all errors.
-type loading struct{ Handlers }
+// oracleApp is an App that stores the oracle response to each request in a message, and ignores all errors.
+type oracleApp struct{ Handlers }
 
 type ask struct {
 	For string `json:"for"` // requests, separated by spaces
 }
 
-func newLoading() loading {
-	return loading{Handlers{On("ask", func(ctx *Context, m ask) error {
+func newOracleApp() oracleApp {
+	return oracleApp{Handlers{On("ask", func(ctx *Context, m ask) error {
 		for request := range strings.FieldsSeq(m.For) {
 			answer, _ := ctx.Load(request)
 			if err := ctx.Set([]byte(request), answer); err != nil {
@@ -31,36 +31,36 @@ func newLoading() loading {
 	})}}
 }
 
-func (loading) Name() string                     { return "loading" }
-func (loading) CodeVersion() string              { return LedgerVersion }
-func (loading) Genesis(*Context, *Genesis) error { return nil }
+func (oracleApp) Name() string                     { return "loading" }
+func (oracleApp) CodeVersion() string              { return LedgerVersion }
+func (oracleApp) Genesis(*Context, *Genesis) error { return nil }
 
-func (loading) Fetch(_ context.Context, _ json.RawMessage, request string) ([]byte, error) {
+func (oracleApp) Fetch(_ context.Context, _ json.RawMessage, request string) ([]byte, error) {
 	switch request {
 	case "empty":
 		return nil, nil
 	case "huge":
-		return make([]byte, MaxAnswerBytes+1), nil
+		return make([]byte, MaxResponseBytes+1), nil
 	}
 	if strings.HasPrefix(request, "full") {
-		return make([]byte, MaxAnswerBytes), nil
+		return make([]byte, MaxResponseBytes), nil
 	}
 	return []byte(request), nil
 }
 
-func (loading) CheckAnswer(_ Reader, _ string, answer []byte) error {
+func (oracleApp) CheckResponse(_ Reader, _ string, answer []byte) error {
 	if string(answer) == "bad" {
 		return errors.New("it is bad")
 	}
 	return nil
 }
 
-// careless is a loading App that accepts every oracle response.
-type careless struct{ loading }
+// uncheckedOracleApp is a loading App that accepts every oracle response.
+type uncheckedOracleApp struct{ oracleApp }
 
-func (careless) CheckAnswer(Reader, string, []byte) error { return nil }
+func (uncheckedOracleApp) CheckResponse(Reader, string, []byte) error { return nil }
 
-func asking(w wallet, requests string) *block.Tx {
+func oracleRequestJSON(w wallet, requests string) *block.Tx {
 	return w.messages(0, 0, fmt.Sprintf(`{"type":"ask","for":%q}`, requests))
 }
 
@@ -68,7 +68,7 @@ func asking(w wallet, requests string) *block.Tx {
 // transaction is waiting for a response.
 func buildLoading(t *testing.T, e *Executor, s *State, maxTxs int, raw ...*block.Tx) (*block.Block, []TxResult) {
 	t.Helper()
-	spec := BuildSpec{Key: processor.key, Answers: map[block.Hash][]Answer{}, MaxTxs: maxTxs}
+	spec := BuildSpec{Key: processor.key, Responses: map[block.Hash][]OracleResponse{}, MaxTxs: maxTxs}
 	for {
 		b, _, results, err := e.Build(s, spec, mustParse(t, e, raw...))
 		if err != nil {
@@ -79,16 +79,16 @@ func buildLoading(t *testing.T, e *Executor, s *State, maxTxs int, raw ...*block
 			return b, results
 		}
 		a, _ := e.Fetch(t.Context(), s.ChainVersion(), nil, results[i].Request)
-		spec.Answers[raw[i].Hash()] = append(spec.Answers[raw[i].Hash()], a)
+		spec.Responses[raw[i].Hash()] = append(spec.Responses[raw[i].Hash()], a)
 	}
 }
 
 func TestLoad(t *testing.T) {
 	ws := newWallets(7)
-	e, s := newChain(t, testGenesis(ws), newLoading())
-	b, results := buildLoading(t, e, s, 0, asking(ws[0], "a empty a"), asking(ws[1], "a bad"), asking(ws[2], "huge"),
-		asking(ws[3], "1 2 3 4 5 6 7 8 9"), asking(ws[4], strings.Repeat("x", MaxRequestBytes+1)), asking(ws[5], ""),
-		asking(ws[6], "full1 full2 full3 full4 full5 full6 full7 full8"))
+	e, s := newChain(t, testGenesis(ws), newOracleApp())
+	b, results := buildLoading(t, e, s, 0, oracleRequestJSON(ws[0], "a empty a"), oracleRequestJSON(ws[1], "a bad"), oracleRequestJSON(ws[2], "huge"),
+		oracleRequestJSON(ws[3], "1 2 3 4 5 6 7 8 9"), oracleRequestJSON(ws[4], strings.Repeat("x", MaxRequestBytes+1)), oracleRequestJSON(ws[5], ""),
+		oracleRequestJSON(ws[6], "full1 full2 full3 full4 full5 full6 full7 full8"))
 	for i, want := range []string{"", "it is bad", "failed to fetch", "more than 8", "bytes of UTF-8", "", ""} {
 		if err := results[i].Err; (err == nil) != (want == "") || err != nil && !strings.Contains(err.Message, want) {
 			t.Errorf("transaction %d: %v, want %q", i, err, want)
@@ -97,7 +97,7 @@ func TestLoad(t *testing.T) {
 	if len(b.Txs) != 5 || results[5].Index != 2 || results[6].Index != 3 {
 		t.Fatalf("%d transactions, results %+v", len(b.Txs), results)
 	}
-	follower, _ := newChain(t, testGenesis(ws), newLoading())
+	follower, _ := newChain(t, testGenesis(ws), newOracleApp())
 	next, err := follower.Apply(s, b)
 	if err != nil {
 		t.Fatal(err)
@@ -120,7 +120,7 @@ func TestLoad(t *testing.T) {
 	if err != nil || len(rehearsed.Rejected) > 0 {
 		t.Errorf("rehearsal: %+v, %v", rehearsed, err)
 	}
-	if _, _, results := mustBuild(t, e, s, mustParse(t, e, asking(ws[0], "a"))...); results[0].Err == nil {
+	if _, _, results := mustBuild(t, e, s, mustParse(t, e, oracleRequestJSON(ws[0], "a"))...); results[0].Err == nil {
 		t.Errorf("without a key: %+v", results[0])
 	}
 }
@@ -129,10 +129,10 @@ func TestLoad(t *testing.T) {
 // version does not run.
 func TestRehearsalOfLoadAfterScheduled(t *testing.T) {
 	ws := newWallets(1)
-	e, s := newChain(t, testGenesis(ws), newLoading())
-	b, _ := buildLoading(t, e, s, 0, asking(ws[0], "a"))
+	e, s := newChain(t, testGenesis(ws), newOracleApp())
+	b, _ := buildLoading(t, e, s, 0, oracleRequestJSON(ws[0], "a"))
 	ex := &execution{parent: s, timekeeper: Timekeeper()}
-	due := block.SignTx(e.timekeeper, ex.duePayload(0, dueMessage{Timer: 1}))
+	due := block.SignTx(e.timekeeper, ex.timerPayload(0, timerMessage{Timer: 1}))
 	rehearsed, err := e.Rehearse(t.Context(), s, LedgerVersion, 1, func(block.Height) (*block.Block, error) {
 		return block.New(b.Header, append([]*block.Tx{due}, b.Txs...)), nil
 	})
@@ -143,20 +143,20 @@ func TestRehearsalOfLoadAfterScheduled(t *testing.T) {
 
 // The leader does not decode the oracle responses that it puts in a block, so it would not notice if they were
 // unreadable. The other nodes must therefore be able to decode every request that Load accepts.
-func TestOddRequests(t *testing.T) {
+func TestUnusualOracleRequests(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
 	ws := newWallets(1)
 	for _, odd := range []string{"\x00", "\x1b", "\x7f", "\"", "\\", "<", "\u2028", "\ufffd", "\uffff", "\U0010ffff"} {
-		app := loading{Handlers{On("ask", func(ctx *Context, _ ask) (err error) {
+		app := oracleApp{Handlers{On("ask", func(ctx *Context, _ ask) (err error) {
 			for i := range MaxLoads {
 				_, err = ctx.Load(fmt.Sprint("full", i, strings.Repeat(odd, (MaxRequestBytes-5)/len(odd))))
 			}
 			return err
 		})}}
 		e, s := newChain(t, testGenesis(ws), app)
-		b, results := buildLoading(t, e, s, 0, asking(ws[0], ""))
+		b, results := buildLoading(t, e, s, 0, oracleRequestJSON(ws[0], ""))
 		if b == nil {
 			t.Fatalf("%q: %v", odd, results[0].Err)
 		}
@@ -167,10 +167,10 @@ func TestOddRequests(t *testing.T) {
 }
 
 // A transaction whose oracle responses do not fit in the block is left out, and has no effect on the block.
-func TestAnswersDoNotFit(t *testing.T) {
+func TestOracleResponsesExceedBlock(t *testing.T) {
 	ws := newWallets(2)
-	e, s := newChain(t, testGenesis(ws), newLoading())
-	b, results := buildLoading(t, e, s, 3, asking(ws[0], "a"), asking(ws[1], "b"))
+	e, s := newChain(t, testGenesis(ws), newOracleApp())
+	b, results := buildLoading(t, e, s, 3, oracleRequestJSON(ws[0], "a"), oracleRequestJSON(ws[1], "b"))
 	if _, err := e.Apply(s, b); err != nil || len(b.Txs) != 2 || results[1].Outcome != OutcomeBlockFull {
 		t.Errorf("%d transactions, %+v: %v", len(b.Txs), results, err)
 	}
@@ -179,9 +179,9 @@ func TestAnswersDoNotFit(t *testing.T) {
 // forgedLoads returns blocks at height 1 that only a faulty leader would build. Their state roots are correct.
 func forgedLoads(t *testing.T, ws []wallet) map[string]*block.Block {
 	t.Helper()
-	e, s := newChain(t, testGenesis(ws), careless{newLoading()})
-	bad, _ := buildLoading(t, e, s, 0, asking(ws[0], "bad"))
-	good, _ := buildLoading(t, e, s, 0, asking(ws[0], "empty"))
+	e, s := newChain(t, testGenesis(ws), uncheckedOracleApp{newOracleApp()})
+	bad, _ := buildLoading(t, e, s, 0, oracleRequestJSON(ws[0], "bad"))
+	good, _ := buildLoading(t, e, s, 0, oracleRequestJSON(ws[0], "empty"))
 	tx, answers := good.Txs[0], good.Txs[1]
 	changed := func(by wallet, from, to string) *block.Block {
 		return block.New(good.Header, []*block.Tx{tx, by.sign(strings.Replace(string(answers.Payload), from, to, 1))})
@@ -200,7 +200,7 @@ func forgedLoads(t *testing.T, ws []wallet) map[string]*block.Block {
 
 func TestForgedLoadsAreRefused(t *testing.T) {
 	ws := newWallets(1)
-	e, s := newChain(t, testGenesis(ws), newLoading())
+	e, s := newChain(t, testGenesis(ws), newOracleApp())
 	for name, b := range forgedLoads(t, ws) {
 		if _, err := e.Apply(s, b); !errors.Is(err, ErrInvalidBlock) {
 			t.Errorf("%s: %v", name, err)

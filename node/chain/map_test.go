@@ -351,7 +351,7 @@ func TestMapErrors(t *testing.T) {
 	}
 }
 
-func TestBadDeclarationsOfMaps(t *testing.T) {
+func TestInvalidMapDeclarations(t *testing.T) {
 	NewMap[string, struct {
 		At     time.Time
 		Big    big.Int

@@ -25,7 +25,7 @@ type Collection interface{ declaration() declaredMap }
 //
 // Clients can read and prove the entries of every listed map through GET /v1/maps/NAME.
 func Uses(maps ...Collection) Handler {
-	h := Handler{dueOnly: true}
+	h := Handler{timerOnly: true}
 	for _, m := range maps {
 		h.maps = append(h.maps, m.declaration())
 	}
@@ -41,16 +41,16 @@ type declaredMap interface {
 	checkEntries(r Reader, size int, written bool) error
 	// checkMove test-converts about size bytes of entries from each end of the old Map, if this is a MovedMap.
 	checkMove(r Reader, app string, size int) error
-	checkForm(r Reader) (bool, error)
+	checkSchema(r Reader) (bool, error)
 	rehearsedMap
 }
 
 // mapDescription is the non-generic part of a Map's declaration.
 type mapDescription struct {
-	name  string
-	form  []byte
-	key   keyLayout
-	value reflect.Type
+	name   string
+	schema []byte
+	key    keyLayout
+	value  reflect.Type
 	// old and migration are nil unless the Map is a MovedMap.
 	old       declaredMap
 	migration *migration
@@ -60,7 +60,7 @@ func (m *Map[K, V]) declaration() declaredMap { return m }
 func (v Value[V]) declaration() declaredMap   { return v.m }
 
 func (m *Map[K, V]) describe() mapDescription {
-	d := mapDescription{name: m.name, form: m.form, key: m.key, value: reflect.TypeFor[V]()}
+	d := mapDescription{name: m.name, schema: m.schema, key: m.key, value: reflect.TypeFor[V]()}
 	if m.old != nil {
 		d.old = m.old.source()
 		d.migration = m.old.migration()
@@ -107,10 +107,10 @@ func (c *appCode) addMap(m declaredMap, replaced bool) error {
 const (
 	// sampleBytes is how much a trial migration reads from each end of a map. Sampling keeps the trial fast, however
 	// large the map is.
-	sampleBytes = 100 * leastEntryBytes
-	// leastEntryBytes is the minimum size that an entry counts as when sampling, which caps the number of entries
+	sampleBytes = 100 * minEntryBytes
+	// minEntryBytes is the minimum size that an entry counts as when sampling, which caps the number of entries
 	// read.
-	leastEntryBytes = 1 << 10
+	minEntryBytes = 1 << 10
 )
 
 // CheckState checks that the given version can use all of the App's data in s. The error matches [ErrMapChanged] if
@@ -129,7 +129,7 @@ func (e *Executor) CheckState(ctx context.Context, s *State, version string) err
 	code := e.codeFor(version)
 	if len(code.migrations) > 0 && code.migrateFrom[s.ChainVersion()] != nil {
 		// OnMigrate runs before the first migration step, and may repair or delete an entry that cannot be converted.
-		if s, err = e.switched(ctx, s, version); err != nil {
+		if s, err = e.upgradedState(ctx, s, version); err != nil {
 			return err
 		}
 	}
@@ -165,7 +165,7 @@ func (e *Executor) checkState(ctx context.Context, s *State, version string, siz
 // checkMaps checks the stored schema of every map, and about size bytes of entries from each of its ends.
 func (c *appCode) checkMaps(r Reader, size int) error {
 	for _, m := range c.maps {
-		if _, err := m.checkForm(r); err != nil {
+		if _, err := m.checkSchema(r); err != nil {
 			return err
 		}
 		// Skip the index checks for the old Map of a MovedMap. Migrating is how a broken index gets fixed, so a broken
@@ -195,12 +195,12 @@ func (c *appCode) checkMoves(ctx context.Context, s *State, size int) error {
 // checkScheduled checks that c can decode a sample of the pending scheduled messages. It ignores messages that the
 // running version cannot decode either, so that they do not block upgrades. running may be nil.
 func (c *appCode) checkScheduled(ctx context.Context, s *State, running *appCode, size int) error {
-	return sample(s.tree.Range, s.tree.RangeBack, []byte(keyScheduledPrefix), size, func(key, value []byte) error {
+	return sample(s.tree.Range, s.tree.RangeReverse, []byte(keyScheduledPrefix), size, func(key, value []byte) error {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
 		w, err := decodeScheduled(timerOfKey(string(key)), bytes.Clone(value))
-		if err != nil || w.migrates() {
+		if err != nil || w.isMigrationStep() {
 			return err
 		}
 		_, err = c.decodeScheduled(w.message)
@@ -230,17 +230,17 @@ func (c *appCode) checkDeclarations(r Reader, running *appCode) error {
 		if m == nil {
 			continue // checkListed decides whether the map may be dropped
 		}
-		if _, err := before.checkForm(r); err != nil {
+		if _, err := before.checkSchema(r); err != nil {
 			continue // a hotfix has broken the running version's declaration, so rely on the stored state
 		}
-		if !bytes.Equal(before.form, m.form) {
-			return m.changed("stored with %s, but declared with %s", before.form, m.form)
+		if !bytes.Equal(before.schema, m.schema) {
+			return m.schemaError("stored with %s, but declared with %s", before.schema, m.schema)
 		}
-		if err := m.key.checkReads(before.key); err != nil {
-			return m.changed("%v", err)
+		if err := m.key.checkCompatible(before.key); err != nil {
+			return m.schemaError("%v", err)
 		}
-		if err := (typePairs{}).checkReads("the value", before.value, m.value); err != nil {
-			return m.changed("%v", err)
+		if err := (typePairs{}).checkCompatible("the value", before.value, m.value); err != nil {
+			return m.schemaError("%v", err)
 		}
 	}
 	return nil
@@ -250,8 +250,8 @@ func (c *appCode) checkDeclarations(r Reader, running *appCode) error {
 // would become unreachable, for example because the map was merely renamed. moving may be nil.
 func (c *appCode) checkListed(r Reader, moving *MigrationProgress) error {
 	var unlisted []string
-	if err := r.Range([]byte(formPrefix), codec.PrefixEnd([]byte(formPrefix)), func(key, _ []byte) bool {
-		if name := string(key[len(formPrefix):]); c.findMap(name) == nil {
+	if err := r.Range([]byte(schemaPrefix), codec.PrefixEnd([]byte(schemaPrefix)), func(key, _ []byte) bool {
+		if name := string(key[len(schemaPrefix):]); c.findMap(name) == nil {
 			unlisted = append(unlisted, name)
 		}
 		return true
@@ -280,7 +280,7 @@ func (c *appCode) checkListed(r Reader, moving *MigrationProgress) error {
 }
 
 func (m *Map[K, V]) checkEntries(r Reader, size int, written bool) error {
-	return sample(r.Range, r.RangeBack, m.prefix, size, func(stored, text []byte) error {
+	return sample(r.Range, r.RangeReverse, m.prefix, size, func(stored, text []byte) error {
 		return m.checkEntry(r, stored, text, written)
 	})
 }
@@ -292,7 +292,7 @@ func (m *Map[K, V]) checkMove(r Reader, app string, size int) error {
 	return m.old.convertAll(r, app, size, func(Entry[K, V]) error { return nil })
 }
 
-// rangeFunc is [Reader.Range] or [Reader.RangeBack].
+// rangeFunc is [Reader.Range] or [Reader.RangeReverse].
 type rangeFunc func(from, to []byte, fn func(key, value []byte) bool) error
 
 // sample calls check for about size bytes of entries from each end of the key range with the given prefix. It stops at
@@ -303,7 +303,7 @@ func sample(forward, back rangeFunc, prefix []byte, size int, check func(key, va
 		left := size
 		if err := walk(prefix, codec.PrefixEnd(prefix), func(key, value []byte) bool {
 			failed = check(key, value)
-			left -= max(len(value), leastEntryBytes)
+			left -= max(len(value), minEntryBytes)
 			return failed == nil && left > 0
 		}); err != nil {
 			return err
@@ -324,7 +324,7 @@ func (m *Map[K, V]) checkEntry(r Reader, stored, text []byte, written bool) erro
 	if _, err := m.roundTrip(e.Key, e.Value); errors.Is(err, ErrMapChanged) {
 		return err
 	} else if err != nil {
-		return fmt.Errorf("%w: the entry %v cannot be stored again: %w: %s", ErrMapChanged, e.Key, err, zeroValueAdvice)
+		return fmt.Errorf("%w: the entry %v cannot be stored again: %w: %s", ErrMapChanged, e.Key, err, zeroValueHint)
 	}
 	for _, index := range m.indexes {
 		_, found, err := r.Get(index.position(e.Key, e.Value))
@@ -332,22 +332,22 @@ func (m *Map[K, V]) checkEntry(r Reader, stored, text []byte, written bool) erro
 			return err
 		}
 		if !found {
-			return m.changed("the key function of index %s now returns a different key for entry %v",
+			return m.schemaError("the key function of index %s now returns a different key for entry %v",
 				index.ordering().name, e.Key)
 		}
 	}
 	return nil
 }
 
-func (m *Map[K, V]) changed(format string, args ...any) error {
-	return m.describe().changed(format, args...)
+func (m *Map[K, V]) schemaError(format string, args ...any) error {
+	return m.describe().schemaError(format, args...)
 }
 
-// changed returns an [ErrMapChanged] that names the map, describes the incompatibility, and suggests a migration.
-func (d mapDescription) changed(format string, args ...any) error {
-	cure := fmt.Sprintf("migrate the old map by adding chain.MovedMap(%q, old, …) to chain.Uses", d.name+"-2")
+// schemaError returns an [ErrMapChanged] that names the map, describes the incompatibility, and suggests a migration.
+func (d mapDescription) schemaError(format string, args ...any) error {
+	hint := fmt.Sprintf("migrate the old map by adding chain.MovedMap(%q, old, …) to chain.Uses", d.name+"-2")
 	if len(d.key) == 0 {
-		cure = "use chain.OnMigrate to copy the old Value into a Value with a new name"
+		hint = "use chain.OnMigrate to copy the old Value into a Value with a new name"
 	}
-	return fmt.Errorf("%w: %s: %s: %s", ErrMapChanged, d.name, fmt.Sprintf(format, args...), cure)
+	return fmt.Errorf("%w: %s: %s: %s", ErrMapChanged, d.name, fmt.Sprintf(format, args...), hint)
 }

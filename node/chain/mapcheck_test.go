@@ -176,7 +176,7 @@ func TestErrMapChangedCannotBeIgnored(t *testing.T) {
 	}
 }
 
-func TestTypesThatReadEachOther(t *testing.T) {
+func TestTypeCompatibility(t *testing.T) {
 	type tree struct{ Children []*tree }
 	type otherTree struct {
 		Children []otherTree `json:"children"`
@@ -217,7 +217,7 @@ func TestTypesThatReadEachOther(t *testing.T) {
 		{inner{}, json.RawMessage{}, true},
 		{json.RawMessage{}, inner{}, false},
 	} {
-		err := typePairs{}.checkReads("the value", reflect.TypeOf(c.before), reflect.TypeOf(c.next))
+		err := typePairs{}.checkCompatible("the value", reflect.TypeOf(c.before), reflect.TypeOf(c.next))
 		if (err == nil) != c.reads {
 			t.Errorf("%T as %T: %v", c.before, c.next, err)
 		}
@@ -226,8 +226,8 @@ func TestTypesThatReadEachOther(t *testing.T) {
 
 func TestKeyFieldsKeepTheirPositions(t *testing.T) {
 	before := NewMap[struct{ Asset, Owner string }, int]("a").key
-	must(t, NewMap[struct{ Token, Owner string }, int]("a").key.checkReads(before))
-	if NewMap[struct{ Owner, Asset string }, int]("a").key.checkReads(before) == nil {
+	must(t, NewMap[struct{ Token, Owner string }, int]("a").key.checkCompatible(before))
+	if NewMap[struct{ Owner, Asset string }, int]("a").key.checkCompatible(before) == nil {
 		t.Error("two fields have swapped their positions")
 	}
 }

@@ -133,7 +133,7 @@ func TestCheckStateKeepsNoConvertedEntries(t *testing.T) {
 func TestPostponedPrefersAStalledMigration(t *testing.T) {
 	l := stuckMigration(t)
 	o := newOverlay(l.state.tree)
-	later := &scheduledMessage{timer: 99, postponed: 1, switches: 1, queuedMs: 1 << 60, message: []byte(`{"type":"x"}`)}
+	later := &scheduledMessage{timer: 99, postponed: 1, upgradeCount: 1, queuedMs: 1 << 60, message: []byte(`{"type":"x"}`)}
 	err := o.putScheduled(later, "another reason")
 	st := *l.state
 	tree, _, commitErr := o.commit()

@@ -100,7 +100,7 @@ func (f *keyField) typeName() string {
 	return string(f.kind)
 }
 
-func (f *keyField) of(key reflect.Value) reflect.Value {
+func (f *keyField) valueIn(key reflect.Value) reflect.Value {
 	if len(f.path) == 0 {
 		return key
 	}
@@ -111,7 +111,7 @@ func (f *keyField) of(key reflect.Value) reflect.Value {
 func (l keyLayout) encode(prefix []byte, key any) []byte {
 	buf, v := slices.Clip(prefix), reflect.ValueOf(key)
 	for i := range l {
-		buf = l[i].append(buf, l[i].of(v))
+		buf = l[i].append(buf, l[i].valueIn(v))
 	}
 	return buf
 }
@@ -158,7 +158,7 @@ func invert(b []byte) {
 func (l keyLayout) decode(data []byte, key reflect.Value) bool {
 	for i := range l {
 		own, rest, ok := l[i].cut(data)
-		if !ok || !l[i].set(l[i].of(key), own) {
+		if !ok || !l[i].set(l[i].valueIn(key), own) {
 			return false
 		}
 		data = rest
@@ -221,7 +221,7 @@ func (l keyLayout) encodeFirst(prefix []byte, values []any) ([]byte, error) {
 			return nil, fmt.Errorf("%w: %w", ErrBadSpan, err)
 		}
 		for _, g := range given {
-			v := g.of(reflect.ValueOf(value))
+			v := g.valueIn(reflect.ValueOf(value))
 			// accept an untyped constant, which arrives as an int, for an unsigned field
 			if len(rest) > 0 && rest[0].kind == keyUint && g.kind == keyInt && v.Int() >= 0 {
 				v = reflect.ValueOf(uint64(v.Int()))
@@ -296,7 +296,7 @@ func (s Span) bounds(prefix []byte, l keyLayout) (bounds, error) {
 	return bounds{from: from, to: codec.PrefixEnd(to), reverse: s.reverse, moved: s.moved}, err
 }
 
-func (b *bounds) contain(key []byte) bool {
+func (b *bounds) contains(key []byte) bool {
 	return bytes.Compare(b.from, key) <= 0 && bytes.Compare(key, b.to) < 0
 }
 

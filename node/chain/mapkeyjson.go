@@ -151,7 +151,7 @@ func (l keyLayout) parse(prefix []byte, text string) ([]byte, error) {
 	for i, field := range fields {
 		v, want, ok := l[i].parse(field)
 		if !ok {
-			return nil, l.badKey(text, codec.Quoted([]byte(field))+" is not "+want)
+			return nil, l.badKey(text, codec.Quote([]byte(field))+" is not "+want)
 		}
 		buf = l[i].append(buf, reflect.ValueOf(v))
 	}

@@ -57,13 +57,13 @@ func MovedMap[OldK, OldV, K, V any](
 			mustDeclare(name, errors.New("a MovedMap that changes the key type requires an oldKey function"))
 		}
 	}
-	m.old = &move[OldK, OldV, K, V]{from: old, to: m, convert: convert, oldKey: oldKey}
+	m.old = &mapMigration[OldK, OldV, K, V]{from: old, to: m, convert: convert, oldKey: oldKey}
 	return m
 }
 
-// oldForm gives a MovedMap access to its unmigrated entries, converted to the new key and value types. It is the
-// interface of a move without the old type parameters.
-type oldForm[K, V any] interface {
+// migrationSource gives a MovedMap access to its unmigrated entries, converted to the new key and value types. It is
+// the interface of a move without the old type parameters.
+type migrationSource[K, V any] interface {
 	get(r Reader, key K) (V, bool, error)
 	remove(ctx *Context, key K) error
 	// batch returns the next unmigrated entries within b, according to the new Map's order o. The result is unsorted
@@ -80,7 +80,7 @@ type oldForm[K, V any] interface {
 	migration() *migration
 }
 
-type move[OldK, OldV, K, V any] struct {
+type mapMigration[OldK, OldV, K, V any] struct {
 	from    *Map[OldK, OldV]
 	to      *Map[K, V]
 	convert func(key OldK, value OldV) (K, V)
@@ -89,7 +89,7 @@ type move[OldK, OldV, K, V any] struct {
 
 // converted converts an old entry, and returns it as it would be read back from the new Map. It checks that oldKey
 // inverts the key conversion, which guarantees that no two entries get the same new key.
-func (m *move[OldK, OldV, K, V]) converted(key OldK, value OldV) (e Entry[K, V], err error) {
+func (m *mapMigration[OldK, OldV, K, V]) converted(key OldK, value OldV) (e Entry[K, V], err error) {
 	newKey, newValue := m.convert(key, value)
 	if back, ok := m.oldKey(newKey); !ok || !m.from.sameKey(back, key) {
 		return e, fmt.Errorf("map %s: convert returns the new key %v for the old key %v, "+
@@ -105,7 +105,7 @@ func (m *Map[K, V]) sameKey(a, b K) bool {
 	return bytes.Equal(m.key.encode(nil, a), m.key.encode(nil, b))
 }
 
-func (m *move[OldK, OldV, K, V]) get(r Reader, key K) (value V, found bool, err error) {
+func (m *mapMigration[OldK, OldV, K, V]) get(r Reader, key K) (value V, found bool, err error) {
 	oldKey, ok := m.oldKey(key)
 	if !ok {
 		return value, false, nil
@@ -122,7 +122,7 @@ func (m *move[OldK, OldV, K, V]) get(r Reader, key K) (value V, found bool, err 
 	return e.Value, true, nil
 }
 
-func (m *move[OldK, OldV, K, V]) remove(ctx *Context, key K) error {
+func (m *mapMigration[OldK, OldV, K, V]) remove(ctx *Context, key K) error {
 	if _, found, err := m.get(ctx, key); !found {
 		return err
 	}
@@ -131,7 +131,7 @@ func (m *move[OldK, OldV, K, V]) remove(ctx *Context, key K) error {
 }
 
 // sameOrder returns the old Map's equivalent of the new Map's order o, or nil if the old Map has no equivalent.
-func (m *move[OldK, OldV, K, V]) sameOrder(o *order[K, V]) *order[OldK, OldV] {
+func (m *mapMigration[OldK, OldV, K, V]) sameOrder(o *order[K, V]) *order[OldK, OldV] {
 	if o.index == nil {
 		if m.to.sameKeys {
 			return m.from.order()
@@ -146,7 +146,7 @@ func (m *move[OldK, OldV, K, V]) sameOrder(o *order[K, V]) *order[OldK, OldV] {
 	return nil
 }
 
-func (m *move[OldK, OldV, K, V]) batch(r Reader, o *order[K, V], b *bounds) ([]Entry[K, V], bool, error) {
+func (m *mapMigration[OldK, OldV, K, V]) batch(r Reader, o *order[K, V], b *bounds) ([]Entry[K, V], bool, error) {
 	old := m.sameOrder(o)
 	if old == nil {
 		entries, err := m.all(r)
@@ -195,7 +195,7 @@ func (m *move[OldK, OldV, K, V]) batch(r Reader, o *order[K, V], b *bounds) ([]E
 
 // checkIndexes returns an error if an index shared by both Maps computes different index keys for the old and the new
 // form of an entry.
-func (m *move[OldK, OldV, K, V]) checkIndexes(before Entry[OldK, OldV], after Entry[K, V]) error {
+func (m *mapMigration[OldK, OldV, K, V]) checkIndexes(before Entry[OldK, OldV], after Entry[K, V]) error {
 	for _, index := range m.to.indexes {
 		o := index.ordering()
 		old := m.sameOrder(o)
@@ -225,7 +225,7 @@ func (o *order[K, V]) withoutMapKey(position []byte) []byte {
 	return position[:len(position)-len(rest)]
 }
 
-func (m *move[OldK, OldV, K, V]) all(r Reader) (entries []Entry[K, V], err error) {
+func (m *mapMigration[OldK, OldV, K, V]) all(r Reader) (entries []Entry[K, V], err error) {
 	left := 0
 	if err := r.Range(m.from.prefix, codec.PrefixEnd(m.from.prefix), func(_, _ []byte) bool {
 		left++
@@ -244,13 +244,13 @@ func (m *move[OldK, OldV, K, V]) all(r Reader) (entries []Entry[K, V], err error
 	return entries, err
 }
 
-func (m *move[OldK, OldV, K, V]) source() declaredMap { return m.from }
+func (m *mapMigration[OldK, OldV, K, V]) source() declaredMap { return m.from }
 
-func (m *move[OldK, OldV, K, V]) migration() *migration {
+func (m *mapMigration[OldK, OldV, K, V]) migration() *migration {
 	return &migration{name: m.to.name, prefix: m.from.prefix, change: m.moveEntry}
 }
 
-func (m *move[OldK, OldV, K, V]) moveEntry(ctx *Context, stored, text []byte) error {
+func (m *mapMigration[OldK, OldV, K, V]) moveEntry(ctx *Context, stored, text []byte) error {
 	old, err := m.from.order().entry(ctx, stored, text)
 	if err != nil {
 		return err
@@ -265,12 +265,12 @@ func (m *move[OldK, OldV, K, V]) moveEntry(ctx *Context, stored, text []byte) er
 	return m.to.Set(ctx, e.Key, e.Value) // Set also removes the old entry
 }
 
-func (m *move[OldK, OldV, K, V]) convertAll(r Reader, app string, size int, fn func(Entry[K, V]) error) error {
+func (m *mapMigration[OldK, OldV, K, V]) convertAll(r Reader, app string, size int, fn func(Entry[K, V]) error) error {
 	return m.convertEach(r, app, size, func(_ Entry[OldK, OldV], e Entry[K, V]) error { return fn(e) })
 }
 
 // convertEach is like convertAll, but passes both forms of each entry to fn.
-func (m *move[OldK, OldV, K, V]) convertEach(
+func (m *mapMigration[OldK, OldV, K, V]) convertEach(
 	r Reader, app string, size int, fn func(Entry[OldK, OldV], Entry[K, V]) error,
 ) error {
 	convert := func(old Entry[OldK, OldV]) error {
@@ -286,7 +286,7 @@ func (m *move[OldK, OldV, K, V]) convertEach(
 			return err
 		}
 	}
-	return sample(r.Range, r.RangeBack, m.from.prefix, size, func(stored, text []byte) error {
+	return sample(r.Range, r.RangeReverse, m.from.prefix, size, func(stored, text []byte) error {
 		old, err := m.from.order().entry(r, stored, text)
 		if err != nil {
 			return err
@@ -296,7 +296,7 @@ func (m *move[OldK, OldV, K, V]) convertEach(
 }
 
 // tryMove returns the entry that moveEntry would store, or the error that it would return, without writing anything.
-func (m *move[OldK, OldV, K, V]) tryMove(app string, old Entry[OldK, OldV]) (Entry[K, V], error) {
+func (m *mapMigration[OldK, OldV, K, V]) tryMove(app string, old Entry[OldK, OldV]) (Entry[K, V], error) {
 	e, err := m.converted(old.Key, old.Value)
 	if err != nil {
 		return e, err
@@ -316,20 +316,20 @@ func (m *move[OldK, OldV, K, V]) tryMove(app string, old Entry[OldK, OldV]) (Ent
 	return e, m.to.checkSize(app, stored, text, indexKeys)
 }
 
-// unmoved identifies an entry that is still in the old Map, and its position in the new Map's order.
-type unmoved[K any] struct {
+// unmovedEntry identifies an entry that is still in the old Map, and its position in the new Map's order.
+type unmovedEntry[K any] struct {
 	position []byte
 	key      K
 }
 
 // sorted returns the entries that lie within b, in iteration order.
-func (o *order[K, V]) sorted(entries []Entry[K, V], b bounds) (list []unmoved[K]) {
+func (o *order[K, V]) sorted(entries []Entry[K, V], b bounds) (list []unmovedEntry[K]) {
 	for _, e := range entries {
-		if position := o.position(e); b.contain(position) {
-			list = append(list, unmoved[K]{position, e.Key})
+		if position := o.position(e); b.contains(position) {
+			list = append(list, unmovedEntry[K]{position, e.Key})
 		}
 	}
-	slices.SortFunc(list, func(x, y unmoved[K]) int { return bytes.Compare(x.position, y.position) })
+	slices.SortFunc(list, func(x, y unmovedEntry[K]) int { return bytes.Compare(x.position, y.position) })
 	if b.reverse {
 		slices.Reverse(list)
 	}
@@ -342,7 +342,7 @@ func (o *order[K, V]) visitBoth(r Reader, b bounds, fn visitor[K, V]) error {
 	if ctx, ok := r.(*Context); ok && ctx.overlay.probe.refuses(MapOrder{o.m.name, o.name}) {
 		return fmt.Errorf("%s: %w", o.m.name, ErrMoving)
 	}
-	var waiting []unmoved[K]
+	var waiting []unmovedEntry[K]
 	for rest, last := b, false; len(waiting) > 0 || !last; {
 		if len(waiting) == 0 {
 			entries, isLast, err := o.m.old.batch(r, o, &rest)

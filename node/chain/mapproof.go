@@ -28,7 +28,7 @@ type MapProof struct {
 }
 
 // MapSchemaKey returns the state key under which the key type of an App's map is stored.
-func MapSchemaKey(app, name string) []byte { return appKey(app, []byte(formPrefix+name)) }
+func MapSchemaKey(app, name string) []byte { return appKey(app, []byte(schemaPrefix+name)) }
 
 // ProveMapEntry is like [Executor.ReadMapEntry], but returns the value as it is stored, along with a proof. While the
 // map is being migrated, only the entries that have moved can be proved. For any other key, the error wraps a retryable

@@ -133,7 +133,7 @@ func (o *order[K, V]) each(r Reader, s Span, fn func(key K, value V) (bool, erro
 	if err != nil {
 		return err
 	}
-	return noteChanged(r, o.visit(r, b, func(_ []byte, e Entry[K, V]) (bool, error) { return fn(e.Key, e.Value) }))
+	return recordSchemaError(r, o.visit(r, b, func(_ []byte, e Entry[K, V]) (bool, error) { return fn(e.Key, e.Value) }))
 }
 
 func (o *order[K, V]) page(r Reader, s Span, cursor string, limit int) (Page[K, V], error) {
@@ -157,7 +157,7 @@ func (o *order[K, V]) visitPage(
 	if cursor != "" {
 		last, err := base64.RawURLEncoding.DecodeString(cursor)
 		if err != nil {
-			return "", fmt.Errorf("%w: %s is not a valid cursor", ErrBadSpan, codec.Quoted([]byte(cursor)))
+			return "", fmt.Errorf("%w: %s is not a valid cursor", ErrBadSpan, codec.Quote([]byte(cursor)))
 		}
 		b.skip(slices.Concat(o.prefix, last))
 	}
@@ -176,14 +176,14 @@ func (o *order[K, V]) visitPage(
 		hasRoom, err = add(e)
 		return true, err
 	})
-	return next, noteChanged(r, err)
+	return next, recordSchemaError(r, err)
 }
 
 func (o *order[K, V]) visit(r Reader, b bounds, fn visitor[K, V]) error {
 	if o.m == nil {
 		return errors.New("the index does not belong to a Map: pass the index to NewMap")
 	}
-	if _, err := o.m.checkForm(r); err != nil {
+	if _, err := o.m.checkSchema(r); err != nil {
 		return err
 	}
 	if o.m.old != nil && !b.moved {
@@ -196,7 +196,7 @@ func (o *order[K, V]) visit(r Reader, b bounds, fn visitor[K, V]) error {
 func (o *order[K, V]) visitStored(r Reader, b bounds, fn visitor[K, V]) error {
 	walk := r.Range
 	if b.reverse {
-		walk = r.RangeBack
+		walk = r.RangeReverse
 	}
 	var failed error
 	err := walk(b.from, b.to, func(position, value []byte) (more bool) {
@@ -221,7 +221,7 @@ func (o *order[K, V]) entry(r Reader, stored, text []byte) (e Entry[K, V], err e
 		if text, found, err = r.Get(stored); err != nil {
 			return e, err
 		} else if !found {
-			return e, o.m.changed("the key function of index %s has changed", o.name)
+			return e, o.m.schemaError("the key function of index %s has changed", o.name)
 		}
 	}
 	if e.Key, err = o.m.decodeKey(stored); err != nil {

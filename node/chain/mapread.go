@@ -177,7 +177,7 @@ func (e *Executor) ReadMapEntry(ctx context.Context, s *State, name, key string)
 }
 
 // tooLarge reports whether the App has converted a stored value to more than a query may return.
-func (e MapEntry) tooLarge() bool { return len(e.Value) > maxAnswerBytes-2*mapPageBytes }
+func (e MapEntry) tooLarge() bool { return len(e.Value) > maxQueryResultBytes-2*mapPageBytes }
 
 // ReadMapPage is [Map.Page] over all entries of the named map, except that a page also ends after about 1 MiB. It can
 // return [ErrNoMap], [ErrBadSpan] for an invalid cursor, and the errors of [Executor.Query], which may wrap

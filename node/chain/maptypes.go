@@ -15,15 +15,15 @@ import (
 // This file checks that the Go types that two App versions declare for the same map are compatible. The types are not
 // recorded in the state, because adding a field to a struct must not change the state roots of old blocks.
 
-// checkReads returns an error if keys written with the layout before would be misread with l, because fields were
+// checkCompatible returns an error if keys written with the layout before would be misread with l, because fields were
 // reordered or an integer type was narrowed. Both layouts must have the same String.
-func (l keyLayout) checkReads(before keyLayout) error {
+func (l keyLayout) checkCompatible(before keyLayout) error {
 	for i, f := range l {
 		named := func(other keyField) bool { return other.name == f.name }
 		if f.name != before[i].name && slices.ContainsFunc(before, named) {
 			return fmt.Errorf("the field %s of the key has changed position", f.name)
 		}
-		if isInteger(f.typ) && !holdsInteger(f.typ, before[i].typ) {
+		if isInteger(f.typ) && !canHoldInteger(f.typ, before[i].typ) {
 			return fmt.Errorf("the key type %s cannot hold every value of the stored type %s", f.typ, before[i].typ)
 		}
 	}
@@ -34,11 +34,11 @@ func (l keyLayout) checkReads(before keyLayout) error {
 // types.
 type typePairs map[[2]reflect.Type]bool
 
-// checkReads returns an error unless the JSON encoding of every value of type before can be decoded into type next.
-// path describes the location within the value, for error messages.
-func (seen typePairs) checkReads(path string, before, next reflect.Type) error {
-	before = withoutPointers(before)
-	next = withoutPointers(next)
+// checkCompatible returns an error unless the JSON encoding of every value of type before can be decoded into type
+// next. path describes the location within the value, for error messages.
+func (seen typePairs) checkCompatible(path string, before, next reflect.Type) error {
+	before = derefType(before)
+	next = derefType(next)
 	pair := [2]reflect.Type{before, next}
 	if before == next || seen[pair] {
 		return nil
@@ -53,15 +53,15 @@ func (seen typePairs) checkReads(path string, before, next reflect.Type) error {
 		return nil
 	case from != to, to == jsonStrictText:
 		return differs
-	case to == jsonInteger && !holdsInteger(next, before):
+	case to == jsonInteger && !canHoldInteger(next, before):
 		return differs
-	case to == jsonList && !holdsElements(next, before):
+	case to == jsonList && !canHoldElements(next, before):
 		return differs
 	case to == jsonList:
-		return seen.checkReads("an element of "+path, before.Elem(), next.Elem())
+		return seen.checkCompatible("an element of "+path, before.Elem(), next.Elem())
 	case to == jsonMap:
-		return cmp.Or(seen.checkReads("a key of "+path, before.Key(), next.Key()),
-			seen.checkReads("an element of "+path, before.Elem(), next.Elem()))
+		return cmp.Or(seen.checkCompatible("a key of "+path, before.Key(), next.Key()),
+			seen.checkCompatible("an element of "+path, before.Elem(), next.Elem()))
 	case to == jsonObject:
 		return seen.checkFields(path, before, next)
 	}
@@ -79,7 +79,7 @@ func (seen typePairs) checkFields(path string, before, next reflect.Type) error 
 		if isQuoted(field) != isQuoted(stored[name]) {
 			return fmt.Errorf(`%s has the option "string" in only one version`, path)
 		}
-		if err := seen.checkReads(path, stored[name].Type, field.Type); err != nil {
+		if err := seen.checkCompatible(path, stored[name].Type, field.Type); err != nil {
 			return err
 		}
 	}
@@ -95,7 +95,7 @@ func jsonFields(t reflect.Type) map[string]reflect.StructField {
 		for f := range structs[0].Fields() {
 			tag := f.Tag.Get("json")
 			name, _, _ := strings.Cut(tag, ",")
-			inner := withoutPointers(f.Type)
+			inner := derefType(f.Type)
 			switch {
 			case tag == "-":
 			case f.Anonymous && name == "" && inner.Kind() == reflect.Struct:
@@ -155,7 +155,7 @@ func jsonKindOf(t reflect.Type) jsonKind {
 	return jsonBool // NewMap has rejected all other kinds
 }
 
-func withoutPointers(t reflect.Type) reflect.Type {
+func derefType(t reflect.Type) reflect.Type {
 	for t.Kind() == reflect.Pointer {
 		t = t.Elem()
 	}
@@ -164,8 +164,8 @@ func withoutPointers(t reflect.Type) reflect.Type {
 
 func isInteger(t reflect.Type) bool { return t.Kind() >= reflect.Int && t.Kind() <= reflect.Uintptr }
 
-// holdsInteger reports whether the integer type t can represent every value of the integer type other.
-func holdsInteger(t, other reflect.Type) bool {
+// canHoldInteger reports whether the integer type t can represent every value of the integer type other.
+func canHoldInteger(t, other reflect.Type) bool {
 	signed, otherSigned := reflect.Zero(t).CanInt(), reflect.Zero(other).CanInt()
 	if signed == otherSigned {
 		return t.Bits() >= other.Bits()
@@ -173,7 +173,7 @@ func holdsInteger(t, other reflect.Type) bool {
 	return signed && t.Bits() > other.Bits()
 }
 
-// holdsElements reports whether the slice or array type t can hold as many elements as other.
-func holdsElements(t, other reflect.Type) bool {
+// canHoldElements reports whether the slice or array type t can hold as many elements as other.
+func canHoldElements(t, other reflect.Type) bool {
 	return t.Kind() == reflect.Slice || other.Kind() == reflect.Array && t.Len() >= other.Len()
 }

@@ -59,7 +59,7 @@ func (k *keptText) UnmarshalText(text []byte) error {
 	return nil
 }
 
-func TestMessageSharesNothingWithThePayload(t *testing.T) {
+func TestMessageDoesNotAliasPayload(t *testing.T) {
 	app := newShop(On("keep", func(_ *Context, m struct{ Text keptText }) error {
 		m.Text[0] = 'X'
 		return nil

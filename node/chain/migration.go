@@ -195,7 +195,7 @@ func (ex *execution) scheduleStep(p *MigrationProgress) error {
 	return errors.Join(err, ex.setParam(keyMigration, p.encode()))
 }
 
-func (ex *execution) noteMigrationProblem(reason string) error {
+func (ex *execution) recordMigrationError(reason string) error {
 	p, err := ex.migration()
 	if err != nil {
 		return err
@@ -223,7 +223,7 @@ func (ex *execution) step(ctx *Context) (entries int, err error) {
 	}
 	if err := ex.callApp(func() error {
 		var failed error
-		err := ctx.Range(m.rest(p), codec.PrefixEnd(m.prefix), func(key, value []byte) bool {
+		err := ctx.Range(m.resumeKey(p), codec.PrefixEnd(m.prefix), func(key, value []byte) bool {
 			more = entries >= stepEntries || o.accesses >= accessEnd || size >= stepBytes
 			if more {
 				return false
@@ -243,14 +243,14 @@ func (ex *execution) step(ctx *Context) (entries int, err error) {
 	}
 	p.Entries += uint64(entries)
 	if !more {
-		ctx.emitOwn(EventMigrated, map[string]any{"name": m.name, "entries": p.Entries})
+		ctx.emitBuiltin(EventMigrated, map[string]any{"name": m.name, "entries": p.Entries})
 		p = &MigrationProgress{Names: p.Names[1:], timer: p.timer}
 	}
 	return entries, ex.scheduleStep(p)
 }
 
-// rest returns the key at which the migration resumes.
-func (m *migration) rest(p *MigrationProgress) []byte {
+// resumeKey returns the key at which the migration resumes.
+func (m *migration) resumeKey(p *MigrationProgress) []byte {
 	if bytes.Compare(p.next, m.prefix) > 0 {
 		return p.next
 	}
@@ -259,13 +259,13 @@ func (m *migration) rest(p *MigrationProgress) []byte {
 
 // tryStep executes one migration step as part of a trial, outside of a real block.
 func (ex *execution) tryStep() (entries int, err error) {
-	fault, err := ex.attempt(func() (*TxError, error) {
+	fault, err := ex.runIsolated(func() (*TxError, error) {
 		ex.overlay.begin()
 		var err error
 		entries, err = ex.step(&Context{
 			overlay: ex.overlay, app: ex.code.app.Name(), height: ex.height, timeMs: ex.timeMs,
 		})
-		return asFault(err), ex.overlay.err
+		return toTxError(err), ex.overlay.err
 	})
 	switch {
 	case ex.overlay.ctx.Err() != nil:
@@ -289,7 +289,7 @@ type MigrationTrial struct {
 // TryMigrations simulates an upgrade of state from to the given version, and returns a trial that can run its
 // migrations. It can return [ErrNoCode], [ErrMapChanged], or the error from the [OnMigrate] function.
 func (e *Executor) TryMigrations(ctx context.Context, from *State, version string) (*MigrationTrial, error) {
-	st, err := e.switched(ctx, from, version)
+	st, err := e.upgradedState(ctx, from, version)
 	return &MigrationTrial{executor: e, State: st}, err
 }
 
@@ -324,8 +324,8 @@ func (t *MigrationTrial) step(ctx context.Context) error {
 	return nil
 }
 
-// Left counts the entries that remain to be migrated. It can return a context error or a storage error.
-func (t *MigrationTrial) Left(ctx context.Context) (entries int, err error) {
+// Remaining counts the entries that remain to be migrated. It can return a context error or a storage error.
+func (t *MigrationTrial) Remaining(ctx context.Context) (entries int, err error) {
 	p, code := t.State.Migration(), t.executor.codeFor(t.State.ChainVersion())
 	if p == nil {
 		return 0, nil
@@ -333,7 +333,7 @@ func (t *MigrationTrial) Left(ctx context.Context) (entries int, err error) {
 	r := t.State.View(code.app.Name())
 	for _, name := range p.Names {
 		m := code.findMigration(name)
-		err := r.Range(m.rest(p), codec.PrefixEnd(m.prefix), func(_, _ []byte) bool {
+		err := r.Range(m.resumeKey(p), codec.PrefixEnd(m.prefix), func(_, _ []byte) bool {
 			entries++
 			return ctx.Err() == nil
 		})

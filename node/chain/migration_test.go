@@ -56,7 +56,7 @@ func TestMigrationOverManyBlocks(t *testing.T) {
 	trial, err := l.leader.TryMigrations(t.Context(), l.state, "b")
 	must(t, err)
 	must(t, trial.Run(t.Context(), 3))
-	left, err := trial.Left(t.Context())
+	left, err := trial.Remaining(t.Context())
 	if err != nil || trial.Entries != 3*stepEntries || left != entries-trial.Entries {
 		t.Errorf("the trial has changed %d entries, and %d are left, %v", trial.Entries, left, err)
 	}
@@ -148,7 +148,7 @@ func stuckMigration(t *testing.T) *timedChain {
 	return l
 }
 
-func TestMigrationThatFailsIsCorrected(t *testing.T) {
+func TestFailedMigrationCanBeFixed(t *testing.T) {
 	l := stuckMigration(t)
 	p := l.state.Migration()
 	if events := l.events(); p.Entries == 0 || p.Entries > 600 || !strings.Contains(p.Problem, "a surprise") ||
@@ -199,9 +199,9 @@ func TestMoveThatLosesEntriesFails(t *testing.T) {
 
 func TestMoveThatChangesAKeptIndexFails(t *testing.T) {
 	m := itemMapsWith("rank")
-	dearer := MovedMap("dearer", m.old, func(n int, text string) (int, item) { return n, item{text, 100} }, nil,
+	costlier := MovedMap("dearer", m.old, func(n int, text string) (int, item) { return n, item{text, 100} }, nil,
 		NewIndex("rank", func(_ int, v item) itemRank { return itemRank(v) }))
-	l := newTimedChain(t, newSchedulerApp("a", m.fills()), newSchedulerApp("b", Uses(dearer)))
+	l := newTimedChain(t, newSchedulerApp("a", m.fills()), newSchedulerApp("b", Uses(costlier)))
 	l.send(fill{0, 1})
 	if _, err := l.leader.TryMigrate(t.Context(), l.state, "b"); err == nil ||
 		!strings.Contains(err.Error(), "new name") {
@@ -209,7 +209,7 @@ func TestMoveThatChangesAKeptIndexFails(t *testing.T) {
 	}
 }
 
-func TestRehearsalOfScheduled(t *testing.T) {
+func TestRehearsalRunsTimers(t *testing.T) {
 	forgetful := schedulerApp{Handlers{On("plan", func(*Context, plan) error { return nil })}, "b"}
 	l := newTimedChain(t, newSchedulerApp("a"), forgetful, newSchedulerApp("same"))
 	l.send(plan{In: 1, Text: "a"}, plan{In: 1, Text: "b"})
@@ -236,7 +236,7 @@ func TestRehearsalOfScheduled(t *testing.T) {
 
 // A scheduled message that needs an ordering that the migration has not finished building is postponed, and runs later.
 // A message that its handler rejects is still dropped.
-func TestWorkThatFailsDuringAMigrationIsPostponed(t *testing.T) {
+func TestTimerFailureDuringMigrationIsPostponed(t *testing.T) {
 	m := newItemMaps()
 	census := OnTime("note", func(ctx *Context, text note) error {
 		if err := executeNote(ctx, text); err != nil {
@@ -259,7 +259,7 @@ func TestWorkThatFailsDuringAMigrationIsPostponed(t *testing.T) {
 	for l.state.Migration() != nil {
 		l.after(StepPause)
 	}
-	l.after(firstPostponement)
+	l.after(minPostponeDelay)
 	l.wantNotes("counted")
 	if _, left := l.state.NextDue(); left {
 		t.Error("work is left")

@@ -62,12 +62,12 @@ func TestSignedIntegersAndNull(t *testing.T) {
 	}
 }
 
-// handled is an App made of arbitrary Handlers.
-type handled struct{ Handlers }
+// handlerApp is an App made of arbitrary Handlers.
+type handlerApp struct{ Handlers }
 
-func (handled) Name() string                     { return "handled" }
-func (handled) CodeVersion() string              { return LedgerVersion }
-func (handled) Genesis(*Context, *Genesis) error { return nil }
+func (handlerApp) Name() string                     { return "handled" }
+func (handlerApp) CodeVersion() string              { return LedgerVersion }
+func (handlerApp) Genesis(*Context, *Genesis) error { return nil }
 
 func TestFingerprints(t *testing.T) {
 	type (
@@ -85,7 +85,7 @@ func TestFingerprints(t *testing.T) {
 		}
 	)
 	of := func(h ...Handler) string {
-		e, err := New(testGenesis(nil), handled{append(h, Transfers())})
+		e, err := New(testGenesis(nil), handlerApp{append(h, Transfers())})
 		must(t, err)
 		return e.Fingerprints()[LedgerVersion]
 	}
@@ -105,7 +105,7 @@ func TestFingerprints(t *testing.T) {
 func do(t *testing.T, handler func(ctx *Context) error) (*Executor, *State, *block.Block, *State, TxResult) {
 	t.Helper()
 	ws := newWallets(1)
-	e, s := newChain(t, testGenesis(ws), handled{Handlers{
+	e, s := newChain(t, testGenesis(ws), handlerApp{Handlers{
 		On("do", func(ctx *Context, _ struct{}) error { return handler(ctx) }),
 	}})
 	tx, err := e.Parse(ws[0].messages(0, 0, `{"type":"do"}`))
@@ -121,14 +121,14 @@ func TestRejectionsAndSigners(t *testing.T) {
 			return fmt.Errorf("bet: %w", Reject("odds_fell", "odds %d", 2))
 		},
 		"too_poor false":                             func(*Context) error { return errors.Join(ErrInsufficientFunds, Reject("too_poor", "")) },
-		"closed true":                                func(*Context) error { return RejectForNow("closed", "") },
+		"closed true":                                func(*Context) error { return RejectRetryable("closed", "") },
 		"map_moving true the map's entries":          func(*Context) error { return ErrMoving },
 		"app_failed false the application panicked:": func(*Context) error { return Reject("no code", "") },
 		" false signed: true": func(ctx *Context) error {
 			return fmt.Errorf("signed: %v", slices.Equal(ctx.Signers(), []PublicKey{ctx.Sender()}))
 		},
 		"bad_schedule false invalid scheduled message: no handler is registered for type chain.Transfer": func(ctx *Context) error {
-			_, err := ctx.At(time.Time{}, Transfer{})
+			_, err := ctx.Schedule(time.Time{}, Transfer{})
 			return err
 		},
 	} {

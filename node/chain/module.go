@@ -48,10 +48,10 @@ type Module interface {
 // ModuleMessageType is a message type defined by a [Module].
 type ModuleMessageType struct {
 	Name string
-	// OfRole is true if the message is restricted to certain senders, which the module checks itself. Such a message
-	// must be alone in its transaction, and bypasses [OnAdmit].
-	OfRole bool
-	Decode func(f *Fields) (ModuleMessage, error)
+	// Privileged is true if the message is restricted to certain senders, which the module checks itself. Such a
+	// message must be alone in its transaction, and bypasses [OnAdmit].
+	Privileged bool
+	Decode     func(f *Fields) (ModuleMessage, error)
 }
 
 // ModuleMessage is a decoded message of a [Module].
@@ -172,8 +172,8 @@ func moduleTypes(modules []Module) (types []moduleType) {
 }
 
 func (t *moduleType) decode(f *Fields, alone bool) (Message, error) {
-	if t.OfRole && !alone {
-		return Message{}, notAlone(t.Name)
+	if t.Privileged && !alone {
+		return Message{}, soleMessageError(t.Name)
 	}
 	m, err := t.Decode(f)
 	if err == nil {
@@ -182,5 +182,5 @@ func (t *moduleType) decode(f *Fields, alone bool) (Message, error) {
 	if err != nil {
 		return Message{}, err
 	}
-	return Message{Type: t.Name, Value: m, own: moduleMessage{m, t.module}, ofRole: t.OfRole}, nil
+	return Message{Type: t.Name, Value: m, builtin: moduleMessage{m, t.module}, privileged: t.Privileged}, nil
 }

@@ -14,8 +14,8 @@ func (t *Tx) AccountNonce() AccountNonce { return AccountNonce{t.sender, t.nonce
 
 // consumesNonce reports whether a transaction consumes its nonce when it is included in a block. first is its first
 // message if that is a built-in message, and nil otherwise.
-func consumesNonce(first ownMessage) bool {
-	_, answers := first.(*answersMessage)
+func consumesNonce(first builtinMessage) bool {
+	_, answers := first.(*oracleMessage)
 	return !answers
 }
 
@@ -27,6 +27,6 @@ func ConsumedNonce(tx *block.Tx) (AccountNonce, bool) {
 	if fault != nil {
 		return AccountNonce{}, false
 	}
-	first, _ := (&appCode{own: []ownType{OracleResponses}}).decodeMessage(env.messages[0].value, true)
-	return AccountNonce{env.sender, env.nonce}, consumesNonce(first.own)
+	first, _ := (&appCode{builtins: []builtinType{OracleResponses}}).decodeMessage(env.messages[0].value, true)
+	return AccountNonce{env.sender, env.nonce}, consumesNonce(first.builtin)
 }

@@ -10,8 +10,8 @@ import (
 
 func TestConsumedNonce(t *testing.T) {
 	ws := newWallets(2)
-	e, s := newChain(t, testGenesis(ws), newLoading())
-	b, _ := buildLoading(t, e, s, 0, asking(ws[0], "a"))
+	e, s := newChain(t, testGenesis(ws), newOracleApp())
+	b, _ := buildLoading(t, e, s, 0, oracleRequestJSON(ws[0], "a"))
 	delegated := block.SignTx(ws[0].key, fmt.Appendf(nil,
 		`{"chain_id":"test","public_key":"%s","account":"%s","nonce":7,"messages":[{"type":"of_another_version"}]}`,
 		ws[0].pub, strings.ToUpper(ws[1].pub.String())))

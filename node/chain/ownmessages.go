@@ -31,29 +31,30 @@ type noopMessage struct{}
 
 func (noopMessage) execute(*execution, *Context) error { return nil }
 
-// ownMessage is a decoded built-in message. It is executed by the chain rather than by an [App], so it behaves the
+// builtinMessage is a decoded built-in message. It is executed by the chain rather than by an [App], so it behaves the
 // same in all code versions.
-type ownMessage interface {
+type builtinMessage interface {
 	// execute applies the message. If it returns an error, the whole transaction has no effect.
 	execute(r *execution, ctx *Context) error
 }
 
-// ownType is a built-in message type. Apps cannot use these type names.
-type ownType string
+// builtinType is a built-in message type. Apps cannot use these type names.
+type builtinType string
 
-// ofRole reports whether only the leader or an account with a role, such as an approver, may send this message type.
-func (t ownType) ofRole() bool {
-	return !slices.Contains([]ownType{AddKey, RemoveKey, SetThreshold, Noop}, t)
+// privileged reports whether only the leader or an account with a role, such as an approver, may send this message
+// type.
+func (t builtinType) privileged() bool {
+	return !slices.Contains([]builtinType{AddKey, RemoveKey, SetThreshold, Noop}, t)
 }
 
-func (t ownType) decode(f *Fields) (ownMessage, error) {
+func (t builtinType) decode(f *Fields) (builtinMessage, error) {
 	switch t {
 	case RotateProcessor:
 		return decodeRotateProcessor(f)
 	case OracleResponses:
-		return decodeAnswers(f)
+		return decodeOracleMessage(f)
 	case RunTimer:
-		return decodeDue(f)
+		return decodeTimerMessage(f)
 	case AddKey, RemoveKey, SetThreshold:
 		return decodeKeyMessage(string(t), f)
 	case Noop:
@@ -63,31 +64,31 @@ func (t ownType) decode(f *Fields) (ownMessage, error) {
 	}
 }
 
-// ownTypes returns the built-in message types that every chain supports. Modules can add more.
-func ownTypes() []ownType {
-	return []ownType{
+// builtinTypes returns the built-in message types that every chain supports. Modules can add more.
+func builtinTypes() []builtinType {
+	return []builtinType{
 		ProposeUpgrade, CancelUpgrade, ConfirmUpgrade, InitiateUpgrade, ActivateUpgrade,
 		RotateProcessor, OracleResponses, RunTimer, AddKey, RemoveKey, SetThreshold, Noop,
 	}
 }
 
-// reserved reports whether typ is a built-in message type or belongs to one of the chain's modules.
-func (c *appCode) reserved(typ string) bool {
-	return slices.Contains(c.own, ownType(typ)) ||
+// isReserved reports whether typ is a built-in message type or belongs to one of the chain's modules.
+func (c *appCode) isReserved(typ string) bool {
+	return slices.Contains(c.builtins, builtinType(typ)) ||
 		slices.ContainsFunc(c.modules, func(t moduleType) bool { return t.Name == typ })
 }
 
-func notAlone(typ string) error {
+func soleMessageError(typ string) error {
 	return fmt.Errorf("%s must be the only message of its transaction", typ)
 }
 
 // firstMessage decodes the first message of a transaction without using an App. It returns nil unless that message is
 // a valid message of type t.
-func (t ownType) firstMessage(tx *block.Tx) ownMessage {
+func (t builtinType) firstMessage(tx *block.Tx) builtinMessage {
 	env, fault := readEnvelope(tx.Payload)
 	if fault != nil {
 		return nil
 	}
-	first, _ := (&appCode{own: []ownType{t}}).decodeMessage(env.messages[0].value, true)
-	return first.own
+	first, _ := (&appCode{builtins: []builtinType{t}}).decodeMessage(env.messages[0].value, true)
+	return first.builtin
 }

@@ -10,7 +10,7 @@ import (
 
 // Parsing a batch gives each transaction the same result as parsing it alone, even when the batch is parsed a second
 // time.
-func TestParseAllIsParse(t *testing.T) {
+func TestParseAllMatchesParse(t *testing.T) {
 	ws := newWallets(2*block.MaxBatch + 5)
 	raw := make([]*block.Tx, len(ws))
 	for i, w := range ws {

@@ -11,15 +11,16 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 )
 
-// naive is a simple reference implementation of the ledger. It copies its whole state before each transaction.
-type naive struct {
+// referenceLedger is a simple reference implementation of the ledger. It copies its whole state before each
+// transaction.
+type referenceLedger struct {
 	nonces   map[PublicKey]uint64
 	balances map[PublicKey]map[string]*big.Int
 	assets   map[string]bool
 }
 
-func newNaive(g *Genesis) *naive {
-	n := &naive{map[PublicKey]uint64{}, map[PublicKey]map[string]*big.Int{}, map[string]bool{NativeAsset: true}}
+func newReferenceLedger(g *Genesis) *referenceLedger {
+	n := &referenceLedger{map[PublicKey]uint64{}, map[PublicKey]map[string]*big.Int{}, map[string]bool{NativeAsset: true}}
 	for k, byAsset := range g.Balances {
 		n.balances[k] = map[string]*big.Int{}
 		for asset, a := range byAsset {
@@ -30,8 +31,8 @@ func newNaive(g *Genesis) *naive {
 	return n
 }
 
-func (n *naive) copy() *naive {
-	c := &naive{maps.Clone(n.nonces), map[PublicKey]map[string]*big.Int{}, n.assets}
+func (n *referenceLedger) copy() *referenceLedger {
+	c := &referenceLedger{maps.Clone(n.nonces), map[PublicKey]map[string]*big.Int{}, n.assets}
 	for k, byAsset := range n.balances {
 		c.balances[k] = map[string]*big.Int{}
 		for asset, a := range byAsset {
@@ -41,7 +42,7 @@ func (n *naive) copy() *naive {
 	return c
 }
 
-func (n *naive) of(k PublicKey, asset string) *big.Int {
+func (n *referenceLedger) of(k PublicKey, asset string) *big.Int {
 	if n.balances[k] == nil {
 		n.balances[k] = map[string]*big.Int{}
 	}
@@ -52,7 +53,7 @@ func (n *naive) of(k PublicKey, asset string) *big.Int {
 }
 
 // run returns the ledger after a transaction, and whether the transaction is included.
-func (n *naive) run(p plannedTx) (*naive, bool) {
+func (n *referenceLedger) run(p plannedTx) (*referenceLedger, bool) {
 	if n.nonces[p.from] != p.nonce {
 		return n, false
 	}
@@ -69,7 +70,7 @@ func (n *naive) run(p plannedTx) (*naive, bool) {
 	return c, true
 }
 
-func (n *naive) account(k PublicKey) Account {
+func (n *referenceLedger) account(k PublicKey) Account {
 	a := Account{Nonce: n.nonces[k], Balances: map[string]string{}}
 	for asset, v := range n.balances[k] {
 		if v.Sign() > 0 {
@@ -110,7 +111,7 @@ func TestRandomTransfers(t *testing.T) {
 			assets := []string{NativeAsset, NativeAsset, "gold", "huge", "silver"}
 			leader, state := newChain(t, g)
 			follower, other := newChain(t, g)
-			model := newNaive(g)
+			model := newReferenceLedger(g)
 			verdictsSeen := map[TxOutcome]int{}
 			for range 25 {
 				var raw []*block.Tx
@@ -175,7 +176,7 @@ func TestRandomTransfers(t *testing.T) {
 }
 
 // checkAgainst compares every account with the naive ledger, and each asset's total with the amount that was issued.
-func checkAgainst(t *testing.T, g *Genesis, ws []wallet, s *State, model *naive) {
+func checkAgainst(t *testing.T, g *Genesis, ws []wallet, s *State, model *referenceLedger) {
 	t.Helper()
 	sums := map[string]Amount{}
 	for _, w := range ws {
@@ -205,7 +206,7 @@ func checkAgainst(t *testing.T, g *Genesis, ws []wallet, s *State, model *naive)
 }
 
 // Independent payments produce the same accounts, regardless of their order and of how they are divided into blocks.
-func TestOrderOfIndependentTransactionsHasNoMeaning(t *testing.T) {
+func TestIndependentTransactionsCommute(t *testing.T) {
 	r := rand.New(rand.NewPCG(5, 6))
 	ws := newWallets(60)
 	e, genesis := newChain(t, testGenesis(ws))

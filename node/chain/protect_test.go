@@ -10,14 +10,15 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 )
 
-// faulty is an App whose messages fail in every way that Go allows. Each message writes to the state before it fails.
-type faulty struct{ Ledger }
+// faultyApp is an App whose messages fail in every way that Go allows. Each message writes to the state before it
+// fails.
+type faultyApp struct{ Ledger }
 
-type pointed struct{ p *int }
+type pointerError struct{ p *int }
 
-func (faulty) MessageTypes() []string { return []string{"fault"} }
+func (faultyApp) MessageTypes() []string { return []string{"fault"} }
 
-func (faulty) Decode(_ string, f *Fields) (any, error) {
+func (faultyApp) Decode(_ string, f *Fields) (any, error) {
 	how := f.String("how")
 	switch how {
 	case "decode":
@@ -28,11 +29,11 @@ func (faulty) Decode(_ string, f *Fields) (any, error) {
 	return how, f.Err()
 }
 
-func (faulty) Execute(ctx *Context, m Message) error {
+func (faultyApp) Execute(ctx *Context, m Message) error {
 	if err := ctx.Set([]byte("written"), []byte{1}); err != nil {
 		return err
 	}
-	var none *pointed
+	var none *pointerError
 	var numbers []int
 	switch how := m.Value.(string); how {
 	case "index":
@@ -60,13 +61,13 @@ func (faulty) Execute(ctx *Context, m Message) error {
 	return nil
 }
 
-func (p *pointed) Error() string { return fmt.Sprint(*p.p) }
+func (p *pointerError) Error() string { return fmt.Sprint(*p.p) }
 
 // A panic in the App rejects only the current transaction, with the same error message on every node. A block that
 // contains such a transaction is invalid.
-func TestPanicOfTheAppRejectsItsTransaction(t *testing.T) {
+func TestAppPanicRejectsTransaction(t *testing.T) {
 	ws := newWallets(8)
-	e, s := newChain(t, testGenesis(ws), faulty{})
+	e, s := newChain(t, testGenesis(ws), faultyApp{})
 	fault := func(w int, how string) *block.Tx {
 		return ws[w].messages(0, 0, fmt.Sprintf(`{"type":"fault","how":"%s"}`, how))
 	}
@@ -77,7 +78,7 @@ func TestPanicOfTheAppRejectsItsTransaction(t *testing.T) {
 		{"pointer", "the application panicked: *[]int"},
 		{"method", "the application panicked: <nil>"},
 		{"exit", "the application called runtime.Goexit"},
-		{"long", strings.Repeat("ä", maxMessage/2)},
+		{"long", strings.Repeat("ä", maxErrorBytes/2)},
 	}
 	var txs []*Tx
 	for i, c := range cases {
@@ -117,9 +118,9 @@ func TestPanicOfTheAppRejectsItsTransaction(t *testing.T) {
 }
 
 // A panic in this package is fatal, even if the App tries to recover from it.
-func TestPanicOfThePackageEndsTheProcess(t *testing.T) {
+func TestExecutorPanicIsFatal(t *testing.T) {
 	ws := newWallets(1)
-	e, s := newChain(t, testGenesis(ws), faulty{})
+	e, s := newChain(t, testGenesis(ws), faultyApp{})
 	for _, how := range []string{"store", "swallowed"} {
 		r, err := e.start(s, s.TimeMs())
 		if err != nil {

@@ -16,7 +16,7 @@ import (
 // QueryHandler serves the queries for one path. Create one with [OnQuery].
 type QueryHandler struct {
 	typ    QueryType
-	answer answerer
+	runner queryRunner
 	err    error // set if the parameter struct is invalid; reported by New
 }
 
@@ -29,7 +29,7 @@ type QueryHandler struct {
 // The fields of A may be strings, integers, bools, types that implement UnmarshalText, or slices of these, which
 // accept a repeated parameter. [New] returns [ErrBadApp] if A contains any other type.
 func OnQuery[A, R any](path string, answer func(r Reader, args A) (R, error)) QueryHandler {
-	h := QueryHandler{typ: QueryType{Path: path, Answer: reflect.TypeFor[R]()}, answer: answerFunc[A, R](answer)}
+	h := QueryHandler{typ: QueryType{Path: path, Result: reflect.TypeFor[R]()}, runner: queryFunc[A, R](answer)}
 	var layout []fieldLayout
 	layout, h.err = layoutAt(reflect.TypeFor[A](), 1) // unlike a message, a query may have a field "type"
 	for _, f := range layout {
@@ -48,14 +48,14 @@ func OnQuery[A, R any](path string, answer func(r Reader, args A) (R, error)) Qu
 	return h
 }
 
-// answerer is the non-generic interface of an answerFunc.
-type answerer interface {
-	answer(r Reader, fields []MessageField, args url.Values) (any, error)
+// queryRunner is the non-generic interface of an queryFunc.
+type queryRunner interface {
+	run(r Reader, fields []MessageField, args url.Values) (any, error)
 }
 
-type answerFunc[A, R any] func(r Reader, args A) (R, error)
+type queryFunc[A, R any] func(r Reader, args A) (R, error)
 
-func (f answerFunc[A, R]) answer(r Reader, fields []MessageField, args url.Values) (any, error) {
+func (f queryFunc[A, R]) run(r Reader, fields []MessageField, args url.Values) (any, error) {
 	var decoded A
 	if err := readArgs(fields, args, reflect.ValueOf(&decoded).Elem()); err != nil {
 		return nil, err
@@ -83,7 +83,7 @@ func (q Queries) Query(r Reader, path string, args url.Values) (any, error) {
 	if i < 0 {
 		return nil, ErrNoQuery
 	}
-	return q[i].answer.answer(r, q[i].typ.Args, args)
+	return q[i].runner.run(r, q[i].typ.Args, args)
 }
 
 // QueryTypes describes all queries.
@@ -95,8 +95,8 @@ func (q Queries) QueryTypes() []QueryType {
 	return types
 }
 
-// queryProblem returns the errors in the Queries' declarations, or nil if all are valid.
-func (q Queries) queryProblem() error {
+// validateQueries returns the errors in the Queries' declarations, or nil if all are valid.
+func (q Queries) validateQueries() error {
 	var problems []error
 	for i, h := range q {
 		switch {
@@ -122,7 +122,7 @@ func isList(t reflect.Type) bool { return t.Kind() == reflect.Slice && !isText(t
 func readArgs(fields []MessageField, args url.Values, into reflect.Value) error {
 	for _, name := range slices.Sorted(maps.Keys(args)) {
 		if !slices.ContainsFunc(fields, func(f MessageField) bool { return f.Name == name }) {
-			return fmt.Errorf("unknown %w %s", ErrQueryArgs, codec.Quoted([]byte(name)))
+			return fmt.Errorf("unknown %w %s", ErrQueryArgs, codec.Quote([]byte(name)))
 		}
 	}
 	for _, f := range fields {

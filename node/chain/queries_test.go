@@ -21,12 +21,12 @@ type typedShop struct {
 	Queries
 }
 
-func answerNothing[A any](Reader, A) ([]int, error) { return nil, nil }
+func emptyQuery[A any](Reader, A) ([]int, error) { return nil, nil }
 
 func TestTypedQueries(t *testing.T) {
 	e, s := newChain(t, testGenesis(newWallets(1)), typedShop{Queries: Queries{
 		OnQuery("search", func(_ Reader, q searchQuery) (string, error) { return fmt.Sprint(q), nil }),
-		OnQuery("none", answerNothing[struct{}]),
+		OnQuery("none", emptyQuery[struct{}]),
 	}})
 	for query, want := range map[string]string{
 		"search?type=a&limit=7&open=true&above=12&tag=x&tag=y": `"{a 7 true 12 [x y]}"`,
@@ -55,11 +55,11 @@ func TestUnusableQueries(t *testing.T) {
 		A string `json:"consistency"`
 	}
 	for name, q := range map[string]Queries{
-		"not a struct": {OnQuery("a", answerNothing[int])},
-		"nested":       {OnQuery("a", answerNothing[struct{ A []searchQuery }])},
-		"reserved":     {OnQuery("a", answerNothing[reserved])},
-		"bad path":     {OnQuery("a?b", answerNothing[struct{}])},
-		"twice":        {OnQuery("a", answerNothing[struct{}]), OnQuery("a", answerNothing[struct{}])},
+		"not a struct": {OnQuery("a", emptyQuery[int])},
+		"nested":       {OnQuery("a", emptyQuery[struct{ A []searchQuery }])},
+		"reserved":     {OnQuery("a", emptyQuery[reserved])},
+		"bad path":     {OnQuery("a?b", emptyQuery[struct{}])},
+		"twice":        {OnQuery("a", emptyQuery[struct{}]), OnQuery("a", emptyQuery[struct{}])},
 	} {
 		if _, err := New(testGenesis(newWallets(1)), typedShop{Queries: q}); !errors.Is(err, ErrBadApp) {
 			t.Errorf("%s: %v", name, err)

@@ -21,7 +21,7 @@ type Querier interface {
 	//
 	// A query may make 1,000,000 state accesses and return 8 MiB. If it exceeds either limit, the client receives
 	// status 422. It times out after 10 s with status 503. Use [Map.Page] to paginate long results.
-	Query(r Reader, path string, args url.Values) (answer any, err error)
+	Query(r Reader, path string, args url.Values) (result any, err error)
 }
 
 var (
@@ -47,8 +47,8 @@ func (e *QueryPanicError) Error() string { return "the application panicked in a
 const (
 	// maxQueryReads is the maximum number of state accesses per query.
 	maxQueryReads = 1_000_000
-	// maxAnswerBytes is the maximum size of a query's JSON response.
-	maxAnswerBytes = 8 << 20
+	// maxQueryResultBytes is the maximum size of a query's JSON response.
+	maxQueryResultBytes = 8 << 20
 )
 
 // Query runs a query on the App version given by [State.AppVersion], and returns the JSON response. It can return
@@ -58,13 +58,13 @@ const (
 // Canceling ctx stops the query at its next state access, before that access reads from the store. An App that never
 // accesses the state cannot be stopped, so a caller that must not block should run Query on a separate goroutine.
 func (e *Executor) Query(ctx context.Context, s *State, path string, args url.Values) (json.RawMessage, error) {
-	answer, _, err := e.query(ctx, s, path, args)
-	return answer, err
+	result, _, err := e.query(ctx, s, path, args)
+	return result, err
 }
 
 func (e *Executor) query(
 	ctx context.Context, s *State, path string, args url.Values,
-) (answer json.RawMessage, accesses int, err error) {
+) (result json.RawMessage, accesses int, err error) {
 	code := e.codeFor(s.AppVersion())
 	if code == nil {
 		return nil, 0, fmt.Errorf("%w: %q", ErrNoCode, s.AppVersion())
@@ -82,7 +82,7 @@ func (e *Executor) query(
 		if err = cmp.Or(view.overlay.fatal, err); err != nil {
 			return fmt.Errorf("%w: %w", ErrQuery, err)
 		}
-		if answer, err = codec.CompactJSON(v); err != nil {
+		if result, err = codec.CompactJSON(v); err != nil {
 			return fmt.Errorf("%w: the result cannot be encoded as JSON: %w", ErrQuery, err)
 		}
 		return nil
@@ -92,10 +92,10 @@ func (e *Executor) query(
 		return nil, 0, ErrNoQuery
 	case err != nil:
 		return nil, 0, err
-	case len(answer) > maxAnswerBytes:
+	case len(result) > maxQueryResultBytes:
 		return nil, 0, ErrQueryTooLarge
 	}
-	return answer, view.overlay.accesses, nil
+	return result, view.overlay.accesses, nil
 }
 
 // Read calls fn with a Reader for the named App's state. fn runs on a separate goroutine, with the same access limit
@@ -119,7 +119,7 @@ func (c *Context) read(ctx context.Context, limit int, fn func(r Reader) error) 
 				close(done)
 			}
 		}()
-		err = protect(o, func() error { return fn(readOnly{c}) })
+		err = recoverPanic(o, func() error { return fn(readOnly{c}) })
 		ended = true
 	}()
 	<-done

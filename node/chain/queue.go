@@ -17,7 +17,7 @@ import (
 func (w *scheduledMessage) queueKey() []byte {
 	key := []byte(keyQueuePrefix)
 	if w.postponed > 0 {
-		key = binary.BigEndian.AppendUint32([]byte(keyPostponedPrefix), w.switches)
+		key = binary.BigEndian.AppendUint32([]byte(keyPostponedPrefix), w.upgradeCount)
 	}
 	key = binary.BigEndian.AppendUint64(key, uint64(w.queuedMs))
 	return binary.BigEndian.AppendUint64(key, uint64(w.timer))
@@ -26,20 +26,20 @@ func (w *scheduledMessage) queueKey() []byte {
 // timerOfKey returns the Timer at the end of a scheduledKey or a queueKey.
 func timerOfKey(key string) Timer { return Timer(binary.BigEndian.Uint64([]byte(key[len(key)-8:]))) }
 
-// switches returns the number of upgrades that the chain has completed.
-func (p *params) switches() uint32 { return uint32(len(p.earlier)) }
+// upgradeCount returns the number of upgrades that the chain has completed.
+func (p *params) upgradeCount() uint32 { return uint32(len(p.pastVersions)) }
 
-// queued is an entry in a queue of scheduled messages. The zero value means no entry.
-type queued struct {
+// queueEntry is an entry in a queue of scheduled messages. The zero value means no entry.
+type queueEntry struct {
 	timer Timer
 	dueMs int64 // when the message becomes due
 }
 
-// atOnceMs is the due time given to messages that were postponed before the latest upgrade. It precedes every block's
-// timestamp, so they are due immediately.
-const atOnceMs = 1
+// alwaysDueMs is the due time given to messages that were postponed before the latest upgrade. It precedes every
+// block's timestamp, so they are due immediately.
+const alwaysDueMs = 1
 
-func (q queued) before(other queued) bool {
+func (q queueEntry) before(other queueEntry) bool {
 	if q.timer == 0 || other.timer == 0 {
 		return q.timer != 0
 	}
@@ -51,17 +51,17 @@ func (q queued) before(other queued) bool {
 
 // firstQueued returns the earliest entry across both queues. switches is the number of upgrades that the chain has
 // completed.
-func (o *overlay) firstQueued(switches uint32) (queued, error) {
-	_, onTime, err := o.firstOfQueue(keyQueuePrefix)
+func (o *overlay) firstQueued(switches uint32) (queueEntry, error) {
+	_, onTime, err := o.queueHead(keyQueuePrefix)
 	if err != nil {
-		return queued{}, err
+		return queueEntry{}, err
 	}
-	key, postponed, err := o.firstOfQueue(keyPostponedPrefix)
+	key, postponed, err := o.queueHead(keyPostponedPrefix)
 	if err != nil {
-		return queued{}, err
+		return queueEntry{}, err
 	}
 	if key != nil && binary.BigEndian.Uint32(key[len(keyPostponedPrefix):]) < switches {
-		postponed.dueMs = atOnceMs
+		postponed.dueMs = alwaysDueMs
 	}
 	if postponed.before(onTime) {
 		return postponed, nil
@@ -69,12 +69,12 @@ func (o *overlay) firstQueued(switches uint32) (queued, error) {
 	return onTime, nil
 }
 
-// firstOfQueue returns the first entry of the queue stored under prefix, and its key. The key is nil if the queue is
+// queueHead returns the first entry of the queue stored under prefix, and its key. The key is nil if the queue is
 // empty.
-func (o *overlay) firstOfQueue(prefix string) (key []byte, first queued, err error) {
+func (o *overlay) queueHead(prefix string) (key []byte, first queueEntry, err error) {
 	err = o.walk([]byte(prefix), codec.PrefixEnd([]byte(prefix)), func(k string, _ []byte) bool {
 		key = []byte(k)
-		first = queued{timer: timerOfKey(k), dueMs: int64(binary.BigEndian.Uint64(key[len(key)-16:]))}
+		first = queueEntry{timer: timerOfKey(k), dueMs: int64(binary.BigEndian.Uint64(key[len(key)-16:]))}
 		return false
 	})
 	return key, first, err
@@ -82,7 +82,7 @@ func (o *overlay) firstOfQueue(prefix string) (key []byte, first queued, err err
 
 // readNextDue sets p.dueMs to the due time of the earliest scheduled message in tree. p.earlier must already be set.
 func (p *params) readNextDue(tree *merkle.Map) error {
-	first, err := newOverlay(tree).firstQueued(p.switches())
+	first, err := newOverlay(tree).firstQueued(p.upgradeCount())
 	if err != nil {
 		return fmt.Errorf("read the scheduled message queue: %w", err)
 	}

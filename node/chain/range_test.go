@@ -11,7 +11,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/merkle"
 )
 
-// Range and RangeBack return the same entries as a sorted Go map after any sequence of writes, reads and rollbacks,
+// Range and RangeReverse return the same entries as a sorted Go map after any sequence of writes, reads and rollbacks,
 // including writes made during the iteration.
 func TestRangeAgainstNaiveMap(t *testing.T) {
 	for seed := range uint64(300) {
@@ -73,7 +73,7 @@ func TestRangeAgainstNaiveMap(t *testing.T) {
 			last, stopAfter, changing := "", 1+rng.IntN(20), rng.IntN(2) == 0
 			back, walk := rng.IntN(2) == 0, ctx.Range
 			if back {
-				last, walk = "\xff\xff\xff\xff", ctx.RangeBack
+				last, walk = "\xff\xff\xff\xff", ctx.RangeReverse
 			}
 			next := func() (string, bool) { // the first key after last
 				keys := slices.Sorted(maps.Keys(want))

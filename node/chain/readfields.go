@@ -122,13 +122,13 @@ func decoderOf(t reflect.Type, zero bool, depth int) (decoder, error) {
 	switch {
 	case t == reflect.TypeFor[PublicKey]():
 		return decoder{kindString, func(v value, into reflect.Value) string {
-			k, problem := safeKey(v.text)
+			k, problem := parseSafeKey(v.text)
 			into.Set(reflect.ValueOf(k))
 			return problem
 		}}, nil
 	case t == reflect.TypeFor[Amount]():
 		return decoder{kindString, func(v value, into reflect.Value) string {
-			a, problem := amountOf(v.text, zero)
+			a, problem := parseAmountValue(v.text, zero)
 			into.Set(reflect.ValueOf(a))
 			return problem
 		}}, nil
@@ -186,7 +186,7 @@ func readText(v value, into reflect.Value) string {
 }
 
 func readUint(v value, into reflect.Value) string {
-	n, ok := plainUint64(v.text)
+	n, ok := parsePlainUint64(v.text)
 	if !ok || into.OverflowUint(n) {
 		return fmt.Sprintf("is not a plain integer from 0 to 2^%d-1", into.Type().Bits())
 	}

@@ -43,7 +43,7 @@ func (e *Executor) rehearse(
 	ctx context.Context, from *State, version string, to block.Height, blockAt func(block.Height) (*block.Block, error),
 	probe *orderProbe,
 ) (*Rehearsal, error) {
-	st, err := e.switched(ctx, from, version)
+	st, err := e.upgradedState(ctx, from, version)
 	if err != nil {
 		return nil, err
 	}
@@ -63,8 +63,9 @@ func (e *Executor) rehearse(
 	return out, nil
 }
 
-// switched returns the state that would result if the chain had upgraded to version in the block that produced from.
-func (e *Executor) switched(ctx context.Context, from *State, version string) (*State, error) {
+// upgradedState returns the state that would result if the chain had upgraded to version in the block that produced
+// from.
+func (e *Executor) upgradedState(ctx context.Context, from *State, version string) (*State, error) {
 	r, err := e.migrate(ctx, from, version)
 	if err != nil {
 		return nil, err
@@ -93,14 +94,14 @@ func (e *Executor) rehearseBlock(ctx context.Context, b *block.Block, out *Rehea
 		return r.useNonce(b.Txs[i])
 	}
 	// The new code may have scheduled different messages, so run those instead of the block's RunTimer transactions.
-	due := blockBuilder{executor: e, execution: r, spec: BuildSpec{OnScheduled: func(s Scheduled) {
-		out.probe.conclude(s.Type, s.Fault)
+	due := blockBuilder{executor: e, execution: r, spec: BuildSpec{OnScheduled: func(s ScheduledResult) {
+		out.probe.finishTx(s.Type, s.Fault)
 		if s.Fault != nil {
 			out.Rejected = append(out.Rejected,
 				RejectedTx{Height: b.Header.Height, Err: txErrorf(Rejected, "%s: %s", s.Name, s.Fault.Message)})
 		}
 	}}}
-	if err := due.addDue(); err != nil {
+	if err := due.addTimers(); err != nil {
 		return err
 	}
 	err = r.forEach(len(b.Txs), func(i int) error {
@@ -108,19 +109,19 @@ func (e *Executor) rehearseBlock(ctx context.Context, b *block.Block, out *Rehea
 		if fault != nil {
 			return rejected(i, fault)
 		}
-		if tx.answers() != nil { // skip it, because the new code need not use all recorded oracle responses
+		if tx.oracleResponses() != nil { // skip it, because the new code need not use all recorded oracle responses
 			r.included++
 			return nil
 		}
-		if tx.runsDue() {
+		if tx.runsTimer() {
 			return nil
 		}
 		if tx.Upgrade() != nil { // upgrade messages refer to the real chain's version, so only consume the nonce
 			return r.useNonce(tx.raw)
 		}
-		r.loads.fetched = recordedAnswers(b, i) // look up by i, the original index, which may differ in this execution
+		r.loads.fetched = recordedResponses(b, i) // look up by i, the original index, which may differ in this execution
 		fault, err := r.checkAndExecute(tx)
-		out.probe.conclude(tx.Types(), fault)
+		out.probe.finishTx(tx.Types(), fault)
 		if err == nil && fault != nil {
 			err = rejected(i, fault)
 		}
@@ -153,7 +154,7 @@ func (ex *execution) useNonce(raw *block.Tx) error {
 	if err != nil {
 		return err
 	}
-	ex.overlay.change(cell).nonce++
+	ex.overlay.mutableAccount(cell).nonce++
 	ex.included++
 	return nil
 }

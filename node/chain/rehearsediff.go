@@ -39,7 +39,7 @@ func (r *Rehearsal) Compare(ctx context.Context, actual *State, fn func(Differen
 		err := merkle.Diff(actual.tree, r.State.tree, func(key, a, b []byte) bool {
 			own, ofApp := bytes.CutPrefix(key, appKeys)
 			// The timekeeper's nonce counts the migration steps.
-			if bytes.Equal(key, timekeeper) || r.incidental(string(key)) || ofApp && code.derived(string(own)) {
+			if bytes.Equal(key, timekeeper) || r.isIncidental(string(key)) || ofApp && code.isDerivedKey(string(own)) {
 				return ctx.Err() == nil
 			}
 			if ofApp {
@@ -58,10 +58,10 @@ func (r *Rehearsal) Compare(ctx context.Context, actual *State, fn func(Differen
 	})
 }
 
-// incidental reports whether a difference under key says nothing new about the App's behavior. The chain parameters
+// isIncidental reports whether a difference under key says nothing new about the App's behavior. The chain parameters
 // contain the version, and the timer queues only repeat the scheduled messages. A migration adds its scheduled step,
 // and changes the events hash, which covers the positions of transactions.
-func (r *Rehearsal) incidental(key string) bool {
+func (r *Rehearsal) isIncidental(key string) bool {
 	switch {
 	case strings.HasPrefix(key, keyScheduledPrefix):
 		return timerOfKey(key) == r.step
@@ -71,10 +71,10 @@ func (r *Rehearsal) incidental(key string) bool {
 	return strings.HasPrefix(key, paramPrefix) || key == keyEvents && r.step != 0
 }
 
-// derived reports whether a raw key of the App holds a map's schema or an index entry.
-func (c *appCode) derived(key string) bool {
+// isDerivedKey reports whether a raw key of the App holds a map's schema or an index entry.
+func (c *appCode) isDerivedKey(key string) bool {
 	name, rest, _ := strings.Cut(key, "\x00")
-	return strings.HasPrefix(key, formPrefix) || strings.HasPrefix(rest, "i") && c.findMap(name) != nil
+	return strings.HasPrefix(key, schemaPrefix) || strings.HasPrefix(rest, "i") && c.findMap(name) != nil
 }
 
 // compareMoved returns an entry as a MovedMap reads it in both states. a and b are the values under its raw key. It
@@ -89,7 +89,7 @@ func (c *appCode) compareMoved(actual, rehearsed Reader, stored, a, b []byte) (d
 		if m.old == nil || m.replaced {
 			continue
 		}
-		err := protect(nil, func() (err error) {
+		err := recoverPanic(nil, func() (err error) {
 			d, ok, err = m.compareEntry(actual, rehearsed, stored, text)
 			return err
 		})

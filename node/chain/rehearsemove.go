@@ -54,7 +54,7 @@ func (m *Map[K, V]) resolve(r Reader, stored, text []byte) (e Entry[K, V], ok bo
 	return e, false, nil
 }
 
-func (m *move[OldK, OldV, K, V]) resolve(r Reader, stored, text []byte) (e Entry[K, V], ok bool, err error) {
+func (m *mapMigration[OldK, OldV, K, V]) resolve(r Reader, stored, text []byte) (e Entry[K, V], ok bool, err error) {
 	old, ok, err := m.from.resolve(r, stored, text)
 	if ok && err == nil {
 		e, err = m.converted(old.Key, old.Value)
@@ -90,7 +90,7 @@ func (m *Map[K, V]) conversions(r Reader, app string, fn func(before, after MapE
 }
 
 // conversions calls fn with the old and the new form of each unmigrated entry.
-func (m *move[OldK, OldV, K, V]) conversions(r Reader, app string, fn func(before, after MapEntry)) error {
+func (m *mapMigration[OldK, OldV, K, V]) conversions(r Reader, app string, fn func(before, after MapEntry)) error {
 	return m.convertEach(r, app, math.MaxInt, func(old Entry[OldK, OldV], e Entry[K, V]) error {
 		// convert may have modified a slice or a Go map inside the old value, so read that value again.
 		value, _, err := m.from.get(r, old.Key)
@@ -144,7 +144,7 @@ func (m *Map[K, V]) unavailableOrders(r Reader) (found []MapOrder, err error) {
 }
 
 // unavailable reports whether batch would have to sort more than maxUnmoved entries for some range in the order o.
-func (m *move[OldK, OldV, K, V]) unavailable(r Reader, o *order[K, V]) (_ bool, err error) {
+func (m *mapMigration[OldK, OldV, K, V]) unavailable(r Reader, o *order[K, V]) (_ bool, err error) {
 	count := 0
 	switch old := m.sameOrder(o); {
 	case old == nil: // count all entries, including those that have yet to move into the old Map
@@ -196,8 +196,8 @@ func (p *orderProbe) refuses(o MapOrder) bool {
 	return true
 }
 
-// conclude ends a transaction of the given message type. fault is nil if it succeeded.
-func (p *orderProbe) conclude(typ string, fault *TxError) {
+// finishTx ends a transaction of the given message type. fault is nil if it succeeded.
+func (p *orderProbe) finishTx(typ string, fault *TxError) {
 	if p == nil || p.refused == nil {
 		return
 	}

@@ -21,7 +21,7 @@ func decodeRotateProcessor(f *Fields) (*rotationMessage, error) {
 	m.PublicKey = block.Key(f.PublicKey("public_key"))
 	m.Serial = f.Uint64("serial")
 	m.From = block.Height(f.Uint64("from"))
-	m.Formed = f.Uint64("founded")
+	m.FoundedTerm = f.Uint64("founded")
 	f.Text("acceptance", &m.Acceptance)
 	for _, o := range f.Objects("signatures") {
 		s := block.KeySignature{PublicKey: block.Key(o.PublicKey("public_key"))}
@@ -91,7 +91,7 @@ func (p *params) readSigners(first PublicKey, get func(key []byte) ([]byte, bool
 			return fmt.Errorf("read rotation %d: %w", i, err)
 		}
 		if !ok {
-			p.processor = PublicKey(p.signers.Newest().PublicKey)
+			p.processor = PublicKey(p.signers.Latest().PublicKey)
 			return nil
 		}
 		one, err := block.DecodeRotations(data)
@@ -112,8 +112,8 @@ func (e *Executor) SignRotation(s *State, g block.Grant, formed uint64, key ed25
 	if err := s.Signers().CheckGrant(genesis, &g); err != nil {
 		return nil, err
 	}
-	r := s.Signers().Accept(genesis, block.Rotation{Grant: g, From: s.height + 1, Formed: formed}, key)
-	return e.signOwn(s, key, rotationMessage{RotateProcessor, r})
+	r := s.Signers().Accept(genesis, block.Rotation{Grant: g, From: s.height + 1, FoundedTerm: formed}, key)
+	return e.signBuiltin(s, key, rotationMessage{RotateProcessor, r})
 }
 
 // FollowSigners returns the key history s extended by the key rotation in b, or s unchanged if b contains no valid
@@ -123,7 +123,7 @@ func FollowSigners(s block.Signers, b *block.Block) block.Signers {
 	if len(b.Txs) == 0 || !bytes.Contains(b.Txs[0].Payload, []byte(RotateProcessor)) {
 		return s
 	}
-	if m, ok := ownType(RotateProcessor).firstMessage(b.Txs[0]).(*rotationMessage); ok && m.From == b.Header.Height {
+	if m, ok := builtinType(RotateProcessor).firstMessage(b.Txs[0]).(*rotationMessage); ok && m.From == b.Header.Height {
 		s, _ = s.Append(b.Header.Genesis, m.Rotation) // Append returns s unchanged on error
 	}
 	return s

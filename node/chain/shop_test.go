@@ -209,10 +209,10 @@ func TestAccountHoldsOnlyWhatFitsItsEntry(t *testing.T) {
 	if size := len(a.encode()); size > 1<<20 {
 		t.Errorf("the largest account has %d bytes", size)
 	}
-	if _, err := a.with("other", NewAmount(1)); !errors.Is(err, ErrTooManyAssets) {
+	if _, err := a.balanceAfterCredit("other", NewAmount(1)); !errors.Is(err, ErrTooManyAssets) {
 		t.Errorf("one more asset: %v", err)
 	}
-	if _, err := a.with("other", Amount{}); err != nil {
+	if _, err := a.balanceAfterCredit("other", Amount{}); err != nil {
 		t.Errorf("nothing of one more asset: %v", err)
 	}
 }
@@ -225,7 +225,7 @@ func TestModuleAccountHasNoKey(t *testing.T) {
 			t.Fatalf("module account %d is not its own account", i)
 		}
 		seen[k] = true
-		if !keyless(k) || !block.SafeKey(k) {
+		if !isKeyless(k) || !block.IsSafeKey(k) {
 			t.Fatalf("%s can sign", k)
 		}
 		// The pair of the identity point and 0 is the signature that can be forged for keys of small order.
@@ -234,7 +234,7 @@ func TestModuleAccountHasNoKey(t *testing.T) {
 			t.Fatalf("%s has a signature", k)
 		}
 	}
-	if keyless(newWallet(1).pub) {
+	if isKeyless(newWallet(1).pub) {
 		t.Error("a wallet counts as keyless")
 	}
 	c := newShopChain(t)
@@ -245,7 +245,7 @@ func TestModuleAccountHasNoKey(t *testing.T) {
 	}
 }
 
-func TestGenesisSectionOfTheApp(t *testing.T) {
+func TestGenesisAppSection(t *testing.T) {
 	type settings struct {
 		Oracle PublicKey `json:"oracle"`
 		Fee    uint64    `json:"fee,omitempty"`
@@ -324,7 +324,7 @@ type sectionApp struct {
 
 func (a sectionApp) Genesis(_ *Context, g *Genesis) error { return a.read(g) }
 
-func TestEventsOfABlock(t *testing.T) {
+func TestBlockEvents(t *testing.T) {
 	c := newShopChain(t)
 	put := func(key string) map[string]any { return typed("put", map[string]any{"key": key, "value": "<1>"}) }
 	c.must(1, typed("drop", map[string]any{"key": "a"}))

@@ -9,7 +9,7 @@ import (
 	"unicode/utf8"
 )
 
-var fuzzLimits = limits{depth: maxPayloadDepth, values: maxPayloadValues}
+var fuzzLimits = scanLimits{depth: maxPayloadDepth, values: maxPayloadValues}
 
 func TestScanAccepts(t *testing.T) {
 	for _, text := range []string{
@@ -30,7 +30,7 @@ func TestScanAccepts(t *testing.T) {
 	}
 }
 
-func TestScanRefuses(t *testing.T) {
+func TestScanErrors(t *testing.T) {
 	for _, text := range []string{
 		``, ` `, `{`, `}`, `[`, `{"a"}`, `{"a":}`, `{"a":1,}`, `[1,]`, `[1 2]`, `{a:1}`, `{'a':1}`, `{} {}`, `{}x`,
 		`01`, `+1`,

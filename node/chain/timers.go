@@ -10,21 +10,22 @@ import (
 	"github.com/baton-ha/baton/node/internal/codec"
 )
 
-// maxWorkBytes is the maximum JSON size of a scheduled message.
-const maxWorkBytes = 8 << 10
+// maxScheduledBytes is the maximum JSON size of a scheduled message.
+const maxScheduledBytes = 8 << 10
 
-// Timer identifies a message scheduled with [Context.At]. Timers are never reused, and zero is not a valid Timer.
+// Timer identifies a message scheduled with [Context.Schedule]. Timers are never reused, and zero is not a valid Timer.
 type Timer uint64
 
-// OnTime is like [On], but for a message type that can only be scheduled with [Context.At]. Clients cannot send it.
+// OnTime is like [On], but for a message type that can only be scheduled with [Context.Schedule]. Clients cannot send
+// it.
 func OnTime[M any](typ string, execute func(ctx *Context, m M) error) Handler {
 	h := On(typ, execute)
-	h.dueOnly = true
+	h.timerOnly = true
 	return h
 }
 
-// At schedules a message to be executed at the start of the first block whose timestamp is t or later. If the chain is
-// idle, the leader creates a block for it. If t is not after the current block's time, the message is due one
+// Schedule schedules a message to be executed at the start of the first block whose timestamp is t or later. If the
+// chain is idle, the leader creates a block for it. If t is not after the current block's time, the message is due one
 // millisecond after that time. message is the struct of one of the App's Handlers, usually registered with [OnTime]
 // (see [EncodeMessage]), and its JSON may be at most 8 KiB. It is decoded by whichever version of the App is running
 // at t.
@@ -41,7 +42,7 @@ func OnTime[M any](typ string, execute func(ctx *Context, m M) error) Handler {
 //
 // At has no effect if it returns [ErrBadSchedule]. Any other error is a storage error, which the App must return
 // unchanged.
-func (c *Context) At(t time.Time, message any) (Timer, error) {
+func (c *Context) Schedule(t time.Time, message any) (Timer, error) {
 	o := c.overlay
 	text, err := o.code.encodeScheduled(message)
 	if err != nil {
@@ -61,13 +62,13 @@ func (c *Context) At(t time.Time, message any) (Timer, error) {
 	return w.timer, err
 }
 
-// Stop cancels a message scheduled with [Context.At], and reports whether it was still pending. Any error is a storage
-// error, which the App must return unchanged.
-func (c *Context) Stop(t Timer) (bool, error) {
+// CancelTimer cancels a message scheduled with [Context.Schedule], and reports whether it was still pending. Any error
+// is a storage error, which the App must return unchanged.
+func (c *Context) CancelTimer(t Timer) (bool, error) {
 	o := c.overlay
 	o.enter()
 	w, err := o.scheduled(t)
-	waits := w != nil && !w.migrates()
+	waits := w != nil && !w.isMigrationStep()
 	if waits {
 		o.chargeRead(len(w.message))
 		err = o.removeScheduled(w)
@@ -76,9 +77,9 @@ func (c *Context) Stop(t Timer) (bool, error) {
 	return waits, err
 }
 
-// Due returns the time for which the running message was scheduled, in UTC. It may be long before [Context.Time], for
-// example after the cluster was down. Outside of scheduled messages it is the zero time.
-func (c *Context) Due() time.Time {
+// ScheduledTime returns the time for which the running message was scheduled, in UTC. It may be long before
+// [Context.Time], for example after the cluster was down. Outside of scheduled messages it is the zero time.
+func (c *Context) ScheduledTime() time.Time {
 	if c.dueMs == 0 {
 		return time.Time{}
 	}
@@ -100,7 +101,7 @@ func (s *State) Backlog() (typ string, err error) {
 		return "", nil
 	}
 	o := newOverlay(s.tree)
-	first, err := o.firstQueued(s.params.switches())
+	first, err := o.firstQueued(s.params.upgradeCount())
 	if err != nil {
 		return "", err
 	}
@@ -133,7 +134,7 @@ func (s *State) Postponed() (Postponed, error) {
 	var p Postponed
 	var last Timer
 	from := []byte(keyPostponedPrefix)
-	if err := s.tree.RangeBack(from, codec.PrefixEnd(from), func(key, reason []byte) bool {
+	if err := s.tree.RangeReverse(from, codec.PrefixEnd(from), func(key, reason []byte) bool {
 		if p.Count == 0 {
 			last = timerOfKey(string(key))
 			p.Reason = string(reason)
@@ -159,18 +160,18 @@ func (s *State) Postponed() (Postponed, error) {
 	return p, nil
 }
 
-// scheduledMessage is a pending message scheduled with Context.At, or the next step of a migration.
+// scheduledMessage is a pending message scheduled with Context.Schedule, or the next step of a migration.
 type scheduledMessage struct {
-	timer     Timer
-	dueMs     int64
-	queuedMs  int64  // time of the next attempt; later than dueMs if postponed
-	postponed uint8  // postponements under the current version, capped at the longest delay
-	switches  uint32 // number of completed upgrades when it was last postponed
-	sender    PublicKey
-	message   []byte // JSON; empty for a migration step
+	timer        Timer
+	dueMs        int64
+	queuedMs     int64  // time of the next attempt; later than dueMs if postponed
+	postponed    uint8  // postponements under the current version, capped at the longest delay
+	upgradeCount uint32 // number of completed upgrades when it was last postponed
+	sender       PublicKey
+	message      []byte // JSON; empty for a migration step
 }
 
-func (w *scheduledMessage) migrates() bool { return len(w.message) == 0 }
+func (w *scheduledMessage) isMigrationStep() bool { return len(w.message) == 0 }
 
 // messageType returns the type of the message, or "" for a migration step.
 func (w *scheduledMessage) messageType() string {
@@ -183,35 +184,35 @@ func (w *scheduledMessage) messageType() string {
 
 // String returns a human-readable description of the message.
 func (w *scheduledMessage) String() string {
-	if w.migrates() {
+	if w.isMigrationStep() {
 		return "a step of the migration"
 	}
 	return fmt.Sprintf("a scheduled message %.200s", w.message)
 }
 
-const workVersion = 2
+const scheduledVersion = 2
 
-// scheduledHeadBytes is the size of an encoded scheduledMessage without its JSON.
-const scheduledHeadBytes = 1 + 8 + 8 + 1 + 4 + len(PublicKey{})
+// scheduledHeaderBytes is the size of an encoded scheduledMessage without its JSON.
+const scheduledHeaderBytes = 1 + 8 + 8 + 1 + 4 + len(PublicKey{})
 
 func (w *scheduledMessage) encode() []byte {
-	buf := binary.BigEndian.AppendUint64([]byte{workVersion}, uint64(w.dueMs))
+	buf := binary.BigEndian.AppendUint64([]byte{scheduledVersion}, uint64(w.dueMs))
 	buf = binary.BigEndian.AppendUint64(buf, uint64(w.queuedMs))
-	buf = binary.BigEndian.AppendUint32(append(buf, w.postponed), w.switches)
+	buf = binary.BigEndian.AppendUint32(append(buf, w.postponed), w.upgradeCount)
 	buf = append(buf, w.sender[:]...)
 	return append(buf, w.message...)
 }
 
 // decodeScheduled decodes the output of encode. It returns [ErrBadState] for anything else.
 func decodeScheduled(t Timer, data []byte) (*scheduledMessage, error) {
-	if len(data) < scheduledHeadBytes || data[0] != workVersion {
+	if len(data) < scheduledHeaderBytes || data[0] != scheduledVersion {
 		return nil, fmt.Errorf("%w: cannot decode the scheduled message of timer %d", ErrBadState, t)
 	}
 	return &scheduledMessage{
 		timer: t, dueMs: int64(binary.BigEndian.Uint64(data[1:])),
 		queuedMs: int64(binary.BigEndian.Uint64(data[9:])), postponed: data[17],
-		switches: binary.BigEndian.Uint32(data[18:]), sender: PublicKey(data[22:scheduledHeadBytes]),
-		message: data[scheduledHeadBytes:],
+		upgradeCount: binary.BigEndian.Uint32(data[18:]), sender: PublicKey(data[22:scheduledHeaderBytes]),
+		message: data[scheduledHeaderBytes:],
 	}, nil
 }
 
@@ -270,35 +271,35 @@ func handlersOf(app App) Handlers {
 
 // readHandlers collects and validates the maps and the schedulable message types that the App declares.
 func (c *appCode) readHandlers() error {
-	c.dueTypes = slices.Clone(c.types)
+	c.timerTypes = slices.Clone(c.types)
 	for _, h := range handlersOf(c.app) {
 		for _, m := range h.maps {
 			if err := c.addMap(m, false); err != nil {
 				return err
 			}
 		}
-		if h.dueOnly && h.handle != nil {
-			if h.typ == "" || slices.Contains(c.dueTypes, h.typ) || slices.Contains(c.own, ownType(h.typ)) {
+		if h.timerOnly && h.handle != nil {
+			if h.typ == "" || slices.Contains(c.timerTypes, h.typ) || slices.Contains(c.builtins, builtinType(h.typ)) {
 				return fmt.Errorf("message type %q is empty or appears twice", h.typ)
 			}
-			c.dueTypes = append(c.dueTypes, h.typ)
+			c.timerTypes = append(c.timerTypes, h.typ)
 		}
 	}
 	return nil
 }
 
-// encodeScheduled encodes a message for Context.At, and verifies that this version of the App can decode it.
+// encodeScheduled encodes a message for Context.Schedule, and verifies that this version of the App can decode it.
 func (c *appCode) encodeScheduled(message any) ([]byte, error) {
 	text, err := EncodeMessage(c.app, message)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrBadSchedule, err)
 	}
-	if losesBytes(message, text) {
+	if isLossyEncoding(message, text) {
 		return nil, fmt.Errorf("%w: message %T: %w", ErrBadSchedule, message, errNotUTF8)
 	}
-	if len(text) > maxWorkBytes {
+	if len(text) > maxScheduledBytes {
 		return nil, fmt.Errorf("%w: message %T has %d bytes, the limit is %d", ErrBadSchedule, message, len(text),
-			maxWorkBytes)
+			maxScheduledBytes)
 	}
 	if _, err := c.decodeScheduled(text); err != nil && (&scheduledMessage{message: text}).messageType() == "" {
 		return nil, fmt.Errorf("%w: no handler is registered for type %T: register a handler with chain.OnTime",
@@ -310,9 +311,9 @@ func (c *appCode) encodeScheduled(message any) ([]byte, error) {
 }
 
 func (c *appCode) decodeScheduled(text []byte) (Message, error) {
-	v, _, err := scanWithPadding(text, limits{depth: maxPayloadDepth, values: maxPayloadValues})
+	v, _, err := scanWithPadding(text, scanLimits{depth: maxPayloadDepth, values: maxPayloadValues})
 	if err != nil {
 		return Message{}, err
 	}
-	return (&appCode{app: c.app, types: c.dueTypes}).decodeMessage(v, true)
+	return (&appCode{app: c.app, types: c.timerTypes}).decodeMessage(v, true)
 }

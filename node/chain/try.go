@@ -17,7 +17,7 @@ import "cmp"
 // and so does every later call, without calling its fn. Try does not recover from a panic, and does not return if the
 // transaction exceeds its access limit.
 func (c *Context) Try(fn func() error) error {
-	c.overlay.access()
+	c.overlay.chargeAccess()
 	if err := c.fatalError(); err != nil {
 		return err
 	}
@@ -25,7 +25,7 @@ func (c *Context) Try(fn func() error) error {
 		err := fn()
 		return cmp.Or(c.fatalError(), err)
 	})
-	c.overlay.endIfExhausted() // a rollback may have lowered accessEnd, see try
+	c.overlay.abortIfExhausted() // a rollback may have lowered accessEnd, see try
 	return err
 }
 
@@ -60,9 +60,9 @@ func (o *overlay) try(fn func() error) error {
 	return err
 }
 
-// exceeded returns err, which reports that the transaction has no room for an event. Inside [Context.Try] it also
-// fails the transaction. Otherwise a handler would mistake it for a problem with the item that it happened to try.
-func (o *overlay) exceeded(err error) error {
+// eventLimitError returns err, which reports that the transaction has no room for an event. Inside [Context.Try] it
+// also fails the transaction. Otherwise a handler would mistake it for a problem with the item that it happened to try.
+func (o *overlay) eventLimitError(err error) error {
 	if o.tryDepth > 0 {
 		o.fatal = cmp.Or(o.fatal, err)
 	}

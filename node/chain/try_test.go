@@ -18,14 +18,14 @@ import (
 var errGiveUp = errors.New("give up")
 
 // tryApp is an App whose "run" message calls a function supplied by the test. It supports Load.
-type tryApp struct{ loading }
+type tryApp struct{ oracleApp }
 
 type runScript struct {
 	N int64 `json:"n"`
 }
 
 func newTryApp(script func(ctx *Context, n int64) error) tryApp {
-	return tryApp{loading{Handlers{
+	return tryApp{oracleApp{Handlers{
 		On("run", func(ctx *Context, m runScript) error { return script(ctx, m.N) }),
 		OnTime("later", func(*Context, struct{}) error { return nil }),
 	}}}
@@ -210,9 +210,9 @@ func (h *tryHandler) apply(ctx *Context, s tryStep) (err error) {
 	case "emit":
 		err = ctx.Emit(fmt.Sprint("event-", s.n), nil)
 	case "at":
-		_, err = ctx.At(ctx.Time().Add(time.Hour), struct{}{})
+		_, err = ctx.Schedule(ctx.Time().Add(time.Hour), struct{}{})
 	case "stop":
-		_, err = ctx.Stop(Timer(s.n))
+		_, err = ctx.CancelTimer(Timer(s.n))
 	default:
 		err = errGiveUp
 	}
@@ -407,7 +407,7 @@ func TestTryDoesNotSwallowStoreError(t *testing.T) {
 
 // A Load inside a failing Try still waits for its response. The block records the response, because the followers need
 // it to reach the same failure.
-func TestTryKeepsLoadedAnswers(t *testing.T) {
+func TestTryKeepsOracleResponses(t *testing.T) {
 	ws := newWallets(1)
 	e, s := newChain(t, testGenesis(ws), newTryApp(func(ctx *Context, _ int64) error {
 		var answer []byte

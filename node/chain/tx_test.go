@@ -43,8 +43,8 @@ func TestParse(t *testing.T) {
 	}
 }
 
-// TestParseRefuses changes one part of a valid payload at a time, and signs the result.
-func TestParseRefuses(t *testing.T) {
+// TestParseErrors changes one part of a valid payload at a time, and signs the result.
+func TestParseErrors(t *testing.T) {
 	ws := newWallets(2)
 	e := newExecutor(t, testGenesis(ws))
 	good := fmt.Sprintf(`{"chain_id":"test","public_key":"%s","nonce":0,"messages":[%s],"max_height":0}`,
@@ -260,11 +260,11 @@ func TestGenesisHashBindsATransaction(t *testing.T) {
 	}
 	hash := zero.Hash().String()
 	for _, text := range []string{hash, strings.ToUpper(hash)} {
-		if tx, err := e.Parse(ws[0].naming(text, ws[1].pub)); err != nil || !tx.NamesGenesis() {
+		if tx, err := e.Parse(ws[0].naming(text, ws[1].pub)); err != nil || !tx.HasGenesisHash() {
 			t.Errorf("own chain: %v", err)
 		}
 	}
-	if tx, err := e.Parse(ws[0].transfer(0, ws[1].pub, "1")); err != nil || tx.NamesGenesis() {
+	if tx, err := e.Parse(ws[0].transfer(0, ws[1].pub, "1")); err != nil || tx.HasGenesisHash() {
 		t.Errorf("none: %v", err)
 	}
 	twin := testGenesis(ws)

@@ -15,14 +15,14 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 )
 
-// versioned is a counter whose increment depends on its version. Its migration records the previous version in the
+// versionedApp is a counter whose increment depends on its version. Its migration records the previous version in the
 // state.
-type versioned struct {
+type versionedApp struct {
 	counter
 	migrate func(ctx *Context, from string) error
 }
 
-func (v versioned) Execute(ctx *Context, m Message) error {
+func (v versionedApp) Execute(ctx *Context, m Message) error {
 	if m.Type == "time" {
 		return ctx.Set([]byte("by"), []byte(v.version))
 	}
@@ -30,7 +30,7 @@ func (v versioned) Execute(ctx *Context, m Message) error {
 }
 
 // handlers registers the migration from each earlier version. The versions are a, b and c.
-func (v versioned) handlers() (h Handlers) {
+func (v versionedApp) handlers() (h Handlers) {
 	for _, from := range []string{"a", "b"} {
 		if from >= v.version {
 			break
@@ -45,7 +45,7 @@ func (v versioned) handlers() (h Handlers) {
 	return h
 }
 
-func version(v string) versioned { return versioned{counter: counter{v}} }
+func version(v string) versionedApp { return versionedApp{counter: counter{v}} }
 
 // processor and listener are the keys of the processor and of the two listeners in testGenesis. One listener must
 // confirm an upgrade.
@@ -218,7 +218,7 @@ func TestUpgrade(t *testing.T) {
 }
 
 // A block is invalid if it performs the steps of a version switch out of order.
-func TestOrderOfASwitch(t *testing.T) {
+func TestUpgradeMessageOrder(t *testing.T) {
 	ws := newWallets(1)
 	e, s := newChain(t, upgradeGenesis(ws), version("a"), version("b"))
 	_, s = step(t, e, s, processor, UpgradeMessage{Type: ProposeUpgrade, Version: "b"})
@@ -257,7 +257,7 @@ func TestOrderOfASwitch(t *testing.T) {
 	}
 }
 
-func TestUpgradeMessagesThatAreMalformed(t *testing.T) {
+func TestMalformedUpgradeMessages(t *testing.T) {
 	ws := newWallets(1)
 	e := newExecutor(t, upgradeGenesis(ws), version("a"))
 	for messages, want := range map[string]string{
@@ -287,8 +287,8 @@ func (reservedTypeApp) MessageTypes() []string { return []string{"add", CancelUp
 
 // Until the migration has run, the old version serves queries, because only it understands the state.
 func TestQueryBeforeTheMigration(t *testing.T) {
-	e, s := newChain(t, upgradeGenesis(newWallets(1)), answers{version("b")}, answers{version("a")})
-	old := newExecutor(t, upgradeGenesis(newWallets(1)), answers{version("a")})
+	e, s := newChain(t, upgradeGenesis(newWallets(1)), queryApp{version("b")}, queryApp{version("a")})
+	old := newExecutor(t, upgradeGenesis(newWallets(1)), queryApp{version("a")})
 	ask := func(e *Executor, want string) {
 		t.Helper()
 		if got, err := e.Query(t.Context(), s, "", nil); err != nil || string(got) != want {
@@ -304,10 +304,10 @@ func TestQueryBeforeTheMigration(t *testing.T) {
 	ask(e, `"b"`)
 }
 
-// answers is an App that responds to every query with its version.
-type answers struct{ versioned }
+// queryApp is an App that responds to every query with its version.
+type queryApp struct{ versionedApp }
 
-func (a answers) Query(Reader, string, url.Values) (any, error) { return a.version, nil }
+func (a queryApp) Query(Reader, string, url.Values) (any, error) { return a.version, nil }
 
 // If a migration fails, panics or exits its goroutine, no block is produced. A fixed binary can then continue with the
 // same version.
@@ -339,7 +339,7 @@ func TestMigrationFails(t *testing.T) {
 			return nil
 		},
 	} {
-		bad := newExecutor(t, g, version("a"), versioned{counter{"b"}, migrate})
+		bad := newExecutor(t, g, version("a"), versionedApp{counter{"b"}, migrate})
 		if got := refusal(t, bad, s, processor,
 			UpgradeMessage{Type: ActivateUpgrade, Version: "b"}); !strings.Contains(got, want) {
 			t.Errorf("%q, want %q", got, want)
@@ -349,8 +349,8 @@ func TestMigrationFails(t *testing.T) {
 }
 
 // The trial of a migration that reads the state in an endless loop stops when its context is done.
-func TestTrialEndsWithItsContext(t *testing.T) {
-	endless := versioned{counter{"b"}, func(ctx *Context, _ string) error {
+func TestTrialHonorsCancellation(t *testing.T) {
+	endless := versionedApp{counter{"b"}, func(ctx *Context, _ string) error {
 		for {
 			if _, _, err := ctx.Get([]byte("n")); err != nil {
 				return err

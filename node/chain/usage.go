@@ -13,14 +13,14 @@ import (
 type Usage struct {
 	// Call describes the transaction, scheduled message or query that was measured.
 	Call string
-	// What is the unit of Used and Limit, such as "bytes of a key".
-	What        string
+	// Unit is the unit of Used and Limit, such as "bytes of a key".
+	Unit        string
 	Used, Limit int
 }
 
 // String describes the usage for a developer.
 func (u Usage) String() string {
-	return fmt.Sprintf("%s uses %d of %d %s", u.Call, u.Used, u.Limit, u.What)
+	return fmt.Sprintf("%s uses %d of %d %s", u.Call, u.Used, u.Limit, u.Unit)
 }
 
 // Usage returns how much of each limit the transactions have used.
@@ -29,14 +29,14 @@ func (r *Recording) Usage() []Usage { return r.usage }
 // callName returns the Usage.Call description for a transaction that is about to be executed. It returns "" for
 // transactions that are exempt from the usual limits.
 func (ex *execution) callName(tx *Tx) string {
-	if due, ok := tx.messages[0].own.(*dueMessage); ok {
+	if due, ok := tx.messages[0].builtin.(*timerMessage); ok {
 		w, _ := ex.overlay.scheduled(due.Timer) // a storage error is recorded in the overlay, and aborts the execution
-		if w == nil || w.migrates() {
+		if w == nil || w.isMigrationStep() {
 			return ""
 		}
 		return "the scheduled message " + w.messageType()
 	}
-	if tx.messages[0].ofRole {
+	if tx.messages[0].privileged {
 		return ""
 	}
 	return "the message " + tx.Types()
@@ -52,13 +52,13 @@ func (ex *execution) usage(call string, accesses int, changes map[string][]byte)
 			key = max(key, len(k))
 			value = max(value, len(v))
 		case strings.HasPrefix(k, keyScheduledPrefix):
-			scheduled = max(scheduled, len(v)-scheduledHeadBytes)
+			scheduled = max(scheduled, len(v)-scheduledHeaderBytes)
 		}
 	}
-	var request, answer int
+	var request, response int
 	for _, a := range ex.loads.used {
 		request = max(request, len(a.Request))
-		answer = max(answer, len(a.Data))
+		response = max(response, len(a.Data))
 	}
 	return []Usage{
 		{call, "state accesses", accesses, o.accessLimit},
@@ -66,19 +66,19 @@ func (ex *execution) usage(call string, accesses int, changes map[string][]byte)
 		{call, "bytes of all events", o.eventBytes - o.eventBytesBefore, maxAllEventBytes},
 		{call, "bytes of a key", key, merkle.MaxKeyBytes},
 		{call, "bytes of a value", value, merkle.MaxValueBytes},
-		{call, "bytes of a scheduled message", scheduled, maxWorkBytes},
+		{call, "bytes of a scheduled message", scheduled, maxScheduledBytes},
 		{call, "loads", len(ex.loads.used), MaxLoads},
 		{call, "bytes of an oracle request", request, MaxRequestBytes},
-		{call, "bytes of an oracle response", answer, MaxAnswerBytes},
+		{call, "bytes of an oracle response", response, MaxResponseBytes},
 	}
 }
 
 // MeasureQuery is like [Executor.Query], but also reports how much of each limit the query used.
 func (e *Executor) MeasureQuery(ctx context.Context, s *State, path string, args url.Values) ([]byte, []Usage, error) {
-	answer, accesses, err := e.query(ctx, s, path, args)
+	response, accesses, err := e.query(ctx, s, path, args)
 	call := "the query " + path
-	return answer, []Usage{
+	return response, []Usage{
 		{call, "state accesses", accesses, maxQueryReads},
-		{call, "bytes of a response", len(answer), maxAnswerBytes},
+		{call, "bytes of a response", len(response), maxQueryResultBytes},
 	}, err
 }

@@ -82,7 +82,7 @@ func (o *overlay) walkRange(rest keyRange, fn func(key string, value []byte) boo
 func (o *overlay) walkBase(r keyRange, fn func(key string, value []byte) bool) error {
 	walk := o.base.Range
 	if r.reverse {
-		walk = o.base.RangeBack
+		walk = o.base.RangeReverse
 	}
 	var previous keyRun // the run that directly precedes the current key, if any
 	for {

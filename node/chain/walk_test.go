@@ -35,7 +35,7 @@ func randomTransaction(t *testing.T, ctx *Context, seed uint64) string {
 		case 0:
 			return ctx.Range(key(), nil, visit)
 		case 1:
-			return ctx.RangeBack(key(), key(), visit)
+			return ctx.RangeReverse(key(), key(), visit)
 		case 2:
 			_ = ctx.Try(func() error { return cmp.Or(step(ctx, 0), step(ctx, 0), errGiveUp) })
 			return nil

@@ -24,7 +24,7 @@ func linked(t *testing.T, pkg string) []string {
 }
 
 // A binary links an optional module and its libraries only if it explicitly includes that module.
-func TestModulesCanBeLeftOut(t *testing.T) {
+func TestModulesAreOptional(t *testing.T) {
 	const bridge, index, s3 = module + "node/internal/modules/bridge", module + "node/internal/modules/index", module + "node/internal/modules/s3"
 	const sqlite, postgres, minio = "modernc.org/", "github.com/jackc/", "github.com/minio/minio-go"
 	const ledger = module + "node/modules/bridge/ledger"
@@ -65,7 +65,7 @@ func TestClientIsSmall(t *testing.T) {
 // The released binaries must not embed Go source or test data, parse Go, or link test helpers. cmd/baton includes every
 // module, so this also covers the binaries of applications. Third-party packages are exempt: dependencies of Pebble and
 // memberlist import go/build and go/format.
-func TestBinariesContainNoTestMaterial(t *testing.T) {
+func TestBinariesContainNoTestCode(t *testing.T) {
 	forbiddenImport := regexp.MustCompile(`^go/|^testing(/|$)|test(/|$)`)
 	forbiddenFile := regexp.MustCompile(`\.go$|[._]test\.|(^|/)testdata/`)
 	for _, dir := range []string{"../../cmd/baton", "../../cmd/validator"} {
@@ -102,7 +102,7 @@ func TestBinariesContainNoTestMaterial(t *testing.T) {
 
 // The compiler instantiates every generic type that it can reach from an imported type. If a store exposes Pebble's
 // types, even in an unexported field or method, dozens of packages take several times as long to compile.
-func TestPebbleIsNotCompiledAgain(t *testing.T) {
+func TestPebbleIsNotRecompiled(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}

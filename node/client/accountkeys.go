@@ -34,7 +34,7 @@ func accountKeys(key PrivateKey) (keys AccountKeys, first ed25519.PublicKey, err
 	if len(keys.Keys) == 0 || several && len(keys.Account) != ed25519.PublicKeySize {
 		return keys, nil, fmt.Errorf("AccountKeys requires an account ID and at least one key: %w", ErrBadMessage)
 	}
-	signer, err := signerOf(keys.Keys[0])
+	signer, err := newKeySigner(keys.Keys[0])
 	if !several {
 		keys.Account = signer.public
 	}
@@ -43,7 +43,7 @@ func accountKeys(key PrivateKey) (keys AccountKeys, first ed25519.PublicKey, err
 
 // sign signs payload with every key and returns the transaction.
 func (k AccountKeys) sign(payload []byte) (tx *block.Tx, err error) {
-	signer, err := signerOf(k.Keys[0])
+	signer, err := newKeySigner(k.Keys[0])
 	if err != nil {
 		return nil, err
 	}
@@ -62,7 +62,7 @@ func (k AccountKeys) sign(payload []byte) (tx *block.Tx, err error) {
 // Cosign returns a copy of tx with an additional signature by key. The transaction hash does not change. If key has
 // already signed, tx is returned as is. The error is [ErrBadMessage], or the error from a [crypto.Signer].
 func Cosign(tx *block.Tx, key PrivateKey) (*block.Tx, error) {
-	signer, err := signerOf(key)
+	signer, err := newKeySigner(key)
 	if err != nil {
 		return nil, err
 	}

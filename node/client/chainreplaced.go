@@ -33,24 +33,24 @@ func (e *ChainReplacedError) Error() string {
 // Unwrap returns the node's response, an [*APIError].
 func (e *ChainReplacedError) Unwrap() error { return e.cause }
 
-// maxTrail limits the number of positions that a stream remembers.
-const maxTrail = 1024
+// maxPositions limits the number of positions that a stream remembers.
+const maxPositions = 1024
 
-// trail contains positions that a stream has passed, in ascending order. It keeps the first position and at least the
-// latest maxTrail/2, and thins out the positions in between.
-type trail []StreamPosition
+// positionHistory contains positions that a stream has passed, in ascending order. It keeps the first position and at
+// least the latest maxPositions/2, and thins out the positions in between.
+type positionHistory []StreamPosition
 
-func (t *trail) add(p StreamPosition) {
-	if all := *t; len(all) == maxTrail {
-		for i := range maxTrail / 4 {
+func (t *positionHistory) add(p StreamPosition) {
+	if all := *t; len(all) == maxPositions {
+		for i := range maxPositions / 4 {
 			all[i] = all[2*i]
 		}
-		*t = append(all[:maxTrail/4], all[maxTrail/2:]...)
+		*t = append(all[:maxPositions/4], all[maxPositions/2:]...)
 	}
 	*t = append(*t, p)
 }
 
-func (t *trail) last() (StreamPosition, bool) {
+func (t *positionHistory) last() (StreamPosition, bool) {
 	if len(*t) == 0 {
 		return StreamPosition{}, false
 	}
@@ -65,8 +65,8 @@ func (r *eventReader) chainReplaced(ctx context.Context, base string, cause erro
 	ctx, cancel := context.WithTimeout(ctx, searchTimeout)
 	defer cancel()
 	e := &ChainReplacedError{cause: cause}
-	e.Position, _ = r.passed.last()
-	for rest := r.passed[:max(len(r.passed)-1, 0)]; len(rest) > 0; {
+	e.Position, _ = r.history.last()
+	for rest := r.history[:max(len(r.history)-1, 0)]; len(rest) > 0; {
 		middle, status := len(rest)/2, 0
 		url := base + "/v1/events?after=" + rest[middle].String()
 		if resp, err := r.c.request(ctx, http.MethodHead, url, nil, nil); err == nil {

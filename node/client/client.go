@@ -84,26 +84,26 @@ type Options struct {
 	// BackoffMin and BackoffMax bound the delay before the client retries a node. The delay doubles with each retry,
 	// and up to half of it is random jitter. The defaults are 100 ms and 3 s.
 	BackoffMin, BackoffMax time.Duration
-	// StreamSilence is how long an event stream may be idle before the client treats it as broken. The default is 1.2
-	// s, which is three heartbeat intervals. It is also the initial timeout for opening a stream. To allow for slow
+	// StreamIdleTimeout is how long an event stream may be idle before the client treats it as broken. The default is
+	// 1.2 s, which is three heartbeat intervals. It is also the initial timeout for opening a stream. To allow for slow
 	// networks and name servers, that timeout doubles each time the client has tried every node without success.
-	StreamSilence time.Duration
+	StreamIdleTimeout time.Duration
 }
 
 // Client sends requests to the nodes of one cluster. Create it with [New].
 type Client struct {
 	urls    []string
 	opts    Options
-	signers knownSigners
+	signers signerCache
 	chain   atomic.Pointer[Chain] // as reported by the nodes
 	next    atomic.Uint64         // index of the node to try first, normally the last to give a final response
 
-	oneName  bool          // there is one URL, and its host name may resolve to several nodes
-	rotation atomic.Uint32 // selects which of that name's addresses new connections try first
+	singleHost bool          // there is one URL, and its host name may resolve to several nodes
+	rotation   atomic.Uint32 // selects which of that name's addresses new connections try first
 
-	latencies [kinds]hedge.Estimator
+	latencies [numCallKinds]hedge.Estimator
 
-	gatherers map[string]*gatherer // keyed by submit URL; read-only after New
+	batchers map[string]*batcher // keyed by submit URL; read-only after New
 }
 
 // New returns a client for the nodes at urls, such as "http://10.0.0.1:7002". It does not connect yet.
@@ -111,7 +111,7 @@ func New(urls []string, opts Options) (*Client, error) {
 	if len(urls) == 0 {
 		return nil, errors.New("client: at least one API address is required")
 	}
-	c := &Client{opts: opts, gatherers: map[string]*gatherer{}}
+	c := &Client{opts: opts, batchers: map[string]*batcher{}}
 	c.signers.list = opts.Signers
 	for _, text := range urls {
 		if strings.ContainsAny(text, "@?#") { // error messages include the URL, so it must not contain secrets
@@ -122,19 +122,19 @@ func New(urls []string, opts Options) (*Client, error) {
 		if err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Host == "" {
 			return nil, fmt.Errorf("client: API address %q: must look like http://host:port", text)
 		}
-		c.oneName = len(urls) == 1 && net.ParseIP(u.Hostname()) == nil
+		c.singleHost = len(urls) == 1 && net.ParseIP(u.Hostname()) == nil
 		c.urls = append(c.urls, strings.TrimRight(u.String(), "/"))
 	}
 	for _, base := range c.urls {
 		for _, wait := range []api.Wait{api.WaitFinal, api.WaitAccepted} {
 			to := submitURL(base, wait)
-			c.gatherers[to] = &gatherer{client: c, url: to}
+			c.batchers[to] = &batcher{client: c, url: to}
 		}
 	}
 	c.opts.AttemptTimeout = orDefault(opts.AttemptTimeout, 40*time.Second)
 	c.opts.BackoffMin = orDefault(opts.BackoffMin, 100*time.Millisecond)
 	c.opts.BackoffMax = max(orDefault(opts.BackoffMax, 3*time.Second), c.opts.BackoffMin)
-	c.opts.StreamSilence = orDefault(opts.StreamSilence, 3*api.StreamHeartbeat)
+	c.opts.StreamIdleTimeout = orDefault(opts.StreamIdleTimeout, 3*api.StreamHeartbeat)
 	if c.opts.HTTP == nil {
 		c.opts.HTTP = DefaultHTTP()
 	}
@@ -207,30 +207,30 @@ var errNotSent = errors.New("the request was not sent")
 // classify maps an error to an outcome. A response about the request itself is final. A failure of the node, or of a
 // proxy or the network in between, is not, so the request is retried on another node.
 func classify(err error) outcome {
-	var answer *APIError
+	var response *APIError
 	switch {
 	case err == nil:
 		return final
 	case errors.Is(err, errNotSent):
 		return notProposed
-	case !errors.As(err, &answer):
+	case !errors.As(err, &response):
 		return unknown
 	}
 	switch {
-	case answer.Code == api.CodeNoLeader || answer.Code == api.CodeOverloaded || answer.Code == api.CodeNoSpace:
+	case response.Code == api.CodeNoLeader || response.Code == api.CodeOverloaded || response.Code == api.CodeNoSpace:
 		return notProposed
-	case answer.Code == "" || answer.Status >= 500 || answer.Status == http.StatusRequestTimeout:
+	case response.Code == "" || response.Status >= 500 || response.Status == http.StatusRequestTimeout:
 		return unknown
 	default:
 		return final
 	}
 }
 
-// leaveAddress moves a client that has a single host name to the next address of that name, if err is the failure of a
+// rotateAddress moves a client that has a single host name to the next address of that name, if err is the failure of a
 // node. Otherwise the client would keep using a node that accepts connections but is frozen or cut off. rotation is the
 // value at the start of the failed request, so that concurrent failures advance by only one address.
-func (c *Client) leaveAddress(rotation uint32, err error) {
-	if !c.oneName || classify(err) == final || IsCode(err, api.CodeOverloaded) || errors.Is(err, context.Canceled) {
+func (c *Client) rotateAddress(rotation uint32, err error) {
+	if !c.singleHost || classify(err) == final || IsCode(err, api.CodeOverloaded) || errors.Is(err, context.Canceled) {
 		return
 	}
 	if c.rotation.CompareAndSwap(rotation, rotation+1) {
@@ -243,8 +243,8 @@ func (c *Client) leaveAddress(rotation uint32, err error) {
 // lead through a load balancer to a partitioned node.
 func (c *Client) backoff(n int, err error) time.Duration {
 	const reconnectAfter = 5
-	answer, answered := errors.AsType[*APIError](err)
-	if n >= reconnectAfter && (!answered || answer.Code != api.CodeOverloaded) {
+	response, answered := errors.AsType[*APIError](err)
+	if n >= reconnectAfter && (!answered || response.Code != api.CodeOverloaded) {
 		c.Close()
 	}
 	wait := c.opts.BackoffMax
@@ -253,9 +253,9 @@ func (c *Client) backoff(n int, err error) time.Duration {
 	}
 	half := int64(wait / 2)
 	wait = time.Duration(half + rand.Int64N(half+1))
-	if answered && answer.RetryAfter > wait {
+	if answered && response.RetryAfter > wait {
 		// Add jitter, so that clients that received the same Retry-After do not all retry at once.
-		wait = answer.RetryAfter + time.Duration(rand.Int64N(int64(c.opts.BackoffMin)+1))
+		wait = response.RetryAfter + time.Duration(rand.Int64N(int64(c.opts.BackoffMin)+1))
 	}
 	return wait
 }

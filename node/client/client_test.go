@@ -60,7 +60,7 @@ func TestSubmitFailover(t *testing.T) {
 		"garbage": func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "garbage") },
 		"endless": func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write(make([]byte, 2<<20)) },
 		"answer about another": func(w http.ResponseWriter, _ *http.Request) {
-			answer(w, 200, api.Receipt{Hash: block.Hash{1}})
+			respond(w, 200, api.Receipt{Hash: block.Hash{1}})
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -157,7 +157,7 @@ func TestSubmitRefusals(t *testing.T) {
 	}
 	nonce := uint64(8)
 	n := newNode(t, func(w http.ResponseWriter, _ *http.Request) {
-		answer(w, 409, (&api.Error{Code: api.CodeBadNonce, Message: "m", ExpectedNonce: &nonce}).Body())
+		respond(w, 409, (&api.Error{Code: api.CodeBadNonce, Message: "m", ExpectedNonce: &nonce}).Body())
 	})
 	_, err := newClient(t, nil, n.url).Submit(within(t, 10*time.Second), tx)
 	var e *client.APIError
@@ -186,20 +186,20 @@ func TestSubmitEarlierAttempt(t *testing.T) {
 
 // A misconfigured node refuses the request while the first node may still execute the transaction. The refusal must not
 // be reported as the transaction's outcome.
-func TestRefusedRequestDecidesNothing(t *testing.T) {
+func TestRefusedRequestLeavesOutcomeUnknown(t *testing.T) {
 	codes := []api.Code{api.CodeBadToken, api.CodeWrongHost, api.CodeNotFound, "of_a_later_release"}
 	for name, submit := range submitters {
 		for _, code := range codes {
 			synctest.Test(t, func(t *testing.T) {
 				c, nodes := warmClient(t)
 				refuses := reply{ms, refuse(400, code)}
-				nodes.become(reply{after: silent}, refuses, refuses)
+				nodes.setBehavior(reply{after: silent}, refuses, refuses)
 				err := submit(t.Context(), c, numbered(1)[0])
 				if !errors.Is(err, client.ErrUnknownOutcome) || !client.IsCode(err, code) {
 					t.Errorf("%s, %s after a silent node: %v", name, code, err)
 				}
 
-				nodes.become(refuses, refuses, refuses)
+				nodes.setBehavior(refuses, refuses, refuses)
 				err = submit(t.Context(), c, numbered(1)[0])
 				if errors.Is(err, client.ErrUnknownOutcome) || !client.IsCode(err, code) {
 					t.Errorf("%s, %s at once: %v", name, code, err)
@@ -216,17 +216,17 @@ func TestOneNodeRefusesRequests(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c, nodes := warmClient(t)
 			tx := numbered(1)[0]
-			nodes.become(reply{time.Second, accept}, refuses, good)
+			nodes.setBehavior(reply{time.Second, accept}, refuses, good)
 			if err := submit(t.Context(), c, tx); err != nil {
 				t.Errorf("%s with a slow node: %v", name, err)
 			}
 
-			nodes.become(reply{time.Second, refuse(410, api.CodeReceiptGone)}, refuses, good)
+			nodes.setBehavior(reply{time.Second, refuse(410, api.CodeReceiptGone)}, refuses, good)
 			if err := submit(t.Context(), c, tx); !client.IsCode(err, api.CodeReceiptGone) {
 				t.Errorf("%s with a slow node that refuses the transaction: %v", name, err)
 			}
 
-			nodes.become(reply{after: silent}, refuses, good)
+			nodes.setBehavior(reply{after: silent}, refuses, good)
 			if err := submit(t.Context(), c, tx); !errors.Is(err, client.ErrUnknownOutcome) {
 				t.Errorf("%s with a silent node: %v", name, err)
 			}
@@ -256,7 +256,7 @@ func TestSubmitReconnects(t *testing.T) {
 // Submit keeps retrying while there is no leader, and succeeds once there is one.
 func TestSubmitWaitsForLeader(t *testing.T) {
 	n := newNode(t, refuse(503, api.CodeNoLeader))
-	n.become(func(w http.ResponseWriter, r *http.Request) {
+	n.setBehavior(func(w http.ResponseWriter, r *http.Request) {
 		if n.asked.Load() > 5 {
 			accept(w, r)
 			return
@@ -272,7 +272,7 @@ func TestSubmitWaitsForLeader(t *testing.T) {
 func TestSubmitRetryAfter(t *testing.T) {
 	var first, second time.Time
 	n := newNode(t, nil)
-	n.become(func(w http.ResponseWriter, r *http.Request) {
+	n.setBehavior(func(w http.ResponseWriter, r *http.Request) {
 		if n.asked.Load() == 1 {
 			first = time.Now()
 			refuseFor(429, api.CodeOverloaded, 1)(w, r)
@@ -321,7 +321,7 @@ func TestSubmitDeadline(t *testing.T) {
 // A request to an unresponsive node is abandoned after AttemptTimeout.
 func TestAttemptTimeout(t *testing.T) {
 	n := newNode(t, nil)
-	n.become(func(w http.ResponseWriter, r *http.Request) {
+	n.setBehavior(func(w http.ResponseWriter, r *http.Request) {
 		if n.asked.Load() < 3 {
 			hang(w, r)
 			return
@@ -374,7 +374,7 @@ func TestSubmitAsync(t *testing.T) {
 		if r.Method != http.MethodPost || r.URL.RequestURI() != "/v1/transactions?wait=accepted" {
 			t.Errorf("%s %s", r.Method, r.URL)
 		}
-		answer(w, 202, api.Accepted{Hash: tx.Hash()})
+		respond(w, 202, api.Accepted{Hash: tx.Hash()})
 	})
 	hash, err := newClient(t, nil, newNode(t, refuse(503, api.CodeNoLeader)).url,
 		n.url).SubmitAsync(within(t, 10*time.Second), tx)
@@ -405,7 +405,7 @@ func TestReads(t *testing.T) {
 			refuse(404, api.CodeNotFound)(w, r)
 			return
 		}
-		answer(w, 200, v)
+		respond(w, 200, v)
 	})
 	c := newClient(t, hedged, deadURL(t), newNode(t, hang).url, n.url)
 	ctx := within(t, 20*time.Second)

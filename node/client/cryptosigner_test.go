@@ -122,7 +122,7 @@ func TestCosignWithADevice(t *testing.T) {
 	}
 }
 
-func TestSignerOfAnotherAlgorithm(t *testing.T) {
+func TestUnsupportedSignerAlgorithm(t *testing.T) {
 	signer, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		t.Fatal(err)

@@ -27,8 +27,8 @@ func (c *Client) DryRun(ctx context.Context, tx *block.Tx) (DryRun, error) {
 	if err != nil {
 		return DryRun{}, fmt.Errorf("dry run: %w", err)
 	}
-	result, err := anyNode(ctx, c, stateRead, func(ctx context.Context, base string) (result DryRun, err error) {
-		err = c.do(ctx, http.MethodPost, base+"/v1/transactions?dry_run=1", body, stateAnswerBytes, &result)
+	result, err := callAnyNode(ctx, c, stateRead, func(ctx context.Context, base string) (result DryRun, err error) {
+		err = c.do(ctx, http.MethodPost, base+"/v1/transactions?dry_run=1", body, maxStateResponse, &result)
 		return result, err
 	})
 	if err != nil {

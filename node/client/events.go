@@ -103,26 +103,26 @@ func (c *Client) events(ctx context.Context, start streamStart, query url.Values
 	return func(yield func(Event, error) bool) {
 		r := &eventReader{c: c, yield: yield, query: query, from: start.from}
 		if start.after != nil {
-			r.passed.add(*start.after)
+			r.history.add(*start.after)
 		}
 		r.follow(ctx)
 	}
 }
 
-// badCertificate reports whether err means that a node's TLS certificate failed verification.
-func badCertificate(err error) bool {
+// isCertificateError reports whether err means that a node's TLS certificate failed verification.
+func isCertificateError(err error) bool {
 	_, failed := errors.AsType[*tls.CertificateVerificationError](err)
 	return failed
 }
 
-// givesUp reports whether the iterator should end with refusal, which one node has kept returning for the duration
+// shouldGiveUp reports whether the iterator should end with refusal, which one node has kept returning for the duration
 // waited. refusing is the number of nodes that currently refuse the stream. The other nodes are down or busy.
-func givesUp(refusal error, waited time.Duration, refusing, nodes int) bool {
+func shouldGiveUp(refusal error, waited time.Duration, refusing, nodes int) bool {
 	const restartTime = 30 * time.Second
 	switch {
 	case refusing == nodes:
 		return true
-	case badCertificate(refusal): // one expired certificate must not turn an outage of the other nodes into an error
+	case isCertificateError(refusal): // one expired certificate must not turn an outage of the other nodes into an error
 		return refusing > nodes/2 && waited > restartTime
 	case IsCode(refusal, api.CodeNotFound): // the only node that has not pruned the blocks may be restarting
 		return waited > restartTime
@@ -137,16 +137,16 @@ func (r *eventReader) follow(ctx context.Context) {
 	failures := 0                    // failed attempts since a stream was last opened
 	refusedAt := map[int]time.Time{} // when each node started to refuse every attempt
 	for node := int(r.c.next.Load()); ctx.Err() == nil; node = (node + 1) % len(urls) {
-		const mostDoublings = 5
+		const maxDoublings = 5
 		triedAt := time.Now()
-		r.began = false
+		r.started = false
 		rotation := r.c.rotation.Load()
-		err := r.read(ctx, urls[node], r.c.opts.StreamSilence<<min(failures/len(urls), mostDoublings))
+		err := r.read(ctx, urls[node], r.c.opts.StreamIdleTimeout<<min(failures/len(urls), maxDoublings))
 		if r.stopped || ctx.Err() != nil {
 			return
 		}
-		r.c.leaveAddress(rotation, errStreamEnded) // err may be the cancellation of a silent stream
-		if r.began {
+		r.c.rotateAddress(rotation, errStreamEnded) // err may be the cancellation of a silent stream
+		if r.started {
 			failures = 0
 			clear(refusedAt)
 			// Avoid a busy loop: a node may close every stream immediately, for example if it cannot read the next
@@ -160,13 +160,13 @@ func (r *eventReader) follow(ctx context.Context) {
 			r.yield(Event{}, r.chainReplaced(ctx, urls[node], err))
 			return
 		}
-		if classify(err) != final && !badCertificate(err) {
+		if classify(err) != final && !isCertificateError(err) {
 			delete(refusedAt, node)
 		} else {
 			if _, again := refusedAt[node]; !again {
 				refusedAt[node] = time.Now()
 			}
-			if givesUp(err, time.Since(refusedAt[node]), len(refusedAt), len(urls)) {
+			if shouldGiveUp(err, time.Since(refusedAt[node]), len(refusedAt), len(urls)) {
 				r.yield(Event{}, fmt.Errorf("event stream from %s: %w", urls[node], err))
 				return
 			}
@@ -186,46 +186,46 @@ type eventReader struct {
 	query   url.Values
 	yield   func(Event, error) bool
 	stopped bool         // the caller has stopped iterating
-	began   bool         // the current connection's node has accepted the stream
+	started bool         // the current connection's node has accepted the stream
 	from    block.Height // the first height, or 0 for the next block; used until there is a position
-	passed  trail
+	history positionHistory
 }
 
 // next returns the height of the next expected block, or 0 if the stream may start at any block.
 func (r *eventReader) next() block.Height {
-	if last, ok := r.passed.last(); ok {
+	if last, ok := r.history.last(); ok {
 		return last.Height + 1
 	}
 	return r.from
 }
 
-// watchedBody wraps a stream's body with an idle timer that cancels the request. The timer runs only while Read is
-// waiting for the node, so neither a large event nor a slow consumer triggers it.
-type watchedBody struct {
+// idleTimeoutReader wraps a stream's body with an idle timer that cancels the request. The timer runs only while Read
+// is waiting for the node, so neither a large event nor a slow consumer triggers it.
+type idleTimeoutReader struct {
 	body    io.Reader
 	timer   *time.Timer
-	silence time.Duration
+	timeout time.Duration
 }
 
-func (w *watchedBody) Read(p []byte) (int, error) {
-	w.timer.Reset(w.silence)
+func (w *idleTimeoutReader) Read(p []byte) (int, error) {
+	w.timer.Reset(w.timeout)
 	defer w.timer.Stop()
 	return w.body.Read(p)
 }
 
 // read reads one node's stream until it breaks or stalls. patience is the timeout for opening the stream. read returns
 // nil only if the caller has stopped iterating.
-func (r *eventReader) read(ctx context.Context, base string, patience time.Duration) error {
+func (r *eventReader) read(ctx context.Context, base string, grace time.Duration) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	timer := time.AfterFunc(patience, cancel)
+	timer := time.AfterFunc(grace, cancel)
 	defer timer.Stop()
 
 	// Do not reuse the connection. Behind a load balancer, it would lead back to the node whose stream just failed.
 	header := http.Header{"Accept": {"text/event-stream"}, "Connection": {"close"}}
 	query := url.Values{}
 	maps.Copy(query, r.query)
-	if last, ok := r.passed.last(); ok {
+	if last, ok := r.history.last(); ok {
 		header.Set("Last-Event-ID", last.String())
 	} else if r.from > 0 {
 		query.Set("from", formatHeight(r.from))
@@ -236,14 +236,14 @@ func (r *eventReader) read(ctx context.Context, base string, patience time.Durat
 	}
 	defer func() { _ = resp.Body.Close() }()
 	if resp.StatusCode != http.StatusOK {
-		data, err := io.ReadAll(io.LimitReader(resp.Body, smallAnswerBytes))
+		data, err := io.ReadAll(io.LimitReader(resp.Body, maxSmallResponse))
 		if err != nil {
 			return err
 		}
 		return apiError(resp, data)
 	}
-	r.began = true
-	lines := bufio.NewScanner(&watchedBody{body: resp.Body, timer: timer, silence: r.c.opts.StreamSilence})
+	r.started = true
+	lines := bufio.NewScanner(&idleTimeoutReader{body: resp.Body, timer: timer, timeout: r.c.opts.StreamIdleTimeout})
 	lines.Buffer(nil, maxEventLine)
 	var id, typ string
 	var data []byte
@@ -291,9 +291,9 @@ func (r *eventReader) dispatch(id string, typ api.EventType, data []byte) error 
 		}
 		// The first position that a node sends is the block just before the start height. After that, only a filtered
 		// stream may skip blocks.
-		_, known := r.passed.last()
+		_, known := r.history.last()
 		if next := r.next(); !known && (next == 0 || p.Height+1 == next) || r.query.Has("app") && p.Height >= next {
-			r.passed.add(p)
+			r.history.add(p)
 		}
 		return nil
 	}
@@ -310,9 +310,9 @@ func (r *eventReader) dispatch(id string, typ api.EventType, data []byte) error 
 	case e.Block != nil && next > 0 && e.Block.Height > next:
 		return fmt.Errorf("gap in the stream: block %d after block %d", e.Block.Height, next-1)
 	case e.Block != nil:
-		r.passed.add(e.Block.Position())
+		r.history.add(e.Block.Position())
 	case e.App != nil:
-		r.passed.add(e.App.Position())
+		r.history.add(e.App.Position())
 	}
 	r.stopped = !r.yield(e, nil)
 	return nil

@@ -144,7 +144,7 @@ func TestEventsFrom(t *testing.T) {
 func TestEventsSilence(t *testing.T) {
 	s := &script{streams: []string{blocks(1)}, hold: true}
 	healthy := &script{streams: []string{blocks(2)}, hold: true}
-	c := newClient(t, func(o *client.Options) { o.StreamSilence = 300 * time.Millisecond },
+	c := newClient(t, func(o *client.Options) { o.StreamIdleTimeout = 300 * time.Millisecond },
 		newNode(t, s.ServeHTTP).url, newNode(t, hang).url, newNode(t, healthy.ServeHTTP).url)
 	if got := collect(t, c, 1, 2); got != "1, 2" {
 		t.Errorf("got %s", got)

@@ -37,8 +37,8 @@ type timedNodes struct {
 	asked   []string
 }
 
-// become sets the replies of a, b and c, and clears the recorded requests.
-func (n *timedNodes) become(a, b, c reply) {
+// setBehavior sets the replies of a, b and c, and clears the recorded requests.
+func (n *timedNodes) setBehavior(a, b, c reply) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.replies = map[string]reply{"a": a, "b": b, "c": c}
@@ -73,7 +73,7 @@ func (n *timedNodes) wantAsked(t *testing.T, hosts ...string) {
 func warmClient(t *testing.T) (*client.Client, *timedNodes) {
 	t.Helper()
 	n := &timedNodes{}
-	n.become(reply{5 * ms, accept}, reply{}, reply{})
+	n.setBehavior(reply{5 * ms, accept}, reply{}, reply{})
 	c, err := client.New([]string{"http://a", "http://b", "http://c"}, client.Options{HTTP: &http.Client{Transport: n}})
 	if err != nil {
 		t.Fatal(err)
@@ -122,7 +122,7 @@ func TestHedgedCalls(t *testing.T) {
 			t.Run(name+", "+way, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					cl, nodes := warmClient(t)
-					nodes.become(c.a, c.b, c.c)
+					nodes.setBehavior(c.a, c.b, c.c)
 					began := time.Now()
 					err := submit(t.Context(), cl, numbered(1)[0])
 					if took := time.Since(began); took != c.took {
@@ -131,7 +131,7 @@ func TestHedgedCalls(t *testing.T) {
 					if (err != nil) != c.rejected || errors.Is(err, client.ErrEarlierAttempt) != c.earlier {
 						t.Errorf("error %v", err)
 					}
-					nodes.become(good, good, good)
+					nodes.setBehavior(good, good, good)
 					if err := submit(t.Context(), cl, numbered(1)[0]); err != nil {
 						t.Error(err)
 					}
@@ -164,13 +164,13 @@ func TestFailoverAfterSlowResponses(t *testing.T) {
 				}
 			}
 			for _, r := range []reply{slow, good} {
-				nodes.become(r, r, r)
+				nodes.setBehavior(r, r, r)
 				for range 10 {
 					pay()
 					<-time.After(100 * ms)
 				}
 			}
-			nodes.become(dead, good, good)
+			nodes.setBehavior(dead, good, good)
 			began := time.Now()
 			pay()
 			if took := time.Since(began); took != 45*ms {
@@ -184,7 +184,7 @@ func TestFailoverAfterSlowResponses(t *testing.T) {
 func TestShortDeadlines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, nodes := warmClient(t)
-		nodes.become(reply{after: silent}, reply{5 * ms, accept}, reply{})
+		nodes.setBehavior(reply{after: silent}, reply{5 * ms, accept}, reply{})
 		if _, err := c.Submit(within(t, 20*ms), numbered(1)[0]); !errors.Is(err, client.ErrUnknownOutcome) {
 			t.Errorf("at the silent node: %v", err)
 		}
@@ -202,13 +202,13 @@ func TestRefusalsDoNotRaiseTheHedge(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c, nodes := warmClient(t)
 			gap := reply{2 * time.Second, refuse(409, api.CodeBadNonce)}
-			nodes.become(gap, gap, gap)
+			nodes.setBehavior(gap, gap, gap)
 			for range 10 {
 				if err := submit(t.Context(), c, numbered(1)[0]); !client.IsCode(err, api.CodeBadNonce) {
 					t.Fatalf("%s: %v", way, err)
 				}
 			}
-			nodes.become(reply{after: silent}, reply{5 * ms, accept}, reply{})
+			nodes.setBehavior(reply{after: silent}, reply{5 * ms, accept}, reply{})
 			began := time.Now()
 			if err := submit(t.Context(), c, numbered(1)[0]); err != nil || time.Since(began) != 45*ms {
 				t.Errorf("%s: %v after %v", way, err, time.Since(began))
@@ -222,7 +222,7 @@ func TestRefusalsDoNotRaiseTheHedge(t *testing.T) {
 func TestRejectionsCauseNoStorm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		no := &api.Error{Status: 422, Code: api.CodeRejected}
-		n := &listNodes{delay: 800 * ms, refusals: map[string]*api.Error{"a/5": no, "b/5": no, "c/5": no}}
+		n := &batchNodes{delay: 800 * ms, refusals: map[string]*api.Error{"a/5": no, "b/5": no, "c/5": no}}
 		c := newClient(t, func(o *client.Options) { *o = client.Options{HTTP: &http.Client{Transport: n}} },
 			"http://a", "http://b", "http://c")
 		for range 100 {
@@ -234,7 +234,7 @@ func TestRejectionsCauseNoStorm(t *testing.T) {
 	})
 }
 
-func answerEmpty(w http.ResponseWriter, _ *http.Request) { answer(w, 200, struct{}{}) }
+func respondEmpty(w http.ResponseWriter, _ *http.Request) { respond(w, 200, struct{}{}) }
 
 // Node a is slow once, and the other nodes immediately refuse the request for node-specific reasons. The client must
 // wait for a, and keep using it afterwards.
@@ -248,14 +248,14 @@ func TestSlowNodeOutlastsQuickRefusals(t *testing.T) {
 		a, others http.HandlerFunc
 		want      api.Code
 	}{
-		"no index":     {search, answerEmpty, refuse(404, api.CodeNoIndex), ""},
+		"no index":     {search, respondEmpty, refuse(404, api.CodeNoIndex), ""},
 		"two refusals": {search, refuse(404, api.CodeNotFound), refuse(404, api.CodeNoIndex), api.CodeNotFound},
 		"wrong token":  {submitters["Submit"], accept, refuse(401, api.CodeBadToken), ""},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			cl, nodes := warmClient(t)
 			for _, after := range []time.Duration{time.Second, 5 * ms} {
-				nodes.become(reply{after, c.a}, reply{ms, c.others}, reply{ms, c.others})
+				nodes.setBehavior(reply{after, c.a}, reply{ms, c.others}, reply{ms, c.others})
 				err := c.call(t.Context(), cl, numbered(1)[0])
 				if c.want == "" && err != nil || c.want != "" && !client.IsCode(err, c.want) {
 					t.Errorf("%s, with an answer after %v: %v", name, after, err)
@@ -267,19 +267,19 @@ func TestSlowNodeOutlastsQuickRefusals(t *testing.T) {
 }
 
 // Slow searches must not delay the failover of state reads.
-func TestReadsOfHistoryHaveTheirOwnLatency(t *testing.T) {
+func TestHistoryReadLatencyIsTrackedSeparately(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, nodes := warmClient(t)
-		quick, slow := reply{5 * ms, answerEmpty}, reply{time.Second, answerEmpty}
+		quick, slow := reply{5 * ms, respondEmpty}, reply{time.Second, respondEmpty}
 		for range 10 {
-			nodes.become(quick, quick, quick)
+			nodes.setBehavior(quick, quick, quick)
 			_, errState := c.ReadIndex(t.Context())
-			nodes.become(slow, slow, slow)
+			nodes.setBehavior(slow, slow, slow)
 			if _, err := c.Search(t.Context(), "x"); err != nil || errState != nil {
 				t.Fatal(err, errState)
 			}
 		}
-		nodes.become(reply{after: silent}, quick, quick)
+		nodes.setBehavior(reply{after: silent}, quick, quick)
 		began := time.Now()
 		if _, err := c.ReadIndex(t.Context()); err != nil || time.Since(began) != 45*ms {
 			t.Errorf("%v after %v", err, time.Since(began))
@@ -293,13 +293,13 @@ func streamOf(text string) http.HandlerFunc {
 
 // For an hour, node a is down, b has pruned the block, and c is not ready and closes every stream. The subscriber must
 // neither give up nor back off so far that it resumes late.
-func TestStreamOutlastsALongOutage(t *testing.T) {
+func TestStreamSurvivesLongOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, nodes := warmClient(t)
 		dead, pruned := reply{after: silent}, reply{ms, refuse(404, api.CodeNotFound)}
-		nodes.become(dead, pruned, reply{api.StreamHeartbeat, streamOf(idLine(0) + "\n")})
+		nodes.setBehavior(dead, pruned, reply{api.StreamHeartbeat, streamOf(idLine(0) + "\n")})
 		back := time.Now().Add(time.Hour)
-		time.AfterFunc(time.Hour, func() { nodes.become(dead, pruned, reply{ms, streamOf(blocks(1))}) })
+		time.AfterFunc(time.Hour, func() { nodes.setBehavior(dead, pruned, reply{ms, streamOf(blocks(1))}) })
 		for _, err := range c.Events(t.Context(), 1) {
 			if late := time.Since(back); err != nil || late > 3*time.Second {
 				t.Errorf("%v, %v after the outage", err, late)
@@ -316,8 +316,8 @@ func TestStreamWaitsForTheNodeWithTheBlocks(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c, nodes := warmClient(t)
 			pruned := reply{ms, refuse(404, api.CodeNotFound)}
-			nodes.become(reply{ms, refuse(503, api.CodeNoLeader)}, pruned, pruned)
-			time.AfterFunc(downFor, func() { nodes.become(reply{ms, streamOf(blocks(1))}, pruned, pruned) })
+			nodes.setBehavior(reply{ms, refuse(503, api.CodeNoLeader)}, pruned, pruned)
+			time.AfterFunc(downFor, func() { nodes.setBehavior(reply{ms, streamOf(blocks(1))}, pruned, pruned) })
 			for _, err := range c.Events(t.Context(), 1) {
 				if client.IsCode(err, api.CodeNotFound) != refused {
 					t.Errorf("down for %v: error %v", downFor, err)
@@ -334,8 +334,8 @@ func TestStreamPassesAPrunedNodeAfterAnOutage(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c, nodes := warmClient(t)
 			down, good := reply{ms, refuse(503, api.CodeNoLeader)}, reply{ms, streamOf(blocks(1))}
-			nodes.become(down, down, down)
-			time.AfterFunc(outage, func() { nodes.become(reply{ms, refuse(404, api.CodeNotFound)}, good, good) })
+			nodes.setBehavior(down, down, down)
+			time.AfterFunc(outage, func() { nodes.setBehavior(reply{ms, refuse(404, api.CodeNotFound)}, good, good) })
 			for _, err := range c.Events(t.Context(), 1) {
 				if err != nil {
 					t.Errorf("after %v: %v", outage, err)
@@ -352,8 +352,8 @@ func TestStreamWaitsForBusyNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, nodes := warmClient(t)
 		refuses, busy := reply{ms, refuse(401, api.CodeBadToken)}, reply{ms, refuse(429, api.CodeOverloaded)}
-		nodes.become(refuses, busy, busy)
-		time.AfterFunc(time.Second, func() { nodes.become(refuses, busy, reply{ms, streamOf(blocks(1))}) })
+		nodes.setBehavior(refuses, busy, busy)
+		time.AfterFunc(time.Second, func() { nodes.setBehavior(refuses, busy, reply{ms, streamOf(blocks(1))}) })
 		for _, err := range c.Events(t.Context(), 1) {
 			if err != nil {
 				t.Error(err)
@@ -367,19 +367,19 @@ func TestStreamReportsAWrongTokenBesideASilentNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, nodes := warmClient(t)
 		refuses := reply{ms, refuse(401, api.CodeBadToken)}
-		nodes.become(refuses, reply{after: silent}, refuses)
+		nodes.setBehavior(refuses, reply{after: silent}, refuses)
 		var last error
 		for _, err := range c.Events(within(t, 5*time.Second), 1) {
 			last = err
 		}
-		if !client.RefusesToken(last) {
+		if !client.IsAuthError(last) {
 			t.Errorf("error %v", last)
 		}
 	})
 }
 
 // Streams that end immediately must not cause a reconnect storm, or leave an idle connection to the failed node.
-func TestStreamsThatEndAtOnce(t *testing.T) {
+func TestStreamsThatEndImmediately(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, nodes := warmClient(t)
 		ends := reply{ms, func(w http.ResponseWriter, r *http.Request) {
@@ -388,7 +388,7 @@ func TestStreamsThatEndAtOnce(t *testing.T) {
 			}
 			streamOf(idLine(0)+"\n")(w, r)
 		}}
-		nodes.become(ends, ends, ends)
+		nodes.setBehavior(ends, ends, ends)
 		for e, err := range c.Events(within(t, time.Minute), 1) {
 			t.Errorf("event %v, error %v", e, err)
 		}

@@ -44,7 +44,7 @@ func newNode(t *testing.T, h http.HandlerFunc) *node {
 	return n
 }
 
-func (n *node) become(h http.HandlerFunc) { n.handle.Store(&h) }
+func (n *node) setBehavior(h http.HandlerFunc) { n.handle.Store(&h) }
 
 // deadURL returns an address without a listener.
 func deadURL(t *testing.T) string {
@@ -58,7 +58,7 @@ func deadURL(t *testing.T) string {
 	return "http://" + l.Addr().String()
 }
 
-func answer(w http.ResponseWriter, status int, v any) {
+func respond(w http.ResponseWriter, status int, v any) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
 	_ = json.NewEncoder(w).Encode(v)
@@ -72,7 +72,7 @@ func genesisBlock(chainID string) *api.Block {
 
 func refuse(status int, code api.Code) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
-		answer(w, status, (&api.Error{Code: code, Message: string(code)}).Body())
+		respond(w, status, (&api.Error{Code: code, Message: string(code)}).Body())
 	}
 }
 
@@ -100,7 +100,7 @@ func readSubmission(body io.Reader) (requests []api.TxRequest, isBatch bool, err
 func accept(w http.ResponseWriter, r *http.Request) {
 	requests, isBatch, err := readSubmission(r.Body)
 	if err != nil {
-		answer(w, 400, (&api.Error{Code: api.CodeMalformed, Message: err.Error()}).Body())
+		respond(w, 400, (&api.Error{Code: api.CodeMalformed, Message: err.Error()}).Body())
 		return
 	}
 	receipts := make([]api.Receipt, len(requests))
@@ -108,10 +108,10 @@ func accept(w http.ResponseWriter, r *http.Request) {
 		receipts[i] = api.Receipt{Hash: request.Tx().Hash(), Height: 7, Index: 2, BlockHash: block.Hash{5}}
 	}
 	if isBatch {
-		answer(w, 200, receipts)
+		respond(w, 200, receipts)
 		return
 	}
-	answer(w, 200, receipts[0])
+	respond(w, 200, receipts[0])
 }
 
 // hang reads a request and then blocks, without responding, until the client disconnects.

@@ -87,7 +87,7 @@ func (l *fakeLedger) RoundTrip(r *http.Request) (*http.Response, error) {
 	defer l.mu.Unlock()
 	w := httptest.NewRecorder()
 	if r.Method == http.MethodGet {
-		answer(w, http.StatusOK, api.Account{Nonce: uint64(len(l.executed))})
+		respond(w, http.StatusOK, api.Account{Nonce: uint64(len(l.executed))})
 		return w.Result(), nil
 	}
 	txs, isBatch, err := readTxs(r.Body)
@@ -116,9 +116,9 @@ func (l *fakeLedger) RoundTrip(r *http.Request) (*http.Response, error) {
 		return nil, errConnectionLost
 	}
 	if isBatch {
-		answer(w, http.StatusOK, results)
+		respond(w, http.StatusOK, results)
 	} else {
-		answer(w, status, results[0])
+		respond(w, status, results[0])
 	}
 	return w.Result(), nil
 }

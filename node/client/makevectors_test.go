@@ -25,7 +25,7 @@ func vectorKey(name string) ed25519.PrivateKey {
 func vectorAccount(name string) chain.PublicKey { return chain.PublicKey(block.KeyOf(vectorKey(name))) }
 
 func cloned[T any](v T) (out T) {
-	if err := json.Unmarshal(sure(json.Marshal(v)), &out); err != nil {
+	if err := json.Unmarshal(must(json.Marshal(v)), &out); err != nil {
 		panic(err)
 	}
 	return out
@@ -40,20 +40,20 @@ func makeVectors(t *testing.T) *vectors {
 		Processor: chain.Processor{PublicKey: vectorAccount("processor")},
 		Root:      chain.SignerSet{Quorum: 2, PublicKeys: []chain.PublicKey{vectorAccount("r1"), vectorAccount("r2")}},
 		Balances: map[chain.PublicKey]map[string]chain.Amount{vectorAccount("ann"): {
-			"native": sure(chain.ParseAmount("1000000000000000000000000000000")), "gold": chain.NewAmount(7),
+			"native": must(chain.ParseAmount("1000000000000000000000000000000")), "gold": chain.NewAmount(7),
 		}},
 	}
-	e := sure(chain.New(g, chain.Ledger{}))
+	e := must(chain.New(g, chain.Ledger{}))
 	zero, before, err := e.Genesis(nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	v := &vectors{Trust: *schema.NewTrust(g, zero.Hash())}
 	v.addTransactions(t)
-	v.addAnswers()
+	v.addResponses()
 	var txs []*chain.Tx
 	for _, tx := range v.Transactions[:3] {
-		txs = append(txs, sure(e.Parse(tx.Request.Tx())))
+		txs = append(txs, must(e.Parse(tx.Request.Tx())))
 	}
 	one, after, _, err := e.Build(before, chain.BuildSpec{Proposer: "node1", Term: 3, NowMs: 1.8e12}, txs)
 	if err != nil || len(one.Txs) != len(txs) {
@@ -74,7 +74,7 @@ func (v *vectors) addTransactions(t *testing.T) {
 	}
 	ann, cat := file("ann"), file("cat")
 	wallet := keyVector{Type: "secp256k1", PrivateKey: file("wallet").PrivateKey}
-	wallet.PublicKey = api.Hex(sure(client.AccountOf(sure(ethsig.NewPrivateKey(wallet.PrivateKey)))))
+	wallet.PublicKey = api.Hex(must(client.AccountOf(must(ethsig.NewPrivateKey(wallet.PrivateKey)))))
 	pay := fmt.Sprintf(`{"type":"transfer","to":"%s","asset":"native","amount":"5"}`, vectorAccount("bob"))
 	add := fmt.Sprintf(`{"type":"add_key","public_key":"%s","threshold":2}`, cat.PublicKey)
 	const odd = `{"type":"note","text":"<é€😀> \"\\\n","big":18446744073709551615,"list":[true,{}]}`
@@ -97,8 +97,8 @@ func (v *vectors) addTransactions(t *testing.T) {
 	}
 }
 
-func (v *vectors) addAnswers() {
-	v.Responses = []answerVector{
+func (v *vectors) addResponses() {
+	v.Responses = []responseVector{
 		{400, "malformed", "final"},
 		{400, "wrong_chain", "final"},
 		{401, "bad_signature", "final"},
@@ -133,12 +133,12 @@ func (v *vectors) rotation(s block.Signers, to string, from block.Height, serial
 
 func (v *vectors) addAccounts(first block.Signers, zero, one *block.Block, after *chain.State) {
 	prove := func(name string, st *chain.State, f block.Final, signers block.Signers) api.Account {
-		key, a := chain.AccountKey(vectorAccount(name)), sure(st.Account(vectorAccount(name)))
+		key, a := chain.AccountKey(vectorAccount(name)), must(st.Account(vectorAccount(name)))
 		value, present, _ := st.Map().Get(key)
 		return api.Account{
 			PublicKey: vectorAccount(name).String(), Nonce: a.Nonce, Balances: a.Balances, Height: st.Height(),
 			Keys: a.Keys.Keys(), Threshold: a.Keys.Quorum,
-			Proof: api.NewStateProof(f, signers, key, value, present, sure(st.Map().Prove(key))),
+			Proof: api.NewStateProof(f, signers, key, value, present, must(st.Map().Prove(key))),
 		}
 	}
 	signed, rotated, stolen := signedBy("processor", one), first, first
@@ -154,8 +154,8 @@ func (v *vectors) addAccounts(first block.Signers, zero, one *block.Block, after
 		change(&a)
 		return a
 	}
-	inventedAnswer := prove("bob", after, block.Final{Block: block.New(invented, nil)}, first)
-	inventedAnswer.Height = 0
+	forgedResponse := prove("bob", after, block.Final{Block: block.New(invented, nil)}, first)
+	forgedResponse.Height = 0
 	v.Accounts = []accountVector{
 		{"one asset", true, bob},
 		{"two assets and two keys", true, prove("ann", after, signed, first)},
@@ -165,7 +165,7 @@ func (v *vectors) addAccounts(first block.Signers, zero, one *block.Block, after
 		{"another key", false, prove("bob", after, signedBy("thief", one), block.Signers{First: stolen.At(1)})},
 		{"a key without a grant", false, prove("bob", after, signedBy("thief", one), stolen)},
 		{"another chain", false, prove("bob", after, signedBy("processor", block.New(foreign, one.Txs)), first)},
-		{"another block 0", false, inventedAnswer},
+		{"another block 0", false, forgedResponse},
 		{"no signature", false, changed(func(a *api.Account) { a.Proof.Signature = "" })},
 		{"no proof", false, changed(func(a *api.Account) { a.Proof = nil })},
 		{"another balance", false, changed(func(a *api.Account) { a.Balances["native"] = "16" })},
@@ -211,9 +211,9 @@ func (v *vectors) addBlocks(first block.Signers, zero, one *block.Block) {
 func (v *vectors) addRotations(first block.Signers) {
 	type list = []block.Rotation
 	next := v.rotation(first, "next", 5, 0, "processor")
-	thief := v.rotation(first, "thief", 4, 0, "processor")
+	attacker := v.rotation(first, "thief", 4, 0, "processor")
 	root := v.rotation(first, "safe", 6, 1, "r1", "r2")
-	second := sure(first.Append(v.Trust.Genesis, next))
+	second := must(first.Append(v.Trust.Genesis, next))
 	third := v.rotation(second, "third", 8, 0, "next")
 	moved, twice := next, v.rotation(first, "safe", 6, 1, "r1")
 	moved.From++
@@ -224,9 +224,9 @@ func (v *vectors) addRotations(first block.Signers) {
 		{"the first", list{}, list{next}, key("next")},
 		{"a longer list", list{next}, list{next, third}, key("third")},
 		{"a shorter list", list{next, third}, list{next}, key("third")},
-		{"the root keys replace a thief", list{thief}, list{root}, key("safe")},
-		{"a thief after the root keys", list{root}, list{thief}, key("safe")},
-		{"a conflict", list{next}, list{thief}, ""},
+		{"the root keys replace a thief", list{attacker}, list{root}, key("safe")},
+		{"a thief after the root keys", list{root}, list{attacker}, key("safe")},
+		{"a conflict", list{next}, list{attacker}, ""},
 		{"another height", list{}, list{moved}, ""},
 		{"one of two root keys", list{}, list{v.rotation(first, "safe", 6, 1, "r1")}, ""},
 		{"one root key twice", list{}, list{twice}, ""},

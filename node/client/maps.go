@@ -24,7 +24,7 @@ type (
 
 // QueryMap is like [Client.Query], but requests GET /v1/maps/NAME, or the list of maps if name is empty. Use it for
 // parameters that [Client.MapPage] and [Client.MapEntry] do not offer, such as consistency. It verifies nothing.
-func (c *Client) QueryMap(ctx context.Context, name string, args url.Values, answer any) error {
+func (c *Client) QueryMap(ctx context.Context, name string, args url.Values, response any) error {
 	path := "/v1/maps"
 	if name != "" {
 		path += "/" + url.PathEscape(name)
@@ -32,11 +32,11 @@ func (c *Client) QueryMap(ctx context.Context, name string, args url.Values, ans
 	if len(args) > 0 {
 		path += "?" + args.Encode()
 	}
-	text, err := get[json.RawMessage](ctx, c, path, stateAnswerBytes)
+	text, err := get[json.RawMessage](ctx, c, path, maxStateResponse)
 	if err != nil {
 		return err
 	}
-	if err := json.Unmarshal(text, answer); err != nil {
+	if err := json.Unmarshal(text, response); err != nil {
 		return fmt.Errorf("get %s: %w", path, err)
 	}
 	return nil

@@ -36,14 +36,14 @@ type mapVector struct {
 }
 
 func TestMapVectors(t *testing.T) {
-	text := append(sure(json.MarshalIndent(makeMapVectors(t), "", " ")), '\n')
+	text := append(must(json.MarshalIndent(makeMapVectors(t), "", " ")), '\n')
 	if *writeVectors {
 		if err := os.WriteFile(mapVectorsFile, text, 0o644); err != nil {
 			t.Fatal(err)
 		}
 	}
 	// The recorded proofs must stay valid, and so must those for the current state layout.
-	for _, text := range [][]byte{sure(os.ReadFile(mapVectorsFile)), text} {
+	for _, text := range [][]byte{must(os.ReadFile(mapVectorsFile)), text} {
 		var all mapVectors
 		if err := json.Unmarshal(text, &all); err != nil {
 			t.Fatal(err)
@@ -69,7 +69,7 @@ func (v *mapVector) request(t *testing.T, trust schema.Trust) (client.MapEntry, 
 		_ = json.NewEncoder(w).Encode(response)
 	}))
 	defer server.Close()
-	c := sure(client.New([]string{server.URL}, client.Options{
+	c := must(client.New([]string{server.URL}, client.Options{
 		Chain: client.Chain{ID: trust.ChainID, Genesis: trust.Genesis}, Signers: block.Signers{First: trust.Processor},
 	}))
 	defer c.Close()
@@ -116,12 +116,12 @@ func rawProof(zero *block.Block, st *chain.State, app, name string, number uint6
 	prove := func(key string) *api.StateProof {
 		value, present, _ := st.Map().Get([]byte(key))
 		return api.NewStateProof(signedBy("processor", block.New(header, nil)), st.Signers(), []byte(key), value, present,
-			sure(st.Map().Prove([]byte(key))))
+			must(st.Map().Prove([]byte(key))))
 	}
 	prefix := "x/" + app + "\x00"
 	entry := prove(prefix + name + "\x00vA\x00\x01" + string(binary.BigEndian.AppendUint64(nil, number)))
 	return api.MapEntry{
-		Map: name, Key: sure(chain.FormatMapKey(seat{"A", number})), Present: entry.Present,
+		Map: name, Key: must(chain.FormatMapKey(seat{"A", number})), Present: entry.Present,
 		Value: json.RawMessage(entry.Value), Height: 1,
 		Proof: &api.MapProof{
 			App: app, Schema: *prove(prefix + "\x00map\x00" + name), Entry: entry.Nodes,
@@ -136,14 +136,14 @@ func makeMapVectors(t *testing.T) *mapVectors {
 		ChainID: "vectors", ChainVersion: chain.LedgerVersion, Created: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC),
 		Processor: chain.Processor{PublicKey: vectorAccount("processor")},
 	}
-	e := sure(chain.New(g, theater{chain.Handlers{chain.Transfers(), chain.Uses(seats)}, g.ChainVersion},
+	e := must(chain.New(g, theater{chain.Handlers{chain.Transfers(), chain.Uses(seats)}, g.ChainVersion},
 		theater{chain.Handlers{chain.Transfers(), chain.Uses(moved)}, "next"}))
 	zero, before, err := e.Genesis(nil)
-	_, empty, emptyErr := sure(chain.New(g, chain.Ledger{})).Genesis(nil)
+	_, empty, emptyErr := must(chain.New(g, chain.Ledger{})).Genesis(nil)
 	if err := errors.Join(err, emptyErr); err != nil {
 		t.Fatal(err)
 	}
-	trial := sure(e.TryMigrations(t.Context(), before, "next"))
+	trial := must(e.TryMigrations(t.Context(), before, "next"))
 	afterSteps := func(n int) *chain.State {
 		if err := trial.Run(t.Context(), n); err != nil {
 			t.Fatal(err)
@@ -156,8 +156,8 @@ func makeMapVectors(t *testing.T) *mapVectors {
 	prove := func(st *chain.State, name string, n uint64) api.MapEntry {
 		return rawProof(zero, st, "theater", name, n)
 	}
-	add := func(name string, valid bool, answer api.MapEntry, changes ...func(*api.MapEntry)) {
-		one := mapVector{name, answer.Map, answer.Key, valid, cloned(answer)}
+	add := func(name string, valid bool, response api.MapEntry, changes ...func(*api.MapEntry)) {
+		one := mapVector{name, response.Map, response.Key, valid, cloned(response)}
 		for _, change := range changes {
 			change(&one.Response)
 		}

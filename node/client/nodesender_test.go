@@ -13,25 +13,27 @@ import (
 	"github.com/baton-ha/baton/node/client"
 )
 
-// ownNode is a fake Backend for a NodeSender. It returns prepared responses and executes nothing.
-type ownNode struct {
+// fakeBackend is a fake Backend for a NodeSender. It returns prepared responses and executes nothing.
+type fakeBackend struct {
 	nonce     uint64 // the account's next nonce
-	answers   []error
+	responses []error
 	submitted []uint64 // the nonces of the submitted transactions
 }
 
-func (n *ownNode) Chain(context.Context) (client.Chain, error) { return client.Chain{ID: "test"}, nil }
+func (n *fakeBackend) Chain(context.Context) (client.Chain, error) {
+	return client.Chain{ID: "test"}, nil
+}
 
-func (n *ownNode) Account(context.Context, ed25519.PublicKey) (api.Account, error) {
+func (n *fakeBackend) Account(context.Context, ed25519.PublicKey) (api.Account, error) {
 	return api.Account{Nonce: n.nonce}, nil
 }
 
-func (n *ownNode) Submit(_ context.Context, tx *block.Tx) (api.Receipt, error) {
+func (n *fakeBackend) Submit(_ context.Context, tx *block.Tx) (api.Receipt, error) {
 	var payload struct{ Nonce uint64 }
 	if err := json.Unmarshal(tx.Payload, &payload); err != nil {
 		return api.Receipt{}, err
 	}
-	err := n.answers[len(n.submitted)]
+	err := n.responses[len(n.submitted)]
 	n.submitted = append(n.submitted, payload.Nonce)
 	if refusal, ok := errors.AsType[*api.Error](err); ok && refusal.ExpectedNonce != nil {
 		n.nonce = *refusal.ExpectedNonce
@@ -43,9 +45,9 @@ func TestNodeSender(t *testing.T) {
 	rejected, gone := api.Rejected("no"), api.ReceiptGone()
 	unknown := client.ErrUnknownOutcome
 	for name, c := range map[string]struct {
-		answers []error // what the node returns
-		results []error // what the calls return
-		nonces  []uint64
+		responses []error // what the node returns
+		results   []error // what the calls return
+		nonces    []uint64
 	}{
 		"a dead transaction is signed again": {[]error{api.BadNonce(3), nil}, []error{nil}, []uint64{0, 3}},
 		"each call makes one attempt": {
@@ -59,7 +61,7 @@ func TestNodeSender(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			n := &ownNode{answers: c.answers}
+			n := &fakeBackend{responses: c.responses}
 			s := client.NewNodeSender(n, key(2))
 			for i, want := range c.results {
 				if _, err := s.Send(t.Context(), json.RawMessage(`{"type":"x"}`)); !errors.Is(err, want) {
@@ -77,7 +79,7 @@ func TestNodeSender(t *testing.T) {
 func TestNodeSendersSignDifferentTransactions(t *testing.T) {
 	var hashes [2]block.Hash
 	for i := range hashes {
-		s := client.NewNodeSender(&ownNode{answers: []error{nil}}, key(2))
+		s := client.NewNodeSender(&fakeBackend{responses: []error{nil}}, key(2))
 		receipt, err := s.Send(t.Context(), json.RawMessage(`{"type":"tick"}`))
 		if err != nil {
 			t.Fatal(err)

@@ -18,8 +18,8 @@ import (
 	"github.com/baton-ha/baton/node/internal/sim/simulated"
 )
 
-// oneNameClient returns a client for a host name that has one address for each handler.
-func oneNameClient(t *testing.T, nodes ...http.HandlerFunc) *client.Client {
+// singleHostClient returns a client for a host name that has one address for each handler.
+func singleHostClient(t *testing.T, nodes ...http.HandlerFunc) *client.Client {
 	t.Helper()
 	network := simulated.NewNetwork(rand.New(rand.NewPCG(1, 1)))
 	var ips []net.IPAddr
@@ -52,13 +52,13 @@ func oneNameClient(t *testing.T, nodes ...http.HandlerFunc) *client.Client {
 
 // The first address of a name accepts connections, but its node cannot serve. There are as many concurrent calls as
 // addresses, so the client would return to that node if every failure advanced by one address.
-func TestOneNameLeavesFailedNode(t *testing.T) {
+func TestSingleHostLeavesFailedNode(t *testing.T) {
 	for name, broken := range map[string]http.HandlerFunc{
 		"cut off": refuse(503, api.CodeNoLeader),
 		"frozen":  func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() },
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			c := oneNameClient(t, broken, answerEmpty)
+			c := singleHostClient(t, broken, respondEmpty)
 			var calls sync.WaitGroup
 			for range 2 {
 				calls.Go(func() {
@@ -73,12 +73,12 @@ func TestOneNameLeavesFailedNode(t *testing.T) {
 }
 
 // A partitioned node closes every stream immediately, so the client must move to the name's next address.
-func TestOneNameMovesStream(t *testing.T) {
+func TestSingleHostMovesStream(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, reached := context.WithCancel(within(t, time.Minute))
 		defer reached()
 		cutOff := func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("Content-Type", "text/event-stream") }
-		c := oneNameClient(t, cutOff, func(http.ResponseWriter, *http.Request) { reached() })
+		c := singleHostClient(t, cutOff, func(http.ResponseWriter, *http.Request) { reached() })
 		for _, err := range c.Events(ctx, 1) {
 			t.Fatalf("unexpected event, or error: %v", err)
 		}

@@ -25,7 +25,7 @@ type (
 
 // UnprovenState returns one state entry without a proof, so the caller must trust the node.
 func (c *Client) UnprovenState(ctx context.Context, key []byte) (StateEntry, error) {
-	return get[StateEntry](ctx, c, "/v1/state/"+hex.EncodeToString(key), stateAnswerBytes)
+	return get[StateEntry](ctx, c, "/v1/state/"+hex.EncodeToString(key), maxStateResponse)
 }
 
 // State returns one state entry and verifies its proof. The proof must belong to the chain that [Client.Chain] returns,
@@ -35,7 +35,7 @@ func (c *Client) UnprovenState(ctx context.Context, key []byte) (StateEntry, err
 // The proof shows that the state contained this entry after the block at Height. It does not show that the block is
 // recent; for that, you must trust the node. Until the chain has a signed block, the error is [api.ErrUnsigned].
 func (c *Client) State(ctx context.Context, key []byte) (StateEntry, error) {
-	e, err := get[StateEntry](ctx, c, "/v1/state/"+hex.EncodeToString(key)+"?proof=1", stateAnswerBytes)
+	e, err := get[StateEntry](ctx, c, "/v1/state/"+hex.EncodeToString(key)+"?proof=1", maxStateResponse)
 	if err != nil {
 		return StateEntry{}, err
 	}
@@ -50,7 +50,7 @@ func (c *Client) State(ctx context.Context, key []byte) (StateEntry, error) {
 
 // ProvenAccount returns an account like [Client.Account] and verifies it like [Client.State].
 func (c *Client) ProvenAccount(ctx context.Context, account ed25519.PublicKey) (Account, error) {
-	a, err := get[Account](ctx, c, "/v1/accounts/"+hex.EncodeToString(account)+"?proof=1", stateAnswerBytes)
+	a, err := get[Account](ctx, c, "/v1/accounts/"+hex.EncodeToString(account)+"?proof=1", maxStateResponse)
 	if err != nil {
 		return Account{}, err
 	}
@@ -108,7 +108,7 @@ func CheckAccount(a *Account) error {
 // fetches one proof with [Client.State], and then the events of all later blocks, so its cost grows with the age of the
 // block.
 //
-// The error matches [api.ErrBadProof] if a node has changed, added or removed an event, and [ErrOtherChain] if the
+// The error matches [api.ErrBadProof] if a node has changed, added or removed an event, and [ErrChainMismatch] if the
 // proof does not belong to the chain that [Client.Chain] returns. The proof covers each transaction's position in the
 // block but not its hash; use [Client.VerifyReceipt] to verify the hash.
 func (c *Client) ProvenEvents(ctx context.Context, height block.Height) (*BlockEvents, error) {
@@ -119,8 +119,8 @@ func (c *Client) ProvenEvents(ctx context.Context, height block.Height) (*BlockE
 	bad := func(problem string) error {
 		return fmt.Errorf("events of block %d: %s: %w", height, problem, api.ErrBadProof)
 	}
-	newest, want, err := chain.DecodeEventsEntry(entry.Value)
-	if err != nil || newest < height {
+	latest, want, err := chain.DecodeEventsEntry(entry.Value)
+	if err != nil || latest < height {
 		return nil, bad("the state records no events at this height")
 	}
 	var first, last *BlockEvents
@@ -132,16 +132,16 @@ func (c *Client) ProvenEvents(ctx context.Context, height block.Height) (*BlockE
 			return nil, bad(fmt.Sprintf("the events of block %d do not link to the preceding events", next.Height))
 		}
 		first = cmp.Or(first, next)
-		if last = next; last.Height >= newest {
+		if last = next; last.Height >= latest {
 			break
 		}
 	}
 	switch {
-	case last == nil || last.Height < newest:
+	case last == nil || last.Height < latest:
 		return nil, fmt.Errorf("events of block %d: %w", height, ctx.Err())
 	case first.Height != height:
 		return nil, bad("the node returned no events for this block")
-	case last.Height != newest || last.Hash() != want:
+	case last.Height != latest || last.Hash() != want:
 		return nil, bad("the events do not match the hash in the state")
 	}
 	return first, nil

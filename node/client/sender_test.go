@@ -136,7 +136,7 @@ func TestOverdraftInABatch(t *testing.T) {
 }
 
 func TestMoreCallsThanFitInABatch(t *testing.T) {
-	const calls = 2 * api.MaxList
+	const calls = 2 * api.MaxBatchSize
 	synctest.Test(t, func(t *testing.T) {
 		l := newLedger(t, calls)
 		s := l.newSender(t)
@@ -371,7 +371,7 @@ func TestStuckTransactionInABatch(t *testing.T) {
 }
 
 func TestResumeFillsMissingNonces(t *testing.T) {
-	for _, missing := range []int{3, api.MaxList} {
+	for _, missing := range []int{3, api.MaxBatchSize} {
 		synctest.Test(t, func(t *testing.T) {
 			l := newLedger(t, 1000)
 			tx := signedPayment(t, key(1), uint64(missing), 0, 5)

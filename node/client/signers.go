@@ -24,21 +24,21 @@ var (
 )
 
 const (
-	// keysEvery is how long the cached key list is used before it is fetched from all nodes again.
-	keysEvery = time.Minute
+	// keyRefreshInterval is how long the cached key list is used before it is fetched from all nodes again.
+	keyRefreshInterval = time.Minute
 	// keysTimeout is the timeout for fetching the key list from one node.
-	keysTimeout = 2 * time.Second
-	keysBytes   = 4 * block.MaxRotations * block.MaxRotationBytes
+	keysTimeout     = 2 * time.Second
+	maxKeysResponse = 4 * block.MaxRotations * block.MaxRotationBytes
 )
 
-// knownSigners caches the latest list of processor keys that a client has seen.
-type knownSigners struct {
-	mu    sync.Mutex
-	list  block.Signers
-	asked time.Time // when the list was last fetched from all nodes
+// signerCache caches the latest list of processor keys that a client has seen.
+type signerCache struct {
+	mu        sync.Mutex
+	list      block.Signers
+	fetchedAt time.Time // when the list was last fetched from all nodes
 }
 
-func (k *knownSigners) merge(genesis block.Hash, rotations []block.Rotation) (_ block.Signers, err error) {
+func (k *signerCache) merge(genesis block.Hash, rotations []block.Rotation) (_ block.Signers, err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.list, err = k.list.Merge(genesis, rotations)
@@ -49,8 +49,8 @@ func (k *knownSigners) merge(genesis block.Hash, rotations []block.Rotation) (_ 
 // latest list that this client has ever seen. One honest node is enough to learn about a rotation. Store the result and
 // pass it as Options.Signers after a restart, so that no node can trick the client into accepting a replaced key.
 //
-// The error is [ErrNoSigners], [block.ErrKeyConflict], [ErrOtherChain], or [ErrUnavailable] if no node returns a valid
-// list.
+// The error is [ErrNoSigners], [block.ErrKeyConflict], [ErrChainMismatch], or [ErrUnavailable] if no node returns a
+// valid list.
 func (c *Client) Signers(ctx context.Context) (block.Signers, error) {
 	if c.opts.Signers.First == (block.Key{}) {
 		return block.Signers{}, ErrNoSigners
@@ -59,8 +59,8 @@ func (c *Client) Signers(ctx context.Context) (block.Signers, error) {
 	if err != nil {
 		return block.Signers{}, fmt.Errorf("read chain: %w", err)
 	}
-	lists, failure := c.askForKeys(ctx, own.Genesis)
-	if c.opts.Chain.Genesis.IsZero() && errors.Is(failure, ErrOtherChain) {
+	lists, failure := c.fetchKeys(ctx, own.Genesis)
+	if c.opts.Chain.Genesis.IsZero() && errors.Is(failure, ErrChainMismatch) {
 		// The genesis hash came from a node. If an attacker made it up, the grants from the honest nodes would appear
 		// invalid, and we would miss the rotation.
 		return block.Signers{}, fmt.Errorf("the nodes report different genesis blocks (%w): "+
@@ -68,7 +68,7 @@ func (c *Client) Signers(ctx context.Context) (block.Signers, error) {
 	}
 	// Merge the list with the highest serial first, because a later root-key grant resolves conflicts between the other
 	// lists.
-	slices.SortFunc(lists, func(a, b block.Signers) int { return cmp.Compare(b.Newest().Serial, a.Newest().Serial) })
+	slices.SortFunc(lists, func(a, b block.Signers) int { return cmp.Compare(b.Latest().Serial, a.Latest().Serial) })
 	var signers block.Signers
 	valid := false
 	for _, l := range lists {
@@ -83,41 +83,42 @@ func (c *Client) Signers(ctx context.Context) (block.Signers, error) {
 	}
 	c.signers.mu.Lock()
 	defer c.signers.mu.Unlock()
-	c.signers.asked = time.Now()
+	c.signers.fetchedAt = time.Now()
 	return signers, nil
 }
 
-// askForKeys fetches the key list from all nodes in parallel. It returns the lists that it received, unverified, and
+// fetchKeys fetches the key list from all nodes in parallel. It returns the lists that it received, unverified, and
 // the errors from the other nodes.
-func (c *Client) askForKeys(ctx context.Context, genesis block.Hash) (lists []block.Signers, err error) {
-	answers := make([]api.Keys, len(c.urls))
+func (c *Client) fetchKeys(ctx context.Context, genesis block.Hash) (lists []block.Signers, err error) {
+	responses := make([]api.Keys, len(c.urls))
 	errs := make([]error, len(c.urls))
 	var requests sync.WaitGroup
 	for i, url := range c.urls {
 		requests.Go(func() {
 			ctx, cancel := netutil.WithTimeout(ctx, keysTimeout)
 			defer cancel()
-			errs[i] = c.do(ctx, http.MethodGet, url+"/v1/keys", nil, keysBytes, &answers[i])
+			errs[i] = c.do(ctx, http.MethodGet, url+"/v1/keys", nil, maxKeysResponse, &responses[i])
 		})
 	}
 	requests.Wait()
-	for i := range answers {
-		if errs[i] == nil && answers[i].Genesis != genesis {
-			errs[i] = fmt.Errorf("%s: %w (genesis hash %s)", c.urls[i], ErrOtherChain, answers[i].Genesis)
+	for i := range responses {
+		if errs[i] == nil && responses[i].Genesis != genesis {
+			errs[i] = fmt.Errorf("%s: %w (genesis hash %s)", c.urls[i], ErrChainMismatch, responses[i].Genesis)
 		}
 		if errs[i] == nil {
-			lists = append(lists, block.Signers{Rotations: answers[i].Rotations()})
+			lists = append(lists, block.Signers{Rotations: responses[i].Rotations()})
 		}
 	}
 	return lists, errors.Join(errs...)
 }
 
-// recentSigners returns the client's chain and its key list. It refreshes the list if it is older than keysEvery.
+// recentSigners returns the client's chain and its key list. It refreshes the list if it is older than
+// keyRefreshInterval.
 func (c *Client) recentSigners(ctx context.Context) (Chain, block.Signers, error) {
 	c.signers.mu.Lock()
-	signers, asked := c.signers.list, c.signers.asked
+	signers, asked := c.signers.list, c.signers.fetchedAt
 	c.signers.mu.Unlock()
-	if asked.IsZero() || time.Since(asked) > keysEvery {
+	if asked.IsZero() || time.Since(asked) > keyRefreshInterval {
 		var err error
 		if signers, err = c.Signers(ctx); err != nil {
 			return Chain{}, signers, err
@@ -156,7 +157,7 @@ func (c *Client) verify(ctx context.Context, p *StateProof) error {
 	if signers, err = c.signers.merge(own.Genesis, p.Rotations); err != nil {
 		return err
 	}
-	if from := signers.Newest().From; p.Header.Height < from {
+	if from := signers.Latest().From; p.Header.Height < from {
 		return fmt.Errorf("block %d: %w (the key was rotated at block %d)", p.Header.Height, ErrReplacedKey, from)
 	}
 	return nil

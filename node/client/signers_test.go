@@ -52,11 +52,11 @@ func proving(t *testing.T, signers block.Signers, h block.Height, by byte) http.
 	p := api.NewStateProof(block.Final{Block: b, Signature: block.Sign(key(by), b.Hash())}, signers, []byte("k"),
 		[]byte("v"), true, nodes)
 	return func(w http.ResponseWriter, r *http.Request) {
-		var answer any = api.StateEntry{Key: p.Key, Present: true, Value: p.Value, Height: h, Proof: p}
+		var response any = api.StateEntry{Key: p.Key, Present: true, Value: p.Value, Height: h, Proof: p}
 		if r.URL.Path == "/v1/keys" {
-			answer = api.NewKeys(keysChain.Genesis, signers)
+			response = api.NewKeys(keysChain.Genesis, signers)
 		}
-		_ = json.NewEncoder(w).Encode(answer)
+		_ = json.NewEncoder(w).Encode(response)
 	}
 }
 
@@ -112,7 +112,7 @@ func TestClientNeverGoesBackToAnOldKey(t *testing.T) {
 		{proving(t, rotatedBy(t, 1, 2), 12, 2), nil},
 		{proving(t, firstSigners, 13, 1), api.ErrBlockSignature},
 	} {
-		n.become(step.node)
+		n.setBehavior(step.node)
 		if _, err := c.State(t.Context(), []byte("k")); !errors.Is(err, step.want) {
 			t.Errorf("step %d: %v, want %v", i, err, step.want)
 		}
@@ -121,14 +121,14 @@ func TestClientNeverGoesBackToAnOldKey(t *testing.T) {
 
 // The client is not configured with the genesis hash, and the first node makes one up. The client must notice that the
 // nodes disagree.
-func TestInventedGenesis(t *testing.T) {
+func TestForgedGenesis(t *testing.T) {
 	zero := block.New(block.Header{ChainID: "test"}, nil)
 	attacker := newNode(t, func(w http.ResponseWriter, r *http.Request) {
-		var answer any = api.NewBlock(block.Final{Block: zero}, firstSigners)
+		var response any = api.NewBlock(block.Final{Block: zero}, firstSigners)
 		if r.URL.Path == "/v1/keys" {
-			answer = api.NewKeys(zero.Hash(), firstSigners)
+			response = api.NewKeys(zero.Hash(), firstSigners)
 		}
-		_ = json.NewEncoder(w).Encode(answer)
+		_ = json.NewEncoder(w).Encode(response)
 	})
 	honest := newNode(t, proving(t, rotatedBy(t, 9, 2), 12, 2))
 	c, err := client.New([]string{attacker.url, honest.url}, client.Options{Signers: firstSigners})
@@ -136,7 +136,7 @@ func TestInventedGenesis(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	if _, err := c.Signers(t.Context()); !errors.Is(err, client.ErrOtherChain) {
+	if _, err := c.Signers(t.Context()); !errors.Is(err, client.ErrChainMismatch) {
 		t.Error(err)
 	}
 }

@@ -30,7 +30,7 @@ func firstError(t *testing.T, c *client.Client, last client.Height) error {
 
 // Node a is stuck on the old chain and keeps accepting the position. Node b has the recovered chain, and c is down. The
 // stream must still fail, and report the first height that may be lost.
-func TestStreamNamesTheFirstLostHeight(t *testing.T) {
+func TestStreamReportsFirstLostHeight(t *testing.T) {
 	const tip = 3000 // the stream does not remember every position
 	var oldChain strings.Builder
 	oldChain.WriteString(idLine(0) + "\n")
@@ -50,7 +50,7 @@ func TestStreamNamesTheFirstLostHeight(t *testing.T) {
 					refuse(404, api.CodeNotFound)(w, r)
 				}
 			}
-			nodes.become(reply{ms, streamOf(oldChain.String())}, reply{ms, recovered}, reply{after: silent})
+			nodes.setBehavior(reply{ms, streamOf(oldChain.String())}, reply{ms, recovered}, reply{after: silent})
 			err := firstError(t, c, tip+1)
 			got, ok := errors.AsType[*client.ChainReplacedError](err)
 			if !ok || got.Position != positionAt(tip) || got.LostFrom < test.atLeast || got.LostFrom > test.kept+1 {

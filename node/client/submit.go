@@ -13,8 +13,8 @@ import (
 	"github.com/baton-ha/baton/node/api"
 )
 
-// maxListBytes is the maximum size of a batch's request body. Nodes do not accept larger bodies.
-const maxListBytes = block.MaxPayloadBytes
+// maxBatchBytes is the maximum size of a batch's request body. Nodes do not accept larger bodies.
+const maxBatchBytes = block.MaxPayloadBytes
 
 // Submit sends tx, with retries and failover, until it is final or rejected. It returns the receipt, or an [*APIError]
 // with the code malformed, wrong_chain, bad_signature, bad_nonce, too_large or rejected. [ErrEarlierAttempt] may be
@@ -45,8 +45,8 @@ func (c *Client) submit(ctx context.Context, tx *block.Tx, wait api.Wait) (Recei
 	if err != nil {
 		return Receipt{}, fmt.Errorf("submit %s: %w", tx.Hash(), err)
 	}
-	r, err := anyNode(ctx, c, write, func(ctx context.Context, base string) (Receipt, error) {
-		got := c.gatherers[submitURL(base, wait)].send(ctx, req)
+	r, err := callAnyNode(ctx, c, write, func(ctx context.Context, base string) (Receipt, error) {
+		got := c.batchers[submitURL(base, wait)].send(ctx, req)
 		return got.Receipt, got.Err
 	})
 	if err != nil {
@@ -68,11 +68,11 @@ func (c *Client) SubmitAll(ctx context.Context, txs []*block.Tx, wait api.Wait) 
 	out := make([]Outcome, 0, len(txs))
 	for rest := all; len(rest) > 0; {
 		n, size := 0, 0
-		for n < len(rest) && fitsList(n, size, rest[n].request) {
+		for n < len(rest) && fitsBatch(n, size, rest[n].request) {
 			size += len(rest[n].request.body)
 			n++
 		}
-		l := &listCall{client: c, wait: wait, list: rest[:n]}
+		l := &batchCall{client: c, wait: wait, list: rest[:n]}
 		out = append(out, l.run(ctx)...)
 		rest = rest[n:]
 	}
@@ -93,8 +93,8 @@ type submission struct {
 	maybeProposed bool
 }
 
-// listCall sends one batch to one node after another. Its attempts may run concurrently.
-type listCall struct {
+// batchCall sends one batch to one node after another. Its attempts may run concurrently.
+type batchCall struct {
 	client *Client
 	wait   api.Wait
 
@@ -103,14 +103,14 @@ type listCall struct {
 }
 
 // run returns the outcome of each submission.
-func (l *listCall) run(ctx context.Context) []Outcome {
+func (l *batchCall) run(ctx context.Context) []Outcome {
 	// If every transaction in the batch is invalid, there is nothing to send.
 	if slices.ContainsFunc(l.list, func(s *submission) bool { return !s.final }) {
-		k := listWrite
+		k := batchWrite
 		if len(l.list) == 1 { // for example, a replica that forwards a single payment
 			k = write
 		}
-		_, _ = anyNode(ctx, l.client, k, l.attempt) // each submission has its own result
+		_, _ = callAnyNode(ctx, l.client, k, l.attempt) // each submission has its own result
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -129,9 +129,9 @@ func (l *listCall) run(ctx context.Context) []Outcome {
 }
 
 // attempt sends the undecided submissions to one node. If any submission is still undecided afterwards, attempt returns
-// its error. If all are final and some were refused, it returns one of the refusals, so that anyNode waits for the
+// its error. If all are final and some were refused, it returns one of the refusals, so that callAnyNode waits for the
 // other attempts, which may still succeed.
-func (l *listCall) attempt(ctx context.Context, base string) (struct{}, error) {
+func (l *batchCall) attempt(ctx context.Context, base string) (struct{}, error) {
 	l.mu.Lock()
 	open := slices.DeleteFunc(slices.Clone(l.list), func(s *submission) bool { return s.final })
 	requests := make([]txRequest, len(open))
@@ -194,9 +194,9 @@ func newTxRequest(tx *block.Tx) (txRequest, error) {
 	return txRequest{hash: tx.Hash(), body: body}, err
 }
 
-// fitsList reports whether next fits into a batch that already contains n requests with a total of size bytes.
-func fitsList(n, size int, next txRequest) bool {
-	return n == 0 || n < api.MaxList && size+len(next.body)+n+len("[]") <= maxListBytes
+// fitsBatch reports whether next fits into a batch that already contains n requests with a total of size bytes.
+func fitsBatch(n, size int, next txRequest) bool {
+	return n == 0 || n < api.MaxBatchSize && size+len(next.body)+n+len("[]") <= maxBatchBytes
 }
 
 func submitURL(base string, wait api.Wait) string {
@@ -212,10 +212,10 @@ func (c *Client) post(ctx context.Context, url string, requests []txRequest) []O
 	switch len(requests) {
 	case 0:
 	case 1:
-		out[0].Err = c.do(ctx, http.MethodPost, url, requests[0].body, receiptAnswerBytes, &out[0].Receipt)
+		out[0].Err = c.do(ctx, http.MethodPost, url, requests[0].body, maxReceiptResponse, &out[0].Receipt)
 	default:
-		err := c.postList(ctx, url, requests, out)
-		if err != nil && classify(err) == final && !RefusesToken(err) {
+		err := c.postBatch(ctx, url, requests, out)
+		if err != nil && classify(err) == final && !IsAuthError(err) {
 			// The node refused the batch as a whole, most likely because it is too large. That says nothing about the
 			// individual transactions, so retry with smaller batches.
 			return c.postHalves(ctx, url, requests)
@@ -248,25 +248,25 @@ func (c *Client) postHalves(ctx context.Context, url string, requests []txReques
 	return append(out, c.post(ctx, url, requests[half:])...)
 }
 
-// postList sends a batch and writes each transaction's outcome to out. It returns an error if the request as a whole
+// postBatch sends a batch and writes each transaction's outcome to out. It returns an error if the request as a whole
 // fails.
-func (c *Client) postList(ctx context.Context, url string, requests []txRequest, out []Outcome) error {
+func (c *Client) postBatch(ctx context.Context, url string, requests []txRequest, out []Outcome) error {
 	bodies := make([][]byte, len(requests))
 	for i, r := range requests {
 		bodies[i] = r.body
 	}
 	body := slices.Concat([]byte("["), bytes.Join(bodies, []byte(",")), []byte("]"))
-	var answers []struct {
+	var responses []struct {
 		Receipt
 		Error *api.ErrorDetail `json:"error"`
 	}
-	if err := c.do(ctx, http.MethodPost, url, body, int64(len(requests))*receiptAnswerBytes, &answers); err != nil {
+	if err := c.do(ctx, http.MethodPost, url, body, int64(len(requests))*maxReceiptResponse, &responses); err != nil {
 		return err
 	}
-	if len(answers) != len(requests) {
-		return fmt.Errorf("the node returned %d results for a batch of %d transactions", len(answers), len(requests))
+	if len(responses) != len(requests) {
+		return fmt.Errorf("the node returned %d results for a batch of %d transactions", len(responses), len(requests))
 	}
-	for i, a := range answers {
+	for i, a := range responses {
 		if a.Error != nil {
 			out[i].Err = errorOf(a.Error.Status, a.Error)
 		} else {

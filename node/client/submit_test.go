@@ -16,8 +16,8 @@ import (
 	"github.com/baton-ha/baton/node/client"
 )
 
-// listNodes is an HTTP transport that simulates nodes that accept batches, in virtual time.
-type listNodes struct {
+// batchNodes is an HTTP transport that simulates nodes that accept batches, in virtual time.
+type batchNodes struct {
 	delay    time.Duration         // latency of each response
 	longest  int                   // longer batches get status 413; 0 means no limit
 	refusals map[string]*api.Error // by host and payload, such as "a/7"
@@ -27,7 +27,7 @@ type listNodes struct {
 	got   []string // host and payload of each transaction
 }
 
-func (n *listNodes) RoundTrip(r *http.Request) (*http.Response, error) {
+func (n *batchNodes) RoundTrip(r *http.Request) (*http.Response, error) {
 	list, isBatch, err := readSubmission(r.Body)
 	if err != nil {
 		return nil, err
@@ -38,7 +38,7 @@ func (n *listNodes) RoundTrip(r *http.Request) (*http.Response, error) {
 		return w.Result(), nil
 	}
 	status := 200
-	var answers []any
+	var responses []any
 	n.mu.Lock()
 	n.sizes = append(n.sizes, len(list))
 	for _, req := range list {
@@ -46,9 +46,9 @@ func (n *listNodes) RoundTrip(r *http.Request) (*http.Response, error) {
 		n.got = append(n.got, name)
 		if e := n.refusals[name]; e != nil {
 			status = e.Status
-			answers = append(answers, e.ListBody())
+			responses = append(responses, e.BatchBody())
 		} else {
-			answers = append(answers, api.Receipt{Hash: (&block.Tx{Payload: []byte(req.Payload)}).Hash(), Height: 7})
+			responses = append(responses, api.Receipt{Hash: (&block.Tx{Payload: []byte(req.Payload)}).Hash(), Height: 7})
 		}
 	}
 	n.mu.Unlock()
@@ -58,14 +58,14 @@ func (n *listNodes) RoundTrip(r *http.Request) (*http.Response, error) {
 		return nil, r.Context().Err()
 	}
 	if isBatch {
-		answer(w, 200, answers)
+		respond(w, 200, responses)
 	} else {
-		answer(w, status, answers[0])
+		respond(w, status, responses[0])
 	}
 	return w.Result(), nil
 }
 
-func (n *listNodes) client(t *testing.T) *client.Client {
+func (n *batchNodes) client(t *testing.T) *client.Client {
 	t.Helper()
 	return newClient(t, func(o *client.Options) { o.HTTP = &http.Client{Transport: n} }, "http://a", "http://b")
 }
@@ -87,11 +87,11 @@ func TestConcurrentCallsShareRequests(t *testing.T) {
 	}{
 		{8, alone, time.Second},
 		{100, slices.Concat(alone, []int{92}), time.Second + time.Millisecond},
-		{600, slices.Concat(alone, []int{80, api.MaxList}), time.Second + time.Millisecond},
+		{600, slices.Concat(alone, []int{80, api.MaxBatchSize}), time.Second + time.Millisecond},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			rejected := &api.Error{Status: 422, Code: api.CodeRejected}
-			nodes := &listNodes{delay: time.Second, refusals: map[string]*api.Error{"a/5": rejected, "a/50": rejected}}
+			nodes := &batchNodes{delay: time.Second, refusals: map[string]*api.Error{"a/5": rejected, "a/50": rejected}}
 			cl := nodes.client(t)
 			begun := time.Now()
 			var wg sync.WaitGroup
@@ -116,9 +116,9 @@ func TestConcurrentCallsShareRequests(t *testing.T) {
 }
 
 // When a call ends, its transaction is removed from a batch that has not been sent yet. The other calls are unaffected.
-func TestCallLeavesItsList(t *testing.T) {
+func TestCallLeavesBatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := &listNodes{delay: time.Second}
+		nodes := &batchNodes{delay: time.Second}
 		cl := nodes.client(t)
 		var wg sync.WaitGroup
 		for i, tx := range numbered(11) {
@@ -143,12 +143,12 @@ func TestCallLeavesItsList(t *testing.T) {
 	})
 }
 
-func TestSubmitAllRepeatsOnlyWhatIsOpen(t *testing.T) {
+func TestSubmitAllRetriesOnlyUndecided(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rejected := &api.Error{Status: 422, Code: api.CodeRejected}
 		busy := &api.Error{Status: 429, Code: api.CodeOverloaded, RetryAfter: time.Hour}
 		unknown := &api.Error{Status: 504, Code: api.CodeUnknownOutcome}
-		nodes := &listNodes{refusals: map[string]*api.Error{
+		nodes := &batchNodes{refusals: map[string]*api.Error{
 			"a/1": rejected, "a/2": busy, "a/3": unknown, "b/3": rejected, "a/4": unknown, "b/4": busy,
 			"a/5": busy, "b/5": busy,
 		}}
@@ -174,8 +174,8 @@ func TestSubmitAllRepeatsOnlyWhatIsOpen(t *testing.T) {
 
 // Batches that are too long, or too large for a node, are split without changing the order of the transactions.
 func TestSubmitAllKeepsTheOrder(t *testing.T) {
-	nodes := &listNodes{longest: 100}
-	txs := numbered(api.MaxList + 30)
+	nodes := &batchNodes{longest: 100}
+	txs := numbered(api.MaxBatchSize + 30)
 	for i, got := range nodes.client(t).SubmitAll(t.Context(), txs, api.WaitFinal) {
 		if got.Err != nil || got.Receipt.Hash != txs[i].Hash() || nodes.got[i] != fmt.Sprint("a/", i) {
 			t.Fatalf("transaction %d: %+v, the node got %s", i, got, nodes.got[i])
@@ -185,11 +185,11 @@ func TestSubmitAllKeepsTheOrder(t *testing.T) {
 
 // The second half of a split batch must wait for the first half. Otherwise a node would reject it because of the nonce
 // gap.
-func TestDividedListHasNoGap(t *testing.T) {
+func TestSplitBatchHasNoGap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		busy := &api.Error{Status: 429, Code: api.CodeOverloaded}
 		gap := &api.Error{Status: 409, Code: api.CodeBadNonce}
-		nodes := &listNodes{longest: 2, refusals: map[string]*api.Error{"a/1": busy, "a/2": gap, "a/3": gap}}
+		nodes := &batchNodes{longest: 2, refusals: map[string]*api.Error{"a/1": busy, "a/2": gap, "a/3": gap}}
 		for i, got := range nodes.client(t).SubmitAll(t.Context(), numbered(4), api.WaitFinal) {
 			if got.Err != nil {
 				t.Errorf("transaction %d: %v", i, got.Err)

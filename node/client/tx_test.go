@@ -47,7 +47,7 @@ func TestBuildWithAWallet(t *testing.T) {
 		want) {
 		t.Errorf("got %s, want %s", tx.Payload, want)
 	}
-	n := newNode(t, func(w http.ResponseWriter, _ *http.Request) { answer(w, 200, genesisBlock("c")) })
+	n := newNode(t, func(w http.ResponseWriter, _ *http.Request) { respond(w, 200, genesisBlock("c")) })
 	type other struct{ client.PrivateKey }
 	if _, err := newClient(t, nil, n.url).NewSender(other{}).Send(t.Context(), json.RawMessage("{}")); !errors.Is(err,
 		client.ErrBadMessage) {
@@ -64,7 +64,7 @@ func TestBuild(t *testing.T) {
 	}
 }
 
-func TestBuildRefuses(t *testing.T) {
+func TestBuildErrors(t *testing.T) {
 	good := client.Transfer{To: pub(2), Amount: "5"}
 	most := "115792089237316195423570985008687907853269984665640564039457584007913129639935" // 2^256 - 1
 	if _, err := client.BuildTransfer(client.Chain{ID: "c"}, key(1),
@@ -109,9 +109,9 @@ func TestBuildRefuses(t *testing.T) {
 	}
 }
 
-func TestChainIsAskedForOnce(t *testing.T) {
+func TestChainIsFetchedOnce(t *testing.T) {
 	zero := genesisBlock("c")
-	n := newNode(t, func(w http.ResponseWriter, _ *http.Request) { answer(w, 200, zero) })
+	n := newNode(t, func(w http.ResponseWriter, _ *http.Request) { respond(w, 200, zero) })
 	c := newClient(t, nil, n.url)
 	want := client.Chain{ID: "c", Genesis: zero.Hash}
 	for range 3 {
@@ -126,7 +126,7 @@ func TestChainIsAskedForOnce(t *testing.T) {
 		return newClient(t, func(o *client.Options) { o.Chain = chain }, n.url)
 	}
 	for _, other := range []client.Chain{{ID: "d"}, {Genesis: block.Hash{1}}} {
-		if _, err := pinned(other).Chain(t.Context()); !errors.Is(err, client.ErrOtherChain) {
+		if _, err := pinned(other).Chain(t.Context()); !errors.Is(err, client.ErrChainMismatch) {
 			t.Errorf("%+v: %v", other, err)
 		}
 	}

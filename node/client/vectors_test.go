@@ -27,7 +27,7 @@ const vectorsFile = "testdata/vectors.json"
 type vectors struct {
 	Trust        schema.Trust     `json:"trust"`
 	Transactions []txVector       `json:"transactions"`
-	Responses    []answerVector   `json:"responses"`
+	Responses    []responseVector `json:"responses"`
 	Accounts     []accountVector  `json:"accounts"`
 	Blocks       []blockVector    `json:"blocks"`
 	Rotations    []rotationVector `json:"rotations"`
@@ -52,7 +52,7 @@ type txVector struct {
 	Hash      block.Hash    `json:"hash"`
 }
 
-type answerVector struct {
+type responseVector struct {
 	Status  int      `json:"status"`
 	Code    api.Code `json:"code"`
 	Outcome string   `json:"outcome"`
@@ -88,9 +88,9 @@ func (v *txVector) build(t *testing.T, trust schema.Trust) *block.Tx {
 	for _, k := range v.Keys {
 		var key client.PrivateKey = ed25519.NewKeyFromSeed(k.PrivateKey)
 		if k.Type == "secp256k1" {
-			key = sure(ethsig.NewPrivateKey(k.PrivateKey))
+			key = must(ethsig.NewPrivateKey(k.PrivateKey))
 		}
-		if got := sure(client.AccountOf(key)); hex.EncodeToString(got) != k.PublicKey.String() {
+		if got := must(client.AccountOf(key)); hex.EncodeToString(got) != k.PublicKey.String() {
 			t.Errorf("%s: public key %x", v.Name, got)
 		}
 		keys.Keys = append(keys.Keys, key)
@@ -101,10 +101,10 @@ func (v *txVector) build(t *testing.T, trust schema.Trust) *block.Tx {
 	}
 	chain := client.Chain{ID: trust.ChainID, Genesis: trust.Genesis}
 	draft := client.Draft{Chain: chain, Nonce: v.Nonce, MaxHeight: v.MaxHeight, Salt: v.Salt, Messages: messages}
-	return sure(draft.Sign(keys))
+	return must(draft.Sign(keys))
 }
 
-func sure[T any](v T, err error) T {
+func must[T any](v T, err error) T {
 	if err != nil {
 		panic(err)
 	}
@@ -113,13 +113,13 @@ func sure[T any](v T, err error) T {
 
 func TestVectors(t *testing.T) {
 	if *writeVectors {
-		text := sure(json.MarshalIndent(makeVectors(t), "", " "))
+		text := must(json.MarshalIndent(makeVectors(t), "", " "))
 		if err := os.WriteFile(vectorsFile, append(text, '\n'), 0o644); err != nil {
 			t.Fatal(err)
 		}
 	}
 	var all vectors
-	if err := json.Unmarshal(sure(os.ReadFile(vectorsFile)), &all); err != nil {
+	if err := json.Unmarshal(must(os.ReadFile(vectorsFile)), &all); err != nil {
 		t.Fatal(err)
 	}
 	genesis, signers := all.Trust.Genesis, block.Signers{First: all.Trust.Processor, Root: all.Trust.Root}
@@ -145,14 +145,14 @@ func TestVectors(t *testing.T) {
 		}
 	}
 	for _, v := range all.Rotations {
-		merged, err := sure(signers.Merge(genesis, v.Known)).Merge(genesis, v.Offered)
-		got := merged.Newest().PublicKey.String()
+		merged, err := must(signers.Merge(genesis, v.Known)).Merge(genesis, v.Offered)
+		got := merged.Latest().PublicKey.String()
 		if (err != nil) != (v.Latest == "") || err == nil && got != v.Latest {
 			t.Errorf("rotations, %s: %s, %v", v.Name, got, err)
 		}
 	}
 	for _, v := range all.Events {
-		if got := sure(api.ParseEvent(api.EventApp, []byte(v.Data))).App.Hash(); got != v.Hash {
+		if got := must(api.ParseEvent(api.EventApp, []byte(v.Data))).App.Hash(); got != v.Hash {
 			t.Errorf("events %s: hash %s", v.Data, got)
 		}
 	}
@@ -160,7 +160,7 @@ func TestVectors(t *testing.T) {
 
 // outcomeOf returns how a client interprets the response v from its first node. The second node rejects the
 // transaction.
-func outcomeOf(t *testing.T, v answerVector, tx *block.Tx) string {
+func outcomeOf(t *testing.T, v responseVector, tx *block.Tx) string {
 	t.Helper()
 	node := func(status int, code api.Code) string {
 		s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -170,11 +170,11 @@ func outcomeOf(t *testing.T, v answerVector, tx *block.Tx) string {
 		t.Cleanup(s.Close)
 		return s.URL
 	}
-	c := sure(client.New([]string{node(v.Status, v.Code), node(499, api.CodeRejected)}, client.Options{}))
+	c := must(client.New([]string{node(v.Status, v.Code), node(499, api.CodeRejected)}, client.Options{}))
 	defer c.Close()
 	_, err := c.Submit(t.Context(), tx)
-	switch answer, _ := errors.AsType[*client.APIError](err); {
-	case answer != nil && answer.Status == v.Status:
+	switch response, _ := errors.AsType[*client.APIError](err); {
+	case response != nil && response.Status == v.Status:
 		return "final"
 	case errors.Is(err, client.ErrEarlierAttempt):
 		return "unknown"

@@ -68,8 +68,8 @@ func (c Configuration) Admission(id NodeID) (Admission, bool) {
 	return Admission{}, false
 }
 
-// firstAdmissions returns the admissions of version 1. The peers beyond its members are invited.
-func (c *Core) firstAdmissions(members []NodeID) (admissions []Admission) {
+// initialAdmissions returns the admissions of version 1. The peers beyond its members are invited.
+func (c *Core) initialAdmissions(members []NodeID) (admissions []Admission) {
 	for _, id := range sortedKeys(c.opt.PeerInfo) {
 		p := Admission{ID: id, State: AdmissionInvited, Info: c.opt.PeerInfo[id]}
 		if slices.Contains(members, id) {
@@ -151,9 +151,9 @@ func (c *Core) nextAdmissions(ch Change) ([]Admission, error) {
 	return admissions, nil
 }
 
-// joinRefusal returns why the sender of a Join must not join, or "" if it may. Only an operator lets a node in, by an
-// invitation or by the peer list (R26.9).
-func (c *Core) joinRefusal(m Message) string {
+// joinRejectReason returns why the sender of a Join must not join, or "" if it may. Only an operator lets a node in, by
+// an invitation or by the peer list (R26.9).
+func (c *Core) joinRejectReason(m Message) string {
 	admission, _ := c.hs.Cfg.Admission(m.From)
 	present, member := c.hs.Cfg.Member(m.From)
 	switch {

@@ -18,16 +18,16 @@ func (c *Core) tickMembers(now Instant) {
 	k := c.opt.Membership
 	leads := c.isActiveLeader()
 	if leads {
-		c.noteCaughtUp(now)
+		c.recordCaughtUp(now)
 	}
 	if k == nil {
 		return
 	}
 	if leads {
-		c.changeAutomatically(now)
+		c.runAutopilot(now)
 	}
 	// A Join also announces a new address, and asks whether this node is still a member (R26.11).
-	needsJoin := c.hasMoved() || c.longWithoutLeader(now)
+	needsJoin := c.hasMoved() || c.leaderOverdue(now)
 	if needsJoin && now.SinceMin(c.mem.joinSent) >= 2*c.timing.MinElection {
 		c.mem.joinSent = now
 		c.sendJoins()
@@ -47,11 +47,11 @@ func (c *Core) tickMembers(now Instant) {
 // isCaughtUp reports whether a learner answers, knows the present members, and has all but the newest data of this
 // leader.
 func (c *Core) isCaughtUp(now Instant, id NodeID) bool {
-	return c.answers(now, id) && c.acks[id].cfgKey.Compare(c.mem.since) >= 0 && c.hook.CaughtUp(id)
+	return c.recentlyAcked(now, id) && c.acks[id].cfgKey.Compare(c.mem.since) >= 0 && c.hook.CaughtUp(id)
 }
 
-// noteCaughtUp notes since when each learner has been caught up.
-func (c *Core) noteCaughtUp(now Instant) {
+// recordCaughtUp notes since when each learner has been caught up.
+func (c *Core) recordCaughtUp(now Instant) {
 	for _, m := range c.hs.Cfg.Members {
 		if m.Voter || !c.isCaughtUp(now, m.ID) {
 			delete(c.mem.caughtUp, m.ID)
@@ -63,16 +63,16 @@ func (c *Core) noteCaughtUp(now Instant) {
 	}
 }
 
-// changeAutomatically makes the next automatic change that is due. It makes at most one, because each configuration
+// runAutopilot makes the next automatic change that is due. It makes at most one, because each configuration
 // must be settled before the next (R14). Nodes join first, then learners are promoted, then silent voters are demoted.
-func (c *Core) changeAutomatically(now Instant) {
+func (c *Core) runAutopilot(now Instant) {
 	// A node that wants to join repeats its request. One that has stopped doing so is forgotten.
 	for id, j := range c.mem.joinRequests {
 		if now.SinceMin(j.at) > 10*c.timing.MinElection {
 			delete(c.mem.joinRequests, id)
 		}
 	}
-	if c.settled() != nil {
+	if c.checkSettled() != nil {
 		return
 	}
 	// A pause does not hold back changes without which the application cannot go on.
@@ -100,7 +100,7 @@ func (c *Core) PendingVotes(now Instant) (ids []NodeID) {
 		return nil
 	}
 	for _, m := range c.hs.Cfg.Members {
-		if !m.Voter && c.answers(now, m.ID) && c.wantedAsVoter(m.ID) {
+		if !m.Voter && c.recentlyAcked(now, m.ID) && c.shouldPromote(m.ID) {
 			ids = append(ids, m.ID)
 		}
 	}
@@ -112,11 +112,11 @@ func (c *Core) PendingVotes(now Instant) (ids []NodeID) {
 
 // mayPromote reports whether a learner that is caught up is wanted as a voter, and has kept up for long enough (R17).
 func (c *Core) mayPromote(now Instant, id NodeID) bool {
-	return c.wantedAsVoter(id) && now.SinceMin(c.mem.caughtUp[id]) >= c.promoteAfter()
+	return c.shouldPromote(id) && now.SinceMin(c.mem.caughtUp[id]) >= c.promoteAfter()
 }
 
-// wantedAsVoter reports whether a learner is promoted once it has caught up.
-func (c *Core) wantedAsVoter(id NodeID) bool {
+// shouldPromote reports whether a learner is promoted once it has caught up.
+func (c *Core) shouldPromote(id NodeID) bool {
 	admission, _ := c.hs.Cfg.Admission(id)
 	// MaxVoters does not limit members that an operator has invited.
 	hasRoom := admission.State == AdmissionMember || len(c.hs.Cfg.Voters()) < c.opt.Membership.MaxVoters
@@ -169,14 +169,14 @@ func (c *Core) isSilent(now Instant, id NodeID) bool {
 		return false
 	}
 	// The voter has answered no heartbeat. It may still have sent other messages, to this node or to others.
-	return c.silentHere(now, id) && !c.reachedByVoter(now, id)
+	return c.isSilentLocally(now, id) && !c.reachedByVoter(now, id)
 }
 
 // reachedByVoter reports whether another voter that answers can reach id. A voter that sends no list of reachable
 // members counts as reaching it: in doubt nobody is demoted.
 func (c *Core) reachedByVoter(now Instant, id NodeID) bool {
 	for _, v := range c.hs.Cfg.Voters() {
-		if v == id || v == c.hs.ID || !c.answers(now, v) {
+		if v == id || v == c.hs.ID || !c.recentlyAcked(now, v) {
 			continue
 		}
 		if a := c.acks[v]; !a.reachableKnown || slices.Contains(a.reachable, id) {

@@ -37,7 +37,7 @@ type bootstrap struct {
 	// A node listens for an existing cluster from its first tick on. If it receives a message of one, it does not
 	// bootstrap for the rest of the run (R26.3).
 	listenSince Instant
-	heard       Header // the header of such a message, see noteCluster
+	heard       Header // the header of such a message, see recordCluster
 	refused     bool   // EventBootstrapRefused was published
 }
 
@@ -96,7 +96,7 @@ func (b *bootstrap) tick(c *Core, now Instant) {
 	}
 	b.started = true
 	b.last = now
-	if b.listens(c, now) {
+	if b.isDiscovering(c, now) {
 		if c.opt.Membership != nil {
 			c.sendJoins() // a member of a cluster answers, even if it does not know this node
 		}
@@ -114,28 +114,29 @@ func (b *bootstrap) tick(c *Core, now Instant) {
 	b.propose(c, now)
 }
 
-// listens reports whether it is too early to bootstrap: a running cluster may not have reached this node yet (R26.3).
-func (b *bootstrap) listens(c *Core, now Instant) bool {
+// isDiscovering reports whether it is too early to bootstrap: a running cluster may not have reached this node yet
+// (R26.3).
+func (b *bootstrap) isDiscovering(c *Core, now Instant) bool {
 	return !b.started || now.SinceMin(b.listenSince) < c.timing.MinElection
 }
 
-// noteCluster records that a node without a configuration has received a message of a cluster. That cluster may be
+// recordCluster records that a node without a configuration has received a message of a cluster. That cluster may be
 // working although all initial members have empty directories: their votes may have moved to other nodes long ago
 // (R26.3).
 //
 // A cluster that this node has not promised stays recorded, because it forbids more than the promised one does.
-func (b *bootstrap) noteCluster(c *Core, h Header) {
-	if !c.hasConfig() && h.ClusterID != (ClusterID{}) && !b.heardOther(c) {
+func (b *bootstrap) recordCluster(c *Core, h Header) {
+	if !c.hasConfig() && h.ClusterID != (ClusterID{}) && !b.sawOtherCluster(c) {
 		b.heard = h
 	}
 }
 
-// heardAny reports whether this run has received a message of any cluster.
-func (b *bootstrap) heardAny() bool { return b.heard.ClusterID != (ClusterID{}) }
+// sawAnyCluster reports whether this run has received a message of any cluster.
+func (b *bootstrap) sawAnyCluster() bool { return b.heard.ClusterID != (ClusterID{}) }
 
-// heardOther reports whether this run has received a message of a cluster that it has not promised.
-func (b *bootstrap) heardOther(c *Core) bool {
-	return b.heardAny() && b.heard.ClusterID != c.hs.Promise
+// sawOtherCluster reports whether this run has received a message of a cluster that it has not promised.
+func (b *bootstrap) sawOtherCluster(c *Core) bool {
+	return b.sawAnyCluster() && b.heard.ClusterID != c.hs.Promise
 }
 
 // refuse drops a message of a bootstrap, because another cluster exists. It reports that to the operator once.
@@ -146,19 +147,19 @@ func (b *bootstrap) refuse(c *Core) error {
 			"cluster %v already exists, so this node is waiting to join instead of bootstrapping a new cluster",
 			b.heard.ClusterID)})
 	}
-	return dropped("cluster %v exists", b.heard.ClusterID)
+	return dropErrorf("cluster %v exists", b.heard.ClusterID)
 }
 
 // propose makes a new proposal if a member has changed, and sends it to the members that have not promised it.
 func (b *bootstrap) propose(c *Core, now Instant) {
-	if len(b.infos) < len(b.members) || b.heardAny() {
+	if len(b.infos) < len(b.members) || b.sawAnyCluster() {
 		return
 	}
 	ms := make([]Member, 0, len(b.members))
 	for _, id := range b.members {
 		ms = append(ms, b.infos[id])
 	}
-	cfg := NewConfig(ConfigVersion{CTerm: 0, Ver: 1}, ms, c.firstAdmissions(b.members)...)
+	cfg := NewConfig(ConfigVersion{CTerm: 0, Ver: 1}, ms, c.initialAdmissions(b.members)...)
 	if b.proposal.Version.Ver == 0 || cfg.Hash() != b.proposal.Hash() {
 		// The promises so far were for another proposal. The proposer promises too, and counts itself once that is
 		// durable.
@@ -182,8 +183,8 @@ func (b *bootstrap) propose(c *Core, now Instant) {
 	b.finish(c, now)
 }
 
-// ownPromiseDurable counts the proposer's own promise, unless the proposal has changed during the write.
-func (b *bootstrap) ownPromiseDurable(c *Core, now Instant, promise ClusterID) {
+// onPromiseDurable counts the proposer's own promise, unless the proposal has changed during the write.
+func (b *bootstrap) onPromiseDurable(c *Core, now Instant, promise ClusterID) {
 	if b.proposal.Version.Ver > 0 && promise == b.proposal.Hash() {
 		b.promises[c.hs.ID] = true
 		b.finish(c, now)
@@ -199,7 +200,7 @@ func (b *bootstrap) finish(c *Core, now Instant) {
 		return
 	}
 	// An existing cluster may have reached this node since the proposal (R26.3).
-	if b.heardAny() {
+	if b.sawAnyCluster() {
 		return
 	}
 	c.hs.ClusterID = b.proposal.Hash()
@@ -218,26 +219,26 @@ func (b *bootstrap) step(c *Core, now Instant, m Message) error {
 			c.sendTerm(m.From) // the cluster exists, so the sender has lost its directory
 		default:
 		}
-		return dropped("%v: this node has a configuration", m.Type)
+		return dropErrorf("%v: this node has a configuration", m.Type)
 	}
 	if len(b.members) == 0 {
-		return dropped("%v: this node does not take part in the bootstrap", m.Type)
+		return dropErrorf("%v: this node does not take part in the bootstrap", m.Type)
 	}
-	if b.heardAny() {
+	if b.sawAnyCluster() {
 		return b.refuse(c)
 	}
-	if b.listens(c, now) {
-		return dropped("%v: this node is still looking for an existing cluster", m.Type)
+	if b.isDiscovering(c, now) {
+		return dropErrorf("%v: this node is still looking for an existing cluster", m.Type)
 	}
 	switch m.Type {
 	case MsgBootProbe:
 		if m.From != b.members[0] {
-			return dropped("probe from %s, but only %s may propose a bootstrap", m.From, b.members[0])
+			return dropErrorf("probe from %s, but only %s may propose a bootstrap", m.From, b.members[0])
 		}
 		c.send(m.From, Message{Type: MsgBootInfo, Addr: c.opt.Addr, Seq: b.ticket})
 	case MsgBootInfo:
 		if !b.proposer || !slices.Contains(b.members, m.From) || m.Inc == (Inc{}) {
-			return dropped("unexpected bootstrap info from %s", m.From)
+			return dropErrorf("unexpected bootstrap info from %s", m.From)
 		}
 		b.infos[m.From] = Member{ID: m.From, Inc: m.Inc, Addr: m.Addr, Voter: true}
 		b.tickets[m.From] = m.Seq
@@ -254,10 +255,10 @@ func (b *bootstrap) step(c *Core, now Instant, m Message) error {
 // stepPromise counts a member's promise of the current proposal.
 func (b *bootstrap) stepPromise(c *Core, now Instant, m Message) error {
 	if !b.proposer || !b.isCurrentPromise(m) {
-		return dropped("promise from %s is not for the current proposal", m.From)
+		return dropErrorf("promise from %s is not for the current proposal", m.From)
 	}
 	if want, ok := b.infos[m.From]; !ok || want.Inc != m.Inc {
-		return dropped("promise from another incarnation of %s", m.From)
+		return dropErrorf("promise from another incarnation of %s", m.From)
 	}
 	b.promises[m.From] = true
 	b.finish(c, now)
@@ -278,20 +279,20 @@ func (b *bootstrap) isCurrentPromise(m Message) bool {
 func (b *bootstrap) stepPropose(c *Core, m Message) error {
 	isFirstConfig := m.Cfg != nil && m.Cfg.Version == (ConfigVersion{Ver: 1})
 	if m.From != b.members[0] || !isFirstConfig || len(m.Cfg.Members) != len(b.members) {
-		return dropped("proposal from %s is not a valid bootstrap of this peer list", m.From)
+		return dropErrorf("proposal from %s is not a valid bootstrap of this peer list", m.From)
 	}
 	cfg := NewConfig(m.Cfg.Version, m.Cfg.Members, m.Cfg.Admissions...)
 	for i, mem := range cfg.Members {
 		if mem.ID != b.members[i] || !mem.Voter {
-			return dropped("members proposed by %s differ from this node's peer list", m.From)
+			return dropErrorf("members proposed by %s differ from this node's peer list", m.From)
 		}
 	}
 	if me, _ := cfg.Member(c.hs.ID); me.Inc != c.hs.Inc {
-		return dropped("proposal from %s lists another incarnation of this node", m.From)
+		return dropErrorf("proposal from %s lists another incarnation of this node", m.From)
 	}
 	// A ticket is valid for one proposal, so a delayed proposal cannot replace a newer promise (R26.2).
 	if m.Seq != b.ticket {
-		return dropped("proposal from %s is outdated", m.From)
+		return dropErrorf("proposal from %s is outdated", m.From)
 	}
 	b.ticket++
 	if h := cfg.Hash(); c.hs.Promise != h {
@@ -302,11 +303,11 @@ func (b *bootstrap) stepPropose(c *Core, m Message) error {
 	return nil
 }
 
-// unpromised drops a configuration that this node has neither promised nor been invited to.
+// dropUnpromised drops a configuration that this node has neither promised nor been invited to.
 //
 // If this incarnation is a voter in it, the directory is a copy from before the promise, and lacks all votes and
 // acknowledgements since then. The node raises an alarm, and takes no part until its directory is emptied (R26.5).
-func (b *bootstrap) unpromised(c *Core, h Header, cfg Configuration) error {
+func (b *bootstrap) dropUnpromised(c *Core, h Header, cfg Configuration) error {
 	if m, _ := cfg.Member(c.hs.ID); m.Voter && m.Inc == c.hs.Inc && !b.alarmed {
 		b.alarmed = true
 		c.event(Event{
@@ -315,5 +316,5 @@ func (b *bootstrap) unpromised(c *Core, h Header, cfg Configuration) error {
 				"node cannot participate until the directory is replaced",
 		})
 	}
-	return dropped("configuration of a cluster that this node did not promise to join")
+	return dropErrorf("configuration of a cluster that this node did not promise to join")
 }

@@ -142,7 +142,7 @@ func (w *testCluster) drain(n *testNode) {
 		for _, e := range r.Events {
 			w.printf("%s", strings.Join(strings.Fields(event(n, e)), " "))
 		}
-		for _, a := range r.Answers {
+		for _, a := range r.RegisterResults {
 			w.printf("%s has answer %d: the register is %q", n.id, a.Seq, a.Value)
 		}
 		if r.HardState != nil {

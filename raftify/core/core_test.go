@@ -192,7 +192,7 @@ func TestNewIncarnationCountsItsOwnBoots(t *testing.T) {
 
 // A heartbeat response waits until the term and vote are durable, but not until a new configuration is. This matters
 // because every takeover changes the configuration of every follower (R1, R18).
-func TestHeartbeatAnswersDoNotWaitForTheConfiguration(t *testing.T) {
+func TestHeartbeatResponsesDoNotWaitForTheConfiguration(t *testing.T) {
 	s := newSolo(t, "123", nil)
 	s.must(s.step("2", core.Message{Type: core.MsgHB, Header: term(1), Seq: 1}))
 	if m := s.got(core.MsgHBAck); len(m) != 0 {
@@ -398,7 +398,7 @@ func TestHeartbeatsStayShort(t *testing.T) {
 }
 
 // Register requests that are waiting for a heartbeat round are not evaluated again on every incoming message.
-func TestRequestsAreJudgedOnce(t *testing.T) {
+func TestRequestsAreEvaluatedOnce(t *testing.T) {
 	s := newSolo(t, "123", nil)
 	s.lead()
 	s.must(s.step("2", core.Message{

@@ -30,8 +30,8 @@ type nodeRun struct {
 	boot, session uint64
 }
 
-// shown returns what a notice proves about its node: that the run existed.
-func (n ExitNotice) shown() HighWaterMark {
+// highWaterMark returns what a notice proves about its node: that the run existed.
+func (n ExitNotice) highWaterMark() HighWaterMark {
 	return HighWaterMark{ID: n.ID, Inc: n.Inc, Boot: n.Boot, Session: n.Session}
 }
 
@@ -59,8 +59,8 @@ func (c *Core) endsRun(d ExitNotice, s nodeRun) bool {
 // once. Otherwise it was part of a vote request, and the sender of that request goes first.
 func (c *Core) onExitNotice(now Instant, d ExitNotice, direct bool) error {
 	if d.ID == c.hs.ID {
-		if d.shown() != (HighWaterMark{ID: c.hs.ID, Inc: c.hs.Inc, Boot: c.hs.Boot, Session: c.opt.Session}) {
-			return dropped("exit notice for another run of this node")
+		if d.highWaterMark() != (HighWaterMark{ID: c.hs.ID, Inc: c.hs.Inc, Boot: c.hs.Boot, Session: c.opt.Session}) {
+			return dropErrorf("exit notice for another run of this node")
 		}
 		// The notice is false. Other nodes may not be sticky to this run any more, so its lease is not safe. They also
 		// ignore its messages from now on, so only a restart helps.
@@ -72,11 +72,11 @@ func (c *Core) onExitNotice(now Instant, d ExitNotice, direct bool) error {
 	}
 	m, ok := c.hs.Cfg.Member(d.ID)
 	if !ok || m.Inc != d.Inc {
-		return dropped("exit notice for %v, which is not a member", d)
+		return dropErrorf("exit notice for %v, which is not a member", d)
 	}
-	last := c.memoryOf(d.ID, d.Inc)
-	if d.shown().Lacks(HighWaterMark{ID: d.ID, Inc: d.Inc, Boot: last.Boot, Session: last.Session}) != "" {
-		return dropped("exit notice for %v, which has since restarted", d)
+	last := c.peerRecordFor(d.ID, d.Inc)
+	if d.highWaterMark().StaleReason(HighWaterMark{ID: d.ID, Inc: d.Inc, Boot: last.Boot, Session: last.Session}) != "" {
+		return dropErrorf("exit notice for %v, which has since restarted", d)
 	}
 	g, ok := c.exitedRuns[d.ID]
 	isNew := !ok || g.Inc != d.Inc || g.Boot < d.Boot
@@ -127,13 +127,13 @@ func (c *Core) campaignAfterExit(now Instant, id NodeID, direct bool) {
 		// Another node is campaigning already. This node waits for one more pass through all turns.
 		c.timer.after += c.campaignStagger() * time.Duration(len(c.hs.Cfg.Members))
 	}
-	c.campaignIfDue(now)
+	c.maybeCampaign(now)
 }
 
 // mayCampaignEarly reports whether this node is one of those that campaign before the election timeout when the leader
 // has exited. A node that is Unable is not: it must campaign last (R24).
 func (c *Core) mayCampaignEarly() bool {
-	return c.role == RoleFollower && c.selfVoter() && c.fitness != Unable
+	return c.role == RoleFollower && c.isVoter() && c.fitness != Unable
 }
 
 // campaignOrder returns this node's place among the voters that campaign after the loss of a leader. They campaign in
@@ -153,12 +153,12 @@ func (c *Core) campaignOrder(lost NodeID) int {
 // a driver ticks.
 func (c *Core) campaignStagger() time.Duration { return c.timing.Heartbeat / 4 }
 
-// campaignIfDue starts the election after a leader's exit, when it is this node's turn.
-func (c *Core) campaignIfDue(now Instant) {
+// maybeCampaign starts the election after a leader's exit, when it is this node's turn.
+func (c *Core) maybeCampaign(now Instant) {
 	if !c.leaderGone() || !c.mayCampaignEarly() {
 		return
 	}
-	if !c.stayOut.expired(now) || !c.mayCampaign() {
+	if !c.campaignHoldoff.expired(now) || !c.mayCampaign() {
 		return
 	}
 	// For each degree of unfitness this node lets all other members have their turn first. A node that is behind does
@@ -186,9 +186,9 @@ func (c *Core) Suspect(now Instant, id NodeID) {
 	c.runCommands(now)
 }
 
-// noteLeaderContact records a heartbeat. From now on this node is sticky to the run that sent it. Earlier signs of an
+// recordLeaderContact records a heartbeat. From now on this node is sticky to the run that sent it. Earlier signs of an
 // exit no longer apply, because the answer to this heartbeat extends a lease.
-func (c *Core) noteLeaderContact(now Instant, h Header) {
+func (c *Core) recordLeaderContact(now Instant, h Header) {
 	c.lastContact = now
 	c.stickyTo = nodeRun{h.From, h.Inc, h.Boot, h.Session}
 	c.stickinessLifted = false

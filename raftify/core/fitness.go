@@ -121,7 +121,7 @@ func (c *Core) transferIfUnfit(now Instant) {
 			return
 		}
 	}
-	to := c.bestTarget(now)
+	to := c.bestTransferTarget(now)
 	if to == "" || c.acks[to].fitness >= c.fitness {
 		return
 	}

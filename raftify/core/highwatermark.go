@@ -9,7 +9,7 @@ import (
 
 // A node whose data directory was restored from a backup has forgotten votes and acknowledgements, and cannot notice
 // that by itself. So each node remembers how far the others have come, and refuses a run that begins with less (R3.3).
-// This file has that memory. startupcheck.go makes a new run ask before it votes, and restoreddir.go stops a run that
+// This file has that memory. startupcheck.go makes a new run ask before it votes, and staledir.go stops a run that
 // was refused.
 
 // Position is the promised position: how much of the application's data a node has acknowledged as durable.
@@ -48,10 +48,10 @@ type run struct{ boot, session uint64 }
 
 func (s HighWaterMark) run() run { return run{s.Boot, s.Session} }
 
-// Lacks compares a run that has shown s with what its incarnation has shown before, o. It returns a description of what
-// is missing in s, or "" if nothing is. All checks for stale copies use it: against the node's own record, against the
-// memory of its peers, and against evidence (R3.3).
-func (s HighWaterMark) Lacks(o HighWaterMark) string {
+// StaleReason compares a run that has shown s with what its incarnation has shown before, o. It returns a description
+// of what is missing in s, or "" if nothing is. All checks for stale copies use it: against the node's own record,
+// against the memory of its peers, and against evidence (R3.3).
+func (s HighWaterMark) StaleReason(o HighWaterMark) string {
 	switch {
 	case s.ID != o.ID || s.Inc != o.Inc || s.run() == o.run():
 		// Different directories are not comparable. Within one run a lower value is only a delayed message.
@@ -73,8 +73,8 @@ func (s HighWaterMark) Lacks(o HighWaterMark) string {
 	return ""
 }
 
-// with returns o's run with the greater values of both.
-func (s HighWaterMark) with(o HighWaterMark) HighWaterMark {
+// merge returns o's run with the greater values of both.
+func (s HighWaterMark) merge(o HighWaterMark) HighWaterMark {
 	o.Term = max(o.Term, s.Term)
 	if o.Cfg.Compare(s.Cfg) < 0 {
 		o.Cfg = s.Cfg
@@ -101,8 +101,8 @@ func (c *Core) signStatement(s HighWaterMark) Statement {
 	return Statement{s, c.opt.Sign(s)}
 }
 
-// memory is what this node remembers of a member.
-type memory struct {
+// peerRecord is what this node remembers of a member.
+type peerRecord struct {
 	// HighWaterMark names the newest run that counts, and has the greatest values of all runs so far.
 	HighWaterMark
 	// past is what HighWaterMark was when that run appeared. The run is compared with past, not with its own later
@@ -117,19 +117,19 @@ type memory struct {
 	statement Statement
 }
 
-// memoryOf returns what this node remembers of an incarnation.
-func (c *Core) memoryOf(id NodeID, inc Inc) memory {
+// peerRecordFor returns what this node remembers of an incarnation.
+func (c *Core) peerRecordFor(id NodeID, inc Inc) peerRecord {
 	if m := c.seen[id]; m.Inc == inc {
 		return m
 	}
-	return memory{HighWaterMark: HighWaterMark{ID: id, Inc: inc}}
+	return peerRecord{HighWaterMark: HighWaterMark{ID: id, Inc: inc}}
 }
 
-// shownBy returns what the header of a message shows of its sender's run. A header has no configuration version and no
-// position. These are filled in with the values that checkRun compares them with, so they neither fail the check nor
-// raise the mark.
-func (c *Core) shownBy(h Header) HighWaterMark {
-	m := c.memoryOf(h.From, h.Inc)
+// markFromHeader returns what the header of a message shows of its sender's run. A header has no configuration version
+// and no position. These are filled in with the values that checkRun compares them with, so they neither fail the check
+// nor raise the mark.
+func (c *Core) markFromHeader(h Header) HighWaterMark {
+	m := c.peerRecordFor(h.From, h.Inc)
 	s := m.HighWaterMark
 	if m.run() == (run{h.Boot, h.Session}) {
 		s = m.past
@@ -145,24 +145,24 @@ func (c *Core) shownBy(h Header) HighWaterMark {
 // checkRun returns an error if a run has shown less than its incarnation had shown before, because its directory is
 // then a stale copy. Otherwise it raises the remembered mark to s (R3.3).
 func (c *Core) checkRun(s HighWaterMark) error {
-	m := c.memoryOf(s.ID, s.Inc)
+	m := c.peerRecordFor(s.ID, s.Inc)
 	before := m.HighWaterMark
 	present := s.run() == m.run()
 	if present {
 		before = m.past
 	}
-	why := s.Lacks(before)
+	reason := s.StaleReason(before)
 	switch {
 	case s.run() == m.refused:
 		// A refused run stays refused. It may have reached a higher term since, but what it has forgotten is still
 		// lost.
 		c.sendEvidence(m)
-		return dropped("run %d of %s was rejected", s.Boot, s.ID)
-	case why != "" && slices.Contains(m.ended[:], s.run()):
+		return dropErrorf("run %d of %s was rejected", s.Boot, s.ID)
+	case reason != "" && slices.Contains(m.ended[:], s.run()):
 		// This is a delayed message of a run that once counted, and no reason for an alarm.
 		c.sendEvidence(m)
-		return dropped("run %d of %s has ended: %s", s.Boot, s.ID, why)
-	case why != "":
+		return dropErrorf("run %d of %s has ended: %s", s.Boot, s.ID, reason)
+	case reason != "":
 		// The run may have counted so far, because its first messages showed only the boot number and the term. What it
 		// has added to the mark is taken back.
 		if present {
@@ -174,10 +174,10 @@ func (c *Core) checkRun(s HighWaterMark) error {
 		c.event(Event{
 			Kind: EventAlarm, Peer: s.ID, Seq: s.Boot,
 			Detail: fmt.Sprintf("ignoring %s, whose data directory is a stale copy and must be replaced: %s",
-				s.ID, why),
+				s.ID, reason),
 		})
 		c.sendEvidence(m)
-		return dropped("run %d of %s was rejected: %s", s.Boot, s.ID, why)
+		return dropErrorf("run %d of %s was rejected: %s", s.Boot, s.ID, reason)
 	}
 	// A new run has appeared, and counts.
 	if !present {
@@ -185,7 +185,7 @@ func (c *Core) checkRun(s HighWaterMark) error {
 		copy(m.ended[1:], m.ended[:])
 		m.ended[0] = m.run()
 	}
-	if all := m.with(s); all != m.HighWaterMark {
+	if all := m.merge(s); all != m.HighWaterMark {
 		m.HighWaterMark = all
 		c.seen[s.ID] = m
 	}
@@ -206,7 +206,7 @@ func (c *Core) dropAcks(id NodeID) {
 // false if an earlier run of the sender has acknowledged more. The sender then runs on a stale copy, and the
 // application must ignore the acknowledgement (R3.3).
 func (c *Core) Acknowledged(h Header, pos Position) bool {
-	s := c.shownBy(h)
+	s := c.markFromHeader(h)
 	s.Pos = pos
 	return c.checkRun(s) == nil
 }
@@ -215,7 +215,7 @@ func (c *Core) Acknowledged(h Header, pos Position) bool {
 // that directory (R3.4).
 func (c *Core) stepStatement(h Header, s Statement) error {
 	if s.ID != h.From || s.Inc != h.Inc || s.run() != (run{h.Boot, h.Session}) {
-		return dropped("%s sent a statement from another run", h.From)
+		return dropErrorf("%s sent a statement from another run", h.From)
 	}
 	if err := c.checkRun(s.HighWaterMark); err != nil {
 		return err
@@ -223,7 +223,7 @@ func (c *Core) stepStatement(h Header, s Statement) error {
 	m := c.seen[s.ID]
 	// Statements may arrive out of order. Within one run, only one that shows more replaces the stored one.
 	old := m.statement.HighWaterMark
-	showsMore := old.with(s.HighWaterMark) != old
+	showsMore := old.merge(s.HighWaterMark) != old
 	if old.run() != s.run() || showsMore {
 		m.statement = s
 		c.seen[s.ID] = m
@@ -243,17 +243,17 @@ func (c *Core) statements() []Statement {
 	return out
 }
 
-// stateEvery is the interval at which a node repeats its statement to all members.
-const stateEvery = time.Second
+// statementInterval is the interval at which a node repeats its statement to all members.
+const statementInterval = time.Second
 
-// untilStatement returns the time until this node has to send its statement: one second after the last one, or one
+// nextStatementDelay returns the time until this node has to send its statement: one second after the last one, or one
 // heartbeat after it if the term or configuration has changed. A node without other members, or without automatic
 // membership, sends none.
-func (c *Core) untilStatement(now Instant) time.Duration {
+func (c *Core) nextStatementDelay(now Instant) time.Duration {
 	if c.opt.Membership == nil || len(c.hs.Cfg.Members) < 2 {
-		return stateEvery
+		return statementInterval
 	}
-	every := stateEvery
+	every := statementInterval
 	if c.statementOutdated() {
 		every = c.timing.Heartbeat
 	}
@@ -267,7 +267,7 @@ func (c *Core) statementOutdated() bool {
 
 // tickStatement sends this node's statement to all members when it is due (R3.4).
 func (c *Core) tickStatement(now Instant) {
-	if c.startupCheck.on || c.untilStatement(now) > 0 {
+	if c.startupCheck.on || c.nextStatementDelay(now) > 0 {
 		return
 	}
 	c.statementSent = now
@@ -283,8 +283,8 @@ func (c *Core) tickStatement(now Instant) {
 	for _, m := range c.hs.Cfg.Members {
 		switch {
 		case m.ID == c.hs.ID:
-		case c.stillAsks(m.ID):
-			c.sendAfter(c.voteWrite(), m.ID, c.question(), false)
+		case c.startupCheckPending(m.ID):
+			c.sendAfter(c.voteWrite(), m.ID, c.startupCheckMessage(), false)
 		default:
 			c.sendAfter(c.voteWrite(), m.ID, Message{Type: MsgPing, Statement: &mine}, false)
 		}

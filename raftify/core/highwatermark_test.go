@@ -44,8 +44,8 @@ func TestHighWaterMarkLacks(t *testing.T) {
 		began := before
 		began.Boot, began.Session = 6, 60
 		tt.change(&began)
-		if why := began.Lacks(before); (why == "") != (tt.lacks == "") || !strings.Contains(why, tt.lacks) {
-			t.Errorf("%s: %q, want %q in it", name, why, tt.lacks)
+		if reason := began.StaleReason(before); (reason == "") != (tt.lacks == "") || !strings.Contains(reason, tt.lacks) {
+			t.Errorf("%s: %q, want %q in it", name, reason, tt.lacks)
 		}
 	}
 }

@@ -85,7 +85,7 @@ const (
 	// CmdCommitted: something was committed, so the cluster works. The time limits that double with each failure return
 	// to their first values.
 	CmdCommitted
-	// CmdStepDown: give up leadership, and do not campaign for StayOut election timeouts.
+	// CmdStepDown: give up leadership, and do not campaign for Holdoff election timeouts.
 	CmdStepDown
 	// CmdObserveTerm: a commit certificate has shown that Term has a leader. The core raises its term and votes for
 	// nobody in it, so that the term gets no second leader (R11).
@@ -96,13 +96,13 @@ const (
 type Command struct {
 	Kind    CommandKind
 	Term    Term
-	StayOut int
+	Holdoff int
 	Reason  string
 }
 
 // Process carries out commands that the hook has queued outside of a call by the core.
 func (c *Core) Process(now Instant) {
-	c.campaignIfDue(now)
+	c.maybeCampaign(now)
 	c.runCommands(now)
 }
 
@@ -110,7 +110,7 @@ func (c *Core) Process(now Instant) {
 func (c *Core) runCommands(now Instant) {
 	c.runHookCommands(now)
 	if c.role == RoleLeader && c.transfer != nil {
-		c.pushTransfer(now)
+		c.advanceTransfer(now)
 	}
 	c.advanceRegister(now)
 }
@@ -124,12 +124,12 @@ func (c *Core) runHookCommands(now Instant) {
 			break
 		}
 		for _, cmd := range cmds {
-			c.command(now, cmd)
+			c.runCommand(now, cmd)
 		}
 	}
 }
 
-func (c *Core) command(now Instant, cmd Command) {
+func (c *Core) runCommand(now Instant, cmd Command) {
 	if c.hs.Stale {
 		return
 	}
@@ -163,7 +163,7 @@ func (c *Core) command(now Instant, cmd Command) {
 			c.event(Event{Kind: EventConfig, Cfg: c.hs.Cfg.Version})
 			// The followers need the result of the takeover before they can acknowledge anything, so the heartbeat
 			// leaves at once.
-			c.broadcastHB(now)
+			c.broadcastHeartbeat(now)
 			c.observe(now)
 		}
 	case CmdProgress:
@@ -182,7 +182,7 @@ func (c *Core) command(now Instant, cmd Command) {
 	case CmdStepDown:
 		if mine {
 			c.failures++
-			c.stepDown(now, cmd.Reason, cmd.StayOut)
+			c.stepDown(now, cmd.Reason, cmd.Holdoff)
 		}
 	case CmdObserveTerm:
 		c.observeTerm(now, cmd.Term)
@@ -249,7 +249,7 @@ func (h *BasicHook) Elected(_ Instant, term Term, _ []Report) {
 // Refuse gives up a term that this node has won, and stays out of elections for two election timeouts.
 func (h *BasicHook) Refuse(term Term, reason string) {
 	h.leads = 0
-	h.Command(Command{Kind: CmdStepDown, Term: term, StayOut: 2, Reason: reason})
+	h.Command(Command{Kind: CmdStepDown, Term: term, Holdoff: 2, Reason: reason})
 }
 
 // TakeoverDurable ends the takeover.

@@ -48,15 +48,15 @@ func (c *Core) hasMoved() bool {
 	return ok && m.Inc == c.hs.Inc && c.opt.Addr != "" && m.Addr != c.opt.Addr
 }
 
-// longWithoutLeader reports whether heartbeats have been missing for longer than an election takes.
-func (c *Core) longWithoutLeader(now Instant) bool {
+// leaderOverdue reports whether heartbeats have been missing for longer than an election takes.
+func (c *Core) leaderOverdue(now Instant) bool {
 	return c.role != RoleLeader && now.SinceMin(c.lastContact) >= 4*c.timing.MinElection
 }
 
 // LostVoters returns the voters that ask to join with a new directory, while there is no leader to admit them.
 func (c *Core) LostVoters(now Instant) (ids []NodeID) {
 	for _, m := range c.hs.Cfg.Members {
-		if a, ok := c.mem.announced[m.ID]; ok && m.Voter && a.inc != m.Inc && c.longWithoutLeader(now) {
+		if a, ok := c.mem.announced[m.ID]; ok && m.Voter && a.inc != m.Inc && c.leaderOverdue(now) {
 			ids = append(ids, m.ID)
 		}
 	}
@@ -88,42 +88,42 @@ func (c *Core) sendJoins() {
 // members. Only the leader records the request (R26.9).
 func (c *Core) stepJoin(now Instant, m Message) error {
 	if !c.hasConfig() {
-		return dropped("join request from %s: this node has no configuration yet", m.From)
+		return dropErrorf("join request from %s: this node has no configuration yet", m.From)
 	}
 	if m.ClusterID != (ClusterID{}) && m.ClusterID != c.hs.ClusterID {
-		return dropped("join request from %s, which belongs to cluster %v", m.From, m.ClusterID)
+		return dropErrorf("join request from %s, which belongs to cluster %v", m.From, m.ClusterID)
 	}
 	if m.Inc == (Inc{}) || m.Addr == "" {
-		return dropped("join request from %s has no incarnation or address", m.From)
+		return dropErrorf("join request from %s has no incarnation or address", m.From)
 	}
 	// A stale copy must not come back by joining under its old incarnation (R3.3).
-	last := c.memoryOf(m.From, m.Inc)
-	if c.shownBy(m.Header).Lacks(last.HighWaterMark) != "" {
+	last := c.peerRecordFor(m.From, m.Inc)
+	if c.markFromHeader(m.Header).StaleReason(last.HighWaterMark) != "" {
 		c.sendEvidence(last)
-		return dropped("join request from %s has boot number %d, but %d was already seen", m.From, m.Boot, last.Boot)
+		return dropErrorf("join request from %s has boot number %d, but %d was already seen", m.From, m.Boot, last.Boot)
 	}
 	c.mem.announced = setBounded(c.mem.announced, m.From, announcedAddr{m.Inc, m.Addr})
 	cfg := c.durableCfg
 	r := Message{Type: MsgJoinResp, Cfg: &cfg}
 	if c.isActiveLeader() && c.opt.Membership != nil {
-		r.Seq = c.noteJoin(now, m)
+		r.Seq = c.recordJoin(now, m)
 	}
 	c.sendDurable(m.From, r, false)
 	return nil
 }
 
-// noteJoin records a request to join or to move. It returns the token that the node must repeat, or 0 if there is
+// recordJoin records a request to join or to move. It returns the token that the node must repeat, or 0 if there is
 // nothing to change or the node must not join.
-func (c *Core) noteJoin(now Instant, m Message) uint64 {
+func (c *Core) recordJoin(now Instant, m Message) uint64 {
 	had, known := c.hs.Cfg.Member(m.From)
 	isMember := known && had.Inc == m.Inc
 	if isMember && had.Addr == m.Addr {
 		return 0
 	}
 	// A member that only has a new address needs no permission.
-	why := c.joinRefusal(m)
-	if why != "" && !isMember {
-		c.event(Event{Kind: EventJoinRefused, Peer: m.From, Detail: why})
+	reason := c.joinRejectReason(m)
+	if reason != "" && !isMember {
+		c.event(Event{Kind: EventJoinRefused, Peer: m.From, Detail: reason})
 		return 0
 	}
 	j, ok := c.mem.joinRequests[m.From]
@@ -148,11 +148,11 @@ func (c *Core) noteJoin(now Instant, m Message) uint64 {
 // not adopt the one in the answer: it enters the cluster only through enterCluster (R26.9).
 func (c *Core) stepJoinResp(now Instant, m Message) error {
 	if m.Cfg == nil || m.Cfg.Version.Ver == 0 || c.opt.Membership == nil {
-		return dropped("join response from %s has no configuration", m.From)
+		return dropErrorf("join response from %s has no configuration", m.From)
 	}
 	if c.hasConfig() {
 		if m.ClusterID != c.hs.ClusterID {
-			return dropped("join response from another cluster, %v", m.ClusterID)
+			return dropErrorf("join response from another cluster, %v", m.ClusterID)
 		}
 		if m.Cfg.Version.Compare(c.hs.Cfg.Version) > 0 {
 			c.adoptConfig(now, *m.Cfg)

@@ -26,7 +26,7 @@ func (c *Core) tickLeader(now Instant) {
 		c.stepDown(now, "takeover made no progress", 1)
 		// It stays out longer after each failure. Otherwise it would always win again before the voters that campaign
 		// late.
-		c.stayOut.after = c.withBackoff(c.stayOut.after)
+		c.campaignHoldoff.after = c.withBackoff(c.campaignHoldoff.after)
 		return
 	}
 	// The application proposes nothing during a transfer, so each of its two phases has a time limit (R22).
@@ -47,17 +47,17 @@ func (c *Core) tickLeader(now Instant) {
 		c.requestVotes()
 	}
 	if now.SinceMax(c.lastHB) >= c.timing.Heartbeat {
-		c.broadcastHB(now)
+		c.broadcastHeartbeat(now)
 	}
 	c.transferIfUnfit(now)
 }
 
-// broadcastHB sends a heartbeat to every other member, and records the time. A lease counts from this moment, because a
-// voter cannot have received the heartbeat any earlier (R21).
-func (c *Core) broadcastHB(now Instant) {
+// broadcastHeartbeat sends a heartbeat to every other member, and records the time. A lease counts from this moment,
+// because a voter cannot have received the heartbeat any earlier (R21).
+func (c *Core) broadcastHeartbeat(now Instant) {
 	c.hbSeq++
 	c.lastHB = now
-	c.sent = append(c.sent, sentHB{c.hbSeq, now})
+	c.sent = append(c.sent, sentHeartbeat{c.hbSeq, now})
 	// An answer to a heartbeat this old could extend neither the lease nor the leadership.
 	for len(c.sent) > 1 && now.SinceMin(c.sent[0].at) > 2*c.timing.MinElection {
 		c.sent = c.sent[1:]
@@ -73,7 +73,7 @@ func (c *Core) broadcastHB(now Instant) {
 		hb := Message{Type: MsgHB, Seq: c.hbSeq, Attachment: att}
 		// A member that has acknowledged the configuration, and still answers, does not get it again. A long
 		// configuration does not fit a datagram, and would need a connection for each heartbeat.
-		if c.acks[m.ID].cfgKey != cfg.Version || !c.answers(now, m.ID) {
+		if c.acks[m.ID].cfgKey != cfg.Version || !c.recentlyAcked(now, m.ID) {
 			hb.Cfg = &cfg
 		}
 		c.send(m.ID, hb)
@@ -82,9 +82,9 @@ func (c *Core) broadcastHB(now Instant) {
 	c.finishRounds()
 }
 
-// stepHBAck records a member's answer to a heartbeat. The quorum check, the lease, reads and changes of the
+// stepHeartbeatAck records a member's answer to a heartbeat. The quorum check, the lease, reads and changes of the
 // configuration all rest on these answers.
-func (c *Core) stepHBAck(now Instant, m Message) {
+func (c *Core) stepHeartbeatAck(now Instant, m Message) {
 	if c.role != RoleLeader {
 		return
 	}
@@ -123,14 +123,14 @@ func (c *Core) protectedLease(ack Message) time.Duration {
 	return max(time.Duration(binary.BigEndian.Uint64(ack.Attachment)), 0)
 }
 
-// majoritySent returns the quorum time: the latest time such that a majority of the voters has acknowledged a heartbeat
-// that was sent then or later. For example, if the two followers of three voters have acknowledged the heartbeats sent
-// at 10 and at 30, the leader and the second follower are a majority, and the quorum time is 30.
+// quorumAckTime returns the quorum time: the latest time such that a majority of the voters has acknowledged a
+// heartbeat that was sent then or later. For example, if the two followers of three voters have acknowledged the
+// heartbeats sent at 10 and at 30, the leader and the second follower are a majority, and the quorum time is 30.
 //
 // This node counts with now. A voter that has acknowledged no heartbeat counts with floor. ok is false if the result is
 // floor for that reason.
-func (c *Core) majoritySent(now, floor Instant) (at Instant, ok bool) {
-	sent := make([]sentHB, 0, len(c.hs.Cfg.Members))
+func (c *Core) quorumAckTime(now, floor Instant) (at Instant, ok bool) {
+	sent := make([]sentHeartbeat, 0, len(c.hs.Cfg.Members))
 	ever := 0
 	for _, m := range c.hs.Cfg.Members {
 		if !m.Voter {
@@ -138,17 +138,17 @@ func (c *Core) majoritySent(now, floor Instant) (at Instant, ok bool) {
 		}
 		switch a := c.acks[m.ID]; {
 		case m.ID == c.hs.ID:
-			sent = append(sent, sentHB{math.MaxUint64, now})
+			sent = append(sent, sentHeartbeat{math.MaxUint64, now})
 			ever++
 		case a.received:
-			sent = append(sent, sentHB{a.seq, a.sent})
+			sent = append(sent, sentHeartbeat{a.seq, a.sent})
 			ever++
 		default:
-			sent = append(sent, sentHB{0, floor})
+			sent = append(sent, sentHeartbeat{0, floor})
 		}
 	}
 	// Sorts by number, not by time: a stopped clock gives two heartbeats the same time.
-	slices.SortFunc(sent, func(a, b sentHB) int { return cmp.Compare(b.seq, a.seq) })
+	slices.SortFunc(sent, func(a, b sentHeartbeat) int { return cmp.Compare(b.seq, a.seq) })
 	maj := len(sent)/2 + 1
 	if len(sent) < maj {
 		return floor, false
@@ -159,7 +159,7 @@ func (c *Core) majoritySent(now, floor Instant) (at Instant, ok bool) {
 // lostQuorum reports whether a majority has been silent for so long that its voters are about to time out. A leader
 // that checks this in time steps down before they do (R18).
 func (c *Core) lostQuorum(now Instant) bool {
-	at, ever := c.majoritySent(now, c.electedAt)
+	at, ever := c.quorumAckTime(now, c.electedAt)
 	limit := c.timing.QuorumTimeout()
 	if !ever {
 		// No majority has answered yet, so the time counts from the election. There is no lease in this state, so the
@@ -180,8 +180,8 @@ func (c *Core) lease() Lease {
 	if !c.isActiveLeader() || c.timing.Lease == 0 {
 		return Lease{}
 	}
-	// After TimeoutNow the voters' stickiness protects nothing, see pushTransfer.
-	if c.leaseGivenUp {
+	// After TimeoutNow the voters' stickiness protects nothing, see advanceTransfer.
+	if c.leaseRevoked {
 		return Lease{}
 	}
 	own := c.timing.LeaseDuration()
@@ -191,7 +191,7 @@ func (c *Core) lease() Lease {
 	}
 	// lease reads no clock. This node only has to count as the newest of the voters, and the time of its last heartbeat
 	// is enough for that.
-	at, ok := c.majoritySent(c.lastHB, c.electedAt)
+	at, ok := c.quorumAckTime(c.lastHB, c.electedAt)
 	if !ok {
 		// A vote does not make the voter sticky. Only a heartbeat does, and no majority has acknowledged one yet.
 		return Lease{}
@@ -202,7 +202,7 @@ func (c *Core) lease() Lease {
 	// newest round, or a later one.
 	for id, a := range c.acks {
 		shorter := a.lease < min(l.D, own)
-		if shorter && c.hs.Cfg.IsVoter(id) && a.seq >= c.answeredRound() {
+		if shorter && c.hs.Cfg.IsVoter(id) && a.seq >= c.ackedRound() {
 			l.D = a.lease
 		}
 	}
@@ -219,12 +219,12 @@ func (c *Core) RequestRound(now Instant) (uint64, error) {
 		return 0, ErrNotLeader
 	}
 	c.readRounds = append(c.readRounds, c.hbSeq+1)
-	c.broadcastHB(now)
+	c.broadcastHeartbeat(now)
 	return c.hbSeq, nil
 }
 
-// answeredRound returns the newest heartbeat round that a majority has answered.
-func (c *Core) answeredRound() uint64 {
+// ackedRound returns the newest heartbeat round that a majority has answered.
+func (c *Core) ackedRound() uint64 {
 	seqs := []uint64{}
 	for _, id := range c.hs.Cfg.Voters() {
 		if id == c.hs.ID {
@@ -243,7 +243,7 @@ func (c *Core) finishRounds() {
 	if len(c.readRounds) == 0 {
 		return
 	}
-	reached := c.answeredRound()
+	reached := c.ackedRound()
 	done := uint64(0)
 	for len(c.readRounds) > 0 && c.readRounds[0] <= reached {
 		done = c.readRounds[0]
@@ -257,7 +257,7 @@ func (c *Core) finishRounds() {
 // Transfer starts a leadership transfer to a voter, or with to == "" to the best one. A target that is named must be
 // fit to lead, or fitter than this leader. Status and events report the result.
 //
-// The application stops proposing, so that the target can catch up. pushTransfer then tells the target to campaign
+// The application stops proposing, so that the target can catch up. advanceTransfer then tells the target to campaign
 // (R22).
 func (c *Core) Transfer(now Instant, to NodeID) error {
 	if !c.isActiveLeader() {
@@ -268,7 +268,7 @@ func (c *Core) Transfer(now Instant, to NodeID) error {
 	}
 	named := to != ""
 	if !named {
-		to = c.bestTarget(now)
+		to = c.bestTransferTarget(now)
 		if to == "" {
 			return ErrUnreachable
 		}
@@ -276,7 +276,7 @@ func (c *Core) Transfer(now Instant, to NodeID) error {
 	if to == c.hs.ID || !c.hs.Cfg.IsVoter(to) {
 		return ErrNotVoter
 	}
-	if !c.answers(now, to) {
+	if !c.recentlyAcked(now, to) {
 		return ErrUnreachable
 	}
 	fitness := c.acks[to].fitness
@@ -291,15 +291,15 @@ func (c *Core) Transfer(now Instant, to NodeID) error {
 	return nil
 }
 
-// bestTarget returns the best voter for a transfer, or "" if no other voter answers. It prefers the fittest voter, then
-// one that has caught up, then the one that answered last, then the smallest id.
-func (c *Core) bestTarget(now Instant) NodeID {
+// bestTransferTarget returns the best voter for a transfer, or "" if no other voter answers. It prefers the fittest
+// voter, then one that has caught up, then the one that answered last, then the smallest id.
+func (c *Core) bestTransferTarget(now Instant) NodeID {
 	best := NodeID("")
 	bestReady := false
 	bestFitness := Leaving
 	var bestSeq uint64
 	for _, id := range c.hs.Cfg.Voters() {
-		if id == c.hs.ID || !c.answers(now, id) {
+		if id == c.hs.ID || !c.recentlyAcked(now, id) {
 			continue
 		}
 		a := c.acks[id]
@@ -323,8 +323,8 @@ func (c *Core) bestTarget(now Instant) NodeID {
 	return best
 }
 
-// pushTransfer sends TimeoutNow once the target has caught up, and then repeats it, since it may be lost.
-func (c *Core) pushTransfer(now Instant) {
+// advanceTransfer sends TimeoutNow once the target has caught up, and then repeats it, since it may be lost.
+func (c *Core) advanceTransfer(now Instant) {
 	t := c.transfer
 	if !t.sent {
 		if !c.hook.TransferReady(t.to) {
@@ -337,7 +337,7 @@ func (c *Core) pushTransfer(now Instant) {
 		// The voters will vote for the target although they are sticky, so the lease must end before TimeoutNow leaves.
 		// It ends for the rest of the term, because the message may be delayed for any time and still elect the target
 		// (R22).
-		c.leaseGivenUp = true
+		c.leaseRevoked = true
 		t.sent = true
 		t.start = now
 	} else if now.SinceMax(t.resend) < c.timing.Heartbeat/2 {

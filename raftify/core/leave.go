@@ -41,7 +41,7 @@ func (c *Core) Leave(now Instant, toOne bool) error {
 // reportedFitness returns the fitness for an HBAck. A run that has left reports Leaving, which keeps every leader from
 // promoting it. The next run of the node is an ordinary learner.
 func (c *Core) reportedFitness() Fitness {
-	if c.mem.leaving && !c.selfVoter() {
+	if c.mem.leaving && !c.isVoter() {
 		return Leaving
 	}
 	return c.fitness
@@ -57,7 +57,7 @@ func (c *Core) tooFewToLeave(toOne bool) bool {
 // promotionIsDue reports whether a learner has caught up and will be promoted automatically.
 func (c *Core) promotionIsDue(now Instant) bool {
 	return c.opt.Membership != nil && slices.ContainsFunc(c.hs.Cfg.Members, func(m Member) bool {
-		return !m.Voter && c.wantedAsVoter(m.ID) && c.isCaughtUp(now, m.ID)
+		return !m.Voter && c.shouldPromote(m.ID) && c.isCaughtUp(now, m.ID)
 	})
 }
 
@@ -65,7 +65,7 @@ func (c *Core) promotionIsDue(now Instant) bool {
 // request.
 func (c *Core) stepLeave(now Instant, m Message) error {
 	if !c.isActiveLeader() {
-		return dropped("leave request from %s, but this node is not the leader", m.From)
+		return dropErrorf("leave request from %s, but this node is not the leader", m.From)
 	}
 	if !c.hs.Cfg.IsVoter(m.From) {
 		// The demotion is installed. It is confirmed only when it is settled, so that no change of the leader can undo
@@ -78,7 +78,7 @@ func (c *Core) stepLeave(now Instant, m Message) error {
 	// The request is from before the newest change of the members. It may be a delayed one, and the node may have been
 	// promoted again since.
 	if m.CfgVersion.Compare(c.mem.since) < 0 {
-		return dropped("leave request from %s is based on a different member list", m.From)
+		return dropErrorf("leave request from %s is based on a different member list", m.From)
 	}
 	if c.tooFewToLeave(m.OK) {
 		// In a rolling restart the previous node is about to get its vote back, and then this one may leave. So the
@@ -102,7 +102,7 @@ func (c *Core) stepLeave(now Instant, m Message) error {
 // stepLeaveResp reports the leader's answer to a Leave. After a refusal this node is an ordinary member again.
 func (c *Core) stepLeaveResp(m Message) error {
 	if m.From != c.leader {
-		return dropped("leave response from %s, but the leader is %q", m.From, c.leader)
+		return dropErrorf("leave response from %s, but the leader is %q", m.From, c.leader)
 	}
 	e := Event{Kind: EventLeave, Peer: m.From}
 	switch {
@@ -112,7 +112,7 @@ func (c *Core) stepLeaveResp(m Message) error {
 	case m.Seq == leaveSingleVoter:
 		e.Detail = ErrSingleVoter.Error()
 	default:
-		return dropped("leave response has the unknown result %d", m.Seq)
+		return dropErrorf("leave response has the unknown result %d", m.Seq)
 	}
 	c.mem.leaving = c.mem.leaving && m.OK
 	c.event(e)

@@ -89,15 +89,15 @@ type Change struct {
 	Info   string // for ChangeInvite: Admission.Info; "" keeps the present one
 }
 
-// heardFrom records when a message of an incarnation last counted.
-type heardFrom struct {
+// peerContact records when a message of an incarnation last counted.
+type peerContact struct {
 	inc Inc
 	at  Instant
 }
 
-// members is the volatile state of the membership.
-type members struct {
-	heard      map[NodeID]heardFrom     // when a message of each member last counted
+// membershipState is the volatile state of the membership.
+type membershipState struct {
+	heard      map[NodeID]peerContact   // when a message of each member last counted
 	pingSent   Instant                  // when silent members were probed last
 	configured map[NodeID]bool          // the ids that the peer list admits
 	announced  map[NodeID]announcedAddr // addresses from Joins that are not in the configuration
@@ -116,18 +116,18 @@ type members struct {
 	since ConfigVersion
 }
 
-func (m *members) init(c *Core) {
+func (m *membershipState) init(c *Core) {
 	m.configured = map[NodeID]bool{}
 	for _, p := range c.opt.Peers {
 		m.configured[p.ID] = len(c.opt.PeerInfo) == 0
 	}
-	m.heard = map[NodeID]heardFrom{}
+	m.heard = map[NodeID]peerContact{}
 	m.joinSent = c.opt.Now
 	m.pingSent = c.opt.Now
-	c.noteMembers(c.opt.Now, Configuration{})
+	c.recordMembers(c.opt.Now, Configuration{})
 }
 
-func (m *members) clone() members {
+func (m *membershipState) clone() membershipState {
 	d := *m
 	d.heard = maps.Clone(m.heard)
 	d.configured = maps.Clone(m.configured)
@@ -140,11 +140,11 @@ func (m *members) clone() members {
 	return d
 }
 
-// noteMembers updates the volatile state after the configuration has changed from old.
-func (c *Core) noteMembers(now Instant, old Configuration) {
-	c.noteReplaced(old)
+// recordMembers updates the volatile state after the configuration has changed from old.
+func (c *Core) recordMembers(now Instant, old Configuration) {
+	c.alarmIfReplaced(old)
 	// A promotion ends this run's leave.
-	if c.selfVoter() && !old.IsVoter(c.hs.ID) {
+	if c.isVoter() && !old.IsVoter(c.hs.ID) {
 		c.mem.leaving = false
 	}
 	// An address from a Join is outdated once the configuration has new data about that node.
@@ -169,7 +169,7 @@ func (c *Core) noteMembers(now Instant, old Configuration) {
 	// A new member counts as heard now. This node did not listen for it before, and must not report it as silent.
 	for _, m := range c.hs.Cfg.Members {
 		if _, ok := c.mem.heard[m.ID]; !ok && m.ID != c.hs.ID {
-			c.mem.heard[m.ID] = heardFrom{m.Inc, now}
+			c.mem.heard[m.ID] = peerContact{m.Inc, now}
 		}
 	}
 }
@@ -183,15 +183,15 @@ func (c *Core) reachable(now Instant) ([]NodeID, bool) {
 	}
 	var out []NodeID
 	for _, m := range c.hs.Cfg.Members {
-		if m.ID != c.hs.ID && !c.silentHere(now, m.ID) {
+		if m.ID != c.hs.ID && !c.isSilentLocally(now, m.ID) {
 			out = append(out, m.ID)
 		}
 	}
 	return out, true
 }
 
-// silentHere reports whether this node has received no message of a member for DemoteAfter.
-func (c *Core) silentHere(now Instant, id NodeID) bool {
+// isSilentLocally reports whether this node has received no message of a member for DemoteAfter.
+func (c *Core) isSilentLocally(now Instant, id NodeID) bool {
 	k := c.opt.Membership
 	return k != nil && k.DemoteAfter > 0 && now.SinceMin(c.mem.heard[id].at) >= k.DemoteAfter
 }
@@ -202,11 +202,11 @@ func (c *Core) silentHere(now Instant, id NodeID) bool {
 // A change adds or removes at most one voter, so every majority of the old voters shares a node with every majority of
 // the new ones. That holds only for neighbouring configurations, so the present one must be settled first (R14).
 func (c *Core) Reconfigure(now Instant, ch Change) error {
-	return c.membersFirst(now, c.reconfigure(now, ch))
+	return c.prioritizeMemberChange(now, c.reconfigure(now, ch))
 }
 
 func (c *Core) reconfigure(now Instant, ch Change) error {
-	if err := c.settled(); err != nil {
+	if err := c.checkSettled(); err != nil {
 		return err
 	}
 	ms, err := c.nextMembers(now, ch)
@@ -221,21 +221,21 @@ func (c *Core) reconfigure(now Instant, ch Change) error {
 	next.Register = c.hs.Cfg.Register
 	// The new configuration takes effect without a commit. If no majority of its voters answers, the cluster stops, and
 	// cannot even undo the change.
-	if !c.majorityAnswers(now, next) {
+	if !c.quorumActive(now, next) {
 		return ErrUnsafe
 	}
-	c.install(now, next, ch)
+	c.installConfig(now, next, ch)
 	c.runCommands(now)
 	return nil
 }
 
 // Settled returns nil when a majority has the present configuration and everything that is committed. From then on
 // neither can be lost, and Reconfigure is possible. Otherwise the error has the reason.
-func (c *Core) Settled(now Instant) error { return c.membersFirst(now, c.settled()) }
+func (c *Core) Settled(now Instant) error { return c.prioritizeMemberChange(now, c.checkSettled()) }
 
-// settled returns nil if the present configuration may be replaced. It checks the conditions that do not depend on the
-// change (R14).
-func (c *Core) settled() error {
+// checkSettled returns nil if the present configuration may be replaced. It checks the conditions that do not depend on
+// the change (R14).
+func (c *Core) checkSettled() error {
 	if !c.isActiveLeader() {
 		return ErrNotLeader
 	}
@@ -363,19 +363,19 @@ func addLearner(ms []Member, i int, m Member) ([]Member, error) {
 	return ms, nil
 }
 
-// majorityAnswers reports whether a majority of the voters of a configuration answers heartbeats at present.
-func (c *Core) majorityAnswers(now Instant, cfg Configuration) bool {
+// quorumActive reports whether a majority of the voters of a configuration answers heartbeats at present.
+func (c *Core) quorumActive(now Instant, cfg Configuration) bool {
 	n := 0
 	for _, id := range cfg.Voters() {
-		if id == c.hs.ID || c.answers(now, id) {
+		if id == c.hs.ID || c.recentlyAcked(now, id) {
 			n++
 		}
 	}
 	return n >= cfg.Majority()
 }
 
-// answers reports whether a member has acknowledged a heartbeat that was sent within the last election timeout.
-func (c *Core) answers(now Instant, id NodeID) bool {
+// recentlyAcked reports whether a member has acknowledged a heartbeat that was sent within the last election timeout.
+func (c *Core) recentlyAcked(now Instant, id NodeID) bool {
 	a := c.acks[id]
 	return a.received && now.SinceMax(a.sent) <= c.timing.MinElection
 }
@@ -389,10 +389,10 @@ func (c *Core) silentSince(now Instant, id NodeID) time.Duration {
 	return now.SinceMin(c.electedAt)
 }
 
-// install makes next the leader's configuration, and queues its write. There is no separate commit: as in Raft, a node
-// uses the newest configuration that it has. The election uses it at once. Heartbeats carry it, and commits are counted
-// with it, only when it is durable here (R10).
-func (c *Core) install(now Instant, next Configuration, ch Change) {
+// installConfig makes next the leader's configuration, and queues its write. There is no separate commit: as in Raft, a
+// node uses the newest configuration that it has. The election uses it at once. Heartbeats carry it, and commits are
+// counted with it, only when it is durable here (R10).
+func (c *Core) installConfig(now Instant, next Configuration, ch Change) {
 	old := c.hs.Cfg
 	invariant(next.Version.Compare(old.Version) > 0, "I11: configuration would fall from %+v to %+v", old.Version,
 		next.Version)
@@ -416,7 +416,7 @@ func (c *Core) install(now Instant, next Configuration, ch Change) {
 	delete(c.mem.caughtUp, id)
 	// The pending removals of votes were judged by the voters of the previous configuration.
 	c.mem.removals = nil
-	c.noteMembers(now, old)
+	c.recordMembers(now, old)
 	c.event(Event{Kind: EventReconfigured, Peer: id, Cfg: next.Version, Detail: ch.Kind.String()})
 	c.event(Event{Kind: EventConfig, Cfg: next.Version})
 	c.observe(now)

@@ -31,7 +31,7 @@ func (s *soloCore) tickUntilDue() time.Duration {
 
 // On a leader, NextTick returns the time until the next heartbeat or the quorum timeout, so that a leader that has lost
 // its quorum steps down on time.
-func TestNextTickOfLeader(t *testing.T) {
+func TestLeaderNextTick(t *testing.T) {
 	s := newSolo(t, "123", nil)
 	s.lead()
 	tm := core.DefaultTiming(1)
@@ -68,7 +68,7 @@ func TestNextTickOfLeader(t *testing.T) {
 }
 
 // On a follower, ticking only when NextTick asks for it starts the campaign exactly at the election timeout.
-func TestNextTickOfFollower(t *testing.T) {
+func TestFollowerNextTick(t *testing.T) {
 	s := newSolo(t, "123", nil)
 	s.tick(0)
 	s.must(s.step("2", core.Message{Type: core.MsgHB, Header: core.Header{Term: 3}, Seq: 1, Cfg: &s.cfg}))

@@ -41,13 +41,13 @@ func (c *Core) header(to NodeID) Header {
 // Header returns the header of an application message to a peer, in the current term.
 func (c *Core) Header(to NodeID) Header { return c.header(to) }
 
-// addressed completes a message for its receiver.
-func (c *Core) addressed(to NodeID, m Message) Message {
+// withHeader completes a message for its receiver.
+func (c *Core) withHeader(to NodeID, m Message) Message {
 	m.Header = c.header(to)
 	// The receiver has not confirmed this run yet. It needs the first statement to detect a stale copy before it adopts
 	// the configuration, see checkConfigSender (R3.9).
-	if m.Cfg != nil && c.stillAsks(to) {
-		m.Statement = c.question().Statement
+	if m.Cfg != nil && c.startupCheckPending(to) {
+		m.Statement = c.startupCheckMessage().Statement
 	}
 	return m
 }
@@ -57,7 +57,7 @@ func (c *Core) send(to NodeID, m Message) {
 	if c.hs.Stale {
 		return
 	}
-	c.out = append(c.out, c.addressed(to, m))
+	c.out = append(c.out, c.withHeader(to, m))
 }
 
 // pendingWrite returns the number of the write that has all changes so far. Statements of other members do not count,
@@ -97,7 +97,7 @@ func (c *Core) sendAfter(seq uint64, to NodeID, m Message, report bool) {
 	if c.hs.Stale {
 		return
 	}
-	h := heldMessage{seq: seq, term: c.hs.Term, msg: c.addressed(to, m), report: report}
+	h := heldMessage{seq: seq, term: c.hs.Term, msg: c.withHeader(to, m), report: report}
 	if h.seq <= c.durable {
 		c.release(h)
 		return
@@ -164,18 +164,18 @@ func (c *Core) finishWrite(now Instant, p hardStateWrite) {
 		c.hook.TakeoverDurable(now, c.hs.Term)
 	}
 	if p.ownVote == c.hs.Term {
-		c.ownVoteDurable(now)
+		c.onSelfVoteDurable(now)
 	}
 	// Heartbeats carry only a configuration that is durable on the leader. The new one can leave now (R14).
 	if p.installed && c.isActiveLeader() && p.cfg.Version == c.hs.Cfg.Version {
 		c.observe(now)
-		c.broadcastHB(now)
+		c.broadcastHeartbeat(now)
 	}
 	if p.stale != "" {
 		c.event(Event{Kind: EventStale, Detail: p.stale})
 	}
 	if p.boot != (ClusterID{}) {
-		c.boot.ownPromiseDurable(c, now, p.boot)
+		c.boot.onPromiseDurable(c, now, p.boot)
 	}
 }
 
@@ -200,24 +200,24 @@ func (c *Core) releaseUpTo(seq uint64) {
 type Ready struct {
 	// HardState, if not nil, is write number Seq. Make it durable after all earlier ones, then call Durable(Seq).
 	// Messages do not depend on it, so they may leave at once.
-	HardState *HardState
-	Seq       uint64
-	Messages  []Message
-	Events    []Event
-	Answers   []RegisterAnswer
+	HardState       *HardState
+	Seq             uint64
+	Messages        []Message
+	Events          []Event
+	RegisterResults []RegisterResult
 }
 
 // HasReady reports whether Ready would return any work.
 func (c *Core) HasReady() bool {
-	return c.dirty || c.writeStatements || len(c.out) > 0 || len(c.events) > 0 || len(c.register.answers) > 0
+	return c.dirty || c.writeStatements || len(c.out) > 0 || len(c.events) > 0 || len(c.register.results) > 0
 }
 
 // Ready returns the work and removes it from the core.
 func (c *Core) Ready() Ready {
-	r := Ready{Messages: c.out, Events: c.events, Answers: c.register.answers}
+	r := Ready{Messages: c.out, Events: c.events, RegisterResults: c.register.results}
 	c.out = nil
 	c.events = nil
-	c.register.answers = nil
+	c.register.results = nil
 	if c.dirty || c.writeStatements {
 		c.hseq++
 		if c.dirty {
@@ -278,7 +278,7 @@ func (c *Core) Clone(h Hook) *Core {
 	}
 	d.boot = c.boot.clone()
 	d.mem = c.mem.clone()
-	d.register.answers = slices.Clone(c.register.answers)
+	d.register.results = slices.Clone(c.register.results)
 	d.register.requests = slices.Clone(c.register.requests)
 	d.startupCheck = c.startupCheck.clone()
 	return &d

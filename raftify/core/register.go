@@ -66,10 +66,10 @@ func (c ChangeRegister) Apply(value, request []byte) (next []byte, err error) {
 	return next, nil
 }
 
-// RegisterAnswer answers a request for the register. At some moment after the request was made, Value was on the disks
+// RegisterResult answers a request for the register. At some moment after the request was made, Value was on the disks
 // of a majority, and was the newest decided value. To learn the result, apply ChangeRegister to Value and the request:
 // it returns Value if the request was applied, and an error if it was refused.
-type RegisterAnswer struct {
+type RegisterResult struct {
 	Seq   uint64
 	Value []byte // must not be modified
 }
@@ -82,19 +82,19 @@ type registerRequest struct {
 	body  []byte
 	// changes caches the result of changesRegister for the configuration with the version judged. advanceRegister runs
 	// after each message, and would otherwise call the application's function for all waiting requests each time.
-	judged  ConfigVersion
-	changes bool
+	evaluated ConfigVersion
+	changes   bool
 }
 
 // register is the volatile state of the register, which itself is part of the configuration (R27).
 type register struct {
-	answers []RegisterAnswer // for the driver
+	results []RegisterResult // for the driver
 	// Leader only.
 	requests []registerRequest
 	pause    timer // changes of the register wait until it has expired, so that a change of the members gets its turn
 }
 
-// RequestRegister sends a request to the leader, or makes it if this node leads (R27). A RegisterAnswer with the same
+// RequestRegister sends a request to the leader, or makes it if this node leads (R27). A RegisterResult with the same
 // seq follows. The caller repeats the request with the same seq until then, because a message may be lost and the
 // leader may change. seq must be random: answers of earlier runs may still arrive. It returns ErrNotLeader while no
 // leader is known.
@@ -117,14 +117,14 @@ func (c *Core) RequestRegister(now Instant, seq uint64, request []byte) error {
 
 func (c *Core) stepRegister(m Message) error {
 	if c.role != RoleLeader || c.opt.ChangeRegister == nil {
-		return dropped("register request from %s, but this node is not the leader or has no update function", m.From)
+		return dropErrorf("register request from %s, but this node is not the leader or has no update function", m.From)
 	}
 	c.addRegisterRequest(m.From, m.Seq, m.Attachment)
 	return nil
 }
 
 func (c *Core) stepRegisterResp(m Message) {
-	c.register.answers = append(c.register.answers, RegisterAnswer{m.Seq, m.Attachment})
+	c.register.results = append(c.register.results, RegisterResult{m.Seq, m.Attachment})
 }
 
 func (c *Core) addRegisterRequest(from NodeID, seq uint64, body []byte) {
@@ -145,14 +145,14 @@ func (c *Core) addRegisterRequest(from NodeID, seq uint64, body []byte) {
 // A request is answered when it would no longer change the value. So a request that changes the value passes here
 // twice: first it is applied, and when the new value is settled it is answered like a read.
 func (c *Core) advanceRegister(now Instant) {
-	if len(c.register.requests) == 0 || c.settled() != nil {
+	if len(c.register.requests) == 0 || c.checkSettled() != nil {
 		return
 	}
 	value := c.hs.Cfg.Register
 	var changes, reads []registerRequest
 	for _, r := range c.register.requests {
-		if r.judged != c.hs.Cfg.Version {
-			r.judged = c.hs.Cfg.Version
+		if r.evaluated != c.hs.Cfg.Version {
+			r.evaluated = c.hs.Cfg.Version
 			r.changes = c.changesRegister(value, r)
 		}
 		if r.changes {
@@ -166,10 +166,10 @@ func (c *Core) advanceRegister(now Instant) {
 		// This leader may have been replaced, and its successor may have decided another value. If a majority answers a
 		// heartbeat that was sent after the request, there was no successor when the request was made.
 		if c.hbSeq < r.round {
-			c.broadcastHB(now)
+			c.broadcastHeartbeat(now)
 		}
-		if c.answeredRound() >= r.round {
-			c.answerRegister(r, value)
+		if c.ackedRound() >= r.round {
+			c.sendRegisterResult(r, value)
 		} else {
 			c.register.requests = append(c.register.requests, r)
 		}
@@ -180,8 +180,8 @@ func (c *Core) advanceRegister(now Instant) {
 	// Each change of the register makes the configuration unsettled. A change of the members that is due goes first, or
 	// a busy register would delay it for ever.
 	if c.opt.Membership != nil {
-		c.changeAutomatically(now)
-		if c.settled() != nil {
+		c.runAutopilot(now)
+		if c.checkSettled() != nil {
 			return
 		}
 	}
@@ -216,9 +216,9 @@ func (c *Core) nextRegister(value []byte, changes []registerRequest) []byte {
 	return value
 }
 
-func (c *Core) answerRegister(r registerRequest, value []byte) {
+func (c *Core) sendRegisterResult(r registerRequest, value []byte) {
 	if r.from == c.hs.ID {
-		c.register.answers = append(c.register.answers, RegisterAnswer{r.seq, value})
+		c.register.results = append(c.register.results, RegisterResult{r.seq, value})
 	} else {
 		c.send(r.from, Message{Type: MsgRegisterResp, Seq: r.seq, Attachment: value})
 	}
@@ -238,10 +238,10 @@ func (c *Core) installRegister(now Instant, value []byte) {
 	c.runHookCommands(now)
 }
 
-// membersFirst passes on the result of a requested change of the members. If that change has to wait, membersFirst
-// pauses the changes of the register for one heartbeat. The caller tries again within that time, and then finds the
-// configuration settled (R27).
-func (c *Core) membersFirst(now Instant, err error) error {
+// prioritizeMemberChange passes on the result of a requested change of the members. If that change has to wait,
+// prioritizeMemberChange pauses the changes of the register for one heartbeat. The caller tries again within that time,
+// and then finds the configuration settled (R27).
+func (c *Core) prioritizeMemberChange(now Instant, err error) error {
 	if errors.Is(err, ErrReconfiguring) {
 		c.register.pause = timer{now, c.timing.Heartbeat}
 	}

@@ -23,11 +23,11 @@ type pendingRemoval struct {
 //
 // An automatic demotion does not need this check, because it removes only a voter that has been silent for long.
 func (c *Core) ReconfigureConfirmed(now Instant, ch Change) error {
-	return c.membersFirst(now, c.reconfigureConfirmed(now, ch))
+	return c.prioritizeMemberChange(now, c.reconfigureConfirmed(now, ch))
 }
 
 func (c *Core) reconfigureConfirmed(now Instant, ch Change) error {
-	if err := c.settled(); err != nil {
+	if err := c.checkSettled(); err != nil {
 		return err
 	}
 	ms, err := c.nextMembers(now, ch)
@@ -50,12 +50,12 @@ func (c *Core) confirmRemoval(now Instant, ch Change, next Configuration) error 
 	a, ok := c.mem.removals[id]
 	// This is a new request, or the caller has abandoned the earlier one, whose answers are too old by now.
 	if !ok || a.kind != ch.Kind || now.SinceMin(a.at) > 2*c.timing.MinElection {
-		if !c.majorityAnswers(now, next) {
+		if !c.quorumActive(now, next) {
 			return ErrUnsafe
 		}
 		a = pendingRemoval{kind: ch.Kind, seq: c.hbSeq + 1, at: now}
 		c.mem.removals = setBounded(c.mem.removals, id, a)
-		c.broadcastHB(now)
+		c.broadcastHeartbeat(now)
 	}
 	// An outdated voter answers heartbeats but cannot acknowledge new data, so it cannot make up for the removed one.
 	// Its answer counts only if the removed voter is outdated as well: then the change makes nothing worse.

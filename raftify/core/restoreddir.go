@@ -9,11 +9,11 @@ import "errors"
 // If a majority is stale, their directories may contain the last copy of the data, so the message gives no advice.
 var ErrStaleDir = errors.New("the data directory is a stale copy, probably restored from a backup")
 
-// Proves returns what a run lacks according to the evidence that this node has, or "". Unlike checkRun it uses only
-// what would convince that run itself.
-func (c *Core) Proves(s HighWaterMark) string {
-	e := c.evidence(c.memoryOf(s.ID, s.Inc))
-	return c.contradicts(s, &e)
+// ProvenStaleReason returns what a run lacks according to the evidence that this node has, or "". Unlike checkRun it
+// uses only what would convince that run itself.
+func (c *Core) ProvenStaleReason(s HighWaterMark) string {
+	e := c.evidenceMessage(c.peerRecordFor(s.ID, s.Inc))
+	return c.checkEvidence(s, &e)
 }
 
 // isEvidence reports whether a statement can prove that a directory is a stale copy. In a cluster with node keys it
@@ -23,9 +23,9 @@ func (c *Core) isEvidence(s *Statement) bool {
 	return s != nil && s.Boot > 0 && (len(s.Sig) > 0 || c.opt.Sign == nil)
 }
 
-// evidence returns a MsgStale for a member, with the statement and the exit notice that this node has of its runs. Seq
-// names the refused run, which makes the message an objection if it has no evidence (R3.8).
-func (c *Core) evidence(m memory) Message {
+// evidenceMessage returns a MsgStale for a member, with the statement and the exit notice that this node has of its
+// runs. Seq names the refused run, which makes the message an objection if it has no evidence (R3.8).
+func (c *Core) evidenceMessage(m peerRecord) Message {
 	e := Message{Type: MsgStale, Seq: m.refused.session}
 	if c.isEvidence(&m.statement) {
 		e.Statement = &m.statement
@@ -34,28 +34,28 @@ func (c *Core) evidence(m memory) Message {
 	// that run.
 	g, ok := c.exitedRuns[m.ID]
 	hasSignedNotice := ok && g.Inc == m.Inc && len(g.Sig) > 0
-	if hasSignedNotice && g.shown().run() != m.refused {
+	if hasSignedNotice && g.highWaterMark().run() != m.refused {
 		e.ExitNotice = &g.ExitNotice
 	}
 	return e
 }
 
-// contradicts returns what a run lacks according to the evidence in a message, or "".
-func (c *Core) contradicts(s HighWaterMark, m *Message) string {
-	why := ""
+// checkEvidence returns what a run lacks according to the evidence in a message, or "".
+func (c *Core) checkEvidence(s HighWaterMark, m *Message) string {
+	reason := ""
 	if c.isEvidence(m.Statement) {
-		why = s.Lacks(m.Statement.HighWaterMark)
+		reason = s.StaleReason(m.Statement.HighWaterMark)
 	}
-	if m.ExitNotice != nil && len(m.ExitNotice.Sig) > 0 && why == "" {
-		why = s.Lacks(m.ExitNotice.shown())
+	if m.ExitNotice != nil && len(m.ExitNotice.Sig) > 0 && reason == "" {
+		reason = s.StaleReason(m.ExitNotice.highWaterMark())
 	}
-	return why
+	return reason
 }
 
 // sendEvidence sends a member the evidence against its refused run, so that the run stops. The message does no harm if
 // it arrives late: a run that has at least as much as the evidence ignores it.
-func (c *Core) sendEvidence(m memory) {
-	if e := c.evidence(m); e.Statement != nil || e.ExitNotice != nil || e.Seq != 0 {
+func (c *Core) sendEvidence(m peerRecord) {
+	if e := c.evidenceMessage(m); e.Statement != nil || e.ExitNotice != nil || e.Seq != 0 {
 		c.sendAfter(c.voteWrite(), m.ID, e, false)
 	}
 }
@@ -64,21 +64,21 @@ func (c *Core) sendEvidence(m memory) {
 // directory up only for evidence (R3.6). It compares the evidence with the state in which this run began, because later
 // progress does not bring back what the copy has forgotten.
 func (c *Core) stepStale(now Instant, m Message) error {
-	why := c.contradicts(c.firstStatement.HighWaterMark, &m)
-	if why == "" {
+	reason := c.checkEvidence(c.firstStatement.HighWaterMark, &m)
+	if reason == "" {
 		return c.stepObjection(m)
 	}
-	c.giveUpDir(now, why)
+	c.markDirStale(now, reason)
 	return nil
 }
 
-// giveUpDir marks this directory as unusable, and drops all messages that have not left yet. The mark is durable.
+// markDirStale marks this directory as unusable, and drops all messages that have not left yet. The mark is durable.
 // Otherwise each restart would raise the boot number, until the directory could pass for the newest one (R3.6).
-func (c *Core) giveUpDir(now Instant, why string) {
+func (c *Core) markDirStale(now Instant, reason string) {
 	c.stepDown(now, "data directory is a stale copy", 0)
 	c.hs.Stale = true
 	c.dirty = true
-	c.nextWrite.stale = why
+	c.nextWrite.stale = reason
 	c.out = nil
 	c.held = nil
 	c.leader = ""
@@ -94,9 +94,9 @@ func (c *Core) replacedIn(cfg Configuration) bool {
 	return ok && m.Inc != c.hs.Inc
 }
 
-// noteReplaced raises an alarm and forgets the leader, if the change from old to the present configuration has replaced
-// this incarnation.
-func (c *Core) noteReplaced(old Configuration) {
+// alarmIfReplaced raises an alarm and forgets the leader, if the change from old to the present configuration has
+// replaced this incarnation.
+func (c *Core) alarmIfReplaced(old Configuration) {
 	if !c.replacedIn(c.hs.Cfg) || c.replacedIn(old) {
 		return
 	}

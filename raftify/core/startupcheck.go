@@ -26,12 +26,12 @@ func (t Timing) ColdStart() time.Duration { return coldStartTimeouts * t.MinElec
 //   - ColdStart has passed since the first contact with a member. The time before does not count, because the network
 //     of a restored machine may come up long after the node.
 //
-// Members that have not answered by then are asked for the rest of the run, see stillAsks.
+// Members that have not answered by then are asked for the rest of the run, see startupCheckPending.
 type startupCheck struct {
 	on        bool
 	start     Instant
 	last      Instant         // when the question was sent last
-	answered  map[NodeID]bool // members that remember no more than the directory has; nil: this run asks nobody
+	responded map[NodeID]bool // members that remember no more than the directory has; nil: this run asks nobody
 	vouched   bool            // one of them had finished its own check
 	coldStart timer           // zero before the first contact
 	objected  bool            // a member remembers more and has no evidence: the check never ends
@@ -40,12 +40,12 @@ type startupCheck struct {
 
 func (s *startupCheck) clone() startupCheck {
 	d := *s
-	d.answered = maps.Clone(s.answered)
+	d.responded = maps.Clone(s.responded)
 	return d
 }
 
 // awaits reports whether the answer of a member is still missing.
-func (s *startupCheck) awaits(id NodeID) bool { return s.answered != nil && !s.answered[id] }
+func (s *startupCheck) awaits(id NodeID) bool { return s.responded != nil && !s.responded[id] }
 
 // withholdsAck reports whether the heartbeats of a leader must stay unanswered. A leader that has answered the question
 // gets its answers before the check is over, so that the restart of a follower does not cost it the quorum (R3.7).
@@ -59,8 +59,8 @@ func (c *Core) beginStartupCheck(now Instant) {
 	if c.opt.Membership == nil || len(c.hs.Cfg.Members) < 2 {
 		return
 	}
-	c.startupCheck = startupCheck{on: true, start: now, answered: map[NodeID]bool{}}
-	if c.selfVoter() && c.hs.Cfg.Majority() == 1 { // the only voter does not depend on a contact
+	c.startupCheck = startupCheck{on: true, start: now, responded: map[NodeID]bool{}}
+	if c.isVoter() && c.hs.Cfg.Majority() == 1 { // the only voter does not depend on a contact
 		c.beginColdStart(now)
 	}
 }
@@ -75,13 +75,13 @@ func (c *Core) beginColdStart(now Instant) {
 // endStartupCheck gives this run its rights. It keeps the list of answers, because the missing members are still asked.
 func (c *Core) endStartupCheck(now Instant) {
 	if c.startupCheck.on {
-		c.startupCheck = startupCheck{answered: c.startupCheck.answered}
+		c.startupCheck = startupCheck{responded: c.startupCheck.responded}
 		c.observe(now)
 	}
 }
 
-// unanswered returns the members that have not answered the question of this run.
-func (c *Core) unanswered() []NodeID {
+// pendingMembers returns the members that have not answered the question of this run.
+func (c *Core) pendingMembers() []NodeID {
 	var ids []NodeID
 	for _, m := range c.hs.Cfg.Members {
 		if m.ID != c.hs.ID && c.startupCheck.awaits(m.ID) {
@@ -108,7 +108,7 @@ func (c *Core) tickStartupCheck(now Instant) {
 			c.event(Event{Kind: EventAwaitsMembers, Detail: fmt.Sprintf("members %v may remember state that is "+
 				"missing from this data directory: delaying elections until they respond, for up to %v after the "+
 				"first contact with any member",
-				c.unanswered(), c.timing.ColdStart())})
+				c.pendingMembers(), c.timing.ColdStart())})
 		}
 	}
 	if a.last != (Instant{}) && now.SinceMin(a.last) < c.timing.Heartbeat/2 {
@@ -119,21 +119,21 @@ func (c *Core) tickStartupCheck(now Instant) {
 		// A member that has answered during its own check is asked again, because it may have finished that check
 		// since.
 		if m.ID != c.hs.ID && (a.awaits(m.ID) || !a.vouched) {
-			c.sendDurable(m.ID, c.question(), false)
+			c.sendDurable(m.ID, c.startupCheckMessage(), false)
 		}
 	}
 }
 
-// question returns the message that asks a member whether it remembers more than this run began with.
-func (c *Core) question() Message {
+// startupCheckMessage returns the message that asks a member whether it remembers more than this run began with.
+func (c *Core) startupCheckMessage() Message {
 	s := c.firstStatement
 	return Message{Type: MsgPing, Seq: c.opt.Session, Statement: &s}
 }
 
-// stillAsks reports whether a member has yet to compare the beginning of this run with its memory. Until then it gets
-// only the first statement. A later one would hide a stale copy, because restored nodes that elect a leader soon have a
-// higher term than the member remembers (R3.9).
-func (c *Core) stillAsks(id NodeID) bool { return c.startupCheck.awaits(id) }
+// startupCheckPending reports whether a member has yet to compare the beginning of this run with its memory. Until then
+// it gets only the first statement. A later one would hide a stale copy, because restored nodes that elect a leader
+// soon have a higher term than the member remembers (R3.9).
+func (c *Core) startupCheckPending(id NodeID) bool { return c.startupCheck.awaits(id) }
 
 // checkConfigSender judges the statement that comes with a configuration, before the configuration is adopted. Restored
 // nodes may have elected a leader while this node was away. Their configuration then has a greater version, but must
@@ -166,7 +166,7 @@ func (c *Core) stepPing(m Message) error {
 			return nil
 		}
 	case m.Seq != 0:
-		return dropped("startup check from %s has no statement", m.From)
+		return dropErrorf("startup check from %s has no statement", m.From)
 	}
 	c.sendAfter(c.voteWrite(), m.From, Message{Type: MsgPong, Seq: m.Seq, OK: c.startupCheck.on}, false)
 	return nil
@@ -176,13 +176,13 @@ func (c *Core) stepPing(m Message) error {
 // because an answer to an earlier run proves nothing about this one.
 func (c *Core) stepPong(now Instant, m Message) {
 	a := &c.startupCheck
-	if a.answered == nil || a.objected || m.Seq != c.opt.Session {
+	if a.responded == nil || a.objected || m.Seq != c.opt.Session {
 		return
 	}
-	a.answered[m.From] = true
+	a.responded[m.From] = true
 	senderStillChecks := m.OK
 	a.vouched = a.on && (a.vouched || !senderStillChecks)
-	if len(c.unanswered()) == 0 {
+	if len(c.pendingMembers()) == 0 {
 		c.endStartupCheck(now)
 	}
 }
@@ -197,7 +197,7 @@ func (c *Core) stepObjection(m Message) error {
 	aboutThisRun := m.Seq == c.opt.Session
 	tooLate := !a.on || a.objected
 	if !fromMember || !aboutThisRun || tooLate {
-		return dropped("%s claims without evidence that this directory is a stale copy", m.From)
+		return dropErrorf("%s claims without evidence that this directory is a stale copy", m.From)
 	}
 	a.objected = true
 	c.alarm("this node is not voting, because %s reports that this node has lost state; replace the data directory "+

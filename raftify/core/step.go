@@ -7,8 +7,8 @@ import (
 	"slices"
 )
 
-// dropped returns an ErrDropped with the reason.
-func dropped(format string, args ...any) error {
+// dropErrorf returns an ErrDropped with the reason.
+func dropErrorf(format string, args ...any) error {
 	return fmt.Errorf("%w: %s", ErrDropped, fmt.Sprintf(format, args...))
 }
 
@@ -23,13 +23,13 @@ func (c *Core) Step(now Instant, m Message) error {
 // because the later checks do not apply to them.
 func (c *Core) step(now Instant, m Message) error {
 	if c.hs.Stale {
-		return dropped("this directory is a stale copy")
+		return dropErrorf("this directory is a stale copy")
 	}
 	if m.Type == 0 || m.Type >= msgEnd {
-		return dropped("unknown type %d", m.Type)
+		return dropErrorf("unknown type %d", m.Type)
 	}
 	if m.To != c.hs.ID || m.From == c.hs.ID || m.From == "" {
-		return dropped("addressed to %q from %q", m.To, m.From)
+		return dropErrorf("addressed to %q from %q", m.To, m.From)
 	}
 	if err := c.checkConfigSender(m); err != nil {
 		return err
@@ -37,7 +37,7 @@ func (c *Core) step(now Instant, m Message) error {
 	// Any message of a cluster shows that this node must not bootstrap another one (R26.3). An exit notice is the
 	// exception, because its header is not authenticated.
 	if m.Type != MsgExitNotice {
-		c.boot.noteCluster(c, m.Header)
+		c.boot.recordCluster(c, m.Header)
 	}
 
 	// These messages count although the sender may be no member. It is about to become one, or the message has signed
@@ -51,7 +51,7 @@ func (c *Core) step(now Instant, m Message) error {
 		return c.stepJoinResp(now, m)
 	case MsgExitNotice:
 		if m.ExitNotice == nil {
-			return dropped("exit notice is missing or not verified")
+			return dropErrorf("exit notice is missing or not verified")
 		}
 		return c.onExitNotice(now, *m.ExitNotice, true)
 	case MsgStale:
@@ -61,8 +61,8 @@ func (c *Core) step(now Instant, m Message) error {
 
 	// A sender that is no member gets a MsgTerm. A MsgTerm itself gets no answer, or two nodes could exchange them for
 	// ever.
-	answer := m.Type != MsgTerm
-	if err := c.checkSender(now, m.Header, m.Cfg, answer); err != nil {
+	response := m.Type != MsgTerm
+	if err := c.checkSender(now, m.Header, m.Cfg, response); err != nil {
 		return err
 	}
 	if m.ExitNotice != nil {
@@ -101,7 +101,7 @@ func (c *Core) step(now Instant, m Message) error {
 		default:
 			// The message is itself an answer. Its sender learns the newer term with its next request.
 		}
-		return dropped("%v is from term %d, but the current term is %d", m.Type, m.Term, c.hs.Term)
+		return dropErrorf("%v is from term %d, but the current term is %d", m.Type, m.Term, c.hs.Term)
 	}
 	switch m.Type {
 	case MsgPreVoteResp:
@@ -109,16 +109,16 @@ func (c *Core) step(now Instant, m Message) error {
 	case MsgVoteResp:
 		c.stepVoteResp(now, m)
 	case MsgHB:
-		return c.stepHB(now, m)
+		return c.stepHeartbeat(now, m)
 	case MsgHBAck:
 		// The answer shows which configuration is durable on the sender. If an earlier run had a newer one, the sender
 		// runs on a stale copy (R3.3).
-		s := c.shownBy(m.Header)
+		s := c.markFromHeader(m.Header)
 		s.Cfg = m.CfgVersion
 		if err := c.checkRun(s); err != nil {
 			return err
 		}
-		c.stepHBAck(now, m)
+		c.stepHeartbeatAck(now, m)
 	case MsgTimeoutNow:
 		return c.stepTimeoutNow(now, m)
 	case MsgLeave:
@@ -149,7 +149,7 @@ func (c *Core) sendTerm(to NodeID) {
 // configuration has for it (R3.1), and in a run that counts (R3.3). cfg is the configuration in the message, or nil.
 // With answer, a sender that is no member receives this node's configuration, and so learns that it was removed or
 // replaced.
-func (c *Core) checkSender(now Instant, h Header, cfg *Configuration, answer bool) error {
+func (c *Core) checkSender(now Instant, h Header, cfg *Configuration, response bool) error {
 	if !c.hasConfig() {
 		if err := c.enterCluster(now, h, cfg); err != nil {
 			return err
@@ -158,7 +158,7 @@ func (c *Core) checkSender(now Instant, h Header, cfg *Configuration, answer boo
 	if h.ClusterID != c.hs.ClusterID {
 		c.alarm("message from %s belongs to cluster %v, but this node is in cluster %v",
 			h.From, h.ClusterID, c.hs.ClusterID)
-		return dropped("sender belongs to cluster %v", h.ClusterID)
+		return dropErrorf("sender belongs to cluster %v", h.ClusterID)
 	}
 	// A newer configuration is adopted before the sender is judged. This node may have been away while all members that
 	// it knows were replaced, and would then ignore the present ones for ever (R3.1, R15).
@@ -169,21 +169,21 @@ func (c *Core) checkSender(now Instant, h Header, cfg *Configuration, answer boo
 	// rights of the old incarnation.
 	m, ok := c.hs.Cfg.Member(h.From)
 	if !ok || m.Inc != h.Inc {
-		if answer {
+		if response {
 			c.sendTerm(h.From)
 		}
-		return dropped("%s (incarnation %v) is not a member", h.From, h.Inc)
+		return dropErrorf("%s (incarnation %v) is not a member", h.From, h.Inc)
 	}
 	if c.fromExitedRun(now, h) {
-		return dropped("boot %d of %s has ended", h.Boot, h.From)
+		return dropErrorf("boot %d of %s has ended", h.Boot, h.From)
 	}
-	if err := c.checkRun(c.shownBy(h)); err != nil {
+	if err := c.checkRun(c.markFromHeader(h)); err != nil {
 		return err
 	}
 
 	// The message counts.
 	if c.opt.Membership != nil {
-		c.mem.heard[h.From] = heardFrom{h.Inc, now}
+		c.mem.heard[h.From] = peerContact{h.Inc, now}
 	}
 	if c.mem.announced[h.From].inc != h.Inc {
 		// Another incarnation may have asked to join under this id. The member's own directory is evidently not lost,
@@ -199,26 +199,26 @@ func (c *Core) checkSender(now Instant, h Header, cfg *Configuration, answer boo
 // the bootstrap. So a node never begins as a voter without its own promise (R26.5).
 func (c *Core) enterCluster(now Instant, h Header, cfg *Configuration) error {
 	if cfg == nil || cfg.Version.Ver == 0 {
-		return dropped("no configuration yet")
+		return dropErrorf("no configuration yet")
 	}
 	if c.invitedBy(h, *cfg) {
 		c.hs.ClusterID = h.ClusterID
-		c.adoptFirst(now, *cfg)
+		c.adoptInitialConfig(now, *cfg)
 		c.event(Event{Kind: EventJoined, Cfg: cfg.Version})
 		return nil
 	}
 	if h.ClusterID == (ClusterID{}) || h.ClusterID != c.hs.Promise {
-		return c.boot.unpromised(c, h, *cfg)
+		return c.boot.dropUnpromised(c, h, *cfg)
 	}
 	if m, ok := cfg.Member(c.hs.ID); !ok || m.Inc != c.hs.Inc {
-		return dropped("configuration does not include this node")
+		return dropErrorf("configuration does not include this node")
 	}
 	// This node has met an existing cluster since its promise. It must not help to start a second one (R26.3).
-	if c.boot.heardOther(c) {
+	if c.boot.sawOtherCluster(c) {
 		return c.boot.refuse(c)
 	}
 	c.hs.ClusterID = h.ClusterID
-	c.adoptFirst(now, *cfg)
+	c.adoptInitialConfig(now, *cfg)
 	c.event(Event{Kind: EventBootstrapped, Cfg: cfg.Version})
 	return nil
 }
@@ -232,9 +232,9 @@ func (c *Core) invitedBy(h Header, cfg Configuration) bool {
 	return ok && asLearner && byLeader && c.opt.Membership != nil
 }
 
-// adoptFirst adopts the first configuration of a node. The directory may be a copy from just before the node entered
-// the cluster. So the node asks the members what they remember of it, as on startup (R26.5).
-func (c *Core) adoptFirst(now Instant, cfg Configuration) {
+// adoptInitialConfig adopts the first configuration of a node. The directory may be a copy from just before the node
+// entered the cluster. So the node asks the members what they remember of it, as on startup (R26.5).
+func (c *Core) adoptInitialConfig(now Instant, cfg Configuration) {
 	c.adoptConfig(now, cfg)
 	c.beginStartupCheck(now)
 }
@@ -253,7 +253,7 @@ func (c *Core) adoptConfig(now Instant, cfg Configuration) {
 	c.hs.Cfg = NewConfig(cfg.Version, cfg.Members, cfg.Admissions...)
 	c.hs.Cfg.Register = cfg.Register
 	c.dirty = true
-	c.noteMembers(now, old)
+	c.recordMembers(now, old)
 	// The configuration proves that term CTerm has had a leader, so this node moves to that term.
 	if cfg.Version.CTerm > c.hs.Term {
 		c.setTerm(now, cfg.Version.CTerm, "configuration of a higher term")
@@ -351,13 +351,13 @@ func (c *Core) acceptLeader(now Instant, id NodeID) bool {
 	return true
 }
 
-// stepHB handles a heartbeat of the current term: this node becomes sticky again, restarts its election timeout, and
-// answers.
-func (c *Core) stepHB(now Instant, m Message) error {
+// stepHeartbeat handles a heartbeat of the current term: this node becomes sticky again, restarts its election timeout,
+// and answers.
+func (c *Core) stepHeartbeat(now Instant, m Message) error {
 	if !c.acceptLeader(now, m.From) {
-		return dropped("this node does not follow %s in term %d", m.From, m.Term)
+		return dropErrorf("this node does not follow %s in term %d", m.From, m.Term)
 	}
-	c.noteLeaderContact(now, m.Header)
+	c.recordLeaderContact(now, m.Header)
 	c.awaitHeartbeat(now)
 	c.hook.LeaderHeartbeat(now, m.From, m.Term, m.Attachment)
 	c.heartbeat = receivedHeartbeat{term: m.Term, seq: m.Seq}
@@ -407,11 +407,11 @@ func (c *Core) acknowledge(now Instant) {
 // stepTimeoutNow campaigns at once, because the leader hands over to this node. It skips the pre-vote, which the voters
 // would refuse while they are sticky to that leader (R22).
 func (c *Core) stepTimeoutNow(now Instant, m Message) error {
-	if m.From != c.leader || c.role != RoleFollower || !c.selfVoter() {
-		return dropped("TimeoutNow from %s, but the leader is %q", m.From, c.leader)
+	if m.From != c.leader || c.role != RoleFollower || !c.isVoter() {
+		return dropErrorf("TimeoutNow from %s, but the leader is %q", m.From, c.leader)
 	}
 	if !c.mayCampaign() {
-		return dropped("TimeoutNow from %s, but this node cannot lead", m.From)
+		return dropErrorf("TimeoutNow from %s, but this node cannot lead", m.From)
 	}
 	c.event(Event{Kind: EventTransfer, Peer: m.From})
 	c.campaign(now, c.hs.Term)

@@ -21,7 +21,7 @@ func (c *Core) Tick(now Instant) {
 		if c.electionIsDue(now) {
 			c.preCampaign(now)
 		}
-		c.campaignIfDue(now)
+		c.maybeCampaign(now)
 	case RoleLearner:
 	}
 	c.forgetSilentLeader(now)
@@ -32,7 +32,7 @@ func (c *Core) Tick(now Instant) {
 
 // electionIsDue reports whether a follower has waited long enough for its leader, and may campaign.
 func (c *Core) electionIsDue(now Instant) bool {
-	if !c.selfVoter() {
+	if !c.isVoter() {
 		return false
 	}
 	// A node that is behind or unfit would be a poor leader. It waits longer, so that a better one wins (R4, R22).
@@ -40,7 +40,7 @@ func (c *Core) electionIsDue(now Instant) bool {
 	if now.SinceMin(c.timer.start) < timeout {
 		return false
 	}
-	return c.stayOut.expired(now) && !c.inStallGrace(now) && c.mayCampaign()
+	return c.campaignHoldoff.expired(now) && !c.inStallGrace(now) && c.mayCampaign()
 }
 
 // tickPreCandidate repeats the pre-vote until it succeeds or a leader appears. It needs no time limit, because a
@@ -81,7 +81,7 @@ func (c *Core) tickCandidate(now Instant) {
 // forgetSilentLeader forgets a leader that has sent no heartbeat for a long time. A voter forgets its leader when it
 // campaigns. A node that does not campaign, such as a learner, would otherwise report a dead leader for ever (R4).
 func (c *Core) forgetSilentLeader(now Instant) {
-	if c.leader == "" || !c.longWithoutLeader(now) {
+	if c.leader == "" || !c.leaderOverdue(now) {
 		return
 	}
 	if c.timer.expired(now) && !c.inStallGrace(now) {
@@ -126,11 +126,11 @@ func (c *Core) resetTimer(now Instant) {
 // the heartbeat at about the same time, so they can take turns in the order of their ids. The first one campaigns as
 // soon as nobody is sticky any more, which is the earliest moment at which it can win (R4).
 func (c *Core) awaitHeartbeat(now Instant) {
-	turn := time.Duration(c.campaignOrder(c.leader)) * c.campaignTurn()
+	turn := time.Duration(c.campaignOrder(c.leader)) * c.campaignSlot()
 	c.timer = timer{now, c.timing.MinElection + c.timing.Epsilon + turn}
 	c.clearStallGrace()
 }
 
-// campaignTurn is the time that one voter has before the next one campaigns. It must be longer than a round trip, or
+// campaignSlot is the time that one voter has before the next one campaigns. It must be longer than a round trip, or
 // the two would split the votes.
-func (c *Core) campaignTurn() time.Duration { return max(c.timing.Heartbeat, c.timing.MinElection/6) }
+func (c *Core) campaignSlot() time.Duration { return max(c.timing.Heartbeat, c.timing.MinElection/6) }

@@ -42,14 +42,15 @@ func DefaultTiming(performance int) Timing {
 // LeaseDuration returns how long a leader's lease lasts after a heartbeat, or 0 without leases. It is a little shorter
 // than Lease, because the lease must end before any voter stops being sticky, even if the leader's clock is slow and
 // the voter's clock is fast (D in R21).
-func (t Timing) LeaseDuration() time.Duration { return t.slowest(t.Lease) }
+func (t Timing) LeaseDuration() time.Duration { return t.minElapsed(t.Lease) }
 
 // QuorumTimeout returns how long a leader goes on without answers of a majority. It is a little shorter than
 // MinElection, so that the leader steps down before its voters time out (R18).
-func (t Timing) QuorumTimeout() time.Duration { return t.slowest(t.MinElection) }
+func (t Timing) QuorumTimeout() time.Duration { return t.minElapsed(t.MinElection) }
 
-// slowest returns the time that the slowest clock of the cluster shows when d has passed on the fastest, less Epsilon.
-func (t Timing) slowest(d time.Duration) time.Duration {
+// minElapsed returns the time that the slowest clock of the cluster shows when d has passed on the fastest, less
+// Epsilon.
+func (t Timing) minElapsed(d time.Duration) time.Duration {
 	return max(time.Duration(float64(d)*(1-t.Drift)/(1+t.Drift))-t.Epsilon, 0)
 }
 
@@ -98,7 +99,7 @@ func (c *Core) NextTick(now Instant) time.Duration {
 	case !c.hasConfig() || c.startupCheck.on:
 		return least
 	case c.isActiveLeader() && c.transfer == nil && !c.wantsMoreVotes:
-		at, ever := c.majoritySent(now, c.electedAt)
+		at, ever := c.quorumAckTime(now, c.electedAt)
 		if !ever {
 			return least
 		}
@@ -109,5 +110,5 @@ func (c *Core) NextTick(now Instant) time.Duration {
 	default:
 		return least
 	}
-	return min(max(min(left, c.untilStatement(now)), 0), c.timing.Heartbeat)
+	return min(max(min(left, c.nextStatementDelay(now)), 0), c.timing.Heartbeat)
 }

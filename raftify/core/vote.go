@@ -8,7 +8,7 @@ import (
 // An election has four steps:
 //
 //  1. preCampaign asks the voters whether they would vote for this node.
-//  2. campaign raises the term and writes this node's own vote. ownVoteDurable then requests the others.
+//  2. campaign raises the term and writes this node's own vote. onSelfVoteDurable then requests the others.
 //  3. stepVote grants a vote. The answer carries a report of the voter's data.
 //  4. countVotes makes the node the leader, and starts the takeover with the reports of its majority.
 
@@ -22,14 +22,14 @@ func (c *Core) preCampaign(now Instant) {
 		c.leader = ""
 		c.event(Event{Kind: EventLeader})
 	}
-	why := "no heartbeat in time"
+	reason := "no heartbeat in time"
 	switch {
 	case c.stickinessLifted:
-		why = "the leader has exited"
+		reason = "the leader has exited"
 	case c.unreachable:
-		why = "the leader's host refuses connections"
+		reason = "the leader's host refuses connections"
 	}
-	c.event(Event{Kind: EventRole, Detail: why})
+	c.event(Event{Kind: EventRole, Detail: reason})
 	c.observe(now)
 	c.preVoteRound(now)
 }
@@ -90,7 +90,7 @@ func (c *Core) yieldToSmallerID(now Instant, other NodeID) {
 		return
 	}
 	c.yielded = c.role == RolePreCandidate
-	c.yieldTimer = timer{now, 2 * c.campaignTurn()}
+	c.yieldTimer = timer{now, 2 * c.campaignSlot()}
 }
 
 // stepPreVote answers whether this node would vote for the sender in the next term. It changes neither the term nor the
@@ -100,16 +100,16 @@ func (c *Core) stepPreVote(now Instant, m Message) error {
 	grant := false
 	switch {
 	case m.NextTerm <= c.hs.Term:
-		c.refused(m.From, "pre-vote for term %d", m.NextTerm)
+		c.reportVoteRefused(m.From, "pre-vote for term %d", m.NextTerm)
 	case m.Cfg == nil || m.Cfg.Version.Compare(c.hs.Cfg.Version) < 0:
 		// The vote would be refused as well, see stepVote. The sender gets the newer configuration for its next
 		// attempt.
-		c.refused(m.From, "pre-vote with an older configuration")
+		c.reportVoteRefused(m.From, "pre-vote with an older configuration")
 		c.sendTerm(m.From)
 	case c.stickyAgainst(now, m.From):
-		c.refused(m.From, "pre-vote while %s", c.stickyReason())
+		c.reportVoteRefused(m.From, "pre-vote while %s", c.stickyReason())
 	case c.startupCheck.on:
-		c.refused(m.From, "pre-vote during the check of this directory")
+		c.reportVoteRefused(m.From, "pre-vote during the check of this directory")
 	default:
 		grant = true
 		c.yieldToSmallerID(now, m.From)
@@ -145,8 +145,8 @@ func (c *Core) stickyReason() string {
 	return "sticky to leader " + string(c.leader)
 }
 
-// refused reports a refused pre-vote or vote to the driver's log.
-func (c *Core) refused(who NodeID, format string, args ...any) {
+// reportVoteRefused reports a refused pre-vote or vote to the driver's log.
+func (c *Core) reportVoteRefused(who NodeID, format string, args ...any) {
 	c.event(Event{Kind: EventVoteRefused, Peer: who, Detail: fmt.Sprintf(format, args...)})
 }
 
@@ -169,8 +169,8 @@ func (c *Core) stepPreVoteResp(now Instant, m Message) {
 // campaign raises the term and votes for this node. transferOf is the term whose leader has asked this node to
 // campaign, or 0.
 //
-// The other votes are requested only when the own vote is durable, see ownVoteDurable. Otherwise the node could crash,
-// forget its vote, and vote for another node in a term in which it has counted itself (R6).
+// The other votes are requested only when the own vote is durable, see onSelfVoteDurable. Otherwise the node could
+// crash, forget its vote, and vote for another node in a term in which it has counted itself (R6).
 func (c *Core) campaign(now Instant, transferOf Term) {
 	// A sticky node refuses its vote to everybody, itself included, because a lease may rest on it (R6). A transfer is
 	// the exception: the leader has given up its lease before it asked (R22).
@@ -195,8 +195,9 @@ func (c *Core) campaign(now Instant, transferOf Term) {
 	c.observe(now)
 }
 
-// ownVoteDurable counts the candidate's own vote, with its report, and requests the others. A single voter wins here.
-func (c *Core) ownVoteDurable(now Instant) {
+// onSelfVoteDurable counts the candidate's own vote, with its report, and requests the others. A single voter wins
+// here.
+func (c *Core) onSelfVoteDurable(now Instant) {
 	if c.role != RoleCandidate || c.votes != nil {
 		return
 	}
@@ -223,11 +224,11 @@ func (c *Core) requestVotes() {
 // winner fetches what it lacks, see countVotes.
 func (c *Core) stepVote(now Instant, m Message) error {
 	if m.Cfg == nil {
-		return dropped("vote request without a configuration")
+		return dropErrorf("vote request without a configuration")
 	}
 	// This directory may be a stale copy, which has forgotten an earlier vote in this term (R3.7).
 	if c.startupCheck.on {
-		c.refused(m.From, "vote for term %d during the check of this directory", m.Term)
+		c.reportVoteRefused(m.From, "vote for term %d during the check of this directory", m.Term)
 		c.sendDurable(m.From, Message{Type: MsgVoteResp}, false)
 		return nil
 	}
@@ -240,7 +241,7 @@ func (c *Core) stepVote(now Instant, m Message) error {
 	if m.Term > c.hs.Term && sticky {
 		// This node does not even adopt the higher term. Its next answer to the leader would carry that term, and
 		// depose a leader that works (R2).
-		c.refused(m.From, "vote for term %d while %s", m.Term, c.stickyReason())
+		c.reportVoteRefused(m.From, "vote for term %d while %s", m.Term, c.stickyReason())
 		c.sendDurable(m.From, Message{Type: MsgVoteResp}, false)
 		return nil
 	}
@@ -255,18 +256,18 @@ func (c *Core) stepVote(now Instant, m Message) error {
 	free := c.hs.Vote.Kind == VoteNone
 	switch {
 	case m.Term < c.hs.Term:
-		c.refused(m.From, "vote for old term %d", m.Term)
+		c.reportVoteRefused(m.From, "vote for old term %d", m.Term)
 	case m.Cfg.Version.Compare(c.hs.Cfg.Version) < 0:
 		// This takes the place of Raft's comparison of logs. A candidate with an outdated configuration would count a
 		// majority of the wrong voters. A configuration is replaced only when a majority has it (R14), and that
 		// majority refuses such a candidate here.
-		c.refused(m.From, "vote with an older configuration")
+		c.reportVoteRefused(m.From, "vote with an older configuration")
 		c.sendTerm(m.From)
 	case sticky && free:
 		// Another message has raised the term before this request. The old leader's lease may still be valid.
-		c.refused(m.From, "vote for term %d while %s", m.Term, c.stickyReason())
+		c.reportVoteRefused(m.From, "vote for term %d while %s", m.Term, c.stickyReason())
 	case !again && !free:
-		c.refused(m.From, "vote for term %d was given to %v", m.Term, c.hs.Vote)
+		c.reportVoteRefused(m.From, "vote for term %d was given to %v", m.Term, c.hs.Vote)
 	default:
 		if !again {
 			c.grantVote(now, m.From)
@@ -367,5 +368,5 @@ func (c *Core) countVotes(now Instant) {
 	c.observe(now)
 	c.hook.Elected(now, c.hs.Term, reports)
 	// Heartbeats begin before the takeover is done. It may take long, and the voters must not time out meanwhile.
-	c.broadcastHB(now)
+	c.broadcastHeartbeat(now)
 }

@@ -146,7 +146,7 @@ func TestClusterElectsUnderAttack(t *testing.T) {
 		}
 		defer attack(t, fmt.Sprintf("%s:%d", g.host, g.ports[i]), mine, streams)()
 	}
-	ctx := bounded(t)
+	ctx := testContext(t)
 	for range 2 {
 		before := map[core.NodeID]uint64{}
 		for id, n := range g.nodes {
@@ -175,7 +175,7 @@ func TestClusterElectsUnderAttack(t *testing.T) {
 }
 
 // The same malicious input does not crash a node in a cluster without node keys.
-func TestGossipKeyHolderEndsNoProcess(t *testing.T) {
+func TestGossipKeyHolderCannotCrashNode(t *testing.T) {
 	g := newGossipCluster(t)
 	got := make(chan core.Message, 1024)
 	var count [2]counters

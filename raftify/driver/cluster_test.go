@@ -12,8 +12,8 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// patience is how long a test waits for an event that must happen. It is not a performance requirement.
-const patience = 3 * time.Minute
+// testTimeout is how long a test waits for an event that must happen. It is not a performance requirement.
+const testTimeout = 3 * time.Minute
 
 func testTiming() *core.Timing {
 	tm := core.DefaultTiming(2)
@@ -21,9 +21,9 @@ func testTiming() *core.Timing {
 	return &tm
 }
 
-func bounded(t *testing.T) context.Context {
+func testContext(t *testing.T) context.Context {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	t.Cleanup(cancel)
 	return ctx
 }
@@ -33,7 +33,7 @@ func eventually(t *testing.T, what string, cond func() bool) {
 	t.Helper()
 	poll := time.NewTicker(5 * time.Millisecond)
 	defer poll.Stop()
-	limit := time.NewTimer(patience) // the test's context is already cancelled during cleanup
+	limit := time.NewTimer(testTimeout) // the test's context is already cancelled during cleanup
 	defer limit.Stop()
 	for !cond() {
 		select {
@@ -200,7 +200,7 @@ func checkI2(t *testing.T, old, now core.HardState) {
 	}
 }
 
-func (s *memStore) breakDown() {
+func (s *memStore) failWrites() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.broken = true

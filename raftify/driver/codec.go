@@ -35,8 +35,8 @@ func (f *encoder) must(err error)   { invariant(err == nil, "encode to memory: %
 func (f *encoder) array(n int)      { f.must(f.enc.EncodeArrayLen(n)) }
 func (f *encoder) uint(v uint64)    { f.must(f.enc.EncodeUint(v)) }
 func (f *encoder) bool(v bool)      { f.must(f.enc.EncodeBool(v)) }
-func (f *encoder) text(v string)    { f.must(f.enc.EncodeString(v)) }
-func (f *encoder) id(v core.NodeID) { f.text(string(v)) }
+func (f *encoder) string(v string)  { f.must(f.enc.EncodeString(v)) }
+func (f *encoder) id(v core.NodeID) { f.string(string(v)) }
 
 // bytes writes v. An empty v is encoded as nil.
 func (f *encoder) bytes(v []byte) {
@@ -59,7 +59,7 @@ func (f *encoder) cfg(c *core.Configuration) {
 		f.array(4)
 		f.id(m.ID)
 		f.bytes(m.Inc[:])
-		f.text(m.Addr)
+		f.string(m.Addr)
 		f.bool(m.Voter)
 	}
 	f.array(len(c.Admissions))
@@ -89,9 +89,9 @@ func newDecoder(b []byte, fields int) decoder {
 	return d
 }
 
-func (d decoder) text(limit int) string { return string(d.Bytes(limit)) }
-func (d decoder) id() core.NodeID       { return core.NodeID(d.text(maxIDBytes)) }
-func (d decoder) term() core.Term       { return core.Term(d.Uint()) }
+func (d decoder) string(limit int) string { return string(d.Bytes(limit)) }
+func (d decoder) id() core.NodeID         { return core.NodeID(d.string(maxIDBytes)) }
+func (d decoder) term() core.Term         { return core.Term(d.Uint()) }
 
 func (d decoder) cfg() *core.Configuration {
 	n, ok := d.ArrayOrNil(configFields)
@@ -110,7 +110,7 @@ func (d decoder) cfg() *core.Configuration {
 		d.Fields(4)
 		m := core.Member{ID: d.id()}
 		d.Fixed(m.Inc[:])
-		m.Addr = d.text(maxAddrBytes)
+		m.Addr = d.string(maxAddrBytes)
 		m.Voter = d.Bool()
 		if m.ID == "" || i > 0 && m.ID <= c.Members[i-1].ID {
 			d.Fail("members are not sorted by id, or an id is empty")
@@ -144,7 +144,7 @@ func (d decoder) admissions() []core.Admission {
 		d.Fields(3)
 		p := core.Admission{ID: d.id()}
 		state := d.Uint()
-		p.Info = d.text(core.MaxAdmissionInfoBytes)
+		p.Info = d.string(core.MaxAdmissionInfoBytes)
 		if p.ID == "" || i > 0 && p.ID <= out[i-1].ID {
 			d.Fail("admissions are not sorted by id, or an id is empty")
 		}

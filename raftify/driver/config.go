@@ -18,9 +18,9 @@ import (
 // key. Without a key, anyone who can reach the port could depose the leader.
 var ErrNoKey = errors.New("a cluster of more than one node requires an encryption key")
 
-// ErrOtherCluster is returned by New when the members stored in the data directory do not match the configured peers.
-// See Config.ListedOnly.
-var ErrOtherCluster = errors.New("the directory belongs to another cluster")
+// ErrClusterMismatch is returned by New when the members stored in the data directory do not match the configured
+// peers. See Config.ListedOnly.
+var ErrClusterMismatch = errors.New("the directory belongs to another cluster")
 
 // defaultPort is the default port of memberlist and of the original Raftify.
 const defaultPort = 7946
@@ -98,7 +98,7 @@ func (c *Config) Validate() error {
 		add("bind_port is %d: must be within [1, 65535]", c.BindPort)
 	}
 	if c.AdvertiseAddr != "" {
-		if err := checkAddr(c.advertised()); err != nil {
+		if err := checkAddr(c.advertiseAddr()); err != nil {
 			add("advertise_addr: %w", err)
 		}
 	}
@@ -115,11 +115,11 @@ func (c *Config) Validate() error {
 		add("expect is %d: must be a majority of the %d peers, so that only one cluster can form: set expect to %d",
 			c.Expect, n, n)
 	}
-	if len(c.Encrypt) > 0 && !keySize(len(c.Encrypt)) {
+	if len(c.Encrypt) > 0 && !isValidKeySize(len(c.Encrypt)) {
 		add("encrypt has %d bytes: must be 16, 24 or 32", len(c.Encrypt))
 	}
 	for i, k := range c.EncryptAlso {
-		if !keySize(len(k)) || len(c.Encrypt) == 0 {
+		if !isValidKeySize(len(k)) || len(c.Encrypt) == 0 {
 			add("encrypt: additional key %d has %d bytes: must be 16, 24 or 32, and requires a primary key",
 				i+1, len(k))
 		}
@@ -141,7 +141,7 @@ func (c *Config) Validate() error {
 
 // requireGossipKey returns ErrNoKey if a node without a node key would be unable to authenticate its peers.
 func (c *Config) requireGossipKey() error {
-	if len(c.Encrypt) > 0 || !c.manyPeers() {
+	if len(c.Encrypt) > 0 || !c.hasMultiplePeers() {
 		return nil
 	}
 	return fmt.Errorf("encrypt is empty with %d peers: %w: give all nodes the same key from `openssl rand -hex 32`",
@@ -169,7 +169,7 @@ func (c *Config) setDefaults() {
 	c.BindPort = cmp.Or(c.BindPort, ownPort, defaultPort)
 	c.Expect = cmp.Or(c.Expect, len(c.Peers), 1)
 	c.Performance = cmp.Or(c.Performance, 1)
-	if c.manyPeers() {
+	if c.hasMultiplePeers() {
 		c.MaxNodes = cmp.Or(c.MaxNodes, len(c.Peers))
 	}
 }
@@ -203,7 +203,7 @@ func (c *Config) checkMembers(stored core.Configuration) error {
 		return nil
 	}
 	return fmt.Errorf("%w: the stored membership contains only %d of the %d nodes in peer_list, so the other nodes "+
-		"could elect a second leader: add fewer nodes at a time", ErrOtherCluster, known, len(c.peers()))
+		"could elect a second leader: add fewer nodes at a time", ErrClusterMismatch, known, len(c.peers()))
 }
 
 // maxVoters returns the number of voters at which automatic promotion stops. With ListedOnly, stored members that are
@@ -220,8 +220,8 @@ func (c *Config) maxVoters(stored core.Configuration) int {
 	return n
 }
 
-// keySize reports whether n bytes is a valid length for a gossip key (AES-128, -192 or -256).
-func keySize(n int) bool { return n == 16 || n == 24 || n == 32 }
+// isValidKeySize reports whether n bytes is a valid length for a gossip key (AES-128, -192 or -256).
+func isValidKeySize(n int) bool { return n == 16 || n == 24 || n == 32 }
 
 func (c *Config) validatePeers() []error {
 	var errs []error
@@ -247,14 +247,14 @@ func (c *Config) validatePeers() []error {
 	return errs
 }
 
-// manyPeers reports whether Peers lists more than one node.
-func (c *Config) manyPeers() bool { return len(c.Peers) > 1 }
+// hasMultiplePeers reports whether Peers lists more than one node.
+func (c *Config) hasMultiplePeers() bool { return len(c.Peers) > 1 }
 
 // bindAddrPort returns the bind address with its port.
 func (c *Config) bindAddrPort() string { return net.JoinHostPort(c.BindAddr, strconv.Itoa(c.BindPort)) }
 
-// advertised returns AdvertiseAddr as host:port, using BindPort if it has no port.
-func (c *Config) advertised() string {
+// advertiseAddr returns AdvertiseAddr as host:port, using BindPort if it has no port.
+func (c *Config) advertiseAddr() string {
 	if _, _, err := net.SplitHostPort(c.AdvertiseAddr); err == nil {
 		return c.AdvertiseAddr
 	}
@@ -264,7 +264,7 @@ func (c *Config) advertised() string {
 // addr returns the address at which other nodes reach this one.
 func (c *Config) addr() string {
 	if c.AdvertiseAddr != "" {
-		return c.advertised()
+		return c.advertiseAddr()
 	}
 	for _, p := range c.Peers {
 		if p.ID == c.ID {

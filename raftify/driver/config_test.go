@@ -106,11 +106,11 @@ func leadsWithoutItsPeers(t *testing.T, listedOnly bool) error {
 	three.ListedOnly = listedOnly
 	store := newMemStore(t)
 	for _, cfg := range []Config{alone, three} {
-		n, err := openNode(bounded(t), Options{Config: cfg, Store: store, Transport: newTestNet().open("a")})
+		n, err := openNode(testContext(t), Options{Config: cfg, Store: store, Transport: newTestNet().open("a")})
 		if err != nil {
 			return err
 		}
-		_, err = n.Leadership(bounded(t))
+		_, err = n.Leadership(testContext(t))
 		if err := errors.Join(err, n.Close()); err != nil {
 			return err
 		}
@@ -119,7 +119,7 @@ func leadsWithoutItsPeers(t *testing.T, listedOnly bool) error {
 }
 
 func TestDirOfAnotherCluster(t *testing.T) {
-	if err := leadsWithoutItsPeers(t, true); !errors.Is(err, ErrOtherCluster) {
+	if err := leadsWithoutItsPeers(t, true); !errors.Is(err, ErrClusterMismatch) {
 		t.Error(err)
 	}
 }

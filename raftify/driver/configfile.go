@@ -26,7 +26,7 @@ const (
 // LoadConfig reads a raftify.json file and parses it with ParseConfig. Key file paths are relative to the directory
 // that contains the file.
 func LoadConfig(path string) (Config, error) {
-	data, err := readSmall(path, maxConfigBytes)
+	data, err := readFileLimited(path, maxConfigBytes)
 	if err != nil {
 		return Config{}, fmt.Errorf("load config: %w", err)
 	}
@@ -84,17 +84,17 @@ func decodeConfig(data []byte) (Config, configFile, error) {
 
 // configFile is the JSON schema of raftify.json.
 type configFile struct {
-	ID            string   `json:"id"`
-	MaxNodes      int      `json:"max_nodes"`
-	Expect        int      `json:"expect"`
-	Encrypt       keyTexts `json:"encrypt"`
-	Performance   int      `json:"performance"`
-	LogLevel      string   `json:"log_level"`
-	BindAddr      string   `json:"bind_addr"`
-	BindPort      int      `json:"bind_port"`
-	AdvertiseAddr string   `json:"advertise_addr"`
-	PeerList      []string `json:"peer_list"`
-	KickAfter     duration `json:"kick_after"`
+	ID            string     `json:"id"`
+	MaxNodes      int        `json:"max_nodes"`
+	Expect        int        `json:"expect"`
+	Encrypt       keyStrings `json:"encrypt"`
+	Performance   int        `json:"performance"`
+	LogLevel      string     `json:"log_level"`
+	BindAddr      string     `json:"bind_addr"`
+	BindPort      int        `json:"bind_port"`
+	AdvertiseAddr string     `json:"advertise_addr"`
+	PeerList      []string   `json:"peer_list"`
+	KickAfter     duration   `json:"kick_after"`
 }
 
 // duration is a [time.Duration] that is written in the format of [time.ParseDuration], or as "off" for 0.
@@ -115,13 +115,13 @@ func (d *duration) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// keyTexts is the value of the encrypt setting, which can be a single JSON string or an array of strings.
-type keyTexts []string
+// keyStrings is the value of the encrypt setting, which can be a single JSON string or an array of strings.
+type keyStrings []string
 
-func (k *keyTexts) UnmarshalJSON(data []byte) error {
+func (k *keyStrings) UnmarshalJSON(data []byte) error {
 	var one string
 	if json.Unmarshal(data, &one) == nil {
-		*k = keyTexts{one}
+		*k = keyStrings{one}
 	} else if json.Unmarshal(data, (*[]string)(k)) != nil {
 		return errors.New("encrypt: want a key or an array of keys, each in hex or as file:PATH")
 	}
@@ -129,7 +129,7 @@ func (k *keyTexts) UnmarshalJSON(data []byte) error {
 }
 
 // setKeys loads the gossip keys into Encrypt and EncryptAlso. Its errors never include key material.
-func (c *Config) setKeys(texts keyTexts, dir string) error {
+func (c *Config) setKeys(texts keyStrings, dir string) error {
 	var errs []error
 	for i, text := range texts {
 		key, err := loadGossipKey(text, dir)
@@ -151,7 +151,7 @@ func loadGossipKey(text, dir string) ([]byte, error) {
 		if !filepath.IsAbs(path) {
 			path = filepath.Join(dir, path)
 		}
-		b, err := readSmall(path, maxKeyBytes)
+		b, err := readFileLimited(path, maxKeyBytes)
 		if err != nil {
 			return nil, fmt.Errorf("encrypt: %w", err)
 		}
@@ -187,7 +187,7 @@ func (c *Config) setPeers(list []string) error {
 	}
 	own := c.bindAddrPort()
 	if c.AdvertiseAddr != "" {
-		own = c.advertised()
+		own = c.advertiseAddr()
 	} else if c.BindAddr == "" || net.ParseIP(c.BindAddr).IsUnspecified() {
 		return errors.New(
 			"peer_list: cannot tell from bind_addr which entry is this node: set advertise_addr to this node's entry")
@@ -199,17 +199,17 @@ func (c *Config) setPeers(list []string) error {
 	return nil
 }
 
-// readSmall reads a whole file, and returns an error if the file is larger than limit bytes.
-func readSmall(path string, limit int64) ([]byte, error) {
-	b, err := readHead(path, limit+1)
+// readFileLimited reads a whole file, and returns an error if the file is larger than limit bytes.
+func readFileLimited(path string, limit int64) ([]byte, error) {
+	b, err := readFilePrefix(path, limit+1)
 	if int64(len(b)) > limit {
 		return nil, fmt.Errorf("%s is larger than %d bytes", path, limit)
 	}
 	return b, err
 }
 
-// readHead reads up to n bytes from the start of a file.
-func readHead(path string, n int64) ([]byte, error) {
+// readFilePrefix reads up to n bytes from the start of a file.
+func readFilePrefix(path string, n int64) ([]byte, error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return nil, err

@@ -34,17 +34,17 @@ import (
 const (
 	datagramPrefix  = "baton/raft/v1\n"
 	datagramPurpose = "datagram\n"
-	sessionAt       = len(datagramPrefix) + 1
-	numberAt        = sessionAt + len(sessionID{})
-	idAt            = numberAt + 8
+	sessionOffset   = len(datagramPrefix) + 1
+	numberOffset    = sessionOffset + len(sessionID{})
+	idOffset        = numberOffset + 8
 	challengeBytes  = 2 * 8
 	// the nonce is the session id's last 4 bytes and the sequence number; keys are per session
-	nonceAt = idAt - 12
+	nonceOffset = idOffset - 12
 
-	// We keep the last keptMessages messages to each peer for keptFor, so that we can retransmit them if the peer
-	// responds with a challenge. Older messages have been superseded by newer election messages.
-	keptMessages = 4
-	keptFor      = 500 * time.Millisecond
+	// We keep the last maxRetainedMessages messages to each peer for messageRetention, so that we can retransmit them
+	// if the peer responds with a challenge. Older messages have been superseded by newer election messages.
+	maxRetainedMessages = 4
+	messageRetention    = 500 * time.Millisecond
 )
 
 // The kinds of datagrams and streams.
@@ -58,17 +58,17 @@ const (
 
 var (
 	errOldSession = fmt.Errorf("%w: datagram belongs to an old or unknown session", ErrMalformed)
-	errRepeated   = fmt.Errorf("%w: replayed datagram", ErrMalformed)
+	errReplayed   = fmt.Errorf("%w: replayed datagram", ErrMalformed)
 )
 
 type sessionID [16]byte
 
-// window is a sliding replay window. It tracks which of the latest 64 sequence numbers have been received, and treats
-// all lower numbers as already received.
-type window struct{ top, seen uint64 }
+// replayWindow is a sliding replay window. It tracks which of the latest 64 sequence numbers have been received, and
+// treats all lower numbers as already received.
+type replayWindow struct{ top, seen uint64 }
 
 // accept reports whether n is new, and marks it as received.
-func (w *window) accept(n uint64) bool {
+func (w *replayWindow) accept(n uint64) bool {
 	if n > w.top {
 		w.seen = w.seen<<(n-w.top) | 1
 		w.top = n
@@ -92,17 +92,17 @@ type peerSession struct {
 	seal          cipher.AEAD
 	number        uint64
 	peerChallenge uint64 // the challenge that the peer requires to accept a new session; 0 if unknown
-	kept          [keptMessages]keptMessage
+	retained      [maxRetainedMessages]retainedMessage
 
 	peerSession    sessionID // id of the session in which the peer sends to us
 	open           cipher.AEAD
-	window         window
+	window         replayWindow
 	firstNumber    uint64 // sequence number of the first datagram received in the peer's session
 	firstChallenge uint64 // challenge carried by that first datagram
 	challenge      uint64 // the challenge that the peer must present to start its next session
 }
 
-type keptMessage struct {
+type retainedMessage struct {
 	number  uint64
 	payload []byte
 	addr    netip.AddrPort
@@ -111,14 +111,14 @@ type keptMessage struct {
 
 // peerSessions encrypts and decrypts the datagrams of this node. It is safe for concurrent use.
 type peerSessions struct {
-	*authority
+	*keyDeriver
 
 	mu  sync.Mutex
 	all map[core.NodeID]*peerSession
 }
 
-func newPeerSessions(a *authority) *peerSessions {
-	return &peerSessions{authority: a, all: map[core.NodeID]*peerSession{}}
+func newPeerSessions(a *keyDeriver) *peerSessions {
+	return &peerSessions{keyDeriver: a, all: map[core.NodeID]*peerSession{}}
 }
 
 // session returns the session for peer id, creating it if necessary. Without node keys, the id of a sender cannot be
@@ -129,7 +129,7 @@ func (p *peerSessions) session(id core.NodeID) (*peerSession, error) {
 		return x, nil
 	}
 	delete(p.all, id)
-	x = &peerSession{id: id, roots: p.roots(id), challenge: newChallenge()}
+	x = &peerSession{id: id, roots: p.keyMaterial(id), challenge: newChallenge()}
 	if len(x.roots) == 0 || id == p.id || id == "" {
 		return nil, fmt.Errorf("%w: %q", errNoSecret, id)
 	}
@@ -146,7 +146,7 @@ func (p *peerSessions) session(id core.NodeID) (*peerSession, error) {
 		return nil, err
 	}
 	if p.hasNodeKey() {
-		p.keep(x) // cache it now: key exchange is expensive, and the known keys bound the number of sessions
+		p.retain(x) // cache it now: key exchange is expensive, and the known keys bound the number of sessions
 	}
 	return x, nil
 }
@@ -163,7 +163,7 @@ func (p *peerSessions) secretsWith(id core.NodeID) (to, from []secret, err error
 	return x.to, x.from, nil
 }
 
-func (p *peerSessions) keep(x *peerSession) {
+func (p *peerSessions) retain(x *peerSession) {
 	if p.all[x.id] == x {
 		return
 	}
@@ -178,17 +178,17 @@ func newChallenge() uint64 { return max(randomUint64(), 1) }
 // seal encrypts payload into a datagram for node to. The caller must not modify payload afterwards, because it may be
 // retransmitted to addr.
 func (p *peerSessions) seal(to core.NodeID, kind byte, payload []byte, addr netip.AddrPort) ([]byte, error) {
-	m := keptMessage{payload: payload, addr: addr, at: time.Now()}
+	m := retainedMessage{payload: payload, addr: addr, at: time.Now()}
 	p.mu.Lock()
 	x, err := p.session(to)
 	if err != nil {
 		p.mu.Unlock()
 		return nil, err
 	}
-	p.keep(x)
+	p.retain(x)
 	h := x.next(kind, m)
 	p.mu.Unlock()
-	return p.datagram(x.seal, h, m.payload), nil
+	return p.buildDatagram(x.seal, h, m.payload), nil
 }
 
 // datagramHeader is the part of a datagram before the payload.
@@ -201,17 +201,17 @@ type datagramHeader struct {
 
 // next returns the header for the next outgoing datagram. It also saves election messages for retransmission, in case
 // the peer responds with a challenge.
-func (x *peerSession) next(kind byte, m keptMessage) datagramHeader {
+func (x *peerSession) next(kind byte, m retainedMessage) datagramHeader {
 	x.number++
 	if kind == kindMessage {
 		m.number = x.number
-		x.kept[m.number%keptMessages] = m
+		x.retained[m.number%maxRetainedMessages] = m
 	}
 	return datagramHeader{kind, x.session, x.number, x.peerChallenge, x.challenge}
 }
 
-func (p *peerSessions) datagram(a cipher.AEAD, h datagramHeader, payload []byte) []byte {
-	head := idAt + 1 + len(p.id)
+func (p *peerSessions) buildDatagram(a cipher.AEAD, h datagramHeader, payload []byte) []byte {
+	head := idOffset + 1 + len(p.id)
 	b := make([]byte, 0, head+challengeBytes+len(payload)+a.Overhead())
 	b = append(append(b, datagramPrefix...), h.kind)
 	b = append(b, h.session[:]...)
@@ -220,7 +220,7 @@ func (p *peerSessions) datagram(a cipher.AEAD, h datagramHeader, payload []byte)
 	b = binary.BigEndian.AppendUint64(b, h.peerChallenge)
 	b = binary.BigEndian.AppendUint64(b, h.challenge)
 	b = append(b, payload...)
-	return a.Seal(b[:head], b[nonceAt:idAt], b[head:], b[:head])
+	return a.Seal(b[:head], b[nonceOffset:idOffset], b[head:], b[:head])
 }
 
 // openedDatagram is the result of decrypting an incoming datagram.
@@ -243,15 +243,15 @@ type openedDatagram struct {
 // open authenticates and decrypts the untrusted datagram b in place. The caller may use the payload only if err is
 // nil.
 func (p *peerSessions) open(b []byte) (o openedDatagram, err error) {
-	if len(b) < idAt+1 || string(b[:len(datagramPrefix)]) != datagramPrefix {
+	if len(b) < idOffset+1 || string(b[:len(datagramPrefix)]) != datagramPrefix {
 		return o, fmt.Errorf("%w: packet of %d bytes has no valid datagram header", ErrMalformed, len(b))
 	}
-	head := idAt + 1 + int(b[idAt])
-	if head == idAt+1 || head > idAt+1+maxIDBytes || len(b) < head {
-		return o, fmt.Errorf("%w: datagram has an invalid sender id length of %d bytes", ErrMalformed, b[idAt])
+	head := idOffset + 1 + int(b[idOffset])
+	if head == idOffset+1 || head > idOffset+1+maxIDBytes || len(b) < head {
+		return o, fmt.Errorf("%w: datagram has an invalid sender id length of %d bytes", ErrMalformed, b[idOffset])
 	}
-	o.kind, o.from = b[len(datagramPrefix)], core.NodeID(b[idAt+1:head])
-	session, number := sessionID(b[sessionAt:]), binary.BigEndian.Uint64(b[numberAt:])
+	o.kind, o.from = b[len(datagramPrefix)], core.NodeID(b[idOffset+1:head])
+	session, number := sessionID(b[sessionOffset:]), binary.BigEndian.Uint64(b[numberOffset:])
 
 	p.mu.Lock()
 	x, err := p.session(o.from)
@@ -276,7 +276,7 @@ func (p *peerSessions) open(b []byte) (o openedDatagram, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if y := p.all[x.id]; y == nil {
-		p.keep(x)
+		p.retain(x)
 	} else if y != x { // another goroutine created a session in the meantime
 		if !slices.EqualFunc(x.roots, y.roots, bytes.Equal) {
 			return o, errNoSecret
@@ -293,17 +293,17 @@ func (p *peerSessions) open(b []byte) (o openedDatagram, err error) {
 		// delivered, so treat it as a replay.
 		earlier := number < x.firstNumber && challenge != x.firstChallenge
 		if earlier || !x.window.accept(number) {
-			return o, errRepeated
+			return o, errReplayed
 		}
 	case challenge == x.challenge:
 		x.peerSession = session
 		x.open = a
 		x.challenge = newChallenge()
-		x.window = window{top: number, seen: 1}
+		x.window = replayWindow{top: number, seen: 1}
 		x.firstNumber = number
 		x.firstChallenge = challenge
 	default:
-		o.answer, err = p.sendChallenge(x, key, b[sessionAt:idAt])
+		o.answer, err = p.sendChallenge(x, key, b[sessionOffset:idOffset])
 		return o, errors.Join(errOldSession, err)
 	}
 	x.peerChallenge = next
@@ -318,7 +318,7 @@ func (x *peerSession) decrypt(b []byte, head int, known cipher.AEAD) (key int, a
 		if last {
 			dst = b[head:head]
 		}
-		plain, err := a.Open(dst, b[nonceAt:idAt], b[head:], b[:head])
+		plain, err := a.Open(dst, b[nonceOffset:idOffset], b[head:], b[:head])
 		if err != nil {
 			return nil
 		}
@@ -330,7 +330,7 @@ func (x *peerSession) decrypt(b []byte, head int, known cipher.AEAD) (key int, a
 		}
 	}
 	for i, s := range x.from {
-		a, err := s.cipher(datagramPurpose, b[sessionAt:numberAt])
+		a, err := s.cipher(datagramPurpose, b[sessionOffset:numberOffset])
 		if err != nil {
 			continue
 		}
@@ -352,21 +352,21 @@ func (p *peerSessions) sendChallenge(x *peerSession, key int, refused []byte) ([
 			return nil, err
 		}
 	}
-	return p.datagram(a, x.next(kindChallenge, keptMessage{}), refused), nil
+	return p.buildDatagram(a, x.next(kindChallenge, retainedMessage{}), refused), nil
 }
 
 // onChallenge records the challenge that the peer sent in response to a rejected datagram. If the rejected message is
 // still recent, onChallenge returns a new datagram that retransmits it. A message is retransmitted at most once.
 func (p *peerSessions) onChallenge(x *peerSession, which []byte, next uint64) ([]byte, netip.AddrPort) {
-	if len(which) != idAt-sessionAt || sessionID(which) != x.session {
+	if len(which) != idOffset-sessionOffset || sessionID(which) != x.session {
 		return nil, netip.AddrPort{}
 	}
 	x.peerChallenge = next
-	number := binary.BigEndian.Uint64(which[numberAt-sessionAt:])
-	m := x.kept[number%keptMessages]
-	if m.number != number || m.payload == nil || time.Since(m.at) > keptFor {
+	number := binary.BigEndian.Uint64(which[numberOffset-sessionOffset:])
+	m := x.retained[number%maxRetainedMessages]
+	if m.number != number || m.payload == nil || time.Since(m.at) > messageRetention {
 		return nil, netip.AddrPort{}
 	}
-	x.kept[number%keptMessages] = keptMessage{}
-	return p.datagram(x.seal, x.next(kindMessage, m), m.payload), m.addr
+	x.retained[number%maxRetainedMessages] = retainedMessage{}
+	return p.buildDatagram(x.seal, x.next(kindMessage, m), m.payload), m.addr
 }

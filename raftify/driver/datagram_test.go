@@ -26,7 +26,7 @@ func gossipSessions(tb testing.TB, id core.NodeID, keys ...string) *peerSessions
 	if err != nil {
 		tb.Fatal(err)
 	}
-	a, err := newAuthority(id, ring, nil, nil)
+	a, err := newKeyDeriver(id, ring, nil, nil)
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -36,7 +36,7 @@ func gossipSessions(tb testing.TB, id core.NodeID, keys ...string) *peerSessions
 // keyedSessions returns the peer sessions of a node that uses its test node key. peer looks up the other nodes' keys.
 func keyedSessions(tb testing.TB, id core.NodeID, peer func(core.NodeID) ed25519.PublicKey) *peerSessions {
 	tb.Helper()
-	a, err := newAuthority(id, nil, testKey(id), peer)
+	a, err := newKeyDeriver(id, nil, testKey(id), peer)
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -138,7 +138,7 @@ func TestDatagramsCountOnce(t *testing.T) {
 
 // Node b sends first, so node a already knows the challenge for its own session. The second datagram of that session
 // then arrives before the first. Both must be accepted, and each only once.
-func TestOvertakenAtTheStart(t *testing.T) {
+func TestReorderingAtSessionStart(t *testing.T) {
 	a, b := keyedSessions(t, "a", testPeerKey), keyedSessions(t, "b", testPeerKey)
 	w := &wire{t: t}
 	w.must(b, a, "hello", 3)
@@ -156,7 +156,7 @@ func TestOvertakenAtTheStart(t *testing.T) {
 
 // TestDatagramsOutOfOrder checks the replay window against a reference implementation that uses a set.
 func TestDatagramsOutOfOrder(t *testing.T) {
-	w, seen := window{top: 1000, seen: ^uint64(0)}, map[uint64]bool{} // all up to 1000 were received
+	w, seen := replayWindow{top: 1000, seen: ^uint64(0)}, map[uint64]bool{} // all up to 1000 were received
 	for range 20000 {
 		n := w.top + 5 - min(rand.Uint64N(90), w.top)
 		top := w.top
@@ -170,13 +170,13 @@ func TestDatagramsOutOfOrder(t *testing.T) {
 
 // A node rejects datagrams that were modified, that are addressed to another node, or that come from a node that has
 // only the gossip key.
-func TestDatagramsOfOthers(t *testing.T) {
+func TestForeignDatagrams(t *testing.T) {
 	w := &wire{t: t}
 	a, b := keyedSessions(t, "a", testPeerKey), keyedSessions(t, "b", testPeerKey)
 	c := keyedSessions(t, "c", testPeerKey)
 	w.must(a, b, "hello", 3)
 	d := w.seal(a, b, "x")
-	if over := len(d) - 1; over > idAt+2+challengeBytes+16 {
+	if over := len(d) - 1; over > idOffset+2+challengeBytes+16 {
 		t.Errorf("%d bytes around a message", over)
 	}
 	for i := range d {
@@ -197,11 +197,11 @@ func TestDatagramsOfOthers(t *testing.T) {
 	if ok, _ := w.exchange(gossipSessions(t, "a", "0123456789abcdef"), b, "forged"); ok {
 		t.Error("a datagram with only the gossip key counts as one of a")
 	}
-	thief, err := newAuthority("a", nil, testKey("c"), testPeerKey)
+	attacker, err := newKeyDeriver("a", nil, testKey("c"), testPeerKey)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if ok, _ := w.exchange(newPeerSessions(thief), b, "forged"); ok {
+	if ok, _ := w.exchange(newPeerSessions(attacker), b, "forged"); ok {
 		t.Error("a datagram with the key of c counts as one of a")
 	}
 	if _, err := b.open(d); err != nil {
@@ -236,7 +236,7 @@ func TestPeerKeyIsChanged(t *testing.T) {
 	if ok, _ := w.exchange(a, b, "the old key"); ok {
 		t.Error("the old key still counts")
 	}
-	next, err := newAuthority("a", nil, testKey("c"), testPeerKey)
+	next, err := newKeyDeriver("a", nil, testKey("c"), testPeerKey)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -274,17 +274,17 @@ func TestGossipKeyOfDatagramsIsChanged(t *testing.T) {
 func TestRefusedMessageIsRepeatedOnce(t *testing.T) {
 	a, b := keyedSessions(t, "a", testPeerKey), keyedSessions(t, "b", testPeerKey)
 	w := &wire{t: t}
-	var answers [][]byte
-	for range 2 * keptMessages {
+	var responses [][]byte
+	for range 2 * maxRetainedMessages {
 		o, err := w.receive(b, w.seal(a, b, "x"))
 		if !errors.Is(err, errOldSession) || o.answer == nil {
 			t.Fatalf("%+v, %v", o, err)
 		}
-		answers = append(answers, o.answer)
+		responses = append(responses, o.answer)
 	}
 	again := 0
 	for range 2 {
-		for _, answer := range answers {
+		for _, answer := range responses {
 			if o, err := w.receive(a, answer); err != nil {
 				t.Error(err)
 			} else if o.repeat != nil {
@@ -292,8 +292,8 @@ func TestRefusedMessageIsRepeatedOnce(t *testing.T) {
 			}
 		}
 	}
-	if again != keptMessages {
-		t.Errorf("%d messages were sent again, want the newest %d", again, keptMessages)
+	if again != maxRetainedMessages {
+		t.Errorf("%d messages were sent again, want the newest %d", again, maxRetainedMessages)
 	}
 }
 
@@ -307,7 +307,7 @@ func FuzzDatagram(f *testing.F) {
 	f.Add([]byte{})
 	f.Add([]byte(datagramPrefix))
 	f.Add(good)
-	f.Add(make([]byte, idAt-sessionAt))
+	f.Add(make([]byte, idOffset-sessionOffset))
 	f.Fuzz(func(t *testing.T, in []byte) {
 		if o, err := b.open(bytes.Clone(in)); err == nil && o.kind == kindMessage && !bytes.Equal(in, good) {
 			t.Errorf("%x counts", in)

@@ -79,7 +79,7 @@ func (s *subscribers) close() {
 func (n *Node) publishEvents(events []core.Event) {
 	for _, e := range events {
 		if e.Kind == core.EventRound {
-			n.rounds.onAnswered(n.clock.Now(), e.Term, e.Seq)
+			n.rounds.onAcked(n.clock.Now(), e.Term, e.Seq)
 		}
 		if e.Kind == core.EventStale {
 			n.Fail(fmt.Errorf("%w (%s)", ErrStaleDir, e.Detail))
@@ -134,29 +134,29 @@ func (n *Node) logEvent(e core.Event) {
 	n.log.Log(context.Background(), level, "election: "+e.Kind.String(), attrs...)
 }
 
-// limiter rate-limits log lines by key, so that a condition triggered by every incoming message does not flood the
+// logLimiter rate-limits log lines by key, so that a condition triggered by every incoming message does not flood the
 // log.
-type limiter struct {
+type logLimiter struct {
 	mu    sync.Mutex
 	every time.Duration
 	last  map[string]time.Time
 }
 
-// maxLimited is the maximum number of keys that a limiter tracks.
-const maxLimited = 256
+// maxLimiterKeys is the maximum number of keys that a limiter tracks.
+const maxLimiterKeys = 256
 
-func newLimiter(every time.Duration) *limiter {
-	return &limiter{every: every, last: map[string]time.Time{}}
+func newLimiter(every time.Duration) *logLimiter {
+	return &logLimiter{every: every, last: map[string]time.Time{}}
 }
 
-func (l *limiter) allow(text string) bool {
+func (l *logLimiter) allow(text string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now := time.Now()
 	if at, ok := l.last[text]; ok && now.Sub(at) < l.every {
 		return false
 	}
-	if len(l.last) >= maxLimited {
+	if len(l.last) >= maxLimiterKeys {
 		clear(l.last)
 	}
 	l.last[text] = now

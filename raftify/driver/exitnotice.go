@@ -22,9 +22,9 @@ import (
 // The node's supervisor holds no keys, so it sends the notice to the gossip port as a single unencrypted UDP packet.
 // No other packet starts with this prefix.
 const (
-	noticePrefix   = "baton/death/v1\n"
-	noticeFixed    = len(noticePrefix) + 1 + len(core.Inc{}) + 8 + 8 + ed25519.SignatureSize
-	maxNoticeBytes = noticeFixed + maxIDBytes
+	noticePrefix     = "baton/death/v1\n"
+	noticeFixedBytes = len(noticePrefix) + 1 + len(core.Inc{}) + 8 + 8 + ed25519.SignatureSize
+	maxNoticeBytes   = noticeFixedBytes + maxIDBytes
 )
 
 // SignExitNotice encodes d and signs it with the node's own key, ignoring d.Sig. A node creates its notice in advance,
@@ -50,12 +50,12 @@ func encodeExitNotice(d core.ExitNotice) []byte {
 // verify the signature; use VerifyExitNotice for that. The result does not alias b.
 func ParseExitNotice(b []byte) (core.ExitNotice, error) {
 	var d core.ExitNotice
-	if len(b) < noticeFixed || len(b) > maxNoticeBytes || string(b[:len(noticePrefix)]) != noticePrefix {
+	if len(b) < noticeFixedBytes || len(b) > maxNoticeBytes || string(b[:len(noticePrefix)]) != noticePrefix {
 		return d, fmt.Errorf("%w: input of %d bytes is not an exit notice", ErrMalformed, len(b))
 	}
 	n := int(b[len(noticePrefix)])
 	b = b[len(noticePrefix)+1:]
-	if n == 0 || len(b) != n+noticeFixed-len(noticePrefix)-1 {
+	if n == 0 || len(b) != n+noticeFixedBytes-len(noticePrefix)-1 {
 		return d, fmt.Errorf("%w: exit notice has an invalid id length of %d bytes", ErrMalformed, n)
 	}
 	d.ID = core.NodeID(b[:n])
@@ -85,12 +85,13 @@ type exitNoticeVerifier struct {
 	failedAt time.Time       // when a signature last failed verification
 }
 
-// forgeryPause is how long we stop verifying exit notices after receiving one with an invalid signature.
-const forgeryPause = time.Millisecond
+// invalidNoticeBackoff is how long we stop verifying exit notices after receiving one with an invalid signature.
+const invalidNoticeBackoff = time.Millisecond
 
 // verify reports whether d is about a current member and was signed by that member. Notices are unencrypted, so an
 // attacker can send forgeries that each cost us a signature check. After each failed check we therefore reject new
-// notices for forgeryPause. A flood then cannot delay heartbeats; at worst, a failover takes a full election timeout.
+// notices for invalidNoticeBackoff. A flood then cannot delay heartbeats; at worst, a failover takes a full election
+// timeout.
 func (v *exitNoticeVerifier) verify(cfg core.Configuration, d core.ExitNotice) bool {
 	m, ok := cfg.Member(d.ID)
 	if !ok || m.Inc != d.Inc || v.key == nil {
@@ -99,7 +100,7 @@ func (v *exitNoticeVerifier) verify(cfg core.Configuration, d core.ExitNotice) b
 	v.mu.Lock()
 	known := v.last.ID == d.ID && v.last.Inc == d.Inc && v.last.Boot == d.Boot && v.last.Session == d.Session &&
 		bytes.Equal(v.last.Sig, d.Sig)
-	paused := time.Since(v.failedAt) < forgeryPause
+	paused := time.Since(v.failedAt) < invalidNoticeBackoff
 	v.mu.Unlock()
 	if known || paused {
 		return known

@@ -107,7 +107,7 @@ func exitNoticesAreVerified(t *testing.T) {
 	if v.verify(cfg, forged); asked != 1 {
 		t.Errorf("%d signatures were verified, want only the first forged one", asked)
 	}
-	<-time.After(forgeryPause)
+	<-time.After(invalidNoticeBackoff)
 	for range 2 { // the second time the notice is already verified
 		if !v.verify(cfg, good) || asked != 2 {
 			t.Errorf("a valid notice: %d signatures were verified", asked)
@@ -212,7 +212,7 @@ func TestExitNoticeOverGossip(t *testing.T) {
 	g.sendNotice(others[0], []byte(noticePrefix+"nonsense"))
 	eventually(t, "both are counted", func() bool {
 		s := g.nodes[others[0]].Stats()
-		return s.Unproven > before.Unproven && s.Malformed > before.Malformed
+		return s.BadSignature > before.BadSignature && s.Malformed > before.Malformed
 	})
 	if s := g.nodes[others[0]].Status(); s.Leader != leader {
 		t.Errorf("a false notice replaced the leader %s", leader)
@@ -222,7 +222,7 @@ func TestExitNoticeOverGossip(t *testing.T) {
 	// Notifying one node is enough, because its vote request carries the notice to the other node.
 	g.sendNotice(others[1], SignExitNotice(testKey(leader), will))
 	accepted := map[core.NodeID]bool{}
-	limit := time.NewTimer(patience)
+	limit := time.NewTimer(testTimeout)
 	defer limit.Stop()
 	for campaigned := false; !campaigned || len(accepted) < 2; {
 		select {

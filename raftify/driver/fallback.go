@@ -22,27 +22,28 @@ import (
 // with an empty record. Either side closes the connection if it receives nothing for an election timeout, because
 // after an outage TCP would deliver stale messages late.
 const (
-	fallbackQueue = 16
-	fallbackIdle  = 5 * time.Second // a fallback connection is closed after this long without messages
-	// askedFor is how long we keep using the TCP fallback after a peer reports that it is not receiving our datagrams.
-	askedFor = time.Second
-	// lostAfter is how long a peer's messages must arrive only over TCP before DatagramsLost reports the loss.
-	lostAfter = 2 * time.Second
+	fallbackQueueSize   = 16
+	fallbackIdleTimeout = 5 * time.Second // a fallback connection is closed after this long without messages
+	// fallbackDuration is how long we keep using the TCP fallback after a peer reports that it is not receiving our
+	// datagrams.
+	fallbackDuration = time.Second
+	// udpLossTimeout is how long a peer's messages must arrive only over TCP before DatagramsLost reports the loss.
+	udpLossTimeout = 2 * time.Second
 )
 
-// paths tracks the health of the UDP path and the TCP fallback to each peer. It is safe for concurrent use.
-type paths struct {
+// pathTracker tracks the health of the UDP path and the TCP fallback to each peer. It is safe for concurrent use.
+type pathTracker struct {
 	timing core.Timing
 
 	mu        sync.Mutex
-	peers     map[core.NodeID]*path
+	peers     map[core.NodeID]*pathState
 	fallbacks map[fallbackKey]chan []byte
 }
 
-type path struct {
-	heard      time.Time // when the peer's latest datagram arrived
-	unanswered time.Time // when we sent our first request after that datagram; zero if we have not
-	asked      time.Time // when the peer last reported that it is not receiving our datagrams
+type pathState struct {
+	heard             time.Time // when the peer's latest datagram arrived
+	unanswered        time.Time // when we sent our first request after that datagram; zero if we have not
+	fallbackRequested time.Time // when the peer last reported that it is not receiving our datagrams
 	// firstFallback and lastFallback are the arrival times of the first and the latest message on the peer's TCP
 	// fallback since its latest datagram. They are zero if there has been no such message.
 	firstFallback, lastFallback time.Time
@@ -53,53 +54,53 @@ type fallbackKey struct {
 	addr netip.AddrPort
 }
 
-// of returns the path to peer id, creating it if necessary. The caller must hold mu.
-func (p *paths) of(id core.NodeID) *path {
+// get returns the path to peer id, creating it if necessary. The caller must hold mu.
+func (p *pathTracker) get(id core.NodeID) *pathState {
 	if p.peers[id] == nil {
 		if p.peers == nil || len(p.peers) >= 4*maxMembers {
-			p.peers = map[core.NodeID]*path{}
+			p.peers = map[core.NodeID]*pathState{}
 		}
-		p.peers[id] = &path{}
+		p.peers[id] = &pathState{}
 	}
 	return p.peers[id]
 }
 
-// datagram records that an authenticated datagram has arrived from a peer.
-func (p *paths) datagram(from core.NodeID) {
+// recordDatagram records that an authenticated datagram has arrived from a peer.
+func (p *pathTracker) recordDatagram(from core.NodeID) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	x := p.of(from)
-	*x = path{heard: time.Now(), asked: x.asked}
+	x := p.get(from)
+	*x = pathState{heard: time.Now(), fallbackRequested: x.fallbackRequested}
 }
 
-// noteFallback records that a message has arrived on a peer's TCP fallback. asks is set if the peer reports that it is
-// not receiving our datagrams.
-func (p *paths) noteFallback(from core.NodeID, asks bool) {
+// recordFallback records that a message has arrived on a peer's TCP fallback. asks is set if the peer reports that it
+// is not receiving our datagrams.
+func (p *pathTracker) recordFallback(from core.NodeID, asks bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	x, now := p.of(from), time.Now()
+	x, now := p.get(from), time.Now()
 	if asks {
-		x.asked = now
+		x.fallbackRequested = now
 	}
-	if now.Sub(x.lastFallback) > fallbackIdle {
+	if now.Sub(x.lastFallback) > fallbackIdleTimeout {
 		x.firstFallback = now
 	}
 	x.lastFallback = now
 }
 
 // lastDatagram returns the time at which the latest datagram from peer id arrived.
-func (p *paths) lastDatagram(id core.NodeID) time.Time {
+func (p *pathTracker) lastDatagram(id core.NodeID) time.Time {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.of(id).heard
+	return p.get(id).heard
 }
 
 // DatagramsLost implements Liveness.
 func (g *gossip) DatagramsLost(from core.NodeID) bool {
 	g.paths.mu.Lock()
 	defer g.paths.mu.Unlock()
-	x := g.paths.of(from)
-	return x.lastFallback.Sub(x.firstFallback) > lostAfter && time.Since(x.lastFallback) < fallbackIdle
+	x := g.paths.get(from)
+	return x.lastFallback.Sub(x.firstFallback) > udpLossTimeout && time.Since(x.lastFallback) < fallbackIdleTimeout
 }
 
 // isRequest reports whether the receiver of m is expected to respond to it.
@@ -119,7 +120,7 @@ func (g *gossip) fallback(to fallbackKey, message []byte, request bool) {
 	p := &g.paths
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	x, now := p.of(to.to), time.Now()
+	x, now := p.get(to.to), time.Now()
 	if request && x.unanswered.IsZero() {
 		x.unanswered = now
 	}
@@ -127,12 +128,12 @@ func (g *gossip) fallback(to fallbackKey, message []byte, request bool) {
 	limit := 2 * p.timing.Heartbeat
 	if !x.unanswered.IsZero() && now.Sub(x.unanswered) >= limit || x.lastFallback.Sub(x.firstFallback) >= limit {
 		record[0] = 1
-	} else if now.Sub(x.asked) > askedFor {
+	} else if now.Sub(x.fallbackRequested) > fallbackDuration {
 		return
 	}
 	queue := p.fallbacks[to]
 	if queue == nil && g.ctx.Err() == nil {
-		queue = make(chan []byte, fallbackQueue)
+		queue = make(chan []byte, fallbackQueueSize)
 		p.fallbacks[to] = queue
 		g.wg.Go(func() { g.runFallback(to, queue) })
 	}
@@ -173,7 +174,7 @@ func (g *gossip) writeFallback(to fallbackKey, queue chan []byte) error {
 	})
 	tick := time.NewTicker(g.paths.timing.Heartbeat)
 	defer tick.Stop()
-	for used := time.Now(); err == nil && time.Since(used) < fallbackIdle; {
+	for used := time.Now(); err == nil && time.Since(used) < fallbackIdleTimeout; {
 		select {
 		case record := <-queue:
 			used = time.Now()
@@ -198,8 +199,8 @@ func (g *gossip) readFallback(s *stream) error {
 			return nil
 		}
 		if len(record) > 0 {
-			g.paths.noteFallback(s.peer, record[0] == 1)
-			g.message(s.peer, s.origin(), record[1:])
+			g.paths.recordFallback(s.peer, record[0] == 1)
+			g.handleMessage(s.peer, s.remoteIP(), record[1:])
 		}
 		if sent := s.writeRecord(nil) == nil; !sent {
 			return nil

@@ -92,7 +92,7 @@ func OpenFileStore(dir string) (*FileStore, error) {
 // fails validation.
 func (s *FileStore) Load() ([]byte, error) {
 	path := filepath.Join(s.dir, voteFile)
-	raw, err := readHead(path, MaxStateBytes+1024)
+	raw, err := readFilePrefix(path, MaxStateBytes+1024)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}

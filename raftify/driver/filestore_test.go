@@ -25,7 +25,7 @@ func saveWait(s Store, b []byte) error {
 	return <-done
 }
 
-func TestFileStoreKeepsTheNewest(t *testing.T) {
+func TestFileStoreKeepsTheLatest(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "new")
 	s := openStore(t, dir)
 	if b, err := s.Load(); b != nil || err != nil {
@@ -85,7 +85,7 @@ func TestFileStoreLocksItsDir(t *testing.T) {
 	openStore(t, dir)
 }
 
-func TestFileStoreNoticesDamage(t *testing.T) {
+func TestFileStoreDetectsCorruption(t *testing.T) {
 	dir := t.TempDir()
 	s := openStore(t, dir)
 	if err := saveWait(s, []byte("the state")); err != nil {

@@ -62,7 +62,7 @@ func TestGoldenMessages(t *testing.T) {
 		}
 		all = append(all, golden.Entry{
 			Name:  fmt.Sprintf("datagram-%d", kind),
-			Bytes: sessions.datagram(a, h, []byte("payload")),
+			Bytes: sessions.buildDatagram(a, h, []byte("payload")),
 		})
 	}
 	golden.Check(t, "testdata/messages.golden", *update, all)
@@ -148,8 +148,8 @@ func TestNewerVoteFile(t *testing.T) {
 		}
 		if err == nil {
 			_, err = s.Load()
-			if damage, ok := errors.AsType[*CorruptionError](err); !ok {
-				t.Errorf("%q: %v", head, damage)
+			if corruption, ok := errors.AsType[*CorruptionError](err); !ok {
+				t.Errorf("%q: %v", head, corruption)
 			}
 			if err := s.Close(); err != nil {
 				t.Error(err)

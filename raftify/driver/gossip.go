@@ -22,13 +22,13 @@ const (
 	// maxPacketBytes is the size of the largest message that is sent as a single datagram, chosen so that message and
 	// header fit in an Ethernet frame. Each longer message is sent over its own TCP connection.
 	maxPacketBytes = 1300
-	sendQueue      = 1024
-	longQueue      = 16 // capacity of each peer's queue of long messages
-	// longSenders is the number of goroutines per peer that send long messages. We need several, because a long
+	sendQueueSize  = 1024
+	largeQueueSize = 16 // capacity of each peer's queue of long messages
+	// largeSenders is the number of goroutines per peer that send long messages. We need several, because a long
 	// message takes two round trips, which can exceed the heartbeat interval.
-	longSenders = 4
-	tcpTimeout  = 2 * time.Second
-	rejoinEvery = 2 * time.Second
+	largeSenders   = 4
+	tcpTimeout     = 2 * time.Second
+	rejoinInterval = 2 * time.Second
 )
 
 // gossip is the default Transport. It shares a single port with memberlist, and encrypts and authenticates all traffic
@@ -46,14 +46,14 @@ type gossip struct {
 	sessions     *peerSessions
 	sockets      *gossipTransport
 	names        *resolver
-	paths        paths
-	origins      origins
-	packets      chan outgoing // outgoing messages that cannot be sent without blocking
+	paths        pathTracker
+	origins      originTracker
+	packets      chan outgoingPacket // outgoing messages that cannot be sent without blocking
 	ctx          context.Context
 	cancel       context.CancelFunc
 	wg           sync.WaitGroup
-	unknownNodes *limiter                      // rate-limits warnings about unknown nodes
-	long         map[core.NodeID]chan outgoing // per-peer queues of long messages; used only by sendLoop
+	unknownNodes *logLimiter                         // rate-limits warnings about unknown nodes
+	large        map[core.NodeID]chan outgoingPacket // per-peer queues of long messages; used only by sendLoop
 
 	mu        sync.Mutex
 	alive     map[core.NodeID]bool
@@ -64,11 +64,11 @@ type gossip struct {
 // addrs holds a node's gossip address and service address, each as host:port.
 type addrs struct{ gossip, service string }
 
-type outgoing struct {
-	to   core.NodeID
-	ap   netip.AddrPort
-	b    []byte
-	long bool // if set, b is too long for a datagram; otherwise b is an encrypted datagram
+type outgoingPacket struct {
+	to    core.NodeID
+	ap    netip.AddrPort
+	b     []byte
+	large bool // if set, b is too long for a datagram; otherwise b is an encrypted datagram
 }
 
 // nodeKeys holds Options.NodeKey and Options.PeerKey.
@@ -83,10 +83,10 @@ func openGossip(cfg *Config, keys nodeKeys, network Network, deliver func(core.M
 	ctx, cancel := context.WithCancel(context.Background())
 	g := &gossip{
 		id: cfg.ID, serviceAddr: cfg.ServiceAddr, deliver: deliver, count: count, log: l, names: newResolver(ctx, l),
-		packets: make(chan outgoing, sendQueue), ctx: ctx, cancel: cancel,
+		packets: make(chan outgoingPacket, sendQueueSize), ctx: ctx, cancel: cancel,
 		unknownNodes: newLimiter(time.Minute), announced: map[core.NodeID]addrs{},
-		alive: map[core.NodeID]bool{}, long: map[core.NodeID]chan outgoing{},
-		paths: paths{timing: cfg.Timings(), fallbacks: map[fallbackKey]chan []byte{}},
+		alive: map[core.NodeID]bool{}, large: map[core.NodeID]chan outgoingPacket{},
+		paths: pathTracker{timing: cfg.Timings(), fallbacks: map[fallbackKey]chan []byte{}},
 	}
 	g.setPeers(cfg)
 	mc, err := g.memberlistConfig(cfg, keys, network)
@@ -115,9 +115,9 @@ func (g *gossip) setPeers(cfg *Config) {
 	}
 }
 
-// configured returns the resolved address that the operator configured for peer id, or the zero value if there is
+// configuredPeers returns the resolved address that the operator configured for peer id, or the zero value if there is
 // none.
-func (g *gossip) configured(id core.NodeID) netip.AddrPort {
+func (g *gossip) configuredPeers(id core.NodeID) netip.AddrPort {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, p := range g.peers {
@@ -129,8 +129,8 @@ func (g *gossip) configured(id core.NodeID) netip.AddrPort {
 	return netip.AddrPort{}
 }
 
-// ownAddr resolves host, which is a name for this node, to an IP address that other nodes can reach.
-func (g *gossip) ownAddr(cfg *Config, host string) (netip.Addr, error) {
+// localAddr resolves host, which is a name for this node, to an IP address that other nodes can reach.
+func (g *gossip) localAddr(cfg *Config, host string) (netip.Addr, error) {
 	hosts := netutil.Hosts{Self: cfg.addr()}
 	for _, p := range cfg.peers() {
 		hosts.Others = append(hosts.Others, p.Addr)
@@ -142,7 +142,7 @@ func (g *gossip) ownAddr(cfg *Config, host string) (netip.Addr, error) {
 }
 
 func (g *gossip) memberlistConfig(cfg *Config, keys nodeKeys, network Network) (*memberlist.Config, error) {
-	bind, err := g.ownAddr(cfg, cfg.BindAddr)
+	bind, err := g.localAddr(cfg, cfg.BindAddr)
 	if err != nil {
 		return nil, fmt.Errorf("bind_addr: %w", err)
 	}
@@ -154,7 +154,7 @@ func (g *gossip) memberlistConfig(cfg *Config, keys nodeKeys, network Network) (
 	// addresses.
 	host, port, err := net.SplitHostPort(cfg.addr())
 	if err == nil {
-		if ip, err := g.ownAddr(cfg, host); err == nil && !ip.IsUnspecified() {
+		if ip, err := g.localAddr(cfg, host); err == nil && !ip.IsUnspecified() {
 			p, err := net.DefaultResolver.LookupPort(g.ctx, "tcp", port)
 			if err != nil {
 				return nil, fmt.Errorf("advertise_addr: %w", err)
@@ -173,7 +173,7 @@ func (g *gossip) memberlistConfig(cfg *Config, keys nodeKeys, network Network) (
 			return nil, fmt.Errorf("encrypt: %w", err)
 		}
 	}
-	who, err := newAuthority(cfg.ID, g.ring, keys.own, keys.peer)
+	who, err := newKeyDeriver(cfg.ID, g.ring, keys.own, keys.peer)
 	if err != nil {
 		return nil, err
 	}
@@ -215,9 +215,9 @@ func (g *gossip) Send(to core.NodeID, addr string, m core.Message) {
 	if !g.origins.sendsFrom(to, ap.Addr()) {
 		g.names.cached(addr, retryAfter) // resolve the name again sooner, in case the node has moved
 	}
-	o := outgoing{to: to, ap: ap, b: b, long: len(b) > maxPacketBytes}
-	if o.long {
-		g.queue(g.packets, o)
+	o := outgoingPacket{to: to, ap: ap, b: b, large: len(b) > maxPacketBytes}
+	if o.large {
+		g.enqueue(g.packets, o)
 		return
 	}
 	defer g.fallback(fallbackKey{to, o.ap}, b, isRequest(&m))
@@ -228,12 +228,12 @@ func (g *gossip) Send(to core.NodeID, addr string, m core.Message) {
 	case err != nil:
 		g.count.sendErrors.Add(1)
 	case !ok:
-		g.queue(g.packets, o)
+		g.enqueue(g.packets, o)
 	}
 }
 
-// queue adds o to ch without blocking. If ch is full, it drops the oldest message.
-func (g *gossip) queue(ch chan outgoing, o outgoing) {
+// enqueue adds o to ch without blocking. If ch is full, it drops the oldest message.
+func (g *gossip) enqueue(ch chan outgoingPacket, o outgoingPacket) {
 	for {
 		select {
 		case ch <- o:
@@ -254,8 +254,8 @@ func (g *gossip) sendLoop() {
 		case <-g.ctx.Done():
 			return
 		case o := <-g.packets:
-			if o.long {
-				g.queue(g.streamQueue(o.to), o)
+			if o.large {
+				g.enqueue(g.streamQueue(o.to), o)
 			} else if err := g.sockets.wait(o.b, o.ap); err != nil {
 				g.count.sendErrors.Add(1)
 			}
@@ -266,25 +266,25 @@ func (g *gossip) sendLoop() {
 // streamQueue returns the queue of long messages for a peer, and starts its senders on first use. Each peer has its
 // own senders, so that an unresponsive peer does not delay the others. The number of queues is bounded by the number
 // of nodes with a known address.
-func (g *gossip) streamQueue(to core.NodeID) chan outgoing {
-	ch, ok := g.long[to]
+func (g *gossip) streamQueue(to core.NodeID) chan outgoingPacket {
+	ch, ok := g.large[to]
 	if !ok {
-		ch = make(chan outgoing, longQueue)
-		g.long[to] = ch
-		for range longSenders {
-			g.wg.Go(func() { g.sendLong(ch) })
+		ch = make(chan outgoingPacket, largeQueueSize)
+		g.large[to] = ch
+		for range largeSenders {
+			g.wg.Go(func() { g.sendLarge(ch) })
 		}
 	}
 	return ch
 }
 
-func (g *gossip) sendLong(queue <-chan outgoing) {
+func (g *gossip) sendLarge(queue <-chan outgoingPacket) {
 	for {
 		select {
 		case <-g.ctx.Done():
 			return
 		case o := <-queue:
-			if err := g.sockets.sendLong(g.ctx, o.to, o.ap, o.b); err != nil {
+			if err := g.sockets.sendLarge(g.ctx, o.to, o.ap, o.b); err != nil {
 				g.count.sendErrors.Add(1)
 			}
 		}
@@ -302,7 +302,7 @@ func (g *gossip) joinLoop() {
 			return
 		case <-timer.C:
 		}
-		for _, addr := range g.missing() {
+		for _, addr := range g.missingPeers() {
 			if g.ctx.Err() != nil {
 				return
 			}
@@ -310,11 +310,11 @@ func (g *gossip) joinLoop() {
 				g.log.Debug("failed to connect to peer", "error", err, "addr", addr.String())
 			}
 		}
-		timer.Reset(rejoinEvery + rand.N(rejoinEvery/2))
+		timer.Reset(rejoinInterval + rand.N(rejoinInterval/2))
 	}
 }
 
-func (g *gossip) missing() []netip.AddrPort {
+func (g *gossip) missingPeers() []netip.AddrPort {
 	g.mu.Lock()
 	var names []string
 	for _, p := range g.peers {
@@ -361,8 +361,8 @@ func (g *gossip) Close() error {
 	return nil
 }
 
-// message decodes an election message from an authenticated peer and delivers it. It does not retain b.
-func (g *gossip) message(from core.NodeID, origin netip.AddrPort, b []byte) {
+// handleMessage decodes an election message from an authenticated peer and delivers it. It does not retain b.
+func (g *gossip) handleMessage(from core.NodeID, origin netip.AddrPort, b []byte) {
 	if g.ctx.Err() != nil {
 		return
 	}
@@ -375,13 +375,13 @@ func (g *gossip) message(from core.NodeID, origin netip.AddrPort, b []byte) {
 		g.log.Debug("message dropped", "error", err)
 		return
 	}
-	g.origins.note(m.Header, origin)
+	g.origins.record(m.Header, origin)
 	g.deliver(m)
 }
 
-// refused counts a rejected datagram or connection, and logs a warning if it came from an unknown node.
-func (g *gossip) refused(err error) {
-	if errors.Is(err, errOldSession) || errors.Is(err, errRepeated) {
+// recordRejected counts a rejected datagram or connection, and logs a warning if it came from an unknown node.
+func (g *gossip) recordRejected(err error) {
+	if errors.Is(err, errOldSession) || errors.Is(err, errReplayed) {
 		g.count.replayed.Add(1)
 		return
 	}
@@ -391,9 +391,9 @@ func (g *gossip) refused(err error) {
 	}
 }
 
-// notice parses a packet that starts with the exit notice prefix, and delivers it. The packet has not been
+// handleExitNotice parses a packet that starts with the exit notice prefix, and delivers it. The packet has not been
 // authenticated yet; Node.deliver verifies its signature. notice does not retain b.
-func (g *gossip) notice(b []byte) {
+func (g *gossip) handleExitNotice(b []byte) {
 	d, err := ParseExitNotice(b)
 	if err != nil {
 		g.count.malformed.Add(1)

@@ -171,7 +171,7 @@ func TestGossipClusterKillAndRestart(t *testing.T) {
 	for _, id := range g.ids {
 		g.start(id, g.config(id))
 	}
-	ctx := bounded(t)
+	ctx := testContext(t)
 	for range 2 {
 		old := g.leader()
 		g.kill(old)
@@ -316,8 +316,8 @@ func TestGossipTransport(t *testing.T) {
 			}
 		})
 	}
-	open[1].message("a", netip.AddrPort{}, []byte("no message"))
-	open[1].message("a", netip.AddrPort{}, nil)
+	open[1].handleMessage("a", netip.AddrPort{}, []byte("no message"))
+	open[1].handleMessage("a", netip.AddrPort{}, nil)
 	if n := count[1].malformed.Load(); n != 2 {
 		t.Errorf("%d malformed inputs counted", n)
 	}

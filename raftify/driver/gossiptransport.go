@@ -34,7 +34,7 @@ type gossipTransport struct {
 	sessions *peerSessions
 	gossip   *gossip // handles all non-memberlist traffic; called from any transport goroutine
 	incoming incomingConns
-	sender   *sender // non-blocking UDP sender; nil if the OS or the network does not support it
+	sender   *udpSender // non-blocking UDP sender; nil if the OS or the network does not support it
 	log      *log.Logger
 	done     chan struct{}
 	once     sync.Once
@@ -62,7 +62,7 @@ func (g *gossip) listen(network Network, addr netip.AddrPort, l *log.Logger) err
 		return errors.Join(fmt.Errorf("%T does not implement DatagramConn", packets), packets.Close(), s.tcp.Close())
 	}
 	if udp, ok := packets.(*net.UDPConn); ok {
-		if s.sender, err = newSender(udp); err != nil {
+		if s.sender, err = newUDPSender(udp); err != nil {
 			return errors.Join(err, s.udp.Close(), s.tcp.Close())
 		}
 		for size := receiveQueueBytes; size > 0; size /= 2 {
@@ -88,7 +88,7 @@ func (s *gossipTransport) read() {
 			continue
 		}
 		if bytes.HasPrefix(buf[:n], []byte(noticePrefix)) {
-			s.gossip.notice(buf[:n])
+			s.gossip.handleExitNotice(buf[:n])
 			continue
 		}
 		s.receive(buf[:n], from)
@@ -99,13 +99,13 @@ func (s *gossipTransport) read() {
 func (s *gossipTransport) receive(b []byte, from netip.AddrPort) {
 	o, err := s.sessions.open(b)
 	if o.authentic {
-		s.gossip.paths.datagram(o.from)
+		s.gossip.paths.recordDatagram(o.from)
 	}
 	if o.answer != nil {
 		// The datagram may have passed through a middlebox that drops replies, so send the challenge to the peer's
 		// configured address as well.
 		s.trySend(o.answer, from)
-		if addr := s.gossip.configured(o.from); addr.IsValid() && addr != from {
+		if addr := s.gossip.configuredPeers(o.from); addr.IsValid() && addr != from {
 			s.trySend(o.answer, addr)
 		}
 	}
@@ -114,9 +114,9 @@ func (s *gossipTransport) receive(b []byte, from netip.AddrPort) {
 	}
 	switch {
 	case err != nil:
-		s.gossip.refused(err)
+		s.gossip.recordRejected(err)
 	case o.kind == kindMessage:
-		s.gossip.message(o.from, from, o.payload)
+		s.gossip.handleMessage(o.from, from, o.payload)
 	case o.kind == kindGossip:
 		select {
 		case s.packets <- &memberlist.Packet{
@@ -156,7 +156,7 @@ func (s *gossipTransport) accept() {
 			defer s.incoming.done(v)
 			if err := s.serve(conn, v); err != nil {
 				_ = conn.Close()
-				s.gossip.refused(err)
+				s.gossip.recordRejected(err)
 			}
 		})
 	}
@@ -177,14 +177,14 @@ func (s *gossipTransport) serve(conn net.Conn, v *incomingConn) error {
 		defer conn.Close() //nolint:errcheck // the peer may have closed it
 		return s.gossip.readFallback(stream)
 	case kindProbe:
-		s.gossip.answerProbe(stream)
+		s.gossip.serveProbe(stream)
 		return conn.Close()
 	case kindMessage:
 		b, err := stream.readRecord(conn)
 		if err != nil {
 			return err
 		}
-		s.gossip.message(stream.peer, stream.origin(), b)
+		s.gossip.handleMessage(stream.peer, stream.remoteIP(), b)
 		return conn.Close()
 	}
 	select {
@@ -225,9 +225,9 @@ func (s *gossipTransport) dialNode(ctx context.Context, to core.NodeID, addr net
 	return stream, err
 }
 
-// sendLong sends a message that is too long for a single packet over TCP. If it cannot connect, it falls back to a
+// sendLarge sends a message that is too long for a single packet over TCP. If it cannot connect, it falls back to a
 // datagram and relies on IP fragmentation.
-func (s *gossipTransport) sendLong(ctx context.Context, to core.NodeID, addr netip.AddrPort, b []byte) error {
+func (s *gossipTransport) sendLarge(ctx context.Context, to core.NodeID, addr netip.AddrPort, b []byte) error {
 	stream, err := s.dialNode(ctx, to, addr, kindMessage, tcpTimeout)
 	if err == nil {
 		return errors.Join(stream.writeRecord(b), stream.Close())

@@ -197,7 +197,7 @@ func TestNodeKeysProtectAllGossip(t *testing.T) {
 	}
 	awaitLeader := func() {
 		for _, n := range g.nodes {
-			if _, err := n.WaitLeader(bounded(t)); err != nil {
+			if _, err := n.WaitLeader(testContext(t)); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -21,7 +21,7 @@ type heartbeatRepeater struct {
 	after      time.Duration // how long after a heartbeat the next heartbeat counts as late
 	maxLoopLag time.Duration // nothing is repeated if the loop has not run for this long
 	stopped    func() bool   // reports whether the node has failed and must not send anything
-	send       func(addressed)
+	send       func(addressedMessage)
 	count      func()      // counts repeated heartbeats
 	late       *time.Timer // fires when the next heartbeat is late
 
@@ -35,11 +35,11 @@ type heartbeatRepeater struct {
 type sentHeartbeat struct {
 	at  core.Instant
 	seq uint64
-	out []addressed
+	out []addressedMessage
 }
 
-// addressed is a message together with its destination address.
-type addressed struct {
+// addressedMessage is a message together with its destination address.
+type addressedMessage struct {
 	addr string
 	m    core.Message
 }
@@ -58,16 +58,16 @@ func (s *atomicInstant) load() core.Instant {
 	return core.Instant{Mono: s.mono.Load(), Boot: s.boot.Load(), Real: s.real.Load()}
 }
 
-// note records each heartbeat before it is sent. It postpones the timer, so the goroutine wakes up only if the loop is
-// late, and an idle leader spends no CPU time on it.
-func (p *heartbeatRepeater) note(now core.Instant, m core.Message, addr string) {
+// record records each heartbeat before it is sent. It postpones the timer, so the goroutine wakes up only if the loop
+// is late, and an idle leader spends no CPU time on it.
+func (p *heartbeatRepeater) record(now core.Instant, m core.Message, addr string) {
 	b := p.heartbeat.Load()
 	if b == nil || b.seq != m.Seq {
 		b = &sentHeartbeat{at: now, seq: m.Seq}
 		defer p.late.Reset(p.after)
 	}
 	next := *b
-	next.out = append(slices.Clip(b.out), addressed{addr, m})
+	next.out = append(slices.Clip(b.out), addressedMessage{addr, m})
 	p.heartbeat.Store(&next)
 }
 

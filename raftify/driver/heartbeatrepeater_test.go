@@ -38,7 +38,7 @@ func TestHeartbeatIsRepeated(t *testing.T) {
 			asked.Add(1)
 			return failed.Load()
 		},
-		send: func(o addressed) {
+		send: func(o addressedMessage) {
 			sent.Add(1)
 			last.Store(o.m.Seq)
 		},
@@ -61,7 +61,7 @@ func TestHeartbeatIsRepeated(t *testing.T) {
 	}
 	beat := func(seq uint64) {
 		for _, to := range []core.NodeID{"b", "c"} {
-			p.note(clock.instant(), core.Message{Type: core.MsgHB, Seq: seq, Header: core.Header{To: to}}, string(to))
+			p.record(clock.instant(), core.Message{Type: core.MsgHB, Seq: seq, Header: core.Header{To: to}}, string(to))
 		}
 	}
 	clock.add(time.Hour)

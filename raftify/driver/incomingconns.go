@@ -27,7 +27,7 @@ type incomingConn struct {
 }
 
 func (v *incomingConns) add(conn net.Conn) *incomingConn {
-	in := &incomingConn{conn: conn, from: origin(conn.RemoteAddr())}
+	in := &incomingConn{conn: conn, from: hostPrefix(conn.RemoteAddr())}
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if v.closed {
@@ -56,9 +56,9 @@ func (v *incomingConns) add(conn net.Conn) *incomingConn {
 	return in
 }
 
-// origin returns the prefix that identifies a remote host: its IPv4 address, or its /64 network for IPv6, because a
+// hostPrefix returns the prefix that identifies a remote host: its IPv4 address, or its /64 network for IPv6, because a
 // single host may control an entire /64.
-func origin(a net.Addr) netip.Prefix {
+func hostPrefix(a net.Addr) netip.Prefix {
 	tcp, ok := a.(*net.TCPAddr)
 	if !ok {
 		return netip.Prefix{}

@@ -36,17 +36,17 @@ func (n *Node) RemoveKey(key []byte) error {
 	return n.withKeyring("remove key", func(r *memberlist.Keyring) error {
 		all := r.GetKeys()
 		if i := slices.IndexFunc(all, func(k []byte) bool { return bytes.Equal(k, key) }); i > 0 {
-			return keepKeys(r, slices.Delete(slices.Clone(all), i, i+1))
+			return retainKeys(r, slices.Delete(slices.Clone(all), i, i+1))
 		}
 		return r.RemoveKey(key)
 	})
 }
 
-// keepKeys removes every key except keys from the ring, and makes keys[0] the primary key. The ring must already
+// retainKeys removes every key except keys from the ring, and makes keys[0] the primary key. The ring must already
 // contain all of keys. Removing a key from the middle would shift the later keys in place while other goroutines are
 // using them to decrypt packets. So we first move the keys that stay to the front with UseKey, and then remove the
 // others from the end.
-func keepKeys(r *memberlist.Keyring, keys [][]byte) error {
+func retainKeys(r *memberlist.Keyring, keys [][]byte) error {
 	all := r.GetKeys()
 	if same := slices.EqualFunc(all[:min(len(keys), len(all))], keys, bytes.Equal); !same {
 		for _, k := range slices.Backward(keys) {

@@ -17,7 +17,7 @@ func TestKeyIsChangedWithoutStopping(t *testing.T) {
 	for _, id := range g.ids {
 		g.start(id, g.config(id))
 	}
-	ctx := bounded(t)
+	ctx := testContext(t)
 	old, next := bytes.Repeat([]byte{7}, 32), bytes.Repeat([]byte{9}, 32)
 	round := func(when string) {
 		t.Helper()
@@ -120,7 +120,7 @@ func TestPeersMove(t *testing.T) {
 	for _, id := range g.ids {
 		g.start(id, g.config(id))
 	}
-	ctx := bounded(t)
+	ctx := testContext(t)
 	g.leader()
 	a := g.nodes["a"]
 	was := g.config("a")
@@ -157,7 +157,7 @@ func TestPeersMove(t *testing.T) {
 func TestNoKeyring(t *testing.T) {
 	cfg := DefaultConfig()
 	cfg.ID, cfg.Timing = "only", testTiming()
-	n, err := openNode(bounded(t), Options{Config: cfg, Store: newMemStore(t)})
+	n, err := openNode(testContext(t), Options{Config: cfg, Store: newMemStore(t)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -180,7 +180,7 @@ func TestPartitionHealsAutomatically(t *testing.T) {
 	for _, id := range g.ids {
 		g.start(id, g.config(id))
 	}
-	ctx := bounded(t)
+	ctx := testContext(t)
 	g.leader()
 	alive := func(at, id core.NodeID) bool { return g.nodes[at].transport.(Liveness).Alive(id) }
 	eventually(t, "all see c", func() bool { return alive("a", "c") && alive("b", "c") })

@@ -47,8 +47,8 @@ func NewLeadership(parent context.Context, lease Lease, token uint64) *Leadershi
 
 type leadershipKey struct{}
 
-// LeadershipOf returns the Leadership that ctx is derived from, or nil.
-func LeadershipOf(ctx context.Context) *Leadership {
+// LeadershipFromContext returns the Leadership that ctx is derived from, or nil.
+func LeadershipFromContext(ctx context.Context) *Leadership {
 	l, _ := ctx.Value(leadershipKey{}).(*Leadership)
 	return l
 }
@@ -65,22 +65,22 @@ func (l *Leadership) Left() time.Duration {
 	return 0
 }
 
-// checked returns the underlying context, cancelling it first if the lease has expired.
-func (l *Leadership) checked() context.Context {
+// checkedContext returns the underlying context, cancelling it first if the lease has expired.
+func (l *Leadership) checkedContext() context.Context {
 	l.Left()
 	return l.ctx
 }
 
 // Deadline implements context.Context. It returns the parent context's deadline rather than the lease's expiry time,
 // because heartbeats keep renewing the lease.
-func (l *Leadership) Deadline() (time.Time, bool) { return l.checked().Deadline() }
+func (l *Leadership) Deadline() (time.Time, bool) { return l.checkedContext().Deadline() }
 
 // Done implements context.Context.
-func (l *Leadership) Done() <-chan struct{} { return l.checked().Done() }
+func (l *Leadership) Done() <-chan struct{} { return l.checkedContext().Done() }
 
 // Value implements context.Context.
 func (l *Leadership) Value(key any) any {
-	ctx := l.checked()
+	ctx := l.checkedContext()
 	if key == (leadershipKey{}) {
 		return l
 	}
@@ -90,7 +90,7 @@ func (l *Leadership) Value(key any) any {
 // Err implements context.Context. It returns nil while the lease is valid, ErrLeadershipLost after the lease has
 // expired, or the parent context's error if the parent was cancelled first.
 func (l *Leadership) Err() error {
-	err := l.checked().Err()
+	err := l.checkedContext().Err()
 	if err != nil && errors.Is(context.Cause(l.ctx), ErrLeadershipLost) {
 		return ErrLeadershipLost
 	}

@@ -11,7 +11,7 @@ import (
 // A partitioned leader loses its Leadership before another node obtains one, and the new token is higher.
 func TestLeadershipEndsWithTheLease(t *testing.T) {
 	c := newCluster(t, "a", "b", "c")
-	ctx := bounded(t)
+	ctx := testContext(t)
 	// leadership returns the Leadership of a node, or nil if the node is no longer the leader.
 	leadership := func(id core.NodeID) (*Leadership, context.CancelFunc) {
 		short, cancel := context.WithCancel(ctx)
@@ -76,7 +76,7 @@ func TestLeadershipEndsWithTheLease(t *testing.T) {
 }
 
 // Leadership.Err reads the clock, so it reports an expired lease even if no goroutine has run since the expiry.
-func TestLeadershipAsksTheClock(t *testing.T) {
+func TestLeadershipChecksTheClock(t *testing.T) {
 	cfg := DefaultConfig()
 	cfg.ID, cfg.Timing = "only", testTiming()
 	clock := &stepClock{Clock: SystemClock()}
@@ -88,7 +88,7 @@ func TestLeadershipAsksTheClock(t *testing.T) {
 	if err := n.Start(); err != nil {
 		t.Fatal(err)
 	}
-	l, err := n.Leadership(bounded(t))
+	l, err := n.Leadership(testContext(t))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -108,7 +108,7 @@ func TestLeadershipAsksTheClock(t *testing.T) {
 func TestOpen(t *testing.T) {
 	cfg := DefaultConfig()
 	cfg.ID, cfg.Timing = "only", testTiming()
-	n, err := openNode(bounded(t), Options{Config: cfg, Store: newMemStore(t)})
+	n, err := openNode(testContext(t), Options{Config: cfg, Store: newMemStore(t)})
 	if err != nil {
 		t.Fatal(err)
 	}

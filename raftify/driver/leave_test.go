@@ -18,7 +18,7 @@ func (c *cluster) voters(n core.NodeID, want ...core.NodeID) {
 // recently.
 func (c *cluster) leave(id core.NodeID) {
 	c.t.Helper()
-	ctx := bounded(c.t)
+	ctx := testContext(c.t)
 	eventually(c.t, string(id)+" leaves", func() bool {
 		err := c.node(id).Leave(ctx, true)
 		if err != nil && !errors.Is(err, core.ErrUnsafe) && !errors.Is(err, core.ErrUnreachable) &&
@@ -43,7 +43,7 @@ func TestLeave(t *testing.T) {
 		c.voters(id, others...)
 	}
 	eventually(t, "a learner", func() bool { return c.node(follower).Status().Role == core.RoleLearner })
-	if err := c.node(follower).Leave(bounded(t), true); err != nil {
+	if err := c.node(follower).Leave(testContext(t), true); err != nil {
 		t.Errorf("a second leave: %v", err)
 	}
 	// Next the leader transfers leadership and leaves. The one remaining voter cannot leave.
@@ -56,7 +56,7 @@ func TestLeave(t *testing.T) {
 	if got := c.leader(); got != last {
 		t.Errorf("%s leads, %s is the only voter", got, last)
 	}
-	if err := c.node(last).Leave(bounded(t), true); err == nil {
+	if err := c.node(last).Leave(testContext(t), true); err == nil {
 		t.Error("the last voter left")
 	}
 }
@@ -72,14 +72,14 @@ func TestLeaveUnsafe(t *testing.T) {
 	n := c.node(leader)
 	eventually(t, "a silent voter, or another leader", func() bool {
 		silent := false
-		err := n.call(bounded(t), func(now core.Instant, k *core.Core) {
+		err := n.call(testContext(t), func(now core.Instant, k *core.Core) {
 			d, ever := k.LastHeard(now, others[0])
 			silent = !ever || d > n.timing.MinElection
 		})
 		return err == nil && silent
 	})
 	// The leader may change. With two of three voters left, neither may leave.
-	ctx := bounded(t)
+	ctx := testContext(t)
 	eventually(t, "a refusal to leave", func() bool {
 		err := c.node(others[1]).Leave(ctx, true)
 		if err == nil {

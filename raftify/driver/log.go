@@ -20,35 +20,35 @@ func withLevel(l *slog.Logger, least slog.Level) *slog.Logger {
 
 type levelHandler struct {
 	slog.Handler
-	least slog.Level
+	minLevel slog.Level
 }
 
 func (l levelHandler) Enabled(ctx context.Context, level slog.Level) bool {
-	return level >= l.least && l.Handler.Enabled(ctx, level)
+	return level >= l.minLevel && l.Handler.Enabled(ctx, level)
 }
 
 func (l levelHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
-	return levelHandler{l.Handler.WithAttrs(attrs), l.least}
+	return levelHandler{l.Handler.WithAttrs(attrs), l.minLevel}
 }
 
 func (l levelHandler) WithGroup(name string) slog.Handler {
-	return levelHandler{l.Handler.WithGroup(name), l.least}
+	return levelHandler{l.Handler.WithGroup(name), l.minLevel}
 }
 
 // gossipLog converts memberlist's log lines ("[WARN] memberlist: text") to slog records. It rate-limits lines that
 // share a prefix, because anyone who can reach the port can trigger some of them.
 type gossipLog struct {
 	log   *slog.Logger
-	limit *limiter
+	limit *logLimiter
 }
 
-// aboutSilence lists substrings of memberlist's log lines about unresponsive peers. We log those lines at debug level,
-// because Node.Members reports the same information more usefully.
-var aboutSilence = []string{"Failed fallback", "Push/Pull with", "UDP probes failed", "Refuting a", "Failed to send"}
+// unreachablePeerLogs lists substrings of memberlist's log lines about unresponsive peers. We log those lines at debug
+// level, because Node.Members reports the same information more usefully.
+var unreachablePeerLogs = []string{"Failed fallback", "Push/Pull with", "UDP probes failed", "Refuting a", "Failed to send"}
 
-// notEncrypted is the warning that memberlist logs on a public address if it has no keyring. We drop it, because
+// unencryptedWarning is the warning that memberlist logs on a public address if it has no keyring. We drop it, because
 // gossipTransport encrypts all of memberlist's traffic.
-const notEncrypted = "Binding to public address without encryption"
+const unencryptedWarning = "Binding to public address without encryption"
 
 func newGossipLog(l *slog.Logger) *log.Logger {
 	return log.New(&gossipLog{log: l, limit: newLimiter(10 * time.Second)}, "", 0)
@@ -57,7 +57,7 @@ func newGossipLog(l *slog.Logger) *log.Logger {
 // Write implements io.Writer. Each call must pass exactly one log line.
 func (g *gossipLog) Write(line []byte) (int, error) {
 	text := strings.TrimSpace(string(line))
-	if strings.Contains(text, notEncrypted) {
+	if strings.Contains(text, unencryptedWarning) {
 		return len(line), nil
 	}
 	level := slog.LevelInfo
@@ -70,7 +70,7 @@ func (g *gossipLog) Write(line []byte) (int, error) {
 			level = slog.LevelWarn
 		}
 	}
-	if slices.ContainsFunc(aboutSilence, func(part string) bool { return strings.Contains(text, part) }) {
+	if slices.ContainsFunc(unreachablePeerLogs, func(part string) bool { return strings.Contains(text, part) }) {
 		level = slog.LevelDebug
 	}
 	text = strings.TrimPrefix(text, "memberlist: ")

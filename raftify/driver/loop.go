@@ -79,14 +79,14 @@ func (n *Node) drainInbox(msgs []core.Message, posts []input) (quiet time.Durati
 			return 0, false
 		}
 		if n.inbox.empty() {
-			return n.sleepFor(now), true
+			return n.sleepDuration(now), true
 		}
 	}
 }
 
-// sleepFor returns how long the loop may sleep before the next tick if no input arrives. Ticks are at least a quarter
-// of a heartbeat interval apart.
-func (n *Node) sleepFor(now core.Instant) time.Duration {
+// sleepDuration returns how long the loop may sleep before the next tick if no input arrives. Ticks are at least a
+// quarter of a heartbeat interval apart.
+func (n *Node) sleepDuration(now core.Instant) time.Duration {
 	return max(n.core.NextTick(now), n.timing.Heartbeat/4-now.SinceMin(n.lastTick))
 }
 
@@ -102,9 +102,9 @@ func (n *Node) process(msgs []core.Message, posts []input) (now core.Instant, ok
 			n.counters.dropped.Add(1)
 			n.log.Debug("message dropped", "error", err, "from", string(m.From), "type", m.Type.String())
 		} else if m.Type != core.MsgExitNotice { // an exit notice is no sign of life, and anyone can replay it
-			n.lastHeard.note(m.From, now)
-			if m.Type == core.MsgJoinResp && n.opt.OnJoinAnswer != nil {
-				n.opt.OnJoinAnswer(*m.Cfg)
+			n.lastHeard.record(m.From, now)
+			if m.Type == core.MsgJoinResp && n.opt.OnJoinResponse != nil {
+				n.opt.OnJoinResponse(*m.Cfg)
 			}
 		}
 		if !n.applyReady(now) {
@@ -191,7 +191,7 @@ func (n *Node) applyReady(now core.Instant) bool {
 		}
 		n.send(now, rd.Messages)
 		n.publishEvents(rd.Events)
-		n.register.answered(rd.Answers)
+		n.register.complete(rd.RegisterResults)
 		n.rounds.advance(now, n.core, n.status.Load())
 		if !n.core.HasReady() {
 			break
@@ -263,13 +263,13 @@ func (n *Node) send(now core.Instant, ms []core.Message) {
 
 func (n *Node) dispatch(now core.Instant, addr string, m core.Message) {
 	if m.Type == core.MsgHB {
-		n.repeater.note(now, m, addr)
+		n.repeater.record(now, m, addr)
 	}
-	n.transmit(addressed{addr, m})
+	n.transmit(addressedMessage{addr, m})
 }
 
 // transmit passes a message to the transport. Any goroutine may call it.
-func (n *Node) transmit(p addressed) {
+func (n *Node) transmit(p addressedMessage) {
 	n.counters.sent.Add(1)
 	n.transport.Send(p.m.To, p.addr, p.m)
 }

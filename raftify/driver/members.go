@@ -110,8 +110,8 @@ func checkAll(checks []Check, cfg core.Configuration) error {
 	return nil
 }
 
-// ErrOtherPeers is returned by SetPeers when the new list changes the set of peer ids or this node's own address.
-var ErrOtherPeers = errors.New("the peer ids or this node's own address have changed since startup")
+// ErrPeersChanged is returned by SetPeers when the new list changes the set of peer ids or this node's own address.
+var ErrPeersChanged = errors.New("the peer ids or this node's own address have changed since startup")
 
 // SetPeers updates the peer addresses (Config.Peers) of a running node. The set of peer ids and this node's own
 // address must stay the same. SetPeers does not change the cluster's configuration; if that records a different
@@ -129,7 +129,7 @@ func (n *Node) SetPeers(peers []core.Peer) error {
 		same = same && ok
 	}
 	if !same {
-		return fmt.Errorf("set peers: %w", ErrOtherPeers)
+		return fmt.Errorf("set peers: %w", ErrPeersChanged)
 	}
 	n.peers.Store(&now)
 	if g, ok := n.liveness().(*gossip); ok {
@@ -219,13 +219,13 @@ var ErrTransferFailed = errors.New("the leadership transfer failed")
 // error, the transfer may still succeed.
 func (n *Node) Transfer(ctx context.Context, to core.NodeID) error {
 	var term core.Term
-	var began error
+	var startedAt error
 	err := n.call(ctx, func(now core.Instant, c *core.Core) {
 		term = c.Status().Term
-		began = c.Transfer(now, to)
+		startedAt = c.Transfer(now, to)
 	})
 	if err == nil {
-		err = began
+		err = startedAt
 	}
 	if err != nil {
 		return fmt.Errorf("transfer to %q: %w", to, err)

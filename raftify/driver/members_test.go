@@ -23,7 +23,7 @@ func TestChangeWithoutLeaderIsUncertain(t *testing.T) {
 			}
 		}
 		c.net.mu.Unlock()
-		err := c.node(leader).InviteMember(bounded(t), "x", "")
+		err := c.node(leader).InviteMember(testContext(t), "x", "")
 		switch got := c.node(leader).Status().Cfg.Version.Ver; {
 		case errors.Is(err, core.ErrReconfiguring) && errors.Is(err, core.ErrNotLeader):
 			return true
@@ -41,7 +41,7 @@ func TestChangeWithoutLeaderIsUncertain(t *testing.T) {
 func TestCancelledChangeIsNotMade(t *testing.T) {
 	c := newCluster(t, "a")
 	n := c.node(c.leader())
-	if err := n.InviteMember(bounded(t), "x", ""); err != nil { // the configuration is settled afterwards
+	if err := n.InviteMember(testContext(t), "x", ""); err != nil { // the configuration is settled afterwards
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
@@ -49,7 +49,7 @@ func TestCancelledChangeIsNotMade(t *testing.T) {
 	if err := n.InviteMember(ctx, "y", ""); !errors.Is(err, context.Canceled) {
 		t.Errorf("error %v", err)
 	}
-	if err := n.AwaitLoop(bounded(t)); err != nil {
+	if err := n.AwaitLoop(testContext(t)); err != nil {
 		t.Fatal(err)
 	}
 	if _, invited := n.Status().Cfg.Admission("y"); invited {

@@ -74,10 +74,10 @@ type Options struct {
 	MinTerm core.Term
 	// PeerInfo is passed to the core; see core.Options.PeerInfo. It may be nil, and must not be modified.
 	PeerInfo map[core.NodeID]string
-	// OnJoinAnswer, if set, is called in the owner loop with the configuration from each response to this node's join
+	// OnJoinResponse, if set, is called in the owner loop with the configuration from each response to this node's join
 	// request. It lets the application learn the members' keys, which the node may need in order to reach them. The
 	// node has not adopted the configuration at this point.
-	OnJoinAnswer func(core.Configuration)
+	OnJoinResponse func(core.Configuration)
 	// LastAddrs holds the peer addresses that were known before the last restart. A node that has no configuration yet
 	// also sends to these addresses, because all the addresses in Config.Peers may be out of date. The map may be nil,
 	// and must not be modified.
@@ -120,15 +120,15 @@ type Node struct {
 	lastTick      core.Instant
 	lastPublished statusKey
 	rounds        readRounds
-	alarms        *limiter
+	alarms        *logLimiter
 
-	status    atomic.Pointer[core.Status]
-	shown     atomic.Pointer[core.HighWaterMark]
-	failed    atomic.Bool // set after a fatal error; nothing may be sent from then on
-	subs      subscribers
-	lastHeard lastHeard
-	stop      chan struct{} // closed by Close
-	stopped   chan struct{} // closed when the owner loop has exited
+	status        atomic.Pointer[core.Status]
+	highWaterMark atomic.Pointer[core.HighWaterMark]
+	failed        atomic.Bool // set after a fatal error; nothing may be sent from then on
+	subs          subscribers
+	lastHeard     lastHeard
+	stop          chan struct{} // closed by Close
+	stopped       chan struct{} // closed when the owner loop has exited
 
 	mu       sync.Mutex
 	changed  chan struct{} // closed and replaced when something in statusKey changes
@@ -189,7 +189,7 @@ func New(opt Options) (*Node, error) {
 		NeverBootstrap: cfg.NeverBootstrap, PeerInfo: opt.PeerInfo, AwaitPermission: opt.AwaitPermission,
 		Membership: &core.Membership{DemoteAfter: cfg.DemoteAfter, MaxVoters: cfg.maxVoters(hs.Cfg)},
 		Timing:     n.timing, Hook: opt.Hook, Rand: opt.Rand, Now: now,
-		Sign: signer(opt.NodeKey), ChangeRegister: opt.ChangeRegister, MinTerm: opt.MinTerm,
+		Sign: newStatementSigner(opt.NodeKey), ChangeRegister: opt.ChangeRegister, MinTerm: opt.MinTerm,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("election core: %w", err)
@@ -200,7 +200,7 @@ func New(opt Options) (*Node, error) {
 		stopped: n.failed.Load, send: n.transmit, count: func() { n.counters.repeated.Add(1) },
 	}
 	n.publish()
-	n.shown.Store(&core.HighWaterMark{})
+	n.highWaterMark.Store(&core.HighWaterMark{})
 	n.publishHighWaterMark()
 	return n, nil
 }
@@ -270,7 +270,7 @@ func (noTransport) Close() error                           { return nil }
 func (n *Node) deliver(m core.Message) {
 	n.counters.received.Add(1)
 	if m.ExitNotice != nil && !n.exitNotices.verify(n.status.Load().Cfg, *m.ExitNotice) {
-		n.counters.unproven.Add(1)
+		n.counters.badSignature.Add(1)
 		if m.Type == core.MsgExitNotice {
 			return // anyone can send an exit notice, so a forged one must not push a real message out of the inbox
 		}

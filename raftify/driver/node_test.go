@@ -22,7 +22,7 @@ func TestSingleNodeLeadsWithoutNetworkOrKey(t *testing.T) {
 	if err := n.Start(); err != nil {
 		t.Fatal(err)
 	}
-	ctx := bounded(t)
+	ctx := testContext(t)
 	if id, err := n.WaitLeader(ctx); err != nil || id != "only" {
 		t.Fatalf("%q, %v", id, err)
 	}
@@ -76,7 +76,7 @@ func TestRefusals(t *testing.T) {
 	if _, err := New(Options{Config: other, Store: store}); !errors.Is(err, ErrWrongID) {
 		t.Errorf("the store of another node: %v", err)
 	}
-	store.breakDown()
+	store.failWrites()
 	if _, err := New(Options{Config: cfg, Store: store}); !errors.Is(err, ErrStoreFailed) || !errors.Is(err, errDisk) {
 		t.Errorf("boot number on a broken disk: %v", err)
 	}
@@ -194,7 +194,7 @@ func TestTransfer(t *testing.T) {
 	c.net.mu.Unlock()
 	c.checkI1()
 	stop := checkLeases(t, c.holders)
-	ctx := bounded(t)
+	ctx := testContext(t)
 	for range 3 {
 		old := c.leader()
 		to := c.ids[(slices.Index(c.ids, old)+1)%3]
@@ -219,7 +219,7 @@ func TestTransfer(t *testing.T) {
 // lease in that term.
 func TestTransferToUnreachableNode(t *testing.T) {
 	c := newCluster(t, "a", "b", "c")
-	ctx := bounded(t)
+	ctx := testContext(t)
 	var old core.NodeID
 	var term core.Term
 	// Retry, because a transfer cannot start if the target has not responded recently or the node is no longer the
@@ -250,7 +250,7 @@ func TestTransferToUnreachableNode(t *testing.T) {
 func TestShutdownHandsOver(t *testing.T) {
 	c := newCluster(t, "a", "b", "c")
 	stop := checkLeases(t, c.holders)
-	ctx := bounded(t)
+	ctx := testContext(t)
 	var old core.NodeID
 	var n *Node
 	// On a slow machine, the node may no longer be the leader, or no voter may have responded recently.
@@ -294,14 +294,14 @@ func TestStoreFailureStopsTheNode(t *testing.T) {
 	c.leader(victim)
 	fatal := make(chan error, 10)
 	n := c.start(victim, func(o *Options) { o.Fatal = func(err error) { fatal <- err } })
-	ctx := bounded(t)
+	ctx := testContext(t)
 	if _, err := n.WaitLeader(ctx); err != nil {
 		t.Fatal(err)
 	}
 	// Make the node the leader first, so that the test can see its heartbeats stop. Then break its disk and force it to
 	// write.
 	c.makeLead(ctx, victim)
-	c.stores[victim].breakDown()
+	c.stores[victim].failWrites()
 	c.net.isolate(victim, true)
 	c.leader(victim)
 	c.net.isolate(victim, false) // now it receives a higher term, which it must write
@@ -349,7 +349,7 @@ func TestFailStopsALeader(t *testing.T) {
 			fatal <- err
 		}
 	})
-	ctx := bounded(t)
+	ctx := testContext(t)
 	c.makeLead(ctx, id)
 	// Fail is called while the loop is blocked. After that the loop must not send anything.
 	frozen, thaw := make(chan struct{}), make(chan struct{})
@@ -381,7 +381,7 @@ func TestFailStopsALeader(t *testing.T) {
 
 func TestReadRound(t *testing.T) {
 	c := newCluster(t, "a", "b", "c")
-	ctx := bounded(t)
+	ctx := testContext(t)
 	// The leader can change during the test if the machine pauses for an election timeout.
 	var id core.NodeID
 	eventually(t, "a leader reads, a follower does not", func() bool {
@@ -457,7 +457,7 @@ func TestMembersAndEvents(t *testing.T) {
 		t.Error("suspicion was not taken")
 	}
 	// Retry, because the leader changes if the machine pauses for an election timeout.
-	ctx := bounded(t)
+	ctx := testContext(t)
 	eventually(t, "a round is told as an event", func() bool {
 		leader := c.node(c.leader())
 		events, end := leader.Events()

@@ -14,14 +14,14 @@ import (
 const (
 	// maxOrigins is the number of runs (processes) that we remember for each node id.
 	maxOrigins = 4
-	// originLasts is how long after its latest message we assume that a process is still running.
-	originLasts = 5 * time.Second
+	// originTTL is how long after its latest message we assume that a process is still running.
+	originTTL = 5 * time.Second
 )
 
-// origins records the source address of each process that has sent messages under a given node id. A cloned machine
-// has the same id as the original, so an operator needs the address to know which of the two to stop. It is safe for
-// concurrent use.
-type origins struct {
+// originTracker records the source address of each process that has sent messages under a given node id. A cloned
+// machine has the same id as the original, so an operator needs the address to know which of the two to stop. It is
+// safe for concurrent use.
+type originTracker struct {
 	mu   sync.Mutex
 	runs map[core.NodeID][]runOrigin // ordered by latest message, most recent last
 }
@@ -32,7 +32,7 @@ type runOrigin struct {
 	at            time.Time
 }
 
-func (o *origins) note(h core.Header, addr netip.AddrPort) {
+func (o *originTracker) record(h core.Header, addr netip.AddrPort) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.runs == nil || len(o.runs) >= 4*maxMembers {
@@ -51,7 +51,7 @@ func (o *origins) note(h core.Header, addr netip.AddrPort) {
 }
 
 // sendsFrom reports whether a message from node id has arrived from ip within the last retryAfter.
-func (o *origins) sendsFrom(id core.NodeID, ip netip.Addr) bool {
+func (o *originTracker) sendsFrom(id core.NodeID, ip netip.Addr) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return slices.ContainsFunc(o.runs[id], func(r runOrigin) bool {
@@ -61,7 +61,7 @@ func (o *origins) sendsFrom(id core.NodeID, ip netip.Addr) bool {
 
 // describe returns text to append to an alarm about node id. The text gives the address of the latest process with the
 // given boot number, and of any other process that is using the same id. It is "" if no such process is known.
-func (o *origins) describe(id core.NodeID, boot uint64) (text string) {
+func (o *originTracker) describe(id core.NodeID, boot uint64) (text string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	name := func(r runOrigin) string { return strings.TrimSuffix(r.addr.String(), ":0") }
@@ -71,7 +71,7 @@ func (o *origins) describe(id core.NodeID, boot uint64) (text string) {
 		}
 		text = ". The process is running on the machine at " + name(r)
 		for _, other := range o.runs[id] {
-			if other.addr != r.addr && time.Since(other.at) < originLasts {
+			if other.addr != r.addr && time.Since(other.at) < originTTL {
 				text += fmt.Sprintf(". The machine at %s is also running as %s, so one of the machines is a clone",
 					name(other), id)
 			}

@@ -170,7 +170,7 @@ func TestEventsDropTheOldest(t *testing.T) {
 	}
 }
 
-func TestSystemClockMovesOn(t *testing.T) {
+func TestSystemClockAdvances(t *testing.T) {
 	c := SystemClock()
 	a := c.Now()
 	for b := a; b.Mono == a.Mono || b.Boot == a.Boot || b.Real == a.Real; b = c.Now() {
@@ -194,13 +194,13 @@ func TestMovedPeerIsResolvedAgain(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			names := newResolver(t.Context(), slog.Default())
-			g := &gossip{names: names, count: &counters{}, packets: make(chan outgoing, 1)}
+			g := &gossip{names: names, count: &counters{}, packets: make(chan outgoingPacket, 1)}
 			answer := old
 			g.names.lookup = func(context.Context, string) ([]netip.Addr, error) {
 				return []netip.Addr{answer.Addr()}, nil
 			}
 			for range 10 {
-				g.origins.note(core.Header{From: tc.sender}, tc.from)
+				g.origins.record(core.Header{From: tc.sender}, tc.from)
 				g.Send("b", "b.test:7", core.Message{Type: core.MsgHB, Attachment: make([]byte, maxPacketBytes)})
 				g.names.wg.Wait()
 				answer = moved

@@ -70,19 +70,19 @@ func (g *gossip) probe(ctx context.Context, id core.NodeID, addr, own string) (p
 	defer context.AfterFunc(ctx, func() { _ = s.Close() })()
 	for i := range probeRounds {
 		begun := time.Now()
-		if !s.echoes([]byte(own)) {
+		if !s.checkEcho([]byte(own)) {
 			return Probe{Err: fmt.Errorf("%s accepts connections but does not respond", addr)}
 		}
 		if took := time.Since(begun); i == 0 || took < p.RTT {
 			p.RTT = took
 		}
 	}
-	p.Large = s.echoes(make([]byte, probeLargeBytes))
+	p.Large = s.checkEcho(make([]byte, probeLargeBytes))
 	return p
 }
 
-// echoes sends record and reports whether the peer echoes it within tcpTimeout.
-func (s *stream) echoes(record []byte) bool {
+// checkEcho sends record and reports whether the peer echoes it within tcpTimeout.
+func (s *stream) checkEcho(record []byte) bool {
 	if s.SetDeadline(time.Now().Add(tcpTimeout)) != nil || s.writeRecord(record) != nil {
 		return false
 	}
@@ -90,8 +90,8 @@ func (s *stream) echoes(record []byte) bool {
 	return ok && len(back) == len(record)
 }
 
-// answerProbe handles the server side of a probe.
-func (g *gossip) answerProbe(s *stream) {
+// serveProbe handles the server side of a probe.
+func (g *gossip) serveProbe(s *stream) {
 	for i := range probeRounds + 1 {
 		record, ok := s.nextRecord(tcpTimeout)
 		if !ok || s.writeRecord(record) != nil {

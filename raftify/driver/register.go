@@ -38,7 +38,7 @@ func (n *Node) UpdateRegister(ctx context.Context, request []byte) (value []byte
 		return nil, fmt.Errorf("request of %d bytes: %w", len(request), ErrRegisterTooLong)
 	}
 	request = bytes.Clone(request) // the leader may still hold the request after this call returns
-	seq, answers := n.register.begin()
+	seq, responses := n.register.begin()
 	defer n.register.end(seq)
 	again := time.NewTicker(n.timing.Heartbeat)
 	defer again.Stop()
@@ -54,7 +54,7 @@ func (n *Node) UpdateRegister(ctx context.Context, request []byte) (value []byte
 			}
 		}
 		select {
-		case answer := <-answers:
+		case answer := <-responses:
 			value = bytes.Clone(answer) // on the leader, the response aliases the register itself
 			next, err := n.opt.ChangeRegister.Apply(value, request)
 			if err != nil {
@@ -104,13 +104,13 @@ func (r *registerCalls) end(seq uint64) {
 	delete(r.calls, seq)
 }
 
-func (r *registerCalls) answered(answers []core.RegisterAnswer) {
-	if len(answers) == 0 {
+func (r *registerCalls) complete(responses []core.RegisterResult) {
+	if len(responses) == 0 {
 		return
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, a := range answers {
+	for _, a := range responses {
 		if ch, ok := r.calls[a.Seq]; ok {
 			select {
 			case ch <- a.Value:

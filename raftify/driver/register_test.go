@@ -50,7 +50,7 @@ func TestRegisterDecidesOnce(t *testing.T) {
 		for _, id := range c.ids {
 			wg.Go(func() {
 				n := c.node(id)
-				value, err := n.UpdateRegister(bounded(t), choice(place, id))
+				value, err := n.UpdateRegister(testContext(t), choice(place, id))
 				switch {
 				case err == nil:
 					mu.Lock()
@@ -67,7 +67,7 @@ func TestRegisterDecidesOnce(t *testing.T) {
 		}
 		switch leader := c.leader(); place % 4 {
 		case 1:
-			_ = c.node(leader).Transfer(bounded(t), "") // it may already have lost leadership
+			_ = c.node(leader).Transfer(testContext(t), "") // it may already have lost leadership
 		case 3:
 			if err := c.node(leader).Close(); err != nil {
 				t.Error(err)
@@ -76,7 +76,7 @@ func TestRegisterDecidesOnce(t *testing.T) {
 		}
 		wg.Wait()
 		for _, id := range c.ids {
-			if value, err := c.node(id).ReadRegister(bounded(t)); err != nil ||
+			if value, err := c.node(id).ReadRegister(testContext(t)); err != nil ||
 				binary.BigEndian.Uint64(value) < place && decided[place] != "" {
 				t.Fatalf("%s reads %x after place %d was decided: %v", id, value, place, err)
 			}
@@ -90,26 +90,26 @@ func TestRegisterDecidesOnce(t *testing.T) {
 func TestRegisterErrors(t *testing.T) {
 	c := newCluster(t, "a")
 	n := c.node(c.leader())
-	if _, err := n.UpdateRegister(bounded(t), make([]byte, core.MaxRegisterBytes+1)); !errors.Is(err,
+	if _, err := n.UpdateRegister(testContext(t), make([]byte, core.MaxRegisterBytes+1)); !errors.Is(err,
 		ErrRegisterTooLong) {
 		t.Errorf("a long request: %v", err)
 	}
-	if value, err := n.UpdateRegister(bounded(t), choice(5, "a")); err != nil ||
+	if value, err := n.UpdateRegister(testContext(t), choice(5, "a")); err != nil ||
 		string(value) != string(choice(5, "a")) {
 		t.Errorf("a single node decides %x, %v", value, err)
 	}
-	if value, err := n.UpdateRegister(bounded(t), choice(4, "a")); !errors.Is(err, errPassed) ||
+	if value, err := n.UpdateRegister(testContext(t), choice(4, "a")); !errors.Is(err, errPassed) ||
 		string(value) != string(choice(5, "a")) {
 		t.Errorf("a refused request returns %x, %v", value, err)
 	}
 	if err := n.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := n.ReadRegister(bounded(t)); !errors.Is(err, ErrClosed) {
+	if _, err := n.ReadRegister(testContext(t)); !errors.Is(err, ErrClosed) {
 		t.Errorf("a read after Close: %v", err)
 	}
 	n = c.start("a", func(o *Options) { o.ChangeRegister = nil })
-	if _, err := n.ReadRegister(bounded(t)); !errors.Is(err, ErrNoRegister) {
+	if _, err := n.ReadRegister(testContext(t)); !errors.Is(err, ErrNoRegister) {
 		t.Errorf("without a function: %v", err)
 	}
 }
@@ -119,12 +119,12 @@ func TestRegisterSharesNoMemory(t *testing.T) {
 	c := newCluster(t, "a")
 	n := c.node(c.leader())
 	request := choice(5, "a")
-	value, err := n.UpdateRegister(bounded(t), request)
+	value, err := n.UpdateRegister(testContext(t), request)
 	if err != nil {
 		t.Fatal(err)
 	}
 	request[0], value[1] = 1, 1
-	if value, err := n.ReadRegister(bounded(t)); err != nil || string(value) != string(choice(5, "a")) {
+	if value, err := n.ReadRegister(testContext(t)); err != nil || string(value) != string(choice(5, "a")) {
 		t.Errorf("the register has changed to %x, %v", value, err)
 	}
 }
@@ -152,11 +152,11 @@ func TestFaultyRegisterFunction(t *testing.T) {
 	}
 	n := c.node(c.leader())
 	for _, request := range []string{"count", "panic"} {
-		if _, err := n.UpdateRegister(bounded(t), []byte(request)); !errors.Is(err, ErrRegisterFunction) {
+		if _, err := n.UpdateRegister(testContext(t), []byte(request)); !errors.Is(err, ErrRegisterFunction) {
 			t.Errorf("%s: %v", request, err)
 		}
 	}
-	if value, err := n.UpdateRegister(bounded(t), []byte("new")); err != nil || string(value) != "new" {
+	if value, err := n.UpdateRegister(testContext(t), []byte("new")); err != nil || string(value) != "new" {
 		t.Errorf("after the refused requests: %q, %v", value, err)
 	}
 }
@@ -173,7 +173,7 @@ func TestRegisterWaitsForALeader(t *testing.T) {
 		result <- err
 	}()
 	other := c.leader(leader)
-	if _, err := c.node(other).UpdateRegister(bounded(t), choice(1, other)); err != nil {
+	if _, err := c.node(other).UpdateRegister(testContext(t), choice(1, other)); err != nil {
 		t.Fatal(err)
 	}
 	select {
@@ -186,7 +186,7 @@ func TestRegisterWaitsForALeader(t *testing.T) {
 		t.Errorf("after the end of its context: %v", err)
 	}
 	c.net.isolate(leader, false)
-	if _, err := c.node(leader).UpdateRegister(bounded(t), choice(1, leader)); !errors.Is(err, errOtherChoice) {
+	if _, err := c.node(leader).UpdateRegister(testContext(t), choice(1, leader)); !errors.Is(err, errOtherChoice) {
 		t.Errorf("%s may choose again: %v", leader, err)
 	}
 }

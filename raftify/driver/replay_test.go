@@ -70,7 +70,7 @@ func campaignsDuringReplay(t *testing.T, follower *peerSessions) bool {
 }
 
 // The replay window prevents a replayed heartbeat from keeping a dead leader in office (R3).
-func TestRecordedHeartbeatKeepsNoDeadLeader(t *testing.T) {
+func TestReplayedHeartbeatDoesNotDelayElection(t *testing.T) {
 	if !campaignsDuringReplay(t, keyedSessions(t, "b", testPeerKey)) {
 		t.Error("the follower stays sticky to a stopped leader whose heartbeat is replayed")
 	}

@@ -21,7 +21,7 @@ const (
 type resolver struct {
 	ctx    context.Context
 	log    *slog.Logger
-	failed *limiter // rate-limits warnings about failed lookups, per host
+	failed *logLimiter // rate-limits warnings about failed lookups, per host
 	wg     sync.WaitGroup
 	lookup func(ctx context.Context, host string) ([]netip.Addr, error)
 
@@ -30,9 +30,9 @@ type resolver struct {
 }
 
 type hostEntry struct {
-	ip    netip.Addr
-	asked time.Time
-	busy  bool
+	ip         netip.Addr
+	lookedUpAt time.Time
+	busy       bool
 }
 
 func newResolver(ctx context.Context, log *slog.Logger) *resolver {
@@ -80,8 +80,8 @@ func (r *resolver) host(host string, age time.Duration) netip.Addr {
 	if !e.ip.IsValid() {
 		age = retryAfter
 	}
-	if !e.busy && r.ctx.Err() == nil && time.Since(e.asked) > age {
-		e.busy, e.asked = true, time.Now()
+	if !e.busy && r.ctx.Err() == nil && time.Since(e.lookedUpAt) > age {
+		e.busy, e.lookedUpAt = true, time.Now()
 		r.wg.Go(func() { r.refresh(host, e) })
 	}
 	return e.ip

@@ -51,10 +51,10 @@ func (s secret) cipher(purpose string, random ...[]byte) (cipher.AEAD, error) {
 	return a, nil
 }
 
-// authority derives the secrets that this node shares with its peers. With node keys, the secrets come from a
+// keyDeriver derives the secrets that this node shares with its peers. With node keys, the secrets come from a
 // Diffie-Hellman exchange, so only the two nodes involved can compute them. Without node keys, they are derived from
 // the gossip keys, which every node knows.
-type authority struct {
+type keyDeriver struct {
 	id     core.NodeID
 	own    *ecdh.PrivateKey // nil if messages are authenticated with the gossip keys instead
 	public ed25519.PublicKey
@@ -62,10 +62,10 @@ type authority struct {
 	ring   *memberlist.Keyring
 }
 
-func newAuthority(id core.NodeID, ring *memberlist.Keyring, own ed25519.PrivateKey,
+func newKeyDeriver(id core.NodeID, ring *memberlist.Keyring, own ed25519.PrivateKey,
 	peer func(core.NodeID) ed25519.PublicKey,
-) (*authority, error) {
-	a := &authority{id: id, ring: ring}
+) (*keyDeriver, error) {
+	a := &keyDeriver{id: id, ring: ring}
 	if own == nil {
 		return a, nil
 	}
@@ -79,20 +79,20 @@ func newAuthority(id core.NodeID, ring *memberlist.Keyring, own ed25519.PrivateK
 	return a, nil
 }
 
-func (a *authority) hasNodeKey() bool { return a.own != nil }
+func (a *keyDeriver) hasNodeKey() bool { return a.own != nil }
 
 // current reports whether roots is still the key material for peer id, that is, whether the keys are unchanged.
-func (a *authority) current(id core.NodeID, roots [][]byte) bool {
+func (a *keyDeriver) current(id core.NodeID, roots [][]byte) bool {
 	if a.hasNodeKey() {
 		return len(roots) == 1 && bytes.Equal(roots[0], a.peer(id))
 	}
 	return slices.EqualFunc(roots, a.ring.GetKeys(), bytes.Equal)
 }
 
-// roots returns the key material from which the secrets shared with peer id are derived: the peer's public key if node
-// keys are in use, and otherwise the gossip keys. The first entry is used for encryption. An empty result means that
-// we must not communicate with the peer.
-func (a *authority) roots(id core.NodeID) [][]byte {
+// keyMaterial returns the key material from which the secrets shared with peer id are derived: the peer's public key if
+// node keys are in use, and otherwise the gossip keys. The first entry is used for encryption. An empty result means
+// that we must not communicate with the peer.
+func (a *keyDeriver) keyMaterial(id core.NodeID) [][]byte {
 	var out [][]byte
 	if !a.hasNodeKey() {
 		for _, k := range a.ring.GetKeys() {
@@ -105,12 +105,12 @@ func (a *authority) roots(id core.NodeID) [][]byte {
 }
 
 // secrets derives from root the secrets for messages to and from peer id.
-func (a *authority) secrets(id core.NodeID, root []byte) (to, from secret, err error) {
+func (a *keyDeriver) secrets(id core.NodeID, root []byte) (to, from secret, err error) {
 	shared := root
 	var own, peer []byte
 	if a.hasNodeKey() {
 		own, peer = a.public, root
-		if shared, err = a.exchange(root); err != nil {
+		if shared, err = a.sharedSecret(root); err != nil {
 			return nil, nil, fmt.Errorf("key of %s: %w", id, err)
 		}
 	}
@@ -130,9 +130,9 @@ func (a *authority) secrets(id core.NodeID, root []byte) (to, from secret, err e
 	return to, from, nil
 }
 
-// exchange performs an X25519 key exchange between this node's private key and a peer's Ed25519 public key. It rejects
-// small-order points.
-func (a *authority) exchange(key []byte) ([]byte, error) {
+// sharedSecret performs an X25519 key exchange between this node's private key and a peer's Ed25519 public key. It
+// rejects small-order points.
+func (a *keyDeriver) sharedSecret(key []byte) ([]byte, error) {
 	point, err := new(edwards25519.Point).SetBytes(key)
 	if err != nil {
 		return nil, err

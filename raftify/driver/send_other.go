@@ -8,10 +8,10 @@ import (
 )
 
 // sender is implemented only on Linux.
-type sender struct{}
+type udpSender struct{}
 
-func newSender(*net.UDPConn) (*sender, error) { return nil, nil }
+func newUDPSender(*net.UDPConn) (*udpSender, error) { return nil, nil }
 
-func (*sender) send([]byte, netip.AddrPort) (ok bool, err error) { return false, nil }
+func (*udpSender) send([]byte, netip.AddrPort) (ok bool, err error) { return false, nil }
 
-func (*sender) Close() error { return nil }
+func (*udpSender) Close() error { return nil }

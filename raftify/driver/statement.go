@@ -19,10 +19,10 @@ import (
 //	          big-endian
 //	64        Ed25519 signature over all preceding bytes, made with the node's own key; omitted if it has no key
 const (
-	statementPrefix = "baton/shown/v1\n"
-	statementFixed  = len(statementPrefix) + 1 + len(core.Inc{}) + 7*8
+	statementPrefix     = "baton/shown/v1\n"
+	statementFixedBytes = len(statementPrefix) + 1 + len(core.Inc{}) + 7*8
 	// maxStatementBytes is the maximum size of a signed statement.
-	maxStatementBytes = statementFixed + maxIDBytes + ed25519.SignatureSize
+	maxStatementBytes = statementFixedBytes + maxIDBytes + ed25519.SignatureSize
 )
 
 // encodeHighWaterMark returns the bytes to sign, which are the encoded statement without its signature.
@@ -50,12 +50,12 @@ func EncodeStatement(s core.Statement) []byte {
 // verify the signature; use VerifyStatement for that. The result does not alias b.
 func ParseStatement(b []byte) (core.Statement, error) {
 	var s core.Statement
-	if len(b) < statementFixed || string(b[:len(statementPrefix)]) != statementPrefix {
+	if len(b) < statementFixedBytes || string(b[:len(statementPrefix)]) != statementPrefix {
 		return s, errors.Join(fmt.Errorf("%w: input of %d bytes is not a statement", ErrMalformed, len(b)),
-			checkNewer(b, statementPrefix))
+			checkFormatVersion(b, statementPrefix))
 	}
 	n := int(b[len(statementPrefix)])
-	signature := len(b) - statementFixed - n
+	signature := len(b) - statementFixedBytes - n
 	if n == 0 || n > maxIDBytes || signature != 0 && signature != ed25519.SignatureSize {
 		return s, fmt.Errorf("%w: statement of %d bytes has an invalid id length of %d", ErrMalformed, len(b), n)
 	}
@@ -88,8 +88,8 @@ func VerifyStatement(key ed25519.PublicKey, s core.Statement) bool {
 		ed25519.Verify(key, encodeHighWaterMark(s.HighWaterMark), s.Sig)
 }
 
-// signer returns a function that signs this node's statements with key, or nil if key is nil.
-func signer(key ed25519.PrivateKey) func(core.HighWaterMark) []byte {
+// newStatementSigner returns a function that signs this node's statements with key, or nil if key is nil.
+func newStatementSigner(key ed25519.PrivateKey) func(core.HighWaterMark) []byte {
 	if key == nil {
 		return nil
 	}
@@ -120,20 +120,20 @@ func (n *Node) verifiedStatement(s *core.Statement) *core.Statement {
 	case VerifyStatement(key, *s):
 		return s
 	}
-	n.counters.unproven.Add(1)
+	n.counters.badSignature.Add(1)
 	return nil
 }
 
 // HighWaterMark returns the most recent state that this process may have revealed to other nodes. If the node later
-// starts with older state, its directory is a stale copy (see core.HighWaterMark.Lacks). An application can store the
-// result outside the directory to detect such a copy itself. HighWaterMark is safe for concurrent use, even after
+// starts with older state, its directory is a stale copy (see core.HighWaterMark.StaleReason). An application can store
+// the result outside the directory to detect such a copy itself. HighWaterMark is safe for concurrent use, even after
 // Close.
-func (n *Node) HighWaterMark() core.HighWaterMark { return *n.shown.Load() }
+func (n *Node) HighWaterMark() core.HighWaterMark { return *n.highWaterMark.Load() }
 
 // publishHighWaterMark updates the value that HighWaterMark returns. It must be called from the owner loop, or before
 // the loop starts.
 func (n *Node) publishHighWaterMark() {
-	if s := n.core.HighWaterMark(); s != *n.shown.Load() {
-		n.shown.Store(&s)
+	if s := n.core.HighWaterMark(); s != *n.highWaterMark.Load() {
+		n.highWaterMark.Store(&s)
 	}
 }

@@ -17,7 +17,7 @@ func sampleStatement(id core.NodeID) core.Statement {
 		Cfg: core.ConfigVersion{CTerm: 299, Ver: 12},
 		Pos: core.Position{Synced: 298, Height: 1 << 40},
 	}}
-	s.Sig = signer(testKey(id))(s.HighWaterMark)
+	s.Sig = newStatementSigner(testKey(id))(s.HighWaterMark)
 	return s
 }
 
@@ -105,7 +105,7 @@ func startAccusedNode(t *testing.T, key ed25519.PrivateKey, off func(*core.Core)
 	if err := n.Start(); err != nil {
 		t.Fatal(err)
 	}
-	if err := n.AwaitLoop(bounded(t)); err != nil { // the loop handles messages before posted functions
+	if err := n.AwaitLoop(testContext(t)); err != nil { // the loop handles messages before posted functions
 		t.Fatal(err)
 	}
 	return n, deliver, fatal
@@ -119,7 +119,7 @@ func claims() map[string]core.Message {
 	signed := func(key core.NodeID, change func(*core.HighWaterMark)) *core.Statement {
 		s := own
 		change(&s.HighWaterMark)
-		s.Sig = signer(testKey(key))(s.HighWaterMark)
+		s.Sig = newStatementSigner(testKey(key))(s.HighWaterMark)
 		return &s
 	}
 	later := func(s *core.HighWaterMark) { s.Boot = 100 }
@@ -161,7 +161,7 @@ func falseClaims(t *testing.T, off func(*core.Core)) error {
 	for _, m := range claims() {
 		deliver(m)
 	}
-	if err := n.AwaitLoop(bounded(t)); err != nil {
+	if err := n.AwaitLoop(testContext(t)); err != nil {
 		return <-fatal
 	}
 	// The write that marks the directory as stale may still be pending.
@@ -172,7 +172,7 @@ func falseClaims(t *testing.T, off func(*core.Core)) error {
 }
 
 // A false claim does not make a node abandon its directory.
-func TestFalseClaimsOfAnOldDir(t *testing.T) {
+func TestFalseStaleDirClaims(t *testing.T) {
 	if err := falseClaims(t, nil); err != nil {
 		t.Errorf("the node gave up its directory: %v", err)
 	}
@@ -180,7 +180,7 @@ func TestFalseClaimsOfAnOldDir(t *testing.T) {
 
 // A node accepts evidence that its directory is stale if it signed that evidence itself. The evidence can be a
 // statement that is ahead in any field, or an exit notice.
-func TestEvidenceOfAnOldDir(t *testing.T) {
+func TestStaleDirEvidence(t *testing.T) {
 	has := core.HighWaterMark{
 		ID: "a", Inc: core.Inc{1}, Boot: 4, Session: 1, Term: 9,
 		Cfg: core.ConfigVersion{CTerm: 9, Ver: 3},
@@ -197,7 +197,7 @@ func TestEvidenceOfAnOldDir(t *testing.T) {
 		if change != nil {
 			s := has
 			change(&s)
-			m.Statement = &core.Statement{HighWaterMark: s, Sig: signer(testKey("a"))(s)}
+			m.Statement = &core.Statement{HighWaterMark: s, Sig: newStatementSigner(testKey("a"))(s)}
 		} else {
 			notice, err := ParseExitNotice(SignExitNotice(testKey("a"),
 				core.ExitNotice{ID: "a", Inc: core.Inc{1}, Boot: 5, Session: 1}))
@@ -213,7 +213,7 @@ func TestEvidenceOfAnOldDir(t *testing.T) {
 			if !errors.Is(err, ErrStaleDir) || !strings.Contains(err.Error(), "stale copy") {
 				t.Errorf("%q: %v", name, err)
 			}
-		case <-bounded(t).Done():
+		case <-testContext(t).Done():
 			t.Fatalf("%q does not convince the node", name)
 		}
 	}
@@ -229,7 +229,7 @@ func TestEvidenceOfAnOldDir(t *testing.T) {
 		if !errors.Is(err, ErrStaleDir) {
 			t.Error(err)
 		}
-	case <-bounded(t).Done():
+	case <-testContext(t).Done():
 		t.Fatal("a node without a key ignores the evidence")
 	}
 }

@@ -12,11 +12,11 @@ import (
 
 // statusKey holds the status fields that wake up watchers when they change.
 type statusKey struct {
-	term                 core.Term
-	role                 core.Role
-	leader               core.NodeID
-	cfg                  core.ConfigVersion
-	taking, transferring bool
+	term                     core.Term
+	role                     core.Role
+	leader                   core.NodeID
+	cfg                      core.ConfigVersion
+	takingOver, transferring bool
 }
 
 // publish makes the core's status visible to other goroutines, and wakes up watchers if its statusKey has changed. It
@@ -207,7 +207,7 @@ type lastHeard struct {
 	at map[core.NodeID]core.Instant
 }
 
-func (h *lastHeard) note(id core.NodeID, now core.Instant) {
+func (h *lastHeard) record(id core.NodeID, now core.Instant) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.at == nil {

@@ -72,9 +72,9 @@ func loadState(s Store, id core.NodeID) (core.HardState, error) {
 // unchanged.
 var ErrNewerFormat = errors.New("the stored data requires a newer binary")
 
-// checkNewer returns [ErrNewerFormat] if b starts with the same magic string as prefix, but with a different version
-// number. prefix must end in a version such as "v1\n".
-func checkNewer(b []byte, prefix string) error {
+// checkFormatVersion returns [ErrNewerFormat] if b starts with the same magic string as prefix, but with a different
+// version number. prefix must end in a version such as "v1\n".
+func checkFormatVersion(b []byte, prefix string) error {
 	family := prefix[:strings.LastIndexByte(prefix, 'v')+1]
 	if len(b) < len(prefix) || !strings.HasPrefix(string(b), family) || strings.HasPrefix(string(b), prefix) {
 		return nil
@@ -89,9 +89,9 @@ func checkNewer(b []byte, prefix string) error {
 
 // checkVoteFile returns [ErrNewerFormat] if the vote file in dir was written by a newer version of the software.
 func checkVoteFile(dir string) error {
-	head, err := readHead(filepath.Join(dir, voteFile), int64(len(voteMagic)+8))
+	head, err := readFilePrefix(filepath.Join(dir, voteFile), int64(len(voteMagic)+8))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	return errors.Join(err, checkNewer(head, voteMagic))
+	return errors.Join(err, checkFormatVersion(head, voteMagic))
 }

@@ -48,7 +48,7 @@ type stream struct {
 }
 
 // greeting returns this node's part of the handshake: 16 random bytes and its length-prefixed id.
-func (a *authority) greeting() []byte {
+func (a *keyDeriver) greeting() []byte {
 	b := make([]byte, 16, greetingBytes+len(a.id))
 	_, _ = rand.Read(b) // cannot fail
 	return append(append(b, byte(len(a.id))), a.id...)
@@ -203,8 +203,8 @@ func (s *stream) nextRecord(patience time.Duration) ([]byte, bool) {
 	return b, err == nil
 }
 
-// origin returns the IP address of the peer, without a port.
-func (s *stream) origin() netip.AddrPort {
+// remoteIP returns the IP address of the peer, without a port.
+func (s *stream) remoteIP() netip.AddrPort {
 	ap, _ := netip.ParseAddrPort(s.RemoteAddr().String()) // stays zero if this is not an IP connection
 	return netip.AddrPortFrom(ap.Addr(), 0)
 }

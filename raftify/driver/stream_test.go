@@ -24,7 +24,7 @@ func connect(t *testing.T, from, to *peerSessions, kind byte) (caller, callee *s
 	near, far := net.Pipe()
 	t.Cleanup(func() { _, _ = near.Close(), far.Close() })
 	for _, c := range []net.Conn{near, far} {
-		if err := c.SetDeadline(time.Now().Add(patience)); err != nil {
+		if err := c.SetDeadline(time.Now().Add(testTimeout)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -99,14 +99,14 @@ func TestStreamEndsWithItsKey(t *testing.T) {
 	}
 }
 
-func TestStreamOfOthers(t *testing.T) {
+func TestForeignStream(t *testing.T) {
 	b := keyedSessions(t, "b", testPeerKey)
-	thief, err := newAuthority("a", nil, testKey("c"), testPeerKey)
+	attacker, err := newKeyDeriver("a", nil, testKey("c"), testPeerKey)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for name, p := range map[string]*peerSessions{
-		"a node's key, another's name": newPeerSessions(thief),
+		"a node's key, another's name": newPeerSessions(attacker),
 		"the gossip key":               gossipSessions(t, "a", "0123456789abcdef"),
 		"itself":                       keyedSessions(t, "b", testPeerKey),
 		"no kind":                      nil,
@@ -149,7 +149,7 @@ func (r *recorder) Write(b []byte) (int, error) {
 }
 
 // Replaying a complete recording of a node's connection does not authenticate the attacker.
-func TestRecordedStreamOpensNothing(t *testing.T) {
+func TestReplayedStreamIsRejected(t *testing.T) {
 	a, b := keyedSessions(t, "a", testPeerKey), keyedSessions(t, "b", testPeerKey)
 	near, far := net.Pipe()
 	recorded := &recorder{Conn: near}
@@ -265,7 +265,7 @@ func TestLongMessagesOverlap(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	g := &gossip{
 		ctx: ctx, count: &counters{},
-		sockets: &gossipTransport{network: netutil.System{}, sessions: a}, long: map[core.NodeID]chan outgoing{},
+		sockets: &gossipTransport{network: netutil.System{}, sessions: a}, large: map[core.NodeID]chan outgoingPacket{},
 	}
 	defer g.wg.Wait()
 	defer cancel()
@@ -273,7 +273,7 @@ func TestLongMessagesOverlap(t *testing.T) {
 		var conns [2]net.Conn
 		for range conns {
 			to := netip.MustParseAddrPort(l.Addr().String())
-			g.queue(g.streamQueue("b"), outgoing{to: "b", ap: to, b: []byte("long")})
+			g.enqueue(g.streamQueue("b"), outgoingPacket{to: "b", ap: to, b: []byte("long")})
 		}
 		for i := range conns {
 			if conns[i], err = l.Accept(); err != nil {

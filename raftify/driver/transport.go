@@ -31,21 +31,21 @@ type Liveness interface {
 
 // Stats holds a node's message and event counters, accumulated since New.
 type Stats struct {
-	Sent       uint64 // messages passed to the transport
-	Received   uint64 // messages received and decoded
-	Malformed  uint64 // packets and connections that could not be authenticated or decoded
-	Replayed   uint64 // replayed datagrams, and attempts to start a session without the correct challenge
-	Dropped    uint64 // messages that the core ignored (core.ErrDropped)
-	Unproven   uint64 // exit notices and statements with an invalid signature
-	Overflow   uint64 // messages dropped because a queue was full
-	NoAddress  uint64 // messages not sent because the receiver's address is unknown
-	SendErrors uint64 // messages that could not be sent because of an error
-	Repeated   uint64 // heartbeats that were repeated because the owner loop was late
-	LostEvents uint64 // events that a slow subscriber has missed
+	Sent         uint64 // messages passed to the transport
+	Received     uint64 // messages received and decoded
+	Malformed    uint64 // packets and connections that could not be authenticated or decoded
+	Replayed     uint64 // replayed datagrams, and attempts to start a session without the correct challenge
+	Dropped      uint64 // messages that the core ignored (core.ErrDropped)
+	BadSignature uint64 // exit notices and statements with an invalid signature
+	Overflow     uint64 // messages dropped because a queue was full
+	NoAddress    uint64 // messages not sent because the receiver's address is unknown
+	SendErrors   uint64 // messages that could not be sent because of an error
+	Repeated     uint64 // heartbeats that were repeated because the owner loop was late
+	LostEvents   uint64 // events that a slow subscriber has missed
 }
 
 type counters struct {
-	sent, received, malformed, replayed, unproven, dropped, overflow, noAddress, sendErrors, repeated,
+	sent, received, malformed, replayed, badSignature, dropped, overflow, noAddress, sendErrors, repeated,
 	lostEvents atomic.Uint64
 }
 
@@ -54,7 +54,7 @@ func (n *Node) Stats() Stats {
 	c := &n.counters
 	return Stats{
 		Sent: c.sent.Load(), Received: c.received.Load(), Malformed: c.malformed.Load(), Replayed: c.replayed.Load(),
-		Unproven: c.unproven.Load(), Dropped: c.dropped.Load(),
+		BadSignature: c.badSignature.Load(), Dropped: c.dropped.Load(),
 		Overflow: c.overflow.Load(), NoAddress: c.noAddress.Load(), SendErrors: c.sendErrors.Load(),
 		Repeated: c.repeated.Load(), LostEvents: c.lostEvents.Load(),
 	}

@@ -73,7 +73,7 @@ func appendMessage(m *core.Message) []byte {
 		f.id(id)
 	}
 	f.uint(uint64(m.Fitness))
-	f.text(m.Addr)
+	f.string(m.Addr)
 	f.bytes(m.Promise[:])
 	f.bytes(m.Attachment)
 	if m.ExitNotice == nil {
@@ -121,7 +121,7 @@ func DecodeMessage(b []byte) (core.Message, error) {
 		d.Fail("invalid fitness %d", fitness)
 	}
 	m.Fitness = core.Fitness(fitness)
-	m.Addr = d.text(maxAddrBytes)
+	m.Addr = d.string(maxAddrBytes)
 	d.Fixed(m.Promise[:])
 	m.Attachment = d.Bytes(maxAttachmentBytes)
 	if b := d.Bytes(maxNoticeBytes); b != nil {

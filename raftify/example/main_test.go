@@ -29,14 +29,14 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// patience is how long a test waits for an event that must happen.
-const patience = 3 * time.Minute
+// testTimeout is how long a test waits for an event that must happen.
+const testTimeout = 3 * time.Minute
 
 func eventually(t *testing.T, what string, cond func() bool) {
 	t.Helper()
 	poll := time.NewTicker(10 * time.Millisecond)
 	defer poll.Stop()
-	limit := time.NewTimer(patience)
+	limit := time.NewTimer(testTimeout)
 	defer limit.Stop()
 	for !cond() {
 		select {
@@ -156,7 +156,7 @@ func (c *cluster) delayPayment() {
 	case r := <-c.hold:
 		c.payer()
 		c.ServeHTTP(httptest.NewRecorder(), r)
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 		c.t.Fatal("no payment")
 	}
 }

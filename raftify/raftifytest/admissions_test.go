@@ -10,7 +10,7 @@ import (
 
 // admission returns the admission of node 4 in the configuration of the lease holder.
 func (r *run) admission() core.Admission {
-	if h := r.Holder(); h != "" {
+	if h := r.LeaseHolder(); h != "" {
 		p, _ := r.Node(h).Core().Status().Cfg.Admission("4")
 		return p
 	}
@@ -54,7 +54,7 @@ func TestInvitationSurvivesLeaderChange(t *testing.T) {
 		r.Start(id)
 	}
 	r.Crash("1")
-	if err := r.demand(20 * minET); err != nil {
+	if err := r.require(20 * minET); err != nil {
 		t.Fatal(err)
 	}
 	r.Start("1")
@@ -69,7 +69,7 @@ func TestInvitationSurvivesLeaderChange(t *testing.T) {
 	r.LoseDisk("4")
 	r.Start("4")
 	if !r.RunUntil(30*minET, func() bool {
-		h := r.Holder()
+		h := r.LeaseHolder()
 		if h == "" || r.Node("4").Core() == nil {
 			return false
 		}
@@ -108,7 +108,7 @@ func TestRemovedNodeCannotRejoinWithEmptyDisk(t *testing.T) {
 }
 
 // An invitation can be withdrawn, but only once.
-func TestInvitationIsTakenBack(t *testing.T) {
+func TestInvitationIsWithdrawn(t *testing.T) {
 	r := withUnknownNode(t, 5)
 	r.Crash("4")
 	r.change(t, core.ChangeInvite, "4")

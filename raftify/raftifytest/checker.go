@@ -22,15 +22,15 @@ func (v *Violation) Error() string {
 
 // incarnation records the history of one data directory, across restarts.
 type incarnation struct {
-	written    *core.HardState                  // the latest hard state written; nil before the first start
-	votes      map[core.Term]core.NodeID        // the votes that it has sent, by term
-	sentTerm   core.Term                        // the highest term that it has sent in an election message
-	shownTerm  core.Term                        // the highest term that it has sent in any message
-	version    core.ConfigVersion               // the latest configuration that it has acknowledged
-	acked      map[core.Term]core.ConfigVersion // the latest configuration acknowledged in each term
-	installing bool                             // it has installed a configuration but not yet written it
-	isCopy     bool                             // the directory was replaced by a stale copy
-	noRights   bool                             // it is a stale copy that must not vote, campaign or lead
+	written      *core.HardState                  // the latest hard state written; nil before the first start
+	votes        map[core.Term]core.NodeID        // the votes that it has sent, by term
+	sentTerm     core.Term                        // the highest term that it has sent in an election message
+	reportedTerm core.Term                        // the highest term that it has sent in any message
+	version      core.ConfigVersion               // the latest configuration that it has acknowledged
+	acked        map[core.Term]core.ConfigVersion // the latest configuration acknowledged in each term
+	installing   bool                             // it has installed a configuration but not yet written it
+	isStaleCopy  bool                             // the directory was replaced by a stale copy
+	excluded     bool                             // it is a stale copy that must not vote, campaign or lead
 }
 
 // configKey uniquely identifies a configuration. The version is enough, except for initial configurations, which have
@@ -78,7 +78,7 @@ func NewChecker() *Checker {
 	}
 }
 
-func (c *Checker) of(inc core.Inc) *incarnation {
+func (c *Checker) incarnation(inc core.Inc) *incarnation {
 	n := c.incarnations[inc]
 	if n == nil {
 		n = &incarnation{votes: map[core.Term]core.NodeID{}, acked: map[core.Term]core.ConfigVersion{}}
@@ -103,18 +103,18 @@ func (c *Checker) Fail(invariant, format string, args ...any) {
 	c.violations = append(c.violations, &Violation{invariant, c.Now, fmt.Sprintf(format, args...)})
 }
 
-// Restored records that an incarnation's directory has been replaced by a stale copy. From then on, it is a violation
+// OnRestore records that an incarnation's directory has been replaced by a stale copy. From then on, it is a violation
 // for that incarnation to vote, campaign or lead (R3).
-func (c *Checker) Restored(inc core.Inc) {
-	c.of(inc).isCopy = true
-	c.of(inc).noRights = true
+func (c *Checker) OnRestore(inc core.Inc) {
+	c.incarnation(inc).isStaleCopy = true
+	c.incarnation(inc).excluded = true
 }
 
 // Undetected records a stale copy that the protocol cannot be expected to detect in time (R3). The node is allowed to
 // vote, campaign and lead, and to abandon its directory later.
 func (c *Checker) Undetected(inc core.Inc) {
-	c.of(inc).isCopy = true
-	c.of(inc).noRights = false
+	c.incarnation(inc).isStaleCopy = true
+	c.incarnation(inc).excluded = false
 }
 
 // Forget is like Undetected, but also erases the incarnation's history, so that a schedule can continue past the
@@ -124,22 +124,22 @@ func (c *Checker) Forget(inc core.Inc) {
 	c.Undetected(inc)
 }
 
-// IsCopy reports whether the directory of an incarnation was replaced by a stale copy.
-func (c *Checker) IsCopy(inc core.Inc) bool { return c.of(inc).isCopy }
+// IsStaleCopy reports whether the directory of an incarnation was replaced by a stale copy.
+func (c *Checker) IsStaleCopy(inc core.Inc) bool { return c.incarnation(inc).isStaleCopy }
 
-// HasRights reports whether an incarnation may vote, campaign and lead (see Restored).
-func (c *Checker) HasRights(inc core.Inc) bool { return !c.of(inc).noRights }
+// MayParticipate reports whether an incarnation may vote, campaign and lead (see OnRestore).
+func (c *Checker) MayParticipate(inc core.Inc) bool { return !c.incarnation(inc).excluded }
 
-// ShownTerm returns the highest term that an incarnation has sent in any message.
-func (c *Checker) ShownTerm(inc core.Inc) core.Term { return c.of(inc).shownTerm }
+// ReportedTerm returns the highest term that an incarnation has sent in any message.
+func (c *Checker) ReportedTerm(inc core.Inc) core.Term { return c.incarnation(inc).reportedTerm }
 
-// Started checks that the durable state a node starts with is consistent with what it sent before (I2).
-func (c *Checker) Started(hs core.HardState) {
-	n := c.of(hs.Inc)
-	if n.noRights {
+// OnStart checks that the durable state a node starts with is consistent with what it sent before (I2).
+func (c *Checker) OnStart(hs core.HardState) {
+	n := c.incarnation(hs.Inc)
+	if n.excluded {
 		return
 	}
-	if sent := n.shownTerm; hs.Term < sent {
+	if sent := n.reportedTerm; hs.Term < sent {
 		c.Fail("I2", "%s restarts in term %d, but sent term %d before", hs.ID, hs.Term, sent)
 	}
 	if who, ok := n.votes[hs.Term]; ok && hs.Vote != (core.Vote{Kind: core.VoteFor, ID: who}) {
@@ -154,10 +154,10 @@ func (c *Checker) Started(hs core.HardState) {
 	n.written = &hs
 }
 
-// Wrote checks a hard state that a node is writing: its term, vote and configuration must not regress (I2, I11).
-func (c *Checker) Wrote(hs core.HardState) {
-	n := c.of(hs.Inc)
-	if n.noRights {
+// OnWrite checks a hard state that a node is writing: its term, vote and configuration must not regress (I2, I11).
+func (c *Checker) OnWrite(hs core.HardState) {
+	n := c.incarnation(hs.Inc)
+	if n.excluded {
 		return
 	}
 	was := n.written
@@ -217,7 +217,7 @@ func (c *Checker) installed(old core.Configuration, hs core.HardState) {
 	}
 	have := 0
 	for _, m := range old.Members {
-		if m.Voter && (m.Inc == hs.Inc || c.of(m.Inc).acked[hs.Term] == old.Version) {
+		if m.Voter && (m.Inc == hs.Inc || c.incarnation(m.Inc).acked[hs.Term] == old.Version) {
 			have++
 		}
 	}
@@ -228,11 +228,11 @@ func (c *Checker) installed(old core.Configuration, hs core.HardState) {
 	}
 }
 
-// Sent checks a message as it leaves its node: the sender must not vote twice in a term, or go back to an older term
+// OnSend checks a message as it leaves its node: the sender must not vote twice in a term, or go back to an older term
 // or configuration (I2, I11).
-func (c *Checker) Sent(m core.Message) {
-	n := c.of(m.Inc)
-	if n.noRights {
+func (c *Checker) OnSend(m core.Message) {
+	n := c.incarnation(m.Inc)
+	if n.excluded {
 		if m.Type == core.MsgVote || m.Type == core.MsgVoteResp && m.OK || m.Type == core.MsgHB {
 			c.Fail("R3", "%s, whose directory is a stale copy, sends %v in term %d", m.From, m.Type, m.Term)
 		}
@@ -242,7 +242,7 @@ func (c *Checker) Sent(m core.Message) {
 		c.Fail("I2", "%s sends %v of term %d after term %d", m.From, m.Type, m.Term, sent)
 	}
 	n.sentTerm = max(n.sentTerm, m.Term)
-	n.shownTerm = max(n.shownTerm, m.Term)
+	n.reportedTerm = max(n.reportedTerm, m.Term)
 	switch {
 	case m.Type == core.MsgVote:
 		c.voted(m, m.From)
@@ -261,18 +261,18 @@ func (c *Checker) Sent(m core.Message) {
 }
 
 func (c *Checker) voted(m core.Message, who core.NodeID) {
-	votes := c.of(m.Inc).votes
+	votes := c.incarnation(m.Inc).votes
 	if was, ok := votes[m.Term]; ok && was != who {
 		c.Fail("I2", "%s votes for %s and for %s in term %d", m.From, was, who, m.Term)
 	}
 	votes[m.Term] = who
 }
 
-// SentPayload records the header of an outgoing application message. The sender must still know that term after a
+// OnSendPayload records the header of an outgoing application message. The sender must still know that term after a
 // restart (I2).
-func (c *Checker) SentPayload(h core.Header) {
-	n := c.of(h.Inc)
-	n.shownTerm = max(n.shownTerm, h.Term)
+func (c *Checker) OnSendPayload(h core.Header) {
+	n := c.incarnation(h.Inc)
+	n.reportedTerm = max(n.reportedTerm, h.Term)
 }
 
 // Leads records that a node is acting as the leader of a term, and checks that no other node has led that term (I1).
@@ -292,9 +292,9 @@ func (c *Checker) Leader(term core.Term) core.NodeID {
 	return ""
 }
 
-// Happened checks an event that a node has reported against I1, R9 and I13, and treats unexpected alarms as
+// OnEvent checks an event that a node has reported against I1, R9 and I13, and treats unexpected alarms as
 // violations.
-func (c *Checker) Happened(id core.NodeID, inc core.Inc, boot uint64, e core.Event) {
+func (c *Checker) OnEvent(id core.NodeID, inc core.Inc, boot uint64, e core.Event) {
 	switch e.Kind {
 	case core.EventElected:
 		c.Leads(id, e.Term)
@@ -321,13 +321,13 @@ func (c *Checker) Happened(id core.NodeID, inc core.Inc, boot uint64, e core.Eve
 		}
 		c.rounds = slices.DeleteFunc(c.rounds, func(r round) bool { return r.id == id })
 	case core.EventReconfigured:
-		c.of(inc).installing = true
+		c.incarnation(inc).installing = true
 	case core.EventRegister:
-		c.of(inc).installing = e.Role == core.RoleLeader // only the leader installs; followers adopt
+		c.incarnation(inc).installing = e.Role == core.RoleLeader // only the leader installs; followers adopt
 	case core.EventRound:
 		c.roundDone(id, e)
 	case core.EventAlarm:
-		if e.Peer != "" || !c.HasRights(inc) { // expected: a late message from an earlier run, or a real stale copy
+		if e.Peer != "" || !c.MayParticipate(inc) { // expected: a late message from an earlier run, or a real stale copy
 			return
 		}
 		c.Fail("alarm", "%s: %s", id, e.Detail)
@@ -335,8 +335,8 @@ func (c *Checker) Happened(id core.NodeID, inc core.Inc, boot uint64, e core.Eve
 	}
 }
 
-// RoundAsked records that a node has started heartbeat round seq to serve a read.
-func (c *Checker) RoundAsked(id core.NodeID, term core.Term, seq uint64) {
+// OnRoundRequest records that a node has started heartbeat round seq to serve a read.
+func (c *Checker) OnRoundRequest(id core.NodeID, term core.Term, seq uint64) {
 	c.rounds = append(c.rounds, round{id, term, seq, c.Now})
 }
 

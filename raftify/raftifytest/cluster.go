@@ -182,9 +182,9 @@ func (c *Cluster) Leader() core.NodeID {
 	return id
 }
 
-// Holder returns the node that holds a valid lease according to its own clocks, or "" if there is none. If leases are
-// disabled, it returns the same as Leader.
-func (c *Cluster) Holder() core.NodeID {
+// LeaseHolder returns the node that holds a valid lease according to its own clocks, or "" if there is none. If leases
+// are disabled, it returns the same as Leader.
+func (c *Cluster) LeaseHolder() core.NodeID {
 	if c.timing.Lease == 0 {
 		return c.Leader()
 	}
@@ -228,11 +228,11 @@ func (c *Cluster) checkLeases() {
 	}
 }
 
-// AskRound starts a heartbeat round on a node, as a linearizable read does.
-func (c *Cluster) AskRound(id core.NodeID) {
+// RequestRound starts a heartbeat round on a node, as a linearizable read does.
+func (c *Cluster) RequestRound(id core.NodeID) {
 	c.Do(id, func(k *core.Core, now core.Instant) {
 		if seq, err := k.RequestRound(now); err == nil {
-			c.Checker.RoundAsked(id, k.Status().Term, seq)
+			c.Checker.OnRoundRequest(id, k.Status().Term, seq)
 			c.Count["read round asked"]++
 		}
 	})

@@ -16,7 +16,7 @@ func TestLongRoundTrips(t *testing.T) {
 			Seed: 3,
 			Net:  raftifytest.NetRates{MinDelay: d, MaxDelay: d + 5*time.Millisecond},
 		})
-		if err := r.demand(10 * minET); err != nil {
+		if err := r.require(10 * minET); err != nil {
 			t.Errorf("a delay of %v: %v", d, err)
 		}
 	}
@@ -51,7 +51,7 @@ func lateProposal(t *testing.T, off func(*core.Core)) error {
 	if r.Err() != nil {
 		return r.Err()
 	}
-	return r.demand(10 * minET)
+	return r.require(10 * minET)
 }
 
 func TestLateProposal(t *testing.T) { pass(t, lateProposal) }
@@ -70,7 +70,7 @@ func TestLostDiskDoesNotVote(t *testing.T) {
 		t.Errorf("%s leads with the vote of an empty directory", l)
 	}
 	r.Start("1")
-	if err := r.demand(10 * minET); err != nil {
+	if err := r.require(10 * minET); err != nil {
 		t.Error(err)
 	}
 }
@@ -84,7 +84,7 @@ func TestFailover(t *testing.T) {
 		r.lead(t)
 		r.Crash("1")
 		from := r.Now()
-		if err := r.demand(10 * minET); err != nil {
+		if err := r.require(10 * minET); err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
 		}
 		worst = max(worst, r.Now()-from)

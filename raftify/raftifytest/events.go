@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// maxAtOnce is the maximum number of events at a single instant. Beyond that, we fail the run as a livelock, because
-// simulated time is not advancing.
-const maxAtOnce = 1_000_000
+// maxEventsPerInstant is the maximum number of events at a single instant. Beyond that, we fail the run as a livelock,
+// because simulated time is not advancing.
+const maxEventsPerInstant = 1_000_000
 
 // task is what an event executes: an action, a timer or a *Packet.
 type task interface{ run() }
@@ -123,7 +123,7 @@ func (c *Cluster) RunUntil(limit time.Duration, cond func() bool) bool {
 		e := c.events.pop()
 		c.advance(e.at)
 		c.Steps++
-		if c.Steps-c.advancedAt > maxAtOnce {
+		if c.Steps-c.advancedAt > maxEventsPerInstant {
 			c.Checker.Fail("driver", "time does not advance")
 		}
 		e.task.run()

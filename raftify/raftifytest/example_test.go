@@ -54,6 +54,6 @@ func Example() {
 	if err := c.Settle(); err != nil { // checks that the cluster recovers after the faults
 		fmt.Println(err)
 	}
-	fmt.Println(bad, reg.writes > 5, c.Holder() != "")
+	fmt.Println(bad, reg.writes > 5, c.LeaseHolder() != "")
 	// Output: <nil> true true
 }

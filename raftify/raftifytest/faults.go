@@ -17,9 +17,9 @@ type Faults struct {
 	Restore                                          float64 // only with Config.Membership
 }
 
-// DrawFaults generates random fault rates. Each rate is 0 half of the time, so that faults are also tested without the
-// others masking them.
-func DrawFaults(r *Rand) Faults {
+// RandomFaults generates random fault rates. Each rate is 0 half of the time, so that faults are also tested without
+// the others masking them.
+func RandomFaults(r *Rand) Faults {
 	rate := func(lo, hi float64) float64 {
 		if r.Chance(0.5) {
 			return 0
@@ -51,10 +51,10 @@ func (c *Cluster) Inject(f Faults, until time.Duration) {
 				if c.now >= c.noFaultsBefore {
 					do()
 				}
-				c.After(r.Every(rate), next)
+				c.After(r.PoissonDelay(rate), next)
 			}
 		}
-		c.After(r.Every(rate), next)
+		c.After(r.PoissonDelay(rate), next)
 	}
 	hosts := NewRand(c.cfg.Seed ^ 0x4057)
 	crash := func(n *Node) {
@@ -68,20 +68,20 @@ func (c *Cluster) Inject(f Faults, until time.Duration) {
 		}
 		c.After(r.Between(time.Millisecond, time.Second), func() { c.Start(n.ID) })
 	}
-	every(f.Crash, func() { crash(c.victim()) })
+	every(f.Crash, func() { crash(c.pickVictim()) })
 	every(f.Kill, func() {
-		n := c.victim()
+		n := c.pickVictim()
 		c.Kill(n.ID)
 		c.After(r.Between(time.Millisecond, time.Second), func() { c.Start(n.ID) })
 	})
-	every(f.Notice, func() { c.StrayNotice(c.victim().ID) })
+	every(f.Notice, func() { c.StrayNotice(c.pickVictim().ID) })
 	every(f.CrashAll, func() {
 		for _, n := range c.nodes {
 			crash(n)
 		}
 	})
 	every(f.Pause, func() {
-		n := c.victim()
+		n := c.pickVictim()
 		if r.Chance(0.5) {
 			c.Stall(n.ID)
 		} else {
@@ -90,7 +90,7 @@ func (c *Cluster) Inject(f Faults, until time.Duration) {
 		c.After(r.Between(time.Millisecond, time.Second), func() { c.Resume(n.ID) })
 	})
 	every(f.Suspend, func() { // suspend the whole machine
-		n := c.victim()
+		n := c.pickVictim()
 		c.Pause(n.ID)
 		n.Clock.Suspend(c.now, true)
 		c.After(r.Between(time.Millisecond, 2*time.Second), func() {
@@ -98,15 +98,15 @@ func (c *Cluster) Inject(f Faults, until time.Duration) {
 			c.Resume(n.ID)
 		})
 	})
-	every(f.StepClock, func() { c.StepClock(c.victim().ID, r.Between(-time.Hour, time.Hour)) })
+	every(f.StepClock, func() { c.StepClock(c.pickVictim().ID, r.Between(-time.Hour, time.Hour)) })
 	every(f.SlowDisk, func() {
-		n := c.victim()
+		n := c.pickVictim()
 		was := c.cfg.Disk
 		n.Disk.Rates = DiskRates{Min: was.Max, Max: was.Max + r.Between(0, 5*c.timing.MinElection)}
 		c.After(r.Between(0, 5*time.Second), func() { n.Disk.Rates = was })
 	})
 	every(f.HangDisk, func() {
-		n := c.victim()
+		n := c.pickVictim()
 		n.Disk.Hang(true)
 		c.After(r.Between(0, 3*time.Second), func() { n.Disk.Hang(false) })
 	})
@@ -114,26 +114,26 @@ func (c *Cluster) Inject(f Faults, until time.Duration) {
 	every(f.Transfer, func() {
 		to := core.NodeID("")
 		if r.Chance(0.7) {
-			to = c.anyNode().ID
+			to = c.randomNode().ID
 		}
 		c.Do(c.Leader(), func(k *core.Core, now core.Instant) { _ = k.Transfer(now, to) })
 	})
 	every(f.Suspect, func() {
-		c.Do(c.anyNode().ID, func(k *core.Core, now core.Instant) { k.Suspect(now, k.Status().Leader) })
+		c.Do(c.randomNode().ID, func(k *core.Core, now core.Instant) { k.Suspect(now, k.Status().Leader) })
 	})
-	every(f.Read, func() { c.AskRound(c.anyNode().ID) })
-	every(f.Register, func() { c.requestRegister(c.anyNode().ID, c.registerRequests%5 == 0) })
+	every(f.Read, func() { c.RequestRound(c.randomNode().ID) })
+	every(f.Register, func() { c.requestRegister(c.randomNode().ID, c.registerRequests%5 == 0) })
 	if c.cfg.Membership == nil {
 		return
 	}
 	every(f.Wipe, func() {
-		if n := c.anyNode(); c.MayLoseDisk(n.ID) {
+		if n := c.randomNode(); c.MayLoseDisk(n.ID) {
 			c.LoseDisk(n.ID)
 			c.After(r.Between(time.Millisecond, time.Second), func() { c.Start(n.ID) })
 		}
 	})
 	every(f.Restore, func() {
-		if n := c.anyNode(); n.backup == nil || r.Chance(0.3) {
+		if n := c.randomNode(); n.backup == nil || r.Chance(0.3) {
 			c.Backup(n.ID)
 		} else if c.now+3*c.timing.MinElection < until && c.MayRestore(n.ID) {
 			c.RestoreWithWitness(n.ID)
@@ -142,22 +142,22 @@ func (c *Cluster) Inject(f Faults, until time.Duration) {
 	every(f.Change, c.ChangeMembers)
 }
 
-func (c *Cluster) anyNode() *Node { return c.nodes[c.Rand.IntN(len(c.nodes))] }
+func (c *Cluster) randomNode() *Node { return c.nodes[c.Rand.IntN(len(c.nodes))] }
 
-// victim picks the node to inject a fault into. Half of the time it picks the leader, where a fault does the most
+// pickVictim picks the node to inject a fault into. Half of the time it picks the leader, where a fault does the most
 // harm.
-func (c *Cluster) victim() *Node {
+func (c *Cluster) pickVictim() *Node {
 	if id := c.Leader(); id != "" && c.Rand.Chance(0.5) {
 		return c.Node(id)
 	}
-	return c.anyNode()
+	return c.randomNode()
 }
 
 // ChangeMembers asks the leader to make a random membership change, chosen so that the cluster keeps a majority.
 func (c *Cluster) ChangeMembers() {
 	r := c.Rand
 	kind := core.ChangePromote + core.ChangeKind(r.IntN(3))
-	who := c.anyNode().ID
+	who := c.randomNode().ID
 	c.Do(c.Leader(), func(k *core.Core, now core.Instant) {
 		cfg := k.Status().Cfg
 		if kind != core.ChangePromote &&
@@ -175,7 +175,7 @@ func (c *Cluster) ChangeMembers() {
 func (c *Cluster) StrayNotice(id core.NodeID) {
 	r := c.Rand
 	about := c.Node(id)
-	to := c.anyNode()
+	to := c.randomNode()
 	if len(c.notices) > 0 && r.Chance(0.6) {
 		c.Count["exit notice replayed"]++
 		c.Notify(to.ID, c.notices[r.IntN(len(c.notices))])
@@ -258,12 +258,12 @@ func (c *Cluster) injectCuts(f Faults, every func(float64, func())) {
 		}
 	})
 	every(f.OneWay, func() {
-		if a, b := c.victim(), c.anyNode(); a != b {
+		if a, b := c.pickVictim(), c.randomNode(); a != b {
 			cut(a.ID, b.ID, false)
 		}
 	})
 	every(f.Isolate, func() { // cut a node's incoming links, outgoing links, or both
-		n := c.victim()
+		n := c.pickVictim()
 		in := r.Chance(0.6)
 		out := r.Chance(0.6)
 		for _, m := range c.nodes {

@@ -27,15 +27,15 @@ func TestUnfitLeaderTransfersLeadership(t *testing.T) {
 		}
 	})
 	r.fitness("1", core.Unfit)
-	if !r.RunUntil(2*minET, func() bool { return r.Holder() == "3" }) {
-		t.Fatalf("%q leads: %v", r.Holder(), r.Err())
+	if !r.RunUntil(2*minET, func() bool { return r.LeaseHolder() == "3" }) {
+		t.Fatalf("%q leads: %v", r.LeaseHolder(), r.Err())
 	}
 	term := r.Node("3").Core().Status().Term
 	if err := r.Run(50 * minET); err != nil {
 		t.Fatal(err)
 	}
-	if s := r.Node("3").Core().Status(); s.Term != term || r.Holder() != "3" {
-		t.Errorf("%q leads in term %d, it was 3 in %d", r.Holder(), s.Term, term)
+	if s := r.Node("3").Core().Status(); s.Term != term || r.LeaseHolder() != "3" {
+		t.Errorf("%q leads in term %d, it was 3 in %d", r.LeaseHolder(), s.Term, term)
 	}
 }
 
@@ -53,13 +53,13 @@ func TestUnfitNodesDoNotSwapLeadership(t *testing.T) {
 	if err := r.Run(100 * minET); err != nil {
 		t.Fatal(err)
 	}
-	if s := r.Node("1").Core().Status(); r.Holder() != "1" || s.Term != term {
-		t.Fatalf("%q leads in term %d, it was 1 in %d", r.Holder(), s.Term, term)
+	if s := r.Node("1").Core().Status(); r.LeaseHolder() != "1" || s.Term != term {
+		t.Fatalf("%q leads in term %d, it was 1 in %d", r.LeaseHolder(), s.Term, term)
 	}
 	// A node that becomes fit gets leadership. A node that was stopped meanwhile does not take it back.
 	r.fitness("3", core.Fit)
-	if !r.RunUntil(10*minET, func() bool { return r.Holder() == "3" }) {
-		t.Fatalf("%q leads: %v", r.Holder(), r.Err())
+	if !r.RunUntil(10*minET, func() bool { return r.LeaseHolder() == "3" }) {
+		t.Fatalf("%q leads: %v", r.LeaseHolder(), r.Err())
 	}
 }
 
@@ -71,10 +71,10 @@ func TestFitNodeIsElectedFirst(t *testing.T) {
 		r.lead(t)
 		r.fitness("2", core.Unfit)
 		r.Crash("1")
-		if err := r.demand(10 * minET); err != nil {
+		if err := r.require(10 * minET); err != nil {
 			t.Fatal(err)
 		}
-		if h := r.Holder(); h != "3" {
+		if h := r.LeaseHolder(); h != "3" {
 			t.Fatalf("seed %d: %s leads", seed, h)
 		}
 		r.fitness("3", core.Unfit)
@@ -84,7 +84,7 @@ func TestFitNodeIsElectedFirst(t *testing.T) {
 			t.Fatal(err)
 		}
 		r.Crash("3")
-		if err := r.demand(20 * minET); err != nil {
+		if err := r.require(20 * minET); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -100,12 +100,12 @@ func TestLeavingNodeNeverCampaigns(t *testing.T) {
 	if err := r.Run(30 * minET); err != nil {
 		t.Fatal(err)
 	}
-	if r.Holder() != "" {
-		t.Fatalf("%s leads", r.Holder())
+	if r.LeaseHolder() != "" {
+		t.Fatalf("%s leads", r.LeaseHolder())
 	}
 	r.fitness("3", core.Unfit)
-	if !r.RunUntil(10*minET, func() bool { return r.Holder() == "3" }) {
-		t.Fatalf("%q leads: %v", r.Holder(), r.Err())
+	if !r.RunUntil(10*minET, func() bool { return r.LeaseHolder() == "3" }) {
+		t.Fatalf("%q leads: %v", r.LeaseHolder(), r.Err())
 	}
 }
 
@@ -126,7 +126,7 @@ func TestUnfitLeaderBacksOff(t *testing.T) {
 	if err := r.Run(1000 * minET); err != nil {
 		t.Fatal(err)
 	}
-	if err := r.demand(20 * minET); err != nil {
+	if err := r.require(20 * minET); err != nil {
 		t.Fatal(err)
 	}
 	if n := r.Node("1").Core().Status().Term - term; n < 2 || n > 40 {
@@ -139,7 +139,7 @@ func TestUnfitLeaderBacksOff(t *testing.T) {
 func noSpace(_ *testing.T, off func(*core.Core)) error {
 	return seeds(20, func(seed uint64) error {
 		r := newRun(off, raftifytest.Config{Seed: seed, Membership: automatic(3)})
-		if err := r.demand(10 * minET); err != nil {
+		if err := r.require(10 * minET); err != nil {
 			return err
 		}
 		r.arm()
@@ -149,15 +149,15 @@ func noSpace(_ *testing.T, off func(*core.Core)) error {
 		if err := r.Run(minET); err != nil { // the leader may transfer leadership before all have reported
 			return err
 		}
-		if err := r.demand(10 * minET); err != nil {
+		if err := r.require(10 * minET); err != nil {
 			return err
 		}
 		if seed%2 == 0 {
-			r.Crash(r.Holder())
+			r.Crash(r.LeaseHolder())
 		} else {
-			r.Kill(r.Holder())
+			r.Kill(r.LeaseHolder())
 		}
-		return r.demand(10 * minET)
+		return r.require(10 * minET)
 	})
 }
 
@@ -188,7 +188,7 @@ func TestNodeWithoutSpaceCampaignsLast(t *testing.T) {
 			r.Start("3")
 			r.fitness("3", core.Unfit)
 		}
-		if err := r.demandThird(); err != nil {
+		if err := r.requireThird(); err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
 		}
 	}
@@ -204,7 +204,7 @@ func TestLeaderWithoutSpaceTransfersLeadership(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.fitness("1", core.Unable)
-	if !r.RunUntil(2*minET, func() bool { return r.Holder() == "3" }) {
-		t.Fatalf("%q leads: %v", r.Holder(), r.Err())
+	if !r.RunUntil(2*minET, func() bool { return r.LeaseHolder() == "3" }) {
+		t.Fatalf("%q leads: %v", r.LeaseHolder(), r.Err())
 	}
 }

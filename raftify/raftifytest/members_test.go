@@ -22,7 +22,7 @@ func (r *run) change(t *testing.T, kind core.ChangeKind, who core.NodeID) {
 	var last error
 	if !r.RunUntil(10*minET, func() bool {
 		done := false
-		r.Do(r.Holder(), func(k *core.Core, now core.Instant) {
+		r.Do(r.LeaseHolder(), func(k *core.Core, now core.Instant) {
 			last = k.ReconfigureConfirmed(now, core.Change{Kind: kind, Member: core.Member{ID: who}})
 			done = last == nil
 		})
@@ -37,7 +37,7 @@ func (r *run) settled(t *testing.T) {
 	t.Helper()
 	ok := false
 	if !r.RunUntil(10*minET, func() bool {
-		r.Do(r.Holder(), func(k *core.Core, now core.Instant) { ok = k.Settled(now) == nil })
+		r.Do(r.LeaseHolder(), func(k *core.Core, now core.Instant) { ok = k.Settled(now) == nil })
 		return ok
 	}) {
 		t.Fatalf("the configuration does not settle: %v", r.Err())
@@ -46,7 +46,7 @@ func (r *run) settled(t *testing.T) {
 
 // voters returns the voters in the configuration of the lease holder.
 func (r *run) voters() []core.NodeID {
-	if h := r.Holder(); h != "" {
+	if h := r.LeaseHolder(); h != "" {
 		return r.Node(h).Core().Status().Cfg.Voters()
 	}
 	return nil
@@ -68,7 +68,7 @@ func TestTwoOfFiveVotersFail(t *testing.T) {
 	r.untilVoters(t, 10*minET, "1", "2", "3")
 	r.settled(t)
 	r.Crash("1")
-	if err := r.demand(10 * minET); err != nil {
+	if err := r.require(10 * minET); err != nil {
 		t.Fatal(err)
 	}
 	for _, id := range []core.NodeID{"1", "4", "5"} {
@@ -87,11 +87,11 @@ func TestThreeOfFiveVotersFail(t *testing.T) {
 	if err := r.Run(3 * kickAfter); err != nil {
 		t.Fatal(err)
 	}
-	if r.Holder() != "" {
-		t.Fatalf("%s leads two of five", r.Holder())
+	if r.LeaseHolder() != "" {
+		t.Fatalf("%s leads two of five", r.LeaseHolder())
 	}
 	r.Start("4")
-	if err := r.demand(10 * minET); err != nil {
+	if err := r.require(10 * minET); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -121,7 +121,7 @@ func TestFreshDiskComesBack(t *testing.T) {
 	r.LoseDisk("3")
 	r.Start("3")
 	ok := func() bool {
-		h := r.Holder()
+		h := r.LeaseHolder()
 		if h == "" {
 			return false
 		}
@@ -173,7 +173,7 @@ func TestLeave(t *testing.T) {
 	r.Crash("4")
 	r.Start("4")
 	r.Crash("1")
-	if err := r.demand(10 * minET); err != nil {
+	if err := r.require(10 * minET); err != nil {
 		t.Fatal(err)
 	}
 	r.Start("1")
@@ -196,7 +196,7 @@ func (r *run) transferTo(t *testing.T, id core.NodeID) {
 			t.Fatal(err)
 		}
 	})
-	if !r.RunUntil(5*minET, func() bool { return r.Holder() == id }) {
+	if !r.RunUntil(5*minET, func() bool { return r.LeaseHolder() == id }) {
 		t.Fatalf("%s does not lead: %v", id, r.Err())
 	}
 }
@@ -223,7 +223,7 @@ func TestLeavingLeader(t *testing.T) {
 	if err := r.Run(2 * minET); err != nil {
 		t.Fatal(err)
 	}
-	if h := r.Holder(); h != "" {
+	if h := r.LeaseHolder(); h != "" {
 		t.Errorf("%s leads with one of two", h)
 	}
 }
@@ -271,13 +271,13 @@ func TestDemotedLeader(t *testing.T) {
 	r.lead(t)
 	r.cutBoth([2]core.NodeID{"1", "2"}, [2]core.NodeID{"1", "3"}, [2]core.NodeID{"1", "4"})
 	r.untilVoters(t, 30*minET, "2", "3", "4")
-	term := r.Node(r.Holder()).Core().Status().Term
+	term := r.Node(r.LeaseHolder()).Core().Status().Term
 	r.Net.Heal()
 	r.untilVoters(t, 30*minET, "1", "2", "3", "4")
-	if err := r.demand(10 * minET); err != nil {
+	if err := r.require(10 * minET); err != nil {
 		t.Fatal(err)
 	}
-	if s := r.Node(r.Holder()).Core().Status(); s.Term != term {
+	if s := r.Node(r.LeaseHolder()).Core().Status(); s.Term != term {
 		t.Errorf("the node that returned caused an election: term %d after %d", s.Term, term)
 	}
 }
@@ -354,7 +354,7 @@ func TestRemovedNodeStaysOutUntilInvited(t *testing.T) {
 }
 
 // A second machine with an empty directory starts with the id 3 while node 3 is still running.
-func TestTwoNodesOfOneID(t *testing.T) {
+func TestDuplicateNodeID(t *testing.T) {
 	r := newRun(nil, raftifytest.Config{Seed: 1, Membership: automatic(3)})
 	r.lead(t)
 	var evs []core.Event

@@ -13,14 +13,14 @@ import (
 // The cluster must keep a leader.
 func unsafeChange(_ *testing.T, off func(*core.Core)) error {
 	r := newRun(off, raftifytest.Config{Seed: 1})
-	if err := r.demand(10 * minET); err != nil {
+	if err := r.require(10 * minET); err != nil {
 		return err
 	}
 	if err := r.Run(5 * beat); err != nil {
 		return err
 	}
 	r.arm()
-	lead := r.Holder()
+	lead := r.LeaseHolder()
 	others := slices.DeleteFunc(r.voters(), func(id core.NodeID) bool { return id == lead })
 	r.Crash(others[0])
 	if err := r.Run(2 * minET); err != nil {
@@ -32,7 +32,7 @@ func unsafeChange(_ *testing.T, off func(*core.Core)) error {
 	if err := r.Run(5 * minET); err != nil {
 		return err
 	}
-	return r.demand(10 * minET)
+	return r.require(10 * minET)
 }
 
 func TestUnsafeChange(t *testing.T) { pass(t, unsafeChange) }
@@ -59,7 +59,7 @@ func leaveDuringFailure(t *testing.T, off func(*core.Core)) error {
 		if err := r.Run(3 * minET); err != nil {
 			return err
 		}
-		if err := r.demand(10 * minET); err != nil {
+		if err := r.require(10 * minET); err != nil {
 			return err
 		}
 	}
@@ -139,7 +139,7 @@ func slowerLeader(t *testing.T, off func(*core.Core)) error {
 	if err := r.Run(5 * minET); err != nil {
 		return err
 	}
-	return r.demand(10 * minET)
+	return r.require(10 * minET)
 }
 
 func TestLeaseWithMixedTimings(t *testing.T) { pass(t, slowerLeader) }

@@ -31,7 +31,7 @@ func (c *Cluster) Start(id core.NodeID) {
 	if c.cfg.MinTerms {
 		minTerm = n.durable.Term + core.Term(c.Rand.IntN(50))
 	}
-	c.Checker.Started(n.durable)
+	c.Checker.OnStart(n.durable)
 	k, err := core.New(core.Options{
 		State: n.durable, Session: c.Rand.Uint64(), Addr: cmp.Or(n.addr, addr(id)), Peers: peers, Expect: c.cfg.Expect,
 		Membership: c.cfg.Membership,

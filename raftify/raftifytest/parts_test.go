@@ -56,7 +56,7 @@ func wantLog(t *testing.T, c *raftifytest.Cluster, log *[]string, want string) {
 	*log = nil
 }
 
-func TestCrashLosesTheNewestWrites(t *testing.T) {
+func TestCrashLosesTheLatestWrites(t *testing.T) {
 	byKept := []string{"lost d, lost c, lost b", "lost d, lost c", "lost d, apply c", "apply c, apply d"}
 	for keep, want := range byKept {
 		c := raftifytest.NewCluster(raftifytest.Config{Stopped: true})

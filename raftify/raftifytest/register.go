@@ -25,18 +25,18 @@ func changeRegister(value, request []byte) ([]byte, error) {
 	if binary.BigEndian.Uint64(request)%7 == 0 {
 		return nil, errRefused
 	}
-	n, hash, newest := parseRegister(value)
-	for b := newest; len(b) > 0; b = b[8:] {
+	n, hash, latest := parseRegister(value)
+	for b := latest; len(b) > 0; b = b[8:] {
 		if slices.Equal(b[:8], request) {
 			return value, nil
 		}
 	}
 	next := binary.BigEndian.AppendUint64(nil, n+1)
 	next = binary.BigEndian.AppendUint64(next, (hash^binary.BigEndian.Uint64(request))*0x9e3779b97f4a7c15+n)
-	return append(append(next, request...), newest[:min(len(newest), 8*(keptRequests-1))]...), nil
+	return append(append(next, request...), latest[:min(len(latest), 8*(keptRequests-1))]...), nil
 }
 
-func parseRegister(value []byte) (n, hash uint64, newest []byte) {
+func parseRegister(value []byte) (n, hash uint64, latest []byte) {
 	if len(value) < 16 {
 		return 0, 0, nil
 	}
@@ -57,7 +57,7 @@ func (c *Cluster) requestRegister(id core.NodeID, read bool) uint64 {
 	if read {
 		body = nil
 	}
-	c.Checker.RegisterAsked(seq)
+	c.Checker.OnRegisterRequest(seq)
 	c.Count["register request"]++
 	for i := range 5 {
 		c.After(time.Duration(i)*c.timing.Heartbeat, func() {
@@ -69,44 +69,44 @@ func (c *Cluster) requestRegister(id core.NodeID, read bool) uint64 {
 
 // registerChecker checks that the responses to register requests are linearizable (I19).
 type registerChecker struct {
-	decided  map[uint64]uint64 // number of applied requests -> hash
-	newest   uint64            // the highest count of applied requests in any response so far
-	asked    map[uint64]uint64 // request -> the value of newest when the request was made
-	answered map[uint64]bool
+	decided   map[uint64]uint64 // number of applied requests -> hash
+	latest    uint64            // the highest count of applied requests in any response so far
+	requested map[uint64]uint64 // request -> the value of newest when the request was made
+	answered  map[uint64]bool
 }
 
-// RegisterAsked records that register request seq is about to be made.
-func (c *Checker) RegisterAsked(seq uint64) {
+// OnRegisterRequest records that register request seq is about to be made.
+func (c *Checker) OnRegisterRequest(seq uint64) {
 	r := &c.register
-	if r.asked == nil {
+	if r.requested == nil {
 		r.decided = map[uint64]uint64{}
-		r.asked = map[uint64]uint64{}
+		r.requested = map[uint64]uint64{}
 		r.answered = map[uint64]bool{}
 	}
-	r.asked[seq] = r.newest
+	r.requested[seq] = r.latest
 }
 
-// RegisterAnswered checks the response to a register request. A decided value must never be lost or changed, and the
+// OnRegisterResult checks the response to a register request. A decided value must never be lost or changed, and the
 // response must include every update that was decided before the request was made (I19).
-func (c *Checker) RegisterAnswered(id core.NodeID, a core.RegisterAnswer) {
+func (c *Checker) OnRegisterResult(id core.NodeID, a core.RegisterResult) {
 	r := &c.register
 	n, hash, _ := parseRegister(a.Value)
 	if was, ok := r.decided[n]; ok && was != hash {
 		c.Fail("I19", "%s responds to request %d with a register version %d that differs from the decided one",
 			id, a.Seq, n)
 	}
-	if n < r.asked[a.Seq] {
+	if n < r.requested[a.Seq] {
 		c.Fail("I19", "%s responds to request %d with register version %d, but %d was decided before the request",
-			id, a.Seq, n, r.asked[a.Seq])
+			id, a.Seq, n, r.requested[a.Seq])
 	}
 	r.decided[n] = hash
-	r.newest = max(r.newest, n)
+	r.latest = max(r.latest, n)
 	r.answered[a.Seq] = true
 }
 
 // settleRegister checks that the leader responds to a register request once a majority has been healed (I14).
 func (c *Cluster) settleRegister() error {
-	seq := c.ChangeRegister(c.Holder())
+	seq := c.ChangeRegister(c.LeaseHolder())
 	if !c.RunUntil(10*c.timing.MinElection, func() bool { return c.Checker.register.answered[seq] }) && c.Err() == nil {
 		c.Checker.Fail("I14", "no response to a register request although a majority is healthy")
 	}

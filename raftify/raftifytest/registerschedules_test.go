@@ -45,7 +45,7 @@ func registerLeaderLostOnce(t *testing.T, off func(*core.Core), seed uint64) err
 	if err := r.Run(10 * minET); err != nil {
 		return err
 	}
-	r.ReadRegister(r.Holder())
+	r.ReadRegister(r.LeaseHolder())
 	return r.Run(5 * beat)
 }
 
@@ -63,10 +63,10 @@ func registerOldLeader(t *testing.T, off func(*core.Core)) error {
 	if err := r.Run(10 * minET); err != nil {
 		return err
 	}
-	if h := r.Holder(); h == "" || h == "1" {
+	if h := r.LeaseHolder(); h == "" || h == "1" {
 		t.Errorf("the lease is with %q", h)
 	}
-	r.ChangeRegister(r.Holder())
+	r.ChangeRegister(r.LeaseHolder())
 	if err := r.Run(5 * beat); err != nil {
 		return err
 	}
@@ -75,4 +75,4 @@ func registerOldLeader(t *testing.T, off func(*core.Core)) error {
 	return r.Run(minET)
 }
 
-func TestRegisterIsReadFromTheNewestLeader(t *testing.T) { pass(t, registerOldLeader) }
+func TestRegisterIsReadFromTheLatestLeader(t *testing.T) { pass(t, registerOldLeader) }

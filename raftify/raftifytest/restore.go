@@ -28,14 +28,14 @@ func (c *Cluster) Restore(id core.NodeID) {
 	n.durable = n.backup.HardState
 	n.restored = true
 	n.App.Restore()
-	c.Checker.Restored(n.durable.Inc)
+	c.Checker.OnRestore(n.durable.Inc)
 	c.Tracef("%s is restored: boot %d, term %d, vote %v", id, n.durable.Boot, n.durable.Term, n.durable.Vote)
 }
 
-// dirGivenUp stops a node that has concluded that its directory is a stale copy, and checks that it really is one.
-func (c *Cluster) dirGivenUp(n *Node) {
+// onStaleDir stops a node that has concluded that its directory is a stale copy, and checks that it really is one.
+func (c *Cluster) onStaleDir(n *Node) {
 	c.Count["restored directory found"]++
-	if !c.Checker.IsCopy(n.Inc()) {
+	if !c.Checker.IsStaleCopy(n.Inc()) {
 		c.Checker.Fail("R3", "%s abandons its directory as stale, but it was never restored", n.ID)
 	}
 	c.Crash(n.ID)
@@ -51,11 +51,11 @@ func (c *Cluster) MayRestore(id core.NodeID) bool {
 	if b == nil || b.Inc != n.durable.Inc || n.restored || b.Cfg.Version.Ver == 0 || !c.MayLoseDisk(n.ID) {
 		return false
 	}
-	return c.witness(n) != nil
+	return c.findWitness(n) != nil
 }
 
-// witness returns a member that can prove that n's backup is stale (see MayRestore), or nil if there is none.
-func (c *Cluster) witness(n *Node) *Node {
+// findWitness returns a member that can prove that n's backup is stale (see MayRestore), or nil if there is none.
+func (c *Cluster) findWitness(n *Node) *Node {
 	for _, o := range c.nodes {
 		if _, named := n.backup.Cfg.Member(o.ID); o == n || o.core == nil || len(o.Disk.queue) > 0 || !named {
 			continue
@@ -66,15 +66,15 @@ func (c *Cluster) witness(n *Node) *Node {
 		if m, _ := o.Status.Cfg.Member(o.ID); m.Inc != o.Inc() {
 			continue // o is not a member yet, so n would ignore its response
 		}
-		if o.core.Proves(n.backup.shown()) != "" {
+		if o.core.ProvenStaleReason(n.backup.highWaterMark()) != "" {
 			return o
 		}
 	}
 	return nil
 }
 
-// shown returns the high-water mark that a process started from the backup would report.
-func (b *backup) shown() core.HighWaterMark {
+// highWaterMark returns the high-water mark that a process started from the backup would report.
+func (b *backup) highWaterMark() core.HighWaterMark {
 	return core.HighWaterMark{ID: b.ID, Inc: b.Inc, Boot: b.Boot + 1, Term: b.Term, Cfg: b.Cfg.Version, Pos: b.pos}
 }
 
@@ -87,7 +87,7 @@ func (c *Cluster) NoFaultsBefore() time.Duration { return c.noFaultsBefore }
 func (c *Cluster) RestoreWithWitness(id core.NodeID) {
 	n := c.Node(id)
 	c.Count["restored directory"]++
-	o := c.witness(n)
+	o := c.findWitness(n)
 	if n.backup.Boot == n.durable.Boot {
 		c.Count["restored copy of the newest run"]++
 	}

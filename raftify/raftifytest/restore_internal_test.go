@@ -20,12 +20,12 @@ func restoreThird(t *testing.T, remove bool) *Cluster {
 			t.Fatalf("not %s: %v", what, c.Err())
 		}
 	}
-	until("elected", func() bool { return c.Holder() != "" })
-	if c.Holder() != "1" {
-		c.Do(c.Holder(), func(k *core.Core, now core.Instant) { _ = k.Transfer(now, "1") })
+	until("elected", func() bool { return c.LeaseHolder() != "" })
+	if c.LeaseHolder() != "1" {
+		c.Do(c.LeaseHolder(), func(k *core.Core, now core.Instant) { _ = k.Transfer(now, "1") })
 	}
 	until("transferred", func() bool {
-		return c.Holder() == "1" && c.Node("1").core.Settled(c.Node("1").Clock.Now(c.now)) == nil
+		return c.LeaseHolder() == "1" && c.Node("1").core.Settled(c.Node("1").Clock.Now(c.now)) == nil
 	})
 	c.Backup("3")
 	c.Crash("3")
@@ -56,7 +56,7 @@ func restoreThird(t *testing.T, remove bool) *Cluster {
 // undetected, which is harmless because node 3 is no longer a member.
 func TestRestoredDirOfRemovedMember(t *testing.T) {
 	c := restoreThird(t, true)
-	if w := c.witness(c.Node("3")); w.ID != "2" {
+	if w := c.findWitness(c.Node("3")); w.ID != "2" {
 		t.Fatalf("the node with the evidence is %s", w.ID)
 	}
 	c.RestoreWithWitness("3")

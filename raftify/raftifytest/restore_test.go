@@ -26,13 +26,13 @@ func oldDir(t *testing.T, off func(*core.Core), noticed bool) *run {
 		t.Fatal(err)
 	}
 	r.cutBoth([2]core.NodeID{"1", "2"}, [2]core.NodeID{"1", "3"})
-	if !r.RunUntil(20*minET, func() bool { return r.Holder() == "2" || r.Holder() == "3" }) {
+	if !r.RunUntil(20*minET, func() bool { return r.LeaseHolder() == "2" || r.LeaseHolder() == "3" }) {
 		t.Fatalf("nobody leads: %v", r.Err())
 	}
-	if r.Holder() == "3" {
+	if r.LeaseHolder() == "3" {
 		r.spend(t, beat) // 2 gets the configuration of this term
 		r.Do("3", func(k *core.Core, now core.Instant) { _ = k.Transfer(now, "2") })
-		if !r.RunUntil(5*minET, func() bool { return r.Holder() == "2" }) {
+		if !r.RunUntil(5*minET, func() bool { return r.LeaseHolder() == "2" }) {
 			t.Fatalf("2 does not lead: %v", r.Err())
 		}
 	}
@@ -115,10 +115,10 @@ func restoredVote(t *testing.T, off func(*core.Core)) error {
 
 func TestRestoredDirAsksBeforeItVotes(t *testing.T) { pass(t, restoredVote) }
 
-// copyOfNewestRun is a schedule in which node 3 starts from a copy of its directory that was taken during its latest
+// copyOfLatestRun is a schedule in which node 3 starts from a copy of its directory that was taken during its latest
 // run. The copy lacks only one configuration change in the same term, which node 3 has acknowledged. The other nodes
 // must remember that acknowledgement although they have restarted too.
-func copyOfNewestRun(t *testing.T, off func(*core.Core)) error {
+func copyOfLatestRun(t *testing.T, off func(*core.Core)) error {
 	t.Helper()
 	r := newRun(off, raftifytest.Config{Seed: 1, Membership: automatic(3)})
 	r.lead(t)
@@ -148,7 +148,7 @@ func copyOfNewestRun(t *testing.T, off func(*core.Core)) error {
 	return r.Err()
 }
 
-func TestCopyOfNewestRun(t *testing.T) { pass(t, copyOfNewestRun) }
+func TestCopyOfLatestRun(t *testing.T) { pass(t, copyOfLatestRun) }
 
 // killedRun is a schedule in which run 2 of node 3 is killed before any of its messages has arrived. Node 3 then starts
 // from a copy of its directory from run 1, and so reuses boot number 2. The others know of the original run 2 only from
@@ -195,15 +195,15 @@ func TestCopiedDir(t *testing.T) {
 	copied := r.Node("3").Core().Header("1")
 	copied.Boot = copied.Boot + 1
 	copied.Session = copied.Session + 1
-	r.Checker.Restored(copied.Inc) // both directories are now below the high-water mark
-	began := core.Statement{Sig: []byte("signed"), HighWaterMark: core.HighWaterMark{
+	r.Checker.OnRestore(copied.Inc) // both directories are now below the high-water mark
+	startedAt := core.Statement{Sig: []byte("signed"), HighWaterMark: core.HighWaterMark{
 		ID: "3", Inc: copied.Inc, Boot: copied.Boot, Session: copied.Session, Term: copied.Term,
 		Cfg: r.Node("3").Core().Status().Cfg.Version,
 	}}
 	r.Do("1", func(k *core.Core, now core.Instant) {
 		if err := k.Step(now, core.Message{
 			Type: core.MsgPing, Header: copied, Seq: copied.Session,
-			Statement: &began,
+			Statement: &startedAt,
 		}); err != nil {
 			t.Error(err)
 		}
@@ -234,7 +234,7 @@ func dirFromBeforeBootstrap(promised bool) func(t *testing.T, off func(*core.Cor
 		}
 		r.lead(t)
 		r.Do("1", func(k *core.Core, now core.Instant) { _ = k.Transfer(now, "2") })
-		if !r.RunUntil(5*minET, func() bool { return r.Holder() == "2" }) {
+		if !r.RunUntil(5*minET, func() bool { return r.LeaseHolder() == "2" }) {
 			t.Fatalf("2 does not lead: %v", r.Err())
 		}
 		r.Crash("3")
@@ -243,7 +243,7 @@ func dirFromBeforeBootstrap(promised bool) func(t *testing.T, off func(*core.Cor
 				r.Crash(id)
 				r.Start(id)
 			}
-			if err := r.demand(coldStart + 10*minET); err != nil {
+			if err := r.require(coldStart + 10*minET); err != nil {
 				return err
 			}
 		}
@@ -253,11 +253,11 @@ func dirFromBeforeBootstrap(promised bool) func(t *testing.T, off func(*core.Cor
 		if err := r.Run(5 * minET); err != nil {
 			return err
 		}
-		r.Crash(r.Holder())
+		r.Crash(r.LeaseHolder())
 		if err := r.Run(10 * minET); err != nil {
 			return err
 		}
-		if h := r.Holder(); h != "" {
+		if h := r.LeaseHolder(); h != "" {
 			t.Errorf("%s leads, and 3 must have voted for it", h)
 		}
 		for _, id := range []core.NodeID{"1", "2"} {
@@ -267,7 +267,7 @@ func dirFromBeforeBootstrap(promised bool) func(t *testing.T, off func(*core.Cor
 		r.Start("3")
 		inc := r.Node("3").Core().Status().Inc
 		if !r.RunUntil(40*minET, func() bool {
-			h := r.Holder()
+			h := r.LeaseHolder()
 			if h == "" {
 				return false
 			}
@@ -293,10 +293,10 @@ func TestExitNoticeOfReusedIncarnation(t *testing.T) {
 		joins := func() {
 			r.Start("5")
 			if !r.RunUntil(200*minET, func() bool {
-				if r.Holder() == "" {
+				if r.LeaseHolder() == "" {
 					return false
 				}
-				m, _ := r.Node(r.Holder()).Status.Cfg.Member("5")
+				m, _ := r.Node(r.LeaseHolder()).Status.Cfg.Member("5")
 				return m.Voter && m.Inc == r.Node("5").Inc()
 			}) {
 				t.Fatalf("seed %d: 5 does not vote: %v", seed, r.Err())

@@ -41,8 +41,8 @@ func (r *run) restoreMajority() {
 	r.Start("3")
 }
 
-// demandAbandonedDirs heals the network, and reports a violation of R3 unless nodes 2 and 3 abandon their directories.
-func (r *run) demandAbandonedDirs() error {
+// requireStaleDirs heals the network, and reports a violation of R3 unless nodes 2 and 3 abandon their directories.
+func (r *run) requireStaleDirs() error {
 	r.Net.Heal()
 	if !r.RunUntil(2*coldStart, func() bool { return r.Count["restored directory found"] == 2 }) && r.Err() == nil {
 		r.Checker.Fail("R3", "a stale copy of a directory is still in use")
@@ -63,7 +63,7 @@ func restoredMajority(t *testing.T, off func(*core.Core)) error {
 	if err := r.Run(coldStart - minET); err != nil {
 		return err
 	}
-	return r.demandAbandonedDirs()
+	return r.requireStaleDirs()
 }
 
 func TestRestoredMajorityWaits(t *testing.T) { pass(t, restoredMajority) }
@@ -73,7 +73,7 @@ func restoredWithoutKeys(t *testing.T, off func(*core.Core)) error {
 	t.Helper()
 	r := backedUpMajority(t, off, raftifytest.Config{NoNodeKeys: true})
 	r.restoreMajority()
-	return r.demandAbandonedDirs()
+	return r.requireStaleDirs()
 }
 
 func TestRestoredWithoutNodeKeys(t *testing.T) { pass(t, restoredWithoutKeys) }
@@ -114,14 +114,14 @@ func lateWitness(t *testing.T, off func(*core.Core)) error {
 	})
 	r.arm()
 	r.Crash("1")
-	if err := r.demand(2 * coldStart); err != nil {
+	if err := r.require(2 * coldStart); err != nil {
 		t.Fatal(err)
 	}
 	r.spend(t, 2*time.Second)
 	r.Start("1")
 	r.Checker.Undetected(disks["2"].Inc)
 	r.Checker.Undetected(disks["3"].Inc)
-	err := r.demandAbandonedDirs()
+	err := r.requireStaleDirs()
 	if err == nil && !bytes.Equal(r.Node("1").Durable().Cfg.Register, disks["1"].Cfg.Register) {
 		t.Error("1 has adopted the register of the restored nodes")
 	}
@@ -169,9 +169,9 @@ func TestOnlyAColdStartWaits(t *testing.T) {
 		for _, id := range x.start {
 			r.Start(id)
 		}
-		began := r.Now()
-		r.RunUntil(2*coldStart, func() bool { return r.Holder() != "" && !r.Node("2").Core().Status().CheckingDir })
-		if took := r.Now() - began; took < x.wait || took > x.wait+2*minET+beat || r.Err() != nil {
+		startedAt := r.Now()
+		r.RunUntil(2*coldStart, func() bool { return r.LeaseHolder() != "" && !r.Node("2").Core().Status().CheckingDir })
+		if took := r.Now() - startedAt; took < x.wait || took > x.wait+2*minET+beat || r.Err() != nil {
 			t.Errorf("%s: a leader after %v, want %v and an election: %v", x.name, took, x.wait, r.Err())
 		}
 	}

@@ -56,20 +56,20 @@ func (r *run) lead(t *testing.T) {
 // elect runs the cluster until node id is the leader and holds a lease, transferring leadership if necessary.
 func (r *run) elect(t *testing.T, id core.NodeID) {
 	t.Helper()
-	if !r.RunUntil(20*minET, func() bool { return r.Holder() != "" }) {
+	if !r.RunUntil(20*minET, func() bool { return r.LeaseHolder() != "" }) {
 		t.Fatalf("no leader to begin with: %v", r.Err())
 	}
 	if err := r.Run(5 * beat); err != nil {
 		t.Fatal(err)
 	}
-	if r.Holder() != id {
-		r.Do(r.Holder(), func(k *core.Core, now core.Instant) {
+	if r.LeaseHolder() != id {
+		r.Do(r.LeaseHolder(), func(k *core.Core, now core.Instant) {
 			if err := k.Transfer(now, id); err != nil {
 				t.Fatal(err)
 			}
 		})
 	}
-	if !r.RunUntil(10*minET, func() bool { return r.Holder() == id }) {
+	if !r.RunUntil(10*minET, func() bool { return r.LeaseHolder() == id }) {
 		t.Fatalf("%s does not lead: %v", id, r.Err())
 	}
 	if err := r.Run(5 * beat); err != nil {
@@ -77,9 +77,9 @@ func (r *run) elect(t *testing.T, id core.NodeID) {
 	}
 }
 
-// demand reports a violation of liveness (I14) if no node holds a lease within limit.
-func (r *run) demand(limit time.Duration) error {
-	if !r.RunUntil(limit, func() bool { return r.Holder() != "" }) && r.Err() == nil {
+// require reports a violation of liveness (I14) if no node holds a lease within limit.
+func (r *run) require(limit time.Duration) error {
+	if !r.RunUntil(limit, func() bool { return r.LeaseHolder() != "" }) && r.Err() == nil {
 		r.Checker.Fail("I14", "no leader within %v", limit)
 	}
 	return r.Err()
@@ -108,10 +108,10 @@ func pass(t *testing.T, play func(t *testing.T, off func(*core.Core)) error) {
 	}
 }
 
-// demandThird reports a violation of liveness (I14) if node 3 does not hold the lease soon.
-func (r *run) demandThird() error {
+// requireThird reports a violation of liveness (I14) if node 3 does not hold the lease soon.
+func (r *run) requireThird() error {
 	const limit = 10 * minET
-	if !r.RunUntil(limit, func() bool { return r.Holder() == "3" }) && r.Err() == nil {
+	if !r.RunUntil(limit, func() bool { return r.LeaseHolder() == "3" }) && r.Err() == nil {
 		r.Checker.Fail("I14", "3 does not lead within %v", limit)
 	}
 	return r.Err()

@@ -81,9 +81,9 @@ func TestKilledRunIsRemembered_Mutation(t *testing.T) {
 	mustBreak(t, killedRun, []string{"R3"}, core.FaultForgetHighWaterMark)
 }
 
-func TestCopyOfNewestRun_Mutation(t *testing.T) {
-	mustBreak(t, copyOfNewestRun, []string{"R3"}, core.FaultForgetHighWaterMark)
-	mustBreak(t, copyOfNewestRun, []string{"R3"}, core.FaultNoMemory)
+func TestCopyOfLatestRun_Mutation(t *testing.T) {
+	mustBreak(t, copyOfLatestRun, []string{"R3"}, core.FaultForgetHighWaterMark)
+	mustBreak(t, copyOfLatestRun, []string{"R3"}, core.FaultNoMemory)
 }
 
 func TestRestoredMajorityWaits_Mutation(t *testing.T) {
@@ -147,7 +147,7 @@ func TestRegisterSurvivesItsLeader_Mutation(t *testing.T) {
 	mustBreak(t, registerLeaderLost, []string{"I19"}, core.FaultNoConfigQuorum)
 }
 
-func TestRegisterIsReadFromTheNewestLeader_Mutation(t *testing.T) {
+func TestRegisterIsReadFromTheLatestLeader_Mutation(t *testing.T) {
 	mustBreak(t, registerOldLeader, []string{"I19"}, core.FaultRegisterUnconfirmed)
 }
 

@@ -59,17 +59,17 @@ func TestRefusedConnection(t *testing.T) {
 		}
 		r.Refuse("1", "2")
 		r.Refuse("1", "3")
-		if err := r.demand(lease + beat); err != nil {
+		if err := r.require(lease + beat); err != nil {
 			t.Errorf("lease of %v: %v", lease, err)
 		}
 	}
 	r := newRun(nil, raftifytest.Config{Seed: 1, Timing: shortLease(3 * beat)})
 	r.lead(t)
 	r.Crash("1")
-	if err := r.Run(minET - beat); err != nil || r.Holder() != "" {
-		t.Errorf("%q leads before the election timeout: %v", r.Holder(), err)
+	if err := r.Run(minET - beat); err != nil || r.LeaseHolder() != "" {
+		t.Errorf("%q leads before the election timeout: %v", r.LeaseHolder(), err)
 	}
-	if err := r.demand(2 * minET); err != nil {
+	if err := r.require(2 * minET); err != nil {
 		t.Error(err)
 	}
 }
@@ -84,14 +84,14 @@ func TestOneRefusedConnection(t *testing.T) {
 		if err := r.Run(beat / 2); err != nil {
 			t.Fatal(err)
 		}
-		if got := r.Node("3").Core().Status(); r.Holder() != "1" || got.Leader != "1" {
-			t.Fatalf("%q holds the lease, and 3 follows %q", r.Holder(), got.Leader)
+		if got := r.Node("3").Core().Status(); r.LeaseHolder() != "1" || got.Leader != "1" {
+			t.Fatalf("%q holds the lease, and 3 follows %q", r.LeaseHolder(), got.Leader)
 		}
 	}
 	r.cutBoth([2]core.NodeID{"1", "3"}) // now it campaigns, and 2 refuses
 	r.Refuse("1", "3")
-	if err := r.Run(5 * minET); err != nil || r.Holder() != "1" {
-		t.Fatalf("%q holds the lease: %v", r.Holder(), err)
+	if err := r.Run(5 * minET); err != nil || r.LeaseHolder() != "1" {
+		t.Fatalf("%q holds the lease: %v", r.LeaseHolder(), err)
 	}
 }
 
@@ -107,7 +107,7 @@ func TestExitNotice(t *testing.T) {
 				return e.Msg.Type == core.MsgExitNotice && e.To == core.NodeID("23"[seed%2:seed%2+1])
 			})
 		}
-		if err := r.demand(minET / 2); err != nil {
+		if err := r.require(minET / 2); err != nil {
 			t.Errorf("seed %d: %v", seed+1, err)
 		}
 	}
@@ -132,7 +132,7 @@ func voterCrash(_ *testing.T, off func(*core.Core)) error {
 		}
 		r.Crash(who)
 		r.Start(who)
-		return r.demand(10 * minET)
+		return r.require(10 * minET)
 	})
 }
 
@@ -163,7 +163,7 @@ func lowerTermGrant(passive func(r *run)) func(t *testing.T, off func(*core.Core
 			if ahead, behind := r.Node("3").Core().Status().Term, r.Node("2").Core().Status().Term; ahead <= behind {
 				t.Fatalf("seed %d: 3 is in term %d, 2 in term %d", seed, ahead, behind)
 			}
-			return r.demandThird()
+			return r.requireThird()
 		})
 	}
 }

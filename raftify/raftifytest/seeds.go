@@ -14,7 +14,7 @@ import (
 func RunSeed(seed uint64, trace io.Writer, onCore func(*core.Core)) (*Cluster, error) {
 	r := NewRand(seed ^ 0x5eed)
 	cfg := Config{
-		Seed: seed, Nodes: []int{3, 3, 3, 5, 5, 4}[r.IntN(6)], Net: DrawNet(r), Disk: DrawDisk(r),
+		Seed: seed, Nodes: []int{3, 3, 3, 5, 5, 4}[r.IntN(6)], Net: RandomNet(r), Disk: RandomDisk(r),
 		Trace: trace, OnCore: onCore,
 	}
 	// These parameters use separate generators, so that they do not change the values that a seed produces for the
@@ -41,7 +41,7 @@ func RunSeed(seed uint64, trace io.Writer, onCore func(*core.Core)) (*Cluster, e
 		cfg.Nodes += r.IntN(3)
 	}
 	cfg.Hook = func(core.NodeID) core.Hook { return NewApp(func() bool { return r.Chance(0.8) }) }
-	faults := DrawFaults(r)
+	faults := RandomFaults(r)
 	if own.Chance(0.5) {
 		faults.Restore = 0.5 + 4*own.Float64()
 	}
@@ -61,7 +61,7 @@ func RunSeed(seed uint64, trace io.Writer, onCore func(*core.Core)) (*Cluster, e
 			return c, err
 		}
 		c.endFaults()
-		if !c.RunUntil(20*cfg.timing().MinElection, func() bool { return c.Holder() != "" }) {
+		if !c.RunUntil(20*cfg.timing().MinElection, func() bool { return c.LeaseHolder() != "" }) {
 			if c.Err() == nil {
 				c.Checker.Fail("I14", "the bootstrap does not succeed")
 			}
@@ -72,7 +72,7 @@ func RunSeed(seed uint64, trace io.Writer, onCore func(*core.Core)) (*Cluster, e
 	if err := c.Run(6 * time.Second); err != nil {
 		return c, err
 	}
-	if err := c.Settle(); err != nil || faults.Register == 0 || c.Holder() == "" {
+	if err := c.Settle(); err != nil || faults.Register == 0 || c.LeaseHolder() == "" {
 		return c, err
 	}
 	return c, c.settleRegister()

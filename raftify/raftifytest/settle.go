@@ -15,12 +15,12 @@ import (
 // heals a majority of the new configuration and tries again.
 func (c *Cluster) Settle() error {
 	for range 4 {
-		ver := c.NewestConfig().Version.Ver
+		ver := c.LatestConfig().Version.Ver
 		done, err := c.settle()
 		if done || err != nil {
 			return err
 		}
-		if c.NewestConfig().Version.Ver == ver {
+		if c.LatestConfig().Version.Ver == ver {
 			c.Checker.Fail("I14", "no stable leader although a majority is healthy")
 			return c.Err()
 		}
@@ -80,10 +80,10 @@ func (c *Cluster) settle() (done bool, err error) {
 		}
 	}
 	limit := 10 * c.timing.MinElection
-	if err := c.Run(limit + c.coldStart(hub)); err != nil || c.Holder() == "" {
+	if err := c.Run(limit + c.coldStart(hub)); err != nil || c.LeaseHolder() == "" {
 		return false, err
 	}
-	c.Tracef("%s leads", c.Holder())
+	c.Tracef("%s leads", c.LeaseHolder())
 	before := c.elected
 	if err := c.Run(limit); err != nil {
 		return false, err
@@ -100,8 +100,8 @@ func (c *Cluster) coldStart(hub core.NodeID) time.Duration {
 	return 0
 }
 
-// NewestConfig returns the latest configuration stored on any node's disk.
-func (c *Cluster) NewestConfig() (cfg core.Configuration) {
+// LatestConfig returns the latest configuration stored on any node's disk.
+func (c *Cluster) LatestConfig() (cfg core.Configuration) {
 	for _, n := range c.nodes {
 		if n.durable.Cfg.Version.Ver > 0 && n.durable.Cfg.Version.Compare(cfg.Version) >= 0 {
 			cfg = n.durable.Cfg
@@ -113,8 +113,8 @@ func (c *Cluster) NewestConfig() (cfg core.Configuration) {
 // voters returns the voters in the latest configuration that still have their disks, sorted by id, and the size of a
 // majority.
 func (c *Cluster) voters() (ids []core.NodeID, majority int) {
-	if newest := c.NewestConfig(); newest.Version.Ver > 0 {
-		return c.IntactVoters(newest, ""), newest.Majority()
+	if latest := c.LatestConfig(); latest.Version.Ver > 0 {
+		return c.IntactVoters(latest, ""), latest.Majority()
 	}
 	var all []core.NodeID
 	for i, n := range c.nodes {

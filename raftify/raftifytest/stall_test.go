@@ -34,8 +34,8 @@ func pausedMachine(t *testing.T, off func(*core.Core)) error {
 			if err := r.Run(2 * minET); err != nil {
 				return err
 			}
-			if s := r.Node("1").Core().Status(); s.Term != term || r.Holder() != "1" {
-				r.Checker.Fail("R18", "term %d and leader %q, it was term %d of 1", s.Term, r.Holder(), term)
+			if s := r.Node("1").Core().Status(); s.Term != term || r.LeaseHolder() != "1" {
+				r.Checker.Fail("R18", "term %d and leader %q, it was term %d of 1", s.Term, r.LeaseHolder(), term)
 				return r.Err()
 			}
 		}
@@ -67,7 +67,7 @@ func TestStallGraceEnds(t *testing.T) {
 	if limit := 2*minET + 8*beat; leads() || r.Now()-begin > limit {
 		t.Errorf("leads %v: %v after it was cut off: %v at most", leads(), r.Now()-begin, limit)
 	}
-	if err := r.demand(10 * minET); err != nil {
+	if err := r.require(10 * minET); err != nil {
 		t.Error(err)
 	}
 	if r.Count["stalled"] == 0 {
@@ -81,7 +81,7 @@ func TestFollowersWithStallsElect(t *testing.T) {
 	r.lead(t)
 	r.Crash("1")
 	begin := r.Now()
-	for r.Holder() == "" && r.Now() < begin+20*minET {
+	for r.LeaseHolder() == "" && r.Now() < begin+20*minET {
 		for _, id := range []core.NodeID{"2", "3"} {
 			r.Pause(id)
 		}
@@ -95,8 +95,8 @@ func TestFollowersWithStallsElect(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if took := r.Now() - begin; r.Holder() == "" || took > 10*minET {
-		t.Errorf("leader %q after %v", r.Holder(), took.Round(time.Millisecond))
+	if took := r.Now() - begin; r.LeaseHolder() == "" || took > 10*minET {
+		t.Errorf("leader %q after %v", r.LeaseHolder(), took.Round(time.Millisecond))
 	}
 }
 
@@ -110,7 +110,7 @@ func stallOnce(t *testing.T, pulse time.Duration) error {
 		before := r.Count["heartbeat repeated"]
 		r.Stall("1")
 		begin := r.Now()
-		if err := r.demandOther("1", 10*minET); err != nil {
+		if err := r.requireOther("1", 10*minET); err != nil {
 			return err
 		}
 		if r.Count["heartbeat repeated"] == before {
@@ -124,10 +124,10 @@ func stallOnce(t *testing.T, pulse time.Duration) error {
 	})
 }
 
-// demandOther reports a violation of liveness (I14) unless a node other than id holds the lease within limit.
-func (r *run) demandOther(id core.NodeID, limit time.Duration) error {
+// requireOther reports a violation of liveness (I14) unless a node other than id holds the lease within limit.
+func (r *run) requireOther(id core.NodeID, limit time.Duration) error {
 	other := func() bool {
-		h := r.Holder()
+		h := r.LeaseHolder()
 		return h != "" && h != id
 	}
 	if !r.RunUntil(limit, other) && r.Err() == nil {

@@ -150,18 +150,18 @@ func (b *backupBench) latencies(ctx context.Context, leader *launch.Node) (quiet
 		return nil, nil, err
 	}
 	defer c.close()
-	var began time.Time
+	var startedAt time.Time
 	calls, err := c.run(ctx, b.rate, func() error {
 		wait.Sleep(ctx, connected+before)
-		began = time.Now()
+		startedAt = time.Now()
 		_, _, err := b.backUp(ctx, leader)
 		return err
 	})
 	for _, call := range calls {
-		switch took := call.ended.Sub(call.began); {
-		case call.ended.After(began):
+		switch took := call.ended.Sub(call.startedAt); {
+		case call.ended.After(startedAt):
 			during = append(during, took)
-		case began.Sub(call.began) < before:
+		case startedAt.Sub(call.startedAt) < before:
 			quiet = append(quiet, took)
 		}
 	}

@@ -146,13 +146,13 @@ func (r *report) measure(ctx context.Context, o options, dir string, systems []*
 	if err := r.idle(ctx, o, systems); err != nil {
 		return err
 	}
-	if err := settle(systems, gen); err != nil {
+	if err := warmUp(systems, gen); err != nil {
 		return err
 	}
 	order := slices.Clone(systems)
 	var verify, sign, fsync []float64
 	for round := range o.rounds {
-		v, s, err := crypto()
+		v, s, err := measureCrypto()
 		if err != nil {
 			return err
 		}
@@ -215,9 +215,9 @@ func (r *report) countFsyncs(ctx context.Context, o options, bed *testbed, shape
 	return nil
 }
 
-// settle warms up each system in turn, until its heap has grown to a steady size. While a new process is still
+// warmUp warms up each system in turn, until its heap has grown to a steady size. While a new process is still
 // requesting memory from the kernel, a single client's transactions take about 5% more CPU time.
-func settle(systems []*system, gen *generator) error {
+func warmUp(systems []*system, gen *generator) error {
 	const clients = 64
 	const duration = 4 * time.Second
 	for _, s := range systems {
@@ -376,8 +376,9 @@ func (g *generator) close() {
 	stopProcess(g.p)
 }
 
-// crypto returns the CPU time, in microseconds, to verify and to create one signature over a transfer-sized payload.
-func crypto() (verify, sign float64, err error) {
+// measureCrypto returns the CPU time, in microseconds, to verify and to create one signature over a transfer-sized
+// payload.
+func measureCrypto() (verify, sign float64, err error) {
 	const count = 500
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()

@@ -73,7 +73,7 @@ type clients struct {
 	nonces  []uint64 // number of acknowledged writes, by account
 	// deadline limits a single attempt, and patience limits all attempts of one write together. baton's client needs no
 	// deadline. etcd's client has no timeout of its own, so without a deadline it would wait until a dead node returns.
-	deadline, patience time.Duration
+	deadline, timeout time.Duration
 }
 
 // errStalled is returned when a write has not been acknowledged within clients.patience.
@@ -81,7 +81,7 @@ var errStalled = errors.New("a write has stalled")
 
 // newClients creates one client per account in s.nonces. Every client knows the addresses of all nodes.
 func newClients(s *system) (*clients, error) {
-	c := &clients{nonces: s.nonces, patience: startTimeout}
+	c := &clients{nonces: s.nonces, timeout: startTimeout}
 	if s.name == peerEtcd {
 		c.deadline = time.Second // long enough for any write without a fault
 	}
@@ -117,8 +117,8 @@ func (c *clients) close() {
 
 // call records an acknowledged write, from its first attempt to its acknowledgement.
 type call struct {
-	began, ended time.Time
-	errors       int // number of failed attempts
+	startedAt, ended time.Time
+	errors           int // number of failed attempts
 }
 
 // spread distributes the clients evenly over the nodes again. After a fault, they would otherwise stay with whichever
@@ -171,7 +171,7 @@ func (c *clients) run(ctx context.Context, rate float64, during func() error) ([
 
 // writeOnce sends an account's next write, and retries until it is acknowledged.
 func (c *clients) writeOnce(ctx context.Context, account int) (call, error) {
-	done := call{began: time.Now()}
+	done := call{startedAt: time.Now()}
 	for {
 		err := c.attempt(ctx, account)
 		if err == nil {
@@ -180,7 +180,7 @@ func (c *clients) writeOnce(ctx context.Context, account int) (call, error) {
 			return done, nil
 		}
 		done.errors++
-		if time.Since(done.began) >= c.patience {
+		if time.Since(done.startedAt) >= c.timeout {
 			return done, fmt.Errorf("%w: account %d: %w", errStalled, account, err)
 		}
 		if launch.Sleep(ctx, time.Millisecond) != nil {
@@ -190,7 +190,7 @@ func (c *clients) writeOnce(ctx context.Context, account int) (call, error) {
 }
 
 func (c *clients) attempt(ctx context.Context, account int) error {
-	ctx, cancel := context.WithTimeout(ctx, cmp.Or(c.deadline, c.patience))
+	ctx, cancel := context.WithTimeout(ctx, cmp.Or(c.deadline, c.timeout))
 	defer cancel()
 	return c.writers[account].write(ctx, c.nonces[account])
 }

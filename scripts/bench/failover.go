@@ -33,11 +33,11 @@ var allFaults = []string{freezeLeader, cutLeader, killAll, killWorker, stopLeade
 const (
 	// failoverClients is divisible by both three and five, so that every node gets the same number of clients.
 	failoverClients = 60
-	// calmTime is how long the cluster runs under load before each fault. If faults were more frequent, baton's client
-	// would mistake their delays for the cluster's normal latency.
-	calmTime = 4 * time.Second
-	// etcdCalmTime can be shorter, because etcd's client does not learn from latencies.
-	etcdCalmTime = time.Second
+	// steadyTime is how long the cluster runs under load before each fault. If faults were more frequent, baton's
+	// client would mistake their delays for the cluster's normal latency.
+	steadyTime = 4 * time.Second
+	// etcdSteadyTime can be shorter, because etcd's client does not learn from latencies.
+	etcdSteadyTime = time.Second
 	// connectTime is how long new etcd clients write at full speed, in order to open their connections to all nodes.
 	connectTime = 200 * time.Millisecond
 	// stallElections is the number of election timeouts after which etcd's clients give up. With a very short deadline,
@@ -156,7 +156,7 @@ func compareFailovers(ctx context.Context, bed *testbed, kinds []string, count i
 	}
 	for _, f := range all {
 		fmt.Printf("  between faults, %s: %d leader changes, %d repeats in %d writes\n",
-			f, f.calmChanges, f.calmErrors, f.calmWrites)
+			f, f.steadyChanges, f.steadyErrors, f.steadyWrites)
 		// This check does not work for etcd, where an attempt that timed out may still overwrite a later write.
 		if f.s.name != peerEtcd {
 			if err := f.s.check(ctx, f.s.nonces); err != nil {
@@ -256,8 +256,8 @@ type failover struct {
 	clients  *clients      // baton only; reused, so that they keep their latency estimates
 	deadline time.Duration // for each attempt by etcd's clients; 0 for baton
 	// These count the new terms, acknowledged writes and failed attempts during the calm periods between faults.
-	calmChanges            uint64
-	calmWrites, calmErrors int
+	steadyChanges              uint64
+	steadyWrites, steadyErrors int
 }
 
 // String returns the name of the system, with the deadline if there is one.
@@ -281,7 +281,7 @@ func (f *failover) connectEtcd(ctx context.Context) (*clients, error) {
 		return nil, err
 	}
 	c.deadline = f.deadline
-	c.patience = f.deadline + stallElections*f.bed.etcdTiming.Election
+	c.timeout = f.deadline + stallElections*f.bed.etcdTiming.Election
 	return c, nil
 }
 
@@ -292,15 +292,15 @@ func (f *failover) measure(ctx context.Context, kind string, rate float64) (long
 	if err != nil {
 		return 0, 0, err
 	}
-	writers, calm := f.clients, calmTime
+	writers, calm := f.clients, steadyTime
 	if f.s.name == peerEtcd {
 		if writers, err = f.connectEtcd(ctx); err != nil {
 			return 0, 0, err
 		}
 		defer writers.close()
-		calm = etcdCalmTime
+		calm = etcdSteadyTime
 	}
-	var began time.Time
+	var startedAt time.Time
 	end := func() error { return nil }
 	writers.spread()
 	calls, err := writers.run(ctx, rate, func() error {
@@ -311,13 +311,13 @@ func (f *failover) measure(ctx context.Context, kind string, rate float64) (long
 		if err != nil {
 			return err
 		}
-		f.calmChanges += st.term - first.term
+		f.steadyChanges += st.term - first.term
 		writers.spread()
 		// Inject the fault at a random point between two heartbeats.
 		if err := launch.Sleep(ctx, rand.N(100*time.Millisecond)); err != nil {
 			return err
 		}
-		began = time.Now()
+		startedAt = time.Now()
 		if end, err = f.begin(ctx, kind, st); err != nil {
 			return err
 		}
@@ -327,12 +327,12 @@ func (f *failover) measure(ctx context.Context, kind string, rate float64) (long
 		return 0, 0, err
 	}
 	for _, c := range calls {
-		if c.ended.Before(began) {
-			f.calmWrites++
-			f.calmErrors += c.errors
+		if c.ended.Before(startedAt) {
+			f.steadyWrites++
+			f.steadyErrors += c.errors
 			continue
 		}
-		longest = max(longest, c.ended.Sub(c.began))
+		longest = max(longest, c.ended.Sub(c.startedAt))
 		errs += c.errors
 	}
 	return longest, errs, nil
@@ -349,7 +349,7 @@ func (f *failover) begin(ctx context.Context, kind string, st state) (end func()
 		kind = killAll // etcd has no supervisor
 	}
 	startAgain := func() error {
-		<-victim.Process().Ended()
+		<-victim.Process().Exited()
 		return victim.Start()
 	}
 	switch kind {
@@ -362,7 +362,7 @@ func (f *failover) begin(ctx context.Context, kind string, st state) (end func()
 	case killWorker:
 		return func() error { return nil }, syscall.Kill(worker, syscall.SIGKILL) // the supervisor starts it again
 	case stopLeader:
-		victim.Process().Expect()
+		victim.Process().ExpectExit()
 		return startAgain, syscall.Kill(victim.Process().PID(), syscall.SIGTERM)
 	default:
 		return func() error { return victim.Signal(syscall.SIGCONT) }, victim.Signal(syscall.SIGSTOP)

@@ -8,8 +8,8 @@ import (
 	"syscall"
 )
 
-// insideVariable is the environment variable that tells the process that it already runs in its own namespaces.
-const insideVariable = "BATON_BENCH_INSIDE"
+// insideEnv is the environment variable that tells the process that it already runs in its own namespaces.
+const insideEnv = "BATON_BENCH_INSIDE"
 
 // network gives each node its own network namespace, and connects the namespaces through a bridge. Each namespace and
 // its bridge port are named after the node's address.
@@ -18,8 +18,8 @@ type network struct{ hosts int }
 // newNetwork creates the bridge. It first executes this process again in new network and mount namespaces, so that
 // nothing is left behind on the machine. It requires iproute2, and either root or user namespaces.
 func newNetwork(ctx context.Context) (*network, error) {
-	if os.Getenv(insideVariable) == "" {
-		args := append([]string{"env", insideVariable + "=1", "unshare", "--map-root-user", "--net", "--mount"},
+	if os.Getenv(insideEnv) == "" {
+		args := append([]string{"env", insideEnv + "=1", "unshare", "--map-root-user", "--net", "--mount"},
 			os.Args...)
 		return nil, syscall.Exec("/usr/bin/env", args, os.Environ())
 	}

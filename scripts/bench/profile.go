@@ -30,9 +30,9 @@ type activity struct {
 	texts []string
 }
 
-// uses lists the categories of CPU time. A sample counts towards the first category that matches a function on its
-// stack.
-var uses = []activity{
+// cpuCategories lists the categories of CPU time. A sample counts towards the first category that matches a function on
+// its stack.
+var cpuCategories = []activity{
 	{"garbage collection", []string{"runtime.gcBgMarkWorker", "runtime.gcAssistAlloc", "runtime.bgsweep"}},
 	{"signatures", []string{"block.(*Verifier)", "curve25519-voi"}},
 	{"journal", []string{"blockstore.(*journal)"}},
@@ -94,8 +94,8 @@ func (r *report) profileAll(ctx context.Context, o options, s *system, shapes []
 		runs := r.runs(s.name, shape)
 		r.Profiles = append(r.Profiles, &cpuProfile{
 			Shape:    shape,
-			Leader:   divide(median(values(runs, leaderUs)), profiles[k]),
-			Follower: divide(median(values(runs, followerUs)), slices.Concat(profiles[:k], profiles[k+1:])...),
+			Leader:   splitCPUTime(median(values(runs, leaderUs)), profiles[k]),
+			Follower: splitCPUTime(median(values(runs, followerUs)), slices.Concat(profiles[:k], profiles[k+1:])...),
 		})
 	}
 	return nil
@@ -110,7 +110,7 @@ func profileUnderLoad(ctx context.Context, n *launch.Node, above uint64, d time.
 	}); err != nil {
 		return nil, err
 	}
-	client := admin.Client(n.Data)
+	client := admin.NewClient(n.Data)
 	defer client.CloseIdleConnections()
 	url := fmt.Sprint("http://admin/debug/pprof/profile?seconds=", int(d.Seconds()))
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
@@ -129,8 +129,8 @@ func profileUnderLoad(ctx context.Context, n *launch.Node, above uint64, d time.
 	return p, nil
 }
 
-// divide splits a total CPU time into categories, in proportion to the samples in the profiles.
-func divide(total float64, profiles ...*profile.Profile) nodeTime {
+// splitCPUTime splits a total CPU time into categories, in proportion to the samples in the profiles.
+func splitCPUTime(total float64, profiles ...*profile.Profile) nodeTime {
 	t := nodeTime{Total: total, Uses: map[string]float64{}}
 	var samples []*profile.Sample
 	var count int64
@@ -149,14 +149,14 @@ func divide(total float64, profiles ...*profile.Profile) nodeTime {
 		}
 		names := strings.Join(stack, "\n")
 		share := total * float64(s.Value[0]) / float64(count)
-		t.Uses[useOf(names)] += share
+		t.Uses[categoryOf(names)] += share
 	}
 	return t
 }
 
-// useOf returns the name of the first category in uses that matches one of the functions, or "" if none does.
-func useOf(functions string) string {
-	for _, a := range uses {
+// categoryOf returns the name of the first category in uses that matches one of the functions, or "" if none does.
+func categoryOf(functions string) string {
+	for _, a := range cpuCategories {
 		if slices.ContainsFunc(a.texts, func(text string) bool { return strings.Contains(functions, text) }) {
 			return a.name
 		}
@@ -181,7 +181,7 @@ func printProfiles(out io.Writer, system string, profiles []*cpuProfile) {
 		fmt.Fprintf(w, "%v: leader\tfollower\t", p.Shape)
 	}
 	fmt.Fprintln(w)
-	for _, use := range uses {
+	for _, use := range cpuCategories {
 		row(use.name, func(t nodeTime) float64 { return t.Uses[use.name] })
 	}
 	row("all", func(t nodeTime) float64 { return t.Total })

@@ -74,17 +74,17 @@ func forEachNumber(list string, f func(int) error) error {
 // each round. The other cases share their clusters.
 func (b *syncBench) measure(ctx context.Context) error {
 	err := b.withClusters(ctx, nil, func() error {
-		return b.inTurn(ctx,
+		return b.runSteps(ctx,
 			syncStep{1, b.fill},
 			syncStep{b.rounds, b.restart},
 			syncStep{1, b.addOldBlocks},
-			syncStep{b.rounds, b.empty},
+			syncStep{b.rounds, b.measureEmptyFollower},
 			syncStep{1, b.clientsDuringSync},
 		)
 	})
 	for round := 0; round < b.rounds && err == nil; round++ {
 		env := []string{fmt.Sprint("BATON_STATE_CHECKPOINT_BLOCKS=", awayCheckpointBlocks)}
-		err = b.withClusters(ctx, env, func() error { return b.inTurn(ctx, syncStep{1, b.away}) })
+		err = b.withClusters(ctx, env, func() error { return b.runSteps(ctx, syncStep{1, b.measureLaggingFollower}) })
 	}
 	return err
 }
@@ -114,8 +114,8 @@ type syncStep struct {
 	run    func(context.Context, *system) error
 }
 
-// inTurn runs each step on all systems. The order of the systems is reversed after each round.
-func (b *syncBench) inTurn(ctx context.Context, steps ...syncStep) error {
+// runSteps runs each step on all systems. The order of the systems is reversed after each round.
+func (b *syncBench) runSteps(ctx context.Context, steps ...syncStep) error {
 	order := slices.Clone(b.bed.systems)
 	for _, step := range steps {
 		for range step.rounds {
@@ -169,7 +169,7 @@ func plainCopy(ctx context.Context, path string, size int64) (took time.Duration
 			_ = conn.Close()
 		}
 	}()
-	began := time.Now()
+	startedAt := time.Now()
 	conn, err := new(net.Dialer).DialContext(ctx, "tcp", listener.Addr().String())
 	if err != nil {
 		return 0, err
@@ -181,6 +181,6 @@ func plainCopy(ctx context.Context, path string, size int64) (took time.Duration
 	}
 	_, err = io.CopyN(file, conn, size)
 	err = errors.Join(err, file.Sync())
-	took = time.Since(began)
+	took = time.Since(startedAt)
 	return took, errors.Join(err, file.Close(), os.Remove(path))
 }

@@ -61,8 +61,8 @@ func (b *syncBench) restart(ctx context.Context, s *system) error {
 	return err
 }
 
-// empty starts a follower with an empty data directory.
-func (b *syncBench) empty(ctx context.Context, s *system) error {
+// measureEmptyFollower starts a follower with an empty data directory.
+func (b *syncBench) measureEmptyFollower(ctx context.Context, s *system) error {
 	c, err := b.emptyFollower(ctx, s)
 	if err != nil {
 		return err
@@ -85,9 +85,9 @@ func (b *syncBench) empty(ctx context.Context, s *system) error {
 	return err
 }
 
-// away stops a follower once five sixths of the accounts exist, and restarts it after the other nodes have created the
-// rest.
-func (b *syncBench) away(ctx context.Context, s *system) error {
+// measureLaggingFollower stops a follower once five sixths of the accounts exist, and restarts it after the other nodes
+// have created the rest.
+func (b *syncBench) measureLaggingFollower(ctx context.Context, s *system) error {
 	s.nonces = make([]uint64, load.FillSenders)
 	most := b.accounts / 6 * 5
 	if err := load.Fill(ctx, chainID, s.addrs(), s.nonces, 0, most); err != nil {
@@ -134,8 +134,8 @@ func (b *syncBench) clientsDuringSync(ctx context.Context, s *system) error {
 		}
 		for i, p := range periods {
 			for _, c := range calls {
-				if c.ended.After(p.from) && c.began.Before(p.to) {
-					took[i] = append(took[i], c.ended.Sub(c.began))
+				if c.ended.After(p.from) && c.startedAt.Before(p.to) {
+					took[i] = append(took[i], c.ended.Sub(c.startedAt))
 				}
 			}
 		}
@@ -185,7 +185,7 @@ type catchUp struct {
 
 	// The remaining fields are set by start.
 	last       cost // cumulative cost at the end of the previous measurement
-	began      time.Time
+	startedAt  time.Time
 	pid        int
 	pids       []int // of the other nodes
 	transfer   period
@@ -236,7 +236,7 @@ func (c *catchUp) start(ctx context.Context) (cost, error) {
 		return cost{}, err
 	}
 	c.pids = others.pids
-	c.began = time.Now()
+	c.startedAt = time.Now()
 	if _, err := c.lap(); err != nil {
 		return cost{}, err
 	}
@@ -311,7 +311,7 @@ func (c *catchUp) await(ctx context.Context, what string, done func(api.Status) 
 
 // lap returns the cost since the previous call to lap.
 func (c *catchUp) lap() (_ cost, err error) {
-	now := cost{took: time.Since(c.began)}
+	now := cost{took: time.Since(c.startedAt)}
 	if c.pid != 0 {
 		if now.receiver, err = proc.ProcessTime(c.pid); err != nil {
 			return cost{}, err

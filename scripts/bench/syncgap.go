@@ -28,7 +28,7 @@ func (b *syncBench) measureGap(ctx context.Context) error {
 	// With the default interval, the follower may replay so many blocks that it no longer needs a snapshot.
 	env := []string{fmt.Sprint("BATON_STATE_CHECKPOINT_BLOCKS=", awayCheckpointBlocks)}
 	return b.withClusters(ctx, env, func() error {
-		return b.inTurn(ctx, syncStep{1, b.age}, syncStep{b.rounds, b.gap})
+		return b.runSteps(ctx, syncStep{1, b.age}, syncStep{b.rounds, b.gap})
 	})
 }
 

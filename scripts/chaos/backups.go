@@ -18,8 +18,8 @@ import (
 // A soak run saves blocks twice as often as baton-backup.timer, and states ten times as often, so that more faults
 // coincide with a backup.
 const (
-	backupEvery   = 30 * time.Second
-	stateInterval = 24 * time.Second
+	backupInterval = 30 * time.Second
+	stateInterval  = 24 * time.Second
 )
 
 // backups schedules and checks the backups of a soak run.
@@ -35,12 +35,12 @@ func (b *backups) runTimers(ctx context.Context) {
 	for _, n := range b.cl.Nodes {
 		timers.Go(func() {
 			// Stagger the timers, as they would be on real machines.
-			pause := backupEvery * time.Duration(n.Index) / time.Duration(len(b.cl.Nodes))
+			pause := backupInterval * time.Duration(n.Index) / time.Duration(len(b.cl.Nodes))
 			for launch.Sleep(ctx, pause) == nil {
-				pause = backupEvery
+				pause = backupInterval
 				b.runs.Add(1)
 				if n.Admin(ctx, "backup", "--scheduled", "--interval", stateInterval.String(),
-					"--block-interval", backupEvery.String()) != nil {
+					"--block-interval", backupInterval.String()) != nil {
 					b.failed.Add(1) // expected during faults
 				}
 			}
@@ -79,18 +79,18 @@ func (b *backups) saveLast(ctx context.Context) error {
 func (b *backups) checkRestore(ctx context.Context, c *checker.Chain, fund map[string]uint64, keep string,
 ) *checker.Verdict {
 	v := checker.NewVerdict("restoring the last backup recovers the last block and all balances on each node", "F7")
-	began := time.Now()
+	startedAt := time.Now()
 	restored, err := b.cl.Restore(ctx, b.store)
 	if err != nil {
 		v.Fail("%v", err)
 		return v
 	}
 	err = awaitService(ctx, restored)
-	served := time.Since(began)
+	served := time.Since(startedAt)
 	if err == nil {
 		err = compareNodes(ctx, v, restored, c, fund)
 	}
-	began = time.Now()
+	startedAt = time.Now()
 	imported := ""
 	if err == nil {
 		imported, err = restored.ImportBlocks(ctx, b.store)
@@ -104,7 +104,7 @@ func (b *backups) checkRestore(ctx context.Context, c *checker.Chain, fund map[s
 		v.Fail("%v", err)
 	}
 	v.Describe("%d nodes served %.0f s after `restore` began; in another %.0f s %s %s", len(restored.Nodes),
-		served.Seconds(), time.Since(began).Seconds(), restored.Nodes[0].ID, imported)
+		served.Seconds(), time.Since(startedAt).Seconds(), restored.Nodes[0].ID, imported)
 	if v.Result != checker.Fail {
 		keep = ""
 	}

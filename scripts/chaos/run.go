@@ -36,12 +36,12 @@ func run(ctx context.Context, s *settings) (bool, error) {
 	}
 	// The binary is copied, because a build during the run could replace it.
 	program := filepath.Join(s.out, "baton-under-test")
-	if err := copyProgram(s.binary, program); err != nil {
+	if err := copyBinary(s.binary, program); err != nil {
 		return false, err
 	}
 	s.binary = program
 	res := &report.Result{
-		OK: true, Version: strings.TrimSpace(string(out)), Machine: machine(), Began: time.Now().Format(time.RFC3339),
+		OK: true, Version: strings.TrimSpace(string(out)), Machine: describeMachine(), Began: time.Now().Format(time.RFC3339),
 		Seed: s.seed, Command: s.command,
 	}
 	fmt.Printf("%s\nrepeat the run with: %s\n", res.Version, res.Command)
@@ -84,8 +84,8 @@ func run(ctx context.Context, s *settings) (bool, error) {
 	return res.OK, nil
 }
 
-// machine describes this machine's core count and load average at the start of the run.
-func machine() string {
+// describeMachine describes this machine's core count and load average at the start of the run.
+func describeMachine() string {
 	text := fmt.Sprintf("%d cores", runtime.NumCPU())
 	if b, err := os.ReadFile("/proc/loadavg"); err == nil {
 		text += ", load average at the start " + strings.Join(strings.Fields(string(b))[:3], " ")
@@ -93,7 +93,7 @@ func machine() string {
 	return text
 }
 
-func copyProgram(from, to string) error {
+func copyBinary(from, to string) error {
 	data, err := os.ReadFile(from)
 	if err != nil {
 		return err
@@ -153,7 +153,7 @@ func testCluster(ctx context.Context, s *settings, i, nodes int) (*report.Run, e
 	if err != nil {
 		return nil, errors.Join(err, b.close(""))
 	}
-	r.Judge()
+	r.Evaluate()
 	keep := ""
 	if !r.OK || s.keep {
 		keep = b.dir
@@ -183,7 +183,7 @@ func (t *testbed) setUp(ctx context.Context, seed uint64, nodes, i int) error {
 		t.hosts = append(t.hosts, h)
 		devices = append(devices, h.Device())
 	}
-	own, err := sandbox.OwnHost(addr(clientsHost))
+	own, err := sandbox.LocalHost(addr(clientsHost))
 	if err != nil {
 		return err
 	}
@@ -414,7 +414,7 @@ func (t *testbed) checkProcesses() *checker.Verdict {
 			allowed++
 			continue
 		}
-		v.Fail("%s exited unexpectedly after %.1fs of load: %s", e.Node, e.At.Sub(t.load.StartedAt).Seconds(), e.Why)
+		v.Fail("%s exited unexpectedly after %.1fs of load: %s", e.Node, e.At.Sub(t.load.StartedAt).Seconds(), e.Reason)
 	}
 	for _, text := range t.world.Violations() {
 		v.Fail("%s", text)

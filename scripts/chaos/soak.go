@@ -34,7 +34,7 @@ const (
 	warmUpPayments = 60_000
 	warmUpBatch    = 100
 	warmUpAccounts = 2
-	sampleEvery    = 5 * time.Second
+	sampleInterval = 5 * time.Second
 
 	soakRetention        = time.Minute
 	soakCheckpointBlocks = 100
@@ -97,7 +97,7 @@ func (s *soak) sample(ctx context.Context, start time.Time, file string) (err er
 	defer func() { err = errors.Join(err, f.Close()) }()
 	for {
 		for _, n := range s.sampled() {
-			asking, cancel := context.WithTimeout(ctx, sampleEvery)
+			asking, cancel := context.WithTimeout(ctx, sampleInterval)
 			metrics, err := n.Get(asking, "/metrics")
 			cancel()
 			if err != nil {
@@ -115,7 +115,7 @@ func (s *soak) sample(ctx context.Context, start time.Time, file string) (err er
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-time.After(sampleEvery):
+		case <-time.After(sampleInterval):
 		}
 	}
 }
@@ -128,7 +128,7 @@ func (s *soak) warmUp(ctx context.Context, l *load.Load) error {
 	if err != nil {
 		return err
 	}
-	began := time.Now()
+	startedAt := time.Now()
 	payer := l.Accounts[len(l.Accounts)-warmUpAccounts]
 	for first := 0; first < warmUpPayments; first += warmUpBatch {
 		txs := make([]*block.Tx, warmUpBatch)
@@ -138,7 +138,7 @@ func (s *soak) warmUp(ctx context.Context, l *load.Load) error {
 				return err
 			}
 		}
-		if err := s.submit(ctx, c, txs, began); err != nil {
+		if err := s.submit(ctx, c, txs, startedAt); err != nil {
 			return err
 		}
 		// Wait for the replicas and the index now and then, or the processors would prune blocks that they still need.
@@ -154,7 +154,7 @@ func (s *soak) warmUp(ctx context.Context, l *load.Load) error {
 		}
 	}
 	// The checks measure time from the start of the load, so the warm-up's payments get negative times.
-	took := time.Since(began)
+	took := time.Since(startedAt)
 	for i := range s.warmUpOps {
 		s.warmUpOps[i].Call -= took
 		s.warmUpOps[i].Return -= took
@@ -176,8 +176,8 @@ func (s *soak) warmUpTransfers(n int) (messages []json.RawMessage) {
 }
 
 // submit sends a batch of the warm-up until all of its payments are final, and records them for the checks.
-func (s *soak) submit(ctx context.Context, c *client.Client, txs []*block.Tx, began time.Time) error {
-	call := time.Since(began)
+func (s *soak) submit(ctx context.Context, c *client.Client, txs []*block.Tx, startedAt time.Time) error {
+	call := time.Since(startedAt)
 	// Retry, because after a leader change a payment may be rejected for a gap in its nonces.
 	return launch.Await(ctx, 3*recoveryLimit, "the warm-up", func() (bool, error) {
 		sending, cancel := context.WithTimeout(ctx, recoveryLimit)
@@ -188,7 +188,7 @@ func (s *soak) submit(ctx context.Context, c *client.Client, txs []*block.Tx, be
 			}
 			s.warmUpOps = append(s.warmUpOps, load.Op{
 				Kind: load.Transfer, Hash: txs[0].Hash(), Outcome: load.Done, Receipt: o.Receipt,
-				Call: call, Return: time.Since(began),
+				Call: call, Return: time.Since(startedAt),
 			})
 			txs = txs[1:]
 		}

@@ -97,14 +97,14 @@ func TestHTTPAPIIsKept(t *testing.T) {
 	c := apptest.NewCluster(t, 1, chain.Ledger{}, apptest.Options{})
 	request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, c.URL(c.Leader())+"/v1/openapi.json", nil)
 	must(t, err)
-	answer, err := c.HTTP().Do(request)
+	response, err := c.HTTP().Do(request)
 	must(t, err)
-	defer answer.Body.Close() //nolint:errcheck // only read from
+	defer response.Body.Close() //nolint:errcheck // only read from
 	var document struct {
 		Paths      any
 		Components struct{ Schemas any }
 	}
-	must(t, json.NewDecoder(answer.Body).Decode(&document))
+	must(t, json.NewDecoder(response.Body).Decode(&document))
 	facts := append(flatten("path", document.Paths), flatten("type", document.Components.Schemas)...)
 	row := regexp.MustCompile("(?m)^\\| (\\d+) \\| `(\\w+)` \\|")
 	for _, m := range row.FindAllStringSubmatch(read(t, "../../node/docs/API.md"), -1) {

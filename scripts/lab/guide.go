@@ -16,11 +16,11 @@ const guideDir = "../../node/docs"
 
 // block is a shell script together with the machines to run it on.
 type block struct {
-	place   string // file and line
-	heading string
-	on      []string
-	script  string
-	want    string // lines that each machine must print
+	location string // file and line
+	heading  string
+	on       []string
+	script   string
+	want     string // lines that each machine must print
 }
 
 // guidePart matches either a heading, or a fenced code block and the optional text block that follows it.
@@ -73,8 +73,8 @@ func plainCluster() ([]block, error) {
 	return slices.Concat(files, begin, payments[len(payments)-1:]), nil
 }
 
-// missing returns the first line of want that is absent from got or out of order, or "" if all lines match.
-func missing(want, got string) string {
+// firstMissingLine returns the first line of want that is absent from got or out of order, or "" if all lines match.
+func firstMissingLine(want, got string) string {
 	for line := range strings.Lines(want) {
 		line = strings.TrimSpace(line)
 		pattern := `(?m)^\s*` + strings.ReplaceAll(regexp.QuoteMeta(line), "…", ".*") + ` *$`

@@ -54,7 +54,7 @@ func readScenario(t *testing.T, file string) (steps []step) {
 		case line[0] == '\t':
 			steps[len(steps)-1].script += line[1:] + "\n"
 		case verb == "on":
-			add(block{place: place, on: strings.Split(rest, ", ")})
+			add(block{location: place, on: strings.Split(rest, ", ")})
 		case verb == "lab":
 			steps = append(steps, step{lab: strings.Fields(rest)})
 		case verb == "alias":
@@ -124,7 +124,7 @@ func TestNothingIsLeftOut(t *testing.T) {
 	run := map[string]bool{}
 	for _, file := range glob(t, "testdata/*.txt") {
 		for _, s := range readScenario(t, file) {
-			run[s.place] = true
+			run[s.location] = true
 		}
 	}
 	forbidden := regexp.MustCompile(`\bsed\b|rm -rf|(?m)^rm -r|hostname -I|--config /etc/baton/config.json`)
@@ -137,8 +137,8 @@ func TestNothingIsLeftOut(t *testing.T) {
 			t.Error(err)
 		}
 		for _, b := range blocks {
-			if !run[b.place] {
-				t.Errorf("%s: no scenario runs this block", b.place)
+			if !run[b.location] {
+				t.Errorf("%s: no scenario runs this block", b.location)
 			}
 		}
 		if text, _ := os.ReadFile(path); forbidden.Match(text) {
@@ -147,7 +147,7 @@ func TestNothingIsLeftOut(t *testing.T) {
 	}
 }
 
-func TestFailuresAreNoticed(t *testing.T) {
+func TestFailuresAreDetected(t *testing.T) {
 	for script, good := range map[string]bool{
 		"false": false, "false && true": false, "false &&\n  true": false, "true &&\n  false && true": false,
 		"refused true": false, "true &&\n  true": true, "refused false": true,
@@ -157,7 +157,7 @@ func TestFailuresAreNoticed(t *testing.T) {
 			t.Errorf("%q: %v", script, err)
 		}
 	}
-	if got := missing("a…c\nd\n", "d\nabc\nde\n"); got != "d" {
+	if got := firstMissingLine("a…c\nd\n", "d\nabc\nde\n"); got != "d" {
 		t.Errorf("%q is missing", got)
 	}
 }
@@ -246,7 +246,7 @@ func runScenario(t *testing.T, steps []step, home map[string]string) {
 		}
 	}()
 	for name, from := range home {
-		if err := l.provide(name, from); err != nil {
+		if err := l.addFile(name, from); err != nil {
 			t.Fatal(err)
 		}
 	}

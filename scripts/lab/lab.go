@@ -14,8 +14,8 @@ import (
 	"time"
 )
 
-// commandTime is the timeout for one call to lab.sh. It is long because the first call downloads Debian.
-const commandTime = 10 * time.Minute
+// commandTimeout is the timeout for one call to lab.sh. It is long because the first call downloads Debian.
+const commandTimeout = 10 * time.Minute
 
 // lab is one set of machines.
 type lab struct {
@@ -25,7 +25,7 @@ type lab struct {
 
 // sh runs lab.sh, and returns its output.
 func (l *lab) sh(ctx context.Context, args ...string) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, commandTime)
+	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
 	var out strings.Builder
 	cmd := exec.CommandContext(ctx, "./lab.sh", args...)
@@ -37,8 +37,8 @@ func (l *lab) sh(ctx context.Context, args ...string) (string, error) {
 	return out.String(), err
 }
 
-// provide copies a file into root's home directory on every machine that is created from now on.
-func (l *lab) provide(name, from string) error {
+// addFile copies a file into root's home directory on every machine that is created from now on.
+func (l *lab) addFile(name, from string) error {
 	data, err := os.ReadFile(from)
 	if err := errors.Join(err, os.MkdirAll(filepath.Join(l.dir, "home"), 0o700)); err != nil {
 		return err
@@ -56,17 +56,17 @@ func (l *lab) exists(machine string) bool {
 func (l *lab) run(ctx context.Context, b block) error {
 	if fresh := slices.DeleteFunc(slices.Clone(b.on), l.exists); len(fresh) > 0 {
 		if _, err := l.sh(ctx, append([]string{"boot"}, fresh...)...); err != nil {
-			return fmt.Errorf("%s: boot: %w", b.place, err)
+			return fmt.Errorf("%s: boot: %w", b.location, err)
 		}
 	}
 	for _, machine := range b.on {
-		_, _ = fmt.Fprintf(l.log, "\n== %s, %s on %s\n%s", time.Now().Format(time.TimeOnly), b.place, machine, b.script)
+		_, _ = fmt.Fprintf(l.log, "\n== %s, %s on %s\n%s", time.Now().Format(time.TimeOnly), b.location, machine, b.script)
 		out, err := l.sh(ctx, "on", machine, strict(b.script))
 		if err != nil {
-			return fmt.Errorf("%s on %s: %w", b.place, machine, err)
+			return fmt.Errorf("%s on %s: %w", b.location, machine, err)
 		}
-		if line := missing(b.want, out); line != "" {
-			return fmt.Errorf("%s on %s: the output does not contain %q", b.place, machine, line)
+		if line := firstMissingLine(b.want, out); line != "" {
+			return fmt.Errorf("%s on %s: the output does not contain %q", b.location, machine, line)
 		}
 	}
 	return nil

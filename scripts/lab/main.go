@@ -63,7 +63,7 @@ func start(ctx context.Context, args []string) error {
 	}
 	blocks, err := plainCluster()
 	if err == nil {
-		err = l.provide("baton.deb", args[0])
+		err = l.addFile("baton.deb", args[0])
 	}
 	for _, b := range blocks {
 		if err == nil {

@@ -47,7 +47,7 @@ disk is not on a loop device
 disk is not backed by own.img
 `
 	out, err := exec.CommandContext(t.Context(), "unshare", "--mount", "bash", "-euc", script, t.TempDir()).CombinedOutput()
-	if line := missing(want, string(out)); err != nil || line != "" {
+	if line := firstMissingLine(want, string(out)); err != nil || line != "" {
 		t.Errorf("error %v, missing line %q in:\n%s", err, line, out)
 	}
 }

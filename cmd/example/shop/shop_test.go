@@ -180,7 +180,7 @@ func TestKilledLeader(t *testing.T) {
 		c.Kill(killed)
 		c.Send("bob", Buy{Asset: "gold", Count: 10, Limit: 20})
 		c.Start(killed)
-		c.Same()
+		c.RequireConverged()
 	})
 }
 

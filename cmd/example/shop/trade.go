@@ -23,7 +23,7 @@ type Lot struct {
 	Offer
 }
 
-var errNothing = errors.New("count must be at least 1")
+var errZeroCount = errors.New("count must be at least 1")
 
 // escrow returns the account that holds assets while they are on offer. Nobody can sign for this account.
 func escrow() chain.PublicKey { return chain.ModuleAccount("shop", "escrow") }
@@ -33,7 +33,7 @@ func fees() chain.PublicKey { return chain.ModuleAccount("shop", "fees") }
 
 func offer(ctx *chain.Context, m Offer) error {
 	if m.Count == 0 {
-		return errNothing
+		return errZeroCount
 	}
 	n, err := ids.Next(ctx)
 	if err != nil {
@@ -41,7 +41,7 @@ func offer(ctx *chain.Context, m Offer) error {
 	}
 	id := fmt.Sprintf("%012d", n)
 	if m.Seconds > 0 {
-		if _, err := ctx.At(ctx.Time().Add(time.Duration(m.Seconds)*time.Second), Expire{id}); err != nil {
+		if _, err := ctx.Schedule(ctx.Time().Add(time.Duration(m.Seconds)*time.Second), Expire{id}); err != nil {
 			return err
 		}
 	}
@@ -68,7 +68,7 @@ type Sold struct {
 
 func buy(ctx *chain.Context, m Buy) error {
 	if m.Count == 0 {
-		return errNothing
+		return errZeroCount
 	}
 	// This comes first, so that a repeated order is reported as a duplicate even if the offers are sold out by now.
 	if err := useOrderID(ctx, m.Order); err != nil {

@@ -23,8 +23,8 @@ type contester struct {
 	hrs   atomic.Int64 // current position; advances twice per height (prevote, precommit)
 }
 
-// ask acts as one machine's node, requesting votes until the connection to the signer fails.
-func (c *contester) ask(_ context.Context, link net.Conn) {
+// request acts as one machine's node, requesting votes until the connection to the signer fails.
+func (c *contester) request(_ context.Context, link net.Conn) {
 	s, err := newRemoteSigner(link)
 	for err == nil || errors.Is(err, errNotSigned) {
 		p, hash := c.hrs.Load(), slices.Repeat([]byte{byte(1 + rand.IntN(3))}, 32)
@@ -42,7 +42,7 @@ func contest(t *testing.T, n *testnet) (signed func(count int64)) {
 	t.Helper()
 	c := &contester{chain: n.witness.chain}
 	for _, m := range n.machines {
-		serve(t, m.ip+":26659", c.ask)
+		serve(t, m.ip+":26659", c.request)
 		m.signer.start(t)
 	}
 	n.roles(t)
@@ -90,7 +90,7 @@ func TestContestedHRS(t *testing.T) {
 		signed(5)
 	}
 	all := n.witness.all()
-	if err := judge(all); err != nil {
+	if err := checkSignatures(all); err != nil {
 		t.Error(err)
 	}
 	refused := 0
@@ -122,8 +122,8 @@ func TestJudge_Mutation(t *testing.T) {
 	for _, m := range n.machines {
 		m.node.start(t)
 	}
-	until(t, "the judge finds a double sign", func() bool { return errors.Is(judge(n.witness.all()), errTwoMessages) })
-	t.Log(judge(n.witness.all()))
+	until(t, "the judge finds a double sign", func() bool { return errors.Is(checkSignatures(n.witness.all()), errTwoMessages) })
+	t.Log(checkSignatures(n.witness.all()))
 }
 
 // TestContestedHRS_Mutation checks that the machines sign conflicting votes when rule M1, agreement by a majority, is
@@ -132,7 +132,7 @@ func TestContestedHRS_Mutation(t *testing.T) {
 	t.Parallel()
 	n := newTestnet(t, "kvstore", build(t, faultySigner), "BATON_VALIDATOR_FAULT=M1")
 	contest(t, n)(10)
-	if err := judge(n.witness.all()); !errors.Is(err, errTwoMessages) {
+	if err := checkSignatures(n.witness.all()); !errors.Is(err, errTwoMessages) {
 		t.Errorf("the judge finds %v", err)
 	}
 }

@@ -95,7 +95,7 @@ func (n *testnet) moveOut(t *testing.T) {
 	leader.both(func(s *service) { s.signal(syscall.SIGCONT) })
 	leader.reports(t, "not_imported", "exported at")
 	n.signs(t, "beside the machine that was frozen")
-	n.judge(t, last)
+	n.checkSignatures(t, last)
 }
 
 // TestValidator moves a live validator from one machine to three, injects crashes, stalls, partitions and disk losses,

@@ -129,15 +129,15 @@ func (w *network) forward(t *testing.T, from, to string, ends ...string) {
 			return
 		}
 		defer context.AfterFunc(ctx, func() { _ = out.Close() })()
-		answered := make(chan struct{})
+		responded := make(chan struct{})
 		go func() {
-			defer close(answered)
+			defer close(responded)
 			w.copy(gate{in, wait}, out)
 			_ = in.Close()
 		}()
 		w.copy(gate{out, wait}, in)
 		_ = out.Close()
-		<-answered
+		<-responded
 	})
 }
 

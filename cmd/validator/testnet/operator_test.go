@@ -41,11 +41,11 @@ func (n *testnet) addLateSentry(t *testing.T, m *machine) (start func()) {
 	}
 }
 
-// judgeWithChain looks for double signs by comparing the cluster's signatures with each other and with the signatures
-// in the chain's commits.
-func (n *testnet) judgeWithChain() error {
+// checkAgainstChain looks for double signs by comparing the cluster's signatures with each other and with the
+// signatures in the chain's commits.
+func (n *testnet) checkAgainstChain() error {
 	all := n.witness.all()
-	errs := []error{judge(all)}
+	errs := []error{checkSignatures(all)}
 	for h := int64(1); h < height(n.ip(0)); h++ {
 		committed, round := commitAt(n.ip(0), h, n.address)
 		for _, s := range all {
@@ -166,7 +166,7 @@ func TestOperator(t *testing.T) {
 	n.oldNode.end(syscall.SIGTERM)
 	m.refuses(t, "older than the validator's last signature", "import", "--state", stale)
 
-	if err := n.judgeWithChain(); err != nil {
+	if err := n.checkAgainstChain(); err != nil {
 		t.Error(err)
 	}
 	if len(n.witness.problems) > 0 || n.witness.refused("the late sentry") == 0 {
@@ -188,5 +188,5 @@ func TestOperator_Mutation(t *testing.T) {
 	n.roles(t)
 	n.machines[0].withoutRPC(t, stale)
 	startSentry()
-	until(t, "the judge finds a double sign", func() bool { return errors.Is(n.judgeWithChain(), errTwoMessages) })
+	until(t, "the judge finds a double sign", func() bool { return errors.Is(n.checkAgainstChain(), errTwoMessages) })
 }

@@ -328,12 +328,12 @@ func (n *testnet) latencies(t *testing.T) {
 	}
 }
 
-// judge fails the test if the cluster signed conflicting messages or signed above the exported HRS, if a signature on
-// the chain bypassed the witness, or if a block contains double-sign evidence.
-func (n *testnet) judge(t *testing.T, exported hrs) {
+// checkSignatures fails the test if the cluster signed conflicting messages or signed above the exported HRS, if a
+// signature on the chain bypassed the witness, or if a block contains double-sign evidence.
+func (n *testnet) checkSignatures(t *testing.T, exported hrs) {
 	t.Helper()
 	all := n.witness.all()
-	if err := judge(all); err != nil {
+	if err := checkSignatures(all); err != nil {
 		t.Error(err)
 	}
 	for _, p := range n.witness.problems {

@@ -102,7 +102,7 @@ func TestThird(t *testing.T) {
 		return err == nil
 	})
 	n.resumes(t, "after the loss of all directories")
-	if err := judge(n.witness.all()); err != nil {
+	if err := checkSignatures(n.witness.all()); err != nil {
 		t.Error(err)
 	}
 }

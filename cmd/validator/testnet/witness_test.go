@@ -52,7 +52,7 @@ func newRemoteSigner(link net.Conn) (*remoteSigner, error) {
 	return &remoteSigner{protoio.NewDelimitedReader(secret, maxRequest), protoio.NewDelimitedWriter(secret)}, nil
 }
 
-func (s *remoteSigner) ask(request *privval.Message) (*privval.Message, error) {
+func (s *remoteSigner) request(request *privval.Message) (*privval.Message, error) {
 	var response privval.Message
 	if _, err := s.out.WriteMsg(request); err != nil {
 		return nil, err
@@ -63,7 +63,7 @@ func (s *remoteSigner) ask(request *privval.Message) (*privval.Message, error) {
 
 // vote asks the signer to sign v, and returns the signed vote.
 func (s *remoteSigner) vote(chain string, v cmtproto.Vote) (*cmtproto.Vote, error) {
-	a, err := s.ask(&privval.Message{Sum: &privval.Message_SignVoteRequest{
+	a, err := s.request(&privval.Message{Sum: &privval.Message_SignVoteRequest{
 		SignVoteRequest: &privval.SignVoteRequest{Vote: &v, ChainId: chain},
 	}})
 	if err != nil {
@@ -114,7 +114,7 @@ func (w *witness) forward(ctx context.Context, machine string, signer net.Conn, 
 		if _, err := requests.ReadMsg(&request); err != nil {
 			return err
 		}
-		response, err := toSigner.ask(&request)
+		response, err := toSigner.request(&request)
 		if err != nil {
 			return err
 		}
@@ -205,9 +205,9 @@ var (
 	errTwoSignatures = errors.New("two signatures of one message")
 )
 
-// judge detects double signs. It returns an error for each HRS at which different messages were signed, or at which
-// the same message has different signatures.
-func judge(all []signature) error {
+// checkSignatures detects double signs. It returns an error for each HRS at which different messages were signed, or at
+// which the same message has different signatures.
+func checkSignatures(all []signature) error {
 	var errs []error
 	first := map[hrs]signature{}
 	for _, s := range all {

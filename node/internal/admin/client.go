@@ -31,7 +31,7 @@ func Export(ctx context.Context, dataDir string, from, to uint64, state bool) (i
 	if err != nil {
 		return nil, err
 	}
-	resp, err := Client(dataDir).Do(req)
+	resp, err := NewClient(dataDir).Do(req)
 	if err != nil {
 		return nil, fmt.Errorf("export: %w", err)
 	}
@@ -51,9 +51,9 @@ func Export(ctx context.Context, dataDir string, from, to uint64, state bool) (i
 		&api.Error{Status: resp.StatusCode, Code: answer.Error.Code, Message: answer.Error.Message})
 }
 
-// Client returns an HTTP client that sends every request to the admin socket in dataDir. The host in the URL is
+// NewClient returns an HTTP client that sends every request to the admin socket in dataDir. The host in the URL is
 // ignored, so a typical URL is http://admin/status. The body of an error response is an [api.ErrorBody].
-func Client(dataDir string) *http.Client {
+func NewClient(dataDir string) *http.Client {
 	return &http.Client{Transport: &http.Transport{
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return Dial(ctx, dataDir)
@@ -62,12 +62,12 @@ func Client(dataDir string) *http.Client {
 	}}
 }
 
-// maxAnswerBytes limits the size of a JSON response from the admin socket.
-const maxAnswerBytes = 64 << 20
+// maxResponseBytes limits the size of a JSON response from the admin socket.
+const maxResponseBytes = 64 << 20
 
 // Call sends in, encoded as JSON, to the admin socket in dataDir, and decodes the response into out. If in is nil, the
 // request has no body. id identifies the node in error messages. Call returns [ErrNoNode] if the node is not running,
-// and a [*Refusal] if the node refuses the request.
+// and a [*ResponseError] if the node refuses the request.
 func Call(ctx context.Context, id, dataDir, method, path string, in, out any) error {
 	var body bytes.Buffer
 	if in != nil {
@@ -75,8 +75,8 @@ func Call(ctx context.Context, id, dataDir, method, path string, in, out any) er
 			return err
 		}
 	}
-	return Ask(ctx, id, dataDir, method, path, &body, func(answer io.Reader) error {
-		data, err := io.ReadAll(io.LimitReader(answer, maxAnswerBytes))
+	return CallRaw(ctx, id, dataDir, method, path, &body, func(resp io.Reader) error {
+		data, err := io.ReadAll(io.LimitReader(resp, maxResponseBytes))
 		if err == nil {
 			err = json.Unmarshal(data, out)
 		}
@@ -87,16 +87,16 @@ func Call(ctx context.Context, id, dataDir, method, path string, in, out any) er
 	})
 }
 
-// Ask is like [Call], but for request and response bodies that are not JSON. If the request succeeds, Ask passes the
-// response body to read.
-func Ask(ctx context.Context, id, dataDir, method, path string, body io.Reader,
-	read func(answer io.Reader) error,
+// CallRaw is like [Call], but for request and response bodies that are not JSON. If the request succeeds, CallRaw
+// passes the response body to read.
+func CallRaw(ctx context.Context, id, dataDir, method, path string, body io.Reader,
+	read func(resp io.Reader) error,
 ) error {
 	req, err := http.NewRequestWithContext(ctx, method, "http://admin"+path, body)
 	if err != nil {
 		return err
 	}
-	client := Client(dataDir)
+	client := NewClient(dataDir)
 	defer client.CloseIdleConnections()
 	resp, err := client.Do(req)
 	if err != nil {
@@ -104,14 +104,14 @@ func Ask(ctx context.Context, id, dataDir, method, path string, body io.Reader,
 	}
 	defer resp.Body.Close() //nolint:errcheck // only read from
 	if resp.StatusCode != http.StatusOK {
-		return answerError(id, resp)
+		return decodeError(id, resp)
 	}
 	return read(resp.Body)
 }
 
-// answerError converts an error response into a [*Refusal], or into a plain error if the body cannot be decoded.
-func answerError(id string, resp *http.Response) error {
-	data, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswerBytes))
+// decodeError converts an error response into a [*ResponseError], or into a plain error if the body cannot be decoded.
+func decodeError(id string, resp *http.Response) error {
+	data, err := io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes))
 	if err != nil {
 		return fmt.Errorf("%s: read response: %w", id, err)
 	}
@@ -119,17 +119,17 @@ func answerError(id string, resp *http.Response) error {
 	if json.Unmarshal(data, &answer) != nil || answer.Error.Message == "" {
 		return fmt.Errorf("%s responded with %s", id, resp.Status)
 	}
-	return &Refusal{Node: id, Message: answer.Error.Message, Code: answer.Error.Code}
+	return &ResponseError{Node: id, Message: answer.Error.Message, Code: answer.Error.Code}
 }
 
-// Refusal is an error response from a node's admin socket.
-type Refusal struct {
+// ResponseError is an error response from a node's admin socket.
+type ResponseError struct {
 	Node, Message string
 	Code          api.Code
 }
 
 // Error formats the node's name, the message and the error code.
-func (r *Refusal) Error() string {
+func (r *ResponseError) Error() string {
 	return fmt.Sprintf("%s refused: %s (%s)", r.Node, r.Message, r.Code)
 }
 
@@ -137,9 +137,9 @@ func (r *Refusal) Error() string {
 // never returns it.
 const CodeHalted api.Code = "halted"
 
-// Rejected reports whether err means that the node rejected the request, which therefore certainly had no effect.
-func Rejected(err error) bool {
-	refused, ok := errors.AsType[*Refusal](err)
+// IsRejected reports whether err means that the node rejected the request, which therefore certainly had no effect.
+func IsRejected(err error) bool {
+	refused, ok := errors.AsType[*ResponseError](err)
 	return ok && refused.Code == api.CodeRejected
 }
 

@@ -18,7 +18,7 @@ const (
 	// SocketName is the name of the admin socket in a node's data directory.
 	SocketName = "admin.sock"
 
-	adminMode = 0o600
+	socketMode = 0o600
 )
 
 var (
@@ -46,8 +46,8 @@ func Listen(ctx context.Context, dataDir string) (net.Listener, error) {
 	return &listener{socket: l, dir: dir}, nil
 }
 
-// restoreEvery is how often a listener checks that its socket file still exists, and recreates it if not.
-const restoreEvery = 2 * time.Second
+// restoreInterval is how often a listener checks that its socket file still exists, and recreates it if not.
+const restoreInterval = 2 * time.Second
 
 // listener is the admin socket's net.Listener. It keeps dir open until Close, because the socket file is created and
 // removed through the short path that dir provides.
@@ -76,7 +76,7 @@ func (l *listener) current() *net.UnixListener {
 func (l *listener) Accept() (net.Conn, error) {
 	for {
 		socket := l.current()
-		_ = socket.SetDeadline(time.Now().Add(restoreEvery)) //nolint:forbidigo // a real socket
+		_ = socket.SetDeadline(time.Now().Add(restoreInterval)) //nolint:forbidigo // a real socket
 		if conn, err := socket.Accept(); !errors.Is(err, os.ErrDeadlineExceeded) {
 			return conn, err
 		}
@@ -111,7 +111,7 @@ func listenAdmin(ctx context.Context, dir *socketDir) (*net.UnixListener, error)
 	defer file.Close() //nolint:errcheck // the listener has its own descriptor
 	// On Linux, this makes bind create the socket file with the right mode. On other systems the call fails, and we
 	// rely on the chmod after bind.
-	_ = file.Chmod(adminMode)
+	_ = file.Chmod(socketMode)
 	addr := &syscall.SockaddrUnix{Name: dir.socket}
 	if err = syscall.Bind(fd, addr); errors.Is(err, syscall.EADDRINUSE) {
 		if err := removeStale(ctx, dir); err != nil {
@@ -122,14 +122,14 @@ func listenAdmin(ctx context.Context, dir *socketDir) (*net.UnixListener, error)
 	if err != nil {
 		return nil, fmt.Errorf("bind: %w", err)
 	}
-	if err := os.Chmod(dir.socket, adminMode); err != nil {
+	if err := os.Chmod(dir.socket, socketMode); err != nil {
 		return nil, err
 	}
 	// Check the mode, in case the file system ignores it.
 	if info, err := os.Lstat(dir.socket); err != nil {
 		return nil, err
-	} else if info.Mode() != fs.ModeSocket|adminMode {
-		return nil, fmt.Errorf("socket file has mode %s, want %s", info.Mode(), fs.ModeSocket|adminMode)
+	} else if info.Mode() != fs.ModeSocket|socketMode {
+		return nil, fmt.Errorf("socket file has mode %s, want %s", info.Mode(), fs.ModeSocket|socketMode)
 	}
 	if err := syscall.Listen(fd, syscall.SOMAXCONN); err != nil {
 		return nil, fmt.Errorf("listen: %w", err)

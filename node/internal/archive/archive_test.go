@@ -215,7 +215,7 @@ func TestExportImport(t *testing.T) {
 			verified(t, fs, src, want)
 			s := storetest.Open(t, fs)
 			defer closed(t, s)
-			if s.Import() != blockstore.ImportedJoins || s.Election() != nil {
+			if s.Import() != blockstore.ImportedJoinOnly || s.Election() != nil {
 				t.Errorf("import %d, election %x", s.Import(), s.Election())
 			}
 			if term, _, _ := s.Position(); term != 0 {
@@ -232,9 +232,9 @@ func TestExportRanges(t *testing.T) {
 		r    Range
 		want error
 	}{
-		{Range{To: 14}, ErrNothing},
-		{Range{From: 13}, ErrNothing},
-		{Range{From: 9, To: 8}, ErrNothing},
+		{Range{To: 14}, ErrEmptyRange},
+		{Range{From: 13}, ErrEmptyRange},
+		{Range{From: 9, To: 8}, ErrEmptyRange},
 		{Range{From: 11, State: true}, ErrNoState},
 	} {
 		if _, err := Export(t.Context(), io.Discard, src, signers, c.r); !errors.Is(err,
@@ -243,8 +243,8 @@ func TestExportRanges(t *testing.T) {
 		}
 	}
 	other := block.Signers{First: block.KeyOf(storetest.Key(9))}
-	var damage *blockstore.CorruptionError
-	if _, err := Export(t.Context(), io.Discard, src, other, Range{}); !errors.As(err, &damage) {
+	var corruption *blockstore.CorruptionError
+	if _, err := Export(t.Context(), io.Discard, src, other, Range{}); !errors.As(err, &corruption) {
 		t.Errorf("signatures of another key: %v", err)
 	}
 	ended, cancel := context.WithCancel(t.Context())
@@ -256,7 +256,7 @@ func TestExportRanges(t *testing.T) {
 }
 
 // If any byte of an archive is modified or missing, the import fails, and a node refuses to use the directory.
-func TestDamagedArchive(t *testing.T) {
+func TestCorruptArchive(t *testing.T) {
 	src := source(t, 24)
 	for name, r := range map[string]Range{"blocks": {}, "state": {State: true}} {
 		good := export(t, src, r)

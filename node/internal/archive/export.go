@@ -37,8 +37,8 @@ type Range struct {
 }
 
 var (
-	// ErrNothing is returned when the range contains no final block.
-	ErrNothing = errors.New("no final block in the requested range")
+	// ErrEmptyRange is returned when the range contains no final block.
+	ErrEmptyRange = errors.New("no final block in the requested range")
 	// ErrNoState is returned when no state is stored in the range.
 	ErrNoState = errors.New("no state is stored in the requested range")
 
@@ -54,14 +54,14 @@ type Summary struct {
 	Bytes                       int64
 }
 
-// plan is a Range that has been resolved to the exact heights to export.
-type plan struct {
+// exportPlan is a Range that has been resolved to the exact heights to export.
+type exportPlan struct {
 	head  Header
 	state blockstore.Checkpoint // the state to export; set only if head.State is true
 }
 
 // newPlan resolves a range against the stored blocks and states.
-func newPlan(src Source, r Range) (p plan, err error) {
+func newPlan(src Source, r Range) (p exportPlan, err error) {
 	genesis, err := src.Block(0)
 	if err != nil {
 		return p, err
@@ -76,7 +76,7 @@ func newPlan(src Source, r Range) (p plan, err error) {
 				"the stopped node with --from %d", blockstore.ErrPruned, d, p.head.From)
 		}
 	}
-	if p.head.To, err = newest(src, r.To); err != nil {
+	if p.head.To, err = latest(src, r.To); err != nil {
 		return p, err
 	}
 	base := max(src.Base(), 1)
@@ -108,17 +108,17 @@ func newPlan(src Source, r Range) (p plan, err error) {
 			base, blockstore.ErrPruned)
 	}
 	if p.head.To < p.head.From {
-		return p, fmt.Errorf("%w: from %d to %d", ErrNothing, p.head.From, p.head.To)
+		return p, fmt.Errorf("%w: from %d to %d", ErrEmptyRange, p.head.From, p.head.To)
 	}
 	return p, nil
 }
 
-// newest returns the height of the latest final block, or of the latest one at or below limit if limit is not 0. This
+// latest returns the height of the latest final block, or of the latest one at or below limit if limit is not 0. This
 // can be lower than the commit height, because the last committed blocks may not be signed yet.
-func newest(src Source, limit block.Height) (block.Height, error) {
+func latest(src Source, limit block.Height) (block.Height, error) {
 	top := src.Committed().Height
 	if limit > top {
-		return 0, fmt.Errorf("%w: the latest final block is %d", ErrNothing, top)
+		return 0, fmt.Errorf("%w: the latest final block is %d", ErrEmptyRange, top)
 	}
 	if limit > 0 {
 		top = limit
@@ -132,7 +132,7 @@ func newest(src Source, limit block.Height) (block.Height, error) {
 			return 0, err
 		}
 	}
-	return 0, ErrNothing
+	return 0, ErrEmptyRange
 }
 
 // Export writes an archive of the range r to w, verifying the signatures, the links between blocks and the nodes of
@@ -180,7 +180,7 @@ func (s *stream) Close() error {
 	return err
 }
 
-func (p *plan) copy(ctx context.Context, out *writer, src Source, v verifier) error {
+func (p *exportPlan) copy(ctx context.Context, out *writer, src Source, v verifier) error {
 	if err := out.begin(p.head); err != nil {
 		return err
 	}

@@ -21,8 +21,8 @@ const (
 	kindState  = 3
 	kindEnd    = 4
 
-	headBytes = 1 + 4 + 4 + 4
-	sumBytes  = 8
+	frameHeaderBytes = 1 + 4 + 4 + 4
+	checksumBytes    = 8
 
 	// frameBytes is the size at which the writer starts a new frame. A frame that holds a single large entry can be
 	// bigger, up to maxFrameBytes.
@@ -170,14 +170,14 @@ func (w *writer) flush() error {
 }
 
 func (w *writer) frame(kind byte, payload []byte) error {
-	b := append(w.packed[:0], make([]byte, headBytes)...)
+	b := append(w.packed[:0], make([]byte, frameHeaderBytes)...)
 	b = w.enc.EncodeAll(payload, b)
 	b[0] = kind
 	binary.BigEndian.PutUint32(b[1:], w.n)
 	binary.BigEndian.PutUint32(b[5:], uint32(len(payload)))
-	binary.BigEndian.PutUint32(b[9:], uint32(len(b)-headBytes))
+	binary.BigEndian.PutUint32(b[9:], uint32(len(b)-frameHeaderBytes))
 	sum := sha256.Sum256(b)
-	w.packed = append(b, sum[:sumBytes]...)
+	w.packed = append(b, sum[:checksumBytes]...)
 	w.n++
 	return w.write(w.packed)
 }
@@ -284,7 +284,7 @@ func (r *Reader) Count() (Summary, error) {
 
 // frame reads the next frame.
 func (r *Reader) frame() error {
-	var head [headBytes]byte
+	var head [frameHeaderBytes]byte
 	if err := r.readFull(head[:]); err != nil {
 		return err
 	}
@@ -300,19 +300,19 @@ func (r *Reader) frame() error {
 	// Grow the buffer as bytes arrive, so that a forged length cannot force a large allocation.
 	r.packed.Reset()
 	r.packed.Write(head[:])
-	if m, err := io.CopyN(&r.packed, r.r, int64(packed)+sumBytes); err != nil {
+	if m, err := io.CopyN(&r.packed, r.r, int64(packed)+checksumBytes); err != nil {
 		if errors.Is(err, io.EOF) {
 			return malformed("truncated in frame %d after %d bytes", n, m)
 		}
 		return err
 	}
 	data := r.packed.Bytes()
-	body, sum := data[:len(data)-sumBytes], data[len(data)-sumBytes:]
-	if want := sha256.Sum256(body); !bytes.Equal(sum, want[:sumBytes]) {
+	body, sum := data[:len(data)-checksumBytes], data[len(data)-checksumBytes:]
+	if want := sha256.Sum256(body); !bytes.Equal(sum, want[:checksumBytes]) {
 		return malformed("frame %d is corrupt", n)
 	}
 	var err error
-	if r.plain, err = r.dec.DecodeAll(body[headBytes:], r.plain[:0]); err != nil || len(r.plain) != int(plain) {
+	if r.plain, err = r.dec.DecodeAll(body[frameHeaderBytes:], r.plain[:0]); err != nil || len(r.plain) != int(plain) {
 		return malformed("frame %d cannot be decompressed", n)
 	}
 	r.n = n + 1

@@ -78,7 +78,7 @@ func ExportDirHistory(
 		}
 	}
 	if out.sum.Blocks == 0 {
-		return Summary{}, fmt.Errorf("export: %w", ErrNothing)
+		return Summary{}, fmt.Errorf("export: %w", ErrEmptyRange)
 	}
 	return out.sum, out.Close()
 }

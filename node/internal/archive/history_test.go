@@ -66,7 +66,7 @@ func TestHistory(t *testing.T) {
 		}
 	}
 	err = ExportHistory(t.Context(), &bytes.Buffer{}, source(t, 14), block.Signers{First: block.KeyOf(user)}, 3, 9)
-	if !blockstore.IsDamage(err) {
+	if !blockstore.IsCorruption(err) {
 		t.Errorf("blocks of another signer: %v", err)
 	}
 }

@@ -27,20 +27,20 @@ func StoredSigners(src Source, first block.Signers, upTo block.Height) (block.Si
 			break
 		}
 	}
-	var damage error
+	var corruption error
 	if base := src.Base(); from < base {
-		damage = fmt.Errorf("read the processor keys: no intact state checkpoint found: %w", blockstore.ErrPruned)
+		corruption = fmt.Errorf("read the processor keys: no intact state checkpoint found: %w", blockstore.ErrPruned)
 		from = base
 	}
 	for h := from; h <= min(upTo, src.Committed().Height); h++ {
 		b, err := src.Block(h)
 		if err == nil {
 			signers = chain.FollowSigners(signers, b)
-		} else if damage == nil {
-			damage = fmt.Errorf("read the processor keys: %w", err)
+		} else if corruption == nil {
+			corruption = fmt.Errorf("read the processor keys: %w", err)
 		}
 	}
-	return signers, damage
+	return signers, corruption
 }
 
 // OpenRange returns the range of a directory that contains height h (see [blockstore.Reader.RangeAt]), and the keys

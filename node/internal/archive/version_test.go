@@ -69,7 +69,7 @@ func TestImportWithoutTheFirstVersion(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	whole, newest := export(t, src, Range{}), export(t, src, Range{State: true})
+	whole, latest := export(t, src, Range{}), export(t, src, Range{State: true})
 	if err := g.RecordBlockZero(shop{version: "a"}); err != nil {
 		t.Fatal(err)
 	}
@@ -104,12 +104,12 @@ func TestImportWithoutTheFirstVersion(t *testing.T) {
 		read   func(*Importer) error
 		want   error
 	}{
-		"state": {recorded, file(newest), nil},
+		"state": {recorded, file(latest), nil},
 		"state twice": {recorded, func(im *Importer) error {
-			return errors.Join(file(newest)(im), file(newest)(im))
+			return errors.Join(file(latest)(im), file(latest)(im))
 		}, nil},
-		"no record":    {chain.BlockZeroRecord{}, file(newest), chain.ErrNoCode},
-		"another root": {otherRoot, file(newest), ErrRefused},
+		"no record":    {chain.BlockZeroRecord{}, file(latest), chain.ErrNoCode},
+		"another root": {otherRoot, file(latest), ErrRefused},
 		"first blocks": {recorded, file(whole), chain.ErrNoCode},
 	} {
 		if err := run(vfs.NewMem(), tt.record, tt.read); !errors.Is(err, tt.want) {
@@ -122,7 +122,7 @@ func TestImportWithoutTheFirstVersion(t *testing.T) {
 	if err := run(fs, recorded, file(whole)); !errors.Is(err, chain.ErrNoCode) {
 		t.Fatal(err)
 	}
-	if err := run(fs, chain.BlockZeroRecord{}, file(newest)); err != nil {
+	if err := run(fs, chain.BlockZeroRecord{}, file(latest)); err != nil {
 		t.Error(err)
 	}
 }

@@ -13,7 +13,7 @@ import (
 // so it must never lead to the advice to delete the file or to restore an older state.
 var ErrUnreadable = errors.New("the backup store could not be read")
 
-func unreadable(err error) error { return fmt.Errorf("%w: %w", ErrUnreadable, err) }
+func unreadableError(err error) error { return fmt.Errorf("%w: %w", ErrUnreadable, err) }
 
 // storedFile is an open backup file that remembers the first read error from the store. The decoders report any failed
 // read as corruption, so this is how we tell a failing store from a corrupt file.
@@ -26,7 +26,7 @@ type storedFile struct {
 func openFile(ctx context.Context, store Store, name string) (*storedFile, error) {
 	r, err := store.Open(ctx, name)
 	if err != nil {
-		return nil, unreadable(err)
+		return nil, unreadableError(err)
 	}
 	return &storedFile{ReadCloser: r}, nil
 }
@@ -39,10 +39,10 @@ func (f *storedFile) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// explain replaces a decoder's error with ErrUnreadable if a read from the store has failed. It returns nil for nil.
-func (f *storedFile) explain(err error) error {
+// wrapError replaces a decoder's error with ErrUnreadable if a read from the store has failed. It returns nil for nil.
+func (f *storedFile) wrapError(err error) error {
 	if failure := f.failure.Load(); err != nil && failure != nil {
-		return unreadable(*failure)
+		return unreadableError(*failure)
 	}
 	return err
 }

@@ -16,18 +16,18 @@ import (
 )
 
 const (
-	// scheduledBlocksTime limits how long a scheduled run works on a backlog of blocks, so that old blocks never delay
-	// the next new blocks. manualBlocksTime is the limit for other runs, which do not hold up the timer.
-	scheduledBlocksTime = 45 * time.Second
-	manualBlocksTime    = 2 * time.Minute
-	noTimeLimit         = time.Duration(math.MaxInt64)
+	// scheduledBlocksBudget limits how long a scheduled run works on a backlog of blocks, so that old blocks never
+	// delay the next new blocks. manualBlocksBudget is the limit for other runs, which do not hold up the timer.
+	scheduledBlocksBudget = 45 * time.Second
+	manualBlocksBudget    = 2 * time.Minute
+	noTimeLimit           = time.Duration(math.MaxInt64)
 )
 
-func (r *run) blocksTime() time.Duration {
+func (r *run) blocksBudget() time.Duration {
 	if r.Scheduled {
-		return scheduledBlocksTime
+		return scheduledBlocksBudget
 	}
-	return manualBlocksTime
+	return manualBlocksBudget
 }
 
 // blocksDueAfter is how old the last saved block must be before another node saves the next blocks. It is less than the
@@ -63,7 +63,7 @@ func (r *run) whileSavingBlocks(ctx context.Context, export func() error) error 
 // saveDueBlocks saves the missing blocks, except for the latest blocks if another node has just saved their
 // predecessors. The number of segments therefore does not grow with the number of nodes.
 func (r *run) saveDueBlocks(ctx context.Context) error {
-	p := r.newPass(r.status.Blocks.To, r.blocksTime())
+	p := r.newPass(r.status.Blocks.To, r.blocksBudget())
 	p.shared = true
 	return p.save(ctx)
 }
@@ -73,25 +73,25 @@ func (r *run) saveBlocks(ctx context.Context, top block.Height, limit time.Durat
 	return r.newPass(top, limit).save(ctx)
 }
 
-// pass is one round of saving blocks. Two nodes may save the same blocks, which is harmless.
-type pass struct {
-	run    *run
-	top    block.Height
-	began  time.Time
-	limit  time.Duration
-	shared bool                  // the latest blocks may be left to another node
-	listed map[block.Height]bool // the groups that this pass has listed
+// blockPass is one round of saving blocks. Two nodes may save the same blocks, which is harmless.
+type blockPass struct {
+	run     *run
+	top     block.Height
+	started time.Time
+	limit   time.Duration
+	shared  bool                  // the latest blocks may be left to another node
+	listed  map[block.Height]bool // the groups that this pass has listed
 }
 
-func (r *run) newPass(top block.Height, limit time.Duration) *pass {
-	return &pass{run: r, top: top, began: time.Now(), limit: limit, listed: map[block.Height]bool{}}
+func (r *run) newPass(top block.Height, limit time.Duration) *blockPass {
+	return &blockPass{run: r, top: top, started: time.Now(), limit: limit, listed: map[block.Height]bool{}}
 }
 
 // save works outwards from the latest state, because a restore can use only the blocks that connect to a state. An
 // interrupted pass therefore leaves no segment beyond a gap.
-func (p *pass) save(ctx context.Context) error {
+func (p *blockPass) save(ctx context.Context) error {
 	r := p.run
-	state := cmp.Or(max(r.newest.height, r.exportedAt), p.top)
+	state := cmp.Or(max(r.latest.height, r.exportedAt), p.top)
 	from := max(state+1, r.status.Blocks.From)
 	if err := p.saveUpwards(ctx, from); err != nil {
 		return err
@@ -100,9 +100,9 @@ func (p *pass) save(ctx context.Context) error {
 }
 
 // saveUpwards saves the missing blocks from the given height on, lowest first.
-func (p *pass) saveUpwards(ctx context.Context, from block.Height) error {
+func (p *blockPass) saveUpwards(ctx context.Context, from block.Height) error {
 	r := p.run
-	for width := block.Height(groupSize); time.Since(p.began) < p.limit; {
+	for width := block.Height(groupSize); time.Since(p.started) < p.limit; {
 		gap, found := r.saved.lowestGap(api.HeightRange{From: from, To: p.top})
 		if !found {
 			break
@@ -141,9 +141,9 @@ func (r *run) justSavedElsewhere(h block.Height) bool {
 
 // saveDownwards saves the missing blocks up to the given height, highest first. It stops at a missing block that the
 // node does not have either.
-func (p *pass) saveDownwards(ctx context.Context, to block.Height) error {
+func (p *blockPass) saveDownwards(ctx context.Context, to block.Height) error {
 	r := p.run
-	for time.Since(p.began) < p.limit {
+	for time.Since(p.started) < p.limit {
 		gap, found := r.saved.highestGap(api.HeightRange{From: 1, To: to})
 		if !found {
 			break
@@ -171,7 +171,7 @@ func (p *pass) saveDownwards(ctx context.Context, to block.Height) error {
 
 // readGroup lists the segments of one group, and updates run.saved to match their names. It ignores a segment that
 // claims blocks which this node has not seen yet: if that name were bogus, those blocks would never be saved.
-func (p *pass) readGroup(ctx context.Context, group block.Height) error {
+func (p *blockPass) readGroup(ctx context.Context, group block.Height) error {
 	r := p.run
 	segments, _, err := listSegments(ctx, r.Store, r.result.Prefix, group)
 	if err != nil {
@@ -181,15 +181,15 @@ func (p *pass) readGroup(ctx context.Context, group block.Height) error {
 	for _, s := range segments {
 		if s.To <= max(p.top, r.status.Blocks.To) {
 			found = append(found, s.HeightRange)
-			r.noteSegment(s)
+			r.recordSegment(s)
 		}
 	}
-	r.saved = r.saved.without(api.HeightRange{From: group, To: group + groupSize - 1}).with(found...)
+	r.saved = r.saved.subtract(api.HeightRange{From: group, To: group + groupSize - 1}).union(found...)
 	p.listed[group] = true
 	return nil
 }
 
-func (r *run) noteSegment(s segment) {
+func (r *run) recordSegment(s segment) {
 	if s.To > r.highest.To {
 		r.highest = s
 	}
@@ -222,12 +222,12 @@ func (r *run) putSegment(ctx context.Context, s segment, history *bytes.Buffer) 
 	if err != nil {
 		return err
 	}
-	size, err := put(ctx, r.Store, s.name, encrypted)
+	size, err := putVerified(ctx, r.Store, s.name, encrypted)
 	if err != nil {
 		return err
 	}
-	r.noteSegment(s)
-	r.saved = r.saved.with(s.HeightRange)
+	r.recordSegment(s)
+	r.saved = r.saved.union(s.HeightRange)
 	r.result.Blocks += uint64(s.To-s.From) + 1
 	r.result.Bytes += size
 	return nil

@@ -45,20 +45,20 @@ func (r *Restore) findSources(ctx context.Context, prefix string) (err error) {
 		_, opens := r.keyFor(other)
 		switch {
 		case other == prefix:
-		case formedIn(other) > formedIn(prefix):
-			r.note("%s contains the backups of a later cluster, whose blocks and tokens are not restored", other)
+		case foundedTerm(other) > foundedTerm(prefix):
+			r.addNote("%s contains the backups of a later cluster, whose blocks and tokens are not restored", other)
 		case sameCluster(other, prefix):
 			last, err := s.lastSaved(ctx, other)
 			if err != nil {
 				return err
 			}
 			if last > r.LastSaved {
-				r.note("%s, which uses another backup key, contains later blocks (up to %d) and tokens", other, last)
+				r.addNote("%s, which uses another backup key, contains later blocks (up to %d) and tokens", other, last)
 			}
 			if opens {
 				r.sources = append(r.sources, source{other, r.LastSaved})
 			}
-		case opens && formedIn(other) < formedIn(prefix):
+		case opens && foundedTerm(other) < foundedTerm(prefix):
 			earlier = append(earlier, other)
 		}
 	}
@@ -85,14 +85,14 @@ func (r *Restore) findSourcesWithoutState(ctx context.Context, prefix string, ea
 		return fmt.Errorf("%s contains no state: %w", prefix, err)
 	}
 	var known []block.Signers
-	for _, h := range r.survey.heads {
+	for _, h := range r.survey.headers {
 		if signers, err := h.signers(anchor.signers); err == nil {
 			known = append(known, signers)
 		}
 	}
 	found := func(_ string, _ *block.Block, signers block.Signers) {
 		known = append(known, signers)
-		if r.signers.Rotations == nil && signers.Newest().Formed == formedIn(prefix) {
+		if r.signers.Rotations == nil && signers.Latest().FoundedTerm == foundedTerm(prefix) {
 			r.signers = signers
 		}
 	}
@@ -106,14 +106,14 @@ func (r *Restore) findSourcesWithoutState(ctx context.Context, prefix string, ea
 		return fmt.Errorf("%s contains no state, and no new block that continues an earlier prefix: pass the "+
 			"previous prefix to --from", prefix)
 	}
-	r.addHead(prefix, anchor.Zero.Hash(), r.signers)
+	r.addHeader(prefix, anchor.Zero.Hash(), r.signers)
 	r.addAncestors(earlier)
 	return r.findLatest(ctx, r.states())
 }
 
-// addHead makes a key list from saved blocks count like the key list in the head of a state.
-func (r *Restore) addHead(name string, genesis block.Hash, signers block.Signers) {
-	r.survey.heads = append(r.survey.heads, namedHead{newHead(r.opts.Key.Source, genesis, signers.Rotations), name})
+// addHeader makes a key list from saved blocks count like the key list in the head of a state.
+func (r *Restore) addHeader(name string, genesis block.Hash, signers block.Signers) {
+	r.survey.headers = append(r.survey.headers, namedHeader{newStateHeader(r.opts.Key.Source, genesis, signers.Rotations), name})
 }
 
 // addAncestors adds those of the given prefixes whose clusters contributed to the chain, each up to the height at
@@ -122,10 +122,10 @@ func (r *Restore) addAncestors(prefixes []string) {
 	for _, prefix := range prefixes {
 		var previous uint64
 		for _, rotation := range r.signers.Rotations {
-			if previous == formedIn(prefix) && rotation.Formed != previous {
+			if previous == foundedTerm(prefix) && rotation.FoundedTerm != previous {
 				r.sources = append(r.sources, source{prefix, min(rotation.From-1, r.LastSaved)})
 			}
-			previous = rotation.Formed
+			previous = rotation.FoundedTerm
 		}
 	}
 }
@@ -137,27 +137,27 @@ func (r *Restore) addAncestors(prefixes []string) {
 // the genuine blocks look forged. The replay reports that case as a fork.
 func (r *Restore) findRevocations(ctx context.Context) error {
 	s, prefix := r.survey, r.sources[0].prefix
-	from := r.signers.Newest().From
+	from := r.signers.Latest().From
 	if sameCluster(r.Latest.Name, prefix) {
 		from = r.Latest.Block.Header.Height
 	}
 	record := func(segment string, b *block.Block, signers block.Signers) {
-		if signers.Newest().Serial > signersBelow(signers, b.Header.Height).Newest().Serial {
-			r.addHead(segment, b.Header.Genesis, signers)
+		if signers.Latest().Serial > signersBelow(signers, b.Header.Height).Latest().Serial {
+			r.addHeader(segment, b.Header.Genesis, signers)
 		}
 	}
 	if err := r.scanRotations(ctx, prefix, from+1, []block.Signers{r.signers}, record); err != nil {
 		return err
 	}
 	if err := s.checkSigner(r.Latest, r.opts.Rotations); errors.Is(err, ErrRevoked) && r.opts.AcceptRevoked {
-		r.note("the config and tokens come from a state that the holder of a revoked key may have forged: review them")
+		r.addNote("the config and tokens come from a state that the holder of a revoked key may have forged: review them")
 	} else if err != nil {
 		return fmt.Errorf("%s: %w", r.Latest.Name, err)
 	}
 	// Merge ignores a list that is invalid or conflicts, both of which checkSigner has reported.
 	genesis := r.Latest.Zero.Hash()
 	r.signers, _ = r.signers.Merge(genesis, r.opts.Rotations)
-	for _, h := range s.heads {
+	for _, h := range s.headers {
 		if other, err := h.signers(r.signers); err == nil && sameCluster(h.state, prefix) {
 			r.signers, _ = r.signers.Merge(genesis, other.Rotations)
 		}
@@ -174,7 +174,7 @@ func (r *Restore) scanRotations(ctx context.Context, prefix string, from block.H
 	follow := func(segment string, b archive.OldBlock) {
 		for _, signers := range known {
 			next := chain.FollowSigners(signersBelow(signers, b.Height()), b.Block)
-			if rotation := next.Newest(); rotation.From == b.Height() && !seen[rotation.Acceptance] {
+			if rotation := next.Latest(); rotation.From == b.Height() && !seen[rotation.Acceptance] {
 				seen[rotation.Acceptance] = true
 				known = append(slices.Clip(known), next)
 				found(segment, b.Block, next)
@@ -199,7 +199,7 @@ func (r *Restore) scanRotations(ctx context.Context, prefix string, from block.H
 
 // signersBelow returns the key list without its rotations at or above height h.
 func signersBelow(signers block.Signers, h block.Height) block.Signers {
-	for len(signers.Rotations) > 0 && signers.Newest().From >= h {
+	for len(signers.Rotations) > 0 && signers.Latest().From >= h {
 		signers.Rotations = signers.Rotations[:len(signers.Rotations)-1]
 	}
 	return signers

@@ -34,9 +34,9 @@ type Store interface {
 	Delete(ctx context.Context, name string) error
 }
 
-// put stores a file, verifies it by reading it back, and returns its size. If the stored bytes differ from those
-// written, it deletes the file.
-func put(ctx context.Context, store Store, name string, r io.Reader) (size int64, err error) {
+// putVerified stores a file, verifies it by reading it back, and returns its size. If the stored bytes differ from
+// those written, it deletes the file.
+func putVerified(ctx context.Context, store Store, name string, r io.Reader) (size int64, err error) {
 	written, stored := sha256.New(), sha256.New()
 	if err := store.Put(ctx, name, io.TeeReader(r, written)); err != nil {
 		return 0, fmt.Errorf("write %s: %w", name, err)
@@ -56,8 +56,8 @@ func put(ctx context.Context, store Store, name string, r io.Reader) (size int64
 }
 
 const (
-	// partSuffix is the suffix of the temporary file that Dir.Put writes before renaming it into place.
-	partSuffix = ".part"
+	// tempSuffix is the suffix of the temporary file that Dir.Put writes before renaming it into place.
+	tempSuffix = ".part"
 	// abandonedAfter is how long a temporary file must go unmodified before it is deleted as abandoned.
 	abandonedAfter = time.Hour
 )
@@ -82,7 +82,7 @@ func (d Dir) List(_ context.Context, dir string) (names []string, err error) {
 		return nil, d.check()
 	}
 	for _, e := range entries {
-		if !strings.HasSuffix(e.Name(), partSuffix) {
+		if !strings.HasSuffix(e.Name(), tempSuffix) {
 			names = append(names, e.Name())
 		}
 	}
@@ -99,7 +99,7 @@ func (d Dir) Put(_ context.Context, name string, r io.Reader) error {
 		return err
 	}
 	removeAbandoned(dir)
-	f, err := os.OpenFile(filepath.Join(dir, rand.Text()+partSuffix), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o666)
+	f, err := os.OpenFile(filepath.Join(dir, rand.Text()+tempSuffix), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o666)
 	if err != nil {
 		return err
 	}
@@ -118,7 +118,7 @@ func (d Dir) Put(_ context.Context, name string, r io.Reader) error {
 }
 
 func removeAbandoned(dir string) {
-	parts, _ := fs.Glob(os.DirFS(dir), "*"+partSuffix) // the pattern is valid
+	parts, _ := fs.Glob(os.DirFS(dir), "*"+tempSuffix) // the pattern is valid
 	for _, part := range parts {
 		part = filepath.Join(dir, part)
 		if info, err := os.Stat(part); err == nil && time.Since(info.ModTime()) > abandonedAfter {

@@ -46,29 +46,29 @@ func MarkUndone(ctx context.Context, store Store, rollback *recovery.Rollback) e
 // checkUndone returns the lowest height at which a later cluster has left the restored chain, or the maximum height if
 // none has. It returns ErrUndone if the restore has reached that height without the operator's consent.
 func (r *Restore) checkUndone(ctx context.Context) (block.Height, error) {
-	s, own := r.survey, r.state.Signers()
+	s, local := r.survey, r.state.Signers()
 	// Only what happened after the selected cluster counts, because that cluster may have brought undone blocks back.
 	// Its keys must confirm the term in its prefix, since anyone can copy files to a new prefix.
-	selected := max(own.Newest().Formed, min(formedIn(r.sources[0].prefix), r.signers.Newest().Formed))
+	selected := max(local.Latest().FoundedTerm, min(foundedTerm(r.sources[0].prefix), r.signers.Latest().FoundedTerm))
 	from, evidence := block.Height(math.MaxUint64), ""
 	for _, prefix := range s.prefixesFor(r.opts.Key) {
-		if formedIn(prefix) != selected {
+		if foundedTerm(prefix) != selected {
 			continue
 		}
 		h, err := markedUndone(ctx, s.store, prefix)
 		if err != nil {
-			return 0, unreadable(err)
+			return 0, unreadableError(err)
 		}
 		if h != 0 && h < from {
 			from, evidence = h, markerName(prefix, h)
 		}
 	}
-	for _, h := range s.heads {
-		other, err := h.signers(own)
-		if err != nil || other.Newest().Formed <= selected {
+	for _, h := range s.headers {
+		other, err := h.signers(local)
+		if err != nil || other.Latest().FoundedTerm <= selected {
 			continue
 		}
-		if fork := forkHeight(own, other); fork < from {
+		if fork := forkHeight(local, other); fork < from {
 			from, evidence = fork, h.state
 		}
 	}
@@ -100,9 +100,9 @@ func forkHeight(a, b block.Signers) block.Height {
 // result of checkUndone.
 func (r *Restore) rollback(fork block.Height) *recovery.Rollback {
 	rollback := &recovery.Rollback{From: r.state.Height() + 1}
-	served := r.state.Signers().Newest().Formed
+	served := r.state.Signers().Latest().FoundedTerm
 	for _, prefix := range r.survey.prefixesFor(r.opts.Key) {
-		switch formed := formedIn(prefix); {
+		switch formed := foundedTerm(prefix); {
 		case formed == served && r.opts.To.isSet():
 			rollback.Markers = append(rollback.Markers, markerName(prefix, rollback.From))
 		case formed > served && (r.opts.To.isSet() || fork <= rollback.From):

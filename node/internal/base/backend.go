@@ -26,11 +26,11 @@ import (
 )
 
 const (
-	// ReadyLag is how many blocks a ready node may be behind the leader.
-	ReadyLag = 50
+	// MaxReadyLag is how many blocks a ready node may be behind the leader.
+	MaxReadyLag = 50
 	// subscriberBuffer is how many events a subscriber may fall behind before its channel is closed. Events for failed
 	// transactions are dropped earlier than that, but there is room for those of one full batch.
-	subscriberBuffer = 2 * api.MaxList
+	subscriberBuffer = 2 * api.MaxBatchSize
 )
 
 // Backend provides the public methods that processors and replicas have in common. Both embed it.
@@ -43,12 +43,12 @@ type Backend struct {
 func (b *Backend) Kill() { b.base.Fail(ErrKilled) }
 
 // Started returns a channel that is closed once Run has started all components and the API is listening.
-func (b *Backend) Started() <-chan struct{} { return b.base.up }
+func (b *Backend) Started() <-chan struct{} { return b.base.started }
 
 // APIAddr returns the address that the API listens on, or "" if the node has not started yet.
 func (b *Backend) APIAddr() string {
 	select {
-	case <-b.base.up:
+	case <-b.base.started:
 		return b.base.server.Addr().String()
 	default:
 		return ""
@@ -90,13 +90,13 @@ type Service interface {
 // Watcher is implemented by a Service that may monitor something outside the chain. A replica with an active Watcher
 // keeps running after it has rejected a block. Otherwise, compromised processors could disable the monitoring with a
 // single invalid block.
-type Watcher interface{ Watches() bool }
+type Watcher interface{ HasWatcher() bool }
 
-// Watches reports whether any of the node's services is an active Watcher.
-func (b *Base) Watches() bool {
+// HasWatcher reports whether any of the node's services is an active Watcher.
+func (b *Base) HasWatcher() bool {
 	return slices.ContainsFunc(b.services, func(s Service) bool {
 		w, ok := s.(Watcher)
-		return ok && w.Watches()
+		return ok && w.HasWatcher()
 	})
 }
 
@@ -120,9 +120,9 @@ func (b *Backend) FinalChain() *execution.FinalChain { return b.base.Final }
 func (b *Backend) Leaders() api.Leaders { return b.base.Leaders.Leaders(b.base.cfg.ID, time.Now()) }
 
 // Reload implements server.AdminBackend by calling Config.Reload.
-func (b *Backend) Reload(ctx context.Context) (api.Reloaded, error) {
+func (b *Backend) Reload(ctx context.Context) (api.ReloadResult, error) {
 	if b.base.cfg.Reload == nil {
-		return api.Reloaded{}, api.Rejected("this node has no config file to reload")
+		return api.ReloadResult{}, api.Rejected("this node has no config file to reload")
 	}
 	return b.base.cfg.Reload(ctx)
 }
@@ -133,7 +133,7 @@ func (b *Backend) DryRun(ctx context.Context, tx *block.Tx) (api.DryRun, error) 
 	if err != nil {
 		return api.DryRun{}, submit.ClientError(err)
 	}
-	if b.base.cfg.API.RequireGenesis && !result.Tx.NamesGenesis() {
+	if b.base.cfg.API.RequireGenesis && !result.Tx.HasGenesisHash() {
 		return api.DryRun{}, api.GenesisMissing()
 	}
 	out := api.DryRun{
@@ -196,7 +196,7 @@ func (b *Base) Status(st *chain.State) api.Status {
 		CodeVersion: strings.Join(versions, ","), CodeVersions: versions,
 		PID: os.Getpid(), SupervisorPID: b.cfg.SupervisorPID, Members: []api.Member{},
 		Health: health.Summary(problems), Problems: problems,
-		Syncing: b.role.Follower.View().LeaderHeight > st.Height()+ReadyLag,
+		Syncing: b.role.Follower.View().LeaderHeight > st.Height()+MaxReadyLag,
 	}
 	if p, busy := b.Installer.Progress(); busy {
 		out.Syncing = true
@@ -218,8 +218,8 @@ func (Collector) Describe(chan<- *prometheus.Desc) {}
 // Collect implements prometheus.Collector.
 func (c Collector) Collect(ch chan<- prometheus.Metric) { c(ch) }
 
-// Desc returns the descriptor for a Collector's metric, adding the "baton_" prefix to name.
-func Desc(name, help string, labels ...string) *prometheus.Desc {
+// NewDesc returns the descriptor for a Collector's metric, adding the "baton_" prefix to name.
+func NewDesc(name, help string, labels ...string) *prometheus.Desc {
 	return prometheus.NewDesc("baton_"+name, help, labels, nil)
 }
 
@@ -228,16 +228,16 @@ type Samples chan<- prometheus.Metric
 
 // Gauge sends the value of a gauge.
 func (s Samples) Gauge(name, help string, v float64) {
-	s <- prometheus.MustNewConstMetric(Desc(name, help), prometheus.GaugeValue, v)
+	s <- prometheus.MustNewConstMetric(NewDesc(name, help), prometheus.GaugeValue, v)
 }
 
 // Counter sends the value of a counter.
 func (s Samples) Counter(name, help string, v uint64) {
-	s <- prometheus.MustNewConstMetric(Desc(name, help), prometheus.CounterValue, float64(v))
+	s <- prometheus.MustNewConstMetric(NewDesc(name, help), prometheus.CounterValue, float64(v))
 }
 
-// Truth converts a boolean to a gauge value: 1 for true and 0 for false.
-func Truth(ok bool) float64 {
+// BoolToFloat converts a boolean to a gauge value: 1 for true and 0 for false.
+func BoolToFloat(ok bool) float64 {
 	if ok {
 		return 1
 	}
@@ -245,10 +245,10 @@ func Truth(ok bool) float64 {
 }
 
 func (b *Base) collect(s Samples) {
-	s.Gauge("ready", "1 while the node is caught up and in contact with a leader.", Truth(b.role.Node.Ready() == nil))
+	s.Gauge("ready", "1 while the node is caught up and in contact with a leader.", BoolToFloat(b.role.Node.Ready() == nil))
 	s.Gauge("code_missing",
 		"1 while this binary lacks the code version that the next block requires. Install the newer binary.",
-		Truth(b.MissingCode() != nil))
+		BoolToFloat(b.MissingCode() != nil))
 	s.Gauge("height", "Height of the latest final block on this node.", float64(b.Final.Height()))
 	s.Gauge("leader_height", "Latest final height that the leader is known to have.",
 		float64(b.role.Follower.View().LeaderHeight))

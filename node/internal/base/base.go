@@ -73,12 +73,12 @@ type Base struct {
 	historySample  atomic.Pointer[historySample]
 
 	cfg   *Config
-	files Files
+	files FDLimits
 
 	ctx         context.Context // passed to all background tasks
 	cancel      context.CancelFunc
 	tasks       sync.WaitGroup
-	up          chan struct{}               // closed once the API is listening
+	started     chan struct{}               // closed once the API is listening
 	fatal       chan error                  // the first error that stops the node
 	election    atomic.Pointer[driver.Node] // see SetElection
 	readersAddr atomic.Pointer[net.Addr]    // see serveReaders
@@ -99,27 +99,27 @@ type Role struct {
 	Election catchup.Election
 	Members  catchup.Members
 	Backups  execution.Backups
-	// Others reaches the other members on a processor, or the upstream processors on a replica.
-	Others interface {
-		repair.Others
+	// Remote reaches the other members on a processor, or the upstream processors on a replica.
+	Remote interface {
+		repair.Remote
 		catchup.Archive
 		reads.Leader
 	}
-	// Blocks fetches individual blocks, and States fetches snapshots. Create both with NewSyncClient.
-	Blocks, States *statesync.Client
+	// Blocks fetches individual blocks, and Snapshots fetches snapshots. Create both with NewSyncClient.
+	Blocks, Snapshots *statesync.Client
 }
 
 // Open opens the data directory. cfg must be valid, and the returned Base keeps a reference to it.
-func Open(cfg *Config, files Files) (_ *Base, err error) {
+func Open(cfg *Config, files FDLimits) (_ *Base, err error) {
 	b := &Base{
 		Leaders: cluster.NewLeaderHistory(time.Now()), Metrics: prometheus.NewRegistry(),
 		cfg: cfg, files: files,
-		up: make(chan struct{}), fatal: make(chan error, 1),
+		started: make(chan struct{}), fatal: make(chan error, 1),
 	}
 	b.Backend = &Backend{base: b}
 	b.Monitor = health.NewMonitor(cfg.Logger, b.Metrics)
-	if d := cfg.LastDeath; !d.Time.IsZero() {
-		b.Monitor.Note("", d.Problem(), time.Until(d.Time.Add(execution.TroubleLasts)))
+	if d := cfg.LastCrash; !d.Time.IsZero() {
+		b.Monitor.Note("", d.Problem(), time.Until(d.Time.Add(execution.ProblemTTL)))
 	}
 	if b.Executor, err = cfg.NewExecutor(); err != nil {
 		return nil, err
@@ -132,7 +132,7 @@ func Open(cfg *Config, files Files) (_ *Base, err error) {
 	if err != nil {
 		return nil, b.DirError(err)
 	}
-	b.warnOfMissingRecord()
+	b.warnIfNoBlockZero()
 	if cfg.Retention.UnsafeNoMinimum {
 		cfg.Logger.Warn().Stringer("period", cfg.Retention.Period.Std()).
 			Msg("using an unsafe retention period that is meant only for tests")
@@ -144,10 +144,10 @@ func Open(cfg *Config, files Files) (_ *Base, err error) {
 	return b, nil
 }
 
-// warnOfMissingRecord logs a warning if the genesis file has no valid "block0" section. It suggests a value only if
+// warnIfNoBlockZero logs a warning if the genesis file has no valid "block0" section. It suggests a value only if
 // the directory contains committed blocks. An empty directory derives block 0 from the current Genesis function, which
 // may no longer produce the chain's real block 0.
-func (b *Base) warnOfMissingRecord() {
+func (b *Base) warnIfNoBlockZero() {
 	source := b.Executor.GenesisSource()
 	if b.cfg.Genesis.BlockZero.Source == source {
 		return
@@ -171,8 +171,8 @@ func (b *Base) DirError(err error) error {
 }
 
 // Logger returns a logger that tags each line with the given component name.
-func (b *Base) Logger(part string) zerolog.Logger {
-	return b.cfg.Logger.With().Str("component", part).Logger()
+func (b *Base) Logger(component string) zerolog.Logger {
+	return b.cfg.Logger.With().Str("component", component).Logger()
 }
 
 // MakeGenesis recomputes block 0, so that a corrupt copy can be repaired.
@@ -213,13 +213,13 @@ func (b *Base) Connect(final *execution.FinalChain, head Role) (err error) {
 	b.Final = final
 	b.role = head
 	b.Repairer.Connect(final, head.Blocks)
-	b.History = repair.NewHistory(head.Others, b.Repairer)
+	b.History = repair.NewHistory(head.Remote, b.Repairer)
 	b.Scrubber = repair.NewScrubber(cfg.Scrub, b.Repairer, genesis)
 	b.Installer = catchup.NewInstaller(cfg.Sync, b.CatchupDeps())
 	b.Backfill = catchup.NewBackfill(b.CatchupDeps())
 	b.Backend.Reader = reads.New(reads.Config{
 		Store: b.Store, Final: final, History: b.History, Executor: b.Executor, Repairer: b.Repairer,
-		Leader: head.Others, Node: head.Node, Supervisor: cfg.Supervisor, Logger: cfg.Logger,
+		Leader: head.Remote, Node: head.Node, Supervisor: cfg.Supervisor, Logger: cfg.Logger,
 	})
 	b.Sync = statesync.NewServer(statesync.ServerConfig{
 		Store: b.Store, Chain: final, Signers: final, Cluster: b, Repairer: b.Repairer,
@@ -238,13 +238,13 @@ func (b *Base) Connect(final *execution.FinalChain, head Role) (err error) {
 // CatchupDeps returns the dependencies of package catchup.
 func (b *Base) CatchupDeps() catchup.Deps {
 	h := &b.role
-	var archive catchup.Archive = h.Others
+	var archive catchup.Archive = h.Remote
 	if wrap := b.cfg.Machine.WrapArchive; wrap != nil {
 		archive = wrap(archive)
 	}
 	return catchup.Deps{
 		Store: b.Store, Chain: b.Final, Executor: b.Executor, Repairer: b.Repairer, Owner: b, Monitor: b.Monitor,
-		Follower: h.Follower, Election: h.Election, Members: h.Members, States: h.States, Archive: archive,
+		Follower: h.Follower, Election: h.Election, Members: h.Members, Snapshots: h.Snapshots, Archive: archive,
 		CheckpointEvery: block.Height(b.cfg.State.CheckpointBlocks), Backups: h.Backups, Logger: b.cfg.Logger,
 	}
 }
@@ -320,7 +320,7 @@ func (b *Base) StartTasks(ctx context.Context) {
 }
 
 // Run starts the servers and blocks until ctx is canceled, in which case it returns nil. If the node has to stop, it
-// returns execution.ErrStateDamaged or the error of the component that failed. Either way, all components keep running
+// returns execution.ErrStateCorrupt or the error of the component that failed. Either way, all components keep running
 // until Drain and Stop are called.
 func (b *Base) Run(ctx context.Context) error {
 	if err := b.startServers(ctx); err != nil {
@@ -329,7 +329,7 @@ func (b *Base) Run(ctx context.Context) error {
 		}
 		return err
 	}
-	close(b.up)
+	close(b.started)
 	b.cfg.Logger.Info().Str("api", b.Backend.APIAddr()).Uint64("height", uint64(b.Final.Height())).
 		Str("version", b.cfg.Version).Msg("node started")
 	return b.Wait(ctx)
@@ -356,7 +356,7 @@ func (b *Base) Wait(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
 	case cause := <-b.Repairer.StateLost():
-		err = errors.Join(execution.ErrStateDamaged, cause)
+		err = errors.Join(execution.ErrStateCorrupt, cause)
 	case err = <-b.fatal:
 	case err = <-b.server.Failed():
 	case err = <-b.admin.Failed():
@@ -379,8 +379,8 @@ func (b *Base) serveReaders(ctx context.Context) error {
 	b.readersAddr.Store(&listening)
 	mux := http.NewServeMux()
 	mux.Handle("/", b.server.Protect(settings.ScopeRead, b.Sync))
-	mux.Handle("POST "+ReportPath, b.server.Protect(settings.ScopeMonitor, http.HandlerFunc(b.receiveReport)))
-	readers := statesync.Readers{
+	mux.Handle("POST "+ReportPath, b.server.Protect(settings.ScopeMonitor, http.HandlerFunc(b.handleReport)))
+	readers := statesync.ReadOnlyServer{
 		Handler: mux, MaxConns: b.files.Readers,
 		TLS: b.server.TLSConfig(), Logger: b.cfg.Logger,
 	}
@@ -408,13 +408,13 @@ func (b *Base) Drain(ctx context.Context) (err error) {
 
 // Stop cancels all background tasks, closes the given components in order, and waits for the tasks and any running
 // application queries to finish. It leaves the store open.
-func (b *Base) Stop(parts ...io.Closer) (err error) {
+func (b *Base) Stop(components ...io.Closer) (err error) {
 	b.cancel()
-	for _, p := range parts {
+	for _, p := range components {
 		err = errors.Join(err, p.Close())
 	}
 	b.tasks.Wait()
-	b.Backend.EndQueries()
+	b.Backend.StopQueries()
 	for _, s := range b.services {
 		err = errors.Join(err, s.Close())
 	}

@@ -20,12 +20,12 @@ import (
 	"github.com/baton-ha/baton/node/internal/health"
 )
 
-// Examine implements health.Source. It combines the problems specific to the node's Role with the problems that any
+// CheckHealth implements health.Source. It combines the problems specific to the node's Role with the problems that any
 // node can have.
-func (b *Base) Examine(now time.Time) []api.Problem {
+func (b *Base) CheckHealth(now time.Time) []api.Problem {
 	c := b.role.Node.Cluster()
-	problems := slices.Concat(b.role.Health.Examine(now), b.Backend.Examine(now),
-		health.OtherProgram(&c, b.Fingerprints))
+	problems := slices.Concat(b.role.Health.CheckHealth(now), b.Backend.CheckHealth(now),
+		health.BinaryMismatch(&c, b.Fingerprints))
 	if err := b.MissingCode(); err != nil && !errors.Is(err, execution.ErrNoState) {
 		problems = append(problems, health.NewProblem(api.ReasonCodeMissing, "%v", err))
 	}
@@ -37,30 +37,30 @@ func (b *Base) Examine(now time.Time) []api.Problem {
 	}
 	for _, s := range b.services {
 		if source, ok := s.(health.Source); ok {
-			problems = append(problems, source.Examine(now)...)
+			problems = append(problems, source.CheckHealth(now)...)
 		}
 	}
 	if valid, ok := b.server.CertificateValidity(); ok {
 		if err := valid.Check(now); err != nil {
 			problems = append(problems, health.NewProblem(api.ReasonCertificate, "%v", err))
-		} else if valid.EndsSoon(now) {
+		} else if valid.ExpiresSoon(now) {
 			problems = append(problems, health.NewProblem(api.ReasonCertificate,
-				"the API's TLS certificate is valid only until %s", health.Date(valid.Until.UnixMilli())))
+				"the API's TLS certificate is valid only until %s", health.FormatTime(valid.NotAfter.UnixMilli())))
 		}
 	}
 	return problems
 }
 
-// ReportPath is the path on a processor's sync.listen listener to which replicas post a Report. Without these reports,
-// a replica's problems would not appear in the cluster status.
+// ReportPath is the path on a processor's sync.listen listener to which replicas post a ReplicaReport. Without these
+// reports, a replica's problems would not appear in the cluster status.
 const ReportPath = "/sync/v1/report"
 
-// ReportEvery is how often a replica posts a Report while it has problems.
-const ReportEvery = 2 * time.Second
+// ReportInterval is how often a replica posts a ReplicaReport while it has problems.
+const ReportInterval = 2 * time.Second
 
-// Report lists a replica's problems. The sender is authenticated by an access token at best, so a report contains only
-// reason codes and no free text.
-type Report struct {
+// ReplicaReport lists a replica's problems. The sender is authenticated by an access token at best, so a report
+// contains only reason codes and no free text.
+type ReplicaReport struct {
 	ID      string       `json:"id"`
 	Reasons []api.Reason `json:"reasons"`
 }
@@ -89,10 +89,10 @@ func ReportText(r api.Reason) string {
 	}[r]
 }
 
-func (b *Base) receiveReport(w http.ResponseWriter, r *http.Request) {
+func (b *Base) handleReport(w http.ResponseWriter, r *http.Request) {
 	const maxBytes = 1 << 10
-	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(ReportEvery))
-	var report Report
+	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(ReportInterval))
+	var report ReplicaReport
 	if json.NewDecoder(io.LimitReader(r.Body, maxBytes)).Decode(&report) != nil || !codec.ValidName(report.ID) {
 		http.Error(w, "malformed report", http.StatusBadRequest)
 		return
@@ -101,7 +101,7 @@ func (b *Base) receiveReport(w http.ResponseWriter, r *http.Request) {
 	for _, reason := range report.Reasons {
 		if text := ReportText(reason); text != "" {
 			p := health.NewProblem(api.ReasonReplica, "the replica %s at %s reports: %s", report.ID, host, text)
-			b.Monitor.Note(p.Text, p, 3*ReportEvery)
+			b.Monitor.Note(p.Text, p, 3*ReportInterval)
 		}
 	}
 }
@@ -136,7 +136,7 @@ func (b *Base) collectHealth(s Samples) {
 		float64(c.Verdict.Level.ExitStatus()))
 	_, frozen := health.Find(c.Problems, api.ReasonUnresponsive) // a frozen node's view is out of date
 	s.Gauge("has_leader", "1 while this node is the leader or is in contact with a leader.",
-		Truth(c.Leader != "" && !frozen))
+		BoolToFloat(c.Leader != "" && !frozen))
 	s.Gauge("voters",
 		"Number of voters in the cluster, or 0 if this node has not joined a cluster yet.", float64(voters.All))
 	s.Gauge("voters_alive", "Voters that respond to this node, including itself.", float64(voters.Alive()))
@@ -146,9 +146,9 @@ func (b *Base) collectHealth(s Samples) {
 	s.Gauge("backfill_remaining_blocks",
 		"Old blocks that this node has yet to fetch from the members, including blocks that lack only their events.",
 		float64(health.BackfillRemaining(&c, b.StoredHistory())))
-	s.Gauge("paused", "1 while an operator has paused automatic membership changes.", Truth(c.PausedUntil > 0))
+	s.Gauge("paused", "1 while an operator has paused automatic membership changes.", BoolToFloat(c.PausedUntil > 0))
 	if valid, ok := b.server.CertificateValidity(); ok {
 		s.Gauge("certificate_expiry_timestamp_seconds", "Unix time at which the TLS certificate of the API expires.",
-			float64(valid.Until.Unix()))
+			float64(valid.NotAfter.Unix()))
 	}
 }

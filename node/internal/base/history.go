@@ -12,8 +12,8 @@ import (
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
-// sampleHistoryEvery is how often a node takes a historySample.
-const sampleHistoryEvery = time.Second
+// historySampleInterval is how often a node takes a historySample.
+const historySampleInterval = time.Second
 
 // historySample contains the parts of an api.StoredHistory that require disk reads. They are read in the background,
 // because status reports and health checks must not wait for a failing disk.
@@ -38,7 +38,7 @@ func (b *Base) StoredHistory() api.StoredHistory {
 }
 
 func (b *Base) watchHistory(ctx context.Context) {
-	for wait.Sleep(ctx, sampleHistoryEvery) {
+	for wait.Sleep(ctx, historySampleInterval) {
 		b.sampleHistory()
 	}
 }

@@ -61,7 +61,7 @@ func (u unsavedFrom) Awaited() (block.Height, bool) { return block.Height(u), tr
 // lowDiskUntil is a health check that reports low disk space until the given time.
 type lowDiskUntil time.Time
 
-func (l lowDiskUntil) Examine(now time.Time) []api.Problem {
+func (l lowDiskUntil) CheckHealth(now time.Time) []api.Problem {
 	if now.Before(time.Time(l)) {
 		return []api.Problem{{Reason: api.ReasonDiskLow}}
 	}
@@ -71,7 +71,7 @@ func (l lowDiskUntil) Examine(now time.Time) []api.Problem {
 // TestBackfillOfUnsavedBlocks verifies that blocks that are not yet backed up are fetched even beyond the retention
 // limit, unless the disk has been low on space.
 func TestBackfillOfUnsavedBlocks(t *testing.T) {
-	for lowFor, want := range map[time.Duration]block.Height{0: 40, 3 * backfillCheck: 80} {
+	for lowFor, want := range map[time.Duration]block.Height{0: 40, 3 * backfillCheckInterval: 80} {
 		synctest.Test(t, func(t *testing.T) {
 			blocks := storetest.Chain(100)
 			s := installedStore(t, blocks, 90)
@@ -81,7 +81,7 @@ func TestBackfillOfUnsavedBlocks(t *testing.T) {
 				Store: s, Chain: members, Archive: members, Monitor: monitor,
 				Backups: unsavedFrom(40),
 			})
-			ctx, cancel := context.WithTimeout(t.Context(), 10*backfillCheck) // in virtual time
+			ctx, cancel := context.WithTimeout(t.Context(), 10*backfillCheckInterval) // in virtual time
 			defer cancel()
 			go monitor.Run(ctx, lowDiskUntil(time.Now().Add(lowFor)))
 			b.Run(ctx)
@@ -96,7 +96,7 @@ func TestBackfillOfUnindexedBlocks(t *testing.T) {
 	blocks := storetest.Chain(100)
 	s := installedStore(t, blocks, 90)
 	members := oldEvents{Archive: oldBlocks{blocks: blocks}, retainFrom: 80, indexed: 40}
-	_, err := NewBackfill(Deps{Store: s, Chain: members, Archive: members}).nextBlocks(t.Context())
+	_, err := NewBackfill(Deps{Store: s, Chain: members, Archive: members}).fetchNextBlocks(t.Context())
 	if err != nil || s.Base() != members.indexed {
 		t.Errorf("backfilled down to block %d, %v; want %d", s.Base(), err, members.indexed)
 	}

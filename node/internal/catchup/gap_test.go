@@ -44,7 +44,7 @@ func TestBackfillFetchesOnlyGaps(t *testing.T) {
 
 	archive := &recordingArchive{Archive: oldBlocks{blocks: blocks, base: 51}}
 	members := oldEvents{
-		Archive: archive, newest: missed.Hash(),
+		Archive: archive, latest: missed.Hash(),
 		ask: func(_ string, from, to block.Height) ([]*block.Events, error) {
 			if from != 51 || to != 100 {
 				t.Errorf("requested the events of blocks %d to %d", from, to)
@@ -62,7 +62,7 @@ func TestBackfillFetchesOnlyGaps(t *testing.T) {
 		t.Errorf("requested blocks %q, want %q", archive.requests, want)
 	}
 	for _, want := range []block.Height{95, 1} {
-		if _, err := b.nextEvents(t.Context()); err != nil || s.HistoryBase() != want {
+		if _, err := b.fetchNextEvents(t.Context()); err != nil || s.HistoryBase() != want {
 			t.Fatalf("events start at block %d, %v; want %d", s.HistoryBase(), err, want)
 		}
 	}
@@ -81,7 +81,7 @@ func TestEventsFromPrunedPeer(t *testing.T) {
 		Results: []block.Result{{Height: pruned.Height, Events: pruned}, {Height: latest.Height, Events: latest}},
 	})
 	storetest.Prune(t, peer, base)
-	members := oldEvents{newest: latest.Hash(), ask: func(_ string, _, to block.Height) (all []*block.Events, _ error) {
+	members := oldEvents{latest: latest.Hash(), ask: func(_ string, _, to block.Height) (all []*block.Events, _ error) {
 		for e, err := range peer.EventsBelow(to + 1) {
 			if err != nil {
 				return nil, err
@@ -92,7 +92,7 @@ func TestEventsFromPrunedPeer(t *testing.T) {
 	}}
 	for generation := range 2 {
 		s := installedStore(t, blocks, base)
-		_, err := NewBackfill(Deps{Store: s, Chain: members, Archive: members}).nextEvents(t.Context())
+		_, err := NewBackfill(Deps{Store: s, Chain: members, Archive: members}).fetchNextEvents(t.Context())
 		if err != nil || s.HistoryBase() != base {
 			t.Fatalf("generation %d: events start at block %d, %v", generation, s.HistoryBase(), err)
 		}
@@ -114,10 +114,10 @@ func TestBackfillStopsOnFork(t *testing.T) {
 		storetest.Install(t, s, blocks[100])
 		members, node := oldEvents{Archive: oldBlocks{blocks: blocks}}, &failedNode{}
 		monitor := health.NewMonitor(zerolog.Nop(), prometheus.NewRegistry())
-		ctx, cancel := context.WithTimeout(t.Context(), backfillRetry) // in virtual time
+		ctx, cancel := context.WithTimeout(t.Context(), backfillRetryDelay) // in virtual time
 		defer cancel()
 		NewBackfill(Deps{Store: s, Chain: members, Archive: members, Monitor: monitor, Owner: node}).Run(ctx)
-		if !errors.Is(node.err, execution.ErrOtherHistory) || s.Base() != 51 || len(s.Detached()) != 1 {
+		if !errors.Is(node.err, execution.ErrForked) || s.Base() != 51 || len(s.Detached()) != 1 {
 			t.Errorf("base %d, detached %v, failure %v", s.Base(), s.Detached(), node.err)
 		}
 	})
@@ -128,7 +128,7 @@ type staleChain struct{ Chain }
 
 func (staleChain) Height() block.Height { return 0 }
 
-func (staleChain) NewestEvents() (block.Height, block.Hash, error) { return 0, block.Hash{}, nil }
+func (staleChain) LatestEvents() (block.Height, block.Hash, error) { return 0, block.Hash{}, nil }
 
 // The state from before an install does not prove that the skipped blocks emitted no events.
 func TestEventsAreNotJudgedByStaleState(t *testing.T) {

@@ -86,7 +86,7 @@ func (im *importer) flush(ctx context.Context) error {
 	im.result.Blocks += uint64(len(blocks))
 	retainFrom, err := im.retainFrom()
 	im.result.RetainsFrom = retainFrom
-	wait.Sleep(ctx, backfillPause(bytes))
+	wait.Sleep(ctx, backfillDelay(bytes))
 	return errors.Join(err, im.prependEvents(ctx, events), ctx.Err())
 }
 

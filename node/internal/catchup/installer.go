@@ -21,32 +21,32 @@ import (
 )
 
 const (
-	// checkEvery is how often a node compares its height with its peers' heights. After finding a leader, a new node
+	// checkInterval is how often a node compares its height with its peers' heights. After finding a leader, a new node
 	// waits for firstChecks such checks before it fetches blocks, in case a snapshot turns out to be faster.
-	checkEvery  = 500 * time.Millisecond
-	firstChecks = 2
-	// observeEvery replaces checkEvery on an observer, a node that cannot execute the current chain version. It is
-	// short because the chain stalls at a version switch until the observers have installed the latest state.
-	observeEvery = 50 * time.Millisecond
+	checkInterval = 500 * time.Millisecond
+	firstChecks   = 2
+	// observeInterval replaces checkInterval on an observer, a node that cannot execute the current chain version. It
+	// is short because the chain stalls at a version switch until the observers have installed the latest state.
+	observeInterval = 50 * time.Millisecond
 
-	firstRetry, longestRetry = time.Second, 30 * time.Second
+	minRetryDelay, maxRetryDelay = time.Second, 30 * time.Second
 
-	progressEvery = 2 * time.Second // interval between progress log lines
-	warnEvery     = time.Minute
+	progressInterval = 2 * time.Second // interval between progress log lines
+	warnInterval     = time.Minute
 
-	// nondeterminismLasts is how long the node's status reports nondeterminism after the node has failed to reproduce
+	// nondeterminismTTL is how long the node's status reports nondeterminism after the node has failed to reproduce
 	// a block.
-	nondeterminismLasts = time.Hour
+	nondeterminismTTL = time.Hour
 
-	commitTermRetry   = 200 * time.Millisecond
-	commitTermTimeout = 5 * time.Second
+	commitTermRetryDelay = 200 * time.Millisecond
+	commitTermTimeout    = 5 * time.Second
 )
 
 var (
 	// ErrElected is returned by Install if this node is elected leader during the transfer.
 	ErrElected = errors.New("this node was elected leader")
-	// errBlocksAreBetter is returned when replaying blocks is preferable to transferring the offered snapshot.
-	errBlocksAreBetter = errors.New("replaying blocks is preferable to installing a snapshot")
+	// errReplayPreferred is returned when replaying blocks is preferable to transferring the offered snapshot.
+	errReplayPreferred = errors.New("replaying blocks is preferable to installing a snapshot")
 )
 
 // Installer installs a state snapshot when replaying blocks would take too long, when peers have pruned the required
@@ -59,7 +59,7 @@ type Installer struct {
 
 	mu          sync.Mutex
 	prunedBelow block.Height // a peer has pruned the blocks below this height, and this node needs some of them
-	refused     refusal
+	refused     failedBlock
 	busy        bool
 	warned      time.Time // when the operator was last warned that required blocks have been pruned
 
@@ -70,8 +70,8 @@ type Installer struct {
 	uncertified atomic.Uint64
 }
 
-// refusal identifies a committed block whose result this node cannot reproduce, and records why.
-type refusal struct {
+// failedBlock identifies a committed block whose result this node cannot reproduce, and records why.
+type failedBlock struct {
 	replication.Ref
 	cause error
 }
@@ -87,16 +87,16 @@ func (i *Installer) Progress() (p statesync.Progress, busy bool) {
 	i.mu.Lock()
 	busy = i.busy
 	i.mu.Unlock()
-	return i.deps.States.Progress(), busy
+	return i.deps.Snapshots.Progress(), busy
 }
 
-// Pruned notifies the Installer that peer has pruned its blocks below base, some of which this node still needs. It
+// OnPruned notifies the Installer that peer has pruned its blocks below base, some of which this node still needs. It
 // does not block.
-func (i *Installer) Pruned(base block.Height, peer string) {
+func (i *Installer) OnPruned(base block.Height, peer string) {
 	allowed := i.mayInstall()
 	i.mu.Lock()
 	i.prunedBelow = max(i.prunedBelow, base)
-	warn := !allowed && time.Since(i.warned) >= warnEvery
+	warn := !allowed && time.Since(i.warned) >= warnInterval
 	if warn {
 		i.warned = time.Now()
 	}
@@ -109,36 +109,36 @@ func (i *Installer) Pruned(base block.Height, peer string) {
 	wait.Wake(i.signal)
 }
 
-// NotReproduced notifies the Installer that this node cannot reproduce the result of a committed block. The node
+// OnNotReproduced notifies the Installer that this node cannot reproduce the result of a committed block. The node
 // raises an alarm and installs a snapshot at or above that block, or stops if it is not allowed to (PROTOCOL A2).
-// NotReproduced does not block.
-func (i *Installer) NotReproduced(ref replication.Ref, cause error) {
+// OnNotReproduced does not block.
+func (i *Installer) OnNotReproduced(ref replication.Ref, cause error) {
 	i.mu.Lock()
 	known := i.refused.Ref == ref
-	i.refused = refusal{ref, cause}
+	i.refused = failedBlock{ref, cause}
 	i.mu.Unlock()
-	i.deps.Monitor.Note("", health.NewProblem(api.ReasonNondeterminism, "%v", cause), nondeterminismLasts)
+	i.deps.Monitor.Note("", health.NewProblem(api.ReasonNondeterminism, "%v", cause), nondeterminismTTL)
 	if !known {
 		wait.Wake(i.signal)
 	}
 }
 
-// obstacle returns the unreproducible block that prevents this node from making progress, or the zero value if there
-// is none.
-func (i *Installer) obstacle() refusal {
+// unreproducibleBlock returns the unreproducible block that prevents this node from making progress, or the zero value
+// if there is none.
+func (i *Installer) unreproducibleBlock() failedBlock {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	if i.refused.Height <= i.deps.Store.Committed().Height {
-		return refusal{}
+		return failedBlock{}
 	}
 	return i.refused
 }
 
-// mayPass reports whether this node may install a snapshot to skip the block at height h, which it cannot reproduce. A
+// maySkip reports whether this node may install a snapshot to skip the block at height h, which it cannot reproduce. A
 // processor in sync mode "state" may, because the cluster needs its acknowledgements. Any other node must assume that
 // the block could have been signed with a stolen key, so its operator has to trust the block first by setting
 // sync.pin.
-func (i *Installer) mayPass(h block.Height) bool {
+func (i *Installer) maySkip(h block.Height) bool {
 	trusted := block.Height(i.cfg.Pin.Height) >= h
 	if i.cfg.Mode.From() > 0 {
 		return trusted
@@ -158,8 +158,8 @@ func (i *Installer) Run(ctx context.Context) {
 	if waiting {
 		i.deps.Follower.SetSnapshotPending(true)
 	}
-	retry := firstRetry
-	timer := time.NewTimer(checkEvery)
+	retry := minRetryDelay
+	timer := time.NewTimer(checkInterval)
 	defer timer.Stop()
 	for {
 		select {
@@ -168,16 +168,16 @@ func (i *Installer) Run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		if r := i.obstacle(); r.cause != nil && !i.mayPass(r.Height) {
+		if r := i.unreproducibleBlock(); r.cause != nil && !i.maySkip(r.Height) {
 			i.deps.Owner.Fail(fmt.Errorf(`%w; keep the data directory; to continue from a later snapshot, which `+
 				`this node cannot verify, add {"mode": "state", "pin": {"height": %d, "hash": "%s"}} to the sync `+
 				"section of the config (on a bridge approver, pin only a block that the other approvers confirm)",
 				r.cause, r.Height, r.Hash))
 			return
 		}
-		pause, wanted := checkEvery, i.wanted()
-		if i.observes() {
-			pause, retry = observeEvery, observeEvery
+		pause, wanted := checkInterval, i.needsSnapshot()
+		if i.isObserver() {
+			pause, retry = observeInterval, observeInterval
 		}
 		if i.deps.Follower.View().Leader != "" {
 			checks++
@@ -192,11 +192,11 @@ func (i *Installer) Run(ctx context.Context) {
 			err := i.tryInstall(ctx)
 			switch {
 			case err == nil:
-				retry = firstRetry
+				retry = minRetryDelay
 			case ctx.Err() != nil:
 				return
 			case errors.Is(err, statesync.ErrUntrusted), errors.Is(err, blockstore.ErrFailed),
-				errors.Is(err, execution.ErrOtherHistory):
+				errors.Is(err, execution.ErrForked):
 				i.deps.Owner.Fail(err)
 				return
 			// The members have been asked to store a newer snapshot, so retry soon without backing off.
@@ -204,33 +204,34 @@ func (i *Installer) Run(ctx context.Context) {
 			case errors.Is(err, ErrElected):
 				i.deps.Logger.Info().Err(err).Msg("aborted snapshot download")
 			default:
-				if !errors.Is(err, errBlocksAreBetter) && !i.observes() { // an observer polls constantly, so do not log
+				if !errors.Is(err, errReplayPreferred) && !i.isObserver() { // an observer polls constantly, so do not log
 					i.deps.Logger.Warn().Err(err).Dur("retry_after", retry).
 						Msg("failed to install snapshot; will retry")
 				}
-				pause, retry = retry, min(2*retry, longestRetry)
+				pause, retry = retry, min(2*retry, maxRetryDelay)
 			}
 		}
 		timer.Reset(pause)
 	}
 }
 
-// observes reports whether this node is an observer, whose binary can execute only a later version of the chain. An
+// isObserver reports whether this node is an observer, whose binary can execute only a later version of the chain. An
 // observer keeps up by installing each new snapshot instead of executing blocks (U4).
-func (i *Installer) observes() bool {
+func (i *Installer) isObserver() bool {
 	return i.deps.Executor != nil && i.deps.Executor.Observes(i.deps.Chain.State())
 }
 
-// wanted reports whether this node should look for a snapshot. An observer does so whenever a peer is ahead of it, and
-// a follower whenever it cannot reproduce a block. If the sync mode allows it, a follower also looks for a snapshot
-// when it needs blocks that a peer has pruned, or lags by more than one checkpoint interval and PreferBlocks is not
-// set. If the sync mode gives a start height, a node without blocks instead waits until a peer has reached that height.
-func (i *Installer) wanted() bool {
+// needsSnapshot reports whether this node should look for a snapshot. An observer does so whenever a peer is ahead of
+// it, and a follower whenever it cannot reproduce a block. If the sync mode allows it, a follower also looks for a
+// snapshot when it needs blocks that a peer has pruned, or lags by more than one checkpoint interval and PreferBlocks
+// is not set. If the sync mode gives a start height, a node without blocks instead waits until a peer has reached that
+// height.
+func (i *Installer) needsSnapshot() bool {
 	v := i.deps.Follower.View()
-	if i.observes() {
+	if i.isObserver() {
 		return v.Members > 1 && i.deps.Follower.HighestPeer() > i.deps.Chain.Height()
 	}
-	if i.obstacle().cause != nil {
+	if i.unreproducibleBlock().cause != nil {
 		return v.Role != core.RoleLeader
 	}
 	if v.Role == core.RoleLeader || v.Members < 2 || !i.mayInstall() {
@@ -239,30 +240,30 @@ func (i *Installer) wanted() bool {
 	if i.cfg.Mode.From() > 0 {
 		return i.deps.Follower.HighestPeer() >= i.cfg.Mode.From()
 	}
-	own := i.deps.Chain.Height()
-	return i.lacksPruned(own) || !i.cfg.PreferBlocks && i.deps.Follower.HighestPeer() > own+i.deps.CheckpointEvery
+	local := i.deps.Chain.Height()
+	return i.needsPrunedBlocks(local) || !i.cfg.PreferBlocks && i.deps.Follower.HighestPeer() > local+i.deps.CheckpointEvery
 }
 
-// lacksPruned reports whether a peer has pruned blocks that this node needs in order to advance from its final height,
-// own.
-func (i *Installer) lacksPruned(own block.Height) bool {
+// needsPrunedBlocks reports whether a peer has pruned blocks that this node needs in order to advance from its final
+// height, own.
+func (i *Installer) needsPrunedBlocks(local block.Height) bool {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	return i.prunedBelow > own+1
+	return i.prunedBelow > local+1
 }
 
 // tryInstall finds a snapshot that peers offer, and installs it unless replaying blocks is preferable.
 func (i *Installer) tryInstall(ctx context.Context) error {
 	defer i.deps.Follower.SetSnapshotPending(false) // resume block fetching, which Run suspends on a new node
-	offer, err := i.offer(ctx)
+	offer, err := i.findOffer(ctx)
 	if err != nil {
 		return fmt.Errorf("query peers: %w", err)
 	}
 	header := &offer.Final.Block.Header
-	if err := i.checkWorth(header.Height); err != nil {
+	if err := i.checkWorthInstalling(header.Height); err != nil {
 		return err
 	}
-	if ex := i.deps.Executor; ex != nil && !ex.HasCode(header.ChainVersion) && !i.observes() { // PROTOCOL U3
+	if ex := i.deps.Executor; ex != nil && !ex.HasCode(header.ChainVersion) && !i.isObserver() { // PROTOCOL U3
 		return fmt.Errorf(
 			"snapshot at height %d requires version %s, which this binary does not support: install a newer binary",
 			header.Height, header.ChainVersion)
@@ -270,34 +271,34 @@ func (i *Installer) tryInstall(ctx context.Context) error {
 	return i.Install(ctx, offer)
 }
 
-func (i *Installer) offer(ctx context.Context) (statesync.Offer, error) {
-	switch r, from := i.obstacle(), i.cfg.Mode.From(); {
+func (i *Installer) findOffer(ctx context.Context) (statesync.Offer, error) {
+	switch r, from := i.unreproducibleBlock(), i.cfg.Mode.From(); {
 	case r.cause != nil && from > 0:
-		return i.deps.States.AtLeast(ctx, r.Height, max(from, block.Height(i.cfg.Pin.Height)))
+		return i.deps.Snapshots.OfferAtLeast(ctx, r.Height, max(from, block.Height(i.cfg.Pin.Height)))
 	case r.cause != nil:
-		return i.deps.States.AtLeast(ctx, max(r.Height, block.Height(i.uncertified.Load()+1)), 0)
+		return i.deps.Snapshots.OfferAtLeast(ctx, max(r.Height, block.Height(i.uncertified.Load()+1)), 0)
 	case from > 0:
-		return i.deps.States.At(ctx, from)
+		return i.deps.Snapshots.OfferAt(ctx, from)
 	}
-	return i.deps.States.Newest(ctx)
+	return i.deps.Snapshots.LatestOffer(ctx)
 }
 
-// checkWorth returns errBlocksAreBetter if the snapshot at height h is not worth transferring.
+// checkWorthInstalling returns errReplayPreferred if the snapshot at height h is not worth transferring.
 //
 // The decision is based on the number of missing blocks. A node that lags by at most one checkpoint interval replays
 // them. A node that lags further installs the snapshot, which at worst means transferring the difference from its
 // local state: a few Merkle tree nodes per missed transaction, without transaction bodies or signatures. That is
 // cheaper than fetching the blocks, except after a large genesis, which is itself a checkpoint.
-func (i *Installer) checkWorth(h block.Height) error {
-	own, blocked := i.deps.Chain.Height(), i.obstacle().Height > 0
+func (i *Installer) checkWorthInstalling(h block.Height) error {
+	local, blocked := i.deps.Chain.Height(), i.unreproducibleBlock().Height > 0
 	switch {
 	case h <= i.deps.Store.Committed().Height:
 		return fmt.Errorf("%w: the latest snapshot offered is at height %d, and this node is at height %d",
-			errBlocksAreBetter, h, own)
-	case i.observes(), i.lacksPruned(own), blocked, i.cfg.Mode.From() > 0, h > own+i.deps.CheckpointEvery:
+			errReplayPreferred, h, local)
+	case i.isObserver(), i.needsPrunedBlocks(local), blocked, i.cfg.Mode.From() > 0, h > local+i.deps.CheckpointEvery:
 		return nil
 	}
-	return errBlocksAreBetter
+	return errReplayPreferred
 }
 
 // Install downloads the offered snapshot and installs it. Block fetching is suspended in the meantime.
@@ -326,10 +327,10 @@ func (i *Installer) Install(ctx context.Context, offer statesync.Offer) (err err
 
 	log := i.deps.Logger
 	h := uint64(offer.Final.Block.Header.Height)
-	began := time.Now()
+	started := time.Now()
 	log.Info().Uint64("height", h).Uint64("local_height", uint64(i.deps.Chain.Height())).Strs("from", offer.Peers).
 		Msg("started downloading snapshot from peers")
-	writer, snapshot, err := i.deps.States.Transfer(ctx, i.deps.Store, offer)
+	writer, snapshot, err := i.deps.Snapshots.Transfer(ctx, i.deps.Store, offer)
 	if err != nil {
 		return fmt.Errorf("snapshot at height %d: %w", h, err)
 	}
@@ -337,9 +338,9 @@ func (i *Installer) Install(ctx context.Context, offer statesync.Offer) (err err
 	if err := i.installFetched(ctx, snapshot); err != nil {
 		return err
 	}
-	p := i.deps.States.Progress()
+	p := i.deps.Snapshots.Progress()
 	log.Info().Uint64("height", uint64(snapshot.Final.Block.Header.Height)).Uint64("bytes", p.Bytes).
-		Uint64("nodes", p.Nodes).Dur("took", time.Since(began)).
+		Uint64("nodes", p.Nodes).Dur("took", time.Since(started)).
 		Msg("finished snapshot sync; resuming block replication")
 	return nil
 }
@@ -353,8 +354,8 @@ func (i *Installer) setBusy(on bool) {
 
 // logProgress periodically logs the progress of the transfer until ctx is done.
 func (i *Installer) logProgress(ctx context.Context) {
-	for wait.Sleep(ctx, progressEvery) {
-		p := i.deps.States.Progress()
+	for wait.Sleep(ctx, progressInterval) {
+		p := i.deps.Snapshots.Progress()
 		i.deps.Logger.Info().Uint64("height", uint64(p.Height)).Float64("done", p.Done).Uint64("bytes", p.Bytes).
 			Uint64("chunks", p.Chunks).Uint64("known", p.Known).Float64("bytes_per_second", p.BytesPerSecond).
 			Dur("remaining", p.Remaining).Msg("downloading snapshot")
@@ -405,7 +406,7 @@ func (i *Installer) commitTerm(ctx context.Context, ref replication.Ref) (core.T
 		if best > 0 {
 			return best, nil
 		}
-		if !wait.Sleep(ctx, commitTermRetry) {
+		if !wait.Sleep(ctx, commitTermRetryDelay) {
 			i.uncertified.Store(uint64(ref.Height))
 			return 0, fmt.Errorf("no member has a commit certificate for block %v", ref)
 		}

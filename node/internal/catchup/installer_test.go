@@ -23,18 +23,20 @@ type fakePeers struct {
 	blocks    []*block.Block
 	fetch     func(ctx context.Context) error // called by Transfer
 	terms     map[string]core.Term            // each member's certificate term
-	least, at block.Height                    // arguments of the last AtLeast call
+	least, at block.Height                    // arguments of the last OfferAtLeast call
 }
 
 func (o *fakePeers) offer() statesync.Offer {
 	return statesync.Offer{Final: storetest.Final(o.blocks[len(o.blocks)-1])}
 }
 
-func (o *fakePeers) Newest(context.Context) (statesync.Offer, error) { return o.offer(), nil }
+func (o *fakePeers) LatestOffer(context.Context) (statesync.Offer, error) { return o.offer(), nil }
 
-func (o *fakePeers) At(context.Context, block.Height) (statesync.Offer, error) { return o.offer(), nil }
+func (o *fakePeers) OfferAt(context.Context, block.Height) (statesync.Offer, error) {
+	return o.offer(), nil
+}
 
-func (o *fakePeers) AtLeast(_ context.Context, least, at block.Height) (statesync.Offer, error) {
+func (o *fakePeers) OfferAtLeast(_ context.Context, least, at block.Height) (statesync.Offer, error) {
 	o.least, o.at = least, at
 	return o.offer(), nil
 }
@@ -88,7 +90,7 @@ func newInstaller(t *testing.T, cfg settings.Sync, o *fakePeers) (*Installer, *f
 		view: replication.View{Role: core.RoleFollower, Members: 3, Leader: "node2"},
 	}
 	return NewInstaller(cfg, Deps{
-		Store: s, States: o, Members: o, CheckpointEvery: 10, Chain: n, Follower: n, Election: n, Owner: n,
+		Store: s, Snapshots: o, Members: o, CheckpointEvery: 10, Chain: n, Follower: n, Election: n, Owner: n,
 	}), n
 }
 
@@ -133,14 +135,14 @@ func TestOfferAboveARefusedBlock(t *testing.T) {
 		cfg.Pin.Height = 5
 		o := &fakePeers{blocks: storetest.Chain(20)}
 		i, _ := newInstaller(t, cfg, o)
-		i.refused = refusal{replication.Ref{Height: 3}, errors.New("another state")}
-		if _, err := i.offer(t.Context()); err != nil || o.least != 3 || o.at != want {
+		i.refused = failedBlock{replication.Ref{Height: 3}, errors.New("another state")}
+		if _, err := i.findOffer(t.Context()); err != nil || o.least != 3 || o.at != want {
 			t.Errorf("mode %s: asked for at least %d and at most %d, want 3 and %d; %v", mode, o.least, o.at, want, err)
 		}
 	}
 }
 
-func TestWanted(t *testing.T) {
+func TestNeedsSnapshot(t *testing.T) {
 	from := func(h block.Height) settings.Sync { return settings.Sync{Mode: settings.ModeFrom(h)} }
 	for name, test := range map[string]struct {
 		cfg    settings.Sync
@@ -170,8 +172,8 @@ func TestWanted(t *testing.T) {
 		if test.change != nil {
 			test.change(&n.view)
 		}
-		i.Pruned(test.pruned, "node2")
-		if got := i.wanted(); got != test.want {
+		i.OnPruned(test.pruned, "node2")
+		if got := i.needsSnapshot(); got != test.want {
 			t.Errorf("%s: %v", name, got)
 		}
 	}
@@ -195,7 +197,7 @@ func TestInstall(t *testing.T) {
 		t.Errorf("busy %v, fetching of blocks was paused: %v", busy, n.paused)
 	}
 	n.height = 15
-	if err := i.tryInstall(t.Context()); !errors.Is(err, errBlocksAreBetter) {
+	if err := i.tryInstall(t.Context()); !errors.Is(err, errReplayPreferred) {
 		t.Errorf("a little behind: %v", err)
 	}
 }
@@ -221,7 +223,7 @@ func TestTransferEndsWithElection(t *testing.T) {
 func TestRunFails(t *testing.T) {
 	o := &fakePeers{blocks: storetest.Chain(20), fetch: func(context.Context) error { return statesync.ErrUntrusted }}
 	i, n := newInstaller(t, settings.Default().Sync, o)
-	i.Pruned(5, "node2") // makes Run check immediately
+	i.OnPruned(5, "node2") // makes Run check immediately
 	i.Run(t.Context())
 	if err := <-n.failed; !errors.Is(err, statesync.ErrUntrusted) {
 		t.Error(err)

@@ -28,7 +28,7 @@ type signedChain struct {
 
 func (c signedChain) State() *chain.State { return c.state }
 
-func (c signedChain) NewestEvents() (block.Height, block.Hash, error) { return c.state.NewestEvents() }
+func (c signedChain) LatestEvents() (block.Height, block.Hash, error) { return c.state.LatestEvents() }
 
 // TestImportStopsAtRetentionPeriod verifies that a node that has pruned blocks can import them again, as far back as
 // its retention period reaches.

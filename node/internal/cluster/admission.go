@@ -54,9 +54,9 @@ func NewPeerList(cfg peer.Config, stored StoredPeers, link PeerSetter, log zerol
 	return p
 }
 
-// FirstAdmissions encodes the keys and addresses from the config file as the value of driver.Options.PeerInfo, from
+// InitialAdmissions encodes the keys and addresses from the config file as the value of driver.Options.PeerInfo, from
 // which the initial cluster configuration is built.
-func FirstAdmissions(links []peer.Peer, gossip []core.Peer) map[core.NodeID]string {
+func InitialAdmissions(links []peer.Peer, gossip []core.Peer) map[core.NodeID]string {
 	infos := map[core.NodeID]string{}
 	for _, x := range links {
 		a := peerapi.Admission{Key: x.PublicKey, PeerAddr: x.Addr, Listed: true}
@@ -123,7 +123,7 @@ func (p *PeerList) Refresh() {
 func (p *PeerList) apply() error {
 	p.applied.Store(new(p.current))
 	wait.Wake(p.changed)
-	peers := p.in(p.current)
+	peers := p.admittedBy(p.current)
 	if p.current.Version.Ver == 0 {
 		peers = p.contacts()
 	}
@@ -134,10 +134,10 @@ func (p *PeerList) apply() error {
 	return nil
 }
 
-// in returns this node and all nodes that cfg admits.
-func (p *PeerList) in(cfg core.Configuration) []peer.Peer {
+// admittedBy returns this node and all nodes that cfg admits.
+func (p *PeerList) admittedBy(cfg core.Configuration) []peer.Peer {
 	configured := p.Configured()
-	return PeersOf(cfg, configured).over([]peer.Peer{p.self}, p.self, configured)
+	return PeersOf(cfg, configured).overlay([]peer.Peer{p.self}, p.self, configured)
 }
 
 // contacts returns the nodes that may connect while this node has no configuration. A join response from a lagging
@@ -147,17 +147,18 @@ func (p *PeerList) contacts() []peer.Peer {
 	known := p.stored.Contacts(peer.Config{ID: p.self.ID, Peers: configured})
 	offered := PeersOf(p.offered, configured).withAddresses(p.stored)
 	switch {
-	case !p.stored.binds(p.self):
-		return offered.over(known, p.self, configured)
+	case !p.stored.isAuthoritative(p.self):
+		return offered.overlay(known, p.self, configured)
 	case offered.Version.Compare(p.stored.Version) > 0:
-		return offered.over([]peer.Peer{p.self}, p.self, configured)
+		return offered.overlay([]peer.Peer{p.self}, p.self, configured)
 	}
 	return known
 }
 
-// admission parses the key and addresses in an operator's request to add a node, and validates them against the nodes
-// that cfg admits. For a node that is already admitted, the request may omit them, in which case the result is empty.
-func (p *PeerList) admission(cfg core.Configuration, req api.MemberRequest) (peerapi.Admission, error) {
+// parseAdmission parses the key and addresses in an operator's request to add a node, and validates them against the
+// nodes that cfg admits. For a node that is already admitted, the request may omit them, in which case the result is
+// empty.
+func (p *PeerList) parseAdmission(cfg core.Configuration, req api.MemberRequest) (peerapi.Admission, error) {
 	var none peerapi.Admission
 	if req.Key == "" {
 		switch before, known := cfg.Admission(core.NodeID(req.ID)); {
@@ -174,7 +175,7 @@ func (p *PeerList) admission(cfg core.Configuration, req api.MemberRequest) (pee
 		return none, fmt.Errorf("key %.80q is not a public key of %d hex digits", req.Key, 2*ed25519.PublicKeySize)
 	}
 	a := peerapi.Admission{Key: public[:], GossipAddr: req.Addr, PeerAddr: req.PeerAddr}
-	for _, x := range p.in(cfg) {
+	for _, x := range p.admittedBy(cfg) {
 		if x.PublicKey.Equal(a.Key) && x.ID != req.ID {
 			return none, fmt.Errorf("key %s already belongs to %s", req.Key, x.ID)
 		}

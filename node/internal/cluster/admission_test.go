@@ -133,7 +133,7 @@ func TestAddressesAreHints(t *testing.T) {
 	cfg := testConfiguration(4)
 	cfg.Admissions[2] = admit("node3", core.AdmissionMember, 3)
 	var got []string
-	for _, x := range NewPeerList(peer.Config{ID: "node1", Peers: links}, StoredPeers{}, nil, zerolog.Nop()).in(cfg) {
+	for _, x := range NewPeerList(peer.Config{ID: "node1", Peers: links}, StoredPeers{}, nil, zerolog.Nop()).admittedBy(cfg) {
 		got = append(got, x.Addr)
 	}
 	if want := []string{"10.0.0.1:7001", "proxy:2", "10.0.0.9:7001", "10.0.0.4:7001"}; !slices.Equal(got, want) {
@@ -185,7 +185,7 @@ func TestAdmissionRequest(t *testing.T) {
 		}, "b:9", ""},
 		"address of a configured peer": {api.MemberRequest{ID: "node2", Key: key(2)}, "10.0.0.2:7001", ""},
 	} {
-		a, err := p.admission(cfg, x.req)
+		a, err := p.parseAdmission(cfg, x.req)
 		if (err == nil) != (x.err == "") || err != nil && !strings.Contains(err.Error(), x.err) {
 			t.Errorf("%s: error %v, want %q", name, err, x.err)
 		}

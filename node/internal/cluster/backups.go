@@ -16,17 +16,17 @@ import (
 )
 
 const (
-	// backupOld is how old the latest backup may be before the node warns about it.
-	backupOld = time.Hour
-	// stateOld is how old the latest saved state may be. An old state loses no transactions, but it slows a restore
-	// down, and suggests that the exports are being killed. For a very large state, the limit is stateOldCosts times
-	// the duration of an export instead, which is twice the usual interval between states.
-	stateOld      = 24 * time.Hour
-	stateOldCosts = 10
+	// maxBackupAge is how old the latest backup may be before the node warns about it.
+	maxBackupAge = time.Hour
+	// maxStateAge is how old the latest saved state may be. An old state loses no transactions, but it slows a restore
+	// down, and suggests that the exports are being killed. For a very large state, the limit is stateAgeCostFactor
+	// times the duration of an export instead, which is twice the usual interval between states.
+	maxStateAge        = 24 * time.Hour
+	stateAgeCostFactor = 10
 )
 
-// BackupsConfig contains the settings and dependencies of [Backups].
-type BackupsConfig struct {
+// BackupTrackerConfig contains the settings and dependencies of [BackupTracker].
+type BackupTrackerConfig struct {
 	// The backup record is stored in MetaDir on Disk, in a file named after the node ID. If MetaDir is empty, the
 	// record is not persisted.
 	ID, MetaDir string
@@ -36,20 +36,20 @@ type BackupsConfig struct {
 	Reports     interface{ Cluster() api.Cluster }
 }
 
-// Backups holds the record that the last run of `baton backup` left on this node. It uses the record to decide which
-// blocks must not be pruned yet, and to warn about failed or outdated backups. It is safe for concurrent use.
-type Backups struct {
-	cfg      BackupsConfig
+// BackupTracker holds the record that the last run of `baton backup` left on this node. It uses the record to decide
+// which blocks must not be pruned yet, and to warn about failed or outdated backups. It is safe for concurrent use.
+type BackupTracker struct {
+	cfg      BackupTrackerConfig
 	expected atomic.Pointer[time.Time] // when this process started to expect backups, or nil
 	record   atomic.Pointer[api.BackupRecord]
 	writing  sync.Mutex
 	export   atomic.Pointer[block.Height] // where the latest state export started, or nil once it has ended
 }
 
-// NewBackups loads the stored backup record. A corrupt record is ignored, because the next `baton backup` rebuilds it
-// from the backup store.
-func NewBackups(cfg BackupsConfig) *Backups {
-	b := &Backups{cfg: cfg}
+// NewBackupTracker loads the stored backup record. A corrupt record is ignored, because the next `baton backup`
+// rebuilds it from the backup store.
+func NewBackupTracker(cfg BackupTrackerConfig) *BackupTracker {
+	b := &BackupTracker{cfg: cfg}
 	var stored api.BackupRecord
 	if data, err := blockstore.ReadFile(cfg.Disk, b.path()); err != nil || json.Unmarshal(data, &stored) != nil {
 		stored = api.BackupRecord{}
@@ -58,10 +58,10 @@ func NewBackups(cfg BackupsConfig) *Backups {
 	return b
 }
 
-func (b *Backups) path() string { return filepath.Join(b.cfg.MetaDir, b.cfg.ID+".backup.json") }
+func (b *BackupTracker) path() string { return filepath.Join(b.cfg.MetaDir, b.cfg.ID+".backup.json") }
 
-// Expect sets whether this node expects regular backups.
-func (b *Backups) Expect(on bool) {
+// SetExpected sets whether this node expects regular backups.
+func (b *BackupTracker) SetExpected(on bool) {
 	if on {
 		b.expected.CompareAndSwap(nil, new(time.Now()))
 	} else {
@@ -70,13 +70,13 @@ func (b *Backups) Expect(on bool) {
 }
 
 // Expected reports whether this node expects regular backups.
-func (b *Backups) Expected() bool { return b.expected.Load() != nil }
+func (b *BackupTracker) Expected() bool { return b.expected.Load() != nil }
 
 // Record returns the current backup record. The caller must not modify its Saved slice.
-func (b *Backups) Record() api.BackupRecord { return *b.record.Load() }
+func (b *BackupTracker) Record() api.BackupRecord { return *b.record.Load() }
 
 // SetRecord replaces the backup record. If the record cannot be persisted, it still applies until the node stops.
-func (b *Backups) SetRecord(r api.BackupRecord) error {
+func (b *BackupTracker) SetRecord(r api.BackupRecord) error {
 	b.writing.Lock()
 	defer b.writing.Unlock()
 	b.record.Store(&r)
@@ -94,8 +94,8 @@ func (b *Backups) SetRecord(r api.BackupRecord) error {
 	return nil
 }
 
-// Newest returns the latest backup, or the zero value if there is none or backups are disabled.
-func (b *Backups) Newest() api.Backup {
+// Latest returns the latest backup, or the zero value if there is none or backups are disabled.
+func (b *BackupTracker) Latest() api.Backup {
 	if b.expected.Load() == nil {
 		return api.Backup{}
 	}
@@ -103,14 +103,14 @@ func (b *Backups) Newest() api.Backup {
 }
 
 // TrackExport records that the node is exporting a state at height h or above, until done is called.
-func (b *Backups) TrackExport(h block.Height) (done func()) {
+func (b *BackupTracker) TrackExport(h block.Height) (done func()) {
 	b.export.Store(&h)
 	return func() { b.export.CompareAndSwap(&h, nil) }
 }
 
 // Exporting returns the value of [api.NodeReport.Exporting]. The other members wait for a reported export instead of
 // starting their own, so a node whose backups fail does not report its retries.
-func (b *Backups) Exporting() block.Height {
+func (b *BackupTracker) Exporting() block.Height {
 	if h := b.export.Load(); h != nil && b.Record().Error == "" {
 		return *h
 	}
@@ -120,7 +120,7 @@ func (b *Backups) Exporting() block.Height {
 // Awaited implements execution.Backups. It returns the lowest block that must be kept until it has been backed up.
 // When disk space is low, no blocks are kept beyond the retention period, because a gap in the backups is better than
 // a stalled chain.
-func (b *Backups) Awaited() (block.Height, bool) {
+func (b *BackupTracker) Awaited() (block.Height, bool) {
 	if b.cfg.Monitor.DiskLow() || b.expected.Load() == nil {
 		return 0, false
 	}
@@ -155,7 +155,7 @@ func oldestWithEvents(stored blockstore.Inventory) block.Height {
 }
 
 // Problems reports a health problem if the last backup failed, could not delete old states, or is too old.
-func (b *Backups) Problems(now time.Time) []api.Problem {
+func (b *BackupTracker) Problems(now time.Time) []api.Problem {
 	since, r := b.expected.Load(), b.Record()
 	if signed, _ := b.cfg.Store.SignerRecord(); since == nil || signed == 0 && r.Error == "" {
 		return nil
@@ -165,13 +165,13 @@ func (b *Backups) Problems(now time.Time) []api.Problem {
 	switch age := now.Sub(time.UnixMilli(r.Latest.Time)); {
 	case r.Error != "":
 		p = health.NewProblem(api.ReasonBackup, "the last backup failed: %s", r.Error)
-	case r.State != "" && age > backupOld:
-		p = health.NewProblem(api.ReasonBackup, "the latest known backup is %s old", health.Length(age))
-	case r.State == "" && now.Sub(*since) > backupOld:
+	case r.State != "" && age > maxBackupAge:
+		p = health.NewProblem(api.ReasonBackup, "the latest known backup is %s old", health.FormatDuration(age))
+	case r.State == "" && now.Sub(*since) > maxBackupAge:
 		p = health.NewProblem(api.ReasonBackup, "backup.to is set, but no backup has been recorded")
-	case r.StateTime != 0 && stateAge > max(stateOld, stateOldCosts*cost):
+	case r.StateTime != 0 && stateAge > max(maxStateAge, stateAgeCostFactor*cost):
 		p = health.NewProblem(api.ReasonBackup, "blocks are backed up, but the latest saved state is %s old",
-			health.Length(stateAge))
+			health.FormatDuration(stateAge))
 	case r.Warning != "":
 		p = health.NewProblem(api.ReasonBackup, "%s", r.Warning)
 		p.Next = "Allow the nodes to delete files in the backup store, and protect it with versioning or snapshots " +

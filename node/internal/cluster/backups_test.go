@@ -20,8 +20,8 @@ func TestBackupsAwaitDetachedBlocks(t *testing.T) {
 	storetest.WriteChain(t, store, blocks[:21])
 	storetest.Install(t, store, blocks[30])
 	monitor := health.NewMonitor(zerolog.Nop(), prometheus.NewRegistry())
-	b := NewBackups(BackupsConfig{Disk: vfs.NewMem(), Store: store, Monitor: monitor})
-	b.Expect(true)
+	b := NewBackupTracker(BackupTrackerConfig{Disk: vfs.NewMem(), Store: store, Monitor: monitor})
+	b.SetExpected(true)
 	if err := b.SetRecord(api.BackupRecord{Saved: []api.HeightRange{{From: 1, To: 10}, {From: 31, To: 40}}}); err != nil {
 		t.Fatal(err)
 	}
@@ -35,7 +35,7 @@ func TestBackupsAwaitDetachedBlocks(t *testing.T) {
 
 // A node whose exports keep failing must not stop the other members from saving a state.
 func TestRetriedExportIsNotReported(t *testing.T) {
-	b := NewBackups(BackupsConfig{Disk: vfs.NewMem(), Monitor: health.NewMonitor(zerolog.Nop(), prometheus.NewRegistry())})
+	b := NewBackupTracker(BackupTrackerConfig{Disk: vfs.NewMem(), Monitor: health.NewMonitor(zerolog.Nop(), prometheus.NewRegistry())})
 	defer b.TrackExport(7)()
 	for failure, want := range map[string]block.Height{"": 7, "no space": 0} {
 		if err := b.SetRecord(api.BackupRecord{Error: failure}); err != nil {

@@ -17,23 +17,23 @@ const (
 	// clockTolerance is how far a clock may deviate from the cluster time. It is larger than pollTimeout, because a
 	// peer's clock reading can be delayed by that much.
 	clockTolerance = 5 * time.Second
-	// readingLife is how long a reading of a peer's clock remains valid.
-	readingLife = 10 * time.Second
+	// readingTTL is how long a reading of a peer's clock remains valid.
+	readingTTL = 10 * time.Second
 )
 
-// ClocksConfig contains the dependencies of Clocks.
-type ClocksConfig struct {
+// ClockMonitorConfig contains the dependencies of Clocks.
+type ClockMonitorConfig struct {
 	ID       string
 	Clock    driver.Clock
 	Election interface{ Status() core.Status }
 	Chain    interface{ State() *chain.State } // returns the latest final state
 }
 
-// Clocks compares this machine's wall clock with the voters' clocks (PROTOCOL T5). The cluster time is the latest time
-// that a majority of the voters' clocks has reached, which is their median if all voters respond. Create a Clocks with
-// NewClocks. It is safe for concurrent use.
-type Clocks struct {
-	cfg ClocksConfig
+// ClockMonitor compares this machine's wall clock with the voters' clocks (PROTOCOL T5). The cluster time is the latest
+// time that a majority of the voters' clocks has reached, which is their median if all voters respond. Create a Clocks
+// with NewClockMonitor. It is safe for concurrent use.
+type ClockMonitor struct {
+	cfg ClockMonitorConfig
 
 	mu       sync.Mutex
 	readings map[string]clockReading // by peer
@@ -46,16 +46,16 @@ type clockReading struct {
 	received time.Time
 }
 
-// NewClocks returns a Clocks that has no readings from peers yet.
-func NewClocks(cfg ClocksConfig) *Clocks {
-	return &Clocks{cfg: cfg, readings: map[string]clockReading{}}
+// NewClockMonitor returns a Clocks that has no readings from peers yet.
+func NewClockMonitor(cfg ClockMonitorConfig) *ClockMonitor {
+	return &ClockMonitor{cfg: cfg, readings: map[string]clockReading{}}
 }
 
-// OwnMs returns the wall clock of this machine in Unix milliseconds.
-func (c *Clocks) OwnMs() int64 { return c.cfg.Clock.Now().Real / int64(time.Millisecond) }
+// LocalMs returns the wall clock of this machine in Unix milliseconds.
+func (c *ClockMonitor) LocalMs() int64 { return c.cfg.Clock.Now().Real / int64(time.Millisecond) }
 
 // record stores the clock reading from a peer's status report.
-func (c *Clocks) record(peer string, ms int64, received time.Time) {
+func (c *ClockMonitor) record(peer string, ms int64, received time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.readings[peer] = clockReading{ms, received}
@@ -63,8 +63,8 @@ func (c *Clocks) record(peer string, ms int64, received time.Time) {
 
 // read returns the local wall clock and the cluster time. ok is false unless recent readings from a majority of the
 // voters are available.
-func (c *Clocks) read() (own, agreed time.Time, ok bool) {
-	ownMs := c.OwnMs()
+func (c *ClockMonitor) read() (local, agreed time.Time, ok bool) {
+	localMs := c.LocalMs()
 	members := c.cfg.Election.Status().Cfg
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -72,52 +72,52 @@ func (c *Clocks) read() (own, agreed time.Time, ok bool) {
 	for _, id := range members.Voters() {
 		r, known := c.readings[string(id)]
 		if string(id) == c.cfg.ID {
-			all = append(all, ownMs)
-		} else if age := time.Since(r.received); known && age <= readingLife {
+			all = append(all, localMs)
+		} else if age := time.Since(r.received); known && age <= readingTTL {
 			all = append(all, r.ms+age.Milliseconds())
 		}
 	}
 	if len(all) < members.Majority() {
-		return own, agreed, false
+		return local, agreed, false
 	}
 	slices.Sort(all)
-	return time.UnixMilli(ownMs), time.UnixMilli(all[len(all)-members.Majority()]), true
+	return time.UnixMilli(localMs), time.UnixMilli(all[len(all)-members.Majority()]), true
 }
 
 // Offset returns how far the local clock is ahead of the cluster time. It returns false while the cluster time is
 // unknown.
-func (c *Clocks) Offset() (time.Duration, bool) {
-	own, agreed, ok := c.read()
-	return own.Sub(agreed), ok
+func (c *ClockMonitor) Offset() (time.Duration, bool) {
+	local, agreed, ok := c.read()
+	return local.Sub(agreed), ok
 }
 
 // BlockTimeMs returns the timestamp for a new block: the local time if it is within clockTolerance of the cluster
 // time, and the cluster time otherwise. It returns false while the cluster time is unknown, or while the genesis
 // block's timestamp is still in the future.
-func (c *Clocks) BlockTimeMs() (int64, bool) {
-	own, agreed, ok := c.read()
+func (c *ClockMonitor) BlockTimeMs() (int64, bool) {
+	local, agreed, ok := c.read()
 	switch st := c.cfg.Chain.State(); {
 	case !ok, st.Height() == 0 && checkChainTime(st, agreed) != nil:
 		return 0, false
-	case own.Sub(agreed).Abs() > clockTolerance:
+	case local.Sub(agreed).Abs() > clockTolerance:
 		return agreed.UnixMilli(), true
 	}
-	return own.UnixMilli(), true
+	return local.UnixMilli(), true
 }
 
 // Check returns an error if this node should not lead, because its clock is ahead of the cluster time or the genesis
 // timestamp is in the future. A clock that is behind does not disqualify a node, since that could make a majority of
 // the voters unfit to lead.
-func (c *Clocks) Check() error {
-	own, agreed, ok := c.read()
+func (c *ClockMonitor) Check() error {
+	local, agreed, ok := c.read()
 	if !ok {
 		return nil
 	}
 	st := c.cfg.Chain.State()
-	clockErr := checkOffset(own.Sub(agreed))
+	clockErr := checkOffset(local.Sub(agreed))
 	chainErr := checkChainTime(st, agreed)
 	switch {
-	case clockErr != nil && own.After(agreed):
+	case clockErr != nil && local.After(agreed):
 		return clockErr
 	case st.Height() == 0:
 		return chainErr
@@ -127,12 +127,12 @@ func (c *Clocks) Check() error {
 
 // Problems reports a health problem if the local clock deviates from the cluster time, or if the latest block's
 // timestamp is in the future.
-func (c *Clocks) Problems() (problems []api.Problem) {
-	own, agreed, ok := c.read()
+func (c *ClockMonitor) Problems() (problems []api.Problem) {
+	local, agreed, ok := c.read()
 	if !ok {
 		return nil
 	}
-	if err := checkOffset(own.Sub(agreed)); err != nil {
+	if err := checkOffset(local.Sub(agreed)); err != nil {
 		problems = append(problems, health.NewProblem(api.ReasonClock, "%v", err))
 	}
 	if err := checkChainTime(c.cfg.Chain.State(), agreed); err != nil {

@@ -31,15 +31,15 @@ func TestClusterTime(t *testing.T) {
 		"alone":                  {voters: 1},
 		"no second opinion":      {voters: 3, unknown: true},
 		"only that of a learner": {voters: 3, peers: hours{"z": 0}, unknown: true},
-		"only an old one":        {voters: 3, peers: hours{"b": 0}, age: readingLife + 1, unknown: true},
-		"readings advance":       {voters: 3, peers: hours{"b": 0}, age: readingLife},
+		"only an old one":        {voters: 3, peers: hours{"b": 0}, age: readingTTL + 1, unknown: true},
+		"readings advance":       {voters: 3, peers: hours{"b": 0}, age: readingTTL},
 		"the median":             {voters: 3, peers: hours{"b": 1, "c": 9}, want: 1},
 		"the earlier of two":     {voters: 3, peers: hours{"b": -9}, want: -9},
 		"two of five are ahead":  {voters: 5, peers: hours{"b": 9, "c": 9}},
 		"two of four are ahead":  {voters: 4, peers: hours{"b": 9, "c": 9, "d": 1}, want: 1},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			c := NewClocks(ClocksConfig{ID: "a", Clock: simulated.NewClock(0), Election: test.voters})
+			c := NewClockMonitor(ClockMonitorConfig{ID: "a", Clock: simulated.NewClock(0), Election: test.voters})
 			then := time.Now().Add(-test.age)
 			for id, ahead := range test.peers {
 				c.record(id, then.Add(ahead*time.Hour).UnixMilli(), then)

@@ -11,12 +11,12 @@
 //	Speed            detects whether this node is slower than the other voters
 //	FailureDetector  detects early that the leader's process has exited
 //	Prober           tests the network paths to the other members
-//	GenesisCheck     detects peers that run a different chain
+//	GenesisChecker     detects peers that run a different chain
 //	Clocks           compares the voters' clocks and chooses the timestamp of new blocks
 //	KeyRotation      rotates the processor key
 //	Upgrades         switches the chain to another code version
-//	WantedVersion    proposes the code version set in upgrade.to
+//	UpgradeProposer    proposes the code version set in upgrade.to
 //	Backups          tracks the last backup, and which blocks must not be pruned before the next backup
 //
-// Only PeersFile and the record in Backups are persisted.
+// Only PeersFile and the record in BackupTracker are persisted.
 package cluster

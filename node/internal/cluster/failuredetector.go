@@ -48,7 +48,7 @@ func (d *FailureDetector) ConnectionLost(ctx context.Context, id string) {
 	// Keep probing after the first attempt. An exiting process may close its listener slightly later than its
 	// connections, and a heartbeat that it sent earlier may arrive after the first refusal and clear the suspicion.
 	for string(d.election.Status().Leader) == id && !slices.Contains(d.client.Connected(), id) {
-		if d.refuses(ctx, id) {
+		if d.refusesConnections(ctx, id) {
 			d.election.Suspect(core.NodeID(id))
 		}
 		select {
@@ -59,8 +59,8 @@ func (d *FailureDetector) ConnectionLost(ctx context.Context, id string) {
 	}
 }
 
-// refuses reports whether a peer's host refuses connections to the port of its peer link.
-func (d *FailureDetector) refuses(ctx context.Context, id string) bool {
+// refusesConnections reports whether a peer's host refuses connections to the port of its peer link.
+func (d *FailureDetector) refusesConnections(ctx context.Context, id string) bool {
 	for _, p := range d.peers.Allowed() {
 		if p.ID != id {
 			continue

@@ -39,7 +39,7 @@ func testConfiguration(n int) core.Configuration {
 			core.Member{ID: core.NodeID(p.ID), Inc: core.Inc{1}, Addr: p.Addr, Voter: true})
 		cfg.Admissions = append(cfg.Admissions, core.Admission{
 			ID: core.NodeID(p.ID), State: core.AdmissionMember,
-			Info: FirstAdmissions([]peer.Peer{p}, nil)[core.NodeID(p.ID)],
+			Info: InitialAdmissions([]peer.Peer{p}, nil)[core.NodeID(p.ID)],
 		})
 	}
 	return cfg
@@ -81,7 +81,7 @@ func (l *testLink) Request(ctx context.Context, to string, kind byte, payload []
 
 func (l *testLink) Send(string, byte, []byte) error { return peer.ErrNotConnected }
 
-func (*testLink) Arriving(string) (message, answer bool) { return false, false }
+func (*testLink) Arriving(string) (message, resp bool) { return false, false }
 
 func (l *testLink) Connected() []string {
 	l.mu.Lock()
@@ -110,31 +110,31 @@ func viewOf(v *replication.View) *pubsub.Value[replication.View] {
 	return &out
 }
 
-// upgradeNode is a fake node, n1, that provides the dependencies of an Upgrades or a WantedVersion.
+// upgradeNode is a fake node, n1, that provides the dependencies of an UpgradeCoordinator or a UpgradeProposer.
 type upgradeNode struct {
-	st       *chain.State
-	view     replication.View
-	answers  trials
-	onTrial  func()
-	switched int // number of Initiate calls for version 2
-	proposed []string
-	refusal  error // returned by ProposeUpgrade
+	st        *chain.State
+	view      replication.View
+	responses trials
+	onTrial   func()
+	switched  int // number of Initiate calls for version 2
+	proposed  []string
+	refusal   error // returned by ProposeUpgrade
 }
 
 func (u *upgradeNode) config(members core.Configuration) UpgradeConfig {
 	return UpgradeConfig{
-		ID: "n1", Election: &fakeElection{cfg: members}, View: viewOf(&u.view), Client: u.answers,
+		ID: "n1", Election: &fakeElection{cfg: members}, View: viewOf(&u.view), Client: u.responses,
 		Chain: u, Engine: u, Proposer: u,
 	}
 }
 
 func (u *upgradeNode) State() *chain.State { return u.st }
 
-func (u *upgradeNode) TryMigrate(ctx context.Context, on replication.Ref, v string) (peerapi.Trial, error) {
+func (u *upgradeNode) TryMigrate(ctx context.Context, on replication.Ref, v string) (peerapi.TrialResult, error) {
 	if u.onTrial != nil {
 		u.onTrial()
 	}
-	return u.answers.TryMigrate(ctx, "n1", on, v)
+	return u.responses.TryMigrate(ctx, "n1", on, v)
 }
 
 func (u *upgradeNode) Initiate(p *chain.Proposal) {

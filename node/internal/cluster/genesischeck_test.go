@@ -21,14 +21,14 @@ type chainPeer struct {
 func (p chainPeer) ChainIdentity() peerapi.ChainIdentity { return p.chain }
 
 func TestGenesisCheck(t *testing.T) {
-	own := peerapi.ChainIdentity{ChainID: "test", Genesis: block.Hash{1}}
+	local := peerapi.ChainIdentity{ChainID: "test", Genesis: block.Hash{1}}
 	var link testLink
 	link.set("node2", chainPeer{chain: peerapi.ChainIdentity{ChainID: "other", Genesis: block.Hash{2}}})
-	link.set("node3", chainPeer{chain: own})
+	link.set("node3", chainPeer{chain: local})
 	link.set("node4", chainPeer{chain: peerapi.ChainIdentity{ChainID: "test", Genesis: block.Hash{3}}})
-	g := NewGenesisCheck(own, link.client(), zerolog.Nop())
+	g := NewGenesisChecker(local, link.client(), zerolog.Nop())
 	synctest.Test(t, func(t *testing.T) {
-		ctx, cancel := context.WithTimeout(t.Context(), genesisEvery/2)
+		ctx, cancel := context.WithTimeout(t.Context(), genesisInterval/2)
 		defer cancel()
 		g.Run(ctx)
 	})

@@ -20,13 +20,13 @@ import (
 )
 
 const (
-	healthEvery   = 500 * time.Millisecond
-	healthTimeout = 2 * time.Second // a check that takes longer has failed
-	lateMemory    = time.Minute     // how long a late check has to meet a stricter limit; see asyncCheck.judge
-	probeEvery    = 5 * time.Second
-	probeFile     = "write.probe"
-	metaFreeBytes = 1 << 20 // enough to rewrite the files in meta_dir
-	reserveShare  = 4       // the reserve is a quarter of HealthConfig.FreeBytes (PROTOCOL R24)
+	healthInterval  = 500 * time.Millisecond
+	healthTimeout   = 2 * time.Second // a check that takes longer has failed
+	lateCheckWindow = time.Minute     // how long a late check has to meet a stricter limit; see asyncCheck.evaluate
+	probeInterval   = 5 * time.Second
+	probeFile       = "write.probe"
+	metaFreeBytes   = 1 << 20 // enough to rewrite the files in meta_dir
+	reserveShare    = 4       // the reserve is a quarter of HealthConfig.FreeBytes (PROTOCOL R24)
 )
 
 var (
@@ -52,15 +52,15 @@ type HealthConfig struct {
 	FreeBytes uint64
 	// Code checks whether this binary can execute the next block. Nil disables the check.
 	Code interface{ MissingCode() error }
-	// Clock checks the wall clock (see Clocks.Check). Nil disables the check.
+	// Clock checks the wall clock (see ClockMonitor.Check). Nil disables the check.
 	Clock interface{ Check() error }
 	// Keys checks that the processor key is available (see KeyRotation.Check). Nil disables the check.
 	Keys interface{ Check() error }
 	// App is the application's own health check. It may be nil.
 	App func(ctx context.Context) error
-	// Speed checks whether this node is slower than the other voters. Nil disables the check. LeadLast makes this node
-	// lead only while no other healthy node can.
-	Speed    *Speed
+	// Latency checks whether this node is slower than the other voters. Nil disables the check. LeadLast makes this
+	// node lead only while no other healthy node can.
+	Latency  *LatencyMonitor
 	LeadLast bool
 }
 
@@ -74,14 +74,14 @@ type FitnessSetter interface {
 // leadership to a healthy node if there is one. Write errors in the store are not handled here, because they stop the
 // node (PROTOCOL R24).
 type Health struct {
-	cfg      HealthConfig
-	election FitnessSetter
-	wake     chan struct{} // requests an immediate check
-	stopping atomic.Bool   // this node must not be elected again, even if all checks pass
-	noSpace  atomic.Bool
-	free     atomic.Uint64
-	impaired atomic.Bool // a check other than the speed check has failed
-	why      atomic.Pointer[string]
+	cfg         HealthConfig
+	election    FitnessSetter
+	wake        chan struct{} // requests an immediate check
+	stopping    atomic.Bool   // this node must not be elected again, even if all checks pass
+	noSpace     atomic.Bool
+	free        atomic.Uint64
+	impaired    atomic.Bool // a check other than the speed check has failed
+	unfitReason atomic.Pointer[string]
 
 	mu       sync.Mutex
 	reported core.Fitness // the fitness last reported to the election
@@ -113,12 +113,12 @@ func (h *Health) NoSpace() bool { return h.noSpace.Load() }
 // Impaired reports whether this node should not lead for a reason other than being slow.
 func (h *Health) Impaired() bool { return h.impaired.Load() || h.Stopping() }
 
-// WhyUnfit returns the reason why this node avoids being the leader, or "" if it is fit to lead. It never blocks.
-func (h *Health) WhyUnfit() string {
+// UnfitReason returns the reason why this node avoids being the leader, or "" if it is fit to lead. It never blocks.
+func (h *Health) UnfitReason() string {
 	if h.Stopping() {
 		return "the node is shutting down"
 	}
-	return *cmp.Or(h.why.Load(), new(""))
+	return *cmp.Or(h.unfitReason.Load(), new(""))
 }
 
 // Stopping reports whether RefuseLeadership was called.
@@ -126,10 +126,10 @@ func (h *Health) Stopping() bool { return h.stopping.Load() }
 
 // Run runs all checks periodically until ctx is canceled.
 func (h *Health) Run(ctx context.Context) {
-	disk := asyncCheck{every: probeEvery, fn: func(context.Context) error {
+	disk := asyncCheck{interval: probeInterval, fn: func(context.Context) error {
 		return probeDisk(h.cfg.Disk, h.cfg.DataDir)
 	}}
-	store := asyncCheck{every: probeEvery}
+	store := asyncCheck{interval: probeInterval}
 	if h.cfg.Store != nil {
 		store.fn = func(context.Context) error { return h.cfg.Store.Check() }
 	}
@@ -137,7 +137,7 @@ func (h *Health) Run(ctx context.Context) {
 	defer store.finish()
 	defer app.finish()
 	defer disk.finish()
-	for range wait.Ticks(ctx, healthEvery, h.wake) {
+	for range wait.Ticks(ctx, healthInterval, h.wake) {
 		free, space := checkFreeSpace(h.cfg.Disk, h.cfg.DataDir, h.cfg.FreeBytes)
 		h.free.Store(free)
 		var code, clock, keys error
@@ -163,7 +163,7 @@ func (h *Health) Run(ctx context.Context) {
 // cannotBuild reports whether err, the result of the health checks, would prevent a leader from building any block for
 // clients. In elections, such a node ranks below every node that is merely unfit (PROTOCOL R24).
 func cannotBuild(err error) bool {
-	return errors.Is(err, ErrNoSpace) || errors.Is(err, errNoCode) || errors.Is(err, keyring.ErrMissing)
+	return errors.Is(err, ErrNoSpace) || errors.Is(err, errNoCode) || errors.Is(err, keyring.ErrKeyMissing)
 }
 
 // RefuseLeadership prevents a node that is shutting down from being elected, since the cluster would immediately lose
@@ -192,24 +192,24 @@ func (h *Health) set(disk, store, app, other error) {
 	if app != nil {
 		problems = append(problems, problemOf(app, api.ReasonApplication))
 	}
-	slow, yields := h.cfg.Speed.Slow()
+	slow, yields := h.cfg.Latency.Slow()
 	if slow != "" {
 		problems = append(problems, health.NewProblem(api.ReasonSlow, "%s", slow))
 	}
-	err, fitness, why := errors.Join(disk, store, app, other), core.Fit, ""
+	err, fitness, reason := errors.Join(disk, store, app, other), core.Fit, ""
 	switch {
 	case cannotBuild(err):
-		fitness, why = core.Unable, oneLine(err)
+		fitness, reason = core.Unable, oneLine(err)
 	case err != nil:
-		fitness, why = core.Unfit, oneLine(err)
+		fitness, reason = core.Unfit, oneLine(err)
 	case yields:
-		fitness, why = core.Unfit, cmp.Or(slow, "the node appears to be slow")
+		fitness, reason = core.Unfit, cmp.Or(slow, "the node appears to be slow")
 	case h.cfg.LeadLast:
-		fitness, why = core.LastResort, `the config sets "lead": "last"`
+		fitness, reason = core.LastResort, `the config sets "lead": "last"`
 	}
 	h.noSpace.Store(errors.Is(err, ErrNoSpace))
 	h.impaired.Store(err != nil)
-	h.why.Store(&why)
+	h.unfitReason.Store(&reason)
 	h.mu.Lock()
 	h.problems = problems
 	h.mu.Unlock()
@@ -234,8 +234,8 @@ func oneLine(err error) string {
 // storeProblem converts an error from the store check into a health problem, with advice for the operator.
 func storeProblem(err error) api.Problem {
 	p := problemOf(err, api.ReasonCorrupt)
-	if damage, ok := errors.AsType[*blockstore.CorruptionError](err); ok {
-		p.Text = damage.Err.Error() + ", so the store cannot compact its files"
+	if corruption, ok := errors.AsType[*blockstore.CorruptionError](err); ok {
+		p.Text = corruption.Err.Error() + ", so the store cannot compact its files"
 		p.Next = "Check the disk, and replace the data directory with `baton reinit`. In a single-node cluster, " +
 			"restore from the backup instead. See \"Corrupt data\" in TROUBLESHOOTING.md."
 	} else if errors.Is(err, blockstore.ErrFilesLost) {
@@ -265,8 +265,8 @@ func (h *Health) report(f core.Fitness) {
 // asyncCheck runs a health check in the background, because the check may hang forever. At most one call runs at a
 // time.
 type asyncCheck struct {
-	every time.Duration
-	fn    func(ctx context.Context) error // a nil fn always passes
+	interval time.Duration
+	fn       func(ctx context.Context) error // a nil fn always passes
 
 	running chan checkResult // nil while no call is running
 	started time.Time
@@ -285,7 +285,7 @@ func (c *asyncCheck) poll(ctx context.Context) error {
 	if c.fn == nil {
 		return nil
 	}
-	if c.running == nil && (c.started.IsZero() || time.Since(c.started) >= c.every) {
+	if c.running == nil && (c.started.IsZero() || time.Since(c.started) >= c.interval) {
 		c.running, c.started = make(chan checkResult, 1), time.Now()
 		go func(result chan checkResult, started time.Time) {
 			ctx, cancel := context.WithTimeout(ctx, healthTimeout)
@@ -299,9 +299,9 @@ func (c *asyncCheck) poll(ctx context.Context) error {
 	}
 	select {
 	case result := <-c.running:
-		c.last = c.judge(result)
+		c.last = c.evaluate(result)
 		c.running = nil
-	case <-time.After(healthEvery / 10):
+	case <-time.After(healthInterval / 10):
 		if d := time.Since(c.started); d > healthTimeout {
 			c.last = fmt.Errorf("the health check has not returned after %v", d.Round(time.Second))
 		}
@@ -310,14 +310,14 @@ func (c *asyncCheck) poll(ctx context.Context) error {
 	return c.last
 }
 
-// judge returns the outcome of a call that has returned. Nodes with equally slow disks must not take turns at being
+// evaluate returns the outcome of a call that has returned. Nodes with equally slow disks must not take turns at being
 // fit, or they would pass the leadership around. A late success is therefore a failure, and shortly after one, a call
 // must meet the limit by a clear margin (PROTOCOL R24).
-func (c *asyncCheck) judge(r checkResult) error {
+func (c *asyncCheck) evaluate(r checkResult) error {
 	if r.took >= healthTimeout {
 		c.lateAt = time.Now()
 	}
-	if r.err == nil && r.took > healthTimeout/2 && time.Since(c.lateAt) < lateMemory {
+	if r.err == nil && r.took > healthTimeout/2 && time.Since(c.lateAt) < lateCheckWindow {
 		return fmt.Errorf("the health check took %v", r.took.Round(100*time.Millisecond))
 	}
 	return r.err

@@ -60,7 +60,7 @@ func TestHealthReportsFitness(t *testing.T) {
 func TestMissingKeyIsUnable(t *testing.T) {
 	var log fitnessLog
 	h := NewHealth(HealthConfig{Disk: blockstore.Disk()}, &log)
-	h.set(errLowSpace, nil, nil, keyring.ErrMissing)
+	h.set(errLowSpace, nil, nil, keyring.ErrKeyMissing)
 	if !slices.Equal(log, fitnessLog{core.Unable}) || h.NoSpace() {
 		t.Errorf("the election was told %v; no space: %t", log, h.NoSpace())
 	}
@@ -122,13 +122,13 @@ func TestCheckThatHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		release := make(chan struct{})
 		var calls atomic.Int32
-		c := asyncCheck{every: time.Second, fn: func(context.Context) error { calls.Add(1); <-release; return nil }}
+		c := asyncCheck{interval: time.Second, fn: func(context.Context) error { calls.Add(1); <-release; return nil }}
 		var err error
 		for range 20 {
 			if err = c.poll(t.Context()); err != nil {
 				break
 			}
-			time.Sleep(healthEvery) //nolint:forbidigo // fake clock
+			time.Sleep(healthInterval) //nolint:forbidigo // fake clock
 		}
 		if err == nil || calls.Load() != 1 {
 			t.Fatalf("%d calls, last result %v", calls.Load(), err)
@@ -161,17 +161,17 @@ func TestSlowCheckDoesNotFlap(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			calls, changes, failing := 0, 0, false
-			c := asyncCheck{every: probeEvery, fn: func(context.Context) error {
+			c := asyncCheck{interval: probeInterval, fn: func(context.Context) error {
 				<-time.After(test.durations[calls%len(test.durations)])
 				calls++
 				return nil
 			}}
-			for range 3 * lateMemory / healthEvery {
+			for range 3 * lateCheckWindow / healthInterval {
 				if (c.poll(t.Context()) != nil) != failing {
 					failing = !failing
 					changes++
 				}
-				<-time.After(healthEvery)
+				<-time.After(healthInterval)
 			}
 			<-time.After(late)
 			if changes != test.changes {

@@ -20,15 +20,15 @@ type Inspector interface {
 // Timeouts for an inspection. A checkup may have to wait out several lost packets. The other topics may have to wait
 // for one unresponsive peer to time out.
 const (
-	inspectTimeout = 2 * pollTimeout
-	checkupTimeout = 20 * time.Second
+	inspectTimeout     = 2 * pollTimeout
+	diagnosticsTimeout = 20 * time.Second
 )
 
 // Inspect queries all nodes about a topic in parallel, and returns their responses sorted by id.
 func Inspect(ctx context.Context, through Inspector, nodes []peer.Peer, topic api.Topic) []api.Inspection {
 	limit := inspectTimeout
 	if topic == api.TopicDiagnostics {
-		limit = checkupTimeout
+		limit = diagnosticsTimeout
 	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
@@ -36,8 +36,8 @@ func Inspect(ctx context.Context, through Inspector, nodes []peer.Peer, topic ap
 	var requests sync.WaitGroup
 	for i, p := range nodes {
 		requests.Go(func() {
-			answer, err := through.Inspect(ctx, p.ID, topic)
-			out[i] = api.Inspection{ID: p.ID, Addr: p.Addr, Result: answer}
+			resp, err := through.Inspect(ctx, p.ID, topic)
+			out[i] = api.Inspection{ID: p.ID, Addr: p.Addr, Result: resp}
 			if err != nil {
 				out[i].Error = err.Error()
 			}

@@ -64,8 +64,8 @@ func (h *LeaderHistory) SetReason(term core.Term, reason string) {
 	}
 }
 
-// Present returns the current leader ("" if there is none), why it was elected, and when this span started.
-func (h *LeaderHistory) Present() (leader, reason string, since time.Time) {
+// Current returns the current leader ("" if there is none), why it was elected, and when this span started.
+func (h *LeaderHistory) Current() (leader, reason string, since time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	last := h.spans[len(h.spans)-1]

@@ -18,8 +18,8 @@ import (
 	"github.com/baton-ha/baton/raftify/driver"
 )
 
-// takeoverWait is how long a request waits for this node to finish its takeover after winning an election.
-const takeoverWait = 2 * time.Second
+// takeoverTimeout is how long a request waits for this node to finish its takeover after winning an election.
+const takeoverTimeout = 2 * time.Second
 
 // Election is the part of driver.Node that a Membership needs.
 type Election interface {
@@ -59,7 +59,7 @@ func NewMembership(cfg MembershipConfig) *Membership { return &Membership{cfg: c
 // Change applies one membership change, and returns once a majority has stored it. If the member to be removed is the
 // leader, it transfers leadership first. Errors meant for the operator are of type *api.Error.
 func (m *Membership) Change(ctx context.Context, req api.MemberRequest) error {
-	v := m.afterTakeover(ctx)
+	v := m.awaitTakeover(ctx)
 	if v.Leader == "" {
 		return api.NoLeader(0)
 	}
@@ -75,16 +75,16 @@ func (m *Membership) Change(ctx context.Context, req api.MemberRequest) error {
 		}
 	}
 	if v.Leading {
-		return m.explain(req, m.changeAsLeader(ctx, req))
+		return m.toAPIError(req, m.changeAsLeader(ctx, req))
 	}
-	return leaderAnswer(v.Leader, m.cfg.Client.ChangeMember(ctx, v.Leader, req))
+	return forwardError(v.Leader, m.cfg.Client.ChangeMember(ctx, v.Leader, req))
 }
 
-// afterTakeover returns the current view. If this node has just been elected, it first waits for the takeover to
+// awaitTakeover returns the current view. If this node has just been elected, it first waits for the takeover to
 // finish. Other nodes learn of their new leader before that, so a request may arrive immediately after a leadership
 // transfer.
-func (m *Membership) afterTakeover(ctx context.Context) *replication.View {
-	ctx, cancel := context.WithTimeout(ctx, takeoverWait)
+func (m *Membership) awaitTakeover(ctx context.Context) *replication.View {
+	ctx, cancel := context.WithTimeout(ctx, takeoverTimeout)
 	defer cancel()
 	m.cfg.View.Wait(ctx, func(v *replication.View) bool {
 		return v.Leading || m.cfg.Election.Status().Role != core.RoleLeader
@@ -95,7 +95,7 @@ func (m *Membership) afterTakeover(ctx context.Context) *replication.View {
 // ChangeForPeer handles a Change that another node has forwarded. It fails if this node is not the leader, so that a
 // request is forwarded at most once.
 func (m *Membership) ChangeForPeer(ctx context.Context, req api.MemberRequest) error {
-	if !m.afterTakeover(ctx).Leading {
+	if !m.awaitTakeover(ctx).Leading {
 		return fmt.Errorf("%s is not the leader", m.cfg.ID)
 	}
 	return m.Change(ctx, req)
@@ -132,7 +132,7 @@ func checkHistoryKept(cfg core.Configuration, reports api.Cluster, req api.Membe
 		_, isMember := cfg.Member(core.NodeID(m.ID))
 		return !isMember
 	})
-	if err := health.MayLoseBlocks(&reports, req.ID); err != nil {
+	if err := health.CheckHistoryRedundant(&reports, req.ID); err != nil {
 		return api.Rejected(err.Error() + " (--force accepts the loss)")
 	}
 	return nil
@@ -160,7 +160,7 @@ func (m *Membership) add(ctx context.Context, req api.MemberRequest) error {
 // checkAddable validates a request to add a node to cfg, and returns the node's key and addresses. Unless req.Force is
 // set, it refuses to change the key of a responsive member, because that would lock the member out.
 func (m *Membership) checkAddable(cfg core.Configuration, req api.MemberRequest) (peerapi.Admission, error) {
-	a, err := m.cfg.Peers.admission(cfg, req)
+	a, err := m.cfg.Peers.parseAdmission(cfg, req)
 	if err != nil {
 		return a, api.Rejected(err.Error())
 	}
@@ -173,7 +173,7 @@ func (m *Membership) checkAddable(cfg core.Configuration, req api.MemberRequest)
 	if _, isMember := cfg.Member(core.NodeID(req.ID)); !isMember || req.Force {
 		return a, nil
 	}
-	for _, p := range m.cfg.Peers.in(cfg) {
+	for _, p := range m.cfg.Peers.admittedBy(cfg) {
 		// Treat a connected member as responsive too: it may merely be slow to respond to election messages.
 		if p.ID == req.ID && !p.PublicKey.Equal(a.Key) &&
 			(m.alive(req.ID) || slices.Contains(m.cfg.Client.Connected(), req.ID)) {
@@ -197,7 +197,7 @@ func (m *Membership) checkReplaceable(cfg core.Configuration, id string) error {
 	})
 	if cfg.IsVoter(core.NodeID(id)) && len(working) < cfg.Majority() {
 		return api.Rejected(fmt.Sprintf("without %s, the only available voters would be %s, but a majority requires %d",
-			id, join(working),
+			id, joinIDs(working),
 			cfg.Majority()))
 	}
 	return nil
@@ -231,8 +231,8 @@ func checkRemovable(cfg core.Configuration, req api.MemberRequest) error {
 	return nil
 }
 
-// explain translates an error from the election into an error that an operator can act on.
-func (m *Membership) explain(req api.MemberRequest, err error) error {
+// toAPIError translates an error from the election into an error that an operator can act on.
+func (m *Membership) toAPIError(req api.MemberRequest, err error) error {
 	rejected := func(format string, args ...any) error { return api.Rejected(fmt.Sprintf(format, args...)) }
 	if refused, ok := errors.AsType[*api.Error](err); ok {
 		return refused
@@ -249,7 +249,7 @@ func (m *Membership) explain(req api.MemberRequest, err error) error {
 		for _, x := range m.cfg.Election.Status().Cfg.Members {
 			ids = append(ids, x.ID)
 		}
-		return rejected("%q is not a member; the members are %s", req.ID, join(ids))
+		return rejected("%q is not a member; the members are %s", req.ID, joinIDs(ids))
 	case errors.Is(err, core.ErrNotCaughtUp):
 		return rejected(
 			"%s has not caught up with the leader or is not responding, and will be promoted automatically "+
@@ -270,8 +270,8 @@ func unavailable(message string) error {
 	return &api.Error{Status: 503, Code: api.CodeUnavailable, Message: message}
 }
 
-// join formats ids as a comma-separated list.
-func join(ids []core.NodeID) string {
+// joinIDs formats ids as a comma-separated list.
+func joinIDs(ids []core.NodeID) string {
 	texts := make([]string, len(ids))
 	for i, id := range ids {
 		texts[i] = string(id)
@@ -326,20 +326,20 @@ func MemberChanges(old, now core.Configuration) []api.MemberEvent {
 // TransferLeadership transfers leadership to the given voter, or to the most suitable voter if to is "". It returns
 // once another node is the leader. Errors meant for the operator are of type *api.Error.
 func (m *Membership) TransferLeadership(ctx context.Context, to string) error {
-	v := m.afterTakeover(ctx)
+	v := m.awaitTakeover(ctx)
 	switch {
 	case v.Leader == "":
 		return api.NoLeader(0)
 	case v.Leader == to:
 		return nil
 	case !v.Leading:
-		return leaderAnswer(v.Leader, m.cfg.Client.TransferLeadership(ctx, v.Leader, to))
+		return forwardError(v.Leader, m.cfg.Client.TransferLeadership(ctx, v.Leader, to))
 	}
 	err := m.cfg.Election.Transfer(ctx, core.NodeID(to))
 	switch {
 	case errors.Is(err, core.ErrNotVoter):
 		return api.Rejected(fmt.Sprintf("%q is not another voter of the cluster; the voters are %s", to,
-			join(m.cfg.Election.Status().Cfg.Voters())))
+			joinIDs(m.cfg.Election.Status().Cfg.Voters())))
 	case errors.Is(err, core.ErrUnfit):
 		return api.Rejected(fmt.Sprintf(`%q has "lead": "last", or is not fit to lead: see status`, to))
 	case errors.Is(err, core.ErrUnreachable):
@@ -354,14 +354,14 @@ func (m *Membership) TransferLeadership(ctx context.Context, to string) error {
 // TransferForPeer handles a TransferLeadership request that another node has forwarded. It fails if this node is not
 // the leader.
 func (m *Membership) TransferForPeer(ctx context.Context, to string) error {
-	if !m.afterTakeover(ctx).Leading {
+	if !m.awaitTakeover(ctx).Leading {
 		return fmt.Errorf("%s is not the leader", m.cfg.ID)
 	}
 	return m.TransferLeadership(ctx, to)
 }
 
-// leaderAnswer translates the error from a request forwarded to the leader into an error for the operator.
-func leaderAnswer(leader string, err error) error {
+// forwardError translates the error from a request forwarded to the leader into an error for the operator.
+func forwardError(leader string, err error) error {
 	if _, refused := errors.AsType[*api.Error](err); err == nil || refused {
 		return err
 	}

@@ -20,24 +20,24 @@ import (
 )
 
 const (
-	pollEvery        = time.Second
-	pollWatchedEvery = 100 * time.Millisecond // while there are subscribers
-	pollTimeout      = 3 * time.Second
-	// pollUnsettledEvery is the polling interval while a peer disagrees with this node about who the leader is, so
+	pollInterval        = time.Second
+	pollWatchedInterval = 100 * time.Millisecond // while there are subscribers
+	pollTimeout         = 3 * time.Second
+	// pollUnsettledInterval is the polling interval while a peer disagrees with this node about who the leader is, so
 	// that outdated reports are replaced quickly.
-	pollUnsettledEvery = 250 * time.Millisecond
+	pollUnsettledInterval = 250 * time.Millisecond
 )
 
 // StatusConfig contains the dependencies of a PeerStatus.
 type StatusConfig struct {
-	Self     Self
+	Self     LocalNode
 	Election interface { // *driver.Node
 		Members() []driver.Member
 		Status() core.Status
 	}
 	View *pubsub.Value[replication.View] // published by the owner loop
 	// Clocks receives the clock readings in the peers' reports.
-	Clocks *Clocks
+	Clocks *ClockMonitor
 	// Lease is the full duration of a leader lease.
 	Lease  time.Duration
 	Events Publisher
@@ -46,47 +46,47 @@ type StatusConfig struct {
 	RecoveredAt int64
 }
 
-// Self provides a PeerStatus with the status of the local node.
-type Self interface {
+// LocalNode provides a PeerStatus with the status of the local node.
+type LocalNode interface {
 	// PeerStatus returns the status report that this node sends to its peers.
 	PeerStatus() api.NodeReport
 	// Status returns the status shown to clients, without contacting any peer.
 	Status() api.Status
 }
 
-// PeerStatus polls the other members for their status and caches the latest response from each. The data is mainly for
-// operators. Safety does not depend on it, but it is used to decide whether to look for a snapshot, to compute the
+// StatusPoller polls the other members for their status and caches the latest response from each. The data is mainly
+// for operators. Safety does not depend on it, but it is used to decide whether to look for a snapshot, to compute the
 // cluster time, and to compare the voters' speeds.
-type PeerStatus struct {
+type StatusPoller struct {
 	cfg      StatusConfig
 	client   *peerapi.Client
 	signal   chan struct{} // requests an immediate poll
 	watchers pubsub.Topic[*api.Cluster]
 	requests sync.WaitGroup
 
-	mu       sync.Mutex
-	answers  map[string]statusAnswer
-	inFlight map[string]bool
+	mu        sync.Mutex
+	responses map[string]statusResponse
+	inFlight  map[string]bool
 }
 
-type statusAnswer struct {
+type statusResponse struct {
 	status api.NodeReport
 	at     time.Time
 	rtt    time.Duration
-	own    block.Height // this node's final height when the response arrived
+	local  block.Height // this node's final height when the response arrived
 }
 
-// NewPeerStatus returns a PeerStatus that has not polled any peer yet.
-func NewPeerStatus(cfg StatusConfig, client *peerapi.Client) *PeerStatus {
-	return &PeerStatus{
-		cfg: cfg, client: client, signal: make(chan struct{}, 1), answers: map[string]statusAnswer{},
+// NewStatusPoller returns a PeerStatus that has not polled any peer yet.
+func NewStatusPoller(cfg StatusConfig, client *peerapi.Client) *StatusPoller {
+	return &StatusPoller{
+		cfg: cfg, client: client, signal: make(chan struct{}, 1), responses: map[string]statusResponse{},
 		inFlight: map[string]bool{},
 	}
 }
 
 // Run polls the other members for their status until ctx is canceled, more frequently while there are subscribers. It
 // also publishes an event whenever a member stops or resumes responding to election messages.
-func (p *PeerStatus) Run(ctx context.Context) {
+func (p *StatusPoller) Run(ctx context.Context) {
 	defer p.watchers.Close()
 	defer p.requests.Wait()
 	timer := time.NewTimer(time.Nanosecond) // timers of 0 crash the race detector in testing/synctest (Go 1.26)
@@ -104,20 +104,20 @@ func (p *PeerStatus) Run(ctx context.Context) {
 			p.publish() // otherwise poll publishes when the leader responds, with its latest lease
 		}
 		if p.watchers.Active() {
-			timer.Reset(pollWatchedEvery)
+			timer.Reset(pollWatchedInterval)
 		} else if p.unsettled() {
-			timer.Reset(pollUnsettledEvery)
+			timer.Reset(pollUnsettledInterval)
 		} else {
-			timer.Reset(pollEvery)
+			timer.Reset(pollInterval)
 		}
 	}
 }
 
-func (p *PeerStatus) unsettled() bool {
+func (p *StatusPoller) unsettled() bool {
 	leader := p.cfg.View.Load().Leader
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, a := range p.answers {
+	for _, a := range p.responses {
 		if time.Since(a.at) < pollTimeout && (a.status.Leader != leader || a.status.Empty && leader != "") {
 			return true
 		}
@@ -126,13 +126,13 @@ func (p *PeerStatus) unsettled() bool {
 }
 
 // Poll makes Run poll the peers and publish the status immediately. Call it when something has changed.
-func (p *PeerStatus) Poll() {
+func (p *StatusPoller) Poll() {
 	wait.Wake(p.signal)
 }
 
 // pollAll sends a status request to every connected peer that has no request in flight, and returns the ids of those
 // peers.
-func (p *PeerStatus) pollAll(ctx context.Context) []string {
+func (p *StatusPoller) pollAll(ctx context.Context) []string {
 	var asked []string
 	for _, id := range p.client.Connected() {
 		p.mu.Lock()
@@ -152,18 +152,18 @@ func (p *PeerStatus) pollAll(ctx context.Context) []string {
 	return asked
 }
 
-func (p *PeerStatus) poll(ctx context.Context, id string) {
+func (p *StatusPoller) poll(ctx context.Context, id string) {
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
 	start := time.Now()
 	status, err := p.client.Status(ctx, id)
-	now, own := time.Now(), p.cfg.Self.Status().Height
+	now, local := time.Now(), p.cfg.Self.Status().Height
 	if err == nil && now.Sub(start) <= pollTimeout { // discard the reading if this process was paused
 		p.cfg.Clocks.record(id, status.ClockMs, now)
 	}
 	p.mu.Lock()
 	if err == nil {
-		p.answers[id] = statusAnswer{status, now, now.Sub(start), own}
+		p.responses[id] = statusResponse{status, now, now.Sub(start), local}
 	}
 	p.mu.Unlock()
 	if id == p.cfg.View.Load().Leader {
@@ -173,8 +173,8 @@ func (p *PeerStatus) poll(ctx context.Context, id string) {
 
 // Collect polls all connected peers, waits for their responses and returns the status of all members. Only peers that
 // responded to this poll are reported as alive.
-func (p *PeerStatus) Collect(ctx context.Context) api.Cluster {
-	begun := time.Now()
+func (p *StatusPoller) Collect(ctx context.Context) api.Cluster {
+	started := time.Now()
 	var requests sync.WaitGroup
 	for _, id := range p.client.Connected() {
 		requests.Go(func() { p.poll(ctx, id) })
@@ -185,25 +185,25 @@ func (p *PeerStatus) Collect(ctx context.Context) api.Cluster {
 	defer p.mu.Unlock()
 	for i := range c.Members {
 		m := &c.Members[i]
-		m.Alive = m.Alive && (m.ID == c.Node || !p.answers[m.ID].at.Before(begun))
+		m.Alive = m.Alive && (m.ID == c.Node || !p.responses[m.ID].at.Before(started))
 	}
-	c.Verdict = health.Judge(&c)
+	c.Verdict = health.Evaluate(&c)
 	return c
 }
 
 // Report returns the latest report from a peer, or the zero value if there is none.
-func (p *PeerStatus) Report(id string) api.NodeReport {
+func (p *StatusPoller) Report(id string) api.NodeReport {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.answers[id].status
+	return p.responses[id].status
 }
 
-// fresh returns the reports received within the last pollTimeout, keyed by member id.
-func (p *PeerStatus) fresh() map[string]api.NodeReport {
+// freshReports returns the reports received within the last pollTimeout, keyed by member id.
+func (p *StatusPoller) freshReports() map[string]api.NodeReport {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	reports := map[string]api.NodeReport{}
-	for id, a := range p.answers {
+	for id, a := range p.responses {
 		if time.Since(a.at) < pollTimeout {
 			reports[id] = a.status
 		}
@@ -213,16 +213,16 @@ func (p *PeerStatus) fresh() map[string]api.NodeReport {
 
 // Watch returns a channel that delivers the cluster status several times per second. The channel is closed when ctx is
 // canceled or Run returns. A slow reader receives only the latest status.
-func (p *PeerStatus) Watch(ctx context.Context) <-chan *api.Cluster {
+func (p *StatusPoller) Watch(ctx context.Context) <-chan *api.Cluster {
 	ch := p.watchers.Subscribe(ctx, 1)
 	p.Poll()
 	return ch
 }
 
 // Watched reports whether there are subscribers.
-func (p *PeerStatus) Watched() bool { return p.watchers.Active() }
+func (p *StatusPoller) Watched() bool { return p.watchers.Active() }
 
-func (p *PeerStatus) publish() {
+func (p *StatusPoller) publish() {
 	if p.watchers.Active() {
 		c := p.Cluster()
 		p.watchers.PublishLatest(&c)
@@ -230,7 +230,7 @@ func (p *PeerStatus) publish() {
 }
 
 // Cluster returns the status of all members.
-func (p *PeerStatus) Cluster() api.Cluster {
+func (p *StatusPoller) Cluster() api.Cluster {
 	s := p.cfg.Self.Status()
 	self := p.cfg.Self.PeerStatus()
 	now := time.Now()
@@ -244,7 +244,7 @@ func (p *PeerStatus) Cluster() api.Cluster {
 	if out.Leader == s.ID && s.State != api.StateLeader {
 		out.Leader = "" // elected, but the takeover is not complete
 	}
-	if leader, _, since := p.cfg.Leaders.Present(); leader == "" && out.Leader == "" {
+	if leader, _, since := p.cfg.Leaders.Current(); leader == "" && out.Leader == "" {
 		out.LeaderlessMs = now.Sub(since).Milliseconds()
 	}
 	if until := consensus.PausedUntil(p.cfg.Election.Status().Cfg); until > self.ClockMs {
@@ -258,12 +258,12 @@ func (p *PeerStatus) Cluster() api.Cluster {
 	// Compute each lag from the two nodes' heights at the moment the response arrived. Comparing with the current
 	// local height would make a peer seem behind merely because its report is a moment old.
 	ownLag := block.Height(0)
-	if leader, ok := p.answers[s.Leader]; ok && s.Leader != s.ID {
-		ownLag = lag(leader.status.Height, leader.own)
+	if leader, ok := p.responses[s.Leader]; ok && s.Leader != s.ID {
+		ownLag = lag(leader.status.Height, leader.local)
 	}
 	for _, m := range s.Members {
 		v := api.ClusterMember{ID: m.ID, Addr: m.Addr, Voter: m.Voter, Alive: m.Alive, Held: m.Held, ReportAgeMs: -1}
-		a, ok := p.answers[m.ID]
+		a, ok := p.responses[m.ID]
 		switch {
 		case m.ID == s.ID:
 			v.ReportAgeMs = 0
@@ -273,12 +273,12 @@ func (p *PeerStatus) Cluster() api.Cluster {
 			v.ReportAgeMs = now.Sub(a.at).Milliseconds()
 			v.RTTMicros = a.rtt.Microseconds()
 			v.NodeReport = a.status
-			v.Lag = lag(ownLag+a.own, a.status.Height)
+			v.Lag = lag(ownLag+a.local, a.status.Height)
 		}
 		out.Members = append(out.Members, v)
 	}
 	slices.SortFunc(out.Members, func(a, b api.ClusterMember) int { return strings.Compare(a.ID, b.ID) })
-	out.Verdict = health.Judge(&out)
+	out.Verdict = health.Evaluate(&out)
 	return out
 }
 
@@ -287,7 +287,7 @@ func lag(leader, h block.Height) block.Height { return max(leader, h) - h }
 
 // publishLiveness publishes an event for each member that has stopped or resumed responding. last is the result of the
 // previous call.
-func (p *PeerStatus) publishLiveness(last map[string]bool) map[string]bool {
+func (p *StatusPoller) publishLiveness(last map[string]bool) map[string]bool {
 	members := p.cfg.Election.Members()
 	alive := make(map[string]bool, len(members))
 	for _, m := range members {

@@ -53,8 +53,8 @@ func TestPeerStatus(t *testing.T) {
 	link.set("node3", statusPeer{status: api.NodeReport{State: api.StateFollower, Height: 90}})
 	events := make(chan api.Event, 10)
 	self := &statusNode{alive: true}
-	p := NewPeerStatus(StatusConfig{
-		Clocks: NewClocks(ClocksConfig{}), Leaders: NewLeaderHistory(time.Now()),
+	p := NewStatusPoller(StatusConfig{
+		Clocks: NewClockMonitor(ClockMonitorConfig{}), Leaders: NewLeaderHistory(time.Now()),
 		Self: self, Election: statusElection{self},
 		View: viewOf(&replication.View{Leader: "node2"}), Lease: 200 * time.Millisecond,
 		Events: publisher(func(e api.Event) {

@@ -12,8 +12,8 @@ import (
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
-// probePause is the delay between two network tests while a problem is suspected.
-const probePause = 5 * time.Second
+// networkProbeInterval is the delay between two network tests while a problem is suspected.
+const networkProbeInterval = 5 * time.Second
 
 // Prober tests the network paths to the other members, either at an operator's request or automatically when the chain
 // stops making progress. It is safe for concurrent use.
@@ -83,7 +83,7 @@ func (p *Prober) Run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		before, pause := lost, probePause
+		before, pause := lost, networkProbeInterval
 		lost = map[string]int{}
 		for _, path := range p.Paths(ctx) {
 			if path.GossipError == "" && !path.LargePacketsOK {

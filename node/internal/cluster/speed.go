@@ -21,11 +21,11 @@ import (
 )
 
 const (
-	// pingEvery is the interval between pings. It is deliberately not a multiple of Linux's 100 ms CPU quota period,
+	// pingInterval is the interval between pings. It is deliberately not a multiple of Linux's 100 ms CPU quota period,
 	// so that the pings sample every phase of that period.
-	pingEvery   = 190 * time.Millisecond
-	pingTimeout = 2 * time.Second
-	pingWindow  = 4 * time.Second
+	pingInterval = 190 * time.Millisecond
+	pingTimeout  = 2 * time.Second
+	pingWindow   = 4 * time.Second
 	// idleTicks is the number of ticks between pings on an idle node. It is small enough that pingWindow still
 	// contains a few pings.
 	idleTicks = 7
@@ -38,29 +38,29 @@ const (
 	// slowAfter is the number of ticks for which a node must lag behind the others before it is marked as slow, and
 	// for which it must keep up before the mark is cleared. It is longer than pingWindow, so that one brief
 	// disturbance is not enough.
-	slowAfter = int(7 * time.Second / pingEvery)
+	slowAfter = int(7 * time.Second / pingInterval)
 	// slowFactor defines when a node lags behind: one of its measurements exceeds slowFactor times another voter's
 	// measurement, plus a fixed margin.
 	slowFactor = 3
-	// yieldEvery is the minimum time between two leader changes caused by a slow leader.
-	yieldEvery = 10 * time.Minute
-	// narrowestLink is the minimum bandwidth that OPERATING.md requires (10 Mbit/s), in bytes per second. On such a
+	// yieldInterval is the minimum time between two leader changes caused by a slow leader.
+	yieldInterval = 10 * time.Minute
+	// minBandwidth is the minimum bandwidth that OPERATING.md requires (10 Mbit/s), in bytes per second. On such a
 	// link a ping may queue behind the node's own traffic. That part of the delay is discounted, because it says
 	// nothing about the machine.
-	narrowestLink = 10e6 / 8
+	minBandwidth = 10e6 / 8
 	// The execution time per transaction is the median over the most recent blocks. All nodes execute the same blocks,
 	// so their results are comparable.
 	minBlocks, maxBlocks = 5, 15
 	blockWindow          = time.Minute
 )
 
-// Speed measures this node's network latency and execution time, and compares them with those reported by the other
-// voters (PROTOCOL R22). Every node evaluates itself regardless of its role, so a slow leader is still marked as slow
-// after it steps down, and the fastest voter is never marked as slow. The zero value has no measurements, and must be
-// initialized with Connect. Speed is safe for concurrent use.
-type Speed struct {
-	cfg    SpeedConfig
-	result atomic.Pointer[speedResult]
+// LatencyMonitor measures this node's network latency and execution time, and compares them with those reported by the
+// other voters (PROTOCOL R22). Every node evaluates itself regardless of its role, so a slow leader is still marked as
+// slow after it steps down, and the fastest voter is never marked as slow. The zero value has no measurements, and must
+// be initialized with Connect. Speed is safe for concurrent use.
+type LatencyMonitor struct {
+	cfg    LatencyConfig
+	result atomic.Pointer[latencyResult]
 
 	mu     sync.Mutex
 	pings  map[string][]sample // by member
@@ -68,21 +68,21 @@ type Speed struct {
 
 	// These fields are used only by Run.
 	traffic   uint64    // total bytes sent and received on the peer link, as of the last tick
-	queued    []sample  // for each tick, how long narrowestLink would need to drain that traffic
+	queued    []sample  // for each tick, how long minBandwidth would need to drain that traffic
 	behind    int       // ticks spent lagging minus ticks spent keeping up, clamped to [0, slowAfter]
 	yielding  bool      // this node is the leader and has asked to be replaced
 	lastYield time.Time // when any member last gave up leadership for being slow
 }
 
-// SpeedConfig contains the settings and dependencies of a Speed.
-type SpeedConfig struct {
+// LatencyConfig contains the settings and dependencies of a Speed.
+type LatencyConfig struct {
 	ID string
 	// LeadLast is set on a node that is intentionally small or distant. Such a node is never marked as slow.
 	LeadLast bool
 	Election interface{ Status() core.Status } // *driver.Node
 	Link     interface{ Stats() peer.Stats }   // *peer.Link
 	Client   *peerapi.Client
-	Peers    *PeerStatus
+	Peers    *StatusPoller
 }
 
 type sample struct {
@@ -90,9 +90,9 @@ type sample struct {
 	took time.Duration
 }
 
-// speedResult is the outcome of one measurement tick. It is immutable once published.
-type speedResult struct {
-	figures api.Latency
+// latencyResult is the outcome of one measurement tick. It is immutable once published.
+type latencyResult struct {
+	latency api.Latency
 	// unexplained is figures.Jitter minus the time that pings may have spent queued behind this node's own traffic.
 	unexplained int64
 	minRTT      map[string]time.Duration // by member
@@ -102,47 +102,53 @@ type speedResult struct {
 }
 
 // Connect sets the dependencies. Call it before Run.
-func (s *Speed) Connect(cfg SpeedConfig) { s.cfg, s.pings = cfg, map[string][]sample{} }
+func (s *LatencyMonitor) Connect(cfg LatencyConfig) { s.cfg, s.pings = cfg, map[string][]sample{} }
 
-func (s *Speed) newest() *speedResult { return cmp.Or(s.result.Load(), &speedResult{}) }
+func (s *LatencyMonitor) latest() *latencyResult { return cmp.Or(s.result.Load(), &latencyResult{}) }
 
 // Slow returns the reason why this node is slow, or "" if it is not, and whether it should leave leadership to a
 // faster node. A nil Speed is never slow.
-func (s *Speed) Slow() (why string, yields bool) {
+func (s *LatencyMonitor) Slow() (reason string, yields bool) {
 	if s == nil {
 		return "", false
 	}
-	r := s.newest()
+	r := s.latest()
 	return r.slow, r.yields
 }
 
 // Report returns the values for the Speed and SinceYieldMs fields of [api.NodeReport].
-func (s *Speed) Report() (figures api.Latency, yieldedMs int64) {
-	r := s.newest()
+func (s *LatencyMonitor) Report() (latency api.Latency, yieldedMs int64) {
+	r := s.latest()
 	if !r.yielded.IsZero() {
 		yieldedMs = max(1, time.Since(r.yielded).Milliseconds())
 	}
-	return r.figures, yieldedMs
+	return r.latency, yieldedMs
 }
 
-// Pace returns the message interval that [driver.Pace] computes from the round-trip time to a majority of the voters.
-func (s *Speed) Pace() time.Duration { return driver.Pace(micros(s.newest().figures.MinRTT)) }
+// PipelineInterval returns the message interval that [driver.PipelineInterval] computes from the round-trip time to a
+// majority of the voters.
+func (s *LatencyMonitor) PipelineInterval() time.Duration {
+	return driver.PipelineInterval(micros(s.latest().latency.MinRTT))
+}
 
-// PaceTo returns the message interval that [driver.Pace] computes from the round-trip time to member id.
-func (s *Speed) PaceTo(id string) time.Duration { return driver.Pace(s.newest().minRTT[id]) }
+// PipelineIntervalTo returns the message interval that [driver.PipelineInterval] computes from the round-trip time to
+// member id.
+func (s *LatencyMonitor) PipelineIntervalTo(id string) time.Duration {
+	return driver.PipelineInterval(s.latest().minRTT[id])
+}
 
 // Executed records how long it took to execute a block of txs transactions. txs must be at least 1.
-func (s *Speed) Executed(took time.Duration, txs int) {
+func (s *LatencyMonitor) Executed(took time.Duration, txs int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.blocks = append(s.blocks[max(0, len(s.blocks)+1-maxBlocks):], sample{time.Now(), took / time.Duration(txs)})
 }
 
 // Run periodically measures this node and compares it with the other voters, until ctx is canceled.
-func (s *Speed) Run(ctx context.Context) {
+func (s *LatencyMonitor) Run(ctx context.Context) {
 	var pings sync.WaitGroup
 	defer pings.Wait()
-	tick := time.NewTicker(pingEvery)
+	tick := time.NewTicker(pingInterval)
 	defer tick.Stop()
 	for ticks := 0; ; ticks++ {
 		select {
@@ -154,7 +160,7 @@ func (s *Speed) Run(ctx context.Context) {
 			}
 			status := s.cfg.Election.Status()
 			r := s.measure(status.Cfg, s.cfg.Link.Stats(), time.Now())
-			s.judge(r, &status, s.cfg.Peers.fresh(), time.Now())
+			s.compareWithPeers(r, &status, s.cfg.Peers.freshReports(), time.Now())
 		case <-ctx.Done():
 			return
 		}
@@ -163,15 +169,15 @@ func (s *Speed) Run(ctx context.Context) {
 
 // idle reports whether the ping rate can be reduced, because there are no recent blocks and no recent ping was
 // delayed. Each ping wakes up both nodes, which accounts for much of an idle cluster's work.
-func (s *Speed) idle() bool {
+func (s *LatencyMonitor) idle() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return len(s.blocks) == 0 && micros(s.newest().figures.Jitter) < idleJitter
+	return len(s.blocks) == 0 && micros(s.latest().latency.Jitter) < idleJitter
 }
 
 // ping measures the round-trip time of a request over the peer link, where packet loss shows up as delay. The time is
 // measured from when the ping was due, so it includes any time that this process spent waiting for a CPU.
-func (s *Speed) ping(ctx context.Context, id string, due time.Time) {
+func (s *LatencyMonitor) ping(ctx context.Context, id string, due time.Time) {
 	ctx, cancel := context.WithTimeout(ctx, pingTimeout)
 	defer cancel()
 	if _, err := s.cfg.Client.ChainIdentity(ctx, id); err != nil && !errors.Is(err, context.DeadlineExceeded) {
@@ -183,20 +189,20 @@ func (s *Speed) ping(ctx context.Context, id string, due time.Time) {
 }
 
 // measure computes this node's round-trip time, jitter and execution time from the recent samples.
-func (s *Speed) measure(cfg core.Configuration, link peer.Stats, now time.Time) *speedResult {
+func (s *LatencyMonitor) measure(cfg core.Configuration, link peer.Stats, now time.Time) *latencyResult {
 	traffic, queued := link.BytesIn+link.BytesOut, time.Duration(0)
-	if s.queued = since(s.queued, now.Add(-pingWindow)); len(s.queued) > 0 {
+	if s.queued = samplesSince(s.queued, now.Add(-pingWindow)); len(s.queued) > 0 {
 		last := s.queued[len(s.queued)-1]
 		queued = max(0, last.took-now.Sub(last.at))
 	}
-	queued += time.Duration(float64(traffic-s.traffic) / narrowestLink * float64(time.Second))
+	queued += time.Duration(float64(traffic-s.traffic) / minBandwidth * float64(time.Second))
 	s.traffic, s.queued = traffic, append(s.queued, sample{now, min(queued, pingWindow)})
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	r := &speedResult{minRTT: map[string]time.Duration{}}
+	r := &latencyResult{minRTT: map[string]time.Duration{}}
 	var shortest, jitters, unexplained []time.Duration // one entry for each other voter
 	for id, pings := range s.pings {
-		if s.pings[id] = since(pings, now.Add(-pingWindow)); len(s.pings[id]) == 0 {
+		if s.pings[id] = samplesSince(pings, now.Add(-pingWindow)); len(s.pings[id]) == 0 {
 			delete(s.pings, id)
 			continue
 		}
@@ -204,15 +210,15 @@ func (s *Speed) measure(cfg core.Configuration, link peer.Stats, now time.Time) 
 		r.minRTT[id] = times[0]
 		if cfg.IsVoter(core.NodeID(id)) {
 			shortest, jitters = append(shortest, times[0]), append(jitters, jitter(times, times[0]))
-			unexplained = append(unexplained, jitter(sortedTimes(s.withoutQueue(s.pings[id])), times[0]))
+			unexplained = append(unexplained, jitter(sortedTimes(s.subtractQueueDelay(s.pings[id])), times[0]))
 		}
 	}
 	if others := cfg.Majority() - 1; others > 0 && len(shortest) >= others {
-		r.figures.MinRTT, r.figures.Jitter = nth(shortest, others-1), nth(jitters, others-1)
+		r.latency.MinRTT, r.latency.Jitter = nth(shortest, others-1), nth(jitters, others-1)
 		r.unexplained = nth(unexplained, others-1)
 	}
-	if s.blocks = since(s.blocks, now.Add(-blockWindow)); len(s.blocks) >= minBlocks {
-		r.figures.Execution = nth(sortedTimes(s.blocks), len(s.blocks)/2)
+	if s.blocks = samplesSince(s.blocks, now.Add(-blockWindow)); len(s.blocks) >= minBlocks {
+		r.latency.Execution = nth(sortedTimes(s.blocks), len(s.blocks)/2)
 	}
 	return r
 }
@@ -223,13 +229,13 @@ func jitter(times []time.Duration, shortest time.Duration) time.Duration {
 	return min(times[len(times)*9/10]-shortest, maxJitter)
 }
 
-// withoutQueue returns a copy of pings, each reduced by the time that it may have spent queued behind this node's own
-// traffic.
-func (s *Speed) withoutQueue(pings []sample) []sample {
+// subtractQueueDelay returns a copy of pings, each reduced by the time that it may have spent queued behind this node's
+// own traffic.
+func (s *LatencyMonitor) subtractQueueDelay(pings []sample) []sample {
 	rest := slices.Clone(pings)
 	for i, p := range pings {
 		for _, q := range s.queued {
-			if !q.at.Before(p.at) && q.at.Sub(p.at) < 2*pingEvery { // traffic is counted one tick late
+			if !q.at.Before(p.at) && q.at.Sub(p.at) < 2*pingInterval { // traffic is counted one tick late
 				rest[i].took = min(rest[i].took, p.took-q.took)
 			}
 		}
@@ -237,8 +243,8 @@ func (s *Speed) withoutQueue(pings []sample) []sample {
 	return rest
 }
 
-// since removes the samples taken before from.
-func since(samples []sample, from time.Time) []sample {
+// samplesSince removes the samples taken before from.
+func samplesSince(samples []sample, from time.Time) []sample {
 	return slices.DeleteFunc(samples, func(s sample) bool { return s.at.Before(from) })
 }
 
@@ -259,18 +265,18 @@ func nth(times []time.Duration, index int) int64 {
 
 func micros(n int64) time.Duration { return time.Duration(n) * time.Microsecond }
 
-// judge compares this node's measurements in r with the other members' reports, records in r whether this node is
-// slow, and publishes r.
-func (s *Speed) judge(r *speedResult, status *core.Status, reports map[string]api.NodeReport, now time.Time) {
-	old := s.newest()
+// compareWithPeers compares this node's measurements in r with the other members' reports, records in r whether this
+// node is slow, and publishes r.
+func (s *LatencyMonitor) compareWithPeers(r *latencyResult, status *core.Status, reports map[string]api.NodeReport, now time.Time) {
+	old := s.latest()
 	r.slow, r.yielded = old.slow, old.yielded
-	own := r.figures
-	own.Jitter = r.unexplained
+	local := r.latency
+	local.Jitter = r.unexplained
 	leads := status.Role == core.RoleLeader
-	if leads && !slices.ContainsFunc(s.queued, func(q sample) bool { return q.took < pingEvery }) {
-		own.MinRTT = 0 // the leader's own blocks may have saturated the link for the whole window
+	if leads && !slices.ContainsFunc(s.queued, func(q sample) bool { return q.took < pingInterval }) {
+		local.MinRTT = 0 // the leader's own blocks may have saturated the link for the whole window
 	}
-	why, answering, able := "", false, false // answering: another voter has reported; able: it reported measurements
+	reason, answering, able := "", false, false // answering: another voter has reported; able: it reported measurements
 	for _, id := range slices.Sorted(maps.Keys(reports)) {
 		other := reports[id]
 		at := now.Add(-time.Duration(other.SinceYieldMs) * time.Millisecond)
@@ -282,14 +288,14 @@ func (s *Speed) judge(r *speedResult, status *core.Status, reports map[string]ap
 		}
 		answering, able = true, able || other.Latency != api.Latency{}
 		// Compare only with a voter that is not itself slower than this node in some other respect.
-		if why == "" && other.Ready && slower(other.Latency, r.figures, "") == "" {
-			why = slower(own, other.Latency, id)
+		if reason == "" && other.Ready && slowReason(other.Latency, r.latency, "") == "" {
+			reason = slowReason(local, other.Latency, id)
 		}
 	}
 	switch {
 	case answering && !able, s.cfg.LeadLast, !status.Cfg.IsVoter(core.NodeID(s.cfg.ID)):
 		s.behind = 0
-	case why != "":
+	case reason != "":
 		s.behind = min(s.behind+1, slowAfter)
 	default:
 		s.behind = max(s.behind-1, 0)
@@ -297,12 +303,12 @@ func (s *Speed) judge(r *speedResult, status *core.Status, reports map[string]ap
 	if s.behind == 0 {
 		r.slow = ""
 	} else if s.behind == slowAfter && r.slow == "" {
-		r.slow = why
+		r.slow = reason
 	}
 	if s.yielding && !leads {
 		r.yielded, s.lastYield = now, now
 	}
-	stays := now.Sub(s.lastYield) < yieldEvery || consensus.PausedUntil(status.Cfg) > now.UnixMilli()
+	stays := now.Sub(s.lastYield) < yieldInterval || consensus.PausedUntil(status.Cfg) > now.UnixMilli()
 	// A follower starts declining leadership halfway to being marked as slow, so that a slow leader does not hand over
 	// to a node that is about to be marked as slow too.
 	r.yields = r.slow != "" && (!leads || !stays) || !leads && s.behind > slowAfter/2
@@ -310,24 +316,24 @@ func (s *Speed) judge(r *speedResult, status *core.Status, reports map[string]ap
 	s.result.Store(r)
 }
 
-// slower describes the first measurement in which own is much worse than other, or returns "" if there is none. id is
-// the other node's id.
-func slower(own, other api.Latency, id string) string {
+// slowReason describes the first measurement in which own is much worse than other, or returns "" if there is none. id
+// is the other node's id.
+func slowReason(local, other api.Latency, id string) string {
 	for _, f := range []struct {
-		own, other int64
-		margin     time.Duration
-		text       string
+		local, other int64
+		margin       time.Duration
+		text         string
 	}{
-		{own.MinRTT, other.MinRTT, 10 * time.Millisecond, "reaching a majority takes %s"},
-		{own.Execution, other.Execution, 10 * time.Millisecond, "executing a transaction takes %s"},
+		{local.MinRTT, other.MinRTT, 10 * time.Millisecond, "reaching a majority takes %s"},
+		{local.Execution, other.Execution, 10 * time.Millisecond, "executing a transaction takes %s"},
 		{
-			own.Jitter, other.Jitter, 50 * time.Millisecond,
+			local.Jitter, other.Jitter, 50 * time.Millisecond,
 			"packet loss or CPU contention often causes delays of %s or more",
 		},
 	} {
-		if f.other > 0 && micros(f.own) > slowFactor*micros(f.other)+f.margin {
-			return fmt.Sprintf("the node is slow: "+f.text+" (%s: %s)", health.Length(micros(f.own)), id,
-				health.Length(micros(f.other)))
+		if f.other > 0 && micros(f.local) > slowFactor*micros(f.other)+f.margin {
+			return fmt.Sprintf("the node is slow: "+f.text+" (%s: %s)", health.FormatDuration(micros(f.local)), id,
+				health.FormatDuration(micros(f.other)))
 		}
 	}
 	return ""

@@ -89,9 +89,9 @@ func (s StoredPeers) withAddresses(earlier StoredPeers) StoredPeers {
 	return s
 }
 
-// over overlays s on base. It drops the peers in base whose id or key appears in s, and adds the nodes that s admits.
-// The entry for self in base is always kept. configured lists the peers from the config file.
-func (s StoredPeers) over(base []peer.Peer, self peer.Peer, configured []peer.Peer) []peer.Peer {
+// overlay overlays s on base. It drops the peers in base whose id or key appears in s, and adds the nodes that s
+// admits. The entry for self in base is always kept. configured lists the peers from the config file.
+func (s StoredPeers) overlay(base []peer.Peer, self peer.Peer, configured []peer.Peer) []peer.Peer {
 	out := slices.DeleteFunc(slices.Clone(base), func(p peer.Peer) bool {
 		return p.ID != self.ID && slices.ContainsFunc(s.Peers, func(x StoredPeer) bool {
 			return x.ID == p.ID || x.Key == block.Key(p.PublicKey)
@@ -109,20 +109,20 @@ func (s StoredPeers) over(base []peer.Peer, self peer.Peer, configured []peer.Pe
 	return out
 }
 
-// binds reports whether s is the sole authority on which nodes self may join, which is the case if s contains self's
-// current key. It returns false if s is empty, or if the node has been given a new key since s was stored.
-func (s StoredPeers) binds(self peer.Peer) bool {
-	own, _ := s.Find(self.ID)
-	return slices.Equal(own.Key[:], self.PublicKey)
+// isAuthoritative reports whether s is the sole authority on which nodes self may join, which is the case if s contains
+// self's current key. It returns false if s is empty, or if the node has been given a new key since s was stored.
+func (s StoredPeers) isAuthoritative(self peer.Peer) bool {
+	local, _ := s.Find(self.ID)
+	return slices.Equal(local.Key[:], self.PublicKey)
 }
 
 // Contacts returns the local node and the nodes that it may connect to while it has no cluster configuration (PROTOCOL
 // K8).
 func (s StoredPeers) Contacts(cfg peer.Config) []peer.Peer {
-	if self := cfg.Self(); s.binds(self) {
-		return s.over([]peer.Peer{self}, self, cfg.Peers)
+	if self := cfg.Self(); s.isAuthoritative(self) {
+		return s.overlay([]peer.Peer{self}, self, cfg.Peers)
 	}
-	return s.over(cfg.Peers, cfg.Self(), cfg.Peers)
+	return s.overlay(cfg.Peers, cfg.Self(), cfg.Peers)
 }
 
 // GossipAddrs returns the last known gossip addresses.
@@ -167,9 +167,9 @@ func (f PeersFile) write(s StoredPeers) error {
 	return blockstore.ReplaceFile(f.Disk, f.path(), string(text)+"\n")
 }
 
-// Newest returns the peers of the latest configuration that the node has stored, either in the peers file or, if the
+// Latest returns the peers of the latest configuration that the node has stored, either in the peers file or, if the
 // node is stopped, in its data directory. configured lists the peers from its config file.
-func (f PeersFile) Newest(dataDir string, configured []peer.Peer) (StoredPeers, error) {
+func (f PeersFile) Latest(dataDir string, configured []peer.Peer) (StoredPeers, error) {
 	s, err := f.Read()
 	if err != nil {
 		return s, err
@@ -185,9 +185,9 @@ func (f PeersFile) Newest(dataDir string, configured []peer.Peer) (StoredPeers, 
 	return s, r.Close()
 }
 
-// Record keeps the peers file up to date until ctx is canceled. It writes a new configuration immediately, and checks
+// Persist keeps the peers file up to date until ctx is canceled. It writes a new configuration immediately, and checks
 // for changed addresses about once per second.
-func (p *PeerList) Record(ctx context.Context, file PeersFile) {
+func (p *PeerList) Persist(ctx context.Context, file PeersFile) {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
 	written := p.stored
@@ -197,7 +197,7 @@ func (p *PeerList) Record(ctx context.Context, file PeersFile) {
 		case <-p.changed:
 		case <-ctx.Done():
 		}
-		now := p.present(written)
+		now := p.currentPeers(written)
 		if now.Version.Ver == 0 || reflect.DeepEqual(now, written) {
 			continue
 		}
@@ -213,9 +213,9 @@ func (p *PeerList) Record(ctx context.Context, file PeersFile) {
 	}
 }
 
-// present returns the admissions in the current configuration, with the addresses at which the link has reached each
-// member. Members that it has not reached keep their addresses from before.
-func (p *PeerList) present(before StoredPeers) StoredPeers {
+// currentPeers returns the admissions in the current configuration, with the addresses at which the link has reached
+// each member. Members that it has not reached keep their addresses from before.
+func (p *PeerList) currentPeers(before StoredPeers) StoredPeers {
 	cfg := p.applied.Load()
 	s := PeersOf(*cfg, p.Configured()).withAddresses(before)
 	for i, x := range s.Peers {

@@ -21,19 +21,19 @@ import (
 )
 
 const (
-	// readyEvery is how often the leader asks whether all voters are ready for a proposed version.
-	readyEvery = 500 * time.Millisecond
+	// readyInterval is how often the leader asks whether all voters are ready for a proposed version.
+	readyInterval = 500 * time.Millisecond
 	// trialShare limits the cost of trial migrations: the voters spend at most 1/trialShare of their time on them,
-	// except that the pause between two trials never exceeds longestPause.
-	trialShare   = 20
-	longestPause = 5 * time.Second
+	// except that the pause between two trials never exceeds maxTrialDelay.
+	trialShare    = 20
+	maxTrialDelay = 5 * time.Second
 	// readyTimeout is how long a voter may take to respond to a readiness check.
 	readyTimeout = 2 * time.Second
-	// notReadyLogEvery is how often the leader logs which voters are not ready.
-	notReadyLogEvery = time.Minute
+	// notReadyLogInterval is how often the leader logs which voters are not ready.
+	notReadyLogInterval = time.Minute
 )
 
-// UpgradeConfig contains the settings and dependencies of Upgrades and WantedVersion.
+// UpgradeConfig contains the settings and dependencies of UpgradeCoordinator and UpgradeProposer.
 type UpgradeConfig struct {
 	ID       string
 	Election interface{ Status() core.Status } // *driver.Node
@@ -45,65 +45,65 @@ type UpgradeConfig struct {
 	Logger   zerolog.Logger
 }
 
-// Engine is the part of execution.Engine that an Upgrades needs.
+// Engine is the part of execution.Engine that an UpgradeCoordinator needs.
 type Engine interface {
-	TryMigrate(ctx context.Context, on replication.Ref, version string) (peerapi.Trial, error)
+	TryMigrate(ctx context.Context, on replication.Ref, version string) (peerapi.TrialResult, error)
 	Initiate(p *chain.Proposal)
 }
 
-// MigrationTester is the part of peerapi.Client that an Upgrades needs.
+// MigrationTester is the part of peerapi.Client that an UpgradeCoordinator needs.
 type MigrationTester interface {
-	TryMigrate(ctx context.Context, id string, on replication.Ref, version string) (peerapi.Trial, error)
+	TryMigrate(ctx context.Context, id string, on replication.Ref, version string) (peerapi.TrialResult, error)
 }
 
-// Upgrades runs on the leader. It switches the chain to a proposed code version as soon as all voters are ready
-// (PROTOCOL U7).
-type Upgrades struct {
+// UpgradeCoordinator runs on the leader. It switches the chain to a proposed code version as soon as all voters are
+// ready (PROTOCOL U7).
+type UpgradeCoordinator struct {
 	cfg    UpgradeConfig
 	logged time.Time // when the voters that are not ready were last logged
 	about  block.Height
 	shared sharedUpgradeStatus
 }
 
-// NewUpgrades returns an Upgrades, which does nothing until Run is called.
-func NewUpgrades(cfg UpgradeConfig) *Upgrades {
-	return &Upgrades{cfg: cfg, shared: sharedUpgradeStatus{turn: make(chan struct{}, 1)}}
+// NewUpgradeCoordinator returns an UpgradeCoordinator, which does nothing until Run is called.
+func NewUpgradeCoordinator(cfg UpgradeConfig) *UpgradeCoordinator {
+	return &UpgradeCoordinator{cfg: cfg, shared: sharedUpgradeStatus{turn: make(chan struct{}, 1)}}
 }
 
 // Run periodically checks whether the proposed upgrade can proceed, and initiates it if this node is the leader. It
 // returns when ctx is canceled.
-func (u *Upgrades) Run(ctx context.Context) {
-	for pause := readyEvery; wait.Sleep(ctx, pause); {
-		began := time.Now()
+func (u *UpgradeCoordinator) Run(ctx context.Context) {
+	for pause := readyInterval; wait.Sleep(ctx, pause); {
+		started := time.Now()
 		st := u.cfg.Chain.State()
 		if p := st.Proposal(); p != nil && u.cfg.View.Load().Leading && st.ProposalProblem() == "" {
 			u.switchIfReady(ctx, st, p)
 		}
-		pause = min(max(readyEvery, trialShare*time.Since(began)), longestPause)
+		pause = min(max(readyInterval, trialShare*time.Since(started)), maxTrialDelay)
 	}
 }
 
-func (u *Upgrades) switchIfReady(ctx context.Context, st *chain.State, p *chain.Proposal) {
+func (u *UpgradeCoordinator) switchIfReady(ctx context.Context, st *chain.State, p *chain.Proposal) {
 	ready, missing := u.Ready(ctx, st, p.Version)
 	if !u.cfg.View.Load().Leading {
 		return // the next leader will repeat the check
 	}
-	if u.enough(ready, p.Force) {
+	if u.enoughReady(ready, p.Force) {
 		u.cfg.Engine.Initiate(p)
 		return
 	}
-	if ctx.Err() == nil && (u.about != p.Height || time.Since(u.logged) >= notReadyLogEvery) {
+	if ctx.Err() == nil && (u.about != p.Height || time.Since(u.logged) >= notReadyLogInterval) {
 		u.about, u.logged = p.Height, time.Now()
 		u.cfg.Logger.Warn().Str("version", p.Version).Str("missing", describeMissing(missing)).
 			Msg("upgrade is waiting for nodes that lack the proposed version or fail its trial migration")
 	}
 }
 
-// enough reports whether enough nodes are ready for the upgrade: as many as there are voters, or a majority of that
-// number if force is set. Ready learners count too, because after the switch they are promoted in place of voters that
-// lack the new code (PROTOCOL U7, U9). A learner that has left the voters on request does not count, because it is not
-// promoted automatically (PROTOCOL R16).
-func (u *Upgrades) enough(ready []string, force bool) bool {
+// enoughReady reports whether enough nodes are ready for the upgrade: as many as there are voters, or a majority of
+// that number if force is set. Ready learners count too, because after the switch they are promoted in place of voters
+// that lack the new code (PROTOCOL U7, U9). A learner that has left the voters on request does not count, because it is
+// not promoted automatically (PROTOCOL R16).
+func (u *UpgradeCoordinator) enoughReady(ready []string, force bool) bool {
 	cfg, have := u.cfg.Election.Status().Cfg, 0
 	for _, id := range ready {
 		if a, _ := cfg.Admission(core.NodeID(id)); a.State != core.AdmissionNoVote {
@@ -116,7 +116,7 @@ func (u *Upgrades) enough(ready []string, force bool) bool {
 	return have >= len(cfg.Voters())
 }
 
-func describeMissing(missing []api.NotReady) string {
+func describeMissing(missing []api.UnreadyMember) string {
 	texts := make([]string, len(missing))
 	for i, m := range missing {
 		texts[i] = m.ID + ": " + m.Reason
@@ -128,14 +128,14 @@ func describeMissing(missing []api.NotReady) string {
 // ready if it has the code and its trial migration produces the same state root as on the first member that migrated
 // the same state. That state is st or, on a node that only observes the chain, its latest snapshot. A learner that is
 // not ready is listed in missing only if it has the code.
-func (u *Upgrades) Ready(ctx context.Context, st *chain.State, version string) (ready []string,
-	missing []api.NotReady,
+func (u *UpgradeCoordinator) Ready(ctx context.Context, st *chain.State, version string) (ready []string,
+	missing []api.UnreadyMember,
 ) {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
 	on := replication.Ref{Height: st.Height(), Hash: st.BlockHash()}
 	members := u.cfg.Election.Status().Cfg.Members // sorted by id
-	trials, errs := make([]peerapi.Trial, len(members)), make([]error, len(members))
+	trials, errs := make([]peerapi.TrialResult, len(members)), make([]error, len(members))
 	var wg sync.WaitGroup
 	for i, m := range members {
 		wg.Go(func() {
@@ -149,25 +149,25 @@ func (u *Upgrades) Ready(ctx context.Context, st *chain.State, version string) (
 	wg.Wait()
 	first := map[replication.Ref]int{} // for each state, the index of the first member that migrated it
 	for i, m := range members {
-		why := ""
+		reason := ""
 		j, known := first[trials[i].On]
 		switch {
 		case errs[i] != nil && !m.Voter:
 			continue
 		case errs[i] != nil:
-			// A peer's error starts with its ID, which NotReady already contains.
-			why = strings.TrimPrefix(errs[i].Error(), string(m.ID)+": ")
-		case trials[i] == (peerapi.Trial{}):
-			why = noStateYet
+			// A peer's error starts with its ID, which UnreadyMember already contains.
+			reason = strings.TrimPrefix(errs[i].Error(), string(m.ID)+": ")
+		case trials[i] == (peerapi.TrialResult{}):
+			reason = noStateYet
 		case known && trials[i].Root != trials[j].Root:
-			why = fmt.Sprintf("the node's code for version %s differs from the code on %s: the trial migrations "+
+			reason = fmt.Sprintf("the node's code for version %s differs from the code on %s: the trial migrations "+
 				"produced different results", version,
 				members[j].ID)
 		case !known:
 			first[trials[i].On] = i
 		}
-		if why != "" {
-			missing = append(missing, api.NotReady{ID: string(m.ID), Reason: why})
+		if reason != "" {
+			missing = append(missing, api.UnreadyMember{ID: string(m.ID), Reason: reason})
 		} else {
 			ready = append(ready, string(m.ID))
 		}
@@ -177,7 +177,7 @@ func (u *Upgrades) Ready(ctx context.Context, st *chain.State, version string) (
 
 // Status returns the chain's version history and the pending proposal, if any. It queries all members to find out
 // whether they are ready.
-func (u *Upgrades) Status(ctx context.Context) api.Upgrade {
+func (u *UpgradeCoordinator) Status(ctx context.Context) api.Upgrade {
 	st := u.cfg.Chain.State()
 	out := api.Upgrade{ChainVersion: st.ChainVersion()}
 	for _, v := range st.Versions() {
@@ -190,7 +190,7 @@ func (u *Upgrades) Status(ctx context.Context) api.Upgrade {
 		if st.SwitchFrom() != "" && u.cfg.View.Load().LeaderHeight <= st.Height() {
 			out.Proposal = &api.UpgradeProposal{
 				Version: st.ChainVersion(), Phase: api.PhaseActivating,
-				Ready: []string{}, Missing: []api.NotReady{},
+				Ready: []string{}, Missing: []api.UnreadyMember{},
 			}
 		}
 		return out
@@ -199,14 +199,14 @@ func (u *Upgrades) Status(ctx context.Context) api.Upgrade {
 	ready, missing := u.Ready(ctx, st, p.Version)
 	out.Proposal = &api.UpgradeProposal{
 		Version: p.Version, ProposedAt: p.Height, Phase: api.PhaseSwitching, Force: p.Force,
-		Listeners: api.Confirmed{Have: p.Confirmations(&listeners), Need: listeners.Quorum},
-		Approvers: api.Confirmed{Have: p.Confirmations(&approvers), Need: approvers.Quorum},
-		Ready:     append([]string{}, ready...), Missing: append([]api.NotReady{}, missing...),
+		Listeners: api.Confirmations{Have: p.Confirmations(&listeners), Need: listeners.Quorum},
+		Approvers: api.Confirmations{Have: p.Confirmations(&approvers), Need: approvers.Quorum},
+		Ready:     append([]string{}, ready...), Missing: append([]api.UnreadyMember{}, missing...),
 	}
 	switch {
 	case st.ProposalProblem() != "":
 		out.Proposal.Phase = api.PhaseConfirming
-	case !u.enough(ready, p.Force):
+	case !u.enoughReady(ready, p.Force):
 		out.Proposal.Phase = api.PhaseWaiting
 	}
 	return out
@@ -217,9 +217,9 @@ func (u *Upgrades) Status(ctx context.Context) api.Upgrade {
 const noStateYet = "the node has the code, but no chain state yet"
 
 // CheckProposal returns an error if version should not be proposed because no node has its code.
-func (u *Upgrades) CheckProposal(ctx context.Context, version string) error {
+func (u *UpgradeCoordinator) CheckProposal(ctx context.Context, version string) error {
 	ready, missing := u.Ready(ctx, u.cfg.Chain.State(), version)
-	if len(ready) == 0 && !slices.ContainsFunc(missing, func(m api.NotReady) bool { return m.Reason == noStateYet }) {
+	if len(ready) == 0 && !slices.ContainsFunc(missing, func(m api.UnreadyMember) bool { return m.Reason == noStateYet }) {
 		return fmt.Errorf("no node can run %s: install a binary with a working implementation of that "+
 			"version first; %s", version, describeMissing(missing))
 	}
@@ -252,7 +252,7 @@ func upgradeStateOf(st *chain.State) upgradeState {
 
 // SharedStatus is like Status, but caches its result so that it is cheap for many callers. The information about the
 // chain is always current, and the information about the voters is at most a few seconds old.
-func (u *Upgrades) SharedStatus(ctx context.Context) (api.Upgrade, error) {
+func (u *UpgradeCoordinator) SharedStatus(ctx context.Context) (api.Upgrade, error) {
 	s := &u.shared
 	select {
 	case s.turn <- struct{}{}:
@@ -262,13 +262,13 @@ func (u *Upgrades) SharedStatus(ctx context.Context) (api.Upgrade, error) {
 	defer func() { <-s.turn }()
 	st := u.cfg.Chain.State()
 	if about := upgradeStateOf(st); about != s.about || !time.Now().Before(s.until) {
-		began := time.Now()
+		started := time.Now()
 		status := u.Status(ctx)
 		if ctx.Err() != nil { // do not cache a result that was cut short
 			return status, nil
 		}
 		s.about, s.status = about, status
-		s.until = time.Now().Add(min(max(readyEvery, trialShare*time.Since(began)), longestPause))
+		s.until = time.Now().Add(min(max(readyInterval, trialShare*time.Since(started)), maxTrialDelay))
 	}
 	status := s.status
 	if m := st.Migration(); m != nil {

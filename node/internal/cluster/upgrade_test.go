@@ -16,55 +16,55 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// trials maps a node's ID to the result of its trial migration: an int that stands for a state root, a peerapi.Trial,
-// or a string that says why the node is not ready.
+// trials maps a node's ID to the result of its trial migration: an int that stands for a state root, a
+// peerapi.TrialResult, or a string that says why the node is not ready.
 type trials map[string]any
 
-func (t trials) TryMigrate(_ context.Context, id string, on replication.Ref, _ string) (peerapi.Trial, error) {
-	switch answer := t[id].(type) {
+func (t trials) TryMigrate(_ context.Context, id string, on replication.Ref, _ string) (peerapi.TrialResult, error) {
+	switch resp := t[id].(type) {
 	case int:
-		return peerapi.Trial{On: on, Root: block.Hash{byte(answer)}}, nil
-	case peerapi.Trial:
-		return answer, nil
+		return peerapi.TrialResult{On: on, Root: block.Hash{byte(resp)}}, nil
+	case peerapi.TrialResult:
+		return resp, nil
 	case string:
-		return peerapi.Trial{}, errors.New(answer)
+		return peerapi.TrialResult{}, errors.New(resp)
 	}
-	return peerapi.Trial{}, errors.New("it is down")
+	return peerapi.TrialResult{}, errors.New("it is down")
 }
 
 // TestObserversAreReady verifies that nodes that are not yet voters count as ready for an upgrade. A node that is only
 // observing runs its trial on its own state instead of the leader's.
 func TestObserversAreReady(t *testing.T) {
-	own := replication.Ref{Height: 7}
+	local := replication.Ref{Height: 7}
 	cfg := core.NewConfig(core.ConfigVersion{Ver: 1}, []core.Member{
 		{ID: "n1", Voter: true}, {ID: "n2", Voter: true}, {ID: "n3", Voter: true}, {ID: "n4"}, {ID: "n5"}, {ID: "n6"},
 	})
 	const old = "the program has 1"
 	for name, c := range map[string]struct {
-		answers trials
-		ready   int
-		missing string // expected substring of the description
-		enough  bool
+		responses trials
+		ready     int
+		missing   string // expected substring of the description
+		enough    bool
 	}{
 		"three": {trials{
-			"n1": old, "n2": old, "n3": old, "n4": peerapi.Trial{On: own, Root: block.Hash{5}},
-			"n5": peerapi.Trial{On: own, Root: block.Hash{5}}, "n6": 4,
+			"n1": old, "n2": old, "n3": old, "n4": peerapi.TrialResult{On: local, Root: block.Hash{5}},
+			"n5": peerapi.TrialResult{On: local, Root: block.Hash{5}}, "n6": 4,
 		}, 3, "n1: " + old, true},
 		"another build": {trials{
-			"n1": old, "n2": old, "n3": old, "n4": peerapi.Trial{On: own, Root: block.Hash{5}},
-			"n5": peerapi.Trial{On: own, Root: block.Hash{6}}, "n6": 4,
+			"n1": old, "n2": old, "n3": old, "n4": peerapi.TrialResult{On: local, Root: block.Hash{5}},
+			"n5": peerapi.TrialResult{On: local, Root: block.Hash{6}}, "n6": 4,
 		}, 2, "n5: its code", false},
 		"no state yet": {
-			trials{"n1": old, "n2": old, "n3": old, "n4": peerapi.Trial{}, "n5": peerapi.Trial{}},
+			trials{"n1": old, "n2": old, "n3": old, "n4": peerapi.TrialResult{}, "n5": peerapi.TrialResult{}},
 			0, "n4: " + noStateYet, false,
 		},
 		"one instead": {trials{"n1": 1, "n2": old, "n3": 1, "n4": 1}, 3, "n2: " + old, true},
 	} {
-		n := &upgradeNode{st: plainState(t), answers: c.answers}
-		u := NewUpgrades(n.config(cfg))
+		n := &upgradeNode{st: plainState(t), responses: c.responses}
+		u := NewUpgradeCoordinator(n.config(cfg))
 		ready, missing := u.Ready(t.Context(), plainState(t), "2")
 		if len(ready) != c.ready || !strings.Contains(describeMissing(missing), c.missing) ||
-			u.enough(ready, false) != c.enough {
+			u.enoughReady(ready, false) != c.enough {
 			t.Errorf("%s: ready %v, missing %v", name, ready, missing)
 		}
 		if err := u.CheckProposal(t.Context(), "2"); err != nil {
@@ -83,9 +83,9 @@ func TestNodeThatHasLeftIsNotReady(t *testing.T) {
 		enough     bool
 	}{{nil, true}, {[]core.Admission{left}, false}} {
 		cfg := core.NewConfig(core.ConfigVersion{Ver: 1}, members, c.admissions...)
-		u := NewUpgrades(UpgradeConfig{Election: &fakeElection{cfg: cfg}})
+		u := NewUpgradeCoordinator(UpgradeConfig{Election: &fakeElection{cfg: cfg}})
 		for _, force := range []bool{false, true} {
-			if got := u.enough([]string{"n1", "n3"}, force); got != c.enough {
+			if got := u.enoughReady([]string{"n1", "n3"}, force); got != c.enough {
 				t.Errorf("admissions %v, force %t: enough is %t", c.admissions, force, got)
 			}
 		}
@@ -146,11 +146,11 @@ func TestSwitchWaitsForAllVoters(t *testing.T) {
 		{ID: "n1", Voter: true}, {ID: "n2", Voter: true}, {ID: "n3", Voter: true}, {ID: "n4"},
 	})
 	for name, c := range map[string]struct {
-		leads   bool
-		answers trials
-		missing string // "" if the chain switches
-		deposed bool   // the leadership ends during the trials
-		force   bool   // the proposal is forced
+		leads     bool
+		responses trials
+		missing   string // "" if the chain switches
+		deposed   bool   // the leadership ends during the trials
+		force     bool   // the proposal is forced
 	}{
 		"all are ready": {true, trials{"n1": 1, "n2": 1, "n3": 1, "n4": "a learner"}, "", false, false},
 		"one lacks the code": {
@@ -180,10 +180,10 @@ func TestSwitchWaitsForAllVoters(t *testing.T) {
 				if c.force {
 					st = forced
 				}
-				n := &upgradeNode{st: st, answers: c.answers, view: replication.View{Leading: c.leads}}
+				n := &upgradeNode{st: st, responses: c.responses, view: replication.View{Leading: c.leads}}
 				n.onTrial = func() { n.view.Leading = c.leads && !c.deposed }
-				u := NewUpgrades(n.config(cfg))
-				ctx, cancel := context.WithTimeout(t.Context(), 3*readyEvery)
+				u := NewUpgradeCoordinator(n.config(cfg))
+				ctx, cancel := context.WithTimeout(t.Context(), 3*readyInterval)
 				defer cancel()
 				u.Run(ctx)
 				if (n.switched > 0) != (c.missing == "") {

@@ -16,11 +16,11 @@ func TestSharedStatus(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		asked := 0
 		cfg := core.NewConfig(core.ConfigVersion{Ver: 1}, []core.Member{{ID: "n1", Voter: true}})
-		n := &upgradeNode{st: proposedState(t), answers: trials{"n1": 1}, onTrial: func() {
+		n := &upgradeNode{st: proposedState(t), responses: trials{"n1": 1}, onTrial: func() {
 			asked++
 			<-time.After(10 * time.Millisecond)
 		}}
-		u := NewUpgrades(n.config(cfg))
+		u := NewUpgradeCoordinator(n.config(cfg))
 		ask := func(want api.UpgradePhase) {
 			t.Helper()
 			var wg sync.WaitGroup
@@ -38,7 +38,7 @@ func TestSharedStatus(t *testing.T) {
 		if asked != 1 {
 			t.Errorf("20 clients caused %d trials", asked)
 		}
-		<-time.After(readyEvery)
+		<-time.After(readyInterval)
 		ask(api.PhaseSwitching)
 		if asked != 2 {
 			t.Errorf("%d trials: the readiness is never looked up again", asked)

@@ -10,10 +10,10 @@ import (
 )
 
 const (
-	// wantedEvery is how often the leader compares the chain's version with upgrade.to, and wantedRetry is the delay
-	// after a failed proposal.
-	wantedEvery = time.Second
-	wantedRetry = 5 * time.Second
+	// proposeInterval is how often the leader compares the chain's version with upgrade.to, and proposeRetryDelay is
+	// the delay after a failed proposal.
+	proposeInterval   = time.Second
+	proposeRetryDelay = 5 * time.Second
 )
 
 // Proposer proposes an upgrade and returns once the proposal is final. It is implemented by *node.Node.
@@ -21,65 +21,65 @@ type Proposer interface {
 	ProposeUpgrade(ctx context.Context, version string, force bool) error
 }
 
-// WantedVersion automatically proposes the code version in the upgrade.to setting while this node is the leader.
-type WantedVersion struct {
+// UpgradeProposer automatically proposes the code version in the upgrade.to setting while this node is the leader.
+type UpgradeProposer struct {
 	cfg    UpgradeConfig
 	to     atomic.Pointer[string]
 	logged string // the last problem that was logged
 }
 
-// NewWantedVersion returns a WantedVersion that proposes version to, or nothing if to is "". It does nothing until Run
-// is called.
-func NewWantedVersion(to string, cfg UpgradeConfig) *WantedVersion {
-	w := &WantedVersion{cfg: cfg}
-	w.Set(to)
+// NewUpgradeProposer returns a UpgradeProposer that proposes version to, or nothing if to is "". It does nothing until
+// Run is called.
+func NewUpgradeProposer(to string, cfg UpgradeConfig) *UpgradeProposer {
+	w := &UpgradeProposer{cfg: cfg}
+	w.SetTarget(to)
 	return w
 }
 
-// Set changes the wanted version. It is safe for concurrent use.
-func (w *WantedVersion) Set(to string) { w.to.Store(&to) }
+// SetTarget changes the wanted version. It is safe for concurrent use.
+func (w *UpgradeProposer) SetTarget(to string) { w.to.Store(&to) }
 
-// Get returns the wanted version. It is safe for concurrent use.
-func (w *WantedVersion) Get() string { return *w.to.Load() }
+// Target returns the wanted version. It is safe for concurrent use.
+func (w *UpgradeProposer) Target() string { return *w.to.Load() }
 
 // Run periodically proposes the wanted version, if necessary, until ctx is canceled.
-func (w *WantedVersion) Run(ctx context.Context) {
-	for pause := wantedEvery; wait.Sleep(ctx, pause); {
-		pause = wantedEvery
-		if w.proposes() {
-			if err := w.cfg.Proposer.ProposeUpgrade(ctx, w.Get(), false); err != nil && ctx.Err() == nil {
-				pause = wantedRetry
-				w.problem(err.Error())
+func (w *UpgradeProposer) Run(ctx context.Context) {
+	for pause := proposeInterval; wait.Sleep(ctx, pause); {
+		pause = proposeInterval
+		if w.shouldPropose() {
+			if err := w.cfg.Proposer.ProposeUpgrade(ctx, w.Target(), false); err != nil && ctx.Err() == nil {
+				pause = proposeRetryDelay
+				w.logProblem(err.Error())
 			}
 		}
 	}
 }
 
-// proposes reports whether this node has to propose the wanted version now.
-func (w *WantedVersion) proposes() bool {
-	to, st := w.Get(), w.cfg.Chain.State()
+// shouldPropose reports whether this node has to propose the wanted version now.
+func (w *UpgradeProposer) shouldPropose() bool {
+	to, st := w.Target(), w.cfg.Chain.State()
 	if to == "" || to == st.ChainVersion() || !w.cfg.View.Load().Leading {
 		w.logged = ""
 		return false
 	}
-	if why := st.VersionProblem(to); why != "" {
-		w.problem(why)
+	if reason := st.VersionProblem(to); reason != "" {
+		w.logProblem(reason)
 		return false
 	}
 	p := st.Proposal()
 	if p != nil && p.Version != to {
-		w.problem(fmt.Sprintf(
+		w.logProblem(fmt.Sprintf(
 			"version %s has already been proposed: cancel that proposal, or change upgrade.to", p.Version))
 	}
 	return p == nil && st.SwitchFrom() == ""
 }
 
-// problem logs why the wanted version cannot be proposed, unless the same reason was logged last time.
-func (w *WantedVersion) problem(why string) {
-	if why == w.logged {
+// logProblem logs why the wanted version cannot be proposed, unless the same reason was logged last time.
+func (w *UpgradeProposer) logProblem(reason string) {
+	if reason == w.logged {
 		return
 	}
-	w.logged = why
-	w.cfg.Logger.Warn().Str("version", w.Get()).Str("reason", why).
+	w.logged = reason
+	w.cfg.Logger.Warn().Str("version", w.Target()).Str("reason", reason).
 		Msg("cannot propose the version set in upgrade.to")
 }

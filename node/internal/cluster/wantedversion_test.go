@@ -15,9 +15,9 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// TestWantedVersion verifies that only the leader proposes the configured version, and only if the chain is not running
-// that version and has no open proposal. A refusal must be logged only once.
-func TestWantedVersion(t *testing.T) {
+// TestUpgradeProposer verifies that only the leader proposes the configured version, and only if the chain is not
+// running that version and has no open proposal. A refusal must be logged only once.
+func TestUpgradeProposer(t *testing.T) {
 	open := proposedState(t) // the chain runs the ledger's version, and version 2 is proposed
 	for name, c := range map[string]struct {
 		to       string
@@ -44,9 +44,9 @@ func TestWantedVersion(t *testing.T) {
 				n := &upgradeNode{st: c.st, view: replication.View{Leading: c.leads}, refusal: c.err}
 				cfg := n.config(core.Configuration{})
 				cfg.Logger = zerolog.New(&log)
-				w := NewWantedVersion("", cfg)
-				w.Set(c.to)
-				ctx, cancel := context.WithTimeout(t.Context(), 10*wantedEvery+wantedEvery/2)
+				w := NewUpgradeProposer("", cfg)
+				w.SetTarget(c.to)
+				ctx, cancel := context.WithTimeout(t.Context(), 10*proposeInterval+proposeInterval/2)
 				defer cancel()
 				w.Run(ctx)
 				proposed := n.proposed

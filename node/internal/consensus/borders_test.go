@@ -16,7 +16,7 @@ import (
 const module = "github.com/baton-ha/baton/"
 
 // The core depends only on raftify, blockstore and its own packages, even transitively.
-func TestCoreStandsAlone(t *testing.T) {
+func TestCoreImports(t *testing.T) {
 	out, err := exec.CommandContext(t.Context(), "go", "list", "-deps", ".").CombinedOutput()
 	if err != nil {
 		t.Fatalf("%v: %s", err, out)

@@ -20,7 +20,7 @@
 // raftify/PROTOCOL.md, rules K in keyring/PROTOCOL.md, rules U and A in node/chain/PROTOCOL.md, and rules F in
 // node/internal/recovery/PROTOCOL.md.
 //
-// The package imports only raftify, blockstore and its own subpackages, which TestCoreStandsAlone enforces.
+// The package imports only raftify, blockstore and its own subpackages, which TestCoreImports enforces.
 // TestOneSigner checks that no other code signs blocks. The rest of the node is hidden behind the [Executor], [Peers]
 // and [Observer] interfaces.
 //
@@ -39,8 +39,8 @@
 //     with it (R11).
 //   - internal/transport/peer authenticates members, and internal/cluster/admission.go decides which node keys are
 //     accepted. The core trusts every message from a member (K8, K9).
-//   - Tracker.answer in internal/submit/pending.go acknowledges a transaction to the client, and rejection.go rejects
-//     it. Clients rely on both responses being final (T3).
+//   - Tracker.completeIncluded in internal/submit/pending.go acknowledges a transaction to the client, and rejection.go
+//     rejects it. Clients rely on both responses being final (T3).
 //
 // # Durable data
 //

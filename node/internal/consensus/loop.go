@@ -63,7 +63,7 @@ func (l *Loop) afterStep(now core.Instant, c *core.Core) {
 		// Handle events before sending messages, so that a newly committed block is signed in time for the commit
 		// message to carry the signature.
 		for _, e := range r.Events {
-			l.event(e)
+			l.handleEvent(e)
 		}
 		l.send(c, r.Messages)
 		for _, x := range r.Execs {
@@ -187,8 +187,8 @@ func (l *Loop) publish(c *core.Core) {
 	}
 }
 
-// event handles an event from the replication core.
-func (l *Loop) event(e replication.Event) {
+// handleEvent handles an event from the replication core.
+func (l *Loop) handleEvent(e replication.Event) {
 	l.cfg.Observer.Event(e)
 	switch e.Kind {
 	case replication.EventCommitted:
@@ -211,8 +211,8 @@ func (l *Loop) event(e replication.Event) {
 // owner loop, so that the conditions it checks still hold when the core acts (R1). The methods that return only a bool
 // do not wait for that step. They return false if the step will never run because the node is stopping.
 
-// Begin passes the stored election state to the replication core. It must be called once, before raftify starts.
-func (l *Loop) Begin() {
+// Start passes the stored election state to the replication core. It must be called once, before raftify starts.
+func (l *Loop) Start() {
 	l.election.Post(func(now core.Instant, c *core.Core) {
 		l.chain.Observe(now, c.Status())
 		c.Process(now)
@@ -258,7 +258,7 @@ func (l *Loop) Executed(b block.Hash, result func() Result) bool {
 }
 
 // WithChain schedules use to be called with the replication core in a step of the owner loop.
-func (l *Loop) WithChain(use func(OwnChain)) bool {
+func (l *Loop) WithChain(use func(LocalChain)) bool {
 	return l.election.Post(func(core.Instant, *core.Core) { use(l.chain) })
 }
 

@@ -36,8 +36,8 @@ type Marker struct {
 	failure atomic.Pointer[error] // the result of the latest write by Run
 }
 
-// markerEvery is how often the marker is written while the node acknowledges new blocks.
-const markerEvery = time.Second
+// markerInterval is how often the marker is written while the node acknowledges new blocks.
+const markerInterval = time.Second
 
 // NewMarker returns the marker for node id, stored in dir. If dir is "", the marker has no file and checks nothing.
 func NewMarker(disk blockstore.FS, dir, id, chainID string) *Marker {
@@ -83,7 +83,7 @@ func (m *Marker) CheckDir(election []byte, position core.Position) error {
 		ID: hs.ID, Inc: hs.Inc, Boot: hs.Boot + 1, Term: hs.Term, Cfg: hs.Cfg.Version,
 		Pos: position,
 	}
-	if missing := now.Lacks(*recorded); missing != "" {
+	if missing := now.StaleReason(*recorded); missing != "" {
 		return fmt.Errorf("%w (%s, according to %s)", driver.ErrStaleDir, missing, m.path)
 	}
 	if wasReplaced(&hs, recorded) {
@@ -187,7 +187,7 @@ type MarkerSource interface {
 // for the file, because that would add a second fsync to every commit. The marker can therefore miss a stale copy that
 // is less than a second behind. Only the other nodes can detect such a copy (R3).
 func (m *Marker) Run(election MarkerSource) {
-	tick := time.NewTicker(markerEvery)
+	tick := time.NewTicker(markerInterval)
 	defer tick.Stop()
 	for running := true; running; {
 		select {

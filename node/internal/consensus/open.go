@@ -56,7 +56,7 @@ type Executor interface {
 	StopBuilding()
 	// Finalize starts finalizing the committed blocks up to height h, and passes each of them to
 	// [Signatures.SignCommitted]. term is the term of the commit certificate.
-	Finalize(h block.Height, term core.Term, own OwnChain)
+	Finalize(h block.Height, term core.Term, own LocalChain)
 }
 
 // Peers sends messages and requests to the other members. It is implemented by *peerapi.Client.
@@ -66,7 +66,7 @@ type Peers interface {
 	// MessageArriving reports whether a large message from member id is currently being received. It does not block.
 	MessageArriving(id string) bool
 	// Fetch requests blocks from a member and waits for the response.
-	Fetch(ctx context.Context, id string, q replication.Fetch) ([]replication.Certified, error)
+	Fetch(ctx context.Context, id string, q replication.Fetch) ([]replication.CertifiedBlock, error)
 }
 
 // Observer notifies the rest of the node of what happens in the loop. Package node implements it. Its methods are
@@ -108,7 +108,7 @@ func (l *Loop) NewElection(o driver.Options) (*driver.Node, error) {
 	store, marker := l.cfg.Store, l.cfg.Marker
 	// The directory looks new, but the marker or an import shows that the chain already has a cluster. Bootstrapping
 	// would form a second cluster, which would sign different blocks at the same heights (R26).
-	if neverJoined(store) && (marker.Exists() || store.Import() == blockstore.ImportedJoins) {
+	if neverJoined(store) && (marker.Exists() || store.Import() == blockstore.ImportedJoinOnly) {
 		o.Config.NeverBootstrap = true
 	}
 	o.Store = ElectionStore{store}

@@ -17,17 +17,18 @@ import (
 )
 
 const (
-	// MaxAhead is how far above the final height a received signature may be and still be kept. It limits memory use.
-	MaxAhead = 8192
-	// AskAfter is how long a node waits for a committed block's signature before it requests it from the other
-	// members. The delay doubles after each round of requests. askTimeout limits both the delay and the duration of a
+	// MaxSignaturesAhead is how far above the final height a received signature may be and still be kept. It limits
+	// memory use.
+	MaxSignaturesAhead = 8192
+	// FetchAfter is how long a node waits for a committed block's signature before it requests it from the other
+	// members. The delay doubles after each round of requests. fetchTimeout limits both the delay and the duration of a
 	// round.
-	AskAfter   = 20 * time.Millisecond
-	askTimeout = 500 * time.Millisecond
+	FetchAfter   = 20 * time.Millisecond
+	fetchTimeout = 500 * time.Millisecond
 	// unsignedLogAfter is how long a committed block may remain unsigned before a warning is logged, and
-	// unsignedLogEvery is how often the warning is repeated.
-	unsignedLogAfter = 2 * time.Second
-	unsignedLogEvery = 30 * time.Second
+	// unsignedLogInterval is how often the warning is repeated.
+	unsignedLogAfter    = 2 * time.Second
+	unsignedLogInterval = 30 * time.Second
 )
 
 var (
@@ -94,7 +95,7 @@ func (s *Signatures) Receive(first block.Height, list ...block.Signature) {
 	defer s.mu.Unlock()
 	for i, signature := range list {
 		h := first + block.Height(i)
-		if _, have := s.ahead[h]; !have && !signature.IsZero() && h > s.floor && h-s.floor <= MaxAhead {
+		if _, have := s.ahead[h]; !have && !signature.IsZero() && h > s.floor && h-s.floor <= MaxSignaturesAhead {
 			s.ahead[h] = pendingSignature{signature: signature}
 			wait.Wake(s.changed)
 		}
@@ -105,8 +106,8 @@ func (s *Signatures) Receive(first block.Height, list ...block.Signature) {
 // snapshot has replaced the block that Await waits for.
 func (s *Signatures) Wake() { wait.Wake(s.changed) }
 
-// keep stores a signature that is already known to be valid.
-func (s *Signatures) keep(h block.Height, signature block.Signature) {
+// addVerified stores a signature that is already known to be valid.
+func (s *Signatures) addVerified(h block.Height, signature block.Signature) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if h > s.floor {
@@ -163,17 +164,17 @@ func (s *Signatures) Recent(h, count block.Height) (list []block.Signature) {
 func (s *Signatures) At(h block.Height) block.Signature {
 	signature := s.inMemory(h)
 	if signature.IsZero() && h <= s.cfg.Final.Tip().Height {
-		// On a read error the member receives zero and requests the signature again, and Answer then reports the
+		// On a read error the member receives zero and requests the signature again, and Serve then reports the
 		// corruption.
 		signature, _ = s.cfg.Store.Signature(h)
 	}
 	return signature
 }
 
-// Answer responds to a member that is missing the signature for height from, and includes the signatures that follow
-// it. If the local copy of that signature is corrupt, Answer starts a repair. A leader also signs the block again,
+// Serve responds to a member that is missing the signature for height from, and includes the signatures that follow
+// it. If the local copy of that signature is corrupt, Serve starts a repair. A leader also signs the block again,
 // because the signature may have been lost on every node (R12).
-func (s *Signatures) Answer(ctx context.Context, from block.Height) SignatureList {
+func (s *Signatures) Serve(ctx context.Context, from block.Height) SignatureList {
 	out := SignatureList{Base: s.cfg.Store.Base()}
 	for h := from; len(out.List) < replication.MaxSignatures; h++ {
 		signature := s.At(h)
@@ -195,7 +196,7 @@ func (s *Signatures) Answer(ctx context.Context, from block.Height) SignatureLis
 
 // SignCommitted signs a block in the same owner loop step that committed it, if this node is the leader, so that the
 // signature is sent in the same message as the commit. It ignores errors, because Await retries and reports them.
-func (s *Signatures) SignCommitted(own OwnChain, ref replication.Ref, signers block.Signers) {
+func (s *Signatures) SignCommitted(own LocalChain, ref replication.Ref, signers block.Signers) {
 	if _, signed := s.pending(ref.Height); signed {
 		return
 	}
@@ -205,7 +206,7 @@ func (s *Signatures) SignCommitted(own OwnChain, ref replication.Ref, signers bl
 		return
 	}
 	if signature, err := s.signer.sign(own, ref, signers); err == nil {
-		s.keep(ref.Height, signature)
+		s.addVerified(ref.Height, signature)
 	}
 }
 
@@ -245,12 +246,12 @@ func (s *Signatures) Await(
 	defer asking.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	asking.Go(func() { s.askUntilFound(ctx, ref, signers) })
+	asking.Go(func() { s.fetchWithRetry(ctx, ref, signers) })
 	for !obsolete() {
 		signature, err := s.signer.signInLoop(ctx, ref, signers)
 		// These two errors are temporary: this node may be elected, or may receive the key or the signature from a
 		// member.
-		if !errors.Is(err, errNotElected) && !errors.Is(err, keyring.ErrMissing) {
+		if !errors.Is(err, errNotLeader) && !errors.Is(err, keyring.ErrKeyMissing) {
 			return signature, err
 		}
 		select {
@@ -265,18 +266,18 @@ func (s *Signatures) Await(
 	return block.Signature{}, context.Canceled
 }
 
-// askUntilFound retries Obtain until it succeeds. It runs on its own goroutine, so that an unresponsive member cannot
+// fetchWithRetry retries Obtain until it succeeds. It runs on its own goroutine, so that an unresponsive member cannot
 // keep Await from using a signature that arrives in the meantime, or from signing after an election.
-func (s *Signatures) askUntilFound(ctx context.Context, ref replication.Ref, signers block.Signers) {
+func (s *Signatures) fetchWithRetry(ctx context.Context, ref replication.Ref, signers block.Signers) {
 	logAt := time.Now().Add(unsignedLogAfter)
-	for pause := AskAfter; wait.Sleep(ctx, pause); pause = min(2*pause, askTimeout) {
+	for pause := FetchAfter; wait.Sleep(ctx, pause); pause = min(2*pause, fetchTimeout) {
 		signature, err := s.Obtain(ctx, ref, signers)
 		if err == nil || errors.Is(err, errSignaturePruned) {
-			s.keep(ref.Height, signature)
+			s.addVerified(ref.Height, signature)
 			return
 		}
 		if now := time.Now(); now.After(logAt) && ctx.Err() == nil {
-			logAt = now.Add(unsignedLogEvery)
+			logAt = now.Add(unsignedLogInterval)
 			s.cfg.Logger.Warn().Err(err).Uint64("height", uint64(ref.Height)).
 				Msg("committed block is still unsigned; signing requires a leader and a member that " +
 					"has the processor key")
@@ -289,7 +290,7 @@ func (s *Signatures) askUntilFound(ctx context.Context, ref replication.Ref, sig
 // the signature from the other members.
 func (s *Signatures) Obtain(ctx context.Context, ref replication.Ref, signers block.Signers) (block.Signature, error) {
 	signature, err := s.signer.signInLoop(ctx, ref, signers)
-	if errors.Is(err, keyring.ErrMissing) {
+	if errors.Is(err, keyring.ErrKeyMissing) {
 		if _, err = s.cfg.Keys.Fetch(ctx, signers.At(ref.Height)); err == nil {
 			signature, err = s.signer.signInLoop(ctx, ref, signers)
 		}
@@ -297,39 +298,39 @@ func (s *Signatures) Obtain(ctx context.Context, ref replication.Ref, signers bl
 	if err == nil {
 		return signature, nil
 	}
-	signature, askErr := s.ask(ctx, ref, signers)
-	if askErr != nil {
-		return signature, fmt.Errorf("%w, and %w", err, askErr)
+	signature, fetchErr := s.fetch(ctx, ref, signers)
+	if fetchErr != nil {
+		return signature, fmt.Errorf("%w, and %w", err, fetchErr)
 	}
 	return signature, nil
 }
 
-// ask requests a signature from all connected members in parallel, and returns the first valid signature. It also
+// fetch requests a signature from all connected members in parallel, and returns the first valid signature. It also
 // stores the subsequent signatures in that response, which the next blocks will need.
-func (s *Signatures) ask(ctx context.Context, ref replication.Ref, signers block.Signers) (block.Signature, error) {
+func (s *Signatures) fetch(ctx context.Context, ref replication.Ref, signers block.Signers) (block.Signature, error) {
 	if s.members == nil {
 		return block.Signature{}, errNoSignature
 	}
 	var requests sync.WaitGroup
 	defer requests.Wait()
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
 	ids := s.members.Connected()
-	answers := make(chan SignatureList, len(ids))
+	responses := make(chan SignatureList, len(ids))
 	for _, id := range ids {
 		requests.Go(func() {
-			answer, _ := s.members.Signatures(ctx, id, ref.Height) // treat an error as an empty response
-			answers <- answer
+			response, _ := s.members.Signatures(ctx, id, ref.Height) // treat an error as an empty response
+			responses <- response
 		})
 	}
 	err := errNoSignature
 	for range ids {
-		answer := <-answers
-		if len(answer.List) > 0 && signers.Verify(ref.Height, ref.Hash, answer.List[0]) {
-			s.Receive(ref.Height+1, answer.List[1:]...)
-			return answer.List[0], nil
+		response := <-responses
+		if len(response.List) > 0 && signers.Verify(ref.Height, ref.Hash, response.List[0]) {
+			s.Receive(ref.Height+1, response.List[1:]...)
+			return response.List[0], nil
 		}
-		if ref.Height < answer.Base {
+		if ref.Height < response.Base {
 			err = errSignaturePruned
 		}
 	}

@@ -15,8 +15,8 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// OwnChain is the part of *replication.Chain that signing needs. Only the owner loop may call it.
-type OwnChain interface {
+// LocalChain is the part of *replication.Chain that signing needs. Only the owner loop may call it.
+type LocalChain interface {
 	BlockAt(h block.Height) (*block.Block, bool)
 	MaySign(r replication.Ref) bool
 	Lacks(r replication.Ref) bool
@@ -28,7 +28,9 @@ type SignerConfig struct {
 	Store *blockstore.Store
 	Final FinalChain
 	// Loop is the node's [Loop], and View holds the latest view that the loop has published.
-	Loop interface{ WithChain(use func(OwnChain)) bool }
+	Loop interface {
+		WithChain(use func(LocalChain)) bool
+	}
 	View interface{ Load() *replication.View }
 	// Trusted returns an error for a block that conflicts with the block that the operator has pinned in the config.
 	Trusted interface {
@@ -58,7 +60,7 @@ type FinalChain interface {
 var ErrRolledBack = errors.New(
 	"the chain is missing its latest signed block: the data directory may have been rolled back")
 
-var errNotElected = errors.New("only the leader can sign blocks")
+var errNotLeader = errors.New("only the leader can sign blocks")
 
 // signer is the only code that signs blocks. Clients trust a block because of its signature, and a signature cannot be
 // revoked. A block is therefore signed only after it is committed, when no other block can replace it at its height
@@ -70,12 +72,12 @@ type signer struct {
 	cfg *SignerConfig
 }
 
-// sign signs a committed block with the processor key for its height. It returns errNotElected if this node may not
-// sign the block, and [keyring.ErrMissing] if it lacks the key. Any other error must stop the node. sign runs in the
+// sign signs a committed block with the processor key for its height. It returns errNotLeader if this node may not
+// sign the block, and [keyring.ErrKeyMissing] if it lacks the key. Any other error must stop the node. sign runs in the
 // owner loop.
-func (s *signer) sign(own OwnChain, ref replication.Ref, signers block.Signers) (block.Signature, error) {
+func (s *signer) sign(own LocalChain, ref replication.Ref, signers block.Signers) (block.Signature, error) {
 	if !own.MaySign(ref) {
-		return block.Signature{}, errNotElected
+		return block.Signature{}, errNotLeader
 	}
 	// Defense in depth, which the protocol itself does not require. If the chain is missing a block that this node
 	// knows to be signed, it has been rolled back, and could now contain a different block at a height that is already
@@ -91,7 +93,7 @@ func (s *signer) sign(own OwnChain, ref replication.Ref, signers block.Signers) 
 	public := signers.At(ref.Height)
 	key := s.cfg.Keys.Key(public)
 	if key == nil {
-		return block.Signature{}, fmt.Errorf("%w %s", keyring.ErrMissing, public)
+		return block.Signature{}, fmt.Errorf("%w %s", keyring.ErrKeyMissing, public)
 	}
 	s.cfg.Trace.Signed(ref.Height, ref.Hash)
 	return block.Sign(key, ref.Hash), nil
@@ -103,21 +105,21 @@ func (s *signer) signInLoop(ctx context.Context, ref replication.Ref, signers bl
 	// Fast path that saves followers a trip through the owner loop. The view may be stale, so sign checks the role
 	// again.
 	if s.cfg.View.Load().Role != core.RoleLeader {
-		return block.Signature{}, errNotElected
+		return block.Signature{}, errNotLeader
 	}
 	var signature block.Signature
 	result := make(chan error, 1)
-	if !s.cfg.Loop.WithChain(func(own OwnChain) {
+	if !s.cfg.Loop.WithChain(func(own LocalChain) {
 		var err error
 		signature, err = s.sign(own, ref, signers)
 		result <- err
 	}) {
-		return block.Signature{}, errNotElected
+		return block.Signature{}, errNotLeader
 	}
 	select {
 	case err := <-result:
 		return signature, err
 	case <-ctx.Done():
-		return block.Signature{}, errNotElected
+		return block.Signature{}, errNotLeader
 	}
 }

@@ -8,15 +8,15 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// explainedChain extends the reason for a step-down with the followers that did not acknowledge a block. This cannot
+// stepDownAnnotator extends the reason for a step-down with the followers that did not acknowledge a block. This cannot
 // wait for the step-down event, because the replication core discards the acknowledgements when the leadership ends.
-type explainedChain struct{ *replication.Chain }
+type stepDownAnnotator struct{ *replication.Chain }
 
 // Commands implements core.Hook.
-func (c explainedChain) Commands() []core.Command {
+func (c stepDownAnnotator) Commands() []core.Command {
 	commands := c.Chain.Commands()
 	for i, command := range commands {
-		if command.Kind != core.CmdStepDown || command.Reason != replication.NoCommitInTime {
+		if command.Kind != core.CmdStepDown || command.Reason != replication.ReasonCommitTimeout {
 			continue
 		}
 		height := c.Commit().Height + 1

@@ -9,7 +9,7 @@ import (
 // tracedChain wraps the election hook to trace the votes that won an election. The election core passes those votes
 // directly to the hook, so the loop would not otherwise see them.
 type tracedChain struct {
-	explainedChain
+	stepDownAnnotator
 	t *trace.Writer
 }
 
@@ -21,9 +21,9 @@ func (c tracedChain) Elected(now core.Instant, term core.Term, reports []core.Re
 // hook returns the replication core as the election core's hook, wrapped for tracing if tracing is enabled.
 func (l *Loop) hook() core.Hook {
 	if l.trace == nil {
-		return explainedChain{l.chain}
+		return stepDownAnnotator{l.chain}
 	}
-	return tracedChain{explainedChain{l.chain}, l.trace}
+	return tracedChain{stepDownAnnotator{l.chain}, l.trace}
 }
 
 // traceStart records the node's initial state in the trace. It is called before the owner loop starts.

@@ -15,38 +15,38 @@ import (
 )
 
 const (
-	// TroubleLasts is how long an application problem remains visible in the node's status.
-	TroubleLasts = 10 * time.Minute
-	// failedLoads is how many consecutive oracle fetches must fail before the status reports a problem. If no fetch
-	// has ever succeeded, the first failure is reported.
-	failedLoads = 3
+	// ProblemTTL is how long an application problem remains visible in the node's status.
+	ProblemTTL = 10 * time.Minute
+	// fetchFailureThreshold is how many consecutive oracle fetches must fail before the status reports a problem. If no
+	// fetch has ever succeeded, the first failure is reported.
+	fetchFailureThreshold = 3
 )
 
-// appReport records metrics about the application's work on the leader, and reports application problems to the health
-// monitor. It is safe for concurrent use.
-type appReport struct {
-	monitor                        *health.Monitor
-	log                            zerolog.Logger
-	messages, scheduledBy, loadsBy *prometheus.CounterVec
+// appReporter records metrics about the application's work on the leader, and reports application problems to the
+// health monitor. It is safe for concurrent use.
+type appReporter struct {
+	monitor                                *health.Monitor
+	log                                    zerolog.Logger
+	messages, scheduledTotal, fetchesTotal *prometheus.CounterVec
 
-	mu        sync.Mutex
-	failed    int // consecutive failed oracle fetches
-	hasLoaded bool
+	mu         sync.Mutex
+	failed     int // consecutive failed oracle fetches
+	hasFetched bool
 }
 
-func newAppReport(cfg *Config) *appReport {
+func newAppReporter(cfg *Config) *appReporter {
 	counter := func(name, help string, labels ...string) *prometheus.CounterVec {
 		return promauto.With(cfg.Metrics).NewCounterVec(
 			prometheus.CounterOpts{Namespace: "baton", Name: name, Help: help}, labels)
 	}
-	return &appReport{
-		monitor: cfg.Monitor, log: cfg.Logger.Sample(&zerolog.BurstSampler{Burst: 1, Period: logPanicEvery}),
+	return &appReporter{
+		monitor: cfg.Monitor, log: cfg.Logger.Sample(&zerolog.BurstSampler{Burst: 1, Period: panicLogInterval}),
 		messages: counter("messages_total",
 			"Client messages included or rejected by this node as the leader.", "type", "result"),
-		scheduledBy: counter("scheduled_messages_total",
+		scheduledTotal: counter("scheduled_messages_total",
 			"Scheduled messages executed by this node as the leader. Postponed messages count as failed.",
 			"type", "result"),
-		loadsBy: counter("oracle_fetches_total",
+		fetchesTotal: counter("oracle_fetches_total",
 			"Oracle fetches (requests for external data) made by this node.", "result"),
 	}
 }
@@ -58,8 +58,8 @@ func resultLabel(ok bool) string {
 	return "failed"
 }
 
-// decided updates the per-type counters of included and rejected messages after a block was built from txs.
-func (r *appReport) decided(txs []*chain.Tx, results []chain.TxResult) {
+// recordResults updates the per-type counters of included and rejected messages after a block was built from txs.
+func (r *appReporter) recordResults(txs []*chain.Tx, results []chain.TxResult) {
 	counts := map[[2]string]int{}
 	for i, result := range results {
 		label := "included"
@@ -77,11 +77,11 @@ func (r *appReport) decided(txs []*chain.Tx, results []chain.TxResult) {
 	}
 }
 
-// scheduled counts an executed scheduled message, and logs it if it failed. It implements
+// recordScheduled counts an executed scheduled message, and logs it if it failed. It implements
 // [chain.BuildSpec.OnScheduled].
-func (r *appReport) scheduled(s chain.Scheduled) {
+func (r *appReporter) recordScheduled(s chain.ScheduledResult) {
 	typ := cmp.Or(s.Type, "migration")
-	r.scheduledBy.WithLabelValues(typ, resultLabel(s.Fault == nil)).Inc()
+	r.scheduledTotal.WithLabelValues(typ, resultLabel(s.Fault == nil)).Inc()
 	if s.Fault == nil {
 		return
 	}
@@ -89,20 +89,20 @@ func (r *appReport) scheduled(s chain.Scheduled) {
 		Msg("scheduled message failed; see the timer.failed and timer.postponed events for all failures")
 }
 
-// loaded records the result of an oracle fetch. The error text is kept out of the status because it may contain a
+// recordFetch records the result of an oracle fetch. The error text is kept out of the status because it may contain a
 // secret.
-func (r *appReport) loaded(err error) {
-	r.loadsBy.WithLabelValues(resultLabel(err == nil)).Inc()
+func (r *appReporter) recordFetch(err error) {
+	r.fetchesTotal.WithLabelValues(resultLabel(err == nil)).Inc()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.failed++; err == nil {
 		r.failed = 0
-		r.hasLoaded = true
+		r.hasFetched = true
 	}
-	var lasts time.Duration
-	if r.failed >= failedLoads || !r.hasLoaded {
-		lasts = TroubleLasts
+	var ttl time.Duration
+	if r.failed >= fetchFailureThreshold || !r.hasFetched {
+		ttl = ProblemTTL
 	}
 	r.monitor.Note("loads", health.NewProblem(api.ReasonApplication,
-		"the application cannot fetch oracle data on this node (consecutive failures: %d)", r.failed), lasts)
+		"the application cannot fetch oracle data on this node (consecutive failures: %d)", r.failed), ttl)
 }

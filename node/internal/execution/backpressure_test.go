@@ -15,15 +15,15 @@ func TestEngineWaitsForTheFinalizer(t *testing.T) {
 	w := newChainFixture(t)
 	states, blocks := w.chained(8)
 	for _, tt := range []struct {
-		newest, final, leader, h block.Height
+		latest, final, leader, h block.Height
 		may                      bool
 	}{
-		{newest: 3, final: 0, leader: 100, h: 4, may: true},
-		{newest: 4, final: 0, leader: 100, h: 5, may: false},
-		{newest: 4, final: 1, leader: 100, h: 5, may: true},
-		{newest: 4, final: 0, leader: 4, h: 5, may: true},
-		{newest: 5, final: 0, leader: 5, h: 6, may: true},
-		{newest: 6, final: 0, leader: 6, h: 7, may: false},
+		{latest: 3, final: 0, leader: 100, h: 4, may: true},
+		{latest: 4, final: 0, leader: 100, h: 5, may: false},
+		{latest: 4, final: 1, leader: 100, h: 5, may: true},
+		{latest: 4, final: 0, leader: 4, h: 5, may: true},
+		{latest: 5, final: 0, leader: 5, h: 6, may: true},
+		{latest: 6, final: 0, leader: 6, h: 7, may: false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			r := newRecorder()
@@ -31,7 +31,7 @@ func TestEngineWaitsForTheFinalizer(t *testing.T) {
 			cfg := w.config(r)
 			cfg.Backpressure = Backpressure{Committed: 3, Live: 5}
 			e := w.engineWith(cfg, states[tt.final], states[tt.h-1])
-			e.finalizer.push(finalTask{ref: replication.Ref{Height: tt.newest}})
+			e.finalizer.push(finalTask{ref: replication.Ref{Height: tt.latest}})
 			if got := e.TryExecuteInline(blocks[tt.h]); got != tt.may || e.HasState(blocks[tt.h].Hash()) != tt.may {
 				t.Errorf("%+v: executed where it arrived: %v", tt, got)
 			}
@@ -91,11 +91,11 @@ func TestBacklogIsBoundedByBytes(t *testing.T) {
 		{100, size, 9},
 		{100, 0, 9},
 	} {
-		if got := f.mustBeFinal(0, tt.blocks, tt.bytes); got != tt.want {
+		if got := f.requiredFinalHeight(0, tt.blocks, tt.bytes); got != tt.want {
 			t.Errorf("%d blocks, %d bytes: %d has to be final, want %d", tt.blocks, tt.bytes, got, tt.want)
 		}
 	}
-	if got := f.mustBeFinal(3, 100, 7*size); got != 0 || f.backlog.bytes != 7*size {
+	if got := f.requiredFinalHeight(3, 100, 7*size); got != 0 || f.backlog.bytes != 7*size {
 		t.Errorf("after 3 blocks became final %d has to be, %d bytes wait", got, f.backlog.bytes)
 	}
 }

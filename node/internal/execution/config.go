@@ -77,14 +77,15 @@ type Config struct {
 	Disk Disk
 	// Backups may be nil if blocks can be pruned without being backed up first.
 	Backups Backups
-	// Speed may be nil, in which case network latency to all members is assumed to be low.
-	Speed Speed
+	// Latency may be nil, in which case network latency to all members is assumed to be low.
+	Latency LatencyMonitor
 }
 
-// Speed tracks this node's execution speed and network latency. *cluster.Speed implements it.
-type Speed interface {
-	// Pace returns the interval at which to build blocks if the latency to the majority is high, and 0 otherwise.
-	Pace() time.Duration
+// LatencyMonitor tracks this node's execution speed and network latency. *cluster.LatencyMonitor implements it.
+type LatencyMonitor interface {
+	// PipelineInterval returns the interval at which to build blocks if the latency to the majority is high, and 0
+	// otherwise.
+	PipelineInterval() time.Duration
 	// Executed records how long it took to execute a block of txs transactions.
 	Executed(took time.Duration, txs int)
 }
@@ -105,8 +106,9 @@ type Backups interface {
 
 // Cluster provides the cluster-wide settings that the leader needs to build blocks. *node.Node implements it.
 type Cluster interface {
-	// Formed returns the term in which disaster recovery formed this cluster, or 0 for the chain's original cluster.
-	Formed() uint64
+	// FoundedTerm returns the term in which disaster recovery formed this cluster, or 0 for the chain's original
+	// cluster.
+	FoundedTerm() uint64
 	// Disabled returns the message types that operators have disabled for the given application version.
 	Disabled(version string) []string
 }
@@ -174,8 +176,8 @@ type Repairer interface {
 	// Report starts a background repair of the data that err reports as corrupt. It returns false for any other kind
 	// of error.
 	Report(err error) bool
-	// StateDamaged stops the node because its stored state is no longer usable.
-	StateDamaged(cause error)
+	// ReportStateCorrupt stops the node because its stored state is no longer usable.
+	ReportStateCorrupt(cause error)
 }
 
 // Loop is the engine's interface to the owner loop. *consensus.Loop implements it.
@@ -193,7 +195,7 @@ type Loop interface {
 	// receives the result. On success, the loop calls [Snapshot.Begin] when it writes the change.
 	Install(s consensus.Snapshot, start func() bool, done func(error)) bool
 	// WithChain calls use on the owner loop, giving it access to the replication core's chain.
-	WithChain(use func(consensus.OwnChain)) bool
+	WithChain(use func(consensus.LocalChain)) bool
 }
 
 var (

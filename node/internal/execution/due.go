@@ -6,14 +6,14 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 )
 
-// longestDueWait is the longest that the leader sleeps while waiting for a scheduled message. It then rechecks the
+// maxTimerWait is the longest that the leader sleeps while waiting for a scheduled message. It then rechecks the
 // time, in case the clock has jumped.
-const longestDueWait = time.Second
+const maxTimerWait = time.Second
 
-// dueDelay returns how long the leader should wait before it builds a block just for scheduled messages (PROTOCOL W1),
-// or 0 to build the block now. Such a block is built only when no other block is in flight, so that a long queue of
-// scheduled messages does not delay client transactions.
-func (e *Engine) dueDelay(t target, nowMs int64) time.Duration {
+// timerDelay returns how long the leader should wait before it builds a block just for scheduled messages (PROTOCOL
+// W1), or 0 to build the block now. Such a block is built only when no other block is in flight, so that a long queue
+// of scheduled messages does not delay client transactions.
+func (e *Engine) timerDelay(t target, nowMs int64) time.Duration {
 	parent := e.states.get(t.tip.Hash)
 	if parent == nil {
 		return untilSignal
@@ -23,13 +23,13 @@ func (e *Engine) dueDelay(t target, nowMs int64) time.Duration {
 		return untilSignal
 	}
 	if dueMs > max(nowMs, parent.TimeMs()) {
-		return time.Duration(min(dueMs-nowMs, longestDueWait.Milliseconds())) * time.Millisecond
+		return time.Duration(min(dueMs-nowMs, maxTimerWait.Milliseconds())) * time.Millisecond
 	}
 	if e.cfg.Disk != nil && e.cfg.Disk.NoSpace() { // do not spend the reserved disk space on new blocks
-		return longestDueWait
+		return maxTimerWait
 	}
-	if e.cfg.Growth.Low(time.Now()) { // recurring messages could fill the disks and crowd out clients
-		return longestDueWait
+	if e.cfg.Growth.IsLow(time.Now()) { // recurring messages could fill the disks and crowd out clients
+		return maxTimerWait
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -39,8 +39,8 @@ func (e *Engine) dueDelay(t target, nowMs int64) time.Duration {
 	return 0
 }
 
-// sooner returns the shorter of two delays. untilSignal counts as infinitely long.
-func sooner(a, b time.Duration) time.Duration {
+// minDelay returns the shorter of two delays. untilSignal counts as infinitely long.
+func minDelay(a, b time.Duration) time.Duration {
 	if a == untilSignal || b == untilSignal {
 		return max(a, b)
 	}

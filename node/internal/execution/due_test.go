@@ -13,7 +13,7 @@ import (
 type alarmApp struct{ chain.Ledger }
 
 func (alarmApp) Genesis(ctx *chain.Context, g *chain.Genesis) error {
-	_, err := ctx.At(ctx.Time().Add(time.Minute),
+	_, err := ctx.Schedule(ctx.Time().Add(time.Minute),
 		map[string]any{"type": "transfer", "to": g.Processor.PublicKey, "asset": "native", "amount": "1"})
 	return err
 }
@@ -22,7 +22,7 @@ type fullDisk bool
 
 func (d fullDisk) NoSpace() bool { return bool(d) }
 
-func TestDueDelay(t *testing.T) {
+func TestTimerDelay(t *testing.T) {
 	w := newChainFixture(t)
 	w.ex = w.executor(w.genesis, alarmApp{})
 	genesis, st, err := w.ex.Genesis(nil)
@@ -35,10 +35,10 @@ func TestDueDelay(t *testing.T) {
 		full, inFlight bool
 		want           time.Duration
 	}{
-		"long before":       {nowMs: dueMs - 50_000, want: longestDueWait},
+		"long before":       {nowMs: dueMs - 50_000, want: maxTimerWait},
 		"just before":       {nowMs: dueMs - 1, want: time.Millisecond},
 		"due":               {nowMs: dueMs},
-		"a full disk":       {nowMs: dueMs, full: true, want: longestDueWait},
+		"a full disk":       {nowMs: dueMs, full: true, want: maxTimerWait},
 		"a block in flight": {nowMs: dueMs, inFlight: true, want: untilSignal},
 	} {
 		cfg := w.config(newRecorder())
@@ -47,7 +47,7 @@ func TestDueDelay(t *testing.T) {
 		if c.inFlight {
 			e.inflight.add(genesis, time.Now())
 		}
-		if got := e.dueDelay(on, c.nowMs); got != c.want {
+		if got := e.timerDelay(on, c.nowMs); got != c.want {
 			t.Errorf("%s: %v, want %v", name, got, c.want)
 		}
 	}

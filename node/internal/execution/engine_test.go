@@ -15,9 +15,9 @@ import (
 	"github.com/baton-ha/baton/raftify/driver"
 )
 
-// TestEngineAlone runs an engine whose proposals are committed immediately. The engine must build, sign and publish the
-// blocks, and a restart must restore the same state and signatures.
-func TestEngineAlone(t *testing.T) {
+// TestEngineStandalone runs an engine whose proposals are committed immediately. The engine must build, sign and
+// publish the blocks, and a restart must restore the same state and signatures.
+func TestEngineStandalone(t *testing.T) {
 	w, r := newChainFixture(t), newRecorder()
 	cfg := w.config(r)
 	cfg.State.CheckpointBlocks = 5
@@ -44,7 +44,7 @@ func TestEngineAlone(t *testing.T) {
 	e.BuildOn(replication.Ref{Hash: e.final.Genesis().Hash()}, 1)
 	// Make the first block wait for nine more clients that never arrive. Only a timer can end this wait.
 	e.inflight = inflightBlocks{
-		expected: 10, roundTrip: driver.FarAway - 1,
+		expected: 10, roundTrip: driver.PipelineMinRTT - 1,
 		committed: time.Now().Add(50 * time.Millisecond),
 	}
 	go func() {
@@ -106,11 +106,11 @@ func buildAcrossCommit(
 	e := w.engine(r, states[0], states[0])
 	change(e)
 	var heights []block.Height
-	var newest *block.Block
+	var latest *block.Block
 	var result func(error)
 	r.propose = func(b *block.Block, proposed func(error)) {
 		heights = append(heights, b.Header.Height)
-		newest = b
+		latest = b
 		result = proposed
 	}
 	run := func(txs ...*chain.Tx) {
@@ -131,7 +131,7 @@ func buildAcrossCommit(
 	run(second(w))
 	result(nil)
 	run() // the owner loop reports the new tip only after it has processed the proposal
-	e.BuildOn(replication.Ref{Height: 1, Hash: newest.Hash()}, 1)
+	e.BuildOn(replication.Ref{Height: 1, Hash: latest.Hash()}, 1)
 	run()
 	return heights, r.rejected
 }

@@ -15,10 +15,10 @@ import (
 
 var (
 	errNoParent = errors.New("local chain does not contain block")
-	// errOvertaken is returned when an execution result is no longer needed, because a block at that height has become
+	// errSuperseded is returned when an execution result is no longer needed, because a block at that height has become
 	// final in the meantime or a snapshot was installed.
-	errOvertaken = errors.New("another block at this height became final first")
-	errTooDeep   = errors.New("too many blocks to replay from the latest state in memory")
+	errSuperseded    = errors.New("another block at this height became final first")
+	errReplayTooLong = errors.New("too many blocks to replay from the latest state in memory")
 )
 
 // smallBlockTxs is the maximum number of transactions in a block that is executed inline, on the goroutine that
@@ -29,7 +29,7 @@ const smallBlockTxs = 4
 // switches. It returns true if it reproduced the block's state root. Otherwise the block is left to the engine's
 // goroutine. In either case, the owner loop still checks whether the block may be appended (PROTOCOL R1, R8).
 func (e *Engine) TryExecuteInline(b *block.Block) bool {
-	if len(b.Txs) > smallBlockTxs || e.final.Height() < e.mustBeFinalBefore(b.Header.Height) {
+	if len(b.Txs) > smallBlockTxs || e.final.Height() < e.requiredFinalHeight(b.Header.Height) {
 		return false
 	}
 	generation := e.states.currentGeneration()
@@ -49,10 +49,10 @@ func (e *Engine) TryExecuteInline(b *block.Block) bool {
 
 // apply executes a block proposed by another node, and records the execution time.
 func (e *Engine) apply(parent *chain.State, b *block.Block) (*chain.State, error) {
-	begun := time.Now()
+	started := time.Now()
 	st, err := e.poison.apply(&e.cfg, parent, b)
 	if err == nil {
-		e.executed(b, time.Since(begun))
+		e.recordExecution(b, time.Since(started))
 	}
 	return st, err
 }
@@ -62,8 +62,8 @@ func (e *Engine) execute(ctx context.Context, r request) error {
 	ok, err := e.reproduce(ctx, r.block, r.generation)
 	result := consensus.ResultMismatch
 	switch {
-	case errors.Is(err, errNoParent), errors.Is(err, errOvertaken), errors.Is(err, chain.ErrNoCode), err != nil &&
-		e.states.replaced(r.generation):
+	case errors.Is(err, errNoParent), errors.Is(err, errSuperseded), errors.Is(err, chain.ErrNoCode), err != nil &&
+		e.states.isStale(r.generation):
 		// Report no result rather than a mismatch. Execution is requested before the parent's result is known, so the
 		// parent may have been refused. A snapshot install may also have removed data that the execution needed.
 		result = consensus.ResultNone
@@ -73,22 +73,22 @@ func (e *Engine) execute(ctx context.Context, r request) error {
 		result = consensus.ResultReproduced
 	}
 	e.cfg.Loop.Executed(r.block.Hash(), func() consensus.Result {
-		if e.states.replaced(r.generation) {
+		if e.states.isStale(r.generation) {
 			return consensus.ResultNone
 		}
 		return result
 	})
 	if m := e.refused; m != nil {
 		e.refused = nil
-		e.explain(m)
+		e.diagnose(m)
 	}
 	return nil
 }
 
 // reproduce executes b and reports whether the resulting state root matches the root in its header.
 func (e *Engine) reproduce(ctx context.Context, b *block.Block, generation uint64) (bool, error) {
-	if e.states.replaced(generation) {
-		return false, errOvertaken
+	if e.states.isStale(generation) {
+		return false, errSuperseded
 	}
 	if e.states.get(b.Hash()) != nil {
 		return true, nil
@@ -100,20 +100,20 @@ func (e *Engine) reproduce(ctx context.Context, b *block.Block, generation uint6
 	}
 	switch {
 	// The error concerns either b or an ancestor in the local chain that has no stored result; see replayBlocks.
-	case chain.IsRefusal(err), errors.Is(err, errDeadly):
+	case chain.IsInvalidBlock(err), errors.Is(err, errPoisonBlock):
 		e.cfg.Logger.Error().Err(err).Uint64("height", uint64(b.Header.Height)).Stringer("hash", b.Hash()).
 			Str("proposer", b.Header.Proposer).Msg("failed to reproduce block")
-		if parent != nil && chain.IsRefusal(err) {
+		if parent != nil && chain.IsInvalidBlock(err) {
 			e.refused = &mismatch{parent: parent, block: b}
 		}
 		return false, nil
-	case e.final.Outdated(parent, err):
-		return false, errOvertaken
+	case e.final.WasPruned(parent, err):
+		return false, errSuperseded
 	case err != nil:
 		return false, err
 	}
 	if e.states.put(st, generation) == nil {
-		return false, errOvertaken
+		return false, errSuperseded
 	}
 	return true, nil
 }
@@ -124,7 +124,7 @@ const maxRebuild = 64
 // parentState returns the state on which b is executed. If that state is not cached, it is rebuilt from stored blocks.
 //
 // The request to execute b may have been queued for a long time. Meanwhile b, or another block at its height, may have
-// been executed inline and become final. The older states are then evicted, and parentState returns errOvertaken.
+// been executed inline and become final. The older states are then evicted, and parentState returns errSuperseded.
 func (e *Engine) parentState(ctx context.Context, b *block.Block, generation uint64) (*chain.State, error) {
 	var missing []*block.Block
 	for hash := b.Header.Parent; ; {
@@ -134,17 +134,17 @@ func (e *Engine) parentState(ctx context.Context, b *block.Block, generation uin
 		// A state is evicted only after later blocks have become final, so if eviction caused the cache miss, this
 		// check sees those blocks.
 		if e.final.Height() >= b.Header.Height {
-			return nil, errOvertaken
+			return nil, errSuperseded
 		}
 		m, err := e.cfg.Store.BlockByHash(hash)
 		if err != nil && e.cfg.Repairer.RepairNow(ctx, err) {
 			m, err = e.cfg.Store.BlockByHash(hash)
 		}
-		if errors.Is(err, blockstore.ErrNotFound) && !blockstore.IsDamage(err) {
+		if errors.Is(err, blockstore.ErrNotFound) && !blockstore.IsCorruption(err) {
 			return nil, fmt.Errorf("%w %v", errNoParent, hash)
 		}
 		if err == nil && len(missing) > maxRebuild {
-			err = errTooDeep
+			err = errReplayTooLong
 		}
 		if err != nil {
 			return nil, fmt.Errorf("rebuild state after block %v: %w", hash, err)
@@ -159,14 +159,14 @@ func (e *Engine) parentState(ctx context.Context, b *block.Block, generation uin
 func (e *Engine) rebuild(st *chain.State, blocks []*block.Block, generation uint64) (*chain.State, error) {
 	for _, b := range slices.Backward(blocks) {
 		next, _, err := e.cfg.Executor.Restore(st, b, e.cfg.Store)
-		if e.final.Outdated(st, err) {
-			return nil, errOvertaken
+		if e.final.WasPruned(st, err) {
+			return nil, errSuperseded
 		}
 		if err != nil {
 			return nil, fmt.Errorf("restore stored block %d: %w", b.Header.Height, err)
 		}
 		if st = e.states.put(next, generation); st == nil {
-			return nil, errOvertaken
+			return nil, errSuperseded
 		}
 	}
 	return st, nil

@@ -45,10 +45,10 @@ func TestTryExecuteInline(t *testing.T) {
 
 // TestLateRequestToExecute covers a request that is still queued in the engine after its block has been executed inline
 // and later blocks have become final. If the necessary states have been evicted by then, the request must end with
-// errOvertaken, which is not a failure of the node.
+// errSuperseded, which is not a failure of the node.
 func TestLateRequestToExecute(t *testing.T) {
 	w := newChainFixture(t)
-	states, blocks := w.chained(keepStates + 4)
+	states, blocks := w.chained(maxCachedStates + 4)
 	e := w.engine(newRecorder(), states[0], states[0])
 	for h := 1; h < len(blocks); h++ {
 		if !e.TryExecuteInline(blocks[h]) {
@@ -59,14 +59,14 @@ func TestLateRequestToExecute(t *testing.T) {
 	}
 	for h := 1; h < len(blocks); h++ {
 		ok, err := e.reproduce(t.Context(), blocks[h], 0)
-		if kept := h+keepStates > len(blocks)-1; kept != (ok && err == nil) || !kept && !errors.Is(err, errOvertaken) {
+		if kept := h+maxCachedStates > len(blocks)-1; kept != (ok && err == nil) || !kept && !errors.Is(err, errSuperseded) {
 			t.Errorf("block %d of %d: %v, %v", h, len(blocks)-1, ok, err)
 		}
 	}
 	// The same applies to a block that forks off below the final height.
 	fork := blocks[2].Header
 	fork.Term++
-	if ok, err := e.reproduce(t.Context(), block.New(fork, blocks[2].Txs), 0); ok || !errors.Is(err, errOvertaken) {
+	if ok, err := e.reproduce(t.Context(), block.New(fork, blocks[2].Txs), 0); ok || !errors.Is(err, errSuperseded) {
 		t.Errorf("fork: %v, %v", ok, err)
 	}
 }
@@ -95,9 +95,9 @@ func TestChildOfARefusedBlock(t *testing.T) {
 	}
 }
 
-// TestBlockOnOneThatCannotBeReproduced covers a local chain that contains a block from a faulty executor. That block's
+// TestChildOfUnreproducibleBlock covers a local chain that contains a block from a faulty executor. That block's
 // descendants cannot be reproduced either, which is an ordinary result and must not stop the node (PROTOCOL R13).
-func TestBlockOnOneThatCannotBeReproduced(t *testing.T) {
+func TestChildOfUnreproducibleBlock(t *testing.T) {
 	w := newChainFixture(t)
 	states, blocks := w.chained(0)
 	w.storeGenesis()
@@ -124,10 +124,10 @@ func (l *prunableStore) Node(id merkle.NodeID) ([]byte, error) {
 	return l.Store.Node(id)
 }
 
-// TestWorkOnAStateThatWasPruned covers work on a state that takes so long that many later blocks become final and the
+// TestExecuteOnPrunedState covers work on a state that takes so long that many later blocks become final and the
 // state is pruned. The work must end without a result, and the node must keep running. Tree nodes that are missing from
 // a recent state, however, mean corruption.
-func TestWorkOnAStateThatWasPruned(t *testing.T) {
+func TestExecuteOnPrunedState(t *testing.T) {
 	w := newChainFixture(t)
 	cfg := w.config(newRecorder())
 	cfg.State.CheckpointBlocks = 1
@@ -142,9 +142,9 @@ func TestWorkOnAStateThatWasPruned(t *testing.T) {
 		t.Fatal(err)
 	}
 	second, _ := w.build(after, w.tx(1, 0))
-	later, _ := w.chained(keepStates + 2)
+	later, _ := w.chained(maxCachedStates + 2)
 	waiting := w.tx(2, 7)
-	for final, outdated := range map[int]bool{1: false, keepStates + 1: false, keepStates + 2: true} {
+	for final, outdated := range map[int]bool{1: false, maxCachedStates + 1: false, maxCachedStates + 2: true} {
 		nodes := &prunableStore{Store: w.store}
 		old, err := chain.LoadState(nodes, cp.Root, cp.RootNode, cp.Height, cp.Hash, first.Header.TimeMs,
 			merkle.WithCacheBytes(0))
@@ -156,7 +156,7 @@ func TestWorkOnAStateThatWasPruned(t *testing.T) {
 		r.view.Store(&replication.View{Leading: true, Tip: tip})
 		e := w.engine(r, later[final], old)
 		nodes.gone = true
-		if ok, err := e.reproduce(t.Context(), second, 0); ok || errors.Is(err, errOvertaken) != outdated ||
+		if ok, err := e.reproduce(t.Context(), second, 0); ok || errors.Is(err, errSuperseded) != outdated ||
 			blockstore.IsStateUnusable(err) == outdated {
 			t.Errorf("final %d: a block to execute: %v, %v", final, ok, err)
 		}
@@ -168,8 +168,8 @@ func TestWorkOnAStateThatWasPruned(t *testing.T) {
 			t.Errorf("final %d: a block to build: %v, %d transactions are left", final, err, e.pool.txs.Len())
 		}
 		rejectUnpooled(e, waiting, 0, chain.BadNonce)
-		if lost := len(r.damaged) > 0; lost == outdated || len(r.failed) > 0 || len(r.rejected) > 0 {
-			t.Errorf("final %d: a nonce to read: damage %v, failures %v, rejections %v", final, r.damaged, r.failed,
+		if lost := len(r.corrupted) > 0; lost == outdated || len(r.failed) > 0 || len(r.rejected) > 0 {
+			t.Errorf("final %d: a nonce to read: damage %v, failures %v, rejections %v", final, r.corrupted, r.failed,
 				r.rejected)
 		}
 	}

@@ -25,17 +25,17 @@ func TestFinalBlocksInMemoryAreBounded(t *testing.T) {
 			t.Fatalf("%d of %d blocks are in memory, none is stored", len(f.recent), h)
 		}
 	}
-	if n := len(f.recent); f.bytes > keepFinalBytes || n < 100 || len(f.places) != n {
-		t.Errorf("%d blocks of %d bytes are in memory, and places of %d transactions", n, f.bytes, len(f.places))
+	if n := len(f.recent); f.bytes > maxCachedBlockBytes || n < 100 || len(f.txIndex) != n {
+		t.Errorf("%d blocks of %d bytes are in memory, and places of %d transactions", n, f.bytes, len(f.txIndex))
 	}
 }
 
-// TestPlacesInMemoryAreBounded verifies that the in-memory index of transaction locations is evicted sooner than the
+// TestTxIndexIsBounded verifies that the in-memory index of transaction locations is evicted sooner than the
 // blocks themselves, but never before the store can serve the lookups.
-func TestPlacesInMemoryAreBounded(t *testing.T) {
+func TestTxIndexIsBounded(t *testing.T) {
 	states, _ := newChainFixture(t).chained(0)
 	f := NewFinalChain(nil, nil, states[0])
-	const each = keepPlaces / 4
+	const each = maxIndexedTxs / 4
 	add := func(h block.Height) {
 		txs := make([]*block.Tx, each)
 		for i := range txs {
@@ -47,8 +47,8 @@ func TestPlacesInMemoryAreBounded(t *testing.T) {
 	want := func(from, to block.Height) {
 		t.Helper()
 		r, found, err := f.Receipt(f.recent[from].Block.Txs[7].Hash())
-		if len(f.places) != int(to-from+1)*each || !found || err != nil || r.Height != from || r.Index != 7 {
-			t.Fatalf("%d places for the blocks %d to %d; receipt %+v, %v", len(f.places), from, to, r, err)
+		if len(f.txIndex) != int(to-from+1)*each || !found || err != nil || r.Height != from || r.Index != 7 {
+			t.Fatalf("%d places for the blocks %d to %d; receipt %+v, %v", len(f.txIndex), from, to, r, err)
 		}
 	}
 	for h := range block.Height(10) {

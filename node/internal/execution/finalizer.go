@@ -27,7 +27,7 @@ type finalizer struct {
 	wake         chan struct{}
 
 	mu           sync.Mutex
-	todo         []finalTask
+	queue        []finalTask
 	targetHeight block.Height // highest height ever queued in todo
 	backlog      backlog
 
@@ -59,7 +59,7 @@ func newFinalizer(cfg *Config, states *stateCache, final *FinalChain, c *checkpo
 // push queues tasks, which must be in ascending height order. Only the owner loop may call it.
 func (f *finalizer) push(tasks ...finalTask) {
 	f.mu.Lock()
-	f.todo = append(f.todo, tasks...)
+	f.queue = append(f.queue, tasks...)
 	for _, t := range tasks {
 		f.targetHeight = max(f.targetHeight, t.ref.Height)
 		f.backlog.add(t)
@@ -71,10 +71,10 @@ func (f *finalizer) push(tasks ...finalTask) {
 func (f *finalizer) run(ctx context.Context) {
 	for {
 		f.mu.Lock()
-		todo := f.todo
-		f.todo = nil
+		queue := f.queue
+		f.queue = nil
 		f.mu.Unlock()
-		for _, t := range todo {
+		for _, t := range queue {
 			if ctx.Err() != nil {
 				return
 			}
@@ -97,7 +97,7 @@ func (f *finalizer) finalize(ctx context.Context, t finalTask) error {
 		return nil
 	}
 	err := f.publish(ctx, t)
-	if errors.Is(err, context.Canceled) || f.states.replaced(t.generation) {
+	if errors.Is(err, context.Canceled) || f.states.isStale(t.generation) {
 		return nil // the node is stopping, or a snapshot install has replaced the block or its state
 	}
 	return err
@@ -121,7 +121,7 @@ func (f *finalizer) publish(ctx context.Context, t finalTask) error {
 	if err := f.cfg.Keys.CheckConfigured(st.Signers(), t.ref.Height); err != nil {
 		return err
 	}
-	replaced := func() bool { return f.states.replaced(t.generation) }
+	replaced := func() bool { return f.states.isStale(t.generation) }
 	signature, err := f.signatures.Await(ctx, t.ref, st.Signers(), replaced)
 	if err != nil || !f.store(t, signature) {
 		return err
@@ -131,7 +131,7 @@ func (f *finalizer) publish(ctx context.Context, t finalTask) error {
 	size := b.Size() + st.ResultBytes()
 	f.states.evictBelow(t.ref.Height, size)
 	if b.Header.Proposer != f.cfg.ID { // this node's own blocks were already counted in Engine.resolve
-		f.cfg.Growth.Grown(time.Now(), time.UnixMilli(b.Header.TimeMs), size)
+		f.cfg.Growth.Charge(time.Now(), time.UnixMilli(b.Header.TimeMs), size)
 	}
 	f.logRefused()
 	f.cfg.Observer.Finalized(b)
@@ -164,7 +164,7 @@ func (f *finalizer) store(t finalTask, signature block.Signature) bool {
 	batch := blockstore.Batch{
 		Signed: []blockstore.Signed{{Height: t.ref.Height, Hash: t.ref.Hash, Signature: signature}}, NoSync: true,
 	}
-	return f.states.during(t.generation, func() {
+	return f.states.ifCurrent(t.generation, func() {
 		f.cfg.Store.Enqueue(batch, func(err error) {
 			if err != nil {
 				return // a failed write stops the node through the store
@@ -215,27 +215,27 @@ func DefaultBackpressure() Backpressure {
 	return Backpressure{Committed: 256, CommittedBytes: 32 << 20, Live: 8 * 256}
 }
 
-// mustBeFinalBefore returns the height that has to be final before block h is executed.
-func (e *Engine) mustBeFinalBefore(h block.Height) block.Height {
+// requiredFinalHeight returns the height that has to be final before block h is executed.
+func (e *Engine) requiredFinalHeight(h block.Height) block.Height {
 	bp := e.cfg.Backpressure
 	blocks, bytes := bp.Live, int(bp.Live/max(bp.Committed, 1))*bp.CommittedBytes
 	if h <= e.cfg.View.Load().LeaderHeight {
 		blocks, bytes = bp.Committed, bp.CommittedBytes
 	}
-	return e.finalizer.mustBeFinal(e.final.Height(), blocks, bytes)
+	return e.finalizer.requiredFinalHeight(e.final.Height(), blocks, bytes)
 }
 
 // waitForFinalizer blocks until backpressure allows block h to be executed. It returns false if ctx is canceled first.
 // The caller must not hold any lock.
 func (e *Engine) waitForFinalizer(ctx context.Context, h block.Height) bool {
-	_, err := e.final.Wait(ctx, e.mustBeFinalBefore(h))
+	_, err := e.final.Wait(ctx, e.requiredFinalHeight(h))
 	return err == nil
 }
 
-// mustBeFinal returns the height that must be final before more blocks are executed, so that the backlog above that
-// height stays within the limits blocks and bytes. The latest block is exempt from the byte limit. final is the
+// requiredFinalHeight returns the height that must be final before more blocks are executed, so that the backlog above
+// that height stays within the limits blocks and bytes. The latest block is exempt from the byte limit. final is the
 // current final height.
-func (f *finalizer) mustBeFinal(final, blocks block.Height, bytes int) block.Height {
+func (f *finalizer) requiredFinalHeight(final, blocks block.Height, bytes int) block.Height {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.backlog.drop(final)

@@ -27,8 +27,8 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// patience is the timeout for every wait. It allows for a slow machine and the race detector.
-const patience = 3 * time.Minute
+// waitTimeout is the timeout for every wait. It allows for a slow machine and the race detector.
+const waitTimeout = 3 * time.Minute
 
 // chainFixture is a test chain that runs the built-in ledger, together with one node's store.
 type chainFixture struct {
@@ -149,7 +149,7 @@ func (w *chainFixture) sign(b *block.Block) {
 // config returns a Config in which r stands in for the node's other components.
 func (w *chainFixture) config(r *recorder) Config {
 	return Config{
-		ID: "node1", Keys: keyring.Of(w.key), Store: w.store, Executor: w.ex, Sections: settings.Default(),
+		ID: "node1", Keys: keyring.FromKey(w.key), Store: w.store, Executor: w.ex, Sections: settings.Default(),
 		Logger: zerolog.Nop(), Monitor: health.NewMonitor(zerolog.Nop(), prometheus.NewRegistry()),
 		Growth: &mempool.Limiter{}, View: &r.view, Owner: r, Observer: r, Repairer: r, Loop: r, Clock: r,
 	}
@@ -201,7 +201,7 @@ type recorder struct {
 	installed []block.Height
 	rejected  []Rejection
 	results   map[block.Hash]consensus.Result
-	damaged   []error // arguments of StateDamaged
+	corrupted []error // arguments of ReportStateCorrupt
 	failed    []error
 }
 
@@ -230,12 +230,12 @@ func (r *recorder) Rejected(_ core.Term, rejections []Rejection) {
 }
 
 func (r *recorder) RepairNow(context.Context, error) bool { return false }
-func (r *recorder) Report(err error) bool                 { return blockstore.IsDamage(err) }
+func (r *recorder) Report(err error) bool                 { return blockstore.IsCorruption(err) }
 
-func (r *recorder) StateDamaged(cause error) {
+func (r *recorder) ReportStateCorrupt(cause error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.damaged = append(r.damaged, cause)
+	r.corrupted = append(r.corrupted, cause)
 }
 
 func (r *recorder) Fail(err error) {
@@ -261,7 +261,7 @@ func (r *recorder) Install(s consensus.Snapshot, start func() bool, done func(er
 	return true
 }
 
-func (r *recorder) WithChain(use func(consensus.OwnChain)) bool {
+func (r *recorder) WithChain(use func(consensus.LocalChain)) bool {
 	use(r)
 	return true
 }
@@ -277,5 +277,5 @@ func (r *recorder) Lacks(replication.Ref) bool   { return r.rolledBack }
 func (r *recorder) errors() []error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return append(slices.Clone(r.failed), r.damaged...)
+	return append(slices.Clone(r.failed), r.corrupted...)
 }

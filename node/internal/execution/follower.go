@@ -11,9 +11,9 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 )
 
-// ErrOtherHistory is returned when the processors have signed a block that conflicts with this node's final chain,
+// ErrForked is returned when the processors have signed a block that conflicts with this node's final chain,
 // which means that the chain has forked.
-var ErrOtherHistory = errors.New("the processors are on a different fork, and this node's data directory may hold " +
+var ErrForked = errors.New("the processors are on a different fork, and this node's data directory may hold " +
 	"the last copy of blocks lost in a recovery: keep the directory and see RECOVERY.md")
 
 // Follower extends the final chain on a node that neither votes nor signs, such as a replica. It executes only blocks
@@ -23,7 +23,7 @@ type Follower struct {
 	cfg          Config
 	final        *FinalChain
 	checkpointer *checkpointer
-	poison       *poisonTxs
+	poison       *poisonSet
 	unwritten    int // bytes of blocks queued since Add last waited for the store
 }
 
@@ -77,13 +77,13 @@ func (f *Follower) Add(ctx context.Context, b block.Final) error {
 		return err
 	}
 	if own := f.final.State(); h == own.Height()+1 && b.Block.Header.Parent != own.BlockHash() {
-		return fmt.Errorf("block %d: %w", h-1, ErrOtherHistory)
+		return fmt.Errorf("block %d: %w", h-1, ErrForked)
 	}
 	st, err := f.poison.apply(&f.cfg, f.final.State(), b.Block)
 	if errors.Is(err, chain.ErrNoCode) {
-		return tooOld(f.cfg.Executor, h, b.Block.Header.ChainVersion)
+		return binaryTooOldError(f.cfg.Executor, h, b.Block.Header.ChainVersion)
 	}
-	if chain.IsRefusal(err) {
+	if chain.IsInvalidBlock(err) {
 		return f.cfg.Executor.Diagnose(f.final.State(), b.Block, block.Result{})
 	}
 	if err != nil {

@@ -57,8 +57,8 @@ func TestBuildDelay(t *testing.T) {
 	now = now.Add(f.roundTrip / 8)
 	want("twelve expected, the time is over", 1, 0)
 	f.add(blockOf(4, 3), now)
-	want("twelve expected, three in flight", fewTxs, untilSignal)
-	want("twelve expected, three in flight", fewTxs+1, 0)
+	want("twelve expected, three in flight", batchThreshold, untilSignal)
+	want("twelve expected, three in flight", batchThreshold+1, 0)
 	f.add(blockOf(5, 7), now)
 	want("twelve expected, ten in flight", 19, untilSignal)
 	want("twelve expected, ten in flight", 20, 0)
@@ -66,7 +66,7 @@ func TestBuildDelay(t *testing.T) {
 
 	now = now.Add(time.Second)
 	commit(4, 20)
-	if f.roundTrip < driver.FarAway || f.expected != 30 {
+	if f.roundTrip < driver.PipelineMinRTT || f.expected != 30 {
 		t.Errorf("after a slow commit: %+v", f)
 	}
 	want("far away, seven in flight", 7, 0)

@@ -35,8 +35,9 @@ const (
 	installCancelled
 )
 
-// move changes a requested install to started or canceled. It returns false if another goroutine has already done so.
-func (s *Snapshot) move(to installStep) bool {
+// transition changes a requested install to started or canceled. It returns false if another goroutine has already done
+// so.
+func (s *Snapshot) transition(to installStep) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.step != installRequested {
@@ -75,7 +76,7 @@ func (e *Engine) OpenSnapshot(install *blockstore.SnapshotInstall) (*Snapshot, e
 		return nil, err
 	}
 	if ex := e.cfg.Executor; !ex.HasCode(st.ChainVersion()) && !ex.HasCode(b.Header.ChainVersion) && !ex.Observes(st) {
-		return nil, tooOld(ex, b.Header.Height, b.Header.ChainVersion)
+		return nil, binaryTooOldError(ex, b.Header.Height, b.Header.ChainVersion)
 	}
 	return &Snapshot{
 		engine: e, install: install, state: st, queued: make(chan struct{}), written: make(chan struct{}),
@@ -90,7 +91,7 @@ func (e *Engine) OpenSnapshot(install *blockstore.SnapshotInstall) (*Snapshot, e
 func (e *Engine) InstallSnapshot(ctx context.Context, s *Snapshot) error {
 	s.request()
 	result := make(chan error, 1)
-	start := func() bool { return s.move(installStarted) }
+	start := func() bool { return s.transition(installStarted) }
 	if !e.cfg.Loop.Install(s, start, func(err error) { result <- err }) {
 		return context.Canceled
 	}
@@ -98,7 +99,7 @@ func (e *Engine) InstallSnapshot(ctx context.Context, s *Snapshot) error {
 	select {
 	case err = <-result:
 	case <-ctx.Done():
-		if s.move(installCancelled) {
+		if s.transition(installCancelled) {
 			return fmt.Errorf("install a snapshot: %w", ctx.Err())
 		}
 		err = <-result

@@ -81,7 +81,7 @@ func TestInstallSnapshot(t *testing.T) {
 		t.Errorf("refused: %v", err)
 	}
 
-	begun, durable := make(chan struct{}), make(chan struct{})
+	started, durable := make(chan struct{}), make(chan struct{})
 	r.install = func(s *Snapshot, start func() bool, done func(error)) {
 		if !start() {
 			t.Error("an install that was refused does not start")
@@ -95,7 +95,7 @@ func TestInstallSnapshot(t *testing.T) {
 			s.Written()
 		})
 		s.Queued()
-		close(begun)
+		close(started)
 	}
 	run, stop := context.WithCancel(t.Context())
 	defer stop()
@@ -106,7 +106,7 @@ func TestInstallSnapshot(t *testing.T) {
 	}()
 	installed := make(chan error, 1)
 	go func() { installed <- e.InstallSnapshot(t.Context(), s) }()
-	<-begun
+	<-started
 	if e.final.Height() != 0 || len(installed) > 0 {
 		t.Error("a snapshot is published before it is durable")
 	}
@@ -139,7 +139,7 @@ func TestInstallSnapshot(t *testing.T) {
 // within returns a context that times out after patience.
 func within(t *testing.T) context.Context {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	t.Cleanup(cancel)
 	return ctx
 }
@@ -162,10 +162,10 @@ func finalizeReplaced(t *testing.T, tune func(*Engine)) (*finalizer, finalTask, 
 	return f, task, f.finalize(t.Context(), task)
 }
 
-// TestFinalizerMeetsAnInstall starts a snapshot install just as the finalizer is about to publish a block. The
+// TestFinalizeDuringSnapshotInstall starts a snapshot install just as the finalizer is about to publish a block. The
 // finalizer must treat the block as replaced instead of failing on its missing state, and must not queue the block's
 // signature after the install.
-func TestFinalizerMeetsAnInstall(t *testing.T) {
+func TestFinalizeDuringSnapshotInstall(t *testing.T) {
 	f, task, err := finalizeReplaced(t, func(*Engine) {})
 	if err != nil {
 		t.Errorf("the node would stop with: %v", err)
@@ -188,20 +188,20 @@ func executeReplaced(t *testing.T, tune func(*Engine)) (consensus.Result, error)
 	tune(e)
 	e.Execute(blocks[tip+1])
 	e.states.reset(states[0])
-	e.states.evictBelow(keepStates, 0) // the installed state is at a different height
+	e.states.evictBelow(maxCachedStates, 0) // the installed state is at a different height
 	err := e.execute(t.Context(), e.requests[0])
 	return r.results[blocks[tip+1].Hash()], err
 }
 
-func TestEngineMeetsAnInstall(t *testing.T) {
+func TestExecuteDuringSnapshotInstall(t *testing.T) {
 	if result, err := executeReplaced(t, func(*Engine) {}); err != nil || result != consensus.ResultNone {
 		t.Errorf("result %v; the node would stop with: %v", result, err)
 	}
 }
 
-// TestInstallOvertakesAResult verifies that an execution result is discarded if a snapshot install starts before the
+// TestInstallSupersedesResult verifies that an execution result is discarded if a snapshot install starts before the
 // owner loop has processed it (PROTOCOL R1, R8).
-func TestInstallOvertakesAResult(t *testing.T) {
+func TestInstallSupersedesResult(t *testing.T) {
 	w, r := newChainFixture(t), newRecorder()
 	states, blocks := w.chained(1)
 	cfg := w.config(r)

@@ -24,9 +24,9 @@ const (
 	maxClientFetches = maxFetches * 3 / 4
 )
 
-// load is a running fetch of one oracle response. The transactions that depend on it stay marked as taken in the
+// oracleFetch is a running fetch of one oracle response. The transactions that depend on it stay marked as taken in the
 // mempool until the fetch finishes, so that they do not delay any block (PROTOCOL L3).
-type load struct {
+type oracleFetch struct {
 	request string
 	client  fairshare.Client
 	// txs contains the transaction that needs the response, followed by later transactions from the same account. If
@@ -34,25 +34,25 @@ type load struct {
 	txs []*chain.Tx
 }
 
-// answersOf returns the oracle responses fetched so far for txs, keyed by transaction hash.
-func (p *txPool) answersOf(txs []*chain.Tx) map[block.Hash][]chain.Answer {
+// responsesFor returns the oracle responses fetched so far for txs, keyed by transaction hash.
+func (p *txPool) responsesFor(txs []*chain.Tx) map[block.Hash][]chain.OracleResponse {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if len(p.answers) == 0 {
+	if len(p.responses) == 0 {
 		return nil
 	}
-	found := map[block.Hash][]chain.Answer{}
+	found := map[block.Hash][]chain.OracleResponse{}
 	for _, tx := range txs {
-		if answers := p.answers[tx.Hash()]; answers != nil {
-			found[tx.Hash()] = slices.Clone(answers)
+		if responses := p.responses[tx.Hash()]; responses != nil {
+			found[tx.Hash()] = slices.Clone(responses)
 		}
 	}
 	return found
 }
 
-// setAside removes the transactions that are waiting for an oracle response from a proposal, and returns the fetches
+// park removes the transactions that are waiting for an oracle response from a proposal, and returns the fetches
 // that the caller must start. Each account runs at most one fetch at a time.
-func (p *txPool) setAside(from *proposal) (begin []load) {
+func (p *txPool) park(from *proposal) (begin []oracleFetch) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if from.on.term != p.term {
@@ -65,7 +65,7 @@ func (p *txPool) setAside(from *proposal) (begin []load) {
 		case l != nil && (r.Outcome == chain.OutcomeLoading || r.Outcome == chain.OutcomeNonceTooHigh):
 			p.wait(l, tx)
 		case r.Outcome == chain.OutcomeLoading:
-			l = &load{request: r.Request}
+			l = &oracleFetch{request: r.Request}
 			if attempts := p.copies[tx.Hash()]; len(attempts) > 0 {
 				l.client = attempts[0].Client
 			}
@@ -90,17 +90,17 @@ func (p *txPool) setAside(from *proposal) (begin []load) {
 // Parked transactions cannot be evicted, and may occupy the pool for a long time: each response releases all of them,
 // but the next one may need a fetch too. They are therefore limited to half of the pool per client, and three quarters
 // in total.
-func (p *txPool) wait(l *load, tx *chain.Tx) bool {
+func (p *txPool) wait(l *oracleFetch, tx *chain.Tx) bool {
 	weight, room := p.weight(tx), p.limits.MempoolBytes
 	if len(l.txs) > 0 && tx.Nonce() == l.txs[0].Nonce() || len(l.txs) > p.limits.BlockTxs ||
-		p.allAside > 0 && (p.aside[l.client]+weight > room/2 || p.allAside+weight > room/4*3) {
+		p.totalParked > 0 && (p.parked[l.client]+weight > room/2 || p.totalParked+weight > room/4*3) {
 		p.txs.Drop(tx.Hash())
 		p.forget(tx.Hash())
 		return false
 	}
 	l.txs = append(l.txs, tx)
-	p.aside[l.client] += weight
-	p.allAside += weight
+	p.parked[l.client] += weight
+	p.totalParked += weight
 	return true
 }
 
@@ -109,47 +109,47 @@ func (p *txPool) weight(tx *chain.Tx) int {
 	return max(tx.Size(), p.limits.MempoolBytes/p.limits.MempoolTxs)
 }
 
-// answersSize estimates how many bytes the oracle responses take up in a block.
-func answersSize(answers ...chain.Answer) (bytes int) {
-	for _, a := range answers {
+// responsesSize estimates how many bytes the oracle responses take up in a block.
+func responsesSize(responses ...chain.OracleResponse) (bytes int) {
+	for _, a := range responses {
 		bytes += len(a.Request) + base64.StdEncoding.EncodedLen(len(a.Data))
 	}
 	return bytes
 }
 
-// answered records the oracle response for tx and returns the parked transactions to the pool. It does nothing if this
-// node is no longer the leader of term.
+// onOracleResponse records the oracle response for tx and returns the parked transactions to the pool. It does nothing
+// if this node is no longer the leader of term.
 //
 // A response can be a thousand times larger than its transaction, so it counts against the pool's size limit and the
 // chain's growth limit. If it does not fit, the fetch is recorded as failed, and answered returns [mempool.ErrFull] or
-// [mempool.ErrChainLimit].
-func (p *txPool) answered(term core.Term, tx *chain.Tx, a chain.Answer) (err error) {
+// [mempool.ErrGrowthLimit].
+func (p *txPool) onOracleResponse(term core.Term, tx *chain.Tx, a chain.OracleResponse) (err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	l := p.loading[tx.Sender()]
 	if term != p.term || l == nil || l.txs[0] != tx || l.request != a.Request {
 		return nil
 	}
-	earlier := p.answers[tx.Hash()]
-	switch size, own := answersSize(a), answersSize(earlier...); {
+	earlier := p.responses[tx.Hash()]
+	switch size, own := responsesSize(a), responsesSize(earlier...); {
 	case a.Failed:
-	case p.answerBytes+size > p.limits.MempoolBytes:
+	case p.responseBytes+size > p.limits.MempoolBytes:
 		err = mempool.ErrFull
-	case p.growth != nil && !p.growth.Admits(own+size, p.txs.BytesOf(l.client)+p.answerBytes-own):
-		err = mempool.ErrChainLimit
+	case p.growth != nil && !p.growth.Admits(own+size, p.txs.BytesOf(l.client)+p.responseBytes-own):
+		err = mempool.ErrGrowthLimit
 	}
 	if err != nil {
-		a = chain.Answer{Request: a.Request, Failed: true}
+		a = chain.OracleResponse{Request: a.Request, Failed: true}
 	}
-	p.answers[tx.Hash()] = append(earlier, a)
-	p.answerBytes += answersSize(a)
+	p.responses[tx.Hash()] = append(earlier, a)
+	p.responseBytes += responsesSize(a)
 	delete(p.loading, tx.Sender())
 	for _, waiting := range l.txs {
-		p.aside[l.client] -= p.weight(waiting)
-		p.allAside -= p.weight(waiting)
+		p.parked[l.client] -= p.weight(waiting)
+		p.totalParked -= p.weight(waiting)
 	}
-	if p.aside[l.client] == 0 {
-		delete(p.aside, l.client)
+	if p.parked[l.client] == 0 {
+		delete(p.parked, l.client)
 	}
 	p.txs.Return(l.txs)
 	return err
@@ -160,18 +160,18 @@ func fetchLogSampler() zerolog.Sampler {
 	return &zerolog.BurstSampler{Burst: 10, Period: 10 * time.Second}
 }
 
-// load fetches an oracle response as the leader of term, and then returns the waiting transactions to the pool.
-func (e *Engine) load(ctx context.Context, term core.Term, version string, l load) {
+// runFetch fetches an oracle response as the leader of term, and then returns the waiting transactions to the pool.
+func (e *Engine) runFetch(ctx context.Context, term core.Term, version string, l oracleFetch) {
 	tx := l.txs[0]
 	a, err := e.fetch(fairshare.WithClient(ctx, l.client), version, tx, l.request)
 	if ctx.Err() != nil {
 		return // the node is stopping
 	}
-	e.report.loaded(err)
+	e.report.recordFetch(err)
 	if err != nil {
-		a = chain.Answer{Request: l.request, Failed: true}
+		a = chain.OracleResponse{Request: l.request, Failed: true}
 	}
-	if err = errors.Join(err, e.pool.answered(term, tx, a)); err != nil {
+	if err = errors.Join(err, e.pool.onOracleResponse(term, tx, a)); err != nil {
 		e.fetchLog.Warn().Err(err).Stringer("tx", tx.Hash()).Str("request", l.request).
 			Msg("failed to fetch oracle response; rejecting the transaction")
 	}
@@ -179,18 +179,18 @@ func (e *Engine) load(ctx context.Context, term core.Term, version string, l loa
 
 // fetch calls the application's Fetch, and gives up after [chain.FetchTimeout]. A Fetch call that hangs continues to
 // occupy one of the maxFetches slots.
-func (e *Engine) fetch(ctx context.Context, version string, tx *chain.Tx, request string) (chain.Answer, error) {
+func (e *Engine) fetch(ctx context.Context, version string, tx *chain.Tx, request string) (chain.OracleResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, chain.FetchTimeout)
 	defer cancel()
 	leave, err := e.fetchGate.Enter(ctx, 1)
 	if err != nil {
-		return chain.Answer{}, fmt.Errorf("oracle fetch timed out after %v: the client has too many active fetches",
+		return chain.OracleResponse{}, fmt.Errorf("oracle fetch timed out after %v: the client has too many active fetches",
 			chain.FetchTimeout)
 	}
 	defer leave()
 	type result struct {
-		answer chain.Answer
-		err    error
+		response chain.OracleResponse
+		err      error
 	}
 	done := make(chan result, 1)
 	for place := e.fetches; ; {
@@ -204,9 +204,9 @@ func (e *Engine) fetch(ctx context.Context, version string, tx *chain.Tx, reques
 				done <- result{a, err}
 			}()
 		case r := <-done:
-			return r.answer, r.err
+			return r.response, r.err
 		case <-ctx.Done():
-			return chain.Answer{}, fmt.Errorf("oracle fetch timed out after %v (fetches in progress: %d)",
+			return chain.OracleResponse{}, fmt.Errorf("oracle fetch timed out after %v (fetches in progress: %d)",
 				chain.FetchTimeout, len(e.fetches))
 		}
 	}

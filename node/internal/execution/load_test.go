@@ -31,7 +31,7 @@ func beginLoad(t *testing.T, p *txPool, txs ...*chain.Tx) {
 		}
 		built.results = append(built.results, r)
 	}
-	if begin := p.setAside(&built); len(begin) != 1 || len(built.txs) > 0 {
+	if begin := p.park(&built); len(begin) != 1 || len(built.txs) > 0 {
 		t.Fatalf("%d loads begin, and %d transactions are not set aside", len(begin), len(built.txs))
 	}
 }
@@ -60,7 +60,7 @@ func TestLoadsDoNotFillThePool(t *testing.T) {
 			}
 		}
 		for _, tx := range first {
-			if err := p.answered(1, tx, chain.Answer{Request: "r"}); err != nil {
+			if err := p.onOracleResponse(1, tx, chain.OracleResponse{Request: "r"}); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -91,13 +91,13 @@ func TestLoadKeepsNoRival(t *testing.T) {
 	}
 }
 
-// TestAnswersHaveLimits verifies that a small transaction cannot use a large oracle response to bypass the pool's size
-// limit or the chain's growth limit.
-func TestAnswersHaveLimits(t *testing.T) {
+// TestOracleResponsesAreBounded verifies that a small transaction cannot use a large oracle response to bypass the
+// pool's size limit or the chain's growth limit.
+func TestOracleResponsesAreBounded(t *testing.T) {
 	w := newChainFixture(t)
-	large := chain.Answer{Request: "r", Data: make([]byte, chain.MaxAnswerBytes)}
-	room := answersSize(large) * 3 / 2
-	for _, want := range []error{mempool.ErrFull, mempool.ErrChainLimit} {
+	large := chain.OracleResponse{Request: "r", Data: make([]byte, chain.MaxResponseBytes)}
+	room := responsesSize(large) * 3 / 2
+	for _, want := range []error{mempool.ErrFull, mempool.ErrGrowthLimit} {
 		limits := settings.Default().Limits
 		var limiter mempool.Limiter
 		if errors.Is(want, mempool.ErrFull) {
@@ -105,13 +105,13 @@ func TestAnswersHaveLimits(t *testing.T) {
 		} else {
 			limiter.Set(time.Now(), 1, room)
 		}
-		p := newTxPool(limits, growthNow{&limiter})
+		p := newTxPool(limits, growthAdapter{&limiter})
 		p.lead(1)
 		for user, want := range []error{nil, want} {
 			tx := w.tx(user, 0)
 			beginLoad(t, p, tx)
-			err := p.answered(1, tx, large)
-			if got := p.answers[tx.Hash()][0]; !errors.Is(err, want) || got.Failed != (want != nil) {
+			err := p.onOracleResponse(1, tx, large)
+			if got := p.responses[tx.Hash()][0]; !errors.Is(err, want) || got.Failed != (want != nil) {
 				t.Errorf("answer %d: %v, want %v; failed: %t", user, err, want, got.Failed)
 			}
 			p.txs.Take(1, 1<<20) // a block is being built
@@ -119,8 +119,8 @@ func TestAnswersHaveLimits(t *testing.T) {
 		for user := range 2 {
 			p.forget(w.tx(user, 0).Hash())
 		}
-		if p.answerBytes != 0 {
-			t.Errorf("%d bytes of answers are left", p.answerBytes)
+		if p.responseBytes != 0 {
+			t.Errorf("%d bytes of answers are left", p.responseBytes)
 		}
 	}
 }
@@ -133,20 +133,20 @@ func TestLoadsOfOneClientLeaveRoom(t *testing.T) {
 	limits.MempoolTxs = 4
 	p := newTxPool(limits, nil)
 	p.lead(1)
-	begun := 0
+	started := 0
 	for user, client := range []fairshare.Client{"heavy", "heavy", "heavy", "light"} {
 		tx := w.tx(user, 0)
 		if err := p.add(tx, Attempt{Node: "a", Client: client}, 0); err != nil {
 			t.Fatal(err)
 		}
-		begun += len(p.setAside(&proposal{
+		started += len(p.park(&proposal{
 			on: target{term: 1}, txs: p.txs.Take(1, 1<<20), results: []chain.TxResult{{Outcome: chain.OutcomeLoading}},
 		}))
 		if p.holds("a", 1, tx.Hash()) != (user != 2) {
-			t.Errorf("the load of user %d: %v", user, p.aside)
+			t.Errorf("the load of user %d: %v", user, p.parked)
 		}
 	}
-	if begun != 3 {
-		t.Errorf("%d loads", begun)
+	if started != 3 {
+		t.Errorf("%d loads", started)
 	}
 }

@@ -48,10 +48,10 @@ func (l *log) String() string {
 	return l.text.String()
 }
 
-// TestUndeterministicApplicationIsNamed verifies that if an application depends on randomness or on the current time,
+// TestNondeterministicAppIsReported verifies that if an application depends on randomness or on the current time,
 // the log reports the nondeterminism and names the transaction and the key. If the node later becomes the leader, it
 // must leave out that transaction but include others.
-func TestUndeterministicApplicationIsNamed(t *testing.T) {
+func TestNondeterministicAppIsReported(t *testing.T) {
 	for name, value := range map[string]func() string{
 		"chance": func() string { return fmt.Sprint(rand.Uint64()) },
 		"clock":  func() string { return fmt.Sprint(time.Now().Unix()) },
@@ -75,14 +75,14 @@ func TestUndeterministicApplicationIsNamed(t *testing.T) {
 			cfg.Logger = zerolog.New(out)
 			e := w.engineWith(cfg, st, st)
 			done := make(chan struct{})
-			go func() { e.explainLater(t.Context()); close(done) }()
+			go func() { e.diagnoseInBackground(t.Context()); close(done) }()
 			if err := e.execute(t.Context(), request{b, 0}); err != nil {
 				t.Fatal(err)
 			}
 			if r.results[b.Hash()] != consensus.ResultMismatch {
 				t.Fatalf("result %v", r.results)
 			}
-			for deadline := time.Now().Add(patience); e.poison.refuse() == nil; {
+			for deadline := time.Now().Add(waitTimeout); e.poison.refuse() == nil; {
 				if time.Now().After(deadline) {
 					t.Fatalf("the application is not blamed: %s", out)
 				}
@@ -115,18 +115,18 @@ func TestUndeterministicApplicationIsNamed(t *testing.T) {
 	}
 }
 
-// TestSuspectIsConvictedAlone verifies that a suspect transaction gets a block of its own, and is identified as the
-// culprit only if the node cannot reproduce that block either.
-func TestSuspectIsConvictedAlone(t *testing.T) {
+// TestSuspectIsIsolatedBeforePoisoning verifies that a suspect transaction gets a block of its own, and is identified
+// as the culprit only if the node cannot reproduce that block either.
+func TestSuspectIsIsolatedBeforePoisoning(t *testing.T) {
 	w := newChainFixture(t)
 	both, other := []*chain.Tx{w.tx(0, 0), w.tx(1, 0)}, []*chain.Tx{w.tx(2, 0)}
-	var s poisonTxs
+	var s poisonSet
 	for i, txs := range [][]*chain.Tx{both, both, other} {
-		if s.suspect(txs) {
+		if s.markSuspects(txs) {
 			t.Errorf("block %d: a transaction is convicted with others, or by its first block", i)
 		}
 	}
-	if n := s.together(both); n != 1 || !s.suspect(both[:n]) {
+	if n := s.batchLimit(both); n != 1 || !s.markSuspects(both[:n]) {
 		t.Errorf("%d suspects are built together, or the first one is not convicted alone", n)
 	}
 }

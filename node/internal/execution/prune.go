@@ -27,7 +27,7 @@ func (f *FinalChain) RetainFrom() (block.Height, error) {
 		return 1, nil
 	}
 	tip, base := f.State(), f.store.Base()
-	tipTime, maxAge := time.UnixMilli(tip.TimeMs()), min(pruneEvery, f.retention/1000)
+	tipTime, maxAge := time.UnixMilli(tip.TimeMs()), min(pruneInterval, f.retention/1000)
 	if h := f.horizon.Load(); h != nil && h.base == base && tipTime.Sub(h.tipTime) <= maxAge {
 		return h.retainFrom, nil
 	}
@@ -43,15 +43,15 @@ func (f *FinalChain) RetainFrom() (block.Height, error) {
 // when a state is queued for writing, and resumes after that checkpoint.
 func (c *checkpointer) prune(ctx context.Context) error {
 	// Cached states load their Merkle nodes from the store, so those nodes must not be pruned.
-	readable := heightBelow(c.final.Height(), keepStates)
+	readable := heightBelow(c.final.Height(), maxCachedStates)
 	for more := !c.cfg.State.Archive; more && c.mayPrune(ctx) && c.final.holds.Load() == 0; {
 		var err error
 		switch more, err = c.cfg.Store.PruneState(c.cfg.State.Keep, readable); {
 		case blockstore.IsTableCorrupt(err):
 			// Neither a restart nor a rebuild would help. The health check tells the operator what to do.
 			more = false
-		case blockstore.IsDamage(err):
-			c.cfg.Repairer.StateDamaged(err)
+		case blockstore.IsCorruption(err):
+			c.cfg.Repairer.ReportStateCorrupt(err)
 			return nil
 		case err != nil:
 			return err
@@ -64,7 +64,7 @@ func (c *checkpointer) prune(ctx context.Context) error {
 }
 
 func (c *checkpointer) mayPrune(ctx context.Context) bool {
-	return ctx.Err() == nil && len(c.todo) == 0
+	return ctx.Err() == nil && len(c.queue) == 0
 }
 
 // pruneBlocks deletes the blocks that are older than the retention period and no longer needed, and frees their disk

@@ -14,13 +14,13 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 )
 
-// ErrStateDamaged is returned when the stored state is no longer readable (PROTOCOL R25). The next Restore or
+// ErrStateCorrupt is returned when the stored state is no longer readable (PROTOCOL R25). The next Restore or
 // NewFollower rebuilds it from an older checkpoint or from genesis.
-var ErrStateDamaged = errors.New("stored state is corrupt: restart the node to rebuild the state")
+var ErrStateCorrupt = errors.New("stored state is corrupt: restart the node to rebuild the state")
 
-// replayAdvice tells the operator how to avoid waiting for a replay, and whether the replay can repair the node at all.
-func replayAdvice(store *blockstore.Store) string {
-	if blockstore.IsDamage(store.Check()) {
+// replayHint tells the operator how to avoid waiting for a replay, and whether the replay can repair the node at all.
+func replayHint(store *blockstore.Store) string {
+	if blockstore.IsCorruption(store.Check()) {
 		return blockstore.CorruptTableHint
 	}
 	return "if the other nodes are healthy, you can skip the replay by running `reinit` on the stopped node"
@@ -35,14 +35,14 @@ func rollBackState(cfg *Config, cause error) error {
 	if err != nil {
 		return err
 	}
-	if err := cfg.Store.Check(); blockstore.IsDamage(err) {
+	if err := cfg.Store.Check(); blockstore.IsCorruption(err) {
 		cfg.Logger.Error().Err(err).Msg(blockstore.CorruptTableHint)
 	}
 	if err := checkRebuild(cfg, intact); err != nil {
 		return fmt.Errorf("the stored state is corrupt and cannot be rebuilt, so it was left unchanged: %w", err)
 	}
 	if intact == nil {
-		cfg.Logger.Warn().Msg("discarding corrupt state; replaying all blocks from genesis; " + replayAdvice(cfg.Store))
+		cfg.Logger.Warn().Msg("discarding corrupt state; replaying all blocks from genesis; " + replayHint(cfg.Store))
 	} else {
 		cfg.Logger.Warn().Uint64("height", uint64(intact.Height)).Msg("resuming from the last intact checkpoint")
 	}
@@ -106,7 +106,7 @@ func checkRebuild(cfg *Config, from *blockstore.Checkpoint) error {
 			return err
 		}
 		if version := b.Header.ChainVersion; h > start && !ex.HasCode(version) {
-			return lacksVersion(ex, h, version)
+			return missingVersionError(ex, h, version)
 		}
 	}
 	if from != nil {
@@ -120,17 +120,17 @@ func checkRebuild(cfg *Config, from *blockstore.Checkpoint) error {
 	return err
 }
 
-// lacksVersion returns the error for a binary that no longer contains the application version of block h.
-func lacksVersion(ex *chain.Executor, h block.Height, version string) error {
+// missingVersionError returns the error for a binary that no longer contains the application version of block h.
+func missingVersionError(ex *chain.Executor, h block.Height, version string) error {
 	return fmt.Errorf(
 		"%w: block %d requires version %s, but this binary contains only %s: install a binary that also contains %s",
 		chain.ErrNoCode, h, version, strings.Join(ex.CodeVersions(), ", "), version)
 }
 
 const (
-	// firstProgress is how long a startup task runs before it reports its progress. A normal startup reports none.
-	firstProgress = 2 * time.Second
-	progressEvery = 10 * time.Second
+	// firstProgressDelay is how long a startup task runs before it reports its progress. A normal startup reports none.
+	firstProgressDelay = 2 * time.Second
+	progressInterval   = 10 * time.Second
 )
 
 // startupProgress reports a slow startup task to the log and to Config.Status.
@@ -143,7 +143,7 @@ type startupProgress struct {
 
 func newProgress(cfg *Config, task string, blocks block.Height) *startupProgress {
 	now := time.Now()
-	return &startupProgress{cfg: cfg, task: task, total: uint64(blocks), started: now, next: now.Add(firstProgress)}
+	return &startupProgress{cfg: cfg, task: task, total: uint64(blocks), started: now, next: now.Add(firstProgressDelay)}
 }
 
 // step counts one item. It returns context.Canceled once Config.Interrupt is closed.
@@ -158,13 +158,13 @@ func (p *startupProgress) step() error {
 	if now.Before(p.next) {
 		return nil
 	}
-	p.next = now.Add(progressEvery)
+	p.next = now.Add(progressInterval)
 	text := fmt.Sprintf("%s: %d", p.task, p.done)
 	if p.total > 0 {
 		left := time.Duration(float64(now.Sub(p.started)) / float64(p.done) * float64(p.total-p.done))
 		text += fmt.Sprintf(" of %d, about %v left", p.total, left.Round(time.Second))
 		if left > time.Minute {
-			text += "; " + replayAdvice(p.cfg.Store)
+			text += "; " + replayHint(p.cfg.Store)
 		}
 	}
 	p.cfg.Logger.Info().Msg(text)

@@ -71,7 +71,7 @@ func (w *chainFixture) corruptIdleEntry() {
 		oldest = min(oldest, id)
 		return true, nil
 	})
-	if err := errors.Join(err, w.store.MarkStateDamaged()); err != nil {
+	if err := errors.Join(err, w.store.MarkStateCorrupt()); err != nil {
 		w.t.Fatal(err)
 	}
 	w.corrupt('n', uint64(oldest))
@@ -121,10 +121,10 @@ func TestRebuildFromCheckpoint(t *testing.T) {
 	}
 }
 
-// sluggishLedger takes a second for each message.
-type sluggishLedger struct{ chain.Ledger }
+// slowLedger takes a second for each message.
+type slowLedger struct{ chain.Ledger }
 
-func (a sluggishLedger) Execute(ctx *chain.Context, m chain.Message) error {
+func (a slowLedger) Execute(ctx *chain.Context, m chain.Message) error {
 	<-time.After(time.Second)
 	return a.Ledger.Execute(ctx, m)
 }
@@ -138,7 +138,7 @@ func TestRebuildReportsAndResumes(t *testing.T) {
 		var reports []string
 		ctx, cancel := context.WithTimeout(t.Context(), 55*time.Second)
 		defer cancel()
-		cfg.Executor, cfg.Logger, cfg.Interrupt = w.executor(w.genesis, sluggishLedger{}), zerolog.New(&log), ctx.Done()
+		cfg.Executor, cfg.Logger, cfg.Interrupt = w.executor(w.genesis, slowLedger{}), zerolog.New(&log), ctx.Done()
 		cfg.Status = func(text string) { reports = append(reports, text) }
 		if _, err := w.restart(cfg); !errors.Is(err, context.Canceled) {
 			t.Fatalf("interrupted replay: %v", err)
@@ -212,7 +212,7 @@ func TestRebuildKeepsTheOnlyState(t *testing.T) {
 			if _, err := w.restart(cfg); err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("start: %v", err)
 			}
-			if marked, err := w.store.StateDamaged(); !marked || !slices.Equal(checkpoints(), before) {
+			if marked, err := w.store.StateCorrupt(); !marked || !slices.Equal(checkpoints(), before) {
 				t.Errorf("the state was reset: %v", err)
 			}
 		})
@@ -279,10 +279,10 @@ func TestCorruptRetiredNodes(t *testing.T) {
 		}
 		r := newRecorder()
 		cfg.Store, cfg.Repairer = w.store, r
-		if err := newCheckpointer(cfg, cfg.newFinalChain(nil, st)).prune(t.Context()); err != nil || len(r.damaged) > 0 {
-			t.Errorf("on disk %t: %v, reported %v", onDisk, err, r.damaged)
+		if err := newCheckpointer(cfg, cfg.newFinalChain(nil, st)).prune(t.Context()); err != nil || len(r.corrupted) > 0 {
+			t.Errorf("on disk %t: %v, reported %v", onDisk, err, r.corrupted)
 		}
-		if err := w.store.Check(); blockstore.IsDamage(err) != onDisk {
+		if err := w.store.Check(); blockstore.IsCorruption(err) != onDisk {
 			t.Errorf("on disk %t: the store reports %v", onDisk, err)
 		}
 	}

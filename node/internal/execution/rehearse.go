@@ -182,7 +182,7 @@ func rehearseMigrations(ctx context.Context, out *api.Rehearsal, trial chain.Mig
 		return fmt.Errorf("second run: %w", err)
 	}
 	out.Deterministic = out.Deterministic && second.State.Root() == trial.State.Root()
-	left, err := trial.Left(ctx)
+	left, err := trial.Remaining(ctx)
 	if err != nil {
 		return err
 	}

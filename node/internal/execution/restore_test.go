@@ -116,24 +116,24 @@ func TestRestoreExecutesNothing(t *testing.T) {
 // TestRestoreMergesResults verifies that merging the stored results of older blocks at startup neither hides a corrupt
 // result nor changes the heights at which checkpoints are taken.
 func TestRestoreMergesResults(t *testing.T) {
-	const blocks, damaged = 3 * keepStates, 5
-	lastMerged := block.Height(blocks - keepStates)
+	const blocks, corrupted = 3 * maxCachedStates, 5
+	lastMerged := block.Height(blocks - maxCachedStates)
 	for name, test := range map[string]struct {
 		at     block.Height
 		damage func(*block.Result)
 		merged block.Height
 	}{
 		"intact":       {merged: lastMerged},
-		"no write set": {damaged, func(r *block.Result) { r.WriteSet = []byte{} }, damaged - 1},
+		"no write set": {corrupted, func(r *block.Result) { r.WriteSet = []byte{} }, corrupted - 1},
 		"wrong write set": {lastMerged, func(r *block.Result) {
 			r.WriteSet = bytes.Clone(r.WriteSet)
 			r.WriteSet[len(r.WriteSet)-1]++
 		}, 0},
-		"wrong events": {damaged, func(r *block.Result) {
+		"wrong events": {corrupted, func(r *block.Result) {
 			r.Events = new(*r.Events)
 			r.Events.List = slices.Repeat(r.Events.List, 2)
 		}, 0},
-		"no events": {damaged, func(r *block.Result) { r.Events = nil }, 0},
+		"no events": {corrupted, func(r *block.Result) { r.Events = nil }, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newChainFixture(t)
@@ -283,9 +283,9 @@ func (extraGenesisApp) Genesis(ctx *chain.Context, _ *chain.Genesis) error {
 	return ctx.Set([]byte("given"), []byte("more"))
 }
 
-// TestRestoreWithABlockThatCannotBeReproduced verifies that a block from a faulty executor prevents startup only if it
+// TestRestoreWithUnreproducibleBlock verifies that a block from a faulty executor prevents startup only if it
 // is committed.
-func TestRestoreWithABlockThatCannotBeReproduced(t *testing.T) {
+func TestRestoreWithUnreproducibleBlock(t *testing.T) {
 	w := newChainFixture(t)
 	cfg := w.config(newRecorder())
 	if _, _, err := restoreStates(&cfg); err != nil {

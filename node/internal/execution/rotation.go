@@ -20,17 +20,17 @@ func (e *Engine) Rotate(g block.Grant) {
 // built now. It is also true while a cluster formed by disaster recovery is waiting for its first rotation, which must
 // precede all other blocks (PROTOCOL K5).
 func (e *Engine) buildRotation(t target, parent *chain.State, nowMs int64) (done bool, err error) {
-	if e.formedAt != t.term && e.cfg.Cluster != nil {
-		e.formed = e.cfg.Cluster.Formed()
-		e.formedAt = t.term
+	if e.foundedCachedAt != t.term && e.cfg.Cluster != nil {
+		e.foundedTerm = e.cfg.Cluster.FoundedTerm()
+		e.foundedCachedAt = t.term
 	}
-	due := e.formed > parent.Signers().Newest().Formed
+	due := e.foundedTerm > parent.Signers().Latest().FoundedTerm
 	g := e.grant.Swap(nil)
 	if g == nil {
 		return due, nil
 	}
 	generation := e.states.currentGeneration()
-	tx, err := e.cfg.Executor.SignRotation(parent, *g, e.formed, e.cfg.Keys.Key(g.PublicKey))
+	tx, err := e.cfg.Executor.SignRotation(parent, *g, e.foundedTerm, e.cfg.Keys.Key(g.PublicKey))
 	if errors.Is(err, block.ErrBadRotation) { // a duplicate request, or another rotation took effect first
 		return due, nil
 	}
@@ -38,10 +38,10 @@ func (e *Engine) buildRotation(t target, parent *chain.State, nowMs int64) (done
 	var next *chain.State
 	var results []chain.TxResult
 	if err == nil {
-		b, next, results, err = e.buildAlone(t, parent, tx, chain.BuildSpec{NowMs: nowMs})
+		b, next, results, err = e.buildSystemBlock(t, parent, tx, chain.BuildSpec{NowMs: nowMs})
 	}
 	if err != nil {
-		return true, e.ownBlockError(t, parent, chain.RotateProcessor, err)
+		return true, e.systemBlockError(t, parent, chain.RotateProcessor, err)
 	}
 	if b == nil {
 		return true, fmt.Errorf("build the %s block on parent %v: %w", chain.RotateProcessor, t.tip, results[0].Err)

@@ -20,8 +20,8 @@ import (
 
 // members simulates the other members. The member named "silent" never responds to a request for signatures.
 type members struct {
-	answer consensus.SignatureList
-	key    ed25519.PrivateKey
+	response consensus.SignatureList
+	key      ed25519.PrivateKey
 }
 
 func (members) Connected() []string { return []string{"node2", "silent"} }
@@ -31,10 +31,10 @@ func (m members) Signatures(ctx context.Context, id string, _ block.Height) (con
 		<-ctx.Done()
 		return consensus.SignatureList{}, ctx.Err()
 	}
-	return m.answer, nil
+	return m.response, nil
 }
 
-func (m members) AskKey(context.Context, string, block.Key) (ed25519.PrivateKey, error) {
+func (m members) FetchKey(context.Context, string, block.Key) (ed25519.PrivateKey, error) {
 	return m.key, nil
 }
 
@@ -101,9 +101,9 @@ func TestFollowerVerifiesAndNeverSigns(t *testing.T) {
 	}
 }
 
-// TestWaysToASignature covers each way in which a node can obtain a signature. An unresponsive member must not delay
+// TestSignatureSources covers each way in which a node can obtain a signature. An unresponsive member must not delay
 // any of them.
-func TestWaysToASignature(t *testing.T) {
+func TestSignatureSources(t *testing.T) {
 	withoutKey := func(u *unsignedNode, m members) {
 		u.cfg.Keys, _ = keyring.Open(keyring.Config{Key: storetest.Key(201), From: 9}) // a later key, and no file
 		u.cfg.Keys.Connect(m)
@@ -114,8 +114,8 @@ func TestWaysToASignature(t *testing.T) {
 		before, after func(*unsignedNode)
 		within        time.Duration
 	}{
-		"a member has it": {within: consensus.AskAfter, before: func(u *unsignedNode) {
-			u.Signatures().Connect(members{answer: consensus.SignatureList{List: []block.Signature{u.valid}}})
+		"a member has it": {within: consensus.FetchAfter, before: func(u *unsignedNode) {
+			u.Signatures().Connect(members{response: consensus.SignatureList{List: []block.Signature{u.valid}}})
 		}},
 		"it arrives during the requests": {
 			before: func(u *unsignedNode) { u.Signatures().Connect(members{}) },
@@ -124,17 +124,17 @@ func TestWaysToASignature(t *testing.T) {
 		"this node wins an election": {
 			before: func(u *unsignedNode) { u.Signatures().Connect(members{}) }, after: (*unsignedNode).elect,
 		},
-		"the leader fetches the key": {within: consensus.AskAfter, before: func(u *unsignedNode) {
+		"the leader fetches the key": {within: consensus.FetchAfter, before: func(u *unsignedNode) {
 			withoutKey(u, members{key: u.key})
 		}},
-		"the leader takes a signature for lack of the key": {within: consensus.AskAfter, before: func(u *unsignedNode) {
-			withoutKey(u, members{answer: consensus.SignatureList{List: []block.Signature{u.valid}}})
+		"the leader takes a signature for lack of the key": {within: consensus.FetchAfter, before: func(u *unsignedNode) {
+			withoutKey(u, members{response: consensus.SignatureList{List: []block.Signature{u.valid}}})
 		}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			u := waitUnsigned(t, c.before)
 			if c.after != nil {
-				<-time.After(2 * consensus.AskAfter)
+				<-time.After(2 * consensus.FetchAfter)
 				c.after(u)
 			}
 			<-time.After(c.within + 1)
@@ -150,10 +150,10 @@ func TestWaysToASignature(t *testing.T) {
 func TestPrunedSignatureStopsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		u := waitUnsigned(t, func(u *unsignedNode) {
-			u.Signatures().Connect(members{answer: consensus.SignatureList{Base: 2}})
+			u.Signatures().Connect(members{response: consensus.SignatureList{Base: 2}})
 		})
 		err := <-u.done
-		if _, served := u.final.Final(1); err != nil || u.final.Height() != 1 || !blockstore.IsDamage(served) {
+		if _, served := u.final.Final(1); err != nil || u.final.Height() != 1 || !blockstore.IsCorruption(served) {
 			t.Errorf("height %d, %v; the block is read with %v", u.final.Height(), err, served)
 		}
 	})
@@ -166,7 +166,7 @@ func TestRecentSignatures(t *testing.T) {
 	states, _ := w.chained(0)
 	s := w.engine(newRecorder(), states[0]).Signatures()
 	s.Receive(2, block.Signature{2}, block.Signature{3}, block.Signature{4})
-	s.Receive(consensus.MaxAhead+1, block.Signature{9})
+	s.Receive(consensus.MaxSignaturesAhead+1, block.Signature{9})
 	for _, c := range []struct {
 		h, count block.Height
 		want     []block.Signature
@@ -175,7 +175,7 @@ func TestRecentSignatures(t *testing.T) {
 		{4, 4, []block.Signature{{2}, {3}, {4}}},
 		{5, 2, []block.Signature{{4}, {}}},
 		{4, 0, nil},
-		{consensus.MaxAhead + 1, 1, []block.Signature{{}}},
+		{consensus.MaxSignaturesAhead + 1, 1, []block.Signature{{}}},
 	} {
 		if got := s.Recent(c.h, c.count); !slices.Equal(got, c.want) {
 			t.Errorf("%d up to height %d: %v", c.count, c.h, got)

@@ -13,18 +13,18 @@ type stateCache struct {
 	mu       sync.RWMutex
 	byHash   map[block.Hash]*chain.State
 	byHeight map[block.Height][]block.Hash
-	lowest   block.Height    // height of the lowest cached state; only a lower bound if the cache is empty
-	sizes    [keepStates]int // sizes of the latest committed blocks, indexed by height modulo keepStates
+	lowest   block.Height         // height of the lowest cached state; only a lower bound if the cache is empty
+	sizes    [maxCachedStates]int // sizes of the latest committed blocks, indexed by height modulo maxCachedStates
 	// generation is incremented by each snapshot install. A state is never derived from a state of another generation.
 	generation uint64
 }
 
-// keepStates is the maximum number of committed heights whose states stay in memory. Each old state keeps alive the
-// data that the next block replaced, which is a few times the size of that block and its result. keepStateBytes
-// therefore also limits the total size of the blocks and results above the lowest cached state.
+// maxCachedStates is the maximum number of committed heights whose states stay in memory. Each old state keeps alive
+// the data that the next block replaced, which is a few times the size of that block and its result.
+// maxCachedStateBytes therefore also limits the total size of the blocks and results above the lowest cached state.
 const (
-	keepStates     = 8
-	keepStateBytes = 32 << 20
+	maxCachedStates     = 8
+	maxCachedStateBytes = 32 << 20
 )
 
 func newStateCache() *stateCache {
@@ -44,15 +44,15 @@ func (s *stateCache) currentGeneration() uint64 {
 	return s.generation
 }
 
-// replaced reports whether a snapshot install has ended the given generation. Work that started in that generation may
+// isStale reports whether a snapshot install has ended the given generation. Work that started in that generation may
 // find blocks and states missing, and must discard its result.
-func (s *stateCache) replaced(generation uint64) bool {
+func (s *stateCache) isStale(generation uint64) bool {
 	return generation != s.currentGeneration()
 }
 
-// during calls fn only if generation is still current, and reports whether fn was called. Snapshot installs are
+// ifCurrent calls fn only if generation is still current, and reports whether fn was called. Snapshot installs are
 // blocked while fn runs, so fn must return quickly.
-func (s *stateCache) during(generation uint64, fn func()) bool {
+func (s *stateCache) ifCurrent(generation uint64, fn func()) bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	if generation != s.generation {
@@ -95,15 +95,15 @@ func (s *stateCache) put(st *chain.State, generation uint64) *chain.State {
 	return st
 }
 
-// evictBelow evicts the states that are too far below the committed height, according to keepStates and
-// keepStateBytes. size is the size of the block at that height.
+// evictBelow evicts the states that are too far below the committed height, according to maxCachedStates and
+// maxCachedStateBytes. size is the size of the block at that height.
 func (s *stateCache) evictBelow(committed block.Height, size int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.sizes[committed%keepStates] = size
-	keep, above := block.Height(keepStates), 0
-	for i := range min(keepStates, committed) {
-		if above += s.sizes[(committed-i)%keepStates]; above > keepStateBytes {
+	s.sizes[committed%maxCachedStates] = size
+	keep, above := block.Height(maxCachedStates), 0
+	for i := range min(maxCachedStates, committed) {
+		if above += s.sizes[(committed-i)%maxCachedStates]; above > maxCachedStateBytes {
 			keep = i + 1
 			break
 		}

@@ -7,7 +7,7 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 )
 
-// TestStatesAreEvicted verifies that states, on any fork, stay cached until they are keepStates blocks below the
+// TestStatesAreEvicted verifies that states, on any fork, stay cached until they are maxCachedStates blocks below the
 // committed height.
 func TestStatesAreEvicted(t *testing.T) {
 	w := newChainFixture(t)
@@ -26,31 +26,31 @@ func TestStatesAreEvicted(t *testing.T) {
 		t.Helper()
 		all.evictBelow(committed, 0)
 		for _, st := range append(states, fork) {
-			want := st.Height()+keepStates > committed
+			want := st.Height()+maxCachedStates > committed
 			if got := all.get(st.BlockHash()) == st; got != want {
 				t.Errorf("committed %d: state %d is there: %v", committed, st.Height(), got)
 			}
 		}
 	}
-	for committed := range block.Height(keepStates + 6) {
+	for committed := range block.Height(maxCachedStates + 6) {
 		check(committed)
 	}
 	if len(all.byHeight) != 0 {
 		t.Errorf("%d heights without states are left", len(all.byHeight))
 	}
 	all.put(states[1], 0) // from a leader that was replaced long ago
-	check(keepStates + 6)
+	check(maxCachedStates + 6)
 }
 
 // TestStatesBelowLargeBlocksAreEvictedSooner verifies that the cache keeps fewer old states when the latest committed
 // blocks are large.
 func TestStatesBelowLargeBlocksAreEvictedSooner(t *testing.T) {
-	states, _ := newChainFixture(t).chained(keepStates + 2)
+	states, _ := newChainFixture(t).chained(maxCachedStates + 2)
 	for _, tt := range []struct{ size, want int }{
-		{0, keepStates},
-		{keepStateBytes / keepStates, keepStates},
-		{keepStateBytes/3 + 1, 3},
-		{2 * keepStateBytes, 1},
+		{0, maxCachedStates},
+		{maxCachedStateBytes / maxCachedStates, maxCachedStates},
+		{maxCachedStateBytes/3 + 1, 3},
+		{2 * maxCachedStateBytes, 1},
 	} {
 		all := newStateCache()
 		for h, st := range states {
@@ -81,7 +81,7 @@ func TestGenerationsDoNotMix(t *testing.T) {
 	if ok, err := e.reproduce(t.Context(), blocks[3], e.states.currentGeneration()); !ok || err != nil {
 		t.Errorf("a block on the new state: %v, %v", ok, err)
 	}
-	e.states.evictBelow(blocks[3].Header.Height+keepStates, 0)
+	e.states.evictBelow(blocks[3].Header.Height+maxCachedStates, 0)
 	if e.HasState(blocks[3].Hash()) {
 		t.Error("old states are never evicted")
 	}

@@ -17,10 +17,10 @@ import (
 )
 
 const (
-	// trialTimeout is the time limit for a trial migration. After the timeout, runTrial waits up to trialEnd longer for
-	// the migration to notice the cancellation, which happens on its next state access.
-	trialTimeout = 2 * time.Second
-	trialEnd     = time.Second
+	// trialTimeout is the time limit for a trial migration. After the timeout, runTrial waits up to trialStopTimeout
+	// longer for the migration to notice the cancellation, which happens on its next state access.
+	trialTimeout     = 2 * time.Second
+	trialStopTimeout = time.Second
 	// The leader's backoff after a failed migration doubles from minMigrationBackoff to maxMigrationBackoff.
 	// Transactions wait during a final trial, so the backoff also lasts backoffPerPause times as long as that trial.
 	minMigrationBackoff = time.Second
@@ -31,12 +31,12 @@ const (
 // TryMigrate runs a trial of the migration to version, on the state after the recent block on. It first waits until
 // that block is final locally or ctx is canceled. An observing node does not have that state, and uses its latest
 // state instead. An error explains why this node is not ready for the version.
-func (e *Engine) TryMigrate(ctx context.Context, on replication.Ref, version string) (peerapi.Trial, error) {
+func (e *Engine) TryMigrate(ctx context.Context, on replication.Ref, version string) (peerapi.TrialResult, error) {
 	if !e.cfg.Executor.HasCode(version) {
-		return peerapi.Trial{}, fmt.Errorf("the binary contains only %s",
+		return peerapi.TrialResult{}, fmt.Errorf("the binary contains only %s",
 			strings.Join(e.cfg.Executor.CodeVersions(), ", "))
 	}
-	return e.runTrial(ctx, e.trial, version, func(ctx context.Context) (peerapi.Trial, error) {
+	return e.runTrial(ctx, e.trial, version, func(ctx context.Context) (peerapi.TrialResult, error) {
 		return e.tryMigrate(ctx, on, version)
 	})
 }
@@ -49,11 +49,11 @@ var errTrialHung = errors.New("the trial migration timed out and appears to be h
 // example through infinite recursion, is not retried after the restart, because all nodes would otherwise end up in a
 // crash loop.
 func (e *Engine) runTrial(
-	ctx context.Context, semaphore chan struct{}, version string, try func(context.Context) (peerapi.Trial, error),
-) (peerapi.Trial, error) {
+	ctx context.Context, semaphore chan struct{}, version string, try func(context.Context) (peerapi.TrialResult, error),
+) (peerapi.TrialResult, error) {
 	id := trialHash(version)
 	if e.poison.find(id) != "" {
-		return peerapi.Trial{}, errors.New(
+		return peerapi.TrialResult{}, errors.New(
 			"the node crashed in an earlier trial migration: restart the service with a fixed binary")
 	}
 	ctx, cancel := context.WithTimeout(ctx, trialTimeout)
@@ -61,10 +61,10 @@ func (e *Engine) runTrial(
 	select {
 	case semaphore <- struct{}{}:
 	case <-ctx.Done():
-		return peerapi.Trial{}, errors.New("an earlier trial migration is still running")
+		return peerapi.TrialResult{}, errors.New("an earlier trial migration is still running")
 	}
 	type result struct {
-		trial peerapi.Trial
+		trial peerapi.TrialResult
 		err   error
 	}
 	done := make(chan result, 1)
@@ -83,46 +83,46 @@ func (e *Engine) runTrial(
 	select {
 	case r := <-done:
 		return r.trial, r.err
-	case <-time.After(trialEnd):
-		return peerapi.Trial{}, errTrialHung
+	case <-time.After(trialStopTimeout):
+		return peerapi.TrialResult{}, errTrialHung
 	}
 }
 
 // trialHash returns the id that identifies the trial migration to version in Supervisor.Poison.
 func trialHash(version string) block.Hash { return sha256.Sum256([]byte("baton/trial/" + version)) }
 
-func (e *Engine) tryMigrate(ctx context.Context, on replication.Ref, version string) (peerapi.Trial, error) {
+func (e *Engine) tryMigrate(ctx context.Context, on replication.Ref, version string) (peerapi.TrialResult, error) {
 	if own := e.final.State(); e.cfg.Executor.Observes(own) {
 		if on = (replication.Ref{Height: own.Height(), Hash: own.BlockHash()}); on.Height == 0 {
-			return peerapi.Trial{}, nil // this observing node has not fetched a state yet
+			return peerapi.TrialResult{}, nil // this observing node has not fetched a state yet
 		}
 	}
 	if _, err := e.final.Wait(ctx, on.Height); err != nil {
-		return peerapi.Trial{}, fmt.Errorf("the node is at block %d and has not reached block %d yet",
+		return peerapi.TrialResult{}, fmt.Errorf("the node is at block %d and has not reached block %d yet",
 			e.final.Height(), on.Height)
 	}
 	st := e.states.get(on.Hash)
 	if st == nil {
-		return peerapi.Trial{}, fmt.Errorf("the state after block %v is no longer in memory", on)
+		return peerapi.TrialResult{}, fmt.Errorf("the state after block %v is no longer in memory", on)
 	}
 	root, err := e.cfg.Executor.TryMigrate(ctx, st, version)
 	if err != nil {
-		return peerapi.Trial{}, fmt.Errorf("trial migration: %w", err)
+		return peerapi.TrialResult{}, fmt.Errorf("trial migration: %w", err)
 	}
 	again, err := e.cfg.Executor.TryMigrate(ctx, st, version)
 	if err != nil {
-		return peerapi.Trial{}, fmt.Errorf("second trial migration: %w", err)
+		return peerapi.TrialResult{}, fmt.Errorf("second trial migration: %w", err)
 	}
 	if again != root {
 		// Remember the failure. Otherwise, repeated trials would eventually agree on all nodes by chance.
 		e.unstable = version
 	}
 	if e.unstable == version {
-		return peerapi.Trial{}, errors.New(
+		return peerapi.TrialResult{}, errors.New(
 			"the migration is not deterministic (two runs on the same state gave different results): install a " +
 				"fixed binary")
 	}
-	return peerapi.Trial{On: on, Root: root}, nil
+	return peerapi.TrialResult{On: on, Root: root}, nil
 }
 
 // runFinalTrial runs the migration on st, the state after the old version's last block. It returns nil if this binary
@@ -139,9 +139,9 @@ func (e *Engine) runFinalTrial(ctx context.Context, st *chain.State) error {
 	if len(e.finalTrial) > 0 {
 		return errTrialHung
 	}
-	_, err := e.runTrial(ctx, e.finalTrial, version, func(ctx context.Context) (peerapi.Trial, error) {
+	_, err := e.runTrial(ctx, e.finalTrial, version, func(ctx context.Context) (peerapi.TrialResult, error) {
 		_, err := e.cfg.Executor.TryMigrate(ctx, st, version)
-		return peerapi.Trial{}, err
+		return peerapi.TrialResult{}, err
 	})
 	return err
 }
@@ -182,7 +182,7 @@ func (e *Engine) recordMigrationFailure(st *chain.State, err error, pause time.D
 		backoff = min(2*last.backoff, maxMigrationBackoff)
 	}
 	// The pause exceeds the trial's time limit only if the whole process was suspended.
-	backoff = max(backoff, backoffPerPause*min(pause, trialTimeout+trialEnd))
+	backoff = max(backoff, backoffPerPause*min(pause, trialTimeout+trialStopTimeout))
 	e.migrationFailure.Store(&migrationFailure{stage: upgradeStage(st), err: err, backoff: backoff, at: time.Now()})
 	return backoff
 }

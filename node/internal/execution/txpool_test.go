@@ -12,9 +12,9 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// TestRejectionNamesTheAttemptsThatAreGone verifies that a rejection lists the latest attempt from each origin, and
+// TestRejectionListsRemovedAttempts verifies that a rejection lists the latest attempt from each origin, and
 // that those attempts leave the pool together with the transaction (PROTOCOL T3).
-func TestRejectionNamesTheAttemptsThatAreGone(t *testing.T) {
+func TestRejectionListsRemovedAttempts(t *testing.T) {
 	w := newChainFixture(t)
 	p := newTxPool(settings.Default().Limits, nil)
 	p.lead(3)
@@ -145,18 +145,18 @@ func TestRejectionOfASizeNeedsTheTip(t *testing.T) {
 	r.view.Store(&replication.View{Term: 2, Leading: true, Tip: tip})
 	unpublished := replication.Ref{Height: 1, Hash: blocks[1].Hash()}
 	e.resolved.Store(&target{unpublished, 2})
-	rejectUnpooled(e, w.tx(0, 0), 2, chain.ChainLimit)
+	rejectUnpooled(e, w.tx(0, 0), 2, chain.GrowthLimit)
 	if len(r.rejected) != 1 || r.rejected[0].Err.Kind != chain.BadNonce || r.rejected[0].DecidedOn != unpublished {
 		t.Fatalf("not decided on this leader's latest block, which contains the transaction: %+v", r.rejected)
 	}
 	r.rejected = nil
 	e.resolved.Store(&target{replication.Ref{Height: 1}, 1})
-	rejectUnpooled(e, w.tx(0, 0), 2, chain.ChainLimit)
-	if len(r.rejected) != 1 || r.rejected[0].Err.Kind != chain.ChainLimit || r.rejected[0].DecidedOn != tip {
+	rejectUnpooled(e, w.tx(0, 0), 2, chain.GrowthLimit)
+	if len(r.rejected) != 1 || r.rejected[0].Err.Kind != chain.GrowthLimit || r.rejected[0].DecidedOn != tip {
 		t.Fatalf("%d rejections: %+v", len(r.rejected), r.rejected)
 	}
 	r.view.Store(&replication.View{Term: 2, Leading: true, Tip: replication.Ref{Height: 1, Hash: blocks[1].Hash()}})
-	rejectUnpooled(e, w.tx(0, 0), 2, chain.ChainLimit)
+	rejectUnpooled(e, w.tx(0, 0), 2, chain.GrowthLimit)
 	if len(r.rejected) != 2 || r.rejected[1].Err.Kind != chain.BadNonce || r.rejected[1].Err.ExpectedNonce != 1 {
 		t.Errorf("a transaction that is in the chain: %+v", r.rejected)
 	}
@@ -197,17 +197,17 @@ func TestDisplacedTransactionIsRejected(t *testing.T) {
 	tip := replication.Ref{Hash: blocks[0].Hash()}
 	r.view.Store(&replication.View{Term: 2, Leading: true, Tip: tip})
 	e.Lead(2)
-	newest := w.tx(0, 1)
+	latest := w.tx(0, 1)
 	attempts := []Attempt{{Node: "a", Number: 1, Client: "heavy"}, {Node: "b", Number: 7, Client: "heavy"}}
-	if err := errors.Join(e.Add(w.tx(0, 0), attempts[0], 0), e.Add(newest, attempts[0], 0),
-		e.Add(newest, attempts[1], 0), e.Add(w.tx(1, 0), Attempt{Node: "a", Client: "light"}, 0)); err != nil {
+	if err := errors.Join(e.Add(w.tx(0, 0), attempts[0], 0), e.Add(latest, attempts[0], 0),
+		e.Add(latest, attempts[1], 0), e.Add(w.tx(1, 0), Attempt{Node: "a", Client: "light"}, 0)); err != nil {
 		t.Fatal(err)
 	}
 	e.RejectRemoved()
 	if len(r.rejected) != 1 {
 		t.Fatalf("rejected: %+v", r.rejected)
 	}
-	if x := r.rejected[0]; x.Tx != newest.Hash() || x.Err.Kind != chain.Displaced || x.DecidedOn != tip ||
+	if x := r.rejected[0]; x.Tx != latest.Hash() || x.Err.Kind != chain.Displaced || x.DecidedOn != tip ||
 		!slices.Equal(x.Copies, attempts) || e.Holds("a", 2, x.Tx) || e.Holds("b", 2, x.Tx) {
 		t.Errorf("%+v", x)
 	}

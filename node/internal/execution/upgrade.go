@@ -14,8 +14,8 @@ import (
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
 )
 
-// switchPoll is how often, during an upgrade, the leader checks whether the old version's last block is final.
-const switchPoll = time.Millisecond
+// upgradePollInterval is how often, during an upgrade, the leader checks whether the old version's last block is final.
+const upgradePollInterval = time.Millisecond
 
 // Initiate asks this leader to start the upgrade to the proposed version in its next block. The caller must have
 // checked that enough voters have that version (PROTOCOL U7). Initiate has no effect if the proposal changes or this
@@ -46,19 +46,19 @@ func MissingCode(ex *chain.Executor, st *chain.State) error {
 		st.ChainVersion(), strings.Join(ex.CodeVersions(), ", "))
 }
 
-// AskOtherNode returns a 503 API error that tells the client to use another node, if this node cannot execute the
+// CheckCanExecute returns a 503 API error that tells the client to use another node, if this node cannot execute the
 // block that follows st. Otherwise it returns nil.
-func AskOtherNode(ex *chain.Executor, st *chain.State) error {
-	why := MissingCode(ex, st)
-	if why == nil {
+func CheckCanExecute(ex *chain.Executor, st *chain.State) error {
+	reason := MissingCode(ex, st)
+	if reason == nil {
 		return nil
 	}
 	other := api.NoLeader(0)
 	if ex.Observes(st) {
 		// Do not make clients back off: the upgrade may happen at any moment, and they will then need this node.
-		other.RetryAfter = api.AtOnce
+		other.RetryAfter = api.RetryImmediately
 	}
-	other.Message = "send this request to another node: " + why.Error()
+	other.Message = "send this request to another node: " + reason.Error()
 	return other
 }
 
@@ -67,7 +67,7 @@ func AskOtherNode(ex *chain.Executor, st *chain.State) error {
 func (f *FinalChain) AwaitExecuted(ctx context.Context, ex *chain.Executor, h block.Height) (*chain.State, error) {
 	st := f.State()
 	for st.Height() < h {
-		err := AskOtherNode(ex, st)
+		err := CheckCanExecute(ex, st)
 		if err != nil {
 			return nil, err
 		}
@@ -105,7 +105,7 @@ func (e *Engine) buildUpgrade(ctx context.Context, t target, nowMs int64) (delay
 		e.clearTarget(t)
 		return 0, true, nil
 	}
-	key := e.cfg.Keys.Key(parent.Signers().Newest().PublicKey)
+	key := e.cfg.Keys.Key(parent.Signers().Latest().PublicKey)
 	if parent.SwitchFrom() == "" {
 		if done, err := e.buildRotation(t, parent, nowMs); done {
 			return 0, true, err
@@ -113,7 +113,7 @@ func (e *Engine) buildUpgrade(ctx context.Context, t target, nowMs int64) (delay
 	} else if e.final.Height() < parent.Height() || !e.cfg.View.Load().MayActivate {
 		// Do not build on the old version's last block until it is committed (PROTOCOL U5) and enough voters have the
 		// new version (U9).
-		return switchPoll, true, nil
+		return upgradePollInterval, true, nil
 	}
 	// Build nothing without the current processor key, because it is possible that no member has it. A committed block
 	// would then stay unsigned forever, and no later block could become final, not even a rotation by the root keys
@@ -148,9 +148,9 @@ func (e *Engine) buildInitiation(
 ) error {
 	m := chain.UpgradeMessage{Type: chain.InitiateUpgrade, Version: parent.Proposal().Version}
 	generation := e.states.currentGeneration()
-	r := e.buildOwn(t, parent, key, m, chain.BuildSpec{NowMs: nowMs})
+	r := e.buildUpgradeBlock(t, parent, key, m, chain.BuildSpec{NowMs: nowMs})
 	if r.err != nil {
-		return e.ownBlockError(t, parent, m.Type, r.err)
+		return e.systemBlockError(t, parent, m.Type, r.err)
 	}
 	if r.block == nil {
 		e.cfg.Logger.Warn().Err(r.results[0].Err).Str("version", m.Version).
@@ -163,7 +163,7 @@ func (e *Engine) buildInitiation(
 		e.cfg.Logger.Warn().Err(err).Str("version", m.Version).Stringer("retry_after", backoff).
 			Msg("cannot upgrade to the proposed version; the current version keeps running")
 	} else {
-		e.proposeOwn(t, m, r, generation)
+		e.proposeSystemBlock(t, m, r, generation)
 	}
 	return nil
 }
@@ -178,17 +178,17 @@ func (e *Engine) buildActivation(
 	}
 	m := chain.UpgradeMessage{Type: chain.ActivateUpgrade, Version: parent.ChainVersion()}
 	generation := e.states.currentGeneration()
-	watch := &chain.Watch{Context: ctx, Executing: func(*chain.Work) {}}
-	done := make(chan built, 1)
+	watch := &chain.Watch{Context: ctx, OnExecute: func(*chain.Work) {}}
+	done := make(chan buildResult, 1)
 	go func() {
 		defer Supervise(e.cfg.Supervisor, trialHash(m.Version), "the migration to "+m.Version, rankNew)()
 		// Repeat the parent's timestamp, so that every leader gets the result of the final trial (PROTOCOL U14).
-		done <- e.buildOwn(t, parent, key, m, chain.BuildSpec{NowMs: parent.TimeMs(), Watch: watch})
+		done <- e.buildUpgradeBlock(t, parent, key, m, chain.BuildSpec{NowMs: parent.TimeMs(), Watch: watch})
 	}()
 	switch r, ok := e.awaitActivation(parent, watch, done); {
 	case !ok:
 	case r.err != nil:
-		return 0, e.ownBlockError(t, parent, m.Type, r.err)
+		return 0, e.systemBlockError(t, parent, m.Type, r.err)
 	case r.block == nil:
 		fault := r.results[0].Err
 		e.cfg.Logger.Error().Err(fault).Str("version", m.Version).Bytes("stack", fault.Stack).
@@ -196,15 +196,15 @@ func (e *Engine) buildActivation(
 				"binary with the same version")
 		return e.recordMigrationFailure(parent, errors.New(fault.Message), 0), nil
 	default:
-		e.proposeOwn(t, m, r, generation)
+		e.proposeSystemBlock(t, m, r, generation)
 	}
 	return 0, nil
 }
 
 // awaitActivation waits for the block that follows parent, and reports a migration that appears to be hung. It returns
 // false if the node is stopping, which must remain possible so that the operator can install a fixed binary.
-func (e *Engine) awaitActivation(parent *chain.State, watch *chain.Watch, done <-chan built) (built, bool) {
-	const hungAfter = trialTimeout + trialEnd
+func (e *Engine) awaitActivation(parent *chain.State, watch *chain.Watch, done <-chan buildResult) (buildResult, bool) {
+	const hungAfter = trialTimeout + trialStopTimeout
 	hung := time.After(hungAfter)
 	for {
 		select {
@@ -213,46 +213,46 @@ func (e *Engine) awaitActivation(parent *chain.State, watch *chain.Watch, done <
 		case <-hung:
 			e.recordMigrationFailure(parent, fmt.Errorf("the migration has been running for over %v", hungAfter), 0)
 			e.cfg.Logger.Error().Str("stack", handlerStacks()).Msg("the migration appears to be hung")
-		case <-time.After(watchEvery):
+		case <-time.After(watchdogInterval):
 			// Returning is safe although the store is about to close: the migration is aborted before its next read.
 			if watch.Context.Err() != nil && watch.InApp.Load() {
-				return built{}, false
+				return buildResult{}, false
 			}
 		}
 	}
 }
 
-// buildOwn builds a block that contains only the upgrade message m, signed with key.
-func (e *Engine) buildOwn(
+// buildUpgradeBlock builds a block that contains only the upgrade message m, signed with key.
+func (e *Engine) buildUpgradeBlock(
 	t target, parent *chain.State, key ed25519.PrivateKey, m chain.UpgradeMessage, spec chain.BuildSpec,
-) (r built) {
+) (r buildResult) {
 	tx, err := e.cfg.Executor.SignUpgrade(parent, key, m)
 	if err != nil {
-		return built{err: err}
+		return buildResult{err: err}
 	}
-	r.block, r.next, r.results, r.err = e.buildAlone(t, parent, tx, spec)
+	r.block, r.next, r.results, r.err = e.buildSystemBlock(t, parent, tx, spec)
 	return r
 }
 
-// buildAlone builds a block that contains only tx, a transaction created by this leader.
-func (e *Engine) buildAlone(
+// buildSystemBlock builds a block that contains only tx, a transaction created by this leader.
+func (e *Engine) buildSystemBlock(
 	t target, parent *chain.State, tx *chain.Tx, spec chain.BuildSpec,
 ) (*block.Block, *chain.State, []chain.TxResult, error) {
 	spec.Proposer, spec.Term = e.cfg.ID, uint64(t.term)
 	return e.cfg.Executor.Build(parent, spec, []*chain.Tx{tx})
 }
 
-// ownBlockError wraps an error from building an upgrade or rotation block. It returns nil if the parent state was
+// systemBlockError wraps an error from building an upgrade or rotation block. It returns nil if the parent state was
 // pruned because another leader has advanced the chain in the meantime.
-func (e *Engine) ownBlockError(t target, parent *chain.State, message string, err error) error {
-	if e.final.Outdated(parent, err) {
+func (e *Engine) systemBlockError(t target, parent *chain.State, message string, err error) error {
+	if e.final.WasPruned(parent, err) {
 		e.clearTarget(t)
 		return nil
 	}
 	return fmt.Errorf("build the %s block on parent %v: %w", message, t.tip, err)
 }
 
-func (e *Engine) proposeOwn(t target, m chain.UpgradeMessage, r built, generation uint64) {
+func (e *Engine) proposeSystemBlock(t target, m chain.UpgradeMessage, r buildResult, generation uint64) {
 	e.migrationFailure.Store(nil)
 	e.cfg.Logger.Info().Str("version", m.Version).Uint64("height", uint64(t.tip.Height+1)).Str("message", m.Type).
 		Msg("upgrading application version")

@@ -111,9 +111,9 @@ func TestInitiateEndsWithLeadership(t *testing.T) {
 	}
 }
 
-// TestTrialThatDoesNotEnd verifies that TryMigrate returns on cancellation even if the migration hangs, so that the
+// TestHungTrial verifies that TryMigrate returns on cancellation even if the migration hangs, so that the
 // node can shut down. It must also refuse to start a second trial, which would tie up another CPU.
-func TestTrialThatDoesNotEnd(t *testing.T) {
+func TestHungTrial(t *testing.T) {
 	w, hold := newChainFixture(t), make(chan struct{})
 	migrations := 0
 	var err error
@@ -175,10 +175,10 @@ func unstableLedger(migrations *int) nextLedger {
 	})
 }
 
-// TestStateOfASwitchIsStored verifies that the state of the last block before a version switch is checkpointed however
+// TestUpgradeStateIsStored verifies that the state of the last block before a version switch is checkpointed however
 // busy the disk is, and even after a crash. Nodes that run only the new version cannot execute the earlier blocks, so
 // the chain stalls until they can fetch that state.
-func TestStateOfASwitchIsStored(t *testing.T) {
+func TestUpgradeStateIsStored(t *testing.T) {
 	w, _, _ := upgradeFixture(t)
 	cfg := w.config(newRecorder())
 	st, err := w.restart(&cfg)
@@ -205,10 +205,10 @@ func TestStateOfASwitchIsStored(t *testing.T) {
 		go c.offer(t.Context(), st)
 		synctest.Wait()
 		for range maxCheckpointQueue {
-			<-c.todo
+			<-c.queue
 		}
 		synctest.Wait()
-		if len(c.todo) != 1 || <-c.todo != st {
+		if len(c.queue) != 1 || <-c.queue != st {
 			t.Error("the state of the switch is skipped while others are written")
 		}
 	})
@@ -240,7 +240,7 @@ func TestRequestedCheckpointWaitsForOlderOnes(t *testing.T) {
 				states = append(states, st)
 			}
 			c := newCheckpointer(&cfg, NewFinalChain(w.store, nil, st))
-			c.todo <- states[0]
+			c.queue <- states[0]
 			c.final.StoreState()
 			go c.run(t.Context())
 			synctest.Wait()
@@ -252,9 +252,9 @@ func TestRequestedCheckpointWaitsForOlderOnes(t *testing.T) {
 	}
 }
 
-// TestDeadlyMigrationIsNotTriedAgain verifies that the supervisor is told which migration is being tried. If the
+// TestCrashingMigrationIsNotRetried verifies that the supervisor is told which migration is being tried. If the
 // process crashes during that trial, the next process must not try it again.
-func TestDeadlyMigrationIsNotTriedAgain(t *testing.T) {
+func TestCrashingMigrationIsNotRetried(t *testing.T) {
 	w, st, migrations := upgradeFixture(t)
 	cfg := w.config(newRecorder())
 	s := &supervisor{}
@@ -265,10 +265,10 @@ func TestDeadlyMigrationIsNotTriedAgain(t *testing.T) {
 		t.Error(err)
 	}
 	e.trial <- struct{}{} // wait for the trial to finish
-	if len(s.begun) != 1 || s.ended != 1 {
-		t.Fatalf("begun %v, %d ended", s.begun, s.ended)
+	if len(s.started) != 1 || s.ended != 1 {
+		t.Fatalf("begun %v, %d ended", s.started, s.ended)
 	}
-	s.poison = map[[32]byte]string{s.begun[0]: "the trial"}
+	s.poison = map[[32]byte]string{s.started[0]: "the trial"}
 	if _, err := w.engineWith(cfg, st, st).TryMigrate(t.Context(), on, "next"); err == nil ||
 		!strings.Contains(err.Error(), "crashed in an earlier trial") {
 		t.Error(err)

@@ -17,22 +17,24 @@ import (
 )
 
 const (
-	// watchEvery is how often the leader's watchdog checks the application's progress while a block is being built.
-	watchEvery = 100 * time.Millisecond
-	// loopAfter is the CPU time after which a message handler is considered hung; see watchdog.loops. A migration step
-	// is allowed migrationTicks intervals of watchEvery instead.
-	loopAfter      = 2 * time.Second
+	// watchdogInterval is how often the leader's watchdog checks the application's progress while a block is being
+	// built.
+	watchdogInterval = 100 * time.Millisecond
+	// hangTimeout is the CPU time after which a message handler is considered hung; see watchdog.loops. A migration
+	// step is allowed migrationTicks intervals of watchdogInterval instead.
+	hangTimeout    = 2 * time.Second
 	migrationTicks = 600
 	// restartAfter is how long the leader keeps running after it has detected a hung handler, so that the rejection
 	// can reach the client before the restart.
 	restartAfter = 500 * time.Millisecond
 )
 
-// errAbandoned is returned by build when an application handler hangs. The next build skips the offending transaction.
-var errAbandoned = errors.New("application handler hung")
+// errHandlerHung is returned by build when an application handler hangs. The next build skips the offending
+// transaction.
+var errHandlerHung = errors.New("application handler hung")
 
-// built is the result of [chain.Executor.Build].
-type built struct {
+// buildResult is the result of [chain.Executor.Build].
+type buildResult struct {
 	block   *block.Block
 	next    *chain.State
 	results []chain.TxResult
@@ -54,9 +56,9 @@ func workName(w *chain.Work) string {
 	return "a message of type " + w.Type
 }
 
-// executing records which work the application is running, and informs the supervisor. It implements
-// [chain.Watch.Executing].
-func (w *watchdog) executing(work *chain.Work) {
+// onExecute records which work the application is running, and informs the supervisor. It implements
+// [chain.Watch.OnExecute].
+func (w *watchdog) onExecute(work *chain.Work) {
 	if w.current.Swap(work) != nil {
 		w.supervisor.End(w.slot)
 	}
@@ -65,13 +67,13 @@ func (w *watchdog) executing(work *chain.Work) {
 	}
 }
 
-// loops reports whether the handler for work is hung.
+// isHung reports whether the handler for work is hung.
 //
 // Wall-clock time would give false alarms on a CPU-starved machine, and the handler's own CPU time would miss a
 // handler that sleeps or blocks. Instead, this goroutine spins in competition with the handler: once it has used
-// loopAfter of CPU time, the handler could have used as much. Time that the handler spends accessing the state is not
+// hangTimeout of CPU time, the handler could have used as much. Time that the handler spends accessing the state is not
 // counted, because it may be waiting for the disk.
-func (w *watchdog) loops(work *chain.Work) bool {
+func (w *watchdog) isHung(work *chain.Work) bool {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	var used time.Duration
@@ -80,7 +82,7 @@ func (w *watchdog) loops(work *chain.Work) bool {
 		if w.InApp.Load() {
 			used += now - last
 		}
-		if last = now; used >= loopAfter {
+		if last = now; used >= hangTimeout {
 			return true
 		}
 	}
@@ -94,7 +96,7 @@ func threadTime() time.Duration {
 	return time.Duration(t.Nano())
 }
 
-// build runs [chain.Executor.Build], with a watchdog if the node has a supervisor. It returns errAbandoned if a
+// build runs [chain.Executor.Build], with a watchdog if the node has a supervisor. It returns errHandlerHung if a
 // handler hangs or ctx is canceled (PROTOCOL A3).
 func (e *Engine) build(
 	ctx context.Context, parent *chain.State, spec chain.BuildSpec, txs []*chain.Tx,
@@ -106,23 +108,23 @@ func (e *Engine) build(
 	defer abandon()
 	w := &watchdog{supervisor: e.cfg.Supervisor}
 	w.Context = ctx
-	w.Executing = w.executing
+	w.OnExecute = w.onExecute
 	spec.Watch = &w.Watch
-	done := make(chan built, 1)
+	done := make(chan buildResult, 1)
 	go func() {
-		var r built
+		var r buildResult
 		r.block, r.next, r.results, r.err = e.cfg.Executor.Build(parent, spec, txs)
-		w.executing(nil)
+		w.onExecute(nil)
 		done <- r
 	}()
-	tick := time.NewTicker(watchEvery)
+	tick := time.NewTicker(watchdogInterval)
 	defer tick.Stop()
 	var last *chain.Work
 	for ticks := 0; ; {
 		select {
 		case r := <-done:
 			if r.err != nil && ctx.Err() != nil {
-				r.err = errAbandoned
+				r.err = errHandlerHung
 			}
 			return r.block, r.next, r.results, r.err
 		case <-tick.C:
@@ -133,24 +135,24 @@ func (e *Engine) build(
 		switch work := w.current.Load(); {
 		// Returning is safe although the store is about to close: the handler is aborted before its next read.
 		case ctx.Err() != nil && w.InApp.Load():
-			return nil, nil, nil, errAbandoned
+			return nil, nil, nil, errHandlerHung
 		case work != last || work == nil:
 			last = work
 			ticks = 0
-		case work.Type == "" && ticks >= migrationTicks, work.Type != "" && w.loops(work):
+		case work.Type == "" && ticks >= migrationTicks, work.Type != "" && w.isHung(work):
 			e.abandon(work, done)
-			return nil, nil, nil, errAbandoned
+			return nil, nil, nil, errHandlerHung
 		}
 	}
 }
 
 // abandon marks hung work as poison. Go cannot kill the goroutine that runs it, so the node restarts after
 // restartAfter unless the build has finished by then.
-func (e *Engine) abandon(work *chain.Work, done <-chan built) {
+func (e *Engine) abandon(work *chain.Work, done <-chan buildResult) {
 	name := workName(work)
 	e.poison.add(work.Tx, "the application hung while executing "+name)
 	e.cfg.Monitor.Note(name, health.NewProblem(api.ReasonHandler, "the application hung while executing %s", name),
-		TroubleLasts)
+		ProblemTTL)
 	e.cfg.Logger.Error().Stringer("tx", work.Tx).Str("stack", handlerStacks()).
 		Msgf("the application hung while executing %s; skipping the message and restarting this node", name)
 	time.AfterFunc(restartAfter, func() {

@@ -19,15 +19,15 @@ type supervisor struct {
 	poison    map[[32]byte]string
 	restarted chan string
 
-	mu    sync.Mutex
-	begun []block.Hash
-	ended int
+	mu      sync.Mutex
+	started []block.Hash
+	ended   int
 }
 
 func (s *supervisor) Begin(id [32]byte, _ string, _ uint8) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.begun = append(s.begun, id)
+	s.started = append(s.started, id)
 	return 0
 }
 
@@ -87,8 +87,8 @@ func TestWatchdog(t *testing.T) {
 			once.Do(func() {
 				twin := &watchdog{Watch: chain.Watch{Context: context.Background()}}
 				twin.InApp.Store(true)
-				twin.loops(nil)
-				twin.loops(nil)
+				twin.isHung(nil)
+				twin.isHung(nil)
 			})
 		}
 	}
@@ -98,7 +98,7 @@ func TestWatchdog(t *testing.T) {
 
 	waits = true
 	tx := w.tx(1, 0)
-	if _, _, _, err := e.build(t.Context(), st, chain.BuildSpec{}, []*chain.Tx{tx}); !errors.Is(err, errAbandoned) {
+	if _, _, _, err := e.build(t.Context(), st, chain.BuildSpec{}, []*chain.Tx{tx}); !errors.Is(err, errHandlerHung) {
 		t.Fatal(err)
 	}
 	reason := e.poison.find(tx.Hash())
@@ -107,14 +107,14 @@ func TestWatchdog(t *testing.T) {
 	}
 	select {
 	case <-s.restarted:
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		t.Error("the node does not restart")
 	}
 }
 
-// TestDeadlyBlockIsNotExecutedAgain verifies that a block that crashed earlier processes is refused without calling the
+// TestPoisonBlockIsNotExecutedAgain verifies that a block that crashed earlier processes is refused without calling the
 // application.
-func TestDeadlyBlockIsNotExecutedAgain(t *testing.T) {
+func TestPoisonBlockIsNotExecutedAgain(t *testing.T) {
 	w := newChainFixture(t)
 	states, blocks := w.chained(1)
 	r := newRecorder()
@@ -128,7 +128,7 @@ func TestDeadlyBlockIsNotExecutedAgain(t *testing.T) {
 	if err := e.execute(t.Context(), request{blocks[1], 0}); err != nil {
 		t.Fatal(err)
 	}
-	if r.results[blocks[1].Hash()] != consensus.ResultMismatch || len(s.begun) > 0 {
-		t.Errorf("result %v, executed %v", r.results, s.begun)
+	if r.results[blocks[1].Hash()] != consensus.ResultMismatch || len(s.started) > 0 {
+		t.Errorf("result %v, executed %v", r.results, s.started)
 	}
 }

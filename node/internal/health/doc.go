@@ -3,7 +3,7 @@
 //
 //	Facts ──▶ Examiner ──▶ problems ──▶ Monitor ──▶ log, alarms, metrics, the report to the other members
 //	                                                                              │
-//	                    Judge (the verdict), MayStop, MayRemove ◀── api.Cluster ◀┘
+//	                    Judge (the verdict), CheckStop, CheckRemove ◀── api.Cluster ◀┘
 //
 // A node is judged by whether pending work completes, so an idle chain that produces no blocks is healthy.
 package health
@@ -17,24 +17,24 @@ import (
 	"github.com/baton-ha/baton/node/api"
 )
 
-// Name formats a member as "id (addr)". The address is included because two machines may claim the same ID.
-func Name(id, addr string) string {
+// FormatMember formats a member as "id (addr)". The address is included because two machines may claim the same ID.
+func FormatMember(id, addr string) string {
 	if addr == "" {
 		return id
 	}
 	return fmt.Sprintf("%s (%s)", id, addr)
 }
 
-func names(members []api.ClusterMember) string {
+func formatMembers(members []api.ClusterMember) string {
 	texts := make([]string, len(members))
 	for i, m := range members {
-		texts[i] = Name(m.ID, m.Addr)
+		texts[i] = FormatMember(m.ID, m.Addr)
 	}
 	return strings.Join(texts, ", ")
 }
 
-// Length formats a duration for humans, for example 40 ms, 1.5 s, 13 s, 7 min, 5 h or 12 d.
-func Length(d time.Duration) string {
+// FormatDuration formats a duration for humans, for example 40 ms, 1.5 s, 13 s, 7 min, 5 h or 12 d.
+func FormatDuration(d time.Duration) string {
 	switch {
 	case d < time.Millisecond:
 		return fmt.Sprintf("%.1f ms", d.Seconds()*1000)
@@ -52,8 +52,8 @@ func Length(d time.Duration) string {
 	return fmt.Sprintf("%.0f d", d.Hours()/24)
 }
 
-// Date formats a Unix timestamp in milliseconds as a date and time in UTC.
-func Date(ms int64) string { return time.UnixMilli(ms).UTC().Format("2006-01-02 15:04:05 UTC") }
+// FormatTime formats a Unix timestamp in milliseconds as a date and time in UTC.
+func FormatTime(ms int64) string { return time.UnixMilli(ms).UTC().Format("2006-01-02 15:04:05 UTC") }
 
 // Find returns the first problem that has any of the given reasons, and reports whether there is one.
 func Find(problems []api.Problem, reasons ...api.Reason) (api.Problem, bool) {

@@ -14,15 +14,15 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 )
 
-// stepDownsAlarm is how many times in a row a leader must step down without committing a block before we report the
+// stepDownThreshold is how many times in a row a leader must step down without committing a block before we report the
 // chain as stalled.
-const stepDownsAlarm = 2
+const stepDownThreshold = 2
 
-// backlogAlarm is how long scheduled messages may be continuously due before we report a problem.
-const backlogAlarm = 5 * time.Second
+// backlogThreshold is how long scheduled messages may be continuously due before we report a problem.
+const backlogThreshold = 5 * time.Second
 
-// Facts is a snapshot of a processor's state, and the input to [Examiner.Examine].
-type Facts struct {
+// Snapshot is a snapshot of a processor's state, and the input to [Detector.Detect].
+type Snapshot struct {
 	// Cluster is the processor's view of the cluster. Its members include the processor's own report, unless the
 	// processor has been removed.
 	Cluster *api.Cluster
@@ -47,21 +47,21 @@ type Facts struct {
 	Postponed chain.Postponed
 	// StepDowns is how many times since startup the processor has stepped down as leader because it could not commit.
 	StepDowns uint64
-	// InitialMembers lists the IDs of the nodes that bootstrap the cluster. NoBootstrap is the reason why this node
-	// will not bootstrap a cluster, or "" if it may.
-	InitialMembers []string
-	NoBootstrap    string
+	// InitialMembers lists the IDs of the nodes that bootstrap the cluster. BootstrapBlocker is the reason why this
+	// node will not bootstrap a cluster, or "" if it may.
+	InitialMembers   []string
+	BootstrapBlocker string
 	// AwaitedVoters is the number of voters that a recovered cluster needs before it serves clients, or 0 if the
 	// cluster is not waiting for voters.
 	AwaitedVoters int
-	// Stranger identifies a node that follows a leader but is not listed in this processor's config file. RemovedBy
+	// UnlistedNode identifies a node that follows a leader but is not listed in this processor's config file. RemovedBy
 	// identifies a node whose cluster has removed this processor. Each is empty if there is no such node.
-	Stranger, RemovedBy string
-	Links               map[string]Link // keyed by member ID
+	UnlistedNode, RemovedBy string
+	Links                   map[string]Link // keyed by member ID
 }
 
-// Death describes an unexpected exit of a node's process.
-type Death struct {
+// Crash describes an unexpected exit of a node's process.
+type Crash struct {
 	Time time.Time
 	// Cause is the first line of the panic message or, if there was no panic, the exit status or signal.
 	Cause string
@@ -70,12 +70,12 @@ type Death struct {
 }
 
 // Problem returns the health problem that the restarted node reports about the exit.
-func (d Death) Problem() api.Problem {
+func (d Crash) Problem() api.Problem {
 	reason := api.ReasonCrashed
 	if d.Killed {
 		reason = api.ReasonKilled
 	}
-	return NewProblem(reason, "the node's process died at %s, and was restarted: %s", Date(d.Time.UnixMilli()), d.Cause)
+	return NewProblem(reason, "the node's process died at %s, and was restarted: %s", FormatTime(d.Time.UnixMilli()), d.Cause)
 }
 
 // Link is the state of the connections to another member.
@@ -84,8 +84,8 @@ type Link struct {
 	// KeyRefused is set if the member has rejected this node's key. Failure is the link's last error.
 	KeyRefused bool
 	Failure    string
-	// OtherKey is set if the node at the member's address presents a different key than this node expects.
-	OtherKey bool
+	// KeyMismatch is set if the node at the member's address presents a different key than this node expects.
+	KeyMismatch bool
 	// NameUnresolved is set if Failure is a failure to resolve the member's host name.
 	NameUnresolved bool
 	// DatagramsLost is set if the member's messages arrive over TCP but not over UDP. LargeLost is set if only small
@@ -93,31 +93,31 @@ type Link struct {
 	DatagramsLost, LargeLost bool
 }
 
-// Examiner detects the problems that keep a processor from making progress: a missing leader or cluster, stalls and
+// Detector detects the problems that keep a processor from making progress: a missing leader or cluster, stalls and
 // network faults. It is not safe for concurrent use.
-type Examiner struct {
-	// ElectionTimeout is the minimum election timeout. The Examiner's time limits scale with it.
+type Detector struct {
+	// ElectionTimeout is the minimum election timeout. The Detector's time limits scale with it.
 	ElectionTimeout time.Duration
 
 	height    block.Height
-	stepDowns uint64               // Facts.StepDowns when the height last changed
-	stepDown  time.Time            // when Facts.StepDowns last increased
-	counted   uint64               // Facts.StepDowns at that time
+	stepDowns uint64               // Snapshot.StepDowns when the height last changed
+	stepDown  time.Time            // when Snapshot.StepDowns last increased
+	counted   uint64               // Snapshot.StepDowns at that time
 	since     map[string]time.Time // when each currently true condition became true; see held
 }
 
-// Frozen returns a problem if the owner loop has not run for too long, in which case the node's view of the cluster is
-// out of date.
-func Frozen(loopAge, electionTimeout time.Duration) (api.Problem, bool) {
+// Unresponsive returns a problem if the owner loop has not run for too long, in which case the node's view of the
+// cluster is out of date.
+func Unresponsive(loopAge, electionTimeout time.Duration) (api.Problem, bool) {
 	if loopAge <= max(time.Second, 2*electionTimeout) {
 		return api.Problem{}, false
 	}
-	return NewProblem(api.ReasonUnresponsive, "the owner loop has not run for %s", Length(loopAge)), true
+	return NewProblem(api.ReasonUnresponsive, "the owner loop has not run for %s", FormatDuration(loopAge)), true
 }
 
-// held records whether the named condition is currently true, and reports whether it has been true in every call for
+// heldFor records whether the named condition is currently true, and reports whether it has been true in every call for
 // at least d.
-func (e *Examiner) held(name string, holds bool, d time.Duration, now time.Time) bool {
+func (e *Detector) heldFor(name string, holds bool, d time.Duration, now time.Time) bool {
 	if !holds {
 		delete(e.since, name)
 		return false
@@ -131,43 +131,44 @@ func (e *Examiner) held(name string, holds bool, d time.Duration, now time.Time)
 	return now.Sub(e.since[name]) >= d
 }
 
-// Examine returns the processor's current problems. Call it about twice a second.
-func (e *Examiner) Examine(f *Facts, now time.Time) []api.Problem {
-	if p, frozen := Frozen(f.LoopAge, e.ElectionTimeout); frozen {
+// Detect returns the processor's current problems. Call it about twice a second.
+func (e *Detector) Detect(f *Snapshot, now time.Time) []api.Problem {
+	if p, frozen := Unresponsive(f.LoopAge, e.ElectionTimeout); frozen {
 		clear(e.since)
 		return []api.Problem{p}
 	}
-	problems := e.network(f, now)
-	if e.held("backlog", f.Backlog != "" && f.Cluster.Leader == f.Cluster.Node, backlogAlarm, now) {
+	problems := e.detectNetwork(f, now)
+	if e.heldFor("backlog", f.Backlog != "" && f.Cluster.Leader == f.Cluster.Node, backlogThreshold, now) {
 		problems = append(problems, NewProblem(api.ReasonScheduled,
 			"scheduled messages of type %s are continuously due: either a message keeps rescheduling itself "+
 				"immediately, or a large number became due at the same time",
 			f.Backlog))
 	}
 	if f.Postponed.Count > 0 && f.Cluster.Leader == f.Cluster.Node {
-		problems = append(problems, postponed(f.Postponed))
+		problems = append(problems, postponedProblem(f.Postponed))
 	}
 	if f.AwaitedVoters > 0 {
-		problems = append(problems, recovering(f.Cluster, f.AwaitedVoters))
+		problems = append(problems, recoveringProblem(f.Cluster, f.AwaitedVoters))
 	}
 	// Wait for the other members' reports, which are incomplete just after a restart or a snapshot install.
-	if p, missing := missingHistory(f.Cluster); e.held("history", missing, 2*reportLasts, now) {
+	if p, missing := missingHistory(f.Cluster); e.heldFor("history", missing, 2*reportTTL, now) {
 		problems = append(problems, p)
 	}
-	if p, waits := e.wait(f, now); waits {
+	if p, waits := e.detectWaiting(f, now); waits {
 		problems = append(problems, p)
 	}
-	return append(problems, e.progress(f, now)...)
+	return append(problems, e.detectStalls(f, now)...)
 }
 
-// postponed returns the problem to report when scheduled messages have been postponed and are waiting for a retry.
-func postponed(p chain.Postponed) api.Problem {
+// postponedProblem returns the problem to report when scheduled messages have been postponed and are waiting for a
+// retry.
+func postponedProblem(p chain.Postponed) api.Problem {
 	count := strconv.Itoa(p.Count)
 	if p.More {
 		count = "more than " + count
 	}
 	problem := NewProblem(api.ReasonScheduled, "postponed scheduled messages: %s, such as %s until %s: %.320q", count,
-		cmp.Or(p.Type, "a step of the migration"), Date(p.UntilMs), p.Reason)
+		cmp.Or(p.Type, "a step of the migration"), FormatTime(p.UntilMs), p.Reason)
 	problem.Next = "If the cause is not temporary, release a version that executes the message, or rejects it with " +
 		"chain.Reject. A new version retries all postponed messages immediately."
 	if p.Type == "" {
@@ -177,18 +178,18 @@ func postponed(p chain.Postponed) api.Problem {
 	return problem
 }
 
-// wait returns a problem that explains why the node has no leader or no cluster. It returns false if the node has a
-// leader, or is a member that lost its leader only recently.
-func (e *Examiner) wait(f *Facts, now time.Time) (api.Problem, bool) {
+// detectWaiting returns a problem that explains why the node has no leader or no cluster. It returns false if the node
+// has a leader, or is a member that lost its leader only recently.
+func (e *Detector) detectWaiting(f *Snapshot, now time.Time) (api.Problem, bool) {
 	c := f.Cluster
 	waited := time.Duration(c.LeaderlessMs) * time.Millisecond
-	limit := max(patience, 4*e.ElectionTimeout)
+	limit := max(gracePeriod, 4*e.ElectionTimeout)
 	// time spent waiting to join does not count as leaderless
-	settled := e.held("member", c.ConfigVersion > 0, limit, now)
+	settled := e.heldFor("member", c.ConfigVersion > 0, limit, now)
 	if c.Leader != "" || c.ConfigVersion > 0 && (waited < limit || !settled) {
 		return api.Problem{}, false
 	}
-	refusing := those(c, func(m api.ClusterMember) bool { return f.Links[m.ID].KeyRefused })
+	refusing := filterPeers(c, func(m api.ClusterMember) bool { return f.Links[m.ID].KeyRefused })
 	switch {
 	case slices.Contains(c.Removed, c.Node):
 		return NewProblem(api.ReasonRemoved, "this node was removed from the cluster"), true
@@ -198,17 +199,17 @@ func (e *Examiner) wait(f *Facts, now time.Time) (api.Problem, bool) {
 	case f.RemovedBy != "":
 		return NewProblem(api.ReasonRemoved, "this node was removed from the cluster of %s, or was left out by a "+
 			"recovery", f.RemovedBy), true
-	case len(refusing) > 0 && waited >= patience:
+	case len(refusing) > 0 && waited >= gracePeriod:
 		return NewProblem(api.ReasonRemoved, "this node's key is refused by %s: this node was removed or replaced, "+
-			"or has not been added yet", names(refusing)), true
+			"or has not been added yet", formatMembers(refusing)), true
 	}
 	if p, outdated := outdatedKeys(f); outdated {
 		return p, true
 	}
 	if c.ConfigVersion == 0 {
-		return noCluster(f), true
+		return noClusterProblem(f), true
 	}
-	p := leaderless(c)
+	p := leaderlessProblem(c)
 	p.Text = "no contact with a leader: " + p.Text
 	return p, true
 }
@@ -216,11 +217,11 @@ func (e *Examiner) wait(f *Facts, now time.Time) (api.Problem, bool) {
 // outdatedKeys returns a problem if all of this node's peers have changed their node keys while it was down, or since
 // its config file was written. Such a node cannot recover by itself, because it trusts none of the members that could
 // send it the new keys (PROTOCOL K8).
-func outdatedKeys(f *Facts) (api.Problem, bool) {
+func outdatedKeys(f *Snapshot) (api.Problem, bool) {
 	c := f.Cluster
-	others := those(c, func(m api.ClusterMember) bool { return f.Links[m.ID].OtherKey })
+	others := filterPeers(c, func(m api.ClusterMember) bool { return f.Links[m.ID].KeyMismatch })
 	// A peer with an empty data directory has no newer keys to pass on.
-	connected := those(c, func(m api.ClusterMember) bool { return f.Links[m.ID].Connected && !m.Empty })
+	connected := filterPeers(c, func(m api.ClusterMember) bool { return f.Links[m.ID].Connected && !m.Empty })
 	if len(others) == 0 || len(connected) > 0 {
 		return api.Problem{}, false
 	}
@@ -231,40 +232,40 @@ func outdatedKeys(f *Facts) (api.Problem, bool) {
 	}
 	p := NewProblem(api.ReasonIsolated, "this node has only outdated keys for its peers, and does not know the "+
 		"current keys of %s",
-		names(others))
+		formatMembers(others))
 	p.Next = fmt.Sprintf("If `baton status` on those machines shows a leader, write new files for this node there: "+
 		"`baton member replace --id %s --out DIR`. See \"A node has outdated keys\" in KEYS.md.", c.Node)
 	return p, true
 }
 
-// OtherProgram returns a problem if the binary of node c.Node appears to be the odd one out. own maps each application
-// version to that node's fingerprint for it. The problem is reported if, for some version, more than half of the
-// recently reported fingerprints differ from the node's own.
-func OtherProgram(c *api.Cluster, own map[string]string) []api.Problem {
-	for _, version := range slices.Sorted(maps.Keys(own)) {
-		have := those(c, func(m api.ClusterMember) bool { return Fresh(m) && m.Fingerprints[version] != "" })
+// BinaryMismatch returns a problem if the binary of node c.Node appears to be the odd one out. own maps each
+// application version to that node's fingerprint for it. The problem is reported if, for some version, more than half
+// of the recently reported fingerprints differ from the node's own.
+func BinaryMismatch(c *api.Cluster, local map[string]string) []api.Problem {
+	for _, version := range slices.Sorted(maps.Keys(local)) {
+		have := filterPeers(c, func(m api.ClusterMember) bool { return IsFresh(m) && m.Fingerprints[version] != "" })
 		differ := slices.DeleteFunc(slices.Clone(have), func(m api.ClusterMember) bool {
-			return m.Fingerprints[version] == own[version]
+			return m.Fingerprints[version] == local[version]
 		})
 		if 2*len(differ) > len(have) {
 			return []api.Problem{NewProblem(api.ReasonBinaryMismatch,
 				"this node's binary defines different messages for version %s than the binary on %s",
-				version, names(differ))}
+				version, formatMembers(differ))}
 		}
 	}
 	return nil
 }
 
-// recovering returns the problem to report while a recovered cluster waits until it has the wanted number of voters
-// (PROTOCOL K5). The problem lists the missing machines, and the command to run for each.
-func recovering(c *api.Cluster, wanted int) api.Problem {
-	learners := those(c, func(m api.ClusterMember) bool { return !m.Voter })
+// recoveringProblem returns the problem to report while a recovered cluster waits until it has the wanted number of
+// voters (PROTOCOL K5). The problem lists the missing machines, and the command to run for each.
+func recoveringProblem(c *api.Cluster, wanted int) api.Problem {
+	learners := filterPeers(c, func(m api.ClusterMember) bool { return !m.Voter })
 	p := NewProblem(api.ReasonRecovering, "clients are not served until %d voters hold the chain; voters so far: %d",
 		wanted,
 		CountVoters(c).All)
 	var steps []string
 	if len(learners) > 0 {
-		p.Text += ". Catching up: " + names(learners)
+		p.Text += ". Catching up: " + formatMembers(learners)
 		steps = append(steps, "Keep the learners running.")
 	}
 	if len(c.Invited) > 0 {
@@ -280,45 +281,45 @@ func recovering(c *api.Cluster, wanted int) api.Problem {
 	return p
 }
 
-// those returns the members of c, other than c.Node itself, for which holds returns true.
-func those(c *api.Cluster, holds func(api.ClusterMember) bool) []api.ClusterMember {
+// filterPeers returns the members of c, other than c.Node itself, for which holds returns true.
+func filterPeers(c *api.Cluster, holds func(api.ClusterMember) bool) []api.ClusterMember {
 	return slices.DeleteFunc(slices.Clone(c.Members), func(m api.ClusterMember) bool {
 		return m.ID == c.Node || !holds(m)
 	})
 }
 
-// noCluster returns a problem that explains what a node is waiting for while it is not yet part of any cluster
+// noClusterProblem returns a problem that explains what a node is waiting for while it is not yet part of any cluster
 // (PROTOCOL R26).
-func noCluster(f *Facts) api.Problem {
+func noClusterProblem(f *Snapshot) api.Problem {
 	c := f.Cluster
 	const joins = "waiting to join a cluster that has a leader"
-	if f.Stranger != "" {
+	if f.UnlistedNode != "" {
 		p := NewProblem(api.ReasonNoCluster, "waiting to join the cluster of %s, which is not in this node's config",
-			f.Stranger)
+			f.UnlistedNode)
 		p.Next = "If this persists, generate new files for this machine on that node: use `baton member replace` if " +
 			"this node is a member, and `baton member add` otherwise."
 		return p
 	}
-	if led := those(c, func(m api.ClusterMember) bool { return Fresh(m) && m.Leader != "" }); len(led) > 0 {
+	if led := filterPeers(c, func(m api.ClusterMember) bool { return IsFresh(m) && m.Leader != "" }); len(led) > 0 {
 		p := NewProblem(api.ReasonNoCluster, "waiting for the leader %s to admit this node", led[0].Leader)
 		p.Next = "If this persists, read the leader's log. No node is admitted while `baton pause` is in effect."
 		return p
 	}
-	text := joins + "; this node will not bootstrap a cluster, because " + f.NoBootstrap
-	lost := f.NoBootstrap != ""
+	text := joins + "; this node will not bootstrap a cluster, because " + f.BootstrapBlocker
+	lost := f.BootstrapBlocker != ""
 	if !lost {
 		text = fmt.Sprintf("%s, or to form a new cluster once all of %s are running with new data directories", joins,
 			strings.Join(f.InitialMembers, ", "))
 	}
 	add := func(label string, holds func(api.ClusterMember) bool) {
-		if found := those(c, holds); len(found) > 0 {
-			text += ". " + label + ": " + names(found)
+		if found := filterPeers(c, holds); len(found) > 0 {
+			text += ". " + label + ": " + formatMembers(found)
 		}
 	}
-	add("Missing", func(m api.ClusterMember) bool { return !Fresh(m) })
-	add("Empty", func(m api.ClusterMember) bool { return Fresh(m) && m.Empty })
-	add("In a cluster without a leader", func(m api.ClusterMember) bool { return Fresh(m) && !m.Empty })
-	for _, m := range those(c, Fresh) {
+	add("Missing", func(m api.ClusterMember) bool { return !IsFresh(m) })
+	add("Empty", func(m api.ClusterMember) bool { return IsFresh(m) && m.Empty })
+	add("In a cluster without a leader", func(m api.ClusterMember) bool { return IsFresh(m) && !m.Empty })
+	for _, m := range filterPeers(c, IsFresh) {
 		if m.Empty && m.BootstrapBlocker != "" {
 			text += fmt.Sprintf(". %s will not bootstrap a cluster, because %s", m.ID, m.BootstrapBlocker)
 		}
@@ -342,15 +343,15 @@ func noCluster(f *Facts) api.Problem {
 	return p
 }
 
-// WhyNoBootstrap returns the reason why c must not be bootstrapped, which is some evidence that its chain has already
+// BootstrapBlocker returns the reason why c must not be bootstrapped, which is some evidence that its chain has already
 // started. It returns "" if there is no such evidence (PROTOCOL R26).
-func WhyNoBootstrap(c *api.Cluster) string {
+func BootstrapBlocker(c *api.Cluster) string {
 	if c.ConfigVersion > 0 {
 		return c.Node + " is in a cluster"
 	}
 	for _, m := range c.Members {
 		switch {
-		case !Fresh(m):
+		case !IsFresh(m):
 		case !m.Empty:
 			return m.ID + " is in a cluster"
 		case m.BootstrapBlocker != "":
@@ -360,32 +361,32 @@ func WhyNoBootstrap(c *api.Cluster) string {
 	return ""
 }
 
-// network returns the network problems between this node and live members, and any member host names that do not
+// detectNetwork returns the network problems between this node and live members, and any member host names that do not
 // resolve.
-func (e *Examiner) network(f *Facts, now time.Time) (problems []api.Problem) {
+func (e *Detector) detectNetwork(f *Snapshot, now time.Time) (problems []api.Problem) {
 	c := f.Cluster
-	if lost := those(c, func(m api.ClusterMember) bool { return f.Links[m.ID].DatagramsLost }); len(lost) > 0 {
+	if lost := filterPeers(c, func(m api.ClusterMember) bool { return f.Links[m.ID].DatagramsLost }); len(lost) > 0 {
 		problems = append(problems, NewProblem(api.ReasonUDPLost,
-			"UDP packets from %s do not arrive; the election uses TCP instead", names(lost)))
+			"UDP packets from %s do not arrive; the election uses TCP instead", formatMembers(lost)))
 	}
-	if lost := those(c, func(m api.ClusterMember) bool { return f.Links[m.ID].LargeLost }); len(lost) > 0 {
+	if lost := filterPeers(c, func(m api.ClusterMember) bool { return f.Links[m.ID].LargeLost }); len(lost) > 0 {
 		problems = append(problems, NewProblem(api.ReasonLargePackets,
-			"small messages reach %s, but large messages do not: the MTU is misconfigured", names(lost)))
+			"small messages reach %s, but large messages do not: the MTU is misconfigured", formatMembers(lost)))
 	}
 	maps.DeleteFunc(e.since, func(name string, _ time.Time) bool {
 		id, ofLink := strings.CutPrefix(name, "link ")
 		_, known := f.Links[id]
 		return ofLink && !known
 	})
-	down := those(c, func(m api.ClusterMember) bool {
+	down := filterPeers(c, func(m api.ClusterMember) bool {
 		link := f.Links[m.ID]
-		return e.held("link "+m.ID, (m.Alive || link.NameUnresolved) && !link.Connected, e.limit(), now)
+		return e.heldFor("link "+m.ID, (m.Alive || link.NameUnresolved) && !link.Connected, e.limit(), now)
 	})
 	var unlinked []api.ClusterMember
 	for _, m := range down {
 		switch link := f.Links[m.ID]; {
 		case link.NameUnresolved:
-			p := NewProblem(api.ReasonPeerLink, "the host name of %s does not resolve (%s)", Name(m.ID, m.Addr),
+			p := NewProblem(api.ReasonPeerLink, "the host name of %s does not resolve (%s)", FormatMember(m.ID, m.Addr),
 				link.Failure)
 			p.Next = "Fix the name servers (DNS) of this machine, or add the name to /etc/hosts."
 			problems = append(problems, p)
@@ -395,18 +396,18 @@ func (e *Examiner) network(f *Facts, now time.Time) (problems []api.Problem) {
 	}
 	if len(unlinked) > 0 {
 		problems = append(problems, NewProblem(api.ReasonPeerLink,
-			"the gossip port of %s responds, but the peer port does not (%s)", names(unlinked),
+			"the gossip port of %s responds, but the peer port does not (%s)", formatMembers(unlinked),
 			f.Links[unlinked[0].ID].Failure))
 	}
 	return problems
 }
 
 // limit returns how long a block, a transaction or a peer connection may be pending before we report a problem.
-func (e *Examiner) limit() time.Duration { return max(5*time.Second, 10*e.ElectionTimeout) }
+func (e *Detector) limit() time.Duration { return max(5*time.Second, 10*e.ElectionTimeout) }
 
-// progress returns the problems of a node that is behind the leader, or whose chain is not growing despite pending
+// detectStalls returns the problems of a node that is behind the leader, or whose chain is not growing despite pending
 // work.
-func (e *Examiner) progress(f *Facts, now time.Time) (problems []api.Problem) {
+func (e *Detector) detectStalls(f *Snapshot, now time.Time) (problems []api.Problem) {
 	c := f.Cluster
 	still := c.Height == e.height
 	if !still {
@@ -425,20 +426,20 @@ func (e *Examiner) progress(f *Facts, now time.Time) (problems []api.Problem) {
 			max(f.LeaderHeight, c.Height)-c.Height))
 	}
 	behind := f.LeaderHeight > c.Height || f.Sync != nil || f.NoCode
-	if e.held("sync_stalled", still && behind && f.Sync == nil && !f.NoCode && c.Leader != "", 2*e.limit(), now) {
+	if e.heldFor("sync_stalled", still && behind && f.Sync == nil && !f.NoCode && c.Leader != "", 2*e.limit(), now) {
 		problems = append(problems, NewProblem(api.ReasonSyncStalled,
 			"the leader has later blocks, but this node is stuck at height %d", c.Height))
 	}
 	// Expect progress only if a majority is available. Otherwise the missing majority is reported, not a stall.
 	expected := still && !behind && c.ConfigVersion > 0 && CountVoters(c).Spare() >= 0
-	blocks := e.held("blocks", expected && f.Tip > c.Height, e.limit(), now)
-	clients := e.held("clients", expected, e.limit(), now) && f.OldestWait >= e.limit() && c.Leader != ""
+	blocks := e.heldFor("blocks", expected && f.Tip > c.Height, e.limit(), now)
+	clients := e.heldFor("clients", expected, e.limit(), now) && f.OldestWait >= e.limit() && c.Leader != ""
 	lacking := ""
-	if late := those(c, func(m api.ClusterMember) bool { return m.Voter && m.Tip < f.Tip }); len(late) > 0 {
-		lacking = fmt.Sprintf("; block %d has not reached %s", f.Tip, names(late))
+	if late := filterPeers(c, func(m api.ClusterMember) bool { return m.Voter && m.Tip < f.Tip }); len(late) > 0 {
+		lacking = fmt.Sprintf("; block %d has not reached %s", f.Tip, formatMembers(late))
 	}
 	switch count := f.StepDowns - e.stepDowns; {
-	case count >= stepDownsAlarm && (blocks || now.Sub(e.stepDown) < time.Minute):
+	case count >= stepDownThreshold && (blocks || now.Sub(e.stepDown) < time.Minute):
 		problems = append(problems, NewProblem(api.ReasonCommitStalled,
 			"this node has stepped down %d times because it could not commit in time%s", count, lacking))
 	case blocks && c.Leader != "", clients:

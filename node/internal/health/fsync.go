@@ -22,12 +22,12 @@ func MeasureFsync(disk blockstore.FS, dir string, c *api.Diagnostics) {
 	defer disk.Remove(path) //nolint:errcheck // the next measurement replaces it
 	var took []time.Duration
 	for first := time.Now(); len(took) < fsyncSamples && time.Since(first) < fsyncTime; {
-		begun := time.Now()
+		started := time.Now()
 		if err := blockstore.WriteFile(disk, path, "this file measures the disk\n"); err != nil {
 			c.FsyncError = err.Error()
 			return
 		}
-		took = append(took, time.Since(begun))
+		took = append(took, time.Since(started))
 	}
 	if len(took) > 0 {
 		slices.Sort(took)

@@ -15,13 +15,13 @@ import (
 )
 
 const (
-	examineEvery = 500 * time.Millisecond
-	// patience is the grace period before a transient condition, such as a missing leader, is reported as a problem.
-	patience = 3 * time.Second
-	// A persistent problem is logged again after repeatChanged if its text has changed, and otherwise after
-	// repeatSame.
-	repeatChanged = time.Minute
-	repeatSame    = 10 * time.Minute
+	checkInterval = 500 * time.Millisecond
+	// gracePeriod is the grace period before a transient condition, such as a missing leader, is reported as a problem.
+	gracePeriod = 3 * time.Second
+	// A persistent problem is logged again after relogChangedAfter if its text has changed, and otherwise after
+	// relogSameAfter.
+	relogChangedAfter = time.Minute
+	relogSameAfter    = 10 * time.Minute
 )
 
 // These alarm kinds label one-off events in baton_alarms_total. All other kinds are the reasons of ongoing problems.
@@ -33,7 +33,7 @@ const (
 
 // Source detects a node's current problems. A Monitor calls it from a single goroutine. It must not block on I/O.
 type Source interface {
-	Examine(now time.Time) []api.Problem
+	CheckHealth(now time.Time) []api.Problem
 }
 
 // Monitor tracks a node's current problems. It logs when each problem appears and when it is resolved, and maintains
@@ -62,8 +62,8 @@ type note struct {
 
 // episode tracks one occurrence of a problem, from when it appears until it is resolved.
 type episode struct {
-	begun, logged time.Time
-	text          string // the description that was last logged
+	started, logged time.Time
+	text            string // the description that was last logged
 }
 
 // NewMonitor returns a Monitor that initially reports no problems, and registers its metrics.
@@ -85,7 +85,7 @@ func NewMonitor(log zerolog.Logger, metrics prometheus.Registerer) *Monitor {
 	for _, name := range []string{AlarmElection, AlarmReplication, AlarmStaleDir} {
 		m.alarms.WithLabelValues(name)
 	}
-	for _, k := range kinds {
+	for _, k := range reasonInfos {
 		if k.alarm {
 			m.alarms.WithLabelValues(string(k.reason))
 		}
@@ -106,8 +106,8 @@ func (m *Monitor) Note(key string, p api.Problem, lasts time.Duration) {
 	m.notes[p.Reason] = append(notes[max(0, len(notes)+1-maxNotes):], note{key, p, time.Now().Add(lasts)})
 }
 
-// noted returns the problems reported through Note that have not expired yet.
-func (m *Monitor) noted(now time.Time) (problems []api.Problem) {
+// activeNotes returns the problems reported through Note that have not expired yet.
+func (m *Monitor) activeNotes(now time.Time) (problems []api.Problem) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, notes := range m.notes {
@@ -137,24 +137,24 @@ func (m *Monitor) CheckNow() {
 
 // Run examines the node periodically until ctx is canceled.
 func (m *Monitor) Run(ctx context.Context, source Source) {
-	for now := range wait.Ticks(ctx, examineEvery, m.wake) {
-		m.update(append(source.Examine(now), m.noted(time.Now())...), now)
+	for now := range wait.Ticks(ctx, checkInterval, m.wake) {
+		m.update(append(source.CheckHealth(now), m.activeNotes(time.Now())...), now)
 	}
 }
 
 func (m *Monitor) update(problems []api.Problem, now time.Time) {
 	slices.SortStableFunc(problems, func(a, b api.Problem) int { return rank(a.Reason) - rank(b.Reason) })
-	for _, k := range kinds {
+	for _, k := range reasonInfos {
 		found := slices.DeleteFunc(slices.Clone(problems), func(p api.Problem) bool { return p.Reason != k.reason })
 		value := 0.0
 		if len(found) > 0 {
 			value = 1
-			m.lasts(k, api.Problem{Text: Summary(found), Next: found[0].Next}, now)
+			m.recordOngoing(k, api.Problem{Text: Summary(found), Next: found[0].Next}, now)
 		} else if e := m.lasting[k.reason]; e != nil {
 			delete(m.lasting, k.reason)
 			if !e.logged.IsZero() {
 				m.log.Info().Str("reason", string(k.reason)).Msgf("problem resolved after %s: %s",
-					Length(now.Sub(e.begun)), e.text)
+					FormatDuration(now.Sub(e.started)), e.text)
 			}
 		}
 		m.gauges.WithLabelValues(string(k.reason)).Set(value)
@@ -162,16 +162,16 @@ func (m *Monitor) update(problems []api.Problem, now time.Time) {
 	m.problems.Store(&problems)
 }
 
-// lasts records that a problem is ongoing. It logs the problem once its quiet period has passed, and again at
+// recordOngoing records that a problem is ongoing. It logs the problem once its quiet period has passed, and again at
 // intervals while it persists.
-func (m *Monitor) lasts(k kind, p api.Problem, now time.Time) {
+func (m *Monitor) recordOngoing(k reasonInfo, p api.Problem, now time.Time) {
 	e := m.lasting[k.reason]
 	if e == nil {
-		e = &episode{begun: now}
+		e = &episode{started: now}
 		m.lasting[k.reason] = e
 	}
 	first, age := e.logged.IsZero(), now.Sub(e.logged)
-	if now.Sub(e.begun) < k.quiet || !first && age < repeatSame && (age < repeatChanged || p.Text == e.text) {
+	if now.Sub(e.started) < k.quiet || !first && age < relogSameAfter && (age < relogChangedAfter || p.Text == e.text) {
 		return
 	}
 	level := zerolog.WarnLevel

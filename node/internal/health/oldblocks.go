@@ -29,16 +29,16 @@ func NewStoredHistory(in blockstore.Inventory) api.StoredHistory {
 	return api.StoredHistory{Base: max(in.Base, 1), Detached: convert(in.Detached), EventGaps: convert(in.EventGaps)}
 }
 
-// content selects which of a node's blocks count. Events are backfilled separately, so a block may lack them.
-type content bool
+// blockFilter selects which of a node's blocks count. Events are backfilled separately, so a block may lack them.
+type blockFilter bool
 
 const (
-	allBlocks  content = false
-	withEvents content = true
+	allBlocks  blockFilter = false
+	withEvents blockFilter = true
 )
 
 // filter returns the parts of a node's block ranges that count.
-func (c content) filter(node api.StoredHistory, ranges ...api.HeightRange) (out []api.HeightRange) {
+func (c blockFilter) filter(node api.StoredHistory, ranges ...api.HeightRange) (out []api.HeightRange) {
 	if c == allBlocks {
 		return ranges
 	}
@@ -55,15 +55,15 @@ type holders []api.ClusterMember
 // members do not count, because they may never return.
 func holdersOf(c *api.Cluster, without string) holders {
 	return slices.DeleteFunc(slices.Clone(c.Members), func(m api.ClusterMember) bool {
-		return m.ID == without || !responds(m) || m.Empty || m.Base == 0
+		return m.ID == without || !isResponding(m) || m.Empty || m.Base == 0
 	})
 }
 
-func responds(m api.ClusterMember) bool { return m.Alive && Fresh(m) }
+func isResponding(m api.ClusterMember) bool { return m.Alive && IsFresh(m) }
 
 // served returns the ranges of blocks that the holders serve. The highest range is left open, because the reports
 // differ in age, and the latest blocks are protected by replication.
-func (hs holders) served(c content) (ranges []api.HeightRange) {
+func (hs holders) served(c blockFilter) (ranges []api.HeightRange) {
 	var top block.Height
 	for _, m := range hs {
 		top = max(top, m.Base)
@@ -79,7 +79,7 @@ func (hs holders) served(c content) (ranges []api.HeightRange) {
 }
 
 // stored returns the ranges that the holders serve, and their detached ranges.
-func (hs holders) stored(c content) []api.HeightRange {
+func (hs holders) stored(c blockFilter) []api.HeightRange {
 	ranges := hs.served(c)
 	for _, m := range hs {
 		ranges = append(ranges, c.filter(m.StoredHistory, m.Detached...)...)
@@ -98,10 +98,10 @@ func (hs holders) oldestEvents() block.Height {
 
 // retainedBy returns the lowest height within the retention period of a node. The node's own estimate is too low if its
 // report is old, or if it lacks the blocks around that height. A holder whose period is at least as long corrects it.
-func (hs holders) retainedBy(own api.StoredHistory) block.Height {
-	from := max(own.RetainsFrom, 1)
+func (hs holders) retainedBy(local api.StoredHistory) block.Height {
+	from := max(local.RetainsFrom, 1)
 	for _, m := range hs {
-		if cmp.Or(m.RetentionMs, math.MaxInt64) >= cmp.Or(own.RetentionMs, math.MaxInt64) {
+		if cmp.Or(m.RetentionMs, math.MaxInt64) >= cmp.Or(local.RetentionMs, math.MaxInt64) {
 			from = max(from, m.RetainsFrom)
 		}
 	}
@@ -132,8 +132,8 @@ func uncovered(from, to block.Height, ranges []api.HeightRange) (gaps []api.Heig
 	return gaps
 }
 
-// above returns the first height above the given ascending ranges, or 0 if there are none.
-func above(ranges []api.HeightRange) block.Height {
+// heightAbove returns the first height above the given ascending ranges, or 0 if there are none.
+func heightAbove(ranges []api.HeightRange) block.Height {
 	if len(ranges) == 0 {
 		return 0
 	}
@@ -144,7 +144,7 @@ func above(ranges []api.HeightRange) block.Height {
 func formatBlocks(ranges []api.HeightRange) string {
 	const maxRanges = 4
 	if len(ranges) > maxRanges {
-		return fmt.Sprintf("%d ranges of blocks between %d and %d", len(ranges), ranges[0].From, above(ranges)-1)
+		return fmt.Sprintf("%d ranges of blocks between %d and %d", len(ranges), ranges[0].From, heightAbove(ranges)-1)
 	}
 	texts := make([]string, len(ranges))
 	for i, r := range ranges {
@@ -161,12 +161,12 @@ func (hs holders) missing() (loss api.HistoryLoss, text string) {
 	var parts []string
 	from := hs.retained()
 	if gaps := uncovered(from, noHeight, hs.stored(allBlocks)); len(gaps) > 0 {
-		from = above(gaps)
+		from = heightAbove(gaps)
 		loss.BlocksBelow = from
 		parts = append(parts, formatBlocks(gaps))
 	}
 	if gaps := uncovered(from, noHeight, hs.stored(withEvents)); len(gaps) > 0 {
-		loss.EventsBelow = above(gaps)
+		loss.EventsBelow = heightAbove(gaps)
 		parts = append(parts, "the events of "+formatBlocks(gaps))
 	}
 	return loss, strings.Join(parts, ", or ")
@@ -190,26 +190,26 @@ func PermanentLoss(c *api.Cluster) (api.HistoryLoss, error) {
 	if loss == (api.HistoryLoss{}) {
 		return loss, errors.New("no history within the retention period is missing")
 	}
-	if silent := slices.DeleteFunc(slices.Clone(c.Members), responds); len(silent) > 0 {
+	if silent := slices.DeleteFunc(slices.Clone(c.Members), isResponding); len(silent) > 0 {
 		return api.HistoryLoss{}, fmt.Errorf("an unresponsive member may store %s: first start, replace or remove %s",
-			text, names(silent))
+			text, formatMembers(silent))
 	}
 	return loss, nil
 }
 
 // BackfillRemaining returns the number of old blocks that a member or replica has yet to fetch from the members of c,
 // including blocks of which it lacks only the events. Blocks that the members cannot supply do not count.
-func BackfillRemaining(c *api.Cluster, own api.StoredHistory) (blocks block.Height) {
+func BackfillRemaining(c *api.Cluster, local api.StoredHistory) (blocks block.Height) {
 	hs := holdersOf(c, "")
-	if len(hs) == 0 || own.Base == 0 {
+	if len(hs) == 0 || local.Base == 0 {
 		return 0
 	}
-	blockRanges := append([]api.HeightRange{{From: own.Base, To: noHeight}}, own.Detached...)
-	eventRanges := withEvents.filter(own, blockRanges...)
+	blockRanges := append([]api.HeightRange{{From: local.Base, To: noHeight}}, local.Detached...)
+	eventRanges := withEvents.filter(local, blockRanges...)
 	// The backfill follows hash links downwards, so it ends at the first block, or the first events, that nobody has.
-	blocksFrom := max(hs.retainedBy(own), above(uncovered(1, noHeight, append(hs.stored(allBlocks), blockRanges...))))
+	blocksFrom := max(hs.retainedBy(local), heightAbove(uncovered(1, noHeight, append(hs.stored(allBlocks), blockRanges...))))
 	eventsFrom := max(blocksFrom, hs.oldestEvents(),
-		above(uncovered(1, noHeight, append(hs.stored(withEvents), eventRanges...))))
+		heightAbove(uncovered(1, noHeight, append(hs.stored(withEvents), eventRanges...))))
 	gaps := append(uncovered(blocksFrom, eventsFrom-1, blockRanges), uncovered(eventsFrom, noHeight, eventRanges)...)
 	for _, gap := range gaps {
 		blocks += gap.To - gap.From + 1
@@ -219,24 +219,24 @@ func BackfillRemaining(c *api.Cluster, own api.StoredHistory) (blocks block.Heig
 
 // MayBackfillEvents reports whether a node may still obtain, from the members of c, events that it lacks within its
 // retention period. It returns false once all members respond and have nothing left to supply.
-func MayBackfillEvents(c *api.Cluster, own api.StoredHistory) bool {
+func MayBackfillEvents(c *api.Cluster, local api.StoredHistory) bool {
 	hs := holdersOf(c, "")
-	silent := slices.ContainsFunc(c.Members, func(m api.ClusterMember) bool { return !responds(m) })
+	silent := slices.ContainsFunc(c.Members, func(m api.ClusterMember) bool { return !isResponding(m) })
 	// BackfillRemaining ignores the blocks below the oldest events, but a complete history accounts for those too.
 	complete := len(uncovered(1, noHeight, hs.stored(withEvents))) == 0
-	return len(hs) == 0 || silent || complete || BackfillRemaining(c, own) > 0
+	return len(hs) == 0 || silent || complete || BackfillRemaining(c, local) > 0
 }
 
 // backfillNotes returns a note for each of the given nodes that is backfilling, or has a gap that it cannot fill.
 func backfillNotes(c *api.Cluster, nodes []api.ClusterMember) (notes []string) {
 	for _, m := range nodes {
-		if !Fresh(m) {
+		if !IsFresh(m) {
 			continue
 		}
-		name := Name(m.ID, m.Addr)
+		name := FormatMember(m.ID, m.Addr)
 		if remaining := BackfillRemaining(c, m.StoredHistory); remaining > 0 {
 			notes = append(notes, fmt.Sprintf("%s is backfilling; blocks remaining: %d", name, remaining))
-		} else if gap := uncovered(above(m.Detached), m.Base-1, nil); len(m.Detached) > 0 && len(gap) > 0 {
+		} else if gap := uncovered(heightAbove(m.Detached), m.Base-1, nil); len(m.Detached) > 0 && len(gap) > 0 {
 			notes = append(notes, fmt.Sprintf("%s cannot serve its older blocks, because it lacks %s", name,
 				formatBlocks(gap)))
 		}
@@ -244,10 +244,10 @@ func backfillNotes(c *api.Cluster, nodes []api.ClusterMember) (notes []string) {
 	return notes
 }
 
-// MayLoseBlocks returns an error if member id may hold the last copy of blocks or events, judged by its last report
-// (see [UniqueHistory]). If node c.Node has received no report since it started, MayLoseBlocks assumes that the member
-// retains the whole chain.
-func MayLoseBlocks(c *api.Cluster, id string) error {
+// CheckHistoryRedundant returns an error if member id may hold the last copy of blocks or events, judged by its last
+// report (see [UniqueHistory]). If node c.Node has received no report since it started, CheckHistoryRedundant assumes
+// that the member retains the whole chain.
+func CheckHistoryRedundant(c *api.Cluster, id string) error {
 	i := slices.IndexFunc(c.Members, func(m api.ClusterMember) bool { return m.ID == id })
 	if i < 0 {
 		return nil
@@ -271,20 +271,20 @@ func UnknownHistory() api.StoredHistory { return api.StoredHistory{Base: 1, Olde
 // UniqueHistory describes the blocks or events that would be lost with the data directory of the member or replica id,
 // which contains own and ends at the given height. It returns "" if the other responding members store everything that
 // either they or that node should retain.
-func UniqueHistory(c *api.Cluster, id string, own api.StoredHistory, height block.Height) string {
-	if own.Base == 0 {
+func UniqueHistory(c *api.Cluster, id string, local api.StoredHistory, height block.Height) string {
+	if local.Base == 0 {
 		return ""
 	}
 	// A member that is shutting down may be about to lose its data directory too.
 	hs := slices.DeleteFunc(holdersOf(c, id), func(m api.ClusterMember) bool { return m.Stopping })
-	from := min(hs.retained(), hs.retainedBy(own))
-	unique := func(c content, from block.Height) (ranges []api.HeightRange) {
+	from := min(hs.retained(), hs.retainedBy(local))
+	unique := func(c blockFilter, from block.Height) (ranges []api.HeightRange) {
 		stored, served := hs.stored(c), hs.served(c)
-		for _, r := range c.filter(own, own.Detached...) {
+		for _, r := range c.filter(local, local.Detached...) {
 			ranges = append(ranges, uncovered(max(from, r.From), r.To, stored)...)
 		}
 		// Another member's detached range is no substitute for blocks that are being served, because it may never link.
-		for _, r := range c.filter(own, api.HeightRange{From: own.Base, To: height}) {
+		for _, r := range c.filter(local, api.HeightRange{From: local.Base, To: height}) {
 			ranges = append(ranges, uncovered(max(from, r.From), r.To, served)...)
 		}
 		return ranges
@@ -294,7 +294,7 @@ func UniqueHistory(c *api.Cluster, id string, own api.StoredHistory, height bloc
 	}
 	// The blocks below the node's oldest events emitted none. It cannot prove that to the others if it lacks the
 	// preceding events, as after a restore, so do not wait for them to close that gap.
-	if ranges := unique(withEvents, max(from, cmp.Or(own.OldestEvents, noHeight))); len(ranges) > 0 {
+	if ranges := unique(withEvents, max(from, cmp.Or(local.OldestEvents, noHeight))); len(ranges) > 0 {
 		return "the events of " + formatBlocks(ranges)
 	}
 	return ""

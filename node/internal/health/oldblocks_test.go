@@ -26,7 +26,7 @@ func pruned(base block.Height) api.StoredHistory {
 
 // storing returns a healthy cluster at height 100, whose members n1, n2 and so on store the given histories.
 func storing(stored histories) *api.Cluster {
-	c := five()
+	c := fiveNodeCluster()
 	c.Height, c.Quorum, c.Members = 100, len(stored)/2+1, c.Members[:len(stored)]
 	for i, h := range stored {
 		c.Members[i].Height, c.Members[i].StoredHistory = c.Height, h
@@ -34,7 +34,7 @@ func storing(stored histories) *api.Cluster {
 	return c
 }
 
-func TestMayLoseBlocks(t *testing.T) {
+func TestCheckHistoryRedundant(t *testing.T) {
 	for name, x := range map[string]struct {
 		bases       []block.Height // node1 is leaving, and node4 does not respond
 		retainsFrom block.Height
@@ -57,7 +57,7 @@ func TestMayLoseBlocks(t *testing.T) {
 			m := api.ClusterMember{ID: fmt.Sprint("node", i+1), Alive: i == 1 || i == 2, NodeReport: report}
 			c.Members = append(c.Members, m)
 		}
-		if err := MayLoseBlocks(&c, "node1"); (err != nil) != x.refused {
+		if err := CheckHistoryRedundant(&c, "node1"); (err != nil) != x.refused {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
@@ -84,14 +84,14 @@ func TestUniqueHistory(t *testing.T) {
 		if got := UniqueHistory(c, "n1", x.stored[0], c.Height); got != x.want {
 			t.Errorf("%s: got %q, want %q", name, got, x.want)
 		}
-		if err := MayLoseBlocks(c, "n1"); (err != nil) != (x.want != "") {
+		if err := CheckHistoryRedundant(c, "n1"); (err != nil) != (x.want != "") {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
 }
 
 // A node that restarted after a member had stopped knows neither the member's blocks nor its retention period.
-func TestMayLoseBlocksWithoutReport(t *testing.T) {
+func TestCheckHistoryRedundantWithoutReport(t *testing.T) {
 	for name, x := range map[string]struct {
 		other    api.StoredHistory
 		accepted block.Height
@@ -106,7 +106,7 @@ func TestMayLoseBlocksWithoutReport(t *testing.T) {
 		c := storing(histories{{}, x.other})
 		c.Members[0].Alive, c.Members[0].ReportAgeMs = false, -1
 		c.AcceptedLoss.BlocksBelow = x.accepted
-		if err := MayLoseBlocks(c, "n1"); (err != nil) != x.refused {
+		if err := CheckHistoryRedundant(c, "n1"); (err != nil) != x.refused {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
@@ -156,22 +156,22 @@ func TestNewLossIsReported(t *testing.T) {
 
 func TestMissingHistoryBlocksNothing(t *testing.T) {
 	c := storing(histories{{Base: 50}, {Base: 50}, {Base: 50}})
-	f := &Facts{Cluster: c, Links: map[string]Link{"n1": {Connected: true}, "n3": {Connected: true}}}
-	var e Examiner
-	if early := e.Examine(f, time.Unix(1, 0)); len(early) > 0 {
+	f := &Snapshot{Cluster: c, Links: map[string]Link{"n1": {Connected: true}, "n3": {Connected: true}}}
+	var e Detector
+	if early := e.Detect(f, time.Unix(1, 0)); len(early) > 0 {
 		t.Errorf("reported without waiting for the members: %v", early)
 	}
 	for i := range c.Members {
-		c.Members[i].Problems = e.Examine(f, time.Unix(61, 0))
+		c.Members[i].Problems = e.Detect(f, time.Unix(61, 0))
 	}
 	want := api.Verdict{
 		Level: api.LevelOK, Text: "OK: 3 of 3 voters, 1 more may fail", Next: NewProblem(api.ReasonHistoryMissing, "").Next,
 		Notes: []string{"no responding member stores blocks 1 to 49"},
 	}
-	if got := Judge(c); !reflect.DeepEqual(got, want) {
+	if got := Evaluate(c); !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
-	for _, check := range []func(*api.Cluster, string) error{MayStop, HealthyVoter, MayLoseData, MayRemove, MayLoseBlocks} {
+	for _, check := range []func(*api.Cluster, string) error{CheckStop, CheckVoter, CheckWipe, CheckRemove, CheckHistoryRedundant} {
 		if err := check(c, "n1"); err != nil {
 			t.Error(err)
 		}
@@ -181,8 +181,8 @@ func TestMissingHistoryBlocksNothing(t *testing.T) {
 func TestBackfillNotes(t *testing.T) {
 	complete := api.StoredHistory{Base: 1, OldestEvents: 1}
 	for name, x := range map[string]struct {
-		own, other api.StoredHistory
-		want       string
+		local, other api.StoredHistory
+		want         string
 	}{
 		"only the gap":       {api.StoredHistory{Base: 51, Detached: span(1, 40), EventGaps: span(41, 50)}, complete, "remaining: 10"},
 		"only events":        {api.StoredHistory{Base: 1, EventGaps: span(41, 45)}, complete, "remaining: 5"},
@@ -191,9 +191,9 @@ func TestBackfillNotes(t *testing.T) {
 		"a permanent gap":    {api.StoredHistory{Base: 50, Detached: span(1, 40)}, pruned(50), "lacks blocks 41 to 49"},
 	} {
 		replica := storing(histories{x.other})
-		replica.Node, replica.History = "replica1", x.own
-		for _, c := range []*api.Cluster{storing(histories{x.other, x.own}), replica} {
-			v := Judge(c)
+		replica.Node, replica.History = "replica1", x.local
+		for _, c := range []*api.Cluster{storing(histories{x.other, x.local}), replica} {
+			v := Evaluate(c)
 			if v.Level != api.LevelOK || !slices.ContainsFunc(v.Notes, func(note string) bool {
 				return strings.HasPrefix(note, c.Node) && strings.HasSuffix(note, x.want)
 			}) {

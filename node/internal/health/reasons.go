@@ -9,9 +9,10 @@ import (
 	"github.com/baton-ha/baton/node/api"
 )
 
-// kind describes one health reason: its severity, its cause and the advice for the operator. It is the only source of
-// the reason's row in node/docs/TROUBLESHOOTING.md, which `go test ./node/internal/health -update` regenerates.
-type kind struct {
+// reasonInfo describes one health reason: its severity, its cause and the advice for the operator. It is the only
+// source of the reason's row in node/docs/TROUBLESHOOTING.md, which `go test ./node/internal/health -update`
+// regenerates.
+type reasonInfo struct {
 	reason api.Reason
 	alarm  bool          // the cluster cannot fix the problem itself, so it is logged as an error and counted
 	quiet  time.Duration // the problem is logged only after it has lasted this long
@@ -20,10 +21,10 @@ type kind struct {
 	guide  string        // an optional page in node/docs with the details, such as "RECOVERY.md#recover"
 }
 
-// kinds lists all reasons, the most important first.
-var kinds = []kind{
+// reasonInfos lists all reasons, the most important first.
+var reasonInfos = []reasonInfo{
 	{
-		reason: api.ReasonUnresponsive, alarm: true, quiet: patience,
+		reason: api.ReasonUnresponsive, alarm: true, quiet: gracePeriod,
 		cause: "The node has not handled a vote, heartbeat or block for a second, so its view of the cluster is " +
 			"out of date.",
 		advice: "Check the load on that machine, and restart the node.",
@@ -36,13 +37,13 @@ var kinds = []kind{
 			"has leaked.",
 	},
 	{
-		reason: api.ReasonReplaced, alarm: true, quiet: patience,
+		reason: api.ReasonReplaced, alarm: true, quiet: gracePeriod,
 		cause: "The node has joined with another data directory since it last used this directory, so it cannot " +
 			"vote.",
 		advice: "Stop that node, run `baton reinit`, and start it again.",
 	},
 	{
-		reason: api.ReasonNoCluster, quiet: patience,
+		reason: api.ReasonNoCluster, quiet: gracePeriod,
 		cause: "The data directory is new. The node is waiting for a leader, or for `baton bootstrap`. A node " +
 			"whose cluster was not kept in a recovery must be [retired](RECOVERY.md#an-old-machine-returns).",
 		advice: "Start the missing nodes, and open the ports between the machines. If the chain has run before, " +
@@ -64,7 +65,7 @@ var kinds = []kind{
 		guide:  "RECOVERY.md#recover",
 	},
 	{
-		reason: api.ReasonIsolated, alarm: true, quiet: patience,
+		reason: api.ReasonIsolated, alarm: true, quiet: gracePeriod,
 		cause: "A replica cannot reach any processor, or its token is refused. A processor knows only outdated " +
 			"keys for its peers, and needs [new files](KEYS.md#a-node-has-outdated-keys).",
 		advice: "Check that the processors are running, and that the network to them works. If the message names a " +
@@ -121,7 +122,7 @@ var kinds = []kind{
 		guide: "OPERATING.md#limit-the-disk-space",
 	},
 	{
-		reason: api.ReasonDiskFailing, alarm: true, quiet: patience,
+		reason: api.ReasonDiskFailing, alarm: true, quiet: gracePeriod,
 		cause: "A test write fails or takes more than 2 s, stored data is unreadable, or `meta_dir` is not " +
 			"writable.",
 		advice: "Check that disk. If its contents are lost, stop the node and run `baton reinit`.",
@@ -151,7 +152,7 @@ var kinds = []kind{
 			"node and run `baton reinit`.",
 	},
 	{
-		reason: api.ReasonCorrupt, alarm: true, quiet: patience,
+		reason: api.ReasonCorrupt, alarm: true, quiet: gracePeriod,
 		cause: "A block could not be repaired, a table file is corrupt, or files were deleted while the node was " +
 			"running.",
 		advice: "Start a node that has the block. If only a signature is lost, let the affected node lead, so that " +
@@ -213,7 +214,7 @@ var kinds = []kind{
 		guide: "INDEXER.md#failure-modes",
 	},
 	{
-		reason: api.ReasonWebhook, alarm: true, quiet: patience,
+		reason: api.ReasonWebhook, alarm: true, quiet: gracePeriod,
 		cause:  "A webhook fails, or is a minute behind (`baton_webhook_height`).",
 		advice: "Fix the receiver. It receives all missed events once it works again.",
 	},
@@ -287,7 +288,7 @@ var kinds = []kind{
 		advice: "Renew api.tls_cert, and run `baton reload`.",
 	},
 	{
-		reason: api.ReasonBehind, quiet: patience,
+		reason: api.ReasonBehind, quiet: gracePeriod,
 		cause:  "The node is catching up.",
 		advice: "Wait until the node has caught up. The sync field of /v1/status shows the progress.",
 	},
@@ -308,13 +309,13 @@ var kinds = []kind{
 }
 
 func rank(r api.Reason) int {
-	return slices.IndexFunc(kinds, func(k kind) bool { return k.reason == r })
+	return slices.IndexFunc(reasonInfos, func(k reasonInfo) bool { return k.reason == r })
 }
 
 // Reasons returns all health reasons that this binary can report.
 func Reasons() []api.Reason {
-	out := make([]api.Reason, len(kinds))
-	for i, k := range kinds {
+	out := make([]api.Reason, len(reasonInfos))
+	for i, k := range reasonInfos {
 		out[i] = k.reason
 	}
 	return out
@@ -323,7 +324,7 @@ func Reasons() []api.Reason {
 // NewProblem returns a problem with the general advice for its reason, which must be one of Reasons. A caller that
 // knows more about the cause may replace the advice.
 func NewProblem(reason api.Reason, format string, args ...any) api.Problem {
-	k := kinds[rank(reason)]
+	k := reasonInfos[rank(reason)]
 	p := api.Problem{Reason: reason, Text: fmt.Sprintf(format, args...), Next: k.advice}
 	if page, _, _ := strings.Cut(k.guide, "#"); page != "" {
 		p.Next += " See " + page + "."

@@ -43,7 +43,7 @@ func reasonTable(t *testing.T) string {
 	t.Helper()
 	var table strings.Builder
 	table.WriteString("| reason | cause | what to do |\n|---|---|---|\n")
-	for _, k := range slices.SortedFunc(slices.Values(kinds), func(a, b kind) int { return cmp.Compare(a.reason, b.reason) }) {
+	for _, k := range slices.SortedFunc(slices.Values(reasonInfos), func(a, b reasonInfo) int { return cmp.Compare(a.reason, b.reason) }) {
 		if k.cause == "" || k.advice == "" {
 			t.Errorf("%s needs a cause and advice", k.reason)
 		}

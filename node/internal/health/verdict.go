@@ -12,15 +12,15 @@ import (
 )
 
 const (
-	// reportLasts is how long a member's health report remains valid. Members are polled every second.
-	reportLasts = 5 * time.Second
-	// recoveryLasts is how long after a recovery the verdict's notes still mention it.
-	recoveryLasts = 24 * time.Hour
+	// reportTTL is how long a member's health report remains valid. Members are polled every second.
+	reportTTL = 5 * time.Second
+	// recoveryNoteTTL is how long after a recovery the verdict's notes still mention it.
+	recoveryNoteTTL = 24 * time.Hour
 )
 
-// Fresh reports whether a member's last health report is recent enough to rely on.
-func Fresh(m api.ClusterMember) bool {
-	return m.ReportAgeMs >= 0 && m.ReportAgeMs <= reportLasts.Milliseconds()
+// IsFresh reports whether a member's last health report is recent enough to rely on.
+func IsFresh(m api.ClusterMember) bool {
+	return m.ReportAgeMs >= 0 && m.ReportAgeMs <= reportTTL.Milliseconds()
 }
 
 // Voters summarizes how many of a cluster's voters are available, and which are not.
@@ -42,11 +42,11 @@ func CountVoters(c *api.Cluster) Voters {
 		switch {
 		case !m.Voter:
 			continue
-		case Fresh(m) && m.Empty && !formation:
+		case IsFresh(m) && m.Empty && !formation:
 			v.Empty = append(v.Empty, m)
 		case !m.Alive:
 			v.Silent = append(v.Silent, m)
-		case Fresh(m) && impaired(c, m):
+		case IsFresh(m) && isImpaired(c, m):
 			v.Impaired = append(v.Impaired, m)
 		}
 		v.All++
@@ -54,16 +54,17 @@ func CountVoters(c *api.Cluster) Voters {
 	return v
 }
 
-// disabling returns the first of m's problems that may keep it from acknowledging the next block, if there is one.
-func disabling(m api.ClusterMember) (api.Problem, bool) {
+// disablingProblem returns the first of m's problems that may keep it from acknowledging the next block, if there is
+// one.
+func disablingProblem(m api.ClusterMember) (api.Problem, bool) {
 	return Find(m.Problems, api.ReasonUnresponsive, api.ReasonRemoved, api.ReasonReplaced, api.ReasonCodeMissing,
 		api.ReasonDiskFull, api.ReasonDiskFailing, api.ReasonSyncStalled, api.ReasonLargePackets, api.ReasonCorrupt,
 		api.ReasonProcessorKey)
 }
 
-// impaired reports whether a member has a disabling problem, or cannot reach the leader although there is one.
-func impaired(c *api.Cluster, m api.ClusterMember) bool {
-	_, disabled := disabling(m)
+// isImpaired reports whether a member has a disabling problem, or cannot reach the leader although there is one.
+func isImpaired(c *api.Cluster, m api.ClusterMember) bool {
+	_, disabled := disablingProblem(m)
 	_, waits := Find(m.Problems, api.ReasonNoLeader, api.ReasonNoMajority)
 	return disabled || waits && c.Leader != "" && m.Leader == ""
 }
@@ -94,10 +95,10 @@ func (v Voters) String() string {
 	}
 }
 
-// machines returns a prefix for the verdict such as "3 of 5 machines, " if a machine is not responding and some
-// members are not voters. Otherwise it returns "". The voter count alone would hide failed machines that have already
-// been demoted. Members that have left on request are not counted.
-func machines(c *api.Cluster) string {
+// formatMachineCount returns a prefix for the verdict such as "3 of 5 machines, " if a machine is not responding and
+// some members are not voters. Otherwise it returns "". The voter count alone would hide failed machines that have
+// already been demoted. Members that have left on request are not counted.
+func formatMachineCount(c *api.Cluster) string {
 	all, alive := 0, 0
 	for _, m := range c.Members {
 		if m.Held {
@@ -114,46 +115,46 @@ func machines(c *api.Cluster) string {
 	return fmt.Sprintf("%d of %d machines, ", alive, all)
 }
 
-// missing returns sentences that list the unavailable voters. Each starts with ". ", so that the result can be
+// describeMissing returns sentences that list the unavailable voters. Each starts with ". ", so that the result can be
 // appended to another message.
-func (v Voters) missing() (text string) {
+func (v Voters) describeMissing() (text string) {
 	if len(v.Silent) > 0 {
-		text += ". Not responding: " + names(v.Silent)
+		text += ". Not responding: " + formatMembers(v.Silent)
 	}
 	if len(v.Empty) > 0 {
-		text += ". With an empty data directory: " + names(v.Empty)
+		text += ". With an empty data directory: " + formatMembers(v.Empty)
 	}
 	if len(v.Impaired) > 0 {
-		text += ". Not counted: " + names(v.Impaired)
+		text += ". Not counted: " + formatMembers(v.Impaired)
 	}
 	return text
 }
 
-// leaderless returns a problem that explains why the cluster has no leader. Its text states only the cause; the caller
-// adds a prefix such as "NO LEADER".
-func leaderless(c *api.Cluster) api.Problem {
+// leaderlessProblem returns a problem that explains why the cluster has no leader. Its text states only the cause; the
+// caller adds a prefix such as "NO LEADER".
+func leaderlessProblem(c *api.Cluster) api.Problem {
 	v := CountVoters(c)
 	if v.Spare() < 0 {
-		return NewProblem(api.ReasonNoMajority, "%s%v%s", machines(c), v, v.missing())
+		return NewProblem(api.ReasonNoMajority, "%s%v%s", formatMachineCount(c), v, v.describeMissing())
 	}
 	for _, m := range c.Members {
-		if Fresh(m) && m.ID != c.Node && m.State == api.StateLeader && m.Term >= c.Term && c.LeaderlessMs > 1000 {
+		if IsFresh(m) && m.ID != c.Node && m.State == api.StateLeader && m.Term >= c.Term && c.LeaderlessMs > 1000 {
 			return NewProblem(api.ReasonNoLeader, "%s is the leader, but its heartbeats do not reach %s%s",
-				Name(m.ID, m.Addr), c.Node, v.missing())
+				FormatMember(m.ID, m.Addr), c.Node, v.describeMissing())
 		}
 	}
 	state := "an election is in progress"
 	if slices.ContainsFunc(c.Members, func(m api.ClusterMember) bool { return m.ID == c.Node && m.Starting }) {
 		state = "this node has just started, and is checking with its peers whether its data directory is up to date"
 	}
-	return NewProblem(api.ReasonNoLeader, "%d of %d voters responding, %s%s", v.Alive(), v.All, state, v.missing())
+	return NewProblem(api.ReasonNoLeader, "%d of %d voters responding, %s%s", v.Alive(), v.All, state, v.describeMissing())
 }
 
-// Judge returns the verdict on the cluster's health, from the point of view of node c.Node.
-func Judge(c *api.Cluster) api.Verdict {
-	notes, problems := review(c)
+// Evaluate returns the verdict on the cluster's health, from the point of view of node c.Node.
+func Evaluate(c *api.Cluster) api.Verdict {
+	notes, problems := collectFindings(c)
 	out := api.Verdict{Level: api.LevelCritical, Notes: notes}
-	if head, p, found := outage(c, problems); found {
+	if head, p, found := findOutage(c, problems); found {
 		out.Text = head + ": " + p.Text
 		out.Next = p.Next
 		out.Notes = slices.DeleteFunc(notes, func(note string) bool { return note == p.Text })
@@ -174,13 +175,13 @@ func Judge(c *api.Cluster) api.Verdict {
 		return out
 	}
 	out.Level = api.LevelWarning
-	out.Text = "WARNING: " + machines(c) + v.String() + v.missing()
+	out.Text = "WARNING: " + formatMachineCount(c) + v.String() + v.describeMissing()
 	return out
 }
 
-// outage reports whether transactions sent to node c.Node cannot become final. If so, it returns the verdict's
+// findOutage reports whether transactions sent to node c.Node cannot become final. If so, it returns the verdict's
 // heading, such as "STALLED", and the problem responsible. problems contains the problems of all members.
-func outage(c *api.Cluster, problems []api.Problem) (head string, p api.Problem, found bool) {
+func findOutage(c *api.Cluster, problems []api.Problem) (head string, p api.Problem, found bool) {
 	heads := map[api.Reason]string{
 		api.ReasonUnresponsive: "FROZEN", api.ReasonRemoved: "REMOVED", api.ReasonReplaced: "REPLACED",
 		api.ReasonIsolated:  "CUT OFF",
@@ -200,23 +201,23 @@ func outage(c *api.Cluster, problems []api.Problem) (head string, p api.Problem,
 	}
 	stalled, isStalled := Find(problems, api.ReasonCommitStalled)
 	if c.Leader == "" {
-		p = leaderless(c)
+		p = leaderlessProblem(c)
 		_, reported := Find(c.Problems, api.ReasonNoMajority)
 		switch {
 		case p.Reason == api.ReasonNoLeader:
 			p = withCause(c, p, problems)
-		case !reported && c.LeaderlessMs < (2*patience).Milliseconds():
+		case !reported && c.LeaderlessMs < (2*gracePeriod).Milliseconds():
 			// A node that has just been removed also gets no responses from the others, and takes a few seconds to
 			// find out why. Avoid suggesting a recovery until then.
 			p.Next = "Run this again in a few seconds, or on another machine."
 		}
-		return "NO LEADER for " + Length(time.Duration(c.LeaderlessMs)*time.Millisecond), p, true
+		return "NO LEADER for " + FormatDuration(time.Duration(c.LeaderlessMs)*time.Millisecond), p, true
 	}
-	i := slices.IndexFunc(c.Members, func(m api.ClusterMember) bool { return m.ID == c.Leader && Fresh(m) })
+	i := slices.IndexFunc(c.Members, func(m api.ClusterMember) bool { return m.ID == c.Leader && IsFresh(m) })
 	if i >= 0 {
 		p, found = Find(c.Members[i].Problems, api.ReasonRecovering, api.ReasonDiskFull, api.ReasonCodeMissing)
 		if found {
-			return heads[p.Reason], about(c.Members[i], p), true
+			return heads[p.Reason], withMemberPrefix(c.Members[i], p), true
 		}
 	}
 	return heads[stalled.Reason], withCause(c, stalled, problems), isStalled
@@ -231,9 +232,9 @@ func withCause(c *api.Cluster, p api.Problem, problems []api.Problem) api.Proble
 		p.Next = cause.Next
 		return p
 	}
-	if holder, refuser, found := refusedBlock(c); found {
+	if holder, refuser, found := findRefusedBlock(c); found {
 		p.Text += fmt.Sprintf(". %s has blocks up to %d that are not final, and %s computes different results for them",
-			Name(holder.ID, holder.Addr), holder.Tip, Name(refuser.ID, refuser.Addr))
+			FormatMember(holder.ID, holder.Addr), holder.Tip, FormatMember(refuser.ID, refuser.Addr))
 		p.Next = fmt.Sprintf("Start the unresponsive nodes: a majority that excludes %s will discard those blocks. "+
 			"If no such majority remains, run `baton recover start` on %[1]s. Then fix the application. See "+
 			"APPLICATION-FAULTS.md.", holder.ID)
@@ -246,17 +247,17 @@ func withCause(c *api.Cluster, p api.Problem, problems []api.Problem) api.Proble
 	return p
 }
 
-// refusedBlock looks for a member that holds a non-final block, and a voter that lacks that block and reports
+// findRefusedBlock looks for a member that holds a non-final block, and a voter that lacks that block and reports
 // nondeterminism. This can stall the chain, because a leader must never drop a block that it adopted during its
 // takeover (PROTOCOL R13).
-func refusedBlock(c *api.Cluster) (holder, refuser api.ClusterMember, found bool) {
+func findRefusedBlock(c *api.Cluster) (holder, refuser api.ClusterMember, found bool) {
 	for _, refuser = range c.Members {
 		_, differs := Find(refuser.Problems, api.ReasonNondeterminism)
-		if !differs || !refuser.Voter || !Fresh(refuser) {
+		if !differs || !refuser.Voter || !IsFresh(refuser) {
 			continue
 		}
 		for _, holder = range c.Members {
-			if Fresh(holder) && holder.Tip > max(refuser.Tip, holder.Height) {
+			if IsFresh(holder) && holder.Tip > max(refuser.Tip, holder.Height) {
 				return holder, refuser, true
 			}
 		}
@@ -264,14 +265,14 @@ func refusedBlock(c *api.Cluster) (holder, refuser api.ClusterMember, found bool
 	return holder, refuser, false
 }
 
-// about returns p with its text prefixed by the ID and address of member m.
-func about(m api.ClusterMember, p api.Problem) api.Problem {
-	p.Text = Name(m.ID, m.Addr) + ": " + p.Text
+// withMemberPrefix returns p with its text prefixed by the ID and address of member m.
+func withMemberPrefix(m api.ClusterMember, p api.Problem) api.Problem {
+	p.Text = FormatMember(m.ID, m.Addr) + ": " + p.Text
 	return p
 }
 
-// review returns the notes to print below a verdict, and the problems of all members, most important first.
-func review(c *api.Cluster) (notes []string, problems []api.Problem) {
+// collectFindings returns the notes to print below a verdict, and the problems of all members, most important first.
+func collectFindings(c *api.Cluster) (notes []string, problems []api.Problem) {
 	all := c.Members
 	if !slices.ContainsFunc(all, func(m api.ClusterMember) bool { return m.ID == c.Node }) {
 		self := api.ClusterMember{ID: c.Node, Voter: true, NodeReport: api.NodeReport{Problems: c.Problems}}
@@ -281,7 +282,7 @@ func review(c *api.Cluster) (notes []string, problems []api.Problem) {
 	}
 	var facts []string
 	for _, m := range all {
-		name := Name(m.ID, m.Addr)
+		name := FormatMember(m.ID, m.Addr)
 		switch {
 		case m.LeadsLast && m.Voter:
 			facts = append(facts, name+` has "lead": "last": it leads only while no healthy node can`)
@@ -298,14 +299,14 @@ func review(c *api.Cluster) (notes []string, problems []api.Problem) {
 				api.ReasonNoLeader, api.ReasonNoMajority, api.ReasonNoCluster, api.ReasonIsolated, api.ReasonRemoved,
 			}, p.Reason)
 			switch {
-			case !Fresh(m):
+			case !IsFresh(m):
 			case p.Reason == api.ReasonHistoryMissing: // all members report it, so it is added only once below
 			case p.Reason == api.ReasonKilled: // usually the operator's doing, so it does not affect the verdict
-				facts = append(facts, about(m, p).Text)
+				facts = append(facts, withMemberPrefix(m, p).Text)
 			case !waits || c.Leader != "" && m.Leader == "":
 				// Include a member's wait for a leader only if there is a leader that the member has not found. If
 				// there is no leader, the verdict itself says so, and if the member has found it, the wait is over.
-				problems = append(problems, about(m, p))
+				problems = append(problems, withMemberPrefix(m, p))
 			}
 		}
 	}
@@ -322,17 +323,17 @@ func review(c *api.Cluster) (notes []string, problems []api.Problem) {
 		facts = append(facts, id+" is invited, but has not joined yet")
 	}
 	if c.PausedUntil > 0 {
-		facts = append(facts, "automatic membership changes are paused until "+Date(c.PausedUntil))
+		facts = append(facts, "automatic membership changes are paused until "+FormatTime(c.PausedUntil))
 	}
 	if len(c.Disabled) > 0 {
 		facts = append(facts, "these messages are disabled until `baton message enable` or the next version: "+
 			strings.Join(c.Disabled, ", "))
 	}
-	if c.RecoveredAt > 0 && c.Time-c.RecoveredAt < recoveryLasts.Milliseconds() {
-		facts = append(facts, "a recovery formed this cluster at "+Date(c.RecoveredAt)+
+	if c.RecoveredAt > 0 && c.Time-c.RecoveredAt < recoveryNoteTTL.Milliseconds() {
+		facts = append(facts, "a recovery formed this cluster at "+FormatTime(c.RecoveredAt)+
 			"; `baton history` shows which blocks it kept")
 	}
-	if text := BackupText(c); text != "" {
+	if text := DescribeBackup(c); text != "" {
 		facts = append(facts, text)
 	}
 	return append(notes, facts...), problems
@@ -342,7 +343,7 @@ func review(c *api.Cluster) (notes []string, problems []api.Problem) {
 // change the verdict's level: scripts wait for OK between their steps, and a restore imports the old blocks only then.
 func reportedLoss(c *api.Cluster) api.Problem {
 	for _, m := range c.Members {
-		if p, found := Find(m.Problems, api.ReasonHistoryMissing); found && Fresh(m) {
+		if p, found := Find(m.Problems, api.ReasonHistoryMissing); found && IsFresh(m) {
 			return p
 		}
 	}
@@ -353,45 +354,45 @@ func reportedLoss(c *api.Cluster) api.Problem {
 // every rolling change passes through that state.
 func pendingRestarts(members []api.ClusterMember) (notes []string) {
 	for _, m := range members {
-		if Fresh(m) && len(m.PendingRestart) > 0 {
-			notes = append(notes, Name(m.ID, m.Addr)+" needs a restart: "+strings.Join(m.PendingRestart, ", "))
+		if IsFresh(m) && len(m.PendingRestart) > 0 {
+			notes = append(notes, FormatMember(m.ID, m.Addr)+" needs a restart: "+strings.Join(m.PendingRestart, ", "))
 		}
 	}
 	return notes
 }
 
-// BackupText describes the latest backup known to any member, and how many blocks would be lost if all machines failed
-// now. It returns "" if there is no backup.
-func BackupText(c *api.Cluster) string {
-	var newest api.Backup
+// DescribeBackup describes the latest backup known to any member, and how many blocks would be lost if all machines
+// failed now. It returns "" if there is no backup.
+func DescribeBackup(c *api.Cluster) string {
+	var latest api.Backup
 	for _, m := range c.Members {
-		if m.Backup.Time > newest.Time || m.Backup.Time == newest.Time && m.Backup.To > newest.To {
-			newest = m.Backup
+		if m.Backup.Time > latest.Time || m.Backup.Time == latest.Time && m.Backup.To > latest.To {
+			latest = m.Backup
 		}
 	}
-	if newest.Time == 0 {
+	if latest.Time == 0 {
 		return ""
 	}
-	age := time.Duration(max(c.Time-newest.Time, 0)) * time.Millisecond
+	age := time.Duration(max(c.Time-latest.Time, 0)) * time.Millisecond
 	return fmt.Sprintf("the latest backup is %s old, ends at block %d, and contains %v; later blocks at risk: %d",
-		Length(age), newest.To, newest, max(c.Height, newest.To)-newest.To)
+		FormatDuration(age), latest.To, latest, max(c.Height, latest.To)-latest.To)
 }
 
-// HealthyVoter returns nil if the cluster has a leader, and the member id is a voter that has caught up and can store
+// CheckVoter returns nil if the cluster has a leader, and the member id is a voter that has caught up and can store
 // the next block. It ignores the other members, and warnings that do not affect the vote, such as a failed backup.
-func HealthyVoter(c *api.Cluster, id string) error {
+func CheckVoter(c *api.Cluster, id string) error {
 	i := slices.IndexFunc(c.Members, func(m api.ClusterMember) bool { return m.ID == id })
 	switch {
 	case c.Leader == "":
-		verdict := Judge(c)
+		verdict := Evaluate(c)
 		return fmt.Errorf("%s. %s", verdict.Text, verdict.Next)
 	case i < 0:
-		return fmt.Errorf("the node is not a member; the members are %s", names(c.Members))
+		return fmt.Errorf("the node is not a member; the members are %s", formatMembers(c.Members))
 	case c.Members[i].Held:
 		return errors.New("the node has left, and cannot vote until you run `baton member promote`")
 	}
-	if why := unfit(c, c.Members[i]); why != "" {
-		return errors.New("it " + why)
+	if reason := unfitReason(c, c.Members[i]); reason != "" {
+		return errors.New("it " + reason)
 	}
 	if !c.Members[i].Voter {
 		return errors.New("the node is still a learner")
@@ -399,15 +400,15 @@ func HealthyVoter(c *api.Cluster, id string) error {
 	return nil
 }
 
-// MayStop returns nil if member id can be stopped without making the chain less available, and if its disks would let
+// CheckStop returns nil if member id can be stopped without making the chain less available, and if its disks would let
 // it start again. Otherwise the error lists the voters that are unavailable, or describes the disk's problem.
 // c should be the response for api.TopicCluster.
 //
 // Some problems on another voter are ignored if member id has them too. Identical machines fail together, and the fix
 // often requires a rolling restart. An unresponsive voter is never ignored. Neither is a failing disk or network,
 // because of two such nodes, one may still be acknowledging blocks while the other is not.
-func MayStop(c *api.Cluster, id string) error {
-	return cmp.Or(checkRestart(c, id), mayLose(c, id, c.Quorum, api.ReasonDiskFull, api.ReasonCodeMissing,
+func CheckStop(c *api.Cluster, id string) error {
+	return cmp.Or(checkRestart(c, id), checkQuorumWithout(c, id, c.Quorum, api.ReasonDiskFull, api.ReasonCodeMissing,
 		api.ReasonProcessorKey, api.ReasonCorrupt, api.ReasonSyncStalled))
 }
 
@@ -418,7 +419,7 @@ const restartBytes = 48 << 20
 // checkRestart returns an error if member id is running, but reports a disk problem that may keep it from starting.
 func checkRestart(c *api.Cluster, id string) error {
 	for _, m := range c.Members {
-		if m.ID != id || !m.Alive || !Fresh(m) {
+		if m.ID != id || !m.Alive || !IsFresh(m) {
 			continue
 		}
 		if _, full := Find(m.Problems, api.ReasonDiskFull, api.ReasonDiskLow); full && m.FreeBytes < restartBytes {
@@ -426,39 +427,41 @@ func checkRestart(c *api.Cluster, id string) error {
 				"needs up to %d MiB: free some space first", m.FreeBytes>>20, restartBytes>>20)
 		}
 		// A damaged node must stop to be repaired, and its test writes also fail if its directory was deleted.
-		_, damaged := Find(m.Problems, api.ReasonCorrupt)
-		if p, failing := Find(m.Problems, api.ReasonDiskFailing); failing && !damaged {
+		_, corrupt := Find(m.Problems, api.ReasonCorrupt)
+		if p, failing := Find(m.Problems, api.ReasonDiskFailing); failing && !corrupt {
 			return fmt.Errorf("the node might fail to restart: %s", p.Text)
 		}
 	}
 	return nil
 }
 
-// MayLoseData is like MayStop, but for a member that will come back without its data directory. The other voters must
+// CheckWipe is like CheckStop, but for a member that will come back without its data directory. The other voters must
 // commit without it before it can vote again, so their problems count even if the member shares them. The only
 // exception is corrupt data: if several nodes are corrupt, each must be reinitialized in turn while the others keep
 // running.
-func MayLoseData(c *api.Cluster, id string) error { return mayLose(c, id, c.Quorum, api.ReasonCorrupt) }
-
-// MayRemove is like MayLoseData, but for a member that stops being a voter, which can reduce the size of the majority.
-func MayRemove(c *api.Cluster, id string) error {
-	return mayLose(c, id, (CountVoters(c).All-1)/2+1, api.ReasonCorrupt)
+func CheckWipe(c *api.Cluster, id string) error {
+	return checkQuorumWithout(c, id, c.Quorum, api.ReasonCorrupt)
 }
 
-// mayLose returns nil if at least quorum voters would still be working without member id. A problem whose reason is
-// listed in excusable does not count against a voter if member id has the same problem.
-func mayLose(c *api.Cluster, id string, quorum int, excusable ...api.Reason) error {
+// CheckRemove is like CheckWipe, but for a member that stops being a voter, which can reduce the size of the majority.
+func CheckRemove(c *api.Cluster, id string) error {
+	return checkQuorumWithout(c, id, (CountVoters(c).All-1)/2+1, api.ReasonCorrupt)
+}
+
+// checkQuorumWithout returns nil if at least quorum voters would still be working without member id. A problem whose
+// reason is listed in excusable does not count against a voter if member id has the same problem.
+func checkQuorumWithout(c *api.Cluster, id string, quorum int, excusable ...api.Reason) error {
 	i := slices.IndexFunc(c.Members, func(m api.ClusterMember) bool { return m.ID == id })
 	switch {
 	case i < 0:
-		return fmt.Errorf("%.64q is not a member; the members are %s", id, names(c.Members))
+		return fmt.Errorf("%.64q is not a member; the members are %s", id, formatMembers(c.Members))
 	case c.ConfigVersion == 0 && c.Node != id:
 		return fmt.Errorf("%s has not joined a cluster yet: run the command on a member",
 			c.Node)
 	case !c.Members[i].Voter:
 		return nil
 	case c.Leader == "":
-		return fmt.Errorf("the cluster has no leader: %s", leaderless(c).Text)
+		return fmt.Errorf("the cluster has no leader: %s", leaderlessProblem(c).Text)
 	}
 	shared := func(p api.Problem) bool {
 		_, found := Find(c.Members[i].Problems, p.Reason)
@@ -476,8 +479,8 @@ func mayLose(c *api.Cluster, id string, quorum int, excusable ...api.Reason) err
 			m.Syncing = false
 		}
 		m.Problems = slices.DeleteFunc(slices.Clone(m.Problems), shared)
-		if why := cmp.Or(unfit(c, m), unlinked(c, m, id)); why != "" {
-			missing += "; " + Name(m.ID, m.Addr) + " " + why
+		if reason := cmp.Or(unfitReason(c, m), unlinkedReason(c, m, id)); reason != "" {
+			missing += "; " + FormatMember(m.ID, m.Addr) + " " + reason
 		} else {
 			working++
 		}
@@ -488,24 +491,24 @@ func mayLose(c *api.Cluster, id string, quorum int, excusable ...api.Reason) err
 	return nil
 }
 
-// unlinked checks that every voter other than stopped can send blocks to m, since any of them may become the next
+// unlinkedReason checks that every voter other than stopped can send blocks to m, since any of them may become the next
 // leader. It returns a description of the first broken link, or "" if there is none.
-func unlinked(c *api.Cluster, m api.ClusterMember, stopped string) string {
+func unlinkedReason(c *api.Cluster, m api.ClusterMember, stopped string) string {
 	for _, from := range c.Members {
 		p, found := Find(from.Problems, api.ReasonPeerLink)
-		if found && from.Voter && from.ID != stopped && Fresh(from) && strings.Contains(p.Text, Name(m.ID, m.Addr)) {
+		if found && from.Voter && from.ID != stopped && IsFresh(from) && strings.Contains(p.Text, FormatMember(m.ID, m.Addr)) {
 			return "has no peer link from " + from.ID
 		}
 	}
 	return ""
 }
 
-// unfit returns the reason why a voter cannot be relied on to acknowledge the next block, or "" if it can.
-func unfit(c *api.Cluster, m api.ClusterMember) string {
-	if !m.Alive || !Fresh(m) {
+// unfitReason returns the reason why a voter cannot be relied on to acknowledge the next block, or "" if it can.
+func unfitReason(c *api.Cluster, m api.ClusterMember) string {
+	if !m.Alive || !IsFresh(m) {
 		return "does not respond"
 	}
-	if p, found := disabling(m); found {
+	if p, found := disablingProblem(m); found {
 		return "reports: " + p.Text
 	}
 	switch {

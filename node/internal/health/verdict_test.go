@@ -9,8 +9,8 @@ import (
 	"github.com/baton-ha/baton/node/api"
 )
 
-// five returns a healthy five-node cluster led by n1, as seen from n2.
-func five() *api.Cluster {
+// fiveNodeCluster returns a healthy five-node cluster led by n1, as seen from n2.
+func fiveNodeCluster() *api.Cluster {
 	c := &api.Cluster{Node: "n2", Leader: "n1", ConfigVersion: 1, Quorum: 3, Time: 1e12}
 	for i := 1; i <= 5; i++ {
 		c.Members = append(c.Members, api.ClusterMember{
@@ -34,22 +34,22 @@ func demoteTwo(c *api.Cluster) {
 	c.Quorum = 2
 }
 
-func ail(c *api.Cluster, i int, reason api.Reason) {
+func addProblem(c *api.Cluster, i int, reason api.Reason) {
 	c.Members[i].Problems = append(c.Members[i].Problems, NewProblem(reason, "%s!", reason))
 }
 
 // unlink gives member i the problems of a node whose peer link to another member has been down for a minute.
 func unlink(c *api.Cluster, i int, to string) {
-	f := &Facts{Cluster: c, Links: map[string]Link{}}
+	f := &Snapshot{Cluster: c, Links: map[string]Link{}}
 	for _, m := range c.Members {
 		f.Links[m.ID] = Link{Connected: m.ID != to}
 	}
-	var e Examiner
-	e.Examine(f, time.Unix(1, 0))
-	c.Members[i].Problems = e.Examine(f, time.Unix(61, 0))
+	var e Detector
+	e.Detect(f, time.Unix(1, 0))
+	c.Members[i].Problems = e.Detect(f, time.Unix(61, 0))
 }
 
-func TestJudge(t *testing.T) {
+func TestEvaluate(t *testing.T) {
 	for _, test := range []struct {
 		change     func(*api.Cluster)
 		status     int
@@ -65,18 +65,21 @@ func TestJudge(t *testing.T) {
 		},
 		{func(c *api.Cluster) { c.Members[4] = api.ClusterMember{ID: "n5", Held: true} }, 0, "OK: 4 of 4", ""},
 		{func(c *api.Cluster) { c.Members[2].Empty = true }, 1, "With an empty data directory: n3 (h3)", ""},
-		{func(c *api.Cluster) { ail(c, 2, api.ReasonDiskFull) }, 1, "WARNING: 4 of 5", "Free space"},
-		{func(c *api.Cluster) { ail(c, 2, api.ReasonReplaced) }, 1, "1 more may fail. Not counted: n3 (h3)", "reinit"},
-		{func(c *api.Cluster) { ail(c, 2, api.ReasonSlow) }, 1, "WARNING: 5 of 5 voters, 2 more", `"lead": "last"`},
+		{func(c *api.Cluster) { addProblem(c, 2, api.ReasonDiskFull) }, 1, "WARNING: 4 of 5", "Free space"},
+		{func(c *api.Cluster) { addProblem(c, 2, api.ReasonReplaced) }, 1, "1 more may fail. Not counted: n3 (h3)", "reinit"},
+		{func(c *api.Cluster) { addProblem(c, 2, api.ReasonSlow) }, 1, "WARNING: 5 of 5 voters, 2 more", `"lead": "last"`},
 		{
-			func(c *api.Cluster) { ail(c, 2, api.ReasonNoLeader); c.Members[2].Leader = "" },
+			func(c *api.Cluster) { addProblem(c, 2, api.ReasonNoLeader); c.Members[2].Leader = "" },
 			1, "4 of 5 voters, 1 more may fail", "",
 		},
-		{func(c *api.Cluster) { ail(c, 0, api.ReasonDiskFull) }, 2, "NO SPACE: n1 (h1): disk_full!", "Free space"},
-		{func(c *api.Cluster) { ail(c, 2, api.ReasonNoLeader) }, 0, "OK", ""}, // a stale report
-		{func(c *api.Cluster) { ail(c, 4, api.ReasonCommitStalled); kill(c, 4) }, 1, "WARNING", "replace"},
+		{func(c *api.Cluster) { addProblem(c, 0, api.ReasonDiskFull) }, 2, "NO SPACE: n1 (h1): disk_full!", "Free space"},
+		{func(c *api.Cluster) { addProblem(c, 2, api.ReasonNoLeader) }, 0, "OK", ""}, // a stale report
+		{func(c *api.Cluster) { addProblem(c, 4, api.ReasonCommitStalled); kill(c, 4) }, 1, "WARNING", "replace"},
 		{
-			func(c *api.Cluster) { ail(c, 0, api.ReasonCommitStalled); ail(c, 3, api.ReasonLargePackets) },
+			func(c *api.Cluster) {
+				addProblem(c, 0, api.ReasonCommitStalled)
+				addProblem(c, 3, api.ReasonLargePackets)
+			},
 			2, "STALLED: n1 (h1): commit_stalled!", "MTU",
 		},
 		{func(c *api.Cluster) { c.Leader, c.LeaderlessMs = "", 400 }, 2, "NO LEADER for 400 ms: 5 of 5", "doctor"},
@@ -91,16 +94,16 @@ func TestJudge(t *testing.T) {
 		},
 		{func(c *api.Cluster) { c.Problems = []api.Problem{{Reason: api.ReasonUnresponsive}} }, 2, "FROZEN", ""},
 	} {
-		c := five()
+		c := fiveNodeCluster()
 		test.change(c)
-		if v := Judge(c); v.Level.ExitStatus() != test.status || !strings.Contains(v.Text, test.text) ||
+		if v := Evaluate(c); v.Level.ExitStatus() != test.status || !strings.Contains(v.Text, test.text) ||
 			!strings.Contains(v.Next, test.next) || test.status == 0 && v.Next != "" {
 			t.Errorf("%+v, want status %d, %q and %q", v, test.status, test.text, test.next)
 		}
 	}
 }
 
-func TestMayStop(t *testing.T) {
+func TestCheckStop(t *testing.T) {
 	for _, test := range []struct {
 		change       func(*api.Cluster)
 		id           string
@@ -113,16 +116,16 @@ func TestMayStop(t *testing.T) {
 		{func(c *api.Cluster) { kill(c, 4); c.Members[3].Ready = false }, "n3", "has not caught up", "caught up"},
 		{func(c *api.Cluster) { kill(c, 4); c.Members[3].Stopping = true }, "n3", "is stopping", "is stopping"},
 		{func(c *api.Cluster) { kill(c, 4); c.Members[3].Starting = true }, "n3", "just started", "just started"},
-		{func(c *api.Cluster) { kill(c, 4); ail(c, 3, api.ReasonDiskFull) }, "n3", "disk_full!", "disk_full!"},
+		{func(c *api.Cluster) { kill(c, 4); addProblem(c, 3, api.ReasonDiskFull) }, "n3", "disk_full!", "disk_full!"},
 		{func(c *api.Cluster) { c.Members = c.Members[:4]; kill(c, 3) }, "n3", "need 3", ""},
 		{func(c *api.Cluster) { kill(c, 4); unlink(c, 1, "n4") }, "n1", "n4 (h4) has no peer link from n2", "n4"},
 		{func(c *api.Cluster) { kill(c, 4); unlink(c, 1, "n4") }, "n2", "", ""},
 		{func(c *api.Cluster) { kill(c, 4); unlink(c, 1, "n4") }, "n4", "", ""},
 		{func(c *api.Cluster) { c.Leader = "" }, "n3", "no leader", "no leader"},
 	} {
-		c := five()
+		c := fiveNodeCluster()
 		test.change(c)
-		for i, err := range []error{MayStop(c, test.id), MayRemove(c, test.id)} {
+		for i, err := range []error{CheckStop(c, test.id), CheckRemove(c, test.id)} {
 			if want := []string{test.stop, test.remove}[i]; (err == nil) != (want == "") ||
 				!strings.Contains(fmt.Sprint(err), want) {
 				t.Errorf("%s: %v, want %q", test.id, err, want)
@@ -144,13 +147,13 @@ func TestMayStopDuringPromotion(t *testing.T) {
 		{"same version", 2, 6, false},
 		{"later version", 2, 7, false},
 	} {
-		c := five()
+		c := fiveNodeCluster()
 		c.Node, c.Members, c.Quorum = "n1", c.Members[:3], 2
 		for i := range c.Members {
 			c.Members[i].ConfigTerm, c.Members[i].ConfigVersion = 2, 6
 		}
 		c.Members[2].ConfigTerm, c.Members[2].ConfigVersion = test.term, test.version
-		for _, err := range []error{MayStop(c, "n1"), MayLoseData(c, "n1"), MayRemove(c, "n1"), HealthyVoter(c, "n3")} {
+		for _, err := range []error{CheckStop(c, "n1"), CheckWipe(c, "n1"), CheckRemove(c, "n1"), CheckVoter(c, "n3")} {
 			if (err != nil) != test.refused || err != nil && !strings.Contains(err.Error(), "latest cluster config") {
 				t.Errorf("%s: got %v, want refused = %t", test.name, err, test.refused)
 			}
@@ -160,27 +163,27 @@ func TestMayStopDuringPromotion(t *testing.T) {
 
 // A chain's health depends on whether it makes progress. Both an idle chain and a busy chain are healthy.
 func TestProgress(t *testing.T) {
-	for want, change := range map[api.Reason]func(*Facts){
-		"idle":                  func(*Facts) {},
-		"busy":                  func(f *Facts) { f.Cluster.Height++; f.Tip, f.OldestWait = 99, time.Minute },
-		"rejecting":             func(f *Facts) { f.OldestWait = 2 * time.Second },
-		api.ReasonCommitStalled: func(f *Facts) { f.OldestWait += time.Second },
-		api.ReasonSyncStalled:   func(f *Facts) { f.LeaderHeight = 3 },
-		api.ReasonUnresponsive:  func(f *Facts) { f.LoopAge += time.Second },
-		api.ReasonPeerLink:      func(f *Facts) { f.Links["n3"] = Link{} },
-		api.ReasonBehind:        func(f *Facts) { f.Sync = &api.SyncStatus{} },
-		api.ReasonNoLeader:      func(f *Facts) { f.Cluster.Leader = ""; f.Cluster.LeaderlessMs += 1000 },
-		api.ReasonNoCluster:     func(f *Facts) { f.Cluster.Leader, f.Cluster.ConfigVersion = "", 0 },
+	for want, change := range map[api.Reason]func(*Snapshot){
+		"idle":                  func(*Snapshot) {},
+		"busy":                  func(f *Snapshot) { f.Cluster.Height++; f.Tip, f.OldestWait = 99, time.Minute },
+		"rejecting":             func(f *Snapshot) { f.OldestWait = 2 * time.Second },
+		api.ReasonCommitStalled: func(f *Snapshot) { f.OldestWait += time.Second },
+		api.ReasonSyncStalled:   func(f *Snapshot) { f.LeaderHeight = 3 },
+		api.ReasonUnresponsive:  func(f *Snapshot) { f.LoopAge += time.Second },
+		api.ReasonPeerLink:      func(f *Snapshot) { f.Links["n3"] = Link{} },
+		api.ReasonBehind:        func(f *Snapshot) { f.Sync = &api.SyncStatus{} },
+		api.ReasonNoLeader:      func(f *Snapshot) { f.Cluster.Leader = ""; f.Cluster.LeaderlessMs += 1000 },
+		api.ReasonNoCluster:     func(f *Snapshot) { f.Cluster.Leader, f.Cluster.ConfigVersion = "", 0 },
 	} {
-		f := &Facts{Cluster: five(), Links: map[string]Link{}}
+		f := &Snapshot{Cluster: fiveNodeCluster(), Links: map[string]Link{}}
 		for _, m := range f.Cluster.Members {
 			f.Links[m.ID] = Link{Connected: true}
 		}
-		e := Examiner{ElectionTimeout: 300 * time.Millisecond}
+		e := Detector{ElectionTimeout: 300 * time.Millisecond}
 		var got []api.Problem
 		for second := range 12 {
 			change(f)
-			got = e.Examine(f, time.Unix(int64(second), 0))
+			got = e.Detect(f, time.Unix(int64(second), 0))
 		}
 		if healthy := rank(want) < 0; healthy && len(got) > 0 || !healthy && (len(got) != 1 || got[0].Reason != want) {
 			t.Errorf("%s: %+v", want, got)
@@ -190,11 +193,11 @@ func TestProgress(t *testing.T) {
 
 // A node that repeatedly steps down reports a stall, even while there is no leader.
 func TestStepDownsAreAStall(t *testing.T) {
-	f := &Facts{Cluster: five(), Tip: 1}
+	f := &Snapshot{Cluster: fiveNodeCluster(), Tip: 1}
 	f.Cluster.Leader = ""
-	e := Examiner{ElectionTimeout: 300 * time.Millisecond}
-	f.StepDowns = stepDownsAlarm
-	p, _ := Find(e.Examine(f, time.Unix(1, 0)), api.ReasonCommitStalled)
+	e := Detector{ElectionTimeout: 300 * time.Millisecond}
+	f.StepDowns = stepDownThreshold
+	p, _ := Find(e.Detect(f, time.Unix(1, 0)), api.ReasonCommitStalled)
 	if !strings.Contains(p.Text, "stepped down 2 times") || !strings.Contains(p.Text, "reached n1 (h1), n3") {
 		t.Errorf("%+v", p)
 	}
@@ -204,19 +207,19 @@ func TestStepDownsAreAStall(t *testing.T) {
 // stop.
 func TestMayStopWithASharedProblem(t *testing.T) {
 	for _, reason := range []api.Reason{api.ReasonDiskFull, api.ReasonProcessorKey, api.ReasonCodeMissing} {
-		c := five()
+		c := fiveNodeCluster()
 		for i := range 4 {
-			ail(c, i, reason)
+			addProblem(c, i, reason)
 			c.Members[i].Ready = reason != api.ReasonCodeMissing
 		}
-		if err := MayStop(c, "n1"); err != nil {
+		if err := CheckStop(c, "n1"); err != nil {
 			t.Errorf("%s: %v", reason, err)
 		}
-		if MayStop(c, "n5") == nil || MayLoseData(c, "n1") == nil || MayRemove(c, "n1") == nil {
+		if CheckStop(c, "n5") == nil || CheckWipe(c, "n1") == nil || CheckRemove(c, "n1") == nil {
 			t.Errorf("%s: the healthy node may stop, or another one may go for good", reason)
 		}
 		kill(c, 2, 3)
-		if err := MayStop(c, "n1"); err == nil || !strings.Contains(err.Error(), "n3 (h3) does not respond") {
+		if err := CheckStop(c, "n1"); err == nil || !strings.Contains(err.Error(), "n3 (h3) does not respond") {
 			t.Errorf("%s, beside silent voters: %v", reason, err)
 		}
 	}
@@ -224,17 +227,17 @@ func TestMayStopWithASharedProblem(t *testing.T) {
 
 func TestMayNotStopWithoutRestart(t *testing.T) {
 	for _, reason := range []api.Reason{api.ReasonDiskFull, api.ReasonDiskFailing} {
-		c := five()
-		ail(c, 2, reason)
+		c := fiveNodeCluster()
+		addProblem(c, 2, reason)
 		c.Members[2].FreeBytes = 0
-		if err := MayStop(c, "n3"); err == nil || !strings.Contains(err.Error(), "might fail to restart") {
+		if err := CheckStop(c, "n3"); err == nil || !strings.Contains(err.Error(), "might fail to restart") {
 			t.Errorf("%s: %v", reason, err)
 		}
-		if MayStop(c, "n4") != nil || MayLoseData(c, "n3") != nil || MayRemove(c, "n3") != nil {
+		if CheckStop(c, "n4") != nil || CheckWipe(c, "n3") != nil || CheckRemove(c, "n3") != nil {
 			t.Errorf("%s: another node may not stop, or the affected node may not be replaced", reason)
 		}
 		kill(c, 2)
-		if err := MayStop(c, "n3"); err != nil {
+		if err := CheckStop(c, "n3"); err != nil {
 			t.Errorf("%s, on a node that is already down: %v", reason, err)
 		}
 	}
@@ -242,36 +245,36 @@ func TestMayNotStopWithoutRestart(t *testing.T) {
 
 // The advice for a deleted data directory is to wait until the node may stop.
 func TestMayStopWithoutDataDirectory(t *testing.T) {
-	c := five()
-	ail(c, 2, api.ReasonDiskFailing)
-	ail(c, 2, api.ReasonCorrupt)
-	if err := MayStop(c, "n3"); err != nil {
+	c := fiveNodeCluster()
+	addProblem(c, 2, api.ReasonDiskFailing)
+	addProblem(c, 2, api.ReasonCorrupt)
+	if err := CheckStop(c, "n3"); err != nil {
 		t.Error(err)
 	}
 }
 
 // A node whose probe write fails may still be acknowledging blocks, so it is not safe to stop.
 func TestMayNotStopWithFailingDisks(t *testing.T) {
-	c := five()
+	c := fiveNodeCluster()
 	for i := range 3 {
-		ail(c, i, api.ReasonDiskFailing)
+		addProblem(c, i, api.ReasonDiskFailing)
 	}
-	if MayStop(c, "n1") == nil {
+	if CheckStop(c, "n1") == nil {
 		t.Error("n1 may stop")
 	}
 }
 
 // If most nodes are corrupt, each of them may discard its data and start over, but the remaining healthy node must not
 // stop.
-func TestMayStopDamaged(t *testing.T) {
-	c := five()
+func TestMayStopCorrupt(t *testing.T) {
+	c := fiveNodeCluster()
 	for i := range 4 {
-		ail(c, i, api.ReasonCorrupt)
+		addProblem(c, i, api.ReasonCorrupt)
 	}
-	if damaged, healthy := MayLoseData(c, "n1"), MayStop(c, "n5"); damaged != nil || healthy == nil {
-		t.Errorf("a damaged node: %v; the healthy one: %v", damaged, healthy)
+	if corrupt, healthy := CheckWipe(c, "n1"), CheckStop(c, "n5"); corrupt != nil || healthy == nil {
+		t.Errorf("a damaged node: %v; the healthy one: %v", corrupt, healthy)
 	}
-	if text := Judge(c).Text; !strings.Contains(text, "fewer than a majority are healthy") {
+	if text := Evaluate(c).Text; !strings.Contains(text, "fewer than a majority are healthy") {
 		t.Error(text)
 	}
 }
@@ -279,7 +282,7 @@ func TestMayStopDamaged(t *testing.T) {
 // A node's keys are reported as outdated only if it cannot connect to any peer, and the peers that use different keys
 // could have a leader.
 func TestOutdatedKeys(t *testing.T) {
-	other := Link{OtherKey: true}
+	other := Link{KeyMismatch: true}
 	for name, tt := range map[string]struct {
 		version  uint64
 		links    map[string]Link
@@ -291,7 +294,7 @@ func TestOutdatedKeys(t *testing.T) {
 		"majority":           {1, map[string]Link{"n1": other, "n3": other, "n4": other}, true},
 		"minority":           {1, map[string]Link{"n1": other, "n3": other}, false},
 	} {
-		f := &Facts{Cluster: five(), Links: tt.links}
+		f := &Snapshot{Cluster: fiveNodeCluster(), Links: tt.links}
 		f.Cluster.Leader, f.Cluster.ConfigVersion = "", tt.version
 		if _, outdated := outdatedKeys(f); outdated != tt.outdated {
 			t.Errorf("%s: outdated is %v", name, outdated)
@@ -299,16 +302,16 @@ func TestOutdatedKeys(t *testing.T) {
 	}
 }
 
-func TestHealthyVoter(t *testing.T) {
+func TestCheckVoter(t *testing.T) {
 	for _, test := range []struct {
 		change func(*api.Cluster)
 		want   string // part of the error for n3, or "" for none
 	}{
 		{func(*api.Cluster) {}, ""},
 		{func(c *api.Cluster) { kill(c, 4) }, ""},
-		{func(c *api.Cluster) { ail(c, 1, api.ReasonDiskFull) }, ""},
-		{func(c *api.Cluster) { ail(c, 2, api.ReasonBackup); ail(c, 2, api.ReasonCertificate) }, ""},
-		{func(c *api.Cluster) { ail(c, 2, api.ReasonDiskFailing) }, "disk_failing"},
+		{func(c *api.Cluster) { addProblem(c, 1, api.ReasonDiskFull) }, ""},
+		{func(c *api.Cluster) { addProblem(c, 2, api.ReasonBackup); addProblem(c, 2, api.ReasonCertificate) }, ""},
+		{func(c *api.Cluster) { addProblem(c, 2, api.ReasonDiskFailing) }, "disk_failing"},
 		{func(c *api.Cluster) { kill(c, 2) }, "does not respond"},
 		{func(c *api.Cluster) { c.Members[2].Starting = true }, "has just started"},
 		{func(c *api.Cluster) { c.Members[2].Ready = false }, "has not caught up"},
@@ -318,9 +321,9 @@ func TestHealthyVoter(t *testing.T) {
 		{func(c *api.Cluster) { c.Leader = "" }, "NO LEADER"},
 		{func(c *api.Cluster) { c.Leader, c.ConfigVersion = "", 0 }, "NO CLUSTER"},
 	} {
-		c := five()
+		c := fiveNodeCluster()
 		test.change(c)
-		err := HealthyVoter(c, "n3")
+		err := CheckVoter(c, "n3")
 		if (err == nil) != (test.want == "") || !strings.Contains(fmt.Sprint(err), test.want) {
 			t.Errorf("got %v, want %q", err, test.want)
 		}
@@ -331,7 +334,7 @@ func TestBackupTextCountsTheLastSavedBlock(t *testing.T) {
 	c := &api.Cluster{Height: 100, Members: make([]api.ClusterMember, 2)}
 	c.Members[0].Backup = api.Backup{Time: 1, From: 1, Height: 10, To: 50}
 	c.Members[1].Backup = api.Backup{Time: 2, From: 1, Height: 10, To: 97}
-	if text := BackupText(c); !strings.Contains(text, "ends at block 97") || !strings.HasSuffix(text, "at risk: 3") {
+	if text := DescribeBackup(c); !strings.Contains(text, "ends at block 97") || !strings.HasSuffix(text, "at risk: 3") {
 		t.Error(text)
 	}
 }

@@ -14,12 +14,12 @@ import (
 )
 
 const (
-	// Initial is the delay used until the first response has been observed.
-	Initial = 250 * time.Millisecond
-	// Longest caps the delay, so that a server that responds ever more slowly cannot raise it indefinitely.
-	Longest = 3 * time.Second
-	// memory is how long a slow response takes precedence over faster ones.
-	memory = time.Second
+	// InitialDelay is the delay used until the first response has been observed.
+	InitialDelay = 250 * time.Millisecond
+	// MaxDelay caps the delay, so that a server that responds ever more slowly cannot raise it indefinitely.
+	MaxDelay = 3 * time.Second
+	// peakWindow is how long a slow response takes precedence over faster ones.
+	peakWindow = time.Second
 )
 
 // Estimator computes the hedging delay for one kind of request. The zero value is ready to use. It is safe for
@@ -31,21 +31,21 @@ type Estimator struct {
 }
 
 // Delay returns how long to wait for a response before also sending the request to another server: twice the highest
-// recent latency, clamped to between least and Longest. Before the first observation, it returns Initial.
+// recent latency, clamped to between least and MaxDelay. Before the first observation, it returns InitialDelay.
 func (e *Estimator) Delay(least time.Duration) time.Duration {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.peakAt.IsZero() {
-		return Initial
+		return InitialDelay
 	}
-	return max(min(2*e.peak, Longest), least)
+	return max(min(2*e.peak, MaxDelay), least)
 }
 
 // Observe records the latency of a request that was sent at the given time, and whose response has just arrived.
 func (e *Estimator) Observe(sent time.Time) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if now := time.Now(); now.Sub(sent) >= e.peak || now.Sub(e.peakAt) > memory {
+	if now := time.Now(); now.Sub(sent) >= e.peak || now.Sub(e.peakAt) > peakWindow {
 		e.peak, e.peakAt = now.Sub(sent), now
 	}
 }

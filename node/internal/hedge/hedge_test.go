@@ -18,7 +18,7 @@ func (e *Estimator) respond(after, latency time.Duration) {
 func TestDelay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var e Estimator
-		if got := e.Delay(40 * ms); got != Initial {
+		if got := e.Delay(40 * ms); got != InitialDelay {
 			t.Errorf("before the first response: %v", got)
 		}
 		for _, step := range []struct {
@@ -27,9 +27,9 @@ func TestDelay(t *testing.T) {
 		}{
 			{"a fast first response", 0, 5 * ms, 40 * ms},
 			{"one slow response", ms, 400 * ms, 800 * ms},
-			{"a faster response within a second", memory, 30 * ms, 800 * ms},
+			{"a faster response within a second", peakWindow, 30 * ms, 800 * ms},
 			{"a faster response after that", ms, 30 * ms, 60 * ms},
-			{"a server that stalls on purpose", ms, time.Minute, Longest},
+			{"a server that stalls on purpose", ms, time.Minute, MaxDelay},
 			{"a fast response after a pause", time.Hour, 5 * ms, 40 * ms},
 		} {
 			e.respond(step.after, step.latency)

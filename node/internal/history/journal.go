@@ -41,14 +41,14 @@ const (
 )
 
 const (
-	// maxOfKind limits the number of entries of each kind. The limit is per kind so that frequent events, such as a
-	// night of leader changes, cannot evict rare ones, such as a recovery.
-	maxOfKind = 300
-	// writePause is the minimum interval between two writes of the journal file.
-	writePause = time.Second
-	// sameEvent is the window within which Merge treats entries from different nodes as the same event, such as a
+	// maxEntriesPerKind limits the number of entries of each kind. The limit is per kind so that frequent events, such
+	// as a night of leader changes, cannot evict rare ones, such as a recovery.
+	maxEntriesPerKind = 300
+	// writeInterval is the minimum interval between two writes of the journal file.
+	writeInterval = time.Second
+	// dedupWindow is the window within which Merge treats entries from different nodes as the same event, such as a
 	// member becoming unresponsive or returning.
-	sameEvent = 10 * time.Second
+	dedupWindow = 10 * time.Second
 )
 
 // Journal holds one node's timeline entries, and persists them in a file with one JSON object per line. It is safe for
@@ -115,7 +115,7 @@ func (j *Journal) add(e api.HistoryEntry) bool {
 			count++
 		}
 	}
-	if count >= maxOfKind {
+	if count >= maxEntriesPerKind {
 		j.entries = slices.Delete(j.entries, oldest, oldest+1)
 	}
 	j.entries = append(j.entries, e)
@@ -156,7 +156,7 @@ func (j *Journal) Run(ctx context.Context, log zerolog.Logger) {
 			}
 			return
 		}
-		wait.Sleep(ctx, writePause)
+		wait.Sleep(ctx, writeInterval)
 	}
 }
 
@@ -187,7 +187,7 @@ func Merge(records ...[]api.HistoryEntry) []api.HistoryEntry {
 		i, known := index[key]
 		if known && e.Key == "" {
 			again := slices.ContainsFunc(e.SeenBy, func(id string) bool { return slices.Contains(out[i].SeenBy, id) })
-			known = !again && e.Time-out[i].Time <= sameEvent.Milliseconds()
+			known = !again && e.Time-out[i].Time <= dedupWindow.Milliseconds()
 		}
 		if !known {
 			index[key] = len(out)

@@ -22,7 +22,7 @@ func TestJournal(t *testing.T) {
 	if !j.add(recovery) || j.add(recovery) {
 		t.Error("an entry with a key must be added once")
 	}
-	for i := range 2 * maxOfKind {
+	for i := range 2 * maxEntriesPerKind {
 		j.add(api.HistoryEntry{Kind: kindLeader, Key: fmt.Sprint(i)})
 	}
 	if err := j.write(); err != nil {
@@ -36,8 +36,8 @@ func TestJournal(t *testing.T) {
 		t.Fatal(err)
 	}
 	again, err := Open(blockstore.Disk(), dir, "a")
-	if got := again.Entries(); err != nil || !reflect.DeepEqual(got, j.Entries()) || len(got) != maxOfKind+1 ||
-		got[0].Key != "r" || got[1].Key != fmt.Sprint(maxOfKind) {
+	if got := again.Entries(); err != nil || !reflect.DeepEqual(got, j.Entries()) || len(got) != maxEntriesPerKind+1 ||
+		got[0].Key != "r" || got[1].Key != fmt.Sprint(maxEntriesPerKind) {
 		t.Errorf("%d entries, %v", len(got), err)
 	}
 }

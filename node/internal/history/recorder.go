@@ -24,10 +24,10 @@ import (
 )
 
 const (
-	lookEvery = 250 * time.Millisecond
-	// reasonWait is how long a follower delays recording a new leader while it waits for that leader's report, which
+	pollInterval = 250 * time.Millisecond
+	// reasonTimeout is how long a follower delays recording a new leader while it waits for that leader's report, which
 	// contains the reason for the election.
-	reasonWait = 2 * time.Second
+	reasonTimeout = 2 * time.Second
 )
 
 // Config contains the dependencies of a Recorder.
@@ -36,7 +36,7 @@ type Config struct {
 	Journal  *Journal
 	Election *driver.Node
 	Leaders  *cluster.LeaderHistory
-	Peers    *cluster.PeerStatus
+	Peers    *cluster.StatusPoller
 	Health   *cluster.Health
 	Store    *blockstore.Store
 	Timing   core.Timing
@@ -82,7 +82,7 @@ func (r *Recorder) record(level zerolog.Level, e api.HistoryEntry, format string
 func (r *Recorder) name(id core.NodeID) string {
 	for _, m := range r.cfg.Election.Members() {
 		if m.ID == id {
-			return health.Name(string(id), m.Addr)
+			return health.FormatMember(string(id), m.Addr)
 		}
 	}
 	return string(id)
@@ -104,8 +104,8 @@ func (r *Recorder) Started(version string) {
 		r.name(core.NodeID(r.cfg.ID)), version, after)
 }
 
-// Died records that this node's previous process exited unexpectedly. Repeated calls for the same exit are ignored.
-func (r *Recorder) Died(d health.Death) {
+// Crashed records that this node's previous process exited unexpectedly. Repeated calls for the same exit are ignored.
+func (r *Recorder) Crashed(d health.Crash) {
 	at := d.Time.UnixMilli()
 	key := fmt.Sprint(kindCrash, " ", r.cfg.ID, " ", at)
 	e := api.HistoryEntry{Time: at, Kind: kindCrash, Member: r.cfg.ID, Key: key}
@@ -137,7 +137,7 @@ func (r *Recorder) Upgraded(e *api.UpgradeEvent, blockTimeMs int64) {
 // Finalized records the processor key rotation in the final block b, if b contains one. signers is the key list in the
 // state after b.
 func (r *Recorder) Finalized(b *block.Block, signers block.Signers) {
-	rotation := signers.Newest()
+	rotation := signers.Latest()
 	if len(signers.Rotations) == 0 || rotation.From != b.Header.Height {
 		return
 	}
@@ -164,7 +164,7 @@ func (r *Recorder) Configuration(cfg core.Configuration) {
 	case ver == 1:
 		var names []string
 		for _, m := range cfg.Members {
-			names = append(names, health.Name(string(m.ID), m.Addr))
+			names = append(names, health.FormatMember(string(m.ID), m.Addr))
 		}
 		r.record(zerolog.InfoLevel, api.HistoryEntry{Kind: kindMember, Key: r.key("founded")},
 			"the cluster is formed by %s", strings.Join(names, ", "))
@@ -180,7 +180,7 @@ func (r *Recorder) Configuration(cfg core.Configuration) {
 			m, _ = old.Member(core.NodeID(e.ID))
 		}
 		r.record(zerolog.InfoLevel, api.HistoryEntry{Kind: kindMember, Member: e.ID, Key: r.key(ver, e.ID, e.Change)},
-			"%s %s; voters: %d", health.Name(e.ID, m.Addr), texts[e.Change], len(cfg.Voters()))
+			"%s %s; voters: %d", health.FormatMember(e.ID, m.Addr), texts[e.Change], len(cfg.Voters()))
 	}
 	for _, m := range old.Members {
 		if was, is := nodeKey(old, m.ID), nodeKey(cfg, m.ID); was != "" && is != "" && was != is {
@@ -191,7 +191,7 @@ func (r *Recorder) Configuration(cfg core.Configuration) {
 	if until := consensus.PausedUntil(cfg); until != consensus.PausedUntil(old) {
 		text := "automatic membership changes are resumed"
 		if until > 0 {
-			text = "automatic membership changes are paused until " + health.Date(until)
+			text = "automatic membership changes are paused until " + health.FormatTime(until)
 		}
 		r.record(zerolog.InfoLevel, api.HistoryEntry{Kind: kindPause, Key: r.key(ver, kindPause, until)}, "%s", text)
 	}
@@ -216,12 +216,12 @@ func (r *Recorder) Event(e core.Event) {
 		r.leader = e.Peer
 		r.cause = ""
 	case e.Kind == core.EventTransfer && e.Peer != "" && e.Role == core.RoleLeader:
-		why := r.cfg.Health.WhyUnfit()
-		if why != "" {
-			why = ", because " + why
+		reason := r.cfg.Health.UnfitReason()
+		if reason != "" {
+			reason = ", because " + reason
 		}
 		r.record(zerolog.InfoLevel, api.HistoryEntry{Kind: kindTransfer, Member: r.cfg.ID},
-			"%s transfers the leadership to %s%s", r.name(self), r.name(e.Peer), why)
+			"%s transfers the leadership to %s%s", r.name(self), r.name(e.Peer), reason)
 	case e.Kind == core.EventTransfer && e.Peer != "":
 		r.cause = fmt.Sprintf("%s transferred the leadership", e.Peer)
 	case e.Kind == core.EventStepDown:
@@ -229,34 +229,35 @@ func (r *Recorder) Event(e core.Event) {
 		r.cause = fmt.Sprintf("%s had stepped down: %s", self, e.Detail)
 		if !strings.HasPrefix(e.Detail, "higher term") { // otherwise the next leader records the reason
 			r.record(zerolog.WarnLevel, api.HistoryEntry{Kind: kindStepDown, Member: r.cfg.ID}, "%s steps down: %s%s",
-				r.name(self), e.Detail, r.suspects(e.Detail))
+				r.name(self), e.Detail, r.describeSuspects(e.Detail))
 		}
 	case e.Kind == core.EventRole && e.Role == core.RolePreCandidate && r.cause == "" && r.leader != "":
-		r.leaderGone(e)
+		r.onLeaderLost(e)
 	}
 }
 
-// suspects returns the text that follows the reason for a step-down, and directs the operator to the likely cause.
-func (r *Recorder) suspects(reason string) string {
+// describeSuspects returns the text that follows the reason for a step-down, and directs the operator to the likely
+// cause.
+func (r *Recorder) describeSuspects(reason string) string {
 	// A voter responds to every heartbeat, even while its disk is stalled.
 	var silent []string
 	for _, m := range r.cfg.Election.Members() {
 		if m.Voter && !m.Self && (!m.Heard || m.LastHeard > r.cfg.Timing.QuorumTimeout()/2) {
-			silent = append(silent, health.Name(string(m.ID), m.Addr))
+			silent = append(silent, health.FormatMember(string(m.ID), m.Addr))
 		}
 	}
 	text := ""
 	if len(silent) > 0 {
 		text = "; no recent response from " + strings.Join(silent, ", ")
 	}
-	if strings.HasPrefix(reason, replication.NoCommitInTime+":") { // the followers' names follow the colon
+	if strings.HasPrefix(reason, replication.ReasonCommitTimeout+":") { // the followers' names follow the colon
 		text += ". Check the disks of those nodes, and the network to them"
 	}
 	return text
 }
 
-// leaderGone notes why this follower no longer has a leader, and logs it once per term.
-func (r *Recorder) leaderGone(e core.Event) {
+// onLeaderLost notes why this follower no longer has a leader, and logs it once per term.
+func (r *Recorder) onLeaderLost(e core.Event) {
 	r.cause = fmt.Sprintf("%s was lost: %s", r.leader, e.Detail)
 	line := fmt.Sprintf("lost the leader %s: %s", r.name(r.leader), e.Detail)
 	// A healthy leader steps down when its followers cannot store its blocks. To a follower that looks like a failed
@@ -282,13 +283,13 @@ func (r *Recorder) Cause() string {
 
 // Run records leader changes, and members that stop or resume responding, until ctx is canceled.
 func (r *Recorder) Run(ctx context.Context) {
-	for range wait.Ticks(ctx, lookEvery, nil) {
-		r.lookAtMembers()
-		r.lookAtLeaders()
+	for range wait.Ticks(ctx, pollInterval, nil) {
+		r.pollMembers()
+		r.pollLeaders()
 	}
 }
 
-func (r *Recorder) lookAtMembers() {
+func (r *Recorder) pollMembers() {
 	members := r.cfg.Election.Members()
 	voters := health.Voters{Quorum: r.cfg.Election.Status().Cfg.Majority()}
 	for _, m := range members {
@@ -301,7 +302,7 @@ func (r *Recorder) lookAtMembers() {
 	}
 	alive := make(map[core.NodeID]bool, len(members))
 	for _, m := range members {
-		id, name := string(m.ID), health.Name(string(m.ID), m.Addr)
+		id, name := string(m.ID), health.FormatMember(string(m.ID), m.Addr)
 		alive[m.ID] = m.Alive
 		switch {
 		case voters.All == 0 || m.Self || m.Alive == r.alive[m.ID]:
@@ -316,7 +317,7 @@ func (r *Recorder) lookAtMembers() {
 	r.alive = alive
 }
 
-func (r *Recorder) lookAtLeaders() {
+func (r *Recorder) pollLeaders() {
 	if s := r.cfg.Election.Status(); s.Leader != "" {
 		report := r.cfg.Peers.Report(string(s.Leader))
 		r.cfg.Leaders.SetReason(core.Term(report.Term), report.LeaderReason)
@@ -326,13 +327,13 @@ func (r *Recorder) lookAtLeaders() {
 		if s.Leader == "" || s.Term <= r.term {
 			continue
 		}
-		if s.Reason == "" && i == len(spans)-1 && s.Micros < reasonWait.Microseconds() {
+		if s.Reason == "" && i == len(spans)-1 && s.Micros < reasonTimeout.Microseconds() {
 			return
 		}
 		r.term = s.Term
 		text := ""
 		if i > 1 && spans[i-1].Leader == "" { // span 0 is this node's startup, not an outage
-			text = ", after " + health.Length(time.Duration(spans[i-1].Micros)*time.Microsecond) + " without a leader"
+			text = ", after " + health.FormatDuration(time.Duration(spans[i-1].Micros)*time.Microsecond) + " without a leader"
 		}
 		if s.Reason != "" {
 			text += ": " + s.Reason

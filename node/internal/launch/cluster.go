@@ -139,14 +139,14 @@ type Exit struct {
 	At   time.Time
 	Node string
 	PID  int
-	// Why contains the exit status and the last lines of the log.
-	Why string
+	// Reason contains the exit status and the last lines of the log.
+	Reason string
 	// Allowed is true if the exit happened while [Node.AllowExit] was in effect.
 	Allowed bool
 }
 
 func (e *Exit) Error() string {
-	return fmt.Sprintf("%s (pid %d) exited unexpectedly: %s", e.Node, e.PID, e.Why)
+	return fmt.Sprintf("%s (pid %d) exited unexpectedly: %s", e.Node, e.PID, e.Reason)
 }
 
 func (c *Cluster) recordExit(e *Exit) {

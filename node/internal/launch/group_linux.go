@@ -2,5 +2,5 @@ package launch
 
 import "syscall"
 
-// endWithParent asks the kernel to kill the child when the thread that started it exits.
-func endWithParent(attr *syscall.SysProcAttr) { attr.Pdeathsig = syscall.SIGKILL }
+// killOnParentExit asks the kernel to kill the child when the thread that started it exits.
+func killOnParentExit(attr *syscall.SysProcAttr) { attr.Pdeathsig = syscall.SIGKILL }

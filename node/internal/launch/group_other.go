@@ -4,5 +4,5 @@ package launch
 
 import "syscall"
 
-// endWithParent does nothing, because only Linux can kill a child when its parent exits.
-func endWithParent(*syscall.SysProcAttr) {}
+// killOnParentExit does nothing, because only Linux can kill a child when its parent exits.
+func killOnParentExit(*syscall.SysProcAttr) {}

@@ -31,7 +31,7 @@ func (t thread) Start(cmd *exec.Cmd) error {
 		cmd.SysProcAttr = &syscall.SysProcAttr{}
 	}
 	cmd.SysProcAttr.Setpgid = !cmd.SysProcAttr.Setsid // a new session already implies a new process group
-	endWithParent(cmd.SysProcAttr)
+	killOnParentExit(cmd.SysProcAttr)
 	started := make(chan error, 1)
 	t <- func() { started <- cmd.Start() }
 	return <-started
@@ -53,7 +53,7 @@ func New() *Launcher {
 func (l *Launcher) Close() { close(l.thread) }
 
 // Start starts cmd in its own process group, or in its own session if cmd.SysProcAttr requests that. If onExit is not
-// nil, it is called on a separate goroutine when the process exits, before the Ended channel is closed.
+// nil, it is called on a separate goroutine when the process exits, before the Exited channel is closed.
 func (l *Launcher) Start(cmd *exec.Cmd, onExit func(*Process)) (*Process, error) {
 	return start(l.thread, cmd, onExit)
 }
@@ -62,13 +62,13 @@ func start(h Host, cmd *exec.Cmd, onExit func(*Process)) (*Process, error) {
 	if err := h.Start(cmd); err != nil {
 		return nil, fmt.Errorf("start %s: %w", cmd.Path, err)
 	}
-	p := &Process{cmd: cmd, ended: make(chan struct{})}
+	p := &Process{cmd: cmd, exited: make(chan struct{})}
 	go func() {
 		p.err = cmd.Wait()
 		if onExit != nil {
 			onExit(p)
 		}
-		close(p.ended)
+		close(p.exited)
 	}()
 	return p, nil
 }
@@ -93,43 +93,43 @@ func startLogged(h Host, cmd *exec.Cmd, file string, onExit func(*Process)) (*Pr
 type Process struct {
 	cmd      *exec.Cmd
 	expected atomic.Bool
-	ended    chan struct{}
+	exited   chan struct{}
 	err      error // valid once ended is closed, and in onExit
 }
 
 // PID returns the process id.
 func (p *Process) PID() int { return p.cmd.Process.Pid }
 
-// Ended returns a channel that is closed when the process has exited.
-func (p *Process) Ended() <-chan struct{} { return p.ended }
+// Exited returns a channel that is closed when the process has exited.
+func (p *Process) Exited() <-chan struct{} { return p.exited }
 
-// Err returns the process's exit error, or nil for exit status 0. It may be called only from onExit or after Ended is
+// Err returns the process's exit error, or nil for exit status 0. It may be called only from onExit or after Exited is
 // closed.
 func (p *Process) Err() error { return p.err }
 
 // Running reports whether the process is still running.
 func (p *Process) Running() bool {
 	select {
-	case <-p.ended:
+	case <-p.exited:
 		return false
 	default:
 		return true
 	}
 }
 
-// Expect marks the process's exit as expected. Kill and Terminate call it automatically.
-func (p *Process) Expect() { p.expected.Store(true) }
+// ExpectExit marks the process's exit as expected. Kill and Terminate call it automatically.
+func (p *Process) ExpectExit() { p.expected.Store(true) }
 
-// Expected reports whether Expect was called.
-func (p *Process) Expected() bool { return p.expected.Load() }
+// ExitExpected reports whether ExpectExit was called.
+func (p *Process) ExitExpected() bool { return p.expected.Load() }
 
 // Kill sends SIGKILL to the process group and returns once the process has exited. If the calling process adopts
 // orphans, as PID 1 of a namespace does, Kill also waits for the rest of the group. That matters because a killed
 // worker holds its ports until it exits, which can be later than its supervisor.
 func (p *Process) Kill() {
-	p.Expect()
+	p.ExpectExit()
 	p.signalGroup(syscall.SIGKILL)
-	<-p.ended
+	<-p.exited
 	for {
 		if _, err := syscall.Wait4(-p.PID(), nil, 0, nil); err != nil && !errors.Is(err, syscall.EINTR) {
 			return // no child is left in the group
@@ -143,18 +143,18 @@ func (p *Process) signalGroup(sig syscall.Signal) { _ = syscall.Kill(-p.PID(), s
 
 // Terminate sends SIGTERM to the process, and returns how long it took to exit along with its exit error. If the
 // process is still running after patience has elapsed, it is killed.
-func (p *Process) Terminate(ctx context.Context, patience time.Duration) (time.Duration, error) {
+func (p *Process) Terminate(ctx context.Context, timeout time.Duration) (time.Duration, error) {
 	start := time.Now()
-	p.Expect()
+	p.ExpectExit()
 	_ = p.cmd.Process.Signal(syscall.SIGTERM)
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	select {
-	case <-p.ended:
+	case <-p.exited:
 		return time.Since(start), p.err
 	case <-ctx.Done():
 		p.Kill()
-		return time.Since(start), fmt.Errorf("process %d did not exit within %v of SIGTERM: %w", p.PID(), patience,
+		return time.Since(start), fmt.Errorf("process %d did not exit within %v of SIGTERM: %w", p.PID(), timeout,
 			ctx.Err())
 	}
 }

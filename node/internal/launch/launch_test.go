@@ -25,8 +25,8 @@ func TestProcess(t *testing.T) {
 	}
 
 	p := start("echo one; echo two; exit 3")
-	if <-exits; p.Expected() || p.Err() == nil {
-		t.Errorf("a process that failed: expected %v, error %v", p.Expected(), p.Err())
+	if <-exits; p.ExitExpected() || p.Err() == nil {
+		t.Errorf("a process that failed: expected %v, error %v", p.ExitExpected(), p.Err())
 	}
 	if got := launch.Tail(log, 1); got != "two" {
 		t.Errorf("the log ends with %q", got)
@@ -36,8 +36,8 @@ func TestProcess(t *testing.T) {
 	for launch.Tail(log, 1) != "ready" {
 		time.Sleep(time.Millisecond) //nolint:forbidigo // polls a condition
 	}
-	if _, err := p.Terminate(t.Context(), time.Minute); err != nil || !p.Expected() || p.Running() {
-		t.Errorf("terminated: %v, expected %v, running %v", err, p.Expected(), p.Running())
+	if _, err := p.Terminate(t.Context(), time.Minute); err != nil || !p.ExitExpected() || p.Running() {
+		t.Errorf("terminated: %v, expected %v, running %v", err, p.ExitExpected(), p.Running())
 	}
 	<-exits
 

@@ -80,14 +80,14 @@ func (n *Node) Start() error {
 }
 
 func (n *Node) exited(p *Process) {
-	if p.Expected() {
+	if p.ExitExpected() {
 		return
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.cluster.recordExit(&Exit{
 		At: time.Now(), Node: n.ID, PID: p.PID(), Allowed: n.exitAllowed,
-		Why: fmt.Sprintf("%v; its log ends with: %s", p.cmd.ProcessState, Tail(n.Log, 8)),
+		Reason: fmt.Sprintf("%v; its log ends with: %s", p.cmd.ProcessState, Tail(n.Log, 8)),
 	})
 }
 
@@ -126,7 +126,7 @@ func (n *Node) Kill() { Kill(n) }
 // a disk operation exits only after that operation completes.
 func (n *Node) SignalKill() {
 	if n.Running() {
-		n.Process().Expect()
+		n.Process().ExpectExit()
 		_ = n.Signal(syscall.SIGKILL) // fails only if the node has already exited
 	}
 }
@@ -141,11 +141,11 @@ func (n *Node) Signal(sig syscall.Signal) error {
 }
 
 // Terminate shuts the node down gracefully (see [Process.Terminate]).
-func (n *Node) Terminate(ctx context.Context, patience time.Duration) (time.Duration, error) {
+func (n *Node) Terminate(ctx context.Context, timeout time.Duration) (time.Duration, error) {
 	if !n.Running() {
 		return 0, fmt.Errorf("stop %s: %w", n.ID, ErrStopped)
 	}
-	took, err := n.Process().Terminate(ctx, patience)
+	took, err := n.Process().Terminate(ctx, timeout)
 	if err != nil {
 		err = fmt.Errorf("stop %s: %w; its log ends with: %s", n.ID, err, Tail(n.Log, 2))
 	}
@@ -170,14 +170,14 @@ func (n *Node) Get(ctx context.Context, path string) ([]byte, error) {
 }
 
 // GetJSON is like Get, but applies a timeout and decodes the JSON response into answer.
-func (n *Node) GetJSON(ctx context.Context, timeout time.Duration, path string, answer any) error {
+func (n *Node) GetJSON(ctx context.Context, timeout time.Duration, path string, response any) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	body, err := n.Get(ctx, path)
 	if err != nil {
 		return err
 	}
-	return json.Unmarshal(body, answer)
+	return json.Unmarshal(body, response)
 }
 
 // Metric returns the value of an integer metric that has no labels. The "baton_" prefix may be omitted from name.

@@ -10,18 +10,18 @@ import (
 // condition. Stored values must not be modified. The methods are safe for concurrent use, and the zero value holds
 // nil.
 type Value[T any] struct {
-	newest atomic.Pointer[T]
+	latest atomic.Pointer[T]
 
 	mu      sync.Mutex
 	changed chan struct{} // closed by the next Store; nil while nobody waits
 }
 
 // Load returns the most recently stored value.
-func (v *Value[T]) Load() *T { return v.newest.Load() }
+func (v *Value[T]) Load() *T { return v.latest.Load() }
 
 // Store publishes x and wakes all goroutines that are blocked in Wait.
 func (v *Value[T]) Store(x *T) {
-	v.newest.Store(x)
+	v.latest.Store(x)
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if v.changed != nil {

@@ -41,20 +41,20 @@ func (r *Reader) ExportState(ctx context.Context, w io.Writer) error {
 	if err := r.storeState(ctx, st.Height()); err != nil {
 		return err
 	}
-	return r.export(ctx, w, &pacedStore{r.cfg.Store, time.Now()}, archive.Range{State: true, Single: true})
+	return r.export(ctx, w, &throttledStore{r.cfg.Store, time.Now()}, archive.Range{State: true, Single: true})
 }
 
-// pacedStore throttles reads of Merkle nodes to a third of the wall-clock time, so that an export does not starve
+// throttledStore throttles reads of Merkle nodes to a third of the wall-clock time, so that an export does not starve
 // client requests of CPU.
-type pacedStore struct {
+type throttledStore struct {
 	*blockstore.Store
 	resumed time.Time
 }
 
-// workSlice is how long a pacedStore works between two pauses.
+// workSlice is how long a throttledStore works between two pauses.
 const workSlice = 2 * time.Millisecond
 
-func (s *pacedStore) Node(id merkle.NodeID) ([]byte, error) {
+func (s *throttledStore) Node(id merkle.NodeID) ([]byte, error) {
 	if time.Since(s.resumed) > workSlice {
 		<-time.After(2 * workSlice)
 		s.resumed = time.Now()
@@ -81,7 +81,7 @@ func (r *Reader) storeState(ctx context.Context, h block.Height) error {
 		if cp.Height < h {
 			r.cfg.Final.StoreState()
 		}
-		if !wait.Sleep(ctx, indexRetry) {
+		if !wait.Sleep(ctx, readIndexRetryDelay) {
 			return ctx.Err()
 		}
 	}
@@ -96,7 +96,7 @@ func (r *Reader) export(ctx context.Context, w io.Writer, src archive.Source, of
 	r.cfg.Repairer.Report(err) // start repairing any corruption, so that the next export succeeds
 	switch {
 	case err == nil || written.Bytes > 0:
-	case errors.Is(err, archive.ErrNothing):
+	case errors.Is(err, archive.ErrEmptyRange):
 		return api.NotFound(err.Error())
 	case errors.Is(err, blockstore.ErrPruned):
 		return api.Gone(err.Error())

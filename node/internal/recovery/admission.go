@@ -18,8 +18,8 @@ func (c *Config) peersFile() cluster.PeersFile {
 	return cluster.PeersFile{Disk: c.Disk, Dir: c.MetaDir, ID: c.ID}
 }
 
-// newestKeys returns the member list with the highest configuration version. On a tie, the first list wins.
-func newestKeys(lists ...cluster.StoredPeers) cluster.StoredPeers {
+// latestKeys returns the member list with the highest configuration version. On a tie, the first list wins.
+func latestKeys(lists ...cluster.StoredPeers) cluster.StoredPeers {
 	return slices.MaxFunc(lists, func(a, b cluster.StoredPeers) int { return a.Version.Compare(b.Version) })
 }
 
@@ -33,7 +33,7 @@ func (c *Config) memberLists(local, others []*NodeStatus) []cluster.StoredPeers 
 		own.Peers = append(own.Peers, cluster.StoredPeer{ID: p.ID, Peer: p.Addr, Key: block.Key(p.PublicKey)})
 	}
 	for _, s := range local {
-		own = newestKeys(own, s.Members)
+		own = latestKeys(own, s.Members)
 	}
 	lists := []cluster.StoredPeers{own}
 	for _, s := range others {
@@ -44,18 +44,18 @@ func (c *Config) memberLists(local, others []*NodeStatus) []cluster.StoredPeers 
 	return lists
 }
 
-// revoked reports whether any of the member lists marks n as removed, or contains a different node key for it.
-func (c *Config) revoked(n Node, lists []cluster.StoredPeers) bool {
+// isRevoked reports whether any of the member lists marks n as removed, or contains a different node key for it.
+func (c *Config) isRevoked(n Node, lists []cluster.StoredPeers) bool {
 	return slices.ContainsFunc(lists, func(list cluster.StoredPeers) bool {
 		x, found := list.Find(n.ID)
 		return found && (x.Removed || x.Key != block.Key(n.Key))
 	})
 }
 
-// refuseRevoked returns ErrRefused if the old cluster has revoked this node's key, unless Force.Key is set (PROTOCOL
+// checkNotRevoked returns ErrRefused if the old cluster has revoked this node's key, unless Force.Key is set (PROTOCOL
 // K9).
-func (c *Config) refuseRevoked(own Node, lists []cluster.StoredPeers, o *Options) error {
-	if !c.revoked(own, lists) || o.Force.Key {
+func (c *Config) checkNotRevoked(own Node, lists []cluster.StoredPeers, o *Options) error {
+	if !c.isRevoked(own, lists) || o.Force.Key {
 		return nil
 	}
 	return fmt.Errorf("%w: the old cluster has removed %s or replaced its node key %.16s, so an attacker may hold "+
@@ -63,17 +63,17 @@ func (c *Config) refuseRevoked(own Node, lists []cluster.StoredPeers, o *Options
 		ErrRefused, c.ID, block.Key(own.Key))
 }
 
-// refuseSilent returns ErrRefused unless every other member either responds or is listed in lost, but not both
+// checkAllResponding returns ErrRefused unless every other member either responds or is listed in lost, but not both
 // (PROTOCOL F1). An unresponsive member may merely be stopped, in which case it may have acknowledged blocks that this
 // node lacks, or may later form a cluster of its own.
-func (c *Config) refuseSilent(lists []cluster.StoredPeers, others []*NodeStatus, lost []string) error {
+func (c *Config) checkAllResponding(lists []cluster.StoredPeers, others []*NodeStatus, lost []string) error {
 	for _, id := range lost {
-		if c.responds(id, others) {
+		if c.isResponding(id, others) {
 			return fmt.Errorf("%w: %s is listed in --lost but still responds: remove the node from --lost, or stop "+
 				"it permanently", ErrRefused, id)
 		}
 	}
-	silent := slices.DeleteFunc(c.silent(lists, others), func(id string) bool { return slices.Contains(lost, id) })
+	silent := slices.DeleteFunc(c.unresponsive(lists, others), func(id string) bool { return slices.Contains(lost, id) })
 	if len(silent) > 0 {
 		return fmt.Errorf("%w: no response from %.500s: every node must either be running (even with an empty data "+
 			"directory) or be listed in --lost",
@@ -82,16 +82,16 @@ func (c *Config) refuseSilent(lists []cluster.StoredPeers, others []*NodeStatus,
 	return nil
 }
 
-// responds reports whether id is this node, or one of the nodes that returned a status in others.
-func (c *Config) responds(id string, others []*NodeStatus) bool {
+// isResponding reports whether id is this node, or one of the nodes that returned a status in others.
+func (c *Config) isResponding(id string, others []*NodeStatus) bool {
 	return id == c.ID || slices.ContainsFunc(others, func(s *NodeStatus) bool { return s.ID == id })
 }
 
-// silent returns the sorted ids of the members that do not respond.
-func (c *Config) silent(lists []cluster.StoredPeers, others []*NodeStatus) (ids []string) {
+// unresponsive returns the sorted ids of the members that do not respond.
+func (c *Config) unresponsive(lists []cluster.StoredPeers, others []*NodeStatus) (ids []string) {
 	for _, list := range lists {
 		for _, x := range list.Peers {
-			if !x.Removed && !c.responds(x.ID, others) {
+			if !x.Removed && !c.isResponding(x.ID, others) {
 				ids = append(ids, x.ID)
 			}
 		}
@@ -107,7 +107,7 @@ func (c *Config) admit(f *Formation, lists []cluster.StoredPeers, others []*Node
 			continue
 		}
 		i := slices.IndexFunc(others, func(s *NodeStatus) bool { return s.ID == x.ID })
-		if i < 0 || c.revoked(others[i].Node, lists) {
+		if i < 0 || c.isRevoked(others[i].Node, lists) {
 			f.Removed = append(f.Removed, Node{x.ID, x.Peer, x.Gossip, chain.PublicKey(x.Key)})
 			continue
 		}

@@ -50,8 +50,8 @@ func (c *Config) self() Node {
 // ReportFile returns the path of the file that contains the report of this node's last recovery.
 func (c *Config) ReportFile() string { return filepath.Join(c.MetaDir, c.ID+".recovery.txt") }
 
-// report writes text, preceded by a timestamp, to ReportFile, replacing any earlier report.
-func (c *Config) report(text string) error {
+// writeReport writes text, preceded by a timestamp, to ReportFile, replacing any earlier report.
+func (c *Config) writeReport(text string) error {
 	if c.MetaDir == "" {
 		return nil
 	}

@@ -70,7 +70,7 @@ func TestBestCopy(t *testing.T) {
 			if b := o.Best; b == nil || b.Node != tt.node || (b.State != nil) != tt.backup || b.AddDisk != tt.addDisk {
 				t.Errorf("the best copy is %+v", b)
 			}
-			err := refuseOlderThanBackup(best(tt.disks), tt.disks, &Options{Backups: backups})
+			err := checkNotBehindBackup(bestChain(tt.disks), tt.disks, &Options{Backups: backups})
 			if errors.Is(err, ErrRefused) != tt.backup {
 				t.Errorf("`recover start` on the best disk: %v", err)
 			}

@@ -75,22 +75,22 @@ func (s *State) merge(d Dispute) bool {
 	return true
 }
 
-// finding summarizes what a node has observed about another cluster of the same chain.
-type finding struct {
+// classification summarizes what a node has observed about another cluster of the same chain.
+type classification struct {
 	outranks bool // the other cluster holds a later root-key grant
 	rival    bool // a majority of its voters responds, and one of its nodes holds a block that we lack
 	ended    bool // a majority of its voters has halted, and none of its nodes holds a block that we lack
 }
 
-// learn updates s from another node's status, and reports whether s changed. own is the ID of our cluster, and serial
+// update updates s from another node's status, and reports whether s changed. own is the ID of our cluster, and serial
 // is the serial number of the latest root-key grant in our key ring.
-func (s *State) learn(own block.Hash, serial uint64, from *NodeStatus, f finding) (changed bool) {
+func (s *State) update(own block.Hash, serial uint64, from *NodeStatus, f classification) (changed bool) {
 	if from.Cluster != own {
-		d, found := s.judge(own, from, f)
+		d, found := s.detectDispute(own, from, f)
 		d.Serial = serial
 		_, i := s.dispute(d.With)
 		// already halted, so one more dispute would change nothing
-		full := i < 0 && len(s.Disputes) >= maxDisputes && s.idle() != ""
+		full := i < 0 && len(s.Disputes) >= maxDisputes && s.haltReason() != ""
 		return found && !full && s.merge(d)
 	}
 	if s.Formation == nil && from.Formation != nil && from.Formation.clusterID() == own {
@@ -106,8 +106,9 @@ func (s *State) learn(own block.Hash, serial uint64, from *NodeStatus, f finding
 	return changed
 }
 
-// judge decides whether the status of a node from another cluster causes a dispute, and returns that dispute if so.
-func (s *State) judge(own block.Hash, from *NodeStatus, f finding) (_ Dispute, found bool) {
+// detectDispute decides whether the status of a node from another cluster causes a dispute, and returns that dispute if
+// so.
+func (s *State) detectDispute(own block.Hash, from *NodeStatus, f classification) (_ Dispute, found bool) {
 	ours, _ := s.dispute(from.Cluster)
 	theirs, _ := from.dispute(own)
 	d := Dispute{With: from.Cluster, Round: min(theirs.Round, ours.Round+maxRoundStep)}
@@ -115,7 +116,7 @@ func (s *State) judge(own block.Hash, from *NodeStatus, f finding) (_ Dispute, f
 	switch {
 	case ours.Kept && (theirs.Kept && theirs.Round == ours.Round || f.outranks && led):
 		d.Round = ours.Round + 1 // a cluster with a later root-key grant ignores ours, so treat it as kept
-	case theirs.Round > 0 || FormedIn(from.Cluster) >= FormedIn(own) || led || f.rival:
+	case theirs.Round > 0 || FoundedTerm(from.Cluster) >= FoundedTerm(own) || led || f.rival:
 	case f.ended:
 		d.Kept = true
 	default:

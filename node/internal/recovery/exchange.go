@@ -44,7 +44,7 @@ type request struct {
 	Proof  []byte        `json:"proof,omitempty"` // see Config.keepProof
 }
 
-type answer struct {
+type response struct {
 	Error  string      `json:"error,omitempty"`
 	Status *NodeStatus `json:"survey,omitempty"`
 	Blocks [][]byte    `json:"blocks,omitempty"`
@@ -82,9 +82,9 @@ func newClient(c *Config) *client {
 var errNoKey = errors.New("the two nodes share no processor key that is valid for both: install the output of `key " +
 	"export-processor` on the node that lacks the current key")
 
-// proves reports whether a connection is authenticated. secret identifies the processor key used in its handshake,
-// which must be set and must not have been revoked.
-func (c *client) proves(secret block.Key) bool {
+// isAuthenticated reports whether a connection is authenticated. secret identifies the processor key used in its
+// handshake, which must be set and must not have been revoked.
+func (c *client) isAuthenticated(secret block.Key) bool {
 	return secret != block.Key{} && !c.keys.Revoked(secret)
 }
 
@@ -102,7 +102,7 @@ func (c *client) closeOnRevocation(ctx context.Context, conn net.Conn, secret bl
 
 // call sends one request to addr and returns the response. If the error is errNoKey, the response may still contain a
 // brief status (see NodeStatus.brief).
-func (c *client) call(ctx context.Context, addr string, q request) (a answer, err error) {
+func (c *client) call(ctx context.Context, addr string, q request) (a response, err error) {
 	raw, err := netutil.Dial(ctx, c.peer.Network(ctx).DialContext, "tcp", addr, dialTimeout)
 	if err != nil {
 		return a, fmt.Errorf("%w: %w", errUnreachable, err)
@@ -119,7 +119,7 @@ func (c *client) call(ctx context.Context, addr string, q request) (a answer, er
 	_ = raw.SetDeadline(time.Now().Add(exchangeTimeout)) // if the connection is closed, the handshake fails
 	err = conn.HandshakeContext(ctx)
 	secret, _ := c.protocol.Secret(conn)
-	if c.proves(secret) {
+	if c.isAuthenticated(secret) {
 		defer c.closeOnRevocation(ctx, raw, secret)()
 	} else if q.Status != nil {
 		q.Status = q.Status.brief()
@@ -130,19 +130,19 @@ func (c *client) call(ctx context.Context, addr string, q request) (a answer, er
 	if err == nil {
 		err = readMessage(conn, &a)
 	}
-	proven := c.proves(secret) // check again: the key may have been revoked during the read (K6)
+	authenticated := c.isAuthenticated(secret) // check again: the key may have been revoked during the read (K6)
 	switch {
 	case ctx.Err() != nil:
-		return answer{}, ctx.Err()
+		return response{}, ctx.Err()
 	case err != nil:
-		return answer{}, err
-	case !proven && a.Status != nil:
-		a.Status.unproven = true
-		return answer{Status: a.Status.brief()}, errNoKey
-	case !proven || a.Error == errNoKey.Error():
+		return response{}, err
+	case !authenticated && a.Status != nil:
+		a.Status.unauthenticated = true
+		return response{Status: a.Status.brief()}, errNoKey
+	case !authenticated || a.Error == errNoKey.Error():
 		return a, errNoKey
 	case a.Error != "":
-		return answer{}, errors.New(a.Error)
+		return response{}, errors.New(a.Error)
 	}
 	return a, nil
 }
@@ -175,12 +175,12 @@ type Reply struct {
 	brief *NodeStatus // set instead of Status if the nodes share no valid processor key
 }
 
-// heard returns the full status if there is one, otherwise the brief status, or nil if the node sent neither.
-func (r *Reply) heard() *NodeStatus { return cmp.Or(r.Status, r.brief) }
+// anyStatus returns the full status if there is one, otherwise the brief status, or nil if the node sent neither.
+func (r *Reply) anyStatus() *NodeStatus { return cmp.Or(r.Status, r.brief) }
 
-// askAll requests the status of every address in own.Addresses, and then of any further addresses found in the
+// queryAll requests the status of every address in own.Addresses, and then of any further addresses found in the
 // responses. It does not send our own status, so it changes nothing on those nodes.
-func (c *client) askAll(ctx context.Context, own *NodeStatus) (all []Reply) {
+func (c *client) queryAll(ctx context.Context, own *NodeStatus) (all []Reply) {
 	asked := []string{own.PeerAddr}
 	for known := own.Addresses; ; {
 		next := slices.DeleteFunc(union(known), func(addr string) bool { return slices.Contains(asked, addr) })
@@ -203,19 +203,19 @@ func (c *client) askAll(ctx context.Context, own *NodeStatus) (all []Reply) {
 	}
 }
 
-// chainSource provides the blocks of a chain. It is implemented by [remote] and [local].
+// chainSource provides the blocks of a chain. It is implemented by [remoteChain] and [localChain].
 type chainSource interface {
 	// blocks returns at most one page of the stored blocks with heights in [from, to]; see readBlocks.
 	blocks(ctx context.Context, from, to block.Height) ([]*block.Block, error)
 }
 
-// remote is a chainSource that fetches blocks from the node at addr.
-type remote struct {
+// remoteChain is a chainSource that fetches blocks from the node at addr.
+type remoteChain struct {
 	client *client
 	addr   string
 }
 
-func (r remote) blocks(ctx context.Context, from, to block.Height) ([]*block.Block, error) {
+func (r remoteChain) blocks(ctx context.Context, from, to block.Height) ([]*block.Block, error) {
 	a, err := r.client.call(ctx, r.addr, request{Op: opBlocks, Range: archive.Range{From: from, To: to}})
 	if err != nil {
 		return nil, err
@@ -229,27 +229,27 @@ func (r remote) blocks(ctx context.Context, from, to block.Height) ([]*block.Blo
 	return blocks, nil
 }
 
-// local is a chainSource that reads blocks from a data directory on this machine.
-type local struct {
+// localChain is a chainSource that reads blocks from a data directory on this machine.
+type localChain struct {
 	directory directory
 	first     block.Signers
 }
 
-func (c *Config) local(f directory) local { return local{f, c.Signers} }
+func (c *Config) localChain(f directory) localChain { return localChain{f, c.Signers} }
 
 // signers returns the processor keys of the directory's chain. It ignores errors: if corruption hides a key rotation,
 // an export of the chain reports it.
-func (l local) signers() block.Signers {
+func (l localChain) signers() block.Signers {
 	signers, _ := archive.StoredSigners(l.directory, l.first, l.directory.Committed().Height)
 	return signers
 }
 
-func (l local) blocks(_ context.Context, from, to block.Height) ([]*block.Block, error) {
+func (l localChain) blocks(_ context.Context, from, to block.Height) ([]*block.Block, error) {
 	return readBlocks(l.directory, from, to)
 }
 
 // export streams an archive of the given range from the directory into im.
-func (l local) export(ctx context.Context, of archive.Range, im *archive.Importer) error {
+func (l localChain) export(ctx context.Context, of archive.Range, im *archive.Importer) error {
 	r := archive.Stream(func(w io.Writer) error {
 		_, err := archive.Export(ctx, w, l.directory, l.signers(), of)
 		return err

@@ -12,8 +12,8 @@ import (
 	"github.com/baton-ha/baton/node/internal/transport/peer"
 )
 
-// logEvery is how often a HaltedNode logs the reason for the halt.
-const logEvery = 30 * time.Second
+// logInterval is how often a HaltedNode logs the reason for the halt.
+const logInterval = 30 * time.Second
 
 // HaltedNode runs instead of the node while a possible split brain keeps its data directory halted (PROTOCOL F4). It
 // exchanges statuses on the peer port, and responds to every client with 503 and the reason for the halt. Create it
@@ -52,12 +52,12 @@ func NewHaltedNode(ctx context.Context, cfg Config) (_ *HaltedNode, err error) {
 	return h, nil
 }
 
-// Waiting returns the reason why the node is halted, or "" once the halt has ended.
-func (h *HaltedNode) Waiting() string {
+// HaltReason returns the reason why the node is halted, or "" once the halt has ended.
+func (h *HaltedNode) HaltReason() string {
 	a := h.agent
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.state.idle()
+	return a.state.haltReason()
 }
 
 // Run serves requests until the halt ends or ctx is canceled, and returns nil in both cases. It closes the data
@@ -72,9 +72,9 @@ func (h *HaltedNode) Run(ctx context.Context) error {
 // awaitDecision exchanges statuses with other nodes, and periodically logs the reason for the halt, until the halt
 // ends or ctx is canceled.
 func (h *HaltedNode) awaitDecision(ctx context.Context) (err error) {
-	for why := h.Waiting(); why != "" && err == nil && ctx.Err() == nil; why = h.Waiting() {
-		h.agent.cfg.Logger.Error().Msg(why)
-		period, cancel := context.WithTimeout(ctx, logEvery)
+	for reason := h.HaltReason(); reason != "" && err == nil && ctx.Err() == nil; reason = h.HaltReason() {
+		h.agent.cfg.Logger.Error().Msg(reason)
+		period, cancel := context.WithTimeout(ctx, logInterval)
 		err = h.agent.watchUntil(period, false)
 		cancel()
 	}

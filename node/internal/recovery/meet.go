@@ -16,37 +16,37 @@ import (
 func (a *Agent) receive(own, other *NodeStatus) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.meet(own, other) {
+	if a.observePeer(own, other) {
 		a.save()
 	}
 }
 
-// meet records the status of another node and updates our disputes accordingly. It reports whether a.state changed.
-// The caller must hold mu.
-func (a *Agent) meet(own, other *NodeStatus) bool {
+// observePeer records the status of another node and updates our disputes accordingly. It reports whether a.state
+// changed. The caller must hold mu.
+func (a *Agent) observePeer(own, other *NodeStatus) bool {
 	foreign := own.inCluster() && other.inCluster() && other.Cluster != own.Cluster
 	outranks := foreign && a.outranks(other) &&
-		(!other.unproven || a.keys().excludes(other.Root[len(other.Root)-1], own.Cluster))
-	if other.unproven && foreign {
-		a.unproven = sighting{other, time.Now()}
+		(!other.unauthenticated || a.keys().excludes(other.Root[len(other.Root)-1], own.Cluster))
+	if other.unauthenticated && foreign {
+		a.unauthenticated = observation{other, time.Now()}
 	}
 	// A member that has missed a processor key rotation granted by the root keys holds no valid processor key, so its
 	// status omits its configuration. Remember separately that it is behind.
 	_, member := own.Members.Find(other.ID)
-	if member && other.unproven && other.rootSerial() < own.rootSerial() {
+	if member && other.unauthenticated && other.rootSerial() < own.rootSerial() {
 		a.outdated[other.ID] = time.Now()
 	}
-	if other.unproven && !outranks {
+	if other.unauthenticated && !outranks {
 		return false
 	}
-	before := a.sightings[other.PeerAddr]
-	a.sightings[other.PeerAddr] = sighting{other, time.Now()}
+	before := a.observations[other.PeerAddr]
+	a.observations[other.PeerAddr] = observation{other, time.Now()}
 	if !own.inCluster() || !other.inCluster() {
 		return false
 	}
-	var f finding
+	var f classification
 	if foreign {
-		f = weigh(a.running(other.Cluster), func(tip Ref) bool { return a.holds(own, tip) })
+		f = classifyCluster(a.running(other.Cluster), func(tip Ref) bool { return a.hasBlock(own, tip) })
 		f.outranks = outranks
 	}
 	if foreign && (before.NodeStatus == nil || before.Cluster != other.Cluster) {
@@ -57,7 +57,7 @@ func (a *Agent) meet(own, other *NodeStatus) bool {
 	if !foreign && len(other.Disputes) > 0 && !a.signedByMember(other) {
 		return false
 	}
-	return a.state.learn(own.Cluster, a.cfg.Keys.Serial(), other, f)
+	return a.state.update(own.Cluster, a.cfg.Keys.Serial(), other, f)
 }
 
 // rootSerial returns the serial number of the latest root-key grant in the status, or 0 if there is none.
@@ -73,8 +73,8 @@ func (s *NodeStatus) rootSerial() uint64 {
 func (a *Agent) Check() error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	s := a.unproven
-	if s.NodeStatus == nil || time.Since(s.at) >= sightingLasts {
+	s := a.unauthenticated
+	if s.NodeStatus == nil || time.Since(s.at) >= observationTTL {
 		return nil
 	}
 	return fmt.Errorf("%.64q at %.64q reports another cluster of this chain, %v, but has no valid processor key: "+
@@ -83,17 +83,17 @@ func (a *Agent) Check() error {
 
 // running returns the recently received statuses of the nodes in the given cluster. The caller must hold mu.
 func (a *Agent) running(cluster block.Hash) (all []*NodeStatus) {
-	for _, s := range a.sightings {
-		if s.inCluster() && s.Cluster == cluster && time.Since(s.at) < sightingLasts {
+	for _, s := range a.observations {
+		if s.inCluster() && s.Cluster == cluster && time.Since(s.at) < observationTTL {
 			all = append(all, s.NodeStatus)
 		}
 	}
 	return all
 }
 
-// holds reports whether this directory's chain contains block r. A pruned block counts as missing, unless the
+// hasBlock reports whether this directory's chain contains block r. A pruned block counts as missing, unless the
 // cluster's Formation records it as its Tip or Final block.
-func (a *Agent) holds(own *NodeStatus, r Ref) bool {
+func (a *Agent) hasBlock(own *NodeStatus, r Ref) bool {
 	if f := own.Formation; r.Height == 0 || f != nil && (r == f.Tip || r == f.Final) {
 		return true
 	}
@@ -101,29 +101,29 @@ func (a *Agent) holds(own *NodeStatus, r Ref) bool {
 	return err == nil && hash == r.Hash
 }
 
-// weigh determines whether another cluster is a rival or has ended (see finding), given the statuses of at least one
-// of its nodes. holds reports whether our own chain contains a block.
-func weigh(nodes []*NodeStatus, holds func(Ref) bool) finding {
+// classifyCluster determines whether another cluster is a rival or has ended (see finding), given the statuses of at
+// least one of its nodes. holds reports whether our own chain contains a block.
+func classifyCluster(nodes []*NodeStatus, holds func(Ref) bool) classification {
 	// A node with a corrupt directory may have acknowledged blocks that it no longer reports, so assume that it holds
 	// a block that we lack.
 	if slices.ContainsFunc(nodes, func(s *NodeStatus) bool { return len(s.Problems) > 0 || !holds(s.Position.Tip) }) {
-		return finding{rival: majority(nodes, func(*NodeStatus) bool { return true })}
+		return classification{rival: hasMajority(nodes, func(*NodeStatus) bool { return true })}
 	}
-	return finding{ended: majority(nodes, func(s *NodeStatus) bool { return s.Halted && s.idle() != "" })}
+	return classification{ended: hasMajority(nodes, func(s *NodeStatus) bool { return s.Halted && s.haltReason() != "" })}
 }
 
-// majority reports whether counts returns true for a majority of a cluster's voters, given the statuses of at least
+// hasMajority reports whether counts returns true for a majority of a cluster's voters, given the statuses of at least
 // one of its nodes. Like an election, it uses the latest configuration and identifies voters by incarnation.
-func majority(nodes []*NodeStatus, counts func(*NodeStatus) bool) bool {
-	newest := slices.MaxFunc(nodes, func(a, b *NodeStatus) int {
+func hasMajority(nodes []*NodeStatus, counts func(*NodeStatus) bool) bool {
+	latest := slices.MaxFunc(nodes, func(a, b *NodeStatus) int {
 		return a.Incarnations.Version.Compare(b.Incarnations.Version)
 	})
-	missing := slices.DeleteFunc(slices.Clone(newest.Incarnations.Voters), func(voter core.Inc) bool {
+	missing := slices.DeleteFunc(slices.Clone(latest.Incarnations.Voters), func(voter core.Inc) bool {
 		return slices.ContainsFunc(nodes, func(s *NodeStatus) bool {
 			return s.Incarnations.Local == voter && counts(s)
 		})
 	})
-	return 2*len(missing) < len(newest.Incarnations.Voters)
+	return 2*len(missing) < len(latest.Incarnations.Voters)
 }
 
 // keep resolves all disputes in favor of this node's cluster, and returns once that decision is durable. It polls the
@@ -133,19 +133,19 @@ func (a *Agent) keep(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	replies := a.client.askAll(ctx, own)
+	replies := a.client.queryAll(ctx, own)
 	a.mu.Lock()
 	meetAll := func() {
 		for _, r := range replies {
-			if s := r.heard(); s != nil {
-				a.meet(own, s)
+			if s := r.anyStatus(); s != nil {
+				a.observePeer(own, s)
 			}
 		}
 	}
 	meetAll()
 	found := own.inCluster() && a.state.keep(a.cfg.Keys.Serial())
 	meetAll()
-	halted := a.state.idle() != ""
+	halted := a.state.haltReason() != ""
 	a.store.Enqueue(blockstore.Batch{Recovery: a.state.encode()}, nil)
 	clear(a.informed)
 	a.mu.Unlock()
@@ -178,7 +178,7 @@ func (a *Agent) keys() *keyList {
 	height := a.store.Committed().Height
 	l := a.stored.Load()
 	if l == nil || l.height != height { // cached, because this reads every block since the last checkpoint
-		l = &keyList{a.cfg.local(a.store).signers(), height}
+		l = &keyList{a.cfg.localChain(a.store).signers(), height}
 		a.stored.Store(l)
 	}
 	return l
@@ -187,7 +187,7 @@ func (a *Agent) keys() *keyList {
 // root returns the latest rotation granted by the root keys, preceded by the rotation before it if there is one. This
 // is the value of NodeStatus.Root.
 func (l *keyList) root() []block.Rotation {
-	serial := l.Newest().Serial
+	serial := l.Latest().Serial
 	if serial == 0 {
 		return nil
 	}
@@ -199,7 +199,7 @@ func (l *keyList) root() []block.Rotation {
 // cluster. If it could, this node may simply be behind. Rotations are public, so anyone could then halt the node by
 // replaying a rotation from its own cluster.
 func (l *keyList) excludes(r block.Rotation, cluster block.Hash) bool {
-	return r.From <= l.height || r.Formed > uint64(FormedIn(cluster)) || r.Formed < l.Newest().Formed
+	return r.From <= l.height || r.FoundedTerm > uint64(FoundedTerm(cluster)) || r.FoundedTerm < l.Latest().FoundedTerm
 }
 
 // outranks reports whether s contains a valid root-key grant that is later than every grant known to this node.
@@ -209,7 +209,7 @@ func (a *Agent) outranks(s *NodeStatus) bool {
 	}
 	before, r := a.cfg.Signers, s.Root[len(s.Root)-1]
 	before.Rotations = s.Root[:len(s.Root)-1] // r's acceptance signature covers the preceding rotation
-	if r.Serial <= max(before.Newest().Serial, a.keys().Newest().Serial, a.cfg.Keys.Serial()) {
+	if r.Serial <= max(before.Latest().Serial, a.keys().Latest().Serial, a.cfg.Keys.Serial()) {
 		return false
 	}
 	zero, err := a.cfg.Executor.BlockZero(a.store)

@@ -134,8 +134,8 @@ func checkChoice(choose func([]*NodeStatus) *NodeStatus) (states int, err error)
 	})
 }
 
-func TestModelOfTheChoice(t *testing.T) {
-	states, err := checkChoice(best)
+func TestChainSelectionModel(t *testing.T) {
+	states, err := checkChoice(bestChain)
 	if err != nil || states < 1000 {
 		t.Errorf("%d states: %v", states, err)
 	}
@@ -158,7 +158,7 @@ func TestChoiceHasTheOldBlocks(t *testing.T) {
 	d := disk{chain: "\x01\x01\x01", synced: 1, final: 3}
 	byState, whole := d.status(), d.status()
 	byState.Base = 3
-	if chosen := best([]*NodeStatus{byState, whole}); chosen != whole {
+	if chosen := bestChain([]*NodeStatus{byState, whole}); chosen != whole {
 		t.Errorf("the chosen chain begins at block %d", chosen.Base)
 	}
 }
@@ -193,7 +193,7 @@ var clusters = [2]block.Hash{{1}, (&Formation{Term: 5}).clusterID()}
 
 // receive delivers the status of node from to node to. If led is set and the sender is running, the status names a
 // leader.
-func (m disputeModel) receive(to, from int, led bool, f finding) disputeModel {
+func (m disputeModel) receive(to, from int, led bool, f classification) disputeModel {
 	status := &NodeStatus{Cluster: clusters[from/2], State: *m.state(from)}
 	if led && m.runs(from) {
 		status.Leader = "leader"
@@ -204,10 +204,10 @@ func (m disputeModel) receive(to, from int, led bool, f finding) disputeModel {
 			return m
 		}
 		status = status.brief()
-		f = finding{outranks: true}
+		f = classification{outranks: true}
 	}
 	s := m.state(to)
-	s.learn(clusters[to/2], 0, status, f)
+	s.update(clusters[to/2], 0, status, f)
 	return m.with(to, s)
 }
 
@@ -218,7 +218,7 @@ func (m disputeModel) keep(node int) disputeModel {
 }
 
 // spread exchanges statuses between all pairs of the given nodes until nothing changes.
-func (m disputeModel) spread(f finding, nodes ...int) disputeModel {
+func (m disputeModel) spread(f classification, nodes ...int) disputeModel {
 	for before := (disputeModel{outranking: -2}); before != m; {
 		before = m
 		for _, to := range nodes {
@@ -234,19 +234,19 @@ func (m disputeModel) next() (all []disputeModel) {
 	for i := range 16 {
 		to, from := i%4, i/4
 		if m.disputes[to].Round < 4 {
-			all = append(all, m.keep(to), m.receive(to, from, true, finding{}), m.receive(to, from, false, finding{}),
-				m.receive(to, from, false, finding{rival: true}), m.receive(to, from, false, finding{ended: true}))
+			all = append(all, m.keep(to), m.receive(to, from, true, classification{}), m.receive(to, from, false, classification{}),
+				m.receive(to, from, false, classification{rival: true}), m.receive(to, from, false, classification{ended: true}))
 		}
 	}
 	return all
 }
 
 func (m disputeModel) check() error {
-	if m.receive(0, 2, true, finding{}).runs(0) && m.receive(2, 0, true, finding{}).runs(2) {
+	if m.receive(0, 2, true, classification{}).runs(0) && m.receive(2, 0, true, classification{}).runs(2) {
 		return errors.New("I10: both clusters sign after an exchange")
 	}
 	for _, node := range []int{0, 2} {
-		if end := m.spread(finding{}, node, node+1).keep(node).spread(finding{}, node, node+1); !end.runs(node + 1) {
+		if end := m.spread(classification{}, node, node+1).keep(node).spread(classification{}, node, node+1); !end.runs(node + 1) {
 			return fmt.Errorf("F4: the operator of node %d cannot overrule the other cluster", node)
 		}
 	}
@@ -254,22 +254,22 @@ func (m disputeModel) check() error {
 		return nil
 	}
 	all := []int{0, 1, 2, 3}
-	settled := m.spread(finding{rival: true}, all...)
+	settled := m.spread(classification{rival: true}, all...)
 	for _, node := range []int{0, 2} {
 		other := 2 - node
-		end := settled.keep(node).spread(finding{rival: true}, all...)
+		end := settled.keep(node).spread(classification{rival: true}, all...)
 		if settled.runs(other) && settled.disputes[other].Round > 0 {
 			if end.runs(node) || end.runs(other) {
 				return fmt.Errorf("F4: both clusters are kept, and one signs: %+v", end)
 			}
-			end = end.keep(node).spread(finding{rival: true}, all...)
+			end = end.keep(node).spread(classification{rival: true}, all...)
 		}
 		if !end.runs(node) || !end.runs(node+1) || end.runs(other) || end.runs(other+1) {
 			return fmt.Errorf("F4: a decision on node %d ends with %+v", node, end)
 		}
 	}
 	undecided := !slices.ContainsFunc(m.disputes[:], func(d Dispute) bool { return d.Round > 0 })
-	if end := m.spread(finding{ended: true}, all...); undecided && (!end.runs(2) || !end.runs(3) || end.runs(0)) {
+	if end := m.spread(classification{ended: true}, all...); undecided && (!end.runs(2) || !end.runs(3) || end.runs(0)) {
 		return fmt.Errorf("F4: the old cluster has ended, and the state is %+v", end)
 	}
 	return nil
@@ -277,7 +277,7 @@ func (m disputeModel) check() error {
 
 // The model's invariants hold in whatever order the nodes exchange statuses, and on whichever nodes operators decide to
 // keep a cluster.
-func TestModelOfDisputes(t *testing.T) {
+func TestDisputeModel(t *testing.T) {
 	total := 0
 	for _, outranking := range []int{-1, 0, 1} {
 		states, err := explore(disputeModel{outranking: outranking}, disputeModel.next, disputeModel.check)
@@ -296,9 +296,9 @@ func TestKeepEndsEveryHalt(t *testing.T) {
 		for cluster := range 2 { // the peer may claim to be a member
 			s := &State{}
 			forged := Dispute{With: clusters[1-cluster], Serial: math.MaxUint64, Round: round}
-			s.learn(clusters[0], 7, &NodeStatus{Cluster: clusters[cluster], State: State{Disputes: []Dispute{forged}}},
-				finding{})
-			if s.idle() == "" || s.Disputes[0].Serial != 7 || !s.keep(7) || s.idle() != "" {
+			s.update(clusters[0], 7, &NodeStatus{Cluster: clusters[cluster], State: State{Disputes: []Dispute{forged}}},
+				classification{})
+			if s.haltReason() == "" || s.Disputes[0].Serial != 7 || !s.keep(7) || s.haltReason() != "" {
 				t.Errorf("round %d: %+v", round, s)
 			}
 		}
@@ -307,7 +307,7 @@ func TestKeepEndsEveryHalt(t *testing.T) {
 
 // An old cluster is considered ended only if the recovered chain contains all of its committed blocks. The test checks
 // this for every state of three voters, every set of halted voters, and every chain that a recovery could have kept.
-func TestModelOfTheEnd(t *testing.T) {
+func TestClusterEndModel(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
@@ -324,7 +324,7 @@ func TestModelOfTheEnd(t *testing.T) {
 				for length := range len(source.chain) + 1 {
 					kept := source.chain[:length]
 					holds := func(r Ref) bool { return int(r.Height) <= length && r == refOf(kept[:r.Height]) }
-					if !weigh(halted, holds).ended {
+					if !classifyCluster(halted, holds).ended {
 						continue
 					}
 					if ended++; !strings.HasPrefix(kept, w.committed) {
@@ -360,7 +360,7 @@ func TestOnlyHaltedVotersEndACluster(t *testing.T) {
 			})
 		}
 		change(nodes[1])
-		if got := weigh(nodes, func(Ref) bool { return true }).ended; got != (name == "") {
+		if got := classifyCluster(nodes, func(Ref) bool { return true }).ended; got != (name == "") {
 			t.Errorf("%q: ended is %t", name, got)
 		}
 	}
@@ -376,7 +376,7 @@ func FuzzDecodeState(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if again, err := decodeState(s.encode()); err != nil || again.idle() != s.idle() {
+		if again, err := decodeState(s.encode()); err != nil || again.haltReason() != s.haltReason() {
 			t.Errorf("%+v becomes %+v: %v", s, again, err)
 		}
 	})
@@ -390,10 +390,10 @@ func TestInventedDisputesAreBounded(t *testing.T) {
 	for i := range 2 * maxDisputes {
 		invented := &NodeStatus{Cluster: block.Hash{2, byte(i)}, Leader: "thief"}
 		invented.Disputes = []Dispute{{With: own, Round: math.MaxUint64}}
-		s.learn(own, 0, invented, finding{})
+		s.update(own, 0, invented, classification{})
 	}
-	if len(s.Disputes) != maxDisputes || s.idle() == "" {
-		t.Fatalf("%d disputes, idle %q", len(s.Disputes), s.idle())
+	if len(s.Disputes) != maxDisputes || s.haltReason() == "" {
+		t.Fatalf("%d disputes, idle %q", len(s.Disputes), s.haltReason())
 	}
 	for _, d := range s.Disputes {
 		if d.Round > maxRoundStep {

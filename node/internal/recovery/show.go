@@ -82,30 +82,30 @@ func Show(ctx context.Context, cfg Config) (_ *Overview, err error) {
 		if own, err = cfg.inspect(reader); err != nil {
 			return nil, err
 		}
-	case blockstore.IsDamage(err):
+	case blockstore.IsCorruption(err):
 		own.Problems = []string{err.Error()}
 	case errors.Is(err, os.ErrNotExist):
 		own.Problems = []string{"the data directory is empty"}
 	case !running:
 		return nil, err
 	}
-	cfg.describe(own)
+	cfg.fillStatus(own)
 	if cfg.Keys == nil {
 		return NewOverview(own, false), nil
 	}
 	c := newClient(&cfg)
-	var blocks chainSource = cfg.local(reader)
+	var blocks chainSource = cfg.localChain(reader)
 	if running {
-		blocks = remote{c, cfg.Peer.Listen}
+		blocks = remoteChain{c, cfg.Peer.Listen}
 		r := c.exchange(ctx, cfg.Peer.Listen, nil)
 		if own = r.Status; own == nil {
 			return nil, fmt.Errorf("the data directory is in use, but no node responds at %s: %s", r.Addr, r.Error)
 		}
 	}
 	o := NewOverview(own, running)
-	o.Others = append(o.Others, c.askAll(ctx, own)...)
+	o.Others = append(o.Others, c.queryAll(ctx, own)...)
 	others := statusesOf(o.Others)
-	o.Silent = cfg.silent(cfg.memberLists([]*NodeStatus{own}, others), others)
+	o.Silent = cfg.unresponsive(cfg.memberLists([]*NodeStatus{own}, others), others)
 	return o, o.compare(ctx, c, blocks)
 }
 
@@ -115,7 +115,7 @@ func (c *Config) inspect(r *blockstore.Reader) (*NodeStatus, error) {
 	if err != nil {
 		return nil, err
 	}
-	s.Served = core.Term(c.local(r).signers().Newest().Formed)
+	s.Served = core.Term(c.localChain(r).signers().Latest().FoundedTerm)
 	problems := []error{r.Unusable()}
 	if s.Intent == nil {
 		synced, height, _ := r.Position()
@@ -146,12 +146,12 @@ func (o *Overview) compare(ctx context.Context, c *client, own chainSource) erro
 				others = append(others, s.Cluster)
 			}
 			nodes[s.Cluster] = append(nodes[s.Cluster], s)
-			sources[s] = remote{c, r.Addr}
+			sources[s] = remoteChain{c, r.Addr}
 		}
 	}
-	ours := best(nodes[o.Cluster])
+	ours := bestChain(nodes[o.Cluster])
 	for _, id := range others {
-		theirs := best(nodes[id])
+		theirs := bestChain(nodes[id])
 		common, err := lastCommon(ctx, sources[ours], sources[theirs],
 			min(ours.Position.Tip.Height, theirs.Position.Tip.Height))
 		f := Fork{Common: common}

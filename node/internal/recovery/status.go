@@ -80,9 +80,9 @@ type NodeStatus struct {
 	// one.
 	Root []block.Rotation `json:"root,omitempty"`
 
-	// unproven is set if the status arrived on a connection that was not authenticated with a valid processor key. In
-	// that case only Root can be verified, and all other fields are untrusted.
-	unproven bool
+	// unauthenticated is set if the status arrived on a connection that was not authenticated with a valid processor
+	// key. In that case only Root can be verified, and all other fields are untrusted.
+	unauthenticated bool
 }
 
 // Incarnations contains the incarnation of a data directory, and the incarnations of the voters in its configuration.
@@ -94,7 +94,7 @@ type Incarnations struct {
 
 // brief returns the subset of a status that may be exchanged on a connection without a valid processor key.
 func (s *NodeStatus) brief() *NodeStatus {
-	b := &NodeStatus{Node: Node{ID: s.ID, PeerAddr: s.PeerAddr}, Leader: s.Leader, Root: s.Root, unproven: s.unproven}
+	b := &NodeStatus{Node: Node{ID: s.ID, PeerAddr: s.PeerAddr}, Leader: s.Leader, Root: s.Root, unauthenticated: s.unauthenticated}
 	if s.inCluster() {
 		b.Cluster = s.Cluster
 	}
@@ -182,7 +182,7 @@ func (s *NodeStatus) readChain(f directory) {
 	if last != nil {
 		// Fall back to the term of the last block in case the stored synced term is unknown, or refers to blocks that
 		// are now missing.
-		s.Position = Position{FormedIn(s.Cluster), core.Term(last.Header.Term), Ref{last.Header.Height, last.Hash()}}
+		s.Position = Position{FoundedTerm(s.Cluster), core.Term(last.Header.Term), Ref{last.Header.Height, last.Hash()}}
 	}
 	switch end := s.Position.Tip; {
 	case end.Height < promised:
@@ -195,11 +195,11 @@ func (s *NodeStatus) readChain(f directory) {
 	s.Term = max(s.Term, s.Position.Synced, core.Term(synced))
 }
 
-// describe completes s with this node's identity, the peer addresses from its config file, and the reason why it may
+// fillStatus completes s with this node's identity, the peer addresses from its config file, and the reason why it may
 // not run, if any.
-func (c *Config) describe(s *NodeStatus) {
+func (c *Config) fillStatus(s *NodeStatus) {
 	s.Node = c.self()
-	s.Waiting = s.idle()
+	s.Waiting = s.haltReason()
 	for _, p := range c.Peer.Peers {
 		s.Addresses = union(s.Addresses, []string{p.Addr})
 	}
@@ -231,12 +231,12 @@ func (s *NodeStatus) has(r Ref) bool {
 	return i < block.Height(len(s.Tail)) && s.Tail[i] == r.Hash
 }
 
-// best returns the node whose chain a recovery should continue from: the node with the highest Position among those
-// that hold the latest final block (PROTOCOL F2). Ties are broken in favor of the node that retains the most old
+// bestChain returns the node whose chain a recovery should continue from: the node with the highest Position among
+// those that hold the latest final block (PROTOCOL F2). Ties are broken in favor of the node that retains the most old
 // blocks, to which a shorter chain can link, then the node with the highest final block, and then the first node.
-func best(all []*NodeStatus) *NodeStatus {
-	newest := slices.MaxFunc(all, func(a, b *NodeStatus) int { return cmp.Compare(a.Final.Height, b.Final.Height) })
-	holders := slices.DeleteFunc(slices.Clone(all), func(s *NodeStatus) bool { return !s.has(newest.Final) })
+func bestChain(all []*NodeStatus) *NodeStatus {
+	latest := slices.MaxFunc(all, func(a, b *NodeStatus) int { return cmp.Compare(a.Final.Height, b.Final.Height) })
+	holders := slices.DeleteFunc(slices.Clone(all), func(s *NodeStatus) bool { return !s.has(latest.Final) })
 	return slices.MaxFunc(holders, func(a, b *NodeStatus) int {
 		return cmp.Or(a.Position.compare(b.Position), cmp.Compare(max(b.Base, 1), max(a.Base, 1)),
 			cmp.Compare(a.Final.Height, b.Final.Height))
@@ -251,7 +251,7 @@ const pageBytes = 4 << 20
 func readBlocks(f directory, from, to block.Height) (blocks []*block.Block, err error) {
 	for h, size := from, 0; h <= to && size < pageBytes; h++ {
 		b, err := f.Block(h)
-		if errors.Is(err, blockstore.ErrNotFound) && !blockstore.IsDamage(err) || errors.Is(err, blockstore.ErrPruned) {
+		if errors.Is(err, blockstore.ErrNotFound) && !blockstore.IsCorruption(err) || errors.Is(err, blockstore.ErrPruned) {
 			break
 		}
 		if err != nil {

@@ -21,31 +21,31 @@ import (
 // This file discovers the other nodes on behalf of Start, and decides whether their cluster is really gone (PROTOCOL
 // F1).
 
-// listenFor is how long Start waits to be contacted by nodes that it does not know. A node without a leader contacts
-// all known addresses once per watchEvery, but its previous attempt may still be waiting to connect.
-const listenFor = 2*watchEvery + dialTimeout
+// listenDuration is how long Start waits to be contacted by nodes that it does not know. A node without a leader
+// contacts all known addresses once per watchInterval, but its previous attempt may still be waiting to connect.
+const listenDuration = 2*watchInterval + dialTimeout
 
 // maxCallers limits how many nodes Start discovers from incoming requests, because an attacker with a processor key
 // can invent any number of nodes.
 const maxCallers = 64
 
-// callers collects the nodes that contact this node while Start is listening. It does not send them a status: a node
-// that is running Start must appear unresponsive, so that two concurrent recoveries both refuse to proceed.
-type callers struct {
+// callerCollector collects the nodes that contact this node while Start is listening. It does not send them a status: a
+// node that is running Start must appear unresponsive, so that two concurrent recoveries both refuse to proceed.
+type callerCollector struct {
 	agent *Agent
-	// provenOnly ignores callers that present a root-key grant but no valid processor key. Anyone can replay a grant,
-	// so the operator needs this option to stop an outsider from blocking the recovery.
-	provenOnly bool
+	// authenticatedOnly ignores callers that present a root-key grant but no valid processor key. Anyone can replay a
+	// grant, so the operator needs this option to stop an outsider from blocking the recovery.
+	authenticatedOnly bool
 
 	mu    sync.Mutex
 	nodes cluster.StoredPeers // only the IDs and peer addresses are set
 }
 
 // ServeConn implements peer.ConnServer.
-func (c *callers) ServeConn(_ context.Context, conn net.Conn, secret block.Key) {
-	proven := c.agent.client.proves(secret)
+func (c *callerCollector) ServeConn(_ context.Context, conn net.Conn, secret block.Key) {
+	authenticated := c.agent.client.isAuthenticated(secret)
 	from := io.LimitReader(conn, maxBriefBytes)
-	if proven {
+	if authenticated {
 		from = conn
 	}
 	var q request
@@ -54,14 +54,14 @@ func (c *callers) ServeConn(_ context.Context, conn net.Conn, secret block.Key) 
 	}
 	// A node that has accepted a later root-key grant may no longer share a processor key with this node, so accept
 	// the grant as proof instead.
-	if s := q.Status; s != nil && (proven || !c.provenOnly && c.agent.outranks(s)) {
+	if s := q.Status; s != nil && (authenticated || !c.authenticatedOnly && c.agent.outranks(s)) {
 		c.add(s.Node)
 	}
 	// if this fails, the client reports the missing response
-	_ = writeMessage(conn, answer{Error: "`recover start` is running on that node"})
+	_ = writeMessage(conn, response{Error: "`recover start` is running on that node"})
 }
 
-func (c *callers) add(n Node) {
+func (c *callerCollector) add(n Node) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	_, known := c.nodes.Find(n.ID)
@@ -73,7 +73,7 @@ func (c *callers) add(n Node) {
 // awaitCallers listens on the peer port for a few seconds, and returns the nodes that contact it. They may have become
 // members while this node was down, and may hold the latest blocks.
 func (a *Agent) awaitCallers(ctx context.Context, o *Options) (cluster.StoredPeers, error) {
-	found := &callers{agent: a, provenOnly: o.Force.Listener}
+	found := &callerCollector{agent: a, authenticatedOnly: o.Force.Listener}
 	cfg := a.cfg.Peer
 	cfg.Peers = []peer.Peer{cfg.Self()}
 	cfg.Shared = a.client.protocol.ServedBy(found)
@@ -82,7 +82,7 @@ func (a *Agent) awaitCallers(ctx context.Context, o *Options) (cluster.StoredPee
 		return cluster.StoredPeers{}, fmt.Errorf("peer link: %w", err)
 	}
 	link.Start()
-	wait.Sleep(ctx, listenFor)
+	wait.Sleep(ctx, listenDuration)
 	err = link.Close()
 	found.mu.Lock()
 	defer found.mu.Unlock()
@@ -103,8 +103,8 @@ const (
 	// stepDownTimeouts is the number of election timeouts after which nodes that have lost their majority no longer
 	// report a leader.
 	stepDownTimeouts = 8
-	// askEvery is the interval at which awaitStepDown polls the nodes.
-	askEvery = 250 * time.Millisecond
+	// pollInterval is the interval at which awaitStepDown polls the nodes.
+	pollInterval = 250 * time.Millisecond
 )
 
 // awaitStepDown polls all nodes until none of them reports a leader, or until a leader without a majority would have
@@ -114,19 +114,19 @@ func (a *Agent) awaitStepDown(ctx context.Context, own *NodeStatus) []Reply {
 	end := time.Now().Add(stepDownTimeouts * a.cfg.MinElection)
 	for {
 		late := time.Now().After(end)
-		replies := a.client.askAll(ctx, own)
-		led := slices.ContainsFunc(replies, func(r Reply) bool { return r.heard() != nil && r.heard().Leader != "" })
-		if late || !led || !wait.Sleep(ctx, askEvery) {
+		replies := a.client.queryAll(ctx, own)
+		led := slices.ContainsFunc(replies, func(r Reply) bool { return r.anyStatus() != nil && r.anyStatus().Leader != "" })
+		if late || !led || !wait.Sleep(ctx, pollInterval) {
 			return replies
 		}
 	}
 }
 
-// refuseLiving returns ErrRefused if the replies show that another cluster may still commit blocks (PROTOCOL F1).
-func (a *Agent) refuseLiving(replies []Reply, o *Options) error {
+// checkNoLiveCluster returns ErrRefused if the replies show that another cluster may still commit blocks (PROTOCOL F1).
+func (a *Agent) checkNoLiveCluster(replies []Reply, o *Options) error {
 	clusters := map[block.Hash][]*NodeStatus{}
 	for _, r := range replies {
-		if s := r.heard(); s != nil && s.Leader != "" && (!s.unproven || a.outranks(s)) {
+		if s := r.anyStatus(); s != nil && s.Leader != "" && (!s.unauthenticated || a.outranks(s)) {
 			return fmt.Errorf("%w: %.64q at %s belongs to a cluster that has a leader, %.64q; a node with an empty "+
 				"data directory joins that cluster by itself", ErrRefused, s.ID, r.Addr, s.Leader)
 		}
@@ -139,7 +139,7 @@ func (a *Agent) refuseLiving(replies []Reply, o *Options) error {
 	mayVote := func(s *NodeStatus) bool { return !s.Halted && len(s.Problems) == 0 }
 	for _, r := range replies {
 		switch s := r.Status; {
-		case s != nil && majority(clusters[s.Cluster], mayVote):
+		case s != nil && hasMajority(clusters[s.Cluster], mayVote):
 			return fmt.Errorf("%w: %.64q at %s belongs to a cluster in which a majority of the voters is running and "+
 				"can elect a leader without this node: run `status` there", ErrRefused, s.ID, r.Addr)
 		case s != nil || !r.Listening || o.Force.Listener:

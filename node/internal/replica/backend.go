@@ -24,30 +24,30 @@ import (
 
 var _ server.Backend = (*Replica)(nil)
 
-// readyAge is the maximum age of the last cluster status before the replica reports that it is not ready. Processors
+// maxViewAge is the maximum age of the last cluster status before the replica reports that it is not ready. Processors
 // send a status ten times per second. The value leaves time to fail over past two unresponsive processors, a failure
 // that a five-node cluster survives. It is also how long the clients of a partitioned replica wait before their load
 // balancer or event stream switches to another node.
-const readyAge = 2*viewPatience + 200*time.Millisecond
+const maxViewAge = 2*viewTimeout + 200*time.Millisecond
 
 // Ready returns nil if this replica has caught up with a cluster that has a leader.
 func (r *Replica) Ready() error {
 	if err := r.halted.Load(); err != nil {
 		return *err
 	}
-	if err := r.follower.outdated(); err != nil {
+	if err := r.follower.checkOutdated(); err != nil {
 		return err
 	}
-	v, own := r.upstream.view(), r.State().Height()
+	v, local := r.upstream.view(), r.State().Height()
 	switch {
-	case time.Since(v.at) > readyAge:
+	case time.Since(v.at) > maxViewAge:
 		return errors.New("this replica is cut off from the processors")
 	case v.Leader == "":
 		return errors.New("the processors have no leader")
-	case r.contradicted():
-		return execution.ErrOtherHistory
-	case v.highest > own+base.ReadyLag:
-		return fmt.Errorf("this replica is %d blocks behind the processors", v.highest-own)
+	case r.isForked():
+		return execution.ErrForked
+	case v.highest > local+base.MaxReadyLag:
+		return fmt.Errorf("this replica is %d blocks behind the processors", v.highest-local)
 	}
 	return nil
 }
@@ -55,12 +55,12 @@ func (r *Replica) Ready() error {
 // healthSource adapts a Replica to the health.Source interface, for use by the health monitor.
 type healthSource struct{ replica *Replica }
 
-// stuckAfter is how long a replica may wait for a block that the processors already have before it reports itself as
+// stallTimeout is how long a replica may wait for a block that the processors already have before it reports itself as
 // stuck.
-const stuckAfter = 10 * time.Second
+const stallTimeout = 10 * time.Second
 
-// stuck reports whether the next block has been missing for stuckAfter. Only the monitor calls it.
-func (r *Replica) stuck(now time.Time) bool {
+// isStalled reports whether the next block has been missing for stallTimeout. Only the monitor calls it.
+func (r *Replica) isStalled(now time.Time) bool {
 	next, _, wanted := r.follower.next()
 	if _, installing := r.base.Installer.Progress(); !wanted || installing {
 		next = 0
@@ -69,7 +69,7 @@ func (r *Replica) stuck(now time.Time) bool {
 		r.awaited = next
 		r.awaitedSince = now
 	}
-	return next > 0 && now.Sub(r.awaitedSince) > stuckAfter
+	return next > 0 && now.Sub(r.awaitedSince) > stallTimeout
 }
 
 // describeRoute formats urls for an error message, and mentions the HTTP proxy if requests to them go through one.
@@ -93,8 +93,8 @@ func (r *Replica) describeRoute(urls []string) string {
 	return text
 }
 
-// Examine implements health.Source.
-func (s healthSource) Examine(now time.Time) []api.Problem {
+// CheckHealth implements health.Source.
+func (s healthSource) CheckHealth(now time.Time) []api.Problem {
 	r := s.replica
 	problems, v := slices.Clone(r.disk.Problems()), r.upstream.view()
 	refusal := r.upstream.refusal.Load()
@@ -102,33 +102,33 @@ func (s healthSource) Examine(now time.Time) []api.Problem {
 	case errors.Is(err, chain.ErrNondeterministic):
 		return append(problems, health.NewProblem(api.ReasonNondeterminism, "%v", err))
 	case r.halted.Load() != nil:
-		return append(problems, otherHistory(err))
-	case r.stuck(now) && time.Since(v.at) <= readyAge && !r.contradicted():
+		return append(problems, chainMismatchProblem(err))
+	case r.isStalled(now) && time.Since(v.at) <= maxViewAge && !r.isForked():
 		p := health.NewProblem(api.ReasonSyncStalled, "cannot fetch block %d from %s", r.awaited,
 			r.describeRoute(r.cfg.Sync.Sources))
 		p.Next = "Read the source node's log, and check sync.sources in this replica's config."
 		return append(problems, p)
 	// Add nothing here: a missing leader is reported by the processors, and missing application code by package base.
-	case err == nil, time.Since(v.at) <= readyAge && (v.Leader == "" || r.base.MissingCode() != nil):
+	case err == nil, time.Since(v.at) <= maxViewAge && (v.Leader == "" || r.base.MissingCode() != nil):
 		return problems
-	case time.Since(v.at) > readyAge && refusal != nil:
+	case time.Since(v.at) > maxViewAge && refusal != nil:
 		p := health.NewProblem(api.ReasonIsolated, "the processors refuse this replica: %s", refusal.Message)
 		if r.cfg.Token == "" {
 			p = health.NewProblem(api.ReasonIsolated, "the processors require a token, but this replica has none")
 		}
 		p.Next = "Set the replica's keys.token to a token with the submit, read and monitor scopes. See ACCESS.md."
 		return append(problems, p)
-	case time.Since(v.at) > readyAge:
+	case time.Since(v.at) > maxViewAge:
 		return append(problems, health.NewProblem(api.ReasonIsolated, "no processor responds at %s",
 			r.describeRoute(r.cfg.Upstream)))
-	case r.contradicted():
-		return append(problems, otherHistory(err))
+	case r.isForked():
+		return append(problems, chainMismatchProblem(err))
 	default:
 		return append(problems, health.NewProblem(api.ReasonBehind, "%v", err))
 	}
 }
 
-func otherHistory(err error) api.Problem {
+func chainMismatchProblem(err error) api.Problem {
 	p := health.NewProblem(api.ReasonChainMismatch, "%v", err)
 	p.Next = "Keep the data directory of this replica: it may be the last copy of its blocks. See RECOVERY.md."
 	return p
@@ -137,12 +137,13 @@ func otherHistory(err error) api.Problem {
 // reportBehindAfter is how long a replica may lag behind before it reports the lag to the processors.
 const reportBehindAfter = time.Minute
 
-// report periodically posts this replica's problems to the first processor that accepts them, until ctx is canceled.
-func (r *Replica) report(ctx context.Context) {
+// reportProblems periodically posts this replica's problems to the first processor that accepts them, until ctx is
+// canceled.
+func (r *Replica) reportProblems(ctx context.Context) {
 	processors := r.cfg.HTTP()
 	defer processors.CloseIdleConnections()
-	for caughtUp := time.Now(); wait.Sleep(ctx, base.ReportEvery); {
-		report := base.Report{ID: r.cfg.ID}
+	for caughtUp := time.Now(); wait.Sleep(ctx, base.ReportInterval); {
+		report := base.ReplicaReport{ID: r.cfg.ID}
 		problems := r.base.Monitor.Problems()
 		if _, behind := health.Find(problems, api.ReasonBehind); !behind {
 			caughtUp = time.Now()
@@ -169,7 +170,7 @@ func (r *Replica) report(ctx context.Context) {
 
 // post sends body to url in a POST request, and reports whether the server responded with 200.
 func post(ctx context.Context, c *http.Client, url string, body []byte) bool {
-	ctx, cancel := context.WithTimeout(ctx, base.ReportEvery/2)
+	ctx, cancel := context.WithTimeout(ctx, base.ReportInterval/2)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, url, bytes.NewReader(body))
 	if err != nil {
@@ -190,7 +191,7 @@ func (r *Replica) Status() api.Status {
 	out.Quorum = v.Quorum
 	out.Invited = v.Invited
 	out.Removed = v.Removed
-	if time.Since(v.at) > readyAge {
+	if time.Since(v.at) > maxViewAge {
 		out.Leader = ""
 	}
 	for _, m := range v.Members {
@@ -212,7 +213,7 @@ func (r *Replica) Cluster() api.Cluster {
 	out.Time = time.Now().UnixMilli()
 	out.ChainID = st.ChainID()
 	out.ChainVersion = st.ChainVersion()
-	if age > readyAge {
+	if age > maxViewAge {
 		out.Leader = ""
 	}
 	out.Members = make([]api.ClusterMember, len(v.Members))
@@ -220,13 +221,13 @@ func (r *Replica) Cluster() api.Cluster {
 		if m.ReportAgeMs >= 0 {
 			m.ReportAgeMs += age.Milliseconds()
 		}
-		m.Alive = m.Alive && age <= readyAge
+		m.Alive = m.Alive && age <= maxViewAge
 		out.Members[i] = m
 	}
 	out.Problems = r.base.Monitor.Problems()
 	out.PendingRestart = r.base.PendingRestart()
 	out.History = r.base.StoredHistory()
-	out.Verdict = health.Judge(&out)
+	out.Verdict = health.Evaluate(&out)
 	return out
 }
 
@@ -238,8 +239,8 @@ func (r *Replica) WatchCluster(ctx context.Context) <-chan *api.Cluster {
 	return ch
 }
 
-// refuseHalted returns a 503 API error if the replica has halted after refusing a block, and nil otherwise.
-func (r *Replica) refuseHalted() error {
+// checkHalted returns a 503 API error if the replica has halted after refusing a block, and nil otherwise.
+func (r *Replica) checkHalted() error {
 	if err := r.halted.Load(); err != nil {
 		return api.Unavailable((*err).Error())
 	}
@@ -250,11 +251,11 @@ func (r *Replica) refuseHalted() error {
 // with the processors' chain (PROTOCOL F5). Exports skip this check, because the replica may hold the last copy of
 // blocks that the processors have lost.
 func (r *Replica) CheckFork() error {
-	if err := r.refuseHalted(); err != nil {
+	if err := r.checkHalted(); err != nil {
 		return err
 	}
-	if r.contradicted() {
-		return api.Unavailable(execution.ErrOtherHistory.Error())
+	if r.isForked() {
+		return api.Unavailable(execution.ErrForked.Error())
 	}
 	return nil
 }
@@ -288,16 +289,16 @@ func (r *Replica) HoldsLease(context.Context) bool { return false }
 
 var _ server.AdminBackend = (*Replica)(nil)
 
-// notMember returns the error for an operator who tries to change the cluster through a replica.
-func notMember() error {
+// notMemberError returns the error for an operator who tries to change the cluster through a replica.
+func notMemberError() error {
 	return api.Rejected("a replica is not a member of the cluster: run this command with a processor's config file")
 }
 
 // LeaderTransfer implements server.AdminBackend.
-func (*Replica) LeaderTransfer(context.Context, string) error { return notMember() }
+func (*Replica) LeaderTransfer(context.Context, string) error { return notMemberError() }
 
 // MemberChange implements server.AdminBackend.
-func (*Replica) MemberChange(context.Context, api.MemberRequest) error { return notMember() }
+func (*Replica) MemberChange(context.Context, api.MemberRequest) error { return notMemberError() }
 
 // UpgradeStatus fetches the upgrade status from a processor.
 func (r *Replica) UpgradeStatus(ctx context.Context) (api.Upgrade, error) {
@@ -309,23 +310,23 @@ func (r *Replica) UpgradeStatus(ctx context.Context) (api.Upgrade, error) {
 }
 
 // ProposeUpgrade implements server.AdminBackend.
-func (*Replica) ProposeUpgrade(context.Context, string, bool) error { return notMember() }
+func (*Replica) ProposeUpgrade(context.Context, string, bool) error { return notMemberError() }
 
 // UpgradeWarnings implements server.AdminBackend. A replica cannot propose a version.
 func (*Replica) UpgradeWarnings(string) []string { return nil }
 
 // RehearseUpgrade implements server.AdminBackend.
 func (*Replica) RehearseUpgrade(context.Context, api.RehearsalRequest) (api.Rehearsal, error) {
-	return api.Rehearsal{}, notMember()
+	return api.Rehearsal{}, notMemberError()
 }
 
 // PrepareRotation implements server.AdminBackend.
 func (*Replica) PrepareRotation(bool) (api.RotationRequest, error) {
-	return api.RotationRequest{}, notMember()
+	return api.RotationRequest{}, notMemberError()
 }
 
 // RotateProcessor implements server.AdminBackend.
-func (*Replica) RotateProcessor(context.Context, block.Grant, bool) error { return notMember() }
+func (*Replica) RotateProcessor(context.Context, block.Grant, bool) error { return notMemberError() }
 
 // CancelUpgrade implements server.AdminBackend.
-func (*Replica) CancelUpgrade(context.Context) error { return notMember() }
+func (*Replica) CancelUpgrade(context.Context) error { return notMemberError() }

@@ -121,14 +121,14 @@ func TestBalancersRepeatNoTransaction(t *testing.T) {
 			var posts atomic.Int64
 			var addrs [2]string
 			for i := range addrs {
-				replica := httptest.NewServer(http.HandlerFunc(func(answer http.ResponseWriter, r *http.Request) {
+				replica := httptest.NewServer(http.HandlerFunc(func(resp http.ResponseWriter, r *http.Request) {
 					if r.Method != http.MethodPost {
 						return
 					}
 					if posts.Add(1) == 1 {
 						panic(http.ErrAbortHandler)
 					}
-					answer.WriteHeader(http.StatusUnprocessableEntity)
+					resp.WriteHeader(http.StatusUnprocessableEntity)
 				}))
 				t.Cleanup(replica.Close)
 				addrs[i] = replica.Listener.Addr().String()
@@ -180,10 +180,10 @@ func TestHAProxyEndsRequestsOfASilentReplica(t *testing.T) {
 	haproxy := balancers["haproxy"]
 	url := startBalancer(t, haproxy.file, addrs, w.host, haproxy.fill, haproxy.command...)
 	w.until("the balancer serves", func() bool { return serves(url) })
-	began := time.Now()
+	started := time.Now()
 	//nolint:noctx // this test's own server
 	resp, err := (&http.Client{Timeout: 30 * time.Second}).Post(url+"/v1/transactions", "", strings.NewReader("{}"))
-	t.Logf("the request has ended after %v", time.Since(began))
+	t.Logf("the request has ended after %v", time.Since(started))
 	if err == nil {
 		_ = resp.Body.Close()
 	}

@@ -29,8 +29,8 @@ import (
 	"github.com/baton-ha/baton/node/internal/replica"
 )
 
-// patience is the timeout for every wait. It allows for a slow machine and the race detector.
-const patience = 2 * time.Minute
+// waitTimeout is the timeout for every wait. It allows for a slow machine and the race detector.
+const waitTimeout = 2 * time.Minute
 
 // testCluster is a cluster of processors with replicas, all in this process.
 type testCluster struct {
@@ -103,7 +103,7 @@ func (w *testCluster) serve(h http.HandlerFunc) string {
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	s := httptest.Server{Listener: l, Config: &http.Server{Handler: h, ReadHeaderTimeout: patience}}
+	s := httptest.Server{Listener: l, Config: &http.Server{Handler: h, ReadHeaderTimeout: waitTimeout}}
 	s.Start()
 	w.t.Cleanup(s.Close)
 	return s.URL
@@ -184,9 +184,9 @@ func (w *testCluster) start(cfg replica.Config) *testReplica {
 
 func (w *testCluster) until(what string, ok func() bool) {
 	w.t.Helper()
-	for deadline := time.Now().Add(patience); !ok(); {
+	for deadline := time.Now().Add(waitTimeout); !ok(); {
 		if time.Now().After(deadline) {
-			w.t.Fatalf("waited %v in vain until %s", patience, what)
+			w.t.Fatalf("waited %v in vain until %s", waitTimeout, what)
 		}
 		time.Sleep(2 * time.Millisecond) //nolint:forbidigo // polls a condition
 	}
@@ -401,8 +401,8 @@ func TestProcessorsShowAFullDisk(t *testing.T) {
 	})
 }
 
-// TestCutOff verifies that a replica that cannot reach the processors does not pass off stale data as current.
-func TestCutOff(t *testing.T) {
+// TestIsolated verifies that a replica that cannot reach the processors does not pass off stale data as current.
+func TestIsolated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newCluster(t, 1)
 		r := w.start(w.config("replica1"))

@@ -22,12 +22,12 @@ import (
 )
 
 const (
-	// fetchRetry is the initial backoff after a failed block fetch. It doubles up to longestRetry. Learning of a new
-	// height triggers an immediate retry.
-	fetchRetry, longestRetry = 2 * time.Millisecond, time.Second
-	// baseAfter is the backoff at which the follower starts checking whether the processors have pruned the block that
-	// it needs.
-	baseAfter = 100 * time.Millisecond
+	// minRetryDelay is the initial backoff after a failed block fetch. It doubles up to maxRetryDelay. Learning of a
+	// new height triggers an immediate retry.
+	minRetryDelay, maxRetryDelay = 2 * time.Millisecond, time.Second
+	// pruneCheckAfter is the backoff at which the follower starts checking whether the processors have pruned the block
+	// that it needs.
+	pruneCheckAfter = 100 * time.Millisecond
 )
 
 // follower fetches and executes blocks until this replica's chain reaches the highest height known to be final.
@@ -71,19 +71,19 @@ func (f *follower) SetSnapshotPending(on bool) {
 func (f *follower) next() (from, to block.Height, ok bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	own := f.chain.Final().Height()
-	return own + 1, f.wanted, f.wanted > own && !f.snapshotPending && f.refused != own+1 && f.outdated() == nil
+	local := f.chain.Final().Height()
+	return local + 1, f.wanted, f.wanted > local && !f.snapshotPending && f.refused != local+1 && f.checkOutdated() == nil
 }
 
 // run keeps extending the chain until ctx is canceled.
 func (f *follower) run(ctx context.Context) {
-	pause, outdated := fetchRetry, false
-	if err := f.outdated(); errors.Is(err, execution.ErrNoState) {
+	pause, outdated := minRetryDelay, false
+	if err := f.checkOutdated(); errors.Is(err, execution.ErrNoState) {
 		f.log.Warn().Err(err).Msg("this binary cannot reproduce block 0; waiting to fetch a state from a processor")
 	}
 	for {
 		var retry <-chan time.Time
-		if err := f.outdated(); err != nil && !outdated && !errors.Is(err, execution.ErrNoState) {
+		if err := f.checkOutdated(); err != nil && !outdated && !errors.Is(err, execution.ErrNoState) {
 			outdated = true
 			f.log.Error().Err(err).Msg(
 				"paused at the last block that this binary can execute; still serving reads")
@@ -92,21 +92,21 @@ func (f *follower) run(ctx context.Context) {
 			err := f.fetch(ctx, from, to)
 			switch {
 			case err == nil:
-				pause = fetchRetry
+				pause = minRetryDelay
 				continue
 			case ctx.Err() != nil:
 				return
-			case errors.Is(err, statesync.ErrUntrusted), errors.Is(err, execution.ErrOtherHistory),
+			case errors.Is(err, statesync.ErrUntrusted), errors.Is(err, execution.ErrForked),
 				errors.Is(err, blockstore.ErrFailed), blockstore.IsStateUnusable(err):
 				f.base.Fail(err)
 				return
 			}
 			f.log.Debug().Err(err).Uint64("height", uint64(from)).Msg("failed to fetch the next block")
-			if pause >= baseAfter {
+			if pause >= pruneCheckAfter {
 				f.checkPruned(ctx, from)
 			}
 			retry = time.After(pause)
-			pause = min(2*pause, longestRetry)
+			pause = min(2*pause, maxRetryDelay)
 		}
 		select {
 		case <-f.signal:
@@ -141,14 +141,14 @@ func (f *follower) extend(ctx context.Context, b block.Final) (more bool, err er
 		return false, nil
 	}
 	err = f.chain.Add(ctx, b)
-	if errors.Is(err, execution.ErrOtherHistory) {
+	if errors.Is(err, execution.ErrForked) {
 		f.forked = err
 	}
 	if errors.Is(err, chain.ErrNondeterministic) {
 		f.mu.Lock()
 		f.refused = b.Block.Header.Height
 		f.mu.Unlock()
-		f.base.Installer.NotReproduced(replication.Ref{Height: b.Block.Header.Height, Hash: b.Block.Hash()}, err)
+		f.base.Installer.OnNotReproduced(replication.Ref{Height: b.Block.Header.Height, Hash: b.Block.Hash()}, err)
 		return false, nil
 	}
 	return true, err
@@ -172,13 +172,13 @@ func (f *follower) checkPruned(ctx context.Context, next block.Height) {
 	ctx, cancel := context.WithTimeout(ctx, indexTimeout)
 	defer cancel()
 	if s, err := f.upstream.reads.Status(ctx); err == nil && s.Base > next {
-		f.base.Installer.Pruned(s.Base, "upstream")
+		f.base.Installer.OnPruned(s.Base, "upstream")
 	}
 }
 
-// outdated returns an error that explains why this binary cannot follow the chain any further, or nil if it can
+// checkOutdated returns an error that explains why this binary cannot follow the chain any further, or nil if it can
 // (PROTOCOL U3).
-func (f *follower) outdated() error {
+func (f *follower) checkOutdated() error {
 	err := f.base.MissingCode()
 	if err != nil && !f.base.Executor.Observes(f.base.Final.State()) {
 		return fmt.Errorf("%w; replicas must be upgraded before the processors", err)

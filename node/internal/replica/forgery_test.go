@@ -47,8 +47,8 @@ func TestLyingProcessor(t *testing.T) {
 		if _, err := r.Submit(t.Context(), tx); !client.IsCode(err, api.CodeUnknownOutcome) {
 			t.Errorf("the lie was passed on: %v", err)
 		}
-		if answer, err := r.Processors().Receipt(t.Context(), liar, peerapi.ReceiptQuery{Tx: tx.Hash()}); err == nil && answer.Found {
-			t.Errorf("the receipt was believed: %+v", answer)
+		if resp, err := r.Processors().Receipt(t.Context(), liar, peerapi.ReceiptQuery{Tx: tx.Hash()}); err == nil && resp.Found {
+			t.Errorf("the receipt was believed: %+v", resp)
 		}
 	})
 }

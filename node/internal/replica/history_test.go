@@ -46,7 +46,7 @@ func TestUpstreamWithGap(t *testing.T) {
 		p := w.start(cfg).Processors()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		if a, err := p.Receipt(ctx, url, peerapi.ReceiptQuery{Tx: block.Hash{1}}); err != nil || a.Base != base || !a.AskedPeers {
+		if a, err := p.Receipt(ctx, url, peerapi.ReceiptQuery{Tx: block.Hash{1}}); err != nil || a.Base != base || !a.QueriedPeers {
 			t.Errorf("unknown receipt: %+v, %v", a, err)
 		}
 		if _, err := p.Events(ctx, url, lost); !errors.Is(err, blockstore.ErrNoEvents) {

@@ -15,17 +15,17 @@ import (
 
 type indexFunc func(context.Context) (block.Height, error)
 
-func (i indexFunc) askIndex(ctx context.Context) (block.Height, error) { return i(ctx) }
+func (i indexFunc) fetchReadIndex(ctx context.Context) (block.Height, error) { return i(ctx) }
 
 // TestReadIndexIsShared verifies that concurrent reads share one read index request, but that no read uses a request
 // that was sent before the read started.
 func TestReadIndexIsShared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		answers := make(chan block.Height)
+		responses := make(chan block.Height)
 		requests := 0
-		x := readIndex{leader: indexFunc(func(context.Context) (block.Height, error) {
+		x := readIndexBatcher{leader: indexFunc(func(context.Context) (block.Height, error) {
 			requests++
-			return <-answers, nil
+			return <-responses, nil
 		})}
 		var reads sync.WaitGroup
 		read := func(want block.Height) {
@@ -41,8 +41,8 @@ func TestReadIndexIsShared(t *testing.T) {
 			read(6)
 		}
 		synctest.Wait()
-		answers <- 5
-		answers <- 6
+		responses <- 5
+		responses <- 6
 		reads.Wait()
 		if requests != 2 {
 			t.Errorf("%d requests for the reads", requests)
@@ -75,8 +75,8 @@ func TestSubmitError(t *testing.T) {
 		},
 		"not text": {client.ErrBadMessage, api.CodeMalformed},
 	} {
-		if answer, ok := errors.AsType[*api.Error](submitError(test.err)); !ok || answer.Code != test.want {
-			t.Errorf("%s: %v, want %s", name, answer, test.want)
+		if resp, ok := errors.AsType[*api.Error](submitError(test.err)); !ok || resp.Code != test.want {
+			t.Errorf("%s: %v, want %s", name, resp, test.want)
 		}
 	}
 }

@@ -13,17 +13,17 @@ import (
 // indexTimeout is the timeout for a single read index request.
 const indexTimeout = time.Second
 
-// readIndex asks a processor for the height that a linearizable read must include. Reads that are waiting at the same
-// time share one request, but a read never uses a request that was sent before the read started. It is safe for
+// readIndexBatcher asks a processor for the height that a linearizable read must include. Reads that are waiting at the
+// same time share one request, but a read never uses a request that was sent before the read started. It is safe for
 // concurrent use.
-type readIndex struct {
+type readIndexBatcher struct {
 	leader interface {
-		askIndex(ctx context.Context) (block.Height, error)
+		fetchReadIndex(ctx context.Context) (block.Height, error)
 	}
 
-	mu     sync.Mutex
-	asking bool
-	next   *indexRound // shared by the reads waiting for the next request; nil if there are none
+	mu       sync.Mutex
+	inFlight bool
+	next     *indexRound // shared by the reads waiting for the next request; nil if there are none
 }
 
 // indexRound is one shared read index request. height and err are valid once done is closed.
@@ -34,15 +34,15 @@ type indexRound struct {
 }
 
 // get returns a height that includes everything that was final on any node before the call.
-func (r *readIndex) get(ctx context.Context) (block.Height, error) {
+func (r *readIndexBatcher) get(ctx context.Context) (block.Height, error) {
 	r.mu.Lock()
 	if r.next == nil {
 		r.next = &indexRound{done: make(chan struct{})}
 	}
 	round := r.next
-	if !r.asking {
-		r.asking = true
-		go r.askAll(context.WithoutCancel(ctx))
+	if !r.inFlight {
+		r.inFlight = true
+		go r.fetchLoop(context.WithoutCancel(ctx))
 	}
 	r.mu.Unlock()
 	select {
@@ -53,50 +53,50 @@ func (r *readIndex) get(ctx context.Context) (block.Height, error) {
 	}
 }
 
-// askAll sends read index requests, one at a time, until no more reads are waiting.
-func (r *readIndex) askAll(ctx context.Context) {
+// fetchLoop sends read index requests, one at a time, until no more reads are waiting.
+func (r *readIndexBatcher) fetchLoop(ctx context.Context) {
 	for {
 		r.mu.Lock()
 		round := r.next
 		r.next = nil
-		r.asking = round != nil
+		r.inFlight = round != nil
 		r.mu.Unlock()
 		if round == nil {
 			return
 		}
 		bounded, cancel := context.WithTimeout(ctx, indexTimeout)
-		round.height, round.err = r.leader.askIndex(bounded)
+		round.height, round.err = r.leader.fetchReadIndex(bounded)
 		cancel()
 		close(round.done)
 	}
 }
 
-// askIndex asks the leader for a read index. It fails if this replica holds blocks that are not in the leader's chain,
-// so that reads are never served from a dead fork.
-func (r *Replica) askIndex(ctx context.Context) (block.Height, error) {
-	if err := r.refuseHalted(); err != nil {
+// fetchReadIndex asks the leader for a read index. It fails if this replica holds blocks that are not in the leader's
+// chain, so that reads are never served from a dead fork.
+func (r *Replica) fetchReadIndex(ctx context.Context) (block.Height, error) {
+	if err := r.checkHalted(); err != nil {
 		return 0, err
 	}
-	own := r.State().Height()
+	local := r.State().Height()
 	h, err := r.upstream.reads.ReadIndex(ctx)
 	r.follower.want(h)
-	if err == nil && h < own {
-		r.lost.Store(uint64(own))
+	if err == nil && h < local {
+		r.lost.Store(uint64(local))
 	}
-	if err == nil && (h < own || r.contradicted()) {
-		err = api.Unavailable(execution.ErrOtherHistory.Error())
+	if err == nil && (h < local || r.isForked()) {
+		err = api.Unavailable(execution.ErrForked.Error())
 	}
 	return h, err
 }
 
-// contradicted reports whether this replica has a different block at the height of a processor's latest final block,
+// isForked reports whether this replica has a different block at the height of a processor's latest final block,
 // or a block that the leader lacks (PROTOCOL F5). The processors' reports are not signed, so the replica stops serving
 // only while the contradiction lasts.
-func (r *Replica) contradicted() bool {
+func (r *Replica) isForked() bool {
 	v := r.upstream.view()
 	if v.Height < block.Height(r.lost.Load()) {
 		return true
 	}
-	own, err := r.base.Store.HashAt(v.Height)
-	return err == nil && v.Height > 0 && own != v.TipHash
+	local, err := r.base.Store.HashAt(v.Height)
+	return err == nil && v.Height > 0 && local != v.TipHash
 }

@@ -69,7 +69,7 @@ type Replica struct {
 	base     *base.Base
 	follower *follower
 	upstream *upstream
-	index    readIndex
+	index    readIndexBatcher
 	disk     *cluster.Health
 	watchers pubsub.Topic[*api.Cluster]
 	halted   atomic.Pointer[error] // why the replica has stopped following the chain, or nil
@@ -98,10 +98,10 @@ func New(cfg Config) (*Replica, error) {
 		}
 	}
 	r := &Replica{cfg: cfg, log: cfg.Logger}
-	if r.base, err = base.Open(&r.cfg.Config, base.ShareFiles(files)); err != nil {
+	if r.base, err = base.Open(&r.cfg.Config, base.NewFDLimits(files)); err != nil {
 		return nil, err
 	}
-	if err := r.makeParts(); err != nil {
+	if err := r.initComponents(); err != nil {
 		return nil, errors.Join(err, r.base.Store.Close())
 	}
 	return r, nil
@@ -115,14 +115,14 @@ func prepareStore(store *blockstore.Store, cfg *Config) error {
 		return ErrNotReplica
 	}
 	if store.Import() == blockstore.ImportNone {
-		if err := store.SetImport(blockstore.ImportedJoins); err != nil {
+		if err := store.SetImport(blockstore.ImportedJoinOnly); err != nil {
 			return err
 		}
 	}
 	return catchup.CheckStored(store, statesync.Pinned(cfg.Sync.Pin))
 }
 
-func (r *Replica) makeParts() (err error) {
+func (r *Replica) initComponents() (err error) {
 	cfg, b := &r.cfg, r.base
 	r.Backend = b.Backend
 	if err := prepareStore(b.Store, cfg); err != nil {
@@ -146,7 +146,7 @@ func (r *Replica) makeParts() (err error) {
 	}, nil)
 	others := processorClient{r}
 	return b.Connect(f.chain.Final(), base.Role{
-		Node: r, Follower: f, Others: others, Blocks: f.source, States: f.source,
+		Node: r, Follower: f, Remote: others, Blocks: f.source, Snapshots: f.source,
 		Health: healthSource{r},
 	})
 }
@@ -155,11 +155,11 @@ func (r *Replica) makeParts() (err error) {
 // replica to stop.
 func (r *Replica) Run(ctx context.Context) error {
 	r.base.StartTasks(ctx)
-	r.base.Go(r.follower.chain.Run, r.follower.run, r.follower.source.WatchKeys, r.watchAll, r.disk.Run, r.report)
+	r.base.Go(r.follower.chain.Run, r.follower.run, r.follower.source.WatchKeys, r.watchAll, r.disk.Run, r.reportProblems)
 	err := r.base.Run(ctx)
 	// Halt instead of exiting. After a restart, a replica on a dead fork would report itself as ready until it
 	// encountered the conflicting block again (PROTOCOL F5).
-	for errors.Is(err, execution.ErrOtherHistory) || isRefusal(err) && r.base.Watches() {
+	for errors.Is(err, execution.ErrForked) || isInvalidBlock(err) && r.base.HasWatcher() {
 		r.halted.Store(new(err))
 		r.log.Error().Err(err).Msg("stopped following the chain; staying up to report alarms")
 		err = r.base.Wait(ctx)
@@ -174,9 +174,9 @@ func (r *Replica) Run(ctx context.Context) error {
 	return errors.Join(err, r.base.Drain(drain), r.Close())
 }
 
-// isRefusal reports whether err means that the replica refused a block from the processors, as opposed to a local
+// isInvalidBlock reports whether err means that the replica refused a block from the processors, as opposed to a local
 // failure.
-func isRefusal(err error) bool {
+func isInvalidBlock(err error) bool {
 	return errors.Is(err, chain.ErrNondeterministic) || errors.Is(err, statesync.ErrUntrusted)
 }
 

@@ -15,10 +15,10 @@ import (
 	"github.com/baton-ha/baton/node/client"
 )
 
-// TestReplicaPassesItsClientsOn verifies that a replica authenticates to the processors with its own token, and tells
-// them which client submitted each transaction (S2). If they refuse the replica's token, the client must not be told
-// that its own token is invalid.
-func TestReplicaPassesItsClientsOn(t *testing.T) {
+// TestReplicaForwardsClientAddress verifies that a replica authenticates to the processors with its own token, and
+// tells them which client submitted each transaction (S2). If they refuse the replica's token, the client must not be
+// told that its own token is invalid.
+func TestReplicaForwardsClientAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newCluster(t, 1)
 		target, _ := url.Parse(w.urls[0])

@@ -34,7 +34,7 @@ func (r *Replica) SubmitParsed(ctx context.Context, txs []chain.Parsed, wait api
 	out := make([]api.Outcome, len(txs))
 	// This binary cannot execute new blocks, so return existing receipts and send the client to another node for the
 	// rest (PROTOCOL U12).
-	if other := execution.AskOtherNode(r.base.Executor, r.base.Final.State()); other != nil {
+	if other := execution.CheckCanExecute(r.base.Executor, r.base.Final.State()); other != nil {
 		for i, p := range txs {
 			if receipt, found, err := r.Receipt(ctx, p.Raw.Hash()); err == nil && found {
 				out[i].Receipt = receipt
@@ -69,47 +69,47 @@ func (r *Replica) SubmitParsed(ctx context.Context, txs []chain.Parsed, wait api
 		case wait == api.WaitAccepted:
 			*o = got
 		default:
-			o.Receipt, o.Err = r.confirm(ctx, got.Receipt)
+			o.Receipt, o.Err = r.verifyReceipt(ctx, got.Receipt)
 		}
 	}
 	return out
 }
 
-// confirm verifies a receipt from a processor. It waits until this node has the signed block, and returns the local
-// receipt if the two match.
-func (r *Replica) confirm(ctx context.Context, got api.Receipt) (api.Receipt, error) {
+// verifyReceipt verifies a receipt from a processor. It waits until this node has the signed block, and returns the
+// local receipt if the two match.
+func (r *Replica) verifyReceipt(ctx context.Context, got api.Receipt) (api.Receipt, error) {
 	r.follower.want(got.Height)
 	if _, err := r.base.Final.AwaitExecuted(ctx, r.base.Executor, got.Height); err != nil {
 		return api.Receipt{}, api.UnknownOutcome()
 	}
-	own, found, err := r.Receipt(ctx, got.Hash)
-	if err != nil || !found || own.Height != got.Height || own.Index != got.Index || own.BlockHash != got.BlockHash {
+	local, found, err := r.Receipt(ctx, got.Hash)
+	if err != nil || !found || local.Height != got.Height || local.Index != got.Index || local.BlockHash != got.BlockHash {
 		r.log.Warn().Err(err).Stringer("tx", got.Hash).Uint64("height", uint64(got.Height)).Bool("found", found).
 			Msg("failed to verify receipt from processor")
 		return api.Receipt{}, api.UnknownOutcome()
 	}
-	return own, nil
+	return local, nil
 }
 
 // submitError converts an error from the processors into the API error for the client. A rejection is passed on only
 // if no other processor may still hold the transaction, because a 4xx response promises that the transaction will not
 // be included in a block.
 func submitError(err error) error {
-	answer, answered := errors.AsType[*client.APIError](err)
+	resp, responded := errors.AsType[*client.APIError](err)
 	switch {
 	case errors.Is(err, client.ErrUnknownOutcome), errors.Is(err, client.ErrEarlierAttempt):
 		return api.UnknownOutcome()
 	case errors.Is(err, client.ErrUnavailable):
-		if answered && (answer.Code == api.CodeOverloaded || answer.Code == api.CodeNoSpace) {
-			return answer
+		if responded && (resp.Code == api.CodeOverloaded || resp.Code == api.CodeNoSpace) {
+			return resp
 		}
 		return api.NoLeader(0)
-	case client.RefusesToken(err): // the replica's token was refused, so do not blame the client's token
+	case client.IsAuthError(err): // the replica's token was refused, so do not blame the client's token
 		refused := api.NoLeader(0)
-		refused.Message = "the processors refuse this replica's token: " + answer.Message
+		refused.Message = "the processors refuse this replica's token: " + resp.Message
 		return refused
-	case answered:
-		return answer
+	case responded:
+		return resp
 	case errors.Is(err, client.ErrBadMessage):
 		return api.Malformed("the payload is not UTF-8")
 	}

@@ -45,9 +45,9 @@ func TestNoStateAboveTheTrustedBlock(t *testing.T) {
 	})
 }
 
-// TestDirWithAStateOfOthers verifies that a directory remembers that its state came from a snapshot, even after all
+// TestDirWithInstalledSnapshot verifies that a directory remembers that its state came from a snapshot, even after all
 // blocks have been backfilled and the sync mode has changed.
-func TestDirWithAStateOfOthers(t *testing.T) {
+func TestDirWithInstalledSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, blocks := pinnedCluster(t)
 		cfg := w.config("replica")

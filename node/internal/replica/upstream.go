@@ -20,14 +20,14 @@ import (
 )
 
 const (
-	// viewPatience is how long the replica waits for a cluster status from a processor before it switches to another
+	// viewTimeout is how long the replica waits for a cluster status from a processor before it switches to another
 	// processor.
-	viewPatience = 800 * time.Millisecond
-	// viewRetry is the delay before trying again after all processors have failed.
-	viewRetry = 100 * time.Millisecond
-	// preferEvery is how often the replica switches transaction submission back to the processor whose events it is
+	viewTimeout = 800 * time.Millisecond
+	// viewRetryDelay is the delay before trying again after all processors have failed.
+	viewRetryDelay = 100 * time.Millisecond
+	// preferInterval is how often the replica switches transaction submission back to the processor whose events it is
 	// watching. If that processor stays slow, each switch causes a few transactions to be sent twice.
-	preferEvery = 3 * time.Second
+	preferInterval = 3 * time.Second
 )
 
 // view is the state of the cluster as a processor reports it.
@@ -40,25 +40,25 @@ type view struct {
 // upstream holds this replica's view of the cluster, and its API clients for the processors. It is safe for concurrent
 // use.
 type upstream struct {
-	each  map[string]*client.Client // one client per processor URL
-	reads *client.Client            // client for reads; uses all processors, preferring the leader
-	txs   *client.Client            // client for transactions; uses all processors
+	clients map[string]*client.Client // one client per processor URL
+	reads   *client.Client            // client for reads; uses all processors, preferring the leader
+	txs     *client.Client            // client for transactions; uses all processors
 
-	newest  pubsub.Value[view]
+	latest  pubsub.Value[view]
 	refusal atomic.Pointer[api.Error] // why this replica's token was refused; cleared by the next view
 }
 
 // newUpstream creates the API clients for the processors at urls. They send their requests through http.
 func newUpstream(urls []string, chain client.Chain, http *http.Client) (*upstream, error) {
-	u := &upstream{each: map[string]*client.Client{}}
+	u := &upstream{clients: map[string]*client.Client{}}
 	quick := client.Options{
 		HTTP: http, Chain: chain, AttemptTimeout: indexTimeout,
 		BackoffMin: 10 * time.Millisecond,
-		BackoffMax: 200 * time.Millisecond, StreamSilence: viewPatience,
+		BackoffMax: 200 * time.Millisecond, StreamIdleTimeout: viewTimeout,
 	}
 	var err error
 	for _, url := range urls {
-		if u.each[url], err = client.New([]string{url}, quick); err != nil {
+		if u.clients[url], err = client.New([]string{url}, quick); err != nil {
 			return nil, fmt.Errorf("upstream: %w", err)
 		}
 	}
@@ -68,27 +68,27 @@ func newUpstream(urls []string, chain client.Chain, http *http.Client) (*upstrea
 	if u.txs, err = client.New(urls, client.Options{HTTP: http, Chain: chain}); err != nil {
 		return nil, fmt.Errorf("upstream: %w", err)
 	}
-	u.newest.Store(&view{})
+	u.latest.Store(&view{})
 	return u, nil
 }
 
 func (u *upstream) close() {
 	u.reads.Close()
 	u.txs.Close()
-	for _, c := range u.each {
+	for _, c := range u.clients {
 		c.Close()
 	}
 }
 
 // view returns the most recently received cluster status, which is stale if no processor is responding.
-func (u *upstream) view() *view { return u.newest.Load() }
+func (u *upstream) view() *view { return u.latest.Load() }
 
 // awaitLeader waits until a recent cluster status shows a leader, for as long as a processor would wait. It returns
 // false on timeout.
 func (u *upstream) awaitLeader(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(ctx, submit.NoLeaderAfter)
+	ctx, cancel := context.WithTimeout(ctx, submit.NoLeaderTimeout)
 	defer cancel()
-	return u.newest.Wait(ctx, func(v *view) bool { return v.Leader != "" && time.Since(v.at) <= readyAge })
+	return u.latest.Wait(ctx, func(v *view) bool { return v.Leader != "" && time.Since(v.at) <= maxViewAge })
 }
 
 // watchAll streams events from one processor at a time, moving to the next on failure, until ctx is canceled.
@@ -102,7 +102,7 @@ func (r *Replica) watchAll(ctx context.Context) {
 				continue
 			}
 			failed++
-			if failed >= len(r.cfg.Upstream) && !wait.Sleep(ctx, viewRetry) {
+			if failed >= len(r.cfg.Upstream) && !wait.Sleep(ctx, viewRetryDelay) {
 				return
 			}
 		}
@@ -110,17 +110,17 @@ func (r *Replica) watchAll(ctx context.Context) {
 }
 
 // watch streams events from the processor at url. It returns when the processor sends no cluster status for
-// viewPatience, or reports no leader twice in a row. The result is false if the processor never reported a leader or
+// viewTimeout, or reports no leader twice in a row. The result is false if the processor never reported a leader or
 // the stream failed.
 func (r *Replica) watch(ctx context.Context, url string) (useful bool) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	patience := time.AfterFunc(viewPatience, cancel)
+	patience := time.AfterFunc(viewTimeout, cancel)
 	defer patience.Stop()
 	hadLeader := true
 	var preferredAt time.Time
-	for e, err := range r.upstream.each[url].ClusterEvents(ctx) {
-		if refusal, _ := errors.AsType[*api.Error](err); client.RefusesToken(err) {
+	for e, err := range r.upstream.clients[url].ClusterEvents(ctx) {
+		if refusal, _ := errors.AsType[*api.Error](err); client.IsAuthError(err) {
 			r.upstream.refusal.Store(refusal) // the health monitor reports the refusal
 			return false
 		}
@@ -128,7 +128,7 @@ func (r *Replica) watch(ctx context.Context, url string) (useful bool) {
 			r.log.Warn().Err(err).Str("upstream", url).Msg("failed to stream events from processor")
 			return false
 		}
-		r.receive(e)
+		r.handleEvent(e)
 		if e.Cluster == nil {
 			continue
 		}
@@ -140,10 +140,10 @@ func (r *Replica) watch(ctx context.Context, url string) (useful bool) {
 		}
 		hadLeader = hasLeader
 		if hasLeader {
-			patience.Reset(viewPatience)
+			patience.Reset(viewTimeout)
 			useful = true
 		}
-		if hasLeader && time.Since(preferredAt) >= preferEvery {
+		if hasLeader && time.Since(preferredAt) >= preferInterval {
 			// Send transactions to the watched processor, because we receive failure events only from it. The API
 			// client may have switched away after one slow response. A dead processor sends no views, so it is never
 			// preferred again.
@@ -154,9 +154,9 @@ func (r *Replica) watch(ctx context.Context, url string) (useful bool) {
 	return useful
 }
 
-// receive handles an event from a processor. Block events only raise the target height: the replica publishes its own
-// block events as it executes the blocks.
-func (r *Replica) receive(e api.Event) {
+// handleEvent handles an event from a processor. Block events only raise the target height: the replica publishes its
+// own block events as it executes the blocks.
+func (r *Replica) handleEvent(e api.Event) {
 	switch {
 	case e.Block != nil:
 		r.follower.want(e.Block.Height)
@@ -172,9 +172,9 @@ func (r *Replica) receive(e api.Event) {
 				r.upstream.reads.Prefer(m.API)
 			}
 		}
-		r.upstream.newest.Store(v)
+		r.upstream.latest.Store(v)
 		r.upstream.refusal.Store(nil)
-		r.viewed(v)
+		r.onViewChanged(v)
 		r.follower.want(v.highest)
 	case e.TxFailed != nil:
 		r.base.Events.Offer(e)
@@ -183,8 +183,8 @@ func (r *Replica) receive(e api.Event) {
 	}
 }
 
-// viewed updates the leader history, the health monitor and the cluster watchers after a new view has arrived.
-func (r *Replica) viewed(v *view) {
+// onViewChanged updates the leader history, the health monitor and the cluster watchers after a new view has arrived.
+func (r *Replica) onViewChanged(v *view) {
 	r.base.Leaders.Record(v.Leader, core.Term(v.Term), v.at)
 	for _, m := range v.Members {
 		r.base.Leaders.SetReason(core.Term(m.Term), m.LeaderReason)

@@ -287,10 +287,10 @@ func (s *Set) Fields(fields []chain.MessageField) *Schema {
 
 // Answer returns the schema of the response to the query q.
 func (s *Set) Answer(q chain.QueryType) *Schema {
-	if q.Answer.Kind() == reflect.Slice { // a nil slice is sent as [], not null; see chain.OnQuery
-		return s.Of(q.Answer)
+	if q.Result.Kind() == reflect.Slice { // a nil slice is sent as [], not null; see chain.OnQuery
+		return s.Of(q.Result)
 	}
-	return s.OrNull(q.Answer)
+	return s.OrNull(q.Result)
 }
 
 // Example returns an example value that satisfies a schema from this set. Objects contain only their required fields.

@@ -73,7 +73,7 @@ func TestTypeScript(t *testing.T) {
 	}
 	text, err := TypeScript(chain.Description{
 		Messages: chain.Handlers{chain.On[pay]("pay.all", nil)}.Messages(), Opaque: []string{"raw"},
-		Queries: []chain.QueryType{{Path: "tree", Answer: reflect.TypeFor[*Tree]()}},
+		Queries: []chain.QueryType{{Path: "tree", Result: reflect.TypeFor[*Tree]()}},
 		Events:  []chain.EventType{chain.Emits[Record]("noted")},
 	}, nil)
 	if err != nil {

@@ -17,10 +17,10 @@ import (
 )
 
 const (
-	adminConns        = 32
-	adminTimeout      = 10 * time.Second
-	adminTransferTime = 30 * time.Second
-	adminBodyBytes    = 8 << 10
+	maxAdminConns        = 32
+	adminTimeout         = 10 * time.Second
+	adminTransferTimeout = 30 * time.Second
+	maxAdminBodyBytes    = 8 << 10
 )
 
 // Admin serves a node's admin socket. Call [Admin.Start] once, then [Admin.Shutdown].
@@ -37,7 +37,7 @@ type Admin struct {
 // [Admin.Start] is called.
 func NewAdmin(dataDir string, backend AdminBackend, log zerolog.Logger) *Admin {
 	a := &Admin{dataDir: dataDir, backend: backend, log: log}
-	a.conns.Pool = fairshare.NewPool(adminConns)
+	a.conns.Pool = fairshare.NewPool(maxAdminConns)
 	one := fairshare.NewPool(1)
 	a.router = newRouter(log, nil, adminTimeout, []route{
 		{method: http.MethodPost, path: "/leader/transfer", pool: one, handle: a.postTransfer},
@@ -134,12 +134,12 @@ func (a *Admin) getStatus(w http.ResponseWriter, _ *http.Request) error {
 // readBody reads the request body and then clears the read deadline, which would otherwise cancel a long-running
 // request.
 func (a *Admin) readBody(w http.ResponseWriter, r *http.Request) ([]byte, error) {
-	body, err := io.ReadAll(io.LimitReader(r.Body, adminBodyBytes+1))
+	body, err := io.ReadAll(io.LimitReader(r.Body, maxAdminBodyBytes+1))
 	if err != nil {
 		return nil, api.Malformed("request body is incomplete")
 	}
-	if len(body) > adminBodyBytes {
-		return nil, api.TooLarge(adminBodyBytes)
+	if len(body) > maxAdminBodyBytes {
+		return nil, api.TooLarge(maxAdminBodyBytes)
 	}
 	a.router.readDeadline(w, time.Time{})
 	return body, nil
@@ -177,11 +177,11 @@ func (a *Admin) postMembers(w http.ResponseWriter, r *http.Request) error {
 	if req.ID == "" {
 		req.ID = a.backend.Status().ID
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), adminTransferTime)
+	ctx, cancel := context.WithTimeout(r.Context(), adminTransferTimeout)
 	defer cancel()
 	if err := a.backend.MemberChange(ctx, req); err != nil {
 		if errors.Is(err, context.DeadlineExceeded) && r.Context().Err() == nil {
-			return api.Unavailable("membership change did not complete within " + adminTransferTime.String() +
+			return api.Unavailable("membership change did not complete within " + adminTransferTimeout.String() +
 				"; it may still take effect")
 		}
 		return err
@@ -196,11 +196,11 @@ func (a *Admin) postTransfer(w http.ResponseWriter, r *http.Request) error {
 	if err := a.readOptionalJSON(w, r, &req); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), adminTransferTime)
+	ctx, cancel := context.WithTimeout(r.Context(), adminTransferTimeout)
 	defer cancel()
 	if err := a.backend.LeaderTransfer(ctx, req.To); err != nil {
 		if errors.Is(err, context.DeadlineExceeded) && r.Context().Err() == nil {
-			return api.Unavailable("no other node became leader within " + adminTransferTime.String())
+			return api.Unavailable("no other node became leader within " + adminTransferTimeout.String())
 		}
 		return err
 	}
@@ -233,7 +233,7 @@ func (a *Admin) postUpgrade(w http.ResponseWriter, r *http.Request) error {
 	if err := a.readJSON(w, r, &req); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), adminTransferTime)
+	ctx, cancel := context.WithTimeout(r.Context(), adminTransferTimeout)
 	defer cancel()
 	var result api.UpgradeResult
 	var err error
@@ -255,8 +255,8 @@ func (a *Admin) postUpgrade(w http.ResponseWriter, r *http.Request) error {
 	return a.router.reply(w, result, err)
 }
 
-// rehearsalTime is the timeout for an upgrade rehearsal.
-const rehearsalTime = 30 * time.Minute
+// rehearsalTimeout is the timeout for an upgrade rehearsal.
+const rehearsalTimeout = 30 * time.Minute
 
 // postRehearsal handles POST /upgrade/rehearse. It responds once the rehearsal has finished.
 func (a *Admin) postRehearsal(w http.ResponseWriter, r *http.Request) error {
@@ -264,7 +264,7 @@ func (a *Admin) postRehearsal(w http.ResponseWriter, r *http.Request) error {
 	if err := a.readJSON(w, r, &req); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), rehearsalTime)
+	ctx, cancel := context.WithTimeout(r.Context(), rehearsalTimeout)
 	defer cancel()
 	result, err := a.backend.RehearseUpgrade(ctx, req)
 	return a.router.reply(w, result, err)

@@ -38,13 +38,13 @@ func startAdmin(t *testing.T, dir string, b server.AdminBackend) *server.Admin {
 	return a
 }
 
-func askAdmin(t *testing.T, dir, method, path, body string) answer {
+func callAdmin(t *testing.T, dir, method, path, body string) response {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), method, "http://admin"+path, strings.NewReader(body))
 	if err != nil {
 		t.Fatal(err)
 	}
-	resp, err := admin.Client(dir).Do(req)
+	resp, err := admin.NewClient(dir).Do(req)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -61,15 +61,15 @@ func TestAdmin(t *testing.T) {
 	}
 	dir := t.TempDir()
 	startAdmin(t, dir, b)
-	if a := askAdmin(t, dir, "GET", "/members", ""); a.status != 200 ||
+	if a := callAdmin(t, dir, "GET", "/members", ""); a.status != 200 ||
 		a.body != `{"members":[],"config_version":0,"quorum":2}`+"\n" {
 		t.Errorf("members: %d %s", a.status, a.body)
 	}
-	if a := askAdmin(t, dir, "GET", "/status", ""); a.status != 200 || !strings.Contains(a.body, `"members":[]`) {
+	if a := callAdmin(t, dir, "GET", "/status", ""); a.status != 200 || !strings.Contains(a.body, `"members":[]`) {
 		t.Errorf("status: %d %s", a.status, a.body)
 	}
 	for _, body := range []string{`{"to":"node2"}`, `{"to":""}`, `{}`, ``} {
-		if a := askAdmin(t, dir, "POST", "/leader/transfer", body); a.status != 200 ||
+		if a := callAdmin(t, dir, "POST", "/leader/transfer", body); a.status != 200 ||
 			a.body != `{"leader":"node1","term":3,"lease_ms":70}`+"\n" {
 			t.Errorf("transfer %s: %d %s", body, a.status, a.body)
 		}
@@ -78,26 +78,26 @@ func TestAdmin(t *testing.T) {
 		t.Errorf("transferred to %q", to)
 	}
 	for _, bad := range []string{`{"to":1}`, `{"too":"x"}`, `x`, `{"to":"a","to":"b"}`} {
-		wantError(t, bad, askAdmin(t, dir, "POST", "/leader/transfer", bad), 400, "malformed")
+		wantError(t, bad, callAdmin(t, dir, "POST", "/leader/transfer", bad), 400, "malformed")
 	}
-	wantError(t, "large", askAdmin(t, dir, "POST", "/leader/transfer", strings.Repeat(" ", 9000)), 413, "too_large")
+	wantError(t, "large", callAdmin(t, dir, "POST", "/leader/transfer", strings.Repeat(" ", 9000)), 413, "too_large")
 	give = api.Rejected("node9 is no voter")
-	wantError(t, "refused", askAdmin(t, dir, "POST", "/leader/transfer", `{"to":"node9"}`), 422, "rejected")
+	wantError(t, "refused", callAdmin(t, dir, "POST", "/leader/transfer", `{"to":"node9"}`), 422, "rejected")
 	give = context.DeadlineExceeded
-	wantError(t, "too slow", askAdmin(t, dir, "POST", "/leader/transfer", ``), 503, "unavailable")
-	wantError(t, "path", askAdmin(t, dir, "GET", "/v1/status", ""), 404, "not_found")
-	if a := askAdmin(t, dir, "POST", "/members", `{"op":"remove","id":"node3"}`); a.status != 200 ||
+	wantError(t, "too slow", callAdmin(t, dir, "POST", "/leader/transfer", ``), 503, "unavailable")
+	wantError(t, "path", callAdmin(t, dir, "GET", "/v1/status", ""), 404, "not_found")
+	if a := callAdmin(t, dir, "POST", "/members", `{"op":"remove","id":"node3"}`); a.status != 200 ||
 		!strings.Contains(a.body, `"members"`) {
 		t.Errorf("remove: %d %s", a.status, a.body)
 	}
-	if a := askAdmin(t, dir, "POST", "/members", `{"op":"remove"}`); a.status != 200 {
+	if a := callAdmin(t, dir, "POST", "/members", `{"op":"remove"}`); a.status != 200 {
 		t.Errorf("leave: %d %s", a.status, a.body)
 	}
 	whole := api.MemberRequest{
 		Op: "add", ID: "node4", Key: "00", Addr: "10.0.0.4:7000", PeerAddr: "10.0.0.4:7001",
 		Force: true,
 	}
-	if a := askAdmin(t, dir, "POST", "/members",
+	if a := callAdmin(t, dir, "POST", "/members",
 		`{"op":"add","id":"node4","key":"00","addr":"10.0.0.4:7000",`+
 			`"peer_addr":"10.0.0.4:7001","force":true}`); a.status != 200 {
 		t.Errorf("add: %d %s", a.status, a.body)
@@ -106,13 +106,13 @@ func TestAdmin(t *testing.T) {
 	if !slices.Equal(b.changes, want) {
 		t.Errorf("changes %+v, want %+v", b.changes, want)
 	}
-	wantError(t, "unknown field", askAdmin(t, dir, "POST", "/members", `{"op":"add","id":"a","colour":"red"}`), 400,
+	wantError(t, "unknown field", callAdmin(t, dir, "POST", "/members", `{"op":"add","id":"a","colour":"red"}`), 400,
 		"malformed")
-	wantError(t, "two objects", askAdmin(t, dir, "POST", "/members", `{"op":"add","id":"a"}{}`), 400, "malformed")
-	wantError(t, "no object", askAdmin(t, dir, "POST", "/members", ``), 400, "malformed")
-	wantError(t, "stranger", askAdmin(t, dir, "POST", "/members", `{"op":"promote","id":"stranger"}`), 422, "rejected")
-	wantError(t, "op", askAdmin(t, dir, "POST", "/members", `{"op":"explode","id":"node3"}`), 400, "malformed")
-	wantError(t, "method", askAdmin(t, dir, "GET", "/leader/transfer", ""), 405, "method_not_allowed")
+	wantError(t, "two objects", callAdmin(t, dir, "POST", "/members", `{"op":"add","id":"a"}{}`), 400, "malformed")
+	wantError(t, "no object", callAdmin(t, dir, "POST", "/members", ``), 400, "malformed")
+	wantError(t, "stranger", callAdmin(t, dir, "POST", "/members", `{"op":"promote","id":"stranger"}`), 422, "rejected")
+	wantError(t, "op", callAdmin(t, dir, "POST", "/members", `{"op":"explode","id":"node3"}`), 400, "malformed")
+	wantError(t, "method", callAdmin(t, dir, "GET", "/leader/transfer", ""), 405, "method_not_allowed")
 }
 
 func TestAdminSocketFile(t *testing.T) {
@@ -127,14 +127,14 @@ func TestAdminSocketFile(t *testing.T) {
 	if err != nil || info.Mode() != fs.ModeSocket|0o600 {
 		t.Fatalf("%v %v", info, err)
 	}
-	if a := askAdmin(t, long, "GET", "/status", ""); a.status != 200 {
+	if a := callAdmin(t, long, "GET", "/status", ""); a.status != 200 {
 		t.Errorf("%d %s", a.status, a.body)
 	}
 	second := server.NewAdmin(long, b, zerolog.Nop())
 	if err := second.Start(t.Context()); !errors.Is(err, admin.ErrInUse) {
 		t.Errorf("beside a live one: %v", err)
 	}
-	if a := askAdmin(t, long, "GET", "/status", ""); a.status != 200 {
+	if a := callAdmin(t, long, "GET", "/status", ""); a.status != 200 {
 		t.Errorf("the live one no longer answers: %d", a.status)
 	}
 	if err := first.Shutdown(t.Context()); err != nil {
@@ -162,7 +162,7 @@ func TestAdminStaleSocket(t *testing.T) {
 		t.Errorf("stale socket: %v", err)
 	}
 	startAdmin(t, dir, newBackend(0))
-	if a := askAdmin(t, dir, "GET", "/status", ""); a.status != 200 {
+	if a := callAdmin(t, dir, "GET", "/status", ""); a.status != 200 {
 		t.Errorf("%d %s", a.status, a.body)
 	}
 }

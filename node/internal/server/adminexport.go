@@ -64,11 +64,11 @@ const maxProfileTime = 5 * time.Minute
 // cost CPU time.
 func (a *Admin) getProfile(w http.ResponseWriter, r *http.Request) error {
 	name := r.PathValue("name")
-	number := func(key string, def, most int) (int, error) {
+	number := func(key string, def, maximum int) (int, error) {
 		text := cmp.Or(r.URL.Query().Get(key), strconv.Itoa(def))
 		n, err := strconv.Atoi(text)
-		if err != nil || n < 0 || n > most {
-			return 0, api.Malformed(fmt.Sprintf("%s is %s: must be 0 to %d", key, quote(text), most))
+		if err != nil || n < 0 || n > maximum {
+			return 0, api.Malformed(fmt.Sprintf("%s is %s: must be 0 to %d", key, quote(text), maximum))
 		}
 		return n, nil
 	}

@@ -18,7 +18,7 @@ type Operator interface {
 	// Pause suspends automatic membership changes for the given duration; 0 resumes them. It may be called on any
 	// node, and returns once a majority has stored the change. If the request is rejected, an [*api.Error] gives the
 	// reason.
-	Pause(ctx context.Context, length time.Duration) (api.Paused, error)
+	Pause(ctx context.Context, length time.Duration) (api.PauseResult, error)
 	// Disable changes the set of disabled message types. Like Pause, it may be called on any node, and returns once a
 	// majority has stored the change.
 	Disable(ctx context.Context, req api.DisableRequest) (api.Disabled, error)
@@ -61,7 +61,7 @@ func (a *Admin) postPause(w http.ResponseWriter, r *http.Request) error {
 		return api.Malformed(fmt.Sprintf("duration_ms is %d: must be 0 to %d",
 			req.DurationMs, api.MaxPause.Milliseconds()))
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), adminTransferTime)
+	ctx, cancel := context.WithTimeout(r.Context(), adminTransferTimeout)
 	defer cancel()
 	paused, err := o.Pause(ctx, time.Duration(req.DurationMs)*time.Millisecond)
 	return a.router.reply(w, paused, err)
@@ -77,7 +77,7 @@ func (a *Admin) postDisabled(w http.ResponseWriter, r *http.Request) error {
 	if err := a.readJSON(w, r, &req); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), adminTransferTime)
+	ctx, cancel := context.WithTimeout(r.Context(), adminTransferTimeout)
 	defer cancel()
 	disabled, err := o.Disable(ctx, req)
 	return a.router.reply(w, disabled, err)
@@ -89,7 +89,7 @@ func (a *Admin) postAcceptLoss(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), adminTransferTime)
+	ctx, cancel := context.WithTimeout(r.Context(), adminTransferTimeout)
 	defer cancel()
 	loss, err := o.AcceptLoss(ctx)
 	return a.router.reply(w, loss, err)

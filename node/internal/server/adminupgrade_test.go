@@ -21,7 +21,7 @@ func TestAdminUpgrade(t *testing.T) {
 		{http.MethodPost, `{"op":"confirm"}`, http.StatusBadRequest, "must be propose or cancel"},
 		{http.MethodPost, `{"op":"cancel"}`, http.StatusOK, `"proposal":null`},
 	} {
-		if a := askAdmin(t, dir, c.method, "/upgrade", c.body); a.status != c.status ||
+		if a := callAdmin(t, dir, c.method, "/upgrade", c.body); a.status != c.status ||
 			!strings.Contains(a.body, c.want) {
 			t.Errorf("%s %s: %d %s", c.method, c.body, a.status, a.body)
 		}

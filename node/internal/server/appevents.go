@@ -25,7 +25,7 @@ type eventFilter struct {
 
 // parseEventFilter parses ?app=1, ?type=T and ?account=KEY. It returns nil if none of them is set.
 func parseEventFilter(query url.Values) (*eventFilter, error) {
-	app, err := parseSwitch(query, "app")
+	app, err := parseBool(query, "app")
 	if err != nil {
 		return nil, err
 	}
@@ -50,32 +50,32 @@ func parseEventFilter(query url.Values) (*eventFilter, error) {
 
 // match reports whether e passes the filter. An event matches the account that signed its transaction, and every
 // account whose key appears as a string in its fields.
-func (f *eventFilter) match(e *block.Event, by *senders) bool {
+func (f *eventFilter) match(e *block.Event, by *senderCache) bool {
 	if len(f.types) > 0 && !f.types[e.Type] {
 		return false
 	}
-	return f.account == "" || by.of(e.Tx) == f.account || bytes.Contains(e.Fields, f.quoted)
+	return f.account == "" || by.get(e.Tx) == f.account || bytes.Contains(e.Fields, f.quoted)
 }
 
-// senders caches the account that signed each transaction of a block. Finding the account requires parsing the
+// senderCache caches the account that signed each transaction of a block. Finding the account requires parsing the
 // payload, which may be large and may emit many events. All streams process the latest block at about the same time,
 // so they share one cache and each payload is parsed only once.
-type senders struct {
+type senderCache struct {
 	block    *block.Block
 	accounts []atomic.Pointer[string] // indexed by transaction, filled lazily
 }
 
 // sendersOf returns the sender cache for b. It reuses the existing cache if b is the most recently requested block.
-func (s *Server) sendersOf(b *block.Block) *senders {
+func (s *Server) sendersOf(b *block.Block) *senderCache {
 	if last := s.senders.Load(); last != nil && last.block == b {
 		return last
 	}
-	by := &senders{b, make([]atomic.Pointer[string], len(b.Txs))}
+	by := &senderCache{b, make([]atomic.Pointer[string], len(b.Txs))}
 	s.senders.Store(by)
 	return by
 }
 
-func (s *senders) of(tx uint32) string {
+func (s *senderCache) get(tx uint32) string {
 	if known := s.accounts[tx].Load(); known != nil {
 		return *known
 	}

@@ -16,9 +16,9 @@ import (
 // [*api.Error], that error is sent to the client. Any other error is logged, and the client sees only a generic
 // internal error.
 type Backend interface {
-	// SubmitParsed forwards up to [api.MaxList] transactions to the leader, in order, and returns an outcome for each.
-	// txs is the output of the [Parser], including any transactions that failed to parse: the backend decides how to
-	// respond to those. With [api.WaitFinal], it returns once every transaction is final or rejected, even across
+	// SubmitParsed forwards up to [api.MaxBatchSize] transactions to the leader, in order, and returns an outcome for
+	// each. txs is the output of the [Parser], including any transactions that failed to parse: the backend decides how
+	// to respond to those. With [api.WaitFinal], it returns once every transaction is final or rejected, even across
 	// leader changes, or when ctx is done. With [api.WaitAccepted], it validates the transactions, waits for a leader
 	// and starts forwarding them, which gives no durability guarantee.
 	//
@@ -133,7 +133,7 @@ type AdminBackend interface {
 	RotateProcessor(ctx context.Context, g block.Grant, force bool) error
 	// Reload re-reads the node's config and applies the changes that do not require a restart. If it fails, nothing is
 	// applied, and an [*api.Error] gives the reason.
-	Reload(ctx context.Context) (api.Reloaded, error)
+	Reload(ctx context.Context) (api.ReloadResult, error)
 	// Export writes an archive of final blocks (see package archive), and includes the state if state is true. If from
 	// is 0, the archive starts at the oldest stored block; if to is 0, it ends at the latest final block. An
 	// [*api.Error] is returned only before anything has been written. Any later error leaves the archive incomplete.

@@ -14,7 +14,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/server"
 )
 
-func into[T any](t *testing.T, a answer) T {
+func into[T any](t *testing.T, a response) T {
 	t.Helper()
 	var v T
 	if a.status != 200 || a.header.Get("Content-Type") != "application/json" {

@@ -72,27 +72,27 @@ func decodeRequest(body []byte, mayBeUnsigned bool) (*block.Tx, error) {
 // jsonSpace contains the characters that JSON treats as whitespace.
 const jsonSpace = " \t\r\n"
 
-// isList reports whether body starts with a JSON array, that is, whether the request is a batch.
-func isList(body []byte) bool { return bytes.HasPrefix(bytes.TrimLeft(body, jsonSpace), []byte("[")) }
+// isBatch reports whether body starts with a JSON array, that is, whether the request is a batch.
+func isBatch(body []byte) bool { return bytes.HasPrefix(bytes.TrimLeft(body, jsonSpace), []byte("[")) }
 
-// listItem is one element of a batch: either a decoded transaction or the error to respond with.
-type listItem struct {
+// batchItem is one element of a batch: either a decoded transaction or the error to respond with.
+type batchItem struct {
 	tx  *block.Tx
 	err error
 }
 
-// decodeList decodes a batch of transactions. isList(body) must be true. An element that is valid JSON but not a valid
-// transaction gets its own error and does not fail the batch. Every returned error can be sent to the client.
-func decodeList(body []byte) ([]listItem, error) {
+// decodeBatch decodes a batch of transactions. isBatch(body) must be true. An element that is valid JSON but not a
+// valid transaction gets its own error and does not fail the batch. Every returned error can be sent to the client.
+func decodeBatch(body []byte) ([]batchItem, error) {
 	const notJSON = "the batch is not valid JSON"
 	rest, closed := bytes.CutSuffix(bytes.Trim(body, jsonSpace)[1:], []byte("]"))
 	if !closed {
 		return nil, api.Malformed(notJSON)
 	}
-	var list []listItem
+	var list []batchItem
 	for more := len(bytes.TrimLeft(rest, jsonSpace)) > 0; more; {
-		if len(list) == api.MaxList {
-			return nil, listTooLong()
+		if len(list) == api.MaxBatchSize {
+			return nil, batchTooLarge()
 		}
 		var element []byte
 		element, rest, more = cutElement(rest)
@@ -100,7 +100,7 @@ func decodeList(body []byte) ([]listItem, error) {
 		if err != nil && !json.Valid(element) {
 			return nil, api.Malformed(notJSON)
 		}
-		list = append(list, listItem{tx, err})
+		list = append(list, batchItem{tx, err})
 	}
 	return list, nil
 }
@@ -153,10 +153,10 @@ func decodeJSON(body []byte, v any) error {
 	if err == nil {
 		return nil
 	}
-	const most = 300
+	const maximum = 300
 	text, _, _ := strings.Cut(err.Error(), "\n")
-	if len(text) > most {
-		text = strings.ToValidUTF8(text[:most], "") + "…"
+	if len(text) > maximum {
+		text = strings.ToValidUTF8(text[:maximum], "") + "…"
 	}
 	return api.Malformed(text)
 }
@@ -172,9 +172,9 @@ func parseHeight(name, text string) (block.Height, error) {
 
 // quote quotes and truncates a client-supplied string so that it is safe to include in an error message.
 func quote(text string) string {
-	const most = 64
-	if len(text) > most {
-		return strconv.Quote(strings.ToValidUTF8(text[:most], "")) + "…"
+	const maximum = 64
+	if len(text) > maximum {
+		return strconv.Quote(strings.ToValidUTF8(text[:maximum], "")) + "…"
 	}
 	return strconv.Quote(text)
 }

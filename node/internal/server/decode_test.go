@@ -34,12 +34,12 @@ func FuzzDecodeTx(f *testing.F) {
 	f.Fuzz(func(t *testing.T, body []byte) {
 		tx, err := decodeTx(body)
 		if err != nil {
-			var answer *api.Error
-			if !errors.As(err, &answer) || (answer.Status != 400 && answer.Status != 413) {
+			var response *api.Error
+			if !errors.As(err, &response) || (response.Status != 400 && response.Status != 413) {
 				t.Fatalf("the error is no answer for a client: %v", err)
 			}
-			if !utf8.ValidString(answer.Message) || len(answer.Message) > 500 {
-				t.Fatalf("message of %d bytes: %q", len(answer.Message), answer.Message)
+			if !utf8.ValidString(response.Message) || len(response.Message) > 500 {
+				t.Fatalf("message of %d bytes: %q", len(response.Message), response.Message)
 			}
 			return
 		}
@@ -127,8 +127,8 @@ func BenchmarkDecodeTx(b *testing.B) {
 	}
 }
 
-// FuzzDecodeList compares the decoder with encoding/json and decodeTx.
-func FuzzDecodeList(f *testing.F) {
+// FuzzDecodeBatch compares the decoder with encoding/json and decodeTx.
+func FuzzDecodeBatch(f *testing.F) {
 	tx := `{"payload":"{\"a\":[1,\"\\\\\"]}","signature":"` + strings.Repeat("ab", 64) + `"}`
 	for _, seed := range []string{
 		"[]", " [ ] ", "[", "[,]", "[" + tx + "]", "[" + tx + ",]", "[" + tx + "]]", "[" + tx + tx + "]",
@@ -137,12 +137,12 @@ func FuzzDecodeList(f *testing.F) {
 		f.Add([]byte(seed))
 	}
 	f.Fuzz(func(t *testing.T, body []byte) {
-		if !isList(body) || bytes.Count(body, []byte(",")) >= api.MaxList || bytes.Count(body, []byte("[")) > 1000 {
+		if !isBatch(body) || bytes.Count(body, []byte(",")) >= api.MaxBatchSize || bytes.Count(body, []byte("[")) > 1000 {
 			return
 		}
 		var elements []json.RawMessage
 		naiveErr := json.Unmarshal(body, &elements)
-		list, err := decodeList(body)
+		list, err := decodeBatch(body)
 		if (err == nil) != (naiveErr == nil) || len(list) != len(elements) {
 			t.Fatalf("%d elements, %v; encoding/json has %d, %v", len(list), err, len(elements), naiveErr)
 		}

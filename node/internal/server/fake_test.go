@@ -53,7 +53,7 @@ type backend struct {
 	leading     bool
 	changes     []api.MemberRequest
 	transfer    func(context.Context, string) error
-	reload      func(context.Context) (api.Reloaded, error)
+	reload      func(context.Context) (api.ReloadResult, error)
 
 	mu       sync.Mutex
 	status   api.Status
@@ -255,8 +255,8 @@ func (b *backend) Withdrawal(_ context.Context, _ string, id uint64, _ bool) (ap
 func (b *backend) QueryAt(
 	ctx context.Context, path string, args url.Values, at api.ReadAt,
 ) ([]byte, block.Height, error) {
-	answer, err := b.query(ctx, path, args, at.Local)
-	return answer, *cmp.Or(at.Height, new(b.Latest(ctx))), err
+	response, err := b.query(ctx, path, args, at.Local)
+	return response, *cmp.Or(at.Height, new(b.Latest(ctx))), err
 }
 
 func (b *backend) Maps(context.Context, api.ReadAt) (api.Maps, error) { return api.Maps{}, nil }
@@ -312,7 +312,7 @@ func (b *backend) Gatherer() prometheus.Gatherer {
 	return r
 }
 
-func (b *backend) Reload(ctx context.Context) (api.Reloaded, error) {
+func (b *backend) Reload(ctx context.Context) (api.ReloadResult, error) {
 	return b.reload(ctx)
 }
 
@@ -415,13 +415,13 @@ func (b *backend) gate() (entered, leave chan struct{}) {
 	return entered, leave
 }
 
-type answer struct {
+type response struct {
 	status int
 	header http.Header
 	body   string
 }
 
-func do(t *testing.T, method, url, body string) answer {
+func do(t *testing.T, method, url, body string) response {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), method, url, strings.NewReader(body))
 	if err != nil {
@@ -430,7 +430,7 @@ func do(t *testing.T, method, url, body string) answer {
 	return send(t, req)
 }
 
-func send(t *testing.T, req *http.Request) answer {
+func send(t *testing.T, req *http.Request) response {
 	t.Helper()
 	tr := &http.Transport{DisableKeepAlives: true, ExpectContinueTimeout: 10 * time.Second}
 	resp, err := tr.RoundTrip(req)
@@ -441,18 +441,18 @@ func send(t *testing.T, req *http.Request) answer {
 }
 
 // read reads and closes the response body.
-func read(t *testing.T, resp *http.Response) answer {
+func read(t *testing.T, resp *http.Response) response {
 	t.Helper()
 	defer func() { _ = resp.Body.Close() }()
 	data, err := io.ReadAll(resp.Body)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return answer{resp.StatusCode, resp.Header, string(data)}
+	return response{resp.StatusCode, resp.Header, string(data)}
 }
 
 // wantError checks that a is a well-formed error response with the given status and code.
-func wantError(t *testing.T, name string, a answer, status int, code api.Code) api.ErrorDetail {
+func wantError(t *testing.T, name string, a response, status int, code api.Code) api.ErrorDetail {
 	t.Helper()
 	var body api.ErrorBody
 	if err := json.Unmarshal([]byte(a.body), &body); err != nil {

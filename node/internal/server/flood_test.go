@@ -127,10 +127,10 @@ func TestFloodsDoNotBlockOthers(t *testing.T) {
 	}
 }
 
-// TestGiveWayIsAnswered checks the response to a request that is evicted in favour of another client. If its body is
-// still arriving, it receives 429. If its transaction is already pending, it receives 504, because the transaction may
-// still become final.
-func TestGiveWayIsAnswered(t *testing.T) {
+// TestEvictedRequestGetsResponse checks the response to a request that is evicted in favour of another client. If its
+// body is still arriving, it receives 429. If its transaction is already pending, it receives 504, because the
+// transaction may still become final.
+func TestEvictedRequestGetsResponse(t *testing.T) {
 	tx := requestOf(t, block.SignTx(userKey, []byte("{}")))
 	waiting := fmt.Sprintf("POST /v1/transactions HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n%s", len(tx),
 		tx)
@@ -169,8 +169,9 @@ func TestGiveWayIsAnswered(t *testing.T) {
 	}
 }
 
-// TestSlowReadersHoldLittle verifies that clients that never read their responses tie up at most HeldBytes of memory.
-func TestSlowReadersHoldLittle(t *testing.T) {
+// TestSlowReadersUseLittleMemory verifies that clients that never read their responses tie up at most HeldBytes of
+// memory.
+func TestSlowReadersUseLittleMemory(t *testing.T) {
 	for _, path := range []string{"/v1/blocks", "/v1/events?app=1&from=1"} {
 		t.Run(path, func(t *testing.T) {
 			b := large(1 << 20)
@@ -233,7 +234,7 @@ func TestHeadReadsNoRange(t *testing.T) {
 // Such a request may come from a web page that uses DNS rebinding.
 func TestForeignHostsAreRefused(t *testing.T) {
 	base := serve(t, newBackend(1), func(c *server.Config) { c.Hosts = []string{"node1.example.com"} })
-	ask := func(host, path string) answer {
+	ask := func(host, path string) response {
 		req, err := http.NewRequestWithContext(t.Context(), "GET", base+path, nil)
 		if err != nil {
 			t.Fatal(err)

@@ -22,7 +22,7 @@ import (
 // checks and metrics are exempt.
 func TestRateLimit(t *testing.T) {
 	s, base := start(t, newBackend(1), func(c *server.Config) { c.RateLimit, c.RateBurst = 1, 3 })
-	var last answer
+	var last response
 	for range 4 {
 		last = do(t, "GET", base+"/v1/status", "")
 	}
@@ -114,7 +114,7 @@ func TestTLS(t *testing.T) {
 	}
 }
 
-func TestProfilesAreOnTheAdminSocketAlone(t *testing.T) {
+func TestProfilesRequireAdminSocket(t *testing.T) {
 	b := newBackend(1)
 	dir := t.TempDir()
 	startAdmin(t, dir, b)
@@ -123,12 +123,12 @@ func TestProfilesAreOnTheAdminSocketAlone(t *testing.T) {
 		"/debug/pprof/profile?seconds=0": "\x1f\x8b",
 		"/debug/pprof/trace?seconds=0":   "go 1",
 	} {
-		if a := askAdmin(t, dir, "GET", path, ""); a.status != 200 || !strings.HasPrefix(a.body, magic) {
+		if a := callAdmin(t, dir, "GET", path, ""); a.status != 200 || !strings.HasPrefix(a.body, magic) {
 			t.Errorf("%s: %d %.20q", path, a.status, a.body)
 		}
 	}
-	wantError(t, "unknown", askAdmin(t, dir, "GET", "/debug/pprof/none", ""), 404, "not_found")
-	wantError(t, "too long", askAdmin(t, dir, "GET", "/debug/pprof/profile?seconds=301", ""), 400, "malformed")
+	wantError(t, "unknown", callAdmin(t, dir, "GET", "/debug/pprof/none", ""), 404, "not_found")
+	wantError(t, "too long", callAdmin(t, dir, "GET", "/debug/pprof/profile?seconds=301", ""), 400, "malformed")
 	base := serve(t, b, nil)
 	for _, path := range []string{"/debug/pprof/", "/debug/pprof/heap"} {
 		wantError(t, path, do(t, "GET", base+path, ""), 404, "not_found")
@@ -138,17 +138,17 @@ func TestProfilesAreOnTheAdminSocketAlone(t *testing.T) {
 func TestAdminReload(t *testing.T) {
 	b := newBackend(1)
 	var give error
-	b.reload = func(_ context.Context) (api.Reloaded, error) {
-		return api.Reloaded{Changed: []string{"log.level"}, Restart: []string{}}, give
+	b.reload = func(_ context.Context) (api.ReloadResult, error) {
+		return api.ReloadResult{Changed: []string{"log.level"}, Restart: []string{}}, give
 	}
 	dir := t.TempDir()
 	startAdmin(t, dir, b)
-	if a := askAdmin(t, dir, "POST", "/reload", ""); a.status != 200 ||
+	if a := callAdmin(t, dir, "POST", "/reload", ""); a.status != 200 ||
 		a.body != `{"changed":["log.level"],"restart":[]}`+"\n" {
 		t.Errorf("%d %s", a.status, a.body)
 	}
 	give = api.Rejected("log.level is odd")
-	if e := wantError(t, "broken", askAdmin(t, dir, "POST", "/reload", ""), 422,
+	if e := wantError(t, "broken", callAdmin(t, dir, "POST", "/reload", ""), 422,
 		"rejected"); e.Message != "log.level is odd" {
 		t.Errorf("said %q", e.Message)
 	}

@@ -22,7 +22,7 @@ type Index interface {
 	// AccountHistory returns a page of an account's transactions. q.Limit is positive.
 	AccountHistory(ctx context.Context, account block.Key, q api.HistoryQuery, local bool) (api.AccountHistory, error)
 	// BalancesAt returns an account's balances at a past height or time.
-	BalancesAt(ctx context.Context, account block.Key, at api.Moment, local bool) (api.Balances, error)
+	BalancesAt(ctx context.Context, account block.Key, at api.PointInTime, local bool) (api.Balances, error)
 	// Assets and AssetOwners each return one page of results. after is empty for the first page, and otherwise the
 	// previous page's Next value. limit is positive.
 	Assets(ctx context.Context, after string, limit int, local bool) (api.Assets, error)
@@ -49,8 +49,8 @@ const (
 // Parameters shared by the index routes.
 var (
 	paramLimit     = param{name: "limit", value: valueNumber, doc: "Page size: 50 by default, at most 500."}
-	paramAfterNext = param{name: "after", value: valueText, doc: "The next field of the previous page."}
-	valuePosition  = matching(`^[0-9]+\.[0-9]+(-[0-9a-fA-F]{64})?$`)
+	paramAfterNext = param{name: "after", value: valueString, doc: "The next field of the previous page."}
+	valuePosition  = patternSchema(`^[0-9]+\.[0-9]+(-[0-9a-fA-F]{64})?$`)
 )
 
 // indexRoutes returns the routes that need an index.
@@ -64,28 +64,28 @@ func (s *Server) indexRoutes() []route {
 			{name: "before", value: valuePosition, doc: "Only transactions before this position: HEIGHT.INDEX[-HASH]."},
 			{name: "after", value: valuePosition, doc: "Only transactions after this position, oldest first."},
 		},
-		answer: api.AccountHistory{},
+		response: api.AccountHistory{},
 	}, {
 		method: get, path: "/v1/assets", pool: s.reads, handle: s.getAssets,
-		name: "getAssets", summary: "Returns a page of all assets. Requires an index.", answer: api.Assets{},
+		name: "getAssets", summary: "Returns a page of all assets. Requires an index.", response: api.Assets{},
 		params: []param{paramAfterNext, paramLimit, paramConsistency},
 	}, {
 		method: get, path: "/v1/assets/{asset...}", pool: s.reads, handle: s.getAssetOwners,
 		name: "getAssetOwners", summary: "Returns an asset with a page of its owners. Requires an index.",
 		params: []param{
-			{name: "asset", value: valueText, doc: "The name of the asset."},
+			{name: "asset", value: valueString, doc: "The name of the asset."},
 			paramAfterNext, paramLimit,
 			paramConsistency,
 		},
-		answer: api.AssetOwners{},
+		response: api.AssetOwners{},
 	}, {
 		method: get, path: "/v1/search", pool: s.reads, handle: s.getSearch,
 		name: "search", summary: "Searches for assets, accounts, transactions and blocks. Requires an index.",
 		params: []param{
-			{name: "q", value: valueText, doc: "A block height, or a prefix of an asset name, key or hash."},
+			{name: "q", value: valueString, doc: "A block height, or a prefix of an asset name, key or hash."},
 			paramConsistency,
 		},
-		answer: api.Search{},
+		response: api.Search{},
 	}}
 }
 
@@ -107,9 +107,9 @@ func (s *Server) getAccountHistory(w http.ResponseWriter, r *http.Request) error
 	})
 }
 
-// getOldBalances handles GET /v1/accounts/{pubkey} when ?height or ?time requests historical balances.
-func (s *Server) getOldBalances(w http.ResponseWriter, r *http.Request, account block.Key) (err error) {
-	var at api.Moment
+// getHistoricalBalances handles GET /v1/accounts/{pubkey} when ?height or ?time requests historical balances.
+func (s *Server) getHistoricalBalances(w http.ResponseWriter, r *http.Request, account block.Key) (err error) {
+	var at api.PointInTime
 	switch args := r.URL.Query(); {
 	case args.Has("proof"):
 		return api.Malformed("proof: cannot be combined with height or time; only the latest state can be proven")
@@ -125,7 +125,7 @@ func (s *Server) getOldBalances(w http.ResponseWriter, r *http.Request, account 
 	}
 	// Without an index, respond with 400, because a client could mistake a 404 for an empty account. A forwarded
 	// request gets 503 below instead, so that the forwarding node tries its next indexer.
-	if !s.hasIndex() && r.Header.Get(headerPassedOn) == "" {
+	if !s.hasIndex() && r.Header.Get(headerForwarded) == "" {
 		return api.Malformed("the height and time parameters require an index, but " + noIndex)
 	}
 	return serveIndexed(s, w, r, func(ctx context.Context, local bool) (api.Balances, error) {
@@ -216,7 +216,7 @@ const noIndex = "this node has no index, and api.indexers is empty: send the req
 func serveIndexed[T any](s *Server, w http.ResponseWriter, r *http.Request,
 	read func(ctx context.Context, local bool) (T, error),
 ) error {
-	from := r.Header.Get(headerPassedOn)
+	from := r.Header.Get(headerForwarded)
 	switch {
 	case from != "" && from != s.backend.Status().Genesis.String():
 		return api.Unavailable("the indexer configured in api.indexers follows a different chain")
@@ -232,7 +232,7 @@ func serveIndexed[T any](s *Server, w http.ResponseWriter, r *http.Request,
 	count, first := len(s.cfg.Indexers), int(s.indexer.Load())
 	for i := range count {
 		at := (first + i) % count
-		status, body, err := s.askIndexer(ctx, s.cfg.Indexers[at], r)
+		status, body, err := s.queryIndexer(ctx, s.cfg.Indexers[at], r)
 		// The indexer rejected this node's token, not the client's, so do not relay the status.
 		if status == http.StatusUnauthorized || status == http.StatusForbidden {
 			return api.Unavailable("an indexer in api.indexers rejected this node's token; check keys.token")
@@ -251,36 +251,36 @@ func serveIndexed[T any](s *Server, w http.ResponseWriter, r *http.Request,
 }
 
 const (
-	// headerPassedOn marks a request that another node has forwarded. Its value is the genesis hash of the forwarding
+	// headerForwarded marks a request that another node has forwarded. Its value is the genesis hash of the forwarding
 	// node's chain.
-	headerPassedOn = "Baton-Forwarded"
-	// askTimeout is the timeout for a request to one indexer, and maxIndexAnswer is the maximum size of its response
-	// in bytes.
-	askTimeout     = 4 * time.Second
-	maxIndexAnswer = 16 << 20
+	headerForwarded = "Baton-Forwarded"
+	// indexerTimeout is the timeout for a request to one indexer, and maxIndexResponse is the maximum size of its
+	// response in bytes.
+	indexerTimeout   = 4 * time.Second
+	maxIndexResponse = 16 << 20
 )
 
-// askIndexer forwards the client's request r to the indexer at URL base, and returns its response.
-func (s *Server) askIndexer(ctx context.Context, base string, r *http.Request) (
+// queryIndexer forwards the client's request r to the indexer at URL base, and returns its response.
+func (s *Server) queryIndexer(ctx context.Context, base string, r *http.Request) (
 	status int, body *bytes.Buffer, err error,
 ) {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, indexerTimeout)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, strings.TrimRight(base, "/")+r.URL.RequestURI(), nil)
 	if err != nil {
 		return 0, nil, err
 	}
-	req.Header.Set(headerPassedOn, s.backend.Status().Genesis.String())
+	req.Header.Set(headerForwarded, s.backend.Status().Genesis.String())
 	resp, err := s.cfg.HTTP.Do(req)
 	if err != nil {
 		return 0, nil, err
 	}
 	defer resp.Body.Close() //nolint:errcheck // only read from
 	body = new(bytes.Buffer)
-	if _, err := body.ReadFrom(io.LimitReader(resp.Body, maxIndexAnswer+1)); err != nil {
+	if _, err := body.ReadFrom(io.LimitReader(resp.Body, maxIndexResponse+1)); err != nil {
 		return 0, nil, err
 	}
-	if body.Len() > maxIndexAnswer || resp.Header.Get("Content-Type") != "application/json" {
+	if body.Len() > maxIndexResponse || resp.Header.Get("Content-Type") != "application/json" {
 		return 0, nil, errors.New("indexer response is too large or is not JSON")
 	}
 	return resp.StatusCode, body, nil

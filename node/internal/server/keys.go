@@ -36,7 +36,7 @@ func (a *Admin) postRotate(w http.ResponseWriter, r *http.Request) error {
 	if err := a.readJSON(w, r, &req); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), adminTransferTime)
+	ctx, cancel := context.WithTimeout(r.Context(), adminTransferTimeout)
 	defer cancel()
 	if err := a.backend.RotateProcessor(ctx, req.Grant, req.Force); err != nil {
 		return err

@@ -21,19 +21,20 @@ import (
 // meantime, it is encoded again ("reloaded"). Reloads run one at a time with pauses in between, so slow clients delay
 // only each other.
 const (
-	// largePiece is the size of one piece of a block's JSON. A block counts as large if its JSON exceeds this size.
-	largePiece = 32 << 10
+	// blockChunkBytes is the size of one piece of a block's JSON. A block counts as large if its JSON exceeds this
+	// size.
+	blockChunkBytes = 32 << 10
 	// cacheShare sets the cache size to Config.HeldBytes/cacheShare. This memory is in addition to HeldBytes.
 	cacheShare = 4
 	// reloadPause throttles reloads: after a reload that took d, the next reload waits for reloadPause*d.
 	reloadPause = 3
 )
 
-// errLarge tells openBlock that a block is too large to encode directly and must go through the cache.
-var errLarge = errors.New("the block is too large to buffer")
+// errLargeBlock tells openBlock that a block is too large to encode directly and must go through the cache.
+var errLargeBlock = errors.New("the block is too large to buffer")
 
-// largeBlocks is an LRU cache of the JSON of large blocks. It is safe for concurrent use.
-type largeBlocks struct {
+// largeBlockCache is an LRU cache of the JSON of large blocks. It is safe for concurrent use.
+type largeBlockCache struct {
 	maxBytes int
 	encoding chan struct{} // semaphore, held while a block is being encoded
 	reload   chan struct{} // semaphore, held during a reload and the pause after it
@@ -49,13 +50,13 @@ type encodedBlock struct {
 	sum    uint32
 }
 
-func newLargeBlocks(heldBytes int) *largeBlocks {
-	return &largeBlocks{
+func newLargeBlockCache(heldBytes int) *largeBlockCache {
+	return &largeBlockCache{
 		maxBytes: heldBytes / cacheShare, encoding: make(chan struct{}, 1), reload: make(chan struct{}, 1),
 	}
 }
 
-func (c *largeBlocks) get(h block.Height) *encodedBlock {
+func (c *largeBlockCache) get(h block.Height) *encodedBlock {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	i := slices.IndexFunc(c.cached, func(e *encodedBlock) bool { return e.height == h })
@@ -68,7 +69,7 @@ func (c *largeBlocks) get(h block.Height) *encodedBlock {
 }
 
 // add inserts e, evicting the least recently used blocks as needed. e is cached even if it alone exceeds maxBytes.
-func (c *largeBlocks) add(e *encodedBlock) {
+func (c *largeBlockCache) add(e *encodedBlock) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.bytes += cap(e.json)
@@ -84,7 +85,7 @@ type blockResponse struct {
 	height block.Height
 	size   int
 	sum    uint32
-	piece  []byte // the first piece of the JSON, or all of it for a small block
+	chunk  []byte // the first piece of the JSON, or all of it for a small block
 }
 
 // openBlock prepares the JSON of final block h for writeBlock. It returns api.ErrNotFound if the node does not store
@@ -99,14 +100,14 @@ func (s *Server) openBlock(ctx context.Context, h block.Height) (*blockResponse,
 	} else {
 		var small []byte
 		err := s.withBlock(ctx, h, func(f block.Final) (err error) {
-			if encodedSize(f.Block) > largePiece {
-				return errLarge
+			if encodedSize(f.Block) > blockChunkBytes {
+				return errLargeBlock
 			}
 			small, err = s.encodeBlock(f)
 			return err
 		})
-		if !errors.Is(err, errLarge) {
-			return &blockResponse{height: h, size: len(small), piece: small}, err
+		if !errors.Is(err, errLargeBlock) {
+			return &blockResponse{height: h, size: len(small), chunk: small}, err
 		}
 		ctx, cancel := context.WithTimeout(ctx, s.cfg.QueryTimeout)
 		defer cancel()
@@ -114,7 +115,7 @@ func (s *Server) openBlock(ctx context.Context, h block.Height) (*blockResponse,
 			return nil, err
 		}
 	}
-	return &blockResponse{h, len(e.json), e.sum, bytes.Clone(e.json[:min(len(e.json), largePiece)])}, nil
+	return &blockResponse{h, len(e.json), e.sum, bytes.Clone(e.json[:min(len(e.json), blockChunkBytes)])}, nil
 }
 
 // openNext is like openBlock, but for the second and later blocks of a range request. It throttles range requests so
@@ -181,32 +182,32 @@ func (s *Server) reloadLarge(ctx context.Context, h block.Height) (*encodedBlock
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
-	begun := time.Now()
-	defer func() { time.AfterFunc(reloadPause*time.Since(begun)+1, func() { <-s.large.reload }) }()
+	started := time.Now()
+	defer func() { time.AfterFunc(reloadPause*time.Since(started)+1, func() { <-s.large.reload }) }()
 	return s.encodeLarge(ctx, h)
 }
 
 // writeBlock writes a block's JSON one piece at a time, reloading the block if it is evicted from the cache.
 func (s *Server) writeBlock(ctx context.Context, w *responseWriter, a *blockResponse) error {
-	for sent, piece := 0, a.piece; ; {
-		if _, err := w.Write(piece); err != nil {
+	for sent, chunk := 0, a.chunk; ; {
+		if _, err := w.Write(chunk); err != nil {
 			return fmt.Errorf("write block %d: %w", a.height, err)
 		}
-		if sent += len(piece); sent == a.size {
+		if sent += len(chunk); sent == a.size {
 			return nil
 		}
 		e := s.large.get(a.height)
 		if e == nil {
-			begun := time.Now()
+			started := time.Now()
 			var err error
 			if e, err = s.reloadLarge(ctx, a.height); err != nil {
 				return err
 			}
-			w.begun = w.begun.Add(time.Since(begun)) // do not count the reload against the client's read rate
+			w.started = w.started.Add(time.Since(started)) // do not count the reload against the client's read rate
 		}
 		if len(e.json) != a.size || e.sum != a.sum {
 			return fmt.Errorf("block %d changed while it was being sent: %w", a.height, io.ErrUnexpectedEOF)
 		}
-		piece = a.piece[:copy(a.piece, e.json[sent:])]
+		chunk = a.chunk[:copy(a.chunk, e.json[sent:])]
 	}
 }

@@ -14,14 +14,14 @@ import (
 	"github.com/baton-ha/baton/node/internal/server"
 )
 
-// listOf returns a request body that contains a batch of n transactions.
-func listOf(t *testing.T, n int) string {
+// batchOf returns a request body that contains a batch of n transactions.
+func batchOf(t *testing.T, n int) string {
 	t.Helper()
 	return "[" + strings.Join(slices.Repeat([]string{requestOf(t, block.SignTx(userKey, []byte("{}")))}, n), ",") + "]"
 }
 
 // statuses returns the status of each element of a batch response, using 200 for a receipt.
-func statuses(t *testing.T, a answer) []int {
+func statuses(t *testing.T, a response) []int {
 	t.Helper()
 	var list []struct{ Error *api.ErrorDetail }
 	if err := json.Unmarshal([]byte(a.body), &list); err != nil || a.status != 200 {
@@ -36,7 +36,7 @@ func statuses(t *testing.T, a answer) []int {
 	return out
 }
 
-func TestListAnswersEachTransaction(t *testing.T) {
+func TestBatchReturnsResultPerTransaction(t *testing.T) {
 	b := newBackend(0)
 	refusals := map[string]error{"nonce": api.BadNonce(7), "leader": api.NoLeader(0), "disk": errors.New("secret")}
 	b.submit = func(_ context.Context, tx *block.Tx) (api.Receipt, error) {
@@ -66,35 +66,35 @@ func TestListAnswersEachTransaction(t *testing.T) {
 		!strings.Contains(a.body, fmt.Sprintf(`{"hash":"%s"}`, good)) {
 		t.Errorf("accepted: %s", a.body)
 	}
-	for _, n := range []int{0, 1, api.MaxList} {
-		if got := statuses(t, do(t, "POST", base+"/v1/transactions", listOf(t, n))); len(got) != n {
+	for _, n := range []int{0, 1, api.MaxBatchSize} {
+		if got := statuses(t, do(t, "POST", base+"/v1/transactions", batchOf(t, n))); len(got) != n {
 			t.Errorf("%d answers for %d transactions", len(got), n)
 		}
 	}
 }
 
-func TestListIsRefusedAsAWhole(t *testing.T) {
+func TestBatchIsRefusedAsAWhole(t *testing.T) {
 	b := newBackend(0)
 	b.submit = func(context.Context, *block.Tx) (api.Receipt, error) {
 		t.Error("a transaction of a refused list was submitted")
 		return api.Receipt{}, nil
 	}
 	url := serve(t, b, nil) + "/v1/transactions"
-	wantError(t, "long", do(t, "POST", url, listOf(t, api.MaxList+1)), 413, "too_large")
-	wantError(t, "cut", do(t, "POST", url, strings.TrimSuffix(listOf(t, 2), "}]")+"]"), 400, "malformed")
+	wantError(t, "long", do(t, "POST", url, batchOf(t, api.MaxBatchSize+1)), 413, "too_large")
+	wantError(t, "cut", do(t, "POST", url, strings.TrimSuffix(batchOf(t, 2), "}]")+"]"), 400, "malformed")
 }
 
-func TestListCountsAsManyRequests(t *testing.T) {
+func TestBatchCountsAsManyRequests(t *testing.T) {
 	want := []int{200, 200, 200, 429, 429}
 	url := serve(t, newBackend(0), func(c *server.Config) { c.ConcurrentSubmits = 3 }) + "/v1/transactions"
-	if got := statuses(t, do(t, "POST", url, listOf(t, 5))); !slices.Equal(got, want) {
+	if got := statuses(t, do(t, "POST", url, batchOf(t, 5))); !slices.Equal(got, want) {
 		t.Errorf("open requests: %v", got)
 	}
 	url = serve(t, newBackend(0), func(c *server.Config) {
 		c.RateLimit = 1
 		c.RateBurst = 3
 	}) + "/v1/transactions"
-	got := statuses(t, do(t, "POST", url, listOf(t, api.MaxList)))
+	got := statuses(t, do(t, "POST", url, batchOf(t, api.MaxBatchSize)))
 	// On a slow machine, the rate limit admits one more transaction for every second that the request takes.
 	if first := slices.Index(got, 429); first < 3 || first > 100 || slices.Contains(got[first:], 200) {
 		t.Errorf("rate limit: %v", got)
@@ -112,7 +112,7 @@ func TestNoMemoryForReceipts(t *testing.T) {
 		c.BodyBytes = 32 << 10
 		c.HeldBytes = 32 << 10
 	}) + "/v1/transactions"
-	for _, body := range []string{listOf(t, 2), requestOf(t, block.SignTx(userKey, []byte("{}")))} {
+	for _, body := range []string{batchOf(t, 2), requestOf(t, block.SignTx(userKey, []byte("{}")))} {
 		wantError(t, body, do(t, "POST", url, body), 504, "unknown_outcome")
 	}
 }

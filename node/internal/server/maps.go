@@ -24,7 +24,7 @@ func (s *Server) getMaps(w http.ResponseWriter, r *http.Request) error {
 func (s *Server) getMap(w http.ResponseWriter, r *http.Request) error {
 	name, query := r.PathValue("name"), r.URL.Query()
 	at, badAt := parseReadAt(query)
-	proof, badProof := parseSwitch(query, "proof")
+	proof, badProof := parseBool(query, "proof")
 	limit, badLimit := limitParam(query, defaultMapPage, chain.MaxPage)
 	if err := cmp.Or(badAt, badProof, badLimit); err != nil {
 		return err

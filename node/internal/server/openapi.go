@@ -164,7 +164,7 @@ func (d *document) addQuery(r route, q chain.QueryType, app string) {
 	r.path = strings.Replace(r.path, "{path...}", q.Path, 1)
 	r.name += "." + q.Path
 	r.summary = "Runs the application's " + q.Path + " query."
-	r.answer = d.set.Answer(q)
+	r.response = d.set.Answer(q)
 	r.params = r.params[1:] // drop the {path} parameter
 	op := d.add(r, app)
 	for _, arg := range q.Args {
@@ -189,22 +189,22 @@ func (d *document) add(r route, tag string) object {
 		}
 		params = append(params, one)
 	}
-	answer := object{r.media: object{"schema": object{"type": "string"}}}
+	response := object{r.media: object{"schema": object{"type": "string"}}}
 	if r.media == "" {
-		answer = d.content(r.answer)
+		response = d.content(r.response)
 	}
-	answers := object{
-		"200":     object{"description": "Success.", "content": answer},
+	responses := object{
+		"200":     object{"description": "Success.", "content": response},
 		"default": object{"description": "An error, identified by its code.", "content": d.content(api.ErrorBody{})},
 	}
 	if r.accepted != nil {
-		answers["202"] = object{"description": "Accepted, but not final.", "content": d.content(r.accepted)}
+		responses["202"] = object{"description": "Accepted, but not final.", "content": d.content(r.accepted)}
 	}
 	op := object{
-		"operationId": r.name, "summary": r.summary, "tags": []string{tag}, "parameters": params, "responses": answers,
+		"operationId": r.name, "summary": r.summary, "tags": []string{tag}, "parameters": params, "responses": responses,
 	}
 	security := []object{{}} // an open route, or a node without api.auth, needs no token
-	for _, scopes := range r.needs(nil) {
+	for _, scopes := range r.requiredScopes(nil) {
 		for _, name := range scopes.Names() {
 			security = append(security, object{"token": []string{name}})
 		}

@@ -8,11 +8,11 @@ import (
 	"github.com/baton-ha/baton/node/api"
 )
 
-// origins is the api.origins setting: the web origins whose scripts may read API responses (CORS).
-type origins []string
+// corsPolicy is the api.origins setting: the web origins whose scripts may read API responses (CORS).
+type corsPolicy []string
 
 // allow reports whether origin matches an entry in the list. "*" matches any origin, and the suffix ":*" any port.
-func (o origins) allow(origin string) bool {
+func (o corsPolicy) allow(origin string) bool {
 	return slices.ContainsFunc(o, func(entry string) bool {
 		host, anyPort := strings.CutSuffix(entry, ":*")
 		port, sameHost := strings.CutPrefix(origin, host+":")
@@ -20,9 +20,9 @@ func (o origins) allow(origin string) bool {
 	})
 }
 
-// share adds the CORS headers that let a page from an allowed origin read the response. It never allows cookies,
-// because pages send their token explicitly in the Authorization header.
-func (o origins) share(h http.Header, r *http.Request) {
+// setCORSHeaders adds the CORS headers that let a page from an allowed origin read the response. It never allows
+// cookies, because pages send their token explicitly in the Authorization header.
+func (o corsPolicy) setCORSHeaders(h http.Header, r *http.Request) {
 	if len(o) == 0 {
 		return
 	}
@@ -39,7 +39,7 @@ func isPreflight(r *http.Request) bool {
 }
 
 // servePreflight responds to a CORS preflight request.
-func (o origins) servePreflight(w http.ResponseWriter, r *http.Request) error {
+func (o corsPolicy) servePreflight(w http.ResponseWriter, r *http.Request) error {
 	if origin := r.Header.Get("Origin"); origin == "" || !o.allow(origin) {
 		return &api.Error{
 			Status: http.StatusForbidden, Code: api.CodeWrongOrigin,

@@ -9,7 +9,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/server"
 )
 
-func fromPage(t *testing.T, method, url, origin, host string) answer {
+func fromPage(t *testing.T, method, url, origin, host string) response {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), method, url, nil)
 	if err != nil {

@@ -25,18 +25,20 @@ type valueSchema map[string]any
 
 // Schemas of common parameter values.
 var (
-	valueText    = valueSchema{"type": "string"}
+	valueString  = valueSchema{"type": "string"}
 	valueNumber  = valueSchema{"type": "integer", "minimum": 0}
-	valueSwitch  = valueSchema{"type": "boolean"}
-	valueHex32   = matching("^[0-9a-fA-F]{64}$")
-	valueAccount = matching("^([0-9a-fA-F]{64}|0x[0-9a-fA-F]{40})$")
+	valueBool    = valueSchema{"type": "boolean"}
+	valueHex32   = patternSchema("^[0-9a-fA-F]{64}$")
+	valueAccount = patternSchema("^([0-9a-fA-F]{64}|0x[0-9a-fA-F]{40})$")
 
-	valueStreamPosition = matching("^[0-9]+-[0-9a-fA-F]{64}$")
+	valueStreamPosition = patternSchema("^[0-9]+-[0-9a-fA-F]{64}$")
 )
 
-func choice(values ...string) valueSchema { return valueSchema{"type": "string", "enum": values} }
+func enumSchema(values ...string) valueSchema { return valueSchema{"type": "string", "enum": values} }
 
-func matching(pattern string) valueSchema { return valueSchema{"type": "string", "pattern": pattern} }
+func patternSchema(pattern string) valueSchema {
+	return valueSchema{"type": "string", "pattern": pattern}
+}
 
 // inPath reports whether name is a path parameter of the route.
 func (r *route) inPath(name string) bool {
@@ -97,11 +99,11 @@ func heightParam(query url.Values, name string) (block.Height, error) {
 }
 
 // limitParam parses ?limit. It returns unset if the parameter is absent, and caps the value at most.
-func limitParam(query url.Values, unset int, most uint64) (int, error) {
+func limitParam(query url.Values, unset int, maximum uint64) (int, error) {
 	text := cmp.Or(query.Get("limit"), strconv.Itoa(unset))
 	n, err := strconv.ParseUint(text, 10, 64)
 	if err != nil || n == 0 {
 		return 0, api.Malformed("limit: " + quote(text) + " is not a positive integer")
 	}
-	return int(min(n, most)), nil
+	return int(min(n, maximum)), nil
 }

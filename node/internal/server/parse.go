@@ -14,9 +14,9 @@ const (
 	// Processing this many bytes takes about 10 ms, during which any other goroutine of the node may have to wait for
 	// a core.
 	parseBytes = 128 << 10
-	// forgerTime is how long a client's signatures are verified separately from other clients' after it sends an
-	// invalid signature. Further invalid signatures extend the period, up to 2*forgerTime.
-	forgerTime = 10 * time.Second
+	// forgerPenalty is how long a client's signatures are verified separately from other clients' after it sends an
+	// invalid signature. Further invalid signatures extend the period, up to 2*forgerPenalty.
+	forgerPenalty = 10 * time.Second
 )
 
 // Parser performs the stateless checks on transactions, including signature verification. [*chain.Executor] implements
@@ -29,9 +29,9 @@ type Parser interface {
 }
 
 // newForgers returns the limiter that tracks which clients have recently sent an invalid signature.
-func newForgers() *limiter {
-	return &limiter{
-		cost: forgerTime, burst: 2 * forgerTime, max: maxTracked, current: map[fairshare.Client]time.Time{},
+func newForgers() *rateLimiter {
+	return &rateLimiter{
+		cost: forgerPenalty, burst: 2 * forgerPenalty, max: maxTracked, current: map[fairshare.Client]time.Time{},
 	}
 }
 

@@ -74,9 +74,9 @@ func TestForgersShareNoBatch(t *testing.T) {
 	})
 }
 
-// TestClientsAreVerifiedSideBySide verifies that one client's large requests have their signatures verified one at a
+// TestClientsAreVerifiedConcurrently verifies that one client's large requests have their signatures verified one at a
 // time, and do not delay other clients.
-func TestClientsAreVerifiedSideBySide(t *testing.T) {
+func TestClientsAreVerifiedConcurrently(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var verifying atomic.Int32
 		verified := make(chan struct{})

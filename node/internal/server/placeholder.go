@@ -17,8 +17,8 @@ import (
 
 // Waiter explains why a process cannot run its node yet, for example because the node is halted.
 type Waiter interface {
-	// Waiting describes what the process is waiting for. It is called concurrently.
-	Waiting() string
+	// HaltReason describes what the process is waiting for. It is called concurrently.
+	HaltReason() string
 }
 
 // Placeholder listens on the API address while the node is halted. It serves /healthz and the metric baton_halted, and
@@ -55,8 +55,8 @@ func StartPlaceholder(ctx context.Context, cfg Config, socketDir string, waiter 
 	rt := newRouter(log, nil, cfg.WriteTimeout, nil)
 	rt.origins = cfg.Origins
 	rt.hosts = cfg.hosts()
-	rt.guard = newGuard(cfg.ValidTokens)
-	answer := func(w http.ResponseWriter, r *http.Request) error {
+	rt.auth = newAuthenticator(cfg.ValidTokens)
+	response := func(w http.ResponseWriter, r *http.Request) error {
 		switch r.URL.Path {
 		case pathHealth:
 			rt.writeJSON(w, http.StatusOK, api.Health{Status: "ok"})
@@ -67,21 +67,21 @@ func StartPlaceholder(ctx context.Context, cfg Config, socketDir string, waiter 
 			return err
 		}
 		e := api.Unavailable("the node is halted")
-		if _, refusal := rt.guard.check(r, need{anyScope}); refusal == nil {
-			e.Message = waiter.Waiting()
+		if _, refusal := rt.auth.check(r, scopeRequirement{anyScope}); refusal == nil {
+			e.Message = waiter.HaltReason()
 		}
 		if code, ok := codes[r.URL.Path]; ok {
 			e.Code = code
 		}
 		return e
 	}
-	needs := map[string]need{pathHealth: nil, pathReady: nil, pathLeader: nil, pathMetrics: {settings.ScopeMonitor}}
+	needs := map[string]scopeRequirement{pathHealth: nil, pathReady: nil, pathLeader: nil, pathMetrics: {settings.ScopeMonitor}}
 	handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		n, special := needs[r.URL.Path]
 		if !special {
-			n = need{anyScope}
+			n = scopeRequirement{anyScope}
 		}
-		rt.serve(w, r, "other", n, answer)
+		rt.serve(w, r, "other", n, response)
 	})
 	p.http = httpserver.New(handler, cfg.timeouts(), cfg.HeaderBytes, log)
 	var cert certificate
@@ -100,12 +100,12 @@ func startHaltedSocket(ctx context.Context, dir string, waiter Waiter, log zerol
 	rt := newRouter(log, nil, adminTimeout, nil)
 	s := newSocketServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		rt.serve(w, r, "other", nil, func(http.ResponseWriter, *http.Request) error {
-			e := api.Unavailable(waiter.Waiting())
+			e := api.Unavailable(waiter.HaltReason())
 			e.Code = admin.CodeHalted
 			return e
 		})
 	}), log)
-	s.Start(&fairshare.Listener{Listener: l, Pool: fairshare.NewPool(adminConns)}, nil)
+	s.Start(&fairshare.Listener{Listener: l, Pool: fairshare.NewPool(maxAdminConns)}, nil)
 	return s, nil
 }
 

@@ -10,12 +10,12 @@ import (
 // maxTracked is the maximum number of clients in each of a limiter's two maps, current and previous.
 const maxTracked = 32 << 10
 
-// limiter limits the request rate of each client. It is safe for concurrent use.
+// rateLimiter limits the request rate of each client. It is safe for concurrent use.
 //
 // It behaves like a token bucket, but stores only one timestamp per client: the time at which the client's bucket will
 // be full again. A client without an entry has a full bucket. To bound memory, entries are kept in two generations.
 // When the current generation is full, the previous one is dropped, which can only make the limiter more lenient.
-type limiter struct {
+type rateLimiter struct {
 	mu       sync.Mutex
 	cost     time.Duration // time to refill one request; 0 means no limit
 	burst    time.Duration // how far a client's timestamp may be ahead of now
@@ -24,15 +24,15 @@ type limiter struct {
 	previous map[fairshare.Client]time.Time
 }
 
-func newLimiter(perSecond, burst int) *limiter {
-	l := &limiter{max: maxTracked}
+func newRateLimiter(perSecond, burst int) *rateLimiter {
+	l := &rateLimiter{max: maxTracked}
 	l.set(perSecond, burst)
 	return l
 }
 
 // set changes the rate to perSecond requests, with bursts of up to burst requests. perSecond 0 means no limit; burst 0
 // means burst = perSecond.
-func (l *limiter) set(perSecond, burst int) {
+func (l *rateLimiter) set(perSecond, burst int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.current, l.previous = map[fairshare.Client]time.Time{}, nil
@@ -49,7 +49,7 @@ func (l *limiter) set(perSecond, burst int) {
 
 // allow charges one request to client. If ok is false, the request exceeds the limit and the client may retry after
 // wait.
-func (l *limiter) allow(now time.Time, client fairshare.Client) (wait time.Duration, ok bool) {
+func (l *rateLimiter) allow(now time.Time, client fairshare.Client) (wait time.Duration, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.cost == 0 {
@@ -74,7 +74,7 @@ func (l *limiter) allow(now time.Time, client fairshare.Client) (wait time.Durat
 }
 
 // inUse reports whether client's bucket is still refilling from earlier requests.
-func (l *limiter) inUse(now time.Time, client fairshare.Client) bool {
+func (l *rateLimiter) inUse(now time.Time, client fairshare.Client) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.current[client].After(now) || l.previous[client].After(now)

@@ -10,11 +10,11 @@ import (
 )
 
 // The limiter behaves like a simple token bucket.
-func TestLimiterIsABucket(t *testing.T) {
+func TestRateLimiterMatchesTokenBucket(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	now := time.Unix(1000, 0)
 	const perSecond, burst = 10, 25
-	l := newLimiter(perSecond, burst)
+	l := newRateLimiter(perSecond, burst)
 	type bucket struct {
 		tokens float64
 		at     time.Time
@@ -62,7 +62,7 @@ func TestLimiterIsABucket(t *testing.T) {
 // address that is over its limit while there is still room.
 func TestLimiterIsBounded(t *testing.T) {
 	now := time.Unix(1000, 0)
-	l := newLimiter(1, 1)
+	l := newRateLimiter(1, 1)
 	l.max = 100
 	for i := range 10_000 {
 		l.allow(now, fairshare.ParseClient(fmt.Sprintf("10.%d.%d.%d:1", i>>16, i>>8&255, i&255)))

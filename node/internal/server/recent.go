@@ -30,17 +30,17 @@ func (s *Server) getRecent(w http.ResponseWriter, r *http.Request) error {
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), s.cfg.QueryTimeout)
 	defer cancel()
-	answer := api.Recent{Height: s.backend.Latest(ctx), Blocks: []*api.BlockEvent{}, Transactions: []api.RecentTx{}}
-	for h := answer.Height; h > 0 && (len(answer.Blocks) < blocks || len(answer.Transactions) < txs); h-- {
-		if answer.Height-h >= maxRecent {
+	response := api.Recent{Height: s.backend.Latest(ctx), Blocks: []*api.BlockEvent{}, Transactions: []api.RecentTx{}}
+	for h := response.Height; h > 0 && (len(response.Blocks) < blocks || len(response.Transactions) < txs); h-- {
+		if response.Height-h >= maxRecent {
 			break // limit the scan: an application may produce any number of empty blocks
 		}
 		err := s.withBlock(ctx, h, func(f block.Final) error {
-			if len(answer.Blocks) < blocks {
-				answer.Blocks = append(answer.Blocks, api.NewBlockEvent(f.Block))
+			if len(response.Blocks) < blocks {
+				response.Blocks = append(response.Blocks, api.NewBlockEvent(f.Block))
 			}
-			for i := len(f.Block.Txs) - 1; i >= 0 && len(answer.Transactions) < txs; i-- {
-				answer.Transactions = append(answer.Transactions, recentTx(f.Block, i))
+			for i := len(f.Block.Txs) - 1; i >= 0 && len(response.Transactions) < txs; i-- {
+				response.Transactions = append(response.Transactions, recentTx(f.Block, i))
 			}
 			return nil
 		})
@@ -51,7 +51,7 @@ func (s *Server) getRecent(w http.ResponseWriter, r *http.Request) error {
 			return err
 		}
 	}
-	s.router.writeJSON(w, http.StatusOK, answer)
+	s.router.writeJSON(w, http.StatusOK, response)
 	return nil
 }
 

@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	// pieceBytes is the maximum number of response bytes written under a single write deadline.
-	pieceBytes = 64 << 10
+	// writeChunkBytes is the maximum number of response bytes written under a single write deadline.
+	writeChunkBytes = 64 << 10
 	// minRate is the minimum average rate, in bytes per second, at which a client must read a response.
 	minRate = 64 << 10
 )
@@ -27,7 +27,7 @@ type responseWriter struct {
 	status  int
 
 	stallTimeout time.Duration // how long the client may go without reading
-	begun        time.Time     // start of the first write since resetDeadline
+	started      time.Time     // start of the first write since resetDeadline
 	sent         int64         // bytes written since begun
 }
 
@@ -39,7 +39,7 @@ func requestOf(w http.ResponseWriter) *fairshare.Request { return w.(*responseWr
 func resetDeadline(w http.ResponseWriter, stallTimeout time.Duration) {
 	t := w.(*responseWriter)
 	t.stallTimeout = stallTimeout
-	t.begun = time.Time{}
+	t.started = time.Time{}
 	t.sent = 0
 }
 
@@ -62,11 +62,11 @@ func (a *responseWriter) Write(p []byte) (int, error) {
 	}
 	written := 0
 	for {
-		piece := p[written:min(len(p), written+pieceBytes)]
-		if err := a.setDeadline(len(piece)); err != nil {
+		chunk := p[written:min(len(p), written+writeChunkBytes)]
+		if err := a.setDeadline(len(chunk)); err != nil {
 			return written, err
 		}
-		n, err := a.ResponseWriter.Write(piece)
+		n, err := a.ResponseWriter.Write(chunk)
 		written += n
 		if err != nil || written == len(p) {
 			return written, err
@@ -78,11 +78,11 @@ func (a *responseWriter) Write(p []byte) (int, error) {
 // arrived, which may have expired while the handler waited for consensus.
 func (a *responseWriter) setDeadline(n int) error {
 	now := time.Now()
-	if a.begun.IsZero() {
-		a.begun = now
+	if a.started.IsZero() {
+		a.started = now
 	}
 	a.sent += int64(n)
-	due := a.begun.Add(a.stallTimeout + time.Duration(a.sent/minRate)*time.Second)
+	due := a.started.Add(a.stallTimeout + time.Duration(a.sent/minRate)*time.Second)
 	if pause := now.Add(a.stallTimeout); pause.Before(due) {
 		due = pause
 	}
@@ -91,10 +91,10 @@ func (a *responseWriter) setDeadline(n int) error {
 	}
 	// Eviction and token revocation interrupt a write by expiring its deadline. Check for them only after setting the
 	// deadline, which may just have overwritten such an expiry.
-	if a.request != nil && a.request.GaveWay() {
-		return fairshare.ErrGaveWay
+	if a.request != nil && a.request.Evicted() {
+		return fairshare.ErrEvicted
 	}
-	if a.request != nil && revoked(a.request.Request) {
+	if a.request != nil && isRevoked(a.request.Request) {
 		return errRevoked
 	}
 	return nil

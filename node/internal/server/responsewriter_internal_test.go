@@ -45,14 +45,14 @@ func TestDeadlineFollowsProgress(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			w := &pacedWriter{ResponseWriter: httptest.NewRecorder(), perSecond: c.perSecond}
-			answer := &responseWriter{
+			response := &responseWriter{
 				ResponseWriter: w, control: http.NewResponseController(w),
 				stallTimeout: 15 * time.Second,
 			}
 			time.Sleep(time.Hour) //nolint:forbidigo // time spent in the handler does not count
-			begun := time.Now()
-			n, err := answer.Write(make([]byte, 32<<20))
-			if took := time.Since(begun); (err == nil) != c.whole || (n == 32<<20) != c.whole || took > c.within {
+			started := time.Now()
+			n, err := response.Write(make([]byte, 32<<20))
+			if took := time.Since(started); (err == nil) != c.whole || (n == 32<<20) != c.whole || took > c.within {
 				t.Errorf("at %d bytes a second: %d bytes, %v after %v", c.perSecond, n, err, took)
 			}
 		})

@@ -33,9 +33,9 @@ type router struct {
 	metrics      *metrics // may be nil
 	writeTimeout time.Duration
 	proxies      fairshare.Proxies
-	origins      origins
-	hosts        []string // accepted in the Host header, see checkHost
-	guard        *guard   // may be nil
+	origins      corsPolicy
+	hosts        []string       // accepted in the Host header, see checkHost
+	auth         *authenticator // may be nil
 	// memory limits the total size of the responses being sent. It may be nil.
 	memory *fairshare.Pool
 	// server applies the rate limit (see Server.admit). If it is nil, all requests are admitted.
@@ -72,9 +72,9 @@ func newRouter(log zerolog.Logger, m *metrics, writeTimeout time.Duration, route
 				method = http.MethodGet
 			}
 			found, ok := methods[method]
-			needs := need{anyScope}
-			if ok && rt.guard != nil {
-				needs = found.needs(r)
+			needs := scopeRequirement{anyScope}
+			if ok && rt.auth != nil {
+				needs = found.requiredScopes(r)
 			}
 			rt.serve(w, r, path, needs, func(w http.ResponseWriter, r *http.Request) error {
 				if !ok {
@@ -99,7 +99,7 @@ func newRouter(log zerolog.Logger, m *metrics, writeTimeout time.Duration, route
 		})
 	}
 	rt.mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
-		rt.serve(w, r, "other", need{anyScope}, func(http.ResponseWriter, *http.Request) error {
+		rt.serve(w, r, "other", scopeRequirement{anyScope}, func(http.ResponseWriter, *http.Request) error {
 			return api.NotFound("unknown path " + quote(r.URL.Path))
 		})
 	})
@@ -110,22 +110,22 @@ func newRouter(log zerolog.Logger, m *metrics, writeTimeout time.Duration, route
 func (rt *router) ServeHTTP(w http.ResponseWriter, r *http.Request) { rt.mux.ServeHTTP(w, r) }
 
 // authorize checks a request's Host header and token. It returns the token's name, or "" if no token is required.
-func (rt *router) authorize(r *http.Request, needs need) (token string, refusal *api.Error) {
+func (rt *router) authorize(r *http.Request, needs scopeRequirement) (token string, refusal *api.Error) {
 	if refusal := checkHost(r, rt.hosts); refusal != nil {
 		return "", refusal
 	}
-	return rt.guard.check(r, needs)
+	return rt.auth.check(r, needs)
 }
 
 // serve authorizes and rate-limits a request, runs handler h, and sends any error as the response. It also logs the
 // request and records its metrics.
-func (rt *router) serve(w http.ResponseWriter, r *http.Request, path string, needs need, h handler) {
-	begun := time.Now()
+func (rt *router) serve(w http.ResponseWriter, r *http.Request, path string, needs scopeRequirement, h handler) {
+	started := time.Now()
 	if isPreflight(r) { // browsers send CORS preflight requests without the token
 		h = rt.origins.servePreflight
 		needs = nil
 	}
-	r, stop := rt.guard.watch(w, r, needs)
+	r, stop := rt.auth.watch(w, r, needs)
 	defer stop()
 	token, refusal := rt.authorize(r, needs)
 	req := fairshare.NewRequest(w, r, rt.proxies.Client(r, token))
@@ -136,23 +136,23 @@ func (rt *router) serve(w http.ResponseWriter, r *http.Request, path string, nee
 	}
 	t.Header().Set("Cache-Control", "no-store")
 	t.Header().Set("X-Content-Type-Options", "nosniff")
-	rt.origins.share(t.Header(), r)
+	rt.origins.setCORSHeaders(t.Header(), r)
 	defer func() {
 		fault := recover()
 		//nolint:errorlint // a panic's value, compared as net/http does
 		if fault != nil && fault != http.ErrAbortHandler {
 			rt.log.Error().Str("method", r.Method).Str("path", path).Str("panic", fmt.Sprint(fault)).
 				Bytes("stack", debug.Stack()).Msg("handler panicked")
-			httpserver.EndIfBroken(fault)
+			httpserver.CrashOnBrokenInvariant(fault)
 			if t.status == 0 {
 				fault = nil
-				rt.writeError(t, internal())
+				rt.writeError(t, internalError())
 			} else {
 				// Abort the connection, so that the client cannot mistake the partial response for a complete one.
 				fault = http.ErrAbortHandler
 			}
 		}
-		took := time.Since(begun)
+		took := time.Since(started)
 		rt.metrics.observe(path, r.Method, t.status, took)
 		rt.log.Debug().Str("method", r.Method).Str("path", path).Int("status", t.status).Dur("took", took).
 			Str("from", r.RemoteAddr).Msg("request")
@@ -169,38 +169,38 @@ func (rt *router) serve(w http.ResponseWriter, r *http.Request, path string, nee
 	if refusal != nil {
 		err = refusal
 	} else if rt.server != nil {
-		err = rt.server.admit(begun, req, path)
+		err = rt.server.admit(started, req, path)
 	}
 	if err == nil {
 		err = h(t, req.Request)
 	}
-	if revoked(r) {
+	if isRevoked(r) {
 		panic(http.ErrAbortHandler) // closes the connection
 	}
 	if err == nil {
 		return
 	}
-	var answer *api.Error
+	var response *api.Error
 	switch {
-	case t.status == 0 && errors.As(err, &answer):
-	case t.status == 0 && req.GaveWay():
-		answer = api.Overloaded(0)
+	case t.status == 0 && errors.As(err, &response):
+	case t.status == 0 && req.Evicted():
+		response = api.Overloaded(0)
 	case t.status != 0 || r.Context().Err() != nil:
 		// The response has already started or the client has disconnected, so we cannot send the error. Close the
 		// connection instead.
 		rt.log.Debug().Err(err).Str("path", path).Msg("request aborted")
 		panic(http.ErrAbortHandler)
 	case errors.Is(err, context.DeadlineExceeded):
-		answer = api.Unavailable("the request timed out on this node; try again")
+		response = api.Unavailable("the request timed out on this node; try again")
 	default:
 		rt.log.Error().Err(err).Str("method", r.Method).Str("path", path).Msg("request failed")
-		answer = internal()
+		response = internalError()
 	}
-	if req.GaveWay() {
+	if req.Evicted() {
 		t.request = nil // let the error response through despite the eviction
 		t.Header().Set("Connection", "close")
 	}
-	rt.writeError(t, answer)
+	rt.writeError(t, response)
 }
 
 // writeError sends e as a JSON error response.
@@ -240,9 +240,9 @@ func (rt *router) encode(v any) *bytes.Buffer {
 	return &buf
 }
 
-// smallAnswer is the largest response that is not charged against the memory limit. net/http buffers this much per
+// maxSmallResponse is the largest response that is not charged against the memory limit. net/http buffers this much per
 // connection anyway.
-const smallAnswer = 4 << 10
+const maxSmallResponse = 4 << 10
 
 // writeBytes sends the JSON in buf as the response, or 429 if the memory limit leaves no room for it.
 func (rt *router) writeBytes(w http.ResponseWriter, status int, buf *bytes.Buffer) {
@@ -254,7 +254,7 @@ func (rt *router) writeBytes(w http.ResponseWriter, status int, buf *bytes.Buffe
 // tryWrite sends the JSON in buf as the response. The buffer is charged to the client's share of the memory limit
 // until it has been written. If there is no room for it, tryWrite sends nothing and returns false.
 func (rt *router) tryWrite(w http.ResponseWriter, status int, buf *bytes.Buffer) bool {
-	if req := requestOf(w); rt.memory != nil && req != nil && buf.Len() > smallAnswer {
+	if req := requestOf(w); rt.memory != nil && req != nil && buf.Len() > maxSmallResponse {
 		slot := req.Hold(rt.memory, int64(buf.Cap()))
 		if slot == nil {
 			return false
@@ -284,11 +284,11 @@ func methodNotAllowed(method, allow string) *api.Error {
 	}
 }
 
-// listTooLong returns the 413 error for a batch of more than api.MaxList transactions.
-func listTooLong() *api.Error {
+// batchTooLarge returns the 413 error for a batch of more than api.MaxBatchSize transactions.
+func batchTooLarge() *api.Error {
 	return &api.Error{
 		Status: http.StatusRequestEntityTooLarge, Code: api.CodeTooLarge,
-		Message: "the batch contains more than " + formatInt(api.MaxList) + " transactions",
+		Message: "the batch contains more than " + formatInt(api.MaxBatchSize) + " transactions",
 	}
 }
 
@@ -299,8 +299,8 @@ func tooManyRequests(wait time.Duration) *api.Error {
 	return e
 }
 
-// internal returns the generic 500 error. The actual cause is logged and never shown to the client.
-func internal() *api.Error {
+// internalError returns the generic 500 error. The actual cause is logged and never shown to the client.
+func internalError() *api.Error {
 	return &api.Error{
 		Status: http.StatusInternalServerError, Code: api.CodeInternal,
 		Message: "internal error; see the node's log",

@@ -40,7 +40,7 @@ type route struct {
 	moreParams bool
 	// request and answer are zero values of the JSON types of the request and response bodies; nil means no body.
 	// accepted is the body of a 202 response.
-	request, answer, accepted any
+	request, response, accepted any
 	// media is the content type of the response if it is not JSON.
 	media string
 }
@@ -48,25 +48,25 @@ type route struct {
 // eventStream is the content type of a server-sent event stream.
 const eventStream = "text/event-stream"
 
-// needs returns the token scopes that request r requires on this route. A nil r stands for a request without
+// requiredScopes returns the token scopes that request r requires on this route. A nil r stands for a request without
 // parameters.
-func (ro *route) needs(r *http.Request) need {
+func (ro *route) requiredScopes(r *http.Request) scopeRequirement {
 	switchedOn := func(name string) bool {
 		if r == nil || r.URL.RawQuery == "" {
 			return false
 		}
-		on, _ := parseSwitch(r.URL.Query(), name) // the handler rejects invalid values
+		on, _ := parseBool(r.URL.Query(), name) // the handler rejects invalid values
 		return on
 	}
 	switch {
 	case ro.open:
 		return nil
 	case ro.path == pathTransactions && switchedOn("dry_run"):
-		return need{settings.ScopeRead}
+		return scopeRequirement{settings.ScopeRead}
 	case ro.path == pathEvents && switchedOn("cluster"):
-		return need{settings.ScopeRead, settings.ScopeMonitor}
+		return scopeRequirement{settings.ScopeRead, settings.ScopeMonitor}
 	}
-	return need{cmp.Or(ro.scopes, settings.ScopeRead)}
+	return scopeRequirement{cmp.Or(ro.scopes, settings.ScopeRead)}
 }
 
 // oneOf describes a body that may have any of the listed types.
@@ -79,15 +79,15 @@ type submitResult []any
 // Parameters shared by several routes.
 var (
 	paramConsistency = param{
-		name: "consistency", value: choice("linearizable", "local"),
+		name: "consistency", value: enumSchema("linearizable", "local"),
 		doc: "With local, the node reads its own state, which may be stale, and needs no leader.",
 	}
 	paramAtHeight = param{
 		name: "at_height", value: valueNumber, doc: "Reads the state as of this block, which must be recent.",
 	}
-	paramProof  = param{name: "proof", value: valueSwitch, doc: "Includes a proof that can be verified offline."}
+	paramProof  = param{name: "proof", value: valueBool, doc: "Includes a proof that can be verified offline."}
 	paramPubkey = param{name: "pubkey", value: valueAccount, doc: "The account ID: its first key, or a 0x address."}
-	paramBridge = param{name: "name", value: valueText, doc: "The name of the bridge."}
+	paramBridge = param{name: "name", value: valueString, doc: "The name of the bridge."}
 )
 
 // routes returns all routes except the index routes and the status page routes. scrape serves /metrics.
@@ -100,33 +100,33 @@ func (s *Server) routes(scrape http.Handler) []route {
 		name:   "submit", summary: "Submits a transaction or a batch. Resending the same bytes is safe.",
 		params: []param{
 			{
-				name: "wait", value: choice("final", "accepted"),
+				name: "wait", value: enumSchema("final", "accepted"),
 				doc: "When to respond. The default is final. With accepted, the transaction may still be lost.",
 			},
-			{name: "dry_run", value: valueSwitch, doc: "Only simulates one transaction, which may be unsigned."},
+			{name: "dry_run", value: valueBool, doc: "Only simulates one transaction, which may be unsigned."},
 		},
 		request: oneOf{api.TxRequest{}, []api.TxRequest{}},
-		answer: submitResult{
+		response: submitResult{
 			api.Receipt{}, api.DryRun{}, []submitResult{{api.Receipt{}, api.Accepted{}, api.ErrorBody{}}},
 		},
 		accepted: submitResult{api.Accepted{}},
 	}, {
 		method: get, path: "/v1/transactions/{hash}", pool: s.reads, handle: s.getTransaction,
-		name: "getReceipt", summary: "Returns the receipt of a final transaction.", answer: api.Receipt{},
+		name: "getReceipt", summary: "Returns the receipt of a final transaction.", response: api.Receipt{},
 		params: []param{{name: "hash", value: valueHex32, doc: "The hash of the transaction."}},
 	}, {
 		method: get, path: "/v1/blocks", pool: s.reads, handle: s.getBlocks,
-		name: "getBlocks", summary: "Returns final blocks in ascending order.", answer: api.Blocks{},
+		name: "getBlocks", summary: "Returns final blocks in ascending order.", response: api.Blocks{},
 		params: []param{
 			{name: "from", value: valueNumber, doc: "The height to start at. The default is 0."},
 			{name: "limit", value: valueNumber, doc: "Page size: 100 blocks by default, at most 1000."},
 		},
 	}, {
 		method: get, path: "/v1/blocks/{height}", pool: s.reads, handle: s.getBlock,
-		name: "getBlock", summary: "Returns a final block.", answer: api.Block{},
-		params: []param{{name: "height", value: matching("^([0-9]+|latest)$"), doc: "A height, or latest."}},
+		name: "getBlock", summary: "Returns a final block.", response: api.Block{},
+		params: []param{{name: "height", value: patternSchema("^([0-9]+|latest)$"), doc: "A height, or latest."}},
 	}, {
-		method: get, path: "/v1/height", pool: s.reads, handle: s.getHeight, answer: api.Height{},
+		method: get, path: "/v1/height", pool: s.reads, handle: s.getHeight, response: api.Height{},
 		name: "getHeight", summary: "Returns a height that covers every block that was final before the request.",
 	}, {
 		method: get, path: "/v1/accounts/{pubkey}", pool: s.reads, handle: s.getAccount,
@@ -134,37 +134,37 @@ func (s *Server) routes(scrape http.Handler) []route {
 		params: []param{
 			paramPubkey, paramConsistency, paramProof,
 			{name: "height", value: valueNumber, doc: "Returns only the balances as of this block. Requires an index."},
-			{name: "time", value: valueText, doc: "Like height, but as of a time, in RFC 3339 or Unix milliseconds."},
+			{name: "time", value: valueString, doc: "Like height, but as of a time, in RFC 3339 or Unix milliseconds."},
 		},
-		answer: oneOf{api.Account{}, api.Balances{}},
+		response: oneOf{api.Account{}, api.Balances{}},
 	}, {
 		method: get, path: "/v1/state/{key}", pool: s.reads, handle: s.getState,
-		name: "getState", summary: "Returns a state entry, or reports that it is absent.", answer: api.StateEntry{},
+		name: "getState", summary: "Returns a state entry, or reports that it is absent.", response: api.StateEntry{},
 		params: []param{
-			{name: "key", value: matching("^([0-9a-fA-F]{2})+$"), doc: "The hex-encoded state key."},
+			{name: "key", value: patternSchema("^([0-9a-fA-F]{2})+$"), doc: "The hex-encoded state key."},
 			paramConsistency, paramProof,
 		},
 	}, {
 		method: get, path: "/v1/maps", pool: s.reads, handle: s.getMaps,
-		name: "getMaps", summary: "Lists the application's maps and queries.", answer: api.Maps{},
+		name: "getMaps", summary: "Lists the application's maps and queries.", response: api.Maps{},
 		params: []param{paramConsistency},
 	}, {
 		method: get, path: "/v1/maps/{name...}", pool: s.reads, handle: s.getMap,
 		name: "getMap", summary: "Returns a page of a map's entries, or the entry for one key.",
 		params: []param{
-			{name: "name", value: valueText, doc: "The name of the map."},
-			{name: "key", value: valueText, doc: `Selects one entry. A key in JSON, such as "A1" or ["gold",7].`},
-			{name: "cursor", value: valueText, doc: "The value of next in the previous page."},
+			{name: "name", value: valueString, doc: "The name of the map."},
+			{name: "key", value: valueString, doc: `Selects one entry. A key in JSON, such as "A1" or ["gold",7].`},
+			{name: "cursor", value: valueString, doc: "The value of next in the previous page."},
 			{name: "limit", value: valueNumber, doc: "Page size: 100 entries by default, at most 1000."},
 			paramConsistency, paramAtHeight, paramProof,
 		},
-		answer: oneOf{api.MapPage{}, api.MapEntry{}},
+		response: oneOf{api.MapPage{}, api.MapEntry{}},
 	}, {
 		method: get, path: "/v1/app/{path...}", pool: s.reads, handle: s.getApp,
-		name: "query", answer: json.RawMessage{},
+		name: "query", response: json.RawMessage{},
 		summary: "Runs an application query. Parameters not listed here are passed to the application.",
 		params: []param{
-			{name: "path", value: valueText, doc: "The name of the query."},
+			{name: "path", value: valueString, doc: "The name of the query."},
 			paramConsistency, paramAtHeight,
 		},
 		moreParams: true,
@@ -174,18 +174,18 @@ func (s *Server) routes(scrape http.Handler) []route {
 		params: []param{
 			{name: "from", value: valueNumber, doc: "The height to start at. The default is the next block."},
 			{name: "after", value: valueStreamPosition, doc: "Resumes after the event with this id, HEIGHT-HASH."},
-			{name: "cluster", value: valueSwitch, doc: "Adds the state of all members, several times a second."},
-			{name: "app", value: valueSwitch, doc: "Streams application events instead of node events."},
-			{name: "type", value: valueText, repeated: true, doc: "Like app, but only events of these types."},
+			{name: "cluster", value: valueBool, doc: "Adds the state of all members, several times a second."},
+			{name: "app", value: valueBool, doc: "Streams application events instead of node events."},
+			{name: "type", value: valueString, repeated: true, doc: "Like app, but only events of these types."},
 			{name: "account", value: valueAccount, doc: "Like app, but only events that concern this account."},
 		},
 	}, {
 		method: get, path: "/v1/bridges", pool: s.reads, handle: s.getBridges,
-		name: "getBridges", summary: "Returns the bridges to other chains.", answer: api.Bridges{},
+		name: "getBridges", summary: "Returns the bridges to other chains.", response: api.Bridges{},
 		params: []param{paramConsistency},
 	}, {
 		method: get, path: "/v1/bridges/{name}/withdrawals", pool: s.reads, handle: s.withBridges(s.getWithdrawals),
-		name: "getWithdrawals", summary: "Returns the open withdrawals of a bridge.", answer: api.Withdrawals{},
+		name: "getWithdrawals", summary: "Returns the open withdrawals of a bridge.", response: api.Withdrawals{},
 		params: []param{
 			paramBridge, paramConsistency,
 			{name: "after", value: valueNumber, doc: "Only withdrawals with a higher id."},
@@ -194,44 +194,44 @@ func (s *Server) routes(scrape http.Handler) []route {
 		},
 	}, {
 		method: get, path: "/v1/bridges/{name}/withdrawals/{id}", pool: s.reads, handle: s.withBridges(s.getWithdrawal),
-		name: "getWithdrawal", summary: "Returns a withdrawal, open or closed.", answer: api.Withdrawal{},
+		name: "getWithdrawal", summary: "Returns a withdrawal, open or closed.", response: api.Withdrawal{},
 		params: []param{
 			paramBridge, {name: "id", value: valueNumber, doc: "The id of the withdrawal."}, paramConsistency,
 		},
 	}, {
 		method: get, path: "/v1/keys", pool: s.reads, handle: s.getKeys,
-		name: "getKeys", summary: "Returns the keys that sign blocks, with their grants.", answer: api.Keys{},
+		name: "getKeys", summary: "Returns the keys that sign blocks, with their grants.", response: api.Keys{},
 	}, {
 		method: get, path: "/v1/recent", pool: s.reads, handle: s.getRecent,
-		name: "getRecent", summary: "Returns summaries of the latest blocks and transactions.", answer: api.Recent{},
+		name: "getRecent", summary: "Returns summaries of the latest blocks and transactions.", response: api.Recent{},
 		params: []param{
 			{name: "blocks", value: valueNumber, doc: "Number of blocks: 10 by default, at most 50."},
 			{name: "transactions", value: valueNumber, doc: "Number of transactions: 20 by default, at most 50."},
 		},
 	}, {
 		method: get, path: "/v1/status", handle: s.getStatus, scopes: readOrMonitor,
-		name: "getStatus", summary: "Returns the status of this node.", answer: api.Status{},
+		name: "getStatus", summary: "Returns the status of this node.", response: api.Status{},
 	}, {
 		method: get, path: "/v1/cluster", handle: s.getCluster, scopes: settings.ScopeMonitor,
-		name: "getCluster", summary: "Returns this node's view of all members.", answer: api.Cluster{},
+		name: "getCluster", summary: "Returns this node's view of all members.", response: api.Cluster{},
 	}, {
 		method: get, path: "/v1/leaders", handle: s.getLeaders, scopes: settings.ScopeMonitor,
-		name: "getLeaders", summary: "Returns the leader history since this node started.", answer: api.Leaders{},
+		name: "getLeaders", summary: "Returns the leader history since this node started.", response: api.Leaders{},
 	}, {
 		method: get, path: "/v1/upgrade", pool: s.reads, handle: s.getUpgrade, scopes: readOrMonitor,
-		name: "getUpgrade", summary: "Returns the code versions and any pending upgrade.", answer: api.Upgrade{},
+		name: "getUpgrade", summary: "Returns the code versions and any pending upgrade.", response: api.Upgrade{},
 	}, {
 		method: get, path: "/v1/openapi.json", pool: s.reads, handle: s.getOpenAPI,
-		name: "getOpenAPI", summary: "Returns this document, which is rendered at /docs.", answer: map[string]any{},
+		name: "getOpenAPI", summary: "Returns this document, which is rendered at /docs.", response: map[string]any{},
 	}, {
 		method: get, path: pathHealth, handle: s.getHealth, open: true,
-		name: "getHealth", summary: "Returns 200 if the process is serving requests.", answer: api.Health{},
+		name: "getHealth", summary: "Returns 200 if the process is serving requests.", response: api.Health{},
 	}, {
 		method: get, path: pathReady, handle: s.getReady, open: true,
-		name: "getReady", summary: "Returns 200 if the node is caught up and has a leader.", answer: api.Health{},
+		name: "getReady", summary: "Returns 200 if the node is caught up and has a leader.", response: api.Health{},
 	}, {
 		method: get, path: pathLeader, handle: s.getLeader, open: true,
-		name: "getLeader", summary: "Returns 200 only if this node is the leader.", answer: api.Leader{},
+		name: "getLeader", summary: "Returns 200 only if this node is the leader.", response: api.Leader{},
 	}, {
 		method: get, path: pathMetrics, pool: s.scrapes, handle: plainHandler(scrape), media: "text/plain",
 		name: "getMetrics", summary: "Returns metrics in the Prometheus format.", scopes: settings.ScopeMonitor,

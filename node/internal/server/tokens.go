@@ -13,49 +13,49 @@ import (
 	"github.com/baton-ha/baton/node/api"
 )
 
-// need describes the token scopes that a request requires. Each element is a set of scopes, and the token must have at
-// least one scope from every set. An empty need requires no token.
-type need []settings.Scope
+// scopeRequirement describes the token scopes that a request requires. Each element is a set of scopes, and the token
+// must have at least one scope from every set. An empty need requires no token.
+type scopeRequirement []settings.Scope
 
 const anyScope = settings.ScopeSubmit | settings.ScopeRead | settings.ScopeMonitor
 
-// guard checks the bearer tokens of requests (PROTOCOL S4). It is safe for concurrent use. A nil guard admits every
-// request.
-type guard struct {
+// authenticator checks the bearer tokens of requests (PROTOCOL S4). It is safe for concurrent use. A nil guard admits
+// every request.
+type authenticator struct {
 	tokens atomic.Pointer[settings.Tokens]
 
 	mu      sync.Mutex
-	running map[*watched]struct{}
+	running map[*activeRequest]struct{}
 }
 
-// watched is an in-flight request that requires a token, or would require one if authentication were enabled. The
+// activeRequest is an in-flight request that requires a token, or would require one if authentication were enabled. The
 // guard tracks it so that SetTokens can abort it.
-type watched struct {
-	w      http.ResponseWriter
-	r      *http.Request
-	need   need
-	cancel context.CancelCauseFunc
+type activeRequest struct {
+	w        http.ResponseWriter
+	r        *http.Request
+	required scopeRequirement
+	cancel   context.CancelCauseFunc
 }
 
 // errRevoked is the cause with which a request's context is cancelled when its token no longer authorizes it.
 var errRevoked = errors.New("the token was revoked")
 
-func revoked(r *http.Request) bool { return errors.Is(context.Cause(r.Context()), errRevoked) }
+func isRevoked(r *http.Request) bool { return errors.Is(context.Cause(r.Context()), errRevoked) }
 
-func newGuard(tokens settings.Tokens) *guard {
-	g := &guard{running: map[*watched]struct{}{}}
+func newAuthenticator(tokens settings.Tokens) *authenticator {
+	g := &authenticator{running: map[*activeRequest]struct{}{}}
 	g.tokens.Store(&tokens)
 	return g
 }
 
 // SetTokens replaces Config.ValidTokens, and aborts the in-flight requests that are no longer authorized.
 func (s *Server) SetTokens(tokens settings.Tokens) {
-	g := s.router.guard
+	g := s.router.auth
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.tokens.Store(&tokens)
 	for x := range g.running {
-		if _, refusal := g.check(x.r, x.need); refusal != nil {
+		if _, refusal := g.check(x.r, x.required); refusal != nil {
 			x.cancel(errRevoked)
 			_ = http.NewResponseController(x.w).SetWriteDeadline(time.Unix(1, 0)) // interrupts a blocked write
 		}
@@ -63,7 +63,7 @@ func (s *Server) SetTokens(tokens settings.Tokens) {
 }
 
 // Tokens returns the valid tokens.
-func (s *Server) Tokens() settings.Tokens { return *s.router.guard.tokens.Load() }
+func (s *Server) Tokens() settings.Tokens { return *s.router.auth.tokens.Load() }
 
 // operatorKey marks the context of a request that arrived on the admin socket. Such a request needs no token, because
 // the socket's file permissions have already authorized it.
@@ -73,7 +73,7 @@ func fromOperator(r *http.Request) bool { return r.Context().Value(operatorKey{}
 
 // check verifies that r carries a token with the required scopes. It returns the token's name, or "" if no token is
 // required. A refusal has status 401 or 403.
-func (g *guard) check(r *http.Request, n need) (name string, refusal *api.Error) {
+func (g *authenticator) check(r *http.Request, n scopeRequirement) (name string, refusal *api.Error) {
 	if g == nil || len(n) == 0 {
 		return "", nil
 	}
@@ -110,12 +110,12 @@ func badToken(message string) *api.Error {
 // watch returns r with a context that is cancelled with errRevoked if SetTokens revokes the request's authorization.
 // Call watch before check, so that a revocation between the two calls is not missed. The handler must call stop before
 // it returns.
-func (g *guard) watch(w http.ResponseWriter, r *http.Request, n need) (_ *http.Request, stop func()) {
+func (g *authenticator) watch(w http.ResponseWriter, r *http.Request, n scopeRequirement) (_ *http.Request, stop func()) {
 	if g == nil || len(n) == 0 {
 		return r, func() {}
 	}
 	ctx, cancel := context.WithCancelCause(r.Context())
-	x := &watched{w, r, n, cancel}
+	x := &activeRequest{w, r, n, cancel}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.running[x] = struct{}{}
@@ -131,9 +131,9 @@ func (g *guard) watch(w http.ResponseWriter, r *http.Request, n need) (_ *http.R
 // requires a token with one of the given scopes. The token must stay valid for the duration of the request.
 func (s *Server) Protect(scopes settings.Scope, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		r, stop := s.router.guard.watch(w, r, need{scopes})
+		r, stop := s.router.auth.watch(w, r, scopeRequirement{scopes})
 		defer stop()
-		if _, refusal := s.router.authorize(r, need{scopes}); refusal != nil {
+		if _, refusal := s.router.authorize(r, scopeRequirement{scopes}); refusal != nil {
 			s.router.serve(w, r, "other", nil, func(http.ResponseWriter, *http.Request) error { return refusal })
 			return
 		}

@@ -136,7 +136,7 @@ func checkAccess(t *testing.T, h http.Handler, method, path, authorization strin
 	}
 }
 
-func TestNoTokensAdmitNobody(t *testing.T) {
+func TestEmptyTokenListDeniesAll(t *testing.T) {
 	checkAccess(t, withTokens(t, io.Discard, settings.Tokens{}).Handler(), "GET", "/v1/status", "", api.CodeBadToken)
 	checkAccess(t, withTokens(t, io.Discard, nil).Handler(), "GET", "/v1/status", "Bearer any", "")
 	cfg := defaultConfig()
@@ -235,7 +235,7 @@ func TestRevocationEndsSlowRequests(t *testing.T) {
 
 type waiting string
 
-func (w waiting) Waiting() string { return string(w) }
+func (w waiting) HaltReason() string { return string(w) }
 
 func TestPlaceholderNeedsTokens(t *testing.T) {
 	free, _ := start(t, newBackend(0), nil)

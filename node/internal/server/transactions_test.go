@@ -286,7 +286,7 @@ func TestHeldBytes(t *testing.T) {
 }
 
 // When a client disconnects, the node stops waiting for its transaction.
-func TestSubmitClientLeaves(t *testing.T) {
+func TestSubmitClientDisconnects(t *testing.T) {
 	b := newBackend(0)
 	entered, left := make(chan struct{}), make(chan struct{})
 	b.submit = func(ctx context.Context, _ *block.Tx) (api.Receipt, error) {

@@ -64,7 +64,7 @@ func (p *testCluster) restoreFiles(m *machine, files node.Config) {
 // seconds.
 func (p *testCluster) joins(m *machine) bool {
 	m.start()
-	return p.until(10*time.Second, func() bool { return allReady([]*machine{m}) })
+	return p.waitUntil(10*time.Second, func() bool { return allReady([]*machine{m}) })
 }
 
 type noCounter struct{}
@@ -94,15 +94,15 @@ func (p *testCluster) getsKey(files node.Config, at, from *machine) bool {
 	p.t.Helper()
 	link, end := p.connect(files, at, peer.NoopHandler{})
 	defer end()
-	return p.until(3*time.Second, func() bool {
+	return p.waitUntil(3*time.Second, func() bool {
 		ring, err := from.ring()
 		if err != nil {
 			p.t.Fatal(err)
 		}
 		ctx, cancel := context.WithTimeout(p.t.Context(), time.Second)
 		defer cancel()
-		newest := block.KeyOf(ring.Keys()[0])
-		key, _ := peerapi.NewClient(link, nil, noCounter{}).AskKey(ctx, from.id, newest)
+		latest := block.KeyOf(ring.Keys()[0])
+		key, _ := peerapi.NewClient(link, nil, noCounter{}).FetchKey(ctx, from.id, latest)
 		return len(key) == ed25519.PrivateKeySize
 	})
 }
@@ -114,27 +114,27 @@ func oldKeyAfterRecovery(p *testCluster, a, b, c *machine) {
 	p.recoverAlone(a)
 	p.restoreFiles(c, stolen)
 	if p.joins(c) || p.joins(b) {
-		p.problem("K9: a node has joined that the recovery has not named")
+		p.reportProblem("K9: a node has joined that the recovery has not named")
 		return
 	}
 	if err := p.changeMember(api.MemberRequest{Op: api.MemberAdd, ID: c.id}); err == nil {
-		p.problem("K9: %s is added without a key", c.id)
+		p.reportProblem("K9: %s is added without a key", c.id)
 	}
 	p.restoreFiles(c, present)
 	p.add(c)
 	if !p.joins(c) {
-		p.problem("%s does not join with its present key", c.id)
+		p.reportProblem("%s does not join with its present key", c.id)
 	}
 }
 
-// answerWithRevokedKey checks that a recovery does not invite a node that responds with a revoked node key, even if
+// respondWithRevokedKey checks that a recovery does not invite a node that responds with a revoked node key, even if
 // the survivor that knows of the revocation has lost its data directory.
-func answerWithRevokedKey(p *testCluster, a, b, c *machine) {
+func respondWithRevokedKey(p *testCluster, a, b, c *machine) {
 	stolen := p.replaceNodeKey(c)
 	present := *c.config
 	file := p.export(a, false)
 	p.shutDown(a)
-	a.empty()
+	a.removeDataDir()
 	lose(b)
 	p.restoreFiles(c, stolen)
 	p.answering(a)
@@ -143,18 +143,18 @@ func answerWithRevokedKey(p *testCluster, a, b, c *machine) {
 	}
 	p.answering(c)
 	if f := p.form(a, options([]*machine{b}, file)); len(f.Invited) > 0 {
-		p.problem("K9: the recovery invites %+v", f.Invited)
+		p.reportProblem("K9: the recovery invites %+v", f.Invited)
 		return
 	}
 	p.restoreFiles(c, present)
 	p.add(c)
 	c.start()
-	p.await("the node joins with its present key", func() bool { return p.vote([]*machine{a, c}) })
+	p.await("the node joins with its present key", func() bool { return p.areVoters([]*machine{a, c}) })
 }
 
-// attackerVouchesForHimself checks that a recovery does not invite an attacker who presents a forged configuration that
+// attackerVouchesForItself checks that a recovery does not invite an attacker who presents a forged configuration that
 // lists the revoked key and claims to be newer than all others.
-func attackerVouchesForHimself(p *testCluster, a, b, c *machine) {
+func attackerVouchesForItself(p *testCluster, a, b, c *machine) {
 	stolen := p.replaceNodeKey(c)
 	lose(b)
 	p.restoreFiles(c, stolen)
@@ -166,7 +166,7 @@ func attackerVouchesForHimself(p *testCluster, a, b, c *machine) {
 	}
 	p.answering(c)
 	if f := p.form(a, options([]*machine{b})); len(f.Invited) > 0 {
-		p.problem("K9: the recovery invites %+v", f.Invited)
+		p.reportProblem("K9: the recovery invites %+v", f.Invited)
 	}
 }
 
@@ -176,9 +176,9 @@ func firstMemberMissedRevocation(p *testCluster, a, b, c *machine) {
 	p.shutDown(a)
 	before := []*simulated.Backup{a.disk.Backup(dataDir), a.disk.Backup(metaDir)}
 	p.answering(a)
-	p.await("all vote", p.allVote)
+	p.await("all vote", p.allHealthyVoters)
 	stolen := p.replaceNodeKey(c)
-	p.await("all vote", p.allVote)
+	p.await("all vote", p.allHealthyVoters)
 	lose(a)
 	for _, backup := range before {
 		a.disk.Restore(backup)
@@ -186,24 +186,24 @@ func firstMemberMissedRevocation(p *testCluster, a, b, c *machine) {
 	p.restoreFiles(c, stolen)
 	p.answering(c)
 	if f := p.form(a, options(nil)); len(f.Invited) != 1 || f.Invited[0].ID != b.id {
-		p.problem("K9: the recovery invites %+v", f.Invited)
+		p.reportProblem("K9: the recovery invites %+v", f.Invited)
 	}
 }
 
 func oldKeyAfterRemove(p *testCluster, _, _, c *machine) {
 	stolen := p.replaceNodeKey(c)
 	present := *c.config
-	p.insist(api.MemberRequest{Op: api.MemberRemove, ID: c.id}, func() bool { return !p.isMember(c) })
+	p.retryMemberChange(api.MemberRequest{Op: api.MemberRemove, ID: c.id}, func() bool { return !p.isMember(c) })
 	err := p.changeMember(api.MemberRequest{Op: api.MemberAdd, ID: c.id})
 	p.restoreFiles(c, stolen)
 	if p.joins(c) || err == nil || !strings.Contains(err.Error(), "--key") {
-		p.problem("K8: the revoked key has joined, or the refusal is %v", err)
+		p.reportProblem("K8: the revoked key has joined, or the refusal is %v", err)
 		return
 	}
 	p.restoreFiles(c, present)
 	p.add(c)
 	if !p.joins(c) {
-		p.problem("%s does not join with its present key", c.id)
+		p.reportProblem("%s does not join with its present key", c.id)
 	}
 }
 
@@ -214,14 +214,14 @@ func attackerMeetsEmptyNode(p *testCluster, a, b, c *machine) {
 	stolen := p.replaceNodeKey(c)
 	p.rotate(a, true, false)
 	p.shutDown(b)
-	b.empty()
+	b.removeDataDir()
 	p.shutDown(a)
 	p.restoreFiles(c, stolen)
 	p.recoverAlone(c, file)
 	p.add(b)
 	b.start()
-	if p.until(10*time.Second, func() bool { return b.node() != nil && b.node().Status().ConfigVersion > 0 }) {
-		p.problem("K8: %s has joined the cluster of the attacker", b.id)
+	if p.waitUntil(10*time.Second, func() bool { return b.node() != nil && b.node().Status().ConfigVersion > 0 }) {
+		p.reportProblem("K8: %s has joined the cluster of the attacker", b.id)
 	}
 	b.kill(false)
 }
@@ -241,7 +241,7 @@ func attackerMeetsRestoredNode(p *testCluster, a, b, c *machine) {
 	p.restoreFiles(b, backup)
 	b.start()
 	if p.getsKey(stolen, c, b) {
-		p.problem("K8: a node without a configuration has given the processor key away")
+		p.reportProblem("K8: a node without a configuration has given the processor key away")
 	}
 }
 
@@ -281,7 +281,7 @@ func attackerMeetsStaleNode(p *testCluster, a, b, c *machine) {
 	}
 	for len(attacker.requests) > 0 {
 		if bytes.Contains(<-attacker.requests, ring.Keys()[0].Seed()) {
-			p.problem("K8: %s has sent the new processor key to a revoked node key", b.id)
+			p.reportProblem("K8: %s has sent the new processor key to a revoked node key", b.id)
 			return
 		}
 	}

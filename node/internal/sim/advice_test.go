@@ -29,8 +29,8 @@ const (
 	oneReplica extent = "a replica"
 )
 
-// trouble is a test case that consists of a problem and the remedy that `baton status` recommends for it.
-type trouble struct {
+// adviceCase is a test case that consists of a problem and the remedy that `baton status` recommends for it.
+type adviceCase struct {
 	reason api.Reason
 	// next is a substring of the expected advice: the step that follow performs.
 	next          string
@@ -38,26 +38,26 @@ type trouble struct {
 	cause, follow func(p *testCluster, on []*machine)
 }
 
-func troubles() []trouble {
-	return slices.Concat(troublesOfMembers(), troublesOfNetworks(), troublesOfMachines(), troublesOfPrograms(),
-		troublesOfHistory())
+func adviceCases() []adviceCase {
+	return slices.Concat(memberCases(), networkCases(), machineCases(), binaryCases(),
+		historyCases())
 }
 
-func troublesOfMembers() []trouble {
+func memberCases() []adviceCase {
 	recoverOnSurvivor := func(p *testCluster, lost []*machine) {
-		p.form(p.without(lost...)[0], options(lost))
+		p.form(p.processorsExcept(lost...)[0], options(lost))
 	}
 	addAgain := each(func(p *testCluster, m *machine) {
 		p.shutDown(m)
 		p.add(m)
 		m.start()
 	})
-	return []trouble{
+	return []adviceCase{
 		{
 			api.ReasonRemoved, "run `baton member add`",
 			[]extent{oneNode},
 			each(func(p *testCluster, m *machine) {
-				p.insist(api.MemberRequest{Op: api.MemberRemove, ID: m.id}, func() bool { return !p.isMember(m) })
+				p.retryMemberChange(api.MemberRequest{Op: api.MemberRemove, ID: m.id}, func() bool { return !p.isMember(m) })
 			}),
 			addAgain,
 		},
@@ -88,7 +88,7 @@ func troublesOfMembers() []trouble {
 			api.ReasonNoCluster, "run `baton recover start` on the machine that holds the chain",
 			[]extent{twoNodes},
 			func(p *testCluster, on []*machine) { lose(on...); p.answering(on...) },
-			func(p *testCluster, on []*machine) { p.form(p.without(on...)[0], options(nil)) },
+			func(p *testCluster, on []*machine) { p.form(p.processorsExcept(on...)[0], options(nil)) },
 		},
 		{
 			api.ReasonProcessorKey, "use the root key",
@@ -129,23 +129,23 @@ func restoreReplacedDirectory(p *testCluster, m *machine) {
 	meta := m.disk.Backup(metaDir)
 	p.reinit(m)
 	p.await("the new directory has caught up", p.settled())
-	p.await("the new directory votes", p.allVote)
+	p.await("the new directory votes", p.allHealthyVoters)
 	p.shutDown(m)
 	m.restore(data, meta)
 	m.start()
 }
 
-func troublesOfHistory() []trouble {
+func historyCases() []adviceCase {
 	var backup []byte
 	restore := func(p *testCluster, on []*machine) { backup = p.restoreWithoutHistory(on[0], on[1], on[2]) }
-	return []trouble{
+	return []adviceCase{
 		{
 			api.ReasonHistoryMissing, "`baton block import`",
 			[]extent{allNodes},
 			restore,
 			func(p *testCluster, on []*machine) {
 				if _, err := on[0].node().ImportHistory(p.t.Context(), bytes.NewReader(backup)); err != nil {
-					p.problem("import: %v", err)
+					p.reportProblem("import: %v", err)
 				}
 			},
 		},
@@ -155,19 +155,19 @@ func troublesOfHistory() []trouble {
 			restore,
 			func(p *testCluster, on []*machine) {
 				if _, err := on[1].node().AcceptLoss(p.t.Context()); err != nil {
-					p.problem("accept the loss: %v", err)
+					p.reportProblem("accept the loss: %v", err)
 				}
 				each(func(_ *testCluster, m *machine) { m.kill(true) })(p, on)
 				p.answering(on...)
-				if p.until(20*time.Second, func() bool { return p.advises("accept-loss") }) {
-					p.problem("the warning has returned after a power cut")
+				if p.waitUntil(20*time.Second, func() bool { return p.advises("accept-loss") }) {
+					p.reportProblem("the warning has returned after a power cut")
 				}
 			},
 		},
 	}
 }
 
-func troublesOfNetworks() []trouble {
+func networkCases() []adviceCase {
 	// firewall returns a step that applies change to all inbound routes of the affected machines.
 	firewall := func(change func(*simulated.Route)) func(*testCluster, []*machine) {
 		return each(func(p *testCluster, m *machine) {
@@ -184,7 +184,7 @@ func troublesOfNetworks() []trouble {
 			}
 		}
 	}
-	return []trouble{
+	return []adviceCase{
 		{
 			api.ReasonPeerLink, "Open the peer port",
 			[]extent{oneNode, allNodes},
@@ -226,7 +226,7 @@ func troublesOfNetworks() []trouble {
 	}
 }
 
-func troublesOfMachines() []trouble {
+func machineCases() []adviceCase {
 	disks := func(f simulated.DiskFault) func(*testCluster, []*machine) {
 		return each(func(_ *testCluster, m *machine) { m.disk.SetFault(f) })
 	}
@@ -240,7 +240,7 @@ func troublesOfMachines() []trouble {
 		}
 	}
 	both := []extent{oneNode, allNodes}
-	return []trouble{
+	return []adviceCase{
 		{api.ReasonDiskLow, "Free space", both, disks(simulated.DiskFault{Low: true}), repaired},
 		{api.ReasonDiskFull, "Free space", both, disks(simulated.DiskFault{Full: true}), repaired},
 		{
@@ -258,14 +258,14 @@ func troublesOfMachines() []trouble {
 	}
 }
 
-func troublesOfPrograms() []trouble {
+func binaryCases() []adviceCase {
 	both := []extent{oneNode, allNodes}
-	return []trouble{
+	return []adviceCase{
 		{
 			api.ReasonCodeMissing, "Install the newer binary",
 			[]extent{oneNode},
 			func(p *testCluster, on []*machine) {
-				restartWith(func(m *machine) { m.install(p.version(1)) })(p, p.without(on...))
+				restartWith(func(m *machine) { m.install(p.version(1)) })(p, p.processorsExcept(on...))
 				p.await("all are ready", p.settled())
 				p.propose(p.version(1).CodeVersion(), true)
 			},
@@ -289,7 +289,7 @@ func troublesOfPrograms() []trouble {
 			func(p *testCluster, _ []*machine) {
 				p.installNondeterminism()
 				if p.send(p.leader(), nondeterministic, time.Minute) == nil {
-					p.problem("the transaction is final")
+					p.reportProblem("the transaction is final")
 				}
 			},
 			fixNondeterminism,
@@ -310,7 +310,7 @@ func troublesOfPrograms() []trouble {
 			stallOnInheritedBlock,
 			func(p *testCluster, on []*machine) {
 				lose(on...)
-				survivors := p.without(on...)
+				survivors := p.processorsExcept(on...)
 				if !p.advises("`baton recover start` on " + survivors[0].id) {
 					slices.Reverse(survivors)
 				}
@@ -355,7 +355,7 @@ func (m *machine) setMessage(name, value string) {
 func stallOnInheritedBlock(p *testCluster, on []*machine) {
 	p.installNondeterminism()
 	p.shutDown(on[0])
-	running := p.without(on...)
+	running := p.processorsExcept(on...)
 	p.pay(running[0], 1)
 	leader := p.leader()
 	// Wait long enough for the block to become durable. It can never become final.
@@ -389,7 +389,7 @@ func (m *machine) mayStop() error {
 	for _, a := range m.node().Inspect(context.Background(), api.TopicCluster) {
 		var c api.Cluster
 		if a.ID == m.id && json.Unmarshal(a.Result, &c) == nil {
-			return health.MayStop(&c, m.id)
+			return health.CheckStop(&c, m.id)
 		}
 	}
 	return errors.New("no answer")
@@ -424,7 +424,7 @@ func TestFollowTheAdvice(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
-	for _, tr := range troubles() {
+	for _, tr := range adviceCases() {
 		for _, where := range tr.extents {
 			t.Run(string(tr.reason)+"/"+string(where), func(t *testing.T) {
 				plan := &Plan{Nodes: 3}
@@ -445,13 +445,13 @@ func TestFollowTheAdvice(t *testing.T) {
 	}
 }
 
-func (p *testCluster) followAdvice(tr trouble, on []*machine) {
+func (p *testCluster) followAdvice(tr adviceCase, on []*machine) {
 	tr.cause(p, on)
 	advised := func() bool {
 		return slices.ContainsFunc(p.all(), func(m *machine) bool { return m.has(tr.reason) }) && p.advises(tr.next)
 	}
-	if !p.until(recoveryLimit, advised) {
-		p.problem("no node reports %s with the advice %q: %+v", tr.reason, tr.next, p.verdicts())
+	if !p.waitUntil(recoveryLimit, advised) {
+		p.reportProblem("no node reports %s with the advice %q: %+v", tr.reason, tr.next, p.verdicts())
 		return
 	}
 	tr.follow(p, on)
@@ -461,8 +461,8 @@ func (p *testCluster) followAdvice(tr trouble, on []*machine) {
 			!slices.ContainsFunc(all, func(v api.Verdict) bool { return !strings.HasPrefix(v.Text, "OK: 3 of 3") }) &&
 			!p.advises(tr.next)
 	}
-	if !p.until(2*recoveryLimit, healthy) {
-		p.problem("the advice has not helped: %+v", p.verdicts())
+	if !p.waitUntil(2*recoveryLimit, healthy) {
+		p.reportProblem("the advice has not helped: %+v", p.verdicts())
 		return
 	}
 	p.pay(p.machines[0], 1)
@@ -484,7 +484,7 @@ func TestEveryAdviceIsFollowed(t *testing.T) {
 		api.ReasonUnresponsive, api.ReasonNoLeader, api.ReasonBehind, api.ReasonIndexBehind, api.ReasonBridge,
 	}
 	for _, reason := range health.Reasons() {
-		followed := slices.ContainsFunc(troubles(), func(tr trouble) bool { return tr.reason == reason })
+		followed := slices.ContainsFunc(adviceCases(), func(tr adviceCase) bool { return tr.reason == reason })
 		if !followed && !slices.Contains(exceptions, reason) {
 			t.Errorf("no test follows the advice for %s: add a case to troubles", reason)
 		}

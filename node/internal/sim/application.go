@@ -29,40 +29,40 @@ type Application struct {
 // steps; the caller of [AppRun.Inject] does.
 const Send = "send"
 
-// timePasses is a fault that moves all clocks forward, so that an application's deadlines expire without the cost of a
-// long run. Only DrawAppPlan uses it.
-var timePasses = faultKind{name: "time-passes", inject: func(c *cluster, f *Fault, _, _ *machine) {
+// clockAdvance is a fault that moves all clocks forward, so that an application's deadlines expire without the cost of
+// a long run. Only RandomAppPlan uses it.
+var clockAdvance = faultKind{name: "time-passes", inject: func(c *cluster, f *Fault, _, _ *machine) {
 	for _, m := range c.all() {
-		m.moveClock(f.passedTime())
+		m.moveClock(f.advanceDuration())
 	}
 }}
 
-// passedTime returns how far a timePasses fault moves the clocks: between one second and two days, with each order of
-// magnitude equally likely.
-func (f *Fault) passedTime() time.Duration {
+// advanceDuration returns how far a clockAdvance fault moves the clocks: between one second and two days, with each
+// order of magnitude equally likely.
+func (f *Fault) advanceDuration() time.Duration {
 	return time.Duration(math.Pow((48*time.Hour).Seconds(), f.Force)) * time.Second
 }
 
-// appFaults maps each fault kind used by DrawAppPlan to a format string that describes it. The format argument is the
+// appFaults maps each fault kind used by RandomAppPlan to a format string that describes it. The format argument is the
 // affected machine.
 var appFaults = map[string]string{
-	"kill":          "%s is killed",
-	"stop":          "%s is stopped",
-	"power":         "%s loses its power",
-	"power-all":     "%.0sall machines lose their power",
-	"freeze":        "%s freezes",
-	"isolate":       "%s is cut off",
-	"transfer":      "%s gets the leadership",
-	"full-disk":     "the disk of %s is full",
-	"emptied-disk":  "%s gets an empty disk",
-	restoredDisk:    "%s is restored from a stale copy",
-	"upgrade":       "%.0sthe next version is installed and proposed",
-	timePasses.name: "%.0stime passes",
+	"kill":            "%s is killed",
+	"stop":            "%s is stopped",
+	"power":           "%s loses its power",
+	"power-all":       "%.0sall machines lose their power",
+	"freeze":          "%s freezes",
+	"isolate":         "%s is cut off",
+	"transfer":        "%s gets the leadership",
+	"full-disk":       "the disk of %s is full",
+	"emptied-disk":    "%s gets an empty disk",
+	restoredDisk:      "%s is restored from a stale copy",
+	"upgrade":         "%.0sthe next version is installed and proposed",
+	clockAdvance.name: "%.0stime passes",
 }
 
-// DrawAppPlan generates a ten-second plan with the given numbers of [Send] steps and upgrades. Every plan also
+// RandomAppPlan generates a ten-second plan with the given numbers of [Send] steps and upgrades. Every plan also
 // includes a killed leader, a full disk, a restore from a stale copy, jumps in time, and a few random faults.
-func DrawAppPlan(seed uint64, sends, upgrades int) *Plan {
+func RandomAppPlan(seed uint64, sends, upgrades int) *Plan {
 	rng := rand.New(rand.NewPCG(seed, 5))
 	p := &Plan{
 		Nodes: 3, Distance: between(rng, 0, 5*time.Millisecond), Away: time.Second, Down: 1, For: 10 * time.Second,
@@ -75,8 +75,8 @@ func DrawAppPlan(seed uint64, sends, upgrades int) *Plan {
 		return &p.Faults[len(p.Faults)-1]
 	}
 	add("kill", 0, p.For).On = atLeader
-	for _, name := range []string{"full-disk", restoredDisk, timePasses.name, timePasses.name, timePasses.name} {
-		if f := add(name, 0, p.For); name == timePasses.name {
+	for _, name := range []string{"full-disk", restoredDisk, clockAdvance.name, clockAdvance.name, clockAdvance.name} {
+		if f := add(name, 0, p.For); name == clockAdvance.name {
 			f.On = 0 // Do not target the leader, or the fault would be skipped while there is none.
 		}
 	}
@@ -133,7 +133,7 @@ func (r *AppRun) Problems() []string { return r.c.problemList() }
 func (r *AppRun) Inject(i int) string {
 	f := &r.c.plan.Faults[i]
 	if f.Kind == "upgrade" { // The previous upgrade may still be in progress.
-		r.c.until(recoveryLimit, func() bool { return !r.c.upgrading.Load() })
+		r.c.waitUntil(recoveryLimit, func() bool { return !r.c.upgrading.Load() })
 	}
 	leader := r.c.leader()
 	m := r.c.inject(i)
@@ -146,8 +146,8 @@ func (r *AppRun) Inject(i int) string {
 	}
 	text := fmt.Sprintf(appFaults[f.Kind], who)
 	switch f.Kind {
-	case timePasses.name:
-		text += fmt.Sprintf(": all clocks go ahead by %v", f.passedTime())
+	case clockAdvance.name:
+		text += fmt.Sprintf(": all clocks go ahead by %v", f.advanceDuration())
 	case "freeze", "isolate", "full-disk":
 		text += fmt.Sprintf(" for %v", f.For.Round(time.Millisecond))
 	}
@@ -156,9 +156,9 @@ func (r *AppRun) Inject(i int) string {
 
 // Settle waits until all faults have ended and every node has caught up with the highest block that any node had at
 // that point. It returns that block's height.
-func (r *AppRun) Settle() (newest block.Height) {
+func (r *AppRun) Settle() (latest block.Height) {
 	c := r.c
-	c.until(time.Hour, func() bool { return c.active.Load() == 0 })
+	c.waitUntil(time.Hour, func() bool { return c.active.Load() == 0 })
 	c.await("all nodes are ready, and have the same blocks", func() bool {
 		if !allReady(c.all()) {
 			return false
@@ -172,20 +172,20 @@ func (r *AppRun) Settle() (newest block.Height) {
 		if len(heights) < len(c.all()) {
 			return false
 		}
-		newest = cmp.Or(newest, slices.Max(heights))
-		return slices.Min(heights) >= newest
+		latest = cmp.Or(latest, slices.Max(heights))
+		return slices.Min(heights) >= latest
 	})
-	return newest
+	return latest
 }
 
 // Stop waits for all faults to end, and then kills all nodes. A node whose disk has failed leaks goroutines.
 func (r *AppRun) Stop() {
-	r.c.until(time.Hour, func() bool { return r.c.active.Load() == 0 })
+	r.c.waitUntil(time.Hour, func() bool { return r.c.active.Load() == 0 })
 	for _, m := range r.c.all() {
 		m.kill(false)
 	}
 	r.c.http.CloseIdleConnections()
-	<-time.After(quiet)
+	<-time.After(leakGracePeriod)
 }
 
 func (c *cluster) problemList() []string {

@@ -25,8 +25,8 @@ import (
 
 // This file simulates running `baton backup` on the machines.
 
-// backupEvery is the interval between scheduled backups on each machine.
-const backupEvery = 400 * time.Millisecond
+// backupInterval is the interval between scheduled backups on each machine.
+const backupInterval = 400 * time.Millisecond
 
 // storage is an in-memory backup.Store for one cluster. It also holds the operator's backup key.
 type storage struct {
@@ -149,7 +149,7 @@ func (n backedUpNode) export(w io.Writer, read func(io.Writer) error) error {
 }
 
 func (n backedUpNode) Manifest(ctx context.Context) (*backup.Manifest, error) {
-	origin, errOrigin := recovery.AskOrigin(ctx, n.p.m.recoveryConfig(n.p))
+	origin, errOrigin := recovery.FetchOrigin(ctx, n.p.m.recoveryConfig(n.p))
 	genesis, errGenesis := json.Marshal(n.p.m.c.genesis)
 	return &backup.Manifest{Origin: origin, Genesis: genesis}, errors.Join(errOrigin, errGenesis)
 }
@@ -166,7 +166,7 @@ func (m *machine) backUp(to *storage) (backup.Result, error) {
 	}
 	job := backup.Job{
 		Node: backedUpNode{n, p}, Store: to, Recipient: to.key.Identity.Recipient(), Source: to.key.Source, KeepDays: 1,
-		Scheduled: true, Interval: backupEvery * 4 / 5, BlockInterval: backupEvery,
+		Scheduled: true, Interval: backupInterval * 4 / 5, BlockInterval: backupInterval,
 	}
 	res, err := job.Run(p.ctx)
 	m.c.logf("%s backs up: %+v: %v", m.id, res, err)
@@ -181,7 +181,7 @@ func (c *cluster) startTimers(to *storage) (stop func()) {
 		timers.Go(func() {
 			for {
 				select {
-				case <-time.After(backupEvery):
+				case <-time.After(backupInterval):
 					// Failed backups are expected. The restore verifies that the successful ones were sufficient.
 					_, _ = m.backUp(to)
 				case <-stopped:

@@ -38,7 +38,7 @@ func TestSnapshotsLeaveNoGapInBackups(t *testing.T) {
 	mustHaveNoProblems(t, func(p *testCluster, _, _, _ *machine) {
 		d := p.newRestoreScenario(&Fault{})
 		d.setUp(true)
-		d.mark(50)
+		d.submitMarkers(50)
 		backUp := func(m *machine) api.Backup {
 			res, err := m.backUp(d.store)
 			if err != nil {
@@ -47,22 +47,22 @@ func TestSnapshotsLeaveNoGapInBackups(t *testing.T) {
 			return res.Latest
 		}
 		saved := backUp(p.leader()).Height
-		d.mark(400) // more than the last backfill batch may fetch beyond the retention period
+		d.submitMarkers(400) // more than the last backfill batch may fetch beyond the retention period
 		d.expireBlocks()
 		for _, m := range p.machines {
 			p.shutDown(m)
-			m.empty()
+			m.removeDataDir()
 			m.start()
 			p.await(m.id+" has the unsaved blocks again", func() bool {
-				if !d.whole() || m.height() < saved {
+				if !d.allReadyVoters() || m.height() < saved {
 					return false
 				}
 				status, err := m.node().BackupStatus(t.Context())
 				return err == nil && status.Blocks.From <= saved+1
 			})
 		}
-		if newest := backUp(p.leader()); newest.From != 1 {
-			p.problem("the store has %v", newest)
+		if latest := backUp(p.leader()); latest.From != 1 {
+			p.reportProblem("the store has %v", latest)
 		}
 	})
 }
@@ -76,22 +76,22 @@ func TestPruningWaitsForBackups(t *testing.T) {
 	mustHaveNoProblems(t, func(p *testCluster, _, _, _ *machine) {
 		d := p.newRestoreScenario(&Fault{})
 		d.setUp(true)
-		d.mark(50)
+		d.submitMarkers(50)
 		saved := p.leader()
 		res, err := saved.backUp(d.store)
 		if err != nil {
 			t.Fatal(err)
 		}
-		d.mark(50)
+		d.submitMarkers(50)
 		expired := d.receipts[len(d.receipts)-1].Height
 		d.expireBlocks()
 		p.restart(saved)
 		p.await("the node prunes what is saved", func() bool {
 			return saved.node() != nil && saved.node().Status().Base == res.Latest.Height+1
 		})
-		unsaved := p.without(saved)[0]
+		unsaved := p.processorsExcept(saved)[0]
 		if base := unsaved.node().Status().Base; base > 1 {
-			p.problem("%s has seen no backup, and has pruned up to %d", unsaved.id, base)
+			p.reportProblem("%s has seen no backup, and has pruned up to %d", unsaved.id, base)
 		}
 
 		p.shutDown(unsaved)
@@ -101,10 +101,10 @@ func TestPruningWaitsForBackups(t *testing.T) {
 			return unsaved.node() != nil && unsaved.node().Status().Base > res.Latest.Height+1
 		})
 		if base := unsaved.node().Status().Base; base > expired {
-			p.problem("%s has pruned up to %d, but only the blocks up to %d have expired", unsaved.id, base, expired)
+			p.reportProblem("%s has pruned up to %d, but only the blocks up to %d have expired", unsaved.id, base, expired)
 		}
 		if _, warns := health.Find(saved.node().Status().Problems, api.ReasonBackup); warns {
-			p.problem("%s warns of a new backup", saved.id)
+			p.reportProblem("%s warns of a new backup", saved.id)
 		}
 	})
 }
@@ -137,11 +137,11 @@ func TestBackupsDuringAnExport(t *testing.T) {
 	mustHaveNoProblems(t, func(p *testCluster, a, b, _ *machine) {
 		d := p.newRestoreScenario(&Fault{})
 		d.setUp(true)
-		d.mark(5)
+		d.submitMarkers(5)
 		store := heldStates{d.store, make(chan struct{})}
 		job := backup.Job{
 			Node: streamingNode{backedUpNode{a.node(), a.run}}, Store: store, Source: d.store.key.Source,
-			Recipient: d.store.key.Identity.Recipient(), BlockInterval: backupEvery,
+			Recipient: d.store.key.Identity.Recipient(), BlockInterval: backupInterval,
 		}
 		done := make(chan error, 1)
 		go func() {
@@ -156,17 +156,17 @@ func TestBackupsDuringAnExport(t *testing.T) {
 			return s
 		}
 		p.await("the export is reported", func() bool { return status(b).Exporting > 0 && status(b).Ready })
-		d.mark(5)
+		d.submitMarkers(5)
 		p.await("the new blocks are saved", func() bool {
 			saved := status(a).Record.Saved
 			return len(saved) == 1 && saved[0].To >= d.receipts[len(d.receipts)-1].Height
 		})
 		if res, err := b.backUp(d.store); err != nil || res.State != "" {
-			p.problem("%s does not wait for the export: %+v: %v", b.id, res, err)
+			p.reportProblem("%s does not wait for the export: %+v: %v", b.id, res, err)
 		}
 		close(store.release)
 		if err := <-done; err != nil {
-			p.problem("the export fails: %v", err)
+			p.reportProblem("the export fails: %v", err)
 		}
 		p.await("the export is no longer reported", func() bool { return status(b).Exporting == 0 })
 	})

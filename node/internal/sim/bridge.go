@@ -41,8 +41,8 @@ const (
 	externalFinal  = 2           // confirmations until a block is final
 )
 
-// external holds the external chain at the other end of the bridge, and the users who move funds across it.
-type external struct {
+// externalChain holds the external chain at the other end of the bridge, and the users who move funds across it.
+type externalChain struct {
 	chain    *devchain.Chain
 	url      string
 	dial     func(ctx context.Context, network, address string) (net.Conn, error) // dials from the users' host
@@ -76,10 +76,10 @@ const (
 	roleApprover
 )
 
-// newExternal starts an external chain with a contract, and adds the bridge to the genesis file.
-func newExternal(n *simulated.Network, dial func(context.Context, string, string) (net.Conn, error), seed uint64,
+// newExternalChain starts an external chain with a contract, and adds the bridge to the genesis file.
+func newExternalChain(n *simulated.Network, dial func(context.Context, string, string) (net.Conn, error), seed uint64,
 	g *chain.Genesis,
-) (*external, error) {
+) (*externalChain, error) {
 	addr := netip.MustParseAddr("10.0.3.1")
 	c, err := devchain.New(devchain.Config{Period: externalPeriod, FinalAfter: externalFinal})
 	if err != nil {
@@ -93,7 +93,7 @@ func newExternal(n *simulated.Network, dial func(context.Context, string, string
 	server := &http.Server{Handler: c, ReadHeaderTimeout: time.Minute}
 	go func() { _ = server.Serve(l) }() // returns when the server is closed
 	go c.Run(ctx)
-	x := &external{chain: c, url: "http://" + l.Addr().String(), dial: dial, seed: seed, ending: make(chan struct{})}
+	x := &externalChain{chain: c, url: "http://" + l.Addr().String(), dial: dial, seed: seed, ending: make(chan struct{})}
 	x.stop = func() {
 		cancel()
 		_ = server.Close()
@@ -133,13 +133,13 @@ func signers(seed uint64, role byte) chain.SignerSet {
 }
 
 // client returns a client for the bridge contract on the external chain. Its transactions are paid for by payer.
-func (x *external) client(dial func(context.Context, string, string) (net.Conn, error), payer *ethsig.PrivateKey,
+func (x *externalChain) client(dial func(context.Context, string, string) (net.Conn, error), payer *ethsig.PrivateKey,
 	finality string,
 ) (*evm.Client, error) {
 	c, err := evm.New(evm.Config{
 		URLs: []string{x.url}, ChainID: devchain.ChainID, Chain: chainID, Contract: x.contract, Finality: finality,
-		Key:      payer,
-		Patience: 5 * time.Second, Timeout: 2 * time.Second, Dial: dial,
+		Key:         payer,
+		ResendAfter: 5 * time.Second, Timeout: 2 * time.Second, Dial: dial,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("client of the contract: %w", err)
@@ -154,7 +154,7 @@ type replicaWithRoles struct {
 }
 
 // withRoles attaches the listener, approver and submitter of the i-th bridge party to replica r.
-func (x *external) withRoles(r *replica.Replica, p *process, i int, cfg *replica.Config) (server, error) {
+func (x *externalChain) withRoles(r *replica.Replica, p *process, i int, cfg *replica.Config) (server, error) {
 	payer := devchain.Key(1 + i)
 	contract, err := x.client(p.host.DialContext, payer, "finalized")
 	if err != nil {
@@ -164,7 +164,7 @@ func (x *external) withRoles(r *replica.Replica, p *process, i int, cfg *replica
 		Logger: cfg.Logger, Submitter: new(payer.Address()),
 		Listener: walletKey(x.seed, roleListener, i), Approver: walletKey(x.seed, roleApprover, i),
 		Links: []bridge.Link{{
-			Name: bridgeName, External: contract, Poll: externalPeriod, Rank: i, Patience: 5 * time.Second,
+			Name: bridgeName, External: contract, Poll: externalPeriod, Rank: i, ResendAfter: 5 * time.Second,
 		}},
 	}); err != nil {
 		return nil, err
@@ -173,7 +173,7 @@ func (x *external) withRoles(r *replica.Replica, p *process, i int, cfg *replica
 }
 
 // attach attaches the bridge service to a processor, with the key that signs payouts.
-func (x *external) attach(n *node.Node, cfg *node.Config) error {
+func (x *externalChain) attach(n *node.Node, cfg *node.Config) error {
 	return bridge.Attach(n, bridge.ServiceConfig{
 		Logger: cfg.Logger, Processor: walletKey(x.seed, roleProcessor, 0),
 	})
@@ -185,7 +185,7 @@ func (r *replicaWithRoles) Run(ctx context.Context) error {
 	return r.Replica.Run(ctx)
 }
 
-// startUsers starts the bridge users, who deposit and withdraw funds until endUsers is called.
+// startUsers starts the bridge users, who deposit and withdraw funds until stopUsers is called.
 func (c *cluster) startUsers(parent context.Context) error {
 	x := c.external
 	if x == nil {
@@ -212,15 +212,15 @@ func (c *cluster) startUsers(parent context.Context) error {
 		x.clients, x.users = append(x.clients, contract), append(x.users, u)
 		x.moving.Go(func() {
 			if err := u.Run(ctx, x.ending); err != nil {
-				c.problem("funds: %v", err)
+				c.reportProblem("funds: %v", err)
 			}
 		})
 	}
 	return nil
 }
 
-// endUsers tells the bridge users to stop, and waits until their last withdrawals are paid or ctx is done.
-func (c *cluster) endUsers(ctx context.Context) {
+// stopUsers tells the bridge users to stop, and waits until their last withdrawals are paid or ctx is done.
+func (c *cluster) stopUsers(ctx context.Context) {
 	x := c.external
 	if x == nil {
 		return
@@ -242,7 +242,7 @@ func (c *cluster) checkFunds(parent context.Context, r *Report) *checker.Verdict
 	}
 	var audit *bridge.Audit
 	var err error
-	if !c.until(recoveryLimit, func() bool {
+	if !c.waitUntil(recoveryLimit, func() bool {
 		audit, err = bridge.NewAudit(ctx, x.api, bridgeName, x.clients[0])
 		return err == nil && audit.Executed == audit.Events && x.allClosed(ctx)
 	}) {
@@ -267,7 +267,7 @@ func (c *cluster) checkFunds(parent context.Context, r *Report) *checker.Verdict
 }
 
 // allClosed reports whether the chain has no open withdrawal.
-func (x *external) allClosed(ctx context.Context) bool {
+func (x *externalChain) allClosed(ctx context.Context) bool {
 	open, err := x.api.Withdrawals(ctx, bridgeName, api.WithdrawalQuery{Limit: 1})
 	return err == nil && len(open.Withdrawals) == 0
 }

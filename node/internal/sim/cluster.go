@@ -54,11 +54,11 @@ type cluster struct {
 	retired   []*machine // processors that were replaced by other machines
 	intruder  intruder
 	calendar  calendar
-	archive   blockArchive // empty unless Plan.Retention is set
-	nodeKeys  int          // number of node keys that operators have generated
-	index     Indexer      // the first replica's indexer, or nil
-	external  *external    // nil without a bridge
-	active    atomic.Int64 // number of faults still in progress
+	archive   blockArchive   // empty unless Plan.Retention is set
+	nodeKeys  int            // number of node keys that operators have generated
+	index     Indexer        // the first replica's indexer, or nil
+	external  *externalChain // nil without a bridge
+	active    atomic.Int64   // number of faults still in progress
 	// clocksRightAt is the virtual time after which no node takes into account a clock that was set years ahead.
 	clocksRightAt time.Duration
 	// lateClient is set while the client started by payLate is waiting for a response.
@@ -75,7 +75,7 @@ type cluster struct {
 	genesis    *chain.Genesis
 	root       ed25519.PrivateKey // the root key in the genesis file
 	log        io.Writer
-	began      time.Time
+	startedAt  time.Time
 	breaks     []string // rules disabled for a mutation test
 
 	traceMu sync.Mutex
@@ -99,7 +99,7 @@ func publicKey(k ed25519.PrivateKey) ed25519.PublicKey { return k.Public().(ed25
 // balances.
 func newCluster(o Options, fund map[string]uint64) (*cluster, error) {
 	c := &cluster{
-		plan: o.Plan, net: simulated.NewNetwork(rand.New(rand.NewPCG(o.Seed, 2))), log: o.Log, began: time.Now(),
+		plan: o.Plan, net: simulated.NewNetwork(rand.New(rand.NewPCG(o.Seed, 2))), log: o.Log, startedAt: time.Now(),
 		seed: o.Seed, breaks: o.Break, fund: fund, history: &checker.History{}, app: o.App,
 	}
 	c.slowBackfill.Store(o.Plan.SlowBackfill)
@@ -134,7 +134,7 @@ func newCluster(o Options, fund map[string]uint64) (*cluster, error) {
 	}
 	if o.Plan.Bridge {
 		var err error
-		if c.external, err = newExternal(c.net, users.DialContext, o.Seed, c.genesis); err != nil {
+		if c.external, err = newExternalChain(c.net, users.DialContext, o.Seed, c.genesis); err != nil {
 			return nil, err
 		}
 	}
@@ -248,7 +248,7 @@ func (c *cluster) openNode(p *process, cfg node.Config) (server, error) {
 		}
 	}
 	c.breakRules(n)
-	remember(c, p.m.id, n)
+	trackNode(c, p.m.id, n)
 	p.m.blocks.attach(p, n.FinalChain(), cfg.Retention.Period.Std())
 	return n, nil
 }
@@ -260,7 +260,7 @@ func (c *cluster) openReplica(p *process, i int, cfg replica.Config) (server, er
 	if err != nil {
 		return nil, err
 	}
-	remember(c, p.m.id, r)
+	trackNode(c, p.m.id, r)
 	p.m.blocks.attach(p, r.FinalChain(), cfg.Retention.Period.Std())
 	if c.index != nil && i == 0 {
 		if err := c.index.Attach(r, &cfg); err != nil {
@@ -273,11 +273,13 @@ func (c *cluster) openReplica(p *process, i int, cfg replica.Config) (server, er
 	return r, nil
 }
 
-// stamp is a zerolog hook that adds the virtual time to each log line.
-type stamp struct{ c *cluster }
+// timestampHook is a zerolog hook that adds the virtual time to each log line.
+type timestampHook struct{ c *cluster }
 
 // Run implements zerolog.Hook.
-func (s stamp) Run(e *zerolog.Event, _ zerolog.Level, _ string) { e.Str("t", s.c.now().String()) }
+func (s timestampHook) Run(e *zerolog.Event, _ zerolog.Level, _ string) {
+	e.Str("t", s.c.now().String())
+}
 
 // random is a source of random numbers that is safe for concurrent use.
 type random struct {
@@ -300,11 +302,11 @@ func (c *cluster) logger(id string) zerolog.Logger {
 	if c.log == nil {
 		return zerolog.Nop()
 	}
-	return zerolog.New(c.log).Hook(stamp{c}).With().Str("node", id).Logger()
+	return zerolog.New(c.log).Hook(timestampHook{c}).With().Str("node", id).Logger()
 }
 
 // now returns the virtual time since the start of the run.
-func (c *cluster) now() time.Duration { return time.Since(c.began) }
+func (c *cluster) now() time.Duration { return time.Since(c.startedAt) }
 
 func (c *cluster) logf(format string, args ...any) {
 	if c.log != nil {
@@ -312,7 +314,7 @@ func (c *cluster) logf(format string, args ...any) {
 	}
 }
 
-func (c *cluster) problem(format string, args ...any) {
+func (c *cluster) reportProblem(format string, args ...any) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	text := fmt.Sprintf("%v: ", c.now().Round(time.Millisecond)) + fmt.Sprintf(format, args...)
@@ -325,7 +327,7 @@ func (c *cluster) problem(format string, args ...any) {
 func (c *cluster) traceTime() int64 {
 	c.traceMu.Lock()
 	defer c.traceMu.Unlock()
-	c.traced = max(c.traced+1, int64(time.Since(c.began)))
+	c.traced = max(c.traced+1, int64(time.Since(c.startedAt)))
 	return c.traced
 }
 
@@ -349,8 +351,8 @@ func (c *cluster) leader() *machine {
 	return nil
 }
 
-// until polls ok until it returns true or limit has passed, and reports whether it returned true.
-func (c *cluster) until(limit time.Duration, ok func() bool) bool {
+// waitUntil polls ok until it returns true or limit has passed, and reports whether it returned true.
+func (c *cluster) waitUntil(limit time.Duration, ok func() bool) bool {
 	for end := time.Now().Add(limit); !ok(); <-time.After(10 * time.Millisecond) {
 		if time.Now().After(end) {
 			return false
@@ -362,13 +364,13 @@ func (c *cluster) until(limit time.Duration, ok func() bool) bool {
 // settled returns a condition that is true once all nodes and replicas are ready and have stayed at the same final
 // height for a second. The wait is necessary because some blocks are produced without any client request.
 func (c *cluster) settled() func() bool {
-	newest, since := block.Height(0), time.Now()
+	latest, since := block.Height(0), time.Now()
 	return func() bool {
 		for _, m := range c.all() {
 			n := m.server()
-			if n == nil || n.Ready() != nil || n.Latest(context.Background()) != newest {
+			if n == nil || n.Ready() != nil || n.Latest(context.Background()) != latest {
 				if n != nil {
-					newest = n.Latest(context.Background())
+					latest = n.Latest(context.Background())
 				}
 				since = time.Now()
 				return false

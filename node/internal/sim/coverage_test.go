@@ -44,7 +44,7 @@ func TestCoverageReportsMissingEvents(t *testing.T) {
 	var c coverage
 	c.add("seed 1: leaders=3 installs=0 restores=10 deposits=1 withdrawals=1")
 	for seed := range uint64(coverageSeeds) {
-		c.add(DrawPlan(seed+1, *virtual).String())
+		c.add(RandomPlan(seed+1, *virtual).String())
 	}
 	if got := c.missing(false); !slices.Equal(got, []string{"installs"}) {
 		t.Errorf("missing events = %q, want only installs", got)

@@ -78,7 +78,7 @@ func (s *clientLab) checkCutOffNode(victim *machine) {
 	// A client that knows only this node gets no_leader after five seconds.
 	alone := s.newUser([]*machine{victim}, 0)
 	defer alone.Close()
-	short, cancelShort := context.WithTimeout(ctx, submit.NoLeaderAfter+100*ms)
+	short, cancelShort := context.WithTimeout(ctx, submit.NoLeaderTimeout+100*ms)
 	defer cancelShort()
 	if _, err := alone.SubmitAsync(short, s.newPayment()); !client.IsCode(err, api.CodeNoLeader) {
 		s.t.Errorf("%s: got %v, want no_leader", victim.id, err)

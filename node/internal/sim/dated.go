@@ -31,7 +31,7 @@ func (c *cluster) changeDate(f *Fault, _, _ *machine) {
 // awaitCommit waits until a block that the current leader proposed after this call becomes final.
 func (c *cluster) awaitCommit() {
 	since := time.Now().UnixMilli()
-	c.until(recoveryLimit, func() bool {
+	c.waitUntil(recoveryLimit, func() bool {
 		l := c.leader()
 		if l == nil {
 			return false
@@ -45,10 +45,10 @@ func (c *cluster) awaitCommit() {
 	})
 }
 
-// DrawDatedPlan generates a short plan for a non-deterministic application that stores the date
+// RandomDatedPlan generates a short plan for a non-deterministic application that stores the date
 // (node/chain/PROTOCOL.md A1, A2). The date changes while nodes are down or partitioned, and all nodes lose power at
 // least once after a change. At the end, a node may lose its disk. The plan has no replicas, because they would stop.
-func DrawDatedPlan(seed uint64) *Plan {
+func RandomDatedPlan(seed uint64) *Plan {
 	rng := rand.New(rand.NewPCG(seed, 7))
 	p := &Plan{
 		Nodes: oneOf(rng, 3, 3, 3, 5), Distance: between(rng, 0, 20*time.Millisecond), Dated: true,
@@ -78,7 +78,7 @@ type calendar struct {
 	// built records the date on which each transaction in a block was first executed. The final checks replay the
 	// chain with these dates, because they must be able to reproduce every block.
 	built  map[string]int
-	judged bool
+	frozen bool
 }
 
 // date returns the date that the executing transaction sees: today or, once judge has been called, the date of its
@@ -90,18 +90,18 @@ func (c *calendar) date(ctx *chain.Context) int {
 	first, known := c.built[key]
 	if !known {
 		c.built[key] = c.today
-	} else if c.judged {
+	} else if c.frozen {
 		return first
 	}
 	return c.today
 }
 
-// judge makes the application deterministic for the final checks: from now on, a transaction sees the date on which it
+// freeze makes the application deterministic for the final checks: from now on, a transaction sees the date on which it
 // was first executed.
-func (c *calendar) judge() {
+func (c *calendar) freeze() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.judged = true
+	c.frozen = true
 }
 
 // datedApp is an app that stores the date with each message.

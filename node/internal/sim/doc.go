@@ -27,12 +27,12 @@
 // A simulated chain is so short that a replay or a backfill would finish at once. In a third of the runs, both are
 // therefore slow: a lagging node installs a snapshot, and the next faults arrive while it still has a gap.
 //
-// With -operator, each seed is a short scenario of manual operations ([DrawOperatorPlan]).
+// With -operator, each seed is a short scenario of manual operations ([RandomOperatorPlan]).
 // Unlike ordinary runs, these include disaster recovery: from any combination of survivors, stale copies, archives and
 // replicas, and even while the old cluster is still running. They also restore two machines from snapshots at the same
 // time, and re-add a removed member that has kept its data directory.
 //
-// With -attacker, each seed is a sequence of operator actions in the presence of an attacker ([DrawAttackerPlan]):
+// With -attacker, each seed is a sequence of operator actions in the presence of an attacker ([RandomAttackerPlan]):
 // replacing node keys, removing and adding members, rotating the processor key, restoring old config files and backups,
 // recovering from backups, and switching to a second site. The attacker copies all files of a machine before its node
 // key is revoked, and keeps them. With the stolen keys it dials every machine and requests processor keys, runs nodes
@@ -42,7 +42,7 @@
 // the remaining machines uses the revoked key.
 //
 // With -dated, the application is non-deterministic: it stores the current date, which changes while nodes are down
-// ([DrawDatedPlan]).
+// ([RandomDatedPlan]).
 //
 // TestSenders runs payment services built on the Go client's Sender under the same faults, on a chain with fees. The
 // services share accounts, crash and resume, and each caller's result is compared with the chain. The flag

@@ -391,9 +391,9 @@ func TestReplicaLeavesASlowProcessor(t *testing.T) {
 			s.connect(replica.id, m.id, func(r *simulated.Route) { r.Delay = 75 * ms })
 			hedged := 0
 			for range 20 {
-				began := time.Now()
+				startedAt := time.Now()
 				s.pay(u)
-				if time.Since(began) >= 40*ms {
+				if time.Since(startedAt) >= 40*ms {
 					hedged++
 				}
 				<-time.After(100 * ms)

@@ -35,7 +35,7 @@ var faultKinds = []faultKind{
 		[]int{0, 15},
 		100 * time.Millisecond, 10 * time.Second,
 		func(c *cluster, f *Fault, m, other *machine) {
-			delay := time.Millisecond + f.of(150*time.Millisecond)
+			delay := time.Millisecond + f.scale(150*time.Millisecond)
 			c.net.Change(m.id, other.id, func(p *simulated.Route) {
 				p.Delay, p.Jitter, p.Loss, p.Repeat = delay, delay/2, 0.1, 0.1
 			})
@@ -53,7 +53,7 @@ var faultKinds = []faultKind{
 	{"stop", []int{0, 10}, 0, 0, func(c *cluster, f *Fault, m, _ *machine) {
 		c.takeDown(f, m, func() {
 			if err := m.stop(); err != nil {
-				c.problem("%s stops with %v", m.id, err)
+				c.reportProblem("%s stops with %v", m.id, err)
 			}
 		})
 	}},
@@ -71,7 +71,7 @@ var faultKinds = []faultKind{
 	}},
 	{"power-all", []int{0, 0, 5}, 0, 0, (*cluster).cutAllPower},
 	{"clock-jump", []int{0, 5}, 0, 0, func(_ *cluster, f *Fault, m, _ *machine) {
-		m.clock.Jump(f.of(2*time.Hour) - time.Hour)
+		m.clock.Jump(f.scale(2*time.Hour) - time.Hour)
 	}},
 	{"clock-years-ahead", []int{0, 5}, time.Second, 4 * time.Second, (*cluster).setClockAhead},
 
@@ -81,7 +81,7 @@ var faultKinds = []faultKind{
 		[]int{0, 15, 30},
 		100 * time.Millisecond, 10 * time.Second,
 		func(c *cluster, f *Fault, m, _ *machine) {
-			c.diskFault(f, m, simulated.DiskFault{Slow: time.Millisecond + f.of(c.plan.Sync)})
+			c.diskFault(f, m, simulated.DiskFault{Slow: time.Millisecond + f.scale(c.plan.Sync)})
 		},
 	},
 	{"hanging-disk", []int{0, 5}, 100 * time.Millisecond, 6 * time.Second, func(c *cluster, f *Fault, m, _ *machine) {
@@ -94,10 +94,10 @@ var faultKinds = []faultKind{
 		c.diskFault(f, m, simulated.DiskFault{Full: true})
 	}},
 	{"emptied-disk", []int{0, 5}, 0, 0, func(c *cluster, f *Fault, m, _ *machine) {
-		if c.allVote() { // otherwise two copies of a block could be lost
+		if c.allHealthyVoters() { // otherwise two copies of a block could be lost
 			c.takeDown(f, m, func() {
 				m.kill(true)
-				m.empty()
+				m.removeDataDir()
 			})
 		}
 	}},
@@ -135,8 +135,8 @@ var bridgeKinds = []faultKind{
 	}},
 }
 
-// recoveryKinds are the scenarios in which an operator recovers from a lost majority or brings back a member. DrawPlan
-// never generates them; see DrawOperatorPlan.
+// recoveryKinds are the scenarios in which an operator recovers from a lost majority or brings back a member.
+// RandomPlan never generates them; see RandomOperatorPlan.
 var recoveryKinds = []faultKind{
 	{"recover", []int{30}, 0, 3 * time.Second, (*cluster).loseMachines},
 	{"recover-beside-old", []int{10}, 0, time.Second, (*cluster).recoverBesideOld},
@@ -151,11 +151,11 @@ var operatorKinds = []string{"emptied-disk", restoredDisk, "remove", "transfer",
 
 func allKinds() []faultKind {
 	return append(slices.Concat(faultKinds, bridgeKinds, recoveryKinds, keyKinds, revocationKinds, backupKinds,
-		disasterKinds, attackerKinds), timePasses, midnight)
+		disasterKinds, attackerKinds), clockAdvance, midnight)
 }
 
-// of returns d scaled by the fault's Force.
-func (f *Fault) of(d time.Duration) time.Duration { return time.Duration(f.Force * float64(d)) }
+// scale returns d scaled by the fault's Force.
+func (f *Fault) scale(d time.Duration) time.Duration { return time.Duration(f.Force * float64(d)) }
 
 // random returns a random source for the decisions made while injecting f. It is seeded from the fault itself, so
 // removing other faults from the plan does not change it.
@@ -220,7 +220,7 @@ func (c *cluster) changeMajority(f *Fault, m, _ *machine) {
 		defer m.mu.Unlock()
 		m.disk.SetFault(what)
 	}
-	c.after(f.For/2, func() { setDisk(simulated.DiskFault{Slow: f.of(c.plan.Sync), Hang: f.Force > 0.5}) })
+	c.after(f.For/2, func() { setDisk(simulated.DiskFault{Slow: f.scale(c.plan.Sync), Hang: f.Force > 0.5}) })
 	c.after(f.For, func() {
 		m.kill(true)
 		// If no node was running, kill did not replace the disk, so the fault is still set.
@@ -232,8 +232,8 @@ func (c *cluster) changeMajority(f *Fault, m, _ *machine) {
 	})
 }
 
-// allVote reports whether all nodes run, have caught up, have all old blocks, and are voters.
-func (c *cluster) allVote() bool {
+// allHealthyVoters reports whether all nodes run, have caught up, have all old blocks, and are voters.
+func (c *cluster) allHealthyVoters() bool {
 	for _, m := range c.machines {
 		n := m.node()
 		if n == nil || n.Ready() != nil {
@@ -253,7 +253,7 @@ func (c *cluster) allVote() bool {
 func (c *cluster) cutAllPower(f *Fault, _, _ *machine) {
 	for i, m := range c.all() {
 		m.kill(true)
-		c.after(50*time.Millisecond+f.of(c.plan.Away)*time.Duration(i+1)/time.Duration(len(c.all())), m.start)
+		c.after(50*time.Millisecond+f.scale(c.plan.Away)*time.Duration(i+1)/time.Duration(len(c.all())), m.start)
 	}
 }
 
@@ -271,7 +271,7 @@ func (c *cluster) takeDown(f *Fault, m *machine, end func()) {
 		return
 	}
 	end()
-	c.after(50*time.Millisecond+f.of(c.plan.Away), m.start)
+	c.after(50*time.Millisecond+f.scale(c.plan.Away), m.start)
 }
 
 // removeAndAdd removes a member and adds it back, retrying the addition until it succeeds as an operator would. The
@@ -286,11 +286,11 @@ func (c *cluster) removeAndAdd(f *Fault, m, _ *machine) {
 		err := c.changeMember(api.MemberRequest{Op: api.MemberRemove, ID: m.id})
 		if err == nil && !c.isMember(m) && f.Force < 0.5 && m.node() != nil {
 			m.kill(true)
-			m.empty()
+			m.removeDataDir()
 			m.start()
 		}
 		<-time.After(f.For)
-		c.insist(m.addRequest(), func() bool { return c.isMember(m) })
+		c.retryMemberChange(m.addRequest(), func() bool { return c.isMember(m) })
 	}()
 }
 
@@ -301,16 +301,16 @@ func (m *machine) addRequest() api.MemberRequest {
 	}
 }
 
-// insist retries a membership change until done reports true. It records a problem if that takes longer than
+// retryMemberChange retries a membership change until done reports true. It records a problem if that takes longer than
 // recoveryLimit.
-func (c *cluster) insist(req api.MemberRequest, done func() bool) {
+func (c *cluster) retryMemberChange(req api.MemberRequest, done func() bool) {
 	for end := time.Now().Add(recoveryLimit); time.Now().Before(end); <-time.After(time.Second) {
 		// Ignore the error, because repeating a change that already succeeded is refused.
 		if _ = c.changeMember(req); done() {
 			return
 		}
 	}
-	c.problem("membership change %s of %s never took effect", req.Op, req.ID)
+	c.reportProblem("membership change %s of %s never took effect", req.Op, req.ID)
 }
 
 var errNoLeader = errors.New("no node leads")
@@ -338,11 +338,11 @@ func (c *cluster) isMember(m *machine) bool {
 
 // injectFaults injects the plan's faults, and returns once they have all ended and all nodes have been restarted.
 func (c *cluster) injectFaults() {
-	began := time.Now()
-	collected := began
+	startedAt := time.Now()
+	collected := startedAt
 	for i := range c.plan.Faults {
 		f := &c.plan.Faults[i]
-		<-time.After(f.At - time.Since(began))
+		<-time.After(f.At - time.Since(startedAt))
 		if time.Since(collected) > 10*time.Second {
 			collected = time.Now()
 			collectGarbage()
@@ -351,16 +351,16 @@ func (c *cluster) injectFaults() {
 		// Steps of an attacker plan come in quick succession. Wait for a leader, so that none is skipped.
 		if c.plan.Attacker {
 			c.takeBackups()
-			c.until(recoveryLimit, func() bool { return c.leader() != nil })
+			c.waitUntil(recoveryLimit, func() bool { return c.leader() != nil })
 		}
 		c.inject(i)
 		c.checkIntruder()
-		began = began.Add(time.Since(start)) // Shift the remaining faults to preserve their spacing.
+		startedAt = startedAt.Add(time.Since(start)) // Shift the remaining faults to preserve their spacing.
 	}
-	<-time.After(c.plan.For - time.Since(began))
+	<-time.After(c.plan.For - time.Since(startedAt))
 	c.slowBackfill.Store(false)
 	giveUp := time.Now().Add(recoveryLimit)
-	c.until(time.Hour, func() bool {
+	c.waitUntil(time.Hour, func() bool {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		// A node that crashes on every start remains an active fault forever. The run has already failed in that case,
@@ -370,7 +370,7 @@ func (c *cluster) injectFaults() {
 	c.logf("all faults have ended")
 	// A short plan may end before the first payment, which would leave the checkers nothing to check.
 	if c.plan.Attacker {
-		c.until(recoveryLimit, func() bool { l := c.leader(); return l != nil && l.height() > 0 })
+		c.waitUntil(recoveryLimit, func() bool { l := c.leader(); return l != nil && l.height() > 0 })
 	}
 }
 

@@ -11,8 +11,8 @@ import (
 	"github.com/baton-ha/baton/raftify/driver"
 )
 
-// attackEvery is the interval between the hostile client's attacks.
-const attackEvery = 20 * time.Millisecond
+// attackInterval is the interval between the hostile client's attacks.
+const attackInterval = 20 * time.Millisecond
 
 // attack starts a hostile host that sends malformed or abusive requests, frames and datagrams to every port of the
 // processors. It leaves some connections open and never reads some responses.
@@ -27,18 +27,18 @@ func (c *cluster) attack(f *Fault, _, _ *machine) {
 	go func() {
 		datagrams, err := h.ListenPacket(ctx, "udp", "10.0.2.1:0")
 		if err != nil {
-			c.problem("the hostile client has no port: %v", err)
+			c.reportProblem("the hostile client has no port: %v", err)
 			return
 		}
-		for ; ctx.Err() == nil; <-time.After(attackEvery) {
+		for ; ctx.Err() == nil; <-time.After(attackInterval) {
 			m := c.machines[rng.IntN(len(c.machines))]
 			gossip := netip.AddrPortFrom(m.addr, 7000)
 			if rng.IntN(4) == 0 {
 				// The write may fail once the hostile host has been killed.
-				_, _ = datagrams.(driver.DatagramConn).WriteToUDPAddrPort(noise(rng, 1500), gossip)
+				_, _ = datagrams.(driver.DatagramConn).WriteToUDPAddrPort(randomNoise(rng, 1500), gossip)
 				continue
 			}
-			text, to := hostileText(rng),
+			text, to := hostileString(rng),
 				oneOf(rng, m.apiAddr(), m.readersAddr(), m.addr.String()+":7001", gossip.String())
 			keep := rng.IntN(4) == 0
 			go func() {
@@ -57,7 +57,7 @@ func (c *cluster) attack(f *Fault, _, _ *machine) {
 	}()
 }
 
-func noise(rng *rand.Rand, most int) []byte {
+func randomNoise(rng *rand.Rand, most int) []byte {
 	b := make([]byte, rng.IntN(most))
 	for i := range b {
 		b[i] = byte(rng.Uint32())
@@ -65,9 +65,9 @@ func noise(rng *rand.Rand, most int) []byte {
 	return b
 }
 
-// hostileText returns a random malformed or abusive payload to send on a new connection. A node must survive all of
+// hostileString returns a random malformed or abusive payload to send on a new connection. A node must survive all of
 // them.
-func hostileText(rng *rand.Rand) []byte {
+func hostileString(rng *rand.Rand) []byte {
 	post := func(length int, body []byte) []byte {
 		return fmt.Appendf(nil, "POST /v1/transactions HTTP/1.1\r\nHost: 10.0.0.1:7002\r\nContent-Length: %d\r\n\r\n%s",
 			length, body)
@@ -90,9 +90,9 @@ func hostileText(rng *rand.Rand) []byte {
 	case 6: // many responses that nobody reads
 		return bytes.Repeat([]byte("GET /v1/blocks?from=0&limit=1000 HTTP/1.1\r\nHost: 10.0.0.1:7002\r\n\r\n"), 100)
 	case 7: // the start of a TLS connection
-		return append([]byte{22, 3, 1, 255, 255, 1}, noise(rng, 1000)...)
+		return append([]byte{22, 3, 1, 255, 255, 1}, randomNoise(rng, 1000)...)
 	case 8: // a frame header that declares the maximum length
-		return append([]byte{255, 255, 255, 255}, noise(rng, 1000)...)
+		return append([]byte{255, 255, 255, 255}, randomNoise(rng, 1000)...)
 	}
-	return noise(rng, 1<<14)
+	return randomNoise(rng, 1<<14)
 }

@@ -26,7 +26,7 @@ func (database sqliteIndex) Attach(r *replica.Replica, cfg *replica.Config) erro
 // and refuse index queries (X3).
 func (database sqliteIndex) Check(ctx context.Context, c *client.Client, recovered bool) error {
 	ofIndex := func(p api.Problem) bool { return p.Reason == api.ReasonIndex }
-	newest, err := c.ReadIndex(ctx)
+	latest, err := c.ReadIndex(ctx)
 	for ; err == nil; <-time.After(100 * time.Millisecond) {
 		var status client.Status
 		if status, err = c.Status(ctx); err != nil {
@@ -40,8 +40,8 @@ func (database sqliteIndex) Check(ctx context.Context, c *client.Client, recover
 		var height client.Height
 		var hash string
 		_, _ = fmt.Sscan(rows[0], &height, &hash) // a malformed row fails the comparison below
-		if b, err := c.Block(ctx, min(height, newest)); err == nil && b.Hash.String() == hash {
-			if height == newest {
+		if b, err := c.Block(ctx, min(height, latest)); err == nil && b.Hash.String() == hash {
+			if height == latest {
 				return indextest.Audit(ctx, string(database), c)
 			}
 		} else if slices.ContainsFunc(status.Problems, ofIndex) {
@@ -54,5 +54,5 @@ func (database sqliteIndex) Check(ctx context.Context, c *client.Client, recover
 			return nil
 		}
 	}
-	return fmt.Errorf("the index does not reach block %d: %w", newest, err)
+	return fmt.Errorf("the index does not reach block %d: %w", latest, err)
 }

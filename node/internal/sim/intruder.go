@@ -106,9 +106,9 @@ func (c *cluster) copyFiles(m *machine) *stolenFiles {
 	return l
 }
 
-// revoked hands the attacker a copy whose node key the operator has just revoked. The attacker starts dialing the
+// onKeyRevoked hands the attacker a copy whose node key the operator has just revoked. The attacker starts dialing the
 // cluster with it.
-func (c *cluster) revoked(l *stolenFiles) {
+func (c *cluster) onKeyRevoked(l *stolenFiles) {
 	c.logf("the attacker has the files of %s with the revoked key %.8s", l.files.ID, l.key())
 	l.link, l.hangUp = c.dial(l, l.addr)
 	c.intruder.stolen = append(c.intruder.stolen, l)
@@ -118,7 +118,7 @@ func (c *cluster) revoked(l *stolenFiles) {
 // called.
 func (c *cluster) dial(l *stolenFiles, addr netip.Addr) (_ *peer.Link, hangUp func()) {
 	host := c.net.NewHost("attacker", addr)
-	cfg := layout(l.files, addr, c.machines).Peer
+	cfg := configWithPeers(l.files, addr, c.machines).Peer
 	cfg.Net = host
 	link, err := peer.New(cfg, l, zerolog.Nop())
 	if err != nil {
@@ -129,7 +129,7 @@ func (c *cluster) dial(l *stolenFiles, addr netip.Addr) (_ *peer.Link, hangUp fu
 	var asking sync.WaitGroup
 	asking.Go(func() {
 		for ; ctx.Err() == nil; <-time.After(50 * time.Millisecond) {
-			c.askForKeys(ctx, l, link)
+			c.requestKeys(ctx, l, link)
 		}
 	})
 	return link, func() {
@@ -140,14 +140,14 @@ func (c *cluster) dial(l *stolenFiles, addr netip.Addr) (_ *peer.Link, hangUp fu
 	}
 }
 
-func (c *cluster) askForKeys(ctx context.Context, l *stolenFiles, link *peer.Link) {
+func (c *cluster) requestKeys(ctx context.Context, l *stolenFiles, link *peer.Link) {
 	c.intruder.mu.Lock()
 	wanted := slices.Clone(c.intruder.wanted)
 	c.intruder.mu.Unlock()
 	for _, id := range link.Connected() {
 		for _, key := range wanted {
 			limited, cancel := context.WithTimeout(ctx, time.Second)
-			private, _ := peerapi.NewClient(link, nil, l).AskKey(limited, id, key)
+			private, _ := peerapi.NewClient(link, nil, l).FetchKey(limited, id, key)
 			cancel()
 			l.receive(private)
 		}
@@ -167,18 +167,18 @@ func (c *cluster) checkIntruder() {
 					public := block.KeyOf(key)
 					if !slices.Contains(l.had, public) && bytes.Contains(received, key.Seed()) {
 						l.had = append(l.had, public) // report each key only once
-						c.problem("K8: the attacker has got the processor key %.8s as %s", public, l.files.ID)
+						c.reportProblem("K8: the attacker has got the processor key %.8s as %s", public, l.files.ID)
 					}
 				}
 			}
 			if n := m.node(); n != nil && n.Leading() && l.admittedBy(n) {
-				c.problem("K8: %s admits the revoked key %.8s of %s", m.id, l.key(), l.files.ID)
+				c.reportProblem("K8: %s admits the revoked key %.8s of %s", m.id, l.key(), l.files.ID)
 			}
 		}
-		_ = l.link.SetPeers(layout(l.files, l.addr, c.machines).Peer.Peers) // cannot fail: the peer list is valid
+		_ = l.link.SetPeers(configWithPeers(l.files, l.addr, c.machines).Peer.Peers) // cannot fail: the peer list is valid
 	}
 	if l := c.leader(); l != nil {
-		c.intruder.want(l.node().Signers().Newest().PublicKey)
+		c.intruder.want(l.node().Signers().Latest().PublicKey)
 	}
 }
 
@@ -186,14 +186,14 @@ func (c *cluster) checkIntruder() {
 // responds to the attacker's requests.
 func (l *stolenFiles) admittedBy(n *node.Node) bool {
 	s, key := n.Status(), l.key().String()
-	answers := slices.Contains(l.link.Connected(), s.ID)
-	if answers { // Confirm with a request, because the connection may be left over from a process that lost power.
+	responses := slices.Contains(l.link.Connected(), s.ID)
+	if responses { // Confirm with a request, because the connection may be left over from a process that lost power.
 		ctx, cancel := context.WithTimeout(context.Background(), 200*time.Millisecond)
 		defer cancel()
 		_, err := peerapi.NewClient(l.link, nil, l).Status(ctx, s.ID)
-		answers = err == nil
+		responses = err == nil
 	}
-	return answers || slices.Contains(s.InvitedKeys, key) ||
+	return responses || slices.Contains(s.InvitedKeys, key) ||
 		slices.ContainsFunc(s.Members, func(member api.Member) bool { return member.PublicKey == key })
 }
 
@@ -209,7 +209,7 @@ func (c *cluster) attackerMachine(l *stolenFiles, addr netip.Addr, withData bool
 	if withData {
 		m.disk.Restore(l.disk.Backup(dataDir))
 	}
-	m.config = new(layout(l.files, addr, c.machines))
+	m.config = new(configWithPeers(l.files, addr, c.machines))
 	m.config.Logger = c.logger("attacker")
 	m.open = func(p *process) (server, error) { return node.New(p.configure(*m.config)) }
 	return m
@@ -218,16 +218,16 @@ func (c *cluster) attackerMachine(l *stolenFiles, addr netip.Addr, withData bool
 // pick waits until no other fault is active, and returns one of the attacker's stolen copies at random. It returns nil
 // if there are none or the wait times out.
 func (c *cluster) pick(rng *rand.Rand) *stolenFiles {
-	if len(c.intruder.stolen) == 0 || !c.calm() {
+	if len(c.intruder.stolen) == 0 || !c.awaitStable() {
 		return nil
 	}
 	return oneOf(rng, c.intruder.stolen...)
 }
 
-// intrude lets the attacker use a stolen copy to run a node, or just a peer link. The attacker may take over the real
-// machine's address, in which case that machine is shut down for the duration. The operator may rotate the processor
-// key in the meantime.
-func (c *cluster) intrude(f *Fault, m, _ *machine) {
+// runIntruder lets the attacker use a stolen copy to run a node, or just a peer link. The attacker may take over the
+// real machine's address, in which case that machine is shut down for the duration. The operator may rotate the
+// processor key in the meantime.
+func (c *cluster) runIntruder(f *Fault, m, _ *machine) {
 	rng := f.random()
 	l := c.pick(rng)
 	if l == nil {
@@ -251,19 +251,19 @@ func (c *cluster) intrude(f *Fault, m, _ *machine) {
 		attacker.start()
 	}
 	<-time.After(time.Second)
-	if c.overrule(l); f.Force < 0.5 {
+	if c.resolveAttackerHalts(l); f.Force < 0.5 {
 		c.rotateUntilDone(m, f.Force < 0.25, true)
 	}
 	<-time.After(500 * time.Millisecond)
 	if allReady([]*machine{attacker}) {
-		c.problem("K8: the attacker follows the leader as %s", l.files.ID)
+		c.reportProblem("K8: the attacker follows the leader as %s", l.files.ID)
 	}
-	c.dismiss(attacker, l)
+	c.stopAttacker(attacker, l)
 }
 
-// usurp lets the attacker recover its own cluster from a stolen copy while partitioned from the real cluster, and
-// invite a real node to join it. The partition then heals, so that the two clusters discover each other.
-func (c *cluster) usurp(f *Fault, m, _ *machine) {
+// recoverAsAttacker lets the attacker recover its own cluster from a stolen copy while partitioned from the real
+// cluster, and invite a real node to join it. The partition then heals, so that the two clusters discover each other.
+func (c *cluster) recoverAsAttacker(f *Fault, m, _ *machine) {
 	l := c.pick(f.random())
 	if l == nil {
 		return
@@ -271,11 +271,11 @@ func (c *cluster) usurp(f *Fault, m, _ *machine) {
 	attacker := c.attackerMachine(l, netip.MustParseAddr("10.9.1.1"), true)
 	c.isolate(attacker, true)
 	o := recovery.Options{Force: recovery.Force{Listener: true, Key: true, Stale: true, Tail: true}}
-	o.Lost = slices.DeleteFunc(c.idsBut(nil), func(id string) bool { return id == l.files.ID })
+	o.Lost = slices.DeleteFunc(c.idsExcept(nil), func(id string) bool { return id == l.files.ID })
 	if _, err := attacker.recoverStart(o); err == nil {
 		attacker.start()
 	}
-	if c.until(5*time.Second, func() bool { return attacker.node() != nil && attacker.node().Leading() }) {
+	if c.waitUntil(5*time.Second, func() bool { return attacker.node() != nil && attacker.node().Leading() }) {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		_ = attacker.node().MemberChange(ctx, m.addRequest()) // may fail, because m may have the attacker's node ID
 		cancel()
@@ -283,21 +283,21 @@ func (c *cluster) usurp(f *Fault, m, _ *machine) {
 	emptied := f.Force < 0.3 // a wiped node has to choose which cluster to join
 	if emptied {
 		m.kill(true)
-		m.empty()
+		m.removeDataDir()
 	}
 	c.isolate(attacker, false)
 	m.start()
 	<-time.After(2 * time.Second)
 	if attacker.haltReason() != "" {
-		_ = attacker.keep() // may fail, because the real cluster may outrank the attacker's
+		_ = attacker.recoverKeep() // may fail, because the real cluster may outrank the attacker's
 		<-time.After(time.Second)
 	}
-	c.dismiss(attacker, l)
+	c.stopAttacker(attacker, l)
 }
 
-// dismiss shuts down the attacker's machine, and adds the processor keys on its disk to the data that checkIntruder
-// searches for leaks.
-func (c *cluster) dismiss(attacker *machine, l *stolenFiles) {
+// stopAttacker shuts down the attacker's machine, and adds the processor keys on its disk to the data that
+// checkIntruder searches for leaks.
+func (c *cluster) stopAttacker(attacker *machine, l *stolenFiles) {
 	attacker.kill(false)
 	if ring, err := attacker.ring(); err == nil {
 		for _, key := range ring.Keys() {
@@ -305,20 +305,21 @@ func (c *cluster) dismiss(attacker *machine, l *stolenFiles) {
 		}
 	}
 	<-time.After(100 * time.Millisecond) // let the attacker's last surveys arrive
-	c.overrule(l)
+	c.resolveAttackerHalts(l)
 }
 
-// overrule runs `recover keep` on each node that the attacker has caused to halt. It reports a problem if the node had
-// already applied a root-key grant issued after the theft, because the attacker must not be able to halt such a node.
-func (c *cluster) overrule(l *stolenFiles) {
+// resolveAttackerHalts runs `recover keep` on each node that the attacker has caused to halt. It reports a problem if
+// the node had already applied a root-key grant issued after the theft, because the attacker must not be able to halt
+// such a node.
+func (c *cluster) resolveAttackerHalts(l *stolenFiles) {
 	for _, m := range c.machines {
 		if m.haltReason() == "" {
 			continue
 		}
 		if ring, err := m.ring(); err == nil && ring.Serial() > l.serial {
-			c.problem("K6: the attacker has halted %s with revoked keys", m.id)
+			c.reportProblem("K6: the attacker has halted %s with revoked keys", m.id)
 		}
-		_ = m.keep() // This fails if the decision on another node has just restarted this node.
+		_ = m.recoverKeep() // This fails if the decision on another node has just restarted this node.
 		c.await("F4: the operator overrules the attacker on "+m.id, func() bool { return m.node() != nil })
 	}
 }

@@ -45,11 +45,11 @@ func TestInvalidMessages(t *testing.T) {
 			}
 			want := func(code api.Code, text string, batch ...*block.Tx) {
 				for _, wait := range []api.Wait{api.WaitFinal, api.WaitAccepted} {
-					began := time.Now()
+					startedAt := time.Now()
 					err := u.SubmitAll(ctx, batch, wait)[0].Err
-					if !client.IsCode(err, code) || !strings.Contains(err.Error(), text) || time.Since(began) > time.Second {
+					if !client.IsCode(err, code) || !strings.Contains(err.Error(), text) || time.Since(startedAt) > time.Second {
 						s.t.Errorf("%s at %s, wait %v: got %v after %v, want %s", reason, u.first.id, wait, err,
-							time.Since(began), code)
+							time.Since(startedAt), code)
 					}
 				}
 			}

@@ -17,7 +17,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/consensus/keyring"
 )
 
-// keyKinds are the scenarios that rotate the processor key. DrawPlan never generates them; see DrawOperatorPlan.
+// keyKinds are the scenarios that rotate the processor key. RandomPlan never generates them; see RandomOperatorPlan.
 var keyKinds = []faultKind{
 	{"rotate", nil, 0, 150 * time.Millisecond, (*cluster).rotateKey},
 	{"leak", nil, 0, 150 * time.Millisecond, (*cluster).leakKey},
@@ -72,7 +72,7 @@ func (c *cluster) rotateUntilDone(m *machine, byRoot, force bool) (ok bool) {
 		}
 		<-time.After(100 * time.Millisecond)
 	}
-	c.problem("no rotation has succeeded: %s", c.heights())
+	c.reportProblem("no rotation has succeeded: %s", c.heights())
 	return false
 }
 
@@ -93,7 +93,7 @@ func (c *cluster) shareValidKey(members []*machine) {
 	for _, m := range members {
 		ring, err := m.ring()
 		if err != nil {
-			c.problem("the keys of %s: %v", m.id, err)
+			c.reportProblem("the keys of %s: %v", m.id, err)
 			return
 		}
 		if best == nil || revoked(ring) > revoked(best) {
@@ -133,14 +133,14 @@ func (c *cluster) steal(m *machine) *attacker {
 		return nil
 	}
 	t := &attacker{others: c.http.Transport, genesis: n.Status().Genesis, signers: n.Signers(), own: newKey(0, 9, 0)}
-	newest := t.signers.Newest()
-	if t.stolen = ring.Key(newest.PublicKey); t.stolen == nil {
+	latest := t.signers.Latest()
+	if t.stolen = ring.Key(latest.PublicKey); t.stolen == nil {
 		return nil
 	}
-	r := block.Rotation{Grant: block.Grant{PublicKey: block.KeyOf(t.own), Serial: newest.Serial}, From: newest.From + 1}
+	r := block.Rotation{Grant: block.Grant{PublicKey: block.KeyOf(t.own), Serial: latest.Serial}, From: latest.From + 1}
 	r.Sign(t.genesis, t.stolen)
 	if t.signers, err = t.signers.Append(t.genesis, t.signers.Accept(t.genesis, r, t.own)); err != nil {
-		c.problem("the attacker has no list of its own: %v", err)
+		c.reportProblem("the attacker has no list of its own: %v", err)
 	}
 	return t
 }
@@ -181,15 +181,15 @@ func (c *cluster) checkAttacker(t *attacker) {
 	var signers block.Signers
 	if !c.await("K3: a client learns of the new key", func() bool {
 		signers, err = cl.Signers(context.Background())
-		return err == nil && signers.Newest().Serial > t.signers.Newest().Serial
+		return err == nil && signers.Latest().Serial > t.signers.Latest().Serial
 	}) {
 		return
 	}
 	for _, key := range []ed25519.PrivateKey{t.stolen, t.own} {
-		forged := block.New(block.Header{ChainID: chainID, Genesis: t.genesis, Height: signers.Newest().From}, nil)
+		forged := block.New(block.Header{ChainID: chainID, Genesis: t.genesis, Height: signers.Latest().From}, nil)
 		shown := api.NewBlock(block.Final{Block: forged, Signature: block.Sign(key, forged.Hash())}, t.signers)
 		if cl.VerifyBlock(context.Background(), shown) == nil {
-			c.problem("I10: a client accepts block %d of an attacker", shown.Height)
+			c.reportProblem("I10: a client accepts block %d of an attacker", shown.Height)
 		}
 	}
 }

@@ -29,11 +29,11 @@ var keyScenarios = []struct {
 }{
 	{"each height has its key", "K1-first-key", "I10:", eachHeightHasItsKey},
 	{"a voter is off", "K4-no-wait", "K4:", voterIsOff},
-	{"the old cluster goes on", "K5-same-key", "I10:", oldClusterGoesOn},
+	{"the old cluster goes on", "K5-same-key", "I10:", oldClusterContinues},
 	{"an attacker forms a cluster", "K6-revoked", "K6:", attackerFormsCluster},
 	{"an attacker halts a new node", "K6-relayed", "K6:", attackerHaltsNewNode},
-	{"a node answers with a revoked key", "K9-any-key", "K9:", answerWithRevokedKey},
-	{"an attacker vouches for himself", "K9-claim", "K9:", attackerVouchesForHimself},
+	{"a node answers with a revoked key", "K9-any-key", "K9:", respondWithRevokedKey},
+	{"an attacker vouches for himself", "K9-claim", "K9:", attackerVouchesForItself},
 	{"the first member has missed a revocation", "K9-own-list", "K9:", firstMemberMissedRevocation},
 	{"an attacker meets an empty node", "K8-contacts", "K8:", attackerMeetsEmptyNode},
 	{"an attacker meets a node without a configuration", "K8-no-member", "K8:", attackerMeetsRestoredNode},
@@ -85,7 +85,7 @@ func (p *testCluster) verifyAll(on ...*machine) int {
 			signers[b.Signer] = true
 		}
 		if err != nil {
-			p.problem("I10: %s: %v", m.id, err)
+			p.reportProblem("I10: %s: %v", m.id, err)
 		}
 	}
 	return len(signers)
@@ -98,7 +98,7 @@ func eachHeightHasItsKey(p *testCluster, a, b, c *machine) {
 	}
 	p.await("all have the blocks", p.settled())
 	if n := p.verifyAll(a, b, c); n != 4 {
-		p.problem("%d keys have signed", n)
+		p.reportProblem("%d keys have signed", n)
 	}
 }
 
@@ -106,12 +106,12 @@ func voterIsOff(p *testCluster, a, b, c *machine) {
 	p.shutDown(c)
 	err := p.rotateAt(b, false, false)
 	if err == nil || !strings.Contains(err.Error(), c.id+":") || !strings.Contains(err.Error(), "--force") {
-		p.problem("K4: without %s: %v", c.id, err)
+		p.reportProblem("K4: without %s: %v", c.id, err)
 		return
 	}
 	thaw := a.freeze()
 	if err := p.rotateAt(b, false, true); err == nil || !strings.Contains(err.Error(), "voters that are down") {
-		p.problem("K4: alone: %v", err)
+		p.reportProblem("K4: alone: %v", err)
 	}
 	thaw()
 	p.await("a node leads", func() bool { return allReady([]*machine{a, b}) })
@@ -126,9 +126,9 @@ func voterIsOff(p *testCluster, a, b, c *machine) {
 	p.verifyAll(c)
 }
 
-// In oldClusterGoesOn, the operator recovers in the mistaken belief that the old machines are lost, and the two
+// In oldClusterContinues, the operator recovers in the mistaken belief that the old machines are lost, and the two
 // clusters never reach each other. A client that can reach both must reject the old cluster's blocks.
-func oldClusterGoesOn(p *testCluster, a, _, c *machine) {
+func oldClusterContinues(p *testCluster, a, _, c *machine) {
 	p.isolate(c, true)
 	p.recoverAlone(c)
 	p.pay(c, 1)
@@ -140,10 +140,10 @@ func oldClusterGoesOn(p *testCluster, a, _, c *machine) {
 	}
 	both := p.client(a, c)
 	if err := both.VerifyBlock(p.t.Context(), old); !errors.Is(err, api.ErrBlockSignature) {
-		p.problem("I10: the block of the old cluster: %v", err)
+		p.reportProblem("I10: the block of the old cluster: %v", err)
 	}
 	if _, err := both.State(p.t.Context(), []byte("c/chain_id")); err == nil {
-		p.problem("I10: a client accepts the state of the old cluster")
+		p.reportProblem("I10: a client accepts the state of the old cluster")
 	}
 	// The operator decides to keep the old cluster, and records that decision with a root-key rotation.
 	p.rotate(a, true, true)
@@ -151,7 +151,7 @@ func oldClusterGoesOn(p *testCluster, a, _, c *machine) {
 		p.t.Fatal(err)
 	}
 	if err := both.VerifyBlock(p.t.Context(), old); err != nil {
-		p.problem("after the decision: %v", err)
+		p.reportProblem("after the decision: %v", err)
 	}
 }
 
@@ -174,15 +174,15 @@ func attackerFormsCluster(p *testCluster, a, b, c *machine) {
 	p.revokeWithout(c, a, b)
 	p.recoverAlone(c)
 	p.isolate(c, false)
-	if p.until(10*time.Second, func() bool { return !allReady([]*machine{a, b}) }) {
-		p.problem("K6: a revoked key has halted the cluster")
+	if p.waitUntil(10*time.Second, func() bool { return !allReady([]*machine{a, b}) }) {
+		p.reportProblem("K6: a revoked key has halted the cluster")
 	}
 }
 
 // In attackerHaltsNewNode, the attacker halts c, which has not learned of the revocation yet. When c then gets the new
 // key and reconnects, it must not spread the halt to the other nodes.
 func attackerHaltsNewNode(p *testCluster, a, b, c *machine) {
-	stolen := keyring.Of(a.config.ProcessorKey)
+	stolen := keyring.FromKey(a.config.ProcessorKey)
 	p.revokeWithout(c, a, b)
 	p.forge(c, stolen, recovery.NodeStatus{})
 	p.await("the node is halted", func() bool { return c.haltReason() != "" })
@@ -193,8 +193,8 @@ func attackerHaltsNewNode(p *testCluster, a, b, c *machine) {
 	c.config.ProcessorKey, c.config.ProcessorKeyFrom = ring.Current()
 	p.restart(c)
 	p.isolate(c, false)
-	if p.until(10*time.Second, func() bool { return a.haltReason()+b.haltReason() != "" }) {
-		p.problem("K6: a revoked key has halted the cluster")
+	if p.waitUntil(10*time.Second, func() bool { return a.haltReason()+b.haltReason() != "" }) {
+		p.reportProblem("K6: a revoked key has halted the cluster")
 	}
 }
 
@@ -208,7 +208,7 @@ func TestRecoveryOfBlocksWithoutTheirKey(t *testing.T) {
 		p.removeRing(b)
 		o := options([]*machine{a, c})
 		if _, err := b.recoverStart(o); err == nil || !strings.Contains(err.Error(), "blocks 5 to 5 are not signed") {
-			p.problem("without force: %v", err)
+			p.reportProblem("without force: %v", err)
 		}
 		o.Force.Tail = true
 		if f := p.form(b, o); f.Tip.Height != 4 {
@@ -243,7 +243,7 @@ func TestLeaderDiesInRotation(t *testing.T) {
 			p.await("all have the blocks", p.settled())
 		}
 		if n := p.verifyAll(p.machines...); n != steps+1 {
-			p.problem("%d keys have signed", n)
+			p.reportProblem("%d keys have signed", n)
 		}
 	})
 }
@@ -258,24 +258,24 @@ func TestTwoRotationsAtOnce(t *testing.T) {
 		wg.Wait()
 		if (errs[0] == nil) == (errs[1] == nil) ||
 			!strings.Contains(fmt.Sprint(errs), "another rotation completed first") {
-			p.problem("the results are %v", errs)
+			p.reportProblem("the results are %v", errs)
 		}
 		p.pay(a, 1)
 	})
 }
 
-// TestRotationMakesNoPause checks that a key rotation costs only one block, so that a payment waits for at most that
+// TestRotationCausesNoPause checks that a key rotation costs only one block, so that a payment waits for at most that
 // block and its own.
-func TestRotationMakesNoPause(t *testing.T) {
+func TestRotationCausesNoPause(t *testing.T) {
 	mustHaveNoProblems(t, func(p *testCluster, a, b, _ *machine) {
 		for _, m := range p.machines {
 			m.disk.SetFault(simulated.DiskFault{Slow: 2 * time.Millisecond})
 		}
 		longest := func(done func() bool) (most time.Duration) {
 			for !done() {
-				began := time.Now()
+				startedAt := time.Now()
 				p.pay(b, 1)
-				most = max(most, time.Since(began))
+				most = max(most, time.Since(startedAt))
 			}
 			return most
 		}
@@ -283,7 +283,7 @@ func TestRotationMakesNoPause(t *testing.T) {
 		rotated := make(chan error, 1)
 		go func() { rotated <- p.rotateAt(a, true, false) }()
 		if during := longest(func() bool { return len(rotated) > 0 }); during > 3*usual || <-rotated != nil {
-			p.problem("a payment has taken %v, usually %v", during, usual)
+			p.reportProblem("a payment has taken %v, usually %v", during, usual)
 		}
 	})
 }
@@ -308,12 +308,12 @@ func TestRecoveryWithoutTheKey(t *testing.T) {
 			p.pay(a, 2)
 			file := p.export(a, withState)
 			loseWithKeys(p.machines...)
-			p.form(a, options(p.without(a), file))
+			p.form(a, options(p.processorsExcept(a), file))
 			p.await("the node says what to do", func() bool {
 				return a.node() != nil && strings.Contains(a.node().Status().Health, "rotate-processor --request")
 			})
 			if err := p.rotateAt(a, false, false); err == nil || !strings.Contains(err.Error(), "use the root key") {
-				p.problem("without the root key: %v", err)
+				p.reportProblem("without the root key: %v", err)
 			}
 			p.rotate(a, true, false)
 			p.pay(a, 1)
@@ -382,7 +382,7 @@ func TestImportKnowsTheKeys(t *testing.T) {
 			im.TrustRotations(c.node().Signers().Rotations)
 			if err := im.Read(p.t.Context(), bytes.NewReader(file)); !errors.Is(err, archive.ErrRefused) ||
 				im.Height() > 3 {
-				p.problem("imported up to block %d: %v", im.Height(), err)
+				p.reportProblem("imported up to block %d: %v", im.Height(), err)
 			}
 			if err := store.Close(); err != nil {
 				p.t.Fatal(err)
@@ -408,10 +408,10 @@ func TestKeysAreCheckedOnReceipt(t *testing.T) {
 			return err
 		}
 		add := fmt.Sprintf(`{"type":"add_key","public_key":"%x"}`, publicKey(second))
-		began := time.Now()
+		startedAt := time.Now()
 		err := send(b, shared, 9, add)
-		if !client.IsCode(err, api.CodeBadSignature) || time.Since(began) > time.Second {
-			p.problem("a stranger with a future nonce, after %v: %v", time.Since(began), err)
+		if !client.IsCode(err, api.CodeBadSignature) || time.Since(startedAt) > time.Second {
+			p.reportProblem("a stranger with a future nonce, after %v: %v", time.Since(startedAt), err)
 		}
 		p.net.Change(a.id, b.id, func(r *simulated.Route) { r.Delay = 50 * time.Millisecond })
 		both := client.AccountKeys{Account: shared.Account, Keys: []client.PrivateKey{second, owner}}
@@ -420,16 +420,16 @@ func TestKeysAreCheckedOnReceipt(t *testing.T) {
 			send(a, owner, 3, add), send(b, shared, 4, `{"type":"set_threshold","threshold":2}`),
 			send(b, both, 5, remove), send(a, owner, 3, add), // a resend still returns the original receipt
 		); err != nil {
-			p.problem("%v", err)
+			p.reportProblem("%v", err)
 		}
 		if err := send(a, owner, 6, add); !client.IsCode(err, api.CodeBadSignature) {
-			p.problem("the removed key: %v", err)
+			p.reportProblem("the removed key: %v", err)
 		}
 		p.await("all have the blocks", p.settled())
 		p.verifyAll(p.machines...)
 		account, err := p.client(b).ProvenAccount(p.t.Context(), shared.Account)
 		if err != nil || account.Threshold != 1 || len(account.Keys) != 1 || account.Keys[0] != block.KeyOf(second) {
-			p.problem("the account is %+v: %v", account, err)
+			p.reportProblem("the account is %+v: %v", account, err)
 		}
 	})
 }
@@ -452,8 +452,8 @@ func TestOldNodeKeyIsRefused(t *testing.T) {
 				Addr: cfg.Raftify.Peers[i].Addr, PeerAddr: cfg.Peer.Listen,
 			})
 			p.restart(m)
-			if err != nil || p.until(5*time.Second, func() bool { return allReady([]*machine{m}) }) {
-				p.problem("%s follows with its old key, or %v", m.id, err)
+			if err != nil || p.waitUntil(5*time.Second, func() bool { return allReady([]*machine{m}) }) {
+				p.reportProblem("%s follows with its old key, or %v", m.id, err)
 			}
 			p.shutDown(m)
 			cfg.Peer.Key = key

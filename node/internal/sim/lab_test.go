@@ -155,7 +155,7 @@ func (l *lab) close() {
 
 func (l *lab) await(limit time.Duration, what string, holds func() bool) {
 	l.t.Helper()
-	if !l.until(limit, holds) {
+	if !l.waitUntil(limit, holds) {
 		l.t.Fatalf("not within %v: %s; %+v", limit, what, l.verdict())
 	}
 }
@@ -244,11 +244,11 @@ type latencies struct {
 }
 
 func (s *latencies) add(op func(*machine), m *machine) {
-	began := time.Now()
+	startedAt := time.Now()
 	op(m)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.all = append(s.all, time.Since(began))
+	s.all = append(s.all, time.Since(startedAt))
 }
 
 func (s *latencies) percentile(p int) time.Duration {

@@ -17,15 +17,16 @@ type nodeRef struct {
 	held func() bool // reports whether the node is still in memory
 }
 
-func remember[T any](c *cluster, id string, n *T) {
+func trackNode[T any](c *cluster, id string, n *T) {
 	ref := weak.Make(n)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.nodes = append(c.nodes, nodeRef{id, c.now(), func() bool { return ref.Value() != nil }})
 }
 
-// quiet is how long a stopped node's timers may still hold memory or start goroutines. The leak check waits this long.
-const quiet = 3 * time.Minute
+// leakGracePeriod is how long a stopped node's timers may still hold memory or start goroutines. The leak check waits
+// this long.
+const leakGracePeriod = 3 * time.Minute
 
 // checkLeaks checks that the stopped nodes have not leaked goroutines or memory.
 func (c *cluster) checkLeaks() *checker.Verdict {
@@ -35,8 +36,8 @@ func (c *cluster) checkLeaks() *checker.Verdict {
 		return v.Describe("a disk has failed")
 	}
 	c.http.CloseIdleConnections()
-	<-time.After(quiet)
-	if left := leftGoroutines(); len(left) > 0 {
+	<-time.After(leakGracePeriod)
+	if left := leakedGoroutines(); len(left) > 0 {
 		v.Fail("%d goroutines are left, among them:\n%s", len(left), left[0])
 	}
 	for range 4 { // a sync.Pool retains objects for two GC cycles
@@ -50,8 +51,8 @@ func (c *cluster) checkLeaks() *checker.Verdict {
 	return v.Describe("%d nodes", len(c.nodes))
 }
 
-// leftGoroutines returns the stacks of all goroutines in the synctest bubble, except the test's own goroutines.
-func leftGoroutines() (left []string) {
+// leakedGoroutines returns the stacks of all goroutines in the synctest bubble, except the test's own goroutines.
+func leakedGoroutines() (left []string) {
 	buf := make([]byte, 1<<24)
 	for text := range strings.SplitSeq(string(buf[:runtime.Stack(buf, true)]), "\n\n") {
 		head, stack, _ := strings.Cut(text, "\n")

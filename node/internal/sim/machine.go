@@ -162,17 +162,18 @@ func (m *machine) execute(ctx context.Context, p *process) {
 	if failed || old && m.isRestored() {
 		m.c.logf("%s exited because of its disk: %v", m.id, err)
 	} else {
-		m.c.problem("%s exited unexpectedly: %v", m.id, err)
+		m.c.reportProblem("%s exited unexpectedly: %v", m.id, err)
 	}
 	m.kill(false)
 	if old {
-		m.empty()
+		m.removeDataDir()
 	}
 	m.c.after(time.Second, m.start)
 }
 
-// empty removes the data directory, as an operator does when the disk was replaced or the directory is a stale copy.
-func (m *machine) empty() {
+// removeDataDir removes the data directory, as an operator does when the disk was replaced or the directory is a stale
+// copy.
+func (m *machine) removeDataDir() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.c.logf("%s has an empty data directory", m.id)

@@ -17,9 +17,9 @@ import (
 	"github.com/baton-ha/baton/node/internal/transport/peer"
 )
 
-// meetings are split-brain scenarios, in which two clusters of the same chain discover each other. See recoveries for
-// the format.
-var meetings = []struct {
+// splitBrainScenarios are split-brain scenarios, in which two clusters of the same chain discover each other. See
+// recoveries for the format.
+var splitBrainScenarios = []struct {
 	name, rule, broken string
 	play               func(p *testCluster, a, b, c *machine)
 }{
@@ -91,11 +91,11 @@ func bothSitesUseTheRootKey(p *testCluster, a, b, c *machine) {
 	p.nonce--
 
 	// The operator tries to keep the old cluster. That must not leave two clusters signing blocks.
-	if err := a.keep(); err == nil || !strings.Contains(err.Error(), "stop the other cluster") || !allHalted(old) {
-		p.problem("I10: both clusters are kept: %v", err)
+	if err := a.recoverKeep(); err == nil || !strings.Contains(err.Error(), "stop the other cluster") || !allHalted(old) {
+		p.reportProblem("I10: both clusters are kept: %v", err)
 	}
 	p.shutDown(c)
-	if err := a.keep(); err != nil {
+	if err := a.recoverKeep(); err != nil {
 		p.t.Fatal(err)
 	}
 	p.await("the old cluster goes on", func() bool { return allReady(old) })
@@ -167,18 +167,18 @@ func TestNodeWithRevokedKeyFormsNoCluster(t *testing.T) {
 // the chain. The outsider replays a real rotation to a lagging node, and sends a forged rotation to the leader.
 func strangerRepeatsRotation(p *testCluster, a, b, c *machine) {
 	p.revokeWithout(c, a, b)
-	stranger := keyring.Of(newKey(0, 9, 0))
+	stranger := keyring.FromKey(newKey(0, 9, 0))
 	root := a.node().Signers().Rotations
 	got := p.forge(c, stranger, recovery.NodeStatus{Leader: "attacker", Root: root}).Survey
 	if got.ID != c.id || len(got.Addresses)+len(got.Voters) > 0 {
-		p.problem("a stranger gets the survey %+v", got)
+		p.reportProblem("a stranger gets the survey %+v", got)
 	}
 	forged := root[0]
 	forged.Serial++
 	p.forge(a, stranger, recovery.NodeStatus{Leader: "attacker", Root: []block.Rotation{forged}})
 	p.isolate(c, false)
-	if p.until(3*time.Second, func() bool { return a.haltReason()+c.haltReason() != "" }) {
-		p.problem("F4: a stranger has halted a node")
+	if p.waitUntil(3*time.Second, func() bool { return a.haltReason()+c.haltReason() != "" }) {
+		p.reportProblem("F4: a stranger has halted a node")
 	}
 }
 
@@ -192,27 +192,27 @@ func replacedKeyHaltsCluster(p *testCluster, a, b, c *machine) {
 	p.isolate(c, false)
 	p.await("all halt", func() bool { return allHalted(p.machines) })
 	attackerKeeps := func() {
-		if err := c.keep(); err != nil {
+		if err := c.recoverKeep(); err != nil {
 			p.t.Fatal(err)
 		}
 		p.await("the nodes know of that", func() bool { return allReady([]*machine{c}) })
 		p.await("the nodes know of that", func() bool {
-			return a.show().Disputes[0].Round == c.show().Disputes[0].Round
+			return a.recoverShow().Disputes[0].Round == c.recoverShow().Disputes[0].Round
 		})
 	}
 	attackerKeeps()
-	if why := a.haltReason(); strings.Contains(why, "away") || !strings.Contains(why, "`recover show`") {
-		p.problem("the advice is: %s", why)
+	if reason := a.haltReason(); strings.Contains(reason, "away") || !strings.Contains(reason, "`recover show`") {
+		p.reportProblem("the advice is: %s", reason)
 	}
-	if err := a.keep(); err == nil || !strings.Contains(err.Error(), "also been kept") {
-		p.problem("F4: both clusters are kept: %v", err)
+	if err := a.recoverKeep(); err == nil || !strings.Contains(err.Error(), "also been kept") {
+		p.reportProblem("F4: both clusters are kept: %v", err)
 		return
 	}
 	p.await("both halt again", func() bool { return allHalted(p.machines) })
 	attackerKeeps()
 	p.shutDown(c)
-	if err := b.keep(); err != nil {
-		p.problem("F4: the operator cannot overrule the attacker: %v", err)
+	if err := b.recoverKeep(); err != nil {
+		p.reportProblem("F4: the operator cannot overrule the attacker: %v", err)
 		return
 	}
 	p.await("the cluster goes on", func() bool { return allReady(own) })
@@ -240,14 +240,14 @@ func attackerKeepsOtherCluster(p *testCluster, a, b, c *machine) {
 	remote := c.recoveryConfig(c.run)
 	remote.Peer.Listen = a.config.Peer.Listen
 	if err := recovery.Keep(p.t.Context(), remote); err == nil || !strings.Contains(err.Error(), "own node key") {
-		p.problem("F4: recover keep from another machine: %v", err)
+		p.reportProblem("F4: recover keep from another machine: %v", err)
 	}
-	stolen := keyring.Of(c.config.ProcessorKey)
-	s := p.forge(b, stolen, recovery.NodeStatus{Cluster: a.show().Cluster}).Survey
+	stolen := keyring.FromKey(c.config.ProcessorKey)
+	s := p.forge(b, stolen, recovery.NodeStatus{Cluster: a.recoverShow().Cluster}).Survey
 	s.Disputes[0].Kept = true
 	p.forge(a, stolen, s)
-	if p.until(3*time.Second, func() bool { return a.keeps() || b.keeps() }) {
-		p.problem("F4: the attacker has kept the cluster")
+	if p.waitUntil(3*time.Second, func() bool { return a.keeps() || b.keeps() }) {
+		p.reportProblem("F4: the attacker has kept the cluster")
 	}
 }
 
@@ -267,21 +267,21 @@ func powerReturns(p *testCluster, a, b, c *machine) {
 	p.await("the old cluster has a leader", func() bool { return allReady(old) })
 	p.isolate(c, false)
 	p.await("the old cluster halts", func() bool { return allHalted(old) })
-	if !p.until(10*time.Second, func() bool { return allReady([]*machine{c}) && c.keeps() }) {
-		p.problem("F4: the recovered cluster does not go on: %s", c.haltReason())
+	if !p.waitUntil(10*time.Second, func() bool { return allReady([]*machine{c}) && c.keeps() }) {
+		p.reportProblem("F4: the recovered cluster does not go on: %s", c.haltReason())
 		return
 	}
 	p.pay(c, 1)
 
 	// A single `recover keep` on the old cluster overrules the automatic decision.
-	if err := a.keep(); err != nil {
+	if err := a.recoverKeep(); err != nil {
 		p.t.Fatal(err)
 	}
 	p.await("the old cluster goes on alone", func() bool { return allReady(old) && c.haltReason() != "" })
 }
 
 func (m *machine) keeps() bool {
-	disputes := m.show().Disputes
+	disputes := m.recoverShow().Disputes
 	return len(disputes) == 1 && disputes[0].Kept
 }
 
@@ -299,12 +299,12 @@ func oldBlockIsNotFinal(p *testCluster, a, b, c *machine) {
 		m.start()
 		p.await("the old machine halts", func() bool { return m.haltReason() != "" })
 	}
-	if o := b.show(); o.FinalHeight != 3 || o.DurableHeight != 4 {
+	if o := b.recoverShow(); o.FinalHeight != 3 || o.DurableHeight != 4 {
 		p.t.Errorf("the old machine shows %+v", o)
 	}
 	p.await("the recovered cluster decides", func() bool { return a.haltReason() != "" || a.keeps() })
-	if p.until(5*time.Second, a.keeps) {
-		p.problem("I16: the recovered cluster goes on without block 4")
+	if p.waitUntil(5*time.Second, a.keeps) {
+		p.reportProblem("I16: the recovered cluster goes on without block 4")
 	}
 }
 
@@ -315,15 +315,15 @@ func TestHaltedNodeRefusesRevokedNodeKey(t *testing.T) {
 		stolen := p.replaceNodeKey(c)
 		present := *c.config
 		lose(b, c)
-		p.forge(a, keyring.Of(a.config.ProcessorKey), recovery.NodeStatus{})
+		p.forge(a, keyring.FromKey(a.config.ProcessorKey), recovery.NodeStatus{})
 		p.await("the node halts", func() bool { return a.haltReason() != "" })
 		connects := func(files node.Config) bool {
 			link, end := p.connect(files, c, peer.NoopHandler{})
 			defer end()
-			return p.until(3*time.Second, func() bool { return slices.Contains(link.Connected(), a.id) })
+			return p.waitUntil(3*time.Second, func() bool { return slices.Contains(link.Connected(), a.id) })
 		}
 		if connects(stolen) || !connects(present) {
-			p.problem("K8: the halted node takes the key of %s from its config file", c.id)
+			p.reportProblem("K8: the halted node takes the key of %s from its config file", c.id)
 		}
 	})
 }

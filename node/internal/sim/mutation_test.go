@@ -68,7 +68,7 @@ func TestMutationAttacker(t *testing.T) {
 }
 
 func TestMutationRecovery(t *testing.T) {
-	for _, r := range slices.Concat(recoveries, restores, meetings, keyScenarios, oldKeyScenarios) {
+	for _, r := range slices.Concat(recoveries, restores, splitBrainScenarios, keyScenarios, oldKeyScenarios) {
 		t.Run(r.rule, func(t *testing.T) {
 			if problems := problemsOf(t, r.play, r.rule); !strings.Contains(problems, r.broken) {
 				t.Errorf("want %q, got %q", r.broken, problems)

@@ -74,7 +74,7 @@ func TestMembersLeaveWithoutOldBlocks(t *testing.T) {
 	mustHaveNoProblems(t, func(p *testCluster, a, b, c *machine) {
 		p.restoreWithoutHistory(a, b, c)
 		// `member replace` and `reinit` perform this same check.
-		needed := func(m *machine) bool { return health.MayLoseBlocks(new(a.node().Cluster()), m.id) != nil }
+		needed := func(m *machine) bool { return health.CheckHistoryRedundant(new(a.node().Cluster()), m.id) != nil }
 		p.await("all vote, and no member is needed for its blocks", func() bool {
 			members := a.node().Cluster().Members
 			return !slices.ContainsFunc(members, func(m api.ClusterMember) bool { return !m.Voter || m.Base <= 1 }) &&
@@ -82,8 +82,8 @@ func TestMembersLeaveWithoutOldBlocks(t *testing.T) {
 		})
 		p.shutDown(c)
 		remove := api.MemberRequest{Op: api.MemberRemove, ID: c.id}
-		if !p.until(10*time.Second, func() bool { return p.changeMember(remove) == nil }) {
-			p.problem("the dead machine stays: %v", p.changeMember(remove))
+		if !p.waitUntil(10*time.Second, func() bool { return p.changeMember(remove) == nil }) {
+			p.reportProblem("the dead machine stays: %v", p.changeMember(remove))
 		}
 	})
 }

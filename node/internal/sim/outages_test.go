@@ -22,11 +22,11 @@ func TestNoBlockWithoutTheKey(t *testing.T) {
 		p.loseProcessorKey(p.machines)
 		height := a.height()
 		if err := p.send(a, `{"type":"note","text":"early"}`, 5*time.Second); err == nil {
-			p.problem("K4: a transaction is final without the key")
+			p.reportProblem("K4: a transaction is final without the key")
 		}
 		for _, m := range a.node().Cluster().Members {
 			if m.Tip > height {
-				p.problem("K4: %s has block %d, which nobody can sign", m.ID, m.Tip)
+				p.reportProblem("K4: %s has block %d, which nobody can sign", m.ID, m.Tip)
 			}
 		}
 		if p.rotateUntilDone(a, true, false) {
@@ -86,13 +86,13 @@ func TestNoOldBlocksOnALowDisk(t *testing.T) {
 	mustHaveNoProblems(t, func(p *testCluster, a, _, c *machine) {
 		p.shutDown(c)
 		p.pay(a, 100)
-		c.empty()
+		c.removeDataDir()
 		c.disk.SetFault(simulated.DiskFault{Low: true})
 		c.start()
 		p.await("the node has caught up", p.settled())
 		hasAll := func() bool { return c.node().Status().Base <= 1 }
-		if p.until(10*time.Second, hasAll) {
-			p.problem("R24: %s has fetched old blocks onto a low disk", c.id)
+		if p.waitUntil(10*time.Second, hasAll) {
+			p.reportProblem("R24: %s has fetched old blocks onto a low disk", c.id)
 		}
 		c.disk.SetFault(simulated.DiskFault{})
 		p.await("the node has all blocks", hasAll)
@@ -114,7 +114,7 @@ func TestClientLearnsOfTheMissingLeader(t *testing.T) {
 		ctx, cancel := context.WithTimeout(p.t.Context(), 10*time.Second)
 		defer cancel()
 		if _, err := p.client(a).Submit(ctx, tx); !strings.Contains(fmt.Sprint(err), "no leader can be reached") {
-			p.problem("the error is: %v", err)
+			p.reportProblem("the error is: %v", err)
 		}
 	})
 }
@@ -126,7 +126,7 @@ func TestNondeterminismWithOneNodeDown(t *testing.T) {
 	mustHaveNoProblems(t, func(p *testCluster, _, _, _ *machine) {
 		p.installNondeterminism()
 		leader := p.leader()
-		p.shutDown(p.without(leader)[0])
+		p.shutDown(p.processorsExcept(leader)[0])
 		err := p.send(leader, nondeterministic, time.Minute)
 		if !client.IsCode(err, api.CodeRejected) {
 			p.t.Fatalf("the transaction is not rejected: %v", err)

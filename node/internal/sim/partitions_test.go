@@ -46,7 +46,7 @@ func newTestClusterWith(t *testing.T, plan *Plan, breaks ...string) *testCluster
 
 func (p *testCluster) await(what string, ok func() bool) {
 	p.t.Helper()
-	if !p.until(recoveryLimit, ok) {
+	if !p.waitUntil(recoveryLimit, ok) {
 		p.t.Fatalf("timed out after %v waiting until %s: %s", recoveryLimit, what, p.heights())
 	}
 }

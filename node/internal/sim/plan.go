@@ -47,10 +47,10 @@ type Fault struct {
 // atLeader is the value of Fault.On that targets whichever machine is the leader when the fault starts.
 const atLeader = -1
 
-// DrawPlan generates the plan for a seed, with faults spread over the duration d. Each plan uses only a random subset
+// RandomPlan generates the plan for a seed, with faults spread over the duration d. Each plan uses only a random subset
 // of the fault kinds, because runs that mixed all kinds would all look alike. The kinds listed in without are
 // excluded.
-func DrawPlan(seed uint64, d time.Duration, without ...string) *Plan {
+func RandomPlan(seed uint64, d time.Duration, without ...string) *Plan {
 	rng := rand.New(rand.NewPCG(seed, 3))
 	p := &Plan{
 		Nodes: oneOf(rng, 3, 3, 3, 5), Replicas: oneOf(rng, 0, 0, 1), Distance: between(rng, 0, 20*time.Millisecond),
@@ -87,9 +87,9 @@ func DrawPlan(seed uint64, d time.Duration, without ...string) *Plan {
 	return p
 }
 
-// DrawOperatorPlan generates a short plan of manual operations: one or two recoveries or other operator actions, each
+// RandomOperatorPlan generates a short plan of manual operations: one or two recoveries or other operator actions, each
 // right after an ordinary fault, and up to two processor key rotations at random times.
-func DrawOperatorPlan(seed uint64) *Plan {
+func RandomOperatorPlan(seed uint64) *Plan {
 	rng := rand.New(rand.NewPCG(seed, 4))
 	p := &Plan{
 		Nodes: oneOf(rng, 3, 3, 3, 5), Replicas: oneOf(rng, 0, 0, 1), Distance: between(rng, 0, 20*time.Millisecond),
@@ -118,10 +118,10 @@ func DrawOperatorPlan(seed uint64) *Plan {
 	return p
 }
 
-// DrawAttackerPlan generates a short plan of consecutive operator actions: a node key revocation, followed by two to
+// RandomAttackerPlan generates a short plan of consecutive operator actions: a node key revocation, followed by two to
 // four further revocations, rotations, restores or recoveries. Some actions come right after an ordinary fault, and
 // most are followed by an attack that uses stolen files.
-func DrawAttackerPlan(seed uint64) *Plan {
+func RandomAttackerPlan(seed uint64) *Plan {
 	rng := rand.New(rand.NewPCG(seed, 6))
 	p := &Plan{
 		Nodes: oneOf(rng, 3, 3, 3, 3, 3, 3, 3, 5), Distance: between(rng, 0, 10*time.Millisecond), Attacker: true,

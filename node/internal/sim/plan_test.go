@@ -6,14 +6,14 @@ import (
 	"testing"
 )
 
-func TestShorten(t *testing.T) {
+func TestShrink(t *testing.T) {
 	var all []int
 	for i := range 40 {
 		all = append(all, i+1)
 	}
 	for _, want := range [][]int{{}, {7}, {3, 40}, {1, 2, 17, 33}, all} {
 		runs := 0
-		got := Shorten(all, func(part []int) bool {
+		got := Shrink(all, func(part []int) bool {
 			runs++
 			return !slices.ContainsFunc(want, func(id int) bool { return !slices.Contains(part, id) })
 		})
@@ -26,16 +26,16 @@ func TestShorten(t *testing.T) {
 	}
 }
 
-// TestDrawPlan checks that a seed always generates the same plan, and that every fault kind occurs in some plan.
-func TestDrawPlan(t *testing.T) {
+// TestRandomPlan checks that a seed always generates the same plan, and that every fault kind occurs in some plan.
+func TestRandomPlan(t *testing.T) {
 	kinds := map[string]bool{}
 	for seed := uint64(1); seed <= 100; seed++ {
-		p := DrawPlan(seed, *virtual)
-		if p.String() != DrawPlan(seed, *virtual).String() {
+		p := RandomPlan(seed, *virtual)
+		if p.String() != RandomPlan(seed, *virtual).String() {
 			t.Errorf("seed %d has two plans", seed)
 		}
-		for _, f := range slices.Concat(p.Faults, DrawOperatorPlan(seed).Faults, DrawAppPlan(seed, 0, 0).Faults,
-			DrawAttackerPlan(seed).Faults, DrawDatedPlan(seed).Faults) {
+		for _, f := range slices.Concat(p.Faults, RandomOperatorPlan(seed).Faults, RandomAppPlan(seed, 0, 0).Faults,
+			RandomAttackerPlan(seed).Faults, RandomDatedPlan(seed).Faults) {
 			kinds[f.Kind] = true
 		}
 	}

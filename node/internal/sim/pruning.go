@@ -59,7 +59,7 @@ func (a archiver) Run(ctx context.Context) {
 		if f, err := a.chain.Final(h); err == nil {
 			first, _ := a.c.archive.LoadOrStore(h, api.NewBlock(f, st.Signers()))
 			if hash := first.(*api.Block).Hash; hash != f.Block.Hash() {
-				a.c.problem("I8: block %d is %s on one node and %s on another", h, hash, f.Block.Hash())
+				a.c.reportProblem("I8: block %d is %s on one node and %s on another", h, hash, f.Block.Hash())
 			}
 		}
 		a.chain.KeepBlocksAbove(h)

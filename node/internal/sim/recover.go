@@ -56,8 +56,8 @@ func (c *cluster) newDisaster(f *Fault) *disaster {
 	}
 }
 
-// with returns the machines that have any of the given fates.
-func (d *disaster) with(fates ...fate) []*machine {
+// withFate returns the machines that have any of the given fates.
+func (d *disaster) withFate(fates ...fate) []*machine {
 	return slices.DeleteFunc(slices.Clone(d.machines), func(m *machine) bool {
 		return !slices.Contains(fates, d.fates[m])
 	})
@@ -65,7 +65,7 @@ func (d *disaster) with(fates ...fate) []*machine {
 
 // remaining returns the machines that take part in the recovery, that is, those not declared lost.
 func (d *disaster) remaining() []*machine {
-	return d.with(survives, restored, fromArchive, fromReplica, replaced)
+	return d.withFate(survives, restored, fromArchive, fromReplica, replaced)
 }
 
 // loseMachines assigns a random fate to each machine and runs the recovery. Machine m always keeps some blocks, so
@@ -76,7 +76,7 @@ func (c *cluster) loseMachines(f *Fault, m, _ *machine) {
 		d.fates[other] = oneOf(d.rng, survives, restored, fromArchive, fromReplica, replaced, joinsLater, returns)
 	}
 	d.fates[c.processor(m)] = oneOf(d.rng, survives, survives, survives, restored, fromArchive)
-	d.happen(f)
+	d.run(f)
 }
 
 // recoverBesideOld recovers from a minority of the machines, although the majority is not really lost: it is only
@@ -87,12 +87,12 @@ func (c *cluster) recoverBesideOld(f *Fault, m, _ *machine) {
 	for i := range len(c.machines)/2 + 1 {
 		d.fates[c.machines[(slices.Index(c.machines, m)+1+i)%len(c.machines)]] = majority
 	}
-	d.happen(f)
+	d.run(f)
 }
 
 // recoverNeedlessly runs an unnecessary recovery after a power failure, with a majority of the data directories
 // intact. No block may be lost in that case.
-func (c *cluster) recoverNeedlessly(f *Fault, _, _ *machine) { c.newDisaster(f).happen(f) }
+func (c *cluster) recoverNeedlessly(f *Fault, _, _ *machine) { c.newDisaster(f).run(f) }
 
 // processor returns m, or the first processor if m is a replica.
 func (c *cluster) processor(m *machine) *machine {
@@ -103,15 +103,15 @@ func (c *cluster) processor(m *machine) *machine {
 // to exit because of a failed disk. It returns false on timeout, and in runs with a bridge, whose users cannot
 // tolerate lost blocks.
 func (c *cluster) mayRecover() bool {
-	return c.external == nil && c.until(c.plan.Away+10*time.Second, func() bool {
-		return c.active.Load() == 0 && c.allVote() &&
+	return c.external == nil && c.waitUntil(c.plan.Away+10*time.Second, func() bool {
+		return c.active.Load() == 0 && c.allHealthyVoters() &&
 			!slices.ContainsFunc(c.machines, func(m *machine) bool { return m.height() < 2 || m.disk.Failed() })
 	})
 }
 
-// happen plays out the disaster: it takes backups at different times, fails the machines one after another, and runs
+// run plays out the disaster: it takes backups at different times, fails the machines one after another, and runs
 // the recovery.
-func (d *disaster) happen(f *Fault) {
+func (d *disaster) run(f *Fault) {
 	if !d.mayRecover() {
 		return
 	}
@@ -125,7 +125,7 @@ func (d *disaster) happen(f *Fault) {
 		d.saveState()
 	}
 	for _, m := range d.remaining() {
-		if len(d.with(cutOff)) > 0 || d.rng.IntN(3) == 0 {
+		if len(d.withFate(cutOff)) > 0 || d.rng.IntN(3) == 0 {
 			d.isolate(m, true)
 		}
 		<-time.After(between(d.rng, 0, time.Second))
@@ -145,12 +145,12 @@ func (d *disaster) happen(f *Fault) {
 // `recover start` ran on a machine without a vote, so a bare majority is never combined with stale copies or replica
 // directories.
 func (d *disaster) limitSurvivors() {
-	survivors, majority := d.with(survives), len(d.machines)/2+1
+	survivors, majority := d.withFate(survives), len(d.machines)/2+1
 	if len(survivors) < majority {
 		return
 	}
 	d.rng.Shuffle(len(survivors), func(i, j int) { survivors[i], survivors[j] = survivors[j], survivors[i] })
-	for _, m := range slices.Concat(survivors[majority:], d.with(restored, fromReplica)) {
+	for _, m := range slices.Concat(survivors[majority:], d.withFate(restored, fromReplica)) {
 		d.fates[m] = replaced
 	}
 }
@@ -163,14 +163,14 @@ func (d *disaster) saveState() {
 	}
 	var left block.Height
 	savers := d.machines
-	if survivors := d.with(survives); 2*len(survivors) < len(d.machines) {
+	if survivors := d.withFate(survives); 2*len(survivors) < len(d.machines) {
 		savers = slices.DeleteFunc(slices.Clone(savers), func(m *machine) bool { return d.fates[m] == survives })
 		for _, m := range survivors {
 			d.isolate(m, true)
 			left = max(left, m.height())
 		}
 	}
-	d.until(5*time.Second, func() bool {
+	d.waitUntil(5*time.Second, func() bool {
 		l := d.leader()
 		if !slices.Contains(savers, l) || l.height() <= left {
 			return false
@@ -192,19 +192,19 @@ func (d *disaster) backUp(m *machine) {
 	}
 	d.archives[m] = &bytes.Buffer{}
 	if err := m.node().Export(context.Background(), d.archives[m], 0, 0, false); err != nil {
-		d.problem("export of %s: %v", m.id, err)
+		d.reportProblem("export of %s: %v", m.id, err)
 	}
 }
 
 // recover follows the steps of the recovery guide, and returns when all machines are members of one cluster again.
 func (d *disaster) recover() {
-	d.endLoad()
+	d.stopLoad()
 	members := d.remaining()
 	d.stopSurvivors()
 	for _, m := range d.machines {
 		d.isolate(m, false)
 	}
-	d.separate(members, d.with(cutOff), true)
+	d.setPartition(members, d.withFate(cutOff), true)
 	old := d.history
 	f := d.formCluster(members)
 	if f == nil {
@@ -213,21 +213,21 @@ func (d *disaster) recover() {
 	// Compare with the tip rather than the final height, because the first member may have another survivor's latest
 	// final block without its signature.
 	if f.Tip.Height < d.final {
-		d.problem("I16: the recovery keeps the blocks up to %d, but block %d was left", f.Tip.Height, d.final)
+		d.reportProblem("I16: the recovery keeps the blocks up to %d, but block %d was left", f.Tip.Height, d.final)
 	}
-	losers := d.with(returns, cutOff)
+	losers := d.withFate(returns, cutOff)
 	if len(losers) > 0 {
-		losers = d.meet(old, members, losers)
+		losers = d.provokeSplitBrain(old, members, losers)
 	}
 	if d.history != old && !d.intact {
 		for _, h := range d.histories[:len(d.histories)-1] {
-			h.Lose(f.LostFrom)
+			h.RecordLoss(f.LostFrom)
 		}
 	}
 	for _, m := range losers {
 		d.shutDown(m)
 	}
-	for _, m := range append(losers, d.with(joinsLater)...) {
+	for _, m := range append(losers, d.withFate(joinsLater)...) {
 		if slices.Contains(members, m) {
 			m.wipe() // its meta_dir belongs to the abandoned cluster
 		}
@@ -235,23 +235,23 @@ func (d *disaster) recover() {
 	}
 	for _, m := range d.machines {
 		if !d.isMember(m) {
-			d.insist(m.addRequest(), func() bool { return d.isMember(m) })
+			d.retryMemberChange(m.addRequest(), func() bool { return d.isMember(m) })
 		}
 	}
 	// This must not require a new block, so the load is still stopped.
-	d.await("all machines vote after the recovery", d.allVote)
+	d.await("all machines vote after the recovery", d.allHealthyVoters)
 	d.startReplicas()
-	d.beginLoad(d.all())
+	d.startLoad(d.all())
 }
 
 // reinit restarts m's node with an empty data directory. In an attacker plan, m also gets a new config if its current
 // config lacks a member.
 func (d *disaster) reinit(m *machine) {
 	d.shutDown(m)
-	m.empty()
-	if d.plan.Attacker && slices.ContainsFunc(d.machines, m.misses) {
+	m.removeDataDir()
+	if d.plan.Attacker && slices.ContainsFunc(d.machines, m.lacksKeyOf) {
 		m.wipe()
-		*m.config = layout(*m.config, m.addr, d.machines)
+		*m.config = configWithPeers(*m.config, m.addr, d.machines)
 	}
 	m.history = d.history
 	m.start()
@@ -279,10 +279,10 @@ func (d *disaster) stopSurvivors() {
 			m.disk.Restore(replica.disk.Backup(dataDir))
 			d.final = max(d.final, height)
 		case fate != survives:
-			m.empty()
+			m.removeDataDir()
 		}
 	}
-	d.intact = 2*len(d.with(survives)) > len(d.machines)
+	d.intact = 2*len(d.withFate(survives)) > len(d.machines)
 }
 
 func (m *machine) peersFile() string { return filepath.Join(metaDir, m.id+".peers.json") }
@@ -290,16 +290,16 @@ func (m *machine) peersFile() string { return filepath.Join(metaDir, m.id+".peer
 // rotated reports whether the recovered cluster that m belongs to has rotated the processor key since it was formed.
 func rotated(m *machine) bool {
 	n := m.node()
-	return n != nil && n.Signers().Newest().Formed == n.Formed()
+	return n != nil && n.Signers().Latest().FoundedTerm == n.FoundedTerm()
 }
 
-// meet provokes a split brain: it lets the recovered cluster produce blocks, and then reconnects machines of the old
-// cluster. It returns the machines on the side that is abandoned.
-func (d *disaster) meet(old *checker.History, members, former []*machine) (losers []*machine) {
-	d.beginLoad(members)
+// provokeSplitBrain provokes a split brain: it lets the recovered cluster produce blocks, and then reconnects machines
+// of the old cluster. It returns the machines on the side that is abandoned.
+func (d *disaster) provokeSplitBrain(old *checker.History, members, former []*machine) (losers []*machine) {
+	d.startLoad(members)
 	<-time.After(between(d.rng, 0, 2*time.Second))
-	d.endLoad()
-	d.separate(members, former, false)
+	d.stopLoad()
+	d.setPartition(members, former, false)
 	for _, m := range former {
 		m.start()
 	}
@@ -307,13 +307,13 @@ func (d *disaster) meet(old *checker.History, members, former []*machine) (loser
 		return former
 	}
 	if 2*len(former) <= len(d.machines) {
-		if d.until(3*time.Second, func() bool { return allHalted(members[:1]) }) {
-			d.problem("a minority of the old cluster has halted the new one")
+		if d.waitUntil(3*time.Second, func() bool { return allHalted(members[:1]) }) {
+			d.reportProblem("a minority of the old cluster has halted the new one")
 		}
 		return former
 	}
 	<-time.After(3 * time.Second) // let all nodes learn whether an operator has to decide
-	if !slices.ContainsFunc(former, func(m *machine) bool { return !members[0].holds(m.show().Position.Tip) }) {
+	if !slices.ContainsFunc(former, func(m *machine) bool { return !members[0].holds(m.recoverShow().Position.Tip) }) {
 		d.await("F4: the new cluster goes on", func() bool { return allReady(members) })
 		return former
 	}
@@ -322,18 +322,18 @@ func (d *disaster) meet(old *checker.History, members, former []*machine) (loser
 	}
 	winners := members
 	losers = former
-	if forks := members[0].show().Forks; len(forks) != 1 {
-		d.problem("recover show lists %d other clusters", len(forks))
+	if forks := members[0].recoverShow().Forks; len(forks) != 1 {
+		d.reportProblem("recover show lists %d other clusters", len(forks))
 	} else if d.rng.IntN(2) == 0 {
 		winners, losers = losers, winners
 		for _, h := range d.attempts {
-			h.Lose(forks[0].Common + 1)
+			h.RecordLoss(forks[0].Common + 1)
 		}
 		d.history = old
 	}
 	m := oneOf(d.rng, winners...)
-	if err := m.keep(); err != nil {
-		d.problem("recover keep on %s: %v", m.id, err)
+	if err := m.recoverKeep(); err != nil {
+		d.reportProblem("recover keep on %s: %v", m.id, err)
 	}
 	d.await("the chosen cluster goes on alone", func() bool { return allReady(winners) && allHalted(losers) })
 	return losers
@@ -343,32 +343,33 @@ func (d *disaster) meet(old *checker.History, members, former []*machine) (loser
 // refuse consistent reads; after checking that, startReplicas wipes it.
 func (d *disaster) startReplicas() {
 	for _, m := range d.replicas {
-		if d.ahead(m) {
+		if d.isReplicaAhead(m) {
 			m.start()
 			<-time.After(time.Second)
 			// a higher base means that it has installed a snapshot
 			if s := m.server(); s != nil && s.Status().Base <= 1 {
 				ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-				if st, err := s.ConsistentState(ctx); err == nil && d.lacks(st.Height(), st.BlockHash()) {
-					d.problem("I13: %s reads block %d, which the cluster lacks", m.id, st.Height())
+				if st, err := s.ConsistentState(ctx); err == nil && d.lacksBlock(st.Height(), st.BlockHash()) {
+					d.reportProblem("I13: %s reads block %d, which the cluster lacks", m.id, st.Height())
 				}
 				cancel()
 			}
 			m.kill(false)
-			m.empty()
+			m.removeDataDir()
 		}
 		m.start()
 	}
 }
 
-// ahead reports whether the last block in a stopped replica's data directory is missing from the cluster's chain.
-func (d *disaster) ahead(m *machine) bool {
+// isReplicaAhead reports whether the last block in a stopped replica's data directory is missing from the cluster's
+// chain.
+func (d *disaster) isReplicaAhead(m *machine) bool {
 	r, err := blockstore.OpenReader(m.disk, dataDir)
 	if err != nil {
 		return false
 	}
 	defer r.Close() //nolint:errcheck // only read from
-	return d.lacks(r.Tip())
+	return d.lacksBlock(r.Tip())
 }
 
 // holds reports whether the machine's data directory contains block r. It reads a copy of the directory, so the node
@@ -385,8 +386,8 @@ func (m *machine) holds(r recovery.Ref) bool {
 	return err == nil && b.Hash() == r.Hash
 }
 
-// lacks reports whether no running node has a final block with this height and hash.
-func (c *cluster) lacks(h block.Height, hash block.Hash) bool {
+// lacksBlock reports whether no running node has a final block with this height and hash.
+func (c *cluster) lacksBlock(h block.Height, hash block.Hash) bool {
 	return h > 0 && !slices.ContainsFunc(c.machines, func(m *machine) bool {
 		n := m.node()
 		if n == nil {
@@ -397,8 +398,8 @@ func (c *cluster) lacks(h block.Height, hash block.Hash) bool {
 	})
 }
 
-// separate cuts or heals all links between two groups.
-func (c *cluster) separate(these, those []*machine, cut bool) {
+// setPartition cuts or heals all links between two groups.
+func (c *cluster) setPartition(these, those []*machine, cut bool) {
 	for _, a := range these {
 		for _, b := range those {
 			c.cut(a, b, cut)
@@ -409,17 +410,17 @@ func (c *cluster) separate(these, those []*machine, cut bool) {
 // await waits for ok to return true. If that takes longer than recoveryLimit, it records a problem described by what,
 // and returns false.
 func (c *cluster) await(what string, ok func() bool) bool {
-	if c.until(recoveryLimit, ok) {
+	if c.waitUntil(recoveryLimit, ok) {
 		return true
 	}
-	c.problem("%s: not within %v: %s", what, recoveryLimit, c.heights())
+	c.reportProblem("%s: not within %v: %s", what, recoveryLimit, c.heights())
 	return false
 }
 
 // shutDown stops m's process gracefully, and records a problem if it exits with an error.
 func (c *cluster) shutDown(m *machine) {
 	if err := m.stop(); err != nil {
-		c.problem("%s stops with %v", m.id, err)
+		c.reportProblem("%s stops with %v", m.id, err)
 	}
 }
 

@@ -82,7 +82,7 @@ func TestRecovery(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
-	for _, r := range slices.Concat(recoveries, restores, meetings) {
+	for _, r := range slices.Concat(recoveries, restores, splitBrainScenarios) {
 		t.Run(r.name, func(t *testing.T) {
 			if problems := problemsOf(t, r.play); problems != "" {
 				t.Error(problems)
@@ -119,7 +119,7 @@ func (p *testCluster) form(m *machine, o recovery.Options) *recovery.Formation {
 // voters.
 func (p *testCluster) recoverAlone(m *machine, archives ...[]byte) {
 	p.t.Helper()
-	o := options(p.without(m), archives...)
+	o := options(p.processorsExcept(m), archives...)
 	o.Force.Stale = len(archives) > 0 // the archives may be older than the lost directory
 	p.form(m, o)
 	if !allReady([]*machine{m}) {
@@ -130,13 +130,13 @@ func (p *testCluster) recoverAlone(m *machine, archives ...[]byte) {
 
 // refuses checks that `recover start` on stopped node m is refused with an error that contains why, and that it leaves
 // the data directory in its old cluster. Otherwise it records a violation of rule, and returns false.
-func (p *testCluster) refuses(rule string, m *machine, o recovery.Options, why string) bool {
-	before := m.show()
+func (p *testCluster) refuses(rule string, m *machine, o recovery.Options, reason string) bool {
+	before := m.recoverShow()
 	_, err := m.recoverStart(o)
-	after := m.show()
-	if !errors.Is(err, recovery.ErrRefused) || !strings.Contains(err.Error(), why) || after.Intent != nil ||
+	after := m.recoverShow()
+	if !errors.Is(err, recovery.ErrRefused) || !strings.Contains(err.Error(), reason) || after.Intent != nil ||
 		after.Cluster != before.Cluster {
-		p.problem("%s: want a refusal on %s with %q, got %v", rule, m.id, why, err)
+		p.reportProblem("%s: want a refusal on %s with %q, got %v", rule, m.id, reason, err)
 		return false
 	}
 	return true
@@ -154,7 +154,7 @@ func (p *testCluster) answering(machines ...*machine) {
 // reinit runs `reinit` on a machine, and starts it.
 func (p *testCluster) reinit(m *machine) {
 	p.shutDown(m)
-	m.empty()
+	m.removeDataDir()
 	m.start()
 }
 
@@ -177,7 +177,7 @@ func (p *testCluster) export(m *machine, state bool) []byte {
 func lose(machines ...*machine) {
 	for _, m := range machines {
 		m.kill(true)
-		m.empty()
+		m.removeDataDir()
 	}
 }
 
@@ -209,7 +209,7 @@ func survivorMissedNewMember(p *testCluster, a, b, c *machine) {
 	p.shutDown(c)
 	added := p.newProcessor(*a.config)
 	p.machines = append(p.machines, added)
-	*added.config = layout(*added.config, added.addr, p.machines)
+	*added.config = configWithPeers(*added.config, added.addr, p.machines)
 	p.setRoutes()
 	p.add(added)
 	added.start()
@@ -217,8 +217,8 @@ func survivorMissedNewMember(p *testCluster, a, b, c *machine) {
 	p.await("the new machine has the block", func() bool { return added.height() == 4 })
 	lose(a, b)
 	p.answering(c)
-	if p.until(10*time.Second, func() bool { return added.reports(api.ReasonRemoved) }) {
-		p.problem("the machine with the best chain is told to stop: %s", added.node().Cluster().Verdict.Text)
+	if p.waitUntil(10*time.Second, func() bool { return added.reports(api.ReasonRemoved) }) {
+		p.reportProblem("the machine with the best chain is told to stop: %s", added.node().Cluster().Verdict.Text)
 	}
 	p.shutDown(c)
 	o := options([]*machine{a, b})
@@ -252,7 +252,7 @@ func firstMemberDiesDuringFetch(p *testCluster, a, b, c *machine) {
 	}
 	lost := []*machine{a, c}
 	if _, err := b.recoverStart(options(lost, shorter)); err == nil || !strings.Contains(err.Error(), "up to 5") {
-		p.problem("I16: the recovery drops blocks that an earlier one has kept: %v", err)
+		p.reportProblem("I16: the recovery drops blocks that an earlier one has kept: %v", err)
 		return
 	}
 	p.form(b, options(lost, longer))
@@ -288,17 +288,17 @@ func (p *testCluster) loseLeaderAfterReceipt(a, b, c *machine) block.Hash {
 func durableBlock(p *testCluster, a, b, c *machine) {
 	older := p.export(a, false) // an archive that ends below the durable block must not truncate it
 	acknowledged := p.loseLeaderAfterReceipt(a, b, c)
-	if o := b.show(); o.FinalHeight != 3 || o.DurableHeight != 4 || !o.Trusted || o.Running {
+	if o := b.recoverShow(); o.FinalHeight != 3 || o.DurableHeight != 4 || !o.Trusted || o.Running {
 		p.t.Errorf("the survivor shows %+v", o)
 	}
 	p.answering(a, c)
 	f := p.form(b, options(nil, older))
 	p.await("the others join by themselves", p.settled())
-	if p.lacks(4, acknowledged) {
-		p.problem("I16: block 4 is lost")
+	if p.lacksBlock(4, acknowledged) {
+		p.reportProblem("I16: block 4 is lost")
 	}
-	if s := b.node().Status(); s.Term != uint64(f.Term)+1 || !p.allVote() || !rotated(b) {
-		p.problem("want three voters and a new key in term %d, got %+v", f.Term+1, s)
+	if s := b.node().Status(); s.Term != uint64(f.Term)+1 || !p.allHealthyVoters() || !rotated(b) {
+		p.reportProblem("want three voters and a new key in term %d, got %+v", f.Term+1, s)
 	}
 }
 
@@ -319,9 +319,9 @@ func otherHasMoreBlocks(p *testCluster, a, b, c *machine) {
 	p.reinit(c)
 	p.add(b)
 	b.start()
-	p.await("all vote", p.allVote)
-	if p.lacks(5, want) {
-		p.problem("I16: block 5 is lost")
+	p.await("all vote", p.allHealthyVoters)
+	if p.lacksBlock(5, want) {
+		p.reportProblem("I16: block 5 is lost")
 	}
 }
 
@@ -335,7 +335,7 @@ func forceDropsFinalBlock(p *testCluster, a, b, c *machine) {
 	o := options([]*machine{c})
 	o.Force.Tail = true
 	if _, err := b.recoverStart(o); err == nil || !strings.Contains(err.Error(), "has the final block 5") {
-		p.problem("I10: the new cluster may sign another block 5: %v", err)
+		p.reportProblem("I10: the new cluster may sign another block 5: %v", err)
 	}
 }
 
@@ -351,19 +351,19 @@ func clientsWaitForVoters(p *testCluster, a, b, c *machine) {
 	p.form(a, options([]*machine{b, c}))
 	waits := func(text, next string) bool {
 		var verdict api.Verdict
-		if !p.until(10*time.Second, func() bool {
+		if !p.waitUntil(10*time.Second, func() bool {
 			verdict = a.node().Cluster().Verdict
 			return strings.HasPrefix(verdict.Text, "RECOVERING") && strings.HasSuffix(verdict.Text, text)
 		}) || !strings.Contains(verdict.Next, next) {
-			p.problem("K5: want %q and %q, got %+v", text, next, verdict)
+			p.reportProblem("K5: want %q and %q, got %+v", text, next, verdict)
 			return false
 		}
 		_, err := a.node().Submit(p.t.Context(), &block.Tx{})
 		answer, _ := errors.AsType[*api.Error](err)
 		if answer == nil || answer.Status != http.StatusServiceUnavailable || a.node().Ready() == nil {
-			p.problem("K5: a client gets %v", err)
+			p.reportProblem("K5: a client gets %v", err)
 		}
-		return !p.until(3*time.Second, func() bool { return a.height() > 3 })
+		return !p.waitUntil(3*time.Second, func() bool { return a.height() > 3 })
 	}
 	if !waits("voters so far: 1. New machines needed: 2", "member add") {
 		return
@@ -372,7 +372,7 @@ func clientsWaitForVoters(p *testCluster, a, b, c *machine) {
 	p.add(c)
 	b.start()
 	if !waits("voters so far: 2. Not joined yet: "+c.id, "Start the invited nodes") {
-		p.problem("K5: two voters have made a block")
+		p.reportProblem("K5: two voters have made a block")
 	}
 	c.start()
 	p.pay(a, 1)
@@ -389,8 +389,8 @@ func emptyNodeJoins(p *testCluster, a, b, _ *machine) {
 	b.config.Sync.Mode = "from:47"
 	p.add(b)
 	b.start()
-	if !p.until(5*time.Second, func() bool { return b.height() == 50 }) {
-		p.problem("I14: the empty node is at block %d", b.height())
+	if !p.waitUntil(5*time.Second, func() bool { return b.height() == 50 }) {
+		p.reportProblem("I14: the empty node is at block %d", b.height())
 	}
 }
 
@@ -420,11 +420,11 @@ func oldMachinesReturn(p *testCluster, a, b, c *machine) {
 	halts(c)
 	p.isolate(c, false)
 	// including the key rotation
-	if f := c.show().Forks; len(f) != 1 || f[0].Common != 3 || len(f[0].Local.Transactions) != 2 ||
+	if f := c.recoverShow().Forks; len(f) != 1 || f[0].Common != 3 || len(f[0].Local.Transactions) != 2 ||
 		len(f[0].Other.Transactions) != 2 {
 		p.t.Errorf("the histories are %+v", f)
 	}
-	if err := b.keep(); err != nil {
+	if err := b.recoverKeep(); err != nil {
 		p.t.Fatal(err)
 	}
 	p.await("the old cluster goes on", func() bool { return allReady([]*machine{a, b}) })
@@ -467,7 +467,7 @@ func importWithLostBlocks(p *testCluster, a, b, _ *machine) {
 			p.t.Error(b.run.err)
 		}
 	case <-time.After(5 * time.Second):
-		p.problem("I8: %s serves block %d, and its cluster ends with block %d", b.id, b.height(), a.height())
+		p.reportProblem("I8: %s serves block %d, and its cluster ends with block %d", b.id, b.height(), a.height())
 	}
 	b.kill(false)
 }
@@ -492,8 +492,8 @@ func TestSecondRecovery(t *testing.T) {
 		p.shutDown(c)
 		for _, file := range lost {
 			o := options(nil, file)
-			if _, err := c.recoverStart(o); !errors.Is(err, archive.ErrRefused) || c.show().FinalHeight != 4 {
-				p.problem("an archive with lost blocks: %v", err)
+			if _, err := c.recoverStart(o); !errors.Is(err, archive.ErrRefused) || c.recoverShow().FinalHeight != 4 {
+				p.reportProblem("an archive with lost blocks: %v", err)
 			}
 		}
 		// The old machine has the longer chain, but that chain must be ignored, and the machine must not form a
@@ -502,7 +502,7 @@ func TestSecondRecovery(t *testing.T) {
 		p.form(c, options(nil))
 		p.add(a)
 		a.start()
-		p.await("two vote", func() bool { return p.vote([]*machine{a, c}) })
+		p.await("two vote", func() bool { return p.areVoters([]*machine{a, c}) })
 		p.shutDown(b)
 		lose(a)
 		p.refuses("F2", b, options([]*machine{a}), "an earlier recovery abandoned")

@@ -30,11 +30,13 @@ func (m *machine) recoverStart(o recovery.Options) (*recovery.Formation, error) 
 	return recovery.Start(context.Background(), m.recoveryConfig(p), o)
 }
 
-// keep runs `recover keep` on a machine whose node is running or halted.
-func (m *machine) keep() error { return recovery.Keep(context.Background(), m.recoveryConfig(m.run)) }
+// recoverKeep runs `recover keep` on a machine whose node is running or halted.
+func (m *machine) recoverKeep() error {
+	return recovery.Keep(context.Background(), m.recoveryConfig(m.run))
+}
 
-// show runs `recover show`.
-func (m *machine) show() *recovery.Overview {
+// recoverShow runs `recover show`.
+func (m *machine) recoverShow() *recovery.Overview {
 	p := m.run
 	if p == nil {
 		p = m.newProcess()
@@ -42,7 +44,7 @@ func (m *machine) show() *recovery.Overview {
 	}
 	o, err := recovery.Show(context.Background(), m.recoveryConfig(p))
 	if err != nil {
-		m.c.problem("recover show on %s: %v", m.id, err)
+		m.c.reportProblem("recover show on %s: %v", m.id, err)
 		return recovery.NewOverview(&recovery.NodeStatus{}, false)
 	}
 	return o
@@ -80,7 +82,7 @@ func (m *machine) haltReason() string {
 		return ""
 	}
 	if s := p.halted.Load(); s != nil {
-		return s.Waiting()
+		return s.HaltReason()
 	}
 	return ""
 }

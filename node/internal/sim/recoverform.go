@@ -24,7 +24,7 @@ func (d *disaster) formCluster(members []*machine) *recovery.Formation {
 	d.shareValidKey(members)
 	// Choose where to run `recover start`. Prefer a stale copy: a node cannot start from it, so it is only useful on
 	// the machine that runs the command. Next, prefer a survivor, which knows the current keys.
-	candidates := slices.Concat(d.with(restored), d.with(survives), members)
+	candidates := slices.Concat(d.withFate(restored), d.withFate(survives), members)
 	first, f := d.form(members, candidates[0])
 	if f != nil && d.rng.IntN(4) == 0 {
 		first, f = d.formAgain(members, first, f)
@@ -45,15 +45,15 @@ func (d *disaster) formCluster(members []*machine) *recovery.Formation {
 		}
 	}
 	restart()
-	if !d.await("the remaining machines vote", func() bool { return d.vote(members) }) {
+	if !d.await("the remaining machines vote", func() bool { return d.areVoters(members) }) {
 		return nil
 	}
 	// Fewer than three voters must not produce blocks, except for one block after the tip, which may activate an
 	// upgrade.
 	if len(members) < 3 && first.height() > f.Tip.Height+1 {
-		d.problem("K5: %d voters have made block %d", len(members), first.height())
+		d.reportProblem("K5: %d voters have made block %d", len(members), first.height())
 	}
-	if !d.until(3*time.Second, func() bool { return rotated(first) }) {
+	if !d.waitUntil(3*time.Second, func() bool { return rotated(first) }) {
 		// The key was not rotated automatically, either because there are fewer than three voters or because no
 		// machine has the current key. The operator forces the rotation.
 		if len(members) >= 3 || d.rotateAt(first, false, true) != nil {
@@ -83,7 +83,7 @@ func (d *disaster) form(members []*machine, first *machine) (*machine, *recovery
 	for range members {
 		for _, m := range members {
 			if m != first {
-				d.answer(m)
+				d.startResponder(m)
 			}
 		}
 		f, err := d.startInterrupted(first, members)
@@ -99,25 +99,25 @@ func (d *disaster) form(members []*machine, first *machine) (*machine, *recovery
 				strings.Contains(err.Error(), "this command there")
 		})
 		if i < 0 || !errors.Is(err, recovery.ErrRefused) {
-			d.problem("recover start on %s: %v", first.id, err)
+			d.reportProblem("recover start on %s: %v", first.id, err)
 			return first, nil
 		}
 		d.logf("%s is refused: %v", first.id, err)
-		if first.show().Intent != nil { // the command has already imported the archives into an empty directory
-			first.empty()
+		if first.recoverShow().Intent != nil { // the command has already imported the archives into an empty directory
+			first.removeDataDir()
 		}
 		first = members[i]
 		d.shutDown(first)
 	}
-	d.problem("F2: each machine names another one with a better chain")
+	d.reportProblem("F2: each machine names another one with a better chain")
 	return first, nil
 }
 
-// answer starts m's node, so that it can respond to `recover start` running on another machine.
-func (d *disaster) answer(m *machine) {
+// startResponder starts m's node, so that it can respond to `recover start` running on another machine.
+func (d *disaster) startResponder(m *machine) {
 	if d.fates[m] == restored {
 		d.fates[m] = replaced
-		m.empty()
+		m.removeDataDir()
 	}
 	if d.fates[m] != survives {
 		m.history = d.history // m belongs to no cluster yet, and will join the new cluster
@@ -132,7 +132,7 @@ func (d *disaster) startInterrupted(m *machine, members []*machine) (f *recovery
 	var force recovery.Force
 	origin := d.origin
 	run := func() {
-		o := recovery.Options{Lost: d.idsBut(members), Force: force, Origin: origin, Backups: d.store.list()}
+		o := recovery.Options{Lost: d.idsExcept(members), Force: force, Origin: origin, Backups: d.store.list()}
 		for _, owner := range d.machines {
 			if file := d.archives[owner]; file != nil {
 				o.Sources = append(o.Sources, recovery.Source{Name: owner.id, Archive: bytes.NewReader(file.Bytes())})
@@ -174,12 +174,12 @@ func (d *disaster) checkSavedBlock(m *machine, f *recovery.Formation) {
 	// If the recovery's final height has reached the saved height, the block there is the saved block (I8), although
 	// it may have been pruned.
 	if d.saved.Height > f.Final.Height && !m.holds(d.saved) {
-		d.problem("F9: an unforced recovery has lost block %d, which the backup store has", d.saved.Height)
+		d.reportProblem("F9: an unforced recovery has lost block %d, which the backup store has", d.saved.Height)
 	}
 }
 
-// idsBut returns the IDs of all current and retired processors, except the given machines.
-func (c *cluster) idsBut(some []*machine) (ids []string) {
+// idsExcept returns the IDs of all current and retired processors, except the given machines.
+func (c *cluster) idsExcept(some []*machine) (ids []string) {
 	for _, m := range slices.Concat(c.machines, c.retired) {
 		if !slices.Contains(some, m) {
 			ids = append(ids, m.id)
@@ -198,11 +198,11 @@ func (d *disaster) formAgain(members []*machine, first *machine, f *recovery.For
 	var joined []*machine
 	for _, m := range members {
 		d.shutDown(m)
-		if m != first && m.show().Cluster == f.Cluster {
+		if m != first && m.recoverShow().Cluster == f.Cluster {
 			joined = append(joined, m)
 		}
 	}
-	others := slices.DeleteFunc(d.with(survives), func(m *machine) bool { return m == first })
+	others := slices.DeleteFunc(d.withFate(survives), func(m *machine) bool { return m == first })
 	if len(joined) >= 2 || len(others) > 0 && d.intact {
 		for _, m := range members {
 			m.start()
@@ -213,7 +213,7 @@ func (d *disaster) formAgain(members []*machine, first *machine, f *recovery.For
 		d.fates[m] = survives
 	}
 	if len(others) > 0 {
-		first.empty()
+		first.removeDataDir()
 		d.fates[first] = replaced
 		first = others[0]
 		d.final = 0
@@ -228,25 +228,25 @@ func (d *disaster) join(m *machine, f *recovery.Formation) {
 	files, outdated := d.newFiles[m]
 	if outdated {
 		if invited {
-			d.problem("K9: %s is invited with a revoked key", m.id)
+			d.reportProblem("K9: %s is invited with a revoked key", m.id)
 		}
 		d.shutDown(m)
 		m.wipe()
 		files.ProcessorKey, files.ProcessorKeyFrom = m.config.ProcessorKey, m.config.ProcessorKeyFrom
-		*m.config = layout(files, m.addr, d.machines)
+		*m.config = configWithPeers(files, m.addr, d.machines)
 	}
 	if !invited {
 		req := m.addRequest()
 		d.await("the leader admits "+m.id, func() bool { return d.changeMember(req) == nil || d.isMember(m) })
 	}
-	misses := d.plan.Attacker && slices.ContainsFunc(d.machines, m.misses)
-	if m.history != d.history || outdated || misses && !d.until(3*time.Second, func() bool { return d.isMember(m) }) {
+	lacksKeyOf := d.plan.Attacker && slices.ContainsFunc(d.machines, m.lacksKeyOf)
+	if m.history != d.history || outdated || lacksKeyOf && !d.waitUntil(3*time.Second, func() bool { return d.isMember(m) }) {
 		d.reinit(m)
 	}
 }
 
-// vote reports whether all the given machines are running, know a leader, and make up the voters of their cluster.
-func (c *cluster) vote(machines []*machine) bool {
+// areVoters reports whether all the given machines are running, know a leader, and make up the voters of their cluster.
+func (c *cluster) areVoters(machines []*machine) bool {
 	return !slices.ContainsFunc(machines, func(m *machine) bool {
 		n := m.node()
 		if n == nil || n.Status().Leader == "" {

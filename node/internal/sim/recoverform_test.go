@@ -23,7 +23,7 @@ func TestCrashInRecoverStart(t *testing.T) {
 	}
 	mustHaveNoProblems(t, func(p *testCluster, a, b, c *machine) {
 		p.shutDown(c)
-		old := c.show()
+		old := c.recoverShow()
 		p.pay(a, 2)
 		p.machines = []*machine{a, b}
 		file := p.export(a, false)
@@ -38,7 +38,7 @@ func TestCrashInRecoverStart(t *testing.T) {
 		crashes := c.disk.CrashesDuring(run)
 		seen := map[string]bool{}
 		for _, c.disk = range append(crashes, c.disk.Crashed()) {
-			switch o := c.show(); {
+			switch o := c.recoverShow(); {
 			case o.Intent != nil:
 				seen["interrupted"] = true
 				process := c.newProcess()
@@ -52,12 +52,12 @@ func TestCrashInRecoverStart(t *testing.T) {
 			case o.Formation != nil && o.Position.Tip.Hash == want:
 				seen["formed"] = true
 			default:
-				p.problem("a crash has left %+v", o.NodeStatus)
+				p.reportProblem("a crash has left %+v", o.NodeStatus)
 			}
 			run()
 		}
 		if len(seen) != 3 {
-			p.problem("%d crashes have left only %v", len(crashes), seen)
+			p.reportProblem("%d crashes have left only %v", len(crashes), seen)
 		}
 	})
 }
@@ -74,8 +74,8 @@ func TestRecoveryWithDatedTail(t *testing.T) {
 		p.form(b, options(nil))
 		p.pay(b, 1)
 		p.await("all have the blocks", p.settled())
-		if p.lacks(4, acknowledged) {
-			p.problem("I16: block 4 is lost")
+		if p.lacksBlock(4, acknowledged) {
+			p.reportProblem("I16: block 4 is lost")
 		}
 	})
 	if problems != "" {
@@ -106,7 +106,7 @@ func TestRecoveryFromReplicas(t *testing.T) {
 		p.refuses("F2", a, options([]*machine{c}), "better chain, up to block 5")
 		p.answering(a)
 		p.form(b, options([]*machine{c}))
-		p.await("the shorter replica joins", func() bool { return p.vote([]*machine{a, b}) })
+		p.await("the shorter replica joins", func() bool { return p.areVoters([]*machine{a, b}) })
 
 		p.add(c)
 		c.otherHistory.Store(true)
@@ -117,11 +117,11 @@ func TestRecoveryFromReplicas(t *testing.T) {
 				p.t.Error(c.run.err)
 			}
 		case <-time.After(5 * time.Second):
-			p.problem("I8: %s runs with block %d, and its cluster ends with block %d", c.id, c.height(), b.height())
+			p.reportProblem("I8: %s runs with block %d, and its cluster ends with block %d", c.id, c.height(), b.height())
 		}
 		c.kill(false)
 		p.reinit(c)
-		p.await("all vote", p.allVote)
+		p.await("all vote", p.allHealthyVoters)
 		p.nonce = 5
 		p.pay(b, 1)
 	})
@@ -145,14 +145,14 @@ func TestRecoveryAfterRootRotation(t *testing.T) {
 		p.form(a, options([]*machine{c}))
 		p.add(c)
 		p.pay(a, 1)
-		p.await("all vote", p.allVote)
+		p.await("all vote", p.allHealthyVoters)
 	})
 }
 
-// TestEmptyNodeWithARevokedKeyAnswers checks that a recovery invites an empty node that is configured with the current
+// TestEmptyNodeWithRevokedKeyResponds checks that a recovery invites an empty node that is configured with the current
 // processor key, but also holds a revoked key. Because its chain is at block 0, the node has fetched the original key
 // from the other survivor, and does not know that the root key has revoked it.
-func TestEmptyNodeWithARevokedKeyAnswers(t *testing.T) {
+func TestEmptyNodeWithRevokedKeyResponds(t *testing.T) {
 	mustHaveNoProblems(t, func(p *testCluster, a, _, c *machine) {
 		first := block.KeyOf(c.config.ProcessorKey)
 		p.rotate(a, true, false)
@@ -171,7 +171,7 @@ func TestEmptyNodeWithARevokedKeyAnswers(t *testing.T) {
 			return err == nil && ring.Key(first) != nil
 		})
 		if f := p.form(a, options(nil)); len(f.Invited) != 2 {
-			p.problem("the recovery invites %+v", f.Invited)
+			p.reportProblem("the recovery invites %+v", f.Invited)
 		}
 	})
 }
@@ -190,8 +190,8 @@ func TestEmptyNodeMissesNoKey(t *testing.T) {
 		c.wipe()
 		c.config.ProcessorKey, c.config.ProcessorKeyFrom = ring.Current()
 		p.answering(c)
-		if p.until(5*time.Second, func() bool { return c.has(api.ReasonProcessorKey) }) {
-			p.problem("the node reports: %s", c.node().Status().Health)
+		if p.waitUntil(5*time.Second, func() bool { return c.has(api.ReasonProcessorKey) }) {
+			p.reportProblem("the node reports: %s", c.node().Status().Health)
 		}
 	})
 }
@@ -207,9 +207,9 @@ func TestMembersJoinBeforeTheGrant(t *testing.T) {
 		p.removeRing(a)
 		p.answering(b, c)
 		p.form(a, options(nil))
-		p.await("all vote", func() bool { return p.vote(p.machines) })
+		p.await("all vote", func() bool { return p.areVoters(p.machines) })
 		if h := a.height(); h != block.Height(4) {
-			p.problem("K5: the chain has block %d without a key", h)
+			p.reportProblem("K5: the chain has block %d without a key", h)
 		}
 		p.rotateUntilDone(b, true, false)
 		p.pay(a, 1)
@@ -225,7 +225,7 @@ func TestRecoveryFromALaterState(t *testing.T) {
 			p.shutDown(m)
 			behind[m] = []*simulated.Backup{m.disk.Backup(dataDir), m.disk.Backup(metaDir)}
 			m.start()
-			p.await("all vote", p.allVote)
+			p.await("all vote", p.allHealthyVoters)
 		}
 		p.pay(a, 45)
 		state := p.export(a, true)
@@ -237,11 +237,11 @@ func TestRecoveryFromALaterState(t *testing.T) {
 		p.answering(c)
 		lost := []*machine{a}
 		if _, err := b.recoverStart(options(lost, state)); err == nil || !strings.Contains(err.Error(), "add an archive") {
-			p.problem("no advice for the gap: %v", err)
+			p.reportProblem("no advice for the gap: %v", err)
 		}
-		b.empty()
+		b.removeDataDir()
 		if f := p.form(b, options(lost, state)); f.Tip.Hash != want {
-			p.problem("I16: the recovery ends with block %d", f.Tip.Height)
+			p.reportProblem("I16: the recovery ends with block %d", f.Tip.Height)
 		}
 	})
 }
@@ -256,7 +256,7 @@ func TestRecoveryRefusesAStaleDirectory(t *testing.T) {
 		lose(b, c)
 		p.shutDown(a)
 		volume := a.disk.Backup(dataDir)
-		a.empty()
+		a.removeDataDir()
 		p.recoverAlone(a, old)
 		p.shutDown(a)
 		a.disk.Restore(volume)
@@ -265,11 +265,11 @@ func TestRecoveryRefusesAStaleDirectory(t *testing.T) {
 		p.refuses("I16", a, o, "--force stale")
 		o.Sources = options(nil, old).Sources // an archive that lacks the newer blocks makes no difference
 		if _, err := a.recoverStart(o); err == nil || !strings.Contains(err.Error(), "--force stale") {
-			p.problem("I16: with an old archive: %v", err)
+			p.reportProblem("I16: with an old archive: %v", err)
 		}
 		o.Sources = nil
 		if _, err := a.recoverStart(o); err == nil || !strings.Contains(err.Error(), "--force stale") {
-			p.problem("I16: after a failed attempt: %v", err)
+			p.reportProblem("I16: after a failed attempt: %v", err)
 		}
 		o.Force = recovery.Force{Stale: true}
 		p.form(a, o)
@@ -286,11 +286,11 @@ func TestRepeatedRecoveryNamesTheFirstLoss(t *testing.T) {
 		p.form(b, o)
 		p.await("the durable block is signed", func() bool { return b.height() == 4 })
 		if f := p.form(b, o); f.Final.Height != 4 || f.LostFrom != 4 {
-			p.problem("I16: the second report is: %v", f)
+			p.reportProblem("I16: the second report is: %v", f)
 		}
 		p.rotate(b, false, false)
 		if f := p.form(b, o); f.LostFrom != 6 {
-			p.problem("the report of a later recovery is: %v", f)
+			p.reportProblem("the report of a later recovery is: %v", f)
 		}
 	})
 }
@@ -311,19 +311,19 @@ func TestSurvivorMissedARootRotation(t *testing.T) {
 		added := p.newProcessor(*a.config)
 		added.config.ProcessorKey, added.config.ProcessorKeyFrom = ring.Current()
 		p.machines = append(p.machines, added)
-		*added.config = layout(*added.config, added.addr, p.machines)
+		*added.config = configWithPeers(*added.config, added.addr, p.machines)
 		p.setRoutes()
 		p.add(added)
 		added.start()
 		p.await("the new machine has the blocks", func() bool { return added.height() == a.height() })
 		lose(a, b)
 		p.answering(c)
-		if p.until(10*time.Second, func() bool { return added.reports(api.ReasonRemoved) }) {
-			p.problem("the machine with the best chain is told to stop: %s", added.node().Cluster().Verdict.Text)
+		if p.waitUntil(10*time.Second, func() bool { return added.reports(api.ReasonRemoved) }) {
+			p.reportProblem("the machine with the best chain is told to stop: %s", added.node().Cluster().Verdict.Text)
 		}
 		p.shutDown(c)
 		p.refuses("I16", c, options([]*machine{a, b}), "cannot inspect the chain")
-		c.empty()
+		c.removeDataDir()
 		p.refuses("I16", c, options([]*machine{a, b}, file), "cannot inspect the chain")
 	})
 }
@@ -343,7 +343,7 @@ func TestTwoRecoveriesAtOnce(t *testing.T) {
 				o := options([]*machine{a})
 				o.Force.Listener = true
 				if _, err := m.recoverStart(o); !errors.Is(err, recovery.ErrRefused) {
-					p.problem("F1: %s is not refused: %v", m.id, err)
+					p.reportProblem("F1: %s is not refused: %v", m.id, err)
 				}
 			})
 		}

@@ -22,11 +22,11 @@ const (
 	// keptSnapshots is the maximum number of snapshots kept per machine. We keep the oldest snapshot and the most
 	// recent ones.
 	keptSnapshots = 4
-	// youngestSnapshot is the minimum age of a restored snapshot, and longestSilence is the longest time for which the
+	// minSnapshotAge is the minimum age of a restored snapshot, and longestSilence is the longest time for which the
 	// restored node is partitioned from the members that know of its later state. Within these limits, a stale copy
 	// must be detected (PROTOCOL.md R3).
-	youngestSnapshot = 2 * time.Second
-	longestSilence   = 2 * time.Second
+	minSnapshotAge = 2 * time.Second
+	longestSilence = 2 * time.Second
 )
 
 // snapshot is a copy of both directories of a machine.
@@ -54,15 +54,15 @@ func (c *cluster) takeSnapshots(coming []Fault) {
 	}
 }
 
-// calm waits until no other fault is active and all nodes are voters. It returns false on timeout.
-func (c *cluster) calm() bool {
-	return c.until(c.plan.Away+10*time.Second, func() bool { return c.active.Load() == 0 && c.allVote() })
+// awaitStable waits until no other fault is active and all nodes are voters. It returns false on timeout.
+func (c *cluster) awaitStable() bool {
+	return c.waitUntil(c.plan.Away+10*time.Second, func() bool { return c.active.Load() == 0 && c.allHealthyVoters() })
 }
 
 // restoreOne restores a machine from one of its snapshots.
 func (c *cluster) restoreOne(f *Fault, m, _ *machine) {
 	<-time.After(f.For)
-	if c.calm() {
+	if c.awaitStable() {
 		c.restoreMachines(f, m)
 	}
 }
@@ -92,7 +92,7 @@ func (c *cluster) restoreTwo(f *Fault, m, _ *machine) {
 // with its rollback marker is restored too. It returns the machines whose data directories had to be wiped.
 func (c *cluster) restoreMachines(f *Fault, machines ...*machine) (emptied []*machine) {
 	rng := f.random()
-	<-time.After(youngestSnapshot)
+	<-time.After(minSnapshotAge)
 	for _, m := range machines {
 		m.kill(true)
 		i := rng.IntN(len(m.snapshots))
@@ -105,23 +105,23 @@ func (c *cluster) restoreMachines(f *Fault, machines ...*machine) (emptied []*ma
 		c.logf("%s gets %d directories of its snapshot at %v", m.id, len(copies), s.at)
 		m.restore(copies...)
 	}
-	others := c.without(machines...)
-	c.separate(machines, others, true)
+	others := c.processorsExcept(machines...)
+	c.setPartition(machines, others, true)
 	for _, m := range machines {
 		m.start()
 	}
-	<-time.After(f.of(longestSilence))
+	<-time.After(f.scale(longestSilence))
 	if l := c.leader(); slices.Contains(machines, l) {
-		c.problem("R3: the restored %s leads", l.id)
+		c.reportProblem("R3: the restored %s leads", l.id)
 	}
-	c.separate(machines, others, false)
+	c.setPartition(machines, others, false)
 	<-time.After(3 * time.Second)
 	for _, m := range machines {
 		// A node does not exit if its directory belongs to an incarnation that has been replaced. It raises an alarm
 		// and never becomes ready, so the operator wipes it.
 		if m.isRestored() && m.config != nil && !allReady([]*machine{m}) {
 			m.kill(false)
-			m.empty()
+			m.removeDataDir()
 			m.start()
 		}
 		if !m.isRestored() {
@@ -138,8 +138,8 @@ func (m *machine) isRestored() bool {
 	return m.restored
 }
 
-// without returns all processors except the given machines.
-func (c *cluster) without(some ...*machine) []*machine {
+// processorsExcept returns all processors except the given machines.
+func (c *cluster) processorsExcept(some ...*machine) []*machine {
 	return slices.DeleteFunc(slices.Clone(c.machines), func(m *machine) bool { return slices.Contains(some, m) })
 }
 
@@ -147,24 +147,24 @@ func (c *cluster) without(some ...*machine) []*machine {
 // and address. The removed node keeps its data directory, which still lists it as a voter, and it may be down in
 // between.
 func (c *cluster) returnWithDir(f *Fault, m, _ *machine) {
-	if !c.calm() {
+	if !c.awaitStable() {
 		return
 	}
 	m = c.processor(m)
 	if f.Force < 0.5 {
 		m.kill(true)
 	}
-	c.insist(api.MemberRequest{Op: api.MemberRemove, ID: m.id}, func() bool {
+	c.retryMemberChange(api.MemberRequest{Op: api.MemberRemove, ID: m.id}, func() bool {
 		return c.leader() != nil && !c.isMember(m)
 	})
-	for _, other := range c.without(m) {
+	for _, other := range c.processorsExcept(m) {
 		defer c.restartWith(other, *other.config) // later faults expect the config to list all peers
 		c.restartWith(other, withoutPeer(*other.config, m.id))
 	}
 	<-time.After(f.For)
 	m.start()
-	c.insist(m.addRequest(), func() bool { return c.isMember(m) })
-	c.await("R26: "+m.id+" votes again", c.allVote)
+	c.retryMemberChange(m.addRequest(), func() bool { return c.isMember(m) })
+	c.await("R26: "+m.id+" votes again", c.allHealthyVoters)
 }
 
 func (c *cluster) restartWith(m *machine, cfg node.Config) {

@@ -74,13 +74,13 @@ func twoAreRestored(p *testCluster, a, b, c *machine) {
 	p.pay(a, 2)
 	acknowledged := a.node().Status().TipHash
 	if emptied := p.restoreMachines(&f, b, c); len(emptied) != 2 {
-		p.problem("%d of two old directories are out of use", len(emptied))
+		p.reportProblem("%d of two old directories are out of use", len(emptied))
 		return
 	}
 	lose(b, c)
 	p.recoverAlone(a)
-	if p.lacks(5, acknowledged) {
-		p.problem("I16: block 5 is lost")
+	if p.lacksBlock(5, acknowledged) {
+		p.reportProblem("I16: block 5 is lost")
 	}
 }
 
@@ -96,11 +96,11 @@ func replacedDiskReturns(p *testCluster, a, b, _ *machine) {
 	p.takeSnapshots([]Fault{f})
 	lose(b)
 	b.start()
-	p.await("the new disk votes", p.allVote)
+	p.await("the new disk votes", p.allHealthyVoters)
 	p.pay(a, 1)
 	if len(p.restoreMachines(&f, b)) != 1 {
-		p.problem("R3: the replaced incarnation is ready")
+		p.reportProblem("R3: the replaced incarnation is ready")
 		return
 	}
-	p.await("all vote again", p.allVote)
+	p.await("all vote again", p.allHealthyVoters)
 }

@@ -119,7 +119,7 @@ func (b *blockChecker) checkLocked() {
 	now := sampleStore(b.final.Store())
 	expired := blockstore.Range{Last: b.retainFrom() - 1}
 	if lost := subtract(subtract(b.last.signed, expired), now.signed...); len(lost) > 0 {
-		m.c.problem("I22: %s lost the final blocks %v, and now stores %v", m.id, lost, now.signed)
+		m.c.reportProblem("I22: %s lost the final blocks %v, and now stores %v", m.id, lost, now.signed)
 	}
 	// The writes of a killed process no longer reach the machine's disk.
 	if !b.p.isDead() {

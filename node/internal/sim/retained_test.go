@@ -24,8 +24,8 @@ func rollingReboot(p *testCluster, a, b, c *machine) {
 		p.t.Fatalf("got %+v, %v; want a receipt with events", want, err)
 	}
 	for _, m := range []*machine{b, c, a} {
-		other := p.without(m)[0]
-		p.await(m.id+" may stop", func() bool { return health.MayStop(new(other.node().Cluster()), m.id) == nil })
+		other := p.processorsExcept(m)[0]
+		p.await(m.id+" may stop", func() bool { return health.CheckStop(new(other.node().Cluster()), m.id) == nil })
 		p.shutDown(m)
 		p.pay(other, 50)
 		<-time.After(time.Second) // the others write their checkpoints
@@ -39,20 +39,20 @@ func rollingReboot(p *testCluster, a, b, c *machine) {
 	}
 
 	p.slowBackfill.Store(false)
-	p.until(recoveryLimit, p.backfilled)
+	p.waitUntil(recoveryLimit, p.backfilled)
 	for _, m := range p.machines {
 		store := m.node().FinalChain().Store() // unlike the API, the store never asks a peer
 		if got, err := store.Final(1); err != nil || got.Block.Hash() != want.BlockHash || got.Signature != first.Signature {
-			p.problem("%s lacks the first block: %v", m.id, err)
+			p.reportProblem("%s lacks the first block: %v", m.id, err)
 		}
 		if height, _, _, err := store.Lookup(want.Hash); err != nil || height != want.Height {
-			p.problem("%s lacks the first receipt: %v", m.id, err)
+			p.reportProblem("%s lacks the first receipt: %v", m.id, err)
 		}
 		if events, err := store.Events(1); err != nil || api.NewTxEvents(events, 0) != want.Events {
-			p.problem("%s lacks the first events: %v", m.id, err)
+			p.reportProblem("%s lacks the first events: %v", m.id, err)
 		}
 		if got, _, err := m.node().Receipt(p.t.Context(), want.Hash); err != nil || got != want {
-			p.problem("%s returns the receipt %+v, %v; want %+v", m.id, got, err, want)
+			p.reportProblem("%s returns the receipt %+v, %v; want %+v", m.id, got, err, want)
 		}
 	}
 }

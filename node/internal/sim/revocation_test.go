@@ -22,7 +22,7 @@ import (
 // stolen it.
 func stolenProtocol(m *machine) *peer.SharedProtocol {
 	source := m.recoveryConfig(m.run).Executor.GenesisSource()
-	return peer.NewSharedProtocol("baton-recovery/1", source[:], keyring.Of(m.config.ProcessorKey))
+	return peer.NewSharedProtocol("baton-recovery/1", source[:], keyring.FromKey(m.config.ProcessorKey))
 }
 
 // laterCluster returns a forged survey, usable as a request or a response, that claims to come from a newer cluster. A
@@ -63,11 +63,11 @@ func TestRevocationClosesConnections(t *testing.T) {
 		select {
 		case <-ended:
 		case <-time.After(time.Second):
-			p.problem("K6: the connection of a revoked key stays open")
+			p.reportProblem("K6: the connection of a revoked key stays open")
 		}
 		_ = json.NewEncoder(conn).Encode(laterCluster()) // fails if the connection is closed
-		if p.until(3*time.Second, func() bool { return !allReady([]*machine{a, b}) }) {
-			p.problem("K6: a revoked key has halted the cluster")
+		if p.waitUntil(3*time.Second, func() bool { return !allReady([]*machine{a, b}) }) {
+			p.reportProblem("K6: a revoked key has halted the cluster")
 		}
 	})
 }
@@ -84,14 +84,14 @@ func TestSlowRequestEnds(t *testing.T) {
 				_, _ = io.WriteString(conn, " ") // fails if the connection is closed
 			}
 		}
-		p.problem("K6: a request has been arriving for a minute")
+		p.reportProblem("K6: a request has been arriving for a minute")
 	})
 }
 
-// lateAnswerer is an attacker's server that withholds its responses until release is closed.
-type lateAnswerer struct{ asked, release chan struct{} }
+// lateResponder is an attacker's server that withholds its responses until release is closed.
+type lateResponder struct{ asked, release chan struct{} }
 
-func (l lateAnswerer) ServeConn(_ context.Context, conn net.Conn, secret block.Key) {
+func (l lateResponder) ServeConn(_ context.Context, conn net.Conn, secret block.Key) {
 	if secret == (block.Key{}) || conn.SetDeadline(time.Time{}) != nil {
 		return
 	}
@@ -100,11 +100,11 @@ func (l lateAnswerer) ServeConn(_ context.Context, conn net.Conn, secret block.K
 	_ = json.NewEncoder(conn).Encode(laterCluster()) // fails if the connection is closed
 }
 
-// In TestLateAnswerOfARevokedKey, an attacker listens at a dead machine's address. It is queried before the operator
+// In TestLateResponseWithRevokedKey, an attacker listens at a dead machine's address. It is queried before the operator
 // revokes the stolen key, and responds afterwards. The nodes must ignore the response.
-func TestLateAnswerOfARevokedKey(t *testing.T) {
+func TestLateResponseWithRevokedKey(t *testing.T) {
 	mustHaveNoProblems(t, func(p *testCluster, a, b, c *machine) {
-		attacker := lateAnswerer{make(chan struct{}, 1), make(chan struct{})}
+		attacker := lateResponder{make(chan struct{}, 1), make(chan struct{})}
 		cfg := c.config.Peer
 		cfg.Key = newKey(0, 9, 0)
 		cfg.Peers = nil
@@ -120,8 +120,8 @@ func TestLateAnswerOfARevokedKey(t *testing.T) {
 		<-attacker.asked
 		p.revokeWithout(c, a, b)
 		close(attacker.release)
-		if p.until(3*time.Second, func() bool { return !allReady([]*machine{a, b}) }) {
-			p.problem("K6: a revoked key has halted the cluster")
+		if p.waitUntil(3*time.Second, func() bool { return !allReady([]*machine{a, b}) }) {
+			p.reportProblem("K6: a revoked key has halted the cluster")
 		}
 	})
 }

@@ -90,11 +90,11 @@ func Run(o Options) (*Report, error) {
 	c.logf("seed %d: %v", o.Seed, o.Plan)
 	c.startAll()
 	recovered := checker.NewVerdict("the cluster recovers after each fault, and no node ends unexpectedly", "I14 R24")
-	if !c.until(recoveryLimit, func() bool { return c.leader() != nil }) {
+	if !c.waitUntil(recoveryLimit, func() bool { return c.leader() != nil }) {
 		recovered.Fail("I14: no leader after %v", recoveryLimit)
 	}
 	ctx := context.Background()
-	c.beginLoad(c.all())
+	c.startLoad(c.all())
 	if err := c.startUsers(ctx); err != nil {
 		return nil, err
 	}
@@ -105,7 +105,7 @@ func Run(o Options) (*Report, error) {
 	if last.Err() != nil {
 		recovered.Fail("I14: clients got no answer within %v after the last fault", recoveryLimit)
 	}
-	c.endUsers(last)
+	c.stopUsers(last)
 	cancel()
 	if slices.ContainsFunc(c.load.Ops(), func(o load.Op) bool { return o.Outcome == load.Unknown }) {
 		// Until the submit timeout expires, a node may still forward a transaction with an unknown outcome to the
@@ -119,16 +119,16 @@ func Run(o Options) (*Report, error) {
 	}
 	// Check the bridge before waiting for the last block, because listeners may still have events to report.
 	sums := c.checkFunds(ctx, r)
-	if !c.until(recoveryLimit, c.settled()) {
+	if !c.waitUntil(recoveryLimit, c.settled()) {
 		recovered.Fail("I14: the nodes did not reach the same height within %v after the last fault: %s", recoveryLimit,
 			c.heights())
 	}
-	if c.plan.SlowBackfill && c.plan.Retention == 0 && !c.until(recoveryLimit, c.backfilled) {
+	if c.plan.SlowBackfill && c.plan.Retention == 0 && !c.waitUntil(recoveryLimit, c.backfilled) {
 		recovered.Fail("I22: a node still lacks old blocks or events %v after the last fault", recoveryLimit)
 	}
-	c.calendar.judge()
+	c.calendar.freeze()
 	streams := c.checkSubscribers(ctx, subscribers)
-	r.Verdicts = append([]*checker.Verdict{recovered, sums, c.checkTime(), c.checkIndex(ctx, r)}, c.judge(ctx, r)...)
+	r.Verdicts = append([]*checker.Verdict{recovered, sums, c.checkTime(), c.checkIndex(ctx, r)}, c.runFinalChecks(ctx, r)...)
 	r.Verdicts = append(r.Verdicts, streams)
 	for _, text := range c.problems {
 		recovered.Fail("%s", text)
@@ -189,9 +189,9 @@ func (c *cluster) heights() (text string) {
 	return text
 }
 
-// judge runs the final checks on the chains, the responses that clients received, and the traces. It stops the nodes
-// in the process.
-func (c *cluster) judge(ctx context.Context, r *Report) []*checker.Verdict {
+// runFinalChecks runs the final checks on the chains, the responses that clients received, and the traces. It stops the
+// nodes in the process.
+func (c *cluster) runFinalChecks(ctx context.Context, r *Report) []*checker.Verdict {
 	complete := checker.NewVerdict("all nodes return their chains and stop", "I14")
 	all := []*checker.Verdict{complete}
 	var nodes []checker.Source

@@ -94,7 +94,7 @@ func runSenders(t *testing.T, seed uint64, breaks ...string) (problems string, c
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		rich, poor, bank := newKey(seed, 20, 0), newKey(seed, 20, 1), newKey(seed, 20, 2)
-		o := Options{Seed: seed, Plan: drawSenderPlan(seed), Break: breaks}
+		o := Options{Seed: seed, Plan: randomSenderPlan(seed), Break: breaks}
 		o.App = ledgerWithFee(o, map[chain.PublicKey]uint64{
 			chain.PublicKey(publicKey(rich)): richBalance, chain.PublicKey(publicKey(bank)): 1000 * ampleFunds,
 		})
@@ -121,10 +121,10 @@ func runSenders(t *testing.T, seed uint64, breaks ...string) (problems string, c
 	return problems, counts
 }
 
-// drawSenderPlan generates a plan like those of TestSimulation, but without a bridge, without the faults that depend
+// randomSenderPlan generates a plan like those of TestSimulation, but without a bridge, without the faults that depend
 // on package load, and without disk failures, which leak goroutines.
-func drawSenderPlan(seed uint64) *Plan {
-	p := DrawPlan(seed, senderFaultsFor, "burst", "large", "late-client", "failing-disk", "full-disk")
+func randomSenderPlan(seed uint64) *Plan {
+	p := RandomPlan(seed, senderFaultsFor, "burst", "large", "late-client", "failing-disk", "full-disk")
 	p.Bridge = false
 	if seed%2 == 0 {
 		p.Retention = 200 * time.Millisecond
@@ -213,7 +213,7 @@ func (r *senderRun) play(rich, poor []*service, bank *service) {
 	r.fund(bank, poor[0], ampleFunds)
 	r.replay()
 	if !prune && len(r.ordersIn(orderGone)) > 0 {
-		r.c.problem("T4: a call got receipt_gone, although no receipt was pruned")
+		r.c.reportProblem("T4: a call got receipt_gone, although no receipt was pruned")
 	}
 }
 
@@ -312,7 +312,7 @@ func (r *senderRun) replay() {
 	defer cancel()
 	for _, got := range r.newClient(r.c.urls(), r.c.http).SubmitAll(ctx, txs, api.WaitFinal) {
 		if errors.Is(got.Err, client.ErrUnknownOutcome) || errors.Is(got.Err, client.ErrUnavailable) {
-			r.c.problem("I14: replay: %v", got.Err)
+			r.c.reportProblem("I14: replay: %v", got.Err)
 			return
 		}
 	}
@@ -321,7 +321,7 @@ func (r *senderRun) replay() {
 // gotReceipt records the receipt of a call whose last transaction was tx.
 func (r *senderRun) gotReceipt(o *order, tx *block.Tx, receipt client.Receipt) {
 	if tx == nil || tx.Hash() != receipt.Hash || !bytes.Contains(tx.Payload, o.message) {
-		r.c.problem("I16: order %d got the receipt of another transaction, %s", o.id, receipt.Hash)
+		r.c.reportProblem("I16: order %d got the receipt of another transaction, %s", o.id, receipt.Hash)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -354,7 +354,7 @@ func (r *senderRun) check() {
 	defer cancel()
 	final, verdicts, err := checker.CheckChains(ctx, c.genesis, nodes, c.apps()...)
 	if err != nil {
-		c.problem("I14: %v", err)
+		c.reportProblem("I14: %v", err)
 		return
 	}
 	r.mu.Lock()
@@ -375,13 +375,13 @@ func (r *senderRun) check() {
 		case bytes.Contains(tx.Payload, []byte(`"type":"`+chain.Noop+`"`)):
 			r.counts["no-ops"]++
 		case len(owners[hash]) == 0:
-			c.problem("I16: payment %s was executed, but its order was signed again", hash)
+			c.reportProblem("I16: payment %s was executed, but its order was signed again", hash)
 		case len(owners[hash]) > 1:
-			c.problem("I16: the orders %v share one payment, %s", owners[hash], hash)
+			c.reportProblem("I16: the orders %v share one payment, %s", owners[hash], hash)
 		}
 	}
 	for _, text := range (&Report{Verdicts: append(verdicts, final.CheckReceipts(ops, nil))}).Violations() {
-		c.problem("%s", text)
+		c.reportProblem("%s", text)
 	}
 }
 

@@ -128,7 +128,7 @@ func (s *service) call(p *serviceProcess, o *order, tx *block.Tx) {
 		}
 		badNonce := !s.hooked && client.IsCode(err, api.CodeBadNonce)
 		if tx == nil || errors.Is(err, client.ErrEarlierAttempt) || o.affordable && (!badNonce || !resumed) {
-			r.c.problem("T7: order %d got an unfounded rejection: %v", o.id, err)
+			r.c.reportProblem("T7: order %d got an unfounded rejection: %v", o.id, err)
 			break
 		}
 		if client.IsCode(err, api.CodeMalformed) {
@@ -148,7 +148,7 @@ func (s *service) call(p *serviceProcess, o *order, tx *block.Tx) {
 			r.count("refused no-ops")
 		}
 	case !errors.Is(err, client.ErrUnavailable) && !errors.Is(err, errOrderChanged) && !errors.Is(err, errDatabase):
-		r.c.problem("T7: order %d: unexpected error: %v", o.id, err)
+		r.c.reportProblem("T7: order %d: unexpected error: %v", o.id, err)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -191,7 +191,7 @@ func (r *senderRun) RoundTrip(req *http.Request) (*http.Response, error) {
 	}
 	body, err := io.ReadAll(req.Body)
 	if err = errors.Join(err, req.Body.Close(), r.record(body)); err != nil {
-		r.c.problem("read a request: %v", err)
+		r.c.reportProblem("read a request: %v", err)
 		return nil, err
 	}
 	deliver := func(ctx context.Context) (*http.Response, error) {

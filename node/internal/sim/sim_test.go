@@ -64,7 +64,7 @@ func TestSimulation(t *testing.T) {
 					t.Log(text)
 					continue
 				}
-				shortened := r.shortened(t.Context(), failed)
+				shortened := r.shrunk(t.Context(), failed)
 				// Repeat the failure on the last line, because the output can be thousands of lines long and logs may
 				// be truncated.
 				t.Errorf("%s\nrepeat it: %v\n%s\nseed %d failed: %s", text, r, shortened, seed, failed)
@@ -91,20 +91,20 @@ type run struct {
 
 // plan returns the plan of the run.
 func (r run) plan() *Plan {
-	plan := DrawPlan(r.seed, *virtual)
+	plan := RandomPlan(r.seed, *virtual)
 	// Exclude the newer fault kinds, which would change the plans of the seeds that are known to catch each mutation.
 	if r.rules != "" {
-		plan = DrawPlan(r.seed, *virtual, "clock-years-ahead", "late-client")
+		plan = RandomPlan(r.seed, *virtual, "clock-years-ahead", "late-client")
 		plan.SlowBackfill = r.rules == "R28-discard" // only this mutation needs installs
 	}
 	if r.operator {
-		plan = DrawOperatorPlan(r.seed)
+		plan = RandomOperatorPlan(r.seed)
 	}
 	if r.attacker {
-		plan = DrawAttackerPlan(r.seed)
+		plan = RandomAttackerPlan(r.seed)
 	}
 	if r.dated {
-		plan = DrawDatedPlan(r.seed)
+		plan = RandomDatedPlan(r.seed)
 	}
 	plan.keep(r.only)
 	return plan
@@ -170,18 +170,18 @@ func (r run) output(ctx context.Context) (text, failed string) {
 	return text, failed
 }
 
-// shortened searches for a minimal set of faults that still makes the same check fail, and returns a description of
+// shrunk searches for a minimal set of faults that still makes the same check fail, and returns a description of
 // that set.
-func (r run) shortened(ctx context.Context, failed string) string {
+func (r run) shrunk(ctx context.Context, failed string) string {
 	plan := r.plan()
 	var ids []int
 	for _, f := range plan.Faults {
 		ids = append(ids, f.ID)
 	}
 	runs := 0
-	began := time.Now()
-	ids = Shorten(ids, func(part []int) bool {
-		if time.Since(began) > *shorten {
+	startedAt := time.Now()
+	ids = Shrink(ids, func(part []int) bool {
+		if time.Since(startedAt) > *shorten {
 			return false
 		}
 		runs++

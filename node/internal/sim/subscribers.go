@@ -30,8 +30,8 @@ type subscriber struct {
 	failure  error                // an unexpected error that a recovery does not explain
 }
 
-// audience is the set of subscribers of a run.
-type audience struct {
+// subscriberGroup is the set of subscribers of a run.
+type subscriberGroup struct {
 	subscribers []*subscriber
 	cancel      context.CancelFunc
 	running     sync.WaitGroup
@@ -39,9 +39,9 @@ type audience struct {
 
 // startSubscribers attaches subscribers if the plan contains a recovery or a restore. Plans with an attacker get none,
 // because their clusters move to new addresses.
-func (c *cluster) startSubscribers() *audience {
+func (c *cluster) startSubscribers() *subscriberGroup {
 	ctx, cancel := context.WithCancel(context.Background())
-	a := &audience{cancel: cancel}
+	a := &subscriberGroup{cancel: cancel}
 	recovers := slices.ContainsFunc(c.plan.Faults, func(f Fault) bool {
 		return slices.ContainsFunc(recoveryKinds, func(k faultKind) bool { return k.name == f.Kind })
 	})
@@ -167,7 +167,7 @@ func (c *cluster) survivingChain(ctx context.Context) (chain []survivingBlock, e
 		}
 		chain = append(chain, b)
 	}
-	last, want, err := st.NewestEvents()
+	last, want, err := st.LatestEvents()
 	if err != nil {
 		return nil, err
 	}
@@ -199,7 +199,7 @@ func (s *subscriber) firstDifference(chain []survivingBlock) block.Height {
 }
 
 // checkSubscribers waits for the subscribers to catch up, stops them, and compares their records with the chain.
-func (c *cluster) checkSubscribers(ctx context.Context, a *audience) *checker.Verdict {
+func (c *cluster) checkSubscribers(ctx context.Context, a *subscriberGroup) *checker.Verdict {
 	v := checker.NewVerdict("each subscriber sees exactly the surviving chain, or is told that it was replaced", "")
 	var chain []survivingBlock
 	var err error

@@ -64,7 +64,7 @@ func TestStreamsReportALostChain(t *testing.T) {
 				wantLost := func(err error, from block.Height) {
 					got, ok := errors.AsType[*client.ChainReplacedError](err)
 					if !ok || got.LostFrom != from || got.Position != stored {
-						p.problem("got %v, want blocks %d to %d lost", err, from, stored.Height)
+						p.reportProblem("got %v, want blocks %d to %d lost", err, from, stored.Height)
 					}
 				}
 				for range cap(ended) {
@@ -92,10 +92,10 @@ func TestStreamReportsBlocksThatNoNodeHas(t *testing.T) {
 		defer cancel()
 		cl := p.newClient(a, b, c)
 		if err := streamError(cl.EventsAfter(ctx, old)); !client.IsCode(err, api.CodeNotFound) {
-			p.problem("stream: got %v, want not_found", err)
+			p.reportProblem("stream: got %v, want not_found", err)
 		}
 		if blocks, err := cl.Blocks(ctx, old.Height, 1); !client.IsCode(err, api.CodeNotFound) {
-			p.problem("range: got %d blocks and %v, want not_found", len(blocks), err)
+			p.reportProblem("range: got %d blocks and %v, want not_found", len(blocks), err)
 		}
 	})
 }

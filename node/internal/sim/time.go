@@ -12,8 +12,8 @@ import (
 
 const (
 	year = 365 * 24 * time.Hour
-	// clockMemory is an upper bound on how long a node remembers a reading of another node's clock.
-	clockMemory = 15 * time.Second
+	// clockReadingTTL is an upper bound on how long a node remembers a reading of another node's clock.
+	clockReadingTTL = 15 * time.Second
 )
 
 // setClockAhead temporarily sets a machine's clock years ahead. In half of the cases, an operator also tries to make
@@ -21,24 +21,24 @@ const (
 // because PROTOCOL.md T5 guarantees nothing otherwise.
 func (c *cluster) setClockAhead(f *Fault, m, _ *machine) {
 	m = c.processor(m)
-	if m.node() == nil || m.fewVoters() || c.now() < c.clocksRightAt {
+	if m.node() == nil || m.hasFewVoters() || c.now() < c.clocksRightAt {
 		c.logf("skipping the clock fault on %s", m.id)
 		return
 	}
-	c.clocksRightAt = c.now() + f.For + clockMemory
-	by := year + f.of(70*year)
+	c.clocksRightAt = c.now() + f.For + clockReadingTTL
+	by := year + f.scale(70*year)
 	m.moveClock(by)
 	c.after(0, func() {
-		c.until(f.For, m.fewVoters)
+		c.waitUntil(f.For, m.hasFewVoters)
 		m.moveClock(-by)
 	})
 	if f.Force >= 0.5 {
-		c.after(0, func() { c.insistOnLeader(m, f.For) })
+		c.after(0, func() { c.retryTransfer(m, f.For) })
 	}
 }
 
-// insistOnLeader keeps requesting a leadership transfer to m for the duration d.
-func (c *cluster) insistOnLeader(m *machine, d time.Duration) {
+// retryTransfer keeps requesting a leadership transfer to m for the duration d.
+func (c *cluster) retryTransfer(m *machine, d time.Duration) {
 	ctx, cancel := context.WithTimeout(context.Background(), d)
 	defer cancel()
 	for ; ctx.Err() == nil; <-time.After(300 * time.Millisecond) {
@@ -54,9 +54,9 @@ func (m *machine) moveClock(by time.Duration) {
 	m.clock.Jump(by)
 }
 
-// fewVoters reports whether m's running node sees fewer than three voters, so that one more membership change could
+// hasFewVoters reports whether m's running node sees fewer than three voters, so that one more membership change could
 // leave it as the only voter.
-func (m *machine) fewVoters() bool {
+func (m *machine) hasFewVoters() bool {
 	n := m.node()
 	return n != nil && len(slices.DeleteFunc(n.Status().Members, func(x api.Member) bool { return !x.Voter })) < 3
 }

@@ -44,8 +44,8 @@ func newTraffic(o Options) (all []*traffic, fund map[string]uint64) {
 	return all, fund
 }
 
-// beginLoad starts the next set of clients, which send their requests to the given machines.
-func (c *cluster) beginLoad(on []*machine) {
+// startLoad starts the next set of clients, which send their requests to the given machines.
+func (c *cluster) startLoad(on []*machine) {
 	t := c.traffic[slices.Index(c.traffic, c.load)+1]
 	ctx, cancel := context.WithCancel(context.Background())
 	t.history = c.history
@@ -53,12 +53,12 @@ func (c *cluster) beginLoad(on []*machine) {
 	t.UseHTTP(c.http)
 	c.load = t
 	if err := t.Start(ctx, chainID, urls(on)); err != nil {
-		c.problem("start the clients: %v", err)
+		c.reportProblem("start the clients: %v", err)
 	}
 }
 
-// endLoad stops the current clients without waiting for outstanding responses.
-func (c *cluster) endLoad() {
+// stopLoad stops the current clients without waiting for outstanding responses.
+func (c *cluster) stopLoad() {
 	c.load.cancel()
 	c.load.Finish(context.Background())
 }
@@ -68,7 +68,7 @@ func (c *cluster) checkTraffic(chain *checker.Chain, r *Report) (all []*checker.
 	var ops []load.Op
 	var violations []string
 	for _, t := range c.traffic[:slices.Index(c.traffic, c.load)+1] {
-		binding := t.history.Binding(t.Ops(), chain)
+		binding := t.history.BindingOps(t.Ops(), chain)
 		ops = append(ops, binding...)
 		violations = append(violations, t.Violations()...)
 		all = append(all, chain.CheckOrder(binding, t.Accounts, c.fund))

@@ -38,8 +38,8 @@ func (c *cluster) upgrade(f *Fault, _, _ *machine) {
 		if early == len(c.machines) {
 			c.propose(version, f.Other > 1)
 		}
-		if !c.until(recoveryLimit+2*c.plan.For, func() bool { return c.runs(version) }) {
-			c.problem("the chain has not switched to %s: %s", version, c.heights())
+		if !c.waitUntil(recoveryLimit+2*c.plan.For, func() bool { return c.allRunVersion(version) }) {
+			c.reportProblem("the chain has not switched to %s: %s", version, c.heights())
 		}
 	}()
 }
@@ -91,8 +91,8 @@ func (c *cluster) propose(version string, force bool) {
 	}
 }
 
-// runs reports whether all nodes and replicas are running and have switched to the given version.
-func (c *cluster) runs(version string) bool {
+// allRunVersion reports whether all nodes and replicas are running and have switched to the given version.
+func (c *cluster) allRunVersion(version string) bool {
 	for _, m := range c.all() {
 		if n := m.server(); n == nil || n.State().ChainVersion() != version {
 			return false

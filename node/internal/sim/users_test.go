@@ -163,7 +163,7 @@ func (s *clientLab) balance(u *user) int64 {
 
 // call makes one payment or one read, and records its latency.
 func (s *clientLab) call(u *user, writes bool) {
-	began := time.Now()
+	startedAt := time.Now()
 	s.calls.Add(1)
 	if writes {
 		s.pay(u)
@@ -172,7 +172,7 @@ func (s *clientLab) call(u *user, writes bool) {
 	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.longest = max(u.longest, time.Since(began))
+	u.longest = max(u.longest, time.Since(startedAt))
 }
 
 // serve makes the users issue a total of 100 calls per second, half of them payments. The calls start at random times

@@ -35,7 +35,7 @@ func volumesReturn(p *testCluster, a, b, c *machine) {
 	for _, m := range []*machine{a, b} {
 		p.shutDown(m)
 		volumes[m] = m.disk.Backup(dataDir)
-		m.empty()
+		m.removeDataDir()
 	}
 	p.recoverAlone(c)
 	p.join(a)
@@ -59,7 +59,7 @@ func volumesReturn(p *testCluster, a, b, c *machine) {
 	p.await("the old cluster has a leader", func() bool { return allReady([]*machine{a, b}) })
 	p.nonce--
 	p.pay(a, 1)
-	p.problem("I10: the old volumes have signed a second block %d: %v", a.height(), refusals)
+	p.reportProblem("I10: the old volumes have signed a second block %d: %v", a.height(), refusals)
 }
 
 // tryOpen opens and closes the node on a stopped machine, and returns the error that would prevent it from starting,
@@ -96,7 +96,7 @@ func TestRecoveryBeginsAboveTheMarker(t *testing.T) {
 		p.shutDown(c)
 		p.markLaterDirectory(c)
 		if err := c.tryOpen(); !errors.Is(err, driver.ErrStaleDir) {
-			p.problem("the start with the old directory: %v", err)
+			p.reportProblem("the start with the old directory: %v", err)
 		}
 		o := options([]*machine{a, b})
 		o.Force.Stale = true
@@ -112,7 +112,7 @@ func TestRejoinInALowerTerm(t *testing.T) {
 		p.markLaterDirectory(c)
 		for range 2 { // Open twice: the first process stores an incarnation, but exits before it has joined.
 			if err := c.tryOpen(); err != nil {
-				p.problem("the start with a new directory: %v", err)
+				p.reportProblem("the start with a new directory: %v", err)
 			}
 		}
 		p.join(c)

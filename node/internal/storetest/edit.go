@@ -14,7 +14,7 @@ func Edit(tb testing.TB, fs vfs.FS, dir string, edit func(db *pebble.DB) error) 
 	tb.Helper()
 	db, err := pebble.Open(dir, &pebble.Options{
 		FS: fs, FormatMajorVersion: pebble.FormatWALSyncChunks,
-		Logger: quiet{},
+		Logger: quietLogger{},
 	})
 	if err == nil {
 		err = errors.Join(edit(db), db.Close())
@@ -30,8 +30,8 @@ func Compact(tb testing.TB, fs vfs.FS, dir string) {
 	Edit(tb, fs, dir, func(db *pebble.DB) error { return db.Compact(tb.Context(), nil, []byte{0xff}, false) })
 }
 
-type quiet struct{}
+type quietLogger struct{}
 
-func (quiet) Infof(string, ...any)  {}
-func (quiet) Errorf(string, ...any) {}
-func (quiet) Fatalf(string, ...any) {}
+func (quietLogger) Infof(string, ...any)  {}
+func (quietLogger) Errorf(string, ...any) {}
+func (quietLogger) Fatalf(string, ...any) {}

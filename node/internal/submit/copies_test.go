@@ -11,19 +11,19 @@ import (
 
 func TestWindow(t *testing.T) {
 	inc := core.Inc{1}
-	first, second := NewSender(inc, 1), NewSender(inc, 2)
+	first, second := NewSequencer(inc, 1), NewSequencer(inc, 2)
 	a := first.Next(3)
 	b := first.Next(3)
 	first.Done(a.Number) // abandoned
 	c := first.Next(3)
 	late := first.Next(3)
 	restarted := second.Next(3)
-	other := NewSender(core.Inc{2}, 1)
+	other := NewSequencer(core.Inc{2}, 1)
 	replaced := other.Next(3)
-	var w Window
+	var w DedupWindow
 	for i, step := range []struct {
 		what string
-		m    peerapi.Stamp
+		m    peerapi.ForwardStamp
 		want bool
 	}{
 		{"a message that overtook two others", c, true},
@@ -44,7 +44,7 @@ func TestWindow(t *testing.T) {
 // TestNumbersOfIncarnationsDiffer verifies that a node that has lost its data directory does not reuse its earlier
 // message numbers. Otherwise, a late rejection of an old message could be mistaken for a rejection of a new one.
 func TestNumbersOfIncarnationsDiffer(t *testing.T) {
-	before, after := NewSender(core.Inc{1, 2, 3}, 1), NewSender(core.Inc{1, 2, 4}, 1)
+	before, after := NewSequencer(core.Inc{1, 2, 3}, 1), NewSequencer(core.Inc{1, 2, 4}, 1)
 	seen := map[uint64]bool{}
 	for range 100 {
 		seen[before.Next(1).Number] = true
@@ -54,22 +54,22 @@ func TestNumbersOfIncarnationsDiffer(t *testing.T) {
 			t.Fatalf("both have a message %d", m.Number)
 		}
 	}
-	last := NewSender(core.Inc{255, 255, 255, 255}, 1)
-	if next := NewSender(core.Inc{}, 2); last.Next(1).Number >= next.Next(1).Number {
+	last := NewSequencer(core.Inc{255, 255, 255, 255}, 1)
+	if next := NewSequencer(core.Inc{}, 2); last.Next(1).Number >= next.Next(1).Number {
 		t.Error("a restart does not continue above the run before")
 	}
 }
 
-// TestWindowAgainstTheRule checks Window against its specification while messages are lost, duplicated and reordered. A
-// message is admitted at most once, and never after a message that the origin sent when it had already abandoned the
-// first.
-func TestWindowAgainstTheRule(t *testing.T) {
+// TestWindowAgainstModel checks DedupWindow against its specification while messages are lost, duplicated and
+// reordered. A message is admitted at most once, and never after a message that the origin sent when it had already
+// abandoned the first.
+func TestWindowAgainstModel(t *testing.T) {
 	for seed := range uint64(300) {
 		rng := rand.New(rand.NewPCG(seed, 1))
-		var sent []peerapi.Stamp
-		var taken []peerapi.Stamp
-		var w Window
-		s := NewSender(core.Inc{1}, 1)
+		var sent []peerapi.ForwardStamp
+		var taken []peerapi.ForwardStamp
+		var w DedupWindow
+		s := NewSequencer(core.Inc{1}, 1)
 		for boot := uint64(1); len(sent) < 60; {
 			switch k := rng.IntN(10); {
 			case k < 4:
@@ -78,7 +78,7 @@ func TestWindowAgainstTheRule(t *testing.T) {
 				s.Done(s.open[rng.IntN(len(s.open))])
 			case k == 6 && rng.IntN(8) == 0:
 				boot++
-				s = NewSender(core.Inc{1}, boot)
+				s = NewSequencer(core.Inc{1}, boot)
 			case len(sent) > 0:
 				m := sent[rng.IntN(len(sent))]
 				got := w.Admit(m)
@@ -89,7 +89,7 @@ func TestWindowAgainstTheRule(t *testing.T) {
 						t.Fatalf("seed %d: message %+v is taken after %+v", seed, m, other)
 					}
 				}
-				if !got && !slices.ContainsFunc(taken, func(o peerapi.Stamp) bool { return o.Number >= m.Number }) {
+				if !got && !slices.ContainsFunc(taken, func(o peerapi.ForwardStamp) bool { return o.Number >= m.Number }) {
 					t.Fatalf("seed %d: the newest message %+v is not taken", seed, m)
 				}
 				if got {

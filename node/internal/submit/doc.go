@@ -7,8 +7,8 @@
 // nonce can be used only once. One peer message carries many transactions:
 //
 //	origin                                        leader of term T
-//	Sender.Next(T) -> Stamp ---- message -------> Window.Admit(Stamp): admits the whole message, or none of it
-//	Sender.Done(number) <------- response ------- (or the origin abandons the message)
+//	Sequencer.Next(T) -> Stamp ---- message -------> DedupWindow.Admit(Stamp): admits the whole message, or none of it
+//	Sequencer.Done(number) <------- response ------- (or the origin abandons the message)
 //	                    <------- rejection ------ contains the number of the message that it refers to
 //	final block: confirms its transactions, and the rejections that were decided on its state
 //

@@ -22,19 +22,19 @@ const (
 	// are batched into the next message, so a busier node needs fewer messages per transaction.
 	maxForwards = 2
 	// maxPacedForwards replaces maxForwards when the latency to the leader is high. The additional messages are spaced
-	// out at the interval returned by Network.PaceTo.
+	// out at the interval returned by Network.PipelineIntervalTo.
 	maxPacedForwards = 16
 )
 
-// codeUnanswered is the status code that we record for a forwarded transaction when the leader did not respond. The
+// codeNoResponse is the status code that we record for a forwarded transaction when the leader did not respond. The
 // transaction may nevertheless be in a block. Leaders never send this code.
-const codeUnanswered = 0
+const codeNoResponse = 0
 
-// forward is one message that carries a batch of transactions to the leader of a term.
-type forward struct {
+// forwardRequest is one message that carries a batch of transactions to the leader of a term.
+type forwardRequest struct {
 	leader string
-	stamp  peerapi.Stamp
-	batch  []*pending
+	stamp  peerapi.ForwardStamp
+	batch  []*pendingTx
 	bytes  int // total size of the batch
 	// timeout includes the transfer time of the earlier messages that are still in flight.
 	timeout time.Duration
@@ -44,7 +44,7 @@ type forward struct {
 // timeouts, until ctx is canceled.
 func (t *Tracker) Run(ctx context.Context) {
 	defer t.cancel()
-	sweep := time.NewTimer(sweepEvery)
+	sweep := time.NewTimer(sweepInterval)
 	defer sweep.Stop()
 	defer t.paced.Stop()
 	for {
@@ -57,7 +57,7 @@ func (t *Tracker) Run(ctx context.Context) {
 		case <-t.paced.C:
 		case <-sweep.C:
 			if t.sweep() { //nolint:contextcheck // the same
-				sweep.Reset(sweepEvery)
+				sweep.Reset(sweepInterval)
 			}
 		case <-ctx.Done():
 			return
@@ -88,13 +88,13 @@ func (t *Tracker) canForward(v *replication.View) bool {
 
 // nextForward removes a batch of transactions from the queue and returns the message that carries them. It returns nil
 // if there is nothing to send, or if no message may be sent now.
-func (t *Tracker) nextForward(v *replication.View) *forward {
+func (t *Tracker) nextForward(v *replication.View) *forwardRequest {
 	if !t.canForward(v) {
 		return nil
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.stopped || v.Leader != t.cfg.ID && !t.mayForward(v.Leader) {
+	if t.stopped || v.Leader != t.cfg.ID && !t.hasForwardSlot(v.Leader) {
 		return nil
 	}
 	if v.Leader != t.session.leader || v.Term != t.term {
@@ -108,7 +108,7 @@ func (t *Tracker) nextForward(v *replication.View) *forward {
 		slices.SortFunc(t.queue, compareTags)
 		t.unsorted = false
 	}
-	var batch []*pending
+	var batch []*pendingTx
 	size, i := 0, 0
 	for ; i < len(t.queue) && len(batch) < maxForwardTxs && size < maxForwardBytes; i++ {
 		p := t.queue[i]
@@ -132,9 +132,9 @@ func (t *Tracker) nextForward(v *replication.View) *forward {
 	return t.newForward(v, batch)
 }
 
-// mayForward reports whether another message may be sent to the leader now. If only pacing prevents it, mayForward
-// sets a timer so that Run retries at the right time. The caller holds the lock.
-func (t *Tracker) mayForward(leader string) bool {
+// hasForwardSlot reports whether another message may be sent to the leader now. If only pacing prevents it,
+// hasForwardSlot sets a timer so that Run retries at the right time. The caller holds the lock.
+func (t *Tracker) hasForwardSlot(leader string) bool {
 	if t.forwards < maxForwards {
 		return true
 	}
@@ -142,7 +142,7 @@ func (t *Tracker) mayForward(leader string) bool {
 		t.cfg.Network == nil {
 		return false
 	}
-	pace := t.cfg.Network.PaceTo(leader)
+	pace := t.cfg.Network.PipelineIntervalTo(leader)
 	if left := t.forwardedAt + pace - t.cfg.Pool.Uptime(); pace > 0 && left > 0 {
 		t.paced.Reset(left)
 		return false
@@ -153,10 +153,10 @@ func (t *Tracker) mayForward(leader string) bool {
 // newForward creates the message that carries batch to the leader, and counts it as in flight, so the caller must send
 // it. The caller holds the lock and has checked under it that the Tracker is not stopped, which ensures that Close
 // waits for the response.
-func (t *Tracker) newForward(v *replication.View, batch []*pending) *forward {
-	f := &forward{leader: v.Leader, stamp: t.sender.Next(v.Term), batch: batch}
+func (t *Tracker) newForward(v *replication.View, batch []*pendingTx) *forwardRequest {
+	f := &forwardRequest{leader: v.Leader, stamp: t.sequencer.Next(v.Term), batch: batch}
 	if v.Leader == t.cfg.ID {
-		t.sender.Done(f.stamp.Number)
+		t.sequencer.Done(f.stamp.Number)
 	} else {
 		for _, p := range batch {
 			f.bytes += p.tx.Size()
@@ -177,18 +177,18 @@ func (t *Tracker) newForward(v *replication.View, batch []*pending) *forward {
 
 // send delivers a message to the leader. If this node is the leader, that is a direct call. Otherwise the request runs
 // in the background.
-func (t *Tracker) send(f *forward) {
+func (t *Tracker) send(f *forwardRequest) {
 	if f.leader == t.cfg.ID {
 		txs := make([]candidate, len(f.batch))
 		for i, p := range f.batch {
 			txs[i] = candidate{p.tx, p.client}
 		}
-		t.onAnswer(f, t.admit(t.cfg.ID, f.stamp, txs))
+		t.onForwardResponse(f, t.admit(t.cfg.ID, f.stamp, txs))
 		return
 	}
 	go func() {
 		defer t.wg.Done()
-		t.onAnswer(f, t.request(f))
+		t.onForwardResponse(f, t.request(f))
 		t.mu.Lock()
 		t.forwards--
 		t.forwardBytes -= f.bytes
@@ -200,27 +200,27 @@ func (t *Tracker) send(f *forward) {
 	}()
 }
 
-func (t *Tracker) request(f *forward) []byte {
+func (t *Tracker) request(f *forwardRequest) []byte {
 	raw := make([]peerapi.Forwarded, len(f.batch))
 	for i, p := range f.batch {
 		raw[i] = peerapi.Forwarded{Tx: p.tx.Raw(), Client: p.client}
 	}
-	ctx, cancel := t.untilReplaced(f.leader, f.timeout)
+	ctx, cancel := t.leaderContext(f.leader, f.timeout)
 	defer cancel()
 	codes, err := t.cfg.Peers.Forward(ctx, f.leader, f.stamp, raw)
 	if err == nil {
 		return codes
 	}
-	code := byte(codeUnanswered)
-	if peerapi.NotSent(err) {
+	code := byte(codeNoResponse)
+	if peerapi.IsNotSent(err) {
 		code = peerapi.ForwardNotLeader
 	}
 	return slices.Repeat([]byte{code}, len(f.batch))
 }
 
-// untilReplaced returns a context for a request to leader. The context is canceled after timeout, or when another node
+// leaderContext returns a context for a request to leader. The context is canceled after timeout, or when another node
 // becomes the leader.
-func (t *Tracker) untilReplaced(leader string, timeout time.Duration) (context.Context, context.CancelFunc) {
+func (t *Tracker) leaderContext(leader string, timeout time.Duration) (context.Context, context.CancelFunc) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	ctx, cancel := context.WithTimeout(t.session.ctx, timeout)
@@ -230,12 +230,12 @@ func (t *Tracker) untilReplaced(leader string, timeout time.Duration) (context.C
 	return ctx, cancel
 }
 
-// onAnswer updates the transactions in f according to the leader's status codes. It is also called when the request
-// failed or timed out.
-func (t *Tracker) onAnswer(f *forward, codes []byte) {
+// onForwardResponse updates the transactions in f according to the leader's status codes. It is also called when the
+// request failed or timed out.
+func (t *Tracker) onForwardResponse(f *forwardRequest, codes []byte) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.sender.Done(f.stamp.Number)
+	t.sequencer.Done(f.stamp.Number)
 	now := t.cfg.Pool.Uptime()
 	v := t.cfg.View.Load()
 	for i, p := range f.batch {
@@ -248,7 +248,7 @@ func (t *Tracker) onAnswer(f *forward, codes []byte) {
 		switch codes[i] {
 		case peerapi.ForwardAccepted:
 			p.proposed, p.held = true, true
-		case codeUnanswered:
+		case codeNoResponse:
 			p.proposed = true
 			t.retryLater(p) // the connection was lost
 		case peerapi.ForwardNotLeader:
@@ -266,22 +266,22 @@ func (t *Tracker) onAnswer(f *forward, codes []byte) {
 }
 
 // retryLater marks p to be resent by the next sweep, and schedules that sweep early. The caller holds the lock.
-func (t *Tracker) retryLater(p *pending) {
+func (t *Tracker) retryLater(p *pendingTx) {
 	p.term, t.retrySoon = 0, true
 	t.signal()
 }
 
-// question is a pending transaction for which we ask the leader whether it still holds the latest attempt.
-type question struct {
-	*pending
+// pollEntry is a pending transaction for which we ask the leader whether it still holds the latest attempt.
+type pollEntry struct {
+	*pendingTx
 	copy uint64 // number of the message that carried the attempt
 }
 
-// ask checks whether the leader still holds transactions that it accepted but has not decided, and requeues only those
-// that it no longer holds. That happens if a rejection was lost, or if the leader dropped a transaction for lack of
-// space. We ask instead of simply resending because a delayed question is harmless, whereas a delayed duplicate
+// pollLeader checks whether the leader still holds transactions that it accepted but has not decided, and requeues only
+// those that it no longer holds. That happens if a rejection was lost, or if the leader dropped a transaction for lack
+// of space. We ask instead of simply resending because a delayed question is harmless, whereas a delayed duplicate
 // attempt is not.
-func (t *Tracker) ask(v *replication.View, silent []question) {
+func (t *Tracker) pollLeader(v *replication.View, silent []pollEntry) {
 	for batch := range slices.Chunk(silent, maxForwardTxs) {
 		hashes := make([]block.Hash, len(batch))
 		for i, q := range batch {
@@ -291,28 +291,28 @@ func (t *Tracker) ask(v *replication.View, silent []question) {
 		if v.Leader == t.cfg.ID {
 			held = t.Held(t.cfg.ID, v.Term, hashes)
 		} else {
-			ctx, cancel := t.untilReplaced(v.Leader, forwardTimeout)
-			answer, err := t.cfg.Peers.Held(ctx, v.Leader, v.Term, hashes)
+			ctx, cancel := t.leaderContext(v.Leader, forwardTimeout)
+			response, err := t.cfg.Peers.Held(ctx, v.Leader, v.Term, hashes)
 			cancel()
 			if err != nil {
 				break // the next sweep will ask again
 			}
-			held = answer
+			held = response
 		}
 		t.mu.Lock()
 		for i, q := range batch {
-			if t.pending[hashes[i]] != q.pending || q.number != q.copy || q.forwarding || q.rejection != nil {
+			if t.pending[hashes[i]] != q.pendingTx || q.number != q.copy || q.forwarding || q.rejection != nil {
 				continue
 			}
 			if q.confirmed = t.cfg.Pool.Uptime(); held[i] == 0 {
-				t.enqueue(q.pending)
+				t.enqueue(q.pendingTx)
 			}
 		}
 		t.mu.Unlock()
 		t.signal()
 	}
 	t.mu.Lock()
-	t.asking = false
+	t.polling = false
 	t.mu.Unlock()
 }
 
@@ -320,28 +320,28 @@ func (t *Tracker) ask(v *replication.View, silent []question) {
 // hold the boot number. The counter starts in the lower half of its range, at an offset derived from the incarnation.
 const runBits = 40
 
-// Sender assigns numbers to the messages that a node forwards during one run, and tracks which are still awaiting a
+// Sequencer assigns numbers to the messages that a node forwards during one run, and tracks which are still awaiting a
 // response. It is not safe for concurrent use.
-type Sender struct {
+type Sequencer struct {
 	inc  core.Inc
 	last uint64
 	open []uint64
 }
 
-// NewSender returns a Sender for the given incarnation and boot number.
-func NewSender(inc core.Inc, boot uint64) Sender {
-	return Sender{inc: inc, last: boot<<runBits | uint64(binary.BigEndian.Uint32(inc[:4]))<<(runBits-1-32)}
+// NewSequencer returns a Sequencer for the given incarnation and boot number.
+func NewSequencer(inc core.Inc, boot uint64) Sequencer {
+	return Sequencer{inc: inc, last: boot<<runBits | uint64(binary.BigEndian.Uint32(inc[:4]))<<(runBits-1-32)}
 }
 
 // Next returns the stamp for the next message. The caller must eventually call Done with the stamp's number.
-func (s *Sender) Next(term core.Term) peerapi.Stamp {
+func (s *Sequencer) Next(term core.Term) peerapi.ForwardStamp {
 	s.last++
-	m := peerapi.Stamp{Inc: s.inc, Term: term, Number: s.last, Open: slices.Clone(s.open)}
+	m := peerapi.ForwardStamp{Inc: s.inc, Term: term, Number: s.last, Open: slices.Clone(s.open)}
 	s.open = append(s.open, s.last)
 	return m
 }
 
 // Done records that the message with this number has received a response or has been abandoned.
-func (s *Sender) Done(number uint64) {
+func (s *Sequencer) Done(number uint64) {
 	s.open = slices.DeleteFunc(s.open, func(n uint64) bool { return n == number })
 }

@@ -22,13 +22,13 @@ func (b *trackerFixture) parsed(raw ...*block.Tx) []chain.Parsed { return b.exec
 
 // startOne submits a single transaction without waiting. If the receipt is known immediately, it returns a pending that
 // is already resolved.
-func (b *trackerFixture) startOne(raw *block.Tx) (*pending, error) {
+func (b *trackerFixture) startOne(raw *block.Tx) (*pendingTx, error) {
 	s := b.start(b.t.Context(), b.parsed(raw), api.WaitFinal)[0]
-	if s.p == nil && s.answer.Err == nil {
-		s.p = &pending{done: make(chan struct{})}
-		s.p.resolve(s.answer.Receipt, nil)
+	if s.p == nil && s.outcome.Err == nil {
+		s.p = &pendingTx{done: make(chan struct{})}
+		s.p.resolve(s.outcome.Receipt, nil)
 	}
-	return s.p, s.answer.Err
+	return s.p, s.outcome.Err
 }
 
 func (b *trackerFixture) submitOne(raw *block.Tx) (api.Receipt, error) {
@@ -36,11 +36,11 @@ func (b *trackerFixture) submitOne(raw *block.Tx) (api.Receipt, error) {
 	return got.Receipt, got.Err
 }
 
-// TestListTravelsInOneMessage verifies that a batch is never split across two messages, which could reach the leader
-// out of order.
-func TestListTravelsInOneMessage(t *testing.T) {
+// TestBatchIsForwardedInOneMessage verifies that a batch is never split across two messages, which could reach the
+// leader out of order.
+func TestBatchIsForwardedInOneMessage(t *testing.T) {
 	b := newTrackerFixture(t)
-	sizes := []int{2, api.MaxList, 3, 4}
+	sizes := []int{2, api.MaxBatchSize, 3, 4}
 	var nonce uint64
 	for _, n := range sizes {
 		var list []*block.Tx
@@ -53,7 +53,7 @@ func TestListTravelsInOneMessage(t *testing.T) {
 	nonce = 0
 	v := &replication.View{Leader: "node1", Term: 1, Leading: true}
 	b.LeaderChanged(v)
-	for _, want := range []int{2, api.MaxList, 3 + 4} {
+	for _, want := range []int{2, api.MaxBatchSize, 3 + 4} {
 		f := b.nextForward(v)
 		if len(f.batch) != want {
 			t.Fatalf("a message of %d forwarded transactions, want %d", len(f.batch), want)
@@ -67,12 +67,12 @@ func TestListTravelsInOneMessage(t *testing.T) {
 	}
 }
 
-// TestAnswerCountsAfterTheContext verifies that wait returns a response that is already available, even if its context
-// has been cancelled.
-func TestAnswerCountsAfterTheContext(t *testing.T) {
+// TestResponseCountsAfterCancellation verifies that wait returns a response that is already available, even if its
+// context has been cancelled.
+func TestResponseCountsAfterCancellation(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	p := &pending{done: make(chan struct{})}
+	p := &pendingTx{done: make(chan struct{})}
 	if _, err := p.wait(ctx); !errors.Is(err, context.Canceled) {
 		t.Errorf("without an answer: %v", err)
 	}
@@ -95,9 +95,9 @@ func (b *trackerFixture) startList(n uint64) (hashes []block.Hash) {
 	return hashes
 }
 
-// TestListIsSentAgainInItsOrder verifies that retries preserve the order of a batch. The order matters because a leader
+// TestBatchIsResentInOrder verifies that retries preserve the order of a batch. The order matters because a leader
 // buffers only a few transactions that arrive before an earlier nonce.
-func TestListIsSentAgainInItsOrder(t *testing.T) {
+func TestBatchIsResentInOrder(t *testing.T) {
 	for name, c := range map[string]struct {
 		code  byte // the response to the first message
 		leads string
@@ -105,7 +105,7 @@ func TestListIsSentAgainInItsOrder(t *testing.T) {
 	}{
 		"another leader":    {peerapi.ForwardAccepted, "node3", 2},
 		"not leading yet":   {peerapi.ForwardNotLeader, "node2", 1},
-		"a lost connection": {codeUnanswered, "node2", 1},
+		"a lost connection": {codeNoResponse, "node2", 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			b := newTrackerFixture(t)
@@ -115,7 +115,7 @@ func TestListIsSentAgainInItsOrder(t *testing.T) {
 			if c.term != 1 {
 				b.lead(c.leads, c.term)
 			}
-			b.pass(sweepEvery)
+			b.pass(sweepInterval)
 			if !slices.Equal(b.next(c.leads, false).hashes, want) {
 				t.Error("the forwarded transactions have another order than the list")
 			}
@@ -123,33 +123,33 @@ func TestListIsSentAgainInItsOrder(t *testing.T) {
 	}
 }
 
-// TestRestOfListTravelsInOneMessage verifies that the remainder of a batch also stays in one message after its first
-// transaction has become final.
-func TestRestOfListTravelsInOneMessage(t *testing.T) {
+// TestRestOfBatchIsForwardedInOneMessage verifies that the remainder of a batch also stays in one message after its
+// first transaction has become final.
+func TestRestOfBatchIsForwardedInOneMessage(t *testing.T) {
 	b := newTrackerFixture(t)
 	b.lead("node1", 1)
 	b.submit(1, 0)
 	b.submit(1, 1)
-	b.startList(api.MaxList)
+	b.startList(api.MaxBatchSize)
 	b.sendQueued()
 	b.finalize(b.raw(0, 0))
 	v := &replication.View{Leader: "node1", Term: 2, Leading: true}
 	b.LeaderChanged(v)
-	for _, want := range []int{2, api.MaxList - 1} {
+	for _, want := range []int{2, api.MaxBatchSize - 1} {
 		if f := b.nextForward(v); len(f.batch) != want {
 			t.Fatalf("a message of %d forwarded transactions, want %d", len(f.batch), want)
 		}
 	}
 }
 
-// TestListWithoutRoomHasNoGap verifies that once a transaction in a batch is refused for lack of room, a smaller
+// TestOverloadedBatchHasNoGap verifies that once a transaction in a batch is refused for lack of room, a smaller
 // transaction after it is refused too. Otherwise it would be rejected later because of the nonce gap.
-func TestListWithoutRoomHasNoGap(t *testing.T) {
+func TestOverloadedBatchHasNoGap(t *testing.T) {
 	b := newTrackerFixture(t)
 	raw := []*block.Tx{b.raw(0, 0), b.raw(0, 1), b.raw(0, 2)}
 	raw[1] = block.SignTx(b.keys[0], append(raw[1].Payload, ' '))
 	b.view.Store(&replication.View{Leader: "node2", Term: 1})
-	b.room = fairshare.NewBacklog(100, raw[0].Size()+raw[2].Size())
+	b.backlog = fairshare.NewBacklog(100, raw[0].Size()+raw[2].Size())
 	for i, got := range b.Submit(t.Context(), b.parsed(raw...), api.WaitAccepted) {
 		refusal, _ := errors.AsType[*api.Error](got.Err)
 		if overloaded := refusal != nil && refusal.Code == api.CodeOverloaded; overloaded != (i > 0) {
@@ -166,7 +166,7 @@ func TestAcceptedWaitsForLeader(t *testing.T) {
 		accepted       bool
 	}{
 		"a leader is elected": {elect, time.Second, true},
-		"no leader":           {func(*trackerFixture) {}, NoLeaderAfter, false},
+		"no leader":           {func(*trackerFixture) {}, NoLeaderTimeout, false},
 		"the node stops":      {(*trackerFixture).Stop, time.Second, false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -204,10 +204,10 @@ func TestAcceptedWithoutLeaderReportsAnEarlierAttempt(t *testing.T) {
 	})
 }
 
-// TestAttemptsGoToThePresentLeader covers a race during a leader change. The forwarding goroutine loads the view and
+// TestAttemptsGoToCurrentLeader covers a race during a leader change. The forwarding goroutine loads the view and
 // then takes the lock, while the owner loop stores the view and then calls LeaderChanged. Wherever either of them
 // pauses, attempts must go to the current leader, in nonce order.
-func TestAttemptsGoToThePresentLeader(t *testing.T) {
+func TestAttemptsGoToCurrentLeader(t *testing.T) {
 	b := newTrackerFixture(t)
 	b.lead("node2", 1)
 	b.submit(0, 0)
@@ -222,7 +222,7 @@ func TestAttemptsGoToThePresentLeader(t *testing.T) {
 		b.wg.Done()
 		t.Fatal("forwarded transactions go to the replaced leader")
 	}
-	ctx, cancel := b.untilReplaced("node2", forwardTimeout)
+	ctx, cancel := b.leaderContext("node2", forwardTimeout)
 	defer cancel()
 	if ctx.Err() == nil {
 		t.Error("a request to the replaced leader waits for its timeout")

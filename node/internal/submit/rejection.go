@@ -30,7 +30,7 @@ func (t *Tracker) ReceiveRejection(r peerapi.Rejection) {
 
 // rejections returns the rejections of the selected transactions in nonce order, so that a rejection is settled before
 // the rejections that its unused nonce has caused. The caller holds the lock.
-func (t *Tracker) rejections(selected func(*pending) bool) []*peerapi.Rejection {
+func (t *Tracker) rejections(selected func(*pendingTx) bool) []*peerapi.Rejection {
 	var list []*peerapi.Rejection
 	for _, p := range t.rejected {
 		if p.rejection != nil && selected(p) {
@@ -46,7 +46,7 @@ func (t *Tracker) rejections(selected func(*pending) bool) []*peerapi.Rejection 
 // settleDeferred settles the rejections that were deferred until this sweep.
 func (t *Tracker) settleDeferred() {
 	t.mu.Lock()
-	due := t.rejections(func(p *pending) bool { return p.rejection == p.deferred })
+	due := t.rejections(func(p *pendingTx) bool { return p.rejection == p.deferred })
 	t.mu.Unlock()
 	for _, r := range due {
 		t.settle(r, true)
@@ -74,12 +74,12 @@ func (t *Tracker) settle(r *peerapi.Rejection, swept bool) {
 		t.cfg.Logger.Error().Err(err).Msg("failed to check a transaction rejection against the chain")
 		return
 	}
-	receipt, included, base, err := t.cfg.History.LookUp(r.Hash)
+	receipt, included, base, err := t.cfg.History.LookupLocal(r.Hash)
 	if err != nil {
 		t.cfg.Logger.Error().Err(err).Msg("failed to look up rejected transaction")
 		return
 	}
-	overtook := t.overtook(r)
+	overtook := t.arrivedOutOfOrder(r)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	p := t.pending[r.Hash]
@@ -89,7 +89,7 @@ func (t *Tracker) settle(r *peerapi.Rejection, swept bool) {
 		t.finish(p, receipt, nil)
 	case overtook && swept:
 		t.resubmit(p)
-	case overtook && p.mayRepeat(t.cfg.Pool.Uptime()):
+	case overtook && p.mayResend(t.cfg.Pool.Uptime()):
 		// The leader would reject an immediate attempt again. And the earlier transaction may have been rejected too,
 		// with its rejection still on the way, in which case the client has to fill the nonce.
 		p.deferred = r
@@ -97,7 +97,7 @@ func (t *Tracker) settle(r *peerapi.Rejection, swept bool) {
 		// This very transaction may have used the nonce, in a block that this node does not have. Start a single
 		// lookup on the other members.
 		delete(t.rejected, r.Hash)
-		t.wg.Go(func() { t.askReceipt(p, r) })
+		t.wg.Go(func() { t.fetchReceipt(p, r) })
 	case hash != r.DecidedOn.Hash:
 		t.resubmit(p) // the rejection was based on a discarded block, so the leader must decide again
 		t.signal()
@@ -107,15 +107,15 @@ func (t *Tracker) settle(r *peerapi.Rejection, swept bool) {
 }
 
 // nonceWasUsed reports whether r rejects p because its nonce is too low.
-func (p *pending) nonceWasUsed(r *peerapi.Rejection) bool {
+func (p *pendingTx) nonceWasUsed(r *peerapi.Rejection) bool {
 	return r.Err.Kind == chain.BadNonce && p.tx.Nonce() < r.Err.ExpectedNonce
 }
 
-// overtook reports whether r rejects a transaction only because it reached the leader ahead of the account's earlier
-// nonces. This can happen because messages are reordered, or because a resent transaction arrives after its
+// arrivedOutOfOrder reports whether r rejects a transaction only because it reached the leader ahead of the account's
+// earlier nonces. This can happen because messages are reordered, or because a resent transaction arrives after its
 // successors. We conclude that the client left no gap if the missing nonces have been used since, or if the first and
 // the last of them are pending on this node.
-func (t *Tracker) overtook(r *peerapi.Rejection) bool {
+func (t *Tracker) arrivedOutOfOrder(r *peerapi.Rejection) bool {
 	t.mu.Lock()
 	p := t.pending[r.Hash]
 	t.mu.Unlock()
@@ -141,23 +141,23 @@ func (t *Tracker) overtook(r *peerapi.Rejection) bool {
 	}
 }
 
-// repeatFor is how long we keep resending a transaction that reached the leader ahead of earlier nonces. It leaves
+// resendWindow is how long we keep resending a transaction that reached the leader ahead of earlier nonces. It leaves
 // time to resend the earlier transactions if they were lost. Without a limit, a client could keep a failing nonce
 // pending and have all later transactions resent many times.
-const repeatFor = forwardTimeout + defaultAskAfter
+const resendWindow = forwardTimeout + defaultPollAfter
 
-// mayRepeat reports whether p may still be resent. The first call starts the repeatFor period. The caller holds the
+// mayResend reports whether p may still be resent. The first call starts the resendWindow period. The caller holds the
 // lock.
-func (p *pending) mayRepeat(now time.Duration) bool {
-	if p.repeatUntil == 0 {
-		p.repeatUntil = now + repeatFor
+func (p *pendingTx) mayResend(now time.Duration) bool {
+	if p.resendUntil == 0 {
+		p.resendUntil = now + resendWindow
 	}
-	return now < p.repeatUntil
+	return now < p.resendUntil
 }
 
 // resubmit forgets the latest attempt and its rejection, and sends the transaction to the leader again. The caller
 // holds the lock.
-func (t *Tracker) resubmit(p *pending) {
+func (t *Tracker) resubmit(p *pendingTx) {
 	p.rejection = nil
 	p.term = 0
 	p.number = 0
@@ -165,13 +165,13 @@ func (t *Tracker) resubmit(p *pending) {
 	t.enqueue(p)
 }
 
-// askAgainAfter is the delay before retrying a receipt lookup that no member could answer.
-const askAgainAfter = 300 * time.Millisecond
+// receiptRetryDelay is the delay before retrying a receipt lookup that no member could answer.
+const receiptRetryDelay = 300 * time.Millisecond
 
-// askReceipt determines the outcome of a transaction whose nonce was used in a part of the chain that only other
-// members store. The transaction itself may have used the nonce, so askReceipt queries those members for its receipt
+// fetchReceipt determines the outcome of a transaction whose nonce was used in a part of the chain that only other
+// members store. The transaction itself may have used the nonce, so fetchReceipt queries those members for its receipt
 // until it gets a definitive result.
-func (t *Tracker) askReceipt(p *pending, r *peerapi.Rejection) {
+func (t *Tracker) fetchReceipt(p *pendingTx, r *peerapi.Rejection) {
 	for {
 		receipt, included, err := t.receiptOfUsedNonce(t.ctx, r.Hash, p.tx.AccountNonce(), p.unusedAt)
 		gone := isGone(err)
@@ -192,7 +192,7 @@ func (t *Tracker) askReceipt(p *pending, r *peerapi.Rejection) {
 			return
 		}
 		select {
-		case <-time.After(askAgainAfter):
+		case <-time.After(receiptRetryDelay):
 		case <-t.ctx.Done():
 			return
 		}

@@ -16,9 +16,9 @@ func TestRejectionOfAnOldAttempt_Mutation(t *testing.T) {
 	b.want(rejectedOldCopy(b), api.CodeRejected)
 }
 
-// TestMessageThatWasGivenUp_Mutation shows that, with the rules disabled, a leader admits a message that its origin has
+// TestAbandonedMessage_Mutation shows that, with the rules disabled, a leader admits a message that its origin has
 // abandoned.
-func TestMessageThatWasGivenUp_Mutation(t *testing.T) {
+func TestAbandonedMessage_Mutation(t *testing.T) {
 	b := newTrackerFixture(t)
 	b.Break(FaultAnyCopy)
 	if !copiesAfterGivingUp(b) {

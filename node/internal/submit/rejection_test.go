@@ -18,24 +18,24 @@ import (
 
 // rejectedOldCopy delivers the rejection of a transaction's first attempt after the origin has made a second attempt,
 // and returns the pending transaction.
-func rejectedOldCopy(b *trackerFixture) *pending {
+func rejectedOldCopy(b *trackerFixture) *pendingTx {
 	b.lead("node2", 1)
 	p := b.submit(0, 0)
 	b.respond(b.next("node2", false), peerapi.ForwardAccepted)
 	old := b.rejection(p)
-	b.pass(defaultAskAfter + 1)
-	b.answerQuestion()
+	b.pass(defaultPollAfter + 1)
+	b.respondToPoll()
 	b.sendQueued()
 	b.respond(b.next("node2", false), peerapi.ForwardAccepted)
 	b.ReceiveRejection(old)
 	return p
 }
 
-// answerQuestion responds to the origin's Held request, saying that the leader no longer holds the transaction. If the
-// rules are disabled, there is no such request, and answerQuestion does nothing.
-func (b *trackerFixture) answerQuestion() {
+// respondToPoll responds to the origin's Held request, saying that the leader no longer holds the transaction. If the
+// rules are disabled, there is no such request, and respondToPoll does nothing.
+func (b *trackerFixture) respondToPoll() {
 	b.Tracker.mu.Lock()
-	asking := b.asking
+	asking := b.polling
 	b.Tracker.mu.Unlock()
 	if asking {
 		b.respond(b.next("node2", true), 0)
@@ -56,7 +56,7 @@ func TestRejectionOfAnOldAttempt(t *testing.T) {
 // whether the leader accepts the transaction in the abandoned message.
 func copiesAfterGivingUp(b *trackerFixture) bool {
 	b.lead("node1", 1)
-	origin := NewSender(core.Inc{2}, 1)
+	origin := NewSequencer(core.Inc{2}, 1)
 	old := origin.Next(1)
 	origin.Done(old.Number)
 	next := origin.Next(1)
@@ -67,9 +67,9 @@ func copiesAfterGivingUp(b *trackerFixture) bool {
 	return b.Forward(b.t.Context(), "node2", old, []peerapi.Forwarded{{Tx: b.raw(1, 0)}})[0] == peerapi.ForwardAccepted
 }
 
-// TestMessageThatWasGivenUp verifies that a leader refuses a message that the origin had already abandoned when it sent
+// TestAbandonedMessage verifies that a leader refuses a message that the origin had already abandoned when it sent
 // a later, admitted message (T2).
-func TestMessageThatWasGivenUp(t *testing.T) {
+func TestAbandonedMessage(t *testing.T) {
 	if copiesAfterGivingUp(newTrackerFixture(t)) {
 		t.Error("its forwarded transactions are in the pool")
 	}
@@ -80,10 +80,13 @@ func TestMessageThatWasGivenUp(t *testing.T) {
 func TestAttemptsOfOthers(t *testing.T) {
 	b := newTrackerFixture(t)
 	b.lead("node1", 2)
-	stamp := func(inc core.Inc, term core.Term) peerapi.Stamp { s := NewSender(inc, 1); return s.Next(term) }
+	stamp := func(inc core.Inc, term core.Term) peerapi.ForwardStamp {
+		s := NewSequencer(inc, 1)
+		return s.Next(term)
+	}
 	for _, x := range []struct {
 		name, from string
-		stamp      peerapi.Stamp
+		stamp      peerapi.ForwardStamp
 	}{
 		{"an earlier term", "node2", stamp(core.Inc{2}, 1)},
 		{"another incarnation", "node2", stamp(core.Inc{3}, 2)},
@@ -156,17 +159,17 @@ func TestRejectionOnALostBlock(t *testing.T) {
 	b.wantOpen(p)
 }
 
-// TestMessageOfAnAnsweredTransaction verifies that a message in flight is abandoned once its transaction's client has
+// TestMessageForCompletedTransaction verifies that a message in flight is abandoned once its transaction's client has
 // received a response. The client may resubmit the same bytes and be rejected, and the old attempt must not be executed
 // after that.
-func TestMessageOfAnAnsweredTransaction(t *testing.T) {
+func TestMessageForCompletedTransaction(t *testing.T) {
 	b := newTrackerFixture(t)
 	b.lead("node2", 2)
 	p := b.submit(0, 0)
 	r := b.next("node2", false)
 	b.Tracker.mu.Lock()
-	b.giveUp(p, api.NoLeader(0))
-	next := b.sender.Next(2)
+	b.abandon(p, api.NoLeader(0))
+	next := b.sequencer.Next(2)
 	b.Tracker.mu.Unlock()
 	if len(next.Open) > 0 {
 		t.Errorf("the next message lists %v, of which the first is %d", next.Open, r.stamp.Number)
@@ -175,17 +178,17 @@ func TestMessageOfAnAnsweredTransaction(t *testing.T) {
 	b.want(p, api.CodeUnknownOutcome)
 }
 
-// TestOthersAreAskedOnce covers a rejected nonce that the transaction itself may have used, in a block that only other
+// TestPeersAreQueriedOnce covers a rejected nonce that the transaction itself may have used, in a block that only other
 // members still store. The Tracker must ask them only once, however many blocks become final before they respond.
-func TestOthersAreAskedOnce(t *testing.T) {
+func TestPeersAreQueriedOnce(t *testing.T) {
 	b := newTrackerFixture(t)
 	b.lead("node2", 1)
 	p := b.submit(0, 0)
 	b.respond(b.next("node2", false), peerapi.ForwardAccepted)
-	asked, answer := make(chan struct{}, 2), make(chan struct{})
+	asked, response := make(chan struct{}, 2), make(chan struct{})
 	b.receipts = func(block.Hash) (api.Receipt, bool, error) {
 		asked <- struct{}{}
-		<-answer
+		<-response
 		return api.Receipt{}, false, nil
 	}
 	b.finalize(b.raw(1, 0))
@@ -195,10 +198,10 @@ func TestOthersAreAskedOnce(t *testing.T) {
 	b.base = 2
 	b.ReceiveRejection(r)
 	<-asked
-	if open := b.answer(&block.Block{Header: block.Header{Height: 3}}); len(open) > 0 {
+	if open := b.completeIncluded(&block.Block{Header: block.Header{Height: 3}}); len(open) > 0 {
 		t.Error("the next final block has the others asked again")
 	}
-	close(answer)
+	close(response)
 	b.want(p, api.CodeBadNonce)
 }
 
@@ -285,9 +288,9 @@ func TestReceiptOfAnOldVersion(t *testing.T) {
 	}
 }
 
-// TestRejectionOfAnAttemptThatOvertook verifies that a "nonce too high" rejection is returned to the client only if the
+// TestOutOfOrderAttemptRejection verifies that a "nonce too high" rejection is returned to the client only if the
 // client really left a gap. If the transaction merely overtook earlier nonces, it is forwarded again.
-func TestRejectionOfAnAttemptThatOvertook(t *testing.T) {
+func TestOutOfOrderAttemptRejection(t *testing.T) {
 	for name, c := range map[string]struct {
 		pending []uint64 // pending nonces besides 3, which the leader rejects because it expects 0
 		final   uint64   // how many nonces become final before the rejection arrives
@@ -318,7 +321,7 @@ func TestRejectionOfAnAttemptThatOvertook(t *testing.T) {
 				return
 			}
 			b.wantOpen(p)
-			b.pass(sweepEvery)
+			b.pass(sweepInterval)
 			if copies := b.pool[p.tx.Hash()]; len(copies) != 2 {
 				t.Errorf("the leader got the forwarded transactions %v", copies)
 			}
@@ -333,19 +336,19 @@ func TestRejectionOfAnAttemptThatOvertook(t *testing.T) {
 	}
 }
 
-// TestRepeatsOfAnAttemptThatOvertookEnd verifies that the retries end eventually: an earlier nonce that stays pending
-// for repeatFor counts as a gap.
-func TestRepeatsOfAnAttemptThatOvertookEnd(t *testing.T) {
+// TestOutOfOrderResendsAreBounded verifies that the retries end eventually: an earlier nonce that stays pending
+// for resendWindow counts as a gap.
+func TestOutOfOrderResendsAreBounded(t *testing.T) {
 	b := newTrackerFixture(t)
 	b.lead("node1", 1)
 	b.submit(0, 0)
 	p := b.submit(0, 1)
-	for range repeatFor/sweepEvery + 1 {
+	for range resendWindow/sweepInterval + 1 {
 		b.wantOpen(p)
 		r := b.rejection(p)
 		r.Err = chain.TxError{Kind: chain.BadNonce}
 		b.ReceiveRejection(r)
-		b.pass(sweepEvery)
+		b.pass(sweepInterval)
 	}
 	b.want(p, api.CodeBadNonce)
 }
@@ -361,7 +364,7 @@ func TestRefusalsDoNotPostponeTheSweep(t *testing.T) {
 		b.respond(b.next("node2", false), peerapi.ForwardNotLeader)
 		postponed += b.nextSweep()
 	}
-	if postponed == 0 || postponed > 2*sweepEvery {
+	if postponed == 0 || postponed > 2*sweepInterval {
 		t.Errorf("the sweep may come after %v", postponed)
 	}
 }
@@ -372,14 +375,14 @@ func TestRefusalsArriveBeforeTheirCause(t *testing.T) {
 	b := newTrackerFixture(t)
 	b.lead("node1", 1)
 	overdraft, second, third := b.submit(0, 0), b.submit(0, 1), b.submit(0, 2)
-	for _, p := range []*pending{third, second} {
+	for _, p := range []*pendingTx{third, second} {
 		r := b.rejection(p)
 		r.Err = chain.TxError{Kind: chain.BadNonce}
 		b.ReceiveRejection(r)
 		b.wantOpen(p)
 	}
 	b.ReceiveRejection(b.rejection(overdraft))
-	b.pass(sweepEvery)
+	b.pass(sweepInterval)
 	b.want(overdraft, api.CodeRejected)
 	b.want(second, api.CodeBadNonce)
 	b.want(third, api.CodeBadNonce)

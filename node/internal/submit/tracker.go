@@ -29,11 +29,11 @@ type Config struct {
 	// have received them.
 	MaxPending      int
 	MaxPendingBytes int
-	// PendingFor is how long a transaction may stay pending before the Tracker gives up on it.
-	PendingFor time.Duration
-	// AskAfter is how long we wait for news about an accepted transaction before we ask the leader whether it still
+	// PendingTimeout is how long a transaction may stay pending before the Tracker gives up on it.
+	PendingTimeout time.Duration
+	// PollAfter is how long we wait for news about an accepted transaction before we ask the leader whether it still
 	// holds it. The default is one second.
-	AskAfter time.Duration
+	PollAfter time.Duration
 	// RequireGenesis makes this node refuse client transactions that do not include the genesis block's hash.
 	RequireGenesis bool
 	Logger         zerolog.Logger
@@ -41,9 +41,9 @@ type Config struct {
 	View     *pubsub.Value[replication.View] // replication status published by the owner loop
 	Events   *pubsub.Topic[api.Event]        // receives an event for each failed transaction
 	Executor *chain.Executor
-	Election interface{ Status() core.Status }            // implemented by *driver.Node
-	Health   interface{ NoSpace() bool }                  // implemented by *cluster.Health
-	Network  interface{ PaceTo(id string) time.Duration } // implemented by *cluster.Speed; nil disables pacing
+	Election interface{ Status() core.Status }                        // implemented by *driver.Node
+	Health   interface{ NoSpace() bool }                              // implemented by *cluster.Health
+	Network  interface{ PipelineIntervalTo(id string) time.Duration } // implemented by *cluster.LatencyMonitor; nil disables pacing
 	Peers    Peers
 	Pool     Pool
 	Chain    Chain
@@ -66,10 +66,10 @@ type Chain interface {
 	HashAt(h block.Height) (block.Hash, error)
 }
 
-// History looks up the receipts of final transactions; see [repair.History]. LookUp is local, whereas
+// History looks up the receipts of final transactions; see [repair.History]. LookupLocal is local, whereas
 // ReceiptOfUsedNonce also queries other members.
 type History interface {
-	LookUp(tx block.Hash) (r api.Receipt, found bool, base block.Height, err error)
+	LookupLocal(tx block.Hash) (r api.Receipt, found bool, base block.Height, err error)
 	ReceiptOfUsedNonce(ctx context.Context, tx block.Hash, nonce chain.AccountNonce, unusedAt block.Height,
 	) (r api.Receipt, found bool, err error)
 }
@@ -82,7 +82,7 @@ type Reader interface {
 
 // Peers sends requests to other members. *peerapi.Client implements it.
 type Peers interface {
-	Forward(ctx context.Context, leader string, s peerapi.Stamp, txs []peerapi.Forwarded) ([]byte, error)
+	Forward(ctx context.Context, leader string, s peerapi.ForwardStamp, txs []peerapi.Forwarded) ([]byte, error)
 	Held(ctx context.Context, leader string, term core.Term, hashes []block.Hash) ([]byte, error)
 	SendRejection(to string, r peerapi.Rejection) error
 }
@@ -101,37 +101,37 @@ type Tracker struct {
 	stopAccepting context.CancelFunc
 
 	mu       sync.Mutex
-	pending  map[block.Hash]*pending
+	pending  map[block.Hash]*pendingTx
 	nonces   map[chain.AccountNonce]int // the number of pending transactions with each nonce
 	bytes    int64                      // total size of the pending transactions
-	rejected map[block.Hash]*pending    // transactions rejected on a block that is not final yet
-	queue    []*pending                 // transactions waiting to be forwarded to the leader
+	rejected map[block.Hash]*pendingTx  // transactions rejected on a block that is not final yet
+	queue    []*pendingTx               // transactions waiting to be forwarded to the leader
 	unsorted bool                       // set if queue needs to be sorted by compareTags
 	serial   uint64                     // serial number of the most recent pending record
 	stopped  bool                       // set by Stop; no further transactions are accepted
 
-	room      *fairshare.Backlog
-	displaced []*pending                  // transactions evicted by the running add call
-	clients   map[fairshare.Client]*share // clients that have pending transactions
-	served    uint64                      // highest start tag forwarded so far; see share
+	backlog   *fairshare.Backlog
+	displaced []*pendingTx                      // transactions evicted by the running add call
+	clients   map[fairshare.Client]*clientShare // clients that have pending transactions
+	served    uint64                            // highest start tag forwarded so far; see share
 
-	sender       Sender
+	sequencer    Sequencer
 	forwards     int           // number of messages in flight to other members
 	forwardBytes int           // total size of the messages in flight
 	forwardedAt  time.Duration // uptime at which the latest message was sent
-	paced        *time.Timer   // fires when pacing allows the next message; see mayForward
+	paced        *time.Timer   // fires when pacing allows the next message; see hasForwardSlot
 
-	asking    bool          // set while ask is running
+	polling   bool          // set while ask is running
 	sweeping  bool          // set if the sweep timer is running or about to be started
-	retrySoon bool          // schedule the next sweep after retry instead of sweepEvery
+	retrySoon bool          // schedule the next sweep after retry instead of sweepInterval
 	retry     time.Duration // exponential backoff, reset when the leader changes
 	session   session
 	term      core.Term // current term of session.leader
 
-	leads          core.Term             // term in which this node is the leader, or 0
-	acked          bool                  // a majority has acknowledged this leader's takeover
-	heldRejections []execution.Rejection // held back until acked is set
-	windows        map[string]*Window    // keyed by the forwarding node's ID
+	isLeader       core.Term               // term in which this node is the leader, or 0
+	acked          bool                    // a majority has acknowledged this leader's takeover
+	heldRejections []execution.Rejection   // held back until acked is set
+	windows        map[string]*DedupWindow // keyed by the forwarding node's ID
 }
 
 // session represents the period during which one member is the leader. When the session ends, outstanding requests to
@@ -142,28 +142,28 @@ type session struct {
 	end    context.CancelFunc
 }
 
-// NoLeaderAfter is how long a transaction waits for a leader to be elected, provided that no leader has received it
+// NoLeaderTimeout is how long a transaction waits for a leader to be elected, provided that no leader has received it
 // yet.
-const NoLeaderAfter = 5 * time.Second
+const NoLeaderTimeout = 5 * time.Second
 
 const (
-	defaultAskAfter = time.Second
-	// sweepEvery is how often pending transactions are checked for retries and timeouts. retryAfter is the initial
+	defaultPollAfter = time.Second
+	// sweepInterval is how often pending transactions are checked for retries and timeouts. retryAfter is the initial
 	// backoff after a failed attempt to forward a transaction.
-	sweepEvery = 100 * time.Millisecond
-	retryAfter = 5 * time.Millisecond
+	sweepInterval = 100 * time.Millisecond
+	retryAfter    = 5 * time.Millisecond
 )
 
 // New returns a Tracker. Call Run once to start it, and Close when done.
 func New(cfg Config) *Tracker {
-	if cfg.AskAfter == 0 {
-		cfg.AskAfter = defaultAskAfter
+	if cfg.PollAfter == 0 {
+		cfg.PollAfter = defaultPollAfter
 	}
 	t := &Tracker{
-		cfg: cfg, wake: make(chan struct{}, 1), sender: NewSender(cfg.Inc, cfg.Boot), retry: retryAfter,
-		pending: map[block.Hash]*pending{}, rejected: map[block.Hash]*pending{}, windows: map[string]*Window{},
-		nonces: map[chain.AccountNonce]int{}, room: fairshare.NewBacklog(cfg.MaxPending, cfg.MaxPendingBytes),
-		clients: map[fairshare.Client]*share{}, paced: time.NewTimer(time.Hour),
+		cfg: cfg, wake: make(chan struct{}, 1), sequencer: NewSequencer(cfg.Inc, cfg.Boot), retry: retryAfter,
+		pending: map[block.Hash]*pendingTx{}, rejected: map[block.Hash]*pendingTx{}, windows: map[string]*DedupWindow{},
+		nonces: map[chain.AccountNonce]int{}, backlog: fairshare.NewBacklog(cfg.MaxPending, cfg.MaxPendingBytes),
+		clients: map[fairshare.Client]*clientShare{}, paced: time.NewTimer(time.Hour),
 	}
 	t.paced.Stop()
 	t.ctx, t.cancel = context.WithCancel(context.Background())
@@ -178,7 +178,7 @@ func (t *Tracker) Stop() {
 	t.stopped = true
 	t.stopAccepting()
 	for _, p := range t.pending {
-		t.giveUp(p, api.NoLeader(0))
+		t.abandon(p, api.NoLeader(0))
 	}
 }
 
@@ -226,16 +226,16 @@ func (t *Tracker) nextSweep() time.Duration {
 	switch {
 	case len(t.pending) == 0 || t.sweeping && !soon:
 		return 0
-	case t.sweeping && t.retry == sweepEvery:
+	case t.sweeping && t.retry == sweepInterval:
 		return 0 // the running timer fires sooner, and resetting it on each refusal would starve the sweep
 	case soon:
 		t.sweeping = true
 		wait := t.retry
-		t.retry = min(2*t.retry, sweepEvery)
+		t.retry = min(2*t.retry, sweepInterval)
 		return wait
 	}
 	t.sweeping = true
-	return sweepEvery
+	return sweepInterval
 }
 
 // sweep resends the transactions that the leader may have lost, and gives up on those that have timed out. It returns
@@ -246,25 +246,25 @@ func (t *Tracker) sweep() bool {
 	defer t.mu.Unlock()
 	now := t.cfg.Pool.Uptime()
 	v := t.cfg.View.Load()
-	var silent []question
+	var silent []pollEntry
 	for _, p := range t.pending {
 		age := now - p.since
 		switch {
-		case age > t.cfg.PendingFor, age > NoLeaderAfter && v.Leader == "" && !p.mayBeProposed():
-			t.giveUp(p, api.NoLeader(0))
+		case age > t.cfg.PendingTimeout, age > NoLeaderTimeout && v.Leader == "" && !p.mayBeProposed():
+			t.abandon(p, api.NoLeader(0))
 		case p.forwarding || p.rejection != nil || v.Leader == "":
 		case p.term != v.Term:
 			t.enqueue(p)
-		case now-p.confirmed <= t.cfg.AskAfter:
+		case now-p.confirmed <= t.cfg.PollAfter:
 		case p.held:
-			silent = append(silent, question{p, p.number})
+			silent = append(silent, pollEntry{p, p.number})
 		default:
 			t.enqueue(p)
 		}
 	}
-	if len(silent) > 0 && !t.asking && !t.stopped {
-		t.asking = true
-		t.wg.Go(func() { t.ask(v, silent) })
+	if len(silent) > 0 && !t.polling && !t.stopped {
+		t.polling = true
+		t.wg.Go(func() { t.pollLeader(v, silent) })
 	}
 	t.sweeping = len(t.pending) > 0
 	return t.sweeping
@@ -311,7 +311,7 @@ func (t *Tracker) SnapshotInstalled(st *chain.State) {
 	if len(t.pending) == 0 {
 		return
 	}
-	waiting := make([]*pending, 0, len(t.pending))
+	waiting := make([]*pendingTx, 0, len(t.pending))
 	for _, p := range t.pending {
 		waiting = append(waiting, p)
 		if p.rejection != nil && p.rejection.DecidedOn.Height <= st.Height() {
@@ -321,7 +321,7 @@ func (t *Tracker) SnapshotInstalled(st *chain.State) {
 	t.signal()
 	t.wg.Go(func() {
 		for _, p := range waiting {
-			if used, r, err := t.usedNonce(t.ctx, p.tx, st, p.unusedAt); used && t.ctx.Err() == nil {
+			if used, r, err := t.checkUsedNonce(t.ctx, p.tx, st, p.unusedAt); used && t.ctx.Err() == nil {
 				t.mu.Lock()
 				t.finish(p, r, err)
 				t.mu.Unlock()

@@ -50,11 +50,11 @@ type trackerFixture struct {
 
 // request is a request from the Tracker to another node. It blocks until the test responds.
 type request struct {
-	leader string
-	stamp  peerapi.Stamp
-	hashes []block.Hash
-	held   bool // true for a Held request, false for Forward
-	answer chan []byte
+	leader   string
+	stamp    peerapi.ForwardStamp
+	hashes   []block.Hash
+	held     bool // true for a Held request, false for Forward
+	response chan []byte
 }
 
 func newTrackerFixture(t *testing.T) *trackerFixture {
@@ -82,8 +82,8 @@ func newTrackerFixture(t *testing.T) *trackerFixture {
 	b.view.Store(&replication.View{})
 	b.Tracker = New(Config{
 		ID: "node1", Inc: core.Inc{1}, Boot: 1, MaxPending: 10_000, MaxPendingBytes: 1 << 20,
-		PendingFor: 30 * time.Second,
-		Logger:     zerolog.Nop(), View: &b.view, Events: &pubsub.Topic[api.Event]{}, Executor: b.exec,
+		PendingTimeout: 30 * time.Second,
+		Logger:         zerolog.Nop(), View: &b.view, Events: &pubsub.Topic[api.Event]{}, Executor: b.exec,
 		Election: b, Health: b, Peers: peers{b}, Pool: pool{b}, Chain: b, History: b, Reader: b,
 	})
 	t.Cleanup(func() { _ = b.Close() })
@@ -133,7 +133,7 @@ func (b *trackerFixture) lead(leader string, term core.Term) {
 }
 
 // submit submits a client's transaction without waiting for the response.
-func (b *trackerFixture) submit(user int, nonce uint64) *pending {
+func (b *trackerFixture) submit(user int, nonce uint64) *pendingTx {
 	b.t.Helper()
 	p, err := b.startOne(b.raw(user, nonce))
 	if err != nil {
@@ -156,12 +156,12 @@ func (b *trackerFixture) next(leader string, held bool) request {
 // respond responds to a request with the same code for every transaction, and waits until the Tracker has processed the
 // response.
 func (b *trackerFixture) respond(r request, code byte) {
-	r.answer <- slices.Repeat([]byte{code}, len(r.hashes))
+	r.response <- slices.Repeat([]byte{code}, len(r.hashes))
 	b.wg.Wait()
 }
 
 // rejection returns a rejection of the latest attempt of p, decided on the latest final block.
-func (b *trackerFixture) rejection(p *pending) peerapi.Rejection {
+func (b *trackerFixture) rejection(p *pendingTx) peerapi.Rejection {
 	top := b.final[len(b.final)-1]
 	b.Tracker.mu.Lock()
 	defer b.Tracker.mu.Unlock()
@@ -192,7 +192,7 @@ func (b *trackerFixture) finalize(txs ...*block.Tx) {
 	b.Finalized(blk)
 }
 
-func (b *trackerFixture) wantOpen(p *pending) {
+func (b *trackerFixture) wantOpen(p *pendingTx) {
 	b.t.Helper()
 	select {
 	case <-p.done:
@@ -202,7 +202,7 @@ func (b *trackerFixture) wantOpen(p *pending) {
 }
 
 // want checks that p has been resolved with the given error code, or with a receipt if code is empty.
-func (b *trackerFixture) want(p *pending, code api.Code) {
+func (b *trackerFixture) want(p *pendingTx, code api.Code) {
 	b.t.Helper()
 	b.wg.Wait()
 	select {
@@ -219,21 +219,21 @@ func (b *trackerFixture) want(p *pending, code api.Code) {
 type peers struct{ b *trackerFixture }
 
 func (p peers) ask(ctx context.Context, r request) ([]byte, error) {
-	r.answer = make(chan []byte, 1)
+	r.response = make(chan []byte, 1)
 	select {
 	case p.b.requests <- r:
 	case <-ctx.Done():
 		return nil, peer.ErrNotConnected
 	}
 	select {
-	case codes := <-r.answer:
+	case codes := <-r.response:
 		return codes, nil
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
 }
 
-func (p peers) Forward(ctx context.Context, leader string, s peerapi.Stamp, txs []peerapi.Forwarded) ([]byte, error) {
+func (p peers) Forward(ctx context.Context, leader string, s peerapi.ForwardStamp, txs []peerapi.Forwarded) ([]byte, error) {
 	hashes := make([]block.Hash, len(txs))
 	for i, tx := range txs {
 		hashes[i] = tx.Hash()
@@ -308,7 +308,7 @@ func (b *trackerFixture) HashAt(h block.Height) (block.Hash, error) {
 	return b.final[h].Hash(), nil
 }
 
-func (b *trackerFixture) LookUp(hash block.Hash) (api.Receipt, bool, block.Height, error) {
+func (b *trackerFixture) LookupLocal(hash block.Hash) (api.Receipt, bool, block.Height, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, blk := range b.final[b.base:] {
@@ -324,16 +324,16 @@ func (b *trackerFixture) LookUp(hash block.Hash) (api.Receipt, bool, block.Heigh
 
 func (b *trackerFixture) ReceiptOfUsedNonce(_ context.Context, hash block.Hash, _ chain.AccountNonce, unusedAt block.Height,
 ) (api.Receipt, bool, error) {
-	r, found, base, err := b.LookUp(hash)
+	r, found, base, err := b.LookupLocal(hash)
 	if found || base <= unusedAt+1 {
 		return r, found, err
 	}
 	return b.receipts(hash)
 }
 
-// TestOneAnswerAcrossLeaders verifies that a client receives exactly one response across two leader changes. A late
+// TestOneResponseAcrossLeaders verifies that a client receives exactly one response across two leader changes. A late
 // rejection from an earlier leader must be ignored.
-func TestOneAnswerAcrossLeaders(t *testing.T) {
+func TestOneResponseAcrossLeaders(t *testing.T) {
 	b := newTrackerFixture(t)
 	p := b.submit(0, 0) // there is no leader
 	b.lead("node2", 1)
@@ -365,7 +365,7 @@ func TestQueueIsBounded(t *testing.T) {
 	for nonce := range uint64(3 * maxForwardTxs) {
 		p := b.submit(0, nonce)
 		b.Tracker.mu.Lock()
-		b.giveUp(p, api.NoLeader(0))
+		b.abandon(p, api.NoLeader(0))
 		b.Tracker.mu.Unlock()
 	}
 	if len(b.queue) > maxForwardTxs+1 {
@@ -392,14 +392,14 @@ func TestQueueIsBounded(t *testing.T) {
 func TestGivingUp(t *testing.T) {
 	b := newTrackerFixture(t)
 	unseen := b.submit(0, 0)
-	b.pass(NoLeaderAfter + 1)
+	b.pass(NoLeaderTimeout + 1)
 	b.want(unseen, api.CodeNoLeader)
 
 	b.lead("node2", 1)
 	seen := b.submit(1, 0)
 	b.respond(b.next("node2", false), peerapi.ForwardAccepted)
 	b.lead("", 1)
-	b.pass(NoLeaderAfter + 1)
+	b.pass(NoLeaderTimeout + 1)
 	b.wantOpen(seen)
 	b.pass(30 * time.Second)
 	b.want(seen, api.CodeUnknownOutcome)
@@ -413,7 +413,7 @@ func TestGivingUp(t *testing.T) {
 }
 
 // submitAs submits a batch on behalf of the given client, without waiting.
-func (b *trackerFixture) submitAs(client fairshare.Client, user int, from, count uint64) []started {
+func (b *trackerFixture) submitAs(client fairshare.Client, user int, from, count uint64) []startResult {
 	var raw []*block.Tx
 	for nonce := from; nonce < from+count; nonce++ {
 		raw = append(raw, b.raw(user, nonce))
@@ -421,18 +421,18 @@ func (b *trackerFixture) submitAs(client fairshare.Client, user int, from, count
 	return b.start(fairshare.WithClient(b.t.Context(), client), b.parsed(raw...), api.WaitFinal)
 }
 
-// TestHeaviestClientGivesWayAtTheOrigin verifies that when the origin is full, the client with the most pending
+// TestHeaviestClientIsEvictedAtOrigin verifies that when the origin is full, the client with the most pending
 // transactions has its newest ones evicted. It receives 429 only if no leader can have received them (S2).
-func TestHeaviestClientGivesWayAtTheOrigin(t *testing.T) {
+func TestHeaviestClientIsEvictedAtOrigin(t *testing.T) {
 	b := newTrackerFixture(t)
-	b.room = fairshare.NewBacklog(4, 1<<20)
+	b.backlog = fairshare.NewBacklog(4, 1<<20)
 	b.lead("node2", 1)
 	sent := b.submitAs("heavy", 0, 0, 3)
 	b.sendQueued()
 	b.respond(b.next("node2", false), peerapi.ForwardAccepted)
 	queued := b.submitAs("heavy", 0, 3, 2)
-	if refusal, _ := errors.AsType[*api.Error](queued[1].answer.Err); refusal == nil || refusal.Status != 429 {
-		t.Errorf("one more than may be pending: %v", queued[1].answer.Err)
+	if refusal, _ := errors.AsType[*api.Error](queued[1].outcome.Err); refusal == nil || refusal.Status != 429 {
+		t.Errorf("one more than may be pending: %v", queued[1].outcome.Err)
 	}
 	for _, s := range b.submitAs("light", 1, 0, 2) {
 		b.wantOpen(s.p)
@@ -450,7 +450,7 @@ func TestHeaviestClientGivesWayAtTheOrigin(t *testing.T) {
 func TestBacklogDelaysOnlyItsClient(t *testing.T) {
 	b := newTrackerFixture(t)
 	var want []block.Hash
-	for _, list := range [][]started{
+	for _, list := range [][]startResult{
 		b.submitAs("heavy", 0, 0, 2), b.submitAs("heavy", 0, 2, 2), b.submitAs("light", 1, 0, 1),
 	} {
 		for _, s := range list {
@@ -477,21 +477,21 @@ func TestLeaderWithoutRoom(t *testing.T) {
 	}
 }
 
-// TestSilentLeaderIsAsked verifies that an origin that hears nothing from the leader asks which transactions it still
+// TestSilentLeaderIsPolled verifies that an origin that hears nothing from the leader asks which transactions it still
 // holds, and resends only the others (T1).
-func TestSilentLeaderIsAsked(t *testing.T) {
+func TestSilentLeaderIsPolled(t *testing.T) {
 	b := newTrackerFixture(t)
 	b.lead("node2", 1)
 	p := b.submit(0, 0)
 	first := b.next("node2", false)
 	b.respond(first, peerapi.ForwardAccepted)
-	b.pass(defaultAskAfter + 1)
+	b.pass(defaultPollAfter + 1)
 	b.respond(b.next("node2", true), 1)
 	b.sendQueued()
 	if b.Load().Forwards != 0 {
 		t.Error("a second attempt of what the leader has")
 	}
-	b.pass(defaultAskAfter + 1)
+	b.pass(defaultPollAfter + 1)
 	b.respond(b.next("node2", true), 0)
 	b.sendQueued()
 	second := b.next("node2", false)
@@ -513,7 +513,7 @@ func TestSnapshotInstalled(t *testing.T) {
 	b.ReceiveRejection(r)
 	included, lost := b.submit(0, 0), b.submit(1, 0)
 	for _, r := range []request{b.next("node2", false), b.next("node2", false)} {
-		r.answer <- []byte{peerapi.ForwardAccepted}
+		r.response <- []byte{peerapi.ForwardAccepted}
 	}
 	b.wg.Wait()
 	want := api.Receipt{Hash: included.tx.Hash(), Height: 1, BlockHash: block.Hash{7}}

@@ -70,8 +70,8 @@ func findBridge(all *api.Bridges, name string) (*api.Bridge, error) {
 	return nil, fmt.Errorf("--name is %q: want one of %s", name, strings.Join(names, ", "))
 }
 
-// bothChains holds a command's clients for the baton chain and the external chain.
-type bothChains struct {
+// chainClients holds a command's clients for the baton chain and the external chain.
+type chainClients struct {
 	chain    *client.Client
 	bridge   *api.Bridge // state when the command started
 	external *evm.Client // client for the bridge's contract
@@ -80,8 +80,8 @@ type bothChains struct {
 // open connects to both chains as the flags specify, and returns a context with the command's timeout. payer may be
 // nil. The caller must call done to close the clients and release the context.
 func (f *externalFlags) open(cmd *cobra.Command, payer *ethsig.PrivateKey,
-) (ctx context.Context, c *bothChains, done func(), err error) {
-	c = &bothChains{}
+) (ctx context.Context, c *chainClients, done func(), err error) {
+	c = &chainClients{}
 	var end func()
 	if ctx, c.chain, end, err = f.api.Open(cmd.Context()); err != nil {
 		return nil, nil, nil, err
@@ -100,7 +100,7 @@ func (f *externalFlags) open(cmd *cobra.Command, payer *ethsig.PrivateKey,
 }
 
 // readBridge fetches the named bridge's current state from the node, and parses its contract address.
-func (c *bothChains) readBridge(ctx context.Context, name string) (b *api.Bridge, contract ethsig.Address, err error) {
+func (c *chainClients) readBridge(ctx context.Context, name string) (b *api.Bridge, contract ethsig.Address, err error) {
 	all, err := c.chain.Bridges(ctx)
 	if err == nil {
 		b, err = findBridge(&all, name)

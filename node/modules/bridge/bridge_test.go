@@ -24,14 +24,14 @@ func TestBridgeStatus(t *testing.T) {
 	want :=
 		"eth: contract 0x01 on chain 7, executed events: 4, open withdrawals: 1\n  ETH: 980 in accounts, 20 in open " +
 			"withdrawals\n"
-	if got := good(t, "bridge", "status", "--api", url); got != want {
+	if got := mustSucceed(t, "bridge", "status", "--api", url); got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 	all.Bridges[0].Version = 1 // after a rotation
-	clitest.MustHave(t, good(t, "bridge", "status", "--api", url),
+	clitest.MustContain(t, mustSucceed(t, "bridge", "status", "--api", url),
 		"the chain is at key version 2, but the contract was at version 1 as of the last executed event\n")
 	all.Bridges = nil
-	clitest.MustHave(t, good(t, "bridge", "status", "--api", url), "the chain has no bridges\n")
+	clitest.MustContain(t, mustSucceed(t, "bridge", "status", "--api", url), "the chain has no bridges\n")
 }
 
 // Commands that send a transaction tell the user what to do when its outcome is unknown.
@@ -62,10 +62,10 @@ func TestUnknownOutcomeAdvice(t *testing.T) {
 		}
 		return stderr
 	}
-	clitest.MustHave(t, unknown("bridge", "resolve", "--api", url, "--rpc", d.rpc, "--key", d.key("listener")),
+	clitest.MustContain(t, unknown("bridge", "resolve", "--api", url, "--rpc", d.rpc, "--key", d.key("listener")),
 		"is unknown", "repeat the same command")
 	file := d.change("--deposits", "closed")
-	clitest.MustHave(t, unknown(append(d.rotate(file), "--api", url, "--sender", d.payer)...),
+	clitest.MustContain(t, unknown(append(d.rotate(file), "--api", url, "--sender", d.payer)...),
 		"is unknown", "repeat the same command", "--last-change "+file)
 }
 
@@ -86,6 +86,6 @@ func TestAssetFlags(t *testing.T) {
 		f.add(cmd)
 		noError(t, cmd.ParseFlags(strings.Fields(args+rest)))
 		err := f.apply(cmd, &b)
-		clitest.MustHave(t, fmt.Sprint(err, b.Assets), want)
+		clitest.MustContain(t, fmt.Sprint(err, b.Assets), want)
 	}
 }

@@ -109,7 +109,7 @@ func setAmounts(assets []ledger.Asset, old int, flag string, amounts map[string]
 
 // changeFlags holds the flags of `bridge change`.
 type changeFlags struct {
-	present                          settingsFlags
+	current                          settingsFlags
 	bridge                           bridgeFlags
 	name, keys, deposits, payer, out string
 	rpc                              []string
@@ -143,7 +143,7 @@ func newBridgeChangeCmd(p *command.Program) *cobra.Command {
 				c.out, shellquote.Word(c.out), quorumWarning(&f.Keys.Approvers))
 		},
 	}
-	c.present.add(cmd)
+	c.current.add(cmd)
 	c.bridge.add(cmd)
 	addRPC(cmd, &c.rpc)
 	flagset.RequireString(cmd, &c.out, "out", "file to write (required)")
@@ -160,19 +160,19 @@ func newBridgeChangeCmd(p *command.Program) *cobra.Command {
 }
 
 // prepare builds the change file. If the change adds a bridge, prepare also deploys its contract.
-func (c *changeFlags) prepare(cmd *cobra.Command, p *command.Program) (*setsFile, error) {
+func (c *changeFlags) prepare(cmd *cobra.Command, p *command.Program) (*changeFile, error) {
 	ctx, cancel := context.WithTimeout(cmd.Context(), c.timeout)
 	defer cancel()
-	g, old, err := c.present.read()
+	g, old, err := c.current.read()
 	if err != nil {
 		return nil, err
 	}
 	for i := range old.Bridges {
-		if err := c.checkPresent(ctx, g, old, i); err != nil {
+		if err := c.checkCurrent(ctx, g, old, i); err != nil {
 			return nil, fmt.Errorf("bridge %s: %w", old.Bridges[i].Name, err)
 		}
 	}
-	f := &setsFile{Keys: old.Keys, Bridges: ledger.Module(old.Bridges).Clone().(ledger.Module)}
+	f := &changeFile{Keys: old.Keys, Bridges: ledger.Module(old.Bridges).Clone().(ledger.Module)}
 	if c.keys != "" {
 		f.Keys = groupKeys{}
 		if err := readJSON("--keys", c.keys, &f.Keys); err != nil {
@@ -189,9 +189,9 @@ func (c *changeFlags) prepare(cmd *cobra.Command, p *command.Program) (*setsFile
 	return f, c.deploy(ctx, p, g, f)
 }
 
-// checkPresent verifies that the operator's files match the keys and settings installed in the contract of bridge i. A
+// checkCurrent verifies that the operator's files match the keys and settings installed in the contract of bridge i. A
 // change based on outdated files would silently revert later changes.
-func (c *changeFlags) checkPresent(ctx context.Context, g *chain.Genesis, f *setsFile, i int) error {
+func (c *changeFlags) checkCurrent(ctx context.Context, g *chain.Genesis, f *changeFile, i int) error {
 	external, err := evm.New(contractConfig(c.rpc, g, &f.Bridges[i], nil))
 	if err != nil {
 		return err
@@ -207,7 +207,7 @@ func (c *changeFlags) checkPresent(ctx context.Context, g *chain.Genesis, f *set
 
 // applySettings applies the flags to the bridge selected by --name, adding the bridge if it does not exist. A new
 // bridge gets a placeholder contract address.
-func (c *changeFlags) applySettings(ctx context.Context, cmd *cobra.Command, f *setsFile) error {
+func (c *changeFlags) applySettings(ctx context.Context, cmd *cobra.Command, f *changeFile) error {
 	settings := []string{"asset", "min-withdraw", "fee", "limit", "delay", "pay-gas", "deposits"}
 	if !slices.ContainsFunc(settings, cmd.Flags().Changed) {
 		return nil
@@ -236,7 +236,7 @@ func (c *changeFlags) applySettings(ctx context.Context, cmd *cobra.Command, f *
 }
 
 // deploy deploys the contract for the last bridge in f, and records the deployment in f.
-func (c *changeFlags) deploy(ctx context.Context, p *command.Program, g *chain.Genesis, f *setsFile) error {
+func (c *changeFlags) deploy(ctx context.Context, p *command.Program, g *chain.Genesis, f *changeFile) error {
 	payer, err := p.LoadWalletKey(c.payer)
 	if err != nil {
 		return err

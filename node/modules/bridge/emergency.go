@@ -18,12 +18,12 @@ import (
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
-const groupsLong = "The three signer groups are the processors' bridge key (keys/bridge.json), a quorum of the\n" +
+const groupsHelp = "The three signer groups are the processors' bridge key (keys/bridge.json), a quorum of the\n" +
 	"listeners, and a quorum of the approvers. Each member signs with its own --key."
 
 // directFlags holds the flags of `bridge direct`.
 type directFlags struct {
-	present          settingsFlags
+	current          settingsFlags
 	name, key, payer string
 	rpc, signatures  []string
 	timeout          time.Duration
@@ -43,7 +43,7 @@ func newBridgeDirectCmd(p *command.Program) *cobra.Command {
 			"`stop` cancels all payments that are held for the delay, which returns them to their accounts.\n\n" +
 			"Without --payer, the command only prints the signature of --key. The last signer passes the other\n" +
 			"members' signatures with --signature, and adds --payer to send the call at any gas price.\n\n" +
-			groupsLong,
+			groupsHelp,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if args[0] == "stop" {
 				return d.run(cmd, p, ledger.EmergencyStop)
@@ -51,7 +51,7 @@ func newBridgeDirectCmd(p *command.Program) *cobra.Command {
 			return d.run(cmd, p, ledger.EmergencyPause)
 		},
 	}
-	d.present.add(cmd)
+	d.current.add(cmd)
 	flagset.AddKey(cmd, &d.key)
 	addRPC(cmd, &d.rpc)
 	addTimeout(cmd, &d.timeout)
@@ -63,7 +63,7 @@ func newBridgeDirectCmd(p *command.Program) *cobra.Command {
 }
 
 func (d *directFlags) run(cmd *cobra.Command, p *command.Program, action ledger.EmergencyAction) error {
-	g, b, err := d.present.bridge(d.name)
+	g, b, err := d.current.bridge(d.name)
 	if err != nil {
 		return err
 	}

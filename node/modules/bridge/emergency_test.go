@@ -33,12 +33,12 @@ func deployBridge(t *testing.T, flags ...string) *deployedBridge {
 		t: t, rpc: rpc, dir: dir, genesis: filepath.Join(dir, "genesis.json"),
 		payer: fundedKey(t, 0),
 	}
-	good(t, "init", "--out", dir, "--listeners", "1/1", "--approvers", "1/1", "--submitters", "1")
-	text := good(t, append([]string{
+	mustSucceed(t, "init", "--out", dir, "--listeners", "1/1", "--approvers", "1/1", "--submitters", "1")
+	text := mustSucceed(t, append([]string{
 		"bridge", "deploy", "--dir", dir, "--name", "eth", "--rpc", rpc, "--key", d.payer, "--asset", "ETH=native",
 		"--min-withdraw", "ETH=1", "--fee", "ETH=none", "--limit", "ETH=none",
 	}, flags...)...)
-	clitest.MustHave(t, text, "submitter 0x", "needs Ether", "ETH has no --limit")
+	clitest.MustContain(t, text, "submitter 0x", "needs Ether", "ETH has no --limit")
 	d.g, err = loadGenesis(d.genesis)
 	noError(t, err)
 	return d
@@ -65,7 +65,7 @@ func (d *deployedBridge) swappedKeys() string {
 func (d *deployedBridge) change(flags ...string) string {
 	d.t.Helper()
 	out := filepath.Join(d.t.TempDir(), "change.json")
-	good(d.t, append(d.args("change", "--out", out), flags...)...)
+	mustSucceed(d.t, append(d.args("change", "--out", out), flags...)...)
 	return out
 }
 
@@ -77,31 +77,31 @@ func (d *deployedBridge) rotate(file string) []string {
 // The signer groups can announce new keys, withdraw them, and pause the contract while the whole chain is down.
 func TestBridgeDirect(t *testing.T) {
 	d := deployBridge(t)
-	swapped, present := d.change("--keys", d.swappedKeys()), d.change()
-	clitest.MustHave(t, good(t, d.args("rotate", "--sets", swapped, "--key", d.key("listener"))...),
+	swapped, current := d.change("--keys", d.swappedKeys()), d.change()
+	clitest.MustContain(t, mustSucceed(t, d.args("rotate", "--sets", swapped, "--key", d.key("listener"))...),
 		"signatures collected: 1 (")
-	clitest.MustHave(t, refused(t, d.args("rotate", "--sets", swapped, "--payer", d.payer)...), "BadSignatures")
-	clitest.MustHave(t, good(t, d.rotate(swapped)...), "eth: announced")
-	clitest.MustHave(t, good(t, d.rotate(swapped)...), "the delay has not elapsed")
-	clitest.MustHave(t, good(t, d.args("waiting", "--sets", swapped)...), "version 2: keys matching --sets, due at")
-	clitest.MustHave(t, good(t, d.args("waiting", "--sets", present)...), "version 2: DOES NOT MATCH --sets")
-	clitest.MustHave(t, good(t, d.rotate(present)...), "installed as version 2\n")
-	clitest.MustHave(t, good(t, d.args("waiting")...), "nothing is pending")
-	clitest.MustHave(t, refused(t, d.args("rotate", "--sets", swapped, "--payer", d.payer)...), "sign the file again")
+	clitest.MustContain(t, mustFail(t, d.args("rotate", "--sets", swapped, "--payer", d.payer)...), "BadSignatures")
+	clitest.MustContain(t, mustSucceed(t, d.rotate(swapped)...), "eth: announced")
+	clitest.MustContain(t, mustSucceed(t, d.rotate(swapped)...), "the delay has not elapsed")
+	clitest.MustContain(t, mustSucceed(t, d.args("waiting", "--sets", swapped)...), "version 2: keys matching --sets, due at")
+	clitest.MustContain(t, mustSucceed(t, d.args("waiting", "--sets", current)...), "version 2: DOES NOT MATCH --sets")
+	clitest.MustContain(t, mustSucceed(t, d.rotate(current)...), "installed as version 2\n")
+	clitest.MustContain(t, mustSucceed(t, d.args("waiting")...), "nothing is pending")
+	clitest.MustContain(t, mustFail(t, d.args("rotate", "--sets", swapped, "--payer", d.payer)...), "sign the file again")
 
 	pause := d.args("direct", "pause", "--key", d.key("listener"), "--payer", d.payer)
-	clitest.MustHave(t, good(t, pause...), "has accepted")
-	clitest.MustHave(t, good(t, d.args("waiting")...), "paused until")
-	clitest.MustHave(t, refused(t, pause...), "TooEarly")
+	clitest.MustContain(t, mustSucceed(t, pause...), "has accepted")
+	clitest.MustContain(t, mustSucceed(t, d.args("waiting")...), "paused until")
+	clitest.MustContain(t, mustFail(t, pause...), "TooEarly")
 	processor := filepath.Join(d.dir, "node1", "keys", "bridge.json")
 	for _, key := range []string{processor, d.key("approver")} {
-		pause = append(pause, "--signature", strings.TrimSpace(good(t, d.args("direct", "pause", "--key", key)...)))
+		pause = append(pause, "--signature", strings.TrimSpace(mustSucceed(t, d.args("direct", "pause", "--key", key)...)))
 	}
-	clitest.MustHave(t, good(t, pause...), "has accepted")
-	clitest.MustHave(t, refused(t, d.rotate(swapped)...), "NeedsAllGroups")
-	clitest.MustHave(t, good(t, append(d.rotate(swapped), "--key", processor)...), "eth: announced")
-	clitest.MustHave(t, good(t, d.rotate(present)...), "ANOTHER CHANGE IS PENDING")
-	clitest.MustHave(t, good(t, d.args("waiting")...), "signed by all three groups")
+	clitest.MustContain(t, mustSucceed(t, pause...), "has accepted")
+	clitest.MustContain(t, mustFail(t, d.rotate(swapped)...), "NeedsAllGroups")
+	clitest.MustContain(t, mustSucceed(t, append(d.rotate(swapped), "--key", processor)...), "eth: announced")
+	clitest.MustContain(t, mustSucceed(t, d.rotate(current)...), "ANOTHER CHANGE IS PENDING")
+	clitest.MustContain(t, mustSucceed(t, d.args("waiting")...), "signed by all three groups")
 }
 
 // Each flag of `bridge change` changes only its own setting, and the other settings are preserved.
@@ -110,38 +110,38 @@ func TestBridgeChange(t *testing.T) {
 	fails := func(want string, flags ...string) {
 		t.Helper()
 		out := filepath.Join(t.TempDir(), "change.json")
-		clitest.MustHave(t, refused(t, append(d.args("change", "--out", out), flags...)...), want)
+		clitest.MustContain(t, mustFail(t, append(d.args("change", "--out", out), flags...)...), want)
 	}
 	fails("needs a delay above 0", "--limit", "ETH=5")
 	fails("a new name and --payer", "--name", "eht", "--pay-gas", "5")
 	fails("--fee has no amount for T", "--asset", "T="+devchain.Token.String(), "--min-withdraw", "T=9")
 	file := d.change("--min-withdraw", "ETH=9", "--fee", "ETH=2", "--deposits", "closed")
-	clitest.MustHave(t, refused(t, d.args("change", "--out", file)...), "exists, and may be needed")
+	clitest.MustContain(t, mustFail(t, d.args("change", "--out", file)...), "exists, and may be needed")
 	want := ledger.Bridges(d.g)[0]
 	want.Closed = true
 	want.Assets = []ledger.Asset{{Asset: "ETH", MinWithdraw: chain.NewAmount(9), Fee: chain.NewAmount(2)}}
-	if got, err := readSetsFile("--sets", file, d.g); err != nil || !reflect.DeepEqual(got.Bridges[0], want) {
+	if got, err := readChangeFile("--sets", file, d.g); err != nil || !reflect.DeepEqual(got.Bridges[0], want) {
 		t.Errorf("%+v, %v", got, err)
 	}
-	clitest.MustHave(t, good(t, d.rotate(file)...), "installed as version 2")
+	clitest.MustContain(t, mustSucceed(t, d.rotate(file)...), "installed as version 2")
 	fails("pass the latest installed change file with --last-change", "--pay-gas", "5")
 
 	added := d.change("--last-change", file, "--name", "next", "--payer", d.payer,
 		"--asset", "ETH2=native", "--min-withdraw", "ETH2=9", "--fee", "ETH2=1", "--limit", "ETH2=none")
-	forged, err := readSetsFile("--sets", added, d.g)
+	forged, err := readChangeFile("--sets", added, d.g)
 	noError(t, err)
 	forged.DeployedBy[0]++
 	noError(t, forged.write(file))
-	clitest.MustHave(t, refused(t, d.args("rotate", "--sets", file, "--key", d.key("listener"))...), "the new contract")
-	clitest.MustHave(t, good(t, d.rotate(added)...), "eth: installed as version 3", "next: installed as version 1")
+	clitest.MustContain(t, mustFail(t, d.args("rotate", "--sets", file, "--key", d.key("listener"))...), "the new contract")
+	clitest.MustContain(t, mustSucceed(t, d.rotate(added)...), "eth: installed as version 3", "next: installed as version 1")
 }
 
 func TestDeployWarnsOfAMinorityOfApprovers(t *testing.T) {
 	d := deployBridge(t)
 	for approvers, warns := range map[string]bool{"1/2": true, "2/4": true, "2/3": false} {
 		dir := filepath.Join(t.TempDir(), "cluster")
-		good(t, "init", "--out", dir, "--listeners", "1/1", "--approvers", approvers, "--submitters", "1")
-		text := good(t, "bridge", "deploy", "--dir", dir, "--name", "eth", "--rpc", d.rpc, "--key", d.payer,
+		mustSucceed(t, "init", "--out", dir, "--listeners", "1/1", "--approvers", approvers, "--submitters", "1")
+		text := mustSucceed(t, "bridge", "deploy", "--dir", dir, "--name", "eth", "--rpc", d.rpc, "--key", d.payer,
 			"--asset", "ETH=native", "--min-withdraw", "ETH=1", "--fee", "ETH=none", "--limit", "ETH=none")
 		if strings.Contains(text, "is not a majority") != warns {
 			t.Errorf("%s: %s", approvers, text)

@@ -65,7 +65,7 @@ func newBridgeDepositCmd(p *command.Program) *cobra.Command {
 			}
 			token, err := tokenOf(b, asset)
 			if err == nil && files.genesis != "" {
-				err = confirmToken(&files, b, asset, token)
+				err = verifyToken(&files, b, asset, token)
 			}
 			if err != nil {
 				return err
@@ -83,15 +83,15 @@ func newBridgeDepositCmd(p *command.Program) *cobra.Command {
 	f.StringVar(&account, "to", "", "account on the chain: 64 hex digits or a 0x address (default: the --key account)")
 	flagset.RequireString(cmd, &asset, "asset", "asset, by its name on the chain (required)")
 	flagset.RequireString(cmd, &sum, "amount", "amount, a whole number (required)")
-	files.addChanged(cmd)
+	files.addLastChange(cmd)
 	f.StringVar(&files.genesis, "genesis", "",
 		"the chain's genesis.json, used to verify the contract and token that the node reports")
 	return cmd
 }
 
-// confirmToken returns an error if the contract or token that the node reports differs from the user's own files. This
+// verifyToken returns an error if the contract or token that the node reports differs from the user's own files. This
 // keeps a malicious node from redirecting a deposit.
-func confirmToken(files *settingsFlags, b *api.Bridge, asset string, token ethsig.Address) error {
+func verifyToken(files *settingsFlags, b *api.Bridge, asset string, token ethsig.Address) error {
 	_, own, err := files.bridge(b.Name)
 	if err != nil {
 		return err
@@ -126,7 +126,7 @@ func newTxWithdrawCmd(p *command.Program) *cobra.Command {
 		Long: "Withdraw a bridged asset from the account of --key to an address on the external chain. If the\n" +
 			"receiver refuses the payment, the amount is refunded, minus the fee. With --wait, the command\n" +
 			"waits until the withdrawal has been paid or refunded.\n" +
-			command.TxLong,
+			command.TxHelp,
 		Example: "  baton tx withdraw --api http://127.0.0.1:7002 --key me.json --bridge eth --to $ADDRESS " +
 			"--asset ETH --amount 5",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -152,7 +152,7 @@ func newTxWithdrawCmd(p *command.Program) *cobra.Command {
 			if err != nil {
 				return command.IgnoreNotSent(err)
 			}
-			out := withdrawn{Outcome: "final", Receipt: receipt, Result: "open"}
+			out := withdrawResult{Outcome: "final", Receipt: receipt, Result: "open"}
 			if out.ID, err = withdrawalOf(receipt); err != nil {
 				return command.UnknownOutcomeError{Err: err}
 			}
@@ -179,8 +179,8 @@ func newTxWithdrawCmd(p *command.Program) *cobra.Command {
 	return cmd
 }
 
-// withdrawn is the JSON output of `tx withdraw`.
-type withdrawn struct {
+// withdrawResult is the JSON output of `tx withdraw`.
+type withdrawResult struct {
 	client.Receipt
 	Outcome string `json:"outcome"` // of the transaction; always final
 	ID      uint64 `json:"withdrawal"`

@@ -36,7 +36,7 @@ func TestConfirmContract(t *testing.T) {
 		t.Fatal(err)
 	}
 	good := api.Bridge{Name: "eth", ChainID: 7, Contract: contract.String()}
-	if err := confirmToken(&settingsFlags{genesis: path}, &good, eth.Asset, eth.Token); err != nil {
+	if err := verifyToken(&settingsFlags{genesis: path}, &good, eth.Asset, eth.Token); err != nil {
 		t.Error(err)
 	}
 	for name, change := range map[string]func(b *api.Bridge, a *ledger.Asset){
@@ -45,7 +45,7 @@ func TestConfirmContract(t *testing.T) {
 		"token":    func(_ *api.Bridge, a *ledger.Asset) { a.Token = ethsig.Address{8} },
 	} {
 		b, a := good, eth
-		if change(&b, &a); confirmToken(&settingsFlags{genesis: path}, &b, a.Asset, a.Token) == nil {
+		if change(&b, &a); verifyToken(&settingsFlags{genesis: path}, &b, a.Asset, a.Token) == nil {
 			t.Errorf("another %s was accepted", name)
 		}
 	}

@@ -28,21 +28,21 @@ func batonProgram() *command.Program {
 	return command.New("baton", []command.Module{Module{}}, chain.Ledger{})
 }
 
-func good(t *testing.T, args ...string) string {
+func mustSucceed(t *testing.T, args ...string) string {
 	t.Helper()
-	return clitest.Good(t, batonProgram(), args...)
+	return clitest.MustSucceed(t, batonProgram(), args...)
 }
 
-func refused(t *testing.T, args ...string) string {
+func mustFail(t *testing.T, args ...string) string {
 	t.Helper()
-	return clitest.Refused(t, batonProgram(), args...)
+	return clitest.MustFail(t, batonProgram(), args...)
 }
 
 // cluster initializes a new cluster and returns its directory.
 func cluster(t *testing.T, args ...string) string {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "cluster")
-	good(t, append([]string{"init", "--out", dir}, args...)...)
+	mustSucceed(t, append([]string{"init", "--out", dir}, args...)...)
 	return dir
 }
 

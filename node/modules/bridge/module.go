@@ -56,10 +56,10 @@ func (Module) Attach(_ *command.Program, files *config.Node, n command.Node, log
 	for _, b := range files.Config.Bridges {
 		providers := &evm.Config{
 			URLs: b.RPC, Chain: files.Genesis.ChainID, Finality: b.Finality, Key: files.SubmitterKey,
-			MaxFeeGwei: uint64(b.MaxFeeGwei), Patience: b.ResendAfter.Std(),
+			MaxFeeGwei: uint64(b.MaxFeeGwei), ResendAfter: b.ResendAfter.Std(),
 		}
 		cfg.Links = append(cfg.Links, bridge.Link{
-			Name: b.Name, Providers: providers, Poll: b.Poll.Std(), Rank: b.Rank, Patience: b.ResendAfter.Std(),
+			Name: b.Name, Providers: providers, Poll: b.Poll.Std(), Rank: b.Rank, ResendAfter: b.ResendAfter.Std(),
 		})
 	}
 	return bridge.Attach(n.(bridge.Node), cfg)

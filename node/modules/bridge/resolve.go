@@ -38,7 +38,7 @@ func newBridgeResolveCmd(p *command.Program) *cobra.Command {
 			"\n\nAll three groups must cast the same vote, and each member should use its own node and provider.\n" +
 			"A vote also accepts all earlier resolutions, so take their number (--prior-resolutions) from your own\n" +
 			"records. Compromised processors and one other group could have replaced the third group on the\n" +
-			"chain, and passed a resolution without you.\n\n" + groupsLong,
+			"chain, and passed a resolution without you.\n\n" + groupsHelp,
 		RunE: func(cmd *cobra.Command, _ []string) error { return r.vote(cmd, p) },
 	}
 	r.to.add(cmd, p)
@@ -112,7 +112,7 @@ func (r *resolveFlags) vote(cmd *cobra.Command, p *command.Program) error {
 // firstDifference uses binary search to find the first event that the chain has executed but that is not in the
 // contract's history. It returns that event's id and the running hash before it, or zero values if the histories
 // agree.
-func (c *bothChains) firstDifference(ctx context.Context) (first uint64, before block.Hash, err error) {
+func (c *chainClients) firstDifference(ctx context.Context) (first uint64, before block.Hash, err error) {
 	b := c.bridge
 	same := uint64(0)
 	first = b.Events + 1

@@ -42,7 +42,7 @@ func newBridgeRotateCmd(p *command.Program) *cobra.Command {
 			"  --payer   sends the change to the contracts, at any gas price. The first run announces the\n" +
 			"            change, and a second run after the delay installs it.\n" +
 			"  --sender  sends the change to the chain, provided that all contracts have installed it. Pass\n" +
-			"            the block-signing key, exported with `key export-processor`.\n\n" + groupsLong,
+			"            the block-signing key, exported with `key export-processor`.\n\n" + groupsHelp,
 		RunE: func(cmd *cobra.Command, _ []string) error { return r.run(cmd, p) },
 	}
 	r.api.Add(cmd, p, true, time.Minute)
@@ -61,7 +61,7 @@ func newBridgeRotateCmd(p *command.Program) *cobra.Command {
 type rotation struct {
 	cmd     *cobra.Command
 	genesis *chain.Genesis
-	file    *setsFile
+	file    *changeFile
 	rpc     []string
 	signers []*ethsig.PrivateKey
 	payer   *ethsig.PrivateKey // nil without --payer
@@ -72,7 +72,7 @@ func (r *rotateFlags) run(cmd *cobra.Command, p *command.Program) (err error) {
 	if x.genesis, err = loadGenesis(r.genesis); err != nil {
 		return fmt.Errorf("--genesis: %w", err)
 	}
-	if x.file, err = readSetsFile("--sets", r.sets, x.genesis); err != nil {
+	if x.file, err = readChangeFile("--sets", r.sets, x.genesis); err != nil {
 		return err
 	}
 	if x.payer, err = loadPayer(p, r.payer); err != nil {
@@ -139,7 +139,7 @@ func (x *rotation) advance(i int) (installed bool, err error) {
 	}
 	if !installed {
 		err := x.sendToContract(ctx, external, i)
-		if evm.Refused(err, "TooEarly") {
+		if evm.IsRevert(err, "TooEarly") {
 			return false, output.Text(x.cmd, "%s: the delay has not elapsed yet, see `bridge waiting`\n", b.Name)
 		}
 		if err != nil {
@@ -213,7 +213,7 @@ func (x *rotation) report(ctx context.Context, external *evm.Client, i int) (ins
 	return installed, output.Text(x.cmd, "%s: %s\n", x.file.Bridges[i].Name, text)
 }
 
-func (r *rotateFlags) sendToChain(cmd *cobra.Command, p *command.Program, f *setsFile) error {
+func (r *rotateFlags) sendToChain(cmd *cobra.Command, p *command.Program, f *changeFile) error {
 	key, err := p.LoadAccountKey(r.sender)
 	if err != nil {
 		return err

@@ -25,9 +25,9 @@ type groupKeys struct {
 	Approvers chain.SignerSet `json:"approvers"`
 }
 
-// setsFile is the change file that `bridge change` writes and `bridge rotate` signs. It contains all keys and
+// changeFile is the change file that `bridge change` writes and `bridge rotate` signs. It contains all keys and
 // settings, so the latest file supersedes all earlier ones.
-type setsFile struct {
+type changeFile struct {
 	Keys    groupKeys           `json:"keys"`
 	Bridges []ledger.Config     `json:"bridges"`
 	Calls   []ledger.RotateCall `json:"calls"`
@@ -37,7 +37,7 @@ type setsFile struct {
 }
 
 // message returns the file's contents as a rotate message, which shares memory with f.
-func (f *setsFile) message() *ledger.RotateMessage {
+func (f *changeFile) message() *ledger.RotateMessage {
 	return &ledger.RotateMessage{
 		Processor: f.Keys.Processor, Listeners: f.Keys.Listeners, Approvers: f.Keys.Approvers,
 		Bridges: f.Bridges, Calls: f.Calls,
@@ -45,12 +45,12 @@ func (f *setsFile) message() *ledger.RotateMessage {
 }
 
 // hash returns the [ledger.Sets.Hash] of the file's keys and settings for bridge i.
-func (f *setsFile) hash(i int) [32]byte {
+func (f *changeFile) hash(i int) [32]byte {
 	sets := f.message().Sets(i)
 	return sets.Hash()
 }
 
-func (f *setsFile) write(path string) error {
+func (f *changeFile) write(path string) error {
 	text, err := json.MarshalIndent(f, "", "  ")
 	if err != nil {
 		return err
@@ -60,7 +60,7 @@ func (f *setsFile) write(path string) error {
 
 // index returns the index of the named bridge, or -1 if there is none. The name may be empty if there is only one
 // bridge.
-func (f *setsFile) index(name string) int {
+func (f *changeFile) index(name string) int {
 	return slices.IndexFunc(f.Bridges, func(b ledger.Config) bool {
 		return b.Name == name || name == "" && len(f.Bridges) == 1
 	})
@@ -77,9 +77,9 @@ func readJSON(flag, path string, into any) error {
 	return nil
 }
 
-// readSetsFile reads a change file, and checks that it is compatible with the bridges in genesis g.
-func readSetsFile(flag, path string, g *chain.Genesis) (*setsFile, error) {
-	var f setsFile
+// readChangeFile reads a change file, and checks that it is compatible with the bridges in genesis g.
+func readChangeFile(flag, path string, g *chain.Genesis) (*changeFile, error) {
+	var f changeFile
 	if err := readJSON(flag, path, &f); err != nil {
 		return nil, err
 	}
@@ -96,15 +96,15 @@ type settingsFlags struct{ genesis, lastChange string }
 
 func (s *settingsFlags) add(cmd *cobra.Command) {
 	flagset.RequireString(cmd, &s.genesis, "genesis", "genesis.json of the chain (required)")
-	s.addChanged(cmd)
+	s.addLastChange(cmd)
 }
 
-func (s *settingsFlags) addChanged(cmd *cobra.Command) {
+func (s *settingsFlags) addLastChange(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&s.lastChange, "last-change", "", "latest change file that has been installed")
 }
 
 // read returns the genesis file and the current keys and settings, which come from --last-change if it is set.
-func (s *settingsFlags) read() (*chain.Genesis, *setsFile, error) {
+func (s *settingsFlags) read() (*chain.Genesis, *changeFile, error) {
 	g, err := loadGenesis(s.genesis)
 	if err != nil {
 		return nil, nil, fmt.Errorf("--genesis: %w", err)
@@ -113,11 +113,11 @@ func (s *settingsFlags) read() (*chain.Genesis, *setsFile, error) {
 		return nil, nil, errNoBridges
 	}
 	if s.lastChange != "" {
-		f, err := readSetsFile("--last-change", s.lastChange, g)
+		f, err := readChangeFile("--last-change", s.lastChange, g)
 		return g, f, err
 	}
 	keys := groupKeys{g.Processor.Bridge, g.Listeners, g.Approvers}
-	return g, &setsFile{Keys: keys, Bridges: ledger.Bridges(g)}, nil
+	return g, &changeFile{Keys: keys, Bridges: ledger.Bridges(g)}, nil
 }
 
 // bridge returns the genesis file and the current configuration of the named bridge. The name may be empty if there is

@@ -39,8 +39,8 @@ func TestDeployWithProviders(t *testing.T) {
 		"--asset", "ETH=native", "--min-withdraw", "ETH=1", "--listener-rpc", "https://a.example/secret",
 		"--limit", "ETH=5", "--fee", "ETH=none", "--approver-rpc",
 	}
-	clitest.MustHave(t, refused(t, append(args, "https://b.example")...), "one for each approver")
-	good(t, append(args, "https://b.example,https://c.example")...)
+	clitest.MustContain(t, mustFail(t, append(args, "https://b.example")...), "one for each approver")
+	mustSucceed(t, append(args, "https://b.example,https://c.example")...)
 	for id, want := range map[string]string{
 		"listener1": "https://a.example/secret", "approver1": "https://b.example", "approver2": "https://c.example",
 		"submitter1": rpc,
@@ -140,30 +140,30 @@ func TestBridgeForUsersAndOperators(t *testing.T) {
 		return b.args("bridge deposit --rpc %s --key %s --asset ETH --amount 100 --to %s", b.rpc, b.key, to)
 	}
 	for _, to := range []any{b.contract, ethsig.Address{}, strings.Repeat("ab", 32)} {
-		clitest.MustHave(t, refused(t, deposit(to)...), "nobody can own this account")
+		clitest.MustContain(t, mustFail(t, deposit(to)...), "nobody can own this account")
 		if to != b.contract {
 			transfer := b.args("tx transfer --key %s --asset ETH --amount 1 --to %s", b.key, to)
-			clitest.MustHave(t, refused(t, transfer...), "nobody can own this account")
+			clitest.MustContain(t, mustFail(t, transfer...), "nobody can own this account")
 		}
 	}
-	good(t, deposit(user)...)
+	mustSucceed(t, deposit(user)...)
 	b.until("the deposit is credited", b.has("/v1/accounts/"+user.String(), `"ETH":"100"`))
-	good(t, b.args("tx transfer --key %s --asset ETH --amount 7 --to %s", b.key, ethsig.Address{7})...)
+	mustSucceed(t, b.args("tx transfer --key %s --asset ETH --amount 7 --to %s", b.key, ethsig.Address{7})...)
 	account, err := b.Nodes[0].Get(t.Context(), "/v1/accounts/"+ethsig.Address{7}.String())
 	noError(t, err)
-	clitest.MustHave(t, string(account), `"ETH":"7"`)
+	clitest.MustContain(t, string(account), `"ETH":"7"`)
 
 	approvers := b.WithRole(config.RoleApprover)
 	lost := approvers[2]
 	lost.Kill()
 	noError(t, os.RemoveAll(lost.Data))
 	b.prune()
-	good(t, "bridge", "status", "--api", approvers[0].URL) // returns once the approver has caught up
+	mustSucceed(t, "bridge", "status", "--api", approvers[0].URL) // returns once the approver has caught up
 	var pin api.Status
 	noError(t, approvers[0].GetJSON(t.Context(), time.Minute, "/v1/status", &pin))
 	noError(t, errors.Join(lost.Configure("sync", "mode", settings.ModeFrom(pin.Height)),
 		lost.Configure("sync", "pin", settings.Pin{Height: int(pin.Height), Hash: pin.TipHash.String()}), lost.Start()))
 	approvers[0].Kill()
-	good(t, b.args("tx withdraw --key %s --bridge eth --asset ETH --amount 10 --to %s", b.key, ethsig.Address{8})...)
+	mustSucceed(t, b.args("tx withdraw --key %s --bridge eth --asset ETH --amount 10 --to %s", b.key, ethsig.Address{8})...)
 	b.until("the withdrawal is approved", b.has("/v1/bridges/eth/withdrawals/1", `"state":"approved"`))
 }

@@ -18,7 +18,7 @@ import (
 
 func newBridgeWaitingCmd() *cobra.Command {
 	var (
-		present    settingsFlags
+		current    settingsFlags
 		name, sets string
 		rpc        []string
 		asJSON     bool
@@ -32,13 +32,13 @@ func newBridgeWaitingCmd() *cobra.Command {
 			"chain. To verify a payment, compare it with GET /v1/bridges/NAME/withdrawals/NUMBER. The contract\n" +
 			"reports only a hash of new keys, so pass the change file that you expect with --sets to verify them.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			g, b, err := present.bridge(name)
+			g, b, err := current.bridge(name)
 			if err != nil {
 				return err
 			}
 			var expected [32]byte
 			if sets != "" {
-				f, err := readSetsFile("--sets", sets, g)
+				f, err := readChangeFile("--sets", sets, g)
 				if err != nil {
 					return err
 				}
@@ -60,7 +60,7 @@ func newBridgeWaitingCmd() *cobra.Command {
 			return output.Result(cmd, asJSON, waiting, "%s", describeWaiting(&waiting, b, expected))
 		},
 	}
-	present.add(cmd)
+	current.add(cmd)
 	addRPC(cmd, &rpc)
 	addTimeout(cmd, &timeout)
 	flagset.AddJSON(cmd, &asJSON)

@@ -62,7 +62,7 @@ func newDemoCmd(p *command.Program) *cobra.Command {
 			if !asJSON {
 				screen.Out = cmd.OutOrStdout()
 				screen.Terminal = cmd.OutOrStdout() == os.Stdout && isatty.IsTerminal(os.Stdout.Fd())
-				screen.Colour = screen.Terminal && os.Getenv("NO_COLOR") == ""
+				screen.Color = screen.Terminal && os.Getenv("NO_COLOR") == ""
 			}
 			report, err := demo.Run(cmd.Context(), opts, screen)
 			if report != nil && asJSON {

@@ -77,7 +77,7 @@ func Run(cfg Config, progress io.Writer) (*Result, error) {
 		s.limit = 50_000_000
 	}
 	s.res = &Result{Config: cfg, Reached: map[string]int{}}
-	began := time.Now()
+	startedAt := time.Now()
 	s.begin()
 	depthEnd := len(s.states)
 	for i := 0; i < len(s.states) && s.res.Violation == ""; i++ {
@@ -92,7 +92,7 @@ func Run(cfg Config, progress io.Writer) (*Result, error) {
 		if progress != nil && i%1_000_000 == 999_999 {
 			_, _ = fmt.Fprintf(progress, "%s: %d of %d states expanded, depth %d, %d node states, %v\n", cfg.Name,
 				i+1, len(s.states),
-				s.res.Depth, len(s.locals), time.Since(began).Round(time.Second))
+				s.res.Depth, len(s.locals), time.Since(startedAt).Round(time.Second))
 		}
 		s.res.Complete = i+1 == len(s.states)
 	}
@@ -100,23 +100,23 @@ func Run(cfg Config, progress io.Writer) (*Result, error) {
 	s.res.States = len(s.states)
 	s.res.Locals = len(s.locals)
 	s.res.Messages = len(s.msgs)
-	s.res.Elapsed = time.Since(began)
+	s.res.Elapsed = time.Since(startedAt)
 	s.classify()
 	return s.res, nil
 }
 
 // begin adds the initial state.
 func (s *search) begin() {
-	first := state{at: s.first()}
+	first := state{at: s.initialStates()}
 	if s.cfg.Elected {
 		s.elect(&first)
 	}
 	s.add(first)
 }
 
-// noMoreLeases reports whether two leases can no longer overlap in any successor of st, so that the search can prune
-// it. Each lease needs a leader, and each term that has not been won yet can produce one more leader.
-func (s *search) noMoreLeases(st *state) bool {
+// leasesCannotOverlap reports whether two leases can no longer overlap in any successor of st, so that the search can
+// prune it. Each lease needs a leader, and each term that has not been won yet can produce one more leader.
+func (s *search) leasesCannotOverlap(st *state) bool {
 	if s.cfg.Timed == nil {
 		return false
 	}
@@ -135,7 +135,7 @@ func (s *search) noMoreLeases(st *state) bool {
 func (s *search) expand(i uint32) {
 	st := s.states[i]
 	n := s.cfg.Nodes
-	if s.noMoreLeases(&st) {
+	if s.leasesCannotOverlap(&st) {
 		return
 	}
 	for a := range n {
@@ -344,7 +344,7 @@ func (s *search) check(st state) {
 				}
 			}
 		}
-		if lost := s.lostAnswer(st, l); lost != "" {
+		if lost := s.lostRegisterResult(st, l); lost != "" {
 			s.violated(st, lost)
 			return
 		}
@@ -358,9 +358,9 @@ func (s *search) check(st state) {
 	}
 }
 
-// lostAnswer checks that a leader's register includes every value that was returned to a caller in an earlier term
-// (I19). It returns a description of the violation, or "".
-func (s *search) lostAnswer(st state, l *local) string {
+// lostRegisterResult checks that a leader's register includes every value that was returned to a caller in an earlier
+// term (I19). It returns a description of the violation, or "".
+func (s *search) lostRegisterResult(st state, l *nodeState) string {
 	if s.cfg.Registers == 0 {
 		return ""
 	}

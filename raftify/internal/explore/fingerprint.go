@@ -85,7 +85,7 @@ type identity struct {
 	writes          []write
 	out             [maxNodes][]uint32
 	hist            history
-	spent           spent
+	spent           actionCounts
 	leads           core.Term
 	node, violation int
 	gen, rounds     uint8
@@ -144,9 +144,9 @@ func newFingerprinter(t core.Timing) *fingerprinter {
 	return f
 }
 
-// of returns the fingerprint of a node state. Two states with the same fingerprint have the same history and will
-// behave identically.
-func (f *fingerprinter) of(l *local) [16]byte {
+// fingerprint returns the fingerprint of a node state. Two states with the same fingerprint have the same history and
+// will behave identically.
+func (f *fingerprinter) fingerprint(l *nodeState) [16]byte {
 	f.now = l.now.Mono
 	f.phase = phaseOf(l.core.Status())
 	f.durable = reflect.ValueOf(l.core).Elem().FieldByName("durable").Uint()

@@ -9,9 +9,9 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// spent counts how many of each bounded action a node has performed. The bounds in Config apply to the sum over all
-// nodes.
-type spent struct {
+// actionCounts counts how many of each bounded action a node has performed. The bounds in Config apply to the sum over
+// all nodes.
+type actionCounts struct {
 	crashes, wipes, reconfigs, registers, transfers uint8
 }
 
@@ -35,11 +35,11 @@ type history struct {
 	acked     []ackedCfg           // by term
 	won       []core.Term          // terms that it has won
 	installed []core.Configuration // configurations that it has installed
-	answered  []answer             // register values that it has returned in responses
+	answered  []registerResult     // register values that it has returned in responses
 }
 
-// answer is a register value that the leader of term has reported as decided.
-type answer struct {
+// registerResult is a register value that the leader of term has reported as decided.
+type registerResult struct {
 	term  core.Term
 	value string
 }
@@ -53,12 +53,12 @@ type write struct {
 	hs  core.HardState
 }
 
-// local is the state of a single node: everything that determines its future behaviour, the messages that it has sent,
-// and its history. Each local is stored once and is immutable, apart from its cached transitions.
-type local struct {
+// nodeState is the state of a single node: everything that determines its future behaviour, the messages that it has
+// sent, and its history. Each local is stored once and is immutable, apart from its cached transitions.
+type nodeState struct {
 	node   int
 	core   *core.Core
-	app    *probe
+	app    *probeHook
 	now    core.Instant // the current reading of this node's clocks
 	writes []write
 	gen    uint8 // disk generation, incremented by each wipe
@@ -69,7 +69,7 @@ type local struct {
 	ackedBy [maxNodes]core.ConfigVersion
 	out     [maxNodes][]uint32
 	hist    history
-	spent   spent
+	spent   actionCounts
 
 	// The remaining fields are derived or cached, and are not part of the state.
 	wonMask   uint32
@@ -115,7 +115,7 @@ type action struct {
 	arg  uint32
 }
 
-func (l *local) clone() *local {
+func (l *nodeState) clone() *nodeState {
 	d := *l
 	d.app = l.app.clone()
 	d.core = l.core.Clone(d.app)
@@ -129,18 +129,18 @@ func (l *local) clone() *local {
 }
 
 // disk returns the durable state.
-func (l *local) disk() *core.HardState { return &l.app.disk }
+func (l *nodeState) disk() *core.HardState { return &l.app.disk }
 
-func (l *local) fail(format string, args ...any) {
+func (l *nodeState) fail(format string, args ...any) {
 	if l.violation == "" {
 		l.violation = fmt.Sprintf(format, args...)
 	}
 }
 
-func (l *local) id() core.NodeID { return l.app.id }
+func (l *nodeState) id() core.NodeID { return l.app.id }
 
 // advance moves a node's clocks forward.
-func (l *local) advance(d time.Duration) {
+func (l *nodeState) advance(d time.Duration) {
 	l.now.Mono += int64(d)
 	l.now.Boot += int64(d)
 	l.now.Real += int64(d)
@@ -153,7 +153,7 @@ func sessionOf(node int, gen uint8, boot uint64) uint64 {
 
 // knownRun returns the latest run of node i that this node has heard from, or node i's first run if it has heard from
 // none.
-func (l *local) knownRun(i int) nodeRun {
+func (l *nodeState) knownRun(i int) nodeRun {
 	if s := l.peers[i]; s.boot > 0 {
 		return s
 	}
@@ -162,7 +162,7 @@ func (l *local) knownRun(i int) nodeRun {
 
 // start creates a new core from the node's durable state, and checks that this state is consistent with what the node
 // sent before (I2).
-func (m *machine) start(l *local) {
+func (m *machine) start(l *nodeState) {
 	hs := l.disk()
 	if hs.Term < l.hist.term {
 		l.fail("I2: %s restarts in term %d, but sent term %d before", l.id(), hs.Term, l.hist.term)
@@ -207,9 +207,9 @@ func addrOf(id core.NodeID) string        { return "node" + string(id) + ":7946"
 func indexOf(id core.NodeID) int          { return int(id[0] - '1') }
 func incOf(i int, gen uint8) (c core.Inc) { c[0], c[1] = byte(i+1), gen+1; return c }
 
-// settle plays the role of the driver: it drains the core's output, and records the effects that other nodes can
+// drainReady plays the role of the driver: it drains the core's output, and records the effects that other nodes can
 // observe.
-func (m *machine) settle(l *local) {
+func (m *machine) drainReady(l *nodeState) {
 	if m.cfg.Timed == nil { // time is unconstrained, so reset the election backoff, which has no effect
 		l.app.Command(core.Command{Kind: core.CmdCommitted, Term: 0})
 		l.core.Process(l.now)
@@ -225,9 +225,9 @@ func (m *machine) settle(l *local) {
 				r.HardState.Vote, r.HardState.Cfg.Version)
 			l.writes = append(slices.Clone(l.writes), write{r.Seq, *r.HardState})
 		}
-		for _, a := range r.Answers {
+		for _, a := range r.RegisterResults {
 			m.logf("      %s answers: the register is %v", l.id(), a.Value)
-			l.hist.answered = append(slices.Clone(l.hist.answered), answer{l.core.Status().Term, string(a.Value)})
+			l.hist.answered = append(slices.Clone(l.hist.answered), registerResult{l.core.Status().Term, string(a.Value)})
 		}
 		won := slices.ContainsFunc(r.Events, func(e core.Event) bool { return e.Kind == core.EventElected })
 		for _, msg := range r.Messages {
@@ -235,7 +235,7 @@ func (m *machine) settle(l *local) {
 			m.onSend(l, msg)
 			m.send(l, msg)
 			if won && msg.Type == core.MsgHB && m.cfg.Timed == nil {
-				l.reach(msg)
+				l.ackFirstHeartbeat(msg)
 			}
 		}
 	}
@@ -245,19 +245,19 @@ func (m *machine) settle(l *local) {
 	m.gossip(l)
 }
 
-// reach simulates the acknowledgement of a new leader's first heartbeat by a node that has not yet stored any
-// configuration from this term. As a result, a membership change or leadership transfer never fails because a node
+// ackFirstHeartbeat simulates the acknowledgement of a new leader's first heartbeat by a node that has not yet stored
+// any configuration from this term. As a result, a membership change or leadership transfer never fails because a node
 // appears unreachable, but still has to wait for real acknowledgements of the configuration.
-func (l *local) reach(msg core.Message) {
+func (l *nodeState) ackFirstHeartbeat(msg core.Message) {
 	s := l.core.Status()
 	_ = l.core.Step(l.now, core.Message{
-		Type: core.MsgHBAck, Header: l.answer(msg), Seq: msg.Seq,
+		Type: core.MsgHBAck, Header: l.responseHeader(msg), Seq: msg.Seq,
 		CfgVersion: core.ConfigVersion{Ver: s.Cfg.Version.Ver},
 	})
 }
 
-// answer returns the header for a simulated response to msg, which this node has sent.
-func (l *local) answer(msg core.Message) core.Header {
+// responseHeader returns the header for a simulated response to msg, which this node has sent.
+func (l *nodeState) responseHeader(msg core.Message) core.Header {
 	h := msg.Header
 	h.From = msg.To
 	h.To = msg.From
@@ -271,7 +271,7 @@ func (l *local) answer(msg core.Message) core.Header {
 
 // gossip sends a node's durable term to all other nodes, both with and without its configuration, as if each of them
 // had sent it a message with a lower term.
-func (m *machine) gossip(l *local) {
+func (m *machine) gossip(l *nodeState) {
 	s := l.core.Status()
 	if m.cfg.Timed != nil || s.Cfg.Version.Ver == 0 || l.disk().Term != s.Term || s.Term == 0 {
 		return
@@ -288,7 +288,7 @@ func (m *machine) gossip(l *local) {
 	}
 }
 
-func (l *local) onEvent(e core.Event) {
+func (l *nodeState) onEvent(e core.Event) {
 	switch e.Kind {
 	case core.EventElected:
 		if slices.Contains(l.hist.won, e.Term) {
@@ -310,7 +310,7 @@ func (l *local) onEvent(e core.Event) {
 
 // installed records a configuration that this leader has installed, and checks that it changes at most one voter
 // (I11).
-func (l *local) installed() {
+func (l *nodeState) installed() {
 	cfg := l.core.Status().Cfg
 	was := l.app.prev
 	apart := 0
@@ -328,12 +328,12 @@ func (l *local) installed() {
 }
 
 // onSend records an outgoing message in the node's history, and checks it against I2, I4 and I11.
-func (m *machine) onSend(l *local, msg core.Message) {
+func (m *machine) onSend(l *nodeState, msg core.Message) {
 	h := &l.hist
 	if msg.Term < h.term {
 		l.fail("I2: %s sends %v of term %d after term %d", l.id(), msg.Type, msg.Term, h.term)
 	}
-	if m.mayRestart(l) && m.matters(&msg) {
+	if m.mayRestart(l) && m.affectsSafety(&msg) {
 		h.term = max(h.term, msg.Term)
 	}
 	switch {
@@ -362,7 +362,7 @@ func (m *machine) onSend(l *local, msg core.Message) {
 	}
 }
 
-func (l *local) voted(t core.Term, who core.NodeID) {
+func (l *nodeState) voted(t core.Term, who core.NodeID) {
 	for _, v := range l.hist.votes {
 		if v.term == t && v.who != who {
 			l.fail("I2: %s votes for %s and for %s in term %d", l.id(), v.who, who, t)
@@ -375,7 +375,7 @@ func (l *local) voted(t core.Term, who core.NodeID) {
 }
 
 // derive recomputes wonMask and lease after a transition.
-func (l *local) derive() {
+func (l *nodeState) derive() {
 	l.wonMask = 0
 	for _, t := range l.hist.won {
 		l.wonMask |= 1 << t

@@ -45,7 +45,7 @@ func keyOf(msg core.Message) msgKey {
 type machine struct {
 	cfg         Config
 	fingerprint *fingerprinter
-	locals      []*local
+	locals      []*nodeState
 	byKey       map[[16]byte]uint32
 	msgs        []core.Message
 	ord         []uint32 // each message's index among the messages to the same receiver
@@ -73,7 +73,7 @@ func (m *machine) logf(format string, args ...any) {
 
 // send adds msg to the set of messages that l has sent, unless it cannot affect anything. From then on, the message
 // can be delivered any number of times.
-func (m *machine) send(l *local, msg core.Message) {
+func (m *machine) send(l *nodeState, msg core.Message) {
 	switch msg.Type {
 	case core.MsgHB:
 		l.beats = msg.Seq
@@ -84,22 +84,22 @@ func (m *machine) send(l *local, msg core.Message) {
 	default:
 	}
 	to := indexOf(msg.To)
-	if to < 0 || to >= m.cfg.Nodes || !m.matters(&msg) {
+	if to < 0 || to >= m.cfg.Nodes || !m.affectsSafety(&msg) {
 		return
 	}
 	m.put(l, to, msg)
 }
 
 // put adds msg to the set of messages that l has sent. Unlike send, it does so unconditionally.
-func (m *machine) put(l *local, to int, msg core.Message) {
-	id := m.message(msg)
+func (m *machine) put(l *nodeState, to int, msg core.Message) {
+	id := m.internMessage(msg)
 	if i, found := slices.BinarySearch(l.out[to], id); !found {
 		l.out[to] = slices.Insert(slices.Clone(l.out[to]), i, id)
 	}
 }
 
-// message interns msg and returns its index.
-func (m *machine) message(msg core.Message) uint32 {
+// internMessage interns msg and returns its index.
+func (m *machine) internMessage(msg core.Message) uint32 {
 	k := keyOf(msg)
 	id, ok := m.byMsg[k]
 	if !ok {
@@ -113,10 +113,10 @@ func (m *machine) message(msg core.Message) uint32 {
 	return id
 }
 
-// matters reports whether a message can affect anything other than timing. When time is unconstrained, a rejected vote
-// only makes a candidate give up, which it can do at any time anyway. Likewise, an HBAck only confirms a quorum that
-// the leader can lose at any time, unless a membership change or leadership transfer is waiting for it.
-func (m *machine) matters(msg *core.Message) bool {
+// affectsSafety reports whether a message can affect anything other than timing. When time is unconstrained, a rejected
+// vote only makes a candidate give up, which it can do at any time anyway. Likewise, an HBAck only confirms a quorum
+// that the leader can lose at any time, unless a membership change or leadership transfer is waiting for it.
+func (m *machine) affectsSafety(msg *core.Message) bool {
 	switch msg.Type {
 	case core.MsgVoteResp, core.MsgPreVoteResp:
 		return msg.OK
@@ -129,8 +129,8 @@ func (m *machine) matters(msg *core.Message) bool {
 	}
 }
 
-// first returns the initial state of each node.
-func (m *machine) first() (at [maxNodes]uint32) {
+// initialStates returns the initial state of each node.
+func (m *machine) initialStates() (at [maxNodes]uint32) {
 	voters := m.cfg.Voters
 	if voters == 0 {
 		voters = m.cfg.Nodes
@@ -141,13 +141,13 @@ func (m *machine) first() (at [maxNodes]uint32) {
 	}
 	cfg := core.NewConfig(core.ConfigVersion{Ver: 1}, ms)
 	for i := range m.cfg.Nodes {
-		l := &local{node: i, app: &probe{id: idOf(i)}, now: epoch()}
+		l := &nodeState{node: i, app: &probeHook{id: idOf(i)}, now: epoch()}
 		l.app.disk = core.HardState{ID: idOf(i), Inc: incOf(i, 0), Vote: core.Vote{Kind: core.VoteNone}}
 		l.app.disk.Cfg = cfg
 		l.app.disk.ClusterID = cfg.Hash()
 		l.app.cfg = cfg
 		m.start(l)
-		m.settle(l)
+		m.drainReady(l)
 		at[i] = m.intern(l, 0, action{})
 	}
 	m.roots = at
@@ -160,7 +160,7 @@ func epoch() core.Instant {
 }
 
 // intern completes a transition and returns the index of the resulting node state, which it stores if it is new.
-func (m *machine) intern(l *local, from uint32, by action) uint32 {
+func (m *machine) intern(l *nodeState, from uint32, by action) uint32 {
 	if m.cfg.Timed == nil && l.core != nil {
 		// Expire all timers. The exceptions are a leader, whose clock must stand still, and a node without a
 		// configuration, which does not use its clock.
@@ -169,7 +169,7 @@ func (m *machine) intern(l *local, from uint32, by action) uint32 {
 		}
 	}
 	l.derive()
-	k := m.fingerprint.of(l)
+	k := m.fingerprint.fingerprint(l)
 	if id, ok := m.byKey[k]; ok {
 		return id
 	}
@@ -198,13 +198,13 @@ func (m *machine) apply(id uint32, act action) (to uint32) {
 	if !m.act(l, act) {
 		return id
 	}
-	m.settle(l)
-	m.eager(l)
+	m.drainReady(l)
+	m.syncEagerly(l)
 	if act.kind == actDeliver && m.cfg.Timed == nil && m.cfg.installs() && m.msgs[act.arg].Type == core.MsgHB &&
 		!m.mayCrash(l) {
 		m.deliver(l, m.msgs[act.arg]) // deliver it again, now that its contents are durable
-		m.settle(l)
-		m.eager(l)
+		m.drainReady(l)
+		m.syncEagerly(l)
 	}
 	s := l.core.Status()
 	if m.cfg.InFlight > 0 && len(l.writes) > m.cfg.InFlight {
@@ -216,7 +216,7 @@ func (m *machine) apply(id uint32, act action) (to uint32) {
 	return m.intern(l, id, act)
 }
 
-func (m *machine) act(l *local, act action) bool {
+func (m *machine) act(l *nodeState, act action) bool {
 	c := l.core
 	switch act.kind {
 	case actDeliver:
@@ -228,7 +228,7 @@ func (m *machine) act(l *local, act action) bool {
 			}
 			l.advance(longAgo)
 			m.tick(l)
-			m.settle(l)
+			m.drainReady(l)
 		}
 		l.advance(longAgo)
 		m.tick(l)
@@ -272,17 +272,17 @@ func (m *machine) act(l *local, act action) bool {
 	return true
 }
 
-// eager immediately makes all writes durable on a node that can no longer crash. This omits no behaviour, because the
-// other nodes cannot distinguish a slow disk from a slow message.
-func (m *machine) eager(l *local) {
+// syncEagerly immediately makes all writes durable on a node that can no longer crash. This omits no behaviour, because
+// the other nodes cannot distinguish a slow disk from a slow message.
+func (m *machine) syncEagerly(l *nodeState) {
 	for !m.mayCrash(l) && len(l.writes) > 0 {
 		m.sync(l, 0)
-		m.settle(l)
+		m.drainReady(l)
 	}
 }
 
 // sync makes pending write i and all earlier writes durable.
-func (m *machine) sync(l *local, i int) {
+func (m *machine) sync(l *nodeState, i int) {
 	w := l.writes[i]
 	l.writes = slices.Clone(l.writes[i+1:])
 	l.app.disk = w.hs
@@ -290,14 +290,14 @@ func (m *machine) sync(l *local, i int) {
 }
 
 // mayCrash reports whether a node can still crash, and so lose writes that are not durable.
-func (m *machine) mayCrash(l *local) bool {
+func (m *machine) mayCrash(l *nodeState) bool {
 	return int(l.spent.crashes) < m.cfg.Crashes && (m.cfg.CrashOnly == "" || m.cfg.CrashOnly == l.id())
 }
 
 // mayRestart reports whether a node may restart after it has sent messages.
-func (m *machine) mayRestart(l *local) bool { return m.mayCrash(l) || l.spent.crashes > 0 }
+func (m *machine) mayRestart(l *nodeState) bool { return m.mayCrash(l) || l.spent.crashes > 0 }
 
-func (m *machine) deliver(l *local, msg core.Message) {
+func (m *machine) deliver(l *nodeState, msg core.Message) {
 	s := l.core.Status()
 	if member, ok := s.Cfg.Member(msg.From); ok && member.Inc == msg.Inc {
 		if p := &l.peers[indexOf(msg.From)]; msg.Boot > p.boot {
@@ -319,7 +319,7 @@ func (m *machine) deliver(l *local, msg core.Message) {
 
 // tick calls Tick on a node's core. Unless Config.PreVotes is set, any pre-votes that the node requests are granted
 // immediately.
-func (m *machine) tick(l *local) {
+func (m *machine) tick(l *nodeState) {
 	l.core.Tick(l.now)
 	if l.core.Status().Role != core.RolePreCandidate {
 		return
@@ -347,8 +347,8 @@ func (m *machine) tick(l *local) {
 }
 
 // granted simulates a response that grants the pre-vote request msg.
-func (l *local) granted(msg core.Message) {
-	h := l.answer(msg)
+func (l *nodeState) granted(msg core.Message) {
+	h := l.responseHeader(msg)
 	_ = l.core.Step(l.now, core.Message{
 		Type: core.MsgPreVoteResp, Header: h, NextTerm: msg.NextTerm, Seq: msg.Seq,
 		OK: true,

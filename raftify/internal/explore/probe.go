@@ -6,10 +6,10 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// probe is the core.Hook used in explorations. The report that it attaches to a vote contains the term and vote on
+// probeHook is the core.Hook used in explorations. The report that it attaches to a vote contains the term and vote on
 // disk at that moment, so the receiver can check that the vote was already durable (R1). It completes a takeover as
 // soon as the takeover is durable.
-type probe struct {
+type probeHook struct {
 	core.BasicHook
 	id   core.NodeID
 	disk core.HardState     // the durable state of this node
@@ -26,24 +26,24 @@ func promised(t core.Term, id core.NodeID) string {
 	return fmt.Sprintf("%d %v", t, core.Vote{Kind: core.VoteFor, ID: id})
 }
 
-func (p *probe) clone() *probe {
+func (p *probeHook) clone() *probeHook {
 	q := *p
 	q.BasicHook = p.Clone()
 	return &q
 }
 
-func (p *probe) Observe(_ core.Instant, s core.Status) {
+func (p *probeHook) Observe(_ core.Instant, s core.Status) {
 	if s.Cfg.Version != p.cfg.Version {
 		p.prev = p.cfg
 		p.cfg = s.Cfg
 	}
 }
 
-func (p *probe) Report() []byte { return []byte(reportOf(p.disk)) }
+func (p *probeHook) Report() []byte { return []byte(reportOf(p.disk)) }
 
 // Elected checks the reports that an election winner has collected. They must come from a majority of its
 // configuration, and each must have been read after the vote was durable (I5).
-func (p *probe) Elected(now core.Instant, t core.Term, reports []core.Report) {
+func (p *probeHook) Elected(now core.Instant, t core.Term, reports []core.Report) {
 	voters := 0
 	for _, r := range reports {
 		if p.cfg.IsVoter(r.From) {

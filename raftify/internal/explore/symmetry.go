@@ -121,7 +121,7 @@ func (m *machine) renamed(p perm, id uint32) uint32 {
 	if msg.Type == core.MsgVoteResp && msg.OK {
 		msg.Attachment = []byte(promised(msg.Term, msg.To))
 	}
-	return m.message(msg)
+	return m.internMessage(msg)
 }
 
 func renamedConfig(p perm, cfg core.Configuration) core.Configuration {

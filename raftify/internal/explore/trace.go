@@ -102,7 +102,7 @@ func (s *search) trace(last state) []string {
 
 // classify fills in Result.Reached and Result.Orbits, so that a test can detect a search that covers too little.
 func (s *search) classify() {
-	kindsOf := func(l *local) (names []string) {
+	kindsOf := func(l *nodeState) (names []string) {
 		st := l.core.Status()
 		if st.Role == core.RoleLeader && !st.TakingOver {
 			names = append(names, fmt.Sprintf("leads term %d", st.Term))

@@ -13,9 +13,9 @@ import (
 // DialFunc opens a connection, like [net.Dialer.DialContext].
 type DialFunc func(ctx context.Context, network, address string) (net.Conn, error)
 
-// nextAddressAfter is how long we wait for one of a host's addresses to respond before we try the next address in
+// fallbackDelay is how long we wait for one of a host's addresses to respond before we try the next address in
 // parallel. It is the delay recommended by RFC 8305 (Happy Eyeballs).
-const nextAddressAfter = 250 * time.Millisecond
+const fallbackDelay = 250 * time.Millisecond
 
 // Dial opens a connection with a timeout, limit, that excludes the time spent on DNS resolution.
 //
@@ -37,7 +37,7 @@ func Dial(ctx context.Context, dial DialFunc, network, address string, limit tim
 			interrupt()
 		}
 	}})
-	conn, err := dialWithin(byName, dial, network, address, limit)
+	conn, err := dialWithTimeout(byName, dial, network, address, limit)
 	ips := several.Load()
 	_, port, badAddress := net.SplitHostPort(address)
 	if err == nil || ips == nil || badAddress != nil {
@@ -77,9 +77,9 @@ func dialAny(ctx context.Context, dial DialFunc, network string, addresses []str
 		if started < len(addresses) {
 			address := addresses[started]
 			started++
-			silence = time.After(nextAddressAfter)
+			silence = time.After(fallbackDelay)
 			go func() {
-				conn, err := dialWithin(ctx, dial, network, address, limit)
+				conn, err := dialWithTimeout(ctx, dial, network, address, limit)
 				select {
 				case results <- result{conn, err}:
 				case <-returned:
@@ -102,7 +102,7 @@ func dialAny(ctx context.Context, dial DialFunc, network string, addresses []str
 	return nil, firstErr
 }
 
-func dialWithin(ctx context.Context, dial DialFunc, network, address string, limit time.Duration) (net.Conn, error) {
+func dialWithTimeout(ctx context.Context, dial DialFunc, network, address string, limit time.Duration) (net.Conn, error) {
 	limited, cancel := WithTimeout(ctx, limit)
 	defer cancel()
 	conn, err := dial(limited, network, address)

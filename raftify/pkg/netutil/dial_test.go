@@ -66,11 +66,11 @@ func TestDialSeveralAddresses(t *testing.T) {
 		took     time.Duration
 	}{
 		"all are healthy":     {[3]time.Duration{quick, quick, quick}, 0, "127.0.0.1:7002", 0},
-		"the first is silent": {[3]time.Duration{silent, quick, quick}, 0, "[::1]:7002", nextAddressAfter},
-		"two are silent":      {[3]time.Duration{silent, silent, quick}, 0, "127.0.0.3:7002", 2 * nextAddressAfter},
+		"the first is silent": {[3]time.Duration{silent, quick, quick}, 0, "[::1]:7002", fallbackDelay},
+		"two are silent":      {[3]time.Duration{silent, silent, quick}, 0, "127.0.0.3:7002", 2 * fallbackDelay},
 		"the first refuses":   {[3]time.Duration{refuses, quick, quick}, 0, "[::1]:7002", 0},
 		"all are slow":        {[3]time.Duration{slow, slow, slow}, 0, "127.0.0.1:7002", slow},
-		"all are silent":      {[3]time.Duration{silent, silent, silent}, 0, "", 2*nextAddressAfter + limit},
+		"all are silent":      {[3]time.Duration{silent, silent, silent}, 0, "", 2*fallbackDelay + limit},
 		"all refuse":          {[3]time.Duration{refuses, refuses, refuses}, 0, "", 0},
 		"rotated":             {[3]time.Duration{quick, quick, refuses}, 5, "127.0.0.1:7002", 0},
 		"rotated by one":      {[3]time.Duration{quick, quick, quick}, 1, "[::1]:7002", 0},

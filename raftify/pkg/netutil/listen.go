@@ -28,7 +28,7 @@ type Hosts struct {
 // Outside returns an error if the name resolves only to loopback addresses, or to several external addresses. It never
 // consults the routing table: during a boot, the only route may lead to the wrong network.
 func (h Hosts) Outside(ctx context.Context, host string) (netip.Addr, error) {
-	if !h.isOwnName(host) {
+	if !h.isLocalName(host) {
 		return netip.Addr{}, nil
 	}
 	own := lookup(ctx, host)
@@ -52,13 +52,13 @@ func (h Hosts) Outside(ctx context.Context, host string) (netip.Addr, error) {
 
 // othersOnLoopback reports whether there are other nodes, and all of them have loopback addresses.
 func (h Hosts) othersOnLoopback(ctx context.Context) bool {
-	others := slices.DeleteFunc(slices.Clone(h.Others), func(other string) bool { return h.isOwnName(hostOf(other)) })
+	others := slices.DeleteFunc(slices.Clone(h.Others), func(other string) bool { return h.isLocalName(hostOf(other)) })
 	return len(others) > 0 && !slices.ContainsFunc(others, func(other string) bool {
 		return !slices.ContainsFunc(lookup(ctx, hostOf(other)), netip.Addr.IsLoopback)
 	})
 }
 
-func (h Hosts) isOwnName(host string) bool {
+func (h Hosts) isLocalName(host string) bool {
 	host = strings.ToLower(host)
 	if _, err := netip.ParseAddr(host); err == nil || host == "" || strings.Contains(host, "localhost") {
 		return false

@@ -15,7 +15,7 @@ func TestOtherHostsStay(t *testing.T) {
 		}
 	}
 	h := Hosts{Self: "Alpha.invalid:7000"}
-	if !h.isOwnName("alpha.invalid") || h.isOwnName("not-this-machine.invalid") {
+	if !h.isLocalName("alpha.invalid") || h.isLocalName("not-this-machine.invalid") {
 		t.Error("exactly the name in Self must be the own one")
 	}
 }

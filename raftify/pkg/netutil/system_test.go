@@ -39,7 +39,7 @@ func TestWhenTheSourceIsBound(t *testing.T) {
 }
 
 // This test causes no network traffic, because connecting a UDP socket sends nothing.
-func TestDialFromAnAddressThatTheMachineLacks(t *testing.T) {
+func TestDialFromUnassignedAddress(t *testing.T) {
 	anywhere := netip.MustParseAddr("192.0.2.1") // a documentation address, which selects the default route
 	plain, err := new(net.Dialer).DialContext(t.Context(), "udp", netip.AddrPortFrom(anywhere, 9).String())
 	if err != nil {

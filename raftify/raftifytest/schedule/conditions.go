@@ -96,9 +96,9 @@ func (w *World) fact(word string) any {
 	case "leader":
 		return w.c.Leader()
 	case "holder":
-		return w.c.Holder()
+		return w.c.LeaseHolder()
 	case "voters":
-		if holder := w.c.Holder(); holder != "" {
+		if holder := w.c.LeaseHolder(); holder != "" {
 			return len(w.c.Node(holder).Status.Cfg.Voters())
 		}
 		return 0

@@ -24,12 +24,12 @@ type selector struct {
 
 // network is the part of a World that intercepts messages.
 type network struct {
-	below   raftifytest.Filter // the Simulator's own filter, if any
-	losing  []selector
-	holding []selector
-	lost    int
-	held    []core.Message
-	letGo   []core.Message // the messages released by the last "letgo"
+	below    raftifytest.Filter // the Simulator's own filter, if any
+	losing   []selector
+	holding  []selector
+	lost     int
+	held     []core.Message
+	released []core.Message // the messages released by the last "letgo"
 }
 
 // links parses LINKS arguments such as "1-3" or "*->3".
@@ -93,12 +93,12 @@ func (w *World) intercept(command string, args []string) {
 	case "hold":
 		w.holding = append(w.holding, w.selector(args))
 	case "letgo":
-		w.letGo = w.held
+		w.released = w.held
 		w.held = nil
 		w.holding = nil
-		w.deliver(w.letGo...)
+		w.deliver(w.released...)
 	case "repeat":
-		w.deliver(w.letGo...)
+		w.deliver(w.released...)
 	}
 }
 

@@ -13,9 +13,9 @@ import (
 	"syscall"
 )
 
-// slice contains the time taken by one turn of transactions. Wall is the time until all of them are durable and all due
-// checkpoints are written. CPU also includes the background work that follows, such as compactions.
-type slice struct {
+// sliceResult contains the time taken by one turn of transactions. Wall is the time until all of them are durable and
+// all due checkpoints are written. CPU also includes the background work that follows, such as compactions.
+type sliceResult struct {
 	Txs       int
 	Wall, CPU float64 // seconds
 }
@@ -26,7 +26,7 @@ type child struct {
 	cmd      *exec.Cmd
 	in       io.WriteCloser
 	out      *json.Decoder
-	sum      slice
+	sum      sliceResult
 }
 
 // compare starts a process for each state size. The processes take turns, so that background load affects them equally.
@@ -62,7 +62,7 @@ func compare(ctx context.Context, o options) (err error) {
 	first := all[0].sum
 	for _, c := range all {
 		var r result
-		if err := c.ask("end", &r); err != nil {
+		if err := c.request("end", &r); err != nil {
 			return fmt.Errorf("%d accounts: %w", c.accounts, err)
 		}
 		fmt.Printf(
@@ -100,19 +100,19 @@ func startChild(ctx context.Context, o options, n int) (*child, error) {
 	if err := c.cmd.Start(); err != nil {
 		return nil, err
 	}
-	return c, c.out.Decode(&slice{})
+	return c, c.out.Decode(&sliceResult{})
 }
 
-func (c *child) ask(what string, answer any) error {
+func (c *child) request(what string, response any) error {
 	if _, err := fmt.Fprintln(c.in, what); err != nil {
 		return err
 	}
-	return c.out.Decode(answer)
+	return c.out.Decode(response)
 }
 
 func (c *child) turn(txs int) error {
-	var s slice
-	if err := c.ask(strconv.Itoa(txs), &s); err != nil {
+	var s sliceResult
+	if err := c.request(strconv.Itoa(txs), &s); err != nil {
 		return err
 	}
 	c.sum.Txs += s.Txs

@@ -250,7 +250,7 @@ func measure(ctx context.Context, o options, n int) (err error) {
 	}
 	r.FillSeconds = secondsSince(t)
 	out := json.NewEncoder(os.Stdout)
-	if err := errors.Join(resetPeak(), out.Encode(slice{})); err != nil {
+	if err := errors.Join(resetPeak(), out.Encode(sliceResult{})); err != nil {
 		return err
 	}
 	stop, err := profile(o.profile, n)
@@ -271,7 +271,7 @@ func (m *measurement) serve(ctx context.Context, o options, out *json.Encoder) e
 		if err != nil {
 			return err
 		}
-		s, err := m.slice(ctx, txs, o.blockTxs)
+		s, err := m.runSlice(ctx, txs, o.blockTxs)
 		if err != nil {
 			return err
 		}
@@ -289,7 +289,7 @@ type measurement struct {
 	txs      int
 	disk     int64 // bytes written before the first slice
 	reads    int64 // read system calls before the first slice
-	parts    blockstore.Written
+	parts    blockstore.WriteStats
 	started  bool
 	inFlight chan struct{} // one token per block that is waiting for its fsync
 }
@@ -301,8 +301,8 @@ func newMeasurement(w *testChain, n int) *measurement {
 	}
 }
 
-// slice executes txs transactions and measures them.
-func (m *measurement) slice(ctx context.Context, txs, blockTxs int) (s slice, err error) {
+// runSlice executes txs transactions and measures them.
+func (m *measurement) runSlice(ctx context.Context, txs, blockTxs int) (s sliceResult, err error) {
 	all, err := m.w.transfers(txs, m.to)
 	if err != nil {
 		return s, err
@@ -310,7 +310,7 @@ func (m *measurement) slice(ctx context.Context, txs, blockTxs int) (s slice, er
 	runtime.GC() // so that garbage from signing is not collected during the measurement
 	if !m.started {
 		m.started = true
-		m.parts = m.w.store.Written()
+		m.parts = m.w.store.WriteStats()
 		if m.disk, err = written(); err != nil {
 			return s, err
 		}
@@ -402,7 +402,7 @@ func (m *measurement) report(r *result) (err error) {
 	r.StoreMB = float64(u.StoreBytes) / (1 << 20)
 	r.CacheMB = float64(m.w.st.Map().CachedBytes()) / (1 << 20)
 	r.DiskPerTx = float64(disk-m.disk) / float64(m.txs)
-	parts := m.w.store.Written()
+	parts := m.w.store.WriteStats()
 	perTx := func(now, before uint64) float64 { return float64(now-before) / float64(m.txs) }
 	r.LogPerTx = perTx(parts.Log, m.parts.Log)
 	r.MarkPerTx = perTx(parts.Journal, m.parts.Journal)
@@ -419,7 +419,7 @@ func (t *testChain) proofs(n int, r *result) error {
 	root := t.st.Map().Root()
 	all := make([][][]byte, count)
 	keys := make([][]byte, count)
-	begun := time.Now()
+	startedAt := time.Now()
 	for i := range all {
 		var err error
 		keys[i] = chain.AccountKey(account(rng.Uint64N(uint64(n))))
@@ -427,15 +427,15 @@ func (t *testChain) proofs(n int, r *result) error {
 			return err
 		}
 	}
-	r.ProveMicros = 1e6 * secondsSince(begun) / count
-	begun = time.Now()
+	r.ProveMicros = 1e6 * secondsSince(startedAt) / count
+	startedAt = time.Now()
 	for i, p := range all {
 		if _, ok, err := merkle.VerifyProof(root, keys[i], p); err != nil || !ok {
 			return fmt.Errorf("proof %d: %t %w", i, ok, err)
 		}
 		r.ProofBytes += float64(len(bytes.Join(p, nil))) / count
 	}
-	r.CheckMicros = 1e6 * secondsSince(begun) / count
+	r.CheckMicros = 1e6 * secondsSince(startedAt) / count
 	return nil
 }
 

@@ -83,7 +83,7 @@ func (h house[K]) open(ctx *chain.Context, m Open) error {
 	if err != nil {
 		return err
 	}
-	_, err = ctx.At(m.End, Close{id})
+	_, err = ctx.Schedule(m.End, Close{id})
 	return errors.Join(err, ctx.Transfer(ctx.Sender(), escrow, m.Asset, m.Count),
 		h.auctions.Set(ctx, h.key(id), Auction{Open: m, Seller: ctx.Sender(), Bidder: ctx.Sender()}))
 }

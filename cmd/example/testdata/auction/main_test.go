@@ -49,7 +49,7 @@ func TestAuctionsCloseOnTime(t *testing.T) {
 			c.Stop(i)
 			c.Install(i, v2(), v1())
 			c.Start(i)
-			c.Same()
+			c.RequireConverged()
 		}
 
 		<-time.After(time.Until(begin))
@@ -65,7 +65,7 @@ func TestAuctionsCloseOnTime(t *testing.T) {
 		up := time.Now()
 		c.Start(killed)
 		<-time.After(time.Until(begin.Add(4*auctions*time.Millisecond + time.Second)))
-		c.Same()
+		c.RequireConverged()
 
 		const margin = 50 * time.Millisecond // of virtual time
 		all, interrupted := dearest(t, c), 0

@@ -10,27 +10,27 @@ var (
 	// ErrNotImported is returned for a sign request if the chain's last signed HRS has not been imported yet, or if
 	// the chain has been exported.
 	ErrNotImported = errors.New("cannot sign until the last signed height/round/step has been imported")
-	// ErrPassed is returned for a sign request whose HRS is below the latest entry and matches no retained entry.
-	ErrPassed = errors.New("a later height/round/step has already been signed")
+	// ErrRegression is returned for a sign request whose HRS is below the latest entry and matches no retained entry.
+	ErrRegression = errors.New("a later height/round/step has already been signed")
 	// ErrConflict is returned for a sign request if a different message has already been decided for the same HRS.
 	ErrConflict = errors.New("a different message was already signed at this height/round/step")
-	// ErrKey is returned when a request uses a different validator key than the chain was imported with.
-	ErrKey = errors.New("validator key mismatch")
-	// ErrOld is returned for an import whose HRS is below the HRS at which the cluster stopped signing.
-	ErrOld = errors.New("the imported height/round/step is older than the cluster's last signature")
-	// ErrMoved is returned for a stale import, export or forget request: the chain was opened or closed after the
-	// request had been created.
-	ErrMoved = errors.New("the chain was imported, exported or closed while this command was running: check " +
+	// ErrKeyMismatch is returned when a request uses a different validator key than the chain was imported with.
+	ErrKeyMismatch = errors.New("validator key mismatch")
+	// ErrStaleImport is returned for an import whose HRS is below the HRS at which the cluster stopped signing.
+	ErrStaleImport = errors.New("the imported height/round/step is older than the cluster's last signature")
+	// ErrStaleRequest is returned for a stale import, export or forget request: the chain was opened or closed after
+	// the request had been created.
+	ErrStaleRequest = errors.New("the chain was imported, exported or closed while this command was running: check " +
 		"`baton-validator status`")
-	// ErrFull is returned for an import of a new chain if the state already contains MaxChains chains.
-	ErrFull = fmt.Errorf("limit of %d chains reached: export and forget a chain that has ended", MaxChains)
-	// ErrOpen is returned for a request to forget a chain that the cluster is still signing for.
-	ErrOpen = errors.New("the cluster is still signing for this chain: export the chain first")
+	// ErrTooManyChains is returned for an import of a new chain if the state already contains MaxChains chains.
+	ErrTooManyChains = fmt.Errorf("limit of %d chains reached: export and forget a chain that has ended", MaxChains)
+	// ErrChainOpen is returned for a request to forget a chain that the cluster is still signing for.
+	ErrChainOpen = errors.New("the cluster is still signing for this chain: export the chain first")
 )
 
-// keptEntries is the number of entries retained per chain. Three cover a full round (proposal, prevote and precommit),
+// maxEntries is the number of entries retained per chain. Three cover a full round (proposal, prevote and precommit),
 // so a machine that is slightly behind can still sign the steps of the current round.
-const keptEntries = 3
+const maxEntries = 3
 
 // Change applies an encoded request to an encoded state and returns the new state. It implements raftify's
 // ChangeRegister.
@@ -54,13 +54,13 @@ func (r rules) change(state, request []byte) ([]byte, error) {
 	case !found && op == opImport:
 		err = s.add(i, req)
 	case !found && op == opExport:
-		s.forgotten = max(s.forgotten, req.Moves)
+		s.forgotten = max(s.forgotten, req.Generation)
 	case !found:
 		err = ErrNotImported
 	case op == opSign:
 		err = r.sign(&s.Chains[i], req)
 	case op == opImport:
-		err = s.Chains[i].doImport(req)
+		err = s.Chains[i].applyImport(req)
 	case op == opLower:
 		err = s.Chains[i].lower(req)
 	case op == opWitness:
@@ -79,10 +79,10 @@ func (r rules) change(state, request []byte) ([]byte, error) {
 // add imports a chain that is not in the state yet, inserting it at index i.
 func (s *State) add(i int, req Chain) error {
 	switch {
-	case req.Moves != s.forgotten+1:
-		return ErrMoved
+	case req.Generation != s.forgotten+1:
+		return ErrStaleRequest
 	case len(s.Chains) == MaxChains:
-		return ErrFull
+		return ErrTooManyChains
 	}
 	s.Chains = slices.Insert(s.Chains, i, Chain{})
 	s.Chains[i].open(req)
@@ -91,7 +91,7 @@ func (s *State) add(i int, req Chain) error {
 
 // open resets the chain to the state in an import request, which also clears any foreign-signature alarm.
 func (c *Chain) open(req Chain) {
-	req.floor = req.Newest()
+	req.floor = req.Latest()
 	req.anchor = anchor{height: req.floor.Height, time: seconds(req.Since)}
 	*c = req
 }
@@ -102,62 +102,62 @@ func (s *State) forget(req Chain) error {
 	switch {
 	case !found:
 	case s.Chains[i].Open():
-		return ErrOpen
-	case s.Chains[i].Moves != req.Moves:
-		return ErrMoved
+		return ErrChainOpen
+	case s.Chains[i].Generation != req.Generation:
+		return ErrStaleRequest
 	default:
-		s.forgotten = max(s.forgotten, req.Moves)
+		s.forgotten = max(s.forgotten, req.Generation)
 		s.Chains = slices.Delete(s.Chains, i, i+1)
 	}
 	return nil
 }
 
 func (r rules) sign(c *Chain, req Chain) error {
-	want, newest := req.Entries[0], c.Entries[0]
+	want, latest := req.Entries[0], c.Entries[0]
 	switch {
 	case c.Alarmed():
-		return ErrForeign
+		return ErrForeignSignature
 	case !c.Open():
 		return ErrNotImported
 	case c.Key != req.Key:
-		return fmt.Errorf("%w: the cluster uses %v, but this machine uses %v", ErrKey, c.Key, req.Key)
-	case want.Compare(newest.HRS) > 0:
+		return fmt.Errorf("%w: the cluster uses %v, but this machine uses %v", ErrKeyMismatch, c.Key, req.Key)
+	case want.Compare(latest.HRS) > 0:
 		if ok, err := r.mayAdvance(c, req); !ok {
 			return err
 		}
-		if want.Height > newest.Height || c.Imported() {
+		if want.Height > latest.Height || c.Imported() {
 			c.author = req.Claim.By
 		}
 		c.Claim = Claim{}
 		c.Entries = slices.Insert(c.Entries, 0, want)
-		c.Entries = c.Entries[:min(len(c.Entries), keptEntries)]
+		c.Entries = c.Entries[:min(len(c.Entries), maxEntries)]
 		return nil
 	}
 	have, ok := c.Find(want.HRS)
 	switch {
 	case !ok:
-		return fmt.Errorf("%w: %v is below %v", ErrPassed, want.HRS, newest.HRS)
+		return fmt.Errorf("%w: %v is below %v", ErrRegression, want.HRS, latest.HRS)
 	case have.Hash != want.Hash:
 		return fmt.Errorf("%w: %v", ErrConflict, want.HRS)
 	}
 	return nil
 }
 
-// doImport applies an import request to an existing chain, so that signing resumes above the imported HRS. It is
+// applyImport applies an import request to an existing chain, so that signing resumes above the imported HRS. It is
 // idempotent.
-func (c *Chain) doImport(req Chain) error {
-	last, newest := req.Newest(), Later(c.Newest(), c.Foreign)
-	req.earlier = c.LastSigned()
+func (c *Chain) applyImport(req Chain) error {
+	last, latest := req.Latest(), Later(c.Latest(), c.Foreign)
+	req.signedBeforeImport = c.LastSigned()
 	switch {
-	case req.Moves != c.Moves|1:
-		return ErrMoved
+	case req.Generation != c.Generation|1:
+		return ErrStaleRequest
 	case c.Open() && c.Key != req.Key:
-		return fmt.Errorf("%w: the cluster uses %v, but this machine uses %v", ErrKey, c.Key, req.Key)
-	case last.Compare(newest) > 0:
+		return fmt.Errorf("%w: the cluster uses %v, but this machine uses %v", ErrKeyMismatch, c.Key, req.Key)
+	case last.Compare(latest) > 0:
 		c.open(req)
 	case c.Open():
-	case last.Compare(newest) < 0:
-		return fmt.Errorf("%w: %v is below %v", ErrOld, last, newest)
+	case last.Compare(latest) < 0:
+		return fmt.Errorf("%w: %v is below %v", ErrStaleImport, last, latest)
 	default:
 		c.open(req)
 	}
@@ -165,22 +165,22 @@ func (c *Chain) doImport(req Chain) error {
 }
 
 // lower corrects an import whose HRS was too high, provided that nothing has been signed since, and opens the chain
-// above the HRS in req (M12). It advances Moves as an export followed by an import would, so that a delayed duplicate
-// of the wrong import has no effect.
+// above the HRS in req (M12). It advances Generation as an export followed by an import would, so that a delayed
+// duplicate of the wrong import has no effect.
 func (c *Chain) lower(req Chain) error {
-	next := (req.Moves + 1) | 1
+	next := (req.Generation + 1) | 1
 	switch {
-	case c.Moves == next: // duplicate of a request that was already applied
+	case c.Generation == next: // duplicate of a request that was already applied
 		return nil
-	case c.Moves != req.Moves || !c.Imported():
-		return ErrMoved
+	case c.Generation != req.Generation || !c.Imported():
+		return ErrStaleRequest
 	case c.Open() && c.Key != req.Key:
-		return fmt.Errorf("%w: the cluster uses %v, but this machine uses %v", ErrKey, c.Key, req.Key)
-	case req.Newest().Compare(Later(c.earlier, c.Foreign)) < 0:
-		return fmt.Errorf("%w: %v is below %v", ErrOld, req.Newest(), Later(c.earlier, c.Foreign))
+		return fmt.Errorf("%w: the cluster uses %v, but this machine uses %v", ErrKeyMismatch, c.Key, req.Key)
+	case req.Latest().Compare(Later(c.signedBeforeImport, c.Foreign)) < 0:
+		return fmt.Errorf("%w: %v is below %v", ErrStaleImport, req.Latest(), Later(c.signedBeforeImport, c.Foreign))
 	}
-	req.Moves = next
-	req.earlier = c.earlier
+	req.Generation = next
+	req.signedBeforeImport = c.signedBeforeImport
 	c.open(req)
 	return nil
 }
@@ -188,11 +188,11 @@ func (c *Chain) lower(req Chain) error {
 // export closes the chain, so that nothing is signed until the next import. It is idempotent.
 func (c *Chain) export(req Chain) error {
 	switch {
-	case req.Moves == c.Moves:
-	case req.Moves != (c.Moves|1)+1:
-		return ErrMoved
+	case req.Generation == c.Generation:
+	case req.Generation != (c.Generation|1)+1:
+		return ErrStaleRequest
 	default:
-		c.Moves, c.Entries = req.Moves, c.Entries[:1]
+		c.Generation, c.Entries = req.Generation, c.Entries[:1]
 	}
 	return nil
 }

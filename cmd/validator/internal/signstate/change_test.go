@@ -32,31 +32,31 @@ func TestChange(t *testing.T) {
 		name    string
 		request func(state []byte) []byte
 		want    error
-		newest  string
+		latest  string
 	}{
 		{"empty register", sign(8, 0, Prevote, 'a'), ErrNotImported, ""},
 		{"export of nothing", exports("hub"), nil, ""},
 		{"import", imports("hub", key, HRS{7, 0, Precommit}), nil, "7/0/3"},
 		{"the imported HRS", sign(7, 0, Precommit, 'a'), ErrConflict, "7/0/3"},
-		{"below it", sign(7, 0, Prevote, 'a'), ErrPassed, "7/0/3"},
+		{"below it", sign(7, 0, Prevote, 'a'), ErrRegression, "7/0/3"},
 		{"prevote", sign(8, 0, Prevote, 'a'), nil, "8/0/2"},
 		{"again", sign(8, 0, Prevote, 'a'), nil, "8/0/2"},
 		{"another block", sign(8, 0, Prevote, 'b'), ErrConflict, "8/0/2"},
 		{"precommit", sign(8, 0, Precommit, 'a'), nil, "8/0/3"},
 		{"the prevote of a late signer", sign(8, 0, Prevote, 'a'), nil, "8/0/3"},
 		{"another prevote of a late signer", sign(8, 0, Prevote, 'b'), ErrConflict, "8/0/3"},
-		{"a proposal that is too late", sign(8, 0, Propose, 'a'), ErrPassed, "8/0/3"},
+		{"a proposal that is too late", sign(8, 0, Propose, 'a'), ErrRegression, "8/0/3"},
 		{"later round", sign(8, 1, Prevote, 'b'), nil, "8/1/2"},
 		{"later height", sign(9, 0, Propose, 'c'), nil, "9/0/1"},
-		{"no longer kept", sign(8, 0, Prevote, 'a'), ErrPassed, "9/0/1"},
-		{"another key", fixed(SignRequest("hub", Key{9}, 1, entry(10, 0, Propose, 'c'), 0)), ErrKey, "9/0/1"},
-		{"import with another key", imports("hub", Key{9}, HRS{20, 0, 3}), ErrKey, "9/0/1"},
+		{"no longer kept", sign(8, 0, Prevote, 'a'), ErrRegression, "9/0/1"},
+		{"another key", fixed(SignRequest("hub", Key{9}, 1, entry(10, 0, Propose, 'c'), 0)), ErrKeyMismatch, "9/0/1"},
+		{"import with another key", imports("hub", Key{9}, HRS{20, 0, 3}), ErrKeyMismatch, "9/0/1"},
 		{"repeated import", imports("hub", key, HRS{7, 0, Precommit}), nil, "9/0/1"},
 		{"export", exports("hub"), nil, "9/0/1"},
 		{"repeated export", exports("hub"), nil, "9/0/1"},
 		{"after the export", sign(10, 0, Prevote, 'a'), ErrNotImported, "9/0/1"},
 		{"the last entry after the export", sign(9, 0, Propose, 'c'), ErrNotImported, "9/0/1"},
-		{"import of an old file", imports("hub", key, HRS{8, 5, Precommit}), ErrOld, "9/0/1"},
+		{"import of an old file", imports("hub", key, HRS{8, 5, Precommit}), ErrStaleImport, "9/0/1"},
 		{"import without a signature in between", imports("hub", key, HRS{9, 0, Propose}), nil, "9/0/1"},
 		{"next", sign(9, 0, Prevote, 'c'), nil, "9/0/2"},
 		{"another chain", fixed(SignRequest("zone", key, 1, entry(1, 0, Prevote, 'a'), 0)), ErrNotImported, "9/0/2"},
@@ -75,8 +75,8 @@ func TestChange(t *testing.T) {
 				t.Fatalf("%s: the state is empty", s.name)
 			}
 		}
-		if c, ok := Find(state, "hub"); ok != (s.newest != "") || ok && c.Entries[0].String() != s.newest {
-			t.Fatalf("%s: %+v, want %s", s.name, c, s.newest)
+		if c, ok := Find(state, "hub"); ok != (s.latest != "") || ok && c.Entries[0].String() != s.latest {
+			t.Fatalf("%s: %+v, want %s", s.name, c, s.latest)
 		}
 	}
 }
@@ -99,10 +99,10 @@ func TestLateImport(t *testing.T) {
 	do(first, nil)
 	export := ExportRequest(state, "hub")
 	do(export, nil)
-	do(first, ErrMoved)
+	do(first, ErrStaleRequest)
 	do(SignRequest("hub", key, 1, entry(8, 0, Prevote, 'a'), 0), ErrNotImported)
 	do(ImportRequest(state, "hub", key, HRS{9, 0, Precommit}, 0), nil)
-	do(export, ErrMoved)
+	do(export, ErrStaleRequest)
 	do(SignRequest("hub", key, 1, entry(10, 0, Prevote, 'a'), 0), nil)
 }
 
@@ -118,7 +118,7 @@ func (n *naiveModel) sign(e Entry) bool {
 		return false
 	}
 	if hash, ok := n.hashes[e.HRS]; ok {
-		return slices.Contains(n.order[max(0, len(n.order)-keptEntries):], e.HRS) && hash == e.Hash
+		return slices.Contains(n.order[max(0, len(n.order)-maxEntries):], e.HRS) && hash == e.Hash
 	}
 	for p := range n.hashes {
 		if p.Compare(e.HRS) > 0 {
@@ -176,9 +176,9 @@ func TestAgainstNaiveModel(t *testing.T) {
 	}
 }
 
-// TestStateFitsIntoTheRegister checks that 14 chains with the longest IDs and the largest HRS values fit into the
+// TestStateFitsInRegister checks that 14 chains with the longest IDs and the largest HRS values fit into the
 // register's limit of 4 KiB.
-func TestStateFitsIntoTheRegister(t *testing.T) {
+func TestStateFitsInRegister(t *testing.T) {
 	var state []byte
 	change := func(request []byte) error {
 		next, err := Change(state, request)
@@ -199,7 +199,7 @@ func TestStateFitsIntoTheRegister(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := change(ImportRequest(state, "y", key, HRS{}, 0)); !errors.Is(err, ErrFull) {
+	if err := change(ImportRequest(state, "y", key, HRS{}, 0)); !errors.Is(err, ErrTooManyChains) {
 		t.Errorf("one more chain: %v", err)
 	}
 	if len(state) > 4<<10 {

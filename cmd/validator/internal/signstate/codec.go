@@ -51,8 +51,8 @@ const (
 	MaxChains = 14
 )
 
-// SignRequest encodes a request by the machine by for permission to sign want. Pass the resulting state to Decided to
-// get the outcome. now is in Unix nanoseconds and must come from the signer's own clock, never from the node.
+// SignRequest encodes a request by the machine by for permission to sign want. Pass the resulting state to DecidedEntry
+// to get the outcome. now is in Unix nanoseconds and must come from the signer's own clock, never from the node.
 func SignRequest(chain string, key Key, by Machine, want Entry, now int64) []byte {
 	return request(opSign, Chain{ID: chain, Key: key, Claim: Claim{By: by}, Since: now, Entries: []Entry{want}})
 }
@@ -66,7 +66,7 @@ func WitnessRequest(c Chain, by Machine, height, now int64) []byte {
 		return nil
 	}
 	return request(opWitness, Chain{
-		ID: c.ID, Moves: c.Moves, Claim: Claim{By: by}, Since: now, Entries: imported(HRS{Height: height}),
+		ID: c.ID, Generation: c.Generation, Claim: Claim{By: by}, Since: now, Entries: imported(HRS{Height: height}),
 	})
 }
 
@@ -77,38 +77,38 @@ func WitnessRequest(c Chain, by Machine, height, now int64) []byte {
 // export.
 func ImportRequest(state []byte, chain string, key Key, last HRS, since int64) []byte {
 	return request(opImport, Chain{
-		ID: chain, Key: key, Moves: movesOf(state, chain) | 1, Since: since, Entries: imported(last),
+		ID: chain, Key: key, Generation: generationOf(state, chain) | 1, Since: since, Entries: imported(last),
 	})
 }
 
 // lowerRequest is like ImportRequest, but replaces an imported HRS that is higher (M12).
 func lowerRequest(state []byte, chain string, key Key, last HRS, since int64) []byte {
 	return request(opLower, Chain{
-		ID: chain, Key: key, Moves: movesOf(state, chain), Since: since, Entries: imported(last),
+		ID: chain, Key: key, Generation: generationOf(state, chain), Since: since, Entries: imported(last),
 	})
 }
 
 // ExportRequest encodes a request to stop signing for a chain until the next import. It also invalidates any import
 // that is still in progress, even if the chain is not open. state is the current state, as for ImportRequest.
 func ExportRequest(state []byte, chain string) []byte {
-	return request(opExport, Chain{ID: chain, Moves: (movesOf(state, chain) | 1) + 1, Entries: imported(HRS{})})
+	return request(opExport, Chain{ID: chain, Generation: (generationOf(state, chain) | 1) + 1, Entries: imported(HRS{})})
 }
 
 // ForgetRequest encodes a request to remove an exported chain from the state. state is the current state, as for
 // ImportRequest.
 func ForgetRequest(state []byte, chain string) []byte {
-	return request(opForget, Chain{ID: chain, Moves: movesOf(state, chain), Entries: imported(HRS{})})
+	return request(opForget, Chain{ID: chain, Generation: generationOf(state, chain), Entries: imported(HRS{})})
 }
 
-// AlarmRequest encodes a request to stop signing for a chain because Memory.Foreign has found another signer's vote at
-// the given HRS.
+// AlarmRequest encodes a request to stop signing for a chain because DecisionCache.Foreign has found another signer's
+// vote at the given HRS.
 func AlarmRequest(c Chain, at HRS) []byte {
-	return request(opAlarm, Chain{ID: c.ID, Moves: c.Moves, Entries: imported(at)})
+	return request(opAlarm, Chain{ID: c.ID, Generation: c.Generation, Entries: imported(at)})
 }
 
-func movesOf(state []byte, chain string) uint32 {
+func generationOf(state []byte, chain string) uint32 {
 	s, _ := Parse(state) // Change will report a malformed state
-	return s.moves(chain)
+	return s.generation(chain)
 }
 
 func imported(last HRS) []Entry { return []Entry{{HRS: last}} }
@@ -172,7 +172,7 @@ func appendHRS(b []byte, p HRS) []byte {
 func appendChain(b []byte, c Chain) []byte {
 	b = append(append(b, byte(len(c.ID))), c.ID...)
 	b = append(b, c.Key[:]...)
-	b = binary.AppendUvarint(b, uint64(c.Moves))
+	b = binary.AppendUvarint(b, uint64(c.Generation))
 	b = binary.AppendUvarint(b, uint64(c.Claim.Height))
 	b = binary.AppendUvarint(b, uint64(c.Claim.Round))
 	b = binary.BigEndian.AppendUint32(b, uint32(c.Claim.By))
@@ -184,10 +184,10 @@ func appendChain(b []byte, c Chain) []byte {
 		b = binary.BigEndian.AppendUint64(b, uint64(e.Time))
 	}
 	if c.Imported() {
-		b = appendHRS(b, c.earlier)
+		b = appendHRS(b, c.signedBeforeImport)
 	}
 	b = binary.BigEndian.AppendUint32(b, uint32(c.author))
-	b = binary.AppendUvarint(b, uint64(c.Newest().Height-c.anchor.height))
+	b = binary.AppendUvarint(b, uint64(c.Latest().Height-c.anchor.height))
 	b = binary.AppendUvarint(b, uint64(c.anchor.time))
 	return binary.BigEndian.AppendUint32(b, uint32(c.anchor.by))
 }
@@ -196,7 +196,7 @@ func parseChain(b []byte) (c Chain, rest []byte, err error) {
 	r := reader{b: b}
 	c.ID = string(r.take(int(r.byte())))
 	copy(c.Key[:], r.take(len(c.Key)))
-	c.Moves = uint32(r.uvarint(math.MaxUint32))
+	c.Generation = uint32(r.uvarint(math.MaxUint32))
 	c.Claim.Height = int64(r.uvarint(math.MaxInt64))
 	c.Claim.Round = int32(r.uvarint(math.MaxInt32))
 	c.Claim.By = r.machine()
@@ -204,7 +204,7 @@ func parseChain(b []byte) (c Chain, rest []byte, err error) {
 	c.Foreign = r.hrs()
 	c.Since = int64(r.uint64())
 	n := int(r.byte())
-	if c.ID == "" || len(c.ID) > MaxChainID || n < 1 || n > keptEntries {
+	if c.ID == "" || len(c.ID) > MaxChainID || n < 1 || n > maxEntries {
 		r.bad = true
 	}
 	for range n {
@@ -220,10 +220,10 @@ func parseChain(b []byte) (c Chain, rest []byte, err error) {
 		c.Entries = append(c.Entries, e)
 	}
 	if c.Imported() {
-		c.earlier = r.hrs()
+		c.signedBeforeImport = r.hrs()
 	}
 	c.author = r.machine()
-	c.anchor.height = c.Newest().Height - int64(r.uvarint(uint64(c.Newest().Height)))
+	c.anchor.height = c.Latest().Height - int64(r.uvarint(uint64(c.Latest().Height)))
 	c.anchor.time = int64(r.uvarint(math.MaxInt64))
 	c.anchor.by = r.machine()
 	if r.bad || c.Imported() && n > 1 {

@@ -6,12 +6,13 @@ import (
 	"sync"
 )
 
-// ErrForeign is returned when the cluster has stopped signing for a chain because a signer outside the cluster has
-// used the validator's key.
-var ErrForeign = errors.New("signing is stopped because another signer has used the validator key")
+// ErrForeignSignature is returned when the cluster has stopped signing for a chain because a signer outside the cluster
+// has used the validator's key.
+var ErrForeignSignature = errors.New("signing is stopped because another signer has used the validator key")
 
-// memorySize is the number of decisions that a Memory retains. At two votes per height, it covers about 1,000 heights.
-const memorySize = 2048
+// decisionCacheSize is the number of decisions that a DecisionCache retains. At two votes per height, it covers about
+// 1,000 heights.
+const decisionCacheSize = 2048
 
 // decision is a decided entry together with the HRS of the preceding entry. The cluster signed nothing between the
 // two, so any vote in that gap came from another signer.
@@ -20,30 +21,30 @@ type decision struct {
 	after HRS
 }
 
-// Memory caches the recent decisions for one chain that this signer has seen, in order to tell the cluster's own votes
-// from another signer's. The cache may have gaps, and a vote that falls into a gap is never reported as foreign. The
-// zero value is an empty Memory. It is safe for concurrent use.
-type Memory struct {
+// DecisionCache caches the recent decisions for one chain that this signer has seen, in order to tell the cluster's own
+// votes from another signer's. The cache may have gaps, and a vote that falls into a gap is never reported as foreign.
+// The zero value is an empty DecisionCache. It is safe for concurrent use.
+type DecisionCache struct {
 	rules rules
 
 	mu sync.Mutex
-	// moves is the Chain.Moves value that the cached decisions belong to. The cache is cleared when it changes,
-	// because a chain that was forgotten and imported again may reuse an HRS.
-	moves     uint32
-	decisions []decision // oldest first
+	// generation is the Chain.Generation value that the cached decisions belong to. The cache is cleared when it
+	// changes, because a chain that was forgotten and imported again may reuse an HRS.
+	generation uint32
+	decisions  []decision // oldest first
 }
 
 // Add caches the entries of a chain. c must be a state that a majority has committed, not the machine's local copy of
 // the register, which may contain undecided entries.
-func (m *Memory) Add(c Chain) {
+func (m *DecisionCache) Add(c Chain) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.add(c)
 }
 
-func (m *Memory) add(c Chain) {
-	if c.Moves != m.moves {
-		m.moves = c.Moves
+func (m *DecisionCache) add(c Chain) {
+	if c.Generation != m.generation {
+		m.generation = c.Generation
 		m.decisions = nil
 	}
 	for i, e := range slices.Backward(c.Entries) {
@@ -55,10 +56,10 @@ func (m *Memory) add(c Chain) {
 			m.decisions = append(m.decisions, d)
 		}
 	}
-	m.decisions = m.decisions[max(0, len(m.decisions)-memorySize):]
+	m.decisions = m.decisions[max(0, len(m.decisions)-decisionCacheSize):]
 }
 
-func (m *Memory) atOrAbove(p HRS) (decision, bool) {
+func (m *DecisionCache) atOrAbove(p HRS) (decision, bool) {
 	i, _ := slices.BinarySearchFunc(m.decisions, p, func(d decision, p HRS) int { return d.Compare(p) })
 	if i == len(m.decisions) {
 		return decision{}, false
@@ -67,7 +68,7 @@ func (m *Memory) atOrAbove(p HRS) (decision, bool) {
 }
 
 // Has reports whether a vote exactly matches a cached decision, and is therefore the cluster's own vote.
-func (m *Memory) Has(vote Entry) bool {
+func (m *DecisionCache) Has(vote Entry) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	d, ok := m.atOrAbove(vote.HRS)
@@ -77,7 +78,7 @@ func (m *Memory) Has(vote Entry) bool {
 // Foreign reports whether a vote was provably signed outside the cluster after the chain was imported (M13). The
 // caller must have verified the vote's signature against the chain's key, and must have read c from a majority after
 // receiving the vote.
-func (m *Memory) Foreign(c Chain, vote Entry) bool {
+func (m *DecisionCache) Foreign(c Chain, vote Entry) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.add(c)
@@ -85,7 +86,7 @@ func (m *Memory) Foreign(c Chain, vote Entry) bool {
 	switch d, ok := m.atOrAbove(vote.HRS); {
 	case !c.Open(), beforeImport && !m.rules.anyAge:
 		return false
-	case vote.Compare(c.Newest()) > 0:
+	case vote.Compare(c.Latest()) > 0:
 		return true
 	case ok && d.HRS == vote.HRS:
 		return d.Entry != vote // compare the timestamp too: all our signers use the same one (M4)
@@ -100,9 +101,9 @@ func (c *Chain) Alarmed() bool { return c.Foreign != HRS{} }
 // alarm closes the chain, as an export does, and records the HRS of the foreign signature. A delayed request has no
 // effect if the chain has been imported, exported or closed by another alarm in the meantime (M14).
 func (r rules) alarm(c *Chain, req Chain) {
-	if c.Open() && (c.Moves == req.Moves && req.Newest().Compare(c.floor) > 0 || r.anyAlarm) {
-		c.Moves++
+	if c.Open() && (c.Generation == req.Generation && req.Latest().Compare(c.floor) > 0 || r.anyAlarm) {
+		c.Generation++
 		c.Entries = c.Entries[:1]
-		c.Foreign = req.Newest()
+		c.Foreign = req.Latest()
 	}
 }

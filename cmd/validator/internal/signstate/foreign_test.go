@@ -25,7 +25,7 @@ func voteAt(height int64, block byte, time int64) Entry {
 }
 
 func TestForeign(t *testing.T) {
-	r, running := &register{t: t}, &Memory{}
+	r, running := &register{t: t}, &DecisionCache{}
 	r.must(r.do(ImportRequest(nil, "hub", key, *precommit(100), 50)))
 	for _, height := range []int64{101, 103, 104, 105, 106} {
 		r.must(r.sign(voteAt(height, 'a', 60)))
@@ -44,34 +44,34 @@ func TestForeign(t *testing.T) {
 		"still in the register": {voteAt(104, 'a', 61), true, true},
 		"skipped":               {voteAt(102, 'a', 60), true, false},
 	} {
-		foreign, restarted := running.Foreign(r.chain(), x.vote), new(Memory).Foreign(r.chain(), x.vote)
+		foreign, restarted := running.Foreign(r.chain(), x.vote), new(DecisionCache).Foreign(r.chain(), x.vote)
 		if foreign != x.foreign || restarted != x.restarted {
 			t.Errorf("%s: %v, and %v after a restart", name, foreign, restarted)
 		}
 	}
 }
 
-// falseAlarms counts how often Memory.Foreign mistakes the cluster's own votes for another signer's. The simulated
-// signer restarts, misses decisions and receives them late, while the chain is exported, closed by alarms, imported
-// and forgotten. The nodes' clocks run slightly fast, and the chain is reset only after the timestamp of its last vote
-// has passed.
+// falseAlarms counts how often DecisionCache.Foreign mistakes the cluster's own votes for another signer's. The
+// simulated signer restarts, misses decisions and receives them late, while the chain is exported, closed by alarms,
+// imported and forgotten. The nodes' clocks run slightly fast, and the chain is reset only after the timestamp of its
+// last vote has passed.
 func falseAlarms(t *testing.T, off rules) (alarms int) {
 	t.Helper()
 	const maxAhead = 2
 	for seed := range uint64(50) {
 		random := rand.New(rand.NewPCG(seed, 0))
-		r, m := importedAt(t, off, 1), &Memory{rules: off}
+		r, m := importedAt(t, off, 1), &DecisionCache{rules: off}
 		var own []Entry
 		var states []Chain
 		for now := int64(0); now < 400; now++ {
 			c := r.chain()
 			states = append(states, c)
-			next := voteAt(c.Newest().Height+1+random.Int64N(2), byte(1+random.IntN(2)), now+random.Int64N(maxAhead+1))
+			next := voteAt(c.Latest().Height+1+random.Int64N(2), byte(1+random.IntN(2)), now+random.Int64N(maxAhead+1))
 			switch random.IntN(30) {
 			case 0:
-				m = &Memory{rules: off}
+				m = &DecisionCache{rules: off}
 			case 1:
-				r.must(r.do(ExportRequest(r.state, "hub")), r.do(ImportRequest(r.state, "hub", key, c.Newest(), now)))
+				r.must(r.do(ExportRequest(r.state, "hub")), r.do(ImportRequest(r.state, "hub", key, c.Latest(), now)))
 			case 2:
 				r.must(r.do(AlarmRequest(c, next.HRS)), r.do(ImportRequest(r.state, "hub", key, next.HRS, now)))
 			case 3:
@@ -122,14 +122,14 @@ func voteAfterLateAlarm(t *testing.T, off rules) error {
 	early := ImportRequest(r.state, "hub", key, *precommit(108), 0)
 	alarm := AlarmRequest(r.chain(), *precommit(105))
 	r.must(r.vote("a", 101, 0), r.do(alarm))
-	r.refuses(ErrForeign, r.vote("a", 101, 0))
-	r.refuses(ErrMoved, r.do(early))
-	r.refuses(ErrOld, r.do(ImportRequest(r.state, "hub", key, *precommit(104), 0)))
+	r.refuses(ErrForeignSignature, r.vote("a", 101, 0))
+	r.refuses(ErrStaleRequest, r.do(early))
+	r.refuses(ErrStaleImport, r.do(ImportRequest(r.state, "hub", key, *precommit(104), 0)))
 	_, err := r.imports(Import{File: precommit(104)})
-	r.refuses(ErrOldFile, err)
-	_, err = r.imports(Import{Sight: &Sight{Height: 103}})
-	r.refuses(ErrSightBehind, err)
-	_, err = r.imports(Import{Sight: running(105)})
+	r.refuses(ErrStaleFile, err)
+	_, err = r.imports(Import{Observation: &Observation{Height: 103}})
+	r.refuses(ErrEndpointBehind, err)
+	_, err = r.imports(Import{Observation: running(105)})
 	r.must(err, r.do(alarm))
 	return r.vote("a", 110, 0)
 }
@@ -141,7 +141,7 @@ func TestAlarm(t *testing.T) {
 }
 
 func TestAlarm_Mutation(t *testing.T) {
-	if err := voteAfterLateAlarm(t, rules{anyAlarm: true}); !errors.Is(err, ErrForeign) {
+	if err := voteAfterLateAlarm(t, rules{anyAlarm: true}); !errors.Is(err, ErrForeignSignature) {
 		t.Errorf("without M14 the chain stays open as well: %v", err)
 	}
 }

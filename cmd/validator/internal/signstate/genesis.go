@@ -9,9 +9,9 @@ var (
 	// ErrPassedGenesis is returned for a genesis file whose initial height is below the latest HRS that the cluster
 	// has signed or imported for that chain ID.
 	ErrPassedGenesis = errors.New("the cluster is already past the initial height of this genesis file")
-	// ErrStarted is returned for a genesis import while a node, or the cluster, is still voting on a chain with the
-	// same ID.
-	ErrStarted = errors.New("a chain with this ID is already running")
+	// ErrChainStarted is returned for a genesis import while a node, or the cluster, is still voting on a chain with
+	// the same ID.
+	ErrChainStarted = errors.New("a chain with this ID is already running")
 )
 
 // AheadAdvice is appended to every message which suggests that the cluster may have signed above the chain's real
@@ -37,17 +37,17 @@ func genesisRequest(i Import, have Chain, state []byte) ([]byte, error) {
 	first := HRS{Height: i.Genesis.Height}
 	switch {
 	case have.Alarmed(): // the foreign vote may belong to the very chain that this genesis file starts (M14)
-		return nil, fmt.Errorf("%w at %v: once that signer is stopped, import with --from-chain --rpc URL", ErrForeign,
+		return nil, fmt.Errorf("%w at %v: once that signer is stopped, import with --from-chain --rpc URL", ErrForeignSignature,
 			have.Foreign)
-	case i.Asked > first.Height:
+	case i.RequestedHeight > first.Height:
 		return nil, fmt.Errorf("%w: a node is requesting signatures at height %d. Stop that node if it is on the "+
-			"previous chain, or pass its RPC URL with --rpc", ErrStarted, i.Asked)
-	case first.Compare(have.Newest()) < 0:
-		return nil, fmt.Errorf("%w: the cluster's state is at %v. %s", ErrPassedGenesis, have.Newest(), resetAdvice)
+			"previous chain, or pass its RPC URL with --rpc", ErrChainStarted, i.RequestedHeight)
+	case first.Compare(have.Latest()) < 0:
+		return nil, fmt.Errorf("%w: the cluster's state is at %v. %s", ErrPassedGenesis, have.Latest(), resetAdvice)
 	case have.Open() && !have.Imported(): // raising the HRS would stop the validator from signing on the running chain
-		return nil, fmt.Errorf("%w: the cluster has signed %v. If that chain has ended, export it first", ErrStarted,
-			have.Newest())
-	case have.Open() && have.Newest() == first:
+		return nil, fmt.Errorf("%w: the cluster has signed %v. If that chain has ended, export it first", ErrChainStarted,
+			have.Latest())
+	case have.Open() && have.Latest() == first:
 		return nil, nil
 	}
 	return ImportRequest(state, i.Chain, i.Key, first, i.Time), nil

@@ -6,16 +6,16 @@ import (
 )
 
 var (
-	// ErrOldFile is returned when the chain contains a vote by the validator that is later than the imported state
+	// ErrStaleFile is returned when the chain contains a vote by the validator that is later than the imported state
 	// file.
-	ErrOldFile = errors.New("the state file is older than the validator's last signature")
+	ErrStaleFile = errors.New("the state file is older than the validator's last signature")
 	// ErrOtherSigner is returned when the chain contains a vote that another signer made after the import started.
 	ErrOtherSigner = errors.New("another signer is still active with this key")
-	// ErrAhead is returned for a state file whose height the chain has not reached yet.
-	ErrAhead = errors.New("the state file is ahead of the chain")
-	// ErrSightBehind is returned when the RPC endpoint reports a lower height than a node has requested or the cluster
-	// has recorded. Either the endpoint is behind, or the higher height is bogus.
-	ErrSightBehind = errors.New("the RPC endpoint reports a lower height than expected")
+	// ErrFileAhead is returned for a state file whose height the chain has not reached yet.
+	ErrFileAhead = errors.New("the state file is ahead of the chain")
+	// ErrEndpointBehind is returned when the RPC endpoint reports a lower height than a node has requested or the
+	// cluster has recorded. Either the endpoint is behind, or the higher height is bogus.
+	ErrEndpointBehind = errors.New("the RPC endpoint reports a lower height than expected")
 	// ErrNoEvidence is returned when neither a state file nor an RPC endpoint gives an import a usable height.
 	ErrNoEvidence = errors.New("cannot determine the last signed height")
 )
@@ -24,8 +24,8 @@ var (
 // treats the two as inconsistent.
 const maxLead = 1
 
-// Sight is what an import observed on the chain through the nodes' RPC endpoints.
-type Sight struct {
+// Observation is what an import observed on the chain through the nodes' RPC endpoints.
+type Observation struct {
 	// Height and Round are the consensus position at the end of the observation. All lower heights have been
 	// committed.
 	Height int64
@@ -44,13 +44,14 @@ type Import struct {
 	Key   Key
 	// File is the HRS in the state file of the previous signer, or nil if there is none.
 	File *HRS
-	// Sight is what the import observed on the chain, or nil if no RPC endpoint responded. It must cover the commits
-	// from the height of File onwards.
-	Sight *Sight
-	// Asked is the highest height that a connected node was asking to sign before the chain was observed, or zero.
-	Asked int64
-	// Genesis is set if the import uses a genesis file instead of File. In that case, Sight is nil if the chain has
-	// not started yet.
+	// Observation is what the import observed on the chain, or nil if no RPC endpoint responded. It must cover the
+	// commits from the height of File onwards.
+	Observation *Observation
+	// RequestedHeight is the highest height that a connected node was asking to sign before the chain was observed, or
+	// zero.
+	RequestedHeight int64
+	// Genesis is set if the import uses a genesis file instead of File. In that case, Observation is nil if the chain
+	// has not started yet.
 	Genesis *Genesis
 	// Time is when the import started, in Unix nanoseconds.
 	Time int64
@@ -60,8 +61,9 @@ type Import struct {
 // nothing (M10 to M12). before is the state when the import started, and now is the state after the chain was
 // observed.
 //
-// It can return ErrOldFile, ErrOtherSigner, ErrAhead, ErrSightBehind, ErrNoEvidence, ErrImportDistance, ErrOld,
-// ErrKey, ErrMoved, ErrPassedGenesis, ErrStarted, ErrForeign, or an error from Parse.
+// It can return ErrStaleFile, ErrOtherSigner, ErrFileAhead, ErrEndpointBehind, ErrNoEvidence, ErrImportDistance,
+// ErrStaleImport, ErrKeyMismatch, ErrStaleRequest, ErrPassedGenesis, ErrChainStarted, ErrForeignSignature, or an error
+// from Parse.
 func (i Import) Request(before, now []byte) ([]byte, error) { return rules{}.request(i, before, now) }
 
 func (r rules) request(i Import, before, now []byte) ([]byte, error) {
@@ -71,23 +73,23 @@ func (r rules) request(i Import, before, now []byte) ([]byte, error) {
 	}
 	have, _ := state.Find(i.Chain)
 	switch {
-	case state.moves(i.Chain) != movesOf(before, i.Chain):
-		return nil, ErrMoved
+	case state.generation(i.Chain) != generationOf(before, i.Chain):
+		return nil, ErrStaleRequest
 	case have.Open() && have.Key != i.Key:
-		return nil, fmt.Errorf("%w: the cluster uses %v, but this machine uses %v", ErrKey, have.Key, i.Key)
-	case i.Genesis != nil && i.Sight == nil:
+		return nil, fmt.Errorf("%w: the cluster uses %v, but this machine uses %v", ErrKeyMismatch, have.Key, i.Key)
+	case i.Genesis != nil && i.Observation == nil:
 		return genesisRequest(i, have, now)
-	case i.File == nil && i.Sight == nil:
+	case i.File == nil && i.Observation == nil:
 		return nil, fmt.Errorf("%w: an import requires a state file or an RPC endpoint", ErrNoEvidence)
-	case i.Sight == nil && i.Asked == 0 && i.File.Height == 0:
+	case i.Observation == nil && i.RequestedHeight == 0 && i.File.Height == 0:
 		return nil, fmt.Errorf("%w: the state file is at height 0. For a chain that has not started yet, use --genesis",
 			ErrNoEvidence)
 	}
 	if err := i.checkReached(before); err != nil {
 		return nil, err
 	}
-	elsewhere := i.Sight != nil && i.Sight.Signature.Compare(have.LastSigned()) > 0
-	if have.Open() && !have.Imported() && !elsewhere && i.passedBy(have.Newest()) {
+	elsewhere := i.Observation != nil && i.Observation.Signature.Compare(have.LastSigned()) > 0
+	if have.Open() && !have.Imported() && !elsewhere && i.isRedundant(have.Latest()) {
 		return nil, nil
 	}
 	if !r.ignoreChain {
@@ -96,24 +98,24 @@ func (r rules) request(i Import, before, now []byte) ([]byte, error) {
 		}
 	}
 	if i.File != nil && i.File.Compare(have.LastSigned()) < 0 {
-		return nil, fmt.Errorf("%w: %v is below %v", ErrOld, *i.File, have.LastSigned())
+		return nil, fmt.Errorf("%w: %v is below %v", ErrStaleImport, *i.File, have.LastSigned())
 	}
 	if i.File != nil && i.File.Compare(have.Foreign) < 0 {
-		return nil, fmt.Errorf("%w: the file is at %v, but another signer has voted at %v", ErrOldFile, *i.File,
+		return nil, fmt.Errorf("%w: the file is at %v, but another signer has voted at %v", ErrStaleFile, *i.File,
 			have.Foreign)
 	}
 	last := Later(r.lastHRS(i), have.Foreign)
 	switch {
-	case last.Compare(have.Newest()) > 0:
-	case have.Imported() && i.Sight != nil && (have.Newest().Height-i.Sight.Height > maxLead || r.anyLower):
+	case last.Compare(have.Latest()) > 0:
+	case have.Imported() && i.Observation != nil && (have.Latest().Height-i.Observation.Height > maxLead || r.anyLower):
 		return lowerRequest(now, i.Chain, i.Key, last, i.Time), nil
-	case i.Sight == nil && have.Newest().Height-last.Height > maxLead:
+	case i.Observation == nil && have.Latest().Height-last.Height > maxLead:
 		return nil, fmt.Errorf("%w: an earlier import recorded %v as the last signed position. Replacing it with a "+
-			"lower position requires an RPC endpoint to check the chain", ErrNoEvidence, have.Newest())
+			"lower position requires an RPC endpoint to check the chain", ErrNoEvidence, have.Latest())
 	case have.Open():
 		return nil, nil
 	case have.Imported(): // keep the earlier import's HRS, which may cover a vote that this import missed
-		last = have.Newest()
+		last = have.Latest()
 	default:
 		last = have.LastSigned()
 	}
@@ -124,59 +126,59 @@ func (r rules) request(i Import, before, now []byte) ([]byte, error) {
 // before the import. The cluster would refuse all votes at the chain's current height.
 func (i Import) checkReached(before []byte) error {
 	have, _ := Find(before, i.Chain)
-	signed, height := Later(have.LastSigned(), have.Foreign), i.Asked
-	if i.Sight != nil {
-		height = i.Sight.Height
+	signed, height := Later(have.LastSigned(), have.Foreign), i.RequestedHeight
+	if i.Observation != nil {
+		height = i.Observation.Height
 	}
 	if height > 0 && signed.Height-height > maxLead {
 		return fmt.Errorf("%w: the node is at height %d, but the key has signed %v, so the node may be behind. %s. %s",
-			ErrSightBehind, height, signed, AheadAdvice, resetAdvice)
+			ErrEndpointBehind, height, signed, AheadAdvice, resetAdvice)
 	}
 	return nil
 }
 
-// passedBy reports whether the import is redundant for a cluster whose last signature is at signed. That is the case
+// isRedundant reports whether the import is redundant for a cluster whose last signature is at signed. That is the case
 // if the cluster has already reached the state file's HRS or, without a file, if it signed while the import was
 // running.
-func (i Import) passedBy(signed HRS) bool {
+func (i Import) isRedundant(signed HRS) bool {
 	if i.File != nil {
 		return i.File.Compare(signed) <= 0
 	}
-	return i.Sight.Fresh > 0 && signed.Height >= i.Sight.Fresh
+	return i.Observation.Fresh > 0 && signed.Height >= i.Observation.Fresh
 }
 
 // check verifies that the state file and the cluster's state are consistent with the chain. elsewhere is true if the
 // validator's latest vote on the chain was not signed by this cluster.
 func (i Import) check(have Chain, elsewhere bool) error {
-	s := i.Sight
+	s := i.Observation
 	switch {
-	case s == nil && i.Asked == 0:
+	case s == nil && i.RequestedHeight == 0:
 		return nil
 	case s == nil:
-		return checkDistance(i.File.Height, i.Asked)
+		return checkDistance(i.File.Height, i.RequestedHeight)
 	case elsewhere && s.Fresh > 0 && s.Signature.Height >= s.Fresh:
 		return fmt.Errorf("%w: that signer voted at %v, after this command started. Stop and disable the signer "+
 			"before you copy its state file again", ErrOtherSigner, s.Signature)
-	case i.Asked-s.Height > maxLead:
+	case i.RequestedHeight-s.Height > maxLead:
 		return fmt.Errorf("%w: the endpoint is at height %d, but a node is requesting signatures at height %d; "+
-			"specify an up-to-date node with --rpc", ErrSightBehind, s.Height, i.Asked)
+			"specify an up-to-date node with --rpc", ErrEndpointBehind, s.Height, i.RequestedHeight)
 	case have.LastSigned().Height-s.Height > maxLead:
 		return fmt.Errorf("%w: the endpoint is at height %d, but this cluster has signed %v, so the endpoint may be "+
-			"behind. %s", ErrSightBehind, s.Height, have.LastSigned(), AheadAdvice)
+			"behind. %s", ErrEndpointBehind, s.Height, have.LastSigned(), AheadAdvice)
 	// We cannot tell a halted chain from a stuck node, so a halt alone does not justify lowering an earlier import.
-	case i.File == nil && s.Fresh == 0 && have.Newest().Height-s.Height > maxLead:
+	case i.File == nil && s.Fresh == 0 && have.Latest().Height-s.Height > maxLead:
 		return fmt.Errorf("%w: the endpoint is stalled at height %d, but %v was imported earlier; specify another "+
-			"node with --rpc, or the correct state file if the earlier import was wrong", ErrSightBehind, s.Height,
-			have.Newest())
+			"node with --rpc, or the correct state file if the earlier import was wrong", ErrEndpointBehind, s.Height,
+			have.Latest())
 	case i.File == nil:
 		return nil
 	case i.File.Height-s.Height > maxLead:
-		return fmt.Errorf("%w: the file is at height %d, but the chain is at %d. %s", ErrAhead,
+		return fmt.Errorf("%w: the file is at height %d, but the chain is at %d. %s", ErrFileAhead,
 			i.File.Height, s.Height, AheadAdvice)
 	case i.File.Compare(s.Signature) < 0:
 		return fmt.Errorf("%w: the file is at %v, but the chain has a vote at %v. Copy the file again after its "+
 			"signer has stopped (if the file is lost, use `import --from-chain --rpc URL`)",
-			ErrOldFile, *i.File, s.Signature)
+			ErrStaleFile, *i.File, s.Signature)
 	}
 	return checkDistance(i.File.Height, s.Height)
 }
@@ -187,11 +189,11 @@ func (r rules) lastHRS(i Import) (last HRS) {
 	if i.File != nil {
 		last = *i.File
 	}
-	switch s := i.Sight; {
+	switch s := i.Observation; {
 	case r.ignoreChain:
 		return last
 	case s == nil:
-		return Later(last, HRS{Height: i.Asked})
+		return Later(last, HRS{Height: i.RequestedHeight})
 	case i.File == nil && s.Fresh == 0: // the RPC does not identify the proposer, so assume that we proposed
 		return Later(s.Signature, HRS{s.Height, s.Round, Propose})
 	default:

@@ -10,8 +10,8 @@ import (
 func precommit(height int64) *HRS { return &HRS{height, 0, Precommit} }
 
 // running returns the observation of a live chain at height 110, on which the validator last voted at height voted.
-func running(voted int64) *Sight {
-	return &Sight{Height: 110, Fresh: 107, Signature: *precommit(voted)}
+func running(voted int64) *Observation {
+	return &Observation{Height: 110, Fresh: 107, Signature: *precommit(voted)}
 }
 
 // do applies a request and checks that it is idempotent, because the register may apply a request twice.
@@ -46,7 +46,7 @@ func (r *register) imports(i Import) (string, error) {
 	}
 	err = r.do(request)
 	c, _ := Find(r.state, "hub")
-	return c.Newest().String(), err
+	return c.Latest().String(), err
 }
 
 func TestImport(t *testing.T) {
@@ -79,7 +79,7 @@ func TestImport(t *testing.T) {
 	}
 	forgotten := func(r *register) { r.must(r.do(ForgetRequest(r.state, "hub"))) }
 	from := func(height int64) Import { return Import{Genesis: &Genesis{Height: height}} }
-	halted := &Sight{Height: 110, Round: 2, Signature: HRS{110, 1, Precommit}}
+	halted := &Observation{Height: 110, Round: 2, Signature: HRS{110, 1, Precommit}}
 	for _, x := range []struct {
 		name   string
 		before func(*register)
@@ -87,53 +87,53 @@ func TestImport(t *testing.T) {
 		want   string
 		err    error
 	}{
-		{"the newest file", empty, Import{File: precommit(104), Sight: running(104)}, "110/0/0", nil},
-		{"one block older", empty, Import{File: precommit(103), Sight: running(104)}, "", ErrOldFile},
-		{"one step older", empty, Import{File: &HRS{104, 0, Prevote}, Sight: running(104)}, "", ErrOldFile},
-		{"of a fresh node", empty, Import{File: &HRS{}, Sight: running(104)}, "", ErrOldFile},
-		{"of a new validator", empty, Import{File: &HRS{}, Sight: &Sight{Height: 110, Fresh: 107}}, "110/0/0", nil},
-		{"beyond the sight", empty, Import{File: precommit(5), Sight: &Sight{Height: 1006}}, "", ErrImportDistance},
-		{"the old node runs", empty, Import{File: precommit(104), Sight: running(107)}, "", ErrOtherSigner},
-		{"it runs, no file", empty, Import{Sight: running(108)}, "", ErrOtherSigner},
-		{"no file", empty, Import{Sight: running(106)}, "110/0/0", nil},
-		{"a digit too many", empty, Import{File: precommit(1040), Sight: running(104)}, "", ErrAhead},
-		{"an old RPC", empty, Import{File: precommit(104), Sight: running(104), Asked: 112}, "", ErrSightBehind},
+		{"the newest file", empty, Import{File: precommit(104), Observation: running(104)}, "110/0/0", nil},
+		{"one block older", empty, Import{File: precommit(103), Observation: running(104)}, "", ErrStaleFile},
+		{"one step older", empty, Import{File: &HRS{104, 0, Prevote}, Observation: running(104)}, "", ErrStaleFile},
+		{"of a fresh node", empty, Import{File: &HRS{}, Observation: running(104)}, "", ErrStaleFile},
+		{"of a new validator", empty, Import{File: &HRS{}, Observation: &Observation{Height: 110, Fresh: 107}}, "110/0/0", nil},
+		{"beyond the sight", empty, Import{File: precommit(5), Observation: &Observation{Height: 1006}}, "", ErrImportDistance},
+		{"the old node runs", empty, Import{File: precommit(104), Observation: running(107)}, "", ErrOtherSigner},
+		{"it runs, no file", empty, Import{Observation: running(108)}, "", ErrOtherSigner},
+		{"no file", empty, Import{Observation: running(106)}, "110/0/0", nil},
+		{"a digit too many", empty, Import{File: precommit(1040), Observation: running(104)}, "", ErrFileAhead},
+		{"an old RPC", empty, Import{File: precommit(104), Observation: running(104), RequestedHeight: 112}, "", ErrEndpointBehind},
 		{"nothing", empty, Import{}, "", ErrNoEvidence},
 		{"no RPC", empty, Import{File: precommit(104)}, "104/0/3", nil},
-		{"no RPC, a node asks", empty, Import{File: precommit(104), Asked: 200}, "200/0/0", nil},
-		{"no RPC, a typo", empty, Import{File: precommit(2000), Asked: 200}, "", ErrImportDistance},
-		{"halted", empty, Import{File: &HRS{110, 2, Prevote}, Sight: halted}, "110/2/2", nil},
-		{"halted, an old file", empty, Import{File: &HRS{110, 1, Prevote}, Sight: halted}, "", ErrOldFile},
-		{"halted, no file", empty, Import{Sight: halted}, "110/2/1", nil},
-		{"repeated", signed, Import{File: precommit(100), Sight: running(103)}, "unchanged", nil},
-		{"another signer beside", signed, Import{File: precommit(100), Sight: running(109)}, "", ErrOtherSigner},
-		{"while it signs", signed, Import{Sight: &Sight{Height: 105, Fresh: 102}}, "unchanged", nil},
-		{"after a long silence", signed, Import{Sight: running(103)}, "110/0/0", nil},
-		{"older than the export", exported, Import{File: precommit(103), Sight: running(103)}, "", ErrOld},
-		{"never below the export", exported, Import{Sight: &Sight{Height: 103}}, "104/0/2", nil},
-		{"stuck below the export", exported, Import{Sight: &Sight{Height: 102}}, "", ErrSightBehind},
-		{"stuck below a true import", at(120), Import{Sight: halted}, "", ErrSightBehind},
-		{"a typo, halted", typo, Import{File: &HRS{110, 2, Prevote}, Sight: halted}, "110/2/2", nil},
-		{"a stored typo", typo, Import{File: precommit(104), Sight: running(104)}, "110/0/0", nil},
-		{"not below the chain", typo, Import{File: precommit(104), Sight: running(105)}, "", ErrOldFile},
-		{"not below a signature", typo, Import{Sight: &Sight{Height: 103, Fresh: 100}}, "", ErrOld},
+		{"no RPC, a node asks", empty, Import{File: precommit(104), RequestedHeight: 200}, "200/0/0", nil},
+		{"no RPC, a typo", empty, Import{File: precommit(2000), RequestedHeight: 200}, "", ErrImportDistance},
+		{"halted", empty, Import{File: &HRS{110, 2, Prevote}, Observation: halted}, "110/2/2", nil},
+		{"halted, an old file", empty, Import{File: &HRS{110, 1, Prevote}, Observation: halted}, "", ErrStaleFile},
+		{"halted, no file", empty, Import{Observation: halted}, "110/2/1", nil},
+		{"repeated", signed, Import{File: precommit(100), Observation: running(103)}, "unchanged", nil},
+		{"another signer beside", signed, Import{File: precommit(100), Observation: running(109)}, "", ErrOtherSigner},
+		{"while it signs", signed, Import{Observation: &Observation{Height: 105, Fresh: 102}}, "unchanged", nil},
+		{"after a long silence", signed, Import{Observation: running(103)}, "110/0/0", nil},
+		{"older than the export", exported, Import{File: precommit(103), Observation: running(103)}, "", ErrStaleImport},
+		{"never below the export", exported, Import{Observation: &Observation{Height: 103}}, "104/0/2", nil},
+		{"stuck below the export", exported, Import{Observation: &Observation{Height: 102}}, "", ErrEndpointBehind},
+		{"stuck below a true import", at(120), Import{Observation: halted}, "", ErrEndpointBehind},
+		{"a typo, halted", typo, Import{File: &HRS{110, 2, Prevote}, Observation: halted}, "110/2/2", nil},
+		{"a stored typo", typo, Import{File: precommit(104), Observation: running(104)}, "110/0/0", nil},
+		{"not below the chain", typo, Import{File: precommit(104), Observation: running(105)}, "", ErrStaleFile},
+		{"not below a signature", typo, Import{Observation: &Observation{Height: 103, Fresh: 100}}, "", ErrStaleImport},
 		{"not without the chain", typo, Import{File: precommit(104)}, "", ErrNoEvidence},
 		{"no RPC, a fresh node", empty, Import{File: &HRS{}}, "", ErrNoEvidence},
-		{"the chain was reset", signed, Import{Sight: &Sight{Height: 9, Fresh: 6}}, "", ErrSightBehind},
-		{"it was reset, no RPC", signed, Import{File: &HRS{}, Asked: 9}, "", ErrSightBehind},
+		{"the chain was reset", signed, Import{Observation: &Observation{Height: 9, Fresh: 6}}, "", ErrEndpointBehind},
+		{"it was reset, no RPC", signed, Import{File: &HRS{}, RequestedHeight: 9}, "", ErrEndpointBehind},
 		{"a genesis", empty, Import{Genesis: &Genesis{Height: 5000}}, "5000/0/0", nil},
-		{"it has started", empty, Import{Genesis: &Genesis{Height: 1}, Sight: running(104)}, "110/0/0", nil},
-		{"it still votes", signed, from(900), "", ErrStarted},
-		{"a node still votes", empty, Import{Genesis: &Genesis{Height: 1}, Asked: 9}, "", ErrStarted},
+		{"it has started", empty, Import{Genesis: &Genesis{Height: 1}, Observation: running(104)}, "110/0/0", nil},
+		{"it still votes", signed, from(900), "", ErrChainStarted},
+		{"a node still votes", empty, Import{Genesis: &Genesis{Height: 1}, RequestedHeight: 9}, "", ErrChainStarted},
 		{"the same genesis", draft, from(600), "unchanged", nil},
 		{"a higher genesis", draft, from(700), "700/0/0", nil},
 		{"a lower genesis", draft, from(500), "", ErrPassedGenesis},
-		{"a genesis ends no alarm", both(draft, alarmed), from(900), "", ErrForeign},
+		{"a genesis ends no alarm", both(draft, alarmed), from(900), "", ErrForeignSignature},
 		{"below a file", at(600), from(500), "", ErrPassedGenesis},
 		{"it goes on higher", exported, from(5000), "5000/0/0", nil},
 		{"its height was signed", exported, from(104), "", ErrPassedGenesis},
 		{"a testnet begins again", both(exported, forgotten), from(1), "1/0/0", nil},
-		{"an HRS that may be true", at(111), Import{Sight: running(104)}, "unchanged", nil},
+		{"an HRS that may be true", at(111), Import{Observation: running(104)}, "unchanged", nil},
 	} {
 		r := &register{t: t}
 		x.before(r)
@@ -149,8 +149,8 @@ func TestExportDuringImport(t *testing.T) {
 	r := importedAt(t, rules{}, 100)
 	before := r.state
 	r.must(r.do(ExportRequest(r.state, "hub")))
-	if _, err := (Import{Chain: "hub", Key: key, Sight: running(100)}).Request(before, r.state); !errors.Is(err,
-		ErrMoved) {
+	if _, err := (Import{Chain: "hub", Key: key, Observation: running(100)}).Request(before, r.state); !errors.Is(err,
+		ErrStaleRequest) {
 		t.Error(err)
 	}
 }
@@ -164,11 +164,11 @@ func TestExportEndsPendingImport(t *testing.T) {
 		before := r.state
 		late := ImportRequest(before, "hub", key, *precommit(104), 0)
 		r.must(r.do(ExportRequest(before, "hub")))
-		_, watching := Import{Chain: "hub", Key: key, Sight: running(104)}.Request(before, r.state)
-		if sent := r.do(late); !errors.Is(watching, ErrMoved) || !errors.Is(sent, ErrMoved) {
+		_, watching := Import{Chain: "hub", Key: key, Observation: running(104)}.Request(before, r.state)
+		if sent := r.do(late); !errors.Is(watching, ErrStaleRequest) || !errors.Is(sent, ErrStaleRequest) {
 			t.Errorf("%s: an import that watches: %v; one that was sent: %v", name, watching, sent)
 		}
-		_, err := r.imports(Import{Sight: running(104)})
+		_, err := r.imports(Import{Observation: running(104)})
 		r.must(err, r.vote("a", 110, 0))
 	}
 }
@@ -178,13 +178,13 @@ func TestExportEndsPendingImport(t *testing.T) {
 func voteAfterStaleFile(t *testing.T, off rules) error {
 	t.Helper()
 	r := &register{t: t, rules: off}
-	_, err := r.imports(Import{File: precommit(104), Sight: running(104)})
+	_, err := r.imports(Import{File: precommit(104), Observation: running(104)})
 	r.must(err)
 	return r.vote("a", 105, 0)
 }
 
 func TestUnseenVote(t *testing.T) {
-	if err := voteAfterStaleFile(t, rules{}); !errors.Is(err, ErrPassed) {
+	if err := voteAfterStaleFile(t, rules{}); !errors.Is(err, ErrRegression) {
 		t.Error(err)
 	}
 }
@@ -200,13 +200,13 @@ func TestUnseenVote_Mutation(t *testing.T) {
 func voteAfterSecondImport(t *testing.T, off rules) error {
 	t.Helper()
 	r := importedAt(t, off, 110)
-	_, err := r.imports(Import{Sight: &Sight{Height: 110}})
+	_, err := r.imports(Import{Observation: &Observation{Height: 110}})
 	r.must(err)
 	return r.vote("a", 110, 0)
 }
 
 func TestTrueHRSIsNotLowered(t *testing.T) {
-	if err := voteAfterSecondImport(t, rules{}); !errors.Is(err, ErrPassed) {
+	if err := voteAfterSecondImport(t, rules{}); !errors.Is(err, ErrRegression) {
 		t.Error(err)
 	}
 }
@@ -226,16 +226,16 @@ func TestLateLowering(t *testing.T) {
 	open := r.state
 	lower := lowerRequest(open, "hub", key, *precommit(104), 0)
 	r.must(r.do(lower))
-	if err := r.do(wrong); !errors.Is(err, ErrMoved) {
+	if err := r.do(wrong); !errors.Is(err, ErrStaleRequest) {
 		t.Errorf("the wrong import again: %v", err)
 	}
 	r.must(r.vote("a", 105, 0), r.do(lower))
-	if c, _ := Find(r.state, "hub"); c.Newest().Height != 105 {
-		t.Errorf("the repair again: %v", c.Newest())
+	if c, _ := Find(r.state, "hub"); c.Latest().Height != 105 {
+		t.Errorf("the repair again: %v", c.Latest())
 	}
 	r.state = open
 	r.must(r.do(ExportRequest(open, "hub")))
-	if err := r.do(lower); !errors.Is(err, ErrMoved) {
+	if err := r.do(lower); !errors.Is(err, ErrStaleRequest) {
 		t.Errorf("the repair after an export: %v", err)
 	}
 }
@@ -247,18 +247,18 @@ func TestForget(t *testing.T) {
 	for i := range MaxChains - 1 {
 		r.must(r.do(ImportRequest(r.state, fmt.Sprint(i), key, HRS{}, 0)))
 	}
-	if err := r.do(ForgetRequest(r.state, "hub")); !errors.Is(err, ErrOpen) {
+	if err := r.do(ForgetRequest(r.state, "hub")); !errors.Is(err, ErrChainOpen) {
 		t.Fatalf("an open chain: %v", err)
 	}
 	r.must(r.do(ExportRequest(r.state, "hub")))
 	forget := ForgetRequest(r.state, "hub")
 	r.must(r.do(forget))
-	if err := r.do(first); !errors.Is(err, ErrMoved) {
+	if err := r.do(first); !errors.Is(err, ErrStaleRequest) {
 		t.Errorf("a late import: %v", err)
 	}
 	r.must(r.do(ImportRequest(r.state, "hub", key, *precommit(200), 0)))
 	r.must(r.do(ExportRequest(r.state, "hub")))
-	if err := r.do(forget); !errors.Is(err, ErrMoved) {
+	if err := r.do(forget); !errors.Is(err, ErrStaleRequest) {
 		t.Errorf("a late request to forget: %v", err)
 	}
 	r.must(r.do(ForgetRequest(r.state, "hub")))

@@ -9,8 +9,9 @@ import (
 )
 
 var (
-	// ErrJump is returned for an HRS that is too far ahead to be signed on the word of a single machine's node (M9).
-	ErrJump = errors.New("the requested height/round/step is too far ahead")
+	// ErrTooFarAhead is returned for an HRS that is too far ahead to be signed on the word of a single machine's node
+	// (M9).
+	ErrTooFarAhead = errors.New("the requested height/round/step is too far ahead")
 	// ErrImportDistance is returned when the imported height is more than 1,000 blocks away from the chain's height,
 	// which suggests a stale or wrong state file (M10).
 	ErrImportDistance = errors.New("the imported state is too far from the chain's height")
@@ -88,7 +89,7 @@ func seconds(nanos int64) int64 { return max(0, nanos/int64(time.Second)) }
 // single lagging node must not hold back a healthy node, so requests from far behind count only if they alternate
 // between two machines.
 func (c *Chain) movesAnchor(by Machine, height, now int64) bool {
-	lag, age := c.Newest().Height-height, now-c.anchor.time
+	lag, age := c.Latest().Height-height, now-c.anchor.time
 	switch {
 	case !c.Open(), c.Imported(), by == c.author, height <= c.anchor.height, lag < 0:
 		return false
@@ -102,14 +103,14 @@ func (c *Chain) movesAnchor(by Machine, height, now int64) bool {
 
 // witness applies a WitnessRequest, advancing the anchor if the request still qualifies.
 func (c *Chain) witness(req Chain) {
-	by, height, now := req.Claim.By, req.Newest().Height, seconds(req.Since)
-	if c.Moves == req.Moves && c.movesAnchor(by, height, now) {
+	by, height, now := req.Claim.By, req.Latest().Height, seconds(req.Since)
+	if c.Generation == req.Generation && c.movesAnchor(by, height, now) {
 		c.anchor = anchor{height, now, by}
 	}
 }
 
-// skips reports whether to is more than maxStep heights or rounds above from.
-func skips(from, to HRS) bool {
+// isJump reports whether to is more than maxStep heights or rounds above from.
+func isJump(from, to HRS) bool {
 	if to.Height == from.Height {
 		return to.Round-from.Round > maxStep
 	}
@@ -135,27 +136,27 @@ func checkDistance(last, now int64) error {
 // height. A jump beyond the single-machine limit therefore requires requests from two machines: mayAdvance records the
 // first as a claim and returns false, and accepts the second.
 func (r rules) mayAdvance(c *Chain, req Chain) (bool, error) {
-	want, by, now := req.Newest(), req.Claim.By, seconds(req.Since)
-	newest := c.Entries[0]
+	want, by, now := req.Latest(), req.Claim.By, seconds(req.Since)
+	latest := c.Entries[0]
 	if c.Imported() && !r.anyImport {
-		if err := checkDistance(newest.Height, want.Height); err != nil {
+		if err := checkDistance(latest.Height, want.Height); err != nil {
 			return false, err
 		}
 	}
 	claimed := HRS{Height: c.Claim.Height, Round: c.Claim.Round}
 	skipped := want.Round
-	if want.Height == newest.Height {
-		skipped -= newest.Round
+	if want.Height == latest.Height {
+		skipped -= latest.Round
 	}
 	// Signing later rounds and steps of the current height cannot make the validator miss further blocks, so they are
 	// exempt from the anchor's height limit.
-	reachable := want.Height == newest.Height || c.anchor.allows(want.Height, now)
+	reachable := want.Height == latest.Height || c.anchor.allows(want.Height, now)
 	switch {
 	case reachable && skipped <= maxStep, r.anyJump:
 		return true, nil
-	case want.Height-newest.Height > maxJump:
-		return false, fmt.Errorf("%w: a jump from %v to %v is implausible", ErrJump, newest.HRS, want)
-	case c.Claim.By != 0 && c.Claim.By != by && !skips(claimed, want) && !skips(want, claimed):
+	case want.Height-latest.Height > maxJump:
+		return false, fmt.Errorf("%w: a jump from %v to %v is implausible", ErrTooFarAhead, latest.HRS, want)
+	case c.Claim.By != 0 && c.Claim.By != by && !isJump(claimed, want) && !isJump(want, claimed):
 		c.anchor = anchor{max(c.anchor.height, min(want.Height, claimed.Height)), now, by}
 		return true, nil
 	}
@@ -163,13 +164,13 @@ func (r rules) mayAdvance(c *Chain, req Chain) (bool, error) {
 	return false, nil
 }
 
-// Decided returns the entry that was decided at p, given the state that resulted from a SignRequest for p. It returns
-// ErrJump if the request was too far ahead and is waiting for confirmation by a second machine.
-func Decided(state []byte, chain string, p HRS) (Entry, error) {
+// DecidedEntry returns the entry that was decided at p, given the state that resulted from a SignRequest for p. It
+// returns ErrTooFarAhead if the request was too far ahead and is waiting for confirmation by a second machine.
+func DecidedEntry(state []byte, chain string, p HRS) (Entry, error) {
 	c, _ := Find(state, chain)
 	if e, ok := c.Find(p); ok {
 		return e, nil
 	}
-	return Entry{}, fmt.Errorf("%s: %w: signing %v requires confirmation from a second machine's node", chain, ErrJump,
+	return Entry{}, fmt.Errorf("%s: %w: signing %v requires confirmation from a second machine's node", chain, ErrTooFarAhead,
 		p)
 }

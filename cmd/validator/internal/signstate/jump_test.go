@@ -32,7 +32,7 @@ func (r *register) vote(machine string, height int64, round int32) error {
 	want, by := entry(height, round, Prevote, 'a'), MachineOf(machine)
 	err := r.apply(SignRequest("hub", key, by, want, int64(r.now)))
 	if err == nil {
-		_, err = Decided(r.state, "hub", want.HRS)
+		_, err = DecidedEntry(r.state, "hub", want.HRS)
 	}
 	c, _ := Find(r.state, "hub")
 	if request := WitnessRequest(c, by, height, int64(r.now)); request != nil {
@@ -62,7 +62,7 @@ func (r *register) apply(request []byte) error {
 func (r *register) climb(machine string) int64 {
 	r.t.Helper()
 	c, _ := Find(r.state, "hub")
-	height := c.Newest().Height
+	height := c.Latest().Height
 	for _, step := range []int64{maxStep, 10, 1} {
 		for i := 0; i < 1000 && r.vote(machine, height+step, 0) == nil; i++ {
 			height += step
@@ -167,21 +167,21 @@ func TestJumps(t *testing.T) {
 		want          error
 	}{
 		{"the next height", "a", 101, 0, nil},
-		{"the last height of all", "a", math.MaxInt64, 0, ErrJump},
-		{"the same on a second machine", "b", math.MaxInt64, 0, ErrJump},
-		{"the last round of all", "a", 101, math.MaxInt32, ErrJump},
-		{"that round of the next height", "a", 102, math.MaxInt32, ErrJump},
+		{"the last height of all", "a", math.MaxInt64, 0, ErrTooFarAhead},
+		{"the same on a second machine", "b", math.MaxInt64, 0, ErrTooFarAhead},
+		{"the last round of all", "a", 101, math.MaxInt32, ErrTooFarAhead},
+		{"that round of the next height", "a", 102, math.MaxInt32, ErrTooFarAhead},
 		{"the next round", "b", 101, 1, nil},
 		{"the longest step", "a", 200, 100, nil},
 		{"many rounds, one by one", "a", 200, 101, nil},
-		{"one height more", "a", 201, 0, ErrJump},
-		{"a machine does not confirm itself", "a", 202, 0, ErrJump},
-		{"a claim far below confirms nothing", "b", 9_000_000, 0, ErrJump},
-		{"nor does one far above", "a", 5_000_000, 0, ErrJump},
+		{"one height more", "a", 201, 0, ErrTooFarAhead},
+		{"a machine does not confirm itself", "a", 202, 0, ErrTooFarAhead},
+		{"a claim far below confirms nothing", "b", 9_000_000, 0, ErrTooFarAhead},
+		{"nor does one far above", "a", 5_000_000, 0, ErrTooFarAhead},
 		{"two nodes after months without a vote", "c", 5_000_001, 0, nil},
-		{"a new claim", "a", 6_000_000, 0, ErrJump},
+		{"a new claim", "a", 6_000_000, 0, ErrTooFarAhead},
 		{"an ordinary vote", "b", 5_000_002, 0, nil},
-		{"has ended the claim", "b", 6_000_000, 0, ErrJump},
+		{"has ended the claim", "b", 6_000_000, 0, ErrTooFarAhead},
 	} {
 		if err := r.vote(x.machine, x.height, x.round); !errors.Is(err, x.want) {
 			t.Fatalf("%s: %v, want %v", x.name, err, x.want)
@@ -232,7 +232,7 @@ func TestJumps_Mutation(t *testing.T) {
 	if err := errors.Join(r.vote("a", 101, 0), r.vote("a", math.MaxInt64, 0)); err != nil {
 		t.Fatal(err)
 	}
-	if err := r.vote("b", 102, 0); !errors.Is(err, ErrPassed) {
+	if err := r.vote("b", 102, 0); !errors.Is(err, ErrRegression) {
 		t.Errorf("without M9 one request does not silence the validator: %v", err)
 	}
 }

@@ -58,9 +58,9 @@ type Chain struct {
 	ID string
 	// Key identifies the validator key, so that a machine configured with a different key is detected.
 	Key Key
-	// Moves is a generation counter that imports, exports and alarms advance, so that stale requests can be rejected.
-	// It is odd while the cluster signs for the chain.
-	Moves uint32
+	// Generation is a generation counter that imports, exports and alarms advance, so that stale requests can be
+	// rejected. It is odd while the cluster signs for the chain.
+	Generation uint32
 	// Claim is a large jump that is waiting for confirmation by a second machine's node (M9), or zero. In a request,
 	// only Claim.By is set, and identifies the sender.
 	Claim Claim
@@ -70,9 +70,9 @@ type Chain struct {
 	author Machine
 	// anchor is the last height confirmed by two machines. It limits how far a single machine may advance (M9).
 	anchor anchor
-	// earlier is the last HRS that this cluster signed before the current import. It is set only while Imported
-	// returns true.
-	earlier HRS
+	// signedBeforeImport is the last HRS that this cluster signed before the current import. It is set only while
+	// Imported returns true.
+	signedBeforeImport HRS
 	// floor is the HRS of the last import. Previous signers may legitimately have signed anything up to it.
 	floor HRS
 	// Since is the time of the import in Unix nanoseconds. Older votes are never treated as foreign, because they may
@@ -87,8 +87,8 @@ type Chain struct {
 // since.
 func (c *Chain) Imported() bool { return len(c.Entries) > 0 && c.Entries[0].Hash == [32]byte{} }
 
-// Newest returns the HRS of the latest entry, or zero for the zero Chain. No new message is signed at or below it.
-func (c *Chain) Newest() HRS {
+// Latest returns the HRS of the latest entry, or zero for the zero Chain. No new message is signed at or below it.
+func (c *Chain) Latest() HRS {
 	if len(c.Entries) == 0 {
 		return HRS{}
 	}
@@ -98,14 +98,14 @@ func (c *Chain) Newest() HRS {
 // LastSigned returns the last HRS that this cluster has signed, or zero.
 func (c *Chain) LastSigned() HRS {
 	if c.Imported() {
-		return c.earlier
+		return c.signedBeforeImport
 	}
-	return c.Newest()
+	return c.Latest()
 }
 
 // Open reports whether the cluster currently signs for the chain. An import opens a chain; an export or a
 // foreign-signature alarm closes it.
-func (c *Chain) Open() bool { return c.Moves%2 == 1 }
+func (c *Chain) Open() bool { return c.Generation%2 == 1 }
 
 // Key identifies a validator key by the first 8 bytes of its address.
 type Key [8]byte
@@ -117,8 +117,8 @@ func (k Key) String() string { return fmt.Sprintf("%X", k[:]) }
 type State struct {
 	// Chains is sorted by chain ID.
 	Chains []Chain
-	// forgotten is the highest Moves value of any chain that was forgotten, or exported without ever being imported.
-	// New chains continue counting from it, so that a delayed import request cannot reopen such a chain (M7).
+	// forgotten is the highest Generation value of any chain that was forgotten, or exported without ever being
+	// imported. New chains continue counting from it, so that a delayed import request cannot reopen such a chain (M7).
 	forgotten uint32
 }
 
@@ -134,10 +134,10 @@ func (s State) index(id string) (int, bool) {
 	return slices.BinarySearchFunc(s.Chains, id, func(c Chain, id string) int { return cmp.Compare(c.ID, id) })
 }
 
-// moves returns the Moves counter of a chain, or s.forgotten if the chain is not in the state.
-func (s State) moves(id string) uint32 {
+// generation returns the Generation counter of a chain, or s.forgotten if the chain is not in the state.
+func (s State) generation(id string) uint32 {
 	if c, ok := s.Find(id); ok {
-		return c.Moves
+		return c.Generation
 	}
 	return s.forgotten
 }

@@ -16,9 +16,9 @@ import (
 	"github.com/baton-ha/baton/node/internal/storetest"
 )
 
-// damaged returns a store in which all blocks are final. edit corrupts the underlying database while the store is
+// corrupt returns a store in which all blocks are final. edit corrupts the underlying database while the store is
 // closed.
-func damaged(t *testing.T, blocks []*block.Block, edit func(db *pebble.DB) error) *blockstore.Store {
+func corrupt(t *testing.T, blocks []*block.Block, edit func(db *pebble.DB) error) *blockstore.Store {
 	t.Helper()
 	fs := vfs.NewMem()
 	s := storetest.Open(t, fs)

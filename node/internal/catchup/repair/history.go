@@ -24,16 +24,16 @@ var ErrEventsGone = errors.New("the block's events are not available on any memb
 var ErrEventsExpired = fmt.Errorf("%w in a form that this replica can verify", ErrEventsGone)
 
 const (
-	// remoteSlots limits the number of concurrent lookups on other members, and remoteTimeout limits the duration of
-	// each lookup.
-	remoteSlots   = 32
-	remoteTimeout = 2 * time.Second
+	// maxRemoteLookups limits the number of concurrent lookups on other members, and remoteTimeout limits the duration
+	// of each lookup.
+	maxRemoteLookups = 32
+	remoteTimeout    = 2 * time.Second
 )
 
-// Others looks up receipts and events on the other members or, from a replica, on the processors. See peerapi.Client.
-type Others interface {
+// Remote looks up receipts and events on the other members or, from a replica, on the processors. See peerapi.Client.
+type Remote interface {
 	IDs() []string
-	Receipt(ctx context.Context, id string, q peerapi.ReceiptQuery) (peerapi.ReceiptAnswer, error)
+	Receipt(ctx context.Context, id string, q peerapi.ReceiptQuery) (peerapi.ReceiptResponse, error)
 	Events(ctx context.Context, id string, h block.Height) (*block.Events, error)
 	// Extent returns the blocks that a peer stores. A replica's upstream also speaks for members that the replica
 	// cannot ask, so there Extent returns an error if one of them may hold block h.
@@ -44,16 +44,16 @@ type Others interface {
 // it was pruned or because it lies below an installed snapshot and has not been backfilled yet. Create a History with
 // NewHistory. It is safe for concurrent use.
 type History struct {
-	others   Others
+	remote   Remote
 	repairer *Repairer
-	nonces   *recentNonces
+	nonces   *nonceCache
 	slots    chan struct{}
 }
 
 // NewHistory returns a History that reads from r's store and falls back to others. r must already be connected.
-func NewHistory(others Others, r *Repairer) *History {
+func NewHistory(others Remote, r *Repairer) *History {
 	return &History{
-		others: others, repairer: r, nonces: newRecentNonces(r.chain), slots: make(chan struct{}, remoteSlots),
+		remote: others, repairer: r, nonces: newNonceCache(r.chain), slots: make(chan struct{}, maxRemoteLookups),
 	}
 }
 
@@ -62,7 +62,7 @@ func NewHistory(others Others, r *Repairer) *History {
 // node may be able to serve it later.
 func (h *History) Final(ctx context.Context, height block.Height) (block.Final, error) {
 	f, err := h.repairer.Final(ctx, height)
-	if !errors.Is(err, blockstore.ErrPruned) || len(h.others.IDs()) == 0 {
+	if !errors.Is(err, blockstore.ErrPruned) || len(h.remote.IDs()) == 0 {
 		return f, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, remoteTimeout)
@@ -126,8 +126,8 @@ func lacksEvents(err error) bool {
 // they do not serve them.
 func (h *History) fetchEvents(ctx context.Context, height block.Height) (*block.Events, error) {
 	failure := ErrEventsGone
-	for _, id := range h.others.IDs() {
-		e, err := h.others.Events(ctx, id, height)
+	for _, id := range h.remote.IDs() {
+		e, err := h.remote.Events(ctx, id, height)
 		if err == nil || errors.Is(err, ErrEventsExpired) {
 			return e, err
 		}
@@ -156,8 +156,8 @@ func (h *History) extent() peerapi.Extent {
 // returns false if a peer does not respond.
 func (h *History) collectExtents(ctx context.Context, height block.Height) (extents, bool) {
 	stored := extents{h.extent()}
-	for _, id := range h.others.IDs() {
-		e, err := h.others.Extent(ctx, id, height)
+	for _, id := range h.remote.IDs() {
+		e, err := h.remote.Extent(ctx, id, height)
 		if err != nil {
 			h.repairer.cfg.Logger.Debug().Err(err).Str("member", id).Msg("failed to ask member which blocks it stores")
 			return nil, false

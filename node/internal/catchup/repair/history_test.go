@@ -24,32 +24,32 @@ func pruned(t *testing.T, blocks []*block.Block, base block.Height) *blockstore.
 	return s
 }
 
-// TestReceiptOfOthers verifies that a transaction that is not in the local blocks is looked up on the other members. If
+// TestRemoteReceipt verifies that a transaction that is not in the local blocks is looked up on the other members. If
 // too few of them respond to rule it out, the result is an error rather than "not found".
-func TestReceiptOfOthers(t *testing.T) {
+func TestRemoteReceipt(t *testing.T) {
 	blocks := storetest.Chain(8)
 	s := pruned(t, blocks, 5)
 	tx, here := blocks[2].Txs[0].Hash(), blocks[6].Txs[0].Hash()
-	found := peerapi.ReceiptAnswer{
+	found := peerapi.ReceiptResponse{
 		Found:   true,
 		Receipt: api.Receipt{Hash: tx, Height: 2, BlockHash: blocks[2].Hash()},
 	}
 	all, behind, cut := searched(1, 8), searched(1, 3), searched(4, 9)
 	for name, test := range map[string]struct {
-		answers answers // members without an entry do not respond
-		want    bool
-		err     error
+		responses responses // members without an entry do not respond
+		want      bool
+		err       error
 	}{
-		"found":               {answers{"node2": cut, "node3": found}, true, nil},
-		"found by the last":   {answers{"node3": found}, true, nil},
-		"nowhere":             {answers{"node3": all}, false, nil},
-		"pruned everywhere":   {answers{"node2": cut, "node3": cut}, false, ErrReceiptGone},
-		"one does not reply":  {answers{"node2": cut}, false, ErrHistoryUnavailable},
-		"searched in parts":   {answers{"node2": cut, "node3": behind}, false, nil},
-		"one is behind a gap": {answers{"node2": cut, "node3": searched(1, 2)}, false, ErrReceiptGone},
+		"found":               {responses{"node2": cut, "node3": found}, true, nil},
+		"found by the last":   {responses{"node3": found}, true, nil},
+		"nowhere":             {responses{"node3": all}, false, nil},
+		"pruned everywhere":   {responses{"node2": cut, "node3": cut}, false, ErrReceiptGone},
+		"one does not reply":  {responses{"node2": cut}, false, ErrHistoryUnavailable},
+		"searched in parts":   {responses{"node2": cut, "node3": behind}, false, nil},
+		"one is behind a gap": {responses{"node2": cut, "node3": searched(1, 2)}, false, ErrReceiptGone},
 		"nobody replies":      {nil, false, ErrHistoryUnavailable},
 	} {
-		h := NewHistory(&members{ids: []string{"node2", "node3"}, receipts: test.answers},
+		h := NewHistory(&members{ids: []string{"node2", "node3"}, receipts: test.responses},
 			newFakeNode(s, blocks).repairer())
 		rec, ok, err := h.Receipt(t.Context(), tx)
 		if ok != test.want || !errors.Is(err, test.err) || ok && rec != found.Receipt {
@@ -58,14 +58,14 @@ func TestReceiptOfOthers(t *testing.T) {
 		if rec, ok, err := h.Receipt(t.Context(), here); err != nil || !ok || rec.Height != 6 {
 			t.Errorf("%s: of this node: %+v, %v, %v", name, rec, ok, err)
 		}
-		if a, err := h.Answer(t.Context(), peerapi.ReceiptQuery{Tx: tx}); err != nil || a.Found || a.Base != 5 || a.Height != 8 {
+		if a, err := h.ServeReceipt(t.Context(), peerapi.ReceiptQuery{Tx: tx}); err != nil || a.Found || a.Base != 5 || a.Height != 8 {
 			t.Errorf("%s: another member is told %+v, %v", name, a, err)
 		}
 	}
 }
 
-// TestFinalOfOthers verifies that a locally pruned block is fetched from a peer, if the node has peers.
-func TestFinalOfOthers(t *testing.T) {
+// TestRemoteBlock verifies that a locally pruned block is fetched from a peer, if the node has peers.
+func TestRemoteBlock(t *testing.T) {
 	blocks := storetest.Chain(8)
 	s := pruned(t, blocks, 5)
 	w := newFakeNode(s, blocks)
@@ -91,53 +91,53 @@ func TestFinalOfOthers(t *testing.T) {
 	}
 }
 
-// TestEventsOfOthers verifies that events that are missing locally are fetched from any member that has them. They are
+// TestRemoteEvents verifies that events that are missing locally are fetched from any member that has them. They are
 // reported as gone only if every member says that it lacks them.
-func TestEventsOfOthers(t *testing.T) {
+func TestRemoteEvents(t *testing.T) {
 	blocks := storetest.Chain(2)
 	s := storetest.Open(t, vfs.NewMem())
 	some := &block.Events{Height: 1}
 	for name, test := range map[string]struct {
-		own     error
-		answers map[string]error // nil means that the member returns some
-		want    *block.Events
-		err     error
+		local     error
+		responses map[string]error // nil means that the member returns some
+		want      *block.Events
+		err       error
 	}{
 		"here":         {want: some},
-		"damaged here": {own: errNoPeer, err: errNoPeer},
+		"damaged here": {local: errNoPeer, err: errNoPeer},
 		"the second has it": {
-			own: blockstore.ErrNoEvents, answers: map[string]error{"node2": errNoPeer, "node3": nil},
+			local: blockstore.ErrNoEvents, responses: map[string]error{"node2": errNoPeer, "node3": nil},
 			want: some,
 		},
-		"pruned here":        {own: blockstore.ErrPruned, answers: map[string]error{"node2": nil}, want: some},
-		"not final here yet": {own: blockstore.ErrNotFinal, answers: map[string]error{"node2": nil}, want: some},
+		"pruned here":        {local: blockstore.ErrPruned, responses: map[string]error{"node2": nil}, want: some},
+		"not final here yet": {local: blockstore.ErrNotFinal, responses: map[string]error{"node2": nil}, want: some},
 		"gone everywhere": {
-			own:     blockstore.ErrPruned,
-			answers: map[string]error{"node2": blockstore.ErrNoEvents, "node3": blockstore.ErrNoEvents},
-			err:     ErrEventsGone,
+			local:     blockstore.ErrPruned,
+			responses: map[string]error{"node2": blockstore.ErrNoEvents, "node3": blockstore.ErrNoEvents},
+			err:       ErrEventsGone,
 		},
 		"not imported yet": {
-			own:     blockstore.ErrNoEvents,
-			answers: map[string]error{"node2": blockstore.ErrNoEvents, "node3": blockstore.ErrNoEvents},
-			err:     ErrEventsGone,
+			local:     blockstore.ErrNoEvents,
+			responses: map[string]error{"node2": blockstore.ErrNoEvents, "node3": blockstore.ErrNoEvents},
+			err:       ErrEventsGone,
 		},
 		"one does not reply": {
-			own:     blockstore.ErrPruned,
-			answers: map[string]error{"node2": errNoPeer, "node3": blockstore.ErrNoEvents}, err: ErrHistoryUnavailable,
+			local:     blockstore.ErrPruned,
+			responses: map[string]error{"node2": errNoPeer, "node3": blockstore.ErrNoEvents}, err: ErrHistoryUnavailable,
 		},
 	} {
-		answer := func(err error) (*block.Events, error) {
+		resp := func(err error) (*block.Events, error) {
 			if err != nil {
 				return nil, err
 			}
 			return some, nil
 		}
 		w := newFakeNode(s, blocks)
-		w.events = func() (*block.Events, error) { return answer(test.own) }
+		w.events = func() (*block.Events, error) { return resp(test.local) }
 		h := NewHistory(&members{
 			ids:      []string{"node2", "node3"},
-			receipts: answers{"node2": searched(1, 2), "node3": searched(1, 2)},
-			events:   func(id string) (*block.Events, error) { return answer(test.answers[id]) },
+			receipts: responses{"node2": searched(1, 2), "node3": searched(1, 2)},
+			events:   func(id string) (*block.Events, error) { return resp(test.responses[id]) },
 		}, w.repairer())
 		if got, err := h.Events(t.Context(), 1); got != test.want || !errors.Is(err, test.err) {
 			t.Errorf("%s: %+v %v", name, got, err)
@@ -148,17 +148,17 @@ func TestEventsOfOthers(t *testing.T) {
 // members simulates the other members. A member without an entry in receipts does not respond.
 type members struct {
 	ids      []string
-	receipts answers
+	receipts responses
 	events   func(id string) (*block.Events, error)
 }
 
 func (m *members) IDs() []string { return m.ids }
 
-func (m *members) Receipt(_ context.Context, id string, _ peerapi.ReceiptQuery) (peerapi.ReceiptAnswer, error) {
+func (m *members) Receipt(_ context.Context, id string, _ peerapi.ReceiptQuery) (peerapi.ReceiptResponse, error) {
 	if a, ok := m.receipts[id]; ok {
 		return a, nil
 	}
-	return peerapi.ReceiptAnswer{}, errNoPeer
+	return peerapi.ReceiptResponse{}, errNoPeer
 }
 
 func (m *members) Events(_ context.Context, id string, _ block.Height) (*block.Events, error) {

@@ -12,10 +12,10 @@ import (
 // nonceWindowBytes is the total size of the latest blocks that are searched for the transaction that used a nonce.
 const nonceWindowBytes = 64 << 20
 
-// recentNonces finds the transaction that consumed a nonce in the latest final blocks. Few requests need this, so it
+// nonceCache finds the transaction that consumed a nonce in the latest final blocks. Few requests need this, so it
 // reads blocks on demand instead of maintaining an index on the commit path. Any client can trigger a search, so it
 // caches what it has read. Final blocks never change, so neither pruning nor a snapshot install invalidates the cache.
-type recentNonces struct {
+type nonceCache struct {
 	chain       Chain
 	windowBytes int
 
@@ -40,15 +40,15 @@ type span struct {
 	bytes int
 }
 
-func newRecentNonces(c Chain) *recentNonces {
-	return &recentNonces{
+func newNonceCache(c Chain) *nonceCache {
+	return &nonceCache{
 		chain: c, windowBytes: nonceWindowBytes, lock: make(chan struct{}, 1), uses: map[chain.AccountNonce]nonceUse{},
 	}
 }
 
 // find reads the blocks from tip downwards until it finds the nonce, or reaches base or the end of the window. If ctx
 // is canceled first, the next call continues the search.
-func (r *recentNonces) find(ctx context.Context, nonce chain.AccountNonce, base, tip block.Height,
+func (r *nonceCache) find(ctx context.Context, nonce chain.AccountNonce, base, tip block.Height,
 ) (use nonceUse, found bool, err error) {
 	select {
 	case r.lock <- struct{}{}:
@@ -81,7 +81,7 @@ func (r *recentNonces) find(ctx context.Context, nonce chain.AccountNonce, base,
 
 // latestSpan returns the span that ends at or above tip. It creates the span if necessary, and merges adjacent spans
 // into it.
-func (r *recentNonces) latestSpan(tip block.Height) *span {
+func (r *nonceCache) latestSpan(tip block.Height) *span {
 	if len(r.spans) == 0 || r.spans[len(r.spans)-1].Last < tip {
 		r.spans = append(r.spans, span{Range: blockstore.Range{First: tip + 1, Last: tip}})
 	}
@@ -94,7 +94,7 @@ func (r *recentNonces) latestSpan(tip block.Height) *span {
 }
 
 // extend reads the block below s into the cache.
-func (r *recentNonces) extend(s *span) error {
+func (r *nonceCache) extend(s *span) error {
 	f, err := r.chain.Final(s.First - 1)
 	if err != nil {
 		return err

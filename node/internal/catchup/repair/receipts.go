@@ -22,11 +22,11 @@ var errNotJoined = errors.New("this node has not yet compared its chain with the
 // block. It returns ErrHistoryUnavailable if this cannot be determined at the moment, and ErrReceiptGone if it can no
 // longer be determined at all.
 func (h *History) Receipt(ctx context.Context, tx block.Hash) (api.Receipt, bool, error) {
-	own, err := h.search(tx)
-	if err != nil || own.Found || h.coversAbove(extents{own.Extent}, 0) {
-		return own.Receipt, own.Found, err
+	local, err := h.search(tx)
+	if err != nil || local.Found || h.coversAbove(extents{local.Extent}, 0) {
+		return local.Receipt, local.Found, err
 	}
-	return h.askOthers(ctx, peerapi.ReceiptQuery{Tx: tx}, own.Extent, 0)
+	return h.queryPeers(ctx, peerapi.ReceiptQuery{Tx: tx}, local.Extent, 0)
 }
 
 // ReceiptOfUsedNonce is like Receipt, for a transaction whose nonce is used in this processor's final state. unusedAt
@@ -40,37 +40,37 @@ func (h *History) ReceiptOfUsedNonce(
 	if h.mayBeForked() {
 		return api.Receipt{}, false, ErrHistoryUnavailable
 	}
-	own, err := h.search(tx)
+	local, err := h.search(tx)
 	if err != nil {
 		h.repairer.Report(err)
 		return api.Receipt{}, false, fmt.Errorf("%w: %w", ErrHistoryUnavailable, err)
 	}
-	if own.Found || h.coversAbove(extents{own.Extent}, unusedAt) {
-		return own.Receipt, own.Found, nil
+	if local.Found || h.coversAbove(extents{local.Extent}, unusedAt) {
+		return local.Receipt, local.Found, nil
 	}
 	q := peerapi.ReceiptQuery{Tx: tx, Nonce: &nonce}
-	conflict, localErr := h.findConflict(ctx, q, own.Extent)
+	conflict, localErr := h.findConflict(ctx, q, local.Extent)
 	if conflict {
 		return api.Receipt{}, false, nil
 	}
-	receipt, found, err := h.askOthers(ctx, q, own.Extent, unusedAt)
+	receipt, found, err := h.queryPeers(ctx, q, local.Extent, unusedAt)
 	if localErr != nil && !found && (err != nil || errors.Is(localErr, errNotIndexed)) {
 		err = fmt.Errorf("%w: %w", ErrHistoryUnavailable, localErr)
 	}
 	return receipt, found, err
 }
 
-// LookUp searches only this node's final blocks for a transaction. If the transaction is not found, it may still be in
-// a block below the returned base height.
-func (h *History) LookUp(tx block.Hash) (rec api.Receipt, ok bool, base block.Height, err error) {
-	own, err := h.search(tx)
-	return own.Receipt, own.Found, own.Base, err
+// LookupLocal searches only this node's final blocks for a transaction. If the transaction is not found, it may still
+// be in a block below the returned base height.
+func (h *History) LookupLocal(tx block.Hash) (rec api.Receipt, ok bool, base block.Height, err error) {
+	local, err := h.search(tx)
+	return local.Receipt, local.Found, local.Base, err
 }
 
-// Answer responds to another member's receipt query, using only this processor's data.
-func (h *History) Answer(ctx context.Context, q peerapi.ReceiptQuery) (peerapi.ReceiptAnswer, error) {
+// ServeReceipt responds to another member's receipt query, using only this processor's data.
+func (h *History) ServeReceipt(ctx context.Context, q peerapi.ReceiptQuery) (peerapi.ReceiptResponse, error) {
 	if h.mayBeForked() {
-		return peerapi.ReceiptAnswer{}, errNotJoined
+		return peerapi.ReceiptResponse{}, errNotJoined
 	}
 	a, err := h.search(q.Tx)
 	if err == nil && !a.Found && a.Base > 1 && q.Nonce != nil {
@@ -86,19 +86,19 @@ func (h *History) mayBeForked() bool {
 }
 
 // search looks up a transaction in this node's final blocks, and reports which blocks it has searched.
-func (h *History) search(tx block.Hash) (peerapi.ReceiptAnswer, error) {
+func (h *History) search(tx block.Hash) (peerapi.ReceiptResponse, error) {
 	for {
 		// Read the extent first, because the lookup may miss blocks that are added while it runs.
-		own := h.extent()
+		local := h.extent()
 		rec, found, err := h.repairer.chain.Receipt(tx)
 		switch {
 		case err != nil:
-			return peerapi.ReceiptAnswer{}, err
+			return peerapi.ReceiptResponse{}, err
 		case found:
-			own.Height = max(own.Height, rec.Height)
-			return peerapi.ReceiptAnswer{Extent: own, Receipt: rec, Found: true}, nil
-		case h.repairer.cfg.Store.Base() <= own.Base && rec.Height < own.Base:
-			return peerapi.ReceiptAnswer{Extent: own}, nil
+			local.Height = max(local.Height, rec.Height)
+			return peerapi.ReceiptResponse{Extent: local, Receipt: rec, Found: true}, nil
+		case h.repairer.cfg.Store.Base() <= local.Base && rec.Height < local.Base:
+			return peerapi.ReceiptResponse{Extent: local}, nil
 		}
 		// Pruning or a snapshot install raised the base during the lookup. If a backfill has already lowered it again,
 		// only the height of the hidden receipt reveals that.
@@ -115,25 +115,25 @@ var errNotIndexed = errors.New("the transaction is in a final block, but its rec
 
 // findConflict reports whether a transaction other than q.Tx has recently consumed q.Nonce. own describes the blocks in
 // which the caller has failed to find q.Tx.
-func (h *History) findConflict(ctx context.Context, q peerapi.ReceiptQuery, own peerapi.Extent) (bool, error) {
+func (h *History) findConflict(ctx context.Context, q peerapi.ReceiptQuery, local peerapi.Extent) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, remoteTimeout)
 	defer cancel()
-	use, found, err := h.nonces.find(ctx, *q.Nonce, own.Base, own.Height)
+	use, found, err := h.nonces.find(ctx, *q.Nonce, local.Base, local.Height)
 	switch {
 	case !found:
 		h.repairer.Report(err)
 		return false, err
 	case use.tx != hashPrefix(q.Tx[:]):
 		return true, nil
-	case use.height >= own.Base:
+	case use.height >= local.Base:
 		return false, errNotIndexed
 	}
 	return false, nil // q.Tx itself used the nonce, in a block that has since been pruned or detached
 }
 
-// askOthers queries all other members concurrently for the receipt of a transaction that can only be above the height
+// queryPeers queries all other members concurrently for the receipt of a transaction that can only be above the height
 // unusedAt. own describes the blocks that this node has already searched.
-func (h *History) askOthers(ctx context.Context, q peerapi.ReceiptQuery, own peerapi.Extent, unusedAt block.Height,
+func (h *History) queryPeers(ctx context.Context, q peerapi.ReceiptQuery, local peerapi.Extent, unusedAt block.Height,
 ) (api.Receipt, bool, error) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -145,18 +145,18 @@ func (h *History) askOthers(ctx context.Context, q peerapi.ReceiptQuery, own pee
 	}
 	defer release()
 	type result struct {
-		peerapi.ReceiptAnswer
+		peerapi.ReceiptResponse
 		err error
 	}
-	others := h.others.IDs()
+	others := h.remote.IDs()
 	results := make(chan result, len(others))
 	for _, id := range others {
 		wg.Go(func() {
-			a, err := h.others.Receipt(ctx, id, q)
+			a, err := h.remote.Receipt(ctx, id, q)
 			results <- result{a, err}
 		})
 	}
-	searched, silent := extents{own}, false
+	searched, silent := extents{local}, false
 	for range others {
 		a := <-results
 		if a.err != nil {
@@ -170,7 +170,7 @@ func (h *History) askOthers(ctx context.Context, q peerapi.ReceiptQuery, own pee
 			return a.Receipt, true, nil
 		case a.Conflict, h.coversAbove(searched, unusedAt):
 			return api.Receipt{}, false, nil
-		case a.AskedPeers && len(own.Detached) == 0:
+		case a.QueriedPeers && len(local.Detached) == 0:
 			return api.Receipt{}, false, ErrReceiptGone
 		}
 	}

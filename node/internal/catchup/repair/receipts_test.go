@@ -16,11 +16,11 @@ import (
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 )
 
-type answers = map[string]peerapi.ReceiptAnswer
+type responses = map[string]peerapi.ReceiptResponse
 
 // searched returns the response of a member that has not found a transaction in the blocks from base to height.
-func searched(base, height block.Height, detached ...blockstore.Range) peerapi.ReceiptAnswer {
-	return peerapi.ReceiptAnswer{Extent: peerapi.Extent{Base: base, Height: height, Detached: detached}}
+func searched(base, height block.Height, detached ...blockstore.Range) peerapi.ReceiptResponse {
+	return peerapi.ReceiptResponse{Extent: peerapi.Extent{Base: base, Height: height, Detached: detached}}
 }
 
 func heights(first, last block.Height) blockstore.Range {
@@ -28,7 +28,7 @@ func heights(first, last block.Height) blockstore.Range {
 }
 
 // twoMembers returns members that give the listed responses, and serve no events.
-func twoMembers(a answers) *members {
+func twoMembers(a responses) *members {
 	return &members{
 		ids: []string{"node2", "node3"}, receipts: a,
 		events: func(string) (*block.Events, error) { return nil, blockstore.ErrNoEvents },
@@ -64,23 +64,23 @@ func TestLookupsAcrossGaps(t *testing.T) {
 	}
 	tip := searched(9, 9)
 	for name, test := range map[string]struct {
-		store   *blockstore.Store
-		answers answers
-		retry   bool
+		store     *blockstore.Store
+		responses responses
+		retry     bool
 	}{
-		"pruned everywhere":            {withoutDetached, answers{"node2": tip, "node3": searched(3, 9)}, false},
-		"a member is silent":           {withoutDetached, answers{"node2": tip}, true},
-		"our range can link":           {withDetached, answers{"node2": tip, "node3": searched(4, 9)}, true},
-		"our range cannot link":        {withDetached, answers{"node2": tip, "node3": searched(5, 9)}, false},
-		"a member's range can link":    {withoutDetached, answers{"node2": searched(9, 9, heights(1, 3)), "node3": searched(4, 9)}, true},
-		"a member's range cannot link": {withoutDetached, answers{"node2": searched(9, 9, heights(1, 3)), "node3": searched(5, 9)}, false},
-		"ranges link in turn":          {withDetached, answers{"node2": searched(9, 9, heights(4, 6)), "node3": searched(7, 9)}, true},
-		"the range is served already":  {withoutDetached, answers{"node2": searched(9, 9, heights(4, 6)), "node3": searched(4, 9)}, false},
+		"pruned everywhere":            {withoutDetached, responses{"node2": tip, "node3": searched(3, 9)}, false},
+		"a member is silent":           {withoutDetached, responses{"node2": tip}, true},
+		"our range can link":           {withDetached, responses{"node2": tip, "node3": searched(4, 9)}, true},
+		"our range cannot link":        {withDetached, responses{"node2": tip, "node3": searched(5, 9)}, false},
+		"a member's range can link":    {withoutDetached, responses{"node2": searched(9, 9, heights(1, 3)), "node3": searched(4, 9)}, true},
+		"a member's range cannot link": {withoutDetached, responses{"node2": searched(9, 9, heights(1, 3)), "node3": searched(5, 9)}, false},
+		"ranges link in turn":          {withDetached, responses{"node2": searched(9, 9, heights(4, 6)), "node3": searched(7, 9)}, true},
+		"the range is served already":  {withoutDetached, responses{"node2": searched(9, 9, heights(4, 6)), "node3": searched(4, 9)}, false},
 	} {
 		w := newFakeNode(test.store, blocks)
 		w.fetch = func(context.Context, block.Height) (block.Final, error) { return block.Final{}, blockstore.ErrNotFound }
 		w.events = func() (*block.Events, error) { return test.store.Events(2) }
-		h := NewHistory(twoMembers(test.answers), w.repairer())
+		h := NewHistory(twoMembers(test.responses), w.repairer())
 		check := func(what string, err, want error) {
 			if test.retry {
 				want = ErrHistoryUnavailable
@@ -99,9 +99,9 @@ func TestLookupsAcrossGaps(t *testing.T) {
 
 	// A replica accepts the verdict of a single processor, unless it holds a range that the processors do not know.
 	upstream := searched(4, 9)
-	upstream.AskedPeers = true
+	upstream.QueriedPeers = true
 	for s, want := range map[*blockstore.Store]error{withoutDetached: ErrReceiptGone, withDetached: ErrHistoryUnavailable} {
-		h := NewHistory(twoMembers(answers{"node2": upstream}), newFakeNode(s, blocks).repairer())
+		h := NewHistory(twoMembers(responses{"node2": upstream}), newFakeNode(s, blocks).repairer())
 		if _, _, err := h.Receipt(t.Context(), blocks[2].Txs[0].Hash()); !errors.Is(err, want) {
 			t.Errorf("replica with detached ranges %v: got %v, want %v", s.Detached(), err, want)
 		}
@@ -116,20 +116,20 @@ func TestUsedNonceNeedsProof(t *testing.T) {
 	conflict.Conflict = true
 	for name, test := range map[string]struct {
 		usedAt, unusedAt block.Height
-		answers          answers
+		responses        responses
 		want             error
 	}{
 		"conflict in the latest block":  {9, 0, nil, nil},
 		"conflict in the oldest block":  {6, 0, nil, nil},
-		"conflict on a member":          {3, 0, answers{"node2": conflict}, nil},
-		"used in a pruned block":        {5, 0, answers{"node2": same, "node3": same}, ErrReceiptGone},
-		"a member is silent":            {5, 0, answers{"node2": same}, ErrHistoryUnavailable},
-		"searched since it was unused":  {3, 2, answers{"node2": searched(3, 5)}, nil},
-		"the first block is missing":    {3, 2, answers{"node2": searched(4, 5), "node3": same}, ErrReceiptGone},
-		"a block in between is missing": {5, 2, answers{"node2": searched(1, 4), "node3": same}, ErrReceiptGone},
-		"detached blocks do not count":  {3, 0, answers{"node2": searched(9, 9, heights(1, 5)), "node3": same}, ErrHistoryUnavailable},
+		"conflict on a member":          {3, 0, responses{"node2": conflict}, nil},
+		"used in a pruned block":        {5, 0, responses{"node2": same, "node3": same}, ErrReceiptGone},
+		"a member is silent":            {5, 0, responses{"node2": same}, ErrHistoryUnavailable},
+		"searched since it was unused":  {3, 2, responses{"node2": searched(3, 5)}, nil},
+		"the first block is missing":    {3, 2, responses{"node2": searched(4, 5), "node3": same}, ErrReceiptGone},
+		"a block in between is missing": {5, 2, responses{"node2": searched(1, 4), "node3": same}, ErrReceiptGone},
+		"detached blocks do not count":  {3, 0, responses{"node2": searched(9, 9, heights(1, 5)), "node3": same}, ErrHistoryUnavailable},
 	} {
-		h := NewHistory(twoMembers(test.answers), newFakeNode(s, blocks).repairer())
+		h := NewHistory(twoMembers(test.responses), newFakeNode(s, blocks).repairer())
 		_, found, err := h.ReceiptOfUsedNonce(t.Context(), block.Hash{1}, nonceAt(test.usedAt), test.unusedAt)
 		if found || !errors.Is(err, test.want) {
 			t.Errorf("%s: got %v, %v, want %v", name, found, err, test.want)
@@ -138,7 +138,7 @@ func TestUsedNonceNeedsProof(t *testing.T) {
 
 	member := NewHistory(&members{}, newFakeNode(s, blocks).repairer())
 	for usedAt, want := range map[block.Height]bool{5: false, 6: true} {
-		a, err := member.Answer(t.Context(), peerapi.ReceiptQuery{Tx: block.Hash{1}, Nonce: new(nonceAt(usedAt))})
+		a, err := member.ServeReceipt(t.Context(), peerapi.ReceiptQuery{Tx: block.Hash{1}, Nonce: new(nonceAt(usedAt))})
 		if err != nil || a.Conflict != want {
 			t.Errorf("nonce used in block %d: another member receives %+v, %v", usedAt, a, err)
 		}
@@ -146,7 +146,7 @@ func TestUsedNonceNeedsProof(t *testing.T) {
 
 	// In the middle of an install, the store's base is above the final height 4, so the members must search up to it.
 	for height, want := range map[block.Height]error{3: ErrHistoryUnavailable, 4: nil} {
-		h := NewHistory(twoMembers(answers{"node2": searched(1, height)}), newFakeNode(s, blocks[:5]).repairer())
+		h := NewHistory(twoMembers(responses{"node2": searched(1, height)}), newFakeNode(s, blocks[:5]).repairer())
 		if _, found, err := h.ReceiptOfUsedNonce(t.Context(), block.Hash{1}, nonceAt(4), 0); found || !errors.Is(err, want) {
 			t.Errorf("searched up to block %d: got %v, %v, want %v", height, found, err, want)
 		}
@@ -158,7 +158,7 @@ func TestImportedChainProvesNothing(t *testing.T) {
 	blocks, s := nonceChain(3), storetest.Open(t, vfs.NewMem())
 	storetest.WriteChain(t, s, blocks)
 	h := NewHistory(&members{}, newFakeNode(s, blocks).repairer())
-	if a, err := h.Answer(t.Context(), peerapi.ReceiptQuery{Tx: block.Hash{1}}); !errors.Is(err, errNotJoined) {
+	if a, err := h.ServeReceipt(t.Context(), peerapi.ReceiptQuery{Tx: block.Hash{1}}); !errors.Is(err, errNotJoined) {
 		t.Errorf("a member receives %+v, %v", a, err)
 	}
 	if _, _, err := h.ReceiptOfUsedNonce(t.Context(), block.Hash{1}, nonceAt(2), 0); !errors.Is(err, ErrHistoryUnavailable) {
@@ -232,7 +232,7 @@ func TestRecentNoncesAreBounded(t *testing.T) {
 	storetest.WriteChain(t, s, blocks)
 	for _, growth := range []block.Height{1, 3, window + 5} {
 		c := &faultyChain{fakeNode: newFakeNode(s, blocks)}
-		r := newRecentNonces(c)
+		r := newNonceCache(c)
 		r.windowBytes = window * blocks[1].Size()
 		for tip := block.Height(3 * window); tip <= length; tip += growth {
 			for h := tip; h > 0; h-- {

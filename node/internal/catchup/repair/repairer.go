@@ -34,13 +34,13 @@ import (
 
 const (
 	// repairTimeout is how long RepairNow keeps retrying while its caller waits for the block.
-	repairTimeout = 30 * time.Second
-	repairRetry   = 200 * time.Millisecond
-	// laterRetry is the delay between attempts of a background repair.
-	laterRetry   = 5 * time.Second
-	fetchTimeout = 5 * time.Second
-	// maxWanted limits the number of heights queued for repair. The scrubber will rediscover any that are dropped.
-	maxWanted = 1 << 16
+	repairTimeout    = 30 * time.Second
+	repairRetryDelay = 200 * time.Millisecond
+	// backgroundRetryDelay is the delay between attempts of a background repair.
+	backgroundRetryDelay = 5 * time.Second
+	fetchTimeout         = 5 * time.Second
+	// maxQueued limits the number of heights queued for repair. The scrubber will rediscover any that are dropped.
+	maxQueued = 1 << 16
 )
 
 // Config holds the settings and dependencies of a Repairer.
@@ -63,8 +63,8 @@ type Chain interface {
 	Events(h block.Height) (*block.Events, error)
 }
 
-// Blocks fetches final blocks from peers and verifies their signatures. See statesync.Client.
-type Blocks interface {
+// BlockFetcher fetches final blocks from peers and verifies their signatures. See statesync.Client.
+type BlockFetcher interface {
 	// Block fetches a block subject to the peers' sync rate limits, because any client can trigger such a request.
 	Block(ctx context.Context, h block.Height) (block.Final, error)
 	// UrgentBlock fetches a block as quickly as possible, for callers that cannot proceed without it.
@@ -90,20 +90,20 @@ var errUnsigned = errors.New("block signature is missing")
 type Repairer struct {
 	cfg     Config
 	chain   Chain
-	blocks  Blocks
+	blocks  BlockFetcher
 	members Members       // nil on a replica
 	signal  chan struct{} // wakes Run when a height is added to wanted
 
-	damaged, repaired atomic.Uint64
+	corruptions, repaired atomic.Uint64
 
 	writing sync.Mutex // serializes the writes of repaired blocks
 
-	stateOnce   sync.Once
-	stateDamage chan error
-	stateLost   chan error
+	stateOnce       sync.Once
+	stateCorruption chan error
+	stateLost       chan error
 
 	mu     sync.Mutex
-	wanted map[block.Height]struct{}
+	queued map[block.Height]struct{}
 	failed error // value returned by Failure
 }
 
@@ -111,14 +111,14 @@ type Repairer struct {
 // is running.
 func New(cfg Config) *Repairer {
 	return &Repairer{
-		cfg: cfg, stateDamage: make(chan error, 1),
-		signal: make(chan struct{}, 1), stateLost: make(chan error, 1), wanted: map[block.Height]struct{}{},
+		cfg: cfg, stateCorruption: make(chan error, 1),
+		signal: make(chan struct{}, 1), stateLost: make(chan error, 1), queued: map[block.Height]struct{}{},
 	}
 }
 
 // Connect sets the final chain and the source of replacement blocks. chain may be nil for repairs made before the
 // chain has been restored. Connect must not be called concurrently with other methods.
-func (r *Repairer) Connect(chain Chain, blocks Blocks) {
+func (r *Repairer) Connect(chain Chain, blocks BlockFetcher) {
 	r.chain = chain
 	r.blocks = blocks
 }
@@ -131,11 +131,11 @@ func (r *Repairer) SetMembers(m Members) { r.members = m }
 // been marked as corrupt in the store.
 func (r *Repairer) StateLost() <-chan error { return r.stateLost }
 
-// Damaged returns the number of times that a block or the state was found to be corrupt.
-func (r *Repairer) Damaged() uint64 { return r.damaged.Load() }
+// CorruptionCount returns the number of times that a block or the state was found to be corrupt.
+func (r *Repairer) CorruptionCount() uint64 { return r.corruptions.Load() }
 
-// Repaired returns the number of blocks that have been repaired.
-func (r *Repairer) Repaired() uint64 { return r.repaired.Load() }
+// RepairCount returns the number of blocks that have been repaired.
+func (r *Repairer) RepairCount() uint64 { return r.repaired.Load() }
 
 // Failure returns the error from the last failed repair, or nil if no repair has failed since the last success.
 func (r *Repairer) Failure() error {
@@ -153,34 +153,34 @@ func (r *Repairer) setFailure(err error) {
 // Report returns true if err indicates corrupt data. In that case Run repairs the affected block if it is committed,
 // or stops the node if the state is corrupt.
 func (r *Repairer) Report(err error) bool {
-	if blockstore.IsStateDamage(err) {
-		r.StateDamaged(err)
+	if blockstore.IsStateCorruption(err) {
+		r.ReportStateCorrupt(err)
 		return true
 	}
-	damage, ok := errors.AsType[*blockstore.CorruptionError](err)
+	corruption, ok := errors.AsType[*blockstore.CorruptionError](err)
 	if !ok {
 		return false
 	}
-	if damage.Height > r.cfg.Store.Committed().Height {
+	if corruption.Height > r.cfg.Store.Committed().Height {
 		return true
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	// Wake Run only for a new height. Otherwise two nodes with the same corrupt block would keep waking each other
 	// with their repair requests.
-	if _, known := r.wanted[damage.Height]; !known && len(r.wanted) < maxWanted {
-		r.wanted[damage.Height] = struct{}{}
+	if _, known := r.queued[corruption.Height]; !known && len(r.queued) < maxQueued {
+		r.queued[corruption.Height] = struct{}{}
 		wait.Wake(r.signal)
 	}
 	return true
 }
 
-// StateDamaged notifies the Repairer that the stored state is unusable, which makes Run stop the node. Calls after the
-// first have no effect.
-func (r *Repairer) StateDamaged(cause error) {
+// ReportStateCorrupt notifies the Repairer that the stored state is unusable, which makes Run stop the node. Calls
+// after the first have no effect.
+func (r *Repairer) ReportStateCorrupt(cause error) {
 	r.stateOnce.Do(func() {
-		r.damaged.Add(1)
-		r.stateDamage <- cause
+		r.corruptions.Add(1)
+		r.stateCorruption <- cause
 	})
 }
 
@@ -199,18 +199,18 @@ func (r *Repairer) Run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		if !r.repairWanted(ctx) {
-			retry.Reset(laterRetry)
+		if !r.repairQueued(ctx) {
+			retry.Reset(backgroundRetryDelay)
 		}
 	}
 }
 
-// awaitStateLost waits for a call to StateDamaged, marks the state as corrupt and notifies StateLost. It needs a
-// goroutine of its own: Run may be waiting for peers, and the caller of StateDamaged cannot write to the store because
-// the store's writer may be waiting for that caller.
+// awaitStateLost waits for a call to ReportStateCorrupt, marks the state as corrupt and notifies StateLost. It needs a
+// goroutine of its own: Run may be waiting for peers, and the caller of ReportStateCorrupt cannot write to the store
+// because the store's writer may be waiting for that caller.
 func (r *Repairer) awaitStateLost(ctx context.Context) {
 	select {
-	case cause := <-r.stateDamage:
+	case cause := <-r.stateCorruption:
 		if ctx.Err() != nil {
 			return // the node is already stopping, and will detect the corruption again after a restart
 		}
@@ -219,15 +219,15 @@ func (r *Repairer) awaitStateLost(ctx context.Context) {
 		if blockstore.IsTableCorrupt(cause) {
 			r.cfg.Logger.Error().Msg(blockstore.CorruptTableHint)
 		}
-		r.stateLost <- errors.Join(cause, r.cfg.Store.MarkStateDamaged())
+		r.stateLost <- errors.Join(cause, r.cfg.Store.MarkStateCorrupt())
 	case <-ctx.Done():
 	}
 }
 
-// repairWanted tries to repair every queued block, and returns false if any remain unrepaired.
-func (r *Repairer) repairWanted(ctx context.Context) bool {
+// repairQueued tries to repair every queued block, and returns false if any remain unrepaired.
+func (r *Repairer) repairQueued(ctx context.Context) bool {
 	r.mu.Lock()
-	heights := slices.Sorted(maps.Keys(r.wanted))
+	heights := slices.Sorted(maps.Keys(r.queued))
 	r.mu.Unlock()
 	complete := true
 	for _, h := range slices.Backward(heights) { // top down, because each block contains its parent's hash
@@ -239,12 +239,12 @@ func (r *Repairer) repairWanted(ctx context.Context) bool {
 			continue
 		}
 		r.mu.Lock()
-		delete(r.wanted, h)
+		delete(r.queued, h)
 		r.mu.Unlock()
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if len(r.wanted) == 0 {
+	if len(r.queued) == 0 {
 		r.failed = nil // the block has been repaired or pruned
 	}
 	return complete
@@ -256,7 +256,7 @@ func (r *Repairer) repair(ctx context.Context, h block.Height) error {
 	store := r.cfg.Store
 	top := h
 	want, err := store.TrustedHash(top)
-	for top < store.Committed().Height && blockstore.IsDamage(err) {
+	for top < store.Committed().Height && blockstore.IsCorruption(err) {
 		top++
 		want, err = store.TrustedHash(top)
 	}
@@ -274,21 +274,21 @@ func (r *Repairer) repair(ctx context.Context, h block.Height) error {
 
 // check reads the block at height h, whose hash must be want, and repairs it if it is corrupt.
 func (r *Repairer) check(ctx context.Context, h block.Height, want block.Hash) error {
-	b, damage := r.findDamage(h, want)
-	if !blockstore.IsDamage(damage) {
-		return damage
+	b, corruption := r.findCorruption(h, want)
+	if !blockstore.IsCorruption(corruption) {
+		return corruption
 	}
-	r.damaged.Add(1)
-	f, from, err := r.intact(ctx, h, want, b)
+	r.corruptions.Add(1)
+	f, from, err := r.findIntactCopy(ctx, h, want, b)
 	// Write the block even if no signature could be obtained, unless the signature was the only thing missing.
-	if err == nil || errors.Is(err, errUnsigned) && !errors.Is(damage, errUnsigned) {
+	if err == nil || errors.Is(err, errUnsigned) && !errors.Is(corruption, errUnsigned) {
 		written, writeErr := r.write(f, want)
 		if writeErr != nil || !written {
 			return writeErr
 		}
 	}
 	if err != nil {
-		err = fmt.Errorf("block %d is corrupt and could not be repaired: %w (corruption: %w)", h, err, damage)
+		err = fmt.Errorf("block %d is corrupt and could not be repaired: %w (corruption: %w)", h, err, corruption)
 		r.setFailure(err)
 		if ctx.Err() == nil {
 			r.cfg.Logger.Error().Err(err).Msg("failed to repair corrupt block; will retry")
@@ -297,7 +297,7 @@ func (r *Repairer) check(ctx context.Context, h block.Height, want block.Hash) e
 	}
 	r.repaired.Add(1)
 	r.setFailure(nil)
-	r.cfg.Logger.Warn().Err(damage).Uint64("height", uint64(h)).Stringer("hash", want).Str("from", from).
+	r.cfg.Logger.Warn().Err(corruption).Uint64("height", uint64(h)).Stringer("hash", want).Str("from", from).
 		Msg("repaired corrupt block")
 	return nil
 }
@@ -306,15 +306,15 @@ func (r *Repairer) check(ctx context.Context, h block.Height, want block.Hash) e
 func (r *Repairer) write(f block.Final, want block.Hash) (written bool, err error) {
 	r.writing.Lock()
 	defer r.writing.Unlock()
-	if _, err := r.findDamage(f.Block.Header.Height, want); !blockstore.IsDamage(err) {
+	if _, err := r.findCorruption(f.Block.Header.Height, want); !blockstore.IsCorruption(err) {
 		return false, err
 	}
 	return true, r.cfg.Store.RepairBlock(f, want)
 }
 
-// findDamage returns a *blockstore.CorruptionError if any of the block's records is corrupt or its signature is
+// findCorruption returns a *blockstore.CorruptionError if any of the block's records is corrupt or its signature is
 // missing. It also returns the block if the block itself is readable.
-func (r *Repairer) findDamage(h block.Height, want block.Hash) (*block.Block, error) {
+func (r *Repairer) findCorruption(h block.Height, want block.Hash) (*block.Block, error) {
 	store, signers := r.cfg.Store, r.signers(h)
 	b, err := store.CheckBlock(h, want, signers)
 	if err != nil || h == 0 || r.chain == nil || h > r.chain.Stored() {
@@ -341,10 +341,10 @@ func (r *Repairer) signers(h block.Height) *block.Signers {
 	return &signers
 }
 
-// intact returns an uncorrupted copy of the block, and a description of its source for the log. It uses the local
-// block b if that was readable, and otherwise the genesis file or a peer. If the error is errUnsigned, the returned
-// block is valid but lacks a verified signature.
-func (r *Repairer) intact(ctx context.Context, h block.Height, want block.Hash, b *block.Block) (f block.Final,
+// findIntactCopy returns an uncorrupted copy of the block, and a description of its source for the log. It uses the
+// local block b if that was readable, and otherwise the genesis file or a peer. If the error is errUnsigned, the
+// returned block is valid but lacks a verified signature.
+func (r *Repairer) findIntactCopy(ctx context.Context, h block.Height, want block.Hash, b *block.Block) (f block.Final,
 	from string, err error,
 ) {
 	switch {
@@ -383,13 +383,13 @@ func (r *Repairer) intact(ctx context.Context, h block.Height, want block.Hash, 
 // members.
 func (r *Repairer) addSignature(ctx context.Context, b *block.Block) (f block.Final, from string, err error) {
 	h, f := b.Header.Height, block.Final{Block: b}
-	own, _ := r.cfg.Store.Signature(h) // on error, the zero signature fails verification below
+	local, _ := r.cfg.Store.Signature(h) // on error, the zero signature fails verification below
 	signers := r.signers(h)
 	switch {
 	case signers == nil: // the keys are unreadable too; a later check will verify the signature
-		return block.Final{Block: b, Signature: own}, "", errUnsigned
-	case signers.Verify(h, b.Hash(), own):
-		return block.Final{Block: b, Signature: own}, "local records", nil
+		return block.Final{Block: b, Signature: local}, "", errUnsigned
+	case signers.Verify(h, b.Hash(), local):
+		return block.Final{Block: b, Signature: local}, "local records", nil
 	case r.members == nil:
 		return f, "", errUnsigned
 	}
@@ -419,19 +419,19 @@ func (r *Repairer) fetch(ctx context.Context, h block.Height, want block.Hash) (
 // returns false if the repair does not succeed within repairTimeout, or if err does not refer to a corrupt committed
 // block.
 func (r *Repairer) RepairNow(ctx context.Context, err error) bool {
-	damage, ok := errors.AsType[*blockstore.CorruptionError](err)
-	if !ok || blockstore.IsStateDamage(err) || damage.Height > r.cfg.Store.Committed().Height {
+	corruption, ok := errors.AsType[*blockstore.CorruptionError](err)
+	if !ok || blockstore.IsStateCorruption(err) || corruption.Height > r.cfg.Store.Committed().Height {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, repairTimeout)
 	defer cancel()
 	for {
-		switch left := r.repair(ctx, damage.Height); {
+		switch left := r.repair(ctx, corruption.Height); {
 		case left == nil:
 			return true
 		case errors.Is(left, errUnsigned): // the caller needs only the block; Run repairs the signature later
 			return r.Report(err)
-		case !wait.Sleep(ctx, repairRetry):
+		case !wait.Sleep(ctx, repairRetryDelay):
 			return false
 		}
 	}
@@ -450,7 +450,7 @@ func (r *Repairer) Final(ctx context.Context, h block.Height) (block.Final, erro
 			return f, nil
 		}
 	}
-	return block.Final{}, errDamaged()
+	return block.Final{}, corruptDataError()
 }
 
 // ClientError converts corruption errors and ErrHistoryUnavailable into a 503 error for the client, and returns other
@@ -458,7 +458,7 @@ func (r *Repairer) Final(ctx context.Context, h block.Height) (block.Final, erro
 func (r *Repairer) ClientError(err error) error {
 	switch {
 	case r.Report(err):
-		return errDamaged()
+		return corruptDataError()
 	case errors.Is(err, ErrHistoryUnavailable):
 		return unavailable(
 			"the requested history is unavailable, because the nodes that may store it are not responding or are " +
@@ -467,7 +467,7 @@ func (r *Repairer) ClientError(err error) error {
 	return err
 }
 
-func errDamaged() error {
+func corruptDataError() error {
 	return unavailable("the requested data is corrupt on this node and is being repaired; retry on another node")
 }
 

@@ -28,14 +28,14 @@ func run(t *testing.T, r *Repairer) {
 // if both are corrupt, the child has to be repaired first.
 func TestRepairNow(t *testing.T) {
 	blocks := storetest.Chain(8)
-	s := damaged(t, blocks, func(db *pebble.DB) error {
+	s := corrupt(t, blocks, func(db *pebble.DB) error {
 		return errors.Join(db.DeleteRange(record('b', 3), record('b', 6), pebble.Sync),
 			db.DeleteRange(record('h', 3), record('h', 6), pebble.Sync))
 	})
 	r := newFakeNode(s, blocks).repairer()
 	_, err := s.Block(3)
-	if !r.RepairNow(t.Context(), err) || !intact(s, blocks) || r.Repaired() != 3 || r.Failure() != nil {
-		t.Errorf("%v: %d repaired, %v", err, r.Repaired(), r.Failure())
+	if !r.RepairNow(t.Context(), err) || !intact(s, blocks) || r.RepairCount() != 3 || r.Failure() != nil {
+		t.Errorf("%v: %d repaired, %v", err, r.RepairCount(), r.Failure())
 	}
 	for _, err := range []error{nil, errNoPeer, &blockstore.CorruptionError{Height: 9}, &merkle.CorruptionError{}} {
 		if r.RepairNow(t.Context(), err) {
@@ -48,7 +48,7 @@ func TestRepairNow(t *testing.T) {
 // supply it. Until then, Failure returns the reason and clients receive 503.
 func TestReportedBlockIsRepairedLater(t *testing.T) {
 	blocks := storetest.Chain(5)
-	s := damaged(t, blocks, func(db *pebble.DB) error { return overwrite(db, record('b', 2)) })
+	s := corrupt(t, blocks, func(db *pebble.DB) error { return overwrite(db, record('b', 2)) })
 	w := newFakeNode(s, blocks)
 	peer := make(chan struct{})
 	w.fetch = func(_ context.Context, h block.Height) (block.Final, error) {
@@ -76,7 +76,7 @@ func TestReportedBlockIsRepairedLater(t *testing.T) {
 // time.
 func TestRepairedDuringTheFetch(t *testing.T) {
 	blocks := storetest.Chain(5)
-	s := damaged(t, blocks, func(db *pebble.DB) error { return overwrite(db, record('b', 2)) })
+	s := corrupt(t, blocks, func(db *pebble.DB) error { return overwrite(db, record('b', 2)) })
 	w := newFakeNode(s, blocks)
 	var r *Repairer
 	first := true
@@ -90,25 +90,25 @@ func TestRepairedDuringTheFetch(t *testing.T) {
 		return storetest.Final(blocks[h]), nil
 	}
 	r = w.repairer()
-	if err := r.check(t.Context(), 2, blocks[2].Hash()); err != nil || r.Repaired() != 1 || !intact(s, blocks) {
-		t.Errorf("%d repairs, %v", r.Repaired(), err)
+	if err := r.check(t.Context(), 2, blocks[2].Hash()); err != nil || r.RepairCount() != 1 || !intact(s, blocks) {
+		t.Errorf("%d repairs, %v", r.RepairCount(), err)
 	}
 }
 
 func isUnavailable(err error) bool {
-	answer, ok := errors.AsType[*api.Error](err)
-	return ok && answer.Status == 503
+	resp, ok := errors.AsType[*api.Error](err)
+	return ok && resp.Status == 503
 }
 
 // TestAnotherBlockIsRefused verifies that a peer's block with the wrong hash is neither stored nor served, even if its
 // signature is valid.
 func TestAnotherBlockIsRefused(t *testing.T) {
 	blocks := storetest.Chain(5)
-	s := damaged(t, blocks, func(db *pebble.DB) error { return overwrite(db, record('b', 2)) })
+	s := corrupt(t, blocks, func(db *pebble.DB) error { return overwrite(db, record('b', 2)) })
 	w := newFakeNode(s, blocks)
 	w.fetch = func(context.Context, block.Height) (block.Final, error) { return storetest.Final(blocks[3]), nil }
 	r := w.repairer()
-	if err := r.check(t.Context(), 2, blocks[2].Hash()); err == nil || r.Repaired() > 0 {
+	if err := r.check(t.Context(), 2, blocks[2].Hash()); err == nil || r.RepairCount() > 0 {
 		t.Errorf("repaired: %v", err)
 	}
 	if f, err := r.Final(t.Context(), 2); !isUnavailable(err) {
@@ -119,7 +119,7 @@ func TestAnotherBlockIsRefused(t *testing.T) {
 // TestStateLost verifies that state corruption is recorded in the store, and that the node is notified only once.
 func TestStateLost(t *testing.T) {
 	blocks := storetest.Chain(1)
-	s := damaged(t, blocks, func(*pebble.DB) error { return nil })
+	s := corrupt(t, blocks, func(*pebble.DB) error { return nil })
 	w := newFakeNode(s, blocks)
 	r := w.repairer()
 	lost := r.StateLost()
@@ -133,10 +133,10 @@ func TestStateLost(t *testing.T) {
 	if err := <-lost; !errors.Is(err, cause) {
 		t.Errorf("reported %v", err)
 	}
-	if marked, err := s.StateDamaged(); err != nil || !marked || r.Damaged() != 1 {
-		t.Errorf("recorded: %v, %v; %d damaged", marked, err, r.Damaged())
+	if marked, err := s.StateCorrupt(); err != nil || !marked || r.CorruptionCount() != 1 {
+		t.Errorf("recorded: %v, %v; %d damaged", marked, err, r.CorruptionCount())
 	}
-	r.StateDamaged(cause)
+	r.ReportStateCorrupt(cause)
 	if len(lost) > 0 {
 		t.Error("the node is told twice")
 	}

@@ -22,7 +22,7 @@ const (
 	blockCost = 8 << 10
 	nodeCost  = 512
 
-	spendAtOnce = 256 << 10
+	throttleBatchBytes = 256 << 10
 )
 
 // Verifying every signature and index entry of an old chain would take months. A pass therefore does so only for the
@@ -34,8 +34,8 @@ const (
 	sampleEvery  = 16
 )
 
-// saveEvery is how often a pass saves its position.
-const saveEvery = 2 * time.Second
+// saveInterval is how often a pass saves its position.
+const saveInterval = 2 * time.Second
 
 // Scrubber slowly reads the latest stored state and all committed blocks in order to detect corruption, which it hands
 // to the Repairer. It resumes an unfinished pass after a restart. Create a Scrubber with NewScrubber.
@@ -49,9 +49,9 @@ type Scrubber struct {
 	passes, bytes atomic.Uint64
 	failure       atomic.Pointer[error]
 
-	rate   *rate.Limiter // limits the bytes read per second
-	unpaid int           // bytes read but not yet charged to rate; accessed only by Run
-	unread error         // last read error in the current pass, other than corruption
+	rate             *rate.Limiter // limits the bytes read per second
+	unthrottledBytes int           // bytes read but not yet charged to rate; accessed only by Run
+	unread           error         // last read error in the current pass, other than corruption
 
 	position blockstore.ScrubPosition
 	savedAt  time.Time
@@ -61,7 +61,7 @@ type Scrubber struct {
 func NewScrubber(cfg settings.Scrub, r *Repairer, genesis block.Hash) *Scrubber {
 	return &Scrubber{
 		cfg: cfg, repairer: r, store: r.cfg.Store, genesis: genesis, recent: recentBlocks,
-		rate: rate.NewLimiter(rate.Limit(cfg.BytesPerSecond), spendAtOnce), position: r.cfg.Store.ScrubPosition(),
+		rate: rate.NewLimiter(rate.Limit(cfg.BytesPerSecond), throttleBatchBytes), position: r.cfg.Store.ScrubPosition(),
 	}
 }
 
@@ -75,9 +75,9 @@ func (s *Scrubber) Bytes() uint64 { return s.bytes.Load() }
 // reported by [Repairer.Failure] instead.
 func (s *Scrubber) Failure() error { return *cmp.Or(s.failure.Load(), new(error)) }
 
-// soon is the maximum delay before the first pass, and before the next pass after a read failure. It ensures that a
-// node that restarts daily is still scrubbed.
-const soon = time.Hour
+// maxStartDelay is the maximum delay before the first pass, and before the next pass after a read failure. It ensures
+// that a node that restarts daily is still scrubbed.
+const maxStartDelay = time.Hour
 
 // Run performs scrub passes, with a pause of cfg.Interval between them, until ctx is done. An interval of 0 disables
 // scrubbing.
@@ -86,7 +86,7 @@ func (s *Scrubber) Run(ctx context.Context) {
 		return
 	}
 	log := s.repairer.cfg.Logger
-	for pause := soon; wait.Sleep(ctx, min(pause, s.cfg.Interval.Std())); {
+	for pause := maxStartDelay; wait.Sleep(ctx, min(pause, s.cfg.Interval.Std())); {
 		err := s.Pass(ctx)
 		if ctx.Err() != nil {
 			return
@@ -96,7 +96,7 @@ func (s *Scrubber) Run(ctx context.Context) {
 		} else {
 			log.Debug().Msg("scrub completed without finding corruption")
 		}
-		if pause = soon; s.unread == nil {
+		if pause = maxStartDelay; s.unread == nil {
 			pause = s.cfg.Interval.Std()
 		}
 		s.failure.Store(new(s.unread))
@@ -131,7 +131,7 @@ func (s *Scrubber) Pass(ctx context.Context) error {
 		s.position.Height--
 		want, blockErr = parent, cmp.Or(err, blockErr)
 		// The blocks can take days, and the state should not go unchecked for that long.
-		if time.Since(stateChecked) > max(s.cfg.Interval.Std(), soon) {
+		if time.Since(stateChecked) > max(s.cfg.Interval.Std(), maxStartDelay) {
 			stateErr = s.scrubState(ctx)
 			stateChecked = time.Now()
 		}
@@ -180,7 +180,7 @@ func (s *Scrubber) scanToSample(ctx context.Context, top block.Height, want bloc
 	if ok {
 		s.position.Height -= count
 	}
-	s.spend(ctx, size)
+	s.throttle(ctx, size)
 	return parent, ok
 }
 
@@ -201,7 +201,7 @@ func (s *Scrubber) scrubBlock(ctx context.Context, h block.Height, want block.Ha
 	if b, err := s.store.Block(h); err == nil && b.Hash() == want {
 		parent, size = b.Header.Parent, size+b.Size()
 	}
-	s.spend(ctx, size)
+	s.throttle(ctx, size)
 	return parent, err
 }
 
@@ -218,20 +218,20 @@ func (s *Scrubber) scrubState(ctx context.Context) error {
 		}
 		cost := 0
 		err := s.store.WalkState(cp, s.position.State, func(pos []byte, size int) error {
-			if s.position.State = pos; cost >= spendAtOnce {
+			if s.position.State = pos; cost >= throttleBatchBytes {
 				return errPause
 			}
 			cost += max(size, nodeCost)
 			return nil
 		})
 		latest, _ := s.store.Checkpoint()
-		s.spend(ctx, cost)
+		s.throttle(ctx, cost)
 		if errors.Is(err, errPause) || err != nil && latest != cp { // cp may have been pruned while we read it
 			continue
 		}
 		s.position.State = nil
 		if blockstore.IsStateUnusable(err) {
-			s.repairer.StateDamaged(err)
+			s.repairer.ReportStateCorrupt(err)
 		}
 		s.report(err)
 		return err
@@ -248,14 +248,14 @@ func (s *Scrubber) report(err error) {
 	}
 }
 
-// spend charges the given number of bytes to the rate limiter, and waits if necessary or until ctx is done. Charges are
-// accumulated until they reach spendAtOnce. It also saves the position when that is due.
-func (s *Scrubber) spend(ctx context.Context, bytes int) {
+// throttle charges the given number of bytes to the rate limiter, and waits if necessary or until ctx is done. Charges
+// are accumulated until they reach throttleBatchBytes. It also saves the position when that is due.
+func (s *Scrubber) throttle(ctx context.Context, bytes int) {
 	s.bytes.Add(uint64(bytes))
-	for s.unpaid += bytes; s.unpaid >= spendAtOnce; s.unpaid -= spendAtOnce {
-		_ = s.rate.WaitN(ctx, spendAtOnce) // the callers check ctx
+	for s.unthrottledBytes += bytes; s.unthrottledBytes >= throttleBatchBytes; s.unthrottledBytes -= throttleBatchBytes {
+		_ = s.rate.WaitN(ctx, throttleBatchBytes) // the callers check ctx
 	}
-	if time.Since(s.savedAt) >= saveEvery {
+	if time.Since(s.savedAt) >= saveInterval {
 		s.save()
 	}
 }

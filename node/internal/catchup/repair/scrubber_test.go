@@ -24,7 +24,7 @@ import (
 func TestScrub(t *testing.T) {
 	blocks := storetest.Chain(12)
 	tx := blocks[7].Txs[0].Hash()
-	s := damaged(t, blocks, func(db *pebble.DB) error {
+	s := corrupt(t, blocks, func(db *pebble.DB) error {
 		return errors.Join(
 			overwrite(db, record('b', 0)), overwrite(db, record('b', 3)), db.Delete(record('h', 5), pebble.Sync),
 			db.Delete(append([]byte{'t'}, tx[:]...), pebble.Sync),
@@ -42,14 +42,14 @@ func TestScrub(t *testing.T) {
 	}
 	r := w.repairer()
 	scrubber := NewScrubber(settings.Scrub{BytesPerSecond: 1 << 30}, r, blocks[0].Hash())
-	if err := scrubber.Pass(t.Context()); !errors.Is(err, errNoPeer) || r.Repaired() != 3 {
-		t.Errorf("without a peer: %v, %d repaired", err, r.Repaired())
+	if err := scrubber.Pass(t.Context()); !errors.Is(err, errNoPeer) || r.RepairCount() != 3 {
+		t.Errorf("without a peer: %v, %d repaired", err, r.RepairCount())
 	}
 	connected = true
 	run(t, r)
-	until(t, "the rest is repaired", func() bool { return r.Repaired() == 6 && intact(s, blocks) })
-	if err := scrubber.Pass(t.Context()); err != nil || r.Repaired() != 6 || scrubber.Bytes() == 0 {
-		t.Errorf("again: %v, %d repaired", err, r.Repaired())
+	until(t, "the rest is repaired", func() bool { return r.RepairCount() == 6 && intact(s, blocks) })
+	if err := scrubber.Pass(t.Context()); err != nil || r.RepairCount() != 6 || scrubber.Bytes() == 0 {
+		t.Errorf("again: %v, %d repaired", err, r.RepairCount())
 	}
 }
 
@@ -59,14 +59,14 @@ func TestScrubRate(t *testing.T) {
 		r := newFakeNode(storetest.Open(t, vfs.NewMem()), nil).repairer()
 		s := NewScrubber(settings.Scrub{BytesPerSecond: 1 << 20}, r, block.Hash{})
 		spend := func(size, total int) time.Duration {
-			begun := time.Now()
+			started := time.Now()
 			for range total / size {
-				s.spend(t.Context(), size)
+				s.throttle(t.Context(), size)
 			}
-			return time.Since(begun).Round(time.Millisecond)
+			return time.Since(started).Round(time.Millisecond)
 		}
-		spend(spendAtOnce, spendAtOnce) // use up the initial burst
-		for _, size := range []int{nodeCost, spendAtOnce, 1 << 20} {
+		spend(throttleBatchBytes, throttleBatchBytes) // use up the initial burst
+		for _, size := range []int{nodeCost, throttleBatchBytes, 1 << 20} {
 			if took := spend(size, 32<<20); took < 31*time.Second || took > 33*time.Second {
 				t.Errorf("32 MiB in parts of %d bytes took %v at a MiB a second", size, took)
 			}
@@ -90,11 +90,11 @@ func TestScrubFailure(t *testing.T) {
 		go scrubber.Run(t.Context())
 		synctest.Wait()
 		reads.On()
-		if <-time.After(soon + time.Minute); scrubber.Failure() == nil {
+		if <-time.After(maxStartDelay + time.Minute); scrubber.Failure() == nil {
 			t.Errorf("with failing reads: %v", scrubber.Failure())
 		}
 		reads.Off()
-		if <-time.After(5 * soon); scrubber.Failure() != nil || scrubber.Passes() != 2 {
+		if <-time.After(5 * maxStartDelay); scrubber.Failure() != nil || scrubber.Passes() != 2 {
 			t.Errorf("after %d passes: %v", scrubber.Passes(), scrubber.Failure())
 		}
 	})
@@ -105,7 +105,7 @@ func TestScrubFailure(t *testing.T) {
 func TestScrubOldBlocks(t *testing.T) {
 	blocks := storetest.Chain(10 * sampleEvery)
 	tx := blocks[101].Txs[0].Hash()
-	s := damaged(t, blocks, func(db *pebble.DB) error {
+	s := corrupt(t, blocks, func(db *pebble.DB) error {
 		wrong := storetest.Final(blocks[1]).Signature
 		return errors.Join(
 			overwrite(db, record('b', 1)), db.Delete(record('b', 20), pebble.Sync), overwrite(db, record('h', 37)),
@@ -119,12 +119,12 @@ func TestScrubOldBlocks(t *testing.T) {
 	scrubber := NewScrubber(settings.Scrub{BytesPerSecond: 1 << 30}, r, blocks[0].Hash())
 	scrubber.recent = 0
 	for pass := range sampleEvery {
-		if err := scrubber.Pass(t.Context()); err != nil || r.Repaired() < 6 {
-			t.Fatalf("pass %d: %v, %d repaired", pass, err, r.Repaired())
+		if err := scrubber.Pass(t.Context()); err != nil || r.RepairCount() < 6 {
+			t.Fatalf("pass %d: %v, %d repaired", pass, err, r.RepairCount())
 		}
 	}
-	if r.Repaired() != 8 || !intact(s, blocks) {
-		t.Errorf("%d repaired", r.Repaired())
+	if r.RepairCount() != 8 || !intact(s, blocks) {
+		t.Errorf("%d repaired", r.RepairCount())
 	}
 	if cost := int(scrubber.Bytes()) / sampleEvery / len(blocks); cost > blockCost/5 {
 		t.Errorf("an old block costs %d bytes", cost)
@@ -135,7 +135,7 @@ func TestScrubOldBlocks(t *testing.T) {
 // The scrubber pauses several times while it reads this state.
 func rewriteState(t *testing.T, s *blockstore.Store, m *merkle.Map, value string) *merkle.Map {
 	t.Helper()
-	changes := make([]merkle.Change, 6*spendAtOnce/nodeCost)
+	changes := make([]merkle.Change, 6*throttleBatchBytes/nodeCost)
 	for i := range changes {
 		changes[i] = merkle.Change{Key: fmt.Append(nil, i), Value: []byte(value)}
 	}
@@ -173,12 +173,12 @@ func TestScrubResumes(t *testing.T) {
 			r := newFakeNode(s, blocks).repairer()
 			ctx, cancel := context.WithCancel(t.Context())
 			time.AfterFunc(3500*time.Millisecond, cancel)
-			_ = NewScrubber(settings.Scrub{BytesPerSecond: spendAtOnce}, r, blocks[0].Hash()).Pass(ctx)
+			_ = NewScrubber(settings.Scrub{BytesPerSecond: throttleBatchBytes}, r, blocks[0].Hash()).Pass(ctx)
 			synctest.Wait()
 			if p := s.ScrubPosition(); run == 0 && (len(p.State) == 0 || p.Height != 300) {
 				t.Fatalf("the first run stopped at %+v, not in the state", p)
 			}
-			repaired += r.Repaired()
+			repaired += r.RepairCount()
 		}
 		if repaired != 1 {
 			t.Errorf("%d blocks were repaired", repaired)
@@ -196,11 +196,11 @@ func TestScrubState(t *testing.T) {
 		found := make(chan uint64)
 		pass := func() {
 			r := newFakeNode(s, blocks).repairer()
-			_ = NewScrubber(settings.Scrub{BytesPerSecond: spendAtOnce}, r, blocks[0].Hash()).Pass(t.Context())
-			found <- r.Damaged()
+			_ = NewScrubber(settings.Scrub{BytesPerSecond: throttleBatchBytes}, r, blocks[0].Hash()).Pass(t.Context())
+			found <- r.CorruptionCount()
 		}
 		go pass()
-		if <-time.After(2 * saveEvery); len(s.ScrubPosition().State) == 0 {
+		if <-time.After(2 * saveInterval); len(s.ScrubPosition().State) == 0 {
 			t.Error("the position is not saved during a pass")
 		}
 		if rewriteState(t, s, m, "new"); <-found != 0 {
@@ -228,7 +228,7 @@ func TestScrubAcrossInstall(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			const oldTip, installed = 5, 10
 			blocks := storetest.Chain(installed)
-			s := damaged(t, blocks[:oldTip+1], func(db *pebble.DB) error { return overwrite(db, record('b', 2)) })
+			s := corrupt(t, blocks[:oldTip+1], func(db *pebble.DB) error { return overwrite(db, record('b', 2)) })
 			r := newFakeNode(s, blocks).repairer()
 			scrubber := NewScrubber(settings.Default().Scrub, r, blocks[0].Hash())
 			scrubber.position.Height = oldTip - 1
@@ -241,8 +241,8 @@ func TestScrubAcrossInstall(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			if err := <-done; err != nil || (r.Repaired() == 1) != backfill {
-				t.Errorf("backfill %t: %d repaired, %v", backfill, r.Repaired(), err)
+			if err := <-done; err != nil || (r.RepairCount() == 1) != backfill {
+				t.Errorf("backfill %t: %d repaired, %v", backfill, r.RepairCount(), err)
 			}
 		})
 	}

@@ -28,7 +28,7 @@ func BenchmarkTransfer(b *testing.B) {
 		}
 		storetest.Write(b, s, blockstore.Batch{Append: w.blocks[:1]})
 		c := NewClient(w.config(peer))
-		o, err := c.Newest(b.Context())
+		o, err := c.LatestOffer(b.Context())
 		if err != nil {
 			b.Fatal(err)
 		}

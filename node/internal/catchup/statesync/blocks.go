@@ -34,7 +34,7 @@ type blockRequest struct {
 func (s *source) blocks(ctx context.Context, req blockRequest, from, to block.Height,
 	take func(block.Final) error,
 ) error {
-	a, err := s.request(ctx, req.path, rangeQuery(from, to), "", chunkBytes+block.MaxBlockBytes+finalTail+4)
+	a, err := s.request(ctx, req.path, rangeQuery(from, to), "", chunkBytes+block.MaxBlockBytes+finalTrailerBytes+4)
 	if err != nil {
 		return err
 	}
@@ -42,7 +42,7 @@ func (s *source) blocks(ctx context.Context, req blockRequest, from, to block.He
 	if req.certified && !a.certified {
 		return fmt.Errorf("%w: the peer is not a member of this cluster", errNotFound)
 	}
-	return readRange(a, "block", from, block.MaxBlockBytes+finalTail, func(h block.Height, frame []byte) error {
+	return readRange(a, "block", from, block.MaxBlockBytes+finalTrailerBytes, func(h block.Height, frame []byte) error {
 		final, err := decodeFinal(frame)
 		if err != nil {
 			return protocolViolation("block %d: %w", h, err)
@@ -77,8 +77,8 @@ func (s *source) headers(ctx context.Context, from, to block.Height, take func(b
 // readRange calls take for each frame of a response, passing consecutive heights that start at from. The response must
 // contain at least one frame, and each frame may be at most limit bytes long. what describes the frames in error
 // messages, for example "block".
-func readRange(a *answer, what string, from block.Height, limit int, take func(block.Height, []byte) error) error {
-	f := newFrames(a)
+func readRange(a *response, what string, from block.Height, limit int, take func(block.Height, []byte) error) error {
+	f := newFrameReader(a)
 	for h := from; ; h++ {
 		frame, err := f.next(limit)
 		if errors.Is(err, io.EOF) && h > from {
@@ -108,7 +108,7 @@ func readError(format string, args ...any) error {
 func (c *Client) Block(ctx context.Context, h block.Height) (f block.Final, err error) {
 	var got []block.Final
 	lacks := map[string]bool{}
-	err = c.askInTurn(ctx, nil, func(ctx context.Context, s *source) (err error) {
+	err = c.tryPeers(ctx, nil, func(ctx context.Context, s *source) (err error) {
 		got, err = c.fetchVerified(ctx, s, blockRequest{path: pathBlocks}, h, h, block.Hash{})
 		lacks[s.Name] = errors.Is(err, errNotFound)
 		return err
@@ -123,36 +123,36 @@ func (c *Client) Block(ctx context.Context, h block.Height) (f block.Final, err 
 	return got[0], nil
 }
 
-// nextPeerAfter is how long UrgentBlock waits for a peer before it also sends the request to the next peer.
-const nextPeerAfter = 200 * time.Millisecond
+// urgentHedgeDelay is how long UrgentBlock waits for a peer before it also sends the request to the next peer.
+const urgentHedgeDelay = 200 * time.Millisecond
 
 // UrgentBlock is like [Client.Block], for callers that cannot proceed without the block. It sends hedged requests to
 // all peers, regardless of their earlier failures, and returns the first valid response. Members serve these requests
 // without applying their rate and concurrency limits.
 func (c *Client) UrgentBlock(ctx context.Context, h block.Height) (block.Final, error) {
-	got, err := c.fetchHedged(ctx, c.fastestFirst(nil), nextPeerAfter, h, h)
+	got, err := c.fetchHedged(ctx, c.fastestFirst(nil), urgentHedgeDelay, h, h)
 	if err != nil {
 		return block.Final{}, err
 	}
 	return got.blocks[0], nil
 }
 
-// leastHedge is the minimum time that NextBlocks waits for a peer before it also asks the next peer. After a failover,
-// a replica's clients see this delay once for each unreachable peer that is tried.
-const leastHedge = 20 * time.Millisecond
+// minHedgeDelay is the minimum time that NextBlocks waits for a peer before it also asks the next peer. After a
+// failover, a replica's clients see this delay once for each unreachable peer that is tried.
+const minHedgeDelay = 20 * time.Millisecond
 
 // NextBlocks returns one or more blocks from the start of the range [from, to], verified as by [Client.Blocks]. It is
 // meant for a node that follows the head of the chain, where latency matters. It first asks the peer that served the
 // previous call, and also asks the next peer if the response takes unusually long, so a peer that has lost power
 // causes only one short delay.
 func (c *Client) NextBlocks(ctx context.Context, from, to block.Height) ([]block.Final, error) {
-	c.learnKeysOnce(ctx)
+	c.fetchKeysOnce(ctx)
 	peers := c.fastestFirst(nil)
 	if i := slices.Index(peers, c.followed.Load()); i > 0 {
 		peers = slices.Concat(peers[i:], peers[:i])
 	}
-	peers = slices.DeleteFunc(peers, func(s *source) bool { return s.pauseLeft(time.Now()) > 0 && s.isBanned() })
-	got, err := c.fetchHedged(ctx, peers, c.followLatencies.Delay(leastHedge), from, to)
+	peers = slices.DeleteFunc(peers, func(s *source) bool { return s.backoffRemaining(time.Now()) > 0 && s.isBanned() })
+	got, err := c.fetchHedged(ctx, peers, c.followLatencies.Delay(minHedgeDelay), from, to)
 	if err != nil {
 		return nil, err
 	}
@@ -161,8 +161,8 @@ func (c *Client) NextBlocks(ctx context.Context, from, to block.Height) ([]block
 	return got.blocks, nil
 }
 
-// fetched is the result of a block request to one peer.
-type fetched struct {
+// fetchResult is the result of a block request to one peer.
+type fetchResult struct {
 	source *source
 	sentAt time.Time
 	blocks []block.Final
@@ -176,23 +176,23 @@ type fetched struct {
 // unresponsive peer may be a leader that died just after committing the block, in which case the others will have the
 // block as soon as they elect a new leader.
 func (c *Client) fetchHedged(ctx context.Context, peers []*source, delay time.Duration, from, to block.Height,
-) (fetched, error) {
+) (fetchResult, error) {
 	var requests sync.WaitGroup
 	defer requests.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	results := make(chan fetched, len(peers))
-	ask := func(s *source) {
+	results := make(chan fetchResult, len(peers))
+	try := func(s *source) {
 		req := blockRequest{path: pathBlocks}
 		if s.Member {
 			req.path = pathRepair
 		}
-		got := fetched{source: s, sentAt: time.Now()}
+		got := fetchResult{source: s, sentAt: time.Now()}
 		got.blocks, got.err = c.fetchVerified(ctx, s, req, from, to, block.Hash{})
 		c.recordResult(ctx, s, got.err)
 		results <- got
 	}
-	began := time.Now()
+	started := time.Now()
 	unanswered := slices.Clone(peers) // peers that have not responded at all yet
 	failures := map[string]error{}    // most recent error from each peer
 	var lacking []*source
@@ -200,7 +200,7 @@ func (c *Client) fetchHedged(ctx context.Context, peers []*source, delay time.Du
 		if len(peers) > 0 {
 			s := peers[0]
 			peers = peers[1:]
-			requests.Go(func() { ask(s) })
+			requests.Go(func() { try(s) })
 		}
 		var next <-chan time.Time // stays nil, and so never fires, if no peer is left to ask
 		if len(peers)+len(lacking) > 0 {
@@ -222,7 +222,7 @@ func (c *Client) fetchHedged(ctx context.Context, peers []*source, delay time.Du
 				lacking = nil
 				// Increase the delay in proportion to the elapsed time. This finds a new leader's block quickly,
 				// without flooding the other peers if one peer never responds.
-				delay = max(delay, time.Since(began)/8)
+				delay = max(delay, time.Since(started)/8)
 			}
 		}
 	}
@@ -230,7 +230,7 @@ func (c *Client) fetchHedged(ctx context.Context, peers []*source, delay time.Du
 	for _, name := range slices.Sorted(maps.Keys(failures)) {
 		err = fmt.Errorf("%w; %s: %w", err, name, failures[name])
 	}
-	return fetched{}, err
+	return fetchResult{}, err
 }
 
 // Blocks yields the final blocks in the range [from, to], in ascending order. It verifies that each block is signed by
@@ -257,11 +257,11 @@ func (c *Client) blocks(ctx context.Context, names []string, req blockRequest, f
 	to block.Height,
 ) iter.Seq2[block.Final, error] {
 	return func(yield func(block.Final, error) bool) {
-		c.learnKeysOnce(ctx)
+		c.fetchKeysOnce(ctx)
 		var below block.Hash // hash of the last block yielded
 		for next := max(from, 1); next <= to; {
 			var got []block.Final
-			err := c.askInTurn(ctx, names, func(ctx context.Context, s *source) (err error) {
+			err := c.tryPeers(ctx, names, func(ctx context.Context, s *source) (err error) {
 				got, err = c.fetchVerified(ctx, s, req, next, to, below)
 				return err
 			})
@@ -306,7 +306,7 @@ func (c *Client) verify(ctx context.Context, s *source, f block.Final, below blo
 	h := &f.Block.Header
 	signed := false
 	if h.ChainID == c.cfg.ChainID && (c.cfg.Genesis.IsZero() || h.Genesis == c.cfg.Genesis) {
-		signed, err = c.signed(ctx, s, f)
+		signed, err = c.isSigned(ctx, s, f)
 	}
 	switch {
 	case err != nil:

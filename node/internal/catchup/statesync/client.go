@@ -30,9 +30,9 @@ var (
 	// ErrForked is returned when peers present two different signed blocks at the same height. This means that the
 	// processor key is compromised or the chain has forked, so the client accepts neither block.
 	ErrForked = errors.New("fork detected: two different signed blocks at the same height")
-	// ErrGone is returned by [Client.Transfer] when the offered state is no longer available from any peer. The parts
-	// downloaded so far are kept, and a later transfer reuses those that its state has in common.
-	ErrGone = errors.New("snapshot is no longer available from any peer")
+	// ErrSnapshotGone is returned by [Client.Transfer] when the offered state is no longer available from any peer. The
+	// parts downloaded so far are kept, and a later transfer reuses those that its state has in common.
+	ErrSnapshotGone = errors.New("snapshot is no longer available from any peer")
 )
 
 // Peer is a [Server] that the client can reach over HTTP.
@@ -92,9 +92,9 @@ type ClientConfig struct {
 	Token string
 	// Streams is the number of concurrent requests per peer. The default is 4.
 	Streams int
-	// Patience is how long a transfer may go without progress before it fails. The default is 30 seconds.
-	Patience time.Duration
-	Logger   zerolog.Logger
+	// StallTimeout is how long a transfer may go without progress before it fails. The default is 30 seconds.
+	StallTimeout time.Duration
+	Logger       zerolog.Logger
 }
 
 // Cluster provides the ID of the cluster that this node belongs to, or "" if it belongs to none.
@@ -121,16 +121,16 @@ const maxStreams = 16
 type Client struct {
 	cfg           ClientConfig
 	defaultClient *http.Client // used for peers that have no Peer.Client
-	progress      progress
+	progress      progressTracker
 	sizes         sizes
 	peak          int // peak number of queued tasks in the last transfer, for tests
 
 	followed        atomic.Pointer[source] // peer that served the last NextBlocks call
 	followLatencies hedge.Estimator        // response times of NextBlocks requests
 
-	askedForKeys atomic.Bool
-	keysMu       sync.Mutex
-	learned      block.Signers // key rotations learned from peers; empty until a peer reports one
+	keysRequested atomic.Bool
+	keysMu        sync.Mutex
+	learned       block.Signers // key rotations learned from peers; empty until a peer reports one
 
 	mu      sync.Mutex
 	sources map[string]*source
@@ -140,7 +140,7 @@ type Client struct {
 // NewClient returns a Client. It does not start any goroutines.
 func NewClient(cfg ClientConfig) *Client {
 	cfg.Streams = cmp.Or(cfg.Streams, 4)
-	cfg.Patience = cmp.Or(cfg.Patience, 30*time.Second)
+	cfg.StallTimeout = cmp.Or(cfg.StallTimeout, 30*time.Second)
 	t := &http.Transport{
 		ForceAttemptHTTP2: true, DisableCompression: true, MaxIdleConnsPerHost: cfg.Streams,
 		IdleConnTimeout: time.Minute,
@@ -206,18 +206,18 @@ func (c *Client) recordResult(ctx context.Context, s *source, err error) {
 	}
 }
 
-// askInTurn calls ask for each of the named peers in turn, fastest first, until a call succeeds. If names is nil, it
+// tryPeers calls ask for each of the named peers in turn, fastest first, until a call succeeds. If names is nil, it
 // tries all peers.
-func (c *Client) askInTurn(ctx context.Context, names []string, ask func(ctx context.Context, s *source) error) error {
+func (c *Client) tryPeers(ctx context.Context, names []string, try func(ctx context.Context, s *source) error) error {
 	for round := range 2 { // the second round gives busy and paused peers another chance
 		for _, s := range c.fastestFirst(names) {
-			if round > 0 && !s.isBanned() && !wait.Sleep(ctx, s.pauseLeft(time.Now())) {
+			if round > 0 && !s.isBanned() && !wait.Sleep(ctx, s.backoffRemaining(time.Now())) {
 				return ctx.Err()
 			}
-			if s.isBanned() || s.pauseLeft(time.Now()) > 0 {
+			if s.isBanned() || s.backoffRemaining(time.Now()) > 0 {
 				continue
 			}
-			err := ask(ctx, s)
+			err := try(ctx, s)
 			c.recordResult(ctx, s, err)
 			if err == nil {
 				return nil
@@ -247,7 +247,7 @@ func (c *Client) fastestFirst(names []string) []*source {
 	return all
 }
 
-var errNoFault = errors.New("no usable response")
+var errNoUsableResponse = errors.New("no usable response")
 
 // noPeerError returns an error that wraps ErrNoPeer and lists each peer's last failure.
 func (c *Client) noPeerError() error {
@@ -257,7 +257,7 @@ func (c *Client) noPeerError() error {
 	}
 	err := ErrNoPeer
 	for _, s := range all {
-		err = fmt.Errorf("%w; %s: %w", err, s.Name, cmp.Or(s.lastFault(), errNoFault))
+		err = fmt.Errorf("%w; %s: %w", err, s.Name, cmp.Or(s.lastError(), errNoUsableResponse))
 	}
 	return err
 }

@@ -7,25 +7,25 @@ import (
 	"github.com/baton-ha/baton/blockstore/merkle"
 )
 
-// method is the strategy for fetching subtrees that exist in a different version in the latest local checkpoint:
-// either only the nodes that differ, or the whole subtree.
-type method int32
+// transferMethod is the strategy for fetching subtrees that exist in a different version in the latest local
+// checkpoint: either only the nodes that differ, or the whole subtree.
+type transferMethod int32
 
 const (
-	undecided method = iota // behaves like byDifference while the diff is still small
-	byDifference
-	wholeSubtrees
+	methodUndecided transferMethod = iota // behaves like methodDiff while the diff is still small
+	methodDiff
+	methodFull
 )
 
 const (
-	// wholeAbove is the fraction of changed bytes above which downloading the whole state is cheaper than downloading
-	// a diff. Each node in a diff requires a store lookup on both sides, which takes several times as long as
-	// streaming a node of a whole subtree. The threshold errs on the high side, because a diff also saves bandwidth
+	// fullTransferThreshold is the fraction of changed bytes above which downloading the whole state is cheaper than
+	// downloading a diff. Each node in a diff requires a store lookup on both sides, which takes several times as long
+	// as streaming a node of a whole subtree. The threshold errs on the high side, because a diff also saves bandwidth
 	// and disk space.
-	wholeAbove = 0.2
-	// roomFactor is the free disk space required to download a whole state, as a multiple of the state's size. The
+	fullTransferThreshold = 0.2
+	// freeSpaceFactor is the free disk space required to download a whole state, as a multiple of the state's size. The
 	// store writes the data to both its log and its tables, and the size is only an estimate.
-	roomFactor = 3
+	freeSpaceFactor = 3
 	// sampledNodes is the number of nodes that estimateDifference samples at each level of the tree.
 	sampledNodes = 64
 )
@@ -33,20 +33,20 @@ const (
 // chooseMethod decides whether the transfer fetches diffs or whole subtrees. fetched is the number of diff bytes
 // downloaded so far. The decision is made once per transfer, when the diff has cost about as much as an estimate
 // would, so a small diff never pays for the estimate.
-func (s *scheduler) chooseMethod(a *attempt, fetched int) (method, error) {
-	if m := method(s.method.Load()); m != undecided || fetched <= s.c.sizes.chunk/16 {
+func (s *scheduler) chooseMethod(a *attempt, fetched int) (transferMethod, error) {
+	if m := transferMethod(s.method.Load()); m != methodUndecided || fetched <= s.c.sizes.chunk/16 {
 		return m, nil
 	}
 	missing, all, err := s.estimateDifference(a)
 	if err != nil {
-		return undecided, err
+		return methodUndecided, err
 	}
-	m := byDifference
-	if missing > wholeAbove*all && s.t.HasRoom(uint64(roomFactor*all)) {
-		m = wholeSubtrees
+	m := methodDiff
+	if missing > fullTransferThreshold*all && s.t.HasRoom(uint64(freeSpaceFactor*all)) {
+		m = methodFull
 	}
 	s.method.Store(int32(m))
-	s.c.cfg.Logger.Info().Float64("changed", missing/all).Bool("whole_subtrees", m == wholeSubtrees).
+	s.c.cfg.Logger.Info().Float64("changed", missing/all).Bool("whole_subtrees", m == methodFull).
 		Msg("estimated difference between snapshot and local state")
 	return m, nil
 }
@@ -59,7 +59,7 @@ func (s *scheduler) estimateDifference(a *attempt) (missing, all float64, err er
 	weight := 1.0 // number of nodes on the current level that each sampled node represents
 	for level := []nodeRef{{hash: merkle.Hash(s.root)}}; len(level) > 0; {
 		var below []nodeRef
-		err := s.eachNode(a, level, func(at nodeRef, enc []byte, local bool) error {
+		err := s.forEachNode(a, level, func(at nodeRef, enc []byte, local bool) error {
 			all += weight * float64(len(enc))
 			if !local {
 				missing += weight * float64(len(enc))
@@ -84,9 +84,9 @@ func (s *scheduler) estimateDifference(a *attempt) (missing, all float64, err er
 	return missing, all, nil
 }
 
-// eachNode calls visit for every node in list. It reads nodes from the latest local checkpoint where possible, and
+// forEachNode calls visit for every node in list. It reads nodes from the latest local checkpoint where possible, and
 // fetches the rest.
-func (s *scheduler) eachNode(a *attempt, list []nodeRef, visit func(at nodeRef, enc []byte, local bool) error) error {
+func (s *scheduler) forEachNode(a *attempt, list []nodeRef, visit func(at nodeRef, enc []byte, local bool) error) error {
 	var missing []nodeRef
 	for _, at := range list {
 		s.countLocalReads(1)

@@ -29,9 +29,9 @@ func TestTransferChoosesTheCheaperMethod(t *testing.T) {
 		changedMaps[i].Value = []byte("new")
 	}
 	for name, test := range map[string]struct {
-		own, missed []merkle.Change
-		free        uint64
-		whole       bool
+		local, missed []merkle.Change
+		free          uint64
+		whole         bool
 	}{
 		"genesis":                 {accounts(100, 1, 0), accounts(n, 2, 0), plenty, true},
 		"a sixth is new":          {accounts(n/6*5, 1, 0), accounts(n/6, 2, 0), plenty, true},
@@ -41,7 +41,7 @@ func TestTransferChoosesTheCheaperMethod(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newChainFixture(t, 1)
-			w.add(test.own, 0)
+			w.add(test.local, 0)
 			server := w.smallServer(0)
 			var subtrees atomic.Int64
 			c := w.smallClient(w.config(w.peer("a", http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
@@ -80,12 +80,12 @@ func (d diskWithRoom) GetDiskUsage(string) (vfs.DiskUsage, error) {
 	return vfs.DiskUsage{AvailBytes: d.free}, nil
 }
 
-// TestEstimateWithALiar verifies that a peer that corrupts any response before the transfer method is chosen is banned,
-// and that the transfer still succeeds.
-func TestEstimateWithALiar(t *testing.T) {
+// TestEstimateWithMaliciousPeer verifies that a peer that corrupts any response before the transfer method is chosen is
+// banned, and that the transfer still succeeds.
+func TestEstimateWithMaliciousPeer(t *testing.T) {
 	w := newChainFixture(t, 1)
 	w.add(accounts(100, 1, 0), 0)
-	first, err := w.smallClient(w.config(w.peer("a", w.smallServer(0)))).Newest(t.Context())
+	first, err := w.smallClient(w.config(w.peer("a", w.smallServer(0)))).LatestOffer(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -93,9 +93,9 @@ func TestEstimateWithALiar(t *testing.T) {
 	for lie := int64(1); lie <= 4; lie++ { // two tree levels for the diff, and two for the estimate
 		fs := vfs.NewMem()
 		s := w.newStore(fs)
-		var answers atomic.Int64
+		var responses atomic.Int64
 		change := func(rw http.ResponseWriter, _ *http.Request, _ int, body []byte) {
-			if answers.Add(1) == lie {
+			if responses.Add(1) == lie {
 				body[len(body)-1]++
 			}
 			_, _ = rw.Write(body)
@@ -107,7 +107,7 @@ func TestEstimateWithALiar(t *testing.T) {
 		}
 		w.mustSync(c, s)
 		if !slices.ContainsFunc(c.currentSources(), (*source).isBanned) {
-			t.Errorf("the lie in answer %d of %d was not noticed", lie, answers.Load())
+			t.Errorf("the lie in answer %d of %d was not noticed", lie, responses.Load())
 		}
 		w.checkStore(fs, s, b)
 	}

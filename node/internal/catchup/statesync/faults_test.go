@@ -150,7 +150,7 @@ func TestFaultyPeer(t *testing.T) {
 				})), w.peer("good", delayed(server, func() bool {
 				return bad.Load() > 0 && (quiet || strings.Contains(log.String(), `"peer":"bad"`))
 			})))
-			cfg.Patience = time.Minute // the good peer waits for the bomb, which takes seconds on a busy machine
+			cfg.StallTimeout = time.Minute // the good peer waits for the bomb, which takes seconds on a busy machine
 			cfg.Logger = zerolog.New(log)
 			c := w.smallClient(cfg)
 			fs := vfs.NewMem()
@@ -198,10 +198,10 @@ func TestOnlyFaultyPeers(t *testing.T) {
 			w := &chainFixture{tb: t, chain: w.chain, blocks: w.blocks, nodes: w.nodes}
 			cfg := w.config(w.peer("bad", tampered(server, pathState, spoil)),
 				w.peer("worse", tampered(server, pathState, spoil)))
-			cfg.Patience = 700 * time.Millisecond
+			cfg.StallTimeout = 700 * time.Millisecond
 			c := NewClient(cfg)
 			s := w.newStore(vfs.NewMem())
-			o, err := c.Newest(t.Context())
+			o, err := c.LatestOffer(t.Context())
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -258,7 +258,7 @@ func TestFaultyOffers(t *testing.T) {
 		"very much":    raw(pathStates, func([]byte) []byte { return make([]byte, 1<<20) }),
 		"many":         offers(func(s *stateList) { s.list = slices.Repeat(s.list, maxStates+1) }),
 		"no block":     raw(pathBlocks, func([]byte) []byte { return nil }),
-		"another body": raw(pathBlocks, func(b []byte) []byte { b[len(b)-finalTail-70] ^= 1; return b }),
+		"another body": raw(pathBlocks, func(b []byte) []byte { b[len(b)-finalTrailerBytes-70] ^= 1; return b }),
 		"another block": raw(pathBlocks, func([]byte) []byte {
 			head := w.tip().Header
 			head.Proposer = "liar"
@@ -268,11 +268,11 @@ func TestFaultyOffers(t *testing.T) {
 	}
 	for name, h := range bad {
 		c := NewClient(w.config(w.peer("bad", h)))
-		if o, err := c.Newest(t.Context()); !errors.Is(err, ErrNoPeer) {
+		if o, err := c.LatestOffer(t.Context()); !errors.Is(err, ErrNoPeer) {
 			t.Errorf("%s: %+v, %v", name, o, err)
 		}
 		c = NewClient(w.config(w.peer("bad", h), w.peer("good", server)))
-		if o, err := c.Newest(t.Context()); err != nil || o.Final.Block.Hash() != w.tip().Hash() || o.TipHeight != 1 {
+		if o, err := c.LatestOffer(t.Context()); err != nil || o.Final.Block.Hash() != w.tip().Hash() || o.TipHeight != 1 {
 			t.Errorf("%s, and a good one: %+v, %v", name, o, err)
 		}
 	}
@@ -294,7 +294,7 @@ func TestCertificates(t *testing.T) {
 			server.ServeHTTP(rw, r)
 		}))
 		b.Member = test.member
-		o, err := NewClient(w.config(a, b)).Newest(t.Context())
+		o, err := NewClient(w.config(a, b)).LatestOffer(t.Context())
 		if err != nil || len(o.Peers) != 2 || o.Final.CTerm != test.term {
 			t.Errorf("%+v: %+v, %v", test, o, err)
 		}
@@ -341,7 +341,7 @@ func TestSilentPeer(t *testing.T) {
 	if _, err := c.Block(ctx, 1); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("the first peer is silent: %v", err)
 	}
-	if all := c.currentSources(); all[0].pauseLeft(time.Now()) == 0 || all[1].pauseLeft(time.Now()) > 0 {
+	if all := c.currentSources(); all[0].backoffRemaining(time.Now()) == 0 || all[1].backoffRemaining(time.Now()) > 0 {
 		t.Error("the silent peer is asked first again")
 	}
 }
@@ -375,7 +375,7 @@ func TestCancel(t *testing.T) {
 			asked <- struct{}{}
 			<-r.Context().Done()
 		}))))
-	o, err := c.Newest(t.Context())
+	o, err := c.LatestOffer(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -415,16 +415,16 @@ func TestPrunedDuringTransfer(t *testing.T) {
 		}))))
 		fs := vfs.NewMem()
 		s := w.newStore(fs)
-		o, err := c.Newest(t.Context())
+		o, err := c.LatestOffer(t.Context())
 		if exact {
-			o, err = c.At(t.Context(), 1)
+			o, err = c.OfferAt(t.Context(), 1)
 		}
 		if err != nil {
 			t.Fatal(err)
 		}
 		f, err := install(t.Context(), c, s, o)
 		if exact {
-			if !errors.Is(err, ErrGone) {
+			if !errors.Is(err, ErrSnapshotGone) {
 				t.Error(err)
 			}
 			continue

@@ -55,7 +55,7 @@ func (s *scheduler) fetchDiff(a *attempt) error {
 		if err != nil {
 			return err
 		}
-		if m == wholeSubtrees {
+		if m == methodFull {
 			return s.process(a)
 		}
 		missing, linked, err := s.planDiff(task, nodes, have)
@@ -63,7 +63,7 @@ func (s *scheduler) fetchDiff(a *attempt) error {
 			return err
 		}
 		if len(missing) == 0 {
-			s.c.progress.change(func(p *Progress) { p.Linked += linked * task.weight })
+			s.c.progress.update(func(p *Progress) { p.Linked += linked * task.weight })
 			break
 		}
 		if len(nodes) > 1 && nodes.size() > s.c.sizes.chunk {
@@ -181,13 +181,13 @@ func (s *scheduler) fetchNodes(a *attempt, list []nodeRef, nodes nodeSet) error 
 		body.WriteString(w.pos.String())
 		body.WriteByte('\n')
 	}
-	ans, err := a.src.request(a.ctx, pathNodes, url.Values{"root": {s.root.String()}}, body.String(),
+	resp, err := a.src.request(a.ctx, pathNodes, url.Values{"root": {s.root.String()}}, body.String(),
 		chunkBytes+maxNodeBytes)
 	if err != nil {
 		return err
 	}
-	f, took := newFrames(ans), 0
-	defer func() { s.closeAnswer(ans, took) }()
+	f, took := newFrameReader(resp), 0
+	defer func() { s.closeResponse(resp, took) }()
 	for _, w := range list {
 		enc, err := f.next(maxNodeBytes)
 		if errors.Is(err, io.EOF) && took > 0 {

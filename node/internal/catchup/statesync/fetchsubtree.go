@@ -14,8 +14,8 @@ import (
 // nodeStream reads the nodes of a subtree response, which arrive in pre-order.
 type nodeStream struct {
 	scheduler *scheduler
-	answer    *answer
-	frames    *frames
+	resp      *response
+	frames    *frameReader
 	resumeAt  position // where to resume if the response is truncated, otherwise nil; not verified
 	node      []byte   // node returned by peek; valid until advance is called
 	bytesRead int      // number of bytes consumed so far
@@ -28,23 +28,23 @@ func (s *scheduler) requestSubtree(a *attempt, pos, from position, hash merkle.H
 	if len(from) > 0 {
 		q.Set("from", from.String())
 	}
-	ans, err := a.src.request(a.ctx, pathState+block.Hash(hash).String(), q, "", chunkBytes+maxNodeBytes)
+	resp, err := a.src.request(a.ctx, pathState+block.Hash(hash).String(), q, "", chunkBytes+maxNodeBytes)
 	if err != nil {
 		return nil, err
 	}
-	st := &nodeStream{scheduler: s, answer: ans, frames: newFrames(ans)}
-	if ans.next != "" {
-		rel, err := parsePosition(ans.next)
+	st := &nodeStream{scheduler: s, resp: resp, frames: newFrameReader(resp)}
+	if resp.next != "" {
+		rel, err := parsePosition(resp.next)
 		if err != nil || len(pos)+len(rel) > maxNibbles {
-			ans.Close()
-			return nil, protocolViolation("invalid %s header %q", headerNext, ans.next)
+			resp.Close()
+			return nil, protocolViolation("invalid %s header %q", headerNext, resp.next)
 		}
 		st.resumeAt = append(bytes.Clone(pos), rel...)
 	}
 	return st, nil
 }
 
-func (n *nodeStream) close() { n.scheduler.closeAnswer(n.answer, n.nodes) }
+func (n *nodeStream) close() { n.scheduler.closeResponse(n.resp, n.nodes) }
 
 // peek returns the next node without consuming it, or io.EOF at the end of the response.
 func (n *nodeStream) peek() ([]byte, error) {
@@ -108,11 +108,11 @@ func (s *scheduler) fetchSubtree(a *attempt) error {
 			return err
 		}
 		if fresh && st.resumeAt != nil {
-			node, large, err := st.large(task)
+			node, large, err := st.nextIsLarge(task)
 			if err == nil && large {
 				a.part = nil
 				if s.claim(a) {
-					err = s.splitAtCut(st, task, &node)
+					err = s.splitTruncated(st, task, &node)
 				}
 			}
 			if err != nil || large {
@@ -146,9 +146,9 @@ func (s *scheduler) commit(a *attempt) error {
 	return s.onSubtreeStored(a.task, id, false)
 }
 
-// large estimates whether the next subtree in a truncated response is too large to fetch as a single part, based on
-// how far into the subtree the response got. It also returns the subtree's top node.
-func (n *nodeStream) large(task *subtreeTask) (merkle.NodeHeader, bool, error) {
+// nextIsLarge estimates whether the next subtree in a truncated response is too large to fetch as a single part, based
+// on how far into the subtree the response got. It also returns the subtree's top node.
+func (n *nodeStream) nextIsLarge(task *subtreeTask) (merkle.NodeHeader, bool, error) {
 	enc, err := n.peek()
 	if err == io.EOF { //nolint:errorlint // the end of the answer
 		return merkle.NodeHeader{}, false, nil
@@ -173,9 +173,9 @@ func (n *nodeStream) large(task *subtreeTask) (merkle.NodeHeader, bool, error) {
 	return node, float64(size.chunk-n.bytesRead) > here*float64(size.part), nil
 }
 
-// splitAtCut splits the subtree in which a truncated response ends. It stores the children that the response contains
-// in full, starts storing or recursively splits the child that was cut off, and queues the remaining children.
-func (s *scheduler) splitAtCut(st *nodeStream, task *subtreeTask, node *merkle.NodeHeader) error {
+// splitTruncated splits the subtree in which a truncated response ends. It stores the children that the response
+// contains in full, starts storing or recursively splits the child that was cut off, and queues the remaining children.
+func (s *scheduler) splitTruncated(st *nodeStream, task *subtreeTask, node *merkle.NodeHeader) error {
 	children := s.split(task, bytes.Clone(st.node), node)
 	st.advance()
 	here := len(children)
@@ -187,7 +187,7 @@ func (s *scheduler) splitAtCut(st *nodeStream, task *subtreeTask, node *merkle.N
 	}
 	s.push(children[here:]...)
 	for i, k := range children[:here] {
-		if err := s.storeFromAnswer(st, k); err != nil {
+		if err := s.storeFromResponse(st, k); err != nil {
 			s.push(children[i+1 : here]...)
 			return err
 		}
@@ -195,17 +195,17 @@ func (s *scheduler) splitAtCut(st *nodeStream, task *subtreeTask, node *merkle.N
 	return nil
 }
 
-// storeFromAnswer stores as much of a new task's subtree as the response contains, and queues the task if the subtree
+// storeFromResponse stores as much of a new task's subtree as the response contains, and queues the task if the subtree
 // is incomplete.
-func (s *scheduler) storeFromAnswer(st *nodeStream, task *subtreeTask) error {
+func (s *scheduler) storeFromResponse(st *nodeStream, task *subtreeTask) error {
 	if st.resumeAt != nil && bytes.HasPrefix(st.resumeAt, task.pos) && len(st.resumeAt) > len(task.pos) {
-		node, large, err := st.large(task)
+		node, large, err := st.nextIsLarge(task)
 		if err != nil {
 			s.push(task)
 			return err
 		}
 		if large {
-			return s.splitAtCut(st, task, &node)
+			return s.splitTruncated(st, task, &node)
 		}
 	}
 	part := s.t.Subtree(task.pos, task.hash, false)

@@ -51,13 +51,13 @@ func TestNobodyHasTheNextBlock(t *testing.T) {
 			}
 			client := NewClient(ClientConfig{
 				ChainID: testChain, Cluster: inTestCluster{}, Signers: fixedSigners(signers), Peers: FixedPeers(peers),
-				Patience: 5 * time.Second, Logger: zerolog.Nop(),
+				StallTimeout: 5 * time.Second, Logger: zerolog.Nop(),
 			})
-			client.askedForKeys.Store(true)
+			client.keysRequested.Store(true)
 			client.followLatencies.Observe(time.Now().Add(-ms)) // as if it had been following a nearby peer
-			began := time.Now()
+			started := time.Now()
 			_, err := client.NextBlocks(t.Context(), 1, 1)
-			if took := time.Since(began); err == nil || took > c.longest || requests.Load() > c.requests {
+			if took := time.Since(started); err == nil || took > c.longest || requests.Load() > c.requests {
 				t.Errorf("round trips %v: error %v after %v and %d requests", c.roundTrips, err, took, requests.Load())
 			}
 		})

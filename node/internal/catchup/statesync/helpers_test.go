@@ -132,7 +132,7 @@ var small = sizes{chunk: 16 << 10, part: 32 << 10}
 
 func (w *chainFixture) smallServer(i int) *Server {
 	s := w.server(i)
-	s.maxAnswer = small.chunk
+	s.maxResponse = small.chunk
 	return s
 }
 
@@ -165,8 +165,8 @@ func (w *chainFixture) peer(name string, h http.Handler) Peer {
 func (w *chainFixture) config(peers ...Peer) ClientConfig {
 	return ClientConfig{
 		ChainID: testChain, Genesis: w.blocks[0].Hash(), Cluster: inTestCluster{}, Signers: fixedSigners(signers),
-		Peers:    FixedPeers(peers),
-		Patience: 5 * time.Second, Logger: zerolog.Nop(),
+		Peers:        FixedPeers(peers),
+		StallTimeout: 5 * time.Second, Logger: zerolog.Nop(),
 	}
 }
 
@@ -193,7 +193,7 @@ func install(ctx context.Context, c *Client, s *blockstore.Store, o Offer) (bloc
 
 func (w *chainFixture) mustSync(c *Client, s *blockstore.Store) block.Final {
 	w.tb.Helper()
-	o, err := c.Newest(w.tb.Context())
+	o, err := c.LatestOffer(w.tb.Context())
 	if err != nil {
 		w.tb.Fatal(err)
 	}
@@ -230,7 +230,7 @@ func rewritten(
 	t.Helper()
 	return tampered(w.server(0), pathBlocks, func(rw http.ResponseWriter, _ *http.Request, status int, body []byte) {
 		var out []byte
-		for f := newFrames(bytes.NewReader(body)); status == http.StatusOK; {
+		for f := newFrameReader(bytes.NewReader(body)); status == http.StatusOK; {
 			frame, err := f.next(block.MaxBlockBytes)
 			if err != nil {
 				break

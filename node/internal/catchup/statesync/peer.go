@@ -21,14 +21,15 @@ import (
 const (
 	// maxWindow is the maximum zstd window size, which limits the memory needed to decompress a response.
 	maxWindow = 1 << 20
-	// headTimeout limits the wait for the response headers, and answerTimeout limits the time for the entire response.
-	headTimeout   = 15 * time.Second
-	answerTimeout = 60 * time.Second
-	// firstPause is how long the client backs off from a peer after a failure. The backoff doubles with each
-	// consecutive failure, up to longestPause.
-	firstPause, longestPause = 250 * time.Millisecond, 15 * time.Second
-	// banFor is how long a peer is banned after a protocol violation.
-	banFor = 10 * time.Minute
+	// headerTimeout limits the wait for the response headers, and responseTimeout limits the time for the entire
+	// response.
+	headerTimeout   = 15 * time.Second
+	responseTimeout = 60 * time.Second
+	// minBackoff is how long the client backs off from a peer after a failure. The backoff doubles with each
+	// consecutive failure, up to maxBackoff.
+	minBackoff, maxBackoff = 250 * time.Millisecond, 15 * time.Second
+	// banDuration is how long a peer is banned after a protocol violation.
+	banDuration = 10 * time.Minute
 )
 
 var (
@@ -52,19 +53,19 @@ type source struct {
 	cluster Cluster
 	log     zerolog.Logger
 
-	mu          sync.Mutex
-	fault       error     // most recent failure
-	faults      int       // number of consecutive failures
-	pausedUntil time.Time // the peer is not used until this time
-	banned      bool      // the pause is a ban for a protocol violation
-	rate        float64   // moving average of the throughput, in bytes per second
+	mu           sync.Mutex
+	lastErr      error     // most recent failure
+	failures     int       // number of consecutive failures
+	backoffUntil time.Time // the peer is not used until this time
+	banned       bool      // the pause is a ban for a protocol violation
+	rate         float64   // moving average of the throughput, in bytes per second
 }
 
-// pauseLeft returns the remaining time of the peer's backoff or ban, or 0 if the peer can be used now.
-func (s *source) pauseLeft(now time.Time) time.Duration {
+// backoffRemaining returns the remaining time of the peer's backoff or ban, or 0 if the peer can be used now.
+func (s *source) backoffRemaining(now time.Time) time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if left := s.pausedUntil.Sub(now); left > 0 {
+	if left := s.backoffUntil.Sub(now); left > 0 {
 		return left
 	}
 	s.banned = false
@@ -77,66 +78,66 @@ func (s *source) isBanned() bool {
 	return s.banned
 }
 
-func (s *source) lastFault() error {
+func (s *source) lastError() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.fault
+	return s.lastErr
 }
 
 func (s *source) onSuccess() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.faults = 0
+	s.failures = 0
 }
 
 // onFailure records a failed request, and backs off from the peer or bans it depending on the error.
 func (s *source) onFailure(err error, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.fault = err
+	s.lastErr = err
 	switch {
 	case errors.Is(err, errProtocolViolation):
 		if !s.banned {
-			s.log.Warn().Err(err).Str("peer", s.Name).Dur("for", banFor).
+			s.log.Warn().Err(err).Str("peer", s.Name).Dur("for", banDuration).
 				Msg("temporarily banned sync peer for sending invalid data")
 		}
-		s.banned, s.pausedUntil = true, now.Add(banFor)
+		s.banned, s.backoffUntil = true, now.Add(banDuration)
 	case errors.Is(err, errNotFound):
 	case errors.Is(err, errBusy):
-		s.pausedUntil = now.Add(firstPause)
+		s.backoffUntil = now.Add(minBackoff)
 	default:
-		if s.pausedUntil.After(now) {
+		if s.backoffUntil.After(now) {
 			return // already backing off; concurrent failures count only once
 		}
-		wait := min(longestPause, firstPause<<min(s.faults, 10))
-		s.faults++
+		wait := min(maxBackoff, minBackoff<<min(s.failures, 10))
+		s.failures++
 		s.client.CloseIdleConnections() // a load balancer may route a new connection to a healthy server
-		s.pausedUntil = now.Add(wait)
+		s.backoffUntil = now.Add(wait)
 		s.log.Warn().Err(err).Str("peer", s.Name).Dur("pause", wait).
 			Msg("sync request to peer failed; backing off")
 	}
 }
 
-// answer is a peer's response. Reading from it yields the decompressed body. The caller must close it.
-type answer struct {
+// response is a peer's response. Reading from it yields the decompressed body. The caller must close it.
+type response struct {
 	next string // value of the Baton-Next header
 	// certified is true if the response comes from a member of our cluster, so that its commit certificate terms can
 	// be trusted.
 	certified bool
 
-	begun  time.Time
-	src    *source
-	wire   countingBody
-	zip    *zstd.Decoder // nil if the body is not compressed
-	plain  io.Reader     // reads from zip or wire, up to the limit of the request
-	cancel context.CancelFunc
+	started time.Time
+	src     *source
+	wire    countingBody
+	zip     *zstd.Decoder // nil if the body is not compressed
+	plain   io.Reader     // reads from zip or wire, up to the limit of the request
+	cancel  context.CancelFunc
 }
 
 // request sends a GET request to the peer, or a POST if body is not empty. limit is the maximum decompressed size of
 // the response.
-func (s *source) request(ctx context.Context, path string, q url.Values, body string, limit int64) (*answer, error) {
-	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
-	slow := time.AfterFunc(headTimeout, cancel)
+func (s *source) request(ctx context.Context, path string, q url.Values, body string, limit int64) (*response, error) {
+	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
+	slow := time.AfterFunc(headerTimeout, cancel)
 	a, err := s.roundTrip(ctx, path, q, body, limit)
 	if !slow.Stop() && err == nil {
 		a.discard()
@@ -150,7 +151,7 @@ func (s *source) request(ctx context.Context, path string, q url.Values, body st
 	return a, nil
 }
 
-func (s *source) roundTrip(ctx context.Context, path string, q url.Values, body string, limit int64) (*answer, error) {
+func (s *source) roundTrip(ctx context.Context, path string, q url.Values, body string, limit int64) (*response, error) {
 	method, in := http.MethodGet, io.Reader(http.NoBody)
 	if body != "" {
 		method, in = http.MethodPost, strings.NewReader(body)
@@ -165,7 +166,7 @@ func (s *source) roundTrip(ctx context.Context, path string, q url.Values, body 
 	}
 	req.Header.Set("Accept-Encoding", "zstd")
 	api.SetToken(req.Header, s.token)
-	begun := time.Now()
+	started := time.Now()
 	resp, err := s.client.Do(req)
 	if err != nil {
 		return nil, fmt.Errorf("request: %w", err)
@@ -182,8 +183,8 @@ func (s *source) roundTrip(ctx context.Context, path string, q url.Values, body 
 		}
 		return nil, err
 	}
-	a := &answer{
-		begun: begun, src: s, wire: countingBody{ReadCloser: resp.Body}, next: resp.Header.Get(headerNext),
+	a := &response{
+		started: started, src: s, wire: countingBody{ReadCloser: resp.Body}, next: resp.Header.Get(headerNext),
 		certified: s.certifies(resp.Header.Get(headerCluster)),
 	}
 	switch enc := resp.Header.Get("Content-Encoding"); enc {
@@ -205,7 +206,7 @@ func (s *source) roundTrip(ctx context.Context, path string, q url.Values, body 
 
 // Read reads the decompressed body. It returns a protocol violation if the body exceeds the size limit or cannot be
 // decompressed, and the underlying error if the connection fails.
-func (a *answer) Read(b []byte) (int, error) {
+func (a *response) Read(b []byte) (int, error) {
 	n, err := a.plain.Read(b)
 	if err == nil || err == io.EOF {
 		return n, err
@@ -220,13 +221,13 @@ func (a *answer) Read(b []byte) (int, error) {
 }
 
 // Close releases the request and updates the peer's measured throughput. The body does not have to be read to the end.
-func (a *answer) Close() {
+func (a *response) Close() {
 	a.cancel()
 	a.discard()
-	a.src.measureRate(a.wire.bytes, time.Since(a.begun))
+	a.src.measureRate(a.wire.bytes, time.Since(a.started))
 }
 
-func (a *answer) discard() {
+func (a *response) discard() {
 	_ = a.wire.Close()
 	if a.zip != nil {
 		a.zip.Close()
@@ -247,11 +248,11 @@ func (s *source) measureRate(n int, took time.Duration) {
 	s.rate += (rate - s.rate) / 8
 }
 
-// errLost is returned when a response ends before its declared length.
-var errLost = errors.New("connection lost while reading the response")
+// errConnectionLost is returned when a response ends before its declared length.
+var errConnectionLost = errors.New("connection lost while reading the response")
 
-// estimate returns how long the transfer of n bytes would take, or 0 if the speed is unknown.
-func (s *source) estimate(n int) time.Duration {
+// estimateDuration returns how long the transfer of n bytes would take, or 0 if the speed is unknown.
+func (s *source) estimateDuration(n int) time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.rate <= 0 {
@@ -271,7 +272,7 @@ func (c *countingBody) Read(b []byte) (int, error) {
 	n, err := c.ReadCloser.Read(b)
 	c.bytes += n
 	if errors.Is(err, io.ErrUnexpectedEOF) {
-		err = errLost
+		err = errConnectionLost
 	}
 	if err != nil && err != io.EOF {
 		c.err = err

@@ -29,46 +29,46 @@ type Progress struct {
 	Running bool
 }
 
-// progress tracks the Progress of a transfer. It is safe for concurrent use.
-type progress struct {
-	mu     sync.Mutex
-	now    Progress
-	begun  time.Time
-	sample time.Time // when BytesPerSecond was last updated
-	bytes  uint64    // value of Progress.Bytes at that update
+// progressTracker tracks the Progress of a transfer. It is safe for concurrent use.
+type progressTracker struct {
+	mu      sync.Mutex
+	current Progress
+	started time.Time
+	sample  time.Time // when BytesPerSecond was last updated
+	bytes   uint64    // value of Progress.Bytes at that update
 }
 
-func (p *progress) begin(h block.Height, now time.Time) {
+func (p *progressTracker) begin(h block.Height, now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.now = Progress{Height: h, Running: true, Known: 1}
-	p.begun = now
+	p.current = Progress{Height: h, Running: true, Known: 1}
+	p.started = now
 	p.sample = now
 	p.bytes = 0
 }
 
-func (p *progress) change(fn func(p *Progress)) {
+func (p *progressTracker) update(fn func(p *Progress)) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	fn(&p.now)
+	fn(&p.current)
 }
 
 // snapshot returns a copy of the current Progress, with BytesPerSecond and Remaining filled in.
-func (p *progress) snapshot(now time.Time) Progress {
+func (p *progressTracker) snapshot(now time.Time) Progress {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if d := now.Sub(p.sample); p.now.Running && d >= time.Second {
-		rate := float64(p.now.Bytes-p.bytes) / d.Seconds()
-		if p.now.BytesPerSecond == 0 {
-			p.now.BytesPerSecond = rate
+	if d := now.Sub(p.sample); p.current.Running && d >= time.Second {
+		rate := float64(p.current.Bytes-p.bytes) / d.Seconds()
+		if p.current.BytesPerSecond == 0 {
+			p.current.BytesPerSecond = rate
 		}
-		p.now.BytesPerSecond += (rate - p.now.BytesPerSecond) / 3
-		p.sample, p.bytes = now, p.now.Bytes
+		p.current.BytesPerSecond += (rate - p.current.BytesPerSecond) / 3
+		p.sample, p.bytes = now, p.current.Bytes
 	}
-	out := p.now
+	out := p.current
 	out.Done = min(1, out.Done)
 	if fetched := out.Done - out.Linked; out.Running && fetched > 1e-6 {
-		out.Remaining = time.Duration(float64(now.Sub(p.begun)) * (1 - out.Done) / fetched)
+		out.Remaining = time.Duration(float64(now.Sub(p.started)) * (1 - out.Done) / fetched)
 	}
 	return out
 }

@@ -13,20 +13,20 @@ import (
 // rate limiter must allow.
 const minBurst = 64 << 10
 
-// rate limits the number of bytes per second that a server sends or reads. It is safe for concurrent use.
-type rate struct {
+// rateLimiter limits the number of bytes per second that a server sends or reads. It is safe for concurrent use.
+type rateLimiter struct {
 	bucket pubsub.Value[limiter.Limiter] // replaced by set, which wakes waiters so that they use the new limit
 }
 
-func newRate(bytesPerSecond int64) *rate {
-	r := &rate{}
+func newRateLimiter(bytesPerSecond int64) *rateLimiter {
+	r := &rateLimiter{}
 	r.set(bytesPerSecond)
 	return r
 }
 
 // set changes the limit, where 0 means unlimited. The burst size is a tenth of a second's worth of bytes, but at least
 // minBurst. The new limit also applies to callers that are already waiting.
-func (r *rate) set(bytesPerSecond int64) {
+func (r *rateLimiter) set(bytesPerSecond int64) {
 	limit := limiter.Limit(bytesPerSecond)
 	if bytesPerSecond <= 0 {
 		limit = limiter.Inf
@@ -38,7 +38,7 @@ func (r *rate) set(bytesPerSecond int64) {
 }
 
 // wait blocks until n more bytes may be sent. n must not exceed minBurst. It returns an error if ctx is done first.
-func (r *rate) wait(ctx context.Context, n int) error {
+func (r *rateLimiter) wait(ctx context.Context, n int) error {
 	for {
 		bucket := r.bucket.Load()
 		turn := bucket.ReserveN(time.Now(), n)
@@ -65,9 +65,9 @@ const (
 	minReadRate = 4 << 20
 	// readSlice is the number of state bytes that a request reads between pauses, about a millisecond's worth of work.
 	readSlice = 32 << 10
-	// lookUpBytes is the minimum charge for looking up an individual node. One lookup takes about as long as reading
+	// lookupBytes is the minimum charge for looking up an individual node. One lookup takes about as long as reading
 	// this many bytes of a subtree sequentially.
-	lookUpBytes = 512
+	lookupBytes = 512
 )
 
 // readRateFor returns the state read limit for a server with the given send limit. 0 means unlimited.
@@ -78,17 +78,17 @@ func readRateFor(bytesPerSecond int64) int64 {
 	return max(bytesPerSecond, minReadRate)
 }
 
-// readPace throttles the state reads of one request. Reading a state takes more CPU time than sending it, so without
-// pauses a few requests would occupy every core until their responses were complete, and would delay the node's API
-// clients.
-type readPace struct {
-	rate  *rate
+// readThrottle throttles the state reads of one request. Reading a state takes more CPU time than sending it, so
+// without pauses a few requests would occupy every core until their responses were complete, and would delay the node's
+// API clients.
+type readThrottle struct {
+	rate  *rateLimiter
 	bytes int // bytes read since the last pause
 }
 
-// spend records a read of the given size, and waits for the rate limiter after every readSlice bytes. It returns an
+// charge records a read of the given size, and waits for the rate limiter after every readSlice bytes. It returns an
 // error if ctx is done while it waits.
-func (p *readPace) spend(ctx context.Context, bytes int) error {
+func (p *readThrottle) charge(ctx context.Context, bytes int) error {
 	if p.bytes += bytes; p.bytes < readSlice {
 		return nil
 	}

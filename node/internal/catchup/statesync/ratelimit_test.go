@@ -21,9 +21,9 @@ func (f *firstByte) Header() http.Header {
 	return f.ResponseRecorder.Header()
 }
 
-// TestReadsArePaced verifies that a server reads state from disk at its configured rate, but never slower than
+// TestReadsAreThrottled verifies that a server reads state from disk at its configured rate, but never slower than
 // minReadRate. It runs in virtual time.
-func TestReadsArePaced(t *testing.T) {
+func TestReadsAreThrottled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newChainFixture(t, 1)
 		root := w.add(accounts(2000, 1, 0), 0).Header.StateRoot
@@ -36,13 +36,13 @@ func TestReadsArePaced(t *testing.T) {
 			} {
 				s := w.server(0)
 				s.SetRate(rate)
-				began, answer := time.Now(), &firstByte{ResponseRecorder: httptest.NewRecorder()}
-				s.ServeHTTP(answer, r)
-				read, size := int64(answer.at.Sub(began).Seconds()*float64(want)), int64(answer.Body.Len())
-				if answer.Code != http.StatusOK || rate == 0 && answer.at != began ||
+				started, resp := time.Now(), &firstByte{ResponseRecorder: httptest.NewRecorder()}
+				s.ServeHTTP(resp, r)
+				read, size := int64(resp.at.Sub(started).Seconds()*float64(want)), int64(resp.Body.Len())
+				if resp.Code != http.StatusOK || rate == 0 && resp.at != started ||
 					rate > 0 && (read < size-2*readSlice || read > size) {
-					t.Errorf("rate %d, %s: status %d, %d bytes in %v", rate, r.Method, answer.Code, size,
-						answer.at.Sub(began))
+					t.Errorf("rate %d, %s: status %d, %d bytes in %v", rate, r.Method, resp.Code, size,
+						resp.at.Sub(started))
 				}
 			}
 		}

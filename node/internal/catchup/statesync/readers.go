@@ -17,8 +17,8 @@ import (
 // readerBuffer is the size of each connection's TCP send buffer. It is large enough for clients on high-latency links.
 const readerBuffer = 512 << 10
 
-// Readers exposes a [Server] to non-member clients on a dedicated listener.
-type Readers struct {
+// ReadOnlyServer exposes a [Server] to non-member clients on a dedicated listener.
+type ReadOnlyServer struct {
 	// Handler is the Server, wrapped in the node's access checks.
 	Handler http.Handler
 	// MaxConns limits the number of open connections.
@@ -30,7 +30,7 @@ type Readers struct {
 
 // Serve serves requests on l until ctx is done, and then closes the listener and all connections. It returns an error
 // if the server fails before that.
-func (r *Readers) Serve(ctx context.Context, l net.Listener) error {
+func (r *ReadOnlyServer) Serve(ctx context.Context, l net.Listener) error {
 	conns := &fairshare.Listener{Listener: l, Pool: fairshare.NewPool(int64(r.MaxConns)), WriteBuffer: readerBuffer}
 	config := r.TLS.Clone()
 	if config != nil {

@@ -14,9 +14,9 @@ import (
 	"github.com/baton-ha/baton/blockstore/merkle"
 )
 
-// raceAfter is the minimum time that a peer must have spent on a task before the task is also assigned to a second
+// taskHedgeDelay is the minimum time that a peer must have spent on a task before the task is also assigned to a second
 // peer. This happens only if the second peer has no other task to take.
-const raceAfter = time.Second
+const taskHedgeDelay = time.Second
 
 // subtreeTask is a subtree to fetch.
 type subtreeTask struct {
@@ -36,12 +36,12 @@ type subtreeTask struct {
 
 // attempt is one peer's in-progress download of a task.
 type attempt struct {
-	task   *subtreeTask
-	src    *source
-	ctx    context.Context
-	cancel context.CancelFunc
-	begun  time.Time
-	part   *blockstore.SubtreeWriter
+	task    *subtreeTask
+	src     *source
+	ctx     context.Context
+	cancel  context.CancelFunc
+	started time.Time
+	part    *blockstore.SubtreeWriter
 }
 
 // splitNode is a tree node whose children are fetched as separate tasks. It is stored once all of its children have
@@ -67,7 +67,7 @@ type scheduler struct {
 	method   atomic.Int32  // the method selected by chooseMethod
 
 	mu           sync.Mutex
-	todo         []*subtreeTask // stack of pending tasks; the last element is taken first
+	pending      []*subtreeTask // stack of pending tasks; the last element is taken first
 	busy         []*subtreeTask // tasks with at least one running attempt
 	changed      chan struct{}
 	sources      []*source
@@ -81,7 +81,7 @@ type scheduler struct {
 func newScheduler(c *Client, t *blockstore.SnapshotWriter, root block.Hash) *scheduler {
 	return &scheduler{
 		c: c, t: t, root: root, finished: make(chan struct{}), changed: make(chan struct{}), lastProgress: time.Now(),
-		todo: []*subtreeTask{{hash: merkle.Hash(root), weight: 1}},
+		pending: []*subtreeTask{{hash: merkle.Hash(root), weight: 1}},
 	}
 }
 
@@ -90,7 +90,7 @@ func (s *scheduler) close() {
 	s.finish(context.Canceled)
 	s.wg.Wait()
 	s.c.peak = s.peak
-	for _, task := range s.todo {
+	for _, task := range s.pending {
 		if task.part != nil {
 			_ = task.part.Abort() // on failure, the next transfer cleans it up
 		}
@@ -127,13 +127,13 @@ func (s *scheduler) setSources(all []*source) {
 }
 
 // result reports whether the transfer is over, and with what error. A transfer is also over, with ErrNoPeer, if every
-// peer is banned or no progress has been made for ClientConfig.Patience.
+// peer is banned or no progress has been made for ClientConfig.StallTimeout.
 func (s *scheduler) result(now time.Time) (over bool, err error) {
 	s.mu.Lock()
 	over, err = s.done, s.err
 	allBanned := !slices.ContainsFunc(s.sources, func(src *source) bool { return !src.isBanned() }) &&
 		len(s.sources) > 0
-	stuck := now.Sub(s.lastProgress) > s.c.cfg.Patience && s.localReads == 0
+	stuck := now.Sub(s.lastProgress) > s.c.cfg.StallTimeout && s.localReads == 0
 	s.mu.Unlock()
 	if !over && (allBanned || stuck) {
 		return true, s.c.noPeerError()
@@ -141,18 +141,18 @@ func (s *scheduler) result(now time.Time) (over bool, err error) {
 	return over, err
 }
 
-// closeAnswer closes a response and adds it to the transfer's progress. nodes is the number of nodes that were
+// closeResponse closes a response and adds it to the transfer's progress. nodes is the number of nodes that were
 // accepted from the response.
-func (s *scheduler) closeAnswer(ans *answer, nodes int) {
-	ans.Close()
+func (s *scheduler) closeResponse(resp *response, nodes int) {
+	resp.Close()
 	if nodes > 0 {
 		s.mu.Lock()
 		s.lastProgress = time.Now()
 		s.mu.Unlock()
 	}
-	s.c.progress.change(func(p *Progress) {
+	s.c.progress.update(func(p *Progress) {
 		p.Nodes += uint64(nodes)
-		p.Bytes += uint64(ans.wire.bytes)
+		p.Bytes += uint64(resp.wire.bytes)
 	})
 }
 
@@ -176,16 +176,16 @@ func (s *scheduler) countLocalReads(change int) {
 func (s *scheduler) next(ctx context.Context, src *source) *attempt {
 	for {
 		now := time.Now()
-		wait := src.pauseLeft(now)
+		wait := src.backoffRemaining(now)
 		s.mu.Lock()
 		if s.done || ctx.Err() != nil {
 			s.mu.Unlock()
 			return nil
 		}
 		if wait <= 0 {
-			wait = raceAfter / 4
+			wait = taskHedgeDelay / 4
 			if task := s.chooseTask(src, now); task != nil {
-				a := &attempt{task: task, src: src, begun: now}
+				a := &attempt{task: task, src: src, started: now}
 				a.ctx, a.cancel = context.WithCancel(ctx)
 				if len(task.attempts) == 0 {
 					s.busy = append(s.busy, task)
@@ -209,18 +209,18 @@ func (s *scheduler) next(ctx context.Context, src *source) *attempt {
 // chooseTask returns the next pending task that src is not known to lack. If there is none, it returns a task that
 // another peer is slow to complete, so that the two peers race. It returns nil if there is no such task either.
 func (s *scheduler) chooseTask(src *source, now time.Time) *subtreeTask {
-	for i, task := range slices.Backward(s.todo) {
+	for i, task := range slices.Backward(s.pending) {
 		if !task.missingAt[src] {
-			s.todo = slices.Delete(s.todo, i, i+1)
+			s.pending = slices.Delete(s.pending, i, i+1)
 			return task
 		}
 	}
-	expected := max(raceAfter, src.estimate(s.c.sizes.chunk))
+	expected := max(taskHedgeDelay, src.estimateDuration(s.c.sizes.chunk))
 	for _, task := range s.busy {
 		if task.missingAt[src] || task.claimed || len(task.attempts) != 1 || task.attempts[0].src == src {
 			continue
 		}
-		if now.Sub(task.attempts[0].begun) > expected {
+		if now.Sub(task.attempts[0].started) > expected {
 			return task
 		}
 	}
@@ -232,9 +232,9 @@ func (s *scheduler) push(items ...*subtreeTask) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, task := range slices.Backward(items) {
-		s.todo = append(s.todo, task)
+		s.pending = append(s.pending, task)
 	}
-	s.peak = max(s.peak, len(s.todo))
+	s.peak = max(s.peak, len(s.pending))
 	s.signal()
 }
 
@@ -288,7 +288,7 @@ func (s *scheduler) releaseAttempt(a *attempt, err error) {
 	if len(task.attempts) == 0 {
 		s.busy = slices.DeleteFunc(s.busy, func(other *subtreeTask) bool { return other == task })
 		if !task.claimed {
-			s.todo = append(s.todo, task)
+			s.pending = append(s.pending, task)
 		}
 	}
 	s.signal()
@@ -308,6 +308,6 @@ func (s *scheduler) releaseAttempt(a *attempt, err error) {
 		a.src.onFailure(err, time.Now())
 	}
 	if gone {
-		s.finish(fmt.Errorf("%w (subtree %v of state root %v)", ErrGone, task.pos, s.root))
+		s.finish(fmt.Errorf("%w (subtree %v of state root %v)", ErrSnapshotGone, task.pos, s.root))
 	}
 }

@@ -164,8 +164,8 @@ func (s *Server) walk(ctx context.Context, st *openState, pos, from position, bu
 	if err != nil {
 		return buf, nil, err
 	}
-	first, most := len(buf), s.maxAnswer
-	pace := readPace{rate: s.readRate}
+	first, most := len(buf), s.maxResponse
+	throttle := readThrottle{rate: s.readRate}
 	var ended error
 	err = m.Walk(pos, slices.Concat(pos, from), func(at, enc []byte) bool {
 		if len(buf) > first && len(buf)+4+len(enc)-first > most {
@@ -173,7 +173,7 @@ func (s *Server) walk(ctx context.Context, st *openState, pos, from position, bu
 			return false
 		}
 		buf = appendFrame(buf, enc)
-		ended = pace.spend(ctx, len(enc))
+		ended = throttle.charge(ctx, len(enc))
 		return ended == nil
 	})
 	return buf, next, errors.Join(err, ended)
@@ -212,7 +212,7 @@ func (s *Server) serveNodes(r *http.Request, _ http.Header, buf []byte) (reply, 
 	if len(all) == 0 || all[0].Root != root {
 		return reply{}, statusErrorf(http.StatusNotFound, "snapshot not found")
 	}
-	n, pace := 0, readPace{rate: s.readRate}
+	n, throttle := 0, readThrottle{rate: s.readRate}
 	for line := range strings.Lines(string(body)) {
 		if n++; n > maxPositions {
 			return reply{}, statusErrorf(http.StatusBadRequest, "request lists more than %d positions", maxPositions)
@@ -228,11 +228,11 @@ func (s *Server) serveNodes(r *http.Request, _ http.Header, buf []byte) (reply, 
 			}
 			return reply{}, statusErrorf(http.StatusNotFound, "snapshot has been pruned")
 		}
-		if len(buf) > 0 && len(buf)+4+len(enc) > s.maxAnswer {
+		if len(buf) > 0 && len(buf)+4+len(enc) > s.maxResponse {
 			break
 		}
 		buf = appendFrame(buf, enc)
-		if err := pace.spend(r.Context(), max(len(enc), lookUpBytes)); err != nil {
+		if err := throttle.charge(r.Context(), max(len(enc), lookupBytes)); err != nil {
 			return reply{}, err
 		}
 	}
@@ -242,7 +242,7 @@ func (s *Server) serveNodes(r *http.Request, _ http.Header, buf []byte) (reply, 
 // serveBlocks responds with as many final blocks from the requested range as fit, or with 404 if the first block is
 // unavailable.
 func (s *Server) serveBlocks(r *http.Request, _ http.Header, buf []byte) (reply, error) {
-	from, to, err := heights(r)
+	from, to, err := parseRange(r)
 	if err != nil {
 		return reply{}, err
 	}
@@ -254,7 +254,7 @@ func (s *Server) serveBlocks(r *http.Request, _ http.Header, buf []byte) (reply,
 		if err != nil {
 			return reply{}, err
 		}
-		if len(buf) > 0 && len(buf)+f.Block.Size()+finalTail > chunkBytes {
+		if len(buf) > 0 && len(buf)+f.Block.Size()+finalTrailerBytes > chunkBytes {
 			break
 		}
 		buf = appendFinal(buf, f)
@@ -282,14 +282,14 @@ func (s *Server) serveRepair(r *http.Request, head http.Header, buf []byte) (rep
 	return out, err
 }
 
-// headersRead limits the total size of the blocks that are read to build one headers response.
-const headersRead = 32 << 20
+// maxHeaderScanBytes limits the total size of the blocks that are read to build one headers response.
+const maxHeaderScanBytes = 32 << 20
 
 // serveHeaders responds with as many headers from the requested range as fit, or with 404 if the first header is
 // unavailable. Blocks below the latest signed block are included even if they are unsigned, because that block's
 // signature covers its ancestors.
 func (s *Server) serveHeaders(r *http.Request, _ http.Header, buf []byte) (reply, error) {
-	from, to, err := heights(r)
+	from, to, err := parseRange(r)
 	if err != nil {
 		return reply{}, err
 	}
@@ -304,7 +304,7 @@ func (s *Server) serveHeaders(r *http.Request, _ http.Header, buf []byte) (reply
 	}
 	read := 0
 	for h := from; h <= to && r.Context().Err() == nil && len(buf) < chunkBytes-maxHeaderBytes &&
-		read < headersRead; h++ {
+		read < maxHeaderScanBytes; h++ {
 		b, err := s.cfg.Store.Block(h)
 		if errors.Is(err, blockstore.ErrPruned) {
 			break

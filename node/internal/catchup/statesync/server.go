@@ -73,9 +73,10 @@ const (
 	// times out.
 	minRate = 16 << 10
 	grace   = 20 * time.Second
-	// Stored states are protected from pruning until holdIdle after the last request, but for no longer than holdMax
-	// in total. After holdMax, the server leaves them unprotected for holdIdle so that old states can be pruned.
-	holdIdle, holdMax = time.Minute, time.Hour
+	// Stored states are protected from pruning until pruneLockIdle after the last request, but for no longer than
+	// pruneLockMax in total. After pruneLockMax, the server leaves them unprotected for pruneLockIdle so that old
+	// states can be pruned.
+	pruneLockIdle, pruneLockMax = time.Minute, time.Hour
 )
 
 // Server serves the states, final blocks and headers of one store. It is read-only and safe for concurrent use, and it
@@ -85,15 +86,15 @@ const (
 // concurrency limits. When the limit for non-members is reached, the client with the most running requests has a
 // request evicted.
 type Server struct {
-	cfg       ServerConfig
-	mux       *http.ServeMux
-	rate      *rate
-	readRate  *rate // limits state reads; see readPace
-	pruneLock *pruneLock
-	cache     *stateCache
-	bodies    sync.Pool // reusable response buffers, of type *[]byte
-	encoder   *zstd.Encoder
-	maxAnswer int // response size limit; chunkBytes except in tests
+	cfg         ServerConfig
+	mux         *http.ServeMux
+	rate        *rateLimiter
+	readRate    *rateLimiter // limits state reads; see readThrottle
+	pruneLock   *pruneLock
+	cache       *stateCache
+	bodies      sync.Pool // reusable response buffers, of type *[]byte
+	encoder     *zstd.Encoder
+	maxResponse int // response size limit; chunkBytes except in tests
 
 	members, others *fairshare.Pool // limit the concurrent requests of members and non-members
 	// bodyTimeout is how long a client may take to send the request body.
@@ -119,21 +120,21 @@ func NewServer(cfg ServerConfig) *Server {
 		zstd.WithWindowSize(maxWindow))
 	invariant(err == nil, "compressor: %v", err)
 	s := &Server{
-		cfg: cfg, mux: http.NewServeMux(), rate: newRate(cfg.Rate), readRate: newRate(readRateFor(cfg.Rate)),
+		cfg: cfg, mux: http.NewServeMux(), rate: newRateLimiter(cfg.Rate), readRate: newRateLimiter(readRateFor(cfg.Rate)),
 		members: fairshare.NewPool(int64(cfg.MaxRequests)), others: fairshare.NewPool(int64(cfg.MaxRequests)),
-		pruneLock: &pruneLock{chain: cfg.Chain, idle: holdIdle, max: holdMax},
-		cache:     &stateCache{store: cfg.Store}, encoder: zip, conns: newConnListener(), maxAnswer: chunkBytes,
+		pruneLock: &pruneLock{chain: cfg.Chain, idle: pruneLockIdle, max: pruneLockMax},
+		cache:     &stateCache{store: cfg.Store}, encoder: zip, conns: newConnListener(), maxResponse: chunkBytes,
 		bodyTimeout: grace,
 		bodies:      sync.Pool{New: func() any { return new([]byte) }},
 	}
-	s.mux.HandleFunc("GET "+pathStates, s.answer(s.serveStates))
-	s.mux.HandleFunc("GET "+pathState+"{hash}", s.answer(s.serveSubtree))
-	s.mux.HandleFunc("POST "+pathNodes, s.answer(s.serveNodes))
-	s.mux.HandleFunc("GET "+pathBlocks, s.answer(s.serveBlocks))
-	s.mux.HandleFunc("GET "+pathHeaders, s.answer(s.serveHeaders))
-	s.mux.HandleFunc("GET "+pathEvents, s.answer(s.serveEvents))
-	s.mux.HandleFunc("GET "+pathKeys, s.answer(s.serveKeys))
-	repair, store := s.answer(s.serveRepair), s.answer(s.storeState)
+	s.mux.HandleFunc("GET "+pathStates, s.newHandler(s.serveStates))
+	s.mux.HandleFunc("GET "+pathState+"{hash}", s.newHandler(s.serveSubtree))
+	s.mux.HandleFunc("POST "+pathNodes, s.newHandler(s.serveNodes))
+	s.mux.HandleFunc("GET "+pathBlocks, s.newHandler(s.serveBlocks))
+	s.mux.HandleFunc("GET "+pathHeaders, s.newHandler(s.serveHeaders))
+	s.mux.HandleFunc("GET "+pathEvents, s.newHandler(s.serveEvents))
+	s.mux.HandleFunc("GET "+pathKeys, s.newHandler(s.serveKeys))
+	repair, store := s.newHandler(s.serveRepair), s.newHandler(s.storeState)
 	fromMember := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if cfg.Cluster != nil {
 			w.Header().Set(headerCluster, cfg.Cluster.ClusterName())
@@ -185,7 +186,7 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request, pool *fairshare.P
 func handle(h http.Handler, w http.ResponseWriter, r *http.Request) {
 	defer func() {
 		if fault := recover(); fault != nil {
-			httpserver.EndIfBroken(fault)
+			httpserver.CrashOnBrokenInvariant(fault)
 			panic(fault) // net/http logs it and closes the connection
 		}
 	}()
@@ -243,8 +244,8 @@ func statusErrorf(status int, format string, args ...any) error {
 	return &statusError{status, fmt.Sprintf(format, args...)}
 }
 
-// answer wraps fn in an HTTP handler. fn appends the response body to buf, and the handler sends it.
-func (s *Server) answer(fn func(r *http.Request, h http.Header, buf []byte) (reply, error)) http.HandlerFunc {
+// newHandler wraps fn in an HTTP handler. fn appends the response body to buf, and the handler sends it.
+func (s *Server) newHandler(fn func(r *http.Request, h http.Header, buf []byte) (reply, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if err := s.readBody(w, r); err != nil {
 			s.writeError(w, r, err)
@@ -303,10 +304,10 @@ func (s *Server) writeError(w http.ResponseWriter, r *http.Request, err error) {
 	if r.Context().Err() != nil {
 		return // the client is gone
 	}
-	_, blockDamage := errors.AsType[*blockstore.CorruptionError](err)
-	_, stateDamage := errors.AsType[*merkle.CorruptionError](err)
+	_, blockCorruption := errors.AsType[*blockstore.CorruptionError](err)
+	_, stateCorruption := errors.AsType[*merkle.CorruptionError](err)
 	switch {
-	case (blockDamage || stateDamage) && s.cfg.Repairer != nil:
+	case (blockCorruption || stateCorruption) && s.cfg.Repairer != nil:
 		s.cfg.Repairer.Report(err)
 	default:
 		s.cfg.Logger.Error().Err(err).Str("path", r.URL.Path).Msg("failed to serve sync request")
@@ -364,8 +365,8 @@ func (s *Server) write(ctx context.Context, w http.ResponseWriter, body []byte, 
 	}
 }
 
-// heights parses the from and to query parameters of a request.
-func heights(r *http.Request) (from, to block.Height, err error) {
+// parseRange parses the from and to query parameters of a request.
+func parseRange(r *http.Request) (from, to block.Height, err error) {
 	var n [2]uint64
 	for i, name := range []string{"from", "to"} {
 		if n[i], err = strconv.ParseUint(r.URL.Query().Get(name), 10, 64); err != nil {

@@ -134,7 +134,7 @@ func TestBusy(t *testing.T) {
 	//nolint:errcheck // nothing is open
 	defer s.Close()
 	// Occupy the only slot from the client address that httptest uses.
-	taken := s.others.Take(fairshare.ParseClient("192.0.2.1:1234"), 1, func() { t.Error("one of two equals gave way") })
+	taken := s.others.Acquire(fairshare.ParseClient("192.0.2.1:1234"), 1, func() { t.Error("one of two equals gave way") })
 	got := get(t, s, http.MethodGet, pathStates, "")
 	if got.Code != http.StatusServiceUnavailable || got.Header().Get("Retry-After") == "" {
 		t.Errorf("%d %v", got.Code, got.Header())
@@ -160,34 +160,34 @@ func TestMembersHaveOwnLimit(t *testing.T) {
 	w.add(accounts(100, 1, 0), 0)
 	s := NewServer(ServerConfig{Store: w.nodes[0].store, ChainID: testChain, MaxRequests: 2, Logger: zerolog.Nop()})
 	defer s.Close() //nolint:errcheck // nothing is open
-	gaveWay := 0
+	evicted := 0
 	for range 5 {
-		s.others.Take(fairshare.ParseClient("10.0.0.1"), 1, func() { gaveWay++ })
+		s.others.Acquire(fairshare.ParseClient("10.0.0.1"), 1, func() { evicted++ })
 	}
-	if got := get(t, s.http.Handler, http.MethodGet, pathStates, ""); got.Code != http.StatusOK || gaveWay != 0 {
-		t.Errorf("a member is answered %d, and %d others gave way", got.Code, gaveWay)
+	if got := get(t, s.http.Handler, http.MethodGet, pathStates, ""); got.Code != http.StatusOK || evicted != 0 {
+		t.Errorf("a member is answered %d, and %d others gave way", got.Code, evicted)
 	}
-	if got := get(t, s, http.MethodGet, pathStates, ""); got.Code != http.StatusOK || gaveWay != 1 {
-		t.Errorf("another one that had no place is answered %d, and %d gave way", got.Code, gaveWay)
+	if got := get(t, s, http.MethodGet, pathStates, ""); got.Code != http.StatusOK || evicted != 1 {
+		t.Errorf("another one that had no place is answered %d, and %d gave way", got.Code, evicted)
 	}
 }
 
 func TestRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRate(10 * minBurst)
-		begun := time.Now()
+		r := newRateLimiter(10 * minBurst)
+		started := time.Now()
 		for range 100 {
 			if err := r.wait(t.Context(), minBurst); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if took := time.Since(begun).Round(time.Millisecond); took != 10*time.Second {
+		if took := time.Since(started).Round(time.Millisecond); took != 10*time.Second {
 			t.Errorf("100 parts at 10 a second took %v", took)
 		}
 		r.set(0)
-		begun = time.Now()
-		if err := r.wait(t.Context(), 1<<40); err != nil || time.Since(begun) > 0 {
-			t.Errorf("without a limit it took %v (%v)", time.Since(begun), err)
+		started = time.Now()
+		if err := r.wait(t.Context(), 1<<40); err != nil || time.Since(started) > 0 {
+			t.Errorf("without a limit it took %v (%v)", time.Since(started), err)
 		}
 		r.set(1)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -201,8 +201,8 @@ func TestRate(t *testing.T) {
 // TestRateChangesWhileWaiting verifies that a new rate also applies to writes that are already waiting.
 func TestRateChangesWhileWaiting(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRate(1)
-		begun := time.Now()
+		r := newRateLimiter(1)
+		started := time.Now()
 		var parts sync.WaitGroup
 		for range 10 {
 			parts.Go(func() {
@@ -214,7 +214,7 @@ func TestRateChangesWhileWaiting(t *testing.T) {
 		synctest.Wait()
 		r.set(minBurst)
 		parts.Wait()
-		if took := time.Since(begun).Round(time.Millisecond); took != 10*time.Second {
+		if took := time.Since(started).Round(time.Millisecond); took != 10*time.Second {
 			t.Errorf("10 parts at one a second took %v", took)
 		}
 	})
@@ -230,7 +230,7 @@ func TestRepairsAreNotLimited(t *testing.T) {
 		Logger: zerolog.Nop(),
 	})
 	defer s.Close() //nolint:errcheck // nothing is open
-	defer s.members.Take("", 1, func() {}).Release()
+	defer s.members.Acquire("", 1, func() {}).Release()
 	if got := get(t, s.http.Handler, http.MethodGet, pathBlocks+"?from=1&to=1",
 		""); got.Code != http.StatusServiceUnavailable {
 		t.Errorf("all places are taken, and a member is answered %d", got.Code)
@@ -304,8 +304,8 @@ func TestServerLocksPruning(t *testing.T) {
 	}
 }
 
-// TestDamageIsNotServed verifies that corrupt data is reported to the repairer instead of being served.
-func TestDamageIsNotServed(t *testing.T) {
+// TestCorruptionIsNotServed verifies that corrupt data is reported to the repairer instead of being served.
+func TestCorruptionIsNotServed(t *testing.T) {
 	w := newChainFixture(t, 0)
 	fs := vfs.NewMem()
 	h := &nodeStore{store: w.newStore(fs)}
@@ -333,7 +333,7 @@ func TestDamageIsNotServed(t *testing.T) {
 	var told atomic.Int64
 	s := NewServer(ServerConfig{
 		Store: h.store, ChainID: testChain, Genesis: w.blocks[0].Hash(), Logger: zerolog.Nop(),
-		Repairer: damageCounter{&told},
+		Repairer: corruptionCounter{&told},
 	})
 	defer s.Close() //nolint:errcheck // nothing is open
 	got := get(t, s, http.MethodGet, fmt.Sprintf("%s%s?root=%s", pathState, b.Header.StateRoot, b.Header.StateRoot), "")
@@ -410,7 +410,7 @@ func TestSlowRequest(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	begun := time.Now()
+	started := time.Now()
 	resp, err := http.DefaultClient.Do(req)
 	if err == nil {
 		_ = resp.Body.Close()
@@ -418,7 +418,7 @@ func TestSlowRequest(t *testing.T) {
 			t.Errorf("a request without end: %s", resp.Status)
 		}
 	}
-	if took := time.Since(begun); took < s.bodyTimeout {
+	if took := time.Since(started); took < s.bodyTimeout {
 		t.Errorf("it was over after %v (%v)", took, err)
 	}
 	for s.others.Used() > 0 { // the handler returns shortly after it has responded
@@ -440,10 +440,10 @@ func (h heldChain) HoldStates() func() {
 	return func() { h.held.Add(-1) }
 }
 
-// damageCounter counts reports of state corruption.
-type damageCounter struct{ *atomic.Int64 }
+// corruptionCounter counts reports of state corruption.
+type corruptionCounter struct{ *atomic.Int64 }
 
-func (d damageCounter) Report(err error) bool {
+func (d corruptionCounter) Report(err error) bool {
 	_, ok := errors.AsType[*merkle.CorruptionError](err)
 	if ok {
 		d.Add(1)

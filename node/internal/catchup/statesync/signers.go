@@ -13,10 +13,10 @@ import (
 
 const (
 	pathKeys = "/sync/v1/keys"
-	// keysTimeout is how long learnKeysOfAll waits for peers to report their key rotations.
+	// keysTimeout is how long fetchKeysFromAll waits for peers to report their key rotations.
 	keysTimeout = time.Second
-	// keysEvery is the polling interval of WatchKeys.
-	keysEvery = 5 * time.Second
+	// keysInterval is the polling interval of WatchKeys.
+	keysInterval = 5 * time.Second
 )
 
 // SignerList provides the processor keys that a node knows from its own chain.
@@ -37,21 +37,21 @@ func (s *Server) serveKeys(_ *http.Request, _ http.Header, buf []byte) (reply, e
 func (c *Client) signers(genesis block.Hash) block.Signers {
 	c.keysMu.Lock()
 	defer c.keysMu.Unlock()
-	own := c.cfg.Signers.Signers()
+	local := c.cfg.Signers.Signers()
 	if len(c.learned.Rotations) == 0 {
-		return own
+		return local
 	}
-	merged, err := c.learned.Merge(genesis, own.Rotations)
+	merged, err := c.learned.Merge(genesis, local.Rotations)
 	if err != nil {
-		merged = own
+		merged = local
 	}
 	c.learned = merged
 	return merged
 }
 
-// learnKeys fetches a peer's key rotations and merges them into the client's list. It returns a protocol violation if
+// fetchKeys fetches a peer's key rotations and merges them into the client's list. It returns a protocol violation if
 // they are invalid or conflict with the known rotations.
-func (c *Client) learnKeys(ctx context.Context, s *source, genesis block.Hash) error {
+func (c *Client) fetchKeys(ctx context.Context, s *source, genesis block.Hash) error {
 	a, err := s.request(ctx, pathKeys, nil, "", block.MaxRotations*block.MaxRotationBytes)
 	if errors.Is(err, errNotFound) {
 		return nil // the peer runs an older binary that does not support key rotation
@@ -80,45 +80,45 @@ func (c *Client) learnKeys(ctx context.Context, s *source, genesis block.Hash) e
 	return nil
 }
 
-// learnKeysOnce asks all peers for their key rotations before the client fetches its first range of blocks. Otherwise
+// fetchKeysOnce asks all peers for their key rotations before the client fetches its first range of blocks. Otherwise
 // a single peer holding a retired key could serve forged blocks above the height at which that key was replaced.
-func (c *Client) learnKeysOnce(ctx context.Context) {
-	if !c.askedForKeys.Swap(true) {
-		c.askedForKeys.Store(c.learnKeysOfAll(ctx))
+func (c *Client) fetchKeysOnce(ctx context.Context) {
+	if !c.keysRequested.Swap(true) {
+		c.keysRequested.Store(c.fetchKeysFromAll(ctx))
 	}
 }
 
 // WatchKeys polls all peers for key rotations every few seconds until ctx is done. A node that gets all of its blocks
 // from this client should run it, because the preferred peer could otherwise conceal a rotation.
 func (c *Client) WatchKeys(ctx context.Context) {
-	for wait.Sleep(ctx, keysEvery) {
-		c.learnKeysOfAll(ctx)
+	for wait.Sleep(ctx, keysInterval) {
+		c.fetchKeysFromAll(ctx)
 	}
 }
 
-// learnKeysOfAll asks all peers concurrently for their key rotations, and reports whether at least one returned a
+// fetchKeysFromAll asks all peers concurrently for their key rotations, and reports whether at least one returned a
 // valid list.
-func (c *Client) learnKeysOfAll(ctx context.Context) (some bool) {
+func (c *Client) fetchKeysFromAll(ctx context.Context) (some bool) {
 	ctx, cancel := context.WithTimeout(ctx, keysTimeout)
 	defer cancel()
 	all := c.currentSources()
-	answered := make(chan bool, len(all))
+	responded := make(chan bool, len(all))
 	for _, s := range all {
-		go func() { answered <- c.learnKeys(ctx, s, c.cfg.Genesis) == nil }()
+		go func() { responded <- c.fetchKeys(ctx, s, c.cfg.Genesis) == nil }()
 	}
 	for range all {
-		some = <-answered || some
+		some = <-responded || some
 	}
 	return some
 }
 
-// signed reports whether a block is signed by the processor key in effect at its height. If verification fails, it
+// isSigned reports whether a block is signed by the processor key in effect at its height. If verification fails, it
 // asks the peer for newer key rotations and checks again.
-func (c *Client) signed(ctx context.Context, s *source, f block.Final) (bool, error) {
+func (c *Client) isSigned(ctx context.Context, s *source, f block.Final) (bool, error) {
 	h := &f.Block.Header
 	if c.signers(h.Genesis).Verify(h.Height, f.Block.Hash(), f.Signature) {
 		return true, nil
 	}
-	err := c.learnKeys(ctx, s, h.Genesis)
+	err := c.fetchKeys(ctx, s, h.Genesis)
 	return err == nil && c.signers(h.Genesis).Verify(h.Height, f.Block.Hash(), f.Signature), err
 }

@@ -39,25 +39,25 @@ type candidate struct {
 	peers []string
 }
 
-// Newest returns an offer for the latest state that peers can serve, preferring a slightly older state if that is
+// LatestOffer returns an offer for the latest state that peers can serve, preferring a slightly older state if that is
 // available from several peers. It fails with ErrNoPeer, ErrUntrusted, ErrForked or the context's error.
-func (c *Client) Newest(ctx context.Context) (Offer, error) { return c.offer(ctx, 0, 0) }
+func (c *Client) LatestOffer(ctx context.Context) (Offer, error) { return c.offer(ctx, 0, 0) }
 
-// At returns an offer for the state at the given height. If no peer has that state, it falls back to the closest state
-// below, from which the caller can replay blocks, and then to the closest state above. If a trusted block is
-// configured, At never returns a state above both height and the trusted block, because the skipped blocks would be
-// neither executed nor trusted. It returns the same errors as Newest.
-func (c *Client) At(ctx context.Context, height block.Height) (Offer, error) {
+// OfferAt returns an offer for the state at the given height. If no peer has that state, it falls back to the closest
+// state below, from which the caller can replay blocks, and then to the closest state above. If a trusted block is
+// configured, OfferAt never returns a state above both height and the trusted block, because the skipped blocks would
+// be neither executed nor trusted. It returns the same errors as LatestOffer.
+func (c *Client) OfferAt(ctx context.Context, height block.Height) (Offer, error) {
 	return c.offer(ctx, max(height, 1), 0)
 }
 
-// ErrNotStoredYet is returned by AtLeast when all states that the peers have stored are too old.
+// ErrNotStoredYet is returned by OfferAtLeast when all states that the peers have stored are too old.
 var ErrNotStoredYet = errors.New("no peer has a recent enough snapshot yet: " +
 	"run `block export --state` on a running processor to create one")
 
-// AtLeast is like At(ctx, at), or like Newest if at is 0, but ignores states below height. If the peers have no such
-// state, it asks those that are members to store one, and returns ErrNotStoredYet.
-func (c *Client) AtLeast(ctx context.Context, height, at block.Height) (Offer, error) {
+// OfferAtLeast is like OfferAt(ctx, at), or like LatestOffer if at is 0, but ignores states below height. If the peers
+// have no such state, it asks those that are members to store one, and returns ErrNotStoredYet.
+func (c *Client) OfferAtLeast(ctx context.Context, height, at block.Height) (Offer, error) {
 	o, err := c.offer(ctx, at, height)
 	if !errors.Is(err, ErrNotStoredYet) {
 		return o, err
@@ -146,7 +146,7 @@ func (c *Client) candidates(ctx context.Context, at block.Height) (out []*candid
 	// (PROTOCOL K3).
 	oldest := block.Height(0)
 	if at == 0 {
-		oldest = c.signers(c.cfg.Genesis).Newest().From
+		oldest = c.signers(c.cfg.Genesis).Latest().From
 	}
 	for name, got := range lists {
 		if got.tip != nil && got.tip.Height >= oldest {
@@ -179,9 +179,9 @@ func (c *Client) candidates(ctx context.Context, at block.Height) (out []*candid
 func (c *Client) stateLists(ctx context.Context, at block.Height) (map[string]stateList, error) {
 	var requests sync.WaitGroup
 	var mu sync.Mutex
-	answers := map[*source]stateList{}
+	responses := map[*source]stateList{}
 	for _, s := range c.currentSources() {
-		if s.pauseLeft(time.Now()) > 0 {
+		if s.backoffRemaining(time.Now()) > 0 {
 			continue
 		}
 		requests.Go(func() {
@@ -189,11 +189,11 @@ func (c *Client) stateLists(ctx context.Context, at block.Height) (map[string]st
 			defer cancel()
 			got, err := s.fetchStates(limited, &c.cfg, at)
 			if err == nil {
-				err = c.learnKeys(limited, s, c.cfg.Genesis)
+				err = c.fetchKeys(limited, s, c.cfg.Genesis)
 			}
 			if err == nil {
 				mu.Lock()
-				answers[s] = got
+				responses[s] = got
 				mu.Unlock()
 			}
 			c.recordResult(ctx, s, err)
@@ -201,7 +201,7 @@ func (c *Client) stateLists(ctx context.Context, at block.Height) (map[string]st
 	}
 	requests.Wait()
 	lists, signers := map[string]stateList{}, c.signers(c.cfg.Genesis)
-	for s, got := range answers {
+	for s, got := range responses {
 		if err := got.verify(signers); err != nil {
 			c.recordResult(ctx, s, err)
 		} else {
@@ -238,7 +238,7 @@ func (c *Client) confirm(ctx context.Context, cand *candidate) (Offer, error) {
 		return Offer{}, err
 	}
 	o := Offer{Peers: cand.peers}
-	err := c.askInTurn(ctx, cand.peers, func(ctx context.Context, s *source) error {
+	err := c.tryPeers(ctx, cand.peers, func(ctx context.Context, s *source) error {
 		return s.blocks(ctx, blockRequest{path: pathBlocks}, cand.Height, cand.Height, func(f block.Final) error {
 			if f.Block.Hash() != cand.hash {
 				return protocolViolation("block %d has hash %v, expected %v", cand.Height, f.Block.Hash(), cand.hash)

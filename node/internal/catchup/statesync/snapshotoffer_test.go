@@ -10,8 +10,9 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 )
 
-// TestNewest verifies that Newest returns the latest state, but prefers a slightly older state if two peers offer it.
-func TestNewest(t *testing.T) {
+// TestLatestOffer verifies that LatestOffer returns the latest state, but prefers a slightly older state if two peers
+// offer it.
+func TestLatestOffer(t *testing.T) {
 	w := newChainFixture(t, 3)
 	w.add(accounts(10, 1, 0), 0, 1, 2) // 1
 	w.add(accounts(10, 1, 1), 0, 1)    // 2
@@ -29,7 +30,7 @@ func TestNewest(t *testing.T) {
 		{[]Peer{a, b, c}, 2, "a b"},
 		{[]Peer{a, a}, 3, "a"}, // peers with the same name count once
 	} {
-		o, err := NewClient(w.config(q.peers...)).Newest(t.Context())
+		o, err := NewClient(w.config(q.peers...)).LatestOffer(t.Context())
 		if err != nil || o.Final.Block.Header.Height != q.want || strings.Join(o.Peers, " ") != q.from ||
 			o.TipHeight != 4 {
 			t.Errorf("%v: %+v, %v", q, o, err)
@@ -40,7 +41,7 @@ func TestNewest(t *testing.T) {
 	}
 	cl := NewClient(w.config(a, b, c))
 	for at, want := range map[block.Height]block.Height{1: 1, 2: 2, 3: 3, 4: 3, 100: 3} {
-		if o, err := cl.At(t.Context(), at); err != nil || o.Final.Block.Header.Height != want {
+		if o, err := cl.OfferAt(t.Context(), at); err != nil || o.Final.Block.Header.Height != want {
 			t.Errorf("at %d: %+v, %v", at, o, err)
 		}
 	}
@@ -50,11 +51,11 @@ func TestNewest(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if o, err := NewClient(w.config(a)).At(t.Context(), 1); err != nil || o.Final.Block.Header.Height != 2 {
+	if o, err := NewClient(w.config(a)).OfferAt(t.Context(), 1); err != nil || o.Final.Block.Header.Height != 2 {
 		t.Errorf("only above: %+v, %v", o, err)
 	}
 	for _, none := range [][]Peer{nil, {{Name: "x", URL: "http://127.0.0.1:1"}}} {
-		if o, err := NewClient(w.config(none...)).Newest(t.Context()); !errors.Is(err, ErrNoPeer) {
+		if o, err := NewClient(w.config(none...)).LatestOffer(t.Context()); !errors.Is(err, ErrNoPeer) {
 			t.Errorf("%+v, %v", o, err)
 		}
 	}
@@ -85,11 +86,11 @@ func TestTrustedBlock(t *testing.T) {
 		cfg.Trusted = pin
 		c := NewClient(cfg)
 		for range 2 { // the second call verifies only what is new
-			if o, err := c.Newest(t.Context()); err != nil || o.Final.Block.Header.Height != 6 {
+			if o, err := c.LatestOffer(t.Context()); err != nil || o.Final.Block.Header.Height != 6 {
 				t.Fatalf("pin %d: %+v, %v", h, o, err)
 			}
 		}
-		if o, err := c.At(t.Context(), 2); err != nil || o.Final.Block.Header.Height != 2 {
+		if o, err := c.OfferAt(t.Context(), 2); err != nil || o.Final.Block.Header.Height != 2 {
 			t.Errorf("pin %d, at 2: %+v, %v", h, o, err)
 		}
 		if h == 0 {
@@ -97,10 +98,10 @@ func TestTrustedBlock(t *testing.T) {
 		}
 		cfg = w.config(b)
 		cfg.Trusted = pin
-		if o, err := NewClient(cfg).Newest(t.Context()); !errors.Is(err, ErrUntrusted) {
+		if o, err := NewClient(cfg).LatestOffer(t.Context()); !errors.Is(err, ErrUntrusted) {
 			t.Errorf("pin %d, another chain: %+v, %v", h, o, err)
 		}
-		if o, err := NewClient(cfg).At(t.Context(), 2); !errors.Is(err, ErrUntrusted) {
+		if o, err := NewClient(cfg).OfferAt(t.Context(), 2); !errors.Is(err, ErrUntrusted) {
 			t.Errorf("pin %d, another chain at 2: %+v, %v", h, o, err)
 		}
 	}
@@ -114,17 +115,17 @@ func TestTrustedBlock(t *testing.T) {
 	}
 	cfg := w.config(a)
 	cfg.Trusted = TrustedBlock{2, w.blocks[2].Hash()}
-	if o, err := NewClient(cfg).Newest(t.Context()); !errors.Is(err, ErrUntrusted) {
+	if o, err := NewClient(cfg).LatestOffer(t.Context()); !errors.Is(err, ErrUntrusted) {
 		t.Errorf("%+v, %v", o, err)
 	}
 	cfg.Trusted = TrustedBlock{5, w.blocks[5].Hash()}
-	if _, err := NewClient(cfg).Newest(t.Context()); err != nil {
+	if _, err := NewClient(cfg).LatestOffer(t.Context()); err != nil {
 		t.Error(err)
 	}
 }
 
-// TestAtLeast verifies that AtLeast returns a state within the given bounds. A node that must skip a block therefore
-// gets no state above its trusted block, unless it asks for the latest state.
+// TestAtLeast verifies that OfferAtLeast returns a state within the given bounds. A node that must skip a block
+// therefore gets no state above its trusted block, unless it asks for the latest state.
 func TestAtLeast(t *testing.T) {
 	w := newChainFixture(t, 1)
 	for i := range 6 {
@@ -133,7 +134,7 @@ func TestAtLeast(t *testing.T) {
 	cfg := w.config(w.peer("a", w.server(0)))
 	cfg.Trusted = TrustedBlock{4, w.blocks[4].Hash()}
 	for _, x := range []struct{ least, at, want block.Height }{{3, 0, 6}, {3, 4, 4}, {5, 4, 0}} {
-		o, err := NewClient(cfg).AtLeast(t.Context(), x.least, x.at)
+		o, err := NewClient(cfg).OfferAtLeast(t.Context(), x.least, x.at)
 		if x.want == 0 && !errors.Is(err, ErrNoPeer) ||
 			x.want > 0 && (err != nil || o.Final.Block.Header.Height != x.want) {
 			t.Errorf("%+v: %+v, %v", x, o, err)
@@ -149,7 +150,7 @@ func TestForked(t *testing.T) {
 		w.add(accounts(10, 1, uint64(i)), 0)
 	}
 	c := NewClient(w.config(w.peer("a", w.server(0)), w.peer("b", other.server(0))))
-	if o, err := c.Newest(t.Context()); !errors.Is(err, ErrForked) {
+	if o, err := c.LatestOffer(t.Context()); !errors.Is(err, ErrForked) {
 		t.Errorf("%+v, %v", o, err)
 	}
 }
@@ -274,7 +275,7 @@ func TestNoState(t *testing.T) {
 	w := newChainFixture(t, 1)
 	w.add(nil)
 	c := NewClient(w.config(w.peer("a", w.server(0))))
-	if o, err := c.Newest(t.Context()); !errors.Is(err, ErrNoPeer) {
+	if o, err := c.LatestOffer(t.Context()); !errors.Is(err, ErrNoPeer) {
 		t.Errorf("%+v, %v", o, err)
 	}
 	if _, _, err := c.Transfer(t.Context(), w.newStore(vfs.NewMem()), Offer{}); err == nil {

@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// openStates is the maximum number of states kept open. Each has its own cache of the nodes near the root.
-	openStates     = 4
+	// maxOpenStates is the maximum number of states kept open. Each has its own cache of the nodes near the root.
+	maxOpenStates  = 4
 	stateCacheSize = 4 << 20
 	// fewStates is the number of checkpoints up to which the list is reread for every request. A longer list is
 	// cached, which is safe because only archive nodes have that many checkpoints, and they do not prune them.
@@ -40,11 +40,11 @@ func (s *stateCache) checkpoints() ([]blockstore.Checkpoint, error) {
 }
 
 func (s *stateCache) current() ([]blockstore.Checkpoint, error) {
-	newest, ok := s.store.Checkpoint()
+	latest, ok := s.store.Checkpoint()
 	if !ok {
 		return nil, nil
 	}
-	if len(s.list) > fewStates && s.list[len(s.list)-1] == newest {
+	if len(s.list) > fewStates && s.list[len(s.list)-1] == latest {
 		return s.list, nil
 	}
 	list, err := s.store.Checkpoints()
@@ -72,7 +72,7 @@ func (s *stateCache) find(root block.Hash) ([]*openState, error) {
 		}
 	}
 	for _, cp := range slices.Backward(list) {
-		if len(wanted) < openStates && cp.Root != root {
+		if len(wanted) < maxOpenStates && cp.Root != root {
 			wanted = append(wanted, cp)
 		}
 	}
@@ -102,7 +102,7 @@ func (s *stateCache) get(cp blockstore.Checkpoint) (*openState, error) {
 		return nil, err
 	}
 	o := &openState{cp, m}
-	if len(s.open) >= openStates {
+	if len(s.open) >= maxOpenStates {
 		s.open = slices.Delete(s.open, 0, 1)
 	}
 	s.open = append(s.open, o)

@@ -290,7 +290,7 @@ func TestTransferContinuesWithASmallerState(t *testing.T) {
 	fs := vfs.NewMem()
 	s := w.newStore(fs)
 	c := w.smallClient(w.config(w.peer("a", w.smallServer(0))))
-	o, err := c.Newest(t.Context())
+	o, err := c.LatestOffer(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -332,7 +332,7 @@ func TestTransferOnABadDisk(t *testing.T) {
 	cfg := w.config(w.peer("a", w.server(0)))
 	cfg.Logger = zerolog.New(log)
 	c := NewClient(cfg)
-	o, err := c.Newest(t.Context())
+	o, err := c.LatestOffer(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}

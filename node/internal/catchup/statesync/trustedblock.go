@@ -49,7 +49,7 @@ func (c *Client) checkLinks(ctx context.Context, low, high TrustedBlock, peers [
 		return nil
 	}
 	// The headers are authenticated only once the last one arrives, so they must all come from the same peer.
-	return c.askInTurn(ctx, peers, func(ctx context.Context, s *source) error {
+	return c.tryPeers(ctx, peers, func(ctx context.Context, s *source) error {
 		parent, next := low.Hash, low.Height+1
 		for next <= high.Height {
 			err := s.headers(ctx, next, high.Height, func(h block.Header) error {

@@ -62,12 +62,12 @@ type sizes struct{ chunk, part int }
 // one hex digit per nibble.
 type position []byte
 
-const digits = "0123456789abcdef"
+const hexDigits = "0123456789abcdef"
 
 func (p position) String() string {
 	var b strings.Builder
 	for _, nibble := range p {
-		b.WriteByte(digits[nibble&0x0f])
+		b.WriteByte(hexDigits[nibble&0x0f])
 	}
 	return b.String()
 }
@@ -78,7 +78,7 @@ func parsePosition(text string) (position, error) {
 	}
 	p := make(position, len(text))
 	for i := range len(text) {
-		n := strings.IndexByte(digits, text[i])
+		n := strings.IndexByte(hexDigits, text[i])
 		if n < 0 {
 			return nil, malformed("position %q is not lower-case hexadecimal", text)
 		}
@@ -120,11 +120,11 @@ func (s *stateList) encode() []byte {
 }
 
 // maxStatesBytes is the maximum size of an encoded stateList.
-const maxStatesBytes = 1<<10 + (maxStates+1)*(maxHeaderBytes+finalTail+4)
+const maxStatesBytes = 1<<10 + (maxStates+1)*(maxHeaderBytes+finalTrailerBytes+4)
 
 // decodeStates decodes a stateList and computes the hashes. It does not verify signatures.
 func decodeStates(r io.Reader) (s stateList, err error) {
-	f := newFrames(r)
+	f := newFrameReader(r)
 	chainID, err := f.mustNext(block.MaxStringBytes)
 	if err != nil {
 		return stateList{}, err
@@ -138,7 +138,7 @@ func decodeStates(r io.Reader) (s stateList, err error) {
 		return stateList{}, malformed("genesis hash is too short (%d bytes)", len(genesis))
 	}
 	for {
-		frame, err := f.next(maxHeaderBytes + finalTail)
+		frame, err := f.next(maxHeaderBytes + finalTrailerBytes)
 		if err == io.EOF { //nolint:errorlint // the end of the answer
 			return s, nil
 		}
@@ -174,16 +174,16 @@ func decodeSigned(frame []byte) (h signedHeader, err error) {
 	return h, nil
 }
 
-// frames reads length-prefixed frames from a response, reusing a single buffer.
-type frames struct {
+// frameReader reads length-prefixed frames from a response, reusing a single buffer.
+type frameReader struct {
 	r   *bufio.Reader
 	buf []byte
 }
 
-func newFrames(r io.Reader) *frames { return &frames{r: bufio.NewReaderSize(r, 64<<10)} }
+func newFrameReader(r io.Reader) *frameReader { return &frameReader{r: bufio.NewReaderSize(r, 64<<10)} }
 
 // next returns the next frame of at most limit bytes, or io.EOF at the end. The frame is valid until the next call.
-func (f *frames) next(limit int) ([]byte, error) {
+func (f *frameReader) next(limit int) ([]byte, error) {
 	var head [4]byte
 	if _, err := io.ReadFull(f.r, head[:]); err != nil {
 		if errors.Is(err, io.ErrUnexpectedEOF) {
@@ -199,7 +199,7 @@ func (f *frames) next(limit int) ([]byte, error) {
 }
 
 // mustNext is like next, but treats the end of the response as an error.
-func (f *frames) mustNext(limit int) ([]byte, error) {
+func (f *frameReader) mustNext(limit int) ([]byte, error) {
 	frame, err := f.next(limit)
 	if err == io.EOF { //nolint:errorlint // unexpected here
 		return nil, malformed("response is truncated")
@@ -209,7 +209,7 @@ func (f *frames) mustNext(limit int) ([]byte, error) {
 
 // readBytes returns the next n bytes. The buffer grows only as data arrives, so a peer cannot force a large allocation
 // just by declaring a large length.
-func (f *frames) readBytes(n int) ([]byte, error) {
+func (f *frameReader) readBytes(n int) ([]byte, error) {
 	f.buf = f.buf[:0]
 	for len(f.buf) < n {
 		at := len(f.buf)
@@ -230,23 +230,23 @@ func appendFrame(buf, frame []byte) []byte {
 	return append(buf, frame...)
 }
 
-// finalTail is the size of the trailer that follows an encoded block in a frame: the signature and the commit
+// finalTrailerBytes is the size of the trailer that follows an encoded block in a frame: the signature and the commit
 // certificate term.
-const finalTail = block.SignatureBytes + 8
+const finalTrailerBytes = block.SignatureBytes + 8
 
 func appendFinal(buf []byte, f block.Final) []byte {
 	enc := f.Block.Encode()
-	buf = binary.BigEndian.AppendUint32(buf, uint32(len(enc)+finalTail))
+	buf = binary.BigEndian.AppendUint32(buf, uint32(len(enc)+finalTrailerBytes))
 	buf = append(append(buf, enc...), f.Signature[:]...)
 	return binary.BigEndian.AppendUint64(buf, f.CTerm)
 }
 
 // splitFinal splits a frame into the encoded block or header, the signature and the commit certificate term.
 func splitFinal(frame []byte) (enc []byte, sig block.Signature, cterm uint64, err error) {
-	if len(frame) < finalTail {
+	if len(frame) < finalTrailerBytes {
 		return nil, sig, 0, malformed("block frame is too short (%d bytes)", len(frame))
 	}
-	enc, tail := frame[:len(frame)-finalTail], frame[len(frame)-finalTail:]
+	enc, tail := frame[:len(frame)-finalTrailerBytes], frame[len(frame)-finalTrailerBytes:]
 	copy(sig[:], tail)
 	return enc, sig, binary.BigEndian.Uint64(tail[block.SignatureBytes:]), nil
 }

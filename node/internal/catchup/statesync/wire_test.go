@@ -77,7 +77,7 @@ func FuzzFrames(f *testing.F) {
 	f.Fuzz(func(t *testing.T, data []byte, limit int) {
 		limit = min(max(limit, 0), maxNodeBytes)
 		var again []byte
-		r := newFrames(bytes.NewReader(data))
+		r := newFrameReader(bytes.NewReader(data))
 		for {
 			frame, err := r.next(limit)
 			if cap(r.buf) > 4*len(data)+(128<<10) {

@@ -24,22 +24,22 @@ func Run(t *testing.T, p Program, args ...string) (code int, stdout, stderr stri
 	var out, errs bytes.Buffer
 	code = p.Execute(t.Context(), args, &out, &errs)
 	verdict := len(args) > 0 && (args[0] == "status" || args[0] == "doctor") && out.Len() > 0
-	if (code == 0 || verdict) != (withoutResendFlags(errs.String()) == "") {
+	if (code == 0 || verdict) != (stripResendFlags(errs.String()) == "") {
 		t.Errorf("baton %v: status %d with stderr %q", args, code, errs.String())
 	}
 	return code, out.String(), errs.String()
 }
 
-// withoutResendFlags removes the lines that a tx command prints before it sends a transaction, which are not errors.
-func withoutResendFlags(stderr string) string {
+// stripResendFlags removes the lines that a tx command prints before it sends a transaction, which are not errors.
+func stripResendFlags(stderr string) string {
 	for strings.HasPrefix(stderr, "sending: ") {
 		_, stderr, _ = strings.Cut(stderr, "\n")
 	}
 	return stderr
 }
 
-// Good runs a command that must succeed, and returns its stdout.
-func Good(t *testing.T, p Program, args ...string) string {
+// MustSucceed runs a command that must succeed, and returns its stdout.
+func MustSucceed(t *testing.T, p Program, args ...string) string {
 	t.Helper()
 	code, stdout, stderr := Run(t, p, args...)
 	if code != 0 {
@@ -48,22 +48,22 @@ func Good(t *testing.T, p Program, args ...string) string {
 	return stdout
 }
 
-// Refused runs a command that must fail with status 1 and a single error line, and returns that line.
-func Refused(t *testing.T, p Program, args ...string) string {
+// MustFail runs a command that must fail with status 1 and a single error line, and returns that line.
+func MustFail(t *testing.T, p Program, args ...string) string {
 	t.Helper()
 	code, stdout, stderr := Run(t, p, args...)
 	if code != 1 {
 		t.Errorf("baton %v: status %d, stdout %q", args, code, stdout)
 	}
-	stderr = withoutResendFlags(stderr)
+	stderr = stripResendFlags(stderr)
 	if strings.Count(stderr, "\n") != 1 || !strings.HasSuffix(stderr, "\n") || !strings.HasPrefix(stderr, "baton: ") {
 		t.Errorf("baton %v: stderr is not one line: %q", args, stderr)
 	}
 	return stderr
 }
 
-// MustHave fails the test unless text contains each of wants.
-func MustHave(t *testing.T, text string, wants ...string) {
+// MustContain fails the test unless text contains each of wants.
+func MustContain(t *testing.T, text string, wants ...string) {
 	t.Helper()
 	for _, want := range wants {
 		if !strings.Contains(text, want) {

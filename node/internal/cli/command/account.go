@@ -30,7 +30,7 @@ func newAccountCmd(p *Program) *cobra.Command {
 // accountCmd builds an `account` subcommand. The command parses its ACCOUNT argument, connects to the nodes given by
 // --api, and prints what read returns.
 func accountCmd(p *Program, use, short, long string,
-	read func(ctx context.Context, c *client.Client, account []byte) (answer any, text string, err error),
+	read func(ctx context.Context, c *client.Client, account []byte) (response any, text string, err error),
 ) *cobra.Command {
 	var nodes APIFlags
 	var asJSON bool
@@ -49,11 +49,11 @@ func accountCmd(p *Program, use, short, long string,
 				return err
 			}
 			defer done()
-			answer, text, err := read(ctx, c, account[:])
+			response, text, err := read(ctx, c, account[:])
 			if err != nil {
 				return err
 			}
-			return output.Result(cmd, asJSON, answer, "%s", text)
+			return output.Result(cmd, asJSON, response, "%s", text)
 		},
 	}
 	nodes.Add(cmd, p, false, 15*time.Second)
@@ -69,16 +69,16 @@ func newAccountShowCmd(p *Program) *cobra.Command {
 		func(ctx context.Context, c *client.Client, account []byte) (any, string, error) {
 			if height == -1 && at == "" {
 				a, err := c.Account(ctx, account)
-				return a, balancesText(a.Height, a.Balances), err
+				return a, formatBalances(a.Height, a.Balances), err
 			}
-			moment := api.Moment{Height: block.Height(height)}
+			moment := api.PointInTime{Height: block.Height(height)}
 			if t, err := time.Parse(time.RFC3339, at); err == nil {
 				moment.Time = new(t.UnixMilli())
 			} else if at != "" || height < 0 {
 				return nil, "", errors.New("want --height 0 or more, or --time like 2026-12-31T23:59:59Z")
 			}
 			b, err := c.BalancesAt(ctx, account, moment)
-			return b, balancesText(b.Height, b.Balances), err
+			return b, formatBalances(b.Height, b.Balances), err
 		})
 	cmd.Flags().Int64Var(&height, "height", -1, "show the balances as of this block; -1 means the latest")
 	cmd.Flags().StringVar(&at, "time", "", "show the balances at this time, such as 2026-12-31T23:59:59Z")
@@ -86,7 +86,7 @@ func newAccountShowCmd(p *Program) *cobra.Command {
 	return cmd
 }
 
-func balancesText(h block.Height, balances map[string]string) string {
+func formatBalances(h block.Height, balances map[string]string) string {
 	if len(balances) == 0 {
 		return fmt.Sprintf("no balances as of block %d\n", h)
 	}
@@ -117,7 +117,7 @@ func newAccountHistoryCmd(p *Program) *cobra.Command {
 				return nil, "", err
 			}
 			page, err := c.AccountHistory(ctx, account, q)
-			return page, transactionsText(&page, q.After != nil), err
+			return page, formatTransactions(&page, q.After != nil), err
 		})
 	cmd.Flags().StringVar(&before, "before", "", "list only transactions before this position, such as 17.0")
 	cmd.Flags().StringVar(&after, "after", "", "list only transactions after this position; 0.0 is the beginning")
@@ -137,7 +137,7 @@ func parsePosition(flag, text string) (*api.Position, error) {
 	return position, nil
 }
 
-func transactionsText(page *api.AccountHistory, forwards bool) string {
+func formatTransactions(page *api.AccountHistory, forwards bool) string {
 	rows := [][]string{{"POSITION", "TIME", "TRANSACTION", "SENDER", "MESSAGES", "CHANGES"}}
 	for i := range page.Transactions {
 		tx := &page.Transactions[i]
@@ -151,12 +151,12 @@ func transactionsText(page *api.AccountHistory, forwards bool) string {
 			changes = append(changes, strings.Replace("+"+c.Amount, "+-", "-", 1)+" "+c.Asset+" = "+c.Balance)
 		}
 		rows = append(rows, []string{
-			fmt.Sprintf("%d.%d", tx.Height, tx.Index), health.Date(tx.Time), fmt.Sprintf("%.12s", tx.Hash.String()),
+			fmt.Sprintf("%d.%d", tx.Height, tx.Index), health.FormatTime(tx.Time), fmt.Sprintf("%.12s", tx.Hash.String()),
 			fmt.Sprintf("%.12s", tx.Sender.String()), strings.Join(slices.Compact(types), ", "),
 			strings.Join(changes, ", "),
 		})
 	}
-	text := table(rows)
+	text := formatTable(rows)
 	switch {
 	case page.Next != nil && forwards:
 		text += "for newer transactions, use --after " + page.Next.String() + "\n"

@@ -12,7 +12,7 @@ import (
 func TestStatusShowsPendingRestart(t *testing.T) {
 	s := newSite(t, 1)
 	s.start()
-	until(t, s.on(0, "status"), "OK: ")
+	awaitOutput(t, s.on(0, "status"), "OK: ")
 	awaitPending := func(want ...string) {
 		t.Helper()
 		eventually(t, "the pending restart is reported", func() bool {
@@ -26,22 +26,22 @@ func TestStatusShowsPendingRestart(t *testing.T) {
 	// The node detects the changed config file without a reload, and does not apply the change by itself.
 	s.set(0, "log.level", "warn", "retention.period", "168h")
 	awaitPending("retention.period")
-	until(t, s.on(0, "status"), "OK: ", "needs a restart: retention.period", "exit 0")
-	clitest.MustHave(t, s.good(s.on(0, "reload")...), "changed: log.level")
+	awaitOutput(t, s.on(0, "status"), "OK: ", "needs a restart: retention.period", "exit 0")
+	clitest.MustContain(t, s.mustSucceed(s.on(0, "reload")...), "changed: log.level")
 	s.set(0, "retention.period", "off")
 	awaitPending()
 
 	// A reload also compares the contents of files.
-	s.good("key", "new", "--out", s.file(0, "keys/app.json"))
+	s.mustSucceed("key", "new", "--out", s.file(0, "keys/app.json"))
 	s.set(0, "keys.app", "keys/app.json")
 	awaitPending("keys.app")
 	s.stop()
 	s.start()
-	until(t, s.on(0, "reload"), "nothing changed")
+	awaitOutput(t, s.on(0, "reload"), "nothing changed")
 	awaitPending()
 	s.must(os.Remove(s.file(0, "keys/app.json")))
-	s.good("key", "new", "--out", s.file(0, "keys/app.json"))
-	s.good(s.on(0, "reload")...)
+	s.mustSucceed("key", "new", "--out", s.file(0, "keys/app.json"))
+	s.mustSucceed(s.on(0, "reload")...)
 	awaitPending("keys.app")
 }
 
@@ -50,18 +50,18 @@ func TestRepeatedBootstrapAndAdd(t *testing.T) {
 	s.start()
 	s.pay()
 	s.backUp(0) // a backup prevents a first bootstrap, but repeating the command must still succeed
-	clitest.MustHave(t, s.good(s.on(0, "bootstrap --json")...), `"changed": false`)
+	clitest.MustContain(t, s.mustSucceed(s.on(0, "bootstrap --json")...), `"changed": false`)
 
-	host, out := ownHost(), s.file(1, "")
+	host, out := uniqueHost(), s.file(1, "")
 	add := s.on(0, "member add --json --id node2 --host "+host+" --out "+out)
-	until(t, add, `"changed": true`, "exit 0")
-	key := s.good("key", "show", "--key", s.file(1, "keys/node.json"))
-	until(t, add, `"changed": false`, "exit 0")
-	clitest.MustHave(t, s.good(s.on(0, "member list")...), "invited, not joined yet  key "+key)
-	until(t, s.on(0, "member add --id node2 --host "+ownHost()+" --out "+out), "not empty", "exit 1")
+	awaitOutput(t, add, `"changed": true`, "exit 0")
+	key := s.mustSucceed("key", "show", "--key", s.file(1, "keys/node.json"))
+	awaitOutput(t, add, `"changed": false`, "exit 0")
+	clitest.MustContain(t, s.mustSucceed(s.on(0, "member list")...), "invited, not joined yet  key "+key)
+	awaitOutput(t, s.on(0, "member add --id node2 --host "+uniqueHost()+" --out "+out), "not empty", "exit 1")
 
 	s.startNode(1)
-	until(t, s.on(0, "member add --id node2 --host "+host+" --out "+out), "already been added", "exit 0")
-	until(t, s.on(0, "member add --id node2 --host "+ownHost()+" --out "+out), "is already a member at", "exit 1")
-	until(t, s.on(0, "member add --id node2 --host "+host+" --out "+t.TempDir()), "already been added", "exit 0")
+	awaitOutput(t, s.on(0, "member add --id node2 --host "+host+" --out "+out), "already been added", "exit 0")
+	awaitOutput(t, s.on(0, "member add --id node2 --host "+uniqueHost()+" --out "+out), "is already a member at", "exit 1")
+	awaitOutput(t, s.on(0, "member add --id node2 --host "+host+" --out "+t.TempDir()), "already been added", "exit 0")
 }

@@ -76,7 +76,7 @@ func (p *Program) openStore(location string, c *config.Config) (backup.Store, er
 	}
 	stores := modulesWith[ObjectStore](p)
 	if len(stores) == 0 {
-		return nil, operator.MissingModule(location, "s3")
+		return nil, operator.MissingModuleError(location, "s3")
 	}
 	options, err := config.ObjectStoreOptions(c, os.Getenv)
 	if err != nil {
@@ -104,7 +104,7 @@ func newBackupCmd(p *Program) *cobra.Command {
 		Example: "  baton backup",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := node.prepare(&job); err != nil {
-				return backup.Fail(cmd.Context(), &node, err)
+				return backup.RecordFailure(cmd.Context(), &node, err)
 			}
 			to := strings.TrimSuffix(node.config.Backup.To, "/")
 			res, err := job.Run(cmd.Context())
@@ -112,7 +112,7 @@ func newBackupCmd(p *Program) *cobra.Command {
 				return fmt.Errorf("backup to %s: %w", to, err)
 			}
 			p.warn(cmd, res.Warnings)
-			return output.Result(cmd, node.asJSON, res, "%s%s", backupText(to, &res),
+			return output.Result(cmd, node.asJSON, res, "%s%s", formatBackup(to, &res),
 				output.Lines("removed ", res.Removed))
 		},
 	}
@@ -130,7 +130,7 @@ func newBackupCmd(p *Program) *cobra.Command {
 	return cmd
 }
 
-func backupText(to string, res *backup.Result) string {
+func formatBackup(to string, res *backup.Result) string {
 	switch {
 	case res.State != "":
 		return fmt.Sprintf("backed up to %s/%s: %v\n", to, res.State, res.Latest)
@@ -195,7 +195,7 @@ func (n *backupNode) ExportHistory(ctx context.Context, w io.Writer, blocks api.
 }
 
 func (n *backupNode) download(ctx context.Context, w io.Writer, path string) error {
-	return admin.Ask(ctx, n.config.ID, n.config.Paths().DataDir, http.MethodGet, path, nil, func(r io.Reader) error {
+	return admin.CallRaw(ctx, n.config.ID, n.config.Paths().DataDir, http.MethodGet, path, nil, func(r io.Reader) error {
 		_, err := io.Copy(w, r)
 		return err
 	})
@@ -208,7 +208,7 @@ func (n *backupNode) Manifest(ctx context.Context) (*backup.Manifest, error) {
 	if err != nil {
 		return nil, err
 	}
-	origin, errOrigin := recovery.AskOrigin(ctx, cfg)
+	origin, errOrigin := recovery.FetchOrigin(ctx, cfg)
 	bundle, errBundle := files.Bundle()
 	if err := errors.Join(errOrigin, errBundle); err != nil {
 		return nil, err
@@ -218,9 +218,9 @@ func (n *backupNode) Manifest(ctx context.Context) (*backup.Manifest, error) {
 	return m, err
 }
 
-// refuseBackedUp returns an error if the backup store in the given config file contains a backup of this chain, or
+// checkNoBackup returns an error if the backup store in the given config file contains a backup of this chain, or
 // cannot be read. Bootstrap uses it as evidence that the chain has run before.
-func (p *Program) refuseBackedUp(ctx context.Context, file string) error {
+func (p *Program) checkNoBackup(ctx context.Context, file string) error {
 	files, err := p.Open(file)
 	if err != nil || files.Config.Backup.To == "" {
 		return err

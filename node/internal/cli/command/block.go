@@ -22,7 +22,7 @@ func (f *dirFlags) add(cmd *cobra.Command, p *Program) {
 	f.program = p
 	cmd.Flags().StringVar(&f.dataDir, "data-dir", "", "data directory (default: from the config file)")
 	cmd.Flags().StringVar(&f.genesis, "genesis", "", "genesis.json of the chain (default: from the config file)")
-	addConfig(cmd, &f.config)
+	addConfigFlag(cmd, &f.config)
 	cmd.MarkFlagsOneRequired("genesis", "config")
 }
 
@@ -46,9 +46,9 @@ func (f *dirFlags) open() (dir datadir.Dir, err error) {
 	return dir, nil
 }
 
-// warnOfTail warns on stderr if the node has blocks that are not known to be final, and so are left out of exports, or
-// if its latest blocks may be missing.
-func (p *Program) warnOfTail(cmd *cobra.Command, t datadir.Tail) {
+// warnAboutTail warns on stderr if the node has blocks that are not known to be final, and so are left out of exports,
+// or if its latest blocks may be missing.
+func (p *Program) warnAboutTail(cmd *cobra.Command, t datadir.Tail) {
 	if t.Unusable != nil {
 		cmd.PrintErrf("%s: warning: the latest blocks may be missing: %s\n", p.Program, oneLine(t.Unusable))
 	}

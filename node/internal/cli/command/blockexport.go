@@ -37,7 +37,7 @@ func newBlockExportCmd(p *Program) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			p.warnOfTail(cmd, tail)
+			p.warnAboutTail(cmd, tail)
 			export := dir.ExportFile
 			if history {
 				export = dir.ExportHistoryFile

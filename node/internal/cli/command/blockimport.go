@@ -75,7 +75,7 @@ func newBlockImportCmd(p *Program) *cobra.Command {
 		},
 	}
 	directory.add(cmd, p)
-	addKeys(cmd, &keys)
+	addKeysFlag(cmd, &keys)
 	flagset.RequireString(cmd, &in, "in", "file to read, or - for stdin")
 	flagset.AddJSON(cmd, &asJSON)
 	return cmd
@@ -84,7 +84,7 @@ func newBlockImportCmd(p *Program) *cobra.Command {
 // importHistory streams the output of `backup blocks` to the node running in dataDir, and prints the result.
 func importHistory(cmd *cobra.Command, dataDir string, history io.Reader, asJSON bool) error {
 	var res api.ImportedHistory
-	err := admin.Ask(cmd.Context(), "the node", dataDir, http.MethodPost, "/history", history, func(r io.Reader) error {
+	err := admin.CallRaw(cmd.Context(), "the node", dataDir, http.MethodPost, "/history", history, func(r io.Reader) error {
 		return json.NewDecoder(r).Decode(&res)
 	})
 	switch {

@@ -53,7 +53,7 @@ func newBlockShowCmd(p *Program) *cobra.Command {
 				statusCtx, cancel := context.WithTimeout(cmd.Context(), tailTimeout)
 				defer cancel()
 				if s, err := c.Status(statusCtx); err == nil {
-					p.warnOfTail(cmd, datadir.TailOf(&s))
+					p.warnAboutTail(cmd, datadir.TailOf(&s))
 				}
 			}
 			if err != nil {
@@ -62,13 +62,13 @@ func newBlockShowCmd(p *Program) *cobra.Command {
 			if err := trust.CheckBlock(ctx, c, b); err != nil {
 				return err
 			}
-			return output.Result(cmd, asJSON, b, "%s%s", blockText(b, trust.Signers != nil && b.Height > 0),
-				unboundNote(trust, b.ChainGenesis()))
+			return output.Result(cmd, asJSON, b, "%s%s", formatBlock(b, trust.Signers != nil && b.Height > 0),
+				unverifiedGenesisNote(trust, b.ChainGenesis()))
 		},
 	}
 	flags.Add(cmd, p, true, 10*time.Second)
 	cmd.Flags().StringVar(&genesis, "genesis", "", "genesis.json of the chain, to verify the block's signature")
-	addGenesisHash(cmd, &hash)
+	addGenesisHashFlag(cmd, &hash)
 	flagset.AddJSON(cmd, &asJSON)
 	return cmd
 }
@@ -107,7 +107,7 @@ func fetchBlock(ctx context.Context, c *client.Client, height *block.Height) (*c
 	return b, err
 }
 
-func blockText(b *client.Block, verified bool) string {
+func formatBlock(b *client.Block, verified bool) string {
 	note := ""
 	if verified {
 		note = " (verified)"

@@ -57,13 +57,13 @@ func newBlockVerifyCmd(p *Program) *cobra.Command {
 				return err
 			}
 			if report.OK() {
-				p.warnOfTail(cmd, datadir.Tail{Final: report.Final, Durable: report.Tip})
+				p.warnAboutTail(cmd, datadir.Tail{Final: report.Final, Durable: report.Tip})
 			}
 			return printReport(cmd, dir.Path, report, asJSON, execute)
 		},
 	}
 	directory.add(cmd, p)
-	addKeys(cmd, &keys)
+	addKeysFlag(cmd, &keys)
 	cmd.Flags().BoolVar(&execute, "execute", false, "also re-execute all committed blocks")
 	flagset.AddJSON(cmd, &asJSON)
 	return cmd
@@ -93,7 +93,7 @@ func printReport(cmd *cobra.Command, dir string, r *blockstore.Report, asJSON, e
 		return err
 	}
 	if errors.Is(r.Problems[0], chain.ErrNondeterministic) {
-		return fmt.Errorf("%w; the data directory %s is intact and must be kept: fix the application in a new " +
+		return fmt.Errorf("%w; the data directory %s is intact and must be kept: fix the application in a new "+
 			"version (see APPLICATION-FAULTS.md)", r.Problems[0], dir)
 	}
 	more := ""

@@ -23,7 +23,7 @@ func newBootstrapCmd(p *Program) *cobra.Command {
 			"script, and use `baton restore` after such a loss.",
 		Example: "  baton bootstrap --config /etc/baton/config.json",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			result, err := admin.Bootstrap(cmd.Context(), p.refuseBackedUp(cmd.Context(), admin.ConfigFile))
+			result, err := admin.Bootstrap(cmd.Context(), p.checkNoBackup(cmd.Context(), admin.ConfigFile))
 			if err != nil {
 				return err
 			}

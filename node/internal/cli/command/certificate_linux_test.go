@@ -66,7 +66,7 @@ func (s *site) wantServed(i int) {
 
 // Every node has a certificate that has expired or is about to expire. Following the advice of `baton status` clears
 // the warning.
-func TestAdviceForCertificates(t *testing.T) {
+func TestCertificateAdvice(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
@@ -75,7 +75,7 @@ func TestAdviceForCertificates(t *testing.T) {
 	s.useTLS(1, days{-91, -1}, freshIssuer)
 	s.useTLS(2, freshLeaf, days{-900, -1})
 	s.start()
-	until(t, s.on(0, "status"), "WARNING: 3 of 3 voters", "exit 1",
+	awaitOutput(t, s.on(0, "status"), "WARNING: 3 of 3 voters", "exit 1",
 		s.hosts[0]+":7000): the API's TLS certificate is valid only until",
 		s.hosts[1]+":7000): api.tls_cert: the certificate, or an issuer in its file, expired",
 		s.hosts[2]+":7000): api.tls_cert: the certificate, or an issuer in its file, expired",
@@ -83,42 +83,42 @@ func TestAdviceForCertificates(t *testing.T) {
 
 	// A certificate that expired while in use does not prevent a reload of other settings.
 	s.set(1, "log.level", "warn")
-	clitest.MustHave(t, good(t, s.on(1, "reload")...), "changed: log.level")
+	clitest.MustContain(t, mustSucceed(t, s.on(1, "reload")...), "changed: log.level")
 
 	for i := range s.hosts {
 		s.renew(i, days{0, 6}, freshIssuer) // short-lived, but new
-		clitest.MustHave(t, good(t, s.on(i, "reload")...), "changed: api.tls_cert")
+		clitest.MustContain(t, mustSucceed(t, s.on(i, "reload")...), "changed: api.tls_cert")
 		s.wantServed(i)
 	}
-	until(t, s.on(0, "status"), "OK: 3 of 3 voters", "exit 0")
-	until(t, s.on(0, "key rotate-processor"), "signs from block 1", "exit 0") // the chain still produces blocks
+	awaitOutput(t, s.on(0, "status"), "OK: 3 of 3 voters", "exit 0")
+	awaitOutput(t, s.on(0, "key rotate-processor"), "signs from block 1", "exit 0") // the chain still produces blocks
 }
 
-func TestRenewalOfCertificates(t *testing.T) {
+func TestCertificateRenewal(t *testing.T) {
 	s := newSite(t, 1)
 	s.useTLS(0, freshLeaf, freshIssuer)
 	s.start()
-	until(t, s.on(0, "status"), "OK: 1 of 1")
+	awaitOutput(t, s.on(0, "status"), "OK: 1 of 1")
 
 	chain, key := s.renew(0, freshLeaf, freshIssuer)
-	until(t, s.on(0, "status"), "OK: 1 of 1") // the node still uses the old certificate
+	awaitOutput(t, s.on(0, "status"), "OK: 1 of 1") // the node still uses the old certificate
 	s.must(os.WriteFile(s.file(0, "cert.pem"), append(key, chain...), 0o600))
-	clitest.MustHave(t, good(t, s.on(0, "reload")...), "changed: api.tls_cert")
-	until(t, s.on(0, "status"), "OK: 1 of 1")
+	clitest.MustContain(t, mustSucceed(t, s.on(0, "reload")...), "changed: api.tls_cert")
+	awaitOutput(t, s.on(0, "status"), "OK: 1 of 1")
 
 	for _, bad := range [][2]days{{{-91, -1}, freshIssuer}, {freshLeaf, {-900, -1}}} {
 		s.renew(0, bad[0], bad[1])
-		clitest.MustHave(t, refused(t, s.on(0, "reload")...), "api.tls_cert", "expired")
-		clitest.MustHave(t, refused(t, s.on(0, "config check")...), "cert.pem", "expired")
+		clitest.MustContain(t, mustFail(t, s.on(0, "reload")...), "api.tls_cert", "expired")
+		clitest.MustContain(t, mustFail(t, s.on(0, "config check")...), "cert.pem", "expired")
 	}
-	until(t, s.on(0, "status"), "OK: 1 of 1")
+	awaitOutput(t, s.on(0, "status"), "OK: 1 of 1")
 }
 
 func TestMoveMentionsTheCertificate(t *testing.T) {
 	s := newSite(t, 1)
-	if out := s.good(s.on(0, "member move --host "+ownHost())...); strings.Contains(out, "new certificate") {
+	if out := s.mustSucceed(s.on(0, "member move --host "+uniqueHost())...); strings.Contains(out, "new certificate") {
 		t.Errorf("a node without TLS needs no certificate:\n%s", out)
 	}
 	s.useTLS(0, freshLeaf, freshIssuer)
-	clitest.MustHave(t, s.good(s.on(0, "member move --host "+ownHost())...), "new certificate", s.file(0, "cert.pem"))
+	clitest.MustContain(t, s.mustSucceed(s.on(0, "member move --host "+uniqueHost())...), "new certificate", s.file(0, "cert.pem"))
 }

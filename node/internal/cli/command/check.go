@@ -71,7 +71,7 @@ func (c *nodeCheck) await(cmd *cobra.Command, id, field string, test func(*api.C
 
 func (c *nodeCheck) checkStop(cmd *cobra.Command) error {
 	view, err := c.await(cmd, c.stop, "may_stop", func(view *api.Cluster, id string) error {
-		if err := health.MayStop(view, id); err != nil {
+		if err := health.CheckStop(view, id); err != nil {
 			return err
 		}
 		return c.admin.CheckRestart(cmd.Context(), id)
@@ -82,16 +82,16 @@ func (c *nodeCheck) checkStop(cmd *cobra.Command) error {
 	if c.admin.asJSON {
 		return nil
 	}
-	m, _ := operator.MemberOf(view, c.stop)
+	m, _ := operator.FindMember(view, c.stop)
 	left := health.CountVoters(view)
 	if m.Voter && m.Alive && !m.Empty {
 		left.Silent = append(left.Silent, m)
 	}
-	return output.Text(cmd, "%s is safe to stop; that leaves %v\n", health.Name(m.ID, m.Addr), left)
+	return output.Text(cmd, "%s is safe to stop; that leaves %v\n", health.FormatMember(m.ID, m.Addr), left)
 }
 
 func (c *nodeCheck) checkVoter(cmd *cobra.Command) error {
-	view, err := c.await(cmd, c.voter, "healthy_voter", health.HealthyVoter)
+	view, err := c.await(cmd, c.voter, "healthy_voter", health.CheckVoter)
 	if err != nil {
 		return fmt.Errorf("%s is not a healthy voter: %w", c.voter, err)
 	}

@@ -53,7 +53,7 @@ func newClientTypeScriptCmd(p *Program) *cobra.Command {
 	}
 	flagset.RequireString(cmd, &out, "out", "directory to write (required)")
 	cmd.Flags().StringVar(&genesis, "genesis", "", "genesis.json of the chain")
-	addGenesisHash(cmd, &hash)
+	addGenesisHashFlag(cmd, &hash)
 	cmd.Flags().StringVar(&version, "version", "", "application version (default: the latest)")
 	return cmd
 }
@@ -70,6 +70,6 @@ func (p *Program) clientTrust(genesis, hash string) (*schema.Trust, error) {
 	case g == nil:
 		return nil, nil
 	}
-	zero, err := p.GivenGenesis(g, hash)
+	zero, err := p.ResolveGenesisHash(g, hash)
 	return schema.NewTrust(g, zero), err
 }

@@ -16,17 +16,17 @@ func TestClientTypeScript(t *testing.T) {
 	dir, _ := cluster(t, "--chain-id", "typed")
 	out := t.TempDir()
 	file := filepath.Join(out, "index.ts")
-	good(t, "client", "typescript", "--out", out)
-	good(t, "client", "typescript", "--out", out, "--genesis", filepath.Join(dir, "genesis.json"))
+	mustSucceed(t, "client", "typescript", "--out", out)
+	mustSucceed(t, "client", "typescript", "--out", out, "--genesis", filepath.Join(dir, "genesis.json"))
 	text, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
 	}
-	clitest.MustHave(t, string(text), `"chain_id": "typed"`, "transfer: {", "amount: Amount;")
+	clitest.MustContain(t, string(text), `"chain_id": "typed"`, "transfer: {", "amount: Amount;")
 	if err := os.WriteFile(file, []byte("mine"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	clitest.MustHave(t, refused(t, "client", "typescript", "--out", out), "not a generated file")
+	clitest.MustContain(t, mustFail(t, "client", "typescript", "--out", out), "not a generated file")
 }
 
 func TestDryRunSendsNoSignature(t *testing.T) {
@@ -51,13 +51,13 @@ func TestDryRunSendsNoSignature(t *testing.T) {
 		"tx", "send", "--api", url, "--key", key, "--chain-id", "c", "--genesis", strings.Repeat("11", 32),
 		"--nonce", "0", "--message", `{"type":"x"}`,
 	}
-	good(t, append(send, "--save", saved)...)
+	mustSucceed(t, append(send, "--save", saved)...)
 	other, _ := newKeyFile(t)
 	for _, args := range [][]string{send, {"tx", "cosign", saved, "--api", url, "--key", other}} {
 		code, stdout, stderr := batonProgram().run(t, append(args, "--dry-run")...)
 		if code != 0 {
 			t.Fatal(stderr)
 		}
-		clitest.MustHave(t, stdout, "not sent", "block 7", `sold {"n":1}`, "gold: 9 -> 4")
+		clitest.MustContain(t, stdout, "not sent", "block 7", `sold {"n":1}`, "gold: 9 -> 4")
 	}
 }

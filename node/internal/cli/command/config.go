@@ -44,7 +44,7 @@ func newConfigCheckCmd(p *Program) *cobra.Command {
 			file := admin.ConfigFile
 			text := fmt.Sprintf("%s is valid: node %s, cluster size %d, chain %s\n",
 				file, r.Config.ID, len(r.Config.Peer.Peers), r.ChainID)
-			if r.Config.Replica() {
+			if r.Config.IsReplica() {
 				text = fmt.Sprintf("%s is valid: replica %s of chain %s\n", file, r.Config.ID, r.ChainID)
 			}
 			if len(r.Compared) > 0 {
@@ -55,7 +55,7 @@ func newConfigCheckCmd(p *Program) *cobra.Command {
 		},
 	}
 	admin.add(cmd, p)
-	addUser(cmd, &as)
+	addUserFlag(cmd, &as)
 	cmd.Flags().BoolVar(&local, "local", false, "skip the comparison with the other nodes")
 	return cmd
 }
@@ -84,9 +84,9 @@ func newConfigGetCmd(p *Program) *cobra.Command {
 				value, err = c.Get(args[0])
 			}
 			if err != nil {
-				return p.explainKey(err)
+				return p.withKeyHint(err)
 			}
-			value = json.RawMessage(settings.HideURLSecrets(string(value)))
+			value = json.RawMessage(settings.RedactURLs(string(value)))
 			var text string
 			if asJSON || json.Unmarshal(value, &text) != nil {
 				return output.JSON(cmd, value)
@@ -94,12 +94,12 @@ func newConfigGetCmd(p *Program) *cobra.Command {
 			return output.Text(cmd, "%s\n", text)
 		},
 	}
-	addConfig(cmd, &file)
+	addConfigFlag(cmd, &file)
 	flagset.AddJSON(cmd, &asJSON)
 	return cmd
 }
 
-func (p *Program) explainKey(err error) error {
+func (p *Program) withKeyHint(err error) error {
 	if errors.Is(err, config.ErrUnknownKey) {
 		return fmt.Errorf("%w (lists and the app section have no subkeys): run `%s config get` to list all keys",
 			err, p.Name)
@@ -128,13 +128,13 @@ func newConfigSetCmd(p *Program) *cobra.Command {
 			}
 			change, err := p.SetConfig(cmd.Context(), file, args, opts)
 			if err != nil {
-				return fmt.Errorf("%s was not changed: %w", file, p.explainKey(err))
+				return fmt.Errorf("%s was not changed: %w", file, p.withKeyHint(err))
 			}
-			return output.Result(cmd, asJSON, change, "%s %s\n%s", file, p.changeText(change, opts.DryRun),
+			return output.Result(cmd, asJSON, change, "%s %s\n%s", file, p.formatConfigChange(change, opts.DryRun),
 				output.Lines("warning: ", change.Warnings))
 		},
 	}
-	addConfig(cmd, &file)
+	addConfigFlag(cmd, &file)
 	flagset.AddJSON(cmd, &asJSON)
 	cmd.Flags().BoolVar(&opts.Force, "force", false,
 		"validate only the values, not whether the node could start on this machine")
@@ -143,8 +143,8 @@ func newConfigSetCmd(p *Program) *cobra.Command {
 	return cmd
 }
 
-// changeText describes the result of `config set`. It is printed after the name of the file.
-func (p *Program) changeText(change *operator.ConfigChange, dryRun bool) string {
+// formatConfigChange describes the result of `config set`. It is printed after the name of the file.
+func (p *Program) formatConfigChange(change *operator.ConfigChange, dryRun bool) string {
 	if len(change.Changed) == 0 {
 		return "already contains these values"
 	}

@@ -14,21 +14,21 @@ import (
 func TestConfigGetAndSet(t *testing.T) {
 	_, conf := cluster(t)
 	config := func(args ...string) []string { return append([]string{"config", "--config=" + conf}, args...) }
-	good(t, config("set", "log.level", "debug", "api.hosts", "a, b")...)
-	clitest.MustHave(t, refused(t, config("set", "log.level", "warn", "api.auth", "absent")...), "was not changed",
+	mustSucceed(t, config("set", "log.level", "debug", "api.hosts", "a, b")...)
+	clitest.MustContain(t, mustFail(t, config("set", "log.level", "warn", "api.auth", "absent")...), "was not changed",
 		"absent")
-	clitest.MustHave(t, refused(t, config("set", "log.level")...), "KEY VALUE pairs")
-	clitest.MustHave(t, refused(t, config("get", "log.colour")...), "log.colour: unknown key")
+	clitest.MustContain(t, mustFail(t, config("set", "log.level")...), "KEY VALUE pairs")
+	clitest.MustContain(t, mustFail(t, config("get", "log.colour")...), "log.colour: unknown key")
 	for key, want := range map[string]string{"log.level": "debug", "api.hosts": `[ "a", "b" ]`, "api.page": "true"} {
-		if got := words(good(t, config("get", key)...)); got != want {
+		if got := words(mustSucceed(t, config("get", key)...)); got != want {
 			t.Errorf("%s is %q", key, got)
 		}
 	}
 
 	t.Setenv("BATON_LOG_LEVEL", "error")
 	t.Setenv("BATON_LOGLEVEL", "error")
-	clitest.MustHave(t, good(t, config("set", "log.level", "warn")...), "BATON_LOG_LEVEL overrides log.level")
-	clitest.MustHave(t, good(t, config("check", "--local")...), "BATON_LOG_LEVEL overrides log.level",
+	clitest.MustContain(t, mustSucceed(t, config("set", "log.level", "warn")...), "BATON_LOG_LEVEL overrides log.level")
+	clitest.MustContain(t, mustSucceed(t, config("check", "--local")...), "BATON_LOG_LEVEL overrides log.level",
 		"BATON_LOGLEVEL matches no config key")
 }
 
@@ -45,32 +45,32 @@ func TestConfigSetReportsChanges(t *testing.T) {
 		{"--dry-run", "already contains these values", false},
 	} {
 		before, errBefore := os.Stat(conf)
-		clitest.MustHave(t, words(good(t, append(set, step.flag)...)), step.want)
+		clitest.MustContain(t, words(mustSucceed(t, append(set, step.flag)...)), step.want)
 		after, errAfter := os.Stat(conf)
 		if err := errors.Join(errBefore, errAfter); err != nil || os.SameFile(before, after) == step.rewritten {
 			t.Errorf("%+v: wrong decision to rewrite the file, or error %v", step, err)
 		}
 	}
-	clitest.MustHave(t, refused(t, "config", "set", "--config", conf, "--dry-run", "api.auth", "absent"), "absent")
+	clitest.MustContain(t, mustFail(t, "config", "set", "--config", conf, "--dry-run", "api.auth", "absent"), "absent")
 }
 
-func TestNoOutputHasTheSecretOfAURL(t *testing.T) {
+func TestOutputRedactsURLSecrets(t *testing.T) {
 	const url = `http://me:SE/C"RET@node:1/SECRET?key=SECRET&SECRET`
 	_, conf := cluster(t)
 	t.Setenv("BATON_APP", fmt.Sprintf(`{"feed": %q, "database": "postgres://node/db?password=SECRET"}`, url))
 	for _, out := range []string{
-		good(t, "config", "get", "--config", conf), good(t, "config", "get", "app", "--config", conf),
-		refused(t, "config", "set", "sync.sources", url, "--config", conf),
-		refused(t, "config", "set", "upstream", url, "--config", conf),
-		refused(t, "config", "set", "api.indexers", "https://node/SECRET?", "api.origins", url, "--config", conf),
-		refused(t, "block", "show", "1", "--api", "http://me:SECRET@127.0.0.1:1"),
+		mustSucceed(t, "config", "get", "--config", conf), mustSucceed(t, "config", "get", "app", "--config", conf),
+		mustFail(t, "config", "set", "sync.sources", url, "--config", conf),
+		mustFail(t, "config", "set", "upstream", url, "--config", conf),
+		mustFail(t, "config", "set", "api.indexers", "https://node/SECRET?", "api.origins", url, "--config", conf),
+		mustFail(t, "block", "show", "1", "--api", "http://me:SECRET@127.0.0.1:1"),
 	} {
 		if strings.Contains(out, "RET") || !strings.Contains(out, "hidden") && !strings.Contains(out, "API address") {
 			t.Error(out)
 		}
 	}
-	good(t, "config", "set", "sync.sources", "http://node:7003/", "--config", conf)
-	clitest.MustHave(t, good(t, "config", "get", "sync.sources", "--config", conf), `"http://node:7003/"`)
+	mustSucceed(t, "config", "set", "sync.sources", "http://node:7003/", "--config", conf)
+	clitest.MustContain(t, mustSucceed(t, "config", "get", "sync.sources", "--config", conf), `"http://node:7003/"`)
 }
 
 func TestLinkToMissingVolume(t *testing.T) {
@@ -78,7 +78,7 @@ func TestLinkToMissingVolume(t *testing.T) {
 	if err := os.Symlink("volume/data", filepath.Join(filepath.Dir(conf), "link")); err != nil {
 		t.Fatal(err)
 	}
-	clitest.MustHave(t, refused(t, "config", "set", "--config", conf, "data_dir", "link"), "mount the missing volume")
+	clitest.MustContain(t, mustFail(t, "config", "set", "--config", conf, "data_dir", "link"), "mount the missing volume")
 }
 
 func TestConfigSetLeavesNoFilesBehind(t *testing.T) {
@@ -87,7 +87,7 @@ func TestConfigSetLeavesNoFilesBehind(t *testing.T) {
 		if err := os.WriteFile(filepath.Join(filepath.Dir(conf), file), nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		clitest.MustHave(t, refused(t, "config", "set", "--config", conf, key, "new-"+key), "move")
-		good(t, "config", "set", "--force", "--config", conf, key, "new-"+key)
+		clitest.MustContain(t, mustFail(t, "config", "set", "--config", conf, key, "new-"+key), "move")
+		mustSucceed(t, "config", "set", "--force", "--config", conf, key, "new-"+key)
 	}
 }

@@ -26,7 +26,7 @@ func newDebugPprofCmd(p *Program) *cobra.Command {
 			return n.WriteProfile(cmd.Context(), args[0], seconds, out)
 		},
 	}
-	addConfig(cmd, &file)
+	addConfigFlag(cmd, &file)
 	flagset.RequireString(cmd, &out, "out", "file to write (required)")
 	cmd.Flags().IntVar(&seconds, "seconds", 10, "duration of a CPU profile or trace in seconds, 1 to 300")
 	return cmd

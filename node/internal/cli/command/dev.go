@@ -121,14 +121,14 @@ func (p *Program) sampleTx(root *cobra.Command, version, key, receiver string) s
 	tx, _, _ := root.Find([]string{"tx"})
 	transfer := chain.Handlers{chain.Transfers()}.Messages()[0]
 	for _, m := range p.messages(transfer) {
-		form := slices.IndexFunc(m.forms, func(f messageForm) bool { return f.version == version })
+		form := slices.IndexFunc(m.variants, func(f messageVariant) bool { return f.version == version })
 		i := slices.IndexFunc(tx.Commands(), func(c *cobra.Command) bool { return c.Annotations[sendsType] == m.name })
 		if form < 0 || i < 0 {
 			continue
 		}
 		cmd := tx.Commands()[i]
 		words := []string{cmd.Name(), "--key", key}
-		for _, field := range m.forms[form].Fields {
+		for _, field := range m.variants[form].Fields {
 			flag := strings.ReplaceAll(field.Name, "_", "-")
 			if cmd.Flags().Lookup(messagePrefix+flag) != nil {
 				flag = messagePrefix + flag
@@ -170,7 +170,7 @@ func hasInstalledNode() bool {
 // a chain. There is no default on a machine with an installed node, where an operator could confuse the two chains.
 func (p *Program) useDevChain(cmd *cobra.Command) error {
 	flags := cmd.Flags()
-	if f := flags.Lookup("api"); f == nil || f.Annotations[hasDefault] == nil {
+	if f := flags.Lookup("api"); f == nil || f.Annotations[defaultAnnotation] == nil {
 		return nil
 	}
 	running := dev.Running(p.Name)

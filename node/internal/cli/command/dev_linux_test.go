@@ -55,7 +55,7 @@ func (d *devFixture) start(app string, args ...string) {
 	d.t.Cleanup(launcher.Close)
 	process, err := launcher.StartLogged(cmd, d.output, nil)
 	d.must(err)
-	d.t.Cleanup(func() { <-process.Ended() })
+	d.t.Cleanup(func() { <-process.Exited() })
 	d.process = process
 	d.await("Ctrl-C")
 }
@@ -78,7 +78,7 @@ func (d *devFixture) await(pattern string) (match []string) {
 func (d *devFixture) interrupt() {
 	d.t.Helper()
 	d.must(syscall.Kill(-d.process.PID(), syscall.SIGINT))
-	<-d.process.Ended()
+	<-d.process.Exited()
 	d.must(d.process.Err())
 }
 
@@ -94,27 +94,27 @@ func TestDev(t *testing.T) {
 	d.await("http://127.0.0.1:" + strconv.Itoa(d.port+2) + "/")
 	d.await("alice +" + apptest.Account("alice").String())
 
-	good(t, strings.Fields(d.await(` (tx .*)\n`)[1])...) // the suggested command
+	mustSucceed(t, strings.Fields(d.await(` (tx .*)\n`)[1])...) // the suggested command
 	d.await(`block 1 +alice: transfer amount="1" asset="native" to=bob\n`)
-	clitest.MustHave(t, good(t, "account", "show", "bob"), "1000001")
+	clitest.MustContain(t, mustSucceed(t, "account", "show", "bob"), "1000001")
 
 	// The leader rejects the first transaction. The other two never reach it.
-	refused(t, "tx", "transfer", "--key", "bob", "--to", "alice", "--amount", "5000000")
+	mustFail(t, "tx", "transfer", "--key", "bob", "--to", "alice", "--amount", "5000000")
 	d.await(`rejected +bob: transfer .*: insufficient funds.* \(insufficient_funds\)\n`)
-	refused(t, "tx", "send", "--key", "bob", "--message", `{"type":"typo"}`)
+	mustFail(t, "tx", "send", "--key", "bob", "--message", `{"type":"typo"}`)
 	d.await(`rejected +bob: typo: .* \(malformed\)\n`)
-	refused(t, "tx", "send", "--key", "alice", "--nonce", "0", "--message", `{"type":"noop"}`)
+	mustFail(t, "tx", "send", "--key", "alice", "--nonce", "0", "--message", `{"type":"noop"}`)
 	d.await(`rejected +alice: noop: .* \(bad_nonce\)\n`)
 
-	clitest.MustHave(t, refused(t, "tx", "transfer", "--key", "carol", "--to", "bob", "--amount", "1"),
+	clitest.MustContain(t, mustFail(t, "tx", "transfer", "--key", "carol", "--to", "bob", "--amount", "1"),
 		`"carol"`, "alice, bob", "key new")
 
 	// The names must mean nothing on other chains, because their keys are public.
-	clitest.MustHave(t, refused(t, "tx", "transfer", "--api", closedURL(), "--key", "alice", "--to", "bob", "--amount", "1"), `--to: "bob"`)
+	clitest.MustContain(t, mustFail(t, "tx", "transfer", "--api", closedURL(), "--key", "alice", "--to", "bob", "--amount", "1"), `--to: "bob"`)
 
 	d.interrupt()
 	d.must(launch.Await(t.Context(), time.Minute, "the cleanup", d.isClean))
-	clitest.MustHave(t, refused(t, "account", "show", "bob"), "--api", "baton dev")
+	clitest.MustContain(t, mustFail(t, "account", "show", "bob"), "--api", "baton dev")
 }
 
 func TestDevRefuses(t *testing.T) {
@@ -122,16 +122,16 @@ func TestDevRefuses(t *testing.T) {
 	port, apiPort := strconv.Itoa(d.port), strconv.Itoa(d.port+2)
 	production, _ := cluster(t, "--nodes", "1")
 	t.Setenv("TMPDIR", d.temp)
-	clitest.MustHave(t, refused(t, "dev", "--dir", production), "did not create")
-	clitest.MustHave(t, refused(t, "dev", "--nodes", "0"), "--nodes")
+	clitest.MustContain(t, mustFail(t, "dev", "--dir", production), "did not create")
+	clitest.MustContain(t, mustFail(t, "dev", "--nodes", "0"), "--nodes")
 
 	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:"+apiPort)
 	d.must(err)
-	clitest.MustHave(t, refused(t, "dev", "--base-port", port), "port "+apiPort+" is in use", "--base-port")
+	clitest.MustContain(t, mustFail(t, "dev", "--base-port", port), "port "+apiPort+" is in use", "--base-port")
 	d.must(l.Close())
 
 	t.Setenv("BATON_API_LISTEN", "0.0.0.0:"+apiPort)
-	clitest.MustHave(t, refused(t, "dev", "--base-port", port), "api.listen", "loopback")
+	clitest.MustContain(t, mustFail(t, "dev", "--base-port", port), "api.listen", "loopback")
 	d.must(launch.Await(t.Context(), time.Minute, "the cleanup", d.isClean))
 }
 
@@ -144,7 +144,7 @@ func TestDevCluster(t *testing.T) {
 	leader := d.await(`(node.) is the leader \(pid (\d+)\)`)
 	pid, _ := strconv.Atoi(leader[2])
 	d.must(syscall.Kill(pid, syscall.SIGKILL))
-	good(t, "tx", "transfer", "--key", "alice", "--to", "bob", "--amount", "1")
+	mustSucceed(t, "tx", "transfer", "--key", "alice", "--to", "bob", "--amount", "1")
 	d.await(`block 1 +alice`)
 	d.await(leader[1] + " has died")
 	d.await(`(?s)is the leader.*is the leader`)
@@ -163,7 +163,7 @@ func TestDevWithEditedApplication(t *testing.T) {
 		t.Skip("too long for -short")
 	}
 	d, dir := newDevFixture(t), t.TempDir()
-	send := func() { good(t, "tx", "send", "--key", "alice", "--message", `{"type":"do","what":"date"}`) }
+	send := func() { mustSucceed(t, "tx", "send", "--key", "alice", "--message", `{"type":"do","what":"date"}`) }
 	d.start("oops", "--dir", dir)
 	send()
 	d.interrupt()
@@ -173,10 +173,10 @@ func TestDevWithEditedApplication(t *testing.T) {
 	for want, app := range map[string]chain.App{
 		"different schema": indexed, "needs version oops-1": newOops("oops-2"), "name or genesis.json": chain.Ledger{},
 	} {
-		clitest.MustHave(t, clitest.Refused(t, New("baton", allModules, app), "dev", "--dir", dir), want, "delete")
+		clitest.MustContain(t, clitest.MustFail(t, New("baton", allModules, app), "dev", "--dir", dir), want, "delete")
 	}
-	clitest.MustHave(t, refused(t, "dev", "--dir", dir, "--nodes", "3"), "created with --nodes 1")
-	clitest.MustHave(t, refused(t, "dev", "--dir", dir, "--app", `{"fee":"1"}`), "different --app")
+	clitest.MustContain(t, mustFail(t, "dev", "--dir", dir, "--nodes", "3"), "created with --nodes 1")
+	clitest.MustContain(t, mustFail(t, "dev", "--dir", dir, "--app", `{"fee":"1"}`), "different --app")
 
 	d.start("oops, changed", "--dir", dir) // its handler would give block 1 a different result
 	send()
@@ -198,7 +198,7 @@ func TestDevWorkerAndQuery(t *testing.T) {
 	d := newDevFixture(t)
 	d.start("oops, working")
 	d.await(`block 1 +worker: do what="nothing"`)
-	clitest.MustHave(t, refused(t, "query", "scores", "alice"), "no entry", dev.Account("alice").String())
+	clitest.MustContain(t, mustFail(t, "query", "scores", "alice"), "no entry", dev.Account("alice").String())
 }
 
 func TestDevSuggestsAValidMessage(t *testing.T) {
@@ -216,5 +216,5 @@ func TestDevSuggestsAValidMessage(t *testing.T) {
 	if want := "message-send --key alice --message-key test --count 1 --seller bob --max-price 1"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
-	clitest.MustHave(t, clitest.Refused(t, p, strings.Fields("tx "+got+" --api "+closedURL())...), "--seller")
+	clitest.MustContain(t, clitest.MustFail(t, p, strings.Fields("tx "+got+" --api "+closedURL())...), "--seller")
 }

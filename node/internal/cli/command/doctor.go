@@ -21,27 +21,27 @@ func newDoctorCmd(p *Program) *cobra.Command {
 			"doctor recommends a value for raftify.performance.\n\n" +
 			"The exit status is 0 if all tests pass, 1 if there is a warning, and 2 if a test fails.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			d, err := doctor.Examine(cmd.Context(), &admin.Node, as)
+			d, err := doctor.Diagnose(cmd.Context(), &admin.Node, as)
 			if err != nil {
 				return err
 			}
-			if err := output.Result(cmd, admin.asJSON, d, "%s", p.withName(diagnosisText(d))); err != nil {
+			if err := output.Result(cmd, admin.asJSON, d, "%s", p.withName(formatDiagnosis(d))); err != nil {
 				return err
 			}
 			return exitWith(d.Level)
 		},
 	}
 	admin.add(cmd, p)
-	addUser(cmd, &as)
+	addUserFlag(cmd, &as)
 	return cmd
 }
 
-// diagnosisText formats the findings of `doctor` as a table.
-func diagnosisText(d *doctor.Diagnosis) string {
+// formatDiagnosis formats the findings of `doctor` as a table.
+func formatDiagnosis(d *doctor.Diagnosis) string {
 	marks := map[api.Level]string{api.LevelOK: "ok", api.LevelWarning: "WARN", api.LevelCritical: "FAIL"}
 	var rows [][]string
 	for _, f := range d.Findings {
 		rows = append(rows, []string{marks[f.Level], f.Subject, f.Text})
 	}
-	return table(rows)
+	return formatTable(rows)
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/baton-ha/baton/raftify/pkg/strictjson"
 )
 
-// keyFileBytes is an upper bound on the size of a key file. Larger files are assumed not to be keys.
-const keyFileBytes = 8 << 10
+// maxKeyFileBytes is an upper bound on the size of a key file. Larger files are assumed not to be keys.
+const maxKeyFileBytes = 8 << 10
 
 // readJSONFile decodes a JSON file into v, rejecting unknown and duplicate fields.
 func readJSONFile(path string, v any) error {
@@ -37,19 +37,19 @@ func writeJSONFile(path string, v any) error {
 
 // writePublicFile writes a world-readable file. It refuses to overwrite a private key.
 func writePublicFile(path string, data []byte) error {
-	if err := spareKeyFile(path); err != nil {
+	if err := checkNotKeyFile(path); err != nil {
 		return err
 	}
 	return os.WriteFile(path, data, 0o644)
 }
 
-// spareKeyFile returns an error if path contains a private key, so that a mistyped output path cannot destroy it.
-func spareKeyFile(path string) error {
-	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() || info.Size() > keyFileBytes {
+// checkNotKeyFile returns an error if path contains a private key, so that a mistyped output path cannot destroy it.
+func checkNotKeyFile(path string) error {
+	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() || info.Size() > maxKeyFileBytes {
 		return nil //nolint:nilerr // there is no key, and the write reports other errors
 	}
 	data, err := os.ReadFile(path)
-	if config.Encrypted(data) || bytes.Contains(data, []byte(`"private_key"`)) ||
+	if config.IsEncrypted(data) || bytes.Contains(data, []byte(`"private_key"`)) ||
 		bytes.Contains(data, []byte("PRIVATE KEY-----")) {
 		return fmt.Errorf("refusing to overwrite %s, which contains a private key: choose another file", path)
 	}

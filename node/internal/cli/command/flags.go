@@ -13,15 +13,15 @@ import (
 	"github.com/baton-ha/baton/node/internal/cli/operator"
 )
 
-// hasDefault is the annotation that marks a --config or --api flag as added by addConfig or [APIFlags]. An
+// defaultAnnotation is the annotation that marks a --config or --api flag as added by addConfigFlag or [APIFlags]. An
 // application's command may define its own flags with these names, which must not receive our defaults.
-const hasDefault = "default-config"
+const defaultAnnotation = "default-config"
 
-// addConfig adds the --config flag. When the command runs, *file is empty only if another flag, such as --api, selects
-// the node or chain; see useDefaultConfig.
-func addConfig(cmd *cobra.Command, file *string) {
+// addConfigFlag adds the --config flag. When the command runs, *file is empty only if another flag, such as --api,
+// selects the node or chain; see useDefaultConfig.
+func addConfigFlag(cmd *cobra.Command, file *string) {
 	cmd.Flags().StringVar(file, "config", "", "the node's config `FILE` (default /etc/baton/config.json)")
-	cobra.CheckErr(cmd.Flags().SetAnnotation("config", hasDefault, []string{}))
+	cobra.CheckErr(cmd.Flags().SetAnnotation("config", defaultAnnotation, []string{}))
 }
 
 // chainSelectors returns the names of the flags that select a node or a chain.
@@ -33,7 +33,7 @@ func chainSelectors() []string {
 // or chain with another flag.
 func (p *Program) useDefaultConfig(cmd *cobra.Command) error {
 	flags := cmd.Flags()
-	if f := flags.Lookup("config"); f == nil || f.Annotations[hasDefault] == nil {
+	if f := flags.Lookup("config"); f == nil || f.Annotations[defaultAnnotation] == nil {
 		return nil
 	}
 	selectors := slices.DeleteFunc(chainSelectors(), func(name string) bool { return flags.Lookup(name) == nil })
@@ -41,7 +41,7 @@ func (p *Program) useDefaultConfig(cmd *cobra.Command) error {
 		return nil
 	}
 	if !hasInstalledNode() {
-		if f := flags.Lookup("api"); f != nil && f.Annotations[hasDefault] != nil {
+		if f := flags.Lookup("api"); f != nil && f.Annotations[defaultAnnotation] != nil {
 			return fmt.Errorf("%s does not exist, and `%s dev` is not running: use --%s",
 				config.ServiceConfig, p.Name, strings.Join(selectors, " or --"))
 		}
@@ -62,31 +62,31 @@ type adminFlags struct {
 func (f *adminFlags) add(cmd *cobra.Command, p *Program) {
 	f.program = p
 	f.Binary = &p.Binary
-	addConfig(cmd, &f.ConfigFile)
+	addConfigFlag(cmd, &f.ConfigFile)
 	cmd.Flags().DurationVar(&f.Timeout, "timeout", 40*time.Second, "how long to wait for the node's response")
 	flagset.AddJSON(cmd, &f.asJSON)
 }
 
-// addPassphrase adds the --passphrase-from flag. There is no flag for the passphrase itself, because other users could
-// read it in the process list.
-func addPassphrase(cmd *cobra.Command, from *string) {
+// addPassphraseFlag adds the --passphrase-from flag. There is no flag for the passphrase itself, because other users
+// could read it in the process list.
+func addPassphraseFlag(cmd *cobra.Command, from *string) {
 	cmd.Flags().StringVar(from, "passphrase-from", "",
 		"source of the passphrase: file:PATH, env:NAME or credential:NAME (default: $BATON_KEYS_PASSPHRASE, "+
 			"or the source configured for the key's node)")
 }
 
-func addUser(cmd *cobra.Command, name *string) {
+func addUserFlag(cmd *cobra.Command, name *string) {
 	cmd.Flags().StringVar(name, "user", "",
 		"user that runs the node (default: the user of its systemd unit, or the current user)")
 }
 
-func addGenesisHash(cmd *cobra.Command, hash *string) {
+func addGenesisHashFlag(cmd *cobra.Command, hash *string) {
 	cmd.Flags().StringVar(hash, "genesis-hash", "",
 		"hash of the chain's block 0 (default: derived from the genesis file, if possible)")
 }
 
-// addKeys adds the --keys flag, which supplies the chain's known processor key rotations.
-func addKeys(cmd *cobra.Command, file *operator.KeysFile) {
+// addKeysFlag adds the --keys flag, which supplies the chain's known processor key rotations.
+func addKeysFlag(cmd *cobra.Command, file *operator.KeysFile) {
 	cmd.Flags().StringVar((*string)(file), "keys", "",
 		"saved response of /v1/keys, used to reject anything signed by a processor key after it was replaced")
 }

@@ -33,11 +33,11 @@ func (f *APIFlags) Add(cmd *cobra.Command, p *Program, withConfig bool, timeout 
 	f.program = p
 	cmd.Flags().StringSliceVar(&f.urls, "api", nil,
 		"API addresses of one or more nodes: http://host:port[,...] (default: the chain of a running dev command)")
-	cobra.CheckErr(cmd.Flags().SetAnnotation("api", hasDefault, []string{}))
+	cobra.CheckErr(cmd.Flags().SetAnnotation("api", defaultAnnotation, []string{}))
 	cmd.Flags().DurationVar(&f.timeout, "timeout", timeout, "how long to retry")
 	f.token.Add(cmd, p)
 	if withConfig {
-		addConfig(cmd, &f.config)
+		addConfigFlag(cmd, &f.config)
 		cmd.MarkFlagsMutuallyExclusive("api", "config")
 	} else {
 		cobra.CheckErr(cmd.MarkFlagRequired("api"))
@@ -57,7 +57,7 @@ func (f *APIFlags) Open(parent context.Context) (ctx context.Context, c *client.
 			return nil, nil, nil, err
 		}
 		urls = []string{"http://admin"}
-		opts.HTTP = admin.Client(cfg.Paths().DataDir)
+		opts.HTTP = admin.NewClient(cfg.Paths().DataDir)
 	} else if opts.Token, err = f.token.Secret(); err != nil {
 		return nil, nil, nil, err
 	}

@@ -19,9 +19,9 @@ const (
 	GroupModules          = "Modules"
 )
 
-// addTo adds commands to root under the given help group, unless they set their own GroupID. A command replaces any
-// existing command of the same name, and inherits that command's group.
-func addTo(root *cobra.Command, group string, cmds ...*cobra.Command) {
+// addToGroup adds commands to root under the given help group, unless they set their own GroupID. A command replaces
+// any existing command of the same name, and inherits that command's group.
+func addToGroup(root *cobra.Command, group string, cmds ...*cobra.Command) {
 	for _, cmd := range cmds {
 		for _, old := range root.Commands() {
 			if old.Name() == cmd.Name() {

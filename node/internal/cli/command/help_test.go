@@ -42,7 +42,7 @@ func TestHelpHasGroups(t *testing.T) {
 			"invoice": "Accounting",
 		}},
 	} {
-		help := clitest.Good(t, tt.program, "--help")
+		help := clitest.MustSucceed(t, tt.program, "--help")
 		var headings []string
 		sections := map[string]string{}
 		for _, m := range regexp.MustCompile(`(?m)^(\w.*):$((?:\n .*)*)`).FindAllStringSubmatch(help, -1) {
@@ -53,7 +53,7 @@ func TestHelpHasGroups(t *testing.T) {
 			t.Errorf("want the headings %s in:\n%s", tt.headings, help)
 		}
 		for name, group := range tt.groups {
-			clitest.MustHave(t, sections[group], "\n  "+name+" ")
+			clitest.MustContain(t, sections[group], "\n  "+name+" ")
 		}
 	}
 }

@@ -29,7 +29,7 @@ func newHistoryCmd(p *Program) *cobra.Command {
 				return err
 			}
 			return output.Result(cmd, admin.asJSON, map[string]any{"events": entries, "missing": missing}, "%s",
-				p.withName(historyText(entries, missing)))
+				p.withName(formatHistory(entries, missing)))
 		},
 	}
 	admin.add(cmd, p)
@@ -37,7 +37,7 @@ func newHistoryCmd(p *Program) *cobra.Command {
 	return cmd
 }
 
-func historyText(entries []api.HistoryEntry, missing []string) string {
+func formatHistory(entries []api.HistoryEntry, missing []string) string {
 	rows := [][]string{{"TIME (UTC)", "KIND", "EVENT"}}
 	for _, e := range entries {
 		text := e.Text
@@ -47,5 +47,5 @@ func historyText(entries []api.HistoryEntry, missing []string) string {
 		}
 		rows = append(rows, []string{time.UnixMilli(e.Time).UTC().Format("2006-01-02 15:04:05.000"), e.Kind, text})
 	}
-	return table(rows) + output.Lines("Events are missing from ", missing)
+	return formatTable(rows) + output.Lines("Events are missing from ", missing)
 }

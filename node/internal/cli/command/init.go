@@ -42,8 +42,8 @@ func newInitCmd(p *Program) *cobra.Command {
 		Example: "  baton init --nodes 3 --out cluster --fund $(baton key new --out me.json)=1000000",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := errors.Join(p.NeedModule("--indexers", "index", opts.Indexers > 0),
-				p.NeedModule("--submitters", "bridge", opts.Submitters > 0)); err != nil {
+			if err := errors.Join(p.RequireModule("--indexers", "index", opts.Indexers > 0),
+				p.RequireModule("--submitters", "bridge", opts.Submitters > 0)); err != nil {
 				return err
 			}
 			if cmd.Flags().Changed("nodes") && opts.Nodes < 1 {
@@ -81,7 +81,7 @@ func newInitCmd(p *Program) *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("init: %w", err)
 			}
-			return output.Result(cmd, asJSON, res, "%s", initText(p.Program, opts, res))
+			return output.Result(cmd, asJSON, res, "%s", formatInitResult(p.Program, opts, res))
 		},
 	}
 	f := cmd.Flags()
@@ -146,8 +146,8 @@ func parseQuorum(flag, text string) (config.KofN, error) {
 	return q, nil
 }
 
-// initText returns the output of `init`, which tells the operator how to start the new cluster.
-func initText(program config.Program, opts config.InitOptions, res *config.InitResult) string {
+// formatInitResult returns the output of `init`, which tells the operator how to start the new cluster.
+func formatInitResult(program config.Program, opts config.InitOptions, res *config.InitResult) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "wrote %s for chain %s; start the nodes with:\n",
 		filepath.Join(res.Dir, "genesis.json"), res.ChainID)

@@ -44,13 +44,13 @@ func newKeyNewCmd(p *Program) *cobra.Command {
 			if err := createSecret(out, data); err != nil {
 				return err
 			}
-			return printPublic(cmd, key, out, asJSON)
+			return printPublicKey(cmd, key, out, asJSON)
 		},
 	}
 	cmd.Flags().StringVar(&out, "out", "", "file to write")
 	cmd.Flags().StringVar(&typ, "type", config.KeyType, "ed25519 or secp256k1")
 	cmd.Flags().BoolVar(&encrypt, "encrypt", false, "encrypt the key with a passphrase")
-	addPassphrase(cmd, &from)
+	addPassphraseFlag(cmd, &from)
 	flagset.AddJSON(cmd, &asJSON)
 	return cmd
 }
@@ -71,8 +71,8 @@ func newAccountKey(typ string) (client.PrivateKey, []byte, error) {
 	return nil, nil, fmt.Errorf("--type is %q: want %s or %s", typ, config.KeyType, config.KeyTypeWallet)
 }
 
-// publicKey is the JSON output of key commands. It never contains the private key.
-type publicKey struct {
+// publicKeyInfo is the JSON output of key commands. It never contains the private key.
+type publicKeyInfo struct {
 	Type      string `json:"type"`
 	PublicKey string `json:"public_key"`
 	File      string `json:"file"`
@@ -93,7 +93,7 @@ func newKeyShowCmd(p *Program) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return printPublic(cmd, key, file, asJSON)
+			return printPublicKey(cmd, key, file, asJSON)
 		},
 	}
 	flagset.AddKey(cmd, &file)
@@ -101,12 +101,12 @@ func newKeyShowCmd(p *Program) *cobra.Command {
 	return cmd
 }
 
-func printPublic(cmd *cobra.Command, key client.PrivateKey, file string, asJSON bool) error {
+func printPublicKey(cmd *cobra.Command, key client.PrivateKey, file string, asJSON bool) error {
 	account, err := client.AccountOf(key)
 	if err != nil {
 		return err
 	}
-	p := publicKey{Type: config.KeyType, PublicKey: hex.EncodeToString(account), File: file}
+	p := publicKeyInfo{Type: config.KeyType, PublicKey: hex.EncodeToString(account), File: file}
 	if wallet, ok := key.(*ethsig.PrivateKey); ok {
 		p.Type, p.Address = config.KeyTypeWallet, wallet.Address().String()
 	}
@@ -132,7 +132,7 @@ func newKeyEncryptCmd(p *Program) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if f.file == pipe {
+			if f.file == stdioPath {
 				return f.write(cmd, sealed, "wrote %s")
 			}
 			return f.write(cmd, sealed,
@@ -145,7 +145,7 @@ func newKeyEncryptCmd(p *Program) *cobra.Command {
 
 // read returns the data to encrypt: a key file, or any data from a pipe.
 func (f *secretFlags) read(cmd *cobra.Command, p *Program) ([]byte, error) {
-	if f.file == pipe {
+	if f.file == stdioPath {
 		if f.out == "" {
 			return nil, errors.New("--out is missing: it is required when reading from stdin")
 		}
@@ -155,7 +155,7 @@ func (f *secretFlags) read(cmd *cobra.Command, p *Program) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if config.Encrypted(data) {
+	if config.IsEncrypted(data) {
 		return nil, fmt.Errorf("%s is already encrypted", f.file)
 	}
 	if err := config.CheckSecret(data); err != nil {
@@ -174,7 +174,7 @@ func newKeyDecryptCmd(p *Program) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if !config.Encrypted(data) {
+			if !config.IsEncrypted(data) {
 				return fmt.Errorf("%s is not encrypted", f.file)
 			}
 			phrase, err := passphrase(p, f.from, f.file)
@@ -200,7 +200,7 @@ type secretFlags struct {
 func (f *secretFlags) add(cmd *cobra.Command) {
 	flagset.AddKey(cmd, &f.file)
 	cmd.Flags().StringVar(&f.out, "out", "", "file to write, or - for stdout (default: replace the input file)")
-	addPassphrase(cmd, &f.from)
+	addPassphraseFlag(cmd, &f.from)
 }
 
 // passphrase reads the passphrase from the source given in --passphrase-from. Without that flag, it uses the
@@ -225,15 +225,15 @@ func encryptWith(p *Program, from, file string, data []byte) ([]byte, error) {
 	return config.EncryptSecret(data, phrase)
 }
 
-// pipe is the file name that means stdin or stdout.
-const pipe = "-"
+// stdioPath is the file name that means stdin or stdout.
+const stdioPath = "-"
 
 // write writes data to --out, or replaces the input file. Unless the output is stdout, it then prints the format
 // string done with the file's name as its argument.
 func (f *secretFlags) write(cmd *cobra.Command, data []byte, done string) error {
 	var err error
 	switch f.out {
-	case pipe:
+	case stdioPath:
 		_, err := cmd.OutOrStdout().Write(data)
 		return err
 	case "", f.file:
@@ -259,7 +259,7 @@ func newKeyExportCmd(p *Program) *cobra.Command {
 			"A stopped node may have missed a key rotation, so compare the printed key with /v1/keys.",
 		Example: "  baton key export-processor --out processor.json",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			data, key, err := p.PresentKeyFile(file)
+			data, key, err := p.CurrentKeyFile(file)
 			if err == nil {
 				err = createSecret(out, data)
 			}
@@ -269,7 +269,7 @@ func newKeyExportCmd(p *Program) *cobra.Command {
 			return output.Text(cmd, "%s\n", key)
 		},
 	}
-	addConfig(cmd, &file)
+	addConfigFlag(cmd, &file)
 	flagset.RequireString(cmd, &out, "out", "file to write (required)")
 	return cmd
 }

@@ -29,22 +29,22 @@ func TestGrantWithExternalSignature(t *testing.T) {
 	}
 	openssl("genpkey", "-algorithm", "ed25519", "-out", "root.pem")
 	der := openssl("pkey", "-in", "root.pem", "-pubout", "-outform", "DER")
-	good(t, "init", "--nodes", "1", "--hosts", ownHost(), "--out", file("c"),
+	mustSucceed(t, "init", "--nodes", "1", "--hosts", uniqueHost(), "--out", file("c"),
 		"--root-key", hex.EncodeToString(der[len(der)-ed25519.PublicKeySize:]))
 	conf, request := file("c/node1/config.json"), file("request.json")
 	defer start(t, conf).wait(t)
-	until(t, []string{"key", "rotate-processor", "--config", conf, "--request", request}, "exit 0")
-	good(t, "key", "grant", "--bytes", file("message"), request)
+	awaitOutput(t, []string{"key", "rotate-processor", "--config", conf, "--request", request}, "exit 0")
+	mustSucceed(t, "key", "grant", "--bytes", file("message"), request)
 
 	openssl("dgst", "-sha256", "-binary", "-out", "digest", "message")
 	openssl("pkeyutl", "-sign", "-rawin", "-inkey", "root.pem", "-in", "digest", "-out", "of-digest")
 	for _, wrong := range []string{"of-digest", "digest"} {
-		clitest.MustHave(t, refused(t, "key", "grant", "--signature", file(wrong), request), "matches no root key")
+		clitest.MustContain(t, mustFail(t, "key", "grant", "--signature", file(wrong), request), "matches no root key")
 	}
 
 	openssl("pkeyutl", "-sign", "-rawin", "-inkey", "root.pem", "-in", "message", "-out", "signature")
 	for range 2 {
-		clitest.MustHave(t, good(t, "key", "grant", "--signature", file("signature"), request), "request.json: 1")
+		clitest.MustContain(t, mustSucceed(t, "key", "grant", "--signature", file("signature"), request), "request.json: 1")
 	}
-	until(t, []string{"key", "rotate-processor", "--config", conf, "--grant", request}, "granted by the root key")
+	awaitOutput(t, []string{"key", "rotate-processor", "--config", conf, "--grant", request}, "granted by the root key")
 }

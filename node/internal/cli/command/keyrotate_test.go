@@ -17,7 +17,7 @@ import (
 func TestGrant(t *testing.T) {
 	root, key := newKeyFile(t)
 	file, other := filepath.Join(t.TempDir(), "request.json"), filepath.Join(t.TempDir(), "other.json")
-	good(t, "key", "new", "--out", other)
+	mustSucceed(t, "key", "new", "--out", other)
 	req := api.RotationRequest{ChainID: "c", Roots: []block.Key{block.KeyOf(key)}}
 	write := func(at time.Time) {
 		req.Grant = block.Grant{Serial: uint64(at.Unix()), Signatures: []block.KeySignature{}}
@@ -26,19 +26,19 @@ func TestGrant(t *testing.T) {
 		}
 	}
 	write(time.Now().Add(48 * time.Hour))
-	clitest.MustHave(t, refused(t, "key", "grant", "--key", root, file), "check the clocks")
-	clitest.MustHave(t, refused(t, "key", "grant", "--bytes", file+".bin", file), "check the clocks")
+	clitest.MustContain(t, mustFail(t, "key", "grant", "--key", root, file), "check the clocks")
+	clitest.MustContain(t, mustFail(t, "key", "grant", "--bytes", file+".bin", file), "check the clocks")
 	write(time.Now())
-	clitest.MustHave(t, refused(t, "key", "grant", "--key", other, file), "not a root key of the chain c")
-	clitest.MustHave(t, refused(t, "key", "grant", "--bytes", root, file), "contains a private key")
-	clitest.MustHave(t, good(t, "key", "grant", "--key", root, file), "request.json: 1")
+	clitest.MustContain(t, mustFail(t, "key", "grant", "--key", other, file), "not a root key of the chain c")
+	clitest.MustContain(t, mustFail(t, "key", "grant", "--bytes", root, file), "contains a private key")
+	clitest.MustContain(t, mustSucceed(t, "key", "grant", "--key", root, file), "request.json: 1")
 }
 
-func TestOutputSparesKeyFiles(t *testing.T) {
+func TestOutputNeverOverwritesKeyFiles(t *testing.T) {
 	file, _ := newKeyFile(t)
 	before, _ := os.ReadFile(file)
 	url := clitest.Serve(t, (&fakeNode{t: t}).serve)
-	clitest.MustHave(t, refused(t, "tx", "transfer", "--api", url, "--key", file, "--to", receiver, "--amount", "5",
+	clitest.MustContain(t, mustFail(t, "tx", "transfer", "--api", url, "--key", file, "--to", receiver, "--amount", "5",
 		"--save", file), "contains a private key")
 	if after, err := os.ReadFile(file); err != nil || !slices.Equal(before, after) {
 		t.Errorf("the key file has changed: %v", err)
@@ -50,8 +50,8 @@ func TestOutputSparesKeyFiles(t *testing.T) {
 func TestKeyChangesDoNotLockOut(t *testing.T) {
 	file, key := newKeyFile(t)
 	spare := filepath.Join(t.TempDir(), "spare.json")
-	own, spareKey := block.KeyOf(key).String(), strings.TrimSpace(good(t, "key", "new", "--out", spare))
-	url := clitest.Serve(t, (&fakeNode{t: t, answer: final(t)}).serve)
+	own, spareKey := block.KeyOf(key).String(), strings.TrimSpace(mustSucceed(t, "key", "new", "--out", spare))
+	url := clitest.Serve(t, (&fakeNode{t: t, response: final(t)}).serve)
 	for command, safe := range map[string]bool{
 		"add-key --public-key " + spareKey:                                      true,
 		"add-key --threshold 2 --public-key " + spareKey:                        false,
@@ -64,9 +64,9 @@ func TestKeyChangesDoNotLockOut(t *testing.T) {
 	} {
 		args := strings.Fields("tx " + command + " --api " + url + " --key " + file)
 		if safe {
-			clitest.MustHave(t, good(t, args...), "final")
+			clitest.MustContain(t, mustSucceed(t, args...), "final")
 		} else {
-			clitest.MustHave(t, refused(t, args...), "could lock you out")
+			clitest.MustContain(t, mustFail(t, args...), "could lock you out")
 		}
 	}
 }

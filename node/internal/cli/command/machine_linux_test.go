@@ -22,9 +22,9 @@ func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
-	for begun := time.Now(); !ok(); <-tick.C {
-		if time.Since(begun) > patience {
-			t.Fatalf("waited %v in vain until %s", patience, what)
+	for startedAt := time.Now(); !ok(); <-tick.C {
+		if time.Since(startedAt) > waitTimeout {
+			t.Fatalf("waited %v in vain until %s", waitTimeout, what)
 		}
 	}
 }
@@ -71,9 +71,9 @@ func TestLogWithoutReader(t *testing.T) {
 		t.Skip("too long for -short")
 	}
 	me := filepath.Join(t.TempDir(), "me.json")
-	host := ownHost()
+	host := uniqueHost()
 	_, conf := cluster(t, "--nodes", "1", "--hosts", host, "--fund",
-		strings.TrimSpace(good(t, "key", "new", "--out", me))+"=100")
+		strings.TrimSpace(mustSucceed(t, "key", "new", "--out", me))+"=100")
 	log, reader := fullPipe(t)
 	trace, _ := fullPipe(t)
 	stderr, err := os.OpenFile(log, os.O_WRONLY, 0)
@@ -88,8 +88,8 @@ func TestLogWithoutReader(t *testing.T) {
 	}
 	payAndKill := func(height int) {
 		t.Helper()
-		clitest.MustHave(t, good(t, "tx", "transfer", "--api", at(host), "--key", me, "--to", receiver, "--amount", "1",
-			"--timeout", patience.String()), fmt.Sprint("block ", height))
+		clitest.MustContain(t, mustSucceed(t, "tx", "transfer", "--api", at(host), "--key", me, "--to", receiver, "--amount", "1",
+			"--timeout", waitTimeout.String()), fmt.Sprint("block ", height))
 		old := awaitStatus(t, at(host), "an answer", func(api.Status) bool { return true })
 		if err := syscall.Kill(old.PID, syscall.SIGKILL); err != nil { // makes the supervisor write to the log
 			t.Fatal(err)
@@ -137,9 +137,9 @@ func inNamespaces(t *testing.T, script string) string {
 
 // On Debian, a machine's own host name resolves to 127.0.1.1. The node must refuse to start instead of choosing an
 // address, which could belong to the management network if the cluster's network comes up late.
-func TestHostNamesOfDebian(t *testing.T) {
+func TestDebianHostNames(t *testing.T) {
 	out := inNamespaces(t, "debianhosts.sh")
-	clitest.MustHave(t, out, "* node", "10.9.0.1:7000", "10.9.0.1:7001", "10.9.0.1:7002")
+	clitest.MustContain(t, out, "* node", "10.9.0.1:7000", "10.9.0.1:7001", "10.9.0.1:7002")
 	for _, addr := range []string{"0.0.0.0:700", "*:700", "10.8.0.1:700"} {
 		if strings.Contains(out, addr) {
 			t.Errorf("a node listens on %s:\n%s", addr, out)
@@ -149,7 +149,7 @@ func TestHostNamesOfDebian(t *testing.T) {
 
 // A client that uses a single host name for all nodes can pay while the first node is partitioned or unresponsive.
 func TestOneNameForAllNodes(t *testing.T) {
-	clitest.MustHave(t, inNamespaces(t, "onename.sh"), "block 1", "block 2", "block 3")
+	clitest.MustContain(t, inNamespaces(t, "onename.sh"), "block 1", "block 2", "block 3")
 }
 
 // `baton status` reports a host name that does not resolve. If one of two name servers is down, the nodes still find
@@ -158,7 +158,7 @@ func TestDeadNameServer(t *testing.T) {
 	if _, err := exec.LookPath("python3"); err != nil && os.Getenv("CI") != "true" {
 		t.Skip("needs python3")
 	}
-	clitest.MustHave(t, inNamespaces(t, "deadnameserver.sh"), "lookup n2.test", "block 1")
+	clitest.MustContain(t, inNamespaces(t, "deadnameserver.sh"), "lookup n2.test", "block 1")
 }
 
 // Members send all traffic from their listen addresses, so it passes a firewall that allows only those addresses.
@@ -166,13 +166,13 @@ func TestSourceAddress(t *testing.T) {
 	if _, err := exec.LookPath("nft"); err != nil && os.Getenv("CI") != "true" {
 		t.Skip("needs nftables")
 	}
-	clitest.MustHave(t, inNamespaces(t, "sourceaddress.sh"), "block 1", "block 2")
+	clitest.MustContain(t, inNamespaces(t, "sourceaddress.sh"), "block 1", "block 2")
 }
 
 // A node cannot start on a completely full disk, so the advice must not involve a restart.
 func TestAdviceForAFullDisk(t *testing.T) {
 	out := inNamespaces(t, "fulldisk.sh")
-	clitest.MustHave(t, out, "Next: Free space", "might fail to restart", "block 2")
+	clitest.MustContain(t, out, "Next: Free space", "might fail to restart", "block 2")
 	if strings.Contains(out, "restart") {
 		t.Errorf("the advice mentions a restart:\n%s", out)
 	}

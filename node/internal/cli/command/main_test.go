@@ -59,21 +59,21 @@ func baton(t *testing.T, args ...string) (code int, stdout, stderr string) {
 	return clitest.Run(t, batonProgram(), args...)
 }
 
-func good(t *testing.T, args ...string) string {
+func mustSucceed(t *testing.T, args ...string) string {
 	t.Helper()
-	return clitest.Good(t, batonProgram(), args...)
+	return clitest.MustSucceed(t, batonProgram(), args...)
 }
 
-func refused(t *testing.T, args ...string) string {
+func mustFail(t *testing.T, args ...string) string {
 	t.Helper()
-	return clitest.Refused(t, batonProgram(), args...)
+	return clitest.MustFail(t, batonProgram(), args...)
 }
 
 // cluster initializes a new cluster, and returns its directory and the config file of its first node.
 func cluster(t *testing.T, args ...string) (dir, configFile string) {
 	t.Helper()
 	dir = filepath.Join(t.TempDir(), "cluster")
-	good(t, append([]string{"init", "--out", dir}, args...)...)
+	mustSucceed(t, append([]string{"init", "--out", dir}, args...)...)
 	return dir, filepath.Join(dir, "node1", "config.json")
 }
 
@@ -90,7 +90,7 @@ func TestEveryCommandHasHelp(t *testing.T) {
 	seen := 0
 	walk = func(path []string) {
 		seen++
-		clitest.MustHave(t, good(t, append(path, "--help")...), "Usage:", "baton "+strings.Join(path, " "))
+		clitest.MustContain(t, mustSucceed(t, append(path, "--help")...), "Usage:", "baton "+strings.Join(path, " "))
 		cmd, _, err := root.Find(path)
 		if err != nil {
 			t.Fatal(err)
@@ -108,7 +108,7 @@ func TestEveryCommandHasHelp(t *testing.T) {
 	if seen < 15 {
 		t.Errorf("only %d commands", seen)
 	}
-	clitest.MustHave(t, good(t), "Usage:", "init", "status")
+	clitest.MustContain(t, mustSucceed(t), "Usage:", "init", "status")
 }
 
 func TestUsageErrorsAreOneLine(t *testing.T) {
@@ -171,7 +171,7 @@ func TestUsageErrorsAreOneLine(t *testing.T) {
 		{"tx send --api http://x --key k --message []", "--message"},
 		{"tx send --api http://x --key k --message {}", "--message"},
 	} {
-		clitest.MustHave(t, refused(t, strings.Fields(tt.args)...), tt.want)
+		clitest.MustContain(t, mustFail(t, strings.Fields(tt.args)...), tt.want)
 	}
 	if _, err := os.Stat("x"); err == nil {
 		t.Error("a refused init wrote something")
@@ -179,9 +179,9 @@ func TestUsageErrorsAreOneLine(t *testing.T) {
 }
 
 func TestVersion(t *testing.T) {
-	clitest.MustHave(t, good(t, "version"), "baton dev (go")
+	clitest.MustContain(t, mustSucceed(t, "version"), "baton dev (go")
 	var v map[string]string
-	clitest.ReadJSON(t, good(t, "version", "--json"), &v)
+	clitest.ReadJSON(t, mustSucceed(t, "version", "--json"), &v)
 	if v["version"] != "dev" {
 		t.Errorf("version = %v", v)
 	}
@@ -189,7 +189,7 @@ func TestVersion(t *testing.T) {
 
 func TestInitAndConfigCheck(t *testing.T) {
 	dir, conf := cluster(t, "--nodes", "5", "--base-port", "8000", "--chain-id", "here", "--listeners", "2/3")
-	clitest.MustHave(t, good(t, "config", "check", "--config", conf), "node1", "cluster size 5", "here")
+	clitest.MustContain(t, mustSucceed(t, "config", "check", "--config", conf), "node1", "cluster size 5", "here")
 	var res struct {
 		OK      bool   `json:"ok"`
 		ChainID string `json:"chain_id"`
@@ -200,17 +200,17 @@ func TestInitAndConfigCheck(t *testing.T) {
 			} `json:"api"`
 		} `json:"config"`
 	}
-	clitest.ReadJSON(t, good(t, "config", "check", "--json", "--config", filepath.Join(dir, "node5/config.json")), &res)
+	clitest.ReadJSON(t, mustSucceed(t, "config", "check", "--json", "--config", filepath.Join(dir, "node5/config.json")), &res)
 	if !res.OK || res.ChainID != "here" || res.Config.ID != "node5" || res.Config.API.Listen != "127.0.0.1:8042" {
 		t.Errorf("config check = %+v", res)
 	}
-	clitest.MustHave(t, refused(t, "init", "--out", dir), dir, "not empty")
+	clitest.MustContain(t, mustFail(t, "init", "--out", dir), dir, "not empty")
 
 	var made struct {
 		Configs []string `json:"configs"`
 		APIURLs []string `json:"api_urls"`
 	}
-	clitest.ReadJSON(t, good(t, "init", "--json", "--hosts", "10.0.0.1,10.0.0.2", "--out",
+	clitest.ReadJSON(t, mustSucceed(t, "init", "--json", "--hosts", "10.0.0.1,10.0.0.2", "--out",
 		filepath.Join(t.TempDir(), "h")),
 		&made)
 	if len(made.Configs) != 2 || made.APIURLs[1] != "http://10.0.0.2:7002" {
@@ -237,7 +237,7 @@ func TestInitPrintsStartCommands(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := filepath.Join(t.TempDir(), "new")
-			clitest.MustHave(t, good(t, append([]string{"init", "--out", dir}, tt.args...)...),
+			clitest.MustContain(t, mustSucceed(t, append([]string{"init", "--out", dir}, tt.args...)...),
 				strings.ReplaceAll(tt.want, "DIR", dir)+"\n")
 		})
 	}
@@ -245,8 +245,8 @@ func TestInitPrintsStartCommands(t *testing.T) {
 
 func TestConfigCheckErrors(t *testing.T) {
 	for name, tt := range map[string]struct {
-		spoil func(dir, conf string) error
-		want  []string
+		corrupt func(dir, conf string) error
+		want    []string
 	}{
 		"unknown key": {
 			func(_, conf string) error { return replace(conf, `"raftify": {`, `"raftify": {"bind_prot": 1,`) },
@@ -288,10 +288,10 @@ func TestConfigCheckErrors(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir, conf := cluster(t)
-			if err := tt.spoil(dir, conf); err != nil {
+			if err := tt.corrupt(dir, conf); err != nil {
 				t.Fatal(err)
 			}
-			clitest.MustHave(t, refused(t, "config", "check", "--config", conf), tt.want...)
+			clitest.MustContain(t, mustFail(t, "config", "check", "--config", conf), tt.want...)
 		})
 	}
 }
@@ -312,36 +312,36 @@ func replace(path string, pairs ...string) error {
 func TestConfigCheckEnvironment(t *testing.T) {
 	_, conf := cluster(t)
 	t.Setenv("BATON_API_LISTEN", "nowhere")
-	clitest.MustHave(t, refused(t, "config", "check", "--config", conf), "api.listen is \"nowhere\"")
+	clitest.MustContain(t, mustFail(t, "config", "check", "--config", conf), "api.listen is \"nowhere\"")
 }
 
 func TestKeys(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "me.json")
-	pub := strings.TrimSpace(good(t, "key", "new", "--out", path))
+	pub := strings.TrimSpace(mustSucceed(t, "key", "new", "--out", path))
 	if len(pub) != 64 {
 		t.Errorf("public key %q", pub)
 	}
-	if shown := strings.TrimSpace(good(t, "key", "show", "--key", path)); shown != pub {
+	if shown := strings.TrimSpace(mustSucceed(t, "key", "show", "--key", path)); shown != pub {
 		t.Errorf("shown %q, made %q", shown, pub)
 	}
-	var shown publicKey
-	clitest.ReadJSON(t, good(t, "key", "show", "--json", "--key", path), &shown)
-	if shown != (publicKey{Type: "ed25519", PublicKey: pub, File: path}) {
+	var shown publicKeyInfo
+	clitest.ReadJSON(t, mustSucceed(t, "key", "show", "--json", "--key", path), &shown)
+	if shown != (publicKeyInfo{Type: "ed25519", PublicKey: pub, File: path}) {
 		t.Errorf("shown %+v", shown)
 	}
 	before, _ := os.ReadFile(path)
-	clitest.MustHave(t, refused(t, "key", "new", "--out", path), path, "will not be overwritten")
+	clitest.MustContain(t, mustFail(t, "key", "new", "--out", path), path, "will not be overwritten")
 	if after, _ := os.ReadFile(path); !bytes.Equal(before, after) {
 		t.Error("the key was overwritten")
 	}
 	if err := os.Chmod(path, 0o644); err != nil {
 		t.Fatal(err)
 	}
-	clitest.MustHave(t, refused(t, "key", "show", "--key", path), path, "chmod 600")
+	clitest.MustContain(t, mustFail(t, "key", "show", "--key", path), path, "chmod 600")
 
 	printed := filepath.Join(t.TempDir(), "printed.json")
-	if err := os.WriteFile(printed, []byte(good(t, "key", "new")), 0o600); err != nil {
+	if err := os.WriteFile(printed, []byte(mustSucceed(t, "key", "new")), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	good(t, "key", "show", "--key", printed)
+	mustSucceed(t, "key", "show", "--key", printed)
 }

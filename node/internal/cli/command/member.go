@@ -28,15 +28,15 @@ func newMemberListCmd(p *Program) *cobra.Command {
 			if err := admin.Call(cmd.Context(), http.MethodGet, "/status", nil, &status); err != nil {
 				return err
 			}
-			return output.Result(cmd, admin.asJSON, api.MembersOf(status), "%s", membersText(&status))
+			return output.Result(cmd, admin.asJSON, api.MembersOf(status), "%s", formatMembers(&status))
 		},
 	}
 	admin.add(cmd, p)
 	return cmd
 }
 
-// membersText returns a table of the members, sorted by id, and a line for each invited or removed node.
-func membersText(s *api.Status) string {
+// formatMembers returns a table of the members, sorted by id, and a line for each invited or removed node.
+func formatMembers(s *api.Status) string {
 	members := slices.Clone(s.Members)
 	slices.SortFunc(members, func(a, b api.Member) int { return cmp.Compare(a.ID, b.ID) })
 	var top block.Height
@@ -65,7 +65,7 @@ func membersText(s *api.Status) string {
 		})
 	}
 	var b strings.Builder
-	b.WriteString(table(rows))
+	b.WriteString(formatTable(rows))
 	for i, id := range s.Invited {
 		key := "-"
 		if i < len(s.InvitedKeys) {
@@ -115,24 +115,24 @@ func (c *memberChange) outcome(m api.Members) string {
 	id := c.req.ID
 	switch {
 	case c.req.Op == api.MemberLeave:
-		return fmt.Sprintf("this node is no longer a voter: %s; %s member promote makes it a voter again", tolerance(m),
+		return fmt.Sprintf("this node is no longer a voter: %s; %s member promote makes it a voter again", formatFaultTolerance(m),
 			c.admin.program.Program)
 	case c.req.Op == api.MemberRemove:
-		return id + " is removed: " + tolerance(m)
-	case c.req.Op == api.MemberAdd && operator.Silent(m, id) && c.req.Key == "":
+		return id + " is removed: " + formatFaultTolerance(m)
+	case c.req.Op == api.MemberAdd && operator.IsUnresponsive(m, id) && c.req.Key == "":
 		return id + " is a member, but is not responding. Its key has not changed"
-	case c.req.Op == api.MemberAdd && operator.Silent(m, id):
+	case c.req.Op == api.MemberAdd && operator.IsUnresponsive(m, id):
 		return id + " is a member with this key, but is not responding: check that the node is running"
-	case c.req.Op == api.MemberPromote, operator.Votes(m, id):
-		return id + " is a voter: " + tolerance(m)
+	case c.req.Op == api.MemberPromote, operator.IsVoter(m, id):
+		return id + " is a voter: " + formatFaultTolerance(m)
 	case slices.Contains(m.Invited, id):
 		return id + " may join: start it now; it joins as a learner, and becomes a voter once it has caught up"
 	}
 	return id + " is a learner, and becomes a voter when it has caught up"
 }
 
-// tolerance describes the cluster's fault tolerance, for example "3 voters, 1 may fail".
-func tolerance(m api.Members) string {
+// formatFaultTolerance describes the cluster's fault tolerance, for example "3 voters, 1 may fail".
+func formatFaultTolerance(m api.Members) string {
 	voters := 0
 	for _, x := range m.Members {
 		if x.Voter {

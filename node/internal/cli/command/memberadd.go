@@ -99,9 +99,9 @@ func (c *memberAdd) addWithFiles(cmd *cobra.Command) error {
 	if len(c.hosts) != len(ids) || len(c.outs) != len(ids) {
 		return errors.New("specify one --host and one --out for each --id")
 	}
-	var nodes []config.NewNode
+	var nodes []config.NodeSpec
 	for i, id := range ids {
-		nodes = append(nodes, config.NewNode{ID: id, Host: c.hosts[i], Out: c.outs[i]})
+		nodes = append(nodes, config.NodeSpec{ID: id, Host: c.hosts[i], Out: c.outs[i]})
 	}
 	if c.filesOnly {
 		return c.writeFilesOnly(cmd, nodes)
@@ -119,13 +119,13 @@ func (c *memberAdd) addWithFiles(cmd *cobra.Command) error {
 			continue
 		}
 		fmt.Fprintf(&text, "%s may join. %s, and start the node there\n", x.ID,
-			copyText(&x.JoinResult))
-		notes = cmp.Or(notes, needsText(&x.JoinResult)+output.Lines("Note: ", x.Notes))
+			formatCopyStep(&x.JoinResult))
+		notes = cmp.Or(notes, formatRequirements(&x.JoinResult)+output.Lines("Note: ", x.Notes))
 	}
 	return output.Result(cmd, c.admin.asJSON, added, "%s%s", text.String(), notes)
 }
 
-func (c *memberAdd) writeFilesOnly(cmd *cobra.Command, nodes []config.NewNode) error {
+func (c *memberAdd) writeFilesOnly(cmd *cobra.Command, nodes []config.NodeSpec) error {
 	written, err := c.admin.WriteFiles(nodes)
 	if err != nil {
 		return err
@@ -134,24 +134,24 @@ func (c *memberAdd) writeFilesOnly(cmd *cobra.Command, nodes []config.NewNode) e
 	for _, x := range written {
 		fmt.Fprintf(&text, "wrote %s; %s has not been invited to the cluster\n", filepath.Dir(x.Config), x.ID)
 	}
-	return output.Result(cmd, c.admin.asJSON, written, "%s%s%s", text.String(), needsText(&written[0]),
+	return output.Result(cmd, c.admin.asJSON, written, "%s%s%s", text.String(), formatRequirements(&written[0]),
 		output.Lines("Note: ", written[0].Notes))
 }
 
-// copyText tells the operator where to copy a new node's files.
-func copyText(x *config.JoinResult) string {
+// formatCopyStep tells the operator where to copy a new node's files.
+func formatCopyStep(x *config.JoinResult) string {
 	host, _, _ := net.SplitHostPort(x.Gossip)
 	return fmt.Sprintf("Copy %s to %s on %s", filepath.Dir(x.Config), config.ServiceDir, host)
 }
 
-func needsText(res *config.JoinResult) string {
+func formatRequirements(res *config.JoinResult) string {
 	return output.Lines("the new machine also needs ", res.Needs)
 }
 
 func newMemberReplaceCmd(p *Program) *cobra.Command {
 	var (
 		admin adminFlags
-		next  config.NewNode
+		next  config.NodeSpec
 		force bool
 	)
 	cmd := &cobra.Command{
@@ -172,16 +172,16 @@ func newMemberReplaceCmd(p *Program) *cobra.Command {
 				return err
 			}
 			text := fmt.Sprintf("the old machine of %s is locked out. %s, and start the node there\n%s",
-				res.ID, copyText(&res.JoinResult), needsText(&res.JoinResult))
+				res.ID, formatCopyStep(&res.JoinResult), formatRequirements(&res.JoinResult))
 			if next.Host == "" {
 				text = fmt.Sprintf("the old key of %s is locked out. %s, and restart the node there\n",
-					res.ID, copyText(&res.JoinResult))
+					res.ID, formatCopyStep(&res.JoinResult))
 			}
 			if res.Stalls {
 				text = fmt.Sprintf("the old key of %s is locked out only once the node runs with its new key, "+
 					"because the cluster needs its vote to commit this change.\n"+
 					"Stop that node now. %s, and start it with its old data directory.\n"+
-					"The chain stalls until then\n", res.ID, copyText(&res.JoinResult))
+					"The chain stalls until then\n", res.ID, formatCopyStep(&res.JoinResult))
 			}
 			return output.Result(cmd, admin.asJSON, res, "%s%s", text, output.Lines("Note: ", res.Notes))
 		},

@@ -22,24 +22,24 @@ func (s *site) stopNode(i int) {
 	}
 }
 
-// startAgain starts node i after stopNode.
-func (s *site) startAgain(i int) { s.nodes[i] = start(s.t, s.file(i, "config.json")) }
+// restartNode starts node i after stopNode.
+func (s *site) restartNode(i int) { s.nodes[i] = start(s.t, s.file(i, "config.json")) }
 
 // A cluster with a single voter, as a recovery leaves it, adds two machines before either of them starts. The new
 // machines reuse the ids of two removed nodes, with the addresses swapped.
-func TestAddInThePlaceOfRemovedNodes(t *testing.T) {
+func TestAddReplacesRemovedNodes(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
 	s := newSite(t, 3)
 	s.start()
-	until(t, s.on(0, "status"), "OK: 3 of 3 voters")
+	awaitOutput(t, s.on(0, "status"), "OK: 3 of 3 voters")
 	s.pay()
 	add := func(i int, host string) []string {
 		return s.on(0, fmt.Sprintf("member add --id node%d --host %s --out %s", i+1, host, s.file(i, "")))
 	}
-	until(t, add(1, ownHost()), "node2 is already a member", "member replace", "exit 1")
-	until(t, add(3, s.hosts[1]), "node2 already uses the address", "HOST:PORT", "exit 1")
+	awaitOutput(t, add(1, uniqueHost()), "node2 is already a member", "member replace", "exit 1")
+	awaitOutput(t, add(3, s.hosts[1]), "node2 already uses the address", "HOST:PORT", "exit 1")
 	for i := 2; i > 0; i-- {
 		id := fmt.Sprint("node", i+1)
 		eventually(t, id+" is removed", func() bool {
@@ -51,13 +51,13 @@ func TestAddInThePlaceOfRemovedNodes(t *testing.T) {
 	}
 
 	// The second command simulates a retry after a lost response.
-	until(t, add(1, s.hosts[2]), "node2 may join", "exit 0")
+	awaitOutput(t, add(1, s.hosts[2]), "node2 may join", "exit 0")
 	s.must(os.RemoveAll(s.file(1, "")))
-	until(t, add(1, s.hosts[2]), "node2 may join", "exit 0")
-	until(t, add(2, s.hosts[1]), "node3 may join", "exit 0")
-	s.startAgain(2)
-	s.startAgain(1)
-	until(t, s.on(0, "status"), "OK: 3 of 3 voters")
+	awaitOutput(t, add(1, s.hosts[2]), "node2 may join", "exit 0")
+	awaitOutput(t, add(2, s.hosts[1]), "node3 may join", "exit 0")
+	s.restartNode(2)
+	s.restartNode(1)
+	awaitOutput(t, s.on(0, "status"), "OK: 3 of 3 voters")
 	s.pay()
 	s.wantPaid(2)
 }
@@ -70,8 +70,8 @@ func TestFailedAddLeavesNoFiles(t *testing.T) {
 	s.pay()
 	out := filepath.Join(t.TempDir(), "node2")
 	long := strings.Repeat("abcdefghi.", 25) + "org"
-	clitest.MustHave(t, refused(t, s.on(0, "member add --id node2 --out "+out+" --host "+long)...), "you can repeat")
-	until(t, s.on(0, "member add --id node2 --out "+out+" --host "+ownHost()), "node2 may join", "exit 0")
+	clitest.MustContain(t, mustFail(t, s.on(0, "member add --id node2 --out "+out+" --host "+long)...), "you can repeat")
+	awaitOutput(t, s.on(0, "member add --id node2 --out "+out+" --host "+uniqueHost()), "node2 may join", "exit 0")
 }
 
 // replaceKey gives node i a new node key. It runs `member replace` without --host on the node with index at, copies the
@@ -79,7 +79,7 @@ func TestFailedAddLeavesNoFiles(t *testing.T) {
 func (s *site) replaceKey(at, i int, flags string, parts ...string) {
 	s.t.Helper()
 	s.writeNewKey(at, i, flags, parts...)
-	s.startAgain(i)
+	s.restartNode(i)
 }
 
 // writeNewKey is replaceKey, but leaves node i stopped.
@@ -87,7 +87,7 @@ func (s *site) writeNewKey(at, i int, flags string, parts ...string) {
 	s.t.Helper()
 	out := s.t.TempDir()
 	command := fmt.Sprintf("member replace --id node%d --out %s %s", i+1, out, flags)
-	until(s.t, s.on(at, command), append(parts, "is locked out", "exit 0")...)
+	awaitOutput(s.t, s.on(at, command), append(parts, "is locked out", "exit 0")...)
 	s.must(exec.CommandContext(s.t.Context(), "cp", "-pR", out+"/.", s.file(i, "")).Run())
 	s.stopNode(i)
 }
@@ -105,24 +105,24 @@ func TestLostDiskAfterNewNodeKeys(t *testing.T) {
 	}
 	s.start()
 	s.pay()
-	until(t, s.on(0, "key rotate-processor"), "exit 0")
+	awaitOutput(t, s.on(0, "key rotate-processor"), "exit 0")
 	for i := range s.hosts {
 		s.replaceKey((i+1)%3, i, "")
-		until(t, s.on(i, "status"), "OK: 3 of 3 voters")
+		awaitOutput(t, s.on(i, "status"), "OK: 3 of 3 voters")
 	}
 	s.pay()
 
 	s.stopNode(0)
 	s.must(errors.Join(os.RemoveAll(s.file(0, "data")), os.RemoveAll(s.file(0, "meta")),
 		os.Mkdir(s.file(0, "meta"), 0o700)))
-	s.startAgain(0)
-	until(t, s.on(0, "status"), "CUT OFF", "only outdated keys", "member replace --id node1 --out", "exit 2")
+	s.restartNode(0)
+	awaitOutput(t, s.on(0, "status"), "CUT OFF", "only outdated keys", "member replace --id node1 --out", "exit 2")
 	if _, out, _ := baton(t, s.on(0, "status")...); strings.Contains(out, "bootstrap") ||
 		strings.Contains(out, "restore") {
 		t.Errorf("wrong advice:\n%s", out)
 	}
 	s.replaceKey(1, 0, "")
-	until(t, s.on(0, "status"), "OK: 3 of 3 voters")
+	awaitOutput(t, s.on(0, "status"), "OK: 3 of 3 voters")
 	s.pay()
 	s.wantPaid(3)
 }
@@ -135,26 +135,26 @@ func TestNewNodeKeysWithAVoterDown(t *testing.T) {
 	}
 	s := newSite(t, 3)
 	s.start()
-	until(t, s.on(0, "status"), "OK: 3 of 3 voters")
-	until(t, s.on(0, "key rotate-processor"), "exit 0")
+	awaitOutput(t, s.on(0, "status"), "OK: 3 of 3 voters")
+	awaitOutput(t, s.on(0, "key rotate-processor"), "exit 0")
 	s.stopNode(2)
-	until(t, s.on(0, "status"), "WARNING: 2 of 3 voters")
+	awaitOutput(t, s.on(0, "status"), "WARNING: 2 of 3 voters")
 	replace := "member replace --id node2 --out " + t.TempDir()
-	until(t, s.on(0, replace), "use --force to accept that the chain stalls", "exit 1")
-	until(t, s.on(0, replace+" --force --host "+ownHost()), "too few healthy voters would remain (1,", "exit 1")
+	awaitOutput(t, s.on(0, replace), "use --force to accept that the chain stalls", "exit 1")
+	awaitOutput(t, s.on(0, replace+" --force --host "+uniqueHost()), "too few healthy voters would remain (1,", "exit 1")
 	for i := range 2 {
 		s.replaceKey(1-i, i, "--force", "The chain stalls")
 		s.pay()
-		key := strings.TrimSpace(good(t, "key", "show", "--key", s.file(i, "keys/node.json")))
-		until(t, s.on(1-i, "member list"), key)
+		key := strings.TrimSpace(mustSucceed(t, "key", "show", "--key", s.file(i, "keys/node.json")))
+		awaitOutput(t, s.on(1-i, "member list"), key)
 	}
 
-	s.startAgain(2)
-	until(t, s.on(2, "status"), "CUT OFF", "only outdated keys", "member replace --id node3 --out", "exit 2")
+	s.restartNode(2)
+	awaitOutput(t, s.on(2, "status"), "CUT OFF", "only outdated keys", "member replace --id node3 --out", "exit 2")
 	s.writeNewKey(0, 2, "")
 	s.must(os.Remove(s.file(2, "node3.peers.json")))
-	until(t, s.on(2, "reinit"), "is empty", "exit 0")
-	s.startAgain(2)
-	until(t, s.on(2, "status"), "OK: 3 of 3 voters")
+	awaitOutput(t, s.on(2, "reinit"), "is empty", "exit 0")
+	s.restartNode(2)
+	awaitOutput(t, s.on(2, "status"), "OK: 3 of 3 voters")
 	s.wantPaid(2)
 }

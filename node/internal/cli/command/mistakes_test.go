@@ -97,7 +97,7 @@ func (c *oopsCluster) setDate(date string) { c.ok(os.WriteFile(c.date, []byte(da
 func (c *oopsCluster) send(from *client.Sender, m any) (client.Receipt, error) {
 	text, err := chain.EncodeMessage(newOops(""), m)
 	c.ok(err)
-	ctx, cancel := context.WithTimeout(c.Context(), patience)
+	ctx, cancel := context.WithTimeout(c.Context(), waitTimeout)
 	defer cancel()
 	return from.Send(ctx, text)
 }
@@ -131,7 +131,7 @@ func (c *oopsCluster) pays() block.Height {
 
 func (c *oopsCluster) await(what string, holds func() (bool, error)) {
 	c.Helper()
-	c.ok(launch.Await(c.Context(), patience, what, holds))
+	c.ok(launch.Await(c.Context(), waitTimeout, what, holds))
 }
 
 // allHave waits until the given nodes, or by default all processors, are ready and have reached height h.
@@ -144,7 +144,7 @@ func (c *oopsCluster) allHave(h block.Height, nodes ...*launch.Node) {
 		c.await(fmt.Sprint("block ", h, " on ", n.ID), func() (bool, error) {
 			var s api.Status
 			_, notReady := n.Get(c.Context(), "/readyz")
-			err := errors.Join(notReady, n.GetJSON(c.Context(), patience, "/v1/status", &s))
+			err := errors.Join(notReady, n.GetJSON(c.Context(), waitTimeout, "/v1/status", &s))
 			return s.Height >= h, err
 		})
 	}
@@ -193,12 +193,12 @@ func TestMistakeDate(t *testing.T) {
 	dated := c.do("date")
 	c.allHave(dated.Height, first, second)
 	launch.Kill(first)
-	_, err := second.Terminate(t.Context(), patience)
+	_, err := second.Terminate(t.Context(), waitTimeout)
 	c.ok(err)
 	c.setDate("Tuesday")
 
-	verdict := clitest.Refused(t, c.program, "block", "verify", "--execute", "--config", second.Config)
-	clitest.MustHave(t, verdict, fmt.Sprint("block ", dated.Height), dated.Hash.String(), `notes\x00vdate`,
+	verdict := clitest.MustFail(t, c.program, "block", "verify", "--execute", "--config", second.Config)
+	clitest.MustContain(t, verdict, fmt.Sprint("block ", dated.Height), dated.Hash.String(), `notes\x00vdate`,
 		"Monday", "Tuesday", "nondeterminism", "is intact")
 
 	c.ok(launch.Start(second, late))
@@ -217,7 +217,7 @@ func TestMistakeDate(t *testing.T) {
 	c.ok(errors.Join(replica.Configure("sync", "mode", "block"), replica.Start()))
 	c.await("the end of the replica", func() (bool, error) { return !replica.Running(), nil })
 	advice := launch.Tail(replica.Log, 1)
-	clitest.MustHave(t, advice, dated.Hash.String(), "nondeterminism", "keep the data directory")
+	clitest.MustContain(t, advice, dated.Hash.String(), "nondeterminism", "keep the data directory")
 	var keys map[string]any
 	c.ok(json.Unmarshal([]byte(regexp.MustCompile(`\{"mode.*\}\}`).FindString(advice)), &keys))
 	c.ok(errors.Join(replica.Configure("sync", "mode", keys["mode"]), replica.Configure("sync", "pin", keys["pin"]),
@@ -229,7 +229,7 @@ func TestMistakeDate(t *testing.T) {
 	c.setDate("Thursday")
 	backup, copied := filepath.Join(t.TempDir(), "backup"), filepath.Join(t.TempDir(), "data")
 	c.command(first, "block", "export", "--state", "--out", backup)
-	clitest.Good(t, c.program, "block", "import", "--in", backup, "--data-dir", copied, "--genesis",
+	clitest.MustSucceed(t, c.program, "block", "import", "--in", backup, "--data-dir", copied, "--genesis",
 		filepath.Join(first.Dir, "..", "genesis.json"))
 
 	c.allHave(c.do("date").Height)
@@ -282,7 +282,7 @@ func TestMistakeExit(t *testing.T) {
 	c.allHave(c.pays())
 
 	first := c.processors[0]
-	clitest.MustHave(t, clitest.Refused(t, c.program, "message", "disable", chain.AddKey, "--config", first.Config),
+	clitest.MustContain(t, clitest.MustFail(t, c.program, "message", "disable", chain.AddKey, "--config", first.Config),
 		"not a message type of the application", "do, later")
 	c.command(first, "message", "disable", "later")
 	c.shows(`disabled.*: later`)
@@ -311,7 +311,7 @@ func TestMistakeLatePanic(t *testing.T) {
 		})
 	}
 	var s api.Status
-	c.ok(c.processors[1].GetJSON(t.Context(), patience, "/v1/status", &s))
+	c.ok(c.processors[1].GetJSON(t.Context(), waitTimeout, "/v1/status", &s))
 	c.ok(syscall.Kill(s.PID, syscall.SIGKILL))
 	c.shows(`(?s)^OK.*node2.*process died at .*: signal: killed`)
 	history(`node2.* exits unexpectedly: signal: killed`)
@@ -358,9 +358,9 @@ func TestMistakeQuery(t *testing.T) {
 				return false, err
 			}
 			defer resp.Body.Close() //nolint:errcheck // only read from
-			var answer bytes.Buffer
-			_, err = answer.ReadFrom(resp.Body)
-			return resp.StatusCode == status && strings.Contains(answer.String(), text), err
+			var response bytes.Buffer
+			_, err = response.ReadFrom(resp.Body)
+			return resp.StatusCode == status && strings.Contains(response.String(), text), err
 		})
 	}
 	request("GET", "/v1/app/ask?what=loop", "", 503, "has not returned")
@@ -425,7 +425,7 @@ func TestMistakesInTheStatus(t *testing.T) {
 		c.ok(err)
 		metrics = append(metrics, text...)
 	}
-	clitest.MustHave(t, string(metrics), `baton_messages_total{result="rejected",type="do"}`,
+	clitest.MustContain(t, string(metrics), `baton_messages_total{result="rejected",type="do"}`,
 		`baton_messages_total{result="included",type="transfer"}`, `baton_oracle_fetches_total{result="failed"}`)
 
 	for _, n := range c.processors {
@@ -457,7 +457,7 @@ func TestMistakeDeletedFiles(t *testing.T) {
 	}
 	c.shows(`(?s)(deleted or replaced.*){3}block export.*reinit`)
 	c.command(c.processors[0], "block", "export", "--out", filepath.Join(t.TempDir(), "backup"))
-	clitest.MustHave(t, clitest.Refused(t, c.program, "reinit", "--force", "--config", c.processors[0].Config),
+	clitest.MustContain(t, clitest.MustFail(t, c.program, "reinit", "--force", "--config", c.processors[0].Config),
 		"in use")
 	for _, n := range c.processors {
 		for _, other := range c.processors { // reinit may ask any of them
@@ -467,7 +467,7 @@ func TestMistakeDeletedFiles(t *testing.T) {
 			})
 		}
 		c.command(n, "check", "--stop", n.ID)
-		_, err := n.Terminate(t.Context(), patience)
+		_, err := n.Terminate(t.Context(), waitTimeout)
 		c.ok(err)
 		c.command(n, "reinit")
 		c.ok(n.Start())

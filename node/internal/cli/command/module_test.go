@@ -13,21 +13,21 @@ import (
 func TestMissingModules(t *testing.T) {
 	bare := New("baton", nil, chain.Ledger{})
 	dir, conf := cluster(t, "--indexers", "1")
-	clitest.Good(t, bare, "config", "check", "--config", conf)
+	clitest.MustSucceed(t, bare, "config", "check", "--config", conf)
 	for _, name := range []string{"bridge", "demo"} {
-		clitest.MustHave(t, clitest.Refused(t, bare, name), "unknown command")
+		clitest.MustContain(t, clitest.MustFail(t, bare, name), "unknown command")
 	}
-	clitest.MustHave(t, clitest.Refused(t, bare, "version", "--versions", "renamed"), "unknown flag")
-	good(t, "version", "--versions", "renamed")
+	clitest.MustContain(t, clitest.MustFail(t, bare, "version", "--versions", "renamed"), "unknown flag")
+	mustSucceed(t, "version", "--versions", "renamed")
 	key := filepath.Join(t.TempDir(), "backup.key")
-	good(t, "key", "backup", "--genesis", filepath.Join(conf, "../../genesis.json"), "--out", key)
-	clitest.MustHave(t, clitest.Refused(t, bare, "backup", "verify", "--key", key, "--from", "s3://bucket"),
+	mustSucceed(t, "key", "backup", "--genesis", filepath.Join(conf, "../../genesis.json"), "--out", key)
+	clitest.MustContain(t, clitest.MustFail(t, bare, "backup", "verify", "--key", key, "--from", "s3://bucket"),
 		"s3://bucket", "node/modules/s3")
-	clitest.MustHave(t, clitest.Refused(t, bare, "init", "--out", t.TempDir(), "--indexers", "1"), "node/modules/index")
-	clitest.MustHave(t, clitest.Refused(t, bare, "tx", "withdraw", "--api", "x"), `unknown command "withdraw"`)
+	clitest.MustContain(t, clitest.MustFail(t, bare, "init", "--out", t.TempDir(), "--indexers", "1"), "node/modules/index")
+	clitest.MustContain(t, clitest.MustFail(t, bare, "tx", "withdraw", "--api", "x"), `unknown command "withdraw"`)
 	indexer := filepath.Join(dir, "indexer1", "config.json")
 	for _, command := range [][]string{{"config", "check"}, {"run", "--no-supervise", "--allow-debugger"}} {
-		clitest.MustHave(t, clitest.Refused(t, bare, append(command, "--config", indexer)...),
+		clitest.MustContain(t, clitest.MustFail(t, bare, append(command, "--config", indexer)...),
 			"index.database", "node/modules/index")
 	}
 
@@ -39,5 +39,5 @@ func TestMissingModules(t *testing.T) {
 	if err := os.WriteFile(path, append([]byte(`{"bridges":[{}],`), genesis[1:]...), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	clitest.MustHave(t, clitest.Refused(t, bare, "config", "check", "--config", conf), "bridges", "node/modules/bridge")
+	clitest.MustContain(t, clitest.MustFail(t, bare, "config", "check", "--config", conf), "bridges", "node/modules/bridge")
 }

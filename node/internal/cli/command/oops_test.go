@@ -87,7 +87,7 @@ func (workingOops) Work(ctx context.Context, _ json.RawMessage, send func(contex
 
 func makeMistake(ctx *chain.Context, m mistake) (err error) {
 	if what, ok := strings.CutPrefix(m.What, "later "); ok {
-		_, err := ctx.At(ctx.Time(), laterMistake{what})
+		_, err := ctx.Schedule(ctx.Time(), laterMistake{what})
 		return err
 	}
 	switch m.What {
@@ -115,13 +115,13 @@ func makeMistake(ctx *chain.Context, m mistake) (err error) {
 		for time.Now().Year() > 0 { //nolint:revive // that is the mistake
 		}
 	case "again":
-		_, err = ctx.At(ctx.Time(), laterMistake(m))
+		_, err = ctx.Schedule(ctx.Time(), laterMistake(m))
 	case "credit":
 		return chain.NewValue[struct{ Credits uint64 }]("user").Set(ctx, struct{ Credits uint64 }{4})
 	case "load":
 		_, err = ctx.Load("price")
 	case "odds":
-		return chain.RejectForNow("odds_fell", "the odds are %d now", 2)
+		return chain.RejectRetryable("odds_fell", "the odds are %d now", 2)
 	default:
 		return ctx.Emit("said", m)
 	}
@@ -132,7 +132,7 @@ func (oops) Fetch(context.Context, json.RawMessage, string) ([]byte, error) {
 	return nil, errors.New("the config has no feed")
 }
 
-func (oops) CheckAnswer(chain.Reader, string, []byte) error { return nil }
+func (oops) CheckResponse(chain.Reader, string, []byte) error { return nil }
 
 func (oops) IndexSchema() []string {
 	return []string{`CREATE TABLE said (what TEXT CHECK (what <> 'taboo'))`}

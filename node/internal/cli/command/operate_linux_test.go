@@ -14,9 +14,9 @@ import (
 	"github.com/baton-ha/baton/node/internal/cli/clitest"
 )
 
-// until repeats a command until its output contains all of parts. The exit status is appended to the output as a final
-// line, such as "exit 0".
-func until(t *testing.T, args []string, parts ...string) {
+// awaitOutput repeats a command until its output contains all of parts. The exit status is appended to the output as a
+// final line, such as "exit 0".
+func awaitOutput(t *testing.T, args []string, parts ...string) {
 	t.Helper()
 	var out bytes.Buffer
 	done := false
@@ -35,11 +35,11 @@ func until(t *testing.T, args []string, parts ...string) {
 
 // This test runs the everyday operator commands against three node processes. Commands are retried, because an election
 // can happen at any time on a busy machine.
-func TestOperatorsCommands(t *testing.T) {
+func TestOperatorCommands(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
-	hosts := []string{ownHost(), ownHost(), ownHost()}
+	hosts := []string{uniqueHost(), uniqueHost(), uniqueHost()}
 	dir, _ := cluster(t, "--hosts", strings.Join(hosts, ","))
 	confs := make([]string, 3)
 	nodes := make([]*running, 3)
@@ -55,104 +55,104 @@ func TestOperatorsCommands(t *testing.T) {
 	}
 	well := func(parts ...string) {
 		t.Helper()
-		until(t, on(0, "status"), append(parts, ": 3 of 3 voters, 1 more may fail")...)
-		until(t, on(0, "check --stop node1"), "is safe to stop; that leaves 2 of 3 voters", "exit 0")
+		awaitOutput(t, on(0, "status"), append(parts, ": 3 of 3 voters, 1 more may fail")...)
+		awaitOutput(t, on(0, "check --stop node1"), "is safe to stop; that leaves 2 of 3 voters", "exit 0")
 	}
 	nodes[0] = start(t, confs[0])
-	until(t, on(0, "status"), "NO CLUSTER", "Missing: node2 ("+hosts[1], "exit 2")
-	until(t, on(1, "doctor"), "not running, and its ports are free", "node1 disk", "unreachable: ", "exit 2")
+	awaitOutput(t, on(0, "status"), "NO CLUSTER", "Missing: node2 ("+hosts[1], "exit 2")
+	awaitOutput(t, on(1, "doctor"), "not running, and its ports are free", "node1 disk", "unreachable: ", "exit 2")
 	nodes[1], nodes[2] = start(t, confs[1]), start(t, confs[2])
 	well("OK: ", "exit 0")
-	until(t, on(0, "doctor"), "node3 -> node2  round trip", "node2 clock", "raftify.performance should be at least")
+	awaitOutput(t, on(0, "doctor"), "node3 -> node2  round trip", "node2 clock", "raftify.performance should be at least")
 
 	// A stopped node's config can be compared with the cluster's. reinit succeeds only if the cluster does not need the
 	// node's data.
-	clitest.MustHave(t, refused(t, on(2, "reinit")...), "stop the node first")
+	clitest.MustContain(t, mustFail(t, on(2, "reinit")...), "stop the node first")
 	stop(2)
-	until(t, on(0, "status"), "WARNING: 2 of 3 voters, no more may fail. Not responding: node3 ("+hosts[2], "exit 1")
-	until(t, on(0, "check --voter node2 --json"), `"healthy_voter": true`, "exit 0")
-	until(t, on(0, "check --voter node3"), "node3 is not a healthy voter", "does not respond", "exit 1")
-	until(t, on(0, "check --stop node2"), "do not stop node2", "node3 ("+hosts[2]+":7000) does not respond", "exit 1")
-	until(t, on(1, "member leave"), "no majority", "does not respond", "exit 1")
+	awaitOutput(t, on(0, "status"), "WARNING: 2 of 3 voters, no more may fail. Not responding: node3 ("+hosts[2], "exit 1")
+	awaitOutput(t, on(0, "check --voter node2 --json"), `"healthy_voter": true`, "exit 0")
+	awaitOutput(t, on(0, "check --voter node3"), "node3 is not a healthy voter", "does not respond", "exit 1")
+	awaitOutput(t, on(0, "check --stop node2"), "do not stop node2", "node3 ("+hosts[2]+":7000) does not respond", "exit 1")
+	awaitOutput(t, on(1, "member leave"), "no majority", "does not respond", "exit 1")
 	if err := replace(confs[2], `"performance": 1`, `"performance": 2`); err != nil {
 		t.Fatal(err)
 	}
-	until(t, on(2, "config check"), "compared with node1, node2", "raftify.performance is 1, but 2 in the local config", "exit 0")
-	until(t, on(0, "pause --for 10m"), "paused until", "exit 0")
-	until(t, on(2, "reinit"), "refusing to reset the data directory: no node", "run `resume` first", "exit 1")
-	until(t, on(1, "resume"), "resumed", "exit 0")
+	awaitOutput(t, on(2, "config check"), "compared with node1, node2", "raftify.performance is 1, but 2 in the local config", "exit 0")
+	awaitOutput(t, on(0, "pause --for 10m"), "paused until", "exit 0")
+	awaitOutput(t, on(2, "reinit"), "refusing to reset the data directory: no node", "run `resume` first", "exit 1")
+	awaitOutput(t, on(1, "resume"), "resumed", "exit 0")
 	stop(1)
-	until(t, on(0, "status"), "NO LEADER for", "1 of 3 voters responding", "baton recover", "exit 2")
-	clitest.MustHave(t, refused(t, on(2, "reinit")...), "the cluster may need")
+	awaitOutput(t, on(0, "status"), "NO LEADER for", "1 of 3 voters responding", "baton recover", "exit 2")
+	clitest.MustContain(t, mustFail(t, on(2, "reinit")...), "the cluster may need")
 	nodes[1] = start(t, confs[1])
-	until(t, on(2, "reinit"), "is empty", "exit 0")
+	awaitOutput(t, on(2, "reinit"), "is empty", "exit 0")
 	if old, _ := filepath.Glob(filepath.Join(dir, "node3/data.old-*/*")); len(old) == 0 {
 		t.Error("the old data directory is gone")
 	}
 	nodes[2] = start(t, confs[2])
-	until(t, on(0, "history"), "node3 ("+hosts[2]+":7000) becomes a voter", "stops on request", "are resumed")
+	awaitOutput(t, on(0, "history"), "node3 ("+hosts[2]+":7000) becomes a voter", "stops on request", "are resumed")
 	well()
 
-	clitest.MustHave(t, refused(t, on(1, "member move --host nosuch.invalid")...), "was not moved", "nosuch.invalid")
-	moved := ownHost()
-	until(t, on(1, "member move --host "+moved), "restart it there", "exit 0")
+	clitest.MustContain(t, mustFail(t, on(1, "member move --host nosuch.invalid")...), "was not moved", "nosuch.invalid")
+	moved := uniqueHost()
+	awaitOutput(t, on(1, "member move --host "+moved), "restart it there", "exit 0")
 	stop(1)
 	nodes[1] = start(t, confs[1])
 	well(moved + ":7000")
 	stop(1)
-	moved = ownHost() // this time the node is moved while it is stopped
-	clitest.MustHave(t, good(t, on(1, "member move --host "+moved)...), "restart it there, and run this command again")
+	moved = uniqueHost() // this time the node is moved while it is stopped
+	clitest.MustContain(t, mustSucceed(t, on(1, "member move --host "+moved)...), "restart it there, and run this command again")
 	nodes[1] = start(t, confs[1])
-	until(t, on(1, "member move --host "+moved), "restart it there\n", "exit 0")
+	awaitOutput(t, on(1, "member move --host "+moved), "restart it there\n", "exit 0")
 	well(moved + ":7000")
 
-	other, out := ownHost(), filepath.Join(t.TempDir(), "new")
+	other, out := uniqueHost(), filepath.Join(t.TempDir(), "new")
 	well("OK: ")
-	clitest.MustHave(t, refused(t, on(0, "member replace --id node3 --host "+other+" --out "+out)...), "and healthy")
-	until(t, on(0, "member replace --force --id node3 --host "+other+" --out "+out), "exit 0")
-	until(t, on(2, "status"), "REMOVED: this node's key is refused", "exit 2")
+	clitest.MustContain(t, mustFail(t, on(0, "member replace --id node3 --host "+other+" --out "+out)...), "and healthy")
+	awaitOutput(t, on(0, "member replace --force --id node3 --host "+other+" --out "+out), "exit 0")
+	awaitOutput(t, on(2, "status"), "REMOVED: this node's key is refused", "exit 2")
 	stop(2)
-	until(t, on(0, "member add --id node3"), "node3", "is not responding", "exit 0")
-	clitest.MustHave(t, refused(t, on(0, "member add --id node3 --wait 1ms")...), "node3 is still not a voter after")
+	awaitOutput(t, on(0, "member add --id node3"), "node3", "is not responding", "exit 0")
+	clitest.MustContain(t, mustFail(t, on(0, "member add --id node3 --wait 1ms")...), "node3 is still not a voter after")
 	confs[2] = filepath.Join(out, "config.json")
 	nodes[2] = start(t, confs[2])
 	well(other + ":7000")
-	until(t, on(0, "config check"), "compared with node2, node3", "exit 0")
+	awaitOutput(t, on(0, "config check"), "compared with node2, node3", "exit 0")
 
 	// All peer addresses in node1's config file are now outdated. The former machine of node3 is free for a new node.
 	writeFiles := func() {
 		t.Helper()
 		out := filepath.Join(t.TempDir(), "node4")
-		good(t, on(0, "member add --files-only --id node4 --host "+hosts[2]+" --out "+out)...)
+		mustSucceed(t, on(0, "member add --files-only --id node4 --host "+hosts[2]+" --out "+out)...)
 		text, err := os.ReadFile(filepath.Join(out, "config.json"))
 		if err != nil {
 			t.Fatal(err)
 		}
-		key := strings.TrimSpace(good(t, "key", "show", "--key", filepath.Join(confs[2], "../keys/node.json")))
-		clitest.MustHave(t, string(text), moved+":7000", moved+":7001", other+":7000", other+":7001", key)
-		until(t, on(1, "member list"), "key "+key)
+		key := strings.TrimSpace(mustSucceed(t, "key", "show", "--key", filepath.Join(confs[2], "../keys/node.json")))
+		clitest.MustContain(t, string(text), moved+":7000", moved+":7001", other+":7000", other+":7001", key)
+		awaitOutput(t, on(1, "member list"), "key "+key)
 	}
 	writeFiles()
 	stop(0)
 	writeFiles()
-	until(t, on(0, "config check"), "compared with node2, node3", "exit 0")
-	until(t, on(0, "reinit --delete"), "is empty", "exit 0")
+	awaitOutput(t, on(0, "config check"), "compared with node2, node3", "exit 0")
+	awaitOutput(t, on(0, "reinit --delete"), "is empty", "exit 0")
 	nodes[0] = start(t, confs[0])
 	well("OK: ")
 
 	// node2's config file contains an outdated address for the leader, and node2 has no record of the new address.
-	until(t, on(0, "leader transfer --to node3"), "node3 leads")
+	awaitOutput(t, on(0, "leader transfer --to node3"), "node3 leads")
 	stop(1)
-	until(t, on(1, "reinit --delete"), "is empty", "exit 0")
+	awaitOutput(t, on(1, "reinit --delete"), "is empty", "exit 0")
 	if err := os.Remove(filepath.Join(dir, "node2", "node2.peers.json")); err != nil {
 		t.Fatal(err)
 	}
 	nodes[1] = start(t, confs[1])
-	until(t, on(1, "status"), "OK: 3 of 3 voters")
+	awaitOutput(t, on(1, "status"), "OK: 3 of 3 voters")
 	for i := range nodes {
 		stop(i)
 	}
-	until(t, on(0, "history"), "the cluster is formed", "Events are missing from node2", "exit 0")
+	awaitOutput(t, on(0, "history"), "the cluster is formed", "Events are missing from node2", "exit 0")
 }
 
 // reinit refuses to delete a data directory that contains the processor key, because that may be the only copy.
@@ -164,7 +164,7 @@ func TestReinitKeepsKeys(t *testing.T) {
 		replace(conf, "keys/processor.json", "data/processor.json")); err != nil {
 		t.Fatal(err)
 	}
-	clitest.MustHave(t, refused(t, "reinit", "--force", "--delete", "--config", conf), "also contains "+key)
+	clitest.MustContain(t, mustFail(t, "reinit", "--force", "--delete", "--config", conf), "also contains "+key)
 }
 
 // reinit refuses to delete a data directory that contains an index, because that may be the only copy of old blocks.
@@ -175,16 +175,16 @@ func TestReinitKeepsIndex(t *testing.T) {
 		t.Fatal(err)
 	}
 	reinit := []string{"reinit", "--delete", "--config", filepath.Join(dir, "indexer1", "config.json")}
-	clitest.MustHave(t, refused(t, reinit...), "also contains "+index)
+	clitest.MustContain(t, mustFail(t, reinit...), "also contains "+index)
 	if err := os.Remove(index); err != nil {
 		t.Fatal(err)
 	}
-	good(t, reinit...)
+	mustSucceed(t, reinit...)
 }
 
 // index.database can refer to a file that contains the path of the index. If that file is missing, reinit cannot tell
 // where the index is, so it keeps the data directory.
-func TestReinitKeepsIndexThatAFileNames(t *testing.T) {
+func TestReinitKeepsIndexReferencedByFile(t *testing.T) {
 	dir, _ := cluster(t, "--indexers", "1")
 	dir = filepath.Join(dir, "indexer1")
 	index := filepath.Join(dir, "data", "own.sqlite")
@@ -194,15 +194,15 @@ func TestReinitKeepsIndexThatAFileNames(t *testing.T) {
 		t.Fatal(err)
 	}
 	reinit := []string{"reinit", "--delete", "--config", filepath.Join(dir, "config.json")}
-	clitest.MustHave(t, refused(t, reinit...), "refusing to reset the data directory", "index.database")
+	clitest.MustContain(t, mustFail(t, reinit...), "refusing to reset the data directory", "index.database")
 	if err := os.WriteFile(filepath.Join(dir, "database"), []byte("sqlite:data/own.sqlite\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	clitest.MustHave(t, refused(t, reinit...), "also contains "+index)
+	clitest.MustContain(t, mustFail(t, reinit...), "also contains "+index)
 	if err := os.Remove(index); err != nil {
 		t.Fatal(err)
 	}
-	good(t, reinit...)
+	mustSucceed(t, reinit...)
 }
 
 // `config check --user` detects a file that root can read but the service user cannot.
@@ -211,8 +211,8 @@ func TestConfigCheckAsAnotherUser(t *testing.T) {
 		t.Skip("needs root, and the user nobody")
 	}
 	_, conf := cluster(t)
-	clitest.MustHave(t, refused(t, "config", "check", "--local", "--config", conf, "--user", "nobody"),
+	clitest.MustContain(t, mustFail(t, "config", "check", "--local", "--config", conf, "--user", "nobody"),
 		"as the user nobody",
 		"keys/node.json: permission denied", "write to")
-	good(t, "config", "check", "--local", "--config", conf, "--user", "root")
+	mustSucceed(t, "config", "check", "--local", "--config", conf, "--user", "root")
 }

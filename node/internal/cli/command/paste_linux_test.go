@@ -33,21 +33,21 @@ func paste(t *testing.T, output string) string {
 	return string(out)
 }
 
-func TestPasteCommandsOfInit(t *testing.T) {
+func TestPasteInitCommands(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), awkwardName)
-	clitest.MustHave(t, paste(t, good(t, "init", "--out", dir)), "<run><--config><"+dir+"/node2/config.json>")
+	clitest.MustContain(t, paste(t, mustSucceed(t, "init", "--out", dir)), "<run><--config><"+dir+"/node2/config.json>")
 
 	dir = filepath.Join(t.TempDir(), awkwardName)
-	clitest.MustHave(t, paste(t, good(t, "init", "--out", dir, "--systemd", "--hosts", "fd00::1,fd00::2,fd00::3")),
+	clitest.MustContain(t, paste(t, mustSucceed(t, "init", "--out", dir, "--systemd", "--hosts", "fd00::1,fd00::2,fd00::3")),
 		"<scp><-pr><"+dir+"/node2/.><root@[fd00::2]:/etc/baton/><ssh><root@fd00::2><systemctl>")
 }
 
-func TestPasteCommandsOfRotationAndRestore(t *testing.T) {
+func TestPasteRotationAndRestoreCommands(t *testing.T) {
 	s := newSite(t, 1)
 	s.start()
 	s.pay()
 	request := filepath.Join(t.TempDir(), awkwardName)
-	clitest.MustHave(t, paste(t, s.good(append(s.on(0, "key rotate-processor"), "--request", request)...)),
+	clitest.MustContain(t, paste(t, s.mustSucceed(append(s.on(0, "key rotate-processor"), "--request", request)...)),
 		"<ROOT_KEY_FILE><"+request+">", "<--grant><"+request+">")
 
 	s.backUp(0)
@@ -56,7 +56,7 @@ func TestPasteCommandsOfRotationAndRestore(t *testing.T) {
 	store, key, out := dir+"/store "+awkwardName, dir+"/key "+awkwardName, dir+"/"+awkwardName
 	s.must(os.Rename(s.store, store))
 	s.must(os.Rename(s.key, key))
-	clitest.MustHave(t, paste(t, s.good("restore", "--from", store, "--key", key, "--hosts", "::1", "--out", out)),
+	clitest.MustContain(t, paste(t, s.mustSucceed("restore", "--from", store, "--key", key, "--hosts", "::1", "--out", out)),
 		"<scp><-pr><"+out+"/node1/.><root@[::1]:/etc/baton/>", "<scp><-pr><"+out+"/restored><root@[::1]:>",
 		"<--from><"+store+"/", "<--key><"+key+">")
 }

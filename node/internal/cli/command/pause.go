@@ -50,7 +50,7 @@ func newResumeCmd(p *Program) *cobra.Command {
 }
 
 func (f *adminFlags) setPause(cmd *cobra.Command, length time.Duration) error {
-	var paused api.Paused
+	var paused api.PauseResult
 	req := api.PauseRequest{DurationMs: length.Milliseconds()}
 	err := f.Call(cmd.Context(), http.MethodPost, "/pause", req, &paused)
 	switch {
@@ -61,5 +61,5 @@ func (f *adminFlags) setPause(cmd *cobra.Command, length time.Duration) error {
 	case paused.Until == 0:
 		return output.Text(cmd, "automatic membership changes have resumed\n")
 	}
-	return output.Text(cmd, "automatic membership changes are paused until %s\n", health.Date(paused.Until))
+	return output.Text(cmd, "automatic membership changes are paused until %s\n", health.FormatTime(paused.Until))
 }

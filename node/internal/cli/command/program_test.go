@@ -65,7 +65,7 @@ func TestProgramHasItsOwnName(t *testing.T) {
 	if code != 0 {
 		t.Fatal(stderr)
 	}
-	clitest.MustHave(t, stdout, "for chain my-shop-", ":/etc/baton/ && ", " systemctl enable --now baton ")
+	clitest.MustContain(t, stdout, "for chain my-shop-", ":/etc/baton/ && ", " systemctl enable --now baton ")
 	conf := filepath.Join(dir, "node1", "config.json")
 	files, err := p.Open(conf)
 	if err != nil || files.Genesis.ChainVersion != "shop-2" || files.Config.DataDir != "/var/lib/baton/data" {
@@ -76,7 +76,7 @@ func TestProgramHasItsOwnName(t *testing.T) {
 		!strings.HasPrefix(stderr, "my-shop: ") {
 		t.Errorf("status %d, %q", code, stderr)
 	}
-	clitest.MustHave(t, stderr, `log.level is "loud"`)
+	clitest.MustContain(t, stderr, `log.level is "loud"`)
 }
 
 // `config check` fails if the binary does not contain the code for the chain's version.
@@ -92,7 +92,7 @@ func TestConfigCheckNeedsTheCode(t *testing.T) {
 	if code != 1 {
 		t.Errorf("status %d", code)
 	}
-	clitest.MustHave(t, stderr, "genesis.json", `"shop-2"`, `this shop has "shop-1"`)
+	clitest.MustContain(t, stderr, "genesis.json", `"shop-2"`, `this shop has "shop-1"`)
 	if code, _, stderr := newer.run(t, "config", "check", "--config", conf); code != 0 {
 		t.Error(stderr)
 	}
@@ -125,7 +125,7 @@ func TestInitFundsAnyAsset(t *testing.T) {
 			t.Errorf("%s has %v, want %s %s", want.key, g.Balances[key], want.amount, want.asset)
 		}
 	}
-	clitest.MustHave(t, refused(t, "init", "--out", "x", "--fund", a+"=1:gold", "--fund", a+"=2:gold"),
+	clitest.MustContain(t, mustFail(t, "init", "--out", "x", "--fund", a+"=1:gold", "--fund", a+"=2:gold"),
 		"twice for the asset gold")
 }
 
@@ -173,7 +173,7 @@ func (market) Commands() []*cobra.Command {
 // Each message type has a command with a flag for each field.
 func TestMessageCommands(t *testing.T) {
 	p := New("market", allModules, newMarket())
-	node := &fakeNode{t: t, answer: final(t)}
+	node := &fakeNode{t: t, response: final(t)}
 	url := clitest.Serve(t, node.serve)
 	key, _ := newKeyFile(t)
 	sent := func() map[string]any { // returns the message of the latest transaction
@@ -228,7 +228,7 @@ func TestMessageCommands(t *testing.T) {
 		t.Errorf("without its fields: status %d, %s", code, stderr)
 	}
 	_, help, _ := p.run(t, "tx", "order", "--help")
-	clitest.MustHave(t, help,
+	clitest.MustContain(t, help,
 		"--side TEXT --to PUBKEYHEX --price N --item-count N [--message-key TEXT] [--tags JSON] [--post-only]",
 		"buy or sell (required)")
 }

@@ -52,15 +52,15 @@ func newProofVerifyCmd(p *Program) *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("%s is not a valid proof: %w", args[0], err)
 			}
-			return output.Result(cmd, asJSON, p, "%s%s", provenText(p), unboundNote(trust, p.Genesis))
+			return output.Result(cmd, asJSON, p, "%s%s", formatProofResult(p), unverifiedGenesisNote(trust, p.Genesis))
 		},
 	}
 	cmd.Flags().StringVar(&genesis, "genesis", "", "genesis.json of the chain (default: from the config file)")
 	cmd.Flags().StringVar(&processor, "processor-key", "",
 		"the chain's first processor key, 64 hex digits; cannot verify rotations granted by a root key")
-	addGenesisHash(cmd, &hash)
-	addConfig(cmd, &configFile)
-	addKeys(cmd, &keys)
+	addGenesisHashFlag(cmd, &hash)
+	addConfigFlag(cmd, &configFile)
+	addKeysFlag(cmd, &keys)
 	cmd.MarkFlagsMutuallyExclusive("genesis", "config", "processor-key")
 	flagset.AddJSON(cmd, &asJSON)
 	return cmd
@@ -86,7 +86,7 @@ func readProofFile(cmd *cobra.Command, path string) ([]byte, error) {
 	return data, nil
 }
 
-func provenText(p *operator.Proven) string {
+func formatProofResult(p *operator.ProofResult) string {
 	text := fmt.Sprintf("proven: after block %d (%s) of chain %s\n", p.Height, p.BlockHash, p.ChainID)
 	switch a, e := p.Account, p.Entry; {
 	case e != nil && p.Present:
@@ -103,9 +103,9 @@ func provenText(p *operator.Proven) string {
 	return text + fmt.Sprintf("key %s had no value\n", p.Key)
 }
 
-// unboundNote returns a warning if a signature was verified without knowing the hash of block 0, in which case the
-// block could belong to another chain with the same processor key. Otherwise it returns "".
-func unboundNote(t operator.Trust, genesis block.Hash) string {
+// unverifiedGenesisNote returns a warning if a signature was verified without knowing the hash of block 0, in which
+// case the block could belong to another chain with the same processor key. Otherwise it returns "".
+func unverifiedGenesisNote(t operator.Trust, genesis block.Hash) string {
 	if t.Signers == nil || !t.Genesis.IsZero() {
 		return ""
 	}

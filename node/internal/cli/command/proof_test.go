@@ -77,19 +77,19 @@ func provenFiles(t *testing.T) (dir, genesis, account, absent, zero string) {
 
 func TestProofVerify(t *testing.T) {
 	dir, genesis, account, absent, zero := provenFiles(t)
-	clitest.MustHave(t, good(t, "proof", "verify", account, "--genesis", genesis), "proven: after block 1", "native:77")
-	clitest.MustHave(t, good(t, "proof", "verify", absent, "--config", filepath.Join(dir, "node2", "config.json")),
+	clitest.MustContain(t, mustSucceed(t, "proof", "verify", account, "--genesis", genesis), "proven: after block 1", "native:77")
+	clitest.MustContain(t, mustSucceed(t, "proof", "verify", absent, "--config", filepath.Join(dir, "node2", "config.json")),
 		"had no value")
-	clitest.MustHave(t, good(t, "proof", "verify", zero, "--genesis", genesis), "after block 0",
+	clitest.MustContain(t, mustSucceed(t, "proof", "verify", zero, "--genesis", genesis), "after block 0",
 		hex.EncodeToString([]byte("c/chain_id")))
 	files, err := batonProgram().Open(filepath.Join(dir, "node1", "config.json"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	key := files.Genesis.Processor.PublicKey.String()
-	clitest.MustHave(t, good(t, "proof", "verify", account, "--processor-key", key), "use --genesis-hash")
-	var out operator.Proven
-	clitest.ReadJSON(t, good(t, "proof", "verify", account, "--processor-key", key, "--json"), &out)
+	clitest.MustContain(t, mustSucceed(t, "proof", "verify", account, "--processor-key", key), "use --genesis-hash")
+	var out operator.ProofResult
+	clitest.ReadJSON(t, mustSucceed(t, "proof", "verify", account, "--processor-key", key, "--json"), &out)
 	if !out.OK || out.Height != 1 || !out.Present || out.Account == nil || out.Account.Balances["native"] != "77" {
 		t.Errorf("%+v", out)
 	}
@@ -147,7 +147,7 @@ func TestProofVerify(t *testing.T) {
 		"two kinds of root": {[]string{account, "--processor-key", key, "--genesis", genesis}, "processor-key"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			clitest.MustHave(t, refused(t, append([]string{"proof", "verify"}, c.args...)...), c.want)
+			clitest.MustContain(t, mustFail(t, append([]string{"proof", "verify"}, c.args...)...), c.want)
 		})
 	}
 }

@@ -79,7 +79,7 @@ func (q *queryCommand) run(ctx context.Context, args []string) error {
 		return err
 	}
 	if len(args) == 0 {
-		return output.Result(q.cmd, q.asJSON, list, "%s", mapListText(list))
+		return output.Result(q.cmd, q.asJSON, list, "%s", formatMapList(list))
 	}
 	name, args := args[0], args[1:]
 	at := slices.IndexFunc(list.Maps, func(m api.MapInfo) bool { return m.Name == name })
@@ -185,7 +185,7 @@ func (q *queryCommand) printEntry(ctx context.Context, name string, params url.V
 	return output.JSONLine(q.cmd, e.Value)
 }
 
-func mapListText(list api.Maps) string {
+func formatMapList(list api.Maps) string {
 	if len(list.Maps)+len(list.Queries) == 0 {
 		return "the application declares no maps or queries\n"
 	}
@@ -198,7 +198,7 @@ func mapListText(list api.Maps) string {
 		if m.Migrating {
 			kind += " (migrating)"
 		}
-		rows = append(rows, m.Name+"\t"+kind+"\t"+mapKeyText(m.Key))
+		rows = append(rows, m.Name+"\t"+kind+"\t"+formatMapKey(m.Key))
 	}
 	for _, q := range list.Queries {
 		var params []string
@@ -217,8 +217,8 @@ func mapListText(list api.Maps) string {
 	return text.String()
 }
 
-// mapKeyText describes a key type, such as "string" or "[Asset string, Price uint]".
-func mapKeyText(key []api.MapKeyField) string {
+// formatMapKey describes a key type, such as "string" or "[Asset string, Price uint]".
+func formatMapKey(key []api.MapKeyField) string {
 	fields := make([]string, len(key))
 	for i, f := range key {
 		fields[i] = strings.TrimSpace(f.Name + " " + f.Type)

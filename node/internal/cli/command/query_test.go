@@ -52,7 +52,7 @@ func TestQueryCommand(t *testing.T) {
 		"echo text=a=b":      `"a=b"`,
 		"notes --app text=x": `"x"`,
 	} {
-		clitest.MustHave(t, good(t, query(args)...), want)
+		clitest.MustContain(t, mustSucceed(t, query(args)...), want)
 	}
 	for args, want := range map[string]string{
 		"notes x":       `no entry with the key "x"`,
@@ -65,7 +65,7 @@ func TestQueryCommand(t *testing.T) {
 		"echo x":        "PARAMETER=VALUE",
 		"echo --proof":  "applies only to maps",
 	} {
-		clitest.MustHave(t, refused(t, query(args)...), want)
+		clitest.MustContain(t, mustFail(t, query(args)...), want)
 	}
 
 	id, err := c.Client().Chain(t.Context())
@@ -76,8 +76,8 @@ func TestQueryCommand(t *testing.T) {
 		"notes c": `map notes had the key "c" with the value "<d>"`,
 		"ids []":  "map ids had no entry with the key []",
 	} {
-		proof := good(t, query(args+" --proof")...)
-		clitest.MustHave(t, good(t, verifyProofArgs(t, []byte(proof), processor, id.Genesis.String())...), want)
+		proof := mustSucceed(t, query(args+" --proof")...)
+		clitest.MustContain(t, mustSucceed(t, verifyProofArgs(t, []byte(proof), processor, id.Genesis.String())...), want)
 	}
 }
 
@@ -114,11 +114,11 @@ func TestProofVerifyMapVectors(t *testing.T) {
 			}
 			args := append(verifyProofArgs(t, proof, vectors.Trust.Processor, vectors.Trust.Genesis), "--json")
 			if !v.Valid {
-				clitest.MustHave(t, refused(t, args...), "is not a valid proof")
+				clitest.MustContain(t, mustFail(t, args...), "is not a valid proof")
 				return
 			}
-			var proven operator.Proven
-			clitest.ReadJSON(t, good(t, args...), &proven)
+			var proven operator.ProofResult
+			clitest.ReadJSON(t, mustSucceed(t, args...), &proven)
 			if proven.Present != v.Response.Present || proven.Entry.Map != v.Map {
 				t.Errorf("got %+v", proven)
 			}

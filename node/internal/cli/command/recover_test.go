@@ -22,26 +22,26 @@ import (
 func crashedDir(t *testing.T, host string) (conf, data, crashed string) {
 	t.Helper()
 	me := filepath.Join(t.TempDir(), "me.json")
-	pub := strings.TrimSpace(good(t, "key", "new", "--out", me))
+	pub := strings.TrimSpace(mustSucceed(t, "key", "new", "--out", me))
 	dir, conf := cluster(t, "--nodes", "1", "--hosts", host, "--fund", pub+"=100", "--chain-id", "mine")
 	node := start(t, conf, "--no-supervise")
 	for range 3 {
-		good(t, "tx", "transfer", "--api", at(host), "--key", me, "--to", strings.Repeat("1", 64), "--amount", "1")
+		mustSucceed(t, "tx", "transfer", "--api", at(host), "--key", me, "--to", strings.Repeat("1", 64), "--amount", "1")
 	}
-	clitest.MustHave(t, refused(t, "recover", "start", "--config", conf, "--chain-id", "mine"), "stop the node")
-	clitest.MustHave(t, refused(t, "recover", "keep", "--config", conf, "--chain-id", "mine"), "nothing to decide")
-	clitest.MustHave(t, refused(t, "block", "accept-loss", "--config", conf), "no history")
-	clitest.MustHave(t, good(t, "recover", "show", "--config", conf), "node1, running", "durable height  3",
+	clitest.MustContain(t, mustFail(t, "recover", "start", "--config", conf, "--chain-id", "mine"), "stop the node")
+	clitest.MustContain(t, mustFail(t, "recover", "keep", "--config", conf, "--chain-id", "mine"), "nothing to decide")
+	clitest.MustContain(t, mustFail(t, "block", "accept-loss", "--config", conf), "no history")
+	clitest.MustContain(t, mustSucceed(t, "recover", "show", "--config", conf), "node1, running", "durable height  3",
 		"led by node1")
 	node.wait(t)
 
 	data = filepath.Join(dir, "node1", "data")
 	crashed = filepath.Join(dir, "crashed")
 	file := filepath.Join(dir, "two.baton")
-	good(t, "block", "export", "--config", conf, "--out", file, "--to", "2")
-	clitest.MustHave(t, refused(t, "block", "export", "--config", conf, "--out", file, "--to", "1"),
+	mustSucceed(t, "block", "export", "--config", conf, "--out", file, "--to", "2")
+	clitest.MustContain(t, mustFail(t, "block", "export", "--config", conf, "--out", file, "--to", "1"),
 		"choose a new file")
-	good(t, "block", "import", "--config", conf, "--in", file, "--data-dir", crashed)
+	mustSucceed(t, "block", "import", "--config", conf, "--in", file, "--data-dir", crashed)
 	from, errFrom := blockstore.OpenReader(nil, data)
 	to, errTo := blockstore.Open(blockstore.Options{Dir: crashed})
 	if err := errors.Join(errFrom, errTo); err != nil {
@@ -61,29 +61,29 @@ func TestRecoverFromCrashedDir(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
-	host := ownHost()
+	host := uniqueHost()
 	conf, data, crashed := crashedDir(t, host)
 	for _, command := range [][]string{{"block", "verify"}, {"block", "export", "--out", crashed + ".baton"}} {
 		code, _, stderr := batonProgram().run(t, append(command, "--config", conf, "--data-dir", crashed)...)
 		if code != 0 {
 			t.Errorf("%v ends with %d", command, code)
 		}
-		clitest.MustHave(t, stderr, "blocks 3 to 3", "recover start")
+		clitest.MustContain(t, stderr, "blocks 3 to 3", "recover start")
 	}
 	if err := os.RemoveAll(data); err != nil {
 		t.Fatal(err)
 	}
-	clitest.MustHave(t, good(t, "recover", "show", "--config", conf), "no: the data directory is empty")
+	clitest.MustContain(t, mustSucceed(t, "recover", "show", "--config", conf), "no: the data directory is empty")
 
 	order := func(args ...string) []string {
 		return append([]string{"recover", "start", "--config", conf}, args...)
 	}
-	clitest.MustHave(t, refused(t, order("--chain-id", "yours")...), `the chain "mine"`)
-	clitest.MustHave(t, refused(t, order("--chain-id", "mine")...), "--from")
-	clitest.MustHave(t, refused(t, order("--chain-id", "mine", "--from", conf)...), "will not start until")
-	clitest.MustHave(t, refused(t, "run", "--config", conf, "--no-supervise"), "run it again")
+	clitest.MustContain(t, mustFail(t, order("--chain-id", "yours")...), `the chain "mine"`)
+	clitest.MustContain(t, mustFail(t, order("--chain-id", "mine")...), "--from")
+	clitest.MustContain(t, mustFail(t, order("--chain-id", "mine", "--from", conf)...), "will not start until")
+	clitest.MustContain(t, mustFail(t, "run", "--config", conf, "--no-supervise"), "run it again")
 	var report recovery.Formation
-	clitest.ReadJSON(t, good(t, order("--chain-id", "mine", "--from", crashed, "--json")...), &report)
+	clitest.ReadJSON(t, mustSucceed(t, order("--chain-id", "mine", "--from", crashed, "--json")...), &report)
 	if report.Final.Height != 2 || report.Tip.Height != 3 || report.LostFrom != 3 {
 		t.Errorf("%+v", report)
 	}
@@ -94,12 +94,12 @@ func TestRecoverFromCrashedDir(t *testing.T) {
 	if code, log := node.wait(t); code != 0 {
 		t.Errorf("status %d: %s", code, log)
 	}
-	good(t, "block", "verify", "--config", conf, "--execute")
+	mustSucceed(t, "block", "verify", "--config", conf, "--execute")
 	text, err := os.ReadFile(filepath.Join(filepath.Dir(conf), "node1.recovery.txt"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	clitest.MustHave(t, string(text), "was formed by node1", "Possibly lost: blocks from height 3 on")
+	clitest.MustContain(t, string(text), "was formed by node1", "Possibly lost: blocks from height 3 on")
 }
 
 // Files that root writes for a node must belong to the owner of the parent directory. If the test does not run as root,
@@ -108,7 +108,7 @@ func TestRecoverKeepsTheOwner(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
-	conf, data, crashed := crashedDir(t, ownHost())
+	conf, data, crashed := crashedDir(t, uniqueHost())
 	if err := os.RemoveAll(data); err != nil {
 		t.Fatal(err)
 	}
@@ -119,7 +119,7 @@ func TestRecoverKeepsTheOwner(t *testing.T) {
 	if err := os.Chown(home, user, -1); err != nil {
 		t.Fatal(err)
 	}
-	good(t, "recover", "start", "--config", conf, "--chain-id", "mine", "--from", crashed)
+	mustSucceed(t, "recover", "start", "--config", conf, "--chain-id", "mine", "--from", crashed)
 	for _, name := range []string{"data", "node1.recovery.txt"} {
 		err := filepath.Walk(filepath.Join(home, name), func(path string, info fs.FileInfo, err error) error {
 			if err == nil && int(info.Sys().(*syscall.Stat_t).Uid) != user {
@@ -140,7 +140,7 @@ func TestBootstrap(t *testing.T) {
 		t.Skip("too long for -short")
 	}
 	for _, running := range []bool{false, true} {
-		host := ownHost()
+		host := uniqueHost()
 		_, conf := cluster(t, "--systemd", "--hosts", host, "--chain-id", "mine")
 		state := t.TempDir()
 		if err := errors.Join(replace(conf, "/var/lib/baton/data", state+"/data"),
@@ -153,7 +153,7 @@ func TestBootstrap(t *testing.T) {
 			replace(other, `"/var/lib/baton"`, `"`+state+`"`)); err != nil {
 			t.Fatal(err)
 		}
-		permit := func() { clitest.MustHave(t, good(t, "bootstrap", "--config", conf), "chain mine will start") }
+		permit := func() { clitest.MustContain(t, mustSucceed(t, "bootstrap", "--config", conf), "chain mine will start") }
 		if !running {
 			permit()
 		}
@@ -164,13 +164,13 @@ func TestBootstrap(t *testing.T) {
 			permit()
 		}
 		awaitStatus(t, at(host), "the node leads", func(s api.Status) bool { return s.Leader != "" })
-		clitest.MustHave(t, good(t, "bootstrap", "--config", conf), "already exists; nothing changed")
-		clitest.MustHave(t, refused(t, "bootstrap", "--config", other), "different genesis file")
+		clitest.MustContain(t, mustSucceed(t, "bootstrap", "--config", conf), "already exists; nothing changed")
+		clitest.MustContain(t, mustFail(t, "bootstrap", "--config", other), "different genesis file")
 		if code, log := node.wait(t); code != 0 {
 			t.Errorf("status %d: %s", code, log)
 		}
-		clitest.MustHave(t, good(t, "bootstrap", "--config", conf), "already exists; nothing changed")
-		clitest.MustHave(t, refused(t, "bootstrap", "--config", other), "different genesis file")
+		clitest.MustContain(t, mustSucceed(t, "bootstrap", "--config", conf), "already exists; nothing changed")
+		clitest.MustContain(t, mustFail(t, "bootstrap", "--config", other), "different genesis file")
 		if _, err := os.Stat(filepath.Join(state, "data", "bootstrap")); !errors.Is(err, os.ErrNotExist) {
 			t.Errorf("the permission is left: %v", err)
 		}

@@ -34,23 +34,23 @@ func TestSurvivorIsOlderThanTheBackup(t *testing.T) {
 	s.stop()
 
 	const recoverStart = "recover start --chain-id mine"
-	clitest.MustHave(t, s.good(s.on(0, "recover show")...), saved, "the disk of node1", "baton "+recoverStart)
+	clitest.MustContain(t, s.mustSucceed(s.on(0, "recover show")...), saved, "the disk of node1", "baton "+recoverStart)
 	prefix, _, _ := strings.Cut(saved, "/states/")
-	clitest.MustHave(t, s.good(survivor.on(0, "recover show")...), "baton restore --from "+prefix+" --key")
-	clitest.MustHave(t, s.fails(survivor.on(0, recoverStart)...), "restore --from "+prefix+"`", "--force stale")
+	clitest.MustContain(t, s.mustSucceed(survivor.on(0, "recover show")...), "baton restore --from "+prefix+" --key")
+	clitest.MustContain(t, s.fails(survivor.on(0, recoverStart)...), "restore --from "+prefix+"`", "--force stale")
 
 	// An unreachable store does not block the recovery.
 	survivor.set(0, "backup.to", filepath.Join(t.TempDir(), "unmounted"))
-	clitest.MustHave(t, s.good(survivor.on(0, "recover show")...), "could not be checked", "baton "+recoverStart)
-	clitest.MustHave(t, s.warns(survivor.on(0, recoverStart)...), "could not be checked", "was formed by node1")
+	clitest.MustContain(t, s.mustSucceed(survivor.on(0, "recover show")...), "could not be checked", "baton "+recoverStart)
+	clitest.MustContain(t, s.warns(survivor.on(0, recoverStart)...), "could not be checked", "was formed by node1")
 
 	// The restore also preserves the third payment if it is given an export that contains it, for example from a
 	// replica.
 	blocks := filepath.Join(t.TempDir(), "blocks")
-	s.good(s.on(0, "block export --out "+blocks)...)
+	s.mustSucceed(s.on(0, "block export --out "+blocks)...)
 	next, restore := s.successor(1)
-	s.good(append(restore, "--from", prefix)...)
-	s.good(append(next.recoverCommand(0), "--from", blocks)...)
+	s.mustSucceed(append(restore, "--from", prefix)...)
+	s.mustSucceed(append(next.recoverCommand(0), "--from", blocks)...)
 	next.start()
 	next.pay()
 	next.wantPaid(4)
@@ -69,22 +69,22 @@ func TestRestoreContinuesFromALaterState(t *testing.T) {
 	s.pay()
 	s.pay()
 	state, blocks := filepath.Join(t.TempDir(), "state"), filepath.Join(t.TempDir(), "blocks")
-	s.good(s.on(0, "block export --state --out "+state)...)
-	s.good(s.on(0, "block export --from 3 --out "+blocks)...)
+	s.mustSucceed(s.on(0, "block export --state --out "+state)...)
+	s.mustSucceed(s.on(0, "block export --from 3 --out "+blocks)...)
 	s.stop()
 
 	next, restore := s.successor(1)
-	s.good(restore...)
-	clitest.MustHave(t, s.fails(append(next.recoverCommand(0), "--from", blocks)...), "`block export --state`")
-	s.good(append(next.recoverCommand(0), "--from", state)...)
+	s.mustSucceed(restore...)
+	clitest.MustContain(t, s.fails(append(next.recoverCommand(0), "--from", blocks)...), "`block export --state`")
+	s.mustSucceed(append(next.recoverCommand(0), "--from", state)...)
 	next.start()
 	next.pay()
 	next.wantPaid(4)
 
 	// The old directory still contains the blocks that the state skipped.
 	history := filepath.Join(t.TempDir(), "history")
-	s.good(s.on(0, "block export --history --out "+history)...)
-	clitest.MustHave(t, s.good(next.on(0, "block import --in "+history)...), "all blocks and receipts")
+	s.mustSucceed(s.on(0, "block export --history --out "+history)...)
+	clitest.MustContain(t, s.mustSucceed(next.on(0, "block import --in "+history)...), "all blocks and receipts")
 }
 
 // A restore would replay the blocks above the highest state, so a recovery must not discard them.
@@ -98,8 +98,8 @@ func TestRecoveryCountsBlocksAboveTheSavedState(t *testing.T) {
 	prefix, _, _ := strings.Cut(s.backUp(0).State, "/")
 	s.stop()
 	s.put(prefix+"/blocks/000000000000/000000000002-000000000040-20260101T000000.000Z-node2", []byte("blocks"))
-	clitest.MustHave(t, s.good(s.on(0, "recover show")...), "blocks up to 40", "the backup of block 40")
-	clitest.MustHave(t, s.fails(s.on(0, "recover start --chain-id mine")...), "blocks up to 40", "--force stale")
+	clitest.MustContain(t, s.mustSucceed(s.on(0, "recover show")...), "blocks up to 40", "the backup of block 40")
+	clitest.MustContain(t, s.fails(s.on(0, "recover start --chain-id mine")...), "blocks up to 40", "--force stale")
 }
 
 // A higher state must not replace the backup's state if their key rotations show that it belongs to a fork.
@@ -124,25 +124,25 @@ func TestRestoreRefusesALaterStateOfAFork(t *testing.T) {
 			s.must(exec.CommandContext(t.Context(), "cp", "-a", s.dir, fork.dir).Run())
 			s.start()
 			if !c.forkRotates {
-				until(t, s.on(0, "key rotate-processor"), "exit 0")
+				awaitOutput(t, s.on(0, "key rotate-processor"), "exit 0")
 			}
 			s.pay()
 			s.backUp(0)
 			s.stop()
 			fork.start()
 			if c.forkRotates {
-				until(t, fork.on(0, "key rotate-processor"), "exit 0")
+				awaitOutput(t, fork.on(0, "key rotate-processor"), "exit 0")
 			}
 			for range 6 {
 				fork.pay()
 			}
 			state := filepath.Join(t.TempDir(), "state")
-			s.good(fork.on(0, "block export --state --out "+state)...)
+			s.mustSucceed(fork.on(0, "block export --state --out "+state)...)
 			fork.stop()
 
 			next, restore := s.successor(1)
-			s.good(restore...)
-			clitest.MustHave(t, s.fails(append(next.recoverCommand(0), "--from", state)...), c.want)
+			s.mustSucceed(restore...)
+			clitest.MustContain(t, s.fails(append(next.recoverCommand(0), "--from", state)...), c.want)
 		})
 	}
 }
@@ -176,7 +176,7 @@ func TestBackupVerifyStopsOnHangup(t *testing.T) {
 	s.pay()
 	s.backUp(0)
 	s.stop()
-	s.good(s.verify()...)
+	s.mustSucceed(s.verify()...)
 	s.program = New("baton", allModules, hangupApp{newLogbook(false).Apps[0]})
 	tmp := t.TempDir()
 	t.Setenv("TMPDIR", tmp)

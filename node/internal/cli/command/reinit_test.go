@@ -28,7 +28,7 @@ func TestReinitKeepsReplicaHistory(t *testing.T) {
 	defer processor.Close()
 	dir, _ := cluster(t, "--replicas", "1")
 	conf := filepath.Join(dir, "replica1", "config.json")
-	good(t, "config", "set", "--config", conf, "upstream", `["`+processor.URL+`"]`)
+	mustSucceed(t, "config", "set", "--config", conf, "upstream", `["`+processor.URL+`"]`)
 	fill := func() {
 		s, err := blockstore.Open(blockstore.Options{Dir: filepath.Join(dir, "replica1", "data")})
 		if err != nil {
@@ -42,14 +42,14 @@ func TestReinitKeepsReplicaHistory(t *testing.T) {
 
 	fill()
 	base.Store(5)
-	clitest.MustHave(t, refused(t, "reinit", "--delete", "--config", conf), "last copy of blocks 1 to 4")
-	clitest.MustHave(t, good(t, "reinit", "--config", conf), "Keep ", "last copy of blocks 1 to 4")
+	clitest.MustContain(t, mustFail(t, "reinit", "--delete", "--config", conf), "last copy of blocks 1 to 4")
+	clitest.MustContain(t, mustSucceed(t, "reinit", "--config", conf), "Keep ", "last copy of blocks 1 to 4")
 
 	fill()
 	base.Store(1)
-	good(t, "reinit", "--delete", "--config", conf)
+	mustSucceed(t, "reinit", "--delete", "--config", conf)
 
 	fill()
 	processor.Close()
-	clitest.MustHave(t, refused(t, "reinit", "--delete", "--config", conf), "cannot query the processors")
+	clitest.MustContain(t, mustFail(t, "reinit", "--delete", "--config", conf), "cannot query the processors")
 }

@@ -26,19 +26,19 @@ func newReloadCmd(p *Program) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			host.ShareKeys(cmd.Context(), cfg.Service())
-			var done api.Reloaded
+			host.ChownKeys(cmd.Context(), cfg.Service())
+			var done api.ReloadResult
 			if err := admin.Call(cmd.Context(), http.MethodPost, "/reload", nil, &done); err != nil {
 				return err
 			}
-			return output.Result(cmd, admin.asJSON, done, "%s\n", reloadText(done))
+			return output.Result(cmd, admin.asJSON, done, "%s\n", formatReloadResult(done))
 		},
 	}
 	admin.add(cmd, p)
 	return cmd
 }
 
-func reloadText(r api.Reloaded) string {
+func formatReloadResult(r api.ReloadResult) string {
 	text := "nothing changed"
 	if len(r.Changed) > 0 {
 		text = "changed: " + strings.Join(r.Changed, ", ")

@@ -58,7 +58,7 @@ func section(file map[string]any, name string) map[string]any {
 // The supervisor forwards SIGHUP to the worker and notifies the service manager. An invalid config file changes nothing
 // and is logged in one line. `baton reload` prints the result.
 func TestReload(t *testing.T) {
-	host := ownHost()
+	host := uniqueHost()
 	_, conf := cluster(t, "--nodes", "1", "--hosts", host)
 	url := at(host)
 	manager := fakeServiceManager(t)
@@ -83,10 +83,10 @@ func TestReload(t *testing.T) {
 	awaitStatus(t, url, "an answer that is logged at debug", func(api.Status) bool { return true })
 	edit(t, conf, func(file map[string]any) { section(file, "log")["level"] = "loud" })
 	hangup(st.PID) // signal the worker directly, as closing a terminal does
-	clitest.MustHave(t, refused(t, "reload", "--config", conf), "log.level", "loud")
+	clitest.MustContain(t, mustFail(t, "reload", "--config", conf), "log.level", "loud")
 	edit(t, conf, func(file map[string]any) { section(file, "log")["level"] = "warn" })
-	clitest.MustHave(t, good(t, "reload", "--config", conf), "changed: log.level")
-	clitest.MustHave(t, good(t, "reload", "--config", conf), "nothing changed")
+	clitest.MustContain(t, mustSucceed(t, "reload", "--config", conf), "changed: log.level")
+	clitest.MustContain(t, mustSucceed(t, "reload", "--config", conf), "nothing changed")
 
 	edit(t, conf, func(file map[string]any) {
 		section(file, "api")["rate_limit"] = 1
@@ -100,13 +100,13 @@ func TestReload(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Setenv("BATON_DATA_DIR", "data") // only for this command, to find the admin socket
-	clitest.MustHave(t, refused(t, "reload", "--config", conf), "node.json")
+	clitest.MustContain(t, mustFail(t, "reload", "--config", conf), "node.json")
 	if err := os.Rename(filepath.Join(filepath.Dir(conf), "keys", "old.json"),
 		filepath.Join(filepath.Dir(conf), "keys", "node.json")); err != nil {
 		t.Fatal(err)
 	}
-	var done api.Reloaded
-	if err := json.Unmarshal([]byte(good(t, "reload", "--config", conf, "--json")), &done); err != nil {
+	var done api.ReloadResult
+	if err := json.Unmarshal([]byte(mustSucceed(t, "reload", "--config", conf, "--json")), &done); err != nil {
 		t.Fatal(err)
 	}
 	if !slices.Equal(done.Changed, []string{"api.rate_limit", "sync.rate", "upgrade.to"}) ||
@@ -129,18 +129,18 @@ func TestReload(t *testing.T) {
 	}
 
 	profile := filepath.Join(t.TempDir(), "heap")
-	good(t, "debug", "pprof", "heap", "--config", conf, "--out", profile)
+	mustSucceed(t, "debug", "pprof", "heap", "--config", conf, "--out", profile)
 	if info, err := os.Stat(profile); err != nil || info.Size() == 0 {
 		t.Errorf("profile: %v", err)
 	}
-	clitest.MustHave(t, refused(t, "debug", "pprof", "none", "--config", conf, "--out", profile+"2"),
+	clitest.MustContain(t, mustFail(t, "debug", "pprof", "none", "--config", conf, "--out", profile+"2"),
 		"unknown profile")
 
 	code, log := node.wait(t)
 	if code != 0 {
 		t.Errorf("status %d, log:\n%s", code, log)
 	}
-	clitest.MustHave(t, log, "config reloaded: changed: log.level", "config reloaded: nothing changed", "DBG ")
+	clitest.MustContain(t, log, "config reloaded: changed: log.level", "config reloaded: nothing changed", "DBG ")
 	var broken []string
 	for line := range strings.Lines(log) {
 		if strings.Contains(line, "nothing has changed") {
@@ -150,8 +150,8 @@ func TestReload(t *testing.T) {
 	if len(broken) != 2 {
 		t.Fatalf("%d lines of broken files, want 2:\n%s", len(broken), log)
 	}
-	clitest.MustHave(t, broken[0], "log.level", "loud")
-	clitest.MustHave(t, broken[1], "node.json")
+	clitest.MustContain(t, broken[0], "log.level", "loud")
+	clitest.MustContain(t, broken[1], "node.json")
 	if _, after, _ := strings.Cut(log, "changed: api.rate_limit"); strings.Contains(after, "INF ") ||
 		strings.Contains(after, "DBG ") {
 		t.Errorf("at level warn it logs\n%s", after)
@@ -164,19 +164,19 @@ func TestReloadPeers(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
-	host := ownHost()
-	_, conf := cluster(t, "--nodes", "3", "--hosts", host+","+ownHost()+","+ownHost())
+	host := uniqueHost()
+	_, conf := cluster(t, "--nodes", "3", "--hosts", host+","+uniqueHost()+","+uniqueHost())
 	node := start(t, conf)
 	awaitStatus(t, at(host), "it serves", func(api.Status) bool { return true })
 	edit(t, conf, func(file map[string]any) {
 		section(file, "peer")["peers"].([]any)[1].(map[string]any)["addr"] = "127.0.0.1:1"
 		section(file, "raftify")["peer_list"].([]any)[1] = "127.0.0.1:2"
 	})
-	clitest.MustHave(t, good(t, "reload", "--config", conf), "changed: peer.peers, raftify.peer_list\n")
+	clitest.MustContain(t, mustSucceed(t, "reload", "--config", conf), "changed: peer.peers, raftify.peer_list\n")
 	edit(t, conf, func(file map[string]any) {
 		section(file, "peer")["peers"].([]any)[1].(map[string]any)["public_key"] = strings.Repeat("ab", 32)
 	})
-	clitest.MustHave(t, good(t, "reload", "--config", conf), "nothing changed; needs a restart: peer.peers\n")
+	clitest.MustContain(t, mustSucceed(t, "reload", "--config", conf), "nothing changed; needs a restart: peer.peers\n")
 	if code, log := node.wait(t); code != 0 {
 		t.Errorf("status %d, log:\n%s", code, log)
 	}
@@ -187,20 +187,20 @@ func TestReloadAppliesAllReloadableKeys(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
-	_, conf := cluster(t, "--nodes", "3", "--hosts", ownHost()+","+ownHost()+","+ownHost())
+	_, conf := cluster(t, "--nodes", "3", "--hosts", uniqueHost()+","+uniqueHost()+","+uniqueHost())
 	dir := filepath.Dir(conf)
 	writeCertificate(t, dir, "old")
-	good(t, "config", "set", "--config", conf, "api.tls_cert", "old.crt", "api.tls_key", "old.key")
+	mustSucceed(t, "config", "set", "--config", conf, "api.tls_cert", "old.crt", "api.tls_key", "old.key")
 	node := start(t, conf)
-	until(t, []string{"reload", "--config", conf}, "nothing changed")
+	awaitOutput(t, []string{"reload", "--config", conf}, "nothing changed")
 
 	writeCertificate(t, dir, "new")
 	_, recipient := config.NewBackupKey([32]byte{})
-	token := good(t, "token", "issue", "--name", "a", "--scopes", "read", "--out", filepath.Join(dir, "a"))
+	token := mustSucceed(t, "token", "issue", "--name", "a", "--scopes", "read", "--out", filepath.Join(dir, "a"))
 	if err := os.WriteFile(filepath.Join(dir, "tokens"), []byte(token), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	good(t, "config", "set", "--config", conf, "--force",
+	mustSucceed(t, "config", "set", "--config", conf, "--force",
 		"api.auth", "tokens", "api.rate_burst", "9", "api.rate_limit", "8", "api.tls_cert", "new.crt",
 		"api.tls_key", "new.key", "backup.keep_days", "7", "backup.recipient", recipient, "backup.to", dir,
 		"limits.growth_burst", "1000000000", "limits.growth_rate", "6", "log.level", "warn",
@@ -210,8 +210,8 @@ func TestReloadAppliesAllReloadableKeys(t *testing.T) {
 		section(file, "peer")["peers"].([]any)[1].(map[string]any)["addr"] = "127.0.0.1:1"
 		section(file, "raftify")["peer_list"].([]any)[1] = "127.0.0.1:2"
 	})
-	var done api.Reloaded
-	clitest.ReadJSON(t, good(t, "reload", "--config", conf, "--json"), &done)
+	var done api.ReloadResult
+	clitest.ReadJSON(t, mustSucceed(t, "reload", "--config", conf, "--json"), &done)
 	if want := config.Reloadable(); !slices.Equal(done.Changed, want) || len(done.Restart) > 0 {
 		t.Errorf("reloaded %+v, want the changes %v", done, want)
 	}
@@ -269,7 +269,7 @@ func TestEncryptedKeys(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
-	host := ownHost()
+	host := uniqueHost()
 	dir, conf := cluster(t, "--nodes", "1", "--hosts", host)
 	phrase := filepath.Join(dir, "phrase")
 	if err := os.WriteFile(phrase, []byte("a long passphrase\n"), 0o600); err != nil {
@@ -282,19 +282,19 @@ func TestEncryptedKeys(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	clitest.MustHave(t, good(t, "key", "encrypt", "--key", nodeKey, "--passphrase-from", from), "is encrypted")
+	clitest.MustContain(t, mustSucceed(t, "key", "encrypt", "--key", nodeKey, "--passphrase-from", from), "is encrypted")
 	after, err := os.ReadFile(nodeKey)
 	if err != nil || strings.Contains(string(after), strings.TrimSpace(string(before))) ||
 		!strings.HasPrefix(string(after), "-----BEGIN AGE") {
 		t.Fatalf("%v, %s", err, after)
 	}
-	clitest.MustHave(t, refused(t, "key", "encrypt", "--key", nodeKey, "--passphrase-from", from), "already encrypted")
-	good(t, "key", "decrypt", "--key", nodeKey, "--out", plain, "--passphrase-from", from)
+	clitest.MustContain(t, mustFail(t, "key", "encrypt", "--key", nodeKey, "--passphrase-from", from), "already encrypted")
+	mustSucceed(t, "key", "decrypt", "--key", nodeKey, "--out", plain, "--passphrase-from", from)
 	if back, err := os.ReadFile(plain); err != nil || string(back) != string(before) {
 		t.Errorf("%v, came back as %q", err, back)
 	}
 	// An archive is encrypted and decrypted through pipes.
-	clitest.MustHave(t, refused(t, "key", "encrypt", "--key", "-", "--passphrase-from", from), "--out is missing")
+	clitest.MustContain(t, mustFail(t, "key", "encrypt", "--key", "-", "--passphrase-from", from), "--out is missing")
 	archive, sealed := strings.Repeat("all keys\x00", 10_000), filepath.Join(dir, "sealed")
 	pipe := exec.CommandContext(t.Context(), os.Args[0], "key", "encrypt", "--key", "-", "--out", sealed,
 		"--passphrase-from", from)
@@ -305,7 +305,7 @@ func TestEncryptedKeys(t *testing.T) {
 	if info, err := os.Stat(sealed); err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("%v, %v", info, err)
 	}
-	if back := good(t, "key", "decrypt", "--key", sealed, "--out", "-", "--passphrase-from", from); back != archive {
+	if back := mustSucceed(t, "key", "decrypt", "--key", sealed, "--out", "-", "--passphrase-from", from); back != archive {
 		t.Errorf("%d bytes came back of %d", len(back), len(archive))
 	}
 	if err := os.Rename(plain, nodeKey); err != nil {
@@ -315,24 +315,24 @@ func TestEncryptedKeys(t *testing.T) {
 	for _, name := range []string{"node.json", "processor.json"} {
 		seal(t, filepath.Join(keys, name), "a long passphrase")
 	}
-	clitest.MustHave(t, refused(t, "run", "--config", conf), "node.json", "keys.passphrase")
+	clitest.MustContain(t, mustFail(t, "run", "--config", conf), "node.json", "keys.passphrase")
 	edit(t, conf, func(file map[string]any) { section(file, "keys")["passphrase"] = "file:../phrase" })
-	clitest.MustHave(t, good(t, "config", "check", "--config", conf), "is valid")
+	clitest.MustContain(t, mustSucceed(t, "config", "check", "--config", conf), "is valid")
 	node := start(t, conf)
 	awaitStatus(t, at(host), "it leads", func(st api.Status) bool { return st.State == api.StateLeader })
-	clitest.MustHave(t, good(t, "reload", "--config", conf), "nothing changed\n")
+	clitest.MustContain(t, mustSucceed(t, "reload", "--config", conf), "nothing changed\n")
 	if code, log := node.wait(t); code != 0 {
 		t.Errorf("status %d, log:\n%s", code, log)
 	}
 
 	me := filepath.Join(dir, "me.json")
-	clitest.MustHave(t, refused(t, "key", "new", "--out", me, "--encrypt"), "--passphrase-from")
-	public := good(t, "key", "new", "--out", me, "--encrypt", "--passphrase-from", from)
-	clitest.MustHave(t, refused(t, "key", "show", "--key", me), "is encrypted")
+	clitest.MustContain(t, mustFail(t, "key", "new", "--out", me, "--encrypt"), "--passphrase-from")
+	public := mustSucceed(t, "key", "new", "--out", me, "--encrypt", "--passphrase-from", from)
+	clitest.MustContain(t, mustFail(t, "key", "show", "--key", me), "is encrypted")
 	t.Setenv("BATON_KEYS_PASSPHRASE", from)
-	if got := good(t, "key", "show", "--key", me); got != public {
+	if got := mustSucceed(t, "key", "show", "--key", me); got != public {
 		t.Errorf("the key is %s, was %s", got, public)
 	}
 	t.Setenv("BATON_KEYS_PASSPHRASE", "env:NOT_SET")
-	clitest.MustHave(t, refused(t, "key", "show", "--key", me), "NOT_SET")
+	clitest.MustContain(t, mustFail(t, "key", "show", "--key", me), "NOT_SET")
 }

@@ -92,13 +92,13 @@ func newRoot(p *Program) *cobra.Command {
 	docs := flagset.Group("docs", "Generate the documentation for baton's packages", newDocsManCmd(p))
 	docs.Hidden = true
 	root.AddCommand(docs)
-	addTo(root, GroupGettingStarted, newInitCmd(p), newRunCmd(p), newBootstrapCmd(p), newTxCmd(p), newAccountCmd(p),
+	addToGroup(root, GroupGettingStarted, newInitCmd(p), newRunCmd(p), newBootstrapCmd(p), newTxCmd(p), newAccountCmd(p),
 		newDevCmd(p), newQueryCmd(p), newVersionCmd(p),
 		flagset.Group("key", "Generate, encrypt and rotate keys", newKeyNewCmd(p), newKeyShowCmd(p),
 			newKeyEncryptCmd(p), newKeyDecryptCmd(p), newKeyRotateCmd(p), newKeyGrantCmd(p), newKeyExportCmd(p),
 			newKeyBackupCmd(p)),
 	)
-	addTo(root, GroupAdministration, newStatusCmd(p), newHistoryCmd(p), newCheckCmd(p), newPauseCmd(p), newResumeCmd(p),
+	addToGroup(root, GroupAdministration, newStatusCmd(p), newHistoryCmd(p), newCheckCmd(p), newPauseCmd(p), newResumeCmd(p),
 		newReloadCmd(p), newBackupCmd(p),
 		flagset.Group("config", "Check, read and change a config file", newConfigCheckCmd(p), newConfigGetCmd(p),
 			newConfigSetCmd(p)),
@@ -110,22 +110,22 @@ func newRoot(p *Program) *cobra.Command {
 			newMemberAddCmd(p), newMemberReplaceCmd(p), newMemberMoveCmd(p),
 			newMemberRemoveCmd(p), newMemberPromoteCmd(p), newMemberLeaveCmd(p)),
 	)
-	addTo(root, GroupTroubleshooting, newDoctorCmd(p), newReinitCmd(p),
+	addToGroup(root, GroupTroubleshooting, newDoctorCmd(p), newReinitCmd(p),
 		flagset.Group("message", "Disable or re-enable message types", newMessageDisableCmd(p),
 			newMessageEnableCmd(p)),
 		flagset.Group("debug", "Debug a running node", newDebugPprofCmd(p)),
 	)
-	addTo(root, GroupDisasterRecovery, newRecoverCmd(p), newRestoreCmd(p))
-	addTo(root, GroupApplications, newUpgradeCmd(p),
+	addToGroup(root, GroupDisasterRecovery, newRecoverCmd(p), newRestoreCmd(p))
+	addToGroup(root, GroupApplications, newUpgradeCmd(p),
 		flagset.Group("client", "Generate clients for the application", newClientTypeScriptCmd(p)),
 		flagset.Group("proof", "Verify state proofs", newProofVerifyCmd(p)),
 	)
 	for _, m := range modulesWith[Commands](p) {
-		addTo(root, GroupModules, m.Commands(p)...)
+		addToGroup(root, GroupModules, m.Commands(p)...)
 	}
-	useName(root, p.Name)
+	setProgramName(root, p.Name)
 	if app, ok := p.Apps[0].(Commander); ok {
-		addTo(root, GroupApplications, app.Commands()...)
+		addToGroup(root, GroupApplications, app.Commands()...)
 	}
 	return root
 }
@@ -133,15 +133,15 @@ func newRoot(p *Program) *cobra.Command {
 // commandName matches "baton" as a separate word in a help text, but not within the name of a path or a unit.
 var commandName = regexp.MustCompile("(^|[\\s`(])baton(\\s|- |$)")
 
-// useName replaces the command "baton" with name in the help texts of cmd and all its subcommands.
-func useName(cmd *cobra.Command, name string) {
+// setProgramName replaces the command "baton" with name in the help texts of cmd and all its subcommands.
+func setProgramName(cmd *cobra.Command, name string) {
 	rename := func(text string) string { return commandName.ReplaceAllString(text, "${1}"+name+"${2}") }
 	for _, text := range []*string{&cmd.Use, &cmd.Short, &cmd.Long, &cmd.Example} {
 		*text = rename(*text)
 	}
 	cmd.Flags().VisitAll(func(f *pflag.Flag) { f.Usage = rename(f.Usage) })
 	for _, sub := range cmd.Commands() {
-		useName(sub, name)
+		setProgramName(sub, name)
 	}
 }
 

@@ -65,9 +65,9 @@ func newRunCmd(p *Program) *cobra.Command {
 			if !noSupervise && !worker {
 				return p.superviseNode(cmd, stderr, file, traceFile, debugger)
 			}
-			hangups, done := hangups()
+			hangups, done := notifySIGHUP()
 			defer done()
-			parent := supervise.Alone()
+			parent := supervise.Unsupervised()
 			if worker {
 				if parent, err = supervise.Attach(func() { os.Exit(1) }); err != nil {
 					return err
@@ -75,13 +75,13 @@ func newRunCmd(p *Program) *cobra.Command {
 			}
 			defer parent.Exiting() //nolint:errcheck // a supervisor that is gone restarts nothing
 			if !debugger {
-				if err := forbidDumps(); err != nil {
+				if err := disableCoreDumps(); err != nil {
 					return err
 				}
 			}
 			n, err := p.OpenNode(file)
 			if err == nil {
-				err = host.RefuseRoot(n.Config)
+				err = host.CheckNotRoot(n.Config)
 			}
 			if err != nil {
 				return err
@@ -95,7 +95,7 @@ func newRunCmd(p *Program) *cobra.Command {
 			return err
 		},
 	}
-	addConfig(cmd, &file)
+	addConfigFlag(cmd, &file)
 	cmd.Flags().StringVar(&traceFile, "trace", "",
 		"append the node's messages, writes and decisions to this file as JSON lines, for a protocol checker")
 	cmd.Flags().BoolVar(&noSupervise, "no-supervise", false,
@@ -123,7 +123,7 @@ func (p *Program) superviseNode(cmd *cobra.Command, stderr io.Writer, file, trac
 	if len(p.renamed) > 0 {
 		worker = append(worker, "--versions", strings.Join(p.renamed, ","))
 	}
-	hangups, done := hangups()
+	hangups, done := notifySIGHUP()
 	defer done()
 	status, err := supervise.Run(cmd.Context(), supervise.Options{
 		Command: worker, Reload: hangups,
@@ -141,8 +141,8 @@ func (p *Program) superviseNode(cmd *cobra.Command, stderr io.Writer, file, trac
 	return err
 }
 
-// hangups returns a channel that receives SIGHUP. Until done is called, the signal does not terminate the process.
-func hangups() (_ <-chan os.Signal, done func()) {
+// notifySIGHUP returns a channel that receives SIGHUP. Until done is called, the signal does not terminate the process.
+func notifySIGHUP() (_ <-chan os.Signal, done func()) {
 	ch := make(chan os.Signal, 1)
 	signal.Notify(ch, syscall.SIGHUP)
 	return ch, func() { signal.Stop(ch) }
@@ -150,7 +150,7 @@ func hangups() (_ <-chan os.Signal, done func()) {
 
 // newServer opens a processor or a replica, depending on the roles in the config.
 func newServer(files *config.Node, cfg node.Config) (Node, error) {
-	if files.Config.Replica() {
+	if files.Config.IsReplica() {
 		return node.NewReplica(cfg, files.Config.Upstream)
 	}
 	n, err := node.New(cfg)
@@ -167,11 +167,11 @@ func (p *Program) runNode(cmd *cobra.Command, file string, files *config.Node, p
 ) error {
 	tuneGC()
 	logs := cmd.ErrOrStderr().(*logqueue.Queue)
-	held := &holdingWriter{to: logs}
-	log, gate := newGatedLogger(held, files.Config.Log)
-	log = log.Hook(&repeatLimit{})
+	held := &deferredWriter{to: logs}
+	log, gate := newFilteredLogger(held, files.Config.Log)
+	log = log.Hook(&repeatLimiter{})
 	logs.ReportTo(log)
-	for _, v := range p.Variables(files.Config) {
+	for _, v := range p.EnvVars(files.Config) {
 		log.Info().Msg(v.String())
 	}
 	metrics := []prometheus.Collector{logs.Metric("baton_log_lines_dropped_total",
@@ -181,8 +181,8 @@ func (p *Program) runNode(cmd *cobra.Command, file string, files *config.Node, p
 	cfg.Apps = p.Apps
 	cfg.Version = codeVersion(p.version)
 	cfg.SupervisorPID = parent.PID()
-	if death, died := parent.LastDeath(); died {
-		cfg.LastDeath = node.Death(death)
+	if death, died := parent.LastCrash(); died {
+		cfg.LastCrash = node.Crash(death)
 	}
 	cfg.Status = func(text string) {
 		_ = held.release() // a slow startup is reporting progress, so stop holding back its log
@@ -194,18 +194,18 @@ func (p *Program) runNode(cmd *cobra.Command, file string, files *config.Node, p
 		// Only custom applications need this: no transaction can crash or hang the built-in ledger.
 		cfg.Supervisor = parent
 	}
-	if !files.Config.Replica() {
+	if !files.Config.IsReplica() {
 		if err := os.MkdirAll(cfg.MetaDir, 0o700); err != nil {
 			return fmt.Errorf("meta_dir: %w", err)
 		}
-		if err := files.DropUnusedPermission(); err != nil {
+		if err := files.RemoveUnusedPermission(); err != nil {
 			return err
 		}
 	}
 	if err := host.SyncFiles(file, files.Config); err != nil {
 		return err
 	}
-	if traceFile != "" && !files.Config.Replica() {
+	if traceFile != "" && !files.Config.IsReplica() {
 		// O_RDWR, so that opening a named pipe does not block until it has a reader.
 		f, err := os.OpenFile(traceFile, os.O_CREATE|os.O_APPEND|os.O_RDWR, 0o600)
 		if err != nil {
@@ -251,26 +251,26 @@ func (p *Program) runNode(cmd *cobra.Command, file string, files *config.Node, p
 		return errors.Join(err, n.Close())
 	}
 	reloads.server = n
-	if err := greet(cmd.Context(), parent, n, files.Config.Log); err != nil {
+	if err := sendHello(cmd.Context(), parent, n, files.Config.Log); err != nil {
 		return errors.Join(err, n.Close())
 	}
 	ctx, ended := context.WithCancelCause(cmd.Context())
 	var reports sync.WaitGroup
 	defer reports.Wait()
-	reports.Go(func() { p.report(ctx, parent, n) })
+	reports.Go(func() { p.reportStatus(ctx, parent, n) })
 	reports.Go(func() { reloads.run(ctx, hangups) })
 	err = n.Run(ctx)
 	ended(err)
-	if restarts(parent, err) {
+	if shouldRestart(parent, err) {
 		cfg.Logger.Error().Err(err).Msg("restarting")
 		return exitError(supervise.StatusRestart)
 	}
 	return err
 }
 
-// restarts reports whether the supervisor should start a new worker after the node has stopped with err.
-func restarts(parent *supervise.Parent, err error) bool {
-	return parent.Restarting() || errors.Is(err, node.ErrStateDamaged) && parent.PID() > 0
+// shouldRestart reports whether the supervisor should start a new worker after the node has stopped with err.
+func shouldRestart(parent *supervise.Parent, err error) bool {
+	return parent.Restarting() || errors.Is(err, node.ErrStateCorrupt) && parent.PID() > 0
 }
 
 // runHalted keeps the process in the halted state until the node is allowed to run again. It returns the node's files.
@@ -291,7 +291,7 @@ func (p *Program) runHalted(cmd *cobra.Command, file string, parent *supervise.P
 	go func() { ended <- s.Run(cmd.Context()) }()
 	_ = parent.Ready() // if the supervisor is gone, the context is canceled anyway
 	for {
-		_ = errors.Join(parent.Status("HALTED: "+s.Waiting()), parent.Watchdog())
+		_ = errors.Join(parent.Status("HALTED: "+s.HaltReason()), parent.Watchdog())
 		select {
 		case <-time.After(reportInterval):
 		case err := <-ended:
@@ -301,13 +301,14 @@ func (p *Program) runHalted(cmd *cobra.Command, file string, parent *supervise.P
 	}
 }
 
-// dirTimeout is how long a worker waits for a locked data directory. If the previous supervisor was killed, its worker
-// may still hold the lock while it transfers leadership.
-const dirTimeout = 3 * time.Second
+// dirLockTimeout is how long a worker waits for a locked data directory. If the previous supervisor was killed, its
+// worker may still hold the lock while it transfers leadership.
+const dirLockTimeout = 3 * time.Second
 
-// openServer calls newServer. Under a supervisor, it retries for up to dirTimeout while the data directory is locked.
+// openServer calls newServer. Under a supervisor, it retries for up to dirLockTimeout while the data directory is
+// locked.
 func openServer(ctx context.Context, files *config.Node, cfg node.Config) (Node, error) {
-	ctx, cancel := context.WithTimeout(ctx, dirTimeout)
+	ctx, cancel := context.WithTimeout(ctx, dirLockTimeout)
 	defer cancel()
 	for {
 		n, err := newServer(files, cfg)
@@ -317,9 +318,9 @@ func openServer(ctx context.Context, files *config.Node, cfg node.Config) (Node,
 	}
 }
 
-// greet sends the log settings to the supervisor. For a processor it also sends the exit notice, which the supervisor
-// delivers to the peers if the worker dies.
-func greet(ctx context.Context, parent *supervise.Parent, s Node, log config.Log) error {
+// sendHello sends the log settings to the supervisor. For a processor it also sends the exit notice, which the
+// supervisor delivers to the peers if the worker dies.
+func sendHello(ctx context.Context, parent *supervise.Parent, s Node, log config.Log) error {
 	hello := supervise.Hello{LogLevel: log.Level, LogFormat: log.Format}
 	n, ok := s.(*node.Node)
 	if !ok {
@@ -333,9 +334,9 @@ func greet(ctx context.Context, parent *supervise.Parent, s Node, log config.Log
 // the supervisor. The watchdog timeout must be several times longer.
 const reportInterval = time.Second
 
-// report sends the node's status to the supervisor and the service manager until ctx is canceled. It ignores errors,
-// because the loss of the supervisor is detected elsewhere.
-func (p *Program) report(ctx context.Context, parent *supervise.Parent, s Node) {
+// reportStatus sends the node's status to the supervisor and the service manager until ctx is canceled. It ignores
+// errors, because the loss of the supervisor is detected elsewhere.
+func (p *Program) reportStatus(ctx context.Context, parent *supervise.Parent, s Node) {
 	started := s.Started()
 	tick := time.NewTicker(reportInterval)
 	defer tick.Stop()
@@ -346,7 +347,7 @@ func (p *Program) report(ctx context.Context, parent *supervise.Parent, s Node) 
 			_ = parent.Ready()
 		case <-tick.C:
 			if n, ok := s.(*node.Node); ok {
-				checkLoop(ctx, n, parent)
+				pingWatchdog(ctx, n, parent)
 			} else {
 				_ = parent.Watchdog()
 			}
@@ -356,7 +357,7 @@ func (p *Program) report(ctx context.Context, parent *supervise.Parent, s Node) 
 		case <-ctx.Done():
 			// Do not report "stopping" if the node has halted or is about to restart: the service keeps running.
 			cause := context.Cause(ctx)
-			if !errors.Is(cause, recovery.ErrHalted) && !restarts(parent, cause) {
+			if !errors.Is(cause, recovery.ErrHalted) && !shouldRestart(parent, cause) {
 				_ = parent.Stopping()
 			}
 			return
@@ -364,9 +365,9 @@ func (p *Program) report(ctx context.Context, parent *supervise.Parent, s Node) 
 	}
 }
 
-// checkLoop sends a watchdog heartbeat if the node's owner loop is responsive, and updates the recipients of the
+// pingWatchdog sends a watchdog heartbeat if the node's owner loop is responsive, and updates the recipients of the
 // node's exit notice.
-func checkLoop(ctx context.Context, n *node.Node, parent *supervise.Parent) {
+func pingWatchdog(ctx context.Context, n *node.Node, parent *supervise.Parent) {
 	ctx, cancel := context.WithTimeout(ctx, reportInterval)
 	defer cancel()
 	if n.CheckLoop(ctx) == nil {

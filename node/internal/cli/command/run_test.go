@@ -20,9 +20,9 @@ import (
 	"github.com/baton-ha/baton/node/internal/cli/clitest"
 )
 
-// ownHost returns a random loopback address for this test alone. On 127.0.0.1, another process could be using a port,
-// or could take it while a node restarts.
-func ownHost() string {
+// uniqueHost returns a random loopback address for this test alone. On 127.0.0.1, another process could be using a
+// port, or could take it while a node restarts.
+func uniqueHost() string {
 	return fmt.Sprintf("127.%d.%d.%d", 10+rand.IntN(200), rand.IntN(250), 1+rand.IntN(250))
 }
 
@@ -70,41 +70,41 @@ func (r *running) wait(t *testing.T) (code int, stderr string) {
 
 func TestRunServesUntilItIsStopped(t *testing.T) {
 	me := filepath.Join(t.TempDir(), "me.json")
-	pub := strings.TrimSpace(good(t, "key", "new", "--out", me))
-	host := ownHost()
+	pub := strings.TrimSpace(mustSucceed(t, "key", "new", "--out", me))
+	host := uniqueHost()
 	dir, conf := cluster(t, "--nodes", "1", "--hosts", host, "--fund", pub+"=100")
 	url := at(host)
 
 	node := start(t, conf)
 	transfer := []string{"tx", "transfer", "--api", url, "--key", me, "--to", receiver, "--amount", "30"}
-	clitest.MustHave(t, good(t, transfer...), "block 1") // waits for the node to start
-	clitest.MustHave(t, words(good(t, "status", "--config", conf, "--wait", "2m")), "OK: 1 of 1 voters", "* node1",
+	clitest.MustContain(t, mustSucceed(t, transfer...), "block 1") // waits for the node to start
+	clitest.MustContain(t, words(mustSucceed(t, "status", "--config", conf, "--wait", "2m")), "OK: 1 of 1 voters", "* node1",
 		"leader 1 0")
-	clitest.MustHave(t, good(t, "member", "list", "--config", conf), "node1")
-	clitest.MustHave(t, good(t, "block", "show", "latest", "--config", conf), "(verified)", receiver)
+	clitest.MustContain(t, mustSucceed(t, "member", "list", "--config", conf), "node1")
+	clitest.MustContain(t, mustSucceed(t, "block", "show", "latest", "--config", conf), "(verified)", receiver)
 
 	// A running node exports only signed blocks. Retry, because a signature is stored shortly after its block.
 	live, still := filepath.Join(t.TempDir(), "live"), filepath.Join(t.TempDir(), "still")
-	for begun := time.Now(); ; {
+	for startedAt := time.Now(); ; {
 		err := batonProgram().Execute(t.Context(), []string{"block", "export", "--out", live, "--config", conf},
 			io.Discard, io.Discard)
-		if err == 0 || time.Since(begun) > 3*time.Minute {
+		if err == 0 || time.Since(startedAt) > 3*time.Minute {
 			break
 		}
 	}
-	clitest.MustHave(t, refused(t, "block", "import", "--in", live, "--config", conf), "in use")
+	clitest.MustContain(t, mustFail(t, "block", "import", "--in", live, "--config", conf), "in use")
 	zero := awaitStatus(t, url, "the node answers", func(api.Status) bool { return true }).Genesis
 
 	// Starting a second node on the same directory fails with a one-line error.
-	clitest.MustHave(t, refused(t, "run", "--config", conf), filepath.Join(dir, "node1/data"), "in use")
+	clitest.MustContain(t, mustFail(t, "run", "--config", conf), filepath.Join(dir, "node1/data"), "in use")
 	code, log := node.wait(t)
 	if code != 0 || strings.Contains(log, "baton:") {
 		t.Errorf("status %d, log:\n%s", code, log)
 	}
-	clitest.MustHave(t, good(t, "block", "verify", "--execute", "--config", conf), "1 signed", "1 transaction\n")
+	clitest.MustContain(t, mustSucceed(t, "block", "verify", "--execute", "--config", conf), "1 signed", "1 transaction\n")
 
 	// A stopped node exports the same chain, and both files can be imported into another directory.
-	clitest.MustHave(t, good(t, "block", "export", "--out", still, "--config", conf), "blocks 1 to 1", "1 transaction")
+	clitest.MustContain(t, mustSucceed(t, "block", "export", "--out", still, "--config", conf), "blocks 1 to 1", "1 transaction")
 	genesis := filepath.Join(dir, "genesis.json")
 	for _, file := range []string{live, still} {
 		fresh := filepath.Join(t.TempDir(), "data")
@@ -116,15 +116,15 @@ func TestRunServesUntilItIsStopped(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		clitest.MustHave(t, refused(t, "block", "import", "--in", half, "--data-dir", fresh, "--genesis", genesis),
+		clitest.MustContain(t, mustFail(t, "block", "import", "--in", half, "--data-dir", fresh, "--genesis", genesis),
 			half,
 			"import a complete file of the same chain")
-		clitest.MustHave(t, good(t, "block", "import", "--in", file, "--data-dir", fresh, "--genesis", genesis),
+		clitest.MustContain(t, mustSucceed(t, "block", "import", "--in", file, "--data-dir", fresh, "--genesis", genesis),
 			"blocks 1 to 1")
-		clitest.MustHave(t, good(t, "block", "verify", "--execute", "--data-dir", fresh, "--genesis", genesis),
+		clitest.MustContain(t, mustSucceed(t, "block", "verify", "--execute", "--data-dir", fresh, "--genesis", genesis),
 			"1 signed",
 			"1 transaction\n")
-		clitest.MustHave(t, refused(t, "block", "import", "--in", file, "--data-dir", fresh, "--genesis", genesis),
+		clitest.MustContain(t, mustFail(t, "block", "import", "--in", file, "--data-dir", fresh, "--genesis", genesis),
 			"not empty")
 	}
 
@@ -138,23 +138,23 @@ func TestRunServesUntilItIsStopped(t *testing.T) {
 		"starts with a later state": fill,
 	} {
 		_, stdout, stderr := later.run(t, append([]string{"block", args[0], "--config", conf}, args[1:]...)...)
-		clitest.MustHave(t, stdout+stderr, want)
+		clitest.MustContain(t, stdout+stderr, want)
 	}
-	clitest.MustHave(t, refused(t, "block", "show", "1", "--config", conf, "--genesis-hash", strings.Repeat("1", 64)),
+	clitest.MustContain(t, mustFail(t, "block", "show", "1", "--config", conf, "--genesis-hash", strings.Repeat("1", 64)),
 		"--genesis-hash is 1111", zero.String())
 
 	foreign, _ := cluster(t)
-	clitest.MustHave(t, refused(t, "block", "export", "--out", live+"2", "--data-dir",
+	clitest.MustContain(t, mustFail(t, "block", "export", "--out", live+"2", "--data-dir",
 		filepath.Join(dir, "node1/data"), "--genesis", filepath.Join(foreign, "genesis.json")), "another chain")
-	clitest.MustHave(t, refused(t, "block", "import", "--in", live, "--data-dir", filepath.Join(t.TempDir(), "data"),
+	clitest.MustContain(t, mustFail(t, "block", "import", "--in", live, "--data-dir", filepath.Join(t.TempDir(), "data"),
 		"--genesis", filepath.Join(foreign, "genesis.json")), "refused", "genesis")
-	clitest.MustHave(t, refused(t, "block", "export", "--state", "--out", live+"2", "--config", conf),
+	clitest.MustContain(t, mustFail(t, "block", "export", "--state", "--out", live+"2", "--config", conf),
 		"no state is stored")
 
 	// After a restart, the node still has the previous balance of 70.
 	node = start(t, conf)
-	clitest.MustHave(t, refused(t, append(transfer[:len(transfer)-1:len(transfer)-1], "71")...), "rejected")
-	clitest.MustHave(t, good(t, append(transfer[:len(transfer)-1:len(transfer)-1], "70")...), "block 2")
+	clitest.MustContain(t, mustFail(t, append(transfer[:len(transfer)-1:len(transfer)-1], "71")...), "rejected")
+	clitest.MustContain(t, mustSucceed(t, append(transfer[:len(transfer)-1:len(transfer)-1], "70")...), "block 2")
 	if code, log := node.wait(t); code != 0 {
 		t.Errorf("status %d, log:\n%s", code, log)
 	}
@@ -162,25 +162,25 @@ func TestRunServesUntilItIsStopped(t *testing.T) {
 	t.Run("directory of another chain", func(t *testing.T) {
 		_, other := cluster(t, "--nodes", "1", "--hosts", host)
 		t.Setenv("BATON_DATA_DIR", filepath.Join(dir, "node1/data"))
-		clitest.MustHave(t, refused(t, "run", "--config", other), filepath.Join(dir, "node1/data"), "another chain")
+		clitest.MustContain(t, mustFail(t, "run", "--config", other), filepath.Join(dir, "node1/data"), "another chain")
 	})
 	t.Run("key that is not the chain's", func(t *testing.T) {
 		path := filepath.Join(dir, "node1/keys/processor.json")
 		if err := os.Remove(path); err != nil {
 			t.Fatal(err)
 		}
-		good(t, "key", "new", "--out", path)
-		clitest.MustHave(t, refused(t, "run", "--config", conf), path, "genesis.json")
+		mustSucceed(t, "key", "new", "--out", path)
+		clitest.MustContain(t, mustFail(t, "run", "--config", conf), path, "genesis.json")
 	})
 }
 
 func TestRunErrors(t *testing.T) {
 	dir, conf := cluster(t)
-	clitest.MustHave(t, refused(t, "run", "--config", filepath.Join(dir, "none.json")), "none.json", "baton init")
+	clitest.MustContain(t, mustFail(t, "run", "--config", filepath.Join(dir, "none.json")), "none.json", "baton init")
 	if err := replace(conf, `"performance": 1`, `"performance": "fast"`); err != nil {
 		t.Fatal(err)
 	}
-	clitest.MustHave(t, refused(t, "run", "--config", conf), "raftify.performance", "whole number")
+	clitest.MustContain(t, mustFail(t, "run", "--config", conf), "raftify.performance", "whole number")
 }
 
 func TestNodeConfigHasEverySetting(t *testing.T) {
@@ -260,7 +260,7 @@ func TestNodeConfigHasEverySetting(t *testing.T) {
 
 func TestLogger(t *testing.T) {
 	var out bytes.Buffer
-	held := &holdingWriter{to: &out}
+	held := &deferredWriter{to: &out}
 	log := newLogger(held, config.Log{Level: "info", Format: "json"})
 	log.Debug().Msg("not wanted")
 	log.Info().Int("height", 3).Msg("first")
@@ -275,13 +275,13 @@ func TestLogger(t *testing.T) {
 	if len(lines) != 2 {
 		t.Fatalf("logged %q", lines)
 	}
-	clitest.MustHave(t, lines[0], `"height":3`, `"message":"first"`, `"time":"`)
-	clitest.MustHave(t, lines[1], `"level":"warn"`)
+	clitest.MustContain(t, lines[0], `"height":3`, `"message":"first"`, `"time":"`)
+	clitest.MustContain(t, lines[1], `"level":"warn"`)
 
 	out.Reset()
 	console := newLogger(&out, config.Log{Level: "debug", Format: "console"})
 	console.Info().Str("component", "x").Msg("hello")
-	clitest.MustHave(t, out.String(), "INF hello component=x")
+	clitest.MustContain(t, out.String(), "INF hello component=x")
 	if stamp, _, _ := strings.Cut(out.String(), " "); len(stamp) != len("2026-01-02T15:04:05.000Z") {
 		t.Errorf("time is %q", stamp)
 	}

@@ -18,24 +18,24 @@ func tuneGC() {
 	if os.Getenv("GOGC") != "" {
 		return
 	}
-	h := &headroom{percent: 100}
+	h := &gcTuner{percent: 100}
 	h.adjust()
-	runtime.SetFinalizer(&collected{h}, (*collected).again)
+	runtime.SetFinalizer(&gcSentinel{h}, (*gcSentinel).again)
 }
 
-// collected is a hook into the garbage collector. The value is never reachable, and its finalizer re-arms itself, so
+// gcSentinel is a hook into the garbage collector. The value is never reachable, and its finalizer re-arms itself, so
 // the finalizer runs after every collection.
-type collected struct{ h *headroom }
+type gcSentinel struct{ h *gcTuner }
 
-func (c *collected) again() {
+func (c *gcSentinel) again() {
 	c.h.adjust()
-	runtime.SetFinalizer(c, (*collected).again)
+	runtime.SetFinalizer(c, (*gcSentinel).again)
 }
 
-type headroom struct{ percent int }
+type gcTuner struct{ percent int }
 
 // adjust sets the GC percentage for the next collection, based on the live heap after the previous one.
-func (h *headroom) adjust() {
+func (h *gcTuner) adjust() {
 	sample := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
 	metrics.Read(sample)
 	if sample[0].Value.Kind() != metrics.KindUint64 {

@@ -9,27 +9,27 @@ import (
 )
 
 const (
-	// The same warning or error is logged up to repeatBurst times in a row, and after that once per repeatEvery.
-	repeatBurst = 10
-	repeatEvery = time.Minute
-	// maxMessages is how many different messages a repeatLimit remembers.
+	// The same warning or error is logged up to repeatBurst times in a row, and after that once per repeatInterval.
+	repeatBurst    = 10
+	repeatInterval = time.Minute
+	// maxMessages is how many different messages a repeatLimiter remembers.
 	maxMessages = 1000
 )
 
-// repeatLimit is a zerolog hook that rate-limits repeated warnings and errors, so that neither a retry loop nor a
+// repeatLimiter is a zerolog hook that rate-limits repeated warnings and errors, so that neither a retry loop nor a
 // client can fill the disk with logs. The zero value is ready to use, and is safe for concurrent use.
-type repeatLimit struct {
+type repeatLimiter struct {
 	mu       sync.Mutex
-	messages map[string]*repeats
+	messages map[string]*repeatState
 }
 
-type repeats struct {
+type repeatState struct {
 	limit   *rate.Limiter
 	dropped uint64 // lines dropped since this message was last logged
 }
 
 // Run implements zerolog.Hook.
-func (l *repeatLimit) Run(e *zerolog.Event, level zerolog.Level, message string) {
+func (l *repeatLimiter) Run(e *zerolog.Event, level zerolog.Level, message string) {
 	if level != zerolog.WarnLevel && level != zerolog.ErrorLevel {
 		return
 	}
@@ -38,9 +38,9 @@ func (l *repeatLimit) Run(e *zerolog.Event, level zerolog.Level, message string)
 	r := l.messages[message]
 	if r == nil {
 		if l.messages == nil || len(l.messages) >= maxMessages {
-			l.messages = map[string]*repeats{}
+			l.messages = map[string]*repeatState{}
 		}
-		r = &repeats{limit: rate.NewLimiter(rate.Every(repeatEvery), repeatBurst)}
+		r = &repeatState{limit: rate.NewLimiter(rate.Every(repeatInterval), repeatBurst)}
 		l.messages[message] = r
 	}
 	if !r.limit.Allow() {

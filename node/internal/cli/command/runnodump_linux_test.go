@@ -38,7 +38,7 @@ func TestKeysAreNotReadable(t *testing.T) {
 		want  int
 	}{{[]string{"--no-supervise", "--allow-debugger"}, 1}, {[]string{"--no-supervise"}, 0}} {
 		allow()
-		host := ownHost()
+		host := uniqueHost()
 		_, conf := cluster(t, "--nodes", "1", "--hosts", host)
 		node := start(t, conf, c.flags...)
 		awaitStatus(t, at(host), "it leads", leads)
@@ -57,13 +57,13 @@ func TestKeysAreNotReadable(t *testing.T) {
 
 // Flooding all ports with unauthenticated connections does not exhaust the node's file descriptors. The node keeps
 // running and serving clients.
-func TestConnectionsDoNotExhaustFiles(t *testing.T) {
+func TestConnectionsDoNotExhaustFDs(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
 	me := filepath.Join(t.TempDir(), "me.json")
-	pub := strings.TrimSpace(good(t, "key", "new", "--out", me))
-	host := ownHost()
+	pub := strings.TrimSpace(mustSucceed(t, "key", "new", "--out", me))
+	host := uniqueHost()
 	_, conf := cluster(t, "--nodes", "1", "--hosts", host, "--fund", pub+"=100")
 	cmd := exec.CommandContext(t.Context(), "sh", "-c", `ulimit -n 320 && exec "$0" run --config "$1"`, os.Args[0],
 		conf)
@@ -92,7 +92,7 @@ func TestConnectionsDoNotExhaustFiles(t *testing.T) {
 			t.Errorf("the limits lack %q:\n%s", want, limits)
 		}
 	}
-	strangers := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(ownHost())}, Timeout: 10 * time.Second}
+	strangers := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(uniqueHost())}, Timeout: 10 * time.Second}
 	for range 400 {
 		for _, port := range []string{"7001", "7002", "7003"} {
 			conn, err := strangers.DialContext(t.Context(), "tcp", host+":"+port)
@@ -102,7 +102,7 @@ func TestConnectionsDoNotExhaustFiles(t *testing.T) {
 			defer conn.Close() //nolint:errcheck // it says nothing
 		}
 	}
-	clitest.MustHave(t, good(t, "tx", "transfer", "--api", at(host), "--key", me, "--to", receiver, "--amount", "30"),
+	clitest.MustContain(t, mustSucceed(t, "tx", "transfer", "--api", at(host), "--key", me, "--to", receiver, "--amount", "30"),
 		"block 1")
 	if last := awaitStatus(t, at(host), "it leads", leads); last.PID != first.PID {
 		t.Errorf("it was %+v, and is %+v", first, last)

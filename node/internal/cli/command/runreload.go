@@ -25,7 +25,7 @@ type reloader struct {
 }
 
 // reload rereads the node's files, applies the reloadable settings, and logs and returns the keys that changed.
-func (r *reloader) reload(context.Context) (api.Reloaded, error) {
+func (r *reloader) reload(context.Context) (api.ReloadResult, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	select {
@@ -40,7 +40,7 @@ func (r *reloader) reload(context.Context) (api.Reloaded, error) {
 		return done, api.Rejected(oneLine(err))
 	}
 	r.log.Log().Str(zerolog.LevelFieldName, zerolog.InfoLevel.String()).
-		Strs("changed", done.Changed).Strs("restart", done.Restart).Msg("config reloaded: " + reloadText(done))
+		Strs("changed", done.Changed).Strs("restart", done.Restart).Msg("config reloaded: " + formatReloadResult(done))
 	return done, nil
 }
 
@@ -67,7 +67,7 @@ func (r *reloader) run(ctx context.Context, hangups <-chan os.Signal) {
 
 // processLog applies log level changes to both the worker and its supervisor.
 type processLog struct {
-	gate   *logGate
+	gate   *levelFilter
 	parent *supervise.Parent
 	format string
 }

@@ -36,28 +36,28 @@ func TestRunReplica(t *testing.T) {
 		t.Skip("too long for -short")
 	}
 	me := filepath.Join(t.TempDir(), "me.json")
-	pub := strings.TrimSpace(good(t, "key", "new", "--out", me))
-	host, own := ownHost(), ownHost()
+	pub := strings.TrimSpace(mustSucceed(t, "key", "new", "--out", me))
+	host, own := uniqueHost(), uniqueHost()
 	dir, conf := cluster(t, "--nodes", "1", "--hosts", host, "--fund", pub+"=100")
 	t.Setenv("BATON_SYNC_LISTEN", host+":7003")
 	processor := start(t, conf)
-	clitest.MustHave(t, good(t, "tx", "transfer", "--api", at(host), "--key", me, "--to", receiver, "--amount", "30"),
+	clitest.MustContain(t, mustSucceed(t, "tx", "transfer", "--api", at(host), "--key", me, "--to", receiver, "--amount", "30"),
 		"block 1")
 
 	t.Setenv("BATON_SYNC_LISTEN", "")
 	replicaConf := writeReplica(t, dir, host, own)
-	clitest.MustHave(t, good(t, "config", "check", "--config", replicaConf), "replica replica1")
+	clitest.MustContain(t, mustSucceed(t, "config", "check", "--config", replicaConf), "replica replica1")
 	replica := start(t, replicaConf)
-	clitest.MustHave(t, good(t, "tx", "transfer", "--api", at(own), "--key", me, "--to", receiver, "--amount", "5"),
+	clitest.MustContain(t, mustSucceed(t, "tx", "transfer", "--api", at(own), "--key", me, "--to", receiver, "--amount", "5"),
 		"block 2")
-	clitest.MustHave(t, good(t, "block", "show", "latest", "--config", replicaConf), "(verified)", receiver)
+	clitest.MustContain(t, mustSucceed(t, "block", "show", "latest", "--config", replicaConf), "(verified)", receiver)
 	limit, status := time.Now().Add(time.Minute), ""
 	// The replica's view of the members may be slightly out of date.
 	for !strings.Contains(status, "leader 2") && time.Now().Before(limit) {
-		status = words(good(t, "status", "--config", replicaConf, "--wait", "1m"))
+		status = words(mustSucceed(t, "status", "--config", replicaConf, "--wait", "1m"))
 	}
-	clitest.MustHave(t, status, "* node1", "leader 2")
-	clitest.MustHave(t, refused(t, "leader", "transfer", "--config", replicaConf), "not a member")
+	clitest.MustContain(t, status, "* node1", "leader 2")
+	clitest.MustContain(t, mustFail(t, "leader", "transfer", "--config", replicaConf), "not a member")
 
 	text, err := os.ReadFile(replicaConf)
 	if err == nil {
@@ -67,7 +67,7 @@ func TestRunReplica(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	clitest.MustHave(t, good(t, "reload", "--config", replicaConf), "changed: log.level")
+	clitest.MustContain(t, mustSucceed(t, "reload", "--config", replicaConf), "changed: log.level")
 	for name, r := range map[string]*running{"replica": replica, "processor": processor} {
 		if code, log := r.wait(t); code != 0 {
 			t.Errorf("%s: status %d, log:\n%s", name, code, log)

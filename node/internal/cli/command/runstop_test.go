@@ -53,9 +53,9 @@ func leaveStaleSocket(t *testing.T, configFile string) {
 
 // A shutdown request interrupts the check for a stale admin socket. The node must not report that as a failure.
 func TestStopDuringStartup(t *testing.T) {
-	host := ownHost()
+	host := uniqueHost()
 	dir, processor := cluster(t, "--nodes", "1", "--hosts", host)
-	replica := writeReplica(t, dir, host, ownHost())
+	replica := writeReplica(t, dir, host, uniqueHost())
 	for role, conf := range map[string]string{"processor": processor, "replica": replica} {
 		t.Run(role, func(t *testing.T) {
 			leaveStaleSocket(t, conf)
@@ -72,13 +72,13 @@ func TestStopDuringStartup(t *testing.T) {
 }
 
 func TestStopDuringStartupOfHaltedNode(t *testing.T) {
-	_, conf := cluster(t, "--nodes", "1", "--hosts", ownHost())
+	_, conf := cluster(t, "--nodes", "1", "--hosts", uniqueHost())
 	leaveStaleSocket(t, conf)
 	ctx, stop := context.WithCancel(t.Context())
 	stop()
 	cmd := &cobra.Command{}
 	cmd.SetContext(ctx)
-	if _, err := batonProgram().runHalted(cmd, conf, supervise.Alone()); err != nil {
+	if _, err := batonProgram().runHalted(cmd, conf, supervise.Unsupervised()); err != nil {
 		t.Error(err)
 	}
 }

@@ -24,9 +24,9 @@ type site struct {
 	store, key, recipient string
 }
 
-func ownHosts(n int) (hosts []string) {
+func uniqueHosts(n int) (hosts []string) {
 	for range n {
-		hosts = append(hosts, ownHost())
+		hosts = append(hosts, uniqueHost())
 	}
 	return hosts
 }
@@ -43,13 +43,13 @@ func newSite(t *testing.T, nodes int) *site {
 func newSiteOf(t *testing.T, p *Program, nodes int) *site {
 	t.Helper()
 	tmp := t.TempDir()
-	s := &site{t: t, program: p, hosts: ownHosts(nodes), dir: tmp + "/cluster", payer: tmp + "/me.json"}
+	s := &site{t: t, program: p, hosts: uniqueHosts(nodes), dir: tmp + "/cluster", payer: tmp + "/me.json"}
 	s.store = t.TempDir()
 	if bucket := os.Getenv(bucketEnv); bucket != "" {
 		s.store = bucket + s.store
 	}
-	payer := strings.TrimSpace(s.good("key", "new", "--out", s.payer))
-	s.good("init", "--out", s.dir, "--hosts", strings.Join(s.hosts, ","), "--chain-id", "mine",
+	payer := strings.TrimSpace(s.mustSucceed("key", "new", "--out", s.payer))
+	s.mustSucceed("init", "--out", s.dir, "--hosts", strings.Join(s.hosts, ","), "--chain-id", "mine",
 		"--fund", payer+"=100000")
 	s.newBackupKey()
 	return s
@@ -58,15 +58,15 @@ func newSiteOf(t *testing.T, p *Program, nodes int) *site {
 // newBackupKey generates a backup key and configures all nodes to use it.
 func (s *site) newBackupKey() {
 	s.key = filepath.Join(s.t.TempDir(), "backup.key")
-	s.recipient = strings.TrimSpace(s.good("key", "backup", "--genesis", s.dir+"/genesis.json", "--out", s.key))
+	s.recipient = strings.TrimSpace(s.mustSucceed("key", "backup", "--genesis", s.dir+"/genesis.json", "--out", s.key))
 	for i := range s.hosts {
 		s.set(i, "backup.to", s.store, "backup.recipient", s.recipient)
 	}
 }
 
-func (s *site) good(args ...string) string {
+func (s *site) mustSucceed(args ...string) string {
 	s.t.Helper()
-	return clitest.Good(s.t, s.program, args...)
+	return clitest.MustSucceed(s.t, s.program, args...)
 }
 
 func (s *site) must(err error) {
@@ -80,7 +80,7 @@ func (s *site) file(i int, name string) string {
 	return filepath.Join(s.dir, fmt.Sprint("node", i+1), name)
 }
 
-func (s *site) set(i int, pairs ...string) { s.good(append(s.on(i, "config set"), pairs...)...) }
+func (s *site) set(i int, pairs ...string) { s.mustSucceed(append(s.on(i, "config set"), pairs...)...) }
 
 func (s *site) on(i int, command string) []string {
 	return append(strings.Fields(command), "--config", s.file(i, "config.json"))
@@ -117,13 +117,13 @@ func (s *site) status(what string, ok func(api.Status) bool) {
 func (s *site) pay() {
 	s.t.Helper()
 	s.status("there is a leader", func(st api.Status) bool { return st.Leader != "" })
-	good(s.t, "tx", "transfer", "--api", at(s.hosts[0]), "--key", s.payer, "--to", receiver, "--amount", "1")
+	mustSucceed(s.t, "tx", "transfer", "--api", at(s.hosts[0]), "--key", s.payer, "--to", receiver, "--amount", "1")
 }
 
 func (s *site) wantPaid(n int) {
 	s.t.Helper()
 	var account api.Account
-	clitest.ReadJSON(s.t, good(s.t, "account", "show", receiver, "--api", at(s.hosts[0]), "--json"), &account)
+	clitest.ReadJSON(s.t, mustSucceed(s.t, "account", "show", receiver, "--api", at(s.hosts[0]), "--json"), &account)
 	if got := account.Balances["native"]; got != fmt.Sprint(n) {
 		s.t.Errorf("the chain has %s payments, want %d", got, n)
 	}
@@ -131,7 +131,7 @@ func (s *site) wantPaid(n int) {
 
 func (s *site) backUp(i int, flags ...string) (res backup.Result) {
 	s.t.Helper()
-	clitest.ReadJSON(s.t, s.good(append(s.on(i, "backup --json"), flags...)...), &res)
+	clitest.ReadJSON(s.t, s.mustSucceed(append(s.on(i, "backup --json"), flags...)...), &res)
 	return res
 }
 
@@ -139,7 +139,7 @@ func (s *site) backUp(i int, flags ...string) (res backup.Result) {
 func (s *site) successor(nodes int) (*site, []string) {
 	next := *s
 	next.nodes = nil
-	next.hosts = ownHosts(nodes)
+	next.hosts = uniqueHosts(nodes)
 	next.dir = filepath.Join(s.t.TempDir(), "new")
 	return &next, []string{
 		"restore", "--from", s.store, "--key", s.key, "--hosts", strings.Join(next.hosts, ","), "--out", next.dir,
@@ -157,7 +157,7 @@ func (s *site) recoverAll(flags ...string) {
 		s.startNode(i, flags...)
 	}
 	s.awaitOthers()
-	clitest.MustHave(s.t, s.good(s.recoverCommand(0)...), "was formed by node1")
+	clitest.MustContain(s.t, s.mustSucceed(s.recoverCommand(0)...), "was formed by node1")
 	s.startNode(0, flags...)
 }
 
@@ -166,7 +166,7 @@ func (s *site) awaitOthers() {
 	s.t.Helper()
 	eventually(s.t, "the other nodes answer", func() bool {
 		return !slices.ContainsFunc(s.hosts[1:], func(host string) bool {
-			return !strings.Contains(s.good(s.on(0, "recover show")...), host+":7001  node")
+			return !strings.Contains(s.mustSucceed(s.on(0, "recover show")...), host+":7001  node")
 		})
 	})
 }
@@ -179,7 +179,7 @@ func TestRecoverThreeOfFive(t *testing.T) {
 	}
 	s := newSite(t, 5)
 	s.start()
-	until(t, s.on(0, "status"), "5 of 5 voters")
+	awaitOutput(t, s.on(0, "status"), "5 of 5 voters")
 	s.pay()
 	s.stopNode(1)
 	s.pay()
@@ -188,28 +188,28 @@ func TestRecoverThreeOfFive(t *testing.T) {
 
 	const recoverStart = "recover start --chain-id mine --lost node3,node4,node5"
 	s.set(1, "backup.to", "", "backup.recipient", "") // an empty store would add a warning to the refusal
-	clitest.MustHave(t, refused(t, s.on(1, recoverStart)...), "no response from node1")
+	clitest.MustContain(t, mustFail(t, s.on(1, recoverStart)...), "no response from node1")
 	s.startNode(0)
-	until(t, s.on(1, recoverStart), `"node1" at `+s.hosts[0], "has a better chain", "exit 1")
+	awaitOutput(t, s.on(1, recoverStart), `"node1" at `+s.hosts[0], "has a better chain", "exit 1")
 	s.stop()
 	s.startNode(1)
-	until(t, s.on(0, recoverStart), "Invited: node2", "Removed: node5", "from height 3 on", "exit 0")
+	awaitOutput(t, s.on(0, recoverStart), "Invited: node2", "Removed: node5", "from height 3 on", "exit 0")
 	s.startNode(0)
-	until(t, s.on(0, "status"), "RECOVERING", "Not joined yet: node2. New machines needed: 1", "`baton reinit`",
+	awaitOutput(t, s.on(0, "status"), "RECOVERING", "Not joined yet: node2. New machines needed: 1", "`baton reinit`",
 		"exit 2")
 	eventually(t, "the other survivor halts", func() bool { return metric(t, at(s.hosts[1]), "baton_halted") == "1" })
 
 	s.stopNode(0) // node2 was started first this time
-	until(t, s.on(1, "reinit"), "is empty", "exit 0")
+	awaitOutput(t, s.on(1, "reinit"), "is empty", "exit 0")
 	if old, _ := filepath.Glob(s.file(1, "data.old-*/*")); len(old) == 0 {
 		t.Error("the old data directory is gone")
 	}
 	s.startNode(1)
-	until(t, s.on(0, "status"), "RECOVERING", "voters so far: 2. New machines needed: 1", "member add", "exit 2")
+	awaitOutput(t, s.on(0, "status"), "RECOVERING", "voters so far: 2. New machines needed: 1", "member add", "exit 2")
 	out := filepath.Join(t.TempDir(), "new")
-	until(t, s.on(0, "member add --id node3 --host "+s.hosts[2]+" --out "+out), "exit 0")
+	awaitOutput(t, s.on(0, "member add --id node3 --host "+s.hosts[2]+" --out "+out), "exit 0")
 	s.nodes = append(s.nodes, start(t, filepath.Join(out, "config.json")))
-	until(t, s.on(0, "status"), ": 3 of 3 voters")
+	awaitOutput(t, s.on(0, "status"), ": 3 of 3 voters")
 	s.pay()
 	s.wantPaid(3)
 }

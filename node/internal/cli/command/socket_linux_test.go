@@ -22,24 +22,24 @@ func TestHaltedNodeServesTheAdminSocket(t *testing.T) {
 	old.pay() // the restored cluster lacks this block
 	old.stop()
 	next, restore := old.successor(1)
-	good(t, restore...)
+	mustSucceed(t, restore...)
 	next.recoverAll()
 	next.pay()
 
-	line := good(t, "token", "issue", "--name", "shop", "--scopes", "read", "--out", old.dir+"/shop.token")
+	line := mustSucceed(t, "token", "issue", "--name", "shop", "--scopes", "read", "--out", old.dir+"/shop.token")
 	old.must(os.WriteFile(old.file(0, "tokens"), []byte(line), 0o600))
 	old.set(0, "api.auth", "tokens")
 	old.start()
-	until(t, old.on(0, "status"), "HALTED: ", "split brain", "exit 2")
-	clitest.MustHave(t, refused(t, old.on(0, "member list")...), "split brain")
-	clitest.MustHave(t, refused(t, old.on(0, "reload")...), "split brain")
-	clitest.MustHave(t, good(t, old.on(0, "history")...), "starts with version") // needs no running node
+	awaitOutput(t, old.on(0, "status"), "HALTED: ", "split brain", "exit 2")
+	clitest.MustContain(t, mustFail(t, old.on(0, "member list")...), "split brain")
+	clitest.MustContain(t, mustFail(t, old.on(0, "reload")...), "split brain")
+	clitest.MustContain(t, mustSucceed(t, old.on(0, "history")...), "starts with version") // needs no running node
 
 	// After `recover keep`, the node resumes and serves the admin socket normally again.
 	next.stop()
-	good(t, old.on(0, "recover keep --chain-id mine")...)
-	until(t, old.on(0, "member list"), "node1", "exit 0")
-	until(t, old.on(0, "status"), "* node1")
+	mustSucceed(t, old.on(0, "recover keep --chain-id mine")...)
+	awaitOutput(t, old.on(0, "member list"), "node1", "exit 0")
+	awaitOutput(t, old.on(0, "status"), "* node1")
 }
 
 // The environment configures an HTTP proxy that cannot reach the cluster, and the status must name that proxy. Go reads
@@ -54,13 +54,13 @@ func TestProxyInTheEnvironment(t *testing.T) {
 		return cmd
 	}
 	dir, _ := cluster(t, "--nodes", "1")
-	conf := writeReplica(t, dir, far, ownHost())
+	conf := writeReplica(t, dir, far, uniqueHost())
 	replica := command("run", "--no-supervise", "--config", conf)
 	if err := replica.Start(); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = replica.Wait() })
-	until(t, []string{"status", "--config", conf}, "CUT OFF", "through the proxy "+proxy+" of http_proxy")
+	awaitOutput(t, []string{"status", "--config", conf}, "CUT OFF", "through the proxy "+proxy+" of http_proxy")
 
 	// The command does not use the API address, so it works even if that address is reachable only through the proxy.
 	status := command("status", "--config", conf)

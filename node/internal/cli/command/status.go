@@ -19,8 +19,8 @@ import (
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
-// watchEvery is the refresh interval of `status --watch`.
-const watchEvery = time.Second
+// watchInterval is the refresh interval of `status --watch`.
+const watchInterval = time.Second
 
 func newStatusCmd(p *Program) *cobra.Command {
 	var (
@@ -56,7 +56,7 @@ func newStatusCmd(p *Program) *cobra.Command {
 				if !watch {
 					return exitWith(r.Verdict.Level)
 				}
-				if !wait.Sleep(cmd.Context(), watchEvery) {
+				if !wait.Sleep(cmd.Context(), watchInterval) {
 					return nil
 				}
 			}
@@ -82,7 +82,7 @@ func (p *Program) printStatus(cmd *cobra.Command, r *operator.Report, asJSON, wa
 				head = "\x1b[H\x1b[2J" // clears the terminal
 			}
 		}
-		if _, err := fmt.Fprintln(cmd.OutOrStdout(), head+health.Date(time.Now().UnixMilli())); err != nil {
+		if _, err := fmt.Fprintln(cmd.OutOrStdout(), head+health.FormatTime(time.Now().UnixMilli())); err != nil {
 			return err
 		}
 	}
@@ -100,13 +100,13 @@ func (p *Program) printStatus(cmd *cobra.Command, r *operator.Report, asJSON, wa
 		if r.State == api.StateReplica {
 			rows = append(rows, replicaRow(r))
 		}
-		text += "\n" + table(rows)
+		text += "\n" + formatTable(rows)
 	}
 	return output.Text(cmd, "%s", p.withName(text))
 }
 
-// table formats rows as aligned columns.
-func table(rows [][]string) string {
+// formatTable formats rows as aligned columns.
+func formatTable(rows [][]string) string {
 	var text strings.Builder
 	w := tabwriter.NewWriter(&text, 0, 0, 2, ' ', 0)
 	for _, row := range rows {
@@ -138,12 +138,12 @@ func memberRow(c *api.Cluster, m api.ClusterMember) []string {
 		return []string{mark + m.ID, m.Addr, role, "-", "-", "-", unheard, "never", "-", "-", "-"}
 	}
 	age := time.Duration(m.ReportAgeMs) * time.Millisecond
-	heard, rtt := health.Length(age)+" ago", health.Length(micros(m.RTTMicros))
-	lag, since := fmt.Sprint(m.Lag), health.Date(c.Time-m.ReportAgeMs-m.UptimeMs)
-	state := reasons(m.Problems)
+	heard, rtt := health.FormatDuration(age)+" ago", health.FormatDuration(micros(m.RTTMicros))
+	lag, since := fmt.Sprint(m.Lag), health.FormatTime(c.Time-m.ReportAgeMs-m.UptimeMs)
+	state := formatReasons(m.Problems)
 	if m.ID == c.Node {
 		heard, rtt = "self", "-"
-	} else if !health.Fresh(m) || !m.Alive && !m.Empty {
+	} else if !health.IsFresh(m) || !m.Alive && !m.Empty {
 		lag = fmt.Sprint(max(c.Height, m.Height) - m.Height)
 		rtt, since = "-", "-"
 		state = unheard
@@ -158,15 +158,15 @@ func memberRow(c *api.Cluster, m api.ClusterMember) []string {
 func replicaRow(r *operator.Report) []string {
 	c := &r.Cluster
 	lag := "-"
-	if leader, ok := operator.MemberOf(c, c.Leader); ok {
+	if leader, ok := operator.FindMember(c, c.Leader); ok {
 		lag = fmt.Sprint(max(leader.Height, c.Height) - c.Height)
 	}
 	return []string{
-		"  " + c.Node, "-", "replica", fmt.Sprint(c.Height), lag, "-", reasons(c.Problems), "self", "-", "-", "-",
+		"  " + c.Node, "-", "replica", fmt.Sprint(c.Height), lag, "-", formatReasons(c.Problems), "self", "-", "-", "-",
 	}
 }
 
-func reasons(problems []api.Problem) string {
+func formatReasons(problems []api.Problem) string {
 	var words []string
 	for _, p := range problems {
 		words = append(words, string(p.Reason))

@@ -52,7 +52,7 @@ func TestStatus(t *testing.T) {
 		view.Members[i].NodeReport = api.NodeReport{Height: h, Term: 4, Version: "1.0", UptimeMs: 60_000}
 	}
 	view.Members[1].Problems = []api.Problem{health.NewProblem(api.ReasonDiskLow, "little \x1b[2Jspace")}
-	view.Verdict = health.Judge(&view)
+	view.Verdict = health.Evaluate(&view)
 	url := clitest.Serve(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/v1/cluster" {
 			clitest.Reply(t, w, http.StatusOK, view)
@@ -90,7 +90,7 @@ Next: Start the unresponsive node, or fix the network. If its machine is lost an
 	}
 }
 
-func TestStatusPassesASilentNode(t *testing.T) {
+func TestStatusSkipsUnresponsiveNode(t *testing.T) {
 	silent := clitest.Serve(t, func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
 	url := clitest.Serve(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != "/v1/cluster" {
@@ -100,7 +100,7 @@ func TestStatusPassesASilentNode(t *testing.T) {
 		view := api.Cluster{Leader: "a", Verdict: api.Verdict{Level: api.LevelOK, Text: "OK"}}
 		clitest.Reply(t, w, http.StatusOK, view)
 	})
-	clitest.MustHave(t, good(t, "status", "--api", silent+","+url, "--timeout", "24h"), "OK")
+	clitest.MustContain(t, mustSucceed(t, "status", "--api", silent+","+url, "--timeout", "24h"), "OK")
 }
 
 // The first node is the dead leader, and the second node responds while the election is still running. The status must
@@ -124,7 +124,7 @@ func TestStatusIsFreshAfterASilentNode(t *testing.T) {
 			close(asked)
 		}
 	})
-	clitest.MustHave(t, good(t, "status", "--api", dead+","+url, "--timeout", "24h"), "OK")
+	clitest.MustContain(t, mustSucceed(t, "status", "--api", dead+","+url, "--timeout", "24h"), "OK")
 }
 
 func TestStatusWaitsForLearner(t *testing.T) {
@@ -140,14 +140,14 @@ func TestStatusWaitsForLearner(t *testing.T) {
 			{ID: "b", Voter: true, Alive: true},
 			{ID: "c", Voter: n > 4, Alive: true, NodeReport: api.NodeReport{Ready: n > 3}},
 		}}
-		view.Verdict = health.Judge(&view)
+		view.Verdict = health.Evaluate(&view)
 		clitest.Reply(t, w, http.StatusOK, view)
 	})
 	if code, got, _ := baton(t, "status", "--api", url, "--wait", "1ms"); code != 1 ||
 		!strings.Contains(got, "has not caught up") {
 		t.Errorf("status ends with %d, and prints\n%s", code, got)
 	}
-	clitest.MustHave(t, good(t, "status", "--api", url, "--wait", "1m"), "OK: 3 of 3 voters")
+	clitest.MustContain(t, mustSucceed(t, "status", "--api", url, "--wait", "1m"), "OK: 3 of 3 voters")
 }
 
 // interruptAfter is a writer that cancels its command when the second verdict is printed.
@@ -182,8 +182,8 @@ type adminNode struct {
 
 func (n adminNode) Status() api.Status { return testStatus }
 
-func (n adminNode) Reload(context.Context) (api.Reloaded, error) {
-	return api.Reloaded{}, nil
+func (n adminNode) Reload(context.Context) (api.ReloadResult, error) {
+	return api.ReloadResult{}, nil
 }
 
 func (n adminNode) Export(context.Context, io.Writer, block.Height, block.Height, bool) error {
@@ -194,8 +194,8 @@ func (n adminNode) UpgradeStatus(context.Context) (api.Upgrade, error) {
 	return api.Upgrade{
 		ChainVersion: "b", Versions: []api.VersionRange{{Version: "a", From: 1, To: 812}, {Version: "b", From: 813}},
 		Proposal: &api.UpgradeProposal{
-			Version: "c", ProposedAt: 900, Phase: api.PhaseConfirming, Listeners: api.Confirmed{Have: 1, Need: 2},
-			Ready: []string{"node1"}, Missing: []api.NotReady{{ID: "node2", Reason: "the program has b, a"}},
+			Version: "c", ProposedAt: 900, Phase: api.PhaseConfirming, Listeners: api.Confirmations{Have: 1, Need: 2},
+			Ready: []string{"node1"}, Missing: []api.UnreadyMember{{ID: "node2", Reason: "the program has b, a"}},
 		},
 		Migration: &api.Migration{Names: []string{"lots", "bids"}, Entries: 500, Problem: "key 7: no seller"},
 	}, nil
@@ -245,26 +245,26 @@ func (n adminNode) LeaderTransfer(_ context.Context, to string) error {
 
 func TestAdminCommands(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), strings.Repeat("long", 40))
-	good(t, "init", "--out", dir)
+	mustSucceed(t, "init", "--out", dir)
 	conf := filepath.Join(dir, "node1", "config.json")
 	data := filepath.Join(dir, "node1", "data")
 	node := adminNode{to: make(chan string, 2)}
 	admintest.Serve(t, data, node)
 
-	if got := good(t, "leader", "transfer", "--config", conf, "--to", "node1"); got != "node2 leads, term 4\n" {
+	if got := mustSucceed(t, "leader", "transfer", "--config", conf, "--to", "node1"); got != "node2 leads, term 4\n" {
 		t.Errorf("leader transfer prints %q", got)
 	}
 	var leader api.Leader
-	clitest.ReadJSON(t, good(t, "leader", "transfer", "--json", "--config", conf), &leader)
+	clitest.ReadJSON(t, mustSucceed(t, "leader", "transfer", "--json", "--config", conf), &leader)
 	if leader.Leader != "node2" || leader.Term != 4 {
 		t.Errorf("leader = %+v", leader)
 	}
 	if a, b := <-node.to, <-node.to; a != "node1" || b != "" {
 		t.Errorf("transferred to %q and %q", a, b)
 	}
-	clitest.MustHave(t, refused(t, "leader", "transfer", "--config", conf, "--to", "node9"), "node9 is no voter",
+	clitest.MustContain(t, mustFail(t, "leader", "transfer", "--config", conf, "--to", "node9"), "node9 is no voter",
 		"rejected")
-	if got := good(t, "member", "list", "--config", conf); got != testMembers {
+	if got := mustSucceed(t, "member", "list", "--config", conf); got != testMembers {
 		t.Errorf("member list prints\n%s", got)
 	}
 	const upgrade = `version a from block 1 to 812
@@ -277,18 +277,18 @@ upgrade to c is pending (proposed in block 900): confirming
   node2 is not ready: the program has b, a
 `
 	for _, args := range [][]string{{"status"}, {"propose", "--to", "c"}, {"cancel"}} {
-		if got := good(t, append(append([]string{"upgrade"}, args...), "--config", conf)...); got != upgrade {
+		if got := mustSucceed(t, append(append([]string{"upgrade"}, args...), "--config", conf)...); got != upgrade {
 			t.Errorf("upgrade %s prints\n%s", args, got)
 		}
 	}
-	clitest.MustHave(t, refused(t, "upgrade", "propose", "--config", conf, "--to", "b"), "the chain runs b")
-	clitest.MustHave(t, good(t, "upgrade", "rehearse", "--config", conf, "--to", "c"),
+	clitest.MustContain(t, mustFail(t, "upgrade", "propose", "--config", conf, "--to", "b"), "the chain runs b")
+	clitest.MustContain(t, mustSucceed(t, "upgrade", "rehearse", "--config", conf, "--to", "c"),
 		"the switch will pause the chain for about 40µs",
 		`shop "open": absent instead of "1"`, "in 1 of 9 entries", `before  7  {"price":5}`, "price is 0 instead of 5",
 		"migrating lots will take about 8s on idle nodes, and longer under load or with slow disks: "+
 			"200000 entries in 800 blocks of 3ms each")
 	var members api.Members
-	clitest.ReadJSON(t, good(t, "member", "list", "--json", "--config", conf), &members)
+	clitest.ReadJSON(t, mustSucceed(t, "member", "list", "--json", "--config", conf), &members)
 	if len(members.Members) != 3 || members.Quorum != 2 || members.ConfigVersion != 1 {
 		t.Errorf("members = %+v", members)
 	}
@@ -330,7 +330,7 @@ func TestBlockShowWithoutLeader(t *testing.T) {
 		clitest.Reply(t, w, http.StatusServiceUnavailable, api.NoLeader(0).Body())
 	})
 	_, _, stderr := clitest.Run(t, batonProgram(), "block", "show", "2", "--api", url, "--timeout", "3s")
-	clitest.MustHave(t, stderr, "needs a leader", "also has blocks 2 to 2")
+	clitest.MustContain(t, stderr, "needs a leader", "also has blocks 2 to 2")
 }
 
 func TestBlockShow(t *testing.T) {
@@ -353,24 +353,24 @@ func TestBlockShow(t *testing.T) {
 	})
 	genesis := filepath.Join(dir, "genesis.json")
 	for _, height := range []string{"1", "latest"} {
-		clitest.MustHave(t, good(t, "block", "show", height, "--api", url, "--genesis", genesis),
+		clitest.MustContain(t, mustSucceed(t, "block", "show", height, "--api", url, "--genesis", genesis),
 			"height      1\n", first.Block.Hash().String(), "(verified)", `{"chain_id":"x"}`, hex.EncodeToString(pub))
 	}
 	var got api.Block
-	clitest.ReadJSON(t, good(t, "block", "show", "1", "--json", "--api", url), &got)
+	clitest.ReadJSON(t, mustSucceed(t, "block", "show", "1", "--json", "--api", url), &got)
 	if got.Hash != first.Block.Hash() || len(got.Transactions) != 1 {
 		t.Errorf("block = %+v", got)
 	}
-	clitest.MustHave(t, refused(t, "block", "show", "2", "--api", url), "height 2")
+	clitest.MustContain(t, mustFail(t, "block", "show", "2", "--api", url), "height 2")
 
 	other, _ := cluster(t)
-	clitest.MustHave(t, refused(t, "block", "show", "1", "--api", url, "--genesis",
+	clitest.MustContain(t, mustFail(t, "block", "show", "1", "--api", url, "--genesis",
 		filepath.Join(other, "genesis.json")),
 		"signature")
-	clitest.MustHave(t, refused(t, "block", "show", "1", "--api", url, "--genesis-hash", block.Hash{1}.String()),
+	clitest.MustContain(t, mustFail(t, "block", "show", "1", "--api", url, "--genesis-hash", block.Hash{1}.String()),
 		"another chain")
 	shown.Proposer = "node2"
-	clitest.MustHave(t, refused(t, "block", "show", "1", "--api", url), "hash")
+	clitest.MustContain(t, mustFail(t, "block", "show", "1", "--api", url), "hash")
 }
 
 func TestBlockVerify(t *testing.T) {
@@ -394,23 +394,23 @@ func TestBlockVerify(t *testing.T) {
 	if err := <-done; err != nil {
 		t.Fatal(err)
 	}
-	clitest.MustHave(t, refused(t, "block", "verify", "--config", conf), data, "stop the node first")
+	clitest.MustContain(t, mustFail(t, "block", "verify", "--config", conf), data, "stop the node first")
 	if err := store.Close(); err != nil {
 		t.Fatal(err)
 	}
 
-	clitest.MustHave(t, good(t, "block", "verify", "--config", conf), data, "is valid", "1 signed")
+	clitest.MustContain(t, mustSucceed(t, "block", "verify", "--config", conf), data, "is valid", "1 signed")
 	var got verifyResult
-	clitest.ReadJSON(t, good(t, "block", "verify", "--json", "--data-dir", data, "--genesis",
+	clitest.ReadJSON(t, mustSucceed(t, "block", "verify", "--json", "--data-dir", data, "--genesis",
 		filepath.Join(dir, "genesis.json")), &got)
 	if !got.OK || got.Height != 1 || got.Hash != first.Block.Hash() || got.Transactions != 1 || len(got.Problems) != 0 {
 		t.Errorf("verify = %+v", got)
 	}
 
 	other, _ := cluster(t)
-	clitest.MustHave(t, refused(t, "block", "verify", "--data-dir", data, "--genesis",
+	clitest.MustContain(t, mustFail(t, "block", "verify", "--data-dir", data, "--genesis",
 		filepath.Join(other, "genesis.json")),
 		"is corrupt", "genesis", "and 1 more", "start the node")
 	missing := filepath.Join(dir, "none")
-	clitest.MustHave(t, refused(t, "block", "verify", "--data-dir", missing, "--config", conf), missing)
+	clitest.MustContain(t, mustFail(t, "block", "verify", "--data-dir", missing, "--config", conf), missing)
 }

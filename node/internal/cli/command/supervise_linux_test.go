@@ -17,15 +17,15 @@ import (
 	"github.com/baton-ha/baton/node/internal/cli/clitest"
 )
 
-// patience is the timeout for every wait. It is generous, so that tests also pass on an overloaded machine.
-const patience = 2 * time.Minute
+// waitTimeout is the timeout for every wait. It is generous, so that tests also pass on an overloaded machine.
+const waitTimeout = 2 * time.Minute
 
 // awaitStatus polls a node's status until ok returns true.
 func awaitStatus(t *testing.T, url, what string, ok func(api.Status) bool) api.Status {
 	t.Helper()
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
-	late := time.After(patience)
+	late := time.After(waitTimeout)
 	for {
 		var st api.Status
 		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url+"/v1/status", nil)
@@ -50,7 +50,7 @@ func awaitStatus(t *testing.T, url, what string, ok func(api.Status) bool) api.S
 
 // manager is a fake service manager that receives sd_notify messages. Like systemd, it reads them immediately, because
 // a full socket would block the sender.
-type manager struct{ said chan string }
+type manager struct{ notifications chan string }
 
 // fakeServiceManager acts as the service manager for all processes that the test starts afterwards.
 func fakeServiceManager(t *testing.T) manager {
@@ -69,7 +69,7 @@ func fakeServiceManager(t *testing.T) manager {
 			if err != nil {
 				return
 			}
-			m.said <- string(buf[:n])
+			m.notifications <- string(buf[:n])
 		}
 	}()
 	t.Cleanup(func() {
@@ -83,10 +83,10 @@ func fakeServiceManager(t *testing.T) manager {
 // await waits for a message that satisfies the predicate is.
 func (m manager) await(t *testing.T, want string, is func(said string) bool) {
 	t.Helper()
-	late := time.After(patience)
+	late := time.After(waitTimeout)
 	for {
 		select {
-		case said := <-m.said:
+		case said := <-m.notifications:
 			if is(said) {
 				return
 			}
@@ -102,7 +102,7 @@ func TestSupervisedRun(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
-	host := ownHost()
+	host := uniqueHost()
 	dir, conf := cluster(t, "--nodes", "1", "--hosts", host)
 	url := at(host)
 	manager := fakeServiceManager(t)
@@ -128,7 +128,7 @@ func TestSupervisedRun(t *testing.T) {
 	if second.SupervisorPID != os.Getpid() || second.Term <= first.Term {
 		t.Errorf("after %+v: %+v", first, second)
 	}
-	clitest.MustHave(t, refused(t, "run", "--config", conf), filepath.Join(dir, "node1/data"), "in use")
+	clitest.MustContain(t, mustFail(t, "run", "--config", conf), filepath.Join(dir, "node1/data"), "in use")
 	code, log := node.wait(t)
 	if code != 0 || strings.Contains(log, "baton:") || !strings.Contains(log, "the worker died") {
 		t.Errorf("status %d, log:\n%s", code, log)
@@ -137,8 +137,8 @@ func TestSupervisedRun(t *testing.T) {
 }
 
 // The worker exits when its supervisor is killed, and the node can be restarted immediately.
-func TestWorkerEndsWithItsSupervisor(t *testing.T) {
-	host := ownHost()
+func TestWorkerExitsWithSupervisor(t *testing.T) {
+	host := uniqueHost()
 	_, conf := cluster(t, "--nodes", "1", "--hosts", host)
 	url := at(host)
 	before := 0
@@ -160,13 +160,13 @@ func TestWorkerEndsWithItsSupervisor(t *testing.T) {
 			t.Fatal(err)
 		}
 		_ = cmd.Wait() // also waits for the worker, which shares the stderr pipe
-		clitest.MustHave(t, stderr.String(), "stops on request")
+		clitest.MustContain(t, stderr.String(), "stops on request")
 	}
-	good(t, "block", "verify", "--config", conf)
+	mustSucceed(t, "block", "verify", "--config", conf)
 }
 
 func TestRunWithoutSupervisor(t *testing.T) {
-	host := ownHost()
+	host := uniqueHost()
 	_, conf := cluster(t, "--nodes", "1", "--hosts", host)
 	node := start(t, conf, "--no-supervise")
 	st := awaitStatus(t, at(host), "it leads", func(st api.Status) bool { return st.State == api.StateLeader })

@@ -18,8 +18,8 @@ func TestTokens(t *testing.T) {
 	}
 	home := t.TempDir()
 	me, tokens := filepath.Join(home, "me.json"), filepath.Join(home, "tokens")
-	pub := strings.TrimSpace(good(t, "key", "new", "--out", me))
-	host, own := ownHost(), ownHost()
+	pub := strings.TrimSpace(mustSucceed(t, "key", "new", "--out", me))
+	host, own := uniqueHost(), uniqueHost()
 	dir, conf := cluster(t, "--nodes", "1", "--hosts", host, "--fund", pub+"=100")
 	edit(t, conf, func(file map[string]any) {
 		section(file, "sync")["listen"] = host + ":7003"
@@ -29,11 +29,11 @@ func TestTokens(t *testing.T) {
 	pay := func(url string, more ...string) []string {
 		return append([]string{"tx", "transfer", "--api", url, "--key", me, "--to", receiver, "--amount", "1"}, more...)
 	}
-	good(t, pay(at(host))...)
+	mustSucceed(t, pay(at(host))...)
 
 	lines := map[string]string{}
 	for name, scopes := range map[string]string{"shop": "submit,read", "replica": "submit,read,monitor"} {
-		lines[name] = good(t, "token", "issue", "--name", name, "--scopes", scopes, "--out", filepath.Join(home, name))
+		lines[name] = mustSucceed(t, "token", "issue", "--name", name, "--scopes", scopes, "--out", filepath.Join(home, name))
 	}
 	install := func(text string) {
 		t.Helper()
@@ -43,11 +43,11 @@ func TestTokens(t *testing.T) {
 	}
 	install(lines["shop"] + lines["replica"])
 	edit(t, conf, func(file map[string]any) { section(file, "api")["auth"] = tokens })
-	clitest.MustHave(t, good(t, "reload", "--config", conf), "changed: api.auth")
+	clitest.MustContain(t, mustSucceed(t, "reload", "--config", conf), "changed: api.auth")
 	shop := "file:" + filepath.Join(home, "shop")
-	clitest.MustHave(t, refused(t, pay(at(host))...), "--token", "bad_token")
-	clitest.MustHave(t, good(t, pay(at(host), "--token", shop)...), "block 2")
-	clitest.MustHave(t, good(t, "block", "show", "latest", "--config", conf), "(verified)")
+	clitest.MustContain(t, mustFail(t, pay(at(host))...), "--token", "bad_token")
+	clitest.MustContain(t, mustSucceed(t, pay(at(host), "--token", shop)...), "block 2")
+	clitest.MustContain(t, mustSucceed(t, "block", "show", "latest", "--config", conf), "(verified)")
 	for path, method := range map[string]string{"states": http.MethodGet, "report": http.MethodPost} {
 		req, _ := http.NewRequestWithContext(t.Context(), method, "http://"+host+":7003/sync/v1/"+path, nil)
 		if resp, err := http.DefaultClient.Do(req); err != nil || resp.Body.Close() != nil || resp.StatusCode != 401 {
@@ -61,45 +61,45 @@ func TestTokens(t *testing.T) {
 		section(file, "api")["auth"] = tokens
 	})
 	replica := start(t, replicaConf)
-	clitest.MustHave(t, good(t, pay(at(own), "--token", shop)...), "block 3")
-	clitest.MustHave(t, refused(t, pay(at(own))...), "bad_token")
+	clitest.MustContain(t, mustSucceed(t, pay(at(own), "--token", shop)...), "block 3")
+	clitest.MustContain(t, mustFail(t, pay(at(own))...), "bad_token")
 
 	install("shop is revoked")
-	clitest.MustHave(t, refused(t, "reload", "--config", conf), "api.auth", "line 1")
-	good(t, pay(at(host), "--token", shop)...)
+	clitest.MustContain(t, mustFail(t, "reload", "--config", conf), "api.auth", "line 1")
+	mustSucceed(t, pay(at(host), "--token", shop)...)
 	install(lines["replica"])
-	clitest.MustHave(t, good(t, "config", "check", "--config", conf), "api.auth file has changed")
-	clitest.MustHave(t, good(t, "reload", "--config", conf), "changed: api.auth")
+	clitest.MustContain(t, mustSucceed(t, "config", "check", "--config", conf), "api.auth file has changed")
+	clitest.MustContain(t, mustSucceed(t, "reload", "--config", conf), "changed: api.auth")
 	t.Setenv("BATON_TOKEN", shop)
-	clitest.MustHave(t, refused(t, pay(at(host))...), "unknown token: the token is not in the api.auth")
+	clitest.MustContain(t, mustFail(t, pay(at(host))...), "unknown token: the token is not in the api.auth")
 
 	_, replicaLog := replica.wait(t)
 	_, log := processor.wait(t)
-	if settings.HasSecret(log+replicaLog) || !strings.Contains(log, "/v1/transactions") {
+	if settings.ContainsSecret(log+replicaLog) || !strings.Contains(log, "/v1/transactions") {
 		t.Errorf("a log has a token, or no requests:\n%s\n%s", log, replicaLog)
 	}
 }
 
 func TestConfigCheckWarnsOfOpenListeners(t *testing.T) {
 	_, conf := cluster(t, "--nodes", "1")
-	if out := good(t, "config", "check", "--local", "--config", conf); strings.Contains(out, "warning") {
+	if out := mustSucceed(t, "config", "check", "--local", "--config", conf); strings.Contains(out, "warning") {
 		t.Errorf("on loopback: %s", out)
 	}
 	t.Setenv("BATON_SYNC_LISTEN", "0.0.0.0:7003")
-	clitest.MustHave(t, good(t, "config", "check", "--local", "--config", conf),
+	clitest.MustContain(t, mustSucceed(t, "config", "check", "--local", "--config", conf),
 		"warning: anyone who reaches sync.listen", "set api.auth", "set api.tls_cert")
 	tokens := filepath.Join(filepath.Dir(conf), "tokens")
 	t.Setenv("BATON_API_AUTH", "tokens")
-	clitest.MustHave(t, refused(t, "config", "check", "--local", "--config", conf), "api.auth")
+	clitest.MustContain(t, mustFail(t, "config", "check", "--local", "--config", conf), "api.auth")
 	if err := os.WriteFile(tokens, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if out := good(t, "config", "check", "--local", "--config", conf); strings.Contains(out, "set api.auth") {
+	if out := mustSucceed(t, "config", "check", "--local", "--config", conf); strings.Contains(out, "set api.auth") {
 		t.Errorf("with tokens: %s", out)
 	}
-	secret := strings.Fields(good(t, "token", "issue", "--name", "shop", "--scopes", "read"))[1]
+	secret := strings.Fields(mustSucceed(t, "token", "issue", "--name", "shop", "--scopes", "read"))[1]
 	t.Setenv("BATON_KEYS_TOKEN", secret)
-	if out := refused(t, "config", "check", "--config", conf); strings.Contains(out, secret) {
+	if out := mustFail(t, "config", "check", "--config", conf); strings.Contains(out, secret) {
 		t.Errorf("a token in the place of a path: %s", out)
 	}
 }

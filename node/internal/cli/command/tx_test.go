@@ -25,8 +25,8 @@ var block0 = block.New(block.Header{ChainID: "here", TimeMs: 1, ChainVersion: "1
 
 // fakeNode simulates a node of the chain "here", on which the sender's next nonce is 7.
 type fakeNode struct {
-	t      *testing.T
-	answer func(w http.ResponseWriter, tx *block.Tx)
+	t        *testing.T
+	response func(w http.ResponseWriter, tx *block.Tx)
 
 	mu  sync.Mutex
 	txs []*block.Tx
@@ -48,7 +48,7 @@ func (n *fakeNode) serve(w http.ResponseWriter, r *http.Request) {
 		n.mu.Lock()
 		n.txs = append(n.txs, tx)
 		n.mu.Unlock()
-		n.answer(w, tx)
+		n.response(w, tx)
 	default:
 		n.t.Errorf("unexpected %s %s", r.Method, r.URL)
 		http.NotFound(w, r)
@@ -81,10 +81,10 @@ func newKeyFile(t *testing.T) (path string, key ed25519.PrivateKey) {
 }
 
 func TestTransferPayload(t *testing.T) {
-	node := &fakeNode{t: t, answer: final(t)}
+	node := &fakeNode{t: t, response: final(t)}
 	file, key := newKeyFile(t)
 	url := clitest.Serve(t, node.serve)
-	out := good(t, "tx", "transfer", "--api", url, "--key", file, "--to", strings.ToUpper(receiver), "--amount", "5",
+	out := mustSucceed(t, "tx", "transfer", "--api", url, "--key", file, "--to", strings.ToUpper(receiver), "--amount", "5",
 		"--json")
 	tx := node.txs[0]
 	want := `{"chain_id":"here","genesis":"` + block0.Hash().String() + `","public_key":"` +
@@ -101,10 +101,10 @@ func TestTransferPayload(t *testing.T) {
 	if receipt != (api.Receipt{Hash: tx.Hash(), Height: 12, Index: 3, BlockHash: block.Hash{1}}) {
 		t.Errorf("receipt = %+v", receipt)
 	}
-	clitest.MustHave(t, good(t, "tx", "transfer", "--api", url, "--key", file, "--to", receiver, "--amount", "5",
+	clitest.MustContain(t, mustSucceed(t, "tx", "transfer", "--api", url, "--key", file, "--to", receiver, "--amount", "5",
 		"--nonce", "0", "--chain-id", "there", "--genesis", strings.Repeat("0a", 32), "--asset", "gold", "--max-height",
 		"99"), tx.Hash().String()[:0], "block 12")
-	clitest.MustHave(t, string(node.txs[1].Payload), `"chain_id":"there"`, `"genesis":"0a0a`, `"nonce":0`,
+	clitest.MustContain(t, string(node.txs[1].Payload), `"chain_id":"there"`, `"genesis":"0a0a`, `"nonce":0`,
 		`"asset":"gold"`,
 		`"max_height":99`)
 }
@@ -120,26 +120,26 @@ func TestResendAfterUnknownOutcome(t *testing.T) {
 	}
 	var first atomic.Pointer[block.Tx]
 	timeOut := refusal(t, http.StatusGatewayTimeout, api.CodeUnknownOutcome, "took too long")
-	slow := &fakeNode{t: t, answer: func(w http.ResponseWriter, tx *block.Tx) {
+	slow := &fakeNode{t: t, response: func(w http.ResponseWriter, tx *block.Tx) {
 		first.Store(tx)
 		timeOut(w, tx)
 	}}
 	_, _, message := clitest.Run(t, batonProgram(), transfer(slow, "--timeout", "2s")...)
 	flags := strings.Fields(regexp.MustCompile(`--nonce \d+ --salt \w+`).FindString(message))
 
-	well := &fakeNode{t: t, answer: final(t)}
-	good(t, transfer(well, flags...)...)
-	good(t, transfer(well)...)
+	well := &fakeNode{t: t, response: final(t)}
+	mustSucceed(t, transfer(well, flags...)...)
+	mustSucceed(t, transfer(well)...)
 	if resent, second := well.txs[0].Hash(), well.txs[1].Hash(); resent != first.Load().Hash() || second == resent {
 		t.Errorf("first %s, resent with %q %s, second payment %s", first.Load().Hash(), flags, resent, second)
 	}
-	clitest.MustHave(t, refused(t, transfer(well, "--salt", "x")...), "--salt requires --nonce")
+	clitest.MustContain(t, mustFail(t, transfer(well, "--salt", "x")...), "--salt requires --nonce")
 }
 
 // A command that loses its nonce signs a replacement with the same --max-height, and prints flags that resend it.
 func TestTransferReplacesDeadTransaction(t *testing.T) {
 	var taken atomic.Bool
-	node := &fakeNode{t: t, answer: func(w http.ResponseWriter, tx *block.Tx) {
+	node := &fakeNode{t: t, response: func(w http.ResponseWriter, tx *block.Tx) {
 		if taken.Swap(true) {
 			final(t)(w, tx)
 		} else {
@@ -156,28 +156,28 @@ func TestTransferReplacesDeadTransaction(t *testing.T) {
 	if status != 0 || len(flags) != 2 {
 		t.Fatalf("status %d: %s", status, stderr)
 	}
-	good(t, append(args, strings.Fields(flags[1])...)...)
+	mustSucceed(t, append(args, strings.Fields(flags[1])...)...)
 	if node.txs[2].Hash() != node.txs[1].Hash() {
 		t.Errorf("resent %s, want %s", node.txs[2].Payload, node.txs[1].Payload)
 	}
 }
 
 func TestSendAnyMessage(t *testing.T) {
-	node := &fakeNode{t: t, answer: final(t)}
+	node := &fakeNode{t: t, response: final(t)}
 	file, _ := newKeyFile(t)
-	good(t, "tx", "send", "--api", clitest.Serve(t, node.serve), "--key", file, "--message",
+	mustSucceed(t, "tx", "send", "--api", clitest.Serve(t, node.serve), "--key", file, "--message",
 		`{ "type": "note", "text": "a<b&c" }`)
-	clitest.MustHave(t, string(node.txs[0].Payload), `"messages":[{"type":"note","text":"a<b&c"}]`)
+	clitest.MustContain(t, string(node.txs[0].Payload), `"messages":[{"type":"note","text":"a<b&c"}]`)
 }
 
 // The command skips a dead node and a node without a leader, and sends the same transaction to the third node.
 func TestTransferTriesTheOtherNodes(t *testing.T) {
-	lost := &fakeNode{t: t, answer: refusal(t, http.StatusServiceUnavailable, api.CodeNoLeader, "no leader")}
-	well := &fakeNode{t: t, answer: final(t)}
+	lost := &fakeNode{t: t, response: refusal(t, http.StatusServiceUnavailable, api.CodeNoLeader, "no leader")}
+	well := &fakeNode{t: t, response: final(t)}
 	file, _ := newKeyFile(t)
 	// The client starts with the node that responded last, which has no leader, and then tries the next node.
 	urls := strings.Join([]string{closedURL(), clitest.Serve(t, lost.serve), clitest.Serve(t, well.serve)}, ",")
-	good(t, "tx", "transfer", "--api", urls, "--key", file, "--to", receiver, "--amount", "5")
+	mustSucceed(t, "tx", "transfer", "--api", urls, "--key", file, "--to", receiver, "--amount", "5")
 	if len(lost.txs) == 0 || len(well.txs) != 1 || lost.txs[0].Hash() != well.txs[0].Hash() ||
 		lost.txs[0].Signature != well.txs[0].Signature {
 		t.Errorf("the first node got %d, the second %d", len(lost.txs), len(well.txs))
@@ -197,7 +197,7 @@ func TestTransferOutcomes(t *testing.T) {
 	gone := refusal(t, http.StatusGone, api.CodeReceiptGone, "pruned")
 	badToken := refusal(t, http.StatusUnauthorized, api.CodeBadToken, "expired")
 	for name, tt := range map[string]struct {
-		answer         func(w http.ResponseWriter, tx *block.Tx)
+		response       func(w http.ResponseWriter, tx *block.Tx)
 		flags, outcome string
 		status         int
 		want           []string
@@ -216,10 +216,10 @@ func TestTransferOutcomes(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			node := &fakeNode{t: t, answer: tt.answer}
+			node := &fakeNode{t: t, response: tt.response}
 			status, stdout, stderr := clitest.Run(t, batonProgram(),
 				args(clitest.Serve(t, node.serve), strings.Fields("--json "+tt.flags)...)...)
-			clitest.MustHave(t, stderr, append(tt.want, "resend with --nonce 7")...)
+			clitest.MustContain(t, stderr, append(tt.want, "resend with --nonce 7")...)
 			var got txFailure
 			clitest.ReadJSON(t, stdout, &got)
 			node.mu.Lock()
@@ -231,12 +231,12 @@ func TestTransferOutcomes(t *testing.T) {
 		})
 	}
 	url := closedURL()
-	clitest.MustHave(t, refused(t, args(url, "--timeout", "1s")...), url)
+	clitest.MustContain(t, mustFail(t, args(url, "--timeout", "1s")...), url)
 }
 
 // cosign cannot know whether an earlier run has sent the file, so it must not claim that nothing was paid.
 func TestRefusedCosignHasUnknownOutcome(t *testing.T) {
-	node := &fakeNode{t: t, answer: refusal(t, http.StatusUnauthorized, api.CodeBadToken, "expired")}
+	node := &fakeNode{t: t, response: refusal(t, http.StatusUnauthorized, api.CodeBadToken, "expired")}
 	url, saved := clitest.Serve(t, node.serve), t.TempDir()+"/tx.json"
 	key, _ := newKeyFile(t)
 	clitest.Run(t, batonProgram(), "tx", "transfer", "--api", url, "--key", key, "--to", receiver, "--amount", "5",
@@ -245,13 +245,13 @@ func TestRefusedCosignHasUnknownOutcome(t *testing.T) {
 	if status != statusUnknownOutcome {
 		t.Errorf("status %d: %s", status, stderr)
 	}
-	clitest.MustHave(t, stderr, "bad_token", "the same file")
+	clitest.MustContain(t, stderr, "bad_token", "the same file")
 }
 
 // A chain without bridges rejects a withdrawal as an unknown message type. That would mean nothing to a user, so the
 // command has to explain it.
 func TestWithdrawWithoutBridges(t *testing.T) {
-	node := &fakeNode{t: t, answer: refusal(t, http.StatusBadRequest, api.CodeMalformed,
+	node := &fakeNode{t: t, response: refusal(t, http.StatusBadRequest, api.CodeMalformed,
 		`message 0: unknown type "withdraw"`)}
 	url := clitest.Serve(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/v1/bridges" {
@@ -261,8 +261,8 @@ func TestWithdrawWithoutBridges(t *testing.T) {
 		node.serve(w, r)
 	})
 	file, _ := newKeyFile(t)
-	text := refused(t, "tx", "withdraw", "--api", url, "--key", file, "--bridge", "eth", "--asset", "ETH", "--amount",
+	text := mustFail(t, "tx", "withdraw", "--api", url, "--key", file, "--bridge", "eth", "--asset", "ETH", "--amount",
 		"5",
 		"--to", "0x00000000000000000000000000000000000000aa")
-	clitest.MustHave(t, text, "the chain has no bridges")
+	clitest.MustContain(t, text, "the chain has no bridges")
 }

@@ -87,14 +87,14 @@ func newTxCosignCmd(p *Program) *cobra.Command {
 // confirm prints question to stderr, and reports whether the user answers "y" or "yes" on stdin.
 func confirm(cmd *cobra.Command, question string) bool {
 	cmd.PrintErr(question + " [yes/no] ")
-	answer := make(chan string, 1)
+	response := make(chan string, 1)
 	go func() { // read in a goroutine, because a signal does not interrupt a read from stdin
 		line, _ := bufio.NewReader(cmd.InOrStdin()).ReadString('\n')
-		answer <- line
+		response <- line
 	}()
 	var line string
 	select {
-	case line = <-answer:
+	case line = <-response:
 	case <-cmd.Context().Done():
 	}
 	if !strings.HasSuffix(line, "\n") {

@@ -35,8 +35,8 @@ messages[1].note         "\x1b[2J\u202e"
 	const asked = shown + `Sign 1 x "set_threshold", 1 x "transfer" for the account "ab"? [yes/no] `
 	key, _ := newKeyFile(t)
 	for _, c := range []struct {
-		flag, answer, stderr string
-		signs                bool
+		flag, response, stderr string
+		signs                  bool
 	}{
 		{"--yes=false", "", asked + "\n", false},
 		{"--yes=false", "\n", asked, false},
@@ -52,7 +52,7 @@ messages[1].note         "\x1b[2J\u202e"
 		var stdout, stderr strings.Builder
 		root := newRoot(batonProgram())
 		root.SetArgs([]string{"tx", "cosign", file, "--key", key, c.flag})
-		root.SetIn(strings.NewReader(c.answer))
+		root.SetIn(strings.NewReader(c.response))
 		root.SetOut(&stdout)
 		root.SetErr(&stderr)
 		completeHelp(root)
@@ -62,7 +62,7 @@ messages[1].note         "\x1b[2J\u202e"
 			t.Fatal(err)
 		}
 		if (err == nil) != c.signs || bytes.Equal(before, after) == c.signs || stderr.String() != c.stderr {
-			t.Errorf("%s with %q: error %v, stderr:\n%s\nfile:\n%s", c.flag, c.answer, err, &stderr, after)
+			t.Errorf("%s with %q: error %v, stderr:\n%s\nfile:\n%s", c.flag, c.response, err, &stderr, after)
 		}
 	}
 }
@@ -79,13 +79,13 @@ func TestCosignNamesTheAccount(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		clitest.MustHave(t, review.question([]byte{0xab}), want)
+		clitest.MustContain(t, review.question([]byte{0xab}), want)
 	}
 }
 
 // Errors, JSON output and logs can all contain bytes chosen by a client, so each must escape terminal control
 // characters.
-func TestOutputControlsNoTerminal(t *testing.T) {
+func TestOutputEscapesControlCharacters(t *testing.T) {
 	const hostile = "a\x1b[2J\r\u009b\u202e\U000e0001\x7fé"
 	var asJSON, logged strings.Builder
 	cmd := &cobra.Command{}

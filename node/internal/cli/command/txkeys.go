@@ -40,7 +40,7 @@ func newTxKeyCmd(p *Program, typ, name, short, long string) *cobra.Command {
 	m := chain.KeyMessage{Type: typ}
 	cmd := &cobra.Command{
 		Use: name + " --api URL[,URL..] --key FILE", Short: short, Args: cobra.NoArgs,
-		Long: fmt.Sprintf("%s sends a message of type %s.\n%s\n%s", name, typ, long, TxLong),
+		Long: fmt.Sprintf("%s sends a message of type %s.\n%s\n%s", name, typ, long, TxHelp),
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
 			if typ != chain.SetThreshold {
 				if m.PublicKey, err = chain.ParseAccount(p.resolveAccount(key)); err != nil {
@@ -51,7 +51,7 @@ func newTxKeyCmd(p *Program, typ, name, short, long string) *cobra.Command {
 				return fmt.Errorf("--threshold is %d: want at least 1", m.Threshold)
 			}
 			if !force && tx.Save == "" {
-				if err := tx.checkKeysThatStay(&m); err != nil {
+				if err := tx.checkRemainingKeys(&m); err != nil {
 					return err
 				}
 			}
@@ -79,27 +79,27 @@ func newTxKeyCmd(p *Program, typ, name, short, long string) *cobra.Command {
 	return cmd
 }
 
-// checkKeysThatStay guards against locking the user out. It rejects a key change unless enough of the keys that remain
+// checkRemainingKeys guards against locking the user out. It rejects a key change unless enough of the keys that remain
 // afterwards are signing it, which proves that the user can still use them.
-func (f *TxFlags) checkKeysThatStay(m *chain.KeyMessage) error {
+func (f *TxFlags) checkRemainingKeys(m *chain.KeyMessage) error {
 	keys, err := f.keys()
 	if err != nil {
 		return err
 	}
-	staying := 0
+	remaining := 0
 	for _, key := range keys.Keys {
 		public, err := client.AccountOf(key)
 		if err != nil {
 			return err
 		}
 		if m.Type != chain.RemoveKey || chain.PublicKey(public) != m.PublicKey {
-			staying++
+			remaining++
 		}
 	}
-	if needed := cmp.Or(m.Threshold, len(keys.Keys)); staying < needed {
+	if needed := cmp.Or(m.Threshold, len(keys.Keys)); remaining < needed {
 		return fmt.Errorf("this change could lock you out: the account would require %d keys, but only %d of its "+
 			"keys signed the change; add the other keys with --cosigner (--force skips this check)",
-			needed, staying)
+			needed, remaining)
 	}
 	return nil
 }

@@ -47,7 +47,7 @@ func diaryProgram(t *testing.T) (p *Program, conf, url string) {
 	}}
 	dir := filepath.Join(t.TempDir(), "cluster")
 	older := New("diary", allModules, one)
-	if code, _, stderr := older.run(t, "init", "--out", dir, "--nodes", "1", "--hosts", ownHost()); code != 0 {
+	if code, _, stderr := older.run(t, "init", "--out", dir, "--nodes", "1", "--hosts", uniqueHost()); code != 0 {
 		t.Fatal(stderr)
 	}
 	u := &upgradeable{
@@ -66,12 +66,12 @@ func (p *Program) expect(t *testing.T, status int, args string, wants ...string)
 	if code != status {
 		t.Fatalf("%s: status %d: %s%s", args, code, stdout, stderr)
 	}
-	clitest.MustHave(t, stdout+stderr, wants...)
+	clitest.MustContain(t, stdout+stderr, wants...)
 	return stdout
 }
 
 // A binary that contains two versions sends messages in the format of the version that the chain is running.
-func TestTxOfBothVersions(t *testing.T) {
+func TestTxAcrossVersions(t *testing.T) {
 	p, conf, url := diaryProgram(t)
 	key, _ := newKeyFile(t)
 	to := " --api " + url + " --key " + key

@@ -119,10 +119,10 @@ func newUpgradeConfirmCmd(p *Program) *cobra.Command {
 		Args:  cobra.NoArgs,
 		Long: "confirm signs the pending upgrade proposal with a listener's or approver's key. It fails unless\n" +
 			"the proposal is for the version given in --to.\n" +
-			TxLong,
+			TxHelp,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if !cmd.Flags().Changed("proposed-at") {
-				open, err := tx.openProposal(cmd.Context(), to)
+				open, err := tx.pendingProposal(cmd.Context(), to)
 				if err != nil {
 					return err
 				}
@@ -156,8 +156,8 @@ func (f *APIFlags) upgrade(ctx context.Context) (api.Upgrade, error) {
 	return c.Upgrade(ctx)
 }
 
-// openProposal returns the pending upgrade proposal. It returns an error unless the proposal is for version.
-func (f *TxFlags) openProposal(ctx context.Context, version string) (*api.UpgradeProposal, error) {
+// pendingProposal returns the pending upgrade proposal. It returns an error unless the proposal is for version.
+func (f *TxFlags) pendingProposal(ctx context.Context, version string) (*api.UpgradeProposal, error) {
 	u, err := f.API.upgrade(ctx)
 	switch {
 	case err != nil:
@@ -253,7 +253,7 @@ func newUpgradeRehearseCmd(p *Program) *cobra.Command {
 			if err := admin.Call(cmd.Context(), http.MethodPost, "/upgrade/rehearse", req, &r); err != nil {
 				return err
 			}
-			err := output.Result(cmd, admin.asJSON, r, "%s", rehearsalText(&r))
+			err := output.Result(cmd, admin.asJSON, r, "%s", formatRehearsal(&r))
 			p.warn(cmd, r.Warnings)
 			if err == nil && !r.Deterministic {
 				err = errors.New(
@@ -273,8 +273,8 @@ func newUpgradeRehearseCmd(p *Program) *cobra.Command {
 	return cmd
 }
 
-// rehearsalText formats the report of `upgrade rehearse`.
-func rehearsalText(r *api.Rehearsal) string {
+// formatRehearsal formats the report of `upgrade rehearse`.
+func formatRehearsal(r *api.Rehearsal) string {
 	var b strings.Builder
 	line := func(format string, args ...any) { fmt.Fprintf(&b, format+"\n", args...) }
 	switch {
@@ -309,7 +309,7 @@ func rehearsalText(r *api.Rehearsal) string {
 			line("  before  %s  %s", e.OldKey, e.OldValue)
 			line("  after   %s  %s", e.NewKey, e.NewValue)
 			if len(e.Fields) > 0 {
-				line("          %s", fieldsText(e.Fields, 0))
+				line("          %s", formatFieldDiffs(e.Fields, 0))
 			}
 		}
 	}
@@ -327,13 +327,13 @@ func rehearsalText(r *api.Rehearsal) string {
 	line("%s would differ%s", output.Count(r.DifferenceCount, "state entry", "state entries"),
 		strings.TrimSuffix(": "+strings.Join(parts, ", "), ": "))
 	for _, d := range r.Differences {
-		line("  %s %s: %s", d.Prefix, d.Key, fieldsText(d.Fields, d.MoreFields))
+		line("  %s %s: %s", d.Prefix, d.Key, formatFieldDiffs(d.Fields, d.MoreFields))
 	}
 	return b.String()
 }
 
-// fieldsText formats the fields that differ in one entry, as in "points is 100 instead of 110".
-func fieldsText(fields []api.FieldDifference, more int) string {
+// formatFieldDiffs formats the fields that differ in one entry, as in "points is 100 instead of 110".
+func formatFieldDiffs(fields []api.FieldDifference, more int) string {
 	var parts []string
 	for _, f := range fields {
 		text := cmp.Or(f.New, "absent") + " instead of " + cmp.Or(f.Current, "absent")

@@ -27,7 +27,7 @@ func newUpgradeable(t *testing.T, initArgs ...string) *upgradeable {
 		newer: New("shop", allModules, shop{version: "shop-2"}, shop{version: "shop-1"}),
 		dir:   filepath.Join(t.TempDir(), "cluster"),
 	}
-	args := append([]string{"init", "--out", u.dir, "--nodes", "1", "--hosts", ownHost()}, initArgs...)
+	args := append([]string{"init", "--out", u.dir, "--nodes", "1", "--hosts", uniqueHost()}, initArgs...)
 	if code, _, stderr := u.older.run(t, args...); code != 0 {
 		t.Fatal(stderr)
 	}
@@ -57,12 +57,12 @@ func (u *upgradeable) start(t *testing.T, p *Program) (stop func()) {
 // await repeats a command until its stdout contains want.
 func (u *upgradeable) await(t *testing.T, want string, args ...string) {
 	t.Helper()
-	for begun := time.Now(); ; {
+	for startedAt := time.Now(); ; {
 		_, stdout, stderr := u.newer.run(t, append(args, "--config", u.conf)...)
 		if strings.Contains(stdout, want) {
 			return
 		}
-		if time.Since(begun) > patience {
+		if time.Since(startedAt) > waitTimeout {
 			t.Fatalf("%v: %s%s", args, stdout, stderr)
 		}
 	}
@@ -70,7 +70,7 @@ func (u *upgradeable) await(t *testing.T, want string, args ...string) {
 
 // After the chain has upgraded, an older binary cannot execute the new blocks. It must not report the data directory as
 // corrupt because of that.
-func TestVerifyWithAnOlderProgram(t *testing.T) {
+func TestVerifyWithOlderBinary(t *testing.T) {
 	u := newUpgradeable(t)
 	stop := u.start(t, u.newer)
 	u.await(t, "version shop-2 since block 3\nthe chain now runs shop-2", "upgrade", "propose", "--to", "shop-2",
@@ -133,7 +133,7 @@ func TestNewReplicaWithoutTheFirstVersion(t *testing.T) {
 	u.await(t, "version shop-2 since block 3", "upgrade", "propose", "--to", "shop-2", "--wait", "1m")
 
 	latest := New("shop", allModules, shop{version: "shop-2"})
-	replica := &upgradeable{older: latest, newer: latest, conf: writeReplica(t, u.dir, host, ownHost())}
+	replica := &upgradeable{older: latest, newer: latest, conf: writeReplica(t, u.dir, host, uniqueHost())}
 	if code, _, stderr := latest.run(t, "config", "check", "--config", replica.conf); code != 0 {
 		t.Fatal(stderr)
 	}

@@ -98,7 +98,7 @@ func (d Dir) execute(ctx context.Context) (err error) {
 			return err
 		}
 		next, err := executor.Apply(st, b)
-		if chain.IsRefusal(err) {
+		if chain.IsInvalidBlock(err) {
 			stored, _ := r.Result(h) // optional: the stored result only adds detail to the diagnosis
 			return executor.Diagnose(st, b, stored)
 		}

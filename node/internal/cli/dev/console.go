@@ -19,8 +19,8 @@ import (
 const (
 	// maxDescription is how many characters of a transaction's messages are printed.
 	maxDescription = 200
-	// maxRemembered is how many rejections are remembered in order to recognize copies.
-	maxRemembered = 10_000
+	// maxTrackedRejections is how many rejections are remembered in order to recognize copies.
+	maxTrackedRejections = 10_000
 	// maxLine is the length, in bytes, at which a node's unfinished output line is printed anyway.
 	maxLine = 1 << 20
 )
@@ -64,12 +64,12 @@ func (c *console) printf(format string, args ...any) {
 	_, _ = fmt.Fprintf(c.out, "%s  %s\n", time.Now().Format(time.TimeOnly), text)
 }
 
-// isCopy reports whether another node has already reported a rejection. Clients send a transaction to several nodes if
-// the first node is slow.
-func (c *console) isCopy(node, rejection string) bool {
+// isDuplicate reports whether another node has already reported a rejection. Clients send a transaction to several
+// nodes if the first node is slow.
+func (c *console) isDuplicate(node, rejection string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if len(c.rejectedBy) >= maxRemembered {
+	if len(c.rejectedBy) >= maxTrackedRejections {
 		clear(c.rejectedBy)
 	}
 	c.rejectedBy[rejection] = cmp.Or(c.rejectedBy[rejection], node)
@@ -87,15 +87,15 @@ var namesByID = sync.OnceValue(func() map[string]string {
 	return names
 })
 
-// describe summarizes a transaction's payload, as in `alice: book seat="A1"`. The payload may be malformed.
-func describe(payload string) string {
+// describeTx summarizes a transaction's payload, as in `alice: book seat="A1"`. The payload may be malformed.
+func describeTx(payload string) string {
 	var tx struct {
 		PublicKey string `json:"public_key"`
 		Account   string
 		Messages  []map[string]json.RawMessage
 	}
 	if json.Unmarshal([]byte(payload), &tx) != nil || len(tx.Messages) == 0 {
-		return shorten(payload, maxDescription)
+		return truncate(payload, maxDescription)
 	}
 	var messages []string
 	for _, m := range tx.Messages {
@@ -103,8 +103,8 @@ func describe(payload string) string {
 	}
 	sender := cmp.Or(tx.Account, tx.PublicKey)
 	const senderDigits = 8
-	return cmp.Or(accountName(sender), shorten(sender, senderDigits)) + ": " +
-		shorten(strings.Join(messages, "; "), maxDescription)
+	return cmp.Or(accountName(sender), truncate(sender, senderDigits)) + ": " +
+		truncate(strings.Join(messages, "; "), maxDescription)
 }
 
 // formatFields returns " name=value" for each field that is not omitted.
@@ -118,7 +118,7 @@ func formatFields(fields map[string]json.RawMessage, omit ...string) string {
 	return b.String()
 }
 
-func shorten(text string, characters int) string {
+func truncate(text string, characters int) string {
 	if short := fmt.Sprintf("%.*s", characters, text); len(short) < len(text) {
 		return short + "…"
 	}
@@ -162,8 +162,8 @@ func (l *nodeLog) handle(line []byte) {
 	case level == "" || message == "": // printed by the application or the Go runtime
 		l.console.printf("%s | %s", l.id, line)
 	case message == "rejected transaction":
-		if !l.console.isCopy(l.id, get("tx")+get("reason")) {
-			l.console.printf("rejected  %s: %s (%s)", describe(get("payload")), get("reason"),
+		if !l.console.isDuplicate(l.id, get("tx")+get("reason")) {
+			l.console.printf("rejected  %s: %s (%s)", describeTx(get("payload")), get("reason"),
 				cmp.Or(get("app_code"), get("code")))
 		}
 	case level == "debug":

@@ -169,7 +169,7 @@ func (s *session) followBlocks(ctx context.Context, c *client.Client) error {
 			return err
 		}
 		for _, tx := range b.Transactions {
-			s.console.printf("block %-3d %s", e.Block.Height, describe(tx.Payload))
+			s.console.printf("block %-3d %s", e.Block.Height, describeTx(tx.Payload))
 		}
 	}
 	return ctx.Err()

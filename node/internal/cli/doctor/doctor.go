@@ -32,9 +32,10 @@ const (
 	// The election timeout should be at least timeoutRoundTrips round trips and timeoutFsyncs fsyncs long.
 	timeoutRoundTrips = 10
 	timeoutFsyncs     = 5
-	// A clock offset above looseClock is a warning. Above wrongClock it is a failure, and the node raises an alarm.
-	looseClock = time.Second
-	wrongClock = 5 * time.Second
+	// A clock offset above clockOffsetWarning is a warning. Above clockOffsetCritical it is a failure, and the node
+	// raises an alarm.
+	clockOffsetWarning  = time.Second
+	clockOffsetCritical = 5 * time.Second
 )
 
 // Finding is the result of one test.
@@ -44,7 +45,7 @@ type Finding struct {
 	Text    string    `json:"text"`
 }
 
-// Diagnosis is the result of [Examine].
+// Diagnosis is the result of [Diagnose].
 type Diagnosis struct {
 	Level    api.Level `json:"level"` // the worst level of any finding
 	Findings []Finding `json:"findings"`
@@ -54,19 +55,19 @@ type Diagnosis struct {
 	rtt, fsync time.Duration // the worst values measured on any node
 }
 
-// Examine tests the files of node n, and then the disks, clocks and connections of all running members. For a replica
+// Diagnose tests the files of node n, and then the disks, clocks and connections of all running members. For a replica
 // it tests only the local machine. If user is not empty, file access is checked as that user instead of the user of
 // the node's systemd unit. Failed tests are reported as findings; an error is returned only if the node's files are
 // invalid.
-func Examine(ctx context.Context, n *operator.Node, user string) (*Diagnosis, error) {
+func Diagnose(ctx context.Context, n *operator.Node, user string) (*Diagnosis, error) {
 	files, err := n.Binary.OpenNode(n.ConfigFile)
 	if err != nil {
 		return nil, err
 	}
 	d := &Diagnosis{}
 	d.checkFiles(ctx, n, files.Config, user)
-	if files.Config.Replica() {
-		d.checkOwnDisk(files.Config)
+	if files.Config.IsReplica() {
+		d.checkLocalDisk(files.Config)
 	} else {
 		d.checkCluster(ctx, n, files)
 		d.checkBackups(ctx, n)
@@ -97,14 +98,14 @@ func (d *Diagnosis) checkFiles(ctx context.Context, n *operator.Node, c *config.
 	}
 }
 
-func (d *Diagnosis) checkOwnDisk(c *config.Config) {
+func (d *Diagnosis) checkLocalDisk(c *config.Config) {
 	var own api.Diagnostics
-	health.MeasureFsync(blockstore.Disk(), host.ExistingDir(c.Paths().DataDir), &own)
+	health.MeasureFsync(blockstore.Disk(), host.NearestExistingDir(c.Paths().DataDir), &own)
 	d.addDisk(c.ID, &own)
 }
 
-// checkOwnPorts checks that the local node, which is not running, would be able to listen on its ports.
-func (d *Diagnosis) checkOwnPorts(ctx context.Context, files *config.Node) {
+// checkLocalPorts checks that the local node, which is not running, would be able to listen on its ports.
+func (d *Diagnosis) checkLocalPorts(ctx context.Context, files *config.Node) {
 	c, hosts := files.Config, node.NewConfig(files).Peer.Hosts()
 	var errs []error
 	gossip := net.JoinHostPort(c.Raftify.BindAddr, strconv.Itoa(c.Raftify.BindPort))
@@ -123,20 +124,20 @@ func (d *Diagnosis) checkOwnPorts(ctx context.Context, files *config.Node) {
 }
 
 func (d *Diagnosis) checkCluster(ctx context.Context, n *operator.Node, files *config.Node) {
-	answers, err := operator.Inspect[api.Diagnostics](ctx, n, api.TopicDiagnostics)
+	responses, err := operator.Inspect[api.Diagnostics](ctx, n, api.TopicDiagnostics)
 	if err != nil {
 		d.add(api.LevelCritical, files.Config.ID, "%s", admin.OneLine(err))
 		return
 	}
 	stopped := ""
-	notRunning := func(a operator.Answer[api.Diagnostics]) bool { return a.Error == node.NotRunning }
-	if slices.ContainsFunc(answers, notRunning) {
+	notRunning := func(a operator.Response[api.Diagnostics]) bool { return a.Error == node.NotRunning }
+	if slices.ContainsFunc(responses, notRunning) {
 		stopped = files.Config.ID
-		d.checkOwnPorts(ctx, files)
-		d.checkOwnDisk(files.Config)
+		d.checkLocalPorts(ctx, files)
+		d.checkLocalDisk(files.Config)
 	}
 	timeouts := map[int64]bool{}
-	for _, a := range answers {
+	for _, a := range responses {
 		switch {
 		case a.ID == stopped:
 		case a.Value == nil:
@@ -170,7 +171,7 @@ func (d *Diagnosis) checkBackups(ctx context.Context, n *operator.Node) {
 			d.add(api.LevelWarning, m.ID+" backup", "%s", p.Text)
 		}
 	}
-	d.add(api.LevelOK, "backup", "%s", cmp.Or(health.BackupText(c), "no backup has been made yet: see BACKUP.md"))
+	d.add(api.LevelOK, "backup", "%s", cmp.Or(health.DescribeBackup(c), "no backup has been made yet: see BACKUP.md"))
 }
 
 // addRecipient warns if a running node's backup.recipient differs from the one in the local config file.
@@ -187,7 +188,7 @@ func micros(n int64) time.Duration { return time.Duration(n) * time.Microsecond 
 func (d *Diagnosis) addDisk(id string, c *api.Diagnostics) {
 	median := micros(c.FsyncMicros)
 	d.fsync = max(d.fsync, median)
-	text := fmt.Sprintf("fsync takes %s, at worst %s", health.Length(median), health.Length(micros(c.MaxFsyncMicros)))
+	text := fmt.Sprintf("fsync takes %s, at worst %s", health.FormatDuration(median), health.FormatDuration(micros(c.MaxFsyncMicros)))
 	switch {
 	case c.FsyncError != "":
 		d.add(api.LevelCritical, id+" disk", "%s", c.FsyncError)
@@ -205,13 +206,13 @@ func (d *Diagnosis) addClock(id string, c *api.Diagnostics) {
 	}
 	offset := (time.Duration(*c.ClockOffsetMs) * time.Millisecond).Abs()
 	level, advice := api.LevelOK, ""
-	if offset > looseClock {
+	if offset > clockOffsetWarning {
 		level, advice = api.LevelWarning, ": check `timedatectl`"
 	}
-	if offset > wrongClock {
+	if offset > clockOffsetCritical {
 		level = api.LevelCritical
 	}
-	d.add(level, id+" clock", "differs by %s from the cluster's time%s", health.Length(offset), advice)
+	d.add(level, id+" clock", "differs by %s from the cluster's time%s", health.FormatDuration(offset), advice)
 }
 
 func (d *Diagnosis) addPath(from string, p api.Path) {
@@ -231,7 +232,7 @@ func (d *Diagnosis) addPath(from string, p api.Path) {
 	}
 	if len(d.Findings) == found {
 		d.add(api.LevelOK, subject, "round trip %s; both TCP ports and large packets work",
-			health.Length(micros(p.RTTMicros)))
+			health.FormatDuration(micros(p.RTTMicros)))
 	}
 	if !p.InboundUDP {
 		d.add(api.LevelCritical, p.To+" -> "+from, "UDP from %s to the gossip port does not arrive", p.Addr)
@@ -252,5 +253,5 @@ func (d *Diagnosis) recommend(timeout time.Duration, performance int) {
 		level = api.LevelWarning
 	}
 	d.add(level, "timing", "raftify.performance should be at least %d on all nodes, for a round trip of %s and an "+
-		"fsync of %s (currently %d)", d.Performance, health.Length(d.rtt), health.Length(d.fsync), performance)
+		"fsync of %s (currently %d)", d.Performance, health.FormatDuration(d.rtt), health.FormatDuration(d.fsync), performance)
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/baton-ha/baton/node/api"
 )
 
-func TestDoctorsJudgement(t *testing.T) {
+func TestFindings(t *testing.T) {
 	marks := map[api.Level]string{api.LevelOK: "ok", api.LevelWarning: "WARN", api.LevelCritical: "FAIL"}
 	good := api.Path{To: "b", RTTMicros: 200, LargePacketsOK: true, InboundUDP: true}
 	for want, change := range map[string]func(*api.Path){

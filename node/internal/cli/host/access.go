@@ -30,7 +30,7 @@ func usedPaths(file string, c *config.Config) (read, write []string) {
 		}
 	}
 	write = []string{c.Paths().DataDir}
-	if !c.Replica() {
+	if !c.IsReplica() {
 		write = append(write, c.Paths().MetaDir)
 	}
 	if index, err := c.SQLiteFile(); err == nil && index != "" {
@@ -40,11 +40,11 @@ func usedPaths(file string, c *config.Config) (read, write []string) {
 }
 
 // CheckAccess returns an error if the node, when run by its systemd unit, could not read its files, write to its
-// directories or listen on its ports. It calls [ShareKeys] first. c is the config loaded from file. If name is not
+// directories or listen on its ports. It calls [ChownKeys] first. c is the config loaded from file. If name is not
 // empty, access is checked as that user instead of the unit's user. CheckAccess returns the user that it checked, or
 // "" for the current user.
 func CheckAccess(ctx context.Context, file string, c *config.Config, name string) (as string, err error) {
-	ShareKeys(ctx, c.Service())
+	ChownKeys(ctx, c.Service())
 	read, write := usedPaths(file, c)
 	sandbox := checkSandbox(c, read, write)
 	as, err = checkUser(c, name, read, write)
@@ -54,7 +54,7 @@ func CheckAccess(ctx context.Context, file string, c *config.Config, name string
 // listeners returns the addresses on which a node listens. Some may be empty.
 func listeners(c *config.Config) []string {
 	addrs := []string{c.API.Listen, c.Sync.Listen}
-	if c.Replica() {
+	if c.IsReplica() {
 		return addrs
 	}
 	return append(addrs, c.Peer.Listen, net.JoinHostPort(c.Raftify.BindAddr, strconv.Itoa(c.Raftify.BindPort)))
@@ -91,7 +91,7 @@ func checkAddresses(ctx context.Context, c *config.Config) error {
 		_ = l.Close()
 	}
 	// A node that listens on all addresses still needs its name, to advertise one of them.
-	if ip, _ := netip.ParseAddr(c.Raftify.BindAddr); ip.IsUnspecified() && !c.Replica() {
+	if ip, _ := netip.ParseAddr(c.Raftify.BindAddr); ip.IsUnspecified() && !c.IsReplica() {
 		hosts.Self = cmp.Or(c.Raftify.AdvertiseAddr, hosts.Self)
 		host, _, _ := net.SplitHostPort(hosts.Self)
 		host = cmp.Or(host, hosts.Self)
@@ -123,7 +123,7 @@ func checkUser(c *config.Config, name string, read, write []string) (as string, 
 	// Skip state directories that are missing or have another owner: systemd creates or chowns them at startup.
 	for _, state := range stateDirs(s) {
 		if info, err := os.Stat(state); err != nil || fmt.Sprint(info.Sys().(*syscall.Stat_t).Uid) != u.Uid {
-			write = slices.DeleteFunc(write, func(dir string) bool { return Below(dir, state) })
+			write = slices.DeleteFunc(write, func(dir string) bool { return IsWithin(dir, state) })
 		}
 	}
 	groups, _ := u.GroupIds() // on error, only the primary group is used
@@ -156,8 +156,8 @@ func checkSandbox(c *config.Config, read, write []string) error {
 	var errs []error
 	bound := append(s.Words("BindPaths"), s.Words("BindReadOnlyPaths")...)
 	for _, path := range slices.Concat(read, write) {
-		if (enabled("ProtectHome") && Below(path, "/home", "/root", "/run/user") ||
-			enabled("PrivateTmp") && Below(path, "/tmp", "/var/tmp")) && !Below(path, bound...) {
+		if (enabled("ProtectHome") && IsWithin(path, "/home", "/root", "/run/user") ||
+			enabled("PrivateTmp") && IsWithin(path, "/tmp", "/var/tmp")) && !IsWithin(path, bound...) {
 			errs = append(errs, fmt.Errorf("%s cannot access home or temporary directories: move %s",
 				s.Unit, realPath(path)))
 		}
@@ -169,14 +169,14 @@ func checkSandbox(c *config.Config, read, write []string) error {
 	mustExist := s.Words("ReadWritePaths")
 	writable := slices.Concat(stateDirs(s), s.Words("ReadWritePaths"), s.Words("BindPaths"))
 	for _, dir := range write {
-		if s.Value("ProtectSystem") != "strict" || Below(dir, writable...) {
+		if s.Value("ProtectSystem") != "strict" || IsWithin(dir, writable...) {
 			continue
 		}
 		dir = realPath(dir)
 		mustExist = append(mustExist, dir)
 		writable = append(writable, dir)
 		forbidden = append(forbidden, "write to "+dir)
-		word := unitWord(dir)
+		word := quoteUnitWord(dir)
 		lines = append(lines, "[Unit]", "RequiresMountsFor="+word, "[Service]", "ReadWritePaths="+word)
 	}
 	for _, dir := range mustExist {
@@ -210,8 +210,8 @@ func dropInCommand(dir string, lines []string) string {
 		strings.Join(words, " "))
 }
 
-// unitWord quotes and escapes path for use as a list entry in a unit file; see systemd.syntax(7).
-func unitWord(path string) string {
+// quoteUnitWord quotes and escapes path for use as a list entry in a unit file; see systemd.syntax(7).
+func quoteUnitWord(path string) string {
 	path = strings.ReplaceAll(path, "%", "%%")
 	if !strings.ContainsAny(path, ` "'\`) {
 		return path
@@ -234,9 +234,9 @@ func privilegedPort(c *config.Config) int {
 	return 0
 }
 
-// Below reports whether path is equal to or inside one of dirs. Entries of dirs may start with systemd's "-" and "+"
+// IsWithin reports whether path is equal to or inside one of dirs. Entries of dirs may start with systemd's "-" and "+"
 // prefixes.
-func Below(path string, dirs ...string) bool {
+func IsWithin(path string, dirs ...string) bool {
 	return slices.ContainsFunc(dirs, func(dir string) bool {
 		rest, err := filepath.Rel(realPath(strings.TrimLeft(dir, "-+")), realPath(path))
 		return err == nil && filepath.IsLocal(rest)
@@ -246,7 +246,7 @@ func Below(path string, dirs ...string) bool {
 // realPath returns the absolute form of path with symlinks resolved. The path need not exist.
 func realPath(path string) string {
 	path, _ = filepath.Abs(path)
-	existing := ExistingDir(path)
+	existing := NearestExistingDir(path)
 	resolved, _ := filepath.EvalSymlinks(existing)
 	return filepath.Join(cmp.Or(resolved, existing), strings.TrimPrefix(path, existing))
 }
@@ -279,7 +279,7 @@ func tryAccess(files, directories []string, dataDir string) error {
 		}
 	}
 	for _, dir := range directories {
-		f, err := os.CreateTemp(ExistingDir(dir), ".probe-*")
+		f, err := os.CreateTemp(NearestExistingDir(dir), ".probe-*")
 		if err == nil {
 			err = errors.Join(f.Close(), os.Remove(f.Name()))
 		}
@@ -287,14 +287,14 @@ func tryAccess(files, directories []string, dataDir string) error {
 			continue // a node needs free space only in its data directory to start
 		}
 		if failed, ok := errors.AsType[*fs.PathError](err); ok {
-			errs = append(errs, fmt.Errorf("write to %s: %w", ExistingDir(dir), failed.Err))
+			errs = append(errs, fmt.Errorf("write to %s: %w", NearestExistingDir(dir), failed.Err))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// ExistingDir returns dir if it exists, and otherwise its nearest existing parent.
-func ExistingDir(dir string) string {
+// NearestExistingDir returns dir if it exists, and otherwise its nearest existing parent.
+func NearestExistingDir(dir string) string {
 	for dir != filepath.Dir(dir) {
 		if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) {
 			break

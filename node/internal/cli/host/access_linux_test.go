@@ -9,7 +9,7 @@ import (
 
 func TestDropInCommand(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), `baton@a\x2db.service.d`)
-	command := dropInCommand(dir, []string{"[Service]", "ReadWritePaths=" + unitWord(`/srv/Ann's "disk" 100%s`)})
+	command := dropInCommand(dir, []string{"[Service]", "ReadWritePaths=" + quoteUnitWord(`/srv/Ann's "disk" 100%s`)})
 	if out, err := exec.CommandContext(t.Context(), "sh", "-c", command).CombinedOutput(); err != nil {
 		t.Fatalf("%s: %v: %s", command, err, out)
 	}

@@ -12,19 +12,19 @@ import (
 	"github.com/baton-ha/baton/config"
 )
 
-// ShareKeys makes the unit's user the owner of the key files, as the unit does on every start. This lets root simply
+// ChownKeys makes the unit's user the owner of the key files, as the unit does on every start. This lets root simply
 // copy a key into the keys directory. Errors are ignored, because they surface when the key is read.
-func ShareKeys(ctx context.Context, s config.Service) {
+func ChownKeys(ctx context.Context, s config.Service) {
 	if s.Unit != "" && os.Geteuid() == 0 {
 		_ = exec.CommandContext(ctx, "systemd-tmpfiles", "--create", "baton.conf").Run()
 	}
 }
 
-// RefuseRoot returns an error if root is about to run a node whose systemd unit uses a dedicated user. The node would
+// CheckNotRoot returns an error if root is about to run a node whose systemd unit uses a dedicated user. The node would
 // create files that this user cannot open.
-func RefuseRoot(c *config.Config) error {
+func CheckNotRoot(c *config.Config) error {
 	s := c.Service()
-	info, err := os.Stat(ExistingDir(c.Paths().DataDir))
+	info, err := os.Stat(NearestExistingDir(c.Paths().DataDir))
 	if name := s.Value("User"); name != "" && name != "root" && os.Geteuid() == 0 && err == nil &&
 		info.Sys().(*syscall.Stat_t).Uid != 0 {
 		return fmt.Errorf("running the node as root would create files that the user %s cannot open: run `systemctl "+
@@ -39,16 +39,16 @@ func RestoreOwner(path string) error {
 	if _, err := os.Lstat(path); err != nil || os.Geteuid() != 0 {
 		return nil //nolint:nilerr // nothing was written
 	}
-	done, err := giveToOwner(path, ".")
+	done, err := chownToOwner(path, ".")
 	if !done {
-		_, err = giveToOwner(filepath.Dir(path), filepath.Base(path))
+		_, err = chownToOwner(filepath.Dir(path), filepath.Base(path))
 	}
 	return err
 }
 
-// giveToOwner recursively changes the owner of name, within dir, to the owner of dir, unless that is root. That user
+// chownToOwner recursively changes the owner of name, within dir, to the owner of dir, unless that is root. That user
 // could swap dir for a symlink at any time, so we use the same handle to read the owner and to make the changes.
-func giveToOwner(dir, name string) (done bool, err error) {
+func chownToOwner(dir, name string) (done bool, err error) {
 	root, err := os.OpenRoot(dir + "/") // the trailing slash makes a named pipe fail instead of block
 	if err != nil {
 		return false, err

@@ -26,14 +26,14 @@ const (
 // that the lines of several processes are not interleaved in a shared pipe. Queued lines are lost if the process is
 // killed. Queue is safe for concurrent use.
 type Queue struct {
-	to     io.Writer
-	lost   atomic.Uint64
-	report atomic.Pointer[zerolog.Logger]
-	done   chan struct{}
+	out     io.Writer
+	dropped atomic.Uint64
+	report  atomic.Pointer[zerolog.Logger]
+	done    chan struct{}
 
 	mu      sync.Mutex
 	changed *sync.Cond
-	waiting [][]byte
+	pending [][]byte
 	bytes   int
 	closed  bool
 }
@@ -42,7 +42,7 @@ type Queue struct {
 // SIGPIPE, which would otherwise terminate a Go program when the reader of its stderr goes away.
 func New(to io.Writer) *Queue {
 	signal.Ignore(syscall.SIGPIPE)
-	q := &Queue{to: to, done: make(chan struct{})}
+	q := &Queue{out: to, done: make(chan struct{})}
 	q.changed = sync.NewCond(&q.mu)
 	go q.run()
 	return q
@@ -60,21 +60,21 @@ func (q *Queue) Write(p []byte) (int, error) {
 		q.drop(p)
 		return len(p), nil
 	}
-	q.waiting = append(q.waiting, bytes.Clone(p))
+	q.pending = append(q.pending, bytes.Clone(p))
 	q.bytes += len(p)
 	q.changed.Signal()
 	return len(p), nil
 }
 
-func (q *Queue) drop(p []byte) { q.lost.Add(uint64(bytes.Count(p, []byte{'\n'}))) }
+func (q *Queue) drop(p []byte) { q.dropped.Add(uint64(bytes.Count(p, []byte{'\n'}))) }
 
-// Lost returns the number of lines that were dropped or could not be written.
-func (q *Queue) Lost() uint64 { return q.lost.Load() }
+// Dropped returns the number of lines that were dropped or could not be written.
+func (q *Queue) Dropped() uint64 { return q.dropped.Load() }
 
-// Metric returns a Prometheus counter that reports the value of Lost.
+// Metric returns a Prometheus counter that reports the value of Dropped.
 func (q *Queue) Metric(name, help string) prometheus.Collector {
-	lost := func() float64 { return float64(q.Lost()) }
-	return prometheus.NewCounterFunc(prometheus.CounterOpts{Name: name, Help: help}, lost)
+	dropped := func() float64 { return float64(q.Dropped()) }
+	return prometheus.NewCounterFunc(prometheus.CounterOpts{Name: name, Help: help}, dropped)
 }
 
 // Close flushes the queued lines, waiting for at most one second.
@@ -97,13 +97,13 @@ func (q *Queue) run() {
 		if !ok {
 			return
 		}
-		if _, err := q.to.Write(p); err != nil {
+		if _, err := q.out.Write(p); err != nil {
 			q.drop(p)
 			continue
 		}
-		if lost, log := q.Lost(), q.report.Load(); lost > reported && log != nil && q.empty() {
-			log.Warn().Uint64("lines", lost-reported).Msg("dropped output lines because the reader was too slow")
-			reported = lost
+		if dropped, log := q.Dropped(), q.report.Load(); dropped > reported && log != nil && q.empty() {
+			log.Warn().Uint64("lines", dropped-reported).Msg("dropped output lines because the reader was too slow")
+			reported = dropped
 		}
 	}
 }
@@ -111,22 +111,22 @@ func (q *Queue) run() {
 func (q *Queue) empty() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return len(q.waiting) == 0
+	return len(q.pending) == 0
 }
 
 // next blocks until a write is queued and returns it. ok is false once the queue is closed and empty.
 func (q *Queue) next() (p []byte, ok bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	for len(q.waiting) == 0 {
+	for len(q.pending) == 0 {
 		if q.closed {
 			return nil, false
 		}
 		q.changed.Wait()
 	}
-	p = q.waiting[0]
-	q.waiting[0] = nil
-	q.waiting = q.waiting[1:]
+	p = q.pending[0]
+	q.pending[0] = nil
+	q.pending = q.pending[1:]
 	q.bytes -= len(p)
 	return p, true
 }

@@ -12,7 +12,7 @@ import (
 
 // While the reader is blocked, writes do not block, and dropped lines are counted. Once the reader resumes, it receives
 // the oldest lines in order, and the count.
-func TestSlowReaderCostsLines(t *testing.T) {
+func TestSlowReaderDropsLines(t *testing.T) {
 	r, w := io.Pipe()
 	q := New(w)
 	q.ReportTo(zerolog.New(q))
@@ -29,10 +29,10 @@ func TestSlowReaderCostsLines(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	lost := int(q.Lost())
+	dropped := int(q.Dropped())
 	in := bufio.NewScanner(r)
 	previous := -1
-	for range lines - lost {
+	for range lines - dropped {
 		var got int
 		in.Scan()
 		if _, err := fmt.Sscan(in.Text(), &got); err != nil || got <= previous {
@@ -40,13 +40,13 @@ func TestSlowReaderCostsLines(t *testing.T) {
 		}
 		previous = got
 	}
-	if lost == 0 || !in.Scan() || !strings.Contains(in.Text(), fmt.Sprintf(`"lines":%d,`, lost)) {
-		t.Errorf("%d lines were lost, and the last line is %q", lost, in.Text())
+	if dropped == 0 || !in.Scan() || !strings.Contains(in.Text(), fmt.Sprintf(`"lines":%d,`, dropped)) {
+		t.Errorf("%d lines were lost, and the last line is %q", dropped, in.Text())
 	}
 	q.Close()
 }
 
-func TestReaderHasEnded(t *testing.T) {
+func TestReaderExited(t *testing.T) {
 	r, w := io.Pipe()
 	if err := r.Close(); err != nil {
 		t.Fatal(err)
@@ -58,7 +58,7 @@ func TestReaderHasEnded(t *testing.T) {
 	}
 	q.Close()
 	<-q.done
-	if q.Lost() != 2 {
-		t.Errorf("%d lines were lost, want 2", q.Lost())
+	if q.Dropped() != 2 {
+		t.Errorf("%d lines were lost, want 2", q.Dropped())
 	}
 }

@@ -17,8 +17,8 @@ import (
 	"github.com/baton-ha/baton/node/internal/consensus/keyring"
 )
 
-// Addition is the result of [Node.Add] for one node.
-type Addition struct {
+// AddResult is the result of [Node.Add] for one node.
+type AddResult struct {
 	config.JoinResult
 	// Changed is false if the node had already been added, in which case no files were written.
 	Changed bool `json:"changed"`
@@ -28,7 +28,7 @@ type Addition struct {
 // removed node. Add is idempotent: it skips a node that is already a member at the given address, and an invited node
 // whose files are still in its output directory. Any other invited node gets a new key. If Add fails, it removes the
 // files that it wrote.
-func (n *Node) Add(ctx context.Context, nodes []config.NewNode) ([]Addition, error) {
+func (n *Node) Add(ctx context.Context, nodes []config.NodeSpec) ([]AddResult, error) {
 	if err := n.Call(ctx, http.MethodGet, "/status", nil, new(api.Status)); err != nil {
 		return nil, err
 	}
@@ -46,11 +46,11 @@ func (n *Node) Add(ctx context.Context, nodes []config.NewNode) ([]Addition, err
 	if err := n.Call(ctx, http.MethodGet, "/status", nil, &status); err != nil {
 		return nil, err
 	}
-	results := make([]Addition, len(nodes))
-	var missing []config.NewNode
+	results := make([]AddResult, len(nodes))
+	var missing []config.NodeSpec
 	for i, x := range nodes {
 		results[i].ID = x.ID
-		switch m, member := MemberOf(c, x.ID); {
+		switch m, member := FindMember(c, x.ID); {
 		case member && !hasHost(m.Addr, x):
 			return nil, fmt.Errorf("%s is already a member at %s: choose another id, or use `%s member replace`",
 				x.ID, m.Addr,
@@ -73,14 +73,14 @@ func (n *Node) Add(ctx context.Context, nodes []config.NewNode) ([]Addition, err
 }
 
 // hasHost reports whether the gossip address addr matches x.Host, including the port if x.Host specifies one.
-func hasHost(addr string, x config.NewNode) bool {
+func hasHost(addr string, x config.NodeSpec) bool {
 	given, _, _ := strings.Cut(x.Host, "=")
 	host, _, _ := net.SplitHostPort(addr)
 	return given == addr || given == host
 }
 
 // hasInvitedFiles reports whether x.Out already contains files for x with a key that the cluster has invited.
-func (n *Node) hasInvitedFiles(status *api.Status, x config.NewNode) bool {
+func (n *Node) hasInvitedFiles(status *api.Status, x config.NodeSpec) bool {
 	cfg, err := n.Binary.Load(filepath.Join(x.Out, "config.json"))
 	if err != nil {
 		return false
@@ -90,7 +90,7 @@ func (n *Node) hasInvitedFiles(status *api.Status, x config.NewNode) bool {
 }
 
 // invite writes the files for nodes that are not yet members, and registers their keys with the cluster.
-func (n *Node) invite(ctx context.Context, nodes []config.NewNode) ([]config.JoinResult, error) {
+func (n *Node) invite(ctx context.Context, nodes []config.NodeSpec) ([]config.JoinResult, error) {
 	if len(nodes) == 0 {
 		return nil, nil
 	}
@@ -100,14 +100,14 @@ func (n *Node) invite(ctx context.Context, nodes []config.NewNode) ([]config.Joi
 	}
 	for _, x := range written {
 		if err := n.admit(ctx, x, api.MemberAdd, false); err != nil {
-			return nil, discard(written, err)
+			return nil, discardFiles(written, err)
 		}
 	}
 	return written, nil
 }
 
 // WriteFiles writes the files for new nodes without changing the cluster. It works whether or not n is running.
-func (n *Node) WriteFiles(nodes []config.NewNode) ([]config.JoinResult, error) {
+func (n *Node) WriteFiles(nodes []config.NodeSpec) ([]config.JoinResult, error) {
 	return n.writeFiles(config.JoinOptions{Nodes: nodes})
 }
 
@@ -117,10 +117,10 @@ func (n *Node) admit(ctx context.Context, x config.JoinResult, op string, force 
 	return n.Call(ctx, http.MethodPost, "/members", req, new(api.Members))
 }
 
-// discard removes newly written files after a failed membership change, so that the operator can repeat the same
+// discardFiles removes newly written files after a failed membership change, so that the operator can repeat the same
 // command. This is safe even if the change did take effect: nobody holds the registered key, and the next attempt
 // replaces it.
-func discard(written []config.JoinResult, cause error) error {
+func discardFiles(written []config.JoinResult, cause error) error {
 	return errors.Join(fmt.Errorf("%w; no files were written, so you can repeat the command", cause),
 		config.RemoveFiles(written))
 }
@@ -133,7 +133,7 @@ func (n *Node) writeFiles(opts config.JoinOptions) ([]config.JoinResult, error) 
 		return nil, err
 	}
 	like := node.NewConfig(&config.Node{Config: cfg})
-	stored, err := like.PeersFile().Newest(like.DataDir, like.Peer.Peers)
+	stored, err := like.PeersFile().Latest(like.DataDir, like.Peer.Peers)
 	if err != nil {
 		return nil, err
 	}
@@ -148,10 +148,10 @@ func (n *Node) writeFiles(opts config.JoinOptions) ([]config.JoinResult, error) 
 	}
 	// Open the key ring only if there is one, because that may require a passphrase.
 	if keyring.Stored(blockstore.Disk(), like.MetaDir, cfg.ID) {
-		if opts.ProcessorKey, _, err = n.Binary.PresentKeyFile(n.ConfigFile); err != nil {
+		if opts.ProcessorKey, _, err = n.Binary.CurrentKeyFile(n.ConfigFile); err != nil {
 			return nil, err
 		}
 	}
-	opts.Like = n.ConfigFile
+	opts.Template = n.ConfigFile
 	return n.Binary.Join(opts)
 }

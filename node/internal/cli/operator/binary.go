@@ -24,17 +24,17 @@ type Binary struct {
 	ModuleNames []string
 }
 
-// MissingModule returns the error for a config key, flag or URL that requires a module that is not linked into this
-// binary.
-func MissingModule(what, module string) error {
+// MissingModuleError returns the error for a config key, flag or URL that requires a module that is not linked into
+// this binary.
+func MissingModuleError(what, module string) error {
 	return fmt.Errorf("%s: this binary was built without the required module (package node/modules/%s)", what, module)
 }
 
-// NeedModule returns an error if the config key or flag what is used, but the module that it requires is not linked
+// RequireModule returns an error if the config key or flag what is used, but the module that it requires is not linked
 // into this binary.
-func (b *Binary) NeedModule(what, module string, used bool) error {
+func (b *Binary) RequireModule(what, module string, used bool) error {
 	if used && !slices.Contains(b.ModuleNames, module) {
-		return MissingModule(what, module)
+		return MissingModuleError(what, module)
 	}
 	return nil
 }
@@ -55,10 +55,10 @@ func (b *Binary) openFiles(path string, cfg *config.Config) (*config.Node, error
 		return nil, err
 	}
 	if err := errors.Join(
-		b.NeedModule("bridges", "bridge", len(files.Config.Bridges) > 0),
-		b.NeedModule("index.database", "index", files.Database != ""),
-		b.NeedModule("backup.to", "s3", settings.IsBucketURL(files.Config.Backup.To)),
-		b.NeedModule("object_store", "s3", files.Config.ObjectStore != config.ObjectStore{}),
+		b.RequireModule("bridges", "bridge", len(files.Config.Bridges) > 0),
+		b.RequireModule("index.database", "index", files.Database != ""),
+		b.RequireModule("backup.to", "s3", settings.IsBucketURL(files.Config.Backup.To)),
+		b.RequireModule("object_store", "s3", files.Config.ObjectStore != config.ObjectStore{}),
 	); err != nil {
 		return nil, fmt.Errorf("config %s: %w", path, err)
 	}
@@ -84,7 +84,7 @@ func (b *Binary) OpenLoadedNode(file string, cfg *config.Config) (*config.Node, 
 	if _, err := chain.New(n.Genesis, b.Apps...); err != nil {
 		return nil, fmt.Errorf("genesis %s: %w", n.Config.Paths().Genesis, err)
 	}
-	if !n.Config.Replica() && !n.Config.HasData() {
+	if !n.Config.IsReplica() && !n.Config.HasData() {
 		return n, n.CheckProcessorKey()
 	}
 	return n, nil
@@ -149,18 +149,18 @@ func (d StoppedDir) GenesisFrom(source [32]byte) (*block.Block, error) {
 	return b, errors.Join(err, r.Close())
 }
 
-// WhereGenesisIs tells users where to find the hash of block 0 when this binary cannot compute it.
-const WhereGenesisIs = `which is "genesis" in /v1/status of each node`
+// GenesisHashHint tells users where to find the hash of block 0 when this binary cannot compute it.
+const GenesisHashHint = `which is "genesis" in /v1/status of each node`
 
-// GivenGenesis returns the hash of block 0, and checks it against text, the user's --genesis-hash value, if that is
-// not empty. text is required only if the genesis file does not record block 0 and this binary lacks the chain's first
-// version.
-func (b *Binary) GivenGenesis(g *chain.Genesis, text string) (block.Hash, error) {
+// ResolveGenesisHash returns the hash of block 0, and checks it against text, the user's --genesis-hash value, if that
+// is not empty. text is required only if the genesis file does not record block 0 and this binary lacks the chain's
+// first version.
+func (b *Binary) ResolveGenesisHash(g *chain.Genesis, text string) (block.Hash, error) {
 	hash, err := b.GenesisHash(g, nil)
 	noCode := errors.Is(err, chain.ErrNoCode)
 	switch {
 	case text == "" && noCode:
-		return hash, fmt.Errorf("%w; use --genesis-hash with the hash of block 0, %s", err, WhereGenesisIs)
+		return hash, fmt.Errorf("%w; use --genesis-hash with the hash of block 0, %s", err, GenesisHashHint)
 	case text == "" || err != nil && !noCode:
 		return hash, err
 	}

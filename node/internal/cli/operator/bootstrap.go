@@ -36,7 +36,7 @@ func (n *Node) Bootstrap(ctx context.Context, veto error) (*BootstrapResult, err
 	if err != nil {
 		return nil, err
 	}
-	if files.Config.Replica() {
+	if files.Config.IsReplica() {
 		return nil, errReplica
 	}
 	cfg := node.NewConfig(files)
@@ -79,12 +79,12 @@ func (n *Node) permitBootstrap(ctx context.Context, cfg *node.Config) error {
 		err := n.Call(ctx, http.MethodPost, "/bootstrap", nil, &struct{}{})
 		stopped := errors.Is(err, admin.ErrNoNode)
 		if stopped && proposer == cfg.ID {
-			if view, err := n.ClusterStatus(ctx); err == nil && health.WhyNoBootstrap(view) != "" {
-				return fmt.Errorf("%w: %s", node.ErrChainExists, health.WhyNoBootstrap(view))
+			if view, err := n.ClusterStatus(ctx); err == nil && health.BootstrapBlocker(view) != "" {
+				return fmt.Errorf("%w: %s", node.ErrChainExists, health.BootstrapBlocker(view))
 			}
 			return errors.Join(cfg.PermitBootstrap(), host.RestoreOwner(cfg.DataDir))
 		}
-		refused, ok := errors.AsType[*admin.Refusal](err)
+		refused, ok := errors.AsType[*admin.ResponseError](err)
 		if !stopped && (!ok || refused.Code != api.CodeUnavailable) {
 			return err
 		}

@@ -31,19 +31,19 @@ type Comparison struct {
 // the processor's block 0, or zero if unknown.
 func (n *Node) compareWithCluster(ctx context.Context, files *config.Node, genesis block.Hash) Comparison {
 	out := Comparison{Compared: []string{}, Differences: []string{}}
-	answers, err := Inspect[api.Settings](ctx, n, api.TopicSettings)
+	responses, err := Inspect[api.Settings](ctx, n, api.TopicSettings)
 	if err != nil {
 		out.Differences = append(out.Differences, "the config was not compared with the cluster: "+admin.OneLine(err))
 	}
 	cfg := withStoredPeers(files)
-	own := cfg.Settings()
-	own.Genesis = genesis
+	local := cfg.Settings()
+	local.Genesis = genesis
 	by := map[string][]string{} // maps each difference to the nodes that have it
 	fatal := map[string]bool{}
-	for _, a := range answers {
+	for _, a := range responses {
 		var texts []string
 		switch {
-		case a.ID == cfg.ID && a.Value != nil && a.Value.Tokens != own.Tokens:
+		case a.ID == cfg.ID && a.Value != nil && a.Value.Tokens != local.Tokens:
 			texts = []string{"the api.auth file has changed: run `baton reload`"}
 		case a.ID == cfg.ID:
 		case a.Error == node.KeyRefused:
@@ -51,10 +51,10 @@ func (n *Node) compareWithCluster(ctx context.Context, files *config.Node, genes
 				"added yet"}
 		case a.Value != nil:
 			out.Compared = append(out.Compared, a.ID)
-			texts = differences(cfg.ID, &own, a.Value, fatal)
+			texts = diffSettings(cfg.ID, &local, a.Value, fatal)
 		}
 		for _, text := range texts {
-			by[text] = append(by[text], health.Name(a.ID, a.Addr))
+			by[text] = append(by[text], health.FormatMember(a.ID, a.Addr))
 		}
 	}
 	for _, text := range slices.Sorted(maps.Keys(by)) {
@@ -68,35 +68,35 @@ func (n *Node) compareWithCluster(ctx context.Context, files *config.Node, genes
 	return out
 }
 
-// differences describes how another node's settings differ from those of node self. For each description, it records
+// diffSettings describes how another node's settings differ from those of node self. For each description, it records
 // in fatal whether the difference would prevent self from working.
-func differences(self string, own, other *api.Settings, fatal map[string]bool) (texts []string) {
+func diffSettings(self string, local, other *api.Settings, fatal map[string]bool) (texts []string) {
 	add := func(differs, isFatal bool, format string, args ...any) {
 		if differs {
 			texts = append(texts, fmt.Sprintf(format, args...))
 			fatal[texts[len(texts)-1]] = isFatal
 		}
 	}
-	add(!own.Genesis.IsZero() && own.Genesis != other.Genesis, true, "genesis.json is different")
-	add(own.Performance != other.Performance, false, "raftify.performance is %d, but %d in the local config",
+	add(!local.Genesis.IsZero() && local.Genesis != other.Genesis, true, "genesis.json is different")
+	add(local.Performance != other.Performance, false, "raftify.performance is %d, but %d in the local config",
 		other.Performance,
-		own.Performance)
-	add(own.Performance == other.Performance && own.ElectionTimeoutMs != other.ElectionTimeoutMs, false,
-		"the election timeout is %d ms, but %d ms in the local config", other.ElectionTimeoutMs, own.ElectionTimeoutMs)
-	add(own.KickAfterMs != other.KickAfterMs, false, "raftify.kick_after is %d s, but %d s in the local config",
+		local.Performance)
+	add(local.Performance == other.Performance && local.ElectionTimeoutMs != other.ElectionTimeoutMs, false,
+		"the election timeout is %d ms, but %d ms in the local config", other.ElectionTimeoutMs, local.ElectionTimeoutMs)
+	add(local.KickAfterMs != other.KickAfterMs, false, "raftify.kick_after is %d s, but %d s in the local config",
 		other.KickAfterMs/1000,
-		own.KickAfterMs/1000)
-	add(other.AppSection && !own.AppSection, false, "the config has an app section, but the local config does not")
-	add(own.Tokens != "" && other.Tokens == "", false, "the API does not require a token, but the local config does")
-	add(other.Tokens != "" && own.Tokens != other.Tokens, false, "the loaded tokens differ from those in the local "+
+		local.KickAfterMs/1000)
+	add(other.AppSection && !local.AppSection, false, "the config has an app section, but the local config does not")
+	add(local.Tokens != "" && other.Tokens == "", false, "the API does not require a token, but the local config does")
+	add(other.Tokens != "" && local.Tokens != other.Tokens, false, "the loaded tokens differ from those in the local "+
 		"api.auth")
 	for id, key := range other.Peers {
-		mine, known := own.Peers[id]
+		mine, known := local.Peers[id]
 		add(!known, false, "%s is a member, but is missing from the local peer.peers", id)
 		add(known && mine != key, id == self, "%s has the key %.16s, but the local peer.peers lists %.16s",
 			id, key, mine)
 	}
-	for id := range own.Peers {
+	for id := range local.Peers {
 		_, known := other.Peers[id]
 		add(!known, false, "%s is not a member, but is listed in the local peer.peers", id)
 	}

@@ -9,18 +9,18 @@ import (
 
 // A mismatch in this node's own key is fatal. Differences in the member list and in the keys of other members are
 // only warnings.
-func TestDifferences(t *testing.T) {
-	own := api.Settings{Peers: map[string]string{"a": "1", "b": "2", "c": "3"}}
+func TestDiffSettings(t *testing.T) {
+	local := api.Settings{Peers: map[string]string{"a": "1", "b": "2", "c": "3"}}
 	other := api.Settings{Peers: map[string]string{"a": "8", "b": "9", "d": "4"}}
 	got := map[string]bool{}
-	differences("a", &own, &other, got)
+	diffSettings("a", &local, &other, got)
 	want := map[string]bool{
 		"a has the key 8, but the local peer.peers lists 1":        true,
 		"b has the key 9, but the local peer.peers lists 2":        false,
 		"c is not a member, but is listed in the local peer.peers": false,
 		"d is a member, but is missing from the local peer.peers":  false,
 	}
-	if !maps.Equal(got, want) || len(differences("a", &own, &own, got)) > 0 {
+	if !maps.Equal(got, want) || len(diffSettings("a", &local, &local, got)) > 0 {
 		t.Errorf("%v", got)
 	}
 }

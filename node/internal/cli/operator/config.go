@@ -50,7 +50,7 @@ func (n *Node) CheckConfig(ctx context.Context, user string, local bool) (*Confi
 		return nil, err
 	}
 	var others Comparison
-	if !local && !files.Config.Replica() {
+	if !local && !files.Config.IsReplica() {
 		others = n.compareWithCluster(ctx, files, genesis)
 	}
 	if err := errors.Join(others.fatal...); err != nil {
@@ -81,12 +81,12 @@ func (n *Node) CheckRestart(ctx context.Context, id string) error {
 // configWarnings describes the node's settings that are valid but may be unintended.
 func (b *Binary) configWarnings(n *config.Node) []string {
 	warnings := append([]string{}, n.AccessWarnings()...)
-	for _, v := range b.Variables(n.Config) {
+	for _, v := range b.EnvVars(n.Config) {
 		warnings = append(warnings, v.String())
 	}
-	if c := n.Config; c.Keys.Passphrase != "" && !c.Replica() {
+	if c := n.Config; c.Keys.Passphrase != "" && !c.IsReplica() {
 		for _, path := range []string{c.Paths().NodeKey, c.Paths().ProcessorKey} {
-			if data, err := os.ReadFile(path); err == nil && !config.Encrypted(data) {
+			if data, err := os.ReadFile(path); err == nil && !config.IsEncrypted(data) {
 				warnings = append(warnings, "keys.passphrase is set, but "+path+" is not encrypted")
 			}
 		}
@@ -96,7 +96,7 @@ func (b *Binary) configWarnings(n *config.Node) []string {
 		warnings = append(warnings, "backups are disabled unless both backup.to and backup.recipient are set")
 	}
 	for _, path := range n.Config.Files() {
-		if s := n.Config.Service(); s.Unit != "" && host.Below(path, s.CredentialsDir()) {
+		if s := n.Config.Service(); s.Unit != "" && host.IsWithin(path, s.CredentialsDir()) {
 			warnings = append(warnings, fmt.Sprintf("%s is a copy that systemd makes when the unit starts, so a "+
 				"reload cannot update it: put the file in %s", path, n.Config.Resolve("keys")))
 		}
@@ -122,8 +122,8 @@ type ConfigChange struct {
 	Warnings []string `json:"warnings"`
 }
 
-// errKeepFile tells Edit not to write the file, after a dry run or when nothing changed. It is not a failure.
-var errKeepFile = errors.New("keep the file")
+// errSkipWrite tells Edit not to write the file, after a dry run or when nothing changed. It is not a failure.
+var errSkipWrite = errors.New("keep the file")
 
 // SetConfig atomically changes one or more keys in a config file. pairs contains each key followed by its value, in
 // the format that [config.Config.Set] accepts. The file is not rewritten if it already contains these values.
@@ -139,7 +139,7 @@ func (b *Binary) SetConfig(ctx context.Context, file string, pairs []string, opt
 		return err
 	}
 	check := func(next *config.Config) error {
-		for _, v := range b.Variables(next) {
+		for _, v := range b.EnvVars(next) {
 			if v.Key != "" && slices.Contains(pairs, v.Key) {
 				result.Warnings = append(result.Warnings, v.String())
 			}
@@ -150,7 +150,7 @@ func (b *Binary) SetConfig(ctx context.Context, file string, pairs []string, opt
 			}
 		}
 		if opts.DryRun || len(result.Changed) == 0 {
-			return errKeepFile
+			return errSkipWrite
 		}
 		// The new config must not become durable before the files that it refers to.
 		if err := host.SyncFiles(file, next); err != nil && !opts.Force {
@@ -158,7 +158,7 @@ func (b *Binary) SetConfig(ctx context.Context, file string, pairs []string, opt
 		}
 		return nil
 	}
-	if err := b.Edit(file, change, check); err != nil && !errors.Is(err, errKeepFile) {
+	if err := b.Edit(file, change, check); err != nil && !errors.Is(err, errSkipWrite) {
 		return nil, err
 	}
 	return result, nil

@@ -22,24 +22,24 @@ func (n *Node) History(ctx context.Context, since time.Duration,
 	if err != nil {
 		return nil, nil, err
 	}
-	answers, err := Inspect[[]api.HistoryEntry](ctx, n, api.TopicHistory)
+	responses, err := Inspect[[]api.HistoryEntry](ctx, n, api.TopicHistory)
 	missing = []string{}
-	if err != nil && cfg.Replica() {
+	if err != nil && cfg.IsReplica() {
 		return nil, nil, err
 	} else if err != nil {
 		missing = append(missing, "the other nodes: "+admin.OneLine(err))
 	}
 	var records [][]api.HistoryEntry
-	own := false
-	for _, a := range answers {
+	local := false
+	for _, a := range responses {
 		if a.Value != nil {
 			records = append(records, *a.Value)
-			own = own || a.ID == cfg.ID
+			local = local || a.ID == cfg.ID
 		} else if a.ID != cfg.ID {
-			missing = append(missing, health.Name(a.ID, a.Addr)+": "+a.Error)
+			missing = append(missing, health.FormatMember(a.ID, a.Addr)+": "+a.Error)
 		}
 	}
-	if !own {
+	if !local {
 		journal, err := history.Open(blockstore.Disk(), cfg.Paths().MetaDir, cfg.ID)
 		if err != nil {
 			return nil, nil, fmt.Errorf("history of %s: %w", cfg.ID, err)

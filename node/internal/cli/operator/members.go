@@ -24,28 +24,28 @@ type MemberChange struct {
 }
 
 // ChangeMembers adds, promotes or removes a member, or turns this node into a learner. Unless req.Force is set, it
-// refuses to remove a vote that the cluster needs. If awaitVote is not 0, it waits up to that long for the member to
+// refuses to remove a vote that the cluster needs. If awaitVoter is not 0, it waits up to that long for the member to
 // become a responsive voter.
-func (n *Node) ChangeMembers(ctx context.Context, req api.MemberRequest, awaitVote time.Duration,
+func (n *Node) ChangeMembers(ctx context.Context, req api.MemberRequest, awaitVoter time.Duration,
 ) (MemberChange, error) {
-	var own api.Status
-	if err := n.Call(ctx, http.MethodGet, "/status", nil, &own); err != nil {
+	var local api.Status
+	if err := n.Call(ctx, http.MethodGet, "/status", nil, &local); err != nil {
 		return MemberChange{}, err
 	}
 	takesVote := req.Op == api.MemberRemove || req.Op == api.MemberLeave
 	if takesVote && !req.Force {
-		if err := n.checkLoss(ctx, cmp.Or(req.ID, own.ID)); err != nil {
+		if err := n.checkLoss(ctx, cmp.Or(req.ID, local.ID)); err != nil {
 			return MemberChange{}, err
 		}
 	}
 	var members api.Members
 	err := n.Call(ctx, http.MethodPost, "/members", req, &members)
-	removesSelf := req.Op == api.MemberRemove && req.ID == own.ID && own.Leader != ""
-	if removesSelf && (err == nil || !admin.Rejected(err) && n.lockedOut(ctx)) {
+	removesSelf := req.Op == api.MemberRemove && req.ID == local.ID && local.Leader != ""
+	if removesSelf && (err == nil || !admin.IsRejected(err) && n.lockedOut(ctx)) {
 		return MemberChange{RemovedSelf: true}, nil
 	}
-	if err == nil && awaitVote > 0 {
-		members, err = n.awaitVote(ctx, req.ID, awaitVote)
+	if err == nil && awaitVoter > 0 {
+		members, err = n.awaitVoter(ctx, req.ID, awaitVoter)
 	}
 	return MemberChange{Members: members}, err
 }
@@ -54,10 +54,10 @@ func (n *Node) ChangeMembers(ctx context.Context, req api.MemberRequest, awaitVo
 // separately checks that they are responsive.
 func (n *Node) checkLoss(ctx context.Context, id string) error {
 	_, err := n.AwaitSafe(ctx, SettleTime, func(view *api.Cluster) error {
-		if _, member := MemberOf(view, id); !member || health.CountVoters(view).All <= 2 {
+		if _, member := FindMember(view, id); !member || health.CountVoters(view).All <= 2 {
 			return nil // leave these cases to the leader, which gives a more specific error
 		}
-		if err := health.MayRemove(view, id); err != nil {
+		if err := health.CheckRemove(view, id); err != nil {
 			return fmt.Errorf("without %s there would be no majority: %w", id, err)
 		}
 		return nil
@@ -74,21 +74,21 @@ func (n *Node) lockedOut(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, lockoutTime)
 	defer cancel()
 	for range wait.Ticks(ctx, PollInterval, nil) {
-		var own api.Status
-		_ = n.Call(ctx, http.MethodGet, "/status", nil, &own) // on error, retry at the next tick
-		if _, removed := health.Find(own.Problems, api.ReasonRemoved); removed {
+		var local api.Status
+		_ = n.Call(ctx, http.MethodGet, "/status", nil, &local) // on error, retry at the next tick
+		if _, removed := health.Find(local.Problems, api.ReasonRemoved); removed {
 			return true
 		}
 	}
 	return false
 }
 
-// awaitVote polls the membership for up to limit, until member id is a voter and is responding.
-func (n *Node) awaitVote(ctx context.Context, id string, limit time.Duration) (api.Members, error) {
+// awaitVoter polls the membership for up to limit, until member id is a voter and is responding.
+func (n *Node) awaitVoter(ctx context.Context, id string, limit time.Duration) (api.Members, error) {
 	for end := time.Now().Add(limit); ; {
 		var members api.Members
 		switch err := n.Call(ctx, http.MethodGet, "/members", nil, &members); {
-		case err != nil, Votes(members, id) && !Silent(members, id):
+		case err != nil, IsVoter(members, id) && !IsUnresponsive(members, id):
 			return members, err
 		case !time.Now().Before(end):
 			return members, fmt.Errorf(
@@ -100,12 +100,12 @@ func (n *Node) awaitVote(ctx context.Context, id string, limit time.Duration) (a
 	}
 }
 
-// Votes reports whether id is a voter.
-func Votes(m api.Members, id string) bool {
+// IsVoter reports whether id is a voter.
+func IsVoter(m api.Members, id string) bool {
 	return slices.ContainsFunc(m.Members, func(x api.Member) bool { return x.ID == id && x.Voter })
 }
 
-// Silent reports whether id is a member that is not responding.
-func Silent(m api.Members, id string) bool {
+// IsUnresponsive reports whether id is a member that is not responding.
+func IsUnresponsive(m api.Members, id string) bool {
 	return slices.ContainsFunc(m.Members, func(x api.Member) bool { return x.ID == id && !x.Alive })
 }

@@ -40,7 +40,7 @@ func (n *Node) Move(ctx context.Context, host string, force bool) (move *config.
 // announceMove checks that the node can be stopped safely, and registers its new addresses with the cluster.
 func (n *Node) announceMove(ctx context.Context, move *config.Move, force bool) error {
 	c, err := n.AwaitSafe(ctx, SettleTime, func(c *api.Cluster) error {
-		if err := health.MayStop(c, move.ID); err != nil && !force {
+		if err := health.CheckStop(c, move.ID); err != nil && !force {
 			return fmt.Errorf("%w; use --force to accept that the chain stalls during the move", err)
 		}
 		return nil
@@ -50,7 +50,7 @@ func (n *Node) announceMove(ctx context.Context, move *config.Move, force bool) 
 	}
 	// Skip the membership change if there is no leader, if this node is the only live voter, or if it has left (adding
 	// it again would give it back its vote). The node then announces its address when it starts.
-	m, _ := MemberOf(c, move.ID)
+	m, _ := FindMember(c, move.ID)
 	if m.Held || c.Leader == "" || c.Leader == m.ID && health.CountVoters(c).Alive() == 1 {
 		return nil
 	}

@@ -48,15 +48,15 @@ func (n *Node) Call(ctx context.Context, method, path string, in, out any) error
 	return admin.Call(ctx, cfg.ID, cfg.Paths().DataDir, method, path, in, out)
 }
 
-// Answer is one node's decoded response to [Inspect]. Value is nil if Error is set.
-type Answer[T any] struct {
+// Response is one node's decoded response to [Inspect]. Value is nil if Error is set.
+type Response[T any] struct {
 	api.Inspection
 	Value *T
 }
 
 // Inspect queries all members about a topic, through the local node n. If n is not running, Inspect connects to the
 // peers directly, using n's node key.
-func Inspect[T any](ctx context.Context, n *Node, topic api.Topic) ([]Answer[T], error) {
+func Inspect[T any](ctx context.Context, n *Node, topic api.Topic) ([]Response[T], error) {
 	var all []api.Inspection
 	err := n.Call(ctx, http.MethodGet, "/inspect/"+string(topic), nil, &all)
 	if errors.Is(err, admin.ErrNoNode) {
@@ -65,7 +65,7 @@ func Inspect[T any](ctx context.Context, n *Node, topic api.Topic) ([]Answer[T],
 			all, err = inspectPeers(ctx, files, topic)
 		}
 	}
-	out := make([]Answer[T], len(all))
+	out := make([]Response[T], len(all))
 	for i, a := range all {
 		out[i].Inspection = a
 		if a.Error != "" {
@@ -82,7 +82,7 @@ func Inspect[T any](ctx context.Context, n *Node, topic api.Topic) ([]Answer[T],
 }
 
 func inspectPeers(ctx context.Context, files *config.Node, topic api.Topic) ([]api.Inspection, error) {
-	if files.Config.Replica() {
+	if files.Config.IsReplica() {
 		return nil, errReplica
 	}
 	cfg := withStoredPeers(files)
@@ -92,7 +92,7 @@ func inspectPeers(ctx context.Context, files *config.Node, topic api.Topic) ([]a
 // ClusterStatus returns the most authoritative view of the cluster available: the leader's if it responds, and
 // otherwise another member's.
 func (n *Node) ClusterStatus(ctx context.Context) (*api.Cluster, error) {
-	answers, err := Inspect[api.Cluster](ctx, n, api.TopicCluster)
+	responses, err := Inspect[api.Cluster](ctx, n, api.TopicCluster)
 	if err != nil {
 		return nil, err
 	}
@@ -109,7 +109,7 @@ func (n *Node) ClusterStatus(ctx context.Context) (*api.Cluster, error) {
 	}
 	var best *api.Cluster
 	errs := []error{errors.New("no member responds")}
-	for _, a := range answers {
+	for _, a := range responses {
 		if a.Value == nil {
 			errs = append(errs, fmt.Errorf("%s (%s): %s", a.ID, a.Addr, a.Error))
 		} else if best == nil || rank(a.Value) > rank(best) {
@@ -137,8 +137,8 @@ func (n *Node) AwaitSafe(ctx context.Context, limit time.Duration, safe func(*ap
 	}
 }
 
-// MemberOf looks up the member with the given ID in c.
-func MemberOf(c *api.Cluster, id string) (api.ClusterMember, bool) {
+// FindMember looks up the member with the given ID in c.
+func FindMember(c *api.Cluster, id string) (api.ClusterMember, bool) {
 	i := slices.IndexFunc(c.Members, func(m api.ClusterMember) bool { return m.ID == id })
 	if i < 0 {
 		return api.ClusterMember{}, false
@@ -146,8 +146,8 @@ func MemberOf(c *api.Cluster, id string) (api.ClusterMember, bool) {
 	return c.Members[i], true
 }
 
-// profileBytes is the maximum size of a profile that WriteProfile saves.
-const profileBytes = 1 << 30
+// maxProfileBytes is the maximum size of a profile that WriteProfile saves.
+const maxProfileBytes = 1 << 30
 
 // WriteProfile saves a pprof profile of the running node to out, which must not exist. seconds is the duration of a
 // CPU profile or trace, and must be shorter than n.Timeout.
@@ -159,12 +159,12 @@ func (n *Node) WriteProfile(ctx context.Context, name string, seconds int, out s
 	ctx, cancel := context.WithTimeout(ctx, n.Timeout)
 	defer cancel()
 	path := "/debug/pprof/" + url.PathEscape(name) + "?seconds=" + strconv.Itoa(seconds)
-	return admin.Ask(ctx, cfg.ID, cfg.Paths().DataDir, http.MethodGet, path, http.NoBody, func(answer io.Reader) error {
+	return admin.CallRaw(ctx, cfg.ID, cfg.Paths().DataDir, http.MethodGet, path, http.NoBody, func(response io.Reader) error {
 		f, err := os.OpenFile(out, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
 		if err != nil {
 			return err
 		}
-		_, err = io.Copy(f, io.LimitReader(answer, profileBytes))
+		_, err = io.Copy(f, io.LimitReader(response, maxProfileBytes))
 		return cmp.Or(err, f.Close())
 	})
 }

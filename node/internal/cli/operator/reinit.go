@@ -53,9 +53,9 @@ func (n *Node) Reinit(ctx context.Context, opts ReinitOptions) (res ReinitResult
 	if err != nil {
 		return res, fmt.Errorf("data_dir: %w; if the directory does not exist, start the node", err)
 	}
-	var own localHistory
+	var local localHistory
 	if !opts.Force {
-		own = readLocalHistory(cfg) // needs the directory's lock, so it must precede lockStopped
+		local = readLocalHistory(cfg) // needs the directory's lock, so it must precede lockStopped
 	}
 	lock, err := lockStopped(ctx, res.DataDir)
 	if err != nil {
@@ -64,10 +64,10 @@ func (n *Node) Reinit(ctx context.Context, opts ReinitOptions) (res ReinitResult
 	defer lock.Close() //nolint:errcheck // only a lock
 	switch {
 	case opts.Force:
-	case cfg.Replica():
-		res.UniqueHistory = n.uniqueOnReplica(ctx, own)
+	case cfg.IsReplica():
+		res.UniqueHistory = n.uniqueOnReplica(ctx, local)
 	default:
-		if res.UniqueHistory, err = n.checkDataUnneeded(ctx, own); err != nil {
+		if res.UniqueHistory, err = n.checkDataUnneeded(ctx, local); err != nil {
 			return res, err
 		}
 	}
@@ -75,7 +75,7 @@ func (n *Node) Reinit(ctx context.Context, opts ReinitOptions) (res ReinitResult
 		return res, fmt.Errorf("refusing to delete the data directory, which may contain the last copy of %s: copy "+
 			"the contents elsewhere before you add --force", res.UniqueHistory)
 	}
-	precious := append(cfg.Files(), cfg.Paths().MetaDir, n.ConfigFile)
+	protected := append(cfg.Files(), cfg.Paths().MetaDir, n.ConfigFile)
 	// Protect the SQL index too. It may contain blocks that all nodes have pruned, and payments that have not yet been
 	// delivered to a webhook.
 	index, err := cfg.SQLiteFile()
@@ -83,9 +83,9 @@ func (n *Node) Reinit(ctx context.Context, opts ReinitOptions) (res ReinitResult
 		return res, fmt.Errorf("refusing to reset the data directory, which may contain the index: %w", err)
 	}
 	if _, err := os.Stat(index); err == nil {
-		precious = append(precious, index)
+		protected = append(protected, index)
 	}
-	res.OldDir, err = emptyDir(res.DataDir, opts.Delete, precious...)
+	res.OldDir, err = resetDir(res.DataDir, opts.Delete, protected...)
 	return res, err
 }
 
@@ -100,17 +100,17 @@ type localHistory struct {
 // readLocalHistory reads a stopped node's history from its data directory, and its retention period from cfg. The
 // members may have an outdated report from this node, or none at all.
 func readLocalHistory(cfg *config.Config) localHistory {
-	own := localHistory{id: cfg.ID}
+	local := localHistory{id: cfg.ID}
 	r, err := blockstore.OpenReader(nil, cfg.Paths().DataDir)
 	if err == nil {
 		defer r.Close() //nolint:errcheck // only read from
-		own.height = r.Committed().Height
-		own.stored = health.NewStoredHistory(r.Inventory())
-		own.stored.OldestEvents, err = r.OldestEvents()
+		local.height = r.Committed().Height
+		local.stored = health.NewStoredHistory(r.Inventory())
+		local.stored.OldestEvents, err = r.OldestEvents()
 	}
-	own.unreadable = err != nil && !blockstore.LacksDatabase(cfg.Paths().DataDir)
-	own.stored.RetentionMs = cfg.Retention.Period.Std().Milliseconds()
-	return own
+	local.unreadable = err != nil && !blockstore.IsDatabaseMissing(cfg.Paths().DataDir)
+	local.stored.RetentionMs = cfg.Retention.Period.Std().Milliseconds()
+	return local
 }
 
 // unique describes the part of the history that no other member of c stores, or returns "" if there is none.
@@ -118,7 +118,7 @@ func (h localHistory) unique(c *api.Cluster) string {
 	stored, height := h.stored, h.height
 	if h.unreadable {
 		stored, height = health.UnknownHistory(), c.Height
-		if m, found := MemberOf(c, h.id); found && m.ReportAgeMs >= 0 {
+		if m, found := FindMember(c, h.id); found && m.ReportAgeMs >= 0 {
 			stored = m.StoredHistory
 		}
 		stored.RetentionMs = h.stored.RetentionMs
@@ -127,15 +127,15 @@ func (h localHistory) unique(c *api.Cluster) string {
 }
 
 // uniqueOnReplica describes the history of a stopped replica that its processors are not known to store.
-func (n *Node) uniqueOnReplica(ctx context.Context, own localHistory) string {
-	if own.height == 0 && !own.unreadable {
+func (n *Node) uniqueOnReplica(ctx context.Context, local localHistory) string {
+	if local.height == 0 && !local.unreadable {
 		return ""
 	}
 	c, err := n.upstreamStatus(ctx)
 	if err != nil {
 		return fmt.Sprintf("this replica's blocks (cannot query the processors: %s)", admin.OneLine(err))
 	}
-	return own.unique(c)
+	return local.unique(c)
 }
 
 // upstreamStatus returns the view of the cluster from the first of a replica's processors that responds.
@@ -149,9 +149,9 @@ func (n *Node) upstreamStatus(ctx context.Context) (*api.Cluster, error) {
 		return nil, err
 	}
 	defer c.Close()
-	for answer := range askInTurn(ctx, c, n.Timeout) {
-		if err = answer.err; err == nil {
-			return &answer.report.Cluster, nil
+	for response := range queryNodes(ctx, c, n.Timeout) {
+		if err = response.err; err == nil {
+			return &response.report.Cluster, nil
 		}
 	}
 	return nil, err
@@ -173,9 +173,9 @@ func lockStopped(ctx context.Context, dir string) (lock io.Closer, err error) {
 
 // checkDataUnneeded returns an error with advice unless the cluster can do without a processor's data. If the processor
 // is only invited, checkDataUnneeded returns a description of the history that the members lack.
-func (n *Node) checkDataUnneeded(ctx context.Context, own localHistory) (unique string, err error) {
+func (n *Node) checkDataUnneeded(ctx context.Context, local localHistory) (unique string, err error) {
 	_, err = n.AwaitSafe(ctx, SettleTime, func(c *api.Cluster) error {
-		unique, err = own.mayReinit(c)
+		unique, err = local.checkReinit(c)
 		return err
 	})
 	switch {
@@ -191,9 +191,9 @@ func (n *Node) checkDataUnneeded(ctx context.Context, own localHistory) (unique 
 	return unique, nil
 }
 
-// mayReinit performs the checks of checkDataUnneeded on one view of the cluster.
-func (h localHistory) mayReinit(c *api.Cluster) (unique string, err error) {
-	if err := mayBeginAgain(c, h.id); err != nil {
+// checkReinit performs the checks of checkDataUnneeded on one view of the cluster.
+func (h localHistory) checkReinit(c *api.Cluster) (unique string, err error) {
+	if err := checkCanRejoin(c, h.id); err != nil {
 		return "", err
 	}
 	if unique = h.unique(c); unique != "" && !slices.Contains(c.Invited, h.id) {
@@ -209,34 +209,34 @@ var errLastCopy = errors.New("refusing to reset the data directory, which may co
 // paused.
 var errPaused = errors.New("no node can join while membership changes are paused")
 
-// mayBeginAgain returns nil if the cluster can do without the vote of member id, and the member would be able to
+// checkCanRejoin returns nil if the cluster can do without the vote of member id, and the member would be able to
 // rejoin with an empty data directory.
-func mayBeginAgain(c *api.Cluster, id string) error {
+func checkCanRejoin(c *api.Cluster, id string) error {
 	if c.Leader != "" && slices.Contains(c.Invited, id) {
 		// A recovery invited this node. Its data belongs to the old cluster, so the new one does not rely on it.
 		return nil
 	}
-	if err := health.MayLoseData(c, id); err != nil {
+	if err := health.CheckWipe(c, id); err != nil {
 		return err
 	}
 	switch {
 	case c.Leader == "":
 		return errors.New("the cluster has no leader")
 	case c.PausedUntil > 0:
-		return fmt.Errorf("%w (until %s): run `resume` first", errPaused, health.Date(c.PausedUntil))
+		return fmt.Errorf("%w (until %s): run `resume` first", errPaused, health.FormatTime(c.PausedUntil))
 	}
 	return nil
 }
 
-// emptyDir moves dir aside and creates an empty directory in its place, and returns the new path of the old directory.
+// resetDir moves dir aside and creates an empty directory in its place, and returns the new path of the old directory.
 // If remove is true, it deletes the contents instead and returns "". It refuses to do either if dir contains any of
 // the paths in precious.
-func emptyDir(dir string, remove bool, precious ...string) (kept string, err error) {
+func resetDir(dir string, remove bool, protected ...string) (kept string, err error) {
 	info, err := os.Stat(dir)
 	if err != nil {
 		return "", err
 	}
-	for _, path := range precious {
+	for _, path := range protected {
 		if path == "" {
 			continue
 		}
@@ -272,5 +272,5 @@ func emptyDir(dir string, remove bool, precious ...string) (kept string, err err
 		return kept, err
 	}
 	// Without the sync, a power failure could bring the old directory back after the node has rejoined without it.
-	return kept, errors.Join(config.KeepOwner(dir, info), blockstore.SyncDir(blockstore.Disk(), filepath.Dir(dir)))
+	return kept, errors.Join(config.PreserveOwner(dir, info), blockstore.SyncDir(blockstore.Disk(), filepath.Dir(dir)))
 }

@@ -9,20 +9,20 @@ import (
 	"github.com/baton-ha/baton/node/api"
 )
 
-func TestEmptyDirWithinOneSecond(t *testing.T) {
+func TestResetDirTwiceInOneSecond(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
 	for range 3 {
-		if _, err := emptyDir(dir, false); err != nil {
+		if _, err := resetDir(dir, false); err != nil {
 			t.Fatal(err)
 		}
 	}
 }
 
 // reinit relies on the node's own directory and config, because the leader may have no report from it.
-func TestMayReinit(t *testing.T) {
+func TestCheckReinit(t *testing.T) {
 	const dayMs = 24 * 60 * 60 * 1000
 	leader := api.ClusterMember{ID: "leader", Alive: true, Voter: true}
 	leader.StoredHistory = api.StoredHistory{Base: 50, RetainsFrom: 50, RetentionMs: dayMs}
@@ -32,7 +32,7 @@ func TestMayReinit(t *testing.T) {
 	}
 	archive, pruning := api.StoredHistory{Base: 10}, api.StoredHistory{Base: 10, RetentionMs: dayMs}
 	for name, x := range map[string]struct {
-		own    localHistory
+		local  localHistory
 		unique string
 		err    error
 	}{
@@ -43,7 +43,7 @@ func TestMayReinit(t *testing.T) {
 		"unreadable archive": {localHistory{id: "member", unreadable: true}, "blocks 1 to 49", errLastCopy},
 		"invited archive":    {localHistory{id: "invited", stored: archive, height: 90}, "blocks 10 to 49", nil},
 	} {
-		if unique, err := x.own.mayReinit(c); unique != x.unique || !errors.Is(err, x.err) {
+		if unique, err := x.local.checkReinit(c); unique != x.unique || !errors.Is(err, x.err) {
 			t.Errorf("%s: got %q, %v; want %q, %v", name, unique, err, x.unique, x.err)
 		}
 	}

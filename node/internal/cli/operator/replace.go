@@ -12,8 +12,8 @@ import (
 	"github.com/baton-ha/baton/node/internal/health"
 )
 
-// Replacement is the result of [Node.Replace].
-type Replacement struct {
+// ReplaceResult is the result of [Node.Replace].
+type ReplaceResult struct {
 	config.JoinResult
 	// Stalls is true if the cluster has no majority without this member. The chain then stalls until the member
 	// restarts with its new files and its old data directory. Until then the key change is not committed, and a new
@@ -28,41 +28,41 @@ type Replacement struct {
 // healthy, membership changes are paused, or old blocks may be lost. If next.Host is empty, the member keeps its
 // machine and its data directory, and therefore its vote. force then also allows replacing the key of a member that
 // the majority depends on.
-func (n *Node) Replace(ctx context.Context, next config.NewNode, force bool) (*Replacement, error) {
-	var own api.Status
-	if err := n.Call(ctx, http.MethodGet, "/status", nil, &own); err != nil {
+func (n *Node) Replace(ctx context.Context, next config.NodeSpec, force bool) (*ReplaceResult, error) {
+	var local api.Status
+	if err := n.Call(ctx, http.MethodGet, "/status", nil, &local); err != nil {
 		return nil, err
 	}
-	if own.ID == next.ID {
+	if local.ID == next.ID {
 		return nil, fmt.Errorf("%s is the local node: run the command on another member", next.ID)
 	}
-	c, err := n.AwaitSafe(ctx, SettleTime, func(c *api.Cluster) error { return mayReplace(c, next, force) })
+	c, err := n.AwaitSafe(ctx, SettleTime, func(c *api.Cluster) error { return checkCanReplace(c, next, force) })
 	if err == nil {
 		err = n.transferFrom(ctx, c, next.ID)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%s was not replaced: %w", next.ID, err)
 	}
-	written, err := n.writeFiles(config.JoinOptions{Nodes: []config.NewNode{next}, Replace: true})
+	written, err := n.writeFiles(config.JoinOptions{Nodes: []config.NodeSpec{next}, Replace: true})
 	if err != nil {
 		return nil, fmt.Errorf("%s was not replaced: %w", next.ID, err)
 	}
-	m, _ := MemberOf(c, next.ID) // an invited node yields the zero member, which is not a voter
-	res := &Replacement{JoinResult: written[0], Stalls: m.Voter && health.MayLoseData(c, next.ID) != nil}
+	m, _ := FindMember(c, next.ID) // an invited node yields the zero member, which is not a voter
+	res := &ReplaceResult{JoinResult: written[0], Stalls: m.Voter && health.CheckWipe(c, next.ID) != nil}
 	if res.Stalls {
 		return res, n.admitNeededVoter(ctx, res.JoinResult)
 	}
 	if err := n.admit(ctx, res.JoinResult, api.MemberReplace, true); err != nil {
-		return nil, discard(written, err)
+		return nil, discardFiles(written, err)
 	}
 	return res, nil
 }
 
-// mayReplace returns nil if it is safe to revoke the key of member next.ID. Without force, it refuses to move a
+// checkCanReplace returns nil if it is safe to revoke the key of member next.ID. Without force, it refuses to move a
 // healthy member to a new machine, because the operator has probably mistyped the ID.
-func mayReplace(c *api.Cluster, next config.NewNode, force bool) error {
-	m, known := MemberOf(c, next.ID)
-	needed := health.MayLoseData(c, next.ID)
+func checkCanReplace(c *api.Cluster, next config.NodeSpec, force bool) error {
+	m, known := FindMember(c, next.ID)
+	needed := health.CheckWipe(c, next.ID)
 	if known && force && needed == nil {
 		return nil
 	}
@@ -78,15 +78,15 @@ func mayReplace(c *api.Cluster, next config.NewNode, force bool) error {
 	}
 	// Every member reports missing history, so it says nothing about this machine.
 	faulty := slices.ContainsFunc(m.Problems, func(p api.Problem) bool { return p.Reason != api.ReasonHistoryMissing })
-	healthy := m.Alive && health.Fresh(m) && m.Ready && !m.Stopping && !faulty
+	healthy := m.Alive && health.IsFresh(m) && m.Ready && !m.Stopping && !faulty
 	if healthy && next.Host != "" && !force {
 		return fmt.Errorf("%s is running and healthy: stop that node before you replace its machine (--force locks "+
-			"the node out immediately)", health.Name(m.ID, m.Addr))
+			"the node out immediately)", health.FormatMember(m.ID, m.Addr))
 	}
-	if err := mayBeginAgain(c, next.ID); err != nil || next.Host == "" {
+	if err := checkCanRejoin(c, next.ID); err != nil || next.Host == "" {
 		return err // a member that keeps its machine also keeps its blocks
 	}
-	if err := health.MayLoseBlocks(c, next.ID); err != nil {
+	if err := health.CheckHistoryRedundant(c, next.ID); err != nil {
 		return fmt.Errorf("%w (--force accepts the loss)", err)
 	}
 	return nil
@@ -101,12 +101,12 @@ func (n *Node) admitNeededVoter(ctx context.Context, x config.JoinResult) error 
 	if err == nil {
 		return nil
 	}
-	if admin.Rejected(err) {
-		return discard([]config.JoinResult{x}, err)
+	if admin.IsRejected(err) {
+		return discardFiles([]config.JoinResult{x}, err)
 	}
-	var own api.Status
-	_ = n.Call(ctx, http.MethodGet, "/status", nil, &own) // if this fails too, the outcome stays unknown
-	if slices.ContainsFunc(own.Members, func(m api.Member) bool { return m.PublicKey == x.PublicKey }) {
+	var local api.Status
+	_ = n.Call(ctx, http.MethodGet, "/status", nil, &local) // if this fails too, the outcome stays unknown
+	if slices.ContainsFunc(local.Members, func(m api.Member) bool { return m.PublicKey == x.PublicKey }) {
 		return nil
 	}
 	return fmt.Errorf("%w; the key of %s may have been replaced anyway: use the new files only if `%s member list` "+

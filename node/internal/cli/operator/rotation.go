@@ -67,14 +67,14 @@ func (n *Node) RotateProcessor(ctx context.Context, req api.RotationRequest) (ap
 	return keys, nil
 }
 
-// PresentKeyFile returns the contents of a key file for the node's latest processor key, and the public key. The
+// CurrentKeyFile returns the contents of a key file for the node's latest processor key, and the public key. The
 // contents are encrypted if the node's own key file is.
-func (b *Binary) PresentKeyFile(configFile string) ([]byte, block.Key, error) {
+func (b *Binary) CurrentKeyFile(configFile string) ([]byte, block.Key, error) {
 	files, err := b.Open(configFile)
 	if err != nil {
 		return nil, block.Key{}, err
 	}
-	if files.Config.Replica() {
+	if files.Config.IsReplica() {
 		return nil, block.Key{}, fmt.Errorf("%s is a replica and has no keys: use the config of a processor",
 			files.Config.ID)
 	}
@@ -83,6 +83,6 @@ func (b *Binary) PresentKeyFile(configFile string) ([]byte, block.Key, error) {
 		return nil, block.Key{}, err
 	}
 	key, from := ring.Current()
-	data, err := files.Config.ProtectLike(files.Config.Paths().ProcessorKey, config.EncodeProcessorKey(key, from))
+	data, err := files.Config.MatchEncryption(files.Config.Paths().ProcessorKey, config.EncodeProcessorKey(key, from))
 	return data, block.KeyOf(key), err
 }

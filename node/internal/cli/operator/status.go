@@ -22,8 +22,8 @@ import (
 // learners are not promoted while membership changes are paused.
 const promotionTime = 10 * time.Second
 
-// askNextAfter is how long askInTurn waits for a node's response before it also queries the next node.
-const askNextAfter = 250 * time.Millisecond
+// hedgeDelay is how long queryNodes waits for a node's response before it also queries the next node.
+const hedgeDelay = 250 * time.Millisecond
 
 // Report is the state of the cluster as one node sees it. If no node responded, only Verdict is meaningful.
 type Report struct {
@@ -41,7 +41,7 @@ func AwaitStatus(ctx context.Context, c *client.Client, timeout, limit time.Dura
 	promoted := time.Now().Add(promotionTime)
 	for {
 		r := readStatus(ctx, c, timeout)
-		learners := limit > 0 && r.judgeLearners()
+		learners := limit > 0 && r.checkLearners()
 		if r.Verdict.Level != api.LevelOK {
 			promoted = time.Now().Add(promotionTime)
 		}
@@ -52,53 +52,53 @@ func AwaitStatus(ctx context.Context, c *client.Client, timeout, limit time.Dura
 	}
 }
 
-// judgeLearners downgrades an OK verdict to a warning if a learner has not caught up, and reports whether there are
+// checkLearners downgrades an OK verdict to a warning if a learner has not caught up, and reports whether there are
 // any learners. It ignores members that gave up their vote with `member leave`.
-func (r *Report) judgeLearners() (found bool) {
+func (r *Report) checkLearners() (found bool) {
 	for _, m := range r.Nodes {
 		if m.Voter || m.Held {
 			continue
 		}
 		found = true
-		if r.Verdict.Level == api.LevelOK && (!health.Fresh(m) || m.Empty || m.Syncing || !m.Ready) {
+		if r.Verdict.Level == api.LevelOK && (!health.IsFresh(m) || m.Empty || m.Syncing || !m.Ready) {
 			r.Verdict.Level = api.LevelWarning
 			r.Verdict.Text = fmt.Sprintf("WARNING: %v. The learner %s has not caught up",
-				health.CountVoters(&r.Cluster), health.Name(m.ID, m.Addr))
+				health.CountVoters(&r.Cluster), health.FormatMember(m.ID, m.Addr))
 		}
 	}
 	return found
 }
 
-// nodeAnswer is the outcome of querying one node: a report or an error.
-type nodeAnswer struct {
+// nodeResponse is the outcome of querying one node: a report or an error.
+type nodeResponse struct {
 	url    string
 	report Report
 	err    error
 }
 
-// askInTurn queries each node of c once, and yields the responses as they arrive. The requests are staggered: an
-// unresponsive node delays the next request by only askNextAfter, but still has until timeout to respond.
-func askInTurn(ctx context.Context, c *client.Client, timeout time.Duration) iter.Seq[nodeAnswer] {
-	return func(yield func(nodeAnswer) bool) {
+// queryNodes queries each node of c once, and yields the responses as they arrive. The requests are staggered: an
+// unresponsive node delays the next request by only hedgeDelay, but still has until timeout to respond.
+func queryNodes(ctx context.Context, c *client.Client, timeout time.Duration) iter.Seq[nodeResponse] {
+	return func(yield func(nodeResponse) bool) {
 		var requests sync.WaitGroup
 		defer requests.Wait()
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
-		unasked := c.URLs()
-		answers := make(chan nodeAnswer, len(unasked))
-		for missing := len(unasked); missing > 0; {
+		unqueried := c.URLs()
+		responses := make(chan nodeResponse, len(unqueried))
+		for missing := len(unqueried); missing > 0; {
 			var next <-chan time.Time // stays nil, and never fires, once all nodes have been queried
-			if len(unasked) > 0 {
-				url := unasked[0]
-				unasked = unasked[1:]
-				requests.Go(func() { answers <- askNode(ctx, c, url, timeout) })
-				next = time.After(askNextAfter)
+			if len(unqueried) > 0 {
+				url := unqueried[0]
+				unqueried = unqueried[1:]
+				requests.Go(func() { responses <- queryNode(ctx, c, url, timeout) })
+				next = time.After(hedgeDelay)
 			}
 			select {
 			case <-next:
-			case answer := <-answers:
+			case response := <-responses:
 				missing--
-				if !yield(answer) {
+				if !yield(response) {
 					return
 				}
 			}
@@ -106,34 +106,34 @@ func askInTurn(ctx context.Context, c *client.Client, timeout time.Duration) ite
 	}
 }
 
-func askNode(ctx context.Context, c *client.Client, url string, timeout time.Duration) nodeAnswer {
+func queryNode(ctx context.Context, c *client.Client, url string, timeout time.Duration) nodeResponse {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	status, err := c.StatusOf(ctx, url)
 	if err != nil {
-		return nodeAnswer{url: url, err: err}
+		return nodeResponse{url: url, err: err}
 	}
 	view, err := c.ClusterOf(ctx, url)
-	return nodeAnswer{url, Report{Status: &status, Verdict: view.Verdict, Nodes: view.Members, Cluster: view}, err}
+	return nodeResponse{url, Report{Status: &status, Verdict: view.Verdict, Nodes: view.Members, Cluster: view}, err}
 }
 
 // readStatus returns the report of the first node that knows a leader or, failing that, of the first node that
 // responds. It does not wait for an election, because `status` must return quickly even when the cluster is down.
 func readStatus(ctx context.Context, c *client.Client, timeout time.Duration) Report {
-	var leaderless []nodeAnswer
+	var leaderless []nodeResponse
 	var refusing []Report
 	var errs []error
-	for answer := range askInTurn(ctx, c, timeout) {
-		err := answer.err
+	for response := range queryNodes(ctx, c, timeout) {
+		err := response.err
 		switch refusal, refused := errors.AsType[*api.Error](err); {
-		case err == nil && answer.report.Cluster.Leader != "":
-			return answer.report
+		case err == nil && response.report.Cluster.Leader != "":
+			return response.report
 		case err == nil:
-			leaderless = append(leaderless, answer)
+			leaderless = append(leaderless, response)
 		case refused && refusal.Status == http.StatusServiceUnavailable:
 			refusing = append(refusing, criticalStatus("HALTED: "+refusal.Message,
 				"`baton recover show` has the details."))
-		case client.RefusesToken(err):
+		case client.IsAuthError(err):
 			refusing = append(refusing, criticalStatus("REFUSED: "+admin.OneLine(err),
 				"Pass a token with the monitor scope in --token, or use --config on the node's machine."))
 		case errors.Is(err, os.ErrPermission):
@@ -146,7 +146,7 @@ func readStatus(ctx context.Context, c *client.Client, timeout time.Duration) Re
 	if len(leaderless) > 0 && len(errs) > 0 {
 		// Ask again: an election may have finished while we waited for an unresponsive node, especially if that node
 		// was the leader.
-		if fresh := askNode(ctx, c, leaderless[0].url, timeout); fresh.err == nil {
+		if fresh := queryNode(ctx, c, leaderless[0].url, timeout); fresh.err == nil {
 			return fresh.report
 		}
 	}

@@ -32,7 +32,7 @@ func (b *Binary) OpenTrust(genesis, configFile, hash string) (t Trust, err error
 	}
 	switch {
 	case g != nil && hash != "":
-		t.Genesis, err = b.GivenGenesis(g, hash)
+		t.Genesis, err = b.ResolveGenesisHash(g, hash)
 	case g != nil:
 		if t.Genesis, err = b.GenesisHash(g, nil); errors.Is(err, chain.ErrNoCode) {
 			err = nil // the hash stays unknown
@@ -48,7 +48,7 @@ func (b *Binary) OpenTrust(genesis, configFile, hash string) (t Trust, err error
 // checkChain returns an error if the chain ID or genesis hash in a block or proof differs from the trusted value.
 func (t Trust) checkChain(id string, genesis block.Hash) error {
 	if t.ChainID != "" && t.ChainID != id || !t.Genesis.IsZero() && t.Genesis != genesis {
-		return fmt.Errorf("%w: %q with genesis block %s", api.ErrOtherChain, id, genesis)
+		return fmt.Errorf("%w: %q with genesis block %s", api.ErrChainMismatch, id, genesis)
 	}
 	return nil
 }
@@ -67,8 +67,8 @@ func (t Trust) CheckBlock(ctx context.Context, c *client.Client, b *client.Block
 	return t.checkChain(b.ChainID, b.ChainGenesis())
 }
 
-// Proven is the fact that a valid proof establishes: the value of a key, or its absence, after a given block.
-type Proven struct {
+// ProofResult is the fact that a valid proof establishes: the value of a key, or its absence, after a given block.
+type ProofResult struct {
 	OK        bool         `json:"ok"`
 	ChainID   string       `json:"chain_id"`
 	Genesis   block.Hash   `json:"genesis"`
@@ -85,7 +85,7 @@ type Proven struct {
 
 // VerifyProof verifies the proof in an API response, and checks that the rest of the response agrees with it.
 // t.Signers must be set.
-func (t Trust) VerifyProof(data []byte, keys KeysFile) (*Proven, error) {
+func (t Trust) VerifyProof(data []byte, keys KeysFile) (*ProofResult, error) {
 	var kind struct{ Map string }
 	if json.Unmarshal(data, &kind) == nil && kind.Map != "" {
 		return t.verifyMapEntry(data, keys)
@@ -110,7 +110,7 @@ func (t Trust) VerifyProof(data []byte, keys KeysFile) (*Proven, error) {
 	return proven, err
 }
 
-func (t Trust) verifyMapEntry(data []byte, keys KeysFile) (*Proven, error) {
+func (t Trust) verifyMapEntry(data []byte, keys KeysFile) (*ProofResult, error) {
 	var e api.MapEntry
 	if err := json.Unmarshal(data, &e); err != nil {
 		return nil, fmt.Errorf("read proof: %w: %w", api.ErrBadProof, err)
@@ -128,7 +128,7 @@ func (t Trust) verifyMapEntry(data []byte, keys KeysFile) (*Proven, error) {
 	return proven, nil
 }
 
-func (t Trust) verifyState(p *api.StateProof, keys KeysFile) (*Proven, error) {
+func (t Trust) verifyState(p *api.StateProof, keys KeysFile) (*ProofResult, error) {
 	// Check the chain first. Otherwise a proof from another chain would fail with a misleading error about invalid key
 	// rotations.
 	if err := t.checkChain(p.Header.ChainID, p.ChainGenesis()); err != nil && len(p.Rotations) > 0 {
@@ -146,7 +146,7 @@ func (t Trust) verifyState(p *api.StateProof, keys KeysFile) (*Proven, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Proven{
+	return &ProofResult{
 		OK: true, ChainID: p.Header.ChainID, Height: p.Header.Height, BlockHash: p.BlockHash, Key: p.Key,
 		Genesis: p.ChainGenesis(), Present: p.Present, Value: p.Value,
 	}, nil

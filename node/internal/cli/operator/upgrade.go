@@ -33,7 +33,7 @@ func (n *Node) AwaitVersion(ctx context.Context, now api.Upgrade, version string
 					version)
 		case !time.Now().Before(deadline):
 			return now, fmt.Errorf("the chain has not switched to %s after %v, and the proposal remains pending: %s",
-				version, limit, upgradeWaitsFor(p))
+				version, limit, describeUpgradeBlockers(p))
 		case !wait.Sleep(ctx, PollInterval):
 			return now, ctx.Err()
 		}
@@ -45,8 +45,8 @@ func (n *Node) AwaitVersion(ctx context.Context, now api.Upgrade, version string
 	}
 }
 
-// upgradeWaitsFor explains in one line what a pending proposal is waiting for.
-func upgradeWaitsFor(p *api.UpgradeProposal) string {
+// describeUpgradeBlockers explains in one line what a pending proposal is waiting for.
+func describeUpgradeBlockers(p *api.UpgradeProposal) string {
 	if p.Phase == api.PhaseConfirming {
 		return fmt.Sprintf("the proposal is confirmed by %d of %d listeners and %d of %d approvers", p.Listeners.Have,
 			p.Listeners.Need, p.Approvers.Have, p.Approvers.Need)

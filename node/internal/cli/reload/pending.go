@@ -8,8 +8,8 @@ import (
 	"github.com/baton-ha/baton/config"
 )
 
-// pending tracks changes on disk that take effect only after a restart.
-type pending struct {
+// restartTracker tracks changes on disk that take effect only after a restart.
+type restartTracker struct {
 	executable string
 	program    fs.FileInfo // the executable at startup; nil if unknown
 	config     fs.FileInfo // the config file as of the last time that values was loaded
@@ -19,7 +19,7 @@ type pending struct {
 	unapplied, contents []string
 }
 
-func newPending() (p pending) {
+func newRestartTracker() (p restartTracker) {
 	p.executable, _ = os.Executable() // on error, we just cannot detect a replaced binary
 	p.program, _ = os.Stat(p.executable)
 	return p

@@ -43,20 +43,20 @@ type Reloader struct {
 	values map[string]string // effective value of each key; keys that need a restart keep their old value
 	files  config.Node       // as loaded at startup, except that Tokens and TLS follow reloads
 
-	pending pending
+	pending restartTracker
 }
 
 // New returns a Reloader for a node that was started with files, loaded from the config file at path.
 func New(b *operator.Binary, path string, files *config.Node, log Log) *Reloader {
 	return &Reloader{
-		binary: b, file: path, log: log, values: files.Config.Values(), files: *files, pending: newPending(),
+		binary: b, file: path, log: log, values: files.Config.Values(), files: *files, pending: newRestartTracker(),
 	}
 }
 
 // Apply rereads the node's files and applies the changed settings to the running node n. It returns the keys that it
 // applied and the keys that require a restart. If the files are invalid, nothing changes.
-func (r *Reloader) Apply(n Node) (api.Reloaded, error) {
-	none := api.Reloaded{Changed: []string{}, Restart: []string{}}
+func (r *Reloader) Apply(n Node) (api.ReloadResult, error) {
+	none := api.ReloadResult{Changed: []string{}, Restart: []string{}}
 	next, err := r.binary.Open(r.file)
 	if err == nil {
 		err = host.SyncFiles(r.file, next.Config)
@@ -77,7 +77,7 @@ func (r *Reloader) Apply(n Node) (api.Reloaded, error) {
 	// The files are valid. From here on, a setting that cannot be applied is reported as requiring a restart.
 	d := r.compare(next)
 	c := next.Config
-	if d.take("log.level") {
+	if d.markApplied("log.level") {
 		r.log.SetLevel(c.Log.Level)
 	}
 	if processor, ok := n.(*node.Node); ok {
@@ -85,11 +85,11 @@ func (r *Reloader) Apply(n Node) (api.Reloaded, error) {
 			return none, err
 		}
 	}
-	d.take("backup", "object_store") // nothing to apply: the commands that use these sections read the file themselves
-	if d.take("api.rate_limit", "api.rate_burst") {
+	d.markApplied("backup", "object_store") // nothing to apply: the commands that use these sections read the file themselves
+	if d.markApplied("api.rate_limit", "api.rate_burst") {
 		n.SetRateLimit(c.API.RateLimit, c.API.RateBurst)
 	}
-	if d.take("api.auth") {
+	if d.markApplied("api.auth") {
 		n.SetTokens(next.Tokens)
 		r.files.Tokens = next.Tokens
 	}
@@ -98,14 +98,14 @@ func (r *Reloader) Apply(n Node) (api.Reloaded, error) {
 			return none, err
 		}
 		r.files.TLS = next.TLS
-		d.open["api.tls_cert"] = true
-		d.take("api.tls_cert", "api.tls_key")
+		d.unapplied["api.tls_cert"] = true
+		d.markApplied("api.tls_cert", "api.tls_key")
 	}
-	slices.Sort(d.taken)
-	done := api.Reloaded{Changed: d.taken, Restart: append([]string{}, slices.Sorted(maps.Keys(d.open))...)}
+	slices.Sort(d.applied)
+	done := api.ReloadResult{Changed: d.applied, Restart: append([]string{}, slices.Sorted(maps.Keys(d.unapplied))...)}
 	r.recordReload(done.Restart, d.next)
 	r.ReportPending(n)
-	for _, v := range r.binary.Variables(c) {
+	for _, v := range r.binary.EnvVars(c) {
 		if v.Key != "" {
 			done.Overridden = append(done.Overridden, v.Name)
 		}
@@ -114,42 +114,42 @@ func (r *Reloader) Apply(n Node) (api.Reloaded, error) {
 }
 
 // applyToProcessor applies the settings that only a processor can change.
-func (r *Reloader) applyToProcessor(n *node.Node, d *difference, next *config.Node) error {
+func (r *Reloader) applyToProcessor(n *node.Node, d *configDiff, next *config.Node) error {
 	cfg := node.NewConfig(next)
-	if d.open["peer.peers"] || d.open["raftify.peer_list"] {
+	if d.unapplied["peer.peers"] || d.unapplied["raftify.peer_list"] {
 		if err := n.SetPeers(cfg.Peer.Peers, cfg.Raftify.Peers); err == nil {
-			d.take("peer.peers", "raftify.peer_list")
-		} else if !errors.Is(err, node.ErrOtherPeers) {
+			d.markApplied("peer.peers", "raftify.peer_list")
+		} else if !errors.Is(err, node.ErrPeersChanged) {
 			return err
 		}
 	}
-	if d.take("limits.growth_rate", "limits.growth_burst") {
-		n.SetChainLimit(cfg.Limits.GrowthRate, cfg.Limits.GrowthBurst)
+	if d.markApplied("limits.growth_rate", "limits.growth_burst") {
+		n.SetGrowthLimit(cfg.Limits.GrowthRate, cfg.Limits.GrowthBurst)
 	}
-	if d.take("sync.rate") {
+	if d.markApplied("sync.rate") {
 		n.SetSyncRate(cfg.Sync.Rate)
 	}
-	if d.take("backup.to") {
+	if d.markApplied("backup.to") {
 		n.SetBackedUp(cfg.BackedUp)
 	}
-	if d.take("backup.recipient") {
+	if d.markApplied("backup.recipient") {
 		n.SetBackupRecipient(cfg.BackupRecipient)
 	}
-	if d.take("upgrade.to") {
+	if d.markApplied("upgrade.to") {
 		n.SetUpgradeTo(cfg.UpgradeTo)
 	}
 	return nil
 }
 
-// difference tracks the config keys whose values on disk differ from those of the running node.
-type difference struct {
+// configDiff tracks the config keys whose values on disk differ from those of the running node.
+type configDiff struct {
 	current, next map[string]string
-	open          map[string]bool // changed keys that have not been applied
-	taken         []string
+	unapplied     map[string]bool // changed keys that have not been applied
+	applied       []string
 }
 
-func (r *Reloader) compare(next *config.Node) *difference {
-	d := &difference{current: r.values, next: next.Config.Values(), taken: []string{}, open: map[string]bool{
+func (r *Reloader) compare(next *config.Node) *configDiff {
+	d := &configDiff{current: r.values, next: next.Config.Values(), applied: []string{}, unapplied: map[string]bool{
 		"keys.node":      !bytes.Equal(next.NodeKey, r.files.NodeKey),
 		"keys.app":       !bytes.Equal(next.AppKey, r.files.AppKey),
 		"keys.processor": !bytes.Equal(next.ProcessorKey, r.files.ProcessorKey),
@@ -158,22 +158,22 @@ func (r *Reloader) compare(next *config.Node) *difference {
 		"genesis_file":   !reflect.DeepEqual(next.Genesis, r.files.Genesis),
 	}}
 	for key, value := range d.next {
-		d.open[key] = d.open[key] || d.current[key] != value
+		d.unapplied[key] = d.unapplied[key] || d.current[key] != value
 	}
-	maps.DeleteFunc(d.open, func(_ string, differs bool) bool { return !differs })
+	maps.DeleteFunc(d.unapplied, func(_ string, differs bool) bool { return !differs })
 	return d
 }
 
-// take marks the given keys, or whole sections, as applied, and reports whether any of them had changed. It considers
-// only keys in [config.Reloadable], so that it cannot disagree with the config reference, which is generated from the
-// same list.
-func (d *difference) take(names ...string) (changed bool) {
+// markApplied marks the given keys, or whole sections, as applied, and reports whether any of them had changed. It
+// considers only keys in [config.Reloadable], so that it cannot disagree with the config reference, which is generated
+// from the same list.
+func (d *configDiff) markApplied(names ...string) (changed bool) {
 	for _, key := range config.Reloadable() {
 		section, _, _ := strings.Cut(key, ".")
-		if d.open[key] && (slices.Contains(names, key) || slices.Contains(names, section)) {
-			delete(d.open, key)
+		if d.unapplied[key] && (slices.Contains(names, key) || slices.Contains(names, section)) {
+			delete(d.unapplied, key)
 			d.current[key] = d.next[key]
-			d.taken = append(d.taken, key)
+			d.applied = append(d.applied, key)
 			changed = true
 		}
 	}

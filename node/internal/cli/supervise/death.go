@@ -11,16 +11,16 @@ import (
 	"github.com/baton-ha/baton/node/internal/cli/terminal"
 )
 
-// death describes an unannounced exit of a worker. It lives in shared memory, so it must not contain pointers.
-type death struct {
+// crashRecord describes an unannounced exit of a worker. It lives in shared memory, so it must not contain pointers.
+type crashRecord struct {
 	timeMs int64 // 0 if no worker has died
 	killed bool
 	length uint8 // bytes used in cause
 	cause  [200]byte
 }
 
-// Death describes how the previous worker died.
-type Death struct {
+// Crash describes how the previous worker died.
+type Crash struct {
 	Time time.Time
 	// Cause is the first line of the panic output if there is any, and otherwise the exit status or signal.
 	Cause string
@@ -29,20 +29,20 @@ type Death struct {
 	Killed bool
 }
 
-// LastDeath returns how the previous worker died. It returns false if this is the first worker, or if the previous
+// LastCrash returns how the previous worker died. It returns false if this is the first worker, or if the previous
 // worker announced its exit.
-func (p *Parent) LastDeath() (Death, bool) {
-	if p.poison == nil || p.poison.death.timeMs == 0 {
-		return Death{}, false
+func (p *Parent) LastCrash() (Crash, bool) {
+	if p.poison == nil || p.poison.crash.timeMs == 0 {
+		return Crash{}, false
 	}
-	d := &p.poison.death
+	d := &p.poison.crash
 	cause := strings.ToValidUTF8(string(d.cause[:d.length]), "") // truncation may have split a UTF-8 sequence
-	return Death{Time: time.UnixMilli(d.timeMs), Cause: terminal.Printable(cause), Killed: d.killed}, true
+	return Crash{Time: time.UnixMilli(d.timeMs), Cause: terminal.Printable(cause), Killed: d.killed}, true
 }
 
 // reportCrashes makes the Go runtime copy the output of a panic to a file that the supervisor reads after the crash.
 func reportCrashes() error {
-	f := os.NewFile(crashOutput, "crash output")
+	f := os.NewFile(crashOutputFD, "crash output")
 	defer f.Close() //nolint:errcheck // the runtime has its own descriptor
 	if err := debug.SetCrashOutput(f, debug.CrashOptions{}); err != nil {
 		return fmt.Errorf("set up crash output for the supervisor: %w", err)
@@ -50,9 +50,9 @@ func reportCrashes() error {
 	return nil
 }
 
-// newDeath describes how a worker exited. crash contains the Go runtime's crash output, which may be empty.
-func newDeath(end *exitStatus, crash *os.File) death {
-	d := death{timeMs: time.Now().UnixMilli()}
+// newCrashRecord describes how a worker exited. crash contains the Go runtime's crash output, which may be empty.
+func newCrashRecord(end *exitStatus, crash *os.File) crashRecord {
+	d := crashRecord{timeMs: time.Now().UnixMilli()}
 	output := make([]byte, len(d.cause))
 	n, _ := crash.ReadAt(output, 0) // a short read returns io.EOF
 	line, _, _ := bytes.Cut(bytes.TrimSpace(output[:n]), []byte("\n"))

@@ -32,7 +32,7 @@
 // Descriptor 5 is memory that the supervisor shares with its workers (poison.go). Recording the running transaction
 // there takes nanoseconds, and the supervisor can read it after the worker has died. Descriptor 6 is an in-memory file
 // to which the Go runtime copies the output of a panic. The supervisor passes the first line of that output to the
-// next worker, which reports it (death.go).
+// next worker, which reports it (crash.go).
 //
 // The worker signs the exit notice in advance, so the supervisor needs no key and reads no config.
 //

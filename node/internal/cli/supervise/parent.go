@@ -24,9 +24,9 @@ import (
 // service manager. It is safe for concurrent use.
 type Parent struct {
 	pid        int
-	quit       func()   // terminates the process immediately
-	poison     *poison  // nil without a supervisor
-	slots      chan int // the free indexes of poison.running
+	quit       func()       // terminates the process immediately
+	poison     *poisonTable // nil without a supervisor
+	slots      chan int     // the free indexes of poison.running
 	restarting atomic.Bool
 
 	mu      sync.Mutex
@@ -37,18 +37,18 @@ type Parent struct {
 	reloads chan struct{}
 }
 
-// Alone returns the Parent for a process that runs without a supervisor. It reports directly to the service manager,
-// if there is one.
-func Alone() *Parent { return &Parent{} }
+// Unsupervised returns the Parent for a process that runs without a supervisor. It reports directly to the service
+// manager, if there is one.
+func Unsupervised() *Parent { return &Parent{} }
 
 // Attach connects a worker to its supervisor. quit is called if the supervisor exits after it has asked the worker to
 // stop.
 func Attach(quit func()) (*Parent, error) {
-	out, in := os.NewFile(toSupervisor, "to supervisor"), os.NewFile(fromSupervisor, "from supervisor")
+	out, in := os.NewFile(toSupervisorFD, "to supervisor"), os.NewFile(fromSupervisorFD, "from supervisor")
 	for _, f := range []*os.File{out, in} {
 		if info, err := f.Stat(); err != nil || info.Mode()&os.ModeNamedPipe == 0 {
-			return nil, fmt.Errorf("no supervisor: descriptors %d and %d are not pipes to a supervisor", toSupervisor,
-				fromSupervisor)
+			return nil, fmt.Errorf("no supervisor: descriptors %d and %d are not pipes to a supervisor", toSupervisorFD,
+				fromSupervisorFD)
 		}
 	}
 	// Fix the process name, which Linux has set to "exe" because the worker was started as /proc/self/exe. On other
@@ -56,8 +56,8 @@ func Attach(quit func()) (*Parent, error) {
 	_ = os.WriteFile("/proc/self/comm", []byte(filepath.Base(os.Args[0])), 0)
 	// Child processes must not inherit the pipes, because the supervisor relies on EOF to see that this process has
 	// exited.
-	syscall.CloseOnExec(toSupervisor)
-	syscall.CloseOnExec(fromSupervisor)
+	syscall.CloseOnExec(toSupervisorFD)
+	syscall.CloseOnExec(fromSupervisorFD)
 	poison, err := inheritMemory()
 	if err != nil {
 		return nil, err
@@ -73,7 +73,7 @@ func Attach(quit func()) (*Parent, error) {
 	}, nil
 }
 
-func freeSlots(c *poison) chan int {
+func freeSlots(c *poisonTable) chan int {
 	if c == nil {
 		return nil
 	}

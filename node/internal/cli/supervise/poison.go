@@ -16,9 +16,9 @@ type hash = [32]byte
 // up to 256 fetches concurrently.
 const maxRunning = 512
 
-// work is a unit of application work, such as a transaction or a query. It lives in shared memory, so it must not
+// workItem is a unit of application work, such as a transaction or a query. It lives in shared memory, so it must not
 // contain pointers.
-type work struct {
+type workItem struct {
 	id     hash
 	name   [93]byte // human-readable description
 	length uint8    // bytes used in name
@@ -26,34 +26,34 @@ type work struct {
 	rank   uint8    // see Parent.Begin
 }
 
-func newWork(id hash, name string, rank uint8) work {
-	w := work{id: id, used: true, rank: rank}
+func newWorkItem(id hash, name string, rank uint8) workItem {
+	w := workItem{id: id, used: true, rank: rank}
 	w.length = uint8(copy(w.name[:], name))
 	return w
 }
 
-func (w *work) String() string { return string(w.name[:w.length]) }
+func (w *workItem) String() string { return string(w.name[:w.length]) }
 
-// poison is the memory that the supervisor shares with its workers, in order to identify work that crashes them. It
-// outlives the workers but is never written to disk. The supervisor accesses it only while no worker is running.
-type poison struct {
+// poisonTable is the memory that the supervisor shares with its workers, in order to identify work that crashes them.
+// It outlives the workers but is never written to disk. The supervisor accesses it only while no worker is running.
+type poisonTable struct {
 	// running lists the work that the application is currently executing.
-	running [maxRunning]work
+	running [maxRunning]workItem
 	// list is a ring buffer of the work that has crashed a worker, and count is the total number of entries ever added
 	// to it.
 	count uint64
-	list  [1024]work
-	// death describes how the previous worker died.
-	death death
+	list  [1024]workItem
+	// crash describes how the previous worker died.
+	crash crashRecord
 }
 
 // shareMemory creates the shared memory and maps it into this process. Workers inherit the returned file.
-func shareMemory() (*os.File, *poison, error) {
+func shareMemory() (*os.File, *poisonTable, error) {
 	f, err := memoryFile()
 	if err != nil {
 		return nil, nil, fmt.Errorf("create the memory shared with workers: %w", err)
 	}
-	if err := f.Truncate(int64(unsafe.Sizeof(poison{}))); err != nil {
+	if err := f.Truncate(int64(unsafe.Sizeof(poisonTable{}))); err != nil {
 		return nil, nil, fmt.Errorf("create the memory shared with workers: %w", err)
 	}
 	c, err := mapMemory(f)
@@ -62,36 +62,36 @@ func shareMemory() (*os.File, *poison, error) {
 
 // inheritMemory maps the shared memory inherited from the supervisor. It returns nil if the supervisor is an older
 // binary, in which case the descriptor is closed or refers to something else.
-func inheritMemory() (*poison, error) {
+func inheritMemory() (*poisonTable, error) {
 	var info unix.Stat_t
-	if unix.Fstat(sharedMemory, &info) != nil || info.Mode&unix.S_IFMT != unix.S_IFREG ||
-		info.Size != int64(unsafe.Sizeof(poison{})) {
+	if unix.Fstat(sharedMemoryFD, &info) != nil || info.Mode&unix.S_IFMT != unix.S_IFREG ||
+		info.Size != int64(unsafe.Sizeof(poisonTable{})) {
 		return nil, nil
 	}
-	f := os.NewFile(sharedMemory, "shared memory")
+	f := os.NewFile(sharedMemoryFD, "shared memory")
 	defer f.Close() //nolint:errcheck // the mapping stays
 	return mapMemory(f)
 }
 
 // mapMemory maps f for the lifetime of the process.
-func mapMemory(f *os.File) (*poison, error) {
-	b, err := unix.Mmap(int(f.Fd()), 0, int(unsafe.Sizeof(poison{})), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
+func mapMemory(f *os.File) (*poisonTable, error) {
+	b, err := unix.Mmap(int(f.Fd()), 0, int(unsafe.Sizeof(poisonTable{})), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
 	if err != nil {
 		return nil, fmt.Errorf("map the memory shared with workers: %w", err)
 	}
-	return (*poison)(unsafe.Pointer(&b[0])), nil
+	return (*poisonTable)(unsafe.Pointer(&b[0])), nil
 }
 
-func (c *poison) add(w work) {
+func (c *poisonTable) add(w workItem) {
 	c.list[c.count%uint64(len(c.list))] = w
 	c.count++
 }
 
-// blame is called after a worker has died. It determines which running work, if any, caused the crash, adds that work
-// to the list and returns it. certain means that the worker crashed by itself rather than being killed. deaths counts
-// how often each unit of work has been suspected before.
-func (c *poison) blame(deaths map[hash]int, certain bool) (found []work) {
-	running := map[hash]work{}
+// attributeCrash is called after a worker has died. It determines which running work, if any, caused the crash, adds
+// that work to the list and returns it. certain means that the worker crashed by itself rather than being killed.
+// deaths counts how often each unit of work has been suspected before.
+func (c *poisonTable) attributeCrash(crashes map[hash]int, certain bool) (found []workItem) {
+	running := map[hash]workItem{}
 	lowest := uint8(math.MaxUint8)
 	for _, w := range &c.running {
 		if w.used {
@@ -103,7 +103,7 @@ func (c *poison) blame(deaths map[hash]int, certain bool) (found []work) {
 		if w.rank > lowest || w.rank > 0 && !certain {
 			continue
 		}
-		if deaths[w.id]++; deaths[w.id] >= 2 || w.rank == 0 && certain && len(running) == 1 {
+		if crashes[w.id]++; crashes[w.id] >= 2 || w.rank == 0 && certain && len(running) == 1 {
 			c.add(w)
 			found = append(found, w)
 		}
@@ -120,7 +120,7 @@ func (c *poison) blame(deaths map[hash]int, certain bool) (found []work) {
 func (p *Parent) Begin(id [32]byte, name string, rank uint8) (slot int) {
 	select {
 	case slot = <-p.slots:
-		p.poison.running[slot] = newWork(id, name, rank)
+		p.poison.running[slot] = newWorkItem(id, name, rank)
 		return slot
 	default:
 		return -1
@@ -152,7 +152,7 @@ func (p *Parent) Restart(id [32]byte, name string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.poison != nil {
-		p.poison.add(newWork(id, name, 0))
+		p.poison.add(newWorkItem(id, name, 0))
 	}
 	if p.stop != nil {
 		p.restarting.Store(true)

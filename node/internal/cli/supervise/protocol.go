@@ -14,10 +14,10 @@ const maxLineBytes = 64 << 10
 
 // File descriptors of a worker.
 const (
-	toSupervisor   = 3
-	fromSupervisor = 4
-	sharedMemory   = 5
-	crashOutput    = 6
+	toSupervisorFD   = 3
+	fromSupervisorFD = 4
+	sharedMemoryFD   = 5
+	crashOutputFD    = 6
 )
 
 // Commands that the supervisor sends to the worker.

@@ -26,7 +26,7 @@ const (
 	target  = "TEST_WORKER_TARGET"
 )
 
-const patience = 2 * time.Minute
+const waitTimeout = 2 * time.Minute
 
 func TestMain(m *testing.M) {
 	if acts := os.Getenv(script); acts != "" {
@@ -173,7 +173,7 @@ func start(t *testing.T, acts ...string) *testSupervisor {
 // nextNotice returns the next exit notice, skipping any that are listed in but.
 func (r *testSupervisor) nextNotice(but ...string) string {
 	r.Helper()
-	if err := r.notices.SetReadDeadline(time.Now().Add(patience)); err != nil {
+	if err := r.notices.SetReadDeadline(time.Now().Add(waitTimeout)); err != nil {
 		r.Fatal(err)
 	}
 	for {
@@ -211,7 +211,7 @@ func (r *testSupervisor) end(status, workers int) {
 		if got != status {
 			r.Errorf("ended with status %d, want %d; log: %s", got, status, r.log.String())
 		}
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		r.Fatal("the supervisor does not end")
 	}
 	if n := r.workers(); n != workers {
@@ -249,7 +249,7 @@ func TestSchedule29OnlyOfThisVeryChild(t *testing.T) {
 	r.until("the last one runs", func() bool { return r.workers() == 5 })
 	r.cancel()
 	r.end(0, 5)
-	if err := r.notices.SetReadDeadline(time.Now().Add(patience)); err != nil {
+	if err := r.notices.SetReadDeadline(time.Now().Add(waitTimeout)); err != nil {
 		t.Fatal(err)
 	}
 	told := map[string]int{}
@@ -270,7 +270,7 @@ func (r *testSupervisor) until(what string, ok func() bool) {
 	r.Helper()
 	tick := time.NewTicker(2 * time.Millisecond)
 	defer tick.Stop()
-	late := time.After(patience)
+	late := time.After(waitTimeout)
 	for {
 		r.mu.Lock()
 		done := ok()
@@ -332,7 +332,7 @@ func TestLinesAreBounded(t *testing.T) {
 
 // Work is marked as poison immediately if it hangs, or if the worker exits during it with any status. If the worker is
 // killed by a signal, the work is marked only the second time, because the signal may have had an unrelated cause.
-func TestNextWorkersKnowThePoison(t *testing.T) {
+func TestPoisonSurvivesWorkerRestart(t *testing.T) {
 	r := start(t,
 		"hello:1+executing:x+executing:a+panics",
 		"hello:2+knows:a+executing:b+killed",
@@ -348,8 +348,8 @@ func TestNextWorkersKnowThePoison(t *testing.T) {
 
 // Each letter is a unit of work that was running when the worker died. Q and R are queries, B is a block, and lowercase
 // letters are transactions.
-func TestBlame(t *testing.T) {
-	deaths := map[hash]int{}
+func TestAttributeCrash(t *testing.T) {
+	crashes := map[hash]int{}
 	for _, x := range []struct {
 		running string
 		killed  bool
@@ -371,13 +371,13 @@ func TestBlame(t *testing.T) {
 		{"B", false, ""},
 		{"B", false, "B"},
 	} {
-		c := &poison{}
+		c := &poisonTable{}
 		p := &Parent{poison: c, slots: freeSlots(c)}
 		for _, letter := range x.running {
 			p.Begin(fakeHash(string(letter)), string(letter), map[rune]uint8{'Q': 1, 'R': 1, 'B': 2}[letter])
 		}
 		found := ""
-		for _, w := range c.blame(deaths, !x.killed) {
+		for _, w := range c.attributeCrash(crashes, !x.killed) {
 			found += w.String()
 		}
 		if found != x.found {
@@ -387,11 +387,11 @@ func TestBlame(t *testing.T) {
 }
 
 func TestOldPoisonIsForgotten(t *testing.T) {
-	p := &Parent{poison: &poison{}}
+	p := &Parent{poison: &poisonTable{}}
 	id := func(i int) hash { return hash{byte(i), byte(i >> 8)} }
 	n := len(p.poison.list)
 	for i := range n + 2 {
-		p.poison.add(newWork(id(i), "x", 0))
+		p.poison.add(newWorkItem(id(i), "x", 0))
 	}
 	if known := p.Poison(); len(known) != n || known[id(1)] != "" || known[id(2)] == "" || known[id(n+1)] == "" {
 		t.Errorf("%d are known", len(known))

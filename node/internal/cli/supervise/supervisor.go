@@ -23,10 +23,10 @@ const (
 	forgetAfter = 10 * time.Minute
 	// finalNoticeTime is how long the supervisor keeps resending the exit notice before it exits itself.
 	finalNoticeTime = 50 * time.Millisecond
-	// lookupTime is how long the exit notice may be delayed by DNS lookups that are still in progress.
-	lookupTime = 20 * time.Millisecond
-	// runningProgram refers to this process's executable on Linux, even after the file has been replaced or deleted.
-	runningProgram = "/proc/self/exe"
+	// lookupTimeout is how long the exit notice may be delayed by DNS lookups that are still in progress.
+	lookupTimeout = 20 * time.Millisecond
+	// selfExecutable refers to this process's executable on Linux, even after the file has been replaced or deleted.
+	selfExecutable = "/proc/self/exe"
 )
 
 // Options configure a supervisor.
@@ -54,10 +54,10 @@ func Run(ctx context.Context, opt Options) (status int, err error) {
 		return 1, err
 	}
 	defer s.memory.Close() //nolint:errcheck // nobody reads it any more
-	deaths := map[hash]int{}
+	crashes := map[hash]int{}
 	wait := time.Duration(0)
 	for {
-		begun, known := time.Now(), s.poison.count
+		started, known := time.Now(), s.poison.count
 		clear(s.poison.running[:])
 		end, err := s.runWorker(ctx)
 		if err != nil {
@@ -69,17 +69,17 @@ func Run(ctx context.Context, opt Options) (status int, err error) {
 			cancel()
 			return end.status(), nil
 		}
-		if time.Since(begun) >= forgetAfter {
-			clear(deaths)
+		if time.Since(started) >= forgetAfter {
+			clear(crashes)
 		}
-		if _, killed := end.signal(); !end.decided() {
-			for _, w := range s.poison.blame(deaths, !killed) {
+		if _, killed := end.signal(); !end.deliberate() {
+			for _, w := range s.poison.attributeCrash(crashes, !killed) {
 				s.log.Error().Hex("hash", w.id[:]).Msgf("the worker died while the application was executing %s; "+
 					"this node will refuse to execute it until the service is restarted", &w)
 			}
 		}
 		// no backoff if the next worker will refuse the offending work
-		if time.Since(begun) >= stableAfter || s.poison.count > known {
+		if time.Since(started) >= stableAfter || s.poison.count > known {
 			wait = 0
 		}
 		wait = min(max(2*wait, minBackoff), maxBackoff)
@@ -102,7 +102,7 @@ const statusFatal = 2
 type supervisor struct {
 	opt    Options
 	memory *os.File
-	poison *poison
+	poison *poisonTable
 	log    zerolog.Logger // while a worker is running, used only by the goroutine that reads its pipe
 }
 
@@ -120,8 +120,8 @@ func (e *exitStatus) signal() (syscall.Signal, bool) {
 	return ws.Signal(), ok && ws.Signaled()
 }
 
-// decided reports whether the worker exited deliberately, as opposed to crashing or being killed.
-func (e *exitStatus) decided() bool {
+// deliberate reports whether the worker exited deliberately, as opposed to crashing or being killed.
+func (e *exitStatus) deliberate() bool {
 	return e.exiting && e.state.Exited() && e.state.ExitCode() != statusFatal
 }
 
@@ -129,7 +129,7 @@ func (e *exitStatus) decided() bool {
 // without requesting a restart, or it failed during startup, for example with a config error that would only recur.
 func (e *exitStatus) final(ctx context.Context) bool {
 	_, killed := e.signal()
-	return ctx.Err() != nil || e.decided() && e.state.ExitCode() != StatusRestart || !e.wasNode && !killed
+	return ctx.Err() != nil || e.deliberate() && e.state.ExitCode() != StatusRestart || !e.wasNode && !killed
 }
 
 // status returns the exit status as a shell would report it: 128 plus the signal number for a killed process.
@@ -160,8 +160,8 @@ func (s *supervisor) runWorker(ctx context.Context) (*exitStatus, error) {
 	defer crash.Close() //nolint:errcheck // only read from
 	//nolint:noctx // the worker is stopped by a message, so that it can transfer leadership
 	cmd := exec.Command(s.opt.Command[0], s.opt.Command[1:]...)
-	if _, err := os.Stat(runningProgram); err == nil {
-		cmd.Path = runningProgram
+	if _, err := os.Stat(selfExecutable); err == nil {
+		cmd.Path = selfExecutable
 	}
 	cmd.Stdout, cmd.Stderr = s.opt.Stdout, s.opt.Stderr
 	cmd.Env = append(cmd.Environ(), s.opt.Env...)
@@ -212,8 +212,8 @@ func (s *supervisor) runWorker(ctx context.Context) (*exitStatus, error) {
 
 	err = cmd.Wait()
 	// A worker that exits early may have sent its exit notice just before, so read the pipe to EOF first. Only a DNS
-	// lookup in progress could delay that, and it is canceled after lookupTime.
-	late := time.AfterFunc(lookupTime, endLookups)
+	// lookup in progress could delay that, and it is canceled after lookupTimeout.
+	late := time.AfterFunc(lookupTimeout, endLookups)
 	<-readerDone
 	late.Stop()
 	end.notified = w.publish()
@@ -223,9 +223,9 @@ func (s *supervisor) runWorker(ctx context.Context) (*exitStatus, error) {
 		return nil, fmt.Errorf("wait for the worker: %w", err)
 	}
 	end.state = cmd.ProcessState
-	s.poison.death = death{}
-	if !end.decided() {
-		s.poison.death = newDeath(end, crash)
+	s.poison.crash = crashRecord{}
+	if !end.deliberate() {
+		s.poison.crash = newCrashRecord(end, crash)
 	}
 	return end, nil
 }

@@ -16,7 +16,7 @@
 //
 //	operator's node            each member            leader
 //	generate the key, Add
-//	GiveKey -----------------> Add
+//	SendKey -----------------> Add
 //	all voters have it
 //	Rotate(grant) ----------------------------------> builds block h with the rotation
 //	                           verifies <------------ signs h with the new key

@@ -49,7 +49,7 @@ func (c *Config) cipher() (cipher.AEAD, error) {
 }
 
 // read returns the content of the file, or nil if there is no file.
-func (c *Config) read() (*content, error) {
+func (c *Config) read() (*ringState, error) {
 	if c.Dir == "" {
 		return nil, nil
 	}
@@ -68,7 +68,7 @@ func (c *Config) read() (*content, error) {
 	return got, nil
 }
 
-func (c *Config) decode(text string) (*content, error) {
+func (c *Config) decode(text string) (*ringState, error) {
 	_, line, _ := strings.Cut(text, "\n")
 	sealed, err := hex.DecodeString(strings.TrimSpace(line))
 	if err != nil {
@@ -82,11 +82,11 @@ func (c *Config) decode(text string) (*content, error) {
 	if err != nil {
 		return nil, err
 	}
-	got := &content{}
+	got := &ringState{}
 	return got, json.Unmarshal(plain, got)
 }
 
-func (c *Config) write(now *content) error {
+func (c *Config) write(now *ringState) error {
 	if c.Dir == "" {
 		return errors.New("cannot store processor keys: meta_dir is not set")
 	}

@@ -17,13 +17,13 @@ import (
 var (
 	// ErrWrongKey is returned when the configured processor key is not one of the chain's processor keys.
 	ErrWrongKey = errors.New("processor key does not belong to this chain")
-	// ErrMissing is returned when a key is not in the ring and no connected member has supplied it. The signer returns
-	// it immediately, whereas [Ring.Fetch] first asks the other members.
-	ErrMissing = errors.New("neither this node nor a connected member has the processor key")
+	// ErrKeyMissing is returned when a key is not in the ring and no connected member has supplied it. The signer
+	// returns it immediately, whereas [Ring.Fetch] first asks the other members.
+	ErrKeyMissing = errors.New("neither this node nor a connected member has the processor key")
 )
 
-// askTimeout bounds one request to a member.
-const askTimeout = 2 * time.Second
+// fetchTimeout bounds one request to a member.
+const fetchTimeout = 2 * time.Second
 
 // Config configures a Ring.
 type Config struct {
@@ -41,24 +41,24 @@ type Config struct {
 // Members requests keys from the other members. It is implemented by *peerapi.Client.
 type Members interface {
 	Connected() []string
-	// AskKey requests the private half of key from member id. It returns nil if the member does not have it.
-	AskKey(ctx context.Context, id string, key block.Key) (ed25519.PrivateKey, error)
+	// FetchKey requests the private half of key from member id. It returns nil if the member does not have it.
+	FetchKey(ctx context.Context, id string, key block.Key) (ed25519.PrivateKey, error)
 }
 
 // Ring holds a node's private processor keys. It is safe for concurrent use.
 type Ring struct {
 	cfg     Config
 	members atomic.Pointer[Members]
-	// now is the current set of keys. It is read without holding mu, because the owner loop needs it for signing and
+	// state is the current set of keys. It is read without holding mu, because the owner loop needs it for signing and
 	// must not wait for a file write.
-	now atomic.Pointer[content]
+	state atomic.Pointer[ringState]
 
 	mu     sync.Mutex // serializes changes
-	stored *content   // what the file contains, or the configured key if there is no file
+	stored *ringState // what the file contains, or the configured key if there is no file
 }
 
-// content is the decrypted content of the keyring file. It is immutable once it has been published in Ring.now.
-type content struct {
+// ringState is the decrypted content of the keyring file. It is immutable once it has been published in Ring.state.
+type ringState struct {
 	Keys []ed25519.PrivateKey `json:"keys"` // newest first
 	// Revoked lists the public keys that the root keys have revoked, including keys whose private half is not in the
 	// ring.
@@ -66,18 +66,18 @@ type content struct {
 	// Current is the key that signed the latest final block, and From is the first height that it signs.
 	Current block.Key    `json:"present"`
 	From    block.Height `json:"from"`
-	// Serial is the serial number of the latest root-key grant that Follow has applied.
+	// Serial is the serial number of the latest root-key grant that ApplySigners has applied.
 	Serial uint64 `json:"serial"`
 
 	replaced chan struct{} // closed when the next value is published
 }
 
-func (c *content) find(key block.Key) int {
+func (c *ringState) find(key block.Key) int {
 	return slices.IndexFunc(c.Keys, func(k ed25519.PrivateKey) bool { return block.KeyOf(k) == key })
 }
 
-// Of returns an in-memory ring that contains a single key.
-func Of(key ed25519.PrivateKey) *Ring { return newRing(Config{Key: key}, nil) }
+// FromKey returns an in-memory ring that contains a single key.
+func FromKey(key ed25519.PrivateKey) *Ring { return newRing(Config{Key: key}, nil) }
 
 // Open returns a ring that contains the configured key and the keys in the keyring file, if the file exists. Errors
 // include the file's path.
@@ -89,16 +89,16 @@ func Open(cfg Config) (*Ring, error) {
 	return newRing(cfg, c), nil
 }
 
-func newRing(cfg Config, c *content) *Ring {
+func newRing(cfg Config, c *ringState) *Ring {
 	if c == nil {
-		c = &content{Current: block.KeyOf(cfg.Key), From: cfg.From}
+		c = &ringState{Current: block.KeyOf(cfg.Key), From: cfg.From}
 	}
 	if c.find(block.KeyOf(cfg.Key)) < 0 {
 		c.Keys = slices.Insert(c.Keys, 0, cfg.Key)
 	}
 	c.replaced = make(chan struct{})
 	r := &Ring{cfg: cfg, stored: c}
-	r.now.Store(c)
+	r.state.Store(c)
 	return r
 }
 
@@ -107,24 +107,24 @@ func (r *Ring) Connect(m Members) { r.members.Store(&m) }
 
 // Key returns the private key for a public key, or nil if it is not in the ring.
 func (r *Ring) Key(key block.Key) ed25519.PrivateKey {
-	c := r.now.Load()
+	c := r.state.Load()
 	if i := c.find(key); i >= 0 {
 		return c.Keys[i]
 	}
 	return nil
 }
 
-// Current returns the latest of the chain's processor keys that is in the ring, as of the last [Ring.Follow], and the
-// first height that it signs.
+// Current returns the latest of the chain's processor keys that is in the ring, as of the last [Ring.ApplySigners], and
+// the first height that it signs.
 func (r *Ring) Current() (ed25519.PrivateKey, block.Height) {
-	c := r.now.Load()
+	c := r.state.Load()
 	return r.Key(c.Current), c.From
 }
 
 // Keys returns all keys in the ring, newest first, with the revoked keys moved to the end.
 func (r *Ring) Keys() []ed25519.PrivateKey {
 	var valid, revoked []ed25519.PrivateKey
-	for _, key := range r.now.Load().Keys {
+	for _, key := range r.state.Load().Keys {
 		if r.Revoked(block.KeyOf(key)) {
 			revoked = append(revoked, key)
 		} else {
@@ -136,12 +136,12 @@ func (r *Ring) Keys() []ed25519.PrivateKey {
 
 // Revoked reports whether a later root-key grant has superseded key. Such a key may have been stolen, so its holder
 // must not be able to halt the cluster or take part in a recovery (K6).
-func (r *Ring) Revoked(key block.Key) bool { return slices.Contains(r.now.Load().Revoked, key) }
+func (r *Ring) Revoked(key block.Key) bool { return slices.Contains(r.state.Load().Revoked, key) }
 
 // AwaitRevoked blocks until key is revoked and returns true. It returns false if ctx is canceled first.
 func (r *Ring) AwaitRevoked(ctx context.Context, key block.Key) bool {
 	for {
-		c := r.now.Load()
+		c := r.state.Load()
 		if slices.Contains(c.Revoked, key) {
 			return true
 		}
@@ -154,36 +154,36 @@ func (r *Ring) AwaitRevoked(ctx context.Context, key block.Key) bool {
 }
 
 // Serial returns the serial number of the latest root-key grant that the ring has applied, or 0 if there is none.
-func (r *Ring) Serial() uint64 { return r.now.Load().Serial }
+func (r *Ring) Serial() uint64 { return r.state.Load().Serial }
 
 // Add adds a key and returns once it is durable. A rotation waits for this on the voters, so that a crash cannot leave
 // committed blocks that nobody can sign (K4). If Add returns an error, the key is held only in memory.
 func (r *Ring) Add(key ed25519.PrivateKey) error {
-	return r.change(func(c *content) {
+	return r.update(func(c *ringState) {
 		if c.find(block.KeyOf(key)) < 0 {
 			c.Keys = slices.Insert(c.Keys, 0, key)
 		}
 	})
 }
 
-// Follow updates the current key and the set of revoked keys from s, the signer list of a final state. It also retries
-// an earlier failed write.
-func (r *Ring) Follow(s block.Signers) error {
-	newest := s.Newest()
-	return r.change(func(c *content) {
-		if c.find(newest.PublicKey) < 0 {
+// ApplySigners updates the current key and the set of revoked keys from s, the signer list of a final state. It also
+// retries an earlier failed write.
+func (r *Ring) ApplySigners(s block.Signers) error {
+	latest := s.Latest()
+	return r.update(func(c *ringState) {
+		if c.find(latest.PublicKey) < 0 {
 			// The ring does not have the latest key yet. Revoking the older keys now would leave the node without any
 			// valid key.
 			return
 		}
-		if newest.Serial < c.Serial {
+		if latest.Serial < c.Serial {
 			// The list predates a grant that the ring has already seen (see Outdated). A revoked key must never become
 			// the current key again (K6).
 			return
 		}
-		c.Current = newest.PublicKey
-		c.From = newest.From
-		if newest.Serial > c.Serial {
+		c.Current = latest.PublicKey
+		c.From = latest.From
+		if latest.Serial > c.Serial {
 			// A new root-key grant revokes all earlier keys: those in the signer list, and those that exist only in
 			// the ring, such as the key from a failed rotation (K6). The keys that are still valid are removed from
 			// Revoked again below.
@@ -201,33 +201,33 @@ func (r *Ring) Follow(s block.Signers) error {
 		// call, because the ring may have received such a key, and revoked it, before it appeared in the signer list.
 		c.Revoked = slices.DeleteFunc(slices.Clone(c.Revoked), func(key block.Key) bool {
 			named, listed := s.Find(key)
-			return listed && named.Serial == newest.Serial
+			return listed && named.Serial == latest.Serial
 		})
-		c.Serial = newest.Serial
+		c.Serial = latest.Serial
 	})
 }
 
 // Outdated reports whether the ring has seen a root-key grant that is missing from s. In that case, either the node is
 // still catching up or the grant was lost in a recovery.
-func (r *Ring) Outdated(s block.Signers) bool { return s.Newest().Serial < r.Serial() }
+func (r *Ring) Outdated(s block.Signers) bool { return s.Latest().Serial < r.Serial() }
 
 // Durable reports whether all changes to the ring have been written to the file.
 func (r *Ring) Durable() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.now.Load().equal(r.stored)
+	return r.state.Load().equal(r.stored)
 }
 
-// change applies edit to a copy of the content, publishes the copy and then writes it to disk. If the write fails, the
+// update applies edit to a copy of the content, publishes the copy and then writes it to disk. If the write fails, the
 // change remains in effect in memory, so that a node with a full disk can still sign.
-func (r *Ring) change(edit func(*content)) error {
+func (r *Ring) update(edit func(*ringState)) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	c := *r.now.Load()
+	c := *r.state.Load()
 	c.Keys = slices.Clone(c.Keys)
 	c.replaced = make(chan struct{})
 	edit(&c)
-	close(r.now.Swap(&c).replaced)
+	close(r.state.Swap(&c).replaced)
 	if c.equal(r.stored) {
 		return nil
 	}
@@ -239,7 +239,7 @@ func (r *Ring) change(edit func(*content)) error {
 }
 
 // equal reports whether c and o are the same. Keys are never removed, so comparing their number is sufficient.
-func (c *content) equal(o *content) bool {
+func (c *ringState) equal(o *ringState) bool {
 	return c.Current == o.Current && c.From == o.From && c.Serial == o.Serial && len(c.Keys) == len(o.Keys) &&
 		slices.Equal(c.Revoked, o.Revoked)
 }
@@ -253,23 +253,23 @@ func (r *Ring) CheckConfigured(s block.Signers, h block.Height) error {
 	}
 	// A rotated key may legitimately be missing from the list: either the node has not caught up to that rotation yet,
 	// or the rotation was lost in a recovery.
-	if r.cfg.From > 0 && (h < r.cfg.From || s.Newest().Formed > 0) {
+	if r.cfg.From > 0 && (h < r.cfg.From || s.Latest().FoundedTerm > 0) {
 		return nil
 	}
-	return fmt.Errorf("%w: the configured key is %s, but the chain's key is %s", ErrWrongKey, key, s.Newest().PublicKey)
+	return fmt.Errorf("%w: the configured key is %s, but the chain's key is %s", ErrWrongKey, key, s.Latest().PublicKey)
 }
 
 // Fetch returns the private key for a public key. If it is not in the ring, Fetch asks each connected member once, and
-// accepts only a key that matches the public key. It returns [ErrMissing] if no member has it.
+// accepts only a key that matches the public key. It returns [ErrKeyMissing] if no member has it.
 func (r *Ring) Fetch(ctx context.Context, key block.Key) (ed25519.PrivateKey, error) {
 	if private := r.Key(key); private != nil {
 		return private, nil
 	}
-	private := r.ask(ctx, key)
+	private := r.fetchFromMembers(ctx, key)
 	if private == nil {
-		return nil, fmt.Errorf("%w %s", ErrMissing, key)
+		return nil, fmt.Errorf("%w %s", ErrKeyMissing, key)
 	}
-	_ = r.Add(private) // if the write fails, Follow retries it and reports the error
+	_ = r.Add(private) // if the write fails, ApplySigners retries it and reports the error
 	return private, nil
 }
 
@@ -286,21 +286,21 @@ func (r *Ring) FetchEarlier(ctx context.Context, s block.Signers) {
 		if ctx.Err() != nil || r.Revoked(key) || r.Key(key) != nil {
 			continue
 		}
-		if private := r.ask(ctx, key); private != nil {
-			_ = r.change(func(c *content) { c.Keys = append(c.Keys, private) }) // Follow retries a failed write
+		if private := r.fetchFromMembers(ctx, key); private != nil {
+			_ = r.update(func(c *ringState) { c.Keys = append(c.Keys, private) }) // Follow retries a failed write
 		}
 	}
 }
 
-// ask returns the private key from the first connected member that has it, or nil.
-func (r *Ring) ask(ctx context.Context, key block.Key) ed25519.PrivateKey {
+// fetchFromMembers returns the private key from the first connected member that has it, or nil.
+func (r *Ring) fetchFromMembers(ctx context.Context, key block.Key) ed25519.PrivateKey {
 	members := r.members.Load()
 	if members == nil {
 		return nil
 	}
 	for _, id := range (*members).Connected() {
-		limited, cancel := context.WithTimeout(ctx, askTimeout)
-		theirs, err := (*members).AskKey(limited, id, key)
+		limited, cancel := context.WithTimeout(ctx, fetchTimeout)
+		theirs, err := (*members).FetchKey(limited, id, key)
 		cancel()
 		if err == nil && theirs != nil && block.KeyOf(theirs) == key {
 			return theirs

@@ -48,10 +48,10 @@ func list(serials ...uint64) block.Signers {
 func TestFileIsForOneNodeKey(t *testing.T) {
 	cfg := testConfig()
 	r := open(t, cfg)
-	if err := r.Follow(list()); err != nil || Stored(cfg.Disk, cfg.Dir, cfg.ID) {
+	if err := r.ApplySigners(list()); err != nil || Stored(cfg.Disk, cfg.Dir, cfg.ID) {
 		t.Fatalf("a file before the first rotation, or %v", err)
 	}
-	if err := errors.Join(r.Add(key(2)), r.Add(key(3)), r.Follow(list(0))); err != nil {
+	if err := errors.Join(r.Add(key(2)), r.Add(key(3)), r.ApplySigners(list(0))); err != nil {
 		t.Fatal(err)
 	}
 	text, err := blockstore.ReadFile(cfg.Disk, cfg.Path())
@@ -104,7 +104,7 @@ func TestOnlyTheRootRevokes(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		err := r.Follow(step.chain)
+		err := r.ApplySigners(step.chain)
 		revoked := ""
 		for n := range byte(10) {
 			if r.Revoked(public(n)) {
@@ -121,7 +121,7 @@ func TestOnlyTheRootRevokes(t *testing.T) {
 
 func TestCheckConfigured(t *testing.T) {
 	recovered := list(0)
-	recovered.Rotations[0].Formed = 5
+	recovered.Rotations[0].FoundedTerm = 5
 	for _, c := range []struct {
 		key          byte
 		from, height block.Height
@@ -147,7 +147,7 @@ type member struct{ key ed25519.PrivateKey }
 
 func (member) Connected() []string { return []string{"node2"} }
 
-func (m member) AskKey(context.Context, string, block.Key) (ed25519.PrivateKey, error) {
+func (m member) FetchKey(context.Context, string, block.Key) (ed25519.PrivateKey, error) {
 	return m.key, nil
 }
 
@@ -157,8 +157,8 @@ func TestFetchAcceptsOnlyTheWantedKey(t *testing.T) {
 		err    error
 	}{
 		"the key":     {member{key(2)}, nil},
-		"no key":      {member{}, ErrMissing},
-		"another key": {member{key(3)}, ErrMissing},
+		"no key":      {member{}, ErrKeyMissing},
+		"another key": {member{key(3)}, ErrKeyMissing},
 	} {
 		r := open(t, testConfig())
 		r.Connect(c.member)

@@ -12,7 +12,7 @@ import (
 // This file encodes the attachments: the chain's parts of votes and heartbeats. The election core carries them as
 // opaque bytes, so it needs no knowledge of blocks.
 
-var errAttachment = errors.New("invalid attachment length or version")
+var errMalformedAttachment = errors.New("invalid attachment length or version")
 
 const (
 	attachmentVersion = 1
@@ -23,8 +23,8 @@ const (
 // heartbeat is the chain's part of a heartbeat: the leader's takeover block, its newest commit of this term (zero for
 // none) and its tip.
 type heartbeat struct {
-	take, commit Ref
-	tip          block.Height
+	takeover, commit Ref
+	tip              block.Height
 }
 
 func appendRef(b []byte, r Ref) []byte {
@@ -50,22 +50,22 @@ func encodePosition(r Position, lost bool) []byte {
 
 func decodePosition(b []byte) (r Position, lost bool, err error) {
 	if len(b) != positionLen || b[0] != attachmentVersion || b[positionLen-1] > 1 {
-		return Position{}, false, fmt.Errorf("decode chain position of %d bytes: %w", len(b), errAttachment)
+		return Position{}, false, fmt.Errorf("decode chain position of %d bytes: %w", len(b), errMalformedAttachment)
 	}
 	return Position{core.Term(binary.BigEndian.Uint64(b[1:])), decodeRef(b[9:])}, b[positionLen-1] == 1, nil
 }
 
 func encodeHeartbeat(h heartbeat) []byte {
-	b := appendRef(appendRef([]byte{attachmentVersion}, h.take), h.commit)
+	b := appendRef(appendRef([]byte{attachmentVersion}, h.takeover), h.commit)
 	return binary.BigEndian.AppendUint64(b, uint64(h.tip))
 }
 
 func decodeHeartbeat(b []byte) (heartbeat, error) {
 	if len(b) != heartbeatLen || b[0] != attachmentVersion {
-		return heartbeat{}, fmt.Errorf("decode heartbeat attachment of %d bytes: %w", len(b), errAttachment)
+		return heartbeat{}, fmt.Errorf("decode heartbeat attachment of %d bytes: %w", len(b), errMalformedAttachment)
 	}
 	return heartbeat{
-		take: decodeRef(b[1:]), commit: decodeRef(b[41:]),
+		takeover: decodeRef(b[1:]), commit: decodeRef(b[41:]),
 		tip: block.Height(binary.BigEndian.Uint64(b[81:])),
 	}, nil
 }

@@ -110,7 +110,7 @@ func (c *Chain) mustAdoptLeader() bool {
 		return false // no other node has announced a takeover in this term
 	}
 	// A node that has refused one of the leader's blocks would only fail on it again.
-	return c.synced < c.status.Term && !c.refusing()
+	return c.synced < c.status.Term && !c.hasRejectedBlock()
 }
 
 // followerSyncJob returns the job of adopting the leader's chain up to the takeover block, or nil if that is impossible
@@ -145,7 +145,7 @@ func (c *Chain) commitSyncJob(own Position) *syncJob {
 	for i := range c.certs {
 		r := &c.certs[i]
 		if !c.has(r.Ref) {
-			if !own.Less(Position{r.CTerm, r.Ref}) && !c.lost(r.Ref) {
+			if !own.Less(Position{r.CTerm, r.Ref}) && !c.isLostBlock(r.Ref) {
 				// Adopting the block could cut blocks that this node has acknowledged. A SYNC must lead to a greater
 				// position, so that no vote reports less than an earlier Ack (R11, I4).
 				continue
@@ -193,10 +193,10 @@ func (c *Chain) appliesBefore(a, b *certificate) bool {
 	}
 }
 
-// lost reports whether a committed block is one that this node's disk has lost. Its certificate is accepted even if its
-// term is older than the synced term. The leader of the synced term had the block at its takeover (I9), so the block
-// belongs to the own chain (R25).
-func (c *Chain) lost(committed Ref) bool {
+// isLostBlock reports whether a committed block is one that this node's disk has lost. Its certificate is accepted even
+// if its term is older than the synced term. The leader of the synced term had the block at its takeover (I9), so the
+// block belongs to the own chain (R25).
+func (c *Chain) isLostBlock(committed Ref) bool {
 	return c.promised != nil && committed.Height > c.tip.Height
 }
 
@@ -260,7 +260,7 @@ func (c *Chain) writeSync(j *syncJob, fork block.Height, path []*block.Block) bo
 		c.takeover.writeSeq = c.write(Write{Cut: cutAt(fork, c.tip.Height), Append: path, Synced: &syncedTerm})
 		c.event(Event{Kind: EventSynced, Ref: c.tip, CTerm: syncedTerm})
 		c.command(core.CmdProgress, syncedTerm)
-		// The election core now stores its part of the takeover. tryLead waits for both writes.
+		// The election core now stores its part of the takeover. maybeFinishTakeover waits for both writes.
 		c.command(core.CmdTakeoverWriting, syncedTerm)
 	case jobSync:
 		c.syncRecord(fork, path, syncedTerm)

@@ -107,11 +107,11 @@ func TestUncommittedChainIsNotReadAgain(t *testing.T) {
 				Vote: core.Vote{Kind: core.VoteClosed}, Cfg: cfg,
 			})
 			take := refOf(chain[len(chain)-1])
-			c.LeaderHeartbeat(at(0), "1", 2, encodeHeartbeat(heartbeat{take: take, tip: take.Height}))
+			c.LeaderHeartbeat(at(0), "1", 2, encodeHeartbeat(heartbeat{takeover: take, tip: take.Height}))
 			if r := c.Ready(); len(r.Fetches) > 0 {
-				var blocks []Certified
+				var blocks []CertifiedBlock
 				for _, b := range chain[2:] {
-					blocks = append(blocks, Certified{Block: b})
+					blocks = append(blocks, CertifiedBlock{Block: b})
 				}
 				c.Fetched(at(0), r.Fetches[0].ID, blocks, nil)
 			}
@@ -167,7 +167,7 @@ func TestPositionLess(t *testing.T) {
 
 func TestAttachments(t *testing.T) {
 	rep := Position{SyncedTerm: 1 << 60, Tip: Ref{1<<63 + 5, block.Hash{1, 31: 2}}}
-	hb := heartbeat{take: Ref{7, block.Hash{3}}, commit: Ref{1 << 40, block.Hash{31: 4}}, tip: 1<<63 + 1}
+	hb := heartbeat{takeover: Ref{7, block.Hash{3}}, commit: Ref{1 << 40, block.Hash{31: 4}}, tip: 1<<63 + 1}
 	if got, err := DecodePosition(encodePosition(rep, true)); err != nil || got != rep {
 		t.Errorf("%v became %v (%v)", rep, got, err)
 	}
@@ -287,9 +287,9 @@ func TestAddCertificate(t *testing.T) {
 		for h := range block.Height(4 * maxCerts) {
 			c.addCertificate(cert(Ref{10 + h, block.Hash{byte(h), byte(h >> 8), 1}}, 1), "3")
 		}
-		newest := c.certs[len(c.certs)-1].Ref.Height
-		if len(c.certs) > maxCerts || c.certs[0].Ref.Height != 10 || newest != 10+4*maxCerts-1 {
-			t.Errorf("%d certificates, %d to %d", len(c.certs), c.certs[0].Ref.Height, newest)
+		latest := c.certs[len(c.certs)-1].Ref.Height
+		if len(c.certs) > maxCerts || c.certs[0].Ref.Height != 10 || latest != 10+4*maxCerts-1 {
+			t.Errorf("%d certificates, %d to %d", len(c.certs), c.certs[0].Ref.Height, latest)
 		}
 	})
 }
@@ -371,15 +371,15 @@ func TestFetchedInvalidBlocks(t *testing.T) {
 	zero := block.New(block.Header{}, nil)
 	own := append([]*block.Block{zero}, extend(zero, 1, 2)...) // commit 2
 	good, other := extend(own[2], 1, 3), extend(own[1], 2, 4)
-	all := func(term core.Term, bs ...*block.Block) (out []Certified) {
+	all := func(term core.Term, bs ...*block.Block) (out []CertifiedBlock) {
 		for _, b := range bs {
-			out = append(out, Certified{Block: b, CTerm: term})
+			out = append(out, CertifiedBlock{Block: b, CTerm: term})
 		}
 		return out
 	}
 	for _, tt := range []struct {
 		name  string
-		in    []Certified
+		in    []CertifiedBlock
 		certs int
 		known int // number of known blocks
 	}{
@@ -494,14 +494,14 @@ func TestFailureFromBeforeTheLeaderIsKnown(t *testing.T) {
 	c := follower(t, []*block.Block{genesis}, 0, 1, 2)
 	status := c.status
 	c.Committed(at(0), certificateOf(b, 2))
-	c.Fetched(at(0), c.Ready().Fetches[0].ID, []Certified{{Block: b}}, nil)
+	c.Fetched(at(0), c.Ready().Fetches[0].ID, []CertifiedBlock{{Block: b}}, nil)
 	if r := c.Ready(); len(r.Execs) != 1 {
 		t.Fatalf("%d blocks are executed, want 1", len(r.Execs))
 	}
 
 	status.Term, status.Leader = 3, "1"
 	c.Observe(at(0), status)
-	c.LeaderHeartbeat(at(0), "1", 3, encodeHeartbeat(heartbeat{take: refOf(b), tip: 1}))
+	c.LeaderHeartbeat(at(0), "1", 3, encodeHeartbeat(heartbeat{takeover: refOf(b), tip: 1}))
 	if r := c.Ready(); len(r.Execs) != 0 {
 		t.Fatal("the block is executed twice at the same time")
 	}

@@ -54,17 +54,17 @@ type testNode struct {
 	promised       *replication.Position // promised position after disk corruption
 	blocksAboveTip []*block.Block
 
-	el      *core.Core
-	ch      *replication.Chain
-	queue   []record
-	execs   []*block.Block
-	fetches []replication.Fetch
-	known   map[block.Hash]bool // blocks whose state is known
-	hold    map[string]bool     // fsync, exec and fetch that wait for the script
-	damaged bool                // the executor computes wrong state roots
-	old     bool                // the binary has no code for blocks of version 2
-	window  int
-	keep    int
+	el        *core.Core
+	ch        *replication.Chain
+	queue     []record
+	execs     []*block.Block
+	fetches   []replication.Fetch
+	known     map[block.Hash]bool // blocks whose state is known
+	hold      map[string]bool     // fsync, exec and fetch that wait for the script
+	corrupted bool                // the executor computes wrong state roots
+	old       bool                // the binary has no code for blocks of version 2
+	window    int
+	keep      int
 }
 
 // HashAt implements replication.Reader.
@@ -75,7 +75,7 @@ func (n *testNode) HashAt(h block.Height) (block.Hash, bool) {
 	return n.chain[h].blk.Hash(), true
 }
 
-func (w *testCluster) say(format string, args ...any) {
+func (w *testCluster) printf(format string, args ...any) {
 	fmt.Fprintf(&w.out, "  "+format+"\n", args...)
 }
 
@@ -219,22 +219,22 @@ func (n *testNode) drain() {
 		for _, e := range rd.Events {
 			switch e.Kind {
 			case core.EventLeading:
-				w.say("%s leads term %d", n.id, e.Term)
+				w.printf("%s leads term %d", n.id, e.Term)
 			case core.EventStepDown:
-				w.say("%s steps down (%s)", n.id, w.words(e.Detail))
+				w.printf("%s steps down (%s)", n.id, w.words(e.Detail))
 			default:
 			}
 		}
 		cr := n.ch.Ready()
 		for i := range cr.Writes {
-			w.say("%s writes %s", n.id, w.describe(&cr.Writes[i]))
+			w.printf("%s writes %s", n.id, w.describe(&cr.Writes[i]))
 			n.queue = append(n.queue, record{seq: cr.Writes[i].Seq, w: &cr.Writes[i]})
 		}
 		w.elect = append(w.elect, rd.Messages...)
 		for i := range cr.Messages {
 			m := cr.Messages[i]
 			if !n.ch.Address(n.el.Header(m.To), &m) {
-				w.say("%s drops %v of term %d", n.id, m.Type, m.Term)
+				w.printf("%s drops %v of term %d", n.id, m.Type, m.Term)
 				continue
 			}
 			w.post(m)
@@ -242,11 +242,11 @@ func (n *testNode) drain() {
 		for _, x := range cr.Execs {
 			n.execs = append(n.execs, x.Block)
 			if n.hold["exec"] {
-				w.say("%s executes %s", n.id, w.name(x.Block.Hash()))
+				w.printf("%s executes %s", n.id, w.name(x.Block.Hash()))
 			}
 		}
 		for _, f := range cr.Fetches {
-			w.say("%s fetches from %s the blocks from %d up to %s", n.id, f.Peer, f.From, w.name(f.To.Hash))
+			w.printf("%s fetches from %s the blocks from %d up to %s", n.id, f.Peer, f.From, w.name(f.To.Hash))
 			n.fetches = append(n.fetches, f)
 		}
 		for _, e := range cr.Events {
@@ -259,7 +259,7 @@ func (n *testNode) drain() {
 	case len(n.execs) > 0 && !n.hold["exec"]:
 		n.execute("")
 	case len(n.fetches) > 0 && !n.hold["fetch"]:
-		n.answer(false)
+		n.serveFetch(false)
 	}
 }
 
@@ -267,19 +267,19 @@ func (n *testNode) chainEvent(e replication.Event) {
 	w := n.w
 	switch e.Kind {
 	case replication.EventCommitted:
-		w.say("%s: %s is committed by term %d", n.id, w.name(e.Ref.Hash), e.CTerm)
+		w.printf("%s: %s is committed by term %d", n.id, w.name(e.Ref.Hash), e.CTerm)
 	case replication.EventRepaired:
-		w.say("%s has its promised position again: %s, synced %d", n.id, w.name(e.Ref.Hash), e.CTerm)
+		w.printf("%s has its promised position again: %s, synced %d", n.id, w.name(e.Ref.Hash), e.CTerm)
 	case replication.EventAlarm:
-		w.say("%s ALARM %s", n.id, w.words(e.Detail))
+		w.printf("%s ALARM %s", n.id, w.words(e.Detail))
 	case replication.EventTip:
-		w.say("%s can build on %s", n.id, w.name(e.Ref.Hash))
+		w.printf("%s can build on %s", n.id, w.name(e.Ref.Hash))
 	case replication.EventVoterChainSkipped:
-		w.say("%s takes over without %s, whose blocks do not arrive", n.id, w.name(e.Ref.Hash))
+		w.printf("%s takes over without %s, whose blocks do not arrive", n.id, w.name(e.Ref.Hash))
 	case replication.EventPruned:
-		w.say("%s needs blocks that %s has pruned: its chain begins at %d", n.id, e.Peer, e.Ref.Height)
+		w.printf("%s needs blocks that %s has pruned: its chain begins at %d", n.id, e.Peer, e.Ref.Height)
 	case replication.EventTakeover:
-		w.say("%s completes the takeover of term %d at %s", n.id, e.CTerm, w.name(e.Ref.Hash))
+		w.printf("%s completes the takeover of term %d at %s", n.id, e.CTerm, w.name(e.Ref.Hash))
 	// These events are already visible in the printed write.
 	case replication.EventAppended, replication.EventCut, replication.EventSynced, replication.EventNacked,
 		replication.EventSnapshotInstalled, replication.EventNotReproduced:
@@ -293,7 +293,7 @@ func (w *testCluster) post(m replication.Message) {
 	} else {
 		w.net = append(w.net, m)
 	}
-	w.say("%s%s", w.show(m), lost)
+	w.printf("%s%s", w.show(m), lost)
 }
 
 func link(m replication.Message) string { return string(m.From) + "->" + string(m.To) }
@@ -404,20 +404,20 @@ func (n *testNode) execute(want string) {
 	w := n.w
 	b := n.execs[0]
 	n.execs = n.execs[1:]
-	ok := (b.Header.StateRoot[0] == 1) == n.damaged && want != "bad" || want == "ok"
+	ok := (b.Header.StateRoot[0] == 1) == n.corrupted && want != "bad" || want == "ok"
 	now := w.instant()
 	switch {
 	case !n.known[b.Header.Parent]:
-		w.say("%s lacks the parent's state to execute %s", n.id, w.name(b.Hash()))
+		w.printf("%s lacks the parent's state to execute %s", n.id, w.name(b.Hash()))
 		n.ch.NotExecuted(now, b.Hash())
 	case n.old && b.Header.ChainVersion == "2":
-		w.say("%s has no code for %s", n.id, w.name(b.Hash()))
+		w.printf("%s has no code for %s", n.id, w.name(b.Hash()))
 		n.ch.NotExecuted(now, b.Hash())
 	default:
 		if ok {
 			n.known[b.Hash()] = true
 		} else {
-			w.say("%s cannot reproduce the state root of %s", n.id, w.name(b.Hash()))
+			w.printf("%s cannot reproduce the state root of %s", n.id, w.name(b.Hash()))
 		}
 		n.ch.Executed(now, b.Hash(), ok)
 	}
@@ -435,32 +435,32 @@ func (n *testNode) codeAfter(h block.Hash) (c replication.NextCode) {
 
 var errUnreachable = errors.New("unreachable")
 
-// answer completes the pending fetch with the peer's blocks, or with an error if fail is set.
-func (n *testNode) answer(fail bool) {
+// serveFetch completes the pending fetch with the peer's blocks, or with an error if fail is set.
+func (n *testNode) serveFetch(fail bool) {
 	w := n.w
 	f := n.fetches[0]
 	n.fetches = n.fetches[1:]
 	peer := w.node(string(f.Peer))
 	there, back := string(n.id)+"->"+string(f.Peer), string(f.Peer)+"->"+string(n.id)
-	var out []replication.Certified
+	var out []replication.CertifiedBlock
 	var err error
 	if fail || peer.el == nil || w.cuts[there] || w.cuts[back] {
 		err = errUnreachable
-		w.say("%s gets no answer from %s", n.id, f.Peer)
+		w.printf("%s gets no answer from %s", n.id, f.Peer)
 	} else if base := peer.base(); f.From < base {
 		err = &replication.PrunedError{Base: base}
-		w.say("%s learns that %s has pruned the blocks below %d", n.id, f.Peer, base)
+		w.printf("%s learns that %s has pruned the blocks below %d", n.id, f.Peer, base)
 	} else {
 		var text []string
 		for h := max(f.From, 1); int(h) < len(peer.chain); h++ {
 			s := peer.chain[h]
-			out = append(out, replication.Certified{Block: s.blk, CTerm: s.cterm})
+			out = append(out, replication.CertifiedBlock{Block: s.blk, CTerm: s.cterm})
 			text = append(text, fmt.Sprintf("%s(%d)", w.name(s.blk.Hash()), s.cterm))
 			if s.blk.Hash() == f.To.Hash {
 				break
 			}
 		}
-		w.say("%s gets [%s] from %s", n.id, strings.Join(text, " "), f.Peer)
+		w.printf("%s gets [%s] from %s", n.id, strings.Join(text, " "), f.Peer)
 	}
 	now := w.instant()
 	n.ch.Fetched(now, f.ID, out, err)

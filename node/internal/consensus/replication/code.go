@@ -35,23 +35,23 @@ func (c *Chain) codeAfter(h block.Hash) NextCode {
 	return c.opt.CodeAfter(h)
 }
 
-// endsAt reports whether this node has no code for the blocks on top of a block.
-func (c *Chain) endsAt(h block.Hash) bool {
+// lacksCodeAfter reports whether this node has no code for the blocks on top of a block.
+func (c *Chain) lacksCodeAfter(h block.Hash) bool {
 	return c.codeAfter(h).Missing
 }
 
 // lacksCode reports whether this node has no code for b. The block may well be valid, so the node sends no Nack;
 // otherwise old programs would make every leader drop the first new block and step down. The node's chain ends at the
 // parent, and it acknowledges that (U2).
-func (c *Chain) lacksCode(b *block.Block) bool { return c.endsAt(b.Header.Parent) }
+func (c *Chain) lacksCode(b *block.Block) bool { return c.lacksCodeAfter(b.Header.Parent) }
 
 // atEndOfCode reports whether this node has committed the last block that its program can execute (U3).
-func (c *Chain) atEndOfCode() bool { return c.endsAt(c.commit.Hash) }
+func (c *Chain) atEndOfCode() bool { return c.lacksCodeAfter(c.commit.Hash) }
 
-// hasNext reports whether a follower is known to have the code of the block after the newest commit. An Ack describes
-// only the block after the acknowledged one, so it proves nothing about the present version until the follower has
-// reached the last switch (U9).
-func (c *Chain) hasNext(p *followerProgress) bool {
+// hasNextCode reports whether a follower is known to have the code of the block after the newest commit. An Ack
+// describes only the block after the acknowledged one, so it proves nothing about the present version until the
+// follower has reached the last switch (U9).
+func (c *Chain) hasNextCode(p *followerProgress) bool {
 	return !p.noCode && p.match.Height >= c.codeAfter(c.commit.Hash).Since
 }
 
@@ -66,8 +66,8 @@ func (c *Chain) Outdated(id core.NodeID) bool {
 	return p.noCode && p.match.Height <= c.commit.Height
 }
 
-// atSwitch reports whether the tip is the last block of a version.
-func (c *Chain) atSwitch() bool {
+// atVersionSwitch reports whether the tip is the last block of a version.
+func (c *Chain) atVersionSwitch() bool {
 	since := c.codeAfter(c.tip.Hash).Since
 	return since > 0 && since == c.tip.Height
 }
@@ -88,7 +88,7 @@ func (c *Chain) MayActivate(e Election) bool {
 	if !c.beforeActivation() || c.votersWithCode() < c.status.DurableCfg.Majority() {
 		return false
 	}
-	return !c.AwaitsVoters() || !c.votesMove(e)
+	return !c.AwaitsVoters() || !c.votersChanging(e)
 }
 
 // AwaitsVoters implements core.Hook. It reports whether the first block of a version waits for more voters with its
@@ -106,12 +106,12 @@ func (c *Chain) AwaitsVoters() bool {
 }
 
 // beforeActivation reports whether this node leads, and its tip is the committed last block of a version.
-func (c *Chain) beforeActivation() bool { return c.leading && c.atSwitch() && c.commit == c.tip }
+func (c *Chain) beforeActivation() bool { return c.leading && c.atVersionSwitch() && c.commit == c.tip }
 
 // votersWithCode counts the voters that are known to have the tip and the code of the next block.
 func (c *Chain) votersWithCode() (have int) {
 	for _, id := range c.status.DurableCfg.Voters() {
-		selfWithCode := id == c.opt.ID && !c.endsAt(c.tip.Hash)
+		selfWithCode := id == c.opt.ID && !c.lacksCodeAfter(c.tip.Hash)
 		if selfWithCode || c.TransferReady(id) {
 			have++
 		}
@@ -119,8 +119,8 @@ func (c *Chain) votersWithCode() (have int) {
 	return have
 }
 
-// votesMove reports whether the set of voters is about to change.
-func (c *Chain) votesMove(e Election) bool {
+// votersChanging reports whether the set of voters is about to change.
+func (c *Chain) votersChanging(e Election) bool {
 	if c.status.Cfg.Version != c.status.DurableCfg.Version {
 		return true // a change is being written
 	}

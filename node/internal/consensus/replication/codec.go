@@ -17,11 +17,11 @@ import (
 var ErrMalformed = boundedmsgpack.ErrMalformed
 
 const (
-	codecVersion = 1
-	prunedAnswer = 2  // in place of the version: the answer holds the lowest height with blocks
-	messageLen   = 17 // number of fields of a message
-	maxIDBytes   = 64
-	headBytes    = 384 // upper bound of a message without its block and its signatures
+	codecVersion   = 1
+	prunedResponse = 2  // in place of the version: the answer holds the lowest height with blocks
+	messageLen     = 17 // number of fields of a message
+	maxIDBytes     = 64
+	headBytes      = 384 // upper bound of a message without its block and its signatures
 )
 
 // EncodeMessage encodes a message as a msgpack array of fixed length. A block is encoded as in package block.
@@ -143,7 +143,7 @@ func DecodeMessage(b []byte) (Message, error) {
 }
 
 // EncodeCertified encodes the answer to a Fetch.
-func EncodeCertified(blocks []Certified) ([]byte, error) {
+func EncodeCertified(blocks []CertifiedBlock) ([]byte, error) {
 	var buf bytes.Buffer
 	e := msgpack.NewEncoder(&buf)
 	err := errors.Join(e.EncodeArrayLen(2), e.EncodeUint(codecVersion), e.EncodeArrayLen(3*len(blocks)))
@@ -162,18 +162,18 @@ func EncodePruned(p *PrunedError) ([]byte, error) {
 	var buf bytes.Buffer
 	e := msgpack.NewEncoder(&buf)
 	e.UseCompactInts(true)
-	if err := errors.Join(e.EncodeArrayLen(2), e.EncodeUint(prunedAnswer), e.EncodeUint(uint64(p.Base))); err != nil {
+	if err := errors.Join(e.EncodeArrayLen(2), e.EncodeUint(prunedResponse), e.EncodeUint(uint64(p.Base))); err != nil {
 		return nil, fmt.Errorf("encode response: %w", err)
 	}
 	return buf.Bytes(), nil
 }
 
 // DecodeCertified decodes the answer to a Fetch. It returns the answer of EncodePruned as a *PrunedError.
-func DecodeCertified(b []byte) ([]Certified, error) {
+func DecodeCertified(b []byte) ([]CertifiedBlock, error) {
 	d := newDecoder(b)
 	d.Fields(2)
 	switch v := d.Uint(); {
-	case d.Err() == nil && v == prunedAnswer:
+	case d.Err() == nil && v == prunedResponse:
 		p := &PrunedError{Base: block.Height(d.Uint())}
 		if err := d.End(); err != nil {
 			return nil, err
@@ -186,9 +186,9 @@ func DecodeCertified(b []byte) ([]Certified, error) {
 	if n%3 != 0 {
 		d.Fail("list has an invalid length of %d", n)
 	}
-	var out []Certified
+	var out []CertifiedBlock
 	for i := 0; i < n/3 && d.Err() == nil; i++ {
-		c := Certified{CTerm: core.Term(d.Uint())}
+		c := CertifiedBlock{CTerm: core.Term(d.Uint())}
 		d.Fixed(c.Signature[:])
 		c.Block = d.block()
 		if c.Block == nil {

@@ -119,7 +119,7 @@ func FuzzDecodeMessage(f *testing.F) {
 
 func FuzzDecodeCertified(f *testing.F) {
 	one := sampleBlock(1, block.Hash{9})
-	b, err := EncodeCertified([]Certified{{one, 4, block.Signature{1}}, {Block: sampleBlock(2, one.Hash())}})
+	b, err := EncodeCertified([]CertifiedBlock{{one, 4, block.Signature{1}}, {Block: sampleBlock(2, one.Hash())}})
 	if err != nil {
 		f.Fatal(err)
 	}

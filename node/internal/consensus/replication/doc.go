@@ -22,7 +22,7 @@
 //   - A position is (synced term, height), not the term and index of the last entry. The synced term is the term of the
 //     last leader whose chain the node has adopted. The adoption is one atomic write, called SYNC (chainsync.go).
 //   - A follower acknowledges only after its SYNC to the leader's term. So the leader can commit inherited blocks by
-//     counting acknowledgements, without an entry of its own term (tryCommit in leader.go).
+//     counting acknowledgements, without an entry of its own term (maybeCommit in leader.go).
 //   - A block is executed before it is appended, not after its commit. A follower that gets another state root refuses
 //     the block (follower.go).
 //   - A commit travels as a certificate (term, height, hash) that any node can pass on. A node that lacks blocks
@@ -30,7 +30,7 @@
 //   - The members are not entries of the log. The election core keeps them, and asks [Chain.MayReconfigure] before each
 //     change.
 //
-// Read [Position] first, then takeover.go, ack in follower.go, and tryCommit.
+// Read [Position] first, then takeover.go, ack in follower.go, and maybeCommit.
 //
 // # Leader and follower
 //

@@ -17,7 +17,7 @@ func (c *Chain) fetch(j *syncJob) {
 	if j.kind == jobRepair {
 		wait = c.opt.MinElection // it is not urgent, and may last until another node is back
 	}
-	if (j.kind == jobSync || j.kind == jobCommit) && c.waitsForSnapshot() {
+	if (j.kind == jobSync || j.kind == jobCommit) && c.isAwaitingSnapshot() {
 		return // the snapshot will make the blocks unnecessary
 	}
 	if c.fetching != 0 {
@@ -49,7 +49,7 @@ func (c *Chain) fetch(j *syncJob) {
 	// The request begins above the commit, because any uncommitted block of the own chain may be on another fork.
 	c.out.Fetches = append(c.out.Fetches, Fetch{
 		ID: c.fetchID, Peer: c.fetchPeer, From: c.commit.Height + 1, To: j.target,
-		Within: c.backedOff(4 * c.opt.MinElection),
+		Within: c.withBackoff(4 * c.opt.MinElection),
 	})
 }
 
@@ -71,18 +71,18 @@ func (c *Chain) pickPeer(from []core.NodeID) core.NodeID {
 
 // Fetched reports the answer to a Fetch: blocks of the peer's chain from the requested height, in ascending order, or
 // an error. A *PrunedError means that the peer has pruned them. The driver has only decoded the blocks.
-func (c *Chain) Fetched(now core.Instant, id uint64, blocks []Certified, err error) {
+func (c *Chain) Fetched(now core.Instant, id uint64, blocks []CertifiedBlock, err error) {
 	c.now = now
 	if id != c.fetching {
 		return
 	}
 	c.fetching = 0
-	news := c.keepFetched(blocks)
+	news := c.cacheFetched(blocks)
 	// A peer that has pruned the next block cannot help. The driver may fetch a snapshot instead.
 	if gone := (*PrunedError)(nil); errors.As(err, &gone) && c.commit.Height+1 < gone.Base {
 		c.event(Event{Kind: EventPruned, Ref: Ref{Height: gone.Base}, Peer: c.fetchPeer})
 		if t := c.takeover; t != nil && t.writeSeq == 0 {
-			c.giveUp(reasonPruned) // a leader cannot install a snapshot, and another node may be able to lead
+			c.abortTakeover(reasonPruned) // a leader cannot install a snapshot, and another node may be able to lead
 		}
 	}
 	if err != nil || !news {
@@ -100,9 +100,9 @@ func (c *Chain) Fetched(now core.Instant, id uint64, blocks []Certified, err err
 	c.scheduleSync()
 }
 
-// keepFetched caches the blocks of an answer as far as they form a chain, and records their certificates. It reports
+// cacheFetched caches the blocks of an answer as far as they form a chain, and records their certificates. It reports
 // whether any block or certificate was new.
-func (c *Chain) keepFetched(blocks []Certified) bool {
+func (c *Chain) cacheFetched(blocks []CertifiedBlock) bool {
 	news := false
 	// Consecutive blocks with certificates of one term form a run, which needs only one SYNC. A run also ends where the
 	// code version changes, so that a node without the next version can commit the blocks before it.
@@ -128,7 +128,7 @@ func (c *Chain) keepFetched(blocks []Certified) bool {
 		}
 		if !c.has(parent) && c.bodies[parent.Hash] == nil {
 			news = true
-			c.keepBody(b.Block)
+			c.cacheBody(b.Block)
 		}
 		switch {
 		case b.CTerm == 0:

@@ -14,7 +14,7 @@ func (c *Chain) Step(now core.Instant, m Message) {
 	c.now = now
 	switch m.Type {
 	case MsgProp:
-		c.stepProp(m)
+		c.stepProposal(m)
 	case MsgAck:
 		c.stepAck(m)
 	case MsgNack:
@@ -36,7 +36,7 @@ func (c *Chain) Committed(now core.Instant, m Message) {
 		c.scheduleSync()
 		c.ack()
 	}
-	c.noteSubscriber(m)
+	c.recordSubscriber(m)
 }
 
 // execTip returns the last block that is appended or under execution.
@@ -48,13 +48,13 @@ func (c *Chain) execTip() Ref {
 	return c.tip
 }
 
-// stepProp handles a proposal of the present leader. The block is appended if the own chain is synced to this term, the
-// block's parent is the tip, and its execution gives its state root (R8). stepProp only starts the execution; advance
-// appends the block.
+// stepProposal handles a proposal of the present leader. The block is appended if the own chain is synced to this term,
+// the block's parent is the tip, and its execution gives its state root (R8). stepProposal only starts the execution;
+// advance appends the block.
 //
 // Unlike Raft's AppendEntries, a proposal never cuts the follower's chain. A synced chain is a prefix of the leader's,
 // so there can be no conflict.
-func (c *Chain) stepProp(m Message) {
+func (c *Chain) stepProposal(m Message) {
 	b := m.Block
 	if b == nil || c.status.Role == core.RoleLeader {
 		return
@@ -76,8 +76,8 @@ func (c *Chain) stepProp(m Message) {
 		c.scheduleSync()
 		return
 	}
-	c.keepBody(b)
-	if c.synced != c.status.Term || c.refusing() {
+	c.cacheBody(b)
+	if c.synced != c.status.Term || c.hasRejectedBlock() {
 		// The own chain may still differ from the leader's, or this node has refused an earlier block. The block stays
 		// in the cache, where a SYNC finds it without a fetch.
 		c.scheduleSync()
@@ -89,7 +89,7 @@ func (c *Chain) stepProp(m Message) {
 		c.requestExecution(b)
 		c.advance()
 	case ref.Height > tip.Height+1:
-		c.askResend(m.From) // the blocks in between were lost
+		c.requestResend(m.From) // the blocks in between were lost
 	}
 	c.scheduleSync()
 }
@@ -101,18 +101,18 @@ func (c *Chain) stepProbe(m Message) {
 		// All blocks have arrived. Their execution or their fsync is still running.
 	case c.atEndOfCode():
 		// This program could not execute the missing blocks.
-	case c.nacked == c.status.Term && !c.refusing():
+	case c.nacked == c.status.Term && !c.hasRejectedBlock():
 		// This node refused a block and then restarted. It needs the block to refuse it again, and asks with a Nack
 		// because it may send no more Acks in this term.
 		c.send(m.From, Message{Type: MsgNack, Resend: true})
 	default:
-		c.askResend(m.From)
+		c.requestResend(m.From)
 	}
 }
 
-// askResend asks the leader for the blocks above the durable chain, because some of them are lost. If it cannot ask
+// requestResend asks the leader for the blocks above the durable chain, because some of them are lost. If it cannot ask
 // now, the next gap or probe calls it again.
-func (c *Chain) askResend(leader core.NodeID) {
+func (c *Chain) requestResend(leader core.NodeID) {
 	// The request is an Ack, and the leader counts it as one. So the conditions that ack explains apply here too.
 	if c.durable.SyncedTerm != c.status.Term || c.nacked == c.status.Term {
 		return
@@ -123,13 +123,13 @@ func (c *Chain) askResend(leader core.NodeID) {
 	if c.fetching != 0 {
 		return // the running fetch may bring the blocks
 	}
-	if c.now.SinceMin(c.resendAskedAt) < c.opt.MinElection/8 {
+	if c.now.SinceMin(c.resendRequestedAt) < c.opt.MinElection/8 {
 		return // every proposal behind a gap leads here, and one request is enough
 	}
-	c.resendAskedAt = c.now
+	c.resendRequestedAt = c.now
 	// Proposals are now expected, so commitSyncJob must not fetch the same blocks over the same link.
 	c.lastProposalAt = c.now
-	c.send(leader, Message{Type: MsgAck, Ref: c.durable.Tip, NoCode: c.endsAt(c.durable.Tip.Hash), Resend: true})
+	c.send(leader, Message{Type: MsgAck, Ref: c.durable.Tip, NoCode: c.lacksCodeAfter(c.durable.Tip.Hash), Resend: true})
 }
 
 // ProposalArriving reports that a long message of the leader has begun to arrive. A heartbeat may overtake that message
@@ -175,7 +175,7 @@ func (c *Chain) NotExecuted(now core.Instant, hash block.Hash) {
 //
 // Execution runs on another goroutine. Meanwhile this node may have voted in a higher term or adopted another chain,
 // and an append would then put the old leader's block on a chain that claims to be the new leader's. So advance checks
-// the conditions of stepProp again, in the same step as the append (R1, R8).
+// the conditions of stepProposal again, in the same step as the append (R1, R8).
 func (c *Chain) advance() {
 	for len(c.executing) > 0 {
 		b := c.executing[0]
@@ -220,7 +220,7 @@ func (c *Chain) advance() {
 // finds it again when its execution fails once more.
 func (c *Chain) nack(ref Ref) {
 	if c.nacked == c.status.Term {
-		if !c.refusing() {
+		if !c.hasRejectedBlock() {
 			// The term is durable from before a restart, so the Nack can leave at once.
 			c.nackRef = ref
 			c.sendNack()
@@ -233,9 +233,9 @@ func (c *Chain) nack(ref Ref) {
 	c.event(Event{Kind: EventNacked, Ref: ref, Peer: c.status.Leader})
 }
 
-// refusing reports whether this node has refused a block in this term, and still has the reference of that block. After
-// a restart it has only the term.
-func (c *Chain) refusing() bool {
+// hasRejectedBlock reports whether this node has refused a block in this term, and still has the reference of that
+// block. After a restart it has only the term.
+func (c *Chain) hasRejectedBlock() bool {
 	return c.nacked == c.status.Term && (c.nackRef != (Ref{}) || c.nackPending())
 }
 
@@ -270,7 +270,7 @@ func (c *Chain) nackPending() bool {
 // covers all blocks up to its height.
 //
 // An Ack of height h in term T is a promise: every later vote of this node reports a position of at least (T, h). The
-// commit rule rests on that promise, see tryCommit (R8, I4).
+// commit rule rests on that promise, see maybeCommit (R8, I4).
 func (c *Chain) ack() {
 	if c.status.Role == core.RoleLeader {
 		return // ackedBy reads the leader's durable chain directly
@@ -305,5 +305,5 @@ func (c *Chain) ack() {
 	c.acked = c.durable
 	c.ackAt = c.now
 	c.ackDue = false
-	c.sendInTerm(to, term, Message{Type: MsgAck, Ref: c.durable.Tip, NoCode: c.endsAt(c.durable.Tip.Hash)})
+	c.sendInTerm(to, term, Message{Type: MsgAck, Ref: c.durable.Tip, NoCode: c.lacksCodeAfter(c.durable.Tip.Hash)})
 }

@@ -26,7 +26,7 @@ func TestGoldenMessages(t *testing.T) {
 		}
 	}
 	one := sampleBlock(1, block.Hash{9})
-	certified, err := EncodeCertified([]Certified{{one, 4, block.Signature{1}}, {Block: sampleBlock(2, one.Hash())}})
+	certified, err := EncodeCertified([]CertifiedBlock{{one, 4, block.Signature{1}}, {Block: sampleBlock(2, one.Hash())}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -54,7 +54,7 @@ func (c *Chain) InstallSnapshot(now core.Instant, b *block.Block, cterm core.Ter
 		c.scheduleSync()
 		return fmt.Errorf("install snapshot of block %v (the local commit is %v): %w", ref, c.commit, ErrNotNewer)
 	}
-	if !c.newer(Position{cterm, ref}) {
+	if !c.isNewerPosition(Position{cterm, ref}) {
 		// The install replaces the local tip. A later vote must not report less than this node has acknowledged (I4).
 		return fmt.Errorf("install snapshot (term %d, block %v) over the local chain (term %d, block %v): %w",
 			cterm, ref, c.synced, c.tip, ErrNotNewer)
@@ -66,9 +66,9 @@ func (c *Chain) InstallSnapshot(now core.Instant, b *block.Block, cterm core.Ter
 	return nil
 }
 
-// newer reports whether r is greater than the own position, both in memory and on disk. If the disk has lost
+// isNewerPosition reports whether r is greater than the own position, both in memory and on disk. If the disk has lost
 // acknowledged blocks, r must also reach the position that included them (R25).
-func (c *Chain) newer(r Position) bool {
+func (c *Chain) isNewerPosition(r Position) bool {
 	return Position{c.synced, c.tip}.Less(r) && c.durable.Less(r) && (c.promised == nil || !r.Less(*c.promised))
 }
 
@@ -120,7 +120,7 @@ func (c *Chain) forgetUpTo(h block.Height) {
 	c.certs = slices.DeleteFunc(c.certs, func(k certificate) bool { return k.Ref.Height <= h })
 	for hash, b := range c.bodies {
 		if b.Header.Height <= h {
-			c.forgetBody(hash)
+			c.evictBody(hash)
 		}
 	}
 }
@@ -136,9 +136,9 @@ func (c *Chain) PauseFetch(now core.Instant, on bool) {
 	}
 }
 
-// waitsForSnapshot reports whether fetching blocks is unnecessary: a snapshot is being fetched, and the leader commits
-// without this node.
-func (c *Chain) waitsForSnapshot() bool {
+// isAwaitingSnapshot reports whether fetching blocks is unnecessary: a snapshot is being fetched, and the leader
+// commits without this node.
+func (c *Chain) isAwaitingSnapshot() bool {
 	return c.snapshotPending && c.takeover == nil && c.now.SinceMin(c.leaderProgressAt) < c.opt.MinElection
 }
 

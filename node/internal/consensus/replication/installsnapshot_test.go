@@ -160,7 +160,7 @@ func TestPauseFetch(t *testing.T) {
 
 // An event is emitted if a peer has pruned the blocks just above this node's commit. Any other "pruned" response is an
 // ordinary failure.
-func TestPrunedAnswer(t *testing.T) {
+func TestPrunedResponse(t *testing.T) {
 	zero := block.New(block.Header{}, nil)
 	own := append([]*block.Block{zero}, extend(zero, 1, 2)...)
 	for base, want := range map[block.Height]bool{3: false, 4: true} {

@@ -9,7 +9,7 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// This file has the leader after its takeover: it proposes blocks, counts acknowledgements and commits. tryCommit has
+// This file has the leader after its takeover: it proposes blocks, counts acknowledgements and commits. maybeCommit has
 // the commit rule, and the argument why it is safe.
 
 // Propose appends a block that this leader has built on its tip, and sends it to the followers at once, in parallel
@@ -157,7 +157,7 @@ func (c *Chain) stepAck(m Message) {
 		p.resentFor = 0
 	}
 	p.next = max(p.next, p.match.Height+1)
-	c.tryCommit()
+	c.maybeCommit()
 	if m.Resend {
 		c.resend(m.From, p)
 	}
@@ -176,8 +176,8 @@ func (c *Chain) resend(id core.NodeID, p *followerProgress) {
 	p.resentFor = TransferTime(size)
 }
 
-// tryCommit applies the commit rule: a height is committed when it is at or above the takeover block, and a majority of
-// the voters has acknowledged it in this term (R10).
+// maybeCommit applies the commit rule: a height is committed when it is at or above the takeover block, and a majority
+// of the voters has acknowledged it in this term (R10).
 //
 // The rule is safe because no later leader can miss such a block. Suppose that height h is committed in term T.
 //
@@ -195,7 +195,7 @@ func (c *Chain) resend(id core.NodeID, p *followerProgress) {
 // different chain of a newer term would then win the next takeover. This is figure 8 of the Raft paper. Raft's answer
 // is to count replicas only for an entry of the current term, so a new leader appends an empty entry. Here the synced
 // term does the work of that entry, and a new leader commits the blocks that it has inherited without adding one.
-func (c *Chain) tryCommit() {
+func (c *Chain) maybeCommit() {
 	h, ok := c.majorityAcked()
 	if !ok {
 		return
@@ -349,31 +349,32 @@ func (c *Chain) stepNack(m Message) {
 			return
 		}
 	}
-	if h <= c.keptHeight() {
+	if h <= c.truncationFloor() {
 		// The block is committed, or it came with the takeover and an earlier leader may have committed it.
 		c.alarm("a majority cannot reproduce block %d, but the block was inherited from an earlier leader and "+
 			"cannot be dropped", h)
 		c.stepDown(reasonNacked)
 		return
 	}
-	c.cutAndStepDown(h-1, reasonNacked)
+	c.truncateAndStepDown(h-1, reasonNacked)
 }
 
-// keptHeight returns the height below which this leader may never cut its chain. It has committed the blocks up to
+// truncationFloor returns the height below which this leader may never cut its chain. It has committed the blocks up to
 // there, or they came with the takeover and an earlier leader may have committed them.
-func (c *Chain) keptHeight() block.Height { return max(c.takeoverBlock.Height, c.commit.Height) }
+func (c *Chain) truncationFloor() block.Height { return max(c.takeoverBlock.Height, c.commit.Height) }
 
-// cutAndStepDown drops the blocks above a height, which must be at least keptHeight, and ends the leadership (R13).
+// truncateAndStepDown drops the blocks above a height, which must be at least truncationFloor, and ends the leadership
+// (R13).
 //
 // No commit rests on this node's copies of these blocks. This leader has proposed them, and only it counts the
 // acknowledgements of this term, so they are not committed in this term. A later leader may still find them on another
 // node and commit them, but it counts this node only after a new SYNC.
-func (c *Chain) cutAndStepDown(to block.Height, why string) {
+func (c *Chain) truncateAndStepDown(to block.Height, reason string) {
 	c.write(Write{Cut: &to})
 	// Two different blocks must never have the same term and height, so a leader that has cut its chain proposes and
 	// commits no more in this term (R9). The step-down alone would take effect only at the end of the step.
 	c.leading = false
-	c.stepDown(why)
+	c.stepDown(reason)
 }
 
 const reasonNacked = "too many voters cannot reproduce this leader's block"
@@ -381,7 +382,7 @@ const reasonNacked = "too many voters cannot reproduce this leader's block"
 // stepDown asks the election core to end this node's leadership, and not to campaign for some election timeouts. Their
 // number doubles after each failure. Otherwise a node that can never complete a takeover or a commit would win every
 // election against healthy nodes that campaign later (R6).
-func (c *Chain) stepDown(why string) {
+func (c *Chain) stepDown(reason string) {
 	n := 2
 	for range c.status.Backoff {
 		if time.Duration(4*n)*c.opt.MinElection > maxBackoff {
@@ -389,27 +390,27 @@ func (c *Chain) stepDown(why string) {
 		}
 		n *= 2
 	}
-	c.cmds = append(c.cmds, core.Command{Kind: core.CmdStepDown, Term: c.status.Term, StayOut: n, Reason: why})
+	c.cmds = append(c.cmds, core.Command{Kind: core.CmdStepDown, Term: c.status.Term, Holdoff: n, Reason: reason})
 }
 
-// backedOff returns the time limit d, doubled for each failure since the last commit, and at most maxBackoff. With
+// withBackoff returns the time limit d, doubled for each failure since the last commit, and at most maxBackoff. With
 // fixed limits, a cluster whose disks or links are slower than the limits would replace its leaders for ever (R6).
-func (c *Chain) backedOff(d time.Duration) time.Duration {
+func (c *Chain) withBackoff(d time.Duration) time.Duration {
 	for range min(c.status.Backoff, 10) {
 		d = min(2*d, maxBackoff)
 	}
 	return d
 }
 
-// NoCommitInTime is the reason with which a leader steps down when a majority does not acknowledge its blocks.
-const NoCommitInTime = "no commit in time"
+// ReasonCommitTimeout is the reason with which a leader steps down when a majority does not acknowledge its blocks.
+const ReasonCommitTimeout = "no commit in time"
 
 // tickLeader runs the leader's watchdog, and probes the followers whose acknowledgements are overdue.
 //
 // Heartbeats use another connection than blocks, and do not wait for the disk. So a leader can keep its followers from
 // campaigning although it cannot commit anything. The watchdog makes such a leader step down (R19).
 func (c *Chain) tickLeader() {
-	limit := c.backedOff(4 * c.opt.MinElection)
+	limit := c.withBackoff(4 * c.opt.MinElection)
 	stuck := ""
 	// A large block gets the time that it needs on a slow link.
 	var transfer time.Duration
@@ -417,15 +418,15 @@ func (c *Chain) tickLeader() {
 		transfer = TransferTime(b.Size())
 	}
 	if c.tip.Height > c.commit.Height && c.now.SinceMax(c.lastCommit) > limit+transfer {
-		stuck = NoCommitInTime
+		stuck = ReasonCommitTimeout
 	}
 	if len(c.writes) > 0 && c.now.SinceMax(c.writes[0].at) > limit {
 		stuck = "local disk write is stalled"
 	}
 	// A follower has refused a block, and the voters that could outvote it are silent. If this leader kept its blocks,
 	// every later takeover would inherit them, and could neither commit nor drop them (R13).
-	if stuck == NoCommitInTime && len(c.nacks) > 0 && c.tip.Height > c.keptHeight() {
-		c.cutAndStepDown(c.keptHeight(), stuck)
+	if stuck == ReasonCommitTimeout && len(c.nacks) > 0 && c.tip.Height > c.truncationFloor() {
+		c.truncateAndStepDown(c.truncationFloor(), stuck)
 		return
 	}
 	if stuck != "" {

@@ -78,7 +78,7 @@ func (c *Chain) write(w Write) uint64 {
 	c.seq++
 	w.Seq = c.seq
 	if w.Cut != nil {
-		c.cutTo(*w.Cut)
+		c.truncateTo(*w.Cut)
 	}
 	fork := c.tip.Height
 	for _, b := range w.Append {
@@ -87,7 +87,7 @@ func (c *Chain) write(w Write) uint64 {
 		c.recent = append(c.recent, entry{b.Hash(), b})
 		c.bytes += b.Size()
 		c.tip = Ref{b.Header.Height, b.Hash()}
-		c.forgetBody(b.Hash())
+		c.evictBody(b.Hash())
 	}
 	if w.Synced != nil {
 		invariant(*w.Synced >= c.synced, "I4: synced would fall from %d to %d", c.synced, *w.Synced)
@@ -102,9 +102,9 @@ func (c *Chain) write(w Write) uint64 {
 	return c.seq
 }
 
-// cutTo drops the blocks above h from the chain in memory. They move to the cache, because a later SYNC may need them
-// again.
-func (c *Chain) cutTo(h block.Height) {
+// truncateTo drops the blocks above h from the chain in memory. They move to the cache, because a later SYNC may need
+// them again.
+func (c *Chain) truncateTo(h block.Height) {
 	if h >= c.tip.Height {
 		return
 	}
@@ -116,7 +116,7 @@ func (c *Chain) cutTo(h block.Height) {
 		c.recent = c.recent[:len(c.recent)-1]
 		c.bytes -= e.size()
 		if e.blk != nil {
-			c.keepBody(e.blk)
+			c.cacheBody(e.blk)
 		}
 	}
 	c.base = min(c.base, h)
@@ -147,9 +147,9 @@ func (c *Chain) Durable(now core.Instant, seq uint64) {
 	if c.nackDue {
 		c.sendNack()
 	}
-	c.tryLead()
+	c.maybeFinishTakeover()
 	if c.leading {
-		c.tryCommit()
+		c.maybeCommit()
 	}
 	c.ack()
 	c.trim()
@@ -202,9 +202,9 @@ func (c *Chain) trim() {
 	}
 }
 
-// keepBody caches a block that is not in the own chain. A full cache is simply emptied, because its blocks can be
+// cacheBody caches a block that is not in the own chain. A full cache is simply emptied, because its blocks can be
 // fetched again.
-func (c *Chain) keepBody(b *block.Block) {
+func (c *Chain) cacheBody(b *block.Block) {
 	if b.Header.Height <= c.commit.Height {
 		return
 	}
@@ -219,7 +219,7 @@ func (c *Chain) keepBody(b *block.Block) {
 	c.bodyBytes += b.Size()
 }
 
-func (c *Chain) forgetBody(h block.Hash) {
+func (c *Chain) evictBody(h block.Hash) {
 	if b, ok := c.bodies[h]; ok {
 		c.bodyBytes -= b.Size()
 		delete(c.bodies, h)

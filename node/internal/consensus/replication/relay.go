@@ -24,12 +24,12 @@ type certificate struct {
 
 // subscriber is a member that asked this node for certificates.
 type subscriber struct {
-	askedAt core.Instant
-	height  block.Height // of the newest certificate that it sent or was sent
+	requestedAt core.Instant
+	height      block.Height // of the newest certificate that it sent or was sent
 }
 
-// askMembers asks all members for certificates, twice in each election timeout, while no heartbeats arrive.
-func (c *Chain) askMembers() {
+// requestCertificates asks all members for certificates, twice in each election timeout, while no heartbeats arrive.
+func (c *Chain) requestCertificates() {
 	half := c.opt.MinElection / 2
 	if c.status.Role == core.RoleLeader {
 		return
@@ -37,10 +37,10 @@ func (c *Chain) askMembers() {
 	if c.now.SinceMin(c.lastHeartbeatAt) < 3*half {
 		return // an ordinary failover is over within this time, and needs no relay
 	}
-	if c.now.SinceMin(c.certificatesAskedAt) < half {
+	if c.now.SinceMin(c.certificatesRequestedAt) < half {
 		return
 	}
-	c.certificatesAskedAt = c.now
+	c.certificatesRequestedAt = c.now
 	for _, m := range c.status.Cfg.Members {
 		if m.ID != c.opt.ID {
 			c.send(m.ID, Message{Type: MsgCommitted, Ref: c.commit, CTerm: c.commitTerm, Resend: true})
@@ -48,8 +48,8 @@ func (c *Chain) askMembers() {
 	}
 }
 
-// noteSubscriber records which certificate the sender of a message has, and whether it asks for later ones.
-func (c *Chain) noteSubscriber(m Message) {
+// recordSubscriber records which certificate the sender of a message has, and whether it asks for later ones.
+func (c *Chain) recordSubscriber(m Message) {
 	s := c.subscribers[m.From]
 	if !m.Resend {
 		if s != nil {
@@ -60,7 +60,7 @@ func (c *Chain) noteSubscriber(m Message) {
 	if _, ok := c.status.Cfg.Member(m.From); !ok {
 		return
 	}
-	c.subscribers[m.From] = &subscriber{askedAt: c.now, height: m.Ref.Height}
+	c.subscribers[m.From] = &subscriber{requestedAt: c.now, height: m.Ref.Height}
 	c.sendToSubscribers()
 }
 
@@ -78,7 +78,7 @@ func (c *Chain) sendToSubscribers() {
 	}
 	for _, id := range slices.Sorted(maps.Keys(c.subscribers)) {
 		s := c.subscribers[id]
-		if c.now.SinceMin(s.askedAt) >= 2*c.opt.MinElection {
+		if c.now.SinceMin(s.requestedAt) >= 2*c.opt.MinElection {
 			delete(c.subscribers, id)
 		} else if s.height < c.commit.Height {
 			c.send(id, Message{

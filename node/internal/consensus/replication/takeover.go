@@ -13,12 +13,12 @@ import "github.com/baton-ha/baton/raftify/core"
 //  3. It fetches and executes the blocks of that position. One atomic write, the SYNC, then makes them its own chain
 //     and sets its synced term to the new term (jobTakeover in chainsync.go).
 //  4. The election core labels its configuration with the new term. When both writes are durable, the winner leads and
-//     may propose. Its tip is the takeover block of the term (tryLead).
+//     may propose. Its tip is the takeover block of the term (maybeFinishTakeover).
 //  5. Heartbeats announce the takeover block. Each follower adopts the chain up to it with a SYNC of its own, and
 //     acknowledges. The acknowledgements of a majority commit the takeover block and all blocks before it.
 //
 // An earlier leader may have committed any of the adopted blocks without announcing it, so the winner keeps them all.
-// The comment of tryCommit shows why no committed block can be missing. A takeover that fails after step 3 does no
+// The comment of maybeCommit shows why no committed block can be missing. A takeover that fails after step 3 does no
 // harm: the chain that it leaves behind, synced to the new term, has all blocks that earlier terms committed.
 
 // receivedVote is a vote for this node.
@@ -76,7 +76,7 @@ func (c *Chain) Elected(now core.Instant, term core.Term, reports []core.Report)
 		if err != nil {
 			// The unreadable position may be the only one of this majority that has a committed block (I5).
 			c.alarm("the vote from %s contains an invalid chain position: %v", r.From, err)
-			c.giveUp("a voter reported an invalid chain position")
+			c.abortTakeover("a voter reported an invalid chain position")
 			return
 		}
 		c.votes = append(c.votes, receivedVote{r.From, rep, lost})
@@ -104,14 +104,14 @@ func (c *Chain) chooseBestChain() {
 	t := c.takeover
 	t.progressAt = c.now
 	ignored := map[Ref]bool{}
-	usable, available := c.greatestPosition(ignored)
+	usable, available := c.maxPosition(ignored)
 	// Fall back to the next lower position while the best one cannot be fetched and a majority remains without it.
 	for !available && usable > 0 && c.votesWithout(ignored, c.best.Tip) >= c.status.Cfg.Majority() {
 		ignored[c.best.Tip] = true
 		if t.unfetchable[c.best.Tip] {
 			c.event(Event{Kind: EventVoterChainSkipped, Ref: c.best.Tip})
 		}
-		usable, available = c.greatestPosition(ignored)
+		usable, available = c.maxPosition(ignored)
 	}
 	t.incomplete = !available && usable > 0
 	switch {
@@ -132,13 +132,13 @@ func (c *Chain) chooseBestChain() {
 		c.command(core.CmdMoreVotes, t.term)
 	default:
 		// All voters have voted, and every majority has a block that cannot be reproduced here. Another node must lead.
-		c.giveUp(reasonNotReproducible)
+		c.abortTakeover(reasonNotReproducible)
 	}
 }
 
-// greatestPosition sets c.best to the greatest position among the usable votes, and c.sources to the voters that have
+// maxPosition sets c.best to the greatest position among the usable votes, and c.sources to the voters that have
 // all of its blocks. It returns the number of usable votes, and whether the blocks of c.best can be fetched.
-func (c *Chain) greatestPosition(ignored map[Ref]bool) (usable int, available bool) {
+func (c *Chain) maxPosition(ignored map[Ref]bool) (usable int, available bool) {
 	c.best = Position{}
 	c.sources = nil
 	for _, v := range c.votes {
@@ -172,7 +172,7 @@ func (c *Chain) checkFetchProgress() {
 	if t.writeSeq != 0 || t.awaitingVotes {
 		return // the chain is adopted already, or none is chosen
 	}
-	if !c.fetchesBestChain() || c.now.SinceMin(t.progressAt) < c.opt.MinElection {
+	if !c.isFetchingBestChain() || c.now.SinceMin(t.progressAt) < c.opt.MinElection {
 		return
 	}
 	if t.unfetchable == nil {
@@ -182,8 +182,9 @@ func (c *Chain) checkFetchProgress() {
 	c.chooseBestChain()
 }
 
-// fetchesBestChain reports whether the takeover waits for blocks from another node, and not for their execution here.
-func (c *Chain) fetchesBestChain() bool {
+// isFetchingBestChain reports whether the takeover waits for blocks from another node, and not for their execution
+// here.
+func (c *Chain) isFetchingBestChain() bool {
 	if c.job == nil || c.job.kind != jobTakeover || c.has(c.best.Tip) {
 		return false
 	}
@@ -207,9 +208,9 @@ const (
 	reasonPruned          = "this node needs a snapshot because the other nodes have pruned the blocks that it lacks"
 )
 
-// giveUp ends a takeover that cannot succeed, so that another node can be elected.
-func (c *Chain) giveUp(why string) {
-	c.stepDown(why)
+// abortTakeover ends a takeover that cannot succeed, so that another node can be elected.
+func (c *Chain) abortTakeover(reason string) {
+	c.stepDown(reason)
 	c.takeover = nil
 }
 
@@ -218,11 +219,11 @@ func (c *Chain) TakeoverDurable(now core.Instant, term core.Term) {
 	c.now = now
 	if c.takeover != nil && c.takeover.term == term {
 		c.takeover.hardStateDurable = true
-		c.tryLead()
+		c.maybeFinishTakeover()
 	}
 }
 
-// tryLead completes the takeover when both of its writes are durable:
+// maybeFinishTakeover completes the takeover when both of its writes are durable:
 //
 //   - The SYNC. The leader counts itself like a follower that has acknowledged. So its later votes must report this
 //     term, even after a crash.
@@ -230,7 +231,7 @@ func (c *Chain) TakeoverDurable(now core.Instant, term core.Term) {
 //     other one that an earlier leader has left on a few nodes (R6).
 //
 // The tip at this moment is the takeover block. It stays the same for the whole term.
-func (c *Chain) tryLead() {
+func (c *Chain) maybeFinishTakeover() {
 	if c.takeover == nil || !c.takeover.hardStateDurable || !c.takeover.chainDurable {
 		return
 	}
@@ -244,5 +245,5 @@ func (c *Chain) tryLead() {
 	c.event(Event{Kind: EventTakeover, Ref: take, CTerm: c.status.Term})
 	c.event(Event{Kind: EventTip, Ref: take})
 	c.command(core.CmdTakeoverDone, c.status.Term)
-	c.tryCommit() // a single voter is a majority by itself
+	c.maybeCommit() // a single voter is a majority by itself
 }

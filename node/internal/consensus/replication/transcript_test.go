@@ -59,9 +59,9 @@ func (w *testCluster) Command(args []string) string {
 	return w.out.String()
 }
 
-func (w *testCluster) fatal(args []string, why string) {
+func (w *testCluster) fatal(args []string, reason string) {
 	w.t.Helper()
-	w.t.Fatalf("%s: %s", strings.Join(args, " "), why)
+	w.t.Fatalf("%s: %s", strings.Join(args, " "), reason)
 }
 
 // count returns the number that follows word in args, or the default value if word is absent.
@@ -125,7 +125,7 @@ func (w *testCluster) act(n *testNode, args []string) {
 				return
 			}
 		}
-		w.say("%s is not elected", n.id)
+		w.printf("%s is not elected", n.id)
 	case "propose":
 		count := 1
 		if arg != "" {
@@ -150,13 +150,13 @@ func (w *testCluster) act(n *testNode, args []string) {
 		if len(n.fetches) == 0 {
 			w.fatal(args, "no fetch is running")
 		}
-		n.step(func(core.Instant) { n.answer(args[0] == "fail") })
+		n.step(func(core.Instant) { n.serveFetch(args[0] == "fail") })
 	case "damage", "repair":
-		n.damaged = args[0] == "damage"
+		n.corrupted = args[0] == "damage"
 	case "outdate", "update":
 		n.old = args[0] == "outdate"
 	case "crash":
-		w.say("%s is down, %d writes are lost", n.id, len(n.queue))
+		w.printf("%s is down, %d writes are lost", n.id, len(n.queue))
 		n.el, n.ch, n.queue = nil, nil, nil
 	case "lose":
 		h, err := strconv.Atoi(arg)
@@ -178,7 +178,7 @@ func (w *testCluster) act(n *testNode, args []string) {
 		n.step(func(now core.Instant) {
 			if err := n.ch.InstallSnapshot(now, w.blocks[ref.Hash], core.Term(w.count(args, "by", 0)),
 				nil); err != nil {
-				w.say("%s installs nothing: %s", n.id, w.words(err.Error()))
+				w.printf("%s installs nothing: %s", n.id, w.words(err.Error()))
 				return
 			}
 			n.known = map[block.Hash]bool{ref.Hash: true}
@@ -191,7 +191,7 @@ func (w *testCluster) act(n *testNode, args []string) {
 	case "transfer":
 		n.step(func(now core.Instant) {
 			if err := n.el.Transfer(now, core.NodeID(arg)); err != nil {
-				w.say("%v", err)
+				w.printf("%v", err)
 			}
 		})
 	default:
@@ -214,7 +214,7 @@ func (w *testCluster) propose(n *testNode) {
 		ChainID: "test", Height: tip.Height + 1, Parent: tip.Hash, Term: uint64(n.el.Status().Term),
 		Proposer: string(n.id),
 	}
-	if n.damaged {
+	if n.corrupted {
 		h.StateRoot[0] = 1
 	}
 	if w.last > 0 && h.Height > w.last {
@@ -225,7 +225,7 @@ func (w *testCluster) propose(n *testNode) {
 	n.known[b.Hash()] = true
 	n.step(func(now core.Instant) {
 		if err := n.ch.Propose(now, b); err != nil {
-			w.say("%s: %v", n.id, err)
+			w.printf("%s: %v", n.id, err)
 		}
 		n.el.Process(now)
 	})
@@ -247,10 +247,10 @@ func (w *testCluster) deliver(which []string) {
 			}
 			to := w.node(string(m.To))
 			if to.el == nil || w.cuts[link(m)] {
-				w.say("lost: %s", w.show(m))
+				w.printf("lost: %s", w.show(m))
 				continue
 			}
-			w.say("> %s", w.show(m))
+			w.printf("> %s", w.show(m))
 			to.step(func(now core.Instant) { replication.Deliver(now, to.el, to.ch, m) })
 		}
 		if len(which) > 0 {
@@ -347,11 +347,11 @@ func (w *testCluster) print(n *testNode, what string) {
 			}
 			out = append(out, fmt.Sprintf("%s(%d)", w.name(s.blk.Hash()), s.cterm))
 		}
-		w.say("%s holds [%s] synced %d commit %s", n.id, strings.Join(out, " "), n.synced, w.name(n.commit.Ref.Hash))
+		w.printf("%s holds [%s] synced %d commit %s", n.id, strings.Join(out, " "), n.synced, w.name(n.commit.Ref.Hash))
 		return
 	}
 	if n.el == nil {
-		w.say("%s is down", n.id)
+		w.printf("%s is down", n.id)
 		return
 	}
 	s, d := n.el.Status(), n.ch.DurablePosition()
@@ -365,6 +365,6 @@ func (w *testCluster) print(n *testNode, what string) {
 	if take, ok := n.ch.TakeoverBlock(); ok {
 		extra += ", takeover at " + w.name(take.Hash)
 	}
-	w.say("%s %v of term %d: tip %s, durable %s synced %d, commit %s%s", n.id, s.Role, s.Term, w.name(n.ch.Tip().Hash),
+	w.printf("%s %v of term %d: tip %s, durable %s synced %d, commit %s%s", n.id, s.Role, s.Term, w.name(n.ch.Tip().Hash),
 		w.name(d.Tip.Hash), d.SyncedTerm, w.name(n.ch.Commit().Hash), extra)
 }

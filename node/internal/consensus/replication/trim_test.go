@@ -40,7 +40,7 @@ func TestKeptBlocksAreBoundedByBytes(t *testing.T) {
 			t.Fatalf("after %d blocks %d are kept, %d bytes", i+4, n, bytes)
 		}
 	}
-	c.cutTo(c.tip.Height)
+	c.truncateTo(c.tip.Height)
 	if err := c.InstallSnapshot(at(0), extend(more[len(more)-1], 2, 9)[8], 9, nil); err != nil {
 		t.Fatal(err)
 	}

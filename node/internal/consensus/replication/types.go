@@ -140,9 +140,9 @@ type Fetch struct {
 	Within time.Duration
 }
 
-// Certified is a block in the answer to a Fetch. CTerm is the term of its certificate, 0 for none. Signature is zero if
-// the sender has none. The core ignores it, and the driver verifies it.
-type Certified struct {
+// CertifiedBlock is a block in the answer to a Fetch. CTerm is the term of its certificate, 0 for none. Signature is
+// zero if the sender has none. The core ignores it, and the driver verifies it.
+type CertifiedBlock struct {
 	Block     *block.Block
 	CTerm     core.Term
 	Signature block.Signature

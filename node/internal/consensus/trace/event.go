@@ -16,7 +16,7 @@ type Kind string
 // The kinds of trace events. The package documentation lists the fields of each.
 const (
 	KindStart     Kind = "start"
-	KindHard      Kind = "hard"
+	KindHardState Kind = "hard"
 	KindSend      Kind = "send"
 	KindElected   Kind = "elected"
 	KindBlock     Kind = "block"
@@ -160,7 +160,7 @@ func (c *Config) Config() core.Configuration {
 
 const voteFor = "for:"
 
-func voteText(v core.Vote) string {
+func formatVote(v core.Vote) string {
 	if v.Kind == core.VoteFor {
 		return voteFor + string(v.ID)
 	}

@@ -169,7 +169,7 @@ func TestAlertsFireBeforeReasonsExpire(t *testing.T) {
 	lasts := regexp.MustCompile(`TroubleLasts = (\d+) \* time.Minute`).
 		FindStringSubmatch(read(t, "../../node/internal/execution/appreport.go"))
 	if lasts == nil {
-		t.Fatal("execution.TroubleLasts is not defined in minutes")
+		t.Fatal("execution.ProblemTTL is not defined in minutes")
 	}
 	minutes, err := strconv.Atoi(lasts[1])
 	must(t, err)

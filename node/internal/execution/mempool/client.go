@@ -32,14 +32,14 @@ const byteWork = 5 * time.Nanosecond
 
 func sizeWork(tx *chain.Tx) time.Duration { return time.Duration(tx.Size()) * byteWork }
 
-// spareClients is the minimum number of idle clients whose accounting is retained.
-const spareClients = 1024
+// minIdleClients is the minimum number of idle clients whose accounting is retained.
+const minIdleClients = 1024
 
 // clientOf returns the record for the client id, creating it if necessary.
 func (p *Pool) clientOf(id fairshare.Client) *client {
 	c := p.clients[id]
 	if c == nil {
-		if len(p.clients) > 2*len(p.entries)+spareClients {
+		if len(p.clients) > 2*len(p.entries)+minIdleClients {
 			maps.DeleteFunc(p.clients, func(_ fairshare.Client, c *client) bool { return c.entries == 0 })
 		}
 		c = &client{}

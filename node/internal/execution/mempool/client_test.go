@@ -24,7 +24,7 @@ func addFrom(t *testing.T, p *Pool, from fairshare.Client, txs ...*chain.Tx) (di
 	return displaced
 }
 
-func TestHeaviestClientGivesWay(t *testing.T) {
+func TestHeaviestClientIsEvicted(t *testing.T) {
 	b := newBlockMaker(t, 6)
 	limits := settings.Default().Limits
 	limits.MempoolTxs = 4
@@ -103,11 +103,11 @@ func TestClientsShareTheWork(t *testing.T) {
 func TestClientsAreForgotten(t *testing.T) {
 	tx := newBlockMaker(t, 1).pay(0, 0)
 	p := New(settings.Default().Limits, nil)
-	for i := range 3 * spareClients {
+	for i := range 3 * minIdleClients {
 		addFrom(t, p, fairshare.Client(fmt.Sprint(i)), tx)
 		p.Drop(tx.Hash())
 	}
-	if len(p.clients) > spareClients+1 {
+	if len(p.clients) > minIdleClients+1 {
 		t.Errorf("%d clients are remembered", len(p.clients))
 	}
 }
@@ -121,7 +121,7 @@ func TestOthersDoNotUseUpTheGrowthInAdvance(t *testing.T) {
 	b := newBlockMaker(t, 2)
 	p := New(settings.Default().Limits, budget(b.pay(0, 9).Size()))
 	addFrom(t, p, "heavy", b.pay(0, 9))
-	if _, err := p.Add(b.pay(0, 8), "heavy", 0); !errors.Is(err, ErrChainLimit) {
+	if _, err := p.Add(b.pay(0, 8), "heavy", 0); !errors.Is(err, ErrGrowthLimit) {
 		t.Errorf("beyond the budget: %v", err)
 	}
 	addFrom(t, p, "light", b.pay(1, 0))

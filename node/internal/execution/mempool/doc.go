@@ -12,7 +12,7 @@
 //	b, next, results, err := executor.Build(state, spec, txs)
 //	p.Charge(txs, work)
 //	over := p.Resolve(txs, results)              // or p.Return(txs) if no block was built
-//	behind := p.DropBehind(tx)                   // for each rejected transaction
+//	behind := p.DropDependents(tx)                   // for each rejected transaction
 //
 //	late := p.Expire(now)                        // at p.NextExpiry
 //

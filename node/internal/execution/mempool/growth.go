@@ -47,17 +47,17 @@ func (l *Limiter) Set(now time.Time, bytesPerSecond, burst int) {
 	}
 }
 
-// Grown charges a final block's bytes against the budget. Call it in height order. made is the block's timestamp,
+// Charge charges a final block's bytes against the budget. Call it in height order. made is the block's timestamp,
 // which lies in the past while a node is catching up. A timestamp in the future is treated as now.
-func (l *Limiter) Grown(now, made time.Time, bytes int) {
+func (l *Limiter) Charge(now, blockTime time.Time, bytes int) {
 	b := l.bucket.Load()
 	if b == nil {
 		return
 	}
-	if made.After(now) {
-		made = now
+	if blockTime.After(now) {
+		blockTime = now
 	}
-	b.ReserveN(made, min(bytes, b.Burst()))
+	b.ReserveN(blockTime, min(bytes, b.Burst()))
 }
 
 // Admits reports whether the leader may accept a transaction of the given size. waiting is the number of bytes that
@@ -79,16 +79,16 @@ func (l *Limiter) Admits(now time.Time, bytes, waiting int) bool {
 	return false
 }
 
-// Low reports whether the remaining budget should be reserved for small transactions. This is the case once the
+// IsLow reports whether the remaining budget should be reserved for small transactions. This is the case once the
 // maximum accepted transaction size has fallen below 16 KiB.
-func (l *Limiter) Low(now time.Time) bool {
+func (l *Limiter) IsLow(now time.Time) bool {
 	b := l.bucket.Load()
 	return b != nil && b.TokensAt(now) < float64(b.Burst())/128
 }
 
-// Left returns the remaining budget: the number of bytes by which the chain may grow right now. It is negative if the
-// chain has exceeded the limit. If there is no limit, Left returns -1 and false.
-func (l *Limiter) Left(now time.Time) (bytes float64, limited bool) {
+// Remaining returns the remaining budget: the number of bytes by which the chain may grow right now. It is negative if
+// the chain has exceeded the limit. If there is no limit, Remaining returns -1 and false.
+func (l *Limiter) Remaining(now time.Time) (bytes float64, limited bool) {
 	b := l.bucket.Load()
 	if b == nil {
 		return -1, false

@@ -33,7 +33,7 @@ func TestLargeTransactionsAreRefusedFirst(t *testing.T) {
 		l := newLimiter(1, burst)
 		left := burst / 1000 * tt.leftPerMille
 		for used := burst - left; used > 0; used -= 1 << 20 {
-			l.Grown(start, start, min(used, 1<<20))
+			l.Charge(start, start, min(used, 1<<20))
 		}
 		if tt.largest > 0 && !l.Admits(start, tt.largest*99/100, 0) {
 			t.Errorf("%d per mille left: %d bytes are refused", tt.leftPerMille, tt.largest)
@@ -64,7 +64,7 @@ func TestAttackersLeaveRoomForSmallTransactions(t *testing.T) {
 			if !l.Admits(now, small, 0) {
 				t.Fatalf("after %d s a small transaction is refused", at)
 			}
-			l.Grown(now, now, small)
+			l.Charge(now, now, small)
 			total += small
 		}
 		for size := large; size > 100_000; {
@@ -72,7 +72,7 @@ func TestAttackersLeaveRoomForSmallTransactions(t *testing.T) {
 				size /= 2
 				continue
 			}
-			l.Grown(now, now, size)
+			l.Charge(now, now, size)
 			total += size
 		}
 	}
@@ -91,27 +91,27 @@ func TestBlocksCountAtTheirOwnTimes(t *testing.T) {
 	now := start.Add(24 * time.Hour)
 	l := newLimiter(perSecond, burst)
 	for at := start; at.Before(now); at = at.Add(time.Minute) {
-		l.Grown(now, at, 50*perSecond)
+		l.Charge(now, at, 50*perSecond)
 	}
-	if left, _ := l.Left(now); left < burst/2 {
+	if left, _ := l.Remaining(now); left < burst/2 {
 		t.Errorf("%v bytes are left after a day below the rate", left)
 	}
-	l.Grown(now, now.Add(24*time.Hour), burst)
-	if left, _ := l.Left(now.Add(100 * time.Second)); left < 99*perSecond {
+	l.Charge(now, now.Add(24*time.Hour), burst)
+	if left, _ := l.Remaining(now.Add(100 * time.Second)); left < 99*perSecond {
 		t.Errorf("%v bytes are left after 100 seconds", left)
 	}
 }
 
 func TestSet(t *testing.T) {
 	var l Limiter
-	l.Grown(start, start, 1<<40)
-	if _, limited := l.Left(start); limited || !l.Admits(start, large, 1<<40) {
+	l.Charge(start, start, 1<<40)
+	if _, limited := l.Remaining(start); limited || !l.Admits(start, large, 1<<40) {
 		t.Error("the zero value has a limit")
 	}
 	l.Set(start, 1000, 10_000)
-	l.Grown(start, start, 9000)
+	l.Charge(start, start, 9000)
 	l.Set(start, 2000, 20_000)
-	if left, _ := l.Left(start.Add(time.Second)); left != 3000 {
+	if left, _ := l.Remaining(start.Add(time.Second)); left != 3000 {
 		t.Errorf("%v bytes are left, want what was left and a second at the new rate", left)
 	}
 	l.Set(start, 0, 0)

@@ -27,7 +27,7 @@ func TestTakeIsFairAndInNonceOrder(t *testing.T) {
 	check(t, p)
 }
 
-func TestTakeKeepsToBytes(t *testing.T) {
+func TestTakeRespectsByteLimit(t *testing.T) {
 	b := newBlockMaker(t, 3)
 	p := New(settings.Default().Limits, nil)
 	small, large, other := b.pay(0, 0), b.tx(1, 0, 1, 5000), b.pay(2, 0)
@@ -37,7 +37,7 @@ func TestTakeKeepsToBytes(t *testing.T) {
 	wantTxs(t, "rest", p.Take(10, other.Size()), other)
 }
 
-func TestAddRefuses(t *testing.T) {
+func TestAddErrors(t *testing.T) {
 	b := newBlockMaker(t, 2)
 	limits := settings.Default().Limits
 	limits.MempoolTxs = 3
@@ -71,7 +71,7 @@ func TestAddRefuses(t *testing.T) {
 	}
 }
 
-func TestAheadWaitsForTheGap(t *testing.T) {
+func TestFutureNonceWaitsForGap(t *testing.T) {
 	b := newBlockMaker(t, 2)
 	p := New(settings.Default().Limits, nil)
 	n := make([]*chain.Tx, 8)
@@ -288,7 +288,7 @@ func TestRetryKeepsFirstArrival(t *testing.T) {
 	wantTxs(t, "then 2", p.Expire(4*time.Second), n2)
 }
 
-func TestRivalsForOneNonce(t *testing.T) {
+func TestConflictingNonces(t *testing.T) {
 	b := newBlockMaker(t, 1)
 	p := New(settings.Default().Limits, nil)
 	first, second, next := b.tx(0, 1, 1, 0), b.tx(0, 1, 2, 0), b.pay(0, 2)
@@ -394,7 +394,7 @@ func TestReadyLen(t *testing.T) {
 	want(1)
 }
 
-func TestDropBehind(t *testing.T) {
+func TestDropDependents(t *testing.T) {
 	b := newBlockMaker(t, 2)
 	p := New(settings.Default().Limits, nil)
 	rejected, rival := b.pay(0, 1), b.tx(0, 1, 2, 0)
@@ -402,9 +402,9 @@ func TestDropBehind(t *testing.T) {
 	add(t, p, 0, waiting)
 	b.build(p, 0)
 	add(t, p, 0, lower, rival, ready, otherAccount)
-	wantTxs(t, "dropped although a rival can use the nonce", p.DropBehind(rejected))
+	wantTxs(t, "dropped although a rival can use the nonce", p.DropDependents(rejected))
 	p.Drop(rival.Hash())
-	wantTxs(t, "dropped", p.DropBehind(rejected), ready, waiting)
+	wantTxs(t, "dropped", p.DropDependents(rejected), ready, waiting)
 	check(t, p)
 	wantTxs(t, "left", p.Take(10, 1<<20), lower, otherAccount)
 }

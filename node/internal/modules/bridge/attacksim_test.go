@@ -139,7 +139,7 @@ func (s *attackSim) groups(n int) []*ethsig.PrivateKey {
 // changeBridge replaces one signer's key or changes the limit, first on the contract and then on the baton chain. Later
 // reorgs never undo the change. If the attacker controlled that signer, it also gets the new key.
 func (s *attackSim) changeBridge(n uint64) {
-	next := s.present()
+	next := s.current()
 	switch i := s.rand.IntN(listeners); n % 4 {
 	case 0:
 		next.processor = s.newKey()
@@ -231,7 +231,7 @@ func (s *attackSim) hoard() {
 			}
 		}
 		digest := s.st.WithdrawalDigest(s.bridge(), &w)
-		own, second := s.processor.Sign(digest), liar.Sign(digest)
+		local, second := s.processor.Sign(digest), liar.Sign(digest)
 		pair := [][]byte{second[:], c.signatures[w.ID]}
 		if pair[1] == nil {
 			pair[1] = second[:]
@@ -239,7 +239,7 @@ func (s *attackSim) hoard() {
 		if liar.Address().Compare(honest.Address()) > 0 {
 			slices.Reverse(pair)
 		}
-		order := &ledger.SignedPaymentCall{Withdrawal: w, Signatures: slices.Concat(own[:], pair[0], pair[1])}
+		order := &ledger.SignedPaymentCall{Withdrawal: w, Signatures: slices.Concat(local[:], pair[0], pair[1])}
 		s.hoarded = append(s.hoarded, contract.Withdraw(order))
 	}
 }
@@ -358,7 +358,7 @@ func (s *attackSim) loseBlocks(user *ethsig.PrivateKey) {
 	s.attempt(user, ethWithdrawal(user, 2))
 	s.work()
 	s.work()
-	end, err := s.st.WithdrawalEnd(testBridge, id)
+	end, err := s.st.WithdrawalResult(testBridge, id)
 	s.check(err)
 	s.st = backup
 	clear(s.running)

@@ -45,9 +45,9 @@ type AuditedNode interface {
 	Withdrawal(ctx context.Context, bridge string, id uint64) (api.Withdrawal, error)
 }
 
-// auditTries is the number of attempts that [NewAudit] makes before it reports a divergence. Either chain may advance
-// while it is being read, which can look like a divergence.
-const auditTries = 3
+// auditAttempts is the number of attempts that [NewAudit] makes before it reports a divergence. Either chain may
+// advance while it is being read, which can look like a divergence.
+const auditAttempts = 3
 
 // NewAudit audits the named bridge, reading the external chain up to its latest block. It returns [ErrDiverged] if the
 // contract's event history does not extend the history that the chain has executed.
@@ -68,7 +68,7 @@ func NewAudit(ctx context.Context, node AuditedNode, name string, contract Exter
 			}
 			return w, err
 		})
-		if !errors.Is(err, ErrDiverged) || try == auditTries {
+		if !errors.Is(err, ErrDiverged) || try == auditAttempts {
 			return a, err
 		}
 	}
@@ -109,7 +109,7 @@ func (l *backlog) audit(ctx context.Context, b *api.Bridge, contract External,
 			if err != nil {
 				return nil, err
 			}
-			if ordered(&w, b.Assets[i].Asset, &e) {
+			if isOrderedPayment(&w, b.Assets[i].Asset, &e) {
 				owed[i].Sub(owed[i], e.Amount.Big())
 			}
 		}
@@ -124,9 +124,9 @@ func (l *backlog) audit(ctx context.Context, b *api.Bridge, contract External,
 	return out, nil
 }
 
-// ordered reports whether event e is the payment that the chain ordered for withdrawal w. Only such a payment reduces
-// what the contract owes.
-func ordered(w *api.Withdrawal, asset string, e *ledger.Event) bool {
+// isOrderedPayment reports whether event e is the payment that the chain ordered for withdrawal w. Only such a payment
+// reduces what the contract owes.
+func isOrderedPayment(w *api.Withdrawal, asset string, e *ledger.Event) bool {
 	if w.State == api.WithdrawalPaid { // the chain executed the event after the audit started
 		return w.ExternalBlock == e.At
 	}
@@ -139,7 +139,7 @@ func ordered(w *api.Withdrawal, asset string, e *ledger.Event) bool {
 func (l *backlog) read(ctx context.Context, b *api.Bridge, contract External, held *evm.Holdings) error {
 	*l = slices.DeleteFunc(*l, func(e ledger.Event) bool { return e.ID <= b.Events })
 	for b.Events+uint64(len(*l)) < held.Events {
-		events, err := contract.EventsUntil(ctx, b.Events+uint64(len(*l)), b.Start, held.Block, batch)
+		events, err := contract.EventsUntil(ctx, b.Events+uint64(len(*l)), b.Start, held.Block, maxBatchSize)
 		if err != nil {
 			return fmt.Errorf("read events: %w", err)
 		}

@@ -17,7 +17,7 @@ import (
 func (w *testEnv) followState() {
 	w.changeLink = func(l *Link) {
 		l.Providers = &evm.Config{
-			URLs: []string{w.url}, Chain: testChain, Key: devchain.Key(3), Patience: time.Millisecond,
+			URLs: []string{w.url}, Chain: testChain, Key: devchain.Key(3), ResendAfter: time.Millisecond,
 		}
 	}
 }
@@ -28,7 +28,7 @@ type keyring struct {
 	listeners, approvers []*ethsig.PrivateKey
 }
 
-func (w *testEnv) present() keyring {
+func (w *testEnv) current() keyring {
 	return keyring{w.processor, slices.Clone(w.listeners), slices.Clone(w.approvers)}
 }
 
@@ -118,7 +118,7 @@ func TestAddBridgeAndToken(t *testing.T) {
 	w := newEnv(t)
 	w.settle(w.approvers...)
 	w.followState()
-	m := w.rotation(w.present())
+	m := w.rotation(w.current())
 	m.Bridges = append(m.Bridges, ledger.Config{
 		Name: "base", ChainID: devchain.ChainID, PayGas: 300_000, FeeAccount: chain.PublicKey{5},
 		Assets: []ledger.Asset{{Asset: "BASE", MinWithdraw: chain.NewAmount(1)}},
@@ -136,7 +136,7 @@ func TestAddBridgeAndToken(t *testing.T) {
 		t.Error("another deployment is accepted")
 	}
 	w.install(m)
-	m = w.rotation(w.present())
+	m = w.rotation(w.current())
 	m.Bridges[1].Assets = append(m.Bridges[1].Assets,
 		ledger.Asset{Asset: "USD", Token: devchain.Token, MinWithdraw: chain.NewAmount(1)})
 	w.install(m)
@@ -158,7 +158,7 @@ func TestAddBridgeAndToken(t *testing.T) {
 
 func TestChangeLimitAndDelay(t *testing.T) {
 	w := newLimitedEnv(t)
-	m := w.rotation(w.present())
+	m := w.rotation(w.current())
 	m.Bridges[0].Assets[0].Limit = chain.NewAmount(300)
 	m.Bridges[0].Delay = 60
 	w.install(m)
@@ -186,7 +186,7 @@ func TestClosedBridge(t *testing.T) {
 		closed bool
 		want   string
 	}{{true, "70"}, {false, "45"}} {
-		m := w.rotation(w.present())
+		m := w.rotation(w.current())
 		m.Bridges[0].Closed = step.closed
 		w.install(m)
 		w.depositFor(0, w.user, 5)

@@ -29,7 +29,7 @@ func (w *testEnv) resolveWithRetiredApprovers() (attacker *ethsig.PrivateKey) {
 		w.must(k, m)
 	}
 	w.tellChain(w.withApprovers(w.approvers...))
-	events, err := w.client(nil).Events(w.Context(), before.Events, before.Start, batch)
+	events, err := w.client(nil).Events(w.Context(), before.Events, before.Start, maxBatchSize)
 	w.check(err)
 	for _, k := range w.listeners[:quorum] {
 		w.must(k, ledger.AttestMessage{Bridge: testBridge, Events: events})
@@ -44,19 +44,19 @@ func TestRetiredApproversCannotResolve(t *testing.T) {
 	}
 }
 
-// cutOffNode is a node that receives nothing from the processors.
-type cutOffNode struct{ *testEnv }
+// isolatedNode is a node that receives nothing from the processors.
+type isolatedNode struct{ *testEnv }
 
-func (cutOffNode) Ready() error { return errors.New("no leader") }
+func (isolatedNode) Ready() error { return errors.New("no leader") }
 
-// cutOffApprover returns the only loop that keeps running on an approver that is cut off from the processors: the
+// isolateApprover returns the only loop that keeps running on an approver that is cut off from the processors: the
 // watcher.
-func (w *testEnv) cutOffApprover() *loop {
+func (w *testEnv) isolateApprover() *roleLoop {
 	w.Helper()
 	cfg := w.roles("approver", w.approvers[0]).cfg
-	cfg.Chain = cutOffNode{w}
+	cfg.Chain = isolatedNode{w}
 	cfg.Links[0].Poll = 0
-	awake := slices.DeleteFunc(New(cfg).loops, (*loop).rests)
+	awake := slices.DeleteFunc(New(cfg).loops, (*roleLoop).shouldIdle)
 	if len(awake) != 1 {
 		w.Fatalf("%d roles work", len(awake))
 	}
@@ -67,7 +67,7 @@ func TestWatcherNeedsNoProcessors(t *testing.T) {
 	w := newLimitedEnv(t)
 	w.configure(w.withApprovers(testKey(t, 60), testKey(t, 61)), w.twoGroups()...)
 	w.steal(1, 50)
-	l := w.cutOffApprover()
+	l := w.isolateApprover()
 	if err := w.step(l); !errors.Is(err, ErrShortfall) || l.step.(*watcher).guard.Load().KeysAt == 0 {
 		t.Errorf("%v, %+v", err, l.step.(*watcher).guard.Load())
 	}
@@ -76,7 +76,7 @@ func TestWatcherNeedsNoProcessors(t *testing.T) {
 // An attacker cannot hide a theft by fabricating an event and cutting the watcher off from the processors.
 func TestDivergenceNeedsNoProcessors(t *testing.T) {
 	w := newLimitedEnv(t)
-	watches := w.cutOffApprover()
+	watches := w.isolateApprover()
 	w.try(watches)
 	w.inventFor(w.user, 1)
 	w.steal(1, 50)

@@ -55,10 +55,10 @@ func (w *testEnv) call(key *ethsig.PrivateKey, to *ethsig.Address, wei uint64, d
 	rpc := func(result any, method string, params ...any) {
 		body, err := json.Marshal(map[string]any{"jsonrpc": "2.0", "id": 1, "method": method, "params": params})
 		w.check(err)
-		answer := httptest.NewRecorder()
-		w.external.ServeHTTP(answer,
+		resp := httptest.NewRecorder()
+		w.external.ServeHTTP(resp,
 			httptest.NewRequestWithContext(w.Context(), http.MethodPost, "/", bytes.NewReader(body)))
-		w.check(json.Unmarshal(answer.Body.Bytes(), &struct{ Result any }{result}))
+		w.check(json.Unmarshal(resp.Body.Bytes(), &struct{ Result any }{result}))
 	}
 	var nonce ethwire.Quantity
 	rpc(&nonce, "eth_getTransactionCount", key.Address(), "pending")
@@ -96,13 +96,13 @@ func (w *testEnv) vote(burn ...ledger.Burn) ledger.ResolveMessage {
 	m := ledger.ResolveMessage{Bridge: testBridge, Resolutions: b.Resolutions, Burn: burn}
 	c := w.client(nil)
 	for id := b.Events; id > 0; id-- {
-		own, err := w.st.ProgressAfter(testBridge, id)
+		local, err := w.st.ProgressAfter(testBridge, id)
 		w.check(err)
 		history, err := c.History(w.Context(), id, b.Start)
 		w.check(err)
-		if history.Hash == own.History {
+		if history.Hash == local.History {
 			if m.From > 0 {
-				m.History = own.History
+				m.History = local.History
 			}
 			break
 		}

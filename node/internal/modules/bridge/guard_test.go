@@ -174,15 +174,15 @@ func TestPaymentsInFlight(t *testing.T) {
 func TestNoFloodOfFailures(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out bytes.Buffer
-		l := &loop{link: &Link{counts: &counts{}}, log: zerolog.New(&out)}
+		l := &roleLoop{link: &Link{counts: &counters{}}, log: zerolog.New(&out)}
 		for i := range 100 {
-			l.result(errors.New(strings.Repeat("x", 1+i)))
-			l.result(nil)
+			l.recordResult(errors.New(strings.Repeat("x", 1+i)))
+			l.recordResult(nil)
 		}
-		l.result(ErrDiverged)
-		<-time.After(calm) // synctest's fake clock
-		l.result(nil)
-		l.result(nil)
+		l.recordResult(ErrDiverged)
+		<-time.After(errorDamping) // synctest's fake clock
+		l.recordResult(nil)
+		l.recordResult(nil)
 		text := out.String()
 		if strings.Count(text, "failed") != 2 || strings.Count(text, "bridge role recovered") != 1 {
 			t.Error(text)
@@ -191,15 +191,15 @@ func TestNoFloodOfFailures(t *testing.T) {
 }
 
 func TestFailingRoleIsAProblem(t *testing.T) {
-	l := &loop{link: &Link{counts: &counts{}}, log: zerolog.Nop()}
-	s := &Service{roles: &Roles{loops: []*loop{l}}}
+	l := &roleLoop{link: &Link{counts: &counters{}}, log: zerolog.Nop()}
+	s := &Service{roles: &Roles{loops: []*roleLoop{l}}}
 	for _, test := range []struct {
 		err   error
 		after time.Duration
 		want  int
-	}{{errors.New("down"), 0, 0}, {errors.New("down"), calm, 1}, {nil, calm, 0}, {ErrDiverged, 0, 1}} {
-		l.result(test.err)
-		if got := s.Examine(time.Now().Add(test.after)); len(got) != test.want {
+	}{{errors.New("down"), 0, 0}, {errors.New("down"), errorDamping, 1}, {nil, errorDamping, 0}, {ErrDiverged, 0, 1}} {
+		l.recordResult(test.err)
+		if got := s.CheckHealth(time.Now().Add(test.after)); len(got) != test.want {
 			t.Errorf("%v for %v: %v", test.err, test.after, got)
 		}
 	}

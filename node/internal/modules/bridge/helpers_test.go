@@ -137,7 +137,7 @@ func (w *testEnv) setState(st *chain.State, err error) {
 	w.check(err)
 }
 
-// ClientError implements [States].
+// ClientError implements [StateSource].
 func (*testEnv) ClientError(_ *chain.State, err error) error { return err }
 
 // mining mines external blocks in the background while f runs.
@@ -171,7 +171,7 @@ func (w *testEnv) client(payer *ethsig.PrivateKey) *evm.Client {
 func (w *testEnv) clientOf(contract ethsig.Address, payer *ethsig.PrivateKey) *evm.Client {
 	w.Helper()
 	c, err := evm.New(evm.Config{
-		URLs: []string{w.url}, ChainID: devchain.ChainID, Chain: testChain, Key: payer, Patience: time.Millisecond,
+		URLs: []string{w.url}, ChainID: devchain.ChainID, Chain: testChain, Key: payer, ResendAfter: time.Millisecond,
 		Finality: w.finality, Contract: contract,
 	})
 	if err != nil {
@@ -229,11 +229,11 @@ func (a account) Send(_ context.Context, messages ...json.RawMessage) (api.Recei
 	a.w.submitted++
 	id, err := client.AccountOf(a.key)
 	a.w.check(err)
-	own, err := a.w.st.Account(chain.PublicKey(id))
+	local, err := a.w.st.Account(chain.PublicKey(id))
 	if err != nil {
 		return api.Receipt{}, err
 	}
-	raw, err := client.Build(client.Chain{ID: testChain}, a.key, own.Nonce, 0, messages...)
+	raw, err := client.Build(client.Chain{ID: testChain}, a.key, local.Nonce, 0, messages...)
 	if err != nil {
 		return api.Receipt{}, err
 	}
@@ -260,7 +260,7 @@ func (w *testEnv) must(key *ethsig.PrivateKey, message any) {
 }
 
 // role returns the loop of a role as if its process had just started, with nothing cached in its contract client.
-func (w *testEnv) role(role string, key *ethsig.PrivateKey) *loop {
+func (w *testEnv) role(role string, key *ethsig.PrivateKey) *roleLoop {
 	w.Helper()
 	return w.roles(role, key).loops[0]
 }
@@ -291,8 +291,8 @@ func (w *testEnv) roles(role string, key *ethsig.PrivateKey) *Roles {
 }
 
 // step runs one step of a role.
-func (w *testEnv) step(l *loop) error {
-	_, err := l.once(w.Context(), w.st.State)
+func (w *testEnv) step(l *roleLoop) error {
+	_, err := l.runOnce(w.Context(), w.st.State)
 	return err
 }
 
@@ -377,7 +377,7 @@ func (w *testEnv) settle(approvers ...*ethsig.PrivateKey) {
 
 // try runs one step of a role, which may have nothing to do. It fails the test on any error other than
 // evm.ErrEarlierRun.
-func (w *testEnv) try(l *loop) {
+func (w *testEnv) try(l *roleLoop) {
 	w.Helper()
 	if err := w.step(l); err != nil && !errors.Is(err, evm.ErrEarlierRun) {
 		w.Fatalf("%s: %v", l.role, err)

@@ -10,39 +10,39 @@ import (
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
-// batch is the maximum number of events or withdrawals in one message.
-const batch = 256
+// maxBatchSize is the maximum number of events or withdrawals in one message.
+const maxBatchSize = 256
 
 // listener votes on the chain for (attests) the contract's final events.
 type listener struct {
 	link    *Link
 	voter   *Voter
-	history comparison
+	history historyChecker
 
 	seen atomic.Uint64 // id of the latest final contract event read
 }
 
-func (l *listener) step(ctx context.Context, b *ledger.Bridge, st *ledger.State) (pause, error) {
+func (l *listener) step(ctx context.Context, b *ledger.Bridge, st *ledger.State) (waitCondition, error) {
 	if err := l.voter.check("listener", st.Sets(b).Listeners); err != nil {
-		return pause{}, err
+		return waitCondition{}, err
 	}
 	// Wait until our provider has confirmed every executed event. Other listeners may simply be ahead of us.
 	if confirmed, err := l.history.run(ctx, l.link, b, st); confirmed != b {
-		return pause{poll: true}, err
+		return waitCondition{poll: true}, err
 	}
-	events, err := l.link.External.Events(ctx, b.Events, b.Start, batch)
+	events, err := l.link.External.Events(ctx, b.Events, b.Start, maxBatchSize)
 	if err != nil {
-		return pause{}, fmt.Errorf("read events: %w", err)
+		return waitCondition{}, fmt.Errorf("read events: %w", err)
 	}
 	l.seen.Store(b.Events + uint64(len(events)))
 	votes, err := st.Votes(b.Name, chain.EVMAccount(l.voter.Key.Address()))
 	if err != nil {
-		return pause{}, err
+		return waitCondition{}, err
 	}
-	next := pause{poll: true}
-	if len(events) == batch {
+	next := waitCondition{poll: true}
+	if len(events) == maxBatchSize {
 		// Wake up as soon as this batch has been executed, so that we can attest the next one.
-		next.events = events[batch-1].ID
+		next.events = events[maxBatchSize-1].ID
 	}
 	first := slices.IndexFunc(events, func(e ledger.Event) bool { return votes[e.ID] != e })
 	if first < 0 {
@@ -50,7 +50,7 @@ func (l *listener) step(ctx context.Context, b *ledger.Bridge, st *ledger.State)
 	}
 	l.link.counts.attest.Add(1)
 	err = send(ctx, l.voter.Sender, ledger.AttestMessage{Bridge: b.Name, Events: events[first:]})
-	if redundant(err) {
+	if isRedundant(err) {
 		err = nil // the events were executed in the meantime
 	}
 	return next, err

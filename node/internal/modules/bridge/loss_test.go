@@ -53,7 +53,7 @@ func TestUnorderedPayment(t *testing.T) {
 	w.settle(w.approvers...)
 	w.wantAlarm("afterwards", 70)
 	w.wantBalances(map[*ethsig.PrivateKey]string{w.user: "1000"})
-	if end, err := w.st.WithdrawalEnd(testBridge, 1); err != nil || end.Paid || !w.bridge().Stopped() {
+	if end, err := w.st.WithdrawalResult(testBridge, 1); err != nil || end.Paid || !w.bridge().Stopped() {
 		t.Errorf("%+v, %v, %+v", end, err, w.bridge().Progress)
 	}
 

@@ -9,15 +9,16 @@ import (
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
-// counts holds the metric counters of one bridge. They start at zero when the process starts.
-type counts struct {
+// counters holds the metric counters of one bridge. They start at zero when the process starts.
+type counters struct {
 	attest, approve, pay atomic.Int64 // messages and payments sent, including retries
 	refused              atomic.Int64 // messages rejected by the chain, excluding redundant ones
 	failed               atomic.Int64 // steps that failed for another reason, usually a provider
 }
 
-// oldest records the open withdrawal with the lowest id, and when the metrics collector first saw it as the oldest.
-type oldest struct {
+// oldestWithdrawal records the open withdrawal with the lowest id, and when the metrics collector first saw it as the
+// oldest.
+type oldestWithdrawal struct {
 	id    uint64
 	since time.Time
 }
@@ -64,7 +65,7 @@ func (r *Roles) Collect(ch chan<- prometheus.Metric) {
 			"Failed role iterations, usually caused by an RPC provider.", float64(counts.failed.Load()), name)
 		gauge("bridge_events", "ID of the latest contract event executed by the chain.", float64(b.Events), name)
 		gauge("bridge_stopped", "1 while payments are suspended by a shortfall or an unconfirmed resolution.",
-			oneIf(b.Stopped()), name)
+			boolToFloat(b.Stopped()), name)
 		gauge("bridge_resolutions", "Resolutions passed with `bridge resolve`.", float64(b.Resolutions), name)
 		for j, a := range b.Assets {
 			gauge("bridge_consecutive_returns", "Withdrawals returned unpaid since the last successful payment.",
@@ -80,7 +81,7 @@ func (r *Roles) Collect(ch chan<- prometheus.Metric) {
 	}
 	for _, l := range r.loops {
 		l.mu.Lock()
-		diverged := oneIf(l.diverged)
+		diverged := boolToFloat(l.diverged)
 		l.mu.Unlock()
 		gauge("bridge_diverged", "1 while the chain and the contract disagree about the events.",
 			diverged, l.link.Name, "role", l.role)
@@ -98,7 +99,7 @@ func (r *Roles) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-func oneIf(condition bool) float64 {
+func boolToFloat(condition bool) float64 {
 	if condition {
 		return 1
 	}
@@ -125,12 +126,12 @@ func collectVotes(ch chan<- prometheus.Metric, st *ledger.State, b *ledger.Bridg
 }
 
 // countOpen returns the number of open withdrawals, how many of them are approved by a quorum, and the lowest open id
-// (0 if none is open). It examines at most [paymentsInSight] withdrawals.
+// (0 if none is open). It examines at most [maxPaymentsPerStep] withdrawals.
 func countOpen(st *ledger.State, b *ledger.Bridge) (open, ready int, first uint64, err error) {
 	sets := st.Sets(b)
-	list, err := st.Withdrawals(b.Name, 0, paymentsInSight)
+	list, err := st.Withdrawals(b.Name, 0, maxPaymentsPerStep)
 	for i := range list {
-		if approved(&list[i], &sets) {
+		if isApproved(&list[i], &sets) {
 			ready++
 		}
 	}
@@ -149,7 +150,7 @@ func (r *Roles) age(bridge string, first uint64) time.Duration {
 		return 0
 	}
 	if r.oldest[bridge].id != first {
-		r.oldest[bridge] = oldest{first, time.Now()}
+		r.oldest[bridge] = oldestWithdrawal{first, time.Now()}
 	}
 	return time.Since(r.oldest[bridge].since)
 }

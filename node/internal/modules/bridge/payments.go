@@ -37,8 +37,8 @@ func (s *paymentSigner) Calls(
 	return calls, nil
 }
 
-// rememberedSignatures is the maximum number of signatures that a paymentSigner caches, which takes about 2 MB.
-const rememberedSignatures = 1 << 14
+// signatureCacheSize is the maximum number of signatures that a paymentSigner caches, which takes about 2 MB.
+const signatureCacheSize = 1 << 14
 
 // paymentSigner implements Payments on a processor. Its key may be nil. The signed calls are a pure function of the
 // state, so all processors return the same bytes (PROTOCOL B7). Signatures are cached, because signing is slow and
@@ -61,28 +61,28 @@ func (s *paymentSigner) Sign(digest [32]byte) [ethsig.SignatureBytes]byte {
 	signature = s.PrivateKey.Sign(digest)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.signed == nil || len(s.signed) == rememberedSignatures {
+	if s.signed == nil || len(s.signed) == signatureCacheSize {
 		s.signed = make(map[[32]byte][ethsig.SignatureBytes]byte)
 	}
 	s.signed[digest] = signature
 	return signature
 }
 
-// callsAtOnce is the page size that a replica uses to fetch signed payments from the processors.
-const callsAtOnce = 1000
+// callsPageSize is the page size that a replica uses to fetch signed payments from the processors.
+const callsPageSize = 1000
 
-// askProcessors implements Payments on a replica by fetching the signed calls from the processors. It leaves their
+// upstreamPayments implements Payments on a replica by fetching the signed calls from the processors. It leaves their
 // verification to the contract.
-type askProcessors struct{ *client.Client }
+type upstreamPayments struct{ *client.Client }
 
 // Calls implements Payments.
-func (p askProcessors) Calls(ctx context.Context, _ *ledger.State, b *ledger.Bridge,
+func (p upstreamPayments) Calls(ctx context.Context, _ *ledger.State, b *ledger.Bridge,
 	approved []ledger.Withdrawal,
 ) (map[uint64][]byte, error) {
 	calls := make(map[uint64][]byte, len(approved))
 	after, last := approved[0].ID-1, approved[len(approved)-1].ID
 	for after < last {
-		page, err := p.Withdrawals(ctx, b.Name, api.WithdrawalQuery{After: after, Limit: callsAtOnce})
+		page, err := p.Withdrawals(ctx, b.Name, api.WithdrawalQuery{After: after, Limit: callsPageSize})
 		if err != nil {
 			return nil, err
 		}
@@ -91,10 +91,10 @@ func (p askProcessors) Calls(ctx context.Context, _ *ledger.State, b *ledger.Bri
 				calls[w.ID] = w.Order.Data
 			}
 		}
-		if len(page.Withdrawals) < callsAtOnce {
+		if len(page.Withdrawals) < callsPageSize {
 			break
 		}
-		after = page.Withdrawals[callsAtOnce-1].ID
+		after = page.Withdrawals[callsPageSize-1].ID
 	}
 	return calls, nil
 }

@@ -17,13 +17,13 @@ func TestPaymentSigner(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := paymentSigner{PrivateKey: key, signed: make(map[[32]byte][ethsig.SignatureBytes]byte)}
-	for n := range uint64(rememberedSignatures - 1) {
+	for n := range uint64(signatureCacheSize - 1) {
 		var other [32]byte
 		binary.BigEndian.PutUint64(other[:], n)
 		s.signed[other] = [ethsig.SignatureBytes]byte{}
 	}
 	for _, digest := range [][32]byte{{31: 1}, {31: 1}, {31: 2}, {31: 1}} {
-		if got := s.Sign(digest); got != key.Sign(digest) || len(s.signed) > rememberedSignatures {
+		if got := s.Sign(digest); got != key.Sign(digest) || len(s.signed) > signatureCacheSize {
 			t.Errorf("%x: signature %x, %d remembered", digest, got, len(s.signed))
 		}
 	}

@@ -43,8 +43,8 @@ func (w *testEnv) stepOnce(role string, key *ethsig.PrivateKey) {
 	}
 }
 
-// workWithEmptyAnswers runs the listeners and approvers against a provider that returns empty results for method.
-func (w *testEnv) workWithEmptyAnswers(method string) {
+// workWithEmptyResponses runs the listeners and approvers against a provider that returns empty results for method.
+func (w *testEnv) workWithEmptyResponses(method string) {
 	empty := map[string]any{"eth_getLogs": []any{}, "eth_call": "0x"}[method]
 	w.withProvider(method, func(string) any { return empty }, func() {
 		for i := range listeners {
@@ -54,13 +54,13 @@ func (w *testEnv) workWithEmptyAnswers(method string) {
 	})
 }
 
-func TestEmptyAnswersDecideNothing(t *testing.T) {
+func TestEmptyResponsesDecideNothing(t *testing.T) {
 	w := newLimitedEnv(t)
 	w.depositFor(0, w.user, 5)
 	before := w.submitted
-	w.workWithEmptyAnswers("eth_getLogs")
+	w.workWithEmptyResponses("eth_getLogs")
 	w.must(w.user, ethWithdrawal(w.user, 500))
-	w.workWithEmptyAnswers("eth_call")
+	w.workWithEmptyResponses("eth_call")
 	if n := w.submitted - before - 1; n != 0 {
 		t.Errorf("the roles have sent %d messages", n)
 	}

@@ -98,7 +98,7 @@ const (
 	doRob
 	doLoseBlocks
 	doDeceive
-	doAnswerEmpty
+	doRespondEmpty
 	actions
 )
 
@@ -152,7 +152,7 @@ func (s *attackSim) act(a action) {
 	case doRestore:
 		s.restoreApprover(attacker)
 	case doRestart:
-		delete(s.running, s.pick(s.present().all()))
+		delete(s.running, s.pick(s.current().all()))
 	case doPause:
 		s.observe(func() { s.guard(ledger.EmergencyPause, s.groups(1)...) })
 		s.work()
@@ -168,8 +168,8 @@ func (s *attackSim) act(a action) {
 	case doDeceive:
 		s.lieAsQuorum(attacker, amount)
 		s.deceiveApprover()
-	case doAnswerEmpty:
-		s.workWithEmptyAnswers([]string{"eth_getLogs", "eth_call"}[amount%2])
+	case doRespondEmpty:
+		s.workWithEmptyResponses([]string{"eth_getLogs", "eth_call"}[amount%2])
 		s.note(sawEmpty, s.look().events > s.bridge().Events)
 	default:
 		s.observe(s.work)
@@ -219,8 +219,8 @@ func (s *attackSim) finish() {
 	s.until("the last loss is covered", func() bool { return true })
 }
 
-// judge checks the bridge's guarantees at the end of a run, and returns the first violation.
-func (s *attackSim) judge() error {
+// checkInvariants checks the bridge's guarantees at the end of a run, and returns the first violation.
+func (s *attackSim) checkInvariants() error {
 	deposited := map[chain.PublicKey]uint64{}
 	held, err := s.reader.Holdings(s.Context(), nil)
 	s.check(err)
@@ -255,26 +255,26 @@ func runAttackSim(t *testing.T, seed uint64, happened map[string]int) {
 	}
 	s := newAttackSim(t, seed, delay)
 	s.happened = happened
-	keys, limit := s.present().all(), s.bridge().Assets[0].Limit
+	keys, limit := s.current().all(), s.bridge().Assets[0].Limit
 	deck := s.weightedActions()
 	for range 150 {
 		s.act(deck[s.rand.IntN(len(deck))])
 	}
 	s.finish()
-	s.check(s.judge())
-	s.note(sawKeys, !slices.Equal(s.present().all(), keys))
+	s.check(s.checkInvariants())
+	s.note(sawKeys, !slices.Equal(s.current().all(), keys))
 	s.note(sawLimit, delay > 0 && s.bridge().Assets[0].Limit != limit)
 }
 
 var simSeeds = flag.Uint64("siege.seeds", 12, "least number of seeds of TestRandomSiege")
 
-// TestRandomSiege runs random attacks against the bridge. The contract must pay the attackers nothing, and must pay
+// TestRandomAttacks runs random attacks against the bridge. The contract must pay the attackers nothing, and must pay
 // each user at least the deposits that are final on the external chain. The operators' fund must cover exactly the
 // remaining losses. Watchers must report every payment that the chain did not order.
 //
 // The seed does not determine the order of concurrent payments, so the test tries additional seeds while some effect
 // has not been observed.
-func TestRandomSiege(t *testing.T) {
+func TestRandomAttacks(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}

@@ -11,8 +11,8 @@ import (
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
-// States provides access to a node's final chain state.
-type States interface {
+// StateSource provides access to a node's final chain state.
+type StateSource interface {
 	// State returns the state after the node's latest final block.
 	State() *chain.State
 	// ConsistentState returns a state that includes everything that was final on any node before the call.
@@ -24,7 +24,7 @@ type States interface {
 
 // Reader serves client queries about bridges. It is safe for concurrent use.
 type Reader struct {
-	node     States
+	node     StateSource
 	payments Payments
 	log      zerolog.Logger
 }
@@ -82,7 +82,7 @@ func describe(st *ledger.State, b *ledger.Bridge) (api.Bridge, error) {
 		Stopped: b.Stopped(), Resolutions: b.Resolutions, Unconfirmed: b.Unconfirmed != [32]byte{},
 		Assets: []api.BridgeAsset{}, Listeners: []api.BridgeListener{}, Approvers: []string{},
 	}
-	err := eachWithdrawal(st, b.Name, 0, func(*ledger.Withdrawal) bool {
+	err := forEachWithdrawal(st, b.Name, 0, func(*ledger.Withdrawal) bool {
 		out.Open++
 		return true
 	})
@@ -116,13 +116,13 @@ func describe(st *ledger.State, b *ledger.Bridge) (api.Bridge, error) {
 	return out, nil
 }
 
-// pageOfWithdrawals is the number of withdrawals that eachWithdrawal loads into memory at a time.
-const pageOfWithdrawals = 1000
+// withdrawalsPageSize is the number of withdrawals that forEachWithdrawal loads into memory at a time.
+const withdrawalsPageSize = 1000
 
-// eachWithdrawal calls fn for the open withdrawals with ids above after, until fn returns false.
-func eachWithdrawal(st *ledger.State, bridge string, after uint64, fn func(w *ledger.Withdrawal) bool) error {
+// forEachWithdrawal calls fn for the open withdrawals with ids above after, until fn returns false.
+func forEachWithdrawal(st *ledger.State, bridge string, after uint64, fn func(w *ledger.Withdrawal) bool) error {
 	for {
-		page, err := st.Withdrawals(bridge, after, pageOfWithdrawals)
+		page, err := st.Withdrawals(bridge, after, withdrawalsPageSize)
 		if err != nil {
 			return err
 		}
@@ -131,7 +131,7 @@ func eachWithdrawal(st *ledger.State, bridge string, after uint64, fn func(w *le
 				return nil
 			}
 		}
-		if len(page) < pageOfWithdrawals {
+		if len(page) < withdrawalsPageSize {
 			return nil
 		}
 		after = page[len(page)-1].ID
@@ -148,7 +148,7 @@ func (r *Reader) Withdrawals(ctx context.Context, bridge string, q api.Withdrawa
 		return api.Withdrawals{}, err
 	}
 	var list []ledger.Withdrawal
-	err = eachWithdrawal(st, bridge, q.After, func(w *ledger.Withdrawal) bool {
+	err = forEachWithdrawal(st, bridge, q.After, func(w *ledger.Withdrawal) bool {
 		if q.Tx == nil || *q.Tx == w.Tx {
 			list = append(list, *w)
 		}
@@ -196,7 +196,7 @@ func describeWithdrawal(w *ledger.Withdrawal) api.Withdrawal {
 
 // closedWithdrawal returns the API form of a withdrawal that has been paid or returned.
 func closedWithdrawal(st *ledger.State, bridge string, id uint64) (api.Withdrawal, error) {
-	end, err := st.WithdrawalEnd(bridge, id)
+	end, err := st.WithdrawalResult(bridge, id)
 	if err != nil {
 		return api.Withdrawal{}, err
 	}

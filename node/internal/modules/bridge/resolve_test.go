@@ -69,9 +69,9 @@ func (w *testEnv) prepareFraudulentVote() (attacker *ethsig.PrivateKey, m ledger
 // honest approvers.
 func (w *testEnv) resolveWithAttackerApprovers() (attacker *ethsig.PrivateKey) {
 	w.Helper()
-	own := []*ethsig.PrivateKey{testKey(w.T, 60), testKey(w.T, 61)}
-	w.tellChain(w.withApprovers(own...))
-	attacker = w.resolveFraudulently(own...)
+	local := []*ethsig.PrivateKey{testKey(w.T, 60), testKey(w.T, 61)}
+	w.tellChain(w.withApprovers(local...))
+	attacker = w.resolveFraudulently(local...)
 	w.tellChain(w.withApprovers(w.approvers...))
 	return attacker
 }
@@ -146,7 +146,7 @@ func TestResolveBeforeAToken(t *testing.T) {
 	w.settle()
 	w.inventFor(w.user, 5)
 	gold := ledger.Asset{Asset: "GOLD", Token: ethsig.Address{0x60}, MinWithdraw: chain.NewAmount(1)}
-	m := w.rotation(w.present())
+	m := w.rotation(w.current())
 	m.Bridges[0].Assets = append(m.Bridges[0].Assets, gold)
 	w.install(m)
 	w.lie(ledger.Event{

@@ -71,12 +71,12 @@ type Link struct {
 	Providers *evm.Config
 	// Poll is the interval at which the roles poll the contract for new events.
 	Poll time.Duration
-	// Rank and Patience stagger the submitters. A submitter waits Rank × Patience before it sends a payment, so that
+	// Rank and ResendAfter stagger the submitters. A submitter waits Rank × Patience before it sends a payment, so that
 	// several submitters do not spend gas on the same withdrawal.
-	Rank     int
-	Patience time.Duration
+	Rank        int
+	ResendAfter time.Duration
 
-	counts *counts
+	counts *counters
 }
 
 // Voter holds the key of a role that votes on the chain: a listener or an approver.
@@ -88,8 +88,8 @@ type Voter struct {
 // check returns an error if the voter's address is not in set, the role's current members. A key rotation may have
 // removed it.
 func (v *Voter) check(role string, set []ethsig.Address) error {
-	if own := v.Key.Address(); !slices.Contains(set, own) {
-		return fmt.Errorf("address %s is not a current %s on the chain; check this node's key file", own, role)
+	if local := v.Key.Address(); !slices.Contains(set, local) {
+		return fmt.Errorf("address %s is not a current %s on the chain; check this node's key file", local, role)
 	}
 	return nil
 }
@@ -110,21 +110,21 @@ type Config struct {
 // Roles runs the bridge roles of a node. Create it with [New], and call Run once.
 type Roles struct {
 	cfg   Config
-	loops []*loop
+	loops []*roleLoop
 
 	mu     sync.Mutex
-	oldest map[string]oldest // by bridge
+	oldest map[string]oldestWithdrawal // by bridge
 }
 
 // New creates the roles that cfg enables, plus a watcher for each bridge.
 func New(cfg Config) *Roles {
-	r := &Roles{cfg: cfg, oldest: map[string]oldest{}}
+	r := &Roles{cfg: cfg, oldest: map[string]oldestWithdrawal{}}
 	for i := range cfg.Links {
-		cfg.Links[i].counts = &counts{}
+		cfg.Links[i].counts = &counters{}
 		link := new(cfg.Links[i])
 		add := func(role string, s stepper) {
-			r.loops = append(r.loops, &loop{
-				role: role, link: link, chain: cfg.Chain, step: s, checked: raisesAlarms(s),
+			r.loops = append(r.loops, &roleLoop{
+				role: role, link: link, chain: cfg.Chain, step: s, checked: isWatcher(s),
 				log: cfg.Logger.With().Str("role", role).Str("bridge", link.Name).Logger(),
 			})
 			link = new(cfg.Links[i]) // each loop needs its own copy, because connect modifies it
@@ -138,7 +138,7 @@ func New(cfg Config) *Roles {
 		if cfg.Submitter != nil {
 			add("submitter", &submitter{
 				withdrawals: r.cfg.Withdrawals,
-				link:        link, payer: *cfg.Submitter, maxInFlight: paymentsInFlight,
+				link:        link, payer: *cfg.Submitter, maxInFlight: maxPaymentsInFlight,
 			})
 		}
 		add("watcher", &watcher{link: link, log: cfg.Logger.With().Str("bridge", link.Name).Logger()})
@@ -156,11 +156,11 @@ func (r *Roles) Run(ctx context.Context) {
 }
 
 // problems returns a health problem for each role that has detected a divergence, or has been failing for at least
-// [calm].
+// [errorDamping].
 func (r *Roles) problems(now time.Time) (problems []api.Problem) {
 	for _, l := range r.loops {
 		l.mu.Lock()
-		if l.diverged || l.failing != "" && now.Sub(l.since) >= calm {
+		if l.diverged || l.failing != "" && now.Sub(l.since) >= errorDamping {
 			problems = append(problems, health.NewProblem(api.ReasonBridge, "the %s of bridge %s is failing: %.300s",
 				l.role, l.link.Name, strings.ReplaceAll(l.failing, "\n", "; ")))
 		}
@@ -172,27 +172,27 @@ func (r *Roles) problems(now time.Time) (problems []api.Problem) {
 // stepper is the logic of a role. Each step compares the two chains, performs any outstanding work, and returns what
 // to wait for before the next step.
 type stepper interface {
-	step(ctx context.Context, b *ledger.Bridge, st *ledger.State) (pause, error)
+	step(ctx context.Context, b *ledger.Bridge, st *ledger.State) (waitCondition, error)
 }
 
-// pause describes what a loop waits for before its next step. The wait ends as soon as any of the conditions holds.
-// The zero value means no wait.
-type pause struct {
+// waitCondition describes what a loop waits for before its next step. The wait ends as soon as any of the conditions
+// holds. The zero value means no wait.
+type waitCondition struct {
 	poll   bool   // the link's poll interval has elapsed
 	block  bool   // the next block is final
 	events uint64 // if not 0, the chain has executed the event with this id
 }
 
-// shortPause is the minimum interval between state reads, so that a loop does not spin on a busy chain.
-const shortPause = 20 * time.Millisecond
+// minStepInterval is the minimum interval between state reads, so that a loop does not spin on a busy chain.
+const minStepInterval = 20 * time.Millisecond
 
 // ErrDiverged is returned while the events that the chain has executed differ from the contract's events (PROTOCOL B6,
 // B10).
 var ErrDiverged = errors.New(
 	"the chain and the contract disagree about the events; payments are suspended until `bridge resolve` succeeds")
 
-// loop runs one role for one bridge.
-type loop struct {
+// roleLoop runs one role for one bridge.
+type roleLoop struct {
 	role  string
 	link  *Link
 	chain Chain
@@ -211,53 +211,53 @@ type loop struct {
 	loggedAt, failedAt time.Time
 }
 
-func (l *loop) run(ctx context.Context) {
+func (l *roleLoop) run(ctx context.Context) {
 	defer l.closeClient()
 	for ctx.Err() == nil {
 		st := l.chain.State()
-		if l.rests() { // the node itself reports why it is not ready
-			l.wait(ctx, pause{poll: true}, st.Height())
+		if l.shouldIdle() { // the node itself reports why it is not ready
+			l.wait(ctx, waitCondition{poll: true}, st.Height())
 			continue
 		}
-		next, err := l.once(ctx, st)
+		next, err := l.runOnce(ctx, st)
 		if ctx.Err() != nil {
 			return
 		}
-		l.result(err)
+		l.recordResult(err)
 		if err != nil {
-			next = pause{poll: true}
+			next = waitCondition{poll: true}
 		}
 		l.wait(ctx, next, st.Height())
 	}
 }
 
-// rests reports whether the role must stay idle because the node is not ready.
-func (l *loop) rests() bool { return !raisesAlarms(l.step) && l.chain.Ready() != nil }
+// shouldIdle reports whether the role must stay idle because the node is not ready.
+func (l *roleLoop) shouldIdle() bool { return !isWatcher(l.step) && l.chain.Ready() != nil }
 
 // stepTimeout limits the duration of a step, so that a step that is stuck waiting for other nodes is reported as an
 // error.
 const stepTimeout = time.Minute
 
-func (l *loop) once(ctx context.Context, state *chain.State) (pause, error) {
+func (l *roleLoop) runOnce(ctx context.Context, state *chain.State) (waitCondition, error) {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
 	st, err := ledger.Open(state)
 	if err != nil {
-		return pause{}, err
+		return waitCondition{}, err
 	}
 	b, err := st.Bridge(l.link.Name)
 	if err != nil {
-		return pause{}, err
+		return waitCondition{}, err
 	}
 	if b == nil {
-		return pause{}, fmt.Errorf("the chain has no bridge %q", l.link.Name)
+		return waitCondition{}, fmt.Errorf("the chain has no bridge %q", l.link.Name)
 	}
 	if err := l.connect(b); err != nil {
-		return pause{}, err
+		return waitCondition{}, err
 	}
 	if !l.checked {
 		if err := l.link.External.Check(ctx, b, st.Sets(b)); err != nil {
-			return pause{}, fmt.Errorf("check the contract: %w", err)
+			return waitCondition{}, fmt.Errorf("check the contract: %w", err)
 		}
 		l.checked = true
 	}
@@ -265,7 +265,7 @@ func (l *loop) once(ctx context.Context, state *chain.State) (pause, error) {
 }
 
 // connect creates the loop's own contract client from Link.Providers, unless it already has one.
-func (l *loop) connect(b *ledger.Bridge) (err error) {
+func (l *roleLoop) connect(b *ledger.Bridge) (err error) {
 	if l.link.Providers == nil || l.client != nil {
 		return nil
 	}
@@ -278,23 +278,23 @@ func (l *loop) connect(b *ledger.Bridge) (err error) {
 	return err
 }
 
-func (l *loop) closeClient() {
+func (l *roleLoop) closeClient() {
 	if l.client != nil {
 		l.client.Close()
 	}
 }
 
-// raisesAlarms reports whether s is the watcher, which must keep running even if [External.Check] fails or the node is
+// isWatcher reports whether s is the watcher, which must keep running even if [External.Check] fails or the node is
 // not ready. Either can be a symptom of the attack that the watcher is there to report: a divergence or replaced keys
 // make the check fail, and compromised processors can cut the node off.
-func raisesAlarms(s stepper) bool {
+func isWatcher(s stepper) bool {
 	_, ok := s.(*watcher)
 	return ok
 }
 
 // wait blocks until one of the conditions in next holds, or ctx is canceled.
-func (l *loop) wait(ctx context.Context, next pause, height block.Height) {
-	if next == (pause{}) {
+func (l *roleLoop) wait(ctx context.Context, next waitCondition, height block.Height) {
+	if next == (waitCondition{}) {
 		return
 	}
 	if next.poll {
@@ -306,7 +306,7 @@ func (l *loop) wait(ctx context.Context, next pause, height block.Height) {
 		<-ctx.Done()
 		return
 	}
-	for wait.Sleep(ctx, shortPause) {
+	for wait.Sleep(ctx, minStepInterval) {
 		st, err := l.chain.WaitHeight(ctx, height+1)
 		if err != nil || next.block { // WaitHeight fails only when ctx is done
 			return
@@ -322,19 +322,19 @@ func (l *loop) wait(ctx context.Context, next pause, height block.Height) {
 	}
 }
 
-// calm damps the reporting of role errors. It is the minimum interval between error log lines, how long a role must
-// run without errors before we log its recovery, and how long it must fail before it is reported as unhealthy.
-const calm = time.Minute
+// errorDamping damps the reporting of role errors. It is the minimum interval between error log lines, how long a role
+// must run without errors before we log its recovery, and how long it must fail before it is reported as unhealthy.
+const errorDamping = time.Minute
 
-// result records the outcome of a step in the metrics and the log. A repeated error is logged only once, and different
-// errors at most once per [calm]. A new divergence is logged immediately.
-func (l *loop) result(err error) {
+// recordResult records the outcome of a step in the metrics and the log. A repeated error is logged only once, and
+// different errors at most once per [errorDamping]. A new divergence is logged immediately.
+func (l *roleLoop) recordResult(err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	wasDiverged := l.diverged
 	l.diverged = errors.Is(err, ErrDiverged)
 	if err == nil {
-		if l.logged != "" && time.Since(l.failedAt) >= calm {
+		if l.logged != "" && time.Since(l.failedAt) >= errorDamping {
 			l.logged = ""
 			l.log.Info().Msg("bridge role recovered")
 		}
@@ -351,7 +351,7 @@ func (l *loop) result(err error) {
 	}
 	l.failing = err.Error()
 	l.failedAt = time.Now()
-	if l.failing != l.logged && (time.Since(l.loggedAt) >= calm || l.diverged && !wasDiverged) {
+	if l.failing != l.logged && (time.Since(l.loggedAt) >= errorDamping || l.diverged && !wasDiverged) {
 		l.logged = l.failing
 		l.loggedAt = l.failedAt
 		level := zerolog.WarnLevel
@@ -381,8 +381,8 @@ type rejectedError struct{ cause *api.Error }
 
 func (e *rejectedError) Error() string { return "the chain rejected the message: " + e.cause.Message }
 
-// redundant reports whether the chain rejected a message only because it contained no new votes or approvals.
-func redundant(err error) bool {
+// isRedundant reports whether the chain rejected a message only because it contained no new votes or approvals.
+func isRedundant(err error) bool {
 	rejected, ok := errors.AsType[*rejectedError](err)
 	return ok && rejected.cause.Message == nothingNew
 }

@@ -21,7 +21,7 @@ import (
 
 // Roles are stateless: even if every step is run by a newly started process, each deposit and withdrawal happens
 // exactly once.
-func TestFundsByRolesThatRememberNothing(t *testing.T) {
+func TestStatelessRolesMoveFunds(t *testing.T) {
 	w := newEnv(t)
 	w.deposit(ethsig.Address{}, 100)
 	w.deposit(devchain.Token, 70)
@@ -69,7 +69,7 @@ func TestRolesSendNothingTwice(t *testing.T) {
 	for _, k := range w.listeners[:quorum] {
 		w.try(w.role("listener", k))
 	}
-	if _, err := late.once(t.Context(), old.State); err != nil {
+	if _, err := late.runOnce(t.Context(), old.State); err != nil {
 		t.Errorf("a late listener: %v", err)
 	}
 	if w.balance(w.user, "ETH") != "105" {
@@ -185,14 +185,14 @@ func TestReplacedDeposit(t *testing.T) {
 	for finality, want := range map[string]string{"40": "", "latest": "100"} {
 		w := newEnv(t)
 		w.finality = finality
-		newest := func() uint64 {
+		latest := func() uint64 {
 			h, err := w.client(nil).Holdings(t.Context(), nil)
 			if err != nil {
 				t.Fatal(err)
 			}
 			return h.Block
 		}
-		before := newest()
+		before := latest()
 		w.deposit(ethsig.Address{}, 100)
 		attest := func() (err error) {
 			for _, k := range w.listeners {
@@ -203,7 +203,7 @@ func TestReplacedDeposit(t *testing.T) {
 		if err := attest(); err != nil {
 			t.Fatal(err)
 		}
-		w.external.Reorg(newest()-before, true)
+		w.external.Reorg(latest()-before, true)
 		for range 20 {
 			w.mine()
 		}
@@ -243,7 +243,7 @@ func TestPaidBeforeRotation(t *testing.T) {
 // Many withdrawals are paid within a few external blocks, and a submitter with a higher rank waits for its turn. Paid
 // withdrawals stay open until their events are final, but do not delay the withdrawals after them.
 func TestManyPayments(t *testing.T) {
-	n, maxInFlight := batch+50, batch // more than fits in one page of approvals, or in one step
+	n, maxInFlight := maxBatchSize+50, maxBatchSize // more than fits in one page of approvals, or in one step
 	if testing.Short() {
 		n, maxInFlight = 50, 40
 	}
@@ -255,15 +255,15 @@ func TestManyPayments(t *testing.T) {
 	}
 	for _, k := range w.approvers[:quorum] {
 		l, before := w.role("approver", k), w.submitted
-		for range 2 * (1 + n/batch) { // each step either signs or moves to the next page
+		for range 2 * (1 + n/maxBatchSize) { // each step either signs or moves to the next page
 			w.try(l)
 		}
-		if got := w.submitted - before; got < n/approvalsAtOnce {
+		if got := w.submitted - before; got < n/maxApprovalsPerTx {
 			t.Errorf("%d approvals in %d transactions: others wait long for their blocks", n, got)
 		}
 	}
 	late := w.role("submitter", devchain.Key(4))
-	late.link.Rank, late.link.Patience = 1, time.Hour
+	late.link.Rank, late.link.ResendAfter = 1, time.Hour
 	w.try(late)
 	w.mine()
 	if held := w.held(ethsig.Address{}, ledger.Bridges(w.genesis)[0].Contract); held != fmt.Sprint(n) {
@@ -281,9 +281,11 @@ func TestManyPayments(t *testing.T) {
 }
 
 // stepperFunc adapts a function to the interface of a role's step.
-type stepperFunc func() (pause, error)
+type stepperFunc func() (waitCondition, error)
 
-func (f stepperFunc) step(context.Context, *ledger.Bridge, *ledger.State) (pause, error) { return f() }
+func (f stepperFunc) step(context.Context, *ledger.Bridge, *ledger.State) (waitCondition, error) {
+	return f()
+}
 
 // growingChain is a chain whose height advances when the test sends on heights.
 type growingChain struct {
@@ -309,28 +311,28 @@ func TestLoopWaits(t *testing.T) {
 	w := newEnv(t)
 	synctest.Test(t, func(t *testing.T) {
 		results := []struct {
-			next pause
+			next waitCondition
 			err  error
 		}{
-			{pause{poll: true}, nil},
-			{pause{}, errors.New("as asked")},
-			{pause{block: true}, nil},
-			{pause{}, nil},
-			{pause{poll: true}, nil},
+			{waitCondition{poll: true}, nil},
+			{waitCondition{}, errors.New("as asked")},
+			{waitCondition{block: true}, nil},
+			{waitCondition{}, nil},
+			{waitCondition{poll: true}, nil},
 		}
 		var at []time.Duration
 		begin := time.Now()
 		ctx, stop := context.WithCancel(t.Context())
 		g := growingChain{w, make(chan block.Height)}
-		l := &loop{
-			role: "test", link: &Link{Name: testBridge, Poll: time.Second, counts: &counts{}}, chain: g,
+		l := &roleLoop{
+			role: "test", link: &Link{Name: testBridge, Poll: time.Second, counts: &counters{}}, chain: g,
 			log: zerolog.Nop(), checked: true,
 		}
-		l.step = stepperFunc(func() (pause, error) {
+		l.step = stepperFunc(func() (waitCondition, error) {
 			at = append(at, time.Since(begin))
 			if len(at) > len(results) {
 				stop()
-				return pause{}, nil
+				return waitCondition{}, nil
 			}
 			r := results[len(at)-1]
 			return r.next, r.err

@@ -19,7 +19,7 @@ import (
 // these methods.
 type Node interface {
 	Chain
-	States
+	StateSource
 	Started() <-chan struct{}
 	NewSender(key client.PrivateKey) *client.NodeSender
 	AddService(base.Service) error
@@ -59,7 +59,7 @@ func Attach(n Node, cfg ServiceConfig) error {
 	s := &Service{Reader: &Reader{node: n, payments: &paymentSigner{PrivateKey: cfg.Processor}, log: cfg.Logger}}
 	s.started = n.Started()
 	if replica, ok := n.(interface{ Upstream() *client.Client }); ok {
-		s.payments = askProcessors{replica.Upstream()}
+		s.payments = upstreamPayments{replica.Upstream()}
 	}
 	voter := func(key *ethsig.PrivateKey) *Voter {
 		if key == nil {
@@ -88,17 +88,17 @@ func (s *Service) Run(ctx context.Context) {
 	}
 }
 
-// Examine implements health.Source.
-func (s *Service) Examine(now time.Time) []api.Problem {
+// CheckHealth implements health.Source.
+func (s *Service) CheckHealth(now time.Time) []api.Problem {
 	if s.roles == nil {
 		return nil
 	}
 	return s.roles.problems(now)
 }
 
-// Watches implements base.Watcher. It returns true if the node has any role, because every such node also monitors the
-// contracts (PROTOCOL B14).
-func (s *Service) Watches() bool { return s.roles != nil }
+// HasWatcher implements base.Watcher. It returns true if the node has any role, because every such node also monitors
+// the contracts (PROTOCOL B14).
+func (s *Service) HasWatcher() bool { return s.roles != nil }
 
 // Close does nothing: the roles close their connections when Run ends.
 func (*Service) Close() error { return nil }

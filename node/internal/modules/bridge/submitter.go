@@ -20,14 +20,14 @@ import (
 )
 
 const (
-	// paymentsInSight is the maximum number of open withdrawals that a submitter examines per step. It is large
+	// maxPaymentsPerStep is the maximum number of open withdrawals that a submitter examines per step. It is large
 	// because a paid withdrawal stays open on the chain until the contract's event is final.
-	paymentsInSight = 20_000
-	// paymentsInFlight is the value of submitter.maxInFlight. Payments in flight hold the earlier nonces, so every new
-	// payment has to queue behind them.
-	paymentsInFlight = 100
-	// paymentsAtOnce is how many payments are sent concurrently.
-	paymentsAtOnce = 16
+	maxPaymentsPerStep = 20_000
+	// maxPaymentsInFlight is the value of submitter.maxInFlight. Payments in flight hold the earlier nonces, so every
+	// new payment has to queue behind them.
+	maxPaymentsInFlight = 100
+	// paymentConcurrency is how many payments are sent concurrently.
+	paymentConcurrency = 16
 )
 
 // submitter sends signed payments to the contract. It repeats each one until the withdrawal is closed.
@@ -52,46 +52,46 @@ type payment struct {
 	inFlight  bool
 }
 
-// balanceEvery is how often a submitter reads its balance, for the metrics.
-const balanceEvery = time.Minute
+// balanceInterval is how often a submitter reads its balance, for the metrics.
+const balanceInterval = time.Minute
 
-func (s *submitter) step(ctx context.Context, b *ledger.Bridge, st *ledger.State) (pause, error) {
-	if time.Since(s.balanceAt) > balanceEvery {
+func (s *submitter) step(ctx context.Context, b *ledger.Bridge, st *ledger.State) (waitCondition, error) {
+	if time.Since(s.balanceAt) > balanceInterval {
 		wei, err := s.link.External.Balance(ctx, ethsig.Address{}, s.payer)
 		if err != nil {
-			return pause{}, fmt.Errorf("read the balance of %s: %w", s.payer, err)
+			return waitCondition{}, fmt.Errorf("read the balance of %s: %w", s.payer, err)
 		}
-		s.balance.Store(new(gwei(wei)))
+		s.balance.Store(new(toGwei(wei)))
 		s.balanceAt = time.Now()
 	}
 	guard, err := s.link.External.GuardState(ctx)
 	if err != nil {
-		return pause{}, fmt.Errorf("check whether the contract is paused: %w", err)
+		return waitCondition{}, fmt.Errorf("check whether the contract is paused: %w", err)
 	}
 	if guard.Paused() || b.Stopped() {
-		return pause{poll: true}, nil
+		return waitCondition{poll: true}, nil
 	}
 	ready, err := s.ready(b, st)
 	if err != nil || len(ready) == 0 {
-		return pause{poll: true, block: true}, err
+		return waitCondition{poll: true, block: true}, err
 	}
-	due, err := s.due(ctx, b, ready)
+	due, err := s.duePayments(ctx, b, ready)
 	if err != nil {
-		return pause{}, err
+		return waitCondition{}, err
 	}
-	return pause{poll: true}, s.pay(ctx, due)
+	return waitCondition{poll: true}, s.pay(ctx, due)
 }
 
 // ready returns the open withdrawals that a quorum has approved, sorted by id, and updates s.payments to match.
 func (s *submitter) ready(b *ledger.Bridge, st *ledger.State) ([]ledger.Withdrawal, error) {
 	sets := st.Sets(b)
-	open, err := st.Withdrawals(b.Name, 0, paymentsInSight)
+	open, err := st.Withdrawals(b.Name, 0, maxPaymentsPerStep)
 	if err != nil {
 		return nil, err
 	}
-	ready := slices.DeleteFunc(open, func(w ledger.Withdrawal) bool { return !approved(&w, &sets) })
+	ready := slices.DeleteFunc(open, func(w ledger.Withdrawal) bool { return !isApproved(&w, &sets) })
 	payments := make(map[uint64]*payment, len(ready))
-	first := time.Now().Add(time.Duration(s.link.Rank) * s.link.Patience)
+	first := time.Now().Add(time.Duration(s.link.Rank) * s.link.ResendAfter)
 	for i := range ready {
 		id := ready[i].ID
 		if payments[id] = s.payments[id]; payments[id] == nil {
@@ -102,9 +102,9 @@ func (s *submitter) ready(b *ledger.Bridge, st *ledger.State) ([]ledger.Withdraw
 	return ready, nil
 }
 
-// due returns the signed payments to send now: all unpaid ones that are already in flight, plus the oldest of the
-// others until maxInFlight is reached.
-func (s *submitter) due(ctx context.Context, b *ledger.Bridge, ready []ledger.Withdrawal) ([]api.Withdrawal, error) {
+// duePayments returns the signed payments to send now: all unpaid ones that are already in flight, plus the oldest of
+// the others until maxInFlight is reached.
+func (s *submitter) duePayments(ctx context.Context, b *ledger.Bridge, ready []ledger.Withdrawal) ([]api.Withdrawal, error) {
 	ids := make([]uint64, len(ready))
 	for i := range ready {
 		ids[i] = ready[i].ID
@@ -150,7 +150,7 @@ func (s *submitter) due(ctx context.Context, b *ledger.Bridge, ready []ledger.Wi
 func (s *submitter) pay(ctx context.Context, due []api.Withdrawal) error {
 	var wg sync.WaitGroup
 	errs := make([]error, len(due))
-	places := make(chan struct{}, paymentsAtOnce)
+	places := make(chan struct{}, paymentConcurrency)
 	for i := range due {
 		places <- struct{}{}
 		wg.Go(func() {
@@ -159,13 +159,13 @@ func (s *submitter) pay(ctx context.Context, due []api.Withdrawal) error {
 			p := s.payments[due[i].ID]
 			// The contract refused the payment, for example because it is held above a limit. Back off before
 			// retrying.
-			if _, refused := errors.AsType[*evm.RefusedError](err); refused {
-				*p = payment{notBefore: time.Now().Add(s.link.Patience)}
+			if _, refused := errors.AsType[*evm.RevertError](err); refused {
+				*p = payment{notBefore: time.Now().Add(s.link.ResendAfter)}
 			}
 			if err == nil {
 				p.inFlight = true
 				s.link.counts.pay.Add(1)
-			} else if !waits(err) {
+			} else if !isTransient(err) {
 				errs[i] = fmt.Errorf("pay withdrawal %d: %w", due[i].ID, err)
 			}
 		})
@@ -174,15 +174,15 @@ func (s *submitter) pay(ctx context.Context, due []api.Withdrawal) error {
 	return cmp.Or(errs...)
 }
 
-// waits reports whether err is a transient condition that is not worth reporting. The next step retries the payment if
-// it is still needed.
-func waits(err error) bool {
+// isTransient reports whether err is a transient condition that is not worth reporting. The next step retries the
+// payment if it is still needed.
+func isTransient(err error) bool {
 	return errors.Is(err, evm.ErrEarlierRun) || errors.Is(err, evm.ErrNonceUsed) ||
-		evm.Refused(err, "TooEarly") || evm.Refused(err, "Paused") || evm.Refused(err, "AlreadyDone")
+		evm.IsRevert(err, "TooEarly") || evm.IsRevert(err, "Paused") || evm.IsRevert(err, "AlreadyDone")
 }
 
-// gwei returns an amount of wei in gwei, rounded down.
-func gwei(wei chain.Amount) uint64 {
+// toGwei returns an amount of wei in gwei, rounded down.
+func toGwei(wei chain.Amount) uint64 {
 	n := wei.Big()
 	if n.Div(n, big.NewInt(1_000_000_000)); !n.IsUint64() {
 		return math.MaxUint64

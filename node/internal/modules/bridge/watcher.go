@@ -25,7 +25,7 @@ var ErrShortfall = errors.New(
 type watcher struct {
 	link    *Link
 	log     zerolog.Logger
-	history comparison
+	history historyChecker
 	backlog backlog
 
 	guard     atomic.Pointer[evm.GuardState] // nil until first read
@@ -37,9 +37,9 @@ type watcher struct {
 // every poll would put needless load on the provider.
 const pollsPerAudit = 5
 
-func (w *watcher) step(ctx context.Context, b *ledger.Bridge, st *ledger.State) (pause, error) {
+func (w *watcher) step(ctx context.Context, b *ledger.Bridge, st *ledger.State) (waitCondition, error) {
 	_, diverged := w.history.run(ctx, w.link, b, st)
-	return pause{poll: true}, errors.Join(diverged, w.readGuard(ctx), w.compareHoldings(ctx, b, st))
+	return waitCondition{poll: true}, errors.Join(diverged, w.readGuard(ctx), w.compareHoldings(ctx, b, st))
 }
 
 // readGuard fetches the contract's guard state, and logs a warning for each new pause, held payment or announced key

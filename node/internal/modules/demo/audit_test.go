@@ -141,7 +141,7 @@ func TestScreen(t *testing.T) {
 	}
 	out.Reset()
 	s.Terminal = true
-	s.Colour = true
+	s.Color = true
 	s.status("three")
 	s.event(red, "four")
 	if text := out.String(); !strings.Contains(text, "three\x1b[0m\r\x1b[K") ||
@@ -151,7 +151,7 @@ func TestScreen(t *testing.T) {
 	if got := s.history(); len(got) != 2 || got[1].Text != "four" {
 		t.Errorf("events are %+v", got)
 	}
-	if group(1) != "1" || group(1234567) != "1,234,567" || group(100) != "100" {
+	if formatCount(1) != "1" || formatCount(1234567) != "1,234,567" || formatCount(100) != "100" {
 		t.Error("numbers are not grouped")
 	}
 }

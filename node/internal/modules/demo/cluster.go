@@ -22,10 +22,10 @@ const (
 	startBalance = 1_000_000_000
 	// waitTimeout is the timeout for every wait in the demo. A healthy cluster needs only seconds.
 	waitTimeout = 2 * time.Minute
-	// pollEvery is the interval at which each node's status is polled. It does not affect the reported waiting times,
-	// which the clients measure themselves.
-	pollEvery   = 40 * time.Millisecond
-	pollTimeout = 2 * time.Second
+	// pollInterval is the interval at which each node's status is polled. It does not affect the reported waiting
+	// times, which the clients measure themselves.
+	pollInterval = 40 * time.Millisecond
+	pollTimeout  = 2 * time.Second
 	// checkpointBlocks is the checkpoint interval in blocks. It is low so that even the demo's short chain has
 	// checkpoints for fast sync.
 	checkpointBlocks = 200
@@ -60,7 +60,7 @@ func newCluster(ctx context.Context, opts Options, files config.InitOptions) (_ 
 		c.Close()
 		return nil, err
 	}
-	return &cluster{Cluster: c, watcher: c.Watch(pollEvery, pollTimeout), basePort: base}, nil
+	return &cluster{Cluster: c, watcher: c.Watch(pollInterval, pollTimeout), basePort: base}, nil
 }
 
 func (c *cluster) close() {
@@ -147,8 +147,8 @@ func removeData(ctx context.Context, n *launch.Node) error {
 	return launch.Await(ctx, waitTimeout, "an empty disk", func() (bool, error) { return true, os.RemoveAll(n.Data) })
 }
 
-// installs returns the number of snapshots that a node has installed, according to its log.
-func installs(n *launch.Node) int {
+// countSnapshotInstalls returns the number of snapshots that a node has installed, according to its log.
+func countSnapshotInstalls(n *launch.Node) int {
 	log, _ := os.ReadFile(n.Log) // a missing log counts as no snapshots
 	return strings.Count(string(log), "installed snapshot; the local chain continues from this committed block")
 }

@@ -138,7 +138,7 @@ func TestInterruptLeavesNothing(t *testing.T) {
 	r.assertEmpty(t)
 }
 
-func TestDeathOfANodeIsReported(t *testing.T) {
+func TestNodeCrashIsReported(t *testing.T) {
 	r := command(t, "demo", "--duration", "1h")
 	pids := r.awaitTraffic(t)
 	if err := syscall.Kill(pids[1], syscall.SIGKILL); err != nil {
@@ -155,7 +155,7 @@ func TestDeathOfANodeIsReported(t *testing.T) {
 	}
 }
 
-func TestPortThatIsTaken(t *testing.T) {
+func TestPortInUse(t *testing.T) {
 	base, err := launch.FindPorts(t.Context(), 3)
 	if err != nil {
 		t.Fatal(err)

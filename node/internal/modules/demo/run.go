@@ -73,7 +73,7 @@ func (r *run) startCluster(ctx context.Context) (err error) {
 			return err
 		}
 		r.screen.event(yellow, "a port is already in use: retrying with other ports")
-		if err := empty(r.dir); err != nil {
+		if err := clearDir(r.dir); err != nil {
 			return err
 		}
 	}
@@ -166,7 +166,7 @@ func (r *run) payAndKill(ctx context.Context) (err error) {
 		r.report.measure(r.load, begin, time.Now())
 		if err == nil {
 			r.screen.event(plain, "stopped sending: all %s payments have receipts",
-				group(r.report.Transactions.Acknowledged))
+				formatCount(r.report.Transactions.Acknowledged))
 		}
 	}()
 	// Wait for the first acknowledgement. On a busy machine, the first leader might otherwise be killed before it has
@@ -175,7 +175,7 @@ func (r *run) payAndKill(ctx context.Context) (err error) {
 		return err
 	}
 	for k := range r.opts.Kills {
-		if err := until(ctx, begin.Add(r.opts.Duration*time.Duration(k+1)/time.Duration(r.opts.Kills+1))); err != nil {
+		if err := sleepUntil(ctx, begin.Add(r.opts.Duration*time.Duration(k+1)/time.Duration(r.opts.Kills+1))); err != nil {
 			return err
 		}
 		if err := r.failover(ctx, k%2 == 1); err != nil {
@@ -187,15 +187,15 @@ func (r *run) payAndKill(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	return until(ctx, begin.Add(r.opts.Duration))
+	return sleepUntil(ctx, begin.Add(r.opts.Duration))
 }
 
-// until sleeps until the given time, or until ctx is done.
-func until(ctx context.Context, at time.Time) error { return launch.Sleep(ctx, time.Until(at)) }
+// sleepUntil sleeps until the given time, or until ctx is done.
+func sleepUntil(ctx context.Context, at time.Time) error { return launch.Sleep(ctx, time.Until(at)) }
 
 // show periodically updates the status line until ctx is done.
 func (r *run) show(ctx context.Context, begin time.Time) {
-	tick := time.NewTicker(r.screen.statusEvery())
+	tick := time.NewTicker(r.screen.statusInterval())
 	defer tick.Stop()
 	last := int64(0)
 	lastAt := begin
@@ -211,7 +211,7 @@ func (r *run) show(ctx context.Context, begin time.Time) {
 				leads = "leader " + leader.ID
 			}
 			r.screen.status(fmt.Sprintf("%s acknowledged, %s per second, height %s, %s",
-				group(int(n)), group(int(rate)), group(int(r.watcher.Height())), leads))
+				formatCount(int(n)), formatCount(int(rate)), formatCount(int(r.watcher.Height())), leads))
 			if now.Sub(lastAt) >= time.Second {
 				last = n
 				lastAt = now
@@ -244,7 +244,7 @@ func (r *run) failover(ctx context.Context, all bool) error {
 	}
 	f.AtMs = ms(killed.Sub(r.screen.start))
 	r.screen.eventAt(killed, red, "%s: the leader of term %d, with %s payments acknowledged", what, term,
-		group(int(before)))
+		formatCount(int(before)))
 
 	next, term, err := r.awaitLeader(ctx, term)
 	if err != nil {
@@ -273,7 +273,7 @@ func (r *run) failover(ctx context.Context, all bool) error {
 	r.screen.event(green, "payments resumed for all accounts: the longest wait was %.0f ms", f.LongestWaitMs)
 
 	target := r.watcher.Height()
-	started, installed := killed, installs(n)
+	started, installed := killed, countSnapshotInstalls(n)
 	if all {
 		if err := removeData(ctx, n); err != nil {
 			return err
@@ -304,10 +304,10 @@ func (r *run) failover(ctx context.Context, all bool) error {
 		since = "the kill"
 	}
 	how := ""
-	if f.FastSync = installs(n) > installed; f.FastSync {
+	if f.FastSync = countSnapshotInstalls(n) > installed; f.FastSync {
 		how = " by fast sync"
 	}
-	r.screen.event(plain, "%s caught up to height %s%s, %.0f ms after %s", id, group(int(target)), how,
+	r.screen.event(plain, "%s caught up to height %s%s, %.0f ms after %s", id, formatCount(int(target)), how,
 		f.CaughtUpMs, since)
 	r.report.Failovers = append(r.report.Failovers, f)
 	return r.await(ctx, id+" to vote again", func() bool { // the next failover needs its vote
@@ -361,8 +361,8 @@ func (r *run) verify(ctx context.Context) error {
 	return nil
 }
 
-// empty removes everything inside dir.
-func empty(dir string) error {
+// clearDir removes everything inside dir.
+func clearDir(dir string) error {
 	entries, err := os.ReadDir(dir)
 	for _, e := range entries {
 		err = errors.Join(err, os.RemoveAll(filepath.Join(dir, e.Name())))

@@ -16,7 +16,7 @@ type Screen struct {
 	// Out receives the lines. It may be nil.
 	Out io.Writer
 	// Terminal enables a status line that is updated in place. Colour enables ANSI colours.
-	Terminal, Colour bool
+	Terminal, Color bool
 
 	mu     sync.Mutex
 	start  time.Time
@@ -37,7 +37,7 @@ const (
 )
 
 func (s *Screen) paint(c style, text string) string {
-	if !s.Colour || c == plain {
+	if !s.Color || c == plain {
 		return text
 	}
 	return "\x1b[" + string(c) + "m" + text + "\x1b[0m"
@@ -111,8 +111,8 @@ func (s *Screen) print(text string) {
 	}
 }
 
-// statusEvery returns how often the status line is updated.
-func (s *Screen) statusEvery() time.Duration {
+// statusInterval returns how often the status line is updated.
+func (s *Screen) statusInterval() time.Duration {
 	if s.Terminal {
 		return 100 * time.Millisecond
 	}
@@ -137,12 +137,12 @@ func (s *Screen) summary(r *Report) {
 		return s.paint(red, no)
 	}
 	count := func(n int, what string) string {
-		return good(n == 0, "0 "+what, group(n)+" "+what)
+		return good(n == 0, "0 "+what, formatCount(n)+" "+what)
 	}
 	t := r.Transactions
 	s.line("")
 	row("transactions", "%s acknowledged in %.1f s, %s per second, from %d accounts through %d nodes",
-		group(t.Acknowledged), r.TrafficMs/1000, group(int(t.PerSecond+0.5)), r.Clients, r.Nodes)
+		formatCount(t.Acknowledged), r.TrafficMs/1000, formatCount(int(t.PerSecond+0.5)), r.Clients, r.Nodes)
 	if r.Chains == nil {
 		row("", "the outcome is unknown: the chains were not read")
 	} else {
@@ -169,12 +169,12 @@ func (s *Screen) summary(r *Report) {
 		row("", "%s", s.paint(yellow, fmt.Sprintf("leader changes without a kill: %d", n)))
 	}
 	for i, by := range r.Signers {
-		row(first(i == 0, "signed by"), "%s  heights %s to %s, %s term %d", by.Node, group(int(by.From)),
-			group(int(by.To)), good(by.Elected, "as the leader of", "WITHOUT BEING ELECTED in"), by.Term)
+		row(first(i == 0, "signed by"), "%s  heights %s to %s, %s term %d", by.Node, formatCount(int(by.From)),
+			formatCount(int(by.To)), good(by.Elected, "as the leader of", "WITHOUT BEING ELECTED in"), by.Term)
 	}
 	for i, c := range r.Chains {
 		row(first(i == 0, "chains"), "%s  height %s  tip %.16s…  %s transactions, %s valid signatures",
-			c.ID, group(int(c.Height)), c.TipHash, group(c.Transactions), group(c.Signatures))
+			c.ID, formatCount(int(c.Height)), c.TipHash, formatCount(c.Transactions), formatCount(c.Signatures))
 	}
 	if r.Chains != nil {
 		row("one chain", "%s", good(r.ChainsMatch, "yes: all nodes have identical blocks", "NO"))
@@ -204,8 +204,8 @@ func first(yes bool, name string) string {
 	return ""
 }
 
-// group formats n with thousands separators.
-func group(n int) string {
+// formatCount formats n with thousands separators.
+func formatCount(n int) string {
 	text := fmt.Sprint(n)
 	var out strings.Builder
 	for i, r := range text {

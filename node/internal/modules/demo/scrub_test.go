@@ -21,7 +21,7 @@ func (r *testCluster) awaitMetric(n *launch.Node, name string, ok func(int) bool
 
 // The test corrupts the database of a stopped node. After a restart, the node detects the corruption during normal
 // operation and repairs it from the other nodes. At the end, all data directories are intact.
-func TestDamagedDiskIsRepairedUnderLoad(t *testing.T) {
+func TestCorruptDiskIsRepairedUnderLoad(t *testing.T) {
 	long(t)
 	t.Setenv("BATON_SCRUB_INTERVAL", "1s")
 	t.Setenv("BATON_SYNC_MODE", "block") // a snapshot would replace the corrupt blocks before they are detected

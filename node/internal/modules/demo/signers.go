@@ -54,7 +54,7 @@ func signersOf(events []trace.Event) (all []Signer) {
 		switch e.Kind {
 		case trace.KindStart:
 			term, won = e.Term, 0
-		case trace.KindHard:
+		case trace.KindHardState:
 			term = e.Term
 		case trace.KindElected:
 			won = e.Term

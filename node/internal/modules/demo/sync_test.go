@@ -24,9 +24,9 @@ func (r *testCluster) untilInstalled(scenario func(n *launch.Node)) *launch.Node
 	const tries = 10
 	for range tries {
 		n := r.wipeFollower()
-		before := installs(n)
+		before := countSnapshotInstalls(n)
 		scenario(n)
-		if installs(n) > before {
+		if countSnapshotInstalls(n) > before {
 			return n
 		}
 	}
@@ -60,7 +60,7 @@ func whole(base int) bool { return base <= 1 }
 func pruned(base int) bool { return !whole(base) }
 
 // A node that is killed repeatedly, during and after a snapshot transfer, ends up with the same chain as the others.
-func TestKilledWhileItSyncs(t *testing.T) {
+func TestKilledDuringSync(t *testing.T) {
 	long(t)
 	t.Setenv("BATON_STATE_CHECKPOINT_BLOCKS", "20")
 	r := newTestCluster(t, 6)
@@ -108,7 +108,7 @@ func TestNewNodeAmongPrunedNodes(t *testing.T) {
 	r.restart(n)
 	r.awaitVoters(3)
 	t.Logf("voted again after %v at height %d", time.Since(began), r.watcher.Height())
-	if installs(n) == 0 {
+	if countSnapshotInstalls(n) == 0 {
 		t.Errorf("%s installed no snapshot", n.ID)
 	}
 	r.awaitAcks(30)

@@ -18,15 +18,15 @@ import (
 type batch struct {
 	source []*chain.FinalBlock
 
-	blocks, transactions, messages, events, accounts rows
-	opened, closed                                   rows           // new and updated withdrawals
+	blocks, transactions, messages, events, accounts rowBuffer
+	opened, closed                                   rowBuffer      // new and updated withdrawals
 	closedAt                                         map[[2]any]int // (bridge, id) -> offset in closed.values
-	moves                                            []move
+	balanceChanges                                   []balanceChange
 	supplies                                         map[string]*assetRow // for each asset that the batch changes
 }
 
-// move is a balance change to be indexed: either an event that moves assets, or an opening balance.
-type move struct {
+// balanceChange is a balance change to be indexed: either an event that moves assets, or an opening balance.
+type balanceChange struct {
 	chain.Movement
 	kind          string
 	height, event int64
@@ -49,14 +49,14 @@ func newBatch() *batch {
 	const header = "height, hash, time_ms, chain_version, proposer, state_root, transactions"
 	const withdrawal = "bridge, id, account, asset, amount, receiver, "
 	return &batch{
-		blocks:       rows{table: "blocks", columns: header},
-		transactions: rows{table: "transactions", columns: "height, tx_index, hash, sender, nonce"},
-		messages:     rows{table: "messages", columns: "height, tx_index, message_index, type, fields"},
-		events:       rows{table: "events", columns: "height, tx_index, event_index, type, fields"},
-		accounts:     rows{table: "account_transactions", columns: "account, height, tx_index"},
-		opened:       rows{table: "withdrawals", columns: withdrawal + "opened_height, state"},
+		blocks:       rowBuffer{table: "blocks", columns: header},
+		transactions: rowBuffer{table: "transactions", columns: "height, tx_index, hash, sender, nonce"},
+		messages:     rowBuffer{table: "messages", columns: "height, tx_index, message_index, type, fields"},
+		events:       rowBuffer{table: "events", columns: "height, tx_index, event_index, type, fields"},
+		accounts:     rowBuffer{table: "account_transactions", columns: "account, height, tx_index"},
+		opened:       rowBuffer{table: "withdrawals", columns: withdrawal + "opened_height, state"},
 		// Upsert, because a withdrawal that was opened before the index's first block may not have a row yet.
-		closed: rows{
+		closed: rowBuffer{
 			table: "withdrawals", columns: withdrawal + "closed_height, state",
 			conflict: "ON CONFLICT (bridge, id) DO UPDATE SET state = excluded.state, " +
 				"amount = excluded.amount, closed_height = excluded.closed_height",
@@ -130,8 +130,8 @@ func (b *batch) addEvent(e block.Event, height, index int64) error {
 	if !chain.IsMovement(e.Type) {
 		return nil
 	}
-	b.moves = append(b.moves, move{kind: e.Type, height: height, event: index, tx: int64(e.Tx)})
-	return json.Unmarshal(e.Fields, &b.moves[len(b.moves)-1].Movement)
+	b.balanceChanges = append(b.balanceChanges, balanceChange{kind: e.Type, height: height, event: index, tx: int64(e.Tx)})
+	return json.Unmarshal(e.Fields, &b.balanceChanges[len(b.balanceChanges)-1].Movement)
 }
 
 // withdrawalRow converts a withdrawal event into a row of the withdrawals table. The first two values are the primary
@@ -169,18 +169,18 @@ func (b *batch) write(ctx context.Context, tx *writeTx) error {
 	if err != nil {
 		return fmt.Errorf("read balances: %w", err)
 	}
-	changed, err := b.applyMoves(balances)
+	changed, err := b.applyBalanceChanges(balances)
 	if err != nil {
 		return err
 	}
-	now := rows{
+	now := rowBuffer{
 		table: "balances", columns: "account, asset, balance",
 		conflict: "ON CONFLICT (account, asset) DO UPDATE SET balance = excluded.balance",
 	}
 	for h, balance := range balances {
 		now.add(h.account.String(), h.asset, balance.String())
 	}
-	assets := rows{
+	assets := rowBuffer{
 		table: "assets", columns: "asset, supply, owners",
 		conflict: "ON CONFLICT (asset) DO UPDATE SET supply = excluded.supply, owners = excluded.owners",
 	}
@@ -191,15 +191,15 @@ func (b *batch) write(ctx context.Context, tx *writeTx) error {
 		&b.opened, &b.closed)
 }
 
-// lookUps is the number of balances fetched by one query.
-const lookUps = 64
+// balancesPerQuery is the number of balances fetched by one query.
+const balancesPerQuery = 64
 
 // readBalances returns the current values of the balances that b.moves change. It also loads the affected assets into
 // b.supplies.
 func (b *batch) readBalances(ctx context.Context, tx *writeTx) (map[holding]chain.Amount, error) {
 	balances, accounts := map[holding]chain.Amount{}, map[string][]any{}
-	for i := range b.moves {
-		m := &b.moves[i]
+	for i := range b.balanceChanges {
+		m := &b.balanceChanges[i]
 		b.supplies[m.Asset] = nil
 		for _, of := range []*chain.PublicKey{m.From, m.To} {
 			if of == nil {
@@ -211,21 +211,21 @@ func (b *batch) readBalances(ctx context.Context, tx *writeTx) (map[holding]chai
 			}
 		}
 	}
-	query := "SELECT account, balance FROM balances WHERE account IN " + tx.db.placeholders(1, lookUps) +
-		fmt.Sprintf(" AND asset = $%d", lookUps+1)
+	query := "SELECT account, balance FROM balances WHERE account IN " + tx.db.placeholders(1, balancesPerQuery) +
+		fmt.Sprintf(" AND asset = $%d", balancesPerQuery+1)
 	for _, asset := range slices.Sorted(maps.Keys(b.supplies)) {
 		a := &assetRow{}
 		b.supplies[asset] = a
 		if err := scanRows(ctx, tx, `SELECT supply, owners FROM assets WHERE asset = $1`, []any{asset},
-			[]any{asText{&a.supply}, &a.owners}, func() {}); err != nil {
+			[]any{textScanner{&a.supply}, &a.owners}, func() {}); err != nil {
 			return nil, err
 		}
-		for some := range slices.Chunk(accounts[asset], lookUps) {
-			args := make([]any, lookUps+1) // unused parameters stay NULL
+		for some := range slices.Chunk(accounts[asset], balancesPerQuery) {
+			args := make([]any, balancesPerQuery+1) // unused parameters stay NULL
 			copy(args, some)
-			args[lookUps] = asset
+			args[balancesPerQuery] = asset
 			h, balance := holding{asset: asset}, chain.Amount{}
-			if err := scanRows(ctx, tx, query, args, []any{asText{&h.account}, asText{&balance}}, func() {
+			if err := scanRows(ctx, tx, query, args, []any{textScanner{&h.account}, textScanner{&balance}}, func() {
 				balances[h] = balance
 			}); err != nil {
 				return nil, err
@@ -235,13 +235,13 @@ func (b *batch) readBalances(ctx context.Context, tx *writeTx) (map[holding]chai
 	return balances, nil
 }
 
-// applyMoves applies the moves to the balances and to b.supplies, and returns the rows of balance_changes.
-func (b *batch) applyMoves(balances map[holding]chain.Amount) (*rows, error) {
-	changed := &rows{
+// applyBalanceChanges applies the moves to the balances and to b.supplies, and returns the rows of balance_changes.
+func (b *batch) applyBalanceChanges(balances map[holding]chain.Amount) (*rowBuffer, error) {
+	changed := &rowBuffer{
 		table: "balance_changes", columns: "account, asset, height, event_index, tx_index, kind, amount, balance",
 	}
-	for i := range b.moves {
-		m := &b.moves[i]
+	for i := range b.balanceChanges {
+		m := &b.balanceChanges[i]
 		asset := b.supplies[m.Asset]
 		amount := m.Amount.String()
 		fits := true

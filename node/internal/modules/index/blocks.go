@@ -27,9 +27,9 @@ type blockJob struct {
 	ready     chan struct{} // closed once the database has its tables and cursors
 	readyOnce sync.Once
 	ahead     *batch // the prefetched next batch, or nil
-	// lastBlocks is the number of blocks in the previous batch. mostBlocks caps the number of blocks in the next
+	// lastBlocks is the number of blocks in the previous batch. maxBlocks caps the number of blocks in the next
 	// batch; 0 means no limit.
-	lastBlocks, mostBlocks int
+	lastBlocks, maxBlocks int
 }
 
 func (*blockJob) cursor() string { return cursorBlocks }
@@ -45,11 +45,11 @@ func (j *blockJob) progress(p *position) (done, possible block.Height) {
 // prepare writes the opening balances if the index is new, and creates any missing cursors for the application's
 // tables and the configured webhooks.
 func (j *blockJob) prepare(ctx context.Context, p *position) (bool, error) {
-	if !p.begun() {
-		if j.mayBegin(ctx) {
-			return true, j.begin(ctx)
+	if !p.initialized() {
+		if j.canInitialize(ctx) {
+			return true, j.initialize(ctx)
 		}
-		wait.Sleep(ctx, watchEvery)
+		wait.Sleep(ctx, watchInterval)
 		return true, nil
 	}
 	added := map[string]block.Height{}
@@ -90,24 +90,24 @@ func (j *blockJob) oldest() block.Height {
 	return 0
 }
 
-// eventsMissing reports whether err means that the node does not store the events of a block.
-func eventsMissing(err error) bool {
+// isEventsMissing reports whether err means that the node does not store the events of a block.
+func isEventsMissing(err error) bool {
 	return errors.Is(err, blockstore.ErrNoEvents) || errors.Is(err, blockstore.ErrPruned)
 }
 
 // advance writes one batch of blocks. After a timeout it reduces the batch size, because a slow database would
 // otherwise time out on the same batch forever. The size grows again when batches are fast.
 func (j *blockJob) advance(ctx context.Context, p *position) error {
-	begun, timeout := time.Now(), cmp.Or(j.cfg.batchTimeout, statementTimeout)
+	started, timeout := time.Now(), cmp.Or(j.cfg.batchTimeout, statementTimeout)
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	err := j.writeBatch(ctx, p)
-	switch took := time.Since(begun); {
+	switch took := time.Since(started); {
 	case err != nil && took >= timeout:
-		j.mostBlocks = max(j.lastBlocks/4, 1)
+		j.maxBlocks = max(j.lastBlocks/4, 1)
 		return fmt.Errorf("database is too slow: writing %d blocks took more than %v: %w", j.lastBlocks, timeout, err)
 	case err == nil && took < timeout/4:
-		j.mostBlocks = min(2*j.mostBlocks, batchTxs)
+		j.maxBlocks = min(2*j.maxBlocks, batchTxs)
 	}
 	return err
 }
@@ -129,31 +129,31 @@ func (j *blockJob) writeBatch(ctx context.Context, p *position) error {
 // writeBlocks writes the next batch, and prefetches the following batch concurrently if more blocks are waiting. app
 // is the current cursor of the application's tables.
 func (j *blockJob) writeBlocks(ctx context.Context, p *position, app cursor) (err error) {
-	own := p.cursors[cursorBlocks]
-	newest := j.chain.Height()
+	local := p.cursors[cursorBlocks]
+	latest := j.chain.Height()
 	b := j.ahead
 	j.ahead = nil
-	if b == nil || b.source[0].Header.Height != own.height+1 {
-		if b, err = j.readBatch(ctx, own.height, newest); err != nil {
+	if b == nil || b.source[0].Header.Height != local.height+1 {
+		if b, err = j.readBatch(ctx, local.height, latest); err != nil {
 			return err
 		}
 	}
 	if b.source[0].Header.Parent.String() != p.hash {
-		return errOtherHistory(own.height)
+		return forkError(local.height)
 	}
-	end := cursor{own.height + block.Height(len(b.source)), own.writer}
+	end := cursor{local.height + block.Height(len(b.source)), local.writer}
 	j.lastBlocks = len(b.source)
 	var reading sync.WaitGroup
 	defer reading.Wait()
-	if end.height < newest {
+	if end.height < latest {
 		// A prefetch error can be ignored, because the next call then reads the batch again.
-		reading.Go(func() { j.ahead, _ = j.readBatch(ctx, end.height, newest) })
+		reading.Go(func() { j.ahead, _ = j.readBatch(ctx, end.height, latest) })
 	}
 	return j.db.write(ctx, func(tx *writeTx) error {
-		if err := tx.moveCursor(ctx, cursorBlocks, own, end); err != nil {
+		if err := tx.moveCursor(ctx, cursorBlocks, local, end); err != nil {
 			return err
 		}
-		if err := b.write(ctx, tx); err != nil || j.app == nil || app.height != own.height {
+		if err := b.write(ctx, tx); err != nil || j.app == nil || app.height != local.height {
 			return err
 		}
 		return j.writeApp(ctx, tx, app, b.source)
@@ -177,14 +177,14 @@ func (j *blockJob) readBatch(ctx context.Context, above, upTo block.Height) (*ba
 
 // catchUpApp passes the application one batch of blocks that are already in the index but not yet in the application's
 // tables. own is the blocks cursor, and app is the application's cursor. It returns the updated app cursor.
-func (j *blockJob) catchUpApp(ctx context.Context, own, app cursor) (cursor, error) {
-	blocks, err := j.readBlocks(ctx, app.height, own.height)
+func (j *blockJob) catchUpApp(ctx context.Context, local, app cursor) (cursor, error) {
+	blocks, err := j.readBlocks(ctx, app.height, local.height)
 	if err != nil {
 		return app, err
 	}
 	j.lastBlocks = len(blocks)
 	err = j.db.write(ctx, func(tx *writeTx) error {
-		if err := tx.moveCursor(ctx, cursorBlocks, own, own); err != nil {
+		if err := tx.moveCursor(ctx, cursorBlocks, local, local); err != nil {
 			return err
 		}
 		return j.writeApp(ctx, tx, app, blocks)
@@ -225,12 +225,12 @@ func (j *blockJob) callApp(ctx context.Context, tx *sql.Tx, b *chain.FinalBlock)
 // readBlocks reads one batch of blocks from the height range (above, upTo]. It returns at least one block, and stops
 // early at the batch size limits.
 func (j *blockJob) readBlocks(ctx context.Context, above, upTo block.Height) ([]*chain.FinalBlock, error) {
-	if _, err := j.chain.Events(above + 1); eventsMissing(err) || above+1 < j.oldest() {
+	if _, err := j.chain.Events(above + 1); isEventsMissing(err) || above+1 < j.oldest() {
 		return nil, fmt.Errorf("the index needs block %d and its events, which this node does not store; if all "+
 			"nodes have pruned that block, see \"Error messages\" in TROUBLESHOOTING.md", above+1)
 	}
-	if j.mostBlocks > 0 {
-		upTo = min(upTo, above+block.Height(j.mostBlocks))
+	if j.maxBlocks > 0 {
+		upTo = min(upTo, above+block.Height(j.maxBlocks))
 	}
 	var blocks []*chain.FinalBlock
 	var txs, size int

@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// readers is the maximum number of API queries that a node runs against the database concurrently.
-const readers = 4
+// maxReaders is the maximum number of API queries that a node runs against the database concurrently.
+const maxReaders = 4
 
 // PostgresDriver provides the PostgreSQL operations that database/sql lacks. Package postgres implements it.
 type PostgresDriver interface {
@@ -94,8 +94,8 @@ func openSQLite(file string, writes bool) (*database, error) {
 }
 
 func (d *database) limitReaders() {
-	d.reader.SetMaxOpenConns(readers)
-	d.reader.SetMaxIdleConns(readers)
+	d.reader.SetMaxOpenConns(maxReaders)
+	d.reader.SetMaxIdleConns(maxReaders)
 }
 
 // reconnect closes the idle PostgreSQL connections, which may point to a standby or a dead server after a failover.
@@ -103,16 +103,16 @@ func (d *database) reconnect() {
 	if d.postgres != nil {
 		for _, pool := range []*sql.DB{d.writer, d.reader} {
 			pool.SetMaxIdleConns(0)
-			pool.SetMaxIdleConns(readers)
+			pool.SetMaxIdleConns(maxReaders)
 		}
 	}
 }
 
-// briefly returns a context with the timeout for a cheap statement. The timeout is longer for SQLite, where the
-// statement may have to wait for a batch to finish.
-func (d *database) briefly(ctx context.Context) (context.Context, context.CancelFunc) {
+// withShortTimeout returns a context with the timeout for a cheap statement. The timeout is longer for SQLite, where
+// the statement may have to wait for a batch to finish.
+func (d *database) withShortTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	if d.postgres != nil {
-		return context.WithTimeout(ctx, answerTimeout)
+		return context.WithTimeout(ctx, responseTimeout)
 	}
 	return context.WithTimeout(ctx, statementTimeout)
 }
@@ -148,19 +148,19 @@ func (d *database) read(ctx context.Context, fn func(*sql.Tx) error) error {
 	return fn(tx)
 }
 
-// endStalled terminates the PostgreSQL sessions of writers whose open transaction has been waiting for its client for
-// longer than patience. Otherwise a frozen or partitioned writer would hold its locks for hours. SQLite has no
+// terminateStalled terminates the PostgreSQL sessions of writers whose open transaction has been waiting for its client
+// for longer than patience. Otherwise a frozen or partitioned writer would hold its locks for hours. SQLite has no
 // equivalent, so there it does nothing.
-func (d *database) endStalled(ctx context.Context, patience time.Duration) error {
+func (d *database) terminateStalled(ctx context.Context, takeoverDelay time.Duration) error {
 	if d.postgres == nil {
 		return nil
 	}
-	ctx, cancel := d.briefly(ctx)
+	ctx, cancel := d.withShortTimeout(ctx)
 	defer cancel()
 	_, err := d.writer.ExecContext(ctx, `SELECT pg_terminate_backend(pid) FROM pg_stat_activity
 		WHERE application_name = current_setting('application_name') AND datname = current_database()
 		AND usename = current_user AND xact_start IS NOT NULL AND wait_event = 'ClientRead'
-		AND state_change < now() - $1 * interval '1 second'`, patience.Seconds())
+		AND state_change < now() - $1 * interval '1 second'`, takeoverDelay.Seconds())
 	return err
 }
 
@@ -173,7 +173,7 @@ type writeTx struct {
 }
 
 // lockTimeout is how long a writer waits for a PostgreSQL lock. After a timeout, it terminates any stalled writers
-// (see endStalled) and retries.
+// (see terminateStalled) and retries.
 const lockTimeout = "3s"
 
 // write runs fn in a transaction, and commits it if fn returns nil.
@@ -213,20 +213,20 @@ func (tx *writeTx) lockSchema(ctx context.Context) error {
 	return err
 }
 
-// rows collects the rows to insert into one table. Each value is an int64, a string or nil.
-type rows struct {
+// rowBuffer collects the rows to insert into one table. Each value is an int64, a string or nil.
+type rowBuffer struct {
 	table, columns string
 	// conflict is the ON CONFLICT clause, or empty if the rows are known to be new.
 	conflict string
 	values   []any // all rows, concatenated
 }
 
-func (r *rows) add(values ...any) { r.values = append(r.values, values...) }
+func (r *rowBuffer) add(values ...any) { r.values = append(r.values, values...) }
 
-func (r *rows) width() int { return strings.Count(r.columns, ",") + 1 }
+func (r *rowBuffer) width() int { return strings.Count(r.columns, ",") + 1 }
 
 // insert writes the collected rows of each table, using COPY where possible.
-func (tx *writeTx) insert(ctx context.Context, tables ...*rows) error {
+func (tx *writeTx) insert(ctx context.Context, tables ...*rowBuffer) error {
 	for _, r := range tables {
 		var err error
 		if tx.db.postgres != nil && r.conflict == "" {
@@ -243,7 +243,7 @@ func (tx *writeTx) insert(ctx context.Context, tables ...*rows) error {
 
 // insertValues writes r with multi-row INSERT statements. It uses only a few fixed row counts, so that each statement
 // can be prepared once and reused.
-func (tx *writeTx) insertValues(ctx context.Context, r *rows) error {
+func (tx *writeTx) insertValues(ctx context.Context, r *rowBuffer) error {
 	values := r.values
 	width := r.width()
 	most := 16
@@ -262,7 +262,7 @@ func (tx *writeTx) insertValues(ctx context.Context, r *rows) error {
 		query := fmt.Sprintf("%s INTO %s (%s) VALUES %s %s", verb, r.table, r.columns,
 			tx.db.placeholders(count, width), r.conflict)
 		for ; len(values) >= size; values = values[size:] {
-			if err := tx.execOften(ctx, query, values[:size]); err != nil {
+			if err := tx.execPrepared(ctx, query, values[:size]); err != nil {
 				return err
 			}
 		}
@@ -270,9 +270,9 @@ func (tx *writeTx) insertValues(ctx context.Context, r *rows) error {
 	return nil
 }
 
-// execOften executes a frequently repeated statement. For SQLite it prepares the statement once per transaction; the
+// execPrepared executes a frequently repeated statement. For SQLite it prepares the statement once per transaction; the
 // PostgreSQL driver caches prepared statements itself.
-func (tx *writeTx) execOften(ctx context.Context, query string, args []any) (err error) {
+func (tx *writeTx) execPrepared(ctx context.Context, query string, args []any) (err error) {
 	if tx.db.postgres != nil {
 		_, err = tx.ExecContext(ctx, query, args...)
 		return err
@@ -310,7 +310,7 @@ func (d *database) placeholders(count, width int) string {
 }
 
 // copy writes rows with PostgreSQL's COPY, in its text format.
-func (tx *writeTx) copy(ctx context.Context, r *rows) error {
+func (tx *writeTx) copy(ctx context.Context, r *rowBuffer) error {
 	if len(r.values) == 0 {
 		return nil
 	}

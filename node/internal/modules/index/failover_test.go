@@ -70,11 +70,11 @@ func TestFailoverWithSilentConnections(t *testing.T) {
 	w.payOften(1)
 	w.caughtUp()
 	failovers.Add(1)
-	begun := time.Now()
+	started := time.Now()
 	w.payOften(1)
 	w.audit()
 	w.awaitHealth(x)
-	if took := time.Since(begun); took > statementTimeout/2 {
+	if took := time.Since(started); took > statementTimeout/2 {
 		t.Errorf("the index stalled for %v", took)
 	}
 }

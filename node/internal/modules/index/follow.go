@@ -10,21 +10,21 @@ import (
 )
 
 const (
-	// blocksPatience is how long the cursor of the blocks may stall before another indexer takes over.
-	blocksPatience = 2 * time.Second
-	// gather is the minimum interval between two batches, which lets blocks accumulate when the writer has caught up.
-	// watchEvery is how often the other indexers poll the cursor while it is behind. idleEvery is how often every
-	// indexer polls it while there are no new blocks.
-	gather     = 20 * time.Millisecond
-	watchEvery = 200 * time.Millisecond
-	idleEvery  = time.Second
-	// After an error, the retry delay starts at firstRetry and doubles up to longestRetry.
-	firstRetry   = 50 * time.Millisecond
-	longestRetry = 2 * time.Second
-	// statementTimeout is the timeout for one batch. answerTimeout is the timeout for cheap PostgreSQL statements,
+	// blocksTakeoverDelay is how long the cursor of the blocks may stall before another indexer takes over.
+	blocksTakeoverDelay = 2 * time.Second
+	// batchInterval is the minimum interval between two batches, which lets blocks accumulate when the writer has
+	// caught up. watchInterval is how often the other indexers poll the cursor while it is behind. idleInterval is how
+	// often every indexer polls it while there are no new blocks.
+	batchInterval = 20 * time.Millisecond
+	watchInterval = 200 * time.Millisecond
+	idleInterval  = time.Second
+	// After an error, the retry delay starts at minRetryDelay and doubles up to maxRetryDelay.
+	minRetryDelay = 50 * time.Millisecond
+	maxRetryDelay = 2 * time.Second
+	// statementTimeout is the timeout for one batch. responseTimeout is the timeout for cheap PostgreSQL statements,
 	// such as reading the position.
 	statementTimeout = time.Minute
-	answerTimeout    = 5 * time.Second
+	responseTimeout  = 5 * time.Second
 )
 
 // errFenced aborts a transaction when this indexer is no longer the writer.
@@ -44,38 +44,39 @@ type job interface {
 	advance(ctx context.Context, p *position) error
 }
 
-// follower runs a job while this node is the job's writer, and takes the job over if another writer stalls (X2). It
+// jobRunner runs a job while this node is the job's writer, and takes the job over if another writer stalls (X2). It
 // re-reads the position from the database on every turn, so there is no cached state to repair after an error.
-type follower struct {
+type jobRunner struct {
 	*Index
 	job job
-	// patience is the current takeover timeout. It starts at usual, and grows after takeovers that make no progress.
-	usual, patience time.Duration
-	last            cursor    // the job's height and writer on the previous turn
-	since           time.Time // when last changed, or when the job was last idle
+	// takeoverDelay is the current takeover timeout. It starts at usual, and grows after takeovers that make no
+	// progress.
+	usual, takeoverDelay time.Duration
+	last                 cursor    // the job's height and writer on the previous turn
+	since                time.Time // when last changed, or when the job was last idle
 }
 
-// follow runs job j until ctx is done, retrying errors with backoff. patience is how long another writer may stall
+// runJob runs job j until ctx is done, retrying errors with backoff. patience is how long another writer may stall
 // before this node takes over.
-func (x *Index) follow(ctx context.Context, j job, patience time.Duration) {
-	f := follower{Index: x, job: j, usual: patience, patience: patience, since: time.Now()}
-	connected, retry := false, firstRetry
+func (x *Index) runJob(ctx context.Context, j job, takeoverDelay time.Duration) {
+	f := jobRunner{Index: x, job: j, usual: takeoverDelay, takeoverDelay: takeoverDelay, since: time.Now()}
+	connected, retry := false, minRetryDelay
 	for ctx.Err() == nil {
 		var err error
-		if !connected && x.writes() {
-			if err = x.db.endStalled(ctx, f.patience); err == nil && j.cursor() == cursorBlocks {
+		if !connected && x.isWriter() {
+			if err = x.db.terminateStalled(ctx, f.takeoverDelay); err == nil && j.cursor() == cursorBlocks {
 				err = x.migrate(ctx)
 			}
 		}
 		if err == nil {
-			err = f.turn(ctx)
+			err = f.step(ctx)
 		}
 		if errors.Is(err, errFenced) || ctx.Err() != nil {
 			err = nil
 		}
 		x.setFailure(j.cursor(), err)
 		if connected = err == nil; connected {
-			retry = firstRetry
+			retry = minRetryDelay
 			continue
 		}
 		if _, ok := errors.AsType[receiverError](err); ok {
@@ -84,16 +85,16 @@ func (x *Index) follow(ctx context.Context, j job, patience time.Duration) {
 			x.db.reconnect()
 		}
 		wait.Sleep(ctx, retry)
-		retry = min(2*retry, longestRetry)
+		retry = min(2*retry, maxRetryDelay)
 	}
 }
 
-// turn runs one iteration of the job loop: it reads the position, and then advances the job, takes it over, or waits.
-func (f *follower) turn(ctx context.Context) error {
-	begun := time.Now()
+// step runs one iteration of the job loop: it reads the position, and then advances the job, takes it over, or waits.
+func (f *jobRunner) step(ctx context.Context) error {
+	started := time.Now()
 	reading, cancel := context.WithTimeout(ctx, statementTimeout)
 	defer cancel()
-	brief, cancelBrief := f.db.briefly(ctx)
+	brief, cancelBrief := f.db.withShortTimeout(ctx)
 	defer cancelBrief()
 	p, err := f.readPosition(brief, f.db.writer)
 	if err != nil {
@@ -103,8 +104,8 @@ func (f *follower) turn(ctx context.Context) error {
 	if err := f.checkHistory(reading, p); err != nil {
 		return err
 	}
-	if !f.writes() {
-		wait.Sleep(ctx, idleEvery)
+	if !f.isWriter() {
+		wait.Sleep(ctx, idleInterval)
 		return nil
 	}
 	if again, err := f.job.prepare(ctx, p); again || err != nil {
@@ -113,7 +114,7 @@ func (f *follower) turn(ctx context.Context) error {
 	done, possible := f.job.progress(p)
 	now := cursor{done, p.cursors[f.job.cursor()].writer}
 	if now.height != f.last.height {
-		f.patience = f.usual
+		f.takeoverDelay = f.usual
 	}
 	if now != f.last || done >= possible {
 		f.last = now
@@ -123,23 +124,23 @@ func (f *follower) turn(ctx context.Context) error {
 	case done >= possible:
 		f.awaitBlock(ctx, done+1)
 		f.since = time.Now()
-		wait.Sleep(ctx, gather-time.Since(begun))
+		wait.Sleep(ctx, batchInterval-time.Since(started))
 		return nil
 	case now.writer == f.cfg.Writer:
 		err := f.job.advance(ctx, p)
-		wait.Sleep(ctx, gather-time.Since(begun))
+		wait.Sleep(ctx, batchInterval-time.Since(started))
 		return err
-	case now.writer == "" || time.Since(f.since) > f.patience:
+	case now.writer == "" || time.Since(f.since) > f.takeoverDelay:
 		return f.takeOver(reading, p)
 	default:
-		wait.Sleep(ctx, watchEvery)
+		wait.Sleep(ctx, watchInterval)
 		return nil
 	}
 }
 
-// awaitBlock waits until block h is final on this node, but no longer than idleEvery.
-func (f *follower) awaitBlock(ctx context.Context, h block.Height) {
-	ctx, cancel := context.WithTimeout(ctx, idleEvery)
+// awaitBlock waits until block h is final on this node, but no longer than idleInterval.
+func (f *jobRunner) awaitBlock(ctx context.Context, h block.Height) {
+	ctx, cancel := context.WithTimeout(ctx, idleInterval)
 	defer cancel()
 	_, _ = f.chain.Wait(ctx, h) // the next turn reads the height again
 }
@@ -147,8 +148,8 @@ func (f *follower) awaitBlock(ctx context.Context, h block.Height) {
 // takeOver makes this node the job's writer, unless the cursor has changed in the meantime. Each takeover doubles the
 // takeover timeout (patience) until the cursor advances. Otherwise, with a slow database, two indexers could keep
 // interrupting each other's batches forever.
-func (f *follower) takeOver(ctx context.Context, p *position) error {
-	if err := f.db.endStalled(ctx, f.patience/2); err != nil {
+func (f *jobRunner) takeOver(ctx context.Context, p *position) error {
+	if err := f.db.terminateStalled(ctx, f.takeoverDelay/2); err != nil {
 		return err
 	}
 	name := f.job.cursor()
@@ -159,7 +160,7 @@ func (f *follower) takeOver(ctx context.Context, p *position) error {
 	if err != nil {
 		return err
 	}
-	f.patience = min(2*f.patience, statementTimeout)
+	f.takeoverDelay = min(2*f.takeoverDelay, statementTimeout)
 	f.cfg.Logger.Info().Str("cursor", name).Uint64("height", uint64(old.height)).Str("before", old.writer).
 		Msg("took over as index writer")
 	return nil

@@ -207,14 +207,14 @@ func (h hangingApp) Index(ctx context.Context, _ *sql.Tx, _ *chain.FinalBlock) e
 func TestHangingIndexIsNamed(t *testing.T) {
 	app := hangingApp{called: make(chan struct{})}
 	x := &Index{app: app, db: &database{}, seen: &position{}}
-	x.lags = map[string]*lag{cursorBlocks: {caughtUp: time.Now()}}
+	x.lags = map[string]*lagTracker{cursorBlocks: {caughtUp: time.Now()}}
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error)
 	go func() {
 		ended <- (&blockJob{Index: x}).callApp(ctx, nil, &chain.FinalBlock{Header: block.Header{Height: 8}})
 	}()
 	<-app.called
-	problems := x.Examine(time.Now().Add(2 * behindAfter))
+	problems := x.CheckHealth(time.Now().Add(2 * behindAfter))
 	if len(problems) != 1 || !strings.Contains(problems[0].Text, "Index method is stuck on block 8") {
 		t.Errorf("problems: %v", problems)
 	}
@@ -222,7 +222,7 @@ func TestHangingIndexIsNamed(t *testing.T) {
 	if err := <-ended; !errors.Is(err, context.Canceled) {
 		t.Errorf("the call ended with %v", err)
 	}
-	if problems := x.Examine(x.lags[cursorBlocks].caughtUp); x.call.Load() != nil || len(problems) > 0 {
+	if problems := x.CheckHealth(x.lags[cursorBlocks].caughtUp); x.call.Load() != nil || len(problems) > 0 {
 		t.Errorf("after the call: %v", problems)
 	}
 }
@@ -340,7 +340,7 @@ func TestPrunedChain(t *testing.T) {
 	w.Start(0)
 	w.payOften(3)
 	w.audit()
-	if _, err := x.api.BalancesAt(t.Context(), key("ann"), api.Moment{Height: 1}); !client.IsCode(err, api.CodeGone) {
+	if _, err := x.api.BalancesAt(t.Context(), key("ann"), api.PointInTime{Height: 1}); !client.IsCode(err, api.CodeGone) {
 		t.Errorf("a balance before the index: %v", err)
 	}
 
@@ -389,7 +389,7 @@ func TestWebhook(t *testing.T) {
 		var got []string
 		var down atomic.Bool
 		var refused sync.Map // the connections that got an error
-		receiver := httptest.NewServer(http.HandlerFunc(func(answer http.ResponseWriter, r *http.Request) {
+		receiver := httptest.NewServer(http.HandlerFunc(func(resp http.ResponseWriter, r *http.Request) {
 			body, _ := io.ReadAll(r.Body)
 			id, mac := r.Header.Get("webhook-id"), hmac.New(sha256.New, secret)
 			mac.Write(fmt.Appendf(nil, "%s.%s.%s", id, r.Header.Get("webhook-timestamp"), body))
@@ -402,7 +402,7 @@ func TestWebhook(t *testing.T) {
 				if _, again := refused.LoadOrStore(r.RemoteAddr, true); again {
 					w.t.Error("the retry uses the connection that has failed")
 				}
-				http.Error(answer, "later", http.StatusBadGateway)
+				http.Error(resp, "later", http.StatusBadGateway)
 				return
 			}
 			mu.Lock()
@@ -528,11 +528,11 @@ func TestSlowWebhook(t *testing.T) {
 	w := newEnv(t, nil)
 	x := &Index{
 		cfg: Config{Webhooks: []Webhook{{Name: "shop"}}}, chain: w.start("indexer").FinalChain(), db: &database{},
-		lags: map[string]*lag{cursorBlocks: {}, "webhook shop": {}},
+		lags: map[string]*lagTracker{cursorBlocks: {}, "webhook shop": {}},
 	}
 	for done, want := range map[block.Height]bool{4: true, 5: false} {
 		x.observe(&position{cursors: map[string]cursor{cursorBlocks: {height: 5}, "webhook shop": {height: done}}})
-		problems := x.Examine(time.Now().Add(2 * webhookBehindAfter))
+		problems := x.CheckHealth(time.Now().Add(2 * webhookBehindAfter))
 		if _, found := health.Find(problems, api.ReasonWebhook); found != want {
 			t.Errorf("at block %d of 5: %v", done, problems)
 		}

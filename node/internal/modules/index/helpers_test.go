@@ -28,8 +28,8 @@ import (
 	"github.com/baton-ha/baton/node/internal/replica"
 )
 
-// patience is the timeout for every wait. It allows for a slow machine with the race detector enabled.
-const patience = 2 * time.Minute
+// waitTimeout is the timeout for every wait. It allows for a slow machine with the race detector enabled.
+const waitTimeout = 2 * time.Minute
 
 // bank is an application that can produce every kind of balance movement, and events with arbitrary content.
 type bank struct{ chain.Handlers }
@@ -245,9 +245,9 @@ func (w *testEnv) restart(x *indexer, change ...func(*indexer)) *indexer {
 
 func (w *testEnv) until(what string, ok func() bool) {
 	w.t.Helper()
-	for deadline := time.Now().Add(patience); !ok(); <-time.After(10 * time.Millisecond) {
+	for deadline := time.Now().Add(waitTimeout); !ok(); <-time.After(10 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			w.t.Fatalf("waited %v in vain for %s", patience, what)
+			w.t.Fatalf("waited %v in vain for %s", waitTimeout, what)
 		}
 	}
 }
@@ -289,9 +289,9 @@ func (w *testEnv) exec(statement string) {
 // caughtUp waits until all cursors have reached the latest block.
 func (w *testEnv) caughtUp() {
 	w.t.Helper()
-	newest, err := w.Client().ReadIndex(w.t.Context())
+	latest, err := w.Client().ReadIndex(w.t.Context())
 	w.must(err)
-	w.until("the index", func() bool { return w.rows(`SELECT min(height) FROM cursors`) == fmt.Sprint(newest) })
+	w.until("the index", func() bool { return w.rows(`SELECT min(height) FROM cursors`) == fmt.Sprint(latest) })
 }
 
 // audit waits for the index to catch up, and compares it with the chain.

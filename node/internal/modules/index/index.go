@@ -66,19 +66,19 @@ type Index struct {
 	call atomic.Pointer[appCall] // the running call to the application's Index, or nil
 
 	mu       sync.Mutex
-	failures map[string]error // each job's current error, by cursor name
-	seen     *position        // the position most recently read by any job
-	lags     map[string]*lag  // by cursor name
+	failures map[string]error       // each job's current error, by cursor name
+	seen     *position              // the position most recently read by any job
+	lags     map[string]*lagTracker // by cursor name
 }
 
-// lag measures how far a cursor is behind in terms of time. Whenever the cursor reaches target, caughtUp is set to the
-// current time and target to the latest height.
-type lag struct {
+// lagTracker measures how far a cursor is behind in terms of time. Whenever the cursor reaches target, caughtUp is set
+// to the current time and target to the latest height.
+type lagTracker struct {
 	target   block.Height
 	caughtUp time.Time
 }
 
-func (l *lag) observe(done, possible block.Height) {
+func (l *lagTracker) observe(done, possible block.Height) {
 	if done >= l.target {
 		l.target = possible
 		l.caughtUp = time.Now()
@@ -87,8 +87,8 @@ func (l *lag) observe(done, possible block.Height) {
 
 // appCall describes a running call to the application's Index method, so that a hung call can be reported.
 type appCall struct {
-	height block.Height
-	begun  time.Time
+	height  block.Height
+	started time.Time
 }
 
 var _ interface {
@@ -102,11 +102,11 @@ var _ interface {
 func Attach(node Node, cfg Config) error {
 	x := &Index{
 		cfg: cfg, node: node, chain: node.FinalChain(), failures: map[string]error{}, seen: &position{},
-		lags: map[string]*lag{cursorBlocks: {caughtUp: time.Now()}}, http: client.DefaultHTTP(),
+		lags: map[string]*lagTracker{cursorBlocks: {caughtUp: time.Now()}}, http: client.DefaultHTTP(),
 		genesis: node.FinalChain().Genesis(),
 	}
 	for i := range cfg.Webhooks {
-		x.lags[cfg.Webhooks[i].cursor()] = &lag{caughtUp: time.Now()}
+		x.lags[cfg.Webhooks[i].cursor()] = &lagTracker{caughtUp: time.Now()}
 	}
 	for _, app := range cfg.Apps {
 		if indexer, ok := app.(chain.Indexer); ok && x.app == nil {
@@ -115,10 +115,10 @@ func Attach(node Node, cfg Config) error {
 		}
 	}
 	var err error
-	if x.db, err = openDatabase(cfg.Postgres, cfg.Database, sessionName(x.genesis), x.writes()); err != nil {
+	if x.db, err = openDatabase(cfg.Postgres, cfg.Database, sessionName(x.genesis), x.isWriter()); err != nil {
 		return fmt.Errorf("index.database: %w", err)
 	}
-	if x.writes() {
+	if x.isWriter() {
 		x.chain.KeepBlocksAbove(0) // prune nothing until the cursor is known
 	}
 	return node.AddService(x)
@@ -127,33 +127,33 @@ func Attach(node Node, cfg Config) error {
 // sessionName returns the PostgreSQL application_name by which a chain's writers recognize each other's sessions.
 func sessionName(genesis *block.Block) string { return "indexer of " + genesis.Hash().String()[:16] }
 
-func (x *Index) writes() bool { return x.cfg.Writer != "" }
+func (x *Index) isWriter() bool { return x.cfg.Writer != "" }
 
 const (
 	// jobCheckpoint is the key in Index.failures for SQLite checkpoint errors.
-	jobCheckpoint   = "checkpoint"
-	checkpointEvery = time.Minute
-	maxLogPages     = 1 << 16 // 256 MiB
+	jobCheckpoint      = "checkpoint"
+	checkpointInterval = time.Minute
+	maxLogPages        = 1 << 16 // 256 MiB
 )
 
-// Run indexes the chain until ctx is done. It retries after every error, and reports errors through Examine.
+// Run indexes the chain until ctx is done. It retries after every error, and reports errors through CheckHealth.
 func (x *Index) Run(ctx context.Context) {
 	var jobs sync.WaitGroup
 	blocks := &blockJob{Index: x, ready: make(chan struct{})}
-	jobs.Go(func() { x.follow(ctx, blocks, blocksPatience) })
+	jobs.Go(func() { x.runJob(ctx, blocks, blocksTakeoverDelay) })
 	select {
 	case <-blocks.ready:
 	case <-ctx.Done():
 	}
-	if x.writes() && x.db.postgres == nil {
+	if x.isWriter() && x.db.postgres == nil {
 		jobs.Go(func() {
-			for wait.Sleep(ctx, checkpointEvery) {
+			for wait.Sleep(ctx, checkpointInterval) {
 				x.setFailure(jobCheckpoint, x.db.checkpoint(ctx, maxLogPages))
 			}
 		})
 	}
 	for i := range x.cfg.Webhooks {
-		jobs.Go(func() { x.follow(ctx, &webhookJob{x, &x.cfg.Webhooks[i]}, webhookPatience) })
+		jobs.Go(func() { x.runJob(ctx, &webhookJob{x, &x.cfg.Webhooks[i]}, webhookTakeoverDelay) })
 	}
 	jobs.Wait()
 }
@@ -189,14 +189,14 @@ const (
 	webhookBehindAfter = time.Minute
 )
 
-// Examine implements health.Source.
-func (x *Index) Examine(now time.Time) (problems []api.Problem) {
+// CheckHealth implements health.Source.
+func (x *Index) CheckHealth(now time.Time) (problems []api.Problem) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if err := x.failures[cursorBlocks]; err != nil {
 		return []api.Problem{health.NewProblem(api.ReasonIndex, "the index database %s: %s", x.db.name, oneLine(err))}
 	}
-	if c := x.call.Load(); c != nil && now.Sub(c.begun) > behindAfter {
+	if c := x.call.Load(); c != nil && now.Sub(c.started) > behindAfter {
 		return []api.Problem{health.NewProblem(api.ReasonIndex,
 			"the application's Index method is stuck on block %d, or is waiting for the database %s",
 			c.height, x.db.name)}
@@ -237,8 +237,8 @@ func (x *Index) Collect(ch chan<- prometheus.Metric) {
 	s := base.Samples(ch)
 	s.Gauge("index_height", "Height of the latest block in the index database.", float64(p.height()))
 	s.Gauge("index_writer", "1 while this node writes the index database.",
-		base.Truth(x.writes() && p.cursors[cursorBlocks].writer == x.cfg.Writer))
-	desc := base.Desc("webhook_height", "Height up to which a webhook has received its events.", "name")
+		base.BoolToFloat(x.isWriter() && p.cursors[cursorBlocks].writer == x.cfg.Writer))
+	desc := base.NewDesc("webhook_height", "Height up to which a webhook has received its events.", "name")
 	for i := range x.cfg.Webhooks {
 		w := &x.cfg.Webhooks[i]
 		ch <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, float64(p.cursors[w.cursor()].height), w.Name)
@@ -252,16 +252,16 @@ func (x *Index) checkHistory(ctx context.Context, p *position) error {
 	if h > x.chain.Height() {
 		// The index contains only final blocks, and p was read before this ReadIndex call. So if h is still higher,
 		// this node is not merely behind: the chain has lost blocks.
-		if newest, err := x.node.ReadIndex(ctx); err == nil && h > newest {
-			return errOtherHistory(newest + 1)
+		if latest, err := x.node.ReadIndex(ctx); err == nil && h > latest {
+			return forkError(latest + 1)
 		}
 	} else if hash, err := x.chain.HashAt(h); err == nil && h > 0 && hash.String() != p.hash {
-		return errOtherHistory(h)
+		return forkError(h)
 	}
 	return nil
 }
 
-func errOtherHistory(h block.Height) error {
+func forkError(h block.Height) error {
 	return fmt.Errorf("indexed block %d is not in the chain, probably because a disaster recovery lost blocks; "+
 		"switch to an empty database, and keep this database as a record of the loss", h)
 }

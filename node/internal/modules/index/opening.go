@@ -21,10 +21,10 @@ const openingRows = 10_000
 // index's first block.
 const kindOpening = "opening"
 
-// mayBegin reports whether a new index can be started, which requires that the node will execute every block from now
-// on. A new node may first install a snapshot, and a binary that lacks the chain's current code version keeps
+// canInitialize reports whether a new index can be started, which requires that the node will execute every block from
+// now on. A new node may first install a snapshot, and a binary that lacks the chain's current code version keeps
 // installing snapshots instead of executing blocks (PROTOCOL U4).
-func (j *blockJob) mayBegin(ctx context.Context) bool {
+func (j *blockJob) canInitialize(ctx context.Context) bool {
 	s := j.node.Status()
 	if !slices.Contains(s.CodeVersions, s.ChainVersion) {
 		return false
@@ -32,14 +32,15 @@ func (j *blockJob) mayBegin(ctx context.Context) bool {
 	if s.Height > 0 {
 		return true
 	}
-	newest, err := j.node.ReadIndex(ctx)
-	return err == nil && newest == 0
+	latest, err := j.node.ReadIndex(ctx)
+	return err == nil && latest == 0
 }
 
-// begin initializes a new index by writing the opening balances. It starts at the oldest height after which the node
-// has all blocks and events, which is 0 unless the node has pruned blocks or installed a snapshot. It computes those
-// balances by undoing events backwards from the latest state, so it needs neither old states nor old code versions.
-func (j *blockJob) begin(ctx context.Context) error {
+// initialize initializes a new index by writing the opening balances. It starts at the oldest height after which the
+// node has all blocks and events, which is 0 unless the node has pruned blocks or installed a snapshot. It computes
+// those balances by undoing events backwards from the latest state, so it needs neither old states nor old code
+// versions.
+func (j *blockJob) initialize(ctx context.Context) error {
 	defer j.chain.HoldStates()()
 	st := j.chain.State()
 	first, since, err := j.rewind(ctx, st.Height())
@@ -54,7 +55,7 @@ func (j *blockJob) begin(ctx context.Context) error {
 		if err := tx.lockSchema(ctx); err != nil {
 			return err
 		}
-		if p, err := j.readPosition(ctx, tx); err != nil || p.begun() {
+		if p, err := j.readPosition(ctx, tx); err != nil || p.initialized() {
 			return cmp.Or(err, errFenced)
 		}
 		b := newBatch()
@@ -99,7 +100,7 @@ func (j *blockJob) rewind(ctx context.Context, h block.Height) (block.Height, ch
 	}
 	for oldest := j.oldest(); h > oldest; h-- {
 		events, err := j.chain.Events(h)
-		if eventsMissing(err) {
+		if isEventsMissing(err) {
 			break
 		}
 		if err != nil || ctx.Err() != nil {
@@ -150,12 +151,12 @@ func writeOpening(ctx context.Context, tx *writeTx, b *batch, st *chain.State, f
 		}
 		if now.Sign() > 0 {
 			amount := chain.AmountFromBytes32([chain.AmountBytes]byte(now.FillBytes(make([]byte, chain.AmountBytes))))
-			b.moves = append(b.moves, move{
+			b.balanceChanges = append(b.balanceChanges, balanceChange{
 				Movement: chain.Movement{To: &h.account, Asset: h.asset, Amount: amount}, kind: kindOpening,
 				height: int64(first), event: -1,
 			})
 		}
-		if len(b.moves) >= openingRows {
+		if len(b.balanceChanges) >= openingRows {
 			failed = b.write(ctx, tx)
 			b = newBatch()
 		}

@@ -21,9 +21,9 @@ import (
 )
 
 const (
-	// readWait is how long a read waits for the index to catch up, and readEvery is how often it checks.
-	readWait  = 3 * time.Second
-	readEvery = 10 * time.Millisecond
+	// readWait is how long a read waits for the index to catch up, and readInterval is how often it checks.
+	readWait     = 3 * time.Second
+	readInterval = 10 * time.Millisecond
 	// pageBytes ends a page of account history early once it exceeds this size, because anyone can send large
 	// transactions to an account.
 	pageBytes = 1 << 20
@@ -44,13 +44,13 @@ func (x *Index) read(ctx context.Context, local bool, fn func(*sql.Tx, *position
 			return err
 		}
 	}
-	for begun := time.Now(); ; wait.Sleep(ctx, readEvery) {
+	for started := time.Now(); ; wait.Sleep(ctx, readInterval) {
 		err := x.db.read(ctx, func(tx *sql.Tx) error {
 			p, err := x.readPosition(ctx, tx)
 			if err != nil {
 				return err
 			}
-			if have = p.height(); !p.begun() || have < need {
+			if have = p.height(); !p.initialized() || have < need {
 				return errBehind
 			}
 			// Skip the check for a local read when the index is ahead of this node, because it would then need a
@@ -62,14 +62,14 @@ func (x *Index) read(ctx context.Context, local bool, fn func(*sql.Tx, *position
 			}
 			return fn(tx, p)
 		})
-		_, answer := errors.AsType[*api.Error](err)
+		_, resp := errors.AsType[*api.Error](err)
 		switch {
-		case err == nil || answer:
+		case err == nil || resp:
 			return err
 		case !errors.Is(err, errBehind):
 			x.cfg.Logger.Debug().Err(err).Msg("failed to read index")
 			return api.Unavailable("the index is currently unavailable; check this node's health")
-		case time.Since(begun) > readWait:
+		case time.Since(started) > readWait:
 			return api.Unavailable(fmt.Sprintf("the index has only reached block %d of %d; try again, or use "+
 				"consistency=local to accept a stale result", have, need))
 		}
@@ -109,7 +109,7 @@ func (x *Index) AccountHistory(ctx context.Context, account block.Key, q api.His
 		var found []api.HistoryTx
 		var t api.HistoryTx
 		targets := []any{
-			&t.Height, &t.Index, asText{&t.Hash}, asText{&t.Sender}, &t.Nonce, &t.Time, asText{&t.Position.BlockHash},
+			&t.Height, &t.Index, textScanner{&t.Hash}, textScanner{&t.Sender}, &t.Nonce, &t.Time, textScanner{&t.Position.BlockHash},
 		}
 		if err := scanRows(ctx, tx, query, args, targets, func() { found = append(found, t) }); err != nil {
 			return err
@@ -141,7 +141,7 @@ func checkPosition(ctx context.Context, tx *sql.Tx, p *position, at api.Position
 		return nil
 	}
 	var hash block.Hash
-	err := tx.QueryRowContext(ctx, `SELECT hash FROM blocks WHERE height = $1`, int64(at.Height)).Scan(asText{&hash})
+	err := tx.QueryRowContext(ctx, `SELECT hash FROM blocks WHERE height = $1`, int64(at.Height)).Scan(textScanner{&hash})
 	switch {
 	case err != nil && !errors.Is(err, sql.ErrNoRows):
 		return err
@@ -204,11 +204,11 @@ func readDetails(ctx context.Context, tx *sql.Tx, account chain.PublicKey, t *ap
 }
 
 // BalancesAt implements server.Index.
-func (x *Index) BalancesAt(ctx context.Context, account block.Key, at api.Moment, local bool) (
-	answer api.Balances, err error,
+func (x *Index) BalancesAt(ctx context.Context, account block.Key, at api.PointInTime, local bool) (
+	resp api.Balances, err error,
 ) {
 	err = x.read(ctx, local, func(tx *sql.Tx, p *position) error {
-		answer = api.Balances{PublicKey: account, Balances: map[string]string{}}
+		resp = api.Balances{PublicKey: account, Balances: map[string]string{}}
 		query, bound := `SELECT height, time_ms FROM blocks WHERE height = $1`, int64(at.Height)
 		if at.Time != nil {
 			query = `SELECT height, time_ms FROM blocks WHERE time_ms <= $1 ORDER BY time_ms DESC, height DESC LIMIT 1`
@@ -217,7 +217,7 @@ func (x *Index) BalancesAt(ctx context.Context, account block.Key, at api.Moment
 			// Respond with 400, because a client could mistake a 404 for an empty account.
 			return api.Malformed(fmt.Sprintf("height: must not exceed the latest indexed block, %d", p.height()))
 		}
-		err := tx.QueryRowContext(ctx, query, bound).Scan(&answer.Height, &answer.Time)
+		err := tx.QueryRowContext(ctx, query, bound).Scan(&resp.Height, &resp.Time)
 		if errors.Is(err, sql.ErrNoRows) {
 			return api.Gone(fmt.Sprintf("the height or time is before block %d, where the index starts", p.first))
 		}
@@ -229,13 +229,13 @@ func (x *Index) BalancesAt(ctx context.Context, account block.Key, at api.Moment
 				WHERE c.account = b.account AND c.asset = b.asset AND c.height <= $2
 				ORDER BY c.height DESC, c.event_index DESC LIMIT 1), '0')
 			FROM balances b WHERE account = $1`,
-			[]any{account.String(), int64(answer.Height)}, []any{&asset, &balance}, func() {
+			[]any{account.String(), int64(resp.Height)}, []any{&asset, &balance}, func() {
 				if balance != "0" {
-					answer.Balances[asset] = balance
+					resp.Balances[asset] = balance
 				}
 			})
 	})
-	return answer, err
+	return resp, err
 }
 
 // Assets implements server.Index.
@@ -282,7 +282,7 @@ func (x *Index) AssetOwners(ctx context.Context, asset, after string, limit int,
 		}
 		var o api.Owner
 		args := []any{asset, balance, account, limit + 1}
-		return scanRows(ctx, tx, query, args, []any{asText{&o.Account}, &o.Balance},
+		return scanRows(ctx, tx, query, args, []any{textScanner{&o.Account}, &o.Balance},
 			func() {
 				if len(page.Owners) == limit {
 					page.Next = page.Owners[limit-1].Balance + "." + page.Owners[limit-1].Account.String()

@@ -106,7 +106,7 @@ func TestReads(t *testing.T) {
 		}
 
 		for h, want := range []string{"map[gold:7 native:50]", "map[gold:7 native:150]"} {
-			got, err := x.api.BalancesAt(ctx, key("bob"), api.Moment{Height: client.Height(h)})
+			got, err := x.api.BalancesAt(ctx, key("bob"), api.PointInTime{Height: client.Height(h)})
 			if err != nil || fmt.Sprint(got.Balances) != want {
 				t.Errorf("balances at %d: %+v, %v", h, got, err)
 			}
@@ -117,7 +117,7 @@ func TestReads(t *testing.T) {
 			last := slices.IndexFunc(append(blocks, &client.Block{Time: b.Time + 1}), func(later *client.Block) bool {
 				return later.Time > b.Time
 			}) - 1
-			if got, err := x.api.BalancesAt(ctx, key("bob"), api.Moment{Time: &b.Time}); err != nil ||
+			if got, err := x.api.BalancesAt(ctx, key("bob"), api.PointInTime{Time: &b.Time}); err != nil ||
 				int(got.Height) != last {
 				t.Errorf("balances at the time of block %d: %+v, %v", b.Height, got, err)
 			}
@@ -189,7 +189,7 @@ func TestReads(t *testing.T) {
 
 // A node that only reads the database, and a node that forwards requests, both return the same responses as the
 // indexer.
-func TestOtherNodesAnswer(t *testing.T) {
+func TestOtherNodesRespond(t *testing.T) {
 	onBoth(t, func(w *testEnv) {
 		passing := func(to ...string) func(*indexer) {
 			return func(x *indexer) {

@@ -160,7 +160,7 @@ type position struct {
 
 func (p *position) height() block.Height { return p.cursors[cursorBlocks].height }
 
-func (p *position) begun() bool {
+func (p *position) initialized() bool {
 	_, ok := p.cursors[cursorBlocks]
 	return ok
 }
@@ -188,7 +188,7 @@ func (x *Index) readInfo(ctx context.Context, q querier) (*position, error) {
 	case p.schema > len(migrations):
 		return nil, fmt.Errorf("database schema version %d is newer than this binary's version %d; upgrade this node",
 			p.schema, len(migrations))
-	case x.writes() && p.appSchema > len(x.appSchema):
+	case x.isWriter() && p.appSchema > len(x.appSchema):
 		return nil, fmt.Errorf("the application's tables have schema version %d, but this binary supports only %d; "+
 			"upgrade this node", p.appSchema, len(x.appSchema))
 	}

@@ -61,11 +61,11 @@ func withinBounds(text []byte) bool {
 	return true
 }
 
-// asText scans a text column into an encoding.TextUnmarshaler, such as an amount, a key or a hash.
-type asText struct{ into encoding.TextUnmarshaler }
+// textScanner scans a text column into an encoding.TextUnmarshaler, such as an amount, a key or a hash.
+type textScanner struct{ into encoding.TextUnmarshaler }
 
 // Scan implements sql.Scanner.
-func (t asText) Scan(column any) error {
+func (t textScanner) Scan(column any) error {
 	value, ok := column.(string)
 	if !ok {
 		return fmt.Errorf("column has type %T, want string", column)

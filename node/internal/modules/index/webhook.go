@@ -25,12 +25,12 @@ import (
 )
 
 const (
-	// webhookTimeout is how long a receiver may take to respond. If a webhook's cursor stalls for webhookPatience,
+	// webhookTimeout is how long a receiver may take to respond. If a webhook's cursor stalls for webhookTakeoverDelay,
 	// another indexer takes over.
-	webhookTimeout  = 10 * time.Second
-	webhookPatience = webhookTimeout + 2*time.Second
-	// saveEvery is how long a webhook job keeps delivering before it saves its cursor.
-	saveEvery = time.Second
+	webhookTimeout       = 10 * time.Second
+	webhookTakeoverDelay = webhookTimeout + 2*time.Second
+	// saveInterval is how long a webhook job keeps delivering before it saves its cursor.
+	saveInterval = time.Second
 	// searchBlocks is the number of blocks that one query scans for matching events.
 	searchBlocks = 1000
 )
@@ -61,7 +61,7 @@ type webhookJob struct {
 func (j *webhookJob) prepare(ctx context.Context, p *position) (bool, error) {
 	_, ok := p.cursors[j.cursor()]
 	if !ok {
-		wait.Sleep(ctx, watchEvery)
+		wait.Sleep(ctx, watchInterval)
 	}
 	return !ok, nil
 }
@@ -70,26 +70,26 @@ func (j *webhookJob) progress(p *position) (done, possible block.Height) {
 	return p.cursors[j.cursor()].height, p.height()
 }
 
-// advance delivers events for about saveEvery, and then moves the cursor past the blocks that the receiver has
+// advance delivers events for about saveInterval, and then moves the cursor past the blocks that the receiver has
 // acknowledged (X5).
 func (j *webhookJob) advance(ctx context.Context, p *position) error {
 	from := p.cursors[j.cursor()]
-	done, sending := j.sendSome(ctx, from.height, min(p.height(), from.height+searchBlocks))
+	done, sending := j.sendBatch(ctx, from.height, min(p.height(), from.height+searchBlocks))
 	if done == from.height {
 		return sending
 	}
 	saving, cancel := context.WithTimeout(context.WithoutCancel(ctx), statementTimeout)
 	defer cancel()
 	// On shutdown, allow a short grace period to save the cursor, so that fewer events are delivered twice.
-	defer context.AfterFunc(ctx, func() { time.AfterFunc(saveEvery, cancel) })()
+	defer context.AfterFunc(ctx, func() { time.AfterFunc(saveInterval, cancel) })()
 	return cmp.Or(sending, j.db.write(saving, func(tx *writeTx) error {
 		return tx.moveCursor(saving, j.cursor(), from, cursor{done, from.writer})
 	}))
 }
 
-// sendSome delivers the events of the blocks in (done, upTo], stopping early after saveEvery. It returns the height up
-// to which all deliveries have been acknowledged.
-func (j *webhookJob) sendSome(ctx context.Context, done, upTo block.Height) (block.Height, error) {
+// sendBatch delivers the events of the blocks in (done, upTo], stopping early after saveInterval. It returns the height
+// up to which all deliveries have been acknowledged.
+func (j *webhookJob) sendBatch(ctx context.Context, done, upTo block.Height) (block.Height, error) {
 	ctx, cancel := context.WithTimeout(ctx, statementTimeout)
 	defer cancel()
 	var heights []block.Height
@@ -100,9 +100,9 @@ func (j *webhookJob) sendSome(ctx context.Context, done, upTo block.Height) (blo
 	}); err != nil {
 		return done, err
 	}
-	begun := time.Now()
+	started := time.Now()
 	for _, h := range heights {
-		if time.Since(begun) > saveEvery {
+		if time.Since(started) > saveInterval {
 			return h - 1, nil
 		}
 		if err := j.send(ctx, h); err != nil {
@@ -140,7 +140,7 @@ func (j *webhookJob) send(ctx context.Context, h block.Height) error {
 	var e api.TxEvent
 	var fields sql.RawBytes
 	query, args := j.selectEvents("b.hash, b.time_ms, t.hash, e.tx_index, e.type, e.fields", "e.event_index", h, h)
-	targets := []any{asText{&d.BlockHash}, &d.Time, asText{&e.Tx}, &e.Index, &e.Type, &fields}
+	targets := []any{textScanner{&d.BlockHash}, &d.Time, textScanner{&e.Tx}, &e.Index, &e.Type, &fields}
 	if err := scanRows(ctx, j.db.reader, query, args, targets, func() {
 		e.Fields = bytes.Clone(fields)
 		d.Events = append(d.Events, e)

@@ -76,11 +76,11 @@ func (s *store) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	sum := md5.Sum(body)
 	if want := r.Header.Get("Content-Md5"); err != nil || what == "part" &&
 		want != base64.StdEncoding.EncodeToString(sum[:]) {
-		answer(w, http.StatusBadRequest, "BadDigest")
+		respond(w, http.StatusBadRequest, "BadDigest")
 		return
 	}
 	if !strings.Contains(r.Header.Get("Authorization"), "Credential=me/") {
-		answer(w, http.StatusForbidden, "AccessDenied")
+		respond(w, http.StatusForbidden, "AccessDenied")
 		return
 	}
 	switch what {
@@ -108,7 +108,7 @@ func (s *store) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (s *store) complete(w http.ResponseWriter, key string) {
 	parts, ok := s.parts[key]
 	if !ok {
-		answer(w, http.StatusNotFound, "NoSuchUpload")
+		respond(w, http.StatusNotFound, "NoSuchUpload")
 		return
 	}
 	var all []byte
@@ -125,11 +125,11 @@ func (s *store) complete(w http.ResponseWriter, key string) {
 func (s *store) get(w http.ResponseWriter, r *http.Request, key string) {
 	data, ok := s.objects[key]
 	if !ok {
-		answer(w, http.StatusNotFound, "NoSuchKey")
+		respond(w, http.StatusNotFound, "NoSuchKey")
 		return
 	}
 	if match := r.Header.Get("If-Match"); match != "" && match != etag(data) {
-		answer(w, http.StatusPreconditionFailed, "PreconditionFailed")
+		respond(w, http.StatusPreconditionFailed, "PreconditionFailed")
 		return
 	}
 	w.Header().Set("ETag", etag(data))
@@ -165,7 +165,7 @@ func etag(data []byte) string {
 	return `"` + hex.EncodeToString(sum[:16]) + `"`
 }
 
-func answer(w http.ResponseWriter, status int, code string) {
+func respond(w http.ResponseWriter, status int, code string) {
 	w.WriteHeader(status)
 	_, _ = fmt.Fprintf(w, "<Error><Code>%s</Code><Message>no</Message></Error>", code)
 }
@@ -246,15 +246,15 @@ func TestObjects(t *testing.T) {
 func TestSourceFails(t *testing.T) {
 	s := &store{}
 	b := start(t, s, idleTimeout)
-	for _, why := range []error{errors.New("cut"), io.ErrUnexpectedEOF, fmt.Errorf("wrapped: %w", io.EOF)} {
+	for _, reason := range []error{errors.New("cut"), io.ErrUnexpectedEOF, fmt.Errorf("wrapped: %w", io.EOF)} {
 		for _, n := range []int{0, 500, 1000, 1700, 3000} {
 			if err := b.Put(t.Context(), "x",
-				io.MultiReader(bytes.NewReader(content(n)), broken{why})); !errors.Is(err, why) {
-				t.Errorf("%v after %d: %v", why, n, err)
+				io.MultiReader(bytes.NewReader(content(n)), broken{reason})); !errors.Is(err, reason) {
+				t.Errorf("%v after %d: %v", reason, n, err)
 			}
 			s.inspect(func() {
 				if len(s.objects) > 0 || len(s.parts) > 0 {
-					t.Fatalf("%v after %d: objects %v, uploads %v", why, n, len(s.objects), len(s.parts))
+					t.Fatalf("%v after %d: objects %v, uploads %v", reason, n, len(s.objects), len(s.parts))
 				}
 			})
 		}
@@ -269,13 +269,13 @@ func (b broken) Read([]byte) (int, error) { return 0, b.err }
 func TestFaults(t *testing.T) {
 	for how, fail := range map[string]func(w http.ResponseWriter, r *http.Request){
 		"500": func(w http.ResponseWriter, _ *http.Request) {
-			answer(w, http.StatusInternalServerError, "InternalError")
+			respond(w, http.StatusInternalServerError, "InternalError")
 		},
 		"503": func(w http.ResponseWriter, _ *http.Request) {
-			answer(w, http.StatusServiceUnavailable, "SlowDown")
+			respond(w, http.StatusServiceUnavailable, "SlowDown")
 		},
 		"429": func(w http.ResponseWriter, _ *http.Request) {
-			answer(w, http.StatusTooManyRequests, "TooManyRequests")
+			respond(w, http.StatusTooManyRequests, "TooManyRequests")
 		},
 		"hangs up": func(w http.ResponseWriter, _ *http.Request) { hangUp(w) },
 		"half read": func(w http.ResponseWriter, r *http.Request) {
@@ -332,7 +332,7 @@ func TestPermanentErrors(t *testing.T) {
 		s := &store{}
 		b := start(t, s, idleTimeout)
 		s.fault = func(_ int, w http.ResponseWriter, _ *http.Request, _ string) bool {
-			answer(w, want, code)
+			respond(w, want, code)
 			return true
 		}
 		_, err := b.List(t.Context(), "")
@@ -344,7 +344,7 @@ func TestPermanentErrors(t *testing.T) {
 
 // If the store completes an upload but its response is lost, Put may return an error, but the stored object is
 // complete.
-func TestLostAnswer(t *testing.T) {
+func TestLostResponse(t *testing.T) {
 	s := &store{}
 	b := start(t, s, idleTimeout)
 	lost := false
@@ -448,7 +448,7 @@ func TestSilence(t *testing.T) {
 }
 
 // An endless response to a list request results in an error.
-func TestEndlessAnswer(t *testing.T) {
+func TestEndlessResponse(t *testing.T) {
 	s := &store{}
 	b := start(t, s, idleTimeout)
 	s.fault = func(_ int, w http.ResponseWriter, _ *http.Request, _ string) bool {
@@ -458,7 +458,7 @@ func TestEndlessAnswer(t *testing.T) {
 		}
 		return true
 	}
-	if _, err := b.List(t.Context(), ""); !errors.Is(err, errAnswerTooLong) {
+	if _, err := b.List(t.Context(), ""); !errors.Is(err, errResponseTooLong) {
 		t.Error(err)
 	}
 }
@@ -471,7 +471,7 @@ func TestCancel(t *testing.T) {
 	s.fault = func(_ int, w http.ResponseWriter, _ *http.Request, what string) bool {
 		if what == "part" {
 			cancel()
-			answer(w, http.StatusInternalServerError, "InternalError")
+			respond(w, http.StatusInternalServerError, "InternalError")
 			return true
 		}
 		return false
@@ -536,7 +536,7 @@ type requestLog struct{ location string }
 func (l *requestLog) RoundTrip(r *http.Request) (*http.Response, error) {
 	l.location = r.URL.Host + r.URL.Path
 	w := httptest.NewRecorder()
-	answer(w, http.StatusForbidden, "AccessDenied")
+	respond(w, http.StatusForbidden, "AccessDenied")
 	return w.Result(), nil
 }
 

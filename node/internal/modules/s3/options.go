@@ -74,7 +74,7 @@ func parseURL(text string) (bucket, prefix string, err error) {
 	if !ok || !bucketPattern.MatchString(bucket) || strings.Contains(bucket, "..") || len(prefix) > maxPrefixBytes ||
 		!prefixPattern.MatchString(prefix) || strings.Contains(prefix, "//") {
 		return "", "", fmt.Errorf("%s: must be s3://BUCKET or s3://BUCKET/PREFIX",
-			settings.HideURLSecrets(fmt.Sprintf("%.200q", text)))
+			settings.RedactURLs(fmt.Sprintf("%.200q", text)))
 	}
 	for part := range strings.SplitSeq(prefix, "/") {
 		if part == "." || part == ".." {

@@ -103,9 +103,9 @@ func (o *object) Close() error {
 
 // statusOf returns the HTTP status if err is an S3 error response, and 0 otherwise.
 func statusOf(err error) int {
-	answer := minio.ErrorResponse{}
-	if errors.As(err, &answer) {
-		return answer.StatusCode
+	resp := minio.ErrorResponse{}
+	if errors.As(err, &resp) {
+		return resp.StatusCode
 	}
 	return 0
 }

@@ -16,12 +16,12 @@ const (
 	idleTimeout = time.Minute
 	// dialTimeout is the timeout for the TCP connect and, separately, for the TLS handshake.
 	dialTimeout = 15 * time.Second
-	// maxAnswerBytes limits the size of every response other than object data. It leaves ample room for a page of a
+	// maxResponseBytes limits the size of every response other than object data. It leaves ample room for a page of a
 	// listing, which contains 1000 names of at most 1 KiB each.
-	maxAnswerBytes = 8 << 20
+	maxResponseBytes = 8 << 20
 )
 
-var errAnswerTooLong = errors.New("response from the object store is too large")
+var errResponseTooLong = errors.New("response from the object store is too large")
 
 func newTransport(ca *x509.CertPool, idle time.Duration) http.RoundTripper {
 	dialer := &net.Dialer{Timeout: dialTimeout}
@@ -75,7 +75,7 @@ func (t *boundedTransport) RoundTrip(req *http.Request) (*http.Response, error) 
 		return nil, err
 	}
 	if object := req.Method == http.MethodGet && req.URL.RawQuery == ""; !object {
-		resp.Body = &boundedBody{resp.Body, maxAnswerBytes}
+		resp.Body = &boundedBody{resp.Body, maxResponseBytes}
 	}
 	return resp, nil
 }
@@ -87,7 +87,7 @@ type boundedBody struct {
 
 func (b *boundedBody) Read(p []byte) (int, error) {
 	if b.left <= 0 {
-		return 0, errAnswerTooLong
+		return 0, errResponseTooLong
 	}
 	n, err := b.ReadCloser.Read(p[:min(len(p), b.left)])
 	b.left -= n

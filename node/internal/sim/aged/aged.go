@@ -121,7 +121,7 @@ func newGenerator(ex *chain.Executor, key ed25519.PrivateKey, o Options, stores 
 		g.states = append(g.states, st)
 		sections.State.CheckpointBlocks = 1 // the other stores save a state whenever the first store does
 	}
-	if want := g.states[0].Signers().Newest().PublicKey; block.KeyOf(key) != want {
+	if want := g.states[0].Signers().Latest().PublicKey; block.KeyOf(key) != want {
 		return nil, fmt.Errorf("the chain requires processor key %s, not %s", want, block.KeyOf(key))
 	}
 	tip, err := stores[0].Block(height)

@@ -15,17 +15,17 @@ import (
 	"github.com/baton-ha/baton/node/internal/sim/load"
 )
 
-// scene is a chain along with a correct client history for it. Each block contains one payment from the first account
+// fixture is a chain along with a correct client history for it. Each block contains one payment from the first account
 // to the second.
-type scene struct {
+type fixture struct {
 	accounts []load.Account
 	fund     map[string]uint64
 	chain    *checker.Chain
 	ops      []load.Op
 }
 
-func newScene() *scene {
-	s := &scene{fund: map[string]uint64{}, chain: checker.NewChain()}
+func newFixture() *fixture {
+	s := &fixture{fund: map[string]uint64{}, chain: checker.NewChain()}
 	for _, name := range []string{"aaaaaaaa", "bbbbbbbb"} {
 		s.accounts = append(s.accounts, load.Account{Pub: name})
 		s.fund[name] = load.StartBalance
@@ -35,7 +35,7 @@ func newScene() *scene {
 
 // pay adds a block with a payment of 1 from account 0 to account 1. The client sent it at time call and received the
 // response at time end.
-func (s *scene) pay(call, end time.Duration) *load.Op {
+func (s *fixture) pay(call, end time.Duration) *load.Op {
 	r := s.chain.Pay(s.accounts[0].Pub, s.accounts[1].Pub)
 	s.ops = append(s.ops, load.Op{
 		Kind: load.Transfer, To: 1, Amount: 1, Nonce: uint64(r.Height - 1), Hash: r.Hash, Call: call, Return: end,
@@ -45,7 +45,7 @@ func (s *scene) pay(call, end time.Duration) *load.Op {
 }
 
 // read adds a read of account 1 at a height.
-func (s *scene) read(call, end time.Duration, height uint64) *load.Op {
+func (s *fixture) read(call, end time.Duration, height uint64) *load.Op {
 	s.ops = append(s.ops, load.Op{
 		Client: 9, Kind: load.Read, Account: 1, Call: call, Return: end, Outcome: load.Done,
 		GotBalance: load.StartBalance + height, GotHeight: height,
@@ -53,7 +53,7 @@ func (s *scene) read(call, end time.Duration, height uint64) *load.Op {
 	return &s.ops[len(s.ops)-1]
 }
 
-func (s *scene) verdicts() map[string]*checker.Verdict {
+func (s *fixture) verdicts() map[string]*checker.Verdict {
 	return map[string]*checker.Verdict{
 		"receipts":  s.chain.CheckReceipts(s.ops, nil),
 		"witness":   s.chain.CheckOrder(s.ops, s.accounts, s.fund),
@@ -62,7 +62,7 @@ func (s *scene) verdicts() map[string]*checker.Verdict {
 }
 
 // caught requires that the named checks fail and all others pass.
-func (s *scene) caught(t *testing.T, want ...string) {
+func (s *fixture) caught(t *testing.T, want ...string) {
 	t.Helper()
 	for name, v := range s.verdicts() {
 		failed := v.Result == checker.Fail
@@ -73,7 +73,7 @@ func (s *scene) caught(t *testing.T, want ...string) {
 }
 
 func TestAnHonestHistoryPasses(t *testing.T) {
-	s := newScene()
+	s := newFixture()
 	s.pay(0, 10)
 	s.read(12, 20, 1)
 	s.pay(15, 40)
@@ -83,7 +83,7 @@ func TestAnHonestHistoryPasses(t *testing.T) {
 }
 
 func TestALostPaymentIsFound(t *testing.T) {
-	s := newScene()
+	s := newFixture()
 	s.pay(0, 10)
 	s.chain = checker.NewChain()
 	s.caught(t, "receipts")
@@ -103,7 +103,7 @@ func (n receiptNode) Receipt(_ context.Context, hash block.Hash) (client.Receipt
 }
 
 func TestALostOldestReceiptIsFound(t *testing.T) {
-	s := newScene()
+	s := newFixture()
 	node := receiptNode{receipts: map[block.Hash]client.Receipt{}}
 	for range 100 {
 		op := s.pay(0, 10)
@@ -127,20 +127,20 @@ func TestALostOldestReceiptIsFound(t *testing.T) {
 }
 
 func TestAMovedPaymentIsFound(t *testing.T) {
-	s := newScene()
+	s := newFixture()
 	s.pay(0, 10).Receipt.BlockHash = block.Hash{1}
 	s.caught(t, "receipts")
 }
 
 func TestARejectedPaymentInTheChainIsFound(t *testing.T) {
-	s := newScene()
+	s := newFixture()
 	s.pay(0, 10).Outcome = load.Rejected
 	s.caught(t, "receipts")
 }
 
 // A rejected payment that is submitted again may be executed.
 func TestARejectedPaymentMayBeSubmittedAgain(t *testing.T) {
-	s := newScene()
+	s := newFixture()
 	op := *s.pay(30, 40)
 	op.Call = 0
 	op.Return = 20
@@ -152,22 +152,22 @@ func TestARejectedPaymentMayBeSubmittedAgain(t *testing.T) {
 	s.caught(t, "receipts")
 }
 
-func TestAStrangerIsFound(t *testing.T) {
-	s := newScene()
+func TestUnknownTransactionIsFound(t *testing.T) {
+	s := newFixture()
 	s.pay(0, 10)
 	s.ops = nil
 	s.caught(t, "receipts")
 }
 
 func TestAStaleReadIsFound(t *testing.T) {
-	s := newScene()
+	s := newFixture()
 	s.pay(0, 10)
 	s.read(11, 20, 0)
 	s.caught(t, "witness", "porcupine")
 }
 
-func TestReadsThatGoBackAreFound(t *testing.T) {
-	s := newScene()
+func TestNonMonotonicReadsAreFound(t *testing.T) {
+	s := newFixture()
 	s.pay(0, 100)
 	s.read(11, 20, 1)
 	s.read(21, 30, 0)
@@ -175,22 +175,22 @@ func TestReadsThatGoBackAreFound(t *testing.T) {
 }
 
 func TestAReadOfAnotherStateIsFound(t *testing.T) {
-	s := newScene()
+	s := newFixture()
 	s.pay(0, 10)
 	s.read(20, 30, 1).GotBalance++
 	s.caught(t, "witness", "porcupine")
 }
 
 func TestOrderAgainstRealTimeIsFound(t *testing.T) {
-	s := newScene()
+	s := newFixture()
 	s.pay(50, 60)
 	s.pay(0, 10)
 	s.caught(t, "witness", "porcupine")
 }
 
 // A payment with an unknown outcome may or may not have taken effect.
-func TestAPaymentWithoutAnAnswer(t *testing.T) {
-	s := newScene()
+func TestPaymentWithoutResponse(t *testing.T) {
+	s := newFixture()
 	s.pay(0, 10)
 	op := s.pay(20, 90)
 	op.Outcome = load.Unknown

@@ -20,8 +20,8 @@ type History struct {
 	lostFrom block.Height // lowest height that a recovery may have lost; 0 if none
 }
 
-// Lose records that `recover` has reported the cluster's blocks from the given height onward as possibly lost.
-func (h *History) Lose(from block.Height) {
+// RecordLoss records that `recover` has reported the cluster's blocks from the given height onward as possibly lost.
+func (h *History) RecordLoss(from block.Height) {
 	if !h.mayLose(from) {
 		h.lostFrom = from
 	}
@@ -29,9 +29,9 @@ func (h *History) Lose(from block.Height) {
 
 func (h *History) mayLose(at block.Height) bool { return h.lostFrom > 0 && at >= h.lostFrom }
 
-// Binding returns a copy of ops, the operations of this cluster's clients, with only the outcomes that the chain must
-// still honor. An outcome that depends on a possibly lost block is changed to Unknown.
-func (h *History) Binding(ops []load.Op, c *Chain) []load.Op {
+// BindingOps returns a copy of ops, the operations of this cluster's clients, with only the outcomes that the chain
+// must still honor. An outcome that depends on a possibly lost block is changed to Unknown.
+func (h *History) BindingOps(ops []load.Op, c *Chain) []load.Op {
 	ops = slices.Clone(ops)
 	for i := range ops {
 		op := &ops[i]

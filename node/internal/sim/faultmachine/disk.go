@@ -53,8 +53,8 @@ func (f faultFile) MaybeError(op errorfs.Op) error {
 	}
 }
 
-// hangEvery is how often a hung operation rereads the control file to see whether the fault has been lifted.
-const hangEvery = 10 * time.Millisecond
+// hangInterval is how often a hung operation rereads the control file to see whether the fault has been lifted.
+const hangInterval = 10 * time.Millisecond
 
 var (
 	errFsync = errors.New("fsync: input/output error (injected)")
@@ -80,7 +80,7 @@ func (f faultFile) sync() error {
 		<-time.After(d)
 	}
 	for kind == "hang" {
-		<-time.After(hangEvery)
+		<-time.After(hangInterval)
 		kind, _ = f.currentFault()
 	}
 	if kind == "fsync-error" {

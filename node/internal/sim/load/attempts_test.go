@@ -14,11 +14,11 @@ import (
 	"github.com/baton-ha/baton/node/client"
 )
 
-// troubledNodes is an HTTP transport on which each node fails in the way that its name says. Any other node rejects
+// faultyNodes is an HTTP transport on which each node fails in the way that its name says. Any other node rejects
 // the payment after the given delay.
-type troubledNodes struct{ delay time.Duration }
+type faultyNodes struct{ delay time.Duration }
 
-func (n troubledNodes) RoundTrip(r *http.Request) (*http.Response, error) {
+func (n faultyNodes) RoundTrip(r *http.Request) (*http.Response, error) {
 	failure := api.Rejected("insufficient funds")
 	switch r.URL.Host {
 	case "silent":
@@ -51,7 +51,7 @@ func TestLongWaitKeepsItsAttempts(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			l := New(Config{Groups: 1, Members: 2})
-			l.UseHTTP(&http.Client{Transport: troubledNodes{delay}})
+			l.UseHTTP(&http.Client{Transport: faultyNodes{delay}})
 			l.StartedAt = time.Now()
 			o := l.options()
 			o.Hedge = hedge

@@ -105,7 +105,7 @@ func (b *burstAccount) pay(op *Op, node, noteBytes int) {
 	}
 	for b.ctx.Err() == nil {
 		op.Tries++
-		try, cancel := context.WithTimeout(b.ctx, retryEvery)
+		try, cancel := context.WithTimeout(b.ctx, retryInterval)
 		op.Receipt, err = cl.Submit(try, tx)
 		cancel()
 		if err == nil {
@@ -116,7 +116,7 @@ func (b *burstAccount) pay(op *Op, node, noteBytes int) {
 			return
 		}
 		// A timeout error also wraps the last response, such as no_leader, which must not be mistaken for a rejection.
-		if _, ok := errors.AsType[*client.APIError](err); ok && !timedOut(err) && !tooHigh(err, op.Nonce) {
+		if _, ok := errors.AsType[*client.APIError](err); ok && !isTimeout(err) && !isNonceTooHigh(err, op.Nonce) {
 			l.reportViolation("I16: payment %s of a burst is rejected: %v", op.Hash, err)
 			return
 		}

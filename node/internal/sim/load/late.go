@@ -76,8 +76,8 @@ func (l *Load) expired(err error) bool {
 
 // The phases of an outage: not started, in progress, and over.
 const (
-	outageAhead = iota
-	outageLasts
+	outagePending = iota
+	outageActive
 	outageOver
 )
 
@@ -94,7 +94,7 @@ var errOffline = errors.New("the client is offline")
 // RoundTrip implements http.RoundTripper.
 func (o *outage) RoundTrip(r *http.Request) (*http.Response, error) {
 	state := o.state.Load()
-	if state == outageLasts {
+	if state == outageActive {
 		return nil, errOffline
 	}
 	resp, err := o.RoundTripper.RoundTrip(r)
@@ -102,7 +102,7 @@ func (o *outage) RoundTrip(r *http.Request) (*http.Response, error) {
 		return resp, err
 	}
 	var receipt client.Receipt
-	if json.NewDecoder(resp.Body).Decode(&receipt) == nil && o.state.CompareAndSwap(outageAhead, outageLasts) {
+	if json.NewDecoder(resp.Body).Decode(&receipt) == nil && o.state.CompareAndSwap(outagePending, outageActive) {
 		o.lost <- receipt
 	}
 	return nil, errors.Join(errOffline, resp.Body.Close())

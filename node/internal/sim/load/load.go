@@ -346,8 +346,8 @@ func (l *Load) write(ctx context.Context, account int, cl *client.Client, interv
 	}
 }
 
-// retryEvery is the timeout of one Submit call. The history counts each call as a try.
-const retryEvery = 15 * time.Second
+// retryInterval is the timeout of one Submit call. The history counts each call as a try.
+const retryInterval = 15 * time.Second
 
 // pay sends a payment until its outcome is known. It returns false if ctx ends first. If duplicate is set, it also
 // sends the payment through another node.
@@ -375,10 +375,10 @@ func (l *Load) pay(ctx context.Context, cl *client.Client, chain client.Chain, o
 	earlyIsOpen := op.Resent != 0
 	for {
 		op.Tries++
-		try, cancel := context.WithTimeout(ctx, retryEvery)
+		try, cancel := context.WithTimeout(ctx, retryInterval)
 		receipt, err := cl.Submit(try, tx)
 		cancel()
-		var answer *client.APIError
+		var response *client.APIError
 		switch {
 		case err == nil:
 			attempts.finish(op)
@@ -392,25 +392,25 @@ func (l *Load) pay(ctx context.Context, cl *client.Client, chain client.Chain, o
 				}
 			}
 			return true
-		case timedOut(err):
-		case earlyIsOpen && tooHigh(err, op.Nonce):
+		case isTimeout(err):
+		case earlyIsOpen && isNonceTooHigh(err, op.Nonce):
 			// A node may still have held the early submission, and returned its rejection (PROTOCOL T3). Try again.
 			earlyIsOpen = false
 		case l.expired(err): // The nonce has been used, but we can no longer learn the payment's position.
 			attempts.finish(op)
 			l.record(*op)
 			return true
-		case errors.As(err, &answer):
+		case errors.As(err, &response):
 			attempts.finish(op)
 			op.Outcome = Rejected
 			l.record(*op)
-			if answer.Code != api.CodeRejected {
+			if response.Code != api.CodeRejected {
 				l.reportViolation(
 					"I16: transaction %s with nonce %d of account %d is rejected, although all earlier ones were "+
 						"acknowledged: %v",
 					op.Hash, op.Nonce, op.Account, err)
 			} else if op.Amount <= maxAmount &&
-				(!l.cfg.Nondeterministic || !strings.Contains(answer.Message, "determin")) {
+				(!l.cfg.Nondeterministic || !strings.Contains(response.Message, "determin")) {
 				l.reportViolation("I16: payment %s of %d is rejected, although account %d has enough money: %v",
 					op.Hash, op.Amount, op.Account, err)
 			}
@@ -427,15 +427,15 @@ func (l *Load) pay(ctx context.Context, cl *client.Client, chain client.Chain, o
 	}
 }
 
-// timedOut reports whether err means that a call ended without a definite response.
-func timedOut(err error) bool {
+// isTimeout reports whether err means that a call ended without a definite response.
+func isTimeout(err error) bool {
 	return errors.Is(err, client.ErrUnknownOutcome) || errors.Is(err, client.ErrUnavailable)
 }
 
-// tooHigh reports whether err rejects the nonce because an earlier nonce has not been used yet.
-func tooHigh(err error, nonce uint64) bool {
-	answer, ok := errors.AsType[*client.APIError](err)
-	return ok && answer.ExpectedNonce != nil && *answer.ExpectedNonce < nonce
+// isNonceTooHigh reports whether err rejects the nonce because an earlier nonce has not been used yet.
+func isNonceTooHigh(err error, nonce uint64) bool {
+	response, ok := errors.AsType[*client.APIError](err)
+	return ok && response.ExpectedNonce != nil && *response.ExpectedNonce < nonce
 }
 
 // payEarly submits a payment whose nonce is one too high to a single node. The node should reject it, and the payment
@@ -459,7 +459,7 @@ func (l *Load) payEarly(ctx context.Context, node int, chain client.Chain, op Op
 	op.Hash = tx.Hash()
 	op.Call = l.now()
 	op.Tries = 1
-	ctx, cancel := context.WithTimeout(ctx, retryEvery/3) // the node may be unreachable
+	ctx, cancel := context.WithTimeout(ctx, retryInterval/3) // the node may be unreachable
 	defer cancel()
 	_, err = cl.Submit(ctx, tx)
 	op.Return = l.now()

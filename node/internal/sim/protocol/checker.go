@@ -25,16 +25,16 @@ type Checker struct {
 	genesis  replication.Ref
 	blocks   map[block.Hash]*block.Block
 
-	nodes     map[core.Inc]*history
-	proposed  map[termHeight]block.Hash
-	takes     map[core.Term]replication.Ref
-	takeTerms []core.Term // keys of takes, in takeover order
-	elected   map[core.Term]electorate
-	committed []block.Hash // by height
-	decidedIn []core.Term  // by height: the lowest term whose leader committed the block
-	signed    map[block.Height]block.Hash
-	applied   map[string]block.Height
-	rejected  map[string]bool
+	nodes         map[core.Inc]*history
+	proposed      map[termHeight]block.Hash
+	takeovers     map[core.Term]replication.Ref
+	takeoverTerms []core.Term // keys of takes, in takeover order
+	elected       map[core.Term]electorate
+	committed     []block.Hash // by height
+	decidedIn     []core.Term  // by height: the lowest term whose leader committed the block
+	signed        map[block.Height]block.Hash
+	applied       map[string]block.Height
+	rejected      map[string]bool
 	// detached is the set of reported commits that do not extend the committed chain. It is an optimization: without
 	// it, we would walk the chain back from every descendant of such a commit, which takes hours in a long trace.
 	detached map[block.Hash]bool
@@ -61,7 +61,7 @@ func NewChecker(genesis *block.Block) *Checker {
 		blocks:    map[block.Hash]*block.Block{genesis.Hash(): genesis},
 		nodes:     map[core.Inc]*history{},
 		proposed:  map[termHeight]block.Hash{},
-		takes:     map[core.Term]replication.Ref{},
+		takeovers: map[core.Term]replication.Ref{},
 		elected:   map[core.Term]electorate{},
 		committed: []block.Hash{genesis.Hash()},
 		decidedIn: []core.Term{0},
@@ -77,7 +77,7 @@ func NewChecker(genesis *block.Block) *Checker {
 func (c *Checker) Recovered(term core.Term, final replication.Ref) *Checker {
 	next := NewChecker(c.blocks[c.genesis.Hash])
 	next.blocks = c.blocks
-	next.takes[term] = c.genesis
+	next.takeovers[term] = c.genesis
 	if final.Height > 0 {
 		next.Committed("the recovery", final, term)
 	}
@@ -122,10 +122,10 @@ func (c *Checker) at(ref replication.Ref, h block.Height) (replication.Ref, bool
 	return ancestor(c.blocks, ref, h)
 }
 
-// shownMore reports whether the incarnation has already shown other nodes a higher term or position than the given
-// durable state contains, which means that the state is a stale copy.
-func (c *Checker) shownMore(hs core.HardState, rep replication.Position) bool {
-	return hs.Term < c.election.ShownTerm(hs.Inc) || rep.Less(c.node(hs.Inc).acked)
+// hasReportedMore reports whether the incarnation has already shown other nodes a higher term or position than the
+// given durable state contains, which means that the state is a stale copy.
+func (c *Checker) hasReportedMore(hs core.HardState, rep replication.Position) bool {
+	return hs.Term < c.election.ReportedTerm(hs.Inc) || rep.Less(c.node(hs.Inc).acked)
 }
 
 // Forget discards the history of an incarnation whose disk was replaced by a stale copy, so that its messages are
@@ -139,7 +139,7 @@ func (c *Checker) Forget(inc core.Inc) {
 func (c *Checker) Started(id core.NodeID, inc core.Inc, rep replication.Position, commit replication.Ref) {
 	n := c.node(inc)
 	n.commit = commit.Height
-	if c.election.HasRights(inc) && rep.Less(n.acked) {
+	if c.election.MayParticipate(inc) && rep.Less(n.acked) {
 		c.fail("I4: %s starts with (%d, %v) after it acknowledged (%d, %v)", id, rep.SyncedTerm, rep.Tip,
 			n.acked.SyncedTerm, n.acked.Tip)
 	}
@@ -148,7 +148,7 @@ func (c *Checker) Started(id core.NodeID, inc core.Inc, rep replication.Position
 // Election records that a node has sent an election message. Only granted votes matter here, because they carry the
 // voter's chain position.
 func (c *Checker) Election(m *core.Message) {
-	if m.Type != core.MsgVoteResp || !m.OK || !c.election.HasRights(m.Inc) {
+	if m.Type != core.MsgVoteResp || !m.OK || !c.election.MayParticipate(m.Inc) {
 		return
 	}
 	n := c.node(m.Inc)
@@ -167,13 +167,13 @@ func (c *Checker) Chain(m replication.Message) {
 	if m.Type == replication.MsgCommitted {
 		return // a certificate makes no claim about its sender
 	}
-	if !c.election.HasRights(m.Inc) {
+	if !c.election.MayParticipate(m.Inc) {
 		if m.Type == replication.MsgAck || m.Type == replication.MsgProp {
 			c.fail("R3: %s, whose directory is a stale copy, sends %v in term %d", m.From, m.Type, m.Term)
 		}
 		return
 	}
-	c.election.SentPayload(m.Header)
+	c.election.OnSendPayload(m.Header)
 	switch m.Type {
 	case replication.MsgProp:
 		c.election.Leads(m.From, m.Term)
@@ -198,7 +198,7 @@ func (c *Checker) ack(n *history, m replication.Message) {
 	if n.acked.Less(rep) {
 		n.acked = rep
 	}
-	take, ok := c.takes[m.Term]
+	take, ok := c.takeovers[m.Term]
 	if !ok {
 		c.fail("I7: %s acknowledges %v in term %d, whose takeover is not done", m.From, m.Ref, m.Term)
 		return
@@ -260,11 +260,11 @@ func (c *Checker) Takeover(id core.NodeID, t core.Term, take replication.Ref, be
 		c.fail("I5: %s takes term %d over at %v, which is the greatest report of no majority of %v, own (%d, %v)",
 			id, t, take, e.reports, before.SyncedTerm, before.Tip)
 	}
-	if old, ok := c.takes[t]; ok && old != take {
+	if old, ok := c.takeovers[t]; ok && old != take {
 		c.fail("I5: two takeovers of term %d: %v and %v", t, old, take)
 	}
-	c.takes[t] = take
-	c.takeTerms = append(c.takeTerms, t)
+	c.takeovers[t] = take
+	c.takeoverTerms = append(c.takeoverTerms, t)
 	for h := block.Height(len(c.committed) - 1); h > 0; h-- {
 		if c.decidedIn[h] >= t {
 			continue // a paused node may finish the takeover of an old term late
@@ -285,7 +285,7 @@ func (c *Checker) Committed(id core.NodeID, ref replication.Ref, cterm core.Term
 		c.fail("I8: %s commits %v, others %d/%x", id, ref, h, c.committed[h][:4])
 		return
 	}
-	if take, ok := c.takes[cterm]; !ok || h < take.Height {
+	if take, ok := c.takeovers[cterm]; !ok || h < take.Height {
 		c.fail("I9: %s commits %v with a certificate of term %d, whose takeover is at %v (%v)", id, ref, cterm, take,
 			ok)
 	}
@@ -300,12 +300,12 @@ func (c *Checker) Committed(id core.NodeID, ref replication.Ref, cterm core.Term
 		c.decidedIn[h] = cterm
 	}
 	h = ref.Height
-	for _, t := range c.takeTerms {
+	for _, t := range c.takeoverTerms {
 		if t <= cterm {
 			continue
 		}
-		if at, ok := c.at(c.takes[t], h); !ok || at != ref {
-			c.fail("I9: %v, committed in term %d, is not in the takeover %v of term %d", ref, cterm, c.takes[t], t)
+		if at, ok := c.at(c.takeovers[t], h); !ok || at != ref {
+			c.fail("I9: %v, committed in term %d, is not in the takeover %v of term %d", ref, cterm, c.takeovers[t], t)
 		}
 	}
 }
@@ -315,7 +315,7 @@ func (c *Checker) Certified(id core.NodeID, rec replication.CommitRecord) {
 	if rec.From > rec.Ref.Height {
 		return
 	}
-	if take, ok := c.takes[rec.CTerm]; !ok || rec.From < take.Height {
+	if take, ok := c.takeovers[rec.CTerm]; !ok || rec.From < take.Height {
 		c.fail("I9: %s records certificates of term %d from height %d, its takeover is at %v (%v)", id, rec.CTerm,
 			rec.From, take, ok)
 	}

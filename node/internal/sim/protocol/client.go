@@ -57,7 +57,7 @@ func (n *node) committed() state { return n.s.led.after[n.ch.Commit().Hash] }
 // accept receives a transaction from a client or another node.
 func (n *node) accept(now core.Instant, p ledgerTx) {
 	if p.nonce < n.committed().next[p.account] {
-		n.answer(p)
+		n.ackClient(p)
 		return
 	}
 	pool := &n.pool[p.account]
@@ -68,8 +68,8 @@ func (n *node) accept(now core.Instant, p ledgerTx) {
 	n.tryBuild(now)
 }
 
-// answer finds the block that contains committed transaction p, and sends the client its acknowledgement.
-func (n *node) answer(p ledgerTx) {
+// ackClient finds the block that contains committed transaction p, and sends the client its acknowledgement.
+func (n *node) ackClient(p ledgerTx) {
 	at := n.ch.Commit()
 	for {
 		b := n.s.led.blocks[at.Hash]
@@ -86,7 +86,7 @@ func (n *node) finalize() {
 	st := n.committed()
 	for a := range n.pool {
 		for len(n.pool[a]) > 0 && n.pool[a][0] < st.next[a] {
-			n.answer(ledgerTx{account: uint8(a), nonce: n.pool[a][0]})
+			n.ackClient(ledgerTx{account: uint8(a), nonce: n.pool[a][0]})
 			n.pool[a] = n.pool[a][1:]
 		}
 	}
@@ -140,7 +140,7 @@ func (n *node) tryBuild(core.Instant) {
 		ChainID: "sim", Height: tip.Height + 1, Parent: tip.Hash, TimeMs: s.Now().Milliseconds(),
 		ChainVersion: versionNames[parent.version],
 		Proposer:     string(n.ID), Term: uint64(n.Status.Term),
-	}, slices.Concat(n.pending(), n.submissions.proposable(), end), s.set.blockTxs, n.exec.damaged)
+	}, slices.Concat(n.pending(), n.submissions.proposable(), end), s.set.blockTxs, n.exec.corrupted)
 	if b == nil {
 		return
 	}

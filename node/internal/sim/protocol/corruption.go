@@ -5,11 +5,11 @@ import (
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
 )
 
-// rot simulates disk corruption: it stops a node and makes one of its uncommitted blocks unreadable. It returns false
-// if it could not corrupt anything. Only one disk is corrupt at a time, and only if the cluster can tolerate losing
-// that disk, because no protocol can save a block once all its copies are gone.
-func (s *sim) rot(n *node) bool {
-	if s.rotten() != nil || s.set.members != nil && !s.MayLoseDisk(n.ID) {
+// corruptDisk simulates disk corruption: it stops a node and makes one of its uncommitted blocks unreadable. It returns
+// false if it could not corrupt anything. Only one disk is corrupt at a time, and only if the cluster can tolerate
+// losing that disk, because no protocol can save a block once all its copies are gone.
+func (s *sim) corruptDisk(n *node) bool {
+	if s.nodeWithLostBlocks() != nil || s.set.members != nil && !s.MayLoseDisk(n.ID) {
 		return false
 	}
 	n.stop(n.Disk.Pending())
@@ -22,13 +22,13 @@ func (s *sim) rot(n *node) bool {
 	if uncommitted == 0 || s.pruned(im.commit.Ref.Height+1) {
 		return false
 	}
-	im.rot(im.commit.Ref.Height+1+block.Height(s.rng.Uint64N(uint64(uncommitted))), !s.opt.ruleOff(driverCutRot))
+	im.corrupt(im.commit.Ref.Height+1+block.Height(s.rng.Uint64N(uint64(uncommitted))), !s.opt.ruleOff(driverCutRot))
 	s.reached("acknowledged block rots")
 	return true
 }
 
-// rotten returns a node that has lost acknowledged blocks to disk corruption, or nil if there is none.
-func (s *sim) rotten() *node {
+// nodeWithLostBlocks returns a node that has lost acknowledged blocks to disk corruption, or nil if there is none.
+func (s *sim) nodeWithLostBlocks() *node {
 	for _, n := range s.nodes {
 		if n.disk.promised != nil {
 			return n
@@ -38,16 +38,16 @@ func (s *sim) rotten() *node {
 }
 
 // promisedPosition returns the disk's chain position as it was before any corruption.
-func (i *image) promisedPosition() replication.Position {
+func (i *diskImage) promisedPosition() replication.Position {
 	if i.promised != nil {
 		return *i.promised
 	}
 	return replication.Position{SyncedTerm: i.synced, Tip: i.tip()}
 }
 
-// rot makes the uncommitted block at height h unreadable. As in the real store, the chain then ends below h. If
+// corrupt makes the uncommitted block at height h unreadable. As in the real store, the chain then ends below h. If
 // remember is set, the disk keeps a record of its position before the corruption.
-func (i *image) rot(h block.Height, remember bool) {
+func (i *diskImage) corrupt(h block.Height, remember bool) {
 	if remember {
 		promised := i.promisedPosition()
 		i.promised = &promised
@@ -59,7 +59,7 @@ func (i *image) rot(h block.Height, remember bool) {
 }
 
 // savePrevious copies the image before a synced write, so that loseLastWrite can restore it.
-func (i *image) savePrevious(w *replication.Write) {
+func (i *diskImage) savePrevious(w *replication.Write) {
 	if !i.keepPrevious || w.NoSync {
 		return
 	}
@@ -73,7 +73,7 @@ func (i *image) savePrevious(w *replication.Write) {
 // this kind of corruption when the end of its log is unreadable and the journal has no copy. The promised position
 // survives, because it is stored in the journal. loseLastWrite returns false if there is no such write, or if undoing
 // it would not change the position.
-func (i *image) loseLastWrite(remember bool) bool {
+func (i *diskImage) loseLastWrite(remember bool) bool {
 	before := i.previous
 	promised := i.promisedPosition()
 	if before == nil || i.promised != nil ||
@@ -92,7 +92,7 @@ func (i *image) loseLastWrite(remember bool) bool {
 }
 
 // clearPromised removes the promised position once the chain has reached it again.
-func (i *image) clearPromised() {
+func (i *diskImage) clearPromised() {
 	if i.promised != nil && !(replication.Position{SyncedTerm: i.synced, Tip: i.tip()}).Less(*i.promised) {
 		i.promised = nil
 		i.aboveGap = nil

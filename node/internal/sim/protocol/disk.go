@@ -9,16 +9,16 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// stored is one block of a durable chain. cterm is the term of its commit certificate, or 0.
-type stored struct {
+// storedBlock is one block of a durable chain. cterm is the term of its commit certificate, or 0.
+type storedBlock struct {
 	blk   *block.Block
 	hash  block.Hash
 	cterm core.Term
 }
 
-// image is the chain data stored on a simulated disk.
-type image struct {
-	blocks []stored // by height, genesis at 0; pruned entries have no block
+// diskImage is the chain data stored on a simulated disk.
+type diskImage struct {
+	blocks []storedBlock // by height, genesis at 0; pruned entries have no block
 	synced core.Term
 	nacked core.Term
 	commit replication.CommitRecord
@@ -29,29 +29,29 @@ type image struct {
 	aboveGap []*block.Block
 	// previous is the image before the last synced write of the chain, for loseLastWrite. It is kept only if
 	// keepPrevious is set.
-	previous     *image
+	previous     *diskImage
 	keepPrevious bool
 }
 
 // HashAt implements replication.Reader.
-func (i *image) HashAt(h block.Height) (block.Hash, bool) {
+func (i *diskImage) HashAt(h block.Height) (block.Hash, bool) {
 	if int(h) >= len(i.blocks) || i.blocks[h].blk == nil {
 		return block.Hash{}, false
 	}
 	return i.blocks[h].hash, true
 }
 
-func (i *image) tip() replication.Ref {
+func (i *diskImage) tip() replication.Ref {
 	top := len(i.blocks) - 1
 	return replication.Ref{Height: block.Height(top), Hash: i.blocks[top].hash}
 }
 
-func (i *image) holds(r replication.Ref) bool {
+func (i *diskImage) holds(r replication.Ref) bool {
 	h, ok := i.HashAt(r.Height)
 	return ok && h == r.Hash
 }
 
-func (i *image) clone() *image {
+func (i *diskImage) clone() *diskImage {
 	c := *i
 	c.blocks = slices.Clone(i.blocks)
 	return &c
@@ -70,8 +70,8 @@ func (n *node) Restore() { n.disk = *n.backup.clone() }
 // Erase implements raftifytest.Application.
 func (n *node) Erase() {
 	zero := n.s.led.zero
-	n.disk = image{
-		blocks:       []stored{{blk: n.s.led.blocks[zero.Hash], hash: zero.Hash}},
+	n.disk = diskImage{
+		blocks:       []storedBlock{{blk: n.s.led.blocks[zero.Hash], hash: zero.Hash}},
 		commit:       replication.CommitRecord{Ref: zero, From: 1},
 		keepPrevious: slices.Contains(n.s.set.faults, faultRot),
 	}
@@ -134,7 +134,7 @@ func (r *record) Lost() {
 
 // apply applies a write to the image. If the write is illegal, the error identifies the rule or invariant that it
 // violates.
-func (i *image) apply(r *record) error {
+func (i *diskImage) apply(r *record) error {
 	i.savePrevious(r.w)
 	w := r.w
 	signer := i.signer
@@ -161,7 +161,7 @@ func (i *image) apply(r *record) error {
 		if b.Header.Height != tip.Height+1 || b.Header.Parent != tip.Hash {
 			return fmt.Errorf("R8: block %d/%x written on %v", b.Header.Height, hash4(b), tip)
 		}
-		i.blocks = append(i.blocks, stored{blk: b, hash: b.Hash()})
+		i.blocks = append(i.blocks, storedBlock{blk: b, hash: b.Hash()})
 	}
 	if w.Synced != nil {
 		i.synced = *w.Synced

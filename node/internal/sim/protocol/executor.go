@@ -10,16 +10,16 @@ import (
 
 // executor simulates a node's block executor, which executes blocks sequentially outside the owner loop.
 type executor struct {
-	queue   []*block.Block
-	busy    bool
-	slow    time.Duration // extra time added to each execution
-	damaged bool          // computes wrong state roots
-	sticky  bool          // the damage persists across restarts
-	epoch   int           // incremented by each installed snapshot
-	known   map[block.Hash]bool
+	queue     []*block.Block
+	busy      bool
+	slow      time.Duration // extra time added to each execution
+	corrupted bool          // computes wrong state roots
+	sticky    bool          // the damage persists across restarts
+	epoch     int           // incremented by each installed snapshot
+	known     map[block.Hash]bool
 }
 
-func (e *executor) ask(n *node, b *block.Block) {
+func (e *executor) request(n *node, b *block.Block) {
 	e.queue = append(e.queue, b)
 	if !e.busy {
 		e.next(n)
@@ -64,7 +64,7 @@ func (e *executor) next(n *node) {
 			e.next(n)
 			return
 		}
-		ok := n.s.led.execute(b) && !e.damaged || n.s.opt.ruleOff(driverAnyRoot)
+		ok := n.s.led.execute(b) && !e.corrupted || n.s.opt.ruleOff(driverAnyRoot)
 		n.Input(func(now core.Instant) {
 			if gen == n.gen && epoch == e.epoch {
 				n.ch.Executed(now, b.Hash(), ok)

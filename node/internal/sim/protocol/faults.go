@@ -72,14 +72,14 @@ func (s *sim) nemesis(end time.Duration) {
 	s.After(s.jitter(s.set.every), func() { s.nemesis(end) })
 }
 
-func (s *sim) anyNode() *node { return s.nodes[s.rng.IntN(len(s.nodes))] }
+func (s *sim) randomNode() *node { return s.nodes[s.rng.IntN(len(s.nodes))] }
 
 // target returns the node for the next fault. It prefers the leader, where most faults have the greatest effect.
 func (s *sim) target() *node {
 	if l := s.leader(); l != nil && s.rng.IntN(3) == 0 {
 		return l
 	}
-	return s.anyNode()
+	return s.randomNode()
 }
 
 func (s *sim) apply(f fault) {
@@ -95,14 +95,14 @@ func (s *sim) apply(f fault) {
 		s.Kill(n.ID)
 		s.After(d, n.start)
 	case faultRot:
-		s.rot(n)
+		s.corruptDisk(n)
 		s.After(d, n.start)
 	case faultPrune:
 		n.prune()
 	case faultSnapshot:
 		n.fetchSnapshot()
 	case faultFitness:
-		n.setFitness(s.anyFitness(core.Leaving))
+		n.setFitness(s.randomFitness(core.Leaving))
 	case faultNotice:
 		s.StrayNotice(n.ID)
 	case faultRefused:
@@ -142,7 +142,7 @@ func (s *sim) apply(f fault) {
 		n.blocksLost = true
 		s.After(2*d, func() { n.blocksLost = false })
 	case faultWipe:
-		if s.MayLoseDisk(n.ID) && s.rotten() == nil { // a corrupt block plus a lost disk would be two failures
+		if s.MayLoseDisk(n.ID) && s.nodeWithLostBlocks() == nil { // a corrupt block plus a lost disk would be two failures
 			s.LoseDisk(n.ID)
 			s.After(d, n.start)
 		}
@@ -158,16 +158,16 @@ func (s *sim) apply(f fault) {
 // wrongRoots makes an executor compute wrong state roots for the duration d. Each run breaks only one node's executor,
 // because the cluster cannot make progress once it has inherited bad blocks from two different leaders (R13).
 func (s *sim) wrongRoots(n *node, d time.Duration) {
-	if s.damagedNode == nil {
-		s.damagedNode = n
+	if s.faultyNode == nil {
+		s.faultyNode = n
 	}
-	n = s.damagedNode
-	if n.exec.damaged {
+	n = s.faultyNode
+	if n.exec.corrupted {
 		return
 	}
-	n.exec.damaged = true
+	n.exec.corrupted = true
 	n.exec.sticky = s.rng.IntN(2) == 0
-	s.After(d, func() { n.exec.damaged, n.exec.sticky = false, false })
+	s.After(d, func() { n.exec.corrupted, n.exec.sticky = false, false })
 }
 
 // pause pauses a running process for the duration d. If asleep is set, the whole machine is suspended, so its
@@ -203,7 +203,7 @@ func (s *sim) refuseConnections(n *node) {
 func (s *sim) transfer() {
 	if l := s.leader(); l != nil {
 		to := core.NodeID("")
-		if o := s.anyNode(); o != l && s.rng.IntN(2) == 0 {
+		if o := s.randomNode(); o != l && s.rng.IntN(2) == 0 {
 			to = o.ID
 		}
 		l.Input(func(now core.Instant) {
@@ -263,7 +263,7 @@ func (s *sim) cuts(f fault, n, a, b *node) bool {
 // heal repairs and reconnects a random majority of the nodes, and returns those nodes. The other nodes may stay
 // faulty.
 func (s *sim) heal() []*node {
-	q := s.majority(s.rng.IntN(3) == 0 || s.wrongBlocks() || s.rotten() != nil)
+	q := s.majority(s.rng.IntN(3) == 0 || s.wrongBlocks() || s.nodeWithLostBlocks() != nil)
 	if q == nil {
 		return nil
 	}
@@ -275,7 +275,7 @@ func (s *sim) heal() []*node {
 	s.set.snapshotTime = min(s.set.snapshotTime, 20*ms)
 	if s.set.fitness {
 		for _, n := range q {
-			n.setFitness(s.anyFitness(core.Unable)) // progress needs at least one node that may lead
+			n.setFitness(s.randomFitness(core.Unable)) // progress needs at least one node that may lead
 		}
 	}
 	for _, a := range q {
@@ -314,7 +314,7 @@ func (n *node) heal() {
 	n.Disk.FailNext = false
 	n.Disk.Hang(false)
 	n.Disk.FinishIn(ms)
-	n.exec.damaged = false
+	n.exec.corrupted = false
 	n.exec.sticky = false
 	n.blocksLost = false
 	n.starved = false

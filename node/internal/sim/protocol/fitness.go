@@ -6,8 +6,8 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// anyFitness returns a random fitness that is not worse than the given one.
-func (s *sim) anyFitness(worst core.Fitness) core.Fitness {
+// randomFitness returns a random fitness that is not worse than the given one.
+func (s *sim) randomFitness(worst core.Fitness) core.Fitness {
 	return core.Fitness(s.rng.IntN(int(worst) + 1))
 }
 
@@ -16,12 +16,12 @@ func (s *sim) anyFitness(worst core.Fitness) core.Fitness {
 func (n *node) setFitness(f core.Fitness) {
 	n.fitness = f
 	n.s.Tracef("%s is %v to lead", n.ID, f)
-	n.Input(func(now core.Instant) { n.Core().SetFitness(now, n.ability()) })
+	n.Input(func(now core.Instant) { n.Core().SetFitness(now, n.reportedFitness()) })
 }
 
-// ability returns the fitness that the node reports to the election. A node that lacks the code to execute the next
-// block should not lead, so it reports Unfit at best (U3).
-func (n *node) ability() core.Fitness {
+// reportedFitness returns the fitness that the node reports to the election. A node that lacks the code to execute the
+// next block should not lead, so it reports Unfit at best (U3).
+func (n *node) reportedFitness() core.Fitness {
 	if n.codeAfter(n.ch.Commit().Hash).Missing {
 		return max(n.fitness, core.Unfit)
 	}

@@ -7,7 +7,7 @@ import (
 )
 
 // base returns the height at which the image's contiguous run of blocks starts, or 0 if no block is missing.
-func (i *image) base() block.Height {
+func (i *diskImage) base() block.Height {
 	for h := len(i.blocks) - 1; h > 0; h-- {
 		if i.blocks[h].blk == nil {
 			return block.Height(h + 1)
@@ -17,17 +17,17 @@ func (i *image) base() block.Height {
 }
 
 // prune removes the blocks below height to, which must not exceed the committed height.
-func (i *image) prune(to block.Height) {
+func (i *diskImage) prune(to block.Height) {
 	for h := block.Height(1); h < to; h++ {
-		i.blocks[h] = stored{}
+		i.blocks[h] = storedBlock{}
 	}
 }
 
 // install simulates installing a snapshot at block b: it discards all blocks except genesis, and stores b.
-func (i *image) install(b *block.Block) {
-	blocks := make([]stored, b.Header.Height+1)
+func (i *diskImage) install(b *block.Block) {
+	blocks := make([]storedBlock, b.Header.Height+1)
 	blocks[0] = i.blocks[0]
-	blocks[b.Header.Height] = stored{blk: b, hash: b.Hash()}
+	blocks[b.Header.Height] = storedBlock{blk: b, hash: b.Hash()}
 	i.blocks = blocks
 }
 
@@ -39,7 +39,7 @@ func (n *node) prune() {
 		return
 	}
 	to := im.commit.Ref.Height
-	if r := n.s.rotten(); r != nil {
+	if r := n.s.nodeWithLostBlocks(); r != nil {
 		to = min(to, r.disk.commit.Ref.Height)
 	}
 	if to <= im.base() {
@@ -80,7 +80,7 @@ func (n *node) offer() (b *block.Block, cterm core.Term) {
 // maybeFetchSnapshot sometimes fetches a snapshot if the node lacks some committed blocks.
 func (n *node) maybeFetchSnapshot() {
 	if n.s.set.snapshotTime > 0 && n.ch.LeaderHeight() > n.ch.Commit().Height+2 && n.s.rng.IntN(6) == 0 ||
-		n.observes() && n.ch.LeaderHeight() > n.ch.Commit().Height {
+		n.isObserver() && n.ch.LeaderHeight() > n.ch.Commit().Height {
 		n.fetchSnapshot()
 	}
 }

@@ -12,7 +12,7 @@ import (
 // planRestore schedules a backup of a random node, and later restarts the node from that backup. It waits until the
 // conditions hold under which the protocol guarantees to detect the stale copy (R3).
 func (s *sim) planRestore() {
-	n := s.anyNode()
+	n := s.randomNode()
 	s.After(s.rng.Between(0, s.set.chaos/2), func() { s.Backup(n.ID) })
 	var try func()
 	try = func() {
@@ -98,14 +98,14 @@ func (s *sim) endHiding(holders []*node, d time.Duration) {
 	}
 }
 
-// majorityDamaged reports whether so many voters in the latest configuration are impaired that no majority can make
+// majorityCorrupt reports whether so many voters in the latest configuration are impaired that no majority can make
 // progress. A voter cannot contribute if its disk was lost, if it holds a block with a wrong state root that the most
 // up-to-date chain does not replace, or if it lost a block of which no copy exists.
 //
 // The cluster is then stuck by design: it must not drop a block that a lost disk may have acknowledged (R13), or
 // remove members without a majority (R14). Three voters survive one such fault, and five voters survive two.
-func (s *sim) majorityDamaged() bool {
-	cfg := s.NewestConfig()
+func (s *sim) majorityCorrupt() bool {
+	cfg := s.LatestConfig()
 	var live []*node
 	for _, id := range s.IntactVoters(cfg, "") {
 		live = append(live, s.byID[id])
@@ -135,7 +135,7 @@ func (n *node) report() replication.Position { return n.disk.promisedPosition() 
 // that one of them currently uses. If whole is set, all intact voters are included. It returns nil if too many disks
 // were lost.
 func (s *sim) majority(whole bool) []*node {
-	cfg := s.NewestConfig()
+	cfg := s.LatestConfig()
 	in := map[core.NodeID]bool{}
 	live := s.IntactVoters(cfg, "")
 	if len(live) < cfg.Majority() {

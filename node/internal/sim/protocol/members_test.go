@@ -28,7 +28,7 @@ func TestFreshDiskCatchesUp(t *testing.T) {
 	if h := n.ch.Tip().Height; s.Err() == nil && h+64 < s.decided() {
 		t.Errorf("promoted at height %d of %d", h, s.decided())
 	}
-	s.demand(10 * s.tm.MinElection)
+	s.require(10 * s.tm.MinElection)
 	if s.Err() != nil {
 		t.Fatal(s.violation())
 	}

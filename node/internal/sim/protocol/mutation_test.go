@@ -122,7 +122,7 @@ func TestReadAfterTakeover_Mutation(t *testing.T) {
 
 func TestRejections_Mutation(t *testing.T) {
 	// Each range starts shortly before a seed that shows the violation.
-	for rule, first := range map[driverFault]uint64{driverAnyMessage: 370, driverAnyAnswer: 1} {
+	for rule, first := range map[driverFault]uint64{driverAnyMessage: 370, driverAnyResponse: 1} {
 		opt := driverRule(rule)
 		caught := false
 		opt.Rejections = true

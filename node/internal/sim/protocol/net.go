@@ -75,7 +75,7 @@ func (s *sim) setCutBoth(a, b *node, cut bool) {
 	s.setCut(a, b, cut)
 }
 
-var errNoAnswer = errors.New("no answer in time")
+var errNoResponse = errors.New("no answer in time")
 
 // fetch requests blocks from a peer's durable chain.
 func (n *node) fetch(f replication.Fetch) {
@@ -91,28 +91,28 @@ func (n *node) fetch(f replication.Fetch) {
 			}
 		}})
 	}})
-	n.After(s.tm.MinElection, func(now core.Instant) { n.fetched(now, f.ID, nil, errNoAnswer) })
+	n.After(s.tm.MinElection, func(now core.Instant) { n.fetched(now, f.ID, nil, errNoResponse) })
 }
 
-func (n *node) fetched(now core.Instant, id uint64, blocks []replication.Certified, err error) {
+func (n *node) fetched(now core.Instant, id uint64, blocks []replication.CertifiedBlock, err error) {
 	n.ch.Fetched(now, id, blocks, err)
 	n.Core().Process(now)
 }
 
 // serve responds to a Fetch with a batch of blocks. If possible, it extends the batch so that it ends with a certified
 // block.
-func (n *node) serve(f replication.Fetch) ([]replication.Certified, error) {
+func (n *node) serve(f replication.Fetch) ([]replication.CertifiedBlock, error) {
 	im := &n.disk
 	if base := im.base(); f.From < base {
 		return nil, &replication.PrunedError{Base: base}
 	}
-	var out []replication.Certified
+	var out []replication.CertifiedBlock
 	for h := max(f.From, 1); int(h) < len(im.blocks); h++ {
 		b := im.blocks[h]
 		if len(out) >= n.s.set.batch && out[len(out)-1].CTerm != 0 {
 			break
 		}
-		out = append(out, replication.Certified{Block: b.blk, CTerm: b.cterm})
+		out = append(out, replication.CertifiedBlock{Block: b.blk, CTerm: b.cterm})
 		if b.hash == f.To.Hash {
 			break
 		}

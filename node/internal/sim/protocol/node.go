@@ -17,10 +17,10 @@ type node struct {
 
 	s    *sim
 	i    int
-	disk image
+	disk diskImage
 	// afterCrash is set when a failed fsync was retried and seemed to succeed (schedule 16). A crash then restores this
 	// image and loses all later writes.
-	afterCrash *image
+	afterCrash *diskImage
 	// blocksLost makes the network drop this node's outgoing packets that contain blocks.
 	blocksLost bool
 	// starved makes the network drop this node's incoming packets that contain blocks.
@@ -30,7 +30,7 @@ type node struct {
 	// program is the set of ledger versions in the node's binary.
 	program program
 	// backup is a stale copy of the disk, or nil.
-	backup *image
+	backup *diskImage
 	// recorder is nil unless Options.Recording is set.
 	recorder *recorder
 
@@ -97,7 +97,7 @@ func (n *node) Open(now core.Instant) core.Hook {
 // Started implements raftifytest.Application.
 func (n *node) Started() {
 	n.exec = executor{
-		slow: n.exec.slow, damaged: n.exec.damaged && n.exec.sticky, sticky: n.exec.sticky,
+		slow: n.exec.slow, corrupted: n.exec.corrupted && n.exec.sticky, sticky: n.exec.sticky,
 		known: map[block.Hash]bool{},
 	}
 	if n.s.opt.OnStart != nil {
@@ -105,7 +105,7 @@ func (n *node) Started() {
 	}
 	n.After(0, func(now core.Instant) {
 		n.ch.Observe(now, n.Core().Status())
-		n.Core().SetFitness(now, n.ability())
+		n.Core().SetFitness(now, n.reportedFitness())
 		n.Core().Process(now)
 	})
 	n.forward(n.gen)
@@ -163,7 +163,7 @@ func (n *node) Ready(now core.Instant, rd core.Ready) (more bool) {
 	}
 	n.sendChain(cr.Messages)
 	for _, x := range cr.Execs {
-		n.exec.ask(n, x.Block)
+		n.exec.request(n, x.Block)
 	}
 	for _, f := range cr.Fetches {
 		n.fetch(f)
@@ -187,14 +187,14 @@ func (n *node) EndTurn() {
 // checkHighWaterMark checks that the node's state covers every term and position that it has shown to other nodes,
 // even before a restart. Otherwise the other nodes would reject it as a stale copy (R3).
 func (n *node) checkHighWaterMark() {
-	if n.s.Checker.IsCopy(n.Inc()) {
+	if n.s.Checker.IsStaleCopy(n.Inc()) {
 		return
 	}
 	shown := n.Core().HighWaterMark()
 	before := n.shown
 	before.Boot, before.Session = 0, 0 // ignore these fields, so that we compare across restarts
-	if why := shown.Lacks(before); why != "" {
-		n.s.violate("I4: %s has less than it has shown: %s", n.ID, why)
+	if reason := shown.StaleReason(before); reason != "" {
+		n.s.violate("I4: %s has less than it has shown: %s", n.ID, reason)
 	}
 	n.shown = shown
 }
@@ -286,7 +286,7 @@ func (n *node) electionEvent(e core.Event) {
 		s.reached("elected")
 	case core.EventStepDown:
 		if e.Term == n.Status.Term {
-			s.reached("step down: " + generic(e.Detail))
+			s.reached("step down: " + eventCategory(e.Detail))
 		}
 	case core.EventTerm:
 		if e.Detail == "learned of the term" {
@@ -298,8 +298,8 @@ func (n *node) electionEvent(e core.Event) {
 	}
 }
 
-// generic removes the variable part of an event text, so that events of one kind share a counter.
-func generic(detail string) string {
+// eventCategory removes the variable part of an event text, so that events of one kind share a counter.
+func eventCategory(detail string) string {
 	if k := strings.Index(detail, " from "); k > 0 {
 		return detail[:k]
 	}
@@ -318,7 +318,7 @@ func (n *node) chainEvent(now core.Instant, e replication.Event) {
 		s.reached("rotten chain repaired or superseded")
 	case replication.EventSnapshotInstalled:
 		n.snapshotInstalled(e)
-		n.Core().SetFitness(now, n.ability())
+		n.Core().SetFitness(now, n.reportedFitness())
 	case replication.EventVoterChainSkipped:
 		n.s.reached("unavailable voter chain skipped")
 	case replication.EventPruned:
@@ -329,7 +329,7 @@ func (n *node) chainEvent(now core.Instant, e replication.Event) {
 		s.chk.Committed(n.ID, e.Ref, e.CTerm)
 		n.sign(e.Ref, e.CTerm)
 		n.finalize()
-		n.Core().SetFitness(now, n.ability())
+		n.Core().SetFitness(now, n.reportedFitness())
 	case replication.EventTip:
 		n.tryBuild(now)
 	case replication.EventAlarm:

@@ -68,13 +68,13 @@ func TestPartialPartitions(t *testing.T) {
 			}
 			cut(s, lead, hub)
 			for range 4 {
-				s.demand(10 * s.tm.MinElection)
+				s.require(10 * s.tm.MinElection)
 				s.nonce += 2
 				s.run(4 * s.tm.MinElection)
 			}
 			s.onlyLinks(func(_, _ *node) bool { return true })
 			s.run(10 * s.tm.MinElection)
-			s.demand(10 * s.tm.MinElection)
+			s.require(10 * s.tm.MinElection)
 			s.run(10 * s.tm.MinElection)
 			if s.Err() != nil {
 				t.Fatal(s.violation())
@@ -104,7 +104,7 @@ func TestFlappingLink(t *testing.T) {
 		s.setCutBoth(lead, other, i%2 == 0)
 		s.run(s.tm.MinElection / time.Duration(1+i%3))
 		if i%10 == 0 {
-			s.demand(2 * s.tm.MinElection)
+			s.require(2 * s.tm.MinElection)
 			s.nonce += 2
 		}
 	}

@@ -33,7 +33,7 @@ func TestRecordSeeds(t *testing.T) {
 	}
 	for seed := from; seed <= to; seed++ {
 		s := newSim(seed, Options{})
-		if s.draw(); s.set.restore {
+		if s.randomize(); s.set.restore {
 			continue // the specification does not model stale copies
 		}
 		recording := NewRecording()

@@ -63,8 +63,8 @@ func (r *rivalClient) submit(n *node, p ledgerTx) {
 	})
 }
 
-// answered is called when the client learns whether transaction p was executed or rejected.
-func (r *rivalClient) answered(p ledgerTx, executed bool) {
+// onResponse is called when the client learns whether transaction p was executed or rejected.
+func (r *rivalClient) onResponse(p ledgerTx, executed bool) {
 	s := r.s
 	delete(r.open, p)
 	if executed {
@@ -80,9 +80,9 @@ func (r *rivalClient) answered(p ledgerTx, executed bool) {
 	}
 }
 
-// timedOut is called when n cannot determine the outcome of transaction p in time. The client sometimes resubmits p to
+// onTimeout is called when n cannot determine the outcome of transaction p in time. The client sometimes resubmits p to
 // n.
-func (r *rivalClient) timedOut(n *node, p ledgerTx) {
+func (r *rivalClient) onTimeout(n *node, p ledgerTx) {
 	delete(r.open, p)
 	if r.s.rng.IntN(2) == 0 {
 		r.s.reached("submitted again without an answer")
@@ -93,14 +93,14 @@ func (r *rivalClient) timedOut(n *node, p ledgerTx) {
 // submissions holds a node's state for the transactions of rival clients, which may be rejected.
 type submissions struct {
 	// Transactions submitted to this node.
-	sender    submit.Sender
+	sender    submit.Sequencer
 	submitted []*submission
 
 	// Transactions that were forwarded to this node as leader. leads is the term in which it leads, or 0.
 	leads   core.Term
 	pool    []*pooledTx
 	unsent  []rejection
-	windows map[core.NodeID]*submit.Window
+	windows map[core.NodeID]*submit.DedupWindow
 }
 
 // submission is a transaction that a client submitted to this node.
@@ -120,17 +120,17 @@ type submission struct {
 type pooledTx struct {
 	ledgerTx
 	since  time.Duration
-	copies []copyOf
+	copies []txCopy
 }
 
-type copyOf struct {
+type txCopy struct {
 	origin *node
 	number uint64
 }
 
 type rejection struct {
 	ledgerTx
-	copyOf
+	txCopy
 	at replication.Ref
 }
 
@@ -139,7 +139,7 @@ func (n *node) startSubmissions() {
 		return
 	}
 	st := n.Core().Status()
-	n.submissions = submissions{sender: submit.NewSender(st.Inc, st.Boot), windows: map[core.NodeID]*submit.Window{}}
+	n.submissions = submissions{sender: submit.NewSequencer(st.Inc, st.Boot), windows: map[core.NodeID]*submit.DedupWindow{}}
 	n.runSubmissions(n.gen)
 }
 
@@ -150,7 +150,7 @@ func (n *node) runSubmissions(gen int) {
 	n.Input(func(now core.Instant) {
 		n.leadership()
 		n.rejectInvalid()
-		n.answerSubmissions()
+		n.completeSubmissions()
 		n.sendCopies()
 		n.tryBuild(now)
 	})
@@ -237,7 +237,7 @@ func (n *node) sendCopies() {
 }
 
 // receiveCopies adds transactions forwarded by origin to the leader's pool.
-func (n *node) receiveCopies(origin *node, m peerapi.Stamp, copies []ledgerTx) {
+func (n *node) receiveCopies(origin *node, m peerapi.ForwardStamp, copies []ledgerTx) {
 	s := n.s
 	d := &n.submissions
 	n.leadership()
@@ -251,7 +251,7 @@ func (n *node) receiveCopies(origin *node, m peerapi.Stamp, copies []ledgerTx) {
 	if origin != n {
 		w := d.windows[origin.ID]
 		if w == nil {
-			w = &submit.Window{}
+			w = &submit.DedupWindow{}
 			d.windows[origin.ID] = w
 		}
 		if !w.Admit(m) && !s.opt.ruleOff(driverAnyMessage) {
@@ -266,9 +266,9 @@ func (n *node) receiveCopies(origin *node, m peerapi.Stamp, copies []ledgerTx) {
 			d.pool = append(d.pool, &pooledTx{ledgerTx: p, since: s.Now()})
 		}
 		x := d.pool[i]
-		x.copies = append(slices.DeleteFunc(x.copies, func(c copyOf) bool {
+		x.copies = append(slices.DeleteFunc(x.copies, func(c txCopy) bool {
 			return c.origin == origin
-		}), copyOf{origin, m.Number})
+		}), txCopy{origin, m.Number})
 	}
 }
 
@@ -310,27 +310,27 @@ func (n *node) rejectInvalid() {
 // receiveRejection notes the leader's rejection. It becomes final when the block that it refers to is committed.
 func (n *node) receiveRejection(r rejection) {
 	for _, o := range n.submissions.submitted {
-		if o.ledgerTx == r.ledgerTx && (o.number == r.number || n.s.opt.ruleOff(driverAnyAnswer)) {
+		if o.ledgerTx == r.ledgerTx && (o.number == r.number || n.s.opt.ruleOff(driverAnyResponse)) {
 			o.decidedOn = &r.at
 		}
 	}
 }
 
-// answerSubmissions responds to the clients whose transactions the committed chain has decided, and times out those
+// completeSubmissions responds to the clients whose transactions the committed chain has decided, and times out those
 // that have waited too long.
-func (n *node) answerSubmissions() {
+func (n *node) completeSubmissions() {
 	s := n.s
 	commit := n.ch.Commit()
 	submitted := n.submissions.submitted
 	n.submissions.submitted = nil // clients may submit again during the loop
 	submitted = slices.DeleteFunc(submitted, func(o *submission) bool {
 		if h, ok := s.chk.applied[string(o.tx().Payload)]; ok && h <= commit.Height {
-			o.rivalClient.answered(o.ledgerTx, true)
+			o.rivalClient.onResponse(o.ledgerTx, true)
 			return true
 		}
 		if at := o.decidedOn; at != nil && at.Height <= commit.Height {
 			if have, ok := s.led.at(commit, at.Height); ok && have == *at {
-				o.rivalClient.answered(o.ledgerTx, false)
+				o.rivalClient.onResponse(o.ledgerTx, false)
 				return true
 			}
 			o.decidedOn, o.term, o.number = nil, 0, 0 // the block was not committed
@@ -341,7 +341,7 @@ func (n *node) answerSubmissions() {
 		if o.open { // Abandon the attempt, because the client may resubmit the transaction immediately.
 			n.submissions.sender.Done(o.number)
 		}
-		o.rivalClient.timedOut(n, o.ledgerTx)
+		o.rivalClient.onTimeout(n, o.ledgerTx)
 		return true
 	})
 	n.submissions.submitted = append(submitted, n.submissions.submitted...)

@@ -8,9 +8,9 @@ import (
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
 )
 
-// demandFollowers commits blocks for the duration d, and requires that every running node learns of each commit within
+// requireFollowers commits blocks for the duration d, and requires that every running node learns of each commit within
 // lag.
-func (s *script) demandFollowers(d, lag time.Duration) {
+func (s *script) requireFollowers(d, lag time.Duration) {
 	type sample struct {
 		at     time.Duration
 		height block.Height

@@ -19,8 +19,8 @@ type Coverage map[trace.Kind]int
 // only if the trace is malformed; violations are reported by the checker.
 func Replay(c *Checker, events []trace.Event) (Coverage, error) {
 	r := &replay{
-		c: c, nodes: map[core.NodeID]*replayed{}, last: map[run]int64{}, restored: map[core.NodeID]bool{},
-		newest: map[core.Inc]*replayed{}, count: Coverage{},
+		c: c, nodes: map[core.NodeID]*replayedNode{}, last: map[run]int64{}, restored: map[core.NodeID]bool{},
+		latest: map[core.Inc]*replayedNode{}, count: Coverage{},
 	}
 	for i := range events {
 		e := &events[i]
@@ -53,18 +53,18 @@ func runOf(e *trace.Event) run {
 
 type replay struct {
 	c     *Checker
-	nodes map[core.NodeID]*replayed
-	// newest maps each incarnation to its latest process. We track this separately from nodes because a leader may
+	nodes map[core.NodeID]*replayedNode
+	// latest maps each incarnation to its latest process. We track this separately from nodes because a leader may
 	// count an acknowledgement after its sender has restarted with an empty disk, as a new incarnation.
-	newest map[core.Inc]*replayed
+	latest map[core.Inc]*replayedNode
 	last   map[run]int64 // time of each process's last event
 	// restored is the set of nodes whose data directory may be a stale copy.
 	restored map[core.NodeID]bool
 	count    Coverage
 }
 
-// replayed is the state of one node according to its trace.
-type replayed struct {
+// replayedNode is the state of one node according to its trace.
+type replayedNode struct {
 	run            run
 	inc            core.Inc
 	cfgs           [2]core.Configuration // the latest configuration and its predecessor
@@ -102,7 +102,7 @@ func (r *replay) event(e *trace.Event) error {
 	}
 	ref := e.Ref.Ref()
 	switch e.Kind {
-	case trace.KindHard:
+	case trace.KindHardState:
 		return r.hard(n, e)
 	case trace.KindSend:
 		return r.send(n, e)
@@ -167,16 +167,16 @@ func (r *replay) start(e *trace.Event) error {
 	case hs.Cfg.Version.Ver == 0 && r.replaced(hs):
 		// A copy taken before the node joined is equivalent to an empty directory, and joins the same way (R26.10).
 		r.c.Forget(hs.Inc)
-	case r.c.shownMore(hs, rep):
-		r.c.election.Restored(hs.Inc)
+	case r.c.hasReportedMore(hs, rep):
+		r.c.election.OnRestore(hs.Inc)
 	}
-	r.c.election.Started(hs)
+	r.c.election.OnStart(hs)
 	r.c.Started(hs.ID, hs.Inc, rep, e.Commit.Ref())
-	r.nodes[e.Node] = &replayed{
+	r.nodes[e.Node] = &replayedNode{
 		run: runOf(e), inc: hs.Inc, cfgs: [2]core.Configuration{hs.Cfg, hs.Cfg}, durable: rep.Tip, queued: rep,
 		term: hs.Term,
 	}
-	r.newest[hs.Inc] = r.nodes[e.Node]
+	r.latest[hs.Inc] = r.nodes[e.Node]
 	return nil
 }
 
@@ -191,7 +191,7 @@ func (r *replay) replaced(hs core.HardState) bool {
 	return known && member.Inc != hs.Inc
 }
 
-func (r *replay) hard(n *replayed, e *trace.Event) error {
+func (r *replay) hard(n *replayedNode, e *trace.Event) error {
 	hs, err := e.HardState()
 	if err != nil {
 		return err
@@ -200,27 +200,27 @@ func (r *replay) hard(n *replayed, e *trace.Event) error {
 		n.cfgs = [2]core.Configuration{hs.Cfg, n.cfgs[0]}
 	}
 	n.term = hs.Term
-	r.c.election.Wrote(hs)
+	r.c.election.OnWrite(hs)
 	return nil
 }
 
 // signed checks that a signature comes from a process that won its current term. Leadership does not survive a
 // restart, even if the term stays the same (R9).
-func (r *replay) signed(n *replayed, e *trace.Event) {
+func (r *replay) signed(n *replayedNode, e *trace.Event) {
 	if n.won == 0 || n.won != n.term {
 		r.c.fail("I21: %s signs %v in term %d, which this process has not won", e.Node, e.Ref.Ref(), n.term)
 	}
 	r.c.Signed(e.Node, n.won, e.Ref.Ref())
 }
 
-func (r *replayed) header(e *trace.Event) core.Header {
+func (r *replayedNode) header(e *trace.Event) core.Header {
 	return core.Header{From: r.run.node, To: e.To, Inc: r.inc, Boot: r.run.boot, Term: e.Term}
 }
 
 // electionTypes are the message types that the checker distinguishes. For all other messages, only the term matters.
 var electionTypes = [...]core.MessageType{core.MsgVote, core.MsgVoteResp}
 
-func (r *replay) send(n *replayed, e *trace.Event) error {
+func (r *replay) send(n *replayedNode, e *trace.Event) error {
 	m := core.Message{Header: n.header(e), OK: e.OK}
 	for _, t := range electionTypes {
 		if t.String() == e.Type {
@@ -234,12 +234,12 @@ func (r *replay) send(n *replayed, e *trace.Event) error {
 		}
 		m.Attachment = replication.EncodePosition(e.Position.Position())
 	}
-	r.c.election.Sent(m)
+	r.c.election.OnSend(m)
 	r.c.Election(&m)
 	return nil
 }
 
-func (r *replayed) elected(c *Checker, e *trace.Event) {
+func (r *replayedNode) elected(c *Checker, e *trace.Event) {
 	reports := make([]core.Report, len(e.Positions))
 	for i, rep := range e.Positions {
 		reports[i] = core.Report{From: rep.From, Attachment: replication.EncodePosition(rep.Position())}
@@ -248,10 +248,10 @@ func (r *replayed) elected(c *Checker, e *trace.Event) {
 	c.Elected(r.run.node, e.Term, reports)
 }
 
-func (r *replay) write(n *replayed, e *trace.Event) {
+func (r *replay) write(n *replayedNode, e *trace.Event) {
 	if e.Commit != nil {
 		rec := replication.CommitRecord{Ref: e.Commit.Ref(), CTerm: e.CTerm, From: e.From}
-		_, done := r.c.takes[e.CTerm]
+		_, done := r.c.takeovers[e.CTerm]
 		if !done && r.c.election.Leader(e.CTerm) == e.Node && len(n.cfgs[0].Voters()) == 1 {
 			n.early = append(n.early, rec)
 		} else {
@@ -291,7 +291,7 @@ func (r *replay) write(n *replayed, e *trace.Event) {
 //
 // Later reports are not checked this way, because members and disks may since have been replaced. From then on, the
 // block is preserved by the reconfiguration rule (R14) and by takeovers (I9).
-func (r *replay) committed(n *replayed, e *trace.Event) {
+func (r *replay) committed(n *replayedNode, e *trace.Event) {
 	ref := e.Ref.Ref()
 	if ref.Height > r.c.Decided() {
 		if who := r.c.election.Leader(e.Term); who != n.run.node {
@@ -318,7 +318,7 @@ func (r *replay) holders(cfg core.Configuration, ref replication.Ref) (holders, 
 			continue
 		}
 		voters++
-		if o := r.newest[m.Inc]; o != nil {
+		if o := r.latest[m.Inc]; o != nil {
 			if at, ok := r.c.at(o.durable, ref.Height); ok && at == ref {
 				holders++
 			}
@@ -329,7 +329,7 @@ func (r *replay) holders(cfg core.Configuration, ref replication.Ref) (holders, 
 
 // leaseOf checks that the leases of two nodes never overlap (I15). A lease is considered to end no later than its
 // process's last event.
-func (r *replay) leaseOf(n *replayed, e *trace.Event) {
+func (r *replay) leaseOf(n *replayedNode, e *trace.Event) {
 	n.leaseTerm = e.Term
 	n.until = min(e.At+e.Left, r.last[n.run])
 	if e.Left == 0 {

@@ -94,7 +94,7 @@ func (s *scriptedTrace) check(t *testing.T, want string) {
 	}
 }
 
-func TestReplayJudgesACommitWhenItIsCounted(t *testing.T) {
+func TestReplayChecksCommitWhenCounted(t *testing.T) {
 	s := newScriptedTrace()
 	s.leads()
 	s.store("ac")
@@ -139,7 +139,7 @@ func TestReplayCountsTheVotersIncarnation(t *testing.T) {
 }
 
 // Only the process that won a term may sign, and only until it learns of a later term.
-func TestReplayJudgesWhoSigns(t *testing.T) {
+func TestReplayChecksSigner(t *testing.T) {
 	for name, c := range map[string]struct {
 		then func(*scriptedTrace)
 		who  rune
@@ -150,7 +150,7 @@ func TestReplayJudgesWhoSigns(t *testing.T) {
 			s.lines[len(s.lines)-1].Boot++
 		}, 'a'},
 		"a replaced leader": {func(s *scriptedTrace) {
-			s.add('a', trace.Event{Kind: trace.KindHard, Term: 2, Vote: "none", Cfg: s.config(1, 1, "abc")})
+			s.add('a', trace.Event{Kind: trace.KindHardState, Term: 2, Vote: "none", Cfg: s.config(1, 1, "abc")})
 		}, 'a'},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -174,12 +174,12 @@ func TestReplayAcceptsALateSignature(t *testing.T) {
 	s.committed('a')
 	fewer := s.config(1, 2, "ab")
 	for _, id := range "ab" {
-		s.add(id, trace.Event{Kind: trace.KindHard, Term: 1, Vote: "closed", Cfg: fewer})
+		s.add(id, trace.Event{Kind: trace.KindHardState, Term: 1, Vote: "closed", Cfg: fewer})
 	}
 	s.start('b', fewer, s.genesis)
 	s.add('b', trace.Event{Kind: trace.KindWrite, Seq: 1, Append: []trace.Ref{*ref(s.block)}})
 	s.committed('b')
-	s.add('b', trace.Event{Kind: trace.KindHard, Term: 2, Vote: "for:b", Cfg: fewer})
+	s.add('b', trace.Event{Kind: trace.KindHardState, Term: 2, Vote: "for:b", Cfg: fewer})
 	s.add('b', trace.Event{Kind: trace.KindElected, Term: 2})
 	s.signed('b')
 	s.check(t, "")
@@ -188,7 +188,7 @@ func TestReplayAcceptsALateSignature(t *testing.T) {
 	s = newScriptedTrace()
 	s.leads()
 	for _, cfg := range []*trace.Config{s.config(1, 2, "ab"), s.config(2, 2, "ab")} {
-		s.add('a', trace.Event{Kind: trace.KindHard, Term: cfg.CTerm, Vote: "closed", Cfg: cfg})
+		s.add('a', trace.Event{Kind: trace.KindHardState, Term: cfg.CTerm, Vote: "closed", Cfg: cfg})
 	}
 	s.store("ac")
 	s.committed('a')
@@ -230,7 +230,7 @@ func TestReplayOfACopyWithoutAConfiguration(t *testing.T) {
 		s.add('b', ack)
 		if cfg := s.config(1, 2, "ac"); member != cfg.Members[1].Inc {
 			cfg.Members[1].Inc = member
-			s.add('b', trace.Event{Kind: trace.KindHard, Term: 1, Vote: "closed", Cfg: cfg})
+			s.add('b', trace.Event{Kind: trace.KindHardState, Term: 1, Vote: "closed", Cfg: cfg})
 		}
 		s.lines = append(s.lines, trace.Event{Kind: trace.KindRestored, Node: "b", At: int64(len(s.lines))})
 		s.start('b', &trace.Config{}, s.genesis)

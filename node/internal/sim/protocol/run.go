@@ -30,13 +30,13 @@ type Options struct {
 type driverFault string
 
 const (
-	driverRetryFsync driverFault = "R24-retry"    // retry a failed fsync
-	driverAnyRoot    driverFault = "R8-root"      // do not compare state roots
-	driverCutRot     driverFault = "R25-forget"   // forget that corrupt blocks existed
-	driverOfferTip   driverFault = "R11-offer"    // offer an uncommitted snapshot
-	driverOwnCommit  driverFault = "R20-own"      // serve reads at a follower's commit
-	driverAnyMessage driverFault = "T2-abandoned" // accept abandoned messages
-	driverAnyAnswer  driverFault = "T3-copy"      // apply a rejection to any attempt
+	driverRetryFsync  driverFault = "R24-retry"    // retry a failed fsync
+	driverAnyRoot     driverFault = "R8-root"      // do not compare state roots
+	driverCutRot      driverFault = "R25-forget"   // forget that corrupt blocks existed
+	driverOfferTip    driverFault = "R11-offer"    // offer an uncommitted snapshot
+	driverOwnCommit   driverFault = "R20-own"      // serve reads at a follower's commit
+	driverAnyMessage  driverFault = "T2-abandoned" // accept abandoned messages
+	driverAnyResponse driverFault = "T3-copy"      // apply a rejection to any attempt
 )
 
 // ruleOff reports whether the deliberate driver bug f is switched on.
@@ -60,7 +60,7 @@ type Result struct {
 // Run simulates one cluster. Two runs with the same seed and options are identical.
 func Run(seed uint64, opt Options) Result {
 	s := newSim(seed, opt)
-	s.draw()
+	s.randomize()
 	s.boot()
 	if set := s.set; set.members == nil {
 		s.Tracef("seed %d: %+v", seed, set)
@@ -93,12 +93,12 @@ func (s *sim) recovery() time.Duration {
 	}
 	began := s.Now()
 	for range 3 {
-		ver := s.NewestConfig().Version.Ver
+		ver := s.LatestConfig().Version.Ver
 		took := s.recover()
 		if took >= 0 {
 			return took
 		}
-		if s.NewestConfig().Version.Ver == ver {
+		if s.LatestConfig().Version.Ver == ver {
 			break
 		}
 		// The configuration changed during the heal, so another set of nodes may be needed for a majority.
@@ -163,8 +163,8 @@ func (s *sim) recover() time.Duration {
 // progressImpossible reports whether more disks were lost or corrupted than the protocol can tolerate. In that case,
 // the cluster is not required to make progress.
 func (s *sim) progressImpossible(q []*node) bool {
-	damaged := s.wrongBlocks() && slices.ContainsFunc(q, func(n *node) bool { return lostBlocks(n, q) })
-	if s.set.members == nil && !damaged || !s.majorityDamaged() {
+	corrupted := s.wrongBlocks() && slices.ContainsFunc(q, func(n *node) bool { return lostBlocks(n, q) })
+	if s.set.members == nil && !corrupted || !s.majorityCorrupt() {
 		return false
 	}
 	s.reached("two disks lost or damaged")
@@ -174,7 +174,7 @@ func (s *sim) progressImpossible(q []*node) bool {
 // settled reports whether all members in q have the committed chain and no transaction is pending. Nodes that were
 // removed from the configuration are ignored: they do not follow a leader until an operator adds them again.
 func (s *sim) settled(q []*node) bool {
-	cfg := s.NewestConfig()
+	cfg := s.LatestConfig()
 	for _, n := range q {
 		if m, _ := cfg.Member(n.ID); m.Inc == n.Inc() && n.ch.Commit().Height < s.decided() {
 			return false
@@ -227,9 +227,9 @@ func (s *sim) fetchTime() time.Duration {
 	for _, n := range s.nodes {
 		behind = max(behind, int(s.decided())-int(n.disk.commit.Ref.Height))
 	}
-	if answers := behind / s.set.batch; answers > 8 {
+	if responses := behind / s.set.batch; responses > 8 {
 		s.reached("far behind at the heal")
-		return time.Duration(answers) * s.tm.MinElection / 4
+		return time.Duration(responses) * s.tm.MinElection / 4
 	}
 	return 0
 }

@@ -86,10 +86,10 @@ func (c *chains) Command(w *schedule.World, args []string) bool {
 	case "candidates":
 		c.candidates = args[1]
 	case "demand":
-		c.demand(w.Time(args[1]))
+		c.require(w.Time(args[1]))
 		c.nonce += 2
 	case "stream":
-		c.demandFollowers(w.Time(args[1]), w.Time(args[3]))
+		c.requireFollowers(w.Time(args[1]), w.Time(args[3]))
 	case "starve":
 		c.feeds = append(c.feeds, c.starve(args[1]))
 	case "feed":
@@ -119,7 +119,7 @@ func (c *chains) nodeCommand(w *schedule.World, n *node, args []string) bool {
 		n.read()
 	case "executor":
 		if last == "wrong" || last == "right" {
-			n.exec.damaged = last == "wrong"
+			n.exec.corrupted = last == "wrong"
 		} else {
 			n.exec.slow = w.Time(last)
 		}
@@ -128,7 +128,7 @@ func (c *chains) nodeCommand(w *schedule.World, n *node, args []string) bool {
 	case "failsync":
 		n.failFsync()
 	case "rot":
-		n.disk.rot(n.disk.commit.Ref.Height+1, !c.opt.ruleOff(driverCutRot))
+		n.disk.corrupt(n.disk.commit.Ref.Height+1, !c.opt.ruleOff(driverCutRot))
 		if last == "all" {
 			n.disk.aboveGap = nil
 		}

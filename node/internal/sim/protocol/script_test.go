@@ -118,8 +118,8 @@ func (s *script) committedAt(h int) {
 	s.expect(10, "commit", func() bool { return int(s.decided()) >= h })
 }
 
-// demand checks I14: a new block must be committed within limit.
-func (s *script) demand(limit time.Duration) {
+// require checks I14: a new block must be committed within limit.
+func (s *script) require(limit time.Duration) {
 	if s.Err() != nil {
 		return
 	}

@@ -47,7 +47,7 @@ func faultFree(nodes int) settings {
 	}
 }
 
-func (s *sim) draw() {
+func (s *sim) randomize() {
 	r := s.rng
 	pick := func(v ...float64) float64 { return v[r.IntN(len(v))] }
 	d := func(v ...float64) time.Duration { return time.Duration(pick(v...) * float64(ms)) }
@@ -66,11 +66,11 @@ func (s *sim) draw() {
 			s.set.faults = append(s.set.faults, f)
 		}
 	}
-	s.drawFeatures()
+	s.randomizeFeatures()
 }
 
-// drawFeatures randomly enables the optional features of a run, along with the faults that exercise them.
-func (s *sim) drawFeatures() {
+// randomizeFeatures randomly enables the optional features of a run, along with the faults that exercise them.
+func (s *sim) randomizeFeatures() {
 	r := s.rng
 	set := &s.set
 	has := func(share float64, faults ...fault) bool {

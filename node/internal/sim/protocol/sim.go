@@ -20,20 +20,20 @@ const (
 type sim struct {
 	*raftifytest.Cluster // nil before boot
 
-	seed        uint64
-	opt         Options
-	set         settings
-	tm          core.Timing
-	rng         *raftifytest.Rand
-	nodes       []*node
-	byID        map[core.NodeID]*node
-	led         *ledger
-	chk         *Checker
-	clients     []*client
-	acked       int           // number of acknowledged transactions
-	damagedNode *node         // the only node whose executor may be damaged
-	switchAt    time.Duration // true time from which the chain switches to the second version; 0 means never
-	serving     []*node       // nodes that receive client requests; nil means all
+	seed       uint64
+	opt        Options
+	set        settings
+	tm         core.Timing
+	rng        *raftifytest.Rand
+	nodes      []*node
+	byID       map[core.NodeID]*node
+	led        *ledger
+	chk        *Checker
+	clients    []*client
+	acked      int           // number of acknowledged transactions
+	faultyNode *node         // the only node whose executor may be damaged
+	switchAt   time.Duration // true time from which the chain switches to the second version; 0 means never
+	serving    []*node       // nodes that receive client requests; nil means all
 }
 
 func newSim(seed uint64, opt Options) *sim {
@@ -147,7 +147,7 @@ func (s *sim) catchPanic() {
 }
 
 // held reports whether a disk contains ref, or contained it before the block was pruned.
-func (n *node) held(im *image, ref replication.Ref) bool {
+func (n *node) held(im *diskImage, ref replication.Ref) bool {
 	if ref.Height >= im.base() || ref.Height == 0 {
 		return im.holds(ref)
 	}

@@ -88,9 +88,9 @@ func (n *node) checkAppended(b *block.Block) {
 	}
 }
 
-// observes reports whether the node's binary contains only a version that the chain has not reached yet. Such a node
+// isObserver reports whether the node's binary contains only a version that the chain has not reached yet. Such a node
 // cannot execute blocks, so it follows the chain by installing each newer snapshot (U4).
-func (n *node) observes() bool {
+func (n *node) isObserver() bool {
 	return n.program == newProgram && n.s.led.after[n.ch.Commit().Hash].version == 0
 }
 

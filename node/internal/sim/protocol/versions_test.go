@@ -21,7 +21,7 @@ func newVersions(voters, learners program, maxVoters int, opt Options) *script {
 
 // requireProgress requires that a new block is committed.
 func (s *script) requireProgress() {
-	s.demand(30 * s.tm.MinElection)
+	s.require(30 * s.tm.MinElection)
 	s.nonce += 2
 }
 

@@ -28,7 +28,7 @@ type stream struct {
 	n        *Network
 	way      direction
 	reader   *conn
-	line     []segment // segments in flight, in order
+	inFlight []segment // segments in flight, in order
 	buf      []byte    // data that has arrived but not been read
 	pending  int       // bytes in line and buf
 	last     time.Time // arrival time of the latest segment
@@ -86,14 +86,14 @@ func (s *stream) send(b []byte, end bool) {
 		at = s.last
 	}
 	s.last = at
-	s.line = append(s.line, segment{at, b, end})
+	s.inFlight = append(s.inFlight, segment{at, b, end})
 	s.pending += len(b)
 	time.AfterFunc(time.Until(at), s.arrive)
 }
 
 // resume schedules delivery of the data that was held back while the route was cut or the sender was frozen.
 func (s *stream) resume() {
-	if len(s.line) > 0 {
+	if len(s.inFlight) > 0 {
 		time.AfterFunc(s.n.delay(s.n.route(s.way)), s.arrive)
 	}
 }
@@ -105,12 +105,12 @@ func (s *stream) arrive() {
 		return // resume delivers the data later
 	}
 	now := time.Now()
-	for len(s.line) > 0 && !s.line[0].at.After(now) {
-		next := s.line[0]
+	for len(s.inFlight) > 0 && !s.inFlight[0].at.After(now) {
+		next := s.inFlight[0]
 		if mtu := s.n.route(s.way).MTU; mtu > 0 && len(next.b) > mtu {
 			break
 		}
-		s.line = s.line[1:]
+		s.inFlight = s.inFlight[1:]
 		if s.reader.closed && !next.end { // the reader's kernel responds with a reset
 			back := s.n.route(direction{s.way.to, s.way.from})
 			if !back.Cut {

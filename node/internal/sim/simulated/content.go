@@ -5,8 +5,8 @@ import "bytes"
 // pageBytes is the size of a page, which a power failure keeps or loses as a whole.
 const pageBytes = 4096
 
-// content holds the bytes of a file. Pages are copy-on-write, so copies are cheap. A nil page contains only zeros.
-type content struct {
+// fileContent holds the bytes of a file. Pages are copy-on-write, so copies are cheap. A nil page contains only zeros.
+type fileContent struct {
 	size  int
 	pages []*page
 }
@@ -17,7 +17,7 @@ type page struct {
 }
 
 // read copies the bytes at offset at into p, and returns the number of bytes copied.
-func (c *content) read(p []byte, at int) int {
+func (c *fileContent) read(p []byte, at int) int {
 	n := max(min(len(p), c.size-at), 0)
 	for done := 0; done < n; {
 		k := (at + done) / pageBytes
@@ -33,7 +33,7 @@ func (c *content) read(p []byte, at int) int {
 }
 
 // write writes p at offset at. Writing past the end of the file leaves a hole filled with zeros.
-func (c *content) write(p []byte, at int) {
+func (c *fileContent) write(p []byte, at int) {
 	c.grow(at + len(p))
 	for len(p) > 0 {
 		k, from := at/pageBytes, at%pageBytes
@@ -46,7 +46,7 @@ func (c *content) write(p []byte, at int) {
 }
 
 // copyRange copies the byte range [at, end) from another content to the same offsets in c.
-func (c *content) copyRange(from *content, at, end int) {
+func (c *fileContent) copyRange(from *fileContent, at, end int) {
 	c.grow(end)
 	for at < end {
 		k, next := at/pageBytes, min(end, (at/pageBytes+1)*pageBytes)
@@ -66,14 +66,14 @@ func (c *content) copyRange(from *content, at, end int) {
 	}
 }
 
-func (c *content) clone() content {
-	var n content
+func (c *fileContent) clone() fileContent {
+	var n fileContent
 	n.copyRange(c, 0, len(c.pages)*pageBytes)
 	n.size = c.size
 	return n
 }
 
-func (c *content) grow(size int) {
+func (c *fileContent) grow(size int) {
 	c.size = max(c.size, size)
 	for len(c.pages)*pageBytes < size {
 		c.pages = append(c.pages, nil)
@@ -81,7 +81,7 @@ func (c *content) grow(size int) {
 }
 
 // own returns page k for writing, first allocating it if it is nil or copying it if it is shared.
-func (c *content) own(k int) *page {
+func (c *fileContent) own(k int) *page {
 	switch p := c.pages[k]; {
 	case p == nil:
 		c.pages[k] = &page{}

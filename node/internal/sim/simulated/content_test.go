@@ -10,7 +10,7 @@ import (
 func TestContent(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 1))
 	type both struct {
-		c     content
+		c     fileContent
 		plain []byte
 	}
 	files := make([]both, 3)

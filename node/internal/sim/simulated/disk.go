@@ -56,8 +56,8 @@ type inode struct {
 	children map[string]*inode // a directory's entries; nil for a file
 	synced   map[string]*inode // the durable entries of a directory
 
-	data    content
-	durable content
+	data    fileContent
+	durable fileContent
 	dirty   []*span // data that was not synced
 	mod     time.Time
 }
@@ -96,13 +96,13 @@ func (d *Disk) Failed() bool {
 // page and directory entry survives with a probability that is chosen at random for the whole disk.
 func (d *Disk) Crashed() *Disk {
 	d.mu.Lock()
-	percent := d.drawKept()
+	percent := d.randomKept()
 	d.mu.Unlock()
 	return d.copy(percent)
 }
 
-// drawKept randomly chooses the percentage of unsynced data that survives a power failure. The caller must hold mu.
-func (d *Disk) drawKept() int { return []int{0, 0, 50, 100}[d.rng.IntN(4)] }
+// randomKept randomly chooses the percentage of unsynced data that survives a power failure. The caller must hold mu.
+func (d *Disk) randomKept() int { return []int{0, 0, 50, 100}[d.rng.IntN(4)] }
 
 // CrashesDuring calls work, and returns one disk for each fsync that work performs, showing what a power failure at
 // that point would have left.
@@ -235,7 +235,7 @@ func (d *Disk) sync(i *inode, canWait, canFail bool) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.crashes != nil {
-		*d.crashes = append(*d.crashes, d.copyLocked(d.drawKept()))
+		*d.crashes = append(*d.crashes, d.copyLocked(d.randomKept()))
 	}
 	spans, entries := slices.Clone(i.dirty), maps.Clone(i.children)
 	for _, r := range spans {
@@ -559,23 +559,23 @@ func (f *openFile) SyncTo(int64) (bool, error) { return false, nil }
 func (f *openFile) Stat() (vfs.FileInfo, error) {
 	f.d.mu.Lock()
 	defer f.d.mu.Unlock()
-	return info{f.name, int64(f.i.data.size), f.i.mod, f.i.children != nil}, nil
+	return fileInfo{f.name, int64(f.i.data.size), f.i.mod, f.i.children != nil}, nil
 }
 
-type info struct {
+type fileInfo struct {
 	name string
 	size int64
 	mod  time.Time
 	dir  bool
 }
 
-func (i info) Name() string           { return i.name }
-func (i info) Size() int64            { return i.size }
-func (i info) ModTime() time.Time     { return i.mod }
-func (i info) IsDir() bool            { return i.dir }
-func (i info) Sys() any               { return nil }
-func (i info) DeviceID() vfs.DeviceID { return vfs.DeviceID{} }
-func (i info) Mode() os.FileMode {
+func (i fileInfo) Name() string           { return i.name }
+func (i fileInfo) Size() int64            { return i.size }
+func (i fileInfo) ModTime() time.Time     { return i.mod }
+func (i fileInfo) IsDir() bool            { return i.dir }
+func (i fileInfo) Sys() any               { return nil }
+func (i fileInfo) DeviceID() vfs.DeviceID { return vfs.DeviceID{} }
+func (i fileInfo) Mode() os.FileMode {
 	if i.dir {
 		return os.ModeDir | 0o755
 	}

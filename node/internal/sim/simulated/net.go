@@ -133,7 +133,7 @@ func (h *Host) Kill(powerLost bool) {
 	h.conns = nil
 	for _, c := range conns {
 		c.reset()
-		c.out.line = nil
+		c.out.inFlight = nil
 		if !powerLost {
 			c.peer.resetAfter(n.delay(n.route(direction{h.name, c.peer.h.name})))
 		}

@@ -61,30 +61,33 @@ func WithClient(ctx context.Context, c Client) context.Context {
 	return context.WithValue(ctx, clientKey{}, c)
 }
 
-// ClientFrom returns the client set by [WithClient]. If none was set, it returns the empty Client, which represents
-// the node itself.
-func ClientFrom(ctx context.Context) Client {
+// ClientFromContext returns the client set by [WithClient]. If none was set, it returns the empty Client, which
+// represents the node itself.
+func ClientFromContext(ctx context.Context) Client {
 	c, _ := ctx.Value(clientKey{}).(Client)
 	return c
 }
 
 const (
 	headerForwardedFor = "X-Forwarded-For"
-	// passedOn is the prefix that marks an X-Forwarded-For entry as a Client identifier, like an obfuscated identifier
-	// in RFC 7239. A custom header would be unsafe, because load balancers would forward it unchanged from any sender.
-	passedOn = "_"
+	// forwardedClientPrefix is the prefix that marks an X-Forwarded-For entry as a Client identifier, like an
+	// obfuscated identifier in RFC 7239. A custom header would be unsafe, because load balancers would forward it
+	// unchanged from any sender.
+	forwardedClientPrefix = "_"
 )
 
-// PassOn records ctx's client in the X-Forwarded-For header of a request to another node. The receiving node
+// SetForwardedFor records ctx's client in the X-Forwarded-For header of a request to another node. The receiving node
 // attributes the request to that client if this node is one of its [Proxies].
-func PassOn(ctx context.Context, h http.Header) {
-	if c := ClientFrom(ctx); c != "" {
-		h.Set(headerForwardedFor, passedOn+string(c))
+func SetForwardedFor(ctx context.Context, h http.Header) {
+	if c := ClientFromContext(ctx); c != "" {
+		h.Set(headerForwardedFor, forwardedClientPrefix+string(c))
 	}
 }
 
-// NamesClient reports whether the headers contain a client identifier set by [PassOn].
-func NamesClient(h http.Header) bool { return strings.HasPrefix(h.Get(headerForwardedFor), passedOn) }
+// HasForwardedClient reports whether the headers contain a client identifier set by [SetForwardedFor].
+func HasForwardedClient(h http.Header) bool {
+	return strings.HasPrefix(h.Get(headerForwardedFor), forwardedClientPrefix)
+}
 
 // Proxies lists the networks of the load balancers and replicas whose X-Forwarded-For header is trusted. The header is
 // ignored in requests from any other address.
@@ -94,9 +97,9 @@ func (p Proxies) contains(addr netip.Addr) bool {
 	return slices.ContainsFunc(p, func(network netip.Prefix) bool { return network.Contains(addr) })
 }
 
-// holder returns the client to which a connection is attributed. A proxy serves many clients, so each of its
+// connClient returns the client to which a connection is attributed. A proxy serves many clients, so each of its
 // connections counts as a separate client.
-func (p Proxies) holder(remote net.Addr) Client {
+func (p Proxies) connClient(remote net.Addr) Client {
 	if len(p) == 0 {
 		return ClientOf(remote)
 	}
@@ -107,15 +110,15 @@ func (p Proxies) holder(remote net.Addr) Client {
 }
 
 // Client returns the client to which a request is attributed. token is the name of the request's valid token, or "" if
-// it has none. In order of precedence, the result is the client that a proxy identified with [PassOn], the token, the
-// last non-proxy address in X-Forwarded-For, or the request's remote address.
+// it has none. In order of precedence, the result is the client that a proxy identified with [SetForwardedFor], the
+// token, the last non-proxy address in X-Forwarded-For, or the request's remote address.
 func (p Proxies) Client(r *http.Request, token string) Client {
 	sender := r.RemoteAddr
 	if len(p) > 0 && p.contains(ParseAddr(sender).Addr()) {
 		hops := strings.Split(strings.Join(r.Header.Values(headerForwardedFor), ","), ",")
 		for _, hop := range slices.Backward(hops) {
 			hop = strings.TrimSpace(hop)
-			if name, ok := strings.CutPrefix(hop, passedOn); ok && name != "" && len(name) <= MaxClientBytes {
+			if name, ok := strings.CutPrefix(hop, forwardedClientPrefix); ok && name != "" && len(name) <= MaxClientBytes {
 				return Client(strings.Clone(name)) // copy, because the name outlives the header
 			}
 			from := ParseAddr(hop).Addr()

@@ -41,21 +41,21 @@ func TestProxies(t *testing.T) {
 	}
 	// Each connection from a proxy counts as a separate client.
 	one, other := &net.TCPAddr{IP: net.IPv4(127, 0, 0, 3), Port: 1}, &net.TCPAddr{IP: net.IPv4(127, 0, 0, 3), Port: 2}
-	if p.holder(one) == p.holder(other) {
+	if p.connClient(one) == p.connClient(other) {
 		t.Error("two connections of a proxy are one client")
 	}
 	one.IP, other.IP = net.IPv4(127, 0, 0, 4), net.IPv4(127, 0, 0, 4)
-	if p.holder(one) != p.holder(other) {
+	if p.connClient(one) != p.connClient(other) {
 		t.Error("two connections of a client are two clients")
 	}
 }
 
-// TestTokensAndPassedOnClients verifies that a request's token identifies its client, unless a trusted replica passes
+// TestTokensAndForwardedClients verifies that a request's token identifies its client, unless a trusted replica passes
 // on a different client.
-func TestTokensAndPassedOnClients(t *testing.T) {
+func TestTokensAndForwardedClients(t *testing.T) {
 	p := Proxies{netip.MustParsePrefix("10.1.0.0/16")}
 	passed := http.Header{}
-	PassOn(WithClient(t.Context(), TokenClient("shop")), passed)
+	SetForwardedFor(WithClient(t.Context(), TokenClient("shop")), passed)
 	shop := passed.Get("X-Forwarded-For")
 	for _, c := range []struct {
 		from, forwarded string

@@ -28,7 +28,7 @@ func NewGate(units int) *Gate { return &Gate{units: int64(units), clients: map[C
 // admitted once the client has nothing else running. Enter fails only with the context's error. On success the caller
 // must call leave, which is idempotent.
 func (g *Gate) Enter(ctx context.Context, size int) (leave func(), err error) {
-	id, units := ClientFrom(ctx), min(int64(size), g.units)
+	id, units := ClientFromContext(ctx), min(int64(size), g.units)
 	c := g.count(id, 1)
 	if err := c.running.Acquire(ctx, units); err != nil {
 		g.count(id, -1)
@@ -69,9 +69,9 @@ func NewSemaphore(count int) *Semaphore {
 	return &Semaphore{gate: NewGate(count), taken: semaphore.NewWeighted(int64(count)), count: int64(count)}
 }
 
-// Take blocks until it acquires a slot for ctx's client. It fails only with the context's error. On success the caller
-// must call free exactly once.
-func (s *Semaphore) Take(ctx context.Context) (free func(), err error) {
+// Acquire blocks until it acquires a slot for ctx's client. It fails only with the context's error. On success the
+// caller must call free exactly once.
+func (s *Semaphore) Acquire(ctx context.Context) (free func(), err error) {
 	leave, err := s.gate.Enter(ctx, 1)
 	if err != nil {
 		return nil, err

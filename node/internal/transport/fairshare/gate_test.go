@@ -38,7 +38,7 @@ func TestSemaphoreAlternates(t *testing.T) {
 		served := make(chan Client, 4)
 		for _, c := range []Client{"a", "a", "a", "b"} {
 			go func() {
-				free, _ := s.Take(WithClient(t.Context(), c))
+				free, _ := s.Acquire(WithClient(t.Context(), c))
 				<-time.After(time.Second)
 				served <- c
 				free()

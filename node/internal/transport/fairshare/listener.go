@@ -32,7 +32,7 @@ func (l *Listener) Accept() (net.Conn, error) {
 			return nil, temporaryError{err}
 		}
 		// Closing a TCP or Unix connection does not block.
-		slot := l.Pool.Take(l.Proxies.holder(raw.RemoteAddr()), 1, func() { _ = raw.Close() })
+		slot := l.Pool.Acquire(l.Proxies.connClient(raw.RemoteAddr()), 1, func() { _ = raw.Close() })
 		if slot == nil {
 			_ = raw.Close()
 			continue

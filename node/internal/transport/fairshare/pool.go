@@ -16,7 +16,7 @@ type Pool struct {
 	used    int64
 	serial  uint64 // serial number of the most recent slot
 	clients map[Client]*client
-	order   holderHeap
+	order   clientHeap
 }
 
 // client tracks the slots that one Client holds in a pool.
@@ -33,7 +33,7 @@ type Slot struct {
 	owner   *client
 	size    int64
 	serial  uint64
-	giveWay func() bool
+	evict   func() bool
 	list    *list.List    // the owner's idle or busy list, whichever contains this slot
 	element *list.Element // nil once the slot has been released or evicted
 }
@@ -43,18 +43,18 @@ func NewPool(units int64) *Pool {
 	return &Pool{max: units, clients: map[Client]*client{}}
 }
 
-// Take acquires a slot of size units, where size must be at least 1. It returns nil if the pool is full and no slot
+// Acquire acquires a slot of size units, where size must be at least 1. It returns nil if the pool is full and no slot
 // can be evicted to make room. The caller must release the slot.
 //
-// The pool calls giveWay if it evicts the slot to make room for another request. It does so at most once and never
-// after Release, and considers the units free from then on. giveWay runs with the pool locked, so it must not block or
+// The pool calls evict if it evicts the slot to make room for another request. It does so at most once and never
+// after Release, and considers the units free from then on. evict runs with the pool locked, so it must not block or
 // call into the pool.
-func (p *Pool) Take(id Client, size int64, giveWay func()) *Slot {
-	return p.take(id, size, func() bool { giveWay(); return true })
+func (p *Pool) Acquire(id Client, size int64, evict func()) *Slot {
+	return p.acquire(id, size, func() bool { evict(); return true })
 }
 
-// take is like Take, but giveWay can refuse the eviction by returning false.
-func (p *Pool) take(id Client, size int64, giveWay func() bool) *Slot {
+// acquire is like Acquire, but evict can refuse the eviction by returning false.
+func (p *Pool) acquire(id Client, size int64, evict func() bool) *Slot {
 	invariant(size > 0, "slot size %d is not positive", size)
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -69,7 +69,7 @@ func (p *Pool) take(id Client, size int64, giveWay func() bool) *Slot {
 		return nil
 	}
 	p.serial++
-	slot := &Slot{pool: p, owner: c, size: size, serial: p.serial, giveWay: giveWay, list: &c.busy}
+	slot := &Slot{pool: p, owner: c, size: size, serial: p.serial, evict: evict, list: &c.busy}
 	slot.element = c.busy.PushBack(slot)
 	heap.Fix(&p.order, c.index)
 	return slot
@@ -104,13 +104,13 @@ func (p *Pool) displace(most, c *client) *Slot {
 		return nil
 	}
 	if !p.newestFirst {
-		if slot := most.first(); slot != nil && slot.giveWay() {
+		if slot := most.nextVictim(); slot != nil && slot.evict() {
 			return slot
 		}
 		return nil
 	}
 	for element := most.busy.Back(); element != nil; element = element.Prev() {
-		if slot := element.Value.(*Slot); slot.giveWay() {
+		if slot := element.Value.(*Slot); slot.evict() {
 			return slot
 		}
 	}
@@ -205,22 +205,22 @@ func NewBacklog(items, bytes int) *Backlog {
 	return b
 }
 
-// Add is like [Pool.Take] for an item of size bytes. giveWay may return false to refuse eviction, in which case the
+// Add is like [Pool.Acquire] for an item of size bytes. evict may return false to refuse eviction, in which case the
 // item stays and may be asked again the next time that room is needed.
-func (b *Backlog) Add(id Client, size int, giveWay func() bool) *Slot {
-	return b.pool.take(id, max(int64(size)*b.items, b.bytes), giveWay)
+func (b *Backlog) Add(id Client, size int, evict func() bool) *Slot {
+	return b.pool.acquire(id, max(int64(size)*b.items, b.bytes), evict)
 }
 
-// holderHeap is a heap of clients, with the next client to be evicted on top.
-type holderHeap []*client
+// clientHeap is a heap of clients, with the next client to be evicted on top.
+type clientHeap []*client
 
-func (hh holderHeap) Len() int { return len(hh) }
+func (hh clientHeap) Len() int { return len(hh) }
 
-func (hh holderHeap) Less(i, j int) bool {
+func (hh clientHeap) Less(i, j int) bool {
 	if hh[i].held != hh[j].held {
 		return hh[i].held > hh[j].held
 	}
-	a, b := hh[i].first(), hh[j].first()
+	a, b := hh[i].nextVictim(), hh[j].nextVictim()
 	if a == nil || b == nil {
 		return a != nil
 	}
@@ -230,20 +230,20 @@ func (hh holderHeap) Less(i, j int) bool {
 	return a.serial < b.serial
 }
 
-func (hh holderHeap) Swap(i, j int) {
+func (hh clientHeap) Swap(i, j int) {
 	hh[i], hh[j] = hh[j], hh[i]
 	hh[i].index, hh[j].index = i, j
 }
 
 // Push implements [heap.Interface].
-func (hh *holderHeap) Push(x any) {
+func (hh *clientHeap) Push(x any) {
 	c := x.(*client)
 	c.index = len(*hh)
 	*hh = append(*hh, c)
 }
 
 // Pop implements [heap.Interface].
-func (hh *holderHeap) Pop() any {
+func (hh *clientHeap) Pop() any {
 	last := len(*hh) - 1
 	c := (*hh)[last]
 	(*hh)[last] = nil
@@ -251,9 +251,9 @@ func (hh *holderHeap) Pop() any {
 	return c
 }
 
-// first returns the client's next slot to be evicted: the slot that has been idle the longest or, if none is idle, the
-// oldest busy slot. It returns nil if the client has no slots.
-func (c *client) first() *Slot {
+// nextVictim returns the client's next slot to be evicted: the slot that has been idle the longest or, if none is idle,
+// the oldest busy slot. It returns nil if the client has no slots.
+func (c *client) nextVictim() *Slot {
 	for _, slots := range []*list.List{&c.idle, &c.busy} {
 		if element := slots.Front(); element != nil {
 			return element.Value.(*Slot)

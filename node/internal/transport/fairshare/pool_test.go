@@ -64,7 +64,7 @@ func (m *model) reserve(client int, size int64) (ok bool, gone []int) {
 
 // A pool and the model give the same results for any sequence of operations.
 func TestPoolFollowsTheModel(t *testing.T) {
-	granted, refused, displaced := 0, 0, 0
+	granted, refused, evicted := 0, 0, 0
 	for seed := range uint64(300) {
 		rng := rand.New(rand.NewPCG(seed, 1))
 		m := &model{max: 1 + rng.Int64N(40)}
@@ -87,7 +87,7 @@ func TestPoolFollowsTheModel(t *testing.T) {
 				client, size := rng.IntN(clients), 1+rng.Int64N(largest)
 				var ok bool
 				ok, wantGone = m.reserve(client, size)
-				slots[name] = p.Take(clientOf(client), size, func() { gone = append(gone, name) })
+				slots[name] = p.Acquire(clientOf(client), size, func() { gone = append(gone, name) })
 				if (slots[name] != nil) != ok {
 					t.Fatalf("seed %d, step %d: taken %v, want %v", seed, name, slots[name] != nil, ok)
 				}
@@ -124,7 +124,7 @@ func TestPoolFollowsTheModel(t *testing.T) {
 			if !slices.Equal(gone, wantGone) {
 				t.Fatalf("seed %d, step %d: %v gave way, want %v", seed, name, gone, wantGone)
 			}
-			displaced += len(gone)
+			evicted += len(gone)
 			if p.Used() != m.used() || p.Used() > m.max {
 				t.Fatalf("seed %d, step %d: %d units used, want %d of %d", seed, name, p.Used(), m.used(), m.max)
 			}
@@ -138,8 +138,8 @@ func TestPoolFollowsTheModel(t *testing.T) {
 			t.Fatalf("seed %d: %d units, %d clients remain", seed, p.Used(), len(p.clients))
 		}
 	}
-	if granted < 1000 || refused < 1000 || displaced < 1000 {
-		t.Fatalf("%d granted, %d refused, %d gave way: the test tried too little", granted, refused, displaced)
+	if granted < 1000 || refused < 1000 || evicted < 1000 {
+		t.Fatalf("%d granted, %d refused, %d gave way: the test tried too little", granted, refused, evicted)
 	}
 }
 
@@ -147,24 +147,24 @@ func clientOf(i int) Client {
 	return Client(fmt.Sprint("10.0.0.", i))
 }
 
-// TestFloodDisplacesItself verifies that a client that holds less than its fair share is served even during a flood.
-func TestFloodDisplacesItself(t *testing.T) {
+// TestFloodEvictsItself verifies that a client that holds less than its fair share is served even during a flood.
+func TestFloodEvictsItself(t *testing.T) {
 	const units = 100
 	p := NewPool(units)
-	displaced := 0
+	evicted := 0
 	for range 10 * units {
-		p.Take(clientOf(1), 1, func() { displaced++ })
+		p.Acquire(clientOf(1), 1, func() { evicted++ })
 	}
 	for i := range units / 2 {
-		if p.Take(clientOf(2), 1, func() { t.Error("the small client gave way") }) == nil {
+		if p.Acquire(clientOf(2), 1, func() { t.Error("the small client gave way") }) == nil {
 			t.Fatalf("refused with %d slots of %d", i, units)
 		}
-		if p.Take(clientOf(1), 1, func() {}) != nil {
+		if p.Acquire(clientOf(1), 1, func() {}) != nil {
 			t.Fatal("the flood goes on")
 		}
 	}
-	if displaced != units/2 {
-		t.Errorf("%d slots gave way, want %d", displaced, units/2)
+	if evicted != units/2 {
+		t.Errorf("%d slots gave way, want %d", evicted, units/2)
 	}
 }
 

@@ -24,10 +24,11 @@ func (w debugWriter) Write(p []byte) (int, error) {
 // brokenInvariant is the substring that identifies a panic raised by an invariant check in any baton package.
 const brokenInvariant = "invariant broken: "
 
-// EndIfBroken terminates the process if fault, a value recovered in an HTTP handler, comes from a broken invariant. It
-// is unsafe to continue, because the package that panicked may still hold a lock and its state cannot be trusted.
-// net/http would recover from a panic in the handler, so EndIfBroken panics again on a separate goroutine.
-func EndIfBroken(fault any) {
+// CrashOnBrokenInvariant terminates the process if fault, a value recovered in an HTTP handler, comes from a broken
+// invariant. It is unsafe to continue, because the package that panicked may still hold a lock and its state cannot be
+// trusted. net/http would recover from a panic in the handler, so CrashOnBrokenInvariant panics again on a separate
+// goroutine.
+func CrashOnBrokenInvariant(fault any) {
 	if text := fmt.Sprint(fault); strings.Contains(text, brokenInvariant) {
 		go panic(text)
 		select {}

@@ -18,7 +18,7 @@ func TestBrokenInvariantEndsTheProcess(t *testing.T) {
 	const child = "BATON_TEST_BROKEN_INVARIANT"
 	if os.Getenv(child) != "" {
 		s := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
-			defer func() { EndIfBroken(recover()) }()
+			defer func() { CrashOnBrokenInvariant(recover()) }()
 			panic("package: invariant broken: one is two")
 		}))
 		_, err := http.Get(s.URL) //nolint:noctx // no response is expected
@@ -30,8 +30,8 @@ func TestBrokenInvariantEndsTheProcess(t *testing.T) {
 	if err == nil || !bytes.Contains(out, []byte("panic: package: invariant broken: one is two")) {
 		t.Errorf("%v\n%s", err, out)
 	}
-	EndIfBroken(nil)
-	EndIfBroken("another panic")
+	CrashOnBrokenInvariant(nil)
+	CrashOnBrokenInvariant("another panic")
 }
 
 func TestErrorLog(t *testing.T) {

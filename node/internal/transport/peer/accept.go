@@ -21,7 +21,7 @@ func (l *Link) acceptLoop() {
 			pending := l.limiter.enter(raw)
 			if pending == nil {
 				_ = raw.Close()
-				l.countRefused(raw.RemoteAddr(), refusal("too many connections"))
+				l.countRefused(raw.RemoteAddr(), refusedError("too many connections"))
 				continue
 			}
 			l.wg.Go(func() { l.serve(raw, pending) })
@@ -62,7 +62,7 @@ func (l *Link) serve(raw net.Conn, pending *fairshare.Slot) {
 		if slot := l.limiter.admit(pending); slot != nil {
 			defer slot.Release()
 		} else {
-			err = refusal("too many connections")
+			err = refusedError("too many connections")
 		}
 	}
 	if err != nil {
@@ -113,7 +113,7 @@ func (l *Link) serve(raw net.Conn, pending *fairshare.Slot) {
 
 // authenticate performs the TLS handshake and returns the authenticated peer. The peer is nil for a SharedProtocol
 // connection.
-func (l *Link) authenticate(raw net.Conn) (*remote, *tls.Conn, error) {
+func (l *Link) authenticate(raw net.Conn) (*remotePeer, *tls.Conn, error) {
 	if err := raw.SetDeadline(time.Now().Add(l.cfg.HandshakeTimeout)); err != nil {
 		return nil, nil, err
 	}
@@ -139,7 +139,7 @@ func (l *Link) authenticate(raw net.Conn) (*remote, *tls.Conn, error) {
 
 // receiveHello reads and validates the hello frame from an authenticated peer, and replies with a welcome or a
 // refusal.
-func (l *Link) receiveHello(r *remote, w *frameConn) (role, error) {
+func (l *Link) receiveHello(r *remotePeer, w *frameConn) (role, error) {
 	c, body, err := w.next()
 	if err != nil {
 		return 0, fmt.Errorf("read hello: %w", err)
@@ -149,29 +149,29 @@ func (l *Link) receiveHello(r *remote, w *frameConn) (role, error) {
 	}
 	h, err := decodeHello(body)
 	if err == nil && h.from != r.id {
-		err = refusal(fmt.Sprintf(
+		err = refusedError(fmt.Sprintf(
 			"the connecting node's ID is %q, but the accepting node lists that node's key under %q",
-			cleanText(h.from), r.id))
+			sanitize(h.from), r.id))
 	}
 	if err == nil && h.to != l.cfg.ID {
-		err = refusal(fmt.Sprintf("the connecting node expected to reach %q, but the accepting node's ID is %q",
-			cleanText(h.to), l.cfg.ID))
+		err = refusedError(fmt.Sprintf("the connecting node expected to reach %q, but the accepting node's ID is %q",
+			sanitize(h.to), l.cfg.ID))
 	}
 	if err != nil {
 		// Ignore a write error, because the connection is about to be closed anyway.
-		_ = w.writeGreeting(classRefused, []byte(cleanText(err.Error())))
+		_ = w.writeHandshake(classRefused, []byte(sanitize(err.Error())))
 		return 0, err
 	}
-	if err := w.writeGreeting(classWelcome, nil); err != nil {
+	if err := w.writeHandshake(classWelcome, nil); err != nil {
 		return 0, fmt.Errorf("write welcome: %w", err)
 	}
-	return h.role, w.finishGreeting(l.cfg.MaxFrameBytes)
+	return h.role, w.finishHandshake(l.cfg.MaxFrameBytes)
 }
 
 // serveMessages delivers the messages from an incoming stream to the handler. If the connection replaces an older
 // connection, it first waits for any HandleMessage call from the older connection to return. A replaced connection
 // delivers no further messages.
-func (l *Link) serveMessages(r *remote, w *frameConn) error {
+func (l *Link) serveMessages(r *remotePeer, w *frameConn) error {
 	holdsSlot := false
 	defer func() {
 		if holdsSlot {
@@ -219,7 +219,7 @@ func newConnLimiter(maxPending, maxOpen int) *connLimiter {
 
 // enter returns a slot in the unauthenticated pool for a new connection, or nil if there is no room.
 func (l *connLimiter) enter(c net.Conn) *fairshare.Slot {
-	slot := l.pending.Take(fairshare.ClientOf(c.RemoteAddr()), 1, func() { _ = c.Close() }) // Close does not block
+	slot := l.pending.Acquire(fairshare.ClientOf(c.RemoteAddr()), 1, func() { _ = c.Close() }) // Close does not block
 	if slot != nil {
 		slot.SetIdle(true)
 	}
@@ -233,7 +233,7 @@ func (l *connLimiter) admit(pending *fairshare.Slot) *fairshare.Slot {
 	if !pending.Release() {
 		return nil
 	}
-	return l.authenticated.Take("", 1, func() {})
+	return l.authenticated.Acquire("", 1, func() {})
 }
 
 func (l *connLimiter) size() int64 { return l.pending.Used() + l.authenticated.Used() }

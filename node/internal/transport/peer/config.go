@@ -19,9 +19,9 @@ import (
 const Proto = "baton/1"
 
 const (
-	minFrameBytes = 4 << 10
-	topFrameBytes = 1 << 30
-	maxIDBytes    = 255 // the hello frame encodes the length of an ID in one byte
+	minFrameBytes   = 4 << 10
+	frameBytesLimit = 1 << 30
+	maxIDBytes      = 255 // the hello frame encodes the length of an ID in one byte
 )
 
 // Peer is another member of the cluster.
@@ -165,8 +165,8 @@ func (c Config) Validate() error {
 		}
 	}
 
-	if c.MaxFrameBytes < minFrameBytes || c.MaxFrameBytes > topFrameBytes {
-		bad("MaxFrameBytes = %d: must be %d to %d", c.MaxFrameBytes, minFrameBytes, topFrameBytes)
+	if c.MaxFrameBytes < minFrameBytes || c.MaxFrameBytes > frameBytesLimit {
+		bad("MaxFrameBytes = %d: must be %d to %d", c.MaxFrameBytes, minFrameBytes, frameBytesLimit)
 	} else {
 		atLeast("QueueBytes", c.QueueBytes, c.MaxFrameBytes+frameCostBytes)
 	}

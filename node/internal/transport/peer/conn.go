@@ -45,15 +45,15 @@ type idleReader struct {
 	conn     net.Conn
 	idle     time.Duration
 	deadline time.Time
-	// asked is the time of the latest Read call, in Unix nanoseconds. In the middle of a frame, this is also when data
-	// last arrived.
-	asked atomic.Int64
+	// lastRead is the time of the latest Read call, in Unix nanoseconds. In the middle of a frame, this is also when
+	// data last arrived.
+	lastRead atomic.Int64
 }
 
 func (r *idleReader) Read(p []byte) (int, error) {
 	if r.idle > 0 {
 		now := time.Now()
-		r.asked.Store(now.UnixNano())
+		r.lastRead.Store(now.UnixNano())
 		// Setting a deadline is expensive, so add some slack instead of setting it on every read.
 		if now.Add(r.idle).After(r.deadline) {
 			r.deadline = now.Add(r.idle + r.idle/4)
@@ -65,14 +65,14 @@ func (r *idleReader) Read(p []byte) (int, error) {
 	return r.conn.Read(p)
 }
 
-// newFrameConn wraps a connection that has completed the TLS handshake. Until finishGreeting is called, it accepts
+// newFrameConn wraps a connection that has completed the TLS handshake. Until finishHandshake is called, it accepts
 // only short frames and keeps the connection's existing deadline.
 func newFrameConn(cfg *Config, count *counters, raw net.Conn, conn *tls.Conn) *frameConn {
 	limit := &idleReader{conn: conn}
 	socket, _ := conn.NetConn().(*nonblockingConn)
 	return &frameConn{
 		conn: conn, raw: raw, socket: socket,
-		in:    newFrameReader(limit, maxGreetBytes),
+		in:    newFrameReader(limit, maxHandshakeBytes),
 		limit: limit,
 		out:   newQueue(cfg.QueueBytes, cfg.QueueFrames),
 		idle:  cfg.IdleTimeout,
@@ -81,8 +81,8 @@ func newFrameConn(cfg *Config, count *counters, raw net.Conn, conn *tls.Conn) *f
 	}
 }
 
-// writeGreeting writes a hello, welcome or refusal frame directly, bypassing the queue.
-func (fc *frameConn) writeGreeting(c class, body []byte) error {
+// writeHandshake writes a hello, welcome or refusal frame directly, bypassing the queue.
+func (fc *frameConn) writeHandshake(c class, body []byte) error {
 	f := newFrame(c, body)
 	whole := append(append(make([]byte, 0, f.size()), f.head[:f.headLen]...), body...)
 	if _, err := fc.conn.Write(whole); err != nil {
@@ -106,7 +106,7 @@ func (fc *frameConn) next() (class, []byte, error) {
 // arriving reports whether a large frame is partially received and more of it has arrived within the last second. fc
 // may be nil.
 func (fc *frameConn) arriving() bool {
-	return fc != nil && fc.in.inLong.Load() && time.Since(time.Unix(0, fc.limit.asked.Load())).Abs() < time.Second
+	return fc != nil && fc.in.inLargeFrame.Load() && time.Since(time.Unix(0, fc.limit.lastRead.Load())).Abs() < time.Second
 }
 
 func (fc *frameConn) countWritten(f *frame) {
@@ -114,9 +114,9 @@ func (fc *frameConn) countWritten(f *frame) {
 	fc.count.bytesOut.Add(uint64(f.size()))
 }
 
-// finishGreeting switches the connection to normal operation. It allows full-size frames and replaces the handshake
+// finishHandshake switches the connection to normal operation. It allows full-size frames and replaces the handshake
 // deadline with the idle timeout.
-func (fc *frameConn) finishGreeting(maxFrameBytes int) error {
+func (fc *frameConn) finishHandshake(maxFrameBytes int) error {
 	fc.in.max = maxFrameBytes
 	fc.limit.idle = fc.idle
 	return fc.conn.SetDeadline(time.Time{})

@@ -23,31 +23,31 @@ var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 15 * time.Second, Interv
 // backoff computes the delays between dial attempts. The delay doubles from least up to most, and jitter shortens each
 // delay by up to half.
 type backoff struct {
-	least, most time.Duration
-	current     time.Duration
+	minDelay, maxDelay time.Duration
+	current            time.Duration
 }
 
 func (b *backoff) next(rand func(n int) int) time.Duration {
 	if b.current == 0 {
-		b.current = b.least
+		b.current = b.minDelay
 	}
 	half := b.current / 2
 	wait := b.current - half + time.Duration(rand(int(half)+1))
-	b.current = min(2*b.current, b.most)
+	b.current = min(2*b.current, b.maxDelay)
 	return wait
 }
 
 func (b *backoff) reset() { b.current = 0 }
 
-// startDialling starts the loops that maintain the two outgoing connections. The caller must hold l.mu and have checked
+// startDialing starts the loops that maintain the two outgoing connections. The caller must hold l.mu and have checked
 // that the link is not closed.
-func (l *Link) startDialling(r *remote) {
+func (l *Link) startDialing(r *remotePeer) {
 	l.wg.Go(func() { l.dialLoop(r, roleStream) })
 	l.wg.Go(func() { l.dialLoop(r, roleRPC) })
 }
 
-func (l *Link) dialLoop(r *remote, role role) {
-	wait := backoff{least: l.cfg.BackoffMin, most: l.cfg.BackoffMax}
+func (l *Link) dialLoop(r *remotePeer, role role) {
+	wait := backoff{minDelay: l.cfg.BackoffMin, maxDelay: l.cfg.BackoffMax}
 	for r.ctx.Err() == nil {
 		select {
 		case <-r.redialNow[role]: // this attempt satisfies any pending redial request
@@ -69,7 +69,7 @@ func (l *Link) dialLoop(r *remote, role role) {
 				r.mu.Unlock()
 			}
 			if l.directory != nil && role == roleStream {
-				r.tryOther(l.directory.ServiceAddr(r.id))
+				r.alternateAddress(l.directory.ServiceAddr(r.id))
 			}
 		}
 		select {
@@ -81,7 +81,7 @@ func (l *Link) dialLoop(r *remote, role role) {
 	}
 }
 
-func (l *Link) logOutgoing(r *remote, role role, err error, text string) {
+func (l *Link) logOutgoing(r *remotePeer, role role, err error, text string) {
 	if r.ctx.Err() != nil {
 		return
 	}
@@ -115,9 +115,9 @@ func (l *Link) Failure(id string) (text string, keyRefused bool) {
 	return r.failure.Error(), strings.HasSuffix(r.failure.Error(), "remote error: tls: bad certificate")
 }
 
-// HasOtherKey reports whether the latest attempt to connect to a peer failed because the peer presented a key other
+// HasKeyMismatch reports whether the latest attempt to connect to a peer failed because the peer presented a key other
 // than the configured key.
-func (l *Link) HasOtherKey(id string) bool {
+func (l *Link) HasKeyMismatch(id string) bool {
 	r, err := l.remote(id, nil)
 	if err != nil {
 		return false
@@ -155,7 +155,7 @@ func (l *Link) Reached(id string) string {
 }
 
 // connect opens an outgoing connection and waits for the peer's welcome frame.
-func (l *Link) connect(r *remote, role role) (*frameConn, error) {
+func (l *Link) connect(r *remotePeer, role role) (*frameConn, error) {
 	raw, conn, err := l.dialTLS(r.ctx, r, Proto)
 	if err != nil {
 		return nil, err
@@ -173,11 +173,11 @@ func (l *Link) connect(r *remote, role role) (*frameConn, error) {
 // sendHello sends the hello frame and waits for the welcome. Only the welcome confirms that the peer accepts this
 // node's key, because in TLS 1.3 the client finishes its handshake before the server has checked the client's
 // certificate.
-func (l *Link) sendHello(r *remote, role role, raw net.Conn, conn *tls.Conn) (*frameConn, error) {
+func (l *Link) sendHello(r *remotePeer, role role, raw net.Conn, conn *tls.Conn) (*frameConn, error) {
 	stop := context.AfterFunc(r.ctx, func() { _ = raw.Close() })
 	defer stop()
 	w := newFrameConn(&l.cfg, &l.count, raw, conn)
-	if err := w.writeGreeting(classHello, hello{role: role, from: l.cfg.ID, to: r.id}.encode()); err != nil {
+	if err := w.writeHandshake(classHello, hello{role: role, from: l.cfg.ID, to: r.id}.encode()); err != nil {
 		return nil, fmt.Errorf("write hello: %w", err)
 	}
 	c, body, err := w.next()
@@ -185,15 +185,15 @@ func (l *Link) sendHello(r *remote, role role, raw net.Conn, conn *tls.Conn) (*f
 	case err != nil:
 		return nil, fmt.Errorf("read welcome: %w", err)
 	case c == classRefused:
-		return nil, refusal("refused by the peer: " + cleanText(string(body)))
+		return nil, refusedError("refused by the peer: " + sanitize(string(body)))
 	case c != classWelcome || len(body) != 0:
 		return nil, protocolError(fmt.Sprintf("expected a welcome frame, got class %d", c))
 	}
-	return w, w.finishGreeting(l.cfg.MaxFrameBytes)
+	return w, w.finishHandshake(l.cfg.MaxFrameBytes)
 }
 
 // runOutgoing serves an outgoing connection until it is lost.
-func (l *Link) runOutgoing(r *remote, role role, w *frameConn) error {
+func (l *Link) runOutgoing(r *remotePeer, role role, w *frameConn) error {
 	stop := context.AfterFunc(r.ctx, func() { w.close(ErrClosed) })
 	defer stop()
 	if role == roleRPC {
@@ -221,7 +221,7 @@ func (l *Link) runOutgoing(r *remote, role role, w *frameConn) error {
 
 // dialTLS connects to r and performs the TLS handshake. The handshake deadline is still set on the returned
 // connection.
-func (l *Link) dialTLS(ctx context.Context, r *remote, proto string) (net.Conn, *tls.Conn, error) {
+func (l *Link) dialTLS(ctx context.Context, r *remotePeer, proto string) (net.Conn, *tls.Conn, error) {
 	addr := r.address()
 	raw, err := netutil.Dial(ctx, l.cfg.Net.DialContext, "tcp", addr, l.cfg.DialTimeout)
 	if err != nil {

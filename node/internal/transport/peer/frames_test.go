@@ -21,7 +21,7 @@ func frameBytes(f frame) []byte { return slices.Concat(f.head[:f.headLen], f.pay
 // member connects with node2's key but sends no hello.
 func member(tb testing.TB, n *node) *tls.Conn {
 	tb.Helper()
-	cert, err := selfCertificate(keyOf(2))
+	cert, err := selfSignedCertificate(keyOf(2))
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -39,14 +39,14 @@ func greeted(tb testing.TB, n *node, role role) *tls.Conn {
 	if _, err := conn.Write(helloBytes(role, "node2", "node1")); err != nil {
 		tb.Fatal(err)
 	}
-	c, _, err := newFrameReader(conn, maxGreetBytes).next()
+	c, _, err := newFrameReader(conn, maxHandshakeBytes).next()
 	if err != nil || c != classWelcome {
 		tb.Fatalf("class %d, %v", c, err)
 	}
 	return conn
 }
 
-func TestBadGreetings(t *testing.T) {
+func TestBadHandshakes(t *testing.T) {
 	long := strings.Repeat("x", maxIDBytes)
 	version2 := hello{role: roleStream, from: "node2", to: "node1"}.encode()
 	version2[0] = 2
@@ -57,7 +57,7 @@ func TestBadGreetings(t *testing.T) {
 		{"message first", frameBytes(messageFrame(1, []byte("x")))},
 		{"welcome first", frameBytes(newFrame(classWelcome, nil))},
 		{"empty frame", make([]byte, 4)},
-		{"long frame", binary.BigEndian.AppendUint32(nil, maxGreetBytes)},
+		{"long frame", binary.BigEndian.AppendUint32(nil, maxHandshakeBytes)},
 		{"version", frameBytes(newFrame(classHello, version2))},
 		{"no role", helloBytes(0, "node2", "node1")},
 		{"unknown role", helloBytes(3, "node2", "node1")},
@@ -103,7 +103,7 @@ func TestForbiddenFramesEndTheConnection(t *testing.T) {
 		{"message without kind", roleStream, frameBytes(newFrame(classMessage, nil))},
 		{"request on a stream", roleStream, request},
 		{"message on rpc", roleRPC, frameBytes(messageFrame(1, []byte("12345678")))},
-		{"response on rpc", roleRPC, frameBytes(answerFrame(classResponse, 1, nil))},
+		{"response on rpc", roleRPC, frameBytes(responseFrame(classResponse, 1, nil))},
 		{"request without id", roleRPC, frameBytes(newFrame(classRequest, []byte("1234567")))},
 		{"request without kind", roleRPC, frameBytes(newFrame(classRequest, []byte("12345678")))},
 		{"two requests with one id", roleRPC, slices.Concat(request, request)},
@@ -125,8 +125,8 @@ func TestForbiddenFramesEndTheConnection(t *testing.T) {
 	}
 }
 
-// TestForbiddenAnswersEndTheConnection verifies that the dialling side also validates the frames that it receives.
-func TestForbiddenAnswersEndTheConnection(t *testing.T) {
+// TestForbiddenResponsesEndTheConnection verifies that the dialling side also validates the frames that it receives.
+func TestForbiddenResponsesEndTheConnection(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		bytes []byte
@@ -150,7 +150,7 @@ func TestForbiddenAnswersEndTheConnection(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			checkLeaks(t)
-			cert, err := selfCertificate(keyOf(2))
+			cert, err := selfSignedCertificate(keyOf(2))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -168,7 +168,7 @@ func TestForbiddenAnswersEndTheConnection(t *testing.T) {
 					if err != nil {
 						return
 					}
-					_, _, _ = newFrameReader(conn, maxGreetBytes).next()
+					_, _, _ = newFrameReader(conn, maxHandshakeBytes).next()
 					_, _ = conn.Write(c.bytes)
 					_, _ = io.Copy(io.Discard, conn)
 					_ = conn.Close()

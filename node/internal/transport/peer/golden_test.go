@@ -21,9 +21,9 @@ func TestGoldenFrames(t *testing.T) {
 		entry("ping", newFrame(classPing, nil)),
 		entry("message", messageFrame(3, []byte("payload"))),
 		entry("request", requestFrame(1<<40, 3, []byte("payload"))),
-		entry("response", answerFrame(classResponse, 7, []byte("payload"))),
-		entry("failure", answerFrame(classFailure, 7, []byte("why"))),
-		entry("cancel", answerFrame(classCancel, 7, nil)),
+		entry("response", responseFrame(classResponse, 7, []byte("payload"))),
+		entry("failure", responseFrame(classFailure, 7, []byte("why"))),
+		entry("cancel", responseFrame(classCancel, 7, nil)),
 	})
 	if Proto != "baton/1" {
 		t.Errorf("the protocol is called %q", Proto)

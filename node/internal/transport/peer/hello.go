@@ -25,8 +25,8 @@ func (r role) String() string {
 const (
 	helloVersion  = 1
 	maxHelloBytes = lengthBytes + 1 + 2 + 1 + maxIDBytes + 1 + maxIDBytes
-	// maxGreetBytes is the maximum size of a greeting frame (hello, welcome or refusal).
-	maxGreetBytes = max(maxHelloBytes, lengthBytes+1+maxErrorBytes)
+	// maxHandshakeBytes is the maximum size of a greeting frame (hello, welcome or refusal).
+	maxHandshakeBytes = max(maxHelloBytes, lengthBytes+1+maxErrorBytes)
 )
 
 // hello is the first frame on a connection. Both sides have already been authenticated by their keys, so the IDs serve

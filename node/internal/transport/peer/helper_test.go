@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	patience = 20 * time.Second // timeout for every wait; only a failing test reaches it
+	testTimeout = 20 * time.Second // timeout for every wait; only a failing test reaches it
 	// unhurried is an idle timeout for tests in which a live peer must never be considered dead. It tolerates delays of
 	// up to two thirds of its value.
 	unhurried = 2400 * time.Millisecond
@@ -179,8 +179,8 @@ func recv[T any](tb testing.TB, ch <-chan T) T {
 			tb.Fatal("channel closed")
 		}
 		return v
-	case <-time.After(patience):
-		tb.Fatalf("nothing came within %v", patience)
+	case <-time.After(testTimeout):
+		tb.Fatalf("nothing came within %v", testTimeout)
 	}
 	panic("unreachable")
 }
@@ -188,14 +188,14 @@ func recv[T any](tb testing.TB, ch <-chan T) T {
 // eventually waits for a condition that no channel reports.
 func eventually(tb testing.TB, what string, ok func() bool) {
 	tb.Helper()
-	deadline := time.After(patience)
+	deadline := time.After(testTimeout)
 	tick := time.NewTicker(time.Millisecond)
 	defer tick.Stop()
 	for !ok() {
 		select {
 		case <-tick.C:
 		case <-deadline:
-			tb.Fatalf("not within %v: %s", patience, what)
+			tb.Fatalf("not within %v: %s", testTimeout, what)
 		}
 	}
 }
@@ -222,7 +222,7 @@ func checkLeaks(tb testing.TB) {
 // ctxFor returns a context that times out after patience.
 func ctxFor(tb testing.TB) context.Context {
 	tb.Helper()
-	ctx, cancel := context.WithTimeout(tb.Context(), patience)
+	ctx, cancel := context.WithTimeout(tb.Context(), testTimeout)
 	tb.Cleanup(cancel)
 	return ctx
 }

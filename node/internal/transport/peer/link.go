@@ -18,8 +18,8 @@ import (
 	"github.com/baton-ha/baton/raftify/pkg/netutil"
 )
 
-// logEvery is the minimum time between two log lines about repeated errors.
-const logEvery = 10 * time.Second
+// logInterval is the minimum time between two log lines about repeated errors.
+const logInterval = 10 * time.Second
 
 // Handler receives messages and requests from peers. The link calls its methods from the link's goroutines. They may
 // call any Link method except Close, which waits for them and would deadlock. The handler owns the payloads that it
@@ -62,8 +62,8 @@ type Link struct {
 	wg sync.WaitGroup
 
 	mu      sync.RWMutex
-	byID    map[string]*remote
-	byKey   map[string]*remote // keyed by the public key
+	byID    map[string]*remotePeer
+	byKey   map[string]*remotePeer // keyed by the public key
 	slots   map[string]*peerSlots
 	started bool
 	closed  bool
@@ -79,7 +79,7 @@ func New(cfg Config, h Handler, log zerolog.Logger) (*Link, error) {
 		return nil, errors.New("peer: handler is nil")
 	}
 	cfg.ALPN = maps.Clone(cfg.ALPN)
-	cert, err := selfCertificate(cfg.Key)
+	cert, err := selfSignedCertificate(cfg.Key)
 	if err != nil {
 		return nil, err
 	}
@@ -95,9 +95,9 @@ func New(cfg Config, h Handler, log zerolog.Logger) (*Link, error) {
 	l := &Link{
 		cfg: cfg, h: h, log: log, cert: cert, ln: ln,
 		limiter: newConnLimiter(cfg.MaxHandshakes, cfg.MaxConns),
-		warn:    logLimiter{every: logEvery},
-		byID:    make(map[string]*remote),
-		byKey:   make(map[string]*remote),
+		warn:    logLimiter{every: logInterval},
+		byID:    make(map[string]*remotePeer),
+		byKey:   make(map[string]*remotePeer),
 		slots:   make(map[string]*peerSlots),
 	}
 	l.ctx, l.cancel = context.WithCancel(context.Background())
@@ -116,9 +116,9 @@ type Directory interface {
 	ServiceAddr(id string) string
 }
 
-// Follow lets the link find peers whose address has changed. When dialling a peer's configured address fails, the link
-// tries the address announced in d. Follow must be called before Start.
-func (l *Link) Follow(d Directory) { l.directory = d }
+// SetDirectory lets the link find peers whose address has changed. When dialling a peer's configured address fails, the
+// link tries the address announced in d. Follow must be called before Start.
+func (l *Link) SetDirectory(d Directory) { l.directory = d }
 
 // Start starts accepting connections and dialling peers. Subsequent calls have no effect.
 func (l *Link) Start() {
@@ -130,7 +130,7 @@ func (l *Link) Start() {
 	l.started = true
 	l.wg.Go(l.acceptLoop)
 	for _, r := range l.byID {
-		l.startDialling(r)
+		l.startDialing(r)
 	}
 }
 
@@ -198,11 +198,11 @@ func (l *Link) setPeersLocked(peers []Peer) {
 			l.slots[id] = newPeerSlots(l.cfg.MaxRequests)
 		}
 		p.PublicKey = slices.Clone(p.PublicKey)
-		r := newRemote(l.ctx, p, l.slots[id])
+		r := newRemotePeer(l.ctx, p, l.slots[id])
 		l.byID[id] = r
 		l.byKey[string(r.key)] = r
 		if l.started {
-			l.startDialling(r)
+			l.startDialing(r)
 		}
 	}
 }
@@ -255,7 +255,7 @@ func (l *Link) Connected() []string {
 }
 
 // remote looks up the destination peer, and checks that the link is open and the payload fits in a frame.
-func (l *Link) remote(to string, payload []byte) (*remote, error) {
+func (l *Link) remote(to string, payload []byte) (*remotePeer, error) {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	r := l.byID[to]
@@ -271,7 +271,7 @@ func (l *Link) remote(to string, payload []byte) (*remote, error) {
 	return r, nil
 }
 
-func (l *Link) remoteOf(key ed25519.PublicKey) *remote {
+func (l *Link) remoteOf(key ed25519.PublicKey) *remotePeer {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	return l.byKey[string(key)]
@@ -280,14 +280,14 @@ func (l *Link) remoteOf(key ed25519.PublicKey) *remote {
 // NoopHandler is a [Handler] that ignores messages and rejects requests. Use it for a link that only sends requests.
 type NoopHandler struct{}
 
-var errServesNothing = errors.New("this process does not serve requests")
+var errNoHandler = errors.New("this process does not serve requests")
 
 // HandleMessage implements Handler.
 func (NoopHandler) HandleMessage(string, byte, []byte) {}
 
 // HandleRequest implements Handler.
 func (NoopHandler) HandleRequest(context.Context, string, byte, []byte) ([]byte, error) {
-	return nil, errServesNothing
+	return nil, errNoHandler
 }
 
 // PeerUp implements Handler.
@@ -327,11 +327,11 @@ type protocolError string
 
 func (e protocolError) Error() string { return "protocol violation: " + string(e) }
 
-// refusal is an error that rejects a connection for a reason other than malformed data, such as a connection limit or
-// an ID mismatch.
-type refusal string
+// refusedError is an error that rejects a connection for a reason other than malformed data, such as a connection limit
+// or an ID mismatch.
+type refusedError string
 
-func (r refusal) Error() string { return string(r) }
+func (r refusedError) Error() string { return string(r) }
 
 // invariant panics if ok is false. It is used to detect bugs in this package, never to validate input.
 func invariant(ok bool, format string, args ...any) {

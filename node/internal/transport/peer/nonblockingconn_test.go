@@ -81,7 +81,7 @@ func TestNonblockingWrites(t *testing.T) {
 	}
 }
 
-func TestOutletOfALostConnection(t *testing.T) {
+func TestNonblockingWriteOnLostConnection(t *testing.T) {
 	a, _ := tcpPair(t)
 	o := newNonblockingConn(a)
 	o.nonblocking.Store(true)

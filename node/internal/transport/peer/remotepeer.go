@@ -9,8 +9,8 @@ import (
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
-// remote holds the connection state of one configured peer. If the peer's key changes, a new remote replaces it.
-type remote struct {
+// remotePeer holds the connection state of one configured peer. If the peer's key changes, a new remote replaces it.
+type remotePeer struct {
 	id        string
 	key       ed25519.PublicKey
 	slots     *peerSlots
@@ -21,7 +21,7 @@ type remote struct {
 
 	mu       sync.Mutex
 	addr     string
-	moved    string // announced address to dial instead of addr, if set; see Link.Follow
+	moved    string // announced address to dial instead of addr, if set; see Link.SetDirectory
 	reached  string // address of the latest successful outgoing handshake
 	failure  error  // error from the latest attempt to open the stream; nil after a success
 	stream   *frameConn
@@ -46,11 +46,11 @@ func newPeerSlots(maxRequests int) *peerSlots {
 	}
 }
 
-func newRemote(ctx context.Context, p Peer, s *peerSlots) *remote {
-	r := &remote{
+func newRemotePeer(ctx context.Context, p Peer, s *peerSlots) *remotePeer {
+	r := &remotePeer{
 		id: p.ID, key: p.PublicKey, addr: p.Addr, slots: s,
 		changed: make(chan struct{}),
-		warn:    logLimiter{every: logEvery},
+		warn:    logLimiter{every: logInterval},
 	}
 	r.ctx, r.cancel = context.WithCancel(ctx)
 	for i := range r.redialNow {
@@ -59,15 +59,15 @@ func newRemote(ctx context.Context, p Peer, s *peerSlots) *remote {
 	return r
 }
 
-func (r *remote) address() string {
+func (r *remotePeer) address() string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return cmp.Or(r.moved, r.addr)
 }
 
-// tryOther alternates the dial address between the configured address and the address that the peer has announced.
-// announced is "" if the peer has not announced one.
-func (r *remote) tryOther(announced string) {
+// alternateAddress alternates the dial address between the configured address and the address that the peer has
+// announced. announced is "" if the peer has not announced one.
+func (r *remotePeer) alternateAddress(announced string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.moved != "" || announced == r.addr {
@@ -77,7 +77,7 @@ func (r *remote) tryOther(announced string) {
 }
 
 // setAddress changes the address for future dials. A working connection is kept.
-func (r *remote) setAddress(addr string) {
+func (r *remotePeer) setAddress(addr string) {
 	r.mu.Lock()
 	moved := r.addr != addr
 	r.addr = addr
@@ -88,20 +88,20 @@ func (r *remote) setAddress(addr string) {
 }
 
 // redial makes both dial loops retry immediately instead of waiting out their backoff.
-func (r *remote) redial() {
+func (r *remotePeer) redial() {
 	wait.Wake(r.redialNow[roleStream])
 	wait.Wake(r.redialNow[roleRPC])
 }
 
 // outgoing returns the two outgoing connections, which may be nil, and a channel that is closed when one of them
 // changes.
-func (r *remote) outgoing() (*frameConn, *rpcClient, <-chan struct{}) {
+func (r *remotePeer) outgoing() (*frameConn, *rpcClient, <-chan struct{}) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.stream, r.rpc, r.changed
 }
 
-func (r *remote) setStream(w *frameConn) {
+func (r *remotePeer) setStream(w *frameConn) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.stream = w
@@ -109,21 +109,21 @@ func (r *remote) setStream(w *frameConn) {
 	r.announceLocked()
 }
 
-func (r *remote) setRPC(c *rpcClient) {
+func (r *remotePeer) setRPC(c *rpcClient) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.rpc = c
 	r.announceLocked()
 }
 
-func (r *remote) announceLocked() {
+func (r *remotePeer) announceLocked() {
 	close(r.changed)
 	r.changed = make(chan struct{})
 }
 
 // setIncoming records the peer's incoming connection and closes the previous connection with the same role. A peer
 // redials after losing a connection, possibly before this side has noticed the loss.
-func (r *remote) setIncoming(role role, w *frameConn) {
+func (r *remotePeer) setIncoming(role role, w *frameConn) {
 	r.mu.Lock()
 	old := r.incoming[role]
 	r.incoming[role] = w
@@ -133,7 +133,7 @@ func (r *remote) setIncoming(role role, w *frameConn) {
 	}
 }
 
-func (r *remote) clearIncoming(role role, w *frameConn) {
+func (r *remotePeer) clearIncoming(role role, w *frameConn) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.incoming[role] == w {

@@ -20,7 +20,7 @@ import (
 func TestRemovedPeerDeliversNothingMore(t *testing.T) {
 	for name, x := range map[string]struct {
 		frame frame
-		serve func(*Link, *remote, *frameConn) error
+		serve func(*Link, *remotePeer, *frameConn) error
 	}{
 		"message": {messageFrame(1, nil), (*Link).serveMessages},
 		"request": {requestFrame(1, 1, nil), (*Link).serveRequests},

@@ -97,7 +97,7 @@ func (c *rpcClient) call(ctx context.Context, kind byte, payload []byte) ([]byte
 	case <-ctx.Done():
 		// Cancellation is best effort. If the queue is full, the peer completes the request and its response is
 		// dropped.
-		_ = c.w.out.push(answerFrame(classCancel, id, nil))
+		_ = c.w.out.push(responseFrame(classCancel, id, nil))
 		return nil, ctx.Err()
 	case <-c.w.done:
 	}
@@ -141,7 +141,7 @@ func (c *rpcClient) onFrame(cl class, body []byte) error {
 		return nil
 	}
 	if cl == classFailure {
-		answer <- result{err: &RemoteError{Peer: c.peer, Text: cleanText(string(rest))}}
+		answer <- result{err: &RemoteError{Peer: c.peer, Text: sanitize(string(rest))}}
 	} else {
 		answer <- result{payload: rest}
 	}
@@ -151,7 +151,7 @@ func (c *rpcClient) onFrame(cl class, body []byte) error {
 // rpcServer executes the requests of one incoming rpc connection.
 type rpcServer struct {
 	l   *Link
-	r   *remote
+	r   *remotePeer
 	w   *frameConn
 	ctx context.Context // cancelled when the connection is closed
 
@@ -160,7 +160,7 @@ type rpcServer struct {
 	running  map[uint64]context.CancelFunc
 }
 
-func (l *Link) serveRequests(r *remote, w *frameConn) error {
+func (l *Link) serveRequests(r *remotePeer, w *frameConn) error {
 	ctx, cancel := context.WithCancel(r.ctx)
 	s := &rpcServer{l: l, r: r, w: w, ctx: ctx, running: make(map[uint64]context.CancelFunc)}
 	err := w.run(s.onFrame)
@@ -230,26 +230,26 @@ func (s *rpcServer) start(id uint64, kind byte, payload []byte) error {
 		if gaveUp {
 			return
 		}
-		s.answer(id, answer, err)
+		s.respond(id, answer, err)
 	})
 	return nil
 }
 
-// answer queues the response to a request. If the queue is full, it waits for room until the connection is closed.
-func (s *rpcServer) answer(id uint64, payload []byte, err error) {
+// respond queues the response to a request. If the queue is full, it waits for room until the connection is closed.
+func (s *rpcServer) respond(id uint64, payload []byte, err error) {
 	if longest := s.l.cfg.MaxPayloadBytes(); err == nil && len(payload) > longest {
 		err = fmt.Errorf("response of %d bytes exceeds the limit of %d: %w", len(payload), longest, ErrTooLarge)
 	}
-	f := answerFrame(classResponse, id, payload)
+	f := responseFrame(classResponse, id, payload)
 	if err != nil {
-		f = answerFrame(classFailure, id, []byte(cleanText(err.Error())))
+		f = responseFrame(classFailure, id, []byte(sanitize(err.Error())))
 	}
 	_ = s.w.sendWait(s.ctx, f) // fails only if the connection is closed
 }
 
-// cleanText truncates a string that is sent to or received from another node to maxErrorBytes, and strips invalid
+// sanitize truncates a string that is sent to or received from another node to maxErrorBytes, and strips invalid
 // UTF-8.
-func cleanText(s string) string {
+func sanitize(s string) string {
 	if len(s) > maxErrorBytes {
 		s = s[:maxErrorBytes]
 	}

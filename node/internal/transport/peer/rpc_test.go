@@ -55,7 +55,7 @@ func TestRemoteError(t *testing.T) {
 	}
 }
 
-func TestLargestRequestAndAnswer(t *testing.T) {
+func TestLargestRequestAndResponse(t *testing.T) {
 	nodes := cluster(t, 2, nil)
 	nodes[1].onRequest = func(_ context.Context, _ string, _ byte, payload []byte) ([]byte, error) {
 		return payload, nil

@@ -18,7 +18,7 @@ import (
 // tlsClient returns a TLS client that the test controls.
 func tlsClient(tb testing.TB, n *node, tune func(*tls.Config)) (*tls.Conn, error) {
 	tb.Helper()
-	cert, err := selfCertificate(keyOf(77))
+	cert, err := selfSignedCertificate(keyOf(77))
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -37,7 +37,7 @@ func dialRaw(tb testing.TB, n *node) net.Conn {
 		tb.Fatal(err)
 	}
 	tb.Cleanup(func() { _ = raw.Close() })
-	if err := raw.SetDeadline(time.Now().Add(patience)); err != nil {
+	if err := raw.SetDeadline(time.Now().Add(testTimeout)); err != nil {
 		tb.Fatal(err)
 	}
 	return raw
@@ -73,8 +73,8 @@ func ecdsaCertificate(tb testing.TB) tls.Certificate {
 	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}
 }
 
-func TestStrangersAreRefused(t *testing.T) {
-	member, err := selfCertificate(keyOf(2))
+func TestUnknownClientsAreRejected(t *testing.T) {
+	member, err := selfSignedCertificate(keyOf(2))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -118,8 +118,8 @@ func TestStrangersAreRefused(t *testing.T) {
 	}
 }
 
-// TestMemberKeyIsAccepted is the control for TestStrangersAreRefused: the same client is accepted with a member's key,
-// so the cases there are refused for the intended reasons.
+// TestMemberKeyIsAccepted is the control for TestUnknownClientsAreRejected: the same client is accepted with a member's
+// key, so the cases there are refused for the intended reasons.
 func TestMemberKeyIsAccepted(t *testing.T) {
 	n := cluster(t, 2, nil)[0]
 	n.Start()
@@ -209,13 +209,13 @@ func TestIDsMustAgree(t *testing.T) {
 	b.heardNothing(t)
 }
 
-func TestSilentStrangersAreDropped(t *testing.T) {
+func TestIdleUnknownClientsAreDropped(t *testing.T) {
 	nodes := cluster(t, 2, func(_ int, cfg *Config) { cfg.HandshakeTimeout = time.Second })
 	n := nodes[0]
 	n.Start()
 	expectEnd(t, dialRaw(t, n)) // sends nothing
 
-	member, err := selfCertificate(keyOf(2))
+	member, err := selfSignedCertificate(keyOf(2))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -100,13 +100,13 @@ func (p *SharedProtocol) Client(raw net.Conn) *tls.Conn {
 	c.VerifyConnection = func(cs tls.ConnectionState) error {
 		secret := p.choose(cs.NegotiatedProtocol)
 		if secret == nil {
-			return refusal("the server does not support " + p.name)
+			return refusedError("the server does not support " + p.name)
 		}
 		key = p.tlsKey(secret)
 		return clientTLS(tls.Certificate{}, cs.NegotiatedProtocol, publicKey(key)).VerifyConnection(cs)
 	}
 	c.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
-		cert, err := selfCertificate(key)
+		cert, err := selfSignedCertificate(key)
 		return &cert, err
 	}
 	return tls.Client(raw, c)
@@ -129,7 +129,7 @@ func (p *SharedProtocol) serverTLS(hello *tls.ClientHelloInfo) (*tls.Config, err
 		return nil, nil
 	}
 	own := p.tlsKey(secret)
-	cert, err := selfCertificate(own)
+	cert, err := selfSignedCertificate(own)
 	same := func(key ed25519.PublicKey) bool { return key.Equal(publicKey(own)) }
 	return serverTLS(cert, []string{p.alpn(secret)}, same), err
 }

@@ -14,9 +14,9 @@ import (
 // errWrongKey is returned when the other side authenticates with a key that does not match the configuration.
 var errWrongKey = errors.New("node key does not match the configuration")
 
-// selfCertificate returns a self-signed certificate for the node's key. The certificate never expires, because the
-// other side looks only at its key.
-func selfCertificate(key ed25519.PrivateKey) (tls.Certificate, error) {
+// selfSignedCertificate returns a self-signed certificate for the node's key. The certificate never expires, because
+// the other side looks only at its key.
+func selfSignedCertificate(key ed25519.PrivateKey) (tls.Certificate, error) {
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(1),
 		NotBefore:    time.Date(1970, 1, 1, 0, 0, 0, 0, time.UTC),
@@ -49,7 +49,7 @@ func serverTLS(cert tls.Certificate, protos []string, known func(ed25519.PublicK
 	c.ClientAuth = tls.RequireAnyClientCert
 	c.VerifyConnection = func(cs tls.ConnectionState) error {
 		if cs.NegotiatedProtocol == "" {
-			return refusal("the client did not offer an ALPN protocol")
+			return refusedError("the client did not offer an ALPN protocol")
 		}
 		key, err := leafKey(cs)
 		if err != nil {
@@ -72,7 +72,7 @@ func clientTLS(cert tls.Certificate, proto string, want ed25519.PublicKey) *tls.
 	c.InsecureSkipVerify = true
 	c.VerifyConnection = func(cs tls.ConnectionState) error {
 		if cs.NegotiatedProtocol != proto {
-			return refusal(fmt.Sprintf("the server does not support %s", proto))
+			return refusedError(fmt.Sprintf("the server does not support %s", proto))
 		}
 		key, err := leafKey(cs)
 		if err != nil {
@@ -89,11 +89,11 @@ func clientTLS(cert tls.Certificate, proto string, want ed25519.PublicKey) *tls.
 // leafKey returns the Ed25519 public key with which the other side authenticated.
 func leafKey(cs tls.ConnectionState) (ed25519.PublicKey, error) {
 	if len(cs.PeerCertificates) == 0 {
-		return nil, refusal("the peer did not present a certificate")
+		return nil, refusedError("the peer did not present a certificate")
 	}
 	key, ok := cs.PeerCertificates[0].PublicKey.(ed25519.PublicKey)
 	if !ok {
-		return nil, refusal(fmt.Sprintf("certificate has a key of type %T, expected Ed25519",
+		return nil, refusedError(fmt.Sprintf("certificate has a key of type %T, expected Ed25519",
 			cs.PeerCertificates[0].PublicKey))
 	}
 	return key, nil

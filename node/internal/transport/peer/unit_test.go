@@ -98,7 +98,7 @@ func TestBackoff(t *testing.T) {
 		{"least", func(int) int { return 0 }, []time.Duration{10, 20, 40, 80, 160, 320, 500, 500}},
 		{"most", func(n int) int { return n - 1 }, []time.Duration{20, 40, 80, 160, 320, 640, 1000, 1000}},
 	} {
-		b := backoff{least: 20 * time.Millisecond, most: time.Second}
+		b := backoff{minDelay: 20 * time.Millisecond, maxDelay: time.Second}
 		for round := range 2 {
 			for i, want := range c.want {
 				if got := b.next(c.rand); got != want*time.Millisecond {
@@ -165,7 +165,7 @@ func TestQueueBoundsAndOrder(t *testing.T) {
 	}
 }
 
-func TestQuiet(t *testing.T) {
+func TestLogLimiter(t *testing.T) {
 	q := logLimiter{every: time.Second}
 	start := time.Now()
 	for i, c := range []struct {
@@ -184,7 +184,7 @@ func TestFrameReader(t *testing.T) {
 	var stream bytes.Buffer
 	frames := []frame{
 		newFrame(classPing, nil), messageFrame(3, nil), messageFrame(4, []byte("x")), messageFrame(5, big),
-		requestFrame(1<<40, 6, []byte("ask")), answerFrame(classResponse, 1<<40, []byte("answer")),
+		requestFrame(1<<40, 6, []byte("ask")), responseFrame(classResponse, 1<<40, []byte("answer")),
 	}
 	for i := range frames {
 		if err := frames[i].writeTo(&stream); err != nil {
@@ -254,7 +254,7 @@ func TestDeclaredLengthAllocatesLittle(t *testing.T) {
 }
 
 func TestCertificateNeverExpires(t *testing.T) {
-	cert, err := selfCertificate(keyOf(1))
+	cert, err := selfSignedCertificate(keyOf(1))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -265,7 +265,7 @@ func TestCertificateNeverExpires(t *testing.T) {
 		server := serverTLS(cert, []string{Proto}, func(k ed25519.PublicKey) bool {
 			return k.Equal(publicKey(keyOf(2)))
 		})
-		other, err := selfCertificate(keyOf(2))
+		other, err := selfSignedCertificate(keyOf(2))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -306,7 +306,7 @@ func FuzzFrames(f *testing.F) {
 			}
 			rest = rest[len(again):]
 			if id, tail, err := cutID(body); err == nil {
-				if again := frameBytes(answerFrame(c, id, tail)); !bytes.Equal(again[lengthBytes+1:], body) {
+				if again := frameBytes(responseFrame(c, id, tail)); !bytes.Equal(again[lengthBytes+1:], body) {
 					t.Fatalf("id %d: %x from %x", id, again, body)
 				}
 			}

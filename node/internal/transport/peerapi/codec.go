@@ -72,5 +72,5 @@ func newListReader(b []byte, minFields int) (d *boundedmsgpack.Reader, fields in
 	return d, n - 1
 }
 
-// shorten truncates s to at most limit bytes.
-func shorten(s string, limit int) []byte { return []byte(s[:min(len(s), limit)]) }
+// truncate truncates s to at most limit bytes.
+func truncate(s string, limit int) []byte { return []byte(s[:min(len(s), limit)]) }

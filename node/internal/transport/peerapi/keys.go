@@ -13,15 +13,15 @@ import (
 // The requests in this file carry private keys. They rely on the peer link's TLS encryption, which ensures that only
 // the holder of the receiver's node key can read them.
 
-// GiveKey sends a processor key to a member, and returns once the member has stored it durably.
-func (c *Client) GiveKey(ctx context.Context, id string, key ed25519.PrivateKey) error {
-	return c.command(ctx, id, kindGiveKey, encode(key.Seed()))
+// SendKey sends a processor key to a member, and returns once the member has stored it durably.
+func (c *Client) SendKey(ctx context.Context, id string, key ed25519.PrivateKey) error {
+	return c.sendCommand(ctx, id, kindSendKey, encode(key.Seed()))
 }
 
-// AskKey requests from a member the private key for the given processor public key. It returns nil if the member does
+// FetchKey requests from a member the private key for the given processor public key. It returns nil if the member does
 // not have it.
-func (c *Client) AskKey(ctx context.Context, id string, key block.Key) (ed25519.PrivateKey, error) {
-	return request(ctx, c, id, kindAskKey, encode(key[:]), func(b []byte) (ed25519.PrivateKey, error) {
+func (c *Client) FetchKey(ctx context.Context, id string, key block.Key) (ed25519.PrivateKey, error) {
+	return request(ctx, c, id, kindFetchKey, encode(key[:]), func(b []byte) (ed25519.PrivateKey, error) {
 		d := newReader(b, 1)
 		seed := d.Bytes(ed25519.SeedSize)
 		if err := d.End(); err != nil || len(seed) != ed25519.SeedSize {
@@ -38,20 +38,20 @@ func (c *Client) Rotate(ctx context.Context, leader string, g block.Grant) error
 	if err != nil {
 		return fmt.Errorf("encode a grant: %w", err)
 	}
-	return c.command(ctx, leader, kindRotate, body)
+	return c.sendCommand(ctx, leader, kindRotate, body)
 }
 
 // KeyService serves the requests that concern processor keys. from is the ID of the requesting member. It is
 // implemented by *cluster.KeyRotation.
 type KeyService interface {
-	TakeKey(from string, key ed25519.PrivateKey) error
-	AnswerKey(from string, key block.Key) (ed25519.PrivateKey, error)
+	StoreKey(from string, key ed25519.PrivateKey) error
+	ServeKey(from string, key block.Key) (ed25519.PrivateKey, error)
 	RotateForPeer(ctx context.Context, g block.Grant) error
 }
 
 func serveKeys(ctx context.Context, s KeyService, from string, kind byte, payload []byte) ([]byte, error) {
 	switch kind {
-	case kindGiveKey:
+	case kindSendKey:
 		d := newReader(payload, 1)
 		seed := d.Bytes(ed25519.SeedSize)
 		if len(seed) != ed25519.SeedSize {
@@ -60,15 +60,15 @@ func serveKeys(ctx context.Context, s KeyService, from string, kind byte, payloa
 		if err := d.End(); err != nil {
 			return nil, err
 		}
-		return encodeResult(s.TakeKey(from, ed25519.NewKeyFromSeed(seed)))
-	case kindAskKey:
+		return encodeResult(s.StoreKey(from, ed25519.NewKeyFromSeed(seed)))
+	case kindFetchKey:
 		var key block.Key
 		d := newReader(payload, 1)
 		copy(key[:], d.Bytes(len(key)))
 		if err := d.End(); err != nil {
 			return nil, err
 		}
-		private, err := s.AnswerKey(from, key)
+		private, err := s.ServeKey(from, key)
 		seed := []byte{}
 		if private != nil {
 			seed = private.Seed()

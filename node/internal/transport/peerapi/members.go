@@ -86,7 +86,7 @@ func encodeResult(err error) ([]byte, error) {
 	if !ok {
 		return nil, err
 	}
-	return encode(uint64(refusal.Status), []byte(refusal.Code), shorten(refusal.Message, MaxMessageBytes)), nil
+	return encode(uint64(refusal.Status), []byte(refusal.Code), truncate(refusal.Message, MaxMessageBytes)), nil
 }
 
 // decodeResult decodes the output of encodeResult. It returns nil if the command succeeded, and an *api.Error if it
@@ -121,7 +121,7 @@ const maxStatusRanges = 256
 func encodeStatus(s api.NodeReport) []byte {
 	b, _ := json.Marshal(s)      // cannot fail for this type
 	if len(b) > maxStatusBytes { // drop details, because the report's clock reading must get through
-		s.Health = string(shorten(s.Health, MaxMessageBytes))
+		s.Health = string(truncate(s.Health, MaxMessageBytes))
 		s.Problems = nil
 		s.Detached = s.Detached[:min(len(s.Detached), maxStatusRanges)]
 		if gaps := s.EventGaps; len(gaps) > maxStatusRanges {

@@ -26,17 +26,17 @@ type Extent struct {
 	Detached []blockstore.Range
 }
 
-// ReceiptAnswer is the response to a ReceiptQuery. If Found is false, the transaction is not in any block from Base to
-// Height.
-type ReceiptAnswer struct {
+// ReceiptResponse is the response to a ReceiptQuery. If Found is false, the transaction is not in any block from Base
+// to Height.
+type ReceiptResponse struct {
 	Extent
 	Receipt api.Receipt
 	Found   bool
 	// Conflict is true if a different final transaction has consumed the query's nonce. False proves nothing.
 	Conflict bool
-	// AskedPeers is true if the responding node has also searched its peers, as a replica's upstream does. Members
+	// QueriedPeers is true if the responding node has also searched its peers, as a replica's upstream does. Members
 	// never do that for each other, so the field is not encoded.
-	AskedPeers bool
+	QueriedPeers bool
 }
 
 func encodeFlag(set bool) uint64 {
@@ -71,7 +71,7 @@ func decodeReceiptQuery(b []byte) (q ReceiptQuery, cluster core.ClusterID, err e
 // receiptFields is the number of encoded fields that precede the detached ranges.
 const receiptFields = 7
 
-func encodeReceipt(a ReceiptAnswer) []byte {
+func encodeReceipt(a ReceiptResponse) []byte {
 	r := &a.Receipt
 	values := []any{
 		encodeFlag(a.Found), encodeFlag(a.Conflict), uint64(a.Base), uint64(a.Height),
@@ -83,7 +83,7 @@ func encodeReceipt(a ReceiptAnswer) []byte {
 	return encode(values...)
 }
 
-func decodeReceipt(b []byte, tx block.Hash) (a ReceiptAnswer, err error) {
+func decodeReceipt(b []byte, tx block.Hash) (a ReceiptResponse, err error) {
 	d, fields := newListReader(b, receiptFields)
 	found, conflict := d.Uint(), d.Uint()
 	a.Found, a.Conflict = found == 1, conflict == 1
@@ -94,10 +94,10 @@ func decodeReceipt(b []byte, tx block.Hash) (a ReceiptAnswer, err error) {
 		a.Detached = append(a.Detached, blockstore.Range{First: block.Height(d.Uint()), Last: block.Height(d.Uint())})
 	}
 	if err := d.End(); err != nil {
-		return ReceiptAnswer{}, err
+		return ReceiptResponse{}, err
 	}
 	if found > 1 || conflict > 1 || a.Found && a.Conflict || a.Receipt.Height > a.Height {
-		return ReceiptAnswer{}, fmt.Errorf("%w: invalid receipt response", ErrMalformed)
+		return ReceiptResponse{}, fmt.Errorf("%w: invalid receipt response", ErrMalformed)
 	}
 	return a, nil
 }

@@ -105,7 +105,7 @@ func (ex *execution) executeBridgeEvents(b *Config, now *params) error {
 		if err != nil {
 			return err
 		}
-		i := slices.IndexFunc(variants, func(v eventVariant) bool { return ex.elected(&v, &now.listeners) })
+		i := slices.IndexFunc(variants, func(v eventVariant) bool { return ex.hasListenerQuorum(&v, &now.listeners) })
 		if i < 0 || p.awaitsRotation(b, &variants[i].event, now) {
 			if p.Events == before {
 				return nil
@@ -138,7 +138,7 @@ func (p *Progress) awaitsRotation(b *Config, e *Event, now *params) bool {
 	return e.Sets != sets.Hash()
 }
 
-func (ex *execution) elected(v *eventVariant, listeners *chain.SignerSet) bool {
+func (ex *execution) hasListenerQuorum(v *eventVariant, listeners *chain.SignerSet) bool {
 	return hasQuorum(listeners, v.voters)
 }
 
@@ -152,7 +152,7 @@ func (ex *execution) executeBridgeEvent(b *Config, p *Progress, e *Event) error 
 	case KindDeposit:
 		return ex.deposit(b, p, e)
 	case KindDone:
-		return ex.endWithdrawal(b, p, e)
+		return ex.closeWithdrawal(b, p, e)
 	case KindConfigured:
 		p.Version = e.Version
 		p.Sets = e.Sets
@@ -179,16 +179,16 @@ func (ex *execution) deposit(b *Config, p *Progress, e *Event) error {
 		return nil
 	}
 	funds := p.funds(b, e.Token)
-	funds.Held = plus(funds.Held, e.Amount)
+	funds.Held = saturatingAdd(funds.Held, e.Amount)
 	return ex.credit(b, EventDeposit, fields, e.Token)
 }
 
-// endWithdrawal applies a [KindDone] event. The contract accepts each withdrawal id only once, so the open withdrawal
+// closeWithdrawal applies a [KindDone] event. The contract accepts each withdrawal id only once, so the open withdrawal
 // with that id is closed even if the contract executed a different payment under it. In that case the amount returns
 // to the account (PROTOCOL B4, B22).
-func (ex *execution) endWithdrawal(b *Config, p *Progress, e *Event) error {
+func (ex *execution) closeWithdrawal(b *Config, p *Progress, e *Event) error {
 	if funds := p.funds(b, e.Token); funds != nil && e.Paid {
-		funds.Held = minus(funds.Held, e.Amount)
+		funds.Held = saturatingSub(funds.Held, e.Amount)
 	}
 	w, err := b.withdrawal(ex.Get, e.Withdrawal)
 	if err != nil {
@@ -197,16 +197,16 @@ func (ex *execution) endWithdrawal(b *Config, p *Progress, e *Event) error {
 	if w == nil { // mark the id as used, so that future withdrawals skip it
 		return ex.Set(bridgeItemKey(b.Name, bridgeUsed, e.Withdrawal), []byte{bridgeLayout})
 	}
-	if w.Orders(e) {
+	if w.MatchesPayment(e) {
 		ex.forwardFee(b, w, e.Payer)
 	}
-	paid := e.Paid && w.Orders(e)
-	if err := errors.Join(ex.Err(), ex.Set(withdrawalKey(b.Name, w.ID), nil), ex.recordEnd(b, e, paid)); err != nil {
+	paid := e.Paid && w.MatchesPayment(e)
+	if err := errors.Join(ex.Err(), ex.Set(withdrawalKey(b.Name, w.ID), nil), ex.recordResult(b, e, paid)); err != nil {
 		return err
 	}
 	funds := p.funds(b, w.Token)
-	funds.Open = minus(funds.Open, w.Amount)
-	if err := ex.keepEnded(b, e, *w); err != nil {
+	funds.Open = saturatingSub(funds.Open, w.Amount)
+	if err := ex.saveClosed(b, e, *w); err != nil {
 		return err
 	}
 	if paid {

@@ -45,7 +45,7 @@ func TestAddedAssetIsBacked(t *testing.T) {
 	if err := mintBehindGold(b); err == nil || err.Message != ErrBridgedAsset.Error() {
 		t.Errorf("in the same block: %v", err)
 	}
-	b.wantRefusal("an asset of the App", b.execute(mintGold(b))+b.rotate(addGold(b), twoGroups()...),
+	b.wantRejection("an asset of the App", b.execute(mintGold(b))+b.rotate(addGold(b), twoGroups()...),
 		"asset GOLD already exists")
 }
 
@@ -53,16 +53,16 @@ func TestAddedAssetIsBacked(t *testing.T) {
 // a pending change, by reinstalling the current keys, does not have to wait.
 func TestEventsWaitForTheChange(t *testing.T) {
 	b := newBridgeTest(t, bridgeGenesis())
-	present := b.s.Sets(b.bridge())
+	current := b.s.Sets(b.bridge())
 	m := addGold(b)
 	m.Calls[0].Version = 3
 	next := m.Sets(0)
-	b.attest(Event{ID: 1, Kind: KindConfigured, Version: 2, Sets: present.Hash()},
+	b.attest(Event{ID: 1, Kind: KindConfigured, Version: 2, Sets: current.Hash()},
 		Event{ID: 2, Kind: KindConfigured, Version: 3, Sets: next.Hash()}, deposit(3, feeAccount, gold.Token, 5))
 	if n := b.bridge().Events; n != 1 {
 		t.Errorf("%d events are executed before the chain has the token", n)
 	}
-	b.wantRefusal("the change", b.rotate(m, twoGroups()...), "")
+	b.wantRejection("the change", b.rotate(m, twoGroups()...), "")
 	if got := balance(t, b.s, feeAccount, "GOLD"); got != "5" {
 		t.Errorf("the account has %s", got)
 	}
@@ -71,18 +71,18 @@ func TestEventsWaitForTheChange(t *testing.T) {
 func TestRotateRejections(t *testing.T) {
 	b := newBridgeTest(t, bridgeGenesis())
 	for _, by := range twoGroups() {
-		b.wantRefusal("a member sends it", b.try(by, addGold(b)), "key rotation must be sent by the processor's bridge key")
+		b.wantRejection("a member sends it", b.try(by, addGold(b)), "key rotation must be sent by the processor's bridge key")
 	}
 	approver := newEVMWallet(30)
-	b.wantRefusal("one approver twice", b.rotate(b.change(2), newEVMWallet(10), approver, approver), "fewer than two")
-	b.wantRefusal("the present version", b.rotate(b.change(1), twoGroups()...), "already at key version 1")
+	b.wantRejection("one approver twice", b.rotate(b.change(2), newEVMWallet(10), approver, approver), "fewer than two")
+	b.wantRejection("the present version", b.rotate(b.change(1), twoGroups()...), "already at key version 1")
 	dearer := addGold(b)
 	dearer.Bridges[0].Assets[0].Fee = chain.NewAmount(9)
-	b.wantRefusal("a fee that nobody has signed", b.execute(b.byProcessor(dearer)), "fewer than two")
+	b.wantRejection("a fee that nobody has signed", b.execute(b.byProcessor(dearer)), "fewer than two")
 	unsigned := addGold(b)
 	unsigned.Bridges = append(unsigned.Bridges, secondBridge())
 	unsigned.Calls = append(unsigned.Calls, unsigned.Calls[0])
-	b.wantRefusal("a bridge that nobody has signed", b.execute(b.byProcessor(unsigned)), "bridge base: fewer than two")
+	b.wantRejection("a bridge that nobody has signed", b.execute(b.byProcessor(unsigned)), "bridge base: fewer than two")
 	for _, c := range []struct {
 		want string
 		edit func(m *RotateMessage)
@@ -97,7 +97,7 @@ func TestRotateRejections(t *testing.T) {
 	} {
 		m := b.change(2)
 		c.edit(m)
-		b.wantRefusal("a bad change", b.rotate(m, twoGroups()...), c.want)
+		b.wantRejection("a bad change", b.rotate(m, twoGroups()...), c.want)
 	}
 }
 
@@ -127,7 +127,7 @@ func (t *bridgeTest) raiseFee() (refused, earned string) {
 	t.must(user, w)
 	m := t.change(2)
 	m.Bridges[0].Assets[0].Fee = chain.NewAmount(7)
-	t.wantRefusal("the new fee", t.rotate(m, twoGroups()...), "")
+	t.wantRejection("the new fee", t.rotate(m, twoGroups()...), "")
 	w.MinReceived = chain.NewAmount(43)
 	t.must(user, w)
 	w.MinReceived = chain.NewAmount(44)
@@ -145,7 +145,7 @@ func TestResolveRejections(t *testing.T) {
 	b.attest(deposit(1, user.pub, ethsig.Address{}, 100))
 	b.must(user, withdrawal("eth", ethsig.Address{8}, "ETH", 23))
 	drop := ResolveMessage{Bridge: "eth", From: 1}
-	b.wantRefusal("a user", b.try(user, drop), "not a bridge signer")
+	b.wantRejection("a user", b.try(user, drop), "not a bridge signer")
 	burn := func(x Burn) ResolveMessage { return ResolveMessage{Bridge: "eth", From: 1, Burn: []Burn{x}} }
 	amount := chain.NewAmount(90)
 	for want, m := range map[string]ResolveMessage{
@@ -161,10 +161,10 @@ func TestResolveRejections(t *testing.T) {
 		for _, by := range allGroups() {
 			refused += b.try(by, m)
 		}
-		b.wantRefusal("a bad vote", refused, want)
+		b.wantRejection("a bad vote", refused, want)
 	}
 	b.must(newEVMWallet(10), drop)
-	b.wantRefusal("the same vote", b.try(newEVMWallet(10), drop), "nothing new")
+	b.wantRejection("the same vote", b.try(newEVMWallet(10), drop), "nothing new")
 	if got := b.bridge(); got.Resolutions != 0 || got.Events != 1 {
 		t.Errorf("%+v", got)
 	}

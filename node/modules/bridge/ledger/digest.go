@@ -96,7 +96,7 @@ func (s *State) PaymentCall(b *Bridge, w *Withdrawal, processor PaymentSigner) (
 	if left > 0 {
 		return nil, false
 	}
-	own := processor.Sign(s.WithdrawalDigest(b, w))
-	copy(signatures, own[:])
+	local := processor.Sign(s.WithdrawalDigest(b, w))
+	copy(signatures, local[:])
 	return &SignedPaymentCall{Withdrawal: *w, Signatures: signatures}, true
 }

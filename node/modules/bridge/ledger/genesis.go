@@ -137,7 +137,7 @@ func validateBridges(g *chain.Genesis, bridges []Config, report func(format stri
 		switch {
 		case !validBridgeName.MatchString(b.Name):
 			bad("name: %s must be 1 to 16 characters from a-z 0-9 -, starting with a letter",
-				codec.Quoted([]byte(b.Name)))
+				codec.Quote([]byte(b.Name)))
 		case findBridge(bridges[:i], b.Name) != nil:
 			bad("name: %s appears twice", b.Name)
 		}
@@ -160,7 +160,7 @@ func validateBridges(g *chain.Genesis, bridges []Config, report func(format stri
 		}) {
 			bad("contract: %s appears twice, and each of its deposits would be credited twice", b.Contract)
 		}
-		if !block.SafeKey(b.FeeAccount) {
+		if !block.IsSafeKey(b.FeeAccount) {
 			bad("fee_account: is %s", chain.ErrUnsafeKey)
 		}
 		if n := len(b.Assets); n == 0 || n > maxBridgeAssets {
@@ -170,7 +170,7 @@ func validateBridges(g *chain.Genesis, bridges []Config, report func(format stri
 			switch {
 			case !codec.ValidName(a.Asset):
 				bad("assets[%d].asset: %s must be 1 to %d characters from A-Z a-z 0-9 . _ : / -", j,
-					codec.Quoted([]byte(a.Asset)), codec.MaxNameBytes)
+					codec.Quote([]byte(a.Asset)), codec.MaxNameBytes)
 			case taken[a.Asset] != "":
 				bad("assets[%d].asset: %s %s", j, a.Asset, taken[a.Asset])
 			}

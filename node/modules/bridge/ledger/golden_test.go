@@ -49,7 +49,7 @@ func (r *transcript) events(events ...Event) {
 }
 
 func (r *transcript) install(m *RotateMessage) {
-	r.wantRefusal("a change", r.rotate(m, twoGroups()...), "")
+	r.wantRejection("a change", r.rotate(m, twoGroups()...), "")
 	r.types[rotateType] = true
 	r.note("rotate in block %d %s %s", r.s.Height(), r.s.BlockHash(), r.eventTypes())
 }

@@ -215,8 +215,8 @@ func (t *bridgeTest) rotate(m *RotateMessage, by ...evmWallet) string {
 	return t.execute(t.byProcessor(signed(m, by...)))
 }
 
-// wantRefusal fails the test unless the rejection got contains want. If want is empty, there must be no rejection.
-func (t *bridgeTest) wantRefusal(name, got, want string) {
+// wantRejection fails the test unless the rejection got contains want. If want is empty, there must be no rejection.
+func (t *bridgeTest) wantRejection(name, got, want string) {
 	t.Helper()
 	if !strings.Contains(got, want) || (got == "") != (want == "") {
 		t.Errorf("%s: %q, want %q", name, got, want)

@@ -380,8 +380,8 @@ func TestRotate(t *testing.T) {
 	newListeners, newApprovers := signerSet(1, listeners[0], newEVMWallet(40)),
 		signerSet(2, approvers[0], newEVMWallet(50))
 	m := b.rotation(2, newEVMWallet(60), newListeners, newApprovers)
-	b.wantRefusal("one group", b.rotate(m, listeners[0], approvers[0], approvers[1]), "fewer than two groups")
-	b.wantRefusal("two groups", b.rotate(m, twoGroups()...), "")
+	b.wantRejection("one group", b.rotate(m, listeners[0], approvers[0], approvers[1]), "fewer than two groups")
+	b.wantRejection("two groups", b.rotate(m, twoGroups()...), "")
 	if got := b.eventTypes(); b.bridge().KeysVersion != 2 || got != "bridge.rotated mint bridge.deposit " {
 		t.Fatalf("%+v, events %q", b.bridge(), got) // one vote is a quorum of the new listeners
 	}
@@ -407,7 +407,7 @@ func TestRotate(t *testing.T) {
 	}); got != "sender is not a listener of this bridge" {
 		t.Error(got)
 	}
-	b.wantRefusal("keys that have left", b.rotate(b.change(3), twoGroups()...), "fewer than two groups")
+	b.wantRejection("keys that have left", b.rotate(b.change(3), twoGroups()...), "fewer than two groups")
 }
 
 // The state entries stay within the size limit even if the signer sets have the maximum size and every vote is

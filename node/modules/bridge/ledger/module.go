@@ -29,10 +29,10 @@ func (Module) Wallets() bool { return true }
 func (Module) Messages() []chain.ModuleMessageType {
 	return []chain.ModuleMessageType{
 		{Name: withdrawType, Decode: decodeWithdraw},
-		{Name: attestType, OfRole: true, Decode: decodeAttest},
-		{Name: approveType, OfRole: true, Decode: decodeApprove},
-		{Name: rotateType, OfRole: true, Decode: decodeRotate},
-		{Name: resolveType, OfRole: true, Decode: decodeResolve},
+		{Name: attestType, Privileged: true, Decode: decodeAttest},
+		{Name: approveType, Privileged: true, Decode: decodeApprove},
+		{Name: rotateType, Privileged: true, Decode: decodeRotate},
+		{Name: resolveType, Privileged: true, Decode: decodeResolve},
 	}
 }
 

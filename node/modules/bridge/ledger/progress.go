@@ -46,20 +46,20 @@ type Funds struct {
 
 // shortfall returns how much more the contract owes than it holds. supply is the total of all accounts.
 func (f *Funds) shortfall(supply chain.Amount) chain.Amount {
-	return minus(plus(supply, f.Open), f.Held)
+	return saturatingSub(saturatingAdd(supply, f.Open), f.Held)
 }
 
-// plus returns a + b, saturating at the maximum amount. Only a forged state can overflow, because each credit is below
-// 2^[maxCreditBits].
-func plus(a, b chain.Amount) chain.Amount {
+// saturatingAdd returns a + b, saturating at the maximum amount. Only a forged state can overflow, because each credit
+// is below 2^[maxCreditBits].
+func saturatingAdd(a, b chain.Amount) chain.Amount {
 	if sum, ok := a.Add(b); ok {
 		return sum
 	}
 	return chain.AmountFromBytes32([32]byte(bytes.Repeat([]byte{0xff}, 32)))
 }
 
-// minus returns a - b, or zero if b is greater than a.
-func minus(a, b chain.Amount) chain.Amount {
+// saturatingSub returns a - b, or zero if b is greater than a.
+func saturatingSub(a, b chain.Amount) chain.Amount {
 	if rest, ok := a.Sub(b); ok {
 		return rest
 	}
@@ -81,7 +81,7 @@ func newProgress(assets int) *Progress {
 
 func (p *Progress) encode() []byte {
 	buf := slices.Concat([]byte{bridgeLayout}, p.History[:], p.Sets[:], p.Unconfirmed[:])
-	for _, n := range p.numbers() {
+	for _, n := range p.intFields() {
 		buf = binary.BigEndian.AppendUint64(buf, *n)
 	}
 	for _, f := range p.Funds {
@@ -90,8 +90,8 @@ func (p *Progress) encode() []byte {
 	return buf
 }
 
-// numbers returns pointers to the integer fields, in the order in which they are encoded.
-func (p *Progress) numbers() []*uint64 {
+// intFields returns pointers to the integer fields, in the order in which they are encoded.
+func (p *Progress) intFields() []*uint64 {
 	return []*uint64{
 		&p.Events, &p.At, &p.Version, &p.KeysVersion, &p.NextWithdrawal, &p.Resolutions, &p.UnconfirmedVersion,
 	}
@@ -102,7 +102,7 @@ func DecodeProgress(value []byte) (*Progress, error) {
 	r := stateReader{data: value}
 	layout := r.take(1)[0]
 	p := &Progress{History: [32]byte(r.take(32)), Sets: [32]byte(r.take(32)), Unconfirmed: [32]byte(r.take(32))}
-	for _, n := range p.numbers() {
+	for _, n := range p.intFields() {
 		*n = r.u64()
 	}
 	for len(r.data) > 0 {

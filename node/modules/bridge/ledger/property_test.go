@@ -215,11 +215,11 @@ func (w *bridgeModel) send(by evmWallet, what string, valid bool, accepted func(
 	} else if valid {
 		accepted()
 	}
-	return w.judge(before)
+	return w.checkOutcome(before)
 }
 
-// judge applies the events with IDs greater than before to the model, and compares the chain with the model.
-func (w *bridgeModel) judge(before uint64) error {
+// checkOutcome applies the events with IDs greater than before to the model, and compares the chain with the model.
+func (w *bridgeModel) checkOutcome(before uint64) error {
 	for id := before + 1; id <= w.bridge().Events; id++ {
 		if err := w.executed(id); err != nil {
 			return err
@@ -398,7 +398,7 @@ func (w *bridgeModel) tellChain() error {
 		return fmt.Errorf("B17: the chain refuses the contract's keys: %s", refused)
 	}
 	w.installed = nil
-	return w.judge(before)
+	return w.checkOutcome(before)
 }
 
 // compare checks the state against the model and the contract.

@@ -14,27 +14,27 @@ const (
 	bridgeOutvoted = "/outvoted/"
 )
 
-// WithdrawalEnd is the result of a closed withdrawal.
-type WithdrawalEnd struct {
+// WithdrawalResult is the result of a closed withdrawal.
+type WithdrawalResult struct {
 	// Paid is false if the amount was returned to the sender's account.
 	Paid bool
 	// At is the external block in which the contract completed the withdrawal.
 	At uint64
 }
 
-// recordEnd stores the result of the withdrawal that the event end closes.
-func (ex *execution) recordEnd(b *Config, end *Event, paid bool) error {
+// recordResult stores the result of the withdrawal that the event end closes.
+func (ex *execution) recordResult(b *Config, end *Event, paid bool) error {
 	value := binary.BigEndian.AppendUint64([]byte{bridgeLayout, boolByte(paid)}, end.At)
 	return ex.Set(bridgeItemKey(b.Name, bridgeEnds, end.Withdrawal), value)
 }
 
-// WithdrawalEnd returns the result of a withdrawal, or nil if none is recorded.
-func (s *State) WithdrawalEnd(bridge string, id uint64) (*WithdrawalEnd, error) {
-	value, err := fixedEntry(s.Map().Get, bridgeItemKey(bridge, bridgeEnds, id), 1+8)
+// WithdrawalResult returns the result of a withdrawal, or nil if none is recorded.
+func (s *State) WithdrawalResult(bridge string, id uint64) (*WithdrawalResult, error) {
+	value, err := readFixedEntry(s.Map().Get, bridgeItemKey(bridge, bridgeEnds, id), 1+8)
 	if value == nil {
 		return nil, err
 	}
-	return &WithdrawalEnd{Paid: value[0] == 1, At: binary.BigEndian.Uint64(value[1:])}, nil
+	return &WithdrawalResult{Paid: value[0] == 1, At: binary.BigEndian.Uint64(value[1:])}, nil
 }
 
 func outvotedKey(bridge string, listener ethsig.Address) []byte {
@@ -42,7 +42,7 @@ func outvotedKey(bridge string, listener ethsig.Address) []byte {
 }
 
 // recordOutvoted records every listener that voted for a different version of the event than the winning one,
-// variants[elected] (PROTOCOL B3).
+// variants[hasListenerQuorum] (PROTOCOL B3).
 func (ex *execution) recordOutvoted(b *Config, variants []eventVariant, elected int) error {
 	value := binary.BigEndian.AppendUint64([]byte{bridgeLayout}, variants[elected].event.ID)
 	for i := range variants {
@@ -62,7 +62,7 @@ func (ex *execution) recordOutvoted(b *Config, variants []eventVariant, elected 
 // none.
 func (s *State) Outvoted(bridge string, listener chain.PublicKey) (uint64, error) {
 	address, _ := listener.EVMAddress()
-	value, err := fixedEntry(s.Map().Get, outvotedKey(bridge, address), 8)
+	value, err := readFixedEntry(s.Map().Get, outvotedKey(bridge, address), 8)
 	if value == nil {
 		return 0, err
 	}
@@ -73,16 +73,16 @@ func (s *State) Outvoted(bridge string, listener chain.PublicKey) (uint64, error
 // that is higher.
 func (s *State) Attested(b *Bridge, listener chain.PublicKey) (uint64, error) {
 	votes, err := s.Votes(b.Name, listener)
-	newest := b.Events
+	latest := b.Events
 	for id := range votes {
-		newest = max(newest, id)
+		latest = max(latest, id)
 	}
-	return newest, err
+	return latest, err
 }
 
-// fixedEntry reads a state value that consists of a layout version byte followed by size bytes, and returns those
+// readFixedEntry reads a state value that consists of a layout version byte followed by size bytes, and returns those
 // bytes. It returns nil if the key is absent.
-func fixedEntry(get func(key []byte) ([]byte, bool, error), key []byte, size int) ([]byte, error) {
+func readFixedEntry(get func(key []byte) ([]byte, bool, error), key []byte, size int) ([]byte, error) {
 	value, ok, err := get(key)
 	if err == nil && ok && (len(value) != 1+size || value[0] != bridgeLayout) {
 		err = chain.ErrBadState

@@ -81,7 +81,7 @@ func (m *ResolveMessage) Execute(h chain.Host) error {
 	if m.Resolutions != p.Resolutions {
 		return fmt.Errorf("the chain has executed %d resolutions, not %d", p.Resolutions, m.Resolutions)
 	}
-	newest := p.Events
+	latest := p.Events
 	if m.From > 0 { // p is not stored unless all groups agree
 		if err := ex.dropEvents(m, p); err != nil {
 			return err
@@ -91,12 +91,12 @@ func (m *ResolveMessage) Execute(h chain.Host) error {
 	if err != nil {
 		return err
 	}
-	agree := now.agreeing(voters)
+	agree := now.countQuorums(voters)
 	if agree < 3 {
 		return nil
 	}
 	ex.Emit(EventResolved, resolvedFields{m.Bridge, m.From})
-	for event := p.Events + 1; event <= newest; event++ {
+	for event := p.Events + 1; event <= latest; event++ {
 		if err := ex.reopen(b, p, event); err != nil {
 			return err
 		}
@@ -152,9 +152,9 @@ func (ex *execution) dropEvents(m *ResolveMessage, p *Progress) error {
 	return nil
 }
 
-// keepEnded saves a paid or returned withdrawal under the id of the event that closed it, so that [execution.reopen]
+// saveClosed saves a paid or returned withdrawal under the id of the event that closed it, so that [execution.reopen]
 // can restore it if a resolution drops the event.
-func (ex *execution) keepEnded(b *Config, e *Event, w Withdrawal) error {
+func (ex *execution) saveClosed(b *Config, e *Event, w Withdrawal) error {
 	w.Approvals = nil
 	w.Fee = chain.Amount{} // a reopened withdrawal must not pay out its fee again
 	value := append(binary.BigEndian.AppendUint64(nil, w.ID), w.encode()...)
@@ -177,7 +177,7 @@ func (ex *execution) reopen(b *Config, p *Progress, event uint64) error {
 		return ex.Fail(fmt.Errorf("%w: withdrawal of event %d", chain.ErrBadState, event))
 	}
 	funds := p.funds(b, w.Token)
-	funds.Open = plus(funds.Open, w.Amount)
+	funds.Open = saturatingAdd(funds.Open, w.Amount)
 	funds.Returned = 0 // a genuine return will be attested and counted again
 	ex.Emit(EventReopened, w.eventFields(b))
 	return errors.Join(ex.Set(key, nil), ex.Set(bridgeItemKey(b.Name, bridgeEnds, id), nil), ex.setWithdrawal(b, w))
@@ -217,7 +217,7 @@ func (ex *execution) voteToResolve(m *ResolveMessage, now *params) (voters []eth
 func (ex *execution) burn(b *Config, p *Progress, x Burn) error {
 	asset := b.asset(x.Asset)
 	if asset == nil {
-		return fmt.Errorf("asset %s does not belong to this bridge", codec.Quoted([]byte(x.Asset)))
+		return fmt.Errorf("asset %s does not belong to this bridge", codec.Quote([]byte(x.Asset)))
 	}
 	supply, _, err := ex.Supply(x.Asset)
 	if err != nil {
@@ -242,9 +242,9 @@ func (ex *execution) burn(b *Config, p *Progress, x Burn) error {
 	}
 	// The withdrawal stays open even if its amount drops to zero. A payment signed earlier may still exist, so only
 	// the contract can retire the id.
-	w.Amount = minus(w.Amount, x.Amount)
+	w.Amount = saturatingSub(w.Amount, x.Amount)
 	w.Approvals = nil
-	funds.Open = minus(funds.Open, x.Amount)
+	funds.Open = saturatingSub(funds.Open, x.Amount)
 	ex.Emit(EventReduced, w.eventFields(b))
 	return ex.setWithdrawal(b, w)
 }

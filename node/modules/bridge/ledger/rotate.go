@@ -83,7 +83,7 @@ func (m *RotateMessage) Check(before []Config) error {
 		return fmt.Errorf("want one call per bridge, but got %d for %d", len(m.Calls), len(m.Bridges))
 	}
 	for i := range before {
-		if i >= len(m.Bridges) || !m.Bridges[i].continues(&before[i]) {
+		if i >= len(m.Bridges) || !m.Bridges[i].isSuccessorOf(&before[i]) {
 			return fmt.Errorf("bridge %s must keep its position, contract, fee account and existing assets",
 				before[i].Name)
 		}
@@ -101,9 +101,9 @@ func (m *RotateMessage) Check(before []Config) error {
 	return nil
 }
 
-// continues reports whether b is a valid successor of old. It must keep the name, contract, fee account and assets
+// isSuccessorOf reports whether b is a valid successor of old. It must keep the name, contract, fee account and assets
 // that the existing state refers to.
-func (b *Config) continues(old *Config) bool {
+func (b *Config) isSuccessorOf(old *Config) bool {
 	sameContract := b.Name == old.Name && b.ChainID == old.ChainID && b.Contract == old.Contract && b.Start == old.Start
 	sameAsset := func(x, y Asset) bool { return x.Asset == y.Asset && x.Token == y.Token }
 	kept := b.Assets[:min(len(b.Assets), len(old.Assets))]
@@ -172,7 +172,7 @@ func (ex *execution) rotateBridge(m *RotateMessage, i int, old *params) error {
 			return fmt.Errorf("the chain is already at key version %d", p.KeysVersion)
 		}
 	}
-	if old.agreeing(ex.signers(m.Digest(old.chainID, i), call.Signatures)) < 2 {
+	if old.countQuorums(ex.signers(m.Digest(old.chainID, i), call.Signatures)) < 2 {
 		return errors.New("fewer than two groups have signed the key rotation")
 	}
 	for _, a := range b.Assets[len(p.Funds):] {
@@ -225,8 +225,8 @@ func (p *params) groups() [3]*chain.SignerSet {
 	}
 }
 
-// agreeing returns the number of groups that have a quorum among voters, which must not contain duplicates.
-func (p *params) agreeing(voters []ethsig.Address) (groups int) {
+// countQuorums returns the number of groups that have a quorum among voters, which must not contain duplicates.
+func (p *params) countQuorums(voters []ethsig.Address) (groups int) {
 	for _, set := range p.groups() {
 		if hasQuorum(set, voters) {
 			groups++

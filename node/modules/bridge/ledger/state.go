@@ -187,11 +187,11 @@ func (b *Config) decodeWithdrawal(id uint64, data []byte) (*Withdrawal, bool) {
 		ID: id, Account: chain.PublicKey(r.take(32)), To: ethsig.Address(r.take(20)), Tx: block.Hash(r.take(32)),
 		Height: block.Height(r.u64()),
 	}
-	name, rest, ok := codec.TakeShort(r.data, codec.MaxNameBytes)
+	name, rest, ok := codec.CutShortBytes(r.data, codec.MaxNameBytes)
 	if !ok {
 		return nil, false
 	}
-	number, rest, ok := codec.TakeShort(rest, chain.AmountBytes)
+	number, rest, ok := codec.CutShortBytes(rest, chain.AmountBytes)
 	asset := b.asset(string(name))
 	if !ok || asset == nil || len(rest)%approvalBytes != chain.AmountBytes {
 		return nil, false
@@ -256,15 +256,15 @@ func (s *State) bridgeConfig(name string) (*Config, error) {
 	if b := findBridge(s.params.bridges, name); b != nil {
 		return b, nil
 	}
-	return nil, fmt.Errorf("%w: %s", ErrNoBridge, codec.Quoted([]byte(name)))
+	return nil, fmt.Errorf("%w: %s", ErrNoBridge, codec.Quote([]byte(name)))
 }
 
 // Sets returns the chain's current keys and settings for bridge b, in the form that its contract stores.
 func (s *State) Sets(b *Bridge) Sets { return s.params.sets(&b.Config) }
 
-// bridgeItems calls fn, in id order, for each state entry of the given kind whose id is greater than after. It stops
+// forEachItem calls fn, in id order, for each state entry of the given kind whose id is greater than after. It stops
 // when fn returns more == false, and fails with [chain.ErrBadState] if fn returns ok == false.
-func (s *State) bridgeItems(name, kind string, after uint64, fn func(id uint64, value []byte) (more, ok bool)) error {
+func (s *State) forEachItem(name, kind string, after uint64, fn func(id uint64, value []byte) (more, ok bool)) error {
 	if after+1 == 0 {
 		return nil
 	}
@@ -294,7 +294,7 @@ func (s *State) Withdrawals(bridge string, after uint64, limit int) ([]Withdrawa
 		return nil, err
 	}
 	var list []Withdrawal
-	err = s.bridgeItems(bridge, bridgeWithdrawals, after, func(id uint64, value []byte) (more, ok bool) {
+	err = s.forEachItem(bridge, bridgeWithdrawals, after, func(id uint64, value []byte) (more, ok bool) {
 		w, ok := b.decodeWithdrawal(id, value)
 		if ok {
 			list = append(list, *w)
@@ -342,7 +342,7 @@ func (s *State) Votes(bridge string, listener chain.PublicKey) (map[uint64]Event
 	}
 	votes := map[uint64]Event{}
 	a, _ := listener.EVMAddress()
-	err := s.bridgeItems(bridge, bridgeEvents, 0, func(id uint64, value []byte) (more, ok bool) {
+	err := s.forEachItem(bridge, bridgeEvents, 0, func(id uint64, value []byte) (more, ok bool) {
 		variants, ok := decodeVariants(id, value)
 		for i := range variants {
 			if slices.Contains(variants[i].voters, a) {

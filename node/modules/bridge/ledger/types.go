@@ -248,9 +248,9 @@ type Withdrawal struct {
 	Approvals []Approval
 }
 
-// Orders reports whether e, an event with the withdrawal's id, is the payment that w ordered: the token, receiver and
-// amount must match. It returns false if w is nil.
-func (w *Withdrawal) Orders(e *Event) bool {
+// MatchesPayment reports whether e, an event with the withdrawal's id, is the payment that w ordered: the token,
+// receiver and amount must match. It returns false if w is nil.
+func (w *Withdrawal) MatchesPayment(e *Event) bool {
 	return w != nil && w.Token == e.Token && w.To == e.To && w.Amount == e.Amount
 }
 

@@ -46,11 +46,11 @@ func Withdraw(
 	ctx *chain.Context, from chain.PublicKey, bridge string, to ethsig.Address, asset string, amount chain.Amount,
 ) (uint64, error) {
 	m := WithdrawMessage{Bridge: bridge, To: to, Asset: asset, Amount: amount}
-	answer, err := ctx.Call(section, withdrawRequest{from, m})
+	resp, err := ctx.Call(section, withdrawRequest{from, m})
 	if errors.Is(err, chain.ErrNoModule) {
-		return 0, noBridge(bridge)
+		return 0, unknownBridgeError(bridge)
 	}
-	id, _ := answer.(uint64)
+	id, _ := resp.(uint64)
 	return id, err
 }
 
@@ -70,12 +70,12 @@ func (m *WithdrawMessage) Execute(h chain.Host) error {
 func (ex *execution) withdraw(from chain.PublicKey, m WithdrawMessage) (uint64, error) {
 	b := findBridge(ex.parent().bridges, m.Bridge)
 	if b == nil {
-		return 0, noBridge(m.Bridge)
+		return 0, unknownBridgeError(m.Bridge)
 	}
 	asset := b.asset(m.Asset)
 	switch {
 	case asset == nil:
-		return 0, fmt.Errorf("asset %s does not belong to this bridge", codec.Quoted([]byte(m.Asset)))
+		return 0, fmt.Errorf("asset %s does not belong to this bridge", codec.Quote([]byte(m.Asset)))
 	case m.Amount.Cmp(asset.MinWithdraw) < 0:
 		return 0, fmt.Errorf("amount %s is below min_withdraw (%s)", m.Amount, asset.MinWithdraw)
 	case m.To.IsZero() || m.To == b.Contract:
@@ -88,7 +88,7 @@ func (ex *execution) withdraw(from chain.PublicKey, m WithdrawMessage) (uint64, 
 	if err != nil {
 		return 0, err
 	}
-	if err := ex.skipUsedNumbers(b, p); err != nil {
+	if err := ex.skipUsedIDs(b, p); err != nil {
 		return 0, err
 	}
 	room, err := ex.CanReceive(b.FeeAccount, m.Asset, asset.Fee)
@@ -113,12 +113,12 @@ func (ex *execution) withdraw(from chain.PublicKey, m WithdrawMessage) (uint64, 
 	if ex.Tx() != nil {
 		w.Tx = ex.Tx().Hash()
 	}
-	if err := ex.RoomForMovement(); err != nil {
+	if err := ex.CheckMovementLimit(); err != nil {
 		return 0, err
 	}
 	p.NextWithdrawal++
 	funds := p.funds(b, w.Token)
-	funds.Open = plus(funds.Open, w.Amount)
+	funds.Open = saturatingAdd(funds.Open, w.Amount)
 	ex.Emit(EventWithdrawal, w.eventFields(b))
 	return w.ID, errors.Join(
 		ex.Transfer(chain.EventFee, from, b.FeeAccount, m.Asset, fee),
@@ -128,8 +128,8 @@ func (ex *execution) withdraw(from chain.PublicKey, m WithdrawMessage) (uint64, 
 	)
 }
 
-// skipUsedNumbers advances p.NextWithdrawal past any ids that the contract has already used (PROTOCOL B22).
-func (ex *execution) skipUsedNumbers(b *Config, p *Progress) error {
+// skipUsedIDs advances p.NextWithdrawal past any ids that the contract has already used (PROTOCOL B22).
+func (ex *execution) skipUsedIDs(b *Config, p *Progress) error {
 	for {
 		_, used, err := ex.Get(bridgeItemKey(b.Name, bridgeUsed, p.NextWithdrawal))
 		if err != nil || !used {
@@ -144,7 +144,9 @@ func (w *Withdrawal) eventFields(b *Config) BridgeEventFields {
 	return BridgeEventFields{Bridge: b.Name, ID: w.ID, Account: w.Account, Asset: w.Asset, Amount: w.Amount, To: &w.To}
 }
 
-func noBridge(name string) error { return fmt.Errorf("unknown bridge %s", codec.Quoted([]byte(name))) }
+func unknownBridgeError(name string) error {
+	return fmt.Errorf("unknown bridge %s", codec.Quote([]byte(name)))
+}
 
 // bridge returns the current parameters and the configuration of the named bridge.
 func (ex *execution) bridge(name string) (*params, *Config, error) {
@@ -154,7 +156,7 @@ func (ex *execution) bridge(name string) (*params, *Config, error) {
 	}
 	b := findBridge(now.bridges, name)
 	if b == nil {
-		return nil, nil, noBridge(name)
+		return nil, nil, unknownBridgeError(name)
 	}
 	return now, b, nil
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 )
 
-var errNotOffered = errors.New("the peer does not support this request")
+var errUnsupported = errors.New("the peer does not support this request")
 
 // backend stubs out the methods of server.Backend that require blocks, which the peer systems do not have.
 type backend struct {
@@ -104,7 +104,7 @@ func (b backend) Leaders() api.Leaders { return api.Leaders{Node: b.id} }
 
 // UpgradeStatus implements server.Backend.
 func (b backend) UpgradeStatus(context.Context) (api.Upgrade, error) {
-	return api.Upgrade{}, errNotOffered
+	return api.Upgrade{}, errUnsupported
 }
 
 // Gatherer implements server.Backend.

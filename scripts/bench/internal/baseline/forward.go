@@ -119,12 +119,12 @@ func (f *forwarder) forward(ctx context.Context, data []byte) ([]byte, error) {
 	out := f.out
 	f.last++
 	id := f.last
-	answer := make(chan []byte, 1)
-	f.waiting[id] = answer
+	response := make(chan []byte, 1)
+	f.waiting[id] = response
 	f.mu.Unlock()
 	out.send(id, data)
 	select {
-	case a, ok := <-answer:
+	case a, ok := <-response:
 		if !ok {
 			return nil, errConnectionLost
 		}
@@ -142,19 +142,19 @@ func (f *forwarder) read(s *stream, conn net.Conn) {
 			break
 		}
 		f.mu.Lock()
-		answer := f.waiting[id]
+		response := f.waiting[id]
 		delete(f.waiting, id)
 		f.mu.Unlock()
-		if answer != nil {
-			answer <- body
+		if response != nil {
+			response <- body
 		}
 	}
 	_ = conn.Close()
 	close(s.done)
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for _, answer := range f.waiting {
-		close(answer)
+	for _, response := range f.waiting {
+		close(response)
 	}
 	f.out = nil
 	f.waiting = nil

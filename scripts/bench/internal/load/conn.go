@@ -99,12 +99,12 @@ func (c *conn) do(req []byte) (status int, body []byte, err error) {
 }
 
 // listStatus returns the status of the first error in the response to a batch, or 200 if there is no error.
-func listStatus(answer []byte) (int, error) {
-	if !bytes.Contains(answer, []byte(`"error"`)) {
+func listStatus(response []byte) (int, error) {
+	if !bytes.Contains(response, []byte(`"error"`)) {
 		return 200, nil
 	}
 	var list []api.ErrorBody
-	if err := json.Unmarshal(answer, &list); err != nil {
+	if err := json.Unmarshal(response, &list); err != nil {
 		return 0, err
 	}
 	for _, element := range list {
@@ -112,5 +112,5 @@ func listStatus(answer []byte) (int, error) {
 			return element.Error.Status, nil
 		}
 	}
-	return 0, fmt.Errorf("an error without a status: %s", answer)
+	return 0, fmt.Errorf("an error without a status: %s", response)
 }

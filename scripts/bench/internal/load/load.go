@@ -60,9 +60,9 @@ func ParseShape(text string) (Shape, error) {
 }
 
 func (s Shape) check() error {
-	if s.Clients < 1 || s.List < 1 || s.List > api.MaxList || s.Clients > Accounts/s.List {
+	if s.Clients < 1 || s.List < 1 || s.List > api.MaxBatchSize || s.Clients > Accounts/s.List {
 		return fmt.Errorf("%d clients with batches of %d: want batches of 1 to %d, and 1 to %d transactions in total",
-			s.Clients, s.List, api.MaxList, Accounts)
+			s.Clients, s.List, api.MaxBatchSize, Accounts)
 	}
 	if s.Transfers < 1 || s.Transfers > chain.MaxMessages {
 		return fmt.Errorf("%d transfers in a transaction: want 1 to %d", s.Transfers, chain.MaxMessages)
@@ -143,7 +143,7 @@ func Serve(ctx context.Context, in io.Reader, out io.Writer) error {
 		g.keys = append(g.keys, Key(i))
 	}
 	lines := json.NewDecoder(bufio.NewReader(in))
-	answers := json.NewEncoder(out)
+	responses := json.NewEncoder(out)
 	for {
 		var w Window
 		if err := lines.Decode(&w); errors.Is(err, io.EOF) {
@@ -155,7 +155,7 @@ func Serve(ctx context.Context, in io.Reader, out io.Writer) error {
 		if err != nil {
 			return err
 		}
-		if err := answers.Encode(r); err != nil {
+		if err := responses.Encode(r); err != nil {
 			return fmt.Errorf("write result: %w", err)
 		}
 	}
@@ -329,12 +329,12 @@ func (c *client) loop(ctx context.Context, stop *atomic.Bool) {
 			c.signedLate++
 			body = c.request(0)
 		}
-		begun := time.Now()
-		if c.err = c.submit(ctx, node, body, begun); c.err != nil {
+		startedAt := time.Now()
+		if c.err = c.submit(ctx, node, body, startedAt); c.err != nil {
 			return
 		}
 		now := time.Now()
-		c.samples = append(c.samples, txSample{at: now, took: now.Sub(begun), node: node})
+		c.samples = append(c.samples, txSample{at: now, took: now.Sub(startedAt), node: node})
 		for i := range c.nonces {
 			c.nonces[i]++
 		}
@@ -345,19 +345,19 @@ func (c *client) loop(ctx context.Context, stop *atomic.Bool) {
 const submitTimeout = 40 * time.Second
 
 // submit sends one request, and retries until it is final. Each retry goes to the next node.
-func (c *client) submit(ctx context.Context, node int, body []byte, begun time.Time) error {
+func (c *client) submit(ctx context.Context, node int, body []byte, startedAt time.Time) error {
 	for {
-		status, answer, err := c.send(node, body)
+		status, response, err := c.send(node, body)
 		if err == nil && status == 200 && c.w.List > 1 {
-			status, err = listStatus(answer)
+			status, err = listStatus(response)
 		}
 		switch {
 		case err == nil && status == 200:
 			return nil
 		case err == nil && status != 429 && status < 500:
-			return fmt.Errorf("status %d: %s", status, answer)
-		case time.Since(begun) > submitTimeout:
-			return fmt.Errorf("no final response: status %d: %s (%w)", status, answer, err)
+			return fmt.Errorf("status %d: %s", status, response)
+		case time.Since(startedAt) > submitTimeout:
+			return fmt.Errorf("no final response: status %d: %s (%w)", status, response, err)
 		}
 		c.retries++
 		node = (node + 1) % len(c.w.Addrs)
@@ -378,10 +378,10 @@ func (c *client) send(node int, body []byte) (int, []byte, error) {
 		}
 		c.conns[node] = k
 	}
-	status, answer, err := k.do(body)
+	status, response, err := k.do(body)
 	if err != nil {
 		k.close()
 		c.conns[node] = nil
 	}
-	return status, answer, err
+	return status, response, err
 }

@@ -97,12 +97,12 @@ func (f *Fsyncs) serve(listener uintptr) {
 // caller will retry it.
 func (f *Fsyncs) resume(listener uintptr, id uint64) {
 	f.count.Add(1)
-	answer := struct { // struct seccomp_notif_resp
+	response := struct { // struct seccomp_notif_resp
 		id, value    uint64
 		errno, flags uint32
 	}{id: id, flags: unix.SECCOMP_USER_NOTIF_FLAG_CONTINUE}
 	_, _, errno := unix.Syscall(unix.SYS_IOCTL, listener, unix.SECCOMP_IOCTL_NOTIF_SEND,
-		uintptr(unsafe.Pointer(&answer)))
+		uintptr(unsafe.Pointer(&response)))
 	if errno != 0 {
 		f.count.Add(-1)
 	}

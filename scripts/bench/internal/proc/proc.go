@@ -82,8 +82,8 @@ func seconds(ru syscall.Rusage) float64 {
 	return time.Duration(ru.Utime.Nano() + ru.Stime.Nano()).Seconds()
 }
 
-// Use is the CPU use between two samples, in cores.
-type Use struct {
+// Usage is the CPU use between two samples, in cores.
+type Usage struct {
 	Seconds float64
 	Self    float64
 	PIDs    []float64
@@ -93,9 +93,9 @@ type Use struct {
 }
 
 // Since returns the use between before and s.
-func (s Sample) Since(before Sample) Use {
+func (s Sample) Since(before Sample) Usage {
 	d := s.At.Sub(before.At).Seconds()
-	u := Use{Seconds: d, Self: (s.self - before.self) / d}
+	u := Usage{Seconds: d, Self: (s.self - before.self) / d}
 	rest := (s.busy-before.busy)/d - u.Self
 	for i := range s.pids {
 		c := (s.pids[i] - before.pids[i]) / d

@@ -52,9 +52,9 @@ func (n *Node) KillSupervisor() (worker int) {
 		return 0
 	}
 	p := n.Process()
-	p.Expect()
+	p.ExpectExit()
 	_ = syscall.Kill(p.PID(), syscall.SIGKILL)
-	<-p.Ended()
+	<-p.Exited()
 	return worker
 }
 

@@ -34,8 +34,8 @@ const (
 
 	endMark      = "end"
 	pollInterval = 20 * time.Millisecond
-	// patience is how long a healthy cluster may take to respond.
-	patience = 2 * time.Minute
+	// clientTimeout is how long a healthy cluster may take to respond.
+	clientTimeout = 2 * time.Minute
 )
 
 // Config describes a run.
@@ -80,12 +80,12 @@ func Run(ctx context.Context, cfg Config, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	finishing, cancel := context.WithTimeout(ctx, patience)
+	finishing, cancel := context.WithTimeout(ctx, clientTimeout)
 	defer cancel()
 	traffic.Finish(finishing)
 	problems := traffic.Violations()
 	if finishing.Err() != nil {
-		problems = append(problems, fmt.Sprintf("a client was still waiting %v after the last fault", patience))
+		problems = append(problems, fmt.Sprintf("a client was still waiting %v after the last fault", clientTimeout))
 	}
 	stopLoading()
 
@@ -107,7 +107,7 @@ func (c Config) client(urls ...string) (*client.Client, error) {
 // fund gives the accounts their balances, and returns the chain ID. It first contacts each node, because clients would
 // silently avoid a node with a wrong address or certificate.
 func (c Config) fund(ctx context.Context, to []load.Account) (chainID string, err error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, clientTimeout)
 	defer cancel()
 	cluster, err := c.client(c.URLs...)
 	if err != nil {
@@ -134,7 +134,7 @@ func (c Config) fund(ctx context.Context, to []load.Account) (chainID string, er
 // followMarks creates the marks file once every client has paid, and returns its faults when it says "end".
 func (c Config) followMarks(ctx context.Context, traffic *load.Load) ([]fault, error) {
 	for flowing := false; !flowing; _, flowing = traffic.LongestWait(traffic.StartedAt) {
-		if !wait.Sleep(ctx, pollInterval) || time.Since(traffic.StartedAt) > patience {
+		if !wait.Sleep(ctx, pollInterval) || time.Since(traffic.StartedAt) > clientTimeout {
 			return nil, errors.Join(fmt.Errorf("payments did not start: %q", traffic.Violations()), ctx.Err())
 		}
 	}

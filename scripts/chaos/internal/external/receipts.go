@@ -34,7 +34,7 @@ func (c Config) checkNode(ctx context.Context, url string, paid []load.Op) error
 	}
 	var wrong []string
 	for _, op := range paid {
-		request, cancel := context.WithTimeout(ctx, patience)
+		request, cancel := context.WithTimeout(ctx, clientTimeout)
 		got, err := node.Receipt(request, op.Hash)
 		cancel()
 		switch {

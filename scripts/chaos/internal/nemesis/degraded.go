@@ -13,9 +13,9 @@ import (
 	"github.com/baton-ha/baton/node/chaos/internal/fabric"
 )
 
-// noticeLimit is how long the cluster status may take to report a slow or corrupt node. It is three times the promised
-// time, because other processes may be keeping the machine busy.
-const noticeLimit = 45 * time.Second
+// detectionTimeout is how long the cluster status may take to report a slow or corrupt node. It is three times the
+// promised time, because other processes may be keeping the machine busy.
+const detectionTimeout = 45 * time.Second
 
 // degradedKinds returns the faults that degrade a node without stopping it. The kinds that check the cluster status
 // last until the status reports the node, which is slow. They are therefore left out of short runs, and out of soak
@@ -38,7 +38,7 @@ func degradedKinds() []Kind {
 		},
 		{
 			Name: "starved-leader", Class: Process, MinNodes: 3, Exclusive: true, needs: noneSpared,
-			Text: "the leader runs for only 5 ms in each 100 ms; status must report it", inject: starve,
+			Text: "the leader runs for only 5 ms in each 100 ms; status must report it", inject: throttleLeader,
 		},
 	}
 }
@@ -62,8 +62,8 @@ func slowLeaderLinks(rule fabric.Rule) injector {
 	}
 }
 
-// starve repeatedly pauses and resumes the leader, like a CPU quota.
-func starve(ctx context.Context, w *World, rng *rand.Rand) (*Active, error) {
+// throttleLeader repeatedly pauses and resumes the leader, like a CPU quota.
+func throttleLeader(ctx context.Context, w *World, rng *rand.Rand) (*Active, error) {
 	w.awaitFast(ctx)
 	i, err := w.reserveVictim(ctx, rng, true)
 	if err != nil {
@@ -100,31 +100,31 @@ func (w *World) hasProblem(ctx context.Context, i int, reason api.Reason) (c api
 // awaitFast waits until no node is still reported as slow because of an earlier fault.
 func (w *World) awaitFast(ctx context.Context) {
 	for _, i := range w.nodes() {
-		_ = w.until(ctx, noticeLimit, func() bool { _, slow := w.hasProblem(ctx, i, api.ReasonSlow); return !slow })
+		_ = w.waitUntil(ctx, detectionTimeout, func() bool { _, slow := w.hasProblem(ctx, i, api.ReasonSlow); return !slow })
 	}
 }
 
 // expectProblem waits until the cluster status reports the given problem for node i, or the node exits.
 func (w *World) expectProblem(ctx context.Context, i int, reason api.Reason) {
-	n, began := w.Cluster.Nodes[i], time.Now()
+	n, startedAt := w.Cluster.Nodes[i], time.Now()
 	var c api.Cluster
-	err := w.until(ctx, noticeLimit, func() (named bool) {
+	err := w.waitUntil(ctx, detectionTimeout, func() (named bool) {
 		c, named = w.hasProblem(ctx, i, reason)
 		return named || !n.Running()
 	})
 	if err != nil && ctx.Err() == nil {
-		w.reportViolation("status did not report %s as %s within %v: %+v", n.ID, reason, noticeLimit, c.Verdict)
+		w.reportViolation("status did not report %s as %s within %v: %+v", n.ID, reason, detectionTimeout, c.Verdict)
 	} else if err == nil && n.Running() {
 		w.Log("          status reports %s as %s after %.1f s; the leader is %s", n.ID, reason,
-			time.Since(began).Seconds(), c.Leader)
+			time.Since(startedAt).Seconds(), c.Leader)
 	}
 }
 
-// expectDamage reads blocks from node i for a few seconds. If the node detects corruption, the cluster status must
+// expectCorruption reads blocks from node i for a few seconds. If the node detects corruption, the cluster status must
 // report it.
-func (w *World) expectDamage(ctx context.Context, i int) {
+func (w *World) expectCorruption(ctx context.Context, i int) {
 	n := w.Cluster.Nodes[i]
-	_ = w.until(ctx, noticeLimit, func() bool { return !n.Running() || w.Watcher.Status(i).Up })
+	_ = w.waitUntil(ctx, detectionTimeout, func() bool { return !n.Running() || w.Watcher.Status(i).Up })
 	reading, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	for h := w.Watcher.Status(i).Height; h > 0 && reading.Err() == nil; h -= min(h, 4) { // neighbours share sectors

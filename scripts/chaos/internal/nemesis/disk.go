@@ -71,7 +71,7 @@ func (w *World) awaitDiskExit(ctx context.Context, n *cluster.Node) {
 	wait(ctx, 500*time.Millisecond) // writes that started before may still fail
 	log, _ := os.ReadFile(n.Log)
 	if bytes.LastIndex(log, []byte("store: write failed")) > bytes.LastIndex(log, []byte("node started")) {
-		_ = w.until(ctx, 30*time.Second, func() bool { return !n.Running() }) // a later exit counts as unexpected
+		_ = w.waitUntil(ctx, 30*time.Second, func() bool { return !n.Running() }) // a later exit counts as unexpected
 	}
 	n.AllowExit(false)
 }
@@ -86,7 +86,7 @@ func (w *World) waitForHistory(ctx context.Context, victim int) error {
 	if w.Spared != nil {
 		return nil // the spared node never loses its disk
 	}
-	err := w.until(ctx, historyTimeout, func() bool {
+	err := w.waitUntil(ctx, historyTimeout, func() bool {
 		whole := 0
 		for i := range w.Cluster.Nodes {
 			if i != victim && w.Watcher.Status(i).Base <= 1 {
@@ -154,7 +154,7 @@ func flipBits(table bool) injector {
 		return &Active{Targets: []string{n.ID}, Detail: where, Heal: func(ctx context.Context) error {
 			defer w.release(i)
 			if table {
-				w.expectDamage(ctx, i)
+				w.expectCorruption(ctx, i)
 			}
 			end := "the node kept running"
 			if !n.Running() {
@@ -179,5 +179,5 @@ func (w *World) writeTable(ctx context.Context, i int) error {
 	if err := w.start(i); err != nil {
 		return err
 	}
-	return w.until(ctx, noticeLimit, func() bool { _, err := n.Get(ctx, "/v1/status"); return err == nil })
+	return w.waitUntil(ctx, detectionTimeout, func() bool { _, err := n.Get(ctx, "/v1/status"); return err == nil })
 }

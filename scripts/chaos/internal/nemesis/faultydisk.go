@@ -54,7 +54,7 @@ func diskFault(leader, mustExit bool, fault string) injector {
 		heal := func(ctx context.Context) error {
 			defer w.release(i)
 			if mustExit {
-				if err := w.until(ctx, exitTimeout, func() bool { return !n.Running() }); err != nil {
+				if err := w.waitUntil(ctx, exitTimeout, func() bool { return !n.Running() }); err != nil {
 					w.reportViolation("R24: %s had the disk fault %q for %v and did not exit", n.ID, fault, exitTimeout)
 				}
 			}

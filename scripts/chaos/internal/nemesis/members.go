@@ -87,7 +87,7 @@ func (w *World) admin(ctx context.Context, node int, args ...string) error {
 // retry runs an admin command on the leader until it succeeds. Other faults can make the first attempts fail.
 func (w *World) retry(ctx context.Context, command func(leader int) error) error {
 	last := errors.New("the cluster has no leader")
-	err := w.until(ctx, operatorTimeout, func() bool {
+	err := w.waitUntil(ctx, operatorTimeout, func() bool {
 		n := w.Watcher.Leader()
 		if n == nil {
 			return false

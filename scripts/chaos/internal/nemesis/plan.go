@@ -241,35 +241,35 @@ func (w *World) voters() int {
 func (w *World) WaitHealthy(ctx context.Context, limit time.Duration) error {
 	// Ignore statuses from before this call. They may come from a process that has since been killed and restarted with
 	// an empty disk.
-	began := time.Now()
+	startedAt := time.Now()
 	acks := w.Load.Acks()
 	w.mu.Lock()
 	wanted := w.version
 	w.mu.Unlock()
-	why := ""
-	err := w.until(ctx, limit, func() bool {
+	reason := ""
+	err := w.waitUntil(ctx, limit, func() bool {
 		if err := w.start(w.nodes()...); err != nil {
-			why = err.Error()
+			reason = err.Error()
 			return false
 		}
 		if w.Load.Acks() < acks+3 {
-			why = "no payment is acknowledged"
+			reason = "no payment is acknowledged"
 			return false
 		}
 		top := w.Watcher.Height()
 		last := w.Watcher.Last()
 		for i, s := range last {
 			if voters := w.voters(); voters != len(last) {
-				why = fmt.Sprintf("%d of %d nodes are voters", voters, len(last))
+				reason = fmt.Sprintf("%d of %d nodes are voters", voters, len(last))
 				return false
 			}
 			if v := w.Watcher.Status(i).ChainVersion; wanted != "" && v != wanted {
-				why = fmt.Sprintf("%s: the chain runs version %s, and %s is proposed", w.name(i), v, wanted)
+				reason = fmt.Sprintf("%s: the chain runs version %s, and %s is proposed", w.name(i), v, wanted)
 				return false
 			}
-			fresh := s.At.After(began) && time.Since(s.At) <= time.Second
+			fresh := s.At.After(startedAt) && time.Since(s.At) <= time.Second
 			if !s.Up || !fresh || s.Leader == "" || s.Height+100 < top {
-				why = fmt.Sprintf("%s: up: %v, leader: %q, height: %d of %d", w.name(i), s.Up, s.Leader, s.Height,
+				reason = fmt.Sprintf("%s: up: %v, leader: %q, height: %d of %d", w.name(i), s.Up, s.Leader, s.Height,
 					top)
 				return false
 			}
@@ -277,7 +277,7 @@ func (w *World) WaitHealthy(ctx context.Context, limit time.Duration) error {
 		return true
 	})
 	if err != nil {
-		return fmt.Errorf("the cluster did not recover within %v after all faults were healed: %s", limit, why)
+		return fmt.Errorf("the cluster did not recover within %v after all faults were healed: %s", limit, reason)
 	}
 	return nil
 }

@@ -240,7 +240,7 @@ const leaderTimeout = 5 * time.Second
 // leader waits for a leader that is not a victim.
 func (w *World) leader(ctx context.Context) (int, error) {
 	found := -1
-	err := w.until(ctx, leaderTimeout, func() bool {
+	err := w.waitUntil(ctx, leaderTimeout, func() bool {
 		n := w.Watcher.Leader()
 		if n == nil {
 			return false
@@ -279,8 +279,8 @@ func (w *World) follower(ctx context.Context, rng *rand.Rand) (int, error) {
 	return fit[rng.IntN(len(fit))], nil
 }
 
-// until waits until ok returns true. It returns an error if that takes longer than limit.
-func (w *World) until(ctx context.Context, limit time.Duration, ok func() bool) error {
+// waitUntil waits until ok returns true. It returns an error if that takes longer than limit.
+func (w *World) waitUntil(ctx context.Context, limit time.Duration, ok func() bool) error {
 	return w.Watcher.Await(ctx, limit, "the cluster", ok)
 }
 

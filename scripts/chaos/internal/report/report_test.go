@@ -43,7 +43,7 @@ func failed() *Result {
 		{Name: "kill-leader", Class: nemesis.Process},
 		{Name: "blackout", Class: nemesis.Network},
 	})
-	r.Judge()
+	r.Evaluate()
 	return &Result{Clusters: []*Run{r}}
 }
 
@@ -96,7 +96,7 @@ func TestSummary(t *testing.T) {
 
 func TestAProblemIsAFailure(t *testing.T) {
 	r := &Run{Problems: []string{"the leader never changed"}}
-	if r.Judge(); r.OK {
+	if r.Evaluate(); r.OK {
 		t.Error("a run with a problem passed")
 	}
 }

@@ -165,8 +165,8 @@ func summarize(k nemesis.Kind, faults []nemesis.Injected) KindSummary {
 	return s
 }
 
-// Judge sets OK. It is true if there are no problems and no check failed.
-func (r *Run) Judge() {
+// Evaluate sets OK. It is true if there are no problems and no check failed.
+func (r *Run) Evaluate() {
 	r.OK = len(r.Problems) == 0
 	for _, v := range r.Verdicts {
 		r.OK = r.OK && v.Result != checker.Fail

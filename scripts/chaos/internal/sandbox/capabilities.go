@@ -9,10 +9,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// withholdCapabilities ensures that the programs that the calling thread starts have no capabilities and cannot gain
+// dropCapabilities ensures that the programs that the calling thread starts have no capabilities and cannot gain
 // any, as with CapabilityBoundingSet= and NoNewPrivileges=yes in baton.service. A program that root starts receives
 // the capabilities in the thread's bounding and inheritable sets, so both are emptied.
-func withholdCapabilities() error {
+func dropCapabilities() error {
 	for c := uintptr(0); ; c++ {
 		err := unix.Prctl(unix.PR_CAPBSET_DROP, c, 0, 0, 0)
 		if errors.Is(err, unix.EINVAL) {

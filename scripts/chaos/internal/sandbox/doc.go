@@ -15,7 +15,7 @@
 // Network namespaces and capabilities are per thread, so each host has a dedicated thread that starts all of the host's
 // processes. These processes run as root, but without capabilities, so root must be able to reach their files through
 // ordinary file permissions. They are killed when the thread exits (PDEATHSIG). This program's own sockets live in the
-// sandbox's initial network namespace, which is that of [OwnHost].
+// sandbox's initial network namespace, which is that of [LocalHost].
 //
 // # Limits
 //

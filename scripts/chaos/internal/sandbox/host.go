@@ -32,8 +32,8 @@ type Host struct {
 // NewHost creates a host with an address in a /24 network. The caller must forward its device's packets.
 func NewHost(addr netip.Addr) (*Host, error) { return newHost(addr, unix.CLONE_NEWNET) }
 
-// OwnHost is like NewHost, but uses the sandbox's initial network namespace, as this program's own sockets do.
-func OwnHost(addr netip.Addr) (*Host, error) { return newHost(addr, 0) }
+// LocalHost is like NewHost, but uses the sandbox's initial network namespace, as this program's own sockets do.
+func LocalHost(addr netip.Addr) (*Host, error) { return newHost(addr, 0) }
 
 func newHost(addr netip.Addr, unshare int) (*Host, error) {
 	h := &Host{Addr: addr, work: make(chan func())}
@@ -46,7 +46,7 @@ func newHost(addr netip.Addr, unshare int) (*Host, error) {
 		}
 		var err error
 		if h.device, err = newDevice(addr); err == nil {
-			err = errors.Join(bringUp("lo"), withholdCapabilities())
+			err = errors.Join(bringUp("lo"), dropCapabilities())
 		}
 		created <- err
 		if err != nil {

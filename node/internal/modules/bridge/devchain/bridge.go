@@ -44,7 +44,7 @@ type signed struct {
 func deploy(address ethsig.Address, data []byte) (*bridge, func() ethwire.Log, error) {
 	encoded, ok := contract.DecodeDeploy(data)
 	if !ok {
-		return nil, nil, errRefused
+		return nil, nil, errReverted
 	}
 	a := args{Words: contract.Words{Data: encoded}}
 	b := &bridge{
@@ -59,7 +59,7 @@ func deploy(address ethsig.Address, data []byte) (*bridge, func() ethwire.Log, e
 	return b, apply, err
 }
 
-func (b *bridge) call(l *accounting, sender ethsig.Address, value chain.Amount, data []byte) (func(), error) {
+func (b *bridge) call(l *worldState, sender ethsig.Address, value chain.Amount, data []byte) (func(), error) {
 	a := decodeCall(data)
 	var apply func() ethwire.Log
 	var err error
@@ -67,7 +67,7 @@ func (b *bridge) call(l *accounting, sender ethsig.Address, value chain.Amount, 
 	case a.is("deposit(bytes32,address,uint256)"):
 		apply, err = b.deposit(l, sender, value, chain.PublicKey(a.Word(0)), a.Address(1), a.Amount(2))
 	case !value.IsZero():
-		return nil, errRefused
+		return nil, errReverted
 	case a.is("withdraw(uint64,address,address,uint256,bytes)"):
 		apply, err = b.withdraw(l, sender,
 			&ledger.Withdrawal{ID: a.Uint(0), Token: a.Address(1), To: a.Address(2), Amount: a.Amount(3)}, a.bytes(4))
@@ -76,10 +76,10 @@ func (b *bridge) call(l *accounting, sender ethsig.Address, value chain.Amount, 
 	case a.is("guard(uint8,bytes)") && a.Uint(0) < 256:
 		apply, err = b.guard(l.now, ledger.EmergencyAction(a.Uint(0)), a.bytes(1))
 	default:
-		return nil, errRefused
+		return nil, errReverted
 	}
 	if a.Failed {
-		return nil, errRefused
+		return nil, errReverted
 	}
 	if err != nil {
 		return nil, err
@@ -87,7 +87,7 @@ func (b *bridge) call(l *accounting, sender ethsig.Address, value chain.Amount, 
 	return func() { l.logs = append(l.logs, apply()) }, nil
 }
 
-func (b *bridge) deposit(l *accounting, sender ethsig.Address, value chain.Amount, account chain.PublicKey,
+func (b *bridge) deposit(l *worldState, sender ethsig.Address, value chain.Amount, account chain.PublicKey,
 	asset ethsig.Address, amount chain.Amount,
 ) (func() ethwire.Log, error) {
 	expected := amount
@@ -98,25 +98,25 @@ func (b *bridge) deposit(l *accounting, sender ethsig.Address, value chain.Amoun
 	rest, isAllowed := allowed.Sub(amount)
 	switch {
 	case l.now < b.pausedUntil:
-		return nil, refusal("Paused")
+		return nil, revertError("Paused")
 	case b.sets.Closed:
-		return nil, refusal("Closed")
+		return nil, revertError("Closed")
 	case account == (chain.PublicKey{}):
-		return nil, refusal("BadAccount")
+		return nil, revertError("BadAccount")
 	case b.roles[asset] != token:
-		return nil, refusal("BadToken")
+		return nil, revertError("BadToken")
 	case value != expected:
-		return nil, refusal("BadAmount")
+		return nil, revertError("BadAmount")
 	case !asset.IsZero() && (asset != Token || !isAllowed):
-		return nil, refusal("BadToken")
+		return nil, revertError("BadToken")
 	}
 	from := holding{asset, sender}
 	left, ok := l.balances[from].Sub(amount)
 	if !ok {
-		return nil, refusal("BadToken")
+		return nil, revertError("BadToken")
 	}
 	if amount.IsZero() {
-		return nil, refusal("BadAmount")
+		return nil, revertError("BadAmount")
 	}
 	return func() ethwire.Log {
 		to := holding{asset, b.address}
@@ -129,23 +129,23 @@ func (b *bridge) deposit(l *accounting, sender ethsig.Address, value chain.Amoun
 	}, nil
 }
 
-func (b *bridge) withdraw(l *accounting, sender ethsig.Address, w *ledger.Withdrawal,
+func (b *bridge) withdraw(l *worldState, sender ethsig.Address, w *ledger.Withdrawal,
 	signatures []byte,
 ) (func() ethwire.Log, error) {
 	if b.paid[w.ID] {
-		return nil, refusal("AlreadyDone")
+		return nil, revertError("AlreadyDone")
 	}
 	if l.now < b.pausedUntil {
-		return nil, refusal("Paused")
+		return nil, revertError("Paused")
 	}
 	digest := b.domain().Withdraw(w.ID, w.Token, w.To, w.Amount)
 	by, ok := b.signers(digest, signatures)
 	if !ok || len(by) != 1+b.sets.ApproverQuorum || by[0] != b.sets.Processor || !ascending(by[1:]) {
-		return nil, refusal("BadSignatures")
+		return nil, revertError("BadSignatures")
 	}
 	for _, a := range by[1:] {
 		if b.roles[a] != approver {
-			return nil, refusal("BadSignatures")
+			return nil, revertError("BadSignatures")
 		}
 	}
 	waited, held := b.waits[digest]
@@ -160,7 +160,7 @@ func (b *bridge) withdraw(l *accounting, sender ethsig.Address, w *ledger.Withdr
 			return held.Log(b.address)
 		}, nil
 	case held && !stopped && l.now < waited.until:
-		return nil, refusal("TooEarly")
+		return nil, revertError("TooEarly")
 	}
 	pay, err := l.transfer(w.Token, b.address, w.To, w.Amount)
 	paid := !stopped && err == nil && w.To != b.address &&
@@ -183,20 +183,20 @@ func (b *bridge) withdraw(l *accounting, sender ethsig.Address, w *ledger.Withdr
 	}, nil
 }
 
-func (b *bridge) configure(l *accounting, next ledger.Sets, signatures []byte,
+func (b *bridge) configure(l *worldState, next ledger.Sets, signatures []byte,
 	failed bool,
 ) (func() ethwire.Log, error) {
 	if failed {
-		return nil, errRefused
+		return nil, errReverted
 	}
 	hash := next.Hash()
 	digest := b.domain().Configure(b.version+1, hash)
 	groups := len(b.groups(digest, signatures))
 	if groups < 2 {
-		return nil, refusal("BadSignatures")
+		return nil, revertError("BadSignatures")
 	}
 	if groups < allGroups && (l.now < b.pausedUntil || b.unanimous) {
-		return nil, refusal("NeedsAllGroups")
+		return nil, revertError("NeedsAllGroups")
 	}
 	if hash != b.setsHash {
 		if announce, err := b.announce(l, digest, hash, groups == allGroups); announce != nil || err != nil {
@@ -210,7 +210,7 @@ func (b *bridge) configureTo(s ledger.Sets, failed bool) (func() ethwire.Log, er
 	if failed || s.Processor.IsZero() || s.PayGas == 0 || s.ListenerQuorum == 0 ||
 		s.ListenerQuorum > len(s.Listeners) ||
 		s.ApproverQuorum == 0 || s.ApproverQuorum > len(s.Approvers) || len(s.Limits) != len(s.Tokens) {
-		return nil, refusal("BadSets")
+		return nil, revertError("BadSets")
 	}
 	roles := make(map[ethsig.Address]role)
 	for _, group := range []struct {
@@ -219,7 +219,7 @@ func (b *bridge) configureTo(s ledger.Sets, failed bool) (func() ethwire.Log, er
 	}{{listener, s.Listeners}, {approver, s.Approvers}, {token, s.Tokens}} {
 		for _, a := range group.members {
 			if (a.IsZero() && group.role != token) || a == s.Processor || roles[a] != 0 {
-				return nil, refusal("BadSets")
+				return nil, revertError("BadSets")
 			}
 			roles[a] = group.role
 		}
@@ -300,5 +300,5 @@ func (b *bridge) view(now uint64, data []byte) ([]byte, error) {
 		}
 		return bits.FillBytes(make([]byte, 32)), nil
 	}
-	return nil, errRefused
+	return nil, errReverted
 }

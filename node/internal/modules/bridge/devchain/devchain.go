@@ -68,11 +68,11 @@ type Chain struct {
 	times      []blockTime   // the blocks at which the timestamp advanced
 	ahead      time.Duration // offset from the system clock, see Skip
 	blocks     []block       // non-empty blocks only
-	accounting *accounting
+	accounting *worldState
 	pool       []*signedTx // in the order of arrival
 	// past caches the state after the first pastBlocks entries of blocks, or is nil. Listeners query the same final
 	// state repeatedly, and computing it requires a replay.
-	past       *accounting
+	past       *worldState
 	pastBlocks int
 }
 
@@ -186,8 +186,8 @@ func (c *Chain) Reorg(depth uint64, forget bool) {
 	c.accounting.now = c.now
 }
 
-func replay(blocks []block) *accounting {
-	l := newLedger()
+func replay(blocks []block) *worldState {
+	l := newWorldState()
 	for _, b := range blocks {
 		l.now = b.time
 		for _, t := range b.txs {
@@ -208,7 +208,7 @@ func (c *Chain) timeOf(number uint64) uint64 {
 }
 
 // after returns the state after a block.
-func (c *Chain) after(number uint64) *accounting {
+func (c *Chain) after(number uint64) *worldState {
 	at := slices.IndexFunc(c.blocks, func(b block) bool { return b.number > number })
 	if at < 0 {
 		return c.accounting

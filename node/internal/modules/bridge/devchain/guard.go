@@ -55,7 +55,7 @@ func (b *bridge) spend(now uint64, token ethsig.Address, amount chain.Amount) (q
 
 // announce starts or checks the delay for new sets, like _hasWaited in Bridge.sol. It returns nil, nil if the delay is
 // over and the sets can be installed.
-func (b *bridge) announce(l *accounting, digest, hash [32]byte, byAll bool) (func() ethwire.Log, error) {
+func (b *bridge) announce(l *worldState, digest, hash [32]byte, byAll bool) (func() ethwire.Log, error) {
 	waited, announced := b.waits[digest]
 	switch {
 	case b.sets.Delay == 0:
@@ -67,12 +67,12 @@ func (b *bridge) announce(l *accounting, digest, hash [32]byte, byAll bool) (fun
 			return order.Log(b.address)
 		}, nil
 	case l.now < waited.until:
-		return nil, refusal("TooEarly")
+		return nil, revertError("TooEarly")
 	}
 	return nil, nil
 }
 
-func (b *bridge) beginWait(l *accounting, digest [32]byte, round uint64) (until uint64) {
+func (b *bridge) beginWait(l *worldState, digest [32]byte, round uint64) (until uint64) {
 	if b.heldUntil == 0 && b.keysAt == 0 {
 		b.waitingSince = l.number
 	}
@@ -114,11 +114,11 @@ func (b *bridge) guard(now uint64, action ledger.EmergencyAction, signatures []b
 	}
 	groups := b.groups(b.domain().Guard(action, *round), signatures)
 	if action < ledger.EmergencyPause || action > ledger.EmergencyStop || len(groups) == 0 {
-		return nil, refusal("BadSignatures")
+		return nil, revertError("BadSignatures")
 	}
 	turn := slices.IndexFunc(groups, func(g int) bool { return now >= b.nextPause[g] })
 	if action == ledger.EmergencyPause && turn < 0 && len(groups) < allGroups {
-		return nil, refusal("TooEarly")
+		return nil, revertError("TooEarly")
 	}
 	return func() ethwire.Log {
 		switch action {

@@ -10,19 +10,19 @@ import (
 	"github.com/baton-ha/baton/node/internal/modules/bridge/evm/ethwire"
 )
 
-// errRefused is returned when a contract call reverts without a reason.
-var errRefused = errors.New("execution reverted")
+// errReverted is returned when a contract call reverts without a reason.
+var errReverted = errors.New("execution reverted")
 
 // errInsufficient is returned when the sender cannot cover a transaction's value. The message matches go-ethereum's.
 var errInsufficient = errors.New("insufficient funds for gas * price + value")
 
-// refusal is a revert of the bridge contract, identified by the name of its custom error, such as "Paused".
-type refusal string
+// revertError is a revert of the bridge contract, identified by the name of its custom error, such as "Paused".
+type revertError string
 
-func (r refusal) Error() string { return "execution reverted: " + string(r) }
+func (r revertError) Error() string { return "execution reverted: " + string(r) }
 
-// accounting is the state after a block.
-type accounting struct {
+// worldState is the state after a block.
+type worldState struct {
 	now      uint64 // time of the block, in Unix seconds
 	number   uint64 // number of the latest non-empty block
 	nonces   map[ethsig.Address]uint64
@@ -46,8 +46,8 @@ type receipt struct {
 	Logs            []ethwire.Log    `json:"logs"`
 }
 
-func newLedger() *accounting {
-	l := &accounting{
+func newWorldState() *worldState {
+	l := &worldState{
 		nonces:   make(map[ethsig.Address]uint64),
 		balances: make(map[holding]chain.Amount),
 		allowed:  make(map[allowance]chain.Amount),
@@ -62,7 +62,7 @@ func newLedger() *accounting {
 }
 
 // execute applies a transaction and records its receipt. A transaction that reverts only consumes its nonce.
-func (l *accounting) execute(t *signedTx, number uint64) {
+func (l *worldState) execute(t *signedTx, number uint64) {
 	r := receipt{TransactionHash: t.hash, BlockNumber: ethwire.Quantity(number), Logs: []ethwire.Log{}}
 	l.number = number
 	nonce := l.nonces[t.sender]
@@ -81,11 +81,11 @@ func (l *accounting) execute(t *signedTx, number uint64) {
 
 // call validates a transaction without changing the state, and returns a function that applies it. That function
 // returns the address of the new contract for a deployment, and nil otherwise.
-func (l *accounting) call(sender ethsig.Address, nonce uint64, to *ethsig.Address, wei *big.Int,
+func (l *worldState) call(sender ethsig.Address, nonce uint64, to *ethsig.Address, wei *big.Int,
 	data []byte,
 ) (func() *ethsig.Address, error) {
 	if wei.BitLen() > 256 {
-		return nil, errRefused
+		return nil, errReverted
 	}
 	value := amountOf(wei)
 	if _, ok := l.balances[holding{owner: sender}].Sub(value); !ok {
@@ -95,7 +95,7 @@ func (l *accounting) call(sender ethsig.Address, nonce uint64, to *ethsig.Addres
 		address := ethwire.ContractAddress(sender, nonce)
 		b, apply, err := deploy(address, data)
 		if err != nil || !value.IsZero() {
-			return nil, errors.Join(err, errRefused)
+			return nil, errors.Join(err, errReverted)
 		}
 		return func() *ethsig.Address {
 			l.bridges[address] = b
@@ -110,7 +110,7 @@ func (l *accounting) call(sender ethsig.Address, nonce uint64, to *ethsig.Addres
 		apply, err = b.call(l, sender, value, data)
 	case *to == Token:
 		if !value.IsZero() {
-			return nil, errRefused
+			return nil, errReverted
 		}
 		apply, err = l.callToken(sender, data)
 	default:
@@ -123,10 +123,10 @@ func (l *accounting) call(sender ethsig.Address, nonce uint64, to *ethsig.Addres
 }
 
 // transfer validates a transfer of Ether or of the token, and returns a function that applies it.
-func (l *accounting) transfer(token, from, to ethsig.Address, amount chain.Amount) (func(), error) {
+func (l *worldState) transfer(token, from, to ethsig.Address, amount chain.Amount) (func(), error) {
 	rest, ok := l.balances[holding{token, from}].Sub(amount)
 	if !ok || (token.IsZero() && (to == Refuser || to == Token || l.bridges[to] != nil)) {
-		return nil, errRefused
+		return nil, errReverted
 	}
 	return func() {
 		l.balances[holding{token, from}] = rest
@@ -137,11 +137,11 @@ func (l *accounting) transfer(token, from, to ethsig.Address, amount chain.Amoun
 
 // callToken validates a call to the ERC-20 token's approve or transfer function, and returns a function that applies
 // it.
-func (l *accounting) callToken(sender ethsig.Address, data []byte) (func(), error) {
+func (l *worldState) callToken(sender ethsig.Address, data []byte) (func(), error) {
 	a := decodeCall(data)
 	other, amount := a.Address(0), a.Amount(1)
 	if a.Failed {
-		return nil, errRefused
+		return nil, errReverted
 	}
 	switch {
 	case a.is("approve(address,uint256)"):
@@ -149,16 +149,16 @@ func (l *accounting) callToken(sender ethsig.Address, data []byte) (func(), erro
 	case a.is("transfer(address,uint256)"):
 		return l.transfer(Token, sender, other, amount)
 	}
-	return nil, errRefused
+	return nil, errReverted
 }
 
 // view executes a read-only contract call.
-func (l *accounting) view(now uint64, to ethsig.Address, data []byte) ([]byte, error) {
+func (l *worldState) view(now uint64, to ethsig.Address, data []byte) ([]byte, error) {
 	if b := l.bridges[to]; b != nil {
 		return b.view(now, data)
 	}
 	if a := decodeCall(data); to == Token && a.is("balanceOf(address)") && !a.Failed {
 		return contract.Amount(l.balances[holding{Token, a.Address(0)}]), nil
 	}
-	return nil, errRefused
+	return nil, errReverted
 }

@@ -83,27 +83,27 @@ func (c *Chain) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	var q request
-	answer := map[string]any{"jsonrpc": "2.0"}
+	resp := map[string]any{"jsonrpc": "2.0"}
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxRequest))
 	if err == nil {
 		err = json.Unmarshal(body, &q)
 	}
 	var result any
 	if err == nil {
-		answer["id"] = q.ID
+		resp["id"] = q.ID
 		result, err = c.serve(&q)
 	}
 	if err == nil {
-		answer["result"] = result
+		resp["result"] = result
 	} else {
 		problem := map[string]any{"code": -32000, "message": err.Error()}
-		if reason, ok := errors.AsType[refusal](err); ok {
-			problem["code"], problem["data"] = 3, ethwire.Data(contract.Refusal(string(reason)))
+		if reason, ok := errors.AsType[revertError](err); ok {
+			problem["code"], problem["data"] = 3, ethwire.Data(contract.EncodeRevert(string(reason)))
 		}
-		answer["error"] = problem
+		resp["error"] = problem
 	}
 	w.Header().Set("Content-Type", "application/json")
-	_ = json.NewEncoder(w).Encode(answer) // fails only if the client has disconnected
+	_ = json.NewEncoder(w).Encode(resp) // fails only if the client has disconnected
 }
 
 func (c *Chain) serve(q *request) (any, error) {
@@ -164,7 +164,7 @@ func (c *Chain) serve(q *request) (any, error) {
 		}
 		number, err := c.numberOf(q, 1)
 		if err != nil || call.To == nil {
-			return nil, errors.Join(errRefused, err)
+			return nil, errors.Join(errReverted, err)
 		}
 		returned, err := c.after(number).view(c.timeOf(number), *call.To, call.Data)
 		return ethwire.Data(returned), err

@@ -34,8 +34,9 @@ type Config struct {
 	Key *ethsig.PrivateKey
 	// MaxFeeGwei is the maximum fee per unit of gas, in gwei. Default: 200. See [AnyFee].
 	MaxFeeGwei uint64
-	// Patience is how long the client waits for a transaction to be mined before it raises the fee. Default: 1 minute.
-	Patience time.Duration
+	// ResendAfter is how long the client waits for a transaction to be mined before it raises the fee. Default: 1
+	// minute.
+	ResendAfter time.Duration
 	// Timeout limits each JSON-RPC request. Default: 10 seconds.
 	Timeout time.Duration
 	// Dial, if not nil, replaces the default dialer for provider connections. Tests use it to run in virtual time.
@@ -104,7 +105,7 @@ func New(config Config) (*Client, error) {
 		return nil, err
 	}
 	config.MaxFeeGwei = cmp.Or(config.MaxFeeGwei, 200)
-	config.Patience = cmp.Or(config.Patience, time.Minute)
+	config.ResendAfter = cmp.Or(config.ResendAfter, time.Minute)
 	config.Timeout = cmp.Or(config.Timeout, 10*time.Second)
 	c := &Client{config: config}
 	c.finality, _ = parseFinality(config.Finality)
@@ -119,19 +120,19 @@ func New(config Config) (*Client, error) {
 		return http.ErrUseLastResponse
 	}}
 	for _, u := range config.URLs {
-		c.providers = append(c.providers, &provider{url: u, http: c.http, timeout: config.Timeout, span: firstSpan})
+		c.providers = append(c.providers, &provider{url: u, http: c.http, timeout: config.Timeout, span: initialSpan})
 	}
-	c.outbox.flight, c.outbox.asking = make(map[uint64]*transaction), make(chan struct{}, 1)
+	c.outbox.inFlight, c.outbox.refreshMu = make(map[uint64]*transaction), make(chan struct{}, 1)
 	return c, nil
 }
 
 // Close closes idle connections.
 func (c *Client) Close() { c.http.CloseIdleConnections() }
 
-// try runs operation against each provider in turn until one succeeds, and makes that provider the first choice for
-// the next operation. If the contract reverts the call, try returns the [RefusedError] immediately, but starts the
-// next operation with a different provider in case this one was wrong.
-func (c *Client) try(ctx context.Context, operation func(*provider) error) error {
+// tryProviders runs operation against each provider in turn until one succeeds, and makes that provider the first
+// choice for the next operation. If the contract reverts the call, try returns the [RevertError] immediately, but
+// starts the next operation with a different provider in case this one was wrong.
+func (c *Client) tryProviders(ctx context.Context, operation func(*provider) error) error {
 	first := int(c.first.Load())
 	var problems []error
 	for i := range c.providers {
@@ -142,35 +143,35 @@ func (c *Client) try(ctx context.Context, operation func(*provider) error) error
 			err = operation(p)
 		}
 		if err == nil {
-			c.use(n)
+			c.preferProvider(n)
 			return nil
 		}
-		if _, refused := errors.AsType[*RefusedError](err); refused {
-			c.use(n + 1)
+		if _, refused := errors.AsType[*RevertError](err); refused {
+			c.preferProvider(n + 1)
 			return err
 		}
 		c.Close() // on a new connection, the provider's load balancer may pick a healthier server
 		problems = append(problems, fmt.Errorf("provider %d: %w", n+1, err))
 		// This provider may have used up the whole deadline, so start the next operation with a different one.
 		if ctx.Err() != nil {
-			c.use(n + 1)
+			c.preferProvider(n + 1)
 			break
 		}
 	}
 	return errors.Join(problems...)
 }
 
-// ask is like [Client.try], for an operation that returns a value.
-func ask[T any](ctx context.Context, c *Client, question func(*provider) (T, error)) (answer T, err error) {
-	err = c.try(ctx, func(p *provider) error {
-		answer, err = question(p)
+// query is like [Client.tryProviders], for an operation that returns a value.
+func query[T any](ctx context.Context, c *Client, question func(*provider) (T, error)) (resp T, err error) {
+	err = c.tryProviders(ctx, func(p *provider) error {
+		resp, err = question(p)
 		return err
 	})
-	return answer, err
+	return resp, err
 }
 
-// use makes provider n, modulo the number of providers, the first choice for the next operation.
-func (c *Client) use(n int) { c.first.Store(int64(n % len(c.providers))) }
+// preferProvider makes provider n, modulo the number of providers, the first choice for the next operation.
+func (c *Client) preferProvider(n int) { c.first.Store(int64(n % len(c.providers))) }
 
 type block struct {
 	Number  ethwire.Quantity `json:"number"`
@@ -182,8 +183,8 @@ func (p *provider) block(ctx context.Context, tag string) (b block, err error) {
 	return b, err
 }
 
-// final returns the number of the latest block that is final according to f.
-func (p *provider) final(ctx context.Context, f finality) (uint64, error) {
+// finalBlock returns the number of the latest block that is final according to f.
+func (p *provider) finalBlock(ctx context.Context, f finality) (uint64, error) {
 	b, err := p.block(ctx, f.tag)
 	n := uint64(b.Number)
 	return n - min(n, f.confirmations), err

@@ -36,7 +36,7 @@ func (c *Client) Deploy(ctx context.Context, sets ledger.Sets) (Deployment, erro
 // modified constructor could have granted roles to other keys.
 func (c *Client) CheckDeployment(ctx context.Context, address ethsig.Address, tx ethwire.Hash, sets ledger.Sets,
 ) (block uint64, err error) {
-	return ask(ctx, c, func(p *provider) (uint64, error) {
+	return query(ctx, c, func(p *provider) (uint64, error) {
 		var r receipt
 		var sent struct {
 			Input ethwire.Data `json:"input"`

@@ -26,8 +26,8 @@
 // until it is mined:
 //
 //   - If no provider accepted the transaction, the client resends it.
-//   - If the transaction is not mined within Patience, the client resends it with a higher fee.
-//   - If unknown transactions from an earlier run are pending, the client waits up to Patience, and then replaces
+//   - If the transaction is not mined within ResendAfter, the client resends it with a higher fee.
+//   - If unknown transactions from an earlier run are pending, the client waits up to ResendAfter, and then replaces
 //     them.
 //
 // All of this happens during method calls. The Client starts no background goroutine.

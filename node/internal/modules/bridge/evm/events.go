@@ -17,9 +17,9 @@ import (
 var ErrNoLog = errors.New("the provider did not return the expected logs")
 
 const (
-	firstSpan = 2000 // initial block range of an eth_getLogs request
-	maxSpan   = 100_000
-	maxEvents = 256 // per eth_getLogs request
+	initialSpan = 2000 // initial block range of an eth_getLogs request
+	maxSpan     = 100_000
+	maxEvents   = 256 // per eth_getLogs request
 )
 
 // History summarizes a prefix of the contract's event sequence, as recorded in the contract's state at a given block.
@@ -34,8 +34,8 @@ type History struct {
 // History returns the contract's history up to event id, as of the latest final block. If that event is not final yet,
 // the result covers fewer events. start is the block in which the contract was deployed.
 func (c *Client) History(ctx context.Context, id, start uint64) (History, error) {
-	return ask(ctx, c, func(p *provider) (History, error) {
-		final, err := p.final(ctx, c.finality)
+	return query(ctx, c, func(p *provider) (History, error) {
+		final, err := p.finalBlock(ctx, c.finality)
 		if err != nil || final < start {
 			return History{Block: final}, err
 		}
@@ -56,7 +56,7 @@ func (c *Client) history(ctx context.Context, p *provider, id, block uint64) (Hi
 // empty result is not an error. Blocks before start are not searched. Events returns [ErrNoLog] if the contract's
 // event counter includes an event whose log the provider does not return.
 func (c *Client) Events(ctx context.Context, after, start uint64, limit int) ([]ledger.Event, error) {
-	final, err := ask(ctx, c, func(p *provider) (uint64, error) { return p.final(ctx, c.finality) })
+	final, err := query(ctx, c, func(p *provider) (uint64, error) { return p.finalBlock(ctx, c.finality) })
 	if err != nil || final < start {
 		return nil, err
 	}
@@ -65,7 +65,7 @@ func (c *Client) Events(ctx context.Context, after, start uint64, limit int) ([]
 
 // EventsUntil is like [Client.Events], but reads up to block end, whether or not that block is final.
 func (c *Client) EventsUntil(ctx context.Context, after, start, end uint64, limit int) ([]ledger.Event, error) {
-	return ask(ctx, c, func(p *provider) ([]ledger.Event, error) {
+	return query(ctx, c, func(p *provider) ([]ledger.Event, error) {
 		last, err := c.history(ctx, p, after+uint64(min(limit, maxEvents)), end)
 		if err != nil || last.Events <= after {
 			return nil, err
@@ -122,17 +122,17 @@ func (p *provider) logs(ctx context.Context, address ethsig.Address, topics cont
 			err = checkLogs(logs, address, topics, end-blocks, end-1)
 		}
 		if err == nil {
-			p.learnSpan(blocks, true)
+			p.adjustSpan(blocks, true)
 			all = slices.Concat(logs, all)
 			end -= blocks
 			continue
 		}
 		// Providers have no standard error for an oversized query. Assume that any RPC error, oversized response or
 		// timeout means that the block range was too long.
-		var answer *rpcError
-		tooLong := errors.As(err, &answer) || errors.Is(err, errTooLarge)
+		var resp *rpcError
+		tooLong := errors.As(err, &resp) || errors.Is(err, errTooLarge)
 		if blocks > 1 && (tooLong || errors.Is(err, context.DeadlineExceeded)) {
-			p.learnSpan(blocks, false)
+			p.adjustSpan(blocks, false)
 		}
 		if blocks == 1 || !tooLong || ctx.Err() != nil {
 			return nil, err
@@ -141,9 +141,9 @@ func (p *provider) logs(ctx context.Context, address ethsig.Address, topics cont
 	return all, nil
 }
 
-// learnSpan adapts the block range of log requests. It halves the range after a failure, and grows it by a quarter
+// adjustSpan adapts the block range of log requests. It halves the range after a failure, and grows it by a quarter
 // after a full-length request succeeds.
-func (p *provider) learnSpan(blocks uint64, ok bool) {
+func (p *provider) adjustSpan(blocks uint64, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !ok {

@@ -173,8 +173,8 @@ func TestFaultyProviders(t *testing.T) {
 	faults := map[string]func(http.ResponseWriter, string, []byte) bool{
 		"garbage":      func(w http.ResponseWriter, _ string, _ []byte) bool { reply(w, "<html>502"); return true },
 		"empty":        func(http.ResponseWriter, string, []byte) bool { return true },
-		"null":         answer("null"),
-		"another type": answer(`{"a":[1,2]}`),
+		"null":         respond("null"),
+		"another type": respond(`{"a":[1,2]}`),
 		"huge": func(w http.ResponseWriter, _ string, _ []byte) bool {
 			_, _ = io.CopyN(w, zeros{}, 20<<20)
 			return true
@@ -183,7 +183,7 @@ func TestFaultyProviders(t *testing.T) {
 			<-t.Context().Done()
 			return true
 		},
-		"other chain": on("eth_chainId", answer(`"0x1"`)),
+		"other chain": on("eth_chainId", respond(`"0x1"`)),
 		"other answer": func(w http.ResponseWriter, _ string, _ []byte) bool {
 			reply(w, `{"id":99999,"result":"0x539"}`)
 			return true
@@ -197,8 +197,8 @@ func TestFaultyProviders(t *testing.T) {
 			reply(w, `{"error":{"code":-32005,"message":"`+strings.Repeat("x", 1000)+`"}}`)
 			return true
 		},
-		"zeros":   on("eth_call", answer(`"0x`+strings.Repeat("00", 96)+`"`)),
-		"no logs": on("eth_getLogs", answer("[]")),
+		"zeros":   on("eth_call", respond(`"0x`+strings.Repeat("00", 96)+`"`)),
+		"no logs": on("eth_getLogs", respond("[]")),
 		"one event gone": w.changeLogs(func(logs []ethwire.Log) []ethwire.Log {
 			return append(logs[:2:2], logs[3:]...)
 		}),
@@ -234,8 +234,8 @@ type zeros struct{}
 
 func (zeros) Read(p []byte) (int, error) { clear(p); return len(p), nil }
 
-// answer returns an interceptor that responds to every request with result.
-func answer(result string) func(http.ResponseWriter, string, []byte) bool {
+// respond returns an interceptor that responds to every request with result.
+func respond(result string) func(http.ResponseWriter, string, []byte) bool {
 	return func(w http.ResponseWriter, _ string, body []byte) bool {
 		var q struct{ ID json.RawMessage }
 		_ = json.Unmarshal(body, &q) // the provider has already validated it
@@ -267,7 +267,7 @@ func (w *testEnv) changeLogs(change func([]ethwire.Log) []ethwire.Log) func(http
 		if err != nil {
 			w.Error(err)
 		}
-		return answer(string(text))(out, "", body)
+		return respond(string(text))(out, "", body)
 	})
 }
 

@@ -6,8 +6,8 @@ import (
 	"github.com/baton-ha/baton/node/internal/modules/bridge/evm/ethwire"
 )
 
-// FuzzAnswer decodes arbitrary provider responses.
-func FuzzAnswer(f *testing.F) {
+// FuzzResponse decodes arbitrary provider responses.
+func FuzzResponse(f *testing.F) {
 	f.Add(
 		[]byte(
 			`{"jsonrpc":"2.0","id":1,"result":[{"address":"0x0000000000000000000000000000000000000001",` +
@@ -19,7 +19,7 @@ func FuzzAnswer(f *testing.F) {
 		var number ethwire.Quantity
 		var b block
 		for _, result := range []any{&logs, &number, &b} {
-			if err := decodeAnswer(text, 200, 1, result); err != nil && len(err.Error()) > 2*len(text)+1000 {
+			if err := decodeResponse(text, 200, 1, result); err != nil && len(err.Error()) > 2*len(text)+1000 {
 				t.Errorf("an error of %d bytes", len(err.Error()))
 			}
 		}

@@ -40,7 +40,7 @@ func (g *GuardState) Round(action ledger.EmergencyAction) uint64 {
 
 // GuardState returns the contract's guard state at the latest block, whether or not that block is final.
 func (c *Client) GuardState(ctx context.Context) (GuardState, error) {
-	return ask(ctx, c, func(p *provider) (GuardState, error) { return c.guardState(ctx, p, latest) })
+	return query(ctx, c, func(p *provider) (GuardState, error) { return c.guardState(ctx, p, latest) })
 }
 
 func (c *Client) guardState(ctx context.Context, p *provider, block any) (GuardState, error) {
@@ -52,8 +52,8 @@ func (c *Client) guardState(ctx context.Context, p *provider, block any) (GuardS
 // Waiting returns the held payments and announced key changes that are pending in the contract at the latest block,
 // final or not. It reconstructs them by replaying the logs since the last time that nothing was pending.
 func (c *Client) Waiting(ctx context.Context) (contract.Waiting, error) {
-	return ask(ctx, c, func(p *provider) (w contract.Waiting, err error) {
-		head, err := p.final(ctx, finality{tag: latest})
+	return query(ctx, c, func(p *provider) (w contract.Waiting, err error) {
+		head, err := p.finalBlock(ctx, finality{tag: latest})
 		if err != nil {
 			return w, err
 		}
@@ -88,7 +88,7 @@ type Keys struct {
 
 // Keys returns the version and hash of the contract's keys and settings at the latest block, final or not.
 func (c *Client) Keys(ctx context.Context) (Keys, error) {
-	return ask(ctx, c, func(p *provider) (Keys, error) {
+	return query(ctx, c, func(p *provider) (Keys, error) {
 		w, err := p.views(ctx, c.config.Contract, latest, "version", "sets")
 		k := Keys{Version: w.Uint(0), Hash: w.Word(1)}
 		return k, checked(w, err)
@@ -100,8 +100,8 @@ func (c *Client) Call(ctx context.Context, data []byte) (tx string, err error) {
 	return txOf(c.execute(ctx, &c.config.Contract, nil, data))
 }
 
-// Refused reports whether err is a [RefusedError] caused by the named contract error, such as "Paused".
-func Refused(err error, reason string) bool {
-	refused, ok := errors.AsType[*RefusedError](err)
+// IsRevert reports whether err is a [RevertError] caused by the named contract error, such as "Paused".
+func IsRevert(err error, reason string) bool {
+	refused, ok := errors.AsType[*RevertError](err)
 	return ok && refused.Reason == reason
 }

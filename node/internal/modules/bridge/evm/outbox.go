@@ -23,16 +23,16 @@ var (
 	// ErrNonceUsed is returned when a transaction's nonce has been mined since the client last fetched its nonces. The
 	// caller should retry.
 	ErrNonceUsed = errors.New("nonce already used by a mined transaction")
-	// ErrFee is returned when a transaction needs a higher fee than [Config.MaxFeeGwei].
-	ErrFee = errors.New("the fee on the external chain is above max_fee_gwei")
+	// ErrFeeTooHigh is returned when a transaction needs a higher fee than [Config.MaxFeeGwei].
+	ErrFeeTooHigh = errors.New("the fee on the external chain is above max_fee_gwei")
 )
 
 const (
 	gwei   = 1_000_000_000
 	maxGas = 1 << 24 // gas limit per transaction (EIP-7825)
 
-	// refreshEvery is how long the client caches nonces and fees.
-	refreshEvery = 500 * time.Millisecond
+	// refreshInterval is how long the client caches nonces and fees.
+	refreshInterval = 500 * time.Millisecond
 )
 
 var (
@@ -58,10 +58,10 @@ type transaction struct {
 // outbox tracks the transactions in flight by nonce. A nonce stays assigned to its transaction until it is mined,
 // because a gap in the nonces would block all later transactions.
 type outbox struct {
-	asking chan struct{} // semaphore held while fetching nonces and fees
+	refreshMu chan struct{} // semaphore held while fetching nonces and fees
 
 	mu        sync.Mutex
-	flight    map[uint64]*transaction
+	inFlight  map[uint64]*transaction
 	refreshed time.Time
 	surprises int       // how often a seemingly free nonce turned out to be used
 	mined     uint64    // next nonce, counting mined transactions only
@@ -81,7 +81,7 @@ func (c *Client) post(ctx context.Context, t task, to *ethsig.Address, value *bi
 	if err := c.refresh(ctx); err != nil {
 		return ethwire.Hash{}, err
 	}
-	if hash, found, err := c.tend(ctx, t); found {
+	if hash, found, err := c.resendStalled(ctx, t); found {
 		return hash, err
 	}
 	gas, err := c.estimate(ctx, to, value, data)
@@ -89,7 +89,7 @@ func (c *Client) post(ctx context.Context, t task, to *ethsig.Address, value *bi
 		return ethwire.Hash{}, err
 	}
 	sent, err := c.outbox.add(t, ethwire.Tx{ChainID: c.config.ChainID, Gas: gas, To: to, Value: value, Data: data},
-		c.config.Patience)
+		c.config.ResendAfter)
 	if err != nil {
 		return ethwire.Hash{}, err
 	}
@@ -98,14 +98,14 @@ func (c *Client) post(ctx context.Context, t task, to *ethsig.Address, value *bi
 
 // add registers tx under the lowest free nonce. If a concurrent call has already added a transaction for this task,
 // add returns that transaction instead.
-func (o *outbox) add(t task, tx ethwire.Tx, patience time.Duration) (*transaction, error) {
+func (o *outbox) add(t task, tx ethwire.Tx, resendAfter time.Duration) (*transaction, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if sent := o.find(t); sent != nil {
 		return sent, nil
 	}
 	nonce := o.mined
-	for o.flight[nonce] != nil {
+	for o.inFlight[nonce] != nil {
 		nonce++
 	}
 	now := time.Now()
@@ -114,18 +114,18 @@ func (o *outbox) add(t task, tx ethwire.Tx, patience time.Duration) (*transactio
 	} else if o.unknown.IsZero() {
 		o.unknown = now
 	}
-	if !o.unknown.IsZero() && now.Sub(o.unknown) < patience {
+	if !o.unknown.IsZero() && now.Sub(o.unknown) < resendAfter {
 		return nil, ErrEarlierRun
 	}
 	tx.Nonce = nonce
 	tx.Tip = o.tip
 	tx.MaxFee = o.fee
-	o.flight[nonce] = &transaction{task: t, tx: tx}
-	return o.flight[nonce], nil
+	o.inFlight[nonce] = &transaction{task: t, tx: tx}
+	return o.inFlight[nonce], nil
 }
 
 func (o *outbox) find(t task) *transaction {
-	for _, sent := range o.flight {
+	for _, sent := range o.inFlight {
 		if sent.task == t {
 			return sent
 		}
@@ -133,22 +133,22 @@ func (o *outbox) find(t task) *transaction {
 	return nil
 }
 
-// refresh fetches the current nonces and fees, unless the cached values are younger than refreshEvery.
+// refresh fetches the current nonces and fees, unless the cached values are younger than refreshInterval.
 func (c *Client) refresh(ctx context.Context) error {
 	o := &c.outbox
 	select {
-	case o.asking <- struct{}{}:
-		defer func() { <-o.asking }()
+	case o.refreshMu <- struct{}{}:
+		defer func() { <-o.refreshMu }()
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 	o.mu.Lock()
-	known, surprises := time.Since(o.refreshed) < refreshEvery, o.surprises
+	known, surprises := time.Since(o.refreshed) < refreshInterval, o.surprises
 	o.mu.Unlock()
 	if known {
 		return nil
 	}
-	return c.try(ctx, func(p *provider) error {
+	return c.tryProviders(ctx, func(p *provider) error {
 		var mined, pending, tip ethwire.Quantity
 		sender := c.config.Key.Address()
 		if err := p.call(ctx, &mined, "eth_getTransactionCount", sender, latest); err != nil {
@@ -166,7 +166,7 @@ func (c *Client) refresh(ctx context.Context) error {
 		}
 		highest := c.config.MaxFeeGwei * gwei
 		if uint64(tip) > highest || uint64(b.BaseFee) > highest-uint64(tip) {
-			return ErrFee
+			return ErrFeeTooHigh
 		}
 		o.mu.Lock()
 		defer o.mu.Unlock()
@@ -177,36 +177,36 @@ func (c *Client) refresh(ctx context.Context) error {
 		}
 		o.tip = uint64(tip)
 		o.fee = min(2*uint64(b.BaseFee)+o.tip, highest) // the base fee can double within 6 blocks
-		maps.DeleteFunc(o.flight, func(nonce uint64, _ *transaction) bool { return nonce < o.mined })
+		maps.DeleteFunc(o.inFlight, func(nonce uint64, _ *transaction) bool { return nonce < o.mined })
 		return nil
 	})
 }
 
-// tend resends two transactions if necessary: the oldest one in flight, which blocks all the others, and the one for
-// task t. It returns the hash of the task's transaction, or false if the task has none.
-func (c *Client) tend(ctx context.Context, t task) (ethwire.Hash, bool, error) {
+// resendStalled resends two transactions if necessary: the oldest one in flight, which blocks all the others, and the
+// one for task t. It returns the hash of the task's transaction, or false if the task has none.
+func (c *Client) resendStalled(ctx context.Context, t task) (ethwire.Hash, bool, error) {
 	o := &c.outbox
 	o.mu.Lock()
-	oldest, own := o.flight[o.mined], o.find(t)
+	oldest, local := o.inFlight[o.mined], o.find(t)
 	o.mu.Unlock()
-	if oldest != nil && oldest != own {
-		_, _ = c.sendAgain(ctx, oldest) // the callers for that task will see the error
+	if oldest != nil && oldest != local {
+		_, _ = c.resend(ctx, oldest) // the callers for that task will see the error
 	}
-	if own == nil {
+	if local == nil {
 		return ethwire.Hash{}, false, nil
 	}
-	hash, err := c.sendAgain(ctx, own)
+	hash, err := c.resend(ctx, local)
 	return hash, true, err
 }
 
-// sendAgain resends t, with a higher fee if a provider had already accepted it. It does nothing if t was sent recently
+// resend resends t, with a higher fee if a provider had already accepted it. It does nothing if t was sent recently
 // and may still be mined unchanged.
-func (c *Client) sendAgain(ctx context.Context, t *transaction) (ethwire.Hash, error) {
+func (c *Client) resend(ctx context.Context, t *transaction) (ethwire.Hash, error) {
 	o := &c.outbox
 	o.mu.Lock()
-	wait := refreshEvery
+	wait := refreshInterval
 	if t.accepted {
-		wait = c.config.Patience
+		wait = c.config.ResendAfter
 	}
 	if time.Since(t.sent) < wait {
 		defer o.mu.Unlock()
@@ -214,15 +214,15 @@ func (c *Client) sendAgain(ctx context.Context, t *transaction) (ethwire.Hash, e
 	}
 	// A gap means that a provider reported a wrong nonce. Drop the transaction, so that the next call assigns a new
 	// nonce.
-	if o.gapBefore(t.tx.Nonce) {
-		delete(o.flight, t.tx.Nonce)
+	if o.hasGapBefore(t.tx.Nonce) {
+		delete(o.inFlight, t.tx.Nonce)
 		defer o.mu.Unlock()
 		return t.hash, nil
 	}
 	t.sent = time.Now() // keeps concurrent calls from resending it too
 	t.tx.Tip, t.tx.MaxFee = max(t.tx.Tip, o.tip), max(t.tx.MaxFee, o.fee)
 	if t.accepted {
-		c.use(int(c.first.Load()) + 1) // switch providers, in case this one reports wrong fees
+		c.preferProvider(int(c.first.Load()) + 1) // switch providers, in case this one reports wrong fees
 		// If the fee is already at the cap, resend the transaction unchanged, because the providers may have dropped
 		// it.
 		_ = t.raiseFee(c.config.MaxFeeGwei * gwei)
@@ -231,10 +231,10 @@ func (c *Client) sendAgain(ctx context.Context, t *transaction) (ethwire.Hash, e
 	return c.send(ctx, t)
 }
 
-// gapBefore reports whether some lower nonce has no transaction, either in the outbox or at the providers.
-func (o *outbox) gapBefore(nonce uint64) bool {
+// hasGapBefore reports whether some lower nonce has no transaction, either in the outbox or at the providers.
+func (o *outbox) hasGapBefore(nonce uint64) bool {
 	for n := max(o.mined, o.pending); n < nonce; n++ {
-		if o.flight[n] == nil {
+		if o.inFlight[n] == nil {
 			return true
 		}
 	}
@@ -242,11 +242,11 @@ func (o *outbox) gapBefore(nonce uint64) bool {
 }
 
 // raiseFee raises the fee by 12.5%, because Ethereum nodes replace a pending transaction only if the new one pays at
-// least 10% more. It returns [ErrFee] if the result would exceed highest.
+// least 10% more. It returns [ErrFeeTooHigh] if the result would exceed highest.
 func (t *transaction) raiseFee(highest uint64) error {
 	fee := t.tx.MaxFee + t.tx.MaxFee/8 + 1
 	if fee > highest {
-		return ErrFee
+		return ErrFeeTooHigh
 	}
 	t.tx.MaxFee, t.tx.Tip = fee, min(fee, t.tx.Tip+t.tx.Tip/8+1)
 	return nil
@@ -271,7 +271,7 @@ func (c *Client) send(ctx context.Context, t *transaction) (ethwire.Hash, error)
 		case err == nil:
 			t.accepted = true
 		case errors.Is(err, ErrNonceUsed):
-			delete(o.flight, tx.Nonce)
+			delete(o.inFlight, tx.Nonce)
 			o.refreshed = time.Time{}
 			o.surprises++
 		case errors.Is(err, errUnderpriced):
@@ -294,7 +294,7 @@ func (c *Client) sendRaw(ctx context.Context, raw []byte, again bool) error {
 		return sendError(err)
 	}
 	if !again {
-		return c.try(ctx, send)
+		return c.tryProviders(ctx, send)
 	}
 	var problems []error
 	for _, p := range c.providers {
@@ -311,13 +311,13 @@ func (c *Client) sendRaw(ctx context.Context, raw []byte, again bool) error {
 // sendError maps the error messages of common Ethereum node implementations to our sentinel errors. A transaction that
 // the node already knows counts as a success.
 func sendError(err error) error {
-	var answer *rpcError
-	if !errors.As(err, &answer) {
+	var resp *rpcError
+	if !errors.As(err, &resp) {
 		return err
 	}
 	has := func(texts ...string) bool {
 		return slices.ContainsFunc(texts, func(s string) bool {
-			return strings.Contains(strings.ToLower(answer.Message), s)
+			return strings.Contains(strings.ToLower(resp.Message), s)
 		})
 	}
 	switch {
@@ -331,7 +331,7 @@ func sendError(err error) error {
 	return err
 }
 
-// estimate returns a gas limit for a transaction, with a 10% margin. It returns a [RefusedError] if the transaction
+// estimate returns a gas limit for a transaction, with a 10% margin. It returns a [RevertError] if the transaction
 // would revert.
 func (c *Client) estimate(ctx context.Context, to *ethsig.Address, value *big.Int, data []byte) (uint64, error) {
 	call := map[string]any{"from": c.config.Key.Address(), "data": ethwire.Data(data)}
@@ -342,6 +342,6 @@ func (c *Client) estimate(ctx context.Context, to *ethsig.Address, value *big.In
 		call["value"] = "0x" + value.Text(16)
 	}
 	var gas ethwire.Quantity
-	err := c.try(ctx, func(p *provider) error { return p.call(ctx, &gas, "eth_estimateGas", call) })
+	err := c.tryProviders(ctx, func(p *provider) error { return p.call(ctx, &gas, "eth_estimateGas", call) })
 	return min(uint64(gas)+uint64(gas)/10, maxGas), err
 }

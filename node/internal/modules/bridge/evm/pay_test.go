@@ -138,7 +138,7 @@ func TestReplaceEarlierRun(t *testing.T) {
 	if _, failed := payAll(w, w.client(evm.Config{Key: devchain.Key(gasKey)}), 1, 5); len(failed) > 0 {
 		t.Fatal(failed)
 	}
-	c := w.client(evm.Config{Key: devchain.Key(gasKey), Patience: time.Nanosecond})
+	c := w.client(evm.Config{Key: devchain.Key(gasKey), ResendAfter: time.Nanosecond})
 	for {
 		if _, failed := payAll(w, c, 6, 10); len(failed) == 0 {
 			break
@@ -152,16 +152,16 @@ func TestReplaceEarlierRun(t *testing.T) {
 	}
 }
 
-// A provider that fails to broadcast a transaction delays it by Config.Patience. The client then resends it to all
+// A provider that fails to broadcast a transaction delays it by Config.ResendAfter. The client then resends it to all
 // providers, with the same nonce and a higher fee.
 func TestStuckPayment(t *testing.T) {
 	w := newEnv(t)
 	w.deposit(10)
-	swallow := on("eth_sendRawTransaction", answer(`"0x`+zeroHash+`"`))
+	swallow := on("eth_sendRawTransaction", respond(`"0x`+zeroHash+`"`))
 	bad, good := w.provider(swallow), w.provider(nil)
 	c := w.client(evm.Config{
 		URLs: []string{bad.url, good.url}, Key: devchain.Key(gasKey),
-		Patience: 50 * time.Millisecond,
+		ResendAfter: 50 * time.Millisecond,
 	})
 	for left := 1; left > 0; {
 		var failed []error
@@ -189,10 +189,10 @@ func TestLostPaymentWithTheHighestFee(t *testing.T) {
 	w.deposit(10)
 	var lost atomic.Bool
 	p := w.provider(on("eth_sendRawTransaction", func(out http.ResponseWriter, _ string, body []byte) bool {
-		return !lost.Swap(true) && answer(`"0x`+zeroHash+`"`)(out, "", body)
+		return !lost.Swap(true) && respond(`"0x`+zeroHash+`"`)(out, "", body)
 	}))
 	c := w.client(evm.Config{
-		URLs: []string{p.url}, Key: devchain.Key(gasKey), Patience: 10 * time.Millisecond,
+		URLs: []string{p.url}, Key: devchain.Key(gasKey), ResendAfter: 10 * time.Millisecond,
 		MaxFeeGwei: 3,
 	})
 	w.payWithin(5*time.Second, c)
@@ -204,9 +204,9 @@ func TestWrongNonce(t *testing.T) {
 	w.deposit(10)
 	var asked atomic.Int32
 	p := w.provider(on("eth_getTransactionCount", func(out http.ResponseWriter, _ string, body []byte) bool {
-		return asked.Add(1) <= 2 && answer(`"0x100"`)(out, "", body)
+		return asked.Add(1) <= 2 && respond(`"0x100"`)(out, "", body)
 	}))
-	c := w.client(evm.Config{URLs: []string{p.url}, Key: devchain.Key(gasKey), Patience: 10 * time.Millisecond})
+	c := w.client(evm.Config{URLs: []string{p.url}, Key: devchain.Key(gasKey), ResendAfter: 10 * time.Millisecond})
 	w.payWithin(5*time.Second, c)
 }
 
@@ -242,7 +242,7 @@ func TestRejectedPayment(t *testing.T) {
 		mu.Lock()
 		defer mu.Unlock()
 		rejected++
-		return rejected == 1 && answer(`{}`)(out, "", body)
+		return rejected == 1 && respond(`{}`)(out, "", body)
 	}))
 	c := w.client(evm.Config{URLs: []string{p.url}, Key: devchain.Key(gasKey)})
 	if _, err := relay(t.Context(), c, w.order(1, receiver)); err == nil {
@@ -260,11 +260,11 @@ func TestRejectedPayment(t *testing.T) {
 
 // A provider submits a deposit, but its response is lost, and the next response says that the nonce is already used.
 // The receipt is delayed too. The client must not make the deposit a second time.
-func TestLostAnswerToADeposit(t *testing.T) {
+func TestLostResponseToADeposit(t *testing.T) {
 	w := newEnv(t)
 	var late atomic.Int32
 	receipts := on("eth_getTransactionReceipt", func(out http.ResponseWriter, _ string, body []byte) bool {
-		return late.Add(1) < 5 && answer("null")(out, "", body)
+		return late.Add(1) < 5 && respond("null")(out, "", body)
 	})
 	first := w.provider(func(out http.ResponseWriter, method string, body []byte) bool {
 		if method != "eth_sendRawTransaction" {
@@ -293,7 +293,7 @@ func TestRefusedPayment(t *testing.T) {
 	c := w.client(evm.Config{Key: devchain.Key(gasKey)})
 	pay := func(o *ledger.SignedPaymentCall, reason string) {
 		t.Helper()
-		var refused *evm.RefusedError
+		var refused *evm.RevertError
 		_, err := relay(t.Context(), c, o)
 		for err == nil { // the client does not know yet that the transaction was mined
 			<-time.After(10 * time.Millisecond)
@@ -323,7 +323,7 @@ func TestRefusedPayment(t *testing.T) {
 	}
 
 	cheap := w.client(evm.Config{Key: devchain.Key(gasKey), MaxFeeGwei: 1})
-	if _, err := relay(t.Context(), cheap, w.order(2, receiver)); !errors.Is(err, evm.ErrFee) {
+	if _, err := relay(t.Context(), cheap, w.order(2, receiver)); !errors.Is(err, evm.ErrFeeTooHigh) {
 		t.Errorf("fee above the limit: %v", err)
 	}
 }

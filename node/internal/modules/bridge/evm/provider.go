@@ -18,21 +18,21 @@ import (
 	"github.com/baton-ha/baton/node/internal/modules/bridge/evm/ethwire"
 )
 
-// maxAnswer is the maximum size of a provider's response, in bytes. A bridge log takes about 700 bytes.
-const maxAnswer = 8 << 20
+// maxResponseBytes is the maximum size of a provider's response, in bytes. A bridge log takes about 700 bytes.
+const maxResponseBytes = 8 << 20
 
-var errTooLarge = fmt.Errorf("response exceeds %d bytes", maxAnswer)
+var errTooLarge = fmt.Errorf("response exceeds %d bytes", maxResponseBytes)
 
 // errNull is returned when the provider responds with null, because it does not know the requested block or receipt.
 var errNull = errors.New("JSON-RPC result is null")
 
-// RefusedError is returned when the contract reverts a call.
-type RefusedError struct {
+// RevertError is returned when the contract reverts a call.
+type RevertError struct {
 	// Reason is the name of the contract's custom error or, if that is unknown, the provider's error message.
 	Reason string
 }
 
-func (e *RefusedError) Error() string { return "refused by the contract: " + e.Reason }
+func (e *RevertError) Error() string { return "refused by the contract: " + e.Reason }
 
 // rpcError is an error that the provider returned.
 type rpcError struct {
@@ -78,7 +78,7 @@ func (p *provider) check(ctx context.Context, want uint64) error {
 	return nil
 }
 
-// call sends a JSON-RPC request and decodes its result. It returns a [RefusedError] if a contract call reverted, and
+// call sends a JSON-RPC request and decodes its result. It returns a [RevertError] if a contract call reverted, and
 // an *rpcError for any other error that the provider reports. Errors never include the URL, which may contain an API
 // key.
 func (p *provider) call(ctx context.Context, result any, method string, params ...any) error {
@@ -109,17 +109,17 @@ func (p *provider) request(ctx context.Context, result any, method string, param
 		return withoutURL(err)
 	}
 	defer func() { _ = resp.Body.Close() }()
-	text, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer+1))
+	text, err := io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes+1))
 	if err != nil {
 		return withoutURL(err)
 	}
-	if len(text) > maxAnswer {
+	if len(text) > maxResponseBytes {
 		return errTooLarge
 	}
-	return decodeAnswer(text, resp.StatusCode, id, result)
+	return decodeResponse(text, resp.StatusCode, id, result)
 }
 
-func decodeAnswer(text []byte, status int, id uint64, result any) error {
+func decodeResponse(text []byte, status int, id uint64, result any) error {
 	var a struct {
 		ID     json.RawMessage `json:"id"`
 		Result json.RawMessage `json:"result"`
@@ -129,7 +129,7 @@ func decodeAnswer(text []byte, status int, id uint64, result any) error {
 		return fmt.Errorf("response is not JSON-RPC (HTTP status %d)", status)
 	}
 	if a.Error != nil {
-		return refusal(a.Error)
+		return asRevertError(a.Error)
 	}
 	if string(a.ID) != fmt.Sprint(id) {
 		return errors.New("response id does not match the request")
@@ -146,16 +146,17 @@ func decodeAnswer(text []byte, status int, id uint64, result any) error {
 	return nil
 }
 
-// refusal converts e to a [RefusedError] if it reports a reverted contract call, and otherwise returns e unchanged.
-func refusal(e *rpcError) error {
+// asRevertError converts e to a [RevertError] if it reports a reverted contract call, and otherwise returns e
+// unchanged.
+func asRevertError(e *rpcError) error {
 	var returned ethwire.Data
 	if json.Unmarshal(e.Data, &returned) == nil {
-		if reason := contract.Reason(returned); reason != "" {
-			return &RefusedError{Reason: reason}
+		if reason := contract.RevertReason(returned); reason != "" {
+			return &RevertError{Reason: reason}
 		}
 	}
 	if e.Code == 3 || strings.Contains(e.Message, "execution reverted") {
-		return &RefusedError{Reason: e.Error()}
+		return &RevertError{Reason: e.Error()}
 	}
 	return e
 }

@@ -60,7 +60,7 @@ func (p *provider) viewUint(ctx context.Context, to ethsig.Address, name string)
 // payment. It reads the latest block, final or not, with one request per range of 256 ids.
 func (c *Client) PaidAll(ctx context.Context, ids []uint64) (map[uint64]bool, error) {
 	paid := make(map[uint64]bool, len(ids))
-	err := c.try(ctx, func(p *provider) error {
+	err := c.tryProviders(ctx, func(p *provider) error {
 		words := make(map[uint64]*big.Int)
 		for _, id := range ids {
 			bits := words[id/256]
@@ -87,7 +87,7 @@ func (c *Client) PaidAll(ctx context.Context, ids []uint64) (map[uint64]bool, er
 // and settings are not compared. Check does not verify the contract's code, which may come from another release; see
 // [Client.CheckDeployment].
 func (c *Client) Check(ctx context.Context, b *ledger.Bridge, sets ledger.Sets) error {
-	return c.try(ctx, func(p *provider) error {
+	return c.tryProviders(ctx, func(p *provider) error {
 		var code ethwire.Data
 		if err := p.call(ctx, &code, "eth_getCode", c.config.Contract, latest); err != nil {
 			return err
@@ -119,7 +119,7 @@ func (c *Client) Check(ctx context.Context, b *ledger.Bridge, sets ledger.Sets) 
 
 // Balance returns owner's balance of a token, or of Ether if token is the zero address.
 func (c *Client) Balance(ctx context.Context, token, owner ethsig.Address) (chain.Amount, error) {
-	return ask(ctx, c, func(p *provider) (chain.Amount, error) { return p.balance(ctx, token, owner, latest) })
+	return query(ctx, c, func(p *provider) (chain.Amount, error) { return p.balance(ctx, token, owner, latest) })
 }
 
 func (p *provider) balance(ctx context.Context, token, owner ethsig.Address, block any) (chain.Amount, error) {
@@ -153,8 +153,8 @@ type Holdings struct {
 // Holdings reads the contract's balances and event history, all at the same block. Together with the events up to
 // [Holdings.Events], they show whether the baton chain's assets are backed.
 func (c *Client) Holdings(ctx context.Context, tokens []ethsig.Address) (*Holdings, error) {
-	return ask(ctx, c, func(p *provider) (*Holdings, error) {
-		head, err := p.final(ctx, finality{tag: latest})
+	return query(ctx, c, func(p *provider) (*Holdings, error) {
+		head, err := p.finalBlock(ctx, finality{tag: latest})
 		if err != nil {
 			return nil, err
 		}

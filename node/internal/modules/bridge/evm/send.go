@@ -19,8 +19,9 @@ import (
 // for the transaction to be mined, so many payments can be in flight. It may be called concurrently.
 //
 // The caller should keep calling Relay until the withdrawal is closed. A repeated call does nothing while the
-// transaction may still be mined, and otherwise replaces it. Relay returns [ErrEarlierRun] or [ErrFee] if the payment
-// has to wait, and a [RefusedError] if the contract would reject it, for example because it has already been paid.
+// transaction may still be mined, and otherwise replaces it. Relay returns [ErrEarlierRun] or [ErrFeeTooHigh] if the
+// payment has to wait, and a [RevertError] if the contract would reject it, for example because it has already been
+// paid.
 func (c *Client) Relay(ctx context.Context, id uint64, call []byte) (tx string, err error) {
 	if !contract.IsWithdraw(call, id) {
 		return "", fmt.Errorf("call data is not a payment of withdrawal %d", id)
@@ -68,9 +69,9 @@ type receipt struct {
 	ContractAddress *ethsig.Address  `json:"contractAddress"`
 }
 
-// receiptWait is how long we allow for a receipt to reach all providers. If a transaction's nonce is used but no
+// receiptTimeout is how long we allow for a receipt to reach all providers. If a transaction's nonce is used but no
 // receipt appears within this time, we assume that a different transaction used the nonce.
-const receiptWait = 3 * time.Second
+const receiptTimeout = 3 * time.Second
 
 // execute sends a transaction and waits until it is mined.
 func (c *Client) execute(ctx context.Context, to *ethsig.Address, value *big.Int, data []byte) (*receipt, error) {
@@ -80,7 +81,7 @@ func (c *Client) execute(ctx context.Context, to *ethsig.Address, value *big.Int
 	for {
 		var hash ethwire.Hash
 		var err error
-		if !used.IsZero() && time.Since(used) > receiptWait {
+		if !used.IsZero() && time.Since(used) > receiptTimeout {
 			hashes, used = nil, time.Time{} // start over with a new nonce
 		}
 		first := len(hashes) == 0
@@ -89,7 +90,7 @@ func (c *Client) execute(ctx context.Context, to *ethsig.Address, value *big.Int
 			hash, err = c.post(ctx, t, to, value, data)
 		case used.IsZero():
 			if err = c.refresh(ctx); err == nil {
-				hash, _, err = c.tend(ctx, t)
+				hash, _, err = c.resendStalled(ctx, t)
 			}
 		}
 		if hash != (ethwire.Hash{}) && !slices.Contains(hashes, hash) {
@@ -100,7 +101,7 @@ func (c *Client) execute(ctx context.Context, to *ethsig.Address, value *big.Int
 			r, err := c.receipt(ctx, h)
 			if err == nil && r != nil {
 				if r.Status != 1 {
-					return nil, &RefusedError{Reason: "transaction " + h.String() + " failed"}
+					return nil, &RevertError{Reason: "transaction " + h.String() + " failed"}
 				}
 				return r, nil
 			}
@@ -127,7 +128,7 @@ func (c *Client) execute(ctx context.Context, to *ethsig.Address, value *big.Int
 // receipt returns a transaction's receipt, or nil if the transaction has not been mined.
 func (c *Client) receipt(ctx context.Context, hash ethwire.Hash) (*receipt, error) {
 	var r receipt
-	err := c.try(ctx, func(p *provider) error { return p.call(ctx, &r, "eth_getTransactionReceipt", hash) })
+	err := c.tryProviders(ctx, func(p *provider) error { return p.call(ctx, &r, "eth_getTransactionReceipt", hash) })
 	if errors.Is(err, errNull) {
 		return nil, nil
 	}

@@ -188,8 +188,8 @@ func (r *testnet) hack() {
 	}
 	r.listener.Kill()
 	r.start(r.hacked, append(slices.Clone(r.processors), r.submitter)...)
-	own := chain.EVMAccount(stranger.Address())
-	_, err := r.api.NewSender(stranger).Transfer(r.Context(), client.Transfer{To: own[:], Asset: "ETH", Amount: "9000"})
+	local := chain.EVMAccount(stranger.Address())
+	_, err := r.api.NewSender(stranger).Transfer(r.Context(), client.Transfer{To: local[:], Asset: "ETH", Amount: "9000"})
 	r.check(err)
 	for _, amount := range thefts {
 		r.withdraw(stranger, fresh, amount)

@@ -258,7 +258,7 @@ func reentrancy(l *lab) {
 			}
 			// Receiver.sol stores the revert reason in slot 4.
 			result, err := l.node.backend.Client().StorageAt(l.Context(), [20]byte(to), [32]byte{31: 4}, nil)
-			if err != nil || !bytes.HasPrefix(result, contract.Refusal("Busy")) {
+			if err != nil || !bytes.HasPrefix(result, contract.EncodeRevert("Busy")) {
 				l.Errorf("%s during a payment of %s returned %x, %v", name, token, result, err)
 			}
 		}

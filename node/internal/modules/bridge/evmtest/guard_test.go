@@ -141,8 +141,8 @@ func pauses(l *lab) {
 // delayedKeys checks that key changes are delayed, against an attacker who has the keys of the processor and the
 // listeners (B17).
 func delayedKeys(l *lab) {
-	present := l.limited()
-	next := present
+	current := l.limited()
+	next := current
 	next.Approvers = addresses([]*ethsig.PrivateKey{user, stranger})
 	next.Delay = 0
 	theft := contract.Configure(l.rotation(2, next, processor, listeners[0], listeners[1]))
@@ -152,8 +152,8 @@ func delayedKeys(l *lab) {
 	}
 	pay := contract.Withdraw(l.order(1, ether, fresh, 5, processor, user, stranger))
 	l.refuses("keys that wait", "BadSignatures", 0, pay)
-	l.refuses("one group takes back", "BadSignatures", 0, contract.Configure(l.rotation(2, present, approvers...)))
-	back := contract.Configure(l.rotation(2, present, processor, approvers[0], approvers[1]))
+	l.refuses("one group takes back", "BadSignatures", 0, contract.Configure(l.rotation(2, current, approvers...)))
+	back := contract.Configure(l.rotation(2, current, processor, approvers[0], approvers[1]))
 	if e := l.accepts("take back", back); e == nil || l.guardState().KeysAt != 0 {
 		l.Fatal("the keys were not taken back")
 	}
@@ -189,11 +189,11 @@ func reactiveAttacker(l *lab) {
 
 // outlast makes the owners pause the contract with the uncompromised group own, and replace the keys of the stolen
 // groups first and second.
-func (l *lab) outlast(own, first, second []*ethsig.PrivateKey) {
-	present := l.limited()
-	loot := present
+func (l *lab) outlast(local, first, second []*ethsig.PrivateKey) {
+	current := l.limited()
+	loot := current
 	loot.Delay = 0
-	rescue := present
+	rescue := current
 	rescue.Processor = user.Address()
 	rescue.Approvers = addresses([]*ethsig.PrivateKey{gas, stranger})
 	stolen := slices.Concat(first, second)
@@ -204,12 +204,12 @@ func (l *lab) outlast(own, first, second []*ethsig.PrivateKey) {
 	l.skip(delay) // both are due
 	react := func() {
 		for _, call := range [][]byte{
-			keys, contract.Configure(l.rotation(2, present, stolen...)), payment, l.good(2, ether, fresh, 100),
+			keys, contract.Configure(l.rotation(2, current, stolen...)), payment, l.good(2, ether, fresh, 100),
 		} {
 			l.send(stranger, &l.domain.Contract, 0, 5_000_000, call)
 		}
 	}
-	l.accepts("the owners pause", l.guard(ledger.EmergencyPause, own...))
+	l.accepts("the owners pause", l.guard(ledger.EmergencyPause, local...))
 	react()
 	l.accepts("the thief uses up a turn", l.guard(ledger.EmergencyPause, first...))
 	l.accepts("and the other one", l.guard(ledger.EmergencyPause, second...))
@@ -232,14 +232,14 @@ func (l *lab) outlast(own, first, second []*ethsig.PrivateKey) {
 // threeGroups checks that two groups cannot cancel a key change that all three have signed, either directly or by
 // pausing (B17).
 func threeGroups(l *lab) {
-	present := l.limited()
-	next := present
+	current := l.limited()
+	next := current
 	next.PayGas++
 	two := []*ethsig.PrivateKey{processor, approvers[0], approvers[1]}
 	wanted := contract.Configure(l.rotation(2, next, allGroups...))
 	l.holds("keys of three groups", wanted)
-	l.refuses("two take them back", "NeedsAllGroups", 0, contract.Configure(l.rotation(2, present, two...)))
-	l.refuses("three take them back", "", 0, contract.Configure(l.rotation(2, present, allGroups...)))
+	l.refuses("two take them back", "NeedsAllGroups", 0, contract.Configure(l.rotation(2, current, two...)))
+	l.refuses("three take them back", "", 0, contract.Configure(l.rotation(2, current, allGroups...)))
 	l.accepts("pause", l.guard(ledger.EmergencyPause, two...))
 	if w, err := l.client(nil).Waiting(l.Context()); err != nil || len(w.Sets) != 1 || !w.Sets[0].Unanimous {
 		l.Errorf("after a pause: %+v, %v", w, err)
@@ -248,12 +248,12 @@ func threeGroups(l *lab) {
 	if e := l.accepts("after the delay", wanted); e == nil {
 		l.Fatal("the keys wait again")
 	}
-	l.refuses("two groups afterwards", "", 0, contract.Configure(l.rotation(3, present, two...)))
+	l.refuses("two groups afterwards", "", 0, contract.Configure(l.rotation(3, current, two...)))
 }
 
 // waitingOrders checks that every delayed call can be listed for as long as it is pending.
 func waitingOrders(l *lab) {
-	present := l.limited()
+	current := l.limited()
 	expect := func(when string, payments []uint64, sets int) contract.Waiting {
 		l.Helper()
 		w, err := l.client(nil).Waiting(l.Context())
@@ -269,7 +269,7 @@ func waitingOrders(l *lab) {
 	expect("at first", nil, 0)
 	l.holds("a payment", l.good(1, ether, fresh, 200))
 	l.holds("a second one", l.good(2, ether, fresh, 300))
-	next := present
+	next := current
 	next.PayGas++
 	order := l.rotation(2, next, processor, listeners[0], listeners[1])
 	l.holds("keys", contract.Configure(order))
@@ -283,7 +283,7 @@ func waitingOrders(l *lab) {
 	l.accepts("stop", l.guard(ledger.EmergencyStop, processor))
 	expect("stopped", nil, 1)
 	l.holds("a third one", l.good(3, ether, fresh, 400))
-	l.accepts("take back", contract.Configure(l.rotation(2, present, processor, approvers[0], approvers[1])))
+	l.accepts("take back", contract.Configure(l.rotation(2, current, processor, approvers[0], approvers[1])))
 	expect("taken back", []uint64{3}, 0)
 	l.holds("another amount for its number", l.good(3, ether, fresh, 500))
 	l.pay(3, ether, l.domain.Contract, 0)

@@ -113,8 +113,8 @@ func TestRolesOutlastAnInvalidBlock(t *testing.T) {
 	r.play(func() {
 		r.start(r.hacked, r.processors...)
 		r.awaitBalance(user, 1000)
-		own := accountOf(stranger)
-		theft := client.Transfer{To: own[:], Asset: "ETH", Amount: "5"}
+		local := accountOf(stranger)
+		theft := client.Transfer{To: local[:], Asset: "ETH", Amount: "5"}
 		_, err := r.api.NewSender(stranger).Transfer(t.Context(), theft)
 		r.check(err)
 		roles := []*launch.Node{r.listener, r.approvers[0], r.submitter}

@@ -21,8 +21,8 @@ import (
 
 const (
 	// waitLimit bounds each wait. A healthy cluster needs only seconds.
-	waitLimit = 2 * time.Minute
-	pollEvery = 50 * time.Millisecond
+	waitLimit    = 2 * time.Minute
+	pollInterval = 50 * time.Millisecond
 )
 
 // Users deposit and withdraw on go-ethereum while the leader, a listener, an approver and a submitter are killed in
@@ -67,7 +67,7 @@ func startBridgedCluster(l *lab, binary string) *bridgedCluster {
 	c := &bridgedCluster{Cluster: launch.NewCluster(), lab: l}
 	l.Cleanup(c.Close)
 	l.check(c.Init(program, []string{binary}, files))
-	c.watcher = c.Watch(pollEvery, 2*time.Second)
+	c.watcher = c.Watch(pollInterval, 2*time.Second)
 	l.Cleanup(c.watcher.Close)
 
 	link := config.Bridge{
@@ -106,7 +106,7 @@ func (c *bridgedCluster) newUsers(count int) (users []*bridgeload.User) {
 		c.lab.check(err)
 		u, err := bridgeload.NewUser(bridgeload.Config{
 			API: processors, Contract: c.contract, Bridge: bridgecluster.Name, Asset: bridgecluster.Asset,
-			Limit: waitLimit, Poll: pollEvery,
+			Limit: waitLimit, Poll: pollInterval,
 		})
 		c.lab.check(err)
 		users = append(users, u)

@@ -133,7 +133,7 @@ func (l *lab) clientWith(key *ethsig.PrivateKey, patience time.Duration) *evm.Cl
 	c, err := evm.New(evm.Config{
 		URLs: []string{l.node.URL}, ChainID: devchain.ChainID, Chain: batonChain, Contract: l.domain.Contract,
 		Finality: "latest", Key: key,
-		Patience: patience,
+		ResendAfter: patience,
 	})
 	if err != nil {
 		l.Fatal(err)
@@ -180,7 +180,7 @@ func (l *lab) call(from *ethsig.PrivateKey, to ethsig.Address, wei int64, gas ui
 	var refused rpc.DataError
 	if errors.As(err, &refused) {
 		if text, ok := refused.ErrorData().(string); ok {
-			if reason := contract.Reason(common.FromHex(text)); reason != "" {
+			if reason := contract.RevertReason(common.FromHex(text)); reason != "" {
 				return reason
 			}
 		}

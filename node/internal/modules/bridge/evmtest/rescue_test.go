@@ -47,15 +47,15 @@ func (x *attacker) react() {
 	c := x.client(stranger)
 	keys, err := c.Keys(x.Context())
 	x.check(err)
-	own := x.sets
-	own.Delay = 0
+	local := x.sets
+	local.Delay = 0
 	for _, call := range [][]byte{
-		contract.Configure(x.rotation(keys.Version+1, own, x.keys...)),
+		contract.Configure(x.rotation(keys.Version+1, local, x.keys...)),
 		contract.Configure(x.rotation(keys.Version+1, x.sets, x.keys...)),
 		contract.Withdraw(x.order(3, ether, fresh, 800, x.keys...)),
 		contract.Withdraw(x.order(77, ether, fresh, 100, x.keys...)),
 	} {
-		if _, err := c.Call(x.Context(), call); err != nil && !errors.As(err, new(*evm.RefusedError)) {
+		if _, err := c.Call(x.Context(), call); err != nil && !errors.As(err, new(*evm.RevertError)) {
 			x.Fatal(err)
 		}
 	}
@@ -117,13 +117,13 @@ func TestStopATheft(t *testing.T) {
 // before the owners' emergency key change, which would consume that change's version number.
 func TestOldSignatureDoesNotCancelTheRescue(t *testing.T) {
 	l := newLab(t, Current, nil)
-	present := l.limited()
-	routine, rescue := present, present
+	current := l.limited()
+	routine, rescue := current, current
 	routine.PayGas++
 	rescue.Processor = user.Address()
 	l.holds("the routine change", contract.Configure(l.rotation(2, routine, processor, listeners[0], listeners[1])))
 	l.accepts("pause", l.guard(ledger.EmergencyPause, listeners[:2]...))
-	l.accepts("no change", contract.Configure(l.rotation(2, present, allGroups...)))
+	l.accepts("no change", contract.Configure(l.rotation(2, current, allGroups...)))
 	wanted := contract.Configure(l.rotation(3, rescue, allGroups...))
 	l.holds("the rescue", wanted)
 	l.skip(delay)

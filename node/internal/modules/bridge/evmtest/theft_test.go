@@ -31,7 +31,7 @@ type compromisedChain struct {
 	*lab
 	ex     *chain.Executor
 	st     *ledger.State
-	newest *block.Block
+	latest *block.Block
 }
 
 func newCompromisedChain(t *testing.T) *compromisedChain {
@@ -73,9 +73,9 @@ func (h *compromisedChain) execute(key *ethsig.PrivateKey, message any) {
 	h.Helper()
 	text, err := json.Marshal(message)
 	h.check(err)
-	own, err := h.st.Account(chain.EVMAccount(key.Address()))
+	local, err := h.st.Account(chain.EVMAccount(key.Address()))
 	h.check(err)
-	raw, err := client.Build(client.Chain{ID: batonChain}, key, own.Nonce, 0, text)
+	raw, err := client.Build(client.Chain{ID: batonChain}, key, local.Nonce, 0, text)
 	h.check(err)
 	tx, err := h.ex.Parse(raw)
 	h.check(err)
@@ -83,7 +83,7 @@ func (h *compromisedChain) execute(key *ethsig.PrivateKey, message any) {
 	if err != nil || b == nil {
 		h.Fatalf("%s: %+v, %v", text, results, err)
 	}
-	h.newest = b
+	h.latest = b
 	h.setState(next, nil)
 }
 
@@ -115,7 +115,7 @@ func (h *compromisedChain) inventBalance() {
 	h.check(store.Write(blockstore.Batch{Append: []*block.Block{zero}}))
 	saved, err := store.SaveState(h.Context(), forged.Freeze(), 0, zero.Hash())
 	h.check(err)
-	h.setState(chain.LoadState(store, saved.Root, saved.RootNode, h.st.Height(), h.newest.Hash(), h.st.TimeMs()))
+	h.setState(chain.LoadState(store, saved.Root, saved.RootNode, h.st.Height(), h.latest.Hash(), h.st.TimeMs()))
 }
 
 func (h *compromisedChain) setState(st *chain.State, err error) {
@@ -194,8 +194,8 @@ func (h *compromisedChain) cash() {
 	open, err := h.st.Withdrawals("eth", 0, 10)
 	h.check(err)
 	for i := range open {
-		own := processor.Sign(h.st.WithdrawalDigest(h.bridge(), &open[i]))
-		order := ledger.SignedPaymentCall{Withdrawal: open[i], Signatures: own[:]}
+		local := processor.Sign(h.st.WithdrawalDigest(h.bridge(), &open[i]))
+		order := ledger.SignedPaymentCall{Withdrawal: open[i], Signatures: local[:]}
 		for _, a := range open[i].Approvals {
 			order.Signatures = slices.Concat(order.Signatures, a.Signature[:])
 		}
@@ -246,7 +246,7 @@ func TestTheft(t *testing.T) {
 			for i, amount := range []uint64{100, 900} {
 				h.execute(stranger,
 					ledger.WithdrawMessage{Bridge: "eth", To: fresh, Asset: "ETH", Amount: chain.NewAmount(amount)})
-				if _, err := h.ex.Apply(honest.State, h.newest); i == 0 && (err != nil) != test.balance {
+				if _, err := h.ex.Apply(honest.State, h.latest); i == 0 && (err != nil) != test.balance {
 					t.Fatalf("an approver that executes the block: %v", err)
 				}
 			}

@@ -26,7 +26,7 @@ var traceInvariants = []struct {
 	{"I1", "each term has at most one leader", []trace.Kind{trace.KindElected}},
 	{
 		"I2", "the term of a node never decreases, and a node votes once in a term",
-		[]trace.Kind{trace.KindHard, trace.KindSend},
+		[]trace.Kind{trace.KindHardState, trace.KindSend},
 	},
 	{"I3", "a node acknowledges nothing in a term after it answered in a greater term", []trace.Kind{trace.KindAck}},
 	{
@@ -50,7 +50,7 @@ var traceInvariants = []struct {
 	},
 	{
 		"I11", "each version of the configuration has one set of members, and no node returns to an older version",
-		[]trace.Kind{trace.KindHard},
+		[]trace.Kind{trace.KindHardState},
 	},
 	{"I12", "the committed height never decreases", []trace.Kind{trace.KindCommit}},
 	{"I15", "two leases are never valid at the same time", []trace.Kind{trace.KindLease}},

@@ -159,11 +159,12 @@ var reasons = func() map[string]string {
 	return m
 }()
 
-// Reason returns the name of the custom error encoded in revert data, or "" if it is not one of the contract's errors.
-func Reason(returned []byte) string { return reasons[string(returned)] }
+// RevertReason returns the name of the custom error encoded in revert data, or "" if it is not one of the contract's
+// errors.
+func RevertReason(returned []byte) string { return reasons[string(returned)] }
 
-// Refusal returns the revert data for the named custom error. It is the inverse of [Reason].
-func Refusal(reason string) []byte { return Selector(reason + "()") }
+// EncodeRevert returns the revert data for the named custom error. It is the inverse of [RevertReason].
+func EncodeRevert(reason string) []byte { return Selector(reason + "()") }
 
 // BalanceOf returns the call data that reads owner's balance of an ERC-20 token.
 func BalanceOf(owner ethsig.Address) []byte {
