@@ -31,7 +31,7 @@ var (
 
 // Values of [CorruptionError.Op].
 const (
-	OpReadNode   = "read state node"   // a stored state node is corrupt
+	opReadNode   = "read state node"   // a stored state node is corrupt
 	OpCheckFiles = "check table files" // a table file is corrupt, and stays so even after its data is repaired
 )
 
@@ -68,7 +68,7 @@ func IsStateCorruption(err error) bool {
 		return true
 	}
 	damage, ok := errors.AsType[*CorruptionError](err)
-	return ok && damage.Op == OpReadNode
+	return ok && damage.Op == opReadNode
 }
 
 // IsStateUnusable reports whether err indicates a corrupt or missing state node. Use it only for errors from reading a

@@ -364,7 +364,7 @@ func TestSubtreeRefusesWrongNodes(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if _, err := tr.Finish(block.Final{Block: l.blocks[10]}); !errors.Is(err, ErrIncomplete) {
+	if _, err := tr.Finish(block.Final{Block: l.blocks[10]}); !errors.Is(err, errIncomplete) {
 		t.Error(err)
 	}
 	if _, err := p.Commit(); err != nil {

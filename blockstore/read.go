@@ -261,7 +261,7 @@ func (s *Store) Lookup(txHash block.Hash) (h block.Height, index uint32, ok bool
 // Node returns a stored state node, or [ErrNotFound]. It implements [merkle.NodeStore]. The caller must verify the
 // node's hash.
 func (s *Store) Node(id merkle.NodeID) ([]byte, error) {
-	return get(s.db, OpReadNode, seqKey(spaceNode, uint64(id)))
+	return get(s.db, opReadNode, seqKey(spaceNode, uint64(id)))
 }
 
 // DiskUsage is the size of the store and of its file system, in bytes.

@@ -7,9 +7,9 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 )
 
-// ErrBlockMismatch is returned by [Store.RepairBlock] if the given block is not the local chain's committed block at
+// errBlockMismatch is returned by [Store.RepairBlock] if the given block is not the local chain's committed block at
 // that height.
-var ErrBlockMismatch = errors.New("block does not match the local chain")
+var errBlockMismatch = errors.New("block does not match the local chain")
 
 // TrustedHash returns the hash that the committed block at height h must have, without relying on that block. It takes
 // the hash from the commit record or from the next block's parent hash, and falls back to the hash index only if the
@@ -88,7 +88,7 @@ func (s *Store) checkBlock(h block.Height, want block.Hash, signers *block.Signe
 // certificate is discarded. want is the expected block hash, obtained from [Store.TrustedHash] or by following parent
 // hashes down from a trusted hash.
 //
-// It returns [ErrBlockMismatch] if the block has a different hash, and [ErrPruned] if the height has been pruned. It
+// It returns errBlockMismatch if the block has a different hash, and [ErrPruned] if the height has been pruned. It
 // blocks until the repair is durable.
 func (s *Store) RepairBlock(f block.Final, want block.Hash) error {
 	s.maintenance.Lock()
@@ -98,9 +98,9 @@ func (s *Store) RepairBlock(f block.Final, want block.Hash) error {
 	st := s.summary.Load()
 	switch {
 	case hash != want:
-		return fmt.Errorf("repair block %d: the replacement has hash %s, expected %s: %w", h, hash, want, ErrBlockMismatch)
+		return fmt.Errorf("repair block %d: the replacement has hash %s, expected %s: %w", h, hash, want, errBlockMismatch)
 	case h > st.commit.Height || h == st.commit.Height && hash != st.commit.Hash:
-		return fmt.Errorf("repair block %d: %w", h, ErrBlockMismatch)
+		return fmt.Errorf("repair block %d: %w", h, errBlockMismatch)
 	case st.history.isHidden(h):
 		return fmt.Errorf("repair block %d: %w", h, ErrPruned)
 	}

@@ -104,7 +104,7 @@ func TestRepairRefusesOtherBlocks(t *testing.T) {
 		{blocks[9], blocks[9].Hash()},
 		{child(blocks[7], "x", 1), child(blocks[7], "x", 1).Hash()},
 	} {
-		if err := s.RepairBlock(block.Final{Block: c.b}, c.want); !errors.Is(err, ErrBlockMismatch) {
+		if err := s.RepairBlock(block.Final{Block: c.b}, c.want); !errors.Is(err, errBlockMismatch) {
 			t.Errorf("%d: %v", c.b.Header.Height, err)
 		}
 	}

@@ -426,5 +426,5 @@ func (v *verifier) checkRetired(c Checkpoint) (err error) {
 type dbNodes struct{ db database }
 
 func (n dbNodes) Node(id merkle.NodeID) ([]byte, error) {
-	return get(n.db, OpReadNode, seqKey(spaceNode, uint64(id)))
+	return get(n.db, opReadNode, seqKey(spaceNode, uint64(id)))
 }

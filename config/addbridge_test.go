@@ -75,7 +75,7 @@ func TestAddBridge(t *testing.T) {
 		}
 		ports[n.Config.API.Listen] = path
 		has := map[string]bool{
-			RoleProcessor: n.BridgeKey != nil, RoleListener: n.ListenerKey != nil, RoleApprover: n.ApproverKey != nil,
+			roleProcessor: n.BridgeKey != nil, RoleListener: n.ListenerKey != nil, RoleApprover: n.ApproverKey != nil,
 			RoleSubmitter: n.SubmitterKey != nil,
 		}
 		for role, key := range has {
@@ -231,11 +231,11 @@ func TestWalletKeyFile(t *testing.T) {
 		t.Fatal(err)
 	}
 	data := EncodeWalletKey(key)
-	got, err := DecodeWalletKey(data)
+	got, err := decodeWalletKey(data)
 	if err != nil || got.Address() != key.Address() || CheckSecret(data) != nil {
 		t.Fatalf("%v", err)
 	}
-	if _, err := DecodeKey(data); err == nil || !strings.Contains(err.Error(), "type is") {
+	if _, err := decodeKey(data); err == nil || !strings.Contains(err.Error(), "type is") {
 		t.Errorf("as an Ed25519 key: %v", err)
 	}
 	other, err := ethsig.GenerateKey()
@@ -243,7 +243,7 @@ func TestWalletKeyFile(t *testing.T) {
 		t.Fatal(err)
 	}
 	mixed := strings.Replace(string(data), chain.EVMAccount(key.Address()).String(), chain.EVMAccount(other.Address()).String(), 1)
-	if _, err := DecodeWalletKey([]byte(mixed)); !errors.Is(err, keyfile.ErrMismatch) {
+	if _, err := decodeWalletKey([]byte(mixed)); !errors.Is(err, keyfile.ErrMismatch) {
 		t.Errorf("with another public key: %v", err)
 	}
 }

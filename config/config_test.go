@@ -456,7 +456,7 @@ func TestLoadNamesTheFile(t *testing.T) {
 	if err := os.WriteFile(path, make([]byte, maxConfigBytes+1), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := baton.Load(path); !errors.Is(err, ErrTooLarge) || !strings.Contains(err.Error(), path) {
+	if _, err := baton.Load(path); !errors.Is(err, errTooLarge) || !strings.Contains(err.Error(), path) {
 		t.Errorf("huge file: %v", err)
 	}
 }

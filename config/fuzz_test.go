@@ -56,11 +56,11 @@ func FuzzParseGenesis(f *testing.F) {
 func FuzzDecodeKey(f *testing.F) {
 	f.Add(EncodeKey(ed25519.NewKeyFromSeed(testSeed)))
 	f.Fuzz(func(t *testing.T, data []byte) {
-		key, err := DecodeKey(data)
+		key, err := decodeKey(data)
 		if err != nil {
 			return
 		}
-		back, err := DecodeKey(EncodeKey(key))
+		back, err := decodeKey(EncodeKey(key))
 		if err != nil || !back.Equal(key) {
 			t.Errorf("round trip: %v", err)
 		}

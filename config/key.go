@@ -24,12 +24,12 @@ const (
 	KeyTypeWallet = keyfile.Secp256k1
 )
 
-// ErrKeyReadable is returned when a file that contains a secret is readable by other users. Mode 0440 is accepted if
+// errKeyReadable is returned when a file that contains a secret is readable by other users. Mode 0440 is accepted if
 // this process or the node's [Service] is a member of the file's group.
-var ErrKeyReadable = errors.New("key file is readable by other users")
+var errKeyReadable = errors.New("key file is readable by other users")
 
-// DecodeKey decodes a key file of type [KeyType]. The error never contains any of the private key.
-func DecodeKey(data []byte) (ed25519.PrivateKey, error) {
+// decodeKey decodes a key file of type [KeyType]. The error never contains any of the private key.
+func decodeKey(data []byte) (ed25519.PrivateKey, error) {
 	f, err := keyfile.Decode(data, KeyType)
 	key, _ := f.Key.(ed25519.PrivateKey)
 	return key, err
@@ -45,8 +45,8 @@ func EncodeProcessorKey(key ed25519.PrivateKey, from block.Height) []byte {
 	return keyfile.File{Key: key, From: from}.Encode()
 }
 
-// DecodeWalletKey decodes a key file of type [KeyTypeWallet]. The error never contains any of the private key.
-func DecodeWalletKey(data []byte) (*ethsig.PrivateKey, error) {
+// decodeWalletKey decodes a key file of type [KeyTypeWallet]. The error never contains any of the private key.
+func decodeWalletKey(data []byte) (*ethsig.PrivateKey, error) {
 	f, err := keyfile.Decode(data, KeyTypeWallet)
 	key, _ := f.Key.(*ethsig.PrivateKey)
 	return key, err
@@ -57,8 +57,8 @@ func EncodeWalletKey(key *ethsig.PrivateKey) []byte {
 	return keyfile.File{Key: key}.Encode()
 }
 
-// DecodeAccountKey decodes a key file of either type.
-func DecodeAccountKey(data []byte) (client.PrivateKey, error) {
+// decodeAccountKey decodes a key file of either type.
+func decodeAccountKey(data []byte) (client.PrivateKey, error) {
 	f, err := keyfile.Decode(data, "")
 	return f.Key, err
 }
@@ -68,7 +68,7 @@ func PublicKey(key ed25519.PrivateKey) ed25519.PublicKey {
 	return ed25519.PublicKey(key[ed25519.PrivateKeySize-ed25519.PublicKeySize:])
 }
 
-// LoadKey reads the key file at path. It returns [ErrKeyReadable] if other users can read the file. An encrypted file
+// LoadKey reads the key file at path. It returns errKeyReadable if other users can read the file. An encrypted file
 // in a node's keys directory is decrypted with the passphrase configured for that node. The environment variable for
 // keys.passphrase, such as BATON_KEYS_PASSPHRASE, takes precedence.
 func (p Program) LoadKey(path string) (ed25519.PrivateKey, error) {
@@ -77,7 +77,7 @@ func (p Program) LoadKey(path string) (ed25519.PrivateKey, error) {
 
 // LoadAccountKey is like [Program.LoadKey], but accepts both Ed25519 and wallet keys.
 func (p Program) LoadAccountKey(path string) (client.PrivateKey, error) {
-	return readKey(p.secrets(path), path, DecodeAccountKey)
+	return readKey(p.secrets(path), path, decodeAccountKey)
 }
 
 // LoadWalletKey is like [Program.LoadKey], but reads a key file of type [KeyTypeWallet].
@@ -123,7 +123,7 @@ func (s Service) readPrivate(path string, limit int64) ([]byte, error) {
 		return nil, fmt.Errorf("key file %s: not a regular file", path)
 	}
 	if mode := info.Mode().Perm(); !s.isPrivate(path, info) {
-		return nil, fmt.Errorf("%w: %s has mode %04o; run chmod 600 %s", ErrKeyReadable, path, mode,
+		return nil, fmt.Errorf("%w: %s has mode %04o; run chmod 600 %s", errKeyReadable, path, mode,
 			shellquote.Path(path))
 	}
 	return readAll(f, path, limit)

@@ -50,7 +50,7 @@ func TestLoadKeyRejectsLoosePermissions(t *testing.T) {
 		if err := os.Chmod(path, mode); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := baton.LoadKey(path); !errors.Is(err, ErrKeyReadable) || !strings.Contains(err.Error(), path) {
+		if _, err := baton.LoadKey(path); !errors.Is(err, errKeyReadable) || !strings.Contains(err.Error(), path) {
 			t.Errorf("mode %04o: %v", mode, err)
 		}
 	}
@@ -81,7 +81,7 @@ func TestDecodeKeyErrors(t *testing.T) {
 		{"large", good + strings.Repeat(" ", maxKeyBytes), "too large"},
 	}
 	for _, tt := range tests {
-		_, err := DecodeKey([]byte(tt.text))
+		_, err := decodeKey([]byte(tt.text))
 		if err == nil || !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%s: %v, want %q", tt.name, err, tt.want)
 		}

@@ -92,9 +92,9 @@ func (n *Node) loadProcessor(secrets *secretReader, paths Paths) error {
 	var errs [4]error
 	n.NodeKey, errs[0] = secrets.key(paths.NodeKey)
 	n.ProcessorKey, errs[1] = readKey(secrets, paths.ProcessorKey, func(data []byte) (ed25519.PrivateKey, error) {
-		f, _ := keyfile.Decode(data, KeyType) // DecodeKey below reports any error
+		f, _ := keyfile.Decode(data, KeyType) // decodeKey below reports any error
 		n.ProcessorKeyFrom = f.From
-		return DecodeKey(data)
+		return decodeKey(data)
 	})
 	if paths.AppKey != "" {
 		n.AppKey, errs[2] = secrets.key(paths.AppKey)

@@ -102,7 +102,7 @@ func (c *Config) dropMachineSettings() (notes []string) {
 	for _, r := range c.bridgeRoles() {
 		notes = append(notes, fmt.Sprintf("%s has the role %s, whose key was not copied", c.ID, r.role))
 	}
-	c.Roles = []string{RoleProcessor}
+	c.Roles = []string{roleProcessor}
 	c.Keys.Listener = ""
 	c.Keys.Approver = ""
 	c.Keys.Submitter = ""
@@ -242,7 +242,7 @@ func (c *Config) moveTo(m machine) (notes []string) {
 		}
 	}
 	c.ID = m.id
-	c.Lead = LeadAny
+	c.Lead = leadAny
 	c.Raftify.ID = ""
 	c.Raftify.BindAddr = bind
 	c.Raftify.BindPort = portOf(m.gossip)

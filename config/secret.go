@@ -39,12 +39,12 @@ const (
 )
 
 var (
-	// ErrEncrypted is returned when a key file is encrypted but keys.passphrase is not set.
-	ErrEncrypted = errors.New(
+	// errEncrypted is returned when a key file is encrypted but keys.passphrase is not set.
+	errEncrypted = errors.New(
 		"key file is encrypted: set keys.passphrase to the source of its passphrase: file:PATH, env:NAME or " +
 			"credential:NAME")
-	// ErrPassphrase is returned when the passphrase does not decrypt a key file.
-	ErrPassphrase = errors.New("wrong passphrase")
+	// errPassphrase is returned when the passphrase does not decrypt a key file.
+	errPassphrase = errors.New("wrong passphrase")
 )
 
 // Passphrase specifies where to read a passphrase: file:PATH (the first line of a file that only its owner can read),
@@ -139,7 +139,7 @@ func (s *secretReader) read(path string) ([]byte, error) {
 		return data, err
 	}
 	if s.config.Keys.Passphrase == "" {
-		return nil, fmt.Errorf("%w (%s)", ErrEncrypted, path)
+		return nil, fmt.Errorf("%w (%s)", errEncrypted, path)
 	}
 	if s.phrase == "" {
 		if s.phrase, err = s.config.passphrase(); err != nil {
@@ -155,12 +155,12 @@ func (s *secretReader) read(path string) ([]byte, error) {
 
 // key reads a key file of type [KeyType].
 func (s *secretReader) key(path string) (ed25519.PrivateKey, error) {
-	return readKey(s, path, DecodeKey)
+	return readKey(s, path, decodeKey)
 }
 
 // walletKey reads a key file of type [KeyTypeWallet].
 func (s *secretReader) walletKey(path string) (*ethsig.PrivateKey, error) {
-	return readKey(s, path, DecodeWalletKey)
+	return readKey(s, path, decodeWalletKey)
 }
 
 func readKey[K any](s *secretReader, path string, decode func([]byte) (K, error)) (key K, err error) {
@@ -210,7 +210,7 @@ func encryptSecret(plain []byte, passphrase string, work int) ([]byte, error) {
 	return out.Bytes(), nil
 }
 
-// DecryptSecret decrypts data that was encrypted by EncryptSecret or by the age tool. It returns ErrPassphrase if the
+// DecryptSecret decrypts data that was encrypted by EncryptSecret or by the age tool. It returns errPassphrase if the
 // passphrase is wrong. It also fails if the file's scrypt cost would require more than about a second of work.
 func DecryptSecret(data []byte, passphrase string) ([]byte, error) {
 	id, err := age.NewScryptIdentity(passphrase)
@@ -225,7 +225,7 @@ func DecryptSecret(data []byte, passphrase string) ([]byte, error) {
 	r, err := age.Decrypt(from, id)
 	if err != nil {
 		if none := (*age.NoIdentityMatchError)(nil); errors.As(err, &none) {
-			return nil, ErrPassphrase
+			return nil, errPassphrase
 		}
 		return nil, fmt.Errorf("decrypt: %w", err)
 	}
@@ -236,7 +236,7 @@ func DecryptSecret(data []byte, passphrase string) ([]byte, error) {
 	return plain, nil
 }
 
-// ReadSecretFile reads a key file or key archive without decrypting it. It returns ErrKeyReadable if other users can
+// ReadSecretFile reads a key file or key archive without decrypting it. It returns errKeyReadable if other users can
 // read the file.
 func (p Program) ReadSecretFile(path string) ([]byte, error) {
 	return p.secrets(path).config.service.readPrivate(path, maxSecretBytes)
@@ -247,7 +247,7 @@ func ReadSecrets(r io.Reader) ([]byte, error) { return readAll(r, "the archive",
 
 // CheckSecret returns an error unless plain is an account key file or a backup key file. The error never quotes plain.
 func CheckSecret(plain []byte) error {
-	if _, err := DecodeAccountKey(plain); err == nil {
+	if _, err := decodeAccountKey(plain); err == nil {
 		return nil
 	}
 	if _, err := decodeBackupKey(plain); err == nil {
@@ -277,8 +277,8 @@ func (c *Config) MatchEncryption(path string, plain []byte) ([]byte, error) {
 // file's mode and owner. If the file does not exist, it is created with mode 0600.
 func ReplaceSecretFile(path string, data []byte) error { return rewriteFile(path, data) }
 
-// ErrTooLarge is returned when a file exceeds the size limit for its type.
-var ErrTooLarge = errors.New("file is too large")
+// errTooLarge is returned when a file exceeds the size limit for its type.
+var errTooLarge = errors.New("file is too large")
 
 // readBounded reads a file of at most limit bytes.
 func readBounded(path string, limit int64) ([]byte, error) {
@@ -296,7 +296,7 @@ func readAll(r io.Reader, name string, limit int64) ([]byte, error) {
 		return nil, fmt.Errorf("read %s: %w", name, err)
 	}
 	if int64(len(data)) > limit {
-		return nil, fmt.Errorf("%s: %w: at most %d bytes", name, ErrTooLarge, limit)
+		return nil, fmt.Errorf("%s: %w: at most %d bytes", name, errTooLarge, limit)
 	}
 	return data, nil
 }

@@ -129,7 +129,7 @@ func TestDecryptSecret(t *testing.T) {
 	if plain, err := DecryptSecret(costly, phrase); err != nil || string(plain) != "secret" {
 		t.Errorf("our own file: %q, %v", plain, err)
 	}
-	if _, err := DecryptSecret([]byte(sealed), "other"); !errors.Is(err, ErrPassphrase) {
+	if _, err := DecryptSecret([]byte(sealed), "other"); !errors.Is(err, errPassphrase) {
 		t.Errorf("another passphrase: %v", err)
 	}
 	corrupt := strings.Replace(sealed, "\n", "\nAA", 1)

@@ -11,26 +11,26 @@ import (
 // AddressBytes is the length of an [Address] in bytes.
 const AddressBytes = 20
 
-// ErrBadAddress is returned for a string that is not a hex-encoded address, or whose EIP-55 checksum is wrong.
-var ErrBadAddress = errors.New("not an address: want 0x and 40 hex digits, in a single case or EIP-55 mixed case")
+// errBadAddress is returned for a string that is not a hex-encoded address, or whose EIP-55 checksum is wrong.
+var errBadAddress = errors.New("not an address: want 0x and 40 hex digits, in a single case or EIP-55 mixed case")
 
 // Address is the address of an Ethereum account or contract.
 type Address [AddressBytes]byte
 
 // ParseAddress parses "0x" followed by 40 hex digits. A mixed-case address must have a valid EIP-55 checksum, which
-// catches most typos. It returns [ErrBadAddress] for anything else.
+// catches most typos. It returns errBadAddress for anything else.
 func ParseAddress(s string) (Address, error) {
 	var a Address
 	if len(s) != 2+hex.EncodedLen(len(a)) || s[:2] != "0x" {
-		return Address{}, ErrBadAddress
+		return Address{}, errBadAddress
 	}
 	if _, err := hex.Decode(a[:], []byte(s[2:])); err != nil {
-		return Address{}, ErrBadAddress
+		return Address{}, errBadAddress
 	}
 	digits := []byte(s[2:])
 	oneCase := bytes.Equal(digits, bytes.ToLower(digits)) || bytes.Equal(digits, bytes.ToUpper(digits))
 	if !oneCase && s != a.String() {
-		return Address{}, ErrBadAddress
+		return Address{}, errBadAddress
 	}
 	return a, nil
 }

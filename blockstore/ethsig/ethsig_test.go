@@ -42,7 +42,7 @@ func TestAddress(t *testing.T) {
 		"0xzz709f2102306220921060314715629080e2fb77",
 		"0x5AAeb6053F3E94C9b9A09f33669435E7Ef1BeAed", // one letter in the wrong case
 	} {
-		if a, err := ParseAddress(s); !errors.Is(err, ErrBadAddress) {
+		if a, err := ParseAddress(s); !errors.Is(err, errBadAddress) {
 			t.Errorf("%q is accepted as %s", s, a)
 		}
 	}
@@ -57,7 +57,7 @@ func TestAddress(t *testing.T) {
 	}
 	order := secp256k1.Params().N.Bytes()
 	for _, b := range [][]byte{nil, make([]byte, 32), make([]byte, 31), order, bytes.Repeat([]byte{0xff}, 32)} {
-		if _, err := NewPrivateKey(b); !errors.Is(err, ErrBadKey) {
+		if _, err := NewPrivateKey(b); !errors.Is(err, errBadKey) {
 			t.Errorf("%x is accepted as a key", b)
 		}
 	}
@@ -81,7 +81,7 @@ func TestWallet(t *testing.T) {
 		t.Fatal(err)
 	}
 	sig, ok := Compact([65]byte(b))
-	if a, signed := Recover(PersonalDigest([]byte("baton/tx/v1\n"+w.Payload)), sig); !ok || !signed || a != w.Address {
+	if a, signed := Recover(personalDigest([]byte("baton/tx/v1\n"+w.Payload)), sig); !ok || !signed || a != w.Address {
 		t.Errorf("signed by %s, want %s", a, w.Address)
 	}
 	b[64] -= 27

@@ -16,8 +16,8 @@ const PrivateKeyBytes = 32
 // SignatureBytes is the length of a signature in bytes.
 const SignatureBytes = 64
 
-// ErrBadKey is returned for bytes that are not a private key.
-var ErrBadKey = errors.New("not a private key: want 32 bytes, above zero and below the order of secp256k1")
+// errBadKey is returned for bytes that are not a private key.
+var errBadKey = errors.New("not a private key: want 32 bytes, above zero and below the order of secp256k1")
 
 // PrivateKey is the private key of an Ethereum account. It is safe for concurrent use.
 type PrivateKey struct {
@@ -25,11 +25,11 @@ type PrivateKey struct {
 	address Address
 }
 
-// NewPrivateKey parses a 32-byte secp256k1 private key. It returns [ErrBadKey] if b is not a valid key.
+// NewPrivateKey parses a 32-byte secp256k1 private key. It returns errBadKey if b is not a valid key.
 func NewPrivateKey(b []byte) (*PrivateKey, error) {
 	var n secp256k1.ModNScalar
 	if len(b) != PrivateKeyBytes || n.SetByteSlice(b) || n.IsZero() {
-		return nil, ErrBadKey
+		return nil, errBadKey
 	}
 	return newPrivateKey(secp256k1.NewPrivateKey(&n)), nil
 }
@@ -104,16 +104,16 @@ func Compact(wallet [SignatureBytes + 1]byte) (sig [SignatureBytes]byte, ok bool
 	return sig, true
 }
 
-// PersonalDigest returns the digest that a wallet signs when asked to sign text with personal_sign (EIP-191).
-func PersonalDigest(text []byte) [32]byte {
+// personalDigest returns the digest that a wallet signs when asked to sign text with personal_sign (EIP-191).
+func personalDigest(text []byte) [32]byte {
 	return Keccak256([]byte("\x19Ethereum Signed Message:\n"+strconv.Itoa(len(text))), text)
 }
 
 // VerifyText reports whether signature is a personal_sign signature of text by address a.
 func VerifyText(a Address, text []byte, signature [SignatureBytes]byte) bool {
-	by, ok := Recover(PersonalDigest(text), signature)
+	by, ok := Recover(personalDigest(text), signature)
 	return ok && by == a
 }
 
 // SignText signs text in the same way as a wallet's personal_sign.
-func (k *PrivateKey) SignText(text []byte) [SignatureBytes]byte { return k.Sign(PersonalDigest(text)) }
+func (k *PrivateKey) SignText(text []byte) [SignatureBytes]byte { return k.Sign(personalDigest(text)) }

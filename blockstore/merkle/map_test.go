@@ -237,12 +237,12 @@ func TestBounds(t *testing.T) {
 		changes []Change
 		want    error
 	}{
-		"empty key":  {[]Change{{Value: []byte("x")}}, ErrKeySize},
-		"long key":   {[]Change{{Key: append(slices.Clone(long), 1)}}, ErrKeySize},
-		"long value": {[]Change{{Key: []byte("k"), Value: make([]byte, MaxValueBytes+1)}}, ErrValueSize},
+		"empty key":  {[]Change{{Value: []byte("x")}}, errKeySize},
+		"long key":   {[]Change{{Key: append(slices.Clone(long), 1)}}, errKeySize},
+		"long value": {[]Change{{Key: []byte("k"), Value: make([]byte, MaxValueBytes+1)}}, errValueSize},
 		"twice": {
 			[]Change{{Key: []byte("k")}, {Key: []byte("l")}, {Key: []byte("k"), Delete: true}},
-			ErrDuplicateKey,
+			errDuplicateKey,
 		},
 	} {
 		if _, err := m.Update(c.changes); !errors.Is(err, c.want) {

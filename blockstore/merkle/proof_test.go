@@ -57,7 +57,7 @@ func TestProof(t *testing.T) {
 			"one is repeated": {m.Root(), append(slices.Clone(proof), proof[len(proof)-1])},
 			"the first is in": {m.Root(), append(slices.Clone(proof), proof[0])},
 			"empty state":     {EmptyRoot(), proof},
-			"longer than any": {m.Root(), slices.Repeat(proof, MaxProofNodes)},
+			"longer than any": {m.Root(), slices.Repeat(proof, maxProofNodes)},
 		} {
 			if v, ok, err := VerifyProof(bad.root, key, bad.proof); !errors.Is(err, ErrBadProof) {
 				t.Fatalf("%s: %x %v %v", name, v, ok, err)
@@ -82,10 +82,10 @@ func TestProofOfEmptyMap(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, key := range [][]byte{nil, make([]byte, MaxKeyBytes+1)} {
-		if _, err := m.Prove(key); !errors.Is(err, ErrKeySize) {
+		if _, err := m.Prove(key); !errors.Is(err, errKeySize) {
 			t.Error(err)
 		}
-		if _, _, err := VerifyProof(m.Root(), key, nil); !errors.Is(err, ErrKeySize) {
+		if _, _, err := VerifyProof(m.Root(), key, nil); !errors.Is(err, errKeySize) {
 			t.Error(err)
 		}
 	}
@@ -130,7 +130,7 @@ func FuzzVerifyProof(f *testing.F) {
 		}
 		value, ok, err := VerifyProof(m.Root(), key, proof)
 		if err != nil {
-			if !errors.Is(err, ErrBadProof) && !errors.Is(err, ErrKeySize) {
+			if !errors.Is(err, ErrBadProof) && !errors.Is(err, errKeySize) {
 				t.Fatalf("unnamed error %v", err)
 			}
 			return

@@ -30,8 +30,8 @@ type Header struct {
 	TxCount      uint32       `json:"tx_count"`
 }
 
-// NewHeader returns the JSON form of h.
-func NewHeader(h *block.Header) Header {
+// newHeader returns the JSON form of h.
+func newHeader(h *block.Header) Header {
 	return Header{
 		Height: h.Height, ParentHash: h.Parent, Time: h.TimeMs, ChainID: h.ChainID, ChainVersion: h.ChainVersion,
 		StateRoot: h.StateRoot, Proposer: h.Proposer, Term: h.Term, TxRoot: h.TxRoot, TxCount: h.TxCount,
@@ -119,7 +119,7 @@ func NewStateProof(
 	f block.Final, signers block.Signers, key, value []byte, present bool, nodes [][]byte,
 ) *StateProof {
 	p := &StateProof{
-		Key: key, Present: present, Value: value, Nodes: make([]Hex, len(nodes)), Header: NewHeader(&f.Block.Header),
+		Key: key, Present: present, Value: value, Nodes: make([]Hex, len(nodes)), Header: newHeader(&f.Block.Header),
 		BlockHash: f.Block.Hash(), Rotations: signers.Rotations,
 	}
 	for i, n := range nodes {

@@ -151,7 +151,7 @@ func decodeAccountParts(data []byte, withHoldings bool) (account, error) {
 		}
 	}
 	if withKeys {
-		keys, ok := DecodeSignerSet(data)
+		keys, ok := decodeSignerSet(data)
 		if !ok || keys.Quorum == 0 {
 			return bad("invalid keys")
 		}

@@ -261,27 +261,27 @@ func TestApplyRefusesBadBlocks(t *testing.T) {
 		want error
 		text string
 	}{
-		"chain":         {header(func(h *block.Header) { h.ChainID = "other" }), ErrInvalidBlock, `chain ID is "other"`},
-		"height":        {header(func(h *block.Header) { h.Height++ }), ErrInvalidBlock, "height"},
-		"parent":        {header(func(h *block.Header) { h.Parent[0] ^= 1 }), ErrInvalidBlock, "parent"},
-		"time":          {header(func(h *block.Header) { h.TimeMs = s.TimeMs() - 1 }), ErrInvalidBlock, "time"},
-		"version":       {header(func(h *block.Header) { h.ChainVersion = "2" }), ErrInvalidBlock, "chain version"},
-		"tx root":       {&lying, ErrInvalidBlock, "transaction root"},
-		"empty":         {block.New(good.Header, nil), ErrInvalidBlock, "no transactions"},
-		"root":          {header(func(h *block.Header) { h.StateRoot[0] ^= 1 }), ErrRootMismatch, ""},
-		"missing tx":    {block.New(good.Header, raw[1:]), ErrRootMismatch, ""},
-		"bad signature": {block.New(good.Header, with(3, badSig)), ErrInvalidBlock, "transaction 3: bad_signature"},
-		"twice":         {block.New(good.Header, with(1, raw[0])), ErrInvalidBlock, "transaction 1: bad_nonce"},
+		"chain":         {header(func(h *block.Header) { h.ChainID = "other" }), errInvalidBlock, `chain ID is "other"`},
+		"height":        {header(func(h *block.Header) { h.Height++ }), errInvalidBlock, "height"},
+		"parent":        {header(func(h *block.Header) { h.Parent[0] ^= 1 }), errInvalidBlock, "parent"},
+		"time":          {header(func(h *block.Header) { h.TimeMs = s.TimeMs() - 1 }), errInvalidBlock, "time"},
+		"version":       {header(func(h *block.Header) { h.ChainVersion = "2" }), errInvalidBlock, "chain version"},
+		"tx root":       {&lying, errInvalidBlock, "transaction root"},
+		"empty":         {block.New(good.Header, nil), errInvalidBlock, "no transactions"},
+		"root":          {header(func(h *block.Header) { h.StateRoot[0] ^= 1 }), errRootMismatch, ""},
+		"missing tx":    {block.New(good.Header, raw[1:]), errRootMismatch, ""},
+		"bad signature": {block.New(good.Header, with(3, badSig)), errInvalidBlock, "transaction 3: bad_signature"},
+		"twice":         {block.New(good.Header, with(1, raw[0])), errInvalidBlock, "transaction 1: bad_nonce"},
 		"malformed": {
-			block.New(good.Header, with(9, ws[9].sign("{}"))), ErrInvalidBlock,
+			block.New(good.Header, with(9, ws[9].sign("{}"))), errInvalidBlock,
 			"transaction 9: malformed",
 		},
 		"ahead": {
-			block.New(good.Header, with(9, ws[9].transfer(1, ws[0].pub, "1"))), ErrInvalidBlock,
+			block.New(good.Header, with(9, ws[9].transfer(1, ws[0].pub, "1"))), errInvalidBlock,
 			"transaction 9: bad_nonce",
 		},
 		"overspend": {
-			block.New(good.Header, with(9, ws[9].transfer(0, ws[0].pub, "2000"))), ErrInvalidBlock,
+			block.New(good.Header, with(9, ws[9].transfer(0, ws[0].pub, "2000"))), errInvalidBlock,
 			"transaction 9: rejected",
 		},
 	} {
@@ -294,13 +294,13 @@ func TestApplyRefusesBadBlocks(t *testing.T) {
 	_, err := e.Apply(s, header(func(h *block.Header) { h.StateRoot = block.Hash{7} }))
 	var mismatch *rootMismatchError
 	if !errors.As(err, &mismatch) || mismatch.Height != 1 || mismatch.Header != (block.Hash{7}) ||
-		mismatch.Computed != next.Root() || errors.Is(err, ErrInvalidBlock) {
+		mismatch.Computed != next.Root() || errors.Is(err, errInvalidBlock) {
 		t.Errorf("mismatch %+v", err)
 	}
 	if _, err := e.Apply(s, good); err != nil {
 		t.Errorf("the good block: %v", err)
 	}
-	if _, err := e.Apply(next, good); !errors.Is(err, ErrInvalidBlock) {
+	if _, err := e.Apply(next, good); !errors.Is(err, errInvalidBlock) {
 		t.Errorf("the same block again: %v", err)
 	}
 }
@@ -431,8 +431,8 @@ func TestStoreErrorsDoNotRejectTransactions(t *testing.T) {
 		}
 		failed++
 		for _, err := range []error{buildErr, applyErr} {
-			if err != nil && (!errors.Is(err, broken.err) || errors.Is(err, ErrInvalidBlock) ||
-				errors.Is(err, ErrRootMismatch)) {
+			if err != nil && (!errors.Is(err, broken.err) || errors.Is(err, errInvalidBlock) ||
+				errors.Is(err, errRootMismatch)) {
 				t.Fatalf("after %d reads: %v", left, err)
 			}
 		}

@@ -43,7 +43,7 @@ type Genesis struct {
 	Balances map[PublicKey]map[string]Amount `json:"balances"`
 	// TxAccesses is the maximum number of state accesses per transaction. It stops infinite loops, and limits how much
 	// a transaction can store. One access is counted for each [Context] call that reads or writes, for each entry that
-	// Range visits, and for every 100 bytes written. Zero means [DefaultTxAccesses].
+	// Range visits, and for every 100 bytes written. Zero means defaultTxAccesses.
 	TxAccesses uint64 `json:"tx_accesses,omitempty"`
 	// App holds the application's own settings as a JSON object. Read it with [Genesis.AppFields].
 	App json.RawMessage `json:"app,omitempty"`
@@ -55,8 +55,8 @@ type Genesis struct {
 	appFields *Fields
 }
 
-// DefaultTxAccesses is the default for [Genesis.TxAccesses]. It is roughly 10,000 times what a payment needs.
-const DefaultTxAccesses = 100_000
+// defaultTxAccesses is the default for [Genesis.TxAccesses]. It is roughly 10,000 times what a payment needs.
+const defaultTxAccesses = 100_000
 
 // maxTxAccesses is the highest allowed value of Genesis.TxAccesses. It keeps a transaction's running time below the
 // timeout after which a node treats it as an infinite loop (see package cli).
@@ -243,7 +243,7 @@ func ReadSignerSet(f *Fields) (SignerSet, error) {
 	for i := range list.list {
 		k, err := parsePublicKey(list.list[i].value.text)
 		if err != nil || list.list[i].value.kind != kindString {
-			return SignerSet{}, fmt.Errorf("public_keys[%d]: %w", i, ErrBadPublicKey)
+			return SignerSet{}, fmt.Errorf("public_keys[%d]: %w", i, errBadPublicKey)
 		}
 		s.PublicKeys[i] = k
 	}

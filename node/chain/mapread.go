@@ -78,10 +78,10 @@ func (m *Map[K, V]) jsonPage(r Reader, cursor string, limit int) (entries []MapE
 	return entries, next, err
 }
 
-// DecodeEntry decodes a key and a value of the state with the map declarations of the given version, which include the
+// decodeEntry decodes a key and a value of the state with the map declarations of the given version, which include the
 // old Map of each [MovedMap]. It returns false if key does not belong to an entry of these maps, as for an account or
 // an index. It does not call the App, so the result contains value unchanged.
-func (e *Executor) DecodeEntry(version string, key, value []byte) (MapEntry, bool) {
+func (e *Executor) decodeEntry(version string, key, value []byte) (MapEntry, bool) {
 	code := e.codeFor(version)
 	if code == nil {
 		return MapEntry{}, false

@@ -38,7 +38,7 @@ func TestDecodeEntry(t *testing.T) {
 		{"b", m.items.schemaKey(), ""},
 		{"b", m.byRank.position(keyOfItem(7), item{}), ""},
 	} {
-		e, ok := l.leader.DecodeEntry(c.version, appKey("diary", c.key), []byte("1"))
+		e, ok := l.leader.decodeEntry(c.version, appKey("diary", c.key), []byte("1"))
 		if ok != (c.want != "") || ok && fmt.Sprintf("%s", e) != c.want {
 			t.Errorf("%q in version %s: got %s, %t, want %q", c.key, c.version, e, ok, c.want)
 		}

@@ -34,10 +34,10 @@ type Loader interface {
 
 // The limits of [Context.Load].
 const (
-	// MaxLoads is the maximum number of distinct oracle requests per transaction.
-	MaxLoads = 8
-	// MaxRequestBytes and MaxResponseBytes are the maximum sizes of an oracle request and of its response.
-	MaxRequestBytes  = 2 << 10
+	// maxLoads is the maximum number of distinct oracle requests per transaction.
+	maxLoads = 8
+	// maxRequestBytes and MaxResponseBytes are the maximum sizes of an oracle request and of its response.
+	maxRequestBytes  = 2 << 10
 	MaxResponseBytes = 64 << 10
 	// FetchTimeout is the time limit for fetching one oracle response.
 	FetchTimeout = 2 * time.Second
@@ -52,8 +52,8 @@ type OracleResponse struct {
 }
 
 // Load makes an oracle request: it returns data from outside the chain, such as a price. The App must implement
-// [Loader]. request is a UTF-8 string of 1 to [MaxRequestBytes] bytes that the App's Fetch understands, for example
-// "price/gold". A transaction can make [MaxLoads] distinct requests, and a repeated request gets the same response.
+// [Loader]. request is a UTF-8 string of 1 to maxRequestBytes bytes that the App's Fetch understands, for example
+// "price/gold". A transaction can make maxLoads distinct requests, and a repeated request gets the same response.
 //
 // The leader sets the transaction aside, fetches the response, and executes the transaction again. Other accounts are
 // not delayed. The response is stored permanently in the block, and all other nodes read it from there (PROTOCOL L1 to
@@ -111,7 +111,7 @@ func (l *oracleState) load(r Reader, index uint32, request string) ([]byte, erro
 	case !ok:
 		return nil, errors.New("the application does not implement Fetch and CheckAnswer")
 	case !validRequest(request):
-		return nil, fmt.Errorf("an oracle request must be 1 to %d bytes of UTF-8", MaxRequestBytes)
+		return nil, fmt.Errorf("an oracle request must be 1 to %d bytes of UTF-8", maxRequestBytes)
 	case l.block != nil && len(l.used) == 0:
 		l.fetched = recordedResponses(l.block, int(index))
 	}
@@ -135,7 +135,7 @@ func (l *oracleState) load(r Reader, index uint32, request string) ([]byte, erro
 }
 
 func validRequest(request string) bool {
-	return request != "" && len(request) <= MaxRequestBytes && utf8.ValidString(request)
+	return request != "" && len(request) <= maxRequestBytes && utf8.ValidString(request)
 }
 
 // recordedResponses returns the oracle responses for transaction i of b, which are stored in the transaction that
@@ -172,8 +172,8 @@ func decodeOracleMessage(f *Fields) (*oracleMessage, error) {
 		}
 		m.Responses = append(m.Responses, OracleResponse{Request: request, Data: data})
 	}
-	if n := len(m.Responses); f.Err() == nil && (n == 0 || n > MaxLoads) {
-		return nil, fmt.Errorf("the message contains %d oracle responses, expected 1 to %d", n, MaxLoads)
+	if n := len(m.Responses); f.Err() == nil && (n == 0 || n > maxLoads) {
+		return nil, fmt.Errorf("the message contains %d oracle responses, expected 1 to %d", n, maxLoads)
 	}
 	return m, f.Err()
 }
@@ -217,8 +217,8 @@ func (b *blockBuilder) needsResponse() TxResult {
 	switch {
 	case b.spec.Key == nil:
 		reason = "only the leader can fetch oracle responses"
-	case len(l.fetched) >= MaxLoads: // also stops a transaction that makes a new request on every execution
-		reason = fmt.Sprintf("the transaction has made more than %d different oracle requests", MaxLoads)
+	case len(l.fetched) >= maxLoads: // also stops a transaction that makes a new request on every execution
+		reason = fmt.Sprintf("the transaction has made more than %d different oracle requests", maxLoads)
 	default:
 		return TxResult{Outcome: OutcomeLoading, Request: l.missing}
 	}

@@ -103,7 +103,7 @@ func TestAppPanicRejectsTransaction(t *testing.T) {
 	}
 	for i, c := range cases {
 		forged := block.New(b.Header, append(b.Txs[:1:1], fault(i, c.how)))
-		if _, err := e.Apply(s, forged); !errors.Is(err, ErrInvalidBlock) || !strings.Contains(err.Error(), c.want) {
+		if _, err := e.Apply(s, forged); !errors.Is(err, errInvalidBlock) || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: a block with it: %v", c.how, err)
 		}
 	}

@@ -9,16 +9,16 @@ import (
 // PublicKey is an Ed25519 public key. It also serves as the ID of an account.
 type PublicKey [ed25519.PublicKeySize]byte
 
-// ParsePublicKey decodes 64 hex digits of either case. It returns [ErrBadPublicKey] for anything else.
+// ParsePublicKey decodes 64 hex digits of either case. It returns errBadPublicKey for anything else.
 func ParsePublicKey(s string) (PublicKey, error) { return parsePublicKey([]byte(s)) }
 
 func parsePublicKey(s []byte) (PublicKey, error) {
 	var k PublicKey
 	if len(s) != hex.EncodedLen(len(k)) {
-		return PublicKey{}, ErrBadPublicKey
+		return PublicKey{}, errBadPublicKey
 	}
 	if _, err := hex.Decode(k[:], s); err != nil {
-		return PublicKey{}, ErrBadPublicKey
+		return PublicKey{}, errBadPublicKey
 	}
 	return k, nil
 }

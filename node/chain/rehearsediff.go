@@ -103,7 +103,7 @@ func (c *appCode) compareMoved(actual, rehearsed Reader, stored, a, b []byte) (d
 // decode describes the state entry under key, which has the value a in the running version and b in the rehearsal.
 func (r *Rehearsal) decode(running string, key, a, b []byte) Difference {
 	for _, version := range []string{r.State.ChainVersion(), running} {
-		if e, ok := r.executor.DecodeEntry(version, key, a); ok {
+		if e, ok := r.executor.decodeEntry(version, key, a); ok {
 			return Difference{Group: e.Map, Key: string(e.Key), Actual: e.Value, Rehearsed: bytes.Clone(b)}
 		}
 	}

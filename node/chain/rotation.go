@@ -80,7 +80,7 @@ func (p *params) readSigners(first PublicKey, get func(key []byte) ([]byte, bool
 		return fmt.Errorf("read %s: %w", keyRoot, err)
 	}
 	if ok {
-		if root, ok = DecodeSignerSet(data); !ok {
+		if root, ok = decodeSignerSet(data); !ok {
 			return fmt.Errorf("%w: %s", ErrBadState, keyRoot)
 		}
 	}

@@ -249,10 +249,10 @@ func (l *timedChain) accepts(d time.Duration, txs ...*block.Tx) bool {
 		ChainID: "test", Genesis: genesis, Height: l.state.Height() + 1, Parent: l.state.BlockHash(),
 		TimeMs: l.nowMs + d.Milliseconds(), ChainVersion: l.state.ChainVersion(),
 	}, txs))
-	if !errors.Is(err, ErrRootMismatch) && !errors.Is(err, ErrInvalidBlock) {
+	if !errors.Is(err, errRootMismatch) && !errors.Is(err, errInvalidBlock) {
 		l.t.Fatal(err)
 	}
-	return errors.Is(err, ErrRootMismatch)
+	return errors.Is(err, errRootMismatch)
 }
 
 func TestScheduledRunsInOrder(t *testing.T) {
@@ -493,7 +493,7 @@ func TestScheduleErrors(t *testing.T) {
 func TestInvalidTimerHandlers(t *testing.T) {
 	for i, handlers := range []Handlers{
 		{OnTime("plan", executeNote)},
-		{OnTime(RunTimer, executeNote)},
+		{OnTime(runTimer, executeNote)},
 		{Uses(NewCounter("a")), Uses(NewMap[int, int]("a"))},
 	} {
 		if _, err := New(testGenesis(nil), newSchedulerApp(LedgerVersion, handlers...)); !errors.Is(err, ErrBadApp) {

@@ -279,7 +279,7 @@ func TestGenesisHashBindsATransaction(t *testing.T) {
 		ChainID: "test", Height: 1, Parent: s.BlockHash(), TimeMs: s.TimeMs(),
 		ChainVersion: LedgerVersion, Genesis: s.BlockHash(),
 	}, []*block.Tx{tx})
-	if _, err := other.Apply(s, b); !errors.Is(err, ErrInvalidBlock) || !strings.Contains(err.Error(), "wrong_chain") {
+	if _, err := other.Apply(s, b); !errors.Is(err, errInvalidBlock) || !strings.Contains(err.Error(), "wrong_chain") {
 		t.Errorf("in a block: %v", err)
 	}
 	recorded := testGenesis(ws)

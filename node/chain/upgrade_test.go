@@ -250,7 +250,7 @@ func TestUpgradeMessageOrder(t *testing.T) {
 			return last
 		}(), []*Tx{add}, "must start with activate_upgrade"},
 	} {
-		if _, err := e.Apply(c.on, forge(c.on, c.txs...)); !errors.Is(err, ErrInvalidBlock) ||
+		if _, err := e.Apply(c.on, forge(c.on, c.txs...)); !errors.Is(err, errInvalidBlock) ||
 			!strings.Contains(err.Error(), c.want) {
 			t.Errorf("got %v, want %s", err, c.want)
 		}

@@ -11,8 +11,8 @@ import (
 	"github.com/baton-ha/baton/raftify/pkg/boundedmsgpack"
 )
 
-// ErrMalformed is returned when the input is not exactly what this version's encoder would produce.
-var ErrMalformed = boundedmsgpack.ErrMalformed
+// errMalformed is returned when the input is not exactly what this version's encoder would produce.
+var errMalformed = boundedmsgpack.ErrMalformed
 
 // configFields is the number of fields in an encoded configuration.
 const configFields = 5

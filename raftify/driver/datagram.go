@@ -57,8 +57,8 @@ const (
 )
 
 var (
-	errOldSession = fmt.Errorf("%w: datagram belongs to an old or unknown session", ErrMalformed)
-	errReplayed   = fmt.Errorf("%w: replayed datagram", ErrMalformed)
+	errOldSession = fmt.Errorf("%w: datagram belongs to an old or unknown session", errMalformed)
+	errReplayed   = fmt.Errorf("%w: replayed datagram", errMalformed)
 )
 
 type sessionID [16]byte
@@ -244,11 +244,11 @@ type openedDatagram struct {
 // nil.
 func (p *peerSessions) open(b []byte) (o openedDatagram, err error) {
 	if len(b) < idOffset+1 || string(b[:len(datagramPrefix)]) != datagramPrefix {
-		return o, fmt.Errorf("%w: packet of %d bytes has no valid datagram header", ErrMalformed, len(b))
+		return o, fmt.Errorf("%w: packet of %d bytes has no valid datagram header", errMalformed, len(b))
 	}
 	head := idOffset + 1 + int(b[idOffset])
 	if head == idOffset+1 || head > idOffset+1+maxIDBytes || len(b) < head {
-		return o, fmt.Errorf("%w: datagram has an invalid sender id length of %d bytes", ErrMalformed, b[idOffset])
+		return o, fmt.Errorf("%w: datagram has an invalid sender id length of %d bytes", errMalformed, b[idOffset])
 	}
 	o.kind, o.from = b[len(datagramPrefix)], core.NodeID(b[idOffset+1:head])
 	session, number := sessionID(b[sessionOffset:]), binary.BigEndian.Uint64(b[numberOffset:])
@@ -267,7 +267,7 @@ func (p *peerSessions) open(b []byte) (o openedDatagram, err error) {
 
 	key, a, plain := x.decrypt(b, head, known)
 	if len(plain) < challengeBytes {
-		return o, fmt.Errorf("%w: failed to authenticate datagram from %s", ErrMalformed, o.from)
+		return o, fmt.Errorf("%w: failed to authenticate datagram from %s", errMalformed, o.from)
 	}
 	challenge, next := binary.BigEndian.Uint64(plain), binary.BigEndian.Uint64(plain[8:])
 	o.payload = plain[challengeBytes:]

@@ -46,17 +46,17 @@ func encodeExitNotice(d core.ExitNotice) []byte {
 	return binary.BigEndian.AppendUint64(b, d.Session)
 }
 
-// ParseExitNotice decodes the output of SignExitNotice, and returns ErrMalformed for any other input. It does not
-// verify the signature; use VerifyExitNotice for that. The result does not alias b.
-func ParseExitNotice(b []byte) (core.ExitNotice, error) {
+// parseExitNotice decodes the output of SignExitNotice, and returns errMalformed for any other input. It does not
+// verify the signature; use verifyExitNotice for that. The result does not alias b.
+func parseExitNotice(b []byte) (core.ExitNotice, error) {
 	var d core.ExitNotice
 	if len(b) < noticeFixedBytes || len(b) > maxNoticeBytes || string(b[:len(noticePrefix)]) != noticePrefix {
-		return d, fmt.Errorf("%w: input of %d bytes is not an exit notice", ErrMalformed, len(b))
+		return d, fmt.Errorf("%w: input of %d bytes is not an exit notice", errMalformed, len(b))
 	}
 	n := int(b[len(noticePrefix)])
 	b = b[len(noticePrefix)+1:]
 	if n == 0 || len(b) != n+noticeFixedBytes-len(noticePrefix)-1 {
-		return d, fmt.Errorf("%w: exit notice has an invalid id length of %d bytes", ErrMalformed, n)
+		return d, fmt.Errorf("%w: exit notice has an invalid id length of %d bytes", errMalformed, n)
 	}
 	d.ID = core.NodeID(b[:n])
 	b = b[n:]
@@ -66,8 +66,8 @@ func ParseExitNotice(b []byte) (core.ExitNotice, error) {
 	return d, nil
 }
 
-// VerifyExitNotice reports whether d carries a valid signature by key.
-func VerifyExitNotice(key ed25519.PublicKey, d core.ExitNotice) bool {
+// verifyExitNotice reports whether d carries a valid signature by key.
+func verifyExitNotice(key ed25519.PublicKey, d core.ExitNotice) bool {
 	return len(key) == ed25519.PublicKeySize && len(d.ID) > 0 && len(d.ID) <= maxIDBytes &&
 		ed25519.Verify(key, encodeExitNotice(d), d.Sig)
 }
@@ -105,7 +105,7 @@ func (v *exitNoticeVerifier) verify(cfg core.Configuration, d core.ExitNotice) b
 	if known || paused {
 		return known
 	}
-	valid := VerifyExitNotice(v.key(d.ID), d)
+	valid := verifyExitNotice(v.key(d.ID), d)
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if valid {

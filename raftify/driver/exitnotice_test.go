@@ -29,7 +29,7 @@ func testPeerKey(id core.NodeID) ed25519.PublicKey {
 }
 
 func sampleExitNotice() *core.ExitNotice {
-	d, err := ParseExitNotice(SignExitNotice(testKey("c"),
+	d, err := parseExitNotice(SignExitNotice(testKey("c"),
 		core.ExitNotice{ID: "c", Inc: core.Inc{3, 2, 1}, Boot: 7, Session: 1<<64 - 2}))
 	if err != nil {
 		panic(err)
@@ -41,9 +41,9 @@ func TestExitNoticeRoundTrip(t *testing.T) {
 	for _, id := range []core.NodeID{"a", core.NodeID(strings.Repeat("x", maxIDBytes))} {
 		want := core.ExitNotice{ID: id, Inc: core.Inc{1}, Boot: 1 << 40, Session: 3}
 		b := SignExitNotice(testKey(id), want)
-		got, err := ParseExitNotice(b)
-		if err != nil || !VerifyExitNotice(testPeerKey(id), got) {
-			t.Fatalf("%s: %v, verified %v", id, err, VerifyExitNotice(testPeerKey(id), got))
+		got, err := parseExitNotice(b)
+		if err != nil || !verifyExitNotice(testPeerKey(id), got) {
+			t.Fatalf("%s: %v, verified %v", id, err, verifyExitNotice(testPeerKey(id), got))
 		}
 		want.Sig = got.Sig
 		if !reflect.DeepEqual(got, want) || !bytes.Equal(SignExitNotice(testKey(id), got), b) {
@@ -53,17 +53,17 @@ func TestExitNoticeRoundTrip(t *testing.T) {
 		for i := range b {
 			bad := bytes.Clone(b)
 			bad[i] ^= 1
-			if d, err := ParseExitNotice(bad); err == nil && VerifyExitNotice(testPeerKey(id), d) {
+			if d, err := parseExitNotice(bad); err == nil && verifyExitNotice(testPeerKey(id), d) {
 				t.Fatalf("accepted with byte %d changed", i)
 			}
-			if _, err := ParseExitNotice(b[:i]); !errors.Is(err, ErrMalformed) {
+			if _, err := parseExitNotice(b[:i]); !errors.Is(err, errMalformed) {
 				t.Fatalf("accepted when cut to %d bytes: %v", i, err)
 			}
 		}
-		if _, err := ParseExitNotice(append(bytes.Clone(b), 0)); !errors.Is(err, ErrMalformed) {
+		if _, err := parseExitNotice(append(bytes.Clone(b), 0)); !errors.Is(err, errMalformed) {
 			t.Errorf("accepted with a trailing byte: %v", err)
 		}
-		if VerifyExitNotice(testPeerKey("other"), got) || VerifyExitNotice(nil, got) {
+		if verifyExitNotice(testPeerKey("other"), got) || verifyExitNotice(nil, got) {
 			t.Error("verified with another key")
 		}
 	}
@@ -73,7 +73,7 @@ func FuzzParseExitNotice(f *testing.F) {
 	f.Add(SignExitNotice(testKey("a"), core.ExitNotice{ID: "a", Inc: core.Inc{1}, Boot: 2, Session: 3}))
 	f.Add([]byte(noticePrefix))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		d, err := ParseExitNotice(b)
+		d, err := parseExitNotice(b)
 		if err != nil {
 			return
 		}
@@ -150,7 +150,7 @@ func TestRepeatedExitNoticeRevivesNobody(t *testing.T) {
 	}
 	leader := g.leader()
 	dead := g.ids[(slices.Index(g.ids, leader)+1)%len(g.ids)]
-	notice, err := ParseExitNotice(SignExitNotice(testKey(dead), g.nodes[dead].ExitNotice()))
+	notice, err := parseExitNotice(SignExitNotice(testKey(dead), g.nodes[dead].ExitNotice()))
 	if err != nil {
 		t.Fatal(err)
 	}

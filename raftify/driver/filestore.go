@@ -18,20 +18,20 @@ import (
 // ErrLocked is returned by OpenFileStore when another process or FileStore is using the directory.
 var ErrLocked = errors.New("directory is in use")
 
-// CorruptionError is returned when the vote file is corrupt. The node must not start, because it may have lost a vote
+// corruptionError is returned when the vote file is corrupt. The node must not start, because it may have lost a vote
 // that it has cast. To recover, move the directory aside; the node then rejoins as a new member.
-type CorruptionError struct {
+type corruptionError struct {
 	Path string
 	Err  error
 }
 
 // Error describes which file is corrupt, and how.
-func (e *CorruptionError) Error() string {
+func (e *corruptionError) Error() string {
 	return fmt.Sprintf("vote file %s is corrupt: %v", e.Path, e.Err)
 }
 
 // Unwrap returns the underlying decoding error.
-func (e *CorruptionError) Unwrap() error { return e.Err }
+func (e *corruptionError) Unwrap() error { return e.Err }
 
 const (
 	voteFile  = "vote"
@@ -88,11 +88,11 @@ func OpenFileStore(dir string) (*FileStore, error) {
 	return s, nil
 }
 
-// Load returns the stored state, or nil if nothing has been stored yet. It returns a *CorruptionError if the file
+// Load returns the stored state, or nil if nothing has been stored yet. It returns a *corruptionError if the file
 // fails validation.
 func (s *FileStore) Load() ([]byte, error) {
 	path := filepath.Join(s.dir, voteFile)
-	raw, err := readFilePrefix(path, MaxStateBytes+1024)
+	raw, err := readFilePrefix(path, maxStateBytes+1024)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
@@ -101,7 +101,7 @@ func (s *FileStore) Load() ([]byte, error) {
 	}
 	state, err := openSealed(raw)
 	if err != nil {
-		return nil, &CorruptionError{Path: path, Err: err}
+		return nil, &corruptionError{Path: path, Err: err}
 	}
 	return state, nil
 }
@@ -200,15 +200,15 @@ func seal(state []byte) []byte {
 func openSealed(raw []byte) ([]byte, error) {
 	head := len(voteMagic) + 4
 	if len(raw) < head+sha256.Size || string(raw[:len(voteMagic)]) != voteMagic {
-		return nil, fmt.Errorf("%w: file of %d bytes has no valid vote file header", ErrMalformed, len(raw))
+		return nil, fmt.Errorf("%w: file of %d bytes has no valid vote file header", errMalformed, len(raw))
 	}
 	n := int64(binary.BigEndian.Uint32(raw[len(voteMagic):]))
-	if n > MaxStateBytes || n != int64(len(raw)-head-sha256.Size) {
-		return nil, fmt.Errorf("%w: declared length %d is invalid for a file of %d bytes", ErrMalformed, n, len(raw))
+	if n > maxStateBytes || n != int64(len(raw)-head-sha256.Size) {
+		return nil, fmt.Errorf("%w: declared length %d is invalid for a file of %d bytes", errMalformed, n, len(raw))
 	}
 	body := raw[:head+int(n)]
 	if sum := sha256.Sum256(body); !bytes.Equal(sum[:], raw[len(body):]) {
-		return nil, fmt.Errorf("%w: checksum mismatch", ErrMalformed)
+		return nil, fmt.Errorf("%w: checksum mismatch", errMalformed)
 	}
 	return bytes.Clone(body[head:]), nil
 }

@@ -101,8 +101,8 @@ func TestFileStoreDetectsCorruption(t *testing.T) {
 		if err := os.WriteFile(path, b, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		var bad *CorruptionError
-		if got, err := s.Load(); !errors.As(err, &bad) || !errors.Is(err, ErrMalformed) {
+		var bad *corruptionError
+		if got, err := s.Load(); !errors.As(err, &bad) || !errors.Is(err, errMalformed) {
 			t.Fatalf("%s: %q, %v", what, got, err)
 		}
 	}

@@ -201,7 +201,7 @@ func (g *gossip) memberlistConfig(cfg *Config, keys nodeKeys, network Network) (
 
 // Send implements Transport. A message that fits in a datagram is normally written to the socket before Send returns.
 func (g *gossip) Send(to core.NodeID, addr string, m core.Message) {
-	b, err := EncodeMessage(&m)
+	b, err := encodeMessage(&m)
 	if err != nil {
 		g.count.sendErrors.Add(1)
 		g.log.Error("failed to encode message: it exceeds a protocol limit", "error", err, "type", m.Type.String())
@@ -335,14 +335,14 @@ func (g *gossip) missingPeers() []netip.AddrPort {
 	return out
 }
 
-// Alive implements Liveness.
+// Alive implements liveness.
 func (g *gossip) Alive(id core.NodeID) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.alive[id]
 }
 
-// ServiceAddr implements Liveness.
+// ServiceAddr implements liveness.
 func (g *gossip) ServiceAddr(id core.NodeID) string {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -366,9 +366,9 @@ func (g *gossip) handleMessage(from core.NodeID, origin netip.AddrPort, b []byte
 	if g.ctx.Err() != nil {
 		return
 	}
-	m, err := DecodeMessage(b)
+	m, err := decodeMessage(b)
 	if err == nil && m.From != from {
-		err = fmt.Errorf("%w: message claims to be from %q but was sent by %q", ErrMalformed, m.From, from)
+		err = fmt.Errorf("%w: message claims to be from %q but was sent by %q", errMalformed, m.From, from)
 	}
 	if err != nil {
 		g.count.malformed.Add(1)
@@ -394,7 +394,7 @@ func (g *gossip) recordRejected(err error) {
 // handleExitNotice parses a packet that starts with the exit notice prefix, and delivers it. The packet has not been
 // authenticated yet; Node.deliver verifies its signature. notice does not retain b.
 func (g *gossip) handleExitNotice(b []byte) {
-	d, err := ParseExitNotice(b)
+	d, err := parseExitNotice(b)
 	if err != nil {
 		g.count.malformed.Add(1)
 		return

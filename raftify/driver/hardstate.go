@@ -14,8 +14,8 @@ const (
 	stateVersion = 1
 	staleVersion = 2
 	stateFields  = 9
-	// MaxStateBytes is the maximum size of an encoded hard state.
-	MaxStateBytes = 92 << 10
+	// maxStateBytes is the maximum size of an encoded hard state.
+	maxStateBytes = 92 << 10
 )
 
 // EncodeState returns the encoded form of a hard state.
@@ -63,11 +63,11 @@ func appendState(hs *core.HardState) []byte {
 	return f.buf.Bytes()
 }
 
-// DecodeState decodes the output of EncodeState, and returns ErrMalformed for any other input.
+// DecodeState decodes the output of EncodeState, and returns errMalformed for any other input.
 func DecodeState(b []byte) (core.HardState, error) {
-	if len(b) == 0 || len(b) > MaxStateBytes || b[0] != stateVersion && b[0] != staleVersion {
+	if len(b) == 0 || len(b) > maxStateBytes || b[0] != stateVersion && b[0] != staleVersion {
 		return core.HardState{}, fmt.Errorf("%w: hard state has an invalid size (%d bytes) or is not version %d or %d",
-			ErrMalformed, len(b), stateVersion, staleVersion)
+			errMalformed, len(b), stateVersion, staleVersion)
 	}
 	d := newDecoder(b[1:], stateFields)
 	hs := core.HardState{Stale: b[0] == staleVersion}
@@ -102,10 +102,10 @@ func DecodeState(b []byte) (core.HardState, error) {
 		return core.HardState{}, err
 	}
 	if hs.Inc == (core.Inc{}) || hs.Boot == 0 || checkID(hs.ID) != nil {
-		return core.HardState{}, fmt.Errorf("%w: hard state lacks a valid incarnation, boot number or id", ErrMalformed)
+		return core.HardState{}, fmt.Errorf("%w: hard state lacks a valid incarnation, boot number or id", errMalformed)
 	}
 	if !bytes.Equal(appendState(&hs), b) {
-		return core.HardState{}, fmt.Errorf("%w: hard state is not canonically encoded", ErrMalformed)
+		return core.HardState{}, fmt.Errorf("%w: hard state is not canonically encoded", errMalformed)
 	}
 	return hs, nil
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// ErrNoKeyring is returned when the node has no gossip key, or uses a node key instead.
-var ErrNoKeyring = errors.New("the node has no gossip key")
+// errNoKeyring is returned when the node has no gossip key, or uses a node key instead.
+var errNoKeyring = errors.New("the node has no gossip key")
 
 // InstallKey adds a gossip key to a running node. The node accepts messages encrypted with any of its keys, but
 // continues to encrypt with the old key. Rotating a cluster's key without downtime takes three steps:
@@ -65,7 +65,7 @@ func retainKeys(r *memberlist.Keyring, keys [][]byte) error {
 }
 
 func (n *Node) withKeyring(what string, do func(*memberlist.Keyring) error) error {
-	err := ErrNoKeyring
+	err := errNoKeyring
 	if g, ok := n.liveness().(*gossip); ok && g.ring != nil {
 		g.ringMu.Lock()
 		err = do(g.ring)

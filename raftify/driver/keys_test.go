@@ -164,7 +164,7 @@ func TestNoKeyring(t *testing.T) {
 	defer func() { _ = n.Close() }()
 	key := make([]byte, 16)
 	for _, err := range []error{n.InstallKey(key), n.UseKey(key), n.RemoveKey(key)} {
-		if !errors.Is(err, ErrNoKeyring) {
+		if !errors.Is(err, errNoKeyring) {
 			t.Errorf("%v", err)
 		}
 	}
@@ -182,7 +182,7 @@ func TestPartitionHealsAutomatically(t *testing.T) {
 	}
 	ctx := testContext(t)
 	g.leader()
-	alive := func(at, id core.NodeID) bool { return g.nodes[at].transport.(Liveness).Alive(id) }
+	alive := func(at, id core.NodeID) bool { return g.nodes[at].transport.(liveness).Alive(id) }
 	eventually(t, "all see c", func() bool { return alive("a", "c") && alive("b", "c") })
 	c, old, other := g.nodes["c"], bytes.Repeat([]byte{7}, 32), bytes.Repeat([]byte{9}, 32)
 	for _, err := range []error{c.InstallKey(other), c.UseKey(other), c.RemoveKey(old)} {

@@ -19,8 +19,8 @@ import (
 var (
 	// ErrClosed is returned when the node has been closed, or has stopped because its store failed.
 	ErrClosed = errors.New("the node is closed")
-	// ErrStarted is returned by Start if the node has already been started.
-	ErrStarted = errors.New("the node was already started")
+	// errStarted is returned by Start if the node has already been started.
+	errStarted = errors.New("the node was already started")
 	// ErrNotLeader is returned by operations that require this node to be the leader and to have completed its
 	// takeover.
 	ErrNotLeader = core.ErrNotLeader
@@ -221,7 +221,7 @@ func (n *Node) Start() error {
 	case n.closing:
 		return ErrClosed
 	case n.started:
-		return ErrStarted
+		return errStarted
 	}
 	t, err := n.open()
 	if err != nil {

@@ -35,7 +35,7 @@ func TestSingleNodeLeadsWithoutNetworkOrKey(t *testing.T) {
 	if err := n.Transfer(ctx, ""); !errors.Is(err, core.ErrUnreachable) {
 		t.Errorf("transfer of a single node: %v", err)
 	}
-	if err := n.Start(); !errors.Is(err, ErrStarted) {
+	if err := n.Start(); !errors.Is(err, errStarted) {
 		t.Errorf("second start: %v", err)
 	}
 	if err := n.Shutdown(ctx); err != nil {
@@ -73,7 +73,7 @@ func TestRefusals(t *testing.T) {
 	}
 	other := cfg
 	other.ID = "b"
-	if _, err := New(Options{Config: other, Store: store}); !errors.Is(err, ErrWrongID) {
+	if _, err := New(Options{Config: other, Store: store}); !errors.Is(err, errWrongID) {
 		t.Errorf("the store of another node: %v", err)
 	}
 	store.failWrites()
@@ -81,7 +81,7 @@ func TestRefusals(t *testing.T) {
 		t.Errorf("boot number on a broken disk: %v", err)
 	}
 	store.state = store.state[1:]
-	if _, err := New(Options{Config: cfg, Store: store}); !errors.Is(err, ErrMalformed) {
+	if _, err := New(Options{Config: cfg, Store: store}); !errors.Is(err, errMalformed) {
 		t.Errorf("damaged state: %v", err)
 	}
 	cfg.BindPort = -1

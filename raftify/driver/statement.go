@@ -46,18 +46,18 @@ func EncodeStatement(s core.Statement) []byte {
 	return append(encodeHighWaterMark(s.HighWaterMark), s.Sig...)
 }
 
-// ParseStatement decodes the output of EncodeStatement, and returns ErrMalformed for any other input. It does not
-// verify the signature; use VerifyStatement for that. The result does not alias b.
+// ParseStatement decodes the output of EncodeStatement, and returns errMalformed for any other input. It does not
+// verify the signature; use verifyStatement for that. The result does not alias b.
 func ParseStatement(b []byte) (core.Statement, error) {
 	var s core.Statement
 	if len(b) < statementFixedBytes || string(b[:len(statementPrefix)]) != statementPrefix {
-		return s, errors.Join(fmt.Errorf("%w: input of %d bytes is not a statement", ErrMalformed, len(b)),
+		return s, errors.Join(fmt.Errorf("%w: input of %d bytes is not a statement", errMalformed, len(b)),
 			checkFormatVersion(b, statementPrefix))
 	}
 	n := int(b[len(statementPrefix)])
 	signature := len(b) - statementFixedBytes - n
 	if n == 0 || n > maxIDBytes || signature != 0 && signature != ed25519.SignatureSize {
-		return s, fmt.Errorf("%w: statement of %d bytes has an invalid id length of %d", ErrMalformed, len(b), n)
+		return s, fmt.Errorf("%w: statement of %d bytes has an invalid id length of %d", errMalformed, len(b), n)
 	}
 	b = b[len(statementPrefix)+1:]
 	s.ID = core.NodeID(b[:n])
@@ -74,7 +74,7 @@ func ParseStatement(b []byte) (core.Statement, error) {
 	s.Cfg = core.ConfigVersion{CTerm: core.Term(u64()), Ver: u64()}
 	s.Pos = core.Position{Synced: core.Term(u64()), Height: u64()}
 	if s.Boot == 0 || s.Inc == (core.Inc{}) {
-		return core.Statement{}, fmt.Errorf("%w: statement lacks a boot number or an incarnation", ErrMalformed)
+		return core.Statement{}, fmt.Errorf("%w: statement lacks a boot number or an incarnation", errMalformed)
 	}
 	if signature > 0 {
 		s.Sig = append([]byte(nil), b...)
@@ -82,8 +82,8 @@ func ParseStatement(b []byte) (core.Statement, error) {
 	return s, nil
 }
 
-// VerifyStatement reports whether s carries a valid signature by key.
-func VerifyStatement(key ed25519.PublicKey, s core.Statement) bool {
+// verifyStatement reports whether s carries a valid signature by key.
+func verifyStatement(key ed25519.PublicKey, s core.Statement) bool {
 	return len(key) == ed25519.PublicKeySize && len(s.ID) > 0 && len(s.ID) <= maxIDBytes &&
 		ed25519.Verify(key, encodeHighWaterMark(s.HighWaterMark), s.Sig)
 }
@@ -117,7 +117,7 @@ func (n *Node) verifiedStatement(s *core.Statement) *core.Statement {
 	switch {
 	case key == nil:
 		return &core.Statement{HighWaterMark: s.HighWaterMark}
-	case VerifyStatement(key, *s):
+	case verifyStatement(key, *s):
 		return s
 	}
 	n.counters.badSignature.Add(1)

@@ -26,24 +26,24 @@ func TestStatementRoundTrip(t *testing.T) {
 		want := sampleStatement(id)
 		b := EncodeStatement(want)
 		got, err := ParseStatement(b)
-		if err != nil || !VerifyStatement(testPeerKey(id), got) || !reflect.DeepEqual(got, want) {
+		if err != nil || !verifyStatement(testPeerKey(id), got) || !reflect.DeepEqual(got, want) {
 			t.Fatalf("got %+v, %v, want %+v", got, err, want)
 		}
 		for i := range b {
 			bad := bytes.Clone(b)
 			bad[i] ^= 1
-			if s, err := ParseStatement(bad); err == nil && VerifyStatement(testPeerKey(id), s) {
+			if s, err := ParseStatement(bad); err == nil && verifyStatement(testPeerKey(id), s) {
 				t.Fatalf("accepted with byte %d changed", i)
 			}
 			if s, err := ParseStatement(b[:i]); err == nil && s.Sig != nil || err != nil &&
-				!errors.Is(err, ErrMalformed) {
+				!errors.Is(err, errMalformed) {
 				t.Fatalf("cut to %d bytes: %+v, %v", i, s, err)
 			}
 		}
-		if _, err := ParseStatement(append(bytes.Clone(b), 0)); !errors.Is(err, ErrMalformed) {
+		if _, err := ParseStatement(append(bytes.Clone(b), 0)); !errors.Is(err, errMalformed) {
 			t.Errorf("accepted with a trailing byte: %v", err)
 		}
-		if VerifyStatement(testPeerKey("other"), got) || VerifyStatement(nil, got) {
+		if verifyStatement(testPeerKey("other"), got) || verifyStatement(nil, got) {
 			t.Error("verified with another key")
 		}
 	}
@@ -127,7 +127,7 @@ func claims() map[string]core.Message {
 	bare.Sig = nil
 	forged := signed("a", func(*core.HighWaterMark) {})
 	forged.Term = 100
-	notice, _ := ParseExitNotice(SignExitNotice(testKey("b"),
+	notice, _ := parseExitNotice(SignExitNotice(testKey("b"),
 		core.ExitNotice{ID: "a", Inc: core.Inc{1}, Boot: 100, Session: 1}))
 	out := map[string]core.Message{
 		"no evidence":                     {},
@@ -199,7 +199,7 @@ func TestStaleDirEvidence(t *testing.T) {
 			change(&s)
 			m.Statement = &core.Statement{HighWaterMark: s, Sig: newStatementSigner(testKey("a"))(s)}
 		} else {
-			notice, err := ParseExitNotice(SignExitNotice(testKey("a"),
+			notice, err := parseExitNotice(SignExitNotice(testKey("a"),
 				core.ExitNotice{ID: "a", Inc: core.Inc{1}, Boot: 5, Session: 1}))
 			if err != nil {
 				t.Fatal(err)

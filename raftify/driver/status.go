@@ -190,14 +190,14 @@ func (n *Node) ServiceAddr(id string) string {
 	return ""
 }
 
-// liveness returns the transport if it is open and implements Liveness, and nil otherwise.
-func (n *Node) liveness() Liveness {
+// liveness returns the transport if it is open and implements liveness, and nil otherwise.
+func (n *Node) liveness() liveness {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.closing {
 		return nil
 	}
-	live, _ := n.transport.(Liveness)
+	live, _ := n.transport.(liveness)
 	return live
 }
 

@@ -62,7 +62,7 @@ func readGreeting(r io.Reader) ([]byte, core.NodeID, error) {
 	}
 	n := int(b[greetingBytes-1])
 	if n == 0 || n > maxIDBytes {
-		return nil, "", fmt.Errorf("%w: handshake has an invalid id length of %d bytes", ErrMalformed, n)
+		return nil, "", fmt.Errorf("%w: handshake has an invalid id length of %d bytes", errMalformed, n)
 	}
 	b = b[:greetingBytes+n]
 	_, err := io.ReadFull(r, b[greetingBytes:])
@@ -100,7 +100,7 @@ func (p *peerSessions) accept(conn net.Conn) (s *stream, kind byte, err error) {
 	}
 	kind = first[len(streamPrefix)]
 	if string(first[:len(streamPrefix)]) != streamPrefix || !slices.Contains(streamKinds, kind) {
-		return nil, 0, fmt.Errorf("%w: connection starts with the unknown prefix %q", ErrMalformed, first)
+		return nil, 0, fmt.Errorf("%w: connection starts with the unknown prefix %q", errMalformed, first)
 	}
 	greeting, peer, err := readGreeting(conn)
 	if err != nil {
@@ -120,7 +120,7 @@ func (p *peerSessions) accept(conn net.Conn) (s *stream, kind byte, err error) {
 	}
 	// Do not allocate a larger record for a client that has not authenticated yet.
 	if n := binary.BigEndian.Uint32(proof); n != emptyRecordBytes {
-		return nil, 0, fmt.Errorf("%w: first record has an unexpected size of %d bytes", ErrMalformed, n)
+		return nil, 0, fmt.Errorf("%w: first record has an unexpected size of %d bytes", errMalformed, n)
 	}
 	for i := range from {
 		s, err := p.newStream(conn, peer, to[i], from[i], append(first, greeting...), answer)
@@ -131,7 +131,7 @@ func (p *peerSessions) accept(conn net.Conn) (s *stream, kind byte, err error) {
 			return s, kind, nil
 		}
 	}
-	return nil, 0, fmt.Errorf("%w: failed to authenticate connection from %s", ErrMalformed, peer)
+	return nil, 0, fmt.Errorf("%w: failed to authenticate connection from %s", errMalformed, peer)
 }
 
 func (p *peerSessions) newStream(
@@ -166,7 +166,7 @@ func (s *stream) readRecord(r io.Reader) ([]byte, error) {
 	}
 	n := binary.BigEndian.Uint32(length[:])
 	if n < uint32(s.in.Overhead()) || n > uint32(maxRecordBytes+s.in.Overhead()) {
-		return nil, fmt.Errorf("%w: record has an invalid size of %d bytes", ErrMalformed, n)
+		return nil, fmt.Errorf("%w: record has an invalid size of %d bytes", errMalformed, n)
 	}
 	b := make([]byte, n)
 	if _, err := io.ReadFull(r, b); err != nil {
@@ -174,7 +174,7 @@ func (s *stream) readRecord(r io.Reader) ([]byte, error) {
 	}
 	b, err := s.in.Open(b[:0], recordNonce(s.received), b, nil)
 	if err != nil {
-		return nil, fmt.Errorf("%w: failed to authenticate record from %s", ErrMalformed, s.peer)
+		return nil, fmt.Errorf("%w: failed to authenticate record from %s", errMalformed, s.peer)
 	}
 	s.received++
 	if err := s.checkKeys(); err != nil {
@@ -188,7 +188,7 @@ func (s *stream) readRecord(r io.Reader) ([]byte, error) {
 func (s *stream) checkKeys() error {
 	to, _, err := s.sessions.secretsWith(s.peer)
 	if err == nil && !slices.ContainsFunc(to, func(x secret) bool { return bytes.Equal(x, s.secret) }) {
-		err = fmt.Errorf("%w: the keys shared with %s have changed", ErrMalformed, s.peer)
+		err = fmt.Errorf("%w: the keys shared with %s have changed", errMalformed, s.peer)
 	}
 	return err
 }

@@ -132,7 +132,7 @@ func TestFirstRecordHasOneLength(t *testing.T) {
 		_, _, _ = readGreeting(caller)
 		_, _ = caller.Write(binary.BigEndian.AppendUint32(make([]byte, 0, 20), maxRecordBytes)[:20])
 	}()
-	if _, _, err := b.accept(callee); !errors.Is(err, ErrMalformed) || !strings.Contains(err.Error(), "first record") {
+	if _, _, err := b.accept(callee); !errors.Is(err, errMalformed) || !strings.Contains(err.Error(), "first record") {
 		t.Errorf("a first record of %d bytes: %v", maxRecordBytes, err)
 	}
 }
@@ -168,7 +168,7 @@ func TestReplayedStreamIsRejected(t *testing.T) {
 	near, far = net.Pipe()
 	go func() { _, _ = io.Copy(io.Discard, near) }()
 	go func() { _, _ = near.Write(recorded.wrote.Bytes()) }()
-	if _, _, err := b.accept(far); !errors.Is(err, ErrMalformed) {
+	if _, _, err := b.accept(far); !errors.Is(err, errMalformed) {
 		t.Errorf("the recording was accepted: %v", err)
 	}
 	_, _ = near.Close(), far.Close()

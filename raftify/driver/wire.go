@@ -20,8 +20,8 @@ const (
 	maxMessageBytes = 80 << 10
 )
 
-// EncodeMessage returns the encoded form of m. It returns an error if DecodeMessage would reject the result.
-func EncodeMessage(m *core.Message) ([]byte, error) {
+// encodeMessage returns the encoded form of m. It returns an error if decodeMessage would reject the result.
+func encodeMessage(m *core.Message) ([]byte, error) {
 	if len(m.Attachment) > maxAttachmentBytes {
 		return nil, fmt.Errorf("attachment has %d bytes, the limit is %d", len(m.Attachment), maxAttachmentBytes)
 	}
@@ -85,12 +85,12 @@ func appendMessage(m *core.Message) []byte {
 	return f.buf.Bytes()
 }
 
-// DecodeMessage decodes the output of EncodeMessage, and returns ErrMalformed for any other input. The result does not
-// alias b. DecodeMessage checks only the format; the core decides whether to accept the message.
-func DecodeMessage(b []byte) (core.Message, error) {
+// decodeMessage decodes the output of encodeMessage, and returns errMalformed for any other input. The result does not
+// alias b. decodeMessage checks only the format; the core decides whether to accept the message.
+func decodeMessage(b []byte) (core.Message, error) {
 	if len(b) == 0 || len(b) > maxMessageBytes || b[0] != wireVersion {
 		return core.Message{}, fmt.Errorf("%w: message has an invalid size (%d bytes) or is not version %d",
-			ErrMalformed, len(b), wireVersion)
+			errMalformed, len(b), wireVersion)
 	}
 	d := newDecoder(b[1:], wireFields)
 	var m core.Message
@@ -125,7 +125,7 @@ func DecodeMessage(b []byte) (core.Message, error) {
 	d.Fixed(m.Promise[:])
 	m.Attachment = d.Bytes(maxAttachmentBytes)
 	if b := d.Bytes(maxNoticeBytes); b != nil {
-		notice, err := ParseExitNotice(b)
+		notice, err := parseExitNotice(b)
 		if err != nil {
 			d.Fail("%v", err)
 		}
@@ -136,7 +136,7 @@ func DecodeMessage(b []byte) (core.Message, error) {
 		return core.Message{}, err
 	}
 	if !bytes.Equal(appendMessage(&m), b) {
-		return core.Message{}, fmt.Errorf("%w: message is not canonically encoded", ErrMalformed)
+		return core.Message{}, fmt.Errorf("%w: message is not canonically encoded", errMalformed)
 	}
 	return m, nil
 }

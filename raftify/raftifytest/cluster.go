@@ -49,7 +49,7 @@ type Config struct {
 	Disk DiskRates
 	// State, if set, returns the initial hard state of a node.
 	State func(id core.NodeID) core.HardState
-	// Hook returns a node's hook each time the node starts. The default is NewApp(nil).
+	// Hook returns a node's hook each time the node starts. The default is newApp(nil).
 	Hook func(id core.NodeID) core.Hook
 	// OnCore, if set, is called with the new core each time a node starts, before the core receives any input.
 	OnCore func(c *core.Core)
@@ -228,8 +228,8 @@ func (c *Cluster) checkLeases() {
 	}
 }
 
-// RequestRound starts a heartbeat round on a node, as a linearizable read does.
-func (c *Cluster) RequestRound(id core.NodeID) {
+// requestRound starts a heartbeat round on a node, as a linearizable read does.
+func (c *Cluster) requestRound(id core.NodeID) {
 	c.Do(id, func(k *core.Core, now core.Instant) {
 		if seq, err := k.RequestRound(now); err == nil {
 			c.Checker.OnRoundRequest(id, k.Status().Term, seq)

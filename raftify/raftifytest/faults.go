@@ -17,9 +17,9 @@ type Faults struct {
 	Restore                                          float64 // only with Config.Membership
 }
 
-// RandomFaults generates random fault rates. Each rate is 0 half of the time, so that faults are also tested without
+// randomFaults generates random fault rates. Each rate is 0 half of the time, so that faults are also tested without
 // the others masking them.
-func RandomFaults(r *Rand) Faults {
+func randomFaults(r *Rand) Faults {
 	rate := func(lo, hi float64) float64 {
 		if r.Chance(0.5) {
 			return 0
@@ -51,10 +51,10 @@ func (c *Cluster) Inject(f Faults, until time.Duration) {
 				if c.now >= c.noFaultsBefore {
 					do()
 				}
-				c.After(r.PoissonDelay(rate), next)
+				c.After(r.poissonDelay(rate), next)
 			}
 		}
-		c.After(r.PoissonDelay(rate), next)
+		c.After(r.poissonDelay(rate), next)
 	}
 	hosts := NewRand(c.cfg.Seed ^ 0x4057)
 	crash := func(n *Node) {
@@ -121,7 +121,7 @@ func (c *Cluster) Inject(f Faults, until time.Duration) {
 	every(f.Suspect, func() {
 		c.Do(c.randomNode().ID, func(k *core.Core, now core.Instant) { k.Suspect(now, k.Status().Leader) })
 	})
-	every(f.Read, func() { c.RequestRound(c.randomNode().ID) })
+	every(f.Read, func() { c.requestRound(c.randomNode().ID) })
 	every(f.Register, func() { c.requestRegister(c.randomNode().ID, c.registerRequests%5 == 0) })
 	if c.cfg.Membership == nil {
 		return

@@ -22,8 +22,8 @@ func (r *Rand) Between(lo, hi time.Duration) time.Duration {
 	return lo + time.Duration(r.Int64N(int64(hi-lo)))
 }
 
-// PoissonDelay returns a random time until the next event of a Poisson process with a mean rate of perSecond.
-func (r *Rand) PoissonDelay(perSecond float64) time.Duration {
+// poissonDelay returns a random time until the next event of a Poisson process with a mean rate of perSecond.
+func (r *Rand) poissonDelay(perSecond float64) time.Duration {
 	return time.Duration(r.ExpFloat64() / perSecond * float64(time.Second))
 }
 
@@ -35,8 +35,8 @@ func (r *Rand) Stretch(d time.Duration, p float64) time.Duration {
 	return d
 }
 
-// RandomNet generates random loss, duplication and delay parameters for a network.
-func RandomNet(r *Rand) NetRates {
+// randomNet generates random loss, duplication and delay parameters for a network.
+func randomNet(r *Rand) NetRates {
 	some := func(p float64) float64 {
 		if r.Chance(0.5) {
 			return 0
@@ -50,8 +50,8 @@ func RandomNet(r *Rand) NetRates {
 	}
 }
 
-// RandomDisk generates random latency parameters for a disk.
-func RandomDisk(r *Rand) DiskRates {
+// randomDisk generates random latency parameters for a disk.
+func randomDisk(r *Rand) DiskRates {
 	lo := r.Between(0, 5*time.Millisecond)
 	d := DiskRates{
 		Min: lo, Max: lo + r.Between(0, 20*time.Millisecond),

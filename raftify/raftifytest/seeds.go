@@ -14,7 +14,7 @@ import (
 func RunSeed(seed uint64, trace io.Writer, onCore func(*core.Core)) (*Cluster, error) {
 	r := NewRand(seed ^ 0x5eed)
 	cfg := Config{
-		Seed: seed, Nodes: []int{3, 3, 3, 5, 5, 4}[r.IntN(6)], Net: RandomNet(r), Disk: RandomDisk(r),
+		Seed: seed, Nodes: []int{3, 3, 3, 5, 5, 4}[r.IntN(6)], Net: randomNet(r), Disk: randomDisk(r),
 		Trace: trace, OnCore: onCore,
 	}
 	// These parameters use separate generators, so that they do not change the values that a seed produces for the
@@ -40,8 +40,8 @@ func RunSeed(seed uint64, trace io.Writer, onCore func(*core.Core)) (*Cluster, e
 		cfg.Voters = cfg.Nodes
 		cfg.Nodes += r.IntN(3)
 	}
-	cfg.Hook = func(core.NodeID) core.Hook { return NewApp(func() bool { return r.Chance(0.8) }) }
-	faults := RandomFaults(r)
+	cfg.Hook = func(core.NodeID) core.Hook { return newApp(func() bool { return r.Chance(0.8) }) }
+	faults := randomFaults(r)
 	if own.Chance(0.5) {
 		faults.Restore = 0.5 + 4*own.Float64()
 	}

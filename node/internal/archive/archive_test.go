@@ -264,7 +264,7 @@ func TestCorruptArchive(t *testing.T) {
 			t.Helper()
 			fs := vfs.NewMem()
 			_, err := importAll(t, fs, bad)
-			if !errors.Is(err, ErrFormat) && !errors.Is(err, ErrRefused) {
+			if !errors.Is(err, errFormat) && !errors.Is(err, ErrRefused) {
 				t.Fatalf("%s: %s: %v", name, what, err)
 			}
 			s := storetest.Open(t, fs)
@@ -365,11 +365,11 @@ func TestImportNeedsEmptyDir(t *testing.T) {
 	fs := vfs.NewMem()
 	s := storetest.Open(t, fs)
 	storetest.Write(t, s, blockstore.Batch{Election: []byte("term 1")})
-	if _, err := NewImporter(t.Context(), s, executor(t, genesis()), limits()); !errors.Is(err, ErrNotEmpty) {
+	if _, err := NewImporter(t.Context(), s, executor(t, genesis()), limits()); !errors.Is(err, errNotEmpty) {
 		t.Errorf("a voter's directory: %v", err)
 	}
 	fs = vfs.NewMem()
-	for i, want := range []error{nil, ErrNotEmpty} {
+	for i, want := range []error{nil, errNotEmpty} {
 		if _, err := importAll(t, fs, good); !errors.Is(err, want) || (err == nil) != (want == nil) {
 			t.Errorf("import %d: %v", i, err)
 		}
@@ -404,7 +404,7 @@ func TestImportSurvivesCrashes(t *testing.T) {
 				t.Fatal(err)
 			}
 			closed(t, s)
-			if _, err := importAll(t, disk, good); err != nil && !errors.Is(err, ErrNotEmpty) {
+			if _, err := importAll(t, disk, good); err != nil && !errors.Is(err, errNotEmpty) {
 				t.Fatalf("%s: cut %d: %v", name, cut, err)
 			} else if err == nil {
 				whole++
@@ -446,7 +446,7 @@ func FuzzReader(f *testing.F) {
 	f.Fuzz(func(t *testing.T, data []byte) {
 		a, err := NewReader(bytes.NewReader(data))
 		if err != nil {
-			if !errors.Is(err, ErrFormat) {
+			if !errors.Is(err, errFormat) {
 				t.Fatal(err)
 			}
 			return
@@ -462,7 +462,7 @@ func FuzzReader(f *testing.F) {
 				return
 			}
 			if err != nil {
-				if !errors.Is(err, ErrFormat) {
+				if !errors.Is(err, errFormat) {
 					t.Fatal(err)
 				}
 				return

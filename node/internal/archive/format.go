@@ -30,9 +30,9 @@ const (
 	maxFrameBytes = frameBytes + block.MaxBlockBytes + 1<<16
 )
 
-// ErrFormat is returned for input that is not a complete archive in this format version, because it is truncated,
+// errFormat is returned for input that is not a complete archive in this format version, because it is truncated,
 // corrupt or a different kind of file.
-var ErrFormat = errors.New("not a complete archive")
+var errFormat = errors.New("not a complete archive")
 
 // Header describes the content of an archive.
 type Header struct {
@@ -91,7 +91,7 @@ func decodeHeader(b []byte) (h Header, err error) {
 }
 
 func malformed(format string, args ...any) error {
-	return fmt.Errorf("%w: %s", ErrFormat, fmt.Sprintf(format, args...))
+	return fmt.Errorf("%w: %s", errFormat, fmt.Sprintf(format, args...))
 }
 
 // writer writes an archive: call begin, then block and node for the entries, then end.

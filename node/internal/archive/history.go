@@ -163,11 +163,11 @@ func IsHistory(r *bufio.Reader) bool {
 
 // ReadHistory calls each for every entry of a history file, and stops at the first error that each returns. It does
 // not verify hashes or signatures. If the file is truncated or corrupt, it delivers the entries up to that point and
-// then returns [ErrFormat].
+// then returns errFormat.
 func ReadHistory(r io.Reader, each func(OldBlock) error) error {
 	start := make([]byte, len(historyMagic))
 	if _, err := io.ReadFull(r, start); err != nil {
-		return fmt.Errorf("%w: %w", ErrFormat, err)
+		return fmt.Errorf("%w: %w", errFormat, err)
 	}
 	if string(start) != historyMagic {
 		return malformed("unknown file type or format version")
@@ -180,7 +180,7 @@ func ReadHistory(r io.Reader, each func(OldBlock) error) error {
 	for {
 		b, err := readOldBlock(dec)
 		if err != nil {
-			return fmt.Errorf("%w: %w", ErrFormat, err)
+			return fmt.Errorf("%w: %w", errFormat, err)
 		}
 		if b.Block == nil {
 			return nil

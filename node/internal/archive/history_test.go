@@ -61,7 +61,7 @@ func TestHistory(t *testing.T) {
 		t.Error("a block with a wrong signature counts")
 	}
 	for n := range history {
-		if _, err := readAll(history[:n]); !errors.Is(err, ErrFormat) {
+		if _, err := readAll(history[:n]); !errors.Is(err, errFormat) {
 			t.Fatalf("the first %d of %d bytes: %v", n, len(history), err)
 		}
 	}
@@ -122,7 +122,7 @@ func FuzzHistory(f *testing.F) {
 	_, history := someHistory(f)
 	f.Add(history)
 	f.Fuzz(func(t *testing.T, data []byte) {
-		if _, err := readAll(data); err != nil && !errors.Is(err, ErrFormat) {
+		if _, err := readAll(data); err != nil && !errors.Is(err, errFormat) {
 			t.Fatal(err)
 		}
 	})

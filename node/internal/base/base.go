@@ -371,7 +371,7 @@ func (b *Base) serveReaders(ctx context.Context) error {
 	if addr == "" {
 		return nil
 	}
-	ln, err := b.cfg.Machines.Listen(ctx, b.cfg.Machine.Network(), addr)
+	ln, err := b.cfg.Machines.Listen(ctx, b.cfg.Machine.network(), addr)
 	if err != nil {
 		return fmt.Errorf("listen for readers on %s: %w", addr, err)
 	}

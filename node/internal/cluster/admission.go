@@ -22,7 +22,7 @@ import (
 // the cluster configuration can admit a node and define its key (PROTOCOL K8). The config file merely supplies
 // addresses, and the initial contacts for a node that has never had a configuration.
 //
-// Start, Update, Offer and Refresh must be called from the owner loop. The other methods are safe for concurrent use.
+// Start, update, Offer and Refresh must be called from the owner loop. The other methods are safe for concurrent use.
 type PeerList struct {
 	self    peer.Peer
 	link    PeerSetter
@@ -93,8 +93,8 @@ func (p *PeerList) Start(cfg core.Configuration) error {
 	return p.apply()
 }
 
-// Update sets a new configuration and returns the previous configuration. changed is false if cfg is not new.
-func (p *PeerList) Update(cfg core.Configuration) (old core.Configuration, changed bool) {
+// update sets a new configuration and returns the previous configuration. changed is false if cfg is not new.
+func (p *PeerList) update(cfg core.Configuration) (old core.Configuration, changed bool) {
 	if cfg.Version == p.current.Version {
 		return cfg, false
 	}

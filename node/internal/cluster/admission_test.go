@@ -77,18 +77,18 @@ func TestPeerList(t *testing.T) {
 	cfg := admitting(2, admit("node1", core.AdmissionRemoved, 0), admit("node3", core.AdmissionMember, 7),
 		admit("node4", core.AdmissionInvited, 4), admit("node6", core.AdmissionRemoved, 6))
 	admitted := map[string]byte{"node3": 7, "node4": 4}
-	if _, changed := p.Update(cfg); !changed {
+	if _, changed := p.update(cfg); !changed {
 		t.Error("a new configuration changes nothing")
 	}
 	wantKeys(t, "the config file admits nobody", p, admitted)
-	if _, changed := p.Update(cfg); changed {
+	if _, changed := p.update(cfg); changed {
 		t.Error("the same configuration again is reported as a change")
 	}
 	p.Offer(admitting(9, admit("node5", core.AdmissionMember, 5)))
 	wantKeys(t, "a member needs no answer to a join request", p, admitted)
 
 	link.err = errors.New("refused")
-	if old, changed := p.Update(admitting(3, admit("node2", core.AdmissionMember, 2))); !changed ||
+	if old, changed := p.update(admitting(3, admit("node2", core.AdmissionMember, 2))); !changed ||
 		old.Version != cfg.Version {
 		t.Errorf("the configuration before was %v", old.Version)
 	}

@@ -192,7 +192,7 @@ func (h *Health) set(disk, store, app, other error) {
 	if app != nil {
 		problems = append(problems, problemOf(app, api.ReasonApplication))
 	}
-	slow, yields := h.cfg.Latency.Slow()
+	slow, yields := h.cfg.Latency.slow()
 	if slow != "" {
 		problems = append(problems, health.NewProblem(api.ReasonSlow, "%s", slow))
 	}

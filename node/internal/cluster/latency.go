@@ -106,9 +106,9 @@ func (s *LatencyMonitor) Connect(cfg LatencyConfig) { s.cfg, s.pings = cfg, map[
 
 func (s *LatencyMonitor) latest() *latencyResult { return cmp.Or(s.result.Load(), &latencyResult{}) }
 
-// Slow returns the reason why this node is slow, or "" if it is not, and whether it should leave leadership to a
+// slow returns the reason why this node is slow, or "" if it is not, and whether it should leave leadership to a
 // faster node. A nil Speed is never slow.
-func (s *LatencyMonitor) Slow() (reason string, yields bool) {
+func (s *LatencyMonitor) slow() (reason string, yields bool) {
 	if s == nil {
 		return "", false
 	}

@@ -282,7 +282,7 @@ func joinIDs(ids []core.NodeID) string {
 // Observe applies cfg if it is a new configuration: it updates the list of nodes that may connect, and publishes an
 // event for each changed member. It must be called from the owner loop.
 func (m *Membership) Observe(cfg core.Configuration) {
-	old, changed := m.cfg.Peers.Update(cfg)
+	old, changed := m.cfg.Peers.update(cfg)
 	if !changed {
 		return
 	}

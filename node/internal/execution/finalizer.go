@@ -210,8 +210,8 @@ type Backpressure struct {
 	UnwrittenBytes int64
 }
 
-// DefaultBackpressure returns limits that suit a machine with a few gigabytes of memory.
-func DefaultBackpressure() Backpressure {
+// defaultBackpressure returns limits that suit a machine with a few gigabytes of memory.
+func defaultBackpressure() Backpressure {
 	return Backpressure{Committed: 256, CommittedBytes: 32 << 20, Live: 8 * 256}
 }
 

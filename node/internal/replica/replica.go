@@ -55,8 +55,8 @@ func (c *Config) Validate() error {
 }
 
 var (
-	// ErrNotReplica is returned by New if the data directory belongs to a processor.
-	ErrNotReplica = errors.New("this data directory belongs to a processor: use a different directory for the replica")
+	// errNotReplica is returned by New if the data directory belongs to a processor.
+	errNotReplica = errors.New("this data directory belongs to a processor: use a different directory for the replica")
 	// ErrKilled is returned by Run after Kill.
 	ErrKilled = base.ErrKilled
 )
@@ -80,7 +80,7 @@ type Replica struct {
 }
 
 // New opens the data directory, restores the latest state, and creates the replica's components. Nothing starts until
-// Run is called. It returns blockstore.ErrInUse, ErrNotReplica, execution.ErrWrongChain, or an error that reports
+// Run is called. It returns blockstore.ErrInUse, errNotReplica, execution.ErrWrongChain, or an error that reports
 // corrupt data.
 func New(cfg Config) (*Replica, error) {
 	if err := cfg.Validate(); err != nil {
@@ -112,7 +112,7 @@ func New(cfg Config) (*Replica, error) {
 // The marker of an incomplete import is left unchanged.
 func prepareStore(store *blockstore.Store, cfg *Config) error {
 	if store.Election() != nil {
-		return ErrNotReplica
+		return errNotReplica
 	}
 	if store.Import() == blockstore.ImportNone {
 		if err := store.SetImport(blockstore.ImportedJoinOnly); err != nil {

@@ -219,16 +219,16 @@ func (s *Set) composite(t reflect.Type) *Schema {
 			body.Add(f.name, s.field(f), !f.optional)
 		}
 	case reflect.Map:
-		body.Additional = s.OrNull(t.Elem())
+		body.Additional = s.orNull(t.Elem())
 	default:
 		body.Type = "array"
-		body.Items = s.OrNull(t.Elem())
+		body.Items = s.orNull(t.Elem())
 	}
 	return ref
 }
 
-// OrNull is like Of, but also allows null if a value of type t can be nil.
-func (s *Set) OrNull(t reflect.Type) *Schema {
+// orNull is like Of, but also allows null if a value of type t can be nil.
+func (s *Set) orNull(t reflect.Type) *Schema {
 	out := s.Of(t)
 	canBeNil := slices.Contains([]reflect.Kind{reflect.Pointer, reflect.Slice, reflect.Map}, t.Kind())
 	if !canBeNil || implements[encoding.TextMarshaler](t) || implements[json.Marshaler](t) {
@@ -245,7 +245,7 @@ func (s *Set) field(f jsonField) *Schema {
 	case f.omitted, f.Tag.Get("null") == "never":
 		out = s.Of(f.Type)
 	default:
-		out = s.OrNull(f.Type)
+		out = s.orNull(f.Type)
 	}
 	out.Description = cmp.Or(f.Tag.Get("help"), description(f.owner, f.Name))
 	return out
@@ -290,7 +290,7 @@ func (s *Set) Answer(q chain.QueryType) *Schema {
 	if q.Result.Kind() == reflect.Slice { // a nil slice is sent as [], not null; see chain.OnQuery
 		return s.Of(q.Result)
 	}
-	return s.OrNull(q.Result)
+	return s.orNull(q.Result)
 }
 
 // Example returns an example value that satisfies a schema from this set. Objects contain only their required fields.

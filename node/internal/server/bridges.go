@@ -15,7 +15,7 @@ const (
 	maxWithdrawals     = 1000
 )
 
-// Bridges serves the API's bridge queries. *bridge.Service implements it. Reads are linearizable unless local is true.
+// Bridges serves the API's bridge queries. *bridge.service implements it. Reads are linearizable unless local is true.
 // If a request is rejected, an [*api.Error] gives the reason.
 type Bridges interface {
 	// Bridges returns all bridges of the chain.

@@ -16,7 +16,7 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 )
 
-// Index serves queries from an SQL index of the chain. *index.Index implements it. Unless local is true, a result
+// Index serves queries from an SQL index of the chain. *index.index implements it. Unless local is true, a result
 // reflects every block that was final before the call. If a request is rejected, an [*api.Error] gives the reason.
 type Index interface {
 	// AccountHistory returns a page of an account's transactions. q.Limit is positive.

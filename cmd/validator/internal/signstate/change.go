@@ -16,16 +16,16 @@ var (
 	ErrConflict = errors.New("a different message was already signed at this height/round/step")
 	// ErrKeyMismatch is returned when a request uses a different validator key than the chain was imported with.
 	ErrKeyMismatch = errors.New("validator key mismatch")
-	// ErrStaleImport is returned for an import whose HRS is below the HRS at which the cluster stopped signing.
-	ErrStaleImport = errors.New("the imported height/round/step is older than the cluster's last signature")
-	// ErrStaleRequest is returned for a stale import, export or forget request: the chain was opened or closed after
+	// errStaleImport is returned for an import whose HRS is below the HRS at which the cluster stopped signing.
+	errStaleImport = errors.New("the imported height/round/step is older than the cluster's last signature")
+	// errStaleRequest is returned for a stale import, export or forget request: the chain was opened or closed after
 	// the request had been created.
-	ErrStaleRequest = errors.New("the chain was imported, exported or closed while this command was running: check " +
+	errStaleRequest = errors.New("the chain was imported, exported or closed while this command was running: check " +
 		"`baton-validator status`")
-	// ErrTooManyChains is returned for an import of a new chain if the state already contains MaxChains chains.
-	ErrTooManyChains = fmt.Errorf("limit of %d chains reached: export and forget a chain that has ended", MaxChains)
-	// ErrChainOpen is returned for a request to forget a chain that the cluster is still signing for.
-	ErrChainOpen = errors.New("the cluster is still signing for this chain: export the chain first")
+	// errTooManyChains is returned for an import of a new chain if the state already contains MaxChains chains.
+	errTooManyChains = fmt.Errorf("limit of %d chains reached: export and forget a chain that has ended", MaxChains)
+	// errChainOpen is returned for a request to forget a chain that the cluster is still signing for.
+	errChainOpen = errors.New("the cluster is still signing for this chain: export the chain first")
 )
 
 // maxEntries is the number of entries retained per chain. Three cover a full round (proposal, prevote and precommit),
@@ -46,7 +46,7 @@ func (r rules) change(state, request []byte) ([]byte, error) {
 		return nil, err
 	}
 	if (op == opSign) == req.Imported() {
-		return nil, fmt.Errorf("%w: sign requests must have a hash, and other requests must not", ErrMalformed)
+		return nil, fmt.Errorf("%w: sign requests must have a hash, and other requests must not", errMalformed)
 	}
 	switch i, found := s.index(req.ID); {
 	case op == opForget:
@@ -80,9 +80,9 @@ func (r rules) change(state, request []byte) ([]byte, error) {
 func (s *State) add(i int, req Chain) error {
 	switch {
 	case req.Generation != s.forgotten+1:
-		return ErrStaleRequest
+		return errStaleRequest
 	case len(s.Chains) == MaxChains:
-		return ErrTooManyChains
+		return errTooManyChains
 	}
 	s.Chains = slices.Insert(s.Chains, i, Chain{})
 	s.Chains[i].open(req)
@@ -102,9 +102,9 @@ func (s *State) forget(req Chain) error {
 	switch {
 	case !found:
 	case s.Chains[i].Open():
-		return ErrChainOpen
+		return errChainOpen
 	case s.Chains[i].Generation != req.Generation:
-		return ErrStaleRequest
+		return errStaleRequest
 	default:
 		s.forgotten = max(s.forgotten, req.Generation)
 		s.Chains = slices.Delete(s.Chains, i, i+1)
@@ -150,14 +150,14 @@ func (c *Chain) applyImport(req Chain) error {
 	req.signedBeforeImport = c.LastSigned()
 	switch {
 	case req.Generation != c.Generation|1:
-		return ErrStaleRequest
+		return errStaleRequest
 	case c.Open() && c.Key != req.Key:
 		return fmt.Errorf("%w: the cluster uses %v, but this machine uses %v", ErrKeyMismatch, c.Key, req.Key)
 	case last.Compare(latest) > 0:
 		c.open(req)
 	case c.Open():
 	case last.Compare(latest) < 0:
-		return fmt.Errorf("%w: %v is below %v", ErrStaleImport, last, latest)
+		return fmt.Errorf("%w: %v is below %v", errStaleImport, last, latest)
 	default:
 		c.open(req)
 	}
@@ -173,11 +173,11 @@ func (c *Chain) lower(req Chain) error {
 	case c.Generation == next: // duplicate of a request that was already applied
 		return nil
 	case c.Generation != req.Generation || !c.Imported():
-		return ErrStaleRequest
+		return errStaleRequest
 	case c.Open() && c.Key != req.Key:
 		return fmt.Errorf("%w: the cluster uses %v, but this machine uses %v", ErrKeyMismatch, c.Key, req.Key)
 	case req.Latest().Compare(Later(c.signedBeforeImport, c.Foreign)) < 0:
-		return fmt.Errorf("%w: %v is below %v", ErrStaleImport, req.Latest(), Later(c.signedBeforeImport, c.Foreign))
+		return fmt.Errorf("%w: %v is below %v", errStaleImport, req.Latest(), Later(c.signedBeforeImport, c.Foreign))
 	}
 	req.Generation = next
 	req.signedBeforeImport = c.signedBeforeImport
@@ -190,7 +190,7 @@ func (c *Chain) export(req Chain) error {
 	switch {
 	case req.Generation == c.Generation:
 	case req.Generation != (c.Generation|1)+1:
-		return ErrStaleRequest
+		return errStaleRequest
 	default:
 		c.Generation, c.Entries = req.Generation, c.Entries[:1]
 	}

@@ -56,13 +56,13 @@ func TestChange(t *testing.T) {
 		{"repeated export", exports("hub"), nil, "9/0/1"},
 		{"after the export", sign(10, 0, Prevote, 'a'), ErrNotImported, "9/0/1"},
 		{"the last entry after the export", sign(9, 0, Propose, 'c'), ErrNotImported, "9/0/1"},
-		{"import of an old file", imports("hub", key, HRS{8, 5, Precommit}), ErrStaleImport, "9/0/1"},
+		{"import of an old file", imports("hub", key, HRS{8, 5, Precommit}), errStaleImport, "9/0/1"},
 		{"import without a signature in between", imports("hub", key, HRS{9, 0, Propose}), nil, "9/0/1"},
 		{"next", sign(9, 0, Prevote, 'c'), nil, "9/0/2"},
 		{"another chain", fixed(SignRequest("zone", key, 1, entry(1, 0, Prevote, 'a'), 0)), ErrNotImported, "9/0/2"},
 		{"import of a new validator", imports("alpha", Key{4}, HRS{}), nil, "9/0/2"},
 		{"its first vote", fixed(SignRequest("alpha", Key{4}, 1, entry(1, 0, Prevote, 'a'), 0)), nil, "9/0/2"},
-		{"malformed", fixed([]byte{1, 2}), ErrMalformed, "9/0/2"},
+		{"malformed", fixed([]byte{1, 2}), errMalformed, "9/0/2"},
 	}
 	var state []byte
 	for _, s := range steps {
@@ -99,10 +99,10 @@ func TestLateImport(t *testing.T) {
 	do(first, nil)
 	export := ExportRequest(state, "hub")
 	do(export, nil)
-	do(first, ErrStaleRequest)
+	do(first, errStaleRequest)
 	do(SignRequest("hub", key, 1, entry(8, 0, Prevote, 'a'), 0), ErrNotImported)
 	do(ImportRequest(state, "hub", key, HRS{9, 0, Precommit}, 0), nil)
-	do(export, ErrStaleRequest)
+	do(export, errStaleRequest)
 	do(SignRequest("hub", key, 1, entry(10, 0, Prevote, 'a'), 0), nil)
 }
 
@@ -199,7 +199,7 @@ func TestStateFitsInRegister(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := change(ImportRequest(state, "y", key, HRS{}, 0)); !errors.Is(err, ErrTooManyChains) {
+	if err := change(ImportRequest(state, "y", key, HRS{}, 0)); !errors.Is(err, errTooManyChains) {
 		t.Errorf("one more chain: %v", err)
 	}
 	if len(state) > 4<<10 {

@@ -8,8 +8,8 @@ import (
 )
 
 var (
-	// ErrMalformed is returned for a state or request that is not validly encoded.
-	ErrMalformed = errors.New("malformed sign state")
+	// errMalformed is returned for a state or request that is not validly encoded.
+	errMalformed = errors.New("malformed sign state")
 	// ErrVersion is returned for a state that was written in a different format version.
 	ErrVersion = errors.New("the sign state was written by a different version of baton-validator")
 )
@@ -117,17 +117,17 @@ func request(op operation, c Chain) []byte { return appendChain([]byte{byte(op)}
 
 func parseRequest(b []byte) (operation, Chain, error) {
 	if len(b) == 0 || operation(b[0]) < opSign || operation(b[0]) > opWitness {
-		return 0, Chain{}, fmt.Errorf("%w: unknown request type", ErrMalformed)
+		return 0, Chain{}, fmt.Errorf("%w: unknown request type", errMalformed)
 	}
 	c, rest, err := parseChain(b[1:])
 	if err == nil && (len(rest) > 0 || len(c.Entries) != 1) {
-		err = fmt.Errorf("%w: a request must contain exactly one entry", ErrMalformed)
+		err = fmt.Errorf("%w: a request must contain exactly one entry", errMalformed)
 	}
 	return operation(b[0]), c, err
 }
 
 // Parse decodes the value of the register, which is empty before the first import. It returns ErrVersion or
-// ErrMalformed if the value cannot be decoded.
+// errMalformed if the value cannot be decoded.
 func Parse(state []byte) (State, error) {
 	if len(state) == 0 {
 		return State{}, nil
@@ -139,7 +139,7 @@ func Parse(state []byte) (State, error) {
 	r := reader{b: state[1:]}
 	s := State{forgotten: uint32(r.uvarint(math.MaxUint32))}
 	if r.bad || s.forgotten%2 == 1 {
-		return State{}, fmt.Errorf("%w: invalid header", ErrMalformed)
+		return State{}, fmt.Errorf("%w: invalid header", errMalformed)
 	}
 	for rest := r.b; len(rest) > 0; {
 		c, next, err := parseChain(rest)
@@ -147,7 +147,7 @@ func Parse(state []byte) (State, error) {
 			return State{}, err
 		}
 		if len(s.Chains) > 0 && s.Chains[len(s.Chains)-1].ID >= c.ID {
-			return State{}, fmt.Errorf("%w: chains are not sorted", ErrMalformed)
+			return State{}, fmt.Errorf("%w: chains are not sorted", errMalformed)
 		}
 		s.Chains = append(s.Chains, c)
 		rest = next
@@ -227,7 +227,7 @@ func parseChain(b []byte) (c Chain, rest []byte, err error) {
 	c.anchor.time = int64(r.uvarint(math.MaxInt64))
 	c.anchor.by = r.machine()
 	if r.bad || c.Imported() && n > 1 {
-		return Chain{}, nil, fmt.Errorf("%w: invalid record for chain %q", ErrMalformed, c.ID)
+		return Chain{}, nil, fmt.Errorf("%w: invalid record for chain %q", errMalformed, c.ID)
 	}
 	return c, r.b, nil
 }

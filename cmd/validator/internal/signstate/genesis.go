@@ -6,12 +6,12 @@ import (
 )
 
 var (
-	// ErrPassedGenesis is returned for a genesis file whose initial height is below the latest HRS that the cluster
+	// errPassedGenesis is returned for a genesis file whose initial height is below the latest HRS that the cluster
 	// has signed or imported for that chain ID.
-	ErrPassedGenesis = errors.New("the cluster is already past the initial height of this genesis file")
-	// ErrChainStarted is returned for a genesis import while a node, or the cluster, is still voting on a chain with
+	errPassedGenesis = errors.New("the cluster is already past the initial height of this genesis file")
+	// errChainStarted is returned for a genesis import while a node, or the cluster, is still voting on a chain with
 	// the same ID.
-	ErrChainStarted = errors.New("a chain with this ID is already running")
+	errChainStarted = errors.New("a chain with this ID is already running")
 )
 
 // AheadAdvice is appended to every message which suggests that the cluster may have signed above the chain's real
@@ -41,11 +41,11 @@ func genesisRequest(i Import, have Chain, state []byte) ([]byte, error) {
 			have.Foreign)
 	case i.RequestedHeight > first.Height:
 		return nil, fmt.Errorf("%w: a node is requesting signatures at height %d. Stop that node if it is on the "+
-			"previous chain, or pass its RPC URL with --rpc", ErrChainStarted, i.RequestedHeight)
+			"previous chain, or pass its RPC URL with --rpc", errChainStarted, i.RequestedHeight)
 	case first.Compare(have.Latest()) < 0:
-		return nil, fmt.Errorf("%w: the cluster's state is at %v. %s", ErrPassedGenesis, have.Latest(), resetAdvice)
+		return nil, fmt.Errorf("%w: the cluster's state is at %v. %s", errPassedGenesis, have.Latest(), resetAdvice)
 	case have.Open() && !have.Imported(): // raising the HRS would stop the validator from signing on the running chain
-		return nil, fmt.Errorf("%w: the cluster has signed %v. If that chain has ended, export it first", ErrChainStarted,
+		return nil, fmt.Errorf("%w: the cluster has signed %v. If that chain has ended, export it first", errChainStarted,
 			have.Latest())
 	case have.Open() && have.Latest() == first:
 		return nil, nil

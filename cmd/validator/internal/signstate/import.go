@@ -6,18 +6,18 @@ import (
 )
 
 var (
-	// ErrStaleFile is returned when the chain contains a vote by the validator that is later than the imported state
+	// errStaleFile is returned when the chain contains a vote by the validator that is later than the imported state
 	// file.
-	ErrStaleFile = errors.New("the state file is older than the validator's last signature")
+	errStaleFile = errors.New("the state file is older than the validator's last signature")
 	// ErrOtherSigner is returned when the chain contains a vote that another signer made after the import started.
 	ErrOtherSigner = errors.New("another signer is still active with this key")
-	// ErrFileAhead is returned for a state file whose height the chain has not reached yet.
-	ErrFileAhead = errors.New("the state file is ahead of the chain")
-	// ErrEndpointBehind is returned when the RPC endpoint reports a lower height than a node has requested or the
+	// errFileAhead is returned for a state file whose height the chain has not reached yet.
+	errFileAhead = errors.New("the state file is ahead of the chain")
+	// errEndpointBehind is returned when the RPC endpoint reports a lower height than a node has requested or the
 	// cluster has recorded. Either the endpoint is behind, or the higher height is bogus.
-	ErrEndpointBehind = errors.New("the RPC endpoint reports a lower height than expected")
-	// ErrNoEvidence is returned when neither a state file nor an RPC endpoint gives an import a usable height.
-	ErrNoEvidence = errors.New("cannot determine the last signed height")
+	errEndpointBehind = errors.New("the RPC endpoint reports a lower height than expected")
+	// errNoEvidence is returned when neither a state file nor an RPC endpoint gives an import a usable height.
+	errNoEvidence = errors.New("cannot determine the last signed height")
 )
 
 // maxLead is how many heights a state file, a node or the cluster may be ahead of the RPC endpoint before an import
@@ -61,8 +61,8 @@ type Import struct {
 // nothing (M10 to M12). before is the state when the import started, and now is the state after the chain was
 // observed.
 //
-// It can return ErrStaleFile, ErrOtherSigner, ErrFileAhead, ErrEndpointBehind, ErrNoEvidence, ErrImportDistance,
-// ErrStaleImport, ErrKeyMismatch, ErrStaleRequest, ErrPassedGenesis, ErrChainStarted, ErrForeignSignature, or an error
+// It can return errStaleFile, ErrOtherSigner, errFileAhead, errEndpointBehind, errNoEvidence, ErrImportDistance,
+// errStaleImport, ErrKeyMismatch, errStaleRequest, errPassedGenesis, errChainStarted, ErrForeignSignature, or an error
 // from Parse.
 func (i Import) Request(before, now []byte) ([]byte, error) { return rules{}.request(i, before, now) }
 
@@ -74,16 +74,16 @@ func (r rules) request(i Import, before, now []byte) ([]byte, error) {
 	have, _ := state.Find(i.Chain)
 	switch {
 	case state.generation(i.Chain) != generationOf(before, i.Chain):
-		return nil, ErrStaleRequest
+		return nil, errStaleRequest
 	case have.Open() && have.Key != i.Key:
 		return nil, fmt.Errorf("%w: the cluster uses %v, but this machine uses %v", ErrKeyMismatch, have.Key, i.Key)
 	case i.Genesis != nil && i.Observation == nil:
 		return genesisRequest(i, have, now)
 	case i.File == nil && i.Observation == nil:
-		return nil, fmt.Errorf("%w: an import requires a state file or an RPC endpoint", ErrNoEvidence)
+		return nil, fmt.Errorf("%w: an import requires a state file or an RPC endpoint", errNoEvidence)
 	case i.Observation == nil && i.RequestedHeight == 0 && i.File.Height == 0:
 		return nil, fmt.Errorf("%w: the state file is at height 0. For a chain that has not started yet, use --genesis",
-			ErrNoEvidence)
+			errNoEvidence)
 	}
 	if err := i.checkReached(before); err != nil {
 		return nil, err
@@ -98,10 +98,10 @@ func (r rules) request(i Import, before, now []byte) ([]byte, error) {
 		}
 	}
 	if i.File != nil && i.File.Compare(have.LastSigned()) < 0 {
-		return nil, fmt.Errorf("%w: %v is below %v", ErrStaleImport, *i.File, have.LastSigned())
+		return nil, fmt.Errorf("%w: %v is below %v", errStaleImport, *i.File, have.LastSigned())
 	}
 	if i.File != nil && i.File.Compare(have.Foreign) < 0 {
-		return nil, fmt.Errorf("%w: the file is at %v, but another signer has voted at %v", ErrStaleFile, *i.File,
+		return nil, fmt.Errorf("%w: the file is at %v, but another signer has voted at %v", errStaleFile, *i.File,
 			have.Foreign)
 	}
 	last := Later(r.lastHRS(i), have.Foreign)
@@ -111,7 +111,7 @@ func (r rules) request(i Import, before, now []byte) ([]byte, error) {
 		return lowerRequest(now, i.Chain, i.Key, last, i.Time), nil
 	case i.Observation == nil && have.Latest().Height-last.Height > maxLead:
 		return nil, fmt.Errorf("%w: an earlier import recorded %v as the last signed position. Replacing it with a "+
-			"lower position requires an RPC endpoint to check the chain", ErrNoEvidence, have.Latest())
+			"lower position requires an RPC endpoint to check the chain", errNoEvidence, have.Latest())
 	case have.Open():
 		return nil, nil
 	case have.Imported(): // keep the earlier import's HRS, which may cover a vote that this import missed
@@ -132,7 +132,7 @@ func (i Import) checkReached(before []byte) error {
 	}
 	if height > 0 && signed.Height-height > maxLead {
 		return fmt.Errorf("%w: the node is at height %d, but the key has signed %v, so the node may be behind. %s. %s",
-			ErrEndpointBehind, height, signed, AheadAdvice, resetAdvice)
+			errEndpointBehind, height, signed, AheadAdvice, resetAdvice)
 	}
 	return nil
 }
@@ -161,24 +161,24 @@ func (i Import) check(have Chain, elsewhere bool) error {
 			"before you copy its state file again", ErrOtherSigner, s.Signature)
 	case i.RequestedHeight-s.Height > maxLead:
 		return fmt.Errorf("%w: the endpoint is at height %d, but a node is requesting signatures at height %d; "+
-			"specify an up-to-date node with --rpc", ErrEndpointBehind, s.Height, i.RequestedHeight)
+			"specify an up-to-date node with --rpc", errEndpointBehind, s.Height, i.RequestedHeight)
 	case have.LastSigned().Height-s.Height > maxLead:
 		return fmt.Errorf("%w: the endpoint is at height %d, but this cluster has signed %v, so the endpoint may be "+
-			"behind. %s", ErrEndpointBehind, s.Height, have.LastSigned(), AheadAdvice)
+			"behind. %s", errEndpointBehind, s.Height, have.LastSigned(), AheadAdvice)
 	// We cannot tell a halted chain from a stuck node, so a halt alone does not justify lowering an earlier import.
 	case i.File == nil && s.Fresh == 0 && have.Latest().Height-s.Height > maxLead:
 		return fmt.Errorf("%w: the endpoint is stalled at height %d, but %v was imported earlier; specify another "+
-			"node with --rpc, or the correct state file if the earlier import was wrong", ErrEndpointBehind, s.Height,
+			"node with --rpc, or the correct state file if the earlier import was wrong", errEndpointBehind, s.Height,
 			have.Latest())
 	case i.File == nil:
 		return nil
 	case i.File.Height-s.Height > maxLead:
-		return fmt.Errorf("%w: the file is at height %d, but the chain is at %d. %s", ErrFileAhead,
+		return fmt.Errorf("%w: the file is at height %d, but the chain is at %d. %s", errFileAhead,
 			i.File.Height, s.Height, AheadAdvice)
 	case i.File.Compare(s.Signature) < 0:
 		return fmt.Errorf("%w: the file is at %v, but the chain has a vote at %v. Copy the file again after its "+
 			"signer has stopped (if the file is lost, use `import --from-chain --rpc URL`)",
-			ErrStaleFile, *i.File, s.Signature)
+			errStaleFile, *i.File, s.Signature)
 	}
 	return checkDistance(i.File.Height, s.Height)
 }

@@ -88,50 +88,50 @@ func TestImport(t *testing.T) {
 		err    error
 	}{
 		{"the newest file", empty, Import{File: precommit(104), Observation: running(104)}, "110/0/0", nil},
-		{"one block older", empty, Import{File: precommit(103), Observation: running(104)}, "", ErrStaleFile},
-		{"one step older", empty, Import{File: &HRS{104, 0, Prevote}, Observation: running(104)}, "", ErrStaleFile},
-		{"of a fresh node", empty, Import{File: &HRS{}, Observation: running(104)}, "", ErrStaleFile},
+		{"one block older", empty, Import{File: precommit(103), Observation: running(104)}, "", errStaleFile},
+		{"one step older", empty, Import{File: &HRS{104, 0, Prevote}, Observation: running(104)}, "", errStaleFile},
+		{"of a fresh node", empty, Import{File: &HRS{}, Observation: running(104)}, "", errStaleFile},
 		{"of a new validator", empty, Import{File: &HRS{}, Observation: &Observation{Height: 110, Fresh: 107}}, "110/0/0", nil},
 		{"beyond the sight", empty, Import{File: precommit(5), Observation: &Observation{Height: 1006}}, "", ErrImportDistance},
 		{"the old node runs", empty, Import{File: precommit(104), Observation: running(107)}, "", ErrOtherSigner},
 		{"it runs, no file", empty, Import{Observation: running(108)}, "", ErrOtherSigner},
 		{"no file", empty, Import{Observation: running(106)}, "110/0/0", nil},
-		{"a digit too many", empty, Import{File: precommit(1040), Observation: running(104)}, "", ErrFileAhead},
-		{"an old RPC", empty, Import{File: precommit(104), Observation: running(104), RequestedHeight: 112}, "", ErrEndpointBehind},
-		{"nothing", empty, Import{}, "", ErrNoEvidence},
+		{"a digit too many", empty, Import{File: precommit(1040), Observation: running(104)}, "", errFileAhead},
+		{"an old RPC", empty, Import{File: precommit(104), Observation: running(104), RequestedHeight: 112}, "", errEndpointBehind},
+		{"nothing", empty, Import{}, "", errNoEvidence},
 		{"no RPC", empty, Import{File: precommit(104)}, "104/0/3", nil},
 		{"no RPC, a node asks", empty, Import{File: precommit(104), RequestedHeight: 200}, "200/0/0", nil},
 		{"no RPC, a typo", empty, Import{File: precommit(2000), RequestedHeight: 200}, "", ErrImportDistance},
 		{"halted", empty, Import{File: &HRS{110, 2, Prevote}, Observation: halted}, "110/2/2", nil},
-		{"halted, an old file", empty, Import{File: &HRS{110, 1, Prevote}, Observation: halted}, "", ErrStaleFile},
+		{"halted, an old file", empty, Import{File: &HRS{110, 1, Prevote}, Observation: halted}, "", errStaleFile},
 		{"halted, no file", empty, Import{Observation: halted}, "110/2/1", nil},
 		{"repeated", signed, Import{File: precommit(100), Observation: running(103)}, "unchanged", nil},
 		{"another signer beside", signed, Import{File: precommit(100), Observation: running(109)}, "", ErrOtherSigner},
 		{"while it signs", signed, Import{Observation: &Observation{Height: 105, Fresh: 102}}, "unchanged", nil},
 		{"after a long silence", signed, Import{Observation: running(103)}, "110/0/0", nil},
-		{"older than the export", exported, Import{File: precommit(103), Observation: running(103)}, "", ErrStaleImport},
+		{"older than the export", exported, Import{File: precommit(103), Observation: running(103)}, "", errStaleImport},
 		{"never below the export", exported, Import{Observation: &Observation{Height: 103}}, "104/0/2", nil},
-		{"stuck below the export", exported, Import{Observation: &Observation{Height: 102}}, "", ErrEndpointBehind},
-		{"stuck below a true import", at(120), Import{Observation: halted}, "", ErrEndpointBehind},
+		{"stuck below the export", exported, Import{Observation: &Observation{Height: 102}}, "", errEndpointBehind},
+		{"stuck below a true import", at(120), Import{Observation: halted}, "", errEndpointBehind},
 		{"a typo, halted", typo, Import{File: &HRS{110, 2, Prevote}, Observation: halted}, "110/2/2", nil},
 		{"a stored typo", typo, Import{File: precommit(104), Observation: running(104)}, "110/0/0", nil},
-		{"not below the chain", typo, Import{File: precommit(104), Observation: running(105)}, "", ErrStaleFile},
-		{"not below a signature", typo, Import{Observation: &Observation{Height: 103, Fresh: 100}}, "", ErrStaleImport},
-		{"not without the chain", typo, Import{File: precommit(104)}, "", ErrNoEvidence},
-		{"no RPC, a fresh node", empty, Import{File: &HRS{}}, "", ErrNoEvidence},
-		{"the chain was reset", signed, Import{Observation: &Observation{Height: 9, Fresh: 6}}, "", ErrEndpointBehind},
-		{"it was reset, no RPC", signed, Import{File: &HRS{}, RequestedHeight: 9}, "", ErrEndpointBehind},
+		{"not below the chain", typo, Import{File: precommit(104), Observation: running(105)}, "", errStaleFile},
+		{"not below a signature", typo, Import{Observation: &Observation{Height: 103, Fresh: 100}}, "", errStaleImport},
+		{"not without the chain", typo, Import{File: precommit(104)}, "", errNoEvidence},
+		{"no RPC, a fresh node", empty, Import{File: &HRS{}}, "", errNoEvidence},
+		{"the chain was reset", signed, Import{Observation: &Observation{Height: 9, Fresh: 6}}, "", errEndpointBehind},
+		{"it was reset, no RPC", signed, Import{File: &HRS{}, RequestedHeight: 9}, "", errEndpointBehind},
 		{"a genesis", empty, Import{Genesis: &Genesis{Height: 5000}}, "5000/0/0", nil},
 		{"it has started", empty, Import{Genesis: &Genesis{Height: 1}, Observation: running(104)}, "110/0/0", nil},
-		{"it still votes", signed, from(900), "", ErrChainStarted},
-		{"a node still votes", empty, Import{Genesis: &Genesis{Height: 1}, RequestedHeight: 9}, "", ErrChainStarted},
+		{"it still votes", signed, from(900), "", errChainStarted},
+		{"a node still votes", empty, Import{Genesis: &Genesis{Height: 1}, RequestedHeight: 9}, "", errChainStarted},
 		{"the same genesis", draft, from(600), "unchanged", nil},
 		{"a higher genesis", draft, from(700), "700/0/0", nil},
-		{"a lower genesis", draft, from(500), "", ErrPassedGenesis},
+		{"a lower genesis", draft, from(500), "", errPassedGenesis},
 		{"a genesis ends no alarm", both(draft, alarmed), from(900), "", ErrForeignSignature},
-		{"below a file", at(600), from(500), "", ErrPassedGenesis},
+		{"below a file", at(600), from(500), "", errPassedGenesis},
 		{"it goes on higher", exported, from(5000), "5000/0/0", nil},
-		{"its height was signed", exported, from(104), "", ErrPassedGenesis},
+		{"its height was signed", exported, from(104), "", errPassedGenesis},
 		{"a testnet begins again", both(exported, forgotten), from(1), "1/0/0", nil},
 		{"an HRS that may be true", at(111), Import{Observation: running(104)}, "unchanged", nil},
 	} {
@@ -150,7 +150,7 @@ func TestExportDuringImport(t *testing.T) {
 	before := r.state
 	r.must(r.do(ExportRequest(r.state, "hub")))
 	if _, err := (Import{Chain: "hub", Key: key, Observation: running(100)}).Request(before, r.state); !errors.Is(err,
-		ErrStaleRequest) {
+		errStaleRequest) {
 		t.Error(err)
 	}
 }
@@ -165,7 +165,7 @@ func TestExportEndsPendingImport(t *testing.T) {
 		late := ImportRequest(before, "hub", key, *precommit(104), 0)
 		r.must(r.do(ExportRequest(before, "hub")))
 		_, watching := Import{Chain: "hub", Key: key, Observation: running(104)}.Request(before, r.state)
-		if sent := r.do(late); !errors.Is(watching, ErrStaleRequest) || !errors.Is(sent, ErrStaleRequest) {
+		if sent := r.do(late); !errors.Is(watching, errStaleRequest) || !errors.Is(sent, errStaleRequest) {
 			t.Errorf("%s: an import that watches: %v; one that was sent: %v", name, watching, sent)
 		}
 		_, err := r.imports(Import{Observation: running(104)})
@@ -226,7 +226,7 @@ func TestLateLowering(t *testing.T) {
 	open := r.state
 	lower := lowerRequest(open, "hub", key, *precommit(104), 0)
 	r.must(r.do(lower))
-	if err := r.do(wrong); !errors.Is(err, ErrStaleRequest) {
+	if err := r.do(wrong); !errors.Is(err, errStaleRequest) {
 		t.Errorf("the wrong import again: %v", err)
 	}
 	r.must(r.vote("a", 105, 0), r.do(lower))
@@ -235,7 +235,7 @@ func TestLateLowering(t *testing.T) {
 	}
 	r.state = open
 	r.must(r.do(ExportRequest(open, "hub")))
-	if err := r.do(lower); !errors.Is(err, ErrStaleRequest) {
+	if err := r.do(lower); !errors.Is(err, errStaleRequest) {
 		t.Errorf("the repair after an export: %v", err)
 	}
 }
@@ -247,18 +247,18 @@ func TestForget(t *testing.T) {
 	for i := range MaxChains - 1 {
 		r.must(r.do(ImportRequest(r.state, fmt.Sprint(i), key, HRS{}, 0)))
 	}
-	if err := r.do(ForgetRequest(r.state, "hub")); !errors.Is(err, ErrChainOpen) {
+	if err := r.do(ForgetRequest(r.state, "hub")); !errors.Is(err, errChainOpen) {
 		t.Fatalf("an open chain: %v", err)
 	}
 	r.must(r.do(ExportRequest(r.state, "hub")))
 	forget := ForgetRequest(r.state, "hub")
 	r.must(r.do(forget))
-	if err := r.do(first); !errors.Is(err, ErrStaleRequest) {
+	if err := r.do(first); !errors.Is(err, errStaleRequest) {
 		t.Errorf("a late import: %v", err)
 	}
 	r.must(r.do(ImportRequest(r.state, "hub", key, *precommit(200), 0)))
 	r.must(r.do(ExportRequest(r.state, "hub")))
-	if err := r.do(forget); !errors.Is(err, ErrStaleRequest) {
+	if err := r.do(forget); !errors.Is(err, errStaleRequest) {
 		t.Errorf("a late request to forget: %v", err)
 	}
 	r.must(r.do(ForgetRequest(r.state, "hub")))

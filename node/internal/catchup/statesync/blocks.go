@@ -226,7 +226,7 @@ func (c *Client) fetchHedged(ctx context.Context, peers []*source, delay time.Du
 			}
 		}
 	}
-	err := fmt.Errorf("fetch block %d: %w", from, ErrNoPeer)
+	err := fmt.Errorf("fetch block %d: %w", from, errNoPeer)
 	for _, name := range slices.Sorted(maps.Keys(failures)) {
 		err = fmt.Errorf("%w; %s: %w", err, name, failures[name])
 	}

@@ -22,17 +22,17 @@ import (
 )
 
 var (
-	// ErrNoPeer is returned when no peer can serve a request. The error message lists each peer's last failure.
-	ErrNoPeer = errors.New("no peer can serve the request")
+	// errNoPeer is returned when no peer can serve a request. The error message lists each peer's last failure.
+	errNoPeer = errors.New("no peer can serve the request")
 	// ErrUntrusted is returned when the peers' chain does not contain the trusted block, or when no peer can prove that
 	// it does.
 	ErrUntrusted = errors.New("the chain contradicts the trusted block (sync.pin)")
-	// ErrForked is returned when peers present two different signed blocks at the same height. This means that the
+	// errForked is returned when peers present two different signed blocks at the same height. This means that the
 	// processor key is compromised or the chain has forked, so the client accepts neither block.
-	ErrForked = errors.New("fork detected: two different signed blocks at the same height")
-	// ErrSnapshotGone is returned by [Client.Transfer] when the offered state is no longer available from any peer. The
+	errForked = errors.New("fork detected: two different signed blocks at the same height")
+	// errSnapshotGone is returned by [Client.Transfer] when the offered state is no longer available from any peer. The
 	// parts downloaded so far are kept, and a later transfer reuses those that its state has in common.
-	ErrSnapshotGone = errors.New("snapshot is no longer available from any peer")
+	errSnapshotGone = errors.New("snapshot is no longer available from any peer")
 )
 
 // Peer is a [Server] that the client can reach over HTTP.
@@ -42,7 +42,7 @@ type Peer struct {
 	// URL is the base URL to which the protocol's paths are appended, for example https://node2 or
 	// http://10.0.0.1:7004/some/directory.
 	URL string
-	// Client is the HTTP client for this peer. Use [LinkClient] to reach a node's peer port. If Client is nil, a
+	// Client is the HTTP client for this peer. Use linkClient to reach a node's peer port. If Client is nil, a
 	// default client is used.
 	Client *http.Client
 	// Member is true if the peer is an authenticated cluster member. The term of a commit certificate is not signed,
@@ -249,13 +249,13 @@ func (c *Client) fastestFirst(names []string) []*source {
 
 var errNoUsableResponse = errors.New("no usable response")
 
-// noPeerError returns an error that wraps ErrNoPeer and lists each peer's last failure.
+// noPeerError returns an error that wraps errNoPeer and lists each peer's last failure.
 func (c *Client) noPeerError() error {
 	all := c.currentSources()
 	if len(all) == 0 {
-		return fmt.Errorf("%w: no known peers", ErrNoPeer)
+		return fmt.Errorf("%w: no known peers", errNoPeer)
 	}
-	err := ErrNoPeer
+	err := errNoPeer
 	for _, s := range all {
 		err = fmt.Errorf("%w; %s: %w", err, s.Name, cmp.Or(s.lastError(), errNoUsableResponse))
 	}

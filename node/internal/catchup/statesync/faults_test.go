@@ -206,7 +206,7 @@ func TestOnlyFaultyPeers(t *testing.T) {
 				t.Fatal(err)
 			}
 			_, err = install(t.Context(), c, s, o)
-			if !errors.Is(err, ErrNoPeer) || !strings.Contains(err.Error(), "bad: ") ||
+			if !errors.Is(err, errNoPeer) || !strings.Contains(err.Error(), "bad: ") ||
 				!strings.Contains(err.Error(), "worse: ") {
 				t.Error(err)
 			}
@@ -268,7 +268,7 @@ func TestFaultyOffers(t *testing.T) {
 	}
 	for name, h := range bad {
 		c := NewClient(w.config(w.peer("bad", h)))
-		if o, err := c.LatestOffer(t.Context()); !errors.Is(err, ErrNoPeer) {
+		if o, err := c.LatestOffer(t.Context()); !errors.Is(err, errNoPeer) {
 			t.Errorf("%s: %+v, %v", name, o, err)
 		}
 		c = NewClient(w.config(w.peer("bad", h), w.peer("good", server)))
@@ -330,7 +330,7 @@ func TestSilentPeer(t *testing.T) {
 	if f, err := c.UrgentBlock(t.Context(), 1); err != nil || f.Block.Hash() != w.blocks[1].Hash() {
 		t.Errorf("urgent: %+v, %v", f, err)
 	}
-	if _, err := NewClient(w.config(missing)).UrgentBlock(t.Context(), 1); !errors.Is(err, ErrNoPeer) ||
+	if _, err := NewClient(w.config(missing)).UrgentBlock(t.Context(), 1); !errors.Is(err, errNoPeer) ||
 		!errors.Is(err, errNotFound) {
 		t.Errorf("no peer has the block: %v", err)
 	}
@@ -424,7 +424,7 @@ func TestPrunedDuringTransfer(t *testing.T) {
 		}
 		f, err := install(t.Context(), c, s, o)
 		if exact {
-			if !errors.Is(err, ErrSnapshotGone) {
+			if !errors.Is(err, errSnapshotGone) {
 				t.Error(err)
 			}
 			continue

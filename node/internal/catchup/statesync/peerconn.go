@@ -11,12 +11,12 @@ import (
 )
 
 // ALPN is the TLS protocol name for state sync on the peer port. [Server.ServeConn] is registered under this name, and
-// [LinkClient] negotiates it.
+// linkClient negotiates it.
 const ALPN = "h2"
 
-// LinkClient returns an HTTP client for a peer's peer port. dial, typically peer.Link.Dial, must return a *tls.Conn
+// linkClient returns an HTTP client for a peer's peer port. dial, typically peer.Link.Dial, must return a *tls.Conn
 // that has negotiated [ALPN]. Call CloseIdleConnections when the client is no longer needed.
-func LinkClient(dial func(ctx context.Context) (net.Conn, error)) *http.Client {
+func linkClient(dial func(ctx context.Context) (net.Conn, error)) *http.Client {
 	t := &http.Transport{
 		DialTLSContext:    func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) },
 		ForceAttemptHTTP2: true, DisableCompression: true, IdleConnTimeout: time.Minute,
@@ -47,7 +47,7 @@ func (m *Members) Peers(ids []string) []Peer {
 	out := make([]Peer, 0, len(ids))
 	for _, id := range ids {
 		if m.clients[id] == nil {
-			m.clients[id] = LinkClient(func(ctx context.Context) (net.Conn, error) {
+			m.clients[id] = linkClient(func(ctx context.Context) (net.Conn, error) {
 				return m.link.Dial(ctx, id, ALPN)
 			})
 		}

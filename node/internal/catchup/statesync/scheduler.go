@@ -126,7 +126,7 @@ func (s *scheduler) setSources(all []*source) {
 	s.sources = all
 }
 
-// result reports whether the transfer is over, and with what error. A transfer is also over, with ErrNoPeer, if every
+// result reports whether the transfer is over, and with what error. A transfer is also over, with errNoPeer, if every
 // peer is banned or no progress has been made for ClientConfig.StallTimeout.
 func (s *scheduler) result(now time.Time) (over bool, err error) {
 	s.mu.Lock()
@@ -308,6 +308,6 @@ func (s *scheduler) releaseAttempt(a *attempt, err error) {
 		a.src.onFailure(err, time.Now())
 	}
 	if gone {
-		s.finish(fmt.Errorf("%w (subtree %v of state root %v)", ErrSnapshotGone, task.pos, s.root))
+		s.finish(fmt.Errorf("%w (subtree %v of state root %v)", errSnapshotGone, task.pos, s.root))
 	}
 }

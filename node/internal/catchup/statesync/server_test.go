@@ -370,7 +370,7 @@ func TestPeerLink(t *testing.T) {
 		l.Start()
 	}
 	dials := atomic.Int64{}
-	client := LinkClient(func(ctx context.Context) (net.Conn, error) {
+	client := linkClient(func(ctx context.Context) (net.Conn, error) {
 		dials.Add(1)
 		return links[1].Dial(ctx, "node1", ALPN)
 	})

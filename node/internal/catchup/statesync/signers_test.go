@@ -25,14 +25,14 @@ func TestReplacedKeyOfAPeer(t *testing.T) {
 
 	w.add(accounts(1, 1, 0))
 	w.add(accounts(1, 2, 0), 0)
-	if o, err := NewClient(w.config(peers...)).LatestOffer(t.Context()); !errors.Is(err, ErrNoPeer) {
+	if o, err := NewClient(w.config(peers...)).LatestOffer(t.Context()); !errors.Is(err, errNoPeer) {
 		t.Errorf("the newest state is %+v: %v", o, err)
 	}
 	if o, err := NewClient(w.config(peers...)).OfferAt(t.Context(), 2); err != nil || o.Final.Block.Header.Height != 2 {
 		t.Errorf("the state of an old height: %v", err)
 	}
 	w.add(accounts(1, 3, 0), 0)
-	if _, err := NewClient(w.config(peers...)).OfferAt(t.Context(), 3); !errors.Is(err, ErrNoPeer) {
+	if _, err := NewClient(w.config(peers...)).OfferAt(t.Context(), 3); !errors.Is(err, errNoPeer) {
 		t.Errorf("the state above the rotation: %v", err)
 	}
 	for asked, want := range map[int]block.Height{1: 3, 2: 2} {

@@ -40,7 +40,7 @@ type candidate struct {
 }
 
 // LatestOffer returns an offer for the latest state that peers can serve, preferring a slightly older state if that is
-// available from several peers. It fails with ErrNoPeer, ErrUntrusted, ErrForked or the context's error.
+// available from several peers. It fails with errNoPeer, ErrUntrusted, errForked or the context's error.
 func (c *Client) LatestOffer(ctx context.Context) (Offer, error) { return c.offer(ctx, 0, 0) }
 
 // OfferAt returns an offer for the state at the given height. If no peer has that state, it falls back to the closest
@@ -99,7 +99,7 @@ func (c *Client) findOffer(ctx context.Context, at, least block.Height) (Offer, 
 		oldest := all[len(all)-1].Height
 		if all = slices.DeleteFunc(all, func(cand *candidate) bool { return cand.Height > limit }); len(all) == 0 {
 			return Offer{}, fmt.Errorf("%w: the oldest snapshot is at height %d, above the trusted block %d",
-				ErrNoPeer, oldest, c.cfg.Trusted.Height)
+				errNoPeer, oldest, c.cfg.Trusted.Height)
 		}
 	}
 	var untrusted error
@@ -137,7 +137,7 @@ func (c *Client) candidates(ctx context.Context, at block.Height) (out []*candid
 			byHeight[h.Height] = have
 		}
 		if have.hash != h.hash {
-			forked = fmt.Errorf("%w: height %d has hashes %v and %v", ErrForked, h.Height, have.hash, h.hash)
+			forked = fmt.Errorf("%w: height %d has hashes %v and %v", errForked, h.Height, have.hash, h.hash)
 		}
 		return have
 	}

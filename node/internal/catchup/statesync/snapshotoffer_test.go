@@ -55,7 +55,7 @@ func TestLatestOffer(t *testing.T) {
 		t.Errorf("only above: %+v, %v", o, err)
 	}
 	for _, none := range [][]Peer{nil, {{Name: "x", URL: "http://127.0.0.1:1"}}} {
-		if o, err := NewClient(w.config(none...)).LatestOffer(t.Context()); !errors.Is(err, ErrNoPeer) {
+		if o, err := NewClient(w.config(none...)).LatestOffer(t.Context()); !errors.Is(err, errNoPeer) {
 			t.Errorf("%+v, %v", o, err)
 		}
 	}
@@ -135,14 +135,14 @@ func TestAtLeast(t *testing.T) {
 	cfg.Trusted = TrustedBlock{4, w.blocks[4].Hash()}
 	for _, x := range []struct{ least, at, want block.Height }{{3, 0, 6}, {3, 4, 4}, {5, 4, 0}} {
 		o, err := NewClient(cfg).OfferAtLeast(t.Context(), x.least, x.at)
-		if x.want == 0 && !errors.Is(err, ErrNoPeer) ||
+		if x.want == 0 && !errors.Is(err, errNoPeer) ||
 			x.want > 0 && (err != nil || o.Final.Block.Header.Height != x.want) {
 			t.Errorf("%+v: %+v, %v", x, o, err)
 		}
 	}
 }
 
-// TestForked verifies that the client returns ErrForked if its peers offer two different signed chains and it has no
+// TestForked verifies that the client returns errForked if its peers offer two different signed chains and it has no
 // trusted block to choose between them.
 func TestForked(t *testing.T) {
 	w, other := newChainFixture(t, 1), fork(t, 3)
@@ -150,7 +150,7 @@ func TestForked(t *testing.T) {
 		w.add(accounts(10, 1, uint64(i)), 0)
 	}
 	c := NewClient(w.config(w.peer("a", w.server(0)), w.peer("b", other.server(0))))
-	if o, err := c.LatestOffer(t.Context()); !errors.Is(err, ErrForked) {
+	if o, err := c.LatestOffer(t.Context()); !errors.Is(err, errForked) {
 		t.Errorf("%+v, %v", o, err)
 	}
 }
@@ -201,7 +201,7 @@ func TestBlocks(t *testing.T) {
 			last = f.Block.Header.Height
 		}
 	}
-	if !errors.Is(failed, ErrNoPeer) || last != 300 {
+	if !errors.Is(failed, errNoPeer) || last != 300 {
 		t.Errorf("up to %d: %v", last, failed)
 	}
 }
@@ -244,7 +244,7 @@ func TestFaultyBlocks(t *testing.T) {
 					got = f.Block.Header.Height
 				}
 			}
-			if !errors.Is(failed, ErrNoPeer) || got != at-1 {
+			if !errors.Is(failed, errNoPeer) || got != at-1 {
 				t.Errorf("%s of %d: up to %d, %v", name, at, got, failed)
 			}
 			got = 0
@@ -275,7 +275,7 @@ func TestNoState(t *testing.T) {
 	w := newChainFixture(t, 1)
 	w.add(nil)
 	c := NewClient(w.config(w.peer("a", w.server(0))))
-	if o, err := c.LatestOffer(t.Context()); !errors.Is(err, ErrNoPeer) {
+	if o, err := c.LatestOffer(t.Context()); !errors.Is(err, errNoPeer) {
 		t.Errorf("%+v, %v", o, err)
 	}
 	if _, _, err := c.Transfer(t.Context(), w.newStore(vfs.NewMem()), Offer{}); err == nil {
@@ -296,7 +296,7 @@ func TestOfferOfAnotherGenesis(t *testing.T) {
 	if _, err := NewClient(cfg).Block(t.Context(), 1); err != nil {
 		t.Errorf("a block of the right chain: %v", err)
 	}
-	if _, err := NewClient(cfg).Block(t.Context(), 2); !errors.Is(err, ErrNoPeer) {
+	if _, err := NewClient(cfg).Block(t.Context(), 2); !errors.Is(err, errNoPeer) {
 		t.Errorf("block: %v", err)
 	}
 	if _, tip, err := NewClient(cfg).candidates(t.Context(), 0); tip > 0 {

@@ -25,7 +25,7 @@ func (c *Client) checkTrusted(ctx context.Context, cand *candidate) error {
 		if ctx.Err() != nil {
 			return err
 		}
-		// Do not wrap the cause, so that callers cannot mistake this error for ErrNoPeer.
+		// Do not wrap the cause, so that callers cannot mistake this error for errNoPeer.
 		return fmt.Errorf("%w: cannot verify that block %d (%v) is on the same chain as block %d (%v): %s",
 			ErrUntrusted, cand.Height, cand.hash, anchor.Height, anchor.Hash, err.Error())
 	}

@@ -21,7 +21,7 @@ type APIFlags struct {
 	program *Program
 	urls    []string
 	config  string
-	token   TokenFlag
+	token   tokenFlag
 	timeout time.Duration
 	chain   client.Chain  // the parts of the chain's identity that the user supplied
 	signers block.Signers // set by commands that verify block signatures
@@ -58,7 +58,7 @@ func (f *APIFlags) Open(parent context.Context) (ctx context.Context, c *client.
 		}
 		urls = []string{"http://admin"}
 		opts.HTTP = admin.NewClient(cfg.Paths().DataDir)
-	} else if opts.Token, err = f.token.Secret(); err != nil {
+	} else if opts.Token, err = f.token.secret(); err != nil {
 		return nil, nil, nil, err
 	}
 	c, err = client.New(urls, opts)
@@ -79,21 +79,21 @@ func (f *APIFlags) Bridges(ctx context.Context) (api.Bridges, error) {
 	return c.Bridges(ctx)
 }
 
-// TokenFlag is the --token flag, which supplies a bearer token for the API.
-type TokenFlag struct {
+// tokenFlag is the --token flag, which supplies a bearer token for the API.
+type tokenFlag struct {
 	program *Program
 	text    string
 }
 
 // Add registers the flag on cmd.
-func (f *TokenFlag) Add(cmd *cobra.Command, p *Program) {
+func (f *tokenFlag) Add(cmd *cobra.Command, p *Program) {
 	f.program = p
 	cmd.Flags().StringVar(&f.text, "token", "",
 		"API token, or file:PATH to keep it out of the process list (default $"+config.EnvName("token")+")")
 }
 
-// Secret returns the token from the flag or the environment, or "" if neither is set.
-func (f *TokenFlag) Secret() (string, error) {
+// secret returns the token from the flag or the environment, or "" if neither is set.
+func (f *tokenFlag) secret() (string, error) {
 	text := cmp.Or(f.text, os.Getenv(config.EnvName("token")))
 	if text == "" {
 		return "", nil

@@ -21,16 +21,16 @@ type Dir struct {
 	Genesis *chain.Genesis
 }
 
-// OpenStopped opens the directory for reading. It returns [blockstore.ErrInUse] if a running node is using it.
-func (d Dir) OpenStopped(ctx context.Context) (*blockstore.Reader, error) {
+// openStopped opens the directory for reading. It returns [blockstore.ErrInUse] if a running node is using it.
+func (d Dir) openStopped(ctx context.Context) (*blockstore.Reader, error) {
 	if err := admin.CheckStopped(ctx, d.Path); err != nil {
 		return nil, err
 	}
 	return blockstore.OpenReader(nil, d.Path)
 }
 
-// StoredGenesis returns the hash of block 0 in r. It returns an error if that block does not match the genesis file.
-func (d Dir) StoredGenesis(r *blockstore.Reader) (block.Hash, error) {
+// storedGenesis returns the hash of block 0 in r. It returns an error if that block does not match the genesis file.
+func (d Dir) storedGenesis(r *blockstore.Reader) (block.Hash, error) {
 	if r.Empty() {
 		return block.Hash{}, errors.New("the data directory contains no chain")
 	}
@@ -74,7 +74,7 @@ func TailOf(s *api.Status) Tail {
 
 // Tail returns the directory's tail. It works whether or not the node is running.
 func (d Dir) Tail(ctx context.Context) (Tail, error) {
-	r, err := d.OpenStopped(ctx)
+	r, err := d.openStopped(ctx)
 	if errors.Is(err, blockstore.ErrInUse) {
 		s, err := admin.Status(ctx, d.Path)
 		if errors.Is(err, admin.ErrNoNode) {

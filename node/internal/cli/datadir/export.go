@@ -72,12 +72,12 @@ func createExport(out string, write func(*os.File) (archive.Summary, error)) (s 
 func (d Dir) exportStopped(
 	ctx context.Context, f *os.File, write func(io.Writer, *blockstore.Reader) (archive.Summary, error),
 ) (s archive.Summary, err error) {
-	reader, err := d.OpenStopped(ctx)
+	reader, err := d.openStopped(ctx)
 	if err != nil {
 		return s, err
 	}
 	defer func() { err = errors.Join(err, reader.Close()) }()
-	if _, err := d.StoredGenesis(reader); err != nil {
+	if _, err := d.storedGenesis(reader); err != nil {
 		return s, fmt.Errorf("%s: %w", d.Path, err)
 	}
 	buf := bufio.NewWriterSize(f, 1<<20)

@@ -88,7 +88,7 @@ func (n *Node) permitBootstrap(ctx context.Context, cfg *node.Config) error {
 		if !stopped && (!ok || refused.Code != api.CodeUnavailable) {
 			return err
 		}
-		if time.Now().After(end) || !wait.Sleep(ctx, PollInterval) {
+		if time.Now().After(end) || !wait.Sleep(ctx, pollInterval) {
 			return fmt.Errorf("%w; start the nodes first, or run this command on %s", err, proposer)
 		}
 	}

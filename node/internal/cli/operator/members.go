@@ -53,7 +53,7 @@ func (n *Node) ChangeMembers(ctx context.Context, req api.MemberRequest, awaitVo
 // checkLoss returns an error if the remaining voters could not form a working majority without member id. The leader
 // separately checks that they are responsive.
 func (n *Node) checkLoss(ctx context.Context, id string) error {
-	_, err := n.AwaitSafe(ctx, SettleTime, func(view *api.Cluster) error {
+	_, err := n.AwaitSafe(ctx, settleTime, func(view *api.Cluster) error {
 		if _, member := FindMember(view, id); !member || health.CountVoters(view).All <= 2 {
 			return nil // leave these cases to the leader, which gives a more specific error
 		}
@@ -73,7 +73,7 @@ const lockoutTime = 15 * time.Second
 func (n *Node) lockedOut(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, lockoutTime)
 	defer cancel()
-	for range wait.Ticks(ctx, PollInterval, nil) {
+	for range wait.Ticks(ctx, pollInterval, nil) {
 		var local api.Status
 		_ = n.Call(ctx, http.MethodGet, "/status", nil, &local) // on error, retry at the next tick
 		if _, removed := health.Find(local.Problems, api.ReasonRemoved); removed {
@@ -94,7 +94,7 @@ func (n *Node) awaitVoter(ctx context.Context, id string, limit time.Duration) (
 			return members, fmt.Errorf(
 				"%s is still not a voter after %v (the cluster will keep trying): check that node's log",
 				id, limit)
-		case !wait.Sleep(ctx, PollInterval):
+		case !wait.Sleep(ctx, pollInterval):
 			return members, ctx.Err()
 		}
 	}

@@ -39,7 +39,7 @@ func (n *Node) Move(ctx context.Context, host string, force bool) (move *config.
 
 // announceMove checks that the node can be stopped safely, and registers its new addresses with the cluster.
 func (n *Node) announceMove(ctx context.Context, move *config.Move, force bool) error {
-	c, err := n.AwaitSafe(ctx, SettleTime, func(c *api.Cluster) error {
+	c, err := n.AwaitSafe(ctx, settleTime, func(c *api.Cluster) error {
 		if err := health.CheckStop(c, move.ID); err != nil && !force {
 			return fmt.Errorf("%w; use --force to accept that the chain stalls during the move", err)
 		}

@@ -21,10 +21,10 @@ import (
 )
 
 const (
-	// PollInterval is how often a procedure polls the cluster while it waits.
-	PollInterval = 200 * time.Millisecond
-	// SettleTime is how long a procedure that stops or removes a node waits for an election in progress to finish.
-	SettleTime = 3 * time.Second
+	// pollInterval is how often a procedure polls the cluster while it waits.
+	pollInterval = 200 * time.Millisecond
+	// settleTime is how long a procedure that stops or removes a node waits for an election in progress to finish.
+	settleTime = 3 * time.Second
 )
 
 var errReplica = errors.New("a replica is not a member of the cluster: use the config of a processor")
@@ -131,7 +131,7 @@ func (n *Node) AwaitSafe(ctx context.Context, limit time.Duration, safe func(*ap
 		if err == nil {
 			err = safe(c)
 		}
-		if err == nil || time.Now().After(end) || !wait.Sleep(ctx, PollInterval) {
+		if err == nil || time.Now().After(end) || !wait.Sleep(ctx, pollInterval) {
 			return c, err
 		}
 	}

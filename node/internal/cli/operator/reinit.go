@@ -174,7 +174,7 @@ func lockStopped(ctx context.Context, dir string) (lock io.Closer, err error) {
 // checkDataUnneeded returns an error with advice unless the cluster can do without a processor's data. If the processor
 // is only invited, checkDataUnneeded returns a description of the history that the members lack.
 func (n *Node) checkDataUnneeded(ctx context.Context, local localHistory) (unique string, err error) {
-	_, err = n.AwaitSafe(ctx, SettleTime, func(c *api.Cluster) error {
+	_, err = n.AwaitSafe(ctx, settleTime, func(c *api.Cluster) error {
 		unique, err = local.checkReinit(c)
 		return err
 	})

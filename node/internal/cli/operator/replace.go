@@ -36,7 +36,7 @@ func (n *Node) Replace(ctx context.Context, next config.NodeSpec, force bool) (*
 	if local.ID == next.ID {
 		return nil, fmt.Errorf("%s is the local node: run the command on another member", next.ID)
 	}
-	c, err := n.AwaitSafe(ctx, SettleTime, func(c *api.Cluster) error { return checkCanReplace(c, next, force) })
+	c, err := n.AwaitSafe(ctx, settleTime, func(c *api.Cluster) error { return checkCanReplace(c, next, force) })
 	if err == nil {
 		err = n.transferFrom(ctx, c, next.ID)
 	}

@@ -46,7 +46,7 @@ func AwaitStatus(ctx context.Context, c *client.Client, timeout, limit time.Dura
 			promoted = time.Now().Add(promotionTime)
 		}
 		waits := r.Verdict.Level != api.LevelOK || learners && time.Now().Before(promoted)
-		if !waits || !time.Now().Before(end) || !wait.Sleep(ctx, PollInterval) {
+		if !waits || !time.Now().Before(end) || !wait.Sleep(ctx, pollInterval) {
 			return r
 		}
 	}

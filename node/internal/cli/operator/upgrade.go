@@ -34,7 +34,7 @@ func (n *Node) AwaitVersion(ctx context.Context, now api.Upgrade, version string
 		case !time.Now().Before(deadline):
 			return now, fmt.Errorf("the chain has not switched to %s after %v, and the proposal remains pending: %s",
 				version, limit, describeUpgradeBlockers(p))
-		case !wait.Sleep(ctx, PollInterval):
+		case !wait.Sleep(ctx, pollInterval):
 			return now, ctx.Err()
 		}
 		next, err := n.Upgrade(ctx, http.MethodGet, nil)

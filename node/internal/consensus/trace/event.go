@@ -90,8 +90,8 @@ type Ref struct {
 	Hash   block.Hash   `json:"hash"`
 }
 
-// NewRef converts a replication.Ref to its trace representation.
-func NewRef(r replication.Ref) *Ref { return &Ref{r.Height, r.Hash} }
+// newRef converts a replication.Ref to its trace representation.
+func newRef(r replication.Ref) *Ref { return &Ref{r.Height, r.Hash} }
 
 // Ref converts r to a replication.Ref. A nil r yields the zero value.
 func (r *Ref) Ref() replication.Ref {

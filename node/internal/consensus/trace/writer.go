@@ -94,7 +94,7 @@ func (tw *Writer) Start(id core.NodeID, s core.Status, synced core.Term, tip, co
 	inc := Inc(s.Inc)
 	tw.add(Event{
 		Kind: KindStart, Node: id, Inc: &inc, Boot: s.Boot, Term: s.Term, Vote: formatVote(s.Vote), Cfg: newConfig(s.Cfg),
-		Synced: &synced, Ref: NewRef(tip), Commit: NewRef(commit),
+		Synced: &synced, Ref: newRef(tip), Commit: newRef(commit),
 	})
 	tw.commit = commit
 }
@@ -169,9 +169,9 @@ func (tw *Writer) Chain(id core.NodeID, lead bool, r *replication.Ready) {
 	for _, e := range r.Events {
 		switch e.Kind {
 		case replication.EventTakeover:
-			tw.add(Event{Kind: KindTakeover, Term: e.CTerm, Ref: NewRef(e.Ref)})
+			tw.add(Event{Kind: KindTakeover, Term: e.CTerm, Ref: newRef(e.Ref)})
 		case replication.EventCommitted, replication.EventSnapshotInstalled:
-			tw.add(Event{Kind: KindCommitted, Term: e.CTerm, Ref: NewRef(e.Ref)})
+			tw.add(Event{Kind: KindCommitted, Term: e.CTerm, Ref: newRef(e.Ref)})
 		case replication.EventAlarm:
 			tw.add(Event{Kind: KindAlarm, Text: e.Detail})
 		default: // the recorded writes already cover the other events
@@ -192,7 +192,7 @@ func (tw *Writer) write(id core.NodeID, lead bool, w *replication.Write) {
 		e.Append = append(e.Append, ref)
 	}
 	if c := w.Commit; c != nil {
-		e.Commit = NewRef(c.Ref)
+		e.Commit = newRef(c.Ref)
 		e.CTerm = c.CTerm
 		e.From = c.From
 	}
@@ -210,7 +210,7 @@ func (tw *Writer) Message(m *replication.Message) {
 	case replication.MsgProp:
 		tw.add(Event{Kind: KindProp, To: m.To, Term: m.Term, Ref: &Ref{m.Block.Header.Height, m.Block.Hash()}})
 	case replication.MsgAck:
-		tw.add(Event{Kind: KindAck, To: m.To, Term: m.Term, Ref: NewRef(m.Ref)})
+		tw.add(Event{Kind: KindAck, To: m.To, Term: m.Term, Ref: newRef(m.Ref)})
 	default: // for other messages, the checker needs only their effects
 	}
 }
@@ -234,7 +234,7 @@ func (tw *Writer) Stepped(now core.Instant, l core.Lease, commit replication.Ref
 	defer tw.mu.Unlock()
 	if commit != tw.commit {
 		tw.commit = commit
-		tw.add(Event{Kind: KindCommit, Ref: NewRef(commit)})
+		tw.add(Event{Kind: KindCommit, Ref: newRef(commit)})
 	}
 	at := tw.clock()
 	left := max(int64(l.Left(now))-tw.since(now, at), 0) // the process may have been paused since now was read

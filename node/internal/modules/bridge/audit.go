@@ -49,7 +49,7 @@ type AuditedNode interface {
 // advance while it is being read, which can look like a divergence.
 const auditAttempts = 3
 
-// NewAudit audits the named bridge, reading the external chain up to its latest block. It returns [ErrDiverged] if the
+// NewAudit audits the named bridge, reading the external chain up to its latest block. It returns errDiverged if the
 // contract's event history does not extend the history that the chain has executed.
 func NewAudit(ctx context.Context, node AuditedNode, name string, contract External) (*Audit, error) {
 	for try := 1; ; try++ {
@@ -68,7 +68,7 @@ func NewAudit(ctx context.Context, node AuditedNode, name string, contract Exter
 			}
 			return w, err
 		})
-		if !errors.Is(err, ErrDiverged) || try == auditAttempts {
+		if !errors.Is(err, errDiverged) || try == auditAttempts {
 			return a, err
 		}
 	}
@@ -133,7 +133,7 @@ func isOrderedPayment(w *api.Withdrawal, asset string, e *ledger.Event) bool {
 	return w.Asset == asset && w.To == e.To.String() && w.Amount == e.Amount.String()
 }
 
-// read drops executed events from the backlog and fetches new ones. It returns [ErrDiverged] unless applying the
+// read drops executed events from the backlog and fetches new ones. It returns errDiverged unless applying the
 // backlog to the chain's history hash yields held.History. After any other error, the events fetched so far are kept
 // for the next call.
 func (l *backlog) read(ctx context.Context, b *api.Bridge, contract External, held *evm.Holdings) error {
@@ -154,7 +154,7 @@ func (l *backlog) read(ctx context.Context, b *api.Bridge, contract External, he
 	}
 	if history != held.History {
 		*l = nil
-		return ErrDiverged
+		return errDiverged
 	}
 	return nil
 }

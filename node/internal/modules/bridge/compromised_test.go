@@ -80,7 +80,7 @@ func TestDivergenceNeedsNoProcessors(t *testing.T) {
 	w.try(watches)
 	w.inventFor(w.user, 1)
 	w.steal(1, 50)
-	if err := w.step(watches); !errors.Is(err, ErrDiverged) {
+	if err := w.step(watches); !errors.Is(err, errDiverged) {
 		t.Error(err)
 	}
 	if watches.step.(*watcher).audit.Load() != nil {

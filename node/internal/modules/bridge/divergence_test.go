@@ -31,19 +31,19 @@ func (w *testEnv) check(err error) {
 }
 
 // audited implements [AuditedNode] for a testEnv.
-type audited struct{ *Reader }
+type audited struct{ *reader }
 
 func (a audited) Bridges(ctx context.Context) (api.Bridges, error) {
-	return a.Reader.Bridges(ctx, true)
+	return a.reader.Bridges(ctx, true)
 }
 
 func (a audited) Withdrawal(ctx context.Context, name string, id uint64) (api.Withdrawal, error) {
-	return a.Reader.Withdrawal(ctx, name, id, true)
+	return a.reader.Withdrawal(ctx, name, id, true)
 }
 
 func (w *testEnv) audit() *Audit {
 	w.Helper()
-	node := audited{&Reader{node: w, payments: &paymentSigner{PrivateKey: w.processor}}}
+	node := audited{&reader{node: w, payments: &paymentSigner{PrivateKey: w.processor}}}
 	a, err := NewAudit(w.Context(), node, testBridge, w.client(nil))
 	w.check(err)
 	return a

@@ -179,7 +179,7 @@ func TestNoFloodOfFailures(t *testing.T) {
 			l.recordResult(errors.New(strings.Repeat("x", 1+i)))
 			l.recordResult(nil)
 		}
-		l.recordResult(ErrDiverged)
+		l.recordResult(errDiverged)
 		<-time.After(errorDamping) // synctest's fake clock
 		l.recordResult(nil)
 		l.recordResult(nil)
@@ -192,12 +192,12 @@ func TestNoFloodOfFailures(t *testing.T) {
 
 func TestFailingRoleIsAProblem(t *testing.T) {
 	l := &roleLoop{link: &Link{counts: &counters{}}, log: zerolog.Nop()}
-	s := &Service{roles: &Roles{loops: []*roleLoop{l}}}
+	s := &service{roles: &Roles{loops: []*roleLoop{l}}}
 	for _, test := range []struct {
 		err   error
 		after time.Duration
 		want  int
-	}{{errors.New("down"), 0, 0}, {errors.New("down"), errorDamping, 1}, {nil, errorDamping, 0}, {ErrDiverged, 0, 1}} {
+	}{{errors.New("down"), 0, 0}, {errors.New("down"), errorDamping, 1}, {nil, errorDamping, 0}, {errDiverged, 0, 1}} {
 		l.recordResult(test.err)
 		if got := s.CheckHealth(time.Now().Add(test.after)); len(got) != test.want {
 			t.Errorf("%v for %v: %v", test.err, test.after, got)

@@ -25,7 +25,7 @@ type historyChecker struct {
 }
 
 // run returns the latest known state of the bridge, either b or an earlier one, whose events are all final in the
-// contract. It returns nil if there is no such state yet, and [ErrDiverged] only if the contract contradicts the
+// contract. It returns nil if there is no such state yet, and errDiverged only if the contract contradicts the
 // chain.
 func (c *historyChecker) run(ctx context.Context, link *Link, b *ledger.Bridge, st *ledger.State) (*ledger.Bridge, error) {
 	final, err := link.External.History(ctx, b.Events, b.Start)
@@ -59,7 +59,7 @@ func (c *historyChecker) contradiction(b *ledger.Bridge, st *ledger.State, final
 		}
 		if local := after.History; local != final.Hash {
 			return fmt.Errorf("%w: the running hash after event %d is %x in the contract, but %x on the chain",
-				ErrDiverged, final.Events, final.Hash, local)
+				errDiverged, final.Events, final.Hash, local)
 		}
 	}
 	if final.Events == b.Events {
@@ -70,7 +70,7 @@ func (c *historyChecker) contradiction(b *ledger.Bridge, st *ledger.State, final
 		return err
 	}
 	if next.At <= final.Block || time.Unix(int64(final.Time), 0).Sub(c.since) > clockSkew {
-		return fmt.Errorf("%w: event %d should be final by now, but is not in the contract", ErrDiverged, next.Events)
+		return fmt.Errorf("%w: event %d should be final by now, but is not in the contract", errDiverged, next.Events)
 	}
 	return nil
 }

@@ -12,14 +12,14 @@ import (
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
-// Payments provides the signed contract calls that pay approved withdrawals, keyed by withdrawal id. The withdrawals
+// payments provides the signed contract calls that pay approved withdrawals, keyed by withdrawal id. The withdrawals
 // passed to Calls must belong to one bridge and be sorted by id.
-type Payments interface {
+type payments interface {
 	Calls(ctx context.Context, st *ledger.State, b *ledger.Bridge, approved []ledger.Withdrawal) (map[uint64][]byte,
 		error)
 }
 
-// Calls implements Payments.
+// Calls implements payments.
 func (s *paymentSigner) Calls(
 	_ context.Context, st *ledger.State, b *ledger.Bridge, approved []ledger.Withdrawal,
 ) (map[uint64][]byte, error) {
@@ -40,7 +40,7 @@ func (s *paymentSigner) Calls(
 // signatureCacheSize is the maximum number of signatures that a paymentSigner caches, which takes about 2 MB.
 const signatureCacheSize = 1 << 14
 
-// paymentSigner implements Payments on a processor. Its key may be nil. The signed calls are a pure function of the
+// paymentSigner implements payments on a processor. Its key may be nil. The signed calls are a pure function of the
 // state, so all processors return the same bytes (PROTOCOL B7). Signatures are cached, because signing is slow and
 // clients and submitters request the same calls repeatedly.
 type paymentSigner struct {
@@ -71,11 +71,11 @@ func (s *paymentSigner) Sign(digest [32]byte) [ethsig.SignatureBytes]byte {
 // callsPageSize is the page size that a replica uses to fetch signed payments from the processors.
 const callsPageSize = 1000
 
-// upstreamPayments implements Payments on a replica by fetching the signed calls from the processors. It leaves their
+// upstreamPayments implements payments on a replica by fetching the signed calls from the processors. It leaves their
 // verification to the contract.
 type upstreamPayments struct{ *client.Client }
 
-// Calls implements Payments.
+// Calls implements payments.
 func (p upstreamPayments) Calls(ctx context.Context, _ *ledger.State, b *ledger.Bridge,
 	approved []ledger.Withdrawal,
 ) (map[uint64][]byte, error) {

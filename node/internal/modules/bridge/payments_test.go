@@ -37,7 +37,7 @@ func TestWithdrawalWithoutTheProcessorsKey(t *testing.T) {
 		w.try(w.role("approver", k))
 	}
 	for key, signs := range map[*ethsig.PrivateKey]bool{w.processor: true, testKey(t, 60): false} {
-		r := &Reader{node: w, payments: &paymentSigner{PrivateKey: key}, log: zerolog.Nop()}
+		r := &reader{node: w, payments: &paymentSigner{PrivateKey: key}, log: zerolog.Nop()}
 		got, err := r.Withdrawal(t.Context(), testBridge, 1, true)
 		if err != nil || got.State != api.WithdrawalApproved || (got.Order != nil) != signs {
 			t.Errorf("%+v, %v", got, err)

@@ -22,15 +22,15 @@ type StateSource interface {
 	ClientError(st *chain.State, err error) error
 }
 
-// Reader serves client queries about bridges. It is safe for concurrent use.
-type Reader struct {
+// reader serves client queries about bridges. It is safe for concurrent use.
+type reader struct {
 	node     StateSource
-	payments Payments
+	payments payments
 	log      zerolog.Logger
 }
 
 // state returns a final state. Unless local is set, it includes everything that was final before the call.
-func (r *Reader) state(ctx context.Context, local bool) (*ledger.State, error) {
+func (r *reader) state(ctx context.Context, local bool) (*ledger.State, error) {
 	st := r.node.State()
 	if !local {
 		var err error
@@ -43,7 +43,7 @@ func (r *Reader) state(ctx context.Context, local bool) (*ledger.State, error) {
 }
 
 // Bridges returns all bridges.
-func (r *Reader) Bridges(ctx context.Context, local bool) (api.Bridges, error) {
+func (r *reader) Bridges(ctx context.Context, local bool) (api.Bridges, error) {
 	st, err := r.state(ctx, local)
 	if err != nil {
 		return api.Bridges{}, err
@@ -140,7 +140,7 @@ func forEachWithdrawal(st *ledger.State, bridge string, after uint64, fn func(w 
 
 // Withdrawals returns the open withdrawals of a bridge that match q. Those approved by a quorum include their signed
 // contract call.
-func (r *Reader) Withdrawals(ctx context.Context, bridge string, q api.WithdrawalQuery, local bool) (api.Withdrawals,
+func (r *reader) Withdrawals(ctx context.Context, bridge string, q api.WithdrawalQuery, local bool) (api.Withdrawals,
 	error,
 ) {
 	st, b, err := r.bridge(ctx, bridge, local)
@@ -163,7 +163,7 @@ func (r *Reader) Withdrawals(ctx context.Context, bridge string, q api.Withdrawa
 
 // Withdrawal returns one withdrawal, open or closed. An approved withdrawal is returned without its signed contract
 // call if no processor can sign it, for example right after a key rotation.
-func (r *Reader) Withdrawal(ctx context.Context, bridge string, id uint64, local bool) (api.Withdrawal, error) {
+func (r *reader) Withdrawal(ctx context.Context, bridge string, id uint64, local bool) (api.Withdrawal, error) {
 	st, b, err := r.bridge(ctx, bridge, local)
 	if err != nil {
 		return api.Withdrawal{}, err
@@ -211,7 +211,7 @@ func closedWithdrawal(st *ledger.State, bridge string, id uint64) (api.Withdrawa
 }
 
 // bridge returns a final state and the named bridge in that state.
-func (r *Reader) bridge(ctx context.Context, name string, local bool) (*ledger.State, *ledger.Bridge, error) {
+func (r *reader) bridge(ctx context.Context, name string, local bool) (*ledger.State, *ledger.Bridge, error) {
 	st, err := r.state(ctx, local)
 	if err != nil {
 		return nil, nil, err
@@ -225,7 +225,7 @@ func (r *Reader) bridge(ctx context.Context, name string, local bool) (*ledger.S
 
 // withdrawals converts list to its API form, and attaches the signed contract call to each approved withdrawal. If no
 // processor can sign, it returns the withdrawals without calls, together with an error.
-func (r *Reader) withdrawals(ctx context.Context, st *ledger.State, b *ledger.Bridge,
+func (r *reader) withdrawals(ctx context.Context, st *ledger.State, b *ledger.Bridge,
 	list []ledger.Withdrawal,
 ) ([]api.Withdrawal, error) {
 	sets := st.Sets(b)

@@ -32,7 +32,7 @@ func TestEventsOfTheFutureDiverge(t *testing.T) {
 	w.check(errors.Join(lie(), lie())) // the provider may be behind
 	w.external.Skip(time.Hour)
 	w.mine()
-	if err := lie(); !errors.Is(err, ErrDiverged) {
+	if err := lie(); !errors.Is(err, errDiverged) {
 		t.Fatal(err)
 	}
 	w.resolve(ethOf(w.user, 15))

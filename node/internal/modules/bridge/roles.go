@@ -37,7 +37,7 @@ type Chain interface {
 	WaitHeight(ctx context.Context, h block.Height) (*chain.State, error)
 }
 
-// WithdrawalReader is the subset of [Reader] that a submitter uses.
+// WithdrawalReader is the subset of reader that a submitter uses.
 type WithdrawalReader interface {
 	// Withdrawals returns open withdrawals. Those approved by a quorum include their signed contract call.
 	Withdrawals(ctx context.Context, bridge string, q api.WithdrawalQuery, local bool) (api.Withdrawals, error)
@@ -186,9 +186,9 @@ type waitCondition struct {
 // minStepInterval is the minimum interval between state reads, so that a loop does not spin on a busy chain.
 const minStepInterval = 20 * time.Millisecond
 
-// ErrDiverged is returned while the events that the chain has executed differ from the contract's events (PROTOCOL B6,
+// errDiverged is returned while the events that the chain has executed differ from the contract's events (PROTOCOL B6,
 // B10).
-var ErrDiverged = errors.New(
+var errDiverged = errors.New(
 	"the chain and the contract disagree about the events; payments are suspended until `bridge resolve` succeeds")
 
 // roleLoop runs one role for one bridge.
@@ -332,7 +332,7 @@ func (l *roleLoop) recordResult(err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	wasDiverged := l.diverged
-	l.diverged = errors.Is(err, ErrDiverged)
+	l.diverged = errors.Is(err, errDiverged)
 	if err == nil {
 		if l.logged != "" && time.Since(l.failedAt) >= errorDamping {
 			l.logged = ""

@@ -145,11 +145,11 @@ func TestInventedDepositsCannotLeave(t *testing.T) {
 	w := newEnv(t)
 	w.invent()
 	for _, k := range w.approvers {
-		if err := w.step(w.role("approver", k)); !errors.Is(err, ErrDiverged) {
+		if err := w.step(w.role("approver", k)); !errors.Is(err, errDiverged) {
 			t.Errorf("an approver: %v", err)
 		}
 	}
-	if err := w.step(w.role("listener", w.listeners[2])); !errors.Is(err, ErrDiverged) {
+	if err := w.step(w.role("listener", w.listeners[2])); !errors.Is(err, errDiverged) {
 		t.Errorf("the honest listener: %v", err)
 	}
 	if list, err := w.st.Withdrawals(testBridge, 0, 10); err != nil || len(list) != 1 || len(list[0].Approvals) > 0 {
@@ -208,7 +208,7 @@ func TestReplacedDeposit(t *testing.T) {
 			w.mine()
 		}
 		err := attest()
-		if got := w.balance(w.user, "ETH"); got != want || errors.Is(err, ErrDiverged) != (want != "") {
+		if got := w.balance(w.user, "ETH"); got != want || errors.Is(err, errDiverged) != (want != "") {
 			t.Errorf("finality %s: the user has %q, the listeners %v", finality, got, err)
 		}
 	}

@@ -39,9 +39,9 @@ type ServiceConfig struct {
 	Logger zerolog.Logger
 }
 
-// Service is the off-chain part of the bridge. It serves client queries and runs the node's roles.
-type Service struct {
-	*Reader
+// service is the off-chain part of the bridge. It serves client queries and runs the node's roles.
+type service struct {
+	*reader
 	roles   *Roles // nil if the node has no role
 	started <-chan struct{}
 }
@@ -51,12 +51,12 @@ var _ interface {
 	base.Watcher
 	server.Bridges
 	health.Source
-} = (*Service)(nil)
+} = (*service)(nil)
 
 // Attach adds the bridge service to a node, and must be called before the node runs. Every node of a chain with
 // bridges needs the service, even if it has no role.
 func Attach(n Node, cfg ServiceConfig) error {
-	s := &Service{Reader: &Reader{node: n, payments: &paymentSigner{PrivateKey: cfg.Processor}, log: cfg.Logger}}
+	s := &service{reader: &reader{node: n, payments: &paymentSigner{PrivateKey: cfg.Processor}, log: cfg.Logger}}
 	s.started = n.Started()
 	if replica, ok := n.(interface{ Upstream() *client.Client }); ok {
 		s.payments = upstreamPayments{replica.Upstream()}
@@ -69,7 +69,7 @@ func Attach(n Node, cfg ServiceConfig) error {
 	}
 	if cfg.Listener != nil || cfg.Approver != nil || cfg.Submitter != nil {
 		s.roles = New(Config{
-			Chain: n, Withdrawals: s.Reader, Logger: cfg.Logger, Links: cfg.Links,
+			Chain: n, Withdrawals: s.reader, Logger: cfg.Logger, Links: cfg.Links,
 			Listener: voter(cfg.Listener), Approver: voter(cfg.Approver), Submitter: cfg.Submitter,
 		})
 	}
@@ -77,7 +77,7 @@ func Attach(n Node, cfg ServiceConfig) error {
 }
 
 // Run waits for the node to start, and then runs the roles until ctx is canceled.
-func (s *Service) Run(ctx context.Context) {
+func (s *service) Run(ctx context.Context) {
 	if s.roles == nil {
 		return
 	}
@@ -89,7 +89,7 @@ func (s *Service) Run(ctx context.Context) {
 }
 
 // CheckHealth implements health.Source.
-func (s *Service) CheckHealth(now time.Time) []api.Problem {
+func (s *service) CheckHealth(now time.Time) []api.Problem {
 	if s.roles == nil {
 		return nil
 	}
@@ -98,20 +98,20 @@ func (s *Service) CheckHealth(now time.Time) []api.Problem {
 
 // HasWatcher implements base.Watcher. It returns true if the node has any role, because every such node also monitors
 // the contracts (PROTOCOL B14).
-func (s *Service) HasWatcher() bool { return s.roles != nil }
+func (s *service) HasWatcher() bool { return s.roles != nil }
 
 // Close does nothing: the roles close their connections when Run ends.
-func (*Service) Close() error { return nil }
+func (*service) Close() error { return nil }
 
 // Describe implements prometheus.Collector.
-func (s *Service) Describe(ch chan<- *prometheus.Desc) {
+func (s *service) Describe(ch chan<- *prometheus.Desc) {
 	if s.roles != nil {
 		s.roles.Describe(ch)
 	}
 }
 
 // Collect implements prometheus.Collector.
-func (s *Service) Collect(ch chan<- prometheus.Metric) {
+func (s *service) Collect(ch chan<- prometheus.Metric) {
 	if s.roles != nil {
 		s.roles.Collect(ch)
 	}

@@ -79,9 +79,9 @@ func (w *watcher) compareHoldings(ctx context.Context, b *ledger.Bridge, st *led
 			}
 			return describeWithdrawal(open), nil
 		})
-		// Ignore ErrDiverged here. An audit reads blocks that are not final, so a shallow reorg or a lagging provider
+		// Ignore errDiverged here. An audit reads blocks that are not final, so a shallow reorg or a lagging provider
 		// also causes that error. Real divergences are reported by w.history, which compares final blocks.
-		if err != nil && !errors.Is(err, ErrDiverged) {
+		if err != nil && !errors.Is(err, errDiverged) {
 			return err
 		}
 		w.audit.Store(a)

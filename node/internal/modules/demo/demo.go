@@ -90,15 +90,15 @@ func (o *Options) removeDir(ctx context.Context, dir string, ok bool, kept *stri
 	return os.RemoveAll(dir)
 }
 
-// ErrProblems is returned when a run completes but its checks find a violated guarantee. The report contains the
+// errProblems is returned when a run completes but its checks find a violated guarantee. The report contains the
 // details.
-var ErrProblems = errors.New("the cluster violated its guarantees")
+var errProblems = errors.New("the cluster violated its guarantees")
 
 // errInterrupted is returned when a run was interrupted.
 var errInterrupted = errors.New("interrupted; the nodes are stopped")
 
 // Run starts a cluster, runs the whole demo and returns a report. The report is nil only if nothing was started. The
-// error is [ErrProblems] if the checks failed, and otherwise describes what went wrong. Cancelling ctx stops the run.
+// error is errProblems if the checks failed, and otherwise describes what went wrong. Cancelling ctx stops the run.
 // No child process is left running when Run returns.
 func Run(ctx context.Context, opts Options, screen *Screen) (*Report, error) {
 	if err := opts.Validate(); err != nil {
@@ -123,7 +123,7 @@ func Run(ctx context.Context, opts Options, screen *Screen) (*Report, error) {
 	case ctx.Err() != nil:
 		return r.report, errInterrupted
 	case err == nil && problems > 0:
-		err = fmt.Errorf("%w: %s", ErrProblems, r.report.Problems[0])
+		err = fmt.Errorf("%w: %s", errProblems, r.report.Problems[0])
 		if problems > 1 {
 			err = fmt.Errorf("%w; and %d more", err, problems-1)
 		}

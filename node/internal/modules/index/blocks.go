@@ -23,7 +23,7 @@ const (
 
 // blockJob is the job that writes blocks to the database. It is not safe for concurrent use.
 type blockJob struct {
-	*Index
+	*index
 	ready     chan struct{} // closed once the database has its tables and cursors
 	readyOnce sync.Once
 	ahead     *batch // the prefetched next batch, or nil

@@ -47,7 +47,7 @@ type job interface {
 // jobRunner runs a job while this node is the job's writer, and takes the job over if another writer stalls (X2). It
 // re-reads the position from the database on every turn, so there is no cached state to repair after an error.
 type jobRunner struct {
-	*Index
+	*index
 	job job
 	// takeoverDelay is the current takeover timeout. It starts at usual, and grows after takeovers that make no
 	// progress.
@@ -58,8 +58,8 @@ type jobRunner struct {
 
 // runJob runs job j until ctx is done, retrying errors with backoff. patience is how long another writer may stall
 // before this node takes over.
-func (x *Index) runJob(ctx context.Context, j job, takeoverDelay time.Duration) {
-	f := jobRunner{Index: x, job: j, usual: takeoverDelay, takeoverDelay: takeoverDelay, since: time.Now()}
+func (x *index) runJob(ctx context.Context, j job, takeoverDelay time.Duration) {
+	f := jobRunner{index: x, job: j, usual: takeoverDelay, takeoverDelay: takeoverDelay, since: time.Now()}
 	connected, retry := false, minRetryDelay
 	for ctx.Err() == nil {
 		var err error

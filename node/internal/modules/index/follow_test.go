@@ -60,7 +60,7 @@ func TestSeveralIndexers(t *testing.T) {
 }
 
 // lateWriter returns an Index that is not running. Its database contains three blocks, and its node has six.
-func (w *testEnv) lateWriter() *Index {
+func (w *testEnv) lateWriter() *index {
 	x := w.start("first")
 	w.payOften(3)
 	w.caughtUp()
@@ -71,15 +71,15 @@ func (w *testEnv) lateWriter() *Index {
 	db, err := openDatabase(postgres.Driver{}, w.db, "test", true)
 	w.must(err)
 	w.t.Cleanup(func() { w.must(db.close()) })
-	return &Index{node: x.Replica, chain: x.FinalChain(), genesis: x.FinalChain().Genesis(), db: db}
+	return &index{node: x.Replica, chain: x.FinalChain(), genesis: x.FinalChain().Genesis(), db: db}
 }
 
 // writeAfter makes x write a batch, but executes statement on another connection just after x has read the cursor.
-func (w *testEnv) writeAfter(x *Index, statement string) error {
+func (w *testEnv) writeAfter(x *index, statement string) error {
 	p, err := x.readPosition(w.t.Context(), x.db.writer)
 	w.must(err)
 	w.exec(statement)
-	return (&blockJob{Index: x}).advance(w.t.Context(), p)
+	return (&blockJob{index: x}).advance(w.t.Context(), p)
 }
 
 // A batch has no effect if the cursor has moved, or now belongs to another writer (X1).
@@ -108,7 +108,7 @@ func TestPositionStaysUnchanged(t *testing.T) {
 	p, err := x.readPosition(t.Context(), x.db.writer)
 	w.must(err)
 	before := maps.Clone(p.cursors)
-	w.must((&blockJob{Index: x}).advance(t.Context(), p))
+	w.must((&blockJob{index: x}).advance(t.Context(), p))
 	if !maps.Equal(p.cursors, before) {
 		t.Errorf("the cursors are %v, were %v", p.cursors, before)
 	}
@@ -206,12 +206,12 @@ func (h hangingApp) Index(ctx context.Context, _ *sql.Tx, _ *chain.FinalBlock) e
 // slow database.
 func TestHangingIndexIsNamed(t *testing.T) {
 	app := hangingApp{called: make(chan struct{})}
-	x := &Index{app: app, db: &database{}, seen: &position{}}
+	x := &index{app: app, db: &database{}, seen: &position{}}
 	x.lags = map[string]*lagTracker{cursorBlocks: {caughtUp: time.Now()}}
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error)
 	go func() {
-		ended <- (&blockJob{Index: x}).callApp(ctx, nil, &chain.FinalBlock{Header: block.Header{Height: 8}})
+		ended <- (&blockJob{index: x}).callApp(ctx, nil, &chain.FinalBlock{Header: block.Header{Height: 8}})
 	}()
 	<-app.called
 	problems := x.CheckHealth(time.Now().Add(2 * behindAfter))
@@ -526,7 +526,7 @@ func TestWebhookWithSlowDatabase(t *testing.T) {
 func TestSlowWebhook(t *testing.T) {
 	t.Parallel()
 	w := newEnv(t, nil)
-	x := &Index{
+	x := &index{
 		cfg: Config{Webhooks: []Webhook{{Name: "shop"}}}, chain: w.start("indexer").FinalChain(), db: &database{},
 		lags: map[string]*lagTracker{cursorBlocks: {}, "webhook shop": {}},
 	}

@@ -51,9 +51,9 @@ type Node interface {
 	AddService(base.Service) error
 }
 
-// Index serves queries from an SQL index of the chain, and also keeps it up to date if Config.Writer is set. It is
+// index serves queries from an SQL index of the chain, and also keeps it up to date if Config.Writer is set. It is
 // safe for concurrent use.
-type Index struct {
+type index struct {
 	cfg       Config
 	node      Node
 	chain     *execution.FinalChain
@@ -95,12 +95,12 @@ var _ interface {
 	base.Service
 	server.Index
 	health.Source
-} = (*Index)(nil)
+} = (*index)(nil)
 
 // Attach adds an index to a node. Call it before the node starts; the node then runs the index, reports its health
 // problems and closes it. Attach does not connect to the database, but returns an error if Config.Database is invalid.
 func Attach(node Node, cfg Config) error {
-	x := &Index{
+	x := &index{
 		cfg: cfg, node: node, chain: node.FinalChain(), failures: map[string]error{}, seen: &position{},
 		lags: map[string]*lagTracker{cursorBlocks: {caughtUp: time.Now()}}, http: client.DefaultHTTP(),
 		genesis: node.FinalChain().Genesis(),
@@ -127,19 +127,19 @@ func Attach(node Node, cfg Config) error {
 // sessionName returns the PostgreSQL application_name by which a chain's writers recognize each other's sessions.
 func sessionName(genesis *block.Block) string { return "indexer of " + genesis.Hash().String()[:16] }
 
-func (x *Index) isWriter() bool { return x.cfg.Writer != "" }
+func (x *index) isWriter() bool { return x.cfg.Writer != "" }
 
 const (
-	// jobCheckpoint is the key in Index.failures for SQLite checkpoint errors.
+	// jobCheckpoint is the key in index.failures for SQLite checkpoint errors.
 	jobCheckpoint      = "checkpoint"
 	checkpointInterval = time.Minute
 	maxLogPages        = 1 << 16 // 256 MiB
 )
 
 // Run indexes the chain until ctx is done. It retries after every error, and reports errors through CheckHealth.
-func (x *Index) Run(ctx context.Context) {
+func (x *index) Run(ctx context.Context) {
 	var jobs sync.WaitGroup
-	blocks := &blockJob{Index: x, ready: make(chan struct{})}
+	blocks := &blockJob{index: x, ready: make(chan struct{})}
 	jobs.Go(func() { x.runJob(ctx, blocks, blocksTakeoverDelay) })
 	select {
 	case <-blocks.ready:
@@ -159,13 +159,13 @@ func (x *Index) Run(ctx context.Context) {
 }
 
 // Close closes the connections to the database.
-func (x *Index) Close() error {
+func (x *index) Close() error {
 	x.http.CloseIdleConnections()
 	return x.db.close()
 }
 
 // observe records the position that a job has just read, and updates the lag of each cursor.
-func (x *Index) observe(p *position) {
+func (x *index) observe(p *position) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.seen = p
@@ -176,7 +176,7 @@ func (x *Index) observe(p *position) {
 	}
 }
 
-func (x *Index) setFailure(job string, err error) {
+func (x *index) setFailure(job string, err error) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.failures[job] = err
@@ -190,7 +190,7 @@ const (
 )
 
 // CheckHealth implements health.Source.
-func (x *Index) CheckHealth(now time.Time) (problems []api.Problem) {
+func (x *index) CheckHealth(now time.Time) (problems []api.Problem) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if err := x.failures[cursorBlocks]; err != nil {
@@ -227,10 +227,10 @@ func (x *Index) CheckHealth(now time.Time) (problems []api.Problem) {
 func oneLine(err error) string { return strings.Join(strings.Fields(err.Error()), " ") }
 
 // Describe implements prometheus.Collector.
-func (*Index) Describe(chan<- *prometheus.Desc) {}
+func (*index) Describe(chan<- *prometheus.Desc) {}
 
 // Collect implements prometheus.Collector.
-func (x *Index) Collect(ch chan<- prometheus.Metric) {
+func (x *index) Collect(ch chan<- prometheus.Metric) {
 	x.mu.Lock()
 	p := x.seen
 	x.mu.Unlock()
@@ -247,7 +247,7 @@ func (x *Index) Collect(ch chan<- prometheus.Metric) {
 
 // checkHistory returns an error if the index contains a block that is not in the chain (X3). This happens after a
 // disaster recovery that lost blocks.
-func (x *Index) checkHistory(ctx context.Context, p *position) error {
+func (x *index) checkHistory(ctx context.Context, p *position) error {
 	h := p.height()
 	if h > x.chain.Height() {
 		// The index contains only final blocks, and p was read before this ReadIndex call. So if h is still higher,

@@ -36,7 +36,7 @@ var errBehind = errors.New("index is behind the chain")
 
 // read calls fn with a consistent snapshot of the database. Unless local is set, it waits until the snapshot includes
 // every block that was final before the call.
-func (x *Index) read(ctx context.Context, local bool, fn func(*sql.Tx, *position) error) error {
+func (x *index) read(ctx context.Context, local bool, fn func(*sql.Tx, *position) error) error {
 	var need, have block.Height
 	if !local {
 		var err error
@@ -77,7 +77,7 @@ func (x *Index) read(ctx context.Context, local bool, fn func(*sql.Tx, *position
 }
 
 // AccountHistory implements server.Index.
-func (x *Index) AccountHistory(ctx context.Context, account block.Key, q api.HistoryQuery, local bool) (
+func (x *index) AccountHistory(ctx context.Context, account block.Key, q api.HistoryQuery, local bool) (
 	page api.AccountHistory, err error,
 ) {
 	after := api.Position{}
@@ -204,7 +204,7 @@ func readDetails(ctx context.Context, tx *sql.Tx, account chain.PublicKey, t *ap
 }
 
 // BalancesAt implements server.Index.
-func (x *Index) BalancesAt(ctx context.Context, account block.Key, at api.PointInTime, local bool) (
+func (x *index) BalancesAt(ctx context.Context, account block.Key, at api.PointInTime, local bool) (
 	resp api.Balances, err error,
 ) {
 	err = x.read(ctx, local, func(tx *sql.Tx, p *position) error {
@@ -239,7 +239,7 @@ func (x *Index) BalancesAt(ctx context.Context, account block.Key, at api.PointI
 }
 
 // Assets implements server.Index.
-func (x *Index) Assets(ctx context.Context, after string, limit int, local bool) (page api.Assets, err error) {
+func (x *index) Assets(ctx context.Context, after string, limit int, local bool) (page api.Assets, err error) {
 	err = x.read(ctx, local, func(tx *sql.Tx, p *position) error {
 		page = api.Assets{Assets: []api.Asset{}, Height: p.height()}
 		var a api.Asset
@@ -256,7 +256,7 @@ func (x *Index) Assets(ctx context.Context, after string, limit int, local bool)
 }
 
 // AssetOwners implements server.Index.
-func (x *Index) AssetOwners(ctx context.Context, asset, after string, limit int, local bool) (
+func (x *index) AssetOwners(ctx context.Context, asset, after string, limit int, local bool) (
 	page api.AssetOwners, err error,
 ) {
 	asset = storableText(asset)
@@ -295,7 +295,7 @@ func (x *Index) AssetOwners(ctx context.Context, asset, after string, limit int,
 }
 
 // Search implements server.Index.
-func (x *Index) Search(ctx context.Context, wanted string, local bool) (found api.Search, err error) {
+func (x *index) Search(ctx context.Context, wanted string, local bool) (found api.Search, err error) {
 	type search struct {
 		kind, query string
 		args        []any

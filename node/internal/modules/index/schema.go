@@ -173,7 +173,7 @@ type querier interface {
 
 // readInfo reads index_info and returns a position without cursors. It returns an error if the database belongs to
 // another chain (X3), or if its schema is newer than this binary supports.
-func (x *Index) readInfo(ctx context.Context, q querier) (*position, error) {
+func (x *index) readInfo(ctx context.Context, q querier) (*position, error) {
 	p := &position{cursors: map[string]cursor{}}
 	err := q.QueryRowContext(ctx,
 		`SELECT chain_id, genesis, first_height, schema_version, app_schema_version FROM index_info`).
@@ -196,7 +196,7 @@ func (x *Index) readInfo(ctx context.Context, q querier) (*position, error) {
 }
 
 // readPosition is like readInfo, but also reads the cursors. It fails if the schema has not been migrated yet.
-func (x *Index) readPosition(ctx context.Context, q querier) (*position, error) {
+func (x *index) readPosition(ctx context.Context, q querier) (*position, error) {
 	p, err := x.readInfo(ctx, q)
 	if err != nil {
 		return nil, err
@@ -217,7 +217,7 @@ func (x *Index) readPosition(ctx context.Context, q querier) (*position, error) 
 }
 
 // migrate upgrades the index's schema and the application's tables to this binary's versions, in one transaction.
-func (x *Index) migrate(ctx context.Context) error {
+func (x *index) migrate(ctx context.Context) error {
 	return x.db.write(ctx, func(tx *writeTx) error {
 		if err := tx.lockSchema(ctx); err != nil {
 			return err

@@ -20,7 +20,7 @@ func NewScratch(ctx context.Context, file string, genesis *block.Block, st *chai
 	if err != nil {
 		return nil, err
 	}
-	s := &Scratch{blockJob{Index: &Index{db: db, genesis: genesis}}}
+	s := &Scratch{blockJob{index: &index{db: db, genesis: genesis}}}
 	if err = s.job.migrate(ctx); err == nil {
 		err = db.write(ctx, func(tx *writeTx) error {
 			b := newBatch()

@@ -53,7 +53,7 @@ func (w *Webhook) cursor() string { return "webhook " + w.Name }
 
 // webhookJob is the job that delivers indexed events to one webhook.
 type webhookJob struct {
-	*Index
+	*index
 	*Webhook
 }
 

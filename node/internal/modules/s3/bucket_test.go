@@ -517,7 +517,7 @@ func TestOptions(t *testing.T) {
 	t.Setenv("AWS_SECRET_KEY", "")
 	t.Setenv("AWS_CONFIG_FILE", t.TempDir()+"/none")
 	t.Setenv("AWS_SHARED_CREDENTIALS_FILE", t.TempDir()+"/none")
-	if _, err := Open("s3://bucket", Options{}); !errors.Is(err, ErrNoCredentials) {
+	if _, err := Open("s3://bucket", Options{}); !errors.Is(err, errNoCredentials) {
 		t.Errorf("without credentials: %v", err)
 	}
 	t.Setenv("AWS_ACCESS_KEY_ID", "me")

@@ -34,8 +34,8 @@ func (o *Options) host() (string, bool, error) {
 
 func (o *Options) region() string { return cmp.Or(o.Region, defaultRegion) }
 
-// ErrNoCredentials is returned when no credentials are configured.
-var ErrNoCredentials = errors.New(
+// errNoCredentials is returned when no credentials are configured.
+var errNoCredentials = errors.New(
 	"no credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or object_store.access_key and secret_key in " +
 		"the config")
 
@@ -54,7 +54,7 @@ func (o *Options) credentials() (*credentials.Credentials, error) {
 	})
 	v, err := found.GetWithContext(&credentials.CredContext{})
 	if err != nil || v.AccessKeyID == "" || v.SecretAccessKey == "" {
-		return nil, ErrNoCredentials
+		return nil, errNoCredentials
 	}
 	return found, nil
 }

@@ -17,8 +17,8 @@ import (
 var static embed.FS
 
 const (
-	// Root is the [http.ServeMux] pattern for index.html. It matches only "/".
-	Root = "/{$}"
+	// root is the [http.ServeMux] pattern for index.html. It matches only "/".
+	root = "/{$}"
 	// directory is the URL path prefix of the scripts, style sheets and images.
 	directory = "/page/"
 )
@@ -59,7 +59,7 @@ func Files() ([]*File, error) {
 		}
 		switch f.name {
 		case "index.html":
-			f.Path = Root
+			f.Path = root
 		case "api.html":
 			f.Path = "/docs"
 		}

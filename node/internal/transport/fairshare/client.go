@@ -9,15 +9,15 @@ import (
 	"strings"
 )
 
-// Client identifies the holder of a share, either by address (see [ClientOf]) or by token (see [TokenClient]). The
+// Client identifies the holder of a share, either by address (see [ClientOf]) or by token (see tokenClient). The
 // empty string represents the node itself.
 type Client string
 
 // MaxClientBytes is the maximum length of a Client identifier.
 const MaxClientBytes = 80
 
-// TokenClient returns the Client to which all requests that use the named token are attributed.
-func TokenClient(name string) Client { return Client("token:" + name) }
+// tokenClient returns the Client to which all requests that use the named token are attributed.
+func tokenClient(name string) Client { return Client("token:" + name) }
 
 // ClientOf returns the Client for a remote address. That is the address itself for IPv4, and the /64 network for IPv6,
 // because a single host usually controls a whole /64. All Unix socket connections count as one client.
@@ -131,7 +131,7 @@ func (p Proxies) Client(r *http.Request, token string) Client {
 		}
 	}
 	if token != "" {
-		return TokenClient(token)
+		return tokenClient(token)
 	}
 	return ParseClient(sender)
 }

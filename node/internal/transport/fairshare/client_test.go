@@ -55,7 +55,7 @@ func TestProxies(t *testing.T) {
 func TestTokensAndForwardedClients(t *testing.T) {
 	p := Proxies{netip.MustParsePrefix("10.1.0.0/16")}
 	passed := http.Header{}
-	SetForwardedFor(WithClient(t.Context(), TokenClient("shop")), passed)
+	SetForwardedFor(WithClient(t.Context(), tokenClient("shop")), passed)
 	shop := passed.Get("X-Forwarded-For")
 	for _, c := range []struct {
 		from, forwarded string

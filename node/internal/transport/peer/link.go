@@ -306,9 +306,9 @@ var (
 	ErrQueueFull = errors.New("send queue for the peer is full")
 	// ErrTooLarge is returned when a payload exceeds Config.MaxPayloadBytes. Nothing was sent.
 	ErrTooLarge = errors.New("payload is too large for a frame")
-	// ErrInterrupted is returned when the connection is lost before the response to a request arrives. The peer may
+	// errInterrupted is returned when the connection is lost before the response to a request arrives. The peer may
 	// have executed the request.
-	ErrInterrupted = errors.New("connection lost before the response arrived")
+	errInterrupted = errors.New("connection lost before the response arrived")
 	// ErrClosed is returned when the link is closed. Nothing was sent.
 	ErrClosed = errors.New("peer link is closed")
 )

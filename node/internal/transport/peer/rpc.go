@@ -13,7 +13,7 @@ import (
 // caller must not modify it until Request returns, or at all if Request returns early because ctx is done.
 //
 // ErrUnknownPeer, ErrNotConnected, ErrTooLarge and ErrClosed mean that the peer did not receive the request. After
-// ErrInterrupted or a context error, the peer may have executed it. A *RemoteError is an error returned by the peer's
+// errInterrupted or a context error, the peer may have executed it. A *RemoteError is an error returned by the peer's
 // handler. Cancelling ctx also cancels the context of the peer's handler shortly afterwards.
 func (l *Link) Request(ctx context.Context, to string, kind byte, payload []byte) ([]byte, error) {
 	answer, err := l.request(ctx, to, kind, payload)
@@ -105,7 +105,7 @@ func (c *rpcClient) call(ctx context.Context, kind byte, payload []byte) ([]byte
 	case a := <-answer: // the response may have arrived just before the connection closed
 		return a.payload, a.err
 	default:
-		return nil, ErrInterrupted
+		return nil, errInterrupted
 	}
 }
 

@@ -192,7 +192,7 @@ func TestRequestIsInterrupted(t *testing.T) {
 		t.Fatal(err)
 	}
 	recvClosed(t, ended)
-	if err := recv(t, failed); !errors.Is(err, ErrInterrupted) {
+	if err := recv(t, failed); !errors.Is(err, errInterrupted) {
 		t.Errorf("the request returned %v", err)
 	}
 }

@@ -197,10 +197,10 @@ func (ex *execution) closeWithdrawal(b *Config, p *Progress, e *Event) error {
 	if w == nil { // mark the id as used, so that future withdrawals skip it
 		return ex.Set(bridgeItemKey(b.Name, bridgeUsed, e.Withdrawal), []byte{bridgeLayout})
 	}
-	if w.MatchesPayment(e) {
+	if w.matchesPayment(e) {
 		ex.forwardFee(b, w, e.Payer)
 	}
-	paid := e.Paid && w.MatchesPayment(e)
+	paid := e.Paid && w.matchesPayment(e)
 	if err := errors.Join(ex.Err(), ex.Set(withdrawalKey(b.Name, w.ID), nil), ex.recordResult(b, e, paid)); err != nil {
 		return err
 	}

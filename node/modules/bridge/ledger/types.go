@@ -248,9 +248,9 @@ type Withdrawal struct {
 	Approvals []Approval
 }
 
-// MatchesPayment reports whether e, an event with the withdrawal's id, is the payment that w ordered: the token,
+// matchesPayment reports whether e, an event with the withdrawal's id, is the payment that w ordered: the token,
 // receiver and amount must match. It returns false if w is nil.
-func (w *Withdrawal) MatchesPayment(e *Event) bool {
+func (w *Withdrawal) matchesPayment(e *Event) bool {
 	return w != nil && w.Token == e.Token && w.To == e.To && w.Amount == e.Amount
 }
 

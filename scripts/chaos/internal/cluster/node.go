@@ -24,8 +24,8 @@ type Node struct {
 	c *Cluster
 }
 
-// Worker returns the PID of the node's worker, or 0 if the node has no supervisor or is not running.
-func (n *Node) Worker() int {
+// worker returns the PID of the node's worker, or 0 if the node has no supervisor or is not running.
+func (n *Node) worker() int {
 	if !n.Running() {
 		return 0
 	}
@@ -40,14 +40,14 @@ func (n *Node) Worker() int {
 // KillWorker kills only the worker. The supervisor must then start a new one. It returns false if the node has no
 // supervisor.
 func (n *Node) KillWorker() bool {
-	pid := n.Worker()
+	pid := n.worker()
 	return pid != 0 && syscall.Kill(pid, syscall.SIGKILL) == nil
 }
 
 // KillSupervisor kills only the supervisor, and returns the PID of the worker, which is then expected to exit. It
 // returns 0 if the node has no supervisor.
 func (n *Node) KillSupervisor() (worker int) {
-	worker = n.Worker()
+	worker = n.worker()
 	if worker == 0 {
 		return 0
 	}

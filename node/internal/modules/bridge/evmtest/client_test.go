@@ -173,7 +173,7 @@ func testClient(t *testing.T, rules Rules) {
 	}
 
 	// A reorg that moves the latest transactions to other blocks does not change any event.
-	if err := l.node.Reorg(2); err != nil {
+	if err := l.node.reorg(2); err != nil {
 		t.Fatal(err)
 	}
 	if got, err := c.Holdings(t.Context(), nil); err != nil || got.History != history {

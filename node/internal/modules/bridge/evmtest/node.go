@@ -139,8 +139,8 @@ func (n *Node) Mine() {
 	n.backend.Commit()
 }
 
-// Reorg replaces the latest depth blocks with a longer fork. Their transactions return to the pool.
-func (n *Node) Reorg(depth uint64) error {
+// reorg replaces the latest depth blocks with a longer fork. Their transactions return to the pool.
+func (n *Node) reorg(depth uint64) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.backend.Commit() // Fork requires an empty transaction pool
@@ -172,7 +172,7 @@ func (n *Node) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	depth, err := strconv.ParseUint(r.FormValue("depth"), 10, 32)
 	if err == nil {
-		err = n.Reorg(depth)
+		err = n.reorg(depth)
 	}
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)

@@ -272,7 +272,7 @@ func TestForkSwapsDeposits(t *testing.T) {
 		r.await(1, api.WithdrawalPaid)
 	})
 	r.submitter.Kill()
-	r.check(r.node.Reorg(head() - before))
+	r.check(r.node.reorg(head() - before))
 	r.mining(100*time.Millisecond, func() {
 		r.until("the contract has the events again", func() bool { return r.balance(ether, fresh) == "50" })
 		r.awaitMetric(r.listener, "diverged", "1")

@@ -23,8 +23,8 @@ import (
 	_ "modernc.org/sqlite"             // the driver "sqlite"
 )
 
-// ErrNoPostgres is returned by NewPostgres if the server is not installed.
-var ErrNoPostgres = errors.New("PostgreSQL is not installed: apt-get install postgresql")
+// errNoPostgres is returned by newPostgres if the server is not installed.
+var errNoPostgres = errors.New("PostgreSQL is not installed: apt-get install postgresql")
 
 // Postgres is a PostgreSQL server on loopback, with its files in a temporary directory.
 type Postgres struct {
@@ -35,14 +35,14 @@ type Postgres struct {
 	databases   atomic.Int64
 }
 
-// NewPostgres starts a new server. The caller must call Close.
-func NewPostgres(ctx context.Context) (*Postgres, error) {
+// newPostgres starts a new server. The caller must call Close.
+func newPostgres(ctx context.Context) (*Postgres, error) {
 	found, _ := filepath.Glob("/usr/lib/postgresql/*/bin/initdb") // Debian keeps it out of PATH
 	if path, err := exec.LookPath("initdb"); err == nil && len(found) == 0 {
 		found = []string{path}
 	}
 	if len(found) == 0 {
-		return nil, ErrNoPostgres
+		return nil, errNoPostgres
 	}
 	dir, err := os.MkdirTemp("", "baton-postgres-")
 	if err != nil {
@@ -59,8 +59,8 @@ func NewPostgres(ctx context.Context) (*Postgres, error) {
 // fails it in CI.
 func NeedPostgres(tb testing.TB) *Postgres {
 	tb.Helper()
-	p, err := NewPostgres(tb.Context())
-	if errors.Is(err, ErrNoPostgres) && os.Getenv("CI") != "true" {
+	p, err := newPostgres(tb.Context())
+	if errors.Is(err, errNoPostgres) && os.Getenv("CI") != "true" {
 		tb.Skip(err)
 	}
 	if err != nil {

@@ -108,7 +108,7 @@ func TestNotices(t *testing.T) {
 			{Topics: l.Topics, Data: l.Data[32:]},
 			{Topics: []ethwire.Hash{l.Topics[0], {1}}, Data: l.Data},
 		} {
-			if err := new(Waiting).Apply(&bad); !errors.Is(err, ErrBadLog) {
+			if err := new(Waiting).Apply(&bad); !errors.Is(err, errBadLog) {
 				t.Errorf("%+v: %v", bad, err)
 			}
 		}

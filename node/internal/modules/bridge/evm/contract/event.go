@@ -10,8 +10,8 @@ import (
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
-// ErrBadLog is returned for a log that the contract cannot have written.
-var ErrBadLog = errors.New("not a valid bridge contract log")
+// errBadLog is returned for a log that the contract cannot have written.
+var errBadLog = errors.New("not a valid bridge contract log")
 
 // The first log topic of each kind of event, which is the hash of its signature.
 var (
@@ -68,11 +68,11 @@ func EncodeLog(address ethsig.Address, e *ledger.Event, history [32]byte) ethwir
 	return l
 }
 
-// DecodeLog returns the event in a log, and the contract's running hash after that event. It returns [ErrBadLog] for
+// DecodeLog returns the event in a log, and the contract's running hash after that event. It returns errBadLog for
 // any log that [EncodeLog] could not have produced.
 func DecodeLog(l *ethwire.Log) (e ledger.Event, history [32]byte, err error) {
 	if len(l.Topics) == 0 {
-		return e, history, fmt.Errorf("%w: no topics", ErrBadLog)
+		return e, history, fmt.Errorf("%w: no topics", errBadLog)
 	}
 	w := logWords(l, 4, 2)
 	switch l.Topics[0] {
@@ -90,12 +90,12 @@ func DecodeLog(l *ethwire.Log) (e ledger.Event, history [32]byte, err error) {
 		w = logWords(l, 3, 2)
 		e = ledger.Event{Kind: ledger.KindConfigured, Version: w.Uint(2), Sets: w.Word(3)}
 	default:
-		return e, history, fmt.Errorf("%w: unknown event", ErrBadLog)
+		return e, history, fmt.Errorf("%w: unknown event", errBadLog)
 	}
 	e.ID = w.Uint(1)
 	e.At = uint64(l.BlockNumber)
 	if w.Failed || e.ID == 0 {
-		return ledger.Event{}, history, fmt.Errorf("%w: %s", ErrBadLog, e.Kind)
+		return ledger.Event{}, history, fmt.Errorf("%w: %s", errBadLog, e.Kind)
 	}
 	return e, [32]byte(l.Data[len(l.Data)-32:]), nil
 }

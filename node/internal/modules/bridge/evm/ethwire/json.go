@@ -9,8 +9,8 @@ import (
 	"github.com/baton-ha/baton/blockstore/ethsig"
 )
 
-// ErrBadHex is returned for a JSON string that does not consist of 0x followed by the expected number of hex digits.
-var ErrBadHex = errors.New("malformed hex value")
+// errBadHex is returned for a JSON string that does not consist of 0x followed by the expected number of hex digits.
+var errBadHex = errors.New("malformed hex value")
 
 // Quantity is an integer in Ethereum's JSON-RPC encoding, such as "0x1f".
 type Quantity uint64
@@ -24,11 +24,11 @@ func (q Quantity) MarshalText() ([]byte, error) {
 func (q *Quantity) UnmarshalText(text []byte) error {
 	digits, ok := strings.CutPrefix(string(text), "0x")
 	if !ok {
-		return ErrBadHex
+		return errBadHex
 	}
 	v, err := strconv.ParseUint(digits, 16, 64)
 	if err != nil {
-		return ErrBadHex
+		return errBadHex
 	}
 	*q = Quantity(v)
 	return nil
@@ -44,11 +44,11 @@ func (d Data) MarshalText() ([]byte, error) { return hex.AppendEncode([]byte("0x
 func (d *Data) UnmarshalText(text []byte) error {
 	digits, ok := strings.CutPrefix(string(text), "0x")
 	if !ok {
-		return ErrBadHex
+		return errBadHex
 	}
 	b, err := hex.DecodeString(digits)
 	if err != nil {
-		return ErrBadHex
+		return errBadHex
 	}
 	*d = b
 	return nil
@@ -67,7 +67,7 @@ func (h *Hash) UnmarshalText(text []byte) error {
 		return err
 	}
 	if len(d) != len(h) {
-		return ErrBadHex
+		return errBadHex
 	}
 	*h = Hash(d)
 	return nil

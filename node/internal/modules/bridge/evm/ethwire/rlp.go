@@ -6,8 +6,8 @@ import (
 	"math/bits"
 )
 
-// ErrBadRLP is returned for input that is not the canonical RLP encoding of the expected values.
-var ErrBadRLP = errors.New("malformed RLP")
+// errBadRLP is returned for input that is not the canonical RLP encoding of the expected values.
+var errBadRLP = errors.New("malformed RLP")
 
 const (
 	rlpString = 0x80
@@ -44,7 +44,7 @@ type rlpReader struct {
 	err  error
 }
 
-func (r *rlpReader) fail() { r.rest, r.err = nil, ErrBadRLP }
+func (r *rlpReader) fail() { r.rest, r.err = nil, errBadRLP }
 
 // next returns the content of the next item, which must be of this kind.
 func (r *rlpReader) next(kind byte) []byte {

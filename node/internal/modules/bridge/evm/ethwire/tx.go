@@ -8,12 +8,12 @@ import (
 	"github.com/baton-ha/baton/blockstore/ethsig"
 )
 
-// ErrBadTx is returned for input that is not a valid signed EIP-1559 transaction.
-var ErrBadTx = errors.New("not a valid signed EIP-1559 transaction")
+// errBadTx is returned for input that is not a valid signed EIP-1559 transaction.
+var errBadTx = errors.New("not a valid signed EIP-1559 transaction")
 
-// MaxTxBytes is the size of the largest signed transaction that [DecodeTx] accepts. Ethereum nodes apply the same
+// maxTxBytes is the size of the largest signed transaction that [DecodeTx] accepts. Ethereum nodes apply the same
 // limit.
-const MaxTxBytes = 128 << 10
+const maxTxBytes = 128 << 10
 
 const txType = 2
 
@@ -68,12 +68,12 @@ func (t *Tx) appendFields(dst []byte) []byte {
 	return appendList(dst, nil) // no access list
 }
 
-// DecodeTx decodes what [Tx.Sign] returns, and recovers the sender. It returns [ErrBadTx] for anything else.
+// DecodeTx decodes what [Tx.Sign] returns, and recovers the sender. It returns errBadTx for anything else.
 func DecodeTx(raw []byte) (*Tx, ethsig.Address, error) {
 	fail := func(what string) (*Tx, ethsig.Address, error) {
-		return nil, ethsig.Address{}, fmt.Errorf("%w: %s", ErrBadTx, what)
+		return nil, ethsig.Address{}, fmt.Errorf("%w: %s", errBadTx, what)
 	}
-	if len(raw) == 0 || len(raw) > MaxTxBytes || raw[0] != txType {
+	if len(raw) == 0 || len(raw) > maxTxBytes || raw[0] != txType {
 		return fail("invalid type or length")
 	}
 	outer := rlpReader{rest: raw[1:]}
