@@ -143,8 +143,7 @@ func (b *bridgeLayout) load() (err error) {
 		}
 		if cfg.HasData() {
 			return fmt.Errorf("node %s has already been started: a bridge can only be added before the chain is "+
-				"first started",
-				cfg.ID)
+				"first started", cfg.ID)
 		}
 		if !cfg.IsReplica() {
 			b.processors = append(b.processors, cfg)

@@ -58,7 +58,7 @@ type JoinResult struct {
 	Notes []string `json:"notes,omitempty"`
 }
 
-// Join writes the files for nodes that will join an existing cluster. Each node gets a copy of the opts.Like config
+// Join writes the files for nodes that will join an existing cluster. Each node gets a copy of the opts.Template config
 // with all new nodes added to the peers, a new node key, and copies of the genesis file and all shared keys. Encrypted
 // keys stay encrypted. A new machine does not inherit the machine-specific settings: data_dir, meta_dir, lead and any
 // additional roles.
@@ -162,10 +162,10 @@ func (c *Config) freeGossipAddr(given string, defaultPort int) (string, error) {
 	return addr, nil
 }
 
-// joinTemplate returns the template for new members. It starts from the opts.Like file without environment overrides,
-// because those are specific to this machine or this command. The exceptions are listen addresses and file settings
-// such as api.auth, which are taken from the effective config like, so that a new node is never more exposed than the
-// existing node.
+// joinTemplate returns the template for new members. It starts from the opts.Template file without environment
+// overrides, because those are specific to this machine or this command. The exceptions are listen addresses and file
+// settings such as api.auth, which are taken from the effective config base, so that a new node is never more exposed
+// than the existing node.
 func (p Program) joinTemplate(base *Config, opts JoinOptions) (*template, error) {
 	c, err := p.read(opts.Template)
 	if err != nil {

@@ -162,8 +162,8 @@ func closeChain(
 		}
 	}
 	if !before.Open() {
-		err = printLine(cmd, "warning: the chain was already exported or closed. If another signer has run since then, "+
-			"do not overwrite that signer's newer state with this export")
+		err = printLine(cmd, "warning: the chain was already exported or closed. If another signer has run since "+
+			"then, do not overwrite that signer's newer state with this export")
 	}
 	return after, others, err
 }

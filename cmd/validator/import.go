@@ -77,8 +77,7 @@ func (i *importer) run(cmd *cobra.Command, cfg *config) error {
 	var running bool
 	if in.RequestedHeight, running = before.Requested[chain.ID]; !running {
 		return fmt.Errorf("the running signer is not configured for chain %q: restart the signer to load the current "+
-			"config",
-			chain.ID)
+			"config", chain.ID)
 	}
 	if in.Observation, err = i.watch(cmd, chain, in); err != nil {
 		return err
@@ -201,7 +200,8 @@ func (i *importer) watch(cmd *cobra.Command, chain chainConfig, in signstate.Imp
 	case errors.Is(err, errNoRPC):
 		return nil, fmt.Errorf("%w: specify a running node with --rpc", err)
 	case err == nil && observation.Fresh == 0:
-		err = printLine(cmd, "warning: the chain is stalled, so another signer that is still running cannot be detected")
+		err = printLine(cmd,
+			"warning: the chain is stalled, so another signer that is still running cannot be detected")
 	}
 	return observation, err
 }

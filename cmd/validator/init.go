@@ -77,20 +77,20 @@ func machineID(i int) string { return string(rune('a' + i)) }
 
 // write creates the output directory with one subdirectory per machine, and returns installation instructions for the
 // operator. If it fails, it removes everything that it created.
-func (s *initOptions) write() (string, error) {
-	machines, err := s.files()
+func (o *initOptions) write() (string, error) {
+	machines, err := o.files()
 	if err != nil {
 		return "", err
 	}
-	if err := os.Mkdir(s.out, 0o700); err != nil {
+	if err := os.Mkdir(o.out, 0o700); err != nil {
 		return "", fmt.Errorf("--out must be a new directory: %w", err)
 	}
 	var text strings.Builder
 	for i, files := range machines {
-		dir := filepath.Join(s.out, machineID(i))
+		dir := filepath.Join(o.out, machineID(i))
 		written, err := writeMachine(dir, files)
 		if err != nil {
-			return "", errors.Join(err, os.RemoveAll(s.out))
+			return "", errors.Join(err, os.RemoveAll(o.out))
 		}
 		if i == 0 {
 			fmt.Fprintf(&text, "validator address: %v\n", written.Chains[0].key.PubKey().Address())
@@ -129,11 +129,11 @@ func describeMachine(dir string, c *config) string {
 }
 
 // files generates the config and keys of every machine. It returns one map per machine, from file name to contents.
-func (s *initOptions) files() ([]map[string][]byte, error) {
-	if n := len(s.hosts); n != 3 && n != 5 {
+func (o *initOptions) files() ([]map[string][]byte, error) {
+	if n := len(o.hosts); n != 3 && n != 5 {
 		return nil, fmt.Errorf("--hosts lists %d addresses: must be 3 or 5", n)
 	}
-	validatorKey, err := readValidatorKey(s.keyPath)
+	validatorKey, err := readValidatorKey(o.keyPath)
 	if err != nil {
 		return nil, fmt.Errorf("--key: %w", err)
 	}
@@ -143,27 +143,27 @@ func (s *initOptions) files() ([]map[string][]byte, error) {
 	}
 	var peers []core.Peer
 	var machines []map[string][]byte
-	for i, host := range s.hosts {
+	for i, host := range o.hosts {
 		ip, err := netip.ParseAddr(host)
 		if err != nil {
 			return nil, fmt.Errorf("--hosts: %q is not an IP address", host)
 		}
-		peers = append(peers, core.Peer{ID: core.NodeID(machineID(i)), Addr: netip.AddrPortFrom(ip, s.port).String()})
+		peers = append(peers, core.Peer{ID: core.NodeID(machineID(i)), Addr: netip.AddrPortFrom(ip, o.port).String()})
 		seed := randomKey()
 		c.PeerKeys[machineID(i)] = publicKeyOf(seed)
 		machines = append(machines, map[string][]byte{nodeKeyFile: keyText(seed), validatorKeyFile: validatorKey})
 	}
-	nodes, err := s.nodesByMachine()
+	nodes, err := o.nodesByMachine()
 	if err != nil {
 		return nil, err
 	}
 	for i, files := range machines {
 		c.Chains = []chainConfig{
-			{ID: s.chainID, Node: nodes[i][0], Sentries: nodes[i][1:], RPC: s.rpc, Key: validatorKeyFile},
+			{ID: o.chainID, Node: nodes[i][0], Sentries: nodes[i][1:], RPC: o.rpc, Key: validatorKeyFile},
 		}
 		election := map[string]any{
-			"id": machineID(i), "bind_addr": s.hosts[i], "bind_port": s.port,
-			"performance": performanceFor(s.roundTrip),
+			"id": machineID(i), "bind_addr": o.hosts[i], "bind_port": o.port,
+			"performance": performanceFor(o.roundTrip),
 		}
 		setPeers(election, peers)
 		if files[configFile], err = encodeConfig(c, election); err != nil {
@@ -175,9 +175,9 @@ func (s *initOptions) files() ([]map[string][]byte, error) {
 
 // nodesByMachine returns each machine's CometBFT node addresses according to the --node flags. A machine without any
 // gets defaultNode.
-func (s *initOptions) nodesByMachine() ([][]string, error) {
-	nodes := make([][]string, len(s.hosts))
-	for _, flag := range s.nodes {
+func (o *initOptions) nodesByMachine() ([][]string, error) {
+	nodes := make([][]string, len(o.hosts))
+	for _, flag := range o.nodes {
 		id, addr, ok := strings.Cut(flag, "=")
 		if !ok {
 			addr = flag

@@ -170,7 +170,9 @@ func (r rpcClient) readSync(ctx context.Context, chain string) (syncInfo, error)
 
 // readPrecommit fetches the commit at height and returns the given validator's precommit, or nil if the commit
 // contains none. It does not verify the signature. size is the length of the response in bytes.
-func (r rpcClient) readPrecommit(ctx context.Context, height int64, of crypto.Address) (_ *cmtproto.Vote, size int, _ error) {
+func (r rpcClient) readPrecommit(
+	ctx context.Context, height int64, of crypto.Address,
+) (_ *cmtproto.Vote, size int, _ error) {
 	body, err := r.get(ctx, "commit", height, maxRPCResponse)
 	if err != nil {
 		return nil, 0, err

@@ -209,8 +209,8 @@ func (s *statusResponse) checkChain(v *validator, state signstate.State, known b
 		case refusal != nil:
 			cause = "the last request failed: " + refusal.Error()
 		case !out.Connected:
-			cause = "the node is not requesting signatures: it is catching up or has no peers, the validator is jailed " +
-				"or not in the active set, or the chain is stalled"
+			cause = "the node is not requesting signatures: it is catching up or has no peers, the validator is " +
+				"jailed or not in the active set, or the chain is stalled"
 		}
 		out.Connected = out.Connected || down == nil
 	}

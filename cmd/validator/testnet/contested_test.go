@@ -103,9 +103,9 @@ func TestContestedHRS(t *testing.T) {
 	}
 }
 
-// TestJudge_Mutation checks that the judge detects a double sign when rule M1 is disabled, so that each machine
+// TestChecker_Mutation checks that checkSignatures detects a double sign when rule M1 is disabled, so that each machine
 // decides on its own what to sign.
-func TestJudge_Mutation(t *testing.T) {
+func TestChecker_Mutation(t *testing.T) {
 	t.Parallel()
 	n := newTestnet(t, "kvstore", build(t, faultySigner), "BATON_VALIDATOR_FAULT=M1")
 	for _, m := range n.machines {
@@ -122,7 +122,7 @@ func TestJudge_Mutation(t *testing.T) {
 	for _, m := range n.machines {
 		m.node.start(t)
 	}
-	until(t, "the judge finds a double sign", func() bool { return errors.Is(checkSignatures(n.witness.all()), errTwoMessages) })
+	until(t, "checkSignatures finds a double sign", func() bool { return errors.Is(checkSignatures(n.witness.all()), errTwoMessages) })
 	t.Log(checkSignatures(n.witness.all()))
 }
 
@@ -133,6 +133,6 @@ func TestContestedHRS_Mutation(t *testing.T) {
 	n := newTestnet(t, "kvstore", build(t, faultySigner), "BATON_VALIDATOR_FAULT=M1")
 	contest(t, n)(10)
 	if err := checkSignatures(n.witness.all()); !errors.Is(err, errTwoMessages) {
-		t.Errorf("the judge finds %v", err)
+		t.Errorf("checkSignatures finds %v", err)
 	}
 }

@@ -5,7 +5,7 @@
 //	the other validators ── network ── node a ── witness ── signer a ── network ── signers b and c
 //
 // The network is a proxy for all traffic that leaves a machine, and can partition a machine from the rest. The witness
-// is a proxy between each node and its signer, which records every signature. At the end of a test, the judge function
+// is a proxy between each node and its signer, which records every signature. At the end of a test, checkSignatures
 // looks for double signs by comparing the recorded signatures with each other and with all blocks.
 //
 // The tests require Linux, where each machine can have its own loopback address, but do not need root. They build

@@ -174,7 +174,7 @@ func TestOperator(t *testing.T) {
 	}
 }
 
-// TestOperator_Mutation checks that an import which cannot see the chain accepts a stale file, and that the judge
+// TestOperator_Mutation checks that an import which cannot see the chain accepts a stale file, and that the checker
 // detects the resulting double sign.
 func TestOperator_Mutation(t *testing.T) {
 	t.Parallel()
@@ -188,5 +188,5 @@ func TestOperator_Mutation(t *testing.T) {
 	n.roles(t)
 	n.machines[0].withoutRPC(t, stale)
 	startSentry()
-	until(t, "the judge finds a double sign", func() bool { return errors.Is(n.checkAgainstChain(), errTwoMessages) })
+	until(t, "the checker finds a double sign", func() bool { return errors.Is(n.checkAgainstChain(), errTwoMessages) })
 }

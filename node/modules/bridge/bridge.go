@@ -100,7 +100,9 @@ func (f *externalFlags) open(cmd *cobra.Command, payer *ethsig.PrivateKey,
 }
 
 // readBridge fetches the named bridge's current state from the node, and parses its contract address.
-func (c *chainClients) readBridge(ctx context.Context, name string) (b *api.Bridge, contract ethsig.Address, err error) {
+func (c *chainClients) readBridge(
+	ctx context.Context, name string,
+) (b *api.Bridge, contract ethsig.Address, err error) {
 	all, err := c.chain.Bridges(ctx)
 	if err == nil {
 		b, err = findBridge(&all, name)

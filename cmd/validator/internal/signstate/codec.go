@@ -20,7 +20,7 @@ var (
 //
 //	length of the ID (1 byte), ID
 //	key (8 bytes)
-//	Moves, the count of imports and exports (uvarint)
+//	Generation, the count of imports and exports (uvarint)
 //	claim: height, round (uvarint), machine (4 bytes, big-endian)
 //	imported HRS, foreign HRS: height, round (uvarint), step (1 byte)
 //	time of the import (8 bytes, big-endian)
@@ -91,7 +91,9 @@ func lowerRequest(state []byte, chain string, key Key, last HRS, since int64) []
 // ExportRequest encodes a request to stop signing for a chain until the next import. It also invalidates any import
 // that is still in progress, even if the chain is not open. state is the current state, as for ImportRequest.
 func ExportRequest(state []byte, chain string) []byte {
-	return request(opExport, Chain{ID: chain, Generation: (generationOf(state, chain) | 1) + 1, Entries: imported(HRS{})})
+	return request(opExport, Chain{
+		ID: chain, Generation: (generationOf(state, chain) | 1) + 1, Entries: imported(HRS{}),
+	})
 }
 
 // ForgetRequest encodes a request to remove an exported chain from the state. state is the current state, as for

@@ -37,16 +37,16 @@ func genesisRequest(i Import, have Chain, state []byte) ([]byte, error) {
 	first := HRS{Height: i.Genesis.Height}
 	switch {
 	case have.Alarmed(): // the foreign vote may belong to the very chain that this genesis file starts (M14)
-		return nil, fmt.Errorf("%w at %v: once that signer is stopped, import with --from-chain --rpc URL", ErrForeignSignature,
-			have.Foreign)
+		return nil, fmt.Errorf("%w at %v: once that signer is stopped, import with --from-chain --rpc URL",
+			ErrForeignSignature, have.Foreign)
 	case i.RequestedHeight > first.Height:
 		return nil, fmt.Errorf("%w: a node is requesting signatures at height %d. Stop that node if it is on the "+
 			"previous chain, or pass its RPC URL with --rpc", errChainStarted, i.RequestedHeight)
 	case first.Compare(have.Latest()) < 0:
 		return nil, fmt.Errorf("%w: the cluster's state is at %v. %s", errPassedGenesis, have.Latest(), resetAdvice)
 	case have.Open() && !have.Imported(): // raising the HRS would stop the validator from signing on the running chain
-		return nil, fmt.Errorf("%w: the cluster has signed %v. If that chain has ended, export it first", errChainStarted,
-			have.Latest())
+		return nil, fmt.Errorf("%w: the cluster has signed %v. If that chain has ended, export it first",
+			errChainStarted, have.Latest())
 	case have.Open() && have.Latest() == first:
 		return nil, nil
 	}

@@ -171,6 +171,6 @@ func DecidedEntry(state []byte, chain string, p HRS) (Entry, error) {
 	if e, ok := c.Find(p); ok {
 		return e, nil
 	}
-	return Entry{}, fmt.Errorf("%s: %w: signing %v requires confirmation from a second machine's node", chain, ErrTooFarAhead,
-		p)
+	return Entry{}, fmt.Errorf("%s: %w: signing %v requires confirmation from a second machine's node",
+		chain, ErrTooFarAhead, p)
 }

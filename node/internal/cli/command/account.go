@@ -151,7 +151,8 @@ func formatTransactions(page *api.AccountHistory, forwards bool) string {
 			changes = append(changes, strings.Replace("+"+c.Amount, "+-", "-", 1)+" "+c.Asset+" = "+c.Balance)
 		}
 		rows = append(rows, []string{
-			fmt.Sprintf("%d.%d", tx.Height, tx.Index), health.FormatTime(tx.Time), fmt.Sprintf("%.12s", tx.Hash.String()),
+			fmt.Sprintf("%d.%d", tx.Height, tx.Index), health.FormatTime(tx.Time),
+			fmt.Sprintf("%.12s", tx.Hash.String()),
 			fmt.Sprintf("%.12s", tx.Sender.String()), strings.Join(slices.Compact(types), ", "),
 			strings.Join(changes, ", "),
 		})

@@ -195,7 +195,8 @@ func (n *backupNode) ExportHistory(ctx context.Context, w io.Writer, blocks api.
 }
 
 func (n *backupNode) download(ctx context.Context, w io.Writer, path string) error {
-	return admin.CallRaw(ctx, n.config.ID, n.config.Paths().DataDir, http.MethodGet, path, nil, func(r io.Reader) error {
+	dataDir := n.config.Paths().DataDir
+	return admin.CallRaw(ctx, n.config.ID, dataDir, http.MethodGet, path, nil, func(r io.Reader) error {
 		_, err := io.Copy(w, r)
 		return err
 	})

@@ -84,7 +84,8 @@ func newBlockImportCmd(p *Program) *cobra.Command {
 // importHistory streams the output of `backup blocks` to the node running in dataDir, and prints the result.
 func importHistory(cmd *cobra.Command, dataDir string, history io.Reader, asJSON bool) error {
 	var res api.ImportedHistory
-	err := admin.CallRaw(cmd.Context(), "the node", dataDir, http.MethodPost, "/history", history, func(r io.Reader) error {
+	ctx := cmd.Context()
+	err := admin.CallRaw(ctx, "the node", dataDir, http.MethodPost, "/history", history, func(r io.Reader) error {
 		return json.NewDecoder(r).Decode(&res)
 	})
 	switch {

@@ -98,8 +98,7 @@ func fetchBlock(ctx context.Context, c *client.Client, height *block.Height) (*c
 	}
 	if client.IsCode(err, api.CodeNoLeader) {
 		return nil, fmt.Errorf("the node does not have block %d, and needs a leader to learn whether that block is "+
-			"final: %w",
-			*height, err)
+			"final: %w", *height, err)
 	}
 	if err == nil && b.Height != *height {
 		return nil, fmt.Errorf("the node sent block %[2]d instead of block %[1]d", *height, b.Height)

@@ -192,8 +192,7 @@ func (p *Program) useDevChain(cmd *cobra.Command) error {
 		return flags.Set("api", strings.Join(p.devChain.URLs, ","))
 	case len(running) > 1:
 		return fmt.Errorf("%d development chains are running: select a chain with --api, such as %s or %s",
-			len(running),
-			running[0].URLs[0], running[1].URLs[0])
+			len(running), running[0].URLs[0], running[1].URLs[0])
 	case flags.Lookup("config") == nil:
 		return fmt.Errorf("no chain is selected: use --api, or start `%s dev` in another terminal", p.Name)
 	}

@@ -115,8 +115,8 @@ func (c *memberChange) outcome(m api.Members) string {
 	id := c.req.ID
 	switch {
 	case c.req.Op == api.MemberLeave:
-		return fmt.Sprintf("this node is no longer a voter: %s; %s member promote makes it a voter again", formatFaultTolerance(m),
-			c.admin.program.Program)
+		return fmt.Sprintf("this node is no longer a voter: %s; %s member promote makes it a voter again",
+			formatFaultTolerance(m), c.admin.program.Program)
 	case c.req.Op == api.MemberRemove:
 		return id + " is removed: " + formatFaultTolerance(m)
 	case c.req.Op == api.MemberAdd && operator.IsUnresponsive(m, id) && c.req.Key == "":

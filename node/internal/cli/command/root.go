@@ -92,14 +92,14 @@ func newRoot(p *Program) *cobra.Command {
 	docs := flagset.Group("docs", "Generate the documentation for baton's packages", newDocsManCmd(p))
 	docs.Hidden = true
 	root.AddCommand(docs)
-	addToGroup(root, GroupGettingStarted, newInitCmd(p), newRunCmd(p), newBootstrapCmd(p), newTxCmd(p), newAccountCmd(p),
-		newDevCmd(p), newQueryCmd(p), newVersionCmd(p),
+	addToGroup(root, GroupGettingStarted, newInitCmd(p), newRunCmd(p), newBootstrapCmd(p), newTxCmd(p),
+		newAccountCmd(p), newDevCmd(p), newQueryCmd(p), newVersionCmd(p),
 		flagset.Group("key", "Generate, encrypt and rotate keys", newKeyNewCmd(p), newKeyShowCmd(p),
 			newKeyEncryptCmd(p), newKeyDecryptCmd(p), newKeyRotateCmd(p), newKeyGrantCmd(p), newKeyExportCmd(p),
 			newKeyBackupCmd(p)),
 	)
-	addToGroup(root, GroupAdministration, newStatusCmd(p), newHistoryCmd(p), newCheckCmd(p), newPauseCmd(p), newResumeCmd(p),
-		newReloadCmd(p), newBackupCmd(p),
+	addToGroup(root, GroupAdministration, newStatusCmd(p), newHistoryCmd(p), newCheckCmd(p), newPauseCmd(p),
+		newResumeCmd(p), newReloadCmd(p), newBackupCmd(p),
 		flagset.Group("config", "Check, read and change a config file", newConfigCheckCmd(p), newConfigGetCmd(p),
 			newConfigSetCmd(p)),
 		flagset.Group("token", "Create tokens for the API", newTokenIssueCmd()),

@@ -20,22 +20,22 @@ func tuneGC() {
 	}
 	h := &gcTuner{percent: 100}
 	h.adjust()
-	runtime.SetFinalizer(&gcSentinel{h}, (*gcSentinel).again)
+	runtime.SetFinalizer(&gcSentinel{h}, (*gcSentinel).finalize)
 }
 
 // gcSentinel is a hook into the garbage collector. The value is never reachable, and its finalizer re-arms itself, so
 // the finalizer runs after every collection.
 type gcSentinel struct{ h *gcTuner }
 
-func (c *gcSentinel) again() {
-	c.h.adjust()
-	runtime.SetFinalizer(c, (*gcSentinel).again)
+func (s *gcSentinel) finalize() {
+	s.h.adjust()
+	runtime.SetFinalizer(s, (*gcSentinel).finalize)
 }
 
 type gcTuner struct{ percent int }
 
 // adjust sets the GC percentage for the next collection, based on the live heap after the previous one.
-func (h *gcTuner) adjust() {
+func (t *gcTuner) adjust() {
 	sample := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
 	metrics.Read(sample)
 	if sample[0].Value.Kind() != metrics.KindUint64 {
@@ -43,9 +43,9 @@ func (h *gcTuner) adjust() {
 	}
 	percent := gcPercent(sample[0].Value.Uint64())
 	// Skip small changes, because SetGCPercent briefly stops the world.
-	if d := percent - h.percent; d > h.percent/8 || d < -h.percent/8 {
+	if d := percent - t.percent; d > t.percent/8 || d < -t.percent/8 {
 		debug.SetGCPercent(percent)
-		h.percent = percent
+		t.percent = percent
 	}
 }
 

@@ -21,15 +21,15 @@ const logTimeFormat = "2006-01-02T15:04:05.000Z07:00"
 type levelFilter struct{ minLevel atomic.Int32 }
 
 // Sample implements zerolog.Sampler.
-func (g *levelFilter) Sample(level zerolog.Level) bool { return int32(level) >= g.minLevel.Load() }
+func (f *levelFilter) Sample(level zerolog.Level) bool { return int32(level) >= f.minLevel.Load() }
 
 // set changes the level, which must be valid.
-func (g *levelFilter) set(level string) {
+func (f *levelFilter) set(level string) {
 	l, err := zerolog.ParseLevel(level)
 	if err != nil {
 		l = zerolog.InfoLevel
 	}
-	g.minLevel.Store(int32(l))
+	f.minLevel.Store(int32(l))
 }
 
 // newLogger returns a logger configured by c, which must be valid.

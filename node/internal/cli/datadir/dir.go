@@ -42,8 +42,7 @@ func (d Dir) storedGenesis(r *blockstore.Reader) (block.Hash, error) {
 	want, err := d.Binary.GenesisHash(d.Genesis, r)
 	if err == nil && have != want {
 		err = fmt.Errorf("the data directory belongs to another chain: the stored genesis hash is %s, but the "+
-			"genesis file has the hash %s", have,
-			want)
+			"genesis file has the hash %s", have, want)
 	}
 	return have, err
 }

@@ -188,7 +188,8 @@ func micros(n int64) time.Duration { return time.Duration(n) * time.Microsecond 
 func (d *Diagnosis) addDisk(id string, c *api.Diagnostics) {
 	median := micros(c.FsyncMicros)
 	d.fsync = max(d.fsync, median)
-	text := fmt.Sprintf("fsync takes %s, at worst %s", health.FormatDuration(median), health.FormatDuration(micros(c.MaxFsyncMicros)))
+	text := fmt.Sprintf("fsync takes %s, at worst %s",
+		health.FormatDuration(median), health.FormatDuration(micros(c.MaxFsyncMicros)))
 	switch {
 	case c.FsyncError != "":
 		d.add(api.LevelCritical, id+" disk", "%s", c.FsyncError)
@@ -253,5 +254,6 @@ func (d *Diagnosis) recommend(timeout time.Duration, performance int) {
 		level = api.LevelWarning
 	}
 	d.add(level, "timing", "raftify.performance should be at least %d on all nodes, for a round trip of %s and an "+
-		"fsync of %s (currently %d)", d.Performance, health.FormatDuration(d.rtt), health.FormatDuration(d.fsync), performance)
+		"fsync of %s (currently %d)",
+		d.Performance, health.FormatDuration(d.rtt), health.FormatDuration(d.fsync), performance)
 }

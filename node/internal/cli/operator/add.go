@@ -53,8 +53,7 @@ func (n *Node) Add(ctx context.Context, nodes []config.NodeSpec) ([]AddResult, e
 		switch m, member := FindMember(c, x.ID); {
 		case member && !hasHost(m.Addr, x):
 			return nil, fmt.Errorf("%s is already a member at %s: choose another id, or use `%s member replace`",
-				x.ID, m.Addr,
-				n.Binary.Program)
+				x.ID, m.Addr, n.Binary.Program)
 		case !member && !n.hasInvitedFiles(&status, x):
 			results[i].Changed = true
 			missing = append(missing, x)

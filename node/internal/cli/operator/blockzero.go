@@ -73,8 +73,8 @@ func (b *Binary) checkGenesisFunction(files *config.Node) []string {
 		return nil
 	}
 	return []string{fmt.Sprintf(`the application's Genesis function does not produce the state that the "block0" `+
-		"section of %s records (the function or the file has changed since `init`), so this node cannot start a new "+
-		"chain, and can join only from a stored state", files.Config.Paths().Genesis)}
+		"section of %s records (the function has changed since `init`, or the file was tampered with), so this node "+
+		"cannot start a new chain, and can join only from a stored state", files.Config.Paths().Genesis)}
 }
 
 // storedChain describes the chain in a data directory. It is zero if the directory is empty or unreadable.

@@ -79,13 +79,12 @@ func diffSettings(self string, local, other *api.Settings, fatal map[string]bool
 	}
 	add(!local.Genesis.IsZero() && local.Genesis != other.Genesis, true, "genesis.json is different")
 	add(local.Performance != other.Performance, false, "raftify.performance is %d, but %d in the local config",
-		other.Performance,
-		local.Performance)
+		other.Performance, local.Performance)
 	add(local.Performance == other.Performance && local.ElectionTimeoutMs != other.ElectionTimeoutMs, false,
-		"the election timeout is %d ms, but %d ms in the local config", other.ElectionTimeoutMs, local.ElectionTimeoutMs)
+		"the election timeout is %d ms, but %d ms in the local config",
+		other.ElectionTimeoutMs, local.ElectionTimeoutMs)
 	add(local.KickAfterMs != other.KickAfterMs, false, "raftify.kick_after is %d s, but %d s in the local config",
-		other.KickAfterMs/1000,
-		local.KickAfterMs/1000)
+		other.KickAfterMs/1000, local.KickAfterMs/1000)
 	add(other.AppSection && !local.AppSection, false, "the config has an app section, but the local config does not")
 	add(local.Tokens != "" && other.Tokens == "", false, "the API does not require a token, but the local config does")
 	add(other.Tokens != "" && local.Tokens != other.Tokens, false, "the loaded tokens differ from those in the local "+

@@ -199,8 +199,7 @@ func (b *Binary) checkChange(ctx context.Context, file string, old, next *config
 	}
 	if old != nil && hasState(old) && !hasState(next) {
 		errs = append(errs, fmt.Errorf("the node needs its files %s/%s.*: move the files first, while the node is "+
-			"stopped",
-			old.Paths().MetaDir, old.ID))
+			"stopped", old.Paths().MetaDir, old.ID))
 	}
 	return errors.Join(errs...)
 }

@@ -159,7 +159,8 @@ func (n *Node) WriteProfile(ctx context.Context, name string, seconds int, out s
 	ctx, cancel := context.WithTimeout(ctx, n.Timeout)
 	defer cancel()
 	path := "/debug/pprof/" + url.PathEscape(name) + "?seconds=" + strconv.Itoa(seconds)
-	return admin.CallRaw(ctx, cfg.ID, cfg.Paths().DataDir, http.MethodGet, path, http.NoBody, func(response io.Reader) error {
+	dataDir := cfg.Paths().DataDir
+	return admin.CallRaw(ctx, cfg.ID, dataDir, http.MethodGet, path, http.NoBody, func(response io.Reader) error {
 		f, err := os.OpenFile(out, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
 		if err != nil {
 			return err

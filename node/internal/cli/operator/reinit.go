@@ -230,7 +230,7 @@ func checkCanRejoin(c *api.Cluster, id string) error {
 
 // resetDir moves dir aside and creates an empty directory in its place, and returns the new path of the old directory.
 // If remove is true, it deletes the contents instead and returns "". It refuses to do either if dir contains any of
-// the paths in precious.
+// the paths in protected.
 func resetDir(dir string, remove bool, protected ...string) (kept string, err error) {
 	info, err := os.Stat(dir)
 	if err != nil {

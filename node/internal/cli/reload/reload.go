@@ -85,7 +85,8 @@ func (r *Reloader) Apply(n Node) (api.ReloadResult, error) {
 			return none, err
 		}
 	}
-	d.markApplied("backup", "object_store") // nothing to apply: the commands that use these sections read the file themselves
+	// There is nothing to apply: the commands that use these sections read the file themselves.
+	d.markApplied("backup", "object_store")
 	if d.markApplied("api.rate_limit", "api.rate_burst") {
 		n.SetRateLimit(c.API.RateLimit, c.API.RateBurst)
 	}

@@ -75,7 +75,8 @@ func inheritMemory() (*poisonTable, error) {
 
 // mapMemory maps f for the lifetime of the process.
 func mapMemory(f *os.File) (*poisonTable, error) {
-	b, err := unix.Mmap(int(f.Fd()), 0, int(unsafe.Sizeof(poisonTable{})), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
+	b, err := unix.Mmap(int(f.Fd()), 0, int(unsafe.Sizeof(poisonTable{})),
+		unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
 	if err != nil {
 		return nil, fmt.Errorf("map the memory shared with workers: %w", err)
 	}

@@ -175,7 +175,8 @@ func (r *run) payAndKill(ctx context.Context) (err error) {
 		return err
 	}
 	for k := range r.opts.Kills {
-		if err := sleepUntil(ctx, begin.Add(r.opts.Duration*time.Duration(k+1)/time.Duration(r.opts.Kills+1))); err != nil {
+		killAt := begin.Add(r.opts.Duration * time.Duration(k+1) / time.Duration(r.opts.Kills+1))
+		if err := sleepUntil(ctx, killAt); err != nil {
 			return err
 		}
 		if err := r.failover(ctx, k%2 == 1); err != nil {
