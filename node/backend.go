@@ -94,7 +94,8 @@ func (n *Node) Status() api.Status {
 		admission, _ := s.Cfg.Admission(m.ID)
 		out.Members = append(out.Members, api.Member{
 			ID: string(m.ID), Addr: m.Addr, Voter: m.Voter, Alive: m.Alive, Height: r.Height,
-			CodeVersions: r.CodeVersions, Held: admission.State == core.AdmissionNoVote, PublicKey: admissionKey(admission),
+			CodeVersions: r.CodeVersions, Held: admission.State == core.AdmissionNoVote,
+			PublicKey: admissionKey(admission),
 		})
 	}
 	for _, p := range s.Cfg.Admissions {

@@ -37,7 +37,7 @@ func (c *testCluster) pruneBelow(h block.Height, is ...int) {
 	}
 }
 
-// within returns a context that times out after patience.
+// within returns a context that times out after waitTimeout.
 func within(t *testing.T) context.Context {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)

@@ -189,7 +189,7 @@ func (c *testCluster) stopAll() {
 	}
 }
 
-// until polls ok, with increasing intervals, until it returns true. It fails the test after patience.
+// until polls ok, with increasing intervals, until it returns true. It fails the test after waitTimeout.
 func (c *testCluster) until(what string, ok func() bool) {
 	c.t.Helper()
 	for started := time.Now(); !ok(); {

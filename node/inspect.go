@@ -35,11 +35,11 @@ func (n *Node) Inspect(ctx context.Context, topic api.Topic) []api.Inspection {
 type inspector struct{ node *Node }
 
 // Inspect implements cluster.Inspector.
-func (s inspector) Inspect(ctx context.Context, id string, topic api.Topic) (json.RawMessage, error) {
-	if id != s.node.cfg.ID {
-		return s.node.client.Inspect(ctx, id, topic)
+func (i inspector) Inspect(ctx context.Context, id string, topic api.Topic) (json.RawMessage, error) {
+	if id != i.node.cfg.ID {
+		return i.node.client.Inspect(ctx, id, topic)
 	}
-	resp, err := peerHandler{s.node}.Inspect(ctx, topic)
+	resp, err := peerHandler{i.node}.Inspect(ctx, topic)
 	if err != nil {
 		return nil, err
 	}

@@ -56,9 +56,9 @@ func electionLogger(log zerolog.Logger) *slog.Logger {
 // noTimestampHandler is a slog.Handler that strips the timestamp from records, because Config.Logger adds its own.
 type noTimestampHandler struct{ slog.Handler }
 
-func (w noTimestampHandler) Handle(ctx context.Context, r slog.Record) error {
+func (h noTimestampHandler) Handle(ctx context.Context, r slog.Record) error {
 	r.Time = time.Time{}
-	return w.Handler.Handle(ctx, r)
+	return h.Handler.Handle(ctx, r)
 }
 
 // syncLog rate-limits the log lines of a node that is syncing its chain with the leader. It logs one line when the
@@ -75,23 +75,23 @@ type syncLog struct {
 const syncLogInterval = time.Second
 
 // synced records that the local chain matches the chain of the given term's leader up to ref.
-func (f *syncLog) synced(ref replication.Ref, term core.Term, now time.Time) {
-	f.last = ref
-	f.count++
-	if term != f.term || now.Sub(f.logged) >= syncLogInterval {
-		f.term, f.logged = term, now
-		f.line("syncing chain with the leader")
+func (l *syncLog) synced(ref replication.Ref, term core.Term, now time.Time) {
+	l.last = ref
+	l.count++
+	if term != l.term || now.Sub(l.logged) >= syncLogInterval {
+		l.term, l.logged = term, now
+		l.line("syncing chain with the leader")
 	}
 }
 
 // appended records that the node has appended a block proposed by the leader, which means that it has caught up.
-func (f *syncLog) appended() {
-	if f.count > 0 {
-		f.line("caught up with the leader")
+func (l *syncLog) appended() {
+	if l.count > 0 {
+		l.line("caught up with the leader")
 	}
 }
 
-func (f *syncLog) line(text string) {
-	f.log.Info().Stringer("block", f.last).Uint64("term", uint64(f.term)).Int("records", f.count).Msg(text)
-	f.count = 0
+func (l *syncLog) line(text string) {
+	l.log.Info().Stringer("block", l.last).Uint64("term", uint64(l.term)).Int("records", l.count).Msg(text)
+	l.count = 0
 }

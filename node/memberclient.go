@@ -32,7 +32,9 @@ type memberClient struct {
 	oldBlocks *statesync.Client
 }
 
-func (c *memberClient) Receipt(ctx context.Context, id string, q peerapi.ReceiptQuery) (peerapi.ReceiptResponse, error) {
+func (c *memberClient) Receipt(
+	ctx context.Context, id string, q peerapi.ReceiptQuery,
+) (peerapi.ReceiptResponse, error) {
 	return c.client.Receipt(ctx, id, q)
 }
 

@@ -117,7 +117,8 @@ func (n *Node) awaitLease(ctx context.Context) (context.Context, error) {
 
 func (n *Node) newWorker() *worker {
 	w := &worker{
-		apps: n.cfg.Apps, section: n.cfg.AppSection, log: n.log, retry: workerRetryDelay, poll: versionPollInterval, node: n,
+		apps: n.cfg.Apps, section: n.cfg.AppSection, log: n.log, retry: workerRetryDelay, poll: versionPollInterval,
+		node: n,
 	}
 	if n.cfg.AppKey != nil {
 		w.sender = n.NewSender(n.cfg.AppKey)
@@ -166,7 +167,8 @@ func (w *worker) work(lease context.Context) {
 	go w.cancelOnUpgrade(ctx, cancel, version)
 	for _, app := range w.apps {
 		if is, ok := app.(Worker); ok && app.CodeVersion() == version {
-			err = callWorker(context.WithValue(ctx, workKey{}, workCall{ctx, w.node, app}), is, w.section, w.newSendFunc(app))
+			err = callWorker(context.WithValue(ctx, workKey{}, workCall{ctx, w.node, app}), is, w.section,
+				w.newSendFunc(app))
 		}
 	}
 	if err == nil || ctx.Err() != nil {

@@ -43,12 +43,12 @@ func Export(ctx context.Context, dataDir string, from, to uint64, state bool) (i
 	if err != nil {
 		return nil, fmt.Errorf("export: %w", err)
 	}
-	var answer api.ErrorBody
-	if json.Unmarshal(data, &answer) != nil || answer.Error.Message == "" {
+	var errBody api.ErrorBody
+	if json.Unmarshal(data, &errBody) != nil || errBody.Error.Message == "" {
 		return nil, fmt.Errorf("export: the node responded with %s", resp.Status)
 	}
 	return nil, fmt.Errorf("export: the node refused: %w",
-		&api.Error{Status: resp.StatusCode, Code: answer.Error.Code, Message: answer.Error.Message})
+		&api.Error{Status: resp.StatusCode, Code: errBody.Error.Code, Message: errBody.Error.Message})
 }
 
 // NewClient returns an HTTP client that sends every request to the admin socket in dataDir. The host in the URL is
@@ -115,11 +115,11 @@ func decodeError(id string, resp *http.Response) error {
 	if err != nil {
 		return fmt.Errorf("%s: read response: %w", id, err)
 	}
-	var answer api.ErrorBody
-	if json.Unmarshal(data, &answer) != nil || answer.Error.Message == "" {
+	var errBody api.ErrorBody
+	if json.Unmarshal(data, &errBody) != nil || errBody.Error.Message == "" {
 		return fmt.Errorf("%s responded with %s", id, resp.Status)
 	}
-	return &ResponseError{Node: id, Message: answer.Error.Message, Code: answer.Error.Code}
+	return &ResponseError{Node: id, Message: errBody.Error.Message, Code: errBody.Error.Code}
 }
 
 // ResponseError is an error response from a node's admin socket.

@@ -111,9 +111,10 @@ func (r *Restore) findSourcesWithoutState(ctx context.Context, prefix string, ea
 	return r.findLatest(ctx, r.states())
 }
 
-// addHeader makes a key list from saved blocks count like the key list in the head of a state.
+// addHeader makes a key list from saved blocks count like the key list in the header of a state.
 func (r *Restore) addHeader(name string, genesis block.Hash, signers block.Signers) {
-	r.survey.headers = append(r.survey.headers, namedHeader{newStateHeader(r.opts.Key.Source, genesis, signers.Rotations), name})
+	r.survey.headers = append(r.survey.headers,
+		namedHeader{newStateHeader(r.opts.Key.Source, genesis, signers.Rotations), name})
 }
 
 // addAncestors adds those of the given prefixes whose clusters contributed to the chain, each up to the height at
@@ -150,7 +151,8 @@ func (r *Restore) findRevocations(ctx context.Context) error {
 		return err
 	}
 	if err := s.checkSigner(r.Latest, r.opts.Rotations); errors.Is(err, ErrRevoked) && r.opts.AcceptRevoked {
-		r.addNote("the config and tokens come from a state that the holder of a revoked key may have forged: review them")
+		r.addNote("the config and tokens come from a state that the holder of a revoked key may have forged: " +
+			"review them")
 	} else if err != nil {
 		return fmt.Errorf("%s: %w", r.Latest.Name, err)
 	}

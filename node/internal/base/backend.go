@@ -245,7 +245,8 @@ func BoolToFloat(ok bool) float64 {
 }
 
 func (b *Base) collect(s Samples) {
-	s.Gauge("ready", "1 while the node is caught up and in contact with a leader.", BoolToFloat(b.role.Node.Ready() == nil))
+	s.Gauge("ready", "1 while the node is caught up and in contact with a leader.",
+		BoolToFloat(b.role.Node.Ready() == nil))
 	s.Gauge("code_missing",
 		"1 while this binary lacks the code version that the next block requires. Install the newer binary.",
 		BoolToFloat(b.MissingCode() != nil))

@@ -204,7 +204,7 @@ func (i *Installer) Run(ctx context.Context) {
 			case errors.Is(err, ErrElected):
 				i.deps.Logger.Info().Err(err).Msg("aborted snapshot download")
 			default:
-				if !errors.Is(err, errReplayPreferred) && !i.isObserver() { // an observer polls constantly, so do not log
+				if !errors.Is(err, errReplayPreferred) && !i.isObserver() { // observers poll too often to log
 					i.deps.Logger.Warn().Err(err).Dur("retry_after", retry).
 						Msg("failed to install snapshot; will retry")
 				}
@@ -241,11 +241,12 @@ func (i *Installer) needsSnapshot() bool {
 		return i.deps.Follower.HighestPeer() >= i.cfg.Mode.From()
 	}
 	local := i.deps.Chain.Height()
-	return i.needsPrunedBlocks(local) || !i.cfg.PreferBlocks && i.deps.Follower.HighestPeer() > local+i.deps.CheckpointEvery
+	return i.needsPrunedBlocks(local) ||
+		!i.cfg.PreferBlocks && i.deps.Follower.HighestPeer() > local+i.deps.CheckpointEvery
 }
 
 // needsPrunedBlocks reports whether a peer has pruned blocks that this node needs in order to advance from its final
-// height, own.
+// height, local.
 func (i *Installer) needsPrunedBlocks(local block.Height) bool {
 	i.mu.Lock()
 	defer i.mu.Unlock()

@@ -28,7 +28,7 @@ type PeerList struct {
 	link    PeerSetter
 	stored  StoredPeers // saved by an earlier run
 	log     zerolog.Logger
-	changed chan struct{} // signals Record that the configuration has changed
+	changed chan struct{} // signals Persist that the configuration has changed
 
 	configured atomic.Pointer[[]peer.Peer] // peers from the config file; copy on write
 	allowed    atomic.Pointer[[]peer.Peer] // peers that may connect; copy on write

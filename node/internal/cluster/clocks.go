@@ -21,7 +21,7 @@ const (
 	readingTTL = 10 * time.Second
 )
 
-// ClockMonitorConfig contains the dependencies of Clocks.
+// ClockMonitorConfig contains the dependencies of ClockMonitor.
 type ClockMonitorConfig struct {
 	ID       string
 	Clock    driver.Clock
@@ -30,8 +30,8 @@ type ClockMonitorConfig struct {
 }
 
 // ClockMonitor compares this machine's wall clock with the voters' clocks (PROTOCOL T5). The cluster time is the latest
-// time that a majority of the voters' clocks has reached, which is their median if all voters respond. Create a Clocks
-// with NewClockMonitor. It is safe for concurrent use.
+// time that a majority of the voters' clocks has reached, which is their median if all voters respond. Create a
+// ClockMonitor with NewClockMonitor. It is safe for concurrent use.
 type ClockMonitor struct {
 	cfg ClockMonitorConfig
 
@@ -46,7 +46,7 @@ type clockReading struct {
 	received time.Time
 }
 
-// NewClockMonitor returns a Clocks that has no readings from peers yet.
+// NewClockMonitor returns a ClockMonitor that has no readings from peers yet.
 func NewClockMonitor(cfg ClockMonitorConfig) *ClockMonitor {
 	return &ClockMonitor{cfg: cfg, readings: map[string]clockReading{}}
 }

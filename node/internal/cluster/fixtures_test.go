@@ -110,7 +110,7 @@ func viewOf(v *replication.View) *pubsub.Value[replication.View] {
 	return &out
 }
 
-// upgradeNode is a fake node, n1, that provides the dependencies of an UpgradeCoordinator or a UpgradeProposer.
+// upgradeNode is a fake node, n1, that provides the dependencies of an UpgradeCoordinator or an UpgradeProposer.
 type upgradeNode struct {
 	st        *chain.State
 	view      replication.View

@@ -32,7 +32,7 @@ type GenesisChecker struct {
 	mismatches map[string]string // by peer; "" for a peer that runs the same chain
 }
 
-// NewGenesisChecker returns a GenesisChecker that compares each peer's chain with own.
+// NewGenesisChecker returns a GenesisChecker that compares each peer's chain with local.
 func NewGenesisChecker(local peerapi.ChainIdentity, client *peerapi.Client, log zerolog.Logger) *GenesisChecker {
 	return &GenesisChecker{local: local, client: client, log: log, mismatches: map[string]string{}}
 }

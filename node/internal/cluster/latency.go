@@ -57,7 +57,7 @@ const (
 // LatencyMonitor measures this node's network latency and execution time, and compares them with those reported by the
 // other voters (PROTOCOL R22). Every node evaluates itself regardless of its role, so a slow leader is still marked as
 // slow after it steps down, and the fastest voter is never marked as slow. The zero value has no measurements, and must
-// be initialized with Connect. Speed is safe for concurrent use.
+// be initialized with Connect. LatencyMonitor is safe for concurrent use.
 type LatencyMonitor struct {
 	cfg    LatencyConfig
 	result atomic.Pointer[latencyResult]
@@ -74,7 +74,7 @@ type LatencyMonitor struct {
 	lastYield time.Time // when any member last gave up leadership for being slow
 }
 
-// LatencyConfig contains the settings and dependencies of a Speed.
+// LatencyConfig contains the settings and dependencies of a LatencyMonitor.
 type LatencyConfig struct {
 	ID string
 	// LeadLast is set on a node that is intentionally small or distant. Such a node is never marked as slow.
@@ -93,7 +93,7 @@ type sample struct {
 // latencyResult is the outcome of one measurement tick. It is immutable once published.
 type latencyResult struct {
 	latency api.Latency
-	// unexplained is figures.Jitter minus the time that pings may have spent queued behind this node's own traffic.
+	// unexplained is latency.Jitter minus the time that pings may have spent queued behind this node's own traffic.
 	unexplained int64
 	minRTT      map[string]time.Duration // by member
 	slow        string                   // why this node is slow, or "" if it is not
@@ -102,23 +102,23 @@ type latencyResult struct {
 }
 
 // Connect sets the dependencies. Call it before Run.
-func (s *LatencyMonitor) Connect(cfg LatencyConfig) { s.cfg, s.pings = cfg, map[string][]sample{} }
+func (lm *LatencyMonitor) Connect(cfg LatencyConfig) { lm.cfg, lm.pings = cfg, map[string][]sample{} }
 
-func (s *LatencyMonitor) latest() *latencyResult { return cmp.Or(s.result.Load(), &latencyResult{}) }
+func (lm *LatencyMonitor) latest() *latencyResult { return cmp.Or(lm.result.Load(), &latencyResult{}) }
 
 // slow returns the reason why this node is slow, or "" if it is not, and whether it should leave leadership to a
-// faster node. A nil Speed is never slow.
-func (s *LatencyMonitor) slow() (reason string, yields bool) {
-	if s == nil {
+// faster node. A nil LatencyMonitor is never slow.
+func (lm *LatencyMonitor) slow() (reason string, yields bool) {
+	if lm == nil {
 		return "", false
 	}
-	r := s.latest()
+	r := lm.latest()
 	return r.slow, r.yields
 }
 
-// Report returns the values for the Speed and SinceYieldMs fields of [api.NodeReport].
-func (s *LatencyMonitor) Report() (latency api.Latency, yieldedMs int64) {
-	r := s.latest()
+// Report returns the values for the Latency and SinceYieldMs fields of [api.NodeReport].
+func (lm *LatencyMonitor) Report() (latency api.Latency, yieldedMs int64) {
+	r := lm.latest()
 	if !r.yielded.IsZero() {
 		yieldedMs = max(1, time.Since(r.yielded).Milliseconds())
 	}
@@ -127,25 +127,25 @@ func (s *LatencyMonitor) Report() (latency api.Latency, yieldedMs int64) {
 
 // PipelineInterval returns the message interval that [driver.PipelineInterval] computes from the round-trip time to a
 // majority of the voters.
-func (s *LatencyMonitor) PipelineInterval() time.Duration {
-	return driver.PipelineInterval(micros(s.latest().latency.MinRTT))
+func (lm *LatencyMonitor) PipelineInterval() time.Duration {
+	return driver.PipelineInterval(micros(lm.latest().latency.MinRTT))
 }
 
 // PipelineIntervalTo returns the message interval that [driver.PipelineInterval] computes from the round-trip time to
 // member id.
-func (s *LatencyMonitor) PipelineIntervalTo(id string) time.Duration {
-	return driver.PipelineInterval(s.latest().minRTT[id])
+func (lm *LatencyMonitor) PipelineIntervalTo(id string) time.Duration {
+	return driver.PipelineInterval(lm.latest().minRTT[id])
 }
 
 // Executed records how long it took to execute a block of txs transactions. txs must be at least 1.
-func (s *LatencyMonitor) Executed(took time.Duration, txs int) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.blocks = append(s.blocks[max(0, len(s.blocks)+1-maxBlocks):], sample{time.Now(), took / time.Duration(txs)})
+func (lm *LatencyMonitor) Executed(took time.Duration, txs int) {
+	lm.mu.Lock()
+	defer lm.mu.Unlock()
+	lm.blocks = append(lm.blocks[max(0, len(lm.blocks)+1-maxBlocks):], sample{time.Now(), took / time.Duration(txs)})
 }
 
 // Run periodically measures this node and compares it with the other voters, until ctx is canceled.
-func (s *LatencyMonitor) Run(ctx context.Context) {
+func (lm *LatencyMonitor) Run(ctx context.Context) {
 	var pings sync.WaitGroup
 	defer pings.Wait()
 	tick := time.NewTicker(pingInterval)
@@ -153,14 +153,14 @@ func (s *LatencyMonitor) Run(ctx context.Context) {
 	for ticks := 0; ; ticks++ {
 		select {
 		case due := <-tick.C:
-			if ticks%idleTicks == 0 || !s.idle() {
-				for _, id := range s.cfg.Client.Connected() {
-					pings.Go(func() { s.ping(ctx, id, due) })
+			if ticks%idleTicks == 0 || !lm.idle() {
+				for _, id := range lm.cfg.Client.Connected() {
+					pings.Go(func() { lm.ping(ctx, id, due) })
 				}
 			}
-			status := s.cfg.Election.Status()
-			r := s.measure(status.Cfg, s.cfg.Link.Stats(), time.Now())
-			s.compareWithPeers(r, &status, s.cfg.Peers.freshReports(), time.Now())
+			status := lm.cfg.Election.Status()
+			r := lm.measure(status.Cfg, lm.cfg.Link.Stats(), time.Now())
+			lm.compareWithPeers(r, &status, lm.cfg.Peers.freshReports(), time.Now())
 		case <-ctx.Done():
 			return
 		}
@@ -169,56 +169,56 @@ func (s *LatencyMonitor) Run(ctx context.Context) {
 
 // idle reports whether the ping rate can be reduced, because there are no recent blocks and no recent ping was
 // delayed. Each ping wakes up both nodes, which accounts for much of an idle cluster's work.
-func (s *LatencyMonitor) idle() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return len(s.blocks) == 0 && micros(s.latest().latency.Jitter) < idleJitter
+func (lm *LatencyMonitor) idle() bool {
+	lm.mu.Lock()
+	defer lm.mu.Unlock()
+	return len(lm.blocks) == 0 && micros(lm.latest().latency.Jitter) < idleJitter
 }
 
 // ping measures the round-trip time of a request over the peer link, where packet loss shows up as delay. The time is
 // measured from when the ping was due, so it includes any time that this process spent waiting for a CPU.
-func (s *LatencyMonitor) ping(ctx context.Context, id string, due time.Time) {
+func (lm *LatencyMonitor) ping(ctx context.Context, id string, due time.Time) {
 	ctx, cancel := context.WithTimeout(ctx, pingTimeout)
 	defer cancel()
-	if _, err := s.cfg.Client.ChainIdentity(ctx, id); err != nil && !errors.Is(err, context.DeadlineExceeded) {
+	if _, err := lm.cfg.Client.ChainIdentity(ctx, id); err != nil && !errors.Is(err, context.DeadlineExceeded) {
 		return
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.pings[id] = append(s.pings[id], sample{due, time.Since(due)})
+	lm.mu.Lock()
+	defer lm.mu.Unlock()
+	lm.pings[id] = append(lm.pings[id], sample{due, time.Since(due)})
 }
 
 // measure computes this node's round-trip time, jitter and execution time from the recent samples.
-func (s *LatencyMonitor) measure(cfg core.Configuration, link peer.Stats, now time.Time) *latencyResult {
+func (lm *LatencyMonitor) measure(cfg core.Configuration, link peer.Stats, now time.Time) *latencyResult {
 	traffic, queued := link.BytesIn+link.BytesOut, time.Duration(0)
-	if s.queued = samplesSince(s.queued, now.Add(-pingWindow)); len(s.queued) > 0 {
-		last := s.queued[len(s.queued)-1]
+	if lm.queued = samplesSince(lm.queued, now.Add(-pingWindow)); len(lm.queued) > 0 {
+		last := lm.queued[len(lm.queued)-1]
 		queued = max(0, last.took-now.Sub(last.at))
 	}
-	queued += time.Duration(float64(traffic-s.traffic) / minBandwidth * float64(time.Second))
-	s.traffic, s.queued = traffic, append(s.queued, sample{now, min(queued, pingWindow)})
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	queued += time.Duration(float64(traffic-lm.traffic) / minBandwidth * float64(time.Second))
+	lm.traffic, lm.queued = traffic, append(lm.queued, sample{now, min(queued, pingWindow)})
+	lm.mu.Lock()
+	defer lm.mu.Unlock()
 	r := &latencyResult{minRTT: map[string]time.Duration{}}
 	var shortest, jitters, unexplained []time.Duration // one entry for each other voter
-	for id, pings := range s.pings {
-		if s.pings[id] = samplesSince(pings, now.Add(-pingWindow)); len(s.pings[id]) == 0 {
-			delete(s.pings, id)
+	for id, pings := range lm.pings {
+		if lm.pings[id] = samplesSince(pings, now.Add(-pingWindow)); len(lm.pings[id]) == 0 {
+			delete(lm.pings, id)
 			continue
 		}
-		times := sortedTimes(s.pings[id])
+		times := sortedTimes(lm.pings[id])
 		r.minRTT[id] = times[0]
 		if cfg.IsVoter(core.NodeID(id)) {
 			shortest, jitters = append(shortest, times[0]), append(jitters, jitter(times, times[0]))
-			unexplained = append(unexplained, jitter(sortedTimes(s.subtractQueueDelay(s.pings[id])), times[0]))
+			unexplained = append(unexplained, jitter(sortedTimes(lm.subtractQueueDelay(lm.pings[id])), times[0]))
 		}
 	}
 	if others := cfg.Majority() - 1; others > 0 && len(shortest) >= others {
 		r.latency.MinRTT, r.latency.Jitter = nth(shortest, others-1), nth(jitters, others-1)
 		r.unexplained = nth(unexplained, others-1)
 	}
-	if s.blocks = samplesSince(s.blocks, now.Add(-blockWindow)); len(s.blocks) >= minBlocks {
-		r.latency.Execution = nth(sortedTimes(s.blocks), len(s.blocks)/2)
+	if lm.blocks = samplesSince(lm.blocks, now.Add(-blockWindow)); len(lm.blocks) >= minBlocks {
+		r.latency.Execution = nth(sortedTimes(lm.blocks), len(lm.blocks)/2)
 	}
 	return r
 }
@@ -231,10 +231,10 @@ func jitter(times []time.Duration, shortest time.Duration) time.Duration {
 
 // subtractQueueDelay returns a copy of pings, each reduced by the time that it may have spent queued behind this node's
 // own traffic.
-func (s *LatencyMonitor) subtractQueueDelay(pings []sample) []sample {
+func (lm *LatencyMonitor) subtractQueueDelay(pings []sample) []sample {
 	rest := slices.Clone(pings)
 	for i, p := range pings {
-		for _, q := range s.queued {
+		for _, q := range lm.queued {
 			if !q.at.Before(p.at) && q.at.Sub(p.at) < 2*pingInterval { // traffic is counted one tick late
 				rest[i].took = min(rest[i].took, p.took-q.took)
 			}
@@ -267,21 +267,23 @@ func micros(n int64) time.Duration { return time.Duration(n) * time.Microsecond 
 
 // compareWithPeers compares this node's measurements in r with the other members' reports, records in r whether this
 // node is slow, and publishes r.
-func (s *LatencyMonitor) compareWithPeers(r *latencyResult, status *core.Status, reports map[string]api.NodeReport, now time.Time) {
-	old := s.latest()
+func (lm *LatencyMonitor) compareWithPeers(
+	r *latencyResult, status *core.Status, reports map[string]api.NodeReport, now time.Time,
+) {
+	old := lm.latest()
 	r.slow, r.yielded = old.slow, old.yielded
 	local := r.latency
 	local.Jitter = r.unexplained
 	leads := status.Role == core.RoleLeader
-	if leads && !slices.ContainsFunc(s.queued, func(q sample) bool { return q.took < pingInterval }) {
+	if leads && !slices.ContainsFunc(lm.queued, func(q sample) bool { return q.took < pingInterval }) {
 		local.MinRTT = 0 // the leader's own blocks may have saturated the link for the whole window
 	}
 	reason, answering, able := "", false, false // answering: another voter has reported; able: it reported measurements
 	for _, id := range slices.Sorted(maps.Keys(reports)) {
 		other := reports[id]
 		at := now.Add(-time.Duration(other.SinceYieldMs) * time.Millisecond)
-		if other.SinceYieldMs > 0 && at.After(s.lastYield) {
-			s.lastYield = at
+		if other.SinceYieldMs > 0 && at.After(lm.lastYield) {
+			lm.lastYield = at
 		}
 		if !status.Cfg.IsVoter(core.NodeID(id)) {
 			continue
@@ -293,31 +295,31 @@ func (s *LatencyMonitor) compareWithPeers(r *latencyResult, status *core.Status,
 		}
 	}
 	switch {
-	case answering && !able, s.cfg.LeadLast, !status.Cfg.IsVoter(core.NodeID(s.cfg.ID)):
-		s.behind = 0
+	case answering && !able, lm.cfg.LeadLast, !status.Cfg.IsVoter(core.NodeID(lm.cfg.ID)):
+		lm.behind = 0
 	case reason != "":
-		s.behind = min(s.behind+1, slowAfter)
+		lm.behind = min(lm.behind+1, slowAfter)
 	default:
-		s.behind = max(s.behind-1, 0)
+		lm.behind = max(lm.behind-1, 0)
 	}
-	if s.behind == 0 {
+	if lm.behind == 0 {
 		r.slow = ""
-	} else if s.behind == slowAfter && r.slow == "" {
+	} else if lm.behind == slowAfter && r.slow == "" {
 		r.slow = reason
 	}
-	if s.yielding && !leads {
-		r.yielded, s.lastYield = now, now
+	if lm.yielding && !leads {
+		r.yielded, lm.lastYield = now, now
 	}
-	stays := now.Sub(s.lastYield) < yieldInterval || consensus.PausedUntil(status.Cfg) > now.UnixMilli()
+	stays := now.Sub(lm.lastYield) < yieldInterval || consensus.PausedUntil(status.Cfg) > now.UnixMilli()
 	// A follower starts declining leadership halfway to being marked as slow, so that a slow leader does not hand over
 	// to a node that is about to be marked as slow too.
-	r.yields = r.slow != "" && (!leads || !stays) || !leads && s.behind > slowAfter/2
-	s.yielding = r.yields && leads
-	s.result.Store(r)
+	r.yields = r.slow != "" && (!leads || !stays) || !leads && lm.behind > slowAfter/2
+	lm.yielding = r.yields && leads
+	lm.result.Store(r)
 }
 
-// slowReason describes the first measurement in which own is much worse than other, or returns "" if there is none. id
-// is the other node's id.
+// slowReason describes the first measurement in which local is much worse than other, or returns "" if there is none.
+// id is the other node's id.
 func slowReason(local, other api.Latency, id string) string {
 	for _, f := range []struct {
 		local, other int64

@@ -39,7 +39,7 @@ type MembershipConfig struct {
 	Client   *peerapi.Client
 	Peers    *PeerList
 	View     *pubsub.Value[replication.View]    // published by the owner loop
-	Reports  interface{ Cluster() api.Cluster } // *PeerStatus
+	Reports  interface{ Cluster() api.Cluster } // *StatusPoller
 	Events   Publisher
 }
 

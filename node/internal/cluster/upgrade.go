@@ -219,7 +219,9 @@ const noStateYet = "the node has the code, but no chain state yet"
 // CheckProposal returns an error if version should not be proposed because no node has its code.
 func (u *UpgradeCoordinator) CheckProposal(ctx context.Context, version string) error {
 	ready, missing := u.Ready(ctx, u.cfg.Chain.State(), version)
-	if len(ready) == 0 && !slices.ContainsFunc(missing, func(m api.UnreadyMember) bool { return m.Reason == noStateYet }) {
+	if len(ready) == 0 && !slices.ContainsFunc(missing, func(m api.UnreadyMember) bool {
+		return m.Reason == noStateYet
+	}) {
 		return fmt.Errorf("no node can run %s: install a binary with a working implementation of that "+
 			"version first; %s", version, describeMissing(missing))
 	}

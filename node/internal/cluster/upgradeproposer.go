@@ -28,7 +28,7 @@ type UpgradeProposer struct {
 	logged string // the last problem that was logged
 }
 
-// NewUpgradeProposer returns a UpgradeProposer that proposes version to, or nothing if to is "". It does nothing until
+// NewUpgradeProposer returns an UpgradeProposer that proposes version to, or nothing if to is "". It does nothing until
 // Run is called.
 func NewUpgradeProposer(to string, cfg UpgradeConfig) *UpgradeProposer {
 	w := &UpgradeProposer{cfg: cfg}
@@ -37,49 +37,49 @@ func NewUpgradeProposer(to string, cfg UpgradeConfig) *UpgradeProposer {
 }
 
 // SetTarget changes the wanted version. It is safe for concurrent use.
-func (w *UpgradeProposer) SetTarget(to string) { w.to.Store(&to) }
+func (u *UpgradeProposer) SetTarget(to string) { u.to.Store(&to) }
 
 // Target returns the wanted version. It is safe for concurrent use.
-func (w *UpgradeProposer) Target() string { return *w.to.Load() }
+func (u *UpgradeProposer) Target() string { return *u.to.Load() }
 
 // Run periodically proposes the wanted version, if necessary, until ctx is canceled.
-func (w *UpgradeProposer) Run(ctx context.Context) {
+func (u *UpgradeProposer) Run(ctx context.Context) {
 	for pause := proposeInterval; wait.Sleep(ctx, pause); {
 		pause = proposeInterval
-		if w.shouldPropose() {
-			if err := w.cfg.Proposer.ProposeUpgrade(ctx, w.Target(), false); err != nil && ctx.Err() == nil {
+		if u.shouldPropose() {
+			if err := u.cfg.Proposer.ProposeUpgrade(ctx, u.Target(), false); err != nil && ctx.Err() == nil {
 				pause = proposeRetryDelay
-				w.logProblem(err.Error())
+				u.logProblem(err.Error())
 			}
 		}
 	}
 }
 
 // shouldPropose reports whether this node has to propose the wanted version now.
-func (w *UpgradeProposer) shouldPropose() bool {
-	to, st := w.Target(), w.cfg.Chain.State()
-	if to == "" || to == st.ChainVersion() || !w.cfg.View.Load().Leading {
-		w.logged = ""
+func (u *UpgradeProposer) shouldPropose() bool {
+	to, st := u.Target(), u.cfg.Chain.State()
+	if to == "" || to == st.ChainVersion() || !u.cfg.View.Load().Leading {
+		u.logged = ""
 		return false
 	}
 	if reason := st.VersionProblem(to); reason != "" {
-		w.logProblem(reason)
+		u.logProblem(reason)
 		return false
 	}
 	p := st.Proposal()
 	if p != nil && p.Version != to {
-		w.logProblem(fmt.Sprintf(
+		u.logProblem(fmt.Sprintf(
 			"version %s has already been proposed: cancel that proposal, or change upgrade.to", p.Version))
 	}
 	return p == nil && st.SwitchFrom() == ""
 }
 
 // logProblem logs why the wanted version cannot be proposed, unless the same reason was logged last time.
-func (w *UpgradeProposer) logProblem(reason string) {
-	if reason == w.logged {
+func (u *UpgradeProposer) logProblem(reason string) {
+	if reason == u.logged {
 		return
 	}
-	w.logged = reason
-	w.cfg.Logger.Warn().Str("version", w.Target()).Str("reason", reason).
+	u.logged = reason
+	u.cfg.Logger.Warn().Str("version", u.Target()).Str("reason", reason).
 		Msg("cannot propose the version set in upgrade.to")
 }

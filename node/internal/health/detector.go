@@ -70,12 +70,13 @@ type Crash struct {
 }
 
 // Problem returns the health problem that the restarted node reports about the exit.
-func (d Crash) Problem() api.Problem {
+func (c Crash) Problem() api.Problem {
 	reason := api.ReasonCrashed
-	if d.Killed {
+	if c.Killed {
 		reason = api.ReasonKilled
 	}
-	return NewProblem(reason, "the node's process died at %s, and was restarted: %s", FormatTime(d.Time.UnixMilli()), d.Cause)
+	return NewProblem(reason, "the node's process died at %s, and was restarted: %s", FormatTime(c.Time.UnixMilli()),
+		c.Cause)
 }
 
 // Link is the state of the connections to another member.
@@ -103,7 +104,7 @@ type Detector struct {
 	stepDowns uint64               // Snapshot.StepDowns when the height last changed
 	stepDown  time.Time            // when Snapshot.StepDowns last increased
 	counted   uint64               // Snapshot.StepDowns at that time
-	since     map[string]time.Time // when each currently true condition became true; see held
+	since     map[string]time.Time // when each currently true condition became true; see heldFor
 }
 
 // Unresponsive returns a problem if the owner loop has not run for too long, in which case the node's view of the
@@ -117,28 +118,28 @@ func Unresponsive(loopAge, electionTimeout time.Duration) (api.Problem, bool) {
 
 // heldFor records whether the named condition is currently true, and reports whether it has been true in every call for
 // at least d.
-func (e *Detector) heldFor(name string, holds bool, d time.Duration, now time.Time) bool {
+func (det *Detector) heldFor(name string, holds bool, d time.Duration, now time.Time) bool {
 	if !holds {
-		delete(e.since, name)
+		delete(det.since, name)
 		return false
 	}
-	if e.since == nil {
-		e.since = map[string]time.Time{}
+	if det.since == nil {
+		det.since = map[string]time.Time{}
 	}
-	if e.since[name].IsZero() {
-		e.since[name] = now
+	if det.since[name].IsZero() {
+		det.since[name] = now
 	}
-	return now.Sub(e.since[name]) >= d
+	return now.Sub(det.since[name]) >= d
 }
 
 // Detect returns the processor's current problems. Call it about twice a second.
-func (e *Detector) Detect(f *Snapshot, now time.Time) []api.Problem {
-	if p, frozen := Unresponsive(f.LoopAge, e.ElectionTimeout); frozen {
-		clear(e.since)
+func (det *Detector) Detect(f *Snapshot, now time.Time) []api.Problem {
+	if p, frozen := Unresponsive(f.LoopAge, det.ElectionTimeout); frozen {
+		clear(det.since)
 		return []api.Problem{p}
 	}
-	problems := e.detectNetwork(f, now)
-	if e.heldFor("backlog", f.Backlog != "" && f.Cluster.Leader == f.Cluster.Node, backlogThreshold, now) {
+	problems := det.detectNetwork(f, now)
+	if det.heldFor("backlog", f.Backlog != "" && f.Cluster.Leader == f.Cluster.Node, backlogThreshold, now) {
 		problems = append(problems, NewProblem(api.ReasonScheduled,
 			"scheduled messages of type %s are continuously due: either a message keeps rescheduling itself "+
 				"immediately, or a large number became due at the same time",
@@ -151,13 +152,13 @@ func (e *Detector) Detect(f *Snapshot, now time.Time) []api.Problem {
 		problems = append(problems, recoveringProblem(f.Cluster, f.AwaitedVoters))
 	}
 	// Wait for the other members' reports, which are incomplete just after a restart or a snapshot install.
-	if p, missing := missingHistory(f.Cluster); e.heldFor("history", missing, 2*reportTTL, now) {
+	if p, missing := missingHistory(f.Cluster); det.heldFor("history", missing, 2*reportTTL, now) {
 		problems = append(problems, p)
 	}
-	if p, waits := e.detectWaiting(f, now); waits {
+	if p, waits := det.detectWaiting(f, now); waits {
 		problems = append(problems, p)
 	}
-	return append(problems, e.detectStalls(f, now)...)
+	return append(problems, det.detectStalls(f, now)...)
 }
 
 // postponedProblem returns the problem to report when scheduled messages have been postponed and are waiting for a
@@ -180,12 +181,12 @@ func postponedProblem(p chain.Postponed) api.Problem {
 
 // detectWaiting returns a problem that explains why the node has no leader or no cluster. It returns false if the node
 // has a leader, or is a member that lost its leader only recently.
-func (e *Detector) detectWaiting(f *Snapshot, now time.Time) (api.Problem, bool) {
+func (det *Detector) detectWaiting(f *Snapshot, now time.Time) (api.Problem, bool) {
 	c := f.Cluster
 	waited := time.Duration(c.LeaderlessMs) * time.Millisecond
-	limit := max(gracePeriod, 4*e.ElectionTimeout)
+	limit := max(gracePeriod, 4*det.ElectionTimeout)
 	// time spent waiting to join does not count as leaderless
-	settled := e.heldFor("member", c.ConfigVersion > 0, limit, now)
+	settled := det.heldFor("member", c.ConfigVersion > 0, limit, now)
 	if c.Leader != "" || c.ConfigVersion > 0 && (waited < limit || !settled) {
 		return api.Problem{}, false
 	}
@@ -238,7 +239,7 @@ func outdatedKeys(f *Snapshot) (api.Problem, bool) {
 	return p, true
 }
 
-// BinaryMismatch returns a problem if the binary of node c.Node appears to be the odd one out. own maps each
+// BinaryMismatch returns a problem if the binary of node c.Node appears to be the odd one out. local maps each
 // application version to that node's fingerprint for it. The problem is reported if, for some version, more than half
 // of the recently reported fingerprints differ from the node's own.
 func BinaryMismatch(c *api.Cluster, local map[string]string) []api.Problem {
@@ -363,7 +364,7 @@ func BootstrapBlocker(c *api.Cluster) string {
 
 // detectNetwork returns the network problems between this node and live members, and any member host names that do not
 // resolve.
-func (e *Detector) detectNetwork(f *Snapshot, now time.Time) (problems []api.Problem) {
+func (det *Detector) detectNetwork(f *Snapshot, now time.Time) (problems []api.Problem) {
 	c := f.Cluster
 	if lost := filterPeers(c, func(m api.ClusterMember) bool { return f.Links[m.ID].DatagramsLost }); len(lost) > 0 {
 		problems = append(problems, NewProblem(api.ReasonUDPLost,
@@ -373,14 +374,14 @@ func (e *Detector) detectNetwork(f *Snapshot, now time.Time) (problems []api.Pro
 		problems = append(problems, NewProblem(api.ReasonLargePackets,
 			"small messages reach %s, but large messages do not: the MTU is misconfigured", formatMembers(lost)))
 	}
-	maps.DeleteFunc(e.since, func(name string, _ time.Time) bool {
+	maps.DeleteFunc(det.since, func(name string, _ time.Time) bool {
 		id, ofLink := strings.CutPrefix(name, "link ")
 		_, known := f.Links[id]
 		return ofLink && !known
 	})
 	down := filterPeers(c, func(m api.ClusterMember) bool {
 		link := f.Links[m.ID]
-		return e.heldFor("link "+m.ID, (m.Alive || link.NameUnresolved) && !link.Connected, e.limit(), now)
+		return det.heldFor("link "+m.ID, (m.Alive || link.NameUnresolved) && !link.Connected, det.limit(), now)
 	})
 	var unlinked []api.ClusterMember
 	for _, m := range down {
@@ -403,20 +404,20 @@ func (e *Detector) detectNetwork(f *Snapshot, now time.Time) (problems []api.Pro
 }
 
 // limit returns how long a block, a transaction or a peer connection may be pending before we report a problem.
-func (e *Detector) limit() time.Duration { return max(5*time.Second, 10*e.ElectionTimeout) }
+func (det *Detector) limit() time.Duration { return max(5*time.Second, 10*det.ElectionTimeout) }
 
 // detectStalls returns the problems of a node that is behind the leader, or whose chain is not growing despite pending
 // work.
-func (e *Detector) detectStalls(f *Snapshot, now time.Time) (problems []api.Problem) {
+func (det *Detector) detectStalls(f *Snapshot, now time.Time) (problems []api.Problem) {
 	c := f.Cluster
-	still := c.Height == e.height
+	still := c.Height == det.height
 	if !still {
-		e.height = c.Height
-		e.stepDowns = f.StepDowns
+		det.height = c.Height
+		det.stepDowns = f.StepDowns
 	}
-	if f.StepDowns != e.counted {
-		e.counted = f.StepDowns
-		e.stepDown = now
+	if f.StepDowns != det.counted {
+		det.counted = f.StepDowns
+		det.stepDown = now
 	}
 	if f.Sync != nil {
 		problems = append(problems, NewProblem(api.ReasonBehind, "fetching the state of block %d: %.0f %% complete",
@@ -426,20 +427,21 @@ func (e *Detector) detectStalls(f *Snapshot, now time.Time) (problems []api.Prob
 			max(f.LeaderHeight, c.Height)-c.Height))
 	}
 	behind := f.LeaderHeight > c.Height || f.Sync != nil || f.NoCode
-	if e.heldFor("sync_stalled", still && behind && f.Sync == nil && !f.NoCode && c.Leader != "", 2*e.limit(), now) {
+	if det.heldFor("sync_stalled", still && behind && f.Sync == nil && !f.NoCode && c.Leader != "", 2*det.limit(),
+		now) {
 		problems = append(problems, NewProblem(api.ReasonSyncStalled,
 			"the leader has later blocks, but this node is stuck at height %d", c.Height))
 	}
 	// Expect progress only if a majority is available. Otherwise the missing majority is reported, not a stall.
 	expected := still && !behind && c.ConfigVersion > 0 && CountVoters(c).Spare() >= 0
-	blocks := e.heldFor("blocks", expected && f.Tip > c.Height, e.limit(), now)
-	clients := e.heldFor("clients", expected, e.limit(), now) && f.OldestWait >= e.limit() && c.Leader != ""
+	blocks := det.heldFor("blocks", expected && f.Tip > c.Height, det.limit(), now)
+	clients := det.heldFor("clients", expected, det.limit(), now) && f.OldestWait >= det.limit() && c.Leader != ""
 	lacking := ""
 	if late := filterPeers(c, func(m api.ClusterMember) bool { return m.Voter && m.Tip < f.Tip }); len(late) > 0 {
 		lacking = fmt.Sprintf("; block %d has not reached %s", f.Tip, formatMembers(late))
 	}
-	switch count := f.StepDowns - e.stepDowns; {
-	case count >= stepDownThreshold && (blocks || now.Sub(e.stepDown) < time.Minute):
+	switch count := f.StepDowns - det.stepDowns; {
+	case count >= stepDownThreshold && (blocks || now.Sub(det.stepDown) < time.Minute):
 		problems = append(problems, NewProblem(api.ReasonCommitStalled,
 			"this node has stepped down %d times because it could not commit in time%s", count, lacking))
 	case blocks && c.Leader != "", clients:

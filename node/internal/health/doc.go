@@ -1,9 +1,9 @@
 // Package health turns the state of a node and its cluster into messages for an operator: what is wrong, on which
 // machine, and what to do about it. It takes no part in elections or replication, and persists nothing.
 //
-//	Facts ──▶ Examiner ──▶ problems ──▶ Monitor ──▶ log, alarms, metrics, the report to the other members
-//	                                                                              │
-//	                    Judge (the verdict), CheckStop, CheckRemove ◀── api.Cluster ◀┘
+//	Snapshot ──▶ Detector ──▶ problems ──▶ Monitor ──▶ log, alarms, metrics, the report to the other members
+//	                                                                                 │
+//	                 Evaluate (the verdict), CheckStop, CheckRemove ◀── api.Cluster ◀┘
 //
 // A node is judged by whether pending work completes, so an idle chain that produces no blocks is healthy.
 package health

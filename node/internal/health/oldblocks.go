@@ -38,8 +38,8 @@ const (
 )
 
 // filter returns the parts of a node's block ranges that count.
-func (c blockFilter) filter(node api.StoredHistory, ranges ...api.HeightRange) (out []api.HeightRange) {
-	if c == allBlocks {
+func (f blockFilter) filter(node api.StoredHistory, ranges ...api.HeightRange) (out []api.HeightRange) {
+	if f == allBlocks {
 		return ranges
 	}
 	for _, r := range ranges {
@@ -207,7 +207,8 @@ func BackfillRemaining(c *api.Cluster, local api.StoredHistory) (blocks block.He
 	blockRanges := append([]api.HeightRange{{From: local.Base, To: noHeight}}, local.Detached...)
 	eventRanges := withEvents.filter(local, blockRanges...)
 	// The backfill follows hash links downwards, so it ends at the first block, or the first events, that nobody has.
-	blocksFrom := max(hs.retainedBy(local), heightAbove(uncovered(1, noHeight, append(hs.stored(allBlocks), blockRanges...))))
+	blocksFrom := max(hs.retainedBy(local),
+		heightAbove(uncovered(1, noHeight, append(hs.stored(allBlocks), blockRanges...))))
 	eventsFrom := max(blocksFrom, hs.oldestEvents(),
 		heightAbove(uncovered(1, noHeight, append(hs.stored(withEvents), eventRanges...))))
 	gaps := append(uncovered(blocksFrom, eventsFrom-1, blockRanges), uncovered(eventsFrom, noHeight, eventRanges)...)
@@ -269,8 +270,8 @@ func CheckHistoryRedundant(c *api.Cluster, id string) error {
 func UnknownHistory() api.StoredHistory { return api.StoredHistory{Base: 1, OldestEvents: 1} }
 
 // UniqueHistory describes the blocks or events that would be lost with the data directory of the member or replica id,
-// which contains own and ends at the given height. It returns "" if the other responding members store everything that
-// either they or that node should retain.
+// which contains local and ends at the given height. It returns "" if the other responding members store everything
+// that either they or that node should retain.
 func UniqueHistory(c *api.Cluster, id string, local api.StoredHistory, height block.Height) string {
 	if local.Base == 0 {
 		return ""

@@ -147,7 +147,8 @@ func leaderlessProblem(c *api.Cluster) api.Problem {
 	if slices.ContainsFunc(c.Members, func(m api.ClusterMember) bool { return m.ID == c.Node && m.Starting }) {
 		state = "this node has just started, and is checking with its peers whether its data directory is up to date"
 	}
-	return NewProblem(api.ReasonNoLeader, "%d of %d voters responding, %s%s", v.Alive(), v.All, state, v.describeMissing())
+	return NewProblem(api.ReasonNoLeader, "%d of %d voters responding, %s%s", v.Alive(), v.All, state,
+		v.describeMissing())
 }
 
 // Evaluate returns the verdict on the cluster's health, from the point of view of node c.Node.
@@ -496,7 +497,8 @@ func checkQuorumWithout(c *api.Cluster, id string, quorum int, excusable ...api.
 func unlinkedReason(c *api.Cluster, m api.ClusterMember, stopped string) string {
 	for _, from := range c.Members {
 		p, found := Find(from.Problems, api.ReasonPeerLink)
-		if found && from.Voter && from.ID != stopped && IsFresh(from) && strings.Contains(p.Text, FormatMember(m.ID, m.Addr)) {
+		if found && from.Voter && from.ID != stopped && IsFresh(from) &&
+			strings.Contains(p.Text, FormatMember(m.ID, m.Addr)) {
 			return "has no peer link from " + from.ID
 		}
 	}

@@ -333,7 +333,8 @@ func (r *Recorder) pollLeaders() {
 		r.term = s.Term
 		text := ""
 		if i > 1 && spans[i-1].Leader == "" { // span 0 is this node's startup, not an outage
-			text = ", after " + health.FormatDuration(time.Duration(spans[i-1].Micros)*time.Microsecond) + " without a leader"
+			text = ", after " + health.FormatDuration(time.Duration(spans[i-1].Micros)*time.Microsecond) +
+				" without a leader"
 		}
 		if s.Reason != "" {
 			text += ": " + s.Reason

@@ -73,7 +73,9 @@ func (c *Config) checkAllResponding(lists []cluster.StoredPeers, others []*NodeS
 				"it permanently", ErrRefused, id)
 		}
 	}
-	silent := slices.DeleteFunc(c.unresponsive(lists, others), func(id string) bool { return slices.Contains(lost, id) })
+	silent := slices.DeleteFunc(c.unresponsive(lists, others), func(id string) bool {
+		return slices.Contains(lost, id)
+	})
 	if len(silent) > 0 {
 		return fmt.Errorf("%w: no response from %.500s: every node must either be running (even with an empty data "+
 			"directory) or be listed in --lost",

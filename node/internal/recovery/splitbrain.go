@@ -101,15 +101,17 @@ func (a *Agent) hasBlock(own *NodeStatus, r Ref) bool {
 	return err == nil && hash == r.Hash
 }
 
-// classifyCluster determines whether another cluster is a rival or has ended (see finding), given the statuses of at
-// least one of its nodes. holds reports whether our own chain contains a block.
+// classifyCluster determines whether another cluster is a rival or has ended (see classification), given the statuses
+// of at least one of its nodes. holds reports whether our own chain contains a block.
 func classifyCluster(nodes []*NodeStatus, holds func(Ref) bool) classification {
 	// A node with a corrupt directory may have acknowledged blocks that it no longer reports, so assume that it holds
 	// a block that we lack.
 	if slices.ContainsFunc(nodes, func(s *NodeStatus) bool { return len(s.Problems) > 0 || !holds(s.Position.Tip) }) {
 		return classification{rival: hasMajority(nodes, func(*NodeStatus) bool { return true })}
 	}
-	return classification{ended: hasMajority(nodes, func(s *NodeStatus) bool { return s.Halted && s.haltReason() != "" })}
+	return classification{ended: hasMajority(nodes, func(s *NodeStatus) bool {
+		return s.Halted && s.haltReason() != ""
+	})}
 }
 
 // hasMajority reports whether counts returns true for a majority of a cluster's voters, given the statuses of at least

@@ -94,7 +94,9 @@ type Incarnations struct {
 
 // brief returns the subset of a status that may be exchanged on a connection without a valid processor key.
 func (s *NodeStatus) brief() *NodeStatus {
-	b := &NodeStatus{Node: Node{ID: s.ID, PeerAddr: s.PeerAddr}, Leader: s.Leader, Root: s.Root, unauthenticated: s.unauthenticated}
+	b := &NodeStatus{
+		Node: Node{ID: s.ID, PeerAddr: s.PeerAddr}, Leader: s.Leader, Root: s.Root, unauthenticated: s.unauthenticated,
+	}
 	if s.inCluster() {
 		b.Cluster = s.Cluster
 	}
@@ -251,7 +253,8 @@ const pageBytes = 4 << 20
 func readBlocks(f directory, from, to block.Height) (blocks []*block.Block, err error) {
 	for h, size := from, 0; h <= to && size < pageBytes; h++ {
 		b, err := f.Block(h)
-		if errors.Is(err, blockstore.ErrNotFound) && !blockstore.IsCorruption(err) || errors.Is(err, blockstore.ErrPruned) {
+		if errors.Is(err, blockstore.ErrNotFound) && !blockstore.IsCorruption(err) ||
+			errors.Is(err, blockstore.ErrPruned) {
 			break
 		}
 		if err != nil {

@@ -115,7 +115,9 @@ func (a *Agent) awaitStepDown(ctx context.Context, own *NodeStatus) []Reply {
 	for {
 		late := time.Now().After(end)
 		replies := a.client.queryAll(ctx, own)
-		led := slices.ContainsFunc(replies, func(r Reply) bool { return r.anyStatus() != nil && r.anyStatus().Leader != "" })
+		led := slices.ContainsFunc(replies, func(r Reply) bool {
+			return r.anyStatus() != nil && r.anyStatus().Leader != ""
+		})
 		if late || !led || !wait.Sleep(ctx, pollInterval) {
 			return replies
 		}

@@ -72,7 +72,8 @@ func (f *follower) next() (from, to block.Height, ok bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	local := f.chain.Final().Height()
-	return local + 1, f.wanted, f.wanted > local && !f.snapshotPending && f.refused != local+1 && f.checkOutdated() == nil
+	return local + 1, f.wanted, f.wanted > local && !f.snapshotPending && f.refused != local+1 &&
+		f.checkOutdated() == nil
 }
 
 // run keeps extending the chain until ctx is canceled.

@@ -75,7 +75,7 @@ type Replica struct {
 	halted   atomic.Pointer[error] // why the replica has stopped following the chain, or nil
 	lost     atomic.Uint64         // the height of a local block that was above the leader's read index, or 0
 
-	awaited      block.Height // height of the block that the replica is waiting for, or 0; see stuck
+	awaited      block.Height // height of the block that the replica is waiting for, or 0; see isStalled
 	awaitedSince time.Time
 }
 
@@ -155,7 +155,8 @@ func (r *Replica) initComponents() (err error) {
 // replica to stop.
 func (r *Replica) Run(ctx context.Context) error {
 	r.base.StartTasks(ctx)
-	r.base.Go(r.follower.chain.Run, r.follower.run, r.follower.source.WatchKeys, r.watchAll, r.disk.Run, r.reportProblems)
+	r.base.Go(r.follower.chain.Run, r.follower.run, r.follower.source.WatchKeys, r.watchAll, r.disk.Run,
+		r.reportProblems)
 	err := r.base.Run(ctx)
 	// Halt instead of exiting. After a restart, a replica on a dead fork would report itself as ready until it
 	// encountered the conflicting block again (PROTOCOL F5).

@@ -83,7 +83,8 @@ func (r *Replica) verifyReceipt(ctx context.Context, got api.Receipt) (api.Recei
 		return api.Receipt{}, api.UnknownOutcome()
 	}
 	local, found, err := r.Receipt(ctx, got.Hash)
-	if err != nil || !found || local.Height != got.Height || local.Index != got.Index || local.BlockHash != got.BlockHash {
+	if err != nil || !found || local.Height != got.Height || local.Index != got.Index ||
+		local.BlockHash != got.BlockHash {
 		r.log.Warn().Err(err).Stringer("tx", got.Hash).Uint64("height", uint64(got.Height)).Bool("found", found).
 			Msg("failed to verify receipt from processor")
 		return api.Receipt{}, api.UnknownOutcome()

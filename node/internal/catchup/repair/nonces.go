@@ -48,29 +48,29 @@ func newNonceCache(c Chain) *nonceCache {
 
 // find reads the blocks from tip downwards until it finds the nonce, or reaches base or the end of the window. If ctx
 // is canceled first, the next call continues the search.
-func (r *nonceCache) find(ctx context.Context, nonce chain.AccountNonce, base, tip block.Height,
+func (c *nonceCache) find(ctx context.Context, nonce chain.AccountNonce, base, tip block.Height,
 ) (use nonceUse, found bool, err error) {
 	select {
-	case r.lock <- struct{}{}:
-		defer func() { <-r.lock }()
+	case c.lock <- struct{}{}:
+		defer func() { <-c.lock }()
 	case <-ctx.Done():
 		return nonceUse{}, false, ctx.Err()
 	}
 	for ctx.Err() == nil {
-		if use, found := r.uses[nonce]; found {
+		if use, found := c.uses[nonce]; found {
 			return use, true, nil
 		}
-		latest := r.latestSpan(tip)
-		if latest.First <= base || latest.bytes >= r.windowBytes {
+		latest := c.latestSpan(tip)
+		if latest.First <= base || latest.bytes >= c.windowBytes {
 			return nonceUse{}, false, nil
 		}
 		// Start over once most of the cache is outside the window. On average, each block is then read at most twice.
-		if r.bytes >= 2*r.windowBytes {
-			clear(r.uses)
-			r.spans, r.bytes = nil, 0
+		if c.bytes >= 2*c.windowBytes {
+			clear(c.uses)
+			c.spans, c.bytes = nil, 0
 			continue
 		}
-		if err := r.extend(latest); errors.Is(err, blockstore.ErrPruned) {
+		if err := c.extend(latest); errors.Is(err, blockstore.ErrPruned) {
 			return nonceUse{}, false, nil
 		} else if err != nil {
 			return nonceUse{}, false, err
@@ -81,31 +81,31 @@ func (r *nonceCache) find(ctx context.Context, nonce chain.AccountNonce, base, t
 
 // latestSpan returns the span that ends at or above tip. It creates the span if necessary, and merges adjacent spans
 // into it.
-func (r *nonceCache) latestSpan(tip block.Height) *span {
-	if len(r.spans) == 0 || r.spans[len(r.spans)-1].Last < tip {
-		r.spans = append(r.spans, span{Range: blockstore.Range{First: tip + 1, Last: tip}})
+func (c *nonceCache) latestSpan(tip block.Height) *span {
+	if len(c.spans) == 0 || c.spans[len(c.spans)-1].Last < tip {
+		c.spans = append(c.spans, span{Range: blockstore.Range{First: tip + 1, Last: tip}})
 	}
-	for i := len(r.spans) - 1; i > 0 && r.spans[i-1].Last+1 == r.spans[i].First; i-- {
-		r.spans[i-1].Last = r.spans[i].Last
-		r.spans[i-1].bytes += r.spans[i].bytes
-		r.spans = r.spans[:i]
+	for i := len(c.spans) - 1; i > 0 && c.spans[i-1].Last+1 == c.spans[i].First; i-- {
+		c.spans[i-1].Last = c.spans[i].Last
+		c.spans[i-1].bytes += c.spans[i].bytes
+		c.spans = c.spans[:i]
 	}
-	return &r.spans[len(r.spans)-1]
+	return &c.spans[len(c.spans)-1]
 }
 
 // extend reads the block below s into the cache.
-func (r *nonceCache) extend(s *span) error {
-	f, err := r.chain.Final(s.First - 1)
+func (c *nonceCache) extend(s *span) error {
+	f, err := c.chain.Final(s.First - 1)
 	if err != nil {
 		return err
 	}
 	s.First--
 	s.bytes += f.Block.Size()
-	r.bytes += f.Block.Size()
+	c.bytes += f.Block.Size()
 	for _, tx := range f.Block.Txs {
 		if nonce, ok := chain.ConsumedNonce(tx); ok {
 			hash := tx.Hash()
-			r.uses[nonce] = nonceUse{height: s.First, tx: hashPrefix(hash[:])}
+			c.uses[nonce] = nonceUse{height: s.First, tx: hashPrefix(hash[:])}
 		}
 	}
 	return nil

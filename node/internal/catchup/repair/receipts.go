@@ -113,8 +113,8 @@ func (h *History) coversAbove(searched extents, height block.Height) bool {
 
 var errNotIndexed = errors.New("the transaction is in a final block, but its receipt was not found")
 
-// findConflict reports whether a transaction other than q.Tx has recently consumed q.Nonce. own describes the blocks in
-// which the caller has failed to find q.Tx.
+// findConflict reports whether a transaction other than q.Tx has recently consumed q.Nonce. local describes the blocks
+// in which the caller has failed to find q.Tx.
 func (h *History) findConflict(ctx context.Context, q peerapi.ReceiptQuery, local peerapi.Extent) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, remoteTimeout)
 	defer cancel()
@@ -132,7 +132,7 @@ func (h *History) findConflict(ctx context.Context, q peerapi.ReceiptQuery, loca
 }
 
 // queryPeers queries all other members concurrently for the receipt of a transaction that can only be above the height
-// unusedAt. own describes the blocks that this node has already searched.
+// unusedAt. local describes the blocks that this node has already searched.
 func (h *History) queryPeers(ctx context.Context, q peerapi.ReceiptQuery, local peerapi.Extent, unusedAt block.Height,
 ) (api.Receipt, bool, error) {
 	var wg sync.WaitGroup

@@ -49,9 +49,9 @@ type Scrubber struct {
 	passes, bytes atomic.Uint64
 	failure       atomic.Pointer[error]
 
-	rate             *rate.Limiter // limits the bytes read per second
-	unthrottledBytes int           // bytes read but not yet charged to rate; accessed only by Run
-	unread           error         // last read error in the current pass, other than corruption
+	rate      *rate.Limiter // limits the bytes read per second
+	uncharged int           // bytes read but not yet charged to rate; accessed only by Run
+	unread    error         // last read error in the current pass, other than corruption
 
 	position blockstore.ScrubPosition
 	savedAt  time.Time
@@ -61,7 +61,8 @@ type Scrubber struct {
 func NewScrubber(cfg settings.Scrub, r *Repairer, genesis block.Hash) *Scrubber {
 	return &Scrubber{
 		cfg: cfg, repairer: r, store: r.cfg.Store, genesis: genesis, recent: recentBlocks,
-		rate: rate.NewLimiter(rate.Limit(cfg.BytesPerSecond), throttleBatchBytes), position: r.cfg.Store.ScrubPosition(),
+		rate:     rate.NewLimiter(rate.Limit(cfg.BytesPerSecond), throttleBatchBytes),
+		position: r.cfg.Store.ScrubPosition(),
 	}
 }
 
@@ -252,7 +253,7 @@ func (s *Scrubber) report(err error) {
 // are accumulated until they reach throttleBatchBytes. It also saves the position when that is due.
 func (s *Scrubber) throttle(ctx context.Context, bytes int) {
 	s.bytes.Add(uint64(bytes))
-	for s.unthrottledBytes += bytes; s.unthrottledBytes >= throttleBatchBytes; s.unthrottledBytes -= throttleBatchBytes {
+	for s.uncharged += bytes; s.uncharged >= throttleBatchBytes; s.uncharged -= throttleBatchBytes {
 		_ = s.rate.WaitN(ctx, throttleBatchBytes) // the callers check ctx
 	}
 	if time.Since(s.savedAt) >= saveInterval {

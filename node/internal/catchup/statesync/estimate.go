@@ -86,7 +86,9 @@ func (s *scheduler) estimateDifference(a *attempt) (missing, all float64, err er
 
 // forEachNode calls visit for every node in list. It reads nodes from the latest local checkpoint where possible, and
 // fetches the rest.
-func (s *scheduler) forEachNode(a *attempt, list []nodeRef, visit func(at nodeRef, enc []byte, local bool) error) error {
+func (s *scheduler) forEachNode(
+	a *attempt, list []nodeRef, visit func(at nodeRef, enc []byte, local bool) error,
+) error {
 	var missing []nodeRef
 	for _, at := range list {
 		s.countLocalReads(1)

@@ -151,7 +151,9 @@ func (s *source) request(ctx context.Context, path string, q url.Values, body st
 	return a, nil
 }
 
-func (s *source) roundTrip(ctx context.Context, path string, q url.Values, body string, limit int64) (*response, error) {
+func (s *source) roundTrip(
+	ctx context.Context, path string, q url.Values, body string, limit int64,
+) (*response, error) {
 	method, in := http.MethodGet, io.Reader(http.NoBody)
 	if body != "" {
 		method, in = http.MethodPost, strings.NewReader(body)
@@ -206,31 +208,31 @@ func (s *source) roundTrip(ctx context.Context, path string, q url.Values, body 
 
 // Read reads the decompressed body. It returns a protocol violation if the body exceeds the size limit or cannot be
 // decompressed, and the underlying error if the connection fails.
-func (a *response) Read(b []byte) (int, error) {
-	n, err := a.plain.Read(b)
+func (r *response) Read(b []byte) (int, error) {
+	n, err := r.plain.Read(b)
 	if err == nil || err == io.EOF {
 		return n, err
 	}
 	if _, tooLong := errors.AsType[*http.MaxBytesError](err); tooLong {
 		return n, protocolViolation("response exceeds the size limit")
 	}
-	if a.wire.err != nil {
-		return n, a.wire.err
+	if r.wire.err != nil {
+		return n, r.wire.err
 	}
 	return n, protocolViolation("decompress: %w", err)
 }
 
 // Close releases the request and updates the peer's measured throughput. The body does not have to be read to the end.
-func (a *response) Close() {
-	a.cancel()
-	a.discard()
-	a.src.measureRate(a.wire.bytes, time.Since(a.started))
+func (r *response) Close() {
+	r.cancel()
+	r.discard()
+	r.src.measureRate(r.wire.bytes, time.Since(r.started))
 }
 
-func (a *response) discard() {
-	_ = a.wire.Close()
-	if a.zip != nil {
-		a.zip.Close()
+func (r *response) discard() {
+	_ = r.wire.Close()
+	if r.zip != nil {
+		r.zip.Close()
 	}
 }
 

@@ -72,7 +72,7 @@ type scheduler struct {
 	changed      chan struct{}
 	sources      []*source
 	lastProgress time.Time // when data was last received
-	peak         int       // peak length of todo, for tests
+	peak         int       // peak length of pending, for tests
 	localReads   int       // number of running local store lookups, which may be slow
 	done         bool
 	err          error

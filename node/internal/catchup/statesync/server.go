@@ -120,8 +120,9 @@ func NewServer(cfg ServerConfig) *Server {
 		zstd.WithWindowSize(maxWindow))
 	invariant(err == nil, "compressor: %v", err)
 	s := &Server{
-		cfg: cfg, mux: http.NewServeMux(), rate: newRateLimiter(cfg.Rate), readRate: newRateLimiter(readRateFor(cfg.Rate)),
-		members: fairshare.NewPool(int64(cfg.MaxRequests)), others: fairshare.NewPool(int64(cfg.MaxRequests)),
+		cfg: cfg, mux: http.NewServeMux(), rate: newRateLimiter(cfg.Rate),
+		readRate: newRateLimiter(readRateFor(cfg.Rate)),
+		members:  fairshare.NewPool(int64(cfg.MaxRequests)), others: fairshare.NewPool(int64(cfg.MaxRequests)),
 		pruneLock: &pruneLock{chain: cfg.Chain, idle: pruneLockIdle, max: pruneLockMax},
 		cache:     &stateCache{store: cfg.Store}, encoder: zip, conns: newConnListener(), maxResponse: chunkBytes,
 		bodyTimeout: grace,

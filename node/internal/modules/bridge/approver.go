@@ -44,7 +44,9 @@ func (a *approver) step(ctx context.Context, b *ledger.Bridge, st *ledger.State)
 	if err != nil {
 		return waitCondition{}, err
 	}
-	wanted := slices.DeleteFunc(slices.Clone(open), func(w ledger.Withdrawal) bool { return !a.needsApproval(&w, &sets) })
+	wanted := slices.DeleteFunc(slices.Clone(open), func(w ledger.Withdrawal) bool {
+		return !a.needsApproval(&w, &sets)
+	})
 	if len(wanted) == 0 {
 		if len(open) > 0 {
 			a.handled = open[len(open)-1].ID

@@ -27,7 +27,9 @@ type historyChecker struct {
 // run returns the latest known state of the bridge, either b or an earlier one, whose events are all final in the
 // contract. It returns nil if there is no such state yet, and errDiverged only if the contract contradicts the
 // chain.
-func (c *historyChecker) run(ctx context.Context, link *Link, b *ledger.Bridge, st *ledger.State) (*ledger.Bridge, error) {
+func (c *historyChecker) run(
+	ctx context.Context, link *Link, b *ledger.Bridge, st *ledger.State,
+) (*ledger.Bridge, error) {
 	final, err := link.External.History(ctx, b.Events, b.Start)
 	if err != nil {
 		return nil, fmt.Errorf("read the contract's event history: %w", err)

@@ -266,7 +266,7 @@ func runAttackSim(t *testing.T, seed uint64, happened map[string]int) {
 	s.note(sawLimit, delay > 0 && s.bridge().Assets[0].Limit != limit)
 }
 
-var simSeeds = flag.Uint64("siege.seeds", 12, "least number of seeds of TestRandomSiege")
+var simSeeds = flag.Uint64("siege.seeds", 12, "minimum number of seeds for TestRandomAttacks")
 
 // TestRandomAttacks runs random attacks against the bridge. The contract must pay the attackers nothing, and must pay
 // each user at least the deposits that are final on the external chain. The operators' fund must cover exactly the

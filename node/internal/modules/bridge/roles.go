@@ -71,8 +71,8 @@ type Link struct {
 	Providers *evm.Config
 	// Poll is the interval at which the roles poll the contract for new events.
 	Poll time.Duration
-	// Rank and ResendAfter stagger the submitters. A submitter waits Rank × Patience before it sends a payment, so that
-	// several submitters do not spend gas on the same withdrawal.
+	// Rank and ResendAfter stagger the submitters. A submitter waits Rank × ResendAfter before it sends a payment, so
+	// that several submitters do not spend gas on the same withdrawal.
 	Rank        int
 	ResendAfter time.Duration
 

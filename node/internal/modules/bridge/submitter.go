@@ -104,7 +104,9 @@ func (s *submitter) ready(b *ledger.Bridge, st *ledger.State) ([]ledger.Withdraw
 
 // duePayments returns the signed payments to send now: all unpaid ones that are already in flight, plus the oldest of
 // the others until maxInFlight is reached.
-func (s *submitter) duePayments(ctx context.Context, b *ledger.Bridge, ready []ledger.Withdrawal) ([]api.Withdrawal, error) {
+func (s *submitter) duePayments(
+	ctx context.Context, b *ledger.Bridge, ready []ledger.Withdrawal,
+) ([]api.Withdrawal, error) {
 	ids := make([]uint64, len(ready))
 	for i := range ready {
 		ids[i] = ready[i].ID

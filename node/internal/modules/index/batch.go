@@ -130,7 +130,9 @@ func (b *batch) addEvent(e block.Event, height, index int64) error {
 	if !chain.IsMovement(e.Type) {
 		return nil
 	}
-	b.balanceChanges = append(b.balanceChanges, balanceChange{kind: e.Type, height: height, event: index, tx: int64(e.Tx)})
+	b.balanceChanges = append(b.balanceChanges, balanceChange{
+		kind: e.Type, height: height, event: index, tx: int64(e.Tx),
+	})
 	return json.Unmarshal(e.Fields, &b.balanceChanges[len(b.balanceChanges)-1].Movement)
 }
 
@@ -194,8 +196,8 @@ func (b *batch) write(ctx context.Context, tx *writeTx) error {
 // balancesPerQuery is the number of balances fetched by one query.
 const balancesPerQuery = 64
 
-// readBalances returns the current values of the balances that b.moves change. It also loads the affected assets into
-// b.supplies.
+// readBalances returns the current values of the balances that b.balanceChanges change. It also loads the affected
+// assets into b.supplies.
 func (b *batch) readBalances(ctx context.Context, tx *writeTx) (map[holding]chain.Amount, error) {
 	balances, accounts := map[holding]chain.Amount{}, map[string][]any{}
 	for i := range b.balanceChanges {

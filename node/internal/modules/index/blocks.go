@@ -176,7 +176,7 @@ func (j *blockJob) readBatch(ctx context.Context, above, upTo block.Height) (*ba
 }
 
 // catchUpApp passes the application one batch of blocks that are already in the index but not yet in the application's
-// tables. own is the blocks cursor, and app is the application's cursor. It returns the updated app cursor.
+// tables. local is the blocks cursor, and app is the application's cursor. It returns the updated app cursor.
 func (j *blockJob) catchUpApp(ctx context.Context, local, app cursor) (cursor, error) {
 	blocks, err := j.readBlocks(ctx, app.height, local.height)
 	if err != nil {

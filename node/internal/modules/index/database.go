@@ -149,7 +149,7 @@ func (d *database) read(ctx context.Context, fn func(*sql.Tx) error) error {
 }
 
 // terminateStalled terminates the PostgreSQL sessions of writers whose open transaction has been waiting for its client
-// for longer than patience. Otherwise a frozen or partitioned writer would hold its locks for hours. SQLite has no
+// for longer than takeoverDelay. Otherwise a frozen or partitioned writer would hold its locks for hours. SQLite has no
 // equivalent, so there it does nothing.
 func (d *database) terminateStalled(ctx context.Context, takeoverDelay time.Duration) error {
 	if d.postgres == nil {

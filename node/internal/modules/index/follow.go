@@ -56,7 +56,7 @@ type jobRunner struct {
 	since                time.Time // when last changed, or when the job was last idle
 }
 
-// runJob runs job j until ctx is done, retrying errors with backoff. patience is how long another writer may stall
+// runJob runs job j until ctx is done, retrying errors with backoff. takeoverDelay is how long another writer may stall
 // before this node takes over.
 func (x *index) runJob(ctx context.Context, j job, takeoverDelay time.Duration) {
 	f := jobRunner{index: x, job: j, usual: takeoverDelay, takeoverDelay: takeoverDelay, since: time.Now()}
@@ -90,48 +90,48 @@ func (x *index) runJob(ctx context.Context, j job, takeoverDelay time.Duration) 
 }
 
 // step runs one iteration of the job loop: it reads the position, and then advances the job, takes it over, or waits.
-func (f *jobRunner) step(ctx context.Context) error {
+func (r *jobRunner) step(ctx context.Context) error {
 	started := time.Now()
 	reading, cancel := context.WithTimeout(ctx, statementTimeout)
 	defer cancel()
-	brief, cancelBrief := f.db.withShortTimeout(ctx)
+	brief, cancelBrief := r.db.withShortTimeout(ctx)
 	defer cancelBrief()
-	p, err := f.readPosition(brief, f.db.writer)
+	p, err := r.readPosition(brief, r.db.writer)
 	if err != nil {
 		return err
 	}
-	f.observe(p)
-	if err := f.checkHistory(reading, p); err != nil {
+	r.observe(p)
+	if err := r.checkHistory(reading, p); err != nil {
 		return err
 	}
-	if !f.isWriter() {
+	if !r.isWriter() {
 		wait.Sleep(ctx, idleInterval)
 		return nil
 	}
-	if again, err := f.job.prepare(ctx, p); again || err != nil {
+	if again, err := r.job.prepare(ctx, p); again || err != nil {
 		return err
 	}
-	done, possible := f.job.progress(p)
-	now := cursor{done, p.cursors[f.job.cursor()].writer}
-	if now.height != f.last.height {
-		f.takeoverDelay = f.usual
+	done, possible := r.job.progress(p)
+	now := cursor{done, p.cursors[r.job.cursor()].writer}
+	if now.height != r.last.height {
+		r.takeoverDelay = r.usual
 	}
-	if now != f.last || done >= possible {
-		f.last = now
-		f.since = time.Now()
+	if now != r.last || done >= possible {
+		r.last = now
+		r.since = time.Now()
 	}
 	switch {
 	case done >= possible:
-		f.awaitBlock(ctx, done+1)
-		f.since = time.Now()
+		r.awaitBlock(ctx, done+1)
+		r.since = time.Now()
 		wait.Sleep(ctx, batchInterval-time.Since(started))
 		return nil
-	case now.writer == f.cfg.Writer:
-		err := f.job.advance(ctx, p)
+	case now.writer == r.cfg.Writer:
+		err := r.job.advance(ctx, p)
 		wait.Sleep(ctx, batchInterval-time.Since(started))
 		return err
-	case now.writer == "" || time.Since(f.since) > f.takeoverDelay:
-		return f.takeOver(reading, p)
+	case now.writer == "" || time.Since(r.since) > r.takeoverDelay:
+		return r.takeOver(reading, p)
 	default:
 		wait.Sleep(ctx, watchInterval)
 		return nil
@@ -139,29 +139,29 @@ func (f *jobRunner) step(ctx context.Context) error {
 }
 
 // awaitBlock waits until block h is final on this node, but no longer than idleInterval.
-func (f *jobRunner) awaitBlock(ctx context.Context, h block.Height) {
+func (r *jobRunner) awaitBlock(ctx context.Context, h block.Height) {
 	ctx, cancel := context.WithTimeout(ctx, idleInterval)
 	defer cancel()
-	_, _ = f.chain.Wait(ctx, h) // the next turn reads the height again
+	_, _ = r.chain.Wait(ctx, h) // the next step reads the height again
 }
 
 // takeOver makes this node the job's writer, unless the cursor has changed in the meantime. Each takeover doubles the
-// takeover timeout (patience) until the cursor advances. Otherwise, with a slow database, two indexers could keep
+// takeover delay until the cursor advances. Otherwise, with a slow database, two indexers could keep
 // interrupting each other's batches forever.
-func (f *jobRunner) takeOver(ctx context.Context, p *position) error {
-	if err := f.db.terminateStalled(ctx, f.takeoverDelay/2); err != nil {
+func (r *jobRunner) takeOver(ctx context.Context, p *position) error {
+	if err := r.db.terminateStalled(ctx, r.takeoverDelay/2); err != nil {
 		return err
 	}
-	name := f.job.cursor()
+	name := r.job.cursor()
 	old := p.cursors[name]
-	err := f.db.write(ctx, func(tx *writeTx) error {
-		return tx.moveCursor(ctx, name, old, cursor{old.height, f.cfg.Writer})
+	err := r.db.write(ctx, func(tx *writeTx) error {
+		return tx.moveCursor(ctx, name, old, cursor{old.height, r.cfg.Writer})
 	})
 	if err != nil {
 		return err
 	}
-	f.takeoverDelay = min(2*f.takeoverDelay, statementTimeout)
-	f.cfg.Logger.Info().Str("cursor", name).Uint64("height", uint64(old.height)).Str("before", old.writer).
+	r.takeoverDelay = min(2*r.takeoverDelay, statementTimeout)
+	r.cfg.Logger.Info().Str("cursor", name).Uint64("height", uint64(old.height)).Str("before", old.writer).
 		Msg("took over as index writer")
 	return nil
 }

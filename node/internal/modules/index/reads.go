@@ -109,7 +109,8 @@ func (x *index) AccountHistory(ctx context.Context, account block.Key, q api.His
 		var found []api.HistoryTx
 		var t api.HistoryTx
 		targets := []any{
-			&t.Height, &t.Index, textScanner{&t.Hash}, textScanner{&t.Sender}, &t.Nonce, &t.Time, textScanner{&t.Position.BlockHash},
+			&t.Height, &t.Index, textScanner{&t.Hash}, textScanner{&t.Sender}, &t.Nonce, &t.Time,
+			textScanner{&t.Position.BlockHash},
 		}
 		if err := scanRows(ctx, tx, query, args, targets, func() { found = append(found, t) }); err != nil {
 			return err
@@ -141,7 +142,8 @@ func checkPosition(ctx context.Context, tx *sql.Tx, p *position, at api.Position
 		return nil
 	}
 	var hash block.Hash
-	err := tx.QueryRowContext(ctx, `SELECT hash FROM blocks WHERE height = $1`, int64(at.Height)).Scan(textScanner{&hash})
+	err := tx.QueryRowContext(ctx, `SELECT hash FROM blocks WHERE height = $1`, int64(at.Height)).
+		Scan(textScanner{&hash})
 	switch {
 	case err != nil && !errors.Is(err, sql.ErrNoRows):
 		return err

@@ -62,33 +62,33 @@ func newWorldState() *worldState {
 }
 
 // execute applies a transaction and records its receipt. A transaction that reverts only consumes its nonce.
-func (l *worldState) execute(t *signedTx, number uint64) {
+func (w *worldState) execute(t *signedTx, number uint64) {
 	r := receipt{TransactionHash: t.hash, BlockNumber: ethwire.Quantity(number), Logs: []ethwire.Log{}}
-	l.number = number
-	nonce := l.nonces[t.sender]
-	l.nonces[t.sender]++
-	if apply, err := l.call(t.sender, nonce, t.To, t.Value, t.Data); err == nil {
-		before := len(l.logs)
+	w.number = number
+	nonce := w.nonces[t.sender]
+	w.nonces[t.sender]++
+	if apply, err := w.call(t.sender, nonce, t.To, t.Value, t.Data); err == nil {
+		before := len(w.logs)
 		r.Status, r.ContractAddress = 1, apply()
-		for i := range l.logs[before:] {
-			l.logs[before+i].BlockNumber = r.BlockNumber
-			l.logs[before+i].TransactionHash = t.hash
+		for i := range w.logs[before:] {
+			w.logs[before+i].BlockNumber = r.BlockNumber
+			w.logs[before+i].TransactionHash = t.hash
 		}
-		r.Logs = append(r.Logs, l.logs[before:]...)
+		r.Logs = append(r.Logs, w.logs[before:]...)
 	}
-	l.receipts[t.hash] = r
+	w.receipts[t.hash] = r
 }
 
 // call validates a transaction without changing the state, and returns a function that applies it. That function
 // returns the address of the new contract for a deployment, and nil otherwise.
-func (l *worldState) call(sender ethsig.Address, nonce uint64, to *ethsig.Address, wei *big.Int,
+func (w *worldState) call(sender ethsig.Address, nonce uint64, to *ethsig.Address, wei *big.Int,
 	data []byte,
 ) (func() *ethsig.Address, error) {
 	if wei.BitLen() > 256 {
 		return nil, errReverted
 	}
 	value := amountOf(wei)
-	if _, ok := l.balances[holding{owner: sender}].Sub(value); !ok {
+	if _, ok := w.balances[holding{owner: sender}].Sub(value); !ok {
 		return nil, errInsufficient
 	}
 	if to == nil {
@@ -98,23 +98,23 @@ func (l *worldState) call(sender ethsig.Address, nonce uint64, to *ethsig.Addres
 			return nil, errors.Join(err, errReverted)
 		}
 		return func() *ethsig.Address {
-			l.bridges[address] = b
-			l.logs = append(l.logs, apply())
+			w.bridges[address] = b
+			w.logs = append(w.logs, apply())
 			return &address
 		}, nil
 	}
 	var apply func()
 	var err error
-	switch b := l.bridges[*to]; {
+	switch b := w.bridges[*to]; {
 	case b != nil:
-		apply, err = b.call(l, sender, value, data)
+		apply, err = b.call(w, sender, value, data)
 	case *to == Token:
 		if !value.IsZero() {
 			return nil, errReverted
 		}
-		apply, err = l.callToken(sender, data)
+		apply, err = w.callToken(sender, data)
 	default:
-		apply, err = l.transfer(ethsig.Address{}, sender, *to, value)
+		apply, err = w.transfer(ethsig.Address{}, sender, *to, value)
 	}
 	if err != nil {
 		return nil, err
@@ -123,21 +123,21 @@ func (l *worldState) call(sender ethsig.Address, nonce uint64, to *ethsig.Addres
 }
 
 // transfer validates a transfer of Ether or of the token, and returns a function that applies it.
-func (l *worldState) transfer(token, from, to ethsig.Address, amount chain.Amount) (func(), error) {
-	rest, ok := l.balances[holding{token, from}].Sub(amount)
-	if !ok || (token.IsZero() && (to == Refuser || to == Token || l.bridges[to] != nil)) {
+func (w *worldState) transfer(token, from, to ethsig.Address, amount chain.Amount) (func(), error) {
+	rest, ok := w.balances[holding{token, from}].Sub(amount)
+	if !ok || (token.IsZero() && (to == Refuser || to == Token || w.bridges[to] != nil)) {
 		return nil, errReverted
 	}
 	return func() {
-		l.balances[holding{token, from}] = rest
-		sum, _ := l.balances[holding{token, to}].Add(amount) // cannot overflow: total funds are far below 2^256
-		l.balances[holding{token, to}] = sum
+		w.balances[holding{token, from}] = rest
+		sum, _ := w.balances[holding{token, to}].Add(amount) // cannot overflow: total funds are far below 2^256
+		w.balances[holding{token, to}] = sum
 	}, nil
 }
 
 // callToken validates a call to the ERC-20 token's approve or transfer function, and returns a function that applies
 // it.
-func (l *worldState) callToken(sender ethsig.Address, data []byte) (func(), error) {
+func (w *worldState) callToken(sender ethsig.Address, data []byte) (func(), error) {
 	a := decodeCall(data)
 	other, amount := a.Address(0), a.Amount(1)
 	if a.Failed {
@@ -145,20 +145,20 @@ func (l *worldState) callToken(sender ethsig.Address, data []byte) (func(), erro
 	}
 	switch {
 	case a.is("approve(address,uint256)"):
-		return func() { l.allowed[allowance{sender, other}] = amount }, nil
+		return func() { w.allowed[allowance{sender, other}] = amount }, nil
 	case a.is("transfer(address,uint256)"):
-		return l.transfer(Token, sender, other, amount)
+		return w.transfer(Token, sender, other, amount)
 	}
 	return nil, errReverted
 }
 
 // view executes a read-only contract call.
-func (l *worldState) view(now uint64, to ethsig.Address, data []byte) ([]byte, error) {
-	if b := l.bridges[to]; b != nil {
+func (w *worldState) view(now uint64, to ethsig.Address, data []byte) ([]byte, error) {
+	if b := w.bridges[to]; b != nil {
 		return b.view(now, data)
 	}
 	if a := decodeCall(data); to == Token && a.is("balanceOf(address)") && !a.Failed {
-		return contract.Amount(l.balances[holding{Token, a.Address(0)}]), nil
+		return contract.Amount(w.balances[holding{Token, a.Address(0)}]), nil
 	}
 	return nil, errReverted
 }

@@ -187,7 +187,7 @@ func reactiveAttacker(l *lab) {
 	}
 }
 
-// outlast makes the owners pause the contract with the uncompromised group own, and replace the keys of the stolen
+// outlast makes the owners pause the contract with the uncompromised group local, and replace the keys of the stolen
 // groups first and second.
 func (l *lab) outlast(local, first, second []*ethsig.PrivateKey) {
 	current := l.limited()
