@@ -180,12 +180,12 @@ type recordingTB struct {
 	cleanups []func()
 }
 
-func (f *recordingTB) Failed() bool                      { return f.text != "" }
-func (f *recordingTB) Cleanup(fn func())                 { f.cleanups = append(f.cleanups, fn) }
-func (f *recordingTB) Logf(format string, args ...any)   { f.log += fmt.Sprintf(format+"\n", args...) }
-func (f *recordingTB) Fatal(args ...any)                 { f.fail(fmt.Sprint(args...)) }
-func (f *recordingTB) Fatalf(format string, args ...any) { f.fail(fmt.Sprintf(format, args...)) }
-func (f *recordingTB) fail(text string)                  { f.text = text; panic(f) }
+func (r *recordingTB) Failed() bool                      { return r.text != "" }
+func (r *recordingTB) Cleanup(fn func())                 { r.cleanups = append(r.cleanups, fn) }
+func (r *recordingTB) Logf(format string, args ...any)   { r.log += fmt.Sprintf(format+"\n", args...) }
+func (r *recordingTB) Fatal(args ...any)                 { r.fail(fmt.Sprint(args...)) }
+func (r *recordingTB) Fatalf(format string, args ...any) { r.fail(fmt.Sprintf(format, args...)) }
+func (r *recordingTB) fail(text string)                  { r.text = text; panic(r) }
 
 // Each source of nondeterminism must fail the test, with a report that names the affected state key.
 func TestAppFaultsAreReported(t *testing.T) {

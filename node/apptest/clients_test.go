@@ -69,8 +69,8 @@ type blockingApp struct {
 	release chan struct{}
 }
 
-func (s blockingApp) Execute(*chain.Context, chain.Message) error {
-	<-s.release
+func (a blockingApp) Execute(*chain.Context, chain.Message) error {
+	<-a.release
 	return nil
 }
 

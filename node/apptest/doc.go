@@ -40,7 +40,7 @@
 //	c := apptest.NewCluster(t, 3, shop.New(), options)
 //	c.Kill(c.Leader())
 //	c.Send("ann", shop.Buy{…}) // executed by the new leader
-//	c.Same()
+//	c.RequireConverged()
 //
 // In virtual time a cluster test runs faster, and cannot time out on a slow machine. Run it inside a testing/synctest
 // bubble and set Options.Virtual:

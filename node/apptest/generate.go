@@ -52,13 +52,13 @@ func newMessageGenerator(rng *rand.Rand, balances Balances, seen seenValues, now
 func pick[T any](rng *rand.Rand, of []T) T { return of[rng.IntN(len(of))] }
 
 // message returns a random sender, and a random message of one of the application's message types.
-func (d *messageGenerator) message(app chain.Describer) (from string, message any) {
-	from = pick(d.rng, d.accounts)
-	typ := pick(d.rng, app.Messages())
+func (g *messageGenerator) message(app chain.Describer) (from string, message any) {
+	from = pick(g.rng, g.accounts)
+	typ := pick(g.rng, app.Messages())
 	fields := map[string]any{"type": typ.Name}
 	for _, f := range typ.Fields {
-		if !f.Optional || d.rng.IntN(2) == 0 {
-			fields[f.Name] = d.field(f.Name, f.Type)
+		if !f.Optional || g.rng.IntN(2) == 0 {
+			fields[f.Name] = g.field(f.Name, f.Type)
 		}
 	}
 	return from, fields
@@ -66,10 +66,10 @@ func (d *messageGenerator) message(app chain.Describer) (from string, message an
 
 // field returns a random value for a message field. It always consumes the same amount of randomness from d.rng,
 // regardless of the values seen so far, so that a message changes little when shrinking removes earlier steps.
-func (d *messageGenerator) field(name string, typ reflect.Type) any {
-	own := *d
-	own.rng = rand.New(rand.NewPCG(d.rng.Uint64(), 0))
-	if seen := d.seen[name]; d.rng.IntN(2) == 0 && len(seen) > 0 {
+func (g *messageGenerator) field(name string, typ reflect.Type) any {
+	own := *g
+	own.rng = rand.New(rand.NewPCG(g.rng.Uint64(), 0))
+	if seen := g.seen[name]; g.rng.IntN(2) == 0 && len(seen) > 0 {
 		if value := pick(own.rng, seen); json.Unmarshal(value, reflect.New(typ).Interface()) == nil {
 			return value
 		}
@@ -107,39 +107,39 @@ func edgeValues(typ reflect.Type) []any {
 }
 
 // randomValue generates a random value whose JSON encoding can be decoded into typ.
-func (d *messageGenerator) randomValue(name string, typ reflect.Type, depth int) any {
-	if edges := edgeValues(typ); edges != nil && d.rng.IntN(edgeEvery) == 0 {
-		return pick(d.rng, edges)
+func (g *messageGenerator) randomValue(name string, typ reflect.Type, depth int) any {
+	if edges := edgeValues(typ); edges != nil && g.rng.IntN(edgeEvery) == 0 {
+		return pick(g.rng, edges)
 	}
-	number := pick(d.rng, []int{0, 1, 1, 2, 2, 3, 5, 10, 20, 1 + d.rng.IntN(100)})
+	number := pick(g.rng, []int{0, 1, 1, 2, 2, 3, 5, 10, 20, 1 + g.rng.IntN(100)})
 	switch kind := typ.Kind(); {
 	case typ == reflect.TypeFor[chain.PublicKey]():
-		return Account(pick(d.rng, d.accounts))
+		return Account(pick(g.rng, g.accounts))
 	case typ == reflect.TypeFor[chain.Amount]():
 		return strconv.Itoa(max(1, number))
 	case typ == reflect.TypeFor[time.Time]():
-		return d.now.Add(time.Duration(number) * time.Second)
+		return g.now.Add(time.Duration(number) * time.Second)
 	case kind == reflect.String && strings.Contains(name, "asset"):
-		return pick(d.rng, d.assets)
+		return pick(g.rng, g.assets)
 	case kind == reflect.String:
-		return pick(d.rng, []string{"a", "b", "c"})
+		return pick(g.rng, []string{"a", "b", "c"})
 	case kind == reflect.Bool:
-		return d.rng.IntN(2) == 0
+		return g.rng.IntN(2) == 0
 	case kind >= reflect.Int && kind <= reflect.Int64:
-		return number * pick(d.rng, []int{1, 1, -1})
+		return number * pick(g.rng, []int{1, 1, -1})
 	case kind >= reflect.Uint && kind <= reflect.Uint64:
 		return number
 	case kind == reflect.Slice:
 		list := []any{}
-		for range d.rng.IntN(max(1, 4-depth)) {
-			list = append(list, d.randomValue(name, typ.Elem(), depth+1))
+		for range g.rng.IntN(max(1, 4-depth)) {
+			list = append(list, g.randomValue(name, typ.Elem(), depth+1))
 		}
 		return list
 	case kind == reflect.Struct:
 		object := map[string]any{}
 		for _, f := range reflect.VisibleFields(typ) {
 			if name, _, _ := strings.Cut(f.Tag.Get("json"), ","); name != "" && name != "-" {
-				object[name] = d.randomValue(name, f.Type, depth+1)
+				object[name] = g.randomValue(name, f.Type, depth+1)
 			}
 		}
 		return object

@@ -104,8 +104,8 @@ type flakyOracle struct {
 	checks *atomic.Int64
 }
 
-func (m flakyOracle) CheckResponse(chain.Reader, string, []byte) error {
-	if m.checks.Add(1)%5 == 0 {
+func (o flakyOracle) CheckResponse(chain.Reader, string, []byte) error {
+	if o.checks.Add(1)%5 == 0 {
 		return errors.New("not today")
 	}
 	return nil

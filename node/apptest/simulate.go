@@ -239,8 +239,8 @@ func stepIDs(steps []*step) (ids []int) {
 	return ids
 }
 
-// report formats a failed run for the user, with its steps and a command to reproduce it. drawn is the number of steps
-// before the run was shrunk.
+// report formats a failed run for the user, with its steps and a command to reproduce it. generated is the number of
+// steps before the run was shrunk.
 func (r *simRun) report(test string, generated int) string {
 	var text strings.Builder
 	fmt.Fprintf(&text, "%s: %s\n%d of the %d steps of seed %d reproduce the failure:\n", r.failure.kind, r.failure.text,

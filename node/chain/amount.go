@@ -16,7 +16,7 @@ type Amount struct{ n uint256.Int }
 // NewAmount returns v as an Amount.
 func NewAmount(v uint64) Amount { return Amount{n: *uint256.NewInt(v)} }
 
-// ParseAmount parses a decimal integer without a sign or leading zeros. It returns errBadAmount for any other input.
+// ParseAmount parses a decimal integer without a sign or leading zeros. It returns an error for any other input.
 func ParseAmount(s string) (a Amount, err error) {
 	if len(s) > 1 && (s[0] == '0' || s[0] == '+') { // SetFromDecimal would accept a leading zero or plus sign
 		return Amount{}, errBadAmount

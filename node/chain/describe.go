@@ -174,6 +174,7 @@ func timerEventTypes() []EventType {
 		Entries uint64 `json:"entries"`
 	}
 	return []EventType{
-		Emits[timerEvent](EventTimerFailed), Emits[timerEvent](EventTimerPostponed), Emits[migratedFields](EventMigrated),
+		Emits[timerEvent](EventTimerFailed), Emits[timerEvent](EventTimerPostponed),
+		Emits[migratedFields](EventMigrated),
 	}
 }

@@ -245,8 +245,8 @@ func (r *Recording) diffEvents(events *block.Events) string {
 			if emitted {
 				text = describeValue(now, true)
 			}
-			return fmt.Sprintf("in %s, %s is %s, but the chain recorded %s", r.txName(int(e.Tx)), describeKey(key), text,
-				describeValue(then, true))
+			return fmt.Sprintf("in %s, %s is %s, but the chain recorded %s", r.txName(int(e.Tx)), describeKey(key),
+				text, describeValue(then, true))
 		}
 		counts[e.Tx]++
 	}

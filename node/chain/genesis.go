@@ -43,7 +43,7 @@ type Genesis struct {
 	Balances map[PublicKey]map[string]Amount `json:"balances"`
 	// TxAccesses is the maximum number of state accesses per transaction. It stops infinite loops, and limits how much
 	// a transaction can store. One access is counted for each [Context] call that reads or writes, for each entry that
-	// Range visits, and for every 100 bytes written. Zero means defaultTxAccesses.
+	// Range visits, and for every 100 bytes written. Zero means 100,000.
 	TxAccesses uint64 `json:"tx_accesses,omitempty"`
 	// App holds the application's own settings as a JSON object. Read it with [Genesis.AppFields].
 	App json.RawMessage `json:"app,omitempty"`

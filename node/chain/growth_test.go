@@ -78,7 +78,7 @@ func TestLargeAccountsCountAsWrites(t *testing.T) {
 // growthBudget is a fake growth limit. Its value is the number of bytes that remain.
 type growthBudget int
 
-func (r growthBudget) Admits(bytes, held int) bool { return bytes+held <= int(r) }
+func (b growthBudget) Admits(bytes, held int) bool { return bytes+held <= int(b) }
 
 // The growth limit rejects a small transaction that writes a lot of state, just as it rejects a large transaction. The
 // rejected transaction has no effect.

@@ -105,7 +105,7 @@ func optionalMethods(t reflect.Type) []reflect.Method {
 	found := func(m reflect.Method, _ bool) reflect.Method { return m }
 	return []reflect.Method{
 		found(t.MethodByName("Query")), found(t.MethodByName("QueryTypes")),
-		found(t.MethodByName("Fetch")), found(t.MethodByName("CheckAnswer")),
+		found(t.MethodByName("Fetch")), found(t.MethodByName("CheckResponse")),
 		found(t.MethodByName("Index")), found(t.MethodByName("IndexSchema")),
 		found(t.MethodByName("Messages")), found(t.MethodByName("EventTypes")),
 		found(t.MethodByName("Work")), found(t.MethodByName("Commands")),

@@ -98,7 +98,7 @@ func TestLostHookIsRejected(t *testing.T) {
 		{pointerQuery{h}, "method Query is"},
 		{pointerQueryTypes{h}, "method QueryTypes is"},
 		{pointerFetch{h}, "method Fetch is"},
-		{pointerCheckResponse{h}, "method CheckAnswer is"},
+		{pointerCheckResponse{h}, "method CheckResponse is"},
 		{pointerIndex{h}, "method Index is"},
 		{pointerIndexSchema{h}, "method IndexSchema is"},
 		{pointerMessages{h}, "method Messages is"},

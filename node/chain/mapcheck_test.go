@@ -116,7 +116,7 @@ func TestMovedMapPassesTheTrial(t *testing.T) {
 	must(t, err)
 }
 
-// After a hot fix, the running version declares different indexes than the state contains. A migration from the form
+// After a hot fix, the running version declares different indexes than the state contains. A migration from the schema
 // that is actually stored still passes the trial.
 func TestMigrationAfterAHotFix(t *testing.T) {
 	l := lockChain(t, 3, func(old *Map[uint64, lock]) Handler {

@@ -133,7 +133,9 @@ func (o *order[K, V]) each(r Reader, s Span, fn func(key K, value V) (bool, erro
 	if err != nil {
 		return err
 	}
-	return recordSchemaError(r, o.visit(r, b, func(_ []byte, e Entry[K, V]) (bool, error) { return fn(e.Key, e.Value) }))
+	return recordSchemaError(r, o.visit(r, b, func(_ []byte, e Entry[K, V]) (bool, error) {
+		return fn(e.Key, e.Value)
+	}))
 }
 
 func (o *order[K, V]) page(r Reader, s Span, cursor string, limit int) (Page[K, V], error) {

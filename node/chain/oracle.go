@@ -47,13 +47,13 @@ const (
 type OracleResponse struct {
 	Request string `json:"request"`
 	Data    []byte `json:"response"`
-	// Failed is set if the fetch failed. A failed Answer is never stored in a block.
+	// Failed is set if the fetch failed. A failed response is never stored in a block.
 	Failed bool `json:"-"`
 }
 
 // Load makes an oracle request: it returns data from outside the chain, such as a price. The App must implement
-// [Loader]. request is a UTF-8 string of 1 to maxRequestBytes bytes that the App's Fetch understands, for example
-// "price/gold". A transaction can make maxLoads distinct requests, and a repeated request gets the same response.
+// [Loader]. request is a UTF-8 string of 1 to 2,048 bytes that the App's Fetch understands, for example
+// "price/gold". A transaction can make 8 distinct requests, and a repeated request gets the same response.
 //
 // The leader sets the transaction aside, fetches the response, and executes the transaction again. Other accounts are
 // not delayed. The response is stored permanently in the block, and all other nodes read it from there (PROTOCOL L1 to
@@ -71,7 +71,7 @@ func (c *Context) Load(request string) ([]byte, error) {
 		return nil, l.err
 	}
 	// Set the error in advance, so that the transaction still fails if CheckResponse panics and the App recovers.
-	l.err = fmt.Errorf("%w %s: CheckAnswer did not return", ErrLoad, codec.Quote([]byte(request)))
+	l.err = fmt.Errorf("%w %s: CheckResponse did not return", ErrLoad, codec.Quote([]byte(request)))
 	response, err := l.load(readOnly{c}, c.txIndex, request)
 	if l.err = nil; err != nil {
 		l.err = fmt.Errorf("%w %s: %w", ErrLoad, codec.Quote([]byte(request)), err)
@@ -105,31 +105,31 @@ func (ex *execution) beginLoads(tx *Tx) *oracleState {
 }
 
 // load looks up and validates the response to an oracle request. index is the transaction's position in the block.
-func (l *oracleState) load(r Reader, index uint32, request string) ([]byte, error) {
-	loader, ok := l.app.(Loader)
+func (s *oracleState) load(r Reader, index uint32, request string) ([]byte, error) {
+	loader, ok := s.app.(Loader)
 	switch {
 	case !ok:
-		return nil, errors.New("the application does not implement Fetch and CheckAnswer")
+		return nil, errors.New("the application does not implement Fetch and CheckResponse")
 	case !validRequest(request):
 		return nil, fmt.Errorf("an oracle request must be 1 to %d bytes of UTF-8", maxRequestBytes)
-	case l.block != nil && len(l.used) == 0:
-		l.fetched = recordedResponses(l.block, int(index))
+	case s.block != nil && len(s.used) == 0:
+		s.fetched = recordedResponses(s.block, int(index))
 	}
 	matches := func(a OracleResponse) bool { return a.Request == request }
-	i := slices.IndexFunc(l.fetched, matches)
+	i := slices.IndexFunc(s.fetched, matches)
 	if i < 0 {
-		l.missing = request
+		s.missing = request
 		return nil, errors.New("the block contains no oracle response for this request")
 	}
-	a := l.fetched[i]
+	a := s.fetched[i]
 	if a.Failed {
 		return nil, &Rejection{Message: "the leader failed to fetch the oracle response, see its log", Retryable: true}
 	}
 	if err := loader.CheckResponse(r, request, bytes.Clone(a.Data)); err != nil {
 		return nil, fmt.Errorf("the oracle response was rejected: %w", err)
 	}
-	if !slices.ContainsFunc(l.used, matches) {
-		l.used = append(l.used, a)
+	if !slices.ContainsFunc(s.used, matches) {
+		s.used = append(s.used, a)
 	}
 	return bytes.Clone(a.Data), nil
 }
@@ -249,9 +249,11 @@ func (b *blockBuilder) appendWithResponses(tx *Tx) (TxResult, error) {
 }
 
 // Fetch calls [Loader.Fetch] on the App of the given code version, and returns the response for use in
-// BuildSpec.Responses. If the App returns an error or panics, the returned Answer has Failed set. The caller must
+// BuildSpec.Responses. If the App returns an error or panics, the returned response has Failed set. The caller must
 // enforce [FetchTimeout] through ctx.
-func (e *Executor) Fetch(ctx context.Context, version string, section json.RawMessage, request string) (OracleResponse, error) {
+func (e *Executor) Fetch(
+	ctx context.Context, version string, section json.RawMessage, request string,
+) (OracleResponse, error) {
 	var loader Loader
 	if code := e.codeFor(version); code != nil {
 		loader, _ = code.app.(Loader)

@@ -31,9 +31,9 @@ func newReferenceLedger(g *Genesis) *referenceLedger {
 	return n
 }
 
-func (n *referenceLedger) copy() *referenceLedger {
-	c := &referenceLedger{maps.Clone(n.nonces), map[PublicKey]map[string]*big.Int{}, n.assets}
-	for k, byAsset := range n.balances {
+func (l *referenceLedger) copy() *referenceLedger {
+	c := &referenceLedger{maps.Clone(l.nonces), map[PublicKey]map[string]*big.Int{}, l.assets}
+	for k, byAsset := range l.balances {
 		c.balances[k] = map[string]*big.Int{}
 		for asset, a := range byAsset {
 			c.balances[k][asset] = new(big.Int).Set(a)
@@ -42,26 +42,26 @@ func (n *referenceLedger) copy() *referenceLedger {
 	return c
 }
 
-func (n *referenceLedger) of(k PublicKey, asset string) *big.Int {
-	if n.balances[k] == nil {
-		n.balances[k] = map[string]*big.Int{}
+func (l *referenceLedger) of(k PublicKey, asset string) *big.Int {
+	if l.balances[k] == nil {
+		l.balances[k] = map[string]*big.Int{}
 	}
-	if n.balances[k][asset] == nil {
-		n.balances[k][asset] = new(big.Int)
+	if l.balances[k][asset] == nil {
+		l.balances[k][asset] = new(big.Int)
 	}
-	return n.balances[k][asset]
+	return l.balances[k][asset]
 }
 
 // run returns the ledger after a transaction, and whether the transaction is included.
-func (n *referenceLedger) run(p plannedTx) (*referenceLedger, bool) {
-	if n.nonces[p.from] != p.nonce {
-		return n, false
+func (l *referenceLedger) run(p plannedTx) (*referenceLedger, bool) {
+	if l.nonces[p.from] != p.nonce {
+		return l, false
 	}
-	c := n.copy()
+	c := l.copy()
 	for _, t := range p.transfers {
 		from, to := c.of(p.from, t.Asset), c.of(t.To, t.Asset)
 		if !c.assets[t.Asset] || from.Cmp(toBig(t.Amount)) < 0 {
-			return n, false
+			return l, false
 		}
 		from.Sub(from, toBig(t.Amount))
 		to.Add(to, toBig(t.Amount))
@@ -70,9 +70,9 @@ func (n *referenceLedger) run(p plannedTx) (*referenceLedger, bool) {
 	return c, true
 }
 
-func (n *referenceLedger) account(k PublicKey) Account {
-	a := Account{Nonce: n.nonces[k], Balances: map[string]string{}}
-	for asset, v := range n.balances[k] {
+func (l *referenceLedger) account(k PublicKey) Account {
+	a := Account{Nonce: l.nonces[k], Balances: map[string]string{}}
+	for asset, v := range l.balances[k] {
 		if v.Sign() > 0 {
 			a.Balances[asset] = v.String()
 		}

@@ -9,7 +9,7 @@ import (
 // PublicKey is an Ed25519 public key. It also serves as the ID of an account.
 type PublicKey [ed25519.PublicKeySize]byte
 
-// ParsePublicKey decodes 64 hex digits of either case. It returns errBadPublicKey for anything else.
+// ParsePublicKey decodes 64 hex digits of either case. It returns an error for anything else.
 func ParsePublicKey(s string) (PublicKey, error) { return parsePublicKey([]byte(s)) }
 
 func parsePublicKey(s []byte) (PublicKey, error) {

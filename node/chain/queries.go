@@ -20,7 +20,7 @@ type QueryHandler struct {
 	err    error // set if the parameter struct is invalid; reported by New
 }
 
-// OnQuery returns a QueryHandler that serves GET /v1/app/PATH by calling answer. The URL's query parameters are
+// OnQuery returns a QueryHandler that serves GET /v1/app/PATH by calling handle. The URL's query parameters are
 // decoded into the struct type A, whose json tags define their names, as for [ReadFields]. The result is sent as JSON,
 // with a nil slice encoded as [].
 //
@@ -28,8 +28,8 @@ type QueryHandler struct {
 //
 // The fields of A may be strings, integers, bools, types that implement UnmarshalText, or slices of these, which
 // accept a repeated parameter. [New] returns [ErrBadApp] if A contains any other type.
-func OnQuery[A, R any](path string, answer func(r Reader, args A) (R, error)) QueryHandler {
-	h := QueryHandler{typ: QueryType{Path: path, Result: reflect.TypeFor[R]()}, runner: queryFunc[A, R](answer)}
+func OnQuery[A, R any](path string, handle func(r Reader, args A) (R, error)) QueryHandler {
+	h := QueryHandler{typ: QueryType{Path: path, Result: reflect.TypeFor[R]()}, runner: queryFunc[A, R](handle)}
 	var layout []fieldLayout
 	layout, h.err = layoutAt(reflect.TypeFor[A](), 1) // unlike a message, a query may have a field "type"
 	for _, f := range layout {
@@ -48,7 +48,7 @@ func OnQuery[A, R any](path string, answer func(r Reader, args A) (R, error)) Qu
 	return h
 }
 
-// queryRunner is the non-generic interface of an queryFunc.
+// queryRunner is the non-generic interface of a queryFunc.
 type queryRunner interface {
 	run(r Reader, fields []MessageField, args url.Values) (any, error)
 }
@@ -60,11 +60,11 @@ func (f queryFunc[A, R]) run(r Reader, fields []MessageField, args url.Values) (
 	if err := readArgs(fields, args, reflect.ValueOf(&decoded).Elem()); err != nil {
 		return nil, err
 	}
-	answer, err := f(r, decoded)
-	if v := reflect.ValueOf(&answer).Elem(); v.Kind() == reflect.Slice && v.IsNil() {
+	handle, err := f(r, decoded)
+	if v := reflect.ValueOf(&handle).Elem(); v.Kind() == reflect.Slice && v.IsNil() {
 		v.Set(reflect.MakeSlice(v.Type(), 0, 0))
 	}
-	return answer, err
+	return handle, err
 }
 
 // Queries implements [Querier] by dispatching to typed functions. Their types also appear in the OpenAPI document and

@@ -119,7 +119,8 @@ func (e *Executor) rehearseBlock(ctx context.Context, b *block.Block, out *Rehea
 		if tx.Upgrade() != nil { // upgrade messages refer to the real chain's version, so only consume the nonce
 			return r.useNonce(tx.raw)
 		}
-		r.loads.fetched = recordedResponses(b, i) // look up by i, the original index, which may differ in this execution
+		// Look up by i, the original index, which may differ in this execution.
+		r.loads.fetched = recordedResponses(b, i)
 		fault, err := r.checkAndExecute(tx)
 		out.probe.finishTx(tx.Types(), fault)
 		if err == nil && fault != nil {

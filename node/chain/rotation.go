@@ -123,7 +123,8 @@ func FollowSigners(s block.Signers, b *block.Block) block.Signers {
 	if len(b.Txs) == 0 || !bytes.Contains(b.Txs[0].Payload, []byte(RotateProcessor)) {
 		return s
 	}
-	if m, ok := builtinType(RotateProcessor).firstMessage(b.Txs[0]).(*rotationMessage); ok && m.From == b.Header.Height {
+	m, ok := builtinType(RotateProcessor).firstMessage(b.Txs[0]).(*rotationMessage)
+	if ok && m.From == b.Header.Height {
 		s, _ = s.Append(b.Header.Genesis, m.Rotation) // Append returns s unchanged on error
 	}
 	return s

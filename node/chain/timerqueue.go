@@ -80,7 +80,8 @@ func (o *overlay) queueHead(prefix string) (key []byte, first queueEntry, err er
 	return key, first, err
 }
 
-// readNextDue sets p.dueMs to the due time of the earliest scheduled message in tree. p.earlier must already be set.
+// readNextDue sets p.dueMs to the due time of the earliest scheduled message in tree. p.pastVersions must already be
+// set.
 func (p *params) readNextDue(tree *merkle.Map) error {
 	first, err := newOverlay(tree).firstQueued(p.upgradeCount())
 	if err != nil {

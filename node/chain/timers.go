@@ -40,7 +40,7 @@ func OnTime[M any](typ string, execute func(ctx *Context, m M) error) Handler {
 //
 // To run a message periodically, have its handler schedule the next occurrence. node/docs/STATE.md has an example.
 //
-// At has no effect if it returns [ErrBadSchedule]. Any other error is a storage error, which the App must return
+// Schedule has no effect if it returns [ErrBadSchedule]. Any other error is a storage error, which the App must return
 // unchanged.
 func (c *Context) Schedule(t time.Time, message any) (Timer, error) {
 	o := c.overlay

@@ -26,7 +26,7 @@ type batcher struct {
 	next    *pendingBatch // the batch being filled, or nil
 }
 
-// pendingBatch is one batch of attempts. It is guarded by the gatherer's mutex until done is closed.
+// pendingBatch is one batch of attempts. It is guarded by the batcher's mutex until done is closed.
 type pendingBatch struct {
 	entries []*batchEntry
 	size    int // total size of the members' bodies, in bytes
@@ -43,53 +43,53 @@ type batchEntry struct {
 }
 
 // send submits one transaction, either on its own or as part of a batch.
-func (g *batcher) send(ctx context.Context, req txRequest) Outcome {
-	list, m := g.join(req) //nolint:contextcheck // a batch is shared, and ends when its last call does
+func (b *batcher) send(ctx context.Context, req txRequest) Outcome {
+	list, m := b.join(req) //nolint:contextcheck // a batch is shared, and ends when its last call does
 	if list == nil {
-		defer g.onResponse() //nolint:contextcheck // as above
-		return g.client.post(ctx, g.url, []txRequest{req})[0]
+		defer b.onResponse() //nolint:contextcheck // as above
+		return b.client.post(ctx, b.url, []txRequest{req})[0]
 	}
 	select {
 	case <-list.done:
 		return m.outcome
 	case <-ctx.Done():
-		return Outcome{Err: g.leave(list, m, ctx.Err())}
+		return Outcome{Err: b.leave(list, m, ctx.Err())}
 	}
 }
 
 // join adds a transaction to the next batch. It returns nil if the caller should send the transaction directly.
-func (g *batcher) join(req txRequest) (*pendingBatch, *batchEntry) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if g.running < maxDirectRequests {
-		g.running++
+func (b *batcher) join(req txRequest) (*pendingBatch, *batchEntry) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.running < maxDirectRequests {
+		b.running++
 		return nil, nil
 	}
-	if g.next != nil && !fitsBatch(len(g.next.entries), g.next.size, req) {
-		g.flush()
+	if b.next != nil && !fitsBatch(len(b.next.entries), b.next.size, req) {
+		b.flush()
 	}
-	if g.next == nil {
+	if b.next == nil {
 		list := &pendingBatch{done: make(chan struct{})}
 		list.timer = time.AfterFunc(batchLinger, func() {
-			g.mu.Lock()
-			defer g.mu.Unlock()
-			if g.next == list {
-				g.flush()
+			b.mu.Lock()
+			defer b.mu.Unlock()
+			if b.next == list {
+				b.flush()
 			}
 		})
-		g.next = list
+		b.next = list
 	}
 	m := &batchEntry{request: req}
-	g.next.entries = append(g.next.entries, m)
-	g.next.size += len(req.body)
-	g.next.waiting++
-	return g.next, m
+	b.next.entries = append(b.next.entries, m)
+	b.next.size += len(req.body)
+	b.next.waiting++
+	return b.next, m
 }
 
 // leave abandons an attempt and returns its error. The batch's request is canceled when its last member leaves.
-func (g *batcher) leave(list *pendingBatch, m *batchEntry, cause error) error {
-	g.mu.Lock()
-	defer g.mu.Unlock()
+func (b *batcher) leave(list *pendingBatch, m *batchEntry, cause error) error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
 	list.waiting--
 	if list.cancel == nil {
 		list.entries = slices.DeleteFunc(list.entries, func(other *batchEntry) bool { return other == m })
@@ -103,36 +103,36 @@ func (g *batcher) leave(list *pendingBatch, m *batchEntry, cause error) error {
 }
 
 // onResponse records that a request has finished, and sends the pending batch if there is now room for it.
-func (g *batcher) onResponse() {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.running--
-	if g.next != nil && g.running < maxDirectRequests {
-		g.flush()
+func (b *batcher) onResponse() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.running--
+	if b.next != nil && b.running < maxDirectRequests {
+		b.flush()
 	}
 }
 
 // flush sends the pending batch. The caller must hold g.mu.
-func (g *batcher) flush() {
-	list := g.next
-	g.next = nil
+func (b *batcher) flush() {
+	list := b.next
+	b.next = nil
 	list.timer.Stop()
 	if len(list.entries) == 0 {
 		return
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	list.cancel = cancel
-	g.running++
+	b.running++
 	go func() {
 		defer cancel()
 		requests := make([]txRequest, len(list.entries))
 		for i, m := range list.entries {
 			requests[i] = m.request
 		}
-		for i, outcome := range g.client.post(ctx, g.url, requests) {
+		for i, outcome := range b.client.post(ctx, b.url, requests) {
 			list.entries[i].outcome = outcome
 		}
-		g.onResponse() //nolint:contextcheck // the next batch has its own context
+		b.onResponse() //nolint:contextcheck // the next batch has its own context
 		close(list.done)
 	}()
 }

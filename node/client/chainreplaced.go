@@ -40,24 +40,24 @@ const maxPositions = 1024
 // least the latest maxPositions/2, and thins out the positions in between.
 type positionHistory []StreamPosition
 
-func (t *positionHistory) add(p StreamPosition) {
-	if all := *t; len(all) == maxPositions {
+func (h *positionHistory) add(p StreamPosition) {
+	if all := *h; len(all) == maxPositions {
 		for i := range maxPositions / 4 {
 			all[i] = all[2*i]
 		}
-		*t = append(all[:maxPositions/4], all[maxPositions/2:]...)
+		*h = append(all[:maxPositions/4], all[maxPositions/2:]...)
 	}
-	*t = append(*t, p)
+	*h = append(*h, p)
 }
 
-func (t *positionHistory) last() (StreamPosition, bool) {
-	if len(*t) == 0 {
+func (h *positionHistory) last() (StreamPosition, bool) {
+	if len(*h) == 0 {
 		return StreamPosition{}, false
 	}
-	return (*t)[len(*t)-1], true
+	return (*h)[len(*h)-1], true
 }
 
-// chainReplaced searches the trail for the latest position that is still on the chain of the node at base. The node
+// chainReplaced searches the history for the latest position that is still on the chain of the node at base. The node
 // cannot name that height itself: after several recoveries it does not know which chain the subscriber was following.
 // A failed request counts as a lost block, so the result may be too low, but never too high.
 func (r *eventReader) chainReplaced(ctx context.Context, base string, cause error) *ChainReplacedError {

@@ -122,7 +122,8 @@ func shouldGiveUp(refusal error, waited time.Duration, refusing, nodes int) bool
 	switch {
 	case refusing == nodes:
 		return true
-	case isCertificateError(refusal): // one expired certificate must not turn an outage of the other nodes into an error
+	case isCertificateError(refusal):
+		// one expired certificate must not turn an outage of the other nodes into an error
 		return refusing > nodes/2 && waited > restartTime
 	case IsCode(refusal, api.CodeNotFound): // the only node that has not pruned the blocks may be restarting
 		return waited > restartTime
@@ -207,18 +208,18 @@ type idleTimeoutReader struct {
 	timeout time.Duration
 }
 
-func (w *idleTimeoutReader) Read(p []byte) (int, error) {
-	w.timer.Reset(w.timeout)
-	defer w.timer.Stop()
-	return w.body.Read(p)
+func (r *idleTimeoutReader) Read(p []byte) (int, error) {
+	r.timer.Reset(r.timeout)
+	defer r.timer.Stop()
+	return r.body.Read(p)
 }
 
-// read reads one node's stream until it breaks or stalls. patience is the timeout for opening the stream. read returns
-// nil only if the caller has stopped iterating.
-func (r *eventReader) read(ctx context.Context, base string, grace time.Duration) error {
+// read reads one node's stream until it breaks or stalls. openTimeout is the timeout for opening the stream. read
+// returns nil only if the caller has stopped iterating.
+func (r *eventReader) read(ctx context.Context, base string, openTimeout time.Duration) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	timer := time.AfterFunc(grace, cancel)
+	timer := time.AfterFunc(openTimeout, cancel)
 	defer timer.Stop()
 
 	// Do not reuse the connection. Behind a load balancer, it would lead back to the node whose stream just failed.

@@ -20,23 +20,23 @@ type fakeBackend struct {
 	submitted []uint64 // the nonces of the submitted transactions
 }
 
-func (n *fakeBackend) Chain(context.Context) (client.Chain, error) {
+func (b *fakeBackend) Chain(context.Context) (client.Chain, error) {
 	return client.Chain{ID: "test"}, nil
 }
 
-func (n *fakeBackend) Account(context.Context, ed25519.PublicKey) (api.Account, error) {
-	return api.Account{Nonce: n.nonce}, nil
+func (b *fakeBackend) Account(context.Context, ed25519.PublicKey) (api.Account, error) {
+	return api.Account{Nonce: b.nonce}, nil
 }
 
-func (n *fakeBackend) Submit(_ context.Context, tx *block.Tx) (api.Receipt, error) {
+func (b *fakeBackend) Submit(_ context.Context, tx *block.Tx) (api.Receipt, error) {
 	var payload struct{ Nonce uint64 }
 	if err := json.Unmarshal(tx.Payload, &payload); err != nil {
 		return api.Receipt{}, err
 	}
-	err := n.responses[len(n.submitted)]
-	n.submitted = append(n.submitted, payload.Nonce)
+	err := b.responses[len(b.submitted)]
+	b.submitted = append(b.submitted, payload.Nonce)
 	if refusal, ok := errors.AsType[*api.Error](err); ok && refusal.ExpectedNonce != nil {
-		n.nonce = *refusal.ExpectedNonce
+		b.nonce = *refusal.ExpectedNonce
 	}
 	return api.Receipt{Hash: tx.Hash()}, err
 }

@@ -38,11 +38,11 @@ type signerCache struct {
 	fetchedAt time.Time // when the list was last fetched from all nodes
 }
 
-func (k *signerCache) merge(genesis block.Hash, rotations []block.Rotation) (_ block.Signers, err error) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.list, err = k.list.Merge(genesis, rotations)
-	return k.list, err
+func (c *signerCache) merge(genesis block.Hash, rotations []block.Rotation) (_ block.Signers, err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.list, err = c.list.Merge(genesis, rotations)
+	return c.list, err
 }
 
 // Signers asks all nodes for the keys that sign blocks, verifies their lists against Options.Signers, and returns the

@@ -103,19 +103,19 @@ type batchCall struct {
 }
 
 // run returns the outcome of each submission.
-func (l *batchCall) run(ctx context.Context) []Outcome {
+func (b *batchCall) run(ctx context.Context) []Outcome {
 	// If every transaction in the batch is invalid, there is nothing to send.
-	if slices.ContainsFunc(l.list, func(s *submission) bool { return !s.final }) {
+	if slices.ContainsFunc(b.list, func(s *submission) bool { return !s.final }) {
 		k := batchWrite
-		if len(l.list) == 1 { // for example, a replica that forwards a single payment
+		if len(b.list) == 1 { // for example, a replica that forwards a single payment
 			k = write
 		}
-		_, _ = callAnyNode(ctx, l.client, k, l.attempt) // each submission has its own result
+		_, _ = callAnyNode(ctx, b.client, k, b.attempt) // each submission has its own result
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	out := make([]Outcome, len(l.list))
-	for i, s := range l.list {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	out := make([]Outcome, len(b.list))
+	for i, s := range b.list {
 		switch {
 		case !s.final:
 			out[i].Err = timeoutError(ctx.Err(), s.maybeProposed, s.outcome.Err)
@@ -131,19 +131,19 @@ func (l *batchCall) run(ctx context.Context) []Outcome {
 // attempt sends the undecided submissions to one node. If any submission is still undecided afterwards, attempt returns
 // its error. If all are final and some were refused, it returns one of the refusals, so that callAnyNode waits for the
 // other attempts, which may still succeed.
-func (l *batchCall) attempt(ctx context.Context, base string) (struct{}, error) {
-	l.mu.Lock()
-	open := slices.DeleteFunc(slices.Clone(l.list), func(s *submission) bool { return s.final })
+func (b *batchCall) attempt(ctx context.Context, base string) (struct{}, error) {
+	b.mu.Lock()
+	open := slices.DeleteFunc(slices.Clone(b.list), func(s *submission) bool { return s.final })
 	requests := make([]txRequest, len(open))
 	for i, s := range open {
 		s.attempts++
 		requests[i] = s.request
 	}
-	l.mu.Unlock()
-	outcomes := l.client.post(ctx, submitURL(base, l.wait), requests)
+	b.mu.Unlock()
+	outcomes := b.client.post(ctx, submitURL(base, b.wait), requests)
 
-	l.mu.Lock()
-	defer l.mu.Unlock()
+	b.mu.Lock()
+	defer b.mu.Unlock()
 	failed := len(open) > 0
 	for i, s := range open {
 		s.attempts--
@@ -154,7 +154,7 @@ func (l *batchCall) attempt(ctx context.Context, base string) (struct{}, error) 
 		return struct{}{}, outcomes[0].Err // this node failed, regardless of what the others returned
 	}
 	var refusal error
-	for _, s := range l.list {
+	for _, s := range b.list {
 		if !s.final {
 			return struct{}{}, s.outcome.Err
 		}

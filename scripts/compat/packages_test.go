@@ -27,7 +27,7 @@ var free = regexp.MustCompile(`^(` + strings.Join([]string{
 	// A custom binary only passes modules to cli.Main; their methods are called by package command.
 	`node/modules/\w+\.Module\.\w+`,
 	// Members that only baton itself uses.
-	`node/api\.(Error\.(Body|ListBody|RetrySeconds)|Receipt\.AppendJSON|BlockEvents\.Stored|(Block|Header)\.Raw)`,
+	`node/api\.(Error\.(Body|BatchBody|RetrySeconds)|Receipt\.AppendJSON|BlockEvents\.Stored|(Block|Header)\.Raw)`,
 	`node/apptest\.Cluster\.Machine`,
 	`node/chain\.(Amount\.AppendShort|Genesis\.RecordBlockZero|SignerSet\.(Encode|Keys|Problem|Sorted))`,
 	`blockstore/block\.(\w+\.(Encode|Sign|(Append|Decode)Signatures)|Signers\.(Accept|Append|CheckGrant|Merge))`,

@@ -28,7 +28,7 @@ type finalizer struct {
 
 	mu           sync.Mutex
 	queue        []finalTask
-	targetHeight block.Height // highest height ever queued in todo
+	targetHeight block.Height // highest height ever queued
 	backlog      backlog
 
 	// These fields are used only by the finalizer's goroutine.

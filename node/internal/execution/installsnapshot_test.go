@@ -136,7 +136,7 @@ func TestInstallSnapshot(t *testing.T) {
 	}
 }
 
-// within returns a context that times out after patience.
+// within returns a context that times out after waitTimeout.
 func within(t *testing.T) context.Context {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)

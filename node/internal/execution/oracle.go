@@ -179,13 +179,15 @@ func (e *Engine) runFetch(ctx context.Context, term core.Term, version string, l
 
 // fetch calls the application's Fetch, and gives up after [chain.FetchTimeout]. A Fetch call that hangs continues to
 // occupy one of the maxFetches slots.
-func (e *Engine) fetch(ctx context.Context, version string, tx *chain.Tx, request string) (chain.OracleResponse, error) {
+func (e *Engine) fetch(
+	ctx context.Context, version string, tx *chain.Tx, request string,
+) (chain.OracleResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, chain.FetchTimeout)
 	defer cancel()
 	leave, err := e.fetchGate.Enter(ctx, 1)
 	if err != nil {
-		return chain.OracleResponse{}, fmt.Errorf("oracle fetch timed out after %v: the client has too many active fetches",
-			chain.FetchTimeout)
+		return chain.OracleResponse{}, fmt.Errorf(
+			"oracle fetch timed out after %v: the client has too many active fetches", chain.FetchTimeout)
 	}
 	defer leave()
 	type result struct {

@@ -143,7 +143,9 @@ type startupProgress struct {
 
 func newProgress(cfg *Config, task string, blocks block.Height) *startupProgress {
 	now := time.Now()
-	return &startupProgress{cfg: cfg, task: task, total: uint64(blocks), started: now, next: now.Add(firstProgressDelay)}
+	return &startupProgress{
+		cfg: cfg, task: task, total: uint64(blocks), started: now, next: now.Add(firstProgressDelay),
+	}
 }
 
 // step counts one item. It returns context.Canceled once Config.Interrupt is closed.

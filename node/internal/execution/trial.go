@@ -49,7 +49,8 @@ var errTrialHung = errors.New("the trial migration timed out and appears to be h
 // example through infinite recursion, is not retried after the restart, because all nodes would otherwise end up in a
 // crash loop.
 func (e *Engine) runTrial(
-	ctx context.Context, semaphore chan struct{}, version string, try func(context.Context) (peerapi.TrialResult, error),
+	ctx context.Context, semaphore chan struct{}, version string,
+	try func(context.Context) (peerapi.TrialResult, error),
 ) (peerapi.TrialResult, error) {
 	id := trialHash(version)
 	if e.poison.find(id) != "" {

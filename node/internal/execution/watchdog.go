@@ -20,7 +20,7 @@ const (
 	// watchdogInterval is how often the leader's watchdog checks the application's progress while a block is being
 	// built.
 	watchdogInterval = 100 * time.Millisecond
-	// hangTimeout is the CPU time after which a message handler is considered hung; see watchdog.loops. A migration
+	// hangTimeout is the CPU time after which a message handler is considered hung; see watchdog.isHung. A migration
 	// step is allowed migrationTicks intervals of watchdogInterval instead.
 	hangTimeout    = 2 * time.Second
 	migrationTicks = 600

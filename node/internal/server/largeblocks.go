@@ -17,11 +17,11 @@ import (
 )
 
 // A large block is encoded to JSON once and shared among all requests through a size-limited cache. While a request
-// waits for its client to read, it holds only one piece of the JSON. If the block is evicted from the cache in the
+// waits for its client to read, it holds only one chunk of the JSON. If the block is evicted from the cache in the
 // meantime, it is encoded again ("reloaded"). Reloads run one at a time with pauses in between, so slow clients delay
 // only each other.
 const (
-	// blockChunkBytes is the size of one piece of a block's JSON. A block counts as large if its JSON exceeds this
+	// blockChunkBytes is the size of one chunk of a block's JSON. A block counts as large if its JSON exceeds this
 	// size.
 	blockChunkBytes = 32 << 10
 	// cacheShare sets the cache size to Config.HeldBytes/cacheShare. This memory is in addition to HeldBytes.
@@ -85,7 +85,7 @@ type blockResponse struct {
 	height block.Height
 	size   int
 	sum    uint32
-	chunk  []byte // the first piece of the JSON, or all of it for a small block
+	chunk  []byte // the first chunk of the JSON, or all of it for a small block
 }
 
 // openBlock prepares the JSON of final block h for writeBlock. It returns api.ErrNotFound if the node does not store
@@ -187,7 +187,7 @@ func (s *Server) reloadLarge(ctx context.Context, h block.Height) (*encodedBlock
 	return s.encodeLarge(ctx, h)
 }
 
-// writeBlock writes a block's JSON one piece at a time, reloading the block if it is evicted from the cache.
+// writeBlock writes a block's JSON one chunk at a time, reloading the block if it is evicted from the cache.
 func (s *Server) writeBlock(ctx context.Context, w *responseWriter, a *blockResponse) error {
 	for sent, chunk := 0, a.chunk; ; {
 		if _, err := w.Write(chunk); err != nil {

@@ -201,7 +201,8 @@ func (d *document) add(r route, tag string) object {
 		responses["202"] = object{"description": "Accepted, but not final.", "content": d.content(r.accepted)}
 	}
 	op := object{
-		"operationId": r.name, "summary": r.summary, "tags": []string{tag}, "parameters": params, "responses": responses,
+		"operationId": r.name, "summary": r.summary, "tags": []string{tag},
+		"parameters": params, "responses": responses,
 	}
 	security := []object{{}} // an open route, or a node without api.auth, needs no token
 	for _, scopes := range r.requiredScopes(nil) {

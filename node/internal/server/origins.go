@@ -12,8 +12,8 @@ import (
 type corsPolicy []string
 
 // allow reports whether origin matches an entry in the list. "*" matches any origin, and the suffix ":*" any port.
-func (o corsPolicy) allow(origin string) bool {
-	return slices.ContainsFunc(o, func(entry string) bool {
+func (p corsPolicy) allow(origin string) bool {
+	return slices.ContainsFunc(p, func(entry string) bool {
 		host, anyPort := strings.CutSuffix(entry, ":*")
 		port, sameHost := strings.CutPrefix(origin, host+":")
 		return entry == "*" || origin == host || anyPort && sameHost && strings.Trim(port, "0123456789") == ""
@@ -22,12 +22,12 @@ func (o corsPolicy) allow(origin string) bool {
 
 // setCORSHeaders adds the CORS headers that let a page from an allowed origin read the response. It never allows
 // cookies, because pages send their token explicitly in the Authorization header.
-func (o corsPolicy) setCORSHeaders(h http.Header, r *http.Request) {
-	if len(o) == 0 {
+func (p corsPolicy) setCORSHeaders(h http.Header, r *http.Request) {
+	if len(p) == 0 {
 		return
 	}
 	h.Add("Vary", "Origin")
-	if origin := r.Header.Get("Origin"); origin != "" && o.allow(origin) {
+	if origin := r.Header.Get("Origin"); origin != "" && p.allow(origin) {
 		h.Set("Access-Control-Allow-Origin", origin)
 		h.Set("Access-Control-Expose-Headers", "Retry-After, "+api.HeaderHeight)
 	}
@@ -39,8 +39,8 @@ func isPreflight(r *http.Request) bool {
 }
 
 // servePreflight responds to a CORS preflight request.
-func (o corsPolicy) servePreflight(w http.ResponseWriter, r *http.Request) error {
-	if origin := r.Header.Get("Origin"); origin == "" || !o.allow(origin) {
+func (p corsPolicy) servePreflight(w http.ResponseWriter, r *http.Request) error {
+	if origin := r.Header.Get("Origin"); origin == "" || !p.allow(origin) {
 		return &api.Error{
 			Status: http.StatusForbidden, Code: api.CodeWrongOrigin,
 			Message: "cross-origin requests from " + quote(origin) + " are not allowed; add that origin to api.origins",

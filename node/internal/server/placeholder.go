@@ -75,7 +75,9 @@ func StartPlaceholder(ctx context.Context, cfg Config, socketDir string, waiter 
 		}
 		return e
 	}
-	needs := map[string]scopeRequirement{pathHealth: nil, pathReady: nil, pathLeader: nil, pathMetrics: {settings.ScopeMonitor}}
+	needs := map[string]scopeRequirement{
+		pathHealth: nil, pathReady: nil, pathLeader: nil, pathMetrics: {settings.ScopeMonitor},
+	}
 	handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		n, special := needs[r.URL.Path]
 		if !special {

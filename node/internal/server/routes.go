@@ -38,7 +38,7 @@ type route struct {
 	// moreParams is set.
 	params     []param
 	moreParams bool
-	// request and answer are zero values of the JSON types of the request and response bodies; nil means no body.
+	// request and response are zero values of the JSON types of the request and response bodies; nil means no body.
 	// accepted is the body of a 202 response.
 	request, response, accepted any
 	// media is the content type of the response if it is not JSON.

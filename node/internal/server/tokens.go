@@ -19,8 +19,8 @@ type scopeRequirement []settings.Scope
 
 const anyScope = settings.ScopeSubmit | settings.ScopeRead | settings.ScopeMonitor
 
-// authenticator checks the bearer tokens of requests (PROTOCOL S4). It is safe for concurrent use. A nil guard admits
-// every request.
+// authenticator checks the bearer tokens of requests (PROTOCOL S4). It is safe for concurrent use. A nil authenticator
+// admits every request.
 type authenticator struct {
 	tokens atomic.Pointer[settings.Tokens]
 
@@ -29,7 +29,7 @@ type authenticator struct {
 }
 
 // activeRequest is an in-flight request that requires a token, or would require one if authentication were enabled. The
-// guard tracks it so that SetTokens can abort it.
+// authenticator tracks it so that SetTokens can abort it.
 type activeRequest struct {
 	w        http.ResponseWriter
 	r        *http.Request
@@ -73,11 +73,11 @@ func fromOperator(r *http.Request) bool { return r.Context().Value(operatorKey{}
 
 // check verifies that r carries a token with the required scopes. It returns the token's name, or "" if no token is
 // required. A refusal has status 401 or 403.
-func (g *authenticator) check(r *http.Request, n scopeRequirement) (name string, refusal *api.Error) {
-	if g == nil || len(n) == 0 {
+func (a *authenticator) check(r *http.Request, n scopeRequirement) (name string, refusal *api.Error) {
+	if a == nil || len(n) == 0 {
 		return "", nil
 	}
-	tokens := *g.tokens.Load()
+	tokens := *a.tokens.Load()
 	if tokens == nil || fromOperator(r) {
 		return "", nil
 	}
@@ -110,19 +110,21 @@ func badToken(message string) *api.Error {
 // watch returns r with a context that is cancelled with errRevoked if SetTokens revokes the request's authorization.
 // Call watch before check, so that a revocation between the two calls is not missed. The handler must call stop before
 // it returns.
-func (g *authenticator) watch(w http.ResponseWriter, r *http.Request, n scopeRequirement) (_ *http.Request, stop func()) {
-	if g == nil || len(n) == 0 {
+func (a *authenticator) watch(
+	w http.ResponseWriter, r *http.Request, n scopeRequirement,
+) (_ *http.Request, stop func()) {
+	if a == nil || len(n) == 0 {
 		return r, func() {}
 	}
 	ctx, cancel := context.WithCancelCause(r.Context())
 	x := &activeRequest{w, r, n, cancel}
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.running[x] = struct{}{}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.running[x] = struct{}{}
 	return r.WithContext(ctx), func() {
-		g.mu.Lock()
-		defer g.mu.Unlock()
-		delete(g.running, x)
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		delete(a.running, x)
 		cancel(nil)
 	}
 }

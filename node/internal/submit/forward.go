@@ -279,7 +279,7 @@ type pollEntry struct {
 
 // pollLeader checks whether the leader still holds transactions that it accepted but has not decided, and requeues only
 // those that it no longer holds. That happens if a rejection was lost, or if the leader dropped a transaction for lack
-// of space. We ask instead of simply resending because a delayed question is harmless, whereas a delayed duplicate
+// of space. We ask instead of simply resending because a delayed poll is harmless, whereas a delayed duplicate
 // attempt is not.
 func (t *Tracker) pollLeader(v *replication.View, silent []pollEntry) {
 	for batch := range slices.Chunk(silent, maxForwardTxs) {

@@ -41,14 +41,15 @@ type Config struct {
 	View     *pubsub.Value[replication.View] // replication status published by the owner loop
 	Events   *pubsub.Topic[api.Event]        // receives an event for each failed transaction
 	Executor *chain.Executor
-	Election interface{ Status() core.Status }                        // implemented by *driver.Node
-	Health   interface{ NoSpace() bool }                              // implemented by *cluster.Health
-	Network  interface{ PipelineIntervalTo(id string) time.Duration } // implemented by *cluster.LatencyMonitor; nil disables pacing
-	Peers    Peers
-	Pool     Pool
-	Chain    Chain
-	History  History
-	Reader   Reader
+	Election interface{ Status() core.Status } // implemented by *driver.Node
+	Health   interface{ NoSpace() bool }       // implemented by *cluster.Health
+	// Network is implemented by *cluster.LatencyMonitor. If it is nil, forwarding is not paced.
+	Network interface{ PipelineIntervalTo(id string) time.Duration }
+	Peers   Peers
+	Pool    Pool
+	Chain   Chain
+	History History
+	Reader  Reader
 }
 
 // Pool holds the transactions that are waiting for a block while this node is the leader. See [execution.Engine].
@@ -113,7 +114,7 @@ type Tracker struct {
 	backlog   *fairshare.Backlog
 	displaced []*pendingTx                      // transactions evicted by the running add call
 	clients   map[fairshare.Client]*clientShare // clients that have pending transactions
-	served    uint64                            // highest start tag forwarded so far; see share
+	served    uint64                            // highest start tag forwarded so far; see clientShare
 
 	sequencer    Sequencer
 	forwards     int           // number of messages in flight to other members

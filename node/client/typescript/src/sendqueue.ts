@@ -89,7 +89,7 @@ export class SendQueue {
   #unsigned: Call[] = [];
   #resumed: Call[] = [];
   /** Settles once the signatures of all transactions resumed so far have been checked. */
-  #verifiedEvents: Promise<unknown> | undefined;
+  #verified: Promise<unknown> | undefined;
 
   /** The unsettled flights of the current batch. */
   #batch: Flight[] = [];
@@ -121,7 +121,7 @@ export class SendQueue {
 
   async resume(tx: Transaction, { hook, signal }: ResumeOptions): Promise<Receipt<any>> {
     const verifying = draftOf(tx, this.account, this.keys);
-    this.#verifiedEvents = Promise.allSettled([this.#verifiedEvents, verifying]).then(() => {});
+    this.#verified = Promise.allSettled([this.#verified, verifying]).then(() => {});
     const { draft, genuine } = await verifying;
     const call = new Call({ messages: draft.messages, max_height: draft.max_height }, hook);
     call.signed = { tx, draft };
@@ -156,7 +156,7 @@ export class SendQueue {
   async #run(): Promise<void> {
     this.#running = true;
     for (let idleRounds = 0; ; ) {
-      await this.#verifiedEvents; // calls that start together share a batch
+      await this.#verified; // calls that start together share a batch
       this.#batch = this.#batch.filter((flight) => !flight.call!.ended);
       if (this.#batch.length === 0) {
         this.#gap = undefined;

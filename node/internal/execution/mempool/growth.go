@@ -47,7 +47,7 @@ func (l *Limiter) Set(now time.Time, bytesPerSecond, burst int) {
 	}
 }
 
-// Charge charges a final block's bytes against the budget. Call it in height order. made is the block's timestamp,
+// Charge counts a final block's bytes against the budget. Call it in height order. blockTime is the block's timestamp,
 // which lies in the past while a node is catching up. A timestamp in the future is treated as now.
 func (l *Limiter) Charge(now, blockTime time.Time, bytes int) {
 	b := l.bucket.Load()
