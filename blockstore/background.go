@@ -19,8 +19,8 @@ import (
 const backgroundPause = 30 * time.Second
 
 // backgroundMonitor monitors Pebble's background work. Left alone, Pebble retries a failed compaction, or a failed read
-// of table statistics, immediately and forever. background records the error for [Store.Check] and delays the retry. To
-// be able to delay compactions it acts as Pebble's compaction scheduler, and runs one compaction at a time.
+// of table statistics, immediately and forever. The monitor records the error for [Store.Check] and delays the retry.
+// To be able to delay compactions it acts as Pebble's compaction scheduler, and runs one compaction at a time.
 type backgroundMonitor struct {
 	db    pebble.DBForCompaction
 	open  context.Context // canceled by Unregister

@@ -166,15 +166,15 @@ func openCorrupt(t *testing.T, disk *vfs.MemFS, blocks []*block.Block, what stri
 	tip, _ := s.Tip()
 	for h := range block.Height(6) {
 		b, err := s.Block(h)
-		var damage *CorruptionError
+		var corruption *CorruptionError
 		switch {
 		case err == nil && b.Hash() != blocks[h].Hash():
 			t.Errorf("%s: another block at %d", what, h)
 		case err == nil:
 		case h > tip && s.MissingTail() != nil && errors.Is(err, ErrNotFound):
 			out = "lost"
-		case errors.As(err, &damage):
-			out = "damage named"
+		case errors.As(err, &corruption):
+			out = "corruption named"
 		default:
 			t.Errorf("%s: block %d: %v", what, h, err)
 		}

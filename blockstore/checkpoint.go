@@ -208,7 +208,8 @@ func listCheckpointsFrom(db database, seq uint64, limit int) (out []Checkpoint, 
 	for more := it.First(); more && len(out) < limit; more = it.Next() {
 		c, err := decodeCheckpoint(it.Value())
 		if err != nil || string(it.Key()) != string(seqKey(spaceCheckpoint, c.Seq)) {
-			return nil, corrupt("list checkpoints", c.Height, "key %x: %w", it.Key(), errors.Join(err, errMalformedRecord))
+			return nil, corrupt("list checkpoints", c.Height, "key %x: %w", it.Key(),
+				errors.Join(err, errMalformedRecord))
 		}
 		out = append(out, c)
 	}

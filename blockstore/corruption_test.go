@@ -90,12 +90,12 @@ func (h *scriptHistory) checkCorrupt(t *testing.T, disk vfs.FS, acked int) (outc
 	}
 	for at, want := range h.chains[n] {
 		b, err := s.Block(block.Height(at))
-		var damage *CorruptionError
+		var corruption *CorruptionError
 		switch {
 		case err == nil && (b.Hash() == want || l != nil):
 		case err == nil:
 			return "", fmt.Errorf("block %d is %s", at, b.Hash())
-		case errors.As(err, &damage):
+		case errors.As(err, &corruption):
 			outcome = "named"
 		case l != nil && block.Height(at) > tip:
 		default:
@@ -210,9 +210,9 @@ func TestCorruptionAfterCrash(t *testing.T) {
 			}
 		}
 	}
-	t.Logf("after one damage: %v; promises broken by two: %v", outcomes, broken)
+	t.Logf("after one corruption: %v; promises broken by two: %v", outcomes, broken)
 	if outcomes["whole"] == 0 || outcomes["refused"] == 0 {
-		t.Errorf("after one damage: %v", outcomes)
+		t.Errorf("after one corruption: %v", outcomes)
 	}
 	if len(broken) == 0 {
 		t.Error("two damages broke no promise: the judge sees nothing")

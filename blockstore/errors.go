@@ -67,8 +67,8 @@ func IsStateCorruption(err error) bool {
 	if _, ok := errors.AsType[*merkle.CorruptionError](err); ok {
 		return true
 	}
-	damage, ok := errors.AsType[*CorruptionError](err)
-	return ok && damage.Op == opReadNode
+	corruption, ok := errors.AsType[*CorruptionError](err)
+	return ok && corruption.Op == opReadNode
 }
 
 // IsStateUnusable reports whether err indicates a corrupt or missing state node. Use it only for errors from reading a

@@ -104,9 +104,9 @@ type formatSupport struct {
 	writeChunkBytes int
 }
 
-func (k formatSupport) oldest() uint64 {
-	oldest := k.latest
-	for oldest > 0 && k.steps[oldest-1].change != nil {
+func (s formatSupport) oldest() uint64 {
+	oldest := s.latest
+	for oldest > 0 && s.steps[oldest-1].change != nil {
 		oldest--
 	}
 	return oldest
@@ -114,35 +114,36 @@ func (k formatSupport) oldest() uint64 {
 
 // check returns an error if format f is too new or too old for this binary, which must then leave the directory
 // untouched.
-func (k formatSupport) check(f dirFormat) error {
-	known := strconv.FormatUint(k.oldest(), 10)
-	if k.oldest() < k.latest {
-		known += fmt.Sprintf(" to %d", k.latest)
+func (s formatSupport) check(f dirFormat) error {
+	known := strconv.FormatUint(s.oldest(), 10)
+	if s.oldest() < s.latest {
+		known += fmt.Sprintf(" to %d", s.latest)
 	}
 	switch {
-	case f.to > k.latest:
+	case f.to > s.latest:
 		return fmt.Errorf("data directory has format %s, but this binary supports %s: install a newer binary",
 			f, known)
-	case f.from < k.oldest():
-		return fmt.Errorf("data directory has format %s, but this binary supports %s: run an intermediate release first",
+	case f.from < s.oldest():
+		return fmt.Errorf(
+			"data directory has format %s, but this binary supports %s: run an intermediate release first",
 			f, known)
 	}
 	return nil
 }
 
 // checkReadable returns an error unless the directory can be read without being migrated first.
-func (k formatSupport) checkReadable(fs vfs.FS, dir string) error {
+func (s formatSupport) checkReadable(fs vfs.FS, dir string) error {
 	have, _, err := readFormat(fs, dir)
 	if err != nil {
 		return err
 	}
-	if err := k.check(have); err != nil {
+	if err := s.check(have); err != nil {
 		return err
 	}
-	if have != (dirFormat{k.latest, k.latest}) {
+	if have != (dirFormat{s.latest, s.latest}) {
 		return fmt.Errorf(
 			"data directory has format %s, but this binary reads format %d: start the node once with this binary to "+
-				"migrate the directory", have, k.latest)
+				"migrate the directory", have, s.latest)
 	}
 	return nil
 }

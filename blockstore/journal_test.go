@@ -23,7 +23,7 @@ func TestMirrorLost(t *testing.T) {
 		all := readFile(t, disk, journalName)
 		clear(all[mirror*testRing : (mirror+1)*testRing])
 		writeFile(t, disk, journalName, all)
-		if found, err := scanJournal(disk, testDir); err != nil || len(found.damage) == 0 {
+		if found, err := scanJournal(disk, testDir); err != nil || len(found.corruption) == 0 {
 			t.Errorf("mirror %d: nothing is logged: %v", mirror, err)
 		}
 		for start := range 2 {
@@ -35,8 +35,8 @@ func TestMirrorLost(t *testing.T) {
 				t.Fatal(err)
 			}
 			found, err := scanJournal(disk, testDir)
-			if err != nil || len(found.damage) > 0 {
-				t.Errorf("mirror %d was not written again: %v %v", mirror, err, found.damage)
+			if err != nil || len(found.corruption) > 0 {
+				t.Errorf("mirror %d was not written again: %v %v", mirror, err, found.corruption)
 			}
 		}
 	}

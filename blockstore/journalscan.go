@@ -25,8 +25,8 @@ type journalScan struct {
 	copies map[uint64]groupCopy
 	// highestNumber is the highest number of any record, complete or not.
 	highestNumber uint64
-	// damage lists the errors for parts of the journal that are corrupt or unreadable but should not be.
-	damage []error
+	// corruption lists the errors for parts of the journal that are corrupt or unreadable but should not be.
+	corruption []error
 }
 
 // scanJournal reads the journal of a directory. It does not compare the records with the database.
@@ -71,7 +71,7 @@ func (s *journalScan) readAll(file vfs.File) ([]byte, error) {
 			page := part[i:min(i+pageBytes, len(part))]
 			if _, err := file.ReadAt(page, int64(at+i)); err != nil && !errors.Is(err, io.EOF) {
 				clear(page)
-				s.damage = append(s.damage, fmt.Errorf("journal at offset %d: %w", at+i, err))
+				s.corruption = append(s.corruption, fmt.Errorf("journal at offset %d: %w", at+i, err))
 			}
 		}
 	}
@@ -112,7 +112,7 @@ func (s *journalScan) collect(all []byte) {
 		}
 		r, err := decodeJournalRecord(all[at:])
 		if errors.Is(err, errUnknownVersion) {
-			s.damage = append(s.damage, err)
+			s.corruption = append(s.corruption, err)
 		}
 		mirror := 0
 		if err == nil && uint64(at) >= uint64(r.mirrorBytes) {
@@ -153,8 +153,8 @@ func (s *journalScan) collect(all []byte) {
 	s.compareMirrors(found)
 }
 
-// compareMirrors adds an error to s.damage for each record that is intact in only one mirror, unless a later write may
-// legitimately have overwritten it.
+// compareMirrors adds an error to s.corruption for each record that is intact in only one mirror, unless a later write
+// may legitimately have overwritten it.
 func (s *journalScan) compareMirrors(found map[recordKey]*mirroredRecord) {
 	n := s.latest
 	// A crash may have torn the write of the next record in either mirror, so ignore corruption in the two ranges
@@ -171,7 +171,7 @@ func (s *journalScan) compareMirrors(found map[recordKey]*mirroredRecord) {
 		}
 		for i := range t {
 			if t[i] == nil || !t[i].complete() {
-				s.damage = append(s.damage,
+				s.corruption = append(s.corruption,
 					fmt.Errorf("journal mirror %d is corrupt at offset %d: %w", i, r.at, errMalformedJournalRecord))
 			}
 		}
@@ -197,7 +197,7 @@ func (s *journalScan) copiesAfter(after uint64) (out []groupCopy, all bool) {
 
 // logCorruption logs a warning for each corrupt or unreadable part of the journal.
 func (s *journalScan) logCorruption(log zerolog.Logger) {
-	for _, err := range s.damage {
+	for _, err := range s.corruption {
 		log.Warn().Err(err).Msg("store: part of the journal is corrupt; the other copy is complete")
 	}
 }

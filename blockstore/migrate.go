@@ -74,7 +74,8 @@ func now() time.Time { return time.Now() } //nolint:forbidigo // for the progres
 
 func (m *migrator) step(format uint64) (err error) {
 	s := m.known.steps[format]
-	cursor, _, err := readOptional(m.db, "load migration", metaMigration, func(b []byte) ([]byte, error) { return b, nil })
+	cursor, _, err := readOptional(m.db, "load migration", metaMigration,
+		func(b []byte) ([]byte, error) { return b, nil })
 	if err != nil {
 		return err
 	}

@@ -227,8 +227,8 @@ func (s *Store) CTermAt(h block.Height) (uint64, error) {
 
 // wrapWithHeight adds a height to an error.
 func wrapWithHeight(h block.Height, err error) error {
-	if damage, ok := errors.AsType[*CorruptionError](err); ok {
-		return &CorruptionError{Op: damage.Op, Height: h, Err: damage.Err}
+	if corruption, ok := errors.AsType[*CorruptionError](err); ok {
+		return &CorruptionError{Op: corruption.Op, Height: h, Err: corruption.Err}
 	}
 	if err != nil {
 		return fmt.Errorf("height %d: %w", h, err)

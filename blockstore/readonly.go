@@ -93,7 +93,7 @@ func openReader(fs vfs.FS, dir string) (_ *Reader, err error) {
 	if err != nil {
 		return nil, err
 	}
-	r.journalCorruption = found.damage
+	r.journalCorruption = found.corruption
 	r.unusable = r.replay(found)
 	if r.state, err = loadSummary(r.db); err != nil {
 		return nil, err

@@ -114,7 +114,7 @@ func (s *journalScan) reason() error {
 	if !s.exists {
 		return errors.New("the file is missing")
 	}
-	return errors.Join(append(s.damage, errMalformedJournalRecord)...)
+	return errors.Join(append(s.corruption, errMalformedJournalRecord)...)
 }
 
 // openConsistent opens the journal and makes it consistent with the database. In a new directory it initializes both.

@@ -98,7 +98,8 @@ func (s *Store) RepairBlock(f block.Final, want block.Hash) error {
 	st := s.summary.Load()
 	switch {
 	case hash != want:
-		return fmt.Errorf("repair block %d: the replacement has hash %s, expected %s: %w", h, hash, want, errBlockMismatch)
+		return fmt.Errorf("repair block %d: the replacement has hash %s, expected %s: %w",
+			h, hash, want, errBlockMismatch)
 	case h > st.commit.Height || h == st.commit.Height && hash != st.commit.Hash:
 		return fmt.Errorf("repair block %d: %w", h, errBlockMismatch)
 	case st.history.isHidden(h):

@@ -10,7 +10,8 @@ import (
 // MarkStateCorrupt records that the stored state is corrupt, so that the node does not use it after a restart; see
 // [Store.ResetState]. It blocks until the record is durable.
 func (s *Store) MarkStateCorrupt() error {
-	if err := s.writeBackground(&backgroundWrite{set: []keyValue{{[]byte(metaStateCorrupt), []byte{1}}}}, true); err != nil {
+	w := &backgroundWrite{set: []keyValue{{[]byte(metaStateCorrupt), []byte{1}}}}
+	if err := s.writeBackground(w, true); err != nil {
 		return fmt.Errorf("record corruption: %w", err)
 	}
 	return nil

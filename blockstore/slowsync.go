@@ -26,24 +26,24 @@ type syncMonitor struct {
 	suppressed int // slow writes since then
 }
 
-func (w *syncMonitor) begin(now time.Time) { w.started.Store(&now) }
+func (m *syncMonitor) begin(now time.Time) { m.started.Store(&now) }
 
 // end returns how long the write took, and logs a warning if it was slow. A write that took twice as long as the last
 // logged write bypasses the rate limit, so that a brief delay cannot hide a long stall that follows it.
-func (w *syncMonitor) end(now time.Time, log *zerolog.Logger) time.Duration {
-	defer w.started.Store(nil)
-	wait := now.Sub(*w.started.Load())
+func (m *syncMonitor) end(now time.Time, log *zerolog.Logger) time.Duration {
+	defer m.started.Store(nil)
+	wait := now.Sub(*m.started.Load())
 	if wait < slowSyncThreshold {
 		return wait
 	}
-	w.slowEnd.Store(new(now))
-	if now.Sub(w.loggedAt) < slowSyncLogInterval && wait < 2*w.loggedWait {
-		w.suppressed++
+	m.slowEnd.Store(new(now))
+	if now.Sub(m.loggedAt) < slowSyncLogInterval && wait < 2*m.loggedWait {
+		m.suppressed++
 		return wait
 	}
-	log.Warn().Stringer("took", wait.Round(time.Millisecond)).Int("suppressed", w.suppressed).
+	log.Warn().Stringer("took", wait.Round(time.Millisecond)).Int("suppressed", m.suppressed).
 		Msg("slow fsync: the disk of this node's data directory is delaying writes")
-	w.loggedAt, w.loggedWait, w.suppressed = now, wait, 0
+	m.loggedAt, m.loggedWait, m.suppressed = now, wait, 0
 	return wait
 }
 

@@ -92,9 +92,9 @@ func TestInUseOnlyIfInUse(t *testing.T) {
 func TestOpenWithTruncatedOrMissingFiles(t *testing.T) {
 	cut := func(path string) error { return os.Truncate(path, 300) }
 	for _, test := range []struct {
-		files   string
-		corrupt func(string) error
-		damage  bool
+		files      string
+		corrupt    func(string) error
+		corruption bool
 	}{
 		{"*.sst", cut, true},
 		{"*.sst", os.Remove, true},
@@ -122,7 +122,7 @@ func TestOpenWithTruncatedOrMissingFiles(t *testing.T) {
 			err = s.Close()
 		}
 		named := strings.Contains(fmt.Sprint(err), ReinitHint) && IsCorruption(readErr)
-		if named != test.damage || !named && errors.Join(err, readErr) != nil || errors.Is(readErr, os.ErrNotExist) {
+		if named != test.corruption || !named && errors.Join(err, readErr) != nil || errors.Is(readErr, os.ErrNotExist) {
 			t.Errorf("%s: Open: %v; OpenReader: %v", test.files, err, readErr)
 		}
 	}

@@ -138,7 +138,8 @@ func (v *verifier) run(st *summary) error {
 		if l.cause != nil {
 			v.rep.addProblem(l.cause)
 		}
-		v.rep.addProblem(corrupt("verify tail", st.position.height+1, "blocks up to %d of term %d are corrupt or missing",
+		v.rep.addProblem(corrupt("verify tail", st.position.height+1,
+			"blocks up to %d of term %d are corrupt or missing",
 			l.promised.height, l.promised.syncedTerm))
 	}
 	if !st.hasGenesis {

@@ -14,8 +14,8 @@ import (
 )
 
 func isStateProblem(err error) bool {
-	var damage *CorruptionError
-	return errors.As(err, &damage) && damage.Op == "verify state"
+	var corruption *CorruptionError
+	return errors.As(err, &corruption) && corruption.Op == "verify state"
 }
 
 // goodDir writes a chain of 10 blocks with a real state. The first 8 blocks are committed, and the first 7 are signed.

@@ -53,7 +53,7 @@ const (
 	locationBits = iota
 )
 
-func (p location) offset() int { return int(p.at >> locationBits) }
+func (l location) offset() int { return int(l.at >> locationBits) }
 
 // queue is a FIFO queue of cache segments. Entries are only appended to the last segment.
 type queue struct {

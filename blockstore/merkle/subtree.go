@@ -203,7 +203,8 @@ func (t *tree) retiredBy(r ref, pos []byte, next *tree, other placedRef, fn func
 // Check reads and verifies every node of the stored subtree with the given root hash and root id. depth is the length
 // of the subtree's position, in nibbles. Check returns the first error that it encounters.
 func Check(store NodeStore, hash Hash, id NodeID, depth int) error {
-	return newTree(store, []Option{WithCacheBytes(0)}).forEachNode(ref{id: id, hash: hash[:]}, depth, func(NodeID) error {
+	t := newTree(store, []Option{WithCacheBytes(0)})
+	return t.forEachNode(ref{id: id, hash: hash[:]}, depth, func(NodeID) error {
 		return nil
 	})
 }

@@ -44,7 +44,7 @@ func (c *Core) tickMembers(now Instant) {
 	}
 }
 
-// isCaughtUp reports whether a learner answers, knows the present members, and has all but the newest data of this
+// isCaughtUp reports whether a learner answers, knows the current members, and has all but the latest data of this
 // leader.
 func (c *Core) isCaughtUp(now Instant, id NodeID) bool {
 	return c.recentlyAcked(now, id) && c.acks[id].cfgKey.Compare(c.mem.since) >= 0 && c.hook.CaughtUp(id)

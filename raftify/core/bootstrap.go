@@ -21,7 +21,7 @@ import (
 type bootstrap struct {
 	members  []NodeID // the initial members; nil: this node has no part in the bootstrap
 	proposer bool
-	infos    map[NodeID]Member // proposer: the newest BootInfo of each member
+	infos    map[NodeID]Member // proposer: the latest BootInfo of each member
 	proposal Configuration
 	promises map[NodeID]bool // proposer: the members that have promised proposal
 	last     Instant         // when tick last did its work
@@ -30,7 +30,7 @@ type bootstrap struct {
 	// configuration. So each BootInfo has a ticket that is valid for one proposal, and each promise repeats the number
 	// of its proposal. Both counters begin at the random session, so they differ between runs (R26.2).
 	ticket  uint64            // the ticket that the next proposal to this node must have
-	tickets map[NodeID]uint64 // proposer: the newest ticket of each member
+	tickets map[NodeID]uint64 // proposer: the latest ticket of each member
 	number  uint64            // proposer: the number of proposal
 	alarmed bool              // the alarm about an old directory was raised
 
@@ -274,7 +274,7 @@ func (b *bootstrap) isCurrentPromise(m Message) bool {
 	return bytes.Equal(m.Attachment, binary.BigEndian.AppendUint64(nil, b.number))
 }
 
-// stepPropose promises the newest proposal of the smallest id. It replaces an earlier promise, and accepts any
+// stepPropose promises the latest proposal of the smallest id. It replaces an earlier promise, and accepts any
 // incarnation of the proposer. Otherwise a disk that is lost during the bootstrap would block it for ever.
 func (b *bootstrap) stepPropose(c *Core, m Message) error {
 	isFirstConfig := m.Cfg != nil && m.Cfg.Version == (ConfigVersion{Ver: 1})

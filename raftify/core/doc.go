@@ -57,12 +57,12 @@
 //	  +---------------------------------------------------------| leader      |
 //	                                                            +-------------+
 //
-// A node that is no voter of its configuration is a learner: it answers messages and never campaigns.
+// A node that is not a voter of its configuration is a learner: it answers messages and never campaigns.
 //
 // # Durable state
 //
 // HardState holds the cluster id, id, incarnation, boot number, term, vote, configuration, bootstrap promise, and the
-// newest statement of each other member. After a restart a node is a follower of its term. It may have acknowledged a
+// latest statement of each other member. After a restart a node is a follower of its term. It may have acknowledged a
 // heartbeat just before the restart, and a lease may rest on that. So it refuses votes for MinElection (R4).
 //
 // # What a driver must do

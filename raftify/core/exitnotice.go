@@ -35,13 +35,13 @@ func (n ExitNotice) highWaterMark() HighWaterMark {
 	return HighWaterMark{ID: n.ID, Inc: n.Inc, Boot: n.Boot, Session: n.Session}
 }
 
-// exitedRun is the newest run of a node that has an exit notice.
+// exitedRun is the latest run of a node that has an exit notice.
 type exitedRun struct {
 	ExitNotice
 	at Instant
 }
 
-// ExitNotice returns the notice for the present run of this node, without a signature.
+// ExitNotice returns the notice for the current run of this node, without a signature.
 func (c *Core) ExitNotice() ExitNotice {
 	return ExitNotice{ID: c.hs.ID, Inc: c.hs.Inc, Boot: c.hs.Boot, Session: c.opt.Session}
 }
@@ -75,7 +75,8 @@ func (c *Core) onExitNotice(now Instant, d ExitNotice, direct bool) error {
 		return dropErrorf("exit notice for %v, which is not a member", d)
 	}
 	last := c.peerRecordFor(d.ID, d.Inc)
-	if d.highWaterMark().StaleReason(HighWaterMark{ID: d.ID, Inc: d.Inc, Boot: last.Boot, Session: last.Session}) != "" {
+	lastRun := HighWaterMark{ID: d.ID, Inc: d.Inc, Boot: last.Boot, Session: last.Session}
+	if d.highWaterMark().StaleReason(lastRun) != "" {
 		return dropErrorf("exit notice for %v, which has since restarted", d)
 	}
 	g, ok := c.exitedRuns[d.ID]
@@ -94,7 +95,7 @@ func (c *Core) onExitNotice(now Instant, d ExitNotice, direct bool) error {
 		_ = c.checkRun(s)
 	}
 	// Only a notice for the very run that sent the last heartbeat ends stickiness. A notice for an earlier run of the
-	// same node proves nothing about the present lease (R23).
+	// same node proves nothing about the current lease (R23).
 	if c.stickinessLifted || !c.endsRun(d, c.stickyTo) {
 		return nil
 	}

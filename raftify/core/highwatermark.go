@@ -103,7 +103,7 @@ func (c *Core) signStatement(s HighWaterMark) Statement {
 
 // peerRecord is what this node remembers of a member.
 type peerRecord struct {
-	// HighWaterMark names the newest run that counts, and has the greatest values of all runs so far.
+	// HighWaterMark names the latest run that counts, and has the greatest values of all runs so far.
 	HighWaterMark
 	// past is what HighWaterMark was when that run appeared. The run is compared with past, not with its own later
 	// values, because its messages may arrive out of order.
@@ -111,9 +111,9 @@ type peerRecord struct {
 	// ended has the earlier runs that counted, the newest first. It tells a delayed message from a stale copy, which
 	// starts with a new session.
 	ended [4]run
-	// refused is the newest run that does not count.
+	// refused is the latest run that does not count.
 	refused run
-	// statement is the newest statement of the member, or zero. Only this field is part of the hard state.
+	// statement is the latest statement of the member, or zero. Only this field is part of the hard state.
 	statement Statement
 }
 
@@ -232,7 +232,7 @@ func (c *Core) stepStatement(h Header, s Statement) error {
 	return nil
 }
 
-// statements returns the newest statements of the members, for the hard state.
+// statements returns the latest statements of the members, for the hard state.
 func (c *Core) statements() []Statement {
 	var out []Statement
 	for _, m := range c.hs.Cfg.Members {
@@ -260,7 +260,7 @@ func (c *Core) nextStatementDelay(now Instant) time.Duration {
 	return every - now.SinceMin(c.statementSent)
 }
 
-// statementOutdated reports whether the term or the configuration has changed since this node's newest statement.
+// statementOutdated reports whether the term or the configuration has changed since this node's latest statement.
 func (c *Core) statementOutdated() bool {
 	return c.durableTerm != c.ownStatement.Term || c.durableCfg.Version != c.ownStatement.Cfg
 }

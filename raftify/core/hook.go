@@ -50,7 +50,7 @@ type Hook interface {
 	// TransferReady reports whether id has acknowledged everything that this leader has, so that its takeover needs to
 	// fetch nothing (R22).
 	TransferReady(id NodeID) bool
-	// MayReconfigure reports whether a majority of the newest observed configuration has acknowledged, in this term,
+	// MayReconfigure reports whether a majority of the latest observed configuration has acknowledged, in this term,
 	// the result of the takeover and everything that is committed. Otherwise a further change could move the majority
 	// away from the nodes that have the data (R14). The core calls it only on a leader whose takeover is done.
 	MayReconfigure() bool
@@ -275,7 +275,7 @@ func (h *BasicHook) LeaderHeartbeat(_ Instant, _ NodeID, term Term, attachment [
 	}
 }
 
-// Command queues a command for the end of the present step.
+// Command queues a command for the end of the current step.
 func (h *BasicHook) Command(c Command) { h.cmds = append(h.cmds, c) }
 
 // Commands implements Hook.

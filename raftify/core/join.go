@@ -11,7 +11,7 @@ type joinRequest struct {
 	token     uint64
 	confirmed bool    // the node has repeated the token
 	since     Instant // when the first request arrived
-	at        Instant // when the newest one arrived
+	at        Instant // when the latest one arrived
 }
 
 // announcedAddr is the address that a node has given for itself.

@@ -189,7 +189,7 @@ func (c *Core) lease() Lease {
 	if c.hs.Cfg.Majority() == 1 {
 		return l
 	}
-	// lease reads no clock. This node only has to count as the newest of the voters, and the time of its last heartbeat
+	// lease reads no clock. This node only has to count as the latest of the voters, and the time of its last heartbeat
 	// is enough for that.
 	at, ok := c.quorumAckTime(c.lastHB, c.electedAt)
 	if !ok {
@@ -199,7 +199,7 @@ func (c *Core) lease() Lease {
 	l.Start = at
 	// A voter with shorter timings stops being sticky sooner. If the quorum time rests on such a voter, the lease is
 	// only as long as that voter protects it. The quorum time rests on the voters that have answered the majority's
-	// newest round, or a later one.
+	// latest round, or a later one.
 	for id, a := range c.acks {
 		shorter := a.lease < min(l.D, own)
 		if shorter && c.hs.Cfg.IsVoter(id) && a.seq >= c.ackedRound() {
@@ -223,7 +223,7 @@ func (c *Core) RequestRound(now Instant) (uint64, error) {
 	return c.hbSeq, nil
 }
 
-// ackedRound returns the newest heartbeat round that a majority has answered.
+// ackedRound returns the latest heartbeat round that a majority has answered.
 func (c *Core) ackedRound() uint64 {
 	seqs := []uint64{}
 	for _, id := range c.hs.Cfg.Voters() {
@@ -237,7 +237,7 @@ func (c *Core) ackedRound() uint64 {
 	return seqs[c.hs.Cfg.Majority()-1]
 }
 
-// finishRounds reports the newest requested round that a majority has answered. An answer to a later heartbeat counts
+// finishRounds reports the latest requested round that a majority has answered. An answer to a later heartbeat counts
 // for all earlier rounds too, so one event is enough.
 func (c *Core) finishRounds() {
 	if len(c.readRounds) == 0 {
@@ -348,7 +348,7 @@ func (c *Core) advanceTransfer(now Instant) {
 	c.send(t.to, Message{Type: MsgTimeoutNow})
 }
 
-// LastHeard returns how long ago the newest acknowledged heartbeat to id was sent. ok is false if there was none.
+// LastHeard returns how long ago the latest acknowledged heartbeat to id was sent. ok is false if there was none.
 func (c *Core) LastHeard(now Instant, id NodeID) (d time.Duration, ok bool) {
 	a := c.acks[id]
 	return now.SinceMax(a.sent), a.received

@@ -18,7 +18,7 @@ const (
 // from two voters to one, unless toOne is set. An EventLeave reports the answer. The caller repeats Leave until then,
 // since a message may be lost, and the leader may have to finish an earlier change first.
 //
-// Leave returns ErrNotMember on a node that is no member. On the leader it returns ErrSelf, or ErrSingleVoter if a
+// Leave returns ErrNotMember on a node that is not a member. On the leader it returns ErrSelf, or ErrSingleVoter if a
 // successor would refuse the request.
 func (c *Core) Leave(now Instant, toOne bool) error {
 	if _, ok := c.hs.Cfg.Member(c.hs.ID); !ok {
@@ -75,7 +75,7 @@ func (c *Core) stepLeave(now Instant, m Message) error {
 		}
 		return nil
 	}
-	// The request is from before the newest change of the members. It may be a delayed one, and the node may have been
+	// The request is from before the latest change of the members. It may be a delayed one, and the node may have been
 	// promoted again since.
 	if m.CfgVersion.Compare(c.mem.since) < 0 {
 		return dropErrorf("leave request from %s is based on a different member list", m.From)

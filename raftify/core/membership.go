@@ -9,7 +9,7 @@ import (
 )
 
 var (
-	// ErrReconfiguring is returned by Reconfigure when the present configuration is not settled yet (R14), or a
+	// ErrReconfiguring is returned by Reconfigure when the current configuration is not settled yet (R14), or a
 	// leadership transfer is in progress. Try again in a moment.
 	ErrReconfiguring = errors.New("a configuration change is still in progress")
 	// ErrUnsafe is returned by Reconfigure when the new voters that answer heartbeats are no majority.
@@ -86,7 +86,7 @@ func (k ChangeKind) String() string {
 type Change struct {
 	Kind   ChangeKind
 	Member Member
-	Info   string // for ChangeInvite: Admission.Info; "" keeps the present one
+	Info   string // for ChangeInvite: Admission.Info; "" keeps the current one
 }
 
 // peerContact records when a message of an incarnation last counted.
@@ -111,7 +111,7 @@ type membershipState struct {
 	joinRequests map[NodeID]joinRequest
 	caughtUp     map[NodeID]Instant        // since when a learner has been caught up
 	removals     map[NodeID]pendingRemoval // requested removals of a vote, which wait for answers
-	// since is the oldest version of this term that has the present members. Later versions have changed only the
+	// since is the oldest version of this term that has the current members. Later versions have changed only the
 	// register, so a node with any of them knows who the members are.
 	since ConfigVersion
 }
@@ -200,7 +200,7 @@ func (c *Core) isSilentLocally(now Instant, id NodeID) bool {
 // Other nodes receive the configuration once it is durable here. The leader itself must stay a voter.
 //
 // A change adds or removes at most one voter, so every majority of the old voters shares a node with every majority of
-// the new ones. That holds only for neighbouring configurations, so the present one must be settled first (R14).
+// the new ones. That holds only for neighbouring configurations, so the current one must be settled first (R14).
 func (c *Core) Reconfigure(now Instant, ch Change) error {
 	return c.prioritizeMemberChange(now, c.reconfigure(now, ch))
 }
@@ -229,17 +229,17 @@ func (c *Core) reconfigure(now Instant, ch Change) error {
 	return nil
 }
 
-// Settled returns nil when a majority has the present configuration and everything that is committed. From then on
+// Settled returns nil when a majority has the current configuration and everything that is committed. From then on
 // neither can be lost, and Reconfigure is possible. Otherwise the error has the reason.
 func (c *Core) Settled(now Instant) error { return c.prioritizeMemberChange(now, c.checkSettled()) }
 
-// checkSettled returns nil if the present configuration may be replaced. It checks the conditions that do not depend on
+// checkSettled returns nil if the current configuration may be replaced. It checks the conditions that do not depend on
 // the change (R14).
 func (c *Core) checkSettled() error {
 	if !c.isActiveLeader() {
 		return ErrNotLeader
 	}
-	// The target of a transfer needs the newest configuration to win.
+	// The target of a transfer needs the latest configuration to win.
 	if c.transfer != nil {
 		return fmt.Errorf("%w: a leadership transfer is in progress", ErrReconfiguring)
 	}
@@ -248,7 +248,7 @@ func (c *Core) checkSettled() error {
 	if c.durableCfg.Version != c.hs.Cfg.Version {
 		return fmt.Errorf("%w: the leader has not stored the current configuration yet", ErrReconfiguring)
 	}
-	// A majority must have the present configuration, and must have reported that in this term. Then no candidate with
+	// A majority must have the current configuration, and must have reported that in this term. Then no candidate with
 	// an older configuration can win any more, because these voters refuse it (R5). Without this wait, two changes in a
 	// row could produce two majorities that share no voter.
 	have := 0
@@ -263,7 +263,7 @@ func (c *Core) checkSettled() error {
 		return fmt.Errorf("%w: only %d of %d voters have stored the current configuration",
 			ErrReconfiguring, have, len(c.hs.Cfg.Voters()))
 	}
-	// Data that was committed under an earlier configuration may be on only a minority of the present voters. After one
+	// Data that was committed under an earlier configuration may be on only a minority of the current voters. After one
 	// more change, a majority without any of those nodes could elect a leader, and the data would be lost.
 	if !c.hook.MayReconfigure() {
 		return fmt.Errorf("%w: a majority has not yet acknowledged all committed data", ErrReconfiguring)
@@ -289,8 +289,8 @@ func (c *Core) nextMembers(now Instant, ch Change) ([]Member, error) {
 	if ch.Kind == ChangeInvite {
 		return ms, nil // only the admissions change
 	}
-	// The removal of a node that is no member changes only its admission. It withdraws an invitation that was not used,
-	// or erases the Info of a removed node.
+	// The removal of a node that is not a member changes only its admission. It withdraws an invitation that was not
+	// used, or erases the Info of a removed node.
 	admission, _ := c.hs.Cfg.Admission(ch.Member.ID)
 	if ch.Kind == ChangeRemove && i < 0 && admission.State != 0 {
 		if admission.State == AdmissionRemoved && admission.Info == "" {
@@ -390,7 +390,7 @@ func (c *Core) silentSince(now Instant, id NodeID) time.Duration {
 }
 
 // installConfig makes next the leader's configuration, and queues its write. There is no separate commit: as in Raft, a
-// node uses the newest configuration that it has. The election uses it at once. Heartbeats carry it, and commits are
+// node uses the latest configuration that it has. The election uses it at once. Heartbeats carry it, and commits are
 // counted with it, only when it is durable here (R10).
 func (c *Core) installConfig(now Instant, next Configuration, ch Change) {
 	old := c.hs.Cfg

@@ -85,7 +85,7 @@ func (c *Core) setVote(v Vote) {
 	c.voteDirty = true
 }
 
-// sendDurable sends a message once the present hard state is durable, so that no crash can undo what the message
+// sendDurable sends a message once the current hard state is durable, so that no crash can undo what the message
 // asserts (R1).
 func (c *Core) sendDurable(to NodeID, m Message, report bool) {
 	c.sendAfter(c.pendingWrite(), to, m, report)
@@ -144,7 +144,7 @@ func (c *Core) Durable(now Instant, seq uint64) {
 		c.durableCfg = p.cfg
 		c.durableTerm = p.term
 	}
-	// The answer to the newest heartbeat may have waited for this write. It is also repeated when a newer configuration
+	// The answer to the latest heartbeat may have waited for this write. It is also repeated when a newer configuration
 	// has become durable, because the leader waits for that before its next change (R14, R15).
 	if !c.heartbeat.acked || c.durableCfg.Version != old {
 		c.acknowledge(now)

@@ -9,7 +9,7 @@ import (
 
 // The register is one small value of the application that is replicated without a log. It is part of the configuration,
 // so the rules for configurations protect it: a settled value is on a majority, and voters refuse a candidate with an
-// older one. Each later leader therefore begins with the newest decided value (R27).
+// older one. Each later leader therefore begins with the latest decided value (R27).
 
 // MaxRegisterBytes is the largest length of the register, and of a request. A few hundred bytes are better than a few
 // thousand: each change is sent to all members, and a message that does not fit a datagram needs a connection.
@@ -67,7 +67,7 @@ func (c ChangeRegister) Apply(value, request []byte) (next []byte, err error) {
 }
 
 // RegisterResult answers a request for the register. At some moment after the request was made, Value was on the disks
-// of a majority, and was the newest decided value. To learn the result, apply ChangeRegister to Value and the request:
+// of a majority, and was the latest decided value. To learn the result, apply ChangeRegister to Value and the request:
 // it returns Value if the request was applied, and an error if it was refused.
 type RegisterResult struct {
 	Seq   uint64
@@ -225,7 +225,7 @@ func (c *Core) sendRegisterResult(r registerRequest, value []byte) {
 }
 
 // installRegister installs the next configuration, with the same members and a new value. The caller has checked that
-// the present one is settled, which is all that such a change needs (R14).
+// the current one is settled, which is all that such a change needs (R14).
 func (c *Core) installRegister(now Instant, value []byte) {
 	next := c.hs.Cfg
 	next.Version.Ver++

@@ -73,7 +73,7 @@ func (c *Core) stepStale(now Instant, m Message) error {
 }
 
 // markDirStale marks this directory as unusable, and drops all messages that have not left yet. The mark is durable.
-// Otherwise each restart would raise the boot number, until the directory could pass for the newest one (R3.6).
+// Otherwise each restart would raise the boot number, until the directory could pass for the latest one (R3.6).
 func (c *Core) markDirStale(now Instant, reason string) {
 	c.stepDown(now, "data directory is a stale copy", 0)
 	c.hs.Stale = true
@@ -94,7 +94,7 @@ func (c *Core) replacedIn(cfg Configuration) bool {
 	return ok && m.Inc != c.hs.Inc
 }
 
-// alarmIfReplaced raises an alarm and forgets the leader, if the change from old to the present configuration has
+// alarmIfReplaced raises an alarm and forgets the leader, if the change from old to the current configuration has
 // replaced this incarnation.
 func (c *Core) alarmIfReplaced(old Configuration) {
 	if !c.replacedIn(c.hs.Cfg) || c.replacedIn(old) {

@@ -59,8 +59,8 @@ func (c *Core) step(now Instant, m Message) error {
 	default:
 	}
 
-	// A sender that is no member gets a MsgTerm. A MsgTerm itself gets no answer, or two nodes could exchange them for
-	// ever.
+	// A sender that is not a member gets a MsgTerm. A MsgTerm itself gets no answer, or two nodes could exchange them
+	// for ever.
 	response := m.Type != MsgTerm
 	if err := c.checkSender(now, m.Header, m.Cfg, response); err != nil {
 		return err
@@ -147,7 +147,7 @@ func (c *Core) sendTerm(to NodeID) {
 
 // checkSender returns an error unless the sender is a member of this cluster, with the incarnation that the
 // configuration has for it (R3.1), and in a run that counts (R3.3). cfg is the configuration in the message, or nil.
-// With answer, a sender that is no member receives this node's configuration, and so learns that it was removed or
+// With answer, a sender that is not a member receives this node's configuration, and so learns that it was removed or
 // replaced.
 func (c *Core) checkSender(now Instant, h Header, cfg *Configuration, response bool) error {
 	if !c.hasConfig() {
@@ -161,7 +161,7 @@ func (c *Core) checkSender(now Instant, h Header, cfg *Configuration, response b
 		return dropErrorf("sender belongs to cluster %v", h.ClusterID)
 	}
 	// A newer configuration is adopted before the sender is judged. This node may have been away while all members that
-	// it knows were replaced, and would then ignore the present ones for ever (R3.1, R15).
+	// it knows were replaced, and would then ignore the current ones for ever (R3.1, R15).
 	if cfg != nil && cfg.Version.Compare(c.hs.Cfg.Version) > 0 {
 		c.adoptConfig(now, *cfg)
 	}
@@ -223,7 +223,7 @@ func (c *Core) enterCluster(now Instant, h Header, cfg *Configuration) error {
 	return nil
 }
 
-// invitedBy reports whether a leader has added this node to cfg as a learner, with its present incarnation. That is
+// invitedBy reports whether a leader has added this node to cfg as a learner, with its current incarnation. That is
 // safe to accept without a promise, because a learner counts in no majority (R26.9).
 func (c *Core) invitedBy(h Header, cfg Configuration) bool {
 	m, ok := cfg.Member(c.hs.ID)
@@ -365,14 +365,14 @@ func (c *Core) stepHeartbeat(now Instant, m Message) error {
 	return nil
 }
 
-// receivedHeartbeat is the newest heartbeat of the leader. It is zero when no answer is due.
+// receivedHeartbeat is the latest heartbeat of the leader. It is zero when no answer is due.
 type receivedHeartbeat struct {
 	term  Term
 	seq   uint64
 	acked bool
 }
 
-// acknowledge answers the newest heartbeat. The answer asserts the term, the vote, and the configuration that is
+// acknowledge answers the latest heartbeat. The answer asserts the term, the vote, and the configuration that is
 // durable here.
 //
 // The answer waits until the term and the vote are durable, but not for a newer configuration. Each takeover makes a

@@ -201,7 +201,7 @@ type HardState struct {
 	// Promise is the hash of the first configuration that this node has promised to adopt during the bootstrap (R26.1).
 	Promise ClusterID
 	Stale   bool // this directory is a stale copy and is never used again (see ErrStaleDir)
-	// Statements holds the newest statement of each other member, sorted by id. The slice is never modified.
+	// Statements holds the latest statement of each other member, sorted by id. The slice is never modified.
 	Statements []Statement
 }
 
@@ -222,7 +222,7 @@ const (
 	MsgBootInfo    // bootstrap: id, incarnation and address of the sender
 	MsgBootPropose // bootstrap: a version-1 configuration to promise
 	MsgBootPromise // bootstrap: the promise is durable
-	MsgJoin        // a node that is no member, or has no leader, asks to be admitted
+	MsgJoin        // a node that is not a member, or has no leader, asks to be admitted
 	MsgJoinResp    // carries the configuration, and from the leader a token for the next Join
 	MsgPing        // probes a member that sent nothing for a while (R16), or carries a statement (R3.4)
 	MsgPong
@@ -343,7 +343,7 @@ type Status struct {
 	Transferring bool
 	Leader       NodeID // "" if unknown
 	Cfg          Configuration
-	// DurableCfg is the newest configuration that is durable here. Cfg may be newer, and a crash could lose that one,
+	// DurableCfg is the latest configuration that is durable here. Cfg may be newer, and a crash could lose that one,
 	// so a leader counts acknowledgements with DurableCfg (R10).
 	DurableCfg Configuration
 	ClusterID  ClusterID

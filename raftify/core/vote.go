@@ -169,7 +169,7 @@ func (c *Core) stepPreVoteResp(now Instant, m Message) {
 // campaign raises the term and votes for this node. transferOf is the term whose leader has asked this node to
 // campaign, or 0.
 //
-// The other votes are requested only when the own vote is durable, see onSelfVoteDurable. Otherwise the node could
+// The other votes are requested only when the local vote is durable, see onSelfVoteDurable. Otherwise the node could
 // crash, forget its vote, and vote for another node in a term in which it has counted itself (R6).
 func (c *Core) campaign(now Instant, transferOf Term) {
 	// A sticky node refuses its vote to everybody, itself included, because a lease may rest on it (R6). A transfer is
@@ -298,7 +298,7 @@ func (c *Core) stepVoteResp(now Instant, m Message) {
 	if c.role != RoleCandidate && !c.takingOver {
 		return
 	}
-	// No vote counts before the own one is durable, and only the votes of this node's own configuration count (R6).
+	// No vote counts before the local one is durable, and only the votes of this node's own configuration count (R6).
 	if c.votes == nil || !c.hs.Cfg.IsVoter(m.From) {
 		return
 	}

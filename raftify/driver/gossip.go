@@ -392,7 +392,7 @@ func (g *gossip) recordRejected(err error) {
 }
 
 // handleExitNotice parses a packet that starts with the exit notice prefix, and delivers it. The packet has not been
-// authenticated yet; Node.deliver verifies its signature. notice does not retain b.
+// authenticated yet; Node.deliver verifies its signature. handleExitNotice does not retain b.
 func (g *gossip) handleExitNotice(b []byte) {
 	d, err := parseExitNotice(b)
 	if err != nil {

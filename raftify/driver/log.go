@@ -44,7 +44,9 @@ type gossipLog struct {
 
 // unreachablePeerLogs lists substrings of memberlist's log lines about unresponsive peers. We log those lines at debug
 // level, because Node.Members reports the same information more usefully.
-var unreachablePeerLogs = []string{"Failed fallback", "Push/Pull with", "UDP probes failed", "Refuting a", "Failed to send"}
+var unreachablePeerLogs = []string{
+	"Failed fallback", "Push/Pull with", "UDP probes failed", "Refuting a", "Failed to send",
+}
 
 // unencryptedWarning is the warning that memberlist logs on a public address if it has no keyring. We drop it, because
 // gossipTransport encrypts all of memberlist's traffic.

@@ -79,38 +79,38 @@ func newKeyDeriver(id core.NodeID, ring *memberlist.Keyring, own ed25519.Private
 	return a, nil
 }
 
-func (a *keyDeriver) hasNodeKey() bool { return a.own != nil }
+func (d *keyDeriver) hasNodeKey() bool { return d.own != nil }
 
 // current reports whether roots is still the key material for peer id, that is, whether the keys are unchanged.
-func (a *keyDeriver) current(id core.NodeID, roots [][]byte) bool {
-	if a.hasNodeKey() {
-		return len(roots) == 1 && bytes.Equal(roots[0], a.peer(id))
+func (d *keyDeriver) current(id core.NodeID, roots [][]byte) bool {
+	if d.hasNodeKey() {
+		return len(roots) == 1 && bytes.Equal(roots[0], d.peer(id))
 	}
-	return slices.EqualFunc(roots, a.ring.GetKeys(), bytes.Equal)
+	return slices.EqualFunc(roots, d.ring.GetKeys(), bytes.Equal)
 }
 
 // keyMaterial returns the key material from which the secrets shared with peer id are derived: the peer's public key if
 // node keys are in use, and otherwise the gossip keys. The first entry is used for encryption. An empty result means
 // that we must not communicate with the peer.
-func (a *keyDeriver) keyMaterial(id core.NodeID) [][]byte {
+func (d *keyDeriver) keyMaterial(id core.NodeID) [][]byte {
 	var out [][]byte
-	if !a.hasNodeKey() {
-		for _, k := range a.ring.GetKeys() {
+	if !d.hasNodeKey() {
+		for _, k := range d.ring.GetKeys() {
 			out = append(out, bytes.Clone(k))
 		}
-	} else if k := a.peer(id); len(k) == ed25519.PublicKeySize {
+	} else if k := d.peer(id); len(k) == ed25519.PublicKeySize {
 		out = append(out, bytes.Clone(k))
 	}
 	return out
 }
 
 // secrets derives from root the secrets for messages to and from peer id.
-func (a *keyDeriver) secrets(id core.NodeID, root []byte) (to, from secret, err error) {
+func (d *keyDeriver) secrets(id core.NodeID, root []byte) (to, from secret, err error) {
 	shared := root
 	var own, peer []byte
-	if a.hasNodeKey() {
-		own, peer = a.public, root
-		if shared, err = a.sharedSecret(root); err != nil {
+	if d.hasNodeKey() {
+		own, peer = d.public, root
+		if shared, err = d.sharedSecret(root); err != nil {
 			return nil, nil, fmt.Errorf("key of %s: %w", id, err)
 		}
 	}
@@ -122,8 +122,8 @@ func (a *keyDeriver) secrets(id core.NodeID, root []byte) (to, from secret, err 
 		info := fmt.Appendf([]byte(secretInfo), "%d %s %d %s\n", len(from), from, len(to), to)
 		return hkdf.Expand(sha256.New, common, string(append(info, bytes.Join(keys, nil)...)), secretBytes)
 	}
-	to, err1 := direction(a.id, id, own, peer)
-	from, err2 := direction(id, a.id, peer, own)
+	to, err1 := direction(d.id, id, own, peer)
+	from, err2 := direction(id, d.id, peer, own)
 	if err := errors.Join(err1, err2); err != nil {
 		return nil, nil, fmt.Errorf("derive secret: %w", err)
 	}
@@ -132,7 +132,7 @@ func (a *keyDeriver) secrets(id core.NodeID, root []byte) (to, from secret, err 
 
 // sharedSecret performs an X25519 key exchange between this node's private key and a peer's Ed25519 public key. It
 // rejects small-order points.
-func (a *keyDeriver) sharedSecret(key []byte) ([]byte, error) {
+func (d *keyDeriver) sharedSecret(key []byte) ([]byte, error) {
 	point, err := new(edwards25519.Point).SetBytes(key)
 	if err != nil {
 		return nil, err
@@ -141,5 +141,5 @@ func (a *keyDeriver) sharedSecret(key []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return a.own.ECDH(public)
+	return d.own.ECDH(public)
 }

@@ -48,10 +48,10 @@ type stream struct {
 }
 
 // greeting returns this node's part of the handshake: 16 random bytes and its length-prefixed id.
-func (a *keyDeriver) greeting() []byte {
-	b := make([]byte, 16, greetingBytes+len(a.id))
+func (d *keyDeriver) greeting() []byte {
+	b := make([]byte, 16, greetingBytes+len(d.id))
 	_, _ = rand.Read(b) // cannot fail
-	return append(append(b, byte(len(a.id))), a.id...)
+	return append(append(b, byte(len(d.id))), d.id...)
 }
 
 // readGreeting reads the peer's greeting, and returns its raw bytes and the node id that it contains.

@@ -327,7 +327,8 @@ func (c *Checker) OnEvent(id core.NodeID, inc core.Inc, boot uint64, e core.Even
 	case core.EventRound:
 		c.roundDone(id, e)
 	case core.EventAlarm:
-		if e.Peer != "" || !c.MayParticipate(inc) { // expected: a late message from an earlier run, or a real stale copy
+		// Expected: a late message from an earlier run, or a real stale copy.
+		if e.Peer != "" || !c.MayParticipate(inc) {
 			return
 		}
 		c.Fail("alarm", "%s: %s", id, e.Detail)

@@ -71,7 +71,7 @@ func (c *Cluster) requestRegister(id core.NodeID, read bool) uint64 {
 type registerChecker struct {
 	decided   map[uint64]uint64 // number of applied requests -> hash
 	latest    uint64            // the highest count of applied requests in any response so far
-	requested map[uint64]uint64 // request -> the value of newest when the request was made
+	requested map[uint64]uint64 // request -> the value of latest when the request was made
 	answered  map[uint64]bool
 }
 

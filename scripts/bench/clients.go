@@ -76,7 +76,7 @@ type clients struct {
 	deadline, timeout time.Duration
 }
 
-// errStalled is returned when a write has not been acknowledged within clients.patience.
+// errStalled is returned when a write has not been acknowledged within clients.timeout.
 var errStalled = errors.New("a write has stalled")
 
 // newClients creates one client per account in s.nonces. Every client knows the addresses of all nodes.

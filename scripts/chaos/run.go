@@ -41,8 +41,9 @@ func run(ctx context.Context, s *settings) (bool, error) {
 	}
 	s.binary = program
 	res := &report.Result{
-		OK: true, Version: strings.TrimSpace(string(out)), Machine: describeMachine(), Began: time.Now().Format(time.RFC3339),
-		Seed: s.seed, Command: s.command,
+		OK: true, Version: strings.TrimSpace(string(out)), Machine: describeMachine(),
+		Began: time.Now().Format(time.RFC3339),
+		Seed:  s.seed, Command: s.command,
 	}
 	fmt.Printf("%s\nrepeat the run with: %s\n", res.Version, res.Command)
 	for i, n := range s.nodes {

@@ -60,7 +60,8 @@ func (l *lab) run(ctx context.Context, b block) error {
 		}
 	}
 	for _, machine := range b.on {
-		_, _ = fmt.Fprintf(l.log, "\n== %s, %s on %s\n%s", time.Now().Format(time.TimeOnly), b.location, machine, b.script)
+		_, _ = fmt.Fprintf(l.log, "\n== %s, %s on %s\n%s",
+			time.Now().Format(time.TimeOnly), b.location, machine, b.script)
 		out, err := l.sh(ctx, "on", machine, strict(b.script))
 		if err != nil {
 			return fmt.Errorf("%s on %s: %w", b.location, machine, err)

@@ -13,15 +13,15 @@ import (
 type stepDownAnnotator struct{ *replication.Chain }
 
 // Commands implements core.Hook.
-func (c stepDownAnnotator) Commands() []core.Command {
-	commands := c.Chain.Commands()
+func (a stepDownAnnotator) Commands() []core.Command {
+	commands := a.Chain.Commands()
 	for i, command := range commands {
 		if command.Kind != core.CmdStepDown || command.Reason != replication.ReasonCommitTimeout {
 			continue
 		}
-		height := c.Commit().Height + 1
+		height := a.Commit().Height + 1
 		var names []string
-		for _, id := range c.Unacknowledged(height) {
+		for _, id := range a.Unacknowledged(height) {
 			names = append(names, string(id))
 		}
 		if len(names) > 0 {

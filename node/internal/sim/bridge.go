@@ -93,7 +93,9 @@ func newExternalChain(n *simulated.Network, dial func(context.Context, string, s
 	server := &http.Server{Handler: c, ReadHeaderTimeout: time.Minute}
 	go func() { _ = server.Serve(l) }() // returns when the server is closed
 	go c.Run(ctx)
-	x := &externalChain{chain: c, url: "http://" + l.Addr().String(), dial: dial, seed: seed, ending: make(chan struct{})}
+	x := &externalChain{
+		chain: c, url: "http://" + l.Addr().String(), dial: dial, seed: seed, ending: make(chan struct{}),
+	}
 	x.stop = func() {
 		cancel()
 		_ = server.Close()

@@ -277,8 +277,8 @@ func (c *cluster) openReplica(p *process, i int, cfg replica.Config) (server, er
 type timestampHook struct{ c *cluster }
 
 // Run implements zerolog.Hook.
-func (s timestampHook) Run(e *zerolog.Event, _ zerolog.Level, _ string) {
-	e.Str("t", s.c.now().String())
+func (h timestampHook) Run(e *zerolog.Event, _ zerolog.Level, _ string) {
+	e.Str("t", h.c.now().String())
 }
 
 // random is a source of random numbers that is safe for concurrent use.

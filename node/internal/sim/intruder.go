@@ -86,7 +86,8 @@ func (t *intruder) forget(l *stolenFiles) {
 	t.stolen = slices.DeleteFunc(t.stolen, func(other *stolenFiles) bool { return other == l })
 }
 
-// copyFiles returns a copy of all of m's files. The attacker starts using it when it is passed to [cluster.revoked].
+// copyFiles returns a copy of all of m's files. The attacker starts using it when it is passed to
+// [cluster.onKeyRevoked].
 func (c *cluster) copyFiles(m *machine) *stolenFiles {
 	c.intruder.copies++
 	l := &stolenFiles{
@@ -175,7 +176,8 @@ func (c *cluster) checkIntruder() {
 				c.reportProblem("K8: %s admits the revoked key %.8s of %s", m.id, l.key(), l.files.ID)
 			}
 		}
-		_ = l.link.SetPeers(configWithPeers(l.files, l.addr, c.machines).Peer.Peers) // cannot fail: the peer list is valid
+		// Cannot fail: the peer list is valid.
+		_ = l.link.SetPeers(configWithPeers(l.files, l.addr, c.machines).Peer.Peers)
 	}
 	if l := c.leader(); l != nil {
 		c.intruder.want(l.node().Signers().Latest().PublicKey)

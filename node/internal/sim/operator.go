@@ -378,7 +378,9 @@ func (c *cluster) returnPower(first []*machine) {
 	if !allHalted(first) && !allHalted(c.machines) {
 		c.reportProblem("I10: both sites sign")
 	}
-	if !slices.ContainsFunc(first, func(m *machine) bool { return !c.machines[0].holds(m.recoverShow().Position.Tip) }) {
+	if !slices.ContainsFunc(first, func(m *machine) bool {
+		return !c.machines[0].holds(m.recoverShow().Position.Tip)
+	}) {
 		c.await("F4: the second site goes on", func() bool { return allHalted(first) && allReady(c.machines) })
 	}
 	for _, m := range first {

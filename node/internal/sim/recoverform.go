@@ -239,8 +239,9 @@ func (d *disaster) join(m *machine, f *recovery.Formation) {
 		req := m.addRequest()
 		d.await("the leader admits "+m.id, func() bool { return d.changeMember(req) == nil || d.isMember(m) })
 	}
-	lacksKeyOf := d.plan.Attacker && slices.ContainsFunc(d.machines, m.lacksKeyOf)
-	if m.history != d.history || outdated || lacksKeyOf && !d.waitUntil(3*time.Second, func() bool { return d.isMember(m) }) {
+	lacksKey := d.plan.Attacker && slices.ContainsFunc(d.machines, m.lacksKeyOf)
+	if m.history != d.history || outdated ||
+		lacksKey && !d.waitUntil(3*time.Second, func() bool { return d.isMember(m) }) {
 		d.reinit(m)
 	}
 }

@@ -69,7 +69,7 @@ func TestLossBetweenProcessesIsFound(t *testing.T) {
 		p.pay(a, 1)
 		p.await("an fsync covers the first three signatures", p.settled())
 		b.kill(true)
-		_ = b.disk.RemoveAll(dataDir) // unlike machine.empty, this does not tell the checker
+		_ = b.disk.RemoveAll(dataDir) // unlike machine.removeDataDir, this does not tell the checker
 		p.answering(b)
 	})
 	if !strings.Contains(problems, "I22: ") {

@@ -128,7 +128,8 @@ func Run(o Options) (*Report, error) {
 	}
 	c.calendar.freeze()
 	streams := c.checkSubscribers(ctx, subscribers)
-	r.Verdicts = append([]*checker.Verdict{recovered, sums, c.checkTime(), c.checkIndex(ctx, r)}, c.runFinalChecks(ctx, r)...)
+	r.Verdicts = append([]*checker.Verdict{recovered, sums, c.checkTime(), c.checkIndex(ctx, r)},
+		c.runFinalChecks(ctx, r)...)
 	r.Verdicts = append(r.Verdicts, streams)
 	for _, text := range c.problems {
 		recovered.Fail("%s", text)

@@ -71,7 +71,7 @@ const (
 	ampleFunds      = 1000 * overdraftAmount // covers the overdrafts too
 )
 
-// senderRun is one run of TestSenders. It reports violations through cluster.problem.
+// senderRun is one run of TestSenders. It reports violations through cluster.reportProblem.
 type senderRun struct {
 	c        *cluster
 	ctx      context.Context

@@ -28,9 +28,9 @@ var (
 	only     = flag.String("only", "", "inject only the faults with these comma-separated IDs")
 	shorten  = flag.Duration("shorten", 2*time.Minute, "time limit for minimizing the faults of a failed seed")
 	patched  = flag.Bool("patched", false, "the test binary was built with the patched runtime from scripts/virtual")
-	operator = flag.Bool("operator", false, "simulate manual operations such as recoveries (DrawOperatorPlan)")
-	theft    = flag.Bool("attacker", false, "simulate an attacker who has stolen revoked node keys (DrawAttackerPlan)")
-	dated    = flag.Bool("dated", false, "simulate an application that depends on the date (DrawDatedPlan)")
+	operator = flag.Bool("operator", false, "simulate manual operations such as recoveries (RandomOperatorPlan)")
+	theft    = flag.Bool("attacker", false, "simulate an attacker who has stolen revoked node keys (RandomAttackerPlan)")
+	dated    = flag.Bool("dated", false, "simulate an application that depends on the date (RandomDatedPlan)")
 	one      = flag.Uint64("seed", 0, "run only this seed, in this process")
 )
 

@@ -44,18 +44,18 @@ type rule struct {
 // which have no Options.Membership and do not delay their campaigns.
 func rules(t core.Timing) map[string]rule {
 	all := map[string]rule{
-		"Core.voteSeq":       {write: true},
-		"Core.dirtySeq":      {write: true},
-		"Core.lastContact":   {maxAge: t.MinElection},
-		"Core.roundStart":    {maxAge: t.MinElection, during: preCandidate},
-		"Core.preCampaignAt": {maxAge: t.Heartbeat, during: preCandidate},
-		"Core.resend":        {maxAge: t.Heartbeat, during: preCandidate | candidate | leader},
-		"startupCheck.start": {maxAge: t.MinElection, during: checkingDir},
-		"startupCheck.last":  {maxAge: t.Heartbeat, during: checkingDir},
-		"heardFrom.at":       {maxAge: t.MinElection},
-		"members.pingSent":   {maxAge: t.MinElection},
-		"members.joinSent":   {maxAge: 2 * t.MinElection},
-		"pendingRemoval.at":  {maxAge: 2 * t.MinElection},
+		"Core.voteSeq":             {write: true},
+		"Core.dirtySeq":            {write: true},
+		"Core.lastContact":         {maxAge: t.MinElection},
+		"Core.roundStart":          {maxAge: t.MinElection, during: preCandidate},
+		"Core.preCampaignAt":       {maxAge: t.Heartbeat, during: preCandidate},
+		"Core.resend":              {maxAge: t.Heartbeat, during: preCandidate | candidate | leader},
+		"startupCheck.start":       {maxAge: t.MinElection, during: checkingDir},
+		"startupCheck.last":        {maxAge: t.Heartbeat, during: checkingDir},
+		"peerContact.at":           {maxAge: t.MinElection},
+		"membershipState.pingSent": {maxAge: t.MinElection},
+		"membershipState.joinSent": {maxAge: 2 * t.MinElection},
+		"pendingRemoval.at":        {maxAge: 2 * t.MinElection},
 	}
 	only := func(during phase, typ string, fields ...string) {
 		for _, field := range fields {
@@ -65,15 +65,15 @@ func rules(t core.Timing) map[string]rule {
 	only(never, "Core", "opt", "timing")                                   // constant
 	only(never, "Core", "hook")                                            // see identity
 	only(never, "Core", "firstStatement", "ownStatement", "statementSent") // used only with Options.Membership
-	only(never, "registerRequest", "judged", "changes")                    // a cache
+	only(never, "registerRequest", "evaluated", "changes")                 // a cache
 	only(bootstrapping, "Core", "boot")
 	only(checkingDir, "startupCheck", "coldStart", "vouched", "objected", "reported")
 	only(preCandidate, "Core", "grants", "yielded")
 	only(candidate, "Core", "candidacyTimer", "candidacyLimit", "voteRefused", "transferOf")
 	only(candidate|leader, "Core", "votes")
-	only(leader, "Core", "wantsMoreVotes", "votesReported", "takingOver", "leaseGivenUp", "electedAt", "progressAt",
+	only(leader, "Core", "wantsMoreVotes", "votesReported", "takingOver", "leaseRevoked", "electedAt", "progressAt",
 		"lastHB", "sent", "acks", "readRounds", "transfer")
-	only(leader, "members", "since")
+	only(leader, "membershipState", "since")
 	return all
 }
 

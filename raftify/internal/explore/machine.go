@@ -123,7 +123,7 @@ func (m *machine) affectsSafety(msg *core.Message) bool {
 	case core.MsgTerm:
 		return false // see gossip
 	case core.MsgHBAck:
-		return m.cfg.Timed != nil || m.cfg.installs() && msg.CfgVersion.CTerm == msg.Term // see reach
+		return m.cfg.Timed != nil || m.cfg.installs() && msg.CfgVersion.CTerm == msg.Term // see ackFirstHeartbeat
 	default:
 		return true
 	}
@@ -347,9 +347,9 @@ func (m *machine) tick(l *nodeState) {
 }
 
 // granted simulates a response that grants the pre-vote request msg.
-func (l *nodeState) granted(msg core.Message) {
-	h := l.responseHeader(msg)
-	_ = l.core.Step(l.now, core.Message{
+func (ns *nodeState) granted(msg core.Message) {
+	h := ns.responseHeader(msg)
+	_ = ns.core.Step(ns.now, core.Message{
 		Type: core.MsgPreVoteResp, Header: h, NextTerm: msg.NextTerm, Seq: msg.Seq,
 		OK: true,
 	})

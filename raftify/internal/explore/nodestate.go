@@ -115,10 +115,10 @@ type action struct {
 	arg  uint32
 }
 
-func (l *nodeState) clone() *nodeState {
-	d := *l
-	d.app = l.app.clone()
-	d.core = l.core.Clone(d.app)
+func (ns *nodeState) clone() *nodeState {
+	d := *ns
+	d.app = ns.app.clone()
+	d.core = ns.core.Clone(d.app)
 	d.next = nil
 	d.steps = nil
 	d.expanded = false
@@ -129,21 +129,21 @@ func (l *nodeState) clone() *nodeState {
 }
 
 // disk returns the durable state.
-func (l *nodeState) disk() *core.HardState { return &l.app.disk }
+func (ns *nodeState) disk() *core.HardState { return &ns.app.disk }
 
-func (l *nodeState) fail(format string, args ...any) {
-	if l.violation == "" {
-		l.violation = fmt.Sprintf(format, args...)
+func (ns *nodeState) fail(format string, args ...any) {
+	if ns.violation == "" {
+		ns.violation = fmt.Sprintf(format, args...)
 	}
 }
 
-func (l *nodeState) id() core.NodeID { return l.app.id }
+func (ns *nodeState) id() core.NodeID { return ns.app.id }
 
 // advance moves a node's clocks forward.
-func (l *nodeState) advance(d time.Duration) {
-	l.now.Mono += int64(d)
-	l.now.Boot += int64(d)
-	l.now.Real += int64(d)
+func (ns *nodeState) advance(d time.Duration) {
+	ns.now.Mono += int64(d)
+	ns.now.Boot += int64(d)
+	ns.now.Real += int64(d)
 }
 
 // sessionOf returns a deterministic session id for a run. Real session ids are random.
@@ -153,8 +153,8 @@ func sessionOf(node int, gen uint8, boot uint64) uint64 {
 
 // knownRun returns the latest run of node i that this node has heard from, or node i's first run if it has heard from
 // none.
-func (l *nodeState) knownRun(i int) nodeRun {
-	if s := l.peers[i]; s.boot > 0 {
+func (ns *nodeState) knownRun(i int) nodeRun {
+	if s := ns.peers[i]; s.boot > 0 {
 		return s
 	}
 	return nodeRun{1, sessionOf(i, 0, 1)}
@@ -227,7 +227,8 @@ func (m *machine) drainReady(l *nodeState) {
 		}
 		for _, a := range r.RegisterResults {
 			m.logf("      %s answers: the register is %v", l.id(), a.Value)
-			l.hist.answered = append(slices.Clone(l.hist.answered), registerResult{l.core.Status().Term, string(a.Value)})
+			l.hist.answered = append(slices.Clone(l.hist.answered),
+				registerResult{l.core.Status().Term, string(a.Value)})
 		}
 		won := slices.ContainsFunc(r.Events, func(e core.Event) bool { return e.Kind == core.EventElected })
 		for _, msg := range r.Messages {
@@ -248,22 +249,22 @@ func (m *machine) drainReady(l *nodeState) {
 // ackFirstHeartbeat simulates the acknowledgement of a new leader's first heartbeat by a node that has not yet stored
 // any configuration from this term. As a result, a membership change or leadership transfer never fails because a node
 // appears unreachable, but still has to wait for real acknowledgements of the configuration.
-func (l *nodeState) ackFirstHeartbeat(msg core.Message) {
-	s := l.core.Status()
-	_ = l.core.Step(l.now, core.Message{
-		Type: core.MsgHBAck, Header: l.responseHeader(msg), Seq: msg.Seq,
+func (ns *nodeState) ackFirstHeartbeat(msg core.Message) {
+	s := ns.core.Status()
+	_ = ns.core.Step(ns.now, core.Message{
+		Type: core.MsgHBAck, Header: ns.responseHeader(msg), Seq: msg.Seq,
 		CfgVersion: core.ConfigVersion{Ver: s.Cfg.Version.Ver},
 	})
 }
 
 // responseHeader returns the header for a simulated response to msg, which this node has sent.
-func (l *nodeState) responseHeader(msg core.Message) core.Header {
+func (ns *nodeState) responseHeader(msg core.Message) core.Header {
 	h := msg.Header
 	h.From = msg.To
 	h.To = msg.From
-	member, _ := l.core.Status().Cfg.Member(h.From)
+	member, _ := ns.core.Status().Cfg.Member(h.From)
 	h.Inc = member.Inc
-	from := l.knownRun(indexOf(h.From))
+	from := ns.knownRun(indexOf(h.From))
 	h.Boot = from.boot
 	h.Session = from.session
 	return h
@@ -288,21 +289,21 @@ func (m *machine) gossip(l *nodeState) {
 	}
 }
 
-func (l *nodeState) onEvent(e core.Event) {
+func (ns *nodeState) onEvent(e core.Event) {
 	switch e.Kind {
 	case core.EventElected:
-		if slices.Contains(l.hist.won, e.Term) {
-			l.fail("R9: %s leads term %d a second time", l.id(), e.Term)
+		if slices.Contains(ns.hist.won, e.Term) {
+			ns.fail("R9: %s leads term %d a second time", ns.id(), e.Term)
 		}
-		l.hist.won = append(slices.Clone(l.hist.won), e.Term)
-		l.ackedBy = [maxNodes]core.ConfigVersion{}
+		ns.hist.won = append(slices.Clone(ns.hist.won), e.Term)
+		ns.ackedBy = [maxNodes]core.ConfigVersion{}
 	case core.EventTerm:
-		l.rounds = 0
+		ns.rounds = 0
 	case core.EventReconfigured:
-		l.installed()
+		ns.installed()
 	case core.EventAlarm:
 		if e.Peer == "" {
-			l.fail("alarm: %s: %s", l.id(), e.Detail)
+			ns.fail("alarm: %s: %s", ns.id(), e.Detail)
 		}
 	default:
 	}
@@ -310,9 +311,9 @@ func (l *nodeState) onEvent(e core.Event) {
 
 // installed records a configuration that this leader has installed, and checks that it changes at most one voter
 // (I11).
-func (l *nodeState) installed() {
-	cfg := l.core.Status().Cfg
-	was := l.app.prev
+func (ns *nodeState) installed() {
+	cfg := ns.core.Status().Cfg
+	was := ns.app.prev
 	apart := 0
 	for _, pair := range [][2]core.Configuration{{was, cfg}, {cfg, was}} {
 		for _, x := range pair[0].Members {
@@ -321,10 +322,10 @@ func (l *nodeState) installed() {
 			}
 		}
 	}
-	if apart > 1 || !cfg.IsVoter(l.id()) || cfg.Version.Ver != was.Version.Ver+1 {
-		l.fail("I11: %s replaces %v by %v, %d voters apart", l.id(), was.Version, cfg.Version, apart)
+	if apart > 1 || !cfg.IsVoter(ns.id()) || cfg.Version.Ver != was.Version.Ver+1 {
+		ns.fail("I11: %s replaces %v by %v, %d voters apart", ns.id(), was.Version, cfg.Version, apart)
 	}
-	l.hist.installed = append(slices.Clone(l.hist.installed), cfg)
+	ns.hist.installed = append(slices.Clone(ns.hist.installed), cfg)
 }
 
 // onSend records an outgoing message in the node's history, and checks it against I2, I4 and I11.
@@ -362,23 +363,23 @@ func (m *machine) onSend(l *nodeState, msg core.Message) {
 	}
 }
 
-func (l *nodeState) voted(t core.Term, who core.NodeID) {
-	for _, v := range l.hist.votes {
+func (ns *nodeState) voted(t core.Term, who core.NodeID) {
+	for _, v := range ns.hist.votes {
 		if v.term == t && v.who != who {
-			l.fail("I2: %s votes for %s and for %s in term %d", l.id(), v.who, who, t)
+			ns.fail("I2: %s votes for %s and for %s in term %d", ns.id(), v.who, who, t)
 		}
 		if v.term == t {
 			return
 		}
 	}
-	l.hist.votes = append(slices.Clone(l.hist.votes), sentVote{t, who})
+	ns.hist.votes = append(slices.Clone(ns.hist.votes), sentVote{t, who})
 }
 
 // derive recomputes wonMask and lease after a transition.
-func (l *nodeState) derive() {
-	l.wonMask = 0
-	for _, t := range l.hist.won {
-		l.wonMask |= 1 << t
+func (ns *nodeState) derive() {
+	ns.wonMask = 0
+	for _, t := range ns.hist.won {
+		ns.wonMask |= 1 << t
 	}
-	l.lease = l.core != nil && l.core.Status().Lease.Left(l.now) > 0
+	ns.lease = ns.core != nil && ns.core.Status().Lease.Left(ns.now) > 0
 }

@@ -102,7 +102,9 @@ func dialAny(ctx context.Context, dial DialFunc, network string, addresses []str
 	return nil, firstErr
 }
 
-func dialWithTimeout(ctx context.Context, dial DialFunc, network, address string, limit time.Duration) (net.Conn, error) {
+func dialWithTimeout(
+	ctx context.Context, dial DialFunc, network, address string, limit time.Duration,
+) (net.Conn, error) {
 	limited, cancel := WithTimeout(ctx, limit)
 	defer cancel()
 	conn, err := dial(limited, network, address)

@@ -72,8 +72,8 @@ type ringState struct {
 	replaced chan struct{} // closed when the next value is published
 }
 
-func (c *ringState) find(key block.Key) int {
-	return slices.IndexFunc(c.Keys, func(k ed25519.PrivateKey) bool { return block.KeyOf(k) == key })
+func (s *ringState) find(key block.Key) int {
+	return slices.IndexFunc(s.Keys, func(k ed25519.PrivateKey) bool { return block.KeyOf(k) == key })
 }
 
 // FromKey returns an in-memory ring that contains a single key.
@@ -239,9 +239,9 @@ func (r *Ring) update(edit func(*ringState)) error {
 }
 
 // equal reports whether c and o are the same. Keys are never removed, so comparing their number is sufficient.
-func (c *ringState) equal(o *ringState) bool {
-	return c.Current == o.Current && c.From == o.From && c.Serial == o.Serial && len(c.Keys) == len(o.Keys) &&
-		slices.Equal(c.Revoked, o.Revoked)
+func (s *ringState) equal(o *ringState) bool {
+	return s.Current == o.Current && s.From == o.From && s.Serial == o.Serial && len(s.Keys) == len(o.Keys) &&
+		slices.Equal(s.Revoked, o.Revoked)
 }
 
 // CheckConfigured returns [ErrWrongKey] if the configured key does not belong to the chain. s is the chain's signer
@@ -287,7 +287,7 @@ func (r *Ring) FetchEarlier(ctx context.Context, s block.Signers) {
 			continue
 		}
 		if private := r.fetchFromMembers(ctx, key); private != nil {
-			_ = r.update(func(c *ringState) { c.Keys = append(c.Keys, private) }) // Follow retries a failed write
+			_ = r.update(func(c *ringState) { c.Keys = append(c.Keys, private) }) // ApplySigners retries a failed write
 		}
 	}
 }

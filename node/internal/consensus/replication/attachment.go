@@ -20,7 +20,7 @@ const (
 	heartbeatLen      = 1 + 40 + 40 + 8
 )
 
-// heartbeat is the chain's part of a heartbeat: the leader's takeover block, its newest commit of this term (zero for
+// heartbeat is the chain's part of a heartbeat: the leader's takeover block, its latest commit of this term (zero for
 // none) and its tip.
 type heartbeat struct {
 	takeover, commit Ref

@@ -16,8 +16,8 @@ import (
 // with a chain that lacks a committed block. So a node first gathers and executes all blocks in a cache. Then one
 // atomic write cuts its chain at the fork, appends the blocks and sets the synced term (R7).
 
-// syncJob is one SYNC in progress: it brings the block target into the own chain, and term becomes the synced term. One
-// job runs at a time, and nextSyncJob selects it.
+// syncJob is one SYNC in progress: it brings the block target into the local chain, and term becomes the synced term.
+// One job runs at a time, and nextSyncJob selects it.
 type syncJob struct {
 	kind   jobKind
 	target Ref
@@ -33,7 +33,7 @@ type jobKind uint8
 const (
 	jobTakeover jobKind = iota + 1 // the winner adopts the greatest position (R6)
 	jobSync                        // a follower adopts the leader's chain up to the takeover block (R7)
-	jobCommit                      // a certificate is newer than the own position (R11)
+	jobCommit                      // a certificate is newer than the local position (R11)
 	jobRepair                      // the node fetches missing blocks of its own chain (R25)
 )
 
@@ -55,7 +55,7 @@ func (c *Chain) scheduleSync() {
 	}
 }
 
-// nextSyncJob returns the job that the present state calls for, or nil. A certificate comes first in every role that
+// nextSyncJob returns the job that the current state calls for, or nil. A certificate comes first in every role that
 // may sync, because its blocks are certainly committed and no later job will have to cut them.
 func (c *Chain) nextSyncJob() *syncJob {
 	own := Position{c.synced, c.tip}
@@ -70,7 +70,7 @@ func (c *Chain) nextSyncJob() *syncJob {
 		}
 		if c.synced > c.takeover.term {
 			// The certificate was of a later term. The election core steps down at the end of this step, and a SYNC of
-			// the old term would lower the own position (I4).
+			// the old term would lower the local position (I4).
 			return nil
 		}
 		if c.takeover.awaitingVotes {
@@ -78,7 +78,8 @@ func (c *Chain) nextSyncJob() *syncJob {
 		}
 		j := syncJob{kind: jobTakeover, target: c.best.Tip, term: c.takeover.term, prefer: c.sources}
 		if c.best.Less(own) {
-			// Certificates have moved the own chain beyond the chosen position. Going back would cut committed blocks.
+			// Certificates have moved the local chain beyond the chosen position. Going back would cut committed
+			// blocks.
 			j.target = own.Tip
 		}
 		return &j
@@ -104,7 +105,7 @@ func (c *Chain) nextSyncJob() *syncJob {
 	return nil
 }
 
-// mustAdoptLeader reports whether this node has yet to sync its chain to the leader of the present term.
+// mustAdoptLeader reports whether this node has yet to sync its chain to the leader of the current term.
 func (c *Chain) mustAdoptLeader() bool {
 	if c.status.Role == core.RoleLeader || c.takeoverBlock == nil {
 		return false // no other node has announced a takeover in this term
@@ -167,7 +168,7 @@ func (c *Chain) commitSyncJob(own Position) *syncJob {
 	}
 }
 
-// receivesProposals reports whether the own chain is synced to the present leader, and its proposals are arriving.
+// receivesProposals reports whether the local chain is synced to the current leader, and its proposals are arriving.
 func (c *Chain) receivesProposals() bool {
 	return c.synced == c.status.Term && c.now.SinceMin(c.lastProposalAt) < c.opt.MinElection/2
 }
@@ -195,7 +196,7 @@ func (c *Chain) appliesBefore(a, b *certificate) bool {
 
 // isLostBlock reports whether a committed block is one that this node's disk has lost. Its certificate is accepted even
 // if its term is older than the synced term. The leader of the synced term had the block at its takeover (I9), so the
-// block belongs to the own chain (R25).
+// block belongs to the local chain (R25).
 func (c *Chain) isLostBlock(committed Ref) bool {
 	return c.promised != nil && committed.Height > c.tip.Height
 }
@@ -227,9 +228,9 @@ func (c *Chain) advanceSync() bool {
 	return c.writeSync(j, path[0].Header.Height-1, path)
 }
 
-// missingBlocks returns the blocks from the fork with the own chain up to target, in ascending order. It returns false
-// if one of them has to be fetched. It follows the parent hashes down from target, so the result is the right chain
-// whichever peers the blocks came from.
+// missingBlocks returns the blocks from the fork with the local chain up to target, in ascending order. It returns
+// false if one of them has to be fetched. It follows the parent hashes down from target, so the result is the right
+// chain whichever peers the blocks came from.
 func (c *Chain) missingBlocks(target Ref) ([]*block.Block, bool) {
 	var rev []*block.Block
 	at := target
@@ -251,8 +252,8 @@ func (c *Chain) missingBlocks(target Ref) ([]*block.Block, bool) {
 	return rev, true
 }
 
-// writeSync ends a job whose blocks are all executed. It queues the SYNC, which cuts the own chain above fork, appends
-// path and sets the synced term.
+// writeSync ends a job whose blocks are all executed. It queues the SYNC, which cuts the local chain above fork,
+// appends path and sets the synced term.
 func (c *Chain) writeSync(j *syncJob, fork block.Height, path []*block.Block) bool {
 	syncedTerm := j.term
 	switch j.kind {
@@ -268,7 +269,7 @@ func (c *Chain) writeSync(j *syncJob, fork block.Height, path []*block.Block) bo
 		c.ackDue = true // the leader sends no proposals before the first Ack
 	case jobCommit:
 		// A certified block is at or above the takeover block of the certificate's term, so the chain up to it is
-		// synced to that term. If the own position is that far already, only the commit moves: a SYNC would cut later
+		// synced to that term. If the local position is that far already, only the commit moves: a SYNC would cut later
 		// blocks that this node may have acknowledged (R11).
 		syncedTerm = max(syncedTerm, c.synced)
 		if (Position{c.synced, c.tip}).Less(Position{syncedTerm, j.target}) {
@@ -341,7 +342,7 @@ func (c *Chain) onNotReproducible(j *syncJob, b *block.Block) bool {
 }
 
 // addCertificate records a certificate until commitSyncJob applies it. It returns false if the certificate adds nothing
-// to the own commit and the recorded ones.
+// to the local commit and the recorded ones.
 func (c *Chain) addCertificate(r CommitRecord, from core.NodeID) bool {
 	if r.Ref.Height <= c.commit.Height {
 		if r.Ref.Height == c.commit.Height && r.Ref.Hash != c.commit.Hash {
@@ -358,7 +359,7 @@ func (c *Chain) addCertificate(r CommitRecord, from core.NodeID) bool {
 	c.highestTipSeen = max(c.highestTipSeen, r.Ref.Height)
 	c.certs = append(c.certs, certificate{r, from})
 	if len(c.certs) > maxCerts {
-		// Keep the oldest half, which is needed first, and the newest one.
+		// Keep the oldest half, which is needed first, and the latest one.
 		c.certs = slices.Delete(c.certs, maxCerts/2, len(c.certs)-1)
 	}
 	return true
@@ -374,8 +375,8 @@ func (c *Chain) observeTerm(t core.Term) {
 	}
 }
 
-// setCommit moves the commit up to a block of the own chain. The leader calls it when it has counted a majority (R10),
-// and any node when it applies a certificate (R11).
+// setCommit moves the commit up to a block of the local chain. The leader calls it when it has counted a majority
+// (R10), and any node when it applies a certificate (R11).
 func (c *Chain) setCommit(r CommitRecord) {
 	if r.Ref.Height <= c.commit.Height {
 		c.forgetUpTo(r.Ref.Height)
@@ -383,7 +384,7 @@ func (c *Chain) setCommit(r CommitRecord) {
 	}
 	invariant(c.has(r.Ref), "I8: commit %v is not in the local chain", r.Ref)
 	// The certificate is stored for the newly committed heights, so that this node can pass it on. It is not valid
-	// below the takeover block of its term, see CommitRecord. For the present term that block is known, so the range
+	// below the takeover block of its term, see CommitRecord. For the current term that block is known, so the range
 	// may reach down to it.
 	rec := r
 	if c.takeoverBlock != nil && r.CTerm == c.status.Term {

@@ -48,8 +48,8 @@ func (c *Chain) lacksCode(b *block.Block) bool { return c.lacksCodeAfter(b.Heade
 // atEndOfCode reports whether this node has committed the last block that its program can execute (U3).
 func (c *Chain) atEndOfCode() bool { return c.lacksCodeAfter(c.commit.Hash) }
 
-// hasNextCode reports whether a follower is known to have the code of the block after the newest commit. An Ack
-// describes only the block after the acknowledged one, so it proves nothing about the present version until the
+// hasNextCode reports whether a follower is known to have the code of the block after the latest commit. An Ack
+// describes only the block after the acknowledged one, so it proves nothing about the current version until the
 // follower has reached the last switch (U9).
 func (c *Chain) hasNextCode(p *followerProgress) bool {
 	return !p.noCode && p.match.Height >= c.codeAfter(c.commit.Hash).Since

@@ -232,7 +232,7 @@ func Deliver(now core.Instant, el *core.Core, ch *Chain, m Message) {
 	el.Process(now)
 }
 
-// admit reports whether the election core accepts a message. The sender must be a member and in the present term; a
+// admit reports whether the election core accepts a message. The sender must be a member and in the current term; a
 // higher term first makes this node a follower in it (R2, R3).
 func admit(now core.Instant, el *core.Core, m Message) bool {
 	if !el.Admit(now, m.Header, m.FromLeader()) {

@@ -58,7 +58,7 @@
 //
 // # Durable data
 //
-// The chain, the synced term, the newest commit, and the last term in which this node sent a Nack. [Ready] hands out
+// The chain, the synced term, the latest commit, and the last term in which this node sent a Nack. [Ready] hands out
 // writes in order. The store applies each write atomically and reports it through [Chain.Durable] in the same order.
 // The chain in memory includes writes that are not durable yet; positions and acknowledgements never do.
 //
@@ -68,7 +68,7 @@
 //
 // # Limits
 //
-//   - This package does not repair damaged blocks at or below the commit. It fetches lost blocks above the commit again
+//   - This package does not repair corrupt blocks at or below the commit. It fetches lost blocks above the commit again
 //     (Options.PromisedPosition), and until then the node neither campaigns nor acknowledges (R25).
 //   - Uncommitted blocks are bounded by MaxInflight, and blocks of other chains by number and size.
 //   - A follower that lacks more blocks than the leader has in memory fetches them in batches, from any node.

@@ -46,7 +46,7 @@ func (c *Chain) fetch(j *syncJob) {
 	c.fetchID++
 	c.fetching = c.fetchID
 	c.fetchPeer = c.pickPeer(from)
-	// The request begins above the commit, because any uncommitted block of the own chain may be on another fork.
+	// The request begins above the commit, because any uncommitted block of the local chain may be on another fork.
 	c.out.Fetches = append(c.out.Fetches, Fetch{
 		ID: c.fetchID, Peer: c.fetchPeer, From: c.commit.Height + 1, To: j.target,
 		Within: c.withBackoff(4 * c.opt.MinElection),

@@ -48,9 +48,9 @@ func (c *Chain) execTip() Ref {
 	return c.tip
 }
 
-// stepProposal handles a proposal of the present leader. The block is appended if the own chain is synced to this term,
-// the block's parent is the tip, and its execution gives its state root (R8). stepProposal only starts the execution;
-// advance appends the block.
+// stepProposal handles a proposal of the current leader. The block is appended if the local chain is synced to this
+// term, the block's parent is the tip, and its execution gives its state root (R8). stepProposal only starts the
+// execution; advance appends the block.
 //
 // Unlike Raft's AppendEntries, a proposal never cuts the follower's chain. A synced chain is a prefix of the leader's,
 // so there can be no conflict.
@@ -78,8 +78,8 @@ func (c *Chain) stepProposal(m Message) {
 	}
 	c.cacheBody(b)
 	if c.synced != c.status.Term || c.hasRejectedBlock() {
-		// The own chain may still differ from the leader's, or this node has refused an earlier block. The block stays
-		// in the cache, where a SYNC finds it without a fetch.
+		// The local chain may still differ from the leader's, or this node has refused an earlier block. The block
+		// stays in the cache, where a SYNC finds it without a fetch.
 		c.scheduleSync()
 		return
 	}
@@ -129,7 +129,9 @@ func (c *Chain) requestResend(leader core.NodeID) {
 	c.resendRequestedAt = c.now
 	// Proposals are now expected, so commitSyncJob must not fetch the same blocks over the same link.
 	c.lastProposalAt = c.now
-	c.send(leader, Message{Type: MsgAck, Ref: c.durable.Tip, NoCode: c.lacksCodeAfter(c.durable.Tip.Hash), Resend: true})
+	c.send(leader, Message{
+		Type: MsgAck, Ref: c.durable.Tip, NoCode: c.lacksCodeAfter(c.durable.Tip.Hash), Resend: true,
+	})
 }
 
 // ProposalArriving reports that a long message of the leader has begun to arrive. A heartbeat may overtake that message

@@ -12,7 +12,7 @@ import (
 var (
 	// ErrLeaderOrCandidate is returned by InstallSnapshot on a leader or candidate. The caller may try again later.
 	ErrLeaderOrCandidate = errors.New("a leader or candidate cannot install a snapshot")
-	// ErrNotNewer is returned by InstallSnapshot for a block that is not newer than the own chain or the promised
+	// ErrNotNewer is returned by InstallSnapshot for a block that is not newer than the local chain or the promised
 	// position.
 	ErrNotNewer = errors.New("snapshot is not newer than the local chain")
 )
@@ -28,9 +28,10 @@ func (e *PrunedError) Error() string {
 	return fmt.Sprintf("the peer has pruned the blocks below %d", e.Base)
 }
 
-// InstallSnapshot replaces the own chain by a committed block whose state the driver has fetched. cterm is the term of
-// the block's certificate. The change is one atomic write, like a SYNC, but without the blocks in between. Afterwards
-// the own chain begins at b, as if the older blocks were pruned, and the executor continues from the state of b (R11).
+// InstallSnapshot replaces the local chain by a committed block whose state the driver has fetched. cterm is the term
+// of the block's certificate. The change is one atomic write, like a SYNC, but without the blocks in between.
+// Afterwards the local chain begins at b, as if the older blocks were pruned, and the executor continues from the state
+// of b (R11).
 //
 // It returns [ErrNotNewer] or [ErrLeaderOrCandidate] if the snapshot must not be installed.
 //
@@ -42,7 +43,7 @@ func (c *Chain) InstallSnapshot(now core.Instant, b *block.Block, cterm core.Ter
 		return fmt.Errorf("install snapshot of %v without a certificate: %w", ref, ErrNotNewer)
 	}
 	if c.status.Role == core.RoleLeader || c.status.Role == core.RoleCandidate || c.takeover != nil {
-		// A takeover works with the position that the own vote has reported, and a leader's chain grows only by its
+		// A takeover works with the position that the local vote has reported, and a leader's chain grows only by its
 		// proposals. Neither may be replaced underneath (R6, R9).
 		return fmt.Errorf("install snapshot of %v: %w", ref, ErrLeaderOrCandidate)
 	}
@@ -66,8 +67,8 @@ func (c *Chain) InstallSnapshot(now core.Instant, b *block.Block, cterm core.Ter
 	return nil
 }
 
-// isNewerPosition reports whether r is greater than the own position, both in memory and on disk. If the disk has lost
-// acknowledged blocks, r must also reach the position that included them (R25).
+// isNewerPosition reports whether r is greater than the local position, both in memory and on disk. If the disk has
+// lost acknowledged blocks, r must also reach the position that included them (R25).
 func (c *Chain) isNewerPosition(r Position) bool {
 	return Position{c.synced, c.tip}.Less(r) && c.durable.Less(r) && (c.promised == nil || !r.Less(*c.promised))
 }

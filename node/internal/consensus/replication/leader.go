@@ -13,7 +13,7 @@ import (
 // the commit rule, and the argument why it is safe.
 
 // Propose appends a block that this leader has built on its tip, and sends it to the followers at once, in parallel
-// with the own fsync.
+// with the local fsync.
 //
 // The block was built on another goroutine, so the term, the role or the tip may have changed meanwhile. Propose
 // therefore checks them in the same step as the append, and returns [ErrNotLeading], [ErrStaleParent] or
@@ -104,7 +104,7 @@ func (c *Chain) PeerUp(now core.Instant, id core.NodeID) {
 	}
 }
 
-// probe sends a follower the height of the newest block that was sent to it, if some blocks are not acknowledged.
+// probe sends a follower the height of the latest block that was sent to it, if some blocks are not acknowledged.
 //
 // The leader cannot distinguish lost blocks from slow ones, and on a narrow link a second copy would only delay the
 // first. The follower can: the probe travels behind the blocks, so a block that is missing when the probe arrives is
@@ -234,7 +234,7 @@ func (c *Chain) maybeCommit() {
 // majorityAcked returns the greatest height that a majority of the voters has acknowledged in this term. It returns
 // false if no majority has acknowledged anything yet.
 //
-// It counts the voters of the newest configuration that is durable here. A configuration that is still being written
+// It counts the voters of the latest configuration that is durable here. A configuration that is still being written
 // has reached no other node. A crash would erase that configuration, and the next election would use the majorities of
 // the durable one (R10).
 func (c *Chain) majorityAcked() (block.Height, bool) {
@@ -294,7 +294,7 @@ func (c *Chain) Unacknowledged(h block.Height) (voters []core.NodeID) {
 	return voters
 }
 
-// MaySign reports whether this node may sign a block: it has won the election of the present term, and the block is a
+// MaySign reports whether this node may sign a block: it has won the election of the current term, and the block is a
 // committed one of its own chain (R12).
 //
 // A signature cannot be taken back, so the block must be one that no later leader can replace. A deposed leader that
@@ -311,7 +311,7 @@ func (c *Chain) MaySign(r Ref) bool {
 
 // stepNack handles a follower's report that it cannot reproduce the state root of a block. That follower acknowledges
 // nothing more in this term. If the remaining voters are no majority, the block cannot be committed in this term, and
-// this leader is probably the damaged node. It then steps down. If possible it first drops the block, because otherwise
+// this leader is probably the corrupt node. It then steps down. If possible it first drops the block, because otherwise
 // a later takeover would adopt the block and fail on it again (R13).
 func (c *Chain) stepNack(m Message) {
 	if m.Resend {

@@ -7,10 +7,10 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// This file has the node's own chain: its newest blocks in memory, the writes that change it, and the cache of blocks
+// This file has the node's own chain: its latest blocks in memory, the writes that change it, and the cache of blocks
 // that are not part of it.
 
-// entry is a block of the own chain that is kept in memory.
+// entry is a block of the local chain that is kept in memory.
 type entry struct {
 	hash block.Hash
 	blk  *block.Block // nil if only the hash was read
@@ -32,7 +32,7 @@ type pendingWrite struct {
 	at       core.Instant // when the write was queued
 }
 
-// hashAt returns the hash of the own chain at h. It returns false above the tip, for a height that a snapshot has
+// hashAt returns the hash of the local chain at h. It returns false above the tip, for a height that a snapshot has
 // skipped, and for one that the store cannot read. The last two are committed heights, where all chains have the same
 // block (I8). They are never cut, and Lacks accepts any hash there.
 func (c *Chain) hashAt(h block.Height) (block.Hash, bool) {
@@ -51,14 +51,14 @@ func (c *Chain) hashAt(h block.Height) (block.Hash, bool) {
 	return c.opt.Reader.HashAt(h)
 }
 
-// has reports whether the own chain contains r.
+// has reports whether the local chain contains r.
 func (c *Chain) has(r Ref) bool {
 	h, ok := c.hashAt(r.Height)
 	return ok && h == r.Hash
 }
 
-// Lacks reports whether the own chain ends below a block or has another one there. A committed height whose hash cannot
-// be read does not count.
+// Lacks reports whether the local chain ends below a block or has another one there. A committed height whose hash
+// cannot be read does not count.
 func (c *Chain) Lacks(r Ref) bool {
 	hash, ok := c.hashAt(r.Height)
 	return r.Height > c.tip.Height || ok && hash != r.Hash
@@ -202,7 +202,7 @@ func (c *Chain) trim() {
 	}
 }
 
-// cacheBody caches a block that is not in the own chain. A full cache is simply emptied, because its blocks can be
+// cacheBody caches a block that is not in the local chain. A full cache is simply emptied, because its blocks can be
 // fetched again.
 func (c *Chain) cacheBody(b *block.Block) {
 	if b.Header.Height <= c.commit.Height {

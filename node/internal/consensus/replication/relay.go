@@ -12,11 +12,11 @@ import (
 // leader is broken (R11).
 //
 // A node that receives no heartbeats repeatedly asks all other members for certificates. Each member answers with its
-// newest one, and sends later ones at once until the node stops asking. The node fetches the blocks from the sender of
+// latest one, and sends later ones at once until the node stops asking. The node fetches the blocks from the sender of
 // the certificate, and serves others in the same way. While all members receive the leader's heartbeats, none of these
 // messages is sent.
 
-// certificate is a received commit certificate that has not been applied to the own chain yet.
+// certificate is a received commit certificate that has not been applied to the local chain yet.
 type certificate struct {
 	CommitRecord
 	from core.NodeID // its sender, who can serve the block
@@ -25,7 +25,7 @@ type certificate struct {
 // subscriber is a member that asked this node for certificates.
 type subscriber struct {
 	requestedAt core.Instant
-	height      block.Height // of the newest certificate that it sent or was sent
+	height      block.Height // of the latest certificate that it sent or was sent
 }
 
 // requestCertificates asks all members for certificates, twice in each election timeout, while no heartbeats arrive.
@@ -64,7 +64,7 @@ func (c *Chain) recordSubscriber(m Message) {
 	c.sendToSubscribers()
 }
 
-// sendToSubscribers sends the newest certificate to the subscribers that lack it, and drops those that have stopped
+// sendToSubscribers sends the latest certificate to the subscribers that lack it, and drops those that have stopped
 // asking.
 func (c *Chain) sendToSubscribers() {
 	if len(c.subscribers) == 0 || c.commitTerm == 0 {

@@ -81,7 +81,7 @@ func (c *Chain) Elected(now core.Instant, term core.Term, reports []core.Report)
 		}
 		c.votes = append(c.votes, receivedVote{r.From, rep, lost})
 	}
-	// The votes of any majority are enough, so a late vote matters only if the present choice is in trouble.
+	// The votes of any majority are enough, so a late vote matters only if the current choice is in trouble.
 	if !again || c.takeover.awaitingVotes || c.takeover.incomplete {
 		c.chooseBestChain()
 	}
@@ -94,7 +94,7 @@ func (c *Chain) Elected(now core.Instant, term core.Term, reports []core.Report)
 // freedom when the greatest position is of no use to it. It ignores
 //
 //   - a vote with a block that it cannot reproduce, always;
-//   - a vote whose blocks do not arrive, or are damaged on all voters that report them, if the other votes are still a
+//   - a vote whose blocks do not arrive, or are corrupt on all voters that report them, if the other votes are still a
 //     majority.
 //
 // This never drops a committed block. A majority has acknowledged such a block, so any majority of votes includes one

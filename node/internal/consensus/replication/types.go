@@ -20,7 +20,7 @@ func (r Ref) String() string { return fmt.Sprintf("%d/%x", r.Height, r.Hash[:4])
 // Position describes a node's chain, and decides which chain a new leader adopts. It takes the place of Raft's pair of
 // last log term and last log index.
 type Position struct {
-	// SyncedTerm is the newest term whose leader's chain this node has adopted. The node's chain is a prefix of that
+	// SyncedTerm is the latest term whose leader's chain this node has adopted. The node's chain is a prefix of that
 	// leader's chain, and reaches at least its takeover block.
 	//
 	// This is not the term in which Tip was built. A node that adopts a new leader's chain gets that leader's term,
@@ -79,7 +79,7 @@ type Message struct {
 	Resend bool         // Ack, Nack, Committed: the sender asks for the blocks or certificates that it lacks
 	NoCode bool         // Ack: the sender's program has no code for the block after Ref
 	Block  *block.Block // Prop
-	Commit Ref          // Prop: newest commit counted in this term, zero for none
+	Commit Ref          // Prop: latest commit counted in this term, zero for none
 	// Signatures are those of the heights up to Ref, the last one that of Ref. A zero signature is missing. The driver
 	// sets and reads them; the core never handles a signature (R12).
 	Signatures []block.Signature
@@ -154,16 +154,16 @@ type EventKind uint8
 // The events of the chain layer.
 const (
 	EventCommitted EventKind = iota + 1 // Ref and all blocks before it are committed; CTerm
-	EventAppended                       // the own chain grew to Ref, which is not durable yet
-	EventCut                            // the own chain was cut back to Ref
-	EventSynced                         // up to Ref the own chain is a prefix of the chain of CTerm's leader
+	EventAppended                       // the local chain grew to Ref, which is not durable yet
+	EventCut                            // the local chain was cut back to Ref
+	EventSynced                         // up to Ref the local chain is a prefix of the chain of CTerm's leader
 	EventTakeover                       // this node completed its takeover at Ref
 	EventNacked                         // this node cannot reproduce Ref and sends a Nack
 	EventAlarm                          // an operator must investigate; Detail
 	EventTip                            // this leader can build the next block on Ref
 	// the missing blocks are back or were replaced; CTerm is the synced term
 	EventRepaired
-	EventSnapshotInstalled // the own chain consists of Ref, which the leader of CTerm committed
+	EventSnapshotInstalled // the local chain consists of Ref, which the leader of CTerm committed
 	// the takeover continues without Ref, a voter's tip, because its blocks do not arrive
 	EventVoterChainSkipped
 	EventPruned // Peer has pruned the blocks below Ref.Height, which this node lacks
@@ -222,9 +222,9 @@ type View struct {
 	// MayActivate means that this leader may build the first block of another code version, because enough voters have
 	// that code (U9).
 	MayActivate bool
-	// Tip is the newest block of this node's chain, final or not.
+	// Tip is the latest block of this node's chain, final or not.
 	Tip Ref
-	// LeaderHeight is the newest committed height that the leader is known to have.
+	// LeaderHeight is the latest committed height that the leader is known to have.
 	LeaderHeight block.Height
 	// Members is the number of members in the configuration.
 	Members int

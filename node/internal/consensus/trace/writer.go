@@ -93,7 +93,8 @@ func (tw *Writer) Start(id core.NodeID, s core.Status, synced core.Term, tip, co
 	defer tw.mu.Unlock()
 	inc := Inc(s.Inc)
 	tw.add(Event{
-		Kind: KindStart, Node: id, Inc: &inc, Boot: s.Boot, Term: s.Term, Vote: formatVote(s.Vote), Cfg: newConfig(s.Cfg),
+		Kind: KindStart, Node: id, Inc: &inc, Boot: s.Boot, Term: s.Term, Vote: formatVote(s.Vote),
+		Cfg:    newConfig(s.Cfg),
 		Synced: &synced, Ref: newRef(tip), Commit: newRef(commit),
 	})
 	tw.commit = commit
@@ -111,7 +112,9 @@ func (tw *Writer) Election(rd core.Ready) {
 	tw.mu.Lock()
 	defer tw.mu.Unlock()
 	if hs := rd.HardState; hs != nil {
-		tw.add(Event{Kind: KindHardState, Boot: hs.Boot, Term: hs.Term, Vote: formatVote(hs.Vote), Cfg: newConfig(hs.Cfg)})
+		tw.add(Event{
+			Kind: KindHardState, Boot: hs.Boot, Term: hs.Term, Vote: formatVote(hs.Vote), Cfg: newConfig(hs.Cfg),
+		})
 	}
 	for i := range rd.Messages {
 		m := &rd.Messages[i]

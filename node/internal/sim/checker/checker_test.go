@@ -35,36 +35,36 @@ func newFixture() *fixture {
 
 // pay adds a block with a payment of 1 from account 0 to account 1. The client sent it at time call and received the
 // response at time end.
-func (s *fixture) pay(call, end time.Duration) *load.Op {
-	r := s.chain.Pay(s.accounts[0].Pub, s.accounts[1].Pub)
-	s.ops = append(s.ops, load.Op{
+func (f *fixture) pay(call, end time.Duration) *load.Op {
+	r := f.chain.Pay(f.accounts[0].Pub, f.accounts[1].Pub)
+	f.ops = append(f.ops, load.Op{
 		Kind: load.Transfer, To: 1, Amount: 1, Nonce: uint64(r.Height - 1), Hash: r.Hash, Call: call, Return: end,
 		Outcome: load.Done, Receipt: r,
 	})
-	return &s.ops[len(s.ops)-1]
+	return &f.ops[len(f.ops)-1]
 }
 
 // read adds a read of account 1 at a height.
-func (s *fixture) read(call, end time.Duration, height uint64) *load.Op {
-	s.ops = append(s.ops, load.Op{
+func (f *fixture) read(call, end time.Duration, height uint64) *load.Op {
+	f.ops = append(f.ops, load.Op{
 		Client: 9, Kind: load.Read, Account: 1, Call: call, Return: end, Outcome: load.Done,
 		GotBalance: load.StartBalance + height, GotHeight: height,
 	})
-	return &s.ops[len(s.ops)-1]
+	return &f.ops[len(f.ops)-1]
 }
 
-func (s *fixture) verdicts() map[string]*checker.Verdict {
+func (f *fixture) verdicts() map[string]*checker.Verdict {
 	return map[string]*checker.Verdict{
-		"receipts":  s.chain.CheckReceipts(s.ops, nil),
-		"witness":   s.chain.CheckOrder(s.ops, s.accounts, s.fund),
-		"porcupine": histories.CheckLinearizable(s.ops, 1, 2, s.chain, 10*time.Second),
+		"receipts":  f.chain.CheckReceipts(f.ops, nil),
+		"witness":   f.chain.CheckOrder(f.ops, f.accounts, f.fund),
+		"porcupine": histories.CheckLinearizable(f.ops, 1, 2, f.chain, 10*time.Second),
 	}
 }
 
 // caught requires that the named checks fail and all others pass.
-func (s *fixture) caught(t *testing.T, want ...string) {
+func (f *fixture) caught(t *testing.T, want ...string) {
 	t.Helper()
-	for name, v := range s.verdicts() {
+	for name, v := range f.verdicts() {
 		failed := v.Result == checker.Fail
 		if failed != strings.Contains(strings.Join(want, " "), name) || v.Result == checker.Incomplete {
 			t.Errorf("%s: %s %q", name, v.Result, v.Violations)

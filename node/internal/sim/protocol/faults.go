@@ -142,7 +142,8 @@ func (s *sim) apply(f fault) {
 		n.blocksLost = true
 		s.After(2*d, func() { n.blocksLost = false })
 	case faultWipe:
-		if s.MayLoseDisk(n.ID) && s.nodeWithLostBlocks() == nil { // a corrupt block plus a lost disk would be two failures
+		// A corrupt block plus a lost disk would be two failures.
+		if s.MayLoseDisk(n.ID) && s.nodeWithLostBlocks() == nil {
 			s.LoseDisk(n.ID)
 			s.After(d, n.start)
 		}

@@ -139,7 +139,9 @@ func (n *node) startSubmissions() {
 		return
 	}
 	st := n.Core().Status()
-	n.submissions = submissions{sender: submit.NewSequencer(st.Inc, st.Boot), windows: map[core.NodeID]*submit.DedupWindow{}}
+	n.submissions = submissions{
+		sender: submit.NewSequencer(st.Inc, st.Boot), windows: map[core.NodeID]*submit.DedupWindow{},
+	}
 	n.runSubmissions(n.gen)
 }
 

@@ -118,7 +118,8 @@ func (p Proxies) Client(r *http.Request, token string) Client {
 		hops := strings.Split(strings.Join(r.Header.Values(headerForwardedFor), ","), ",")
 		for _, hop := range slices.Backward(hops) {
 			hop = strings.TrimSpace(hop)
-			if name, ok := strings.CutPrefix(hop, forwardedClientPrefix); ok && name != "" && len(name) <= MaxClientBytes {
+			if name, ok := strings.CutPrefix(hop, forwardedClientPrefix); ok && name != "" &&
+				len(name) <= MaxClientBytes {
 				return Client(strings.Clone(name)) // copy, because the name outlives the header
 			}
 			from := ParseAddr(hop).Addr()

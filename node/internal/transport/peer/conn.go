@@ -106,7 +106,8 @@ func (fc *frameConn) next() (class, []byte, error) {
 // arriving reports whether a large frame is partially received and more of it has arrived within the last second. fc
 // may be nil.
 func (fc *frameConn) arriving() bool {
-	return fc != nil && fc.in.inLargeFrame.Load() && time.Since(time.Unix(0, fc.limit.lastRead.Load())).Abs() < time.Second
+	return fc != nil && fc.in.inLargeFrame.Load() &&
+		time.Since(time.Unix(0, fc.limit.lastRead.Load())).Abs() < time.Second
 }
 
 func (fc *frameConn) countWritten(f *frame) {

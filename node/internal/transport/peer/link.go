@@ -117,7 +117,7 @@ type Directory interface {
 }
 
 // SetDirectory lets the link find peers whose address has changed. When dialling a peer's configured address fails, the
-// link tries the address announced in d. Follow must be called before Start.
+// link tries the address announced in d. SetDirectory must be called before Start.
 func (l *Link) SetDirectory(d Directory) { l.directory = d }
 
 // Start starts accepting connections and dialling peers. Subsequent calls have no effect.

@@ -100,7 +100,10 @@ func (w *World) hasProblem(ctx context.Context, i int, reason api.Reason) (c api
 // awaitFast waits until no node is still reported as slow because of an earlier fault.
 func (w *World) awaitFast(ctx context.Context) {
 	for _, i := range w.nodes() {
-		_ = w.waitUntil(ctx, detectionTimeout, func() bool { _, slow := w.hasProblem(ctx, i, api.ReasonSlow); return !slow })
+		_ = w.waitUntil(ctx, detectionTimeout, func() bool {
+			_, slow := w.hasProblem(ctx, i, api.ReasonSlow)
+			return !slow
+		})
 	}
 }
 
