@@ -1,0 +1,132 @@
+package chain
+
+import (
+	"errors"
+	"fmt"
+	"math/big"
+	"reflect"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/merkle"
+)
+
+// jsonCounter and textCounter are plain types with custom unmarshalers.
+type (
+	jsonCounter int
+	textCounter int
+)
+
+func (c *jsonCounter) UnmarshalJSON(text []byte) error {
+	*c = jsonCounter(len(text))
+	return nil
+}
+
+func (c *textCounter) UnmarshalText(text []byte) error {
+	*c = textCounter(len(text))
+	return nil
+}
+
+func emptyContext() *Context { return &Context{overlay: newOverlay(merkle.Empty(nil)), app: "test"} }
+
+func TestIsCacheable(t *testing.T) {
+	type payment struct {
+		To      PublicKey
+		Amounts [2]Amount
+	}
+	for want, values := range map[bool][]any{
+		true: {"", false, int8(0), time.Second, payment{}, struct{ payment }{}},
+		false: {
+			[]byte{}, map[string]int{}, new(int), [1][]int{}, struct{ *payment }{}, time.Time{}, big.Int{},
+			jsonCounter(0), textCounter(0), [1]jsonCounter{}, struct{ C textCounter }{},
+		},
+	} {
+		for _, v := range values {
+			if got := isCacheable(reflect.TypeOf(v)); got != want {
+				t.Errorf("isCacheable(%T) = %v, want %v", v, got, want)
+			}
+		}
+	}
+}
+
+func TestDecodedValuesShareNoMemory(t *testing.T) {
+	ctx, list := emptyContext(), NewValue[[]int]("list")
+	if err := list.Set(ctx, []int{1}); err != nil {
+		t.Fatal(err)
+	}
+	for range 3 {
+		got, err := list.Get(ctx)
+		if err != nil || got[0] != 1 {
+			t.Fatalf("Get = %v, %v, want [1]", got, err)
+		}
+		got[0]++
+	}
+}
+
+// A Map must return the same values and charge the same accesses with and without its cache, even after a rollback.
+func TestValueCacheChangesNoResult(t *testing.T) {
+	run := func(v Value[string]) (log []string) {
+		ctx := emptyContext()
+		read := func() {
+			got, err := v.Get(ctx)
+			log = append(log, fmt.Sprint(got, err, ctx.overlay.accesses))
+		}
+		for i, size := range []int{1, 2, 2 * readBytesPerAccess, maxCachedValueBytes, 1} {
+			ctx.overlay.begin()
+			if err := v.Set(ctx, strings.Repeat("x", size)); err != nil {
+				t.Fatal(err)
+			}
+			read()
+			if i%2 == 1 {
+				ctx.overlay.rollback()
+			}
+			read()
+		}
+		return log
+	}
+	uncached := NewValue[string]("v")
+	uncached.m.decoded = nil
+	if got, want := run(NewValue[string]("v")), run(uncached); !reflect.DeepEqual(got, want) {
+		t.Errorf("with the cache: %q\nwithout: %q", got, want)
+	}
+}
+
+func TestValueCacheSkipsInvalidAndLargeValues(t *testing.T) {
+	m := NewMap[int, string]("m")
+	for _, c := range []struct {
+		text   string
+		err    error
+		cached bool
+	}{
+		{`"small"`, nil, true},
+		{`7`, ErrMapChanged, false},
+		{`"` + strings.Repeat("x", maxCachedValueBytes) + `"`, nil, false},
+	} {
+		_, err := m.decodeValue([]byte(c.text))
+		if _, cached := m.decoded.get([]byte(c.text)); cached != c.cached || !errors.Is(err, c.err) {
+			t.Errorf("%.10s: cached %v, error %v, want %v, %v", c.text, cached, err, c.cached, c.err)
+		}
+	}
+}
+
+func TestValueCacheWithConcurrentReaders(t *testing.T) {
+	v := NewValue[[2]int]("v")
+	var wg sync.WaitGroup
+	for i := range 4 {
+		ctx, want := emptyContext(), [2]int{i, -i}
+		if err := v.Set(ctx, want); err != nil {
+			t.Error(err)
+		}
+		wg.Go(func() {
+			for range 1000 {
+				if got, err := v.Get(ctx); got != want || err != nil {
+					t.Errorf("Get = %v, %v, want %v", got, err, want)
+					return
+				}
+			}
+		})
+	}
+	wg.Wait()
+}
