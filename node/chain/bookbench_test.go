@@ -1,0 +1,62 @@
+package chain
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/baton-ha/baton/blockstore/block"
+)
+
+// bookingApp is the first version of the tutorial's application.
+type bookingApp struct{ Handlers }
+
+func (bookingApp) Name() string                     { return "tickets" }
+func (bookingApp) CodeVersion() string              { return LedgerVersion }
+func (bookingApp) Genesis(*Context, *Genesis) error { return nil }
+
+func newBookingApp() bookingApp {
+	type booking struct {
+		Owner PublicKey `json:"owner"`
+	}
+	type book struct {
+		Seat string `json:"seat"`
+	}
+	bookings := NewMap[string, booking]("bookings")
+	return bookingApp{Handlers{Uses(bookings), On("book", func(ctx *Context, m book) error {
+		_, taken, err := bookings.Get(ctx, m.Seat)
+		if err != nil {
+			return err
+		}
+		if taken {
+			return Reject("seat_taken", "seat %s is already booked", m.Seat)
+		}
+		if err := bookings.Set(ctx, m.Seat, booking{ctx.Sender()}); err != nil {
+			return err
+		}
+		return ctx.Transfer(ctx.Sender(), ModuleAccount("tickets", "till"), NativeAsset, NewAmount(30))
+	})}}
+}
+
+// Each iteration executes a block of the tutorial's book messages, without verifying their signatures.
+func BenchmarkBook(b *testing.B) {
+	const earlierBlocks = 8
+	ws := newWallets(benchTxs)
+	e, next := newChain(b, testGenesis(ws), newBookingApp())
+	var parent *State
+	var blk *block.Block
+	for nonce := range uint64(earlierBlocks + 1) {
+		raw := make([]*block.Tx, len(ws))
+		for i, w := range ws {
+			raw[i] = w.messages(nonce, 0, fmt.Sprintf(`{"type":"book","seat":"%d-%d"}`, i, nonce))
+		}
+		parent = next
+		blk, next, _ = mustBuild(b, e, parent, mustParse(b, e, raw...)...)
+	}
+	b.ReportAllocs()
+	for b.Loop() {
+		if _, err := e.Replay(parent, blk); err != nil || len(blk.Txs) != benchTxs {
+			b.Fatal(len(blk.Txs), err)
+		}
+	}
+	reportTxs(b)
+}
