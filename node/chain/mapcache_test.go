@@ -130,3 +130,25 @@ func TestValueCacheWithConcurrentReaders(t *testing.T) {
 	}
 	wg.Wait()
 }
+
+// scribbler overwrites the JSON that it is decoded from.
+type scribbler string
+
+func (s *scribbler) UnmarshalText(text []byte) error {
+	*s = scribbler(text)
+	clear(text)
+	return nil
+}
+
+// A Map reads the stored JSON without copying it, so it relies on the decoder to pass a copy to the App.
+func TestUnmarshalerCannotModifyState(t *testing.T) {
+	ctx, v := emptyContext(), NewValue[scribbler]("v")
+	if err := v.Set(ctx, "stored"); err != nil {
+		t.Fatal(err)
+	}
+	for range 2 {
+		if got, err := v.Get(ctx); got != "stored" || err != nil {
+			t.Fatalf("Get = %q, %v", got, err)
+		}
+	}
+}

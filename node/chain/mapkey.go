@@ -107,9 +107,15 @@ func (f *keyField) valueIn(key reflect.Value) reflect.Value {
 	return key.FieldByIndex(f.path)
 }
 
+// newKeyBuffer returns a copy of prefix with room for a typical key.
+func newKeyBuffer(prefix []byte) []byte {
+	const usualBytes = 32
+	return append(make([]byte, 0, len(prefix)+usualBytes), prefix...)
+}
+
 // encode returns prefix followed by the encoded key, which must be of the layout's type.
 func (l keyLayout) encode(prefix []byte, key any) []byte {
-	buf, v := slices.Clip(prefix), reflect.ValueOf(key)
+	buf, v := newKeyBuffer(prefix), reflect.ValueOf(key)
 	for i := range l {
 		buf = l[i].append(buf, l[i].valueIn(v))
 	}
@@ -211,7 +217,7 @@ func (f *keyField) set(v reflect.Value, data []byte) bool {
 
 // encodeFirst encodes values as the leading fields of a key, after prefix. A struct value is expanded into its fields.
 func (l keyLayout) encodeFirst(prefix []byte, values []any) ([]byte, error) {
-	buf, rest := slices.Clip(prefix), l
+	buf, rest := newKeyBuffer(prefix), l
 	for _, value := range values {
 		if value == nil {
 			return nil, fmt.Errorf("%w: nil is not a valid field of the key %s", ErrBadSpan, l)

@@ -220,7 +220,7 @@ func (o *order[K, V]) entry(r Reader, stored, text []byte) (e Entry[K, V], err e
 	if o.index != nil {
 		var found bool
 		stored = slices.Concat(o.m.prefix, text)
-		if text, found, err = r.Get(stored); err != nil {
+		if text, found, err = readShared(r, stored); err != nil {
 			return e, err
 		} else if !found {
 			return e, o.m.schemaError("the key function of index %s has changed", o.name)

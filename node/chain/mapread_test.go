@@ -35,7 +35,7 @@ func TestDecodeEntry(t *testing.T) {
 		{"a", moved, ""},
 		{"missing", old, ""},
 		{"b", moved[:len(moved)-1], ""},
-		{"b", m.items.schemaKey(), ""},
+		{"b", m.items.schemaKey, ""},
 		{"b", m.byRank.position(keyOfItem(7), item{}), ""},
 	} {
 		e, ok := l.leader.decodeEntry(c.version, appKey("diary", c.key), []byte("1"))
