@@ -33,6 +33,17 @@ func TestEventsRoundTrip(t *testing.T) {
 	}
 }
 
+func TestOnlyStoredEventsSkipJSONValidation(t *testing.T) {
+	e := testEvents()
+	e.List[len(e.List)-1].Fields = json.RawMessage(`{"a":`)
+	if _, err := DecodeEvents(7, e.Encode()); !errors.Is(err, ErrMalformed) {
+		t.Errorf("DecodeEvents: %v, want ErrMalformed", err)
+	}
+	if got, err := DecodeStoredEvents(7, e.Encode()); err != nil || !reflect.DeepEqual(got, e) {
+		t.Errorf("DecodeStoredEvents: %+v, %v", got, err)
+	}
+}
+
 // Hash processes the encoding in chunks. The result must not depend on where the chunk boundaries fall.
 func TestEventsHashMatchesEncoding(t *testing.T) {
 	e := testEvents()
