@@ -53,3 +53,23 @@ func TestPathAgainstNibbles(t *testing.T) {
 		}
 	}
 }
+
+// common compares long paths a word at a time. It must find a difference at any position and with any alignment.
+func TestCommonOfLongPaths(t *testing.T) {
+	key := []byte("a key of more than three words")
+	for depth := range 2 * len(key) {
+		view := keyPath(key, depth)
+		for _, p := range []path{view, {packed: view.pack(nil), len: view.len}} {
+			if got := p.common(key, depth); got != int(p.len) {
+				t.Fatalf("depth %d: %d common nibbles, want %d", depth, got, p.len)
+			}
+			for at := depth; at < 2*len(key); at++ {
+				other := append([]byte(nil), key...)
+				other[at/2] ^= 0x10 >> (4 * (at % 2))
+				if got := p.common(other, depth); got != at-depth {
+					t.Fatalf("depth %d: %d common nibbles, want %d", depth, got, at-depth)
+				}
+			}
+		}
+	}
+}
