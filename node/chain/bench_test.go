@@ -2,6 +2,7 @@ package chain
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/baton-ha/baton/blockstore/block"
@@ -81,6 +82,38 @@ func BenchmarkApply(b *testing.B) {
 				}
 			}
 			reportTxs(b)
+		})
+	}
+}
+
+// Each iteration applies a block as a follower does, or only parses it. Compare -cpu 1 with more cores to see what
+// parallelism gains.
+func BenchmarkFollower(b *testing.B) {
+	ws := newWallets(2048)
+	e, s := newChain(b, testGenesis(ws))
+	for _, size := range []struct{ txs, transfers int }{{4, 1}, {48, 64}} {
+		raw := make([]*block.Tx, size.txs)
+		for i := range raw {
+			messages := make([]string, size.transfers)
+			for k := range messages {
+				messages[k] = transferJSON(ws[(i*size.transfers+k+1)%len(ws)].pub, NativeAsset, "1")
+			}
+			raw[i] = ws[i].messages(0, 0, strings.Join(messages, ","))
+		}
+		blk, _, _ := mustBuild(b, e, s, mustParse(b, e, raw...)...)
+		b.Run(fmt.Sprintf("parse/%dx%d", size.txs, size.transfers), func(b *testing.B) {
+			for b.Loop() {
+				e.verified = newSigCache(size.txs)
+				e.ParseAll(raw)
+			}
+		})
+		b.Run(fmt.Sprintf("apply/%dx%d", size.txs, size.transfers), func(b *testing.B) {
+			for b.Loop() {
+				e.verified = newSigCache(size.txs)
+				if _, err := e.Apply(s, blk); err != nil {
+					b.Fatal(err)
+				}
+			}
 		})
 	}
 }
