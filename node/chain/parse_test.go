@@ -2,7 +2,11 @@ package chain
 
 import (
 	"errors"
+	"fmt"
+	"runtime"
 	"slices"
+	"strings"
+	"sync"
 	"testing"
 
 	"github.com/baton-ha/baton/blockstore/block"
@@ -47,4 +51,56 @@ func TestParseAllMatchesParse(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestSplitForParsing(t *testing.T) {
+	txs := func(n, bytes int) []*block.Tx { return slices.Repeat([]*block.Tx{{Payload: make([]byte, bytes)}}, n) }
+	for _, c := range []struct {
+		name    string
+		raw     []*block.Tx
+		workers int
+		want    []int
+	}{
+		{"one batch", txs(64, 300), 8, []int{0, 64}},
+		{"equal batches", txs(150, 300), 8, []int{0, 50, 100, 150}},
+		{"large transactions", txs(7, minPartBytes/2), 2, []int{0, 2, 4, 7}},
+		{"one core", txs(7, minPartBytes), 1, []int{0, 7}},
+		{"one transaction", txs(1, 8*minPartBytes), 2, []int{0, 1}},
+		{"mixed sizes", append(txs(2, minPartBytes), txs(9, 300)...), 2, []int{0, 1, 11}},
+	} {
+		if got := splitForParsing(c.raw, c.workers); !slices.Equal(got, c.want) {
+			t.Errorf("%s: %v, want %v", c.name, got, c.want)
+		}
+	}
+}
+
+func TestParseAllVerifiesEveryLargeTransaction(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(4))
+	ws := newWallets(12)
+	messages := strings.Join(slices.Repeat([]string{transferJSON(ws[0].pub, NativeAsset, "1")}, MaxMessages), ",")
+	raw := make([]*block.Tx, len(ws))
+	for i, w := range ws {
+		raw[i] = w.messages(0, 0, messages)
+		raw[i].Signature[40] ^= byte(i % 2)
+	}
+	for i, p := range newExecutor(t, testGenesis(ws)).ParseAll(raw) {
+		if forged := i%2 == 1; p.Raw != raw[i] || (p.Fault != nil) != forged || (p.Tx == nil) != forged {
+			t.Errorf("transaction %d: %+v", i, p)
+		}
+	}
+}
+
+func TestRunParallelPanicsInCaller(t *testing.T) {
+	defer func() {
+		if got := fmt.Sprint(recover()); !strings.HasPrefix(got, "parser bug\n") || !strings.Contains(got, t.Name()) {
+			t.Errorf("recovered %q, want the message and its stack trace", got)
+		}
+	}()
+	var started sync.WaitGroup
+	started.Add(2)
+	runParallel(2, 2, func(int) {
+		started.Done()
+		started.Wait() // ensures that one call runs on another goroutine
+		panic("parser bug")
+	})
 }
