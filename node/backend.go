@@ -11,6 +11,8 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/adminapi"
+	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/internal/server"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
@@ -62,7 +64,7 @@ func (n *Node) SubmitParsed(ctx context.Context, txs []chain.Parsed, wait api.Wa
 		if err != nil {
 			n.log.Debug().Err(err).Stringer("tx", r.Hash).Msg("failed to load the events for a receipt")
 			// never return a receipt without its events; the client will retry
-			out[i] = api.Outcome{Err: api.UnknownOutcome()}
+			out[i] = api.Outcome{Err: apierror.UnknownOutcome()}
 			continue
 		}
 		r.Events = api.NewTxEvents(events, r.Index)
@@ -145,7 +147,7 @@ func (n *Node) LeaderTransfer(ctx context.Context, to string) error {
 }
 
 // MemberChange implements server.AdminBackend.
-func (n *Node) MemberChange(ctx context.Context, req api.MemberRequest) error {
+func (n *Node) MemberChange(ctx context.Context, req adminapi.MemberRequest) error {
 	return n.membership.Change(ctx, req)
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/internal/consensus"
 	"github.com/baton-ha/baton/node/internal/health"
 	"github.com/baton-ha/baton/raftify/core"
@@ -128,10 +129,10 @@ func (n *Node) checkGenesisState() error {
 func (n *Node) Bootstrap(ctx context.Context) error {
 	view := n.peerStatus.Collect(ctx)
 	if reason := health.BootstrapBlocker(&view); reason != "" {
-		return api.Rejected(fmt.Sprintf("%v: %s", ErrChainExists, reason))
+		return apierror.Rejected(fmt.Sprintf("%v: %s", ErrChainExists, reason))
 	}
 	if err := n.checkGenesisState(); err != nil {
-		return api.Rejected(err.Error())
+		return apierror.Rejected(err.Error())
 	}
 	proposer := n.cfg.InitialMembers()[0]
 	if proposer == n.cfg.ID {
@@ -141,13 +142,13 @@ func (n *Node) Bootstrap(ctx context.Context) error {
 	if _, refused := errors.AsType[*api.Error](err); err == nil || refused {
 		return err
 	}
-	return api.Unavailable(fmt.Sprintf("cannot reach %s, the node that bootstraps the chain: %v", proposer, err))
+	return apierror.Unavailable(fmt.Sprintf("cannot reach %s, the node that bootstraps the chain: %v", proposer, err))
 }
 
 // Bootstrap implements peerapi.Service. A request that a peer has forwarded is never forwarded again.
 func (p peerHandler) Bootstrap(ctx context.Context) error {
 	if proposer := p.node.cfg.InitialMembers()[0]; proposer != p.node.cfg.ID {
-		return api.Rejected(fmt.Sprintf(
+		return apierror.Rejected(fmt.Sprintf(
 			"the config files list different nodes: the config of %s expects %s to bootstrap the chain", p.node.cfg.ID,
 			proposer))
 	}

@@ -25,6 +25,7 @@ func TestImportsRunDownwards(t *testing.T) {
 		{"internal/execution/mempool", "internal/transport/peer", "internal/transport/httpserver", "internal/consensus"},
 		{"chain", "internal/consensus/keyring", "internal/consensus/trace"},
 		{"internal/consensus/replication", "internal/transport/fairshare", "internal/pubsub", "internal/codec"},
+		{"internal/adminapi", "internal/apierror"},
 		{"api", "internal/hedge"},
 	}
 	depth := map[string]int{}

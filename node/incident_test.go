@@ -15,6 +15,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/health"
 	"github.com/baton-ha/baton/node/internal/history"
 	"github.com/baton-ha/baton/node/internal/sim/simulated"
@@ -183,7 +184,7 @@ func TestWaitsAreExplained(t *testing.T) {
 		c.pay(0, 1)
 		c.verdict(0, "OK: 3 of 3")
 
-		remove := api.MemberRequest{Op: api.MemberRemove, ID: "node3"}
+		remove := adminapi.MemberRequest{Op: adminapi.MemberRemove, ID: "node3"}
 		if err := c.nodes[0].MemberChange(within(t), remove); err != nil {
 			t.Fatal(err)
 		}
@@ -201,9 +202,9 @@ func TestWaitsAreExplained(t *testing.T) {
 // timeline returns the merged history of all nodes that node i reaches, without addresses.
 func (c *testCluster) timeline(i int) (text string) {
 	c.t.Helper()
-	var records [][]api.HistoryEntry
-	for _, a := range c.nodes[i].Inspect(c.t.Context(), api.TopicHistory) {
-		var entries []api.HistoryEntry
+	var records [][]adminapi.HistoryEntry
+	for _, a := range c.nodes[i].Inspect(c.t.Context(), adminapi.TopicHistory) {
+		var entries []adminapi.HistoryEntry
 		if a.Error == "" {
 			if err := json.Unmarshal(a.Result, &entries); err != nil {
 				c.t.Fatal(err)

@@ -14,6 +14,8 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/adminapi"
+	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/internal/cluster"
 	"github.com/baton-ha/baton/node/internal/consensus"
 	"github.com/baton-ha/baton/node/internal/health"
@@ -27,7 +29,7 @@ import (
 var _ server.Operator = (*Node)(nil)
 
 // Inspect implements server.Operator.
-func (n *Node) Inspect(ctx context.Context, topic api.Topic) []api.Inspection {
+func (n *Node) Inspect(ctx context.Context, topic adminapi.Topic) []adminapi.Inspection {
 	return cluster.Inspect(ctx, inspector{n}, n.peers.Allowed(), topic)
 }
 
@@ -35,7 +37,7 @@ func (n *Node) Inspect(ctx context.Context, topic api.Topic) []api.Inspection {
 type inspector struct{ node *Node }
 
 // Inspect implements cluster.Inspector.
-func (i inspector) Inspect(ctx context.Context, id string, topic api.Topic) (json.RawMessage, error) {
+func (i inspector) Inspect(ctx context.Context, id string, topic adminapi.Topic) (json.RawMessage, error) {
 	if id != i.node.cfg.ID {
 		return i.node.client.Inspect(ctx, id, topic)
 	}
@@ -47,23 +49,23 @@ func (i inspector) Inspect(ctx context.Context, id string, topic api.Topic) (jso
 }
 
 // Inspect implements peerapi.Service.
-func (p peerHandler) Inspect(ctx context.Context, topic api.Topic) (any, error) {
+func (p peerHandler) Inspect(ctx context.Context, topic adminapi.Topic) (any, error) {
 	n := p.node
 	switch topic {
-	case api.TopicCluster:
+	case adminapi.TopicCluster:
 		return n.peerStatus.Collect(ctx), nil
-	case api.TopicHistory:
+	case adminapi.TopicHistory:
 		return n.journal.Entries(), nil
-	case api.TopicDiagnostics:
+	case adminapi.TopicDiagnostics:
 		return n.diagnostics(ctx), nil
-	case api.TopicSettings:
+	case adminapi.TopicSettings:
 		return n.settings(), nil
 	}
 	return nil, fmt.Errorf("this binary does not support the inspection topic %.32q", topic)
 }
 
-func (n *Node) diagnostics(ctx context.Context) api.Diagnostics {
-	c := api.Diagnostics{Paths: n.prober.Paths(ctx), ElectionTimeoutMs: n.detector.ElectionTimeout.Milliseconds()}
+func (n *Node) diagnostics(ctx context.Context) adminapi.Diagnostics {
+	c := adminapi.Diagnostics{Paths: n.prober.Paths(ctx), ElectionTimeoutMs: n.detector.ElectionTimeout.Milliseconds()}
 	c.BackupKey = *n.backupKey.Load()
 	health.MeasureFsync(n.cfg.Machine.Disk, n.cfg.DataDir, &c)
 	if offset, known := n.clocks.Offset(); known && n.raft.Status().Cfg.Version.Ver > 0 {
@@ -72,7 +74,7 @@ func (n *Node) diagnostics(ctx context.Context) api.Diagnostics {
 	return c
 }
 
-func (n *Node) settings() api.Settings {
+func (n *Node) settings() adminapi.Settings {
 	s := n.cfg.Settings()
 	s.Genesis = n.finals.Genesis().Hash()
 	s.Tokens = n.Tokens().Fingerprint()
@@ -84,8 +86,8 @@ func (n *Node) settings() api.Settings {
 }
 
 // Settings returns the settings that must be consistent across all nodes. The genesis hash is left unset.
-func (c *Config) Settings() api.Settings {
-	s := api.Settings{
+func (c *Config) Settings() adminapi.Settings {
+	s := adminapi.Settings{
 		Performance: c.Raftify.Performance, ElectionTimeoutMs: c.Raftify.Timings().MinElection.Milliseconds(),
 		KickAfterMs: c.Raftify.DemoteAfter.Milliseconds(), Peers: map[string]string{},
 	}
@@ -98,11 +100,11 @@ func (c *Config) Settings() api.Settings {
 }
 
 // Pause implements server.Operator.
-func (n *Node) Pause(ctx context.Context, length time.Duration) (api.PauseResult, error) {
+func (n *Node) Pause(ctx context.Context, length time.Duration) (adminapi.PauseResult, error) {
 	if n.view.Load().Leader == "" {
-		return api.PauseResult{}, api.NoLeader(0)
+		return adminapi.PauseResult{}, apierror.NoLeader(0)
 	}
-	var p api.PauseResult
+	var p adminapi.PauseResult
 	if length > 0 {
 		offset, _ := n.clocks.Offset()
 		p.Until = n.clocks.LocalMs() + (length - offset).Milliseconds()
@@ -114,7 +116,7 @@ func (n *Node) Pause(ctx context.Context, length time.Duration) (api.PauseResult
 func (n *Node) AcceptLoss(ctx context.Context) (api.HistoryLoss, error) {
 	loss, err := health.PermanentLoss(new(n.peerStatus.Collect(ctx)))
 	if err != nil {
-		return loss, api.Rejected(err.Error())
+		return loss, apierror.Rejected(err.Error())
 	}
 	return loss, cluster.ChangeRegister(ctx, n.raft, func(r *consensus.Register) {
 		r.BlocksLostBelow = loss.BlocksBelow
@@ -123,14 +125,14 @@ func (n *Node) AcceptLoss(ctx context.Context) (api.HistoryLoss, error) {
 }
 
 // Disable implements server.Operator.
-func (n *Node) Disable(ctx context.Context, req api.DisableRequest) (api.Disabled, error) {
+func (n *Node) Disable(ctx context.Context, req adminapi.DisableRequest) (adminapi.Disabled, error) {
 	// Unlike Pause, Disable waits for a leader instead of failing, because the faulty messages may be the very reason
 	// why leaders keep failing.
-	out := api.Disabled{Version: n.finals.State().ChainVersion()}
+	out := adminapi.Disabled{Version: n.finals.State().ChainVersion()}
 	known := n.ex.MessageTypes(out.Version)
 	for _, typ := range slices.Concat(req.Disable, req.Enable) {
 		if !slices.Contains(known, typ) {
-			return out, api.Rejected(fmt.Sprintf(
+			return out, apierror.Rejected(fmt.Sprintf(
 				"%.64q is not a message type of the application; the types in version %s are: %s", typ,
 				out.Version, strings.Join(known, ", ")))
 		}
@@ -168,7 +170,7 @@ const (
 
 // InspectPeers is like [Node.Inspect], but for a node that is not running. It connects to the peers with the node's
 // key.
-func (c *Config) InspectPeers(ctx context.Context, topic api.Topic) ([]api.Inspection, error) {
+func (c *Config) InspectPeers(ctx context.Context, topic adminapi.Topic) ([]adminapi.Inspection, error) {
 	cfg := c.Peer
 	// Make sure that the node really is stopped. Connecting with its key would displace its own connections.
 	for _, addr := range slices.Compact([]string{cfg.Listen, cfg.Self().Addr}) {

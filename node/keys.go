@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/consensus/keyring"
 	"github.com/baton-ha/baton/node/internal/recovery"
 )
@@ -20,7 +20,7 @@ func (c Config) KeyRing() keyring.Config {
 
 // PrepareRotation generates a new processor key on this node and returns the grant for it. If forRoot is set, the
 // grant is left unsigned, to be signed with the root keys.
-func (n *Node) PrepareRotation(forRoot bool) (api.RotationRequest, error) {
+func (n *Node) PrepareRotation(forRoot bool) (adminapi.RotationRequest, error) {
 	return n.rotation.Prepare(forRoot)
 }
 

@@ -6,13 +6,13 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/raftify/core"
 )
 
 func TestTwoMembersRemovedAtOnce_Mutation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, voters := removeTwoAtOnce(t, api.MemberLeave, func(n *Node) { n.Break(checkEarly) })
+		_, voters := removeTwoAtOnce(t, adminapi.MemberLeave, func(n *Node) { n.Break(checkEarly) })
 		if len(voters) != 1 {
 			t.Errorf("voters %v, want one: both requests were checked before either was carried out", voters)
 		}

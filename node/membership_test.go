@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
 	"github.com/baton-ha/baton/raftify/core"
 )
@@ -34,7 +35,7 @@ func (c *testCluster) untilVoters(is ...int) {
 }
 
 // change sends a membership change request to node i. It retries while the response is 503, or is not an API error.
-func (c *testCluster) change(i int, req api.MemberRequest) error {
+func (c *testCluster) change(i int, req adminapi.MemberRequest) error {
 	c.t.Helper()
 	var err error
 	c.until("the change is decided", func() bool {
@@ -77,7 +78,7 @@ func TestMemberRemoveAndAdd(t *testing.T) {
 		c, lead := running(t, 3, nil)
 		who, asked := (lead+1)%3, (lead+2)%3
 		id := c.cfgs[who].ID
-		if err := c.change(asked, api.MemberRequest{Op: api.MemberRemove, ID: id}); err != nil {
+		if err := c.change(asked, adminapi.MemberRequest{Op: adminapi.MemberRemove, ID: id}); err != nil {
 			t.Fatal(err)
 		}
 		c.until("two voters", func() bool {
@@ -96,30 +97,30 @@ func TestMemberRemoveAndAdd(t *testing.T) {
 			t.Errorf("removed: %v", s.Removed)
 		}
 		// With only two voters left, removing either requires force.
-		err := c.change(asked, api.MemberRequest{Op: api.MemberRemove, ID: c.cfgs[asked].ID})
+		err := c.change(asked, adminapi.MemberRequest{Op: adminapi.MemberRemove, ID: c.cfgs[asked].ID})
 		wantAPIError(t, err, 422, api.CodeRejected)
 		if err := c.change(asked, c.addRequest(who)); err != nil {
 			t.Fatal(err)
 		}
 		c.until("it votes again", func() bool { return slices.Contains(c.voters(), core.NodeID(id)) })
-		for name, req := range map[string]api.MemberRequest{
-			"unknown node without a key": {Op: api.MemberAdd, ID: "nobody"},
-			"malformed key":              {Op: api.MemberAdd, ID: "node9", Key: "abc", Addr: "127.0.0.1:1"},
+		for name, req := range map[string]adminapi.MemberRequest{
+			"unknown node without a key": {Op: adminapi.MemberAdd, ID: "nobody"},
+			"malformed key":              {Op: adminapi.MemberAdd, ID: "node9", Key: "abc", Addr: "127.0.0.1:1"},
 			"key of another": {
-				Op: api.MemberAdd, ID: "node9", Key: hex.EncodeToString(pubKey(testKey(1))),
+				Op: adminapi.MemberAdd, ID: "node9", Key: hex.EncodeToString(pubKey(testKey(1))),
 				Addr: "127.0.0.1:1",
 			},
 			"no address": {
-				Op: api.MemberAdd, ID: "node9",
+				Op: adminapi.MemberAdd, ID: "node9",
 				Key: hex.EncodeToString(pubKey(testKey(99))),
 			},
 			"key of one that answers": {
-				Op: api.MemberAdd, ID: c.cfgs[asked].ID,
+				Op: adminapi.MemberAdd, ID: c.cfgs[asked].ID,
 				Key: hex.EncodeToString(pubKey(testKey(99))), Addr: "127.0.0.1:1",
 			},
-			"no such member":  {Op: api.MemberRemove, ID: "nobody"},
-			"no such learner": {Op: api.MemberPromote, ID: "nobody"},
-			"no such voter":   {Op: api.MemberLeave, ID: "nobody"},
+			"no such member":  {Op: adminapi.MemberRemove, ID: "nobody"},
+			"no such learner": {Op: adminapi.MemberPromote, ID: "nobody"},
+			"no such voter":   {Op: adminapi.MemberLeave, ID: "nobody"},
 		} {
 			if name == "key of one that answers" && c.nodes[asked].Leading() {
 				continue
@@ -146,7 +147,7 @@ func removeTwoAtOnce(t *testing.T, op string, tune func(*Node)) (errs [2]error, 
 	c.pay(lead, 1)
 	var wg sync.WaitGroup
 	for k := range errs {
-		req := api.MemberRequest{Op: op, ID: c.cfgs[(lead+1+k)%3].ID}
+		req := adminapi.MemberRequest{Op: op, ID: c.cfgs[(lead+1+k)%3].ID}
 		wg.Go(func() { errs[k] = c.nodes[lead].MemberChange(within(t), req) })
 	}
 	wg.Wait()
@@ -159,7 +160,7 @@ func removeTwoAtOnce(t *testing.T, op string, tune func(*Node)) (errs [2]error, 
 // checked again just before it is carried out (PROTOCOL R14).
 func TestTwoMembersRemovedAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		for _, op := range []string{api.MemberLeave, api.MemberRemove} {
+		for _, op := range []string{adminapi.MemberLeave, adminapi.MemberRemove} {
 			errs, voters := removeTwoAtOnce(t, op, func(*Node) {})
 			if len(voters) != 2 || (errs[0] == nil) == (errs[1] == nil) {
 				t.Errorf("%s: voters %v; answers %v and %v", op, voters, errs[0], errs[1])
@@ -187,9 +188,9 @@ func unknownFourthNode(t *testing.T) *testCluster {
 	})
 }
 
-func (c *testCluster) addRequest(i int) api.MemberRequest {
-	return api.MemberRequest{
-		Op: api.MemberAdd, ID: c.cfgs[i].ID, Key: hex.EncodeToString(pubKey(c.cfgs[i].Peer.Key)),
+func (c *testCluster) addRequest(i int) adminapi.MemberRequest {
+	return adminapi.MemberRequest{
+		Op: adminapi.MemberAdd, ID: c.cfgs[i].ID, Key: hex.EncodeToString(pubKey(c.cfgs[i].Peer.Key)),
 		Addr: address(i) + ":7000", PeerAddr: c.cfgs[i].Peer.Listen,
 	}
 }
@@ -237,7 +238,7 @@ func TestMemberAddOfUnknownNode(t *testing.T) {
 			return m.Voter && m.Inc != old
 		})
 		c.settled()
-		if err := c.change(0, api.MemberRequest{Op: api.MemberRemove, ID: "node4"}); err != nil {
+		if err := c.change(0, adminapi.MemberRequest{Op: adminapi.MemberRemove, ID: "node4"}); err != nil {
 			t.Fatal(err)
 		}
 		c.until("it is connected to no peer", func() bool { return len(c.nodes[3].link.Connected()) == 0 })
@@ -290,7 +291,7 @@ func TestLeaveAndPromote(t *testing.T) {
 		c, who := running(t, 4, nil)
 		id := c.cfgs[who].ID
 		events := c.nodes[(who+1)%4].Subscribe(t.Context())
-		if err := c.change(who, api.MemberRequest{Op: api.MemberLeave, ID: id}); err != nil {
+		if err := c.change(who, adminapi.MemberRequest{Op: adminapi.MemberLeave, ID: id}); err != nil {
 			t.Fatal(err)
 		}
 		c.until("three voters", func() bool {
@@ -309,7 +310,7 @@ func TestLeaveAndPromote(t *testing.T) {
 				t.Errorf("%+v", m)
 			}
 		}
-		if err := c.change(who, api.MemberRequest{Op: api.MemberPromote, ID: id}); err != nil {
+		if err := c.change(who, adminapi.MemberRequest{Op: adminapi.MemberPromote, ID: id}); err != nil {
 			t.Fatal(err)
 		}
 		c.untilVoters(0, 1, 2, 3)
@@ -320,9 +321,9 @@ func TestLeaveAndPromote(t *testing.T) {
 		}
 		c.start(who)
 		c.settled()
-		for _, op := range []string{api.MemberPromote, api.MemberAdd} { // the leader is already a voter
+		for _, op := range []string{adminapi.MemberPromote, adminapi.MemberAdd} { // the leader is already a voter
 			lead := c.leader()
-			if err := c.change(lead, api.MemberRequest{Op: op, ID: c.cfgs[lead].ID}); err != nil {
+			if err := c.change(lead, adminapi.MemberRequest{Op: op, ID: c.cfgs[lead].ID}); err != nil {
 				t.Errorf("%s of the leader: %v", op, err)
 			}
 		}
@@ -344,7 +345,7 @@ func TestLeaveAndPromote(t *testing.T) {
 func addedAgain(t *testing.T, restart bool, tune func(*Node)) bool {
 	t.Helper()
 	c := unknownFourthNode(t)
-	change := func(req api.MemberRequest) {
+	change := func(req adminapi.MemberRequest) {
 		if err := c.change(0, req); err != nil {
 			t.Fatal(err)
 		}
@@ -356,7 +357,7 @@ func addedAgain(t *testing.T, restart bool, tune func(*Node)) bool {
 	c.untilVoters(0, 1, 2, 3)
 	c.pay(3, 1)
 	inc := c.nodes[3].raft.Status().Inc
-	change(api.MemberRequest{Op: api.MemberRemove, ID: "node4"})
+	change(adminapi.MemberRequest{Op: adminapi.MemberRemove, ID: "node4"})
 	c.pay(0, 3)
 	if restart {
 		c.stop(3)

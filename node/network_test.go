@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/sim/simulated"
 )
 
@@ -82,8 +83,8 @@ func TestReplacedKeyEndsFallbacks(t *testing.T) {
 		c.lead(0)
 		c.everywhere(func(r *simulated.Route) { r.NoDatagrams = true })
 		c.problem(2, api.ReasonUDPLost, "node1 (127.0.0.1:7000)")
-		if err := c.nodes[0].MemberChange(within(t), api.MemberRequest{
-			Op: api.MemberAdd, ID: "node3", Key: fmt.Sprintf("%x", []byte(pubKey(testKey(77)))),
+		if err := c.nodes[0].MemberChange(within(t), adminapi.MemberRequest{
+			Op: adminapi.MemberAdd, ID: "node3", Key: fmt.Sprintf("%x", []byte(pubKey(testKey(77)))),
 			Addr: "127.0.0.9:7000", Force: true,
 		}); err != nil {
 			t.Fatal(err)

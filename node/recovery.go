@@ -6,6 +6,7 @@ import (
 
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/internal/consensus/keyring"
 	"github.com/baton-ha/baton/node/internal/recovery"
 )
@@ -49,7 +50,7 @@ func (n *Node) checkRecovering() *api.Error {
 	if wanted == 0 {
 		return nil
 	}
-	err := api.NoLeader(0) // this code tells the client that nothing was proposed, so it retries
+	err := apierror.NoLeader(0) // this code tells the client that nothing was proposed, so it retries
 	err.Message = fmt.Sprintf("the cluster is recovering and is waiting until %d voters have the chain", wanted)
 	return err
 }

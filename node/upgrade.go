@@ -7,6 +7,8 @@ import (
 
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/adminapi"
+	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/internal/health"
 )
 
@@ -36,7 +38,7 @@ func (n *Node) migrationProblem() (api.Problem, bool) {
 // cancellation would only time out.
 func (n *Node) checkStalledUpgrade() error {
 	if p, _ := n.migrationProblem(); p.Reason == api.ReasonMigration && n.finals.State().SwitchFrom() != "" {
-		return api.Rejected(fmt.Sprintf("the upgrade can no longer be canceled or replaced, and %s. %s", p.Text,
+		return apierror.Rejected(fmt.Sprintf("the upgrade can no longer be canceled or replaced, and %s. %s", p.Text,
 			p.Next))
 	}
 	return nil
@@ -51,16 +53,16 @@ func (n *Node) SetUpgradeTo(version string) { n.upgradeProposer.SetTarget(versio
 // majority of the voters is enough.
 func (n *Node) ProposeUpgrade(ctx context.Context, version string, force bool) error {
 	if err := chain.CheckVersion(version); err != nil {
-		return api.Malformed(err.Error())
+		return apierror.Malformed(err.Error())
 	}
 	if err := n.checkStalledUpgrade(); err != nil {
 		return err
 	}
 	if reason := n.finals.State().VersionProblem(version); reason != "" {
-		return api.Rejected(reason)
+		return apierror.Rejected(reason)
 	}
 	if err := n.upgrades.CheckProposal(ctx, version); err != nil {
-		return api.Rejected(err.Error())
+		return apierror.Rejected(err.Error())
 	}
 	// an automatic proposal (Config.UpgradeTo) has no CLI to print these
 	for _, warning := range n.UpgradeWarnings(version) {
@@ -76,14 +78,14 @@ func (n *Node) UpgradeWarnings(version string) []string {
 
 // RehearseUpgrade implements server.AdminBackend. A rehearsal on the leader would slow down clients, so the leader
 // refuses it unless req.Force is set.
-func (n *Node) RehearseUpgrade(ctx context.Context, req api.RehearsalRequest) (api.Rehearsal, error) {
+func (n *Node) RehearseUpgrade(ctx context.Context, req adminapi.RehearsalRequest) (adminapi.Rehearsal, error) {
 	if n.Leading() && !req.Force {
-		return api.Rehearsal{}, api.Rejected(
+		return adminapi.Rehearsal{}, apierror.Rejected(
 			"this node is the leader, and a rehearsal would slow down all clients: use another node, or add --force")
 	}
 	out, err := n.engine.Rehearse(ctx, req.Version, req.Blocks)
 	if err != nil {
-		return out, api.Rejected(err.Error())
+		return out, apierror.Rejected(err.Error())
 	}
 	return out, nil
 }
@@ -94,7 +96,7 @@ func (n *Node) CancelUpgrade(ctx context.Context) error {
 		return err
 	}
 	if p := n.finals.State().Proposal(); p != nil && p.Version == n.upgradeProposer.Target() {
-		return api.Rejected(fmt.Sprintf(
+		return apierror.Rejected(fmt.Sprintf(
 			"upgrade.to is set to version %s, so the leader would propose it again: first change upgrade.to on all "+
 				"nodes and reload them", p.Version))
 	}
@@ -114,7 +116,7 @@ func (n *Node) submitUpgrade(ctx context.Context, m chain.UpgradeMessage) error 
 	}
 	key, err := n.keys.Fetch(ctx, st.Signers().Latest().PublicKey)
 	if err != nil {
-		return api.Rejected(err.Error())
+		return apierror.Rejected(err.Error())
 	}
 	tx, err := n.ex.SignUpgrade(st, key, m)
 	if err != nil {

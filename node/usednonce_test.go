@@ -9,6 +9,7 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/internal/apierror"
 )
 
 // gapCluster is a cluster in which one node has a detached range, and the others have pruned the start of its gap.
@@ -73,7 +74,7 @@ func TestPaymentInGapPaysOnce(t *testing.T) {
 			if _, found, err := n.Receipt(within(t), c.lost.Hash()); found || err != nil {
 				t.Errorf("receipt: %v, %v", found, err)
 			}
-			if _, err := n.Final(within(t), 2); !errors.Is(err, api.ErrNotFound) {
+			if _, err := n.Final(within(t), 2); !errors.Is(err, apierror.ErrNotFound) {
 				t.Errorf("block: %v", err)
 			}
 			_, err := n.Events(within(t), 2)

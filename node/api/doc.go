@@ -1,6 +1,6 @@
-// Package api defines the JSON types and errors of the HTTP API, the event stream and the admin socket. They are
-// shared by the server (node/internal/server) and the client (node/client). The package imports only the standard
-// library and blockstore's block and merkle packages, so that clients do not link in a storage engine.
+// Package api defines the JSON types and errors of the HTTP API and the event stream. They are shared by the server
+// (node/internal/server) and the client (node/client). The package imports only the standard library and blockstore's
+// block and merkle packages, so that clients do not link in a storage engine.
 //
 // Users depend on the JSON field names, so fields may be added but not renamed. Hashes, keys and signatures are
 // lower-case hex, amounts are decimal strings, and times are integers in Unix milliseconds.

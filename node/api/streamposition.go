@@ -3,7 +3,6 @@ package api
 import (
 	"errors"
 	"fmt"
-	"net/http"
 	"strconv"
 	"strings"
 
@@ -41,11 +40,3 @@ func (e *BlockEvent) Position() StreamPosition { return StreamPosition{e.Height,
 
 // Position returns the position at which a stream resumes after these events.
 func (e *BlockEvents) Position() StreamPosition { return StreamPosition{e.Height, e.BlockHash} }
-
-// ChainReplaced returns the 410 response for a position whose block is not on the chain.
-func ChainReplaced(p StreamPosition) *Error {
-	return &Error{Status: http.StatusGone, Code: CodeChainReplaced, Message: fmt.Sprintf(
-		"block %d with hash %s is not on this chain, and may have been discarded by a recovery or restore: "+
-			"see RECOVERY.md",
-		p.Height, p.Hash)}
-}

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/node"
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 )
 
 // searchableBank returns a version that indexes the savings by a string. For the given entry, that string is size()
@@ -73,7 +73,7 @@ func TestOversizedEntryInALargeMap(t *testing.T) {
 		c.Send("ann", open{0, entries / 2})
 		c.Send("ann", open{entries / 2, entries})
 		n := c.nodes[0]
-		_, err := n.RehearseUpgrade(t.Context(), api.RehearsalRequest{Version: "2", Force: true})
+		_, err := n.RehearseUpgrade(t.Context(), adminapi.RehearsalRequest{Version: "2", Force: true})
 		if text := fmt.Sprint(err); !oversizedKey.MatchString(text) || !strings.Contains(text, fmt.Sprint(long)) {
 			t.Fatalf("rehearse: %v", err)
 		}
@@ -124,7 +124,7 @@ func TestRehearsalReportsOnlyRealDifferences(t *testing.T) {
 			<-time.After(time.Second) // virtual
 			c.Send("ann", mark{})
 			for name, want := range map[string]int{"same": 0, "other": 1} {
-				request := api.RehearsalRequest{Version: name, Blocks: 100, Force: true}
+				request := adminapi.RehearsalRequest{Version: name, Blocks: 100, Force: true}
 				r, err := c.nodes[0].RehearseUpgrade(t.Context(), request)
 				if err != nil || r.Transactions != blocks+1 || r.DifferenceCount != want {
 					t.Errorf("version %s: got %+v, %v, want %d differences", name, r, err, want)

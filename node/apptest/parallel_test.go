@@ -13,17 +13,17 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node"
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 )
 
 // add adds node i, which is not listed in any config file, to the cluster.
 func (c *Cluster) add(i int) {
 	c.t.Helper()
 	cfg := c.cfgs[i]
-	if err := c.nodes[c.Leader()].MemberChange(c.t.Context(), api.MemberRequest{
-		Op: api.MemberAdd, ID: cfg.ID, Key: hex.EncodeToString(Key(cfg.ID).Public().(ed25519.PublicKey)),
+	if err := c.nodes[c.Leader()].MemberChange(c.t.Context(), adminapi.MemberRequest{
+		Op: adminapi.MemberAdd, ID: cfg.ID, Key: hex.EncodeToString(Key(cfg.ID).Public().(ed25519.PublicKey)),
 		Addr: cfg.Raftify.Peers[i].Addr, PeerAddr: cfg.Peer.Listen,
 	}); err != nil {
 		c.t.Fatal(err)

@@ -7,8 +7,8 @@ import (
 	"testing/synctest"
 
 	"github.com/baton-ha/baton/node"
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 )
 
 // closed returns a version of tally that rejects every payment whose amount is not 1.
@@ -46,10 +46,10 @@ func TestRehearse(t *testing.T) {
 		c.Send("ann", payment{Amount: chain.NewAmount(1)})
 		c.Send("ann", payment{Amount: chain.NewAmount(2)})
 		c.Send("ann", payment{Amount: chain.NewAmount(1)})
-		rehearse := func(version string) api.Rehearsal {
+		rehearse := func(version string) adminapi.Rehearsal {
 			t.Helper()
 			r, err := c.nodes[0].RehearseUpgrade(t.Context(),
-				api.RehearsalRequest{Version: version, Blocks: 100, Force: true})
+				adminapi.RehearsalRequest{Version: version, Blocks: 100, Force: true})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -63,7 +63,7 @@ func TestRehearse(t *testing.T) {
 		}
 		// The new version counts each payment twice, and its migration records that there were no earlier payments.
 		if r.DifferenceCount != 2 || r.Prefixes["tally"] != 2 ||
-			!hasDifference(r, "tally", `"n"`, api.FieldDifference{Current: `"3"`, New: `"6"`}) {
+			!hasDifference(r, "tally", `"n"`, adminapi.FieldDifference{Current: `"3"`, New: `"6"`}) {
 			t.Errorf("differences %+v", r.Differences)
 		}
 		r = rehearse("small")
@@ -79,13 +79,13 @@ func TestRehearse(t *testing.T) {
 			"tally-9": "this node's binary contains",
 		} {
 			_, err := c.nodes[0].RehearseUpgrade(t.Context(),
-				api.RehearsalRequest{Version: version, Blocks: 100, Force: true})
+				adminapi.RehearsalRequest{Version: version, Blocks: 100, Force: true})
 			if err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("%s: %v", version, err)
 			}
 		}
 		if _, err := c.nodes[0].RehearseUpgrade(t.Context(),
-			api.RehearsalRequest{Version: "tally-2", Blocks: 100}); err == nil {
+			adminapi.RehearsalRequest{Version: "tally-2", Blocks: 100}); err == nil {
 			t.Error("a rehearsal on the leader without force")
 		}
 		if c.nodes[0].State().Root() != before {

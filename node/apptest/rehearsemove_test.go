@@ -10,13 +10,13 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 )
 
-func (c *Cluster) rehearse(version string, blocks block.Height) api.Rehearsal {
+func (c *Cluster) rehearse(version string, blocks block.Height) adminapi.Rehearsal {
 	c.t.Helper()
-	r, err := c.nodes[0].RehearseUpgrade(c.t.Context(), api.RehearsalRequest{Version: version, Blocks: blocks, Force: true})
+	r, err := c.nodes[0].RehearseUpgrade(c.t.Context(), adminapi.RehearsalRequest{Version: version, Blocks: blocks, Force: true})
 	if err != nil {
 		c.t.Fatalf("rehearse %s: %v", version, err)
 	}
@@ -24,9 +24,9 @@ func (c *Cluster) rehearse(version string, blocks block.Height) api.Rehearsal {
 }
 
 // hasDifference reports whether r lists an entry that differs in exactly the given field.
-func hasDifference(r api.Rehearsal, prefix, key string, field api.FieldDifference) bool {
-	return slices.ContainsFunc(r.Differences, func(d api.RehearsalDifference) bool {
-		return d.Prefix == prefix && d.Key == key && slices.Equal(d.Fields, []api.FieldDifference{field})
+func hasDifference(r adminapi.Rehearsal, prefix, key string, field adminapi.FieldDifference) bool {
+	return slices.ContainsFunc(r.Differences, func(d adminapi.RehearsalDifference) bool {
+		return d.Prefix == prefix && d.Key == key && slices.Equal(d.Fields, []adminapi.FieldDifference{field})
 	})
 }
 
@@ -78,15 +78,15 @@ func TestRehearsalComparesMaps(t *testing.T) {
 		}
 		for version, name := range map[string]string{"bug": "cards", "bug-and-index": "cards-2"} {
 			r := c.rehearse(version, 100)
-			if r.DifferenceCount != 2 || !hasDifference(r, name, "1", api.FieldDifference{Path: "points", Current: "110", New: "100"}) {
+			if r.DifferenceCount != 2 || !hasDifference(r, name, "1", adminapi.FieldDifference{Path: "points", Current: "110", New: "100"}) {
 				t.Errorf("%s: %+v", version, r)
 			}
 		}
 		for version, want := range map[string]int{"lossy": entries, "rare": 1} {
 			for _, blocks := range []block.Height{0, 100} {
 				r := c.rehearse(version, blocks)
-				shown := slices.ContainsFunc(r.Conversions[0].Examples, func(e api.ConversionExample) bool {
-					return slices.Contains(e.Fields, api.FieldDifference{Path: "points", Current: "100", New: "0"})
+				shown := slices.ContainsFunc(r.Conversions[0].Examples, func(e adminapi.ConversionExample) bool {
+					return slices.Contains(e.Fields, adminapi.FieldDifference{Path: "points", Current: "100", New: "0"})
 				})
 				if r.DifferenceCount != want || r.Conversions[0].Changed != want || !shown {
 					t.Errorf("%s, %d blocks: %+v", version, blocks, r)
@@ -109,15 +109,15 @@ func TestRehearsalOfARepair(t *testing.T) {
 		c := clusterWith(t, 1, payingBank("1", overpay), payingBank("2", chain.OnMigrate("1", func(ctx *chain.Context) error {
 			return ctx.Burn(Account("ann"), "native", chain.NewAmount(4950))
 		})))
-		_, err := c.nodes[0].RehearseUpgrade(t.Context(), api.RehearsalRequest{Version: "2", Blocks: 100, Force: true})
+		_, err := c.nodes[0].RehearseUpgrade(t.Context(), adminapi.RehearsalRequest{Version: "2", Blocks: 100, Force: true})
 		if !strings.Contains(fmt.Sprint(err), "insufficient funds") {
 			t.Errorf("a migration that fails on the latest state: %v", err)
 		}
 		c.Send("ann", bonus{})
 		for replayed := range 2 {
 			r := c.rehearse("2", 100)
-			balance := api.FieldDifference{Path: "balances.native", Current: `"6000"`, New: `"1050"`}
-			supply := api.FieldDifference{Path: "supply", Current: `"7000"`, New: `"2050"`}
+			balance := adminapi.FieldDifference{Path: "balances.native", Current: `"6000"`, New: `"1050"`}
+			supply := adminapi.FieldDifference{Path: "supply", Current: `"7000"`, New: `"2050"`}
 			if r.Transactions != replayed || !strings.Contains(r.Skipped, "insufficient funds") ||
 				!hasDifference(r, "accounts", Account("ann").String(), balance) || !hasDifference(r, "assets", "native", supply) {
 				t.Errorf("%+v", r)

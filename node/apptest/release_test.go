@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/node"
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 )
 
 // This file tests the mistakes that developers typically make in an application's second release.
@@ -147,7 +147,7 @@ func TestClusterRefusesAChangedMap(t *testing.T) {
 			c := NewCluster(t, 3, first, o)
 			c.Send("ann", deposit{100})
 			leader := c.nodes[c.Leader()]
-			_, err := leader.RehearseUpgrade(t.Context(), api.RehearsalRequest{Version: "2", Force: true})
+			_, err := leader.RehearseUpgrade(t.Context(), adminapi.RehearsalRequest{Version: "2", Force: true})
 			if !strings.Contains(fmt.Sprint(err), want) {
 				t.Errorf("rehearse: %v", err)
 			}

@@ -9,6 +9,7 @@ import (
 	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 )
 
 // This file tests the "Rolling back" procedure in node/docs/UPGRADES.md. In version 1, a visit adds 1 to a saver's
@@ -126,7 +127,7 @@ func TestRollbackOnACluster(t *testing.T) {
 				}})
 				n := c.nodes[0]
 				release := func(version string) error {
-					_, err := n.RehearseUpgrade(t.Context(), api.RehearsalRequest{Version: version, Force: true})
+					_, err := n.RehearseUpgrade(t.Context(), adminapi.RehearsalRequest{Version: version, Force: true})
 					return errors.Join(err, n.ProposeUpgrade(t.Context(), version, true))
 				}
 				c.Send("ann", visit{1})

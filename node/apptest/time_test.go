@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/node"
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 )
 
 // bank is an application with savings accounts. Tests can add further handlers.
@@ -277,7 +277,7 @@ func TestRehearsalEstimatesAMigration(t *testing.T) {
 		for from := uint64(0); from < entries; from += entries / 2 {
 			c.Send("ann", open{from, from + entries/2})
 		}
-		r, err := c.nodes[0].RehearseUpgrade(t.Context(), api.RehearsalRequest{Version: "2", Force: true})
+		r, err := c.nodes[0].RehearseUpgrade(t.Context(), adminapi.RehearsalRequest{Version: "2", Force: true})
 		m := r.Migration
 		if err != nil || m == nil || m.Entries != entries || m.Tried >= entries || !r.Deterministic {
 			t.Fatalf("%+v, %+v, %v", r, m, err)

@@ -13,6 +13,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/internal/apierror"
 )
 
 // ledgerTx is a transaction as the fake ledger sees it.
@@ -148,11 +149,11 @@ func (l *fakeLedger) execute(tx ledgerTx) *api.Error {
 	switch {
 	case tx.Nonce < next && l.executed[tx.Nonce].raw.Hash() == tx.raw.Hash():
 	case tx.Nonce >= next && tx.MaxHeight != 0 && next >= tx.MaxHeight:
-		return api.Rejected("max_height has passed")
+		return apierror.Rejected("max_height has passed")
 	case tx.Nonce != next:
-		return api.BadNonce(next)
+		return apierror.BadNonce(next)
 	case cost > l.balance:
-		return api.Rejected("insufficient funds")
+		return apierror.Rejected("insufficient funds")
 	default:
 		l.balance -= cost
 		l.executed = append(l.executed, tx)

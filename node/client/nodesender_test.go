@@ -11,6 +11,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/internal/apierror"
 )
 
 // fakeBackend is a fake Backend for a NodeSender. It returns prepared responses and executes nothing.
@@ -42,22 +43,22 @@ func (b *fakeBackend) Submit(_ context.Context, tx *block.Tx) (api.Receipt, erro
 }
 
 func TestNodeSender(t *testing.T) {
-	rejected, gone := api.Rejected("no"), api.ReceiptGone()
+	rejected, gone := apierror.Rejected("no"), apierror.ReceiptGone()
 	unknown := client.ErrUnknownOutcome
 	for name, c := range map[string]struct {
 		responses []error // what the node returns
 		results   []error // what the calls return
 		nonces    []uint64
 	}{
-		"a dead transaction is signed again": {[]error{api.BadNonce(3), nil}, []error{nil}, []uint64{0, 3}},
+		"a dead transaction is signed again": {[]error{apierror.BadNonce(3), nil}, []error{nil}, []uint64{0, 3}},
 		"each call makes one attempt": {
-			[]error{api.UnknownOutcome(), context.Canceled, api.NoLeader(0), nil},
+			[]error{apierror.UnknownOutcome(), context.Canceled, apierror.NoLeader(0), nil},
 			[]error{unknown, unknown, client.ErrUnavailable, nil},
 			[]uint64{0, 0, 0, 0},
 		},
 		"nothing is signed again after receipt_gone": {[]error{gone}, []error{unknown}, []uint64{0}},
 		"a rejection sends no no-op": {
-			[]error{api.UnknownOutcome(), rejected}, []error{unknown, client.ErrRejected}, []uint64{0, 0},
+			[]error{apierror.UnknownOutcome(), rejected}, []error{unknown, client.ErrRejected}, []uint64{0, 0},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -15,6 +15,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/internal/apierror"
 )
 
 const overdraft = 1_000_000
@@ -240,8 +241,8 @@ func TestRefusedNoopEndsTheBatch(t *testing.T) {
 // refusals proves that the transaction is dead, so the sender must not sign it again.
 func TestNothingElseProvesDeath(t *testing.T) {
 	for _, refusal := range []*api.Error{
-		api.ReceiptGone(),
-		api.Malformed("the next version has no such message"),
+		apierror.ReceiptGone(),
+		apierror.Malformed("the next version has no such message"),
 		{Status: http.StatusConflict, Code: api.CodeBadNonce}, // without expected_nonce
 		{Status: http.StatusUnauthorized, Code: api.CodeBadToken},
 		{Status: http.StatusMisdirectedRequest, Code: api.CodeWrongHost},
@@ -353,7 +354,7 @@ func TestStuckTransactionInABatch(t *testing.T) {
 		const stuck = 7
 		l.override = func(tx ledgerTx) *api.Error {
 			if tx.Messages[0].Amount == stuck {
-				return api.Overloaded(0)
+				return apierror.Overloaded(0)
 			}
 			return nil
 		}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/archive"
 )
 
@@ -24,17 +25,17 @@ type growingNode struct {
 	lag     time.Duration
 
 	mu     sync.Mutex
-	status api.BackupStatus
+	status adminapi.BackupStatus
 }
 
-func (n *growingNode) BackupStatus(context.Context) (api.BackupStatus, error) {
+func (n *growingNode) BackupStatus(context.Context) (adminapi.BackupStatus, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.status.Blocks.To = block.Height(max(time.Since(n.genesis)-n.lag, time.Second) / time.Second)
 	return n.status, nil
 }
 
-func (n *growingNode) RecordBackup(ctx context.Context, r api.BackupRecord) error {
+func (n *growingNode) RecordBackup(ctx context.Context, r adminapi.BackupRecord) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if ctx.Err() == nil {

@@ -16,6 +16,8 @@ import (
 	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/adminapi"
+	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/internal/catchup"
 	"github.com/baton-ha/baton/node/internal/catchup/statesync"
 	"github.com/baton-ha/baton/node/internal/execution"
@@ -120,9 +122,9 @@ func (b *Backend) FinalChain() *execution.FinalChain { return b.base.Final }
 func (b *Backend) Leaders() api.Leaders { return b.base.Leaders.Leaders(b.base.cfg.ID, time.Now()) }
 
 // Reload implements server.AdminBackend by calling Config.Reload.
-func (b *Backend) Reload(ctx context.Context) (api.ReloadResult, error) {
+func (b *Backend) Reload(ctx context.Context) (adminapi.ReloadResult, error) {
 	if b.base.cfg.Reload == nil {
-		return api.ReloadResult{}, api.Rejected("this node has no config file to reload")
+		return adminapi.ReloadResult{}, apierror.Rejected("this node has no config file to reload")
 	}
 	return b.base.cfg.Reload(ctx)
 }
@@ -134,7 +136,7 @@ func (b *Backend) DryRun(ctx context.Context, tx *block.Tx) (api.DryRun, error) 
 		return api.DryRun{}, submit.ClientError(err)
 	}
 	if b.base.cfg.API.RequireGenesis && !result.Tx.HasGenesisHash() {
-		return api.DryRun{}, api.GenesisMissing()
+		return api.DryRun{}, apierror.GenesisMissing()
 	}
 	out := api.DryRun{
 		DryRun: true, Hash: tx.Hash(), Height: result.Events.Height, Events: api.NewTxEvents(&result.Events, 0),

@@ -7,6 +7,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/catchup"
 	"github.com/baton-ha/baton/node/internal/health"
 	"github.com/baton-ha/baton/raftify/pkg/wait"
@@ -57,6 +58,6 @@ func (b *Base) sampleHistory() {
 }
 
 // ImportHistory adds older blocks and events from a history file; see [catchup.Import].
-func (b *Backend) ImportHistory(ctx context.Context, r io.Reader) (api.ImportedHistory, error) {
+func (b *Backend) ImportHistory(ctx context.Context, r io.Reader) (adminapi.ImportedHistory, error) {
 	return catchup.Import(ctx, b.base.CatchupDeps(), r)
 }

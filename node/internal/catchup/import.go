@@ -8,7 +8,8 @@ import (
 	"slices"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/adminapi"
+	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/internal/archive"
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
@@ -17,7 +18,7 @@ import (
 // along with their events. All other entries are skipped, so it is harmless if the stream overlaps the stored chain or
 // contains forked or forged blocks. If Import fails, the blocks stored so far are kept and the next call resumes from
 // there. Like Backfill, Import stores no further blocks once it has reached the start of the retention period.
-func Import(ctx context.Context, deps Deps, history io.Reader) (api.ImportedHistory, error) {
+func Import(ctx context.Context, deps Deps, history io.Reader) (adminapi.ImportedHistory, error) {
 	im := &importer{Deps: deps, signers: deps.Chain.State().Signers()}
 	var err error
 	if im.result.RetainsFrom, err = deps.retainFrom(); err != nil {
@@ -30,7 +31,8 @@ func Import(ctx context.Context, deps Deps, history io.Reader) (api.ImportedHist
 	errStore := im.flush(ctx)
 	im.result.From = deps.Store.HistoryBase()
 	if err := errors.Join(errRead, errStore); err != nil {
-		return im.result, api.Rejected(fmt.Sprintf("%v; the node's history starts at block %d", err, im.result.From))
+		return im.result, apierror.Rejected(
+			fmt.Sprintf("%v; the node's history starts at block %d", err, im.result.From))
 	}
 	return im.result, nil
 }
@@ -43,7 +45,7 @@ type importer struct {
 	blocks  []block.Final   // current batch, in descending order of height
 	events  []*block.Events // not yet verified; none is below the lowest block
 	bytes   int
-	result  api.ImportedHistory
+	result  adminapi.ImportedHistory
 }
 
 func (im *importer) add(ctx context.Context, b archive.OldBlock) error {

@@ -13,8 +13,8 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/archive"
 	"github.com/baton-ha/baton/node/internal/health"
 	"github.com/baton-ha/baton/node/internal/storetest"
@@ -54,7 +54,7 @@ func TestImportStopsAtRetentionPeriod(t *testing.T) {
 		Store: s, Chain: signedChain{oldEvents{retainFrom: retainFrom}, st},
 		Monitor: health.NewMonitor(zerolog.Nop(), prometheus.NewRegistry()),
 	}, encodeHistory(t, blocks[1:]))
-	want := api.ImportedHistory{Blocks: base - retainFrom, From: retainFrom, RetainsFrom: retainFrom}
+	want := adminapi.ImportedHistory{Blocks: base - retainFrom, From: retainFrom, RetainsFrom: retainFrom}
 	if got != want || err != nil {
 		t.Errorf("Import = %+v, %v; want %+v", got, err, want)
 	}

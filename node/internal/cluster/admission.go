@@ -10,8 +10,8 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 	"github.com/baton-ha/baton/raftify/core"
@@ -158,7 +158,7 @@ func (p *PeerList) contacts() []peer.Peer {
 // parseAdmission parses the key and addresses in an operator's request to add a node, and validates them against the
 // nodes that cfg admits. For a node that is already admitted, the request may omit them, in which case the result is
 // empty.
-func (p *PeerList) parseAdmission(cfg core.Configuration, req api.MemberRequest) (peerapi.Admission, error) {
+func (p *PeerList) parseAdmission(cfg core.Configuration, req adminapi.MemberRequest) (peerapi.Admission, error) {
 	var none peerapi.Admission
 	if req.Key == "" {
 		switch before, known := cfg.Admission(core.NodeID(req.ID)); {

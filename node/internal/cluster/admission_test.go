@@ -10,7 +10,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/blockstore"
-	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 	"github.com/baton-ha/baton/raftify/core"
@@ -147,43 +147,43 @@ func TestAdmissionRequest(t *testing.T) {
 	cfg.Admissions = append(cfg.Admissions, admit("node4", core.AdmissionRemoved, 4))
 	key := func(seed byte) string { return hex.EncodeToString(testKey(seed)) }
 	for name, x := range map[string]struct {
-		req  api.MemberRequest
+		req  adminapi.MemberRequest
 		peer string // expected peer address; "" if none
 		err  string
 	}{
-		"member":                  {api.MemberRequest{ID: "node2"}, "", ""},
-		"removed, without a key":  {api.MemberRequest{ID: "node4"}, "", "has no admitted key"},
-		"only in the config file": {api.MemberRequest{ID: "node5"}, "", "has no admitted key"},
+		"member":                  {adminapi.MemberRequest{ID: "node2"}, "", ""},
+		"removed, without a key":  {adminapi.MemberRequest{ID: "node4"}, "", "has no admitted key"},
+		"only in the config file": {adminapi.MemberRequest{ID: "node5"}, "", "has no admitted key"},
 		"address without a key": {
-			api.MemberRequest{ID: "node2", Addr: "10.0.0.2:7000"},
+			adminapi.MemberRequest{ID: "node2", Addr: "10.0.0.2:7000"},
 			"",
 			"without its key",
 		},
 		"key of another node": {
-			api.MemberRequest{ID: "node5", Key: key(2), Addr: "10.0.0.5:7000"},
+			adminapi.MemberRequest{ID: "node5", Key: key(2), Addr: "10.0.0.5:7000"},
 			"",
 			"already belongs to node2",
 		},
 		"malformed key": {
-			api.MemberRequest{ID: "node5", Key: "abc", Addr: "10.0.0.5:7000"},
+			adminapi.MemberRequest{ID: "node5", Key: "abc", Addr: "10.0.0.5:7000"},
 			"",
 			"not a public key",
 		},
-		"no address": {api.MemberRequest{ID: "node7", Key: key(7)}, "", "want host:port"},
+		"no address": {adminapi.MemberRequest{ID: "node7", Key: key(7)}, "", "want host:port"},
 		"malformed peer address": {
-			api.MemberRequest{ID: "node5", Key: key(5), PeerAddr: "10.0.0.5"},
+			adminapi.MemberRequest{ID: "node5", Key: key(5), PeerAddr: "10.0.0.5"},
 			"",
 			"want host:port",
 		},
 		"peer address from the gossip's": {
-			api.MemberRequest{ID: "node5", Key: key(5), Addr: "10.0.0.5:7000"},
+			adminapi.MemberRequest{ID: "node5", Key: key(5), Addr: "10.0.0.5:7000"},
 			"10.0.0.5:7001", "",
 		},
-		"both addresses": {api.MemberRequest{
+		"both addresses": {adminapi.MemberRequest{
 			ID: "node5", Key: key(5), Addr: "a:7000",
 			PeerAddr: "b:9",
 		}, "b:9", ""},
-		"address of a configured peer": {api.MemberRequest{ID: "node2", Key: key(2)}, "10.0.0.2:7001", ""},
+		"address of a configured peer": {adminapi.MemberRequest{ID: "node2", Key: key(2)}, "10.0.0.2:7001", ""},
 	} {
 		a, err := p.parseAdmission(cfg, x.req)
 		if (err == nil) != (x.err == "") || err != nil && !strings.Contains(err.Error(), x.err) {

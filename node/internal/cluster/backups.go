@@ -12,6 +12,7 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/health"
 )
 
@@ -41,7 +42,7 @@ type BackupTrackerConfig struct {
 type BackupTracker struct {
 	cfg      BackupTrackerConfig
 	expected atomic.Pointer[time.Time] // when this process started to expect backups, or nil
-	record   atomic.Pointer[api.BackupRecord]
+	record   atomic.Pointer[adminapi.BackupRecord]
 	writing  sync.Mutex
 	export   atomic.Pointer[block.Height] // where the latest state export started, or nil once it has ended
 }
@@ -50,9 +51,9 @@ type BackupTracker struct {
 // rebuilds it from the backup store.
 func NewBackupTracker(cfg BackupTrackerConfig) *BackupTracker {
 	b := &BackupTracker{cfg: cfg}
-	var stored api.BackupRecord
+	var stored adminapi.BackupRecord
 	if data, err := blockstore.ReadFile(cfg.Disk, b.path()); err != nil || json.Unmarshal(data, &stored) != nil {
-		stored = api.BackupRecord{}
+		stored = adminapi.BackupRecord{}
 	}
 	b.record.Store(&stored)
 	return b
@@ -73,10 +74,10 @@ func (b *BackupTracker) SetExpected(on bool) {
 func (b *BackupTracker) Expected() bool { return b.expected.Load() != nil }
 
 // Record returns the current backup record. The caller must not modify its Saved slice.
-func (b *BackupTracker) Record() api.BackupRecord { return *b.record.Load() }
+func (b *BackupTracker) Record() adminapi.BackupRecord { return *b.record.Load() }
 
 // SetRecord replaces the backup record. If the record cannot be persisted, it still applies until the node stops.
-func (b *BackupTracker) SetRecord(r api.BackupRecord) error {
+func (b *BackupTracker) SetRecord(r adminapi.BackupRecord) error {
 	b.writing.Lock()
 	defer b.writing.Unlock()
 	b.record.Store(&r)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/health"
 	"github.com/baton-ha/baton/node/internal/storetest"
 )
@@ -22,7 +23,7 @@ func TestBackupsAwaitDetachedBlocks(t *testing.T) {
 	monitor := health.NewMonitor(zerolog.Nop(), prometheus.NewRegistry())
 	b := NewBackupTracker(BackupTrackerConfig{Disk: vfs.NewMem(), Store: store, Monitor: monitor})
 	b.SetExpected(true)
-	if err := b.SetRecord(api.BackupRecord{Saved: []api.HeightRange{{From: 1, To: 10}, {From: 31, To: 40}}}); err != nil {
+	if err := b.SetRecord(adminapi.BackupRecord{Saved: []api.HeightRange{{From: 1, To: 10}, {From: 31, To: 40}}}); err != nil {
 		t.Fatal(err)
 	}
 	for peerBase, want := range map[block.Height]block.Height{15: 11, 30: 41} {
@@ -38,7 +39,7 @@ func TestRetriedExportIsNotReported(t *testing.T) {
 	b := NewBackupTracker(BackupTrackerConfig{Disk: vfs.NewMem(), Monitor: health.NewMonitor(zerolog.Nop(), prometheus.NewRegistry())})
 	defer b.TrackExport(7)()
 	for failure, want := range map[string]block.Height{"": 7, "no space": 0} {
-		if err := b.SetRecord(api.BackupRecord{Error: failure}); err != nil {
+		if err := b.SetRecord(adminapi.BackupRecord{Error: failure}); err != nil {
 			t.Fatal(err)
 		}
 		if got := b.Exporting(); got != want {

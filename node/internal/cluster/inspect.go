@@ -8,13 +8,13 @@ import (
 	"sync"
 	"time"
 
-	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
 )
 
 // Inspector requests diagnostic information on a topic from one node. *peerapi.Client implements it.
 type Inspector interface {
-	Inspect(ctx context.Context, id string, topic api.Topic) (json.RawMessage, error)
+	Inspect(ctx context.Context, id string, topic adminapi.Topic) (json.RawMessage, error)
 }
 
 // Timeouts for an inspection. A checkup may have to wait out several lost packets. The other topics may have to wait
@@ -25,25 +25,25 @@ const (
 )
 
 // Inspect queries all nodes about a topic in parallel, and returns their responses sorted by id.
-func Inspect(ctx context.Context, through Inspector, nodes []peer.Peer, topic api.Topic) []api.Inspection {
+func Inspect(ctx context.Context, through Inspector, nodes []peer.Peer, topic adminapi.Topic) []adminapi.Inspection {
 	limit := inspectTimeout
-	if topic == api.TopicDiagnostics {
+	if topic == adminapi.TopicDiagnostics {
 		limit = diagnosticsTimeout
 	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	out := make([]api.Inspection, len(nodes))
+	out := make([]adminapi.Inspection, len(nodes))
 	var requests sync.WaitGroup
 	for i, p := range nodes {
 		requests.Go(func() {
 			resp, err := through.Inspect(ctx, p.ID, topic)
-			out[i] = api.Inspection{ID: p.ID, Addr: p.Addr, Result: resp}
+			out[i] = adminapi.Inspection{ID: p.ID, Addr: p.Addr, Result: resp}
 			if err != nil {
 				out[i].Error = err.Error()
 			}
 		})
 	}
 	requests.Wait()
-	slices.SortFunc(out, func(a, b api.Inspection) int { return strings.Compare(a.ID, b.ID) })
+	slices.SortFunc(out, func(a, b adminapi.Inspection) int { return strings.Compare(a.ID, b.ID) })
 	return out
 }

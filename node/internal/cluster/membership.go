@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/adminapi"
+	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/health"
 	"github.com/baton-ha/baton/node/internal/pubsub"
@@ -58,12 +60,12 @@ func NewMembership(cfg MembershipConfig) *Membership { return &Membership{cfg: c
 
 // Change applies one membership change, and returns once a majority has stored it. If the member to be removed is the
 // leader, it transfers leadership first. Errors meant for the operator are of type *api.Error.
-func (m *Membership) Change(ctx context.Context, req api.MemberRequest) error {
+func (m *Membership) Change(ctx context.Context, req adminapi.MemberRequest) error {
 	v := m.awaitTakeover(ctx)
 	if v.Leader == "" {
-		return api.NoLeader(0)
+		return apierror.NoLeader(0)
 	}
-	if v.Leading && req.ID == m.cfg.ID && (req.Op == api.MemberRemove || req.Op == api.MemberLeave) {
+	if v.Leading && req.ID == m.cfg.ID && (req.Op == adminapi.MemberRemove || req.Op == adminapi.MemberLeave) {
 		if err := checkRemovable(m.cfg.Election.Status().Cfg, req); err != nil {
 			return err
 		}
@@ -71,7 +73,7 @@ func (m *Membership) Change(ctx context.Context, req api.MemberRequest) error {
 			return err
 		}
 		if v = m.cfg.View.Load(); v.Leading || v.Leader == "" {
-			return api.NoLeader(0)
+			return apierror.NoLeader(0)
 		}
 	}
 	if v.Leading {
@@ -94,38 +96,38 @@ func (m *Membership) awaitTakeover(ctx context.Context) *replication.View {
 
 // ChangeForPeer handles a Change that another node has forwarded. It fails if this node is not the leader, so that a
 // request is forwarded at most once.
-func (m *Membership) ChangeForPeer(ctx context.Context, req api.MemberRequest) error {
+func (m *Membership) ChangeForPeer(ctx context.Context, req adminapi.MemberRequest) error {
 	if !m.awaitTakeover(ctx).Leading {
 		return fmt.Errorf("%s is not the leader", m.cfg.ID)
 	}
 	return m.Change(ctx, req)
 }
 
-func (m *Membership) changeAsLeader(ctx context.Context, req api.MemberRequest) error {
+func (m *Membership) changeAsLeader(ctx context.Context, req adminapi.MemberRequest) error {
 	id := core.NodeID(req.ID)
 	switch req.Op {
-	case api.MemberAdd, api.MemberReplace:
+	case adminapi.MemberAdd, adminapi.MemberReplace:
 		return m.add(ctx, req)
-	case api.MemberRemove, api.MemberLeave:
+	case adminapi.MemberRemove, adminapi.MemberLeave:
 		reports := m.cfg.Reports.Cluster()
 		// The election runs this check just before it applies the change, because other members may have been removed
 		// while the request was queued (PROTOCOL R14).
 		check := func(cfg core.Configuration) error {
 			return cmp.Or(checkHistoryKept(cfg, reports, req), checkRemovable(cfg, req))
 		}
-		if req.Op == api.MemberLeave {
+		if req.Op == adminapi.MemberLeave {
 			return m.cfg.Election.LeaveMember(ctx, id, check)
 		}
 		return m.cfg.Election.RemoveMember(ctx, id, check)
-	case api.MemberPromote:
+	case adminapi.MemberPromote:
 		return m.cfg.Election.PromoteMember(ctx, id)
 	}
-	return api.Malformed(fmt.Sprintf("unknown operation %.32q", req.Op))
+	return apierror.Malformed(fmt.Sprintf("unknown operation %.32q", req.Op))
 }
 
 // checkHistoryKept refuses the unforced removal of a member that may store history that the other members of cfg lack.
-func checkHistoryKept(cfg core.Configuration, reports api.Cluster, req api.MemberRequest) error {
-	if req.Op != api.MemberRemove || req.Force {
+func checkHistoryKept(cfg core.Configuration, reports api.Cluster, req adminapi.MemberRequest) error {
+	if req.Op != adminapi.MemberRemove || req.Force {
 		return nil
 	}
 	reports.Members = slices.DeleteFunc(slices.Clone(reports.Members), func(m api.ClusterMember) bool {
@@ -133,12 +135,12 @@ func checkHistoryKept(cfg core.Configuration, reports api.Cluster, req api.Membe
 		return !isMember
 	})
 	if err := health.CheckHistoryRedundant(&reports, req.ID); err != nil {
-		return api.Rejected(err.Error() + " (--force accepts the loss)")
+		return apierror.Rejected(err.Error() + " (--force accepts the loss)")
 	}
 	return nil
 }
 
-func (m *Membership) add(ctx context.Context, req api.MemberRequest) error {
+func (m *Membership) add(ctx context.Context, req adminapi.MemberRequest) error {
 	a, err := m.checkAddable(m.cfg.Election.Status().Cfg, req)
 	if err != nil {
 		return err
@@ -149,7 +151,7 @@ func (m *Membership) add(ctx context.Context, req api.MemberRequest) error {
 	}
 	check := func(cfg core.Configuration) error {
 		_, err := m.checkAddable(cfg, req)
-		if err == nil && req.Op == api.MemberReplace {
+		if err == nil && req.Op == adminapi.MemberReplace {
 			return m.checkReplaceable(cfg, req.ID)
 		}
 		return err
@@ -159,16 +161,16 @@ func (m *Membership) add(ctx context.Context, req api.MemberRequest) error {
 
 // checkAddable validates a request to add a node to cfg, and returns the node's key and addresses. Unless req.Force is
 // set, it refuses to change the key of a responsive member, because that would lock the member out.
-func (m *Membership) checkAddable(cfg core.Configuration, req api.MemberRequest) (peerapi.Admission, error) {
+func (m *Membership) checkAddable(cfg core.Configuration, req adminapi.MemberRequest) (peerapi.Admission, error) {
 	a, err := m.cfg.Peers.parseAdmission(cfg, req)
 	if err != nil {
-		return a, api.Rejected(err.Error())
+		return a, apierror.Rejected(err.Error())
 	}
 	if a.Key == nil {
 		return a, nil
 	}
 	if req.ID == m.cfg.ID {
-		return a, api.Rejected(req.ID + " is the leader, so it is already a member")
+		return a, apierror.Rejected(req.ID + " is the leader, so it is already a member")
 	}
 	if _, isMember := cfg.Member(core.NodeID(req.ID)); !isMember || req.Force {
 		return a, nil
@@ -177,7 +179,7 @@ func (m *Membership) checkAddable(cfg core.Configuration, req api.MemberRequest)
 		// Treat a connected member as responsive too: it may merely be slow to respond to election messages.
 		if p.ID == req.ID && !p.PublicKey.Equal(a.Key) &&
 			(m.alive(req.ID) || slices.Contains(m.cfg.Client.Connected(), req.ID)) {
-			return a, api.Rejected(fmt.Sprintf(
+			return a, apierror.Rejected(fmt.Sprintf(
 				"%s is a live member with key %x: remove the member first, or use --force to revoke that "+
 					"key immediately",
 				req.ID, []byte(p.PublicKey)))
@@ -196,9 +198,9 @@ func (m *Membership) checkReplaceable(cfg core.Configuration, id string) error {
 		return other == id || other != m.cfg.ID && (!m.alive(other) || !slices.Contains(connected, other))
 	})
 	if cfg.IsVoter(core.NodeID(id)) && len(working) < cfg.Majority() {
-		return api.Rejected(fmt.Sprintf("without %s, the only available voters would be %s, but a majority requires %d",
-			id, joinIDs(working),
-			cfg.Majority()))
+		return apierror.Rejected(fmt.Sprintf(
+			"without %s, the only available voters would be %s, but a majority requires %d",
+			id, joinIDs(working), cfg.Majority()))
 	}
 	return nil
 }
@@ -211,19 +213,19 @@ func (m *Membership) alive(id string) bool {
 
 // checkRemovable refuses to remove the last voter. Unless req.Force is set, it also refuses to leave a single voter,
 // because all acknowledged data would then depend on one disk.
-func checkRemovable(cfg core.Configuration, req api.MemberRequest) error {
+func checkRemovable(cfg core.Configuration, req adminapi.MemberRequest) error {
 	voters := cfg.Voters()
 	switch {
 	case !cfg.IsVoter(core.NodeID(req.ID)):
 		return nil
 	case len(voters) == 1:
-		return api.Rejected(req.ID + " is the only voter and cannot be removed")
+		return apierror.Rejected(req.ID + " is the only voter and cannot be removed")
 	case len(voters) == 2 && !req.Force:
 		left := voters[0]
 		if string(left) == req.ID {
 			left = voters[1]
 		}
-		return api.Rejected(fmt.Sprintf(
+		return apierror.Rejected(fmt.Sprintf(
 			"only %s would be left to vote, so a single disk failure would lose all data: use --force to "+
 				"accept that risk",
 			left))
@@ -232,8 +234,8 @@ func checkRemovable(cfg core.Configuration, req api.MemberRequest) error {
 }
 
 // toAPIError translates an error from the election into an error that an operator can act on.
-func (m *Membership) toAPIError(req api.MemberRequest, err error) error {
-	rejected := func(format string, args ...any) error { return api.Rejected(fmt.Sprintf(format, args...)) }
+func (m *Membership) toAPIError(req adminapi.MemberRequest, err error) error {
+	rejected := func(format string, args ...any) error { return apierror.Rejected(fmt.Sprintf(format, args...)) }
 	if refused, ok := errors.AsType[*api.Error](err); ok {
 		return refused
 	}
@@ -329,7 +331,7 @@ func (m *Membership) TransferLeadership(ctx context.Context, to string) error {
 	v := m.awaitTakeover(ctx)
 	switch {
 	case v.Leader == "":
-		return api.NoLeader(0)
+		return apierror.NoLeader(0)
 	case v.Leader == to:
 		return nil
 	case !v.Leading:
@@ -338,10 +340,10 @@ func (m *Membership) TransferLeadership(ctx context.Context, to string) error {
 	err := m.cfg.Election.Transfer(ctx, core.NodeID(to))
 	switch {
 	case errors.Is(err, core.ErrNotVoter):
-		return api.Rejected(fmt.Sprintf("%q is not another voter of the cluster; the voters are %s", to,
+		return apierror.Rejected(fmt.Sprintf("%q is not another voter of the cluster; the voters are %s", to,
 			joinIDs(m.cfg.Election.Status().Cfg.Voters())))
 	case errors.Is(err, core.ErrUnfit):
-		return api.Rejected(fmt.Sprintf(`%q has "lead": "last", or is not fit to lead: see status`, to))
+		return apierror.Rejected(fmt.Sprintf(`%q has "lead": "last", or is not fit to lead: see status`, to))
 	case errors.Is(err, core.ErrUnreachable):
 		return unavailable(fmt.Sprintf("%q is not responding to the leader", to))
 	case errors.Is(err, core.ErrTransferring), errors.Is(err, core.ErrNotLeader),

@@ -11,6 +11,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 	"github.com/baton-ha/baton/raftify/core"
@@ -90,7 +91,7 @@ type leadingPeer struct {
 	err error
 }
 
-func (p *leadingPeer) ChangeMember(_ context.Context, req api.MemberRequest) error {
+func (p *leadingPeer) ChangeMember(_ context.Context, req adminapi.MemberRequest) error {
 	p.got = append(p.got, req)
 	return p.err
 }
@@ -133,7 +134,7 @@ func wantStatus(t *testing.T, err error, status int, text string) {
 func TestLeaderChangesMembers(t *testing.T) {
 	for name, x := range map[string]struct {
 		voters int
-		req    api.MemberRequest
+		req    adminapi.MemberRequest
 		err    error // returned by the election
 		want   string
 		status int // HTTP status, if the request is refused
@@ -141,62 +142,62 @@ func TestLeaderChangesMembers(t *testing.T) {
 	}{
 		"add": {
 			3,
-			api.MemberRequest{Op: api.MemberAdd, ID: "node2"},
+			adminapi.MemberRequest{Op: adminapi.MemberAdd, ID: "node2"},
 			nil, "invite node2",
 			0, "",
 		},
 		"remove": {
 			3,
-			api.MemberRequest{Op: api.MemberRemove, ID: "node3"},
+			adminapi.MemberRequest{Op: adminapi.MemberRemove, ID: "node3"},
 			nil,
 			"remove node3", 0, "",
 		},
 		"leave": {
 			3,
-			api.MemberRequest{Op: api.MemberLeave, ID: "node2"},
+			adminapi.MemberRequest{Op: adminapi.MemberLeave, ID: "node2"},
 			nil,
 			"leave node2", 0, "",
 		},
 		"promote": {
 			3,
-			api.MemberRequest{Op: api.MemberPromote, ID: "node2"},
+			adminapi.MemberRequest{Op: adminapi.MemberPromote, ID: "node2"},
 			nil,
 			"promote node2", 0, "",
 		},
 		"remove the second voter": {
 			2,
-			api.MemberRequest{Op: api.MemberRemove, ID: "node2"},
+			adminapi.MemberRequest{Op: adminapi.MemberRemove, ID: "node2"},
 			nil, "", 422,
 			"only node1 would be left",
 		},
 		"remove the second voter, forced": {
 			2,
-			api.MemberRequest{Op: api.MemberRemove, ID: "node2", Force: true},
+			adminapi.MemberRequest{Op: adminapi.MemberRemove, ID: "node2", Force: true},
 			nil,
 			"remove node2", 0, "",
 		},
-		"new key of a member that answers": {3, api.MemberRequest{
-			Op: api.MemberAdd, ID: "node2", Key: hex.EncodeToString(testKey(9)), Addr: "10.0.0.2:7000",
+		"new key of a member that answers": {3, adminapi.MemberRequest{
+			Op: adminapi.MemberAdd, ID: "node2", Key: hex.EncodeToString(testKey(9)), Addr: "10.0.0.2:7000",
 		}, nil, "", 422, "is a live member"},
-		"new key of a member that is down": {3, api.MemberRequest{
-			Op: api.MemberAdd, ID: "node3", Key: hex.EncodeToString(testKey(9)), Addr: "10.0.0.3:7000",
+		"new key of a member that is down": {3, adminapi.MemberRequest{
+			Op: adminapi.MemberAdd, ID: "node3", Key: hex.EncodeToString(testKey(9)), Addr: "10.0.0.3:7000",
 		}, nil, "invite node3", 0, ""},
-		"unknown operation": {3, api.MemberRequest{Op: "swap", ID: "node2"}, nil, "", 400, "unknown operation"},
+		"unknown operation": {3, adminapi.MemberRequest{Op: "swap", ID: "node2"}, nil, "", 400, "unknown operation"},
 		"unknown member": {
 			3,
-			api.MemberRequest{Op: api.MemberPromote, ID: "node9"},
+			adminapi.MemberRequest{Op: adminapi.MemberPromote, ID: "node9"},
 			core.ErrNotMember, "", 422,
 			"the members are node1, node2, node3",
 		},
 		"already so": {
 			3,
-			api.MemberRequest{Op: api.MemberPromote, ID: "node2"},
+			adminapi.MemberRequest{Op: adminapi.MemberPromote, ID: "node2"},
 			core.ErrNoChange, "", 0,
 			"",
 		},
 		"leadership was lost": {
 			3,
-			api.MemberRequest{Op: api.MemberPromote, ID: "node2"},
+			adminapi.MemberRequest{Op: adminapi.MemberPromote, ID: "node2"},
 			core.ErrNotLeader, "", 503,
 			"",
 		},
@@ -222,7 +223,7 @@ func TestLeaderChangesMembers(t *testing.T) {
 func TestOldBlocksAreNotRemoved(t *testing.T) {
 	m, election, _, _ := newMembership(3)
 	m.cfg.Reports = bases{90, 1, 80}
-	req := api.MemberRequest{Op: api.MemberRemove, ID: "node2"}
+	req := adminapi.MemberRequest{Op: adminapi.MemberRemove, ID: "node2"}
 	wantStatus(t, m.Change(t.Context(), req), 422, "only node2 stores blocks 1 to 79")
 	req.Force = true
 	if err := m.Change(t.Context(), req); err != nil || len(election.calls) != 1 {
@@ -235,7 +236,7 @@ func TestConcurrentRemovalsKeepOldBlocks(t *testing.T) {
 	m, election, _, _ := newMembership(5)
 	m.cfg.Reports = bases{80, 80, 80, 1, 1}
 	election.meanwhile = func() { election.cfg.Members = election.cfg.Members[:4] }
-	err := m.Change(t.Context(), api.MemberRequest{Op: api.MemberRemove, ID: "node4"})
+	err := m.Change(t.Context(), adminapi.MemberRequest{Op: adminapi.MemberRemove, ID: "node4"})
 	wantStatus(t, err, 422, "only node4 stores blocks 1 to 79")
 }
 
@@ -246,7 +247,7 @@ func removeWhileAnotherLeaves(t *testing.T, prepare func(*Membership)) (*fakeEle
 	m, election, _, _ := newMembership(3)
 	prepare(m)
 	election.meanwhile = func() { election.cfg.Members[2].Voter = false }
-	return election, m.Change(t.Context(), api.MemberRequest{Op: api.MemberRemove, ID: "node2"})
+	return election, m.Change(t.Context(), adminapi.MemberRequest{Op: adminapi.MemberRemove, ID: "node2"})
 }
 
 // TestMembersAreCheckedInTurn verifies that a request is checked against the configuration at the time when the change
@@ -264,8 +265,8 @@ func TestMembersAreCheckedInTurn(t *testing.T) {
 func TestReplacementIsCheckedInTurn(t *testing.T) {
 	m, election, _, link := newMembership(3)
 	link.set("node2", &leadingPeer{})
-	req := api.MemberRequest{
-		Op: api.MemberReplace, ID: "node3", Key: hex.EncodeToString(testKey(9)), Addr: "10.0.0.9:7000", Force: true,
+	req := adminapi.MemberRequest{
+		Op: adminapi.MemberReplace, ID: "node3", Key: hex.EncodeToString(testKey(9)), Addr: "10.0.0.9:7000", Force: true,
 	}
 	if err := m.Change(t.Context(), req); err != nil {
 		t.Fatal(err)
@@ -284,7 +285,7 @@ func TestLeaderRemovesItself(t *testing.T) {
 	next := &leadingPeer{}
 	link.set("node2", next)
 	election.moved = func(core.NodeID) { *view = replication.View{Leader: "node2"} }
-	req := api.MemberRequest{Op: api.MemberRemove, ID: "node1"}
+	req := adminapi.MemberRequest{Op: adminapi.MemberRemove, ID: "node1"}
 	if err := m.Change(t.Context(), req); err != nil || !reflect.DeepEqual(next.got, []any{req}) {
 		t.Errorf("%v, the new leader received %v", err, next.got)
 	}
@@ -296,7 +297,7 @@ func TestChangeWaitsForTakeover(t *testing.T) {
 	m, election, view, _ := newMembership(3)
 	view.Leading = false
 	election.elected = func() { m.cfg.View.Store(&replication.View{Leader: "node1", Leading: true}) }
-	err := m.ChangeForPeer(t.Context(), api.MemberRequest{Op: api.MemberPromote, ID: "node3"})
+	err := m.ChangeForPeer(t.Context(), adminapi.MemberRequest{Op: adminapi.MemberPromote, ID: "node3"})
 	if err != nil || len(election.calls) != 1 {
 		t.Errorf("%v, calls %v", err, election.calls)
 	}
@@ -305,7 +306,7 @@ func TestChangeWaitsForTakeover(t *testing.T) {
 func TestRequestsGoToTheLeader(t *testing.T) {
 	m, _, view, link := newMembership(3)
 	*view = replication.View{}
-	req := api.MemberRequest{Op: api.MemberPromote, ID: "node3"}
+	req := adminapi.MemberRequest{Op: adminapi.MemberPromote, ID: "node3"}
 	wantStatus(t, m.Change(t.Context(), req), 503, "")
 	wantStatus(t, m.TransferLeadership(t.Context(), ""), 503, "")
 	*view = replication.View{Leader: "node2"}

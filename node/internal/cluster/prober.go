@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 	"github.com/baton-ha/baton/raftify/driver"
 	"github.com/baton-ha/baton/raftify/pkg/wait"
@@ -32,13 +32,13 @@ func NewProber(election *driver.Node, client *peerapi.Client) *Prober {
 }
 
 // Paths tests the network paths to all other members in parallel. It takes several seconds if packets are being lost.
-func (p *Prober) Paths(ctx context.Context) []api.Path {
+func (p *Prober) Paths(ctx context.Context) []adminapi.Path {
 	others := slices.DeleteFunc(p.election.Members(), func(m driver.Member) bool { return m.Self })
-	out := make([]api.Path, len(others))
+	out := make([]adminapi.Path, len(others))
 	var tests sync.WaitGroup
 	for i, m := range others {
 		path := &out[i]
-		*path = api.Path{To: string(m.ID), Addr: m.Addr}
+		*path = adminapi.Path{To: string(m.ID), Addr: m.Addr}
 		tests.Go(func() {
 			result := p.election.Probe(ctx, m.ID)
 			path.RTTMicros = result.RTT.Microseconds()

@@ -6,7 +6,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/internal/consensus"
 	"github.com/baton-ha/baton/raftify/driver"
 )
@@ -27,7 +27,7 @@ func ChangeRegister(ctx context.Context, election *driver.Node, change func(*con
 	case err != nil:
 		return fmt.Errorf("change the register: %w", err)
 	case !bytes.Equal(value, request):
-		return api.Rejected(
+		return apierror.Rejected(
 			"another operator made a conflicting change at the same time: check the status before you retry")
 	}
 	return nil

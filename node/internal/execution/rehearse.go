@@ -10,8 +10,8 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/merkle"
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 )
 
 const (
@@ -32,9 +32,9 @@ const (
 // the tip, or from a later state if that one cannot be upgraded. It discards all changes.
 //
 // The node keeps working normally in the meantime. Only one rehearsal or trial migration runs at a time.
-func (e *Engine) Rehearse(ctx context.Context, version string, blocks block.Height) (api.Rehearsal, error) {
+func (e *Engine) Rehearse(ctx context.Context, version string, blocks block.Height) (adminapi.Rehearsal, error) {
 	if !e.cfg.Executor.HasCode(version) {
-		return api.Rehearsal{}, fmt.Errorf(
+		return adminapi.Rehearsal{}, fmt.Errorf(
 			"this node's binary contains version %s, but not %s: restart the node with the new binary",
 			strings.Join(e.cfg.Executor.CodeVersions(), ", "), version)
 	}
@@ -42,20 +42,20 @@ func (e *Engine) Rehearse(ctx context.Context, version string, blocks block.Heig
 	case e.trial <- struct{}{}:
 		defer func() { <-e.trial }()
 	case <-ctx.Done():
-		return api.Rehearsal{}, errors.New("an earlier trial migration is still running")
+		return adminapi.Rehearsal{}, errors.New("an earlier trial migration is still running")
 	}
 	defer e.final.HoldStates()()
 	end := e.final.State()
 	if problem := end.VersionProblem(version); problem != "" {
-		return api.Rehearsal{}, errors.New(problem)
+		return adminapi.Rehearsal{}, errors.New(problem)
 	}
 	if err := e.cfg.Executor.CheckState(ctx, end, version); err != nil {
-		return api.Rehearsal{}, err
+		return adminapi.Rehearsal{}, err
 	}
-	out := api.Rehearsal{
+	out := adminapi.Rehearsal{
 		ChainVersion: end.ChainVersion(), Version: version, To: end.Height(),
-		Rejected: []api.RehearsalRejection{}, Differences: []api.RehearsalDifference{}, Prefixes: map[string]int{},
-		Warnings: e.cfg.Executor.UpgradeWarnings(end, version),
+		Rejected: []adminapi.RehearsalRejection{}, Differences: []adminapi.RehearsalDifference{},
+		Prefixes: map[string]int{}, Warnings: e.cfg.Executor.UpgradeWarnings(end, version),
 	}
 	began := time.Now()
 	trial, err := e.cfg.Executor.TryMigrations(ctx, end, version)
@@ -90,7 +90,7 @@ func (e *Engine) Rehearse(ctx context.Context, version string, blocks block.Heig
 	out.Transactions, out.RejectedCount = first.Transactions, len(first.Rejected)
 	for _, r := range first.Rejected[:min(len(first.Rejected), maxListed)] {
 		out.Rejected = append(out.Rejected,
-			api.RehearsalRejection{Height: r.Height, Index: r.Index, Hash: r.Hash, Reason: r.Err.Error()})
+			adminapi.RehearsalRejection{Height: r.Height, Index: r.Index, Hash: r.Hash, Reason: r.Err.Error()})
 	}
 	if err := compareStates(ctx, &out, end, first, trial); err != nil || trial.State.Migration() == nil {
 		return out, err
@@ -119,7 +119,9 @@ func (e *Engine) replayTo(ctx context.Context, st *chain.State, to block.Height)
 // skipToUpgradable returns a state between st and end on which the upgrade can be rehearsed. The upgrade has to succeed
 // only on the latest state: a repair may well fail on a state from before the damage. Each failure skips half of the
 // remaining blocks, and is noted in out.
-func (e *Engine) skipToUpgradable(ctx context.Context, out *api.Rehearsal, st, end *chain.State) (*chain.State, error) {
+func (e *Engine) skipToUpgradable(
+	ctx context.Context, out *adminapi.Rehearsal, st, end *chain.State,
+) (*chain.State, error) {
 	for st.Height() < end.Height() {
 		var err error
 		if st.Migration() != nil && end.Migration() == nil {
@@ -138,7 +140,7 @@ func (e *Engine) skipToUpgradable(ctx context.Context, out *api.Rehearsal, st, e
 // warnOfRejections adds a warning for each order that the new version iterates, but that is unavailable during the
 // migration of the latest state.
 func (e *Engine) warnOfRejections(
-	ctx context.Context, out *api.Rehearsal, start *chain.State, trial *chain.MigrationTrial,
+	ctx context.Context, out *adminapi.Rehearsal, start *chain.State, trial *chain.MigrationTrial,
 ) error {
 	orders, err := trial.UnavailableOrders(ctx)
 	if err != nil || len(orders) == 0 {
@@ -170,9 +172,9 @@ func (e *Engine) warnOfRejections(
 
 // rehearseMigrations runs the first steps of the new version's migrations on the latest state, and extrapolates the
 // duration of the full migration. It runs the steps twice to check that they are deterministic.
-func rehearseMigrations(ctx context.Context, out *api.Rehearsal, trial chain.MigrationTrial) error {
+func rehearseMigrations(ctx context.Context, out *adminapi.Rehearsal, trial chain.MigrationTrial) error {
 	second := trial
-	estimate := api.MigrationEstimate{Names: trial.State.Migration().Names}
+	estimate := adminapi.MigrationEstimate{Names: trial.State.Migration().Names}
 	began := time.Now()
 	if err := trial.Run(ctx, rehearsedSteps); err != nil {
 		return err

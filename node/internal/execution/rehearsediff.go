@@ -10,8 +10,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 )
 
 const (
@@ -30,7 +30,7 @@ const (
 // compareStates records in out the state entries that would differ with the rehearsed version: those that it has
 // written differently in the replayed blocks, and those that the conversions of trial change.
 func compareStates(
-	ctx context.Context, out *api.Rehearsal, actual *chain.State, r *chain.Rehearsal, trial *chain.MigrationTrial,
+	ctx context.Context, out *adminapi.Rehearsal, actual *chain.State, r *chain.Rehearsal, trial *chain.MigrationTrial,
 ) error {
 	counted := map[[2]string]bool{}
 	if err := r.Compare(ctx, actual, func(d chain.Difference) bool {
@@ -39,7 +39,7 @@ func compareStates(
 		out.Prefixes[d.Group]++
 		if out.Prefixes[d.Group] <= maxExamples {
 			fields := diffJSON("", d.Actual, d.Rehearsed)
-			out.Differences = append(out.Differences, api.RehearsalDifference{
+			out.Differences = append(out.Differences, adminapi.RehearsalDifference{
 				Prefix: d.Group, Key: d.Key, Fields: firstFields(fields), MoreFields: max(0, len(fields)-maxFields),
 			})
 		}
@@ -49,7 +49,7 @@ func compareStates(
 	}
 	return trial.Conversions(ctx, func(before, after chain.MapEntry) {
 		if n := len(out.Conversions); n == 0 || out.Conversions[n-1].To != after.Map {
-			out.Conversions = append(out.Conversions, api.Conversion{From: before.Map, To: after.Map})
+			out.Conversions = append(out.Conversions, adminapi.Conversion{From: before.Map, To: after.Map})
 		}
 		changed := addConversion(&out.Conversions[len(out.Conversions)-1], before, after)
 		if changed && !counted[[2]string{after.Map, string(after.Key)}] {
@@ -61,21 +61,22 @@ func compareStates(
 
 // addConversion counts a converted entry in c, and reports whether an existing field has changed. It keeps the entry as
 // an example if no earlier example shows the same kind of change, so that a rare loss of data is visible too.
-func addConversion(c *api.Conversion, before, after chain.MapEntry) (changed bool) {
-	fields := firstFields(slices.DeleteFunc(diffJSON("", before.Value, after.Value), func(f api.FieldDifference) bool {
+func addConversion(c *adminapi.Conversion, before, after chain.MapEntry) (changed bool) {
+	diffs := diffJSON("", before.Value, after.Value)
+	fields := firstFields(slices.DeleteFunc(diffs, func(f adminapi.FieldDifference) bool {
 		return f.Current == ""
 	}))
 	c.Entries++
 	if changed = len(fields) > 0; changed {
 		c.Changed++
 	}
-	alike := func(e api.ConversionExample) bool {
-		return slices.EqualFunc(e.Fields, fields, func(a, b api.FieldDifference) bool {
+	alike := func(e adminapi.ConversionExample) bool {
+		return slices.EqualFunc(e.Fields, fields, func(a, b adminapi.FieldDifference) bool {
 			return a.Path == b.Path && isZero(a.New) == isZero(b.New)
 		})
 	}
 	if n := len(c.Examples); n < minExamples || n < maxExamples && !slices.ContainsFunc(c.Examples, alike) {
-		c.Examples = append(c.Examples, api.ConversionExample{
+		c.Examples = append(c.Examples, adminapi.ConversionExample{
 			OldKey: string(before.Key), OldValue: excerpt(before.Value, 0),
 			NewKey: string(after.Key), NewValue: excerpt(after.Value, 0), Fields: fields,
 		})
@@ -88,12 +89,12 @@ func isZero(value string) bool {
 	return value == "null" || value == "false" || strings.Trim(value, `0"[]{}`) == ""
 }
 
-func firstFields(fields []api.FieldDifference) []api.FieldDifference {
+func firstFields(fields []adminapi.FieldDifference) []adminapi.FieldDifference {
 	return fields[:min(len(fields), maxFields)]
 }
 
 // diffJSON returns the innermost fields that differ between two JSON values at path. A nil value is absent.
-func diffJSON(path string, a, b json.RawMessage) (fields []api.FieldDifference) {
+func diffJSON(path string, a, b json.RawMessage) (fields []adminapi.FieldDifference) {
 	if bytes.Equal(a, b) {
 		return nil
 	}
@@ -120,7 +121,7 @@ func diffJSON(path string, a, b json.RawMessage) (fields []api.FieldDifference) 
 	for same < min(len(a), len(b)) && a[same] == b[same] {
 		same++
 	}
-	return []api.FieldDifference{{Path: path, Current: excerpt(a, same), New: excerpt(b, same)}}
+	return []adminapi.FieldDifference{{Path: path, Current: excerpt(a, same), New: excerpt(b, same)}}
 }
 
 // decodeBoth decodes two JSON values if both start with the given bracket.

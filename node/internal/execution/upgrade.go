@@ -11,6 +11,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
 )
 
@@ -53,7 +54,7 @@ func CheckCanExecute(ex *chain.Executor, st *chain.State) error {
 	if reason == nil {
 		return nil
 	}
-	other := api.NoLeader(0)
+	other := apierror.NoLeader(0)
 	if ex.Observes(st) {
 		// Do not make clients back off: the upgrade may happen at any moment, and they will then need this node.
 		other.RetryAfter = api.RetryImmediately
@@ -72,7 +73,7 @@ func (f *FinalChain) AwaitExecuted(ctx context.Context, ex *chain.Executor, h bl
 			return nil, err
 		}
 		if st, err = f.Wait(ctx, st.Height()+1); err != nil {
-			return nil, api.NoLeader(0)
+			return nil, apierror.NoLeader(0)
 		}
 	}
 	return st, nil

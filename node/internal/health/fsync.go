@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore"
-	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 )
 
 const (
@@ -17,7 +17,7 @@ const (
 
 // MeasureFsync times small synchronous writes in dir, and stores the median and worst latency, or the error, in c. It
 // removes its test file afterwards.
-func MeasureFsync(disk blockstore.FS, dir string, c *api.Diagnostics) {
+func MeasureFsync(disk blockstore.FS, dir string, c *adminapi.Diagnostics) {
 	path := disk.PathJoin(dir, fsyncFile)
 	defer disk.Remove(path) //nolint:errcheck // the next measurement replaces it
 	var took []time.Duration

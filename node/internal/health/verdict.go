@@ -403,7 +403,7 @@ func CheckVoter(c *api.Cluster, id string) error {
 
 // CheckStop returns nil if member id can be stopped without making the chain less available, and if its disks would let
 // it start again. Otherwise the error lists the voters that are unavailable, or describes the disk's problem.
-// c should be the response for api.TopicCluster.
+// c should be the response for adminapi.TopicCluster.
 //
 // Some problems on another voter are ignored if member id has them too. Identical machines fail together, and the fix
 // often requires a rolling restart. An unresponsive voter is never ignored. Neither is a failing disk or network,

@@ -20,10 +20,11 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
-// These are the values of api.HistoryEntry.Kind.
+// These are the values of adminapi.HistoryEntry.Kind.
 const (
 	kindLeader   = "leader"
 	kindTransfer = "transfer"
@@ -59,7 +60,7 @@ type Journal struct {
 	dirty chan struct{}
 
 	mu      sync.Mutex
-	entries []api.HistoryEntry
+	entries []adminapi.HistoryEntry
 }
 
 // Open reads the journal of node id from dir, skipping corrupt lines. If dir is empty, the journal is kept in memory
@@ -75,7 +76,7 @@ func Open(disk blockstore.FS, dir, id string) (*Journal, error) {
 		return j, err
 	}
 	for line := range bytes.Lines(raw) {
-		var e api.HistoryEntry
+		var e adminapi.HistoryEntry
 		if json.Unmarshal(line, &e) == nil {
 			j.entries = append(j.entries, e)
 		}
@@ -84,10 +85,10 @@ func Open(disk blockstore.FS, dir, id string) (*Journal, error) {
 }
 
 // Entries returns all entries in the order in which they were added.
-func (j *Journal) Entries() []api.HistoryEntry {
+func (j *Journal) Entries() []adminapi.HistoryEntry {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	return append([]api.HistoryEntry{}, j.entries...)
+	return append([]adminapi.HistoryEntry{}, j.entries...)
 }
 
 // LeadersBefore returns the leaders recorded before ms, a Unix timestamp in milliseconds, oldest first.
@@ -102,7 +103,7 @@ func (j *Journal) LeadersBefore(ms int64) (leaders []api.LeaderSpan) {
 
 // add appends an entry, unless an entry with the same non-empty key already exists, and reports whether it did. It
 // does not wait for the entry to be written to disk.
-func (j *Journal) add(e api.HistoryEntry) bool {
+func (j *Journal) add(e adminapi.HistoryEntry) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	oldest, count := 0, 0
@@ -177,10 +178,10 @@ func (j *Journal) write() error {
 // Merge combines the entries of several nodes into one timeline, oldest first. An event that several nodes have
 // recorded becomes a single entry with the earliest timestamp. If the member that the event is about recorded it too,
 // that member's text is used.
-func Merge(records ...[]api.HistoryEntry) []api.HistoryEntry {
+func Merge(records ...[]adminapi.HistoryEntry) []adminapi.HistoryEntry {
 	all := slices.Concat(records...)
-	slices.SortStableFunc(all, func(a, b api.HistoryEntry) int { return cmp.Compare(a.Time, b.Time) })
-	out := []api.HistoryEntry{}
+	slices.SortStableFunc(all, func(a, b adminapi.HistoryEntry) int { return cmp.Compare(a.Time, b.Time) })
+	out := []adminapi.HistoryEntry{}
 	index := map[string]int{}
 	for _, e := range all {
 		key := cmp.Or(e.Key, e.Kind+" "+e.Member)

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/baton-ha/baton/blockstore"
-	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 )
 
 // A flood of events of one kind does not evict events of other kinds, and a corrupt line does not affect other lines.
@@ -18,12 +18,12 @@ func TestJournal(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	recovery := api.HistoryEntry{Kind: kindRecovery, Key: "r"}
+	recovery := adminapi.HistoryEntry{Kind: kindRecovery, Key: "r"}
 	if !j.add(recovery) || j.add(recovery) {
 		t.Error("an entry with a key must be added once")
 	}
 	for i := range 2 * maxEntriesPerKind {
-		j.add(api.HistoryEntry{Kind: kindLeader, Key: fmt.Sprint(i)})
+		j.add(adminapi.HistoryEntry{Kind: kindLeader, Key: fmt.Sprint(i)})
 	}
 	if err := j.write(); err != nil {
 		t.Fatal(err)
@@ -43,19 +43,19 @@ func TestJournal(t *testing.T) {
 }
 
 func TestMerge(t *testing.T) {
-	entry := func(ms int64, kind, member, key, text string, by ...string) api.HistoryEntry {
-		return api.HistoryEntry{Time: ms, Kind: kind, Member: member, Key: key, Text: text, SeenBy: by}
+	entry := func(ms int64, kind, member, key, text string, by ...string) adminapi.HistoryEntry {
+		return adminapi.HistoryEntry{Time: ms, Kind: kind, Member: member, Key: key, Text: text, SeenBy: by}
 	}
-	got := Merge([]api.HistoryEntry{
+	got := Merge([]adminapi.HistoryEntry{
 		entry(100, kindSilent, "c", "", "first", "a"),
 		entry(300, kindLeader, "b", "2", "no reason", "a"),
 		entry(2000, kindSilent, "c", "", "second", "a"),
-	}, []api.HistoryEntry{
+	}, []adminapi.HistoryEntry{
 		entry(150, kindSilent, "c", "", "first", "b"),
 		entry(310, kindLeader, "b", "2", "reason", "b"),
 		entry(60_000, kindSilent, "c", "", "third", "b"),
 	})
-	want := []api.HistoryEntry{
+	want := []adminapi.HistoryEntry{
 		entry(100, kindSilent, "c", "", "first", "a", "b"),
 		entry(300, kindLeader, "b", "2", "reason", "a", "b"),
 		entry(2000, kindSilent, "c", "", "second", "a"),

@@ -13,6 +13,7 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/cluster"
 	"github.com/baton-ha/baton/node/internal/consensus"
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
@@ -67,7 +68,7 @@ func NewRecorder(cfg Config) *Recorder {
 
 // record adds an entry to the journal, and logs it unless it is a duplicate. If e.Time is zero, the current time is
 // used.
-func (r *Recorder) record(level zerolog.Level, e api.HistoryEntry, format string, args ...any) {
+func (r *Recorder) record(level zerolog.Level, e adminapi.HistoryEntry, format string, args ...any) {
 	if e.Time == 0 {
 		e.Time = time.Now().UnixMilli()
 	}
@@ -100,7 +101,7 @@ func (r *Recorder) Started(version string) {
 	if r.cfg.Journal.lastKind(r.cfg.ID, kindStart, kindStop) == kindStart {
 		level, after = zerolog.WarnLevel, "; its previous run did not shut down gracefully"
 	}
-	r.record(level, api.HistoryEntry{Kind: kindStart, Member: r.cfg.ID}, "%s starts with version %s%s",
+	r.record(level, adminapi.HistoryEntry{Kind: kindStart, Member: r.cfg.ID}, "%s starts with version %s%s",
 		r.name(core.NodeID(r.cfg.ID)), version, after)
 }
 
@@ -108,13 +109,13 @@ func (r *Recorder) Started(version string) {
 func (r *Recorder) Crashed(d health.Crash) {
 	at := d.Time.UnixMilli()
 	key := fmt.Sprint(kindCrash, " ", r.cfg.ID, " ", at)
-	e := api.HistoryEntry{Time: at, Kind: kindCrash, Member: r.cfg.ID, Key: key}
+	e := adminapi.HistoryEntry{Time: at, Kind: kindCrash, Member: r.cfg.ID, Key: key}
 	r.record(zerolog.DebugLevel, e, "the process of %s exits unexpectedly: %s", r.name(core.NodeID(r.cfg.ID)), d.Cause)
 }
 
 // Stopping records that this node is stopping. err is the cause, or nil for a graceful shutdown.
 func (r *Recorder) Stopping(err error) {
-	e, name := api.HistoryEntry{Kind: kindStop, Member: r.cfg.ID}, r.name(core.NodeID(r.cfg.ID))
+	e, name := adminapi.HistoryEntry{Kind: kindStop, Member: r.cfg.ID}, r.name(core.NodeID(r.cfg.ID))
 	if err == nil {
 		r.record(zerolog.InfoLevel, e, "%s stops on request", name)
 	} else {
@@ -124,13 +125,15 @@ func (r *Recorder) Stopping(err error) {
 
 // Recovered records the recovery that formed this cluster. Repeated calls for the same cluster are ignored.
 func (r *Recorder) Recovered(at time.Time, report string) {
-	r.record(zerolog.DebugLevel, api.HistoryEntry{Time: at.UnixMilli(), Kind: kindRecovery, Key: r.key(kindRecovery)},
+	r.record(zerolog.DebugLevel,
+		adminapi.HistoryEntry{Time: at.UnixMilli(), Kind: kindRecovery, Key: r.key(kindRecovery)},
 		"Recovery: %s", strings.Join(strings.Fields(report), " "))
 }
 
 // Upgraded records that the chain has switched to a new version of the application.
 func (r *Recorder) Upgraded(e *api.UpgradeEvent, blockTimeMs int64) {
-	r.record(zerolog.DebugLevel, api.HistoryEntry{Time: blockTimeMs, Kind: kindVersion, Key: "version " + e.Version},
+	r.record(zerolog.DebugLevel,
+		adminapi.HistoryEntry{Time: blockTimeMs, Kind: kindVersion, Key: "version " + e.Version},
 		"the chain runs version %s of the application at block %d", e.Version, e.Height)
 }
 
@@ -145,7 +148,7 @@ func (r *Recorder) Finalized(b *block.Block, signers block.Signers) {
 	if slices.Contains(signers.Root.PublicKeys, rotation.Signatures[0].PublicKey) {
 		by = "the root key"
 	}
-	e := api.HistoryEntry{Time: b.Header.TimeMs, Kind: kindKey, Key: "key " + rotation.PublicKey.String()}
+	e := adminapi.HistoryEntry{Time: b.Header.TimeMs, Kind: kindKey, Key: "key " + rotation.PublicKey.String()}
 	r.record(zerolog.DebugLevel, e, "the processor key %s signs from block %d on, granted by %s", rotation.PublicKey,
 		rotation.From, by)
 }
@@ -166,7 +169,7 @@ func (r *Recorder) Configuration(cfg core.Configuration) {
 		for _, m := range cfg.Members {
 			names = append(names, health.FormatMember(string(m.ID), m.Addr))
 		}
-		r.record(zerolog.InfoLevel, api.HistoryEntry{Kind: kindMember, Key: r.key("founded")},
+		r.record(zerolog.InfoLevel, adminapi.HistoryEntry{Kind: kindMember, Key: r.key("founded")},
 			"the cluster is formed by %s", strings.Join(names, ", "))
 		return
 	}
@@ -179,12 +182,13 @@ func (r *Recorder) Configuration(cfg core.Configuration) {
 		if !ok || e.Change == "removed" {
 			m, _ = old.Member(core.NodeID(e.ID))
 		}
-		r.record(zerolog.InfoLevel, api.HistoryEntry{Kind: kindMember, Member: e.ID, Key: r.key(ver, e.ID, e.Change)},
+		r.record(zerolog.InfoLevel,
+			adminapi.HistoryEntry{Kind: kindMember, Member: e.ID, Key: r.key(ver, e.ID, e.Change)},
 			"%s %s; voters: %d", health.FormatMember(e.ID, m.Addr), texts[e.Change], len(cfg.Voters()))
 	}
 	for _, m := range old.Members {
 		if was, is := nodeKey(old, m.ID), nodeKey(cfg, m.ID); was != "" && is != "" && was != is {
-			e := api.HistoryEntry{Kind: kindKey, Member: string(m.ID), Key: r.key(ver, m.ID, kindKey)}
+			e := adminapi.HistoryEntry{Kind: kindKey, Member: string(m.ID), Key: r.key(ver, m.ID, kindKey)}
 			r.record(zerolog.InfoLevel, e, "%s changes its node key to %s", m.ID, is)
 		}
 	}
@@ -193,7 +197,8 @@ func (r *Recorder) Configuration(cfg core.Configuration) {
 		if until > 0 {
 			text = "automatic membership changes are paused until " + health.FormatTime(until)
 		}
-		r.record(zerolog.InfoLevel, api.HistoryEntry{Kind: kindPause, Key: r.key(ver, kindPause, until)}, "%s", text)
+		r.record(zerolog.InfoLevel, adminapi.HistoryEntry{Kind: kindPause, Key: r.key(ver, kindPause, until)},
+			"%s", text)
 	}
 }
 
@@ -220,7 +225,7 @@ func (r *Recorder) Event(e core.Event) {
 		if reason != "" {
 			reason = ", because " + reason
 		}
-		r.record(zerolog.InfoLevel, api.HistoryEntry{Kind: kindTransfer, Member: r.cfg.ID},
+		r.record(zerolog.InfoLevel, adminapi.HistoryEntry{Kind: kindTransfer, Member: r.cfg.ID},
 			"%s transfers the leadership to %s%s", r.name(self), r.name(e.Peer), reason)
 	case e.Kind == core.EventTransfer && e.Peer != "":
 		r.cause = fmt.Sprintf("%s transferred the leadership", e.Peer)
@@ -228,8 +233,8 @@ func (r *Recorder) Event(e core.Event) {
 		r.leader = self
 		r.cause = fmt.Sprintf("%s had stepped down: %s", self, e.Detail)
 		if !strings.HasPrefix(e.Detail, "higher term") { // otherwise the next leader records the reason
-			r.record(zerolog.WarnLevel, api.HistoryEntry{Kind: kindStepDown, Member: r.cfg.ID}, "%s steps down: %s%s",
-				r.name(self), e.Detail, r.describeSuspects(e.Detail))
+			r.record(zerolog.WarnLevel, adminapi.HistoryEntry{Kind: kindStepDown, Member: r.cfg.ID},
+				"%s steps down: %s%s", r.name(self), e.Detail, r.describeSuspects(e.Detail))
 		}
 	case e.Kind == core.EventRole && e.Role == core.RolePreCandidate && r.cause == "" && r.leader != "":
 		r.onLeaderLost(e)
@@ -307,11 +312,11 @@ func (r *Recorder) pollMembers() {
 		switch {
 		case voters.All == 0 || m.Self || m.Alive == r.alive[m.ID]:
 		case !m.Alive && m.Heard:
-			e := api.HistoryEntry{Time: time.Now().Add(-m.LastHeard).UnixMilli(), Kind: kindSilent, Member: id}
+			e := adminapi.HistoryEntry{Time: time.Now().Add(-m.LastHeard).UnixMilli(), Kind: kindSilent, Member: id}
 			r.record(zerolog.WarnLevel, e, "%s stops responding: %v", name, voters)
 		case m.Alive && r.cfg.Journal.lastKind(id, kindSilent, kindReturned) == kindSilent:
-			r.record(zerolog.InfoLevel, api.HistoryEntry{Kind: kindReturned, Member: id}, "%s responds again: %v", name,
-				voters)
+			r.record(zerolog.InfoLevel, adminapi.HistoryEntry{Kind: kindReturned, Member: id},
+				"%s responds again: %v", name, voters)
 		}
 	}
 	r.alive = alive
@@ -339,7 +344,7 @@ func (r *Recorder) pollLeaders() {
 		if s.Reason != "" {
 			text += ": " + s.Reason
 		}
-		e := api.HistoryEntry{
+		e := adminapi.HistoryEntry{
 			Time: s.From, Kind: kindLeader, Member: s.Leader, Term: s.Term, Reason: s.Reason,
 			Key: r.key("leads", s.Term),
 		}

@@ -10,6 +10,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/merkle"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/internal/archive"
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
@@ -34,7 +35,7 @@ func (r *Reader) ExportState(ctx context.Context, w io.Writer) error {
 		return err
 	}
 	if st.Height() == 0 {
-		return api.NotFound("the chain has no blocks yet")
+		return apierror.NotFound("the chain has no blocks yet")
 	}
 	// Prevent this state from being pruned in favor of a later checkpoint, whose signature may not be stored yet.
 	defer r.cfg.Final.HoldStates()()
@@ -97,11 +98,11 @@ func (r *Reader) export(ctx context.Context, w io.Writer, src archive.Source, of
 	switch {
 	case err == nil || written.Bytes > 0:
 	case errors.Is(err, archive.ErrEmptyRange):
-		return api.NotFound(err.Error())
+		return apierror.NotFound(err.Error())
 	case errors.Is(err, blockstore.ErrPruned):
-		return api.Gone(err.Error())
+		return apierror.Gone(err.Error())
 	case errors.Is(err, archive.ErrNoState):
-		return api.Rejected(err.Error())
+		return apierror.Rejected(err.Error())
 	}
 	return err
 }

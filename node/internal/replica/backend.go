@@ -15,6 +15,8 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/adminapi"
+	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/internal/base"
 	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/internal/health"
@@ -242,7 +244,7 @@ func (r *Replica) WatchCluster(ctx context.Context) <-chan *api.Cluster {
 // checkHalted returns a 503 API error if the replica has halted after refusing a block, and nil otherwise.
 func (r *Replica) checkHalted() error {
 	if err := r.halted.Load(); err != nil {
-		return api.Unavailable((*err).Error())
+		return apierror.Unavailable((*err).Error())
 	}
 	return nil
 }
@@ -255,7 +257,7 @@ func (r *Replica) CheckFork() error {
 		return err
 	}
 	if r.isForked() {
-		return api.Unavailable(execution.ErrForked.Error())
+		return apierror.Unavailable(execution.ErrForked.Error())
 	}
 	return nil
 }
@@ -291,14 +293,15 @@ var _ server.AdminBackend = (*Replica)(nil)
 
 // notMemberError returns the error for an operator who tries to change the cluster through a replica.
 func notMemberError() error {
-	return api.Rejected("a replica is not a member of the cluster: run this command with a processor's config file")
+	return apierror.Rejected(
+		"a replica is not a member of the cluster: run this command with a processor's config file")
 }
 
 // LeaderTransfer implements server.AdminBackend.
 func (*Replica) LeaderTransfer(context.Context, string) error { return notMemberError() }
 
 // MemberChange implements server.AdminBackend.
-func (*Replica) MemberChange(context.Context, api.MemberRequest) error { return notMemberError() }
+func (*Replica) MemberChange(context.Context, adminapi.MemberRequest) error { return notMemberError() }
 
 // UpgradeStatus fetches the upgrade status from a processor.
 func (r *Replica) UpgradeStatus(ctx context.Context) (api.Upgrade, error) {
@@ -316,13 +319,13 @@ func (*Replica) ProposeUpgrade(context.Context, string, bool) error { return not
 func (*Replica) UpgradeWarnings(string) []string { return nil }
 
 // RehearseUpgrade implements server.AdminBackend.
-func (*Replica) RehearseUpgrade(context.Context, api.RehearsalRequest) (api.Rehearsal, error) {
-	return api.Rehearsal{}, notMemberError()
+func (*Replica) RehearseUpgrade(context.Context, adminapi.RehearsalRequest) (adminapi.Rehearsal, error) {
+	return adminapi.Rehearsal{}, notMemberError()
 }
 
 // PrepareRotation implements server.AdminBackend.
-func (*Replica) PrepareRotation(bool) (api.RotationRequest, error) {
-	return api.RotationRequest{}, notMemberError()
+func (*Replica) PrepareRotation(bool) (adminapi.RotationRequest, error) {
+	return adminapi.RotationRequest{}, notMemberError()
 }
 
 // RotateProcessor implements server.AdminBackend.

@@ -11,6 +11,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/internal/apierror"
 )
 
 type indexFunc func(context.Context) (block.Height, error)
@@ -51,7 +52,7 @@ func TestReadIndexIsShared(t *testing.T) {
 }
 
 func TestSubmitError(t *testing.T) {
-	rejected, overloaded := api.Rejected("no funds"), api.Overloaded(0)
+	rejected, overloaded := apierror.Rejected("no funds"), apierror.Overloaded(0)
 	for name, test := range map[string]struct {
 		err  error
 		want api.Code

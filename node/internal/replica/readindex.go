@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/internal/execution"
 )
 
@@ -84,7 +84,7 @@ func (r *Replica) fetchReadIndex(ctx context.Context) (block.Height, error) {
 		r.lost.Store(uint64(local))
 	}
 	if err == nil && (h < local || r.isForked()) {
-		err = api.Unavailable(execution.ErrForked.Error())
+		err = apierror.Unavailable(execution.ErrForked.Error())
 	}
 	return h, err
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/internal/submit"
 )
@@ -57,7 +58,7 @@ func (r *Replica) SubmitParsed(ctx context.Context, txs []chain.Parsed, wait api
 	}
 	if wait == api.WaitAccepted && len(valid) > 0 && !r.upstream.awaitLeader(ctx) {
 		for _, o := range places {
-			o.Err = api.NoLeader(0)
+			o.Err = apierror.NoLeader(0)
 		}
 		return out
 	}
@@ -80,14 +81,14 @@ func (r *Replica) SubmitParsed(ctx context.Context, txs []chain.Parsed, wait api
 func (r *Replica) verifyReceipt(ctx context.Context, got api.Receipt) (api.Receipt, error) {
 	r.follower.want(got.Height)
 	if _, err := r.base.Final.AwaitExecuted(ctx, r.base.Executor, got.Height); err != nil {
-		return api.Receipt{}, api.UnknownOutcome()
+		return api.Receipt{}, apierror.UnknownOutcome()
 	}
 	local, found, err := r.Receipt(ctx, got.Hash)
 	if err != nil || !found || local.Height != got.Height || local.Index != got.Index ||
 		local.BlockHash != got.BlockHash {
 		r.log.Warn().Err(err).Stringer("tx", got.Hash).Uint64("height", uint64(got.Height)).Bool("found", found).
 			Msg("failed to verify receipt from processor")
-		return api.Receipt{}, api.UnknownOutcome()
+		return api.Receipt{}, apierror.UnknownOutcome()
 	}
 	return local, nil
 }
@@ -99,20 +100,20 @@ func submitError(err error) error {
 	resp, responded := errors.AsType[*client.APIError](err)
 	switch {
 	case errors.Is(err, client.ErrUnknownOutcome), errors.Is(err, client.ErrEarlierAttempt):
-		return api.UnknownOutcome()
+		return apierror.UnknownOutcome()
 	case errors.Is(err, client.ErrUnavailable):
 		if responded && (resp.Code == api.CodeOverloaded || resp.Code == api.CodeNoSpace) {
 			return resp
 		}
-		return api.NoLeader(0)
+		return apierror.NoLeader(0)
 	case client.IsAuthError(err): // the replica's token was refused, so do not blame the client's token
-		refused := api.NoLeader(0)
+		refused := apierror.NoLeader(0)
 		refused.Message = "the processors refuse this replica's token: " + resp.Message
 		return refused
 	case responded:
 		return resp
 	case errors.Is(err, client.ErrBadMessage):
-		return api.Malformed("the payload is not UTF-8")
+		return apierror.Malformed("the payload is not UTF-8")
 	}
 	return err
 }

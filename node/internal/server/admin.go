@@ -12,6 +12,8 @@ import (
 
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/admin"
+	"github.com/baton-ha/baton/node/internal/adminapi"
+	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/internal/transport/fairshare"
 	"github.com/baton-ha/baton/node/internal/transport/httpserver"
 )
@@ -117,7 +119,7 @@ func (a *Admin) Shutdown(ctx context.Context) error {
 
 // getMembers handles GET /members.
 func (a *Admin) getMembers(w http.ResponseWriter, _ *http.Request) error {
-	a.router.writeJSON(w, http.StatusOK, api.MembersOf(a.backend.Status()))
+	a.router.writeJSON(w, http.StatusOK, adminapi.MembersOf(a.backend.Status()))
 	return nil
 }
 
@@ -136,10 +138,10 @@ func (a *Admin) getStatus(w http.ResponseWriter, _ *http.Request) error {
 func (a *Admin) readBody(w http.ResponseWriter, r *http.Request) ([]byte, error) {
 	body, err := io.ReadAll(io.LimitReader(r.Body, maxAdminBodyBytes+1))
 	if err != nil {
-		return nil, api.Malformed("request body is incomplete")
+		return nil, apierror.Malformed("request body is incomplete")
 	}
 	if len(body) > maxAdminBodyBytes {
-		return nil, api.TooLarge(maxAdminBodyBytes)
+		return nil, apierror.TooLarge(maxAdminBodyBytes)
 	}
 	a.router.readDeadline(w, time.Time{})
 	return body, nil
@@ -165,14 +167,15 @@ func (a *Admin) readOptionalJSON(w http.ResponseWriter, r *http.Request, v any) 
 
 // postMembers handles POST /members. It applies a membership change and responds with the resulting members.
 func (a *Admin) postMembers(w http.ResponseWriter, r *http.Request) error {
-	var req api.MemberRequest
+	var req adminapi.MemberRequest
 	if err := a.readJSON(w, r, &req); err != nil {
 		return err
 	}
 	switch req.Op {
-	case api.MemberAdd, api.MemberReplace, api.MemberRemove, api.MemberPromote, api.MemberLeave:
+	case adminapi.MemberAdd, adminapi.MemberReplace, adminapi.MemberRemove, adminapi.MemberPromote,
+		adminapi.MemberLeave:
 	default:
-		return api.Malformed(fmt.Sprintf("op is %.32q: must be add, replace, remove, promote or leave", req.Op))
+		return apierror.Malformed(fmt.Sprintf("op is %.32q: must be add, replace, remove, promote or leave", req.Op))
 	}
 	if req.ID == "" {
 		req.ID = a.backend.Status().ID
@@ -181,7 +184,7 @@ func (a *Admin) postMembers(w http.ResponseWriter, r *http.Request) error {
 	defer cancel()
 	if err := a.backend.MemberChange(ctx, req); err != nil {
 		if errors.Is(err, context.DeadlineExceeded) && r.Context().Err() == nil {
-			return api.Unavailable("membership change did not complete within " + adminTransferTimeout.String() +
+			return apierror.Unavailable("membership change did not complete within " + adminTransferTimeout.String() +
 				"; it may still take effect")
 		}
 		return err
@@ -192,7 +195,7 @@ func (a *Admin) postMembers(w http.ResponseWriter, r *http.Request) error {
 
 // postTransfer handles POST /leader/transfer and responds with the new leader. The request body is optional.
 func (a *Admin) postTransfer(w http.ResponseWriter, r *http.Request) error {
-	var req api.TransferRequest
+	var req adminapi.TransferRequest
 	if err := a.readOptionalJSON(w, r, &req); err != nil {
 		return err
 	}
@@ -200,7 +203,7 @@ func (a *Admin) postTransfer(w http.ResponseWriter, r *http.Request) error {
 	defer cancel()
 	if err := a.backend.LeaderTransfer(ctx, req.To); err != nil {
 		if errors.Is(err, context.DeadlineExceeded) && r.Context().Err() == nil {
-			return api.Unavailable("no other node became leader within " + adminTransferTimeout.String())
+			return apierror.Unavailable("no other node became leader within " + adminTransferTimeout.String())
 		}
 		return err
 	}
@@ -229,23 +232,23 @@ func (s *Server) getUpgrade(w http.ResponseWriter, r *http.Request) error {
 
 // postUpgrade handles POST /upgrade. It proposes or cancels an upgrade and responds with the resulting upgrade status.
 func (a *Admin) postUpgrade(w http.ResponseWriter, r *http.Request) error {
-	var req api.UpgradeRequest
+	var req adminapi.UpgradeRequest
 	if err := a.readJSON(w, r, &req); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), adminTransferTimeout)
 	defer cancel()
-	var result api.UpgradeResult
+	var result adminapi.UpgradeResult
 	var err error
 	switch req.Op {
-	case api.UpgradePropose:
+	case adminapi.UpgradePropose:
 		// Collect the warnings before proposing, because the chain may switch to the new version immediately.
 		result.Warnings = a.backend.UpgradeWarnings(req.Version)
 		err = a.backend.ProposeUpgrade(ctx, req.Version, req.Force)
-	case api.UpgradeCancel:
+	case adminapi.UpgradeCancel:
 		err = a.backend.CancelUpgrade(ctx)
 	default:
-		err = api.Malformed(fmt.Sprintf("op is %.32q: must be propose or cancel", req.Op))
+		err = apierror.Malformed(fmt.Sprintf("op is %.32q: must be propose or cancel", req.Op))
 	}
 	if err != nil {
 		return err
@@ -260,7 +263,7 @@ const rehearsalTimeout = 30 * time.Minute
 
 // postRehearsal handles POST /upgrade/rehearse. It responds once the rehearsal has finished.
 func (a *Admin) postRehearsal(w http.ResponseWriter, r *http.Request) error {
-	var req api.RehearsalRequest
+	var req adminapi.RehearsalRequest
 	if err := a.readJSON(w, r, &req); err != nil {
 		return err
 	}

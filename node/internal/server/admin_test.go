@@ -17,8 +17,9 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/admin"
+	"github.com/baton-ha/baton/node/internal/adminapi"
+	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/internal/server"
 )
 
@@ -81,7 +82,7 @@ func TestAdmin(t *testing.T) {
 		wantError(t, bad, callAdmin(t, dir, "POST", "/leader/transfer", bad), 400, "malformed")
 	}
 	wantError(t, "large", callAdmin(t, dir, "POST", "/leader/transfer", strings.Repeat(" ", 9000)), 413, "too_large")
-	give = api.Rejected("node9 is no voter")
+	give = apierror.Rejected("node9 is no voter")
 	wantError(t, "refused", callAdmin(t, dir, "POST", "/leader/transfer", `{"to":"node9"}`), 422, "rejected")
 	give = context.DeadlineExceeded
 	wantError(t, "too slow", callAdmin(t, dir, "POST", "/leader/transfer", ``), 503, "unavailable")
@@ -93,7 +94,7 @@ func TestAdmin(t *testing.T) {
 	if a := callAdmin(t, dir, "POST", "/members", `{"op":"remove"}`); a.status != 200 {
 		t.Errorf("leave: %d %s", a.status, a.body)
 	}
-	whole := api.MemberRequest{
+	whole := adminapi.MemberRequest{
 		Op: "add", ID: "node4", Key: "00", Addr: "10.0.0.4:7000", PeerAddr: "10.0.0.4:7001",
 		Force: true,
 	}
@@ -102,7 +103,7 @@ func TestAdmin(t *testing.T) {
 			`"peer_addr":"10.0.0.4:7001","force":true}`); a.status != 200 {
 		t.Errorf("add: %d %s", a.status, a.body)
 	}
-	want := []api.MemberRequest{{Op: "remove", ID: "node3"}, {Op: "remove", ID: b.Status().ID}, whole}
+	want := []adminapi.MemberRequest{{Op: "remove", ID: "node3"}, {Op: "remove", ID: b.Status().ID}, whole}
 	if !slices.Equal(b.changes, want) {
 		t.Errorf("changes %+v, want %+v", b.changes, want)
 	}

@@ -8,13 +8,14 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 )
 
 // Backups is the part of an [Operator] that backup and restore use. Package archive defines the data formats.
 type Backups interface {
 	// BackupStatus returns the information that a backup run needs, and RecordBackup records the run's result.
-	BackupStatus(ctx context.Context) (api.BackupStatus, error)
-	RecordBackup(ctx context.Context, r api.BackupRecord) error
+	BackupStatus(ctx context.Context) (adminapi.BackupStatus, error)
+	RecordBackup(ctx context.Context, r adminapi.BackupRecord) error
 	// ExportState writes an archive that contains the latest final block and its state. It requires a leader.
 	ExportState(ctx context.Context, w io.Writer) error
 	// ExportHistory writes a range of final blocks in the history format of package archive. If the range is larger
@@ -38,7 +39,7 @@ func (a *Admin) postBackup(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	var record api.BackupRecord
+	var record adminapi.BackupRecord
 	if err := a.readJSON(w, r, &record); err != nil {
 		return err
 	}

@@ -11,7 +11,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
@@ -68,7 +68,7 @@ func (a *Admin) getProfile(w http.ResponseWriter, r *http.Request) error {
 		text := cmp.Or(r.URL.Query().Get(key), strconv.Itoa(def))
 		n, err := strconv.Atoi(text)
 		if err != nil || n < 0 || n > maximum {
-			return 0, api.Malformed(fmt.Sprintf("%s is %s: must be 0 to %d", key, quote(text), maximum))
+			return 0, apierror.Malformed(fmt.Sprintf("%s is %s: must be 0 to %d", key, quote(text), maximum))
 		}
 		return n, nil
 	}
@@ -86,12 +86,12 @@ func (a *Admin) getProfile(w http.ResponseWriter, r *http.Request) error {
 	default:
 		p := pprof.Lookup(name)
 		if p == nil {
-			return api.NotFound("unknown profile " + quote(name))
+			return apierror.NotFound("unknown profile " + quote(name))
 		}
 		return p.WriteTo(w, debug)
 	}
 	if err := begin(w); err != nil {
-		return api.Unavailable("another profile is already being recorded")
+		return apierror.Unavailable("another profile is already being recorded")
 	}
 	defer end()
 	wait.Sleep(r.Context(), time.Duration(seconds)*time.Second)

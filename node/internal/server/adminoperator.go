@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/adminapi"
+	"github.com/baton-ha/baton/node/internal/apierror"
 )
 
 // Operator contains the additional methods that an [AdminBackend] implements if its node is a cluster member rather
@@ -14,14 +16,14 @@ import (
 type Operator interface {
 	Backups
 	// Inspect collects diagnostics on a topic from this node and all its peers. It returns within 30 seconds.
-	Inspect(ctx context.Context, topic api.Topic) []api.Inspection
+	Inspect(ctx context.Context, topic adminapi.Topic) []adminapi.Inspection
 	// Pause suspends automatic membership changes for the given duration; 0 resumes them. It may be called on any
 	// node, and returns once a majority has stored the change. If the request is rejected, an [*api.Error] gives the
 	// reason.
-	Pause(ctx context.Context, length time.Duration) (api.PauseResult, error)
+	Pause(ctx context.Context, length time.Duration) (adminapi.PauseResult, error)
 	// Disable changes the set of disabled message types. Like Pause, it may be called on any node, and returns once a
 	// majority has stored the change.
-	Disable(ctx context.Context, req api.DisableRequest) (api.Disabled, error)
+	Disable(ctx context.Context, req adminapi.DisableRequest) (adminapi.Disabled, error)
 	// AcceptLoss records that the history that no member currently stores is permanently lost, which clears the
 	// warning about it. Like Pause, it may be called on any node, and returns once a majority has stored the change.
 	AcceptLoss(ctx context.Context) (api.HistoryLoss, error)
@@ -34,16 +36,16 @@ func (a *Admin) operator() (Operator, error) {
 	if o, ok := a.backend.(Operator); ok {
 		return o, nil
 	}
-	return nil, api.Rejected("a replica is not a cluster member: run this command with a processor's config")
+	return nil, apierror.Rejected("a replica is not a cluster member: run this command with a processor's config")
 }
 
-// getInspection handles GET /inspect/{topic} and responds with an array of [api.Inspection].
+// getInspection handles GET /inspect/{topic} and responds with an array of [adminapi.Inspection].
 func (a *Admin) getInspection(w http.ResponseWriter, r *http.Request) error {
 	o, err := a.operator()
 	if err != nil {
 		return err
 	}
-	a.router.writeJSON(w, http.StatusOK, o.Inspect(r.Context(), api.Topic(r.PathValue("topic"))))
+	a.router.writeJSON(w, http.StatusOK, o.Inspect(r.Context(), adminapi.Topic(r.PathValue("topic"))))
 	return nil
 }
 
@@ -53,13 +55,13 @@ func (a *Admin) postPause(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	var req api.PauseRequest
+	var req adminapi.PauseRequest
 	if err := a.readJSON(w, r, &req); err != nil {
 		return err
 	}
-	if req.DurationMs < 0 || req.DurationMs > api.MaxPause.Milliseconds() {
-		return api.Malformed(fmt.Sprintf("duration_ms is %d: must be 0 to %d",
-			req.DurationMs, api.MaxPause.Milliseconds()))
+	if req.DurationMs < 0 || req.DurationMs > adminapi.MaxPause.Milliseconds() {
+		return apierror.Malformed(fmt.Sprintf("duration_ms is %d: must be 0 to %d",
+			req.DurationMs, adminapi.MaxPause.Milliseconds()))
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), adminTransferTimeout)
 	defer cancel()
@@ -73,7 +75,7 @@ func (a *Admin) postDisabled(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	var req api.DisableRequest
+	var req adminapi.DisableRequest
 	if err := a.readJSON(w, r, &req); err != nil {
 		return err
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/apierror"
 )
 
 // eventFilter selects application events by type and by account. An empty set of types matches every type, and an
@@ -33,7 +34,7 @@ func parseEventFilter(query url.Values) (*eventFilter, error) {
 	if text := query.Get("account"); text != "" {
 		account, err := chain.ParseAccount(text)
 		if err != nil {
-			return nil, api.Malformed(
+			return nil, apierror.Malformed(
 				"account: " + quote(text) + " is not a public key of 64 hex digits, or a 0x address")
 		}
 		f.account = account.String()

@@ -10,6 +10,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 )
 
 // Backend is the part of a node that the API uses. All methods are called concurrently. If a returned error wraps an
@@ -28,23 +29,23 @@ type Backend interface {
 	// Receipt returns the receipt of a final transaction, or false if this node has none.
 	Receipt(ctx context.Context, hash block.Hash) (api.Receipt, bool, error)
 	// Final returns the final block at height h. Height 0 is the genesis block, which is unsigned. It returns
-	// [api.ErrNotFound] if the block has been pruned or h is above the latest final height.
+	// [apierror.ErrNotFound] if the block has been pruned or h is above the latest final height.
 	Final(ctx context.Context, h block.Height) (block.Final, error)
 	// Signers returns the processor keys that have signed the chain's final blocks.
 	Signers() block.Signers
 	// Latest returns this node's latest final height.
 	Latest(ctx context.Context) block.Height
 	// ReadIndex returns a height that covers every block that was final on any node before the call. It returns
-	// [api.NoLeader] if it cannot obtain such a height.
+	// [apierror.NoLeader] if it cannot obtain such a height.
 	ReadIndex(ctx context.Context) (block.Height, error)
 	// ConsistentState waits until this node has every block that was final on any node before the call, and returns
-	// the state after those blocks. It returns [api.NoLeader] if the node cannot catch up in time.
+	// the state after those blocks. It returns [apierror.NoLeader] if the node cannot catch up in time.
 	ConsistentState(ctx context.Context) (*chain.State, error)
 	// CheckFork returns the error that Final and Receipt return while this node knows that its blocks may not be on the
 	// cluster's chain, and nil otherwise.
 	CheckFork() error
 	// Account returns an account. An account that does not exist has nonce 0 and no balances. The result's PublicKey
-	// may be left empty. The read is linearizable unless local is true, and fails with [api.NoLeader] if a
+	// may be left empty. The read is linearizable unless local is true, and fails with [apierror.NoLeader] if a
 	// linearizable read is not currently possible.
 	Account(ctx context.Context, pub [32]byte, local bool) (api.Account, error)
 	// ProvenAccount is like Account, but includes a proof taken from the same state as the account.
@@ -53,7 +54,7 @@ type Backend interface {
 	// key is 1 to [merkle.MaxKeyBytes] bytes long.
 	StateEntry(ctx context.Context, key []byte, local, proof bool) (api.StateEntry, error)
 	// Events returns the events that the application emitted in a final block, or nil if there are none. It returns
-	// [api.NotFound] if no member still stores them.
+	// [apierror.NotFound] if no member still stores them.
 	Events(ctx context.Context, h block.Height) (*block.Events, error)
 	// QueryAt runs an application query. It returns the JSON result and the height of the state that was read. If the
 	// query is rejected, an [*api.Error] gives the reason.
@@ -103,10 +104,10 @@ type AdminBackend interface {
 	// gives the reason.
 	LeaderTransfer(ctx context.Context, to string) error
 	// MemberChange changes the membership. It may be called on any node, and returns once a majority has stored the
-	// change. The operation is [api.MemberAdd], [api.MemberReplace], [api.MemberRemove], [api.MemberPromote] or
-	// [api.MemberLeave]. Repeating a change that is already in effect succeeds. A leader transfers leadership before
-	// it leaves. If the request is rejected, an [*api.Error] gives the reason.
-	MemberChange(ctx context.Context, req api.MemberRequest) error
+	// change. The operation is [adminapi.MemberAdd], [adminapi.MemberReplace], [adminapi.MemberRemove],
+	// [adminapi.MemberPromote] or [adminapi.MemberLeave]. Repeating a change that is already in effect succeeds. A
+	// leader transfers leadership before it leaves. If the request is rejected, an [*api.Error] gives the reason.
+	MemberChange(ctx context.Context, req adminapi.MemberRequest) error
 	// UpgradeStatus is the same as [Backend.UpgradeStatus].
 	UpgradeStatus(ctx context.Context) (api.Upgrade, error)
 	// ProposeUpgrade proposes a code version. The chain switches to it once all voters support it or, with force, once
@@ -118,10 +119,10 @@ type AdminBackend interface {
 	UpgradeWarnings(version string) []string
 	// RehearseUpgrade re-executes the most recent blocks with another code version, and reports how the results
 	// differ. If the rehearsal is not possible, an [*api.Error] gives the reason.
-	RehearseUpgrade(ctx context.Context, req api.RehearsalRequest) (api.Rehearsal, error)
+	RehearseUpgrade(ctx context.Context, req adminapi.RehearsalRequest) (adminapi.Rehearsal, error)
 	// ImportHistory reads a history file (see [Backups.ExportHistory]), and adds the blocks and events that precede the
 	// oldest block that the node serves.
-	ImportHistory(ctx context.Context, r io.Reader) (api.ImportedHistory, error)
+	ImportHistory(ctx context.Context, r io.Reader) (adminapi.ImportedHistory, error)
 	// Signers is the same as [Backend.Signers].
 	Signers() block.Signers
 	// PrepareRotation generates a new processor key and returns its grant. If forRoot is true, the grant is left
@@ -129,11 +130,11 @@ type AdminBackend interface {
 	//
 	// RotateProcessor switches to the key in grant g, and returns once that key has signed a final block. It requires
 	// all voters or, with force, a majority. If a request is rejected, an [*api.Error] gives the reason.
-	PrepareRotation(forRoot bool) (api.RotationRequest, error)
+	PrepareRotation(forRoot bool) (adminapi.RotationRequest, error)
 	RotateProcessor(ctx context.Context, g block.Grant, force bool) error
 	// Reload re-reads the node's config and applies the changes that do not require a restart. If it fails, nothing is
 	// applied, and an [*api.Error] gives the reason.
-	Reload(ctx context.Context) (api.ReloadResult, error)
+	Reload(ctx context.Context) (adminapi.ReloadResult, error)
 	// Export writes an archive of final blocks (see package archive), and includes the state if state is true. If from
 	// is 0, the archive starts at the oldest stored block; if to is 0, it ends at the latest final block. An
 	// [*api.Error] is returned only before anything has been written. Any later error leaves the archive incomplete.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/internal/server"
 )
 
@@ -38,7 +39,7 @@ func statuses(t *testing.T, a response) []int {
 
 func TestBatchReturnsResultPerTransaction(t *testing.T) {
 	b := newBackend(0)
-	refusals := map[string]error{"nonce": api.BadNonce(7), "leader": api.NoLeader(0), "disk": errors.New("secret")}
+	refusals := map[string]error{"nonce": apierror.BadNonce(7), "leader": apierror.NoLeader(0), "disk": errors.New("secret")}
 	b.submit = func(_ context.Context, tx *block.Tx) (api.Receipt, error) {
 		return api.Receipt{Hash: tx.Hash(), Height: 4}, refusals[string(tx.Payload)]
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/apierror"
 )
 
 const (
@@ -34,7 +35,7 @@ const noBridgeModule = "this node runs without the bridge module"
 func (s *Server) withBridges(handle handler) handler {
 	return func(w http.ResponseWriter, r *http.Request) error {
 		if s.bridges == nil {
-			return api.NotFound(noBridgeModule)
+			return apierror.NotFound(noBridgeModule)
 		}
 		return handle(w, r)
 	}
@@ -47,7 +48,7 @@ func (s *Server) getBridges(w http.ResponseWriter, r *http.Request) error {
 		case s.bridges != nil:
 			return s.bridges.Bridges(ctx, local)
 		case s.cfg.HasModules:
-			return api.Bridges{}, api.Unavailable(noBridgeModule)
+			return api.Bridges{}, apierror.Unavailable(noBridgeModule)
 		}
 		return api.Bridges{Height: s.backend.Latest(ctx), Bridges: []api.Bridge{}}, nil
 	})
@@ -63,13 +64,13 @@ func (s *Server) getWithdrawals(w http.ResponseWriter, r *http.Request) error {
 	q := api.WithdrawalQuery{Limit: limit}
 	if text := args.Get("after"); text != "" {
 		if q.After, err = strconv.ParseUint(text, 10, 64); err != nil {
-			return api.Malformed("after: " + quote(text) + " is not a valid withdrawal ID")
+			return apierror.Malformed("after: " + quote(text) + " is not a valid withdrawal ID")
 		}
 	}
 	if text := args.Get("tx"); text != "" {
 		hash, err := block.ParseHash(text)
 		if err != nil {
-			return api.Malformed("tx: " + quote(text) + " is not a valid transaction hash")
+			return apierror.Malformed("tx: " + quote(text) + " is not a valid transaction hash")
 		}
 		q.Tx = &hash
 	}
@@ -82,7 +83,7 @@ func (s *Server) getWithdrawals(w http.ResponseWriter, r *http.Request) error {
 func (s *Server) getWithdrawal(w http.ResponseWriter, r *http.Request) error {
 	id, err := strconv.ParseUint(r.PathValue("id"), 10, 64)
 	if err != nil {
-		return api.Malformed("id: " + quote(r.PathValue("id")) + " is not a valid withdrawal ID")
+		return apierror.Malformed("id: " + quote(r.PathValue("id")) + " is not a valid withdrawal ID")
 	}
 	return serveRead(s, w, r, func(ctx context.Context, local bool) (api.Withdrawal, error) {
 		return s.bridges.Withdrawal(ctx, r.PathValue("name"), id, local)

@@ -9,6 +9,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/internal/apierror"
 )
 
 // TestWithClient verifies that the Go client works with the server, and that its event stream fails over when a server
@@ -16,7 +17,7 @@ import (
 func TestWithClient(t *testing.T) {
 	b := newBackend(3)
 	b.submit = func(_ context.Context, _ *block.Tx) (api.Receipt, error) {
-		return api.Receipt{}, api.BadNonce(4)
+		return api.Receipt{}, apierror.BadNonce(4)
 	}
 	first, firstURL := start(t, b, nil)
 	secondURL := serve(t, b, nil)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/internal/server"
 )
 
@@ -95,7 +96,7 @@ func TestRecent(t *testing.T) {
 	chain := b.chain
 	b.final = func(_ context.Context, h block.Height) (block.Final, error) {
 		if h < 4 {
-			return block.Final{}, fmt.Errorf("block %d: %w", h, api.ErrNotFound)
+			return block.Final{}, fmt.Errorf("block %d: %w", h, apierror.ErrNotFound)
 		}
 		return chain[h], nil
 	}
@@ -166,7 +167,7 @@ func TestEventsOfPrunedBlocks(t *testing.T) {
 	chain := b.chain
 	b.final = func(_ context.Context, h block.Height) (block.Final, error) {
 		if h < 4 {
-			return block.Final{}, fmt.Errorf("block %d: %w", h, api.ErrNotFound)
+			return block.Final{}, fmt.Errorf("block %d: %w", h, apierror.ErrNotFound)
 		}
 		return chain[h], nil
 	}

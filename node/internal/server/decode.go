@@ -12,6 +12,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/raftify/pkg/strictjson"
 )
 
@@ -33,7 +34,7 @@ func decodeTx(body []byte) (*block.Tx, error) { return decodeRequest(body, false
 // decodeRequest is like decodeTx, but also accepts an unsigned transaction if mayBeUnsigned is true.
 func decodeRequest(body []byte, mayBeUnsigned bool) (*block.Tx, error) {
 	if !utf8.Valid(body) {
-		return nil, api.Malformed("request body is not valid UTF-8")
+		return nil, apierror.Malformed("request body is not valid UTF-8")
 	}
 	var list []keySignature
 	payload, signature, ok := decodePlainTx(body)
@@ -46,13 +47,13 @@ func decodeRequest(body []byte, mayBeUnsigned bool) (*block.Tx, error) {
 		list = req.Signatures
 	}
 	if len(payload) == 0 {
-		return nil, api.Malformed(`payload: missing or empty; the request must be {"payload":"…","signature":"…"}`)
+		return nil, apierror.Malformed(`payload: missing or empty; the request must be {"payload":"…","signature":"…"}`)
 	}
 	if len(payload) > block.MaxPayloadBytes {
-		return nil, api.TooLarge(block.MaxPayloadBytes)
+		return nil, apierror.TooLarge(block.MaxPayloadBytes)
 	}
 	if len(list) > block.MaxTxSignatures {
-		return nil, api.Malformed(fmt.Sprintf("signatures: at most %d are allowed", block.MaxTxSignatures))
+		return nil, apierror.Malformed(fmt.Sprintf("signatures: at most %d are allowed", block.MaxTxSignatures))
 	}
 	tx := &block.Tx{Payload: payload}
 	tx.Signature, ok = parseTxSignature(signature)
@@ -63,7 +64,7 @@ func decodeRequest(body []byte, mayBeUnsigned bool) (*block.Tx, error) {
 		ok = ok && valid
 	}
 	if !ok {
-		return nil, api.Malformed(fmt.Sprintf("signature: must be %d hex digits, or %d from an Ethereum wallet",
+		return nil, apierror.Malformed(fmt.Sprintf("signature: must be %d hex digits, or %d from an Ethereum wallet",
 			2*block.SignatureBytes, 2*walletSignatureBytes))
 	}
 	return tx, nil
@@ -87,7 +88,7 @@ func decodeBatch(body []byte) ([]batchItem, error) {
 	const notJSON = "the batch is not valid JSON"
 	rest, closed := bytes.CutSuffix(bytes.Trim(body, jsonSpace)[1:], []byte("]"))
 	if !closed {
-		return nil, api.Malformed(notJSON)
+		return nil, apierror.Malformed(notJSON)
 	}
 	var list []batchItem
 	for more := len(bytes.TrimLeft(rest, jsonSpace)) > 0; more; {
@@ -98,7 +99,7 @@ func decodeBatch(body []byte) ([]batchItem, error) {
 		element, rest, more = cutElement(rest)
 		tx, err := decodeTx(bytes.TrimLeft(element, jsonSpace))
 		if err != nil && !json.Valid(element) {
-			return nil, api.Malformed(notJSON)
+			return nil, apierror.Malformed(notJSON)
 		}
 		list = append(list, batchItem{tx, err})
 	}
@@ -158,14 +159,14 @@ func decodeJSON(body []byte, v any) error {
 	if len(text) > maximum {
 		text = strings.ToValidUTF8(text[:maximum], "") + "…"
 	}
-	return api.Malformed(text)
+	return apierror.Malformed(text)
 }
 
 // parseHeight parses a decimal block height. name is the parameter name to use in the error message.
 func parseHeight(name, text string) (block.Height, error) {
 	n, err := strconv.ParseUint(text, 10, 64)
 	if err != nil {
-		return 0, api.Malformed(name + ": " + quote(text) + " is not a valid block height")
+		return 0, apierror.Malformed(name + ": " + quote(text) + " is not a valid block height")
 	}
 	return block.Height(n), nil
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/internal/server"
 )
 
@@ -185,7 +186,7 @@ func TestEventsCheckThePosition(t *testing.T) {
 		b := newBackend(tip)
 		b.catchUp = func() error {
 			if test.noLeader {
-				return api.NoLeader(0)
+				return apierror.NoLeader(0)
 			}
 			b.grow()
 			b.grow()
@@ -204,7 +205,7 @@ func TestEventsCheckThePosition(t *testing.T) {
 func TestClusterEventsNeedNoBlock(t *testing.T) {
 	b := newBackend(3)
 	b.final = func(context.Context, block.Height) (block.Final, error) {
-		return block.Final{}, api.Unavailable("halted")
+		return block.Final{}, apierror.Unavailable("halted")
 	}
 	r := openEvents(t, serve(t, b, nil)+"/v1/events?cluster=1", "")
 	if got := r.chunk(); !strings.Contains(got, idOf(b.chain[3])) {
@@ -214,7 +215,7 @@ func TestClusterEventsNeedNoBlock(t *testing.T) {
 
 func TestEventsGiveNoPositionOnADeadFork(t *testing.T) {
 	b := newBackend(3)
-	b.fork.Store(api.Unavailable("another history"))
+	b.fork.Store(apierror.Unavailable("another history"))
 	url := serve(t, b, nil) + "/v1/events"
 	if got := openEvents(t, url+"?cluster=1", "").chunk(); got != "retry: 1000\n" {
 		t.Fatalf("the cluster stream begins with %q", got)

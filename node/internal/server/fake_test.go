@@ -23,6 +23,8 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/adminapi"
+	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/internal/server"
 )
 
@@ -51,9 +53,9 @@ type backend struct {
 	catchUp     func() error // called by ConsistentState
 	fork        atomic.Pointer[api.Error]
 	leading     bool
-	changes     []api.MemberRequest
+	changes     []adminapi.MemberRequest
 	transfer    func(context.Context, string) error
-	reload      func(context.Context) (api.ReloadResult, error)
+	reload      func(context.Context) (adminapi.ReloadResult, error)
 
 	mu       sync.Mutex
 	status   api.Status
@@ -160,15 +162,15 @@ func (b *backend) Final(ctx context.Context, h block.Height) (block.Final, error
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if int(h) >= len(b.chain) {
-		return block.Final{}, fmt.Errorf("block %d: %w", h, api.ErrNotFound)
+		return block.Final{}, fmt.Errorf("block %d: %w", h, apierror.ErrNotFound)
 	}
 	return b.chain[h], nil
 }
 
 func (b *backend) Signers() block.Signers { return block.Signers{First: processorPub()} }
 
-func (b *backend) PrepareRotation(bool) (api.RotationRequest, error) {
-	return api.RotationRequest{}, nil
+func (b *backend) PrepareRotation(bool) (adminapi.RotationRequest, error) {
+	return adminapi.RotationRequest{}, nil
 }
 
 func (b *backend) RotateProcessor(context.Context, block.Grant, bool) error { return nil }
@@ -221,7 +223,7 @@ func (b *backend) Events(ctx context.Context, h block.Height) (*block.Events, er
 		return nil, ctx.Err()
 	}
 	if h < b.eventsBase {
-		return nil, api.NotFound("the events are pruned")
+		return nil, apierror.NotFound("the events are pruned")
 	}
 	return b.events[h], nil
 }
@@ -232,7 +234,7 @@ func (b *backend) Withdrawals(_ context.Context, bridge string, q api.Withdrawal
 	error,
 ) {
 	if bridge != "eth" {
-		return api.Withdrawals{}, api.NotFound("no bridge")
+		return api.Withdrawals{}, apierror.NotFound("no bridge")
 	}
 	out := api.Withdrawals{Withdrawals: []api.Withdrawal{}}
 	for _, w := range b.withdrawals {
@@ -249,7 +251,7 @@ func (b *backend) Withdrawal(_ context.Context, _ string, id uint64, _ bool) (ap
 			return w, nil
 		}
 	}
-	return api.Withdrawal{}, api.NotFound("no withdrawal")
+	return api.Withdrawal{}, apierror.NotFound("no withdrawal")
 }
 
 func (b *backend) QueryAt(
@@ -262,11 +264,11 @@ func (b *backend) QueryAt(
 func (b *backend) Maps(context.Context, api.ReadAt) (api.Maps, error) { return api.Maps{}, nil }
 
 func (b *backend) MapPage(context.Context, string, string, int, api.ReadAt) (api.MapPage, error) {
-	return api.MapPage{}, api.NotFound("this ledger has no maps")
+	return api.MapPage{}, apierror.NotFound("this ledger has no maps")
 }
 
 func (b *backend) MapEntry(context.Context, string, string, bool, api.ReadAt) (api.MapEntry, error) {
-	return api.MapEntry{}, api.NotFound("this ledger has no maps")
+	return api.MapEntry{}, apierror.NotFound("this ledger has no maps")
 }
 
 func (b *backend) DryRun(_ context.Context, tx *block.Tx) (api.DryRun, error) {
@@ -312,7 +314,7 @@ func (b *backend) Gatherer() prometheus.Gatherer {
 	return r
 }
 
-func (b *backend) Reload(ctx context.Context) (api.ReloadResult, error) {
+func (b *backend) Reload(ctx context.Context) (adminapi.ReloadResult, error) {
 	return b.reload(ctx)
 }
 
@@ -329,9 +331,9 @@ func (b *backend) Export(_ context.Context, w io.Writer, from, to block.Height, 
 	return errors.New("the disk is damaged")
 }
 
-func (b *backend) MemberChange(_ context.Context, req api.MemberRequest) error {
+func (b *backend) MemberChange(_ context.Context, req adminapi.MemberRequest) error {
 	if req.ID == "stranger" {
-		return api.Rejected("no such member")
+		return apierror.Rejected("no such member")
 	}
 	b.changes = append(b.changes, req)
 	return nil
@@ -343,7 +345,7 @@ func (b *backend) UpgradeStatus(context.Context) (api.Upgrade, error) {
 
 func (b *backend) ProposeUpgrade(_ context.Context, version string, force bool) error {
 	if version == "1" {
-		return api.Rejected("the chain runs 1")
+		return apierror.Rejected("the chain runs 1")
 	}
 	b.proposal = &api.UpgradeProposal{Version: version, Force: force}
 	return nil
@@ -351,11 +353,11 @@ func (b *backend) ProposeUpgrade(_ context.Context, version string, force bool) 
 
 func (b *backend) UpgradeWarnings(string) []string { return nil }
 
-func (b *backend) RehearseUpgrade(_ context.Context, req api.RehearsalRequest) (api.Rehearsal, error) {
+func (b *backend) RehearseUpgrade(_ context.Context, req adminapi.RehearsalRequest) (adminapi.Rehearsal, error) {
 	if req.Version == "1" {
-		return api.Rehearsal{}, api.Rejected("the chain runs 1")
+		return adminapi.Rehearsal{}, apierror.Rejected("the chain runs 1")
 	}
-	return api.Rehearsal{Version: req.Version, To: req.Blocks}, nil
+	return adminapi.Rehearsal{Version: req.Version, To: req.Blocks}, nil
 }
 
 func (b *backend) CancelUpgrade(context.Context) error {
@@ -476,6 +478,6 @@ func requestOf(t *testing.T, tx *block.Tx) string {
 	return string(data)
 }
 
-func (*backend) ImportHistory(context.Context, io.Reader) (api.ImportedHistory, error) {
-	return api.ImportedHistory{}, errors.ErrUnsupported
+func (*backend) ImportHistory(context.Context, io.Reader) (adminapi.ImportedHistory, error) {
+	return adminapi.ImportedHistory{}, errors.ErrUnsupported
 }

@@ -14,7 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/adminapi"
+	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/internal/server"
 )
 
@@ -138,8 +139,8 @@ func TestProfilesRequireAdminSocket(t *testing.T) {
 func TestAdminReload(t *testing.T) {
 	b := newBackend(1)
 	var give error
-	b.reload = func(_ context.Context) (api.ReloadResult, error) {
-		return api.ReloadResult{Changed: []string{"log.level"}, Restart: []string{}}, give
+	b.reload = func(_ context.Context) (adminapi.ReloadResult, error) {
+		return adminapi.ReloadResult{Changed: []string{"log.level"}, Restart: []string{}}, give
 	}
 	dir := t.TempDir()
 	startAdmin(t, dir, b)
@@ -147,7 +148,7 @@ func TestAdminReload(t *testing.T) {
 		a.body != `{"changed":["log.level"],"restart":[]}`+"\n" {
 		t.Errorf("%d %s", a.status, a.body)
 	}
-	give = api.Rejected("log.level is odd")
+	give = apierror.Rejected("log.level is odd")
 	if e := wantError(t, "broken", callAdmin(t, dir, "POST", "/reload", ""), 422,
 		"rejected"); e.Message != "log.level is odd" {
 		t.Errorf("said %q", e.Message)

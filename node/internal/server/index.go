@@ -14,6 +14,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/apierror"
 )
 
 // Index serves queries from an SQL index of the chain. *index.index implements it. Unless local is true, a result
@@ -112,9 +113,9 @@ func (s *Server) getHistoricalBalances(w http.ResponseWriter, r *http.Request, a
 	var at api.PointInTime
 	switch args := r.URL.Query(); {
 	case args.Has("proof"):
-		return api.Malformed("proof: cannot be combined with height or time; only the latest state can be proven")
+		return apierror.Malformed("proof: cannot be combined with height or time; only the latest state can be proven")
 	case args.Has("height") && args.Has("time"):
-		return api.Malformed("the height and time parameters cannot be combined")
+		return apierror.Malformed("the height and time parameters cannot be combined")
 	case args.Has("height"):
 		at.Height, err = heightParam(args, "height")
 	default:
@@ -126,7 +127,7 @@ func (s *Server) getHistoricalBalances(w http.ResponseWriter, r *http.Request, a
 	// Without an index, respond with 400, because a client could mistake a 404 for an empty account. A forwarded
 	// request gets 503 below instead, so that the forwarding node tries its next indexer.
 	if !s.hasIndex() && r.Header.Get(headerForwarded) == "" {
-		return api.Malformed("the height and time parameters require an index, but " + noIndex)
+		return apierror.Malformed("the height and time parameters require an index, but " + noIndex)
 	}
 	return serveIndexed(s, w, r, func(ctx context.Context, local bool) (api.Balances, error) {
 		return s.index.BalancesAt(ctx, account, at, local)
@@ -159,7 +160,7 @@ func (s *Server) getAssetOwners(w http.ResponseWriter, r *http.Request) error {
 func (s *Server) getSearch(w http.ResponseWriter, r *http.Request) error {
 	text := r.URL.Query().Get("q")
 	if text == "" || len(text) > maxSearch {
-		return api.Malformed("q: must be 1 to " + formatInt(maxSearch) + " characters long")
+		return apierror.Malformed("q: must be 1 to " + formatInt(maxSearch) + " characters long")
 	}
 	return serveIndexed(s, w, r, func(ctx context.Context, local bool) (api.Search, error) {
 		return s.index.Search(ctx, text, local)
@@ -170,7 +171,8 @@ func (s *Server) getSearch(w http.ResponseWriter, r *http.Request) error {
 func parseAccount(r *http.Request) (block.Key, error) {
 	account, err := chain.ParseAccount(r.PathValue("pubkey"))
 	if err != nil {
-		return block.Key{}, api.Malformed("public key: must be 64 hex digits, or a 0x address with a valid checksum")
+		return block.Key{}, apierror.Malformed(
+			"public key: must be 64 hex digits, or a 0x address with a valid checksum")
 	}
 	return block.Key(account), nil
 }
@@ -182,7 +184,7 @@ func parsePosition(args url.Values, name string) (*api.Position, error) {
 	}
 	p := new(api.Position)
 	if err := p.UnmarshalText([]byte(args.Get(name))); err != nil {
-		return nil, api.Malformed(name + ": " + quote(args.Get(name)) + " is " + err.Error())
+		return nil, apierror.Malformed(name + ": " + quote(args.Get(name)) + " is " + err.Error())
 	}
 	return p, nil
 }
@@ -195,13 +197,13 @@ func parseTime(text string) (*int64, error) {
 		// Query decoding turns an unescaped + in the time zone offset into a space.
 		t, err := time.Parse(time.RFC3339, strings.ReplaceAll(text, " ", "+"))
 		if err != nil {
-			return nil, api.Malformed("time: " + quote(text) + " is neither Unix milliseconds nor a timestamp like " +
-				"2026-12-31T23:59:59Z")
+			return nil, apierror.Malformed("time: " + quote(text) + " is neither Unix milliseconds nor a timestamp " +
+				"like 2026-12-31T23:59:59Z")
 		}
 		ms = t.UnixMilli()
 	}
 	if ms > time.Now().Add(clockTolerance).UnixMilli() {
-		return nil, api.Malformed("time: " + quote(text) + " is in the future")
+		return nil, apierror.Malformed("time: " + quote(text) + " is in the future")
 	}
 	return &ms, nil
 }
@@ -219,11 +221,11 @@ func serveIndexed[T any](s *Server, w http.ResponseWriter, r *http.Request,
 	from := r.Header.Get(headerForwarded)
 	switch {
 	case from != "" && from != s.backend.Status().Genesis.String():
-		return api.Unavailable("the indexer configured in api.indexers follows a different chain")
+		return apierror.Unavailable("the indexer configured in api.indexers follows a different chain")
 	case s.index != nil:
 		return serveRead(s, w, r, read)
 	case from != "": // never forward twice: nodes that list each other would loop
-		return api.Unavailable("the node configured in api.indexers has no index")
+		return apierror.Unavailable("the node configured in api.indexers has no index")
 	case len(s.cfg.Indexers) == 0:
 		return &api.Error{Status: http.StatusNotFound, Code: api.CodeNoIndex, Message: noIndex}
 	}
@@ -235,7 +237,7 @@ func serveIndexed[T any](s *Server, w http.ResponseWriter, r *http.Request,
 		status, body, err := s.queryIndexer(ctx, s.cfg.Indexers[at], r)
 		// The indexer rejected this node's token, not the client's, so do not relay the status.
 		if status == http.StatusUnauthorized || status == http.StatusForbidden {
-			return api.Unavailable("an indexer in api.indexers rejected this node's token; check keys.token")
+			return apierror.Unavailable("an indexer in api.indexers rejected this node's token; check keys.token")
 		}
 		if err == nil && (status < http.StatusInternalServerError || i == count-1) {
 			s.router.writeBytes(w, status, body)
@@ -247,7 +249,7 @@ func serveIndexed[T any](s *Server, w http.ResponseWriter, r *http.Request,
 			s.indexer.Store(int64((at + 1) % count))
 		}
 	}
-	return api.Unavailable("none of the indexers in api.indexers responded")
+	return apierror.Unavailable("none of the indexers in api.indexers responded")
 }
 
 const (

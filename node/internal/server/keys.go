@@ -5,6 +5,7 @@ import (
 	"net/http"
 
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 )
 
 // getKeys handles GET /v1/keys, using this node's latest final state.
@@ -22,7 +23,7 @@ func (a *Admin) getKeys(w http.ResponseWriter, _ *http.Request) error {
 // postPrepare handles POST /keys/prepare. It generates a new processor key and responds with the rotation request for
 // that key.
 func (a *Admin) postPrepare(w http.ResponseWriter, r *http.Request) error {
-	var req api.PrepareRequest
+	var req adminapi.PrepareRequest
 	if err := a.readJSON(w, r, &req); err != nil {
 		return err
 	}
@@ -32,7 +33,7 @@ func (a *Admin) postPrepare(w http.ResponseWriter, r *http.Request) error {
 
 // postRotate handles POST /keys/rotate. It rotates the processor key and responds with the updated keys.
 func (a *Admin) postRotate(w http.ResponseWriter, r *http.Request) error {
-	var req api.RotationRequest
+	var req adminapi.RotationRequest
 	if err := a.readJSON(w, r, &req); err != nil {
 		return err
 	}

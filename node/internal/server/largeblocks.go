@@ -88,8 +88,8 @@ type blockResponse struct {
 	chunk  []byte // the first chunk of the JSON, or all of it for a small block
 }
 
-// openBlock prepares the JSON of final block h for writeBlock. It returns api.ErrNotFound if the node does not store
-// the block.
+// openBlock prepares the JSON of final block h for writeBlock. It returns apierror.ErrNotFound if the node does not
+// store the block.
 func (s *Server) openBlock(ctx context.Context, h block.Height) (*blockResponse, error) {
 	e := s.large.get(h)
 	if e != nil {

@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/internal/server"
 )
 
@@ -78,7 +78,7 @@ func TestCachedBlockOfDeadForkIsRefused(t *testing.T) {
 	if a := do(t, "GET", base+"/v1/blocks/1", ""); a.status != http.StatusOK {
 		t.Fatalf("before the fork: %d %s", a.status, a.body)
 	}
-	b.fork.Store(api.Unavailable("dead fork"))
+	b.fork.Store(apierror.Unavailable("dead fork"))
 	for _, path := range []string{"/v1/blocks/1", "/v1/blocks?from=1"} {
 		wantError(t, path, do(t, "GET", base+path, ""), 503, "unavailable")
 	}

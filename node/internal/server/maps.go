@@ -7,6 +7,7 @@ import (
 
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/apierror"
 )
 
 // defaultMapPage is the number of map entries returned if the query does not set ?limit.
@@ -33,12 +34,12 @@ func (s *Server) getMap(w http.ResponseWriter, r *http.Request) error {
 	defer cancel()
 	switch {
 	case query.Has("key") && (query.Has("cursor") || query.Has("limit")):
-		return api.Malformed("the key parameter cannot be combined with cursor or limit")
+		return apierror.Malformed("the key parameter cannot be combined with cursor or limit")
 	case query.Has("key"):
 		entry, err := s.backend.MapEntry(ctx, name, query.Get("key"), proof, at)
 		return s.router.reply(w, entry, err)
 	case proof:
-		return api.Malformed("the proof parameter requires the key parameter, " +
+		return apierror.Malformed("the proof parameter requires the key parameter, " +
 			"because only a single entry can be proved")
 	}
 	page, err := s.backend.MapPage(ctx, name, query.Get("cursor"), limit, at)

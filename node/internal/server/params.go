@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/apierror"
 )
 
 // param declares a path parameter or a query parameter of a route. Parsing the value is left to the handler.
@@ -60,11 +60,11 @@ func (r *route) checkQuery(req *http.Request) error {
 		i := slices.IndexFunc(r.params, func(p param) bool { return p.name == name && !r.inPath(name) })
 		switch {
 		case i < 0 && !r.moreParams:
-			return api.Malformed("unknown parameter " + quote(name) + ": " + r.describeQuery())
+			return apierror.Malformed("unknown parameter " + quote(name) + ": " + r.describeQuery())
 		case i >= 0 && len(query[name]) > 1 && !r.params[i].repeated:
-			return api.Malformed("the parameter " + quote(name) + " is given more than once")
+			return apierror.Malformed("the parameter " + quote(name) + " is given more than once")
 		case i >= 0 && slices.Contains(query[name], ""):
-			return api.Malformed("the parameter " + quote(name) + " is empty")
+			return apierror.Malformed("the parameter " + quote(name) + " is empty")
 		}
 	}
 	return nil
@@ -88,7 +88,7 @@ func (r *route) describeQuery() string {
 func parseQuery(r *http.Request) (url.Values, error) {
 	query, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
-		return nil, api.Malformed("the query string is malformed: " + quote(r.URL.RawQuery))
+		return nil, apierror.Malformed("the query string is malformed: " + quote(r.URL.RawQuery))
 	}
 	return query, nil
 }
@@ -103,7 +103,7 @@ func limitParam(query url.Values, unset int, maximum uint64) (int, error) {
 	text := cmp.Or(query.Get("limit"), strconv.Itoa(unset))
 	n, err := strconv.ParseUint(text, 10, 64)
 	if err != nil || n == 0 {
-		return 0, api.Malformed("limit: " + quote(text) + " is not a positive integer")
+		return 0, apierror.Malformed("limit: " + quote(text) + " is not a positive integer")
 	}
 	return int(min(n, maximum)), nil
 }

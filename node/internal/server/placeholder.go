@@ -11,6 +11,7 @@ import (
 	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/admin"
+	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/internal/transport/fairshare"
 	"github.com/baton-ha/baton/node/internal/transport/httpserver"
 )
@@ -66,7 +67,7 @@ func StartPlaceholder(ctx context.Context, cfg Config, socketDir string, waiter 
 			_, err := io.WriteString(w, haltedMetric)
 			return err
 		}
-		e := api.Unavailable("the node is halted")
+		e := apierror.Unavailable("the node is halted")
 		if _, refusal := rt.auth.check(r, scopeRequirement{anyScope}); refusal == nil {
 			e.Message = waiter.HaltReason()
 		}
@@ -102,7 +103,7 @@ func startHaltedSocket(ctx context.Context, dir string, waiter Waiter, log zerol
 	rt := newRouter(log, nil, adminTimeout, nil)
 	s := newSocketServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		rt.serve(w, r, "other", nil, func(http.ResponseWriter, *http.Request) error {
-			e := api.Unavailable(waiter.HaltReason())
+			e := apierror.Unavailable(waiter.HaltReason())
 			e.Code = admin.CodeHalted
 			return e
 		})

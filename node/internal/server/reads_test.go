@@ -11,6 +11,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/apierror"
 )
 
 func TestReceipt(t *testing.T) {
@@ -93,7 +94,7 @@ func TestLaggingNodeCatchesUp(t *testing.T) {
 
 func TestNodeWithoutLeaderReportsNothingAsMissing(t *testing.T) {
 	b := newBackend(1)
-	b.catchUp = func() error { return api.NoLeader(0) }
+	b.catchUp = func() error { return apierror.NoLeader(0) }
 	base := serve(t, b, nil)
 	for _, path := range pathsOf(newBackend(2).chain[2]) {
 		wantError(t, path, do(t, "GET", base+path, ""), 503, "no_leader")
@@ -219,7 +220,7 @@ func TestAccount(t *testing.T) {
 	wantError(t, "consistency", do(t, "GET", url+"?consistency=eventual", ""), 400, "malformed")
 	wantError(t, "short", do(t, "GET", base+"/v1/accounts/abcd", ""), 400, "malformed")
 	wantError(t, "not hex", do(t, "GET", base+"/v1/accounts/"+strings.Repeat("zz", 32), ""), 400, "malformed")
-	give = api.NoLeader(2 * time.Second)
+	give = apierror.NoLeader(2 * time.Second)
 	a := do(t, "GET", url, "")
 	if wantError(t, "no leader", a, 503, "no_leader"); a.header.Get("Retry-After") != "2" {
 		t.Errorf("Retry-After %q", a.header.Get("Retry-After"))
@@ -353,7 +354,7 @@ func TestState(t *testing.T) {
 		`"proof":{"key":"abab`) {
 		t.Errorf("account: %s", a.body)
 	}
-	give = api.NoLeader(0)
+	give = apierror.NoLeader(0)
 	wantError(t, "no leader", do(t, "GET", base+"/v1/state/61", ""), 503, "no_leader")
 	give = context.DeadlineExceeded
 	wantError(t, "too slow", do(t, "GET", base+"/v1/state/61", ""), 503, "no_leader")

@@ -11,6 +11,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/apierror"
 )
 
 const (
@@ -44,7 +45,7 @@ func (s *Server) getRecent(w http.ResponseWriter, r *http.Request) error {
 			}
 			return nil
 		})
-		if errors.Is(err, api.ErrNotFound) {
+		if errors.Is(err, apierror.ErrNotFound) {
 			break // older blocks have been pruned
 		}
 		if err != nil {
@@ -70,7 +71,7 @@ func parseCount(query url.Values, name string, unset int) (int, error) {
 	text := cmp.Or(query.Get(name), strconv.Itoa(unset))
 	n, err := strconv.ParseUint(text, 10, 64)
 	if err != nil {
-		return 0, api.Malformed(name + ": " + quote(text) + " is not a number")
+		return 0, apierror.Malformed(name + ": " + quote(text) + " is not a number")
 	}
 	return int(min(n, maxRecent)), nil
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/internal/transport/fairshare"
 	"github.com/baton-ha/baton/node/internal/transport/httpserver"
 )
@@ -87,7 +88,7 @@ func newRouter(log zerolog.Logger, m *metrics, writeTimeout time.Duration, route
 				if found.pool != nil {
 					slot := requestOf(w).Hold(found.pool, 1)
 					if slot == nil {
-						return api.Overloaded(0)
+						return apierror.Overloaded(0)
 					}
 					defer slot.Release()
 					if rt.server != nil && found.pool == rt.server.reads {
@@ -100,7 +101,7 @@ func newRouter(log zerolog.Logger, m *metrics, writeTimeout time.Duration, route
 	}
 	rt.mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
 		rt.serve(w, r, "other", scopeRequirement{anyScope}, func(http.ResponseWriter, *http.Request) error {
-			return api.NotFound("unknown path " + quote(r.URL.Path))
+			return apierror.NotFound("unknown path " + quote(r.URL.Path))
 		})
 	})
 	return rt
@@ -184,14 +185,14 @@ func (rt *router) serve(w http.ResponseWriter, r *http.Request, path string, nee
 	switch {
 	case t.status == 0 && errors.As(err, &response):
 	case t.status == 0 && req.Evicted():
-		response = api.Overloaded(0)
+		response = apierror.Overloaded(0)
 	case t.status != 0 || r.Context().Err() != nil:
 		// The response has already started or the client has disconnected, so we cannot send the error. Close the
 		// connection instead.
 		rt.log.Debug().Err(err).Str("path", path).Msg("request aborted")
 		panic(http.ErrAbortHandler)
 	case errors.Is(err, context.DeadlineExceeded):
-		response = api.Unavailable("the request timed out on this node; try again")
+		response = apierror.Unavailable("the request timed out on this node; try again")
 	default:
 		rt.log.Error().Err(err).Str("method", r.Method).Str("path", path).Msg("request failed")
 		response = internalError()
@@ -247,7 +248,7 @@ const maxSmallResponse = 4 << 10
 // writeBytes sends the JSON in buf as the response, or 429 if the memory limit leaves no room for it.
 func (rt *router) writeBytes(w http.ResponseWriter, status int, buf *bytes.Buffer) {
 	if !rt.tryWrite(w, status, buf) {
-		rt.writeError(w, api.Overloaded(0))
+		rt.writeError(w, apierror.Overloaded(0))
 	}
 }
 
@@ -294,7 +295,7 @@ func batchTooLarge() *api.Error {
 
 // tooManyRequests returns the 429 error for a client that has exceeded its rate limit.
 func tooManyRequests(wait time.Duration) *api.Error {
-	e := api.Overloaded(wait)
+	e := apierror.Overloaded(wait)
 	e.Message = "too many requests from this client, try again later"
 	return e
 }

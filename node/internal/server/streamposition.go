@@ -10,6 +10,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/apierror"
 )
 
 // startPosition returns the last block that a subscriber already has, after which the stream starts. This is the block
@@ -20,12 +21,12 @@ func (s *Server) startPosition(
 ) (p api.StreamPosition, err error) {
 	ctx := r.Context()
 	if query.Has("after") && query.Has("from") {
-		return p, api.Malformed("the after and from parameters cannot be combined")
+		return p, apierror.Malformed("the after and from parameters cannot be combined")
 	}
 	// The header takes precedence, because a browser's EventSource reconnects with the original URL.
 	if text := cmp.Or(r.Header.Get("Last-Event-ID"), query.Get("after")); text != "" {
 		if err := p.UnmarshalText([]byte(text)); err != nil {
-			return p, api.Malformed(quote(text) + " is " + err.Error())
+			return p, apierror.Malformed(quote(text) + " is " + err.Error())
 		}
 		if err := s.checkPosition(ctx, p); err != nil || !filtered {
 			return p, err
@@ -49,7 +50,7 @@ func (s *Server) startPosition(
 		return p, err
 	}
 	if from == 0 {
-		return p, api.Malformed("from: must be at least 1, because block 0 has no events")
+		return p, apierror.Malformed("from: must be at least 1, because block 0 has no events")
 	}
 	if p, err = s.positionAt(ctx, from-1); err != nil || !filtered {
 		return p, err
@@ -70,7 +71,7 @@ func (s *Server) checkNextEvents(ctx context.Context, p api.StreamPosition) erro
 	})
 }
 
-// checkPosition returns [api.ChainReplaced] if p is not on the chain. On a mismatch, the node first catches up and
+// checkPosition returns [apierror.ChainReplaced] if p is not on the chain. On a mismatch, the node first catches up and
 // checks again, because the subscriber may have come from a node that is further ahead, or this node may itself be on
 // the old chain.
 func (s *Server) checkPosition(ctx context.Context, p api.StreamPosition) error {
@@ -85,7 +86,7 @@ func (s *Server) checkPosition(ctx context.Context, p api.StreamPosition) error 
 	if local, err := s.positionAt(ctx, p.Height); err != nil || local == p {
 		return err
 	}
-	return api.ChainReplaced(p)
+	return apierror.ChainReplaced(p)
 }
 
 // positionAt returns the position of block h, with a zero hash if this node has not reached h. It returns a 404 if the
@@ -103,8 +104,8 @@ func (s *Server) positionAt(ctx context.Context, h block.Height) (api.StreamPosi
 		}
 		return nil
 	})
-	if errors.Is(err, api.ErrNotFound) {
-		return p, api.NotFound(fmt.Sprintf("block %d is pruned on this node", read))
+	if errors.Is(err, apierror.ErrNotFound) {
+		return p, apierror.NotFound(fmt.Sprintf("block %d is pruned on this node", read))
 	}
 	return p, err
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/internal/server"
 )
 
@@ -63,15 +64,15 @@ func TestSubmitErrors(t *testing.T) {
 		code   api.Code
 		retry  string
 	}{
-		{api.Malformed("unknown message type"), 400, "malformed", ""},
-		{api.BadSignature(), 401, "bad_signature", ""},
-		{api.BadNonce(0), 409, "bad_nonce", ""},
-		{api.TooLarge(5), 413, "too_large", ""},
-		{api.Rejected("overspend"), 422, "rejected", ""},
-		{api.Overloaded(1500 * time.Millisecond), 429, "overloaded", "2"},
-		{api.NoLeader(0), 503, "no_leader", "1"},
-		{fmt.Errorf("forward: %w", api.NoLeader(3*time.Second)), 503, "no_leader", "3"},
-		{api.UnknownOutcome(), 504, "unknown_outcome", ""},
+		{apierror.Malformed("unknown message type"), 400, "malformed", ""},
+		{apierror.BadSignature(), 401, "bad_signature", ""},
+		{apierror.BadNonce(0), 409, "bad_nonce", ""},
+		{apierror.TooLarge(5), 413, "too_large", ""},
+		{apierror.Rejected("overspend"), 422, "rejected", ""},
+		{apierror.Overloaded(1500 * time.Millisecond), 429, "overloaded", "2"},
+		{apierror.NoLeader(0), 503, "no_leader", "1"},
+		{fmt.Errorf("forward: %w", apierror.NoLeader(3*time.Second)), 503, "no_leader", "3"},
+		{apierror.UnknownOutcome(), 504, "unknown_outcome", ""},
 		{errors.New("secret of the disk"), 504, "unknown_outcome", ""},
 		{context.DeadlineExceeded, 504, "unknown_outcome", ""},
 	} {

@@ -17,6 +17,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 	membership "github.com/baton-ha/baton/node/internal/cluster"
 	"github.com/baton-ha/baton/node/internal/sim/simulated"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
@@ -117,7 +118,7 @@ func oldKeyAfterRecovery(p *testCluster, a, b, c *machine) {
 		p.reportProblem("K9: a node has joined that the recovery has not named")
 		return
 	}
-	if err := p.changeMember(api.MemberRequest{Op: api.MemberAdd, ID: c.id}); err == nil {
+	if err := p.changeMember(adminapi.MemberRequest{Op: adminapi.MemberAdd, ID: c.id}); err == nil {
 		p.reportProblem("K9: %s is added without a key", c.id)
 	}
 	p.restoreFiles(c, present)
@@ -193,8 +194,8 @@ func firstMemberMissedRevocation(p *testCluster, a, b, c *machine) {
 func oldKeyAfterRemove(p *testCluster, _, _, c *machine) {
 	stolen := p.replaceNodeKey(c)
 	present := *c.config
-	p.retryMemberChange(api.MemberRequest{Op: api.MemberRemove, ID: c.id}, func() bool { return !p.isMember(c) })
-	err := p.changeMember(api.MemberRequest{Op: api.MemberAdd, ID: c.id})
+	p.retryMemberChange(adminapi.MemberRequest{Op: adminapi.MemberRemove, ID: c.id}, func() bool { return !p.isMember(c) })
+	err := p.changeMember(adminapi.MemberRequest{Op: adminapi.MemberAdd, ID: c.id})
 	p.restoreFiles(c, stolen)
 	if p.joins(c) || err == nil || !strings.Contains(err.Error(), "--key") {
 		p.reportProblem("K8: the revoked key has joined, or the refusal is %v", err)
@@ -263,8 +264,8 @@ func attackerMeetsStaleNode(p *testCluster, a, b, c *machine) {
 	stolen := *c.config
 	p.isolate(b, true)
 	// Ignore the error, because c is disconnected before it can acknowledge the change.
-	_ = p.changeMember(api.MemberRequest{
-		Op: api.MemberAdd, ID: c.id, Key: block.KeyOf(newKey(2, 3, 9)).String(), Addr: c.addRequest().Addr,
+	_ = p.changeMember(adminapi.MemberRequest{
+		Op: adminapi.MemberAdd, ID: c.id, Key: block.KeyOf(newKey(2, 3, 9)).String(), Addr: c.addRequest().Addr,
 		Force: true,
 	})
 	lose(c)

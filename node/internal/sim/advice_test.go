@@ -12,6 +12,7 @@ import (
 
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/health"
 	"github.com/baton-ha/baton/node/internal/sim/simulated"
 )
@@ -57,7 +58,7 @@ func memberCases() []adviceCase {
 			api.ReasonRemoved, "run `baton member add`",
 			[]extent{oneNode},
 			each(func(p *testCluster, m *machine) {
-				p.retryMemberChange(api.MemberRequest{Op: api.MemberRemove, ID: m.id}, func() bool { return !p.isMember(m) })
+				p.retryMemberChange(adminapi.MemberRequest{Op: adminapi.MemberRemove, ID: m.id}, func() bool { return !p.isMember(m) })
 			}),
 			addAgain,
 		},
@@ -386,7 +387,7 @@ func restartWith(change func(*machine)) func(*testCluster, []*machine) {
 
 // mayStop runs `check --stop` on a machine.
 func (m *machine) mayStop() error {
-	for _, a := range m.node().Inspect(context.Background(), api.TopicCluster) {
+	for _, a := range m.node().Inspect(context.Background(), adminapi.TopicCluster) {
 		var c api.Cluster
 		if a.ID == m.id && json.Unmarshal(a.Result, &c) == nil {
 			return health.CheckStop(&c, m.id)

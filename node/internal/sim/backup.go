@@ -19,6 +19,7 @@ import (
 	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/backup"
 	"github.com/baton-ha/baton/node/internal/recovery"
 )
@@ -112,14 +113,14 @@ type backedUpNode struct {
 	p    *process
 }
 
-func (n backedUpNode) BackupStatus(ctx context.Context) (api.BackupStatus, error) {
+func (n backedUpNode) BackupStatus(ctx context.Context) (adminapi.BackupStatus, error) {
 	if err := n.p.ctx.Err(); err != nil {
-		return api.BackupStatus{}, err
+		return adminapi.BackupStatus{}, err
 	}
 	return n.node.BackupStatus(ctx)
 }
 
-func (n backedUpNode) RecordBackup(ctx context.Context, r api.BackupRecord) error {
+func (n backedUpNode) RecordBackup(ctx context.Context, r adminapi.BackupRecord) error {
 	if err := n.p.ctx.Err(); err != nil {
 		return err
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/backup"
 	"github.com/baton-ha/baton/node/internal/health"
 )
@@ -148,7 +149,7 @@ func TestBackupsDuringAnExport(t *testing.T) {
 			_, err := job.Run(a.run.ctx)
 			done <- err
 		}()
-		status := func(m *machine) api.BackupStatus {
+		status := func(m *machine) adminapi.BackupStatus {
 			s, err := m.node().BackupStatus(t.Context())
 			if err != nil {
 				t.Error(err)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/sim/simulated"
 )
 
@@ -283,7 +284,7 @@ func (c *cluster) removeAndAdd(f *Fault, m, _ *machine) {
 	c.active.Add(1)
 	go func() {
 		defer c.active.Add(-1)
-		err := c.changeMember(api.MemberRequest{Op: api.MemberRemove, ID: m.id})
+		err := c.changeMember(adminapi.MemberRequest{Op: adminapi.MemberRemove, ID: m.id})
 		if err == nil && !c.isMember(m) && f.Force < 0.5 && m.node() != nil {
 			m.kill(true)
 			m.removeDataDir()
@@ -295,15 +296,15 @@ func (c *cluster) removeAndAdd(f *Fault, m, _ *machine) {
 }
 
 // addRequest returns the request that `member add` would send for this machine's key and address.
-func (m *machine) addRequest() api.MemberRequest {
-	return api.MemberRequest{
-		Op: api.MemberAdd, ID: m.id, Key: block.KeyOf(m.config.Peer.Key).String(), Addr: m.addr.String() + ":7000",
+func (m *machine) addRequest() adminapi.MemberRequest {
+	return adminapi.MemberRequest{
+		Op: adminapi.MemberAdd, ID: m.id, Key: block.KeyOf(m.config.Peer.Key).String(), Addr: m.addr.String() + ":7000",
 	}
 }
 
 // retryMemberChange retries a membership change until done reports true. It records a problem if that takes longer than
 // recoveryLimit.
-func (c *cluster) retryMemberChange(req api.MemberRequest, done func() bool) {
+func (c *cluster) retryMemberChange(req adminapi.MemberRequest, done func() bool) {
 	for end := time.Now().Add(recoveryLimit); time.Now().Before(end); <-time.After(time.Second) {
 		// Ignore the error, because repeating a change that already succeeded is refused.
 		if _ = c.changeMember(req); done() {
@@ -316,7 +317,7 @@ func (c *cluster) retryMemberChange(req api.MemberRequest, done func() bool) {
 var errNoLeader = errors.New("no node leads")
 
 // changeMember submits a membership change to the current leader.
-func (c *cluster) changeMember(req api.MemberRequest) error {
+func (c *cluster) changeMember(req adminapi.MemberRequest) error {
 	leader := c.leader()
 	if leader == nil {
 		return errNoLeader

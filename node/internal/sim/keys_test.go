@@ -16,6 +16,7 @@ import (
 	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/archive"
 	"github.com/baton-ha/baton/node/internal/consensus/keyring"
 	"github.com/baton-ha/baton/node/internal/recovery"
@@ -447,8 +448,8 @@ func TestOldNodeKeyIsRefused(t *testing.T) {
 				p.await("another node leads", p.settled())
 			}
 			key, cfg := newKey(2, 3, i), m.config
-			err := p.leader().node().MemberChange(p.t.Context(), api.MemberRequest{
-				Op: api.MemberAdd, ID: m.id, Key: block.KeyOf(key).String(), Force: true,
+			err := p.leader().node().MemberChange(p.t.Context(), adminapi.MemberRequest{
+				Op: adminapi.MemberAdd, ID: m.id, Key: block.KeyOf(key).String(), Force: true,
 				Addr: cfg.Raftify.Peers[i].Addr, PeerAddr: cfg.Peer.Listen,
 			})
 			p.restart(m)

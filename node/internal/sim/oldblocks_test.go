@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/health"
 	"github.com/baton-ha/baton/node/internal/sim/simulated"
 )
@@ -81,7 +82,7 @@ func TestMembersLeaveWithoutOldBlocks(t *testing.T) {
 				!slices.ContainsFunc(p.machines, needed)
 		})
 		p.shutDown(c)
-		remove := api.MemberRequest{Op: api.MemberRemove, ID: c.id}
+		remove := adminapi.MemberRequest{Op: adminapi.MemberRemove, ID: c.id}
 		if !p.waitUntil(10*time.Second, func() bool { return p.changeMember(remove) == nil }) {
 			p.reportProblem("the dead machine stays: %v", p.changeMember(remove))
 		}

@@ -13,6 +13,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/sim/simulated"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
 	"github.com/baton-ha/baton/raftify/core"
@@ -181,11 +182,11 @@ func (c *cluster) replaceMember(f *Fault, m, other *machine) {
 	}
 	l := c.copyFiles(m)
 	c.shutDown(m)
-	c.retryMemberChange(api.MemberRequest{Op: api.MemberRemove, ID: m.id}, func() bool {
+	c.retryMemberChange(adminapi.MemberRequest{Op: adminapi.MemberRemove, ID: m.id}, func() bool {
 		return c.leader() != nil && !c.isMember(m)
 	})
 	c.onKeyRevoked(l)
-	_ = c.changeMember(api.MemberRequest{Op: api.MemberAdd, ID: m.id})
+	_ = c.changeMember(adminapi.MemberRequest{Op: adminapi.MemberAdd, ID: m.id})
 	<-time.After(f.For)
 	c.checkIntruder()
 	if f.Force < 0.5 {

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/node"
-	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/sim/checker"
 	"github.com/baton-ha/baton/node/internal/sim/simulated"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
@@ -154,7 +154,7 @@ func (c *cluster) returnWithDir(f *Fault, m, _ *machine) {
 	if f.Force < 0.5 {
 		m.kill(true)
 	}
-	c.retryMemberChange(api.MemberRequest{Op: api.MemberRemove, ID: m.id}, func() bool {
+	c.retryMemberChange(adminapi.MemberRequest{Op: adminapi.MemberRemove, ID: m.id}, func() bool {
 		return c.leader() != nil && !c.isMember(m)
 	})
 	for _, other := range c.processorsExcept(m) {

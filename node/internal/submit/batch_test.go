@@ -11,6 +11,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/transport/fairshare"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
@@ -195,7 +196,7 @@ func TestAcceptedWithoutLeaderReportsAnEarlierAttempt(t *testing.T) {
 			t.Fatal(err)
 		}
 		b.view.Store(&replication.View{Term: 1})
-		want := []api.Code{api.UnknownOutcome().Code, api.CodeNoLeader}
+		want := []api.Code{apierror.UnknownOutcome().Code, api.CodeNoLeader}
 		for i, got := range b.Submit(t.Context(), list, api.WaitAccepted) {
 			if refusal, _ := errors.AsType[*api.Error](got.Err); refusal == nil || refusal.Code != want[i] {
 				t.Errorf("nonce %d: error %v, want %s", i, got.Err, want[i])

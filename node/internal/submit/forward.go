@@ -8,6 +8,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 	"github.com/baton-ha/baton/raftify/core"
@@ -255,11 +256,11 @@ func (t *Tracker) onForwardResponse(f *forwardRequest, codes []byte) {
 			t.retryLater(p) // that node is most likely about to become the leader
 		case peerapi.ForwardOverloaded:
 			if !p.proposed {
-				t.finish(p, api.Receipt{}, api.Overloaded(0))
+				t.finish(p, api.Receipt{}, apierror.Overloaded(0))
 			}
 		case peerapi.ForwardNoSpace:
 			if !p.proposed && !p.queued { // if p is queued again, the new leader may have disk space
-				t.finish(p, api.Receipt{}, api.NoSpace(0))
+				t.finish(p, api.Receipt{}, apierror.NoSpace(0))
 			}
 		}
 	}

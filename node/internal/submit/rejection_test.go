@@ -9,6 +9,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/internal/catchup/repair"
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/execution"
@@ -168,7 +169,7 @@ func TestMessageForCompletedTransaction(t *testing.T) {
 	p := b.submit(0, 0)
 	r := b.next("node2", false)
 	b.Tracker.mu.Lock()
-	b.abandon(p, api.NoLeader(0))
+	b.abandon(p, apierror.NoLeader(0))
 	next := b.sequencer.Next(2)
 	b.Tracker.mu.Unlock()
 	if len(next.Open) > 0 {
@@ -219,7 +220,7 @@ func TestRejectedNonceWithoutOldReceipts(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			b := newTrackerFixture(t)
-			b.receipts = func(block.Hash) (api.Receipt, bool, error) { return api.Receipt{}, false, api.ReceiptGone() }
+			b.receipts = func(block.Hash) (api.Receipt, bool, error) { return api.Receipt{}, false, apierror.ReceiptGone() }
 			b.lead("node1", 1)
 			b.finalize(b.raw(1, 0))
 			p := b.submit(0, 5)
@@ -277,8 +278,8 @@ func TestReceiptOfAnOldVersion(t *testing.T) {
 		t.Errorf("with the receipt on another member: %+v, %v", r, err)
 	}
 	for cause, want := range map[error]*api.Error{
-		repair.ErrReceiptGone: api.ReceiptGone(), repair.ErrHistoryUnavailable: api.UnknownOutcome(),
-		nil: api.BadNonce(1),
+		repair.ErrReceiptGone: apierror.ReceiptGone(), repair.ErrHistoryUnavailable: apierror.UnknownOutcome(),
+		nil: apierror.BadNonce(1),
 	} {
 		b.receipts = func(block.Hash) (api.Receipt, bool, error) { return api.Receipt{}, false, cause }
 		_, err := b.submitOne(old)

@@ -10,6 +10,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/internal/pubsub"
@@ -179,7 +180,7 @@ func (t *Tracker) Stop() {
 	t.stopped = true
 	t.stopAccepting()
 	for _, p := range t.pending {
-		t.abandon(p, api.NoLeader(0))
+		t.abandon(p, apierror.NoLeader(0))
 	}
 }
 
@@ -252,7 +253,7 @@ func (t *Tracker) sweep() bool {
 		age := now - p.since
 		switch {
 		case age > t.cfg.PendingTimeout, age > NoLeaderTimeout && v.Leader == "" && !p.mayBeProposed():
-			t.abandon(p, api.NoLeader(0))
+			t.abandon(p, apierror.NoLeader(0))
 		case p.forwarding || p.rejection != nil || v.Leader == "":
 		case p.term != v.Term:
 			t.enqueue(p)

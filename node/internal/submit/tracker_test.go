@@ -16,6 +16,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/internal/pubsub"
@@ -365,7 +366,7 @@ func TestQueueIsBounded(t *testing.T) {
 	for nonce := range uint64(3 * maxForwardTxs) {
 		p := b.submit(0, nonce)
 		b.Tracker.mu.Lock()
-		b.abandon(p, api.NoLeader(0))
+		b.abandon(p, apierror.NoLeader(0))
 		b.Tracker.mu.Unlock()
 	}
 	if len(b.queue) > maxForwardTxs+1 {

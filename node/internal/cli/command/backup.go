@@ -19,6 +19,7 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/admin"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/backup"
 	"github.com/baton-ha/baton/node/internal/cli/flagset"
 	"github.com/baton-ha/baton/node/internal/cli/operator"
@@ -177,12 +178,12 @@ func (n *backupNode) prepare(job *backup.Job) (err error) {
 	return err
 }
 
-func (n *backupNode) BackupStatus(ctx context.Context) (s api.BackupStatus, err error) {
+func (n *backupNode) BackupStatus(ctx context.Context) (s adminapi.BackupStatus, err error) {
 	err = n.Call(ctx, http.MethodGet, "/backup", nil, &s)
 	return s, err
 }
 
-func (n *backupNode) RecordBackup(ctx context.Context, r api.BackupRecord) error {
+func (n *backupNode) RecordBackup(ctx context.Context, r adminapi.BackupRecord) error {
 	return n.Call(ctx, http.MethodPost, "/backup", r, &struct{}{})
 }
 

@@ -10,8 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/admin"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/archive"
 	"github.com/baton-ha/baton/node/internal/cli/flagset"
 	"github.com/baton-ha/baton/node/internal/cli/operator"
@@ -83,7 +83,7 @@ func newBlockImportCmd(p *Program) *cobra.Command {
 
 // importHistory streams the output of `backup blocks` to the node running in dataDir, and prints the result.
 func importHistory(cmd *cobra.Command, dataDir string, history io.Reader, asJSON bool) error {
-	var res api.ImportedHistory
+	var res adminapi.ImportedHistory
 	ctx := cmd.Context()
 	err := admin.CallRaw(ctx, "the node", dataDir, http.MethodPost, "/history", history, func(r io.Reader) error {
 		return json.NewDecoder(r).Decode(&res)

@@ -6,7 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/cli/output"
 )
 
@@ -37,7 +37,7 @@ func newHistoryCmd(p *Program) *cobra.Command {
 	return cmd
 }
 
-func formatHistory(entries []api.HistoryEntry, missing []string) string {
+func formatHistory(entries []adminapi.HistoryEntry, missing []string) string {
 	rows := [][]string{{"TIME (UTC)", "KIND", "EVENT"}}
 	for _, e := range entries {
 		text := e.Text

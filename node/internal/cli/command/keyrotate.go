@@ -7,7 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/baton-ha/baton/config/shellquote"
-	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/cli/flagset"
 	"github.com/baton-ha/baton/node/internal/cli/operator"
 	"github.com/baton-ha/baton/node/internal/cli/output"
@@ -64,7 +64,7 @@ func newKeyRotateCmd(p *Program) *cobra.Command {
 
 // prepare reads the signed rotation request from the --grant file. Without that flag, it asks the node for a new
 // request.
-func (f *rotateFlags) prepare(ctx context.Context) (req api.RotationRequest, err error) {
+func (f *rotateFlags) prepare(ctx context.Context) (req adminapi.RotationRequest, err error) {
 	if f.grant == "" {
 		return f.admin.PrepareRotation(ctx, f.request != "")
 	}
@@ -72,7 +72,7 @@ func (f *rotateFlags) prepare(ctx context.Context) (req api.RotationRequest, err
 	return req, err
 }
 
-func (f *rotateFlags) writeRequest(cmd *cobra.Command, req api.RotationRequest) error {
+func (f *rotateFlags) writeRequest(cmd *cobra.Command, req adminapi.RotationRequest) error {
 	if err := writeJSONFile(f.request, req); err != nil {
 		return err
 	}
@@ -100,7 +100,7 @@ func newKeyGrantCmd(p *Program) *cobra.Command {
 			"the result with --signature.",
 		Example: "  baton key grant --key root1.json request.json",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			var req api.RotationRequest
+			var req adminapi.RotationRequest
 			if err := readJSONFile(args[0], &req); err != nil {
 				return err
 			}
@@ -133,7 +133,7 @@ func newKeyGrantCmd(p *Program) *cobra.Command {
 }
 
 // sign adds the signature from --signature or --key to a request.
-func (f *grantFlags) sign(p *Program, req *api.RotationRequest) error {
+func (f *grantFlags) sign(p *Program, req *adminapi.RotationRequest) error {
 	if f.signature != "" {
 		signature, err := os.ReadFile(f.signature)
 		if err != nil {

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/cli/clitest"
 )
 
@@ -18,7 +18,7 @@ func TestGrant(t *testing.T) {
 	root, key := newKeyFile(t)
 	file, other := filepath.Join(t.TempDir(), "request.json"), filepath.Join(t.TempDir(), "other.json")
 	mustSucceed(t, "key", "new", "--out", other)
-	req := api.RotationRequest{ChainID: "c", Roots: []block.Key{block.KeyOf(key)}}
+	req := adminapi.RotationRequest{ChainID: "c", Roots: []block.Key{block.KeyOf(key)}}
 	write := func(at time.Time) {
 		req.Grant = block.Grant{Serial: uint64(at.Unix()), Signatures: []block.KeySignature{}}
 		if err := writeJSONFile(file, req); err != nil {

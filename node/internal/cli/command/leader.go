@@ -6,6 +6,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/cli/output"
 )
 
@@ -21,7 +22,8 @@ func newLeaderTransferCmd(p *Program) *cobra.Command {
 		Example: "  baton leader transfer --to node2",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var leader api.Leader
-			err := admin.Call(cmd.Context(), http.MethodPost, "/leader/transfer", api.TransferRequest{To: to}, &leader)
+			req := adminapi.TransferRequest{To: to}
+			err := admin.Call(cmd.Context(), http.MethodPost, "/leader/transfer", req, &leader)
 			if err != nil {
 				return err
 			}

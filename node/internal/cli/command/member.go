@@ -13,6 +13,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/cli/flagset"
 	"github.com/baton-ha/baton/node/internal/cli/operator"
 	"github.com/baton-ha/baton/node/internal/cli/output"
@@ -28,7 +29,7 @@ func newMemberListCmd(p *Program) *cobra.Command {
 			if err := admin.Call(cmd.Context(), http.MethodGet, "/status", nil, &status); err != nil {
 				return err
 			}
-			return output.Result(cmd, admin.asJSON, api.MembersOf(status), "%s", formatMembers(&status))
+			return output.Result(cmd, admin.asJSON, adminapi.MembersOf(status), "%s", formatMembers(&status))
 		},
 	}
 	admin.add(cmd, p)
@@ -82,7 +83,7 @@ func formatMembers(s *api.Status) string {
 // memberChange implements the `member` subcommands that change the cluster's membership.
 type memberChange struct {
 	admin adminFlags
-	req   api.MemberRequest
+	req   adminapi.MemberRequest
 	wait  time.Duration // how long to wait for the member to become a voter
 }
 
@@ -111,19 +112,19 @@ func (c *memberChange) run(cmd *cobra.Command) error {
 }
 
 // outcome returns the line that reports the result of the change, given the new membership m.
-func (c *memberChange) outcome(m api.Members) string {
+func (c *memberChange) outcome(m adminapi.Members) string {
 	id := c.req.ID
 	switch {
-	case c.req.Op == api.MemberLeave:
+	case c.req.Op == adminapi.MemberLeave:
 		return fmt.Sprintf("this node is no longer a voter: %s; %s member promote makes it a voter again",
 			formatFaultTolerance(m), c.admin.program.Program)
-	case c.req.Op == api.MemberRemove:
+	case c.req.Op == adminapi.MemberRemove:
 		return id + " is removed: " + formatFaultTolerance(m)
-	case c.req.Op == api.MemberAdd && operator.IsUnresponsive(m, id) && c.req.Key == "":
+	case c.req.Op == adminapi.MemberAdd && operator.IsUnresponsive(m, id) && c.req.Key == "":
 		return id + " is a member, but is not responding. Its key has not changed"
-	case c.req.Op == api.MemberAdd && operator.IsUnresponsive(m, id):
+	case c.req.Op == adminapi.MemberAdd && operator.IsUnresponsive(m, id):
 		return id + " is a member with this key, but is not responding: check that the node is running"
-	case c.req.Op == api.MemberPromote, operator.IsVoter(m, id):
+	case c.req.Op == adminapi.MemberPromote, operator.IsVoter(m, id):
 		return id + " is a voter: " + formatFaultTolerance(m)
 	case slices.Contains(m.Invited, id):
 		return id + " may join: start it now; it joins as a learner, and becomes a voter once it has caught up"
@@ -132,7 +133,7 @@ func (c *memberChange) outcome(m api.Members) string {
 }
 
 // formatFaultTolerance describes the cluster's fault tolerance, for example "3 voters, 1 may fail".
-func formatFaultTolerance(m api.Members) string {
+func formatFaultTolerance(m adminapi.Members) string {
 	voters := 0
 	for _, x := range m.Members {
 		if x.Voter {
@@ -146,7 +147,7 @@ func formatFaultTolerance(m api.Members) string {
 }
 
 func newMemberPromoteCmd(p *Program) *cobra.Command {
-	c := &memberChange{req: api.MemberRequest{Op: api.MemberPromote}}
+	c := &memberChange{req: adminapi.MemberRequest{Op: adminapi.MemberPromote}}
 	cmd := c.command(p, "promote --config FILE --id ID", "Promote a learner to voter",
 		"promote turns a learner that has caught up into a voter. The cluster normally promotes learners\n"+
 			"automatically, so you need this command for a node that gave up its vote with `baton member\n"+
@@ -157,7 +158,7 @@ func newMemberPromoteCmd(p *Program) *cobra.Command {
 }
 
 func newMemberLeaveCmd(p *Program) *cobra.Command {
-	c := &memberChange{req: api.MemberRequest{Op: api.MemberLeave}}
+	c := &memberChange{req: adminapi.MemberRequest{Op: adminapi.MemberLeave}}
 	cmd := c.command(p, "leave --config FILE", "Give up this node's vote",
 		"leave immediately turns this node into a learner. If it is the leader, it transfers leadership\n"+
 			"first. The node keeps receiving blocks, and can be stopped for any length of time without\n"+
@@ -169,7 +170,7 @@ func newMemberLeaveCmd(p *Program) *cobra.Command {
 }
 
 func newMemberRemoveCmd(p *Program) *cobra.Command {
-	c := &memberChange{req: api.MemberRequest{Op: api.MemberRemove}}
+	c := &memberChange{req: adminapi.MemberRequest{Op: adminapi.MemberRemove}}
 	cmd := c.command(p, "remove --config FILE --id ID", "Remove a member from the cluster",
 		"remove immediately removes a voter or learner, or withdraws an invitation. If the node is the\n"+
 			"leader, it transfers leadership first. A removed node cannot rejoin, even with an empty data\n"+

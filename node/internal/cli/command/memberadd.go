@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/baton-ha/baton/config"
-	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/cli/flagset"
 	"github.com/baton-ha/baton/node/internal/cli/output"
 )
@@ -25,7 +25,7 @@ type memberAdd struct {
 }
 
 func newMemberAddCmd(p *Program) *cobra.Command {
-	c := &memberAdd{memberChange: memberChange{req: api.MemberRequest{Op: api.MemberAdd}}}
+	c := &memberAdd{memberChange: memberChange{req: adminapi.MemberRequest{Op: adminapi.MemberAdd}}}
 	cmd := c.command(p, "add --id ID (--host HOST --out DIR | --key HEX --addr HOST:PORT)",
 		"Add a node to the cluster",
 		"add writes the config directory DIR for a new machine, and invites that machine to the cluster.\n"+

@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/cli/flagset"
 	"github.com/baton-ha/baton/node/internal/cli/output"
 )
@@ -23,7 +23,7 @@ func newMessageDisableCmd(p *Program) *cobra.Command {
 			"or the chain switches to another application version. The chain's built-in messages cannot be\n" +
 			"disabled.",
 		RunE: func(cmd *cobra.Command, types []string) error {
-			return admin.setDisabled(cmd, api.DisableRequest{Disable: types})
+			return admin.setDisabled(cmd, adminapi.DisableRequest{Disable: types})
 		},
 	}
 	admin.add(cmd, p)
@@ -38,15 +38,15 @@ func newMessageEnableCmd(p *Program) *cobra.Command {
 		Long: "enable undoes `message disable`. A scheduled message that was postponed runs at the time given in\n" +
 			"its timer.postponed event.",
 		RunE: func(cmd *cobra.Command, types []string) error {
-			return admin.setDisabled(cmd, api.DisableRequest{Enable: types})
+			return admin.setDisabled(cmd, adminapi.DisableRequest{Enable: types})
 		},
 	}
 	admin.add(cmd, p)
 	return cmd
 }
 
-func (f *adminFlags) setDisabled(cmd *cobra.Command, req api.DisableRequest) error {
-	var d api.Disabled
+func (f *adminFlags) setDisabled(cmd *cobra.Command, req adminapi.DisableRequest) error {
+	var d adminapi.Disabled
 	if err := f.Call(cmd.Context(), http.MethodPost, "/disabled", req, &d); err != nil {
 		return err
 	}

@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/cli/output"
 	"github.com/baton-ha/baton/node/internal/health"
 )
@@ -25,8 +25,8 @@ func newPauseCmd(p *Program) *cobra.Command {
 			"again replaces the current pause.",
 		Example: "  baton pause --for 2h",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if length < time.Second || length > api.MaxPause {
-				return fmt.Errorf("--for is %v: want 1s to %v", length, api.MaxPause)
+			if length < time.Second || length > adminapi.MaxPause {
+				return fmt.Errorf("--for is %v: want 1s to %v", length, adminapi.MaxPause)
 			}
 			return admin.setPause(cmd, length)
 		},
@@ -50,8 +50,8 @@ func newResumeCmd(p *Program) *cobra.Command {
 }
 
 func (f *adminFlags) setPause(cmd *cobra.Command, length time.Duration) error {
-	var paused api.PauseResult
-	req := api.PauseRequest{DurationMs: length.Milliseconds()}
+	var paused adminapi.PauseResult
+	req := adminapi.PauseRequest{DurationMs: length.Milliseconds()}
 	err := f.Call(cmd.Context(), http.MethodPost, "/pause", req, &paused)
 	switch {
 	case err != nil:

@@ -6,7 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/cli/host"
 	"github.com/baton-ha/baton/node/internal/cli/output"
 )
@@ -27,7 +27,7 @@ func newReloadCmd(p *Program) *cobra.Command {
 				return err
 			}
 			host.ChownKeys(cmd.Context(), cfg.Service())
-			var done api.ReloadResult
+			var done adminapi.ReloadResult
 			if err := admin.Call(cmd.Context(), http.MethodPost, "/reload", nil, &done); err != nil {
 				return err
 			}
@@ -38,7 +38,7 @@ func newReloadCmd(p *Program) *cobra.Command {
 	return cmd
 }
 
-func formatReloadResult(r api.ReloadResult) string {
+func formatReloadResult(r adminapi.ReloadResult) string {
 	text := "nothing changed"
 	if len(r.Changed) > 0 {
 		text = "changed: " + strings.Join(r.Changed, ", ")

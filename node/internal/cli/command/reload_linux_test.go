@@ -22,6 +22,7 @@ import (
 
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/cli/clitest"
 )
 
@@ -105,7 +106,7 @@ func TestReload(t *testing.T) {
 		filepath.Join(filepath.Dir(conf), "keys", "node.json")); err != nil {
 		t.Fatal(err)
 	}
-	var done api.ReloadResult
+	var done adminapi.ReloadResult
 	if err := json.Unmarshal([]byte(mustSucceed(t, "reload", "--config", conf, "--json")), &done); err != nil {
 		t.Fatal(err)
 	}
@@ -210,7 +211,7 @@ func TestReloadAppliesAllReloadableKeys(t *testing.T) {
 		section(file, "peer")["peers"].([]any)[1].(map[string]any)["addr"] = "127.0.0.1:1"
 		section(file, "raftify")["peer_list"].([]any)[1] = "127.0.0.1:2"
 	})
-	var done api.ReloadResult
+	var done adminapi.ReloadResult
 	clitest.ReadJSON(t, mustSucceed(t, "reload", "--config", conf, "--json"), &done)
 	if want := config.Reloadable(); !slices.Equal(done.Changed, want) || len(done.Restart) > 0 {
 		t.Errorf("reloaded %+v, want the changes %v", done, want)

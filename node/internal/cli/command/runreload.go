@@ -8,7 +8,8 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/adminapi"
+	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/internal/cli/reload"
 	"github.com/baton-ha/baton/node/internal/cli/supervise"
 )
@@ -25,7 +26,7 @@ type reloader struct {
 }
 
 // reload rereads the node's files, applies the reloadable settings, and logs and returns the keys that changed.
-func (r *reloader) reload(context.Context) (api.ReloadResult, error) {
+func (r *reloader) reload(context.Context) (adminapi.ReloadResult, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	select {
@@ -37,7 +38,7 @@ func (r *reloader) reload(context.Context) (api.ReloadResult, error) {
 	done, err := r.settings.Apply(r.server)
 	if err != nil {
 		r.log.Error().Str("reason", oneLine(err)).Msg("config not reloaded, nothing has changed")
-		return done, api.Rejected(oneLine(err))
+		return done, apierror.Rejected(oneLine(err))
 	}
 	r.log.Log().Str(zerolog.LevelFieldName, zerolog.InfoLevel.String()).
 		Strs("changed", done.Changed).Strs("restart", done.Restart).Msg("config reloaded: " + formatReloadResult(done))

@@ -19,6 +19,8 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/admin/admintest"
+	"github.com/baton-ha/baton/node/internal/adminapi"
+	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/internal/cli/clitest"
 	"github.com/baton-ha/baton/node/internal/cli/operator"
 	"github.com/baton-ha/baton/node/internal/health"
@@ -81,7 +83,7 @@ Next: Start the unresponsive node, or fix the network. If its machine is lost an
 	}
 
 	halted := clitest.Serve(t, func(w http.ResponseWriter, _ *http.Request) {
-		clitest.Reply(t, w, http.StatusServiceUnavailable, api.Unavailable("possible split brain").Body())
+		clitest.Reply(t, w, http.StatusServiceUnavailable, apierror.Unavailable("possible split brain").Body())
 	})
 	for url, want := range map[string]string{closedURL(): "NO ANSWER: ", halted: "HALTED: possible split brain"} {
 		if code, got, _ := baton(t, "status", "--api", url); code != 2 || !strings.HasPrefix(got, want) {
@@ -182,8 +184,8 @@ type adminNode struct {
 
 func (n adminNode) Status() api.Status { return testStatus }
 
-func (n adminNode) Reload(context.Context) (api.ReloadResult, error) {
-	return api.ReloadResult{}, nil
+func (n adminNode) Reload(context.Context) (adminapi.ReloadResult, error) {
+	return adminapi.ReloadResult{}, nil
 }
 
 func (n adminNode) Export(context.Context, io.Writer, block.Height, block.Height, bool) error {
@@ -210,27 +212,27 @@ func (n adminNode) ProposeUpgrade(_ context.Context, version string, _ bool) err
 
 func (n adminNode) UpgradeWarnings(string) []string { return nil }
 
-func (n adminNode) RehearseUpgrade(_ context.Context, req api.RehearsalRequest) (api.Rehearsal, error) {
-	return api.Rehearsal{
+func (n adminNode) RehearseUpgrade(_ context.Context, req adminapi.RehearsalRequest) (adminapi.Rehearsal, error) {
+	return adminapi.Rehearsal{
 		ChainVersion: "b", Version: req.Version, From: 1, To: req.Blocks, Transactions: 9, RejectedCount: 1,
 		Deterministic:   req.Version == "c",
-		Rejected:        []api.RehearsalRejection{{Height: 3, Index: 1, Reason: "the shop is closed"}},
+		Rejected:        []adminapi.RehearsalRejection{{Height: 3, Index: 1, Reason: "the shop is closed"}},
 		DifferenceCount: 2, Prefixes: map[string]int{"shop": 2},
-		Migration: &api.MigrationEstimate{
+		Migration: &adminapi.MigrationEstimate{
 			Names: []string{"lots"}, Entries: 200_000, Tried: 50_000, Blocks: 800, StepMicros: 3000, Millis: 8000,
 		},
 		SwitchMicros: 40,
-		Differences:  []api.RehearsalDifference{{Prefix: "shop", Key: `"open"`, Fields: []api.FieldDifference{{Current: `"1"`}}}},
-		Conversions: []api.Conversion{{From: "old-lots", To: "lots", Entries: 9, Changed: 1, Examples: []api.ConversionExample{{
+		Differences:  []adminapi.RehearsalDifference{{Prefix: "shop", Key: `"open"`, Fields: []adminapi.FieldDifference{{Current: `"1"`}}}},
+		Conversions: []adminapi.Conversion{{From: "old-lots", To: "lots", Entries: 9, Changed: 1, Examples: []adminapi.ConversionExample{{
 			OldKey: "7", OldValue: `{"price":5}`, NewKey: "7", NewValue: `{"price":0}`,
-			Fields: []api.FieldDifference{{Path: "price", Current: "5", New: "0"}},
+			Fields: []adminapi.FieldDifference{{Path: "price", Current: "5", New: "0"}},
 		}}}},
 	}, nil
 }
 
 func (n adminNode) CancelUpgrade(context.Context) error { return nil }
 
-func (n adminNode) MemberChange(context.Context, api.MemberRequest) error { return nil }
+func (n adminNode) MemberChange(context.Context, adminapi.MemberRequest) error { return nil }
 
 func (n adminNode) LeaderTransfer(_ context.Context, to string) error {
 	if to == "node9" {
@@ -287,7 +289,7 @@ upgrade to c is pending (proposed in block 900): confirming
 		`shop "open": absent instead of "1"`, "in 1 of 9 entries", `before  7  {"price":5}`, "price is 0 instead of 5",
 		"migrating lots will take about 8s on idle nodes, and longer under load or with slow disks: "+
 			"200000 entries in 800 blocks of 3ms each")
-	var members api.Members
+	var members adminapi.Members
 	clitest.ReadJSON(t, mustSucceed(t, "member", "list", "--json", "--config", conf), &members)
 	if len(members.Members) != 3 || members.Quorum != 2 || members.ConfigVersion != 1 {
 		t.Errorf("members = %+v", members)
@@ -327,7 +329,7 @@ func TestBlockShowWithoutLeader(t *testing.T) {
 			clitest.Reply(t, w, http.StatusOK, api.Status{Height: 1, DurableHeight: 2})
 			return
 		}
-		clitest.Reply(t, w, http.StatusServiceUnavailable, api.NoLeader(0).Body())
+		clitest.Reply(t, w, http.StatusServiceUnavailable, apierror.NoLeader(0).Body())
 	})
 	_, _, stderr := clitest.Run(t, batonProgram(), "block", "show", "2", "--api", url, "--timeout", "3s")
 	clitest.MustContain(t, stderr, "needs a leader", "also has blocks 2 to 2")

@@ -15,6 +15,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/internal/cli/clitest"
 )
 
@@ -143,7 +144,7 @@ func TestTransferReplacesDeadTransaction(t *testing.T) {
 		if taken.Swap(true) {
 			final(t)(w, tx)
 		} else {
-			clitest.Reply(t, w, http.StatusConflict, api.BadNonce(8).Body())
+			clitest.Reply(t, w, http.StatusConflict, apierror.BadNonce(8).Body())
 		}
 	}}
 	file, _ := newKeyFile(t)

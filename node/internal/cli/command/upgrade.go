@@ -16,6 +16,7 @@ import (
 
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/cli/flagset"
 	"github.com/baton-ha/baton/node/internal/cli/operator"
 	"github.com/baton-ha/baton/node/internal/cli/output"
@@ -51,7 +52,7 @@ func newUpgradeStatusCmd(p *Program) *cobra.Command {
 func newUpgradeProposeCmd(p *Program) *cobra.Command {
 	var (
 		admin adminFlags
-		req   = api.UpgradeRequest{Op: api.UpgradePropose}
+		req   = adminapi.UpgradeRequest{Op: adminapi.UpgradePropose}
 		wait  time.Duration
 	)
 	cmd := &cobra.Command{
@@ -66,7 +67,7 @@ func newUpgradeProposeCmd(p *Program) *cobra.Command {
 			if err := chain.CheckVersion(req.Version); err != nil {
 				return fmt.Errorf("--to: %w", err)
 			}
-			var r api.UpgradeResult
+			var r adminapi.UpgradeResult
 			err := admin.Call(cmd.Context(), http.MethodPost, "/upgrade", req, &r)
 			p.warn(cmd, r.Warnings)
 			if err == nil && wait > 0 {
@@ -96,7 +97,7 @@ func newUpgradeCancelCmd(p *Program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "cancel", Short: "Cancel the pending upgrade", Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			u, err := admin.Upgrade(cmd.Context(), http.MethodPost, api.UpgradeRequest{Op: api.UpgradeCancel})
+			u, err := admin.Upgrade(cmd.Context(), http.MethodPost, adminapi.UpgradeRequest{Op: adminapi.UpgradeCancel})
 			if err != nil {
 				return err
 			}
@@ -230,7 +231,7 @@ const rehearsalTimeout = 10 * time.Minute
 func newUpgradeRehearseCmd(p *Program) *cobra.Command {
 	var (
 		admin adminFlags
-		req   api.RehearsalRequest
+		req   adminapi.RehearsalRequest
 	)
 	cmd := &cobra.Command{
 		Use:   "rehearse --to VERSION [--blocks 1000] [--force]",
@@ -249,7 +250,7 @@ func newUpgradeRehearseCmd(p *Program) *cobra.Command {
 			if err := chain.CheckVersion(req.Version); err != nil {
 				return fmt.Errorf("--to: %w", err)
 			}
-			var r api.Rehearsal
+			var r adminapi.Rehearsal
 			if err := admin.Call(cmd.Context(), http.MethodPost, "/upgrade/rehearse", req, &r); err != nil {
 				return err
 			}
@@ -274,7 +275,7 @@ func newUpgradeRehearseCmd(p *Program) *cobra.Command {
 }
 
 // formatRehearsal formats the report of `upgrade rehearse`.
-func formatRehearsal(r *api.Rehearsal) string {
+func formatRehearsal(r *adminapi.Rehearsal) string {
 	var b strings.Builder
 	line := func(format string, args ...any) { fmt.Fprintf(&b, format+"\n", args...) }
 	switch {
@@ -333,7 +334,7 @@ func formatRehearsal(r *api.Rehearsal) string {
 }
 
 // formatFieldDiffs formats the fields that differ in one entry, as in "points is 100 instead of 110".
-func formatFieldDiffs(fields []api.FieldDifference, more int) string {
+func formatFieldDiffs(fields []adminapi.FieldDifference, more int) string {
 	var parts []string
 	for _, f := range fields {
 		text := cmp.Or(f.New, "absent") + " instead of " + cmp.Or(f.Current, "absent")

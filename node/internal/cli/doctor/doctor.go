@@ -20,6 +20,7 @@ import (
 	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/admin"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/cli/host"
 	"github.com/baton-ha/baton/node/internal/cli/operator"
 	"github.com/baton-ha/baton/node/internal/health"
@@ -99,7 +100,7 @@ func (d *Diagnosis) checkFiles(ctx context.Context, n *operator.Node, c *config.
 }
 
 func (d *Diagnosis) checkLocalDisk(c *config.Config) {
-	var own api.Diagnostics
+	var own adminapi.Diagnostics
 	health.MeasureFsync(blockstore.Disk(), host.NearestExistingDir(c.Paths().DataDir), &own)
 	d.addDisk(c.ID, &own)
 }
@@ -124,13 +125,13 @@ func (d *Diagnosis) checkLocalPorts(ctx context.Context, files *config.Node) {
 }
 
 func (d *Diagnosis) checkCluster(ctx context.Context, n *operator.Node, files *config.Node) {
-	responses, err := operator.Inspect[api.Diagnostics](ctx, n, api.TopicDiagnostics)
+	responses, err := operator.Inspect[adminapi.Diagnostics](ctx, n, adminapi.TopicDiagnostics)
 	if err != nil {
 		d.add(api.LevelCritical, files.Config.ID, "%s", admin.OneLine(err))
 		return
 	}
 	stopped := ""
-	notRunning := func(a operator.Response[api.Diagnostics]) bool { return a.Error == node.NotRunning }
+	notRunning := func(a operator.Response[adminapi.Diagnostics]) bool { return a.Error == node.NotRunning }
 	if slices.ContainsFunc(responses, notRunning) {
 		stopped = files.Config.ID
 		d.checkLocalPorts(ctx, files)
@@ -175,8 +176,8 @@ func (d *Diagnosis) checkBackups(ctx context.Context, n *operator.Node) {
 }
 
 // addRecipient warns if a running node's backup.recipient differs from the one in the local config file.
-func (d *Diagnosis) addRecipient(id string, c *api.Diagnostics, local *config.Config) {
-	if want := api.BackupKeyID(local.Backup.Recipient); c.BackupKey != want {
+func (d *Diagnosis) addRecipient(id string, c *adminapi.Diagnostics, local *config.Config) {
+	if want := adminapi.BackupKeyID(local.Backup.Recipient); c.BackupKey != want {
 		d.add(api.LevelWarning, id+" backup", "backup.recipient differs from the config file of %s (this node uses "+
 			"key %s, the file specifies %s): reload all nodes with the same recipient", local.ID,
 			cmp.Or(c.BackupKey, "none"), cmp.Or(want, "none"))
@@ -185,7 +186,7 @@ func (d *Diagnosis) addRecipient(id string, c *api.Diagnostics, local *config.Co
 
 func micros(n int64) time.Duration { return time.Duration(n) * time.Microsecond }
 
-func (d *Diagnosis) addDisk(id string, c *api.Diagnostics) {
+func (d *Diagnosis) addDisk(id string, c *adminapi.Diagnostics) {
 	median := micros(c.FsyncMicros)
 	d.fsync = max(d.fsync, median)
 	text := fmt.Sprintf("fsync takes %s, at worst %s",
@@ -200,7 +201,7 @@ func (d *Diagnosis) addDisk(id string, c *api.Diagnostics) {
 	}
 }
 
-func (d *Diagnosis) addClock(id string, c *api.Diagnostics) {
+func (d *Diagnosis) addClock(id string, c *adminapi.Diagnostics) {
 	if c.ClockOffsetMs == nil {
 		d.add(api.LevelWarning, id+" clock", "offset unknown: this node cannot reach a majority of the voters")
 		return
@@ -216,7 +217,7 @@ func (d *Diagnosis) addClock(id string, c *api.Diagnostics) {
 	d.add(level, id+" clock", "differs by %s from the cluster's time%s", health.FormatDuration(offset), advice)
 }
 
-func (d *Diagnosis) addPath(from string, p api.Path) {
+func (d *Diagnosis) addPath(from string, p adminapi.Path) {
 	subject, found := from+" -> "+p.To, len(d.Findings)
 	d.rtt = max(d.rtt, micros(p.RTTMicros))
 	if p.GossipError != "" && p.PeerError != "" && !p.InboundUDP {

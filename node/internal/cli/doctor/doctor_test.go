@@ -7,18 +7,19 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 )
 
 func TestFindings(t *testing.T) {
 	marks := map[api.Level]string{api.LevelOK: "ok", api.LevelWarning: "WARN", api.LevelCritical: "FAIL"}
-	good := api.Path{To: "b", RTTMicros: 200, LargePacketsOK: true, InboundUDP: true}
-	for want, change := range map[string]func(*api.Path){
-		"ok a -> b round trip 0.2 ms":                          func(*api.Path) {},
-		"FAIL b -> a UDP":                                      func(p *api.Path) { p.InboundUDP = false },
-		"FAIL a -> b small packets":                            func(p *api.Path) { p.LargePacketsOK = false },
-		"FAIL a -> b TCP to the peer port":                     func(p *api.Path) { p.PeerError = "x" },
-		"ok timing raftify.performance should be at least 1":   func(p *api.Path) { p.RTTMicros = 31_000 },
-		"WARN timing raftify.performance should be at least 5": func(p *api.Path) { p.RTTMicros = 150_000 },
+	good := adminapi.Path{To: "b", RTTMicros: 200, LargePacketsOK: true, InboundUDP: true}
+	for want, change := range map[string]func(*adminapi.Path){
+		"ok a -> b round trip 0.2 ms":                          func(*adminapi.Path) {},
+		"FAIL b -> a UDP":                                      func(p *adminapi.Path) { p.InboundUDP = false },
+		"FAIL a -> b small packets":                            func(p *adminapi.Path) { p.LargePacketsOK = false },
+		"FAIL a -> b TCP to the peer port":                     func(p *adminapi.Path) { p.PeerError = "x" },
+		"ok timing raftify.performance should be at least 1":   func(p *adminapi.Path) { p.RTTMicros = 31_000 },
+		"WARN timing raftify.performance should be at least 5": func(p *adminapi.Path) { p.RTTMicros = 150_000 },
 	} {
 		var d Diagnosis
 		path := good

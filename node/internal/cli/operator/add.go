@@ -14,6 +14,7 @@ import (
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/consensus/keyring"
 )
 
@@ -98,7 +99,7 @@ func (n *Node) invite(ctx context.Context, nodes []config.NodeSpec) ([]config.Jo
 		return nil, err
 	}
 	for _, x := range written {
-		if err := n.admit(ctx, x, api.MemberAdd, false); err != nil {
+		if err := n.admit(ctx, x, adminapi.MemberAdd, false); err != nil {
 			return nil, discardFiles(written, err)
 		}
 	}
@@ -112,8 +113,8 @@ func (n *Node) WriteFiles(nodes []config.NodeSpec) ([]config.JoinResult, error) 
 
 // admit sends the membership request op, which registers a node's key and addresses with the cluster.
 func (n *Node) admit(ctx context.Context, x config.JoinResult, op string, force bool) error {
-	req := api.MemberRequest{Op: op, ID: x.ID, Key: x.PublicKey, Addr: x.Gossip, PeerAddr: x.Peer, Force: force}
-	return n.Call(ctx, http.MethodPost, "/members", req, new(api.Members))
+	req := adminapi.MemberRequest{Op: op, ID: x.ID, Key: x.PublicKey, Addr: x.Gossip, PeerAddr: x.Peer, Force: force}
+	return n.Call(ctx, http.MethodPost, "/members", req, new(adminapi.Members))
 }
 
 // discardFiles removes newly written files after a failed membership change, so that the operator can repeat the same

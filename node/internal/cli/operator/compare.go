@@ -11,8 +11,8 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node"
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/admin"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/health"
 )
 
@@ -31,7 +31,7 @@ type Comparison struct {
 // the processor's block 0, or zero if unknown.
 func (n *Node) compareWithCluster(ctx context.Context, files *config.Node, genesis block.Hash) Comparison {
 	out := Comparison{Compared: []string{}, Differences: []string{}}
-	responses, err := Inspect[api.Settings](ctx, n, api.TopicSettings)
+	responses, err := Inspect[adminapi.Settings](ctx, n, adminapi.TopicSettings)
 	if err != nil {
 		out.Differences = append(out.Differences, "the config was not compared with the cluster: "+admin.OneLine(err))
 	}
@@ -70,7 +70,7 @@ func (n *Node) compareWithCluster(ctx context.Context, files *config.Node, genes
 
 // diffSettings describes how another node's settings differ from those of node self. For each description, it records
 // in fatal whether the difference would prevent self from working.
-func diffSettings(self string, local, other *api.Settings, fatal map[string]bool) (texts []string) {
+func diffSettings(self string, local, other *adminapi.Settings, fatal map[string]bool) (texts []string) {
 	add := func(differs, isFatal bool, format string, args ...any) {
 		if differs {
 			texts = append(texts, fmt.Sprintf(format, args...))

@@ -4,14 +4,14 @@ import (
 	"maps"
 	"testing"
 
-	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 )
 
 // A mismatch in this node's own key is fatal. Differences in the member list and in the keys of other members are
 // only warnings.
 func TestDiffSettings(t *testing.T) {
-	local := api.Settings{Peers: map[string]string{"a": "1", "b": "2", "c": "3"}}
-	other := api.Settings{Peers: map[string]string{"a": "8", "b": "9", "d": "4"}}
+	local := adminapi.Settings{Peers: map[string]string{"a": "1", "b": "2", "c": "3"}}
+	other := adminapi.Settings{Peers: map[string]string{"a": "8", "b": "9", "d": "4"}}
 	got := map[string]bool{}
 	diffSettings("a", &local, &other, got)
 	want := map[string]bool{

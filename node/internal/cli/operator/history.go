@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore"
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/admin"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/health"
 	"github.com/baton-ha/baton/node/internal/history"
 )
@@ -17,19 +17,19 @@ import (
 // read from disk. If since is not 0, events older than that are left out. missing lists each node whose events could
 // not be fetched, with the reason.
 func (n *Node) History(ctx context.Context, since time.Duration,
-) (entries []api.HistoryEntry, missing []string, err error) {
+) (entries []adminapi.HistoryEntry, missing []string, err error) {
 	cfg, err := n.Binary.Load(n.ConfigFile)
 	if err != nil {
 		return nil, nil, err
 	}
-	responses, err := Inspect[[]api.HistoryEntry](ctx, n, api.TopicHistory)
+	responses, err := Inspect[[]adminapi.HistoryEntry](ctx, n, adminapi.TopicHistory)
 	missing = []string{}
 	if err != nil && cfg.IsReplica() {
 		return nil, nil, err
 	} else if err != nil {
 		missing = append(missing, "the other nodes: "+admin.OneLine(err))
 	}
-	var records [][]api.HistoryEntry
+	var records [][]adminapi.HistoryEntry
 	local := false
 	for _, a := range responses {
 		if a.Value != nil {
@@ -46,7 +46,7 @@ func (n *Node) History(ctx context.Context, since time.Duration,
 		}
 		records = append(records, journal.Entries())
 	}
-	entries = slices.DeleteFunc(history.Merge(records...), func(e api.HistoryEntry) bool {
+	entries = slices.DeleteFunc(history.Merge(records...), func(e adminapi.HistoryEntry) bool {
 		return since > 0 && time.Since(time.UnixMilli(e.Time)) > since
 	})
 	return entries, missing, nil

@@ -10,6 +10,7 @@ import (
 
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/admin"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/health"
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
@@ -17,7 +18,7 @@ import (
 // MemberChange is the result of [Node.ChangeMembers].
 type MemberChange struct {
 	// Members are the members after the change.
-	Members api.Members
+	Members adminapi.Members
 	// RemovedSelf is true if the local node removed itself. Members is not set in that case, because a removed node
 	// receives no further configurations.
 	RemovedSelf bool
@@ -26,21 +27,21 @@ type MemberChange struct {
 // ChangeMembers adds, promotes or removes a member, or turns this node into a learner. Unless req.Force is set, it
 // refuses to remove a vote that the cluster needs. If awaitVoter is not 0, it waits up to that long for the member to
 // become a responsive voter.
-func (n *Node) ChangeMembers(ctx context.Context, req api.MemberRequest, awaitVoter time.Duration,
+func (n *Node) ChangeMembers(ctx context.Context, req adminapi.MemberRequest, awaitVoter time.Duration,
 ) (MemberChange, error) {
 	var local api.Status
 	if err := n.Call(ctx, http.MethodGet, "/status", nil, &local); err != nil {
 		return MemberChange{}, err
 	}
-	takesVote := req.Op == api.MemberRemove || req.Op == api.MemberLeave
+	takesVote := req.Op == adminapi.MemberRemove || req.Op == adminapi.MemberLeave
 	if takesVote && !req.Force {
 		if err := n.checkLoss(ctx, cmp.Or(req.ID, local.ID)); err != nil {
 			return MemberChange{}, err
 		}
 	}
-	var members api.Members
+	var members adminapi.Members
 	err := n.Call(ctx, http.MethodPost, "/members", req, &members)
-	removesSelf := req.Op == api.MemberRemove && req.ID == local.ID && local.Leader != ""
+	removesSelf := req.Op == adminapi.MemberRemove && req.ID == local.ID && local.Leader != ""
 	if removesSelf && (err == nil || !admin.IsRejected(err) && n.lockedOut(ctx)) {
 		return MemberChange{RemovedSelf: true}, nil
 	}
@@ -84,9 +85,9 @@ func (n *Node) lockedOut(ctx context.Context) bool {
 }
 
 // awaitVoter polls the membership for up to limit, until member id is a voter and is responding.
-func (n *Node) awaitVoter(ctx context.Context, id string, limit time.Duration) (api.Members, error) {
+func (n *Node) awaitVoter(ctx context.Context, id string, limit time.Duration) (adminapi.Members, error) {
 	for end := time.Now().Add(limit); ; {
-		var members api.Members
+		var members adminapi.Members
 		switch err := n.Call(ctx, http.MethodGet, "/members", nil, &members); {
 		case err != nil, IsVoter(members, id) && !IsUnresponsive(members, id):
 			return members, err
@@ -101,11 +102,11 @@ func (n *Node) awaitVoter(ctx context.Context, id string, limit time.Duration) (
 }
 
 // IsVoter reports whether id is a voter.
-func IsVoter(m api.Members, id string) bool {
+func IsVoter(m adminapi.Members, id string) bool {
 	return slices.ContainsFunc(m.Members, func(x api.Member) bool { return x.ID == id && x.Voter })
 }
 
 // IsUnresponsive reports whether id is a member that is not responding.
-func IsUnresponsive(m api.Members, id string) bool {
+func IsUnresponsive(m adminapi.Members, id string) bool {
 	return slices.ContainsFunc(m.Members, func(x api.Member) bool { return x.ID == id && !x.Alive })
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/admin"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/health"
 )
 
@@ -57,5 +58,5 @@ func (n *Node) announceMove(ctx context.Context, move *config.Move, force bool) 
 	if err := n.transferFrom(ctx, c, move.ID); err != nil {
 		return err
 	}
-	return n.admit(ctx, move.JoinResult, api.MemberAdd, false)
+	return n.admit(ctx, move.JoinResult, adminapi.MemberAdd, false)
 }

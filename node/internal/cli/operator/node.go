@@ -17,6 +17,7 @@ import (
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/admin"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
@@ -50,14 +51,14 @@ func (n *Node) Call(ctx context.Context, method, path string, in, out any) error
 
 // Response is one node's decoded response to [Inspect]. Value is nil if Error is set.
 type Response[T any] struct {
-	api.Inspection
+	adminapi.Inspection
 	Value *T
 }
 
 // Inspect queries all members about a topic, through the local node n. If n is not running, Inspect connects to the
 // peers directly, using n's node key.
-func Inspect[T any](ctx context.Context, n *Node, topic api.Topic) ([]Response[T], error) {
-	var all []api.Inspection
+func Inspect[T any](ctx context.Context, n *Node, topic adminapi.Topic) ([]Response[T], error) {
+	var all []adminapi.Inspection
 	err := n.Call(ctx, http.MethodGet, "/inspect/"+string(topic), nil, &all)
 	if errors.Is(err, admin.ErrNoNode) {
 		var files *config.Node
@@ -81,7 +82,7 @@ func Inspect[T any](ctx context.Context, n *Node, topic api.Topic) ([]Response[T
 	return out, err
 }
 
-func inspectPeers(ctx context.Context, files *config.Node, topic api.Topic) ([]api.Inspection, error) {
+func inspectPeers(ctx context.Context, files *config.Node, topic adminapi.Topic) ([]adminapi.Inspection, error) {
 	if files.Config.IsReplica() {
 		return nil, errReplica
 	}
@@ -92,7 +93,7 @@ func inspectPeers(ctx context.Context, files *config.Node, topic api.Topic) ([]a
 // ClusterStatus returns the most authoritative view of the cluster available: the leader's if it responds, and
 // otherwise another member's.
 func (n *Node) ClusterStatus(ctx context.Context) (*api.Cluster, error) {
-	responses, err := Inspect[api.Cluster](ctx, n, api.TopicCluster)
+	responses, err := Inspect[api.Cluster](ctx, n, adminapi.TopicCluster)
 	if err != nil {
 		return nil, err
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/admin"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/health"
 )
 
@@ -52,7 +53,7 @@ func (n *Node) Replace(ctx context.Context, next config.NodeSpec, force bool) (*
 	if res.Stalls {
 		return res, n.admitNeededVoter(ctx, res.JoinResult)
 	}
-	if err := n.admit(ctx, res.JoinResult, api.MemberReplace, true); err != nil {
+	if err := n.admit(ctx, res.JoinResult, adminapi.MemberReplace, true); err != nil {
 		return nil, discardFiles(written, err)
 	}
 	return res, nil
@@ -97,7 +98,7 @@ func checkCanReplace(c *api.Cluster, next config.NodeSpec, force bool) error {
 // returns an error even though it has taken effect. We must keep the new files in that case, because without them the
 // cluster would have lost its majority.
 func (n *Node) admitNeededVoter(ctx context.Context, x config.JoinResult) error {
-	err := n.admit(ctx, x, api.MemberAdd, true) // the leader refuses MemberReplace for such a voter
+	err := n.admit(ctx, x, adminapi.MemberAdd, true) // the leader refuses MemberReplace for such a voter
 	if err == nil {
 		return nil
 	}
@@ -118,5 +119,5 @@ func (n *Node) transferFrom(ctx context.Context, c *api.Cluster, id string) erro
 	if c.Leader != id {
 		return nil
 	}
-	return n.Call(ctx, http.MethodPost, "/leader/transfer", api.TransferRequest{}, new(api.Leader))
+	return n.Call(ctx, http.MethodPost, "/leader/transfer", adminapi.TransferRequest{}, new(api.Leader))
 }

@@ -12,21 +12,22 @@ import (
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/consensus/keyring"
 )
 
 // PrepareRotation generates a new processor key on the running node, and returns a request to switch to it. The
 // request is signed by the current processor key, unless forRoot is true, in which case the root keys must sign it
 // with [Grant].
-func (n *Node) PrepareRotation(ctx context.Context, forRoot bool) (req api.RotationRequest, err error) {
-	err = n.Call(ctx, http.MethodPost, "/keys/prepare", api.PrepareRequest{Root: forRoot}, &req)
+func (n *Node) PrepareRotation(ctx context.Context, forRoot bool) (req adminapi.RotationRequest, err error) {
+	err = n.Call(ctx, http.MethodPost, "/keys/prepare", adminapi.PrepareRequest{Root: forRoot}, &req)
 	return req, err
 }
 
 // CheckSerial rejects a request whose serial, which is its creation time, is more than a day in the future. Once
 // granted, such a request would outrank legitimate requests made before that time. Call CheckSerial before signing
 // with a root key.
-func CheckSerial(req *api.RotationRequest) error {
+func CheckSerial(req *adminapi.RotationRequest) error {
 	if now, serial := time.Now(), req.Grant.Serial; serial > uint64(now.Add(24*time.Hour).Unix()) {
 		return fmt.Errorf("the request's serial %d is more than a day ahead of this machine's time, %d, so the node "+
 			"may be compromised: check the clocks", serial, now.Unix())
@@ -35,7 +36,7 @@ func CheckSerial(req *api.RotationRequest) error {
 }
 
 // Grant signs a request with a root key.
-func Grant(req *api.RotationRequest, root ed25519.PrivateKey) error {
+func Grant(req *adminapi.RotationRequest, root ed25519.PrivateKey) error {
 	if key := block.KeyOf(root); !slices.Contains(req.Roots, key) {
 		return fmt.Errorf("%s is not a root key of the chain %s", key, req.ChainID)
 	}
@@ -44,7 +45,7 @@ func Grant(req *api.RotationRequest, root ed25519.PrivateKey) error {
 }
 
 // AddSignature adds a root-key signature that was produced externally, for example by an HSM, to req.
-func AddSignature(req *api.RotationRequest, signature []byte) error {
+func AddSignature(req *adminapi.RotationRequest, signature []byte) error {
 	for _, root := range req.Roots {
 		if req.Grant.AddSignature(req.Genesis, root, signature) {
 			return nil
@@ -56,7 +57,7 @@ func AddSignature(req *api.RotationRequest, signature []byte) error {
 
 // RotateProcessor switches the chain to the processor key in a signed request. It returns all processor keys of the
 // chain, ending with the new key.
-func (n *Node) RotateProcessor(ctx context.Context, req api.RotationRequest) (api.Keys, error) {
+func (n *Node) RotateProcessor(ctx context.Context, req adminapi.RotationRequest) (api.Keys, error) {
 	var keys api.Keys
 	if err := n.Call(ctx, http.MethodPost, "/keys/rotate", req, &keys); err != nil {
 		return keys, err

@@ -12,7 +12,7 @@ import (
 )
 
 // Upgrade calls the admin socket's /upgrade endpoint, either with GET and no body, or with POST and an
-// [api.UpgradeRequest]. It returns the chain's version history and the pending proposal.
+// [adminapi.UpgradeRequest]. It returns the chain's version history and the pending proposal.
 func (n *Node) Upgrade(ctx context.Context, method string, in any) (u api.Upgrade, err error) {
 	return u, n.Call(ctx, method, "/upgrade", in, &u)
 }

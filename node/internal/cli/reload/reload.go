@@ -15,7 +15,7 @@ import (
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node"
-	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/cli/host"
 	"github.com/baton-ha/baton/node/internal/cli/operator"
 )
@@ -55,8 +55,8 @@ func New(b *operator.Binary, path string, files *config.Node, log Log) *Reloader
 
 // Apply rereads the node's files and applies the changed settings to the running node n. It returns the keys that it
 // applied and the keys that require a restart. If the files are invalid, nothing changes.
-func (r *Reloader) Apply(n Node) (api.ReloadResult, error) {
-	none := api.ReloadResult{Changed: []string{}, Restart: []string{}}
+func (r *Reloader) Apply(n Node) (adminapi.ReloadResult, error) {
+	none := adminapi.ReloadResult{Changed: []string{}, Restart: []string{}}
 	next, err := r.binary.Open(r.file)
 	if err == nil {
 		err = host.SyncFiles(r.file, next.Config)
@@ -103,7 +103,10 @@ func (r *Reloader) Apply(n Node) (api.ReloadResult, error) {
 		d.markApplied("api.tls_cert", "api.tls_key")
 	}
 	slices.Sort(d.applied)
-	done := api.ReloadResult{Changed: d.applied, Restart: append([]string{}, slices.Sorted(maps.Keys(d.unapplied))...)}
+	done := adminapi.ReloadResult{
+		Changed: d.applied,
+		Restart: append([]string{}, slices.Sorted(maps.Keys(d.unapplied))...),
+	}
 	r.recordReload(done.Restart, d.next)
 	r.ReportPending(n)
 	for _, v := range r.binary.EnvVars(c) {

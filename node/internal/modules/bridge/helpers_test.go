@@ -18,6 +18,7 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/internal/modules/bridge/devchain"
 	"github.com/baton-ha/baton/node/internal/modules/bridge/evm"
 	"github.com/baton-ha/baton/node/internal/modules/bridge/evm/contract"
@@ -246,7 +247,7 @@ func (a account) Send(_ context.Context, messages ...json.RawMessage) (api.Recei
 	case err != nil:
 		return api.Receipt{}, err
 	case results[0].Err != nil:
-		return api.Receipt{}, api.Rejected(results[0].Err.Message)
+		return api.Receipt{}, apierror.Rejected(results[0].Err.Message)
 	}
 	a.w.setState(next, nil)
 	return api.Receipt{Hash: raw.Hash(), Height: b.Header.Height}, nil

@@ -8,6 +8,7 @@ import (
 
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
@@ -169,7 +170,7 @@ func (r *reader) Withdrawal(ctx context.Context, bridge string, id uint64, local
 		return api.Withdrawal{}, err
 	}
 	if id == 0 || id >= b.NextWithdrawal {
-		return api.Withdrawal{}, api.NotFound("no withdrawal with this id exists yet")
+		return api.Withdrawal{}, apierror.NotFound("no withdrawal with this id exists yet")
 	}
 	w, err := st.Withdrawal(bridge, id)
 	if err != nil {
@@ -201,7 +202,7 @@ func closedWithdrawal(st *ledger.State, bridge string, id uint64) (api.Withdrawa
 		return api.Withdrawal{}, err
 	}
 	if end == nil {
-		return api.Withdrawal{}, api.NotFound("no result is recorded for this withdrawal id")
+		return api.Withdrawal{}, apierror.NotFound("no result is recorded for this withdrawal id")
 	}
 	out := api.Withdrawal{ID: id, State: api.WithdrawalReturned, ExternalBlock: end.At}
 	if end.Paid {
@@ -218,7 +219,7 @@ func (r *reader) bridge(ctx context.Context, name string, local bool) (*ledger.S
 	}
 	b, err := st.Bridge(name)
 	if err == nil && b == nil {
-		return nil, nil, api.NotFound("the chain has no such bridge")
+		return nil, nil, apierror.NotFound("the chain has no such bridge")
 	}
 	return st, b, r.node.ClientError(st.State, err)
 }
@@ -246,7 +247,7 @@ func (r *reader) withdrawals(ctx context.Context, st *ledger.State, b *ledger.Br
 	calls, err := r.payments.Calls(ctx, st, b, approved)
 	if err != nil {
 		r.log.Warn().Err(err).Str("bridge", b.Name).Msg("failed to get signed payments")
-		return out, api.Unavailable("no processor has signed the payment: " + err.Error())
+		return out, apierror.Unavailable("no processor has signed the payment: " + err.Error())
 	}
 	for i := range out {
 		if call, ok := calls[out[i].ID]; ok {

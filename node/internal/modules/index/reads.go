@@ -17,6 +17,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
@@ -68,9 +69,9 @@ func (x *index) read(ctx context.Context, local bool, fn func(*sql.Tx, *position
 			return err
 		case !errors.Is(err, errBehind):
 			x.cfg.Logger.Debug().Err(err).Msg("failed to read index")
-			return api.Unavailable("the index is currently unavailable; check this node's health")
+			return apierror.Unavailable("the index is currently unavailable; check this node's health")
 		case time.Since(started) > readWait:
-			return api.Unavailable(fmt.Sprintf("the index has only reached block %d of %d; try again, or use "+
+			return apierror.Unavailable(fmt.Sprintf("the index has only reached block %d of %d; try again, or use "+
 				"consistency=local to accept a stale result", have, need))
 		}
 	}
@@ -150,11 +151,12 @@ func checkPosition(ctx context.Context, tx *sql.Tx, p *position, at api.Position
 	case hash == at.BlockHash:
 		return nil
 	case at.Height < p.first:
-		return api.Gone(fmt.Sprintf("the requested position is before block %d, where the index starts", p.first))
+		return apierror.Gone(fmt.Sprintf("the requested position is before block %d, where the index starts", p.first))
 	case local: // inconclusive: this index may be behind, or on the old chain
-		return api.Unavailable("the position refers to a block that is not indexed; retry without consistency=local")
+		return apierror.Unavailable(
+			"the position refers to a block that is not indexed; retry without consistency=local")
 	}
-	return api.ChainReplaced(api.StreamPosition{Height: at.Height, Hash: at.BlockHash})
+	return apierror.ChainReplaced(api.StreamPosition{Height: at.Height, Hash: at.BlockHash})
 }
 
 // readDetails fills in t's messages and events, and its effect on account's balances. It returns the total size of the
@@ -217,11 +219,11 @@ func (x *index) BalancesAt(ctx context.Context, account block.Key, at api.PointI
 			bound = *at.Time
 		} else if at.Height > p.height() {
 			// Respond with 400, because a client could mistake a 404 for an empty account.
-			return api.Malformed(fmt.Sprintf("height: must not exceed the latest indexed block, %d", p.height()))
+			return apierror.Malformed(fmt.Sprintf("height: must not exceed the latest indexed block, %d", p.height()))
 		}
 		err := tx.QueryRowContext(ctx, query, bound).Scan(&resp.Height, &resp.Time)
 		if errors.Is(err, sql.ErrNoRows) {
-			return api.Gone(fmt.Sprintf("the height or time is before block %d, where the index starts", p.first))
+			return apierror.Gone(fmt.Sprintf("the height or time is before block %d, where the index starts", p.first))
 		}
 		if err != nil {
 			return err
@@ -266,7 +268,7 @@ func (x *index) AssetOwners(ctx context.Context, asset, after string, limit int,
 	if after != "" {
 		balance, account, _ = strings.Cut(after, ".")
 		if _, err := chain.ParseAmount(balance); err != nil || !isHex(account) {
-			return page, api.Malformed("after: must be the value of the next field in an earlier response")
+			return page, apierror.Malformed("after: must be the value of the next field in an earlier response")
 		}
 	}
 	query := x.db.dialect.Replace(`SELECT account, balance FROM balances
@@ -277,7 +279,7 @@ func (x *index) AssetOwners(ctx context.Context, asset, after string, limit int,
 		err := tx.QueryRowContext(ctx, `SELECT supply, owners FROM assets WHERE asset = $1`, asset).
 			Scan(&page.Supply, &page.OwnerCount)
 		if errors.Is(err, sql.ErrNoRows) {
-			return api.NotFound("there is no such asset")
+			return apierror.NotFound("there is no such asset")
 		}
 		if err != nil {
 			return err

@@ -12,6 +12,7 @@ import (
 
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/internal/apierror"
 )
 
 // faultyNodes is an HTTP transport on which each node fails in the way that its name says. Any other node rejects
@@ -19,7 +20,7 @@ import (
 type faultyNodes struct{ delay time.Duration }
 
 func (n faultyNodes) RoundTrip(r *http.Request) (*http.Response, error) {
-	failure := api.Rejected("insufficient funds")
+	failure := apierror.Rejected("insufficient funds")
 	switch r.URL.Host {
 	case "silent":
 		<-r.Context().Done()
@@ -27,7 +28,7 @@ func (n faultyNodes) RoundTrip(r *http.Request) (*http.Response, error) {
 	case "down":
 		return nil, errors.New("connection refused")
 	case "leaderless":
-		failure = api.NoLeader(time.Minute)
+		failure = apierror.NoLeader(time.Minute)
 	default:
 		<-time.After(n.delay)
 	}

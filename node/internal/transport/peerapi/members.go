@@ -8,6 +8,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/raftify/pkg/strictjson"
 )
 
@@ -68,7 +69,7 @@ func DecodeAdmission(info string) (Admission, error) {
 
 const maxMemberRequest = 4 << 10
 
-func decodeMemberRequest(b []byte) (req api.MemberRequest, err error) {
+func decodeMemberRequest(b []byte) (req adminapi.MemberRequest, err error) {
 	if len(b) > maxMemberRequest {
 		return req, fmt.Errorf("%w: member request is too large (%d bytes)", ErrMalformed, len(b))
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/apierror"
 )
 
 var errUnsupported = errors.New("the peer does not support this request")
@@ -28,17 +29,19 @@ func (b backend) Receipt(context.Context, block.Hash) (api.Receipt, bool, error)
 
 // Final implements server.Backend. The peer has no blocks.
 func (b backend) Final(context.Context, block.Height) (block.Final, error) {
-	return block.Final{}, api.ErrNotFound
+	return block.Final{}, apierror.ErrNotFound
 }
 
 // Signers implements server.Backend.
 func (b backend) Signers() block.Signers { return block.Signers{} }
 
 // ReadIndex implements server.Backend. It is needed only to read an application's events.
-func (b backend) ReadIndex(context.Context) (block.Height, error) { return 0, api.NoLeader(0) }
+func (b backend) ReadIndex(context.Context) (block.Height, error) { return 0, apierror.NoLeader(0) }
 
 // ConsistentState implements server.Backend. The peer has no blocks to catch up with.
-func (b backend) ConsistentState(context.Context) (*chain.State, error) { return nil, api.NoLeader(0) }
+func (b backend) ConsistentState(context.Context) (*chain.State, error) {
+	return nil, apierror.NoLeader(0)
+}
 
 // CheckFork implements server.Backend.
 func (b backend) CheckFork() error { return nil }
@@ -58,7 +61,7 @@ func (b backend) Events(context.Context, block.Height) (*block.Events, error) { 
 
 // QueryAt implements server.Backend. The peer has no applications.
 func (b backend) QueryAt(context.Context, string, url.Values, api.ReadAt) ([]byte, block.Height, error) {
-	return nil, 0, api.NotFound("this ledger does not support queries")
+	return nil, 0, apierror.NotFound("this ledger does not support queries")
 }
 
 // Maps implements server.Backend. The peer has no applications.
@@ -66,17 +69,17 @@ func (b backend) Maps(context.Context, api.ReadAt) (api.Maps, error) { return ap
 
 // MapPage implements server.Backend.
 func (b backend) MapPage(context.Context, string, string, int, api.ReadAt) (api.MapPage, error) {
-	return api.MapPage{}, api.NotFound("this ledger has no maps")
+	return api.MapPage{}, apierror.NotFound("this ledger has no maps")
 }
 
 // MapEntry implements server.Backend.
 func (b backend) MapEntry(context.Context, string, string, bool, api.ReadAt) (api.MapEntry, error) {
-	return api.MapEntry{}, api.NotFound("this ledger has no maps")
+	return api.MapEntry{}, apierror.NotFound("this ledger has no maps")
 }
 
 // DryRun implements server.Backend.
 func (b backend) DryRun(context.Context, *block.Tx) (api.DryRun, error) {
-	return api.DryRun{}, api.NotFound("this ledger has no dry runs")
+	return api.DryRun{}, apierror.NotFound("this ledger has no dry runs")
 }
 
 // Describe implements server.Backend.
@@ -125,7 +128,7 @@ func submitEach(ctx context.Context, s submitter, txs []chain.Parsed, wait api.W
 		one := func() { out[i].Receipt, out[i].Err = s.submit(ctx, tx) }
 		switch {
 		case p.Fault != nil:
-			out[i].Err = api.Malformed(p.Fault.Error())
+			out[i].Err = apierror.Malformed(p.Fault.Error())
 		case wait == api.WaitAccepted:
 			out[i].Receipt.Hash = p.Raw.Hash()
 			go func() { _, _ = s.submit(context.WithoutCancel(ctx), tx) }()

@@ -13,6 +13,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/apierror"
 )
 
 // maxBatch is the number of transactions at which a front end stops adding requests to a database transaction.
@@ -44,7 +45,7 @@ func (p *Postgres) SubmitParsed(ctx context.Context, txs []chain.Parsed, _ api.W
 	case outcomes := <-r.done:
 		return outcomes
 	case <-ctx.Done():
-		return slices.Repeat([]api.Outcome{{Err: api.UnknownOutcome()}}, len(txs))
+		return slices.Repeat([]api.Outcome{{Err: apierror.UnknownOutcome()}}, len(txs))
 	}
 }
 
@@ -95,10 +96,10 @@ func (p *Postgres) pay(ctx context.Context, txs []chain.Parsed) (height block.He
 	var hashes, bodies, ids [][]byte
 	for _, tx := range txs {
 		if tx.Fault != nil {
-			return 0, api.Malformed(tx.Fault.Error())
+			return 0, apierror.Malformed(tx.Fault.Error())
 		}
 		if err := changes.add(tx.Tx); err != nil {
-			return 0, api.Rejected(err.Error())
+			return 0, apierror.Rejected(err.Error())
 		}
 		hash := tx.Tx.Hash()
 		hashes = append(hashes, hash[:])
@@ -118,7 +119,7 @@ func (p *Postgres) pay(ctx context.Context, txs []chain.Parsed) (height block.He
 	if failure, ok := errors.AsType[*pgconn.PgError](err); ok {
 		switch {
 		case failure.Code == raisedException:
-			return 0, api.Rejected(failure.Message)
+			return 0, apierror.Rejected(failure.Message)
 		case failure.Code == uniqueViolation && len(txs) == 1:
 			err = p.primary.QueryRow(ctx, "SELECT height FROM transactions WHERE hash = $1", hashes[0]).Scan(&height)
 		}

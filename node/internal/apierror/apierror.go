@@ -1,73 +1,77 @@
-package api
+// Package apierror constructs the errors that a node returns to its clients, which receive them as an [api.Error].
+package apierror
 
 import (
 	"errors"
+	"fmt"
 	"net/http"
 	"strconv"
 	"time"
+
+	"github.com/baton-ha/baton/node/api"
 )
 
 // defaultRetryAfter is the default value of the Retry-After header.
 const defaultRetryAfter = time.Second
 
 // Malformed returns the 400 error for a malformed request or transaction.
-func Malformed(reason string) *Error {
-	return &Error{Status: http.StatusBadRequest, Code: CodeMalformed, Message: reason}
+func Malformed(reason string) *api.Error {
+	return &api.Error{Status: http.StatusBadRequest, Code: api.CodeMalformed, Message: reason}
 }
 
 // GenesisMissing returns the 400 error for a transaction that omits the genesis hash, on a node that sets
 // api.require_genesis.
-func GenesisMissing() *Error {
+func GenesisMissing() *api.Error {
 	return Malformed(
 		`the payload has no "genesis", the hash of block 0, which this node requires (api.require_genesis)`)
 }
 
 // BadSignature returns the 401 error for a transaction with an invalid signature.
-func BadSignature() *Error {
-	return &Error{
-		Status: http.StatusUnauthorized, Code: CodeBadSignature,
+func BadSignature() *api.Error {
+	return &api.Error{
+		Status: http.StatusUnauthorized, Code: api.CodeBadSignature,
 		Message: `invalid signature: expected a signature by the payload's public_key over "baton/tx/v1\n" ` +
 			"followed by the payload",
 	}
 }
 
 // BadNonce returns the 409 error for a transaction whose nonce is not the account's next nonce, expected.
-func BadNonce(expected uint64) *Error {
-	return &Error{
-		Status: http.StatusConflict, Code: CodeBadNonce, ExpectedNonce: &expected,
+func BadNonce(expected uint64) *api.Error {
+	return &api.Error{
+		Status: http.StatusConflict, Code: api.CodeBadNonce, ExpectedNonce: &expected,
 		Message: "the nonce is not the account's next nonce",
 	}
 }
 
 // ReceiptGone returns the 410 error for a transaction whose nonce has already been used, when no node has all the
 // receipts needed to tell which transaction used it.
-func ReceiptGone() *Error {
-	return &Error{
-		Status: http.StatusGone, Code: CodeReceiptGone,
+func ReceiptGone() *api.Error {
+	return &api.Error{
+		Status: http.StatusGone, Code: api.CodeReceiptGone,
 		Message: "this transaction may have been executed, because its nonce is used and old receipts have been " +
 			"pruned: do not sign the transaction again with another nonce",
 	}
 }
 
 // TooLarge returns the 413 error for a request body larger than limitBytes.
-func TooLarge(limitBytes int64) *Error {
-	return &Error{
-		Status: http.StatusRequestEntityTooLarge, Code: CodeTooLarge,
+func TooLarge(limitBytes int64) *api.Error {
+	return &api.Error{
+		Status: http.StatusRequestEntityTooLarge, Code: api.CodeTooLarge,
 		Message: "the request is larger than " + strconv.FormatInt(limitBytes, 10) + " bytes",
 	}
 }
 
 // Rejected returns the 422 error for a transaction that the application rejected, or for any other request that the
 // node refuses.
-func Rejected(reason string) *Error {
-	return &Error{Status: http.StatusUnprocessableEntity, Code: CodeRejected, Message: reason}
+func Rejected(reason string) *api.Error {
+	return &api.Error{Status: http.StatusUnprocessableEntity, Code: api.CodeRejected, Message: reason}
 }
 
 // Overloaded returns the 429 error of an overloaded node. For a transaction, it guarantees that the transaction was
 // never proposed. after sets Retry-After, and defaults to one second if it is 0.
-func Overloaded(after time.Duration) *Error {
-	return &Error{
-		Status: http.StatusTooManyRequests, Code: CodeOverloaded,
+func Overloaded(after time.Duration) *api.Error {
+	return &api.Error{
+		Status: http.StatusTooManyRequests, Code: api.CodeOverloaded,
 		Message: "the node is overloaded, try again later", RetryAfter: orDefault(after),
 	}
 }
@@ -75,9 +79,9 @@ func Overloaded(after time.Duration) *Error {
 // GrowthLimit returns the 429 error for a transaction that would exceed the chain's growth limit. The transaction is
 // not in any block, and no node will forward it to a leader later. after sets Retry-After, and defaults to one second
 // if it is 0.
-func GrowthLimit(after time.Duration) *Error {
-	return &Error{
-		Status: http.StatusTooManyRequests, Code: CodeOverloaded, RetryAfter: orDefault(after),
+func GrowthLimit(after time.Duration) *api.Error {
+	return &api.Error{
+		Status: http.StatusTooManyRequests, Code: api.CodeOverloaded, RetryAfter: orDefault(after),
 		Message: "the chain has reached the growth rate allowed by limits.growth_rate, and large transactions are " +
 			"refused first: try again later",
 	}
@@ -85,9 +89,9 @@ func GrowthLimit(after time.Duration) *Error {
 
 // NoSpace returns the 507 error used while no node that could lead has disk space for new blocks. The transaction was
 // never proposed, and reads still work. after sets Retry-After, and defaults to one second if it is 0.
-func NoSpace(after time.Duration) *Error {
-	return &Error{
-		Status: http.StatusInsufficientStorage, Code: CodeNoSpace,
+func NoSpace(after time.Duration) *api.Error {
+	return &api.Error{
+		Status: http.StatusInsufficientStorage, Code: api.CodeNoSpace,
 		Message:    "no node has room for new blocks, so the cluster is read-only: free disk space on the nodes",
 		RetryAfter: orDefault(after),
 	}
@@ -95,36 +99,45 @@ func NoSpace(after time.Duration) *Error {
 
 // NoLeader returns the 503 error used when no leader is reachable. For a transaction, it guarantees that the
 // transaction was never proposed. after sets Retry-After, and defaults to one second if it is 0.
-func NoLeader(after time.Duration) *Error {
-	return &Error{
-		Status: http.StatusServiceUnavailable, Code: CodeNoLeader,
+func NoLeader(after time.Duration) *api.Error {
+	return &api.Error{
+		Status: http.StatusServiceUnavailable, Code: api.CodeNoLeader,
 		Message: "no leader can be reached, try again", RetryAfter: orDefault(after),
 	}
 }
 
 // UnknownOutcome returns the 504 error for a transaction that may or may not become final.
-func UnknownOutcome() *Error {
-	return &Error{
-		Status: http.StatusGatewayTimeout, Code: CodeUnknownOutcome,
+func UnknownOutcome() *api.Error {
+	return &api.Error{
+		Status: http.StatusGatewayTimeout, Code: api.CodeUnknownOutcome,
 		Message: "the outcome of the transaction is not known yet: send the same transaction again",
 	}
 }
 
 // NotFound returns the 404 error for a resource that does not exist, or does not exist yet.
-func NotFound(what string) *Error {
-	return &Error{Status: http.StatusNotFound, Code: CodeNotFound, Message: what}
+func NotFound(what string) *api.Error {
+	return &api.Error{Status: http.StatusNotFound, Code: api.CodeNotFound, Message: what}
 }
 
 // Gone returns the 410 error for a block or state that this node no longer stores.
-func Gone(what string) *Error {
-	return &Error{Status: http.StatusGone, Code: CodeGone, Message: what}
+func Gone(what string) *api.Error {
+	return &api.Error{Status: http.StatusGone, Code: api.CodeGone, Message: what}
 }
 
 // Unavailable returns the 503 error for a request that this node temporarily cannot serve.
-func Unavailable(message string) *Error {
-	return &Error{
-		Status: http.StatusServiceUnavailable, Code: CodeUnavailable, Message: message, RetryAfter: defaultRetryAfter,
+func Unavailable(message string) *api.Error {
+	return &api.Error{
+		Status: http.StatusServiceUnavailable, Code: api.CodeUnavailable, Message: message,
+		RetryAfter: defaultRetryAfter,
 	}
+}
+
+// ChainReplaced returns the 410 response for a position whose block is not on the chain.
+func ChainReplaced(p api.StreamPosition) *api.Error {
+	return &api.Error{Status: http.StatusGone, Code: api.CodeChainReplaced, Message: fmt.Sprintf(
+		"block %d with hash %s is not on this chain, and may have been discarded by a recovery or restore: "+
+			"see RECOVERY.md",
+		p.Height, p.Hash)}
 }
 
 func orDefault(after time.Duration) time.Duration {
