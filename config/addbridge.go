@@ -96,7 +96,7 @@ func (p Program) AddBridge(opts BridgeOptions) (*BridgeResult, error) {
 		if cfg.mayContainSecret() {
 			res.Needs = []string{accessHint}
 		}
-		err = errors.Join(err, replaceFile(path, cfg.Encode(), mode))
+		err = errors.Join(err, replaceFile(path, cfg.encode(), mode))
 	}
 	if err := errors.Join(err, recordBlockZero(g, opts.Apps), b.writeGenesis()); err != nil {
 		return nil, fmt.Errorf("deployed contract %s, but failed to write the cluster's files: %w", res.Contract, err)

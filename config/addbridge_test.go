@@ -75,7 +75,7 @@ func TestAddBridge(t *testing.T) {
 		}
 		ports[n.Config.API.Listen] = path
 		has := map[string]bool{
-			roleProcessor: n.BridgeKey != nil, RoleListener: n.ListenerKey != nil, RoleApprover: n.ApproverKey != nil,
+			RoleProcessor: n.BridgeKey != nil, RoleListener: n.ListenerKey != nil, RoleApprover: n.ApproverKey != nil,
 			RoleSubmitter: n.SubmitterKey != nil,
 		}
 		for role, key := range has {

@@ -274,7 +274,7 @@ func writeReplica(out string, cfg *Config) (string, error) {
 		return "", err
 	}
 	path := filepath.Join(dir, "config.json")
-	return path, writeNewFile(path, cfg.Encode(), 0o644)
+	return path, writeNewFile(path, cfg.encode(), 0o644)
 }
 
 // writeSubmitters generates the submitter keys ahead of any bridge, so that operators can fund their addresses with

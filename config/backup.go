@@ -122,7 +122,7 @@ func (n *Node) Bundle() (b Bundle, err error) {
 			b.Notes = append(b.Notes, c.ID+" used the environment variable "+v.Name+", which is not backed up")
 		}
 	}
-	b.Config = c.Encode()
+	b.Config = c.encode()
 	b.Private = c.private
 	return b, nil
 }

@@ -8,7 +8,7 @@
 //
 // [Program.Open] reads all of a node's files and checks that they are consistent; both `baton run` and `baton config
 // check` use it. node.NewConfig converts the result into the node's configuration. Every config.json is written
-// by [Config.Encode], and [Program.Edit] modifies an existing file.
+// by Config.encode, and [Program.Edit] modifies an existing file.
 //
 // # The reference page
 //

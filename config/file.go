@@ -18,9 +18,9 @@ import (
 	"github.com/baton-ha/baton/raftify/pkg/strictjson"
 )
 
-// Encode returns c as the content of a config.json. Every command that writes a config uses this format. It includes
+// encode returns c as the content of a config.json. Every command that writes a config uses this format. It includes
 // the basic keys that a new operator needs to see, and any other key whose value differs from the default.
-func (c *Config) Encode() []byte {
+func (c *Config) encode() []byte {
 	always := []string{"id", "roles", "data_dir", "genesis_file", "api.listen", "log"}
 	if !c.IsReplica() {
 		always = append(always, "meta_dir", "keys.node", "keys.processor", "raftify", "peer")
@@ -253,7 +253,7 @@ func (p Program) renderEdit(path string, change func(*Config) error) ([]byte, *C
 	if err := change(c); err != nil {
 		return nil, nil, err
 	}
-	data := c.Encode()
+	data := c.encode()
 	if _, err := decode(data); err != nil {
 		return nil, nil, err
 	}

@@ -54,8 +54,8 @@ func TestEncodeKeepsEveryKey(t *testing.T) {
 		}
 		c.Raftify.PeerList = append(c.Raftify.PeerList, "a:1")
 		c.Peer.Peers = append(c.Peer.Peers, Peer{})
-		if back, err := decode(c.Encode()); err != nil || !maps.Equal(back.Values(), c.Values()) {
-			t.Errorf("%s: %v\n%s", key, err, c.Encode())
+		if back, err := decode(c.encode()); err != nil || !maps.Equal(back.Values(), c.Values()) {
+			t.Errorf("%s: %v\n%s", key, err, c.encode())
 		}
 	}
 }
@@ -179,7 +179,7 @@ func TestPastedGossipKeyIsIgnored(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%q: %v", value, err)
 		}
-		if got := n.Config.Encode(); !bytes.Equal(got, original) {
+		if got := n.Config.encode(); !bytes.Equal(got, original) {
 			t.Errorf("%q changed the config:\n%s", value, got)
 		}
 	}

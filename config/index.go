@@ -58,7 +58,7 @@ func (c *Config) validateIndex(p *settings.Problems) {
 	if d := c.Index.Database; d != "" && !validDatabase(d) && !isFileRef(d) {
 		p.Add("index.database", "(hidden)", "%s, or file:PATH of a file that contains such a value", wantDatabase)
 	}
-	if c.HasRole(RoleIndexer) && c.HasRole(roleProcessor) {
+	if c.HasRole(RoleIndexer) && c.HasRole(RoleProcessor) {
 		p.Add("roles", c.Roles,
 			"either indexer or processor: run the indexer as a separate node, so that it cannot slow down a processor")
 	}

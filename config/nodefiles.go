@@ -102,7 +102,7 @@ func (c *Config) dropMachineSettings() (notes []string) {
 	for _, r := range c.bridgeRoles() {
 		notes = append(notes, fmt.Sprintf("%s has the role %s, whose key was not copied", c.ID, r.role))
 	}
-	c.Roles = []string{roleProcessor}
+	c.Roles = []string{RoleProcessor}
 	c.Keys.Listener = ""
 	c.Keys.Approver = ""
 	c.Keys.Submitter = ""
@@ -173,7 +173,7 @@ type template struct {
 func (t *template) writeNode(dir string, m machine) (_ *Config, notes []string, err error) {
 	c := *t.config
 	notes = append(c.setFilePaths(t.files), c.moveTo(m)...)
-	text := c.Encode()
+	text := c.encode()
 	if _, err := (Program{}).Parse(text, "", nil); err != nil {
 		return nil, nil, err
 	}
@@ -242,7 +242,7 @@ func (c *Config) moveTo(m machine) (notes []string) {
 		}
 	}
 	c.ID = m.id
-	c.Lead = leadAny
+	c.Lead = LeadAny
 	c.Raftify.ID = ""
 	c.Raftify.BindAddr = bind
 	c.Raftify.BindPort = portOf(m.gossip)

@@ -110,7 +110,7 @@ func TestMachineSettingsAreNotInherited(t *testing.T) {
 	for writer, write := range writers {
 		t.Run(writer, func(t *testing.T) {
 			path, notes := write(t, base, "10.0.0.6")
-			checkValues(t, path, "lead", leadAny, "data_dir", "/var/lib/baton/data", "log.level", "warn")
+			checkValues(t, path, "lead", LeadAny, "data_dir", "/var/lib/baton/data", "log.level", "warn")
 			if !strings.Contains(strings.Join(notes, ""), "/srv/baton/data") {
 				t.Errorf("no note names the old data_dir: %q", notes)
 			}
@@ -118,7 +118,7 @@ func TestMachineSettingsAreNotInherited(t *testing.T) {
 	}
 	// Without a new host, data_dir is kept, because a member that only gets a new key must find its data again.
 	path, _ := writers["member"](t, base, "")
-	checkValues(t, path, "lead", leadAny, "data_dir", "/srv/baton/data")
+	checkValues(t, path, "lead", LeadAny, "data_dir", "/srv/baton/data")
 }
 
 func TestMachineBehindNAT(t *testing.T) {

@@ -62,9 +62,9 @@ func (c *Config) validateProcessor(p *settings.Problems) {
 	p.NotEmpty("keys.node", c.Keys.Node, "the path of the node's key file")
 	p.NotEmpty("keys.processor", c.Keys.Processor, "the path of the processor key file")
 	if len(c.Upstream) > 0 {
-		p.Add("upstream", c.Upstream, "no value: only a node without the role %q has upstream nodes", roleProcessor)
+		p.Add("upstream", c.Upstream, "no value: only a node without the role %q has upstream nodes", RoleProcessor)
 	}
-	p.OneOf("lead", c.Lead, leadAny, LeadLast)
+	p.OneOf("lead", c.Lead, LeadAny, LeadLast)
 	c.Retention.CheckProcessor(p)
 	c.validateRaftify(p)
 	c.validatePeers(p)
@@ -89,16 +89,16 @@ func (c *Config) validateReplica(p *settings.Problems) {
 
 func (c *Config) validateRoles(p *settings.Problems) {
 	if len(c.Roles) == 0 {
-		p.Add("roles", c.Roles, "at least %q", roleProcessor)
+		p.Add("roles", c.Roles, "at least %q", RoleProcessor)
 	}
 	for i, role := range c.Roles {
 		field := fmt.Sprintf("roles[%d]", i)
-		p.OneOf(field, role, roleProcessor, RoleAPI, RoleIndexer, RoleListener, RoleApprover, RoleSubmitter)
+		p.OneOf(field, role, RoleProcessor, RoleAPI, RoleIndexer, RoleListener, RoleApprover, RoleSubmitter)
 		if slices.Contains(c.Roles[:i], role) {
 			p.Add(field, role, "a role that is not already listed")
 		}
 	}
-	if c.HasRole(RoleAPI) && c.HasRole(roleProcessor) {
+	if c.HasRole(RoleAPI) && c.HasRole(RoleProcessor) {
 		p.Add("roles", c.Roles, "either api or processor: a processor already serves the API")
 	}
 }

@@ -30,8 +30,8 @@ type State struct {
 	CheckpointBytes int `json:"-"`
 }
 
-// Check validates the section and adds any problems to p.
-func (s *State) Check(p *Problems) {
+// check validates the section and adds any problems to p.
+func (s *State) check(p *Problems) {
 	p.InRange("state.keep", s.Keep, 1, 1<<20)
 	p.InRange("state.checkpoint_blocks", s.CheckpointBlocks, 1, 1<<20)
 	p.InRange("State.CheckpointBytes", s.CheckpointBytes, minCacheBytes, math.MaxInt32)
@@ -62,8 +62,8 @@ func UnsafeRetention(period time.Duration) Retention {
 	return Retention{Period: Duration(period), UnsafeNoMinimum: true}
 }
 
-// Check validates the section and adds any problems to p.
-func (r *Retention) Check(p *Problems) {
+// check validates the section and adds any problems to p.
+func (r *Retention) check(p *Problems) {
 	if r.Period < 0 {
 		p.Add("retention.period", r.Period.Std(), "a positive duration, or off to keep all blocks")
 	}
@@ -87,8 +87,8 @@ type Scrub struct {
 	BytesPerSecond int `json:"-"`
 }
 
-// Check validates the section and adds any problems to p.
-func (s *Scrub) Check(p *Problems) {
+// check validates the section and adds any problems to p.
+func (s *Scrub) check(p *Problems) {
 	if s.Interval != 0 && s.Interval < Duration(time.Second) {
 		p.Add("scrub.interval", s.Interval.Std(), "at least 1s, or off")
 	}
@@ -155,8 +155,8 @@ type Pin struct {
 // minSyncRate is the lowest allowed sync.rate in bytes per second. At a lower rate, no node could catch up.
 const minSyncRate = 64 << 10
 
-// Check validates the section and adds any problems to p.
-func (s *Sync) Check(p *Problems) {
+// check validates the section and adds any problems to p.
+func (s *Sync) check(p *Problems) {
 	if s.Mode != ModeState && s.Mode != ModeBlock && s.Mode.From() == 0 {
 		p.Add("sync.mode", string(s.Mode), "state, block or from:HEIGHT with a height of at least 1")
 	}

@@ -120,9 +120,6 @@ const (
 	WithdrawalReturned WithdrawalState = "returned" // not paid; the account has been refunded
 )
 
-// Closed reports whether the withdrawal has finished, that is, whether it was paid or returned.
-func (s WithdrawalState) Closed() bool { return s == WithdrawalPaid || s == WithdrawalReturned }
-
 // Withdrawal is a withdrawal to the external chain. Once it has been paid or returned, only its id, state and external
 // block are set.
 type Withdrawal struct {

@@ -39,8 +39,8 @@ func newHeader(h *block.Header) Header {
 	}
 }
 
-// Raw converts h to a [block.Header].
-func (h *Header) Raw() block.Header {
+// raw converts h to a [block.Header].
+func (h *Header) raw() block.Header {
 	return block.Header{
 		ChainID: h.ChainID, Height: h.Height, Parent: h.ParentHash, TimeMs: h.Time, ChainVersion: h.ChainVersion,
 		StateRoot: h.StateRoot, Proposer: h.Proposer, Term: h.Term, TxRoot: h.TxRoot, TxCount: h.TxCount,
@@ -58,7 +58,7 @@ func (h *Header) Hash() (block.Hash, error) {
 				h.Height, f.name, len(f.value), ErrBadBlock)
 		}
 	}
-	header := h.Raw()
+	header := h.raw()
 	return header.Hash(), nil
 }
 

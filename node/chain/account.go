@@ -89,7 +89,7 @@ func (a *account) append(buf []byte) []byte {
 	}
 	if a.keys != nil {
 		buf[start] = accountWithKeys
-		buf = append(buf, a.keys.Encode()...)
+		buf = append(buf, a.keys.encode()...)
 	}
 	return buf
 }

@@ -141,7 +141,7 @@ func (r *Recording) Compare(other *Recording) *NondeterminismError {
 func (r *Recording) DifferingTxs(other *Recording, typ string) (txs []block.Hash) {
 	for i := range min(len(r.txs), len(other.txs)) {
 		a, b := &r.txs[i], &other.txs[i]
-		if (a.types == runTimer || a.types == typ) &&
+		if (a.types == RunTimer || a.types == typ) &&
 			(a.fault != b.fault || !maps.EqualFunc(a.changes, b.changes, sameValue)) {
 			txs = append(txs, a.hash)
 		}

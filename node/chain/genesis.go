@@ -55,8 +55,8 @@ type Genesis struct {
 	appFields *Fields
 }
 
-// defaultTxAccesses is the default for [Genesis.TxAccesses]. It is roughly 10,000 times what a payment needs.
-const defaultTxAccesses = 100_000
+// DefaultTxAccesses is the default for [Genesis.TxAccesses]. It is roughly 10,000 times what a payment needs.
+const DefaultTxAccesses = 100_000
 
 // maxTxAccesses is the highest allowed value of Genesis.TxAccesses. It keeps a transaction's running time below the
 // timeout after which a node treats it as an infinite loop (see package cli).

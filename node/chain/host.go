@@ -60,14 +60,11 @@ func (h Host) SetParam(key string, value []byte) error { return h.execution.setP
 
 // SetSigners replaces the listeners and the approvers, who also confirm upgrades. Only a [ModuleMessage] may call it.
 func (h Host) SetSigners(listeners, approvers *SignerSet) error {
-	return errors.Join(h.SetParam(keyListeners, listeners.Encode()), h.SetParam(keyApprovers, approvers.Encode()))
+	return errors.Join(h.SetParam(keyListeners, listeners.encode()), h.SetParam(keyApprovers, approvers.encode()))
 }
 
 // Height returns the height of the block.
 func (h Host) Height() block.Height { return h.ctx.height }
-
-// TimeMs returns the time of the block in Unix milliseconds.
-func (h Host) TimeMs() int64 { return h.ctx.timeMs }
 
 // Tx returns the transaction. It is nil in block 0.
 func (h Host) Tx() *Tx { return h.ctx.tx }

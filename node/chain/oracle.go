@@ -34,10 +34,10 @@ type Loader interface {
 
 // The limits of [Context.Load].
 const (
-	// maxLoads is the maximum number of distinct oracle requests per transaction.
-	maxLoads = 8
-	// maxRequestBytes and MaxResponseBytes are the maximum sizes of an oracle request and of its response.
-	maxRequestBytes  = 2 << 10
+	// MaxLoads is the maximum number of distinct oracle requests per transaction.
+	MaxLoads = 8
+	// MaxRequestBytes and MaxResponseBytes are the maximum sizes of an oracle request and of its response.
+	MaxRequestBytes  = 2 << 10
 	MaxResponseBytes = 64 << 10
 	// FetchTimeout is the time limit for fetching one oracle response.
 	FetchTimeout = 2 * time.Second
@@ -111,7 +111,7 @@ func (s *oracleState) load(r Reader, index uint32, request string) ([]byte, erro
 	case !ok:
 		return nil, errors.New("the application does not implement Fetch and CheckResponse")
 	case !validRequest(request):
-		return nil, fmt.Errorf("an oracle request must be 1 to %d bytes of UTF-8", maxRequestBytes)
+		return nil, fmt.Errorf("an oracle request must be 1 to %d bytes of UTF-8", MaxRequestBytes)
 	case s.block != nil && len(s.used) == 0:
 		s.fetched = recordedResponses(s.block, int(index))
 	}
@@ -135,7 +135,7 @@ func (s *oracleState) load(r Reader, index uint32, request string) ([]byte, erro
 }
 
 func validRequest(request string) bool {
-	return request != "" && len(request) <= maxRequestBytes && utf8.ValidString(request)
+	return request != "" && len(request) <= MaxRequestBytes && utf8.ValidString(request)
 }
 
 // recordedResponses returns the oracle responses for transaction i of b, which are stored in the transaction that
@@ -172,8 +172,8 @@ func decodeOracleMessage(f *Fields) (*oracleMessage, error) {
 		}
 		m.Responses = append(m.Responses, OracleResponse{Request: request, Data: data})
 	}
-	if n := len(m.Responses); f.Err() == nil && (n == 0 || n > maxLoads) {
-		return nil, fmt.Errorf("the message contains %d oracle responses, expected 1 to %d", n, maxLoads)
+	if n := len(m.Responses); f.Err() == nil && (n == 0 || n > MaxLoads) {
+		return nil, fmt.Errorf("the message contains %d oracle responses, expected 1 to %d", n, MaxLoads)
 	}
 	return m, f.Err()
 }
@@ -217,8 +217,8 @@ func (b *blockBuilder) needsResponse() TxResult {
 	switch {
 	case b.spec.Key == nil:
 		reason = "only the leader can fetch oracle responses"
-	case len(l.fetched) >= maxLoads: // also stops a transaction that makes a new request on every execution
-		reason = fmt.Sprintf("the transaction has made more than %d different oracle requests", maxLoads)
+	case len(l.fetched) >= MaxLoads: // also stops a transaction that makes a new request on every execution
+		reason = fmt.Sprintf("the transaction has made more than %d different oracle requests", MaxLoads)
 	default:
 		return TxResult{Outcome: OutcomeLoading, Request: l.missing}
 	}

@@ -87,7 +87,7 @@ func TestLoad(t *testing.T) {
 	ws := newWallets(7)
 	e, s := newChain(t, testGenesis(ws), newOracleApp())
 	b, results := buildLoading(t, e, s, 0, oracleRequestJSON(ws[0], "a empty a"), oracleRequestJSON(ws[1], "a bad"), oracleRequestJSON(ws[2], "huge"),
-		oracleRequestJSON(ws[3], "1 2 3 4 5 6 7 8 9"), oracleRequestJSON(ws[4], strings.Repeat("x", maxRequestBytes+1)), oracleRequestJSON(ws[5], ""),
+		oracleRequestJSON(ws[3], "1 2 3 4 5 6 7 8 9"), oracleRequestJSON(ws[4], strings.Repeat("x", MaxRequestBytes+1)), oracleRequestJSON(ws[5], ""),
 		oracleRequestJSON(ws[6], "full1 full2 full3 full4 full5 full6 full7 full8"))
 	for i, want := range []string{"", "it is bad", "failed to fetch", "more than 8", "bytes of UTF-8", "", ""} {
 		if err := results[i].Err; (err == nil) != (want == "") || err != nil && !strings.Contains(err.Message, want) {
@@ -150,8 +150,8 @@ func TestUnusualOracleRequests(t *testing.T) {
 	ws := newWallets(1)
 	for _, odd := range []string{"\x00", "\x1b", "\x7f", "\"", "\\", "<", "\u2028", "\ufffd", "\uffff", "\U0010ffff"} {
 		app := oracleApp{Handlers{On("ask", func(ctx *Context, _ ask) (err error) {
-			for i := range maxLoads {
-				_, err = ctx.Load(fmt.Sprint("full", i, strings.Repeat(odd, (maxRequestBytes-5)/len(odd))))
+			for i := range MaxLoads {
+				_, err = ctx.Load(fmt.Sprint("full", i, strings.Repeat(odd, (MaxRequestBytes-5)/len(odd))))
 			}
 			return err
 		})}}

@@ -93,7 +93,7 @@ func (e *Executor) rehearseBlock(ctx context.Context, b *block.Block, out *Rehea
 			RejectedTx{Height: b.Header.Height, Index: i, Hash: b.Txs[i].Hash(), Err: fault})
 		return r.useNonce(b.Txs[i])
 	}
-	// The new code may have scheduled different messages, so run those instead of the block's runTimer transactions.
+	// The new code may have scheduled different messages, so run those instead of the block's RunTimer transactions.
 	due := blockBuilder{executor: e, execution: r, spec: BuildSpec{OnScheduled: func(s ScheduledResult) {
 		out.probe.finishTx(s.Type, s.Fault)
 		if s.Fault != nil {

@@ -493,7 +493,7 @@ func TestScheduleErrors(t *testing.T) {
 func TestInvalidTimerHandlers(t *testing.T) {
 	for i, handlers := range []Handlers{
 		{OnTime("plan", executeNote)},
-		{OnTime(runTimer, executeNote)},
+		{OnTime(RunTimer, executeNote)},
 		{Uses(NewCounter("a")), Uses(NewMap[int, int]("a"))},
 	} {
 		if _, err := New(testGenesis(nil), newSchedulerApp(LedgerVersion, handlers...)); !errors.Is(err, ErrBadApp) {

@@ -67,8 +67,8 @@ func (ex *execution) usage(call string, accesses int, changes map[string][]byte)
 		{call, "bytes of a key", key, merkle.MaxKeyBytes},
 		{call, "bytes of a value", value, merkle.MaxValueBytes},
 		{call, "bytes of a scheduled message", scheduled, maxScheduledBytes},
-		{call, "loads", len(ex.loads.used), maxLoads},
-		{call, "bytes of an oracle request", request, maxRequestBytes},
+		{call, "loads", len(ex.loads.used), MaxLoads},
+		{call, "bytes of an oracle request", request, MaxRequestBytes},
 		{call, "bytes of an oracle response", response, MaxResponseBytes},
 	}
 }

@@ -127,7 +127,7 @@ func TestClusterElectsUnderAttack(t *testing.T) {
 			for _, typ := range []core.MessageType{core.MsgHB, core.MsgVote, core.MsgTerm, core.MsgStale} {
 				s := g.nodes[leader].Status()
 				member, _ := s.Cfg.Member(from)
-				m, err := encodeMessage(&core.Message{Type: typ, Header: core.Header{
+				m, err := EncodeMessage(&core.Message{Type: typ, Header: core.Header{
 					ClusterID: s.ClusterID, From: from, To: to, Inc: member.Inc, Boot: 1 << 40, Session: 1,
 					Term: forgedTerm,
 				}})

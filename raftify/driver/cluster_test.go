@@ -76,11 +76,11 @@ func (n *testNet) open(id core.NodeID) func(func(core.Message)) (Transport, erro
 }
 
 func (l *testLink) Send(to core.NodeID, _ string, m core.Message) {
-	b, err := encodeMessage(&m)
+	b, err := EncodeMessage(&m)
 	if err != nil {
 		panic(err)
 	}
-	if m, err = decodeMessage(b); err != nil {
+	if m, err = DecodeMessage(b); err != nil {
 		panic(err)
 	}
 	l.net.mu.Lock()

@@ -66,11 +66,11 @@ func sampleMessages() []core.Message {
 
 func TestMessageRoundTrip(t *testing.T) {
 	for _, m := range sampleMessages() {
-		b, err := encodeMessage(&m)
+		b, err := EncodeMessage(&m)
 		if err != nil {
 			t.Fatalf("%v: %v", m.Type, err)
 		}
-		got, err := decodeMessage(b)
+		got, err := DecodeMessage(b)
 		if err != nil {
 			t.Fatalf("%v: %v", m.Type, err)
 		}
@@ -78,11 +78,11 @@ func TestMessageRoundTrip(t *testing.T) {
 			t.Errorf("%v: got %+v, want %+v", m.Type, got, m)
 		}
 		for i := range b {
-			if _, err := decodeMessage(b[:i]); !errors.Is(err, errMalformed) {
+			if _, err := DecodeMessage(b[:i]); !errors.Is(err, errMalformed) {
 				t.Fatalf("%v cut to %d bytes: %v", m.Type, i, err)
 			}
 		}
-		if _, err := decodeMessage(append(b, 0)); !errors.Is(err, errMalformed) {
+		if _, err := DecodeMessage(append(b, 0)); !errors.Is(err, errMalformed) {
 			t.Errorf("%v with a trailing byte: %v", m.Type, err)
 		}
 	}
@@ -90,11 +90,11 @@ func TestMessageRoundTrip(t *testing.T) {
 
 func TestMessageSharesNoMemory(t *testing.T) {
 	m := sampleMessages()[3]
-	b, err := encodeMessage(&m)
+	b, err := EncodeMessage(&m)
 	if err != nil {
 		t.Fatal(err)
 	}
-	got, err := decodeMessage(b)
+	got, err := DecodeMessage(b)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -108,7 +108,7 @@ func TestMessageSharesNoMemory(t *testing.T) {
 
 func TestMessageRefused(t *testing.T) {
 	good := sampleMessages()[5]
-	valid, err := encodeMessage(&good)
+	valid, err := EncodeMessage(&good)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -150,12 +150,12 @@ func TestMessageRefused(t *testing.T) {
 		"map, not array":        {wireVersion, 0x80},
 		"over the limit":        make([]byte, maxMessageBytes+1),
 	} {
-		if m, err := decodeMessage(b); !errors.Is(err, errMalformed) {
+		if m, err := DecodeMessage(b); !errors.Is(err, errMalformed) {
 			t.Errorf("%s: %+v, %v", name, m, err)
 		}
 	}
 	for name, m := range map[string]core.Message{"members": many, "attachment": attached, "id": longID} {
-		if _, err := encodeMessage(&m); err == nil {
+		if _, err := EncodeMessage(&m); err == nil {
 			t.Errorf("%s: encoded although every decoder refuses it", name)
 		}
 	}
@@ -187,11 +187,11 @@ func TestBiggestMessageFits(t *testing.T) {
 		})
 	}
 	m.Cfg = &cfg
-	b, err := encodeMessage(&m)
+	b, err := EncodeMessage(&m)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := decodeMessage(b); err != nil {
+	if _, err := DecodeMessage(b); err != nil {
 		t.Fatalf("%d bytes: %v", len(b), err)
 	}
 	hs := core.HardState{
@@ -268,7 +268,7 @@ func TestStateRoundTrip(t *testing.T) {
 
 func FuzzDecodeMessage(f *testing.F) {
 	for _, m := range sampleMessages() {
-		b, err := encodeMessage(&m)
+		b, err := EncodeMessage(&m)
 		if err != nil {
 			f.Fatal(err)
 		}
@@ -278,7 +278,7 @@ func FuzzDecodeMessage(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
-		m, err := decodeMessage(b)
+		m, err := DecodeMessage(b)
 		runtime.ReadMemStats(&after)
 		if grown := after.TotalAlloc - before.TotalAlloc; grown > 16<<20 {
 			t.Fatalf("%d bytes made the decoder allocate %d", len(b), grown)
@@ -286,7 +286,7 @@ func FuzzDecodeMessage(f *testing.F) {
 		if err != nil {
 			return
 		}
-		again, err := encodeMessage(&m)
+		again, err := EncodeMessage(&m)
 		if err != nil || !bytes.Equal(again, b) {
 			t.Fatalf("accepted %x, encodes as %x (%v)", b, again, err)
 		}

@@ -14,9 +14,9 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// errNoKey is returned by New and Config.Complete when there is more than one peer, but neither a gossip key nor a node
+// ErrNoKey is returned by New and Config.Complete when there is more than one peer, but neither a gossip key nor a node
 // key. Without a key, anyone who can reach the port could depose the leader.
-var errNoKey = errors.New("a cluster of more than one node requires an encryption key")
+var ErrNoKey = errors.New("a cluster of more than one node requires an encryption key")
 
 // ErrClusterMismatch is returned by New when the members stored in the data directory do not match the configured
 // peers. See Config.ListedOnly.
@@ -139,13 +139,13 @@ func (c *Config) Validate() error {
 	return errors.Join(errs...)
 }
 
-// requireGossipKey returns errNoKey if a node without a node key would be unable to authenticate its peers.
+// requireGossipKey returns ErrNoKey if a node without a node key would be unable to authenticate its peers.
 func (c *Config) requireGossipKey() error {
 	if len(c.Encrypt) > 0 || !c.hasMultiplePeers() {
 		return nil
 	}
 	return fmt.Errorf("encrypt is empty with %d peers: %w: give all nodes the same key from `openssl rand -hex 32`",
-		len(c.Peers), errNoKey)
+		len(c.Peers), ErrNoKey)
 }
 
 // Complete fills in defaults for unset fields, sets ListedOnly, and calls Validate. By default, the node listens on

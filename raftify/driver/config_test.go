@@ -63,7 +63,7 @@ func TestValidate(t *testing.T) {
 	bad := threePeers()
 	bad.BindPort, bad.Performance, bad.Encrypt = -1, -1, nil
 	_, err := New(Options{Config: bad})
-	if !errors.Is(err, errNoKey) {
+	if !errors.Is(err, ErrNoKey) {
 		t.Errorf("no key with three peers: %v", err)
 	}
 	for _, want := range []string{"bind_port", "performance", "encrypt"} {

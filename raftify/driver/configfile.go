@@ -23,23 +23,23 @@ const (
 	maxKeyBytes    = 4 << 10
 )
 
-// LoadConfig reads a raftify.json file and parses it with parseConfig. Key file paths are relative to the directory
+// LoadConfig reads a raftify.json file and parses it with ParseConfig. Key file paths are relative to the directory
 // that contains the file.
 func LoadConfig(path string) (Config, error) {
 	data, err := readFileLimited(path, maxConfigBytes)
 	if err != nil {
 		return Config{}, fmt.Errorf("load config: %w", err)
 	}
-	c, err := parseConfig(data, filepath.Dir(path))
+	c, err := ParseConfig(data, filepath.Dir(path))
 	if err != nil {
 		return Config{}, fmt.Errorf("load config %s: %w", path, err)
 	}
 	return c, nil
 }
 
-// parseConfig parses the contents of a raftify.json file and calls Config.Complete. It rejects unknown and duplicate
+// ParseConfig parses the contents of a raftify.json file and calls Config.Complete. It rejects unknown and duplicate
 // settings. Key file paths are relative to dir. See raftify.LoadConfig for the file format.
-func parseConfig(data []byte, dir string) (Config, error) {
+func ParseConfig(data []byte, dir string) (Config, error) {
 	c, f, err := decodeConfig(data)
 	if err != nil {
 		return Config{}, err
@@ -53,7 +53,7 @@ func parseConfig(data []byte, dir string) (Config, error) {
 	return c, nil
 }
 
-// ParseNodeKeyConfig is like parseConfig, but for a program that sets Options.NodeKey. It ignores the encrypt setting.
+// ParseNodeKeyConfig is like ParseConfig, but for a program that sets Options.NodeKey. It ignores the encrypt setting.
 func ParseNodeKeyConfig(data []byte) (Config, error) {
 	c, f, err := decodeConfig(data)
 	if err != nil {

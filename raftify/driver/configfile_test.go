@@ -41,7 +41,7 @@ func TestLoadConfig(t *testing.T) {
 	}
 
 	// In a file for the original Raftify, the peer list contains only addresses, without ids.
-	c, err = parseConfig([]byte(`{"id": "My_Node", "max_nodes": 3, "expect": 3, "encrypt": ["`+key+`", "`+
+	c, err = ParseConfig([]byte(`{"id": "My_Node", "max_nodes": 3, "expect": 3, "encrypt": ["`+key+`", "`+
 		strings.Repeat("cd", 16)+`"],
 		"performance": 1, "log_level": "WARN", "bind_addr": "192.168.0.25", "bind_port": 3000,
 		"peer_list": ["192.168.0.25:3000", "192.168.0.26:3000", "192.168.0.27:3000"]}`), dir)
@@ -64,8 +64,8 @@ func TestParseNodeKeyConfig(t *testing.T) {
 			t.Errorf("%s: %+v, %v", text, c, err)
 		}
 	}
-	if _, err := parseConfig([]byte(withoutKey), ""); !errors.Is(err, errNoKey) {
-		t.Errorf("without any key: %v, want errNoKey", err)
+	if _, err := ParseConfig([]byte(withoutKey), ""); !errors.Is(err, ErrNoKey) {
+		t.Errorf("without any key: %v, want ErrNoKey", err)
 	}
 }
 
@@ -90,7 +90,7 @@ func TestParseConfigRefuses(t *testing.T) {
 		"more":            {"}", "} {}", "not JSON"},
 		"an array":        {"{", "[", "not JSON"},
 	} {
-		_, err := parseConfig([]byte(strings.Replace(goodJSON, tc.from, tc.to, 1)), keyDir(t))
+		_, err := ParseConfig([]byte(strings.Replace(goodJSON, tc.from, tc.to, 1)), keyDir(t))
 		if err == nil || !strings.Contains(err.Error(), tc.want) {
 			t.Errorf("%s: %v, want %q", name, err, tc.want)
 		}
@@ -98,7 +98,7 @@ func TestParseConfigRefuses(t *testing.T) {
 			t.Errorf("%s: the error shows the key: %v", name, err)
 		}
 	}
-	_, err := parseConfig([]byte(`{"a": 1, "b": 2, "max_nodes": "x"}`), "")
+	_, err := ParseConfig([]byte(`{"a": 1, "b": 2, "max_nodes": "x"}`), "")
 	for _, want := range []string{"a: unknown", "b: unknown", "max_nodes: want"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v does not have %q", err, want)

@@ -24,7 +24,7 @@ func TestGoldenMessages(t *testing.T) {
 	var all []golden.Entry
 	types := map[core.MessageType]bool{}
 	for i, m := range sampleMessages() {
-		b, err := encodeMessage(&m)
+		b, err := EncodeMessage(&m)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -39,7 +39,7 @@ func TestGoldenMessages(t *testing.T) {
 			ClusterID: core.ClusterID{1}, From: "a", To: "b",
 			Inc: core.Inc{2}, Boot: 3, Session: 4, Term: 5,
 		}, Seq: 6, OK: true}
-		b, err := encodeMessage(&m)
+		b, err := EncodeMessage(&m)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -72,11 +72,11 @@ func TestGoldenMessages(t *testing.T) {
 // the election ignores them.
 func TestUnknownMessageTypeIsNotMalformed(t *testing.T) {
 	m := core.Message{Type: 200, Header: core.Header{From: "a", To: "b"}, Seq: 1}
-	b, err := encodeMessage(&m)
+	b, err := EncodeMessage(&m)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got, err := decodeMessage(b); err != nil || !reflect.DeepEqual(got, m) {
+	if got, err := DecodeMessage(b); err != nil || !reflect.DeepEqual(got, m) {
 		t.Errorf("%+v, %v", got, err)
 	}
 }

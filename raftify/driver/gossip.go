@@ -201,7 +201,7 @@ func (g *gossip) memberlistConfig(cfg *Config, keys nodeKeys, network Network) (
 
 // Send implements Transport. A message that fits in a datagram is normally written to the socket before Send returns.
 func (g *gossip) Send(to core.NodeID, addr string, m core.Message) {
-	b, err := encodeMessage(&m)
+	b, err := EncodeMessage(&m)
 	if err != nil {
 		g.count.sendErrors.Add(1)
 		g.log.Error("failed to encode message: it exceeds a protocol limit", "error", err, "type", m.Type.String())
@@ -366,7 +366,7 @@ func (g *gossip) handleMessage(from core.NodeID, origin netip.AddrPort, b []byte
 	if g.ctx.Err() != nil {
 		return
 	}
-	m, err := decodeMessage(b)
+	m, err := DecodeMessage(b)
 	if err == nil && m.From != from {
 		err = fmt.Errorf("%w: message claims to be from %q but was sent by %q", errMalformed, m.From, from)
 	}

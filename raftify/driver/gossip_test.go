@@ -198,7 +198,7 @@ func TestGossipClusterKillAndRestart(t *testing.T) {
 	// memberlist forgets failed nodes, so the nodes must find each other again.
 	for _, n := range g.nodes {
 		eventually(t, "all are seen alive", func() bool {
-			live := n.transport.(liveness)
+			live := n.transport.(Liveness)
 			for _, id := range g.ids {
 				if id != n.cfg.ID && !live.Alive(id) {
 					return false
@@ -241,7 +241,7 @@ func TestGossipWrongKey(t *testing.T) {
 	a := g.start("a", stranger)
 	eventually(t, "the stranger talks", func() bool { return a.Stats().Sent > 40 })
 	eventually(t, "b and c see each other", func() bool {
-		return g.nodes["b"].transport.(liveness).Alive("c") && g.nodes["c"].transport.(liveness).Alive("b")
+		return g.nodes["b"].transport.(Liveness).Alive("c") && g.nodes["c"].transport.(Liveness).Alive("b")
 	})
 	eventually(t, "b and c ask each other for a cluster", func() bool {
 		return count("b", "c") > 0 && count("c", "b") > 0
@@ -253,7 +253,7 @@ func TestGossipWrongKey(t *testing.T) {
 		if n := count(id, "a"); n != 0 {
 			t.Errorf("the stranger heard %s %d times", id, n)
 		}
-		if g.nodes[id].transport.(liveness).Alive("a") {
+		if g.nodes[id].transport.(Liveness).Alive("a") {
 			t.Errorf("%s counts the stranger as alive", id)
 		}
 		if s := g.nodes[id].Status(); s.Cfg.Version.Ver != 0 || s.Leader != "" {

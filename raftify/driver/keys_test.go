@@ -182,7 +182,7 @@ func TestPartitionHealsAutomatically(t *testing.T) {
 	}
 	ctx := testContext(t)
 	g.leader()
-	alive := func(at, id core.NodeID) bool { return g.nodes[at].transport.(liveness).Alive(id) }
+	alive := func(at, id core.NodeID) bool { return g.nodes[at].transport.(Liveness).Alive(id) }
 	eventually(t, "all see c", func() bool { return alive("a", "c") && alive("b", "c") })
 	c, old, other := g.nodes["c"], bytes.Repeat([]byte{7}, 32), bytes.Repeat([]byte{9}, 32)
 	for _, err := range []error{c.InstallKey(other), c.UseKey(other), c.RemoveKey(old)} {

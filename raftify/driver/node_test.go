@@ -73,7 +73,7 @@ func TestRefusals(t *testing.T) {
 	}
 	other := cfg
 	other.ID = "b"
-	if _, err := New(Options{Config: other, Store: store}); !errors.Is(err, errWrongID) {
+	if _, err := New(Options{Config: other, Store: store}); !errors.Is(err, ErrWrongID) {
 		t.Errorf("the store of another node: %v", err)
 	}
 	store.failWrites()

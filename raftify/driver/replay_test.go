@@ -26,7 +26,7 @@ func campaignsDuringReplay(t *testing.T, follower *peerSessions) bool {
 	if err != nil {
 		t.Fatal(err)
 	}
-	heartbeat, err := encodeMessage(&core.Message{Type: core.MsgHB, Seq: 1, Header: core.Header{
+	heartbeat, err := EncodeMessage(&core.Message{Type: core.MsgHB, Seq: 1, Header: core.Header{
 		ClusterID: cfg.Hash(), From: "a", To: "b", Inc: core.Inc{'a'}, Boot: 1, Session: 2, Term: 1,
 	}})
 	if err != nil {
@@ -40,7 +40,7 @@ func campaignsDuringReplay(t *testing.T, follower *peerSessions) bool {
 		if err != nil {
 			return
 		}
-		m, err := decodeMessage(o.payload)
+		m, err := DecodeMessage(o.payload)
 		if err == nil {
 			err = c.Step(now(), m)
 		}

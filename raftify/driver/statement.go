@@ -47,7 +47,7 @@ func EncodeStatement(s core.Statement) []byte {
 }
 
 // ParseStatement decodes the output of EncodeStatement, and returns errMalformed for any other input. It does not
-// verify the signature; use verifyStatement for that. The result does not alias b.
+// verify the signature; use VerifyStatement for that. The result does not alias b.
 func ParseStatement(b []byte) (core.Statement, error) {
 	var s core.Statement
 	if len(b) < statementFixedBytes || string(b[:len(statementPrefix)]) != statementPrefix {
@@ -82,8 +82,8 @@ func ParseStatement(b []byte) (core.Statement, error) {
 	return s, nil
 }
 
-// verifyStatement reports whether s carries a valid signature by key.
-func verifyStatement(key ed25519.PublicKey, s core.Statement) bool {
+// VerifyStatement reports whether s carries a valid signature by key.
+func VerifyStatement(key ed25519.PublicKey, s core.Statement) bool {
 	return len(key) == ed25519.PublicKeySize && len(s.ID) > 0 && len(s.ID) <= maxIDBytes &&
 		ed25519.Verify(key, encodeHighWaterMark(s.HighWaterMark), s.Sig)
 }
@@ -117,7 +117,7 @@ func (n *Node) verifiedStatement(s *core.Statement) *core.Statement {
 	switch {
 	case key == nil:
 		return &core.Statement{HighWaterMark: s.HighWaterMark}
-	case verifyStatement(key, *s):
+	case VerifyStatement(key, *s):
 		return s
 	}
 	n.counters.badSignature.Add(1)

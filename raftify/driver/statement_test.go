@@ -26,13 +26,13 @@ func TestStatementRoundTrip(t *testing.T) {
 		want := sampleStatement(id)
 		b := EncodeStatement(want)
 		got, err := ParseStatement(b)
-		if err != nil || !verifyStatement(testPeerKey(id), got) || !reflect.DeepEqual(got, want) {
+		if err != nil || !VerifyStatement(testPeerKey(id), got) || !reflect.DeepEqual(got, want) {
 			t.Fatalf("got %+v, %v, want %+v", got, err, want)
 		}
 		for i := range b {
 			bad := bytes.Clone(b)
 			bad[i] ^= 1
-			if s, err := ParseStatement(bad); err == nil && verifyStatement(testPeerKey(id), s) {
+			if s, err := ParseStatement(bad); err == nil && VerifyStatement(testPeerKey(id), s) {
 				t.Fatalf("accepted with byte %d changed", i)
 			}
 			if s, err := ParseStatement(b[:i]); err == nil && s.Sig != nil || err != nil &&
@@ -43,7 +43,7 @@ func TestStatementRoundTrip(t *testing.T) {
 		if _, err := ParseStatement(append(bytes.Clone(b), 0)); !errors.Is(err, errMalformed) {
 			t.Errorf("accepted with a trailing byte: %v", err)
 		}
-		if verifyStatement(testPeerKey("other"), got) || verifyStatement(nil, got) {
+		if VerifyStatement(testPeerKey("other"), got) || VerifyStatement(nil, got) {
 			t.Error("verified with another key")
 		}
 	}

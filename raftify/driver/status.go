@@ -191,13 +191,13 @@ func (n *Node) ServiceAddr(id string) string {
 }
 
 // liveness returns the transport if it is open and implements liveness, and nil otherwise.
-func (n *Node) liveness() liveness {
+func (n *Node) liveness() Liveness {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.closing {
 		return nil
 	}
-	live, _ := n.transport.(liveness)
+	live, _ := n.transport.(Liveness)
 	return live
 }
 

@@ -12,8 +12,8 @@ import (
 )
 
 var (
-	// errWrongID is returned by New when the store contains the state of a node with a different id.
-	errWrongID = errors.New("the stored state belongs to another node")
+	// ErrWrongID is returned by New when the store contains the state of a node with a different id.
+	ErrWrongID = errors.New("the stored state belongs to another node")
 	// ErrStoreFailed is wrapped by the error that Options.Fatal receives when writing the hard state fails (R24).
 	ErrStoreFailed = errors.New("the store failed")
 )
@@ -50,7 +50,7 @@ func loadState(s Store, id core.NodeID) (core.HardState, error) {
 	}
 	if hs.ID != id {
 		return core.HardState{}, fmt.Errorf("%w: the state was written by %q, but this node is %q",
-			errWrongID, hs.ID, id)
+			ErrWrongID, hs.ID, id)
 	}
 	if hs.Stale {
 		return core.HardState{}, ErrStaleDir

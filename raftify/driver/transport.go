@@ -19,9 +19,9 @@ type Transport interface {
 	Close() error
 }
 
-// liveness is optionally implemented by a Transport that knows which nodes appear to be alive and at which addresses.
+// Liveness is optionally implemented by a Transport that knows which nodes appear to be alive and at which addresses.
 // This information never affects elections.
-type liveness interface {
+type Liveness interface {
 	Alive(id core.NodeID) bool
 	// DatagramsLost reports whether a node's messages are arriving only over TCP.
 	DatagramsLost(from core.NodeID) bool

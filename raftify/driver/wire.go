@@ -20,8 +20,8 @@ const (
 	maxMessageBytes = 80 << 10
 )
 
-// encodeMessage returns the encoded form of m. It returns an error if decodeMessage would reject the result.
-func encodeMessage(m *core.Message) ([]byte, error) {
+// EncodeMessage returns the encoded form of m. It returns an error if DecodeMessage would reject the result.
+func EncodeMessage(m *core.Message) ([]byte, error) {
 	if len(m.Attachment) > maxAttachmentBytes {
 		return nil, fmt.Errorf("attachment has %d bytes, the limit is %d", len(m.Attachment), maxAttachmentBytes)
 	}
@@ -85,9 +85,9 @@ func appendMessage(m *core.Message) []byte {
 	return f.buf.Bytes()
 }
 
-// decodeMessage decodes the output of encodeMessage, and returns errMalformed for any other input. The result does not
-// alias b. decodeMessage checks only the format; the core decides whether to accept the message.
-func decodeMessage(b []byte) (core.Message, error) {
+// DecodeMessage decodes the output of EncodeMessage, and returns errMalformed for any other input. The result does not
+// alias b. DecodeMessage checks only the format; the core decides whether to accept the message.
+func DecodeMessage(b []byte) (core.Message, error) {
 	if len(b) == 0 || len(b) > maxMessageBytes || b[0] != wireVersion {
 		return core.Message{}, fmt.Errorf("%w: message has an invalid size (%d bytes) or is not version %d",
 			errMalformed, len(b), wireVersion)

@@ -34,7 +34,7 @@ func (h hookOnly) Open(core.Instant) core.Hook {
 	if hook := h.n.c.cfg.Hook; hook != nil {
 		return hook(h.n.ID)
 	}
-	return newApp(nil)
+	return NewApp(nil)
 }
 
 func (hookOnly) Started()                            {}
@@ -45,10 +45,10 @@ func (hookOnly) Backup() core.Position               { return core.Position{} }
 func (hookOnly) Restore()                            {}
 func (hookOnly) Erase()                              {}
 
-// newApp returns a minimal hook that completes its takeover as soon as the takeover is durable, and reports that as a
+// NewApp returns a minimal hook that completes its takeover as soon as the takeover is durable, and reports that as a
 // commit. ready is called for each leadership transfer, and decides whether the target ever catches up. If ready is
 // nil, the target always catches up.
-func newApp(ready func() bool) core.Hook {
+func NewApp(ready func() bool) core.Hook {
 	if ready == nil {
 		ready = func() bool { return true }
 	}

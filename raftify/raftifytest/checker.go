@@ -110,18 +110,18 @@ func (c *Checker) OnRestore(inc core.Inc) {
 	c.incarnation(inc).excluded = true
 }
 
-// Undetected records a stale copy that the protocol cannot be expected to detect in time (R3). The node is allowed to
+// markUndetected records a stale copy that the protocol cannot be expected to detect in time (R3). The node is allowed to
 // vote, campaign and lead, and to abandon its directory later.
-func (c *Checker) Undetected(inc core.Inc) {
+func (c *Checker) markUndetected(inc core.Inc) {
 	c.incarnation(inc).isStaleCopy = true
 	c.incarnation(inc).excluded = false
 }
 
-// Forget is like Undetected, but also erases the incarnation's history, so that a schedule can continue past the
+// Forget is like markUndetected, but also erases the incarnation's history, so that a schedule can continue past the
 // rollback and demonstrate its consequences.
 func (c *Checker) Forget(inc core.Inc) {
 	delete(c.incarnations, inc)
-	c.Undetected(inc)
+	c.markUndetected(inc)
 }
 
 // IsStaleCopy reports whether the directory of an incarnation was replaced by a stale copy.
@@ -336,8 +336,8 @@ func (c *Checker) OnEvent(id core.NodeID, inc core.Inc, boot uint64, e core.Even
 	}
 }
 
-// OnRoundRequest records that a node has started heartbeat round seq to serve a read.
-func (c *Checker) OnRoundRequest(id core.NodeID, term core.Term, seq uint64) {
+// onRoundRequest records that a node has started heartbeat round seq to serve a read.
+func (c *Checker) onRoundRequest(id core.NodeID, term core.Term, seq uint64) {
 	c.rounds = append(c.rounds, round{id, term, seq, c.Now})
 }
 

@@ -14,11 +14,10 @@ type Clock struct {
 	oscillator float64       // clock rates, where 1 means no drift
 	wall       float64
 	suspended  bool
-	frozen     bool
 }
 
-// NewClock returns a Clock whose rates are chosen at random between 1-drift and 1+drift.
-func NewClock(r *Rand, drift float64) *Clock {
+// newClock returns a Clock whose rates are chosen at random between 1-drift and 1+drift.
+func newClock(r *Rand, drift float64) *Clock {
 	rate := func() float64 { return 1 + drift*(2*r.Float64()-1) }
 	if r.Chance(0.3) { // the extremes are the hardest case for leases
 		rate = func() float64 {
@@ -42,9 +41,6 @@ func NewClock(r *Rand, drift float64) *Clock {
 func (c *Clock) Now(t time.Duration) core.Instant {
 	d := float64(t - c.base)
 	out := c.at
-	if c.frozen {
-		return out
-	}
 	if !c.suspended {
 		out.Mono += int64(d * c.oscillator)
 	}
@@ -72,15 +68,8 @@ func (c *Clock) Suspend(t time.Duration, on bool) {
 	c.suspended = on
 }
 
-// Freeze stops or restarts all clocks. This violates the assumption that leases depend on, so use it only in tests
-// that demonstrate that limitation.
-func (c *Clock) Freeze(t time.Duration, on bool) {
-	c.rebase(t)
-	c.frozen = on
-}
-
-// StepReal moves the wall clock by the given amount, which may be negative, at true time t.
-func (c *Clock) StepReal(t, by time.Duration) {
+// stepReal moves the wall clock by the given amount, which may be negative, at true time t.
+func (c *Clock) stepReal(t, by time.Duration) {
 	c.rebase(t)
 	c.at.Real += int64(by)
 }

@@ -49,7 +49,7 @@ type Config struct {
 	Disk DiskRates
 	// State, if set, returns the initial hard state of a node.
 	State func(id core.NodeID) core.HardState
-	// Hook returns a node's hook each time the node starts. The default is newApp(nil).
+	// Hook returns a node's hook each time the node starts. The default is NewApp(nil).
 	Hook func(id core.NodeID) core.Hook
 	// OnCore, if set, is called with the new core each time a node starts, before the core receives any input.
 	OnCore func(c *core.Core)
@@ -63,7 +63,7 @@ type Cluster struct {
 	Rand    *Rand
 	Net     *Net
 	Checker *Checker
-	// Count records how often each rare code path was taken, by name (see Branches).
+	// Count records how often each rare code path was taken, by name.
 	Count map[string]int
 	// Steps is the number of simulation events processed so far.
 	Steps uint64
@@ -99,7 +99,7 @@ func NewCluster(cfg Config) *Cluster {
 	}
 	for i := range cfg.Nodes {
 		n := &Node{
-			ID: core.NodeID(cfg.FirstID + rune(i)), Clock: NewClock(r, cfg.Timing.Drift),
+			ID: core.NodeID(cfg.FirstID + rune(i)), Clock: newClock(r, cfg.Timing.Drift),
 			c: c, index: i,
 		}
 		n.Disk = &Disk{Rates: cfg.Disk, n: n}
@@ -232,7 +232,7 @@ func (c *Cluster) checkLeases() {
 func (c *Cluster) requestRound(id core.NodeID) {
 	c.Do(id, func(k *core.Core, now core.Instant) {
 		if seq, err := k.RequestRound(now); err == nil {
-			c.Checker.OnRoundRequest(id, k.Status().Term, seq)
+			c.Checker.onRoundRequest(id, k.Status().Term, seq)
 			c.Count["read round asked"]++
 		}
 	})

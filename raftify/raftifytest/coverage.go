@@ -6,9 +6,9 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// Branches returns the names of the rare code paths that a Cluster counts. If a run over many seeds never takes one of
+// branches returns the names of the rare code paths that a Cluster counts. If a run over many seeds never takes one of
 // these paths, its coverage is weaker than it appears.
-func Branches() []string {
+func branches() []string {
 	return []string{
 		"leads", "bootstrapped", "transfer began", "transfer done", "transfer cancelled", "transfer failed",
 		"takeover limit", "split vote", "quorum lost", "pre-vote refused by a sticky node",

@@ -187,6 +187,6 @@ func (c *Cluster) Refuse(host, to core.NodeID) {
 
 // StepClock moves a node's wall clock by the given amount, which may be negative.
 func (c *Cluster) StepClock(id core.NodeID, by time.Duration) {
-	c.Node(id).Clock.StepReal(c.now, by)
+	c.Node(id).Clock.stepReal(c.now, by)
 	c.checkLeases()
 }

@@ -57,7 +57,7 @@ func (c *Cluster) requestRegister(id core.NodeID, read bool) uint64 {
 	if read {
 		body = nil
 	}
-	c.Checker.OnRegisterRequest(seq)
+	c.Checker.onRegisterRequest(seq)
 	c.Count["register request"]++
 	for i := range 5 {
 		c.After(time.Duration(i)*c.timing.Heartbeat, func() {
@@ -75,8 +75,8 @@ type registerChecker struct {
 	answered  map[uint64]bool
 }
 
-// OnRegisterRequest records that register request seq is about to be made.
-func (c *Checker) OnRegisterRequest(seq uint64) {
+// onRegisterRequest records that register request seq is about to be made.
+func (c *Checker) onRegisterRequest(seq uint64) {
 	r := &c.register
 	if r.requested == nil {
 		r.decided = map[uint64]uint64{}
@@ -86,9 +86,9 @@ func (c *Checker) OnRegisterRequest(seq uint64) {
 	r.requested[seq] = r.latest
 }
 
-// OnRegisterResult checks the response to a register request. A decided value must never be lost or changed, and the
+// onRegisterResult checks the response to a register request. A decided value must never be lost or changed, and the
 // response must include every update that was decided before the request was made (I19).
-func (c *Checker) OnRegisterResult(id core.NodeID, a core.RegisterResult) {
+func (c *Checker) onRegisterResult(id core.NodeID, a core.RegisterResult) {
 	r := &c.register
 	n, hash, _ := parseRegister(a.Value)
 	if was, ok := r.decided[n]; ok && was != hash {

@@ -109,7 +109,7 @@ func (c *Cluster) RestoreWithWitness(id core.NodeID) {
 		m, _ := o.durable.Cfg.Member(n.ID)
 		runsAsMember := n.core != nil && m.Inc == n.durable.Inc
 		if runsAsMember && n.objected {
-			c.Count["objection before evidence"]++ // too rare to be listed in Branches
+			c.Count["objection before evidence"]++ // too rare to be listed in branches
 		} else if runsAsMember {
 			c.Checker.Fail("R3",
 				"%s still runs on a stale copy of its directory %v after its start, although %s has evidence", n.ID,

@@ -7,11 +7,11 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// RunSeed runs the random simulation for one seed. It creates a cluster of three, four or five nodes, sometimes with
+// runSeed runs the random simulation for one seed. It creates a cluster of three, four or five nodes, sometimes with
 // empty directories, injects random faults for a few seconds, and then calls Settle. It returns the cluster so that
 // the caller can read its counters. onCore is called with the new core each time a node starts. trace and onCore may
 // be nil.
-func RunSeed(seed uint64, trace io.Writer, onCore func(*core.Core)) (*Cluster, error) {
+func runSeed(seed uint64, trace io.Writer, onCore func(*core.Core)) (*Cluster, error) {
 	r := NewRand(seed ^ 0x5eed)
 	cfg := Config{
 		Seed: seed, Nodes: []int{3, 3, 3, 5, 5, 4}[r.IntN(6)], Net: randomNet(r), Disk: randomDisk(r),
@@ -40,7 +40,7 @@ func RunSeed(seed uint64, trace io.Writer, onCore func(*core.Core)) (*Cluster, e
 		cfg.Voters = cfg.Nodes
 		cfg.Nodes += r.IntN(3)
 	}
-	cfg.Hook = func(core.NodeID) core.Hook { return newApp(func() bool { return r.Chance(0.8) }) }
+	cfg.Hook = func(core.NodeID) core.Hook { return NewApp(func() bool { return r.Chance(0.8) }) }
 	faults := randomFaults(r)
 	if own.Chance(0.5) {
 		faults.Restore = 0.5 + 4*own.Float64()

@@ -60,9 +60,6 @@ type Gap struct {
 	From, To time.Duration
 }
 
-// Length returns the duration of the gap.
-func (g Gap) Length() time.Duration { return g.To - g.From }
-
 // Gaps returns, in chronological order, all gaps up to end whose length is at least least.
 func Gaps(ops []Op, end, least time.Duration) []Gap {
 	var at []time.Duration
