@@ -111,7 +111,11 @@ linters:
           files: ["**/config/*.go"]
           deny:
             - pkg: github.com/baton-ha/baton/cmd
-              desc: "config must not import cmd"
+              desc: "config must not import a program"
+            - pkg: github.com/baton-ha/baton/node/cli$
+              desc: "config must not import the command line"
+            - pkg: github.com/baton-ha/baton/node$
+              desc: "config must not import package node, which imports config"
         viper-only-in-config:
           list-mode: lax
           files: ["$all", "!**/config/*.go"]
