@@ -88,7 +88,7 @@ func (s *Store) checkBlock(h block.Height, want block.Hash, signers *block.Signe
 // certificate is discarded. want is the expected block hash, obtained from [Store.TrustedHash] or by following parent
 // hashes down from a trusted hash.
 //
-// It returns errBlockMismatch if the block has a different hash, and [ErrPruned] if the height has been pruned. It
+// It returns an error if the block has a different hash, and [ErrPruned] if the height has been pruned. It
 // blocks until the repair is durable.
 func (s *Store) RepairBlock(f block.Final, want block.Hash) error {
 	s.maintenance.Lock()

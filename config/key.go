@@ -68,7 +68,7 @@ func PublicKey(key ed25519.PrivateKey) ed25519.PublicKey {
 	return ed25519.PublicKey(key[ed25519.PrivateKeySize-ed25519.PublicKeySize:])
 }
 
-// LoadKey reads the key file at path. It returns errKeyReadable if other users can read the file. An encrypted file
+// LoadKey reads the key file at path. It returns an error if other users can read the file. An encrypted file
 // in a node's keys directory is decrypted with the passphrase configured for that node. The environment variable for
 // keys.passphrase, such as BATON_KEYS_PASSPHRASE, takes precedence.
 func (p Program) LoadKey(path string) (ed25519.PrivateKey, error) {

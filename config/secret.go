@@ -210,7 +210,7 @@ func encryptSecret(plain []byte, passphrase string, work int) ([]byte, error) {
 	return out.Bytes(), nil
 }
 
-// DecryptSecret decrypts data that was encrypted by EncryptSecret or by the age tool. It returns errPassphrase if the
+// DecryptSecret decrypts data that was encrypted by EncryptSecret or by the age tool. It returns an error if the
 // passphrase is wrong. It also fails if the file's scrypt cost would require more than about a second of work.
 func DecryptSecret(data []byte, passphrase string) ([]byte, error) {
 	id, err := age.NewScryptIdentity(passphrase)
@@ -236,7 +236,7 @@ func DecryptSecret(data []byte, passphrase string) ([]byte, error) {
 	return plain, nil
 }
 
-// ReadSecretFile reads a key file or key archive without decrypting it. It returns errKeyReadable if other users can
+// ReadSecretFile reads a key file or key archive without decrypting it. It returns an error if other users can
 // read the file.
 func (p Program) ReadSecretFile(path string) ([]byte, error) {
 	return p.secrets(path).config.service.readPrivate(path, maxSecretBytes)

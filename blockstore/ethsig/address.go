@@ -18,7 +18,7 @@ var errBadAddress = errors.New("not an address: want 0x and 40 hex digits, in a 
 type Address [AddressBytes]byte
 
 // ParseAddress parses "0x" followed by 40 hex digits. A mixed-case address must have a valid EIP-55 checksum, which
-// catches most typos. It returns errBadAddress for anything else.
+// catches most typos. It returns an error for anything else.
 func ParseAddress(s string) (Address, error) {
 	var a Address
 	if len(s) != 2+hex.EncodedLen(len(a)) || s[:2] != "0x" {

@@ -25,7 +25,7 @@ type PrivateKey struct {
 	address Address
 }
 
-// NewPrivateKey parses a 32-byte secp256k1 private key. It returns errBadKey if b is not a valid key.
+// NewPrivateKey parses a 32-byte secp256k1 private key. It returns an error if b is not a valid key.
 func NewPrivateKey(b []byte) (*PrivateKey, error) {
 	var n secp256k1.ModNScalar
 	if len(b) != PrivateKeyBytes || n.SetByteSlice(b) || n.IsZero() {

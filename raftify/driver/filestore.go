@@ -88,7 +88,7 @@ func OpenFileStore(dir string) (*FileStore, error) {
 	return s, nil
 }
 
-// Load returns the stored state, or nil if nothing has been stored yet. It returns a *corruptionError if the file
+// Load returns the stored state, or nil if nothing has been stored yet. It returns an error if the file
 // fails validation.
 func (s *FileStore) Load() ([]byte, error) {
 	path := filepath.Join(s.dir, voteFile)

@@ -335,14 +335,14 @@ func (g *gossip) missingPeers() []netip.AddrPort {
 	return out
 }
 
-// Alive implements liveness.
+// Alive implements Liveness.
 func (g *gossip) Alive(id core.NodeID) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.alive[id]
 }
 
-// ServiceAddr implements liveness.
+// ServiceAddr implements Liveness.
 func (g *gossip) ServiceAddr(id core.NodeID) string {
 	g.mu.Lock()
 	defer g.mu.Unlock()

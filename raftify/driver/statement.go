@@ -46,7 +46,7 @@ func EncodeStatement(s core.Statement) []byte {
 	return append(encodeHighWaterMark(s.HighWaterMark), s.Sig...)
 }
 
-// ParseStatement decodes the output of EncodeStatement, and returns errMalformed for any other input. It does not
+// ParseStatement decodes the output of EncodeStatement, and returns an error for any other input. It does not
 // verify the signature; use VerifyStatement for that. The result does not alias b.
 func ParseStatement(b []byte) (core.Statement, error) {
 	var s core.Statement

@@ -190,7 +190,7 @@ func (n *Node) ServiceAddr(id string) string {
 	return ""
 }
 
-// liveness returns the transport if it is open and implements liveness, and nil otherwise.
+// liveness returns the transport if it is open and implements Liveness, and nil otherwise.
 func (n *Node) liveness() Liveness {
 	n.mu.Lock()
 	defer n.mu.Unlock()

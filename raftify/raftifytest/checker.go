@@ -110,15 +110,15 @@ func (c *Checker) OnRestore(inc core.Inc) {
 	c.incarnation(inc).excluded = true
 }
 
-// markUndetected records a stale copy that the protocol cannot be expected to detect in time (R3). The node is allowed to
-// vote, campaign and lead, and to abandon its directory later.
+// markUndetected records a stale copy that the protocol cannot be expected to detect in time (R3). The node is allowed
+// to vote, campaign and lead, and to abandon its directory later.
 func (c *Checker) markUndetected(inc core.Inc) {
 	c.incarnation(inc).isStaleCopy = true
 	c.incarnation(inc).excluded = false
 }
 
-// Forget is like markUndetected, but also erases the incarnation's history, so that a schedule can continue past the
-// rollback and demonstrate its consequences.
+// Forget accepts a stale copy that the protocol cannot detect, and erases the incarnation's history, so that a schedule
+// can continue past the rollback and demonstrate its consequences.
 func (c *Checker) Forget(inc core.Inc) {
 	delete(c.incarnations, inc)
 	c.markUndetected(inc)

@@ -27,9 +27,9 @@ var free = regexp.MustCompile(`^(` + strings.Join([]string{
 	// A custom binary only passes modules to cli.Main; their methods are called by package command.
 	`node/modules/\w+\.Module\.\w+`,
 	// Members that only baton itself uses.
-	`node/api\.(Error\.(Body|BatchBody|RetrySeconds)|Receipt\.AppendJSON|BlockEvents\.Stored|(Block|Header)\.Raw)`,
+	`node/api\.(Error\.(Body|BatchBody|RetrySeconds)|Receipt\.AppendJSON|BlockEvents\.Stored|Block\.Raw)`,
 	`node/apptest\.Cluster\.Machine`,
-	`node/chain\.(Amount\.AppendShort|Genesis\.RecordBlockZero|SignerSet\.(Encode|Keys|Problem|Sorted))`,
+	`node/chain\.(Amount\.AppendShort|Genesis\.RecordBlockZero|SignerSet\.(Keys|Problem|Sorted))`,
 	`blockstore/block\.(\w+\.(Encode|Sign|(Append|Decode)Signatures)|Signers\.(Accept|Append|CheckGrant|Merge))`,
 }, "|") + `)$`)
 

@@ -20,7 +20,7 @@
 // Integers are big-endian. A frame holds about 1 MiB, and both the writer and the reader keep only a few frames in
 // memory.
 //
-// Reading a truncated, corrupt or incomplete file returns errFormat. The length of a frame is checked before memory
+// Reading a truncated, corrupt or incomplete file returns an error. The length of a frame is checked before memory
 // is allocated for it. An archive contains no election state (terms, votes or certificates) and no keys.
 //
 // # Import

@@ -163,7 +163,7 @@ func IsHistory(r *bufio.Reader) bool {
 
 // ReadHistory calls each for every entry of a history file, and stops at the first error that each returns. It does
 // not verify hashes or signatures. If the file is truncated or corrupt, it delivers the entries up to that point and
-// then returns errFormat.
+// then returns an error.
 func ReadHistory(r io.Reader, each func(OldBlock) error) error {
 	start := make([]byte, len(historyMagic))
 	if _, err := io.ReadFull(r, start); err != nil {

@@ -52,7 +52,7 @@ type Config struct {
 	// which cannot execute the current blocks (PROTOCOL U4).
 	MayObserve bool
 
-	// Backpressure limits how far execution may run ahead of the finalizer. The zero value means defaultBackpressure.
+	// Backpressure limits how far execution may run ahead of the finalizer. The zero value selects the defaults.
 	Backpressure Backpressure
 	// Growth limits how fast the chain grows.
 	Growth *mempool.Limiter

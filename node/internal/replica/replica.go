@@ -80,8 +80,8 @@ type Replica struct {
 }
 
 // New opens the data directory, restores the latest state, and creates the replica's components. Nothing starts until
-// Run is called. It returns blockstore.ErrInUse, errNotReplica, execution.ErrWrongChain, or an error that reports
-// corrupt data.
+// Run is called. It returns blockstore.ErrInUse, execution.ErrWrongChain, or an error if the data is corrupt or is not
+// a replica's.
 func New(cfg Config) (*Replica, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err

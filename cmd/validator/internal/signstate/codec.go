@@ -128,8 +128,8 @@ func parseRequest(b []byte) (operation, Chain, error) {
 	return operation(b[0]), c, err
 }
 
-// Parse decodes the value of the register, which is empty before the first import. It returns ErrVersion or
-// errMalformed if the value cannot be decoded.
+// Parse decodes the value of the register, which is empty before the first import. It returns ErrVersion or another
+// error if the value cannot be decoded.
 func Parse(state []byte) (State, error) {
 	if len(state) == 0 {
 		return State{}, nil

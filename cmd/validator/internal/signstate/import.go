@@ -61,9 +61,8 @@ type Import struct {
 // nothing (M10 to M12). before is the state when the import started, and now is the state after the chain was
 // observed.
 //
-// It can return errStaleFile, ErrOtherSigner, errFileAhead, errEndpointBehind, errNoEvidence, ErrImportDistance,
-// errStaleImport, ErrKeyMismatch, errStaleRequest, errPassedGenesis, errChainStarted, ErrForeignSignature, or an error
-// from Parse.
+// It returns an error if the import cannot be shown to be safe. Callers can test for ErrOtherSigner, ErrImportDistance,
+// ErrKeyMismatch, ErrForeignSignature and the errors of Parse.
 func (i Import) Request(before, now []byte) ([]byte, error) { return rules{}.request(i, before, now) }
 
 func (r rules) request(i Import, before, now []byte) ([]byte, error) {

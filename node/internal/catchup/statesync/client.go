@@ -42,8 +42,7 @@ type Peer struct {
 	// URL is the base URL to which the protocol's paths are appended, for example https://node2 or
 	// http://10.0.0.1:7004/some/directory.
 	URL string
-	// Client is the HTTP client for this peer. Use linkClient to reach a node's peer port. If Client is nil, a
-	// default client is used.
+	// Client is the HTTP client for this peer. If it is nil, a default client is used.
 	Client *http.Client
 	// Member is true if the peer is an authenticated cluster member. The term of a commit certificate is not signed,
 	// so the client accepts it only from members of ClientConfig.Cluster. See [Offer].

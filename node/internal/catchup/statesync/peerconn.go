@@ -11,7 +11,7 @@ import (
 )
 
 // ALPN is the TLS protocol name for state sync on the peer port. [Server.ServeConn] is registered under this name, and
-// linkClient negotiates it.
+// clients negotiate it.
 const ALPN = "h2"
 
 // linkClient returns an HTTP client for a peer's peer port. dial, typically peer.Link.Dial, must return a *tls.Conn

@@ -40,7 +40,8 @@ type candidate struct {
 }
 
 // LatestOffer returns an offer for the latest state that peers can serve, preferring a slightly older state if that is
-// available from several peers. It fails with errNoPeer, ErrUntrusted, errForked or the context's error.
+// available from several peers. It fails if no peer can serve a state or the chain has forked, and can also return
+// ErrUntrusted or the context's error.
 func (c *Client) LatestOffer(ctx context.Context) (Offer, error) { return c.offer(ctx, 0, 0) }
 
 // OfferAt returns an offer for the state at the given height. If no peer has that state, it falls back to the closest

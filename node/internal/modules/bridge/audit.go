@@ -49,7 +49,7 @@ type AuditedNode interface {
 // advance while it is being read, which can look like a divergence.
 const auditAttempts = 3
 
-// NewAudit audits the named bridge, reading the external chain up to its latest block. It returns errDiverged if the
+// NewAudit audits the named bridge, reading the external chain up to its latest block. It returns an error if the
 // contract's event history does not extend the history that the chain has executed.
 func NewAudit(ctx context.Context, node AuditedNode, name string, contract External) (*Audit, error) {
 	for try := 1; ; try++ {

@@ -98,7 +98,7 @@ var errProblems = errors.New("the cluster violated its guarantees")
 var errInterrupted = errors.New("interrupted; the nodes are stopped")
 
 // Run starts a cluster, runs the whole demo and returns a report. The report is nil only if nothing was started. The
-// error is errProblems if the checks failed, and otherwise describes what went wrong. Cancelling ctx stops the run.
+// error reports that the checks failed, or describes what else went wrong. Cancelling ctx stops the run.
 // No child process is left running when Run returns.
 func Run(ctx context.Context, opts Options, screen *Screen) (*Report, error) {
 	if err := opts.Validate(); err != nil {

@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// Client identifies the holder of a share, either by address (see [ClientOf]) or by token (see tokenClient). The
+// Client identifies the holder of a share, either by address (see [ClientOf]) or by token. The
 // empty string represents the node itself.
 type Client string
 

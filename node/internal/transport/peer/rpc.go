@@ -13,7 +13,7 @@ import (
 // caller must not modify it until Request returns, or at all if Request returns early because ctx is done.
 //
 // ErrUnknownPeer, ErrNotConnected, ErrTooLarge and ErrClosed mean that the peer did not receive the request. After
-// errInterrupted or a context error, the peer may have executed it. A *RemoteError is an error returned by the peer's
+// any other error, the peer may have executed it. A *RemoteError is an error returned by the peer's
 // handler. Cancelling ctx also cancels the context of the peer's handler shortly afterwards.
 func (l *Link) Request(ctx context.Context, to string, kind byte, payload []byte) ([]byte, error) {
 	answer, err := l.request(ctx, to, kind, payload)

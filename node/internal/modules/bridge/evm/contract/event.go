@@ -68,7 +68,7 @@ func EncodeLog(address ethsig.Address, e *ledger.Event, history [32]byte) ethwir
 	return l
 }
 
-// DecodeLog returns the event in a log, and the contract's running hash after that event. It returns errBadLog for
+// DecodeLog returns the event in a log, and the contract's running hash after that event. It returns an error for
 // any log that [EncodeLog] could not have produced.
 func DecodeLog(l *ethwire.Log) (e ledger.Event, history [32]byte, err error) {
 	if len(l.Topics) == 0 {

@@ -78,7 +78,7 @@ type Waiting struct {
 }
 
 // Apply updates w from a log, adding the pending call that the log starts or removing those that it completes or
-// cancels. It returns errBadLog if the log is malformed.
+// cancels. It returns an error if the log is malformed.
 func (w *Waiting) Apply(l *ethwire.Log) error {
 	if !IsNotice(l) {
 		e, _, err := DecodeLog(l)

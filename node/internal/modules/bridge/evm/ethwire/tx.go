@@ -68,7 +68,7 @@ func (t *Tx) appendFields(dst []byte) []byte {
 	return appendList(dst, nil) // no access list
 }
 
-// DecodeTx decodes what [Tx.Sign] returns, and recovers the sender. It returns errBadTx for anything else.
+// DecodeTx decodes what [Tx.Sign] returns, and recovers the sender. It returns an error for anything else.
 func DecodeTx(raw []byte) (*Tx, ethsig.Address, error) {
 	fail := func(what string) (*Tx, ethsig.Address, error) {
 		return nil, ethsig.Address{}, fmt.Errorf("%w: %s", errBadTx, what)
