@@ -16,7 +16,8 @@ type ScrubPosition struct {
 	Pass uint64
 	// Height is the next block to check, or 0 to start with the latest block.
 	Height block.Height
-	// State is the tree position of the next state node to check; see [Store.WalkState].
+	// State is the tree position of the next state node to check; see [Store.WalkState]. It is empty unless a check
+	// of the state is in progress.
 	State []byte
 }
 

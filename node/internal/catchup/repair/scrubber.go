@@ -206,12 +206,30 @@ func (s *Scrubber) scrubBlock(ctx context.Context, h block.Height, want block.Ha
 	return parent, err
 }
 
+// scrubState checks the stored state. A sequential scan normally confirms that it is intact. A scan can neither
+// identify a corrupt node nor resume after a restart, so in those cases the slower walk takes over.
+func (s *Scrubber) scrubState(ctx context.Context) error {
+	if cp, ok := s.store.Checkpoint(); ok && len(s.position.State) == 0 {
+		s.position.State = []byte{0} // the first position below the root, which a walk always reads
+		err := s.store.ScanState(cp, func(size int) error {
+			s.throttle(ctx, size)
+			return ctx.Err()
+		})
+		if err == nil {
+			s.position.State = nil
+			return nil
+		}
+		s.repairer.cfg.Logger.Debug().Err(err).Msg("state scan was inconclusive; the scrub will walk the tree")
+	}
+	return s.walkState(ctx)
+}
+
 // errPause interrupts a walk of the state when it is time to wait for the rate limiter.
 var errPause = errors.New("pause")
 
-// scrubState reads every node of the stored state. After each pause it continues in whichever checkpoint is then the
+// walkState reads every node of the stored state. After each pause it continues in whichever checkpoint is then the
 // latest, so it never keeps old checkpoints from being pruned.
-func (s *Scrubber) scrubState(ctx context.Context) error {
+func (s *Scrubber) walkState(ctx context.Context) error {
 	for ctx.Err() == nil {
 		cp, ok := s.store.Checkpoint()
 		if !ok {

@@ -137,7 +137,7 @@ func rewriteState(t *testing.T, s *blockstore.Store, m *merkle.Map, value string
 	t.Helper()
 	changes := make([]merkle.Change, 6*throttleBatchBytes/nodeCost)
 	for i := range changes {
-		changes[i] = merkle.Change{Key: fmt.Append(nil, i), Value: []byte(value)}
+		changes[i] = merkle.Change{Key: fmt.Append(nil, i), Value: fmt.Appendf(nil, "%*s", nodeCost, value)}
 	}
 	m, err := m.Update(changes)
 	if tip, hash := s.Tip(); err == nil {
@@ -219,6 +219,24 @@ func TestScrubState(t *testing.T) {
 			t.Error("the missing node was not reported")
 		}
 	})
+}
+
+// TestScrubIgnoresUnusedNode verifies that a failed scan alone does not mark the state as corrupt.
+func TestScrubIgnoresUnusedNode(t *testing.T) {
+	blocks, disk := storetest.Chain(1), vfs.NewMem()
+	s := storetest.Open(t, disk)
+	storetest.WriteChain(t, s, blocks)
+	rewriteState(t, s, rewriteState(t, s, merkle.Empty(s), "old"), "new")
+	if err := s.Close(); err != nil {
+		t.Fatal(err)
+	}
+	storetest.Edit(t, disk, storetest.Dir, func(db *pebble.DB) error {
+		return db.Set(record('n', 1), []byte("unused"), pebble.Sync)
+	})
+	r := newFakeNode(storetest.Open(t, disk), blocks).repairer()
+	if err := NewScrubber(settings.Scrub{BytesPerSecond: 1 << 30}, r, blocks[0].Hash()).Pass(t.Context()); err != nil {
+		t.Error(err)
+	}
 }
 
 // TestScrubAcrossInstall verifies that a pass waits for a slow backfill to link its remaining blocks, but ends if the
