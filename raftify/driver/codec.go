@@ -17,6 +17,9 @@ var errMalformed = boundedmsgpack.ErrMalformed
 // configFields is the number of fields in an encoded configuration.
 const configFields = 5
 
+// typicalMessageBytes is the initial capacity of an encoder, which is enough for a heartbeat.
+const typicalMessageBytes = 256
+
 // encoder writes a fixed sequence of msgpack values.
 type encoder struct {
 	buf bytes.Buffer
@@ -25,6 +28,7 @@ type encoder struct {
 
 func newEncoder(version byte, n int) *encoder {
 	f := &encoder{}
+	f.buf.Grow(typicalMessageBytes)
 	f.buf.WriteByte(version)
 	f.enc = msgpack.NewEncoder(&f.buf)
 	f.array(n)
@@ -89,7 +93,7 @@ func newDecoder(b []byte, fields int) decoder {
 	return d
 }
 
-func (d decoder) string(limit int) string { return string(d.Bytes(limit)) }
+func (d decoder) string(limit int) string { return string(d.View(limit)) }
 func (d decoder) id() core.NodeID         { return core.NodeID(d.string(maxIDBytes)) }
 func (d decoder) term() core.Term         { return core.Term(d.Uint()) }
 

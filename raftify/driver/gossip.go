@@ -221,13 +221,13 @@ func (g *gossip) Send(to core.NodeID, addr string, m core.Message) {
 		return
 	}
 	defer g.fallback(fallbackKey{to, o.ap}, b, isRequest(&m))
-	if o.b, err = g.sessions.seal(to, kindMessage, b, o.ap); err == nil {
-		ok, err = g.sockets.sender.send(o.b, o.ap)
+	if o.b, err = g.sessions.seal(to, kindMessage, b, o.ap); err == nil && g.sockets.direct {
+		err = g.sockets.send(o.b, o.ap)
 	}
 	switch {
 	case err != nil:
 		g.count.sendErrors.Add(1)
-	case !ok:
+	case !g.sockets.direct:
 		g.enqueue(g.packets, o)
 	}
 }
@@ -256,7 +256,7 @@ func (g *gossip) sendLoop() {
 		case o := <-g.packets:
 			if o.large {
 				g.enqueue(g.streamQueue(o.to), o)
-			} else if err := g.sockets.wait(o.b, o.ap); err != nil {
+			} else if err := g.sockets.send(o.b, o.ap); err != nil {
 				g.count.sendErrors.Add(1)
 			}
 		}

@@ -34,7 +34,7 @@ type gossipTransport struct {
 	sessions *peerSessions
 	gossip   *gossip // handles all non-memberlist traffic; called from any transport goroutine
 	incoming incomingConns
-	sender   *udpSender // non-blocking UDP sender; nil if the OS or the network does not support it
+	direct   bool // writes to udp never block, so they need no queue
 	log      *log.Logger
 	done     chan struct{}
 	once     sync.Once
@@ -62,13 +62,13 @@ func (g *gossip) listen(network Network, addr netip.AddrPort, l *log.Logger) err
 		return errors.Join(fmt.Errorf("%T does not implement DatagramConn", packets), packets.Close(), s.tcp.Close())
 	}
 	if udp, ok := packets.(*net.UDPConn); ok {
-		if s.sender, err = newUDPSender(udp); err != nil {
-			return errors.Join(err, s.udp.Close(), s.tcp.Close())
-		}
 		for size := receiveQueueBytes; size > 0; size /= 2 {
 			if udp.SetReadBuffer(size) == nil {
 				break
 			}
+		}
+		if s.udp, s.direct, err = adoptUDP(udp); err != nil {
+			return errors.Join(err, s.tcp.Close())
 		}
 	}
 	g.sockets = s
@@ -130,13 +130,11 @@ func (s *gossipTransport) receive(b []byte, from netip.AddrPort) {
 
 // trySend sends a datagram on a best-effort basis, ignoring errors.
 func (s *gossipTransport) trySend(b []byte, to netip.AddrPort) {
-	if ok, _ := s.sender.send(b, to); !ok {
-		_ = s.wait(b, to)
-	}
+	_ = s.send(b, to)
 }
 
-// wait sends a datagram, blocking until there is room in the socket's send buffer.
-func (s *gossipTransport) wait(b []byte, to netip.AddrPort) error {
+// send sends a datagram. Unless s.direct is set, it blocks until there is room in the socket's send buffer.
+func (s *gossipTransport) send(b []byte, to netip.AddrPort) error {
 	_, err := s.udp.WriteToUDPAddrPort(b, to)
 	return err
 }
@@ -282,7 +280,7 @@ func (s *gossipTransport) WriteToAddress(b []byte, a memberlist.Address) (time.T
 	if b, err = s.sessions.seal(core.NodeID(a.Name), kindGossip, b, to); err != nil {
 		return time.Time{}, err
 	}
-	return time.Now(), s.wait(b, to)
+	return time.Now(), s.send(b, to)
 }
 
 // PacketCh implements memberlist.Transport.
@@ -313,7 +311,6 @@ func (s *gossipTransport) Shutdown() error {
 		err = errors.Join(s.tcp.Close(), s.udp.Close())
 		s.incoming.close()
 		s.wg.Wait()
-		err = errors.Join(err, s.sender.Close()) // close it last, because the readers use it
 	})
 	return err
 }

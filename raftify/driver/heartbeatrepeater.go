@@ -64,11 +64,18 @@ func (p *heartbeatRepeater) record(now core.Instant, m core.Message, addr string
 	b := p.heartbeat.Load()
 	if b == nil || b.seq != m.Seq {
 		b = &sentHeartbeat{at: now, seq: m.Seq}
-		defer p.late.Reset(p.after)
+		defer p.postpone()
 	}
 	next := *b
 	next.out = append(slices.Clip(b.out), addressedMessage{addr, m})
 	p.heartbeat.Store(&next)
+}
+
+// postpone restarts the timer. The runtime postpones timers lazily, and would still wake a thread at the old deadline.
+// Advancing the timer first makes it drop that deadline. If the timer fires in between, run finds that nothing is late.
+func (p *heartbeatRepeater) postpone() {
+	p.late.Reset(time.Nanosecond)
+	p.late.Reset(p.after)
 }
 
 // stop stops repeating heartbeats. It must be called when this node loses leadership, before any message that reveals

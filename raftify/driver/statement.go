@@ -134,6 +134,6 @@ func (n *Node) HighWaterMark() core.HighWaterMark { return *n.highWaterMark.Load
 // the loop starts.
 func (n *Node) publishHighWaterMark() {
 	if s := n.core.HighWaterMark(); s != *n.highWaterMark.Load() {
-		n.highWaterMark.Store(&s)
+		n.highWaterMark.Store(new(s)) // a copy, so that only a change allocates
 	}
 }
