@@ -39,7 +39,8 @@ func (b *Base) StoredHistory() api.StoredHistory {
 }
 
 func (b *Base) watchHistory(ctx context.Context) {
-	for wait.Sleep(ctx, historySampleInterval) {
+	start := time.Now()
+	for wait.Sleep(ctx, wait.UntilTick(start, historySampleInterval)) {
 		b.sampleHistory()
 	}
 }

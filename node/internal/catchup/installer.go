@@ -159,6 +159,7 @@ func (i *Installer) Run(ctx context.Context) {
 		i.deps.Follower.SetSnapshotPending(true)
 	}
 	retry := minRetryDelay
+	start := time.Now()
 	timer := time.NewTimer(checkInterval)
 	defer timer.Stop()
 	for {
@@ -178,6 +179,8 @@ func (i *Installer) Run(ctx context.Context) {
 		pause, wanted := checkInterval, i.needsSnapshot()
 		if i.isObserver() {
 			pause, retry = observeInterval, observeInterval
+		} else if !waiting && !wanted {
+			pause = wait.UntilTick(start, checkInterval)
 		}
 		if i.deps.Follower.View().Leader != "" {
 			checks++

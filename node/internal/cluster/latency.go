@@ -18,6 +18,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
+	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
 const (
@@ -61,6 +62,7 @@ const (
 type LatencyMonitor struct {
 	cfg    LatencyConfig
 	result atomic.Pointer[latencyResult]
+	wake   chan struct{} // signals a sample that may make this node slow
 
 	mu     sync.Mutex
 	pings  map[string][]sample // by member
@@ -102,7 +104,11 @@ type latencyResult struct {
 }
 
 // Connect sets the dependencies. Call it before Run.
-func (lm *LatencyMonitor) Connect(cfg LatencyConfig) { lm.cfg, lm.pings = cfg, map[string][]sample{} }
+func (lm *LatencyMonitor) Connect(cfg LatencyConfig) {
+	lm.cfg = cfg
+	lm.pings = map[string][]sample{}
+	lm.wake = make(chan struct{}, 1)
+}
 
 func (lm *LatencyMonitor) latest() *latencyResult { return cmp.Or(lm.result.Load(), &latencyResult{}) }
 
@@ -142,6 +148,7 @@ func (lm *LatencyMonitor) Executed(took time.Duration, txs int) {
 	lm.mu.Lock()
 	defer lm.mu.Unlock()
 	lm.blocks = append(lm.blocks[max(0, len(lm.blocks)+1-maxBlocks):], sample{time.Now(), took / time.Duration(txs)})
+	wait.Wake(lm.wake)
 }
 
 // Run periodically measures this node and compares it with the other voters, until ctx is canceled.
@@ -150,6 +157,7 @@ func (lm *LatencyMonitor) Run(ctx context.Context) {
 	defer pings.Wait()
 	tick := time.NewTicker(pingInterval)
 	defer tick.Stop()
+	var wake <-chan struct{} // nil unless the ticks between two pings are being skipped
 	for ticks := 0; ; ticks++ {
 		select {
 		case due := <-tick.C:
@@ -161,6 +169,17 @@ func (lm *LatencyMonitor) Run(ctx context.Context) {
 			status := lm.cfg.Election.Status()
 			r := lm.measure(status.Cfg, lm.cfg.Link.Stats(), time.Now())
 			lm.compareWithPeers(r, &status, lm.cfg.Peers.freshReports(), time.Now())
+			if ticks%idleTicks == 0 && lm.settled() {
+				ticks += idleTicks - 1
+				tick.Reset(idleTicks * pingInterval)
+				wake = lm.wake
+			} else if wake != nil {
+				tick.Reset(pingInterval)
+				wake = nil
+			}
+		case <-wake:
+			tick.Reset(pingInterval)
+			wake = nil
 		case <-ctx.Done():
 			return
 		}
@@ -175,6 +194,13 @@ func (lm *LatencyMonitor) idle() bool {
 	return len(lm.blocks) == 0 && micros(lm.latest().latency.Jitter) < idleJitter
 }
 
+// settled reports whether Run may skip the ticks until the next ping. The node must be idle, and its measurements must
+// be below the margins in slowReason, so that only a block or a delayed ping can make it lag behind another voter.
+func (lm *LatencyMonitor) settled() bool {
+	rtt := micros(lm.latest().latency.MinRTT)
+	return lm.idle() && lm.behind == 0 && rtt > 0 && rtt < idleJitter && lm.queued[len(lm.queued)-1].took < idleJitter
+}
+
 // ping measures the round-trip time of a request over the peer link, where packet loss shows up as delay. The time is
 // measured from when the ping was due, so it includes any time that this process spent waiting for a CPU.
 func (lm *LatencyMonitor) ping(ctx context.Context, id string, due time.Time) {
@@ -185,7 +211,11 @@ func (lm *LatencyMonitor) ping(ctx context.Context, id string, due time.Time) {
 	}
 	lm.mu.Lock()
 	defer lm.mu.Unlock()
-	lm.pings[id] = append(lm.pings[id], sample{due, time.Since(due)})
+	took := time.Since(due)
+	lm.pings[id] = append(lm.pings[id], sample{due, took})
+	if took >= idleJitter {
+		wait.Wake(lm.wake)
+	}
 }
 
 // measure computes this node's round-trip time, jitter and execution time from the recent samples.

@@ -91,6 +91,7 @@ func (p *StatusPoller) Run(ctx context.Context) {
 	defer p.requests.Wait()
 	timer := time.NewTimer(time.Nanosecond) // timers of 0 crash the race detector in testing/synctest (Go 1.26)
 	defer timer.Stop()
+	start := time.Now()
 	var alive map[string]bool
 	for {
 		select {
@@ -108,7 +109,7 @@ func (p *StatusPoller) Run(ctx context.Context) {
 		} else if p.unsettled() {
 			timer.Reset(pollUnsettledInterval)
 		} else {
-			timer.Reset(pollInterval)
+			timer.Reset(wait.UntilTick(start, pollInterval))
 		}
 	}
 }

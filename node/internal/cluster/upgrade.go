@@ -73,13 +73,15 @@ func NewUpgradeCoordinator(cfg UpgradeConfig) *UpgradeCoordinator {
 // Run periodically checks whether the proposed upgrade can proceed, and initiates it if this node is the leader. It
 // returns when ctx is canceled.
 func (u *UpgradeCoordinator) Run(ctx context.Context) {
+	start := time.Now()
 	for pause := readyInterval; wait.Sleep(ctx, pause); {
-		started := time.Now()
+		pause = wait.UntilTick(start, readyInterval)
 		st := u.cfg.Chain.State()
 		if p := st.Proposal(); p != nil && u.cfg.View.Load().Leading && st.ProposalProblem() == "" {
+			trialStart := time.Now()
 			u.switchIfReady(ctx, st, p)
+			pause = min(max(readyInterval, trialShare*time.Since(trialStart)), maxTrialDelay)
 		}
-		pause = min(max(readyInterval, trialShare*time.Since(started)), maxTrialDelay)
 	}
 }
 

@@ -44,9 +44,11 @@ func (u *UpgradeProposer) Target() string { return *u.to.Load() }
 
 // Run periodically proposes the wanted version, if necessary, until ctx is canceled.
 func (u *UpgradeProposer) Run(ctx context.Context) {
+	start := time.Now()
 	for pause := proposeInterval; wait.Sleep(ctx, pause); {
-		pause = proposeInterval
+		pause = wait.UntilTick(start, proposeInterval)
 		if u.shouldPropose() {
+			pause = proposeInterval
 			if err := u.cfg.Proposer.ProposeUpgrade(ctx, u.Target(), false); err != nil && ctx.Err() == nil {
 				pause = proposeRetryDelay
 				u.logProblem(err.Error())

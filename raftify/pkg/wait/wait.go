@@ -20,6 +20,12 @@ func Sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
+// UntilTick returns the time until the next multiple of period after start. A loop that sleeps for this long does not
+// drift, so loops that start together keep sharing one wake-up of the process. period must be positive.
+func UntilTick(start time.Time, period time.Duration) time.Duration {
+	return period - time.Since(start)%period
+}
+
 // Ticks yields the current time immediately, and then once per period until ctx is done. A value received on wake,
 // which may be nil, triggers an extra iteration.
 func Ticks(ctx context.Context, period time.Duration, wake <-chan struct{}) iter.Seq[time.Time] {

@@ -46,6 +46,16 @@ func TestTicksKeepTheirPeriodAfterAWake(t *testing.T) {
 	})
 }
 
+func TestUntilTick(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for elapsed, want := range map[time.Duration]time.Duration{0: 10, 1: 9, 10: 10, 39: 1} {
+			if got := UntilTick(time.Now().Add(-elapsed), 10); got != want {
+				t.Errorf("after %v: got %v, want %v", elapsed, got, want)
+			}
+		}
+	})
+}
+
 func TestWakesCountAsOne(t *testing.T) {
 	signal := make(chan struct{}, 1)
 	Wake(signal)
