@@ -119,16 +119,31 @@ func interfaceIndex(socket uintptr, zone string) uint32 {
 func (s *udpSocket) ReadFromUDPAddrPort(b []byte) (int, netip.AddrPort, error) {
 	r := receiveCall{buf: b}
 	receive := r.run
-	err := s.rawEpoll.Read(func(uintptr) bool {
-		if err := s.rawSocket.Control(receive); err != nil {
-			r.err = err
+	err := s.rawEpoll.Read(func(epoll uintptr) bool {
+		for {
+			if err := s.rawSocket.Control(receive); err != nil {
+				r.err = err
+			}
+			if !errors.Is(r.err, unix.EAGAIN) {
+				return true
+			}
+			if !hasEvents(epoll) {
+				return false
+			}
 		}
-		return !errors.Is(r.err, unix.EAGAIN)
 	})
 	if err := cmp.Or(err, r.err); err != nil {
 		return 0, netip.AddrPort{}, fmt.Errorf("receive datagram: %w", err)
 	}
 	return r.size, r.from.addrPort(), nil
+}
+
+// hasEvents polls an epoll instance without blocking. The runtime's poller is edge-triggered, so a reader may wait only
+// after this has returned false. Otherwise gVisor considers the instance still ready, and never signals it again.
+func hasEvents(epoll uintptr) bool {
+	var event unix.EpollEvent
+	n, _, errno := unix.RawSyscall6(unix.SYS_EPOLL_PWAIT, epoll, uintptr(unsafe.Pointer(&event)), 1, 0, 0, 0)
+	return errno == 0 && n > 0
 }
 
 // receiveCall holds the argument and the results of a recvfrom system call.

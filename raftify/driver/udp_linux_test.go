@@ -3,6 +3,7 @@ package driver
 import (
 	"net"
 	"net/netip"
+	"slices"
 	"testing"
 )
 
@@ -38,7 +39,8 @@ func TestUDPSocket(t *testing.T) {
 				}
 			}()
 			to := netip.AddrPortFrom(netip.MustParseAddr(c.to), port)
-			for _, sent := range []string{"first", "", "third"} {
+			// With this many rounds, the reader often has to wait, so a lost wake-up makes the test hang.
+			for _, sent := range slices.Repeat([]string{"first", "", "third"}, 100) {
 				if _, err := s.WriteToUDPAddrPort([]byte(sent), to); err != nil {
 					t.Fatal(err)
 				}
