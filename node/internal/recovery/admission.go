@@ -77,8 +77,8 @@ func (c *Config) checkAllResponding(lists []cluster.StoredPeers, others []*NodeS
 		return slices.Contains(lost, id)
 	})
 	if len(silent) > 0 {
-		return fmt.Errorf("%w: no response from %.500s: every node must either be running (even with an empty data "+
-			"directory) or be listed in --lost",
+		return fmt.Errorf("%w: no response from %.500s: start every surviving node, even with an empty data "+
+			"directory (list a node in --lost only if it is permanently lost)",
 			ErrRefused, strings.Join(silent, ", "))
 	}
 	return nil
