@@ -19,6 +19,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/bench/internal/load"
 	"github.com/baton-ha/baton/node/bench/internal/proc"
+	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/launch"
 )
 
@@ -146,7 +147,7 @@ func (r *report) measure(ctx context.Context, o options, dir string, systems []*
 	if err := r.idle(ctx, o, systems); err != nil {
 		return err
 	}
-	if err := warmUp(systems, gen); err != nil {
+	if err := warmUp(ctx, o, systems, gen); err != nil {
 		return err
 	}
 	order := slices.Clone(systems)
@@ -217,16 +218,27 @@ func (r *report) countFsyncs(ctx context.Context, o options, bed *testbed, shape
 
 // warmUp warms up each system in turn, until its heap has grown to a steady size. While a new process is still
 // requesting memory from the kernel, a single client's transactions take about 5% more CPU time.
-func warmUp(systems []*system, gen *generator) error {
+func warmUp(ctx context.Context, o options, systems []*system, gen *generator) error {
 	const clients = 64
 	const duration = 4 * time.Second
 	for _, s := range systems {
 		fmt.Fprintf(os.Stderr, "\r%s, load before the first round        ", s.name)
 		s.signalComet(syscall.SIGCONT)
-		if _, err := gen.run(s, load.Window{
-			Addrs: s.addrs(), Measure: duration,
-			Shape: load.Shape{Clients: clients, List: 1, Transfers: 1},
-		}); err != nil {
+		w := load.Window{
+			Addrs: s.addrs(), Measure: duration, Shape: load.Shape{Clients: clients, List: 1, Transfers: 1},
+		}
+		if s.workload.AgedAccounts > 0 {
+			// The nodes have just started, whereas nodes that have run for a year have full caches.
+			w.Transfers, w.Measure = chain.MaxMessages, 3*o.measure
+		}
+		st, err := s.state(ctx)
+		if err != nil {
+			return err
+		}
+		if _, err := gen.run(s, w); err != nil {
+			return err
+		}
+		if err := awaitIdle(st.pids, o.cooldown); err != nil {
 			return err
 		}
 		s.signalComet(syscall.SIGSTOP)

@@ -149,7 +149,7 @@ func fastTiming(cfg *node.Config) {
 }
 
 // TestFailoverOfClients checks that the longest wait of any client stays within a bound in 99 out of 100 faults. `make
-// sim-failover` runs it with 1,000 faults, and prints the table for PERFORMANCE.md.
+// sim-failover` runs it with 1,000 faults, and prints a table of the waits.
 func TestFailoverOfClients(t *testing.T) {
 	for _, c := range []struct {
 		name    string

@@ -13,7 +13,7 @@ import (
 )
 
 // TestDistance checks upper bounds on the 99th-percentile latency under load, for various round-trip times. With -v it
-// prints the table for PERFORMANCE.md.
+// prints a table of the latencies.
 func TestDistance(t *testing.T) {
 	for _, c := range []struct{ roundTrip, atLeader, atFollower time.Duration }{
 		{ms, 10 * ms, 12 * ms},
