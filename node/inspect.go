@@ -175,8 +175,8 @@ func (c *Config) InspectPeers(ctx context.Context, topic adminapi.Topic) ([]admi
 	// Make sure that the node really is stopped. Connecting with its key would displace its own connections.
 	for _, addr := range slices.Compact([]string{cfg.Listen, cfg.Self().Addr}) {
 		if conn, err := netutil.Dial(ctx, new(net.Dialer).DialContext, "tcp", addr, time.Second); err == nil {
-			return nil, errors.Join(fmt.Errorf("a process is listening on %s, but there is no admin socket in %s: %s "+
-				"is still starting, or is running with a different data directory or on another machine", addr,
+			return nil, errors.Join(fmt.Errorf("a process is listening on %s, but there is no admin socket in %s: "+
+				"check whether %s is still starting or uses a different data directory", addr,
 				c.DataDir, cfg.ID), conn.Close())
 		}
 	}

@@ -132,7 +132,7 @@ func (m repairMembers) Signature(ctx context.Context, h block.Height, hash block
 	block.Signature, error,
 ) {
 	if m.signatures == nil {
-		return block.Signature{}, errors.New("the node has not started yet")
+		return block.Signature{}, errors.New("cannot request it from the members during startup")
 	}
 	return m.signatures.Obtain(ctx, replication.Ref{Height: h, Hash: hash}, signers)
 }

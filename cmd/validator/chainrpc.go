@@ -126,8 +126,8 @@ func (r *chainReader) watch(ctx context.Context, from int64, limit time.Duration
 		return nil, fmt.Errorf("%w: a vote at %v arrived during the import", signstate.ErrOtherSigner, s.Signature)
 	}
 	if s.Fresh == 0 && r.dropped != nil {
-		return nil, fmt.Errorf("--halted requires a response from every node, because any node may have the only "+
-			"copy of a vote: %w; start that node (omit it from --rpc only if it is permanently lost)", r.dropped)
+		return nil, fmt.Errorf("--halted requires a response from every node: %w; start that node, which may have "+
+			"the only copy of a vote (omit it only if it is permanently lost)", r.dropped)
 	}
 	if from < 0 || from > first.block {
 		from = first.block

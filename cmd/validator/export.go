@@ -152,8 +152,8 @@ func closeChain(
 			"signing for that chain; any import in progress has been canceled", chain.ID)
 	}
 	if after.Foreign.Compare(after.Latest()) > 0 {
-		return after, nil, fmt.Errorf("the cluster has stopped signing, but no files were written because its state "+
-			"is stale (last signed %v, but another signer has voted at %v): use the other signer's state file",
+		return after, nil, fmt.Errorf("no files were written: the cluster has stopped signing, and its state is "+
+			"stale (last signed %v, but another signer has voted at %v); use the other signer's state file",
 			after.Latest(), after.Foreign)
 	}
 	for _, c := range state.Chains {

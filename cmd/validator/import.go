@@ -169,8 +169,8 @@ func (i *importer) watch(cmd *cobra.Command, chain chainConfig, in signstate.Imp
 			return nil, fmt.Errorf("%w, and the chain's genesis_time has passed: specify a node with --rpc (--force "+
 				"is safe only if the key has never signed on this chain)", err)
 		case err == nil && !started && g.Time <= in.Time && len(i.rpc) == 0 && !i.force:
-			return nil, errors.New("the chain's genesis_time has passed, so the configured node may be hiding its " +
-				"blocks: specify a node with --rpc (--force is safe only if the key has never signed on this chain)")
+			return nil, errors.New("cannot confirm that the chain is new, because its genesis_time has passed: " +
+				"specify a node with --rpc (--force is safe only if the key has never signed on this chain)")
 		case err == nil && !started && g.Time <= in.Time:
 			return nil, printLine(cmd, "warning: the genesis_time has passed, but no RPC endpoint has a block of this "+
 				"chain. If the key has already voted on this chain, run `baton-validator export --chain-id %s --out "+

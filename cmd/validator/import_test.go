@@ -217,7 +217,7 @@ func TestImportFromChainRequiresRPC(t *testing.T) {
 	h.fails("add --rpc", "import", "--force", "--state", unused)
 	h.fails("add --rpc", "import", "--force", "--genesis", genesis)
 	first.set(func() { first.height = 0 })
-	h.fails("may be hiding its blocks", "import", "--genesis", genesis)
+	h.fails("cannot confirm that the chain is new", "import", "--genesis", genesis)
 	h.fails("not imported", "status")
 
 	honest := httptest.NewServer(&fakeChain{id: chain, address: first.address, height: 7000, voted: 95})

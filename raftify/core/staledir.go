@@ -103,7 +103,7 @@ func (c *Core) alarmIfReplaced(old Configuration) {
 	c.leader = ""
 	c.event(Event{
 		Kind: EventAlarm, Peer: c.hs.ID, Seq: c.hs.Boot,
-		Detail: "the cluster knows this node by a different data directory, so this directory may be a restored " +
-			"backup; replace the directory if the node does not rejoin by itself",
+		Detail: "the cluster knows this node by a different data directory: replace this directory if the node does " +
+			"not rejoin by itself",
 	})
 }

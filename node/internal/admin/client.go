@@ -9,6 +9,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/url"
 	"strings"
 
 	"github.com/baton-ha/baton/blockstore"
@@ -23,17 +24,17 @@ const maxErrorBytes = 8 << 10
 // caller must verify and close the archive. The error wraps [ErrNoNode] if the node is not running, and an
 // [*api.Error] if the node refuses the request.
 func Export(ctx context.Context, dataDir string, from, to uint64, state bool) (io.ReadCloser, error) {
-	url := fmt.Sprintf("http://admin/export?from=%d&to=%d", from, to)
+	target := fmt.Sprintf("http://admin/export?from=%d&to=%d", from, to)
 	if state {
-		url += "&state=1"
+		target += "&state=1"
 	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, http.NoBody)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, target, http.NoBody)
 	if err != nil {
 		return nil, err
 	}
 	resp, err := NewClient(dataDir).Do(req)
 	if err != nil {
-		return nil, fmt.Errorf("export: %w", err)
+		return nil, fmt.Errorf("export: %w", stripURL(err))
 	}
 	if resp.StatusCode == http.StatusOK {
 		return resp.Body, nil
@@ -60,6 +61,14 @@ func NewClient(dataDir string) *http.Client {
 		},
 		DisableKeepAlives: true,
 	}}
+}
+
+// stripURL removes the placeholder URL that [http.Client] adds to [ErrNoNode]. It returns other errors unchanged.
+func stripURL(err error) error {
+	if u, ok := errors.AsType[*url.Error](err); ok && errors.Is(err, ErrNoNode) {
+		return u.Err
+	}
+	return err
 }
 
 // maxResponseBytes limits the size of a JSON response from the admin socket.
@@ -100,7 +109,7 @@ func CallRaw(ctx context.Context, id, dataDir, method, path string, body io.Read
 	defer client.CloseIdleConnections()
 	resp, err := client.Do(req)
 	if err != nil {
-		return fmt.Errorf("%s: %w", id, err)
+		return fmt.Errorf("%s: %w", id, stripURL(err))
 	}
 	defer resp.Body.Close() //nolint:errcheck // only read from
 	if resp.StatusCode != http.StatusOK {

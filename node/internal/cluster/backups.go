@@ -176,7 +176,7 @@ func (b *BackupTracker) Problems(now time.Time) []api.Problem {
 	case r.Warning != "":
 		p = health.NewProblem(api.ReasonBackup, "%s", r.Warning)
 		p.Next = "Allow the nodes to delete files in the backup store, and protect it with versioning or snapshots " +
-			"instead. Until then the store grows with every state, and a restore takes longer."
+			"instead."
 	default:
 		return nil
 	}

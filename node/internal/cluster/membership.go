@@ -244,8 +244,8 @@ func (m *Membership) toAPIError(req adminapi.MemberRequest, err error) error {
 		return nil
 	case errors.Is(err, core.ErrUnsafe):
 		return rejected(
-			"without %s, the responding voters would not form a majority and the cluster would stall: first bring "+
-				"back the voters that are down or lack the new binary", req.ID)
+			"without %s, the responding voters would not form a majority: first bring back the voters that are down "+
+				"or lack the new binary", req.ID)
 	case errors.Is(err, core.ErrNotMember):
 		var ids []core.NodeID
 		for _, x := range m.cfg.Election.Status().Cfg.Members {

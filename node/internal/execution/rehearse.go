@@ -129,7 +129,7 @@ func (e *Engine) skipToUpgradable(
 		} else if _, err = e.cfg.Executor.TryMigrations(ctx, st, out.Version); err == nil {
 			break
 		}
-		out.Skipped = fmt.Sprintf("the upgrade is possible now, but was not at block %d: %v", st.Height(), err)
+		out.Skipped = fmt.Sprintf("the upgrade cannot be applied at block %d: %v", st.Height(), err)
 		if st, err = e.replayTo(ctx, st, end.Height()-(end.Height()-st.Height())/2); err != nil {
 			return nil, err
 		}

@@ -141,8 +141,8 @@ func (det *Detector) Detect(f *Snapshot, now time.Time) []api.Problem {
 	problems := det.detectNetwork(f, now)
 	if det.heldFor("backlog", f.Backlog != "" && f.Cluster.Leader == f.Cluster.Node, backlogThreshold, now) {
 		problems = append(problems, NewProblem(api.ReasonScheduled,
-			"scheduled messages of type %s are continuously due: either a message keeps rescheduling itself "+
-				"immediately, or a large number became due at the same time",
+			"scheduled messages of type %s are continuously due: check whether a message keeps rescheduling itself "+
+				"immediately",
 			f.Backlog))
 	}
 	if f.Postponed.Count > 0 && f.Cluster.Leader == f.Cluster.Node {
@@ -170,11 +170,10 @@ func postponedProblem(p chain.Postponed) api.Problem {
 	}
 	problem := NewProblem(api.ReasonScheduled, "postponed scheduled messages: %s, such as %s until %s: %.320q", count,
 		cmp.Or(p.Type, "a step of the migration"), FormatTime(p.UntilMs), p.Reason)
-	problem.Next = "If the cause is not temporary, release a version that executes the message, or rejects it with " +
-		"chain.Reject. A new version retries all postponed messages immediately."
+	problem.Next = "If this persists, release a version that executes the message or rejects it with chain.Reject."
 	if p.Type == "" {
-		problem.Next = "If the cause is not temporary, release a version that corrects the conversion or the index " +
-			"of the MovedMap. The migration then continues where it stalled."
+		problem.Next = "If this persists, release a version that corrects the conversion or the index of the " +
+			"MovedMap."
 	}
 	return problem
 }
@@ -338,8 +337,8 @@ func noClusterProblem(f *Snapshot) api.Problem {
 			"running, and run `baton recover start` on the machine that holds the chain (RECOVERY.md)."
 	case !permitted:
 		p.Next = "For a new chain, start all nodes; if they keep waiting, run `baton bootstrap` on one machine. " +
-			"Never do that for a chain that has run before: mount its data and restart, or run `baton restore` if " +
-			"all disks are lost."
+			"Never bootstrap a chain that has run before: mount its data and restart, or run `baton restore` if all " +
+			"disks are lost."
 	}
 	return p
 }

@@ -32,9 +32,8 @@ var reasonInfos = []reasonInfo{
 	{
 		reason: api.ReasonRemoved, alarm: true,
 		cause: "The node was removed, replaced, left out by a recovery, or never added.",
-		advice: "Stop this node. If `baton member replace` wrote new files for it, start it with those files. To add " +
-			"a removed node back, run `baton member add` on a member, with this node's key. Never add a key that " +
-			"has leaked.",
+		advice: "Stop this node. If it was replaced, start it with its new files. To add it back after a removal, " +
+			"run `baton member add` on a member. Never add a key that has leaked.",
 	},
 	{
 		reason: api.ReasonReplaced, alarm: true, quiet: gracePeriod,
@@ -68,9 +67,8 @@ var reasonInfos = []reasonInfo{
 		reason: api.ReasonIsolated, alarm: true, quiet: gracePeriod,
 		cause: "A replica cannot reach any processor, or its token is refused. A processor knows only outdated " +
 			"keys for its peers, and needs [new files](KEYS.md#a-node-has-outdated-keys).",
-		advice: "Check that the processors are running, and that the network to them works. If the message names a " +
-			"proxy, check the proxy too. If the processors require a token, check keys.token in the replica's " +
-			"config.",
+		advice: "Check the processors and the network to them, including any proxy. If they require a token, check " +
+			"the replica's keys.token.",
 	},
 	{
 		reason: api.ReasonLargePackets, alarm: true,
@@ -155,8 +153,8 @@ var reasonInfos = []reasonInfo{
 		reason: api.ReasonCorrupt, alarm: true, quiet: gracePeriod,
 		cause: "A block could not be repaired, a table file is corrupt, or files were deleted while the node was " +
 			"running.",
-		advice: "Start a node that has the block. If only a signature is lost, let the affected node lead, so that " +
-			"it signs again. Use `baton reinit` only if another node has all of this node's blocks.",
+		advice: "Start a node that has the block. Use `baton reinit` only if another node has all of this node's " +
+			"blocks.",
 		guide: "TROUBLESHOOTING.md#corrupt-data",
 	},
 	{
@@ -194,12 +192,11 @@ var reasonInfos = []reasonInfo{
 	},
 	{
 		reason: api.ReasonClock, alarm: true,
-		cause: "The clock is more than 5 s away from the majority's time (`baton_clock_offset_seconds`). " +
-			"Alternatively, the latest block is ahead of the clocks, so new blocks repeat its time. If that block is " +
-			"the genesis block, no blocks are built.",
-		advice: "Run `timedatectl` on every machine, and correct the wrong clocks. The node that reports the problem " +
-			"may have the right time. If a wrong clock put the genesis time in the future, and the chain has no " +
-			"blocks yet, you can create the cluster again with `baton init`.",
+		cause: "The clock is more than 5 s away from the majority's time (`baton_clock_offset_seconds`); the " +
+			"majority may be wrong. Alternatively, the latest block is ahead of the clocks, so new blocks repeat " +
+			"its time. If that block is the genesis block, no blocks are built until its time, unless you create " +
+			"the cluster again with `baton init`.",
+		advice: "Run `timedatectl` on every machine, and correct the wrong clocks.",
 	},
 	{
 		reason: api.ReasonUDPLost, alarm: true,
@@ -208,10 +205,9 @@ var reasonInfos = []reasonInfo{
 	},
 	{
 		reason: api.ReasonIndex, alarm: true,
-		cause: "The index database fails or does not match the chain, or the application's `Index` fails or hangs.",
-		advice: "Fix the database or the indexer's code. The chain continues meanwhile, and the index catches up " +
-			"afterwards.",
-		guide: "INDEXER.md#failure-modes",
+		cause:  "The index database fails or does not match the chain, or the application's `Index` fails or hangs.",
+		advice: "Fix the database or the indexer's code. The index then catches up.",
+		guide:  "INDEXER.md#failure-modes",
 	},
 	{
 		reason: api.ReasonWebhook, alarm: true, quiet: gracePeriod,
@@ -241,9 +237,8 @@ var reasonInfos = []reasonInfo{
 		cause: "The application's own health check fails, its worker failed within the last 30 s, or every `Fetch` " +
 			"fails on this node (`baton_oracle_fetches_total`). As leader, the node then rejects transactions " +
 			"that load data.",
-		advice: "Read the application's error in `baton status` or in that node's log. Fix what the application " +
-			"needs, such as a setting in the app section of the config. If that node is the leader, run `baton " +
-			"leader transfer` so that another node leads while you fix it.",
+		advice: "Fix what the application needs, as its error in `baton status` describes. If that node is the " +
+			"leader, run `baton leader transfer` first.",
 	},
 	{
 		reason: api.ReasonUpgrade,
@@ -256,8 +251,8 @@ var reasonInfos = []reasonInfo{
 		reason: api.ReasonScheduled,
 		cause: "Scheduled messages have failed and are waiting for a retry, or they have run for 5 s without a " +
 			"pause (`baton_scheduled_messages_total`). Clients are still served.",
-		advice: "Release a version that executes or rejects the messages; it retries them immediately. If a message " +
-			"type keeps scheduling itself, postpone it with `baton message disable`.",
+		advice: "Release a version that executes or rejects the messages. If a message type keeps scheduling " +
+			"itself, postpone it with `baton message disable`.",
 	},
 	{
 		reason: api.ReasonReplica,
@@ -269,8 +264,8 @@ var reasonInfos = []reasonInfo{
 		reason: api.ReasonDiskLow,
 		cause: "Less than `limits.min_free_bytes` is free, so a leader transfers its leadership. Alternatively, the " +
 			"disk that holds `meta_dir` is full.",
-		advice: "Free space on that disk or enlarge it. If the node stores more history than you need, set a " +
-			"shorter retention.period and restart it. Blocks within that period are never deleted to make room.",
+		advice: "Free space on that disk or enlarge it. To store less history, shorten retention.period and restart " +
+			"the node.",
 		guide: "OPERATING.md#limit-the-disk-space",
 	},
 	{

@@ -43,9 +43,8 @@ func (d Dispute) newer(o Dispute) bool {
 
 // String returns the reason for a halt. The operator must check the other cluster first: an attacker may be running it.
 func (d Dispute) String() string {
-	return fmt.Sprintf("possible split brain: cluster %v also runs this chain, after a recovery or with a stolen "+
-		"key, so all requests are refused; keep this data directory, which may be the last copy, and compare the "+
-		"clusters with `recover show` (see \"Split brain\" in TROUBLESHOOTING.md)",
+	return fmt.Sprintf("possible split brain: cluster %v also runs this chain, so all requests are refused; keep "+
+		"this data directory, and run `recover show` (see \"Split brain\" in TROUBLESHOOTING.md)",
 		core.ClusterID(d.With))
 }
 

@@ -157,9 +157,8 @@ func (a *Agent) keep(ctx context.Context) error {
 	case !found:
 		return errors.New("nothing to decide: this node has not detected another cluster")
 	case halted:
-		return errors.New("this cluster stays halted, because the other cluster is running and has also been kept or " +
-			"holds a later root-key grant: stop the other cluster or block its peer port before you retry " +
-			"`recover keep`")
+		return errors.New("this cluster stays halted, because the other cluster has also been kept or holds a later " +
+			"root-key grant: stop the other cluster before you retry `recover keep`")
 	}
 	a.cfg.Logger.Warn().Str("component", "recovery").Msg("an operator has kept this cluster")
 	return nil

@@ -142,12 +142,12 @@ func (a *Agent) checkNoLiveCluster(replies []Reply, o *Options) error {
 	for _, r := range replies {
 		switch s := r.Status; {
 		case s != nil && hasMajority(clusters[s.Cluster], mayVote):
-			return fmt.Errorf("%w: %.64q at %s belongs to a cluster in which a majority of the voters is running and "+
-				"can elect a leader without this node: run `status` there", ErrRefused, s.ID, r.Addr)
+			return fmt.Errorf("%w: %.64q at %s belongs to a cluster in which a majority of the voters is running: "+
+				"run `status` there", ErrRefused, s.ID, r.Addr)
 		case s != nil || !r.Listening || o.Force.Listener:
 		case r.brief == nil:
-			return fmt.Errorf("%w: a process is listening at %s but does not respond (%s), and may be a paused node: "+
-				"stop the process, or use `--force listener` if it is not a node of this chain",
+			return fmt.Errorf("%w: a process is listening at %s but does not respond (%s): stop that process (see "+
+				"\"Refused commands\" in TROUBLESHOOTING.md)",
 				ErrRefused, r.Addr, r.Error)
 		case !slices.Contains(o.Lost, r.brief.ID):
 			return fmt.Errorf("%w: cannot inspect the chain of %.64q at %s, because %s (see \"If a recovery does not "+

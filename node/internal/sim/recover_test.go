@@ -190,7 +190,7 @@ func oldClusterLives(p *testCluster, a, b, c *machine) {
 	p.refuses("F1", c, options([]*machine{a, b}), b.id+" is listed in --lost but still responds")
 	p.refuses("F1", c, options([]*machine{a, c}), c.id+" is listed in --lost but still responds")
 	defer b.freeze()()
-	p.refuses("F1", c, options([]*machine{a, b}), "a paused node")
+	p.refuses("F1", c, options([]*machine{a, b}), "but does not respond")
 }
 
 // survivorsAreStopped checks that `recover start` is refused while another survivor does not respond. Otherwise each
@@ -263,7 +263,7 @@ func firstMemberDiesDuringFetch(p *testCluster, a, b, c *machine) {
 func majorityWithoutLeader(p *testCluster, a, b, c *machine) {
 	p.cut(b, c, true)
 	a.kill(true)
-	p.refuses("F1", a, options(nil), "can elect a leader")
+	p.refuses("F1", a, options(nil), "a majority of the voters is running")
 }
 
 // receiptBeforeCommit destroys c, lets leader a acknowledge a payment, and cuts b's power before b learns that the

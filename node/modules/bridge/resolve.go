@@ -72,8 +72,8 @@ func (r *resolveFlags) vote(cmd *cobra.Command, p *command.Program) error {
 	defer done()
 	// A vote implicitly accepts all earlier resolutions, so the voter must know about each of them (PROTOCOL B23).
 	if n := c.bridge.Resolutions; n != r.priorResolutions {
-		return fmt.Errorf("--prior-resolutions is %d, but the chain's resolution count is %d: a vote accepts all "+
-			"earlier resolutions, so do not vote unless you recognize every resolution (see BRIDGE.md)",
+		return fmt.Errorf("--prior-resolutions is %d, but the chain's resolution count is %d: do not vote unless "+
+			"you recognize every resolution, because a vote accepts them all",
 			r.priorResolutions, n)
 	}
 	m := ledger.ResolveMessage{Bridge: c.bridge.Name, Resolutions: r.priorResolutions, Burn: list.Burn}

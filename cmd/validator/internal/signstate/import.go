@@ -166,8 +166,8 @@ func (i Import) check(have Chain, elsewhere bool) error {
 			"behind. %s", errEndpointBehind, s.Height, have.LastSigned(), AheadAdvice)
 	// We cannot tell a halted chain from a stuck node, so a halt alone does not justify lowering an earlier import.
 	case i.File == nil && s.Fresh == 0 && have.Latest().Height-s.Height > maxLead:
-		return fmt.Errorf("%w: the endpoint is stalled at height %d, but %v was imported earlier; specify another "+
-			"node with --rpc, or the correct state file if the earlier import was wrong", errEndpointBehind, s.Height,
+		return fmt.Errorf("%w: the endpoint is stalled at height %d, but %v was imported earlier; if that import "+
+			"was correct, specify another node with --rpc", errEndpointBehind, s.Height,
 			have.Latest())
 	case i.File == nil:
 		return nil

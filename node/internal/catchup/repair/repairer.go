@@ -272,6 +272,18 @@ func (r *Repairer) repair(ctx context.Context, h block.Height) error {
 	return err
 }
 
+// repairError explains why a repair failed. It also wraps the corruption, so that callers queue the block again.
+type repairError struct {
+	height            block.Height
+	cause, corruption error
+}
+
+func (e *repairError) Error() string {
+	return fmt.Sprintf("block %d is corrupt and could not be repaired: %v", e.height, e.cause)
+}
+
+func (e *repairError) Unwrap() []error { return []error{e.cause, e.corruption} }
+
 // check reads the block at height h, whose hash must be want, and repairs it if it is corrupt.
 func (r *Repairer) check(ctx context.Context, h block.Height, want block.Hash) error {
 	b, corruption := r.findCorruption(h, want)
@@ -288,10 +300,11 @@ func (r *Repairer) check(ctx context.Context, h block.Height, want block.Hash) e
 		}
 	}
 	if err != nil {
-		err = fmt.Errorf("block %d is corrupt and could not be repaired: %w (corruption: %w)", h, err, corruption)
+		err = &repairError{height: h, cause: err, corruption: corruption}
 		r.setFailure(err)
 		if ctx.Err() == nil {
-			r.cfg.Logger.Error().Err(err).Msg("failed to repair corrupt block; will retry")
+			r.cfg.Logger.Error().Err(err).AnErr("corruption", corruption).
+				Msg("failed to repair corrupt block; will retry")
 		}
 		return err
 	}

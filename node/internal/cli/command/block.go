@@ -53,9 +53,8 @@ func (p *Program) warnAboutTail(cmd *cobra.Command, t datadir.Tail) {
 		cmd.PrintErrf("%s: warning: the latest blocks may be missing: %s\n", p.Program, oneLine(t.Unusable))
 	}
 	if t.Durable > t.Final {
-		cmd.PrintErrf("%s: warning: this node also has blocks %d to %d, which are not known to be final and are not "+
-			"exported, although clients may have receipts for them: keep the data directory for `%[1]s recover "+
-			"start` until the cluster has a leader again\n",
+		cmd.PrintErrf("%s: warning: the export omits blocks %d to %d, which are not known to be final but may have "+
+			"receipts: keep the data directory until the cluster has a leader again\n",
 			p.Program, t.Final+1, t.Durable)
 	}
 }

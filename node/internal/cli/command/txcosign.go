@@ -135,7 +135,7 @@ var (
 // two duplicate fields.
 func (r *payloadReview) addValue(tokens *json.Decoder, path string) error {
 	if len(path) > maxPathBytes {
-		return errors.New("the transaction payload is nested too deeply, or a field name is too long")
+		return fmt.Errorf("the payload's field path %.40q... is longer than %d bytes", path, maxPathBytes)
 	}
 	token, err := tokens.Token()
 	if err != nil {

@@ -98,7 +98,7 @@ func (f *TxFlags) checkRemainingKeys(m *chain.KeyMessage) error {
 	}
 	if needed := cmp.Or(m.Threshold, len(keys.Keys)); remaining < needed {
 		return fmt.Errorf("this change could lock you out: the account would require %d keys, but only %d of its "+
-			"keys signed the change; add the other keys with --cosigner (--force skips this check)",
+			"keys signed; add the others with --cosigner",
 			needed, remaining)
 	}
 	return nil

@@ -59,7 +59,7 @@ func describeUpgradeBlockers(p *api.UpgradeProposal) string {
 		parts = append(parts, fmt.Sprintf("%s is not ready: %s", m.ID, m.Reason))
 	}
 	if len(parts) == 0 {
-		return "all nodes are ready"
+		return "check the leader's log for the cause"
 	}
 	return strings.Join(parts, "; ")
 }

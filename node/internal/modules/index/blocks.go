@@ -226,8 +226,8 @@ func (j *blockJob) callApp(ctx context.Context, tx *sql.Tx, b *chain.FinalBlock)
 // early at the batch size limits.
 func (j *blockJob) readBlocks(ctx context.Context, above, upTo block.Height) ([]*chain.FinalBlock, error) {
 	if _, err := j.chain.Events(above + 1); isEventsMissing(err) || above+1 < j.oldest() {
-		return nil, fmt.Errorf("the index needs block %d and its events, which this node does not store; if all "+
-			"nodes have pruned that block, see \"Error messages\" in TROUBLESHOOTING.md", above+1)
+		return nil, fmt.Errorf("the index needs block %d and its events, which this node does not store (see "+
+			"\"Error messages\" in TROUBLESHOOTING.md)", above+1)
 	}
 	if j.maxBlocks > 0 {
 		upTo = min(upTo, above+block.Height(j.maxBlocks))

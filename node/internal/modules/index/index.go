@@ -262,6 +262,6 @@ func (x *index) checkHistory(ctx context.Context, p *position) error {
 }
 
 func forkError(h block.Height) error {
-	return fmt.Errorf("indexed block %d is not in the chain, probably because a disaster recovery lost blocks; "+
-		"switch to an empty database, and keep this database as a record of the loss", h)
+	return fmt.Errorf("indexed block %d is not in the chain (probably lost in a recovery): switch to an empty "+
+		"database, and keep this database as a record of the loss", h)
 }
