@@ -131,21 +131,20 @@ func (r *report) drawSystem(p *plot.Plot, system string, c color.Color, singles,
 	}
 	line.Color, line.Width = c, vg.Points(1.5)
 	dots.GlyphStyle = glyphStyle(draw.CircleGlyph{}, c)
-	labels, err := plotter.NewLabels(curve)
-	if err != nil {
-		return err
-	}
-	// baton's labels are on the other side of the line, because its curve is close to the ledger's.
-	align, offset := draw.XRight, vg.Point{X: vg.Points(-5), Y: vg.Points(3)}
+	p.Add(line, dots)
+	// All curves have the same numbers of clients, and are too close together to label each of them.
 	if system == r.Systems[0] {
-		align, offset = draw.XLeft, vg.Point{X: vg.Points(5), Y: vg.Points(-9)}
+		labels, err := plotter.NewLabels(curve)
+		if err != nil {
+			return err
+		}
+		labels.Offset = vg.Point{X: vg.Points(-5), Y: vg.Points(3)}
+		for i := range labels.TextStyle {
+			style := &labels.TextStyle[i]
+			style.Font, style.Color, style.XAlign = chartFont(9), c, draw.XRight
+		}
+		p.Add(labels)
 	}
-	labels.Offset = offset
-	for i := range labels.TextStyle {
-		style := &labels.TextStyle[i]
-		style.Font, style.Color, style.XAlign = chartFont(9), c, align
-	}
-	p.Add(line, dots, labels)
 	p.Legend.Add(cmp.Or(chartNames[system], system), line)
 	for i, shape := range others {
 		if xy, ok := point(shape); ok {
