@@ -35,7 +35,7 @@ SLOWEST := ./raftify/driver ./node/internal/cli/command ./node/internal/e2e/doct
 except   = $(filter-out $(1),$(patsubst $(MODULE)/%,./%,$(shell $(GO) list -e -find $(SLOWEST) ./...)))
 # PKG selects the packages for `make test` and `make flake`. The default omits CIPKGS, which are slow to build and are
 # left to .ci/run: the full-node simulator, the election search, the examples and most tools.
-CIPKGS := ./node/internal/sim ./raftify/internal/explore ./cmd/baton ./cmd/example% \
+CIPKGS := ./node/internal/sim ./raftify/internal/explore ./cmd/example% \
 	./node/internal/e2e ./node/internal/e2e/monitoring ./node/internal/modules/demo/market \
 	./scripts ./scripts/compat ./scripts/longtests ./scripts/systemd
 PKG    ?= $(call except,$(CIPKGS))

@@ -141,19 +141,19 @@ func (b *backgroundMonitor) Done() {
 	b.compactionErr = nil
 	b.mu.Unlock()
 	if err == nil || errors.Is(err, pebble.ErrCancelledCompaction) {
-		b.next()
+		b.scheduleNext()
 		return
 	}
 	// Pebble wakes its waiters, such as Open, only after Done returns, so pause in a separate goroutine.
 	go func() {
 		b.pause()
-		b.next()
+		b.scheduleNext()
 	}()
 }
 
-// next offers the free compaction slot to Pebble. If no compaction is waiting, it releases the slot for the next
-// TrySchedule call.
-func (b *backgroundMonitor) next() {
+// scheduleNext offers the free compaction slot to Pebble. If no compaction is waiting, it releases the slot for the
+// next TrySchedule call.
+func (b *backgroundMonitor) scheduleNext() {
 	b.scheduling.Lock()
 	defer b.scheduling.Unlock()
 	for b.open.Err() == nil && !b.db.Schedule(b) {

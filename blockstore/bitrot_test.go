@@ -159,8 +159,8 @@ func openCorrupt(t *testing.T, disk *vfs.MemFS, blocks []*block.Block, what stri
 	if synced, h, tip := s.Position(); synced != 4 || h != 5 || tip != blocks[5].Hash() {
 		t.Errorf("%s: position %d %d %s", what, synced, h, tip)
 	}
-	if got := string(s.Election()); got != "term 5, vote b" || s.Nacked() != 3 {
-		t.Errorf("%s: election %q, nacked %d", what, got, s.Nacked())
+	if got := string(s.Election()); got != "term 5, vote b" || s.NackedTerm() != 3 {
+		t.Errorf("%s: election %q, nacked %d", what, got, s.NackedTerm())
 	}
 	out := "whole"
 	tip, _ := s.Tip()
@@ -253,8 +253,8 @@ func TestCorruptLargeWrite(t *testing.T) {
 	}
 	for start := range 3 {
 		s := mustOpen(t, disk)
-		if h, tip := s.Tip(); h != 5 || tip != blocks[5].Hash() || s.Synced() != 4 {
-			t.Fatalf("start %d: tip %d %s of %d", start, h, tip, s.Synced())
+		if h, tip := s.Tip(); h != 5 || tip != blocks[5].Hash() || s.SyncedTerm() != 4 {
+			t.Fatalf("start %d: tip %d %s of %d", start, h, tip, s.SyncedTerm())
 		}
 		want := MissingTail{SyncedTerm: 6, Height: 7, Tip: bigger.Hash()}
 		if l := s.MissingTail(); l == nil || l.SyncedTerm != want.SyncedTerm || l.Height != want.Height ||
@@ -312,8 +312,8 @@ func TestCorruptionAboveTheCommit(t *testing.T) {
 			return db.Set(heightKey(spaceBlock, 6), []byte("nonsense"), pebble.Sync)
 		})
 		s := mustOpen(t, disk)
-		if h, _ := s.Tip(); h != 5 || s.Synced() != 4 {
-			t.Fatalf("%s: tip %d, synced %d", name, h, s.Synced())
+		if h, _ := s.Tip(); h != 5 || s.SyncedTerm() != 4 {
+			t.Fatalf("%s: tip %d, synced %d", name, h, s.SyncedTerm())
 		}
 		l := s.MissingTail()
 		if l == nil || l.SyncedTerm != 4 || l.Height != 8 || len(l.BlocksAboveTip) != 2 {

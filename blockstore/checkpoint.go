@@ -77,7 +77,7 @@ func (g *group) applyBackground(w *backgroundWrite) error {
 		g.setCommit(*w.uncommit)
 	}
 	if w.checkpoint != nil {
-		return g.checkpoint(*w.checkpoint)
+		return g.addCheckpoint(*w.checkpoint)
 	}
 	return nil
 }

@@ -19,8 +19,8 @@ type failStopFS struct {
 	failed <-chan struct{} // closed after the first error
 }
 
-// check reports err if it is not nil, and blocks forever if this or any earlier operation has failed.
-func (f *failStopFS) check(err error) {
+// haltOnError reports err if it is not nil, and blocks forever if this or any earlier operation has failed.
+func (f *failStopFS) haltOnError(err error) {
 	if err != nil {
 		f.report(err)
 	}
@@ -31,8 +31,8 @@ func (f *failStopFS) check(err error) {
 	}
 }
 
-func (f *failStopFS) file(file vfs.File, err error) (vfs.File, error) {
-	f.check(err)
+func (f *failStopFS) wrapFile(file vfs.File, err error) (vfs.File, error) {
+	f.haltOnError(err)
 	return &failStopFile{File: file, fs: f}, nil
 }
 
@@ -40,19 +40,19 @@ func (f *failStopFS) file(file vfs.File, err error) (vfs.File, error) {
 // new manifest before it syncs the directory. Without the extra sync, a crash could preserve the marker but lose the
 // manifest, leaving a database that cannot be opened.
 func (f *failStopFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
-	file, err := f.file(f.FS.Create(name, c))
+	file, err := f.wrapFile(f.FS.Create(name, c))
 	if strings.HasPrefix(f.PathBase(name), "MANIFEST-") {
-		f.check(SyncDir(f.FS, f.PathDir(name)))
+		f.haltOnError(SyncDir(f.FS, f.PathDir(name)))
 	}
 	return file, err
 }
 
 func (f *failStopFS) OpenReadWrite(name string, c vfs.DiskWriteCategory, opts ...vfs.OpenOption) (vfs.File, error) {
-	return f.file(f.FS.OpenReadWrite(name, c, opts...))
+	return f.wrapFile(f.FS.OpenReadWrite(name, c, opts...))
 }
 
 func (f *failStopFS) ReuseForWrite(oldname, newname string, c vfs.DiskWriteCategory) (vfs.File, error) {
-	return f.file(f.FS.ReuseForWrite(oldname, newname, c))
+	return f.wrapFile(f.FS.ReuseForWrite(oldname, newname, c))
 }
 
 // OpenDir returns errors to the caller instead of stopping the store, because the directory may not exist.
@@ -65,12 +65,12 @@ func (f *failStopFS) OpenDir(name string) (vfs.File, error) {
 }
 
 func (f *failStopFS) Link(oldname, newname string) error {
-	f.check(f.FS.Link(oldname, newname))
+	f.haltOnError(f.FS.Link(oldname, newname))
 	return nil
 }
 
 func (f *failStopFS) Rename(oldname, newname string) error {
-	f.check(f.FS.Rename(oldname, newname))
+	f.haltOnError(f.FS.Rename(oldname, newname))
 	return nil
 }
 
@@ -92,38 +92,38 @@ type failStopFile struct {
 }
 
 func (f *failStopFile) Write(p []byte) (int, error) {
-	f.fs.check(nil)
+	f.fs.haltOnError(nil)
 	n, err := f.File.Write(p)
-	f.fs.check(err)
+	f.fs.haltOnError(err)
 	return n, nil
 }
 
 func (f *failStopFile) WriteAt(p []byte, off int64) (int, error) {
-	f.fs.check(nil)
+	f.fs.haltOnError(nil)
 	n, err := f.File.WriteAt(p, off)
-	f.fs.check(err)
+	f.fs.haltOnError(err)
 	return n, nil
 }
 
 func (f *failStopFile) Sync() error {
-	f.fs.check(nil)
-	f.fs.check(f.File.Sync())
+	f.fs.haltOnError(nil)
+	f.fs.haltOnError(f.File.Sync())
 	return nil
 }
 
 func (f *failStopFile) SyncData() error {
-	f.fs.check(nil)
-	f.fs.check(f.File.SyncData())
+	f.fs.haltOnError(nil)
+	f.fs.haltOnError(f.File.SyncData())
 	return nil
 }
 
 func (f *failStopFile) SyncTo(length int64) (bool, error) {
 	full, err := f.File.SyncTo(length)
-	f.fs.check(err)
+	f.fs.haltOnError(err)
 	return full, nil
 }
 
 func (f *failStopFile) Close() error {
-	f.fs.check(f.File.Close())
+	f.fs.haltOnError(f.File.Close())
 	return nil
 }

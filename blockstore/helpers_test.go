@@ -127,7 +127,7 @@ func fingerprint(tb testing.TB, s *Store) string {
 	signHeight, signHash := s.SignerRecord()
 	cp, hasCP := s.Checkpoint()
 	fmt.Fprintf(&out, "election %q synced %d nacked %d tip %d %s commit %+v signer %d %s checkpoint %v %v\n",
-		s.Election(), synced, s.Nacked(), height, tip, s.Committed(), signHeight, signHash, cp, hasCP)
+		s.Election(), synced, s.NackedTerm(), height, tip, s.Committed(), signHeight, signHash, cp, hasCP)
 	if tip.IsZero() {
 		return out.String()
 	}

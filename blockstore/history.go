@@ -40,10 +40,10 @@ type detachedRange struct {
 	lastHash block.Hash
 }
 
-// Detached returns the ranges of signed blocks below [Store.Base] that snapshot installs have kept, in ascending
+// DetachedRanges returns the ranges of signed blocks below [Store.Base] that snapshot installs have kept, in ascending
 // order. Reads treat these blocks, their receipts and their events as pruned, until [Store.PrependBlocks] has filled
 // the gap above a range.
-func (s *Store) Detached() []Range { return s.summary.Load().history.detachedRanges() }
+func (s *Store) DetachedRanges() []Range { return s.summary.Load().history.detachedRanges() }
 
 func (hi *history) detachedRanges() (ranges []Range) {
 	for _, d := range hi.detached {
@@ -52,8 +52,8 @@ func (hi *history) detachedRanges() (ranges []Range) {
 	return ranges
 }
 
-// isHidden reports whether block h is below the base. Genesis is always visible.
-func (hi *history) isHidden(h block.Height) bool { return h > 0 && h < hi.base }
+// isBelowBase reports whether block h is below the base. Genesis is always visible.
+func (hi *history) isBelowBase(h block.Height) bool { return h > 0 && h < hi.base }
 
 // gapStart returns the first height of the gap that ends just below the base.
 func (hi *history) gapStart() block.Height {

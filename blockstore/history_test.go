@@ -161,9 +161,9 @@ func (m *historyModel) check(tb testing.TB, s *Store) {
 		if m.hasBlock[i+1] {
 			retainFrom = h
 		}
-		detached := slices.ContainsFunc(s.Detached(), func(r Range) bool { return r.Contains(h) })
+		detached := slices.ContainsFunc(s.DetachedRanges(), func(r Range) bool { return r.Contains(h) })
 		if detached != (m.hasBlock[i+1] && i+1 < base) {
-			tb.Fatalf("block %d: stored %t, base %d, but detached are %v", h, m.hasBlock[i+1], base, s.Detached())
+			tb.Fatalf("block %d: stored %t, base %d, but detached are %v", h, m.hasBlock[i+1], base, s.DetachedRanges())
 		}
 		if i+1 < base {
 			checkHidden(tb, s, b)
@@ -239,7 +239,7 @@ func TestHistorySurvivesCrashes(t *testing.T) {
 	mostDetached := 0
 	for i, disk := range disks {
 		s := mustOpen(t, disk)
-		mostDetached = max(mostDetached, len(s.Detached()))
+		mostDetached = max(mostDetached, len(s.DetachedRanges()))
 		backfill(s)
 		l.checkPrepended(t, s, min(int(s.Base()), 1))
 		if events := eventsBelow(t, s, kept+1); len(events) != kept {
@@ -311,7 +311,7 @@ func TestPruneCorruptDetachedBlock(t *testing.T) {
 		t.Errorf("RetainFrom = %d, %v; want at most 4", h, err)
 	}
 	pruneBelow(t, s, 5)
-	if got := s.Detached(); !slices.Equal(got, []Range{{5, 5}}) {
+	if got := s.DetachedRanges(); !slices.Equal(got, []Range{{5, 5}}) {
 		t.Errorf("detached are %v", got)
 	}
 }

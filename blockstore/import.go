@@ -23,11 +23,11 @@ const (
 	ImportedJoinOnly
 )
 
-// Import returns the import state of the directory.
-func (s *Store) Import() ImportState { return s.summary.Load().imported }
+// ImportState returns the import state of the directory.
+func (s *Store) ImportState() ImportState { return s.summary.Load().imported }
 
-// SetImport stores the import state and blocks until it is durable.
-func (s *Store) SetImport(i ImportState) error {
+// SetImportState stores the import state and blocks until it is durable.
+func (s *Store) SetImportState(i ImportState) error {
 	if err := s.writeBackground(&backgroundWrite{imported: &i}, true); err != nil {
 		return fmt.Errorf("record import: %w", err)
 	}

@@ -202,7 +202,7 @@ func TestInstallOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 		late := tr.Subtree(nil, state.Root(), false)
-		for pos, _, more := late.Want(); more; pos, _, more = late.Want() {
+		for pos, _, more := late.NextNeeded(); more; pos, _, more = late.NextNeeded() {
 			enc, err := state.NodeAt(pos)
 			if err == nil {
 				err = late.Add(enc)

@@ -13,7 +13,7 @@ import (
 // The install is atomic. It deletes the unsigned blocks, writes the new block with its signature, certificate and state
 // checkpoint, and updates the base, the commit height and the position. The block must be above the previous commit
 // height. The signed blocks are kept with their receipts and events, because no other node may have them. They remain
-// hidden as a detached range (see [Store.Detached]) until [Store.PrependBlocks] has filled the gap.
+// hidden as a detached range (see [Store.DetachedRanges]) until [Store.PrependBlocks] has filled the gap.
 type SnapshotInstall struct {
 	// Final is the block with its verified signature and the term of its commit certificate (0 if there is none).
 	Final block.Final
@@ -29,12 +29,12 @@ type SnapshotInstall struct {
 // returns it only after the install.
 func (si *SnapshotInstall) Checkpoint() Checkpoint { return si.checkpoint }
 
-// queued closes the snapshot writer and takes over its maintenance lock. It returns a wrapper for the batch's done
-// callback that releases the lock first. No other maintenance operation can therefore modify the store between the
+// takeOverWriter closes the snapshot writer and takes over its maintenance lock. It returns a wrapper for the batch's
+// done callback that releases the lock first. No other maintenance operation can therefore modify the store between the
 // time the install is queued and the time it is durable or has failed (R11).
-func (si *SnapshotInstall) queued(done func(error)) func(error) {
+func (si *SnapshotInstall) takeOverWriter(done func(error)) func(error) {
 	s := si.writer.s
-	invariant(si.writer.end(), "R11: install of block %d is queued after its writer was closed",
+	invariant(si.writer.markClosed(), "R11: install of block %d is queued after its writer was closed",
 		si.Final.Block.Header.Height)
 	return func(err error) {
 		s.maintenance.Unlock()
@@ -42,8 +42,8 @@ func (si *SnapshotInstall) queued(done func(error)) func(error) {
 	}
 }
 
-// install makes the snapshot's block the tip of the chain.
-func (g *group) install(si *SnapshotInstall) error {
+// installSnapshot makes the snapshot's block the tip of the chain.
+func (g *group) installSnapshot(si *SnapshotInstall) error {
 	b := si.Final.Block
 	h, hash := b.Header.Height, b.Hash()
 	invariant(g.next.hasGenesis, "install of %d in an empty store", h)
@@ -68,14 +68,14 @@ func (g *group) install(si *SnapshotInstall) error {
 	if err := g.commit(Commit{Height: h, Hash: hash, CTerm: si.Final.CTerm, From: h}); err != nil {
 		return err
 	}
-	if err := g.sign([]Signed{{Height: h, Hash: hash, Signature: si.Final.Signature}}); err != nil {
+	if err := g.addSignatures([]Signed{{Height: h, Hash: hash, Signature: si.Final.Signature}}); err != nil {
 		return err
 	}
 	g.set([]byte(metaInstalled), encodeUint64(uint64(h)))
 	if err := g.applyBackground(si.state); err != nil {
 		return err
 	}
-	if err := g.checkpoint(si.checkpoint); err != nil {
+	if err := g.addCheckpoint(si.checkpoint); err != nil {
 		return err
 	}
 	g.setHistory(hi)

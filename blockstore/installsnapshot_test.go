@@ -51,7 +51,7 @@ func (c *stateCopier) subtree(pos []byte, hash merkle.Hash) (merkle.NodeID, erro
 	split := len(pos) < 17 // all keys share their first 15 nibbles
 	p := c.t.Subtree(pos, hash, split)
 	for {
-		pos, hash, ok := p.Want()
+		pos, hash, ok := p.NextNeeded()
 		if !ok {
 			return p.Commit()
 		}
@@ -345,7 +345,7 @@ func TestSubtreeRefusesWrongNodes(t *testing.T) {
 	p := tr.Subtree(nil, m.Root(), false)
 	rng := rand.New(rand.NewPCG(1, 1))
 	for {
-		pos, _, ok := p.Want()
+		pos, _, ok := p.NextNeeded()
 		if !ok {
 			break
 		}
@@ -459,7 +459,7 @@ func TestCrashInSnapshotInstall(t *testing.T) {
 				break
 			}
 			s = mustOpen(t, crashed)
-			switch synced := s.Synced(); {
+			switch synced := s.SyncedTerm(); {
 			case synced == 7:
 				after++
 				l.checkInstalledAt(t, s, 40, 7)
@@ -475,7 +475,7 @@ func TestCrashInSnapshotInstall(t *testing.T) {
 			}
 			audit(t, crashed, s)
 			s = mustOpen(t, crashed)
-			if s.Synced() != 7 {
+			if s.SyncedTerm() != 7 {
 				if err := l.startOld(t, s); err != nil {
 					t.Fatal(err)
 				}

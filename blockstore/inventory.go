@@ -12,7 +12,7 @@ import (
 // Inventory is a consistent view of which blocks and events a data directory contains.
 type Inventory struct {
 	Base     block.Height // see [Store.Base]
-	Detached []Range      // see [Store.Detached]
+	Detached []Range      // see [Store.DetachedRanges]
 	// EventGaps lists the heights whose events are unknown, in ascending order.
 	EventGaps []Range
 }

@@ -222,5 +222,5 @@ func decodeJournalRecord(b []byte) (*journalRecord, error) {
 	return &r, nil
 }
 
-// complete reports whether all of the record's groups were decoded intact.
-func (r *journalRecord) complete() bool { return len(r.copies) == int(r.groups) }
+// isComplete reports whether all of the record's groups were decoded intact.
+func (r *journalRecord) isComplete() bool { return len(r.copies) == int(r.groups) }

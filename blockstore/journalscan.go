@@ -45,7 +45,7 @@ func scanJournal(fs vfs.FS, dir string) (*journalScan, error) {
 	if err := errors.Join(err, file.Close()); err != nil {
 		return nil, fmt.Errorf("read journal: %w", err)
 	}
-	f.collect(all)
+	f.collectRecords(all)
 	return f, nil
 }
 
@@ -83,7 +83,7 @@ type mirroredRecord [2]*journalRecord
 
 // merged returns the record with all groups that are intact in at least one copy.
 func (m mirroredRecord) merged() *journalRecord {
-	if m[0] == nil || m[1] == nil || m[0].complete() {
+	if m[0] == nil || m[1] == nil || m[0].isComplete() {
 		if m[0] == nil {
 			return m[1]
 		}
@@ -103,8 +103,8 @@ type recordKey struct {
 	at                   uint32
 }
 
-// collect searches every page of the file for the start of a record, and merges the copies from the two mirrors.
-func (s *journalScan) collect(all []byte) {
+// collectRecords searches every page of the file for the start of a record, and merges the copies from the two mirrors.
+func (s *journalScan) collectRecords(all []byte) {
 	found := map[recordKey]*mirroredRecord{}
 	for at := 0; at < len(all); at += pageBytes {
 		if !looksLikeRecord(all[at:]) {
@@ -129,7 +129,7 @@ func (s *journalScan) collect(all []byte) {
 		s.highestNumber = max(s.highestNumber, r.number)
 	}
 	for _, t := range found {
-		if r := t.merged(); r.complete() && (s.latest == nil || r.number > s.latest.number) {
+		if r := t.merged(); r.isComplete() && (s.latest == nil || r.number > s.latest.number) {
 			s.latest = r
 		}
 	}
@@ -170,7 +170,7 @@ func (s *journalScan) compareMirrors(found map[recordKey]*mirroredRecord) {
 			continue
 		}
 		for i := range t {
-			if t[i] == nil || !t[i].complete() {
+			if t[i] == nil || !t[i].isComplete() {
 				s.corruption = append(s.corruption,
 					fmt.Errorf("journal mirror %d is corrupt at offset %d: %w", i, r.at, errMalformedJournalRecord))
 			}
@@ -178,13 +178,13 @@ func (s *journalScan) compareMirrors(found map[recordKey]*mirroredRecord) {
 	}
 }
 
-// used reports whether the journal has recorded at least one write group, in which case the database must not be
+// hasGroups reports whether the journal has recorded at least one write group, in which case the database must not be
 // empty.
-func (s *journalScan) used() bool { return s.latest != nil && s.latest.seq > 0 }
+func (s *journalScan) hasGroups() bool { return s.latest != nil && s.latest.seq > 0 }
 
-// copiesAfter returns the journaled write groups from sequence number after+1 to the latest group. If a group is
+// groupsAfter returns the journaled write groups from sequence number after+1 to the latest group. If a group is
 // missing, it returns the groups before the gap and false.
-func (s *journalScan) copiesAfter(after uint64) (out []groupCopy, all bool) {
+func (s *journalScan) groupsAfter(after uint64) (out []groupCopy, all bool) {
 	for seq := after + 1; seq <= s.latest.seq; seq++ {
 		c, ok := s.copies[seq]
 		if !ok {

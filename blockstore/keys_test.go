@@ -37,7 +37,7 @@ func FuzzRecords(f *testing.F) {
 		}
 		p, err := decodeGroupRecord(rec)
 		same("position", p.encode(), err)
-		if m, err := decodeJournalRecord(rec); err == nil && m.complete() {
+		if m, err := decodeJournalRecord(rec); err == nil && m.isComplete() {
 			// bytes after the last group are not part of the record
 			n := recordHeaderBytes + len(m.election) + checksumBytes
 			for _, c := range m.copies {
@@ -103,7 +103,7 @@ func TestJournalChecksums(t *testing.T) {
 	}
 	flip("record", bytes.TrimRight(enc, "\x00"), func(b []byte) error {
 		got, err := decodeJournalRecord(b)
-		if err == nil && !got.complete() {
+		if err == nil && !got.isComplete() {
 			return errMalformedJournalRecord
 		}
 		return err
@@ -115,7 +115,7 @@ func TestJournalChecksums(t *testing.T) {
 	// A corrupt group does not affect the other groups, unless the corruption is in its length field.
 	enc[bytes.Index(enc, []byte("six"))] ^= 1
 	if got, err := decodeJournalRecord(enc); err != nil || len(got.copies) != 1 || got.copies[0].seq != 7 ||
-		got.complete() {
+		got.isComplete() {
 		t.Errorf("a record with one bad group came back as %+v, %v", got, err)
 	}
 }

@@ -129,14 +129,14 @@ func checkTail(db database, st *summary) ([]*block.Block, error) {
 			st.commit.Height, m.height)
 	}
 	if st.missingTail == nil {
-		if err := checkEnd(db, m.height); err != nil {
+		if err := checkNoneAboveTip(db, m.height); err != nil {
 			return nil, err
 		}
 	}
 	var tail []*block.Block
 	parent := st.commit.Hash
 	for h := st.commit.Height; h <= m.height; h++ {
-		b, err := loadIndexed(db, h)
+		b, err := loadIndexedBlock(db, h)
 		if IsCorruption(err) && h > st.commit.Height {
 			st.truncateUnreadable(h-1, parent, err)
 			break
@@ -177,8 +177,8 @@ func checkNoBlocks(db database) error {
 	return err
 }
 
-// checkEnd checks that no block is stored above the tip. It ignores corrupt data in that key range.
-func checkEnd(db database, tip block.Height) error {
+// checkNoneAboveTip checks that no block is stored above the tip. It ignores corrupt data in that key range.
+func checkNoneAboveTip(db database, tip block.Height) error {
 	n, err := countKeys(db, heightKey(spaceHash, tip+1), []byte{spaceHash + 1})
 	if pebble.IsCorruptionError(err) {
 		return nil
@@ -189,8 +189,8 @@ func checkEnd(db database, tip block.Height) error {
 	return err
 }
 
-// loadIndexed reads a block and verifies its entries in the height-to-hash and hash-to-height indexes.
-func loadIndexed(db database, h block.Height) (*block.Block, error) {
+// loadIndexedBlock reads a block and verifies its entries in the height-to-hash and hash-to-height indexes.
+func loadIndexedBlock(db database, h block.Height) (*block.Block, error) {
 	b, err := readBlock(db, "check tail", h)
 	if err != nil {
 		return nil, missingAsCorruption(h, err)

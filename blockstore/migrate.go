@@ -106,7 +106,7 @@ func (m *migrator) step(format uint64) (err error) {
 			return err
 		}
 		b.Reset()
-		m.report(s, next)
+		m.logProgress(s, next)
 	}
 	if err := it.Error(); err != nil {
 		return err
@@ -115,8 +115,8 @@ func (m *migrator) step(format uint64) (err error) {
 		b.Commit(pebble.Sync))
 }
 
-// report logs the migration's progress, at most once per migrationReportInterval.
-func (m *migrator) report(s migration, cursor []byte) {
+// logProgress logs the migration's progress, at most once per migrationReportInterval.
+func (m *migrator) logProgress(s migration, cursor []byte) {
 	if now().Sub(m.reported) < migrationReportInterval {
 		return
 	}

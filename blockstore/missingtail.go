@@ -91,9 +91,9 @@ func scan(db database, from, to []byte, each func(key, value []byte)) error {
 	return errors.Join(it.Error(), it.Close())
 }
 
-// dropReplaced cleans up when a block is appended at a height whose block was missing. It deletes the old block's
+// dropReplacedBlocks cleans up when a block is appended at a height whose block was missing. It deletes the old block's
 // execution result and, if the new block has a different hash, the old index entry.
-func (g *group) dropReplaced(h block.Height, hash block.Hash) {
+func (g *group) dropReplacedBlocks(h block.Height, hash block.Hash) {
 	if g.next.missingTail == nil {
 		return
 	}

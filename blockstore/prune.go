@@ -39,7 +39,7 @@ func (s *Store) pruneState(keep int, from block.Height) (bool, error) {
 	if err != nil || len(oldest) == 0 {
 		return false, err
 	}
-	key, ids, err := s.retiredUpTo(oldest[0].Seq)
+	key, ids, err := s.firstRetiredRecord(oldest[0].Seq)
 	if err != nil {
 		return false, err
 	}
@@ -63,9 +63,9 @@ func (s *Store) pruneState(keep int, from block.Height) (bool, error) {
 	return true, s.writeBackground(w, false)
 }
 
-// retiredUpTo returns the first record that lists state nodes retired by checkpoint seq or an earlier checkpoint. If
-// seq is the oldest remaining checkpoint, no checkpoint references these nodes and they can be deleted.
-func (s *Store) retiredUpTo(seq uint64) (key, ids []byte, err error) {
+// firstRetiredRecord returns the first record that lists state nodes retired by checkpoint seq or an earlier
+// checkpoint. If seq is the oldest remaining checkpoint, no checkpoint references these nodes and they can be deleted.
+func (s *Store) firstRetiredRecord(seq uint64) (key, ids []byte, err error) {
 	it, err := newIter(s.db, &pebble.IterOptions{
 		LowerBound: []byte{spaceRetired},
 		UpperBound: seqKey(spaceRetired, seq+1),
@@ -177,12 +177,12 @@ func (s *Store) detachedBlock(h block.Height) (*block.Block, error) {
 func (s *Store) RetainFrom(timeMs int64) (block.Height, error) {
 	for {
 		st := s.summary.Load()
-		h, err := lastBefore(timeMs, Range{max(st.history.base, 1), st.commit.Height}, s.storedBlock)
+		h, err := lastHeightBefore(timeMs, Range{max(st.history.base, 1), st.commit.Height}, s.storedBlock)
 		if errors.Is(err, ErrPruned) {
 			continue // the base moved during the search
 		}
 		for i := len(st.history.detached) - 1; i >= 0 && h == 0 && err == nil; i-- {
-			h, err = lastBefore(timeMs, st.history.detached[i].Range, s.detachedBlock)
+			h, err = lastHeightBefore(timeMs, st.history.detached[i].Range, s.detachedBlock)
 		}
 		if err != nil {
 			return 0, fmt.Errorf("find the oldest block to retain: %w", err)
@@ -191,9 +191,9 @@ func (s *Store) RetainFrom(timeMs int64) (block.Height, error) {
 	}
 }
 
-// lastBefore returns the height of the last block in r that is older than timeMs, or 0 if there is none. Block times
-// never decrease. If blockAt returns nil, the block counts as recent, which errs on the side of retaining it.
-func lastBefore(timeMs int64, r Range, blockAt func(block.Height) (*block.Block, error)) (block.Height, error) {
+// lastHeightBefore returns the height of the last block in r that is older than timeMs, or 0 if there is none. Block
+// times never decrease. If blockAt returns nil, the block counts as recent, which errs on the side of retaining it.
+func lastHeightBefore(timeMs int64, r Range, blockAt func(block.Height) (*block.Block, error)) (block.Height, error) {
 	var found block.Height
 	for r.First <= r.Last {
 		h := r.First + (r.Last-r.First)/2

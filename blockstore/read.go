@@ -18,8 +18,9 @@ func (s *Store) Tip() (block.Height, block.Hash) {
 	return m.height, m.tip
 }
 
-// Synced returns the synced term, the latest term whose leader's chain this node has adopted, or 0 if there is none.
-func (s *Store) Synced() uint64 { return s.summary.Load().position.syncedTerm }
+// SyncedTerm returns the synced term, the latest term whose leader's chain this node has adopted, or 0 if there is
+// none.
+func (s *Store) SyncedTerm() uint64 { return s.summary.Load().position.syncedTerm }
 
 // Position returns the promised position: the synced term, height and tip hash that this node has acknowledged as
 // durable, and that it reports in votes. The position is ahead of [Store.Tip] while [Store.MissingTail] is not nil.
@@ -28,8 +29,8 @@ func (s *Store) Position() (synced uint64, height block.Height, tip block.Hash) 
 	return m.syncedTerm, m.height, m.tip
 }
 
-// Nacked returns the last term in which this node rejected a leader's block with a Nack, or 0 if it never has.
-func (s *Store) Nacked() uint64 { return s.summary.Load().nacked }
+// NackedTerm returns the last term in which this node rejected a leader's block with a Nack, or 0 if it never has.
+func (s *Store) NackedTerm() uint64 { return s.summary.Load().nacked }
 
 // Committed returns the latest commit. Its CTerm and From fields describe its commit certificate.
 func (s *Store) Committed() Commit { return s.summary.Load().commit }
@@ -47,11 +48,11 @@ func (s *Store) SignerRecord() (block.Height, block.Hash) {
 // contains the whole chain. The store serves no block, receipt or event below the base, except for genesis.
 func (s *Store) Base() block.Height { return s.summary.Load().history.base }
 
-// checkBase returns ErrPruned if block h is below the base. Readers call it before a lookup, because the database and
-// the cache may still contain such a block. They call it again after a failed lookup, because pruning may have deleted
-// the block in between; see publishBase.
-func (s *Store) checkBase(h block.Height) error {
-	if hi := &s.summary.Load().history; hi.isHidden(h) {
+// checkNotPruned returns ErrPruned if block h is below the base. Readers call it before a lookup, because the database
+// and the cache may still contain such a block. They call it again after a failed lookup, because pruning may have
+// deleted the block in between; see publishBase.
+func (s *Store) checkNotPruned(h block.Height) error {
+	if hi := &s.summary.Load().history; hi.isBelowBase(h) {
 		return fmt.Errorf("block %d is below the oldest available block %d: %w", h, hi.base, ErrPruned)
 	}
 	return nil
@@ -63,8 +64,8 @@ func (s *Store) Checkpoint() (Checkpoint, bool) {
 	return st.checkpoint, st.hasCheckpoint
 }
 
-// has reports whether the store contains a chain whose published tip is at or above height h.
-func (s *Store) has(h block.Height) bool {
+// hasHeight reports whether the store contains a chain whose published tip is at or above height h.
+func (s *Store) hasHeight(h block.Height) bool {
 	st := s.summary.Load()
 	return st.hasGenesis && h <= st.position.height
 }
@@ -72,7 +73,7 @@ func (s *Store) has(h block.Height) bool {
 // Block returns the block at height h, committed or not. It returns [ErrNotFound] above the tip, [ErrPruned] below
 // [Store.Base], and a [*CorruptionError] if the block is corrupt.
 func (s *Store) Block(h block.Height) (*block.Block, error) {
-	if !s.has(h) {
+	if !s.hasHeight(h) {
 		return nil, fmt.Errorf("block %d: %w", h, ErrNotFound)
 	}
 	return s.storedBlock(h)
@@ -80,14 +81,14 @@ func (s *Store) Block(h block.Height) (*block.Block, error) {
 
 // storedBlock returns a block of the chain from the cache or the database.
 func (s *Store) storedBlock(h block.Height) (*block.Block, error) {
-	if err := s.checkBase(h); err != nil {
+	if err := s.checkNotPruned(h); err != nil {
 		return nil, err
 	}
 	if b := s.recent.get(h); b != nil {
 		return b, nil
 	}
 	b, err := readBlock(s.db, "read block", h)
-	return b, s.explainMissing(h, err)
+	return b, s.classifyReadError(h, err)
 }
 
 func readBlock(db database, op string, h block.Height) (*block.Block, error) {
@@ -95,23 +96,23 @@ func readBlock(db database, op string, h block.Height) (*block.Block, error) {
 }
 
 func (s *Store) storedHash(h block.Height) (block.Hash, error) {
-	if err := s.checkBase(h); err != nil {
+	if err := s.checkNotPruned(h); err != nil {
 		return block.Hash{}, err
 	}
 	if b := s.recent.get(h); b != nil {
 		return b.Hash(), nil
 	}
 	hash, err := read(s.db, "read hash", heightKey(spaceHash, h), decodeHash)
-	return hash, s.explainMissing(h, err)
+	return hash, s.classifyReadError(h, err)
 }
 
-// explainMissing adds the height to a read error, and classifies ErrNotFound. A missing committed block has either
+// classifyReadError adds the height to a read error, and classifies ErrNotFound. A missing committed block has either
 // been pruned (ErrPruned) or lost (a CorruptionError). A missing uncommitted block was truncated concurrently, so the
 // error remains ErrNotFound.
-func (s *Store) explainMissing(h block.Height, err error) error {
+func (s *Store) classifyReadError(h block.Height, err error) error {
 	st := s.summary.Load()
 	if errors.Is(err, ErrNotFound) && h <= st.commit.Height {
-		if err := s.checkBase(h); err != nil {
+		if err := s.checkNotPruned(h); err != nil {
 			return err
 		}
 		return &CorruptionError{Op: "read", Height: h, Err: err}
@@ -165,7 +166,7 @@ func (s *Store) Final(h block.Height) (block.Final, error) {
 	}
 	sig, err := s.Signature(h)
 	if errors.Is(err, ErrNotFound) {
-		return block.Final{}, cmp.Or(s.checkBase(h), unsignedError(h, st))
+		return block.Final{}, cmp.Or(s.checkNotPruned(h), unsignedError(h, st))
 	}
 	if err != nil {
 		return block.Final{}, err
@@ -193,7 +194,7 @@ func MissingSignature(h block.Height) error {
 
 // Signature returns the signature of the block at a height, [ErrNotFound] if there is none.
 func (s *Store) Signature(h block.Height) (block.Signature, error) {
-	if s.summary.Load().history.isHidden(h) {
+	if s.summary.Load().history.isBelowBase(h) {
 		return block.Signature{}, wrapWithHeight(h, ErrNotFound)
 	}
 	sig, err := readSignature(s.db, "read signature", h)
@@ -215,7 +216,7 @@ func (s *Store) CTermAt(h block.Height) (uint64, error) {
 	if c := s.summary.Load().recertified; h > 0 && h <= c.Height {
 		return c.CTerm, nil
 	}
-	if s.summary.Load().history.isHidden(h) {
+	if s.summary.Load().history.isBelowBase(h) {
 		return 0, nil
 	}
 	term, err := read(s.db, "read certificate", heightKey(spaceCTerm, h), decodeUint64)
@@ -249,7 +250,7 @@ func (s *Store) Lookup(txHash block.Hash) (h block.Height, index uint32, ok bool
 	if err != nil {
 		return 0, 0, false, err
 	}
-	if hi.isHidden(r.height) {
+	if hi.isBelowBase(r.height) {
 		return r.height, 0, false, nil
 	}
 	if r.height > s.summary.Load().commit.Height {

@@ -124,17 +124,17 @@ func (r *Reader) Close() error {
 	return errors.Join(err, r.lock.Close())
 }
 
-// Unusable returns the corruption error that would make [Open] refuse the directory, or nil. Any block that the Reader
+// OpenError returns the corruption error that would make [Open] refuse the directory, or nil. Any block that the Reader
 // returns is intact either way.
-func (r *Reader) Unusable() error { return r.unusable }
+func (r *Reader) OpenError() error { return r.unusable }
 
 // Tip returns the highest readable block, committed or not; see [Store.Tip].
 func (r *Reader) Tip() (block.Height, block.Hash) {
 	return r.state.position.height, r.state.position.tip
 }
 
-// Signed returns the highest signed height.
-func (r *Reader) Signed() block.Height { return r.state.signer.height }
+// SignedHeight returns the highest signed height.
+func (r *Reader) SignedHeight() block.Height { return r.state.signer.height }
 
 // Position returns the promised position; see [Store.Position].
 func (r *Reader) Position() (synced uint64, height block.Height, tip block.Hash) {
@@ -157,8 +157,8 @@ func (r *Reader) Committed() Commit { return r.state.commit }
 // Base returns the first height of the contiguous range of blocks that ends at the tip; see [Store.Base].
 func (r *Reader) Base() block.Height { return r.state.history.base }
 
-// Detached returns the ranges of blocks that snapshot installs have kept; see [Store.Detached].
-func (r *Reader) Detached() []Range { return r.state.history.detachedRanges() }
+// DetachedRanges returns the ranges of blocks that snapshot installs have kept; see [Store.DetachedRanges].
+func (r *Reader) DetachedRanges() []Range { return r.state.history.detachedRanges() }
 
 // RangeAt returns a view of the directory whose chain consists of the detached range that contains height h, or r
 // itself if block h is not detached. Nothing proves that a detached range is on the same fork as the tip. The view is
@@ -193,10 +193,10 @@ func (r *Reader) Block(h block.Height) (*block.Block, error) {
 	switch {
 	case !r.state.hasGenesis || h > r.state.position.height:
 		return nil, fmt.Errorf("block %d: %w", h, ErrNotFound)
-	case r.state.history.isHidden(h):
+	case r.state.history.isBelowBase(h):
 		return nil, fmt.Errorf("block %d: %w", h, ErrPruned)
 	}
-	b, err := loadIndexed(r.db, h)
+	b, err := loadIndexedBlock(r.db, h)
 	if err == nil && h == r.state.commit.Height && b.Hash() != r.state.commit.Hash {
 		err = corrupt("read block", h, "the commit record has hash %s, but the stored block has hash %s",
 			r.state.commit.Hash, b.Hash())

@@ -12,7 +12,7 @@ func (s *Store) ReclaimSpace() error {
 	s.maintenance.Lock()
 	defer s.maintenance.Unlock()
 	lowest := s.Base()
-	if detached := s.Detached(); len(detached) > 0 {
+	if detached := s.DetachedRanges(); len(detached) > 0 {
 		lowest = detached[0].First
 	}
 	if s.reclaimed = max(min(s.reclaimed, lowest), 1); s.reclaimed >= lowest { // genesis is never pruned

@@ -44,7 +44,7 @@ type recoveryPlan struct {
 
 // compareJournal compares the database with its journal and returns the recovery plan.
 func compareJournal(db database, found *journalScan) (recoveryPlan, error) {
-	directory, err := read(db, "load directory id", []byte(metaDir), decodeDir)
+	directory, err := read(db, "load directory id", []byte(metaDir), decodeDirID)
 	if errors.Is(err, ErrNotFound) {
 		return recoveryPlan{}, corrupt("load directory id", 0, "%w", err)
 	}
@@ -64,7 +64,7 @@ func planRecovery(found *journalScan, directory dirID, pos groupRecord) (recover
 	n := found.latest
 	f := recoveryPlan{latest: n}
 	if n == nil {
-		return f, corrupt("check journal", 0, "the journal has no readable record (%w)", found.reason())
+		return f, corrupt("check journal", 0, "the journal has no readable record (%w)", found.noRecordError())
 	}
 	if n.directory != directory || found.foreign != nil {
 		return f, corrupt("check journal", 0, "the journal belongs to directory %x, but this is directory %x",
@@ -95,7 +95,7 @@ func planRecovery(found *journalScan, directory dirID, pos groupRecord) (recover
 		}
 	default:
 		var all bool
-		if f.replay, all = found.copiesAfter(pos.seq); all {
+		if f.replay, all = found.groupsAfter(pos.seq); all {
 			return f, nil
 		}
 		if pos.seq+1 < n.firstUnsynced {
@@ -109,28 +109,28 @@ func planRecovery(found *journalScan, directory dirID, pos groupRecord) (recover
 	return f, nil
 }
 
-// reason returns an error that explains why the journal contains no readable record.
-func (s *journalScan) reason() error {
+// noRecordError returns an error that explains why the journal contains no readable record.
+func (s *journalScan) noRecordError() error {
 	if !s.exists {
 		return errors.New("the file is missing")
 	}
 	return errors.Join(append(s.corruption, errMalformedJournalRecord)...)
 }
 
-// openConsistent opens the journal and makes it consistent with the database. In a new directory it initializes both.
+// openAndRecover opens the journal and makes it consistent with the database. In a new directory it initializes both.
 // In an existing directory it restores whatever either of them lost in a crash.
-func openConsistent(db *pebble.DB, fs vfs.FS, dir string, found *journalScan, o *Options) (*journal, error) {
+func openAndRecover(db *pebble.DB, fs vfs.FS, dir string, found *journalScan, o *Options) (*journal, error) {
 	log := o.Logger
 	empty, err := isEmpty(db)
 	if err != nil {
 		return nil, err
 	}
 	if empty {
-		if found.used() {
+		if found.hasGroups() {
 			return nil, corrupt("check journal", 0, "the database is empty, but the journal is at height %d",
 				found.latest.position.height)
 		}
-		return initialize(db, fs, dir, o)
+		return initDir(db, fs, dir, o)
 	}
 	if err := checkFormat(db, o.formats); err != nil {
 		return nil, err
@@ -150,15 +150,15 @@ func openConsistent(db *pebble.DB, fs vfs.FS, dir string, found *journalScan, o 
 	if err := f.checkHardState(db); err != nil {
 		return nil, errors.Join(err, m.file.Close())
 	}
-	if err := m.renew(db); err != nil {
+	if err := m.writeFreshRecord(db); err != nil {
 		return nil, errors.Join(err, m.file.Close())
 	}
 	return m, nil
 }
 
-// initialize sets up an empty directory. It creates the journal first, because a database that has data but no journal
+// initDir sets up an empty directory. It creates the journal first, because a database that has data but no journal
 // is treated as corrupt.
-func initialize(db *pebble.DB, fs vfs.FS, dir string, o *Options) (*journal, error) {
+func initDir(db *pebble.DB, fs vfs.FS, dir string, o *Options) (*journal, error) {
 	m, err := createJournal(fs, dir, o.MirrorBytes)
 	if err != nil {
 		return nil, err
@@ -267,14 +267,14 @@ func (f *recoveryPlan) restoreHardState(b *pebble.Batch) error {
 	return err
 }
 
-// renew writes a fresh journal record that reflects the current database, which must be fully durable. This makes all
-// older records obsolete.
-func (j *journal) renew(db database) error {
+// writeFreshRecord writes a fresh journal record that reflects the current database, which must be fully durable. This
+// makes all older records obsolete.
+func (j *journal) writeFreshRecord(db database) error {
 	st, err := loadSummary(db)
 	if err != nil {
 		return err
 	}
-	at, ok := j.reserve(j.nextSize(len(st.election)), st.seq)
+	at, ok := j.reserve(j.nextRecordSize(len(st.election)), st.seq)
 	invariant(ok, "no free space for a second record")
 	if err := j.encode(st, st.seq+1, at); err != nil {
 		return err

@@ -21,16 +21,16 @@ func (s *Store) TrustedHash(h block.Height) (block.Hash, error) {
 		return block.Hash{}, fmt.Errorf("hash of block %d: %w", h, ErrNotFinal)
 	case h == st.commit.Height:
 		return st.commit.Hash, nil
-	case st.history.isHidden(h):
+	case st.history.isBelowBase(h):
 		return block.Hash{}, fmt.Errorf("hash of block %d: %w", h, ErrPruned)
 	}
-	if above, err := loadIndexed(s.db, h+1); err == nil {
+	if above, err := loadIndexedBlock(s.db, h+1); err == nil {
 		return above.Header.Parent, nil
 	}
 	if hash, err := s.storedHash(h); err == nil {
 		return hash, nil
 	}
-	if err := s.checkBase(h); err != nil {
+	if err := s.checkNotPruned(h); err != nil {
 		return block.Hash{}, err
 	}
 	return block.Hash{}, corrupt("find hash", h,
@@ -44,11 +44,11 @@ func (s *Store) TrustedHash(h block.Height) (block.Hash, error) {
 // It returns [ErrPruned] if the block has been pruned, and a [*CorruptionError] for the first corruption found. If the
 // block itself is intact, it is returned even when the error is a corruption error.
 func (s *Store) CheckBlock(h block.Height, want block.Hash, signers *block.Signers) (*block.Block, error) {
-	if err := s.checkBase(h); err != nil {
+	if err := s.checkNotPruned(h); err != nil {
 		return nil, err
 	}
 	b, err := s.checkBlock(h, want, signers)
-	if err := s.checkBase(h); err != nil {
+	if err := s.checkNotPruned(h); err != nil {
 		return nil, err
 	}
 	return b, err
@@ -62,7 +62,7 @@ func (s *Store) checkBlock(h block.Height, want block.Hash, signers *block.Signe
 	if b.Hash() != want {
 		return nil, corrupt("check block", h, "the stored block has hash %s, expected %s", b.Hash(), want)
 	}
-	if _, err := loadIndexed(s.db, h); err != nil {
+	if _, err := loadIndexedBlock(s.db, h); err != nil {
 		return b, err
 	}
 	for i, tx := range b.Txs {
@@ -102,7 +102,7 @@ func (s *Store) RepairBlock(f block.Final, want block.Hash) error {
 			h, hash, want, errBlockMismatch)
 	case h > st.commit.Height || h == st.commit.Height && hash != st.commit.Hash:
 		return fmt.Errorf("repair block %d: %w", h, errBlockMismatch)
-	case st.history.isHidden(h):
+	case st.history.isBelowBase(h):
 		return fmt.Errorf("repair block %d: %w", h, ErrPruned)
 	}
 	w := &backgroundWrite{}

@@ -30,7 +30,7 @@ func TestEmpty(t *testing.T) {
 	if _, err := s.Node(1); !errors.Is(err, ErrNotFound) {
 		t.Errorf("Node: %v", err)
 	}
-	if e, n := s.Election(), s.Nacked(); e != nil || n != 0 {
+	if e, n := s.Election(), s.NackedTerm(); e != nil || n != 0 {
 		t.Errorf("election %q, nacked %d", e, n)
 	}
 	if _, ok := s.Checkpoint(); ok {

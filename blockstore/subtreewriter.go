@@ -15,9 +15,9 @@ type SubtreeWriter struct {
 	hash    merkle.Hash
 	topOnly bool
 	idRange uint64
-	next    merkle.NodeID // next node id to assign; 0 until the first node is written
-	pending []wantedNode  // stack of nodes still to be added, with the next node on top
-	open    []*frame      // nodes whose children are not all written yet, root first
+	next    merkle.NodeID  // next node id to assign; 0 until the first node is written
+	pending []wantedNode   // stack of nodes still to be added, with the next node on top
+	open    []*pendingNode // nodes whose children are not all written yet, root first
 	root    merkle.NodeID
 	w       *backgroundWrite
 	size    int
@@ -28,16 +28,16 @@ type wantedNode struct {
 	hash merkle.Hash
 }
 
-// frame is an inner node that cannot be written until all of its children have been assigned ids.
-type frame struct {
+// pendingNode is an inner node that cannot be written until all of its children have been assigned ids.
+type pendingNode struct {
 	enc  []byte
 	want int
 	ids  []merkle.NodeID
 }
 
-// Want returns the position and hash of the next node to add, in pre-order. It returns false when the subtree is
+// NextNeeded returns the position and hash of the next node to add, in pre-order. It returns false when the subtree is
 // complete.
-func (p *SubtreeWriter) Want() (pos []byte, hash merkle.Hash, ok bool) {
+func (p *SubtreeWriter) NextNeeded() (pos []byte, hash merkle.Hash, ok bool) {
 	if len(p.pending) == 0 {
 		return nil, merkle.Hash{}, false
 	}
@@ -45,10 +45,10 @@ func (p *SubtreeWriter) Want() (pos []byte, hash merkle.Hash, ok bool) {
 	return w.pos, w.hash, true
 }
 
-// Add adds the encoded node that Want asked for. If enc is any other node, it returns [ErrWrongNode] and changes
+// Add adds the encoded node that NextNeeded asked for. If enc is any other node, it returns [ErrWrongNode] and changes
 // nothing.
 func (p *SubtreeWriter) Add(enc []byte) error {
-	pos, hash, ok := p.Want()
+	pos, hash, ok := p.NextNeeded()
 	if !ok || merkle.HashNode(enc) != hash {
 		return ErrWrongNode
 	}
@@ -58,28 +58,28 @@ func (p *SubtreeWriter) Add(enc []byte) error {
 	}
 	p.pending = p.pending[:len(p.pending)-1]
 	if len(node.Children) == 0 { // fast path: most nodes are leaves, which can be written immediately
-		id, err := p.put(&frame{enc: enc})
+		id, err := p.put(&pendingNode{enc: enc})
 		if err != nil {
 			return err
 		}
 		p.addChildID(id)
-		return p.writeComplete()
+		return p.writeCompleteNodes()
 	}
 	for _, k := range slices.Backward(node.Children) {
 		p.pending = append(p.pending, wantedNode{node.Below(pos, k), k.Hash})
 	}
-	p.open = append(p.open, &frame{enc: bytes.Clone(enc), want: len(node.Children)})
-	return p.writeComplete()
+	p.open = append(p.open, &pendingNode{enc: bytes.Clone(enc), want: len(node.Children)})
+	return p.writeCompleteNodes()
 }
 
-// Link supplies the node that Want asked for by referring to a subtree that is already stored. id must come from
+// Link supplies the node that NextNeeded asked for by referring to a subtree that is already stored. id must come from
 // [SnapshotWriter.Find], or from Commit on another SubtreeWriter.
 func (p *SubtreeWriter) Link(id merkle.NodeID) error {
-	_, _, ok := p.Want()
+	_, _, ok := p.NextNeeded()
 	invariant(ok && id > 0, "link to node %d at a position where no node is expected", id)
 	p.pending = p.pending[:len(p.pending)-1]
 	p.addChildID(id)
-	return p.writeComplete()
+	return p.writeCompleteNodes()
 }
 
 func (p *SubtreeWriter) addChildID(id merkle.NodeID) {
@@ -91,8 +91,8 @@ func (p *SubtreeWriter) addChildID(id merkle.NodeID) {
 	top.ids = append(top.ids, id)
 }
 
-// writeComplete writes the nodes whose children all have ids.
-func (p *SubtreeWriter) writeComplete() error {
+// writeCompleteNodes writes the nodes whose children all have ids.
+func (p *SubtreeWriter) writeCompleteNodes() error {
 	for len(p.open) > 0 {
 		top := p.open[len(p.open)-1]
 		if len(top.ids) < top.want {
@@ -109,7 +109,7 @@ func (p *SubtreeWriter) writeComplete() error {
 }
 
 // put writes one node and returns its id.
-func (p *SubtreeWriter) put(f *frame) (merkle.NodeID, error) {
+func (p *SubtreeWriter) put(f *pendingNode) (merkle.NodeID, error) {
 	if p.next == 0 {
 		p.t.mu.Lock()
 		p.idRange = p.t.nextRange

@@ -152,7 +152,7 @@ func (v *verifier) run(st *summary) error {
 	v.rep.Base = st.history.base
 	v.rep.Detached = st.history.detachedRanges()
 	v.checkRanges(slices.Concat([]Range{{0, 0}}, v.rep.Detached, []Range{{max(v.rep.Base, 1), v.rep.Tip}}))
-	if err := v.checkCounts(st); err != nil {
+	if err := v.checkIndexCounts(st); err != nil {
 		return err
 	}
 	if st.signer.height > 0 {
@@ -173,7 +173,7 @@ func (v *verifier) checkRanges(ranges []Range) {
 		}
 		for h := r.First; h <= r.Last; h++ {
 			v.blocks++
-			b, err := loadIndexed(v.db, h)
+			b, err := loadIndexedBlock(v.db, h)
 			if err != nil {
 				v.rep.addProblem(err)
 				below = nil
@@ -249,8 +249,8 @@ func (v *verifier) checkCertificate(h block.Height, b *block.Block) {
 	}
 }
 
-// checkCounts counts the entries in each index, to detect orphaned entries that belong to no block.
-func (v *verifier) checkCounts(st *summary) error {
+// checkIndexCounts counts the entries in each index, to detect orphaned entries that belong to no block.
+func (v *verifier) checkIndexCounts(st *summary) error {
 	for _, c := range []struct {
 		name  string
 		space byte
@@ -316,7 +316,7 @@ func (v *verifier) checkInChain(h block.Height, hash block.Hash, what string) {
 func (v *verifier) checkState(c Checkpoint) error {
 	v.rep.Checkpoint = &c
 	v.checkInChain(c.Height, c.Hash, "checkpoint")
-	if b, err := loadIndexed(v.db, c.Height); err == nil && b.Header.StateRoot != c.Root {
+	if b, err := loadIndexedBlock(v.db, c.Height); err == nil && b.Header.StateRoot != c.Root {
 		v.rep.addProblem(corrupt("verify state", c.Height,
 			"the checkpoint has state root %s, but its block has state root %s", c.Root, b.Header.StateRoot))
 	}
@@ -334,7 +334,7 @@ func (v *verifier) checkState(c Checkpoint) error {
 	if !v.checkOlderStates(c, seen) {
 		return nil // without the checkpoints the retired nodes cannot be checked
 	}
-	return v.checkRetired(c)
+	return v.checkRetiredNodes(c)
 }
 
 // checkOlderStates verifies the state nodes that belong only to checkpoints older than c. It returns false if the
@@ -350,7 +350,7 @@ func (v *verifier) checkOlderStates(c Checkpoint, seen idSet) bool {
 			"the list of %d checkpoints does not end with the latest checkpoint", len(all)))
 	}
 	for _, old := range all[:max(len(all), 1)-1] { // seen skips the many nodes that checkpoints share
-		if b, err := loadIndexed(v.db, old.Height); err == nil &&
+		if b, err := loadIndexedBlock(v.db, old.Height); err == nil &&
 			(b.Hash() != old.Hash || b.Header.StateRoot != old.Root) {
 			v.rep.addProblem(corrupt("verify state", old.Height,
 				"the checkpoint has state root %s, but its block has state root %s", old.Root, b.Header.StateRoot))
@@ -393,9 +393,9 @@ func (s idSet) add(id merkle.NodeID) bool {
 	return true
 }
 
-// checkRetired checks that the number of stored state nodes equals the number in the latest checkpoint plus the number
-// listed as retired.
-func (v *verifier) checkRetired(c Checkpoint) (err error) {
+// checkRetiredNodes checks that the number of stored state nodes equals the number in the latest checkpoint plus the
+// number listed as retired.
+func (v *verifier) checkRetiredNodes(c Checkpoint) (err error) {
 	it, err := newIter(v.db, &pebble.IterOptions{
 		LowerBound: []byte{spaceRetired},
 		UpperBound: seqKey(spaceRetired, c.Seq+1),

@@ -68,11 +68,11 @@ func (p Program) AddBridge(opts BridgeOptions) (*BridgeResult, error) {
 		}
 	}
 	opts.Bridge.AddTo(g)
-	configs, err := b.configs()
+	configs, err := b.buildConfigs()
 	if err := errors.Join(recordBlockZero(g, opts.Apps), err); err != nil {
 		return nil, err
 	}
-	submitters, err := b.submitters()
+	submitters, err := b.submitterAddrs()
 	if err != nil {
 		return nil, err
 	}
@@ -172,8 +172,8 @@ func (b *bridgeLayout) load() (err error) {
 	return err
 }
 
-// submitters returns the addresses of the submitters.
-func (b *bridgeLayout) submitters() ([]string, error) {
+// submitterAddrs returns the addresses of the submitters.
+func (b *bridgeLayout) submitterAddrs() ([]string, error) {
 	addresses := []string{}
 	for _, r := range b.roles {
 		if r.role != RoleSubmitter {
@@ -257,9 +257,9 @@ func (b *bridgeLayout) removeKeys() error {
 
 func (b *bridgeLayout) configPath(id string) string { return filepath.Join(b.Dir, id, "config.json") }
 
-// configs returns the config of each listener, approver and submitter, with the bridge added. It loads the node's
+// buildConfigs returns the config of each listener, approver and submitter, with the bridge added. It loads the node's
 // existing config, or creates a config if there is none.
-func (b *bridgeLayout) configs() ([]*Config, error) {
+func (b *bridgeLayout) buildConfigs() ([]*Config, error) {
 	var list []*Config
 	port := b.lastAPIPort - portAPI + portsPerNode // first port range after the existing nodes
 	for _, r := range b.roles {
@@ -314,7 +314,7 @@ func (b *bridgeLayout) writeGenesis() error {
 		return err
 	}
 	for _, path := range append(copies, filepath.Join(b.Dir, genesisName)) {
-		if err := replaceJSON(path, b.genesis); err != nil {
+		if err := replaceJSONFile(path, b.genesis); err != nil {
 			return err
 		}
 	}
@@ -324,8 +324,8 @@ func (b *bridgeLayout) writeGenesis() error {
 	return errors.Join(os.RemoveAll(filepath.Join(b.Dir, "listeners")), os.RemoveAll(filepath.Join(b.Dir, "approvers")))
 }
 
-// replaceJSON atomically creates or replaces the file at path with the JSON encoding of v.
-func replaceJSON(path string, v any) error {
+// replaceJSONFile atomically creates or replaces the file at path with the JSON encoding of v.
+func replaceJSONFile(path string, v any) error {
 	data, err := json.MarshalIndent(v, "", "  ")
 	if err != nil {
 		return err

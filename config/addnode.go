@@ -76,7 +76,7 @@ func (p Program) Join(opts JoinOptions) ([]JoinResult, error) {
 		base.Peer.Peers, base.Raftify.PeerList = slices.Clone(opts.Peers), slices.Clone(opts.PeerList)
 	}
 	// Each config must list all the other new nodes, so add them all before writing the first config.
-	machines, err := base.listJoiners(opts)
+	machines, err := base.addNewPeers(opts)
 	if err != nil {
 		return nil, err
 	}
@@ -89,7 +89,7 @@ func (p Program) Join(opts JoinOptions) ([]JoinResult, error) {
 		if err := prepareOutputDir(n.Out); err != nil {
 			return nil, errors.Join(err, RemoveFiles(written))
 		}
-		res, err := t.writeJoiner(n, machines[i])
+		res, err := t.writeNewMember(n, machines[i])
 		if written = append(written, res); err != nil {
 			return nil, errors.Join(err, RemoveFiles(written))
 		}
@@ -106,11 +106,11 @@ func RemoveFiles(nodes []JoinResult) (err error) {
 	return err
 }
 
-// listJoiners generates a key and assigns addresses for each new node, and adds the node to the peer lists of c.
-func (c *Config) listJoiners(opts JoinOptions) ([]machine, error) {
+// addNewPeers generates a key and assigns addresses for each new node, and adds the node to the peer lists of c.
+func (c *Config) addNewPeers(opts JoinOptions) ([]machine, error) {
 	var machines []machine
 	for _, n := range opts.Nodes {
-		host, local, err := cutLocal("host", n.Host)
+		host, local, err := splitNATHost("host", n.Host)
 		if err != nil {
 			return nil, err
 		}
@@ -132,7 +132,7 @@ func (c *Config) listJoiners(opts JoinOptions) ([]machine, error) {
 			return nil, err
 		}
 		m.peer = joinAddr(hostOf(m.gossip), peerPort+portOf(m.gossip)-gossipPort)
-		c.Peer.Peers = append(c.Peer.Peers, m.entry())
+		c.Peer.Peers = append(c.Peer.Peers, m.peerEntry())
 		c.Raftify.PeerList = append(c.Raftify.PeerList, m.gossip)
 		machines = append(machines, m)
 	}
@@ -195,7 +195,7 @@ func (p Program) joinTemplate(base *Config, opts JoinOptions) (*template, error)
 		return nil, err
 	}
 	paths := base.Paths()
-	if t.files[genesisName], err = readBounded(paths.Genesis, maxGenesisBytes); err != nil {
+	if t.files[genesisName], err = readFileLimited(paths.Genesis, maxGenesisBytes); err != nil {
 		return nil, err
 	}
 	if t.files[processorKeyFile] = opts.ProcessorKey; opts.ProcessorKey == nil {
@@ -205,16 +205,16 @@ func (p Program) joinTemplate(base *Config, opts JoinOptions) (*template, error)
 	}
 	ownKey, err := base.readSecret(paths.NodeKey)
 	if err == nil && IsEncrypted(ownKey) {
-		t.passphrase, err = base.passphrase()
+		t.passphrase, err = base.readPassphrase()
 	}
 	return t, err
 }
 
-// writeJoiner writes the files of a new member. The result contains the config path even on failure, so that the
+// writeNewMember writes the files of a new member. The result contains the config path even on failure, so that the
 // caller can clean up.
-func (t template) writeJoiner(n NodeSpec, m machine) (JoinResult, error) {
+func (t template) writeNewMember(n NodeSpec, m machine) (JoinResult, error) {
 	res := JoinResult{
-		Config: filepath.Join(n.Out, configName), ID: m.id, PublicKey: publicHex(m.key), Gossip: m.gossip, Peer: m.peer,
+		Config: filepath.Join(n.Out, configName), ID: m.id, PublicKey: publicKeyHex(m.key), Gossip: m.gossip, Peer: m.peer,
 	}
 	base := *t.config
 	t.config = &base
@@ -231,13 +231,13 @@ func (t template) writeJoiner(n NodeSpec, m machine) (JoinResult, error) {
 		return res, err
 	}
 	res.Notes = append(res.Notes, notes...)
-	res.Needs = c.requirements()
+	res.Needs = c.hostRequirements()
 	return res, nil
 }
 
-// requirements lists what the operator must provide on a new machine in addition to the node's directory, such as the
-// passphrase or a TLS certificate.
-func (c *Config) requirements() (needs []string) {
+// hostRequirements lists what the operator must provide on a new machine in addition to the node's directory, such as
+// the passphrase or a TLS certificate.
+func (c *Config) hostRequirements() (needs []string) {
 	values := c.Values()
 	for _, key := range []string{"keys.passphrase", "api.tls_cert", "api.tls_key"} {
 		if values[key] != `""` {
@@ -278,7 +278,7 @@ func writeReplica(out string, cfg *Config) (string, error) {
 
 // writeSubmitters generates the submitter keys ahead of any bridge, so that operators can fund their addresses with
 // gas.
-func (l *layout) writeSubmitters() error {
+func (l *clusterLayout) writeSubmitters() error {
 	for i := range l.Submitters {
 		key, err := ethsig.GenerateKey()
 		if err != nil {

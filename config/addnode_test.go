@@ -113,7 +113,7 @@ func TestJoinPorts(t *testing.T) {
 		}
 		got := fmt.Sprint(err)
 		if err == nil {
-			got = c.Raftify.Gossip() + " " + c.Peer.Listen + " " + c.API.Listen
+			got = c.Raftify.GossipAddr() + " " + c.Peer.Listen + " " + c.API.Listen
 		}
 		if !strings.HasPrefix(got, tt.want) {
 			t.Errorf("%s at %q: %s, want %s", tt.id, tt.host, got, tt.want)

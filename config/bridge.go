@@ -78,7 +78,7 @@ const maxConfirmations = 100_000
 func (c *Config) validateBridges(p *settings.Problems) {
 	roles := c.bridgeRoles()
 	for _, r := range roles {
-		p.NotEmpty(r.field, r.file, fmt.Sprintf("the path of the key file for the role %q", r.role))
+		p.CheckNotEmpty(r.field, r.file, fmt.Sprintf("the path of the key file for the role %q", r.role))
 	}
 	if len(roles) > 0 && len(c.Bridges) == 0 {
 		p.Add("bridges", c.Bridges, "at least one bridge, for the role %q", roles[0].role)
@@ -112,12 +112,12 @@ func (c *Config) executesAllBlocks() bool {
 }
 
 func (b *Bridge) validate(p *settings.Problems, field string) {
-	p.NotEmpty(field+".name", b.Name, "the name of a bridge in the genesis file")
+	p.CheckNotEmpty(field+".name", b.Name, "the name of a bridge in the genesis file")
 	if len(b.RPC) == 0 {
 		p.Add(field+".rpc", b.RPC, "the URL of at least one node of the external chain")
 	}
 	for i, url := range b.RPC {
-		if err := checkRPC(url); err != nil {
+		if err := checkRPCURL(url); err != nil {
 			p.Add(fmt.Sprintf("%s.rpc[%d]", field, i), "(hidden)", "%v", err) // the URL may contain an API key
 		}
 	}
@@ -137,13 +137,13 @@ func (b *Bridge) validate(p *settings.Problems, field string) {
 			p.Add(field+d.name, d.value.Std(), "10ms to 1h")
 		}
 	}
-	p.InRange(field+".rank", b.Rank, 0, 1000)
-	p.InRange(field+".max_fee_gwei", b.MaxFeeGwei, 1, 1_000_000)
+	p.CheckRange(field+".rank", b.Rank, 0, 1000)
+	p.CheckRange(field+".max_fee_gwei", b.MaxFeeGwei, 1, 1_000_000)
 }
 
-// checkRPC returns an error if text is not a valid JSON-RPC endpoint URL. Unlike the URLs of baton nodes, it may
+// checkRPCURL returns an error if text is not a valid JSON-RPC endpoint URL. Unlike the URLs of baton nodes, it may
 // contain a query string and a password.
-func checkRPC(text string) error {
+func checkRPCURL(text string) error {
 	u, err := url.Parse(text)
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || u.Fragment != "" {
 		return errors.New("an http or https URL, such as http://10.0.0.7:8545")
@@ -156,7 +156,7 @@ func (n *Node) loadBridges(secrets *secretReader) error {
 	c := n.Config
 	var errs []error
 	load := func(path string, to **ethsig.PrivateKey) {
-		key, err := secrets.walletKey(c.Resolve(path))
+		key, err := secrets.loadWalletKey(c.Resolve(path))
 		*to = key
 		errs = append(errs, err)
 	}

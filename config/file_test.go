@@ -155,7 +155,7 @@ func TestServiceIgnoresLines(t *testing.T) {
 		if err := os.WriteFile(filepath.Join(dir, "baton.service"), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		got := readService([]string{dir}, "baton.service").Words("Environment")
+		got := readService([]string{dir}, "baton.service").ListValue("Environment")
 		if want := []string{"A=1", "B=2"}; !slices.Equal(got, want) {
 			t.Errorf("%s: got %q, want %q", name, got, want)
 		}
@@ -206,12 +206,12 @@ func TestService(t *testing.T) {
 	}
 	s := readService([]string{dir + "/lib", dir + "/etc"}, "baton.service")
 	if s.Value("User") != "baton" || s.getenv("BATON_ID") != "a b" ||
-		!slices.Equal(s.Words("ReadWritePaths"), []string{"/var/lib/one", "/a b"}) {
+		!slices.Equal(s.ListValue("ReadWritePaths"), []string{"/var/lib/one", "/a b"}) {
 		t.Errorf("%+v", s)
 	}
 	c := Config{service: s}
 	for _, c.Keys.Passphrase = range []Passphrase{"credential:p", "env:BATON_PHRASE"} {
-		if got, err := c.passphrase(); got != "two words" {
+		if got, err := c.readPassphrase(); got != "two words" {
 			t.Errorf("%s: %q, %v", c.Keys.Passphrase, got, err)
 		}
 	}

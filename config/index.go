@@ -46,7 +46,7 @@ const (
 	minSecretBytes = 16
 )
 
-func validDatabase(text string) bool {
+func isDatabaseURL(text string) bool {
 	return slices.ContainsFunc([]string{sqlitePrefix, "postgres://", "postgresql://"}, func(prefix string) bool {
 		return strings.HasPrefix(text, prefix) && text != sqlitePrefix
 	})
@@ -55,7 +55,7 @@ func validDatabase(text string) bool {
 const wantDatabase = `"sqlite:FILE" or "postgres://USER:PASSWORD@HOST/DATABASE"`
 
 func (c *Config) validateIndex(p *settings.Problems) {
-	if d := c.Index.Database; d != "" && !validDatabase(d) && !isFileRef(d) {
+	if d := c.Index.Database; d != "" && !isDatabaseURL(d) && !isFileRef(d) {
 		p.Add("index.database", "(hidden)", "%s, or file:PATH of a file that contains such a value", wantDatabase)
 	}
 	if c.HasRole(RoleIndexer) && c.HasRole(RoleProcessor) {
@@ -67,7 +67,7 @@ func (c *Config) validateIndex(p *settings.Problems) {
 	}
 	for i, w := range c.Index.Webhooks {
 		field := fmt.Sprintf("index.webhooks[%d].", i)
-		p.ID(field+"name", w.Name)
+		p.CheckID(field+"name", w.Name)
 		if slices.ContainsFunc(c.Index.Webhooks[:i], func(other Webhook) bool { return other.Name == w.Name }) {
 			p.Add(field+"name", w.Name, "a unique name")
 		}
@@ -100,14 +100,14 @@ func (c *Config) readFirstLine(s *secretReader, file string) (string, error) {
 	return first, nil
 }
 
-// database returns the connection string of the index database, or "" if the node has none. A SQLite path is resolved
-// against the config's directory.
-func (c *Config) database(s *secretReader) (database string, err error) {
+// databaseURL returns the connection string of the index database, or "" if the node has none. A SQLite path is
+// resolved against the config's directory.
+func (c *Config) databaseURL(s *secretReader) (database string, err error) {
 	if database = c.Index.Database; isFileRef(database) {
 		if database, err = c.readFirstLine(s, database); err != nil {
 			return "", fmt.Errorf("index.database: %w", err)
 		}
-		if !validDatabase(database) {
+		if !isDatabaseURL(database) {
 			return "", fmt.Errorf("index.database: %s must contain %s", c.Index.Database, wantDatabase)
 		}
 	}
@@ -123,7 +123,7 @@ func (c *Config) database(s *secretReader) (database string, err error) {
 // SQLiteFile returns the resolved path of the index database, or "" if the index does not use SQLite. It returns an
 // error if Index.Database refers to a file that is unreadable or does not contain a valid connection string.
 func (c *Config) SQLiteFile() (string, error) {
-	database, err := c.database(c.secrets())
+	database, err := c.databaseURL(c.newSecretReader())
 	if file, ok := strings.CutPrefix(database, sqlitePrefix); ok {
 		return file, nil
 	}
@@ -133,7 +133,7 @@ func (c *Config) SQLiteFile() (string, error) {
 // loadIndex loads the database connection string and the webhook secrets that the index section refers to.
 func (n *Node) loadIndex(s *secretReader) (err error) {
 	c := n.Config
-	if n.Database, err = c.database(s); err != nil {
+	if n.Database, err = c.databaseURL(s); err != nil {
 		return err
 	}
 	for i, w := range c.Index.Webhooks {

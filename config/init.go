@@ -98,21 +98,21 @@ type InitResult struct {
 //
 // Init returns an error if the output directory is not empty. On failure it removes everything that it wrote.
 func (p Program) Init(opts InitOptions) (*InitResult, error) {
-	if err := opts.complete(p); err != nil {
+	if err := opts.defaultAndValidate(p); err != nil {
 		return nil, err
 	}
 	if err := prepareOutputDir(opts.Out); err != nil {
 		return nil, err
 	}
-	res, err := (&layout{InitOptions: opts, program: p}).write()
+	res, err := (&clusterLayout{InitOptions: opts, program: p}).write()
 	if err != nil {
 		return nil, errors.Join(err, clearOutputDir(opts.Out))
 	}
 	return res, nil
 }
 
-// complete sets the defaults and validates the options.
-func (o *InitOptions) complete(program Program) error {
+// defaultAndValidate sets the defaults and validates the options.
+func (o *InitOptions) defaultAndValidate(program Program) error {
 	o.Nodes = cmp.Or(o.Nodes, len(o.Hosts), 3)
 	o.Root = cmp.Or(o.Root, KofN{K: 1, N: max(len(o.RootKeys), 1)})
 	o.BasePort = cmp.Or(o.BasePort, 7000)
@@ -124,9 +124,9 @@ func (o *InitOptions) complete(program Program) error {
 		o.Now = time.Now()
 	}
 	var p settings.Problems
-	p.NotEmpty("out", o.Out, "a directory to write into")
-	p.InRange("nodes", o.Nodes, 1, maxNodes)
-	p.ID("chain-id", o.ChainID)
+	p.CheckNotEmpty("out", o.Out, "a directory to write into")
+	p.CheckRange("nodes", o.Nodes, 1, maxNodes)
+	p.CheckID("chain-id", o.ChainID)
 	if len(o.Hosts) > 0 && len(o.Hosts) != o.Nodes {
 		p.Add("hosts", strings.Join(o.Hosts, ","), "one host for each of the %d nodes", o.Nodes)
 	}
@@ -136,7 +136,7 @@ func (o *InitOptions) complete(program Program) error {
 	}
 	seen := map[string]bool{}
 	for _, given := range o.Hosts {
-		host, _, err := cutLocal("hosts", given)
+		host, _, err := splitNATHost("hosts", given)
 		if err == nil {
 			err = checkHost("hosts", host)
 		}
@@ -151,9 +151,9 @@ func (o *InitOptions) complete(program Program) error {
 		p.Add("root", fmt.Sprintf("%d/%d", o.Root.K, o.Root.N),
 			"at most %d keys, with N equal to the number of --root-key values, if any", block.MaxRootKeys)
 	}
-	p.InRange("replicas", o.Replicas, 0, maxNodes)
-	p.InRange("indexers", o.Indexers, 0, maxNodes)
-	p.InRange("submitters", o.Submitters, 0, maxNodes)
+	p.CheckRange("replicas", o.Replicas, 0, maxNodes)
+	p.CheckRange("indexers", o.Indexers, 0, maxNodes)
+	p.CheckRange("submitters", o.Submitters, 0, maxNodes)
 	if last := o.lastPort(); o.BasePort < 1 || last > 65535 {
 		p.Add("base-port", o.BasePort, "1 to %d, so that the last port is at most 65535", 65535-(last-o.BasePort))
 	}

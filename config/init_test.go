@@ -226,7 +226,7 @@ func TestPermissionOutsideDataDir(t *testing.T) {
 		t.Setenv("BATON_DATA_DIR", dataDir)
 		n, err := baton.Open(filepath.Join(dir, "config.json"))
 		if err == nil {
-			err = n.RemoveUnusedPermission()
+			err = n.RemoveUnusedBootstrapFile()
 		}
 		_, gone := os.Stat(filepath.Join(dir, "data", "bootstrap"))
 		if same := dataDir == "data" || dataDir == link; err != nil || (gone == nil) != same {

@@ -72,17 +72,17 @@ func PublicKey(key ed25519.PrivateKey) ed25519.PublicKey {
 // in a node's keys directory is decrypted with the passphrase configured for that node. The environment variable for
 // keys.passphrase, such as BATON_KEYS_PASSPHRASE, takes precedence.
 func (p Program) LoadKey(path string) (ed25519.PrivateKey, error) {
-	return p.secrets(path).key(path)
+	return p.newSecretReader(path).loadKey(path)
 }
 
 // LoadAccountKey is like [Program.LoadKey], but accepts both Ed25519 and wallet keys.
 func (p Program) LoadAccountKey(path string) (client.PrivateKey, error) {
-	return readKey(p.secrets(path), path, decodeAccountKey)
+	return readKey(p.newSecretReader(path), path, decodeAccountKey)
 }
 
 // LoadWalletKey is like [Program.LoadKey], but reads a key file of type [KeyTypeWallet].
 func (p Program) LoadWalletKey(path string) (*ethsig.PrivateKey, error) {
-	return p.secrets(path).walletKey(path)
+	return p.newSecretReader(path).loadWalletKey(path)
 }
 
 // WriteKey writes key to a new file with mode 0600 and syncs it. If path already exists, it leaves the file alone and
@@ -106,10 +106,10 @@ func (s Service) isPrivate(path string, info os.FileInfo) bool {
 
 // readSecret reads a small file that only the node may read, without decrypting it.
 func (c *Config) readSecret(path string) ([]byte, error) {
-	return c.service.readPrivate(path, maxKeyBytes)
+	return c.service.readPrivateFile(path, maxKeyBytes)
 }
 
-func (s Service) readPrivate(path string, limit int64) ([]byte, error) {
+func (s Service) readPrivateFile(path string, limit int64) ([]byte, error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return nil, fmt.Errorf("key file: %w", err)
@@ -129,5 +129,5 @@ func (s Service) readPrivate(path string, limit int64) ([]byte, error) {
 	return readAll(f, path, limit)
 }
 
-// secrets returns a reader for the secret files that c refers to.
-func (c *Config) secrets() *secretReader { return &secretReader{config: c} }
+// newSecretReader returns a reader for the secret files that c refers to.
+func (c *Config) newSecretReader() *secretReader { return &secretReader{config: c} }

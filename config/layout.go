@@ -18,8 +18,8 @@ import (
 
 const defaultDataDir = "data"
 
-// layout writes the files of a new cluster.
-type layout struct {
+// clusterLayout writes the files of a new cluster.
+type clusterLayout struct {
 	InitOptions
 	program   Program
 	processor ed25519.PrivateKey
@@ -28,11 +28,11 @@ type layout struct {
 	nodeConfigs []*Config // configs of the processors written so far
 }
 
-func (l *layout) write() (*InitResult, error) {
+func (l *clusterLayout) write() (*InitResult, error) {
 	if err := l.generateKeys(); err != nil {
 		return nil, err
 	}
-	genesis, err := l.genesis()
+	genesis, err := l.generateGenesis()
 	if err != nil {
 		return nil, err
 	}
@@ -55,7 +55,7 @@ func (l *layout) write() (*InitResult, error) {
 	for i := range l.Replicas + l.Indexers {
 		cfg := replicaConfig(numberedName("replica", i), l.nodeConfigs, l.BasePort+portsPerNode*(l.Nodes+i), RoleAPI)
 		if i < l.Replicas {
-			cfg.API.Indexers = l.indexers()
+			cfg.API.Indexers = l.indexerURLs()
 		} else {
 			cfg.ID = numberedName(RoleIndexer, i-l.Replicas)
 			cfg.Roles = []string{RoleIndexer}
@@ -72,7 +72,7 @@ func (l *layout) write() (*InitResult, error) {
 // permitBootstrap writes the file that permits bootstrapping the chain into the data directory of node1, which has the
 // smallest id. It is skipped for systemd layouts, because operators back up those directories, and a restored copy
 // must not be able to bootstrap the chain again.
-func (l *layout) permitBootstrap() error {
+func (l *clusterLayout) permitBootstrap() error {
 	if l.Systemd {
 		return nil
 	}
@@ -83,10 +83,10 @@ func (l *layout) permitBootstrap() error {
 	return writeNewFile(filepath.Join(dir, blockstore.PermissionFile), []byte(blockstore.PermissionText), 0o600)
 }
 
-// RemoveUnusedPermission removes the bootstrap permission that Init wrote to the default data directory if the node
+// RemoveUnusedBootstrapFile removes the bootstrap permission that Init wrote to the default data directory if the node
 // uses a different directory, for example because BATON_DATA_DIR is set. Otherwise a later start without that setting
 // would bootstrap the chain a second time.
-func (n *Node) RemoveUnusedPermission() error {
+func (n *Node) RemoveUnusedBootstrapFile() error {
 	dir := n.Config.Resolve(defaultDataDir)
 	file := filepath.Join(dir, blockstore.PermissionFile)
 	if _, err := os.Stat(file); err != nil {
@@ -102,9 +102,9 @@ func (n *Node) RemoveUnusedPermission() error {
 	return nil
 }
 
-// indexers returns the API URLs of the indexers. Indexers listen on loopback, so the result is empty if the nodes run
-// on separate hosts.
-func (l *layout) indexers() []string {
+// indexerURLs returns the API URLs of the indexers. Indexers listen on loopback, so the result is empty if the nodes
+// run on separate hosts.
+func (l *clusterLayout) indexerURLs() []string {
 	urls := []string{}
 	for i := 0; i < l.Indexers && len(l.Hosts) == 0; i++ {
 		urls = append(urls, fmt.Sprintf("http://127.0.0.1:%d", l.BasePort+portsPerNode*(l.Nodes+l.Replicas+i)+portAPI))
@@ -112,8 +112,8 @@ func (l *layout) indexers() []string {
 	return urls
 }
 
-// genesis builds the genesis. It also generates and writes the root, listener and approver keys.
-func (l *layout) genesis() (*chain.Genesis, error) {
+// generateGenesis builds the genesis. It also generates and writes the root, listener and approver keys.
+func (l *clusterLayout) generateGenesis() (*chain.Genesis, error) {
 	g := &chain.Genesis{
 		ChainID:      l.ChainID,
 		ChainVersion: l.ChainVersion,
@@ -135,15 +135,15 @@ func (l *layout) genesis() (*chain.Genesis, error) {
 		}
 	}
 	var err error
-	if g.Listeners, err = l.writeQuorum("listener", l.Listeners); err != nil {
+	if g.Listeners, err = l.writeSignerKeys("listener", l.Listeners); err != nil {
 		return nil, err
 	}
-	if g.Approvers, err = l.writeQuorum("approver", l.Approvers); err != nil {
+	if g.Approvers, err = l.writeSignerKeys("approver", l.Approvers); err != nil {
 		return nil, err
 	}
 	g.Root = chain.SignerSet{Quorum: l.Root.K, PublicKeys: l.RootKeys}
 	if len(l.RootKeys) == 0 {
-		if g.Root, err = l.writeQuorum("root", l.Root); err != nil {
+		if g.Root, err = l.writeSignerKeys("root", l.Root); err != nil {
 			return nil, err
 		}
 	}
@@ -163,7 +163,7 @@ func recordBlockZero(g *chain.Genesis, apps []chain.App) error {
 }
 
 // generateKeys generates the processor key and a node key for each processor.
-func (l *layout) generateKeys() error {
+func (l *clusterLayout) generateKeys() error {
 	l.processor = NewKey()
 	for i := range l.Nodes {
 		m, err := newMachine(nodeName(i), l.host(i), l.port(i, portGossip), l.port(i, portPeer))
@@ -176,7 +176,7 @@ func (l *layout) generateKeys() error {
 }
 
 // writeNodes writes the directories of the processors, and adds them to res.
-func (l *layout) writeNodes(res *InitResult) error {
+func (l *clusterLayout) writeNodes(res *InitResult) error {
 	t, err := l.template()
 	if err != nil {
 		return err
@@ -195,7 +195,7 @@ func (l *layout) writeNodes(res *InitResult) error {
 }
 
 // template returns the template shared by all processors. The genesis file must already have been written.
-func (l *layout) template() (_ *template, err error) {
+func (l *clusterLayout) template() (_ *template, err error) {
 	cfg := DefaultConfig()
 	cfg.setMembers(l.machines)
 	// Each node should serve clients on the same host address that it uses for its peers. own is a placeholder for
@@ -204,7 +204,7 @@ func (l *layout) template() (_ *template, err error) {
 	cfg.Raftify.BindAddr = own
 	cfg.Raftify.BindPort = l.BasePort
 	cfg.API.Listen = joinAddr(own, l.BasePort+portAPI)
-	cfg.API.Indexers = l.indexers()
+	cfg.API.Indexers = l.indexerURLs()
 	if l.nonProcessorCount() > 0 {
 		cfg.Sync.Listen = joinAddr(own, l.BasePort+portSync) // replicas fetch blocks here
 	}
@@ -217,9 +217,9 @@ func (l *layout) template() (_ *template, err error) {
 	return &template{config: &cfg, files: files}, err
 }
 
-// writeQuorum generates the keys of a K-of-N set and writes them to their own directory, for example as
+// writeSignerKeys generates the keys of a K-of-N set and writes them to their own directory, for example as
 // listeners/listener1.json.
-func (l *layout) writeQuorum(name string, q KofN) (chain.SignerSet, error) {
+func (l *clusterLayout) writeSignerKeys(name string, q KofN) (chain.SignerSet, error) {
 	set := chain.SignerSet{Quorum: q.K, PublicKeys: []chain.PublicKey{}}
 	if q.N == 0 {
 		return set, nil
@@ -253,7 +253,7 @@ func nodeName(i int) string { return numberedName("node", i) }
 // "node1".
 func numberedName(name string, i int) string { return name + strconv.Itoa(i+1) }
 
-func publicHex(key ed25519.PrivateKey) string { return hex.EncodeToString(PublicKey(key)) }
+func publicKeyHex(key ed25519.PrivateKey) string { return hex.EncodeToString(PublicKey(key)) }
 
 func writeJSON(path string, v any) error {
 	data, err := json.MarshalIndent(v, "", "  ")

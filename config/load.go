@@ -86,7 +86,7 @@ func (p Program) Parse(data []byte, dir string, getenv func(string) string) (*Co
 
 // read parses a config file without applying environment overrides or validating the values.
 func (p Program) read(path string) (*Config, error) {
-	data, err := readBounded(path, maxConfigBytes)
+	data, err := readFileLimited(path, maxConfigBytes)
 	if err != nil {
 		if errors.Is(err, os.ErrNotExist) {
 			return nil, fmt.Errorf("config %s: %w; create a config with `%s init`", path, os.ErrNotExist, p)

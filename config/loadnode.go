@@ -64,7 +64,7 @@ func (p Program) OpenFiles(cfg *Config) (_ *Node, err error) {
 	check := func(err error) { errs = append(errs, err) }
 	n.Genesis, err = p.LoadGenesis(paths.Genesis)
 	check(err)
-	secrets := cfg.secrets()
+	secrets := cfg.newSecretReader()
 	if !cfg.IsReplica() {
 		check(n.loadProcessor(secrets, paths))
 	}
@@ -90,14 +90,14 @@ func (p Program) OpenFiles(cfg *Config) (_ *Node, err error) {
 // loadProcessor loads the keys of a processor.
 func (n *Node) loadProcessor(secrets *secretReader, paths Paths) error {
 	var errs [4]error
-	n.NodeKey, errs[0] = secrets.key(paths.NodeKey)
+	n.NodeKey, errs[0] = secrets.loadKey(paths.NodeKey)
 	n.ProcessorKey, errs[1] = readKey(secrets, paths.ProcessorKey, func(data []byte) (ed25519.PrivateKey, error) {
 		f, _ := keyfile.Decode(data, KeyType) // decodeKey below reports any error
 		n.ProcessorKeyFrom = f.From
 		return decodeKey(data)
 	})
 	if paths.AppKey != "" {
-		n.AppKey, errs[2] = secrets.key(paths.AppKey)
+		n.AppKey, errs[2] = secrets.loadKey(paths.AppKey)
 	}
 	if self, ok := n.Config.Self(); ok && errs[0] == nil {
 		want, err := ParsePublicKey(self.PublicKey)
@@ -114,7 +114,7 @@ func loadCertificate(s *secretReader, paths Paths) (*tls.Certificate, error) {
 	if paths.TLSCert == "" {
 		return nil, nil
 	}
-	chain, err := readBounded(paths.TLSCert, maxCertBytes)
+	chain, err := readFileLimited(paths.TLSCert, maxCertBytes)
 	if err != nil {
 		return nil, fmt.Errorf("api.tls_cert: %w", err)
 	}
@@ -174,7 +174,7 @@ const maxGenesisBytes = 64 << 20
 // LoadGenesis reads and validates the genesis.json at path. See [chain.Genesis] for the format. The error includes the
 // path.
 func (p Program) LoadGenesis(path string) (*chain.Genesis, error) {
-	data, err := readBounded(path, maxGenesisBytes)
+	data, err := readFileLimited(path, maxGenesisBytes)
 	if err != nil {
 		return nil, fmt.Errorf("genesis: %w", err)
 	}
@@ -185,13 +185,13 @@ func (p Program) LoadGenesis(path string) (*chain.Genesis, error) {
 	return g, nil
 }
 
-// objectStore returns the options in the object_store section, reading the secret key and CA files that it refers to.
-// Its errors never contain secrets.
-func (c *Config) objectStore() (o settings.ObjectStore, err error) {
+// loadObjectStore returns the options in the object_store section, reading the secret key and CA files that it refers
+// to. Its errors never contain secrets.
+func (c *Config) loadObjectStore() (o settings.ObjectStore, err error) {
 	s := &c.ObjectStore
 	o = settings.ObjectStore{Endpoint: s.Endpoint, Region: s.Region, AccessKey: s.AccessKey}
 	if isFileRef(s.SecretKey) {
-		if o.SecretKey, err = c.readFirstLine(c.secrets(), s.SecretKey); err != nil {
+		if o.SecretKey, err = c.readFirstLine(c.newSecretReader(), s.SecretKey); err != nil {
 			return o, fmt.Errorf("object_store.secret_key: %w", err)
 		}
 	}
@@ -207,7 +207,7 @@ func (c *Config) objectStore() (o settings.ObjectStore, err error) {
 // from the standard AWS environment variables, except for credentials, which package s3 looks up itself.
 func ObjectStoreOptions(c *Config, getenv func(string) string) (o settings.ObjectStore, err error) {
 	if c != nil {
-		if o, err = c.objectStore(); err != nil {
+		if o, err = c.loadObjectStore(); err != nil {
 			return o, err
 		}
 	}
@@ -222,7 +222,7 @@ func ObjectStoreOptions(c *Config, getenv func(string) string) (o settings.Objec
 }
 
 func readCA(path string) (*x509.CertPool, error) {
-	data, err := readBounded(path, maxCertBytes)
+	data, err := readFileLimited(path, maxCertBytes)
 	if err != nil {
 		return nil, err
 	}

@@ -30,14 +30,14 @@ func (p Program) PlanMove(path, host string) (*Move, error) {
 	if err := checkHost("host", host); err != nil {
 		return nil, err
 	}
-	gossipHost, gossipPort, _ := net.SplitHostPort(c.Raftify.Gossip()) // Load has validated both addresses
+	gossipHost, gossipPort, _ := net.SplitHostPort(c.Raftify.GossipAddr()) // Load has validated both addresses
 	peerHost, peerPort, _ := net.SplitHostPort(self.Addr)
 	m := &Move{program: p, changes: map[string]string{gossipHost: host}, JoinResult: JoinResult{
 		Config: path, ID: c.ID, PublicKey: self.PublicKey,
 		Gossip: net.JoinHostPort(host, gossipPort), Peer: net.JoinHostPort(host, peerPort),
 	}}
 	// Match on host and port together, because other nodes may run on the same host.
-	own := []string{c.Raftify.Gossip(), self.Addr, c.Peer.Listen, c.Peer.Advertise, c.API.Listen, c.Sync.Listen}
+	own := []string{c.Raftify.GossipAddr(), self.Addr, c.Peer.Listen, c.Peer.Advertise, c.API.Listen, c.Sync.Listen}
 	for _, addr := range own {
 		if old, port, err := net.SplitHostPort(addr); err == nil && (old == gossipHost || old == peerHost) {
 			m.changes[addr] = net.JoinHostPort(host, port)
@@ -47,7 +47,7 @@ func (p Program) PlanMove(path, host string) (*Move, error) {
 	if err != nil {
 		return nil, fmt.Errorf("change the host to %s: %w", host, err)
 	}
-	if moved, _ := next.Self(); next.Raftify.Gossip() != m.Gossip || moved.Addr != m.Peer {
+	if moved, _ := next.Self(); next.Raftify.GossipAddr() != m.Gossip || moved.Addr != m.Peer {
 		return nil, fmt.Errorf("%s: editing this file would not change the addresses of %s: check whether "+
 			"environment variables override them", path, c.ID)
 	}

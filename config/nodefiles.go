@@ -71,7 +71,7 @@ func (c *Config) readOptionalFiles(readSecret func(path string) ([]byte, error))
 		if isSecretName(f.name) {
 			data, err = readSecret(c.Resolve(f.path()))
 		} else {
-			data, err = readBounded(c.Resolve(f.path()), maxTokensBytes)
+			data, err = readFileLimited(c.Resolve(f.path()), maxTokensBytes)
 		}
 		if f.name == bridgeKeyFile && errors.Is(err, os.ErrNotExist) {
 			continue // keys.bridge has a default even on chains without bridges
@@ -119,11 +119,13 @@ type machine struct {
 	local string
 }
 
-func (m *machine) entry() Peer { return Peer{ID: m.id, Addr: m.peer, PublicKey: publicHex(m.key)} }
+func (m *machine) peerEntry() Peer {
+	return Peer{ID: m.id, Addr: m.peer, PublicKey: publicKeyHex(m.key)}
+}
 
-// cutLocal splits the HOST=LOCAL notation for a machine behind NAT, where other nodes connect to HOST and the node
+// splitNATHost splits the HOST=LOCAL notation for a machine behind NAT, where other nodes connect to HOST and the node
 // listens on the same ports at LOCAL. If given contains no "=", local is empty.
-func cutLocal(field, given string) (host, local string, err error) {
+func splitNATHost(field, given string) (host, local string, err error) {
 	host, local, behindNAT := strings.Cut(given, "=")
 	if behindNAT && !settings.ValidHost(local) {
 		return "", "", &settings.FieldError{
@@ -135,7 +137,7 @@ func cutLocal(field, given string) (host, local string, err error) {
 
 // newMachine returns a machine with a new key. given is HOST or HOST=LOCAL.
 func newMachine(id, given string, gossipPort, peerPort int) (machine, error) {
-	host, local, err := cutLocal("hosts", given)
+	host, local, err := splitNATHost("hosts", given)
 	if err == nil {
 		err = checkHost("hosts", host)
 	}
@@ -149,7 +151,7 @@ func (c *Config) setMembers(machines []machine) {
 	c.Peer.Peers = nil
 	c.Raftify.PeerList = nil
 	for _, m := range machines {
-		c.Peer.Peers = append(c.Peer.Peers, m.entry())
+		c.Peer.Peers = append(c.Peer.Peers, m.peerEntry())
 		c.Raftify.PeerList = append(c.Raftify.PeerList, m.gossip)
 	}
 	c.Raftify.Expect = len(machines)
@@ -172,7 +174,7 @@ type template struct {
 // operator should check. Init, Join and Restore all create processors through this function.
 func (t *template) writeNode(dir string, m machine) (_ *Config, notes []string, err error) {
 	c := *t.config
-	notes = append(c.setFilePaths(t.files), c.moveTo(m)...)
+	notes = append(c.setFilePaths(t.files), c.assignMachine(m)...)
 	text := c.encode()
 	if _, err := (Program{}).Parse(text, "", nil); err != nil {
 		return nil, nil, err
@@ -220,9 +222,9 @@ func (c *Config) setFilePaths(files map[string][]byte) (notes []string) {
 	return notes
 }
 
-// moveTo sets the id and the addresses in c to those of machine m. It returns a note for each listen address that
-// cannot be mapped to an address on m.
-func (c *Config) moveTo(m machine) (notes []string) {
+// assignMachine sets the id and the addresses in c to those of machine m. It returns a note for each listen address
+// that cannot be mapped to an address on m.
+func (c *Config) assignMachine(m machine) (notes []string) {
 	host := hostOf(m.gossip)
 	bind := cmp.Or(m.local, host)
 	for _, l := range []struct {
@@ -265,7 +267,7 @@ func (c *Config) listenerHost(old, bind string) (host string, known bool) {
 		return bind, true
 	case isLoopback(old), isWildcard(old):
 		return old, true
-	case slices.Contains([]string{c.Raftify.BindAddr, hostOf(c.Raftify.Gossip())}, old):
+	case slices.Contains([]string{c.Raftify.BindAddr, hostOf(c.Raftify.GossipAddr())}, old):
 		return bind, true
 	}
 	return "127.0.0.1", false

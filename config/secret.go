@@ -64,10 +64,12 @@ func (p Passphrase) valid() bool {
 
 // Read returns the passphrase. A relative path is relative to the working directory. The error never contains the
 // passphrase.
-func (p Passphrase) Read() (string, error) { return (&Config{Keys: Keys{Passphrase: p}}).passphrase() }
+func (p Passphrase) Read() (string, error) {
+	return (&Config{Keys: Keys{Passphrase: p}}).readPassphrase()
+}
 
-// passphrase reads the passphrase from the source configured in keys.passphrase.
-func (c *Config) passphrase() (string, error) {
+// readPassphrase reads the passphrase from the source configured in keys.passphrase.
+func (c *Config) readPassphrase() (string, error) {
 	p := c.Keys.Passphrase
 	if p == "" || !p.valid() {
 		return "", fmt.Errorf("passphrase from %q: want file:PATH, env:NAME or credential:NAME", string(p))
@@ -107,9 +109,9 @@ type secretReader struct {
 	phrase string // cached passphrase, read on first use
 }
 
-// secrets returns a reader for the secret file at path, for commands that are not given a config. If the file is in a
-// node's keys directory, the reader uses that node's passphrase setting.
-func (p Program) secrets(path string) *secretReader {
+// newSecretReader returns a reader for the secret file at path, for commands that are not given a config. If the file
+// is in a node's keys directory, the reader uses that node's passphrase setting.
+func (p Program) newSecretReader(path string) *secretReader {
 	c := &Config{program: p.Name}
 	if dir, _ := filepath.Abs(filepath.Dir(path)); filepath.Base(dir) == "keys" {
 		if node, err := p.Load(filepath.Join(filepath.Dir(dir), "config.json")); err == nil {
@@ -120,14 +122,14 @@ func (p Program) secrets(path string) *secretReader {
 		c.Keys.Passphrase = Passphrase(from)
 		c.dir = ""
 	}
-	return c.secrets()
+	return c.newSecretReader()
 }
 
 // PassphraseFor returns the passphrase that [Program.LoadKey] would use to decrypt the file at path, or "" if none is
 // configured.
 func (p Program) PassphraseFor(path string) (string, error) {
-	if c := p.secrets(path).config; c.Keys.Passphrase != "" {
-		return c.passphrase()
+	if c := p.newSecretReader(path).config; c.Keys.Passphrase != "" {
+		return c.readPassphrase()
 	}
 	return "", nil
 }
@@ -142,7 +144,7 @@ func (s *secretReader) read(path string) ([]byte, error) {
 		return nil, fmt.Errorf("%w (%s)", errEncrypted, path)
 	}
 	if s.phrase == "" {
-		if s.phrase, err = s.config.passphrase(); err != nil {
+		if s.phrase, err = s.config.readPassphrase(); err != nil {
 			return nil, err
 		}
 	}
@@ -153,13 +155,13 @@ func (s *secretReader) read(path string) ([]byte, error) {
 	return plain, nil
 }
 
-// key reads a key file of type [KeyType].
-func (s *secretReader) key(path string) (ed25519.PrivateKey, error) {
+// loadKey reads a key file of type [KeyType].
+func (s *secretReader) loadKey(path string) (ed25519.PrivateKey, error) {
 	return readKey(s, path, decodeKey)
 }
 
-// walletKey reads a key file of type [KeyTypeWallet].
-func (s *secretReader) walletKey(path string) (*ethsig.PrivateKey, error) {
+// loadWalletKey reads a key file of type [KeyTypeWallet].
+func (s *secretReader) loadWalletKey(path string) (*ethsig.PrivateKey, error) {
 	return readKey(s, path, decodeWalletKey)
 }
 
@@ -178,7 +180,7 @@ func readKey[K any](s *secretReader, path string, decode func([]byte) (K, error)
 const ageHeader = "age-encryption.org/v1\n"
 
 // IsEncrypted reports whether data is encrypted by EncryptSecret or by age.
-func IsEncrypted(data []byte) bool { return keyfile.Encrypted(data) }
+func IsEncrypted(data []byte) bool { return keyfile.IsEncrypted(data) }
 
 // EncryptSecret encrypts the content of a key file with a passphrase. The result is an ASCII-armored age file, which
 // `age --decrypt` can also read. Encryption and decryption each take about 0.2 s and 64 MiB of memory.
@@ -239,7 +241,7 @@ func DecryptSecret(data []byte, passphrase string) ([]byte, error) {
 // ReadSecretFile reads a key file or key archive without decrypting it. It returns an error if other users can
 // read the file.
 func (p Program) ReadSecretFile(path string) ([]byte, error) {
-	return p.secrets(path).config.service.readPrivate(path, maxSecretBytes)
+	return p.newSecretReader(path).config.service.readPrivateFile(path, maxSecretBytes)
 }
 
 // ReadSecrets reads a key archive from r, such as a pipe, until EOF.
@@ -266,7 +268,7 @@ func (c *Config) MatchEncryption(path string, plain []byte) ([]byte, error) {
 	if err != nil || !IsEncrypted(model) {
 		return plain, err
 	}
-	phrase, err := c.passphrase()
+	phrase, err := c.readPassphrase()
 	if err != nil {
 		return nil, err
 	}
@@ -280,8 +282,8 @@ func ReplaceSecretFile(path string, data []byte) error { return rewriteFile(path
 // errTooLarge is returned when a file exceeds the size limit for its type.
 var errTooLarge = errors.New("file is too large")
 
-// readBounded reads a file of at most limit bytes.
-func readBounded(path string, limit int64) ([]byte, error) {
+// readFileLimited reads a file of at most limit bytes.
+func readFileLimited(path string, limit int64) ([]byte, error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return nil, err

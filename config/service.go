@@ -109,7 +109,7 @@ func dropIgnoredLines(text string) string {
 }
 
 func (s Service) readEnvironment() {
-	for _, word := range s.Words("Environment") {
+	for _, word := range s.ListValue("Environment") {
 		name, value, _ := strings.Cut(word, "=")
 		s.env[name] = value
 	}
@@ -141,8 +141,8 @@ func unquote(word string) string {
 	})
 }
 
-// Words returns the entries of a list-valued setting, such as ReadWritePaths.
-func (s Service) Words(key string) []string {
+// ListValue returns the entries of a list-valued setting, such as ReadWritePaths.
+func (s Service) ListValue(key string) []string {
 	words := unitWord.FindAllString(strings.Join(s.settings[key], " "), -1)
 	for i := range words {
 		words[i] = strings.ReplaceAll(unquote(words[i]), "%%", "%")
@@ -171,7 +171,7 @@ func (s Service) hasGroup(gid int) bool {
 		return true
 	}
 	g, err := user.LookupGroupId(fmt.Sprint(gid))
-	return err == nil && (g.Name == s.Value("Group") || slices.Contains(s.Words("SupplementaryGroups"), g.Name))
+	return err == nil && (g.Name == s.Value("Group") || slices.Contains(s.ListValue("SupplementaryGroups"), g.Name))
 }
 
 // credential returns the named systemd credential of this process. If the process has no such credential, it reads the
@@ -179,20 +179,20 @@ func (s Service) hasGroup(gid int) bool {
 func (s Service) credential(name string) ([]byte, error) {
 	missing := errors.New("credential not found in this process or in the node's systemd unit")
 	if dir := os.Getenv(credentialsDir); dir != "" {
-		data, err := s.readPrivate(filepath.Join(dir, name), maxKeyBytes)
+		data, err := s.readPrivateFile(filepath.Join(dir, name), maxKeyBytes)
 		if !errors.Is(err, os.ErrNotExist) {
 			return data, err
 		}
 		missing = err
 	}
 	if path, ok := s.credentialSource("LoadCredential", name); ok {
-		return readBounded(resolve("/etc/credstore", path), maxKeyBytes)
+		return readFileLimited(resolvePath("/etc/credstore", path), maxKeyBytes)
 	}
 	path, ok := s.credentialSource("LoadCredentialEncrypted", name)
 	if !ok {
 		return nil, missing
 	}
-	path = resolve("/etc/credstore.encrypted", path)
+	path = resolvePath("/etc/credstore.encrypted", path)
 	data, err := exec.CommandContext(context.Background(), "systemd-creds", "decrypt", "--name", name, path).Output()
 	if failed, ok := errors.AsType[*exec.ExitError](err); ok {
 		return nil, fmt.Errorf("systemd-creds decrypt %s: %s", path, bytes.TrimSpace(failed.Stderr))

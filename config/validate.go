@@ -26,10 +26,10 @@ const (
 // the files that c refers to; [Program.Open] does that.
 func (c *Config) Validate() error {
 	var p settings.Problems
-	p.ID("id", c.ID)
+	p.CheckID("id", c.ID)
 	c.validateRoles(&p)
-	p.NotEmpty("data_dir", c.DataDir, "a directory for the chain")
-	p.NotEmpty("genesis_file", c.GenesisFile, "the path of genesis.json")
+	p.CheckNotEmpty("data_dir", c.DataDir, "a directory for the chain")
+	p.CheckNotEmpty("genesis_file", c.GenesisFile, "the path of genesis.json")
 	if !c.Keys.Passphrase.valid() {
 		p.Add("keys.passphrase", string(c.Keys.Passphrase), "file:PATH, env:NAME, credential:NAME or no value")
 	}
@@ -45,8 +45,8 @@ func (c *Config) Validate() error {
 	}
 	c.validateBridges(&p)
 	c.validateIndex(&p)
-	p.OneOf("log.level", c.Log.Level, "trace", "debug", "info", "warn", "error")
-	p.OneOf("log.format", c.Log.Format, "console", "json")
+	p.CheckOneOf("log.level", c.Log.Level, "trace", "debug", "info", "warn", "error")
+	p.CheckOneOf("log.format", c.Log.Format, "console", "json")
 	sections := c.Sections()
 	p = append(p, sections.Validate())
 	c.ObjectStore.validate(&p)
@@ -59,12 +59,12 @@ func (c *Config) Validate() error {
 }
 
 func (c *Config) validateProcessor(p *settings.Problems) {
-	p.NotEmpty("keys.node", c.Keys.Node, "the path of the node's key file")
-	p.NotEmpty("keys.processor", c.Keys.Processor, "the path of the processor key file")
+	p.CheckNotEmpty("keys.node", c.Keys.Node, "the path of the node's key file")
+	p.CheckNotEmpty("keys.processor", c.Keys.Processor, "the path of the processor key file")
 	if len(c.Upstream) > 0 {
 		p.Add("upstream", c.Upstream, "no value: only a node without the role %q has upstream nodes", RoleProcessor)
 	}
-	p.OneOf("lead", c.Lead, LeadAny, LeadLast)
+	p.CheckOneOf("lead", c.Lead, LeadAny, LeadLast)
 	c.Retention.CheckProcessor(p)
 	c.validateRaftify(p)
 	c.validatePeers(p)
@@ -93,7 +93,7 @@ func (c *Config) validateRoles(p *settings.Problems) {
 	}
 	for i, role := range c.Roles {
 		field := fmt.Sprintf("roles[%d]", i)
-		p.OneOf(field, role, RoleProcessor, RoleAPI, RoleIndexer, RoleListener, RoleApprover, RoleSubmitter)
+		p.CheckOneOf(field, role, RoleProcessor, RoleAPI, RoleIndexer, RoleListener, RoleApprover, RoleSubmitter)
 		if slices.Contains(c.Roles[:i], role) {
 			p.Add(field, role, "a role that is not already listed")
 		}
@@ -108,7 +108,7 @@ func (c *Config) validateRaftify(p *settings.Problems) {
 	if r.ID != "" && r.ID != c.ID {
 		p.Add("raftify.id", r.ID, "no value, or the same value as id (%q)", c.ID)
 	}
-	p.InRange("raftify.max_nodes", r.MaxNodes, 1, maxNodes)
+	p.CheckRange("raftify.max_nodes", r.MaxNodes, 1, maxNodes)
 	n := len(r.PeerList)
 	if n > r.MaxNodes {
 		p.Add("raftify.max_nodes", r.MaxNodes, "at least the %d nodes of raftify.peer_list", n)
@@ -118,12 +118,12 @@ func (c *Config) validateRaftify(p *settings.Problems) {
 			"more than half of the %d nodes of raftify.peer_list, and at most all (%d to %d)",
 			n, n/2+1, max(n, 1))
 	}
-	p.InRange("raftify.performance", r.Performance, 1, 100)
-	p.OneOf("raftify.log_level", strings.ToUpper(r.LogLevel), "DEBUG", "INFO", "WARN", "ERR", "ERROR")
+	p.CheckRange("raftify.performance", r.Performance, 1, 100)
+	p.CheckOneOf("raftify.log_level", strings.ToUpper(r.LogLevel), "DEBUG", "INFO", "WARN", "ERR", "ERROR")
 	if !settings.ValidHost(r.BindAddr) {
 		p.Add("raftify.bind_addr", r.BindAddr, "an address or host name without a port")
 	}
-	p.InRange("raftify.bind_port", r.BindPort, 1, 65535)
+	p.CheckRange("raftify.bind_port", r.BindPort, 1, 65535)
 	if r.KickAfter < 0 || r.KickAfter.Std() > maxKickAfter {
 		p.Add("raftify.kick_after", r.KickAfter.Std(), "0 (off) or at most %v", maxKickAfter)
 	}
@@ -153,7 +153,7 @@ func (c *Config) validatePeerList(p *settings.Problems) {
 			return
 		}
 	}
-	self := r.Gossip()
+	self := r.GossipAddr()
 	host, _, _ := net.SplitHostPort(self)
 	if isWildcard(host) {
 		p.Add("raftify.advertise_addr", r.AdvertiseAddr,
@@ -165,8 +165,8 @@ func (c *Config) validatePeerList(p *settings.Problems) {
 	}
 }
 
-// Gossip returns the host:port at which other nodes reach this node for gossip.
-func (r *Raftify) Gossip() string {
+// GossipAddr returns the host:port at which other nodes reach this node for gossip.
+func (r *Raftify) GossipAddr() string {
 	if _, _, err := net.SplitHostPort(r.AdvertiseAddr); err == nil {
 		return r.AdvertiseAddr
 	}
@@ -182,7 +182,7 @@ func (c *Config) validatePeers(p *settings.Problems) {
 	keys := map[string]bool{}
 	for i, peer := range c.Peer.Peers {
 		field := fmt.Sprintf("peer.peers[%d]", i)
-		p.ID(field+".id", peer.ID)
+		p.CheckID(field+".id", peer.ID)
 		if ids[peer.ID] {
 			p.Add(field+".id", peer.ID, "a unique id")
 		}
@@ -205,13 +205,13 @@ func (c *Config) validatePeers(p *settings.Problems) {
 	if !ids[c.ID] && c.ID != "" {
 		p.Add("id", c.ID, "one of the ids in peer.peers")
 	}
-	c.validateOrder(p)
+	c.validatePeerOrder(p)
 }
 
-// validateOrder checks that this node has the same index in raftify.peer_list and in peer.peers. Every node checks its
-// own entry, which together ensures that the two lists are in the same order.
-func (c *Config) validateOrder(p *settings.Problems) {
-	gossip := canonicalAddr(c.Raftify.Gossip())
+// validatePeerOrder checks that this node has the same index in raftify.peer_list and in peer.peers. Every node checks
+// its own entry, which together ensures that the two lists are in the same order.
+func (c *Config) validatePeerOrder(p *settings.Problems) {
+	gossip := canonicalAddr(c.Raftify.GossipAddr())
 	inList := slices.IndexFunc(c.Raftify.PeerList, func(a string) bool { return canonicalAddr(a) == gossip })
 	inPeers := slices.IndexFunc(c.Peer.Peers, func(q Peer) bool { return q.ID == c.ID })
 	if inList >= 0 && inPeers >= 0 && inList != inPeers {
@@ -230,7 +230,7 @@ func (c *Config) validateListeners(p *settings.Problems) {
 			p.Add(key, addr, "%v%s", err, fallback)
 		}
 		for _, other := range taken {
-			if overlap(addr, other.addr) {
+			if addrsConflict(addr, other.addr) {
 				p.Add(key, addr, "a port not used by %s", other.key)
 			}
 		}
@@ -349,8 +349,8 @@ func canonicalAddr(addr string) string {
 	return net.JoinHostPort(strings.ToLower(host), port)
 }
 
-// overlap reports whether listening on both a and b would cause a port conflict.
-func overlap(a, b string) bool {
+// addrsConflict reports whether listening on both a and b would cause a port conflict.
+func addrsConflict(a, b string) bool {
 	hostA, portA, errA := net.SplitHostPort(canonicalAddr(a))
 	hostB, portB, errB := net.SplitHostPort(canonicalAddr(b))
 	if errA != nil || errB != nil || portA != portB {

@@ -38,7 +38,7 @@ func (n *Node) SubmitAll(ctx context.Context, txs []*block.Tx, wait api.Wait) []
 }
 
 // SubmitParsed implements server.Backend, see [submit.Tracker.Submit].
-func (n *Node) SubmitParsed(ctx context.Context, txs []chain.Parsed, wait api.Wait) []api.Outcome {
+func (n *Node) SubmitParsed(ctx context.Context, txs []chain.ParseResult, wait api.Wait) []api.Outcome {
 	if err := n.checkRecovering(); err != nil {
 		return slices.Repeat([]api.Outcome{{Err: err}}, len(txs))
 	}
@@ -55,7 +55,7 @@ func (n *Node) SubmitParsed(ctx context.Context, txs []chain.Parsed, wait api.Wa
 		if out[i].Err != nil {
 			continue
 		}
-		n.metrics.submitted(start)
+		n.metrics.observeSubmit(start)
 		r := &out[i].Receipt
 		if r.Height != height {
 			height = r.Height
@@ -83,7 +83,7 @@ func (n *Node) Status() api.Status {
 	out.ConfigVersion = s.Cfg.Version.Ver
 	out.Quorum = s.Cfg.Majority()
 	out.LeaseMs = n.raft.Lease().Milliseconds()
-	out.Observing = n.ex.Observes(st)
+	out.Observing = n.ex.NeedsSnapshot(st)
 	out.DurableHeight, _ = n.store.Tip()
 	if s.TakingOver {
 		out.State = api.StateCandidate // an elected node counts as the leader only after its takeover
@@ -230,12 +230,12 @@ var _ execution.Observer = engineObserver{}
 
 // Finalized implements execution.Observer.
 func (e engineObserver) Finalized(b *block.Block) {
-	e.node.metrics.finalized(b)
+	e.node.metrics.observeFinalBlock(b)
 	e.checkCode()
 	e.node.submit.Finalized(b)
 	e.node.base.Events.Publish(api.Event{Block: api.NewBlockEvent(b)})
-	e.node.watchUpgrade()
-	e.node.recorder.Finalized(b, e.node.finals.State().Signers())
+	e.node.publishUpgradeEvents()
+	e.node.recorder.RecordKeyRotation(b, e.node.finals.State().Signers())
 }
 
 // checkCode triggers an immediate health check when the chain has just switched to another code version. The check
@@ -253,7 +253,7 @@ func (e engineObserver) Installed(b *block.Block, st *chain.State) {
 	e.node.submit.Finalized(b)
 	e.node.submit.SnapshotInstalled(st)
 	e.node.base.Events.Publish(api.Event{Block: api.NewBlockEvent(b)})
-	e.node.watchUpgrade()
+	e.node.publishUpgradeEvents()
 }
 
 // Rejected implements execution.Observer.

@@ -91,7 +91,7 @@ func (c *Config) writePermission() error {
 	return nil
 }
 
-func (c *Config) hasPermission() bool {
+func (c *Config) mayBootstrap() bool {
 	_, err := c.disk().Stat(c.permissionFile())
 	return err == nil
 }
@@ -113,7 +113,7 @@ func (c *Config) bootstrapBlocker(imported blockstore.ImportState) string {
 // back on a snapshot either, because no other node would ever have a state to send.
 func (n *Node) checkGenesisState() error {
 	switch st := n.State(); {
-	case !st.Adopted():
+	case !st.IsPlaceholder():
 		return nil
 	case !n.ex.HasCode(st.ChainVersion()):
 		return fmt.Errorf("%w: %q; this binary contains only %s, so it can only join a chain that has already started",
@@ -155,12 +155,12 @@ func (p peerHandler) Bootstrap(ctx context.Context) error {
 	return p.node.Bootstrap(ctx)
 }
 
-// watchPermission watches the bootstrap permission file and reports its presence to the election, until this node has
-// stored a cluster configuration or ctx is canceled. It deletes the file once the configuration is stored, or as soon
-// as another node reports that the chain already exists.
-func (n *Node) watchPermission(ctx context.Context) {
+// watchBootstrapPermission watches the bootstrap permission file and reports its presence to the election, until this
+// node has stored a cluster configuration or ctx is canceled. It deletes the file once the configuration is stored, or
+// as soon as another node reports that the chain already exists.
+func (n *Node) watchBootstrapPermission(ctx context.Context) {
 	cannotStart := n.checkGenesisState()
-	if cannotStart != nil && n.cfg.hasPermission() {
+	if cannotStart != nil && n.cfg.mayBootstrap() {
 		n.log.Error().Err(cannotStart).Msg("ignoring the permission to bootstrap")
 	}
 	for {
@@ -176,7 +176,7 @@ func (n *Node) watchPermission(ctx context.Context) {
 				ended = true
 			}
 		}
-		if now := !ended && cannotStart == nil && n.cfg.hasPermission(); n.bootstrapPermitted.Swap(now) != now {
+		if now := !ended && cannotStart == nil && n.cfg.mayBootstrap(); n.bootstrapPermitted.Swap(now) != now {
 			n.raft.Post(func(_ core.Instant, c *core.Core) { c.PermitBootstrap(now) })
 		}
 		if stored || ended {

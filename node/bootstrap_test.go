@@ -74,13 +74,13 @@ func TestBootstrapCommand(t *testing.T) {
 		wantAPIError(t, c.nodes[2].Bootstrap(within(t)), 503, api.CodeUnavailable)
 		c.start(0)
 		c.until("node1 has the permission", func() bool { return c.nodes[2].Bootstrap(within(t)) == nil })
-		if !c.cfgs[0].hasPermission() || c.cfgs[2].hasPermission() {
+		if !c.cfgs[0].mayBootstrap() || c.cfgs[2].mayBootstrap() {
 			t.Error("the permission is not on node1 alone")
 		}
 		c.stop(0)
 		c.start(0, 1)
 		c.pay(c.leader(), 1)
-		c.until("the permission is used up", func() bool { return !c.cfgs[0].hasPermission() })
+		c.until("the permission is used up", func() bool { return !c.cfgs[0].mayBootstrap() })
 		for _, n := range c.nodes {
 			wantAPIError(t, n.Bootstrap(within(t)), 422, api.CodeRejected)
 		}
@@ -107,7 +107,7 @@ func TestPermissionAfterACrash(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.start(0)
-		c.until("the permission is gone", func() bool { return !c.cfgs[0].hasPermission() })
+		c.until("the permission is gone", func() bool { return !c.cfgs[0].mayBootstrap() })
 		if now := c.nodes[0].raft.Status().ClusterID; now != id {
 			t.Errorf("cluster %v, was %v", now, id)
 		}

@@ -47,7 +47,7 @@ func (c catchupAdapter) AwaitElected(ctx context.Context) bool {
 
 // AwaitFollower implements catchup.Election.
 func (c catchupAdapter) AwaitFollower(ctx context.Context) bool {
-	return c.node.view.Wait(ctx, func(v *replication.View) bool { return consensus.MayInstall(v.Role) })
+	return c.node.view.Wait(ctx, func(v *replication.View) bool { return consensus.MayInstallSnapshot(v.Role) })
 }
 
 // SetSnapshotPending implements catchup.Follower.

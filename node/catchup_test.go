@@ -50,7 +50,7 @@ func within(t *testing.T) context.Context {
 func (c *testCluster) caughtUp(i int, h block.Height) {
 	c.t.Helper()
 	c.follows(i, h)
-	mode, installs := c.cfgs[i].Sync.Mode, c.nodes[i].finals.Installs()
+	mode, installs := c.cfgs[i].Sync.Mode, c.nodes[i].finals.InstallCount()
 	if (installs > 0) != (mode == settings.ModeState) {
 		c.t.Fatalf("%s, in mode %v, installed %d snapshots", c.cfgs[i].ID, mode, installs)
 	}
@@ -311,7 +311,7 @@ func TestSyncFrom(t *testing.T) {
 		c.start(2)
 		c.follows(2, 50)
 		n := c.nodes[2]
-		if installs := n.finals.Installs(); installs != 1 {
+		if installs := n.finals.InstallCount(); installs != 1 {
 			t.Errorf("%d snapshots were installed", installs)
 		}
 		for h := from; h <= 50; h++ {

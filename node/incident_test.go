@@ -26,7 +26,7 @@ import (
 func (c *testCluster) problem(i int, reason api.Reason, parts ...string) {
 	c.t.Helper()
 	c.until(fmt.Sprintf("node%d reports %s with %q", i+1, reason, parts), func() bool {
-		p, found := health.Find(c.nodes[i].Status().Problems, reason)
+		p, found := health.FindProblem(c.nodes[i].Status().Problems, reason)
 		return found && containsAll(p.Text, parts...)
 	})
 }

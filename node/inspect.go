@@ -65,7 +65,7 @@ func (p peerHandler) Inspect(ctx context.Context, topic adminapi.Topic) (any, er
 }
 
 func (n *Node) diagnostics(ctx context.Context) adminapi.Diagnostics {
-	c := adminapi.Diagnostics{Paths: n.prober.Paths(ctx), ElectionTimeoutMs: n.detector.ElectionTimeout.Milliseconds()}
+	c := adminapi.Diagnostics{Paths: n.prober.ProbePaths(ctx), ElectionTimeoutMs: n.detector.ElectionTimeout.Milliseconds()}
 	c.BackupKey = *n.backupKey.Load()
 	health.MeasureFsync(n.cfg.Machine.Disk, n.cfg.DataDir, &c)
 	if offset, known := n.clocks.Offset(); known && n.raft.Status().Cfg.Version.Ver > 0 {
@@ -139,7 +139,7 @@ func (n *Node) Disable(ctx context.Context, req adminapi.DisableRequest) (admina
 	}
 	err := cluster.ChangeRegister(ctx, n.raft, func(r *consensus.Register) {
 		out.Types = slices.DeleteFunc(known, func(typ string) bool {
-			wanted := slices.Contains(r.DisabledIn(out.Version), typ) || slices.Contains(req.Disable, typ)
+			wanted := slices.Contains(r.DisabledTypes(out.Version), typ) || slices.Contains(req.Disable, typ)
 			return !wanted || slices.Contains(req.Enable, typ)
 		})
 		r.Version = out.Version
@@ -150,7 +150,7 @@ func (n *Node) Disable(ctx context.Context, req adminapi.DisableRequest) (admina
 
 // Disabled implements execution.Cluster.
 func (n *Node) Disabled(version string) []string {
-	return consensus.DecodeRegister(n.raft.Status().Cfg.Register).DisabledIn(version)
+	return consensus.DecodeRegister(n.raft.Status().Cfg.Register).DisabledTypes(version)
 }
 
 // connectTimeout is how long InspectPeers waits for its first connection attempt to each peer to succeed or fail,
@@ -189,7 +189,7 @@ func (c *Config) InspectPeers(ctx context.Context, topic adminapi.Topic) ([]admi
 	defer link.Close() //nolint:errcheck // only used for requests
 	link.Start()
 	dialling := func(p peer.Peer) bool {
-		failure, _ := link.Failure(p.ID)
+		failure, _ := link.LastDialError(p.ID)
 		return p.ID != cfg.ID && failure == "" && !slices.Contains(link.Connected(), p.ID)
 	}
 	limit, cancel := context.WithTimeout(ctx, connectTimeout)
@@ -199,7 +199,7 @@ func (c *Config) InspectPeers(ctx context.Context, topic adminapi.Topic) ([]admi
 	}
 	all := cluster.Inspect(ctx, peerapi.NewClient(link, nil, noopCounter{}), cfg.Peers, topic)
 	for i, a := range all {
-		switch failure, refused := link.Failure(a.ID); {
+		switch failure, refused := link.LastDialError(a.ID); {
 		case a.ID == cfg.ID:
 			all[i].Error = NotRunning
 		case refused:

@@ -17,14 +17,14 @@ import (
 // logged elsewhere: leader and membership changes by the recorder, and alarms and refusals by raftify, which
 // rate-limits them.
 func (n *Node) onElectionEvent(e core.Event) {
-	n.recorder.Event(e)
+	n.recorder.OnElectionEvent(e)
 	switch e.Kind {
 	case core.EventRound:
 		return
 	case core.EventAlarm:
-		n.base.Monitor.Alarm(health.AlarmElection)
+		n.base.Monitor.CountAlarm(health.AlarmElection)
 	case core.EventStale:
-		n.base.Monitor.Alarm(health.AlarmStaleDir)
+		n.base.Monitor.CountAlarm(health.AlarmStaleDir)
 	case core.EventTransfer:
 		if e.Role != core.RoleLeader {
 			n.transferTerm = e.Term + 1
@@ -74,24 +74,24 @@ type syncLog struct {
 
 const syncLogInterval = time.Second
 
-// synced records that the local chain matches the chain of the given term's leader up to ref.
-func (l *syncLog) synced(ref replication.Ref, term core.Term, now time.Time) {
+// onSynced records that the local chain matches the chain of the given term's leader up to ref.
+func (l *syncLog) onSynced(ref replication.Ref, term core.Term, now time.Time) {
 	l.last = ref
 	l.count++
 	if term != l.term || now.Sub(l.logged) >= syncLogInterval {
 		l.term, l.logged = term, now
-		l.line("syncing chain with the leader")
+		l.logProgress("syncing chain with the leader")
 	}
 }
 
-// appended records that the node has appended a block proposed by the leader, which means that it has caught up.
-func (l *syncLog) appended() {
+// onAppended records that the node has appended a block proposed by the leader, which means that it has caught up.
+func (l *syncLog) onAppended() {
 	if l.count > 0 {
-		l.line("caught up with the leader")
+		l.logProgress("caught up with the leader")
 	}
 }
 
-func (l *syncLog) line(text string) {
+func (l *syncLog) logProgress(text string) {
 	l.log.Info().Stringer("block", l.last).Uint64("term", uint64(l.term)).Int("records", l.count).Msg(text)
 	l.count = 0
 }

@@ -58,24 +58,24 @@ func newMetrics(reg *prometheus.Registry) *metrics {
 	}
 }
 
-func (m *metrics) finalized(b *block.Block) {
+func (m *metrics) observeFinalBlock(b *block.Block) {
 	m.blocks.Inc()
 	m.txs.Add(float64(len(b.Txs)))
 	m.blockTxs.Observe(float64(len(b.Txs)))
 }
 
-func (m *metrics) submitted(since time.Time) { m.submit.Observe(time.Since(since).Seconds()) }
+func (m *metrics) observeSubmit(since time.Time) { m.submit.Observe(time.Since(since).Seconds()) }
 
-// collectFollowers sends the lag of each follower, measured by its acknowledgements. The follower's own height would
+// collectFollowerLag sends the lag of each follower, measured by its acknowledgements. The follower's own height would
 // not do: it is unavailable while the follower is down, and keeps growing while the follower's disk is stalled.
-func (n *Node) collectFollowers(ch base.Samples) {
+func (n *Node) collectFollowerLag(ch base.Samples) {
 	c := n.Cluster()
 	if c.Leader != c.Node {
 		return
 	}
 	ctx, cancel := context.WithTimeout(n.base.Context(), time.Second) // a frozen owner loop must not fail the scrape
 	defer cancel()
-	acknowledged, ok := n.loop.Acknowledged(ctx)
+	acknowledged, ok := n.loop.AckedHeights(ctx)
 	if !ok {
 		return
 	}
@@ -93,8 +93,8 @@ func (n *Node) collectFollowers(ch base.Samples) {
 	}
 }
 
-// collect reports the processor's metrics when Prometheus scrapes the node.
-func (n *Node) collect(ch base.Samples) {
+// collectMetrics reports the processor's metrics when Prometheus scrapes the node.
+func (n *Node) collectMetrics(ch base.Samples) {
 	gauge := ch.Gauge
 	counter := ch.Counter
 	s, v := n.raft.Status(), n.view.Load()
@@ -104,7 +104,7 @@ func (n *Node) collect(ch base.Samples) {
 			prometheus.GaugeValue, base.BoolToFloat(role == s.Role), role.String())
 	}
 	gauge("leading", "1 while this node is the leader and holds a valid lease.", base.BoolToFloat(n.raft.Leading()))
-	n.collectFollowers(ch)
+	n.collectFollowerLag(ch)
 	gauge("lease_seconds", "Remaining time of this node's lease.", n.raft.Lease().Seconds())
 	gauge("backup_configured", "1 if backup.to is set on this node.", base.BoolToFloat(n.backups.Expected()))
 	gauge("backup_timestamp_seconds", "Unix time of the latest backup that this node knows of, or 0 if there is none.",
@@ -122,7 +122,7 @@ func (n *Node) collect(ch base.Samples) {
 	if left, limited := n.growth.Remaining(time.Now()); limited {
 		gauge("growth_limit_remaining_bytes", "Remaining burst allowance of the chain growth limit, in bytes.", left)
 	}
-	counter("growth_limit_refused_total", "Transactions refused because the chain grew too fast.", n.growth.Refused())
+	counter("growth_limit_refused_total", "Transactions refused because the chain grew too fast.", n.growth.RefusedCount())
 	load := n.submit.Load()
 	gauge("pending_transactions", "Transactions submitted to this node that are not final yet.",
 		float64(load.Transactions))
@@ -173,9 +173,9 @@ func (n *Node) collect(ch base.Samples) {
 			float64(cp.Height))
 	}
 	counter("sync_sent_bytes_total",
-		"Bytes of snapshots and blocks sent to nodes that are catching up.", n.base.Sync.Sent())
+		"Bytes of snapshots and blocks sent to nodes that are catching up.", n.base.Sync.BytesSent())
 	p, syncing := n.base.Installer.Progress()
-	counter("sync_snapshots_total", "Snapshots that this node has installed.", n.finals.Installs())
+	counter("sync_snapshots_total", "Snapshots that this node has installed.", n.finals.InstallCount())
 	gauge("syncing", "1 while a snapshot is being transferred.", base.BoolToFloat(syncing))
 	gauge("sync_height", "Height of the snapshot in the current or most recent transfer.", float64(p.Height))
 	gauge("sync_progress_ratio", "Fraction of the current snapshot that has arrived, from 0 to 1.", p.Done)
@@ -189,5 +189,5 @@ func (n *Node) collect(ch base.Samples) {
 	counter("scrub_passes_total",
 		"Scrub passes, each of which checks the state and all blocks for corruption.", n.base.Scrubber.Passes())
 	counter("scrub_bytes_total",
-		"Approximate bytes read while checking stored data for corruption.", n.base.Scrubber.Bytes())
+		"Approximate bytes read while checking stored data for corruption.", n.base.Scrubber.BytesRead())
 }

@@ -19,8 +19,8 @@ type loopObserver struct{ node *Node }
 
 // Configuration implements consensus.Observer.
 func (o loopObserver) Configuration(cfg core.Configuration) {
-	o.node.membership.Observe(cfg)
-	o.node.recorder.Configuration(cfg)
+	o.node.membership.ApplyConfiguration(cfg)
+	o.node.recorder.RecordConfiguration(cfg)
 }
 
 // Dropped implements consensus.Observer.
@@ -68,7 +68,7 @@ func (o loopObserver) recordLeader(v *replication.View) {
 	}
 	o.node.base.Leaders.Record(leader, v.Term, now)
 	if leader == o.node.cfg.ID {
-		o.node.base.Leaders.SetReason(v.Term, o.node.recorder.Cause())
+		o.node.base.Leaders.SetReason(v.Term, o.node.recorder.ElectionCause())
 	}
 	o.node.base.Monitor.CheckNow()
 	o.node.peerStatus.Poll()
@@ -86,11 +86,11 @@ func (o loopObserver) Event(e replication.Event) {
 		}
 	case replication.EventTip:
 	case replication.EventAppended:
-		o.node.syncLog.appended()
+		o.node.syncLog.onAppended()
 	case replication.EventCut:
 		withEvent(o.node.log.Warn()).Msg("truncated uncommitted blocks from the local chain")
 	case replication.EventSynced:
-		o.node.syncLog.synced(e.Ref, e.CTerm, time.Now())
+		o.node.syncLog.onSynced(e.Ref, e.CTerm, time.Now())
 	case replication.EventTakeover:
 		withEvent(o.node.log.Info()).Uint64("term", uint64(e.CTerm)).Msg("takeover complete, now serving as leader")
 	case replication.EventVoterChainSkipped:
@@ -114,7 +114,7 @@ func (o loopObserver) Event(e replication.Event) {
 		withEvent(o.node.log.Warn()).Uint64("term", uint64(e.CTerm)).
 			Msg("corrupt local blocks were restored, or replaced by a later leader's blocks")
 	case replication.EventAlarm:
-		o.node.base.Monitor.Alarm(health.AlarmReplication)
+		o.node.base.Monitor.CountAlarm(health.AlarmReplication)
 		withEvent(o.node.log.Error()).Msg(e.Detail)
 	}
 }

@@ -98,7 +98,7 @@ func TestClusterStatus(t *testing.T) {
 		stopWatching()
 		for range updates { // drain until closed
 		}
-		c.until("the subscription has ended", func() bool { return !c.nodes[watcher].peerStatus.Watched() })
+		c.until("the subscription has ended", func() bool { return !c.nodes[watcher].peerStatus.HasSubscribers() })
 		late := c.nodes[watcher].WatchCluster(ctx)
 		c.stop(watcher)
 		for range late { // closed when the node stops

@@ -23,10 +23,10 @@ func (c Config) Recovery() (recovery.Config, error) {
 	if c.ProcessorKey != nil {
 		keys, err = keyring.Open(c.KeyRing())
 	}
-	return c.recovery(ex, keys), err
+	return c.recoveryConfig(ex, keys), err
 }
 
-func (c *Config) recovery(ex *chain.Executor, keys *keyring.Ring) recovery.Config {
+func (c *Config) recoveryConfig(ex *chain.Executor, keys *keyring.Ring) recovery.Config {
 	r := recovery.Config{
 		ID: c.ID, ChainID: c.Genesis.ChainID, DataDir: c.DataDir, MetaDir: c.MetaDir, Disk: c.Machine.Disk,
 		Executor: ex, Keys: keys, Signers: c.Genesis.Signers(), Sections: c.Sections, Peer: c.Peer,
@@ -46,7 +46,7 @@ func (c *Config) recovery(ex *chain.Executor, keys *keyring.Ring) recovery.Confi
 // checkRecovering returns an error while a recovered cluster is waiting for more voters. The cluster accepts no
 // transactions during that time, because their receipts would be backed by too few disks (PROTOCOL K5).
 func (n *Node) checkRecovering() *api.Error {
-	wanted := n.rotation.AwaitedVoters()
+	wanted := n.rotation.RequiredVoterCount()
 	if wanted == 0 {
 		return nil
 	}

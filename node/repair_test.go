@@ -156,7 +156,7 @@ func TestScrubRetries(t *testing.T) {
 		c.corrupt(who, func(db *pebble.DB) error { return db.Set(at('b', 3), []byte("nonsense"), pebble.Sync) })
 		c.start(who)
 		n := c.nodes[who]
-		if err := n.base.Scrubber.Pass(t.Context()); !blockstore.IsCorruption(err) {
+		if err := n.base.Scrubber.RunPass(t.Context()); !blockstore.IsCorruption(err) {
 			t.Fatalf("a pass over a damaged block: %v", err)
 		}
 		for i := range 3 {

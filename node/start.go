@@ -27,7 +27,7 @@ var ErrWrongKey = execution.ErrWrongKey
 
 // restoreOrRepair restores the chain from the store. If a corrupt block prevents that, it fetches the block from peers
 // and tries again. All of this happens before the node takes part in elections or replication.
-func (n *Node) restoreOrRepair(cfg execution.Config) (*execution.Restored, error) {
+func (n *Node) restoreOrRepair(cfg execution.Config) (*execution.RestoredChain, error) {
 	repaired := map[block.Height]bool{}
 	for {
 		restored, err := execution.Restore(cfg)

@@ -20,26 +20,26 @@ func TestSyncLog(t *testing.T) {
 	at := time.Unix(1000, 0)
 	step := func(h block.Height, lines int) {
 		t.Helper()
-		s.synced(replication.Ref{Height: h}, 3, at)
+		s.onSynced(replication.Ref{Height: h}, 3, at)
 		if got := strings.Count(out.String(), "\n"); got != lines {
 			t.Fatalf("block %d: %d lines, want %d:\n%s", h, got, lines, &out)
 		}
 	}
-	s.appended()
+	s.onAppended()
 	step(1, 1)
-	s.appended()
+	s.onAppended()
 	for h := range block.Height(1000) {
 		at = at.Add(4 * time.Millisecond)
 		step(h+2, 1+int(4*(h+1)/1000))
 	}
 	at = at.Add(4 * time.Millisecond)
 	step(1002, 5)
-	s.appended()
-	s.appended()
+	s.onAppended()
+	s.onAppended()
 	if got := strings.Count(out.String(), "\n"); got != 6 || !strings.Contains(out.String(), `"records":250`) {
 		t.Errorf("%d lines:\n%s", got, &out)
 	}
-	s.synced(replication.Ref{Height: 1003}, 4, at)
+	s.onSynced(replication.Ref{Height: 1003}, 4, at)
 	if got := strings.Count(out.String(), "\n"); got != 7 {
 		t.Errorf("no line for another term:\n%s", &out)
 	}

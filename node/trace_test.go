@@ -206,12 +206,12 @@ func TestTracePassesSimulatorChecks(t *testing.T) {
 func TestTraceHasWritesBeforeTheStore(t *testing.T) {
 	var out bytes.Buffer
 	w := trace.New(&out, zerolog.Nop())
-	w.Election(core.Ready{HardState: &core.HardState{Term: 1}})
+	w.RecordElection(core.Ready{HardState: &core.HardState{Term: 1}})
 	if !strings.Contains(out.String(), `"k":"hard"`) {
 		t.Errorf("the file lacks the hard state: %q", &out)
 	}
 	built := block.New(block.Header{ChainID: "c", Height: 1, ChainVersion: "v", Proposer: "node1"}, nil)
-	w.Chain("node1", true, &replication.Ready{Writes: []replication.Write{{Seq: 1, Append: []*block.Block{built}}}})
+	w.RecordReplication("node1", true, &replication.Ready{Writes: []replication.Write{{Seq: 1, Append: []*block.Block{built}}}})
 	if !strings.Contains(out.String(), `"k":"block"`) {
 		t.Errorf("the file lacks the block: %q", &out)
 	}
@@ -222,9 +222,9 @@ func TestTraceHasWritesBeforeTheStore(t *testing.T) {
 func TestReadTrace(t *testing.T) {
 	var out bytes.Buffer
 	w := trace.New(&out, zerolog.Nop())
-	w.Start("node1", core.Status{Vote: core.Vote{Kind: core.VoteNone}, Boot: 3}, 0, replication.Ref{},
+	w.RecordStart("node1", core.Status{Vote: core.Vote{Kind: core.VoteNone}, Boot: 3}, 0, replication.Ref{},
 		replication.Ref{})
-	w.Durable(7)
+	w.RecordDurable(7)
 	w.Flush()
 	whole := out.String()
 	events, err := trace.Read(strings.NewReader(whole + whole[:20]))

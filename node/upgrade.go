@@ -14,7 +14,7 @@ import (
 
 // UpgradeStatus implements server.AdminBackend.
 func (n *Node) UpgradeStatus(ctx context.Context) (api.Upgrade, error) {
-	status, err := n.upgrades.SharedStatus(ctx)
+	status, err := n.upgrades.CachedStatus(ctx)
 	if problem, failed := n.migrationProblem(); failed && status.Proposal != nil {
 		p := *status.Proposal // other callers share the original
 		p.Problem = problem.Text
@@ -29,15 +29,15 @@ func (n *Node) UpgradeStatus(ctx context.Context) (api.Upgrade, error) {
 // migrationProblem returns the migration failure that the leader reports, if any.
 func (n *Node) migrationProblem() (api.Problem, bool) {
 	if leader := n.view.Load().Leader; leader != n.cfg.ID {
-		return health.Find(n.peerStatus.Report(leader).Problems, api.ReasonMigration, api.ReasonUpgrade)
+		return health.FindProblem(n.peerStatus.Report(leader).Problems, api.ReasonMigration, api.ReasonUpgrade)
 	}
-	return health.Find(n.engine.UpgradeProblems(), api.ReasonMigration, api.ReasonUpgrade)
+	return health.FindProblem(n.engine.UpgradeProblems(), api.ReasonMigration, api.ReasonUpgrade)
 }
 
 // checkStalledUpgrade returns an error if a failed migration has stalled the chain, so that a proposal or a
 // cancellation would only time out.
 func (n *Node) checkStalledUpgrade() error {
-	if p, _ := n.migrationProblem(); p.Reason == api.ReasonMigration && n.finals.State().SwitchFrom() != "" {
+	if p, _ := n.migrationProblem(); p.Reason == api.ReasonMigration && n.finals.State().OutgoingVersion() != "" {
 		return apierror.Rejected(fmt.Sprintf("the upgrade can no longer be canceled or replaced, and %s. %s", p.Text,
 			p.Next))
 	}
@@ -108,7 +108,7 @@ func (n *Node) submitUpgrade(ctx context.Context, m chain.UpgradeMessage) error 
 	st := n.finals.State()
 	// A node that only observes the chain cannot do a linearizable read. Its latest snapshot is sufficient, because a
 	// snapshot is stored after every upgrade message.
-	if !n.ex.Observes(st) {
+	if !n.ex.NeedsSnapshot(st) {
 		var err error
 		if st, err = n.ConsistentState(ctx); err != nil {
 			return err
@@ -133,9 +133,9 @@ type upgradeWatcher struct {
 	at   time.Time // when last became final
 }
 
-// next returns the upgrade events caused by the block that produced st. If that block is the first of a new version,
+// advance returns the upgrade events caused by the block that produced st. If that block is the first of a new version,
 // pause is the time since the previous block. Otherwise pause is 0.
-func (w *upgradeWatcher) next(st *chain.State) (events []api.UpgradeEvent, pause time.Duration) {
+func (w *upgradeWatcher) advance(st *chain.State) (events []api.UpgradeEvent, pause time.Duration) {
 	last := w.last
 	at := w.at
 	now := time.Now()
@@ -152,10 +152,10 @@ func (w *upgradeWatcher) next(st *chain.State) (events []api.UpgradeEvent, pause
 	case after == nil && before != nil && st.ChainVersion() == last.ChainVersion():
 		add("canceled", before.Version)
 	}
-	if st.SwitchFrom() != "" {
+	if st.OutgoingVersion() != "" {
 		add("initiated", st.ChainVersion())
 		// a snapshot may have skipped the switch
-	} else if last.SwitchFrom() != "" || last.ChainVersion() != st.ChainVersion() {
+	} else if last.OutgoingVersion() != "" || last.ChainVersion() != st.ChainVersion() {
 		add("activated", st.ChainVersion())
 		if st.Height() == last.Height()+1 {
 			pause = now.Sub(at)
@@ -164,13 +164,13 @@ func (w *upgradeWatcher) next(st *chain.State) (events []api.UpgradeEvent, pause
 	return events, pause
 }
 
-// watchUpgrade publishes the upgrade events, if any, that the latest final block caused.
-func (n *Node) watchUpgrade() {
-	events, pause := n.upgradeWatcher.next(n.finals.State())
+// publishUpgradeEvents publishes the upgrade events, if any, that the latest final block caused.
+func (n *Node) publishUpgradeEvents() {
+	events, pause := n.upgradeWatcher.advance(n.finals.State())
 	for i := range events {
 		n.base.Events.Publish(api.Event{Upgrade: &events[i]})
 		if events[i].Change == "activated" {
-			n.recorder.Upgraded(&events[i], n.finals.State().TimeMs())
+			n.recorder.RecordUpgrade(&events[i], n.finals.State().TimeMs())
 		}
 	}
 	if pause > 0 {

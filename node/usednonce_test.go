@@ -41,7 +41,7 @@ func newGapCluster(t *testing.T, tune func(*Config)) *gapCluster {
 	for i := range c.nodes {
 		c.follows(i, 25)
 	}
-	if detached := c.nodes[c.away].store.Detached(); len(detached) != 1 {
+	if detached := c.nodes[c.away].store.DetachedRanges(); len(detached) != 1 {
 		t.Fatalf("the detached ranges are %v", detached)
 	}
 	return c

@@ -49,7 +49,7 @@ func (n *Node) initComponents() (err error) {
 	n.syncLog.log = n.log
 	n.view.Store(&replication.View{})
 	n.growth.Set(n.start, cfg.Limits.GrowthRate, cfg.Limits.GrowthBurst)
-	if n.agent, err = recovery.NewAgent(cfg.recovery(n.ex, n.keys), n.store, n); err != nil {
+	if n.agent, err = recovery.NewAgent(cfg.recoveryConfig(n.ex, n.keys), n.store, n); err != nil {
 		return err
 	}
 	n.backups = cluster.NewBackupTracker(cluster.BackupTrackerConfig{
@@ -59,7 +59,7 @@ func (n *Node) initComponents() (err error) {
 	n.backups.SetExpected(cfg.BackedUp)
 	n.SetBackupRecipient(cfg.BackupRecipient)
 	if err := n.initEngine(); err != nil {
-		return b.DirError(err)
+		return b.WrapDirError(err)
 	}
 	if err := n.listenForPeers(); err != nil {
 		return err
@@ -90,7 +90,7 @@ func (n *Node) initComponents() (err error) {
 		View: &n.view, Events: &b.Events, Executor: n.ex, Election: n.raft, Health: n.health,
 		Network: &n.latency, Peers: n.client, Pool: n.engine, Chain: n.finals, History: b.History, Reader: n.Reader,
 	})
-	b.Metrics.MustRegister(base.Collector(n.collect))
+	b.Metrics.MustRegister(base.Collector(n.collectMetrics))
 	return b.SetElection(n.raft)
 }
 
@@ -102,7 +102,7 @@ func (d diskStatus) NoSpace() bool { return d.node.health.NoSpace() }
 
 // initEngine restores the chain from the store and creates the execution engine.
 func (n *Node) initEngine() error {
-	if n.store.Import() == blockstore.Importing {
+	if n.store.ImportState() == blockstore.Importing {
 		return blockstore.ErrImporting
 	}
 	cfg := n.base.ExecutionConfig(engineObserver{n})
@@ -126,7 +126,7 @@ func (n *Node) initEngine() error {
 	n.engine = execution.New(cfg, restored)
 	n.finals = restored.Final
 	n.upgradeWatcher = upgradeWatcher{last: n.finals.State(), at: n.start}
-	return catchup.CheckStored(n.store, statesync.Pinned(n.cfg.Sync.Pin))
+	return catchup.CheckTrustedBlock(n.store, statesync.TrustedBlockFromPin(n.cfg.Sync.Pin))
 }
 
 // listenForPeers creates the peer link and the client that the other components use to send requests over it. Incoming
@@ -159,10 +159,10 @@ func (n *Node) initElection() (err error) {
 		Trace: cfg.Trace, Logger: n.log,
 	}
 	if err := n.loop.Open(loop, clock.Now()); err != nil {
-		return n.base.DirError(err)
+		return n.base.WrapDirError(err)
 	}
-	n.bootstrapBlocker = cfg.bootstrapBlocker(n.store.Import())
-	n.bootstrapPermitted.Store(n.bootstrapBlocker == "" && cfg.hasPermission())
+	n.bootstrapBlocker = cfg.bootstrapBlocker(n.store.ImportState())
+	n.bootstrapPermitted.Store(n.bootstrapBlocker == "" && cfg.mayBootstrap())
 	n.peers = cluster.NewPeerList(cfg.Peer, n.storedPeers, n.link, n.log)
 	rcfg := cfg.Raftify
 	rcfg.ServiceAddr = cfg.Peer.Self().Addr
@@ -174,7 +174,7 @@ func (n *Node) initElection() (err error) {
 		PeerInfo: cluster.InitialAdmissions(cfg.Peer.Peers, cfg.Raftify.Peers),
 	})
 	if errors.Is(err, driver.ErrStaleDir) {
-		return n.base.DirError(err)
+		return n.base.WrapDirError(err)
 	}
 	if err != nil {
 		return err
@@ -195,7 +195,7 @@ func (n *Node) initCluster() {
 		ID: cfg.ID, Clock: cfg.Machine.Clock, Election: n.raft, Chain: n.finals,
 	})
 	var recoveredAt int64
-	if at, _ := n.agent.Recovered(); !at.IsZero() {
+	if at, _ := n.agent.LastRecovery(); !at.IsZero() {
 		recoveredAt = at.UnixMilli()
 	}
 	n.peerStatus = cluster.NewStatusPoller(cluster.StatusConfig{

@@ -153,13 +153,13 @@ func (w *worker) run(ctx context.Context) {
 			return // the node is stopping
 		}
 		for lease.Err() == nil {
-			w.work(lease)
+			w.runOnce(lease)
 		}
 	}
 }
 
-// work calls the Worker once, and returns when it may be called again.
-func (w *worker) work(lease context.Context) {
+// runOnce calls the Worker once, and returns when it may be called again.
+func (w *worker) runOnce(lease context.Context) {
 	var err error
 	version := w.node.appVersion()
 	ctx, cancel := context.WithCancel(lease)

@@ -142,7 +142,7 @@ func (n *Node) notReadyReason() string {
 	s := n.driver.Status()
 	self, _ := s.DurableCfg.Member(n.driver.ID())
 	switch {
-	case n.stopped():
+	case n.isStopped():
 		return "the node has stopped"
 	case s.Leader == "":
 		return "no leader is known"
@@ -167,7 +167,7 @@ func (n *Node) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
 		_ = json.NewEncoder(w).Encode(n.Status()) // fails only if the client has disconnected
 	case "healthz":
-		writeProbeResponse(w, !n.stopped(), "the node has stopped")
+		writeProbeResponse(w, !n.isStopped(), "the node has stopped")
 	case "readyz":
 		problem := n.notReadyReason()
 		writeProbeResponse(w, problem == "", problem)
@@ -181,7 +181,7 @@ func (n *Node) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func (n *Node) stopped() bool {
+func (n *Node) isStopped() bool {
 	select {
 	case <-n.driver.Stopped():
 		return true

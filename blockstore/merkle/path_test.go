@@ -10,7 +10,7 @@ import (
 func pathOf(nibbles ...byte) path {
 	p := path{}
 	for _, n := range nibbles {
-		p = join(p, n, path{})
+		p = joinPaths(p, n, path{})
 	}
 	return p
 }
@@ -28,7 +28,7 @@ func TestPathAgainstNibbles(t *testing.T) {
 		p, want := keyPath(key, depth), all[depth:]
 		from := rng.IntN(len(want) + 1)
 		to := from + rng.IntN(len(want)-from+1)
-		p, want = p.cut(from, to), want[from:to]
+		p, want = p.slice(from, to), want[from:to]
 		for _, q := range []path{p, p.clone()} {
 			if !bytes.Equal(q.nibbles(), want) || int(q.len) != len(want) {
 				t.Fatalf("path %x of %x, want %x", q.nibbles(), key, want)
@@ -44,10 +44,10 @@ func TestPathAgainstNibbles(t *testing.T) {
 		for common < min(len(rest), len(want)) && rest[common] == want[common] {
 			common++
 		}
-		if got := p.common(other, at); got != common {
+		if got := p.commonPrefixLen(other, at); got != common {
 			t.Fatalf("%x and %x from %d have %d nibbles in common, got %d", want, other, at, common, got)
 		}
-		if got, want := join(p, 7, keyPath(other, at)),
+		if got, want := joinPaths(p, 7, keyPath(other, at)),
 			append(append(bytes.Clone(want), 7), nibbles(other)[at:]...); !bytes.Equal(got.nibbles(), want) {
 			t.Fatalf("joined to %x, want %x", got.nibbles(), want)
 		}
@@ -60,13 +60,13 @@ func TestCommonOfLongPaths(t *testing.T) {
 	for depth := range 2 * len(key) {
 		view := keyPath(key, depth)
 		for _, p := range []path{view, {packed: view.pack(nil), len: view.len}} {
-			if got := p.common(key, depth); got != int(p.len) {
+			if got := p.commonPrefixLen(key, depth); got != int(p.len) {
 				t.Fatalf("depth %d: %d common nibbles, want %d", depth, got, p.len)
 			}
 			for at := depth; at < 2*len(key); at++ {
 				other := append([]byte(nil), key...)
 				other[at/2] ^= 0x10 >> (4 * (at % 2))
-				if got := p.common(other, depth); got != at-depth {
+				if got := p.commonPrefixLen(other, depth); got != at-depth {
 					t.Fatalf("depth %d: %d common nibbles, want %d", depth, got, at-depth)
 				}
 			}

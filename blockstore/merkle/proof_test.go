@@ -150,7 +150,7 @@ func encoded(d *nodeBuilder) []byte {
 // reencode encodes a decoded node again from its fields.
 func reencode(r encodedNode) []byte {
 	var d nodeBuilder
-	d.replace(&node{encodedNode: r})
+	d.initFrom(&node{encodedNode: r})
 	return encoded(&d)
 }
 

@@ -93,23 +93,23 @@ func (m *Map) refAt(pos []byte) (ref, bool, error) {
 	if m.root == nil {
 		return ref{}, false, nil
 	}
-	p, err := m.tree.descend(placedRef{ref: ref{link: m.root}}, pos)
+	p, err := m.tree.descend(refAtDepth{ref: ref{link: m.root}}, pos)
 	return p.ref, err == nil && p.depth == len(pos), err
 }
 
-// placedRef is a node reference together with the node's depth in nibbles.
-type placedRef struct {
+// refAtDepth is a node reference together with the node's depth in nibbles.
+type refAtDepth struct {
 	ref
 	depth int
 }
 
 // descend returns the deepest node whose position is pos or a prefix of pos. The search starts at p, whose position
 // must be such a prefix.
-func (t *tree) descend(p placedRef, pos []byte) (placedRef, error) {
+func (t *tree) descend(p refAtDepth, pos []byte) (refAtDepth, error) {
 	for p.depth < len(pos) {
 		n, err := t.load(p.ref, p.depth)
 		if err != nil {
-			return placedRef{}, err
+			return refAtDepth{}, err
 		}
 		end := p.depth + int(n.pathLen)
 		if end >= len(pos) || !bytes.Equal(pos[p.depth:end], n.path().nibbles()) {
@@ -119,7 +119,7 @@ func (t *tree) descend(p placedRef, pos []byte) (placedRef, error) {
 		if !ok {
 			break
 		}
-		p = placedRef{child, end + 1}
+		p = refAtDepth{child, end + 1}
 	}
 	return p, nil
 }
@@ -148,7 +148,7 @@ func (t *tree) walk(r ref, pos, from []byte, fn func(pos, enc []byte) bool) (boo
 		return false, nil
 	}
 	for nibble, child := range n.children() {
-		more, err := t.walk(child, n.below(pos, nibble), from, fn)
+		more, err := t.walk(child, n.childPosition(pos, nibble), from, fn)
 		if !more || err != nil {
 			return false, err
 		}
@@ -156,8 +156,8 @@ func (t *tree) walk(r ref, pos, from []byte, fn func(pos, enc []byte) bool) (boo
 	return true, nil
 }
 
-// below returns the position of a child of the node at pos.
-func (n *node) below(pos []byte, nibble byte) []byte {
+// childPosition returns the position of a child of the node at pos.
+func (n *node) childPosition(pos []byte, nibble byte) []byte {
 	return slices.Concat(pos, n.path().nibbles(), []byte{nibble})
 }
 
@@ -170,12 +170,12 @@ func (m *Map) RetiredBy(next *Map, fn func(id NodeID) error) error {
 	case next.root == nil:
 		return m.tree.forEachNode(ref{link: m.root}, 0, fn)
 	}
-	return m.tree.retiredBy(ref{link: m.root}, nil, next.tree, placedRef{ref: ref{link: next.root}}, fn)
+	return m.tree.retiredBy(ref{link: m.root}, nil, next.tree, refAtDepth{ref: ref{link: next.root}}, fn)
 }
 
 // retiredBy implements RetiredBy for the subtree r at position pos. other is a node in the tree next, at or above that
 // position.
-func (t *tree) retiredBy(r ref, pos []byte, next *tree, other placedRef, fn func(id NodeID) error) error {
+func (t *tree) retiredBy(r ref, pos []byte, next *tree, other refAtDepth, fn func(id NodeID) error) error {
 	other, err := next.descend(other, pos)
 	if err != nil {
 		return err
@@ -193,7 +193,7 @@ func (t *tree) retiredBy(r ref, pos []byte, next *tree, other placedRef, fn func
 		return err
 	}
 	for nibble, child := range n.children() {
-		if err := t.retiredBy(child, n.below(pos, nibble), next, other, fn); err != nil {
+		if err := t.retiredBy(child, n.childPosition(pos, nibble), next, other, fn); err != nil {
 			return err
 		}
 	}

@@ -28,14 +28,14 @@ func NewTally(root Hash, id NodeID) *Tally {
 
 // Add counts a node in the form that [Map.Save] stores. It returns an error if rec is malformed.
 func (t *Tally) Add(id NodeID, rec []byte) error {
-	weight, err := t.weigh(id, rec)
+	weight, err := t.netTag(id, rec)
 	t.sum += weight
 	return err
 }
 
 // Remove cancels an Add with the same arguments.
 func (t *Tally) Remove(id NodeID, rec []byte) error {
-	weight, err := t.weigh(id, rec)
+	weight, err := t.netTag(id, rec)
 	t.sum -= weight
 	return err
 }
@@ -43,8 +43,8 @@ func (t *Tally) Remove(id NodeID, rec []byte) error {
 // Balanced reports whether the counted nodes are exactly the nodes of the map.
 func (t *Tally) Balanced() bool { return t.sum == 0 }
 
-// weigh returns the tag of a node minus the tags of its references to its children.
-func (t *Tally) weigh(id NodeID, rec []byte) (uint64, error) {
+// netTag returns the tag of a node minus the tags of its references to its children.
+func (t *Tally) netTag(id NodeID, rec []byte) (uint64, error) {
 	n, hashed, err := decodeStored(rec, id)
 	if err != nil {
 		return 0, fmt.Errorf("read state node %d: %w", id, err)

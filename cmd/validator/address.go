@@ -70,9 +70,9 @@ func parseNodeAddress(text string) (nodeAddress, error) {
 // String returns the address without the node ID.
 func (a nodeAddress) String() string { return a.scheme + "://" + a.endpoint }
 
-// exposed reports whether a process on another machine could impersonate the node, which is the case for a tcp://
+// isSpoofable reports whether a process on another machine could impersonate the node, which is the case for a tcp://
 // address that is not a loopback address.
-func (a nodeAddress) exposed() bool {
+func (a nodeAddress) isSpoofable() bool {
 	host, _, _ := net.SplitHostPort(a.endpoint)
 	ip, _ := netip.ParseAddr(host)
 	return a.scheme == schemeTCP && host != "localhost" && !ip.IsLoopback()
@@ -112,7 +112,7 @@ func (a nodeAddress) dial(ctx context.Context, identity ed25519.PrivateKey) (net
 	defer context.AfterFunc(ctx, func() { _ = link.Close() })()
 	var secure net.Conn
 	if a.scheme == schemeNoise {
-		secure, err = a.secure(ctx, link, identity)
+		secure, err = a.handshake(ctx, link, identity)
 	} else {
 		secure, err = conn.MakeSecretConnection(link, cmted25519.GenPrivKey())
 	}
@@ -123,7 +123,7 @@ func (a nodeAddress) dial(ctx context.Context, identity ed25519.PrivateKey) (net
 	return secure, nil
 }
 
-func (a nodeAddress) secure(ctx context.Context, link net.Conn, identity ed25519.PrivateKey) (net.Conn, error) {
+func (a nodeAddress) handshake(ctx context.Context, link net.Conn, identity ed25519.PrivateKey) (net.Conn, error) {
 	key, err := p2pcrypto.UnmarshalEd25519PrivateKey(identity)
 	if err != nil {
 		return nil, err

@@ -55,7 +55,7 @@ type chainReader struct {
 func newChainReader(c chainConfig, urls []string) (*chainReader, error) {
 	r := &chainReader{chain: c.ID, address: c.key.PubKey().Address()}
 	for _, text := range urls {
-		node, err := parseRPC(text)
+		node, err := parseRPCURL(text)
 		if err != nil {
 			return nil, fmt.Errorf("--rpc %w", err)
 		}
@@ -67,8 +67,8 @@ func newChainReader(c chainConfig, urls []string) (*chainReader, error) {
 	return r, nil
 }
 
-// tip is one node's view of the head of the chain.
-type tip struct {
+// chainTip is one node's view of the head of the chain.
+type chainTip struct {
 	node      rpcClient
 	earliest  int64 // height of the oldest block that the node stores
 	block     int64
@@ -108,11 +108,11 @@ func (r *chainReader) watch(ctx context.Context, from int64, limit time.Duration
 		if !wait.Sleep(ctx, rpcPollInterval) {
 			return nil, ctx.Err()
 		}
-		var next tip
+		var next chainTip
 		if next, err = r.pollNodes(ctx); err != nil {
 			continue
 		}
-		s.Signature = signstate.Later(s.Signature, next.vote)
+		s.Signature = signstate.MaxHRS(s.Signature, next.vote)
 		if next.now.Compare(last.now) >= 0 {
 			last = next
 		}
@@ -133,7 +133,7 @@ func (r *chainReader) watch(ctx context.Context, from int64, limit time.Duration
 		from = first.block
 	}
 	committed, err := r.latestPrecommit(ctx, last, from)
-	s.Signature = signstate.Later(s.Signature, committed)
+	s.Signature = signstate.MaxHRS(s.Signature, committed)
 	s.Height = last.now.Height
 	s.Round = last.now.Round
 	return s, err
@@ -141,28 +141,28 @@ func (r *chainReader) watch(ctx context.Context, from int64, limit time.Duration
 
 // pollNodes queries all nodes and returns the tip of the most advanced one, combined with the validator's latest vote
 // on any of them. A node that fails while another node responds is dropped from later polls.
-func (r *chainReader) pollNodes(ctx context.Context) (tip, error) {
-	var best tip
+func (r *chainReader) pollNodes(ctx context.Context) (chainTip, error) {
+	var best chainTip
 	var vote signstate.HRS
 	var responded []rpcClient
 	var errs []error
 	for _, node := range r.nodes {
 		t, err := r.fetchTip(ctx, node)
 		if errors.Is(err, errOtherChain) {
-			return tip{}, err
+			return chainTip{}, err
 		}
 		if err != nil {
 			errs = append(errs, err)
 			continue
 		}
 		responded = append(responded, node)
-		vote = signstate.Later(vote, t.vote)
+		vote = signstate.MaxHRS(vote, t.vote)
 		if t.now.Compare(best.now) >= 0 {
 			best = t
 		}
 	}
 	if len(responded) == 0 {
-		return tip{}, errors.Join(errNoRPC, errors.Join(errs...))
+		return chainTip{}, errors.Join(errNoRPC, errors.Join(errs...))
 	}
 	r.nodes = responded
 	r.dropped = errors.Join(append(errs, r.dropped)...)
@@ -174,17 +174,17 @@ func (r *chainReader) pollNodes(ctx context.Context) (tip, error) {
 // the round and the vote type.
 var votePattern = regexp.MustCompile(`Vote\{\d+:([0-9A-F]{12}) (\d+)/(\d+)/\w+\((Prevote|Precommit)\)`)
 
-func (r *chainReader) fetchTip(ctx context.Context, node rpcClient) (tip, error) {
-	blocks, err := node.readSync(ctx, r.chain)
+func (r *chainReader) fetchTip(ctx context.Context, node rpcClient) (chainTip, error) {
+	blocks, err := node.fetchSyncInfo(ctx, r.chain)
 	if err != nil {
-		return tip{}, err
+		return chainTip{}, err
 	}
 	if blocks.CatchingUp {
-		return tip{}, fmt.Errorf("node %v is catching up (at block %d)", node, blocks.Height)
+		return chainTip{}, fmt.Errorf("node %v is catching up (at block %d)", node, blocks.Height)
 	}
 	body, err := node.get(ctx, "consensus_state", 0, maxConsensusResponse)
 	if err != nil {
-		return tip{}, err
+		return chainTip{}, err
 	}
 	consensus, err := decodeResult[struct {
 		State struct {
@@ -192,16 +192,16 @@ func (r *chainReader) fetchTip(ctx context.Context, node rpcClient) (tip, error)
 			Votes json.RawMessage `json:"height_vote_set"`
 		} `json:"round_state"`
 	}](body)
-	t := tip{node: node, earliest: blocks.Earliest, block: blocks.Height, blockTime: blocks.Time}
+	t := chainTip{node: node, earliest: blocks.Earliest, block: blocks.Height, blockTime: blocks.Time}
 	if err == nil {
 		_, err = fmt.Sscanf(consensus.State.HRS, "%d/%d/", &t.now.Height, &t.now.Round)
 	}
 	if err != nil {
-		return tip{}, fmt.Errorf("parse /consensus_state response from %v: %w", node, err)
+		return chainTip{}, fmt.Errorf("parse /consensus_state response from %v: %w", node, err)
 	}
 	// /consensus_state can lag behind /status while a block is being committed, or if a proxy caches responses or
 	// balances them across nodes. Consensus is always at least one height past the latest block.
-	t.now = signstate.Later(t.now, signstate.HRS{Height: t.block + 1})
+	t.now = signstate.MaxHRS(t.now, signstate.HRS{Height: t.block + 1})
 	for _, m := range votePattern.FindAllStringSubmatch(string(consensus.State.Votes), -1) {
 		if !strings.HasPrefix(r.address.String(), m[1]) {
 			continue
@@ -209,24 +209,24 @@ func (r *chainReader) fetchTip(ctx context.Context, node rpcClient) (tip, error)
 		height, badHeight := strconv.ParseInt(m[2], 10, 64)
 		round, badRound := strconv.ParseInt(m[3], 10, 32)
 		if err := errors.Join(badHeight, badRound); err != nil {
-			return tip{}, fmt.Errorf("parse /consensus_state response from %v: %w", node, err)
+			return chainTip{}, fmt.Errorf("parse /consensus_state response from %v: %w", node, err)
 		}
 		if height > t.now.Height {
-			return tip{}, fmt.Errorf("node %v is at height %d but reports a vote at height %d", node, t.now.Height,
+			return chainTip{}, fmt.Errorf("node %v is at height %d but reports a vote at height %d", node, t.now.Height,
 				height)
 		}
 		vote := signstate.HRS{Height: height, Round: int32(round), Step: signstate.Prevote}
 		if m[4] == "Precommit" {
 			vote.Step = signstate.Precommit
 		}
-		t.vote = signstate.Later(t.vote, vote)
+		t.vote = signstate.MaxHRS(t.vote, vote)
 	}
 	return t, nil
 }
 
 // latestPrecommit searches the node's commits backwards, from the latest block down to height from, and returns the
 // HRS of the validator's latest precommit. It returns the zero HRS if it finds none.
-func (r *chainReader) latestPrecommit(ctx context.Context, t tip, from int64) (signstate.HRS, error) {
+func (r *chainReader) latestPrecommit(ctx context.Context, t chainTip, from int64) (signstate.HRS, error) {
 	for height := t.block; height >= max(from, t.earliest, t.block-maxCommits, 1); height-- {
 		vote, _, err := t.node.readPrecommit(ctx, height, r.address)
 		if err != nil {

@@ -92,7 +92,7 @@ func (c *cluster) waitForLeaderHeadStart(ctx context.Context, chain string, p si
 // latestLocalHRS returns the latest height/round/step of a chain in this machine's copy of the register, or zero if
 // the chain is not open. The entry may not have reached a majority yet.
 func latestLocalHRS(s core.Status, chain string) signstate.HRS {
-	if c, ok := signstate.Find(s.Cfg.Register, chain); ok && c.Open() {
+	if c, ok := signstate.Find(s.Cfg.Register, chain); ok && c.IsOpen() {
 		return c.Entries[0].HRS
 	}
 	return signstate.HRS{}
@@ -122,7 +122,7 @@ func (c *cluster) watchNodes(ctx context.Context, validators []*validator) {
 			}
 			since, was := behind[v]
 			switch {
-			case hrs.Compare(v.latest()) <= 0:
+			case hrs.Compare(v.latestHRS()) <= 0:
 				delete(behind, v)
 			case !was:
 				behind[v] = now

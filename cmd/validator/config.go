@@ -149,7 +149,7 @@ func (c *chainConfig) complete(dir string) (errs []error) {
 		}
 	}
 	for i, text := range c.RPC {
-		if r, err := parseRPC(text); err != nil {
+		if r, err := parseRPCURL(text); err != nil {
 			add("rpc[%d]: %w", i, err)
 		} else {
 			c.rpcs = append(c.rpcs, r)

@@ -51,7 +51,7 @@ func initAsInGuide(t *testing.T, key crypto.PrivKey, more ...string) error {
 	}
 	t.Chdir(t.TempDir())
 	write(t, validatorKeyFile, keyJSON(t, key, key.PubKey()))
-	cmd := command()
+	cmd := rootCommand()
 	cmd.SetOut(io.Discard)
 	cmd.SetArgs(append(strings.Fields(line[1]+line[2]), more...))
 	return cmd.ExecuteContext(t.Context())

@@ -49,15 +49,15 @@ type connection struct {
 // errNotDialed is the initial error of a connection or watcher, until its first attempt to reach the node completes.
 var errNotDialed = errors.New("no response yet")
 
-// state returns the reason why the node is disconnected and the error of its last sign request. Either may be nil.
-func (c *connection) state() (down, refusal error) {
+// lastErrors returns the reason why the node is disconnected and the error of its last sign request. Either may be nil.
+func (c *connection) lastErrors() (down, refusal error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.down, c.refusal
 }
 
-// swap stores err in field, which is &c.down or &c.refusal, and returns the previous value.
-func (c *connection) swap(field *error, err error) error {
+// swapError stores err in field, which is &c.down or &c.refusal, and returns the previous value.
+func (c *connection) swapError(field *error, err error) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	old := *field
@@ -67,14 +67,14 @@ func (c *connection) swap(field *error, err error) error {
 
 // serve connects to the node and handles its requests, reconnecting after every failure, until ctx is canceled.
 func (c *connection) serve(ctx context.Context) {
-	if c.addr.exposed() {
+	if c.addr.isSpoofable() {
 		c.log.Warn().Msg("node address is unauthenticated, so any process that listens there can obtain signatures; " +
 			"use noise:// or a private network")
 	}
 	for ctx.Err() == nil {
 		err := c.serveOnce(ctx)
-		c.signer.setLatest(signstate.HRS{})
-		if old := c.swap(&c.down, err); ctx.Err() == nil && (old == nil || errors.Is(old, errNotDialed)) {
+		c.signer.setLatestHRS(signstate.HRS{})
+		if old := c.swapError(&c.down, err); ctx.Err() == nil && (old == nil || errors.Is(old, errNotDialed)) {
 			c.log.Warn().Err(err).Msg("no connection to the node; check that it is running and that its " +
 				"priv_validator_laddr matches this address")
 		}
@@ -98,7 +98,7 @@ func (c *connection) serveOnce(ctx context.Context) error {
 		if _, err := in.ReadMsg(&request); err != nil {
 			return err
 		}
-		if c.swap(&c.down, nil) != nil {
+		if c.swapError(&c.down, nil) != nil {
 			c.log.Info().Msg("connected to the node")
 		}
 		response, err := c.handle(ctx, &request)
@@ -153,7 +153,7 @@ func (c *connection) handle(ctx context.Context, m *privval.Message) (*privval.M
 	if err == nil && (m.GetPingRequest() != nil || m.GetPubKeyRequest() != nil) {
 		return &response, nil
 	}
-	if old := c.swap(&c.refusal, err); err != nil && fmt.Sprint(old) != err.Error() {
+	if old := c.swapError(&c.refusal, err); err != nil && fmt.Sprint(old) != err.Error() {
 		c.log.Info().Err(err).Msg("refused sign request")
 	}
 	return &response, nil
@@ -187,10 +187,10 @@ type validator struct {
 	advanced    atomic.Pointer[time.Time] // when this machine last saw a new HRS in the register
 }
 
-// latest returns the highest height/round/step among the most recent sign requests of the connected nodes.
-func (v *validator) latest() (p signstate.HRS) {
+// latestHRS returns the highest height/round/step among the most recent sign requests of the connected nodes.
+func (v *validator) latestHRS() (p signstate.HRS) {
 	for _, c := range v.connections {
-		p = signstate.Later(p, c.signer.latest())
+		p = signstate.MaxHRS(p, c.signer.latestHRS())
 	}
 	return p
 }

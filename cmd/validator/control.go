@@ -66,18 +66,18 @@ func controlPath(cfg *config) string { return filepath.Join(cfg.DataDir, "contro
 
 func (c *controlServer) handler() http.Handler {
 	mux := http.NewServeMux()
-	mux.HandleFunc("POST /status", endpoint(func(context.Context, struct{}) (statusResponse, error) {
+	mux.HandleFunc("POST /status", jsonHandler(func(context.Context, struct{}) (statusResponse, error) {
 		return c.status(), nil
 	}))
-	mux.HandleFunc("POST /register", endpoint(c.register))
-	mux.HandleFunc("POST /transfer", endpoint(c.transfer))
-	mux.HandleFunc("POST /member", endpoint(c.member))
+	mux.HandleFunc("POST /register", jsonHandler(c.handleRegister))
+	mux.HandleFunc("POST /transfer", jsonHandler(c.handleTransfer))
+	mux.HandleFunc("POST /member", jsonHandler(c.handleMemberChange))
 	return mux
 }
 
-// register applies an encoded signstate request to the replicated register and returns the new state. An empty request
-// reads the state without changing it.
-func (c *controlServer) register(ctx context.Context, request []byte) (registerResponse, error) {
+// handleRegister applies an encoded signstate request to the replicated register and returns the new state. An empty
+// request reads the state without changing it.
+func (c *controlServer) handleRegister(ctx context.Context, request []byte) (registerResponse, error) {
 	state, err := c.cluster.update(ctx, request)
 	switch {
 	case err != nil && ctx.Err() != nil && len(request) > 0:
@@ -91,12 +91,12 @@ func (c *controlServer) register(ctx context.Context, request []byte) (registerR
 	}
 	out := registerResponse{State: state, Requested: map[string]int64{}}
 	for _, v := range c.validators {
-		out.Requested[v.ID] = v.latest().Height
+		out.Requested[v.ID] = v.latestHRS().Height
 	}
 	return out, nil
 }
 
-func (c *controlServer) transfer(ctx context.Context, r transferRequest) (string, error) {
+func (c *controlServer) handleTransfer(ctx context.Context, r transferRequest) (string, error) {
 	node := c.cluster.node
 	err := node.Transfer(ctx, core.NodeID(r.To))
 	leader := string(node.Leader())
@@ -109,13 +109,13 @@ func (c *controlServer) transfer(ctx context.Context, r transferRequest) (string
 	return leader, err
 }
 
-// member removes a machine from the cluster, or allows a previously removed machine to rejoin. Only the leader can do
-// either; a follower responds with the leader's ID.
+// handleMemberChange removes a machine from the cluster, or allows a previously removed machine to rejoin. Only the
+// leader can do either; a follower responds with the leader's ID.
 //
 // On a machine with an empty data directory, member succeeds without doing anything: the machine does not belong to a
 // cluster yet, so the command only has to edit its config. This lets the remaining machines form a new cluster without
 // a machine that is permanently lost.
-func (c *controlServer) member(ctx context.Context, r memberRequest) (memberResponse, error) {
+func (c *controlServer) handleMemberChange(ctx context.Context, r memberRequest) (memberResponse, error) {
 	node, id := c.cluster.node, core.NodeID(r.ID)
 	if s := node.Status(); s.Cfg.Version.Ver == 0 && s.Leader == "" {
 		return memberResponse{}, nil
@@ -141,8 +141,8 @@ func (c *controlServer) member(ctx context.Context, r memberRequest) (memberResp
 	}
 }
 
-// endpoint adapts do to an HTTP handler with a JSON request and a JSON response. Errors are sent as plain text.
-func endpoint[In, Out any](do func(context.Context, In) (Out, error)) http.HandlerFunc {
+// jsonHandler adapts do to an HTTP handler with a JSON request and a JSON response. Errors are sent as plain text.
+func jsonHandler[In, Out any](do func(context.Context, In) (Out, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		var in In
 		if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxControlBytes)).Decode(&in); err != nil {
@@ -160,9 +160,9 @@ func endpoint[In, Out any](do func(context.Context, In) (Out, error)) http.Handl
 	}
 }
 
-// listen starts an HTTP server in the background, which runs until ctx is canceled. It calls fail if the server stops
-// for any other reason.
-func listen(ctx context.Context, wg *sync.WaitGroup, network, address string, h http.Handler, fail func(error)) error {
+// startHTTPServer starts an HTTP server in the background, which runs until ctx is canceled. It calls fail if the
+// server stops for any other reason.
+func startHTTPServer(ctx context.Context, wg *sync.WaitGroup, network, address string, h http.Handler, fail func(error)) error {
 	if network == "unix" { // we hold the data directory's lock, so an existing socket is stale
 		if err := os.Remove(address); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err

@@ -63,7 +63,7 @@ func (e *exporter) run(cmd *cobra.Command, cfg *config) error {
 		return err
 	}
 	for _, path := range states {
-		if err := writeState(path, format, chain, exported.Latest()); err != nil {
+		if err := writeState(path, format, chain, exported.LatestHRS()); err != nil {
 			return fmt.Errorf("the cluster has stopped signing, but writing the state file failed: %w", err)
 		}
 	}
@@ -78,7 +78,7 @@ func (e *exporter) run(cmd *cobra.Command, cfg *config) error {
 			"next signer might ever run.", strings.Join(others, ", "))
 	}
 	return printLine(cmd, "stopped signing for %s; the next signer will resume above height/round/step %v\n"+
-		"state: %s\nkey: %s\n%s\n%s", chain.ID, exported.Latest(), strings.Join(states, ", "), key, format.advice(),
+		"state: %s\nkey: %s\n%s\n%s", chain.ID, exported.LatestHRS(), strings.Join(states, ", "), key, format.installAdvice(),
 		rest)
 }
 
@@ -151,17 +151,17 @@ func closeChain(
 		return after, nil, fmt.Errorf("the cluster has no state for chain %q (never imported, or lost) and is not "+
 			"signing for that chain; any import in progress has been canceled", chain.ID)
 	}
-	if after.Foreign.Compare(after.Latest()) > 0 {
+	if after.Foreign.Compare(after.LatestHRS()) > 0 {
 		return after, nil, fmt.Errorf("no files were written: the cluster has stopped signing, and its state is "+
 			"stale (last signed %v, but another signer has voted at %v); use the other signer's state file",
-			after.Latest(), after.Foreign)
+			after.LatestHRS(), after.Foreign)
 	}
 	for _, c := range state.Chains {
-		if c.Open() && c.Key == after.Key {
+		if c.IsOpen() && c.Key == after.Key {
 			others = append(others, c.ID)
 		}
 	}
-	if !before.Open() {
+	if !before.IsOpen() {
 		err = printLine(cmd, "warning: the chain was already exported or closed. If another signer has run since "+
 			"then, do not overwrite that signer's newer state with this export")
 	}
@@ -172,7 +172,7 @@ func closeChain(
 // no such directory, or the config lacks the key, it returns an explanation instead.
 func (e *exporter) writeKey(chain chainConfig, signedWith signstate.Key) (string, error) {
 	switch {
-	case chain.key == nil || keyOf(chain.key) != signedWith:
+	case chain.key == nil || keyID(chain.key) != signedWith:
 		return fmt.Sprintf("MISSING, because the key is not in the config; the key's address starts with %v",
 			signedWith), nil
 	case e.out == "":
@@ -209,10 +209,10 @@ func forgetCommand() *cobra.Command {
 			if _, err := callRegister(cmd.Context(), cfg, signstate.ForgetRequest(response.State, id)); err != nil {
 				return err
 			}
-			signed := signstate.Later(chain.LastSigned(), chain.Foreign)
+			signed := signstate.MaxHRS(chain.LastSigned(), chain.Foreign)
 			if signed == (signstate.HRS{}) {
 				return printLine(cmd, "forgot chain %s; the cluster had signed nothing since importing "+
-					"height/round/step %v", id, chain.Latest())
+					"height/round/step %v", id, chain.LatestHRS())
 			}
 			return printLine(cmd, "forgot chain %s; the last signed height/round/step was %v\n"+
 				"warning: someone may hold those votes. Signing at or below height %d under this chain ID again can "+

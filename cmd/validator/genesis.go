@@ -39,7 +39,7 @@ func (r *chainReader) hasStarted(ctx context.Context, g *signstate.Genesis) (boo
 	var started, responded bool
 	var requested []rpcClient
 	for _, at := range r.nodes {
-		node, err := at.readSync(ctx, r.chain)
+		node, err := at.fetchSyncInfo(ctx, r.chain)
 		if errors.Is(err, errOtherChain) {
 			responded = true
 			continue

@@ -66,8 +66,8 @@ func (i *importer) run(cmd *cobra.Command, cfg *config) error {
 	if err != nil {
 		return err
 	}
-	in := signstate.Import{Chain: chain.ID, Key: keyOf(chain.key), Genesis: genesis, Time: time.Now().UnixNano()}
-	if in.File, err = i.latestFile(cmd, chain); err != nil {
+	in := signstate.Import{Chain: chain.ID, Key: keyID(chain.key), Genesis: genesis, Time: time.Now().UnixNano()}
+	if in.File, err = i.readLatestHRS(cmd, chain); err != nil {
 		return err
 	}
 	before, err := callRegister(ctx, cfg, nil)
@@ -79,7 +79,7 @@ func (i *importer) run(cmd *cobra.Command, cfg *config) error {
 		return fmt.Errorf("the running signer is not configured for chain %q: restart the signer to load the current "+
 			"config", chain.ID)
 	}
-	if in.Observation, err = i.watch(cmd, chain, in); err != nil {
+	if in.Observation, err = i.watchVotes(cmd, chain, in); err != nil {
 		return err
 	}
 	now, err := callRegister(ctx, cfg, nil)
@@ -93,7 +93,7 @@ func (i *importer) run(cmd *cobra.Command, cfg *config) error {
 	old, _ := signstate.Find(now.State, chain.ID)
 	if request == nil {
 		return printLine(cmd, "nothing was changed: the cluster is already signing for %s, above height/round/step %v",
-			chain.ID, old.Latest())
+			chain.ID, old.LatestHRS())
 	}
 	after, err := callRegister(ctx, cfg, request)
 	if err != nil {
@@ -101,13 +101,13 @@ func (i *importer) run(cmd *cobra.Command, cfg *config) error {
 	}
 	got, _ := signstate.Find(after.State, chain.ID)
 	note := ""
-	if got.Latest().Compare(old.Latest()) < 0 {
-		note = fmt.Sprintf("; this replaces %v, which the chain has not reached", old.Latest())
+	if got.LatestHRS().Compare(old.LatestHRS()) < 0 {
+		note = fmt.Sprintf("; this replaces %v, which the chain has not reached", old.LatestHRS())
 	}
 	if in.RequestedHeight > 0 && (in.Observation == nil || in.Observation.Fresh == 0) {
 		note += "\nA node does not retry a refused request, so restart it if the chain is waiting for this validator."
 	}
-	return printLine(cmd, "now signing for %s, above height/round/step %v%s", chain.ID, got.Latest(), note)
+	return printLine(cmd, "now signing for %s, above height/round/step %v%s", chain.ID, got.LatestHRS(), note)
 }
 
 // selectChain returns the config of the chain to import. With --genesis, it also returns the chain's initial height and
@@ -128,9 +128,9 @@ func (i *importer) selectChain(cfg *config) (chainConfig, *signstate.Genesis, er
 	return chain, genesis, err
 }
 
-// latestFile returns the latest height/round/step in the --state files, or nil if the import uses --from-chain or
+// readLatestHRS returns the latest height/round/step in the --state files, or nil if the import uses --from-chain or
 // --genesis.
-func (i *importer) latestFile(cmd *cobra.Command, chain chainConfig) (*signstate.HRS, error) {
+func (i *importer) readLatestHRS(cmd *cobra.Command, chain chainConfig) (*signstate.HRS, error) {
 	if i.fromChain || i.genesis != "" {
 		return nil, nil
 	}
@@ -146,15 +146,15 @@ func (i *importer) latestFile(cmd *cobra.Command, chain chainConfig) (*signstate
 		if err != nil {
 			return nil, err
 		}
-		latest = signstate.Later(latest, last)
+		latest = signstate.MaxHRS(latest, last)
 	}
 	return &latest, nil
 }
 
-// watch observes the chain for votes by the validator and returns what it saw. It returns nil if the chain has not
+// watchVotes observes the chain for votes by the validator and returns what it saw. It returns nil if the chain has not
 // started yet, or if no RPC endpoint is available and --force permits importing without one. If the operator
 // passed --rpc, it is always an error if none of those endpoints is available.
-func (i *importer) watch(cmd *cobra.Command, chain chainConfig, in signstate.Import) (*signstate.Observation, error) {
+func (i *importer) watchVotes(cmd *cobra.Command, chain chainConfig, in signstate.Import) (*signstate.Observation, error) {
 	reader, err := newChainReader(chain, i.rpc)
 	if err != nil {
 		return nil, err

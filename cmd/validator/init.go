@@ -78,7 +78,7 @@ func machineID(i int) string { return string(rune('a' + i)) }
 // write creates the output directory with one subdirectory per machine, and returns installation instructions for the
 // operator. If it fails, it removes everything that it created.
 func (o *initOptions) write() (string, error) {
-	machines, err := o.files()
+	machines, err := o.generateFiles()
 	if err != nil {
 		return "", err
 	}
@@ -128,8 +128,9 @@ func describeMachine(dir string, c *config) string {
 	return b.String()
 }
 
-// files generates the config and keys of every machine. It returns one map per machine, from file name to contents.
-func (o *initOptions) files() ([]map[string][]byte, error) {
+// generateFiles generates the config and keys of every machine. It returns one map per machine, from file name to
+// contents.
+func (o *initOptions) generateFiles() ([]map[string][]byte, error) {
 	if n := len(o.hosts); n != 3 && n != 5 {
 		return nil, fmt.Errorf("--hosts lists %d addresses: must be 3 or 5", n)
 	}
@@ -151,7 +152,7 @@ func (o *initOptions) files() ([]map[string][]byte, error) {
 		peers = append(peers, core.Peer{ID: core.NodeID(machineID(i)), Addr: netip.AddrPortFrom(ip, o.port).String()})
 		seed := randomKey()
 		c.PeerKeys[machineID(i)] = publicKeyOf(seed)
-		machines = append(machines, map[string][]byte{nodeKeyFile: keyText(seed), validatorKeyFile: validatorKey})
+		machines = append(machines, map[string][]byte{nodeKeyFile: hexKeyLine(seed), validatorKeyFile: validatorKey})
 	}
 	nodes, err := o.nodesByMachine()
 	if err != nil {
@@ -163,7 +164,7 @@ func (o *initOptions) files() ([]map[string][]byte, error) {
 		}
 		election := map[string]any{
 			"id": machineID(i), "bind_addr": o.hosts[i], "bind_port": o.port,
-			"performance": performanceFor(o.roundTrip),
+			"performance": performanceForRTT(o.roundTrip),
 		}
 		setPeers(election, peers)
 		if files[configFile], err = encodeConfig(c, election); err != nil {

@@ -25,7 +25,7 @@ var version = "dev"
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	logs := logqueue.New(os.Stderr)
-	root := command()
+	root := rootCommand()
 	root.SetErr(logs)
 	status := 0
 	if err := root.ExecuteContext(ctx); err != nil {
@@ -34,14 +34,14 @@ func main() {
 			status = int(v.verdict)
 		}
 		_, _ = fmt.Fprintln(logs, terminal.ErrorPrefix()+"baton-validator:",
-			terminal.Printable(strings.ReplaceAll(err.Error(), "\n", "; ")))
+			terminal.Sanitize(strings.ReplaceAll(err.Error(), "\n", "; ")))
 	}
 	stop()
 	logs.Close()
 	os.Exit(status)
 }
 
-func command() *cobra.Command {
+func rootCommand() *cobra.Command {
 	root := &cobra.Command{
 		Use: "baton-validator", Short: "Run one CometBFT validator on several machines without double signing",
 		Version:      version,
@@ -103,6 +103,6 @@ func transferCommand() *cobra.Command {
 
 // printLine prints a line of command output to stdout, made safe for display in a terminal.
 func printLine(cmd *cobra.Command, format string, args ...any) error {
-	_, err := fmt.Fprintln(cmd.OutOrStdout(), terminal.Printable(fmt.Sprintf(format, args...)))
+	_, err := fmt.Fprintln(cmd.OutOrStdout(), terminal.Sanitize(fmt.Sprintf(format, args...)))
 	return err
 }

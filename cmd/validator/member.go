@@ -111,7 +111,7 @@ func (m *newMember) add(cmd *cobra.Command, cfg *config) error {
 	if m.out == "" {
 		return changeMembers(cmd, cfg, request, peers, keys)
 	}
-	files, err := m.files(cfg, seed, peers, keys)
+	files, err := m.generateFiles(cfg, seed, peers, keys)
 	if err != nil {
 		return err
 	}
@@ -130,15 +130,15 @@ func (m *newMember) add(cmd *cobra.Command, cfg *config) error {
 		shellquote.Word(fmt.Sprintf("%s@%s", id, m.peer.Addr)), m.publicKey, describeMachine(m.out, written))
 }
 
-// files returns the config and key files for the new machine. Its config is derived from this machine's config.
-func (m *newMember) files(cfg *config, seed []byte, peers []core.Peer, keys map[string]string) (map[string][]byte,
+// generateFiles returns the config and key files for the new machine. Its config is derived from this machine's config.
+func (m *newMember) generateFiles(cfg *config, seed []byte, peers []core.Peer, keys map[string]string) (map[string][]byte,
 	error,
 ) {
 	next, election, err := editConfig(cfg, peers, keys)
 	if err != nil {
 		return nil, err
 	}
-	files := map[string][]byte{nodeKeyFile: keyText(seed)}
+	files := map[string][]byte{nodeKeyFile: hexKeyLine(seed)}
 	next.NodeKey = nodeKeyFile
 	election["id"] = m.peer.ID
 	_, bound := election["bind_addr"]
@@ -231,4 +231,4 @@ func publicKeyOf(seed []byte) string {
 	return hex.EncodeToString(ed25519.NewKeyFromSeed(seed).Public().(ed25519.PublicKey))
 }
 
-func keyText(key []byte) []byte { return fmt.Appendf(nil, "%x\n", key) }
+func hexKeyLine(key []byte) []byte { return fmt.Appendf(nil, "%x\n", key) }

@@ -10,14 +10,14 @@ import (
 	"github.com/baton-ha/baton/node/validator/internal/signstate"
 )
 
-// outcome maps the error of a sign request (nil on success) to the labels of baton_validator_requests_total.
-type outcome struct {
+// signOutcome maps the error of a sign request (nil on success) to the labels of baton_validator_requests_total.
+type signOutcome struct {
 	err            error
 	result, reason string
 }
 
 var (
-	outcomes = []outcome{
+	outcomes = []signOutcome{
 		{nil, "signed", "none"},
 		{errNoDecision, "missed", "no_majority"},
 		{signstate.ErrRegression, "refused", "passed"},
@@ -30,7 +30,7 @@ var (
 		{signstate.ErrVersion, "refused", "unreadable_state"},
 		{errOtherChain, "refused", "chain_mismatch"},
 	}
-	otherOutcome = outcome{result: "refused", reason: "malformed"}
+	otherOutcome = signOutcome{result: "refused", reason: "malformed"}
 )
 
 // metrics records the outcome and latency of the nodes' sign requests.
@@ -66,7 +66,7 @@ func (m *metrics) reporter(chain string) func(error, time.Duration) {
 	seconds := m.seconds.WithLabelValues(chain)
 	return func(err error, took time.Duration) {
 		o := otherOutcome
-		if i := slices.IndexFunc(outcomes, func(o outcome) bool { return errors.Is(err, o.err) }); i >= 0 {
+		if i := slices.IndexFunc(outcomes, func(o signOutcome) bool { return errors.Is(err, o.err) }); i >= 0 {
 			o = outcomes[i]
 		}
 		m.requests.WithLabelValues(chain, o.result, o.reason).Inc()

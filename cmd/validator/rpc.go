@@ -42,9 +42,9 @@ type rpcClient struct {
 	client *http.Client
 }
 
-// parseRPC returns a client for an RPC URL, which may include a password, a path and a query. The error omits the URL
-// because it may contain secrets.
-func parseRPC(text string) (rpcClient, error) {
+// parseRPCURL returns a client for an RPC URL, which may include a password, a path and a query. The error omits the
+// URL because it may contain secrets.
+func parseRPCURL(text string) (rpcClient, error) {
 	u, err := url.Parse(text)
 	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
 		return rpcClient{}, errors.New("must be a URL, such as http://127.0.0.1:26657")
@@ -148,8 +148,8 @@ type syncInfo struct {
 	CatchingUp   bool      `json:"catching_up"`
 }
 
-// readSync fetches the node's sync status. It returns errOtherChain if the node reports a different chain ID.
-func (r rpcClient) readSync(ctx context.Context, chain string) (syncInfo, error) {
+// fetchSyncInfo fetches the node's sync status. It returns errOtherChain if the node reports a different chain ID.
+func (r rpcClient) fetchSyncInfo(ctx context.Context, chain string) (syncInfo, error) {
 	body, err := r.get(ctx, "status", 0, maxStatusResponse)
 	if err != nil {
 		return syncInfo{}, err

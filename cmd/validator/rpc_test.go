@@ -42,7 +42,7 @@ func TestHostileResponsesUseBoundedMemory(t *testing.T) { // not parallel: it me
 			}
 			_, _ = w.Write(body)
 		}))
-		r, err := parseRPC(server.URL)
+		r, err := parseRPCURL(server.URL)
 		must(t, err)
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
@@ -62,9 +62,9 @@ func TestStalledHandshakeEnds(t *testing.T) {
 	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	must(t, err)
 	defer l.Close() //nolint:errcheck // the test is over
-	r, err := parseRPC("https://" + l.Addr().String())
+	r, err := parseRPCURL("https://" + l.Addr().String())
 	must(t, err)
-	go r.readSync(t.Context(), chain) //nolint:errcheck // it cannot succeed
+	go r.fetchSyncInfo(t.Context(), chain) //nolint:errcheck // it cannot succeed
 	link, err := l.Accept()
 	must(t, err)
 	defer link.Close() //nolint:errcheck // only read from
@@ -86,10 +86,10 @@ func FuzzPrecommit(f *testing.F) {
 	f.Add(good)
 	f.Add([]byte(commitWith(`[null, {"validator_address": ""}, {"timestamp": "0000-01-01T00:00:00+23:00"}]`)))
 	w := &watcher{chain: chainConfig{ID: chain, key: key}}
-	want, _ := w.verify(signed)
+	want, _ := w.verifyVote(signed)
 	f.Fuzz(func(t *testing.T, body []byte) {
 		precommit, _ := decodePrecommit(body, 8, signed.ValidatorAddress)
-		if got, ok := w.verify(precommit); ok && got != want || !ok && bytes.Equal(body, good) {
+		if got, ok := w.verifyVote(precommit); ok && got != want || !ok && bytes.Equal(body, good) {
 			t.Errorf("%+v, %t", got, ok)
 		}
 	})
@@ -120,7 +120,7 @@ func TestWatchIsThrottled(t *testing.T) {
 	}{"failing": {true, 20}, "flooding": {false, 150}} {
 		synctest.Test(t, func(t *testing.T) {
 			var requests atomic.Int64
-			r, err := parseRPC("http://node")
+			r, err := parseRPCURL("http://node")
 			must(t, err)
 			r.client.Transport = fakeTransport(func(r *http.Request) (int, string) {
 				height := 1000 * requests.Add(1)
@@ -145,7 +145,7 @@ func TestWatchIsThrottled(t *testing.T) {
 // When a rate-limited endpoint rejects some requests, the watcher resumes where it left off and eventually catches up.
 func TestWatchCatchesUpAtARateLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r, err := parseRPC("http://node")
+		r, err := parseRPCURL("http://node")
 		must(t, err)
 		requests := 0
 		r.client.Transport = fakeTransport(func(r *http.Request) (int, string) {
@@ -165,7 +165,7 @@ func TestWatchCatchesUpAtARateLimit(t *testing.T) {
 
 func TestMissingCommitDoesNotHideOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r, err := parseRPC("http://node")
+		r, err := parseRPCURL("http://node")
 		must(t, err)
 		read := map[string]bool{}
 		r.client.Transport = fakeTransport(func(r *http.Request) (int, string) {

@@ -28,9 +28,9 @@ const (
 	maxRTTSamples = 5
 )
 
-// performanceFor returns the lowest raftify.performance level whose election timeout is long enough for the given
+// performanceForRTT returns the lowest raftify.performance level whose election timeout is long enough for the given
 // round-trip time between the machines.
-func performanceFor(roundTrip time.Duration) int {
+func performanceForRTT(roundTrip time.Duration) int {
 	return max(1, int(math.Ceil(timeoutRoundTrips*float64(roundTrip)/float64(driver.TimingOf(1).MinElection))))
 }
 
@@ -78,7 +78,7 @@ func (d *peerRTTs) measure(ctx context.Context, node *driver.Node, performance i
 				continue
 			}
 			sure := d.add(m.ID, p.RTT)
-			needed := performanceFor(d.get(m.ID))
+			needed := performanceForRTT(d.get(m.ID))
 			if needed > performance && !sure {
 				continue
 			}

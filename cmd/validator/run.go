@@ -69,12 +69,12 @@ func run(ctx context.Context, cfg *config, log zerolog.Logger, more ...prometheu
 	if cfg.Metrics != "" {
 		mux := http.NewServeMux()
 		mux.Handle("GET /metrics", promhttp.HandlerFor(m.registry, promhttp.HandlerOpts{}))
-		if err := listen(serving, &wg, "tcp", cfg.Metrics, mux, fail); err != nil {
+		if err := startHTTPServer(serving, &wg, "tcp", cfg.Metrics, mux, fail); err != nil {
 			return fmt.Errorf("metrics: %w", err)
 		}
 	}
 	// Open the control socket last, so that the metrics are available by the time the signer responds to commands.
-	if err := listen(serving, &wg, "unix", controlPath(cfg), control.handler(), fail); err != nil {
+	if err := startHTTPServer(serving, &wg, "unix", controlPath(cfg), control.handler(), fail); err != nil {
 		return fmt.Errorf("control socket: %w", err)
 	}
 	for _, v := range validators {
@@ -102,7 +102,7 @@ func run(ctx context.Context, cfg *config, log zerolog.Logger, more ...prometheu
 func newValidators(cfg *config, c *cluster, m *metrics, log zerolog.Logger) []*validator {
 	var validators []*validator
 	for _, ch := range cfg.Chains {
-		v, key := &validator{chainConfig: ch}, keyOf(ch.key)
+		v, key := &validator{chainConfig: ch}, keyID(ch.key)
 		v.advanced.Store(new(time.Now()))
 		decide := func(ctx context.Context, want signstate.Entry) (signstate.Entry, error) {
 			return c.decide(ctx, v, key, want)

@@ -171,7 +171,7 @@ func (h *host) until(what string, ok func(statusResponse) bool) {
 }
 
 func (h *host) do(args ...string) (string, error) {
-	cmd := command()
+	cmd := rootCommand()
 	var out strings.Builder
 	cmd.SetOut(&out)
 	cmd.SetErr(io.Discard)

@@ -37,16 +37,16 @@ type signer struct {
 // errNoDecision is returned when a sign request times out waiting for a majority of the machines.
 var errNoDecision = errors.New("sign request timed out because the cluster has no quorum")
 
-// keyOf returns the identifier of a validator key in the sign state: the first 8 bytes of its address.
-func keyOf(key crypto.PrivKey) signstate.Key { return signstate.Key(key.PubKey().Address()[:8]) }
+// keyID returns the identifier of a validator key in the sign state: the first 8 bytes of its address.
+func keyID(key crypto.PrivKey) signstate.Key { return signstate.Key(key.PubKey().Address()[:8]) }
 
-func (s *signer) latest() signstate.HRS {
+func (s *signer) latestHRS() signstate.HRS {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.requested
 }
 
-func (s *signer) setLatest(p signstate.HRS) {
+func (s *signer) setLatestHRS(p signstate.HRS) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.requested = p
@@ -55,7 +55,7 @@ func (s *signer) setLatest(p signstate.HRS) {
 // requestApproval asks the cluster for permission to sign want, and returns the decided entry. That entry has the same
 // height/round/step and hash as want, but its timestamp may come from another machine's request.
 func (s *signer) requestApproval(ctx context.Context, want signstate.Entry) (signstate.Entry, error) {
-	s.setLatest(want.HRS)
+	s.setLatestHRS(want.HRS)
 	start := time.Now()
 	ctx, cancel := context.WithTimeout(ctx, decisionTimeout)
 	defer cancel()

@@ -22,7 +22,7 @@ const chain = "test-1"
 func machines(t *testing.T, n int) ([]*signer, *[]error) {
 	t.Helper()
 	key := ed25519.GenPrivKey()
-	state, err := signstate.Change(nil, signstate.ImportRequest(nil, chain, keyOf(key), signstate.HRS{}, 0))
+	state, err := signstate.Change(nil, signstate.ImportRequest(nil, chain, keyID(key), signstate.HRS{}, 0))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -32,7 +32,7 @@ func machines(t *testing.T, n int) ([]*signer, *[]error) {
 		out[i] = &signer{
 			chain: chain, key: key, report: func(err error, _ time.Duration) { results = append(results, err) },
 			decide: func(_ context.Context, want signstate.Entry) (signstate.Entry, error) {
-				next, err := signstate.Change(state, signstate.SignRequest(chain, keyOf(key), 1, want, 0))
+				next, err := signstate.Change(state, signstate.SignRequest(chain, keyID(key), 1, want, 0))
 				if err != nil {
 					return signstate.Entry{}, err
 				}

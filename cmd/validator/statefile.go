@@ -47,9 +47,9 @@ func (f stateFormat) fileNames(chain string) []string {
 	return nil
 }
 
-// advice returns instructions for installing the exported files in the next signer, and a warning about what happens
-// if they are missing.
-func (f stateFormat) advice() string {
+// installAdvice returns instructions for installing the exported files in the next signer, and a warning about what
+// happens if they are missing.
+func (f stateFormat) installAdvice() string {
 	switch f {
 	case formatHorcrux:
 		return "Create the shards from the key. Copy both state files to ~/.horcrux/state on every cosigner before\n" +

@@ -41,25 +41,25 @@ type verdictError struct {
 // Error returns the description of the most severe problem.
 func (e *verdictError) Error() string { return e.text }
 
-// reason is the machine-readable type of a problem. It appears in the JSON status and as a label of the
+// problemReason is the machine-readable type of a problem. It appears in the JSON status and as a label of the
 // baton_validator_problem metric.
-type reason string
+type problemReason string
 
 const (
-	reasonForeign     reason = "foreign_signature"
-	reasonUnwatched   reason = "unwatched"
-	reasonUnreadable  reason = "unreadable_state"
-	reasonNoLeader    reason = "no_leader"
-	reasonNotImported reason = "not_imported"
-	reasonSilent      reason = "silent"
-	reasonPerformance reason = "performance"
-	reasonMachineDown reason = "machine_down"
-	reasonMembers     reason = "members"
-	reasonKeyMismatch reason = "key_mismatch"
-	reasonNodeDown    reason = "node_down"
+	reasonForeign     problemReason = "foreign_signature"
+	reasonUnwatched   problemReason = "unwatched"
+	reasonUnreadable  problemReason = "unreadable_state"
+	reasonNoLeader    problemReason = "no_leader"
+	reasonNotImported problemReason = "not_imported"
+	reasonSilent      problemReason = "silent"
+	reasonPerformance problemReason = "performance"
+	reasonMachineDown problemReason = "machine_down"
+	reasonMembers     problemReason = "members"
+	reasonKeyMismatch problemReason = "key_mismatch"
+	reasonNodeDown    problemReason = "node_down"
 )
 
-var verdicts = map[reason]verdict{
+var verdicts = map[problemReason]verdict{
 	reasonUnreadable: verdictCritical, reasonNoLeader: verdictCritical, reasonNotImported: verdictCritical,
 	reasonSilent: verdictCritical, reasonPerformance: verdictWarning, reasonMachineDown: verdictWarning,
 	reasonMembers: verdictWarning, reasonKeyMismatch: verdictWarning, reasonNodeDown: verdictWarning,
@@ -79,8 +79,8 @@ type (
 		Unlisted []string `json:"unlisted_chains,omitempty"`
 	}
 	problem struct {
-		Reason reason `json:"reason"`
-		Text   string `json:"text"`
+		Reason problemReason `json:"reason"`
+		Text   string        `json:"text"`
 	}
 	machineStatus struct {
 		ID        string  `json:"id"`
@@ -115,7 +115,7 @@ type (
 	}
 )
 
-func (s *statusResponse) add(r reason, format string, args ...any) {
+func (s *statusResponse) addProblem(r problemReason, format string, args ...any) {
 	s.Problems = append(s.Problems, problem{r, fmt.Sprintf(format, args...)})
 	s.Verdict = max(s.Verdict, verdicts[r])
 }
@@ -126,11 +126,11 @@ func (c *controlServer) status() statusResponse {
 	s := statusResponse{ID: string(c.cluster.node.ID()), Leader: string(election.Leader), Problems: []problem{}}
 	state, unreadable := signstate.Parse(election.Cfg.Register)
 	if unreadable != nil {
-		s.add(reasonUnreadable, "this machine cannot sign: %v. Install the same version as on the other machines (do "+
+		s.addProblem(reasonUnreadable, "this machine cannot sign: %v. Install the same version as on the other machines (do "+
 			"not run import or empty any data directory)", unreadable)
 	}
 	if s.Leader == "" {
-		s.add(reasonNoLeader, "this machine cannot sign because there is no leader: %s", noLeaderReason(c.cluster.node))
+		s.addProblem(reasonNoLeader, "this machine cannot sign because there is no leader: %s", noLeaderReason(c.cluster.node))
 	}
 	c.checkMachines(&s, election.Cfg)
 	for _, v := range c.validators {
@@ -157,24 +157,24 @@ func (c *controlServer) checkMachines(s *statusResponse, members core.Configurat
 		s.Machines = append(s.Machines, machineStatus{string(m.ID), m.Voter, m.Alive, roundTrip.Seconds()})
 		switch {
 		case !m.Self && !slices.ContainsFunc(listed, func(p core.Peer) bool { return p.ID == m.ID }):
-			s.add(reasonMembers, "machine %s is a cluster member but is not in this signer's config: restart the "+
+			s.addProblem(reasonMembers, "machine %s is a cluster member but is not in this signer's config: restart the "+
 				"signer with the current config, or run `baton-validator member remove %s` on the leader", m.ID,
 				shellquote.Word(string(m.ID)))
 		case !m.Alive:
-			s.add(reasonMachineDown, "machine %s is not responding", m.ID)
+			s.addProblem(reasonMachineDown, "machine %s is not responding", m.ID)
 		case !m.Voter && s.Leader != "":
-			s.add(reasonMembers, "machine %s is not a voter yet", m.ID)
+			s.addProblem(reasonMembers, "machine %s is not a voter yet", m.ID)
 		}
 	}
 	for _, p := range listed {
 		if _, member := members.Member(p.ID); !member && members.Version.Ver > 0 {
-			s.add(reasonMembers, "machine %s is in this signer's config but is not a cluster member: start that "+
+			s.addProblem(reasonMembers, "machine %s is in this signer's config but is not a cluster member: start that "+
 				"machine, or finish running `member add` or `member remove` on all machines and restart their signers",
 				p.ID)
 		}
 	}
-	if needed, have := performanceFor(longest), c.cfg.raftify.Performance; needed > have {
-		s.add(reasonPerformance, "the round-trip time between the machines is %v: set raftify.performance to %d on "+
+	if needed, have := performanceForRTT(longest), c.cfg.raftify.Performance; needed > have {
+		s.addProblem(reasonPerformance, "the round-trip time between the machines is %v: set raftify.performance to %d on "+
 			"all machines (currently %d)", longest.Round(time.Millisecond), needed, have)
 	}
 }
@@ -190,19 +190,19 @@ func (s *statusResponse) checkChain(v *validator, state signstate.State, known b
 		silence = max(silence, time.Since(time.Unix(0, chain.Entries[i].Time)))
 	}
 	out := chainStatus{
-		ID: v.ID, Open: chain.Open(), KeyMismatch: chain.Open() && chain.Key != keyOf(v.key),
-		Last: chain.Latest().String(), Height: chain.LastSigned().Height, Round: chain.LastSigned().Round,
+		ID: v.ID, Open: chain.IsOpen(), KeyMismatch: chain.IsOpen() && chain.Key != keyID(v.key),
+		Last: chain.LatestHRS().String(), Height: chain.LastSigned().Height, Round: chain.LastSigned().Round,
 		Silence: silence.Seconds(),
 	}
 	out.Watched = s.checkWatcher(v, chain)
 	cause := "no node is connected to this signer"
 	for _, l := range v.connections {
-		down, refusal := l.state()
+		down, refusal := l.lastErrors()
 		listen, _ := l.addr.listenAddress(l.identity) // loadConfig has already validated the key
 		out.Nodes = append(out.Nodes, nodeStatus{Address: l.addr.String(), Listen: listen, Connected: down == nil})
 		switch {
 		case down != nil:
-			s.add(reasonNodeDown, "chain %s: no connection to the node at %v: %v. Check that the node is running "+
+			s.addProblem(reasonNodeDown, "chain %s: no connection to the node at %v: %v. Check that the node is running "+
 				"with priv_validator_laddr = %q", v.ID, l.addr, down, listen)
 		case errors.Is(refusal, signstate.ErrRegression):
 			cause = "the last request failed: " + refusal.Error() + ". " + signstate.AheadAdvice
@@ -217,20 +217,20 @@ func (s *statusResponse) checkChain(v *validator, state signstate.State, known b
 	s.Chains = append(s.Chains, out)
 	switch {
 	case !known, chain.Alarmed():
-	case !chain.Open() && len(chain.Entries) > 0:
-		s.add(reasonNotImported, "chain %s: exported at %v, so the cluster is not signing for this chain",
-			v.ID, chain.Latest())
-	case !chain.Open():
-		s.add(reasonNotImported, "chain %s: not imported, so the cluster is not signing for this chain", v.ID)
-	case chain.Imported():
-		s.add(reasonSilent, "chain %s: nothing has been signed since the import at %v; %s", v.ID, chain.Latest(), cause)
+	case !chain.IsOpen() && len(chain.Entries) > 0:
+		s.addProblem(reasonNotImported, "chain %s: exported at %v, so the cluster is not signing for this chain",
+			v.ID, chain.LatestHRS())
+	case !chain.IsOpen():
+		s.addProblem(reasonNotImported, "chain %s: not imported, so the cluster is not signing for this chain", v.ID)
+	case chain.IsFreshImport():
+		s.addProblem(reasonSilent, "chain %s: nothing has been signed since the import at %v; %s", v.ID, chain.LatestHRS(), cause)
 	case silence > v.maxSilence:
-		s.add(reasonSilent, "chain %s: nothing has been signed for %v; %s", v.ID, silence.Round(time.Second), cause)
+		s.addProblem(reasonSilent, "chain %s: nothing has been signed for %v; %s", v.ID, silence.Round(time.Second), cause)
 	default:
 		s.checkCommits(v, out.Height)
 	}
 	if out.KeyMismatch {
-		s.add(reasonKeyMismatch,
+		s.addProblem(reasonKeyMismatch,
 			"chain %s: this machine cannot sign because its validator key differs from the cluster's", v.ID)
 	}
 }
@@ -248,7 +248,7 @@ func (s *statusResponse) checkCommits(v *validator, signed int64) {
 		if signed > state.height+1 {
 			advice = signstate.AheadAdvice
 		}
-		s.add(reasonSilent, "chain %s: the last %d commits at rpc %v, up to block %d, lack the validator's vote, "+
+		s.addProblem(reasonSilent, "chain %s: the last %d commits at rpc %v, up to block %d, lack the validator's vote, "+
 			"although the cluster has signed height %d. %s", v.ID, state.missed, w.rpc, state.height, signed, advice)
 		return
 	}
@@ -262,33 +262,33 @@ func (s *statusResponse) checkWatcher(v *validator, chain signstate.Chain) (heig
 		height = v.watchers[0].status().height
 	}
 	if chain.Alarmed() {
-		s.add(reasonForeign, "chain %s: another signer has used the key at %v, so the cluster has stopped signing. "+
+		s.addProblem(reasonForeign, "chain %s: another signer has used the key at %v, so the cluster has stopped signing. "+
 			"Stop and disable that signer, and delete its key. Then run `baton-validator import --from-chain "+
 			"--chain-id %s`, adding --rpc with the URL of a node that someone else runs", v.ID, chain.Foreign,
 			shellquote.Word(v.ID))
 	}
-	if !chain.Open() {
+	if !chain.IsOpen() {
 		return height
 	}
 	const unwatched = "chain %s: this machine may fail to detect another signer: "
 	if len(v.watchers) == 0 {
-		s.add(reasonUnwatched, unwatched+"no rpc endpoint is configured", v.ID)
+		s.addProblem(reasonUnwatched, unwatched+"no rpc endpoint is configured", v.ID)
 	}
 	if since := time.Unix(0, chain.Since); time.Until(since) > v.maxSilence {
-		s.add(reasonUnwatched, unwatched+"the import time %s is in the future", v.ID, since.UTC().Format(time.RFC3339))
+		s.addProblem(reasonUnwatched, unwatched+"the import time %s is in the future", v.ID, since.UTC().Format(time.RFC3339))
 	}
 	signed := chain.LastSigned().Height
 	for i, w := range v.watchers {
 		switch state := w.status(); {
 		case state.err != nil && (i == 0 || state.failures >= maxFailures):
-			s.add(reasonUnwatched, unwatched+"rpc %v is failing: %.300v", v.ID, w.rpc, state.err)
+			s.addProblem(reasonUnwatched, unwatched+"rpc %v is failing: %.300v", v.ID, w.rpc, state.err)
 		case signed-state.height <= maxLag, state.height == 0 && state.err != nil:
 		case i == 0:
-			s.add(reasonUnwatched, "chain %s: the cluster has signed height %d, but rpc %v is at block %d. If that "+
+			s.addProblem(reasonUnwatched, "chain %s: the cluster has signed height %d, but rpc %v is at block %d. If that "+
 				"node is behind, this machine may fail to detect another signer. %s", v.ID, signed, w.rpc, state.height,
 				signstate.AheadAdvice)
 		default:
-			s.add(reasonUnwatched, unwatched+"rpc %v is at block %d, but the cluster has signed height %d", v.ID, w.rpc,
+			s.addProblem(reasonUnwatched, unwatched+"rpc %v is at block %d, but the cluster has signed height %d", v.ID, w.rpc,
 				state.height, signed)
 		}
 	}
@@ -380,6 +380,6 @@ func (s *statusResponse) print(to io.Writer) error {
 	for _, id := range s.Unlisted {
 		fmt.Fprintf(&b, "chain %s: in the cluster's state, but not in the config\n", id)
 	}
-	_, err := io.WriteString(to, terminal.Printable(b.String()))
+	_, err := io.WriteString(to, terminal.Sanitize(b.String()))
 	return err
 }

@@ -32,7 +32,7 @@ func (h *host) metrics() string {
 
 // reports waits until the signer reports a problem with the given reason, verdict and text, and then checks that the
 // problem appears in both the status command and the metrics.
-func (h *host) reports(r reason, want verdict, text string) {
+func (h *host) reports(r problemReason, want verdict, text string) {
 	h.t.Helper()
 	h.until(string(r), func(s statusResponse) bool {
 		return s.Verdict == want && slices.ContainsFunc(s.Problems, func(p problem) bool {

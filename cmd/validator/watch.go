@@ -69,7 +69,7 @@ func (w *watcher) status() watchState {
 func (w *watcher) run(ctx context.Context) {
 	for pause := rpcPollInterval; ctx.Err() == nil; {
 		height, err := w.readFrom(ctx, w.status().height)
-		w.record(height, err)
+		w.recordPoll(height, err)
 		if err == nil {
 			pause = rpcPollInterval
 		} else {
@@ -79,8 +79,8 @@ func (w *watcher) run(ctx context.Context) {
 	}
 }
 
-// record stores the result of a polling attempt, and logs when the endpoint goes down or recovers.
-func (w *watcher) record(height int64, err error) {
+// recordPoll stores the result of a polling attempt, and logs when the endpoint goes down or recovers.
+func (w *watcher) recordPoll(height int64, err error) {
 	w.mu.Lock()
 	before, after := w.state, w.state
 	after.height, after.err, after.failures = height, err, 0
@@ -108,7 +108,7 @@ func (w *watcher) record(height int64, err error) {
 // The latest commit is checked first, because it is the most urgent. The rest are checked in ascending order, so that
 // progress is not lost when a rate-limited endpoint rejects a request.
 func (w *watcher) readFrom(ctx context.Context, from int64) (int64, error) {
-	node, err := w.rpc.readSync(ctx, w.chain.ID)
+	node, err := w.rpc.fetchSyncInfo(ctx, w.chain.ID)
 	if err != nil || node.Height <= 0 || node.Height == from {
 		return from, err
 	}
@@ -122,7 +122,7 @@ func (w *watcher) readFrom(ctx context.Context, from int64) (int64, error) {
 	}
 	for height := oldest; height < node.Height; height++ {
 		if err := w.readHeight(ctx, height); err != nil {
-			w.readDown(ctx, node.Height-1, height)
+			w.scanBackwards(ctx, node.Height-1, height)
 			return from, err
 		}
 		from = height
@@ -130,9 +130,9 @@ func (w *watcher) readFrom(ctx context.Context, from int64) (int64, error) {
 	return node.Height, nil
 }
 
-// readDown checks commits in descending order, from height down to above+1, and stops at the first error. readFrom
+// scanBackwards checks commits in descending order, from height down to above+1, and stops at the first error. readFrom
 // uses it so that one commit that the endpoint cannot serve does not hide the later commits.
-func (w *watcher) readDown(ctx context.Context, height, above int64) {
+func (w *watcher) scanBackwards(ctx context.Context, height, above int64) {
 	for height > above && w.readHeight(ctx, height) == nil {
 		height--
 	}
@@ -143,7 +143,7 @@ func (w *watcher) readHeight(ctx context.Context, height int64) error {
 	if err != nil {
 		return err
 	}
-	vote, ok := w.verify(precommit)
+	vote, ok := w.verifyVote(precommit)
 	if ok {
 		w.voted = max(w.voted, height)
 	}
@@ -164,7 +164,7 @@ func (w *watcher) checkVote(ctx context.Context, vote signstate.Entry) error {
 		return err
 	}
 	chain, _ := signstate.Find(state, w.chain.ID)
-	if chain.Key != keyOf(w.chain.key) || !w.decisions.Foreign(chain, vote) {
+	if chain.Key != keyID(w.chain.key) || !w.decisions.IsForeignVote(chain, vote) {
 		return nil
 	}
 	w.log.Error().Stringer("hrs", vote.HRS).Msg("detected another signer using the validator key; the cluster will " +
@@ -173,9 +173,9 @@ func (w *watcher) checkVote(ctx context.Context, vote signstate.Entry) error {
 	return err
 }
 
-// verify returns the sign state entry for a vote, and reports whether the vote has a valid signature by the
+// verifyVote returns the sign state entry for a vote, and reports whether the vote has a valid signature by the
 // validator's key. vote may be nil.
-func (w *watcher) verify(vote *cmtproto.Vote) (signstate.Entry, bool) {
+func (w *watcher) verifyVote(vote *cmtproto.Vote) (signstate.Entry, bool) {
 	entry, err := voteEntry(w.chain.ID, vote)
 	return entry, err == nil &&
 		vote.Timestamp.Equal(time.Unix(0, entry.Time)) && // VoteSignBytes panics on out-of-range timestamps

@@ -32,9 +32,9 @@ type State struct {
 
 // check validates the section and adds any problems to p.
 func (s *State) check(p *Problems) {
-	p.InRange("state.keep", s.Keep, 1, 1<<20)
-	p.InRange("state.checkpoint_blocks", s.CheckpointBlocks, 1, 1<<20)
-	p.InRange("State.CheckpointBytes", s.CheckpointBytes, minCacheBytes, math.MaxInt32)
+	p.CheckRange("state.keep", s.Keep, 1, 1<<20)
+	p.CheckRange("state.checkpoint_blocks", s.CheckpointBlocks, 1, 1<<20)
+	p.CheckRange("State.CheckpointBytes", s.CheckpointBytes, minCacheBytes, math.MaxInt32)
 }
 
 // MapOptions returns the options for the Merkle map that holds the state: its cache size and checkpoint thresholds.
@@ -92,7 +92,7 @@ func (s *Scrub) check(p *Problems) {
 	if s.Interval != 0 && s.Interval < Duration(time.Second) {
 		p.Add("scrub.interval", s.Interval.Std(), "at least 1s, or off")
 	}
-	p.InRange("Scrub.BytesPerSecond", s.BytesPerSecond, 1024, math.MaxInt32)
+	p.CheckRange("Scrub.BytesPerSecond", s.BytesPerSecond, 1024, math.MaxInt32)
 }
 
 // Sync is the sync section, which configures how the node fetches the chain from other nodes and serves it to them.
@@ -171,7 +171,7 @@ func (s *Sync) check(p *Problems) {
 		}
 	}
 	if s.Rate != 0 {
-		p.InRange("sync.rate", s.Rate, minSyncRate, math.MaxInt32)
+		p.CheckRange("sync.rate", s.Rate, minSyncRate, math.MaxInt32)
 	}
 	for i, source := range s.Sources {
 		field := fmt.Sprintf("sync.sources[%d]", i)

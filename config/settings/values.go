@@ -67,29 +67,29 @@ func (p *Problems) Add(field string, value any, want string, args ...any) {
 	*p = append(*p, &FieldError{Field: field, Value: value, Want: fmt.Sprintf(want, args...)})
 }
 
-// InRange adds a problem unless least <= value <= most.
-func (p *Problems) InRange(field string, value, least, most int) {
+// CheckRange adds a problem unless least <= value <= most.
+func (p *Problems) CheckRange(field string, value, least, most int) {
 	if value < least || value > most {
 		p.Add(field, value, "%d to %d", least, most)
 	}
 }
 
-// OneOf adds a problem unless value is in allowed.
-func (p *Problems) OneOf(field, value string, allowed ...string) {
+// CheckOneOf adds a problem unless value is in allowed.
+func (p *Problems) CheckOneOf(field, value string, allowed ...string) {
 	if !slices.Contains(allowed, value) {
 		p.Add(field, value, "one of %s", strings.Join(allowed, ", "))
 	}
 }
 
-// NotEmpty adds a problem if the value is empty.
-func (p *Problems) NotEmpty(field, value, what string) {
+// CheckNotEmpty adds a problem if the value is empty.
+func (p *Problems) CheckNotEmpty(field, value, what string) {
 	if value == "" {
 		p.Add(field, value, "%s", what)
 	}
 }
 
-// ID adds a problem unless value is a valid node or chain id.
-func (p *Problems) ID(field, value string) {
+// CheckID adds a problem unless value is a valid node or chain id.
+func (p *Problems) CheckID(field, value string) {
 	if !validID(value) {
 		p.Add(field, value, "1 to %d letters, digits, dots, dashes or underscores, starting with a letter or digit",
 			maxIDBytes)

@@ -125,7 +125,7 @@ func NewStateProof(
 	for i, n := range nodes {
 		p.Nodes[i] = n
 	}
-	p.Signature, p.Signer = signedBy(f, signers)
+	p.Signature, p.Signer = signatureFields(f, signers)
 	return p
 }
 

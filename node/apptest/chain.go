@@ -64,7 +64,7 @@ func New(tb testing.TB, app chain.App, o Options) *Chain {
 	c.indexer = indexer{dir: tb.TempDir(), genesis: first, first: state}
 	tb.Cleanup(c.indexer.close)
 	tb.Cleanup(c.checkAtEnd)
-	c.repeat(func() error {
+	c.runRepeatedly(func() error {
 		if b, _, err := ex.Genesis(nil); err != nil || b.Hash() != first.Hash() {
 			return fmt.Errorf(
 				"the application is not deterministic: running Genesis again produced a different state (%w)", err)
@@ -93,9 +93,9 @@ func (c *Chain) checkAtEnd() {
 // map with two entries is iterated in its less common order only one time in eight.
 const rounds = 100
 
-// repeat checks for nondeterminism by calling fn c.rounds times, and then on a different date. Under
+// runRepeatedly checks for nondeterminism by calling fn c.rounds times, and then on a different date. Under
 // [CheckTimeZones], it also calls fn in different time zones. If fn returns an error, the test fails.
-func (c *Chain) repeat(fn func() error) {
+func (c *Chain) runRepeatedly(fn func() error) {
 	c.t.Helper()
 	var err error
 	for i := 0; i < c.rounds && err == nil; i++ {
@@ -168,7 +168,7 @@ func (c *Chain) execute(from string, messages []any) (api.Receipt, *chain.TxErro
 		if isSchemaError(refused.Message) {
 			c.t.Fatalf("%s sent %+v, which was rejected: %v", from, messages, refused)
 		}
-		c.repeat(func() error {
+		c.runRepeatedly(func() error {
 			_, _, results, err := c.ex.Build(c.state, spec, []*chain.Tx{tx})
 			switch {
 			case err != nil:
@@ -186,17 +186,17 @@ func (c *Chain) execute(from string, messages []any) (api.Receipt, *chain.TxErro
 		})
 		return api.Receipt{}, refused
 	}
-	c.accept(b, next)
+	c.commitBlock(b, next)
 	return api.Receipt{
 		Hash: tx.Hash(), Height: next.Height(), BlockHash: b.Hash(), Events: api.NewTxEvents(next.Events(), 0),
 	}, nil
 }
 
-// accept checks block b and its events, indexes the block, and makes next the chain's current state.
-func (c *Chain) accept(b *block.Block, next *chain.State) {
+// commitBlock checks block b and its events, indexes the block, and makes next the chain's current state.
+func (c *Chain) commitBlock(b *block.Block, next *chain.State) {
 	c.t.Helper()
-	c.check(b)
-	err := cmp.Or(checkEventTypes(c.app, next.Events()), checkMigration(next), checkPostponed(next.Events()))
+	c.checkDeterminism(b)
+	err := cmp.Or(checkEventTypes(c.app, next.Events()), checkMigration(next), checkPostponedTimers(next.Events()))
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -207,15 +207,15 @@ func (c *Chain) accept(b *block.Block, next *chain.State) {
 	c.blocks = append(c.blocks, b)
 }
 
-// check re-executes block b, and fails the test if the results differ between executions.
-func (c *Chain) check(b *block.Block) {
+// checkDeterminism re-executes block b, and fails the test if the results differ between executions.
+func (c *Chain) checkDeterminism(b *block.Block) {
 	c.t.Helper()
 	first, err := c.ex.Record(c.state, b)
 	if err != nil {
 		c.t.Fatal(err)
 	}
 	c.warnings.add(first.Usage())
-	c.repeat(func() error {
+	c.runRepeatedly(func() error {
 		second, err := c.ex.Record(c.state, b)
 		if err != nil {
 			return err

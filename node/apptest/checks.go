@@ -44,9 +44,9 @@ func checkState(ctx context.Context, ex *chain.Executor, st *chain.State, versio
 // strings.
 func isSchemaError(reason string) bool { return strings.Contains(reason, chain.ErrMapChanged.Error()) }
 
-// checkPostponed returns an error if a scheduled message was postponed because of [chain.ErrMapChanged]. events may be
-// nil.
-func checkPostponed(events *block.Events) error {
+// checkPostponedTimers returns an error if a scheduled message was postponed because of [chain.ErrMapChanged]. events
+// may be nil.
+func checkPostponedTimers(events *block.Events) error {
 	for i := 0; events != nil && i < len(events.List); i++ {
 		if e := events.List[i]; e.Type == chain.EventTimerPostponed && isSchemaError(string(e.Fields)) {
 			return fmt.Errorf("a scheduled message was postponed in block %d: %s", events.Height, e.Fields)

@@ -151,7 +151,7 @@ func (c *Cluster) checkAtEnd() {
 // configure builds the config for every node, and passes each config to change if change is not nil.
 func (c *Cluster) configure(g *chain.Genesis, change func(*node.Config)) {
 	c.t.Helper()
-	addrs := c.addresses()
+	addrs := c.allocateAddresses()
 	var peers []peer.Peer
 	var gossip []core.Peer
 	for i, a := range addrs {
@@ -198,7 +198,7 @@ func (c *Cluster) HTTP() *http.Client { return c.http }
 // addresses holds the listen addresses of one node.
 type addresses struct{ peer, gossip, api netip.AddrPort }
 
-func (c *Cluster) addresses() []addresses {
+func (c *Cluster) allocateAddresses() []addresses {
 	c.t.Helper()
 	out := make([]addresses, len(c.nodes))
 	if c.net != nil {
@@ -283,7 +283,7 @@ func (c *Cluster) AwaitVersion(version string) {
 	c.t.Helper()
 	c.waitFor("the chain runs version "+version, func() bool {
 		for _, n := range c.nodes {
-			if n != nil && (n.State().ChainVersion() != version || n.State().SwitchFrom() != "") {
+			if n != nil && (n.State().ChainVersion() != version || n.State().OutgoingVersion() != "") {
 				return false
 			}
 		}
@@ -395,7 +395,7 @@ func (c *Cluster) versions() []chain.App {
 	if latest == nil {
 		return apps
 	}
-	return runningFirst(apps, latest.ChainVersion())
+	return prependRunningApp(apps, latest.ChainVersion())
 }
 
 // RequireConverged waits until all running nodes have caught up with the highest final block, and fails the test if

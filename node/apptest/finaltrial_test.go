@@ -83,7 +83,7 @@ func TestRepairUnderLiveTraffic(t *testing.T) {
 // their height. The chain must be idle.
 func atSwitch(leader *atomic.Pointer[node.Node], fn func(*chain.Context) error) chain.Handler {
 	return chain.OnMigrate("1", func(ctx *chain.Context) error {
-		if st := leader.Load().State(); st.SwitchFrom() == "" && ctx.Height() <= st.Height()+1 {
+		if st := leader.Load().State(); st.OutgoingVersion() == "" && ctx.Height() <= st.Height()+1 {
 			return nil
 		}
 		return fn(ctx)

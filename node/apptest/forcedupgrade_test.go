@@ -51,11 +51,11 @@ func TestForcedUpgrade(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.waitFor("the chain has switched", func() bool {
-			return c.nodes[0].State().SwitchFrom() == "" && c.nodes[0].State().ChainVersion() == "tally-2"
+			return c.nodes[0].State().OutgoingVersion() == "" && c.nodes[0].State().ChainVersion() == "tally-2"
 		})
 		c.Send("ann", payment{Amount: chain.NewAmount(1)})
 		c.waitFor("the third node is at the last old block", func() bool {
-			return c.nodes[2].State().SwitchFrom() == "tally-1"
+			return c.nodes[2].State().OutgoingVersion() == "tally-1"
 		})
 		c.waitFor("the third node is not ready", func() bool {
 			err := c.nodes[2].Ready()

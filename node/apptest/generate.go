@@ -49,28 +49,28 @@ func newMessageGenerator(rng *rand.Rand, balances Balances, seen seenValues, now
 	return &messageGenerator{rng, slices.Sorted(maps.Keys(balances)), slices.Sorted(maps.Keys(assets)), seen, now.UTC()}
 }
 
-func pick[T any](rng *rand.Rand, of []T) T { return of[rng.IntN(len(of))] }
+func pickRandom[T any](rng *rand.Rand, of []T) T { return of[rng.IntN(len(of))] }
 
-// message returns a random sender, and a random message of one of the application's message types.
-func (g *messageGenerator) message(app chain.Describer) (from string, message any) {
-	from = pick(g.rng, g.accounts)
-	typ := pick(g.rng, app.Messages())
+// randomMessage returns a random sender, and a random message of one of the application's message types.
+func (g *messageGenerator) randomMessage(app chain.Describer) (from string, message any) {
+	from = pickRandom(g.rng, g.accounts)
+	typ := pickRandom(g.rng, app.Messages())
 	fields := map[string]any{"type": typ.Name}
 	for _, f := range typ.Fields {
 		if !f.Optional || g.rng.IntN(2) == 0 {
-			fields[f.Name] = g.field(f.Name, f.Type)
+			fields[f.Name] = g.randomField(f.Name, f.Type)
 		}
 	}
 	return from, fields
 }
 
-// field returns a random value for a message field. It always consumes the same amount of randomness from d.rng,
+// randomField returns a random value for a message field. It always consumes the same amount of randomness from d.rng,
 // regardless of the values seen so far, so that a message changes little when shrinking removes earlier steps.
-func (g *messageGenerator) field(name string, typ reflect.Type) any {
+func (g *messageGenerator) randomField(name string, typ reflect.Type) any {
 	own := *g
 	own.rng = rand.New(rand.NewPCG(g.rng.Uint64(), 0))
 	if seen := g.seen[name]; g.rng.IntN(2) == 0 && len(seen) > 0 {
-		if value := pick(own.rng, seen); json.Unmarshal(value, reflect.New(typ).Interface()) == nil {
+		if value := pickRandom(own.rng, seen); json.Unmarshal(value, reflect.New(typ).Interface()) == nil {
 			return value
 		}
 	}
@@ -109,24 +109,24 @@ func edgeValues(typ reflect.Type) []any {
 // randomValue generates a random value whose JSON encoding can be decoded into typ.
 func (g *messageGenerator) randomValue(name string, typ reflect.Type, depth int) any {
 	if edges := edgeValues(typ); edges != nil && g.rng.IntN(edgeEvery) == 0 {
-		return pick(g.rng, edges)
+		return pickRandom(g.rng, edges)
 	}
-	number := pick(g.rng, []int{0, 1, 1, 2, 2, 3, 5, 10, 20, 1 + g.rng.IntN(100)})
+	number := pickRandom(g.rng, []int{0, 1, 1, 2, 2, 3, 5, 10, 20, 1 + g.rng.IntN(100)})
 	switch kind := typ.Kind(); {
 	case typ == reflect.TypeFor[chain.PublicKey]():
-		return Account(pick(g.rng, g.accounts))
+		return Account(pickRandom(g.rng, g.accounts))
 	case typ == reflect.TypeFor[chain.Amount]():
 		return strconv.Itoa(max(1, number))
 	case typ == reflect.TypeFor[time.Time]():
 		return g.now.Add(time.Duration(number) * time.Second)
 	case kind == reflect.String && strings.Contains(name, "asset"):
-		return pick(g.rng, g.assets)
+		return pickRandom(g.rng, g.assets)
 	case kind == reflect.String:
-		return pick(g.rng, []string{"a", "b", "c"})
+		return pickRandom(g.rng, []string{"a", "b", "c"})
 	case kind == reflect.Bool:
 		return g.rng.IntN(2) == 0
 	case kind >= reflect.Int && kind <= reflect.Int64:
-		return number * pick(g.rng, []int{1, 1, -1})
+		return number * pickRandom(g.rng, []int{1, 1, -1})
 	case kind >= reflect.Uint && kind <= reflect.Uint64:
 		return number
 	case kind == reflect.Slice:

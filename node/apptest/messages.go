@@ -10,8 +10,8 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 )
 
-// runningFirst returns apps with the currently running version prepended, so that it is tried first.
-func runningFirst(apps []chain.App, running string) []chain.App {
+// prependRunningApp returns apps with the currently running version prepended, so that it is tried first.
+func prependRunningApp(apps []chain.App, running string) []chain.App {
 	i := slices.IndexFunc(apps, func(a chain.App) bool { return a.CodeVersion() == running })
 	if i < 0 {
 		return apps
@@ -28,7 +28,7 @@ func encodeMessages(apps []chain.App, messages []any) ([]json.RawMessage, error)
 			if texts[i], err = chain.EncodeMessage(app, m); err != nil {
 				return nil, err
 			}
-			if typeOf(texts[i]) != "" {
+			if messageType(texts[i]) != "" {
 				break
 			}
 		}
@@ -36,8 +36,8 @@ func encodeMessages(apps []chain.App, messages []any) ([]json.RawMessage, error)
 	return texts, nil
 }
 
-// typeOf returns the "type" field of a JSON-encoded message, or "" if it has none.
-func typeOf(message json.RawMessage) string {
+// messageType returns the "type" field of a JSON-encoded message, or "" if it has none.
+func messageType(message json.RawMessage) string {
 	var head struct {
 		Type string `json:"type"`
 	}

@@ -94,7 +94,7 @@ func TestParallelMachines(t *testing.T) {
 		}
 		c.waitFor("the new nodes run the new version", func() bool {
 			for _, n := range c.nodes[3:] {
-				if st := n.State(); st.ChainVersion() != "tally-2" || st.SwitchFrom() != "" {
+				if st := n.State(); st.ChainVersion() != "tally-2" || st.OutgoingVersion() != "" {
 					return false
 				}
 			}

@@ -102,7 +102,7 @@ func TestChangedMapFailsTheTests(t *testing.T) {
 		t.Run(want, func(t *testing.T) {
 			s := newSimulator(t, firstEscrow(), func(chain.Reader) error { return nil },
 				Simulation{Options: escrowOptions(), Upgrades: []chain.App{next}, Sends: 30})
-			if r := s.run(1, s.plan(1, nil)); r.failure == nil || r.failure.kind != failUnreadableState {
+			if r := s.run(1, s.generatePlan(1, nil)); r.failure == nil || r.failure.kind != failUnreadableState {
 				t.Errorf("Simulate: %+v", r.failure)
 			}
 		})
@@ -274,7 +274,7 @@ func TestSimulateFindsAnOverflow(t *testing.T) {
 		return errors.Join(err1, err2)
 	}, Simulation{})
 	for seed := range uint64(s.Runs) {
-		if r := s.run(seed+1, s.plan(seed+1, nil)); r.failure != nil && r.failure.kind == failInvariant {
+		if r := s.run(seed+1, s.generatePlan(seed+1, nil)); r.failure != nil && r.failure.kind == failInvariant {
 			return
 		}
 	}

@@ -115,7 +115,7 @@ func (r *simRun) fail(kind, format string, args ...any) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.failure == nil {
-		r.failure = &failure{kind, r.replaceKeys(fmt.Sprintf(format, args...))}
+		r.failure = &failure{kind, r.replaceKeysWithNames(fmt.Sprintf(format, args...))}
 	}
 	r.cancel()
 }
@@ -136,7 +136,7 @@ func (r *simRun) execute(t *testing.T) {
 	defer r.cluster.Stop()
 	r.startedAt = time.Now()
 	var following sync.WaitGroup
-	following.Go(func() { r.follow(ctx) })
+	following.Go(func() { r.followBlocks(ctx) })
 	defer following.Wait()
 	defer end()
 
@@ -225,10 +225,10 @@ func (r *simRun) latestState() *chain.State {
 	return r.state
 }
 
-// generate generates the sender and message for a send step. The message is nil if there is nothing to send.
-func (r *simRun) generate(s *step) (from string, message json.RawMessage, err error) {
+// generateMessage generates the sender and message for a send step. The message is nil if there is nothing to send.
+func (r *simRun) generateMessage(s *step) (from string, message json.RawMessage, err error) {
 	st := r.latestState()
-	versions := runningFirst(r.versions, st.ChainVersion())
+	versions := prependRunningApp(r.versions, st.ChainVersion())
 	rng := rand.New(rand.NewPCG(r.seed, uint64(s.ID)))
 	var m any
 	if r.Next != nil {
@@ -239,7 +239,7 @@ func (r *simRun) generate(s *step) (from string, message json.RawMessage, err er
 	}
 	if app, ok := versions[0].(chain.Describer); ok && m == nil && len(app.Messages()) > 0 {
 		r.mu.Lock()
-		from, m = newMessageGenerator(rng, r.Balances, r.seen, time.UnixMilli(st.TimeMs())).message(app)
+		from, m = newMessageGenerator(rng, r.Balances, r.seen, time.UnixMilli(st.TimeMs())).randomMessage(app)
 		r.mu.Unlock()
 	}
 	if m == nil || err != nil {
@@ -265,7 +265,7 @@ func recoverPanic(fn func() error) (err error) {
 // beginSend starts a goroutine that sends the step's transactions. It first waits for earlier sends from the same
 // account, so that each account's transactions are sent sequentially.
 func (r *simRun) beginSend(ctx context.Context, s *step) {
-	from, message, err := r.generate(s)
+	from, message, err := r.generateMessage(s)
 	if err != nil {
 		r.fail(failSetup, "generate the next message: %v", err)
 	}
@@ -363,8 +363,8 @@ func (r *simRun) checkResponses() {
 	}
 }
 
-// follow polls the nodes in turn for new blocks, and executes and checks each block, until ctx is done.
-func (r *simRun) follow(ctx context.Context) {
+// followBlocks polls the nodes in turn for new blocks, and executes and checks each block, until ctx is done.
+func (r *simRun) followBlocks(ctx context.Context) {
 	var nodes []*client.Client
 	for _, url := range r.cluster.URLs() {
 		c, err := r.newClient(url)
@@ -383,13 +383,13 @@ func (r *simRun) follow(ctx context.Context) {
 		cancel()
 		for _, b := range blocks {
 			if ctx.Err() == nil {
-				r.apply(context.WithoutCancel(ctx), b.Raw())
+				r.applyBlock(context.WithoutCancel(ctx), b.Raw())
 			}
 		}
 	}
 }
 
-func (r *simRun) apply(ctx context.Context, b *block.Block) {
+func (r *simRun) applyBlock(ctx context.Context, b *block.Block) {
 	parent := r.latestState()
 	next, err := r.ex.Apply(parent, b)
 	if err != nil {

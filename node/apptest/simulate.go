@@ -133,23 +133,23 @@ func newSimulator(t *testing.T, app chain.App, check func(r chain.Reader) error,
 func (s *simulator) runAll() string {
 	s.t.Helper()
 	defer s.warnings.log(s.t)
-	first, last, only := s.selection()
+	first, last, only := s.seedsAndStepsFromEnv()
 	accepted, rejected := map[string]int{}, map[string]int{}
 	example := ""
 	for seed := first; seed <= last; seed++ {
-		plan := s.plan(seed, only)
+		plan := s.generatePlan(seed, only)
 		r := s.run(seed, plan)
 		if r.failure != nil {
 			if only == nil {
 				r = s.shrink(r)
 			}
-			return r.report(s.t.Name(), len(plan.Faults))
+			return r.formatFailure(s.t.Name(), len(plan.Faults))
 		}
 		for _, sent := range r.sent {
 			if sent.final {
-				accepted[typeOf(sent.message)]++
+				accepted[messageType(sent.message)]++
 			} else {
-				rejected[typeOf(sent.message)]++
+				rejected[messageType(sent.message)]++
 				example = sent.String()
 			}
 		}
@@ -161,9 +161,9 @@ func (s *simulator) runAll() string {
 	return ""
 }
 
-// selection reads APPTEST_SEEDS and APPTEST_STEPS. It returns the range of seeds to run, and the ids of the steps to
-// keep (nil for all steps).
-func (s *simulator) selection() (first, last uint64, only []int) {
+// seedsAndStepsFromEnv reads APPTEST_SEEDS and APPTEST_STEPS. It returns the range of seeds to run, and the ids of the
+// steps to keep (nil for all steps).
+func (s *simulator) seedsAndStepsFromEnv() (first, last uint64, only []int) {
 	s.t.Helper()
 	seeds := cmp.Or(os.Getenv(envSeeds), fmt.Sprintf("1-%d", s.Runs))
 	from, to, _ := strings.Cut(seeds, "-")
@@ -184,8 +184,8 @@ func (s *simulator) selection() (first, last uint64, only []int) {
 	return first, last, only
 }
 
-// plan generates the plan for a seed. If only is not nil, the plan keeps only the steps with those ids.
-func (s *simulator) plan(seed uint64, only []int) *sim.Plan {
+// generatePlan generates the plan for a seed. If only is not nil, the plan keeps only the steps with those ids.
+func (s *simulator) generatePlan(seed uint64, only []int) *sim.Plan {
 	plan := sim.RandomAppPlan(seed, s.Sends, len(s.Upgrades))
 	if only != nil {
 		plan.Keep(only)
@@ -219,7 +219,7 @@ func (s *simulator) shrink(shortest *simRun) *simRun {
 		if runs++; runs > maxShrinkRuns {
 			return false
 		}
-		r := s.run(shortest.seed, s.plan(shortest.seed, append([]int{}, part...)))
+		r := s.run(shortest.seed, s.generatePlan(shortest.seed, append([]int{}, part...)))
 		same := r.failure != nil && r.failure.kind == shortest.failure.kind
 		if same {
 			shortest = r
@@ -239,16 +239,16 @@ func stepIDs(steps []*step) (ids []int) {
 	return ids
 }
 
-// report formats a failed run for the user, with its steps and a command to reproduce it. generated is the number of
-// steps before the run was shrunk.
-func (r *simRun) report(test string, generated int) string {
+// formatFailure formats a failed run for the user, with its steps and a command to reproduce it. generated is the
+// number of steps before the run was shrunk.
+func (r *simRun) formatFailure(test string, generated int) string {
 	var text strings.Builder
 	fmt.Fprintf(&text, "%s: %s\n%d of the %d steps of seed %d reproduce the failure:\n", r.failure.kind, r.failure.text,
 		len(r.steps), generated, r.seed)
 	lines := slices.Concat(r.steps, r.workerSteps[max(0, len(r.workerSteps)-maxShownWorkerSteps):])
 	slices.SortStableFunc(lines, func(a, b *step) int { return cmp.Compare(a.startedAt, b.startedAt) })
 	for _, s := range lines {
-		fmt.Fprintf(&text, "%8.3fs  %s\n", s.startedAt.Seconds(), r.replaceKeys(s.String()))
+		fmt.Fprintf(&text, "%8.3fs  %s\n", s.startedAt.Seconds(), r.replaceKeysWithNames(s.String()))
 	}
 	var ids []string
 	for _, s := range r.steps {
@@ -259,8 +259,8 @@ func (r *simRun) report(test string, generated int) string {
 	return text.String()
 }
 
-// replaceKeys replaces the public keys of test accounts in text with the account names, for readability.
-func (s *simulator) replaceKeys(text string) string {
+// replaceKeysWithNames replaces the public keys of test accounts in text with the account names, for readability.
+func (s *simulator) replaceKeysWithNames(text string) string {
 	for name := range s.Balances {
 		text = strings.ReplaceAll(text, Account(name).String(), "<"+name+">")
 	}

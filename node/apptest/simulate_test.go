@@ -128,7 +128,7 @@ func TestSimulateWithLoads(t *testing.T) {
 		}
 		return err
 	}, Simulation{Runs: 1, Next: func(_ chain.Reader, rng *rand.Rand) (string, any) {
-		return pick(rng, []string{"ann", "bob", "cy"}), quote{pick(rng, []string{"1ms", "200ms", "lie", "error"})}
+		return pickRandom(rng, []string{"ann", "bob", "cy"}), quote{pickRandom(rng, []string{"1ms", "200ms", "lie", "error"})}
 	}})
 	if !quotes {
 		t.Error("no quote was stored")

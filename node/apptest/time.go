@@ -80,7 +80,7 @@ func (c *Chain) addSystemBlock(txs ...*chain.Tx) []block.Event {
 	if b == nil {
 		c.t.Fatal(results[0].Err)
 	}
-	c.accept(b, next)
+	c.commitBlock(b, next)
 	if next.Events() == nil {
 		return nil
 	}

@@ -103,7 +103,7 @@ func (m *lastMoment) know(i int, n *node.Node) {
 // version exists.
 func (m *lastMoment) migrate(i int) {
 	<-m.started[i]
-	if m.nodes[i].State().SwitchFrom() == "" {
+	if m.nodes[i].State().OutgoingVersion() == "" {
 		return
 	}
 	select {

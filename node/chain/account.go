@@ -54,8 +54,8 @@ func (a *account) balance(asset string) Amount {
 	return Amount{}
 }
 
-// set sets the balance of an asset, in place.
-func (a *account) set(asset string, amount Amount) {
+// setBalance sets the balance of an asset, in place.
+func (a *account) setBalance(asset string, amount Amount) {
 	i, ok := a.find(asset)
 	switch {
 	case ok && amount.IsZero():

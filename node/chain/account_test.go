@@ -61,7 +61,7 @@ func TestAccountSet(t *testing.T) {
 	model := map[string]Amount{}
 	for range 2000 {
 		asset, amount := string(rune('a'+r.IntN(8))), NewAmount(r.Uint64N(3))
-		a.set(asset, amount)
+		a.setBalance(asset, amount)
 		model[asset] = amount
 		for asset, want := range model {
 			if a.balance(asset) != want {

@@ -24,7 +24,7 @@ func TestCleanJSON(t *testing.T) {
 		"\"a\xffb\"":            "\"a\ufffdb\"",
 	} {
 		in := []byte(text)
-		if got := cleanJSON(in); string(got) != want || string(in) != text {
+		if got := sanitizeJSON(in); string(got) != want || string(in) != text {
 			t.Errorf("%s: %s, want %s; the argument is now %s", text, got, want, in)
 		}
 	}
@@ -38,7 +38,7 @@ func FuzzCleanJSON(f *testing.F) {
 		if !utf8.Valid(text) || json.Unmarshal(text, &before) != nil {
 			return
 		}
-		clean := cleanJSON(text)
+		clean := sanitizeJSON(text)
 		if err := json.Unmarshal(clean, &after); err != nil || after != strings.ReplaceAll(before, "\x00", "\ufffd") {
 			t.Fatalf("%q becomes %q: %v", text, clean, err)
 		}

@@ -91,7 +91,7 @@ func (e *Executor) findBlockZero(dir GenesisStore, store merkle.NodeStore, opts 
 	}
 	var errDir error // reported only if the App's Genesis function cannot rebuild block 0 either
 	if record := e.genesis.BlockZero; !record.Source.IsZero() && record.Source == e.GenesisSource() {
-		b = e.genesis.block(record.StateRoot)
+		b = e.genesis.buildBlockZero(record.StateRoot)
 	} else if dir != nil {
 		b, errDir = dir.GenesisFrom(e.GenesisSource())
 	}
@@ -120,8 +120,9 @@ func (e *Executor) genesisHash() (block.Hash, error) {
 // Genesis returns [Executor.BlockZero] and the state after it. That state and all states derived from it read their
 // tree nodes from store and use opts. If store is a [GenesisStore], it is also passed to BlockZero.
 //
-// If the App no longer reproduces the state of block 0, Genesis returns a placeholder state (see [State.Adopted]). The
-// placeholder lacks the App's entries and no block can be executed on it, so the node has to fetch a later state.
+// If the App no longer reproduces the state of block 0, Genesis returns a placeholder state (see
+// [State.IsPlaceholder]). The placeholder lacks the App's entries and no block can be executed on it, so the node has
+// to fetch a later state.
 func (e *Executor) Genesis(store merkle.NodeStore, opts ...merkle.Option) (*block.Block, *State, error) {
 	dir, _ := store.(GenesisStore)
 	zero, st, err := e.findBlockZero(dir, store, opts...)
@@ -189,12 +190,12 @@ func (e *Executor) executeGenesis(store merkle.NodeStore, opts ...merkle.Option)
 	if err := p.readNextDue(tree); err != nil {
 		return nil, nil, err
 	}
-	b := g.block(block.Hash(tree.Root()))
+	b := g.buildBlockZero(block.Hash(tree.Root()))
 	return b, &State{blockHash: b.Hash(), timeMs: timeMs, tree: tree, params: p}, nil
 }
 
-// block builds block 0 with the given state root.
-func (g *Genesis) block(root block.Hash) *block.Block {
+// buildBlockZero builds block 0 with the given state root.
+func (g *Genesis) buildBlockZero(root block.Hash) *block.Block {
 	return block.New(block.Header{
 		ChainID: g.ChainID, TimeMs: g.Created.UnixMilli(), ChainVersion: g.ChainVersion, StateRoot: root,
 	}, nil)
@@ -204,7 +205,7 @@ func (g *Genesis) block(root block.Hash) *block.Block {
 // [BlockZeroRecord], and the App's name. It is much faster than [Executor.Genesis].
 func (e *Executor) GenesisSource() [32]byte { return e.source() }
 
-func (e *Executor) hashSource() [32]byte {
+func (e *Executor) hashGenesisSource() [32]byte {
 	h := sha256.New()
 	var field []byte
 	put := func(b []byte) {
@@ -214,8 +215,8 @@ func (e *Executor) hashSource() [32]byte {
 	put([]byte("baton/genesis/source/v1"))
 	put([]byte(e.apps[0].app.Name())) // all versions have this name
 	put([]byte(e.genesis.ChainVersion))
-	e.genesis.params(func(key, value []byte) {
-		if optionalParam(string(key)) {
+	e.genesis.forEachParam(func(key, value []byte) {
+		if isOptionalParam(string(key)) {
 			put(key)
 		}
 		put(value)

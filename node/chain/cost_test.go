@@ -112,7 +112,7 @@ func inflateAccount(ctx *Context, i uint64) error {
 		return err
 	}
 	for asset := range maxHoldings - 1 {
-		ctx.overlay.mutableAccount(cell).set(fmt.Sprintf("z%05d", asset), NewAmount(1))
+		ctx.overlay.mutableAccount(cell).setBalance(fmt.Sprintf("z%05d", asset), NewAmount(1))
 	}
 	return nil
 }

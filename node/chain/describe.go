@@ -73,7 +73,7 @@ func Describe(app App, modules ...Module) Description {
 	if e, ok := app.(Emitter); ok {
 		d.Events = e.EventTypes()
 	}
-	d.Events = slices.Concat(d.Events, movementTypes(), ofModules, timerEventTypes())
+	d.Events = slices.Concat(d.Events, movementEventTypes(), ofModules, timerEventTypes())
 	if q, ok := app.(interface{ QueryTypes() []QueryType }); ok {
 		d.Queries = q.QueryTypes()
 	}
@@ -153,8 +153,8 @@ func userMessages() []MessageType {
 	}.Messages()
 }
 
-// movementTypes describes the events that move assets.
-func movementTypes() []EventType {
+// movementEventTypes describes the events that move assets.
+func movementEventTypes() []EventType {
 	type transferFields struct {
 		From   PublicKey `json:"from"`
 		To     PublicKey `json:"to"`

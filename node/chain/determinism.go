@@ -30,7 +30,7 @@ type recordedTx struct {
 // Record executes a block like [Executor.Replay], and records each transaction's changes. It does not check the state
 // root, and stops at the first rejected transaction.
 func (e *Executor) Record(parent *State, b *block.Block) (*Recording, error) {
-	r, err := e.start(parent, b.Header.TimeMs)
+	r, err := e.newExecution(parent, b.Header.TimeMs)
 	if err != nil {
 		return nil, fmt.Errorf("record block %d: %w", b.Header.Height, err)
 	}
@@ -48,7 +48,7 @@ func (e *Executor) Record(parent *State, b *block.Block) (*Recording, error) {
 				return nil, fmt.Errorf("record block %d: %w", b.Header.Height, err)
 			}
 		}
-		r.overlay.changes(recorded.changes)
+		r.overlay.copyChangesTo(recorded.changes)
 		if fault != nil {
 			recorded.fault = fault.Error()
 		} else if call != "" {
@@ -63,8 +63,8 @@ func (e *Executor) Record(parent *State, b *block.Block) (*Recording, error) {
 	return rec, nil
 }
 
-// changes copies the state entries and events written by the current transaction into the map to.
-func (o *overlay) changes(to map[string][]byte) {
+// copyChangesTo copies the state entries and events written by the current transaction into the map to.
+func (o *overlay) copyChangesTo(to map[string][]byte) {
 	for i := range o.undo {
 		if c := o.undo[i].account; c != nil {
 			to[string(AccountKey(c.key))] = c.account.encode()

@@ -60,10 +60,11 @@
 // The package also contains the executor, through which a node calls the App. The following types, and the functions
 // that take or return them, are exported only for the node, its modules and its tools:
 //
-//   - Execution: [Executor], [State], [GenesisStore], [Tx], [Parsed], [TxError], [ErrorKind] and [AccountNonce].
-//   - Block building: [BuildSpec], [TxResult], [TxOutcome], [Meter], [Growth], [Watch], [Work] and [ScheduledResult].
+//   - Execution: [Executor], [State], [GenesisStore], [Tx], [ParseResult], [TxError], [ErrorKind] and [AccountNonce].
+//   - Block building: [BuildSpec], [TxResult], [TxOutcome], [Meter], [GrowthLimiter], [BuildMonitor], [RunningTx] and
+//     [ScheduledResult].
 //   - Serving the API: [Account], [DryRun], [BalanceChange], [Description], [MapEntry], [MapProof], [MapType],
-//     [MapKeyField] and [Postponed].
+//     [MapKeyField] and [PostponedSummary].
 //   - Upgrades: [UpgradeMessage], [Proposal], [VersionRange], [MigrationProgress], [MigrationTrial], [Rehearsal],
 //     [RejectedTx], [Difference] and [MapOrder].
 //   - Diagnostics: [Recording], [NondeterminismError], [QueryPanicError] and [Usage].

@@ -47,7 +47,7 @@ func (e *Executor) DryRun(
 	if fault := tx.checkEnabled(disabled); fault != nil {
 		return nil, fault
 	}
-	ex, err := e.start(s, max(nowMs, s.timeMs))
+	ex, err := e.newExecution(s, max(nowMs, s.timeMs))
 	if err != nil {
 		return nil, err
 	}

@@ -77,7 +77,7 @@ func (f *Fields) take(name string, kind valueKind) (value, bool) {
 		}
 		f.used |= 1 << i
 		v := f.list[i].value
-		if !v.is(kind) {
+		if !v.hasKind(kind) {
 			f.Fail(name, fmt.Sprintf("is %s, expected %s", v.kind, kind))
 			return value{}, false
 		}
@@ -87,9 +87,9 @@ func (f *Fields) take(name string, kind valueKind) (value, bool) {
 	return value{}, false
 }
 
-// is reports whether v is of the given kind. null counts as an empty array, because encoding/json encodes a nil slice
-// as null.
-func (v *value) is(kind valueKind) bool {
+// hasKind reports whether v is of the given kind. null counts as an empty array, because encoding/json encodes a nil
+// slice as null.
+func (v *value) hasKind(kind valueKind) bool {
 	return v.kind == kind || v.kind == kindNull && kind == kindArray
 }
 

@@ -340,7 +340,7 @@ func (g *Genesis) validateBalances(report func(format string, args ...any)) {
 		full = full && block.IsSafeKey(k) && len(byAsset) <= maxHoldings
 	}
 	if !full {
-		g.reportBalances(report)
+		g.reportInvalidBalances(report)
 	}
 	if !fits {
 		report("balances: the total supply of each asset must be below 2^256")
@@ -350,8 +350,8 @@ func (g *Genesis) validateBalances(report func(format string, args ...any)) {
 	}
 }
 
-// reportBalances reports each invalid balance, in a deterministic order.
-func (g *Genesis) reportBalances(report func(format string, args ...any)) {
+// reportInvalidBalances reports each invalid balance, in a deterministic order.
+func (g *Genesis) reportInvalidBalances(report func(format string, args ...any)) {
 	for _, k := range g.accounts() {
 		byAsset := g.Balances[k]
 		if !block.IsSafeKey(k) {

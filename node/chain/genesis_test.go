@@ -275,8 +275,8 @@ func TestSourcesOfBlockZero(t *testing.T) {
 		if same := b.Hash() == zero.Hash(); same != tt.sameBlock || st.BlockHash() != b.Hash() {
 			t.Errorf("%s: block 0 is %v, and originally was %v", name, b.Hash(), zero.Hash())
 		}
-		if e.CanExecute(st) != tt.canExecute || e.Observes(st) == tt.canExecute {
-			t.Errorf("%s: CanExecute is %v, Observes is %v", name, e.CanExecute(st), e.Observes(st))
+		if e.CanExecute(st) != tt.canExecute || e.NeedsSnapshot(st) == tt.canExecute {
+			t.Errorf("%s: CanExecute is %v, Observes is %v", name, e.CanExecute(st), e.NeedsSnapshot(st))
 		}
 	}
 }

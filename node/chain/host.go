@@ -107,7 +107,7 @@ func (h Host) CanReceive(to PublicKey, asset string, amount Amount) (bool, error
 
 // Supply returns the total amount of an asset across all accounts. exists is false if the asset does not exist.
 func (h Host) Supply(asset string) (total Amount, exists bool, err error) {
-	cell, err := h.ctx.overlay.supply(asset)
+	cell, err := h.ctx.overlay.supplyCell(asset)
 	if err != nil {
 		return Amount{}, false, err
 	}

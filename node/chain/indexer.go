@@ -65,7 +65,7 @@ func NewFinalBlock(b *block.Block, events *block.Events) (*FinalBlock, error) {
 		if int(e.Tx) >= len(b.Txs) {
 			return nil, fmt.Errorf("block %d has no transaction %d for event %d", b.Header.Height, e.Tx, i)
 		}
-		e.Fields = cleanJSON(e.Fields)
+		e.Fields = sanitizeJSON(e.Fields)
 		f.Transactions[e.Tx].Events = append(f.Transactions[e.Tx].Events, e)
 	}
 	return f, nil
@@ -83,7 +83,7 @@ func (t *FinalTx) decode(tx *block.Tx) error {
 	}
 	*t = FinalTx{Hash: tx.Hash(), Sender: *cmp.Or(payload.Account, &payload.Key), Nonce: payload.Nonce}
 	for _, text := range payload.Messages {
-		text = cleanJSON(text)
+		text = sanitizeJSON(text)
 		m := RawMessage{Fields: text}
 		var fields map[string]json.RawMessage // a struct would also match "TYPE", since encoding/json ignores case
 		if err := json.Unmarshal(text, &fields); err != nil {
@@ -97,9 +97,9 @@ func (t *FinalTx) decode(tx *block.Tx) error {
 	return nil
 }
 
-// cleanJSON replaces U+0000 and invalid Unicode in a JSON document with U+FFFD, so that an SQL database accepts it. It
-// does not modify text.
-func cleanJSON(text []byte) []byte {
+// sanitizeJSON replaces U+0000 and invalid Unicode in a JSON document with U+FFFD, so that an SQL database accepts it.
+// It does not modify text.
+func sanitizeJSON(text []byte) []byte {
 	if utf8.Valid(text) && !bytes.Contains(text, []byte(`\u`)) {
 		return text
 	}

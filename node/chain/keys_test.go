@@ -174,7 +174,7 @@ func TestRotateProcessor(t *testing.T) {
 	tx := rotationTo(t, e, s, second, root, 7, 1)
 	b, s, _ := mustBuild(t, e, s, tx)
 	if !tx.LeaderOnly() || s.Signers().At(1) != block.Key(second.pub) || !s.Map().Frozen() ||
-		FollowSigners(g.Signers(), b).At(1) != block.Key(second.pub) {
+		ApplyRotation(g.Signers(), b).At(1) != block.Key(second.pub) {
 		t.Fatalf("after the rotation: %+v", s.Signers())
 	}
 	const propose = `{"type":"propose_upgrade","version":"2"}`

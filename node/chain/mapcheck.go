@@ -133,7 +133,7 @@ func (e *Executor) CheckState(ctx context.Context, s *State, version string) err
 			return err
 		}
 	}
-	return code.checkMoves(ctx, s, math.MaxInt)
+	return code.checkMapMigrations(ctx, s, math.MaxInt)
 }
 
 // checkState is like CheckState, but skips the MovedMap conversions and checks only about size bytes from each end of
@@ -149,7 +149,7 @@ func (e *Executor) checkState(ctx context.Context, s *State, version string, siz
 				return err
 			}
 		}
-		if err := code.checkListed(r, s.Migration()); err != nil {
+		if err := code.checkUnlistedMaps(r, s.Migration()); err != nil {
 			return err
 		}
 		if err := code.checkMaps(r, size); err != nil {
@@ -177,8 +177,8 @@ func (c *appCode) checkMaps(r Reader, size int) error {
 	return nil
 }
 
-// checkMoves test-converts about size bytes of entries from each end of every map that a [MovedMap] replaces.
-func (c *appCode) checkMoves(ctx context.Context, s *State, size int) error {
+// checkMapMigrations test-converts about size bytes of entries from each end of every map that a [MovedMap] replaces.
+func (c *appCode) checkMapMigrations(ctx context.Context, s *State, size int) error {
 	return s.view(c.app.Name()).read(ctx, math.MaxInt, func(r Reader) error {
 		for _, m := range c.maps {
 			if m.replaced {
@@ -195,7 +195,7 @@ func (c *appCode) checkMoves(ctx context.Context, s *State, size int) error {
 // checkScheduled checks that c can decode a sample of the pending scheduled messages. It ignores messages that the
 // running version cannot decode either, so that they do not block upgrades. running may be nil.
 func (c *appCode) checkScheduled(ctx context.Context, s *State, running *appCode, size int) error {
-	return sample(s.tree.Range, s.tree.RangeReverse, []byte(keyScheduledPrefix), size, func(key, value []byte) error {
+	return checkSample(s.tree.Range, s.tree.RangeReverse, []byte(keyScheduledPrefix), size, func(key, value []byte) error {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
@@ -228,7 +228,7 @@ func (c *appCode) checkDeclarations(r Reader, running *appCode) error {
 	for _, before := range running.maps {
 		m := c.findMap(before.name)
 		if m == nil {
-			continue // checkListed decides whether the map may be dropped
+			continue // checkUnlistedMaps decides whether the map may be dropped
 		}
 		if _, err := before.checkSchema(r); err != nil {
 			continue // a hotfix has broken the running version's declaration, so rely on the stored state
@@ -246,9 +246,9 @@ func (c *appCode) checkDeclarations(r Reader, running *appCode) error {
 	return nil
 }
 
-// checkListed returns an error if the state contains entries of a map that this version does not list. Those entries
-// would become unreachable, for example because the map was merely renamed. moving may be nil.
-func (c *appCode) checkListed(r Reader, moving *MigrationProgress) error {
+// checkUnlistedMaps returns an error if the state contains entries of a map that this version does not list. Those
+// entries would become unreachable, for example because the map was merely renamed. moving may be nil.
+func (c *appCode) checkUnlistedMaps(r Reader, moving *MigrationProgress) error {
 	var unlisted []string
 	if err := r.Range([]byte(schemaPrefix), codec.PrefixEnd([]byte(schemaPrefix)), func(key, _ []byte) bool {
 		if name := string(key[len(schemaPrefix):]); c.findMap(name) == nil {
@@ -280,7 +280,7 @@ func (c *appCode) checkListed(r Reader, moving *MigrationProgress) error {
 }
 
 func (m *Map[K, V]) checkEntries(r Reader, size int, written bool) error {
-	return sample(r.Range, r.RangeReverse, m.prefix, size, func(stored, text []byte) error {
+	return checkSample(r.Range, r.RangeReverse, m.prefix, size, func(stored, text []byte) error {
 		return m.checkEntry(r, stored, text, written)
 	})
 }
@@ -295,9 +295,9 @@ func (m *Map[K, V]) checkMove(r Reader, app string, size int) error {
 // rangeFunc is [Reader.Range] or [Reader.RangeReverse].
 type rangeFunc func(from, to []byte, fn func(key, value []byte) bool) error
 
-// sample calls check for about size bytes of entries from each end of the key range with the given prefix. It stops at
-// the first error and returns it.
-func sample(forward, back rangeFunc, prefix []byte, size int, check func(key, value []byte) error) error {
+// checkSample calls check for about size bytes of entries from each end of the key range with the given prefix. It
+// stops at the first error and returns it.
+func checkSample(forward, back rangeFunc, prefix []byte, size int, check func(key, value []byte) error) error {
 	for _, walk := range []rangeFunc{forward, back} {
 		var failed error
 		left := size
@@ -316,7 +316,7 @@ func sample(forward, back rangeFunc, prefix []byte, size int, check func(key, va
 }
 
 func (m *Map[K, V]) checkEntry(r Reader, stored, text []byte, written bool) error {
-	e, err := m.order().entry(r, stored, text)
+	e, err := m.order().decodeEntry(r, stored, text)
 	if err != nil || !written {
 		return err
 	}

@@ -148,12 +148,12 @@ func (f *keyField) append(buf []byte, v reflect.Value) []byte {
 		buf = binary.BigEndian.AppendUint32(buf, uint32(t.Nanosecond()))
 	}
 	if f.descending {
-		invert(buf[start:])
+		invertBytes(buf[start:])
 	}
 	return buf
 }
 
-func invert(b []byte) {
+func invertBytes(b []byte) {
 	for i := range b {
 		b[i] = ^b[i]
 	}
@@ -177,7 +177,7 @@ func (l keyLayout) decode(data []byte, key reflect.Value) bool {
 func (f *keyField) cut(data []byte) (own, rest []byte, ok bool) {
 	if own = data; f.descending {
 		own = bytes.Clone(data)
-		invert(own)
+		invertBytes(own)
 	}
 	size := f.size
 	if f.kind == keyString {
@@ -215,8 +215,9 @@ func (f *keyField) set(v reflect.Value, data []byte) bool {
 	return true
 }
 
-// encodeFirst encodes values as the leading fields of a key, after prefix. A struct value is expanded into its fields.
-func (l keyLayout) encodeFirst(prefix []byte, values []any) ([]byte, error) {
+// encodeLeadingFields encodes values as the leading fields of a key, after prefix. A struct value is expanded into its
+// fields.
+func (l keyLayout) encodeLeadingFields(prefix []byte, values []any) ([]byte, error) {
 	buf, rest := newKeyBuffer(prefix), l
 	for _, value := range values {
 		if value == nil {
@@ -294,11 +295,11 @@ type bounds struct {
 }
 
 func (s Span) bounds(prefix []byte, l keyLayout) (bounds, error) {
-	from, err := l.encodeFirst(prefix, slices.Concat(s.prefix, s.from))
+	from, err := l.encodeLeadingFields(prefix, slices.Concat(s.prefix, s.from))
 	if err != nil {
 		return bounds{}, err
 	}
-	to, err := l.encodeFirst(prefix, slices.Concat(s.prefix, s.to))
+	to, err := l.encodeLeadingFields(prefix, slices.Concat(s.prefix, s.to))
 	return bounds{from: from, to: codec.PrefixEnd(to), reverse: s.reverse, moved: s.moved}, err
 }
 
@@ -314,8 +315,8 @@ func (b *bounds) before(x, y []byte) bool {
 	return bytes.Compare(x, y) < 0
 }
 
-// skip narrows the bounds to the keys that are visited after key.
-func (b *bounds) skip(key []byte) {
+// skipPast narrows the bounds to the keys that are visited after key.
+func (b *bounds) skipPast(key []byte) {
 	switch {
 	case b.reverse && bytes.Compare(key, b.to) < 0:
 		b.to = key

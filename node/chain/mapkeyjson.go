@@ -142,23 +142,23 @@ func unquoteField(element json.RawMessage) (text string, ok bool) {
 func (l keyLayout) parse(prefix []byte, text string) ([]byte, error) {
 	fields, err := splitKey(text)
 	if err != nil {
-		return nil, l.badKey(text, err.Error())
+		return nil, l.badKeyError(text, err.Error())
 	}
 	if len(fields) != len(l) {
-		return nil, l.badKey(text, fmt.Sprintf("want a JSON array of length %d", len(l)))
+		return nil, l.badKeyError(text, fmt.Sprintf("want a JSON array of length %d", len(l)))
 	}
 	buf := slices.Clip(prefix)
 	for i, field := range fields {
 		v, want, ok := l[i].parse(field)
 		if !ok {
-			return nil, l.badKey(text, codec.Quote([]byte(field))+" is not "+want)
+			return nil, l.badKeyError(text, codec.Quote([]byte(field))+" is not "+want)
 		}
 		buf = l[i].append(buf, reflect.ValueOf(v))
 	}
 	return buf, nil
 }
 
-func (l keyLayout) badKey(text, problem string) error {
+func (l keyLayout) badKeyError(text, problem string) error {
 	return fmt.Errorf("%w %.80s for the key type %s: %s", ErrBadMapKey, text, l, problem)
 }
 

@@ -66,16 +66,17 @@ func MovedMap[OldK, OldV, K, V any](
 type migrationSource[K, V any] interface {
 	get(r Reader, key K) (V, bool, error)
 	remove(ctx *Context, key K) error
-	// batch returns the next unmigrated entries within b, according to the new Map's order o. The result is unsorted
-	// and may include entries outside b. It advances b past the returned entries. last is true if no entries remain.
-	batch(r Reader, o *order[K, V], b *bounds) (entries []Entry[K, V], last bool, err error)
+	// nextBatch returns the next unmigrated entries within b, according to the new Map's order o. The result is
+	// unsorted and may include entries outside b. It advances b past the returned entries. last is true if no entries
+	// remain.
+	nextBatch(r Reader, o *order[K, V], b *bounds) (entries []Entry[K, V], last bool, err error)
 	// convertAll converts about size bytes of entries from each end of the old Map, checks that the new Map of app
 	// could store them, and passes them to fn. It includes the entries that have yet to move into the old Map.
 	convertAll(r Reader, app string, size int, fn func(Entry[K, V]) error) error
 	// The next three methods serve rehearsals. See their implementations.
 	resolve(r Reader, stored, text []byte) (Entry[K, V], bool, error)
-	conversions(r Reader, app string, fn func(before, after MapEntry)) error
-	unavailable(r Reader, o *order[K, V]) (bool, error)
+	forEachConversion(r Reader, app string, fn func(before, after MapEntry)) error
+	isOrderUnavailable(r Reader, o *order[K, V]) (bool, error)
 	source() declaredMap
 	migration() *migration
 }
@@ -87,9 +88,9 @@ type mapMigration[OldK, OldV, K, V any] struct {
 	oldKey  func(key K) (OldK, bool)
 }
 
-// converted converts an old entry, and returns it as it would be read back from the new Map. It checks that oldKey
+// convertEntry converts an old entry, and returns it as it would be read back from the new Map. It checks that oldKey
 // inverts the key conversion, which guarantees that no two entries get the same new key.
-func (m *mapMigration[OldK, OldV, K, V]) converted(key OldK, value OldV) (e Entry[K, V], err error) {
+func (m *mapMigration[OldK, OldV, K, V]) convertEntry(key OldK, value OldV) (e Entry[K, V], err error) {
 	newKey, newValue := m.convert(key, value)
 	if back, ok := m.oldKey(newKey); !ok || !m.from.sameKey(back, key) {
 		return e, fmt.Errorf("map %s: convert returns the new key %v for the old key %v, "+
@@ -114,7 +115,7 @@ func (m *mapMigration[OldK, OldV, K, V]) get(r Reader, key K) (value V, found bo
 	if !found {
 		return value, false, err
 	}
-	e, err := m.converted(oldKey, oldValue)
+	e, err := m.convertEntry(oldKey, oldValue)
 	// several new keys may map to this old key, if the new key type adds a field
 	if err != nil || !m.to.sameKey(e.Key, key) {
 		return value, false, err
@@ -130,8 +131,8 @@ func (m *mapMigration[OldK, OldV, K, V]) remove(ctx *Context, key K) error {
 	return m.from.Delete(ctx, oldKey)
 }
 
-// sameOrder returns the old Map's equivalent of the new Map's order o, or nil if the old Map has no equivalent.
-func (m *mapMigration[OldK, OldV, K, V]) sameOrder(o *order[K, V]) *order[OldK, OldV] {
+// equivalentOrder returns the old Map's equivalent of the new Map's order o, or nil if the old Map has no equivalent.
+func (m *mapMigration[OldK, OldV, K, V]) equivalentOrder(o *order[K, V]) *order[OldK, OldV] {
 	if o.index == nil {
 		if m.to.sameKeys {
 			return m.from.order()
@@ -146,10 +147,10 @@ func (m *mapMigration[OldK, OldV, K, V]) sameOrder(o *order[K, V]) *order[OldK, 
 	return nil
 }
 
-func (m *mapMigration[OldK, OldV, K, V]) batch(r Reader, o *order[K, V], b *bounds) ([]Entry[K, V], bool, error) {
-	old := m.sameOrder(o)
+func (m *mapMigration[OldK, OldV, K, V]) nextBatch(r Reader, o *order[K, V], b *bounds) ([]Entry[K, V], bool, error) {
+	old := m.equivalentOrder(o)
 	if old == nil {
-		entries, err := m.all(r)
+		entries, err := m.unmigratedEntries(r)
 		return entries, true, err
 	}
 	// If the map keys change, entries that share an index key sort differently in the new Map. They must then be
@@ -178,7 +179,7 @@ func (m *mapMigration[OldK, OldV, K, V]) batch(r Reader, o *order[K, V], b *boun
 				return false, fmt.Errorf("%s: %w", m.to.name, ErrMoving)
 			}
 			first = own
-			converted, err := m.converted(e.Key, e.Value)
+			converted, err := m.convertEntry(e.Key, e.Value)
 			if err != nil {
 				return false, err
 			}
@@ -198,7 +199,7 @@ func (m *mapMigration[OldK, OldV, K, V]) batch(r Reader, o *order[K, V], b *boun
 func (m *mapMigration[OldK, OldV, K, V]) checkIndexes(before Entry[OldK, OldV], after Entry[K, V]) error {
 	for _, index := range m.to.indexes {
 		o := index.ordering()
-		old := m.sameOrder(o)
+		old := m.equivalentOrder(o)
 		if old != nil && !bytes.Equal(old.indexKey(before), o.indexKey(after)) {
 			return fmt.Errorf("map %s: the migration changes the key of entry %v in index %s: "+
 				"give the index a new name",
@@ -225,7 +226,7 @@ func (o *order[K, V]) withoutMapKey(position []byte) []byte {
 	return position[:len(position)-len(rest)]
 }
 
-func (m *mapMigration[OldK, OldV, K, V]) all(r Reader) (entries []Entry[K, V], err error) {
+func (m *mapMigration[OldK, OldV, K, V]) unmigratedEntries(r Reader) (entries []Entry[K, V], err error) {
 	left := 0
 	if err := r.Range(m.from.prefix, codec.PrefixEnd(m.from.prefix), func(_, _ []byte) bool {
 		left++
@@ -237,7 +238,7 @@ func (m *mapMigration[OldK, OldV, K, V]) all(r Reader) (entries []Entry[K, V], e
 		return nil, fmt.Errorf("%s: %w", m.to.name, ErrMoving)
 	}
 	err = m.from.Range(r, All(), func(key OldK, value OldV) (bool, error) {
-		e, err := m.converted(key, value)
+		e, err := m.convertEntry(key, value)
 		entries = append(entries, e)
 		return true, err
 	})
@@ -251,11 +252,11 @@ func (m *mapMigration[OldK, OldV, K, V]) migration() *migration {
 }
 
 func (m *mapMigration[OldK, OldV, K, V]) moveEntry(ctx *Context, stored, text []byte) error {
-	old, err := m.from.order().entry(ctx, stored, text)
+	old, err := m.from.order().decodeEntry(ctx, stored, text)
 	if err != nil {
 		return err
 	}
-	e, err := m.converted(old.Key, old.Value)
+	e, err := m.convertEntry(old.Key, old.Value)
 	if err != nil {
 		return err
 	}
@@ -286,8 +287,8 @@ func (m *mapMigration[OldK, OldV, K, V]) convertEach(
 			return err
 		}
 	}
-	return sample(r.Range, r.RangeReverse, m.from.prefix, size, func(stored, text []byte) error {
-		old, err := m.from.order().entry(r, stored, text)
+	return checkSample(r.Range, r.RangeReverse, m.from.prefix, size, func(stored, text []byte) error {
+		old, err := m.from.order().decodeEntry(r, stored, text)
 		if err != nil {
 			return err
 		}
@@ -297,7 +298,7 @@ func (m *mapMigration[OldK, OldV, K, V]) convertEach(
 
 // tryMove returns the entry that moveEntry would store, or the error that it would return, without writing anything.
 func (m *mapMigration[OldK, OldV, K, V]) tryMove(app string, old Entry[OldK, OldV]) (Entry[K, V], error) {
-	e, err := m.converted(old.Key, old.Value)
+	e, err := m.convertEntry(old.Key, old.Value)
 	if err != nil {
 		return e, err
 	}
@@ -316,44 +317,44 @@ func (m *mapMigration[OldK, OldV, K, V]) tryMove(app string, old Entry[OldK, Old
 	return e, m.to.checkSize(app, stored, text, indexKeys)
 }
 
-// unmovedEntry identifies an entry that is still in the old Map, and its position in the new Map's order.
-type unmovedEntry[K any] struct {
+// unmigratedEntry identifies an entry that is still in the old Map, and its position in the new Map's order.
+type unmigratedEntry[K any] struct {
 	position []byte
 	key      K
 }
 
-// sorted returns the entries that lie within b, in iteration order.
-func (o *order[K, V]) sorted(entries []Entry[K, V], b bounds) (list []unmovedEntry[K]) {
+// sortedEntries returns the entries that lie within b, in iteration order.
+func (o *order[K, V]) sortedEntries(entries []Entry[K, V], b bounds) (list []unmigratedEntry[K]) {
 	for _, e := range entries {
 		if position := o.position(e); b.contains(position) {
-			list = append(list, unmovedEntry[K]{position, e.Key})
+			list = append(list, unmigratedEntry[K]{position, e.Key})
 		}
 	}
-	slices.SortFunc(list, func(x, y unmovedEntry[K]) int { return bytes.Compare(x.position, y.position) })
+	slices.SortFunc(list, func(x, y unmigratedEntry[K]) int { return bytes.Compare(x.position, y.position) })
 	if b.reverse {
 		slices.Reverse(list)
 	}
 	return list
 }
 
-// visitBoth iterates over a MovedMap, merging its migrated and unmigrated entries into a single order. fn may modify
+// visitMerged iterates over a MovedMap, merging its migrated and unmigrated entries into a single order. fn may modify
 // any entry, so each entry is read only after fn has returned for the previous entry.
-func (o *order[K, V]) visitBoth(r Reader, b bounds, fn visitor[K, V]) error {
+func (o *order[K, V]) visitMerged(r Reader, b bounds, fn visitor[K, V]) error {
 	if ctx, ok := r.(*Context); ok && ctx.overlay.probe.refuses(MapOrder{o.m.name, o.name}) {
 		return fmt.Errorf("%s: %w", o.m.name, ErrMoving)
 	}
-	var waiting []unmovedEntry[K]
+	var waiting []unmigratedEntry[K]
 	for rest, last := b, false; len(waiting) > 0 || !last; {
 		if len(waiting) == 0 {
-			entries, isLast, err := o.m.old.batch(r, o, &rest)
+			entries, isLast, err := o.m.old.nextBatch(r, o, &rest)
 			if err != nil {
 				return err
 			}
-			waiting = o.sorted(entries, b)
+			waiting = o.sortedEntries(entries, b)
 			last = isLast
 			continue
 		}
-		position, e, err := o.firstStored(r, b)
+		position, e, err := o.firstStoredEntry(r, b)
 		if err != nil {
 			return err
 		}
@@ -369,7 +370,7 @@ func (o *order[K, V]) visitBoth(r Reader, b bounds, fn visitor[K, V]) error {
 			position = next.position
 			e = Entry[K, V]{next.key, value}
 		}
-		b.skip(position)
+		b.skipPast(position)
 		if more, err := fn(position, e); !more || err != nil {
 			return err
 		}
@@ -377,8 +378,8 @@ func (o *order[K, V]) visitBoth(r Reader, b bounds, fn visitor[K, V]) error {
 	return o.visitStored(r, b, fn)
 }
 
-// firstStored returns the first entry that visitStored would visit. position is nil if there is none.
-func (o *order[K, V]) firstStored(r Reader, b bounds) (position []byte, e Entry[K, V], err error) {
+// firstStoredEntry returns the first entry that visitStored would visit. position is nil if there is none.
+func (o *order[K, V]) firstStoredEntry(r Reader, b bounds) (position []byte, e Entry[K, V], err error) {
 	err = o.visitStored(r, b, func(p []byte, first Entry[K, V]) (bool, error) {
 		position = p
 		e = first

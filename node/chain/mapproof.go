@@ -42,7 +42,7 @@ func (e *Executor) ProveMapEntry(ctx context.Context, s *State, name, key string
 	if err != nil {
 		return MapEntry{}, nil, err
 	}
-	stored, err := m.key.storedKey(app, name, key)
+	stored, err := m.key.rawKey(app, name, key)
 	if err != nil {
 		return MapEntry{}, nil, err
 	}
@@ -96,7 +96,7 @@ func (p *MapProof) Verify(root block.Hash, name, key string) (MapEntry, error) {
 	if err != nil {
 		return MapEntry{}, err
 	}
-	entry, err := p.verifyStored(merkle.Hash(root), name, key)
+	entry, err := p.verifyRawKey(merkle.Hash(root), name, key)
 	if err != nil {
 		return MapEntry{}, err
 	}
@@ -106,8 +106,8 @@ func (p *MapProof) Verify(root block.Hash, name, key string) (MapEntry, error) {
 	return entry, nil
 }
 
-// verifyStored returns what is stored under the raw key, regardless of migrations.
-func (p *MapProof) verifyStored(root merkle.Hash, name, key string) (MapEntry, error) {
+// verifyRawKey returns what is stored under the raw key, regardless of migrations.
+func (p *MapProof) verifyRawKey(root merkle.Hash, name, key string) (MapEntry, error) {
 	entry, schemaKey := MapEntry{Map: name}, MapSchemaKey(p.App, name)
 	schema, written, err := merkle.VerifyProof(root, schemaKey, p.Schema)
 	if err != nil {
@@ -124,7 +124,7 @@ func (p *MapProof) verifyStored(root merkle.Hash, name, key string) (MapEntry, e
 	if !ok {
 		return entry, fmt.Errorf("unsupported schema %.80q", schema)
 	}
-	stored, err := l.storedKey(p.App, name, key)
+	stored, err := l.rawKey(p.App, name, key)
 	if err != nil {
 		return entry, err
 	}

@@ -161,7 +161,7 @@ func (o *order[K, V]) visitPage(
 		if err != nil {
 			return "", fmt.Errorf("%w: %s is not a valid cursor", ErrBadSpan, codec.Quote([]byte(cursor)))
 		}
-		b.skip(slices.Concat(o.prefix, last))
+		b.skipPast(slices.Concat(o.prefix, last))
 	}
 	if limit < 1 || limit > MaxPage {
 		limit = MaxPage
@@ -189,7 +189,7 @@ func (o *order[K, V]) visit(r Reader, b bounds, fn visitor[K, V]) error {
 		return err
 	}
 	if o.m.old != nil && !b.moved {
-		return o.visitBoth(r, b, fn)
+		return o.visitMerged(r, b, fn)
 	}
 	return o.visitStored(r, b, fn)
 }
@@ -203,7 +203,7 @@ func (o *order[K, V]) visitStored(r Reader, b bounds, fn visitor[K, V]) error {
 	var failed error
 	err := walk(b.from, b.to, func(position, value []byte) (more bool) {
 		var e Entry[K, V]
-		if e, failed = o.entry(r, position, value); failed == nil {
+		if e, failed = o.decodeEntry(r, position, value); failed == nil {
 			more, failed = fn(position, e)
 		}
 		return more && failed == nil
@@ -214,9 +214,9 @@ func (o *order[K, V]) visitStored(r Reader, b bounds, fn visitor[K, V]) error {
 	return failed
 }
 
-// entry decodes a raw state key and value into a map entry. In an index, the raw value is the encoded map key, so the
-// entry is looked up in the Map.
-func (o *order[K, V]) entry(r Reader, stored, text []byte) (e Entry[K, V], err error) {
+// decodeEntry decodes a raw state key and value into a map entry. In an index, the raw value is the encoded map key, so
+// the entry is looked up in the Map.
+func (o *order[K, V]) decodeEntry(r Reader, stored, text []byte) (e Entry[K, V], err error) {
 	if o.index != nil {
 		var found bool
 		stored = slices.Concat(o.m.prefix, text)

@@ -145,11 +145,11 @@ func (s *State) queryMap(ctx context.Context, app string, read func(r Reader) er
 	})
 }
 
-// storedKey returns the raw key in the state of app for a key in JSON form.
-func (l keyLayout) storedKey(app, name, key string) ([]byte, error) {
+// rawKey returns the raw key in the state of app for a key in JSON form.
+func (l keyLayout) rawKey(app, name, key string) ([]byte, error) {
 	stored, err := l.parse(valuePrefix(name), key)
 	if err == nil && len(appKey(app, stored)) > merkle.MaxKeyBytes {
-		return nil, l.badKey(key, "the key is too long to be stored")
+		return nil, l.badKeyError(key, "the key is too long to be stored")
 	}
 	return stored, err
 }
@@ -162,7 +162,7 @@ func (e *Executor) ReadMapEntry(ctx context.Context, s *State, name, key string)
 	if err != nil {
 		return MapEntry{}, err
 	}
-	stored, err := m.key.storedKey(app, name, key)
+	stored, err := m.key.rawKey(app, name, key)
 	if err != nil {
 		return MapEntry{}, err
 	}

@@ -93,8 +93,9 @@ func readMigration(get func(key []byte) ([]byte, bool, error)) (*MigrationProgre
 	}, nil
 }
 
-// migration returns the migration progress as the current transaction sees it. The caller may modify the result.
-func (ex *execution) migration() (*MigrationProgress, error) {
+// migrationProgress returns the migration progress as the current transaction sees it. The caller may modify the
+// result.
+func (ex *execution) migrationProgress() (*MigrationProgress, error) {
 	p, err := readMigration(ex.overlay.get)
 	if err != nil {
 		return nil, ex.overlay.fail(err)
@@ -116,7 +117,7 @@ func (o *overlay) markMigrations() error {
 // beginMigrations queues this version's new migrations behind any unfinished ones. It fails if the version lacks an
 // unfinished migration.
 func (ex *execution) beginMigrations() error {
-	p, err := ex.migration()
+	p, err := ex.migrationProgress()
 	if err != nil {
 		return err
 	}
@@ -169,7 +170,7 @@ const trialTimer Timer = math.MaxUint64
 // scheduled.
 func (ex *execution) scheduleStep(p *MigrationProgress) error {
 	o := ex.overlay
-	old, err := o.scheduled(p.timer)
+	old, err := o.getScheduled(p.timer)
 	if old != nil {
 		err = o.removeScheduled(old)
 	}
@@ -196,7 +197,7 @@ func (ex *execution) scheduleStep(p *MigrationProgress) error {
 }
 
 func (ex *execution) recordMigrationError(reason string) error {
-	p, err := ex.migration()
+	p, err := ex.migrationProgress()
 	if err != nil {
 		return err
 	}
@@ -204,10 +205,10 @@ func (ex *execution) recordMigrationError(reason string) error {
 	return ex.setParam(keyMigration, p.encode())
 }
 
-// step migrates the next batch of entries of the running migration, if there is one, and returns how many it
-// processed.
-func (ex *execution) step(ctx *Context) (entries int, err error) {
-	p, err := ex.migration()
+// runMigrationStep migrates the next batch of entries of the running migration, if there is one, and returns how many
+// it processed.
+func (ex *execution) runMigrationStep(ctx *Context) (entries int, err error) {
+	p, err := ex.migrationProgress()
 	if p == nil {
 		return 0, err
 	}
@@ -262,7 +263,7 @@ func (ex *execution) tryStep() (entries int, err error) {
 	fault, err := ex.runIsolated(func() (*TxError, error) {
 		ex.overlay.begin()
 		var err error
-		entries, err = ex.step(&Context{
+		entries, err = ex.runMigrationStep(&Context{
 			overlay: ex.overlay, app: ex.code.app.Name(), height: ex.height, timeMs: ex.timeMs,
 		})
 		return toTxError(err), ex.overlay.err
@@ -305,7 +306,7 @@ func (t *MigrationTrial) Run(ctx context.Context, steps int) error {
 }
 
 func (t *MigrationTrial) step(ctx context.Context) error {
-	r, err := t.executor.start(t.State, t.State.timeMs+StepPause.Milliseconds())
+	r, err := t.executor.newExecution(t.State, t.State.timeMs+StepPause.Milliseconds())
 	if err != nil {
 		return err
 	}

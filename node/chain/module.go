@@ -72,12 +72,12 @@ type CoreParams struct {
 // module's own functions such as ledger.Withdraw. It returns [ErrNoModule] if the chain lacks the module, and
 // otherwise any error from the module.
 func (c *Context) Call(module string, request any) (answer any, err error) {
-	c.overlay.enter()
+	c.overlay.beginContextCall()
 	err = ErrNoModule
 	if i := slices.IndexFunc(c.overlay.modules, func(m activeModule) bool { return m.Name() == module }); i >= 0 {
 		answer, err = c.overlay.modules[i].Call(Host{ctx: c, module: i}, request)
 	}
-	c.overlay.leave()
+	c.overlay.endContextCall()
 	return answer, err
 }
 

@@ -93,9 +93,9 @@ type oracleState struct {
 	err     error  // the error from the first Load that failed
 }
 
-// beginLoads resets the oracle state for tx and returns it. It returns nil if tx is not a client transaction, because
+// resetOracle resets the oracle state for tx and returns it. It returns nil if tx is not a client transaction, because
 // only those may call Load.
-func (ex *execution) beginLoads(tx *Tx) *oracleState {
+func (ex *execution) resetOracle(tx *Tx) *oracleState {
 	l := &ex.loads
 	*l = oracleState{block: l.block, fetched: l.fetched, tx: tx.hash, app: ex.code.app}
 	if tx.LeaderOnly() {
@@ -110,7 +110,7 @@ func (s *oracleState) load(r Reader, index uint32, request string) ([]byte, erro
 	switch {
 	case !ok:
 		return nil, errors.New("the application does not implement Fetch and CheckResponse")
-	case !validRequest(request):
+	case !isValidOracleRequest(request):
 		return nil, fmt.Errorf("an oracle request must be 1 to %d bytes of UTF-8", MaxRequestBytes)
 	case s.block != nil && len(s.used) == 0:
 		s.fetched = recordedResponses(s.block, int(index))
@@ -134,7 +134,7 @@ func (s *oracleState) load(r Reader, index uint32, request string) ([]byte, erro
 	return bytes.Clone(a.Data), nil
 }
 
-func validRequest(request string) bool {
+func isValidOracleRequest(request string) bool {
 	return request != "" && len(request) <= MaxRequestBytes && utf8.ValidString(request)
 }
 
@@ -166,7 +166,7 @@ func decodeOracleMessage(f *Fields) (*oracleMessage, error) {
 		if err = errors.Join(o.Err(), err); err != nil {
 			return nil, err
 		}
-		if !validRequest(request) || len(data) > MaxResponseBytes {
+		if !isValidOracleRequest(request) || len(data) > MaxResponseBytes {
 			return nil, fmt.Errorf("an oracle request (%d bytes) or its response (%d bytes) has an invalid size",
 				len(request), len(data))
 		}
@@ -210,8 +210,9 @@ func (ex *execution) executeOracleMessage(tx *Tx) (*TxError, error) {
 	return fault, ex.overlay.err
 }
 
-// needsResponse returns the result for a candidate that made an oracle request whose response has not been fetched yet.
-func (b *blockBuilder) needsResponse() TxResult {
+// oracleWaitResult returns the result for a candidate that made an oracle request whose response has not been fetched
+// yet.
+func (b *blockBuilder) oracleWaitResult() TxResult {
 	l := &b.execution.loads
 	reason := ""
 	switch {
@@ -239,8 +240,8 @@ func (b *blockBuilder) appendWithResponses(tx *Tx) (TxResult, error) {
 	}
 	answers := block.SignTx(b.spec.Key, payload)
 	if tx.Size()+answers.Size() > b.budget.bytes || b.budget.txs < 2 {
-		ex.undo()
-		return b.noRoom(), nil
+		ex.rollbackTx()
+		return b.blockFullResult(), nil
 	}
 	ex.included++
 	result := b.append(tx.raw)

@@ -74,8 +74,8 @@ func (c *appCode) safeDecode(typ string, f *Fields) (decoded any, err error) {
 	return decoded, err
 }
 
-// call executes one message.
-func (ex *execution) call(ctx *Context, m Message) error {
+// executeMessage executes one message.
+func (ex *execution) executeMessage(ctx *Context, m Message) error {
 	if m.builtin != nil {
 		return m.builtin.execute(ex, ctx)
 	}

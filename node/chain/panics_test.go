@@ -122,7 +122,7 @@ func TestExecutorPanicIsFatal(t *testing.T) {
 	ws := newWallets(1)
 	e, s := newChain(t, testGenesis(ws), faultyApp{})
 	for _, how := range []string{"store", "swallowed"} {
-		r, err := e.start(s, s.TimeMs())
+		r, err := e.newExecution(s, s.TimeMs())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -135,7 +135,7 @@ func TestExecutorPanicIsFatal(t *testing.T) {
 					t.Errorf("%s: taken for the end of the goroutine", how)
 				}
 			}()
-			_ = r.call(&Context{overlay: r.overlay, app: "ledger"}, Message{Type: "fault", Value: how})
+			_ = r.executeMessage(&Context{overlay: r.overlay, app: "ledger"}, Message{Type: "fault", Value: how})
 		}()
 	}
 }

@@ -33,7 +33,7 @@ func TestParseAllMatchesParse(t *testing.T) {
 	single := newExecutor(t, testGenesis(ws))
 	for _, n := range []int{0, 1, 9, len(raw)} {
 		e := newExecutor(t, testGenesis(ws))
-		for _, got := range [][]Parsed{e.ParseRequest(raw[:n]), e.ParseAll(raw[:n])} {
+		for _, got := range [][]ParseResult{e.ParseRequest(raw[:n]), e.ParseAll(raw[:n])} {
 			if len(got) != n {
 				t.Fatalf("%d results for %d transactions", len(got), n)
 			}

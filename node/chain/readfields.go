@@ -207,7 +207,7 @@ func readSlice(v value, into reflect.Value, element decoder) string {
 	into.Set(reflect.MakeSlice(into.Type(), len(v.list), len(v.list)))
 	for i := range v.list {
 		e := v.list[i].value
-		if !e.is(element.kind) {
+		if !e.hasKind(element.kind) {
 			return fmt.Sprintf("has %s at index %d, expected %s", e.kind, i, element.kind)
 		}
 		if problem := element.read(e, into.Index(i)); problem != "" {

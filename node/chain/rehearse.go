@@ -17,7 +17,7 @@ type Rehearsal struct {
 
 	executor *Executor
 	step     Timer       // Timer of the migration steps, or 0 if there is no migration
-	probe    *orderProbe // nil except in Executor.RejectedWhileMoving
+	probe    *orderProbe // nil except in Executor.MigrationRejections
 }
 
 // RejectedTx is a transaction that the chain accepted but the rehearsed version rejects. Index and Hash are zero for a
@@ -82,7 +82,7 @@ func (e *Executor) upgradedState(ctx context.Context, from *State, version strin
 }
 
 func (e *Executor) rehearseBlock(ctx context.Context, b *block.Block, out *Rehearsal) error {
-	r, err := e.start(out.State, b.Header.TimeMs)
+	r, err := e.newExecution(out.State, b.Header.TimeMs)
 	if err != nil {
 		return err
 	}
@@ -91,7 +91,7 @@ func (e *Executor) rehearseBlock(ctx context.Context, b *block.Block, out *Rehea
 	rejected := func(i int, fault *TxError) error {
 		out.Rejected = append(out.Rejected,
 			RejectedTx{Height: b.Header.Height, Index: i, Hash: b.Txs[i].Hash(), Err: fault})
-		return r.useNonce(b.Txs[i])
+		return r.consumeNonce(b.Txs[i])
 	}
 	// The new code may have scheduled different messages, so run those instead of the block's RunTimer transactions.
 	due := blockBuilder{executor: e, execution: r, spec: BuildSpec{OnScheduled: func(s ScheduledResult) {
@@ -117,7 +117,7 @@ func (e *Executor) rehearseBlock(ctx context.Context, b *block.Block, out *Rehea
 			return nil
 		}
 		if tx.Upgrade() != nil { // upgrade messages refer to the real chain's version, so only consume the nonce
-			return r.useNonce(tx.raw)
+			return r.consumeNonce(tx.raw)
 		}
 		// Look up by i, the original index, which may differ in this execution.
 		r.loads.fetched = recordedResponses(b, i)
@@ -143,9 +143,9 @@ func (e *Executor) rehearseBlock(ctx context.Context, b *block.Block, out *Rehea
 	return nil
 }
 
-// useNonce consumes a transaction's nonce without executing it, so that later transactions from the same account
+// consumeNonce consumes a transaction's nonce without executing it, so that later transactions from the same account
 // remain valid.
-func (ex *execution) useNonce(raw *block.Tx) error {
+func (ex *execution) consumeNonce(raw *block.Tx) error {
 	env, fault := readEnvelope(raw.Payload)
 	if fault != nil {
 		return fault // not expected: a payload in a block has been parsed before

@@ -43,7 +43,7 @@ func (r *Rehearsal) Compare(ctx context.Context, actual *State, fn func(Differen
 				return ctx.Err() == nil
 			}
 			if ofApp {
-				if d, ok := code.compareMoved(view, rehearsed, own, a, b); ok {
+				if d, ok := code.compareMovedEntry(view, rehearsed, own, a, b); ok {
 					id := [2]string{d.Group, d.Key}
 					if bytes.Equal(d.Actual, d.Rehearsed) || reported[id] {
 						return true
@@ -77,10 +77,10 @@ func (c *appCode) isDerivedKey(key string) bool {
 	return strings.HasPrefix(key, schemaPrefix) || strings.HasPrefix(rest, "i") && c.findMap(name) != nil
 }
 
-// compareMoved returns an entry as a MovedMap reads it in both states. a and b are the values under its raw key. It
-// returns false if the key belongs to no MovedMap, or if the entry cannot be converted. The latter is not an error,
+// compareMovedEntry returns an entry as a MovedMap reads it in both states. a and b are the values under its raw key.
+// It returns false if the key belongs to no MovedMap, or if the entry cannot be converted. The latter is not an error,
 // because OnMigrate may delete or repair such an entry.
-func (c *appCode) compareMoved(actual, rehearsed Reader, stored, a, b []byte) (d Difference, ok bool) {
+func (c *appCode) compareMovedEntry(actual, rehearsed Reader, stored, a, b []byte) (d Difference, ok bool) {
 	text := a
 	if text == nil {
 		text = b

@@ -17,7 +17,7 @@ type rehearsedMap interface {
 	// compareEntry identifies an entry by its raw key and value, in this Map or in one that it replaces, and reads it
 	// from both states. It returns false if the key belongs to another map.
 	compareEntry(actual, rehearsed Reader, stored, text []byte) (Difference, bool, error)
-	conversions(r Reader, app string, fn func(before, after MapEntry)) error
+	forEachConversion(r Reader, app string, fn func(before, after MapEntry)) error
 	unavailableOrders(r Reader) ([]MapOrder, error)
 }
 
@@ -46,7 +46,7 @@ func (m *Map[K, V]) compareEntry(actual, rehearsed Reader, stored, text []byte) 
 func (m *Map[K, V]) resolve(r Reader, stored, text []byte) (e Entry[K, V], ok bool, err error) {
 	switch {
 	case bytes.HasPrefix(stored, m.prefix):
-		e, err = m.order().entry(r, stored, text)
+		e, err = m.order().decodeEntry(r, stored, text)
 		return e, true, err
 	case m.old != nil:
 		return m.old.resolve(r, stored, text)
@@ -57,7 +57,7 @@ func (m *Map[K, V]) resolve(r Reader, stored, text []byte) (e Entry[K, V], ok bo
 func (m *mapMigration[OldK, OldV, K, V]) resolve(r Reader, stored, text []byte) (e Entry[K, V], ok bool, err error) {
 	old, ok, err := m.from.resolve(r, stored, text)
 	if ok && err == nil {
-		e, err = m.converted(old.Key, old.Value)
+		e, err = m.convertEntry(old.Key, old.Value)
 	}
 	return e, ok, err
 }
@@ -79,18 +79,18 @@ func (t *MigrationTrial) eachMovedMap(ctx context.Context, fn func(r Reader, app
 	})
 }
 
-// Conversions calls fn with the old and the new form of each entry that remains to be migrated, one map at a time. It
-// can return the error from a conversion, a context error or a storage error.
-func (t *MigrationTrial) Conversions(ctx context.Context, fn func(before, after MapEntry)) error {
-	return t.eachMovedMap(ctx, func(r Reader, app string, m *versionMap) error { return m.conversions(r, app, fn) })
+// ForEachConversion calls fn with the old and the new form of each entry that remains to be migrated, one map at a
+// time. It can return the error from a conversion, a context error or a storage error.
+func (t *MigrationTrial) ForEachConversion(ctx context.Context, fn func(before, after MapEntry)) error {
+	return t.eachMovedMap(ctx, func(r Reader, app string, m *versionMap) error { return m.forEachConversion(r, app, fn) })
 }
 
-func (m *Map[K, V]) conversions(r Reader, app string, fn func(before, after MapEntry)) error {
-	return m.old.conversions(r, app, fn)
+func (m *Map[K, V]) forEachConversion(r Reader, app string, fn func(before, after MapEntry)) error {
+	return m.old.forEachConversion(r, app, fn)
 }
 
-// conversions calls fn with the old and the new form of each unmigrated entry.
-func (m *mapMigration[OldK, OldV, K, V]) conversions(r Reader, app string, fn func(before, after MapEntry)) error {
+// forEachConversion calls fn with the old and the new form of each unmigrated entry.
+func (m *mapMigration[OldK, OldV, K, V]) forEachConversion(r Reader, app string, fn func(before, after MapEntry)) error {
 	return m.convertEach(r, app, math.MaxInt, func(old Entry[OldK, OldV], e Entry[K, V]) error {
 		// convert may have modified a slice or a Go map inside the old value, so read that value again.
 		value, _, err := m.from.get(r, old.Key)
@@ -132,7 +132,7 @@ func (m *Map[K, V]) unavailableOrders(r Reader) (found []MapOrder, err error) {
 		orders = append(orders, index.ordering())
 	}
 	for _, o := range orders {
-		unavailable, err := m.old.unavailable(r, o)
+		unavailable, err := m.old.isOrderUnavailable(r, o)
 		if err != nil {
 			return nil, err
 		}
@@ -143,10 +143,11 @@ func (m *Map[K, V]) unavailableOrders(r Reader) (found []MapOrder, err error) {
 	return found, nil
 }
 
-// unavailable reports whether batch would have to sort more than maxUnmoved entries for some range in the order o.
-func (m *mapMigration[OldK, OldV, K, V]) unavailable(r Reader, o *order[K, V]) (_ bool, err error) {
+// isOrderUnavailable reports whether batch would have to sort more than maxUnmoved entries for some range in the order
+// o.
+func (m *mapMigration[OldK, OldV, K, V]) isOrderUnavailable(r Reader, o *order[K, V]) (_ bool, err error) {
 	count := 0
-	switch old := m.sameOrder(o); {
+	switch old := m.equivalentOrder(o); {
 	case old == nil: // count all entries, including those that have yet to move into the old Map
 		for source := m.source(); source != nil && err == nil; source = source.describe().old {
 			prefix := valuePrefix(source.describe().name)
@@ -168,10 +169,10 @@ func (m *mapMigration[OldK, OldV, K, V]) unavailable(r Reader, o *order[K, V]) (
 	return count > maxUnmoved, err
 }
 
-// RejectedWhileMoving replays blocks like [Executor.Rehearse], except that every range in the given orders returns
+// MigrationRejections replays blocks like [Executor.Rehearse], except that every range in the given orders returns
 // [ErrMoving]. For each order, it returns the message types that fail as a result. An ordinary rehearsal can miss them,
 // because its map may still be small, or its migration may end before the first such message.
-func (e *Executor) RejectedWhileMoving(
+func (e *Executor) MigrationRejections(
 	ctx context.Context, from *State, version string, to block.Height, blockAt func(block.Height) (*block.Block, error),
 	orders []MapOrder,
 ) (map[MapOrder][]string, error) {

@@ -116,10 +116,10 @@ func (e *Executor) SignRotation(s *State, g block.Grant, formed uint64, key ed25
 	return e.signBuiltin(s, key, rotationMessage{RotateProcessor, r})
 }
 
-// FollowSigners returns the key history s extended by the key rotation in b, or s unchanged if b contains no valid
+// ApplyRotation returns the key history s extended by the key rotation in b, or s unchanged if b contains no valid
 // rotation that continues it. It does not execute the block, so it needs no App. The caller must have checked the
 // block's genesis hash.
-func FollowSigners(s block.Signers, b *block.Block) block.Signers {
+func ApplyRotation(s block.Signers, b *block.Block) block.Signers {
 	if len(b.Txs) == 0 || !bytes.Contains(b.Txs[0].Payload, []byte(RotateProcessor)) {
 		return s
 	}

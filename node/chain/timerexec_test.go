@@ -347,7 +347,7 @@ func TestFailedTimerEmitsEvent(t *testing.T) {
 		if ends {
 			want = EventTimerFailed
 		}
-		if p, err := l.state.Postponed(); err != nil || ends != (p == Postponed{}) ||
+		if p, err := l.state.Postponed(); err != nil || ends != (p == PostponedSummary{}) ||
 			!ends && (p.Count != 1 || p.Type != "note" || !strings.Contains(p.Reason, reason)) {
 			t.Errorf("%s: postponed %+v, %v", text, p, err)
 		}
@@ -469,7 +469,7 @@ func TestClientsCannotSendScheduled(t *testing.T) {
 
 func TestScheduleErrors(t *testing.T) {
 	l := newTimedChain(t, newSchedulerApp("a"))
-	ex, err := l.leader.start(l.state, l.nowMs)
+	ex, err := l.leader.newExecution(l.state, l.nowMs)
 	if err != nil {
 		t.Fatal(err)
 	}

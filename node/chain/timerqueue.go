@@ -49,9 +49,9 @@ func (q queueEntry) before(other queueEntry) bool {
 	return q.timer < other.timer
 }
 
-// firstQueued returns the earliest entry across both queues. switches is the number of upgrades that the chain has
+// earliestTimer returns the earliest entry across both queues. switches is the number of upgrades that the chain has
 // completed.
-func (o *overlay) firstQueued(switches uint32) (queueEntry, error) {
+func (o *overlay) earliestTimer(switches uint32) (queueEntry, error) {
 	_, onTime, err := o.queueHead(keyQueuePrefix)
 	if err != nil {
 		return queueEntry{}, err
@@ -83,7 +83,7 @@ func (o *overlay) queueHead(prefix string) (key []byte, first queueEntry, err er
 // readNextDue sets p.dueMs to the due time of the earliest scheduled message in tree. p.pastVersions must already be
 // set.
 func (p *params) readNextDue(tree *merkle.Map) error {
-	first, err := newOverlay(tree).firstQueued(p.upgradeCount())
+	first, err := newOverlay(tree).earliestTimer(p.upgradeCount())
 	if err != nil {
 		return fmt.Errorf("read the scheduled message queue: %w", err)
 	}

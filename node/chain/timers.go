@@ -56,9 +56,9 @@ func (c *Context) Schedule(t time.Time, message any) (Timer, error) {
 		dueMs = t.Add(time.Millisecond - 1).UnixMilli() // round up, so that the message never runs early
 	}
 	w := scheduledMessage{dueMs: dueMs, queuedMs: dueMs, sender: c.Sender(), message: text}
-	o.enter()
+	o.beginContextCall()
 	err = o.addScheduled(&w)
-	o.leave()
+	o.endContextCall()
 	return w.timer, err
 }
 
@@ -66,14 +66,14 @@ func (c *Context) Schedule(t time.Time, message any) (Timer, error) {
 // is a storage error, which the App must return unchanged.
 func (c *Context) CancelTimer(t Timer) (bool, error) {
 	o := c.overlay
-	o.enter()
-	w, err := o.scheduled(t)
+	o.beginContextCall()
+	w, err := o.getScheduled(t)
 	waits := w != nil && !w.isMigrationStep()
 	if waits {
 		o.chargeRead(len(w.message))
 		err = o.removeScheduled(w)
 	}
-	o.leave()
+	o.endContextCall()
 	return waits, err
 }
 
@@ -101,11 +101,11 @@ func (s *State) Backlog() (typ string, err error) {
 		return "", nil
 	}
 	o := newOverlay(s.tree)
-	first, err := o.firstQueued(s.params.upgradeCount())
+	first, err := o.earliestTimer(s.params.upgradeCount())
 	if err != nil {
 		return "", err
 	}
-	w, err := o.scheduled(first.timer)
+	w, err := o.getScheduled(first.timer)
 	if w == nil {
 		return "", err
 	}
@@ -115,8 +115,8 @@ func (s *State) Backlog() (typ string, err error) {
 // maxCountedPostponed caps the number of messages that [State.Postponed] counts, to keep it fast.
 const maxCountedPostponed = 1000
 
-// Postponed summarizes the scheduled messages that are waiting to be retried.
-type Postponed struct {
+// PostponedSummary summarizes the scheduled messages that are waiting to be retried.
+type PostponedSummary struct {
 	// Count is the number of postponed messages. More is true if counting stopped at the limit, so that the real
 	// number is higher.
 	Count int
@@ -130,8 +130,8 @@ type Postponed struct {
 
 // Postponed summarizes the scheduled messages that were postponed and have not run since. It returns the zero value if
 // there are none.
-func (s *State) Postponed() (Postponed, error) {
-	var p Postponed
+func (s *State) Postponed() (PostponedSummary, error) {
+	var p PostponedSummary
 	var last Timer
 	from := []byte(keyPostponedPrefix)
 	if err := s.tree.RangeReverse(from, codec.PrefixEnd(from), func(key, reason []byte) bool {
@@ -145,15 +145,15 @@ func (s *State) Postponed() (Postponed, error) {
 		}
 		return !p.More
 	}); err != nil {
-		return Postponed{}, fmt.Errorf("read the postponed messages: %w", err)
+		return PostponedSummary{}, fmt.Errorf("read the postponed messages: %w", err)
 	}
 	// report a stalled migration first, since it may cause the other failures
 	if m := s.Migration(); m != nil && m.Problem != "" {
 		last, p.Reason = m.timer, m.Problem
 	}
-	w, err := newOverlay(s.tree).scheduled(last)
+	w, err := newOverlay(s.tree).getScheduled(last)
 	if w == nil {
-		return Postponed{}, err
+		return PostponedSummary{}, err
 	}
 	p.Type = w.messageType()
 	p.UntilMs = w.queuedMs
@@ -220,8 +220,8 @@ func scheduledKey(t Timer) []byte {
 	return binary.BigEndian.AppendUint64([]byte(keyScheduledPrefix), uint64(t))
 }
 
-// scheduled returns the scheduled message with Timer t, or nil if there is none.
-func (o *overlay) scheduled(t Timer) (*scheduledMessage, error) {
+// getScheduled returns the scheduled message with Timer t, or nil if there is none.
+func (o *overlay) getScheduled(t Timer) (*scheduledMessage, error) {
 	data, ok, err := o.get(scheduledKey(t))
 	if !ok {
 		return nil, err

@@ -171,9 +171,9 @@ func TestUpgrade(t *testing.T) {
 	if len(b.Txs) != 2 || results[2].Outcome != OutcomeBlockFull || b.Header.ChainVersion != "a" {
 		t.Fatalf("last old block: version %s, %+v", b.Header.ChainVersion, results)
 	}
-	if last.ChainVersion() != "b" || last.SwitchFrom() != "a" || last.Proposal() != nil ||
+	if last.ChainVersion() != "b" || last.OutgoingVersion() != "a" || last.Proposal() != nil ||
 		appValue(t, last, "by") != "a" {
-		t.Errorf("after the last old block: version %s from %q, by %s", last.ChainVersion(), last.SwitchFrom(),
+		t.Errorf("after the last old block: version %s from %q, by %s", last.ChainVersion(), last.OutgoingVersion(),
 			appValue(t, last, "by"))
 	}
 	blocks = append(blocks, b)
@@ -183,7 +183,7 @@ func TestUpgrade(t *testing.T) {
 		t.Errorf("a transaction before activate_upgrade: %+v", results)
 	}
 	b, first, _ := mustBuild(t, e, last, upgradeTx(t, e, last, processor, activate), add[1])
-	if len(b.Txs) != 2 || b.Header.ChainVersion != "b" || first.SwitchFrom() != "" ||
+	if len(b.Txs) != 2 || b.Header.ChainVersion != "b" || first.OutgoingVersion() != "" ||
 		appValue(t, first, "from") != "a" || appValue(t, first, "by") != "b" {
 		t.Errorf("first new block: version %s, migrated from %q, by %s", b.Header.ChainVersion,
 			appValue(t, first, "from"), appValue(t, first, "by"))
@@ -392,7 +392,7 @@ func TestOrderOfAppsDoesNotMatter(t *testing.T) {
 			}
 			by := processor
 			switch p := s.Proposal(); {
-			case s.SwitchFrom() != "":
+			case s.OutgoingVersion() != "":
 				proposed = UpgradeMessage{Type: ActivateUpgrade, Version: s.ChainVersion()}
 			case p != nil && len(p.Confirmed) == 0:
 				by, proposed = listener[rng.IntN(2)],

@@ -27,8 +27,8 @@ func (r *keyRange) skipPast(key string) {
 	}
 }
 
-// through returns the part of the range that ends with key.
-func (r *keyRange) through(key string) keyRange {
+// endingAt returns the part of the range that ends with key.
+func (r *keyRange) endingAt(key string) keyRange {
 	if r.reverse {
 		return keyRange{from: key, to: r.to, reverse: true}
 	}
@@ -64,7 +64,7 @@ func (o *overlay) walkRange(rest keyRange, fn func(key string, value []byte) boo
 		}
 	}
 	err := o.walkBase(rest, func(key string, value []byte) bool {
-		visitShadowed(rest.through(key))
+		visitShadowed(rest.endingAt(key))
 		if more && !o.isShadowed(key) { // fn may have just written the key
 			visit(key, value)
 		}

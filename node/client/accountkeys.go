@@ -25,8 +25,8 @@ type AccountKeys struct {
 // Public returns the account ID.
 func (k AccountKeys) Public() crypto.PublicKey { return k.Account }
 
-// accountKeys converts any PrivateKey to AccountKeys. It also returns the public key of the first signer.
-func accountKeys(key PrivateKey) (keys AccountKeys, first ed25519.PublicKey, err error) {
+// toAccountKeys converts any PrivateKey to AccountKeys. It also returns the public key of the first signer.
+func toAccountKeys(key PrivateKey) (keys AccountKeys, first ed25519.PublicKey, err error) {
 	keys, several := key.(AccountKeys)
 	if !several {
 		keys.Keys = []PrivateKey{key}

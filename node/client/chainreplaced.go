@@ -57,10 +57,10 @@ func (h *positionHistory) last() (StreamPosition, bool) {
 	return (*h)[len(*h)-1], true
 }
 
-// chainReplaced searches the history for the latest position that is still on the chain of the node at base. The node
-// cannot name that height itself: after several recoveries it does not know which chain the subscriber was following.
-// A failed request counts as a lost block, so the result may be too low, but never too high.
-func (r *eventReader) chainReplaced(ctx context.Context, base string, cause error) *ChainReplacedError {
+// chainReplacedError searches the history for the latest position that is still on the chain of the node at base. The
+// node cannot name that height itself: after several recoveries it does not know which chain the subscriber was
+// following. A failed request counts as a lost block, so the result may be too low, but never too high.
+func (r *eventReader) chainReplacedError(ctx context.Context, base string, cause error) *ChainReplacedError {
 	const searchTimeout = 10 * time.Second
 	ctx, cancel := context.WithTimeout(ctx, searchTimeout)
 	defer cancel()

@@ -204,9 +204,9 @@ const (
 // errNotSent is returned when the request never reached the node, for example because no connection was established.
 var errNotSent = errors.New("the request was not sent")
 
-// classify maps an error to an outcome. A response about the request itself is final. A failure of the node, or of a
-// proxy or the network in between, is not, so the request is retried on another node.
-func classify(err error) outcome {
+// classifyError maps an error to an outcome. A response about the request itself is final. A failure of the node, or of
+// a proxy or the network in between, is not, so the request is retried on another node.
+func classifyError(err error) outcome {
 	var response *APIError
 	switch {
 	case err == nil:
@@ -230,7 +230,7 @@ func classify(err error) outcome {
 // node. Otherwise the client would keep using a node that accepts connections but is frozen or cut off. rotation is the
 // value at the start of the failed request, so that concurrent failures advance by only one address.
 func (c *Client) rotateAddress(rotation uint32, err error) {
-	if !c.singleHost || classify(err) == final || IsCode(err, api.CodeOverloaded) || errors.Is(err, context.Canceled) {
+	if !c.singleHost || classifyError(err) == final || IsCode(err, api.CodeOverloaded) || errors.Is(err, context.Canceled) {
 		return
 	}
 	if c.rotation.CompareAndSwap(rotation, rotation+1) {

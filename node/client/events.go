@@ -158,10 +158,10 @@ func (r *eventReader) follow(ctx context.Context) {
 		if IsCode(err, api.CodeChainReplaced) {
 			// Trust the first node that reports this, because it has caught up with a leader. Trying other nodes could
 			// hide the problem: a node that is stuck on the old chain would accept the position forever.
-			r.yield(Event{}, r.chainReplaced(ctx, urls[node], err))
+			r.yield(Event{}, r.chainReplacedError(ctx, urls[node], err))
 			return
 		}
-		if classify(err) != final && !isCertificateError(err) {
+		if classifyError(err) != final && !isCertificateError(err) {
 			delete(refusedAt, node)
 		} else {
 			if _, again := refusedAt[node]; !again {
@@ -192,8 +192,8 @@ type eventReader struct {
 	history positionHistory
 }
 
-// next returns the height of the next expected block, or 0 if the stream may start at any block.
-func (r *eventReader) next() block.Height {
+// nextHeight returns the height of the next expected block, or 0 if the stream may start at any block.
+func (r *eventReader) nextHeight() block.Height {
 	if last, ok := r.history.last(); ok {
 		return last.Height + 1
 	}
@@ -241,7 +241,7 @@ func (r *eventReader) read(ctx context.Context, base string, openTimeout time.Du
 		if err != nil {
 			return err
 		}
-		return apiError(resp, data)
+		return decodeAPIError(resp, data)
 	}
 	r.started = true
 	lines := bufio.NewScanner(&idleTimeoutReader{body: resp.Body, timer: timer, timeout: r.c.opts.StreamIdleTimeout})
@@ -293,7 +293,7 @@ func (r *eventReader) dispatch(id string, typ api.EventType, data []byte) error 
 		// The first position that a node sends is the block just before the start height. After that, only a filtered
 		// stream may skip blocks.
 		_, known := r.history.last()
-		if next := r.next(); !known && (next == 0 || p.Height+1 == next) || r.query.Has("app") && p.Height >= next {
+		if next := r.nextHeight(); !known && (next == 0 || p.Height+1 == next) || r.query.Has("app") && p.Height >= next {
 			r.history.add(p)
 		}
 		return nil
@@ -305,7 +305,7 @@ func (r *eventReader) dispatch(id string, typ api.EventType, data []byte) error 
 	if err != nil {
 		return err
 	}
-	switch next := r.next(); {
+	switch next := r.nextHeight(); {
 	case e.Block != nil && e.Block.Height < next, e.App != nil && e.App.Height < next:
 		return nil
 	case e.Block != nil && next > 0 && e.Block.Height > next:

@@ -33,7 +33,7 @@ func LoadKey(path string) (PrivateKey, error) {
 		return nil, fmt.Errorf("key file %s is accessible to other users (mode %04o): run chmod 600 on the file",
 			path, mode)
 	}
-	if keyfile.Encrypted(data) {
+	if keyfile.IsEncrypted(data) {
 		return nil, fmt.Errorf("key file %s is encrypted: run `key decrypt` first", path)
 	}
 	decoded, err := keyfile.Decode(data, "")

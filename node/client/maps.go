@@ -105,7 +105,7 @@ func (c *Client) ProvenMapEntry(ctx context.Context, name string, key any) (MapE
 	if e, err = CheckMapEntry(e); err != nil {
 		return MapEntry{}, err
 	}
-	if err := c.verify(ctx, &e.Proof.Schema); err != nil {
+	if err := c.verifyProof(ctx, &e.Proof.Schema); err != nil {
 		return MapEntry{}, err
 	}
 	return e, nil

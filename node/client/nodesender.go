@@ -56,7 +56,7 @@ func (s *NodeSender) Send(ctx context.Context, messages ...json.RawMessage) (Rec
 			return Receipt{}, err
 		}
 		receipt, err := s.node.Submit(ctx, tx)
-		switch attempt, v := classify(err), verdictOf(err, draft.Nonce); {
+		switch attempt, v := classifyError(err), verdictOf(err, draft.Nonce); {
 		case attempt == notProposed:
 			return Receipt{}, fmt.Errorf("%w: %w", ErrUnavailable, err)
 		case attempt == unknown, v == receiptGone:

@@ -45,7 +45,7 @@ func (c *Client) State(ctx context.Context, key []byte) (StateEntry, error) {
 	if err := e.Check(); err != nil {
 		return StateEntry{}, err
 	}
-	return e, c.verify(ctx, e.Proof)
+	return e, c.verifyProof(ctx, e.Proof)
 }
 
 // ProvenAccount returns an account like [Client.Account] and verifies it like [Client.State].
@@ -61,7 +61,7 @@ func (c *Client) ProvenAccount(ctx context.Context, account ed25519.PublicKey) (
 	if err := CheckAccount(&a); err != nil {
 		return Account{}, err
 	}
-	return a, c.verify(ctx, a.Proof)
+	return a, c.verifyProof(ctx, a.Proof)
 }
 
 // VerifyAccount verifies an account against the proof that it contains. See [api.StateProof.Verify] for genesis,

@@ -145,8 +145,8 @@ func (c *Client) VerifyBlock(ctx context.Context, b *Block) error {
 	return b.Verify(own.Genesis, signers)
 }
 
-// verify verifies a proof of the current state against the client's chain and latest processor key.
-func (c *Client) verify(ctx context.Context, p *StateProof) error {
+// verifyProof verifies a proof of the current state against the client's chain and latest processor key.
+func (c *Client) verifyProof(ctx context.Context, p *StateProof) error {
 	own, signers, err := c.recentSigners(ctx)
 	if err != nil {
 		return err

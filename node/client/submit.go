@@ -148,7 +148,7 @@ func (b *batchCall) attempt(ctx context.Context, base string) (struct{}, error) 
 	for i, s := range open {
 		s.attempts--
 		s.record(outcomes[i])
-		failed = failed && classify(outcomes[i].Err) != final
+		failed = failed && classifyError(outcomes[i].Err) != final
 	}
 	if failed {
 		return struct{}{}, outcomes[0].Err // this node failed, regardless of what the others returned
@@ -170,11 +170,11 @@ func (b *batchCall) attempt(ctx context.Context, base string) (struct{}, error) 
 // record stores the outcome of one attempt. A final outcome is replaced in only two cases: a receipt replaces another
 // node's refusal, and any final response replaces a refusal that was not about the transaction.
 func (s *submission) record(got Outcome) {
-	class := classify(got.Err)
+	class := classifyError(got.Err)
 	if class == unknown {
 		s.maybeProposed = true
 	}
-	if !s.final || got.Err == nil || (class == final && refusesRequest(s.outcome.Err)) {
+	if !s.final || got.Err == nil || (class == final && isRequestRefusal(s.outcome.Err)) {
 		s.outcome = got
 		s.final = class == final
 	}
@@ -215,10 +215,10 @@ func (c *Client) post(ctx context.Context, url string, requests []txRequest) []O
 		out[0].Err = c.do(ctx, http.MethodPost, url, requests[0].body, maxReceiptResponse, &out[0].Receipt)
 	default:
 		err := c.postBatch(ctx, url, requests, out)
-		if err != nil && classify(err) == final && !IsAuthError(err) {
+		if err != nil && classifyError(err) == final && !IsAuthError(err) {
 			// The node refused the batch as a whole, most likely because it is too large. That says nothing about the
 			// individual transactions, so retry with smaller batches.
-			return c.postHalves(ctx, url, requests)
+			return c.postSplitBatch(ctx, url, requests)
 		}
 		if err != nil {
 			return slices.Repeat([]Outcome{{Err: err}}, len(requests))
@@ -233,13 +233,13 @@ func (c *Client) post(ctx context.Context, url string, requests []txRequest) []O
 	return out
 }
 
-// postHalves is like post, but splits the batch into two requests. It sends the second half only if the whole first
+// postSplitBatch is like post, but splits the batch into two requests. It sends the second half only if the whole first
 // half got final responses, because a node rejects transactions that follow a nonce gap.
-func (c *Client) postHalves(ctx context.Context, url string, requests []txRequest) []Outcome {
+func (c *Client) postSplitBatch(ctx context.Context, url string, requests []txRequest) []Outcome {
 	half := len(requests) / 2
 	out := c.post(ctx, url, requests[:half])
 	for _, got := range out {
-		if classify(got.Err) != final {
+		if classifyError(got.Err) != final {
 			notSent := Outcome{Err: fmt.Errorf("%w, because an earlier transaction in the batch failed: %w",
 				errNotSent, got.Err)}
 			return append(out, slices.Repeat([]Outcome{notSent}, len(requests)-half)...)
@@ -268,7 +268,7 @@ func (c *Client) postBatch(ctx context.Context, url string, requests []txRequest
 	}
 	for i, a := range responses {
 		if a.Error != nil {
-			out[i].Err = errorOf(a.Error.Status, a.Error)
+			out[i].Err = newAPIError(a.Error.Status, a.Error)
 		} else {
 			out[i].Receipt = a.Receipt
 		}

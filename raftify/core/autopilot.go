@@ -38,7 +38,7 @@ func (c *Core) tickMembers(now Instant) {
 		c.mem.pingSent = now
 		for _, m := range c.hs.Cfg.Members {
 			if m.ID != c.hs.ID && now.SinceMin(c.mem.heard[m.ID].at) >= c.timing.MinElection {
-				c.sendDurable(m.ID, Message{Type: MsgPing}, false)
+				c.sendWhenDurable(m.ID, Message{Type: MsgPing}, false)
 			}
 		}
 	}
@@ -77,19 +77,19 @@ func (c *Core) runAutopilot(now Instant) {
 	}
 	// A pause does not hold back changes without which the application cannot go on.
 	paused := c.mem.paused && !c.hook.AwaitsVoters()
-	if c.admitNext(now, paused) {
+	if c.processNextJoin(now, paused) {
 		return
 	}
 	if paused {
 		return
 	}
 	for _, id := range sortedKeys(c.mem.caughtUp) {
-		if c.mayPromote(now, id) && c.tryChange(now, ChangePromote, Member{ID: id}) {
+		if c.mayPromote(now, id) && c.tryReconfigure(now, ChangePromote, Member{ID: id}) {
 			return
 		}
 	}
 	if id := c.voterToDemote(now); id != "" {
-		c.tryChange(now, ChangeDemote, Member{ID: id}) // after an error it tries again with the next tick
+		c.tryReconfigure(now, ChangeDemote, Member{ID: id}) // after an error it tries again with the next tick
 	}
 }
 
@@ -112,7 +112,7 @@ func (c *Core) PendingVotes(now Instant) (ids []NodeID) {
 
 // mayPromote reports whether a learner that is caught up is wanted as a voter, and has kept up for long enough (R17).
 func (c *Core) mayPromote(now Instant, id NodeID) bool {
-	return c.shouldPromote(id) && now.SinceMin(c.mem.caughtUp[id]) >= c.promoteAfter()
+	return c.shouldPromote(id) && now.SinceMin(c.mem.caughtUp[id]) >= c.promotionDelay()
 }
 
 // shouldPromote reports whether a learner is promoted once it has caught up.
@@ -125,9 +125,9 @@ func (c *Core) shouldPromote(id NodeID) bool {
 	return hasRoom && !keptOut
 }
 
-// promoteAfter returns how long a learner must have been caught up before its promotion. If the application is stalled
-// until it gets new voters, there is nothing to keep up with, and a wait would only prolong the stall.
-func (c *Core) promoteAfter() time.Duration {
+// promotionDelay returns how long a learner must have been caught up before its promotion. If the application is
+// stalled until it gets new voters, there is nothing to keep up with, and a wait would only prolong the stall.
+func (c *Core) promotionDelay() time.Duration {
 	if c.hook.AwaitsVoters() {
 		return 0
 	}
@@ -157,7 +157,7 @@ func (c *Core) voterToDemote(now Instant) NodeID {
 		return ""
 	}
 	return slices.MinFunc(silent, func(a, b NodeID) int {
-		return cmp.Or(cmp.Compare(c.silentSince(now, b), c.silentSince(now, a)), cmp.Compare(a, b))
+		return cmp.Or(cmp.Compare(c.timeSinceAck(now, b), c.timeSinceAck(now, a)), cmp.Compare(a, b))
 	})
 }
 
@@ -165,7 +165,7 @@ func (c *Core) voterToDemote(now Instant) NodeID {
 // is not enough: only the link between the two may be cut (R16).
 func (c *Core) isSilent(now Instant, id NodeID) bool {
 	k := c.opt.Membership.DemoteAfter
-	if k <= 0 || c.silentSince(now, id) < k {
+	if k <= 0 || c.timeSinceAck(now, id) < k {
 		return false
 	}
 	// The voter has answered no heartbeat. It may still have sent other messages, to this node or to others.

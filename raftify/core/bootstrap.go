@@ -139,11 +139,11 @@ func (b *bootstrap) sawOtherCluster(c *Core) bool {
 	return b.sawAnyCluster() && b.heard.ClusterID != c.hs.Promise
 }
 
-// refuse drops a message of a bootstrap, because another cluster exists. It reports that to the operator once.
-func (b *bootstrap) refuse(c *Core) error {
+// refuseMessage drops a message of a bootstrap, because another cluster exists. It reports that to the operator once.
+func (b *bootstrap) refuseMessage(c *Core) error {
 	if !b.refused {
 		b.refused = true
-		c.event(Event{Kind: EventBootstrapRefused, Peer: b.heard.From, Detail: fmt.Sprintf(
+		c.emitEvent(Event{Kind: EventBootstrapRefused, Peer: b.heard.From, Detail: fmt.Sprintf(
 			"cluster %v already exists, so this node is waiting to join instead of bootstrapping a new cluster",
 			b.heard.ClusterID)})
 	}
@@ -173,7 +173,7 @@ func (b *bootstrap) propose(c *Core, now Instant) {
 	for _, id := range b.members {
 		if t := b.tickets[id]; t != 0 && !b.promises[id] {
 			p := b.proposal
-			c.sendDurable(id, Message{
+			c.sendWhenDurable(id, Message{
 				Type: MsgBootPropose, Cfg: &p, Seq: t,
 				Attachment: binary.BigEndian.AppendUint64(nil, b.number),
 			}, false)
@@ -205,7 +205,7 @@ func (b *bootstrap) finish(c *Core, now Instant) {
 	}
 	c.hs.ClusterID = b.proposal.Hash()
 	c.adoptConfig(now, b.proposal)
-	c.event(Event{Kind: EventBootstrapped, Cfg: c.hs.Cfg.Version})
+	c.emitEvent(Event{Kind: EventBootstrapped, Cfg: c.hs.Cfg.Version})
 	// This node campaigns soon. There is no leader to wait for, and the others learn the configuration from its first
 	// pre-vote.
 	c.timer = timer{now, c.timing.Heartbeat}
@@ -225,7 +225,7 @@ func (b *bootstrap) step(c *Core, now Instant, m Message) error {
 		return dropErrorf("%v: this node does not take part in the bootstrap", m.Type)
 	}
 	if b.sawAnyCluster() {
-		return b.refuse(c)
+		return b.refuseMessage(c)
 	}
 	if b.isDiscovering(c, now) {
 		return dropErrorf("%v: this node is still looking for an existing cluster", m.Type)
@@ -299,7 +299,7 @@ func (b *bootstrap) stepPropose(c *Core, m Message) error {
 		c.hs.Promise = h
 		c.dirty = true
 	}
-	c.sendDurable(m.From, Message{Type: MsgBootPromise, Promise: c.hs.Promise, Attachment: m.Attachment}, false)
+	c.sendWhenDurable(m.From, Message{Type: MsgBootPromise, Promise: c.hs.Promise, Attachment: m.Attachment}, false)
 	return nil
 }
 
@@ -310,7 +310,7 @@ func (b *bootstrap) stepPropose(c *Core, m Message) error {
 func (b *bootstrap) dropUnpromised(c *Core, h Header, cfg Configuration) error {
 	if m, _ := cfg.Member(c.hs.ID); m.Voter && m.Inc == c.hs.Inc && !b.alarmed {
 		b.alarmed = true
-		c.event(Event{
+		c.emitEvent(Event{
 			Kind: EventAlarm, Peer: h.From, Seq: h.Boot,
 			Detail: "the data directory is older than the cluster and may have been restored from a backup; this " +
 				"node cannot participate until the directory is replaced",

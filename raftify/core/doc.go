@@ -20,9 +20,9 @@
 //
 // # Where to start
 //
-// An election is in vote.go, and continues with the takeover at Core.countVotes. tick.go has the timeouts that start
-// it, and step.go decides which messages count. leader.go has heartbeats and the lease. ready.go holds messages back
-// until the state that they report is durable.
+// An election is in vote.go, and continues with the takeover at Core.maybeBecomeLeader. tick.go has the timeouts that
+// start it, and step.go decides which messages count. leader.go has heartbeats and the lease. ready.go holds messages
+// back until the state that they report is durable.
 //
 // # Promise
 //

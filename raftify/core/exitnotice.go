@@ -46,9 +46,9 @@ func (c *Core) ExitNotice() ExitNotice {
 	return ExitNotice{ID: c.hs.ID, Inc: c.hs.Inc, Boot: c.hs.Boot, Session: c.opt.Session}
 }
 
-// endsRun reports whether a notice proves that run s has ended. Only the notice of that very run does. A higher boot
+// provesExit reports whether a notice proves that run s has ended. Only the notice of that very run does. A higher boot
 // number proves nothing: a copy that has joined again repeats the lower ones (R26.10).
-func (c *Core) endsRun(d ExitNotice, s nodeRun) bool {
+func (c *Core) provesExit(d ExitNotice, s nodeRun) bool {
 	if d.ID != s.id || d.Inc != s.inc {
 		return false
 	}
@@ -86,7 +86,7 @@ func (c *Core) onExitNotice(now Instant, d ExitNotice, direct bool) error {
 			c.exitedRuns = map[NodeID]exitedRun{}
 		}
 		c.exitedRuns[d.ID] = exitedRun{d, now}
-		c.event(Event{Kind: EventExitNotice, Peer: d.ID, Seq: d.Boot})
+		c.emitEvent(Event{Kind: EventExitNotice, Peer: d.ID, Seq: d.Boot})
 		s := last.HighWaterMark
 		s.Boot = d.Boot
 		s.Session = d.Session
@@ -96,7 +96,7 @@ func (c *Core) onExitNotice(now Instant, d ExitNotice, direct bool) error {
 	}
 	// Only a notice for the very run that sent the last heartbeat ends stickiness. A notice for an earlier run of the
 	// same node proves nothing about the current lease (R23).
-	if c.stickinessLifted || !c.endsRun(d, c.stickyTo) {
+	if c.stickinessLifted || !c.provesExit(d, c.stickyTo) {
 		return nil
 	}
 	c.stickinessLifted = true
@@ -120,7 +120,7 @@ func (c *Core) campaignAfterExit(now Instant, id NodeID, direct bool) {
 		return
 	}
 	c.timer = timer{now, time.Duration(c.campaignOrder(id)) * c.campaignStagger()}
-	if left := c.stickyFor(now); left > 0 {
+	if left := c.stickyTimeLeft(now); left > 0 {
 		// The other voters received the last heartbeat at about the same time, so they are sticky for about as long.
 		c.timer.after += left + c.timing.Epsilon
 	}
@@ -156,7 +156,7 @@ func (c *Core) campaignStagger() time.Duration { return c.timing.Heartbeat / 4 }
 
 // maybeCampaign starts the election after a leader's exit, when it is this node's turn.
 func (c *Core) maybeCampaign(now Instant) {
-	if !c.leaderGone() || !c.mayCampaignEarly() {
+	if !c.leaderSeemsDown() || !c.mayCampaignEarly() {
 		return
 	}
 	if !c.campaignHoldoff.expired(now) || !c.mayCampaign() {
@@ -179,9 +179,9 @@ func (c *Core) maybeCampaign(now Instant) {
 // rejects connections looks the same, so every lease has to end before that.
 func (c *Core) Suspect(now Instant, id NodeID) {
 	isLeader := id != "" && id == c.leader
-	if isLeader && c.role == RoleFollower && !c.leaderGone() {
+	if isLeader && c.role == RoleFollower && !c.leaderSeemsDown() {
 		c.unreachable = true
-		c.event(Event{Kind: EventSuspected, Peer: id})
+		c.emitEvent(Event{Kind: EventSuspected, Peer: id})
 		c.campaignAfterExit(now, id, true)
 	}
 	c.runCommands(now)
@@ -197,17 +197,17 @@ func (c *Core) recordLeaderContact(now Instant, h Header) {
 	c.unreachable = false
 }
 
-// fromExitedRun reports whether a message is from a run that has an exit notice. Such a message is ignored: a delayed
+// isFromExitedRun reports whether a message is from a run that has an exit notice. Such a message is ignored: a delayed
 // heartbeat would make this node sticky to a dead leader again (R23). If the run still sends messages after an election
 // timeout, the notice was false, and the operator gets an alarm.
-func (c *Core) fromExitedRun(now Instant, h Header) bool {
+func (c *Core) isFromExitedRun(now Instant, h Header) bool {
 	g, ok := c.exitedRuns[h.From]
 	sameRun := g.Inc == h.Inc && g.Boot == h.Boot && g.Session == h.Session
 	if !ok || !sameRun {
 		return false
 	}
 	if now.SinceMin(g.at) >= c.timing.MinElection {
-		c.event(Event{
+		c.emitEvent(Event{
 			Kind: EventAlarm, Peer: h.From, Seq: h.Boot,
 			Detail: fmt.Sprintf("%s is still sending messages after its exit notice; a process other than its "+
 				"supervisor may have sent the notice", h.From),

@@ -69,8 +69,8 @@ func (c *Core) SetFitness(now Instant, f Fitness) {
 		c.transferTries = transferBackoff{}
 	}
 	c.fitness = f
-	c.event(Event{Kind: EventFitness, Detail: f.String()})
-	c.observe(now)
+	c.emitEvent(Event{Kind: EventFitness, Detail: f.String()})
+	c.notifyHook(now)
 	c.transferIfUnfit(now)
 	if f == Leaving && c.isCampaigning() {
 		c.stepDown(now, "shutting down", 0)

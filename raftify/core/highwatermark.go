@@ -43,10 +43,10 @@ type Statement struct {
 	Sig []byte
 }
 
-// run identifies one run of a directory.
-type run struct{ boot, session uint64 }
+// runID identifies one run of a directory.
+type runID struct{ boot, session uint64 }
 
-func (s HighWaterMark) run() run { return run{s.Boot, s.Session} }
+func (s HighWaterMark) run() runID { return runID{s.Boot, s.Session} }
 
 // StaleReason compares a run that has shown s with what its incarnation has shown before, o. It returns a description
 // of what is missing in s, or "" if nothing is. All checks for stale copies use it: against the node's own record,
@@ -110,9 +110,9 @@ type peerRecord struct {
 	past HighWaterMark
 	// ended has the earlier runs that counted, the newest first. It tells a delayed message from a stale copy, which
 	// starts with a new session.
-	ended [4]run
+	ended [4]runID
 	// refused is the latest run that does not count.
-	refused run
+	refused runID
 	// statement is the latest statement of the member, or zero. Only this field is part of the hard state.
 	statement Statement
 }
@@ -131,7 +131,7 @@ func (c *Core) peerRecordFor(id NodeID, inc Inc) peerRecord {
 func (c *Core) markFromHeader(h Header) HighWaterMark {
 	m := c.peerRecordFor(h.From, h.Inc)
 	s := m.HighWaterMark
-	if m.run() == (run{h.Boot, h.Session}) {
+	if m.run() == (runID{h.Boot, h.Session}) {
 		s = m.past
 		s.ID = h.From
 		s.Inc = h.Inc
@@ -171,7 +171,7 @@ func (c *Core) checkRun(s HighWaterMark) error {
 		m.refused = s.run()
 		c.seen[s.ID] = m
 		c.dropAcks(s.ID)
-		c.event(Event{
+		c.emitEvent(Event{
 			Kind: EventAlarm, Peer: s.ID, Seq: s.Boot,
 			Detail: fmt.Sprintf("ignoring %s, whose data directory is a stale copy and must be replaced: %s",
 				s.ID, reason),
@@ -214,7 +214,7 @@ func (c *Core) Acknowledged(h Header, pos Position) bool {
 // stepStatement checks a member's statement of its own present run, and keeps it as evidence against older copies of
 // that directory (R3.4).
 func (c *Core) stepStatement(h Header, s Statement) error {
-	if s.ID != h.From || s.Inc != h.Inc || s.run() != (run{h.Boot, h.Session}) {
+	if s.ID != h.From || s.Inc != h.Inc || s.run() != (runID{h.Boot, h.Session}) {
 		return dropErrorf("%s sent a statement from another run", h.From)
 	}
 	if err := c.checkRun(s.HighWaterMark); err != nil {
@@ -284,9 +284,9 @@ func (c *Core) tickStatement(now Instant) {
 		switch {
 		case m.ID == c.hs.ID:
 		case c.startupCheckPending(m.ID):
-			c.sendAfter(c.voteWrite(), m.ID, c.startupCheckMessage(), false)
+			c.sendAfterWrite(c.voteWriteSeq(), m.ID, c.startupCheckMessage(), false)
 		default:
-			c.sendAfter(c.voteWrite(), m.ID, Message{Type: MsgPing, Statement: &mine}, false)
+			c.sendAfterWrite(c.voteWriteSeq(), m.ID, Message{Type: MsgPing, Statement: &mine}, false)
 		}
 	}
 }

@@ -159,12 +159,12 @@ func (c *Core) runCommand(now Instant, cmd Command) {
 			c.votesReported = 0
 			c.votes = nil
 			c.mem.since = c.hs.Cfg.Version
-			c.event(Event{Kind: EventLeading})
-			c.event(Event{Kind: EventConfig, Cfg: c.hs.Cfg.Version})
+			c.emitEvent(Event{Kind: EventLeading})
+			c.emitEvent(Event{Kind: EventConfig, Cfg: c.hs.Cfg.Version})
 			// The followers need the result of the takeover before they can acknowledge anything, so the heartbeat
 			// leaves at once.
 			c.broadcastHeartbeat(now)
-			c.observe(now)
+			c.notifyHook(now)
 		}
 	case CmdProgress:
 		if mine {

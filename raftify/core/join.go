@@ -78,7 +78,7 @@ func (c *Core) sendJoins() {
 	}
 	for _, id := range sortedKeys(to) {
 		if id != c.hs.ID {
-			c.sendDurable(id, Message{Type: MsgJoin, Addr: c.opt.Addr, Seq: c.mem.tokens[id]}, false)
+			c.sendWhenDurable(id, Message{Type: MsgJoin, Addr: c.opt.Addr, Seq: c.mem.tokens[id]}, false)
 		}
 	}
 }
@@ -108,7 +108,7 @@ func (c *Core) stepJoin(now Instant, m Message) error {
 	if c.isActiveLeader() && c.opt.Membership != nil {
 		r.Seq = c.recordJoin(now, m)
 	}
-	c.sendDurable(m.From, r, false)
+	c.sendWhenDurable(m.From, r, false)
 	return nil
 }
 
@@ -123,7 +123,7 @@ func (c *Core) recordJoin(now Instant, m Message) uint64 {
 	// A member that only has a new address needs no permission.
 	reason := c.joinRejectReason(m)
 	if reason != "" && !isMember {
-		c.event(Event{Kind: EventJoinRefused, Peer: m.From, Detail: reason})
+		c.emitEvent(Event{Kind: EventJoinRefused, Peer: m.From, Detail: reason})
 		return 0
 	}
 	j, ok := c.mem.joinRequests[m.From]
@@ -132,8 +132,8 @@ func (c *Core) recordJoin(now Instant, m Message) uint64 {
 	}
 	// A new incarnation usually means that the old one has lost its disk. But if the old one has answered a heartbeat
 	// since the new one first asked, both are running under one id.
-	if known && had.Inc != m.Inc && c.silentSince(now, m.From) < now.SinceMin(j.since) {
-		c.event(Event{Kind: EventAlarm, Peer: m.From, Detail: fmt.Sprintf("two nodes are configured as %s: stop the "+
+	if known && had.Inc != m.Inc && c.timeSinceAck(now, m.From) < now.SinceMin(j.since) {
+		c.emitEvent(Event{Kind: EventAlarm, Peer: m.From, Detail: fmt.Sprintf("two nodes are configured as %s: stop the "+
 			"machine at %s, which is asking to join while the member at %s is still responding",
 			m.From, m.Addr, had.Addr)})
 	}
@@ -170,19 +170,19 @@ func (c *Core) stepJoinResp(now Instant, m Message) error {
 	// Only a new token is repeated at once. Each Join gets an answer, so the two nodes would otherwise never stop.
 	if c.mem.tokens[m.From] != m.Seq {
 		c.mem.tokens = setBounded(c.mem.tokens, m.From, m.Seq)
-		c.sendDurable(m.From, Message{Type: MsgJoin, Addr: c.opt.Addr, Seq: m.Seq}, false)
+		c.sendWhenDurable(m.From, Message{Type: MsgJoin, Addr: c.opt.Addr, Seq: m.Seq}, false)
 	}
 	return nil
 }
 
-// admitNext makes the next change for the nodes that want to join or have moved, and reports whether it made one. With
-// onlyMoves it changes nothing but addresses.
+// processNextJoin makes the next change for the nodes that want to join or have moved, and reports whether it made one.
+// With onlyMoves it changes nothing but addresses.
 //
 // A node that has lost its disk replaces its old incarnation in three changes: the old voter is demoted, the new
 // incarnation replaces it as a learner, and that learner is promoted like any other. To exchange two voters in one
 // change would not be safe (R14, R26.10).
-func (c *Core) admitNext(now Instant, onlyMoves bool) bool {
-	if c.hasMoved() && c.tryChange(now, ChangeMove, Member{ID: c.hs.ID, Addr: c.opt.Addr}) {
+func (c *Core) processNextJoin(now Instant, onlyMoves bool) bool {
+	if c.hasMoved() && c.tryReconfigure(now, ChangeMove, Member{ID: c.hs.ID, Addr: c.opt.Addr}) {
 		return true
 	}
 	for _, id := range sortedKeys(c.mem.joinRequests) {
@@ -192,18 +192,18 @@ func (c *Core) admitNext(now Instant, onlyMoves bool) bool {
 		case !j.confirmed:
 			// The request may be a delayed one, see joinRequest.
 		case known && m.Inc == j.inc:
-			if c.tryChange(now, ChangeMove, Member{ID: id, Inc: j.inc, Addr: j.addr}) {
+			if c.tryReconfigure(now, ChangeMove, Member{ID: id, Inc: j.inc, Addr: j.addr}) {
 				return true
 			}
 		case onlyMoves:
 			// All cases below change the members.
-		case known && c.silentSince(now, id) < 4*c.timing.MinElection:
+		case known && c.timeSinceAck(now, id) < 4*c.timing.MinElection:
 			// The old incarnation has answered recently. A member that works is not replaced.
 		case known && m.Voter:
-			if c.tryChange(now, ChangeDemote, Member{ID: id, Inc: m.Inc}) {
+			if c.tryReconfigure(now, ChangeDemote, Member{ID: id, Inc: m.Inc}) {
 				return true
 			}
-		case c.tryChange(now, ChangeAdd, Member{ID: id, Inc: j.inc, Addr: j.addr}):
+		case c.tryReconfigure(now, ChangeAdd, Member{ID: id, Inc: j.inc, Addr: j.addr}):
 			return true
 		}
 	}
@@ -215,8 +215,8 @@ func (c *Core) admitNext(now Instant, onlyMoves bool) bool {
 // of members are recorded too: two members that have moved would not find each other.
 func (c *Core) SetPaused(paused bool) { c.mem.paused = paused }
 
-// tryChange reports whether Reconfigure has installed a change. Automatic changes are tried again with a later tick, so
-// the reason for a refusal does not matter.
-func (c *Core) tryChange(now Instant, kind ChangeKind, m Member) bool {
+// tryReconfigure reports whether Reconfigure has installed a change. Automatic changes are tried again with a later
+// tick, so the reason for a refusal does not matter.
+func (c *Core) tryReconfigure(now Instant, kind ChangeKind, m Member) bool {
 	return c.Reconfigure(now, Change{Kind: kind, Member: m}) == nil
 }

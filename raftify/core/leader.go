@@ -37,10 +37,10 @@ func (c *Core) tickLeader(now Instant) {
 			c.stepDown(now, "the transfer target did not take over", 1)
 			return
 		}
-		c.event(Event{Kind: EventTransfer, Detail: "target did not catch up: the transfer is cancelled"})
+		c.emitEvent(Event{Kind: EventTransfer, Detail: "target did not catch up: the transfer is cancelled"})
 		c.transfer = nil
 		c.hook.Transferring(now, false)
-		c.observe(now)
+		c.notifyHook(now)
 	}
 	if c.wantsMoreVotes && now.SinceMin(c.resend) >= c.timing.Heartbeat {
 		c.resend = now
@@ -79,7 +79,7 @@ func (c *Core) broadcastHeartbeat(now Instant) {
 		c.send(m.ID, hb)
 	}
 	// A single voter is its own majority, and gets no answer that would finish its rounds.
-	c.finishRounds()
+	c.finishReadRounds()
 }
 
 // stepHeartbeatAck records a member's answer to a heartbeat. The quorum check, the lease, reads and changes of the
@@ -110,7 +110,7 @@ func (c *Core) stepHeartbeatAck(now Instant, m Message) {
 		fitness:        m.Fitness,
 		lease:          c.protectedLease(m),
 	}
-	c.finishRounds()
+	c.finishReadRounds()
 	c.finishLeaves(now)
 }
 
@@ -237,9 +237,9 @@ func (c *Core) ackedRound() uint64 {
 	return seqs[c.hs.Cfg.Majority()-1]
 }
 
-// finishRounds reports the latest requested round that a majority has answered. An answer to a later heartbeat counts
-// for all earlier rounds too, so one event is enough.
-func (c *Core) finishRounds() {
+// finishReadRounds reports the latest requested round that a majority has answered. An answer to a later heartbeat
+// counts for all earlier rounds too, so one event is enough.
+func (c *Core) finishReadRounds() {
 	if len(c.readRounds) == 0 {
 		return
 	}
@@ -250,7 +250,7 @@ func (c *Core) finishRounds() {
 		c.readRounds = c.readRounds[1:]
 	}
 	if done > 0 {
-		c.event(Event{Kind: EventRound, Seq: done})
+		c.emitEvent(Event{Kind: EventRound, Seq: done})
 	}
 }
 
@@ -284,9 +284,9 @@ func (c *Core) Transfer(now Instant, to NodeID) error {
 		return ErrUnfit
 	}
 	c.transfer = &transfer{to: to, start: now}
-	c.event(Event{Kind: EventTransfer, Peer: to})
+	c.emitEvent(Event{Kind: EventTransfer, Peer: to})
 	c.hook.Transferring(now, true)
-	c.observe(now)
+	c.notifyHook(now)
 	c.runCommands(now)
 	return nil
 }
@@ -344,7 +344,7 @@ func (c *Core) advanceTransfer(now Instant) {
 		return
 	}
 	t.resend = now
-	c.observe(now)
+	c.notifyHook(now)
 	c.send(t.to, Message{Type: MsgTimeoutNow})
 }
 

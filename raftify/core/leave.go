@@ -25,14 +25,14 @@ func (c *Core) Leave(now Instant, toOne bool) error {
 		return ErrNotMember
 	}
 	if c.role == RoleLeader {
-		if c.tooFewToLeave(toOne) && !c.promotionIsDue(now) {
+		if c.tooFewVotersToLeave(toOne) && !c.promotionIsDue(now) {
 			return ErrSingleVoter
 		}
 		return ErrSelf
 	}
 	c.mem.leaving = true
 	if c.leader != "" {
-		c.sendDurable(c.leader, Message{Type: MsgLeave, CfgVersion: c.hs.Cfg.Version, OK: toOne}, false)
+		c.sendWhenDurable(c.leader, Message{Type: MsgLeave, CfgVersion: c.hs.Cfg.Version, OK: toOne}, false)
 	}
 	c.runCommands(now)
 	return nil
@@ -47,9 +47,9 @@ func (c *Core) reportedFitness() Fitness {
 	return c.fitness
 }
 
-// tooFewToLeave reports whether the number of voters forbids a Leave of one of them. The last voter can never leave.
-// With a single voter all data rests on one disk, so the step from two to one needs toOne (R16).
-func (c *Core) tooFewToLeave(toOne bool) bool {
+// tooFewVotersToLeave reports whether the number of voters forbids a Leave of one of them. The last voter can never
+// leave. With a single voter all data rests on one disk, so the step from two to one needs toOne (R16).
+func (c *Core) tooFewVotersToLeave(toOne bool) bool {
 	voters := len(c.hs.Cfg.Voters())
 	return voters < 2 || voters == 2 && !toOne
 }
@@ -71,7 +71,7 @@ func (c *Core) stepLeave(now Instant, m Message) error {
 		// The demotion is installed. It is confirmed only when it is settled, so that no change of the leader can undo
 		// it after the member has stopped. The member must also have reported Leaving, or it would be promoted again.
 		if c.acks[m.From].fitness == Leaving && c.Settled(now) == nil {
-			c.sendDurable(m.From, Message{Type: MsgLeaveResp, OK: true}, false)
+			c.sendWhenDurable(m.From, Message{Type: MsgLeaveResp, OK: true}, false)
 		}
 		return nil
 	}
@@ -80,17 +80,17 @@ func (c *Core) stepLeave(now Instant, m Message) error {
 	if m.CfgVersion.Compare(c.mem.since) < 0 {
 		return dropErrorf("leave request from %s is based on a different member list", m.From)
 	}
-	if c.tooFewToLeave(m.OK) {
+	if c.tooFewVotersToLeave(m.OK) {
 		// In a rolling restart the previous node is about to get its vote back, and then this one may leave. So the
 		// request is refused only if no promotion is due. A new leader cannot judge that yet.
 		if !c.promotionIsDue(now) && now.SinceMin(c.electedAt) >= c.timing.MinElection {
-			c.sendDurable(m.From, Message{Type: MsgLeaveResp, Seq: leaveSingleVoter}, false)
+			c.sendWhenDurable(m.From, Message{Type: MsgLeaveResp, Seq: leaveSingleVoter}, false)
 		}
 		return nil
 	}
 	err := c.ReconfigureConfirmed(now, Change{Kind: ChangeDemote, Member: Member{ID: m.From, Inc: m.Inc}})
 	if errors.Is(err, ErrUnsafe) {
-		c.sendDurable(m.From, Message{Type: MsgLeaveResp, Seq: leaveUnsafe}, false)
+		c.sendWhenDurable(m.From, Message{Type: MsgLeaveResp, Seq: leaveUnsafe}, false)
 	} else if w, ok := c.mem.removals[m.From]; ok {
 		// The removal waits for the answers of the remaining voters. finishLeaves completes it when they arrive.
 		w.requestedByMember = true
@@ -115,6 +115,6 @@ func (c *Core) stepLeaveResp(m Message) error {
 		return dropErrorf("leave response has the unknown result %d", m.Seq)
 	}
 	c.mem.leaving = c.mem.leaving && m.OK
-	c.event(e)
+	c.emitEvent(e)
 	return nil
 }

@@ -174,10 +174,10 @@ func (c *Core) recordMembers(now Instant, old Configuration) {
 	}
 }
 
-// reachable returns the members from which this node has received a message within DemoteAfter. The leader demotes no
-// voter that is in such a list (R16). It returns false if this node does not keep track of the members. The leader then
-// assumes that this node reaches all of them. A node of a version without the list answers false as well.
-func (c *Core) reachable(now Instant) ([]NodeID, bool) {
+// reachableMembers returns the members from which this node has received a message within DemoteAfter. The leader
+// demotes no voter that is in such a list (R16). It returns false if this node does not keep track of the members. The
+// leader then assumes that this node reaches all of them. A node of a version without the list answers false as well.
+func (c *Core) reachableMembers(now Instant) ([]NodeID, bool) {
 	if k := c.opt.Membership; k == nil || k.DemoteAfter <= 0 {
 		return nil, false
 	}
@@ -313,7 +313,7 @@ func (c *Core) nextMembers(now Instant, ch Change) ([]Member, error) {
 			return nil, ErrNotCaughtUp
 		}
 		since, ok := c.mem.caughtUp[ms[i].ID]
-		if !ok || now.SinceMin(since) < c.promoteAfter() {
+		if !ok || now.SinceMin(since) < c.promotionDelay() {
 			return nil, fmt.Errorf("%w: %s caught up only a moment ago", ErrReconfiguring, ms[i].ID)
 		}
 		ms[i].Voter = true
@@ -380,9 +380,9 @@ func (c *Core) recentlyAcked(now Instant, id NodeID) bool {
 	return a.received && now.SinceMax(a.sent) <= c.timing.MinElection
 }
 
-// silentSince returns how long ago a member last answered a heartbeat, or the time since the election if it never
+// timeSinceAck returns how long ago a member last answered a heartbeat, or the time since the election if it never
 // did.
-func (c *Core) silentSince(now Instant, id NodeID) time.Duration {
+func (c *Core) timeSinceAck(now Instant, id NodeID) time.Duration {
 	if a := c.acks[id]; a.received {
 		return now.SinceMin(a.sent)
 	}
@@ -409,7 +409,7 @@ func (c *Core) installConfig(now Instant, next Configuration, ch Change) {
 		delete(c.acks, id)
 	}
 	// A request to join is done now, except after a demotion. That is only the first step in the replacement of an old
-	// incarnation, see admitNext.
+	// incarnation, see processNextJoin.
 	if ch.Kind != ChangeDemote {
 		delete(c.mem.joinRequests, id)
 	}
@@ -417,9 +417,9 @@ func (c *Core) installConfig(now Instant, next Configuration, ch Change) {
 	// The pending removals of votes were judged by the voters of the previous configuration.
 	c.mem.removals = nil
 	c.recordMembers(now, old)
-	c.event(Event{Kind: EventReconfigured, Peer: id, Cfg: next.Version, Detail: ch.Kind.String()})
-	c.event(Event{Kind: EventConfig, Cfg: next.Version})
-	c.observe(now)
+	c.emitEvent(Event{Kind: EventReconfigured, Peer: id, Cfg: next.Version, Detail: ch.Kind.String()})
+	c.emitEvent(Event{Kind: EventConfig, Cfg: next.Version})
+	c.notifyHook(now)
 }
 
 // voterDifference counts the voters that only one of two configurations has. Another incarnation is another voter.

@@ -60,18 +60,18 @@ func (c *Core) send(to NodeID, m Message) {
 	c.out = append(c.out, c.withHeader(to, m))
 }
 
-// pendingWrite returns the number of the write that has all changes so far. Statements of other members do not count,
-// because no message depends on them.
-func (c *Core) pendingWrite() uint64 {
+// pendingWriteSeq returns the number of the write that has all changes so far. Statements of other members do not
+// count, because no message depends on them.
+func (c *Core) pendingWriteSeq() uint64 {
 	if c.dirty {
 		return c.hseq + 1
 	}
 	return c.dirtySeq
 }
 
-// voteWrite returns the number of the write that first had the current term and vote. A message that asserts only these
-// two need not wait for later writes.
-func (c *Core) voteWrite() uint64 {
+// voteWriteSeq returns the number of the write that first had the current term and vote. A message that asserts only
+// these two need not wait for later writes.
+func (c *Core) voteWriteSeq() uint64 {
 	if c.voteDirty {
 		return c.hseq + 1
 	}
@@ -85,21 +85,21 @@ func (c *Core) setVote(v Vote) {
 	c.voteDirty = true
 }
 
-// sendDurable sends a message once the current hard state is durable, so that no crash can undo what the message
+// sendWhenDurable sends a message once the current hard state is durable, so that no crash can undo what the message
 // asserts (R1).
-func (c *Core) sendDurable(to NodeID, m Message, report bool) {
-	c.sendAfter(c.pendingWrite(), to, m, report)
+func (c *Core) sendWhenDurable(to NodeID, m Message, report bool) {
+	c.sendAfterWrite(c.pendingWriteSeq(), to, m, report)
 }
 
-// sendAfter sends a message once write seq is durable. The message must not assert more than that write has. It
+// sendAfterWrite sends a message once write seq is durable. The message must not assert more than that write has. It
 // replaces a message of the same type that waits for the same write, so the queue stays short while a disk hangs.
-func (c *Core) sendAfter(seq uint64, to NodeID, m Message, report bool) {
+func (c *Core) sendAfterWrite(seq uint64, to NodeID, m Message, report bool) {
 	if c.hs.Stale {
 		return
 	}
 	h := heldMessage{seq: seq, term: c.hs.Term, msg: c.withHeader(to, m), report: report}
 	if h.seq <= c.durable {
-		c.release(h)
+		c.releaseMessage(h)
 		return
 	}
 	for i, o := range c.held {
@@ -112,8 +112,8 @@ func (c *Core) sendAfter(seq uint64, to NodeID, m Message, report bool) {
 	c.held = append(c.held, h)
 }
 
-// release sends a message whose write is durable.
-func (c *Core) release(h heldMessage) {
+// releaseMessage sends a message whose write is durable.
+func (c *Core) releaseMessage(h heldMessage) {
 	// The term has changed while the message waited, so the message describes a state that this node has left (R1).
 	if h.term != c.hs.Term {
 		return
@@ -147,7 +147,7 @@ func (c *Core) Durable(now Instant, seq uint64) {
 	// The answer to the latest heartbeat may have waited for this write. It is also repeated when a newer configuration
 	// has become durable, because the leader waits for that before its next change (R14, R15).
 	if !c.heartbeat.acked || c.durableCfg.Version != old {
-		c.acknowledge(now)
+		c.ackHeartbeat(now)
 	}
 	for _, p := range done {
 		c.finishWrite(now, p)
@@ -168,11 +168,11 @@ func (c *Core) finishWrite(now Instant, p hardStateWrite) {
 	}
 	// Heartbeats carry only a configuration that is durable on the leader. The new one can leave now (R14).
 	if p.installed && c.isActiveLeader() && p.cfg.Version == c.hs.Cfg.Version {
-		c.observe(now)
+		c.notifyHook(now)
 		c.broadcastHeartbeat(now)
 	}
 	if p.stale != "" {
-		c.event(Event{Kind: EventStale, Detail: p.stale})
+		c.emitEvent(Event{Kind: EventStale, Detail: p.stale})
 	}
 	if p.boot != (ClusterID{}) {
 		c.boot.onPromiseDurable(c, now, p.boot)
@@ -192,7 +192,7 @@ func (c *Core) releaseUpTo(seq uint64) {
 	}
 	c.held = keep
 	for _, h := range ready {
-		c.release(h)
+		c.releaseMessage(h)
 	}
 }
 

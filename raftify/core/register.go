@@ -108,7 +108,7 @@ func (c *Core) RequestRegister(now Instant, seq uint64, request []byte) error {
 		c.addRegisterRequest(c.hs.ID, seq, request)
 		c.runCommands(now)
 	case c.leader != "":
-		c.sendAfter(c.voteWrite(), c.leader, Message{Type: MsgRegister, Seq: seq, Attachment: request}, false)
+		c.sendAfterWrite(c.voteWriteSeq(), c.leader, Message{Type: MsgRegister, Seq: seq, Attachment: request}, false)
 	default:
 		return ErrNotLeader
 	}
@@ -233,8 +233,8 @@ func (c *Core) installRegister(now Instant, value []byte) {
 	c.hs.Cfg = next
 	c.dirty = true
 	c.nextWrite.installed = true
-	c.event(Event{Kind: EventRegister, Cfg: next.Version})
-	c.observe(now)
+	c.emitEvent(Event{Kind: EventRegister, Cfg: next.Version})
+	c.notifyHook(now)
 	c.runHookCommands(now)
 }
 

@@ -56,7 +56,7 @@ func (c *Core) checkEvidence(s HighWaterMark, m *Message) string {
 // it arrives late: a run that has at least as much as the evidence ignores it.
 func (c *Core) sendEvidence(m peerRecord) {
 	if e := c.evidenceMessage(m); e.Statement != nil || e.ExitNotice != nil || e.Seq != 0 {
-		c.sendAfter(c.voteWrite(), m.ID, e, false)
+		c.sendAfterWrite(c.voteWriteSeq(), m.ID, e, false)
 	}
 }
 
@@ -83,13 +83,13 @@ func (c *Core) markDirStale(now Instant, reason string) {
 	c.held = nil
 	c.leader = ""
 	c.endStartupCheck(now)
-	c.observe(now)
+	c.notifyHook(now)
 }
 
-// replacedIn reports whether a configuration has another incarnation under this node's id. The leader's messages for
+// isReplacedIn reports whether a configuration has another incarnation under this node's id. The leader's messages for
 // that incarnation arrive here. If this node followed them it would look healthy, although none of its acknowledgements
 // counts (R3.10).
-func (c *Core) replacedIn(cfg Configuration) bool {
+func (c *Core) isReplacedIn(cfg Configuration) bool {
 	m, ok := cfg.Member(c.hs.ID)
 	return ok && m.Inc != c.hs.Inc
 }
@@ -97,11 +97,11 @@ func (c *Core) replacedIn(cfg Configuration) bool {
 // alarmIfReplaced raises an alarm and forgets the leader, if the change from old to the current configuration has
 // replaced this incarnation.
 func (c *Core) alarmIfReplaced(old Configuration) {
-	if !c.replacedIn(c.hs.Cfg) || c.replacedIn(old) {
+	if !c.isReplacedIn(c.hs.Cfg) || c.isReplacedIn(old) {
 		return
 	}
 	c.leader = ""
-	c.event(Event{
+	c.emitEvent(Event{
 		Kind: EventAlarm, Peer: c.hs.ID, Seq: c.hs.Boot,
 		Detail: "the cluster knows this node by a different data directory: replace this directory if the node does " +
 			"not rejoin by itself",

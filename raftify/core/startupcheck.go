@@ -44,13 +44,13 @@ func (s *startupCheck) clone() startupCheck {
 	return d
 }
 
-// awaits reports whether the answer of a member is still missing.
-func (s *startupCheck) awaits(id NodeID) bool { return s.responded != nil && !s.responded[id] }
+// isWaitingFor reports whether the answer of a member is still missing.
+func (s *startupCheck) isWaitingFor(id NodeID) bool { return s.responded != nil && !s.responded[id] }
 
 // withholdsAck reports whether the heartbeats of a leader must stay unanswered. A leader that has answered the question
 // gets its answers before the check is over, so that the restart of a follower does not cost it the quorum (R3.7).
 func (s *startupCheck) withholdsAck(leader NodeID) bool {
-	return s.objected || s.on && s.awaits(leader)
+	return s.objected || s.on && s.isWaitingFor(leader)
 }
 
 // beginStartupCheck is called when a node with a configuration starts, and when a node without one adopts its first.
@@ -76,7 +76,7 @@ func (c *Core) beginColdStart(now Instant) {
 func (c *Core) endStartupCheck(now Instant) {
 	if c.startupCheck.on {
 		c.startupCheck = startupCheck{responded: c.startupCheck.responded}
-		c.observe(now)
+		c.notifyHook(now)
 	}
 }
 
@@ -84,7 +84,7 @@ func (c *Core) endStartupCheck(now Instant) {
 func (c *Core) pendingMembers() []NodeID {
 	var ids []NodeID
 	for _, m := range c.hs.Cfg.Members {
-		if m.ID != c.hs.ID && c.startupCheck.awaits(m.ID) {
+		if m.ID != c.hs.ID && c.startupCheck.isWaitingFor(m.ID) {
 			ids = append(ids, m.ID)
 		}
 	}
@@ -105,7 +105,7 @@ func (c *Core) tickStartupCheck(now Instant) {
 		}
 		if !a.reported {
 			a.reported = true
-			c.event(Event{Kind: EventAwaitsMembers, Detail: fmt.Sprintf("members %v may remember state that is "+
+			c.emitEvent(Event{Kind: EventAwaitsMembers, Detail: fmt.Sprintf("members %v may remember state that is "+
 				"missing from this data directory: delaying elections until they respond, for up to %v after the "+
 				"first contact with any member",
 				c.pendingMembers(), c.timing.ColdStart())})
@@ -118,8 +118,8 @@ func (c *Core) tickStartupCheck(now Instant) {
 	for _, m := range c.hs.Cfg.Members {
 		// A member that has answered during its own check is asked again, because it may have finished that check
 		// since.
-		if m.ID != c.hs.ID && (a.awaits(m.ID) || !a.vouched) {
-			c.sendDurable(m.ID, c.startupCheckMessage(), false)
+		if m.ID != c.hs.ID && (a.isWaitingFor(m.ID) || !a.vouched) {
+			c.sendWhenDurable(m.ID, c.startupCheckMessage(), false)
 		}
 	}
 }
@@ -133,7 +133,7 @@ func (c *Core) startupCheckMessage() Message {
 // startupCheckPending reports whether a member has yet to compare the beginning of this run with its memory. Until then
 // it gets only the first statement. A later one would hide a stale copy, because restored nodes that elect a leader
 // soon have a higher term than the member remembers (R3.9).
-func (c *Core) startupCheckPending(id NodeID) bool { return c.startupCheck.awaits(id) }
+func (c *Core) startupCheckPending(id NodeID) bool { return c.startupCheck.isWaitingFor(id) }
 
 // checkConfigSender judges the statement that comes with a configuration, before the configuration is adopted. Restored
 // nodes may have elected a leader while this node was away. Their configuration then has a greater version, but must
@@ -168,7 +168,7 @@ func (c *Core) stepPing(m Message) error {
 	case m.Seq != 0:
 		return dropErrorf("startup check from %s has no statement", m.From)
 	}
-	c.sendAfter(c.voteWrite(), m.From, Message{Type: MsgPong, Seq: m.Seq, OK: c.startupCheck.on}, false)
+	c.sendAfterWrite(c.voteWriteSeq(), m.From, Message{Type: MsgPong, Seq: m.Seq, OK: c.startupCheck.on}, false)
 	return nil
 }
 

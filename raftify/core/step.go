@@ -142,7 +142,7 @@ func (c *Core) sendTerm(to NodeID) {
 	if cfg.Version.Ver > 0 {
 		m.Cfg = &cfg
 	}
-	c.sendDurable(to, m, false)
+	c.sendWhenDurable(to, m, false)
 }
 
 // checkSender returns an error unless the sender is a member of this cluster, with the incarnation that the
@@ -174,7 +174,7 @@ func (c *Core) checkSender(now Instant, h Header, cfg *Configuration, response b
 		}
 		return dropErrorf("%s (incarnation %v) is not a member", h.From, h.Inc)
 	}
-	if c.fromExitedRun(now, h) {
+	if c.isFromExitedRun(now, h) {
 		return dropErrorf("boot %d of %s has ended", h.Boot, h.From)
 	}
 	if err := c.checkRun(c.markFromHeader(h)); err != nil {
@@ -201,10 +201,10 @@ func (c *Core) enterCluster(now Instant, h Header, cfg *Configuration) error {
 	if cfg == nil || cfg.Version.Ver == 0 {
 		return dropErrorf("no configuration yet")
 	}
-	if c.invitedBy(h, *cfg) {
+	if c.isInvitedBy(h, *cfg) {
 		c.hs.ClusterID = h.ClusterID
 		c.adoptInitialConfig(now, *cfg)
-		c.event(Event{Kind: EventJoined, Cfg: cfg.Version})
+		c.emitEvent(Event{Kind: EventJoined, Cfg: cfg.Version})
 		return nil
 	}
 	if h.ClusterID == (ClusterID{}) || h.ClusterID != c.hs.Promise {
@@ -215,17 +215,17 @@ func (c *Core) enterCluster(now Instant, h Header, cfg *Configuration) error {
 	}
 	// This node has met an existing cluster since its promise. It must not help to start a second one (R26.3).
 	if c.boot.sawOtherCluster(c) {
-		return c.boot.refuse(c)
+		return c.boot.refuseMessage(c)
 	}
 	c.hs.ClusterID = h.ClusterID
 	c.adoptInitialConfig(now, *cfg)
-	c.event(Event{Kind: EventBootstrapped, Cfg: cfg.Version})
+	c.emitEvent(Event{Kind: EventBootstrapped, Cfg: cfg.Version})
 	return nil
 }
 
-// invitedBy reports whether a leader has added this node to cfg as a learner, with its current incarnation. That is
+// isInvitedBy reports whether a leader has added this node to cfg as a learner, with its current incarnation. That is
 // safe to accept without a promise, because a learner counts in no majority (R26.9).
-func (c *Core) invitedBy(h Header, cfg Configuration) bool {
+func (c *Core) isInvitedBy(h Header, cfg Configuration) bool {
 	m, ok := cfg.Member(c.hs.ID)
 	asLearner := m.Inc == c.hs.Inc && !m.Voter
 	byLeader := cfg.Version.CTerm > 0 && h.ClusterID != (ClusterID{})
@@ -276,8 +276,8 @@ func (c *Core) adoptConfig(now Instant, cfg Configuration) {
 	if sameMembers && !bytes.Equal(old.Register, cfg.Register) {
 		kind = EventRegister
 	}
-	c.event(Event{Kind: kind, Cfg: cfg.Version})
-	c.observe(now)
+	c.emitEvent(Event{Kind: kind, Cfg: cfg.Version})
+	c.notifyHook(now)
 }
 
 // Admit decides whether a message of the application counts. If it returns false, the application must ignore the
@@ -320,7 +320,7 @@ func (c *Core) admit(now Instant, h Header, fromLeader bool) bool {
 // acceptLeader records the leader of the current term. It returns false if this node must not follow that leader.
 func (c *Core) acceptLeader(now Instant, id NodeID) bool {
 	// The leader's messages are meant for the incarnation that has replaced this one (R3.10).
-	if c.replacedIn(c.hs.Cfg) {
+	if c.isReplacedIn(c.hs.Cfg) {
 		return false
 	}
 	if c.role == RoleLeader {
@@ -345,8 +345,8 @@ func (c *Core) acceptLeader(now Instant, id NodeID) bool {
 		changed = true
 	}
 	if changed {
-		c.event(Event{Kind: EventLeader, Peer: id})
-		c.observe(now)
+		c.emitEvent(Event{Kind: EventLeader, Peer: id})
+		c.notifyHook(now)
 	}
 	return true
 }
@@ -358,10 +358,10 @@ func (c *Core) stepHeartbeat(now Instant, m Message) error {
 		return dropErrorf("this node does not follow %s in term %d", m.From, m.Term)
 	}
 	c.recordLeaderContact(now, m.Header)
-	c.awaitHeartbeat(now)
+	c.resetHeartbeatTimer(now)
 	c.hook.LeaderHeartbeat(now, m.From, m.Term, m.Attachment)
 	c.heartbeat = receivedHeartbeat{term: m.Term, seq: m.Seq}
-	c.acknowledge(now)
+	c.ackHeartbeat(now)
 	return nil
 }
 
@@ -372,13 +372,13 @@ type receivedHeartbeat struct {
 	acked bool
 }
 
-// acknowledge answers the latest heartbeat. The answer asserts the term, the vote, and the configuration that is
+// ackHeartbeat answers the latest heartbeat. The answer asserts the term, the vote, and the configuration that is
 // durable here.
 //
 // The answer waits until the term and the vote are durable, but not for a newer configuration. Each takeover makes a
 // new configuration, so a leader whose followers have slow disks would otherwise lose its quorum. Durable calls
 // acknowledge again when one of the three has become durable (R15).
-func (c *Core) acknowledge(now Instant) {
+func (c *Core) ackHeartbeat(now Instant) {
 	// A heartbeat is answered only in its own term. The leader takes the answer as proof that this node had the
 	// configuration while it was still in the leader's term (R14).
 	if c.heartbeat.seq == 0 || c.heartbeat.term != c.hs.Term {
@@ -387,7 +387,7 @@ func (c *Core) acknowledge(now Instant) {
 	if c.leader == "" || c.role == RoleLeader {
 		return
 	}
-	if c.voteWrite() > c.durable || c.startupCheck.withholdsAck(c.leader) {
+	if c.voteWriteSeq() > c.durable || c.startupCheck.withholdsAck(c.leader) {
 		return
 	}
 	c.heartbeat.acked = true
@@ -396,7 +396,7 @@ func (c *Core) acknowledge(now Instant) {
 		// The leader's lease must not outlast this node's stickiness, also if their timings differ (R21).
 		Attachment: binary.BigEndian.AppendUint64(nil, uint64(c.timing.LeaseDuration())),
 	}
-	ack.Reachable, ack.OK = c.reachable(now)
+	ack.Reachable, ack.OK = c.reachableMembers(now)
 	c.send(c.leader, ack)
 	// While a newer configuration is being written, the heartbeat is kept for a second answer.
 	if c.durableCfg.Version == c.hs.Cfg.Version {
@@ -413,7 +413,7 @@ func (c *Core) stepTimeoutNow(now Instant, m Message) error {
 	if !c.mayCampaign() {
 		return dropErrorf("TimeoutNow from %s, but this node cannot lead", m.From)
 	}
-	c.event(Event{Kind: EventTransfer, Peer: m.From})
+	c.emitEvent(Event{Kind: EventTransfer, Peer: m.From})
 	c.campaign(now, c.hs.Term)
 	return nil
 }

@@ -48,12 +48,12 @@ func (c *Core) electionIsDue(now Instant) bool {
 func (c *Core) tickPreCandidate(now Instant) {
 	switch {
 	case now.SinceMin(c.roundStart) >= c.timing.MinElection:
-		c.preVoteRound(now)
+		c.startPreVoteRound(now)
 	case now.SinceMin(c.resend) >= c.preVoteInterval(now):
 		c.sendPreVotes(now)
 	default:
 		// This node may have a majority already, and have waited only for a smaller id. See yieldToSmallerID.
-		c.countGrants(now)
+		c.maybeStartElection(now)
 	}
 }
 
@@ -66,8 +66,8 @@ func (c *Core) tickCandidate(now Instant) {
 		c.failures++
 		c.role = RoleFollower
 		c.clearRole()
-		c.event(Event{Kind: EventRole, Detail: "no majority voted in time"})
-		c.observe(now)
+		c.emitEvent(Event{Kind: EventRole, Detail: "no majority voted in time"})
+		c.notifyHook(now)
 		c.preCampaign(now)
 		return
 	}
@@ -86,8 +86,8 @@ func (c *Core) forgetSilentLeader(now Instant) {
 	}
 	if c.timer.expired(now) && !c.inStallGrace(now) {
 		c.leader = ""
-		c.event(Event{Kind: EventLeader})
-		c.observe(now)
+		c.emitEvent(Event{Kind: EventLeader})
+		c.notifyHook(now)
 	}
 }
 
@@ -122,10 +122,10 @@ func (c *Core) resetTimer(now Instant) {
 	c.clearStallGrace()
 }
 
-// awaitHeartbeat starts the election timeout after a heartbeat. This timeout is not random. All voters have received
-// the heartbeat at about the same time, so they can take turns in the order of their ids. The first one campaigns as
-// soon as nobody is sticky any more, which is the earliest moment at which it can win (R4).
-func (c *Core) awaitHeartbeat(now Instant) {
+// resetHeartbeatTimer starts the election timeout after a heartbeat. This timeout is not random. All voters have
+// received the heartbeat at about the same time, so they can take turns in the order of their ids. The first one
+// campaigns as soon as nobody is sticky any more, which is the earliest moment at which it can win (R4).
+func (c *Core) resetHeartbeatTimer(now Instant) {
 	turn := time.Duration(c.campaignOrder(c.leader)) * c.campaignSlot()
 	c.timer = timer{now, c.timing.MinElection + c.timing.Epsilon + turn}
 	c.clearStallGrace()

@@ -10,7 +10,7 @@ import (
 //  1. preCampaign asks the voters whether they would vote for this node.
 //  2. campaign raises the term and writes this node's own vote. onSelfVoteDurable then requests the others.
 //  3. stepVote grants a vote. The answer carries a report of the voter's data.
-//  4. countVotes makes the node the leader, and starts the takeover with the reports of its majority.
+//  4. maybeBecomeLeader makes the node the leader, and starts the takeover with the reports of its majority.
 
 // preCampaign starts a pre-vote: the node asks whether it could win, without raising any term. A node that is cut off
 // therefore stays in its term, and does not depose a working leader when it returns (R4).
@@ -20,7 +20,7 @@ func (c *Core) preCampaign(now Instant) {
 	c.preCampaignAt = now
 	if c.leader != "" {
 		c.leader = ""
-		c.event(Event{Kind: EventLeader})
+		c.emitEvent(Event{Kind: EventLeader})
 	}
 	reason := "no heartbeat in time"
 	switch {
@@ -29,14 +29,14 @@ func (c *Core) preCampaign(now Instant) {
 	case c.unreachable:
 		reason = "the leader's host refuses connections"
 	}
-	c.event(Event{Kind: EventRole, Detail: reason})
-	c.observe(now)
-	c.preVoteRound(now)
+	c.emitEvent(Event{Kind: EventRole, Detail: reason})
+	c.notifyHook(now)
+	c.startPreVoteRound(now)
 }
 
-// preVoteRound starts a new round of pre-votes. It discards the old grants, because those voters may have a leader
+// startPreVoteRound starts a new round of pre-votes. It discards the old grants, because those voters may have a leader
 // again. A round lasts MinElection, so answers may take that long.
-func (c *Core) preVoteRound(now Instant) {
+func (c *Core) startPreVoteRound(now Instant) {
 	c.roundSeq++
 	c.roundStart = now
 	c.grants = map[NodeID]bool{}
@@ -48,19 +48,19 @@ func (c *Core) sendPreVotes(now Instant) {
 	c.resend = now
 	// This node is a voter like any other: while it is sticky, it must not count itself. The leader's lease may rest on
 	// its acknowledgement (R6).
-	if !c.sticky(now) {
+	if !c.isSticky(now) {
 		c.grants[c.hs.ID] = true
 	}
 	cfg := c.hs.Cfg
 	for _, id := range cfg.Voters() {
 		if id != c.hs.ID && !c.grants[id] {
-			c.sendDurable(id, Message{
+			c.sendWhenDurable(id, Message{
 				Type: MsgPreVote, NextTerm: c.hs.Term + 1, Seq: c.roundSeq, Cfg: &cfg,
 				ExitNotice: c.notice,
 			}, false)
 		}
 	}
-	c.countGrants(now)
+	c.maybeStartElection(now)
 }
 
 // preVoteInterval returns how long to wait before the pre-votes are repeated. After the loss of a leader all voters
@@ -72,8 +72,8 @@ func (c *Core) preVoteInterval(now Instant) time.Duration {
 	return c.timing.Heartbeat
 }
 
-// countGrants starts the real election once a majority has granted the pre-vote.
-func (c *Core) countGrants(now Instant) {
+// maybeStartElection starts the real election once a majority has granted the pre-vote.
+func (c *Core) maybeStartElection(now Instant) {
 	if len(c.grants) >= c.hs.Cfg.Majority() && c.yieldTimer.expired(now) {
 		c.campaign(now, 0)
 	}
@@ -106,7 +106,7 @@ func (c *Core) stepPreVote(now Instant, m Message) error {
 		// attempt.
 		c.reportVoteRefused(m.From, "pre-vote with an older configuration")
 		c.sendTerm(m.From)
-	case c.stickyAgainst(now, m.From):
+	case c.isStickyAgainst(now, m.From):
 		c.reportVoteRefused(m.From, "pre-vote while %s", c.stickyReason())
 	case c.startupCheck.on:
 		c.reportVoteRefused(m.From, "pre-vote during the check of this directory")
@@ -115,7 +115,7 @@ func (c *Core) stepPreVote(now Instant, m Message) error {
 		c.yieldToSmallerID(now, m.From)
 		c.postponeCampaignAfterExit(now)
 	}
-	c.sendDurable(m.From, Message{Type: MsgPreVoteResp, NextTerm: m.NextTerm, Seq: m.Seq, OK: grant}, false)
+	c.sendWhenDurable(m.From, Message{Type: MsgPreVoteResp, NextTerm: m.NextTerm, Seq: m.Seq, OK: grant}, false)
 	return nil
 }
 
@@ -123,7 +123,7 @@ func (c *Core) stepPreVote(now Instant, m Message) error {
 // leader has exited, the voters' turns are only moments apart, so this node would otherwise campaign during the other
 // node's election.
 func (c *Core) postponeCampaignAfterExit(now Instant) {
-	if !c.leaderGone() || c.role != RoleFollower || c.fitness == Unable {
+	if !c.leaderSeemsDown() || c.role != RoleFollower || c.fitness == Unable {
 		return
 	}
 	// A node that cannot win repeats its pre-votes for ever. So this node waits only once: if the timer has this
@@ -147,7 +147,7 @@ func (c *Core) stickyReason() string {
 
 // reportVoteRefused reports a refused pre-vote or vote to the driver's log.
 func (c *Core) reportVoteRefused(who NodeID, format string, args ...any) {
-	c.event(Event{Kind: EventVoteRefused, Peer: who, Detail: fmt.Sprintf(format, args...)})
+	c.emitEvent(Event{Kind: EventVoteRefused, Peer: who, Detail: fmt.Sprintf(format, args...)})
 }
 
 // stepPreVoteResp counts a granted pre-vote.
@@ -163,7 +163,7 @@ func (c *Core) stepPreVoteResp(now Instant, m Message) {
 		return
 	}
 	c.grants[m.From] = true
-	c.countGrants(now)
+	c.maybeStartElection(now)
 }
 
 // campaign raises the term and votes for this node. transferOf is the term whose leader has asked this node to
@@ -175,7 +175,7 @@ func (c *Core) campaign(now Instant, transferOf Term) {
 	// A sticky node refuses its vote to everybody, itself included, because a lease may rest on it (R6). A transfer is
 	// the exception: the leader has given up its lease before it asked (R22).
 	isTransfer := transferOf != 0 && transferOf == c.hs.Term
-	if c.sticky(now) && !isTransfer {
+	if c.isSticky(now) && !isTransfer {
 		return
 	}
 	term := c.hs.Term + 1
@@ -191,8 +191,8 @@ func (c *Core) campaign(now Instant, transferOf Term) {
 	c.voteRefused = false
 	c.candidacyTimer = timer{now, c.withBackoff(c.candidacyLimit)}
 	c.resend = now
-	c.event(Event{Kind: EventRole})
-	c.observe(now)
+	c.emitEvent(Event{Kind: EventRole})
+	c.notifyHook(now)
 }
 
 // onSelfVoteDurable counts the candidate's own vote, with its report, and requests the others. A single voter wins
@@ -202,9 +202,9 @@ func (c *Core) onSelfVoteDurable(now Instant) {
 		return
 	}
 	c.votes = map[NodeID][]byte{c.hs.ID: c.hook.Report()}
-	c.event(Event{Kind: EventVoteGranted, Peer: c.hs.ID})
+	c.emitEvent(Event{Kind: EventVoteGranted, Peer: c.hs.ID})
 	c.requestVotes()
-	c.countVotes(now)
+	c.maybeBecomeLeader(now)
 }
 
 // requestVotes asks each voter whose vote is still missing.
@@ -212,7 +212,7 @@ func (c *Core) requestVotes() {
 	cfg := c.hs.Cfg
 	for _, id := range cfg.Voters() {
 		if _, ok := c.votes[id]; !ok {
-			c.sendDurable(id, Message{Type: MsgVote, Cfg: &cfg, TransferOf: c.transferOf, ExitNotice: c.notice}, false)
+			c.sendWhenDurable(id, Message{Type: MsgVote, Cfg: &cfg, TransferOf: c.transferOf, ExitNotice: c.notice}, false)
 		}
 	}
 }
@@ -221,7 +221,7 @@ func (c *Core) requestVotes() {
 // the answer leaves. Any two majorities share a voter, so a term has at most one leader.
 //
 // Unlike in Raft, the voter does not compare its data with the candidate's. It reports its data with the vote, and the
-// winner fetches what it lacks, see countVotes.
+// winner fetches what it lacks, see maybeBecomeLeader.
 func (c *Core) stepVote(now Instant, m Message) error {
 	if m.Cfg == nil {
 		return dropErrorf("vote request without a configuration")
@@ -229,7 +229,7 @@ func (c *Core) stepVote(now Instant, m Message) error {
 	// This directory may be a stale copy, which has forgotten an earlier vote in this term (R3.7).
 	if c.startupCheck.on {
 		c.reportVoteRefused(m.From, "vote for term %d during the check of this directory", m.Term)
-		c.sendDurable(m.From, Message{Type: MsgVoteResp}, false)
+		c.sendWhenDurable(m.From, Message{Type: MsgVoteResp}, false)
 		return nil
 	}
 
@@ -237,12 +237,12 @@ func (c *Core) stepVote(now Instant, m Message) error {
 	// of this node's term has handed over to the sender: that leader has given up its lease (R22). The lease of a later
 	// leader is not affected, since the exception holds for this one term only.
 	isTransfer := m.TransferOf > 0 && m.TransferOf == c.hs.Term && m.Term == c.hs.Term+1
-	sticky := c.stickyAgainst(now, m.From) && !isTransfer
+	sticky := c.isStickyAgainst(now, m.From) && !isTransfer
 	if m.Term > c.hs.Term && sticky {
 		// This node does not even adopt the higher term. Its next answer to the leader would carry that term, and
 		// depose a leader that works (R2).
 		c.reportVoteRefused(m.From, "vote for term %d while %s", m.Term, c.stickyReason())
-		c.sendDurable(m.From, Message{Type: MsgVoteResp}, false)
+		c.sendWhenDurable(m.From, Message{Type: MsgVoteResp}, false)
 		return nil
 	}
 	if m.Term > c.hs.Term {
@@ -272,10 +272,10 @@ func (c *Core) stepVote(now Instant, m Message) error {
 		if !again {
 			c.grantVote(now, m.From)
 		}
-		c.sendDurable(m.From, Message{Type: MsgVoteResp, OK: true}, true)
+		c.sendWhenDurable(m.From, Message{Type: MsgVoteResp, OK: true}, true)
 		return nil
 	}
-	c.sendDurable(m.From, Message{Type: MsgVoteResp}, false)
+	c.sendWhenDurable(m.From, Message{Type: MsgVoteResp}, false)
 	return nil
 }
 
@@ -288,8 +288,8 @@ func (c *Core) grantVote(now Instant, candidate NodeID) {
 		c.clearRole()
 		c.role = c.idleRole()
 	}
-	c.event(Event{Kind: EventVoteGranted, Peer: candidate})
-	c.observe(now)
+	c.emitEvent(Event{Kind: EventVoteGranted, Peer: candidate})
+	c.notifyHook(now)
 }
 
 // stepVoteResp records a vote of the current term. A winner still collects votes during its takeover, because it may
@@ -317,19 +317,19 @@ func (c *Core) stepVoteResp(now Instant, m Message) {
 		c.reportLateVotes(now)
 		return
 	}
-	c.countVotes(now)
+	c.maybeBecomeLeader(now)
 }
 
 // reportLateVotes passes votes to the hook that came after the majority, if the hook has asked for them.
 func (c *Core) reportLateVotes(now Instant) {
 	if c.wantsMoreVotes && len(c.votes) > c.votesReported {
 		c.votesReported = len(c.votes)
-		c.hook.Elected(now, c.hs.Term, c.reports())
+		c.hook.Elected(now, c.hs.Term, c.voteReports())
 	}
 }
 
-// reports returns the reports of all votes so far, sorted by voter.
-func (c *Core) reports() []Report {
+// voteReports returns the reports of all votes so far, sorted by voter.
+func (c *Core) voteReports() []Report {
 	out := make([]Report, 0, len(c.votes))
 	for _, id := range sortedKeys(c.votes) {
 		out = append(out, Report{From: id, Attachment: c.votes[id]})
@@ -337,7 +337,7 @@ func (c *Core) reports() []Report {
 	return out
 }
 
-// countVotes makes this node the leader once a majority has voted for it, and starts the takeover (R6).
+// maybeBecomeLeader makes this node the leader once a majority has voted for it, and starts the takeover (R6).
 //
 // The voters did not compare data, so the winner may lack committed data. But all that an earlier leader could commit
 // is on a majority, and so on at least one of these voters. They wrote their reports after they had moved to this term,
@@ -349,12 +349,12 @@ func (c *Core) reports() []Report {
 //     with the new term.
 //  3. Hook.TakeoverDurable reports that the label is durable.
 //  4. The application sends CmdTakeoverDone. Only then does the node act as the leader.
-func (c *Core) countVotes(now Instant) {
+func (c *Core) maybeBecomeLeader(now Instant) {
 	if len(c.votes) < c.hs.Cfg.Majority() {
 		return
 	}
 	votes := c.votes
-	reports := c.reports()
+	reports := c.voteReports()
 	c.clearRole()
 	c.role = RoleLeader
 	c.leader = c.hs.ID
@@ -364,8 +364,8 @@ func (c *Core) countVotes(now Instant) {
 	c.electedAt = now
 	c.progressAt = now
 	c.acks = map[NodeID]ackState{}
-	c.event(Event{Kind: EventElected})
-	c.observe(now)
+	c.emitEvent(Event{Kind: EventElected})
+	c.notifyHook(now)
 	c.hook.Elected(now, c.hs.Term, reports)
 	// Heartbeats begin before the takeover is done. It may take long, and the voters must not time out meanwhile.
 	c.broadcastHeartbeat(now)

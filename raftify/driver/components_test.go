@@ -20,9 +20,9 @@ func TestInboxKeepsOrder(t *testing.T) {
 	b := newInbox()
 	var got []int
 	for i := range 1000 {
-		b.post(input{fn: func(core.Instant, *core.Core) { got = append(got, i) }})
+		b.post(loopTask{fn: func(core.Instant, *core.Core) { got = append(got, i) }})
 	}
-	posts := make([]input, 0, 7)
+	posts := make([]loopTask, 0, 7)
 	for n := 0; n < 1000; {
 		_, posts = b.take(nil, posts)
 		for _, p := range posts {
@@ -52,7 +52,7 @@ func TestInboxDropsTheOldestMessage(t *testing.T) {
 func TestInboxBackPressure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newInbox()
-		nop := input{fn: func(core.Instant, *core.Core) {}}
+		nop := loopTask{fn: func(core.Instant, *core.Core) {}}
 		for range maxPosts {
 			b.post(nop)
 		}
@@ -68,7 +68,7 @@ func TestInboxBackPressure(t *testing.T) {
 			}
 		})
 		synctest.Wait()
-		_, posts := b.take(nil, make([]input, 0, 2*maxPosts))
+		_, posts := b.take(nil, make([]loopTask, 0, 2*maxPosts))
 		wg.Wait()
 		if len(posts) != maxPosts+1 || b.posts.len() != 1 {
 			t.Errorf("took %d, %d left", len(posts), b.posts.len())

@@ -162,7 +162,7 @@ func (c *Config) setDefaults() {
 	c.ListedOnly = true
 	host, port, _ := net.SplitHostPort(c.addr()) // Validate reports an invalid address
 	ownPort, _ := strconv.Atoi(port)
-	if _, listed, err := net.SplitHostPort((*addresses(c.Peers))[c.ID]); err == nil && ownPort == 0 {
+	if _, listed, err := net.SplitHostPort((*addrsByID(c.Peers))[c.ID]); err == nil && ownPort == 0 {
 		ownPort, _ = strconv.Atoi(listed) // AdvertiseAddr has no port, so use the port from Peers
 	}
 	c.BindAddr = cmp.Or(c.BindAddr, defaultBindAddr(host))
@@ -211,7 +211,7 @@ func (c *Config) checkMembers(stored core.Configuration) error {
 // such a member would otherwise never be promoted.
 func (c *Config) maxVoters(stored core.Configuration) int {
 	n := c.MaxNodes
-	listed := *addresses(c.peers())
+	listed := *addrsByID(c.peers())
 	for _, m := range stored.Members {
 		if c.ListedOnly && listed[m.ID] == "" {
 			n++

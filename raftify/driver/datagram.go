@@ -125,7 +125,7 @@ func newPeerSessions(a *keyDeriver) *peerSessions {
 // trusted yet, so the caller must store a new session with keep once the datagram has been authenticated.
 func (p *peerSessions) session(id core.NodeID) (*peerSession, error) {
 	x := p.all[id]
-	if x != nil && p.current(id, x.roots) {
+	if x != nil && p.isKeyCurrent(id, x.roots) {
 		return x, nil
 	}
 	delete(p.all, id)
@@ -135,14 +135,14 @@ func (p *peerSessions) session(id core.NodeID) (*peerSession, error) {
 	}
 	_, _ = rand.Read(x.session[:]) // cannot fail
 	for _, root := range x.roots {
-		to, from, err := p.secrets(id, root)
+		to, from, err := p.deriveSecrets(id, root)
 		if err != nil {
 			return nil, err
 		}
 		x.to, x.from = append(x.to, to), append(x.from, from)
 	}
 	var err error
-	if x.seal, err = x.to[0].cipher(datagramPurpose, x.session[:]); err != nil {
+	if x.seal, err = x.to[0].deriveCipher(datagramPurpose, x.session[:]); err != nil {
 		return nil, err
 	}
 	if p.hasNodeKey() {
@@ -186,7 +186,7 @@ func (p *peerSessions) seal(to core.NodeID, kind byte, payload []byte, addr neti
 		return nil, err
 	}
 	p.retain(x)
-	h := x.next(kind, m)
+	h := x.nextHeader(kind, m)
 	p.mu.Unlock()
 	return p.buildDatagram(x.seal, h, m.payload), nil
 }
@@ -199,9 +199,9 @@ type datagramHeader struct {
 	peerChallenge, challenge uint64
 }
 
-// next returns the header for the next outgoing datagram. It also saves election messages for retransmission, in case
-// the peer responds with a challenge.
-func (x *peerSession) next(kind byte, m retainedMessage) datagramHeader {
+// nextHeader returns the header for the next outgoing datagram. It also saves election messages for retransmission, in
+// case the peer responds with a challenge.
+func (x *peerSession) nextHeader(kind byte, m retainedMessage) datagramHeader {
 	x.number++
 	if kind == kindMessage {
 		m.number = x.number
@@ -330,7 +330,7 @@ func (x *peerSession) decrypt(b []byte, head int, known cipher.AEAD) (key int, a
 		}
 	}
 	for i, s := range x.from {
-		a, err := s.cipher(datagramPurpose, b[sessionOffset:numberOffset])
+		a, err := s.deriveCipher(datagramPurpose, b[sessionOffset:numberOffset])
 		if err != nil {
 			continue
 		}
@@ -348,11 +348,11 @@ func (p *peerSessions) sendChallenge(x *peerSession, key int, refused []byte) ([
 	a := x.seal
 	if key != 0 {
 		var err error
-		if a, err = x.to[key].cipher(datagramPurpose, x.session[:]); err != nil {
+		if a, err = x.to[key].deriveCipher(datagramPurpose, x.session[:]); err != nil {
 			return nil, err
 		}
 	}
-	return p.buildDatagram(a, x.next(kindChallenge, retainedMessage{}), refused), nil
+	return p.buildDatagram(a, x.nextHeader(kindChallenge, retainedMessage{}), refused), nil
 }
 
 // onChallenge records the challenge that the peer sent in response to a rejected datagram. If the rejected message is
@@ -368,5 +368,5 @@ func (p *peerSessions) onChallenge(x *peerSession, which []byte, next uint64) ([
 		return nil, netip.AddrPort{}
 	}
 	x.retained[number%maxRetainedMessages] = retainedMessage{}
-	return p.buildDatagram(x.seal, x.next(kindMessage, m), m.payload), m.addr
+	return p.buildDatagram(x.seal, x.nextHeader(kindMessage, m), m.payload), m.addr
 }

@@ -145,7 +145,7 @@ type logLimiter struct {
 // maxLimiterKeys is the maximum number of keys that a limiter tracks.
 const maxLimiterKeys = 256
 
-func newLimiter(every time.Duration) *logLimiter {
+func newLogLimiter(every time.Duration) *logLimiter {
 	return &logLimiter{every: every, last: map[string]time.Time{}}
 }
 

@@ -115,8 +115,9 @@ func isRequest(m *core.Message) bool {
 	}
 }
 
-// fallback sends a copy of message over TCP if datagrams to the peer appear to be getting lost. It does not block.
-func (g *gossip) fallback(to fallbackKey, message []byte, request bool) {
+// maybeSendOverTCP sends a copy of message over TCP if datagrams to the peer appear to be getting lost. It does not
+// block.
+func (g *gossip) maybeSendOverTCP(to fallbackKey, message []byte, request bool) {
 	p := &g.paths
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -84,7 +84,7 @@ func OpenFileStore(dir string) (*FileStore, error) {
 		return nil, errors.Join(fmt.Errorf("lock %s: %w", dir, err), lock.Close())
 	}
 	s := &FileStore{dir: dir, lock: lock, wake: make(chan struct{}, 1), done: make(chan struct{})}
-	go s.write()
+	go s.writeLoop()
 	return s, nil
 }
 
@@ -99,7 +99,7 @@ func (s *FileStore) Load() ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("load vote file: %w", err)
 	}
-	state, err := openSealed(raw)
+	state, err := decodeVoteFile(raw)
 	if err != nil {
 		return nil, &corruptionError{Path: path, Err: err}
 	}
@@ -133,7 +133,7 @@ func (s *FileStore) Close() error {
 	return s.lock.Close()
 }
 
-func (s *FileStore) write() {
+func (s *FileStore) writeLoop() {
 	defer close(s.done)
 	for range s.wake {
 		s.flush()
@@ -150,15 +150,16 @@ func (s *FileStore) flush() {
 		return
 	}
 	if s.err == nil {
-		s.err = s.replace(seal(batch[len(batch)-1].state))
+		s.err = s.replaceVoteFile(encodeVoteFile(batch[len(batch)-1].state))
 	}
 	for _, r := range batch {
 		r.done(s.err)
 	}
 }
 
-// replace atomically replaces the vote file: it writes b to a temporary file, fsyncs it, and renames it into place.
-func (s *FileStore) replace(b []byte) error {
+// replaceVoteFile atomically replaces the vote file: it writes b to a temporary file, fsyncs it, and renames it into
+// place.
+func (s *FileStore) replaceVoteFile(b []byte) error {
 	temp := filepath.Join(s.dir, voteTemp)
 	f, err := os.OpenFile(temp, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
 	if err != nil {
@@ -188,16 +189,16 @@ func syncDir(dir string) error {
 	return errors.Join(d.Sync(), d.Close())
 }
 
-// seal returns the contents of the vote file: the magic string, the length of state (4 bytes, big-endian), state
-// itself, and a SHA-256 checksum of all three.
-func seal(state []byte) []byte {
+// encodeVoteFile returns the contents of the vote file: the magic string, the length of state (4 bytes, big-endian),
+// state itself, and a SHA-256 checksum of all three.
+func encodeVoteFile(state []byte) []byte {
 	b := append([]byte(voteMagic), binary.BigEndian.AppendUint32(nil, uint32(len(state)))...)
 	b = append(b, state...)
 	sum := sha256.Sum256(b)
 	return append(b, sum[:]...)
 }
 
-func openSealed(raw []byte) ([]byte, error) {
+func decodeVoteFile(raw []byte) ([]byte, error) {
 	head := len(voteMagic) + 4
 	if len(raw) < head+sha256.Size || string(raw[:len(voteMagic)]) != voteMagic {
 		return nil, fmt.Errorf("%w: file of %d bytes has no valid vote file header", errMalformed, len(raw))

@@ -56,7 +56,7 @@ func TestGoldenMessages(t *testing.T) {
 	}
 	for _, kind := range []byte{kindMessage, kindGossip, kindChallenge} {
 		h := datagramHeader{kind: kind, session: sessionID{1, 2, 3}, number: 4, peerChallenge: 5, challenge: 6}
-		a, err := to[0].cipher(datagramPurpose, h.session[:])
+		a, err := to[0].deriveCipher(datagramPurpose, h.session[:])
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -94,7 +94,7 @@ func TestOldVoteFiles(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := os.WriteFile("testdata/vote-1", seal(state), 0o600); err != nil {
+		if err := os.WriteFile("testdata/vote-1", encodeVoteFile(state), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -57,12 +57,12 @@ type gossip struct {
 
 	mu        sync.Mutex
 	alive     map[core.NodeID]bool
-	announced map[core.NodeID]addrs // each peer's latest addresses, even if memberlist still has older ones
+	announced map[core.NodeID]nodeAddrs // each peer's latest addresses, even if memberlist still has older ones
 	peers     []core.Peer
 }
 
-// addrs holds a node's gossip address and service address, each as host:port.
-type addrs struct{ gossip, service string }
+// nodeAddrs holds a node's gossip address and service address, each as host:port.
+type nodeAddrs struct{ gossip, service string }
 
 type outgoingPacket struct {
 	to    core.NodeID
@@ -84,7 +84,7 @@ func openGossip(cfg *Config, keys nodeKeys, network Network, deliver func(core.M
 	g := &gossip{
 		id: cfg.ID, serviceAddr: cfg.ServiceAddr, deliver: deliver, count: count, log: l, names: newResolver(ctx, l),
 		packets: make(chan outgoingPacket, sendQueueSize), ctx: ctx, cancel: cancel,
-		unknownNodes: newLimiter(time.Minute), announced: map[core.NodeID]addrs{},
+		unknownNodes: newLogLimiter(time.Minute), announced: map[core.NodeID]nodeAddrs{},
 		alive: map[core.NodeID]bool{}, large: map[core.NodeID]chan outgoingPacket{},
 		paths: pathTracker{timing: cfg.Timings(), fallbacks: map[fallbackKey]chan []byte{}},
 	}
@@ -135,7 +135,7 @@ func (g *gossip) localAddr(cfg *Config, host string) (netip.Addr, error) {
 	for _, p := range cfg.peers() {
 		hosts.Others = append(hosts.Others, p.Addr)
 	}
-	if ip, err := hosts.Outside(g.ctx, host); err != nil || ip.IsValid() {
+	if ip, err := hosts.ExternalIP(g.ctx, host); err != nil || ip.IsValid() {
 		return ip, err
 	}
 	return g.names.lookupOne(host)
@@ -213,14 +213,14 @@ func (g *gossip) Send(to core.NodeID, addr string, m core.Message) {
 		return
 	}
 	if !g.origins.sendsFrom(to, ap.Addr()) {
-		g.names.cached(addr, retryAfter) // resolve the name again sooner, in case the node has moved
+		g.names.resolveWithMaxAge(addr, retryAfter) // resolve the name again sooner, in case the node has moved
 	}
 	o := outgoingPacket{to: to, ap: ap, b: b, large: len(b) > maxPacketBytes}
 	if o.large {
 		g.enqueue(g.packets, o)
 		return
 	}
-	defer g.fallback(fallbackKey{to, o.ap}, b, isRequest(&m))
+	defer g.maybeSendOverTCP(fallbackKey{to, o.ap}, b, isRequest(&m))
 	if o.b, err = g.sessions.seal(to, kindMessage, b, o.ap); err == nil && g.sockets.direct {
 		err = g.sockets.send(o.b, o.ap)
 	}
@@ -434,7 +434,7 @@ func (g *gossip) NotifyConflict(existing, other *memberlist.Node) {
 		"id", existing.Name, "addr", existing.Address(), "other", other.Address())
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.announced[core.NodeID(other.Name)] = addrs{other.Address(), string(other.Meta)}
+	g.announced[core.NodeID(other.Name)] = nodeAddrs{other.Address(), string(other.Meta)}
 }
 
 func (g *gossip) setAlive(n *memberlist.Node, alive bool) {
@@ -445,7 +445,7 @@ func (g *gossip) setAlive(n *memberlist.Node, alive bool) {
 	case id == g.id:
 	case alive:
 		g.alive[id] = true
-		g.announced[id] = addrs{n.Address(), string(n.Meta)}
+		g.announced[id] = nodeAddrs{n.Address(), string(n.Meta)}
 	default:
 		delete(g.alive, id)
 	}

@@ -72,12 +72,12 @@ func (g *gossip) listen(network Network, addr netip.AddrPort, l *log.Logger) err
 		}
 	}
 	g.sockets = s
-	s.wg.Go(s.read)
-	s.wg.Go(s.accept)
+	s.wg.Go(s.readLoop)
+	s.wg.Go(s.acceptLoop)
 	return nil
 }
 
-func (s *gossipTransport) read() {
+func (s *gossipTransport) readLoop() {
 	buf := make([]byte, packetBufferBytes)
 	for {
 		n, from, err := s.udp.ReadFromUDPAddrPort(buf)
@@ -139,7 +139,7 @@ func (s *gossipTransport) send(b []byte, to netip.AddrPort) error {
 	return err
 }
 
-func (s *gossipTransport) accept() {
+func (s *gossipTransport) acceptLoop() {
 	for {
 		conn, err := s.tcp.Accept()
 		if err != nil {
@@ -169,7 +169,7 @@ func (s *gossipTransport) serve(conn net.Conn, v *incomingConn) error {
 	if err != nil {
 		return err
 	}
-	s.incoming.authenticated(v)
+	s.incoming.markAuthenticated(v)
 	switch kind {
 	case kindFallback:
 		defer conn.Close() //nolint:errcheck // the peer may have closed it

@@ -92,8 +92,8 @@ func (p *heartbeatRepeater) start() {
 	go p.run()
 }
 
-// end stops the goroutine and waits for it to return.
-func (p *heartbeatRepeater) end() {
+// shutdown stops the goroutine and waits for it to return.
+func (p *heartbeatRepeater) shutdown() {
 	close(p.quit)
 	<-p.done
 }

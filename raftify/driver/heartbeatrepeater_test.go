@@ -44,7 +44,7 @@ func TestHeartbeatIsRepeated(t *testing.T) {
 		},
 	}
 	p.start()
-	defer p.end()
+	defer p.shutdown()
 	// looks waits until the repeater has read the clock twice, which means that it has completed a full pass since the
 	// call.
 	looks := func() {

@@ -20,9 +20,9 @@ const (
 	maxInbound = 4096
 )
 
-// input is a function queued for the owner loop. after, if set, is called once the status changes caused by fn have
+// loopTask is a function queued for the owner loop. after, if set, is called once the status changes caused by fn have
 // been published and its messages have been sent.
-type input struct {
+type loopTask struct {
 	fn    func(now core.Instant, c *core.Core)
 	after func()
 }
@@ -31,7 +31,7 @@ type input struct {
 // it.
 type inbox struct {
 	mu     sync.Mutex
-	posts  queue[input]
+	posts  queue[loopTask]
 	msgs   queue[core.Message]
 	closed bool
 	wake   chan struct{} // signals the loop that there may be work
@@ -48,7 +48,7 @@ func (b *inbox) signal() {
 
 // post queues in and wakes the loop. If the queue is full, it first waits up to maxPostWait for room. It returns false
 // if the inbox is closed.
-func (b *inbox) post(in input) bool {
+func (b *inbox) post(in loopTask) bool {
 	b.mu.Lock()
 	if !b.closed && b.posts.len() >= maxPosts {
 		room := b.room
@@ -84,7 +84,7 @@ func (b *inbox) deliver(m core.Message) (overflow bool) {
 }
 
 // take dequeues up to cap(msgs) messages and cap(posts) functions, reusing the two slices as buffers.
-func (b *inbox) take(msgs []core.Message, posts []input) ([]core.Message, []input) {
+func (b *inbox) take(msgs []core.Message, posts []loopTask) ([]core.Message, []loopTask) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	msgs, posts = msgs[:0], posts[:0]
@@ -116,7 +116,7 @@ func (b *inbox) close() {
 	if !b.closed {
 		b.closed = true
 		close(b.room)
-		b.posts, b.msgs = queue[input]{}, queue[core.Message]{}
+		b.posts, b.msgs = queue[loopTask]{}, queue[core.Message]{}
 	}
 }
 

@@ -72,8 +72,8 @@ func hostPrefix(a net.Addr) netip.Prefix {
 	return p
 }
 
-// authenticated marks a connection as coming from a member, which exempts it from the limit.
-func (v *incomingConns) authenticated(in *incomingConn) {
+// markAuthenticated marks a connection as coming from a member, which exempts it from the limit.
+func (v *incomingConns) markAuthenticated(in *incomingConn) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	in.authenticated = true

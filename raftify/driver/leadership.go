@@ -108,7 +108,7 @@ func (n *Node) Leadership(ctx context.Context) (*Leadership, error) {
 		if err := ctx.Err(); err != nil { // check this first, even if this node is the leader
 			return nil, fmt.Errorf("wait for leadership: %w", err)
 		}
-		s, changed := n.watch()
+		s, changed := n.watchStatus()
 		if lease := (termLease{n, s.Term}); !s.Transferring && lease.Left() > 0 {
 			number := n.leaderships.Add(1)
 			if number >= TokensPerTerm {
@@ -135,7 +135,7 @@ func (n *Node) Leadership(ctx context.Context) (*Leadership, error) {
 // watchLease cancels l when its lease expires.
 func (n *Node) watchLease(l *Leadership) {
 	for {
-		_, changed := n.watch()
+		_, changed := n.watchStatus()
 		left := l.Left()
 		if left == 0 {
 			return

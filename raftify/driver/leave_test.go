@@ -72,7 +72,7 @@ func TestLeaveUnsafe(t *testing.T) {
 	n := c.node(leader)
 	eventually(t, "a silent voter, or another leader", func() bool {
 		silent := false
-		err := n.call(testContext(t), func(now core.Instant, k *core.Core) {
+		err := n.callInLoop(testContext(t), func(now core.Instant, k *core.Core) {
 			d, ever := k.LastHeard(now, others[0])
 			silent = !ever || d > n.timing.MinElection
 		})

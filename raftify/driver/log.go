@@ -53,7 +53,7 @@ var unreachablePeerLogs = []string{
 const unencryptedWarning = "Binding to public address without encryption"
 
 func newGossipLog(l *slog.Logger) *log.Logger {
-	return log.New(&gossipLog{log: l, limit: newLimiter(10 * time.Second)}, "", 0)
+	return log.New(&gossipLog{log: l, limit: newLogLimiter(10 * time.Second)}, "", 0)
 }
 
 // Write implements io.Writer. Each call must pass exactly one log line.

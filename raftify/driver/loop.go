@@ -47,7 +47,7 @@ func (n *Node) cleanUp() {
 }
 
 func (n *Node) loop() {
-	msgs, posts := make([]core.Message, 0, batchMessages), make([]input, 0, batchPosts)
+	msgs, posts := make([]core.Message, 0, batchMessages), make([]loopTask, 0, batchPosts)
 	// a zero duration crashes the race detector under testing/synctest (Go 1.26)
 	timer := time.NewTimer(time.Nanosecond)
 	defer timer.Stop()
@@ -68,7 +68,7 @@ func (n *Node) loop() {
 
 // drainInbox processes all queued inputs in batches, using msgs and posts as buffers, and ticks the core when a tick
 // is due. It returns how long the loop may sleep if no further input arrives. If ok is false, the loop must exit.
-func (n *Node) drainInbox(msgs []core.Message, posts []input) (quiet time.Duration, ok bool) {
+func (n *Node) drainInbox(msgs []core.Message, posts []loopTask) (quiet time.Duration, ok bool) {
 	defer n.publishHighWaterMark()
 	for {
 		msgs, posts = n.inbox.take(msgs, posts)
@@ -93,7 +93,7 @@ func (n *Node) sleepDuration(now core.Instant) time.Duration {
 // process passes one batch of messages and posted functions to the core. It ticks the core whenever a tick is due, so
 // that a steady stream of inputs cannot starve the timers. It returns the time after the last input. If ok is false,
 // the loop must exit.
-func (n *Node) process(msgs []core.Message, posts []input) (now core.Instant, ok bool) {
+func (n *Node) process(msgs []core.Message, posts []loopTask) (now core.Instant, ok bool) {
 	// Read the clock only after the messages were received. A heartbeat makes this node refuse votes for a period that
 	// starts at now, and to cover the leader's lease, that period must not start before the heartbeat was sent.
 	now = n.clock.Now()
@@ -136,7 +136,7 @@ func (n *Node) process(msgs []core.Message, posts []input) (now core.Instant, ok
 func (n *Node) tick(now core.Instant) bool {
 	gap := now.SinceMin(n.lastTick)
 	if gap < n.timing.Heartbeat/4 {
-		return !n.stopping()
+		return !n.isStopping()
 	}
 	if gap > n.timing.MinElection && n.alarms.allow("pause") {
 		n.log.Warn("the election loop did not run for longer than an election timeout: "+
@@ -150,8 +150,8 @@ func (n *Node) tick(now core.Instant) bool {
 	return n.applyReady(now)
 }
 
-// stopping reports whether the loop must exit because the node has failed or is being closed.
-func (n *Node) stopping() bool {
+// isStopping reports whether the loop must exit because the node has failed or is being closed.
+func (n *Node) isStopping() bool {
 	if n.failed.Load() {
 		return true
 	}
@@ -177,13 +177,13 @@ func (n *Node) applyReady(now core.Instant) bool {
 			n.opt.OnReady(rd)
 		}
 		if rd.HardState != nil {
-			n.save(rd)
+			n.saveHardState(rd)
 		}
-		n.publish()
+		n.publishStatus()
 		if n.opt.AfterStep != nil {
 			n.opt.AfterStep(now, n.core)
 		}
-		if n.stopping() {
+		if n.isStopping() {
 			return false
 		}
 		if n.status.Load().Role != core.RoleLeader {
@@ -200,7 +200,7 @@ func (n *Node) applyReady(now core.Instant) bool {
 	return true
 }
 
-func (n *Node) save(rd core.Ready) {
+func (n *Node) saveHardState(rd core.Ready) {
 	state, err := EncodeState(*rd.HardState)
 	if err != nil {
 		n.Fail(fmt.Errorf("encode hard state: %w", err))

@@ -36,7 +36,7 @@ func TestPostKeepsOrderAndTimePasses(t *testing.T) {
 	for i := range total {
 		n.Post(func(core.Instant, *core.Core) { got = append(got, i) })
 	}
-	if err := n.call(testContext(t), func(core.Instant, *core.Core) {}); err != nil {
+	if err := n.callInLoop(testContext(t), func(core.Instant, *core.Core) {}); err != nil {
 		t.Fatal(err)
 	}
 	done := make(chan []int, 1)
@@ -109,7 +109,7 @@ func TestOrderWithinATurn(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	err = n.call(testContext(t), func(core.Instant, *core.Core) {
+	err = n.callInLoop(testContext(t), func(core.Instant, *core.Core) {
 		if turn := log[from:]; len(turn) < 2 || turn[0] != "save" || turn[1] != "after" {
 			t.Errorf("a step that writes does %q", turn)
 		}

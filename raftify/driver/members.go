@@ -59,7 +59,7 @@ func (n *Node) reconfigure(ctx context.Context, ch core.Change, checks ...Check)
 	made := core.Term(0) // the term in which the change was made; 0 until then
 	for {
 		var err error
-		called := n.call(ctx, func(now core.Instant, c *core.Core) {
+		called := n.callInLoop(ctx, func(now core.Instant, c *core.Core) {
 			s := c.Status()
 			switch {
 			case made == 0 && ctx.Err() != nil:
@@ -122,7 +122,7 @@ func (n *Node) SetPeers(peers []core.Peer) error {
 	if err := errors.Join(next.validatePeers()...); err != nil {
 		return fmt.Errorf("set peers: %w", err)
 	}
-	old, now := *addresses(n.cfg.peers()), *addresses(next.peers())
+	old, now := *addrsByID(n.cfg.peers()), *addrsByID(next.peers())
 	same := len(old) == len(now) && old[n.cfg.ID] == now[n.cfg.ID]
 	for id := range now {
 		_, ok := old[id]
@@ -138,8 +138,8 @@ func (n *Node) SetPeers(peers []core.Peer) error {
 	return nil
 }
 
-// addresses returns a map from peer id to address.
-func addresses(peers []core.Peer) *map[core.NodeID]string {
+// addrsByID returns a map from peer id to address.
+func addrsByID(peers []core.Peer) *map[core.NodeID]string {
 	m := make(map[core.NodeID]string, len(peers))
 	for _, p := range peers {
 		m[p.ID] = p.Addr
@@ -167,7 +167,7 @@ func (n *Node) Leave(ctx context.Context, toOne bool) error {
 	defer again.Stop()
 	for {
 		var err error
-		if called := n.call(ctx, func(now core.Instant, c *core.Core) { err = c.Leave(now, toOne) }); called != nil {
+		if called := n.callInLoop(ctx, func(now core.Instant, c *core.Core) { err = c.Leave(now, toOne) }); called != nil {
 			return fmt.Errorf("leave: %w", called)
 		}
 		if errors.Is(err, core.ErrSelf) {
@@ -220,7 +220,7 @@ var ErrTransferFailed = errors.New("the leadership transfer failed")
 func (n *Node) Transfer(ctx context.Context, to core.NodeID) error {
 	var term core.Term
 	var startedAt error
-	err := n.call(ctx, func(now core.Instant, c *core.Core) {
+	err := n.callInLoop(ctx, func(now core.Instant, c *core.Core) {
 		term = c.Status().Term
 		startedAt = c.Transfer(now, to)
 	})
@@ -236,7 +236,7 @@ func (n *Node) Transfer(ctx context.Context, to core.NodeID) error {
 // awaitTransfer waits for the outcome of a leadership transfer that started in term.
 func (n *Node) awaitTransfer(ctx context.Context, term core.Term, to core.NodeID) error {
 	for {
-		s, changed := n.watch()
+		s, changed := n.watchStatus()
 		switch {
 		case s.Term > term && s.Leader != "" && s.Leader != n.cfg.ID:
 			return nil

@@ -126,7 +126,7 @@ type Node struct {
 	highWaterMark atomic.Pointer[core.HighWaterMark]
 	failed        atomic.Bool // set after a fatal error; nothing may be sent from then on
 	subs          subscribers
-	lastHeard     lastHeard
+	lastHeard     contactTracker
 	stop          chan struct{} // closed by Close
 	stopped       chan struct{} // closed when the owner loop has exited
 
@@ -177,12 +177,12 @@ func New(opt Options) (*Node, error) {
 	n := &Node{
 		opt: opt, cfg: cfg, timing: cfg.Timings(), clock: opt.Clock, inbox: newInbox(),
 		log:    withLevel(opt.Logger, level),
-		alarms: newLimiter(10 * time.Second),
+		alarms: newLogLimiter(10 * time.Second),
 		stop:   make(chan struct{}), stopped: make(chan struct{}), closed: make(chan struct{}),
 		changed: make(chan struct{}),
 	}
 	n.exitNotices.key = n.publicKeyOf
-	n.peers.Store(addresses(cfg.peers()))
+	n.peers.Store(addrsByID(cfg.peers()))
 	now := n.clock.Now()
 	n.core, err = core.New(core.Options{
 		State: hs, Session: randomUint64(), Addr: cfg.addr(), Peers: cfg.peers(), Expect: cfg.Expect,
@@ -199,7 +199,7 @@ func New(opt Options) (*Node, error) {
 		clock: n.clock, after: n.timing.Heartbeat + n.timing.Heartbeat/4, maxLoopLag: n.timing.MinElection / 2,
 		stopped: n.failed.Load, send: n.transmit, count: func() { n.counters.repeated.Add(1) },
 	}
-	n.publish()
+	n.publishStatus()
 	n.highWaterMark.Store(&core.HighWaterMark{})
 	n.publishHighWaterMark()
 	return n, nil
@@ -223,7 +223,7 @@ func (n *Node) Start() error {
 	case n.started:
 		return errStarted
 	}
-	t, err := n.open()
+	t, err := n.openTransport()
 	if err != nil {
 		return err
 	}
@@ -234,7 +234,7 @@ func (n *Node) Start() error {
 	return nil
 }
 
-func (n *Node) open() (Transport, error) {
+func (n *Node) openTransport() (Transport, error) {
 	switch {
 	case n.opt.Transport != nil:
 		t, err := n.opt.Transport(n.deliver)
@@ -289,14 +289,14 @@ func (n *Node) deliver(m core.Message) {
 // block. Post returns immediately, or after a few milliseconds if the queue is full. If it returns false, the node is
 // closed and fn will not be called. Otherwise fn will be called, unless the node is closed first.
 func (n *Node) Post(fn func(now core.Instant, c *core.Core)) bool {
-	return n.inbox.post(input{fn: fn})
+	return n.inbox.post(loopTask{fn: fn})
 }
 
-// call runs fn in the owner loop, and waits until the resulting status has been published and the resulting messages
-// have been sent.
-func (n *Node) call(ctx context.Context, fn func(now core.Instant, c *core.Core)) error {
+// callInLoop runs fn in the owner loop, and waits until the resulting status has been published and the resulting
+// messages have been sent.
+func (n *Node) callInLoop(ctx context.Context, fn func(now core.Instant, c *core.Core)) error {
 	done := make(chan struct{})
-	if !n.inbox.post(input{fn: fn, after: func() { close(done) }}) {
+	if !n.inbox.post(loopTask{fn: fn, after: func() { close(done) }}) {
 		return ErrClosed
 	}
 	select {
@@ -312,7 +312,7 @@ func (n *Node) call(ctx context.Context, fn func(now core.Instant, c *core.Core)
 // AwaitLoop posts an empty function and waits for the owner loop to run it, which proves that the loop is responsive.
 // It returns ErrClosed if the loop has exited.
 func (n *Node) AwaitLoop(ctx context.Context) error {
-	return n.call(ctx, func(core.Instant, *core.Core) {})
+	return n.callInLoop(ctx, func(core.Instant, *core.Core) {})
 }
 
 // Suspect reports that the host of node id has just refused a connection (R23). If that node is the leader and sends
@@ -369,7 +369,7 @@ func (n *Node) Close() error {
 	close(n.stop)
 	if started {
 		<-n.stopped
-		n.repeater.end()
+		n.repeater.shutdown()
 		n.closeErr = n.transport.Close()
 	} else {
 		n.cleanUp()

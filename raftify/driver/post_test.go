@@ -61,7 +61,7 @@ func TestPostIsInOrder(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	if err := n.call(testContext(t), func(core.Instant, *core.Core) {}); err != nil {
+	if err := n.callInLoop(testContext(t), func(core.Instant, *core.Core) {}); err != nil {
 		t.Fatal(err)
 	}
 	if total != workers*each {

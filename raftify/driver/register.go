@@ -44,7 +44,7 @@ func (n *Node) UpdateRegister(ctx context.Context, request []byte) (value []byte
 	defer again.Stop()
 	sentTo, send := core.NodeID(""), true
 	for {
-		s, changed := n.watch()
+		s, changed := n.watchStatus()
 		if send || s.Leader != sentTo {
 			sentTo, send = s.Leader, false
 			// RequestRegister fails only if no leader is known. We can ignore that, because the status change wakes us

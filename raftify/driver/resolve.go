@@ -37,7 +37,7 @@ type hostEntry struct {
 
 func newResolver(ctx context.Context, log *slog.Logger) *resolver {
 	return &resolver{
-		ctx: ctx, log: log, failed: newLimiter(time.Minute), hosts: map[string]*hostEntry{},
+		ctx: ctx, log: log, failed: newLogLimiter(time.Minute), hosts: map[string]*hostEntry{},
 		lookup: func(ctx context.Context, host string) ([]netip.Addr, error) {
 			return net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 		},
@@ -46,11 +46,11 @@ func newResolver(ctx context.Context, log *slog.Logger) *resolver {
 
 // resolve returns the cached IP address and port for addr. ok is false until the name has been resolved.
 func (r *resolver) resolve(addr string) (ap netip.AddrPort, ok bool) {
-	return r.cached(addr, refreshAfter)
+	return r.resolveWithMaxAge(addr, refreshAfter)
 }
 
-// cached is like resolve, but starts a new lookup if the cached address is older than age.
-func (r *resolver) cached(addr string, age time.Duration) (ap netip.AddrPort, ok bool) {
+// resolveWithMaxAge is like resolve, but starts a new lookup if the cached address is older than age.
+func (r *resolver) resolveWithMaxAge(addr string, age time.Duration) (ap netip.AddrPort, ok bool) {
 	if ap, err := netip.ParseAddrPort(addr); err == nil {
 		return ap, true
 	}
@@ -62,11 +62,11 @@ func (r *resolver) cached(addr string, age time.Duration) (ap netip.AddrPort, ok
 	if err != nil {
 		return netip.AddrPort{}, false
 	}
-	ip := r.host(host, age)
+	ip := r.resolveHost(host, age)
 	return netip.AddrPortFrom(ip, uint16(p)), ip.IsValid()
 }
 
-func (r *resolver) host(host string, age time.Duration) netip.Addr {
+func (r *resolver) resolveHost(host string, age time.Duration) netip.Addr {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	e := r.hosts[host]

@@ -31,10 +31,10 @@ const (
 // for each purpose.
 type secret []byte
 
-// cipher derives a key for the given purpose and returns an AES-256-GCM cipher for it. random must include random
+// deriveCipher derives a key for the given purpose and returns an AES-256-GCM cipher for it. random must include random
 // bytes chosen by the sender. That makes each key unique, so a key and nonce are never reused, unless a process is
 // resumed from a memory snapshot.
-func (s secret) cipher(purpose string, random ...[]byte) (cipher.AEAD, error) {
+func (s secret) deriveCipher(purpose string, random ...[]byte) (cipher.AEAD, error) {
 	info := append([]byte(purpose), bytes.Join(random, nil)...)
 	key, err := hkdf.Expand(sha256.New, s, string(info), secretBytes)
 	if err != nil {
@@ -81,8 +81,8 @@ func newKeyDeriver(id core.NodeID, ring *memberlist.Keyring, own ed25519.Private
 
 func (d *keyDeriver) hasNodeKey() bool { return d.own != nil }
 
-// current reports whether roots is still the key material for peer id, that is, whether the keys are unchanged.
-func (d *keyDeriver) current(id core.NodeID, roots [][]byte) bool {
+// isKeyCurrent reports whether roots is still the key material for peer id, that is, whether the keys are unchanged.
+func (d *keyDeriver) isKeyCurrent(id core.NodeID, roots [][]byte) bool {
 	if d.hasNodeKey() {
 		return len(roots) == 1 && bytes.Equal(roots[0], d.peer(id))
 	}
@@ -104,8 +104,8 @@ func (d *keyDeriver) keyMaterial(id core.NodeID) [][]byte {
 	return out
 }
 
-// secrets derives from root the secrets for messages to and from peer id.
-func (d *keyDeriver) secrets(id core.NodeID, root []byte) (to, from secret, err error) {
+// deriveSecrets derives from root the secrets for messages to and from peer id.
+func (d *keyDeriver) deriveSecrets(id core.NodeID, root []byte) (to, from secret, err error) {
 	shared := root
 	var own, peer []byte
 	if d.hasNodeKey() {

@@ -19,9 +19,9 @@ type statusKey struct {
 	takingOver, transferring bool
 }
 
-// publish makes the core's status visible to other goroutines, and wakes up watchers if its statusKey has changed. It
-// must be called from the owner loop, or before the loop starts.
-func (n *Node) publish() {
+// publishStatus makes the core's status visible to other goroutines, and wakes up watchers if its statusKey has
+// changed. It must be called from the owner loop, or before the loop starts.
+func (n *Node) publishStatus() {
 	s := n.core.Status()
 	n.status.Store(&s)
 	key := statusKey{s.Term, s.Role, s.Leader, s.Cfg.Version, s.TakingOver, s.Transferring}
@@ -35,8 +35,8 @@ func (n *Node) publish() {
 	n.mu.Unlock()
 }
 
-// watch returns the latest status, and a channel that is closed when the status changes.
-func (n *Node) watch() (*core.Status, <-chan struct{}) {
+// watchStatus returns the latest status, and a channel that is closed when the status changes.
+func (n *Node) watchStatus() (*core.Status, <-chan struct{}) {
 	n.mu.Lock()
 	ch := n.changed
 	n.mu.Unlock()
@@ -45,7 +45,7 @@ func (n *Node) watch() (*core.Status, <-chan struct{}) {
 
 // Changed returns a channel that is closed the next time the term, role, leader or configuration changes.
 func (n *Node) Changed() <-chan struct{} {
-	_, changed := n.watch()
+	_, changed := n.watchStatus()
 	return changed
 }
 
@@ -95,7 +95,7 @@ func (n *Node) Leading() bool { return n.Lease() > 0 }
 // waits for its takeover to complete.
 func (n *Node) WaitLeader(ctx context.Context) (core.NodeID, error) {
 	for {
-		s, changed := n.watch()
+		s, changed := n.watchStatus()
 		if s.Leader != "" && !s.TakingOver {
 			return s.Leader, nil
 		}
@@ -201,13 +201,13 @@ func (n *Node) liveness() Liveness {
 	return live
 }
 
-// lastHeard records when we last accepted a message from each node.
-type lastHeard struct {
+// contactTracker records when we last accepted a message from each node.
+type contactTracker struct {
 	mu sync.Mutex
 	at map[core.NodeID]core.Instant
 }
 
-func (h *lastHeard) record(id core.NodeID, now core.Instant) {
+func (h *contactTracker) record(id core.NodeID, now core.Instant) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.at == nil {
@@ -216,7 +216,7 @@ func (h *lastHeard) record(id core.NodeID, now core.Instant) {
 	h.at[id] = now
 }
 
-func (h *lastHeard) all() map[core.NodeID]core.Instant {
+func (h *contactTracker) all() map[core.NodeID]core.Instant {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return maps.Clone(h.at)

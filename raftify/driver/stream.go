@@ -139,10 +139,10 @@ func (p *peerSessions) newStream(
 ) (*stream, error) {
 	s := &stream{Conn: conn, sessions: p, peer: peer, secret: to}
 	var err error
-	if s.out, err = to.cipher(streamPurpose, hello, answer); err != nil {
+	if s.out, err = to.deriveCipher(streamPurpose, hello, answer); err != nil {
 		return nil, err
 	}
-	s.in, err = from.cipher(streamPurpose, hello, answer)
+	s.in, err = from.deriveCipher(streamPurpose, hello, answer)
 	return s, err
 }
 

@@ -229,7 +229,7 @@ func TestUnauthenticatedConnectionsAreBounded(t *testing.T) {
 	}
 	honest := enter("192.0.2.1:5")
 	member := &fakeConn{from: "[2001:db8::1]:5"}
-	v.authenticated(v.add(member))
+	v.markAuthenticated(v.add(member))
 	var flood []*fakeConn
 	for range 3 * maxUnauthenticated {
 		flood = append(flood, enter("[2001:db8::2]:5"), enter("[2001:db8::3]:6")) // both in the same network

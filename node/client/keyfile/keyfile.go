@@ -103,8 +103,8 @@ func (f File) toJSON() fileJSON {
 	return fileJSON{Ed25519, hex.EncodeToString(key[ed25519.SeedSize:]), hex.EncodeToString(key.Seed()), f.From}
 }
 
-// Encrypted reports whether data is an age file, in binary or ASCII-armored form.
-func Encrypted(data []byte) bool {
+// IsEncrypted reports whether data is an age file, in binary or ASCII-armored form.
+func IsEncrypted(data []byte) bool {
 	data = bytes.TrimLeft(data, " \t\r\n")
 	return bytes.HasPrefix(data, []byte("-----BEGIN AGE ENCRYPTED FILE-----")) ||
 		bytes.HasPrefix(data, []byte("age-encryption.org/v1\n"))

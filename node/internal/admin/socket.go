@@ -59,8 +59,8 @@ type listener struct {
 	closed bool
 }
 
-// current returns the listening socket, after recreating it if its file has been deleted.
-func (l *listener) current() *net.UnixListener {
+// ensureSocket returns the listening socket, after recreating it if its file has been deleted.
+func (l *listener) ensureSocket() *net.UnixListener {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if _, err := os.Lstat(l.dir.socket); !l.closed && errors.Is(err, fs.ErrNotExist) {
@@ -75,7 +75,7 @@ func (l *listener) current() *net.UnixListener {
 
 func (l *listener) Accept() (net.Conn, error) {
 	for {
-		socket := l.current()
+		socket := l.ensureSocket()
 		_ = socket.SetDeadline(time.Now().Add(restoreInterval)) //nolint:forbidigo // a real socket
 		if conn, err := socket.Accept(); !errors.Is(err, os.ErrDeadlineExceeded) {
 			return conn, err
@@ -114,7 +114,7 @@ func listenAdmin(ctx context.Context, dir *socketDir) (*net.UnixListener, error)
 	_ = file.Chmod(socketMode)
 	addr := &syscall.SockaddrUnix{Name: dir.socket}
 	if err = syscall.Bind(fd, addr); errors.Is(err, syscall.EADDRINUSE) {
-		if err := removeStale(ctx, dir); err != nil {
+		if err := removeStaleSocket(ctx, dir); err != nil {
 			return nil, err
 		}
 		err = syscall.Bind(fd, addr)
@@ -143,9 +143,9 @@ func listenAdmin(ctx context.Context, dir *socketDir) (*net.UnixListener, error)
 	return socket, nil
 }
 
-// removeStale removes a socket file left behind by a dead process. It returns an error if the file is not a socket, or
-// is still in use.
-func removeStale(ctx context.Context, dir *socketDir) error {
+// removeStaleSocket removes a socket file left behind by a dead process. It returns an error if the file is not a
+// socket, or is still in use.
+func removeStaleSocket(ctx context.Context, dir *socketDir) error {
 	path := dir.socket
 	info, err := os.Lstat(path)
 	if err != nil {
@@ -205,7 +205,7 @@ type socketDir struct {
 
 func openDir(path string) (*socketDir, error) {
 	if runtime.GOOS != "linux" {
-		return linkDir(path)
+		return openDirViaSymlink(path)
 	}
 	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_DIRECTORY, 0)
 	if err != nil {
@@ -214,8 +214,9 @@ func openDir(path string) (*socketDir, error) {
 	return &socketDir{socket: fmt.Sprintf("/proc/self/fd/%d/%s", f.Fd(), SocketName), file: f}, nil
 }
 
-// linkDir is the equivalent of openDir on systems without /proc. It shortens a long path with a symlink in /tmp.
-func linkDir(path string) (*socketDir, error) {
+// openDirViaSymlink is the equivalent of openDir on systems without /proc. It shortens a long path with a symlink in
+// /tmp.
+func openDirViaSymlink(path string) (*socketDir, error) {
 	path, err := filepath.Abs(path)
 	if err != nil {
 		return nil, err

@@ -16,7 +16,7 @@ func TestAdminSocketWithoutProc(t *testing.T) {
 		if err := os.Mkdir(data, 0o700); err != nil {
 			t.Fatal(err)
 		}
-		dir, err := linkDir(data)
+		dir, err := openDirViaSymlink(data)
 		if err != nil {
 			t.Fatal(err)
 		}

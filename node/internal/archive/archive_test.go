@@ -215,8 +215,8 @@ func TestExportImport(t *testing.T) {
 			verified(t, fs, src, want)
 			s := storetest.Open(t, fs)
 			defer closed(t, s)
-			if s.Import() != blockstore.ImportedJoinOnly || s.Election() != nil {
-				t.Errorf("import %d, election %x", s.Import(), s.Election())
+			if s.ImportState() != blockstore.ImportedJoinOnly || s.Election() != nil {
+				t.Errorf("import %d, election %x", s.ImportState(), s.Election())
 			}
 			if term, _, _ := s.Position(); term != 0 {
 				t.Errorf("it claims to be synced in term %d", term)
@@ -269,8 +269,8 @@ func TestCorruptArchive(t *testing.T) {
 			}
 			s := storetest.Open(t, fs)
 			defer closed(t, s)
-			if s.Import() != blockstore.Importing {
-				t.Errorf("%s: %s: import %d", name, what, s.Import())
+			if s.ImportState() != blockstore.Importing {
+				t.Errorf("%s: %s: import %d", name, what, s.ImportState())
 			}
 		}
 		for at := 0; at < len(good); at += 1 + len(good)/fewer(20) {
@@ -294,7 +294,7 @@ func TestImportRefusesForgeries(t *testing.T) {
 			t.Fatal(err)
 		}
 		out := writer{w: &buf, enc: enc}
-		if err := out.begin(head); err != nil {
+		if err := out.writeHeader(head); err != nil {
 			t.Fatal(err)
 		}
 		for h := head.From; h <= head.To; h++ {
@@ -303,11 +303,11 @@ func TestImportRefusesForgeries(t *testing.T) {
 				t.Fatal(err)
 			}
 			b := blocks(h, final.Block, &final.Signature)
-			if err := out.block(b, final.Signature); err != nil {
+			if err := out.writeBlock(b, final.Signature); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if err := out.end(); err != nil {
+		if err := out.finish(); err != nil {
 			t.Fatal(err)
 		}
 		return buf.Bytes()

@@ -16,7 +16,7 @@ type Source interface {
 	merkle.NodeStore
 	Committed() blockstore.Commit
 	Base() block.Height
-	Detached() []blockstore.Range
+	DetachedRanges() []blockstore.Range
 	Block(h block.Height) (*block.Block, error)
 	Final(h block.Height) (block.Final, error)
 	Checkpoints() ([]blockstore.Checkpoint, error)
@@ -70,13 +70,13 @@ func newPlan(src Source, r Range) (p exportPlan, err error) {
 		ChainID: genesis.Header.ChainID, Genesis: genesis.Hash(), Zero: genesis, From: max(r.From, 1),
 		To: r.To, State: r.State,
 	}
-	for _, d := range src.Detached() {
+	for _, d := range src.DetachedRanges() {
 		if !r.State && d.Contains(p.head.From) {
 			return p, fmt.Errorf("%w: a gap separates blocks %v from the latest blocks; export the older range from "+
 				"the stopped node with --from %d", blockstore.ErrPruned, d, p.head.From)
 		}
 	}
-	if p.head.To, err = latest(src, r.To); err != nil {
+	if p.head.To, err = latestFinalHeight(src, r.To); err != nil {
 		return p, err
 	}
 	base := max(src.Base(), 1)
@@ -113,9 +113,9 @@ func newPlan(src Source, r Range) (p exportPlan, err error) {
 	return p, nil
 }
 
-// latest returns the height of the latest final block, or of the latest one at or below limit if limit is not 0. This
-// can be lower than the commit height, because the last committed blocks may not be signed yet.
-func latest(src Source, limit block.Height) (block.Height, error) {
+// latestFinalHeight returns the height of the latest final block, or of the latest one at or below limit if limit is
+// not 0. This can be lower than the commit height, because the last committed blocks may not be signed yet.
+func latestFinalHeight(src Source, limit block.Height) (block.Height, error) {
 	top := src.Committed().Height
 	if limit > top {
 		return 0, fmt.Errorf("%w: the latest final block is %d", ErrEmptyRange, top)
@@ -181,7 +181,7 @@ func (s *stream) Close() error {
 }
 
 func (p *exportPlan) copy(ctx context.Context, out *writer, src Source, v verifier) error {
-	if err := out.begin(p.head); err != nil {
+	if err := out.writeHeader(p.head); err != nil {
 		return err
 	}
 	for h := p.head.From; h <= p.head.To; h++ {
@@ -195,7 +195,7 @@ func (p *exportPlan) copy(ctx context.Context, out *writer, src Source, v verifi
 		if !v.accept(f.Block, f.Signature) {
 			return &blockstore.CorruptionError{Op: "export", Height: h, Err: errNotSigned}
 		}
-		if err := out.block(f.Block, f.Signature); err != nil {
+		if err := out.writeBlock(f.Block, f.Signature); err != nil {
 			return err
 		}
 		if h == p.head.From && p.head.State {
@@ -204,7 +204,7 @@ func (p *exportPlan) copy(ctx context.Context, out *writer, src Source, v verifi
 			}
 		}
 	}
-	return out.end()
+	return out.finish()
 }
 
 func exportState(ctx context.Context, out *writer, src Source, c blockstore.Checkpoint) error {
@@ -223,7 +223,7 @@ func exportState(ctx context.Context, out *writer, src Source, c blockstore.Chec
 	}
 	var stopped error
 	err = m.Walk(nil, nil, func(_, enc []byte) bool {
-		stopped = errors.Join(out.node(enc), ctx.Err())
+		stopped = errors.Join(out.writeNode(enc), ctx.Err())
 		return stopped == nil
 	})
 	return errors.Join(err, stopped)

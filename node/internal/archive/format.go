@@ -68,15 +68,15 @@ func (h *Header) encode() []byte {
 func decodeHeader(b []byte) (h Header, err error) {
 	const fixed = block.HashBytes + 8 + 8 + 1
 	if len(b) < 2 {
-		return h, malformed("header is too short (%d bytes)", len(b))
+		return h, malformedError("header is too short (%d bytes)", len(b))
 	}
 	n := int(binary.BigEndian.Uint16(b))
 	if b = b[2:]; n > block.MaxStringBytes || len(b) < n+fixed || b[n+fixed-1] > 1 {
-		return h, malformed("invalid header")
+		return h, malformedError("invalid header")
 	}
 	if zero := b[n+fixed:]; len(zero) > 0 {
 		if h.Zero, err = block.Decode(zero); err != nil || h.Zero.Hash() != block.Hash(b[n:n+block.HashBytes]) {
-			return h, malformed("invalid block 0 in header")
+			return h, malformedError("invalid block 0 in header")
 		}
 	}
 	h.ChainID, b = string(b[:n]), b[n:]
@@ -85,12 +85,12 @@ func decodeHeader(b []byte) (h Header, err error) {
 	h.To = block.Height(binary.BigEndian.Uint64(b[8:]))
 	h.State = b[16] == 1
 	if h.From == 0 || h.To < h.From {
-		return h, malformed("invalid block range %d to %d in header", h.From, h.To)
+		return h, malformedError("invalid block range %d to %d in header", h.From, h.To)
 	}
 	return h, nil
 }
 
-func malformed(format string, args ...any) error {
+func malformedError(format string, args ...any) error {
 	return fmt.Errorf("%w: %s", errFormat, fmt.Sprintf(format, args...))
 }
 
@@ -114,41 +114,41 @@ func newEncoder() (*zstd.Encoder, error) {
 	return enc, nil
 }
 
-func (w *writer) begin(head Header) error {
+func (w *writer) writeHeader(head Header) error {
 	w.sum.Header = head
 	if err := w.write([]byte(magic)); err != nil {
 		return err
 	}
-	return w.frame(kindHeader, head.encode())
+	return w.writeFrame(kindHeader, head.encode())
 }
 
-func (w *writer) block(b *block.Block, signature block.Signature) error {
+func (w *writer) writeBlock(b *block.Block, signature block.Signature) error {
 	w.sum.Blocks++
 	w.sum.Transactions += uint64(len(b.Txs))
-	if err := w.put(kindBlocks, b.Encode()); err != nil {
+	if err := w.addEntry(kindBlocks, b.Encode()); err != nil {
 		return err
 	}
 	w.entries = append(w.entries, signature[:]...)
 	return nil
 }
 
-func (w *writer) node(encoded []byte) error {
+func (w *writer) writeNode(encoded []byte) error {
 	w.sum.Nodes++
-	return w.put(kindState, encoded)
+	return w.addEntry(kindState, encoded)
 }
 
-// end writes the pending entries and the last frame.
-func (w *writer) end() error {
+// finish writes the pending entries and the last frame.
+func (w *writer) finish() error {
 	if err := w.flush(); err != nil {
 		return err
 	}
 	end := binary.BigEndian.AppendUint64(nil, w.sum.Blocks)
-	return w.frame(kindEnd, binary.BigEndian.AppendUint64(end, w.sum.Nodes))
+	return w.writeFrame(kindEnd, binary.BigEndian.AppendUint64(end, w.sum.Nodes))
 }
 
-// put adds an entry to the next frame. It first flushes the buffered entries if they are of a different kind, or if
-// the frame would exceed frameBytes.
-func (w *writer) put(kind byte, entry []byte) error {
+// addEntry adds an entry to the next frame. It first flushes the buffered entries if they are of a different kind, or
+// if the frame would exceed frameBytes.
+func (w *writer) addEntry(kind byte, entry []byte) error {
 	if kind != w.kind || len(w.entries)+len(entry) > frameBytes {
 		if err := w.flush(); err != nil {
 			return err
@@ -164,12 +164,12 @@ func (w *writer) flush() error {
 	if len(w.entries) == 0 {
 		return nil
 	}
-	err := w.frame(w.kind, w.entries)
+	err := w.writeFrame(w.kind, w.entries)
 	w.entries = w.entries[:0]
 	return err
 }
 
-func (w *writer) frame(kind byte, payload []byte) error {
+func (w *writer) writeFrame(kind byte, payload []byte) error {
 	b := append(w.packed[:0], make([]byte, frameHeaderBytes)...)
 	b = w.enc.EncodeAll(payload, b)
 	b[0] = kind
@@ -234,13 +234,13 @@ func (r *Reader) open() error {
 		return err
 	}
 	if string(got[:]) != magic {
-		return malformed("unknown file type or format version")
+		return malformedError("unknown file type or format version")
 	}
-	if err := r.frame(); err != nil {
+	if err := r.readFrame(); err != nil {
 		return err
 	}
 	if r.kind != kindHeader {
-		return malformed("first frame has kind %d instead of a header", r.kind)
+		return malformedError("first frame has kind %d instead of a header", r.kind)
 	}
 	var err error
 	r.head, err = decodeHeader(r.rest)
@@ -257,7 +257,7 @@ func (r *Reader) Header() Header { return r.head }
 func (r *Reader) readFull(b []byte) error {
 	_, err := io.ReadFull(r.r, b)
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		return malformed("truncated after block %d", max(r.next, 1)-1)
+		return malformedError("truncated after block %d", max(r.next, 1)-1)
 	}
 	return err
 }
@@ -282,8 +282,8 @@ func (r *Reader) Count() (Summary, error) {
 	}
 }
 
-// frame reads the next frame.
-func (r *Reader) frame() error {
+// readFrame reads the next frame.
+func (r *Reader) readFrame() error {
 	var head [frameHeaderBytes]byte
 	if err := r.readFull(head[:]); err != nil {
 		return err
@@ -293,27 +293,27 @@ func (r *Reader) frame() error {
 	packed := binary.BigEndian.Uint32(head[9:])
 	switch {
 	case n != r.n:
-		return malformed("found frame %d, expected frame %d", n, r.n)
+		return malformedError("found frame %d, expected frame %d", n, r.n)
 	case plain > maxFrameBytes || packed > maxFrameBytes:
-		return malformed("frame %d is too large (%d bytes)", n, max(plain, packed))
+		return malformedError("frame %d is too large (%d bytes)", n, max(plain, packed))
 	}
 	// Grow the buffer as bytes arrive, so that a forged length cannot force a large allocation.
 	r.packed.Reset()
 	r.packed.Write(head[:])
 	if m, err := io.CopyN(&r.packed, r.r, int64(packed)+checksumBytes); err != nil {
 		if errors.Is(err, io.EOF) {
-			return malformed("truncated in frame %d after %d bytes", n, m)
+			return malformedError("truncated in frame %d after %d bytes", n, m)
 		}
 		return err
 	}
 	data := r.packed.Bytes()
 	body, sum := data[:len(data)-checksumBytes], data[len(data)-checksumBytes:]
 	if want := sha256.Sum256(body); !bytes.Equal(sum, want[:checksumBytes]) {
-		return malformed("frame %d is corrupt", n)
+		return malformedError("frame %d is corrupt", n)
 	}
 	var err error
 	if r.plain, err = r.dec.DecodeAll(body[frameHeaderBytes:], r.plain[:0]); err != nil || len(r.plain) != int(plain) {
-		return malformed("frame %d cannot be decompressed", n)
+		return malformedError("frame %d cannot be decompressed", n)
 	}
 	r.n = n + 1
 	r.kind = head[0]
@@ -328,69 +328,69 @@ func (r *Reader) Next() (Entry, error) {
 		return Entry{}, io.EOF
 	}
 	for len(r.rest) == 0 {
-		if err := r.frame(); err != nil {
+		if err := r.readFrame(); err != nil {
 			return Entry{}, err
 		}
 		if r.kind == kindEnd {
-			return Entry{}, r.end()
+			return Entry{}, r.readTrailer()
 		}
 		if len(r.rest) == 0 {
-			return Entry{}, malformed("frame %d is empty", r.n-1)
+			return Entry{}, malformedError("frame %d is empty", r.n-1)
 		}
 	}
 	switch r.kind {
 	case kindBlocks:
-		return r.block()
+		return r.readBlock()
 	case kindState:
-		return r.node()
+		return r.readNode()
 	default:
-		return Entry{}, malformed("frame %d has unknown kind %d", r.n-1, r.kind)
+		return Entry{}, malformedError("frame %d has unknown kind %d", r.n-1, r.kind)
 	}
 }
 
-func (r *Reader) entry() ([]byte, error) {
+func (r *Reader) readEntry() ([]byte, error) {
 	if len(r.rest) < 4 {
-		return nil, malformed("frame %d is truncated", r.n-1)
+		return nil, malformedError("frame %d is truncated", r.n-1)
 	}
 	n := binary.BigEndian.Uint32(r.rest)
 	if uint64(n) > uint64(len(r.rest)-4) {
-		return nil, malformed("frame %d is truncated", r.n-1)
+		return nil, malformedError("frame %d is truncated", r.n-1)
 	}
 	b := r.rest[4 : 4+n]
 	r.rest = r.rest[4+n:]
 	return b, nil
 }
 
-func (r *Reader) block() (Entry, error) {
-	enc, err := r.entry()
+func (r *Reader) readBlock() (Entry, error) {
+	enc, err := r.readEntry()
 	if err != nil {
 		return Entry{}, err
 	}
 	if len(r.rest) < block.SignatureBytes {
-		return Entry{}, malformed("frame %d is truncated", r.n-1)
+		return Entry{}, malformedError("frame %d is truncated", r.n-1)
 	}
 	e := Entry{Signature: block.Signature(r.rest[:block.SignatureBytes])}
 	r.rest = r.rest[block.SignatureBytes:]
 	if e.Block, err = block.Decode(enc); err != nil {
-		return Entry{}, malformed("block %d: %v", r.next, err)
+		return Entry{}, malformedError("block %d: %v", r.next, err)
 	}
 	if h := e.Block.Header.Height; h != r.next || h > r.head.To {
-		return Entry{}, malformed("found block %d, expected block %d", h, r.next)
+		return Entry{}, malformedError("found block %d, expected block %d", h, r.next)
 	}
 	if r.next > r.head.From {
 		r.afterState = true
 	} else if r.head.State && len(r.rest) > 0 {
-		return Entry{}, malformed("more than one block precedes the state")
+		return Entry{}, malformedError("more than one block precedes the state")
 	}
 	r.next++
 	return e, nil
 }
 
-func (r *Reader) node() (Entry, error) {
+func (r *Reader) readNode() (Entry, error) {
 	if !r.head.State || r.afterState || r.next == r.head.From {
-		return Entry{}, malformed("unexpected state")
+		return Entry{}, malformedError("unexpected state")
 	}
-	enc, err := r.entry()
+	enc, err := r.readEntry()
 	if err != nil {
 		return Entry{}, err
 	}
@@ -398,19 +398,19 @@ func (r *Reader) node() (Entry, error) {
 	return Entry{Node: enc}, nil
 }
 
-// end handles the end frame. It returns io.EOF if the archive is complete and no data follows it, and another error
-// otherwise.
-func (r *Reader) end() error {
+// readTrailer handles the end frame. It returns io.EOF if the archive is complete and no data follows it, and another
+// error otherwise.
+func (r *Reader) readTrailer() error {
 	blocks := uint64(r.next - r.head.From)
 	if len(r.rest) != 16 || binary.BigEndian.Uint64(r.rest) != blocks ||
 		binary.BigEndian.Uint64(r.rest[8:]) != r.nodes {
-		return malformed("blocks or state nodes are missing")
+		return malformedError("blocks or state nodes are missing")
 	}
 	if r.next != r.head.To+1 {
-		return malformed("the last block is %d, not %d", r.next-1, r.head.To)
+		return malformedError("the last block is %d, not %d", r.next-1, r.head.To)
 	}
 	if n, err := io.ReadFull(r.r, make([]byte, 1)); n > 0 {
-		return malformed("unexpected data after the end")
+		return malformedError("unexpected data after the end")
 	} else if !errors.Is(err, io.EOF) {
 		return err
 	}

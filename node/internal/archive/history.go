@@ -69,7 +69,7 @@ func ExportDirHistory(
 	if err != nil {
 		return Summary{}, err
 	}
-	ranges := append(dir.Detached(), blockstore.Range{First: dir.Base(), Last: dir.Signed()})
+	ranges := append(dir.DetachedRanges(), blockstore.Range{First: dir.Base(), Last: dir.SignedHeight()})
 	for _, r := range slices.Backward(ranges) {
 		wanted := blockstore.Range{First: max(from, r.First), Last: min(cmp.Or(to, r.Last), r.Last)}
 		view, keys := OpenRange(dir, r.First, signers)
@@ -170,7 +170,7 @@ func ReadHistory(r io.Reader, each func(OldBlock) error) error {
 		return fmt.Errorf("%w: %w", errFormat, err)
 	}
 	if string(start) != historyMagic {
-		return malformed("unknown file type or format version")
+		return malformedError("unknown file type or format version")
 	}
 	dec, err := zstd.NewReader(r, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(historyWindow))
 	if err != nil {

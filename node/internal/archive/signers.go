@@ -35,7 +35,7 @@ func StoredSigners(src Source, first block.Signers, upTo block.Height) (block.Si
 	for h := from; h <= min(upTo, src.Committed().Height); h++ {
 		b, err := src.Block(h)
 		if err == nil {
-			signers = chain.FollowSigners(signers, b)
+			signers = chain.ApplyRotation(signers, b)
 		} else if corruption == nil {
 			corruption = fmt.Errorf("read the processor keys: %w", err)
 		}
@@ -48,14 +48,14 @@ func StoredSigners(src Source, first block.Signers, upTo block.Height) (block.Si
 // their latest rotations, because a recovery often replaces the processor key.
 func OpenRange(dir *blockstore.Reader, h block.Height, signers block.Signers) (*blockstore.Reader, block.Signers) {
 	view := dir.RangeAt(h)
-	last, err := view.Final(view.Signed())
+	last, err := view.Final(view.SignedHeight())
 	if view == dir || err != nil {
 		return view, signers
 	}
 	for n := len(signers.Rotations); n >= 0; n-- {
 		older := signers
 		older.Rotations = signers.Rotations[:n:n]
-		if older.Verify(view.Signed(), last.Block.Hash(), last.Signature) {
+		if older.Verify(view.SignedHeight(), last.Block.Hash(), last.Signature) {
 			return view, older
 		}
 	}
@@ -76,7 +76,7 @@ func stateSigners(
 // verifyNext reports whether b is signed by the processor key that is valid at its height. If so, and b contains a key
 // rotation, it adds that rotation to signers.
 func verifyNext(signers *block.Signers, b *block.Block, signature block.Signature) bool {
-	next := chain.FollowSigners(*signers, b)
+	next := chain.ApplyRotation(*signers, b)
 	if !next.Verify(b.Header.Height, b.Hash(), signature) {
 		return false
 	}

@@ -23,7 +23,7 @@ const (
 	noTimeLimit           = time.Duration(math.MaxInt64)
 )
 
-func (r *run) blocksBudget() time.Duration {
+func (r *run) blockSaveBudget() time.Duration {
 	if r.Scheduled {
 		return scheduledBlocksBudget
 	}
@@ -54,8 +54,8 @@ func (r *run) whileSavingBlocks(ctx context.Context, export func() error) error 
 		if r.readStatus(ctx) != nil {
 			continue // if the node is gone, the export fails too
 		}
-		err := r.saveDueBlocks(withoutProgress(ctx))               // new blocks must not hide a stalled export
-		_ = r.record(ctx, cmp.Or(errorText(err), previousFailure)) // the run's final record reports a failure
+		err := r.saveDueBlocks(withoutProgress(ctx))                      // new blocks must not hide a stalled export
+		_ = r.recordOutcome(ctx, cmp.Or(errorText(err), previousFailure)) // the run's final record reports a failure
 	}
 	return <-done
 }
@@ -63,7 +63,7 @@ func (r *run) whileSavingBlocks(ctx context.Context, export func() error) error 
 // saveDueBlocks saves the missing blocks, except for the latest blocks if another node has just saved their
 // predecessors. The number of segments therefore does not grow with the number of nodes.
 func (r *run) saveDueBlocks(ctx context.Context) error {
-	p := r.newPass(r.status.Blocks.To, r.blocksBudget())
+	p := r.newPass(r.status.Blocks.To, r.blockSaveBudget())
 	p.shared = true
 	return p.save(ctx)
 }
@@ -107,14 +107,14 @@ func (p *blockPass) saveUpwards(ctx context.Context, from block.Height) error {
 		if !found {
 			break
 		}
-		group := groupOf(gap.From)
+		group := groupStartHeight(gap.From)
 		if !p.listed[group] {
 			if err := p.readGroup(ctx, group); err != nil {
 				return err
 			}
 			continue
 		}
-		if p.shared && gap.To == p.top && r.justSavedElsewhere(gap.From-1) {
+		if p.shared && gap.To == p.top && r.recentlySavedByPeer(gap.From-1) {
 			break
 		}
 		gap.To = min(gap.To, group+groupSize-1, gap.From+width-1)
@@ -131,9 +131,9 @@ func (p *blockPass) saveUpwards(ctx context.Context, from block.Height) error {
 	return nil
 }
 
-// justSavedElsewhere reports whether block h is recent, and is the last block that another node has saved. It uses the
+// recentlySavedByPeer reports whether block h is recent, and is the last block that another node has saved. It uses the
 // time of the block rather than of the upload, so that no node relies on a node that is lagging.
-func (r *run) justSavedElsewhere(h block.Height) bool {
+func (r *run) recentlySavedByPeer(h block.Height) bool {
 	blockTime, node := r.highest.origin()
 	elapsed := time.Since(blockTime)
 	return r.highest.To == h && node != r.status.ID && 0 <= elapsed && elapsed < r.blocksDueAfter()
@@ -148,7 +148,7 @@ func (p *blockPass) saveDownwards(ctx context.Context, to block.Height) error {
 		if !found {
 			break
 		}
-		group := groupOf(gap.To)
+		group := groupStartHeight(gap.To)
 		if !p.listed[group] {
 			if err := p.readGroup(ctx, group); err != nil {
 				return err

@@ -13,14 +13,14 @@ import (
 
 // This file traces a cluster's chain back through the prefixes of earlier clusters and earlier backup keys.
 
-// source is a prefix whose blocks up to the height last belong to the chain that is being restored.
-type source struct {
+// restoreSource is a prefix whose blocks up to the height last belong to the chain that is being restored.
+type restoreSource struct {
 	prefix string
 	last   block.Height
 }
 
-// states returns the state files under all sources, starting with the selected prefix.
-func (r *Restore) states() (files []stateFile) {
+// stateFiles returns the state files under all sources, starting with the selected prefix.
+func (r *Restore) stateFiles() (files []stateFile) {
 	for _, src := range r.sources {
 		files = append(files, r.survey.states[src.prefix]...)
 	}
@@ -33,22 +33,22 @@ func (r *Restore) findSources(ctx context.Context, prefix string) (err error) {
 	if _, opens := r.keyFor(prefix); !opens {
 		return fmt.Errorf("%s is encrypted for another backup key", prefix)
 	}
-	if r.LastSaved, err = s.lastSaved(ctx, prefix); err != nil {
+	if r.LastSaved, err = s.lastSavedHeight(ctx, prefix); err != nil {
 		return err
 	}
 	if r.LastSaved == 0 {
 		return fmt.Errorf("%s contains no backup", prefix)
 	}
-	r.sources = []source{{prefix, r.LastSaved}}
+	r.sources = []restoreSource{{prefix, r.LastSaved}}
 	var earlier []string
 	for _, other := range slices.Backward(s.prefixesFor(r.opts.Key)) {
 		_, opens := r.keyFor(other)
 		switch {
 		case other == prefix:
-		case foundedTerm(other) > foundedTerm(prefix):
+		case clusterTermFromPath(other) > clusterTermFromPath(prefix):
 			r.addNote("%s contains the backups of a later cluster, whose blocks and tokens are not restored", other)
 		case sameCluster(other, prefix):
-			last, err := s.lastSaved(ctx, other)
+			last, err := s.lastSavedHeight(ctx, other)
 			if err != nil {
 				return err
 			}
@@ -56,16 +56,16 @@ func (r *Restore) findSources(ctx context.Context, prefix string) (err error) {
 				r.addNote("%s, which uses another backup key, contains later blocks (up to %d) and tokens", other, last)
 			}
 			if opens {
-				r.sources = append(r.sources, source{other, r.LastSaved})
+				r.sources = append(r.sources, restoreSource{other, r.LastSaved})
 			}
-		case opens && foundedTerm(other) < foundedTerm(prefix):
+		case opens && clusterTermFromPath(other) < clusterTermFromPath(prefix):
 			earlier = append(earlier, other)
 		}
 	}
-	if len(r.states()) == 0 {
+	if len(r.stateFiles()) == 0 {
 		return r.findSourcesWithoutState(ctx, prefix, earlier)
 	}
-	if err := r.findLatest(ctx, r.states()); err != nil {
+	if err := r.selectLatestState(ctx, r.stateFiles()); err != nil {
 		return err
 	}
 	r.signers = r.Latest.signers
@@ -80,7 +80,7 @@ func (r *Restore) findSourcesWithoutState(ctx context.Context, prefix string, ea
 	for _, other := range earlier {
 		files = append(files, r.survey.states[other]...)
 	}
-	anchor, err := r.firstValid(ctx, files, true) // supplies only the keys from the genesis file
+	anchor, err := r.firstValidState(ctx, files, true) // supplies only the keys from the genesis file
 	if err != nil {
 		return fmt.Errorf("%s contains no state: %w", prefix, err)
 	}
@@ -92,13 +92,13 @@ func (r *Restore) findSourcesWithoutState(ctx context.Context, prefix string, ea
 	}
 	found := func(_ string, _ *block.Block, signers block.Signers) {
 		known = append(known, signers)
-		if r.signers.Rotations == nil && signers.Latest().FoundedTerm == foundedTerm(prefix) {
+		if r.signers.Rotations == nil && signers.Latest().FoundedTerm == clusterTermFromPath(prefix) {
 			r.signers = signers
 		}
 	}
 	// The earlier clusters may also have rotated their keys after their last states.
 	for _, other := range slices.Backward(append([]string{prefix}, earlier...)) {
-		if err := r.scanRotations(ctx, other, r.survey.highestState(other)+1, known, found); err != nil {
+		if err := r.scanRotations(ctx, other, r.survey.highestStateHeight(other)+1, known, found); err != nil {
 			return err
 		}
 	}
@@ -108,7 +108,7 @@ func (r *Restore) findSourcesWithoutState(ctx context.Context, prefix string, ea
 	}
 	r.addHeader(prefix, anchor.Zero.Hash(), r.signers)
 	r.addAncestors(earlier)
-	return r.findLatest(ctx, r.states())
+	return r.selectLatestState(ctx, r.stateFiles())
 }
 
 // addHeader makes a key list from saved blocks count like the key list in the header of a state.
@@ -123,8 +123,8 @@ func (r *Restore) addAncestors(prefixes []string) {
 	for _, prefix := range prefixes {
 		var previous uint64
 		for _, rotation := range r.signers.Rotations {
-			if previous == foundedTerm(prefix) && rotation.FoundedTerm != previous {
-				r.sources = append(r.sources, source{prefix, min(rotation.From-1, r.LastSaved)})
+			if previous == clusterTermFromPath(prefix) && rotation.FoundedTerm != previous {
+				r.sources = append(r.sources, restoreSource{prefix, min(rotation.From-1, r.LastSaved)})
 			}
 			previous = rotation.FoundedTerm
 		}
@@ -175,7 +175,7 @@ func (r *Restore) scanRotations(ctx context.Context, prefix string, from block.H
 	seen := map[block.Signature]bool{}
 	follow := func(segment string, b archive.OldBlock) {
 		for _, signers := range known {
-			next := chain.FollowSigners(signersBelow(signers, b.Height()), b.Block)
+			next := chain.ApplyRotation(signersBelow(signers, b.Height()), b.Block)
 			if rotation := next.Latest(); rotation.From == b.Height() && !seen[rotation.Acceptance] {
 				seen[rotation.Acceptance] = true
 				known = append(slices.Clip(known), next)
@@ -183,7 +183,7 @@ func (r *Restore) scanRotations(ctx context.Context, prefix string, from block.H
 			}
 		}
 	}
-	segments, err := r.listSegments(ctx, []source{{prefix, r.LastSaved}}, from)
+	segments, err := r.listSegments(ctx, []restoreSource{{prefix, r.LastSaved}}, from)
 	if err != nil {
 		return err
 	}

@@ -98,7 +98,7 @@ func (d Dir) Put(_ context.Context, name string, r io.Reader) error {
 	if err := os.MkdirAll(dir, 0o777); err != nil {
 		return err
 	}
-	removeAbandoned(dir)
+	removeStaleTempFiles(dir)
 	f, err := os.OpenFile(filepath.Join(dir, rand.Text()+tempSuffix), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o666)
 	if err != nil {
 		return err
@@ -117,7 +117,7 @@ func (d Dir) Put(_ context.Context, name string, r io.Reader) error {
 	return err
 }
 
-func removeAbandoned(dir string) {
+func removeStaleTempFiles(dir string) {
 	parts, _ := fs.Glob(os.DirFS(dir), "*"+tempSuffix) // the pattern is valid
 	for _, part := range parts {
 		part = filepath.Join(dir, part)

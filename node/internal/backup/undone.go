@@ -17,15 +17,15 @@ import (
 // ErrUndone is returned when a restore would include blocks that a later restore or recovery has abandoned.
 var ErrUndone = errors.New("a later restore or recovery has undone these blocks")
 
-func markerName(prefix string, from block.Height) string {
+func undoMarkerName(prefix string, from block.Height) string {
 	return fmt.Sprintf("%s/undone/%012d", prefix, from)
 }
 
-// markedUndone returns the lowest height from which the blocks under a prefix are marked as undone, or 0.
-func markedUndone(ctx context.Context, store Store, prefix string) (from block.Height, _ error) {
+// readUndoneHeight returns the lowest height from which the blocks under a prefix are marked as undone, or 0.
+func readUndoneHeight(ctx context.Context, store Store, prefix string) (from block.Height, _ error) {
 	names, err := store.List(ctx, prefix+"/undone")
 	for _, name := range names {
-		if h := parseHeight(name); h > 0 && markerName(prefix, h) == prefix+"/undone/"+name {
+		if h := parseHeight(name); h > 0 && undoMarkerName(prefix, h) == prefix+"/undone/"+name {
 			from = min(cmp.Or(from, h), h)
 		}
 	}
@@ -43,24 +43,24 @@ func MarkUndone(ctx context.Context, store Store, rollback *recovery.Rollback) e
 	})
 }
 
-// checkUndone returns the lowest height at which a later cluster has left the restored chain, or the maximum height if
-// none has. It returns ErrUndone if the restore has reached that height without the operator's consent.
-func (r *Restore) checkUndone(ctx context.Context) (block.Height, error) {
+// checkNotUndone returns the lowest height at which a later cluster has left the restored chain, or the maximum height
+// if none has. It returns ErrUndone if the restore has reached that height without the operator's consent.
+func (r *Restore) checkNotUndone(ctx context.Context) (block.Height, error) {
 	s, local := r.survey, r.state.Signers()
 	// Only what happened after the selected cluster counts, because that cluster may have brought undone blocks back.
 	// Its keys must confirm the term in its prefix, since anyone can copy files to a new prefix.
-	selected := max(local.Latest().FoundedTerm, min(foundedTerm(r.sources[0].prefix), r.signers.Latest().FoundedTerm))
+	selected := max(local.Latest().FoundedTerm, min(clusterTermFromPath(r.sources[0].prefix), r.signers.Latest().FoundedTerm))
 	from, evidence := block.Height(math.MaxUint64), ""
 	for _, prefix := range s.prefixesFor(r.opts.Key) {
-		if foundedTerm(prefix) != selected {
+		if clusterTermFromPath(prefix) != selected {
 			continue
 		}
-		h, err := markedUndone(ctx, s.store, prefix)
+		h, err := readUndoneHeight(ctx, s.store, prefix)
 		if err != nil {
 			return 0, unreadableError(err)
 		}
 		if h != 0 && h < from {
-			from, evidence = h, markerName(prefix, h)
+			from, evidence = h, undoMarkerName(prefix, h)
 		}
 	}
 	for _, h := range s.headers {
@@ -96,17 +96,17 @@ func forkHeight(a, b block.Signers) block.Height {
 	return height
 }
 
-// rollback describes the blocks that this restore deliberately gives up, or returns nil if there are none. fork is the
-// result of checkUndone.
-func (r *Restore) rollback(fork block.Height) *recovery.Rollback {
+// describeRollback describes the blocks that this restore deliberately gives up, or returns nil if there are none. fork
+// is the result of checkNotUndone.
+func (r *Restore) describeRollback(fork block.Height) *recovery.Rollback {
 	rollback := &recovery.Rollback{From: r.state.Height() + 1}
 	served := r.state.Signers().Latest().FoundedTerm
 	for _, prefix := range r.survey.prefixesFor(r.opts.Key) {
-		switch formed := foundedTerm(prefix); {
+		switch formed := clusterTermFromPath(prefix); {
 		case formed == served && r.opts.To.isSet():
-			rollback.Markers = append(rollback.Markers, markerName(prefix, rollback.From))
+			rollback.Markers = append(rollback.Markers, undoMarkerName(prefix, rollback.From))
 		case formed > served && (r.opts.To.isSet() || fork <= rollback.From):
-			rollback.Markers = append(rollback.Markers, markerName(prefix, min(fork, rollback.From)))
+			rollback.Markers = append(rollback.Markers, undoMarkerName(prefix, min(fork, rollback.From)))
 		}
 	}
 	if len(rollback.Markers) == 0 && !r.opts.To.isSet() {

@@ -14,8 +14,8 @@ const stallTimeout = 30 * time.Minute
 var errStalled = fmt.Errorf("backup stalled: no data transferred between the node and the backup store for %v",
 	stallTimeout)
 
-// watchedStore resets a watchdog timer whenever a request to the store completes or transfers data.
-type watchedStore struct {
+// watchdogStore resets a watchdog timer whenever a request to the store completes or transfers data.
+type watchdogStore struct {
 	store    Store
 	watchdog *time.Timer
 }
@@ -27,32 +27,32 @@ func withoutProgress(ctx context.Context) context.Context {
 	return context.WithValue(ctx, noProgressKey{}, true)
 }
 
-func (s watchedStore) progress(ctx context.Context) {
+func (s watchdogStore) resetWatchdog(ctx context.Context) {
 	if ctx.Value(noProgressKey{}) == nil {
 		s.watchdog.Reset(stallTimeout)
 	}
 }
 
-func (s watchedStore) List(ctx context.Context, dir string) ([]string, error) {
-	defer s.progress(ctx)
+func (s watchdogStore) List(ctx context.Context, dir string) ([]string, error) {
+	defer s.resetWatchdog(ctx)
 	return s.store.List(ctx, dir)
 }
 
-func (s watchedStore) Put(ctx context.Context, name string, r io.Reader) error {
-	defer s.progress(ctx)
-	return s.store.Put(ctx, name, progressReader{io.NopCloser(r), func() { s.progress(ctx) }})
+func (s watchdogStore) Put(ctx context.Context, name string, r io.Reader) error {
+	defer s.resetWatchdog(ctx)
+	return s.store.Put(ctx, name, progressReader{io.NopCloser(r), func() { s.resetWatchdog(ctx) }})
 }
 
-func (s watchedStore) Open(ctx context.Context, name string) (io.ReadCloser, error) {
+func (s watchdogStore) Open(ctx context.Context, name string) (io.ReadCloser, error) {
 	file, err := s.store.Open(ctx, name)
 	if err != nil {
 		return nil, err
 	}
-	return progressReader{file, func() { s.progress(ctx) }}, nil
+	return progressReader{file, func() { s.resetWatchdog(ctx) }}, nil
 }
 
-func (s watchedStore) Delete(ctx context.Context, name string) error {
-	defer s.progress(ctx)
+func (s watchdogStore) Delete(ctx context.Context, name string) error {
+	defer s.resetWatchdog(ctx)
 	return s.store.Delete(ctx, name)
 }
 

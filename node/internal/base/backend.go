@@ -179,7 +179,7 @@ func (b *Backend) SetCertificate(cert tls.Certificate) error {
 // CheckExecuted returns nil if this node computed the final state at height h by executing the blocks itself (see
 // catchup.CheckExecuted).
 func (b *Backend) CheckExecuted(h block.Height) error {
-	return catchup.CheckExecuted(b.base.Store, statesync.Pinned(b.base.cfg.Sync.Pin), h)
+	return catchup.CheckExecuted(b.base.Store, statesync.TrustedBlockFromPin(b.base.cfg.Sync.Pin), h)
 }
 
 // PersistChain returns once all blocks that are final on this node are durable on its disk. A replica otherwise syncs
@@ -246,12 +246,12 @@ func BoolToFloat(ok bool) float64 {
 	return 0
 }
 
-func (b *Base) collect(s Samples) {
+func (b *Base) collectMetrics(s Samples) {
 	s.Gauge("ready", "1 while the node is caught up and in contact with a leader.",
 		BoolToFloat(b.role.Node.Ready() == nil))
 	s.Gauge("code_missing",
 		"1 while this binary lacks the code version that the next block requires. Install the newer binary.",
-		BoolToFloat(b.MissingCode() != nil))
+		BoolToFloat(b.CheckAppVersion() != nil))
 	s.Gauge("height", "Height of the latest final block on this node.", float64(b.Final.Height()))
 	s.Gauge("leader_height", "Latest final height that the leader is known to have.",
 		float64(b.role.Follower.View().LeaderHeight))

@@ -130,7 +130,7 @@ func Open(cfg *Config, files FDLimits) (_ *Base, err error) {
 		Fatal: b.Fail, Status: cfg.Status, Logger: cfg.Logger,
 	})
 	if err != nil {
-		return nil, b.DirError(err)
+		return nil, b.WrapDirError(err)
 	}
 	b.warnIfNoBlockZero()
 	if cfg.Retention.UnsafeNoMinimum {
@@ -161,9 +161,9 @@ func (b *Base) warnIfNoBlockZero() {
 		"application's Genesis function has changed; in every copy of the file, " + advice)
 }
 
-// DirError wraps err with the path of the data directory. If the directory is a stale copy, it also suggests the
+// WrapDirError wraps err with the path of the data directory. If the directory is a stale copy, it also suggests the
 // command that replaces it.
-func (b *Base) DirError(err error) error {
+func (b *Base) WrapDirError(err error) error {
 	if errors.Is(err, driver.ErrStaleDir) {
 		err = fmt.Errorf("%w; %s", err, blockstore.ReinitHint)
 	}
@@ -182,7 +182,7 @@ func (b *Base) MakeGenesis() (*block.Block, error) { return b.Executor.BlockZero
 // settings to the result.
 func (b *Base) ExecutionConfig(o execution.Observer) execution.Config {
 	return execution.Config{
-		ID: b.cfg.ID, Sections: b.cfg.Sections, Trusted: statesync.Pinned(b.cfg.Sync.Pin), MayObserve: true,
+		ID: b.cfg.ID, Sections: b.cfg.Sections, Trusted: statesync.TrustedBlockFromPin(b.cfg.Sync.Pin), MayObserve: true,
 		Store: b.Store, Executor: b.Executor, Repairer: b.Repairer, Owner: b, Observer: o,
 		Supervisor: b.cfg.Supervisor, Monitor: b.Monitor, Metrics: b.Metrics, Stopping: b.ctx.Done(),
 		Logger: b.cfg.Logger, Status: b.cfg.Status, Interrupt: b.cfg.Interrupt,
@@ -193,7 +193,7 @@ func (b *Base) ExecutionConfig(o execution.Observer) execution.Config {
 // block 0.
 func (b *Base) NewSyncClient(genesis block.Hash, peers statesync.PeerList) *statesync.Client {
 	return statesync.NewClient(statesync.ClientConfig{
-		ChainID: b.cfg.Genesis.ChainID, Genesis: genesis, Signers: b, Trusted: statesync.Pinned(b.cfg.Sync.Pin),
+		ChainID: b.cfg.Genesis.ChainID, Genesis: genesis, Signers: b, Trusted: statesync.TrustedBlockFromPin(b.cfg.Sync.Pin),
 		Cluster: b, Peers: peers, Net: b.cfg.Machine.Net, Token: b.cfg.Token, Logger: b.Logger("sync"),
 	})
 }
@@ -277,13 +277,15 @@ func (b *Base) ClusterName() string {
 	return ""
 }
 
-// MissingCode returns an error that explains why this binary cannot execute the next block, or nil if it can.
-func (b *Base) MissingCode() error { return execution.MissingCode(b.Executor, b.Final.State()) }
+// CheckAppVersion returns an error that explains why this binary cannot execute the next block, or nil if it can.
+func (b *Base) CheckAppVersion() error {
+	return execution.CheckNextVersion(b.Executor, b.Final.State())
+}
 
 // Fail stops the election immediately and makes Run return err. If it is called more than once, the first error wins.
 func (b *Base) Fail(err error) {
 	if errors.Is(err, driver.ErrStaleDir) {
-		err = b.DirError(err)
+		err = b.WrapDirError(err)
 	}
 	select {
 	case b.fatal <- err:
@@ -308,7 +310,7 @@ func (b *Base) Go(tasks ...func(context.Context)) {
 // the services stop as soon as ctx is canceled, so that a bridge submitter does not start a payment while the node is
 // shutting down.
 func (b *Base) StartTasks(ctx context.Context) {
-	b.Go(b.Repairer.Run, b.Scrubber.Run, b.Installer.Run, b.Backfill.Run, b.watchHistory, b.monitor)
+	b.Go(b.Repairer.Run, b.Scrubber.Run, b.Installer.Run, b.Backfill.Run, b.watchHistory, b.runMonitor)
 	for _, s := range b.services {
 		b.Go(func(task context.Context) {
 			task, cancel := context.WithCancel(task)

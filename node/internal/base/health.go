@@ -26,7 +26,7 @@ func (b *Base) CheckHealth(now time.Time) []api.Problem {
 	c := b.role.Node.Cluster()
 	problems := slices.Concat(b.role.Health.CheckHealth(now), b.Backend.CheckHealth(now),
 		health.BinaryMismatch(&c, b.Fingerprints))
-	if err := b.MissingCode(); err != nil && !errors.Is(err, execution.ErrNoState) {
+	if err := b.CheckAppVersion(); err != nil && !errors.Is(err, execution.ErrNoState) {
 		problems = append(problems, health.NewProblem(api.ReasonCodeMissing, "%v", err))
 	}
 	if err := b.Repairer.Failure(); err != nil {
@@ -65,8 +65,9 @@ type ReplicaReport struct {
 	Reasons []api.Reason `json:"reasons"`
 }
 
-// ReportText returns the description of a problem reported by a replica, or "" if replicas do not report that reason.
-func ReportText(r api.Reason) string {
+// ReplicaProblemText returns the description of a problem reported by a replica, or "" if replicas do not report that
+// reason.
+func ReplicaProblemText(r api.Reason) string {
 	return map[api.Reason]string{
 		api.ReasonCodeMissing:    "the binary lacks the application version that the chain runs",
 		api.ReasonBinaryMismatch: "the binary contains different code under the same version name",
@@ -99,14 +100,14 @@ func (b *Base) handleReport(w http.ResponseWriter, r *http.Request) {
 	}
 	host, _, _ := net.SplitHostPort(r.RemoteAddr)
 	for _, reason := range report.Reasons {
-		if text := ReportText(reason); text != "" {
+		if text := ReplicaProblemText(reason); text != "" {
 			p := health.NewProblem(api.ReasonReplica, "the replica %s at %s reports: %s", report.ID, host, text)
 			b.Monitor.Note(p.Text, p, 3*ReportInterval)
 		}
 	}
 }
 
-func (b *Base) monitor(ctx context.Context) { b.Monitor.Run(ctx, b) }
+func (b *Base) runMonitor(ctx context.Context) { b.Monitor.Run(ctx, b) }
 
 // registerMetrics registers the metrics that every node has.
 func (b *Base) registerMetrics() {
@@ -125,7 +126,7 @@ func (b *Base) registerMetrics() {
 		Name: "baton_start_time_seconds", Help: "Unix time at which this node started.",
 	})
 	started.SetToCurrentTime()
-	b.Metrics.MustRegister(build, started, Collector(b.collect), Collector(b.collectHealth),
+	b.Metrics.MustRegister(build, started, Collector(b.collectMetrics), Collector(b.collectHealth),
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 }
 
@@ -134,7 +135,7 @@ func (b *Base) collectHealth(s Samples) {
 	voters := health.CountVoters(&c)
 	s.Gauge("verdict", "Verdict of `baton status` on this node: 0 is OK, 1 a warning, 2 critical.",
 		float64(c.Verdict.Level.ExitStatus()))
-	_, frozen := health.Find(c.Problems, api.ReasonUnresponsive) // a frozen node's view is out of date
+	_, frozen := health.FindProblem(c.Problems, api.ReasonUnresponsive) // a frozen node's view is out of date
 	s.Gauge("has_leader", "1 while this node is the leader or is in contact with a leader.",
 		BoolToFloat(c.Leader != "" && !frozen))
 	s.Gauge("voters",
@@ -142,7 +143,7 @@ func (b *Base) collectHealth(s Samples) {
 	s.Gauge("voters_alive", "Voters that respond to this node, including itself.", float64(voters.Alive()))
 	s.Gauge("failures_tolerated",
 		"How many more voters can fail without losing the majority. Negative if the majority is already lost.",
-		float64(voters.Spare()))
+		float64(voters.FaultTolerance()))
 	s.Gauge("backfill_remaining_blocks",
 		"Old blocks that this node has yet to fetch from the members, including blocks that lack only their events.",
 		float64(health.BackfillRemaining(&c, b.StoredHistory())))

@@ -56,7 +56,7 @@ func (o oldBlocks) OldBlocks(_ context.Context, from, to block.Height) iter.Seq2
 // unsavedFrom is a fake backup that lacks the blocks from the given height on.
 type unsavedFrom block.Height
 
-func (u unsavedFrom) Awaited() (block.Height, bool) { return block.Height(u), true }
+func (u unsavedFrom) RetentionHeight() (block.Height, bool) { return block.Height(u), true }
 
 // lowDiskUntil is a health check that reports low disk space until the given time.
 type lowDiskUntil time.Time
@@ -109,7 +109,7 @@ func TestBackfill(t *testing.T) {
 		b, s := newBackfill(t, test.base)
 		var err error
 		for err == nil && s.Base() > test.lowest {
-			_, err = b.step(t.Context(), s.Base(), test.lowest)
+			_, err = b.backfillBatch(t.Context(), s.Base(), test.lowest)
 		}
 		if s.Base() != test.want || (err != nil) != (test.want > test.lowest) {
 			t.Errorf("%+v: down to %d, %v", test, s.Base(), err)

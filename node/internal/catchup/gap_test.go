@@ -54,7 +54,7 @@ func TestBackfillFetchesOnlyGaps(t *testing.T) {
 	}
 	b := NewBackfill(Deps{Store: s, Chain: members, Archive: members})
 	for s.Base() > 1 {
-		if _, err := b.step(t.Context(), s.Base(), 1); err != nil {
+		if _, err := b.backfillBatch(t.Context(), s.Base(), 1); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -117,8 +117,8 @@ func TestBackfillStopsOnFork(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), backfillRetryDelay) // in virtual time
 		defer cancel()
 		NewBackfill(Deps{Store: s, Chain: members, Archive: members, Monitor: monitor, Owner: node}).Run(ctx)
-		if !errors.Is(node.err, execution.ErrForked) || s.Base() != 51 || len(s.Detached()) != 1 {
-			t.Errorf("base %d, detached %v, failure %v", s.Base(), s.Detached(), node.err)
+		if !errors.Is(node.err, execution.ErrForked) || s.Base() != 51 || len(s.DetachedRanges()) != 1 {
+			t.Errorf("base %d, detached %v, failure %v", s.Base(), s.DetachedRanges(), node.err)
 		}
 	})
 }

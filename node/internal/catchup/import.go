@@ -21,7 +21,7 @@ import (
 func Import(ctx context.Context, deps Deps, history io.Reader) (adminapi.ImportedHistory, error) {
 	im := &importer{Deps: deps, signers: deps.Chain.State().Signers()}
 	var err error
-	if im.result.RetainsFrom, err = deps.retainFrom(); err != nil {
+	if im.result.RetainsFrom, err = deps.retentionHeight(); err != nil {
 		return im.result, err
 	}
 	if im.lowest, err = deps.Store.Block(deps.Store.Base()); err != nil {
@@ -78,7 +78,7 @@ func (im *importer) flush(ctx context.Context) error {
 	if len(blocks) == 0 {
 		return im.prependEvents(ctx, events)
 	}
-	if !im.hasSpace() {
+	if !im.hasDiskSpace() {
 		return errors.New("not enough free disk space to import blocks")
 	}
 	slices.Reverse(blocks)
@@ -86,7 +86,7 @@ func (im *importer) flush(ctx context.Context) error {
 		return err
 	}
 	im.result.Blocks += uint64(len(blocks))
-	retainFrom, err := im.retainFrom()
+	retainFrom, err := im.retentionHeight()
 	im.result.RetainsFrom = retainFrom
 	wait.Sleep(ctx, backfillDelay(bytes))
 	return errors.Join(err, im.prependEvents(ctx, events), ctx.Err())

@@ -134,11 +134,11 @@ func (i *Installer) unreproducibleBlock() failedBlock {
 	return i.refused
 }
 
-// maySkip reports whether this node may install a snapshot to skip the block at height h, which it cannot reproduce. A
-// processor in sync mode "state" may, because the cluster needs its acknowledgements. Any other node must assume that
-// the block could have been signed with a stolen key, so its operator has to trust the block first by setting
-// sync.pin.
-func (i *Installer) maySkip(h block.Height) bool {
+// maySkipBlock reports whether this node may install a snapshot to skip the block at height h, which it cannot
+// reproduce. A processor in sync mode "state" may, because the cluster needs its acknowledgements. Any other node must
+// assume that the block could have been signed with a stolen key, so its operator has to trust the block first by
+// setting sync.pin.
+func (i *Installer) maySkipBlock(h block.Height) bool {
 	trusted := block.Height(i.cfg.Pin.Height) >= h
 	if i.cfg.Mode.From() > 0 {
 		return trusted
@@ -169,7 +169,7 @@ func (i *Installer) Run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		if r := i.unreproducibleBlock(); r.cause != nil && !i.maySkip(r.Height) {
+		if r := i.unreproducibleBlock(); r.cause != nil && !i.maySkipBlock(r.Height) {
 			i.deps.Owner.Fail(fmt.Errorf(`%w; keep the data directory; to continue from a later snapshot, which `+
 				`this node cannot verify, add {"mode": "state", "pin": {"height": %d, "hash": "%s"}} to the sync `+
 				"section of the config (on a bridge approver, pin only a block that the other approvers confirm)",
@@ -221,7 +221,7 @@ func (i *Installer) Run(ctx context.Context) {
 // isObserver reports whether this node is an observer, whose binary can execute only a later version of the chain. An
 // observer keeps up by installing each new snapshot instead of executing blocks (U4).
 func (i *Installer) isObserver() bool {
-	return i.deps.Executor != nil && i.deps.Executor.Observes(i.deps.Chain.State())
+	return i.deps.Executor != nil && i.deps.Executor.NeedsSnapshot(i.deps.Chain.State())
 }
 
 // needsSnapshot reports whether this node should look for a snapshot. An observer does so whenever a peer is ahead of
@@ -259,7 +259,7 @@ func (i *Installer) needsPrunedBlocks(local block.Height) bool {
 // tryInstall finds a snapshot that peers offer, and installs it unless replaying blocks is preferable.
 func (i *Installer) tryInstall(ctx context.Context) error {
 	defer i.deps.Follower.SetSnapshotPending(false) // resume block fetching, which Run suspends on a new node
-	offer, err := i.findOffer(ctx)
+	offer, err := i.findSnapshotOffer(ctx)
 	if err != nil {
 		return fmt.Errorf("query peers: %w", err)
 	}
@@ -275,7 +275,7 @@ func (i *Installer) tryInstall(ctx context.Context) error {
 	return i.Install(ctx, offer)
 }
 
-func (i *Installer) findOffer(ctx context.Context) (statesync.Offer, error) {
+func (i *Installer) findSnapshotOffer(ctx context.Context) (statesync.Offer, error) {
 	switch r, from := i.unreproducibleBlock(), i.cfg.Mode.From(); {
 	case r.cause != nil && from > 0:
 		return i.deps.Snapshots.OfferAtLeast(ctx, r.Height, max(from, block.Height(i.cfg.Pin.Height)))
@@ -339,7 +339,7 @@ func (i *Installer) Install(ctx context.Context, offer statesync.Offer) (err err
 		return fmt.Errorf("snapshot at height %d: %w", h, err)
 	}
 	defer writer.Close()
-	if err := i.installFetched(ctx, snapshot); err != nil {
+	if err := i.installFetchedSnapshot(ctx, snapshot); err != nil {
 		return err
 	}
 	p := i.deps.Snapshots.Progress()
@@ -366,9 +366,9 @@ func (i *Installer) logProgress(ctx context.Context) {
 	}
 }
 
-// installFetched installs a snapshot whose state has been downloaded into the store. If this node is a candidate, it
-// first waits for the election to finish.
-func (i *Installer) installFetched(ctx context.Context, s *blockstore.SnapshotInstall) error {
+// installFetchedSnapshot installs a snapshot whose state has been downloaded into the store. If this node is a
+// candidate, it first waits for the election to finish.
+func (i *Installer) installFetchedSnapshot(ctx context.Context, s *blockstore.SnapshotInstall) error {
 	b := s.Final.Block
 	term, err := i.commitTerm(ctx, replication.Ref{Height: b.Header.Height, Hash: b.Hash()})
 	if err != nil {

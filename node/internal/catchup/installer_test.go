@@ -136,7 +136,7 @@ func TestOfferAboveARefusedBlock(t *testing.T) {
 		o := &fakePeers{blocks: storetest.Chain(20)}
 		i, _ := newInstaller(t, cfg, o)
 		i.refused = failedBlock{replication.Ref{Height: 3}, errors.New("another state")}
-		if _, err := i.findOffer(t.Context()); err != nil || o.least != 3 || o.at != want {
+		if _, err := i.findSnapshotOffer(t.Context()); err != nil || o.least != 3 || o.at != want {
 			t.Errorf("mode %s: asked for at least %d and at most %d, want 3 and %d; %v", mode, o.least, o.at, want, err)
 		}
 	}
@@ -242,12 +242,12 @@ func TestCheckStored(t *testing.T) {
 		{}: nil, {Height: 3, Hash: blocks[3].Hash()}: nil, {Height: 3, Hash: other}: statesync.ErrUntrusted,
 		{Height: 9, Hash: other}: nil,
 	} {
-		if err := CheckStored(s, trusted); !errors.Is(err, want) {
+		if err := CheckTrustedBlock(s, trusted); !errors.Is(err, want) {
 			t.Errorf("%+v: %v", trusted, err)
 		}
 	}
 	storetest.Prune(t, s, 5)
-	if err := CheckStored(s, statesync.TrustedBlock{Height: 3, Hash: other}); err != nil {
+	if err := CheckTrustedBlock(s, statesync.TrustedBlock{Height: 3, Hash: other}); err != nil {
 		t.Errorf("pruned: %v", err)
 	}
 }

@@ -9,9 +9,9 @@ import (
 	"github.com/baton-ha/baton/node/internal/catchup/statesync"
 )
 
-// CheckStored returns statesync.ErrUntrusted if the stored chain contains a different block at the trusted block's
-// height. The check is skipped if that height has not been committed yet or has been pruned.
-func CheckStored(store *blockstore.Store, trusted statesync.TrustedBlock) error {
+// CheckTrustedBlock returns statesync.ErrUntrusted if the stored chain contains a different block at the trusted
+// block's height. The check is skipped if that height has not been committed yet or has been pruned.
+func CheckTrustedBlock(store *blockstore.Store, trusted statesync.TrustedBlock) error {
 	if trusted.Height == 0 || trusted.Height > store.Committed().Height {
 		return nil
 	}

@@ -42,7 +42,7 @@ type PeerList struct {
 // PeerSetter is the part of peer.Link that a PeerList needs.
 type PeerSetter interface {
 	SetPeers(peers []peer.Peer) error
-	Reached(id string) string
+	LastDialedAddr(id string) string
 }
 
 // NewPeerList returns a PeerList for the node that cfg describes. No other node is allowed to connect until Start is
@@ -125,7 +125,7 @@ func (p *PeerList) apply() error {
 	wait.Wake(p.changed)
 	peers := p.admittedBy(p.current)
 	if p.current.Version.Ver == 0 {
-		peers = p.contacts()
+		peers = p.joinContacts()
 	}
 	if err := p.link.SetPeers(peers); err != nil {
 		return err
@@ -140,9 +140,9 @@ func (p *PeerList) admittedBy(cfg core.Configuration) []peer.Peer {
 	return PeersOf(cfg, configured).overlay([]peer.Peer{p.self}, p.self, configured)
 }
 
-// contacts returns the nodes that may connect while this node has no configuration. A join response from a lagging
+// joinContacts returns the nodes that may connect while this node has no configuration. A join response from a lagging
 // member cannot reinstate a key that this node knows has been replaced.
-func (p *PeerList) contacts() []peer.Peer {
+func (p *PeerList) joinContacts() []peer.Peer {
 	configured := p.Configured()
 	known := p.stored.Contacts(peer.Config{ID: p.self.ID, Peers: configured})
 	offered := PeersOf(p.offered, configured).withAddresses(p.stored)

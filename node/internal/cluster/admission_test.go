@@ -33,7 +33,7 @@ func (s *peerSetter) SetPeers(peers []peer.Peer) error {
 	return nil
 }
 
-func (*peerSetter) Reached(string) string { return "" }
+func (*peerSetter) LastDialedAddr(string) string { return "" }
 
 func admit(id string, state core.AdmissionState, seed byte) core.Admission {
 	a := core.Admission{ID: core.NodeID(id), State: state}

@@ -118,10 +118,10 @@ func (b *BackupTracker) Exporting() block.Height {
 	return 0
 }
 
-// Awaited implements execution.Backups. It returns the lowest block that must be kept until it has been backed up.
-// When disk space is low, no blocks are kept beyond the retention period, because a gap in the backups is better than
-// a stalled chain.
-func (b *BackupTracker) Awaited() (block.Height, bool) {
+// RetentionHeight implements execution.Backups. It returns the lowest block that must be kept until it has been backed
+// up. When disk space is low, no blocks are kept beyond the retention period, because a gap in the backups is better
+// than a stalled chain.
+func (b *BackupTracker) RetentionHeight() (block.Height, bool) {
 	if b.cfg.Monitor.DiskLow() || b.expected.Load() == nil {
 		return 0, false
 	}
@@ -129,7 +129,7 @@ func (b *BackupTracker) Awaited() (block.Height, bool) {
 	// range that starts at or below the lowest such block.
 	lowest, stored := b.cfg.Store.HistoryBase(), b.cfg.Store.Inventory()
 	// Blocks below a gap count only while the gap may still be filled. Otherwise they would stop pruning forever.
-	if oldest := oldestWithEvents(stored); oldest < lowest &&
+	if oldest := oldestHeightWithEvents(stored); oldest < lowest &&
 		health.MayBackfillEvents(new(b.cfg.Reports.Cluster()), health.NewStoredHistory(stored)) {
 		lowest = oldest
 	}
@@ -141,8 +141,9 @@ func (b *BackupTracker) Awaited() (block.Height, bool) {
 	return 1, true
 }
 
-// oldestWithEvents returns the height of the oldest stored block whose events are known, even if it lies below a gap.
-func oldestWithEvents(stored blockstore.Inventory) block.Height {
+// oldestHeightWithEvents returns the height of the oldest stored block whose events are known, even if it lies below a
+// gap.
+func oldestHeightWithEvents(stored blockstore.Inventory) block.Height {
 	h := max(stored.Base, 1)
 	if len(stored.Detached) > 0 {
 		h = stored.Detached[0].First

@@ -114,7 +114,7 @@ func (c *ClockMonitor) Check() error {
 		return nil
 	}
 	st := c.cfg.Chain.State()
-	clockErr := checkOffset(local.Sub(agreed))
+	clockErr := checkClockOffset(local.Sub(agreed))
 	chainErr := checkChainTime(st, agreed)
 	switch {
 	case clockErr != nil && local.After(agreed):
@@ -132,7 +132,7 @@ func (c *ClockMonitor) Problems() (problems []api.Problem) {
 	if !ok {
 		return nil
 	}
-	if err := checkOffset(local.Sub(agreed)); err != nil {
+	if err := checkClockOffset(local.Sub(agreed)); err != nil {
 		problems = append(problems, health.NewProblem(api.ReasonClock, "%v", err))
 	}
 	if err := checkChainTime(c.cfg.Chain.State(), agreed); err != nil {
@@ -141,7 +141,7 @@ func (c *ClockMonitor) Problems() (problems []api.Problem) {
 	return problems
 }
 
-func checkOffset(offset time.Duration) error {
+func checkClockOffset(offset time.Duration) error {
 	if offset.Abs() <= clockTolerance {
 		return nil
 	}

@@ -116,7 +116,7 @@ type upgradeNode struct {
 	view      replication.View
 	responses trials
 	onTrial   func()
-	switched  int // number of Initiate calls for version 2
+	switched  int // number of InitiateUpgrade calls for version 2
 	proposed  []string
 	refusal   error // returned by ProposeUpgrade
 }
@@ -137,7 +137,7 @@ func (u *upgradeNode) TryMigrate(ctx context.Context, on replication.Ref, v stri
 	return u.responses.TryMigrate(ctx, "n1", on, v)
 }
 
-func (u *upgradeNode) Initiate(p *chain.Proposal) {
+func (u *upgradeNode) InitiateUpgrade(p *chain.Proposal) {
 	if p.Version == "2" {
 		u.switched++
 	}

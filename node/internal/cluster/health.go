@@ -51,7 +51,7 @@ type HealthConfig struct {
 	// FreeBytes is the minimum free space that the disk should have. Zero disables the check.
 	FreeBytes uint64
 	// Code checks whether this binary can execute the next block. Nil disables the check.
-	Code interface{ MissingCode() error }
+	Code interface{ CheckAppVersion() error }
 	// Clock checks the wall clock (see ClockMonitor.Check). Nil disables the check.
 	Clock interface{ Check() error }
 	// Keys checks that the processor key is available (see KeyRotation.Check). Nil disables the check.
@@ -148,7 +148,7 @@ func (h *Health) Run(ctx context.Context) {
 			clock = h.cfg.Clock.Check()
 		}
 		if h.cfg.Code != nil {
-			if err := h.cfg.Code.MissingCode(); err != nil {
+			if err := h.cfg.Code.CheckAppVersion(); err != nil {
 				code = fmt.Errorf("%w: %w", errNoCode, err)
 			}
 		}
@@ -156,13 +156,13 @@ func (h *Health) Run(ctx context.Context) {
 		if writes != nil {
 			writes = fmt.Errorf("test write to the data directory failed: %w", writes)
 		}
-		h.set(errors.Join(space, writes), store.poll(ctx), app.poll(ctx), errors.Join(code, clock, keys))
+		h.setResults(errors.Join(space, writes), store.poll(ctx), app.poll(ctx), errors.Join(code, clock, keys))
 	}
 }
 
-// cannotBuild reports whether err, the result of the health checks, would prevent a leader from building any block for
-// clients. In elections, such a node ranks below every node that is merely unfit (PROTOCOL R24).
-func cannotBuild(err error) bool {
+// preventsBlockBuilding reports whether err, the result of the health checks, would prevent a leader from building any
+// block for clients. In elections, such a node ranks below every node that is merely unfit (PROTOCOL R24).
+func preventsBlockBuilding(err error) bool {
 	return errors.Is(err, ErrNoSpace) || errors.Is(err, errNoCode) || errors.Is(err, keyring.ErrKeyMissing)
 }
 
@@ -171,16 +171,16 @@ func cannotBuild(err error) bool {
 // vote and to acknowledge blocks, and a leader that no other node can replace keeps leading.
 func (h *Health) RefuseLeadership(ctx context.Context) {
 	h.stopping.Store(true)
-	h.report(core.Leaving)
+	h.reportFitness(core.Leaving)
 	_ = h.election.AwaitLoop(ctx) // on error, the election has stopped or ctx is done
 }
 
-// set stores the results of all checks and reports the node's fitness to the election. The error in other affects the
-// fitness but is not listed in Problems, because other components report it.
-func (h *Health) set(disk, store, app, other error) {
+// setResults stores the results of all checks and reports the node's fitness to the election. The error in other
+// affects the fitness but is not listed in Problems, because other components report it.
+func (h *Health) setResults(disk, store, app, other error) {
 	var problems []api.Problem
 	if disk != nil {
-		problems = append(problems, problemOf(disk, api.ReasonDiskFailing))
+		problems = append(problems, problemFromError(disk, api.ReasonDiskFailing))
 	} else if h.metaDiskFull() {
 		p := health.NewProblem(api.ReasonDiskLow, "the disk that holds meta_dir %s is full", h.cfg.MetaDir)
 		p.Next = "Free space on that disk. Until then, the node cannot save new keys or its cluster history."
@@ -190,15 +190,15 @@ func (h *Health) set(disk, store, app, other error) {
 		problems = append(problems, storeProblem(store))
 	}
 	if app != nil {
-		problems = append(problems, problemOf(app, api.ReasonApplication))
+		problems = append(problems, problemFromError(app, api.ReasonApplication))
 	}
-	slow, yields := h.cfg.Latency.slow()
+	slow, yields := h.cfg.Latency.slowStatus()
 	if slow != "" {
 		problems = append(problems, health.NewProblem(api.ReasonSlow, "%s", slow))
 	}
 	err, fitness, reason := errors.Join(disk, store, app, other), core.Fit, ""
 	switch {
-	case cannotBuild(err):
+	case preventsBlockBuilding(err):
 		fitness, reason = core.Unable, oneLine(err)
 	case err != nil:
 		fitness, reason = core.Unfit, oneLine(err)
@@ -213,12 +213,12 @@ func (h *Health) set(disk, store, app, other error) {
 	h.mu.Lock()
 	h.problems = problems
 	h.mu.Unlock()
-	h.report(fitness)
+	h.reportFitness(fitness)
 }
 
-// problemOf converts the error from a check into a health problem. It uses the given reason unless the error is about
-// free disk space.
-func problemOf(err error, reason api.Reason) api.Problem {
+// problemFromError converts the error from a check into a health problem. It uses the given reason unless the error is
+// about free disk space.
+func problemFromError(err error, reason api.Reason) api.Problem {
 	if errors.Is(err, ErrNoSpace) {
 		reason = api.ReasonDiskFull
 	} else if errors.Is(err, errLowSpace) {
@@ -233,7 +233,7 @@ func oneLine(err error) string {
 
 // storeProblem converts an error from the store check into a health problem, with advice for the operator.
 func storeProblem(err error) api.Problem {
-	p := problemOf(err, api.ReasonCorrupt)
+	p := problemFromError(err, api.ReasonCorrupt)
 	if corruption, ok := errors.AsType[*blockstore.CorruptionError](err); ok {
 		p.Text = corruption.Err.Error() + ", so the store cannot compact its files"
 		p.Next = "Check the disk, and replace the data directory with `baton reinit`. In a single-node cluster, " +
@@ -244,13 +244,13 @@ func storeProblem(err error) api.Problem {
 			"save the chain with `baton block export` before you stop the node. See \"Corrupt data\" in " +
 			"TROUBLESHOOTING.md."
 	} else {
-		p = problemOf(err, api.ReasonDiskFailing)
+		p = problemFromError(err, api.ReasonDiskFailing)
 	}
 	return p
 }
 
-// report passes f to the election if it differs from the fitness that was last reported.
-func (h *Health) report(f core.Fitness) {
+// reportFitness passes f to the election if it differs from the fitness that was last reported.
+func (h *Health) reportFitness(f core.Fitness) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.stopping.Load() {

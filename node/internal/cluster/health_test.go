@@ -34,22 +34,22 @@ func (l *fitnessLog) AwaitLoop(context.Context) error { return nil }
 func TestHealthReportsFitness(t *testing.T) {
 	var log fitnessLog
 	h := NewHealth(HealthConfig{Disk: blockstore.Disk()}, &log)
-	h.set(nil, nil, errors.New("the licence server does not answer"), nil)
-	h.set(nil, nil, errors.New("the licence server does not answer"), nil)
+	h.setResults(nil, nil, errors.New("the licence server does not answer"), nil)
+	h.setResults(nil, nil, errors.New("the licence server does not answer"), nil)
 	if got := health.Summary(h.Problems()); !strings.Contains(got, "licence server") || h.NoSpace() {
 		t.Errorf("status %q", got)
 	}
-	h.set(errors.Join(errLowSpace, ErrNoSpace), nil, nil, nil)
+	h.setResults(errors.Join(errLowSpace, ErrNoSpace), nil, nil, nil)
 	if !h.NoSpace() {
 		t.Error("a node without free space must refuse transactions")
 	}
-	h.set(nil, nil, nil, nil)
+	h.setResults(nil, nil, nil, nil)
 	if got := health.Summary(h.Problems()); got != "ok" || h.NoSpace() {
 		t.Errorf("status %q after all checks passed", got)
 	}
 	h.RefuseLeadership(t.Context())
-	h.set(nil, nil, nil, nil)
-	h.set(errLowSpace, nil, nil, nil)
+	h.setResults(nil, nil, nil, nil)
+	h.setResults(errLowSpace, nil, nil, nil)
 	if want := (fitnessLog{core.Unfit, core.Unable, core.Fit, core.Leaving}); !slices.Equal(log, want) {
 		t.Errorf("the election was told %v, want %v", log, want)
 	}
@@ -60,7 +60,7 @@ func TestHealthReportsFitness(t *testing.T) {
 func TestMissingKeyIsUnable(t *testing.T) {
 	var log fitnessLog
 	h := NewHealth(HealthConfig{Disk: blockstore.Disk()}, &log)
-	h.set(errLowSpace, nil, nil, keyring.ErrKeyMissing)
+	h.setResults(errLowSpace, nil, nil, keyring.ErrKeyMissing)
 	if !slices.Equal(log, fitnessLog{core.Unable}) || h.NoSpace() {
 		t.Errorf("the election was told %v; no space: %t", log, h.NoSpace())
 	}
@@ -186,11 +186,11 @@ func TestSlowCheckDoesNotFlap(t *testing.T) {
 func TestHealthOfStore(t *testing.T) {
 	var log fitnessLog
 	h := NewHealth(HealthConfig{LeadLast: true}, &log)
-	h.set(nil, &blockstore.CorruptionError{Op: blockstore.OpCheckFiles, Err: errors.New("7.sst")}, nil, nil)
+	h.setResults(nil, &blockstore.CorruptionError{Op: blockstore.OpCheckFiles, Err: errors.New("7.sst")}, nil, nil)
 	if p := h.Problems(); len(p) != 1 || p[0].Reason != api.ReasonCorrupt || !strings.Contains(p[0].Next, "reinit") {
 		t.Errorf("problems %v", p)
 	}
-	h.set(nil, nil, nil, nil)
+	h.setResults(nil, nil, nil, nil)
 	if want := (fitnessLog{core.Unfit, core.LastResort}); !slices.Equal(log, want) {
 		t.Errorf("the election was told %v, want %v", log, want)
 	}

@@ -65,15 +65,15 @@ type LatencyMonitor struct {
 	wake   chan struct{} // signals a sample that may make this node slow
 
 	mu     sync.Mutex
-	pings  map[string][]sample // by member
-	blocks []sample            // execution time per transaction in recent blocks
+	pings  map[string][]latencySample // by member
+	blocks []latencySample            // execution time per transaction in recent blocks
 
 	// These fields are used only by Run.
-	traffic   uint64    // total bytes sent and received on the peer link, as of the last tick
-	queued    []sample  // for each tick, how long minBandwidth would need to drain that traffic
-	behind    int       // ticks spent lagging minus ticks spent keeping up, clamped to [0, slowAfter]
-	yielding  bool      // this node is the leader and has asked to be replaced
-	lastYield time.Time // when any member last gave up leadership for being slow
+	traffic   uint64          // total bytes sent and received on the peer link, as of the last tick
+	queued    []latencySample // for each tick, how long minBandwidth would need to drain that traffic
+	behind    int             // ticks spent lagging minus ticks spent keeping up, clamped to [0, slowAfter]
+	yielding  bool            // this node is the leader and has asked to be replaced
+	lastYield time.Time       // when any member last gave up leadership for being slow
 }
 
 // LatencyConfig contains the settings and dependencies of a LatencyMonitor.
@@ -87,7 +87,7 @@ type LatencyConfig struct {
 	Peers    *StatusPoller
 }
 
-type sample struct {
+type latencySample struct {
 	at   time.Time
 	took time.Duration
 }
@@ -106,25 +106,27 @@ type latencyResult struct {
 // Connect sets the dependencies. Call it before Run.
 func (lm *LatencyMonitor) Connect(cfg LatencyConfig) {
 	lm.cfg = cfg
-	lm.pings = map[string][]sample{}
+	lm.pings = map[string][]latencySample{}
 	lm.wake = make(chan struct{}, 1)
 }
 
-func (lm *LatencyMonitor) latest() *latencyResult { return cmp.Or(lm.result.Load(), &latencyResult{}) }
+func (lm *LatencyMonitor) latestResult() *latencyResult {
+	return cmp.Or(lm.result.Load(), &latencyResult{})
+}
 
-// slow returns the reason why this node is slow, or "" if it is not, and whether it should leave leadership to a
+// slowStatus returns the reason why this node is slow, or "" if it is not, and whether it should leave leadership to a
 // faster node. A nil LatencyMonitor is never slow.
-func (lm *LatencyMonitor) slow() (reason string, yields bool) {
+func (lm *LatencyMonitor) slowStatus() (reason string, yields bool) {
 	if lm == nil {
 		return "", false
 	}
-	r := lm.latest()
+	r := lm.latestResult()
 	return r.slow, r.yields
 }
 
 // Report returns the values for the Latency and SinceYieldMs fields of [api.NodeReport].
 func (lm *LatencyMonitor) Report() (latency api.Latency, yieldedMs int64) {
-	r := lm.latest()
+	r := lm.latestResult()
 	if !r.yielded.IsZero() {
 		yieldedMs = max(1, time.Since(r.yielded).Milliseconds())
 	}
@@ -134,20 +136,20 @@ func (lm *LatencyMonitor) Report() (latency api.Latency, yieldedMs int64) {
 // PipelineInterval returns the message interval that [driver.PipelineInterval] computes from the round-trip time to a
 // majority of the voters.
 func (lm *LatencyMonitor) PipelineInterval() time.Duration {
-	return driver.PipelineInterval(micros(lm.latest().latency.MinRTT))
+	return driver.PipelineInterval(fromMicros(lm.latestResult().latency.MinRTT))
 }
 
 // PipelineIntervalTo returns the message interval that [driver.PipelineInterval] computes from the round-trip time to
 // member id.
 func (lm *LatencyMonitor) PipelineIntervalTo(id string) time.Duration {
-	return driver.PipelineInterval(lm.latest().minRTT[id])
+	return driver.PipelineInterval(lm.latestResult().minRTT[id])
 }
 
-// Executed records how long it took to execute a block of txs transactions. txs must be at least 1.
-func (lm *LatencyMonitor) Executed(took time.Duration, txs int) {
+// RecordExecution records how long it took to execute a block of txs transactions. txs must be at least 1.
+func (lm *LatencyMonitor) RecordExecution(took time.Duration, txs int) {
 	lm.mu.Lock()
 	defer lm.mu.Unlock()
-	lm.blocks = append(lm.blocks[max(0, len(lm.blocks)+1-maxBlocks):], sample{time.Now(), took / time.Duration(txs)})
+	lm.blocks = append(lm.blocks[max(0, len(lm.blocks)+1-maxBlocks):], latencySample{time.Now(), took / time.Duration(txs)})
 	wait.Wake(lm.wake)
 }
 
@@ -161,7 +163,7 @@ func (lm *LatencyMonitor) Run(ctx context.Context) {
 	for ticks := 0; ; ticks++ {
 		select {
 		case due := <-tick.C:
-			if ticks%idleTicks == 0 || !lm.idle() {
+			if ticks%idleTicks == 0 || !lm.isIdle() {
 				for _, id := range lm.cfg.Client.Connected() {
 					pings.Go(func() { lm.ping(ctx, id, due) })
 				}
@@ -169,7 +171,7 @@ func (lm *LatencyMonitor) Run(ctx context.Context) {
 			status := lm.cfg.Election.Status()
 			r := lm.measure(status.Cfg, lm.cfg.Link.Stats(), time.Now())
 			lm.compareWithPeers(r, &status, lm.cfg.Peers.freshReports(), time.Now())
-			if ticks%idleTicks == 0 && lm.settled() {
+			if ticks%idleTicks == 0 && lm.canSkipTicks() {
 				ticks += idleTicks - 1
 				tick.Reset(idleTicks * pingInterval)
 				wake = lm.wake
@@ -186,19 +188,19 @@ func (lm *LatencyMonitor) Run(ctx context.Context) {
 	}
 }
 
-// idle reports whether the ping rate can be reduced, because there are no recent blocks and no recent ping was
+// isIdle reports whether the ping rate can be reduced, because there are no recent blocks and no recent ping was
 // delayed. Each ping wakes up both nodes, which accounts for much of an idle cluster's work.
-func (lm *LatencyMonitor) idle() bool {
+func (lm *LatencyMonitor) isIdle() bool {
 	lm.mu.Lock()
 	defer lm.mu.Unlock()
-	return len(lm.blocks) == 0 && micros(lm.latest().latency.Jitter) < idleJitter
+	return len(lm.blocks) == 0 && fromMicros(lm.latestResult().latency.Jitter) < idleJitter
 }
 
-// settled reports whether Run may skip the ticks until the next ping. The node must be idle, and its measurements must
-// be below the margins in slowReason, so that only a block or a delayed ping can make it lag behind another voter.
-func (lm *LatencyMonitor) settled() bool {
-	rtt := micros(lm.latest().latency.MinRTT)
-	return lm.idle() && lm.behind == 0 && rtt > 0 && rtt < idleJitter && lm.queued[len(lm.queued)-1].took < idleJitter
+// canSkipTicks reports whether Run may skip the ticks until the next ping. The node must be idle, and its measurements
+// must be below the margins in slowReason, so that only a block or a delayed ping can make it lag behind another voter.
+func (lm *LatencyMonitor) canSkipTicks() bool {
+	rtt := fromMicros(lm.latestResult().latency.MinRTT)
+	return lm.isIdle() && lm.behind == 0 && rtt > 0 && rtt < idleJitter && lm.queued[len(lm.queued)-1].took < idleJitter
 }
 
 // ping measures the round-trip time of a request over the peer link, where packet loss shows up as delay. The time is
@@ -212,7 +214,7 @@ func (lm *LatencyMonitor) ping(ctx context.Context, id string, due time.Time) {
 	lm.mu.Lock()
 	defer lm.mu.Unlock()
 	took := time.Since(due)
-	lm.pings[id] = append(lm.pings[id], sample{due, took})
+	lm.pings[id] = append(lm.pings[id], latencySample{due, took})
 	if took >= idleJitter {
 		wait.Wake(lm.wake)
 	}
@@ -226,7 +228,7 @@ func (lm *LatencyMonitor) measure(cfg core.Configuration, link peer.Stats, now t
 		queued = max(0, last.took-now.Sub(last.at))
 	}
 	queued += time.Duration(float64(traffic-lm.traffic) / minBandwidth * float64(time.Second))
-	lm.traffic, lm.queued = traffic, append(lm.queued, sample{now, min(queued, pingWindow)})
+	lm.traffic, lm.queued = traffic, append(lm.queued, latencySample{now, min(queued, pingWindow)})
 	lm.mu.Lock()
 	defer lm.mu.Unlock()
 	r := &latencyResult{minRTT: map[string]time.Duration{}}
@@ -244,11 +246,11 @@ func (lm *LatencyMonitor) measure(cfg core.Configuration, link peer.Stats, now t
 		}
 	}
 	if others := cfg.Majority() - 1; others > 0 && len(shortest) >= others {
-		r.latency.MinRTT, r.latency.Jitter = nth(shortest, others-1), nth(jitters, others-1)
-		r.unexplained = nth(unexplained, others-1)
+		r.latency.MinRTT, r.latency.Jitter = nthSmallestMicros(shortest, others-1), nthSmallestMicros(jitters, others-1)
+		r.unexplained = nthSmallestMicros(unexplained, others-1)
 	}
 	if lm.blocks = samplesSince(lm.blocks, now.Add(-blockWindow)); len(lm.blocks) >= minBlocks {
-		r.latency.Execution = nth(sortedTimes(lm.blocks), len(lm.blocks)/2)
+		r.latency.Execution = nthSmallestMicros(sortedTimes(lm.blocks), len(lm.blocks)/2)
 	}
 	return r
 }
@@ -261,7 +263,7 @@ func jitter(times []time.Duration, shortest time.Duration) time.Duration {
 
 // subtractQueueDelay returns a copy of pings, each reduced by the time that it may have spent queued behind this node's
 // own traffic.
-func (lm *LatencyMonitor) subtractQueueDelay(pings []sample) []sample {
+func (lm *LatencyMonitor) subtractQueueDelay(pings []latencySample) []latencySample {
 	rest := slices.Clone(pings)
 	for i, p := range pings {
 		for _, q := range lm.queued {
@@ -274,11 +276,11 @@ func (lm *LatencyMonitor) subtractQueueDelay(pings []sample) []sample {
 }
 
 // samplesSince removes the samples taken before from.
-func samplesSince(samples []sample, from time.Time) []sample {
-	return slices.DeleteFunc(samples, func(s sample) bool { return s.at.Before(from) })
+func samplesSince(samples []latencySample, from time.Time) []latencySample {
+	return slices.DeleteFunc(samples, func(s latencySample) bool { return s.at.Before(from) })
 }
 
-func sortedTimes(samples []sample) []time.Duration {
+func sortedTimes(samples []latencySample) []time.Duration {
 	times := make([]time.Duration, len(samples))
 	for i, s := range samples {
 		times[i] = s.took
@@ -287,25 +289,25 @@ func sortedTimes(samples []sample) []time.Duration {
 	return times
 }
 
-// nth sorts times and returns the element at index, in microseconds. The result is at least 1.
-func nth(times []time.Duration, index int) int64 {
+// nthSmallestMicros sorts times and returns the element at index, in microseconds. The result is at least 1.
+func nthSmallestMicros(times []time.Duration, index int) int64 {
 	slices.Sort(times)
 	return max(1, times[index].Microseconds())
 }
 
-func micros(n int64) time.Duration { return time.Duration(n) * time.Microsecond }
+func fromMicros(n int64) time.Duration { return time.Duration(n) * time.Microsecond }
 
 // compareWithPeers compares this node's measurements in r with the other members' reports, records in r whether this
 // node is slow, and publishes r.
 func (lm *LatencyMonitor) compareWithPeers(
 	r *latencyResult, status *core.Status, reports map[string]api.NodeReport, now time.Time,
 ) {
-	old := lm.latest()
+	old := lm.latestResult()
 	r.slow, r.yielded = old.slow, old.yielded
 	local := r.latency
 	local.Jitter = r.unexplained
 	leads := status.Role == core.RoleLeader
-	if leads && !slices.ContainsFunc(lm.queued, func(q sample) bool { return q.took < pingInterval }) {
+	if leads && !slices.ContainsFunc(lm.queued, func(q latencySample) bool { return q.took < pingInterval }) {
 		local.MinRTT = 0 // the leader's own blocks may have saturated the link for the whole window
 	}
 	reason, answering, able := "", false, false // answering: another voter has reported; able: it reported measurements
@@ -363,9 +365,9 @@ func slowReason(local, other api.Latency, id string) string {
 			"packet loss or CPU contention often causes delays of %s or more",
 		},
 	} {
-		if f.other > 0 && micros(f.local) > slowFactor*micros(f.other)+f.margin {
-			return fmt.Sprintf("the node is slow: "+f.text+" (%s: %s)", health.FormatDuration(micros(f.local)), id,
-				health.FormatDuration(micros(f.other)))
+		if f.other > 0 && fromMicros(f.local) > slowFactor*fromMicros(f.other)+f.margin {
+			return fmt.Sprintf("the node is slow: "+f.text+" (%s: %s)", health.FormatDuration(fromMicros(f.local)), id,
+				health.FormatDuration(fromMicros(f.other)))
 		}
 	}
 	return ""

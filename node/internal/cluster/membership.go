@@ -178,7 +178,7 @@ func (m *Membership) checkAddable(cfg core.Configuration, req adminapi.MemberReq
 	for _, p := range m.cfg.Peers.admittedBy(cfg) {
 		// Treat a connected member as responsive too: it may merely be slow to respond to election messages.
 		if p.ID == req.ID && !p.PublicKey.Equal(a.Key) &&
-			(m.alive(req.ID) || slices.Contains(m.cfg.Client.Connected(), req.ID)) {
+			(m.isAlive(req.ID) || slices.Contains(m.cfg.Client.Connected(), req.ID)) {
 			return a, apierror.Rejected(fmt.Sprintf(
 				"%s is a live member with key %x: remove the member first, or use --force to revoke that "+
 					"key immediately",
@@ -195,7 +195,7 @@ func (m *Membership) checkReplaceable(cfg core.Configuration, id string) error {
 	connected := m.cfg.Client.Connected()
 	working := slices.DeleteFunc(slices.Clone(cfg.Voters()), func(v core.NodeID) bool {
 		other := string(v)
-		return other == id || other != m.cfg.ID && (!m.alive(other) || !slices.Contains(connected, other))
+		return other == id || other != m.cfg.ID && (!m.isAlive(other) || !slices.Contains(connected, other))
 	})
 	if cfg.IsVoter(core.NodeID(id)) && len(working) < cfg.Majority() {
 		return apierror.Rejected(fmt.Sprintf(
@@ -205,7 +205,7 @@ func (m *Membership) checkReplaceable(cfg core.Configuration, id string) error {
 	return nil
 }
 
-func (m *Membership) alive(id string) bool {
+func (m *Membership) isAlive(id string) bool {
 	return slices.ContainsFunc(m.cfg.Election.Members(), func(x driver.Member) bool {
 		return string(x.ID) == id && x.Alive
 	})
@@ -261,14 +261,14 @@ func (m *Membership) toAPIError(req adminapi.MemberRequest, err error) error {
 		errors.Is(err, core.ErrTooManyMembers):
 		return rejected("%v", err)
 	case errors.Is(err, core.ErrReconfiguring):
-		return unavailable("a majority has not acknowledged the change; it may still take effect")
+		return unavailableError("a majority has not acknowledged the change; it may still take effect")
 	case errors.Is(err, core.ErrNotLeader), errors.Is(err, driver.ErrClosed):
-		return unavailable(err.Error())
+		return unavailableError(err.Error())
 	}
 	return err
 }
 
-func unavailable(message string) error {
+func unavailableError(message string) error {
 	return &api.Error{Status: 503, Code: api.CodeUnavailable, Message: message}
 }
 
@@ -281,15 +281,15 @@ func joinIDs(ids []core.NodeID) string {
 	return strings.Join(texts, ", ")
 }
 
-// Observe applies cfg if it is a new configuration: it updates the list of nodes that may connect, and publishes an
-// event for each changed member. It must be called from the owner loop.
-func (m *Membership) Observe(cfg core.Configuration) {
+// ApplyConfiguration applies cfg if it is a new configuration: it updates the list of nodes that may connect, and
+// publishes an event for each changed member. It must be called from the owner loop.
+func (m *Membership) ApplyConfiguration(cfg core.Configuration) {
 	old, changed := m.cfg.Peers.update(cfg)
 	if !changed {
 		return
 	}
 	for _, e := range MemberChanges(old, cfg) {
-		e.Alive = m.alive(e.ID)
+		e.Alive = m.isAlive(e.ID)
 		m.cfg.Events.Publish(api.Event{Member: &e})
 	}
 }
@@ -345,10 +345,10 @@ func (m *Membership) TransferLeadership(ctx context.Context, to string) error {
 	case errors.Is(err, core.ErrUnfit):
 		return apierror.Rejected(fmt.Sprintf(`%q has "lead": "last", or is not fit to lead: see status`, to))
 	case errors.Is(err, core.ErrUnreachable):
-		return unavailable(fmt.Sprintf("%q is not responding to the leader", to))
+		return unavailableError(fmt.Sprintf("%q is not responding to the leader", to))
 	case errors.Is(err, core.ErrTransferring), errors.Is(err, core.ErrNotLeader),
 		errors.Is(err, driver.ErrTransferFailed):
-		return unavailable(err.Error())
+		return unavailableError(err.Error())
 	}
 	return err
 }
@@ -370,5 +370,5 @@ func forwardError(leader string, err error) error {
 	if errors.Is(err, peerapi.ErrMalformed) {
 		return fmt.Errorf("response from the leader %s: %w", leader, err)
 	}
-	return unavailable(fmt.Sprintf("forward the request to the leader %s: %v", leader, err))
+	return unavailableError(fmt.Sprintf("forward the request to the leader %s: %v", leader, err))
 }

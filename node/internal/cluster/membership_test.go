@@ -343,15 +343,15 @@ func TestObservePublishesDifferences(t *testing.T) {
 	m, election, _, _ := newMembership(3)
 	var got []api.MemberEvent
 	m.cfg.Events = publisher(func(e api.Event) { got = append(got, *e.Member) })
-	m.Observe(election.cfg)
+	m.ApplyConfiguration(election.cfg)
 	got = nil
 	next := testConfiguration(4)
 	next.Version.Ver = 2
 	next.Members[0].Inc = core.Inc{2} // a new data directory
 	next.Members[1].Voter = false
 	next.Members = append(next.Members[:2], next.Members[3])
-	m.Observe(next)
-	m.Observe(next)
+	m.ApplyConfiguration(next)
+	m.ApplyConfiguration(next)
 	want := []api.MemberEvent{
 		{ID: "node1", Change: "removed", Alive: true, ConfigVersion: 2},
 		{ID: "node3", Change: "removed", ConfigVersion: 2},

@@ -106,7 +106,7 @@ func (p *StatusPoller) Run(ctx context.Context) {
 		}
 		if p.watchers.Active() {
 			timer.Reset(pollWatchedInterval)
-		} else if p.unsettled() {
+		} else if p.peersDisagreeOnLeader() {
 			timer.Reset(pollUnsettledInterval)
 		} else {
 			timer.Reset(wait.UntilTick(start, pollInterval))
@@ -114,7 +114,7 @@ func (p *StatusPoller) Run(ctx context.Context) {
 	}
 }
 
-func (p *StatusPoller) unsettled() bool {
+func (p *StatusPoller) peersDisagreeOnLeader() bool {
 	leader := p.cfg.View.Load().Leader
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -220,8 +220,8 @@ func (p *StatusPoller) Watch(ctx context.Context) <-chan *api.Cluster {
 	return ch
 }
 
-// Watched reports whether there are subscribers.
-func (p *StatusPoller) Watched() bool { return p.watchers.Active() }
+// HasSubscribers reports whether there are subscribers.
+func (p *StatusPoller) HasSubscribers() bool { return p.watchers.Active() }
 
 func (p *StatusPoller) publish() {
 	if p.watchers.Active() {
@@ -252,7 +252,7 @@ func (p *StatusPoller) Cluster() api.Cluster {
 		out.PausedUntil = until
 	}
 	register := consensus.DecodeRegister(p.cfg.Election.Status().Cfg.Register)
-	out.Disabled = register.DisabledIn(s.ChainVersion)
+	out.Disabled = register.DisabledTypes(s.ChainVersion)
 	out.AcceptedLoss = api.HistoryLoss{BlocksBelow: register.BlocksLostBelow, EventsBelow: register.EventsLostBelow}
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -260,7 +260,7 @@ func (p *StatusPoller) Cluster() api.Cluster {
 	// local height would make a peer seem behind merely because its report is a moment old.
 	ownLag := block.Height(0)
 	if leader, ok := p.responses[s.Leader]; ok && s.Leader != s.ID {
-		ownLag = lag(leader.status.Height, leader.local)
+		ownLag = blockLag(leader.status.Height, leader.local)
 	}
 	for _, m := range s.Members {
 		v := api.ClusterMember{ID: m.ID, Addr: m.Addr, Voter: m.Voter, Alive: m.Alive, Held: m.Held, ReportAgeMs: -1}
@@ -274,7 +274,7 @@ func (p *StatusPoller) Cluster() api.Cluster {
 			v.ReportAgeMs = now.Sub(a.at).Milliseconds()
 			v.RTTMicros = a.rtt.Microseconds()
 			v.NodeReport = a.status
-			v.Lag = lag(ownLag+a.local, a.status.Height)
+			v.Lag = blockLag(ownLag+a.local, a.status.Height)
 		}
 		out.Members = append(out.Members, v)
 	}
@@ -283,8 +283,8 @@ func (p *StatusPoller) Cluster() api.Cluster {
 	return out
 }
 
-// lag returns how many blocks a node at height h is behind a leader.
-func lag(leader, h block.Height) block.Height { return max(leader, h) - h }
+// blockLag returns how many blocks a node at height h is behind a leader.
+func blockLag(leader, h block.Height) block.Height { return max(leader, h) - h }
 
 // publishLiveness publishes an event for each member that has stopped or resumed responding. last is the result of the
 // previous call.

@@ -31,8 +31,9 @@ func NewProber(election *driver.Node, client *peerapi.Client) *Prober {
 	return &Prober{election: election, client: client, wake: make(chan struct{}, 1)}
 }
 
-// Paths tests the network paths to all other members in parallel. It takes several seconds if packets are being lost.
-func (p *Prober) Paths(ctx context.Context) []adminapi.Path {
+// ProbePaths tests the network paths to all other members in parallel. It takes several seconds if packets are being
+// lost.
+func (p *Prober) ProbePaths(ctx context.Context) []adminapi.Path {
 	others := slices.DeleteFunc(p.election.Members(), func(m driver.Member) bool { return m.Self })
 	out := make([]adminapi.Path, len(others))
 	var tests sync.WaitGroup
@@ -60,14 +61,14 @@ func (p *Prober) Paths(ctx context.Context) []adminapi.Path {
 	return out
 }
 
-// Suspect makes Run test the network. Call it when the node is not making progress.
-func (p *Prober) Suspect() {
+// TriggerProbe makes Run test the network. Call it when the node is not making progress.
+func (p *Prober) TriggerProbe() {
 	wait.Wake(p.wake)
 }
 
-// LargeLost reports whether the last two tests both found that only small packets get through between this node and
-// member id. A single test is not conclusive, because the machine may have failed in the middle of it.
-func (p *Prober) LargeLost(id string) bool {
+// LargePacketsLost reports whether the last two tests both found that only small packets get through between this node
+// and member id. A single test is not conclusive, because the machine may have failed in the middle of it.
+func (p *Prober) LargePacketsLost(id string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.largeLost[id] >= 2
@@ -85,10 +86,10 @@ func (p *Prober) Run(ctx context.Context) {
 		}
 		before, pause := lost, networkProbeInterval
 		lost = map[string]int{}
-		for _, path := range p.Paths(ctx) {
+		for _, path := range p.ProbePaths(ctx) {
 			if path.GossipError == "" && !path.LargePacketsOK {
 				lost[path.To] = before[path.To] + 1
-				p.Suspect()
+				p.TriggerProbe()
 			}
 			if lost[path.To] == 1 {
 				pause = time.Millisecond // confirm with a second test immediately

@@ -17,13 +17,13 @@ func ChangeRegister(ctx context.Context, election *driver.Node, change func(*con
 	value, err := election.UpdateRegister(ctx, nil)
 	register := consensus.DecodeRegister(value)
 	change(&register)
-	request := register.Request()
+	request := register.EncodeRequest()
 	if err == nil {
 		value, err = election.UpdateRegister(ctx, request)
 	}
 	switch {
 	case errors.Is(err, context.DeadlineExceeded):
-		return unavailable("a majority has not acknowledged the change; it may still take effect")
+		return unavailableError("a majority has not acknowledged the change; it may still take effect")
 	case err != nil:
 		return fmt.Errorf("change the register: %w", err)
 	case !bytes.Equal(value, request):

@@ -220,7 +220,7 @@ func (p *PeerList) currentPeers(before StoredPeers) StoredPeers {
 	s := PeersOf(*cfg, p.Configured()).withAddresses(before)
 	for i, x := range s.Peers {
 		member, isMember := cfg.Member(core.NodeID(x.ID))
-		if addr := p.link.Reached(x.ID); addr != "" && isMember {
+		if addr := p.link.LastDialedAddr(x.ID); addr != "" && isMember {
 			s.Peers[i].Peer, s.Peers[i].Gossip = addr, member.Addr
 		}
 	}

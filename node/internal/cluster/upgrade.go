@@ -48,7 +48,7 @@ type UpgradeConfig struct {
 // Engine is the part of execution.Engine that an UpgradeCoordinator needs.
 type Engine interface {
 	TryMigrate(ctx context.Context, on replication.Ref, version string) (peerapi.TrialResult, error)
-	Initiate(p *chain.Proposal)
+	InitiateUpgrade(p *chain.Proposal)
 }
 
 // MigrationTester is the part of peerapi.Client that an UpgradeCoordinator needs.
@@ -62,12 +62,12 @@ type UpgradeCoordinator struct {
 	cfg    UpgradeConfig
 	logged time.Time // when the voters that are not ready were last logged
 	about  block.Height
-	shared sharedUpgradeStatus
+	shared upgradeStatusCache
 }
 
 // NewUpgradeCoordinator returns an UpgradeCoordinator, which does nothing until Run is called.
 func NewUpgradeCoordinator(cfg UpgradeConfig) *UpgradeCoordinator {
-	return &UpgradeCoordinator{cfg: cfg, shared: sharedUpgradeStatus{turn: make(chan struct{}, 1)}}
+	return &UpgradeCoordinator{cfg: cfg, shared: upgradeStatusCache{turn: make(chan struct{}, 1)}}
 }
 
 // Run periodically checks whether the proposed upgrade can proceed, and initiates it if this node is the leader. It
@@ -86,26 +86,26 @@ func (u *UpgradeCoordinator) Run(ctx context.Context) {
 }
 
 func (u *UpgradeCoordinator) switchIfReady(ctx context.Context, st *chain.State, p *chain.Proposal) {
-	ready, missing := u.Ready(ctx, st, p.Version)
+	ready, missing := u.MemberReadiness(ctx, st, p.Version)
 	if !u.cfg.View.Load().Leading {
 		return // the next leader will repeat the check
 	}
-	if u.enoughReady(ready, p.Force) {
-		u.cfg.Engine.Initiate(p)
+	if u.enoughNodesReady(ready, p.Force) {
+		u.cfg.Engine.InitiateUpgrade(p)
 		return
 	}
 	if ctx.Err() == nil && (u.about != p.Height || time.Since(u.logged) >= notReadyLogInterval) {
 		u.about, u.logged = p.Height, time.Now()
-		u.cfg.Logger.Warn().Str("version", p.Version).Str("missing", describeMissing(missing)).
+		u.cfg.Logger.Warn().Str("version", p.Version).Str("missing", formatUnreadyMembers(missing)).
 			Msg("upgrade is waiting for nodes that lack the proposed version or fail its trial migration")
 	}
 }
 
-// enoughReady reports whether enough nodes are ready for the upgrade: as many as there are voters, or a majority of
-// that number if force is set. Ready learners count too, because after the switch they are promoted in place of voters
-// that lack the new code (PROTOCOL U7, U9). A learner that has left the voters on request does not count, because it is
-// not promoted automatically (PROTOCOL R16).
-func (u *UpgradeCoordinator) enoughReady(ready []string, force bool) bool {
+// enoughNodesReady reports whether enough nodes are ready for the upgrade: as many as there are voters, or a majority
+// of that number if force is set. Ready learners count too, because after the switch they are promoted in place of
+// voters that lack the new code (PROTOCOL U7, U9). A learner that has left the voters on request does not count,
+// because it is not promoted automatically (PROTOCOL R16).
+func (u *UpgradeCoordinator) enoughNodesReady(ready []string, force bool) bool {
 	cfg, have := u.cfg.Election.Status().Cfg, 0
 	for _, id := range ready {
 		if a, _ := cfg.Admission(core.NodeID(id)); a.State != core.AdmissionNoVote {
@@ -118,7 +118,7 @@ func (u *UpgradeCoordinator) enoughReady(ready []string, force bool) bool {
 	return have >= len(cfg.Voters())
 }
 
-func describeMissing(missing []api.UnreadyMember) string {
+func formatUnreadyMembers(missing []api.UnreadyMember) string {
 	texts := make([]string, len(missing))
 	for i, m := range missing {
 		texts[i] = m.ID + ": " + m.Reason
@@ -126,11 +126,11 @@ func describeMissing(missing []api.UnreadyMember) string {
 	return strings.Join(texts, "; ")
 }
 
-// Ready returns the members that can execute blocks of the given version, and the voters that cannot. A member is
-// ready if it has the code and its trial migration produces the same state root as on the first member that migrated
-// the same state. That state is st or, on a node that only observes the chain, its latest snapshot. A learner that is
-// not ready is listed in missing only if it has the code.
-func (u *UpgradeCoordinator) Ready(ctx context.Context, st *chain.State, version string) (ready []string,
+// MemberReadiness returns the members that can execute blocks of the given version, and the voters that cannot. A
+// member is ready if it has the code and its trial migration produces the same state root as on the first member that
+// migrated the same state. That state is st or, on a node that only observes the chain, its latest snapshot. A learner
+// that is not ready is listed in missing only if it has the code.
+func (u *UpgradeCoordinator) MemberReadiness(ctx context.Context, st *chain.State, version string) (ready []string,
 	missing []api.UnreadyMember,
 ) {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
@@ -189,7 +189,7 @@ func (u *UpgradeCoordinator) Status(ctx context.Context) api.Upgrade {
 	if p == nil {
 		// A node without the new code is stuck at the last block of the old version. It can tell that the upgrade is
 		// complete only from the leader's greater height.
-		if st.SwitchFrom() != "" && u.cfg.View.Load().LeaderHeight <= st.Height() {
+		if st.OutgoingVersion() != "" && u.cfg.View.Load().LeaderHeight <= st.Height() {
 			out.Proposal = &api.UpgradeProposal{
 				Version: st.ChainVersion(), Phase: api.PhaseActivating,
 				Ready: []string{}, Missing: []api.UnreadyMember{},
@@ -198,7 +198,7 @@ func (u *UpgradeCoordinator) Status(ctx context.Context) api.Upgrade {
 		return out
 	}
 	listeners, approvers := st.Listeners(), st.Approvers()
-	ready, missing := u.Ready(ctx, st, p.Version)
+	ready, missing := u.MemberReadiness(ctx, st, p.Version)
 	out.Proposal = &api.UpgradeProposal{
 		Version: p.Version, ProposedAt: p.Height, Phase: api.PhaseSwitching, Force: p.Force,
 		Listeners: api.Confirmations{Have: p.Confirmations(&listeners), Need: listeners.Quorum},
@@ -208,7 +208,7 @@ func (u *UpgradeCoordinator) Status(ctx context.Context) api.Upgrade {
 	switch {
 	case st.ProposalProblem() != "":
 		out.Proposal.Phase = api.PhaseConfirming
-	case !u.enoughReady(ready, p.Force):
+	case !u.enoughNodesReady(ready, p.Force):
 		out.Proposal.Phase = api.PhaseWaiting
 	}
 	return out
@@ -220,19 +220,19 @@ const noStateYet = "the node has the code, but no chain state yet"
 
 // CheckProposal returns an error if version should not be proposed because no node has its code.
 func (u *UpgradeCoordinator) CheckProposal(ctx context.Context, version string) error {
-	ready, missing := u.Ready(ctx, u.cfg.Chain.State(), version)
+	ready, missing := u.MemberReadiness(ctx, u.cfg.Chain.State(), version)
 	if len(ready) == 0 && !slices.ContainsFunc(missing, func(m api.UnreadyMember) bool {
 		return m.Reason == noStateYet
 	}) {
 		return fmt.Errorf("no node can run %s: install a binary with a working implementation of that "+
-			"version first; %s", version, describeMissing(missing))
+			"version first; %s", version, formatUnreadyMembers(missing))
 	}
 	return nil
 }
 
-// sharedUpgradeStatus caches the latest result of SharedStatus. The result is reused for a while, because computing it
+// upgradeStatusCache caches the latest result of CachedStatus. The result is reused for a while, because computing it
 // makes every voter run a trial migration.
-type sharedUpgradeStatus struct {
+type upgradeStatusCache struct {
 	turn   chan struct{} // a lock, held while a caller queries the voters
 	about  upgradeState
 	status api.Upgrade
@@ -247,16 +247,16 @@ type upgradeState struct {
 }
 
 func upgradeStateOf(st *chain.State) upgradeState {
-	s := upgradeState{version: st.ChainVersion(), switchFrom: st.SwitchFrom()}
+	s := upgradeState{version: st.ChainVersion(), switchFrom: st.OutgoingVersion()}
 	if p := st.Proposal(); p != nil {
 		s.proposed, s.confirmed = p.Height, len(p.Confirmed)
 	}
 	return s
 }
 
-// SharedStatus is like Status, but caches its result so that it is cheap for many callers. The information about the
+// CachedStatus is like Status, but caches its result so that it is cheap for many callers. The information about the
 // chain is always current, and the information about the voters is at most a few seconds old.
-func (u *UpgradeCoordinator) SharedStatus(ctx context.Context) (api.Upgrade, error) {
+func (u *UpgradeCoordinator) CachedStatus(ctx context.Context) (api.Upgrade, error) {
 	s := &u.shared
 	select {
 	case s.turn <- struct{}{}:

@@ -62,9 +62,9 @@ func TestObserversAreReady(t *testing.T) {
 	} {
 		n := &upgradeNode{st: plainState(t), responses: c.responses}
 		u := NewUpgradeCoordinator(n.config(cfg))
-		ready, missing := u.Ready(t.Context(), plainState(t), "2")
-		if len(ready) != c.ready || !strings.Contains(describeMissing(missing), c.missing) ||
-			u.enoughReady(ready, false) != c.enough {
+		ready, missing := u.MemberReadiness(t.Context(), plainState(t), "2")
+		if len(ready) != c.ready || !strings.Contains(formatUnreadyMembers(missing), c.missing) ||
+			u.enoughNodesReady(ready, false) != c.enough {
 			t.Errorf("%s: ready %v, missing %v", name, ready, missing)
 		}
 		if err := u.CheckProposal(t.Context(), "2"); err != nil {
@@ -85,7 +85,7 @@ func TestNodeThatHasLeftIsNotReady(t *testing.T) {
 		cfg := core.NewConfig(core.ConfigVersion{Ver: 1}, members, c.admissions...)
 		u := NewUpgradeCoordinator(UpgradeConfig{Election: &fakeElection{cfg: cfg}})
 		for _, force := range []bool{false, true} {
-			if got := u.enoughReady([]string{"n1", "n3"}, force); got != c.enough {
+			if got := u.enoughNodesReady([]string{"n1", "n3"}, force); got != c.enough {
 				t.Errorf("admissions %v, force %t: enough is %t", c.admissions, force, got)
 			}
 		}
@@ -189,8 +189,8 @@ func TestSwitchWaitsForAllVoters(t *testing.T) {
 				if (n.switched > 0) != (c.missing == "") {
 					t.Errorf("initiated %d times", n.switched)
 				}
-				_, missing := u.Ready(t.Context(), st, "2")
-				if got := describeMissing(missing); c.leads && !c.deposed && !c.force &&
+				_, missing := u.MemberReadiness(t.Context(), st, "2")
+				if got := formatUnreadyMembers(missing); c.leads && !c.deposed && !c.force &&
 					(!strings.HasPrefix(got, c.missing) || (got == "") != (c.missing == "")) {
 					t.Errorf("missing: %q, want %q", got, c.missing)
 				}

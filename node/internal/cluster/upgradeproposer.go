@@ -73,7 +73,7 @@ func (u *UpgradeProposer) shouldPropose() bool {
 		u.logProblem(fmt.Sprintf(
 			"version %s has already been proposed: cancel that proposal, or change upgrade.to", p.Version))
 	}
-	return p == nil && st.SwitchFrom() == ""
+	return p == nil && st.OutgoingVersion() == ""
 }
 
 // logProblem logs why the wanted version cannot be proposed, unless the same reason was logged last time.

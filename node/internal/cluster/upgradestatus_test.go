@@ -26,7 +26,7 @@ func TestSharedStatus(t *testing.T) {
 			var wg sync.WaitGroup
 			for range 20 {
 				wg.Go(func() {
-					if s, err := u.SharedStatus(t.Context()); err != nil || s.Proposal == nil ||
+					if s, err := u.CachedStatus(t.Context()); err != nil || s.Proposal == nil ||
 						s.Proposal.Phase != want {
 						t.Errorf("%+v, %v", s, err)
 					}
@@ -44,7 +44,7 @@ func TestSharedStatus(t *testing.T) {
 			t.Errorf("%d trials: the readiness is never looked up again", asked)
 		}
 		n.st = plainState(t)
-		if s, err := u.SharedStatus(t.Context()); err != nil || s.Proposal != nil {
+		if s, err := u.CachedStatus(t.Context()); err != nil || s.Proposal != nil {
 			t.Errorf("after the proposal was withdrawn: %+v, %v", s, err)
 		}
 	})

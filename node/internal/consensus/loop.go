@@ -59,7 +59,7 @@ func (l *Loop) afterStep(now core.Instant, c *core.Core) {
 			l.write(w)
 		}
 		// Publish the view first, because the event handlers read it.
-		l.publish(c)
+		l.publishView(c)
 		// Handle events before sending messages, so that a newly committed block is signed in time for the commit
 		// message to carry the signature.
 		for _, e := range r.Events {
@@ -73,7 +73,7 @@ func (l *Loop) afterStep(now core.Instant, c *core.Core) {
 			l.fetch(f)
 		}
 	}
-	l.publish(c)
+	l.publishView(c)
 	l.traceStep(now, c)
 }
 
@@ -111,27 +111,27 @@ func (l *Loop) write(w replication.Write) {
 			return
 		}
 		if snapshot != nil {
-			snapshot.Written()
+			snapshot.MarkDurable()
 		}
 		l.election.Post(func(now core.Instant, c *core.Core) {
-			l.trace.Durable(seq)
+			l.trace.RecordDurable(seq)
 			l.chain.Durable(now, seq)
 			c.Process(now)
 		})
 	})
 	if snapshot != nil {
-		snapshot.Queued()
+		snapshot.MarkQueued()
 	}
 }
 
 // send sends the core's messages to other members, attaching the block signatures that the core asked for. Messages
-// from a term that has since ended are dropped (see [replication.Chain.Address]).
+// from a term that has since ended are dropped (see [replication.Chain.FillHeader]).
 func (l *Loop) send(c *core.Core, ms []replication.Message) {
 	k := 0
 	for i := range ms {
-		if l.chain.Address(c.Header(ms[i].To), &ms[i]) {
+		if l.chain.FillHeader(c.Header(ms[i].To), &ms[i]) {
 			ms[i].Signatures = l.cfg.Signatures.Recent(ms[i].Ref.Height, ms[i].Unsigned)
-			l.trace.Message(&ms[i])
+			l.trace.RecordMessage(&ms[i])
 			ms[k] = ms[i]
 			k++
 		}
@@ -165,9 +165,9 @@ func (l *Loop) fetch(q replication.Fetch) {
 	})
 }
 
-// publish passes the current view (term, role, leader and tip) to the observer if it has changed. The rest of the node
-// reads this view and never accesses the cores directly.
-func (l *Loop) publish(c *core.Core) {
+// publishView passes the current view (term, role, leader and tip) to the observer if it has changed. The rest of the
+// node reads this view and never accesses the cores directly.
+func (l *Loop) publishView(c *core.Core) {
 	s := c.Status()
 	l.cfg.Observer.Configuration(s.Cfg)
 	old := l.view
@@ -286,11 +286,11 @@ func (l *Loop) PeerUp(id string) {
 	})
 }
 
-// Acknowledged returns the result of [replication.Chain.Acknowledged]. It returns false if ctx is canceled first or
+// AckedHeights returns the result of [replication.Chain.AckedHeights]. It returns false if ctx is canceled first or
 // the node is stopping.
-func (l *Loop) Acknowledged(ctx context.Context) (map[core.NodeID]block.Height, bool) {
+func (l *Loop) AckedHeights(ctx context.Context) (map[core.NodeID]block.Height, bool) {
 	result := make(chan map[core.NodeID]block.Height, 1)
-	if !l.election.Post(func(core.Instant, *core.Core) { result <- l.chain.Acknowledged() }) {
+	if !l.election.Post(func(core.Instant, *core.Core) { result <- l.chain.AckedHeights() }) {
 		return nil, false
 	}
 	select {

@@ -104,9 +104,9 @@ func wasReplaced(hs *core.HardState, recorded *core.HighWaterMark) bool {
 	return hs.Inc != recorded.Inc && hs.Term < recorded.Term
 }
 
-// Recorded returns the high-water mark in the file, or the zero value if there is no file. A recovery must form its
-// cluster in a later term than this mark's, or CheckDir would reject the recovered directory.
-func (m *Marker) Recorded() (core.HighWaterMark, error) {
+// HighWaterMark returns the high-water mark in the file, or the zero value if there is no file. A recovery must form
+// its cluster in a later term than this mark's, or CheckDir would reject the recovered directory.
+func (m *Marker) HighWaterMark() (core.HighWaterMark, error) {
 	if m.path == "" {
 		return core.HighWaterMark{}, nil
 	}

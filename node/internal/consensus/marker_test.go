@@ -99,7 +99,7 @@ func TestMarkerIsUpdatedInPlace(t *testing.T) {
 		if err := m.Write(mark); err != nil {
 			t.Fatal(err)
 		}
-		got, err := m.Recorded()
+		got, err := m.HighWaterMark()
 		if err != nil || got != mark {
 			t.Fatalf("recorded %+v, want %+v: %v", got, mark, err)
 		}
@@ -126,7 +126,7 @@ func TestMarkerOfAnotherUserIsReplaced(t *testing.T) {
 		if err := m.Write(mark); err != nil {
 			t.Fatal(err)
 		}
-		if got, err := m.Recorded(); err != nil || got != mark {
+		if got, err := m.HighWaterMark(); err != nil || got != mark {
 			t.Fatalf("recorded %+v, want %+v: %v", got, mark, err)
 		}
 	}

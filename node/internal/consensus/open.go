@@ -108,7 +108,7 @@ func (l *Loop) NewElection(o driver.Options) (*driver.Node, error) {
 	store, marker := l.cfg.Store, l.cfg.Marker
 	// The directory looks new, but the marker or an import shows that the chain already has a cluster. Bootstrapping
 	// would form a second cluster, which would sign different blocks at the same heights (R26).
-	if neverJoined(store) && (marker.Exists() || store.Import() == blockstore.ImportedJoinOnly) {
+	if neverJoined(store) && (marker.Exists() || store.ImportState() == blockstore.ImportedJoinOnly) {
 		o.Config.NeverBootstrap = true
 	}
 	o.Store = ElectionStore{store}
@@ -142,8 +142,8 @@ func newChain(cfg *Config, now core.Instant) (*replication.Chain, error) {
 		committed.Hash = genesis
 	}
 	opt := replication.Options{
-		ID: cfg.ID, Reader: storeReader{store}, Synced: core.Term(store.Synced()),
-		Tip: replication.Ref{Height: tip, Hash: hash}, Nacked: core.Term(store.Nacked()),
+		ID: cfg.ID, Reader: storeReader{store}, Synced: core.Term(store.SyncedTerm()),
+		Tip: replication.Ref{Height: tip, Hash: hash}, Nacked: core.Term(store.NackedTerm()),
 		Commit: replication.CommitRecord{
 			Ref: replication.Ref{Height: committed.Height, Hash: committed.Hash}, CTerm: core.Term(committed.CTerm),
 			From: committed.From,

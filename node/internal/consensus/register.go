@@ -47,17 +47,17 @@ func DecodeRegister(value []byte) (r Register) {
 	return r
 }
 
-// DisabledIn returns the message types that are disabled in the given code version.
-func (r Register) DisabledIn(version string) []string {
+// DisabledTypes returns the message types that are disabled in the given code version.
+func (r Register) DisabledTypes(version string) []string {
 	if version != r.Version {
 		return nil
 	}
 	return r.Disabled
 }
 
-// Request encodes r as a compare-and-swap request, which takes effect only if the register has not changed since r was
-// decoded.
-func (r Register) Request() []byte {
+// EncodeRequest encodes r as a compare-and-swap request, which takes effect only if the register has not changed since
+// r was decoded.
+func (r Register) EncodeRequest() []byte {
 	value := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, r.count+1), uint64(r.PausedUntil))
 	value = binary.BigEndian.AppendUint64(value, uint64(r.BlocksLostBelow))
 	value = binary.BigEndian.AppendUint64(value, uint64(r.EventsLostBelow))

@@ -128,16 +128,16 @@ func (s *Signatures) ForgetUpTo(h block.Height) {
 	s.floor = h
 }
 
-func (s *Signatures) pending(h block.Height) (pendingSignature, bool) {
+func (s *Signatures) getPending(h block.Height) (pendingSignature, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	p, ok := s.ahead[h]
 	return p, ok
 }
 
-// inMemory returns the signature for height h if it is available without a disk read, and zero otherwise.
-func (s *Signatures) inMemory(h block.Height) block.Signature {
-	if p, ok := s.pending(h); ok {
+// cachedSignature returns the signature for height h if it is available without a disk read, and zero otherwise.
+func (s *Signatures) cachedSignature(h block.Height) block.Signature {
+	if p, ok := s.getPending(h); ok {
 		return p.signature
 	}
 	// A signature is added to the final chain before ForgetUpTo discards it, so looking in this order cannot miss it.
@@ -149,7 +149,7 @@ func (s *Signatures) inMemory(h block.Height) block.Signature {
 // because the owner loop calls it.
 func (s *Signatures) Recent(h, count block.Height) (list []block.Signature) {
 	for below := h - min(count, replication.MaxSignatures); h > below; h-- {
-		signature := s.inMemory(h)
+		signature := s.cachedSignature(h)
 		if signature.IsZero() && len(list) > 0 {
 			break
 		}
@@ -162,7 +162,7 @@ func (s *Signatures) Recent(h, count block.Height) (list []block.Signature) {
 // At returns the signature for height h, to be sent to another member, or zero if it is unavailable. It leaves
 // verification to the receiver.
 func (s *Signatures) At(h block.Height) block.Signature {
-	signature := s.inMemory(h)
+	signature := s.cachedSignature(h)
 	if signature.IsZero() && h <= s.cfg.Final.Tip().Height {
 		// On a read error the member receives zero and requests the signature again, and Serve then reports the
 		// corruption.
@@ -183,7 +183,7 @@ func (s *Signatures) Serve(ctx context.Context, from block.Height) SignatureList
 		}
 		out.List = append(out.List, signature)
 	}
-	if from == 0 || from > s.cfg.Final.Stored() {
+	if from == 0 || from > s.cfg.Final.StoredHeight() {
 		return out // no signature is stored at this height, so there is nothing to check
 	}
 	signers := s.cfg.Final.Signers()
@@ -197,11 +197,11 @@ func (s *Signatures) Serve(ctx context.Context, from block.Height) SignatureList
 // SignCommitted signs a block in the same owner loop step that committed it, if this node is the leader, so that the
 // signature is sent in the same message as the commit. It ignores errors, because Await retries and reports them.
 func (s *Signatures) SignCommitted(own LocalChain, ref replication.Ref, signers block.Signers) {
-	if _, signed := s.pending(ref.Height); signed {
+	if _, signed := s.getPending(ref.Height); signed {
 		return
 	}
 	// Blocks are signed in order. If the parent has no signature yet, leave both blocks for Await to sign.
-	_, parentPending := s.pending(ref.Height - 1)
+	_, parentPending := s.getPending(ref.Height - 1)
 	if !parentPending && s.cfg.Final.Tip().Height < ref.Height-1 {
 		return
 	}
@@ -210,10 +210,10 @@ func (s *Signatures) SignCommitted(own LocalChain, ref replication.Ref, signers 
 	}
 }
 
-// verified returns the stored signature of a committed block if it is valid. An invalid signature is discarded, so
+// verifyPending returns the stored signature of a committed block if it is valid. An invalid signature is discarded, so
 // that Receive can accept a replacement.
-func (s *Signatures) verified(ref replication.Ref, signers block.Signers) (block.Signature, bool) {
-	p, ok := s.pending(ref.Height)
+func (s *Signatures) verifyPending(ref replication.Ref, signers block.Signers) (block.Signature, bool) {
+	p, ok := s.getPending(ref.Height)
 	if !ok {
 		return block.Signature{}, false
 	}
@@ -239,7 +239,7 @@ func (s *Signatures) verified(ref replication.Ref, signers block.Signers) (block
 func (s *Signatures) Await(
 	ctx context.Context, ref replication.Ref, signers block.Signers, obsolete func() bool,
 ) (block.Signature, error) {
-	if signature, ok := s.verified(ref, signers); ok {
+	if signature, ok := s.verifyPending(ref, signers); ok {
 		return signature, nil
 	}
 	var asking sync.WaitGroup
@@ -259,7 +259,7 @@ func (s *Signatures) Await(
 		case <-ctx.Done():
 			return block.Signature{}, context.Canceled
 		}
-		if signature, ok := s.verified(ref, signers); ok {
+		if signature, ok := s.verifyPending(ref, signers); ok {
 			return signature, nil
 		}
 	}

@@ -19,7 +19,7 @@ import (
 type LocalChain interface {
 	BlockAt(h block.Height) (*block.Block, bool)
 	MaySign(r replication.Ref) bool
-	Lacks(r replication.Ref) bool
+	LacksBlock(r replication.Ref) bool
 }
 
 // SignerConfig contains the processor keys and the other dependencies of [Signatures].
@@ -47,8 +47,8 @@ type SignerConfig struct {
 type FinalChain interface {
 	// Tip returns the latest final block.
 	Tip() replication.Ref
-	// Stored returns the highest height whose signature has been written to the store.
-	Stored() block.Height
+	// StoredHeight returns the highest height whose signature has been written to the store.
+	StoredHeight() block.Height
 	// Signers returns the chain's processor keys, each with the range of heights that it signs.
 	Signers() block.Signers
 	// RecentSignature returns the signature for height h if it is cached in memory, and zero otherwise.
@@ -82,7 +82,7 @@ func (s *signer) sign(own LocalChain, ref replication.Ref, signers block.Signers
 	// Defense in depth, which the protocol itself does not require. If the chain is missing a block that this node
 	// knows to be signed, it has been rolled back, and could now contain a different block at a height that is already
 	// signed (R12).
-	if last := s.cfg.Final.Tip(); own.Lacks(last) {
+	if last := s.cfg.Final.Tip(); own.LacksBlock(last) {
 		return block.Signature{}, fmt.Errorf("%w (signed %v)", ErrRolledBack, last)
 	}
 	// Never sign a block that conflicts with the block that the operator has pinned: this would be the wrong chain.
@@ -95,7 +95,7 @@ func (s *signer) sign(own LocalChain, ref replication.Ref, signers block.Signers
 	if key == nil {
 		return block.Signature{}, fmt.Errorf("%w %s", keyring.ErrKeyMissing, public)
 	}
-	s.cfg.Trace.Signed(ref.Height, ref.Hash)
+	s.cfg.Trace.RecordSignature(ref.Height, ref.Hash)
 	return block.Sign(key, ref.Hash), nil
 }
 

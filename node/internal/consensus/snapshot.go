@@ -16,10 +16,10 @@ type Snapshot interface {
 	// Begin cancels all work on the current chain and returns the change to write to the store. It runs in the owner
 	// loop.
 	Begin() *blockstore.SnapshotInstall
-	// Queued is called in the same step as Begin, after the change has been added to the store's write queue.
-	Queued()
-	// Written is called when the change is durable.
-	Written()
+	// MarkQueued is called in the same step as Begin, after the change has been added to the store's write queue.
+	MarkQueued()
+	// MarkDurable is called when the change is durable.
+	MarkDurable()
 }
 
 // Install replaces the local chain with a snapshot, in a single step of the owner loop. The step first calls start,
@@ -48,7 +48,7 @@ func (l *Loop) SetSnapshotPending(on bool) {
 // pauseFetching pauses block fetching while a snapshot is being transferred. A leader or candidate keeps fetching,
 // because it cannot install the snapshot and the cluster is waiting for its takeover.
 func (l *Loop) pauseFetching(now core.Instant, c *core.Core) {
-	on := l.snapshotPending.Load() && MayInstall(c.Status().Role)
+	on := l.snapshotPending.Load() && MayInstallSnapshot(c.Status().Role)
 	if on != l.fetchPaused {
 		l.fetchPaused = on
 		l.chain.PauseFetch(now, on)
@@ -60,9 +60,11 @@ func (l *Loop) pauseFetching(now core.Instant, c *core.Core) {
 // it.
 func (l *Loop) FetchPaused() bool { return l.fetchPaused }
 
-// MayInstall reports whether a node in this role may wait for a snapshot and install it. A leader or candidate may not,
-// because the install would replace the chain on which its takeover and its proposals build (R11).
-func MayInstall(role core.Role) bool { return role == core.RoleFollower || role == core.RoleLearner }
+// MayInstallSnapshot reports whether a node in this role may wait for a snapshot and install it. A leader or candidate
+// may not, because the install would replace the chain on which its takeover and its proposals build (R11).
+func MayInstallSnapshot(role core.Role) bool {
+	return role == core.RoleFollower || role == core.RoleLearner
+}
 
 // CommitTerm returns the term of the commit certificate that the core has received for ref, or 0 if it has received
 // none.

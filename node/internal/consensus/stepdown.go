@@ -21,7 +21,7 @@ func (a stepDownAnnotator) Commands() []core.Command {
 		}
 		height := a.Commit().Height + 1
 		var names []string
-		for _, id := range a.Unacknowledged(height) {
+		for _, id := range a.LaggingVoters(height) {
 			names = append(names, string(id))
 		}
 		if len(names) > 0 {

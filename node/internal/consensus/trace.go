@@ -14,7 +14,7 @@ type tracedChain struct {
 }
 
 func (c tracedChain) Elected(now core.Instant, term core.Term, reports []core.Report) {
-	c.t.Elected(term, reports)
+	c.t.RecordElected(term, reports)
 	c.Chain.Elected(now, term, reports)
 }
 
@@ -35,7 +35,7 @@ func (l *Loop) traceStart() {
 	if tip == 0 {
 		hash = l.cfg.Genesis
 	}
-	l.trace.Start(l.cfg.ID, l.election.Status(), core.Term(synced),
+	l.trace.RecordStart(l.cfg.ID, l.election.Status(), core.Term(synced),
 		replication.Ref{Height: tip, Hash: hash}, l.chain.Commit())
 	l.trace.Flush()
 }
@@ -45,20 +45,20 @@ func (l *Loop) traceElection() func(core.Ready) {
 	if l.trace == nil {
 		return nil
 	}
-	return l.trace.Election
+	return l.trace.RecordElection
 }
 
 // traceChain records the actions of the replication core, before they are carried out.
 func (l *Loop) traceChain(c *core.Core, r *replication.Ready) {
 	if l.trace != nil {
-		l.trace.Chain(l.cfg.ID, c.Status().Role == core.RoleLeader, r)
+		l.trace.RecordReplication(l.cfg.ID, c.Status().Role == core.RoleLeader, r)
 	}
 }
 
 // traceStep records the lease and the commit at the end of a step, and flushes the trace.
 func (l *Loop) traceStep(now core.Instant, c *core.Core) {
 	if l.trace != nil {
-		l.trace.Stepped(now, c.Status().Lease, l.chain.Commit())
+		l.trace.RecordStep(now, c.Status().Lease, l.chain.Commit())
 		l.trace.Flush()
 	}
 }

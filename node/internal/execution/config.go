@@ -86,8 +86,8 @@ type LatencyMonitor interface {
 	// PipelineInterval returns the interval at which to build blocks if the latency to the majority is high, and 0
 	// otherwise.
 	PipelineInterval() time.Duration
-	// Executed records how long it took to execute a block of txs transactions.
-	Executed(took time.Duration, txs int)
+	// RecordExecution records how long it took to execute a block of txs transactions.
+	RecordExecution(took time.Duration, txs int)
 }
 
 // Disk reports on the disk that holds this node's data directory.
@@ -99,9 +99,9 @@ type Disk interface {
 // Backups reports a processor's backup progress, so that blocks are not pruned before they are backed up.
 // *cluster.Backups implements it.
 type Backups interface {
-	// Awaited returns the height of the lowest block that must be kept until it is backed up, or false if there is
-	// none. After a snapshot install, the height may be below the node's oldest block.
-	Awaited() (block.Height, bool)
+	// RetentionHeight returns the height of the lowest block that must be kept until it is backed up, or false if there
+	// is none. After a snapshot install, the height may be below the node's oldest block.
+	RetentionHeight() (block.Height, bool)
 }
 
 // Cluster provides the cluster-wide settings that the leader needs to build blocks. *node.Node implements it.

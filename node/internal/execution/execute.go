@@ -50,7 +50,7 @@ func (e *Engine) TryExecuteInline(b *block.Block) bool {
 // apply executes a block proposed by another node, and records the execution time.
 func (e *Engine) apply(parent *chain.State, b *block.Block) (*chain.State, error) {
 	started := time.Now()
-	st, err := e.poison.apply(&e.cfg, parent, b)
+	st, err := e.poison.applySupervised(&e.cfg, parent, b)
 	if err == nil {
 		e.recordExecution(b, time.Since(started))
 	}
@@ -58,7 +58,7 @@ func (e *Engine) apply(parent *chain.State, b *block.Block) (*chain.State, error
 }
 
 // execute executes a block and reports the result to the replication core.
-func (e *Engine) execute(ctx context.Context, r request) error {
+func (e *Engine) execute(ctx context.Context, r execRequest) error {
 	ok, err := e.reproduce(ctx, r.block, r.generation)
 	result := consensus.ResultMismatch
 	switch {
@@ -104,7 +104,7 @@ func (e *Engine) reproduce(ctx context.Context, b *block.Block, generation uint6
 		e.cfg.Logger.Error().Err(err).Uint64("height", uint64(b.Header.Height)).Stringer("hash", b.Hash()).
 			Str("proposer", b.Header.Proposer).Msg("failed to reproduce block")
 		if parent != nil && chain.IsInvalidBlock(err) {
-			e.refused = &mismatch{parent: parent, block: b}
+			e.refused = &mismatchedBlock{parent: parent, block: b}
 		}
 		return false, nil
 	case e.final.WasPruned(parent, err):
@@ -129,7 +129,7 @@ func (e *Engine) parentState(ctx context.Context, b *block.Block, generation uin
 	var missing []*block.Block
 	for hash := b.Header.Parent; ; {
 		if st := e.states.get(hash); st != nil {
-			return e.rebuild(st, missing, generation)
+			return e.rebuildStates(st, missing, generation)
 		}
 		// A state is evicted only after later blocks have become final, so if eviction caused the cache miss, this
 		// check sees those blocks.
@@ -154,9 +154,9 @@ func (e *Engine) parentState(ctx context.Context, b *block.Block, generation uin
 	}
 }
 
-// rebuild replays blocks on top of st, caches each resulting state, and returns the last state. blocks is ordered from
-// highest to lowest.
-func (e *Engine) rebuild(st *chain.State, blocks []*block.Block, generation uint64) (*chain.State, error) {
+// rebuildStates replays blocks on top of st, caches each resulting state, and returns the last state. blocks is ordered
+// from highest to lowest.
+func (e *Engine) rebuildStates(st *chain.State, blocks []*block.Block, generation uint64) (*chain.State, error) {
 	for _, b := range slices.Backward(blocks) {
 		next, _, err := e.cfg.Executor.Restore(st, b, e.cfg.Store)
 		if e.final.WasPruned(st, err) {

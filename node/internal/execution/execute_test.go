@@ -163,7 +163,7 @@ func TestExecuteOnPrunedState(t *testing.T) {
 		if err := e.Add(waiting, Attempt{}, 0); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := e.buildOn(t.Context(), target{tip: tip}, 0, false); (err == nil) != outdated || err != nil &&
+		if _, err := e.buildOn(t.Context(), buildTarget{tip: tip}, 0, false); (err == nil) != outdated || err != nil &&
 			!blockstore.IsStateUnusable(err) || e.pool.txs.Len() != 1 {
 			t.Errorf("final %d: a block to build: %v, %d transactions are left", final, err, e.pool.txs.Len())
 		}

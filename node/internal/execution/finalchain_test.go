@@ -18,7 +18,7 @@ func TestFinalBlocksInMemoryAreBounded(t *testing.T) {
 	const stored, all = 200, 250
 	for h := block.Height(1); h <= all; h++ {
 		if h == stored {
-			f.setStored(stored - 1)
+			f.setStoredHeight(stored - 1)
 		}
 		f.add(block.Final{Block: large(h)}, states[0])
 		if h == stored-1 && len(f.recent) != stored-1 {
@@ -55,10 +55,10 @@ func TestTxIndexIsBounded(t *testing.T) {
 		add(h + 1)
 	}
 	want(1, 10)
-	f.setStored(2)
+	f.setStoredHeight(2)
 	add(11)
 	want(3, 11)
-	f.setStored(11)
+	f.setStoredHeight(11)
 	add(12)
 	want(8, 12)
 }

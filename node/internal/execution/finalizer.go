@@ -93,7 +93,7 @@ func (f *finalizer) run(ctx context.Context) {
 
 func (f *finalizer) finalize(ctx context.Context, t finalTask) error {
 	if t.install != nil {
-		f.publishInstalled(ctx, t.install)
+		f.publishSnapshot(ctx, t.install)
 		return nil
 	}
 	err := f.publish(ctx, t)
@@ -105,7 +105,7 @@ func (f *finalizer) finalize(ctx context.Context, t finalTask) error {
 
 // publish checks a committed block, waits for its signature and publishes it.
 func (f *finalizer) publish(ctx context.Context, t finalTask) error {
-	b, err := f.read(ctx, t)
+	b, err := f.readOrRepairBlock(ctx, t)
 	if err != nil {
 		return err
 	}
@@ -118,29 +118,29 @@ func (f *finalizer) publish(ctx context.Context, t finalTask) error {
 	if err := f.cfg.Trusted.Check(t.ref.Height, t.ref.Hash); err != nil {
 		return err
 	}
-	if err := f.cfg.Keys.CheckConfigured(st.Signers(), t.ref.Height); err != nil {
+	if err := f.cfg.Keys.CheckConfiguredKey(st.Signers(), t.ref.Height); err != nil {
 		return err
 	}
 	replaced := func() bool { return f.states.isStale(t.generation) }
 	signature, err := f.signatures.Await(ctx, t.ref, st.Signers(), replaced)
-	if err != nil || !f.store(t, signature) {
+	if err != nil || !f.storeSignature(t, signature) {
 		return err
 	}
 	f.final.add(block.Final{Block: b, Signature: signature, CTerm: uint64(t.commitTerm)}, st)
 	f.signatures.ForgetUpTo(t.ref.Height)
 	size := b.Size() + st.ResultBytes()
 	f.states.evictBelow(t.ref.Height, size)
-	if b.Header.Proposer != f.cfg.ID { // this node's own blocks were already counted in Engine.resolve
+	if b.Header.Proposer != f.cfg.ID { // this node's own blocks were already counted in Engine.resolveProposal
 		f.cfg.Growth.Charge(time.Now(), time.UnixMilli(b.Header.TimeMs), size)
 	}
-	f.logRefused()
+	f.logGrowthRefusals()
 	f.cfg.Observer.Finalized(b)
-	f.checkpointer.offer(ctx, st)
+	f.checkpointer.maybeSchedule(ctx, st)
 	return nil
 }
 
-// read returns the task's block. It repairs the block first if the stored copy is corrupt.
-func (f *finalizer) read(ctx context.Context, t finalTask) (*block.Block, error) {
+// readOrRepairBlock returns the task's block. It repairs the block first if the stored copy is corrupt.
+func (f *finalizer) readOrRepairBlock(ctx context.Context, t finalTask) (*block.Block, error) {
 	b := t.block
 	if b == nil {
 		var err error
@@ -157,10 +157,10 @@ func (f *finalizer) read(ctx context.Context, t finalTask) (*block.Block, error)
 	return b, nil
 }
 
-// store queues a block's signature for writing. It returns false if a snapshot install has replaced the block. An
-// install starts a new generation before it queues its own write, so the signature of a replaced block is never
+// storeSignature queues a block's signature for writing. It returns false if a snapshot install has replaced the block.
+// An install starts a new generation before it queues its own write, so the signature of a replaced block is never
 // written after the install.
-func (f *finalizer) store(t finalTask, signature block.Signature) bool {
+func (f *finalizer) storeSignature(t finalTask, signature block.Signature) bool {
 	batch := blockstore.Batch{
 		Signed: []blockstore.Signed{{Height: t.ref.Height, Hash: t.ref.Hash, Signature: signature}}, NoSync: true,
 	}
@@ -169,7 +169,7 @@ func (f *finalizer) store(t finalTask, signature block.Signature) bool {
 			if err != nil {
 				return // a failed write stops the node through the store
 			}
-			f.final.setStored(t.ref.Height)
+			f.final.setStoredHeight(t.ref.Height)
 			if signature.IsZero() { // the signature is lost, but an offline member may still have it
 				f.cfg.Repairer.Report(blockstore.MissingSignature(t.ref.Height))
 			}
@@ -177,9 +177,9 @@ func (f *finalizer) store(t finalTask, signature block.Signature) bool {
 	})
 }
 
-// logRefused logs, at most once a minute, that the growth limit has refused transactions.
-func (f *finalizer) logRefused() {
-	refused := f.cfg.Growth.Refused()
+// logGrowthRefusals logs, at most once a minute, that the growth limit has refused transactions.
+func (f *finalizer) logGrowthRefusals() {
+	refused := f.cfg.Growth.RefusedCount()
 	if refused == f.refused || time.Since(f.loggedAt) < time.Minute {
 		return
 	}
@@ -239,7 +239,7 @@ func (f *finalizer) requiredFinalHeight(final, blocks block.Height, bytes int) b
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.backlog.drop(final)
-	return max(heightBelow(f.targetHeight, blocks), f.backlog.above(bytes))
+	return max(heightBelow(f.targetHeight, blocks), f.backlog.cutoffHeight(bytes))
 }
 
 // backlog tracks the sizes of the committed blocks that are not yet final, in ascending height order. Blocks whose
@@ -269,9 +269,9 @@ func (b *backlog) drop(final block.Height) {
 	}
 }
 
-// above returns the lowest height such that the blocks above it fit in the given number of bytes, or only the latest
-// block remains above it. It returns 0 if the whole backlog fits.
-func (b *backlog) above(bytes int) block.Height {
+// cutoffHeight returns the lowest height such that the blocks above it fit in the given number of bytes, or only the
+// latest block remains above it. It returns 0 if the whole backlog fits.
+func (b *backlog) cutoffHeight(bytes int) block.Height {
 	left := b.bytes
 	for i := 0; i < len(b.blocks)-1 && left > bytes; i++ {
 		if left -= b.blocks[i].bytes; left <= bytes || i == len(b.blocks)-2 {

@@ -174,7 +174,7 @@ func (w *chainFixture) engineWith(cfg Config, final *chain.State, cached ...*cha
 	for _, st := range cached {
 		states.put(st, 0)
 	}
-	return New(cfg, &Restored{Final: NewFinalChain(w.store, genesis, final), states: states})
+	return New(cfg, &RestoredChain{Final: NewFinalChain(w.store, genesis, final), states: states})
 }
 
 // child returns a child block such as only a faulty executor would build. Its state root is the parent's, with root
@@ -191,8 +191,8 @@ type recorder struct {
 	view    pubsub.Value[replication.View]
 	propose func(b *block.Block, proposed func(error))
 	install func(s *Snapshot, start func() bool, done func(error))
-	// block is the block that the fake replication core holds in memory. If rolledBack is set, Lacks returns true for
-	// every block.
+	// block is the block that the fake replication core holds in memory. If rolledBack is set, LacksBlock returns true
+	// for every block.
 	block      *block.Block
 	rolledBack bool
 
@@ -270,8 +270,8 @@ func (r *recorder) BlockAt(h block.Height) (*block.Block, bool) {
 	return r.block, r.block != nil && r.block.Header.Height == h
 }
 
-func (r *recorder) MaySign(replication.Ref) bool { return r.view.Load().Role == core.RoleLeader }
-func (r *recorder) Lacks(replication.Ref) bool   { return r.rolledBack }
+func (r *recorder) MaySign(replication.Ref) bool    { return r.view.Load().Role == core.RoleLeader }
+func (r *recorder) LacksBlock(replication.Ref) bool { return r.rolledBack }
 
 // errors returns everything that would have stopped the node.
 func (r *recorder) errors() []error {

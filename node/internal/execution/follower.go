@@ -51,7 +51,7 @@ func NewFollower(cfg Config) (*Follower, error) {
 	if st == nil {
 		return nil, fmt.Errorf("failed to restore the state after the latest block %d", tip)
 	}
-	f := &Follower{cfg: cfg, final: cfg.newFinalChain(genesis, st), poison: loadPoison(&cfg)}
+	f := &Follower{cfg: cfg, final: cfg.newFinalChain(genesis, st), poison: loadPoisonSet(&cfg)}
 	f.checkpointer = newCheckpointer(&f.cfg, f.final)
 	return f, nil
 }
@@ -79,7 +79,7 @@ func (f *Follower) Add(ctx context.Context, b block.Final) error {
 	if own := f.final.State(); h == own.Height()+1 && b.Block.Header.Parent != own.BlockHash() {
 		return fmt.Errorf("block %d: %w", h-1, ErrForked)
 	}
-	st, err := f.poison.apply(&f.cfg, f.final.State(), b.Block)
+	st, err := f.poison.applySupervised(&f.cfg, f.final.State(), b.Block)
 	if errors.Is(err, chain.ErrNoCode) {
 		return binaryTooOldError(f.cfg.Executor, h, b.Block.Header.ChainVersion)
 	}
@@ -97,7 +97,7 @@ func (f *Follower) Add(ctx context.Context, b block.Final) error {
 	written := make(chan error, 1)
 	f.cfg.Store.Enqueue(batch, func(err error) {
 		if err == nil {
-			f.final.setStored(h)
+			f.final.setStoredHeight(h)
 		}
 		written <- err
 	})
@@ -109,7 +109,7 @@ func (f *Follower) Add(ctx context.Context, b block.Final) error {
 	}
 	f.final.add(b, st)
 	f.cfg.Observer.Finalized(b.Block)
-	f.checkpointer.offer(ctx, st)
+	f.checkpointer.maybeSchedule(ctx, st)
 	return nil
 }
 

@@ -47,8 +47,8 @@ func (s *Snapshot) transition(to installStep) bool {
 	return true
 }
 
-// request resets the install to the requested step, so that a refused install can be retried.
-func (s *Snapshot) request() {
+// markRequested resets the install to the requested step, so that a refused install can be retried.
+func (s *Snapshot) markRequested() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.step = installRequested
@@ -57,11 +57,11 @@ func (s *Snapshot) request() {
 // Final returns the snapshot's block, with its signature and the term of its commit certificate.
 func (s *Snapshot) Final() block.Final { return s.install.Final }
 
-// Queued records that the change returned by Begin is in the store's write queue. Only the owner loop may call it.
-func (s *Snapshot) Queued() { close(s.queued) }
+// MarkQueued records that the change returned by Begin is in the store's write queue. Only the owner loop may call it.
+func (s *Snapshot) MarkQueued() { close(s.queued) }
 
-// Written records that the change returned by Begin is durable.
-func (s *Snapshot) Written() { close(s.written) }
+// MarkDurable records that the change returned by Begin is durable.
+func (s *Snapshot) MarkDurable() { close(s.written) }
 
 // OpenSnapshot loads a transferred snapshot's state in preparation for installing it. It returns ErrWrongKey if the
 // configured processor key does not allow this node to continue from that state.
@@ -72,10 +72,10 @@ func (e *Engine) OpenSnapshot(install *blockstore.SnapshotInstall) (*Snapshot, e
 	if err != nil {
 		return nil, err
 	}
-	if err := e.cfg.Keys.CheckConfigured(st.Signers(), st.Height()); err != nil {
+	if err := e.cfg.Keys.CheckConfiguredKey(st.Signers(), st.Height()); err != nil {
 		return nil, err
 	}
-	if ex := e.cfg.Executor; !ex.HasCode(st.ChainVersion()) && !ex.HasCode(b.Header.ChainVersion) && !ex.Observes(st) {
+	if ex := e.cfg.Executor; !ex.HasCode(st.ChainVersion()) && !ex.HasCode(b.Header.ChainVersion) && !ex.NeedsSnapshot(st) {
 		return nil, binaryTooOldError(ex, b.Header.Height, b.Header.ChainVersion)
 	}
 	return &Snapshot{
@@ -89,7 +89,7 @@ func (e *Engine) OpenSnapshot(install *blockstore.SnapshotInstall) (*Snapshot, e
 // Canceling ctx takes effect only until the owner loop starts the install. After that, only a node shutdown interrupts
 // the wait.
 func (e *Engine) InstallSnapshot(ctx context.Context, s *Snapshot) error {
-	s.request()
+	s.markRequested()
 	result := make(chan error, 1)
 	start := func() bool { return s.transition(installStarted) }
 	if !e.cfg.Loop.Install(s, start, func(err error) { result <- err }) {
@@ -129,8 +129,8 @@ func (s *Snapshot) Begin() *blockstore.SnapshotInstall {
 	return s.install
 }
 
-// publishInstalled waits until a snapshot is durable, and publishes it.
-func (f *finalizer) publishInstalled(ctx context.Context, s *Snapshot) {
+// publishSnapshot waits until a snapshot is durable, and publishes it.
+func (f *finalizer) publishSnapshot(ctx context.Context, s *Snapshot) {
 	select {
 	case <-s.written:
 	case <-ctx.Done():

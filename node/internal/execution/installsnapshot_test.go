@@ -23,7 +23,7 @@ func (w *chainFixture) transfer(b *block.Block, st *chain.State) *blockstore.Sna
 	w.t.Cleanup(tr.Close)
 	part := tr.Subtree(nil, st.Map().Root(), false)
 	for {
-		pos, _, ok := part.Want()
+		pos, _, ok := part.NextNeeded()
 		if !ok {
 			break
 		}
@@ -92,9 +92,9 @@ func TestInstallSnapshot(t *testing.T) {
 			if err != nil {
 				t.Error(err)
 			}
-			s.Written()
+			s.MarkDurable()
 		})
-		s.Queued()
+		s.MarkQueued()
 		close(started)
 	}
 	run, stop := context.WithCancel(t.Context())
@@ -131,7 +131,7 @@ func TestInstallSnapshot(t *testing.T) {
 	stop()
 	<-ended
 	if errs := r.errors(); len(errs) > 0 || len(r.installed) != 1 || r.installed[0] != 5 || len(r.finalized) != 2 ||
-		e.final.Installs() != 1 {
+		e.final.InstallCount() != 1 {
 		t.Errorf("errors %v, installed %v, finalized %v", errs, r.installed, r.finalized)
 	}
 }
@@ -170,7 +170,7 @@ func TestFinalizeDuringSnapshotInstall(t *testing.T) {
 	if err != nil {
 		t.Errorf("the node would stop with: %v", err)
 	}
-	if f.store(task, block.Signature{}) {
+	if f.storeSignature(task, block.Signature{}) {
 		t.Error("a signature of a replaced block was queued")
 	}
 }

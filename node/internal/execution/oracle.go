@@ -63,13 +63,13 @@ func (p *txPool) park(from *proposal) (begin []oracleFetch) {
 		r := from.results[i]
 		switch l := p.loading[tx.Sender()]; {
 		case l != nil && (r.Outcome == chain.OutcomeLoading || r.Outcome == chain.OutcomeNonceTooHigh):
-			p.wait(l, tx)
+			p.parkTx(l, tx)
 		case r.Outcome == chain.OutcomeLoading:
 			l = &oracleFetch{request: r.Request}
 			if attempts := p.copies[tx.Hash()]; len(attempts) > 0 {
 				l.client = attempts[0].Client
 			}
-			if p.wait(l, tx) {
+			if p.parkTx(l, tx) {
 				p.loading[tx.Sender()] = l
 				begin = append(begin, *l)
 			}
@@ -84,13 +84,13 @@ func (p *txPool) park(from *proposal) (begin []oracleFetch) {
 	return begin
 }
 
-// wait parks tx until its account's oracle fetch l finishes. If tx cannot be parked, wait drops it and returns false;
+// parkTx parks tx until its account's oracle fetch l finishes. If tx cannot be parked, wait drops it and returns false;
 // the forwarding nodes will then ask about it and resend it. The caller holds the lock.
 //
 // Parked transactions cannot be evicted, and may occupy the pool for a long time: each response releases all of them,
 // but the next one may need a fetch too. They are therefore limited to half of the pool per client, and three quarters
 // in total.
-func (p *txPool) wait(l *oracleFetch, tx *chain.Tx) bool {
+func (p *txPool) parkTx(l *oracleFetch, tx *chain.Tx) bool {
 	weight, room := p.weight(tx), p.limits.MempoolBytes
 	if len(l.txs) > 0 && tx.Nonce() == l.txs[0].Nonce() || len(l.txs) > p.limits.BlockTxs ||
 		p.totalParked > 0 && (p.parked[l.client]+weight > room/2 || p.totalParked+weight > room/4*3) {
@@ -160,10 +160,11 @@ func fetchLogSampler() zerolog.Sampler {
 	return &zerolog.BurstSampler{Burst: 10, Period: 10 * time.Second}
 }
 
-// runFetch fetches an oracle response as the leader of term, and then returns the waiting transactions to the pool.
-func (e *Engine) runFetch(ctx context.Context, term core.Term, version string, l oracleFetch) {
+// runOracleFetch fetches an oracle response as the leader of term, and then returns the waiting transactions to the
+// pool.
+func (e *Engine) runOracleFetch(ctx context.Context, term core.Term, version string, l oracleFetch) {
 	tx := l.txs[0]
-	a, err := e.fetch(fairshare.WithClient(ctx, l.client), version, tx, l.request)
+	a, err := e.fetchOracle(fairshare.WithClient(ctx, l.client), version, tx, l.request)
 	if ctx.Err() != nil {
 		return // the node is stopping
 	}
@@ -177,9 +178,9 @@ func (e *Engine) runFetch(ctx context.Context, term core.Term, version string, l
 	}
 }
 
-// fetch calls the application's Fetch, and gives up after [chain.FetchTimeout]. A Fetch call that hangs continues to
-// occupy one of the maxFetches slots.
-func (e *Engine) fetch(
+// fetchOracle calls the application's Fetch, and gives up after [chain.FetchTimeout]. A Fetch call that hangs continues
+// to occupy one of the maxFetches slots.
+func (e *Engine) fetchOracle(
 	ctx context.Context, version string, tx *chain.Tx, request string,
 ) (chain.OracleResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, chain.FetchTimeout)

@@ -23,7 +23,7 @@ func beginLoad(t *testing.T, p *txPool, txs ...*chain.Tx) {
 			t.Fatal(err)
 		}
 	}
-	built := proposal{on: target{term: 1}, txs: p.txs.Take(len(txs), 1<<20)}
+	built := proposal{on: buildTarget{term: 1}, txs: p.txs.Take(len(txs), 1<<20)}
 	for _, tx := range built.txs {
 		r := chain.TxResult{Outcome: chain.OutcomeNonceTooHigh}
 		if tx.Nonce() == txs[0].Nonce() {
@@ -44,7 +44,7 @@ func TestLoadsDoNotFillThePool(t *testing.T) {
 	limits.MempoolTxs = 14
 	limits.BlockTxs = 4
 	p := newTxPool(limits, nil)
-	p.lead(1)
+	p.resetForTerm(1)
 	for range 2 { // the second round shows that the responses freed all slots
 		var first []*chain.Tx
 		for user, want := range []int{1 + limits.BlockTxs, limits.MempoolTxs/2 - (1 + limits.BlockTxs)} {
@@ -79,7 +79,7 @@ func includeAll(p *txPool) {
 func TestLoadKeepsNoRival(t *testing.T) {
 	w := newChainFixture(t)
 	p := newTxPool(settings.Default().Limits, nil)
-	p.lead(1)
+	p.resetForTerm(1)
 	first := w.tx(0, 0)
 	rival, err := w.ex.Parse(block.SignTx(w.users[0], append(slices.Clone(first.Raw().Payload), ' ')))
 	if err != nil {
@@ -106,7 +106,7 @@ func TestOracleResponsesAreBounded(t *testing.T) {
 			limiter.Set(time.Now(), 1, room)
 		}
 		p := newTxPool(limits, growthAdapter{&limiter})
-		p.lead(1)
+		p.resetForTerm(1)
 		for user, want := range []error{nil, want} {
 			tx := w.tx(user, 0)
 			beginLoad(t, p, tx)
@@ -132,7 +132,7 @@ func TestLoadsOfOneClientLeaveRoom(t *testing.T) {
 	limits := settings.Default().Limits
 	limits.MempoolTxs = 4
 	p := newTxPool(limits, nil)
-	p.lead(1)
+	p.resetForTerm(1)
 	started := 0
 	for user, client := range []fairshare.Client{"heavy", "heavy", "heavy", "light"} {
 		tx := w.tx(user, 0)
@@ -140,7 +140,7 @@ func TestLoadsOfOneClientLeaveRoom(t *testing.T) {
 			t.Fatal(err)
 		}
 		started += len(p.park(&proposal{
-			on: target{term: 1}, txs: p.txs.Take(1, 1<<20), results: []chain.TxResult{{Outcome: chain.OutcomeLoading}},
+			on: buildTarget{term: 1}, txs: p.txs.Take(1, 1<<20), results: []chain.TxResult{{Outcome: chain.OutcomeLoading}},
 		}))
 		if p.holds("a", 1, tx.Hash()) != (user != 2) {
 			t.Errorf("the load of user %d: %v", user, p.parked)

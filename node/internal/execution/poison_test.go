@@ -76,13 +76,13 @@ func TestNondeterministicAppIsReported(t *testing.T) {
 			e := w.engineWith(cfg, st, st)
 			done := make(chan struct{})
 			go func() { e.diagnoseInBackground(t.Context()); close(done) }()
-			if err := e.execute(t.Context(), request{b, 0}); err != nil {
+			if err := e.execute(t.Context(), execRequest{b, 0}); err != nil {
 				t.Fatal(err)
 			}
 			if r.results[b.Hash()] != consensus.ResultMismatch {
 				t.Fatalf("result %v", r.results)
 			}
-			for deadline := time.Now().Add(waitTimeout); e.poison.refuse() == nil; {
+			for deadline := time.Now().Add(waitTimeout); e.poison.refuseFunc() == nil; {
 				if time.Now().After(deadline) {
 					t.Fatalf("the application is not blamed: %s", out)
 				}
@@ -102,7 +102,7 @@ func TestNondeterministicAppIsReported(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			on := target{tip: replication.Ref{Hash: st.BlockHash()}, term: 2}
+			on := buildTarget{tip: replication.Ref{Hash: st.BlockHash()}, term: 2}
 			for again := true; again && proposed == nil; { // a suspect gets a block of its own
 				if again, err = e.buildOn(t.Context(), on, 0, false); err != nil {
 					t.Fatal(err)

@@ -9,8 +9,8 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 )
 
-// horizon is a result of RetainFrom, with the inputs from which it was computed.
-type horizon struct {
+// retentionCutoff is a result of RetainFrom, with the inputs from which it was computed.
+type retentionCutoff struct {
 	retainFrom block.Height
 	base       block.Height // the store's base
 	tipTime    time.Time    // time of the latest final block
@@ -35,7 +35,7 @@ func (f *FinalChain) RetainFrom() (block.Height, error) {
 	if err != nil {
 		return 1, fmt.Errorf("find the start of the retention period: %w", err)
 	}
-	f.horizon.Store(&horizon{retainFrom: from, base: base, tipTime: tipTime})
+	f.horizon.Store(&retentionCutoff{retainFrom: from, base: base, tipTime: tipTime})
 	return from, nil
 }
 
@@ -86,7 +86,7 @@ func (c *checkpointer) pruneBlocks(ctx context.Context) error {
 		c.replayFrom = &oldest.Height
 	}
 	for more := true; more && c.mayPrune(ctx) && c.final.exports.Load() == 0; {
-		below := min(retainFrom, c.neededFrom())
+		below := min(retainFrom, c.lowestNeededHeight())
 		if more, err = store.PruneBlocks(below); err != nil {
 			return err
 		}
@@ -99,14 +99,14 @@ func (c *checkpointer) pruneBlocks(ctx context.Context) error {
 	return nil
 }
 
-// neededFrom returns the lowest height that a checkpoint, an indexer or a backup needs, regardless of its age.
-func (c *checkpointer) neededFrom() block.Height {
+// lowestNeededHeight returns the lowest height that a checkpoint, an indexer or a backup needs, regardless of its age.
+func (c *checkpointer) lowestNeededHeight() block.Height {
 	lowest := max(*c.replayFrom, c.cfg.Store.Base()) // a checkpoint below the base cannot be replayed anyway
 	if indexed, found := c.final.KeptAbove(); found {
 		lowest = min(lowest, indexed)
 	}
 	if c.cfg.Backups != nil {
-		if unsaved, found := c.cfg.Backups.Awaited(); found {
+		if unsaved, found := c.cfg.Backups.RetentionHeight(); found {
 			lowest = min(lowest, unsaved)
 		}
 	}

@@ -75,7 +75,7 @@ func TestPruneByChainTime(t *testing.T) {
 // unsavedFrom is a fake backup that lacks the blocks from the given height on.
 type unsavedFrom block.Height
 
-func (u unsavedFrom) Awaited() (block.Height, bool) { return block.Height(u), true }
+func (u unsavedFrom) RetentionHeight() (block.Height, bool) { return block.Height(u), true }
 
 func TestPruneKeepsNeededBlocks(t *testing.T) {
 	f := newPruneFixture(t, time.Hour)

@@ -113,7 +113,7 @@ func checkRebuild(cfg *Config, from *blockstore.Checkpoint) error {
 		return nil
 	}
 	_, st, err := ex.Genesis(nil)
-	if err == nil && st.Adopted() {
+	if err == nil && st.IsPlaceholder() {
 		err = errors.New("this binary does not reproduce the genesis state: " +
 			"see \"Error messages\" in TROUBLESHOOTING.md")
 	}

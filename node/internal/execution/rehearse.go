@@ -146,7 +146,7 @@ func (e *Engine) warnOfRejections(
 	if err != nil || len(orders) == 0 {
 		return err
 	}
-	rejected, err := e.cfg.Executor.RejectedWhileMoving(ctx, start, out.Version, out.To, e.cfg.Store.Block, orders)
+	rejected, err := e.cfg.Executor.MigrationRejections(ctx, start, out.Version, out.To, e.cfg.Store.Block, orders)
 	if err != nil {
 		return err
 	}
@@ -210,7 +210,7 @@ func (e *Engine) rehearsalStart(end *chain.State, blocks block.Height) (*chain.S
 		// The application's Genesis function may have changed since block 0 was created. In that case, fall back to a
 		// stored state.
 		_, st, err := e.cfg.Executor.Genesis(store, merkle.WithCacheBytes(rehearsalCache))
-		if err == nil && !st.Adopted() {
+		if err == nil && !st.IsPlaceholder() {
 			return st, nil
 		}
 	}

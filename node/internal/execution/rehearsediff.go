@@ -47,7 +47,7 @@ func compareStates(
 	}); err != nil {
 		return fmt.Errorf("compare the states: %w", err)
 	}
-	return trial.Conversions(ctx, func(before, after chain.MapEntry) {
+	return trial.ForEachConversion(ctx, func(before, after chain.MapEntry) {
 		if n := len(out.Conversions); n == 0 || out.Conversions[n-1].To != after.Map {
 			out.Conversions = append(out.Conversions, adminapi.Conversion{From: before.Map, To: after.Map})
 		}
@@ -72,7 +72,7 @@ func addConversion(c *adminapi.Conversion, before, after chain.MapEntry) (change
 	}
 	alike := func(e adminapi.ConversionExample) bool {
 		return slices.EqualFunc(e.Fields, fields, func(a, b adminapi.FieldDifference) bool {
-			return a.Path == b.Path && isZero(a.New) == isZero(b.New)
+			return a.Path == b.Path && isZeroJSON(a.New) == isZeroJSON(b.New)
 		})
 	}
 	if n := len(c.Examples); n < minExamples || n < maxExamples && !slices.ContainsFunc(c.Examples, alike) {
@@ -84,8 +84,8 @@ func addConversion(c *adminapi.Conversion, before, after chain.MapEntry) (change
 	return changed
 }
 
-// isZero reports whether a JSON value is absent, empty or zero.
-func isZero(value string) bool {
+// isZeroJSON reports whether a JSON value is absent, empty or zero.
+func isZeroJSON(value string) bool {
 	return value == "null" || value == "false" || strings.Trim(value, `0"[]{}`) == ""
 }
 

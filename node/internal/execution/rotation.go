@@ -19,7 +19,7 @@ func (e *Engine) Rotate(g block.Grant) {
 // buildRotation builds the block for a requested key rotation, if there is one. done means that no other block may be
 // built now. It is also true while a cluster formed by disaster recovery is waiting for its first rotation, which must
 // precede all other blocks (PROTOCOL K5).
-func (e *Engine) buildRotation(t target, parent *chain.State, nowMs int64) (done bool, err error) {
+func (e *Engine) buildRotation(t buildTarget, parent *chain.State, nowMs int64) (done bool, err error) {
 	if e.foundedCachedAt != t.term && e.cfg.Cluster != nil {
 		e.foundedTerm = e.cfg.Cluster.FoundedTerm()
 		e.foundedCachedAt = t.term

@@ -13,7 +13,7 @@ const maxTimerWait = time.Second
 // timerDelay returns how long the leader should wait before it builds a block just for scheduled messages (PROTOCOL
 // W1), or 0 to build the block now. Such a block is built only when no other block is in flight, so that a long queue
 // of scheduled messages does not delay client transactions.
-func (e *Engine) timerDelay(t target, nowMs int64) time.Duration {
+func (e *Engine) timerDelay(t buildTarget, nowMs int64) time.Duration {
 	parent := e.states.get(t.tip.Hash)
 	if parent == nil {
 		return untilSignal
@@ -47,8 +47,8 @@ func minDelay(a, b time.Duration) time.Duration {
 	return min(a, b)
 }
 
-// hasScheduled reports whether st contains a pending scheduled message. st may be nil.
-func hasScheduled(st *chain.State) bool {
+// hasScheduledMessage reports whether st contains a pending scheduled message. st may be nil.
+func hasScheduledMessage(st *chain.State) bool {
 	if st == nil {
 		return false
 	}

@@ -29,7 +29,7 @@ func TestTimerDelay(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	on, dueMs := target{tip: replication.Ref{Hash: st.BlockHash()}, term: 1}, st.TimeMs()+60_000
+	on, dueMs := buildTarget{tip: replication.Ref{Hash: st.BlockHash()}, term: 1}, st.TimeMs()+60_000
 	for name, c := range map[string]struct {
 		nowMs          int64
 		full, inFlight bool

@@ -53,7 +53,7 @@ func (e *Engine) runTrial(
 	try func(context.Context) (peerapi.TrialResult, error),
 ) (peerapi.TrialResult, error) {
 	id := trialHash(version)
-	if e.poison.find(id) != "" {
+	if e.poison.reasonFor(id) != "" {
 		return peerapi.TrialResult{}, errors.New(
 			"the node crashed in an earlier trial migration: restart the service with a fixed binary")
 	}
@@ -93,7 +93,7 @@ func (e *Engine) runTrial(
 func trialHash(version string) block.Hash { return sha256.Sum256([]byte("baton/trial/" + version)) }
 
 func (e *Engine) tryMigrate(ctx context.Context, on replication.Ref, version string) (peerapi.TrialResult, error) {
-	if own := e.final.State(); e.cfg.Executor.Observes(own) {
+	if own := e.final.State(); e.cfg.Executor.NeedsSnapshot(own) {
 		if on = (replication.Ref{Height: own.Height(), Hash: own.BlockHash()}); on.Height == 0 {
 			return peerapi.TrialResult{}, nil // this observing node has not fetched a state yet
 		}
@@ -149,27 +149,27 @@ func (e *Engine) runFinalTrial(ctx context.Context, st *chain.State) error {
 
 // migrationFailure records why this leader could not build one of the two blocks of an upgrade.
 type migrationFailure struct {
-	stage   block.Height // see upgradeStage
+	stage   block.Height // see upgradeStageHeight
 	err     error
 	backoff time.Duration
 	at      time.Time
 }
 
-// upgradeStage returns the height of the block that proposed or initiated the upgrade that is pending in st, or 0 if no
-// upgrade is pending.
-func upgradeStage(st *chain.State) block.Height {
+// upgradeStageHeight returns the height of the block that proposed or initiated the upgrade that is pending in st, or 0
+// if no upgrade is pending.
+func upgradeStageHeight(st *chain.State) block.Height {
 	if p := st.Proposal(); p != nil {
 		return p.Height
 	}
-	if st.SwitchFrom() != "" {
+	if st.OutgoingVersion() != "" {
 		return st.Height()
 	}
 	return 0
 }
 
-// pendingFailure returns the latest failure of the upgrade that is pending in st, or nil if there is none.
-func (e *Engine) pendingFailure(st *chain.State) *migrationFailure {
-	if f := e.migrationFailure.Load(); f != nil && f.stage == upgradeStage(st) {
+// lastUpgradeFailure returns the latest failure of the upgrade that is pending in st, or nil if there is none.
+func (e *Engine) lastUpgradeFailure(st *chain.State) *migrationFailure {
+	if f := e.migrationFailure.Load(); f != nil && f.stage == upgradeStageHeight(st) {
 		return f
 	}
 	return nil
@@ -179,18 +179,18 @@ func (e *Engine) pendingFailure(st *chain.State) *migrationFailure {
 // pause. It returns the backoff.
 func (e *Engine) recordMigrationFailure(st *chain.State, err error, pause time.Duration) time.Duration {
 	backoff := minMigrationBackoff
-	if last := e.pendingFailure(st); last != nil {
+	if last := e.lastUpgradeFailure(st); last != nil {
 		backoff = min(2*last.backoff, maxMigrationBackoff)
 	}
 	// The pause exceeds the trial's time limit only if the whole process was suspended.
 	backoff = max(backoff, backoffPerPause*min(pause, trialTimeout+trialStopTimeout))
-	e.migrationFailure.Store(&migrationFailure{stage: upgradeStage(st), err: err, backoff: backoff, at: time.Now()})
+	e.migrationFailure.Store(&migrationFailure{stage: upgradeStageHeight(st), err: err, backoff: backoff, at: time.Now()})
 	return backoff
 }
 
 // migrationBackoff returns how long the leader must still wait before it retries the upgrade that is pending in st.
 func (e *Engine) migrationBackoff(st *chain.State) time.Duration {
-	if f := e.pendingFailure(st); f != nil {
+	if f := e.lastUpgradeFailure(st); f != nil {
 		return max(0, f.backoff-time.Since(f.at))
 	}
 	return 0
@@ -199,7 +199,7 @@ func (e *Engine) migrationBackoff(st *chain.State) time.Duration {
 // UpgradeProblems reports the migration failure, if any, that prevents this leader from completing the pending upgrade.
 func (e *Engine) UpgradeProblems() []api.Problem {
 	st := e.final.State()
-	f := e.pendingFailure(st)
+	f := e.lastUpgradeFailure(st)
 	if f == nil || !e.cfg.View.Load().Leading {
 		return nil
 	}

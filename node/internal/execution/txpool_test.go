@@ -17,7 +17,7 @@ import (
 func TestRejectionListsRemovedAttempts(t *testing.T) {
 	w := newChainFixture(t)
 	p := newTxPool(settings.Default().Limits, nil)
-	p.lead(3)
+	p.resetForTerm(3)
 	tx, other := w.tx(0, 0), w.tx(1, 0)
 	for _, c := range []Attempt{{Node: "a", Number: 1}, {Node: "b", Number: 9}, {Node: "a", Number: 2}} {
 		if err := p.add(tx, c, 0); err != nil {
@@ -67,12 +67,12 @@ func TestRejectionListsRemovedAttempts(t *testing.T) {
 func TestLeadershipBeginsWithAnEmptyPool(t *testing.T) {
 	w := newChainFixture(t)
 	p := newTxPool(settings.Default().Limits, nil)
-	p.lead(1)
+	p.resetForTerm(1)
 	tx := w.tx(0, 0)
 	if err := p.add(tx, Attempt{Node: "a", Number: 1}, 0); err != nil {
 		t.Fatal(err)
 	}
-	p.lead(2)
+	p.resetForTerm(2)
 	if p.txs.Len() != 0 || p.holds("a", 1, tx.Hash()) || p.holds("a", 2, tx.Hash()) {
 		t.Error("a transaction of the earlier leadership is left")
 	}
@@ -84,7 +84,7 @@ func TestExpiredTransactionsLeaveWithTheirAttempts(t *testing.T) {
 	w := newChainFixture(t)
 	limits := settings.Default().Limits
 	p := newTxPool(limits, nil)
-	p.lead(1)
+	p.resetForTerm(1)
 	tx := w.tx(0, 5)
 	if err := p.add(tx, Attempt{Node: "a", Number: 1}, 0); err != nil {
 		t.Fatal(err)
@@ -144,13 +144,13 @@ func TestRejectionOfASizeNeedsTheTip(t *testing.T) {
 	tip := replication.Ref{Hash: blocks[0].Hash()}
 	r.view.Store(&replication.View{Term: 2, Leading: true, Tip: tip})
 	unpublished := replication.Ref{Height: 1, Hash: blocks[1].Hash()}
-	e.resolved.Store(&target{unpublished, 2})
+	e.resolved.Store(&buildTarget{unpublished, 2})
 	rejectUnpooled(e, w.tx(0, 0), 2, chain.GrowthLimit)
 	if len(r.rejected) != 1 || r.rejected[0].Err.Kind != chain.BadNonce || r.rejected[0].DecidedOn != unpublished {
 		t.Fatalf("not decided on this leader's latest block, which contains the transaction: %+v", r.rejected)
 	}
 	r.rejected = nil
-	e.resolved.Store(&target{replication.Ref{Height: 1}, 1})
+	e.resolved.Store(&buildTarget{replication.Ref{Height: 1}, 1})
 	rejectUnpooled(e, w.tx(0, 0), 2, chain.GrowthLimit)
 	if len(r.rejected) != 1 || r.rejected[0].Err.Kind != chain.GrowthLimit || r.rejected[0].DecidedOn != tip {
 		t.Fatalf("%d rejections: %+v", len(r.rejected), r.rejected)
@@ -169,7 +169,7 @@ func TestRejectionsHaveNoStacks(t *testing.T) {
 	states, _ := w.chained(0)
 	e := w.engine(r, states[0], states[0])
 	e.Lead(1)
-	e.resolve(proposal{on: target{term: 1}, txs: []*chain.Tx{w.tx(0, 0)}, results: []chain.TxResult{
+	e.resolveProposal(proposal{on: buildTarget{term: 1}, txs: []*chain.Tx{w.tx(0, 0)}, results: []chain.TxResult{
 		{
 			Outcome: chain.OutcomeRejected,
 			Err:     &chain.TxError{Kind: chain.Rejected, Message: "no", Stack: make([]byte, 1<<20)},

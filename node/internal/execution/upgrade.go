@@ -18,27 +18,28 @@ import (
 // upgradePollInterval is how often, during an upgrade, the leader checks whether the old version's last block is final.
 const upgradePollInterval = time.Millisecond
 
-// Initiate asks this leader to start the upgrade to the proposed version in its next block. The caller must have
+// InitiateUpgrade asks this leader to start the upgrade to the proposed version in its next block. The caller must have
 // checked that enough voters have that version (PROTOCOL U7). Initiate has no effect if the proposal changes or this
 // node loses leadership first, if the final trial fails, or during the backoff after such a failure (U14).
-func (e *Engine) Initiate(p *chain.Proposal) {
+func (e *Engine) InitiateUpgrade(p *chain.Proposal) {
 	e.initiate.Store(p)
 	e.signal()
 }
 
-// ErrNoState is returned by [MissingCode] while a node that cannot reproduce block 0 waits for its first state.
+// ErrNoState is returned by [CheckNextVersion] while a node that cannot reproduce block 0 waits for its first state.
 var ErrNoState = errors.New("this node has not fetched a state snapshot yet: if no processor has a snapshot, " +
 	"run `block export --state` on a running processor")
 
-// MissingCode returns an error that explains why this node cannot execute the block that follows st, or nil if it can.
-func MissingCode(ex *chain.Executor, st *chain.State) error {
+// CheckNextVersion returns an error that explains why this node cannot execute the block that follows st, or nil if it
+// can.
+func CheckNextVersion(ex *chain.Executor, st *chain.State) error {
 	if ex.CanExecute(st) {
 		return nil
 	}
 	if ex.HasCode(st.ChainVersion()) {
 		return ErrNoState
 	}
-	if ex.Observes(st) {
+	if ex.NeedsSnapshot(st) {
 		return fmt.Errorf("this node is an observer until the upgrade: the chain runs %s, "+
 			"but this binary contains only %s",
 			st.ChainVersion(), strings.Join(ex.CodeVersions(), ", "))
@@ -50,12 +51,12 @@ func MissingCode(ex *chain.Executor, st *chain.State) error {
 // CheckCanExecute returns a 503 API error that tells the client to use another node, if this node cannot execute the
 // block that follows st. Otherwise it returns nil.
 func CheckCanExecute(ex *chain.Executor, st *chain.State) error {
-	reason := MissingCode(ex, st)
+	reason := CheckNextVersion(ex, st)
 	if reason == nil {
 		return nil
 	}
 	other := apierror.NoLeader(0)
-	if ex.Observes(st) {
+	if ex.NeedsSnapshot(st) {
 		// Do not make clients back off: the upgrade may happen at any moment, and they will then need this node.
 		other.RetryAfter = api.RetryImmediately
 	}
@@ -92,12 +93,12 @@ func (e *Engine) CodeAfter(h block.Hash) replication.NextCode {
 // buildUpgrade builds the two blocks that perform an upgrade: the last block of the old version and the first block of
 // the new version. Each contains a single transaction from the leader. It also builds key rotation blocks, except
 // between those two. done means that no other block may be built now.
-func (e *Engine) buildUpgrade(ctx context.Context, t target, nowMs int64) (delay time.Duration, done bool, err error) {
+func (e *Engine) buildUpgrade(ctx context.Context, t buildTarget, nowMs int64) (delay time.Duration, done bool, err error) {
 	parent := e.states.get(t.tip.Hash)
 	if parent == nil {
 		return 0, false, nil
 	}
-	if err := MissingCode(e.cfg.Executor, parent); err != nil {
+	if err := CheckNextVersion(e.cfg.Executor, parent); err != nil {
 		if e.noCodeUntil != parent.Height() {
 			e.noCodeUntil = parent.Height()
 			e.cfg.Logger.Error().Err(err).Uint64("height", uint64(parent.Height())).
@@ -107,7 +108,7 @@ func (e *Engine) buildUpgrade(ctx context.Context, t target, nowMs int64) (delay
 		return 0, true, nil
 	}
 	key := e.cfg.Keys.Key(parent.Signers().Latest().PublicKey)
-	if parent.SwitchFrom() == "" {
+	if parent.OutgoingVersion() == "" {
 		if done, err := e.buildRotation(t, parent, nowMs); done {
 			return 0, true, err
 		}
@@ -122,7 +123,7 @@ func (e *Engine) buildUpgrade(ctx context.Context, t target, nowMs int64) (delay
 	if key == nil {
 		return keyRetry, true, nil // cluster.KeyRotation fetches the key in the background
 	}
-	if parent.SwitchFrom() != "" {
+	if parent.OutgoingVersion() != "" {
 		delay, err = e.buildActivation(ctx, t, parent, key)
 		return delay, true, err
 	}
@@ -145,7 +146,7 @@ const keyRetry = 50 * time.Millisecond
 // buildInitiation builds the last block of the old version. That block makes the upgrade irrevocable, so it is proposed
 // only if the migration succeeds on its resulting state (PROTOCOL U14).
 func (e *Engine) buildInitiation(
-	ctx context.Context, t target, parent *chain.State, key ed25519.PrivateKey, nowMs int64,
+	ctx context.Context, t buildTarget, parent *chain.State, key ed25519.PrivateKey, nowMs int64,
 ) error {
 	m := chain.UpgradeMessage{Type: chain.InitiateUpgrade, Version: parent.Proposal().Version}
 	generation := e.states.currentGeneration()
@@ -172,14 +173,14 @@ func (e *Engine) buildInitiation(
 // buildActivation builds and proposes the first block of the new version. If the migration fails, it returns the delay
 // before the next attempt. The migration has no time limit, because the chain cannot continue without it.
 func (e *Engine) buildActivation(
-	ctx context.Context, t target, parent *chain.State, key ed25519.PrivateKey,
+	ctx context.Context, t buildTarget, parent *chain.State, key ed25519.PrivateKey,
 ) (time.Duration, error) {
 	if delay := e.migrationBackoff(parent); delay > 0 {
 		return delay, nil // client transactions also wake the engine, so enforce the delay here
 	}
 	m := chain.UpgradeMessage{Type: chain.ActivateUpgrade, Version: parent.ChainVersion()}
 	generation := e.states.currentGeneration()
-	watch := &chain.Watch{Context: ctx, OnExecute: func(*chain.Work) {}}
+	watch := &chain.BuildMonitor{Context: ctx, OnExecute: func(*chain.RunningTx) {}}
 	done := make(chan buildResult, 1)
 	go func() {
 		defer Supervise(e.cfg.Supervisor, trialHash(m.Version), "the migration to "+m.Version, rankNew)()
@@ -204,7 +205,7 @@ func (e *Engine) buildActivation(
 
 // awaitActivation waits for the block that follows parent, and reports a migration that appears to be hung. It returns
 // false if the node is stopping, which must remain possible so that the operator can install a fixed binary.
-func (e *Engine) awaitActivation(parent *chain.State, watch *chain.Watch, done <-chan buildResult) (buildResult, bool) {
+func (e *Engine) awaitActivation(parent *chain.State, watch *chain.BuildMonitor, done <-chan buildResult) (buildResult, bool) {
 	const hungAfter = trialTimeout + trialStopTimeout
 	hung := time.After(hungAfter)
 	for {
@@ -225,7 +226,7 @@ func (e *Engine) awaitActivation(parent *chain.State, watch *chain.Watch, done <
 
 // buildUpgradeBlock builds a block that contains only the upgrade message m, signed with key.
 func (e *Engine) buildUpgradeBlock(
-	t target, parent *chain.State, key ed25519.PrivateKey, m chain.UpgradeMessage, spec chain.BuildSpec,
+	t buildTarget, parent *chain.State, key ed25519.PrivateKey, m chain.UpgradeMessage, spec chain.BuildSpec,
 ) (r buildResult) {
 	tx, err := e.cfg.Executor.SignUpgrade(parent, key, m)
 	if err != nil {
@@ -237,7 +238,7 @@ func (e *Engine) buildUpgradeBlock(
 
 // buildSystemBlock builds a block that contains only tx, a transaction created by this leader.
 func (e *Engine) buildSystemBlock(
-	t target, parent *chain.State, tx *chain.Tx, spec chain.BuildSpec,
+	t buildTarget, parent *chain.State, tx *chain.Tx, spec chain.BuildSpec,
 ) (*block.Block, *chain.State, []chain.TxResult, error) {
 	spec.Proposer, spec.Term = e.cfg.ID, uint64(t.term)
 	return e.cfg.Executor.Build(parent, spec, []*chain.Tx{tx})
@@ -245,7 +246,7 @@ func (e *Engine) buildSystemBlock(
 
 // systemBlockError wraps an error from building an upgrade or rotation block. It returns nil if the parent state was
 // pruned because another leader has advanced the chain in the meantime.
-func (e *Engine) systemBlockError(t target, parent *chain.State, message string, err error) error {
+func (e *Engine) systemBlockError(t buildTarget, parent *chain.State, message string, err error) error {
 	if e.final.WasPruned(parent, err) {
 		e.clearTarget(t)
 		return nil
@@ -253,7 +254,7 @@ func (e *Engine) systemBlockError(t target, parent *chain.State, message string,
 	return fmt.Errorf("build the %s block on parent %v: %w", message, t.tip, err)
 }
 
-func (e *Engine) proposeSystemBlock(t target, m chain.UpgradeMessage, r buildResult, generation uint64) {
+func (e *Engine) proposeSystemBlock(t buildTarget, m chain.UpgradeMessage, r buildResult, generation uint64) {
 	e.migrationFailure.Store(nil)
 	e.cfg.Logger.Info().Str("version", m.Version).Uint64("height", uint64(t.tip.Height+1)).Str("message", m.Type).
 		Msg("upgrading application version")

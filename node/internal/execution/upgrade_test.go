@@ -102,7 +102,7 @@ func TestInitiateEndsWithLeadership(t *testing.T) {
 	r.propose = func(*block.Block, func(error)) { proposed++ }
 	e := w.engine(r, st, st)
 	for want, end := range []func(){e.EndLeadership, func() {}} {
-		e.Initiate(st.Proposal())
+		e.InitiateUpgrade(st.Proposal())
 		end()
 		e.BuildOn(replication.Ref{Height: st.Height(), Hash: st.BlockHash()}, 2)
 		if _, err := e.runPending(t.Context()); err != nil || proposed != want {
@@ -200,9 +200,9 @@ func TestUpgradeStateIsStored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCheckpointer(&cfg, nil)
 		for range maxCheckpointQueue {
-			c.offer(t.Context(), states[0])
+			c.maybeSchedule(t.Context(), states[0])
 		}
-		go c.offer(t.Context(), st)
+		go c.maybeSchedule(t.Context(), st)
 		synctest.Wait()
 		for range maxCheckpointQueue {
 			<-c.queue
@@ -241,7 +241,7 @@ func TestRequestedCheckpointWaitsForOlderOnes(t *testing.T) {
 			}
 			c := newCheckpointer(&cfg, NewFinalChain(w.store, nil, st))
 			c.queue <- states[0]
-			c.final.StoreState()
+			c.final.RequestCheckpoint()
 			go c.run(t.Context())
 			synctest.Wait()
 			stored, err := w.store.Checkpoints()

@@ -43,13 +43,13 @@ type buildResult struct {
 
 // watchdog monitors the building of one block to detect application handlers that hang.
 type watchdog struct {
-	chain.Watch
+	chain.BuildMonitor
 	supervisor Supervisor
 	slot       int // supervisor slot of the current work; used only by the building goroutine
-	current    atomic.Pointer[chain.Work]
+	current    atomic.Pointer[chain.RunningTx]
 }
 
-func workName(w *chain.Work) string {
+func describeRunningTx(w *chain.RunningTx) string {
 	if w.Type == "" {
 		return "a step of the migration"
 	}
@@ -57,13 +57,13 @@ func workName(w *chain.Work) string {
 }
 
 // onExecute records which work the application is running, and informs the supervisor. It implements
-// [chain.Watch.OnExecute].
-func (w *watchdog) onExecute(work *chain.Work) {
+// [chain.BuildMonitor.OnExecute].
+func (w *watchdog) onExecute(work *chain.RunningTx) {
 	if w.current.Swap(work) != nil {
 		w.supervisor.End(w.slot)
 	}
 	if work != nil {
-		w.slot = w.supervisor.Begin(work.Tx, workName(work), rankNew)
+		w.slot = w.supervisor.Begin(work.Tx, describeRunningTx(work), rankNew)
 	}
 }
 
@@ -73,12 +73,12 @@ func (w *watchdog) onExecute(work *chain.Work) {
 // handler that sleeps or blocks. Instead, this goroutine spins in competition with the handler: once it has used
 // hangTimeout of CPU time, the handler could have used as much. Time that the handler spends accessing the state is not
 // counted, because it may be waiting for the disk.
-func (w *watchdog) isHung(work *chain.Work) bool {
+func (w *watchdog) isHung(work *chain.RunningTx) bool {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	var used time.Duration
-	for last := threadTime(); w.current.Load() == work && w.Context.Err() == nil; {
-		now := threadTime()
+	for last := threadCPUTime(); w.current.Load() == work && w.Context.Err() == nil; {
+		now := threadCPUTime()
 		if w.InApp.Load() {
 			used += now - last
 		}
@@ -89,8 +89,8 @@ func (w *watchdog) isHung(work *chain.Work) bool {
 	return false
 }
 
-// threadTime returns the CPU time of the calling thread.
-func threadTime() time.Duration {
+// threadCPUTime returns the CPU time of the calling thread.
+func threadCPUTime() time.Duration {
 	var t unix.Timespec
 	_ = unix.ClockGettime(unix.CLOCK_THREAD_CPUTIME_ID, &t) // cannot fail: all supported systems have this clock
 	return time.Duration(t.Nano())
@@ -109,7 +109,7 @@ func (e *Engine) build(
 	w := &watchdog{supervisor: e.cfg.Supervisor}
 	w.Context = ctx
 	w.OnExecute = w.onExecute
-	spec.Watch = &w.Watch
+	spec.Watch = &w.BuildMonitor
 	done := make(chan buildResult, 1)
 	go func() {
 		var r buildResult
@@ -119,7 +119,7 @@ func (e *Engine) build(
 	}()
 	tick := time.NewTicker(watchdogInterval)
 	defer tick.Stop()
-	var last *chain.Work
+	var last *chain.RunningTx
 	for ticks := 0; ; {
 		select {
 		case r := <-done:
@@ -140,16 +140,16 @@ func (e *Engine) build(
 			last = work
 			ticks = 0
 		case work.Type == "" && ticks >= migrationTicks, work.Type != "" && w.isHung(work):
-			e.abandon(work, done)
+			e.abandonHungBuild(work, done)
 			return nil, nil, nil, errHandlerHung
 		}
 	}
 }
 
-// abandon marks hung work as poison. Go cannot kill the goroutine that runs it, so the node restarts after
+// abandonHungBuild marks hung work as poison. Go cannot kill the goroutine that runs it, so the node restarts after
 // restartAfter unless the build has finished by then.
-func (e *Engine) abandon(work *chain.Work, done <-chan buildResult) {
-	name := workName(work)
+func (e *Engine) abandonHungBuild(work *chain.RunningTx, done <-chan buildResult) {
+	name := describeRunningTx(work)
 	e.poison.add(work.Tx, "the application hung while executing "+name)
 	e.cfg.Monitor.Note(name, health.NewProblem(api.ReasonHandler, "the application hung while executing %s", name),
 		ProblemTTL)

@@ -85,7 +85,7 @@ func TestWatchdog(t *testing.T) {
 	disk.before = func() {
 		if reads { // block for twice the watchdog's limit, as a second watchdog measures it
 			once.Do(func() {
-				twin := &watchdog{Watch: chain.Watch{Context: context.Background()}}
+				twin := &watchdog{BuildMonitor: chain.BuildMonitor{Context: context.Background()}}
 				twin.InApp.Store(true)
 				twin.isHung(nil)
 				twin.isHung(nil)
@@ -101,7 +101,7 @@ func TestWatchdog(t *testing.T) {
 	if _, _, _, err := e.build(t.Context(), st, chain.BuildSpec{}, []*chain.Tx{tx}); !errors.Is(err, errHandlerHung) {
 		t.Fatal(err)
 	}
-	reason := e.poison.find(tx.Hash())
+	reason := e.poison.reasonFor(tx.Hash())
 	if !strings.Contains(reason, "hung while executing a message of type transfer") {
 		t.Errorf("the reason is %q", reason)
 	}
@@ -125,7 +125,7 @@ func TestPoisonBlockIsNotExecutedAgain(t *testing.T) {
 	if e.TryExecuteInline(blocks[1]) {
 		t.Error("the block is executed inline")
 	}
-	if err := e.execute(t.Context(), request{blocks[1], 0}); err != nil {
+	if err := e.execute(t.Context(), execRequest{blocks[1], 0}); err != nil {
 		t.Fatal(err)
 	}
 	if r.results[blocks[1].Hash()] != consensus.ResultMismatch || len(s.started) > 0 {

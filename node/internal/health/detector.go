@@ -44,7 +44,7 @@ type Snapshot struct {
 	// Backlog describes the scheduled messages that are still due in the latest final state; see chain.State.Backlog.
 	Backlog string
 	// Postponed describes the postponed scheduled messages in the latest final state.
-	Postponed chain.Postponed
+	Postponed chain.PostponedSummary
 	// StepDowns is how many times since startup the processor has stepped down as leader because it could not commit.
 	StepDowns uint64
 	// InitialMembers lists the IDs of the nodes that bootstrap the cluster. BootstrapBlocker is the reason why this
@@ -104,21 +104,21 @@ type Detector struct {
 	stepDowns uint64               // Snapshot.StepDowns when the height last changed
 	stepDown  time.Time            // when Snapshot.StepDowns last increased
 	counted   uint64               // Snapshot.StepDowns at that time
-	since     map[string]time.Time // when each currently true condition became true; see heldFor
+	since     map[string]time.Time // when each currently true condition became true; see trackCondition
 }
 
-// Unresponsive returns a problem if the owner loop has not run for too long, in which case the node's view of the
+// DetectStuckLoop returns a problem if the owner loop has not run for too long, in which case the node's view of the
 // cluster is out of date.
-func Unresponsive(loopAge, electionTimeout time.Duration) (api.Problem, bool) {
+func DetectStuckLoop(loopAge, electionTimeout time.Duration) (api.Problem, bool) {
 	if loopAge <= max(time.Second, 2*electionTimeout) {
 		return api.Problem{}, false
 	}
 	return NewProblem(api.ReasonUnresponsive, "the owner loop has not run for %s", FormatDuration(loopAge)), true
 }
 
-// heldFor records whether the named condition is currently true, and reports whether it has been true in every call for
-// at least d.
-func (det *Detector) heldFor(name string, holds bool, d time.Duration, now time.Time) bool {
+// trackCondition records whether the named condition is currently true, and reports whether it has been true in every
+// call for at least d.
+func (det *Detector) trackCondition(name string, holds bool, d time.Duration, now time.Time) bool {
 	if !holds {
 		delete(det.since, name)
 		return false
@@ -134,36 +134,36 @@ func (det *Detector) heldFor(name string, holds bool, d time.Duration, now time.
 
 // Detect returns the processor's current problems. Call it about twice a second.
 func (det *Detector) Detect(f *Snapshot, now time.Time) []api.Problem {
-	if p, frozen := Unresponsive(f.LoopAge, det.ElectionTimeout); frozen {
+	if p, frozen := DetectStuckLoop(f.LoopAge, det.ElectionTimeout); frozen {
 		clear(det.since)
 		return []api.Problem{p}
 	}
 	problems := det.detectNetwork(f, now)
-	if det.heldFor("backlog", f.Backlog != "" && f.Cluster.Leader == f.Cluster.Node, backlogThreshold, now) {
+	if det.trackCondition("backlog", f.Backlog != "" && f.Cluster.Leader == f.Cluster.Node, backlogThreshold, now) {
 		problems = append(problems, NewProblem(api.ReasonScheduled,
 			"scheduled messages of type %s are continuously due: check whether a message keeps rescheduling itself "+
 				"immediately",
 			f.Backlog))
 	}
 	if f.Postponed.Count > 0 && f.Cluster.Leader == f.Cluster.Node {
-		problems = append(problems, postponedProblem(f.Postponed))
+		problems = append(problems, postponedTimersProblem(f.Postponed))
 	}
 	if f.AwaitedVoters > 0 {
 		problems = append(problems, recoveringProblem(f.Cluster, f.AwaitedVoters))
 	}
 	// Wait for the other members' reports, which are incomplete just after a restart or a snapshot install.
-	if p, missing := missingHistory(f.Cluster); det.heldFor("history", missing, 2*reportTTL, now) {
+	if p, missing := detectMissingHistory(f.Cluster); det.trackCondition("history", missing, 2*reportTTL, now) {
 		problems = append(problems, p)
 	}
-	if p, waits := det.detectWaiting(f, now); waits {
+	if p, waits := det.detectNoLeader(f, now); waits {
 		problems = append(problems, p)
 	}
 	return append(problems, det.detectStalls(f, now)...)
 }
 
-// postponedProblem returns the problem to report when scheduled messages have been postponed and are waiting for a
-// retry.
-func postponedProblem(p chain.Postponed) api.Problem {
+// postponedTimersProblem returns the problem to report when scheduled messages have been postponed and are waiting for
+// a retry.
+func postponedTimersProblem(p chain.PostponedSummary) api.Problem {
 	count := strconv.Itoa(p.Count)
 	if p.More {
 		count = "more than " + count
@@ -178,14 +178,14 @@ func postponedProblem(p chain.Postponed) api.Problem {
 	return problem
 }
 
-// detectWaiting returns a problem that explains why the node has no leader or no cluster. It returns false if the node
+// detectNoLeader returns a problem that explains why the node has no leader or no cluster. It returns false if the node
 // has a leader, or is a member that lost its leader only recently.
-func (det *Detector) detectWaiting(f *Snapshot, now time.Time) (api.Problem, bool) {
+func (det *Detector) detectNoLeader(f *Snapshot, now time.Time) (api.Problem, bool) {
 	c := f.Cluster
 	waited := time.Duration(c.LeaderlessMs) * time.Millisecond
 	limit := max(gracePeriod, 4*det.ElectionTimeout)
 	// time spent waiting to join does not count as leaderless
-	settled := det.heldFor("member", c.ConfigVersion > 0, limit, now)
+	settled := det.trackCondition("member", c.ConfigVersion > 0, limit, now)
 	if c.Leader != "" || c.ConfigVersion > 0 && (waited < limit || !settled) {
 		return api.Problem{}, false
 	}
@@ -203,7 +203,7 @@ func (det *Detector) detectWaiting(f *Snapshot, now time.Time) (api.Problem, boo
 		return NewProblem(api.ReasonRemoved, "this node's key is refused by %s: this node was removed or replaced, "+
 			"or has not been added yet", formatMembers(refusing)), true
 	}
-	if p, outdated := outdatedKeys(f); outdated {
+	if p, outdated := detectOutdatedKeys(f); outdated {
 		return p, true
 	}
 	if c.ConfigVersion == 0 {
@@ -214,10 +214,10 @@ func (det *Detector) detectWaiting(f *Snapshot, now time.Time) (api.Problem, boo
 	return p, true
 }
 
-// outdatedKeys returns a problem if all of this node's peers have changed their node keys while it was down, or since
-// its config file was written. Such a node cannot recover by itself, because it trusts none of the members that could
-// send it the new keys (PROTOCOL K8).
-func outdatedKeys(f *Snapshot) (api.Problem, bool) {
+// detectOutdatedKeys returns a problem if all of this node's peers have changed their node keys while it was down, or
+// since its config file was written. Such a node cannot recover by itself, because it trusts none of the members that
+// could send it the new keys (PROTOCOL K8).
+func detectOutdatedKeys(f *Snapshot) (api.Problem, bool) {
 	c := f.Cluster
 	others := filterPeers(c, func(m api.ClusterMember) bool { return f.Links[m.ID].KeyMismatch })
 	// A peer with an empty data directory has no newer keys to pass on.
@@ -243,7 +243,7 @@ func outdatedKeys(f *Snapshot) (api.Problem, bool) {
 // of the recently reported fingerprints differ from the node's own.
 func BinaryMismatch(c *api.Cluster, local map[string]string) []api.Problem {
 	for _, version := range slices.Sorted(maps.Keys(local)) {
-		have := filterPeers(c, func(m api.ClusterMember) bool { return IsFresh(m) && m.Fingerprints[version] != "" })
+		have := filterPeers(c, func(m api.ClusterMember) bool { return HasFreshReport(m) && m.Fingerprints[version] != "" })
 		differ := slices.DeleteFunc(slices.Clone(have), func(m api.ClusterMember) bool {
 			return m.Fingerprints[version] == local[version]
 		})
@@ -300,7 +300,7 @@ func noClusterProblem(f *Snapshot) api.Problem {
 			"this node is a member, and `baton member add` otherwise."
 		return p
 	}
-	if led := filterPeers(c, func(m api.ClusterMember) bool { return IsFresh(m) && m.Leader != "" }); len(led) > 0 {
+	if led := filterPeers(c, func(m api.ClusterMember) bool { return HasFreshReport(m) && m.Leader != "" }); len(led) > 0 {
 		p := NewProblem(api.ReasonNoCluster, "waiting for the leader %s to admit this node", led[0].Leader)
 		p.Next = "If this persists, read the leader's log. No node is admitted while `baton pause` is in effect."
 		return p
@@ -316,10 +316,10 @@ func noClusterProblem(f *Snapshot) api.Problem {
 			text += ". " + label + ": " + formatMembers(found)
 		}
 	}
-	add("Missing", func(m api.ClusterMember) bool { return !IsFresh(m) })
-	add("Empty", func(m api.ClusterMember) bool { return IsFresh(m) && m.Empty })
-	add("In a cluster without a leader", func(m api.ClusterMember) bool { return IsFresh(m) && !m.Empty })
-	for _, m := range filterPeers(c, IsFresh) {
+	add("Missing", func(m api.ClusterMember) bool { return !HasFreshReport(m) })
+	add("Empty", func(m api.ClusterMember) bool { return HasFreshReport(m) && m.Empty })
+	add("In a cluster without a leader", func(m api.ClusterMember) bool { return HasFreshReport(m) && !m.Empty })
+	for _, m := range filterPeers(c, HasFreshReport) {
 		if m.Empty && m.BootstrapBlocker != "" {
 			text += fmt.Sprintf(". %s will not bootstrap a cluster, because %s", m.ID, m.BootstrapBlocker)
 		}
@@ -351,7 +351,7 @@ func BootstrapBlocker(c *api.Cluster) string {
 	}
 	for _, m := range c.Members {
 		switch {
-		case !IsFresh(m):
+		case !HasFreshReport(m):
 		case !m.Empty:
 			return m.ID + " is in a cluster"
 		case m.BootstrapBlocker != "":
@@ -380,7 +380,7 @@ func (det *Detector) detectNetwork(f *Snapshot, now time.Time) (problems []api.P
 	})
 	down := filterPeers(c, func(m api.ClusterMember) bool {
 		link := f.Links[m.ID]
-		return det.heldFor("link "+m.ID, (m.Alive || link.NameUnresolved) && !link.Connected, det.limit(), now)
+		return det.trackCondition("link "+m.ID, (m.Alive || link.NameUnresolved) && !link.Connected, det.stallThreshold(), now)
 	})
 	var unlinked []api.ClusterMember
 	for _, m := range down {
@@ -402,8 +402,11 @@ func (det *Detector) detectNetwork(f *Snapshot, now time.Time) (problems []api.P
 	return problems
 }
 
-// limit returns how long a block, a transaction or a peer connection may be pending before we report a problem.
-func (det *Detector) limit() time.Duration { return max(5*time.Second, 10*det.ElectionTimeout) }
+// stallThreshold returns how long a block, a transaction or a peer connection may be pending before we report a
+// problem.
+func (det *Detector) stallThreshold() time.Duration {
+	return max(5*time.Second, 10*det.ElectionTimeout)
+}
 
 // detectStalls returns the problems of a node that is behind the leader, or whose chain is not growing despite pending
 // work.
@@ -426,15 +429,15 @@ func (det *Detector) detectStalls(f *Snapshot, now time.Time) (problems []api.Pr
 			max(f.LeaderHeight, c.Height)-c.Height))
 	}
 	behind := f.LeaderHeight > c.Height || f.Sync != nil || f.NoCode
-	if det.heldFor("sync_stalled", still && behind && f.Sync == nil && !f.NoCode && c.Leader != "", 2*det.limit(),
+	if det.trackCondition("sync_stalled", still && behind && f.Sync == nil && !f.NoCode && c.Leader != "", 2*det.stallThreshold(),
 		now) {
 		problems = append(problems, NewProblem(api.ReasonSyncStalled,
 			"the leader has later blocks, but this node is stuck at height %d", c.Height))
 	}
 	// Expect progress only if a majority is available. Otherwise the missing majority is reported, not a stall.
-	expected := still && !behind && c.ConfigVersion > 0 && CountVoters(c).Spare() >= 0
-	blocks := det.heldFor("blocks", expected && f.Tip > c.Height, det.limit(), now)
-	clients := det.heldFor("clients", expected, det.limit(), now) && f.OldestWait >= det.limit() && c.Leader != ""
+	expected := still && !behind && c.ConfigVersion > 0 && CountVoters(c).FaultTolerance() >= 0
+	blocks := det.trackCondition("blocks", expected && f.Tip > c.Height, det.stallThreshold(), now)
+	clients := det.trackCondition("clients", expected, det.stallThreshold(), now) && f.OldestWait >= det.stallThreshold() && c.Leader != ""
 	lacking := ""
 	if late := filterPeers(c, func(m api.ClusterMember) bool { return m.Voter && m.Tip < f.Tip }); len(late) > 0 {
 		lacking = fmt.Sprintf("; block %d has not reached %s", f.Tip, formatMembers(late))

@@ -55,8 +55,8 @@ func FormatDuration(d time.Duration) string {
 // FormatTime formats a Unix timestamp in milliseconds as a date and time in UTC.
 func FormatTime(ms int64) string { return time.UnixMilli(ms).UTC().Format("2006-01-02 15:04:05 UTC") }
 
-// Find returns the first problem that has any of the given reasons, and reports whether there is one.
-func Find(problems []api.Problem, reasons ...api.Reason) (api.Problem, bool) {
+// FindProblem returns the first problem that has any of the given reasons, and reports whether there is one.
+func FindProblem(problems []api.Problem, reasons ...api.Reason) (api.Problem, bool) {
 	i := slices.IndexFunc(problems, func(p api.Problem) bool { return slices.Contains(reasons, p.Reason) })
 	if i < 0 {
 		return api.Problem{}, false

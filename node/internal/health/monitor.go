@@ -44,7 +44,7 @@ type Monitor struct {
 	gauges   *prometheus.GaugeVec
 	wake     chan struct{}
 	problems atomic.Pointer[[]api.Problem]
-	lasting  map[api.Reason]*episode // ongoing problems; accessed only by Run
+	lasting  map[api.Reason]*problemOccurrence // ongoing problems; accessed only by Run
 
 	mu    sync.Mutex
 	notes map[api.Reason][]note // oldest first
@@ -60,15 +60,15 @@ type note struct {
 	until   time.Time
 }
 
-// episode tracks one occurrence of a problem, from when it appears until it is resolved.
-type episode struct {
+// problemOccurrence tracks one occurrence of a problem, from when it appears until it is resolved.
+type problemOccurrence struct {
 	started, logged time.Time
 	text            string // the description that was last logged
 }
 
 // NewMonitor returns a Monitor that initially reports no problems, and registers its metrics.
 func NewMonitor(log zerolog.Logger, metrics prometheus.Registerer) *Monitor {
-	m := &Monitor{log: log, wake: make(chan struct{}, 1), lasting: map[api.Reason]*episode{}}
+	m := &Monitor{log: log, wake: make(chan struct{}, 1), lasting: map[api.Reason]*problemOccurrence{}}
 	m.notes = map[api.Reason][]note{}
 	m.alarms = prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "baton_alarms_total",
@@ -94,8 +94,8 @@ func NewMonitor(log zerolog.Logger, metrics prometheus.Registerer) *Monitor {
 	return m
 }
 
-// Alarm increments baton_alarms_total for the given kind. The caller is responsible for logging the event.
-func (m *Monitor) Alarm(kind string) { m.alarms.WithLabelValues(kind).Inc() }
+// CountAlarm increments baton_alarms_total for the given kind. The caller is responsible for logging the event.
+func (m *Monitor) CountAlarm(kind string) { m.alarms.WithLabelValues(kind).Inc() }
 
 // Note reports a one-off event as a problem for the duration lasts. It replaces any earlier note with the same reason
 // and key, so passing a duration of 0 clears that problem.
@@ -126,7 +126,7 @@ func (m *Monitor) Problems() []api.Problem { return *m.problems.Load() }
 
 // DiskLow reports whether the disk of the node is low on space, or full.
 func (m *Monitor) DiskLow() bool {
-	_, low := Find(m.Problems(), api.ReasonDiskLow, api.ReasonDiskFull)
+	_, low := FindProblem(m.Problems(), api.ReasonDiskLow, api.ReasonDiskFull)
 	return low
 }
 
@@ -143,7 +143,7 @@ func (m *Monitor) Run(ctx context.Context, source Source) {
 }
 
 func (m *Monitor) update(problems []api.Problem, now time.Time) {
-	slices.SortStableFunc(problems, func(a, b api.Problem) int { return rank(a.Reason) - rank(b.Reason) })
+	slices.SortStableFunc(problems, func(a, b api.Problem) int { return reasonRank(a.Reason) - reasonRank(b.Reason) })
 	for _, k := range reasonInfos {
 		found := slices.DeleteFunc(slices.Clone(problems), func(p api.Problem) bool { return p.Reason != k.reason })
 		value := 0.0
@@ -167,7 +167,7 @@ func (m *Monitor) update(problems []api.Problem, now time.Time) {
 func (m *Monitor) recordOngoing(k reasonInfo, p api.Problem, now time.Time) {
 	e := m.lasting[k.reason]
 	if e == nil {
-		e = &episode{started: now}
+		e = &problemOccurrence{started: now}
 		m.lasting[k.reason] = e
 	}
 	first, age := e.logged.IsZero(), now.Sub(e.logged)
@@ -179,7 +179,7 @@ func (m *Monitor) recordOngoing(k reasonInfo, p api.Problem, now time.Time) {
 		level = zerolog.ErrorLevel
 	}
 	if k.alarm && first {
-		m.Alarm(string(k.reason))
+		m.CountAlarm(string(k.reason))
 	}
 	e.logged = now
 	e.text = p.Text

@@ -43,27 +43,27 @@ func (f blockFilter) filter(node api.StoredHistory, ranges ...api.HeightRange) (
 		return ranges
 	}
 	for _, r := range ranges {
-		out = append(out, uncovered(r.From, r.To, node.EventGaps)...)
+		out = append(out, uncoveredRanges(r.From, r.To, node.EventGaps)...)
 	}
 	return out
 }
 
-// holders is a set of members from which a node can fetch old blocks.
-type holders []api.ClusterMember
+// blockHolders is a set of members from which a node can fetch old blocks.
+type blockHolders []api.ClusterMember
 
 // holdersOf returns the responding members of c that store blocks, except for the member named without. Unresponsive
 // members do not count, because they may never return.
-func holdersOf(c *api.Cluster, without string) holders {
+func holdersOf(c *api.Cluster, without string) blockHolders {
 	return slices.DeleteFunc(slices.Clone(c.Members), func(m api.ClusterMember) bool {
 		return m.ID == without || !isResponding(m) || m.Empty || m.Base == 0
 	})
 }
 
-func isResponding(m api.ClusterMember) bool { return m.Alive && IsFresh(m) }
+func isResponding(m api.ClusterMember) bool { return m.Alive && HasFreshReport(m) }
 
-// served returns the ranges of blocks that the holders serve. The highest range is left open, because the reports
+// servedRanges returns the ranges of blocks that the holders serve. The highest range is left open, because the reports
 // differ in age, and the latest blocks are protected by replication.
-func (hs holders) served(c blockFilter) (ranges []api.HeightRange) {
+func (hs blockHolders) servedRanges(c blockFilter) (ranges []api.HeightRange) {
 	var top block.Height
 	for _, m := range hs {
 		top = max(top, m.Base)
@@ -78,17 +78,17 @@ func (hs holders) served(c blockFilter) (ranges []api.HeightRange) {
 	return ranges
 }
 
-// stored returns the ranges that the holders serve, and their detached ranges.
-func (hs holders) stored(c blockFilter) []api.HeightRange {
-	ranges := hs.served(c)
+// storedRanges returns the ranges that the holders serve, and their detached ranges.
+func (hs blockHolders) storedRanges(c blockFilter) []api.HeightRange {
+	ranges := hs.servedRanges(c)
 	for _, m := range hs {
 		ranges = append(ranges, c.filter(m.StoredHistory, m.Detached...)...)
 	}
 	return ranges
 }
 
-// oldestEvents returns the height of the oldest events that a holder stores, or noHeight if there are none.
-func (hs holders) oldestEvents() block.Height {
+// oldestEventHeight returns the height of the oldest events that a holder stores, or noHeight if there are none.
+func (hs blockHolders) oldestEventHeight() block.Height {
 	oldest := noHeight
 	for _, m := range hs {
 		oldest = min(oldest, cmp.Or(m.OldestEvents, noHeight))
@@ -96,9 +96,10 @@ func (hs holders) oldestEvents() block.Height {
 	return oldest
 }
 
-// retainedBy returns the lowest height within the retention period of a node. The node's own estimate is too low if its
-// report is old, or if it lacks the blocks around that height. A holder whose period is at least as long corrects it.
-func (hs holders) retainedBy(local api.StoredHistory) block.Height {
+// retentionHeightOf returns the lowest height within the retention period of a node. The node's own estimate is too low
+// if its report is old, or if it lacks the blocks around that height. A holder whose period is at least as long
+// corrects it.
+func (hs blockHolders) retentionHeightOf(local api.StoredHistory) block.Height {
 	from := max(local.RetainsFrom, 1)
 	for _, m := range hs {
 		if cmp.Or(m.RetentionMs, math.MaxInt64) >= cmp.Or(local.RetentionMs, math.MaxInt64) {
@@ -108,17 +109,17 @@ func (hs holders) retainedBy(local api.StoredHistory) block.Height {
 	return from
 }
 
-// retained returns the lowest height within the retention period of any holder.
-func (hs holders) retained() block.Height {
+// lowestRetainedHeight returns the lowest height within the retention period of any holder.
+func (hs blockHolders) lowestRetainedHeight() block.Height {
 	from := noHeight
 	for _, m := range hs {
-		from = min(from, hs.retainedBy(m.StoredHistory))
+		from = min(from, hs.retentionHeightOf(m.StoredHistory))
 	}
 	return from
 }
 
-// uncovered returns the parts of the range [from, to] that lie outside all the given ranges, in ascending order.
-func uncovered(from, to block.Height, ranges []api.HeightRange) (gaps []api.HeightRange) {
+// uncoveredRanges returns the parts of the range [from, to] that lie outside all the given ranges, in ascending order.
+func uncoveredRanges(from, to block.Height, ranges []api.HeightRange) (gaps []api.HeightRange) {
 	ascending := func(a, b api.HeightRange) int { return cmp.Compare(a.From, b.From) }
 	for _, r := range slices.SortedFunc(slices.Values(ranges), ascending) {
 		if from < r.From && from <= to {
@@ -140,8 +141,8 @@ func heightAbove(ranges []api.HeightRange) block.Height {
 	return ranges[len(ranges)-1].To + 1
 }
 
-// formatBlocks formats ranges for an operator, for example "blocks 1 to 9, 20 to 29".
-func formatBlocks(ranges []api.HeightRange) string {
+// formatBlockRanges formats ranges for an operator, for example "blocks 1 to 9, 20 to 29".
+func formatBlockRanges(ranges []api.HeightRange) string {
 	const maxRanges = 4
 	if len(ranges) > maxRanges {
 		return fmt.Sprintf("%d ranges of blocks between %d and %d", len(ranges), ranges[0].From, heightAbove(ranges)-1)
@@ -153,29 +154,29 @@ func formatBlocks(ranges []api.HeightRange) string {
 	return "blocks " + strings.Join(texts, ", ")
 }
 
-// missing returns the history within the retention period that no holder stores, and a description of it.
-func (hs holders) missing() (loss api.HistoryLoss, text string) {
+// missingRanges returns the history within the retention period that no holder stores, and a description of it.
+func (hs blockHolders) missingRanges() (loss api.HistoryLoss, text string) {
 	if len(hs) == 0 {
 		return loss, ""
 	}
 	var parts []string
-	from := hs.retained()
-	if gaps := uncovered(from, noHeight, hs.stored(allBlocks)); len(gaps) > 0 {
+	from := hs.lowestRetainedHeight()
+	if gaps := uncoveredRanges(from, noHeight, hs.storedRanges(allBlocks)); len(gaps) > 0 {
 		from = heightAbove(gaps)
 		loss.BlocksBelow = from
-		parts = append(parts, formatBlocks(gaps))
+		parts = append(parts, formatBlockRanges(gaps))
 	}
-	if gaps := uncovered(from, noHeight, hs.stored(withEvents)); len(gaps) > 0 {
+	if gaps := uncoveredRanges(from, noHeight, hs.storedRanges(withEvents)); len(gaps) > 0 {
 		loss.EventsBelow = heightAbove(gaps)
-		parts = append(parts, "the events of "+formatBlocks(gaps))
+		parts = append(parts, "the events of "+formatBlockRanges(gaps))
 	}
 	return loss, strings.Join(parts, ", or ")
 }
 
-// missingHistory returns a problem if no responding member stores some history within the retention period, unless an
-// operator has accepted exactly that loss.
-func missingHistory(c *api.Cluster) (api.Problem, bool) {
-	loss, text := holdersOf(c, "").missing()
+// detectMissingHistory returns a problem if no responding member stores some history within the retention period,
+// unless an operator has accepted exactly that loss.
+func detectMissingHistory(c *api.Cluster) (api.Problem, bool) {
+	loss, text := holdersOf(c, "").missingRanges()
 	if (loss.BlocksBelow == 0 || loss.BlocksBelow == c.AcceptedLoss.BlocksBelow) &&
 		(loss.EventsBelow == 0 || loss.EventsBelow == c.AcceptedLoss.EventsBelow) {
 		return api.Problem{}, false
@@ -186,7 +187,7 @@ func missingHistory(c *api.Cluster) (api.Problem, bool) {
 // PermanentLoss returns the history within the retention period that no member stores. It returns an error if there is
 // no such history, or if an unresponsive member may still store it.
 func PermanentLoss(c *api.Cluster) (api.HistoryLoss, error) {
-	loss, text := holdersOf(c, "").missing()
+	loss, text := holdersOf(c, "").missingRanges()
 	if loss == (api.HistoryLoss{}) {
 		return loss, errors.New("no history within the retention period is missing")
 	}
@@ -207,11 +208,11 @@ func BackfillRemaining(c *api.Cluster, local api.StoredHistory) (blocks block.He
 	blockRanges := append([]api.HeightRange{{From: local.Base, To: noHeight}}, local.Detached...)
 	eventRanges := withEvents.filter(local, blockRanges...)
 	// The backfill follows hash links downwards, so it ends at the first block, or the first events, that nobody has.
-	blocksFrom := max(hs.retainedBy(local),
-		heightAbove(uncovered(1, noHeight, append(hs.stored(allBlocks), blockRanges...))))
-	eventsFrom := max(blocksFrom, hs.oldestEvents(),
-		heightAbove(uncovered(1, noHeight, append(hs.stored(withEvents), eventRanges...))))
-	gaps := append(uncovered(blocksFrom, eventsFrom-1, blockRanges), uncovered(eventsFrom, noHeight, eventRanges)...)
+	blocksFrom := max(hs.retentionHeightOf(local),
+		heightAbove(uncoveredRanges(1, noHeight, append(hs.storedRanges(allBlocks), blockRanges...))))
+	eventsFrom := max(blocksFrom, hs.oldestEventHeight(),
+		heightAbove(uncoveredRanges(1, noHeight, append(hs.storedRanges(withEvents), eventRanges...))))
+	gaps := append(uncoveredRanges(blocksFrom, eventsFrom-1, blockRanges), uncoveredRanges(eventsFrom, noHeight, eventRanges)...)
 	for _, gap := range gaps {
 		blocks += gap.To - gap.From + 1
 	}
@@ -224,22 +225,22 @@ func MayBackfillEvents(c *api.Cluster, local api.StoredHistory) bool {
 	hs := holdersOf(c, "")
 	silent := slices.ContainsFunc(c.Members, func(m api.ClusterMember) bool { return !isResponding(m) })
 	// BackfillRemaining ignores the blocks below the oldest events, but a complete history accounts for those too.
-	complete := len(uncovered(1, noHeight, hs.stored(withEvents))) == 0
+	complete := len(uncoveredRanges(1, noHeight, hs.storedRanges(withEvents))) == 0
 	return len(hs) == 0 || silent || complete || BackfillRemaining(c, local) > 0
 }
 
 // backfillNotes returns a note for each of the given nodes that is backfilling, or has a gap that it cannot fill.
 func backfillNotes(c *api.Cluster, nodes []api.ClusterMember) (notes []string) {
 	for _, m := range nodes {
-		if !IsFresh(m) {
+		if !HasFreshReport(m) {
 			continue
 		}
 		name := FormatMember(m.ID, m.Addr)
 		if remaining := BackfillRemaining(c, m.StoredHistory); remaining > 0 {
 			notes = append(notes, fmt.Sprintf("%s is backfilling; blocks remaining: %d", name, remaining))
-		} else if gap := uncovered(heightAbove(m.Detached), m.Base-1, nil); len(m.Detached) > 0 && len(gap) > 0 {
+		} else if gap := uncoveredRanges(heightAbove(m.Detached), m.Base-1, nil); len(m.Detached) > 0 && len(gap) > 0 {
 			notes = append(notes, fmt.Sprintf("%s cannot serve its older blocks, because it lacks %s", name,
-				formatBlocks(gap)))
+				formatBlockRanges(gap)))
 		}
 	}
 	return notes
@@ -255,7 +256,7 @@ func CheckHistoryRedundant(c *api.Cluster, id string) error {
 	}
 	m := c.Members[i]
 	if m.ReportAgeMs < 0 {
-		if unique := UniqueHistory(c, id, UnknownHistory(), c.Height); unique != "" {
+		if unique := UniqueHistory(c, id, WorstCaseHistory(), c.Height); unique != "" {
 			return fmt.Errorf("%s has not reported since %s started, and may be the only member that stores %s: "+
 				"start %[1]s first", id, c.Node, unique)
 		}
@@ -265,9 +266,9 @@ func CheckHistoryRedundant(c *api.Cluster, id string) error {
 	return nil
 }
 
-// UnknownHistory returns the most that a node could store and retain. An accepted loss does not limit this, because the
-// node may store blocks below the lost range.
-func UnknownHistory() api.StoredHistory { return api.StoredHistory{Base: 1, OldestEvents: 1} }
+// WorstCaseHistory returns the most that a node could store and retain. An accepted loss does not limit this, because
+// the node may store blocks below the lost range.
+func WorstCaseHistory() api.StoredHistory { return api.StoredHistory{Base: 1, OldestEvents: 1} }
 
 // UniqueHistory describes the blocks or events that would be lost with the data directory of the member or replica id,
 // which contains local and ends at the given height. It returns "" if the other responding members store everything
@@ -278,25 +279,25 @@ func UniqueHistory(c *api.Cluster, id string, local api.StoredHistory, height bl
 	}
 	// A member that is shutting down may be about to lose its data directory too.
 	hs := slices.DeleteFunc(holdersOf(c, id), func(m api.ClusterMember) bool { return m.Stopping })
-	from := min(hs.retained(), hs.retainedBy(local))
+	from := min(hs.lowestRetainedHeight(), hs.retentionHeightOf(local))
 	unique := func(c blockFilter, from block.Height) (ranges []api.HeightRange) {
-		stored, served := hs.stored(c), hs.served(c)
+		stored, served := hs.storedRanges(c), hs.servedRanges(c)
 		for _, r := range c.filter(local, local.Detached...) {
-			ranges = append(ranges, uncovered(max(from, r.From), r.To, stored)...)
+			ranges = append(ranges, uncoveredRanges(max(from, r.From), r.To, stored)...)
 		}
 		// Another member's detached range is no substitute for blocks that are being served, because it may never link.
 		for _, r := range c.filter(local, api.HeightRange{From: local.Base, To: height}) {
-			ranges = append(ranges, uncovered(max(from, r.From), r.To, served)...)
+			ranges = append(ranges, uncoveredRanges(max(from, r.From), r.To, served)...)
 		}
 		return ranges
 	}
 	if ranges := unique(allBlocks, from); len(ranges) > 0 {
-		return formatBlocks(ranges)
+		return formatBlockRanges(ranges)
 	}
 	// The blocks below the node's oldest events emitted none. It cannot prove that to the others if it lacks the
 	// preceding events, as after a restore, so do not wait for them to close that gap.
 	if ranges := unique(withEvents, max(from, cmp.Or(local.OldestEvents, noHeight))); len(ranges) > 0 {
-		return "the events of " + formatBlocks(ranges)
+		return "the events of " + formatBlockRanges(ranges)
 	}
 	return ""
 }

@@ -126,14 +126,14 @@ func TestMissingHistory(t *testing.T) {
 		"events":                   {histories{{Base: 1, EventGaps: span(5, 20)}, {Base: 1, EventGaps: span(10, 30)}}, "the events of blocks 10 to 20"},
 	} {
 		c := storing(x.stored)
-		if p, _ := missingHistory(c); strings.TrimPrefix(p.Text, "no responding member stores ") != x.want {
+		if p, _ := detectMissingHistory(c); strings.TrimPrefix(p.Text, "no responding member stores ") != x.want {
 			t.Errorf("%s: got %q, want %q", name, p.Text, x.want)
 		}
 		var err error
 		if c.AcceptedLoss, err = PermanentLoss(c); (err == nil) != (x.want != "") {
 			t.Errorf("%s: accept the loss: %v", name, err)
 		}
-		if p, missing := missingHistory(c); missing {
+		if p, missing := detectMissingHistory(c); missing {
 			t.Errorf("%s: after the loss was accepted: %s", name, p.Text)
 		}
 	}
@@ -145,7 +145,7 @@ func TestNewLossIsReported(t *testing.T) {
 		c := storing(histories{stored, {Base: 1}})
 		kill(c, 1)
 		c.AcceptedLoss.BlocksBelow = 50
-		if _, missing := missingHistory(c); !missing {
+		if _, missing := detectMissingHistory(c); !missing {
 			t.Errorf("no warning for %+v", stored)
 		}
 		if loss, err := PermanentLoss(c); err == nil {

@@ -303,7 +303,7 @@ var reasonInfos = []reasonInfo{
 	},
 }
 
-func rank(r api.Reason) int {
+func reasonRank(r api.Reason) int {
 	return slices.IndexFunc(reasonInfos, func(k reasonInfo) bool { return k.reason == r })
 }
 
@@ -319,7 +319,7 @@ func Reasons() []api.Reason {
 // NewProblem returns a problem with the general advice for its reason, which must be one of Reasons. A caller that
 // knows more about the cause may replace the advice.
 func NewProblem(reason api.Reason, format string, args ...any) api.Problem {
-	k := reasonInfos[rank(reason)]
+	k := reasonInfos[reasonRank(reason)]
 	p := api.Problem{Reason: reason, Text: fmt.Sprintf(format, args...), Next: k.advice}
 	if page, _, _ := strings.Cut(k.guide, "#"); page != "" {
 		p.Next += " See " + page + "."

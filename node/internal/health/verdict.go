@@ -18,8 +18,8 @@ const (
 	recoveryNoteTTL = 24 * time.Hour
 )
 
-// IsFresh reports whether a member's last health report is recent enough to rely on.
-func IsFresh(m api.ClusterMember) bool {
+// HasFreshReport reports whether a member's last health report is recent enough to rely on.
+func HasFreshReport(m api.ClusterMember) bool {
 	return m.ReportAgeMs >= 0 && m.ReportAgeMs <= reportTTL.Milliseconds()
 }
 
@@ -42,11 +42,11 @@ func CountVoters(c *api.Cluster) Voters {
 		switch {
 		case !m.Voter:
 			continue
-		case IsFresh(m) && m.Empty && !formation:
+		case HasFreshReport(m) && m.Empty && !formation:
 			v.Empty = append(v.Empty, m)
 		case !m.Alive:
 			v.Silent = append(v.Silent, m)
-		case IsFresh(m) && isImpaired(c, m):
+		case HasFreshReport(m) && isImpaired(c, m):
 			v.Impaired = append(v.Impaired, m)
 		}
 		v.All++
@@ -57,7 +57,7 @@ func CountVoters(c *api.Cluster) Voters {
 // disablingProblem returns the first of m's problems that may keep it from acknowledging the next block, if there is
 // one.
 func disablingProblem(m api.ClusterMember) (api.Problem, bool) {
-	return Find(m.Problems, api.ReasonUnresponsive, api.ReasonRemoved, api.ReasonReplaced, api.ReasonCodeMissing,
+	return FindProblem(m.Problems, api.ReasonUnresponsive, api.ReasonRemoved, api.ReasonReplaced, api.ReasonCodeMissing,
 		api.ReasonDiskFull, api.ReasonDiskFailing, api.ReasonSyncStalled, api.ReasonLargePackets, api.ReasonCorrupt,
 		api.ReasonProcessorKey)
 }
@@ -65,23 +65,23 @@ func disablingProblem(m api.ClusterMember) (api.Problem, bool) {
 // isImpaired reports whether a member has a disabling problem, or cannot reach the leader although there is one.
 func isImpaired(c *api.Cluster, m api.ClusterMember) bool {
 	_, disabled := disablingProblem(m)
-	_, waits := Find(m.Problems, api.ReasonNoLeader, api.ReasonNoMajority)
+	_, waits := FindProblem(m.Problems, api.ReasonNoLeader, api.ReasonNoMajority)
 	return disabled || waits && c.Leader != "" && m.Leader == ""
 }
 
 // Alive returns the number of voters that respond and are able to vote.
 func (v Voters) Alive() int { return v.All - len(v.Silent) - len(v.Empty) }
 
-// Spare returns how many more voters can fail before the cluster loses its majority. It is negative if fewer than a
-// majority respond.
-func (v Voters) Spare() int {
+// FaultTolerance returns how many more voters can fail before the cluster loses its majority. It is negative if fewer
+// than a majority respond.
+func (v Voters) FaultTolerance() int {
 	spare := v.Alive() - v.Quorum
 	return max(spare-len(v.Impaired), min(spare, 0))
 }
 
 // String describes the count for an operator, for example "4 of 5 voters, 1 more may fail".
 func (v Voters) String() string {
-	switch spare := v.Spare(); {
+	switch spare := v.FaultTolerance(); {
 	case spare < 0 && v.Alive() == 1:
 		return fmt.Sprintf("1 of %d voters responding, %d needed", v.All, v.Quorum)
 	case spare < 0:
@@ -134,11 +134,11 @@ func (v Voters) describeMissing() (text string) {
 // caller adds a prefix such as "NO LEADER".
 func leaderlessProblem(c *api.Cluster) api.Problem {
 	v := CountVoters(c)
-	if v.Spare() < 0 {
+	if v.FaultTolerance() < 0 {
 		return NewProblem(api.ReasonNoMajority, "%s%v%s", formatMachineCount(c), v, v.describeMissing())
 	}
 	for _, m := range c.Members {
-		if IsFresh(m) && m.ID != c.Node && m.State == api.StateLeader && m.Term >= c.Term && c.LeaderlessMs > 1000 {
+		if HasFreshReport(m) && m.ID != c.Node && m.State == api.StateLeader && m.Term >= c.Term && c.LeaderlessMs > 1000 {
 			return NewProblem(api.ReasonNoLeader, "%s is the leader, but its heartbeats do not reach %s%s",
 				FormatMember(m.ID, m.Addr), c.Node, v.describeMissing())
 		}
@@ -172,7 +172,7 @@ func Evaluate(c *api.Cluster) api.Verdict {
 	case len(v.Empty) == 0:
 		out.Level = api.LevelOK
 		out.Text = "OK: " + v.String()
-		out.Next = reportedLoss(c).Next
+		out.Next = reportedHistoryLoss(c).Next
 		return out
 	}
 	out.Level = api.LevelWarning
@@ -190,20 +190,20 @@ func findOutage(c *api.Cluster, problems []api.Problem) (head string, p api.Prob
 		api.ReasonCommitStalled: "STALLED", api.ReasonLargePackets: "STALLED",
 		api.ReasonRecovering: "RECOVERING",
 	}
-	p, found = Find(c.Problems, api.ReasonUnresponsive, api.ReasonRemoved, api.ReasonReplaced, api.ReasonIsolated)
+	p, found = FindProblem(c.Problems, api.ReasonUnresponsive, api.ReasonRemoved, api.ReasonReplaced, api.ReasonIsolated)
 	if found {
 		return heads[p.Reason], p, true
 	}
 	if c.ConfigVersion == 0 {
-		if p, found = Find(c.Problems, api.ReasonNoCluster); !found {
+		if p, found = FindProblem(c.Problems, api.ReasonNoCluster); !found {
 			p = NewProblem(api.ReasonNoCluster, "this node has just started")
 		}
 		return heads[p.Reason], p, true
 	}
-	stalled, isStalled := Find(problems, api.ReasonCommitStalled)
+	stalled, isStalled := FindProblem(problems, api.ReasonCommitStalled)
 	if c.Leader == "" {
 		p = leaderlessProblem(c)
-		_, reported := Find(c.Problems, api.ReasonNoMajority)
+		_, reported := FindProblem(c.Problems, api.ReasonNoMajority)
 		switch {
 		case p.Reason == api.ReasonNoLeader:
 			p = withCause(c, p, problems)
@@ -214,9 +214,9 @@ func findOutage(c *api.Cluster, problems []api.Problem) (head string, p api.Prob
 		}
 		return "NO LEADER for " + FormatDuration(time.Duration(c.LeaderlessMs)*time.Millisecond), p, true
 	}
-	i := slices.IndexFunc(c.Members, func(m api.ClusterMember) bool { return m.ID == c.Leader && IsFresh(m) })
+	i := slices.IndexFunc(c.Members, func(m api.ClusterMember) bool { return m.ID == c.Leader && HasFreshReport(m) })
 	if i >= 0 {
-		p, found = Find(c.Members[i].Problems, api.ReasonRecovering, api.ReasonDiskFull, api.ReasonCodeMissing)
+		p, found = FindProblem(c.Members[i].Problems, api.ReasonRecovering, api.ReasonDiskFull, api.ReasonCodeMissing)
 		if found {
 			return heads[p.Reason], withMemberPrefix(c.Members[i], p), true
 		}
@@ -227,7 +227,7 @@ func findOutage(c *api.Cluster, problems []api.Problem) (head string, p api.Prob
 // withCause takes p, which reports a stall or a missing leader, and replaces its advice with the advice for the
 // underlying cause, if one of the other problems explains it.
 func withCause(c *api.Cluster, p api.Problem, problems []api.Problem) api.Problem {
-	cause, found := Find(problems, api.ReasonLargePackets, api.ReasonChainMismatch, api.ReasonMigration,
+	cause, found := FindProblem(problems, api.ReasonLargePackets, api.ReasonChainMismatch, api.ReasonMigration,
 		api.ReasonCodeMissing, api.ReasonProcessorKey, api.ReasonDiskFailing, api.ReasonPeerLink)
 	if found {
 		p.Next = cause.Next
@@ -242,7 +242,7 @@ func withCause(c *api.Cluster, p api.Problem, problems []api.Problem) api.Proble
 		return p
 	}
 	// A wrong clock can stall the chain only before the first block has been built.
-	if cause, found := Find(problems, api.ReasonClock); found && c.Height == 0 {
+	if cause, found := FindProblem(problems, api.ReasonClock); found && c.Height == 0 {
 		p.Next = cause.Next
 	}
 	return p
@@ -253,12 +253,12 @@ func withCause(c *api.Cluster, p api.Problem, problems []api.Problem) api.Proble
 // takeover (PROTOCOL R13).
 func findRefusedBlock(c *api.Cluster) (holder, refuser api.ClusterMember, found bool) {
 	for _, refuser = range c.Members {
-		_, differs := Find(refuser.Problems, api.ReasonNondeterminism)
-		if !differs || !refuser.Voter || !IsFresh(refuser) {
+		_, differs := FindProblem(refuser.Problems, api.ReasonNondeterminism)
+		if !differs || !refuser.Voter || !HasFreshReport(refuser) {
 			continue
 		}
 		for _, holder = range c.Members {
-			if IsFresh(holder) && holder.Tip > max(refuser.Tip, holder.Height) {
+			if HasFreshReport(holder) && holder.Tip > max(refuser.Tip, holder.Height) {
 				return holder, refuser, true
 			}
 		}
@@ -300,7 +300,7 @@ func collectFindings(c *api.Cluster) (notes []string, problems []api.Problem) {
 				api.ReasonNoLeader, api.ReasonNoMajority, api.ReasonNoCluster, api.ReasonIsolated, api.ReasonRemoved,
 			}, p.Reason)
 			switch {
-			case !IsFresh(m):
+			case !HasFreshReport(m):
 			case p.Reason == api.ReasonHistoryMissing: // all members report it, so it is added only once below
 			case p.Reason == api.ReasonKilled: // usually the operator's doing, so it does not affect the verdict
 				facts = append(facts, withMemberPrefix(m, p).Text)
@@ -311,11 +311,11 @@ func collectFindings(c *api.Cluster) (notes []string, problems []api.Problem) {
 			}
 		}
 	}
-	slices.SortStableFunc(problems, func(a, b api.Problem) int { return cmp.Compare(rank(a.Reason), rank(b.Reason)) })
+	slices.SortStableFunc(problems, func(a, b api.Problem) int { return cmp.Compare(reasonRank(a.Reason), reasonRank(b.Reason)) })
 	for _, p := range problems {
 		notes = append(notes, p.Text)
 	}
-	if p := reportedLoss(c); p.Text != "" {
+	if p := reportedHistoryLoss(c); p.Text != "" {
 		notes = append(notes, p.Text)
 	}
 	facts = append(facts, backfillNotes(c, all)...)
@@ -340,11 +340,12 @@ func collectFindings(c *api.Cluster) (notes []string, problems []api.Problem) {
 	return append(notes, facts...), problems
 }
 
-// reportedLoss returns the first member's report of missing history, or the zero value if there is none. It does not
-// change the verdict's level: scripts wait for OK between their steps, and a restore imports the old blocks only then.
-func reportedLoss(c *api.Cluster) api.Problem {
+// reportedHistoryLoss returns the first member's report of missing history, or the zero value if there is none. It does
+// not change the verdict's level: scripts wait for OK between their steps, and a restore imports the old blocks only
+// then.
+func reportedHistoryLoss(c *api.Cluster) api.Problem {
 	for _, m := range c.Members {
-		if p, found := Find(m.Problems, api.ReasonHistoryMissing); found && IsFresh(m) {
+		if p, found := FindProblem(m.Problems, api.ReasonHistoryMissing); found && HasFreshReport(m) {
 			return p
 		}
 	}
@@ -355,7 +356,7 @@ func reportedLoss(c *api.Cluster) api.Problem {
 // every rolling change passes through that state.
 func pendingRestarts(members []api.ClusterMember) (notes []string) {
 	for _, m := range members {
-		if IsFresh(m) && len(m.PendingRestart) > 0 {
+		if HasFreshReport(m) && len(m.PendingRestart) > 0 {
 			notes = append(notes, FormatMember(m.ID, m.Addr)+" needs a restart: "+strings.Join(m.PendingRestart, ", "))
 		}
 	}
@@ -420,16 +421,16 @@ const restartBytes = 48 << 20
 // checkRestart returns an error if member id is running, but reports a disk problem that may keep it from starting.
 func checkRestart(c *api.Cluster, id string) error {
 	for _, m := range c.Members {
-		if m.ID != id || !m.Alive || !IsFresh(m) {
+		if m.ID != id || !m.Alive || !HasFreshReport(m) {
 			continue
 		}
-		if _, full := Find(m.Problems, api.ReasonDiskFull, api.ReasonDiskLow); full && m.FreeBytes < restartBytes {
+		if _, full := FindProblem(m.Problems, api.ReasonDiskFull, api.ReasonDiskLow); full && m.FreeBytes < restartBytes {
 			return fmt.Errorf("the node might fail to restart, because its data disk has %d MiB free and startup "+
 				"needs up to %d MiB: free some space first", m.FreeBytes>>20, restartBytes>>20)
 		}
 		// A damaged node must stop to be repaired, and its test writes also fail if its directory was deleted.
-		_, corrupt := Find(m.Problems, api.ReasonCorrupt)
-		if p, failing := Find(m.Problems, api.ReasonDiskFailing); failing && !corrupt {
+		_, corrupt := FindProblem(m.Problems, api.ReasonCorrupt)
+		if p, failing := FindProblem(m.Problems, api.ReasonDiskFailing); failing && !corrupt {
 			return fmt.Errorf("the node might fail to restart: %s", p.Text)
 		}
 	}
@@ -465,7 +466,7 @@ func checkQuorumWithout(c *api.Cluster, id string, quorum int, excusable ...api.
 		return fmt.Errorf("the cluster has no leader: %s", leaderlessProblem(c).Text)
 	}
 	shared := func(p api.Problem) bool {
-		_, found := Find(c.Members[i].Problems, p.Reason)
+		_, found := FindProblem(c.Members[i].Problems, p.Reason)
 		return found && slices.Contains(excusable, p.Reason)
 	}
 	working, missing := 0, ""
@@ -475,12 +476,12 @@ func checkQuorumWithout(c *api.Cluster, id string, quorum int, excusable ...api.
 		}
 		// These problems also keep a node from becoming ready, and waiting does not help. If we ignore the problem, we
 		// must ignore the lack of readiness too.
-		if p, found := Find(m.Problems, api.ReasonCodeMissing, api.ReasonSyncStalled); found && shared(p) {
+		if p, found := FindProblem(m.Problems, api.ReasonCodeMissing, api.ReasonSyncStalled); found && shared(p) {
 			m.Ready = true
 			m.Syncing = false
 		}
 		m.Problems = slices.DeleteFunc(slices.Clone(m.Problems), shared)
-		if reason := cmp.Or(unfitReason(c, m), unlinkedReason(c, m, id)); reason != "" {
+		if reason := cmp.Or(unfitReason(c, m), unreachableReason(c, m, id)); reason != "" {
 			missing += "; " + FormatMember(m.ID, m.Addr) + " " + reason
 		} else {
 			working++
@@ -492,12 +493,12 @@ func checkQuorumWithout(c *api.Cluster, id string, quorum int, excusable ...api.
 	return nil
 }
 
-// unlinkedReason checks that every voter other than stopped can send blocks to m, since any of them may become the next
-// leader. It returns a description of the first broken link, or "" if there is none.
-func unlinkedReason(c *api.Cluster, m api.ClusterMember, stopped string) string {
+// unreachableReason checks that every voter other than stopped can send blocks to m, since any of them may become the
+// next leader. It returns a description of the first broken link, or "" if there is none.
+func unreachableReason(c *api.Cluster, m api.ClusterMember, stopped string) string {
 	for _, from := range c.Members {
-		p, found := Find(from.Problems, api.ReasonPeerLink)
-		if found && from.Voter && from.ID != stopped && IsFresh(from) &&
+		p, found := FindProblem(from.Problems, api.ReasonPeerLink)
+		if found && from.Voter && from.ID != stopped && HasFreshReport(from) &&
 			strings.Contains(p.Text, FormatMember(m.ID, m.Addr)) {
 			return "has no peer link from " + from.ID
 		}
@@ -507,7 +508,7 @@ func unlinkedReason(c *api.Cluster, m api.ClusterMember, stopped string) string 
 
 // unfitReason returns the reason why a voter cannot be relied on to acknowledge the next block, or "" if it can.
 func unfitReason(c *api.Cluster, m api.ClusterMember) string {
-	if !m.Alive || !IsFresh(m) {
+	if !m.Alive || !HasFreshReport(m) {
 		return "does not respond"
 	}
 	if p, found := disablingProblem(m); found {
@@ -522,7 +523,7 @@ func unfitReason(c *api.Cluster, m api.ClusterMember) string {
 		return "has just started"
 	case !m.Ready || m.Syncing:
 		return "has not caught up"
-	case lacksConfig(c, m):
+	case hasStaleConfig(c, m):
 		// The leader reports a new configuration at once, but sends it only after its own fsync (PROTOCOL R14). If the
 		// leader stops in between, the others hold their election with the previous voters, who may lack a majority.
 		return "has not received the latest cluster configuration"
@@ -530,9 +531,9 @@ func unfitReason(c *api.Cluster, m api.ClusterMember) string {
 	return ""
 }
 
-// lacksConfig reports whether m uses an older configuration than the node that produced c. It takes that node's version
-// from its report, which includes the term and is never older than the list of members in c.
-func lacksConfig(c *api.Cluster, m api.ClusterMember) bool {
+// hasStaleConfig reports whether m uses an older configuration than the node that produced c. It takes that node's
+// version from its report, which includes the term and is never older than the list of members in c.
+func hasStaleConfig(c *api.Cluster, m api.ClusterMember) bool {
 	return slices.ContainsFunc(c.Members, func(self api.ClusterMember) bool {
 		order := cmp.Or(cmp.Compare(m.ConfigTerm, self.ConfigTerm), cmp.Compare(m.ConfigVersion, self.ConfigVersion))
 		return self.ID == c.Node && order < 0

@@ -185,7 +185,7 @@ func TestProgress(t *testing.T) {
 			change(f)
 			got = e.Detect(f, time.Unix(int64(second), 0))
 		}
-		if healthy := rank(want) < 0; healthy && len(got) > 0 || !healthy && (len(got) != 1 || got[0].Reason != want) {
+		if healthy := reasonRank(want) < 0; healthy && len(got) > 0 || !healthy && (len(got) != 1 || got[0].Reason != want) {
 			t.Errorf("%s: %+v", want, got)
 		}
 	}
@@ -197,7 +197,7 @@ func TestStepDownsAreAStall(t *testing.T) {
 	f.Cluster.Leader = ""
 	e := Detector{ElectionTimeout: 300 * time.Millisecond}
 	f.StepDowns = stepDownThreshold
-	p, _ := Find(e.Detect(f, time.Unix(1, 0)), api.ReasonCommitStalled)
+	p, _ := FindProblem(e.Detect(f, time.Unix(1, 0)), api.ReasonCommitStalled)
 	if !strings.Contains(p.Text, "stepped down 2 times") || !strings.Contains(p.Text, "reached n1 (h1), n3") {
 		t.Errorf("%+v", p)
 	}
@@ -296,7 +296,7 @@ func TestOutdatedKeys(t *testing.T) {
 	} {
 		f := &Snapshot{Cluster: fiveNodeCluster(), Links: tt.links}
 		f.Cluster.Leader, f.Cluster.ConfigVersion = "", tt.version
-		if _, outdated := outdatedKeys(f); outdated != tt.outdated {
+		if _, outdated := detectOutdatedKeys(f); outdated != tt.outdated {
 			t.Errorf("%s: outdated is %v", name, outdated)
 		}
 	}

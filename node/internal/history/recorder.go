@@ -45,8 +45,8 @@ type Config struct {
 }
 
 // Recorder adds the events that a processor observes to its journal, and also logs them, so that an incident can be
-// reconstructed from the log of any node. Event, Configuration and Cause must be called from the owner loop; the other
-// methods may be called from any goroutine.
+// reconstructed from the log of any node. Event, RecordConfiguration and ElectionCause must be called from the owner
+// loop; the other methods may be called from any goroutine.
 type Recorder struct {
 	cfg Config
 
@@ -79,8 +79,8 @@ func (r *Recorder) record(level zerolog.Level, e adminapi.HistoryEntry, format s
 	}
 }
 
-// name formats a member's ID together with its address, if the address is known.
-func (r *Recorder) name(id core.NodeID) string {
+// formatMember formats a member's ID together with its address, if the address is known.
+func (r *Recorder) formatMember(id core.NodeID) string {
 	for _, m := range r.cfg.Election.Members() {
 		if m.ID == id {
 			return health.FormatMember(string(id), m.Addr)
@@ -89,33 +89,34 @@ func (r *Recorder) name(id core.NodeID) string {
 	return string(id)
 }
 
-// key builds an entry's deduplication key from parts. The key includes the cluster ID, because recoveries can give a
-// chain several clusters over its lifetime.
-func (r *Recorder) key(parts ...any) string {
+// dedupKey builds an entry's deduplication key from parts. The key includes the cluster ID, because recoveries can give
+// a chain several clusters over its lifetime.
+func (r *Recorder) dedupKey(parts ...any) string {
 	return r.cfg.Election.Status().ClusterID.String() + " " + strings.TrimSpace(fmt.Sprintln(parts...))
 }
 
-// Started records that this node is starting, and the version of its binary.
-func (r *Recorder) Started(version string) {
+// RecordStart records that this node is starting, and the version of its binary.
+func (r *Recorder) RecordStart(version string) {
 	level, after := zerolog.DebugLevel, "" // debug level, because the node logs its own message once it has started
 	if r.cfg.Journal.lastKind(r.cfg.ID, kindStart, kindStop) == kindStart {
 		level, after = zerolog.WarnLevel, "; its previous run did not shut down gracefully"
 	}
 	r.record(level, adminapi.HistoryEntry{Kind: kindStart, Member: r.cfg.ID}, "%s starts with version %s%s",
-		r.name(core.NodeID(r.cfg.ID)), version, after)
+		r.formatMember(core.NodeID(r.cfg.ID)), version, after)
 }
 
-// Crashed records that this node's previous process exited unexpectedly. Repeated calls for the same exit are ignored.
-func (r *Recorder) Crashed(d health.Crash) {
+// RecordCrash records that this node's previous process exited unexpectedly. Repeated calls for the same exit are
+// ignored.
+func (r *Recorder) RecordCrash(d health.Crash) {
 	at := d.Time.UnixMilli()
 	key := fmt.Sprint(kindCrash, " ", r.cfg.ID, " ", at)
 	e := adminapi.HistoryEntry{Time: at, Kind: kindCrash, Member: r.cfg.ID, Key: key}
-	r.record(zerolog.DebugLevel, e, "the process of %s exits unexpectedly: %s", r.name(core.NodeID(r.cfg.ID)), d.Cause)
+	r.record(zerolog.DebugLevel, e, "the process of %s exits unexpectedly: %s", r.formatMember(core.NodeID(r.cfg.ID)), d.Cause)
 }
 
-// Stopping records that this node is stopping. err is the cause, or nil for a graceful shutdown.
-func (r *Recorder) Stopping(err error) {
-	e, name := adminapi.HistoryEntry{Kind: kindStop, Member: r.cfg.ID}, r.name(core.NodeID(r.cfg.ID))
+// RecordStop records that this node is stopping. err is the cause, or nil for a graceful shutdown.
+func (r *Recorder) RecordStop(err error) {
+	e, name := adminapi.HistoryEntry{Kind: kindStop, Member: r.cfg.ID}, r.formatMember(core.NodeID(r.cfg.ID))
 	if err == nil {
 		r.record(zerolog.InfoLevel, e, "%s stops on request", name)
 	} else {
@@ -123,23 +124,23 @@ func (r *Recorder) Stopping(err error) {
 	}
 }
 
-// Recovered records the recovery that formed this cluster. Repeated calls for the same cluster are ignored.
-func (r *Recorder) Recovered(at time.Time, report string) {
+// RecordRecovery records the recovery that formed this cluster. Repeated calls for the same cluster are ignored.
+func (r *Recorder) RecordRecovery(at time.Time, report string) {
 	r.record(zerolog.DebugLevel,
-		adminapi.HistoryEntry{Time: at.UnixMilli(), Kind: kindRecovery, Key: r.key(kindRecovery)},
+		adminapi.HistoryEntry{Time: at.UnixMilli(), Kind: kindRecovery, Key: r.dedupKey(kindRecovery)},
 		"Recovery: %s", strings.Join(strings.Fields(report), " "))
 }
 
-// Upgraded records that the chain has switched to a new version of the application.
-func (r *Recorder) Upgraded(e *api.UpgradeEvent, blockTimeMs int64) {
+// RecordUpgrade records that the chain has switched to a new version of the application.
+func (r *Recorder) RecordUpgrade(e *api.UpgradeEvent, blockTimeMs int64) {
 	r.record(zerolog.DebugLevel,
 		adminapi.HistoryEntry{Time: blockTimeMs, Kind: kindVersion, Key: "version " + e.Version},
 		"the chain runs version %s of the application at block %d", e.Version, e.Height)
 }
 
-// Finalized records the processor key rotation in the final block b, if b contains one. signers is the key list in the
-// state after b.
-func (r *Recorder) Finalized(b *block.Block, signers block.Signers) {
+// RecordKeyRotation records the processor key rotation in the final block b, if b contains one. signers is the key list
+// in the state after b.
+func (r *Recorder) RecordKeyRotation(b *block.Block, signers block.Signers) {
 	rotation := signers.Latest()
 	if len(signers.Rotations) == 0 || rotation.From != b.Header.Height {
 		return
@@ -153,8 +154,8 @@ func (r *Recorder) Finalized(b *block.Block, signers block.Signers) {
 		rotation.From, by)
 }
 
-// Configuration records the differences between cfg and the previous cluster configuration.
-func (r *Recorder) Configuration(cfg core.Configuration) {
+// RecordConfiguration records the differences between cfg and the previous cluster configuration.
+func (r *Recorder) RecordConfiguration(cfg core.Configuration) {
 	old := r.members
 	if cfg.Version == old.Version {
 		return
@@ -169,7 +170,7 @@ func (r *Recorder) Configuration(cfg core.Configuration) {
 		for _, m := range cfg.Members {
 			names = append(names, health.FormatMember(string(m.ID), m.Addr))
 		}
-		r.record(zerolog.InfoLevel, adminapi.HistoryEntry{Kind: kindMember, Key: r.key("founded")},
+		r.record(zerolog.InfoLevel, adminapi.HistoryEntry{Kind: kindMember, Key: r.dedupKey("founded")},
 			"the cluster is formed by %s", strings.Join(names, ", "))
 		return
 	}
@@ -183,12 +184,12 @@ func (r *Recorder) Configuration(cfg core.Configuration) {
 			m, _ = old.Member(core.NodeID(e.ID))
 		}
 		r.record(zerolog.InfoLevel,
-			adminapi.HistoryEntry{Kind: kindMember, Member: e.ID, Key: r.key(ver, e.ID, e.Change)},
+			adminapi.HistoryEntry{Kind: kindMember, Member: e.ID, Key: r.dedupKey(ver, e.ID, e.Change)},
 			"%s %s; voters: %d", health.FormatMember(e.ID, m.Addr), texts[e.Change], len(cfg.Voters()))
 	}
 	for _, m := range old.Members {
 		if was, is := nodeKey(old, m.ID), nodeKey(cfg, m.ID); was != "" && is != "" && was != is {
-			e := adminapi.HistoryEntry{Kind: kindKey, Member: string(m.ID), Key: r.key(ver, m.ID, kindKey)}
+			e := adminapi.HistoryEntry{Kind: kindKey, Member: string(m.ID), Key: r.dedupKey(ver, m.ID, kindKey)}
 			r.record(zerolog.InfoLevel, e, "%s changes its node key to %s", m.ID, is)
 		}
 	}
@@ -197,7 +198,7 @@ func (r *Recorder) Configuration(cfg core.Configuration) {
 		if until > 0 {
 			text = "automatic membership changes are paused until " + health.FormatTime(until)
 		}
-		r.record(zerolog.InfoLevel, adminapi.HistoryEntry{Kind: kindPause, Key: r.key(ver, kindPause, until)},
+		r.record(zerolog.InfoLevel, adminapi.HistoryEntry{Kind: kindPause, Key: r.dedupKey(ver, kindPause, until)},
 			"%s", text)
 	}
 }
@@ -212,9 +213,9 @@ func nodeKey(cfg core.Configuration, id core.NodeID) string {
 	return hex.EncodeToString(info.Key)
 }
 
-// Event handles an election event. It keeps track of why the last leader stopped leading, and records this node's own
-// leadership transfers and step-downs.
-func (r *Recorder) Event(e core.Event) {
+// OnElectionEvent handles an election event. It keeps track of why the last leader stopped leading, and records this
+// node's own leadership transfers and step-downs.
+func (r *Recorder) OnElectionEvent(e core.Event) {
 	self := core.NodeID(r.cfg.ID)
 	switch {
 	case e.Kind == core.EventLeader && e.Peer != "" && e.Peer != self:
@@ -226,7 +227,7 @@ func (r *Recorder) Event(e core.Event) {
 			reason = ", because " + reason
 		}
 		r.record(zerolog.InfoLevel, adminapi.HistoryEntry{Kind: kindTransfer, Member: r.cfg.ID},
-			"%s transfers the leadership to %s%s", r.name(self), r.name(e.Peer), reason)
+			"%s transfers the leadership to %s%s", r.formatMember(self), r.formatMember(e.Peer), reason)
 	case e.Kind == core.EventTransfer && e.Peer != "":
 		r.cause = fmt.Sprintf("%s transferred the leadership", e.Peer)
 	case e.Kind == core.EventStepDown:
@@ -234,7 +235,7 @@ func (r *Recorder) Event(e core.Event) {
 		r.cause = fmt.Sprintf("%s had stepped down: %s", self, e.Detail)
 		if !strings.HasPrefix(e.Detail, "higher term") { // otherwise the next leader records the reason
 			r.record(zerolog.WarnLevel, adminapi.HistoryEntry{Kind: kindStepDown, Member: r.cfg.ID},
-				"%s steps down: %s%s", r.name(self), e.Detail, r.describeSuspects(e.Detail))
+				"%s steps down: %s%s", r.formatMember(self), e.Detail, r.describeSuspects(e.Detail))
 		}
 	case e.Kind == core.EventRole && e.Role == core.RolePreCandidate && r.cause == "" && r.leader != "":
 		r.onLeaderLost(e)
@@ -264,7 +265,7 @@ func (r *Recorder) describeSuspects(reason string) string {
 // onLeaderLost notes why this follower no longer has a leader, and logs it once per term.
 func (r *Recorder) onLeaderLost(e core.Event) {
 	r.cause = fmt.Sprintf("%s was lost: %s", r.leader, e.Detail)
-	line := fmt.Sprintf("lost the leader %s: %s", r.name(r.leader), e.Detail)
+	line := fmt.Sprintf("lost the leader %s: %s", r.formatMember(r.leader), e.Detail)
 	// A healthy leader steps down when its followers cannot store its blocks. To a follower that looks like a failed
 	// leader, so a follower with a stalled disk must not blame the leader. The disk may have recovered during the
 	// election timeout that has just expired.
@@ -278,8 +279,9 @@ func (r *Recorder) onLeaderLost(e core.Event) {
 	}
 }
 
-// Cause returns the reason for the election that this node has just won, such as the loss of the previous leader.
-func (r *Recorder) Cause() string {
+// ElectionCause returns the reason for the election that this node has just won, such as the loss of the previous
+// leader.
+func (r *Recorder) ElectionCause() string {
 	if r.cause == "" {
 		return "first election since the node started"
 	}
@@ -346,9 +348,9 @@ func (r *Recorder) pollLeaders() {
 		}
 		e := adminapi.HistoryEntry{
 			Time: s.From, Kind: kindLeader, Member: s.Leader, Term: s.Term, Reason: s.Reason,
-			Key: r.key("leads", s.Term),
+			Key: r.dedupKey("leads", s.Term),
 		}
 		r.record(zerolog.InfoLevel, e, "%s becomes the leader in term %d%s",
-			r.name(core.NodeID(s.Leader)), s.Term, text)
+			r.formatMember(core.NodeID(s.Leader)), s.Term, text)
 	}
 }

@@ -20,7 +20,7 @@ import (
 // import has very few blocks to execute.
 func (r *Reader) Export(ctx context.Context, w io.Writer, from, to block.Height, state bool) error {
 	if state && from == 0 && to == 0 {
-		if err := r.storeState(ctx, r.cfg.Final.Height()); err != nil {
+		if err := r.awaitCheckpoint(ctx, r.cfg.Final.Height()); err != nil {
 			return err
 		}
 	}
@@ -39,7 +39,7 @@ func (r *Reader) ExportState(ctx context.Context, w io.Writer) error {
 	}
 	// Prevent this state from being pruned in favor of a later checkpoint, whose signature may not be stored yet.
 	defer r.cfg.Final.HoldStates()()
-	if err := r.storeState(ctx, st.Height()); err != nil {
+	if err := r.awaitCheckpoint(ctx, st.Height()); err != nil {
 		return err
 	}
 	return r.export(ctx, w, &throttledStore{r.cfg.Store, time.Now()}, archive.Range{State: true, Single: true})
@@ -71,16 +71,16 @@ func (r *Reader) ExportHistory(ctx context.Context, w io.Writer, blocks api.Heig
 	return err
 }
 
-// storeState blocks until the store contains a checkpoint at height h or above, together with the signature of its
+// awaitCheckpoint blocks until the store contains a checkpoint at height h or above, together with the signature of its
 // block. It requests a checkpoint if necessary.
-func (r *Reader) storeState(ctx context.Context, h block.Height) error {
+func (r *Reader) awaitCheckpoint(ctx context.Context, h block.Height) error {
 	for {
 		cp, _ := r.cfg.Store.Checkpoint()
 		if signed, _ := r.cfg.Store.SignerRecord(); cp.Height >= h && signed >= cp.Height {
 			return nil
 		}
 		if cp.Height < h {
-			r.cfg.Final.StoreState()
+			r.cfg.Final.RequestCheckpoint()
 		}
 		if !wait.Sleep(ctx, readIndexRetryDelay) {
 			return ctx.Err()

@@ -18,8 +18,8 @@ func (c *Config) peersFile() cluster.PeersFile {
 	return cluster.PeersFile{Disk: c.Disk, Dir: c.MetaDir, ID: c.ID}
 }
 
-// latestKeys returns the member list with the highest configuration version. On a tie, the first list wins.
-func latestKeys(lists ...cluster.StoredPeers) cluster.StoredPeers {
+// latestMemberList returns the member list with the highest configuration version. On a tie, the first list wins.
+func latestMemberList(lists ...cluster.StoredPeers) cluster.StoredPeers {
 	return slices.MaxFunc(lists, func(a, b cluster.StoredPeers) int { return a.Version.Compare(b.Version) })
 }
 
@@ -33,7 +33,7 @@ func (c *Config) memberLists(local, others []*NodeStatus) []cluster.StoredPeers 
 		own.Peers = append(own.Peers, cluster.StoredPeer{ID: p.ID, Peer: p.Addr, Key: block.Key(p.PublicKey)})
 	}
 	for _, s := range local {
-		own = latestKeys(own, s.Members)
+		own = latestMemberList(own, s.Members)
 	}
 	lists := []cluster.StoredPeers{own}
 	for _, s := range others {
@@ -73,7 +73,7 @@ func (c *Config) checkAllResponding(lists []cluster.StoredPeers, others []*NodeS
 				"it permanently", ErrRefused, id)
 		}
 	}
-	silent := slices.DeleteFunc(c.unresponsive(lists, others), func(id string) bool {
+	silent := slices.DeleteFunc(c.unresponsiveMembers(lists, others), func(id string) bool {
 		return slices.Contains(lost, id)
 	})
 	if len(silent) > 0 {
@@ -89,8 +89,8 @@ func (c *Config) isResponding(id string, others []*NodeStatus) bool {
 	return id == c.ID || slices.ContainsFunc(others, func(s *NodeStatus) bool { return s.ID == id })
 }
 
-// unresponsive returns the sorted ids of the members that do not respond.
-func (c *Config) unresponsive(lists []cluster.StoredPeers, others []*NodeStatus) (ids []string) {
+// unresponsiveMembers returns the sorted ids of the members that do not respond.
+func (c *Config) unresponsiveMembers(lists []cluster.StoredPeers, others []*NodeStatus) (ids []string) {
 	for _, list := range lists {
 		for _, x := range list.Peers {
 			if !x.Removed && !c.isResponding(x.ID, others) {
@@ -101,9 +101,9 @@ func (c *Config) unresponsive(lists []cluster.StoredPeers, others []*NodeStatus)
 	return union(ids)
 }
 
-// admit records each other member known to this machine in f.Invited if it responded with a valid node key, and
+// inviteMembers records each other member known to this machine in f.Invited if it responded with a valid node key, and
 // otherwise in f.Removed (PROTOCOL K9). It returns the statuses of the invited members.
-func (c *Config) admit(f *Formation, lists []cluster.StoredPeers, others []*NodeStatus) (invited []*NodeStatus) {
+func (c *Config) inviteMembers(f *Formation, lists []cluster.StoredPeers, others []*NodeStatus) (invited []*NodeStatus) {
 	for _, x := range lists[0].Peers {
 		if x.ID == c.ID {
 			continue
@@ -138,6 +138,6 @@ func (a *Agent) signedByMember(s *NodeStatus) bool {
 	return found && !member.Removed && ed25519.Verify(member.Key[:], s.signedBytes(), s.Signature)
 }
 
-// keepProof returns the signature that authenticates an opKeep request. It is sent only to the local node, and never
-// leaves the machine.
-func (c *Config) keepProof() []byte { return ed25519.Sign(c.Peer.Key, []byte(keepDomain)) }
+// signKeepRequest returns the signature that authenticates an opKeep request. It is sent only to the local node, and
+// never leaves the machine.
+func (c *Config) signKeepRequest() []byte { return ed25519.Sign(c.Peer.Key, []byte(keepDomain)) }

@@ -66,7 +66,7 @@ func TestBestCopy(t *testing.T) {
 			for _, s := range tt.disks[1:] {
 				o.Others = append(o.Others, Reply{Status: s})
 			}
-			o.Rank(backups)
+			o.SelectBestCopy(backups)
 			if b := o.Best; b == nil || b.Node != tt.node || (b.State != nil) != tt.backup || b.AddDisk != tt.addDisk {
 				t.Errorf("the best copy is %+v", b)
 			}

@@ -11,7 +11,7 @@ import (
 
 // Dispute records that this node's cluster has detected another cluster running the same chain, and whether our
 // cluster may keep signing regardless (PROTOCOL F4). The other cluster keeps its own record. The most that it can do
-// to our cluster is halt it, and an operator can always end the halt with [State.keep].
+// to our cluster is halt it, and an operator can always end the halt with [State.resolveDisputes].
 type Dispute struct {
 	// With is the ID of the other cluster.
 	With block.Hash `json:"with"`
@@ -32,9 +32,9 @@ const (
 	maxRoundStep = 1 << 20
 )
 
-// newer reports whether d supersedes o, where both are disputes with the same cluster. Within a round, a decision to
-// keep our cluster supersedes a halt.
-func (d Dispute) newer(o Dispute) bool {
+// supersedes reports whether d supersedes o, where both are disputes with the same cluster. Within a round, a decision
+// to keep our cluster supersedes a halt.
+func (d Dispute) supersedes(o Dispute) bool {
 	if d.Round == o.Round && d.Kept != o.Kept {
 		return d.Kept
 	}
@@ -48,9 +48,9 @@ func (d Dispute) String() string {
 		core.ClusterID(d.With))
 }
 
-// dispute returns the dispute with the given cluster and its index in s.Disputes, or the zero value and -1 if there is
-// none.
-func (s *State) dispute(with block.Hash) (Dispute, int) {
+// findDispute returns the dispute with the given cluster and its index in s.Disputes, or the zero value and -1 if there
+// is none.
+func (s *State) findDispute(with block.Hash) (Dispute, int) {
 	i := slices.IndexFunc(s.Disputes, func(d Dispute) bool { return d.With == with })
 	if i < 0 {
 		return Dispute{}, i
@@ -58,14 +58,14 @@ func (s *State) dispute(with block.Hash) (Dispute, int) {
 	return s.Disputes[i], i
 }
 
-// merge stores d unless it is superseded by or equal to the stored dispute with the same cluster. It reports whether
-// the state changed.
-func (s *State) merge(d Dispute) bool {
-	have, i := s.dispute(d.With)
+// mergeDispute stores d unless it is superseded by or equal to the stored dispute with the same cluster. It reports
+// whether the state changed.
+func (s *State) mergeDispute(d Dispute) bool {
+	have, i := s.findDispute(d.With)
 	switch {
 	case i < 0:
 		s.Disputes = append(slices.Clone(s.Disputes), d)
-	case d.newer(have):
+	case d.supersedes(have):
 		s.Disputes = slices.Clone(s.Disputes)
 		s.Disputes[i] = d
 	default:
@@ -87,10 +87,10 @@ func (s *State) update(own block.Hash, serial uint64, from *NodeStatus, f classi
 	if from.Cluster != own {
 		d, found := s.detectDispute(own, from, f)
 		d.Serial = serial
-		_, i := s.dispute(d.With)
+		_, i := s.findDispute(d.With)
 		// already halted, so one more dispute would change nothing
 		full := i < 0 && len(s.Disputes) >= maxDisputes && s.haltReason() != ""
-		return found && !full && s.merge(d)
+		return found && !full && s.mergeDispute(d)
 	}
 	if s.Formation == nil && from.Formation != nil && from.Formation.clusterID() == own {
 		s.Formation = from.Formation
@@ -99,7 +99,7 @@ func (s *State) update(own block.Hash, serial uint64, from *NodeStatus, f classi
 	for _, d := range from.Disputes {
 		if d.Serial >= serial {
 			d.Serial = serial
-			changed = s.merge(d) || changed
+			changed = s.mergeDispute(d) || changed
 		}
 	}
 	return changed
@@ -108,8 +108,8 @@ func (s *State) update(own block.Hash, serial uint64, from *NodeStatus, f classi
 // detectDispute decides whether the status of a node from another cluster causes a dispute, and returns that dispute if
 // so.
 func (s *State) detectDispute(own block.Hash, from *NodeStatus, f classification) (_ Dispute, found bool) {
-	ours, _ := s.dispute(from.Cluster)
-	theirs, _ := from.dispute(own)
+	ours, _ := s.findDispute(from.Cluster)
+	theirs, _ := from.findDispute(own)
 	d := Dispute{With: from.Cluster, Round: min(theirs.Round, ours.Round+maxRoundStep)}
 	led := from.Leader != ""
 	switch {
@@ -124,10 +124,10 @@ func (s *State) detectDispute(own block.Hash, from *NodeStatus, f classification
 	return d, true
 }
 
-// keep resolves all disputes in favor of this node's cluster, and reports whether there were any.
-func (s *State) keep(serial uint64) bool {
+// resolveDisputes resolves all disputes in favor of this node's cluster, and reports whether there were any.
+func (s *State) resolveDisputes(serial uint64) bool {
 	for _, d := range s.Disputes {
-		s.merge(Dispute{With: d.With, Serial: max(d.Serial, serial), Round: max(d.Round, 1), Kept: true})
+		s.mergeDispute(Dispute{With: d.With, Serial: max(d.Serial, serial), Round: max(d.Round, 1), Kept: true})
 	}
 	return len(s.Disputes) > 0
 }

@@ -41,7 +41,7 @@ type request struct {
 	Op     string        `json:"op"`
 	Status *NodeStatus   `json:"survey,omitempty"`
 	Range  archive.Range `json:"range,omitzero"`
-	Proof  []byte        `json:"proof,omitempty"` // see Config.keepProof
+	Proof  []byte        `json:"proof,omitempty"` // see Config.signKeepRequest
 }
 
 type response struct {
@@ -85,7 +85,7 @@ var errNoKey = errors.New("the two nodes share no processor key that is valid fo
 // isAuthenticated reports whether a connection is authenticated. secret identifies the processor key used in its
 // handshake, which must be set and must not have been revoked.
 func (c *client) isAuthenticated(secret block.Key) bool {
-	return secret != block.Key{} && !c.keys.Revoked(secret)
+	return secret != block.Key{} && !c.keys.IsRevoked(secret)
 }
 
 // closeOnRevocation closes conn as soon as the root keys revoke the processor key that authenticated it (K6). The
@@ -101,7 +101,7 @@ func (c *client) closeOnRevocation(ctx context.Context, conn net.Conn, secret bl
 }
 
 // call sends one request to addr and returns the response. If the error is errNoKey, the response may still contain a
-// brief status (see NodeStatus.brief).
+// brief status (see NodeStatus.briefStatus).
 func (c *client) call(ctx context.Context, addr string, q request) (a response, err error) {
 	raw, err := netutil.Dial(ctx, c.peer.Network(ctx).DialContext, "tcp", addr, dialTimeout)
 	if err != nil {
@@ -122,7 +122,7 @@ func (c *client) call(ctx context.Context, addr string, q request) (a response, 
 	if c.isAuthenticated(secret) {
 		defer c.closeOnRevocation(ctx, raw, secret)()
 	} else if q.Status != nil {
-		q.Status = q.Status.brief()
+		q.Status = q.Status.briefStatus()
 	}
 	if err == nil {
 		err = writeMessage(conn, q)
@@ -138,7 +138,7 @@ func (c *client) call(ctx context.Context, addr string, q request) (a response, 
 		return response{}, err
 	case !authenticated && a.Status != nil:
 		a.Status.unauthenticated = true
-		return response{Status: a.Status.brief()}, errNoKey
+		return response{Status: a.Status.briefStatus()}, errNoKey
 	case !authenticated || a.Error == errNoKey.Error():
 		return a, errNoKey
 	case a.Error != "":
@@ -147,8 +147,8 @@ func (c *client) call(ctx context.Context, addr string, q request) (a response, 
 	return a, nil
 }
 
-// exchange sends our status own, which may be nil, to the node at addr and returns its reply.
-func (c *client) exchange(ctx context.Context, addr string, own *NodeStatus) Reply {
+// exchangeStatus sends our status own, which may be nil, to the node at addr and returns its reply.
+func (c *client) exchangeStatus(ctx context.Context, addr string, own *NodeStatus) Reply {
 	a, err := c.call(ctx, addr, request{Op: opStatus, Status: own})
 	r := Reply{Addr: addr, Listening: !errors.Is(err, errUnreachable)}
 	switch {
@@ -190,7 +190,7 @@ func (c *client) queryAll(ctx context.Context, own *NodeStatus) (all []Reply) {
 		replies := make([]Reply, len(next))
 		var requests sync.WaitGroup
 		for i, addr := range next {
-			requests.Go(func() { replies[i] = c.exchange(ctx, addr, nil) })
+			requests.Go(func() { replies[i] = c.exchangeStatus(ctx, addr, nil) })
 		}
 		requests.Wait()
 		for _, r := range replies {
@@ -257,8 +257,8 @@ func (l localChain) export(ctx context.Context, of archive.Range, im *archive.Im
 	return errors.Join(im.Read(ctx, bufio.NewReader(r)), r.Close())
 }
 
-// differAt reports whether two chains both have a block at a height, and the blocks differ.
-func differAt(ctx context.Context, a, b chainSource, h block.Height) (bool, error) {
+// chainsDifferAt reports whether two chains both have a block at a height, and the blocks differ.
+func chainsDifferAt(ctx context.Context, a, b chainSource, h block.Height) (bool, error) {
 	first, err := a.blocks(ctx, h, h)
 	if len(first) == 0 {
 		return false, err

@@ -203,7 +203,7 @@ func (m disputeModel) receive(to, from int, led bool, f classification) disputeM
 		if m.outranking == to/2 {
 			return m
 		}
-		status = status.brief()
+		status = status.briefStatus()
 		f = classification{outranks: true}
 	}
 	s := m.state(to)
@@ -213,7 +213,7 @@ func (m disputeModel) receive(to, from int, led bool, f classification) disputeM
 
 func (m disputeModel) keep(node int) disputeModel {
 	s := m.state(node)
-	s.keep(0)
+	s.resolveDisputes(0)
 	return m.with(node, s)
 }
 
@@ -298,7 +298,7 @@ func TestKeepEndsEveryHalt(t *testing.T) {
 			forged := Dispute{With: clusters[1-cluster], Serial: math.MaxUint64, Round: round}
 			s.update(clusters[0], 7, &NodeStatus{Cluster: clusters[cluster], State: State{Disputes: []Dispute{forged}}},
 				classification{})
-			if s.haltReason() == "" || s.Disputes[0].Serial != 7 || !s.keep(7) || s.haltReason() != "" {
+			if s.haltReason() == "" || s.Disputes[0].Serial != 7 || !s.resolveDisputes(7) || s.haltReason() != "" {
 				t.Errorf("round %d: %+v", round, s)
 			}
 		}

@@ -27,7 +27,7 @@ type Overview struct {
 	Forks []Fork `json:"forks,omitempty"`
 	// Silent are the ids of the members that did not respond.
 	Silent []string `json:"silent,omitempty"`
-	// Backups and Best are set by [Overview.Rank].
+	// Backups and Best are set by [Overview.SelectBestCopy].
 	Backups Backups   `json:"backups,omitzero"`
 	Best    *BestCopy `json:"best,omitempty"`
 }
@@ -79,7 +79,7 @@ func Show(ctx context.Context, cfg Config) (_ *Overview, err error) {
 	switch {
 	case err == nil:
 		defer func() { err = errors.Join(err, reader.Close()) }()
-		if own, err = cfg.inspect(reader); err != nil {
+		if own, err = cfg.offlineStatus(reader); err != nil {
 			return nil, err
 		}
 	case blockstore.IsCorruption(err):
@@ -97,7 +97,7 @@ func Show(ctx context.Context, cfg Config) (_ *Overview, err error) {
 	var blocks chainSource = cfg.localChain(reader)
 	if running {
 		blocks = remoteChain{c, cfg.Peer.Listen}
-		r := c.exchange(ctx, cfg.Peer.Listen, nil)
+		r := c.exchangeStatus(ctx, cfg.Peer.Listen, nil)
 		if own = r.Status; own == nil {
 			return nil, fmt.Errorf("the data directory is in use, but no node responds at %s: %s", r.Addr, r.Error)
 		}
@@ -105,18 +105,18 @@ func Show(ctx context.Context, cfg Config) (_ *Overview, err error) {
 	o := NewOverview(own, running)
 	o.Others = append(o.Others, c.queryAll(ctx, own)...)
 	others := statusesOf(o.Others)
-	o.Silent = cfg.unresponsive(cfg.memberLists([]*NodeStatus{own}, others), others)
-	return o, o.compare(ctx, c, blocks)
+	o.Silent = cfg.unresponsiveMembers(cfg.memberLists([]*NodeStatus{own}, others), others)
+	return o, o.findForks(ctx, c, blocks)
 }
 
-// inspect returns the status of a stopped node, including the problems that the node would detect at startup.
-func (c *Config) inspect(r *blockstore.Reader) (*NodeStatus, error) {
-	s, err := statusOf(r)
+// offlineStatus returns the status of a stopped node, including the problems that the node would detect at startup.
+func (c *Config) offlineStatus(r *blockstore.Reader) (*NodeStatus, error) {
+	s, err := readDirStatus(r)
 	if err != nil {
 		return nil, err
 	}
 	s.Served = core.Term(c.localChain(r).signers().Latest().FoundedTerm)
-	problems := []error{r.Unusable()}
+	problems := []error{r.OpenError()}
 	if s.Intent == nil {
 		synced, height, _ := r.Position()
 		position := core.Position{Synced: core.Term(synced), Height: uint64(height)}
@@ -131,9 +131,9 @@ func (c *Config) inspect(r *blockstore.Reader) (*NodeStatus, error) {
 	return s, nil
 }
 
-// compare fills in o.Forks by comparing our cluster's chain with the chain of each other cluster that responded. own
+// findForks fills in o.Forks by comparing our cluster's chain with the chain of each other cluster that responded. own
 // provides this node's blocks.
-func (o *Overview) compare(ctx context.Context, c *client, own chainSource) error {
+func (o *Overview) findForks(ctx context.Context, c *client, own chainSource) error {
 	if o.Genesis.IsZero() {
 		return nil
 	}
@@ -152,12 +152,12 @@ func (o *Overview) compare(ctx context.Context, c *client, own chainSource) erro
 	ours := bestChain(nodes[o.Cluster])
 	for _, id := range others {
 		theirs := bestChain(nodes[id])
-		common, err := lastCommon(ctx, sources[ours], sources[theirs],
+		common, err := lastCommonHeight(ctx, sources[ours], sources[theirs],
 			min(ours.Position.Tip.Height, theirs.Position.Tip.Height))
 		f := Fork{Common: common}
 		if err == nil {
-			err = errors.Join(f.Local.list(ctx, ours, sources[ours], common),
-				f.Other.list(ctx, theirs, sources[theirs], common))
+			err = errors.Join(f.Local.loadTransactions(ctx, ours, sources[ours], common),
+				f.Other.loadTransactions(ctx, theirs, sources[theirs], common))
 		}
 		if err != nil {
 			return fmt.Errorf("compare %s with %s: %w", ours.ID, theirs.ID, err)
@@ -169,11 +169,11 @@ func (o *Overview) compare(ctx context.Context, c *client, own chainSource) erro
 	return nil
 }
 
-// lastCommon uses binary search to find the highest height, at most top, up to which two chains agree.
-func lastCommon(ctx context.Context, a, b chainSource, top block.Height) (common block.Height, err error) {
+// lastCommonHeight uses binary search to find the highest height, at most top, up to which two chains agree.
+func lastCommonHeight(ctx context.Context, a, b chainSource, top block.Height) (common block.Height, err error) {
 	for common < top {
 		middle := top - (top-common)/2
-		differs, err := differAt(ctx, a, b, middle)
+		differs, err := chainsDifferAt(ctx, a, b, middle)
 		if err != nil {
 			return 0, err
 		}
@@ -186,8 +186,8 @@ func lastCommon(ctx context.Context, a, b chainSource, top block.Height) (common
 	return common, nil
 }
 
-// list fills in b with the transactions in node s's blocks above the given height.
-func (b *Branch) list(ctx context.Context, s *NodeStatus, from chainSource, above block.Height) error {
+// loadTransactions fills in b with the transactions in node s's blocks above the given height.
+func (b *Branch) loadTransactions(ctx context.Context, s *NodeStatus, from chainSource, above block.Height) error {
 	*b = Branch{
 		Node: s.ID, Cluster: s.Cluster, Tip: s.Position.Tip.Height, Listed: above, Transactions: []Transaction{},
 	}
@@ -210,7 +210,7 @@ func (b *Branch) list(ctx context.Context, s *NodeStatus, from chainSource, abov
 // running, and passes the decision on to the other nodes. If the other cluster is running and has also been kept, both
 // clusters halt, and Keep returns an error.
 func Keep(ctx context.Context, cfg Config) error {
-	_, err := newClient(&cfg).call(ctx, cfg.Peer.Listen, request{Op: opKeep, Proof: cfg.keepProof()})
+	_, err := newClient(&cfg).call(ctx, cfg.Peer.Listen, request{Op: opKeep, Proof: cfg.signKeepRequest()})
 	if errors.Is(err, errUnreachable) {
 		return fmt.Errorf("%s: %w; start the node first", cfg.ID, err)
 	}

@@ -12,12 +12,13 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// receive processes the status of another node, and persists any resulting change, such as a halt (PROTOCOL F4).
-func (a *Agent) receive(own, other *NodeStatus) {
+// handlePeerStatus processes the status of another node, and persists any resulting change, such as a halt (PROTOCOL
+// F4).
+func (a *Agent) handlePeerStatus(own, other *NodeStatus) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.observePeer(own, other) {
-		a.save()
+		a.queueSave()
 	}
 }
 
@@ -25,10 +26,10 @@ func (a *Agent) receive(own, other *NodeStatus) {
 // changed. The caller must hold mu.
 func (a *Agent) observePeer(own, other *NodeStatus) bool {
 	foreign := own.inCluster() && other.inCluster() && other.Cluster != own.Cluster
-	outranks := foreign && a.outranks(other) &&
+	outranks := foreign && a.hasNewerRootGrant(other) &&
 		(!other.unauthenticated || a.keys().excludes(other.Root[len(other.Root)-1], own.Cluster))
 	if other.unauthenticated && foreign {
-		a.unauthenticated = observation{other, time.Now()}
+		a.unauthenticated = peerObservation{other, time.Now()}
 	}
 	// A member that has missed a processor key rotation granted by the root keys holds no valid processor key, so its
 	// status omits its configuration. Remember separately that it is behind.
@@ -40,13 +41,13 @@ func (a *Agent) observePeer(own, other *NodeStatus) bool {
 		return false
 	}
 	before := a.observations[other.PeerAddr]
-	a.observations[other.PeerAddr] = observation{other, time.Now()}
+	a.observations[other.PeerAddr] = peerObservation{other, time.Now()}
 	if !own.inCluster() || !other.inCluster() {
 		return false
 	}
 	var f classification
 	if foreign {
-		f = classifyCluster(a.running(other.Cluster), func(tip Ref) bool { return a.hasBlock(own, tip) })
+		f = classifyCluster(a.recentStatuses(other.Cluster), func(tip Ref) bool { return a.hasBlock(own, tip) })
 		f.outranks = outranks
 	}
 	if foreign && (before.NodeStatus == nil || before.Cluster != other.Cluster) {
@@ -81,8 +82,8 @@ func (a *Agent) Check() error {
 		"that machine is either outdated or run by an attacker", s.ID, s.PeerAddr, core.ClusterID(s.Cluster))
 }
 
-// running returns the recently received statuses of the nodes in the given cluster. The caller must hold mu.
-func (a *Agent) running(cluster block.Hash) (all []*NodeStatus) {
+// recentStatuses returns the recently received statuses of the nodes in the given cluster. The caller must hold mu.
+func (a *Agent) recentStatuses(cluster block.Hash) (all []*NodeStatus) {
 	for _, s := range a.observations {
 		if s.inCluster() && s.Cluster == cluster && time.Since(s.at) < observationTTL {
 			all = append(all, s.NodeStatus)
@@ -128,9 +129,10 @@ func hasMajority(nodes []*NodeStatus, counts func(*NodeStatus) bool) bool {
 	return 2*len(missing) < len(latest.Incarnations.Voters)
 }
 
-// keep resolves all disputes in favor of this node's cluster, and returns once that decision is durable. It polls the
-// other nodes first, so that this cluster does not resume alongside another cluster that has already been kept.
-func (a *Agent) keep(ctx context.Context) error {
+// resolveDisputes resolves all disputes in favor of this node's cluster, and returns once that decision is durable. It
+// polls the other nodes first, so that this cluster does not resume alongside another cluster that has already been
+// kept.
+func (a *Agent) resolveDisputes(ctx context.Context) error {
 	own, err := a.Status()
 	if err != nil {
 		return err
@@ -145,7 +147,7 @@ func (a *Agent) keep(ctx context.Context) error {
 		}
 	}
 	meetAll()
-	found := own.inCluster() && a.state.keep(a.cfg.Keys.Serial())
+	found := own.inCluster() && a.state.resolveDisputes(a.cfg.Keys.Serial())
 	meetAll()
 	halted := a.state.haltReason() != ""
 	a.store.Enqueue(blockstore.Batch{Recovery: a.state.encode()}, nil)
@@ -185,9 +187,9 @@ func (a *Agent) keys() *keyList {
 	return l
 }
 
-// root returns the latest rotation granted by the root keys, preceded by the rotation before it if there is one. This
-// is the value of NodeStatus.Root.
-func (l *keyList) root() []block.Rotation {
+// latestRootRotation returns the latest rotation granted by the root keys, preceded by the rotation before it if there
+// is one. This is the value of NodeStatus.Root.
+func (l *keyList) latestRootRotation() []block.Rotation {
 	serial := l.Latest().Serial
 	if serial == 0 {
 		return nil
@@ -203,8 +205,9 @@ func (l *keyList) excludes(r block.Rotation, cluster block.Hash) bool {
 	return r.From <= l.height || r.FoundedTerm > uint64(FoundedTerm(cluster)) || r.FoundedTerm < l.Latest().FoundedTerm
 }
 
-// outranks reports whether s contains a valid root-key grant that is later than every grant known to this node.
-func (a *Agent) outranks(s *NodeStatus) bool {
+// hasNewerRootGrant reports whether s contains a valid root-key grant that is later than every grant known to this
+// node.
+func (a *Agent) hasNewerRootGrant(s *NodeStatus) bool {
 	if len(s.Root) == 0 {
 		return false
 	}

@@ -92,8 +92,8 @@ type Incarnations struct {
 	Version core.ConfigVersion `json:"version"`
 }
 
-// brief returns the subset of a status that may be exchanged on a connection without a valid processor key.
-func (s *NodeStatus) brief() *NodeStatus {
+// briefStatus returns the subset of a status that may be exchanged on a connection without a valid processor key.
+func (s *NodeStatus) briefStatus() *NodeStatus {
 	b := &NodeStatus{
 		Node: Node{ID: s.ID, PeerAddr: s.PeerAddr}, Leader: s.Leader, Root: s.Root, unauthenticated: s.unauthenticated,
 	}
@@ -113,8 +113,8 @@ type directory interface {
 	Recovery() []byte
 }
 
-// statusOf returns a NodeStatus with only those fields set that can be read from a data directory.
-func statusOf(f directory) (s *NodeStatus, err error) {
+// readDirStatus returns a NodeStatus with only those fields set that can be read from a data directory.
+func readDirStatus(f directory) (s *NodeStatus, err error) {
 	state, _ := f.Checkpoint()
 	s = &NodeStatus{Base: f.Base(), Stored: state.Height}
 	if s.State, err = decodeState(f.Recovery()); err != nil {
@@ -126,14 +126,14 @@ func statusOf(f directory) (s *NodeStatus, err error) {
 	if s.Intent != nil {
 		s.Addresses = union(s.Addresses, s.Intent.Addresses)
 	}
-	if err := s.readElection(f.Election()); err != nil {
+	if err := s.fillFromHardState(f.Election()); err != nil {
 		return nil, err
 	}
 	s.readChain(f)
 	return s, nil
 }
 
-func (s *NodeStatus) readElection(raw []byte) error {
+func (s *NodeStatus) fillFromHardState(raw []byte) error {
 	if raw == nil {
 		return nil
 	}
@@ -224,8 +224,8 @@ func union(lists ...[]string) []string {
 	return slices.Compact(all)
 }
 
-// has reports whether r is the node's latest final block, or one of the non-final blocks above it.
-func (s *NodeStatus) has(r Ref) bool {
+// hasRecentBlock reports whether r is the node's latest final block, or one of the non-final blocks above it.
+func (s *NodeStatus) hasRecentBlock(r Ref) bool {
 	if r.Height <= s.Final.Height {
 		return r == s.Final
 	}
@@ -238,7 +238,7 @@ func (s *NodeStatus) has(r Ref) bool {
 // blocks, to which a shorter chain can link, then the node with the highest final block, and then the first node.
 func bestChain(all []*NodeStatus) *NodeStatus {
 	latest := slices.MaxFunc(all, func(a, b *NodeStatus) int { return cmp.Compare(a.Final.Height, b.Final.Height) })
-	holders := slices.DeleteFunc(slices.Clone(all), func(s *NodeStatus) bool { return !s.has(latest.Final) })
+	holders := slices.DeleteFunc(slices.Clone(all), func(s *NodeStatus) bool { return !s.hasRecentBlock(latest.Final) })
 	return slices.MaxFunc(holders, func(a, b *NodeStatus) int {
 		return cmp.Or(a.Position.compare(b.Position), cmp.Compare(max(b.Base, 1), max(a.Base, 1)),
 			cmp.Compare(a.Final.Height, b.Final.Height))

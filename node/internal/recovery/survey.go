@@ -54,7 +54,7 @@ func (c *callerCollector) ServeConn(_ context.Context, conn net.Conn, secret blo
 	}
 	// A node that has accepted a later root-key grant may no longer share a processor key with this node, so accept
 	// the grant as proof instead.
-	if s := q.Status; s != nil && (authenticated || !c.authenticatedOnly && c.agent.outranks(s)) {
+	if s := q.Status; s != nil && (authenticated || !c.authenticatedOnly && c.agent.hasNewerRootGrant(s)) {
 		c.add(s.Node)
 	}
 	// if this fails, the client reports the missing response
@@ -76,7 +76,7 @@ func (a *Agent) awaitCallers(ctx context.Context, o *Options) (cluster.StoredPee
 	found := &callerCollector{agent: a, authenticatedOnly: o.Force.Listener}
 	cfg := a.cfg.Peer
 	cfg.Peers = []peer.Peer{cfg.Self()}
-	cfg.Shared = a.client.protocol.ServedBy(found)
+	cfg.Shared = a.client.protocol.WithServer(found)
 	link, err := peer.New(cfg, peer.NoopHandler{}, zerolog.Nop()) //nolint:contextcheck // it runs until Close
 	if err != nil {
 		return cluster.StoredPeers{}, fmt.Errorf("peer link: %w", err)
@@ -128,7 +128,7 @@ func (a *Agent) awaitStepDown(ctx context.Context, own *NodeStatus) []Reply {
 func (a *Agent) checkNoLiveCluster(replies []Reply, o *Options) error {
 	clusters := map[block.Hash][]*NodeStatus{}
 	for _, r := range replies {
-		if s := r.anyStatus(); s != nil && s.Leader != "" && (!s.unauthenticated || a.outranks(s)) {
+		if s := r.anyStatus(); s != nil && s.Leader != "" && (!s.unauthenticated || a.hasNewerRootGrant(s)) {
 			return fmt.Errorf("%w: %.64q at %s belongs to a cluster that has a leader, %.64q; a node with an empty "+
 				"data directory joins that cluster by itself", ErrRefused, s.ID, r.Addr, s.Leader)
 		}

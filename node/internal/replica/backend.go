@@ -63,7 +63,7 @@ const stallTimeout = 10 * time.Second
 
 // isStalled reports whether the next block has been missing for stallTimeout. Only the monitor calls it.
 func (r *Replica) isStalled(now time.Time) bool {
-	next, _, wanted := r.follower.next()
+	next, _, wanted := r.follower.nextRange()
 	if _, installing := r.base.Installer.Progress(); !wanted || installing {
 		next = 0
 	}
@@ -111,7 +111,7 @@ func (s healthSource) CheckHealth(now time.Time) []api.Problem {
 		p.Next = "Read the source node's log, and check sync.sources in this replica's config."
 		return append(problems, p)
 	// Add nothing here: a missing leader is reported by the processors, and missing application code by package base.
-	case err == nil, time.Since(v.at) <= maxViewAge && (v.Leader == "" || r.base.MissingCode() != nil):
+	case err == nil, time.Since(v.at) <= maxViewAge && (v.Leader == "" || r.base.CheckAppVersion() != nil):
 		return problems
 	case time.Since(v.at) > maxViewAge && refusal != nil:
 		p := health.NewProblem(api.ReasonIsolated, "the processors refuse this replica: %s", refusal.Message)
@@ -142,12 +142,12 @@ const reportBehindAfter = time.Minute
 // reportProblems periodically posts this replica's problems to the first processor that accepts them, until ctx is
 // canceled.
 func (r *Replica) reportProblems(ctx context.Context) {
-	processors := r.cfg.HTTP()
+	processors := r.cfg.NewHTTPClient()
 	defer processors.CloseIdleConnections()
 	for caughtUp := time.Now(); wait.Sleep(ctx, base.ReportInterval); {
 		report := base.ReplicaReport{ID: r.cfg.ID}
 		problems := r.base.Monitor.Problems()
-		if _, behind := health.Find(problems, api.ReasonBehind); !behind {
+		if _, behind := health.FindProblem(problems, api.ReasonBehind); !behind {
 			caughtUp = time.Now()
 		}
 		for _, p := range problems {
@@ -155,8 +155,8 @@ func (r *Replica) reportProblems(ctx context.Context) {
 				continue
 			}
 			// An observing binary already contains the upcoming version, so its missing code is not worth reporting.
-			observes := p.Reason == api.ReasonCodeMissing && r.base.Executor.Observes(r.State())
-			if base.ReportText(p.Reason) != "" && !observes {
+			observes := p.Reason == api.ReasonCodeMissing && r.base.Executor.NeedsSnapshot(r.State())
+			if base.ReplicaProblemText(p.Reason) != "" && !observes {
 				report.Reasons = append(report.Reasons, p.Reason)
 			}
 		}

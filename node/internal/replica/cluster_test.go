@@ -282,14 +282,14 @@ func TestFollow(t *testing.T) {
 		cfg := w.config("replica1")
 		r := w.start(cfg)
 		w.until("it has caught up", func() bool { return r.State().Height() >= 45 })
-		if r.Base().Final.Installs() == 0 {
+		if r.Base().Final.InstallCount() == 0 {
 			t.Error("it has executed all blocks instead of installing a snapshot")
 		}
 		w.until("the older blocks are here", func() bool { return r.Base().Store.Base() <= 1 })
 		r.stop()
 		w.pay()
 		r = w.start(cfg)
-		if h := r.State().Height(); h == 0 || r.Base().Final.Installs() != 0 {
+		if h := r.State().Height(); h == 0 || r.Base().Final.InstallCount() != 0 {
 			t.Errorf("after a restart it begins at height %d", h)
 		}
 		last := w.pay()
@@ -381,7 +381,7 @@ func TestStuck(t *testing.T) {
 		r := w.start(cfg)
 		w.pay()
 		w.until("the problem", func() bool {
-			_, found := health.Find(r.Status().Problems, api.ReasonSyncStalled)
+			_, found := health.FindProblem(r.Status().Problems, api.ReasonSyncStalled)
 			return found
 		})
 	})
@@ -395,7 +395,7 @@ func TestProcessorsShowAFullDisk(t *testing.T) {
 		w.start(cfg)
 		w.until("the problem", func() bool {
 			s, _ := w.Client().Status(t.Context())
-			p, _ := health.Find(s.Problems, api.ReasonReplica)
+			p, _ := health.FindProblem(s.Problems, api.ReasonReplica)
 			return strings.Contains(p.Text, "the disk is full")
 		})
 	})

@@ -13,4 +13,4 @@ type Processors = processorClient
 
 func (r *Replica) Base() *base.Base       { return r.base }
 func (r *Replica) Processors() Processors { return processorClient{r} }
-func (r *Replica) Want(h block.Height)    { r.follower.want(h) }
+func (r *Replica) Want(h block.Height)    { r.follower.raiseTargetHeight(h) }

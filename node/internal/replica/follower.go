@@ -48,8 +48,8 @@ type follower struct {
 	forked    error      // why the chain can never be extended again, or nil; guarded by extending
 }
 
-// want tells the follower that height h is final on another node and should be fetched. It does not block.
-func (f *follower) want(h block.Height) {
+// raiseTargetHeight tells the follower that height h is final on another node and should be fetched. It does not block.
+func (f *follower) raiseTargetHeight(h block.Height) {
 	f.mu.Lock()
 	higher := h > f.wanted
 	f.wanted = max(f.wanted, h)
@@ -67,8 +67,8 @@ func (f *follower) SetSnapshotPending(on bool) {
 	wait.Wake(f.signal)
 }
 
-// next returns the range of heights to fetch, or false if nothing should be fetched now.
-func (f *follower) next() (from, to block.Height, ok bool) {
+// nextRange returns the range of heights to fetch, or false if nothing should be fetched now.
+func (f *follower) nextRange() (from, to block.Height, ok bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	local := f.chain.Final().Height()
@@ -89,8 +89,8 @@ func (f *follower) run(ctx context.Context) {
 			f.log.Error().Err(err).Msg(
 				"paused at the last block that this binary can execute; still serving reads")
 		}
-		if from, to, ok := f.next(); ok {
-			err := f.fetch(ctx, from, to)
+		if from, to, ok := f.nextRange(); ok {
+			err := f.fetchAndApply(ctx, from, to)
 			switch {
 			case err == nil:
 				pause = minRetryDelay
@@ -118,27 +118,27 @@ func (f *follower) run(ctx context.Context) {
 	}
 }
 
-// fetch downloads and applies the first blocks of the range. It returns early, without an error, if a snapshot is
-// installed in the meantime.
-func (f *follower) fetch(ctx context.Context, from, to block.Height) error {
+// fetchAndApply downloads and applies the first blocks of the range. It returns early, without an error, if a snapshot
+// is installed in the meantime.
+func (f *follower) fetchAndApply(ctx context.Context, from, to block.Height) error {
 	blocks, err := f.source.NextBlocks(ctx, from, to)
 	if err != nil {
 		return err
 	}
 	for _, b := range blocks {
-		if more, err := f.extend(ctx, b); err != nil || !more {
+		if more, err := f.applyBlock(ctx, b); err != nil || !more {
 			return err
 		}
 	}
 	return nil
 }
 
-// extend executes and appends b, unless a snapshot has replaced the chain in the meantime. more reports whether the
+// applyBlock executes and appends b, unless a snapshot has replaced the chain in the meantime. more reports whether the
 // caller should continue with the next block.
-func (f *follower) extend(ctx context.Context, b block.Final) (more bool, err error) {
+func (f *follower) applyBlock(ctx context.Context, b block.Final) (more bool, err error) {
 	f.extending.Lock()
 	defer f.extending.Unlock()
-	if _, _, ok := f.next(); !ok || b.Block.Header.Height != f.chain.Final().Height()+1 {
+	if _, _, ok := f.nextRange(); !ok || b.Block.Header.Height != f.chain.Final().Height()+1 {
 		return false, nil
 	}
 	err = f.chain.Add(ctx, b)
@@ -180,8 +180,8 @@ func (f *follower) checkPruned(ctx context.Context, next block.Height) {
 // checkOutdated returns an error that explains why this binary cannot follow the chain any further, or nil if it can
 // (PROTOCOL U3).
 func (f *follower) checkOutdated() error {
-	err := f.base.MissingCode()
-	if err != nil && !f.base.Executor.Observes(f.base.Final.State()) {
+	err := f.base.CheckAppVersion()
+	if err != nil && !f.base.Executor.NeedsSnapshot(f.base.Final.State()) {
 		return fmt.Errorf("%w; replicas must be upgraded before the processors", err)
 	}
 	return err

@@ -23,11 +23,11 @@ type readIndexBatcher struct {
 
 	mu       sync.Mutex
 	inFlight bool
-	next     *indexRound // shared by the reads waiting for the next request; nil if there are none
+	next     *readIndexRound // shared by the reads waiting for the next request; nil if there are none
 }
 
-// indexRound is one shared read index request. height and err are valid once done is closed.
-type indexRound struct {
+// readIndexRound is one shared read index request. height and err are valid once done is closed.
+type readIndexRound struct {
 	done   chan struct{}
 	height block.Height
 	err    error
@@ -37,7 +37,7 @@ type indexRound struct {
 func (r *readIndexBatcher) get(ctx context.Context) (block.Height, error) {
 	r.mu.Lock()
 	if r.next == nil {
-		r.next = &indexRound{done: make(chan struct{})}
+		r.next = &readIndexRound{done: make(chan struct{})}
 	}
 	round := r.next
 	if !r.inFlight {
@@ -79,7 +79,7 @@ func (r *Replica) fetchReadIndex(ctx context.Context) (block.Height, error) {
 	}
 	local := r.State().Height()
 	h, err := r.upstream.reads.ReadIndex(ctx)
-	r.follower.want(h)
+	r.follower.raiseTargetHeight(h)
 	if err == nil && h < local {
 		r.lost.Store(uint64(local))
 	}

@@ -107,33 +107,33 @@ func New(cfg Config) (*Replica, error) {
 	return r, nil
 }
 
-// prepareStore marks the data directory as containing an imported chain, which prevents it from being used to
+// markStoreImported marks the data directory as containing an imported chain, which prevents it from being used to
 // bootstrap a cluster. A processor may still start from it and join an existing cluster, for example at a second site.
 // The marker of an incomplete import is left unchanged.
-func prepareStore(store *blockstore.Store, cfg *Config) error {
+func markStoreImported(store *blockstore.Store, cfg *Config) error {
 	if store.Election() != nil {
 		return errNotReplica
 	}
-	if store.Import() == blockstore.ImportNone {
-		if err := store.SetImport(blockstore.ImportedJoinOnly); err != nil {
+	if store.ImportState() == blockstore.ImportNone {
+		if err := store.SetImportState(blockstore.ImportedJoinOnly); err != nil {
 			return err
 		}
 	}
-	return catchup.CheckStored(store, statesync.Pinned(cfg.Sync.Pin))
+	return catchup.CheckTrustedBlock(store, statesync.TrustedBlockFromPin(cfg.Sync.Pin))
 }
 
 func (r *Replica) initComponents() (err error) {
 	cfg, b := &r.cfg, r.base
 	r.Backend = b.Backend
-	if err := prepareStore(b.Store, cfg); err != nil {
-		return b.DirError(err)
+	if err := markStoreImported(b.Store, cfg); err != nil {
+		return b.WrapDirError(err)
 	}
 	f := &follower{base: b, log: r.log, signal: make(chan struct{}, 1)}
 	if f.chain, err = execution.NewFollower(b.ExecutionConfig(f)); err != nil {
-		return b.DirError(err)
+		return b.WrapDirError(err)
 	}
 	identity := client.Chain{ID: cfg.Genesis.ChainID, Genesis: f.chain.Final().Genesis().Hash()}
-	if r.upstream, err = newUpstream(cfg.Upstream, identity, cfg.HTTP()); err != nil {
+	if r.upstream, err = newUpstream(cfg.Upstream, identity, cfg.NewHTTPClient()); err != nil {
 		return err
 	}
 	f.upstream = r.upstream
@@ -155,7 +155,7 @@ func (r *Replica) initComponents() (err error) {
 // replica to stop.
 func (r *Replica) Run(ctx context.Context) error {
 	r.base.StartTasks(ctx)
-	r.base.Go(r.follower.chain.Run, r.follower.run, r.follower.source.WatchKeys, r.watchAll, r.disk.Run,
+	r.base.Go(r.follower.chain.Run, r.follower.run, r.follower.source.WatchKeys, r.watchProcessors, r.disk.Run,
 		r.reportProblems)
 	err := r.base.Run(ctx)
 	// Halt instead of exiting. After a restart, a replica on a dead fork would report itself as ready until it

@@ -31,7 +31,7 @@ func (r *Replica) SubmitAll(ctx context.Context, txs []*block.Tx, wait api.Wait)
 //
 // Transactions from different clients are never batched into one request, because a gap in one client's nonces would
 // delay them all.
-func (r *Replica) SubmitParsed(ctx context.Context, txs []chain.Parsed, wait api.Wait) []api.Outcome {
+func (r *Replica) SubmitParsed(ctx context.Context, txs []chain.ParseResult, wait api.Wait) []api.Outcome {
 	out := make([]api.Outcome, len(txs))
 	// This binary cannot execute new blocks, so return existing receipts and send the client to another node for the
 	// rest (PROTOCOL U12).
@@ -79,7 +79,7 @@ func (r *Replica) SubmitParsed(ctx context.Context, txs []chain.Parsed, wait api
 // verifyReceipt verifies a receipt from a processor. It waits until this node has the signed block, and returns the
 // local receipt if the two match.
 func (r *Replica) verifyReceipt(ctx context.Context, got api.Receipt) (api.Receipt, error) {
-	r.follower.want(got.Height)
+	r.follower.raiseTargetHeight(got.Height)
 	if _, err := r.base.Final.AwaitExecuted(ctx, r.base.Executor, got.Height); err != nil {
 		return api.Receipt{}, apierror.UnknownOutcome()
 	}

@@ -38,8 +38,8 @@ func TestNoStateAboveTheTrustedBlock(t *testing.T) {
 			w.until("it has caught up", func() bool {
 				return r.Base().Store.Committed().Height == 25
 			})
-			if err := r.CheckExecuted(25); err != nil || (r.Base().Final.Installs() > 0) != installs {
-				t.Errorf("pin %d: %d installs, %v", pin, r.Base().Final.Installs(), err)
+			if err := r.CheckExecuted(25); err != nil || (r.Base().Final.InstallCount() > 0) != installs {
+				t.Errorf("pin %d: %d installs, %v", pin, r.Base().Final.InstallCount(), err)
 			}
 		}
 	})

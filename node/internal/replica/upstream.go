@@ -30,8 +30,8 @@ const (
 	preferInterval = 3 * time.Second
 )
 
-// view is the state of the cluster as a processor reports it.
-type view struct {
+// clusterView is the state of the cluster as a processor reports it.
+type clusterView struct {
 	api.Cluster
 	at      time.Time    // when the report was received
 	highest block.Height // the highest final height of any member
@@ -44,7 +44,7 @@ type upstream struct {
 	reads   *client.Client            // client for reads; uses all processors, preferring the leader
 	txs     *client.Client            // client for transactions; uses all processors
 
-	latest  pubsub.Value[view]
+	latest  pubsub.Value[clusterView]
 	refusal atomic.Pointer[api.Error] // why this replica's token was refused; cleared by the next view
 }
 
@@ -68,7 +68,7 @@ func newUpstream(urls []string, chain client.Chain, http *http.Client) (*upstrea
 	if u.txs, err = client.New(urls, client.Options{HTTP: http, Chain: chain}); err != nil {
 		return nil, fmt.Errorf("upstream: %w", err)
 	}
-	u.latest.Store(&view{})
+	u.latest.Store(&clusterView{})
 	return u, nil
 }
 
@@ -81,23 +81,23 @@ func (u *upstream) close() {
 }
 
 // view returns the most recently received cluster status, which is stale if no processor is responding.
-func (u *upstream) view() *view { return u.latest.Load() }
+func (u *upstream) view() *clusterView { return u.latest.Load() }
 
 // awaitLeader waits until a recent cluster status shows a leader, for as long as a processor would wait. It returns
 // false on timeout.
 func (u *upstream) awaitLeader(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, submit.NoLeaderTimeout)
 	defer cancel()
-	return u.latest.Wait(ctx, func(v *view) bool { return v.Leader != "" && time.Since(v.at) <= maxViewAge })
+	return u.latest.Wait(ctx, func(v *clusterView) bool { return v.Leader != "" && time.Since(v.at) <= maxViewAge })
 }
 
-// watchAll streams events from one processor at a time, moving to the next on failure, until ctx is canceled.
-func (r *Replica) watchAll(ctx context.Context) {
+// watchProcessors streams events from one processor at a time, moving to the next on failure, until ctx is canceled.
+func (r *Replica) watchProcessors(ctx context.Context) {
 	first := rand.IntN(len(r.cfg.Upstream)) // start at a random processor to spread the load from replicas
 	for failed := 0; ctx.Err() == nil; {
 		for i := range r.cfg.Upstream {
 			url := r.cfg.Upstream[(first+i)%len(r.cfg.Upstream)]
-			if r.watch(ctx, url) {
+			if r.watchProcessor(ctx, url) {
 				failed = 0
 				continue
 			}
@@ -109,10 +109,10 @@ func (r *Replica) watchAll(ctx context.Context) {
 	}
 }
 
-// watch streams events from the processor at url. It returns when the processor sends no cluster status for
+// watchProcessor streams events from the processor at url. It returns when the processor sends no cluster status for
 // viewTimeout, or reports no leader twice in a row. The result is false if the processor never reported a leader or
 // the stream failed.
-func (r *Replica) watch(ctx context.Context, url string) (useful bool) {
+func (r *Replica) watchProcessor(ctx context.Context, url string) (useful bool) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	patience := time.AfterFunc(viewTimeout, cancel)
@@ -159,9 +159,9 @@ func (r *Replica) watch(ctx context.Context, url string) (useful bool) {
 func (r *Replica) handleEvent(e api.Event) {
 	switch {
 	case e.Block != nil:
-		r.follower.want(e.Block.Height)
+		r.follower.raiseTargetHeight(e.Block.Height)
 	case e.Cluster != nil:
-		v := &view{Cluster: *e.Cluster, at: time.Now(), highest: e.Cluster.Height}
+		v := &clusterView{Cluster: *e.Cluster, at: time.Now(), highest: e.Cluster.Height}
 		// Prefer the leader for reads only when it changes. A dead leader stays in the views for a while, and we must
 		// not keep switching back to it.
 		newLeader := v.Leader != r.upstream.view().Leader
@@ -175,7 +175,7 @@ func (r *Replica) handleEvent(e api.Event) {
 		r.upstream.latest.Store(v)
 		r.upstream.refusal.Store(nil)
 		r.onViewChanged(v)
-		r.follower.want(v.highest)
+		r.follower.raiseTargetHeight(v.highest)
 	case e.TxFailed != nil:
 		r.base.Events.Offer(e)
 	default:
@@ -184,12 +184,12 @@ func (r *Replica) handleEvent(e api.Event) {
 }
 
 // onViewChanged updates the leader history, the health monitor and the cluster watchers after a new view has arrived.
-func (r *Replica) onViewChanged(v *view) {
+func (r *Replica) onViewChanged(v *clusterView) {
 	r.base.Leaders.Record(v.Leader, core.Term(v.Term), v.at)
 	for _, m := range v.Members {
 		r.base.Leaders.SetReason(core.Term(m.Term), m.LeaderReason)
 	}
-	if _, cutOff := health.Find(r.base.Monitor.Problems(), api.ReasonIsolated); cutOff {
+	if _, cutOff := health.FindProblem(r.base.Monitor.Problems(), api.ReasonIsolated); cutOff {
 		r.base.Monitor.CheckNow()
 	}
 	if r.watchers.Active() {

@@ -14,9 +14,9 @@ import (
 //go:embed descriptions.txt
 var descriptions string
 
-// description returns the doc comment of a field of t, or of t itself if field is empty. It returns "" for types
+// docComment returns the doc comment of a field of t, or of t itself if field is empty. It returns "" for types
 // outside package api.
-func description(t reflect.Type, field string) string {
+func docComment(t reflect.Type, field string) string {
 	if t.PkgPath() != reflect.TypeFor[api.Receipt]().PkgPath() {
 		return ""
 	}

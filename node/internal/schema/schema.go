@@ -89,7 +89,7 @@ func NewSet() *Set { return &Set{Named: map[string]*Schema{}, names: map[reflect
 
 // Define adds a named schema and returns a reference to it. If the name is already taken, a number is appended.
 func (s *Set) Define(name string, schema *Schema) *Schema {
-	name = identifier(name)
+	name = toIdentifier(name)
 	free := name
 	for n := 2; s.Named[free] != nil; n++ {
 		free = name + strconv.Itoa(n)
@@ -98,11 +98,11 @@ func (s *Set) Define(name string, schema *Schema) *Schema {
 	return &Schema{Ref: refPrefix + free}
 }
 
-// Taken reports whether name is already in use, in which case Define would append a number.
-func (s *Set) Taken(name string) bool { return s.Named[identifier(name)] != nil }
+// HasName reports whether name is already in use, in which case Define would append a number.
+func (s *Set) HasName(name string) bool { return s.Named[toIdentifier(name)] != nil }
 
-// identifier converts name to CamelCase. For a generic type, it drops the package paths of the type arguments.
-func identifier(name string) string {
+// toIdentifier converts name to CamelCase. For a generic type, it drops the package paths of the type arguments.
+func toIdentifier(name string) string {
 	if base, args, generic := strings.Cut(name, "["); generic {
 		name = base + " " + regexp.MustCompile(`[\w./-]*\.`).ReplaceAllString(args, "")
 	}
@@ -113,21 +113,21 @@ func identifier(name string) string {
 	return cmp.Or(out.String(), "Value")
 }
 
-// named returns a reference to the named schema for t. The first time that it sees t, it also returns the new, empty
-// schema for the caller to fill in.
-func (s *Set) named(t reflect.Type) (ref, fresh *Schema) {
+// ensureDefined returns a reference to the named schema for t. The first time that it sees t, it also returns the new,
+// empty schema for the caller to fill in.
+func (s *Set) ensureDefined(t reflect.Type) (ref, fresh *Schema) {
 	if known, ok := s.names[t]; ok {
 		return &Schema{Ref: known}, nil
 	}
-	fresh = &Schema{Description: description(t, "")}
+	fresh = &Schema{Description: docComment(t, "")}
 	ref = s.Define(t.Name(), fresh)
 	s.names[t] = ref.Ref
 	return ref, fresh
 }
 
-// textForm returns the schema for one of baton's types that is encoded as a formatted string, such as a hash or an
+// stringSchema returns the schema for one of baton's types that is encoded as a formatted string, such as a hash or an
 // amount. It returns nil for any other type.
-func textForm(t reflect.Type) *Schema {
+func stringSchema(t reflect.Type) *Schema {
 	text := func(description, pattern, example string) *Schema {
 		return &Schema{Type: "string", Description: description, Pattern: pattern, Examples: []any{example}}
 	}
@@ -157,8 +157,8 @@ func implements[I any](t reflect.Type) bool {
 // Of returns the schema of the encoding/json output for a non-nil value of type t. If t has its own MarshalJSON
 // method, the schema accepts any value.
 func (s *Set) Of(t reflect.Type) *Schema {
-	if form := textForm(t); form != nil {
-		ref, fresh := s.named(t)
+	if form := stringSchema(t); form != nil {
+		ref, fresh := s.ensureDefined(t)
 		if fresh != nil {
 			*fresh = *form
 		}
@@ -180,18 +180,18 @@ func (s *Set) Of(t reflect.Type) *Schema {
 	case kind == reflect.Bool:
 		return &Schema{Type: "boolean"}
 	case kind >= reflect.Int && kind <= reflect.Uintptr:
-		return integer(t)
+		return integerSchema(t)
 	case kind == reflect.Float32 || kind == reflect.Float64:
 		return &Schema{Type: "number"}
 	case kind == reflect.Slice && t.Elem().Kind() == reflect.Uint8 && !implements[encoding.TextMarshaler](t.Elem()):
 		return &Schema{Type: "string", Format: "byte"}
 	case kind == reflect.Slice || kind == reflect.Array || kind == reflect.Map || kind == reflect.Struct:
-		return s.composite(t)
+		return s.compositeSchema(t)
 	}
 	return &Schema{}
 }
 
-func integer(t reflect.Type) *Schema {
+func integerSchema(t reflect.Type) *Schema {
 	out := &Schema{Type: "integer", Format: t.Kind().String()}
 	if t.Kind() == reflect.Int || t.Kind() == reflect.Uint {
 		out.Format += "64"
@@ -202,13 +202,13 @@ func integer(t reflect.Type) *Schema {
 	return out
 }
 
-// composite returns the schema of a struct, slice, array or map. A named type is defined once and then referenced,
-// because it may be recursive.
-func (s *Set) composite(t reflect.Type) *Schema {
+// compositeSchema returns the schema of a struct, slice, array or map. A named type is defined once and then
+// referenced, because it may be recursive.
+func (s *Set) compositeSchema(t reflect.Type) *Schema {
 	ref := &Schema{}
 	body := ref
 	if t.Name() != "" {
-		if ref, body = s.named(t); body == nil {
+		if ref, body = s.ensureDefined(t); body == nil {
 			return ref
 		}
 	}
@@ -216,19 +216,19 @@ func (s *Set) composite(t reflect.Type) *Schema {
 	switch t.Kind() {
 	case reflect.Struct:
 		for _, f := range jsonFields(t) {
-			body.Add(f.name, s.field(f), !f.optional)
+			body.Add(f.name, s.fieldSchema(f), !f.optional)
 		}
 	case reflect.Map:
-		body.Additional = s.orNull(t.Elem())
+		body.Additional = s.nullableSchema(t.Elem())
 	default:
 		body.Type = "array"
-		body.Items = s.orNull(t.Elem())
+		body.Items = s.nullableSchema(t.Elem())
 	}
 	return ref
 }
 
-// orNull is like Of, but also allows null if a value of type t can be nil.
-func (s *Set) orNull(t reflect.Type) *Schema {
+// nullableSchema is like Of, but also allows null if a value of type t can be nil.
+func (s *Set) nullableSchema(t reflect.Type) *Schema {
 	out := s.Of(t)
 	canBeNil := slices.Contains([]reflect.Kind{reflect.Pointer, reflect.Slice, reflect.Map}, t.Kind())
 	if !canBeNil || implements[encoding.TextMarshaler](t) || implements[json.Marshaler](t) {
@@ -237,7 +237,7 @@ func (s *Set) orNull(t reflect.Type) *Schema {
 	return &Schema{AnyOf: []*Schema{out, {Type: "null"}}}
 }
 
-func (s *Set) field(f jsonField) *Schema {
+func (s *Set) fieldSchema(f jsonField) *Schema {
 	var out *Schema
 	switch {
 	case f.quoted:
@@ -245,9 +245,9 @@ func (s *Set) field(f jsonField) *Schema {
 	case f.omitted, f.Tag.Get("null") == "never":
 		out = s.Of(f.Type)
 	default:
-		out = s.orNull(f.Type)
+		out = s.nullableSchema(f.Type)
 	}
-	out.Description = cmp.Or(f.Tag.Get("help"), description(f.owner, f.Name))
+	out.Description = cmp.Or(f.Tag.Get("help"), docComment(f.owner, f.Name))
 	return out
 }
 
@@ -255,7 +255,7 @@ func (s *Set) field(f jsonField) *Schema {
 // objects may not contain unknown fields.
 func (s *Set) Input(t reflect.Type) *Schema {
 	switch {
-	case textForm(t) != nil, t == reflect.TypeFor[time.Time]():
+	case stringSchema(t) != nil, t == reflect.TypeFor[time.Time]():
 		return s.Of(t)
 	case implements[encoding.TextUnmarshaler](t), t.Kind() == reflect.String:
 		return &Schema{Type: "string"}
@@ -264,7 +264,7 @@ func (s *Set) Input(t reflect.Type) *Schema {
 	case t.Kind() == reflect.Bool:
 		return &Schema{Type: "boolean"}
 	case t.Kind() != reflect.Struct:
-		return integer(t)
+		return integerSchema(t)
 	}
 	var fields []chain.MessageField
 	for _, f := range jsonFields(t) {
@@ -285,12 +285,12 @@ func (s *Set) Fields(fields []chain.MessageField) *Schema {
 	return out
 }
 
-// Answer returns the schema of the response to the query q.
-func (s *Set) Answer(q chain.QueryType) *Schema {
+// QueryResponse returns the schema of the response to the query q.
+func (s *Set) QueryResponse(q chain.QueryType) *Schema {
 	if q.Result.Kind() == reflect.Slice { // a nil slice is sent as [], not null; see chain.OnQuery
 		return s.Of(q.Result)
 	}
-	return s.orNull(q.Result)
+	return s.nullableSchema(q.Result)
 }
 
 // Example returns an example value that satisfies a schema from this set. Objects contain only their required fields.

@@ -73,7 +73,7 @@ func TypeScript(d chain.Description, trust *Trust) (string, error) {
 	for _, q := range d.Queries {
 		query := &Schema{Type: "object"}
 		query.Add("args", s.Fields(q.Args), true)
-		query.Add("result", s.Answer(q), true)
+		query.Add("result", s.QueryResponse(q), true)
 		queries.Add(q.Path, query, true)
 	}
 	for _, e := range d.Events {

@@ -143,7 +143,7 @@ func (a *Admin) readBody(w http.ResponseWriter, r *http.Request) ([]byte, error)
 	if len(body) > maxAdminBodyBytes {
 		return nil, apierror.TooLarge(maxAdminBodyBytes)
 	}
-	a.router.readDeadline(w, time.Time{})
+	a.router.setReadDeadline(w, time.Time{})
 	return body, nil
 }
 

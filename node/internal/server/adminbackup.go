@@ -71,7 +71,7 @@ func (a *Admin) getHistory(w http.ResponseWriter, r *http.Request) error {
 // postHistory handles POST /history. It responds once the blocks in the request body have been imported, which may
 // take hours.
 func (a *Admin) postHistory(w http.ResponseWriter, r *http.Request) error {
-	a.router.readDeadline(w, time.Time{})
+	a.router.setReadDeadline(w, time.Time{})
 	imported, err := a.backend.ImportHistory(r.Context(), r.Body)
 	return a.router.reply(w, imported, err)
 }

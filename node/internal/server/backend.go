@@ -25,7 +25,7 @@ type Backend interface {
 	//
 	// An [*api.Error] with [api.CodeNoLeader] or [api.CodeOverloaded] means that the transaction was never proposed.
 	// Any error that is not an [*api.Error] means that the outcome is unknown.
-	SubmitParsed(ctx context.Context, txs []chain.Parsed, wait api.Wait) []api.Outcome
+	SubmitParsed(ctx context.Context, txs []chain.ParseResult, wait api.Wait) []api.Outcome
 	// Receipt returns the receipt of a final transaction, or false if this node has none.
 	Receipt(ctx context.Context, hash block.Hash) (api.Receipt, bool, error)
 	// Final returns the final block at height h. Height 0 is the genesis block, which is unsigned. It returns

@@ -42,7 +42,7 @@ type Network interface {
 // Validate reports all problems with c in a single joined error.
 func (c *Config) Validate() error {
 	var p settings.Problems
-	p.NotEmpty("api.listen", c.Listen, "an address")
+	p.CheckNotEmpty("api.listen", c.Listen, "an address")
 	c.API.Check(&p)
 	if c.Auth != "" && c.ValidTokens == nil { // without loaded tokens, the API would be unprotected
 		p.Add("api.auth", c.Auth, "a loaded token file (API.ValidTokens is nil)")
@@ -51,8 +51,8 @@ func (c *Config) Validate() error {
 	return errors.Join(p...)
 }
 
-// proxies parses c.Proxies into the networks of the trusted proxies. c must already have been validated.
-func (c *Config) proxies() (list fairshare.Proxies) {
+// trustedProxies parses c.Proxies into the networks of the trusted proxies. c must already have been validated.
+func (c *Config) trustedProxies() (list fairshare.Proxies) {
 	for _, text := range c.Proxies {
 		network, _ := settings.ParseNetwork(text)
 		list = append(list, network)
@@ -79,7 +79,7 @@ func (c *Config) timeouts() httpserver.Timeouts {
 // checkHost protects a node that listens on a loopback address from DNS rebinding. A web page whose host name resolves
 // to 127.0.0.1 could read the node's responses, but the browser would send that host name in the Host header. For a
 // request to a loopback address, Host must therefore be a loopback address, localhost, or one of the names in also
-// (see [Config.hosts]). A request without a Host header is accepted, because browsers always send one.
+// (see [Config.allowedHosts]). A request without a Host header is accepted, because browsers always send one.
 func checkHost(r *http.Request, also []string) *api.Error {
 	local, _ := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
 	if local == nil || !fairshare.ParseAddr(local.String()).Addr().IsLoopback() || r.Host == "" {
@@ -106,10 +106,10 @@ func checkHost(r *http.Request, also []string) *api.Error {
 	}
 }
 
-// hosts returns the Host header values, other than localhost, that are accepted on a loopback address: the configured
-// names, the host in Listen, and the machine's host name. The last is needed because Debian resolves the machine's
-// host name to 127.0.1.1.
-func (c Config) hosts() []string {
+// allowedHosts returns the Host header values, other than localhost, that are accepted on a loopback address: the
+// configured names, the host in Listen, and the machine's host name. The last is needed because Debian resolves the
+// machine's host name to 127.0.1.1.
+func (c Config) allowedHosts() []string {
 	names := slices.Clone(c.Hosts)
 	if host, _, err := net.SplitHostPort(c.Listen); err == nil && host != "" {
 		names = append(names, host)

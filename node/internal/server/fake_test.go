@@ -123,7 +123,7 @@ func (b *backend) publish(e api.Event) {
 	}
 }
 
-func (b *backend) SubmitParsed(ctx context.Context, txs []chain.Parsed, wait api.Wait) []api.Outcome {
+func (b *backend) SubmitParsed(ctx context.Context, txs []chain.ParseResult, wait api.Wait) []api.Outcome {
 	out := make([]api.Outcome, len(txs))
 	for i, p := range txs {
 		tx := p.Raw

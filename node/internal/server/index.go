@@ -103,7 +103,7 @@ func (s *Server) getAccountHistory(w http.ResponseWriter, r *http.Request) error
 	if err := errors.Join(errs[:]...); err != nil {
 		return err
 	}
-	return serveIndexed(s, w, r, func(ctx context.Context, local bool) (api.AccountHistory, error) {
+	return serveIndexQuery(s, w, r, func(ctx context.Context, local bool) (api.AccountHistory, error) {
 		return s.index.AccountHistory(ctx, account, q, local)
 	})
 }
@@ -129,7 +129,7 @@ func (s *Server) getHistoricalBalances(w http.ResponseWriter, r *http.Request, a
 	if !s.hasIndex() && r.Header.Get(headerForwarded) == "" {
 		return apierror.Malformed("the height and time parameters require an index, but " + noIndex)
 	}
-	return serveIndexed(s, w, r, func(ctx context.Context, local bool) (api.Balances, error) {
+	return serveIndexQuery(s, w, r, func(ctx context.Context, local bool) (api.Balances, error) {
 		return s.index.BalancesAt(ctx, account, at, local)
 	})
 }
@@ -140,7 +140,7 @@ func (s *Server) getAssets(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	return serveIndexed(s, w, r, func(ctx context.Context, local bool) (api.Assets, error) {
+	return serveIndexQuery(s, w, r, func(ctx context.Context, local bool) (api.Assets, error) {
 		return s.index.Assets(ctx, r.URL.Query().Get("after"), limit, local)
 	})
 }
@@ -151,7 +151,7 @@ func (s *Server) getAssetOwners(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	return serveIndexed(s, w, r, func(ctx context.Context, local bool) (api.AssetOwners, error) {
+	return serveIndexQuery(s, w, r, func(ctx context.Context, local bool) (api.AssetOwners, error) {
 		return s.index.AssetOwners(ctx, r.PathValue("asset"), r.URL.Query().Get("after"), limit, local)
 	})
 }
@@ -162,7 +162,7 @@ func (s *Server) getSearch(w http.ResponseWriter, r *http.Request) error {
 	if text == "" || len(text) > maxSearch {
 		return apierror.Malformed("q: must be 1 to " + formatInt(maxSearch) + " characters long")
 	}
-	return serveIndexed(s, w, r, func(ctx context.Context, local bool) (api.Search, error) {
+	return serveIndexQuery(s, w, r, func(ctx context.Context, local bool) (api.Search, error) {
 		return s.index.Search(ctx, text, local)
 	})
 }
@@ -213,9 +213,9 @@ const clockTolerance = 5 * time.Second
 
 const noIndex = "this node has no index, and api.indexers is empty: send the request to an indexer"
 
-// serveIndexed responds with the result of read if this node has an index. Otherwise it forwards the request to one of
-// the configured indexers.
-func serveIndexed[T any](s *Server, w http.ResponseWriter, r *http.Request,
+// serveIndexQuery responds with the result of read if this node has an index. Otherwise it forwards the request to one
+// of the configured indexers.
+func serveIndexQuery[T any](s *Server, w http.ResponseWriter, r *http.Request,
 	read func(ctx context.Context, local bool) (T, error),
 ) error {
 	from := r.Header.Get(headerForwarded)

@@ -111,16 +111,16 @@ func (s *Server) openBlock(ctx context.Context, h block.Height) (*blockResponse,
 		}
 		ctx, cancel := context.WithTimeout(ctx, s.cfg.QueryTimeout)
 		defer cancel()
-		if e, err = s.encodeLarge(ctx, h); err != nil {
+		if e, err = s.cacheLargeBlock(ctx, h); err != nil {
 			return nil, err
 		}
 	}
 	return &blockResponse{h, len(e.json), e.sum, bytes.Clone(e.json[:min(len(e.json), blockChunkBytes)])}, nil
 }
 
-// openNext is like openBlock, but for the second and later blocks of a range request. It throttles range requests so
-// that together they use at most half of the cores, and leave block slots free for single-block requests.
-func (s *Server) openNext(ctx context.Context, h block.Height) (*blockResponse, error) {
+// openNextBlock is like openBlock, but for the second and later blocks of a range request. It throttles range requests
+// so that together they use at most half of the cores, and leave block slots free for single-block requests.
+func (s *Server) openNextBlock(ctx context.Context, h block.Height) (*blockResponse, error) {
 	select {
 	case s.rangeSlots <- struct{}{}:
 		defer func() { <-s.rangeSlots }()
@@ -151,9 +151,9 @@ func (s *Server) encodeBlock(f block.Final) ([]byte, error) {
 	return buf.Bytes(), nil
 }
 
-// encodeLarge encodes block h and adds it to the cache. Only one block is encoded at a time, and the block is not
+// cacheLargeBlock encodes block h and adds it to the cache. Only one block is encoded at a time, and the block is not
 // loaded until it is this call's turn, so waiting calls hold no block in memory.
-func (s *Server) encodeLarge(ctx context.Context, h block.Height) (e *encodedBlock, err error) {
+func (s *Server) cacheLargeBlock(ctx context.Context, h block.Height) (e *encodedBlock, err error) {
 	select {
 	case s.large.encoding <- struct{}{}:
 		defer func() { <-s.large.encoding }()
@@ -174,9 +174,9 @@ func (s *Server) encodeLarge(ctx context.Context, h block.Height) (e *encodedBlo
 	return e, err
 }
 
-// reloadLarge is a throttled encodeLarge, for a block that was evicted from the cache while a slow client was still
-// reading it.
-func (s *Server) reloadLarge(ctx context.Context, h block.Height) (*encodedBlock, error) {
+// reloadLargeBlock is a throttled cacheLargeBlock, for a block that was evicted from the cache while a slow client was
+// still reading it.
+func (s *Server) reloadLargeBlock(ctx context.Context, h block.Height) (*encodedBlock, error) {
 	select {
 	case s.large.reload <- struct{}{}:
 	case <-ctx.Done():
@@ -184,7 +184,7 @@ func (s *Server) reloadLarge(ctx context.Context, h block.Height) (*encodedBlock
 	}
 	started := time.Now()
 	defer func() { time.AfterFunc(reloadPause*time.Since(started)+1, func() { <-s.large.reload }) }()
-	return s.encodeLarge(ctx, h)
+	return s.cacheLargeBlock(ctx, h)
 }
 
 // writeBlock writes a block's JSON one chunk at a time, reloading the block if it is evicted from the cache.
@@ -200,7 +200,7 @@ func (s *Server) writeBlock(ctx context.Context, w *responseWriter, a *blockResp
 		if e == nil {
 			started := time.Now()
 			var err error
-			if e, err = s.reloadLarge(ctx, a.height); err != nil {
+			if e, err = s.reloadLargeBlock(ctx, a.height); err != nil {
 				return err
 			}
 			w.started = w.started.Add(time.Since(started)) // do not count the reload against the client's read rate

@@ -40,7 +40,7 @@ func (s *Server) openAPI() (json.RawMessage, error) {
 		return !s.cfg.HasModules && (strings.HasPrefix(r.path, "/v1/bridges") ||
 			strings.HasPrefix(r.path, "/v1/approver"))
 	})
-	d := &document{set: schema.NewSet(), paths: map[string]object{}}
+	d := &openAPIBuilder{set: schema.NewSet(), paths: map[string]object{}}
 	all, err := d.build(routes, app, s.backend.Status())
 	if err != nil {
 		return nil, err
@@ -53,8 +53,8 @@ func (s *Server) openAPI() (json.RawMessage, error) {
 // object is a JSON object.
 type object = map[string]any
 
-// document collects the parts of an OpenAPI document.
-type document struct {
+// openAPIBuilder collects the parts of an OpenAPI document.
+type openAPIBuilder struct {
 	set   *schema.Set
 	paths map[string]object // operations, keyed by path and then by method
 }
@@ -76,7 +76,7 @@ const introduction = "Every node serves the whole API. To submit a transaction, 
 	"transaction again with another nonce, because it could execute twice. The Event schema lists the events that " +
 	"transactions emit, and StreamEvent describes the data in the event stream."
 
-func (d *document) build(routes []route, app chain.Description, status api.Status) (object, error) {
+func (d *openAPIBuilder) build(routes []route, app chain.Description, status api.Status) (object, error) {
 	// Register the API's types before the application's, so that they win any name conflict and have the same schema
 	// names on every chain.
 	var stream oneOf
@@ -97,14 +97,14 @@ func (d *document) build(routes []route, app chain.Description, status api.Statu
 	request.Properties[0].Schema.ContentSchema = signedRef
 	var query route
 	for _, r := range routes {
-		d.add(r, "API")
+		d.addOperation(r, "API")
 		if r.moreParams {
 			query = r
 		}
 	}
 
-	message.AnyOf = d.messages(app)
-	event.AnyOf = d.events(app)
+	message.AnyOf = d.addMessageSchemas(app)
+	event.AnyOf = d.addEventSchemas(app)
 	for _, q := range app.Queries {
 		d.addQuery(query, q, app.Name)
 	}
@@ -126,8 +126,8 @@ func (d *document) build(routes []route, app chain.Description, status api.Statu
 	}, err
 }
 
-// messages defines a schema for each message type, and returns references to those schemas.
-func (d *document) messages(app chain.Description) (refs []*schema.Schema) {
+// addMessageSchemas defines a schema for each message type, and returns references to those schemas.
+func (d *openAPIBuilder) addMessageSchemas(app chain.Description) (refs []*schema.Schema) {
 	define := func(name string, fields *schema.Schema) {
 		typ := schema.Property{Name: "type", Schema: &schema.Schema{Type: "string", Const: name}}
 		fields.Properties = append(schema.Properties{typ}, fields.Properties...)
@@ -143,14 +143,14 @@ func (d *document) messages(app chain.Description) (refs []*schema.Schema) {
 	return refs
 }
 
-// events defines a schema for each event type, and returns references to those schemas.
-func (d *document) events(app chain.Description) (refs []*schema.Schema) {
+// addEventSchemas defines a schema for each event type, and returns references to those schemas.
+func (d *openAPIBuilder) addEventSchemas(app chain.Description) (refs []*schema.Schema) {
 	for _, e := range app.Events {
 		event := &schema.Schema{Type: "object"}
 		event.Add("type", &schema.Schema{Type: "string", Const: e.Name}, true)
 		event.Add("fields", d.set.Of(e.Fields), true)
 		name := e.Name + " event"
-		if d.set.Taken(name) { // the Go type of the event's fields may already use this name
+		if d.set.HasName(name) { // the Go type of the event's fields may already use this name
 			name += " envelope"
 		}
 		refs = append(refs, d.set.Define(name, event))
@@ -160,13 +160,13 @@ func (d *document) events(app chain.Description) (refs []*schema.Schema) {
 
 // addQuery adds an operation for the typed application query q. r is the generic /v1/app/{path...} route, which serves
 // as the template.
-func (d *document) addQuery(r route, q chain.QueryType, app string) {
+func (d *openAPIBuilder) addQuery(r route, q chain.QueryType, app string) {
 	r.path = strings.Replace(r.path, "{path...}", q.Path, 1)
 	r.name += "." + q.Path
 	r.summary = "Runs the application's " + q.Path + " query."
-	r.response = d.set.Answer(q)
+	r.response = d.set.QueryResponse(q)
 	r.params = r.params[1:] // drop the {path} parameter
-	op := d.add(r, app)
+	op := d.addOperation(r, app)
 	for _, arg := range q.Args {
 		op["parameters"] = append(op["parameters"].([]object), object{
 			"name": arg.Name, "in": "query", "description": arg.Help, "schema": d.set.Input(arg.Type),
@@ -175,12 +175,12 @@ func (d *document) addQuery(r route, q chain.QueryType, app string) {
 	}
 }
 
-// add adds the OpenAPI operation for route r to the document, and returns it.
-func (d *document) add(r route, tag string) object {
+// addOperation adds the OpenAPI operation for route r to the document, and returns it.
+func (d *openAPIBuilder) addOperation(r route, tag string) object {
 	params := []object{}
 	for _, p := range r.params {
 		one := object{"name": p.name, "in": "query", "description": p.doc, "schema": p.value}
-		if r.inPath(p.name) {
+		if r.isPathParam(p.name) {
 			one["in"] = "path"
 			one["required"] = true
 		}
@@ -222,12 +222,12 @@ func (d *document) add(r route, tag string) object {
 	return op
 }
 
-func (d *document) content(body any) object {
+func (d *openAPIBuilder) content(body any) object {
 	return object{"application/json": object{"schema": d.schemaOf(body)}}
 }
 
 // schemaOf returns the schema of a route's request or response body.
-func (d *document) schemaOf(body any) *schema.Schema {
+func (d *openAPIBuilder) schemaOf(body any) *schema.Schema {
 	switch body := body.(type) {
 	case *schema.Schema:
 		return body
@@ -250,7 +250,7 @@ func (d *document) schemaOf(body any) *schema.Schema {
 }
 
 // addExamples adds a generated example to each named schema that does not already have one.
-func (d *document) addExamples() {
+func (d *openAPIBuilder) addExamples() {
 	// Generate all examples before assigning any, so that the result does not depend on map order.
 	examples := map[*schema.Schema]any{}
 	for _, s := range d.set.Named {

@@ -40,8 +40,8 @@ func patternSchema(pattern string) valueSchema {
 	return valueSchema{"type": "string", "pattern": pattern}
 }
 
-// inPath reports whether name is a path parameter of the route.
-func (r *route) inPath(name string) bool {
+// isPathParam reports whether name is a path parameter of the route.
+func (r *route) isPathParam(name string) bool {
 	return strings.Contains(r.path, "{"+name+"}") || strings.Contains(r.path, "{"+name+"...}")
 }
 
@@ -57,7 +57,7 @@ func (r *route) checkQuery(req *http.Request) error {
 		return err
 	}
 	for _, name := range slices.Sorted(maps.Keys(query)) {
-		i := slices.IndexFunc(r.params, func(p param) bool { return p.name == name && !r.inPath(name) })
+		i := slices.IndexFunc(r.params, func(p param) bool { return p.name == name && !r.isPathParam(name) })
 		switch {
 		case i < 0 && !r.moreParams:
 			return apierror.Malformed("unknown parameter " + quote(name) + ": " + r.describeQuery())
@@ -74,7 +74,7 @@ func (r *route) checkQuery(req *http.Request) error {
 func (r *route) describeQuery() string {
 	var names []string
 	for _, p := range r.params {
-		if !r.inPath(p.name) {
+		if !r.isPathParam(p.name) {
 			names = append(names, p.name)
 		}
 	}

@@ -23,29 +23,29 @@ const (
 // it.
 type Parser interface {
 	// ParseRequest parses raw, and verifies its signatures in a batch shared with concurrent requests.
-	ParseRequest(raw []*block.Tx) []chain.Parsed
+	ParseRequest(raw []*block.Tx) []chain.ParseResult
 	// ParseAll parses raw, and verifies its signatures in batches that are not shared with other requests.
-	ParseAll(raw []*block.Tx) []chain.Parsed
+	ParseAll(raw []*block.Tx) []chain.ParseResult
 }
 
-// newForgers returns the limiter that tracks which clients have recently sent an invalid signature.
-func newForgers() *rateLimiter {
+// newBadSignatureLimiter returns the limiter that tracks which clients have recently sent an invalid signature.
+func newBadSignatureLimiter() *rateLimiter {
 	return &rateLimiter{
 		cost: forgerPenalty, burst: 2 * forgerPenalty, max: maxTracked, current: map[fairshare.Client]time.Time{},
 	}
 }
 
-// parse parses the transactions of one request. Their signatures are batch-verified together with other requests'
+// parseTxs parses the transactions of one request. Their signatures are batch-verified together with other requests'
 // signatures, unless the client has sent an invalid signature in the last 10 to 20 seconds. An invalid signature makes
 // its batch three times slower, and only its sender should pay that cost.
-func (s *Server) parse(client fairshare.Client, raw []*block.Tx) []chain.Parsed {
-	var parsed []chain.Parsed
-	if s.forgers.inUse(time.Now(), client) {
+func (s *Server) parseTxs(client fairshare.Client, raw []*block.Tx) []chain.ParseResult {
+	var parsed []chain.ParseResult
+	if s.forgers.isRefilling(time.Now(), client) {
 		parsed = s.parser.ParseAll(raw)
 	} else {
 		parsed = s.parser.ParseRequest(raw)
 	}
-	forged := func(p chain.Parsed) bool { return p.Fault != nil && p.Fault.Kind == chain.BadSignature }
+	forged := func(p chain.ParseResult) bool { return p.Fault != nil && p.Fault.Kind == chain.BadSignature }
 	if slices.ContainsFunc(parsed, forged) {
 		s.forgers.allow(time.Now(), client)
 	}

@@ -22,18 +22,18 @@ import (
 // fakeParser reports a fault for the payloads "forged" and "malformed". It calls observe, if set, for each request.
 type fakeParser struct{ observe func(sharedBatch bool) }
 
-func (p fakeParser) ParseRequest(raw []*block.Tx) []chain.Parsed { return p.parse(raw, true) }
+func (p fakeParser) ParseRequest(raw []*block.Tx) []chain.ParseResult { return p.parse(raw, true) }
 
-func (p fakeParser) ParseAll(raw []*block.Tx) []chain.Parsed { return p.parse(raw, false) }
+func (p fakeParser) ParseAll(raw []*block.Tx) []chain.ParseResult { return p.parse(raw, false) }
 
-func (p fakeParser) parse(raw []*block.Tx, sharedBatch bool) []chain.Parsed {
+func (p fakeParser) parse(raw []*block.Tx, sharedBatch bool) []chain.ParseResult {
 	if p.observe != nil {
 		p.observe(sharedBatch)
 	}
 	faults := map[string]*chain.TxError{"forged": {Kind: chain.BadSignature}, "malformed": {Kind: chain.Malformed}}
-	parsed := make([]chain.Parsed, len(raw))
+	parsed := make([]chain.ParseResult, len(raw))
 	for i, tx := range raw {
-		parsed[i] = chain.Parsed{Raw: tx, Fault: faults[string(tx.Payload)]}
+		parsed[i] = chain.ParseResult{Raw: tx, Fault: faults[string(tx.Payload)]}
 	}
 	return parsed
 }

@@ -55,7 +55,7 @@ func StartPlaceholder(ctx context.Context, cfg Config, socketDir string, waiter 
 	}
 	rt := newRouter(log, nil, cfg.WriteTimeout, nil)
 	rt.origins = cfg.Origins
-	rt.hosts = cfg.hosts()
+	rt.hosts = cfg.allowedHosts()
 	rt.auth = newAuthenticator(cfg.ValidTokens)
 	response := func(w http.ResponseWriter, r *http.Request) error {
 		switch r.URL.Path {

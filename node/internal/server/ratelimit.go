@@ -26,13 +26,13 @@ type rateLimiter struct {
 
 func newRateLimiter(perSecond, burst int) *rateLimiter {
 	l := &rateLimiter{max: maxTracked}
-	l.set(perSecond, burst)
+	l.setRate(perSecond, burst)
 	return l
 }
 
-// set changes the rate to perSecond requests, with bursts of up to burst requests. perSecond 0 means no limit; burst 0
-// means burst = perSecond.
-func (l *rateLimiter) set(perSecond, burst int) {
+// setRate changes the rate to perSecond requests, with bursts of up to burst requests. perSecond 0 means no limit;
+// burst 0 means burst = perSecond.
+func (l *rateLimiter) setRate(perSecond, burst int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.current, l.previous = map[fairshare.Client]time.Time{}, nil
@@ -73,8 +73,8 @@ func (l *rateLimiter) allow(now time.Time, client fairshare.Client) (wait time.D
 	return 0, true
 }
 
-// inUse reports whether client's bucket is still refilling from earlier requests.
-func (l *rateLimiter) inUse(now time.Time, client fairshare.Client) bool {
+// isRefilling reports whether client's bucket is still refilling from earlier requests.
+func (l *rateLimiter) isRefilling(now time.Time, client fairshare.Client) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.current[client].After(now) || l.previous[client].After(now)

@@ -50,7 +50,7 @@ func TestRateLimiterMatchesTokenBucket(t *testing.T) {
 	if taken == 0 || refused == 0 {
 		t.Fatalf("%d taken, %d refused: the test tried nothing", taken, refused)
 	}
-	l.set(0, 0)
+	l.setRate(0, 0)
 	for range 1000 {
 		if _, ok := l.allow(now, fairshare.ParseClient("10.0.0.1:1")); !ok {
 			t.Fatal("refused without a limit")

@@ -39,7 +39,7 @@ type router struct {
 	auth         *authenticator // may be nil
 	// memory limits the total size of the responses being sent. It may be nil.
 	memory *fairshare.Pool
-	// server applies the rate limit (see Server.admit). If it is nil, all requests are admitted.
+	// server applies the rate limit (see Server.applyRateLimit). If it is nil, all requests are admitted.
 	server *Server
 }
 
@@ -126,7 +126,7 @@ func (rt *router) serve(w http.ResponseWriter, r *http.Request, path string, nee
 		h = rt.origins.servePreflight
 		needs = nil
 	}
-	r, stop := rt.auth.watch(w, r, needs)
+	r, stop := rt.auth.cancelOnRevoke(w, r, needs)
 	defer stop()
 	token, refusal := rt.authorize(r, needs)
 	req := fairshare.NewRequest(w, r, rt.proxies.Client(r, token))
@@ -164,13 +164,13 @@ func (rt *router) serve(w http.ResponseWriter, r *http.Request, path string, nee
 	if r.Body == http.NoBody {
 		// There is no body to read, so clear the read deadline, which would otherwise cancel the context of a
 		// long-running handler. Handlers that read a body clear the deadline themselves.
-		rt.readDeadline(t, time.Time{})
+		rt.setReadDeadline(t, time.Time{})
 	}
 	var err error
 	if refusal != nil {
 		err = refusal
 	} else if rt.server != nil {
-		err = rt.server.admit(started, req, path)
+		err = rt.server.applyRateLimit(started, req, path)
 	}
 	if err == nil {
 		err = h(t, req.Request)
@@ -271,8 +271,8 @@ func (rt *router) tryWrite(w http.ResponseWriter, status int, buf *bytes.Buffer)
 	return true
 }
 
-// readDeadline sets the deadline for reading the request.
-func (rt *router) readDeadline(w http.ResponseWriter, at time.Time) {
+// setReadDeadline sets the deadline for reading the request.
+func (rt *router) setReadDeadline(w http.ResponseWriter, at time.Time) {
 	if err := http.NewResponseController(w).SetReadDeadline(at); err != nil {
 		rt.log.Debug().Err(err).Msg("failed to set read deadline")
 	}

@@ -65,7 +65,7 @@ func (s *Server) checkNextEvents(ctx context.Context, p api.StreamPosition) erro
 	if p.Height >= s.backend.Latest(ctx) {
 		return nil
 	}
-	return s.withSlot(ctx, func(ctx context.Context) error {
+	return s.withBlockSlot(ctx, func(ctx context.Context) error {
 		_, err := s.backend.Events(ctx, p.Height+1)
 		return err
 	})

@@ -69,7 +69,7 @@ func (s *Server) Tokens() settings.Tokens { return *s.router.auth.tokens.Load() 
 // the socket's file permissions have already authorized it.
 type operatorKey struct{}
 
-func fromOperator(r *http.Request) bool { return r.Context().Value(operatorKey{}) != nil }
+func isFromAdminSocket(r *http.Request) bool { return r.Context().Value(operatorKey{}) != nil }
 
 // check verifies that r carries a token with the required scopes. It returns the token's name, or "" if no token is
 // required. A refusal has status 401 or 403.
@@ -78,19 +78,19 @@ func (a *authenticator) check(r *http.Request, n scopeRequirement) (name string,
 		return "", nil
 	}
 	tokens := *a.tokens.Load()
-	if tokens == nil || fromOperator(r) {
+	if tokens == nil || isFromAdminSocket(r) {
 		return "", nil
 	}
 	scheme, secret, _ := strings.Cut(r.Header.Get("Authorization"), " ")
 	if secret = strings.TrimLeft(secret, " "); secret == "" || !strings.EqualFold(scheme, "Bearer") {
-		return "", badToken("this node requires a token: send the header Authorization: " +
+		return "", badTokenError("this node requires a token: send the header Authorization: " +
 			"Bearer TOKEN (--token on the command line)")
 	}
 	// The map lookup need not be constant-time: its timing reveals at most part of a token's hash, which is not
 	// secret.
 	token, valid := tokens[settings.HashToken(secret)]
 	if !valid {
-		return "", badToken("unknown token: the token is not in the api.auth file that this node last loaded")
+		return "", badTokenError("unknown token: the token is not in the api.auth file that this node last loaded")
 	}
 	for _, scopes := range n {
 		if token.Scope&scopes == 0 {
@@ -103,14 +103,14 @@ func (a *authenticator) check(r *http.Request, n scopeRequirement) (name string,
 	return token.Name, nil
 }
 
-func badToken(message string) *api.Error {
+func badTokenError(message string) *api.Error {
 	return &api.Error{Status: http.StatusUnauthorized, Code: api.CodeBadToken, Message: message}
 }
 
-// watch returns r with a context that is cancelled with errRevoked if SetTokens revokes the request's authorization.
-// Call watch before check, so that a revocation between the two calls is not missed. The handler must call stop before
-// it returns.
-func (a *authenticator) watch(
+// cancelOnRevoke returns r with a context that is cancelled with errRevoked if SetTokens revokes the request's
+// authorization. Call watch before check, so that a revocation between the two calls is not missed. The handler must
+// call stop before it returns.
+func (a *authenticator) cancelOnRevoke(
 	w http.ResponseWriter, r *http.Request, n scopeRequirement,
 ) (_ *http.Request, stop func()) {
 	if a == nil || len(n) == 0 {
@@ -133,7 +133,7 @@ func (a *authenticator) watch(
 // requires a token with one of the given scopes. The token must stay valid for the duration of the request.
 func (s *Server) Protect(scopes settings.Scope, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		r, stop := s.router.auth.watch(w, r, scopeRequirement{scopes})
+		r, stop := s.router.auth.cancelOnRevoke(w, r, scopeRequirement{scopes})
 		defer stop()
 		if _, refusal := s.router.authorize(r, scopeRequirement{scopes}); refusal != nil {
 			s.router.serve(w, r, "other", nil, func(http.ResponseWriter, *http.Request) error { return refusal })

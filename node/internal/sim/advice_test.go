@@ -402,7 +402,7 @@ func (m *machine) has(reason api.Reason) bool {
 	if s == nil {
 		return false
 	}
-	_, found := health.Find(s.Status().Problems, reason)
+	_, found := health.FindProblem(s.Status().Problems, reason)
 	return found
 }
 

@@ -104,7 +104,7 @@ func TestPruningWaitsForBackups(t *testing.T) {
 		if base := unsaved.node().Status().Base; base > expired {
 			p.reportProblem("%s has pruned up to %d, but only the blocks up to %d have expired", unsaved.id, base, expired)
 		}
-		if _, warns := health.Find(saved.node().Status().Problems, api.ReasonBackup); warns {
+		if _, warns := health.FindProblem(saved.node().Status().Problems, api.ReasonBackup); warns {
 			p.reportProblem("%s warns of a new backup", saved.id)
 		}
 	})

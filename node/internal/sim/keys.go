@@ -109,7 +109,7 @@ func (c *cluster) shareValidKey(members []*machine) {
 }
 
 func revoked(r *keyring.Ring) int {
-	return len(slices.DeleteFunc(r.Keys(), func(k ed25519.PrivateKey) bool { return !r.Revoked(block.KeyOf(k)) }))
+	return len(slices.DeleteFunc(r.Keys(), func(k ed25519.PrivateKey) bool { return !r.IsRevoked(block.KeyOf(k)) }))
 }
 
 // attacker is an attacker's HTTP server with a stolen processor key. It serves a forged key history that ends in a

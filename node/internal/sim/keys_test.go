@@ -164,7 +164,7 @@ func (p *testCluster) revokeWithout(cut *machine, others ...*machine) {
 	for _, m := range others {
 		p.await("the key is revoked", func() bool {
 			ring, err := m.ring()
-			return err == nil && ring.Revoked(block.KeyOf(cut.config.ProcessorKey))
+			return err == nil && ring.IsRevoked(block.KeyOf(cut.config.ProcessorKey))
 		})
 	}
 }

@@ -47,7 +47,7 @@ type storeSample struct {
 func sampleStore(s *blockstore.Store) storeSample {
 	read := func() []blockstore.Range {
 		last, _ := s.SignerRecord()
-		return append(s.Detached(), blockstore.Range{First: max(s.Base(), 1), Last: last})
+		return append(s.DetachedRanges(), blockstore.Range{First: max(s.Base(), 1), Last: last})
 	}
 	for {
 		signed := read()

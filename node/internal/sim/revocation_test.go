@@ -108,7 +108,7 @@ func TestLateResponseWithRevokedKey(t *testing.T) {
 		cfg := c.config.Peer
 		cfg.Key = newKey(0, 9, 0)
 		cfg.Peers = nil
-		cfg.Shared = stolenProtocol(c).ServedBy(attacker)
+		cfg.Shared = stolenProtocol(c).WithServer(attacker)
 		p.shutDown(c)
 		cfg.Net = p.net.NewHost("attacker", c.addr)
 		link, err := peer.New(cfg, peer.NoopHandler{}, zerolog.Nop())

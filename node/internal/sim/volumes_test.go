@@ -22,7 +22,7 @@ func (p *testCluster) join(m *machine) {
 	m.start()
 	p.add(m)
 	p.await(m.id+" has joined", func() bool {
-		mark, err := m.marker().Recorded()
+		mark, err := m.marker().HighWaterMark()
 		return err == nil && allReady([]*machine{m}) && m.node().Status().Term == uint64(mark.Term)
 	})
 }

@@ -19,12 +19,14 @@ import (
 )
 
 // parsed returns the transactions as the server passes them to Submit.
-func (b *trackerFixture) parsed(raw ...*block.Tx) []chain.Parsed { return b.exec.ParseRequest(raw) }
+func (b *trackerFixture) parsed(raw ...*block.Tx) []chain.ParseResult {
+	return b.exec.ParseRequest(raw)
+}
 
 // startOne submits a single transaction without waiting. If the receipt is known immediately, it returns a pending that
 // is already resolved.
 func (b *trackerFixture) startOne(raw *block.Tx) (*pendingTx, error) {
-	s := b.start(b.t.Context(), b.parsed(raw), api.WaitFinal)[0]
+	s := b.validateAndQueue(b.t.Context(), b.parsed(raw), api.WaitFinal)[0]
 	if s.p == nil && s.outcome.Err == nil {
 		s.p = &pendingTx{done: make(chan struct{})}
 		s.p.resolve(s.outcome.Receipt, nil)
@@ -49,7 +51,7 @@ func TestBatchIsForwardedInOneMessage(t *testing.T) {
 			list = append(list, b.raw(0, nonce))
 			nonce++
 		}
-		b.start(t.Context(), b.parsed(list...), api.WaitFinal)
+		b.validateAndQueue(t.Context(), b.parsed(list...), api.WaitFinal)
 	}
 	nonce = 0
 	v := &replication.View{Leader: "node1", Term: 1, Leading: true}
@@ -92,7 +94,7 @@ func (b *trackerFixture) startList(n uint64) (hashes []block.Hash) {
 		raw = append(raw, b.raw(0, i))
 		hashes = append(hashes, raw[i].Hash())
 	}
-	b.start(b.t.Context(), b.parsed(raw...), api.WaitFinal)
+	b.validateAndQueue(b.t.Context(), b.parsed(raw...), api.WaitFinal)
 	return hashes
 }
 
@@ -213,7 +215,7 @@ func TestAttemptsGoToCurrentLeader(t *testing.T) {
 	b.lead("node2", 1)
 	b.submit(0, 0)
 	b.respond(b.next("node2", false), peerapi.ForwardAccepted)
-	b.start(t.Context(), b.parsed(b.raw(0, 1)), api.WaitFinal)
+	b.validateAndQueue(t.Context(), b.parsed(b.raw(0, 1)), api.WaitFinal)
 	old, present := b.view.Load(), &replication.View{Leader: "node1", Term: 2, Leading: true}
 	if b.nextForward(present) != nil {
 		t.Fatal("nonce 1 goes to the new leader before nonce 0 is queued again")

@@ -52,7 +52,7 @@ func (t *Tracker) Run(ctx context.Context) {
 		t.sendQueued() //nolint:contextcheck // requests end with the Tracker, or with the leader's time
 		select {
 		case <-t.wake:
-			if wait := t.nextSweep(); wait > 0 {
+			if wait := t.nextSweepDelay(); wait > 0 {
 				sweep.Reset(wait)
 			}
 		case <-t.paced.C:
@@ -202,9 +202,9 @@ func (t *Tracker) send(f *forwardRequest) {
 }
 
 func (t *Tracker) request(f *forwardRequest) []byte {
-	raw := make([]peerapi.Forwarded, len(f.batch))
+	raw := make([]peerapi.ForwardedTx, len(f.batch))
 	for i, p := range f.batch {
-		raw[i] = peerapi.Forwarded{Tx: p.tx.Raw(), Client: p.client}
+		raw[i] = peerapi.ForwardedTx{Tx: p.tx.Raw(), Client: p.client}
 	}
 	ctx, cancel := t.leaderContext(f.leader, f.timeout)
 	defer cancel()

@@ -25,7 +25,7 @@ func (t *Tracker) ReceiveRejection(r peerapi.Rejection) {
 	p.rejection = &r
 	t.rejected[r.Hash] = p
 	t.mu.Unlock()
-	t.settle(&r, false)
+	t.applyRejection(&r, false)
 }
 
 // rejections returns the rejections of the selected transactions in nonce order, so that a rejection is settled before
@@ -43,20 +43,20 @@ func (t *Tracker) rejections(selected func(*pendingTx) bool) []*peerapi.Rejectio
 	return list
 }
 
-// settleDeferred settles the rejections that were deferred until this sweep.
-func (t *Tracker) settleDeferred() {
+// applyDeferredRejections settles the rejections that were deferred until this sweep.
+func (t *Tracker) applyDeferredRejections() {
 	t.mu.Lock()
 	due := t.rejections(func(p *pendingTx) bool { return p.rejection == p.deferred })
 	t.mu.Unlock()
 	for _, r := range due {
-		t.settle(r, true)
+		t.applyRejection(r, true)
 	}
 }
 
-// settle acts on the rejection r if the block that r was decided on is final: it either responds to the client or
-// resends the transaction. swept means that r has already been deferred until a sweep. settle reads from the store, so
-// it must be called without the lock, which the owner loop also takes.
-func (t *Tracker) settle(r *peerapi.Rejection, swept bool) {
+// applyRejection acts on the rejection r if the block that r was decided on is final: it either responds to the client
+// or resends the transaction. swept means that r has already been deferred until a sweep. settle reads from the store,
+// so it must be called without the lock, which the owner loop also takes.
+func (t *Tracker) applyRejection(r *peerapi.Rejection, swept bool) {
 	if r.DecidedOn.Height > t.cfg.Chain.State().Height() {
 		return
 	}
@@ -174,7 +174,7 @@ const receiptRetryDelay = 300 * time.Millisecond
 func (t *Tracker) fetchReceipt(p *pendingTx, r *peerapi.Rejection) {
 	for {
 		receipt, included, err := t.receiptOfUsedNonce(t.ctx, r.Hash, p.tx.AccountNonce(), p.unusedAt)
-		gone := isGone(err)
+		gone := isReceiptGone(err)
 		decided := err == nil || gone
 		t.mu.Lock()
 		waiting := t.pending[r.Hash] == p && p.rejection == r

@@ -61,11 +61,11 @@ func copiesAfterGivingUp(b *trackerFixture) bool {
 	old := origin.Next(1)
 	origin.Done(old.Number)
 	next := origin.Next(1)
-	got := b.Forward(b.t.Context(), "node2", next, []peerapi.Forwarded{{Tx: b.raw(0, 0)}})
+	got := b.Forward(b.t.Context(), "node2", next, []peerapi.ForwardedTx{{Tx: b.raw(0, 0)}})
 	if got[0] != peerapi.ForwardAccepted {
 		b.t.Fatalf("the later message is answered %d", got)
 	}
-	return b.Forward(b.t.Context(), "node2", old, []peerapi.Forwarded{{Tx: b.raw(1, 0)}})[0] == peerapi.ForwardAccepted
+	return b.Forward(b.t.Context(), "node2", old, []peerapi.ForwardedTx{{Tx: b.raw(1, 0)}})[0] == peerapi.ForwardAccepted
 }
 
 // TestAbandonedMessage verifies that a leader refuses a message that the origin had already abandoned when it sent
@@ -94,13 +94,13 @@ func TestAttemptsOfOthers(t *testing.T) {
 		{"no member", "node9", stamp(core.Inc{2}, 2)},
 	} {
 		if got := b.Forward(t.Context(), x.from, x.stamp,
-			[]peerapi.Forwarded{{Tx: b.raw(0, 0)}}); got[0] != peerapi.ForwardNotLeader {
+			[]peerapi.ForwardedTx{{Tx: b.raw(0, 0)}}); got[0] != peerapi.ForwardNotLeader {
 			t.Errorf("%s: answered %d", x.name, got)
 		}
 	}
 	b.lead("node2", 3)
 	if got := b.Forward(t.Context(), "node2", stamp(core.Inc{2}, 3),
-		[]peerapi.Forwarded{{Tx: b.raw(0, 0)}}); got[0] != peerapi.ForwardNotLeader {
+		[]peerapi.ForwardedTx{{Tx: b.raw(0, 0)}}); got[0] != peerapi.ForwardNotLeader {
 		t.Errorf("while another node leads: answered %d", got)
 	}
 }
@@ -363,7 +363,7 @@ func TestRefusalsDoNotPostponeTheSweep(t *testing.T) {
 	for nonce := range uint64(20) {
 		b.submit(0, nonce)
 		b.respond(b.next("node2", false), peerapi.ForwardNotLeader)
-		postponed += b.nextSweep()
+		postponed += b.nextSweepDelay()
 	}
 	if postponed == 0 || postponed > 2*sweepInterval {
 		t.Errorf("the sweep may come after %v", postponed)

@@ -84,7 +84,7 @@ type Reader interface {
 
 // Peers sends requests to other members. *peerapi.Client implements it.
 type Peers interface {
-	Forward(ctx context.Context, leader string, s peerapi.ForwardStamp, txs []peerapi.Forwarded) ([]byte, error)
+	Forward(ctx context.Context, leader string, s peerapi.ForwardStamp, txs []peerapi.ForwardedTx) ([]byte, error)
 	Held(ctx context.Context, leader string, term core.Term, hashes []block.Hash) ([]byte, error)
 	SendRejection(to string, r peerapi.Rejection) error
 }
@@ -127,7 +127,7 @@ type Tracker struct {
 	sweeping  bool          // set if the sweep timer is running or about to be started
 	retrySoon bool          // schedule the next sweep after retry instead of sweepInterval
 	retry     time.Duration // exponential backoff, reset when the leader changes
-	session   session
+	session   leaderSession
 	term      core.Term // current term of session.leader
 
 	isLeader       core.Term               // term in which this node is the leader, or 0
@@ -136,9 +136,9 @@ type Tracker struct {
 	windows        map[string]*DedupWindow // keyed by the forwarding node's ID
 }
 
-// session represents the period during which one member is the leader. When the session ends, outstanding requests to
-// that leader are canceled.
-type session struct {
+// leaderSession represents the period during which one member is the leader. When the session ends, outstanding
+// requests to that leader are canceled.
+type leaderSession struct {
 	leader string
 	ctx    context.Context
 	end    context.CancelFunc
@@ -218,9 +218,9 @@ func (t *Tracker) OldestWait() (oldest time.Duration) {
 	return oldest
 }
 
-// nextSweep returns the delay to which the sweep timer should be reset, or 0 to leave it unchanged. A reset is needed
-// if the timer was idle, or if an early retry has been requested.
-func (t *Tracker) nextSweep() time.Duration {
+// nextSweepDelay returns the delay to which the sweep timer should be reset, or 0 to leave it unchanged. A reset is
+// needed if the timer was idle, or if an early retry has been requested.
+func (t *Tracker) nextSweepDelay() time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	soon := t.retrySoon
@@ -243,7 +243,7 @@ func (t *Tracker) nextSweep() time.Duration {
 // sweep resends the transactions that the leader may have lost, and gives up on those that have timed out. It returns
 // false if nothing is pending, in which case no further sweep is needed until the next signal.
 func (t *Tracker) sweep() bool {
-	t.settleDeferred()
+	t.applyDeferredRejections()
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	now := t.cfg.Pool.Uptime()
@@ -284,7 +284,7 @@ func (t *Tracker) LeaderChanged(v *replication.View) {
 		if t.session.end != nil {
 			t.session.end() // cancel the requests in flight, so that their transactions go to the new leader
 		}
-		t.session, t.retry = session{leader: v.Leader}, retryAfter
+		t.session, t.retry = leaderSession{leader: v.Leader}, retryAfter
 		t.session.ctx, t.session.end = context.WithCancel(t.ctx)
 	}
 	t.term = v.Term

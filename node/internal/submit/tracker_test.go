@@ -234,7 +234,7 @@ func (p peers) ask(ctx context.Context, r request) ([]byte, error) {
 	}
 }
 
-func (p peers) Forward(ctx context.Context, leader string, s peerapi.ForwardStamp, txs []peerapi.Forwarded) ([]byte, error) {
+func (p peers) Forward(ctx context.Context, leader string, s peerapi.ForwardStamp, txs []peerapi.ForwardedTx) ([]byte, error) {
 	hashes := make([]block.Hash, len(txs))
 	for i, tx := range txs {
 		hashes[i] = tx.Hash()
@@ -419,7 +419,7 @@ func (b *trackerFixture) submitAs(client fairshare.Client, user int, from, count
 	for nonce := from; nonce < from+count; nonce++ {
 		raw = append(raw, b.raw(user, nonce))
 	}
-	return b.start(fairshare.WithClient(b.t.Context(), client), b.parsed(raw...), api.WaitFinal)
+	return b.validateAndQueue(fairshare.WithClient(b.t.Context(), client), b.parsed(raw...), api.WaitFinal)
 }
 
 // TestHeaviestClientIsEvictedAtOrigin verifies that when the origin is full, the client with the most pending

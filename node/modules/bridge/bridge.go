@@ -35,10 +35,10 @@ type externalFlags struct {
 func (f *externalFlags) add(cmd *cobra.Command, p *command.Program) {
 	f.api.Add(cmd, p, true, 2*time.Minute)
 	cmd.Flags().StringVar(&f.name, "name", "", "name of the bridge (default: the only one)")
-	addRPC(cmd, &f.rpc)
+	addRPCFlag(cmd, &f.rpc)
 }
 
-func addRPC(cmd *cobra.Command, rpc *[]string) {
+func addRPCFlag(cmd *cobra.Command, rpc *[]string) {
 	cmd.Flags().StringSliceVar(rpc, "rpc", nil, "one or more JSON-RPC URLs for the external chain (required)")
 	cobra.CheckErr(cmd.MarkFlagRequired("rpc"))
 }
@@ -46,7 +46,7 @@ func addRPC(cmd *cobra.Command, rpc *[]string) {
 // externalTimeout is how long a command waits for the external chain by default.
 const externalTimeout = 5 * time.Minute
 
-func addTimeout(cmd *cobra.Command, timeout *time.Duration) {
+func addTimeoutFlag(cmd *cobra.Command, timeout *time.Duration) {
 	cmd.Flags().DurationVar(timeout, "timeout", externalTimeout, "how long to wait for the external chain")
 }
 

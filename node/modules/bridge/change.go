@@ -145,14 +145,14 @@ func newBridgeChangeCmd(p *command.Program) *cobra.Command {
 	}
 	c.current.add(cmd)
 	c.bridge.add(cmd)
-	addRPC(cmd, &c.rpc)
+	addRPCFlag(cmd, &c.rpc)
 	flagset.RequireString(cmd, &c.out, "out", "file to write (required)")
 	f := cmd.Flags()
 	f.StringVar(&c.keys, "keys", "", "file with the new keys of the three groups")
 	f.StringVar(&c.name, "name", "", "name of the bridge (default: the only one)")
 	f.StringVar(&c.deposits, "deposits", "", "whether the contract accepts deposits: open or closed")
 	f.StringVar(&c.payer, "payer", "", "key file of the external account that pays for a new contract")
-	addTimeout(cmd, &c.timeout)
+	addTimeoutFlag(cmd, &c.timeout)
 	for _, name := range []string{"delay", "pay-gas"} {
 		f.Lookup(name).Usage += "; the default applies only to a new bridge"
 	}
@@ -212,7 +212,7 @@ func (c *changeFlags) applySettings(ctx context.Context, cmd *cobra.Command, f *
 	if !slices.ContainsFunc(settings, cmd.Flags().Changed) {
 		return nil
 	}
-	i := f.index(c.name)
+	i := f.bridgeIndex(c.name)
 	if i < 0 {
 		if c.name == "" || c.payer == "" {
 			return fmt.Errorf("--name is %q: want an existing bridge, or a new name and --payer", c.name)

@@ -99,14 +99,14 @@ func newBridgeDeployCmd(p *command.Program) *cobra.Command {
 	f := cmd.Flags()
 	f.StringVar(&opts.Dir, "dir", "", "directory created by init (required)")
 	f.StringVar(&added.Bridge.Name, "name", "", "name of the bridge (required)")
-	addRPC(cmd, &opts.Link.RPC)
+	addRPCFlag(cmd, &opts.Link.RPC)
 	providers.add(cmd)
 	flagset.AddKey(cmd, &key)
 	f.StringVar(&feeTo, "fee-account", "", "account that holds the fees of open withdrawals (default: the processors')")
 	f.StringVar(&opts.Link.Finality, "finality", "finalized",
 		"when external blocks are final: finalized, safe, latest, or a number of confirmations")
 	f.DurationVar((*time.Duration)(&opts.Link.Poll), "poll", 2*time.Second, "polling interval for contract events")
-	addTimeout(cmd, &timeout)
+	addTimeoutFlag(cmd, &timeout)
 	flagset.AddJSON(cmd, &asJSON)
 	for _, name := range []string{"dir", "name", "asset", "min-withdraw"} {
 		cobra.CheckErr(cmd.MarkFlagRequired(name))

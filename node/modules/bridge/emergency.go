@@ -53,8 +53,8 @@ func newBridgeDirectCmd(p *command.Program) *cobra.Command {
 	}
 	d.current.add(cmd)
 	flagset.AddKey(cmd, &d.key)
-	addRPC(cmd, &d.rpc)
-	addTimeout(cmd, &d.timeout)
+	addRPCFlag(cmd, &d.rpc)
+	addTimeoutFlag(cmd, &d.timeout)
 	f := cmd.Flags()
 	f.StringVar(&d.name, "name", "", "name of the bridge (default: the only one)")
 	f.StringVar(&d.payer, "payer", "", "key file of the external account that sends the signed call")
@@ -63,7 +63,7 @@ func newBridgeDirectCmd(p *command.Program) *cobra.Command {
 }
 
 func (d *directFlags) run(cmd *cobra.Command, p *command.Program, action ledger.EmergencyAction) error {
-	g, b, err := d.current.bridge(d.name)
+	g, b, err := d.current.loadBridge(d.name)
 	if err != nil {
 		return err
 	}
@@ -75,7 +75,7 @@ func (d *directFlags) run(cmd *cobra.Command, p *command.Program, action ledger.
 	if err != nil {
 		return err
 	}
-	external, err := dial(d.rpc, g, b, payer)
+	external, err := dialContract(d.rpc, g, b, payer)
 	if err != nil {
 		return err
 	}
@@ -86,7 +86,7 @@ func (d *directFlags) run(cmd *cobra.Command, p *command.Program, action ledger.
 	if err != nil {
 		return fmt.Errorf("read the contract's pause and stop counters: %w", err)
 	}
-	digest := b.Domain(g.ChainID).Guard(action, state.Round(action))
+	digest := b.Domain(g.ChainID).GuardDigest(action, state.Round(action))
 	all := []block.Signature{key.Sign(digest)}
 	if payer == nil {
 		return output.Text(cmd, "%x\n", all[0][:])
@@ -102,7 +102,7 @@ func (d *directFlags) run(cmd *cobra.Command, p *command.Program, action ledger.
 	if err != nil {
 		return err
 	}
-	tx, err := external.Call(ctx, contract.Guard(action, signatures))
+	tx, err := external.Call(ctx, contract.EncodeGuard(action, signatures))
 	if err != nil {
 		return err
 	}

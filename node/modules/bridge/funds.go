@@ -63,7 +63,7 @@ func newBridgeDepositCmd(p *command.Program) *cobra.Command {
 			if b.Closed {
 				return fmt.Errorf("bridge %s is closed to deposits: see `bridge status` for other bridges", b.Name)
 			}
-			token, err := tokenOf(b, asset)
+			token, err := tokenAddress(b, asset)
 			if err == nil && files.genesis != "" {
 				err = verifyToken(&files, b, asset, token)
 			}
@@ -83,7 +83,7 @@ func newBridgeDepositCmd(p *command.Program) *cobra.Command {
 	f.StringVar(&account, "to", "", "account on the chain: 64 hex digits or a 0x address (default: the --key account)")
 	flagset.RequireString(cmd, &asset, "asset", "asset, by its name on the chain (required)")
 	flagset.RequireString(cmd, &sum, "amount", "amount, a whole number (required)")
-	files.addLastChange(cmd)
+	files.addLastChangeFlag(cmd)
 	f.StringVar(&files.genesis, "genesis", "",
 		"the chain's genesis.json, used to verify the contract and token that the node reports")
 	return cmd
@@ -92,7 +92,7 @@ func newBridgeDepositCmd(p *command.Program) *cobra.Command {
 // verifyToken returns an error if the contract or token that the node reports differs from the user's own files. This
 // keeps a malicious node from redirecting a deposit.
 func verifyToken(files *settingsFlags, b *api.Bridge, asset string, token ethsig.Address) error {
-	_, own, err := files.bridge(b.Name)
+	_, own, err := files.loadBridge(b.Name)
 	if err != nil {
 		return err
 	}
@@ -104,7 +104,7 @@ func verifyToken(files *settingsFlags, b *api.Bridge, asset string, token ethsig
 	return nil
 }
 
-func tokenOf(b *api.Bridge, asset string) (ethsig.Address, error) {
+func tokenAddress(b *api.Bridge, asset string) (ethsig.Address, error) {
 	for i := range b.Assets {
 		if b.Assets[i].Asset == asset {
 			return ethsig.ParseAddress(b.Assets[i].Token)
@@ -153,11 +153,11 @@ func newTxWithdrawCmd(p *command.Program) *cobra.Command {
 				return command.IgnoreNotSent(err)
 			}
 			out := withdrawResult{Outcome: "final", Receipt: receipt, Result: "open"}
-			if out.ID, err = withdrawalOf(receipt); err != nil {
+			if out.ID, err = openedWithdrawalID(receipt); err != nil {
 				return command.UnknownOutcomeError{Err: err}
 			}
 			if follow {
-				if out.Result, err = awaitClosed(cmd.Context(), &tx, receipt, m.Bridge, out.ID); err != nil {
+				if out.Result, err = awaitWithdrawalClosed(cmd.Context(), &tx, receipt, m.Bridge, out.ID); err != nil {
 					out.Result, err = "open", fmt.Errorf("withdrawal %d is still open: %w", out.ID, err)
 				}
 			}
@@ -187,8 +187,8 @@ type withdrawResult struct {
 	Result  string `json:"result"` // open, paid or returned
 }
 
-// withdrawalOf returns the id of the withdrawal that a transaction has opened.
-func withdrawalOf(r client.Receipt) (uint64, error) {
+// openedWithdrawalID returns the id of the withdrawal that a transaction has opened.
+func openedWithdrawalID(r client.Receipt) (uint64, error) {
 	for _, e := range r.Events.List() {
 		if e.Type == ledger.EventWithdrawal {
 			var fields ledger.BridgeEventFields
@@ -199,9 +199,9 @@ func withdrawalOf(r client.Receipt) (uint64, error) {
 	return 0, errors.New("the receipt contains no withdrawal event")
 }
 
-// awaitClosed waits until withdrawal id is closed, and returns "paid" or "returned". opened is the receipt of the
-// transaction that opened it.
-func awaitClosed(
+// awaitWithdrawalClosed waits until withdrawal id is closed, and returns "paid" or "returned". opened is the receipt of
+// the transaction that opened it.
+func awaitWithdrawalClosed(
 	parent context.Context, f *command.TxFlags, opened client.Receipt, bridge string, id uint64,
 ) (string, error) {
 	ctx, c, done, err := f.API.Open(parent)

@@ -77,7 +77,7 @@ func (r *resolveFlags) vote(cmd *cobra.Command, p *command.Program) error {
 			r.priorResolutions, n)
 	}
 	m := ledger.ResolveMessage{Bridge: c.bridge.Name, Resolutions: r.priorResolutions, Burn: list.Burn}
-	if m.From, m.History, err = c.firstDifference(ctx); err != nil {
+	if m.From, m.History, err = c.firstDivergentEvent(ctx); err != nil {
 		return err
 	}
 	if m.From == 0 && !c.bridge.Stopped {
@@ -109,10 +109,10 @@ func (r *resolveFlags) vote(cmd *cobra.Command, p *command.Program) error {
 		len(m.Burn), result)
 }
 
-// firstDifference uses binary search to find the first event that the chain has executed but that is not in the
+// firstDivergentEvent uses binary search to find the first event that the chain has executed but that is not in the
 // contract's history. It returns that event's id and the running hash before it, or zero values if the histories
 // agree.
-func (c *chainClients) firstDifference(ctx context.Context) (first uint64, before block.Hash, err error) {
+func (c *chainClients) firstDivergentEvent(ctx context.Context) (first uint64, before block.Hash, err error) {
 	b := c.bridge
 	same := uint64(0)
 	first = b.Events + 1

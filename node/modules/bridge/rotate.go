@@ -46,7 +46,7 @@ func newBridgeRotateCmd(p *command.Program) *cobra.Command {
 		RunE: func(cmd *cobra.Command, _ []string) error { return r.run(cmd, p) },
 	}
 	r.api.Add(cmd, p, true, time.Minute)
-	addRPC(cmd, &r.rpc)
+	addRPCFlag(cmd, &r.rpc)
 	flagset.RequireString(cmd, &r.genesis, "genesis", "genesis.json of the chain (required)")
 	flagset.RequireString(cmd, &r.sets, "sets", "change file written by 'bridge change' (required)")
 	f := cmd.Flags()
@@ -89,7 +89,7 @@ func (r *rotateFlags) run(cmd *cobra.Command, p *command.Program) (err error) {
 	var problems []error
 	// Continue after an error. In an emergency, one failing bridge must not keep the others from getting new keys.
 	for i, b := range x.file.Bridges {
-		done, err := x.advance(i)
+		done, err := x.signAndSend(i)
 		if err != nil {
 			problems = append(problems, fmt.Errorf("bridge %s: %w", b.Name, err))
 		}
@@ -107,14 +107,14 @@ func (r *rotateFlags) run(cmd *cobra.Command, p *command.Program) (err error) {
 	return r.sendToChain(cmd, p, x.file)
 }
 
-// advance signs the change for bridge i if --key was given, and sends it to the contract if --payer was given. It
+// signAndSend signs the change for bridge i if --key was given, and sends it to the contract if --payer was given. It
 // reports whether the contract has installed the change.
-func (x *rotation) advance(i int) (installed bool, err error) {
+func (x *rotation) signAndSend(i int) (installed bool, err error) {
 	ctx, cancel := context.WithTimeout(x.cmd.Context(), externalTimeout)
 	defer cancel()
 	b := &x.file.Bridges[i]
 	call := &x.file.Calls[i]
-	external, err := dial(x.rpc, x.genesis, b, x.payer)
+	external, err := dialContract(x.rpc, x.genesis, b, x.payer)
 	if err != nil {
 		return false, err
 	}
@@ -146,7 +146,7 @@ func (x *rotation) advance(i int) (installed bool, err error) {
 			return false, err
 		}
 	}
-	return x.report(ctx, external, i)
+	return x.printStatus(ctx, external, i)
 }
 
 func (x *rotation) isInstalled(i int, keys evm.Keys) bool {
@@ -185,12 +185,12 @@ func (x *rotation) sendToContract(ctx context.Context, external *evm.Client, i i
 		return err
 	}
 	call := ledger.SignedConfigureCall{Sets: m.Sets(i), Signatures: signatures}
-	_, err = external.Call(ctx, contract.Configure(&call))
+	_, err = external.Call(ctx, contract.EncodeConfigure(&call))
 	return err
 }
 
-// report prints the status of the change in the contract of bridge i, and reports whether it is installed.
-func (x *rotation) report(ctx context.Context, external *evm.Client, i int) (installed bool, err error) {
+// printStatus prints the status of the change in the contract of bridge i, and reports whether it is installed.
+func (x *rotation) printStatus(ctx context.Context, external *evm.Client, i int) (installed bool, err error) {
 	keys, err := external.Keys(ctx)
 	if err != nil {
 		return false, err

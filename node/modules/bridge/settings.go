@@ -58,9 +58,9 @@ func (f *changeFile) write(path string) error {
 	return os.WriteFile(path, append(text, '\n'), 0o600)
 }
 
-// index returns the index of the named bridge, or -1 if there is none. The name may be empty if there is only one
+// bridgeIndex returns the index of the named bridge, or -1 if there is none. The name may be empty if there is only one
 // bridge.
-func (f *changeFile) index(name string) int {
+func (f *changeFile) bridgeIndex(name string) int {
 	return slices.IndexFunc(f.Bridges, func(b ledger.Config) bool {
 		return b.Name == name || name == "" && len(f.Bridges) == 1
 	})
@@ -96,10 +96,10 @@ type settingsFlags struct{ genesis, lastChange string }
 
 func (s *settingsFlags) add(cmd *cobra.Command) {
 	flagset.RequireString(cmd, &s.genesis, "genesis", "genesis.json of the chain (required)")
-	s.addLastChange(cmd)
+	s.addLastChangeFlag(cmd)
 }
 
-func (s *settingsFlags) addLastChange(cmd *cobra.Command) {
+func (s *settingsFlags) addLastChangeFlag(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&s.lastChange, "last-change", "", "latest change file that has been installed")
 }
 
@@ -120,14 +120,14 @@ func (s *settingsFlags) read() (*chain.Genesis, *changeFile, error) {
 	return g, &changeFile{Keys: keys, Bridges: ledger.Bridges(g)}, nil
 }
 
-// bridge returns the genesis file and the current configuration of the named bridge. The name may be empty if there is
-// only one bridge.
-func (s *settingsFlags) bridge(name string) (*chain.Genesis, *ledger.Config, error) {
+// loadBridge returns the genesis file and the current configuration of the named bridge. The name may be empty if there
+// is only one bridge.
+func (s *settingsFlags) loadBridge(name string) (*chain.Genesis, *ledger.Config, error) {
 	g, f, err := s.read()
 	if err != nil {
 		return nil, nil, err
 	}
-	i := f.index(name)
+	i := f.bridgeIndex(name)
 	if i < 0 {
 		return nil, nil, fmt.Errorf("--name is %q: no such bridge; a bridge added after genesis requires --last-change",
 			name)
@@ -141,9 +141,9 @@ func contractConfig(rpc []string, g *chain.Genesis, b *ledger.Config, payer *eth
 	return evm.Config{URLs: rpc, ChainID: b.ChainID, Chain: g.ChainID, Contract: b.Contract, Key: payer}
 }
 
-// dial returns a contract client for emergency commands. It has no fee cap, because an attacker who is racing us will
-// pay any gas price.
-func dial(rpc []string, g *chain.Genesis, b *ledger.Config, payer *ethsig.PrivateKey) (*evm.Client, error) {
+// dialContract returns a contract client for emergency commands. It has no fee cap, because an attacker who is racing
+// us will pay any gas price.
+func dialContract(rpc []string, g *chain.Genesis, b *ledger.Config, payer *ethsig.PrivateKey) (*evm.Client, error) {
 	cfg := contractConfig(rpc, g, b, payer)
 	cfg.MaxFeeGwei = evm.AnyFee
 	return evm.New(cfg)

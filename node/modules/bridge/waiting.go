@@ -32,7 +32,7 @@ func newBridgeWaitingCmd() *cobra.Command {
 			"chain. To verify a payment, compare it with GET /v1/bridges/NAME/withdrawals/NUMBER. The contract\n" +
 			"reports only a hash of new keys, so pass the change file that you expect with --sets to verify them.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			g, b, err := current.bridge(name)
+			g, b, err := current.loadBridge(name)
 			if err != nil {
 				return err
 			}
@@ -42,7 +42,7 @@ func newBridgeWaitingCmd() *cobra.Command {
 				if err != nil {
 					return err
 				}
-				if i := f.index(b.Name); i >= 0 {
+				if i := f.bridgeIndex(b.Name); i >= 0 {
 					expected = f.hash(i)
 				}
 			}
@@ -53,16 +53,16 @@ func newBridgeWaitingCmd() *cobra.Command {
 			defer external.Close()
 			ctx, cancel := context.WithTimeout(cmd.Context(), timeout)
 			defer cancel()
-			waiting, err := external.Waiting(ctx)
+			waiting, err := external.PendingCalls(ctx)
 			if err != nil {
 				return err
 			}
-			return output.Result(cmd, asJSON, waiting, "%s", describeWaiting(&waiting, b, expected))
+			return output.Result(cmd, asJSON, waiting, "%s", formatPendingCalls(&waiting, b, expected))
 		},
 	}
 	current.add(cmd)
-	addRPC(cmd, &rpc)
-	addTimeout(cmd, &timeout)
+	addRPCFlag(cmd, &rpc)
+	addTimeoutFlag(cmd, &timeout)
 	flagset.AddJSON(cmd, &asJSON)
 	cmd.Flags().StringVar(&name, "name", "", "name of the bridge (default: the only one)")
 	cmd.Flags().StringVar(&sets, "sets", "", "change file to compare with the pending keys")
@@ -71,9 +71,9 @@ func newBridgeWaitingCmd() *cobra.Command {
 
 func formatTime(unix uint64) string { return time.Unix(int64(unix), 0).UTC().Format(time.RFC3339) }
 
-// describeWaiting formats one line for the pause, and one for each pending payment or key change. expected is the hash
-// of the keys and settings in the --sets file, or zero.
-func describeWaiting(w *contract.Waiting, b *ledger.Config, expected [32]byte) string {
+// formatPendingCalls formats one line for the pause, and one for each pending payment or key change. expected is the
+// hash of the keys and settings in the --sets file, or zero.
+func formatPendingCalls(w *contract.PendingCalls, b *ledger.Config, expected [32]byte) string {
 	var out strings.Builder
 	if w.PausedUntil != 0 {
 		fmt.Fprintf(&out, "paused until %s\n", formatTime(w.PausedUntil))

@@ -21,13 +21,13 @@ type Hosts struct {
 	Others []string // may include Self
 }
 
-// Outside returns the externally reachable address that host resolves to, if host is a name for this machine. It
+// ExternalIP returns the externally reachable address that host resolves to, if host is a name for this machine. It
 // prefers IPv4. It returns the zero address for any other host, if the lookup fails, and if the whole cluster runs on
 // loopback addresses.
 //
 // Outside returns an error if the name resolves only to loopback addresses, or to several external addresses. It never
 // consults the routing table: during a boot, the only route may lead to the wrong network.
-func (h Hosts) Outside(ctx context.Context, host string) (netip.Addr, error) {
+func (h Hosts) ExternalIP(ctx context.Context, host string) (netip.Addr, error) {
 	if !h.isLocalName(host) {
 		return netip.Addr{}, nil
 	}
@@ -91,11 +91,11 @@ type Network interface {
 	Listen(ctx context.Context, network, address string) (net.Listener, error)
 }
 
-// Listen listens for TCP connections on host:port. If [Hosts.Outside] returns an address for the host, Listen binds to
-// that address. If it returns an error, so does Listen.
+// Listen listens for TCP connections on host:port. If [Hosts.ExternalIP] returns an address for the host, Listen binds
+// to that address. If it returns an error, so does Listen.
 func (h Hosts) Listen(ctx context.Context, network Network, address string) (net.Listener, error) {
 	host, port, _ := net.SplitHostPort(address) // Listen reports a malformed address
-	ip, err := h.Outside(ctx, host)
+	ip, err := h.ExternalIP(ctx, host)
 	if err != nil {
 		return nil, err
 	}

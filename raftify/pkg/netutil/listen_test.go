@@ -10,7 +10,7 @@ import (
 func TestOtherHostsStay(t *testing.T) {
 	for _, host := range []string{"", "127.0.0.1", "::1", "0.0.0.0", "localhost", "localhost.localdomain"} {
 		h := Hosts{Self: net.JoinHostPort(host, "7000"), Others: []string{"10.0.0.2:7000"}}
-		if ip, err := h.Outside(t.Context(), host); ip.IsValid() || err != nil {
+		if ip, err := h.ExternalIP(t.Context(), host); ip.IsValid() || err != nil {
 			t.Errorf("%q becomes %v, %v", host, ip, err)
 		}
 	}

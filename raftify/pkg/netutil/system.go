@@ -58,7 +58,7 @@ func (h Hosts) ListenIP(ctx context.Context, address string) netip.Addr {
 	host := hostOf(address)
 	ips := lookup(ctx, host)
 	if slices.ContainsFunc(ips, netip.Addr.IsLoopback) {
-		if ip, _ := h.Outside(ctx, host); ip.IsValid() {
+		if ip, _ := h.ExternalIP(ctx, host); ip.IsValid() {
 			return ip
 		}
 	}

@@ -55,7 +55,7 @@ func Check(data []byte, typ reflect.Type) error {
 	}
 	c := checker{dec: json.NewDecoder(bytes.NewReader(data))}
 	c.dec.UseNumber()
-	if err := c.value(typ, "", 0); err != nil {
+	if err := c.checkValue(typ, "", 0); err != nil {
 		c.problems = append(c.problems, err)
 	}
 	return errors.Join(c.problems...)
@@ -72,14 +72,14 @@ type checker struct {
 	problems []error
 }
 
-func (c *checker) problem(path, format string, args ...any) {
+func (c *checker) addProblem(path, format string, args ...any) {
 	if len(c.problems) < maxProblems {
 		c.problems = append(c.problems, fmt.Errorf("%s: "+format, append([]any{path}, args...)...))
 	}
 }
 
-// value checks the next value against typ. A nil typ accepts anything.
-func (c *checker) value(typ reflect.Type, path string, depth int) error {
+// checkValue checks the next value against typ. A nil typ accepts anything.
+func (c *checker) checkValue(typ reflect.Type, path string, depth int) error {
 	if depth > maxDepth {
 		return fmt.Errorf("%s: nested deeper than %d levels", nameOf(path), maxDepth)
 	}
@@ -93,21 +93,21 @@ func (c *checker) value(typ reflect.Type, path string, depth int) error {
 	switch tok {
 	case json.Delim('{'):
 		if typ != nil && typ.Kind() != reflect.Struct && typ.Kind() != reflect.Map {
-			c.problem(nameOf(path), "want %s, got an object", TypeName(typ))
+			c.addProblem(nameOf(path), "want %s, got an object", TypeName(typ))
 			typ = nil
 		}
-		return c.object(typ, path, depth)
+		return c.checkObject(typ, path, depth)
 	case json.Delim('['):
 		var elem reflect.Type
 		if typ != nil {
 			if typ.Kind() == reflect.Slice {
 				elem = typ.Elem()
 			} else {
-				c.problem(nameOf(path), "want %s, got an array", TypeName(typ))
+				c.addProblem(nameOf(path), "want %s, got an array", TypeName(typ))
 			}
 		}
 		for i := 0; c.dec.More(); i++ {
-			if err := c.value(elem, path+"["+strconv.Itoa(i)+"]", depth+1); err != nil {
+			if err := c.checkValue(elem, path+"["+strconv.Itoa(i)+"]", depth+1); err != nil {
 				return err
 			}
 		}
@@ -116,13 +116,13 @@ func (c *checker) value(typ reflect.Type, path string, depth int) error {
 	}
 	if typ != nil {
 		if err := checkScalar(typ, tok); err != nil {
-			c.problem(nameOf(path), "%w", err)
+			c.addProblem(nameOf(path), "%w", err)
 		}
 	}
 	return nil
 }
 
-func (c *checker) object(typ reflect.Type, path string, depth int) error {
+func (c *checker) checkObject(typ reflect.Type, path string, depth int) error {
 	seen := map[string]bool{}
 	for c.dec.More() {
 		tok, err := c.dec.Token()
@@ -135,7 +135,7 @@ func (c *checker) object(typ reflect.Type, path string, depth int) error {
 			full = path + "." + key
 		}
 		if seen[key] {
-			c.problem(full, "%w", ErrDuplicateKey)
+			c.addProblem(full, "%w", ErrDuplicateKey)
 		}
 		seen[key] = true
 		var field reflect.Type
@@ -144,12 +144,12 @@ func (c *checker) object(typ reflect.Type, path string, depth int) error {
 		} else if typ != nil {
 			f, ok := fieldByKey(typ, key)
 			if !ok {
-				c.problem(full, "%w; valid keys are %s", ErrUnknownKey, strings.Join(keysOf(typ), ", "))
+				c.addProblem(full, "%w; valid keys are %s", ErrUnknownKey, strings.Join(keysOf(typ), ", "))
 			} else {
 				field = f
 			}
 		}
-		if err := c.value(field, full, depth+1); err != nil {
+		if err := c.checkValue(field, full, depth+1); err != nil {
 			return err
 		}
 	}

@@ -45,14 +45,14 @@ func (r rules) change(state, request []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if (op == opSign) == req.Imported() {
+	if (op == opSign) == req.IsFreshImport() {
 		return nil, fmt.Errorf("%w: sign requests must have a hash, and other requests must not", errMalformed)
 	}
 	switch i, found := s.index(req.ID); {
 	case op == opForget:
-		err = s.forget(req)
+		err = s.forgetChain(req)
 	case !found && op == opImport:
-		err = s.add(i, req)
+		err = s.addChain(i, req)
 	case !found && op == opExport:
 		s.forgotten = max(s.forgotten, req.Generation)
 	case !found:
@@ -62,11 +62,11 @@ func (r rules) change(state, request []byte) ([]byte, error) {
 	case op == opImport:
 		err = s.Chains[i].applyImport(req)
 	case op == opLower:
-		err = s.Chains[i].lower(req)
+		err = s.Chains[i].lowerImportedHRS(req)
 	case op == opWitness:
-		s.Chains[i].witness(req)
+		s.Chains[i].applyWitness(req)
 	case op == opAlarm:
-		r.alarm(&s.Chains[i], req)
+		r.raiseAlarm(&s.Chains[i], req)
 	default:
 		err = s.Chains[i].export(req)
 	}
@@ -76,8 +76,8 @@ func (r rules) change(state, request []byte) ([]byte, error) {
 	return s.encode(), nil
 }
 
-// add imports a chain that is not in the state yet, inserting it at index i.
-func (s *State) add(i int, req Chain) error {
+// addChain imports a chain that is not in the state yet, inserting it at index i.
+func (s *State) addChain(i int, req Chain) error {
 	switch {
 	case req.Generation != s.forgotten+1:
 		return errStaleRequest
@@ -91,17 +91,17 @@ func (s *State) add(i int, req Chain) error {
 
 // open resets the chain to the state in an import request, which also clears any foreign-signature alarm.
 func (c *Chain) open(req Chain) {
-	req.floor = req.Latest()
-	req.anchor = anchor{height: req.floor.Height, time: seconds(req.Since)}
+	req.floor = req.LatestHRS()
+	req.anchor = anchor{height: req.floor.Height, time: unixSeconds(req.Since)}
 	*c = req
 }
 
-// forget removes an exported chain from the state. It is idempotent.
-func (s *State) forget(req Chain) error {
+// forgetChain removes an exported chain from the state. It is idempotent.
+func (s *State) forgetChain(req Chain) error {
 	i, found := s.index(req.ID)
 	switch {
 	case !found:
-	case s.Chains[i].Open():
+	case s.Chains[i].IsOpen():
 		return errChainOpen
 	case s.Chains[i].Generation != req.Generation:
 		return errStaleRequest
@@ -117,7 +117,7 @@ func (r rules) sign(c *Chain, req Chain) error {
 	switch {
 	case c.Alarmed():
 		return ErrForeignSignature
-	case !c.Open():
+	case !c.IsOpen():
 		return ErrNotImported
 	case c.Key != req.Key:
 		return fmt.Errorf("%w: the cluster uses %v, but this machine uses %v", ErrKeyMismatch, c.Key, req.Key)
@@ -125,7 +125,7 @@ func (r rules) sign(c *Chain, req Chain) error {
 		if ok, err := r.mayAdvance(c, req); !ok {
 			return err
 		}
-		if want.Height > latest.Height || c.Imported() {
+		if want.Height > latest.Height || c.IsFreshImport() {
 			c.author = req.Claim.By
 		}
 		c.Claim = Claim{}
@@ -146,16 +146,16 @@ func (r rules) sign(c *Chain, req Chain) error {
 // applyImport applies an import request to an existing chain, so that signing resumes above the imported HRS. It is
 // idempotent.
 func (c *Chain) applyImport(req Chain) error {
-	last, latest := req.Latest(), Later(c.Latest(), c.Foreign)
+	last, latest := req.LatestHRS(), MaxHRS(c.LatestHRS(), c.Foreign)
 	req.signedBeforeImport = c.LastSigned()
 	switch {
 	case req.Generation != c.Generation|1:
 		return errStaleRequest
-	case c.Open() && c.Key != req.Key:
+	case c.IsOpen() && c.Key != req.Key:
 		return fmt.Errorf("%w: the cluster uses %v, but this machine uses %v", ErrKeyMismatch, c.Key, req.Key)
 	case last.Compare(latest) > 0:
 		c.open(req)
-	case c.Open():
+	case c.IsOpen():
 	case last.Compare(latest) < 0:
 		return fmt.Errorf("%w: %v is below %v", errStaleImport, last, latest)
 	default:
@@ -164,20 +164,20 @@ func (c *Chain) applyImport(req Chain) error {
 	return nil
 }
 
-// lower corrects an import whose HRS was too high, provided that nothing has been signed since, and opens the chain
-// above the HRS in req (M12). It advances Generation as an export followed by an import would, so that a delayed
-// duplicate of the wrong import has no effect.
-func (c *Chain) lower(req Chain) error {
+// lowerImportedHRS corrects an import whose HRS was too high, provided that nothing has been signed since, and opens
+// the chain above the HRS in req (M12). It advances Generation as an export followed by an import would, so that a
+// delayed duplicate of the wrong import has no effect.
+func (c *Chain) lowerImportedHRS(req Chain) error {
 	next := (req.Generation + 1) | 1
 	switch {
 	case c.Generation == next: // duplicate of a request that was already applied
 		return nil
-	case c.Generation != req.Generation || !c.Imported():
+	case c.Generation != req.Generation || !c.IsFreshImport():
 		return errStaleRequest
-	case c.Open() && c.Key != req.Key:
+	case c.IsOpen() && c.Key != req.Key:
 		return fmt.Errorf("%w: the cluster uses %v, but this machine uses %v", ErrKeyMismatch, c.Key, req.Key)
-	case req.Latest().Compare(Later(c.signedBeforeImport, c.Foreign)) < 0:
-		return fmt.Errorf("%w: %v is below %v", errStaleImport, req.Latest(), Later(c.signedBeforeImport, c.Foreign))
+	case req.LatestHRS().Compare(MaxHRS(c.signedBeforeImport, c.Foreign)) < 0:
+		return fmt.Errorf("%w: %v is below %v", errStaleImport, req.LatestHRS(), MaxHRS(c.signedBeforeImport, c.Foreign))
 	}
 	req.Generation = next
 	req.signedBeforeImport = c.signedBeforeImport

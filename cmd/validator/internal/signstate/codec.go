@@ -54,7 +54,7 @@ const (
 // SignRequest encodes a request by the machine by for permission to sign want. Pass the resulting state to DecidedEntry
 // to get the outcome. now is in Unix nanoseconds and must come from the signer's own clock, never from the node.
 func SignRequest(chain string, key Key, by Machine, want Entry, now int64) []byte {
-	return request(opSign, Chain{ID: chain, Key: key, Claim: Claim{By: by}, Since: now, Entries: []Entry{want}})
+	return encodeRequest(opSign, Chain{ID: chain, Key: key, Claim: Claim{By: by}, Since: now, Entries: []Entry{want}})
 }
 
 // WitnessRequest encodes a request to record that a machine's node has reached a height, whether or not its vote was
@@ -62,11 +62,11 @@ func SignRequest(chain string, key Key, by Machine, want Entry, now int64) []byt
 // after the SignRequest, and now is the same as for SignRequest. WitnessRequest returns nil if there is nothing to
 // record.
 func WitnessRequest(c Chain, by Machine, height, now int64) []byte {
-	if !c.movesAnchor(by, height, seconds(now)) {
+	if !c.movesAnchor(by, height, unixSeconds(now)) {
 		return nil
 	}
-	return request(opWitness, Chain{
-		ID: c.ID, Generation: c.Generation, Claim: Claim{By: by}, Since: now, Entries: imported(HRS{Height: height}),
+	return encodeRequest(opWitness, Chain{
+		ID: c.ID, Generation: c.Generation, Claim: Claim{By: by}, Since: now, Entries: importedEntries(HRS{Height: height}),
 	})
 }
 
@@ -76,36 +76,36 @@ func WitnessRequest(c Chain, by Machine, height, now int64) []byte {
 // state is the current state. The request is bound to it, so a delayed request has no effect after a later import or
 // export.
 func ImportRequest(state []byte, chain string, key Key, last HRS, since int64) []byte {
-	return request(opImport, Chain{
-		ID: chain, Key: key, Generation: generationOf(state, chain) | 1, Since: since, Entries: imported(last),
+	return encodeRequest(opImport, Chain{
+		ID: chain, Key: key, Generation: generationOf(state, chain) | 1, Since: since, Entries: importedEntries(last),
 	})
 }
 
 // lowerRequest is like ImportRequest, but replaces an imported HRS that is higher (M12).
 func lowerRequest(state []byte, chain string, key Key, last HRS, since int64) []byte {
-	return request(opLower, Chain{
-		ID: chain, Key: key, Generation: generationOf(state, chain), Since: since, Entries: imported(last),
+	return encodeRequest(opLower, Chain{
+		ID: chain, Key: key, Generation: generationOf(state, chain), Since: since, Entries: importedEntries(last),
 	})
 }
 
 // ExportRequest encodes a request to stop signing for a chain until the next import. It also invalidates any import
 // that is still in progress, even if the chain is not open. state is the current state, as for ImportRequest.
 func ExportRequest(state []byte, chain string) []byte {
-	return request(opExport, Chain{
-		ID: chain, Generation: (generationOf(state, chain) | 1) + 1, Entries: imported(HRS{}),
+	return encodeRequest(opExport, Chain{
+		ID: chain, Generation: (generationOf(state, chain) | 1) + 1, Entries: importedEntries(HRS{}),
 	})
 }
 
 // ForgetRequest encodes a request to remove an exported chain from the state. state is the current state, as for
 // ImportRequest.
 func ForgetRequest(state []byte, chain string) []byte {
-	return request(opForget, Chain{ID: chain, Generation: generationOf(state, chain), Entries: imported(HRS{})})
+	return encodeRequest(opForget, Chain{ID: chain, Generation: generationOf(state, chain), Entries: importedEntries(HRS{})})
 }
 
-// AlarmRequest encodes a request to stop signing for a chain because DecisionCache.Foreign has found another signer's
-// vote at the given HRS.
+// AlarmRequest encodes a request to stop signing for a chain because DecisionCache.IsForeignVote has found another
+// signer's vote at the given HRS.
 func AlarmRequest(c Chain, at HRS) []byte {
-	return request(opAlarm, Chain{ID: c.ID, Generation: c.Generation, Entries: imported(at)})
+	return encodeRequest(opAlarm, Chain{ID: c.ID, Generation: c.Generation, Entries: importedEntries(at)})
 }
 
 func generationOf(state []byte, chain string) uint32 {
@@ -113,9 +113,9 @@ func generationOf(state []byte, chain string) uint32 {
 	return s.generation(chain)
 }
 
-func imported(last HRS) []Entry { return []Entry{{HRS: last}} }
+func importedEntries(last HRS) []Entry { return []Entry{{HRS: last}} }
 
-func request(op operation, c Chain) []byte { return appendChain([]byte{byte(op)}, c) }
+func encodeRequest(op operation, c Chain) []byte { return appendChain([]byte{byte(op)}, c) }
 
 func parseRequest(b []byte) (operation, Chain, error) {
 	if len(b) == 0 || operation(b[0]) < opSign || operation(b[0]) > opWitness {
@@ -185,11 +185,11 @@ func appendChain(b []byte, c Chain) []byte {
 		b = append(appendHRS(b, e.HRS), e.Hash[:]...)
 		b = binary.BigEndian.AppendUint64(b, uint64(e.Time))
 	}
-	if c.Imported() {
+	if c.IsFreshImport() {
 		b = appendHRS(b, c.signedBeforeImport)
 	}
 	b = binary.BigEndian.AppendUint32(b, uint32(c.author))
-	b = binary.AppendUvarint(b, uint64(c.Latest().Height-c.anchor.height))
+	b = binary.AppendUvarint(b, uint64(c.LatestHRS().Height-c.anchor.height))
 	b = binary.AppendUvarint(b, uint64(c.anchor.time))
 	return binary.BigEndian.AppendUint32(b, uint32(c.anchor.by))
 }
@@ -221,14 +221,14 @@ func parseChain(b []byte) (c Chain, rest []byte, err error) {
 		}
 		c.Entries = append(c.Entries, e)
 	}
-	if c.Imported() {
+	if c.IsFreshImport() {
 		c.signedBeforeImport = r.hrs()
 	}
 	c.author = r.machine()
-	c.anchor.height = c.Latest().Height - int64(r.uvarint(uint64(c.Latest().Height)))
+	c.anchor.height = c.LatestHRS().Height - int64(r.uvarint(uint64(c.LatestHRS().Height)))
 	c.anchor.time = int64(r.uvarint(math.MaxInt64))
 	c.anchor.by = r.machine()
-	if r.bad || c.Imported() && n > 1 {
+	if r.bad || c.IsFreshImport() && n > 1 {
 		return Chain{}, nil, fmt.Errorf("%w: invalid record for chain %q", errMalformed, c.ID)
 	}
 	return c, r.b, nil

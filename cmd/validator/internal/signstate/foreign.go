@@ -52,14 +52,14 @@ func (m *DecisionCache) add(c Chain) {
 		if i+1 < len(c.Entries) {
 			d.after = c.Entries[i+1].HRS
 		}
-		if _, passed := m.atOrAbove(e.HRS); !passed {
+		if _, passed := m.findAtOrAbove(e.HRS); !passed {
 			m.decisions = append(m.decisions, d)
 		}
 	}
 	m.decisions = m.decisions[max(0, len(m.decisions)-decisionCacheSize):]
 }
 
-func (m *DecisionCache) atOrAbove(p HRS) (decision, bool) {
+func (m *DecisionCache) findAtOrAbove(p HRS) (decision, bool) {
 	i, _ := slices.BinarySearchFunc(m.decisions, p, func(d decision, p HRS) int { return d.Compare(p) })
 	if i == len(m.decisions) {
 		return decision{}, false
@@ -71,22 +71,22 @@ func (m *DecisionCache) atOrAbove(p HRS) (decision, bool) {
 func (m *DecisionCache) Has(vote Entry) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	d, ok := m.atOrAbove(vote.HRS)
+	d, ok := m.findAtOrAbove(vote.HRS)
 	return ok && d.Entry == vote
 }
 
-// Foreign reports whether a vote was provably signed outside the cluster after the chain was imported (M13). The
+// IsForeignVote reports whether a vote was provably signed outside the cluster after the chain was imported (M13). The
 // caller must have verified the vote's signature against the chain's key, and must have read c from a majority after
 // receiving the vote.
-func (m *DecisionCache) Foreign(c Chain, vote Entry) bool {
+func (m *DecisionCache) IsForeignVote(c Chain, vote Entry) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.add(c)
 	beforeImport := vote.Compare(c.floor) <= 0 || vote.Time <= c.Since
-	switch d, ok := m.atOrAbove(vote.HRS); {
-	case !c.Open(), beforeImport && !m.rules.anyAge:
+	switch d, ok := m.findAtOrAbove(vote.HRS); {
+	case !c.IsOpen(), beforeImport && !m.rules.anyAge:
 		return false
-	case vote.Compare(c.Latest()) > 0:
+	case vote.Compare(c.LatestHRS()) > 0:
 		return true
 	case ok && d.HRS == vote.HRS:
 		return d.Entry != vote // compare the timestamp too: all our signers use the same one (M4)
@@ -98,12 +98,12 @@ func (m *DecisionCache) Foreign(c Chain, vote Entry) bool {
 // Alarmed reports whether the chain is closed because another signer has used the validator's key.
 func (c *Chain) Alarmed() bool { return c.Foreign != HRS{} }
 
-// alarm closes the chain, as an export does, and records the HRS of the foreign signature. A delayed request has no
-// effect if the chain has been imported, exported or closed by another alarm in the meantime (M14).
-func (r rules) alarm(c *Chain, req Chain) {
-	if c.Open() && (c.Generation == req.Generation && req.Latest().Compare(c.floor) > 0 || r.anyAlarm) {
+// raiseAlarm closes the chain, as an export does, and records the HRS of the foreign signature. A delayed request has
+// no effect if the chain has been imported, exported or closed by another alarm in the meantime (M14).
+func (r rules) raiseAlarm(c *Chain, req Chain) {
+	if c.IsOpen() && (c.Generation == req.Generation && req.LatestHRS().Compare(c.floor) > 0 || r.anyAlarm) {
 		c.Generation++
 		c.Entries = c.Entries[:1]
-		c.Foreign = req.Latest()
+		c.Foreign = req.LatestHRS()
 	}
 }

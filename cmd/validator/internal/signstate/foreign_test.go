@@ -44,14 +44,14 @@ func TestForeign(t *testing.T) {
 		"still in the register": {voteAt(104, 'a', 61), true, true},
 		"skipped":               {voteAt(102, 'a', 60), true, false},
 	} {
-		foreign, restarted := running.Foreign(r.chain(), x.vote), new(DecisionCache).Foreign(r.chain(), x.vote)
+		foreign, restarted := running.IsForeignVote(r.chain(), x.vote), new(DecisionCache).IsForeignVote(r.chain(), x.vote)
 		if foreign != x.foreign || restarted != x.restarted {
 			t.Errorf("%s: %v, and %v after a restart", name, foreign, restarted)
 		}
 	}
 }
 
-// falseAlarms counts how often DecisionCache.Foreign mistakes the cluster's own votes for another signer's. The
+// falseAlarms counts how often DecisionCache.IsForeignVote mistakes the cluster's own votes for another signer's. The
 // simulated signer restarts, misses decisions and receives them late, while the chain is exported, closed by alarms,
 // imported and forgotten. The nodes' clocks run slightly fast, and the chain is reset only after the timestamp of its
 // last vote has passed.
@@ -66,12 +66,12 @@ func falseAlarms(t *testing.T, off rules) (alarms int) {
 		for now := int64(0); now < 400; now++ {
 			c := r.chain()
 			states = append(states, c)
-			next := voteAt(c.Latest().Height+1+random.Int64N(2), byte(1+random.IntN(2)), now+random.Int64N(maxAhead+1))
+			next := voteAt(c.LatestHRS().Height+1+random.Int64N(2), byte(1+random.IntN(2)), now+random.Int64N(maxAhead+1))
 			switch random.IntN(30) {
 			case 0:
 				m = &DecisionCache{rules: off}
 			case 1:
-				r.must(r.do(ExportRequest(r.state, "hub")), r.do(ImportRequest(r.state, "hub", key, c.Latest(), now)))
+				r.must(r.do(ExportRequest(r.state, "hub")), r.do(ImportRequest(r.state, "hub", key, c.LatestHRS(), now)))
 			case 2:
 				r.must(r.do(AlarmRequest(c, next.HRS)), r.do(ImportRequest(r.state, "hub", key, next.HRS, now)))
 			case 3:
@@ -93,7 +93,7 @@ func falseAlarms(t *testing.T, off rules) (alarms int) {
 			}
 			c = r.chain()
 			for _, vote := range own {
-				if m.Foreign(c, vote) {
+				if m.IsForeignVote(c, vote) {
 					alarms++
 				}
 			}

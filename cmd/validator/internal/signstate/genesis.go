@@ -42,12 +42,12 @@ func genesisRequest(i Import, have Chain, state []byte) ([]byte, error) {
 	case i.RequestedHeight > first.Height:
 		return nil, fmt.Errorf("%w: a node is requesting signatures at height %d. Stop that node if it is on the "+
 			"previous chain, or pass its RPC URL with --rpc", errChainStarted, i.RequestedHeight)
-	case first.Compare(have.Latest()) < 0:
-		return nil, fmt.Errorf("%w: the cluster's state is at %v. %s", errPassedGenesis, have.Latest(), resetAdvice)
-	case have.Open() && !have.Imported(): // raising the HRS would stop the validator from signing on the running chain
+	case first.Compare(have.LatestHRS()) < 0:
+		return nil, fmt.Errorf("%w: the cluster's state is at %v. %s", errPassedGenesis, have.LatestHRS(), resetAdvice)
+	case have.IsOpen() && !have.IsFreshImport(): // raising the HRS would stop the validator from signing on the running chain
 		return nil, fmt.Errorf("%w: the cluster has signed %v. If that chain has ended, export it first",
-			errChainStarted, have.Latest())
-	case have.Open() && have.Latest() == first:
+			errChainStarted, have.LatestHRS())
+	case have.IsOpen() && have.LatestHRS() == first:
 		return nil, nil
 	}
 	return ImportRequest(state, i.Chain, i.Key, first, i.Time), nil

@@ -20,7 +20,7 @@ func TestSignStateIsKept(t *testing.T) {
 		}
 		all = append(all, golden.Entry{Name: name, Bytes: request}, golden.Entry{Name: "after-" + name, Bytes: state})
 	}
-	apply("import", request(opImport, Chain{ID: "hub", Key: key, Generation: 1, Entries: imported(HRS{700, 1, Prevote})}))
+	apply("import", encodeRequest(opImport, Chain{ID: "hub", Key: key, Generation: 1, Entries: importedEntries(HRS{700, 1, Prevote})}))
 	apply("prevote", SignRequest("hub", key, MachineOf("a"), entry(701, 0, Prevote, 'a'), 0))
 	apply("precommit", SignRequest("hub", key, MachineOf("b"), entry(701, 0, Precommit, 'b'), 0))
 	apply("export", ExportRequest(state, "hub"))

@@ -63,9 +63,11 @@ type Import struct {
 //
 // It returns an error if the import cannot be shown to be safe. Callers can test for ErrOtherSigner, ErrImportDistance,
 // ErrKeyMismatch, ErrForeignSignature and the errors of Parse.
-func (i Import) Request(before, now []byte) ([]byte, error) { return rules{}.request(i, before, now) }
+func (i Import) Request(before, now []byte) ([]byte, error) {
+	return rules{}.buildImportRequest(i, before, now)
+}
 
-func (r rules) request(i Import, before, now []byte) ([]byte, error) {
+func (r rules) buildImportRequest(i Import, before, now []byte) ([]byte, error) {
 	state, err := Parse(now)
 	if err != nil {
 		return nil, err
@@ -74,7 +76,7 @@ func (r rules) request(i Import, before, now []byte) ([]byte, error) {
 	switch {
 	case state.generation(i.Chain) != generationOf(before, i.Chain):
 		return nil, errStaleRequest
-	case have.Open() && have.Key != i.Key:
+	case have.IsOpen() && have.Key != i.Key:
 		return nil, fmt.Errorf("%w: the cluster uses %v, but this machine uses %v", ErrKeyMismatch, have.Key, i.Key)
 	case i.Genesis != nil && i.Observation == nil:
 		return genesisRequest(i, have, now)
@@ -88,7 +90,7 @@ func (r rules) request(i Import, before, now []byte) ([]byte, error) {
 		return nil, err
 	}
 	elsewhere := i.Observation != nil && i.Observation.Signature.Compare(have.LastSigned()) > 0
-	if have.Open() && !have.Imported() && !elsewhere && i.isRedundant(have.Latest()) {
+	if have.IsOpen() && !have.IsFreshImport() && !elsewhere && i.isRedundant(have.LatestHRS()) {
 		return nil, nil
 	}
 	if !r.ignoreChain {
@@ -103,18 +105,18 @@ func (r rules) request(i Import, before, now []byte) ([]byte, error) {
 		return nil, fmt.Errorf("%w: the file is at %v, but another signer has voted at %v", errStaleFile, *i.File,
 			have.Foreign)
 	}
-	last := Later(r.lastHRS(i), have.Foreign)
+	last := MaxHRS(r.lastHRS(i), have.Foreign)
 	switch {
-	case last.Compare(have.Latest()) > 0:
-	case have.Imported() && i.Observation != nil && (have.Latest().Height-i.Observation.Height > maxLead || r.anyLower):
+	case last.Compare(have.LatestHRS()) > 0:
+	case have.IsFreshImport() && i.Observation != nil && (have.LatestHRS().Height-i.Observation.Height > maxLead || r.anyLower):
 		return lowerRequest(now, i.Chain, i.Key, last, i.Time), nil
-	case i.Observation == nil && have.Latest().Height-last.Height > maxLead:
+	case i.Observation == nil && have.LatestHRS().Height-last.Height > maxLead:
 		return nil, fmt.Errorf("%w: an earlier import recorded %v as the last signed position. Replacing it with a "+
-			"lower position requires an RPC endpoint to check the chain", errNoEvidence, have.Latest())
-	case have.Open():
+			"lower position requires an RPC endpoint to check the chain", errNoEvidence, have.LatestHRS())
+	case have.IsOpen():
 		return nil, nil
-	case have.Imported(): // keep the earlier import's HRS, which may cover a vote that this import missed
-		last = have.Latest()
+	case have.IsFreshImport(): // keep the earlier import's HRS, which may cover a vote that this import missed
+		last = have.LatestHRS()
 	default:
 		last = have.LastSigned()
 	}
@@ -125,7 +127,7 @@ func (r rules) request(i Import, before, now []byte) ([]byte, error) {
 // before the import. The cluster would refuse all votes at the chain's current height.
 func (i Import) checkReached(before []byte) error {
 	have, _ := Find(before, i.Chain)
-	signed, height := Later(have.LastSigned(), have.Foreign), i.RequestedHeight
+	signed, height := MaxHRS(have.LastSigned(), have.Foreign), i.RequestedHeight
 	if i.Observation != nil {
 		height = i.Observation.Height
 	}
@@ -165,10 +167,10 @@ func (i Import) check(have Chain, elsewhere bool) error {
 		return fmt.Errorf("%w: the endpoint is at height %d, but this cluster has signed %v, so the endpoint may be "+
 			"behind. %s", errEndpointBehind, s.Height, have.LastSigned(), AheadAdvice)
 	// We cannot tell a halted chain from a stuck node, so a halt alone does not justify lowering an earlier import.
-	case i.File == nil && s.Fresh == 0 && have.Latest().Height-s.Height > maxLead:
+	case i.File == nil && s.Fresh == 0 && have.LatestHRS().Height-s.Height > maxLead:
 		return fmt.Errorf("%w: the endpoint is stalled at height %d, but %v was imported earlier; if that import "+
 			"was correct, specify another node with --rpc", errEndpointBehind, s.Height,
-			have.Latest())
+			have.LatestHRS())
 	case i.File == nil:
 		return nil
 	case i.File.Height-s.Height > maxLead:
@@ -192,10 +194,10 @@ func (r rules) lastHRS(i Import) (last HRS) {
 	case r.ignoreChain:
 		return last
 	case s == nil:
-		return Later(last, HRS{Height: i.RequestedHeight})
+		return MaxHRS(last, HRS{Height: i.RequestedHeight})
 	case i.File == nil && s.Fresh == 0: // the RPC does not identify the proposer, so assume that we proposed
-		return Later(s.Signature, HRS{s.Height, s.Round, Propose})
+		return MaxHRS(s.Signature, HRS{s.Height, s.Round, Propose})
 	default:
-		return Later(last, HRS{Height: s.Height})
+		return MaxHRS(last, HRS{Height: s.Height})
 	}
 }

@@ -40,13 +40,13 @@ func (r *register) imports(i Import) (string, error) {
 	r.t.Helper()
 	i.Chain = "hub"
 	i.Key = key
-	request, err := r.rules.request(i, r.state, r.state)
+	request, err := r.rules.buildImportRequest(i, r.state, r.state)
 	if err != nil || request == nil {
 		return "unchanged", err
 	}
 	err = r.do(request)
 	c, _ := Find(r.state, "hub")
-	return c.Latest().String(), err
+	return c.LatestHRS().String(), err
 }
 
 func TestImport(t *testing.T) {
@@ -230,8 +230,8 @@ func TestLateLowering(t *testing.T) {
 		t.Errorf("the wrong import again: %v", err)
 	}
 	r.must(r.vote("a", 105, 0), r.do(lower))
-	if c, _ := Find(r.state, "hub"); c.Latest().Height != 105 {
-		t.Errorf("the repair again: %v", c.Latest())
+	if c, _ := Find(r.state, "hub"); c.LatestHRS().Height != 105 {
+		t.Errorf("the repair again: %v", c.LatestHRS())
 	}
 	r.state = open
 	r.must(r.do(ExportRequest(open, "hub")))

@@ -78,8 +78,8 @@ func (a anchor) allows(height, now int64) bool {
 	return height-a.height <= maxStep+maxRate*max(0, now-a.time)
 }
 
-// seconds converts Unix nanoseconds to Unix seconds, clamping negative times to zero.
-func seconds(nanos int64) int64 { return max(0, nanos/int64(time.Second)) }
+// unixSeconds converts Unix nanoseconds to Unix seconds, clamping negative times to zero.
+func unixSeconds(nanos int64) int64 { return max(0, nanos/int64(time.Second)) }
 
 // movesAnchor reports whether a sign request at height from the machine by should advance the anchor, the last height
 // confirmed by two machines.
@@ -89,9 +89,9 @@ func seconds(nanos int64) int64 { return max(0, nanos/int64(time.Second)) }
 // single lagging node must not hold back a healthy node, so requests from far behind count only if they alternate
 // between two machines.
 func (c *Chain) movesAnchor(by Machine, height, now int64) bool {
-	lag, age := c.Latest().Height-height, now-c.anchor.time
+	lag, age := c.LatestHRS().Height-height, now-c.anchor.time
 	switch {
-	case !c.Open(), c.Imported(), by == c.author, height <= c.anchor.height, lag < 0:
+	case !c.IsOpen(), c.IsFreshImport(), by == c.author, height <= c.anchor.height, lag < 0:
 		return false
 	case lag > maxStep/2 && (by == c.anchor.by || age > freshSeconds):
 		return false
@@ -101,9 +101,9 @@ func (c *Chain) movesAnchor(by Machine, height, now int64) bool {
 	return age >= anchorSeconds && age <= freshSeconds || height-c.anchor.height >= anchorHeights
 }
 
-// witness applies a WitnessRequest, advancing the anchor if the request still qualifies.
-func (c *Chain) witness(req Chain) {
-	by, height, now := req.Claim.By, req.Latest().Height, seconds(req.Since)
+// applyWitness applies a WitnessRequest, advancing the anchor if the request still qualifies.
+func (c *Chain) applyWitness(req Chain) {
+	by, height, now := req.Claim.By, req.LatestHRS().Height, unixSeconds(req.Since)
 	if c.Generation == req.Generation && c.movesAnchor(by, height, now) {
 		c.anchor = anchor{height, now, by}
 	}
@@ -136,9 +136,9 @@ func checkDistance(last, now int64) error {
 // height. A jump beyond the single-machine limit therefore requires requests from two machines: mayAdvance records the
 // first as a claim and returns false, and accepts the second.
 func (r rules) mayAdvance(c *Chain, req Chain) (bool, error) {
-	want, by, now := req.Latest(), req.Claim.By, seconds(req.Since)
+	want, by, now := req.LatestHRS(), req.Claim.By, unixSeconds(req.Since)
 	latest := c.Entries[0]
-	if c.Imported() && !r.anyImport {
+	if c.IsFreshImport() && !r.anyImport {
 		if err := checkDistance(latest.Height, want.Height); err != nil {
 			return false, err
 		}

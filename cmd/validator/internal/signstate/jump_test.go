@@ -62,7 +62,7 @@ func (r *register) apply(request []byte) error {
 func (r *register) climb(machine string) int64 {
 	r.t.Helper()
 	c, _ := Find(r.state, "hub")
-	height := c.Latest().Height
+	height := c.LatestHRS().Height
 	for _, step := range []int64{maxStep, 10, 1} {
 		for i := 0; i < 1000 && r.vote(machine, height+step, 0) == nil; i++ {
 			height += step

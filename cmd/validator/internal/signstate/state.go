@@ -29,8 +29,8 @@ func (p HRS) Compare(o HRS) int {
 	return cmp.Or(cmp.Compare(p.Height, o.Height), cmp.Compare(p.Round, o.Round), cmp.Compare(p.Step, o.Step))
 }
 
-// Later returns the later of a and b.
-func Later(a, b HRS) HRS {
+// MaxHRS returns the later of a and b.
+func MaxHRS(a, b HRS) HRS {
 	if a.Compare(b) < 0 {
 		return b
 	}
@@ -83,12 +83,12 @@ type Chain struct {
 	Foreign HRS
 }
 
-// Imported reports whether the latest entry was created by an import, meaning that the cluster has not signed anything
-// since.
-func (c *Chain) Imported() bool { return len(c.Entries) > 0 && c.Entries[0].Hash == [32]byte{} }
+// IsFreshImport reports whether the latest entry was created by an import, meaning that the cluster has not signed
+// anything since.
+func (c *Chain) IsFreshImport() bool { return len(c.Entries) > 0 && c.Entries[0].Hash == [32]byte{} }
 
-// Latest returns the HRS of the latest entry, or zero for the zero Chain. No new message is signed at or below it.
-func (c *Chain) Latest() HRS {
+// LatestHRS returns the HRS of the latest entry, or zero for the zero Chain. No new message is signed at or below it.
+func (c *Chain) LatestHRS() HRS {
 	if len(c.Entries) == 0 {
 		return HRS{}
 	}
@@ -97,15 +97,15 @@ func (c *Chain) Latest() HRS {
 
 // LastSigned returns the last HRS that this cluster has signed, or zero.
 func (c *Chain) LastSigned() HRS {
-	if c.Imported() {
+	if c.IsFreshImport() {
 		return c.signedBeforeImport
 	}
-	return c.Latest()
+	return c.LatestHRS()
 }
 
-// Open reports whether the cluster currently signs for the chain. An import opens a chain; an export or a
+// IsOpen reports whether the cluster currently signs for the chain. An import opens a chain; an export or a
 // foreign-signature alarm closes it.
-func (c *Chain) Open() bool { return c.Generation%2 == 1 }
+func (c *Chain) IsOpen() bool { return c.Generation%2 == 1 }
 
 // Key identifies a validator key by the first 8 bytes of its address.
 type Key [8]byte

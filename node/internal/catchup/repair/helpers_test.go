@@ -83,7 +83,7 @@ func (w *fakeNode) repairer() *Repairer {
 
 func (w *fakeNode) MakeGenesis() (*block.Block, error)         { return w.blocks[0], nil }
 func (w *fakeNode) Height() block.Height                       { return block.Height(len(w.blocks) - 1) }
-func (w *fakeNode) Stored() block.Height                       { return w.Height() }
+func (w *fakeNode) StoredHeight() block.Height                 { return w.Height() }
 func (w *fakeNode) Events(block.Height) (*block.Events, error) { return w.events() }
 
 func (w *fakeNode) Receipt(tx block.Hash) (api.Receipt, bool, error) {
@@ -95,7 +95,7 @@ func (w *fakeNode) Block(ctx context.Context, h block.Height) (block.Final, erro
 	return w.fetch(ctx, h)
 }
 
-func (w *fakeNode) UrgentBlock(ctx context.Context, h block.Height) (block.Final, error) {
+func (w *fakeNode) FetchBlockHedged(ctx context.Context, h block.Height) (block.Final, error) {
 	return w.fetch(ctx, h)
 }
 

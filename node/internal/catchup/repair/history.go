@@ -74,7 +74,7 @@ func (h *History) Final(ctx context.Context, height block.Height) (block.Final, 
 	defer release()
 	f, err = h.repairer.blocks.Block(ctx, height)
 	if errors.Is(err, blockstore.ErrNotFound) {
-		if stored, ok := h.collectExtents(ctx, height); ok && height < stored.reachableFrom() {
+		if stored, ok := h.collectExtents(ctx, height); ok && height < stored.lowestReachableHeight() {
 			return block.Final{}, blockstore.ErrPruned
 		}
 	}
@@ -90,7 +90,7 @@ func (h *History) Final(ctx context.Context, height block.Height) (block.Final, 
 // has the events, and ErrHistoryUnavailable if a member may be able to serve them later. The height may be above this
 // node's latest block, since the caller may have taken it from another member's receipt.
 func (h *History) Events(ctx context.Context, height block.Height) (*block.Events, error) {
-	if e, err := h.repairer.chain.Events(height); !lacksEvents(err) {
+	if e, err := h.repairer.chain.Events(height); !isEventsMissing(err) {
 		return e, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, remoteTimeout)
@@ -105,19 +105,19 @@ func (h *History) Events(ctx context.Context, height block.Height) (*block.Event
 	}
 	stored, ok := h.collectExtents(ctx, height)
 	switch {
-	case !ok || stored.awaitsLink(height):
+	case !ok || stored.inLinkableRange(height):
 		return nil, ErrHistoryUnavailable
-	case height < stored.reachableFrom():
+	case height < stored.lowestReachableHeight():
 		return nil, ErrEventsGone
 	}
 	// Some node serves the block. It may have linked a detached range since we asked for the events, so ask again.
-	if e, err := h.repairer.chain.Events(height); !lacksEvents(err) {
+	if e, err := h.repairer.chain.Events(height); !isEventsMissing(err) {
 		return e, err
 	}
 	return h.fetchEvents(ctx, height)
 }
 
-func lacksEvents(err error) bool {
+func isEventsMissing(err error) bool {
 	return errors.Is(err, blockstore.ErrNoEvents) || errors.Is(err, blockstore.ErrPruned) ||
 		errors.Is(err, blockstore.ErrNotFinal)
 }
@@ -146,7 +146,7 @@ func (h *History) extent() peerapi.Extent {
 	for {
 		height, base := h.repairer.chain.Height(), store.Base()
 		// If the base has moved, a range may have been linked or detached between the two reads.
-		if detached := store.Detached(); store.Base() == base {
+		if detached := store.DetachedRanges(); store.Base() == base {
 			return peerapi.Extent{Base: max(base, 1), Height: height, Detached: detached}
 		}
 	}

@@ -60,7 +60,7 @@ func (c *nonceCache) find(ctx context.Context, nonce chain.AccountNonce, base, t
 		if use, found := c.uses[nonce]; found {
 			return use, true, nil
 		}
-		latest := c.latestSpan(tip)
+		latest := c.ensureTipSpan(tip)
 		if latest.First <= base || latest.bytes >= c.windowBytes {
 			return nonceUse{}, false, nil
 		}
@@ -79,9 +79,9 @@ func (c *nonceCache) find(ctx context.Context, nonce chain.AccountNonce, base, t
 	return nonceUse{}, false, ctx.Err()
 }
 
-// latestSpan returns the span that ends at or above tip. It creates the span if necessary, and merges adjacent spans
+// ensureTipSpan returns the span that ends at or above tip. It creates the span if necessary, and merges adjacent spans
 // into it.
-func (c *nonceCache) latestSpan(tip block.Height) *span {
+func (c *nonceCache) ensureTipSpan(tip block.Height) *span {
 	if len(c.spans) == 0 || c.spans[len(c.spans)-1].Last < tip {
 		c.spans = append(c.spans, span{Range: blockstore.Range{First: tip + 1, Last: tip}})
 	}

@@ -23,7 +23,7 @@ var errNotJoined = errors.New("this node has not yet compared its chain with the
 // longer be determined at all.
 func (h *History) Receipt(ctx context.Context, tx block.Hash) (api.Receipt, bool, error) {
 	local, err := h.search(tx)
-	if err != nil || local.Found || h.coversAbove(extents{local.Extent}, 0) {
+	if err != nil || local.Found || h.searchedAllAbove(extents{local.Extent}, 0) {
 		return local.Receipt, local.Found, err
 	}
 	return h.queryPeers(ctx, peerapi.ReceiptQuery{Tx: tx}, local.Extent, 0)
@@ -45,7 +45,7 @@ func (h *History) ReceiptOfUsedNonce(
 		h.repairer.Report(err)
 		return api.Receipt{}, false, fmt.Errorf("%w: %w", ErrHistoryUnavailable, err)
 	}
-	if local.Found || h.coversAbove(extents{local.Extent}, unusedAt) {
+	if local.Found || h.searchedAllAbove(extents{local.Extent}, unusedAt) {
 		return local.Receipt, local.Found, nil
 	}
 	q := peerapi.ReceiptQuery{Tx: tx, Nonce: &nonce}
@@ -82,7 +82,7 @@ func (h *History) ServeReceipt(ctx context.Context, q peerapi.ReceiptQuery) (pee
 // mayBeForked reports whether this processor stores blocks but has never adopted a leader's chain. The blocks may have
 // been imported from a dead fork, so they prove nothing.
 func (h *History) mayBeForked() bool {
-	return h.repairer.chain.Height() > 0 && h.repairer.cfg.Store.Synced() == 0
+	return h.repairer.chain.Height() > 0 && h.repairer.cfg.Store.SyncedTerm() == 0
 }
 
 // search looks up a transaction in this node's final blocks, and reports which blocks it has searched.
@@ -105,10 +105,10 @@ func (h *History) search(tx block.Hash) (peerapi.ReceiptResponse, error) {
 	}
 }
 
-// coversAbove reports whether the searched extents include every block above the given height that was final on this
-// node when the search started.
-func (h *History) coversAbove(searched extents, height block.Height) bool {
-	return searched.servedFrom() <= height+1
+// searchedAllAbove reports whether the searched extents include every block above the given height that was final on
+// this node when the search started.
+func (h *History) searchedAllAbove(searched extents, height block.Height) bool {
+	return searched.lowestServedHeight() <= height+1
 }
 
 var errNotIndexed = errors.New("the transaction is in a final block, but its receipt was not found")
@@ -168,13 +168,13 @@ func (h *History) queryPeers(ctx context.Context, q peerapi.ReceiptQuery, local 
 		switch {
 		case a.Found:
 			return a.Receipt, true, nil
-		case a.Conflict, h.coversAbove(searched, unusedAt):
+		case a.Conflict, h.searchedAllAbove(searched, unusedAt):
 			return api.Receipt{}, false, nil
 		case a.QueriedPeers && len(local.Detached) == 0:
 			return api.Receipt{}, false, ErrReceiptGone
 		}
 	}
-	if silent || searched.reachableFrom() < searched.servedFrom() {
+	if silent || searched.lowestReachableHeight() < searched.lowestServedHeight() {
 		return api.Receipt{}, false, ErrHistoryUnavailable
 	}
 	return api.Receipt{}, false, ErrReceiptGone

@@ -103,7 +103,7 @@ func TestLookupsAcrossGaps(t *testing.T) {
 	for s, want := range map[*blockstore.Store]error{withoutDetached: ErrReceiptGone, withDetached: ErrHistoryUnavailable} {
 		h := NewHistory(twoMembers(responses{"node2": upstream}), newFakeNode(s, blocks).repairer())
 		if _, _, err := h.Receipt(t.Context(), blocks[2].Txs[0].Hash()); !errors.Is(err, want) {
-			t.Errorf("replica with detached ranges %v: got %v, want %v", s.Detached(), err, want)
+			t.Errorf("replica with detached ranges %v: got %v, want %v", s.DetachedRanges(), err, want)
 		}
 	}
 }

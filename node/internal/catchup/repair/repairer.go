@@ -56,7 +56,7 @@ type Config struct {
 // Chain provides access to this node's final blocks and state. See execution.FinalChain.
 type Chain interface {
 	Height() block.Height
-	Stored() block.Height
+	StoredHeight() block.Height
 	Signers() block.Signers
 	Final(h block.Height) (block.Final, error)
 	Receipt(tx block.Hash) (api.Receipt, bool, error)
@@ -67,8 +67,8 @@ type Chain interface {
 type BlockFetcher interface {
 	// Block fetches a block subject to the peers' sync rate limits, because any client can trigger such a request.
 	Block(ctx context.Context, h block.Height) (block.Final, error)
-	// UrgentBlock fetches a block as quickly as possible, for callers that cannot proceed without it.
-	UrgentBlock(ctx context.Context, h block.Height) (block.Final, error)
+	// FetchBlockHedged fetches a block as quickly as possible, for callers that cannot proceed without it.
+	FetchBlockHedged(ctx context.Context, h block.Height) (block.Final, error)
 }
 
 // Members fetches a committed block and its signature separately from the other members, so that either can be
@@ -261,7 +261,7 @@ func (r *Repairer) repair(ctx context.Context, h block.Height) error {
 		want, err = store.TrustedHash(top)
 	}
 	for ; err == nil; top-- {
-		if err = r.check(ctx, top, want); err != nil && !errors.Is(err, errUnsigned) || top == h {
+		if err = r.checkAndRepair(ctx, top, want); err != nil && !errors.Is(err, errUnsigned) || top == h {
 			break
 		}
 		want, err = store.TrustedHash(top - 1)
@@ -284,8 +284,8 @@ func (e *repairError) Error() string {
 
 func (e *repairError) Unwrap() []error { return []error{e.cause, e.corruption} }
 
-// check reads the block at height h, whose hash must be want, and repairs it if it is corrupt.
-func (r *Repairer) check(ctx context.Context, h block.Height, want block.Hash) error {
+// checkAndRepair reads the block at height h, whose hash must be want, and repairs it if it is corrupt.
+func (r *Repairer) checkAndRepair(ctx context.Context, h block.Height, want block.Hash) error {
 	b, corruption := r.findCorruption(h, want)
 	if !blockstore.IsCorruption(corruption) {
 		return corruption
@@ -294,7 +294,7 @@ func (r *Repairer) check(ctx context.Context, h block.Height, want block.Hash) e
 	f, from, err := r.findIntactCopy(ctx, h, want, b)
 	// Write the block even if no signature could be obtained, unless the signature was the only thing missing.
 	if err == nil || errors.Is(err, errUnsigned) && !errors.Is(corruption, errUnsigned) {
-		written, writeErr := r.write(f, want)
+		written, writeErr := r.storeRepairedBlock(f, want)
 		if writeErr != nil || !written {
 			return writeErr
 		}
@@ -315,8 +315,8 @@ func (r *Repairer) check(ctx context.Context, h block.Height, want block.Hash) e
 	return nil
 }
 
-// write stores the repaired block, unless another goroutine repaired it while we were fetching it.
-func (r *Repairer) write(f block.Final, want block.Hash) (written bool, err error) {
+// storeRepairedBlock stores the repaired block, unless another goroutine repaired it while we were fetching it.
+func (r *Repairer) storeRepairedBlock(f block.Final, want block.Hash) (written bool, err error) {
 	r.writing.Lock()
 	defer r.writing.Unlock()
 	if _, err := r.findCorruption(f.Block.Header.Height, want); !blockstore.IsCorruption(err) {
@@ -330,7 +330,7 @@ func (r *Repairer) write(f block.Final, want block.Hash) (written bool, err erro
 func (r *Repairer) findCorruption(h block.Height, want block.Hash) (*block.Block, error) {
 	store, signers := r.cfg.Store, r.signers(h)
 	b, err := store.CheckBlock(h, want, signers)
-	if err != nil || h == 0 || r.chain == nil || h > r.chain.Stored() {
+	if err != nil || h == 0 || r.chain == nil || h > r.chain.StoredHeight() {
 		return b, err
 	}
 	if _, err := store.Signature(h); !errors.Is(err, blockstore.ErrNotFound) {
@@ -373,7 +373,7 @@ func (r *Repairer) findIntactCopy(ctx context.Context, h block.Height, want bloc
 			return f, from, nil
 		}
 	}
-	fetched, fetchErr := r.fetch(ctx, h, want)
+	fetched, fetchErr := r.fetchBlock(ctx, h, want)
 	if fetchErr == nil {
 		return fetched, "a peer", nil
 	}
@@ -412,11 +412,11 @@ func (r *Repairer) addSignature(ctx context.Context, b *block.Block) (f block.Fi
 	return f, "a member", nil
 }
 
-// fetch requests the block at height h from the peers and verifies that its hash is want.
-func (r *Repairer) fetch(ctx context.Context, h block.Height, want block.Hash) (block.Final, error) {
+// fetchBlock requests the block at height h from the peers and verifies that its hash is want.
+func (r *Repairer) fetchBlock(ctx context.Context, h block.Height, want block.Hash) (block.Final, error) {
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
-	f, err := r.blocks.UrgentBlock(ctx, h)
+	f, err := r.blocks.FetchBlockHedged(ctx, h)
 	if err != nil {
 		return block.Final{}, err
 	}
@@ -458,7 +458,7 @@ func (r *Repairer) Final(ctx context.Context, h block.Height) (block.Final, erro
 		return f, err
 	}
 	if want, err := r.cfg.Store.TrustedHash(h); err == nil {
-		if f, err := r.fetch(ctx, h, want); err == nil {
+		if f, err := r.fetchBlock(ctx, h, want); err == nil {
 			wait.Wake(r.signal) // a peer has the block, so retry the repair now
 			return f, nil
 		}
@@ -473,7 +473,7 @@ func (r *Repairer) ClientError(err error) error {
 	case r.Report(err):
 		return corruptDataError()
 	case errors.Is(err, ErrHistoryUnavailable):
-		return unavailable(
+		return unavailableError(
 			"the requested history is unavailable, because the nodes that may store it are not responding or are " +
 				"still backfilling; try again later")
 	}
@@ -481,9 +481,9 @@ func (r *Repairer) ClientError(err error) error {
 }
 
 func corruptDataError() error {
-	return unavailable("the requested data is corrupt on this node and is being repaired; retry on another node")
+	return unavailableError("the requested data is corrupt on this node and is being repaired; retry on another node")
 }
 
-func unavailable(message string) error {
+func unavailableError(message string) error {
 	return &api.Error{Status: 503, Code: api.CodeUnavailable, RetryAfter: time.Second, Message: message}
 }

@@ -83,14 +83,14 @@ func TestRepairedDuringTheFetch(t *testing.T) {
 	w.fetch = func(ctx context.Context, h block.Height) (block.Final, error) {
 		if first {
 			first = false
-			if err := r.check(ctx, h, blocks[h].Hash()); err != nil {
+			if err := r.checkAndRepair(ctx, h, blocks[h].Hash()); err != nil {
 				t.Error(err)
 			}
 		}
 		return storetest.Final(blocks[h]), nil
 	}
 	r = w.repairer()
-	if err := r.check(t.Context(), 2, blocks[2].Hash()); err != nil || r.RepairCount() != 1 || !intact(s, blocks) {
+	if err := r.checkAndRepair(t.Context(), 2, blocks[2].Hash()); err != nil || r.RepairCount() != 1 || !intact(s, blocks) {
 		t.Errorf("%d repairs, %v", r.RepairCount(), err)
 	}
 }
@@ -108,7 +108,7 @@ func TestAnotherBlockIsRefused(t *testing.T) {
 	w := newFakeNode(s, blocks)
 	w.fetch = func(context.Context, block.Height) (block.Final, error) { return storetest.Final(blocks[3]), nil }
 	r := w.repairer()
-	if err := r.check(t.Context(), 2, blocks[2].Hash()); err == nil || r.RepairCount() > 0 {
+	if err := r.checkAndRepair(t.Context(), 2, blocks[2].Hash()); err == nil || r.RepairCount() > 0 {
 		t.Errorf("repaired: %v", err)
 	}
 	if f, err := r.Final(t.Context(), 2); !isUnavailable(err) {

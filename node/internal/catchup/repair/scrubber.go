@@ -69,8 +69,8 @@ func NewScrubber(cfg settings.Scrub, r *Repairer, genesis block.Hash) *Scrubber 
 // Passes returns the number of completed scrub passes.
 func (s *Scrubber) Passes() uint64 { return s.passes.Load() }
 
-// Bytes returns the approximate number of bytes read so far.
-func (s *Scrubber) Bytes() uint64 { return s.bytes.Load() }
+// BytesRead returns the approximate number of bytes read so far.
+func (s *Scrubber) BytesRead() uint64 { return s.bytes.Load() }
 
 // Failure returns the error that prevented the current or the last pass from reading all data, or nil. Corruption is
 // reported by [Repairer.Failure] instead.
@@ -88,7 +88,7 @@ func (s *Scrubber) Run(ctx context.Context) {
 	}
 	log := s.repairer.cfg.Logger
 	for pause := maxStartDelay; wait.Sleep(ctx, min(pause, s.cfg.Interval.Std())); {
-		err := s.Pass(ctx)
+		err := s.RunPass(ctx)
 		if ctx.Err() != nil {
 			return
 		}
@@ -106,12 +106,12 @@ func (s *Scrubber) Run(ctx context.Context) {
 	}
 }
 
-// Pass checks the latest state and then the committed blocks, each from where an interrupted pass stopped, and repairs
-// corrupt blocks. The returned error describes any corruption that remains. Pass must not be called while Run is
-// running, unless cfg.Interval is 0.
-func (s *Scrubber) Pass(ctx context.Context) error {
+// RunPass checks the latest state and then the committed blocks, each from where an interrupted pass stopped, and
+// repairs corrupt blocks. The returned error describes any corruption that remains. Pass must not be called while Run
+// is running, unless cfg.Interval is 0.
+func (s *Scrubber) RunPass(ctx context.Context) error {
 	s.savedAt = time.Now()
-	defer s.save()
+	defer s.saveProgress()
 	stateErr := s.scrubState(ctx)
 	stateChecked := time.Now()
 
@@ -158,7 +158,7 @@ func (s *Scrubber) awaitNextBlock(ctx context.Context) bool {
 		if h >= base {
 			return true
 		}
-		if detached := s.store.Detached(); base == previous || len(detached) == 0 || h < detached[0].First {
+		if detached := s.store.DetachedRanges(); base == previous || len(detached) == 0 || h < detached[0].First {
 			return h >= s.store.Base() // the backfill may have just finished
 		}
 		previous = base
@@ -192,12 +192,12 @@ func (s *Scrubber) scrubBlock(ctx context.Context, h block.Height, want block.Ha
 		want, err = s.store.TrustedHash(h)
 	}
 	if err == nil {
-		err = s.repairer.check(ctx, h, want)
+		err = s.repairer.checkAndRepair(ctx, h, want)
 	}
 	if errors.Is(err, blockstore.ErrPruned) {
 		return parent, nil
 	}
-	s.report(err) // queue the block, so that the Repairer retries long before the next pass
+	s.reportError(err) // queue the block, so that the Repairer retries long before the next pass
 	size := blockCost
 	if b, err := s.store.Block(h); err == nil && b.Hash() == want {
 		parent, size = b.Header.Parent, size+b.Size()
@@ -252,15 +252,15 @@ func (s *Scrubber) walkState(ctx context.Context) error {
 		if blockstore.IsStateUnusable(err) {
 			s.repairer.ReportStateCorrupt(err)
 		}
-		s.report(err)
+		s.reportError(err)
 		return err
 	}
 	return nil
 }
 
-// report passes corruption errors to the Repairer and records other errors for Failure. It ignores ErrNotFound,
+// reportError passes corruption errors to the Repairer and records other errors for Failure. It ignores ErrNotFound,
 // because a snapshot install may raise the base during a pass.
-func (s *Scrubber) report(err error) {
+func (s *Scrubber) reportError(err error) {
 	if err != nil && !s.repairer.Report(err) && !errors.Is(err, blockstore.ErrNotFound) {
 		s.unread = err
 		s.failure.Store(new(err)) // the end of the pass may be days away
@@ -275,11 +275,11 @@ func (s *Scrubber) throttle(ctx context.Context, bytes int) {
 		_ = s.rate.WaitN(ctx, throttleBatchBytes) // the callers check ctx
 	}
 	if time.Since(s.savedAt) >= saveInterval {
-		s.save()
+		s.saveProgress()
 	}
 }
 
-func (s *Scrubber) save() {
+func (s *Scrubber) saveProgress() {
 	s.store.SaveScrubPosition(s.position)
 	s.savedAt = time.Now()
 }

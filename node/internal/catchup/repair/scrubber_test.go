@@ -42,13 +42,13 @@ func TestScrub(t *testing.T) {
 	}
 	r := w.repairer()
 	scrubber := NewScrubber(settings.Scrub{BytesPerSecond: 1 << 30}, r, blocks[0].Hash())
-	if err := scrubber.Pass(t.Context()); !errors.Is(err, errNoPeer) || r.RepairCount() != 3 {
+	if err := scrubber.RunPass(t.Context()); !errors.Is(err, errNoPeer) || r.RepairCount() != 3 {
 		t.Errorf("without a peer: %v, %d repaired", err, r.RepairCount())
 	}
 	connected = true
 	run(t, r)
 	until(t, "the rest is repaired", func() bool { return r.RepairCount() == 6 && intact(s, blocks) })
-	if err := scrubber.Pass(t.Context()); err != nil || r.RepairCount() != 6 || scrubber.Bytes() == 0 {
+	if err := scrubber.RunPass(t.Context()); err != nil || r.RepairCount() != 6 || scrubber.BytesRead() == 0 {
 		t.Errorf("again: %v, %d repaired", err, r.RepairCount())
 	}
 }
@@ -119,14 +119,14 @@ func TestScrubOldBlocks(t *testing.T) {
 	scrubber := NewScrubber(settings.Scrub{BytesPerSecond: 1 << 30}, r, blocks[0].Hash())
 	scrubber.recent = 0
 	for pass := range sampleEvery {
-		if err := scrubber.Pass(t.Context()); err != nil || r.RepairCount() < 6 {
+		if err := scrubber.RunPass(t.Context()); err != nil || r.RepairCount() < 6 {
 			t.Fatalf("pass %d: %v, %d repaired", pass, err, r.RepairCount())
 		}
 	}
 	if r.RepairCount() != 8 || !intact(s, blocks) {
 		t.Errorf("%d repaired", r.RepairCount())
 	}
-	if cost := int(scrubber.Bytes()) / sampleEvery / len(blocks); cost > blockCost/5 {
+	if cost := int(scrubber.BytesRead()) / sampleEvery / len(blocks); cost > blockCost/5 {
 		t.Errorf("an old block costs %d bytes", cost)
 	}
 }
@@ -173,7 +173,7 @@ func TestScrubResumes(t *testing.T) {
 			r := newFakeNode(s, blocks).repairer()
 			ctx, cancel := context.WithCancel(t.Context())
 			time.AfterFunc(3500*time.Millisecond, cancel)
-			_ = NewScrubber(settings.Scrub{BytesPerSecond: throttleBatchBytes}, r, blocks[0].Hash()).Pass(ctx)
+			_ = NewScrubber(settings.Scrub{BytesPerSecond: throttleBatchBytes}, r, blocks[0].Hash()).RunPass(ctx)
 			synctest.Wait()
 			if p := s.ScrubPosition(); run == 0 && (len(p.State) == 0 || p.Height != 300) {
 				t.Fatalf("the first run stopped at %+v, not in the state", p)
@@ -196,7 +196,7 @@ func TestScrubState(t *testing.T) {
 		found := make(chan uint64)
 		pass := func() {
 			r := newFakeNode(s, blocks).repairer()
-			_ = NewScrubber(settings.Scrub{BytesPerSecond: throttleBatchBytes}, r, blocks[0].Hash()).Pass(t.Context())
+			_ = NewScrubber(settings.Scrub{BytesPerSecond: throttleBatchBytes}, r, blocks[0].Hash()).RunPass(t.Context())
 			found <- r.CorruptionCount()
 		}
 		go pass()
@@ -234,7 +234,7 @@ func TestScrubIgnoresUnusedNode(t *testing.T) {
 		return db.Set(record('n', 1), []byte("unused"), pebble.Sync)
 	})
 	r := newFakeNode(storetest.Open(t, disk), blocks).repairer()
-	if err := NewScrubber(settings.Scrub{BytesPerSecond: 1 << 30}, r, blocks[0].Hash()).Pass(t.Context()); err != nil {
+	if err := NewScrubber(settings.Scrub{BytesPerSecond: 1 << 30}, r, blocks[0].Hash()).RunPass(t.Context()); err != nil {
 		t.Error(err)
 	}
 }
@@ -252,7 +252,7 @@ func TestScrubAcrossInstall(t *testing.T) {
 			scrubber.position.Height = oldTip - 1
 			storetest.Install(t, s, blocks[installed])
 			done := make(chan error)
-			go func() { done <- scrubber.Pass(t.Context()) }()
+			go func() { done <- scrubber.RunPass(t.Context()) }()
 			for backfill && s.Base() > 1 {
 				<-time.After(backfillTimeout - time.Minute)
 				if err := s.PrependBlocks([]block.Final{storetest.Final(blocks[s.Base()-1])}); err != nil {

@@ -28,10 +28,10 @@ type blockRequest struct {
 	certified bool
 }
 
-// blocks requests the final blocks in the range [from, to] and calls take for each block received. The response may
-// cover only the start of the range, but contains at least one block. Only the heights are checked here, not the
+// fetchBlocks requests the final blocks in the range [from, to] and calls take for each block received. The response
+// may cover only the start of the range, but contains at least one block. Only the heights are checked here, not the
 // signatures.
-func (s *source) blocks(ctx context.Context, req blockRequest, from, to block.Height,
+func (s *source) fetchBlocks(ctx context.Context, req blockRequest, from, to block.Height,
 	take func(block.Final) error,
 ) error {
 	a, err := s.request(ctx, req.path, rangeQuery(from, to), "", chunkBytes+block.MaxBlockBytes+finalTrailerBytes+4)
@@ -43,7 +43,7 @@ func (s *source) blocks(ctx context.Context, req blockRequest, from, to block.He
 		return fmt.Errorf("%w: the peer is not a member of this cluster", errNotFound)
 	}
 	return readRange(a, "block", from, block.MaxBlockBytes+finalTrailerBytes, func(h block.Height, frame []byte) error {
-		final, err := decodeFinal(frame)
+		final, err := decodeFinalBlock(frame)
 		if err != nil {
 			return protocolViolation("block %d: %w", h, err)
 		}
@@ -57,8 +57,8 @@ func (s *source) blocks(ctx context.Context, req blockRequest, from, to block.He
 	})
 }
 
-// headers is like blocks, but requests only the block headers.
-func (s *source) headers(ctx context.Context, from, to block.Height, take func(block.Header) error) error {
+// fetchHeaders is like blocks, but requests only the block headers.
+func (s *source) fetchHeaders(ctx context.Context, from, to block.Height, take func(block.Header) error) error {
 	a, err := s.request(ctx, pathHeaders, rangeQuery(from, to), "", chunkBytes+maxHeaderBytes)
 	if err != nil {
 		return err
@@ -123,14 +123,14 @@ func (c *Client) Block(ctx context.Context, h block.Height) (f block.Final, err 
 	return got[0], nil
 }
 
-// urgentHedgeDelay is how long UrgentBlock waits for a peer before it also sends the request to the next peer.
+// urgentHedgeDelay is how long FetchBlockHedged waits for a peer before it also sends the request to the next peer.
 const urgentHedgeDelay = 200 * time.Millisecond
 
-// UrgentBlock is like [Client.Block], for callers that cannot proceed without the block. It sends hedged requests to
-// all peers, regardless of their earlier failures, and returns the first valid response. Members serve these requests
-// without applying their rate and concurrency limits.
-func (c *Client) UrgentBlock(ctx context.Context, h block.Height) (block.Final, error) {
-	got, err := c.fetchHedged(ctx, c.fastestFirst(nil), urgentHedgeDelay, h, h)
+// FetchBlockHedged is like [Client.Block], for callers that cannot proceed without the block. It sends hedged requests
+// to all peers, regardless of their earlier failures, and returns the first valid response. Members serve these
+// requests without applying their rate and concurrency limits.
+func (c *Client) FetchBlockHedged(ctx context.Context, h block.Height) (block.Final, error) {
+	got, err := c.fetchHedged(ctx, c.peersBySpeed(nil), urgentHedgeDelay, h, h)
 	if err != nil {
 		return block.Final{}, err
 	}
@@ -147,7 +147,7 @@ const minHedgeDelay = 20 * time.Millisecond
 // causes only one short delay.
 func (c *Client) NextBlocks(ctx context.Context, from, to block.Height) ([]block.Final, error) {
 	c.fetchKeysOnce(ctx)
-	peers := c.fastestFirst(nil)
+	peers := c.peersBySpeed(nil)
 	if i := slices.Index(peers, c.followed.Load()); i > 0 {
 		peers = slices.Concat(peers[i:], peers[:i])
 	}
@@ -285,8 +285,8 @@ func (c *Client) blocks(ctx context.Context, names []string, req blockRequest, f
 func (c *Client) fetchVerified(
 	ctx context.Context, s *source, req blockRequest, from, to block.Height, below block.Hash,
 ) (got []block.Final, err error) {
-	err = s.blocks(ctx, req, from, to, func(f block.Final) error {
-		if err := c.verify(ctx, s, f, below); err != nil {
+	err = s.fetchBlocks(ctx, req, from, to, func(f block.Final) error {
+		if err := c.verifyBlock(ctx, s, f, below); err != nil {
 			return err
 		}
 		below = f.Block.Hash()
@@ -300,13 +300,13 @@ func (c *Client) fetchVerified(
 	return got, err
 }
 
-// verify checks a block's chain ID and signature, and that it does not conflict with the trusted block. If below is
-// non-zero, it must be the block's parent hash.
-func (c *Client) verify(ctx context.Context, s *source, f block.Final, below block.Hash) (err error) {
+// verifyBlock checks a block's chain ID and signature, and that it does not conflict with the trusted block. If below
+// is non-zero, it must be the block's parent hash.
+func (c *Client) verifyBlock(ctx context.Context, s *source, f block.Final, below block.Hash) (err error) {
 	h := &f.Block.Header
 	signed := false
 	if h.ChainID == c.cfg.ChainID && (c.cfg.Genesis.IsZero() || h.Genesis == c.cfg.Genesis) {
-		signed, err = c.isSigned(ctx, s, f)
+		signed, err = c.verifyWithKeyRefresh(ctx, s, f)
 	}
 	switch {
 	case err != nil:

@@ -55,8 +55,8 @@ type TrustedBlock struct {
 	Hash   block.Hash
 }
 
-// Pinned converts a validated sync.pin setting into a TrustedBlock.
-func Pinned(pin settings.Pin) TrustedBlock {
+// TrustedBlockFromPin converts a validated sync.pin setting into a TrustedBlock.
+func TrustedBlockFromPin(pin settings.Pin) TrustedBlock {
 	hash, _ := block.ParseHash(pin.Hash) // pin.Hash is empty if no pin is configured
 	return TrustedBlock{block.Height(pin.Height), hash}
 }
@@ -121,7 +121,7 @@ type Client struct {
 	cfg           ClientConfig
 	defaultClient *http.Client // used for peers that have no Peer.Client
 	progress      progressTracker
-	sizes         sizes
+	sizes         transferSizes
 	peak          int // peak number of queued tasks in the last transfer, for tests
 
 	followed        atomic.Pointer[source] // peer that served the last NextBlocks call
@@ -152,7 +152,7 @@ func NewClient(cfg ClientConfig) *Client {
 		t.DialContext = cfg.Net.DialContext
 	}
 	return &Client{
-		cfg: cfg, sources: map[string]*source{}, trusted: cfg.Trusted, sizes: sizes{chunkBytes, partBytes},
+		cfg: cfg, sources: map[string]*source{}, trusted: cfg.Trusted, sizes: transferSizes{chunkBytes, partBytes},
 		defaultClient: &http.Client{Transport: t},
 	}
 }
@@ -209,7 +209,7 @@ func (c *Client) recordResult(ctx context.Context, s *source, err error) {
 // tries all peers.
 func (c *Client) tryPeers(ctx context.Context, names []string, try func(ctx context.Context, s *source) error) error {
 	for round := range 2 { // the second round gives busy and paused peers another chance
-		for _, s := range c.fastestFirst(names) {
+		for _, s := range c.peersBySpeed(names) {
 			if round > 0 && !s.isBanned() && !wait.Sleep(ctx, s.backoffRemaining(time.Now())) {
 				return ctx.Err()
 			}
@@ -229,9 +229,9 @@ func (c *Client) tryPeers(ctx context.Context, names []string, try func(ctx cont
 	return c.noPeerError()
 }
 
-// fastestFirst returns the named peers, or all peers if names is nil, sorted by measured throughput with the fastest
+// peersBySpeed returns the named peers, or all peers if names is nil, sorted by measured throughput with the fastest
 // first.
-func (c *Client) fastestFirst(names []string) []*source {
+func (c *Client) peersBySpeed(names []string) []*source {
 	all := c.currentSources()
 	if names != nil {
 		all = slices.DeleteFunc(all, func(s *source) bool { return !slices.Contains(names, s.Name) })

@@ -262,7 +262,7 @@ func TestFaultyOffers(t *testing.T) {
 		"another block": raw(pathBlocks, func([]byte) []byte {
 			head := w.tip().Header
 			head.Proposer = "liar"
-			return appendFinal(nil, block.Final{Block: block.New(head, nil)})
+			return appendFinalBlock(nil, block.Final{Block: block.New(head, nil)})
 		}),
 		"a long block": raw(pathBlocks, func(b []byte) []byte { return append([]byte{0x7f, 0xff, 0xff, 0xff}, b...) }),
 	}
@@ -327,10 +327,10 @@ func TestSilentPeer(t *testing.T) {
 	for _, s := range c.currentSources() {
 		s.onFailure(protocolViolation("an earlier fault"), time.Now())
 	}
-	if f, err := c.UrgentBlock(t.Context(), 1); err != nil || f.Block.Hash() != w.blocks[1].Hash() {
+	if f, err := c.FetchBlockHedged(t.Context(), 1); err != nil || f.Block.Hash() != w.blocks[1].Hash() {
 		t.Errorf("urgent: %+v, %v", f, err)
 	}
-	if _, err := NewClient(w.config(missing)).UrgentBlock(t.Context(), 1); !errors.Is(err, errNoPeer) ||
+	if _, err := NewClient(w.config(missing)).FetchBlockHedged(t.Context(), 1); !errors.Is(err, errNoPeer) ||
 		!errors.Is(err, errNotFound) {
 		t.Errorf("no peer has the block: %v", err)
 	}

@@ -27,8 +27,8 @@ func (n nodeSet) size() (bytes int) {
 	return bytes
 }
 
-// below returns the nodes at pos and below it.
-func (n nodeSet) below(pos position) nodeSet {
+// subtree returns the nodes at pos and below it.
+func (n nodeSet) subtree(pos position) nodeSet {
 	out := nodeSet{}
 	for p, enc := range n {
 		if strings.HasPrefix(p, string(pos)) {
@@ -56,7 +56,7 @@ func (s *scheduler) fetchDiff(a *attempt) error {
 			return err
 		}
 		if m == methodFull {
-			return s.process(a)
+			return s.runAttempt(a)
 		}
 		missing, linked, err := s.planDiff(task, nodes, have)
 		if err != nil {
@@ -86,7 +86,7 @@ func (s *scheduler) fetchDiff(a *attempt) error {
 	}
 	a.part = s.t.Subtree(task.pos, task.hash, false)
 	for {
-		pos, _, more := a.part.Want()
+		pos, _, more := a.part.NextNeeded()
 		if !more {
 			return s.commit(a)
 		}
@@ -119,7 +119,7 @@ func (s *scheduler) planDiff(task *subtreeTask, nodes nodeSet, have map[string]m
 		if !ok {
 			id, ok := have[string(at.pos)]
 			if !ok {
-				if id, ok, err = s.findLocal(at.pos, at.hash); err != nil {
+				if id, ok, err = s.findLocalSubtree(at.pos, at.hash); err != nil {
 					return nil, 0, err
 				}
 			}
@@ -151,7 +151,7 @@ func (s *scheduler) splitDiff(a *attempt, nodes nodeSet, have map[string]merkle.
 	if err != nil {
 		return storeError(err)
 	}
-	if !s.claim(a) {
+	if !s.claimTask(a) {
 		return nil
 	}
 	var left []*subtreeTask
@@ -162,7 +162,7 @@ func (s *scheduler) splitDiff(a *attempt, nodes nodeSet, have map[string]merkle.
 			}
 			continue
 		}
-		k.nodes = nodes.below(k.pos)
+		k.nodes = nodes.subtree(k.pos)
 		left = append(left, k)
 	}
 	s.push(left...)

@@ -70,7 +70,7 @@ func (n *nodeStream) advance() {
 // feed passes nodes to the subtree writer until the subtree is complete or the response ends.
 func (n *nodeStream) feed(part *blockstore.SubtreeWriter) (complete bool, err error) {
 	for {
-		pos, _, more := part.Want()
+		pos, _, more := part.NextNeeded()
 		if !more {
 			return true, nil
 		}
@@ -98,7 +98,7 @@ func (s *scheduler) fetchSubtree(a *attempt) error {
 		if a.part == nil {
 			a.part = s.t.Subtree(task.pos, task.hash, false)
 		}
-		want, _, more := a.part.Want()
+		want, _, more := a.part.NextNeeded()
 		if !more {
 			return s.commit(a)
 		}
@@ -111,7 +111,7 @@ func (s *scheduler) fetchSubtree(a *attempt) error {
 			node, large, err := st.nextIsLarge(task)
 			if err == nil && large {
 				a.part = nil
-				if s.claim(a) {
+				if s.claimTask(a) {
 					err = s.splitTruncated(st, task, &node)
 				}
 			}
@@ -134,7 +134,7 @@ func (s *scheduler) fetchSubtree(a *attempt) error {
 
 // commit commits the subtree that attempt a has downloaded, unless a competing attempt finished first.
 func (s *scheduler) commit(a *attempt) error {
-	if !s.claim(a) {
+	if !s.claimTask(a) {
 		return nil // releaseAttempt will abort the subtree writer
 	}
 	part := a.part
@@ -238,7 +238,7 @@ func (s *scheduler) fetchTopNode(a *attempt) error {
 	if len(node.Children) == 0 { // the stored parts belong to a state that had more entries at this position
 		return s.fetchSubtree(a)
 	}
-	if !s.claim(a) {
+	if !s.claimTask(a) {
 		return nil
 	}
 	s.push(s.split(task, enc, &node)...)

@@ -45,7 +45,7 @@ func TestGoldenMessages(t *testing.T) {
 			list: []signedHeader{someHeader(8), someHeader(7)},
 		}).encode()},
 		{Name: "no-states", Bytes: (&stateList{chainID: "test", genesis: block.Hash{1}}).encode()},
-		{Name: "block", Bytes: appendFinal(nil, block.Final{Block: b, Signature: block.Signature{7}, CTerm: 5})},
+		{Name: "block", Bytes: appendFinalBlock(nil, block.Final{Block: b, Signature: block.Signature{7}, CTerm: 5})},
 		{Name: "header", Bytes: appendFrame(nil, header.Encode())},
 		{Name: "events", Bytes: appendEvents(nil, events)},
 		{Name: "state-nodes", Bytes: nodes},

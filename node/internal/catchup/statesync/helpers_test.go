@@ -128,7 +128,7 @@ func accounts(n int, seed, round uint64) []merkle.Change {
 }
 
 // small lowers the transfer's size thresholds, so that a small state is handled like a large one.
-var small = sizes{chunk: 16 << 10, part: 32 << 10}
+var small = transferSizes{chunk: 16 << 10, part: 32 << 10}
 
 func (w *chainFixture) smallServer(i int) *Server {
 	s := w.server(i)
@@ -235,7 +235,7 @@ func rewritten(
 			if err != nil {
 				break
 			}
-			final, err := decodeFinal(frame)
+			final, err := decodeFinalBlock(frame)
 			if err != nil {
 				t.Error(err)
 				return
@@ -243,7 +243,7 @@ func rewritten(
 			if final.Block.Header.Height == at {
 				final.Block = change(final.Block, &final.Signature)
 			}
-			out = appendFinal(out, final)
+			out = appendFinalBlock(out, final)
 		}
 		rw.WriteHeader(status)
 		_, _ = rw.Write(out)

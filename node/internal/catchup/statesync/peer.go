@@ -187,7 +187,7 @@ func (s *source) roundTrip(
 	}
 	a := &response{
 		started: started, src: s, wire: countingBody{ReadCloser: resp.Body}, next: resp.Header.Get(headerNext),
-		certified: s.certifies(resp.Header.Get(headerCluster)),
+		certified: s.trustsCommitTerms(resp.Header.Get(headerCluster)),
 	}
 	switch enc := resp.Header.Get("Content-Encoding"); enc {
 	case "":
@@ -226,7 +226,7 @@ func (r *response) Read(b []byte) (int, error) {
 func (r *response) Close() {
 	r.cancel()
 	r.discard()
-	r.src.measureRate(r.wire.bytes, time.Since(r.started))
+	r.src.updateThroughput(r.wire.bytes, time.Since(r.started))
 }
 
 func (r *response) discard() {
@@ -236,8 +236,8 @@ func (r *response) discard() {
 	}
 }
 
-// measureRate updates the moving average of the peer's throughput. It ignores very small responses.
-func (s *source) measureRate(n int, took time.Duration) {
+// updateThroughput updates the moving average of the peer's throughput. It ignores very small responses.
+func (s *source) updateThroughput(n int, took time.Duration) {
 	if n < 4<<10 || took <= 0 {
 		return
 	}
@@ -282,9 +282,9 @@ func (c *countingBody) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// certifies reports whether the commit certificate terms sent by this peer can be trusted. That requires the peer to
-// be an authenticated member, and the cluster ID in its response to match ours.
-func (s *source) certifies(cluster string) bool {
+// trustsCommitTerms reports whether the commit certificate terms sent by this peer can be trusted. That requires the
+// peer to be an authenticated member, and the cluster ID in its response to match ours.
+func (s *source) trustsCommitTerms(cluster string) bool {
 	return s.Member && s.cluster != nil && cluster != "" && cluster == s.cluster.ClusterName()
 }
 

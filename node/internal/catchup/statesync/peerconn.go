@@ -114,12 +114,12 @@ func (c *connListener) serve(conn net.Conn) {
 	case c.incoming <- conn:
 		<-ended
 	case <-c.closed:
-		c.state(conn, http.StateClosed)
+		c.onConnState(conn, http.StateClosed)
 	}
 }
 
-// state is the [http.Server.ConnState] callback.
-func (c *connListener) state(conn net.Conn, s http.ConnState) {
+// onConnState is the [http.Server.ConnState] callback.
+func (c *connListener) onConnState(conn net.Conn, s http.ConnState) {
 	if s != http.StateClosed && s != http.StateHijacked {
 		return
 	}

@@ -156,8 +156,8 @@ func (s *scheduler) closeResponse(resp *response, nodes int) {
 	})
 }
 
-// findLocal searches the local store for a subtree.
-func (s *scheduler) findLocal(pos position, hash merkle.Hash) (merkle.NodeID, bool, error) {
+// findLocalSubtree searches the local store for a subtree.
+func (s *scheduler) findLocalSubtree(pos position, hash merkle.Hash) (merkle.NodeID, bool, error) {
 	s.countLocalReads(1)
 	id, ok, err := s.t.Find(pos, hash)
 	s.countLocalReads(-1)
@@ -171,9 +171,9 @@ func (s *scheduler) countLocalReads(change int) {
 	s.lastProgress = time.Now()
 }
 
-// next blocks until a task is available for src, and returns a new attempt at it. It returns nil once the transfer has
-// ended or ctx is done.
-func (s *scheduler) next(ctx context.Context, src *source) *attempt {
+// awaitTask blocks until a task is available for src, and returns a new attempt at it. It returns nil once the transfer
+// has ended or ctx is done.
+func (s *scheduler) awaitTask(ctx context.Context, src *source) *attempt {
 	for {
 		now := time.Now()
 		wait := src.backoffRemaining(now)
@@ -238,8 +238,8 @@ func (s *scheduler) push(items ...*subtreeTask) {
 	s.signal()
 }
 
-// claim reports whether a is the first attempt to finish its task, and if so cancels the competing attempts.
-func (s *scheduler) claim(a *attempt) bool {
+// claimTask reports whether a is the first attempt to finish its task, and if so cancels the competing attempts.
+func (s *scheduler) claimTask(a *attempt) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if a.task.claimed {
@@ -254,9 +254,9 @@ func (s *scheduler) claim(a *attempt) bool {
 	return true
 }
 
-// childStored records that child i of a split node has been stored, and reports whether all of its children are now
+// markChildStored records that child i of a split node has been stored, and reports whether all of its children are now
 // stored.
-func (s *scheduler) childStored(up *splitNode, i int, id merkle.NodeID) bool {
+func (s *scheduler) markChildStored(up *splitNode, i int, id merkle.NodeID) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	invariant(up.ids[i] == 0, "child %d of node %v was stored twice", i, up.pos)

@@ -71,7 +71,7 @@ func (s *Server) storeState(r *http.Request, _ http.Header, buf []byte) (reply, 
 		return reply{}, statusErrorf(http.StatusBadRequest, "request body is not a valid height")
 	}
 	if cp, _ := s.cfg.Store.Checkpoint(); cp.Height < least {
-		s.cfg.Chain.StoreState()
+		s.cfg.Chain.RequestCheckpoint()
 	}
 	return reply{body: buf}, nil
 }
@@ -138,7 +138,7 @@ func (s *Server) serveSubtree(r *http.Request, head http.Header, buf []byte) (re
 		have, _, ok, err := st.m.At(pos)
 		if err == nil && ok && block.Hash(have) == hash {
 			var next position
-			if buf, next, err = s.walk(r.Context(), st, pos, from, buf); err == nil {
+			if buf, next, err = s.appendSubtree(r.Context(), st, pos, from, buf); err == nil {
 				if next != nil {
 					head.Set(headerNext, next[len(pos):].String())
 				}
@@ -153,9 +153,9 @@ func (s *Server) serveSubtree(r *http.Request, head http.Header, buf []byte) (re
 	return reply{}, statusErrorf(http.StatusNotFound, "subtree not found in any stored snapshot")
 }
 
-// walk appends to buf the nodes of the subtree at pos, starting at the relative position from, until the response is
-// full. It returns the position at which to resume, or nil if the subtree is complete.
-func (s *Server) walk(ctx context.Context, st *openState, pos, from position, buf []byte) (
+// appendSubtree appends to buf the nodes of the subtree at pos, starting at the relative position from, until the
+// response is full. It returns the position at which to resume, or nil if the subtree is complete.
+func (s *Server) appendSubtree(ctx context.Context, st *openState, pos, from position, buf []byte) (
 	_ []byte, next position, err error,
 ) {
 	nodes := s.cfg.Store.NewNodeReader()
@@ -185,7 +185,7 @@ func (s *Server) ignorePruned(err error, cp blockstore.Checkpoint) error {
 	if err == nil {
 		return nil
 	}
-	pruned, listErr := s.cache.pruned(cp)
+	pruned, listErr := s.cache.isPruned(cp)
 	if pruned {
 		return nil
 	}
@@ -257,7 +257,7 @@ func (s *Server) serveBlocks(r *http.Request, _ http.Header, buf []byte) (reply,
 		if len(buf) > 0 && len(buf)+f.Block.Size()+finalTrailerBytes > chunkBytes {
 			break
 		}
-		buf = appendFinal(buf, f)
+		buf = appendFinalBlock(buf, f)
 	}
 	return rangeReply(r, from, buf)
 }

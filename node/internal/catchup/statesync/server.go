@@ -57,8 +57,8 @@ type Chain interface {
 	// HoldStates prevents stored states, and the blocks that follow them, from being pruned until release is called.
 	// The server calls it when a client starts to download a state.
 	HoldStates() (release func())
-	// StoreState requests a checkpoint of the latest final state, without waiting for it to be written.
-	StoreState()
+	// RequestCheckpoint requests a checkpoint of the latest final state, without waiting for it to be written.
+	RequestCheckpoint()
 }
 
 // storedChain implements Chain for a store that is not attached to a running node.
@@ -66,7 +66,7 @@ type storedChain struct{ *blockstore.Store }
 
 func (storedChain) HoldStates() (release func()) { return func() {} }
 
-func (storedChain) StoreState() {}
+func (storedChain) RequestCheckpoint() {}
 
 const (
 	// A client must read a response at a rate of at least minRate bytes per second, after a grace period, or the write
@@ -141,18 +141,18 @@ func NewServer(cfg ServerConfig) *Server {
 			w.Header().Set(headerCluster, cfg.Cluster.ClusterName())
 		}
 		if r.URL.Path == pathRepair {
-			handle(repair, w, r)
+			callHandler(repair, w, r)
 			return
 		}
 		if r.URL.Path == pathStates && r.Method == http.MethodPost {
-			handle(store, w, r)
+			callHandler(store, w, r)
 			return
 		}
 		// The pool counts all members as one client, so that no member displaces another.
 		s.serve(w, r, s.members, "")
 	})
 	s.http = &http.Server{
-		Handler: fromMember, ConnState: s.conns.state, ReadHeaderTimeout: grace, IdleTimeout: 2 * time.Minute,
+		Handler: fromMember, ConnState: s.conns.onConnState, ReadHeaderTimeout: grace, IdleTimeout: 2 * time.Minute,
 		MaxHeaderBytes: 16 << 10,
 		ErrorLog:       httpserver.ErrorLog(cfg.Logger),
 	}
@@ -180,11 +180,11 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request, pool *fairshare.P
 		return
 	}
 	defer place.Release()
-	handle(s.mux, w, req.Request)
+	callHandler(s.mux, w, req.Request)
 }
 
-// handle calls h, and terminates the process if h panics because of a broken invariant.
-func handle(h http.Handler, w http.ResponseWriter, r *http.Request) {
+// callHandler calls h, and terminates the process if h panics because of a broken invariant.
+func callHandler(h http.Handler, w http.ResponseWriter, r *http.Request) {
 	defer func() {
 		if fault := recover(); fault != nil {
 			httpserver.CrashOnBrokenInvariant(fault)
@@ -201,8 +201,8 @@ func (s *Server) ServeConn(conn net.Conn, _ string) {
 	s.conns.serve(conn)
 }
 
-// Sent returns the total number of response body bytes sent.
-func (s *Server) Sent() uint64 { return s.sent.Load() }
+// BytesSent returns the total number of response body bytes sent.
+func (s *Server) BytesSent() uint64 { return s.sent.Load() }
 
 // SetRate changes ServerConfig.Rate.
 func (s *Server) SetRate(bytesPerSecond int64) {
@@ -384,7 +384,7 @@ func parseRange(r *http.Request) (from, to block.Height, err error) {
 func readAtMost(r io.Reader, limit int) ([]byte, error) {
 	b, err := io.ReadAll(io.LimitReader(r, int64(limit)+1))
 	if err == nil && len(b) > limit {
-		err = malformed("body exceeds the limit of %d bytes", limit)
+		err = malformedError("body exceeds the limit of %d bytes", limit)
 	}
 	return b, err
 }

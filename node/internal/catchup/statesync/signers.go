@@ -112,9 +112,9 @@ func (c *Client) fetchKeysFromAll(ctx context.Context) (some bool) {
 	return some
 }
 
-// isSigned reports whether a block is signed by the processor key in effect at its height. If verification fails, it
-// asks the peer for newer key rotations and checks again.
-func (c *Client) isSigned(ctx context.Context, s *source, f block.Final) (bool, error) {
+// verifyWithKeyRefresh reports whether a block is signed by the processor key in effect at its height. If verification
+// fails, it asks the peer for newer key rotations and checks again.
+func (c *Client) verifyWithKeyRefresh(ctx context.Context, s *source, f block.Final) (bool, error) {
 	h := &f.Block.Header
 	if c.signers(h.Genesis).Verify(h.Height, f.Block.Hash(), f.Signature) {
 		return true, nil

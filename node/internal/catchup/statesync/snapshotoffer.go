@@ -33,8 +33,8 @@ const maxSharedLag = 1000
 // offerTimeout is the timeout for requesting a peer's list of states.
 const offerTimeout = 10 * time.Second
 
-// candidate is a state that at least one peer has.
-type candidate struct {
+// candidateState is a state that at least one peer has.
+type candidateState struct {
 	signedHeader
 	peers []string
 }
@@ -88,17 +88,17 @@ func (c *Client) offer(ctx context.Context, at, least block.Height) (Offer, erro
 }
 
 func (c *Client) findOffer(ctx context.Context, at, least block.Height) (Offer, error) {
-	all, tip, err := c.candidates(ctx, at)
+	all, tip, err := c.collectCandidates(ctx, at)
 	if err != nil {
 		return Offer{}, err
 	}
-	all = slices.DeleteFunc(all, func(cand *candidate) bool { return cand.Height < least })
+	all = slices.DeleteFunc(all, func(cand *candidateState) bool { return cand.Height < least })
 	if len(all) == 0 && least > 0 && tip >= least {
 		return Offer{}, ErrNotStoredYet
 	}
 	if limit := max(at, c.cfg.Trusted.Height); at > 0 && c.cfg.Trusted.Height > 0 && len(all) > 0 {
 		oldest := all[len(all)-1].Height
-		if all = slices.DeleteFunc(all, func(cand *candidate) bool { return cand.Height > limit }); len(all) == 0 {
+		if all = slices.DeleteFunc(all, func(cand *candidateState) bool { return cand.Height > limit }); len(all) == 0 {
 			return Offer{}, fmt.Errorf("%w: the oldest snapshot is at height %d, above the trusted block %d",
 				errNoPeer, oldest, c.cfg.Trusted.Height)
 		}
@@ -106,7 +106,7 @@ func (c *Client) findOffer(ctx context.Context, at, least block.Height) (Offer, 
 	var untrusted error
 	for len(all) > 0 {
 		i := chooseState(all, at)
-		o, err := c.confirm(ctx, all[i])
+		o, err := c.verifyCandidate(ctx, all[i])
 		if err == nil {
 			o.TipHeight = tip
 			return o, nil
@@ -125,15 +125,15 @@ func (c *Client) findOffer(ctx context.Context, at, least block.Height) (Offer, 
 	return Offer{}, c.noPeerError()
 }
 
-// candidates collects the states that the peers offer, sorted by descending height. It also returns the highest signed
-// height that any peer reported.
-func (c *Client) candidates(ctx context.Context, at block.Height) (out []*candidate, tip block.Height, err error) {
-	byHeight := map[block.Height]*candidate{}
+// collectCandidates collects the states that the peers offer, sorted by descending height. It also returns the highest
+// signed height that any peer reported.
+func (c *Client) collectCandidates(ctx context.Context, at block.Height) (out []*candidateState, tip block.Height, err error) {
+	byHeight := map[block.Height]*candidateState{}
 	var forked error
-	add := func(h signedHeader) *candidate {
+	add := func(h signedHeader) *candidateState {
 		have := byHeight[h.Height]
 		if have == nil {
-			have = &candidate{signedHeader: h}
+			have = &candidateState{signedHeader: h}
 			have.cterm = 0 // set below to the highest term reported by a member
 			byHeight[h.Height] = have
 		}
@@ -142,7 +142,7 @@ func (c *Client) candidates(ctx context.Context, at block.Height) (out []*candid
 		}
 		return have
 	}
-	lists, err := c.stateLists(ctx, at)
+	lists, err := c.fetchStateLists(ctx, at)
 	// A retired key may have leaked, so ignore states signed with it unless the caller asked for a specific height
 	// (PROTOCOL K3).
 	oldest := block.Height(0)
@@ -171,13 +171,13 @@ func (c *Client) candidates(ctx context.Context, at block.Height) (out []*candid
 			out = append(out, cand)
 		}
 	}
-	slices.SortFunc(out, func(a, b *candidate) int { return cmp.Compare(b.Height, a.Height) })
+	slices.SortFunc(out, func(a, b *candidateState) int { return cmp.Compare(b.Height, a.Height) })
 	return out, tip, nil
 }
 
-// stateLists returns each peer's verified list of states, keyed by peer name. Signatures are checked only after all
-// peers have reported their key rotations.
-func (c *Client) stateLists(ctx context.Context, at block.Height) (map[string]stateList, error) {
+// fetchStateLists returns each peer's verified list of states, keyed by peer name. Signatures are checked only after
+// all peers have reported their key rotations.
+func (c *Client) fetchStateLists(ctx context.Context, at block.Height) (map[string]stateList, error) {
 	var requests sync.WaitGroup
 	var mu sync.Mutex
 	responses := map[*source]stateList{}
@@ -214,9 +214,9 @@ func (c *Client) stateLists(ctx context.Context, at block.Height) (map[string]st
 
 // chooseState returns the index of the best candidate for height at, or of the best recent candidate if at is 0. The
 // candidates must be sorted by descending height.
-func chooseState(all []*candidate, at block.Height) int {
+func chooseState(all []*candidateState, at block.Height) int {
 	if at > 0 {
-		i := slices.IndexFunc(all, func(cand *candidate) bool { return cand.Height <= at })
+		i := slices.IndexFunc(all, func(cand *candidateState) bool { return cand.Height <= at })
 		if i < 0 {
 			return len(all) - 1
 		}
@@ -233,14 +233,15 @@ func chooseState(all []*candidate, at block.Height) int {
 	return 0
 }
 
-// confirm checks a candidate against the trusted block, fetches the candidate's block and returns the resulting offer.
-func (c *Client) confirm(ctx context.Context, cand *candidate) (Offer, error) {
-	if err := c.checkTrusted(ctx, cand); err != nil {
+// verifyCandidate checks a candidate against the trusted block, fetches the candidate's block and returns the resulting
+// offer.
+func (c *Client) verifyCandidate(ctx context.Context, cand *candidateState) (Offer, error) {
+	if err := c.checkTrustedBlock(ctx, cand); err != nil {
 		return Offer{}, err
 	}
 	o := Offer{Peers: cand.peers}
 	err := c.tryPeers(ctx, cand.peers, func(ctx context.Context, s *source) error {
-		return s.blocks(ctx, blockRequest{path: pathBlocks}, cand.Height, cand.Height, func(f block.Final) error {
+		return s.fetchBlocks(ctx, blockRequest{path: pathBlocks}, cand.Height, cand.Height, func(f block.Final) error {
 			if f.Block.Hash() != cand.hash {
 				return protocolViolation("block %d has hash %v, expected %v", cand.Height, f.Block.Hash(), cand.hash)
 			}

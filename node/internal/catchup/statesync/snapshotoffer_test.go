@@ -299,7 +299,7 @@ func TestOfferOfAnotherGenesis(t *testing.T) {
 	if _, err := NewClient(cfg).Block(t.Context(), 2); !errors.Is(err, errNoPeer) {
 		t.Errorf("block: %v", err)
 	}
-	if _, tip, err := NewClient(cfg).candidates(t.Context(), 0); tip > 0 {
+	if _, tip, err := NewClient(cfg).collectCandidates(t.Context(), 0); tip > 0 {
 		t.Errorf("list of states: tip %d, %v", tip, err)
 	}
 }

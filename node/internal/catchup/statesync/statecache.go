@@ -80,7 +80,7 @@ func (s *stateCache) find(root block.Hash) ([]*openState, error) {
 	for _, cp := range wanted {
 		st, err := s.get(cp)
 		if err != nil {
-			if pruned, listErr := s.pruned(cp); listErr == nil && pruned {
+			if pruned, listErr := s.isPruned(cp); listErr == nil && pruned {
 				continue
 			}
 			return nil, err
@@ -109,8 +109,8 @@ func (s *stateCache) get(cp blockstore.Checkpoint) (*openState, error) {
 	return o, nil
 }
 
-// pruned reports whether a state is no longer stored.
-func (s *stateCache) pruned(cp blockstore.Checkpoint) (bool, error) {
+// isPruned reports whether a state is no longer stored.
+func (s *stateCache) isPruned(cp blockstore.Checkpoint) (bool, error) {
 	list, err := s.store.Checkpoints()
 	if err != nil {
 		return false, err

@@ -8,9 +8,9 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 )
 
-// checkTrusted verifies that the candidate's block is on the same chain as the trusted block, by following the headers
-// between them. It returns ErrUntrusted if the block is on a different chain or if no peer has those headers.
-func (c *Client) checkTrusted(ctx context.Context, cand *candidate) error {
+// checkTrustedBlock verifies that the candidate's block is on the same chain as the trusted block, by following the
+// headers between them. It returns ErrUntrusted if the block is on a different chain or if no peer has those headers.
+func (c *Client) checkTrustedBlock(ctx context.Context, cand *candidateState) error {
 	c.mu.Lock()
 	anchor := c.trusted
 	c.mu.Unlock()
@@ -52,7 +52,7 @@ func (c *Client) checkLinks(ctx context.Context, low, high TrustedBlock, peers [
 	return c.tryPeers(ctx, peers, func(ctx context.Context, s *source) error {
 		parent, next := low.Hash, low.Height+1
 		for next <= high.Height {
-			err := s.headers(ctx, next, high.Height, func(h block.Header) error {
+			err := s.fetchHeaders(ctx, next, high.Height, func(h block.Header) error {
 				if h.Parent != parent {
 					return protocolViolation("header %d does not link to its parent", h.Height)
 				}

@@ -51,12 +51,12 @@ const (
 // errMalformed is returned for data that does not conform to the wire format.
 var errMalformed = errors.New("malformed")
 
-func malformed(format string, args ...any) error {
+func malformedError(format string, args ...any) error {
 	return fmt.Errorf("%w: %s", errMalformed, fmt.Sprintf(format, args...))
 }
 
-// sizes holds chunkBytes and partBytes. Tests use smaller values.
-type sizes struct{ chunk, part int }
+// transferSizes holds chunkBytes and partBytes. Tests use smaller values.
+type transferSizes struct{ chunk, part int }
 
 // position is the path from the root of the Merkle tree to a node. It stores one nibble per byte, and its text form is
 // one hex digit per nibble.
@@ -74,13 +74,13 @@ func (p position) String() string {
 
 func parsePosition(text string) (position, error) {
 	if len(text) > maxNibbles {
-		return nil, malformed("position is too long (%d nibbles)", len(text))
+		return nil, malformedError("position is too long (%d nibbles)", len(text))
 	}
 	p := make(position, len(text))
 	for i := range len(text) {
 		n := strings.IndexByte(hexDigits, text[i])
 		if n < 0 {
-			return nil, malformed("position %q is not lower-case hexadecimal", text)
+			return nil, malformedError("position %q is not lower-case hexadecimal", text)
 		}
 		p[i] = byte(n)
 	}
@@ -125,17 +125,17 @@ const maxStatesBytes = 1<<10 + (maxStates+1)*(maxHeaderBytes+finalTrailerBytes+4
 // decodeStates decodes a stateList and computes the hashes. It does not verify signatures.
 func decodeStates(r io.Reader) (s stateList, err error) {
 	f := newFrameReader(r)
-	chainID, err := f.mustNext(block.MaxStringBytes)
+	chainID, err := f.nextRequired(block.MaxStringBytes)
 	if err != nil {
 		return stateList{}, err
 	}
 	s.chainID = string(chainID)
-	genesis, err := f.mustNext(block.HashBytes)
+	genesis, err := f.nextRequired(block.HashBytes)
 	if err != nil {
 		return stateList{}, err
 	}
 	if copy(s.genesis[:], genesis) != block.HashBytes {
-		return stateList{}, malformed("genesis hash is too short (%d bytes)", len(genesis))
+		return stateList{}, malformedError("genesis hash is too short (%d bytes)", len(genesis))
 	}
 	for {
 		frame, err := f.next(maxHeaderBytes + finalTrailerBytes)
@@ -145,7 +145,7 @@ func decodeStates(r io.Reader) (s stateList, err error) {
 		if err != nil {
 			return stateList{}, err
 		}
-		h, err := decodeSigned(frame)
+		h, err := decodeSignedHeader(frame)
 		if err != nil {
 			return stateList{}, err
 		}
@@ -153,15 +153,15 @@ func decodeStates(r io.Reader) (s stateList, err error) {
 		case s.tip == nil:
 			s.tip = &h
 		case len(s.list) == maxStates:
-			return stateList{}, malformed("response lists more than %d states", maxStates)
+			return stateList{}, malformedError("response lists more than %d states", maxStates)
 		default:
 			s.list = append(s.list, h)
 		}
 	}
 }
 
-func decodeSigned(frame []byte) (h signedHeader, err error) {
-	enc, sig, cterm, err := splitFinal(frame)
+func decodeSignedHeader(frame []byte) (h signedHeader, err error) {
+	enc, sig, cterm, err := splitBlockFrame(frame)
 	if err != nil {
 		return signedHeader{}, err
 	}
@@ -187,22 +187,22 @@ func (f *frameReader) next(limit int) ([]byte, error) {
 	var head [4]byte
 	if _, err := io.ReadFull(f.r, head[:]); err != nil {
 		if errors.Is(err, io.ErrUnexpectedEOF) {
-			return nil, malformed("response is truncated")
+			return nil, malformedError("response is truncated")
 		}
 		return nil, err
 	}
 	n := binary.BigEndian.Uint32(head[:])
 	if uint64(n) > uint64(limit) {
-		return nil, malformed("frame of %d bytes exceeds the limit of %d", n, limit)
+		return nil, malformedError("frame of %d bytes exceeds the limit of %d", n, limit)
 	}
 	return f.readBytes(int(n))
 }
 
-// mustNext is like next, but treats the end of the response as an error.
-func (f *frameReader) mustNext(limit int) ([]byte, error) {
+// nextRequired is like next, but treats the end of the response as an error.
+func (f *frameReader) nextRequired(limit int) ([]byte, error) {
 	frame, err := f.next(limit)
 	if err == io.EOF { //nolint:errorlint // unexpected here
-		return nil, malformed("response is truncated")
+		return nil, malformedError("response is truncated")
 	}
 	return frame, err
 }
@@ -217,7 +217,7 @@ func (f *frameReader) readBytes(n int) ([]byte, error) {
 		f.buf = append(f.buf, make([]byte, step)...)
 		if _, err := io.ReadFull(f.r, f.buf[at:]); err != nil {
 			if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-				return nil, malformed("response is truncated")
+				return nil, malformedError("response is truncated")
 			}
 			return nil, err
 		}
@@ -234,25 +234,25 @@ func appendFrame(buf, frame []byte) []byte {
 // certificate term.
 const finalTrailerBytes = block.SignatureBytes + 8
 
-func appendFinal(buf []byte, f block.Final) []byte {
+func appendFinalBlock(buf []byte, f block.Final) []byte {
 	enc := f.Block.Encode()
 	buf = binary.BigEndian.AppendUint32(buf, uint32(len(enc)+finalTrailerBytes))
 	buf = append(append(buf, enc...), f.Signature[:]...)
 	return binary.BigEndian.AppendUint64(buf, f.CTerm)
 }
 
-// splitFinal splits a frame into the encoded block or header, the signature and the commit certificate term.
-func splitFinal(frame []byte) (enc []byte, sig block.Signature, cterm uint64, err error) {
+// splitBlockFrame splits a frame into the encoded block or header, the signature and the commit certificate term.
+func splitBlockFrame(frame []byte) (enc []byte, sig block.Signature, cterm uint64, err error) {
 	if len(frame) < finalTrailerBytes {
-		return nil, sig, 0, malformed("block frame is too short (%d bytes)", len(frame))
+		return nil, sig, 0, malformedError("block frame is too short (%d bytes)", len(frame))
 	}
 	enc, tail := frame[:len(frame)-finalTrailerBytes], frame[len(frame)-finalTrailerBytes:]
 	copy(sig[:], tail)
 	return enc, sig, binary.BigEndian.Uint64(tail[block.SignatureBytes:]), nil
 }
 
-func decodeFinal(frame []byte) (f block.Final, err error) {
-	enc, sig, cterm, err := splitFinal(frame)
+func decodeFinalBlock(frame []byte) (f block.Final, err error) {
+	enc, sig, cterm, err := splitBlockFrame(frame)
 	if err != nil {
 		return f, err
 	}

@@ -53,17 +53,17 @@ func FuzzStates(f *testing.F) {
 
 func FuzzFinal(f *testing.F) {
 	b := block.New(someHeader(3).Header, []*block.Tx{block.SignTx(processor, []byte("hello"))})
-	frame := appendFinal(nil, block.Final{Block: b, Signature: block.Signature{7}, CTerm: 5})
+	frame := appendFinalBlock(nil, block.Final{Block: b, Signature: block.Signature{7}, CTerm: 5})
 	f.Add(frame[4:])
 	f.Fuzz(func(t *testing.T, data []byte) {
-		final, err := decodeFinal(data)
+		final, err := decodeFinalBlock(data)
 		if err != nil {
 			if !errors.Is(err, errMalformed) {
 				t.Fatal(err)
 			}
 			return
 		}
-		if again := appendFinal(nil, final); !bytes.Equal(again[4:], data) {
+		if again := appendFinalBlock(nil, final); !bytes.Equal(again[4:], data) {
 			t.Fatalf("%x became %x", data, again[4:])
 		}
 	})

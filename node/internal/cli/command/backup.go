@@ -41,12 +41,12 @@ func newKeyBackupCmd(p *Program) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			source, err := p.genesisSource(g)
+			source, err := p.genesisFileHash(g)
 			if err != nil {
 				return err
 			}
 			data, recipient := config.NewBackupKey(source)
-			if err := createSecret(out, data); err != nil {
+			if err := createSecretFile(out, data); err != nil {
 				return err
 			}
 			return output.Text(cmd, "%s\n", recipient)
@@ -57,8 +57,8 @@ func newKeyBackupCmd(p *Program) *cobra.Command {
 	return cmd
 }
 
-// genesisSource returns the hash of the genesis file, which identifies the chain that a backup belongs to.
-func (p *Program) genesisSource(g *chain.Genesis) (block.Hash, error) {
+// genesisFileHash returns the hash of the genesis file, which identifies the chain that a backup belongs to.
+func (p *Program) genesisFileHash(g *chain.Genesis) (block.Hash, error) {
 	executor, err := chain.New(g, p.Apps...)
 	if err != nil {
 		return block.Hash{}, err
@@ -75,7 +75,7 @@ func (p *Program) openStore(location string, c *config.Config) (backup.Store, er
 		}
 		return backup.Dir(location), nil
 	}
-	stores := modulesWith[ObjectStore](p)
+	stores := modulesImplementing[ObjectStore](p)
 	if len(stores) == 0 {
 		return nil, operator.MissingModuleError(location, "s3")
 	}
@@ -171,7 +171,7 @@ func (n *backupNode) prepare(job *backup.Job) (err error) {
 	if job.Recipient, err = age.ParseX25519Recipient(section.Recipient); err != nil {
 		return err
 	}
-	if job.Source, err = p.genesisSource(g); err != nil {
+	if job.Source, err = p.genesisFileHash(g); err != nil {
 		return err
 	}
 	job.Store, err = p.openStore(section.To, n.config)
@@ -228,7 +228,7 @@ func (p *Program) checkNoBackup(ctx context.Context, file string) error {
 		return err
 	}
 	to := files.Config.Backup.To
-	source, errSource := p.genesisSource(files.Genesis)
+	source, errSource := p.genesisFileHash(files.Genesis)
 	store, errStore := p.openStore(to, files.Config)
 	var survey *backup.Survey
 	if err = errors.Join(errSource, errStore); err == nil {

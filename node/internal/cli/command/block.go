@@ -46,9 +46,9 @@ func (f *dirFlags) open() (dir datadir.Dir, err error) {
 	return dir, nil
 }
 
-// warnAboutTail warns on stderr if the node has blocks that are not known to be final, and so are left out of exports,
-// or if its latest blocks may be missing.
-func (p *Program) warnAboutTail(cmd *cobra.Command, t datadir.Tail) {
+// warnNonFinalBlocks warns on stderr if the node has blocks that are not known to be final, and so are left out of
+// exports, or if its latest blocks may be missing.
+func (p *Program) warnNonFinalBlocks(cmd *cobra.Command, t datadir.Tail) {
 	if t.Unusable != nil {
 		cmd.PrintErrf("%s: warning: the latest blocks may be missing: %s\n", p.Program, oneLine(t.Unusable))
 	}

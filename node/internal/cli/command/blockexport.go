@@ -37,7 +37,7 @@ func newBlockExportCmd(p *Program) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			p.warnAboutTail(cmd, tail)
+			p.warnNonFinalBlocks(cmd, tail)
 			export := dir.ExportFile
 			if history {
 				export = dir.ExportHistoryFile

@@ -53,7 +53,7 @@ func newBlockShowCmd(p *Program) *cobra.Command {
 				statusCtx, cancel := context.WithTimeout(cmd.Context(), tailTimeout)
 				defer cancel()
 				if s, err := c.Status(statusCtx); err == nil {
-					p.warnAboutTail(cmd, datadir.TailOf(&s))
+					p.warnNonFinalBlocks(cmd, datadir.TailOf(&s))
 				}
 			}
 			if err != nil {

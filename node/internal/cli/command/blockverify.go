@@ -57,7 +57,7 @@ func newBlockVerifyCmd(p *Program) *cobra.Command {
 				return err
 			}
 			if report.OK() {
-				p.warnAboutTail(cmd, datadir.Tail{Final: report.Final, Durable: report.Tip})
+				p.warnNonFinalBlocks(cmd, datadir.Tail{Final: report.Final, Durable: report.Tip})
 			}
 			return printReport(cmd, dir.Path, report, asJSON, execute)
 		},

@@ -51,7 +51,7 @@ func newConfigCheckCmd(p *Program) *cobra.Command {
 				text += "compared with " + strings.Join(r.Compared, ", ") + "\n"
 			}
 			return output.Result(cmd, admin.asJSON, r, "%s",
-				p.withName(text+output.Lines("warning: ", slices.Concat(r.Differences, r.Warnings))))
+				p.substituteName(text+output.Lines("warning: ", slices.Concat(r.Differences, r.Warnings))))
 		},
 	}
 	admin.add(cmd, p)

@@ -61,7 +61,7 @@ func newDevCmd(p *Program) *cobra.Command {
 
 // devBanner returns the text that `dev` prints when its chain is ready. keptDir is the value of --dir.
 func (p *Program) devBanner(root *cobra.Command, c dev.Chain, version, keptDir string) string {
-	running := dev.Running(p.Name)
+	running := dev.RunningChains(p.Name)
 	registered := slices.ContainsFunc(running, func(other dev.Chain) bool { return other.Dir == c.Dir })
 	api, key, receiver := "", "alice", "bob"
 	if !registered || len(running) > 1 || hasInstalledNode() {
@@ -86,7 +86,7 @@ func (p *Program) devBanner(root *cobra.Command, c dev.Chain, version, keptDir s
 	for _, name := range dev.AccountNames() {
 		fmt.Fprintf(&b, "  %-6s %s  %s\n", name, dev.Account(name), c.KeyFile(name))
 	}
-	self := invocation()
+	self := selfCommandLine()
 	fmt.Fprintf(&b, "\nTry this in another terminal:\n\n  %s tx %s%s\n  %[1]s query%[3]s\n", self,
 		p.sampleTx(root, version, key, receiver), api)
 	if i := slices.IndexFunc(p.Apps, func(a chain.App) bool { return a.CodeVersion() == version }); i > 0 {
@@ -98,8 +98,8 @@ func (p *Program) devBanner(root *cobra.Command, c dev.Chain, version, keptDir s
 	return b.String()
 }
 
-// invocation returns the shell words with which the user can run this program again.
-func invocation() string {
+// selfCommandLine returns the shell words with which the user can run this program again.
+func selfCommandLine() string {
 	// `go run` executes a binary in its temporary directory or in the build cache.
 	if regexp.MustCompile(`/go-build\d+/|/[0-9a-f]{64}-d/`).MatchString(os.Args[0]) {
 		if info, ok := debug.ReadBuildInfo(); ok && info.Path != "command-line-arguments" {
@@ -120,7 +120,7 @@ const sendsType = "message-type"
 func (p *Program) sampleTx(root *cobra.Command, version, key, receiver string) string {
 	tx, _, _ := root.Find([]string{"tx"})
 	transfer := chain.Handlers{chain.Transfers()}.Messages()[0]
-	for _, m := range p.messages(transfer) {
+	for _, m := range p.messageTypes(transfer) {
 		form := slices.IndexFunc(m.variants, func(f messageVariant) bool { return f.version == version })
 		i := slices.IndexFunc(tx.Commands(), func(c *cobra.Command) bool { return c.Annotations[sendsType] == m.name })
 		if form < 0 || i < 0 {
@@ -173,7 +173,7 @@ func (p *Program) useDevChain(cmd *cobra.Command) error {
 	if f := flags.Lookup("api"); f == nil || f.Annotations[defaultAnnotation] == nil {
 		return nil
 	}
-	running := dev.Running(p.Name)
+	running := dev.RunningChains(p.Name)
 	if urls, _ := flags.GetStringSlice("api"); len(urls) > 0 {
 		for _, c := range running {
 			if !slices.ContainsFunc(urls, func(url string) bool {
@@ -186,7 +186,7 @@ func (p *Program) useDevChain(cmd *cobra.Command) error {
 		return nil
 	}
 	switch {
-	case slices.ContainsFunc(chainSelectors(), flags.Changed) || hasInstalledNode():
+	case slices.ContainsFunc(chainSelectorFlags(), flags.Changed) || hasInstalledNode():
 	case len(running) == 1:
 		p.devChain = &running[0]
 		return flags.Set("api", strings.Join(p.devChain.URLs, ","))

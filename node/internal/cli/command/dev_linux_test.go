@@ -85,7 +85,7 @@ func (d *devFixture) interrupt() {
 // isClean reports whether dev has left no files, processes or registration behind.
 func (d *devFixture) isClean() (bool, error) {
 	files, _ := os.ReadDir(d.temp)
-	return len(files) == 0 && len(dev.Running("baton")) == 0, launch.CheckPorts(d.t.Context(), d.port, 3)
+	return len(files) == 0 && len(dev.RunningChains("baton")) == 0, launch.CheckPorts(d.t.Context(), d.port, 3)
 }
 
 func TestDev(t *testing.T) {
@@ -212,7 +212,7 @@ func TestDevSuggestsAValidMessage(t *testing.T) {
 	app := newOops("1")
 	app.Handlers = chain.Handlers{chain.On("send", func(*chain.Context, order) error { return nil })}
 	p := New("baton", nil, app)
-	got := p.sampleTx(newRoot(p), "1", "alice", "bob")
+	got := p.sampleTx(newRootCmd(p), "1", "alice", "bob")
 	if want := "message-send --key alice --message-key test --count 1 --seller bob --max-price 1"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}

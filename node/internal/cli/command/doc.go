@@ -2,7 +2,7 @@
 // them with a given list of modules, which may be empty. Applications call it through cli.Main or custom.Main.
 //
 // The other exported names exist for the packages in node/modules. Help texts in this package call the binary "baton",
-// and newRoot substitutes the real name.
+// and newRootCmd substitutes the real name.
 //
 // # Commands
 //

@@ -25,10 +25,10 @@ func newDoctorCmd(p *Program) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := output.Result(cmd, admin.asJSON, d, "%s", p.withName(formatDiagnosis(d))); err != nil {
+			if err := output.Result(cmd, admin.asJSON, d, "%s", p.substituteName(formatDiagnosis(d))); err != nil {
 				return err
 			}
-			return exitWith(d.Level)
+			return exitErrorFor(d.Level)
 		},
 	}
 	admin.add(cmd, p)

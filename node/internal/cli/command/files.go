@@ -56,8 +56,8 @@ func checkNotKeyFile(path string) error {
 	return err
 }
 
-// createSecret writes data to a new file that only its owner can read. It fails if the file exists.
-func createSecret(path string, data []byte) error {
+// createSecretFile writes data to a new file that only its owner can read. It fails if the file exists.
+func createSecretFile(path string, data []byte) error {
 	err := config.WriteSecretFile(path, data)
 	if errors.Is(err, os.ErrExist) {
 		return fmt.Errorf("%s exists and will not be overwritten: choose another file", path)

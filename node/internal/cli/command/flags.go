@@ -24,8 +24,8 @@ func addConfigFlag(cmd *cobra.Command, file *string) {
 	cobra.CheckErr(cmd.Flags().SetAnnotation("config", defaultAnnotation, []string{}))
 }
 
-// chainSelectors returns the names of the flags that select a node or a chain.
-func chainSelectors() []string {
+// chainSelectorFlags returns the names of the flags that select a node or a chain.
+func chainSelectorFlags() []string {
 	return []string{"config", "api", "data-dir", "genesis", "processor-key"}
 }
 
@@ -36,7 +36,7 @@ func (p *Program) useDefaultConfig(cmd *cobra.Command) error {
 	if f := flags.Lookup("config"); f == nil || f.Annotations[defaultAnnotation] == nil {
 		return nil
 	}
-	selectors := slices.DeleteFunc(chainSelectors(), func(name string) bool { return flags.Lookup(name) == nil })
+	selectors := slices.DeleteFunc(chainSelectorFlags(), func(name string) bool { return flags.Lookup(name) == nil })
 	if slices.ContainsFunc(selectors, flags.Changed) {
 		return nil
 	}

@@ -34,9 +34,9 @@ func addToGroup(root *cobra.Command, group string, cmds ...*cobra.Command) {
 	}
 }
 
-// completeHelp adds cobra's help and completion commands, and a heading for each non-empty group. Call it after
+// setUpHelp adds cobra's help and completion commands, and a heading for each non-empty group. Call it after
 // setting root's output.
-func completeHelp(root *cobra.Command) {
+func setUpHelp(root *cobra.Command) {
 	root.SetHelpCommandGroupID(GroupGettingStarted)
 	root.SetCompletionCommandGroupID(GroupGettingStarted)
 	root.InitDefaultHelpCmd()

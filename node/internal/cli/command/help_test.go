@@ -79,8 +79,8 @@ func TestExamples(t *testing.T) {
 				walk(sub, needed && cmd.Name() != "completion") // cobra provides the help for each shell
 			}
 		}
-		root := newRoot(p)
-		completeHelp(root)
+		root := newRootCmd(p)
+		setUpHelp(root)
 		walk(root, false)
 	}
 }
@@ -94,8 +94,8 @@ func parseExample(p *Program, line string) error {
 		}
 	}
 	line, _, _ = strings.Cut(inner.ReplaceAllString(line, receiver), " >")
-	root := newRoot(p) // use a new root, because parsed flags keep their values
-	completeHelp(root)
+	root := newRootCmd(p) // use a new root, because parsed flags keep their values
+	setUpHelp(root)
 	cmd, args, err := root.Find(strings.Fields(line)[1:])
 	if err != nil {
 		return err

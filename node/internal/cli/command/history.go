@@ -29,7 +29,7 @@ func newHistoryCmd(p *Program) *cobra.Command {
 				return err
 			}
 			return output.Result(cmd, admin.asJSON, map[string]any{"events": entries, "missing": missing}, "%s",
-				p.withName(formatHistory(entries, missing)))
+				p.substituteName(formatHistory(entries, missing)))
 		},
 	}
 	admin.add(cmd, p)

@@ -33,7 +33,7 @@ func newKeyNewCmd(p *Program) *cobra.Command {
 				return err
 			}
 			if encrypt {
-				if data, err = encryptWith(p, from, out, data); err != nil {
+				if data, err = encryptWithPassphrase(p, from, out, data); err != nil {
 					return err
 				}
 			}
@@ -41,7 +41,7 @@ func newKeyNewCmd(p *Program) *cobra.Command {
 				_, err := cmd.OutOrStdout().Write(data)
 				return err
 			}
-			if err := createSecret(out, data); err != nil {
+			if err := createSecretFile(out, data); err != nil {
 				return err
 			}
 			return printPublicKey(cmd, key, out, asJSON)
@@ -128,7 +128,7 @@ func newKeyEncryptCmd(p *Program) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			sealed, err := encryptWith(p, f.from, f.file, data)
+			sealed, err := encryptWithPassphrase(p, f.from, f.file, data)
 			if err != nil {
 				return err
 			}
@@ -177,7 +177,7 @@ func newKeyDecryptCmd(p *Program) *cobra.Command {
 			if !config.IsEncrypted(data) {
 				return fmt.Errorf("%s is not encrypted", f.file)
 			}
-			phrase, err := passphrase(p, f.from, f.file)
+			phrase, err := obtainPassphrase(p, f.from, f.file)
 			if err != nil {
 				return err
 			}
@@ -203,9 +203,9 @@ func (f *secretFlags) add(cmd *cobra.Command) {
 	addPassphraseFlag(cmd, &f.from)
 }
 
-// passphrase reads the passphrase from the source given in --passphrase-from. Without that flag, it uses the
+// obtainPassphrase reads the passphrase from the source given in --passphrase-from. Without that flag, it uses the
 // passphrase configured for the key file.
-func passphrase(p *Program, from, file string) (string, error) {
+func obtainPassphrase(p *Program, from, file string) (string, error) {
 	if from != "" {
 		return config.Passphrase(from).Read()
 	}
@@ -216,9 +216,9 @@ func passphrase(p *Program, from, file string) (string, error) {
 	return phrase, err
 }
 
-// encryptWith encrypts data with the passphrase that applies to file; see passphrase.
-func encryptWith(p *Program, from, file string, data []byte) ([]byte, error) {
-	phrase, err := passphrase(p, from, file)
+// encryptWithPassphrase encrypts data with the passphrase that applies to file; see passphrase.
+func encryptWithPassphrase(p *Program, from, file string, data []byte) ([]byte, error) {
+	phrase, err := obtainPassphrase(p, from, file)
 	if err != nil {
 		return nil, err
 	}
@@ -239,7 +239,7 @@ func (f *secretFlags) write(cmd *cobra.Command, data []byte, done string) error 
 	case "", f.file:
 		err = config.ReplaceSecretFile(f.file, data)
 	default:
-		err = createSecret(f.out, data)
+		err = createSecretFile(f.out, data)
 	}
 	if err != nil {
 		return err
@@ -261,7 +261,7 @@ func newKeyExportCmd(p *Program) *cobra.Command {
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			data, key, err := p.CurrentKeyFile(file)
 			if err == nil {
-				err = createSecret(out, data)
+				err = createSecretFile(out, data)
 			}
 			if err != nil {
 				return err

@@ -34,7 +34,7 @@ func newKeyRotateCmd(p *Program) *cobra.Command {
 			"with `baton key grant` on the machine that holds the root key; and submit it with --grant.",
 		Example: "  baton key rotate-processor --request request.json",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			req, err := f.prepare(cmd.Context())
+			req, err := f.prepareRequest(cmd.Context())
 			if err != nil {
 				return err
 			}
@@ -62,9 +62,9 @@ func newKeyRotateCmd(p *Program) *cobra.Command {
 	return cmd
 }
 
-// prepare reads the signed rotation request from the --grant file. Without that flag, it asks the node for a new
+// prepareRequest reads the signed rotation request from the --grant file. Without that flag, it asks the node for a new
 // request.
-func (f *rotateFlags) prepare(ctx context.Context) (req adminapi.RotationRequest, err error) {
+func (f *rotateFlags) prepareRequest(ctx context.Context) (req adminapi.RotationRequest, err error) {
 	if f.grant == "" {
 		return f.admin.PrepareRotation(ctx, f.request != "")
 	}
@@ -145,5 +145,5 @@ func (f *grantFlags) sign(p *Program, req *adminapi.RotationRequest) error {
 	if err != nil {
 		return err
 	}
-	return operator.Grant(req, key)
+	return operator.SignGrant(req, key)
 }

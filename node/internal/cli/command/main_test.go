@@ -85,7 +85,7 @@ func closedURL() string {
 }
 
 func TestEveryCommandHasHelp(t *testing.T) {
-	root := newRoot(batonProgram())
+	root := newRootCmd(batonProgram())
 	var walk func(path []string)
 	seen := 0
 	walk = func(path []string) {

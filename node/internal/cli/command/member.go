@@ -108,11 +108,11 @@ func (c *memberChange) run(cmd *cobra.Command) error {
 		return output.Result(cmd, c.admin.asJSON, map[string][]string{"removed": {c.req.ID}},
 			"%s is removed: stop this node, and disable its unit\n", c.req.ID)
 	}
-	return output.Result(cmd, c.admin.asJSON, done.Members, "%s\n", c.outcome(done.Members))
+	return output.Result(cmd, c.admin.asJSON, done.Members, "%s\n", c.formatOutcome(done.Members))
 }
 
-// outcome returns the line that reports the result of the change, given the new membership m.
-func (c *memberChange) outcome(m adminapi.Members) string {
+// formatOutcome returns the line that reports the result of the change, given the new membership m.
+func (c *memberChange) formatOutcome(m adminapi.Members) string {
 	id := c.req.ID
 	switch {
 	case c.req.Op == adminapi.MemberLeave:

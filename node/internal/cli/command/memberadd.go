@@ -106,7 +106,7 @@ func (c *memberAdd) addWithFiles(cmd *cobra.Command) error {
 	if c.filesOnly {
 		return c.writeFilesOnly(cmd, nodes)
 	}
-	added, err := c.admin.Add(cmd.Context(), nodes)
+	added, err := c.admin.AddMembers(cmd.Context(), nodes)
 	if err != nil {
 		return err
 	}
@@ -167,7 +167,7 @@ func newMemberReplaceCmd(p *Program) *cobra.Command {
 		Example: "  baton member replace --id node3 --host 10.0.0.5 --out node3\n" +
 			"  baton member replace --id node3 --out node3",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			res, err := admin.Replace(cmd.Context(), next, force)
+			res, err := admin.ReplaceMember(cmd.Context(), next, force)
 			if err != nil {
 				return err
 			}

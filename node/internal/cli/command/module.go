@@ -60,8 +60,8 @@ type Node interface {
 	reload.Node
 }
 
-// modulesWith returns the modules of p that implement the interface T.
-func modulesWith[T any](p *Program) (found []T) {
+// modulesImplementing returns the modules of p that implement the interface T.
+func modulesImplementing[T any](p *Program) (found []T) {
 	for _, m := range p.modules {
 		if t, ok := m.(T); ok {
 			found = append(found, t)

@@ -35,7 +35,7 @@ func New(name string, modules []Module, versions ...chain.App) *Program {
 	for _, m := range modules {
 		p.ModuleNames = append(p.ModuleNames, m.Name())
 	}
-	for _, m := range modulesWith[ChainModule](p) {
+	for _, m := range modulesImplementing[ChainModule](p) {
 		p.Modules = append(p.Modules, m.Chain())
 	}
 	return p
@@ -51,7 +51,7 @@ func (p *Program) validate() error {
 	return nil
 }
 
-// withName replaces "baton" with this binary's name in the backquoted commands that text mentions.
-func (p *Program) withName(text string) string {
+// substituteName replaces "baton" with this binary's name in the backquoted commands that text mentions.
+func (p *Program) substituteName(text string) string {
 	return strings.ReplaceAll(text, "`baton ", "`"+p.Name+" ")
 }

@@ -55,7 +55,7 @@ func TestProgramHasItsOwnName(t *testing.T) {
 			walk(sub)
 		}
 	}
-	walk(newRoot(p))
+	walk(newRootCmd(p))
 	if seen < 30 {
 		t.Errorf("only %d commands", seen)
 	}

@@ -41,11 +41,11 @@ func (p *Program) Execute(ctx context.Context, args []string, stdout, stderr io.
 		return 1
 	}
 	own := *p // work on a copy, because --versions modifies the Program
-	root := newRoot(&own)
+	root := newRootCmd(&own)
 	root.SetArgs(args)
 	root.SetOut(stdout)
 	root.SetErr(stderr)
-	completeHelp(root)
+	setUpHelp(root)
 	return p.printError(stderr, root.ExecuteContext(ctx))
 }
 
@@ -62,7 +62,7 @@ func (p *Program) printError(stderr io.Writer, err error) int {
 	return 1
 }
 
-func newRoot(p *Program) *cobra.Command {
+func newRootCmd(p *Program) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "baton",
 		Short: "Run and manage a replicated chain",
@@ -120,7 +120,7 @@ func newRoot(p *Program) *cobra.Command {
 		flagset.Group("client", "Generate clients for the application", newClientTypeScriptCmd(p)),
 		flagset.Group("proof", "Verify state proofs", newProofVerifyCmd(p)),
 	)
-	for _, m := range modulesWith[Commands](p) {
+	for _, m := range modulesImplementing[Commands](p) {
 		addToGroup(root, GroupModules, m.Commands(p)...)
 	}
 	setProgramName(root, p.Name)
@@ -146,15 +146,15 @@ func setProgramName(cmd *cobra.Command, name string) {
 }
 
 // oneLine formats err as a single line that is free of terminal control characters.
-func oneLine(err error) string { return terminal.Printable(admin.OneLine(err)) }
+func oneLine(err error) string { return terminal.Sanitize(admin.OneLine(err)) }
 
 // exitError carries the exit status of a command that has already printed its error or result.
 type exitError int
 
 func (e exitError) Error() string { return fmt.Sprintf("the node exited with status %d", int(e)) }
 
-// exitWith converts a health level into a command's return value: nil for OK, and otherwise an exitError.
-func exitWith(level api.Level) error {
+// exitErrorFor converts a health level into a command's return value: nil for OK, and otherwise an exitError.
+func exitErrorFor(level api.Level) error {
 	if level == api.LevelOK {
 		return nil
 	}

@@ -73,7 +73,7 @@ func newRunCmd(p *Program) *cobra.Command {
 					return err
 				}
 			}
-			defer parent.Exiting() //nolint:errcheck // a supervisor that is gone restarts nothing
+			defer parent.NotifyExiting() //nolint:errcheck // a supervisor that is gone restarts nothing
 			if !debugger {
 				if err := disableCoreDumps(); err != nil {
 					return err
@@ -89,7 +89,7 @@ func newRunCmd(p *Program) *cobra.Command {
 			cmd.SetContext(parent.Context(cmd.Context()))
 			for err == nil && cmd.Context().Err() == nil {
 				if err = p.runNode(cmd, file, n, parent, traceFile, hangups); errors.Is(err, recovery.ErrHalted) {
-					n, err = p.runHalted(cmd, file, parent)
+					n, err = p.runHaltedNode(cmd, file, parent)
 				}
 			}
 			return err
@@ -186,7 +186,7 @@ func (p *Program) runNode(cmd *cobra.Command, file string, files *config.Node, p
 	}
 	cfg.Status = func(text string) {
 		_ = held.release() // a slow startup is reporting progress, so stop holding back its log
-		_ = parent.Status(text)
+		_ = parent.SetStatus(text)
 	}
 	cfg.Interrupt = cmd.Context().Done()
 	ownApp := func(a chain.App) bool { _, builtIn := a.(chain.Ledger); return !builtIn }
@@ -198,7 +198,7 @@ func (p *Program) runNode(cmd *cobra.Command, file string, files *config.Node, p
 		if err := os.MkdirAll(cfg.MetaDir, 0o700); err != nil {
 			return fmt.Errorf("meta_dir: %w", err)
 		}
-		if err := files.RemoveUnusedPermission(); err != nil {
+		if err := files.RemoveUnusedBootstrapFile(); err != nil {
 			return err
 		}
 	}
@@ -238,7 +238,7 @@ func (p *Program) runNode(cmd *cobra.Command, file string, files *config.Node, p
 	if err != nil {
 		return err
 	}
-	for _, m := range modulesWith[NodeModule](p) {
+	for _, m := range modulesImplementing[NodeModule](p) {
 		err = errors.Join(err, m.Attach(p, files, n, log))
 	}
 	for _, m := range metrics {
@@ -273,8 +273,9 @@ func shouldRestart(parent *supervise.Parent, err error) bool {
 	return parent.Restarting() || errors.Is(err, node.ErrStateCorrupt) && parent.PID() > 0
 }
 
-// runHalted keeps the process in the halted state until the node is allowed to run again. It returns the node's files.
-func (p *Program) runHalted(cmd *cobra.Command, file string, parent *supervise.Parent) (*config.Node, error) {
+// runHaltedNode keeps the process in the halted state until the node is allowed to run again. It returns the node's
+// files.
+func (p *Program) runHaltedNode(cmd *cobra.Command, file string, parent *supervise.Parent) (*config.Node, error) {
 	files, cfg, err := p.openRecovery(file)
 	if err != nil {
 		return nil, err
@@ -289,13 +290,13 @@ func (p *Program) runHalted(cmd *cobra.Command, file string, parent *supervise.P
 	}
 	ended := make(chan error, 1)
 	go func() { ended <- s.Run(cmd.Context()) }()
-	_ = parent.Ready() // if the supervisor is gone, the context is canceled anyway
+	_ = parent.NotifyReady() // if the supervisor is gone, the context is canceled anyway
 	for {
-		_ = errors.Join(parent.Status("HALTED: "+s.HaltReason()), parent.Watchdog())
+		_ = errors.Join(parent.SetStatus("HALTED: "+s.HaltReason()), parent.PingWatchdog())
 		select {
 		case <-time.After(reportInterval):
 		case err := <-ended:
-			_ = parent.Status("running")
+			_ = parent.SetStatus("running")
 			return files, err
 		}
 	}
@@ -324,10 +325,10 @@ func sendHello(ctx context.Context, parent *supervise.Parent, s Node, log config
 	hello := supervise.Hello{LogLevel: log.Level, LogFormat: log.Format}
 	n, ok := s.(*node.Node)
 	if !ok {
-		return parent.Hello(hello)
+		return parent.SendHello(hello)
 	}
 	hello.Notice, hello.Source = n.ExitNotice(), n.NoticeSource(ctx)
-	return errors.Join(parent.Hello(hello), parent.Targets(n.NoticeTargets()))
+	return errors.Join(parent.SendHello(hello), parent.SetNoticeTargets(n.NoticeTargets()))
 }
 
 // reportInterval is how often a node sends its watchdog heartbeat, and the current recipients of its exit notice, to
@@ -344,21 +345,21 @@ func (p *Program) reportStatus(ctx context.Context, parent *supervise.Parent, s 
 		select {
 		case <-started:
 			started = nil
-			_ = parent.Ready()
+			_ = parent.NotifyReady()
 		case <-tick.C:
 			if n, ok := s.(*node.Node); ok {
 				pingWatchdog(ctx, n, parent)
 			} else {
-				_ = parent.Watchdog()
+				_ = parent.PingWatchdog()
 			}
 			if started == nil {
-				_ = parent.Status(p.withName(s.Cluster().Verdict.Text))
+				_ = parent.SetStatus(p.substituteName(s.Cluster().Verdict.Text))
 			}
 		case <-ctx.Done():
 			// Do not report "stopping" if the node has halted or is about to restart: the service keeps running.
 			cause := context.Cause(ctx)
 			if !errors.Is(cause, recovery.ErrHalted) && !shouldRestart(parent, cause) {
-				_ = parent.Stopping()
+				_ = parent.NotifyStopping()
 			}
 			return
 		}
@@ -371,7 +372,7 @@ func pingWatchdog(ctx context.Context, n *node.Node, parent *supervise.Parent) {
 	ctx, cancel := context.WithTimeout(ctx, reportInterval)
 	defer cancel()
 	if n.CheckLoop(ctx) == nil {
-		_ = parent.Watchdog()
+		_ = parent.PingWatchdog()
 	}
-	_ = parent.Targets(n.NoticeTargets())
+	_ = parent.SetNoticeTargets(n.NoticeTargets())
 }

@@ -31,8 +31,8 @@ func (r *reloader) reload(context.Context) (adminapi.ReloadResult, error) {
 	defer r.mu.Unlock()
 	select {
 	case <-r.server.Started():
-		_ = r.parent.Reloading()
-		defer func() { _ = r.parent.Ready() }()
+		_ = r.parent.NotifyReloading()
+		defer func() { _ = r.parent.NotifyReady() }()
 	default: // still starting: the Ready call that ends a reload would wrongly report readiness
 	}
 	done, err := r.settings.Apply(r.server)
@@ -58,7 +58,7 @@ func (r *reloader) run(ctx context.Context, hangups <-chan os.Signal) {
 			_, _ = r.reload(ctx)
 		case <-tick.C:
 			r.mu.Lock()
-			r.settings.ReportPending(r.server)
+			r.settings.ReportPendingRestart(r.server)
 			r.mu.Unlock()
 		case <-ctx.Done():
 			return
@@ -76,5 +76,5 @@ type processLog struct {
 // SetLevel implements [reload.Log].
 func (l processLog) SetLevel(level string) {
 	l.gate.set(level)
-	_ = l.parent.Level(level, l.format) // the loss of the supervisor is detected elsewhere
+	_ = l.parent.SetLogLevel(level, l.format) // the loss of the supervisor is detected elsewhere
 }

@@ -78,7 +78,7 @@ func TestStopDuringStartupOfHaltedNode(t *testing.T) {
 	stop()
 	cmd := &cobra.Command{}
 	cmd.SetContext(ctx)
-	if _, err := batonProgram().runHalted(cmd, conf, supervise.Unsupervised()); err != nil {
+	if _, err := batonProgram().runHaltedNode(cmd, conf, supervise.Unsupervised()); err != nil {
 		t.Error(err)
 	}
 }

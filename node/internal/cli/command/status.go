@@ -54,7 +54,7 @@ func newStatusCmd(p *Program) *cobra.Command {
 					return err
 				}
 				if !watch {
-					return exitWith(r.Verdict.Level)
+					return exitErrorFor(r.Verdict.Level)
 				}
 				if !wait.Sleep(cmd.Context(), watchInterval) {
 					return nil
@@ -102,7 +102,7 @@ func (p *Program) printStatus(cmd *cobra.Command, r *operator.Report, asJSON, wa
 		}
 		text += "\n" + formatTable(rows)
 	}
-	return output.Text(cmd, "%s", p.withName(text))
+	return output.Text(cmd, "%s", p.substituteName(text))
 }
 
 // formatTable formats rows as aligned columns.
@@ -138,12 +138,12 @@ func memberRow(c *api.Cluster, m api.ClusterMember) []string {
 		return []string{mark + m.ID, m.Addr, role, "-", "-", "-", unheard, "never", "-", "-", "-"}
 	}
 	age := time.Duration(m.ReportAgeMs) * time.Millisecond
-	heard, rtt := health.FormatDuration(age)+" ago", health.FormatDuration(micros(m.RTTMicros))
+	heard, rtt := health.FormatDuration(age)+" ago", health.FormatDuration(fromMicros(m.RTTMicros))
 	lag, since := fmt.Sprint(m.Lag), health.FormatTime(c.Time-m.ReportAgeMs-m.UptimeMs)
 	state := formatReasons(m.Problems)
 	if m.ID == c.Node {
 		heard, rtt = "self", "-"
-	} else if !health.IsFresh(m) || !m.Alive && !m.Empty {
+	} else if !health.HasFreshReport(m) || !m.Alive && !m.Empty {
 		lag = fmt.Sprint(max(c.Height, m.Height) - m.Height)
 		rtt, since = "-", "-"
 		state = unheard
@@ -174,4 +174,4 @@ func formatReasons(problems []api.Problem) string {
 	return cmp.Or(strings.Join(slices.Compact(words), ","), "ok")
 }
 
-func micros(n int64) time.Duration { return time.Duration(n) * time.Microsecond }
+func fromMicros(n int64) time.Duration { return time.Duration(n) * time.Microsecond }

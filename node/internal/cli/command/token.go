@@ -45,7 +45,7 @@ func newTokenIssueCmd() *cobra.Command {
 				result.Token = secret
 				return output.Result(cmd, asJSON, result, "token: %s\nline:  %s\n", secret, token)
 			}
-			if err := createSecret(out, []byte(secret+"\n")); err != nil {
+			if err := createSecretFile(out, []byte(secret+"\n")); err != nil {
 				return err
 			}
 			return output.Result(cmd, asJSON, result, "%s\n", token)

@@ -49,7 +49,7 @@ func newTxCosignCmd(p *Program) *cobra.Command {
 				return err
 			}
 			cmd.PrintErr(review.fields.String())
-			if !yes && !tx.dryRun && !confirm(cmd, review.question(own)) {
+			if !yes && !tx.dryRun && !confirm(cmd, review.confirmPrompt(own)) {
 				return errors.New("nothing was signed: answer yes, or use --yes in a script")
 			}
 			signed, err := client.Cosign(req.Tx(), key)
@@ -194,10 +194,10 @@ func (r *payloadReview) addElements(tokens *json.Decoder, path string, object bo
 	return err
 }
 
-// question returns the confirmation prompt. It repeats the account and the message types, because a long payload
+// confirmPrompt returns the confirmation prompt. It repeats the account and the message types, because a long payload
 // scrolls them off the screen. own is the signing key's own account. The signature would be valid for that account
 // too, so the prompt warns if the transaction acts on it.
-func (r *payloadReview) question(own []byte) string {
+func (r *payloadReview) confirmPrompt(own []byte) string {
 	whose := "the"
 	account := cmp.Or(r.account, r.publicKey)
 	if strings.EqualFold(account, fmt.Sprintf(`"%x"`, own)) {

@@ -50,12 +50,12 @@ messages[1].note         "\x1b[2J\u202e"
 		}
 		before, errBefore := os.ReadFile(file)
 		var stdout, stderr strings.Builder
-		root := newRoot(batonProgram())
+		root := newRootCmd(batonProgram())
 		root.SetArgs([]string{"tx", "cosign", file, "--key", key, c.flag})
 		root.SetIn(strings.NewReader(c.response))
 		root.SetOut(&stdout)
 		root.SetErr(&stderr)
-		completeHelp(root)
+		setUpHelp(root)
 		err := root.ExecuteContext(t.Context())
 		after, errAfter := os.ReadFile(file)
 		if err := errors.Join(errBefore, errAfter); err != nil {
@@ -79,7 +79,7 @@ func TestCosignNamesTheAccount(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		clitest.MustContain(t, review.question([]byte{0xab}), want)
+		clitest.MustContain(t, review.confirmPrompt([]byte{0xab}), want)
 	}
 }
 

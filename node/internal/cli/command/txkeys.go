@@ -82,7 +82,7 @@ func newTxKeyCmd(p *Program, typ, name, short, long string) *cobra.Command {
 // checkRemainingKeys guards against locking the user out. It rejects a key change unless enough of the keys that remain
 // afterwards are signing it, which proves that the user can still use them.
 func (f *TxFlags) checkRemainingKeys(m *chain.KeyMessage) error {
-	keys, err := f.keys()
+	keys, err := f.loadKeys()
 	if err != nil {
 		return err
 	}
@@ -104,9 +104,9 @@ func (f *TxFlags) checkRemainingKeys(m *chain.KeyMessage) error {
 	return nil
 }
 
-// keys loads the signing keys given by --key and --cosigner. The account is --account, or by default the account of
+// loadKeys loads the signing keys given by --key and --cosigner. The account is --account, or by default the account of
 // --key.
-func (f *TxFlags) keys() (keys client.AccountKeys, err error) {
+func (f *TxFlags) loadKeys() (keys client.AccountKeys, err error) {
 	for _, file := range append([]string{f.Key}, f.cosigners...) {
 		key, err := f.API.program.LoadAccountKey(f.API.program.resolveKey(file))
 		if missing, ok := errors.AsType[*os.PathError](err); ok && missing.Path == file && os.IsNotExist(missing) {

@@ -37,7 +37,7 @@ func newUpgradeStatusCmd(p *Program) *cobra.Command {
 		Use: "status [--config FILE | --api URL,..]", Short: "Show the chain's version history and any pending upgrade",
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			u, err := api.upgrade(cmd.Context())
+			u, err := api.fetchUpgradeStatus(cmd.Context())
 			if err != nil {
 				return err
 			}
@@ -143,8 +143,9 @@ func newUpgradeConfirmCmd(p *Program) *cobra.Command {
 	return cmd
 }
 
-// upgrade fetches the chain's upgrade status through the API or, with --config, through that node's admin socket.
-func (f *APIFlags) upgrade(ctx context.Context) (api.Upgrade, error) {
+// fetchUpgradeStatus fetches the chain's upgrade status through the API or, with --config, through that node's admin
+// socket.
+func (f *APIFlags) fetchUpgradeStatus(ctx context.Context) (api.Upgrade, error) {
 	if f.config != "" {
 		n := operator.Node{Binary: &f.program.Binary, ConfigFile: f.config, Timeout: f.timeout}
 		return n.Upgrade(ctx, http.MethodGet, nil)
@@ -159,7 +160,7 @@ func (f *APIFlags) upgrade(ctx context.Context) (api.Upgrade, error) {
 
 // pendingProposal returns the pending upgrade proposal. It returns an error unless the proposal is for version.
 func (f *TxFlags) pendingProposal(ctx context.Context, version string) (*api.UpgradeProposal, error) {
-	u, err := f.API.upgrade(ctx)
+	u, err := f.API.fetchUpgradeStatus(ctx)
 	switch {
 	case err != nil:
 		return nil, err
@@ -287,18 +288,18 @@ func formatRehearsal(r *adminapi.Rehearsal) string {
 	default:
 		line("replayed blocks %d to %d with %s instead of %s: %s in %v (currently %v)", r.From, r.To, r.Version,
 			r.ChainVersion, output.Count(r.Transactions, "transaction", "transactions"),
-			micros(r.NewMicros), micros(r.CurrentMicros))
+			fromMicros(r.NewMicros), fromMicros(r.CurrentMicros))
 	}
 	if r.Skipped != "" {
 		line("  skipped older blocks, because %s", r.Skipped)
 	}
-	line("the switch will pause the chain for about %v", micros(r.SwitchMicros))
+	line("the switch will pause the chain for about %v", fromMicros(r.SwitchMicros))
 	if m := r.Migration; m != nil {
 		line("migrating %s will take about %v on idle nodes, and longer under load or with slow disks: %s in %s of "+
 			"%v each (all converted, %d timed)",
 			strings.Join(m.Names, ", "), time.Duration(m.Millis)*time.Millisecond,
 			output.Count(m.Entries, "entry", "entries"), output.Count(m.Blocks, "block", "blocks"),
-			micros(m.StepMicros), m.Tried)
+			fromMicros(m.StepMicros), m.Tried)
 		for _, order := range m.Unavailable {
 			line("  until then, messages and queries that iterate over %s can fail with chain.ErrMoving", order)
 		}

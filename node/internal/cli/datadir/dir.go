@@ -21,16 +21,17 @@ type Dir struct {
 	Genesis *chain.Genesis
 }
 
-// openStopped opens the directory for reading. It returns [blockstore.ErrInUse] if a running node is using it.
-func (d Dir) openStopped(ctx context.Context) (*blockstore.Reader, error) {
+// openOffline opens the directory for reading. It returns [blockstore.ErrInUse] if a running node is using it.
+func (d Dir) openOffline(ctx context.Context) (*blockstore.Reader, error) {
 	if err := admin.CheckStopped(ctx, d.Path); err != nil {
 		return nil, err
 	}
 	return blockstore.OpenReader(nil, d.Path)
 }
 
-// storedGenesis returns the hash of block 0 in r. It returns an error if that block does not match the genesis file.
-func (d Dir) storedGenesis(r *blockstore.Reader) (block.Hash, error) {
+// storedGenesisHash returns the hash of block 0 in r. It returns an error if that block does not match the genesis
+// file.
+func (d Dir) storedGenesisHash(r *blockstore.Reader) (block.Hash, error) {
 	if r.Empty() {
 		return block.Hash{}, errors.New("the data directory contains no chain")
 	}
@@ -73,7 +74,7 @@ func TailOf(s *api.Status) Tail {
 
 // Tail returns the directory's tail. It works whether or not the node is running.
 func (d Dir) Tail(ctx context.Context) (Tail, error) {
-	r, err := d.openStopped(ctx)
+	r, err := d.openOffline(ctx)
 	if errors.Is(err, blockstore.ErrInUse) {
 		s, err := admin.Status(ctx, d.Path)
 		if errors.Is(err, admin.ErrNoNode) {
@@ -85,6 +86,6 @@ func (d Dir) Tail(ctx context.Context) (Tail, error) {
 		return Tail{}, err
 	}
 	_, durable, _ := r.Position()
-	tail := Tail{Final: r.Signed(), Durable: durable, Unusable: r.Unusable()}
+	tail := Tail{Final: r.SignedHeight(), Durable: durable, Unusable: r.OpenError()}
 	return tail, r.Close()
 }

@@ -18,7 +18,7 @@ import (
 // complete, and is durable when ExportFile returns.
 func (d Dir) ExportFile(ctx context.Context, out string, r archive.Range) (archive.Summary, error) {
 	return createExport(out, func(f *os.File) (archive.Summary, error) {
-		s, err := d.exportStopped(ctx, f, func(w io.Writer, reader *blockstore.Reader) (archive.Summary, error) {
+		s, err := d.exportOffline(ctx, f, func(w io.Writer, reader *blockstore.Reader) (archive.Summary, error) {
 			signers := d.Signers(reader)
 			if !r.State {
 				reader, signers = archive.OpenRange(reader, r.From, signers)
@@ -26,7 +26,7 @@ func (d Dir) ExportFile(ctx context.Context, out string, r archive.Range) (archi
 			return archive.Export(ctx, w, reader, signers, r)
 		})
 		if errors.Is(err, blockstore.ErrInUse) {
-			return exportRunning(ctx, f, d.Path, r)
+			return exportOnline(ctx, f, d.Path, r)
 		}
 		return s, err
 	})
@@ -36,7 +36,7 @@ func (d Dir) ExportFile(ctx context.Context, out string, r archive.Range) (archi
 // stopped.
 func (d Dir) ExportHistoryFile(ctx context.Context, out string, r archive.Range) (archive.Summary, error) {
 	return createExport(out, func(f *os.File) (archive.Summary, error) {
-		return d.exportStopped(ctx, f, func(w io.Writer, reader *blockstore.Reader) (archive.Summary, error) {
+		return d.exportOffline(ctx, f, func(w io.Writer, reader *blockstore.Reader) (archive.Summary, error) {
 			return archive.ExportDirHistory(ctx, w, reader, d.Signers(reader), r.From, r.To)
 		})
 	})
@@ -68,16 +68,16 @@ func createExport(out string, write func(*os.File) (archive.Summary, error)) (s 
 	return s, blockstore.SyncDir(blockstore.Disk(), filepath.Dir(out))
 }
 
-// exportStopped opens the directory of a stopped node, and calls write to export it to f.
-func (d Dir) exportStopped(
+// exportOffline opens the directory of a stopped node, and calls write to export it to f.
+func (d Dir) exportOffline(
 	ctx context.Context, f *os.File, write func(io.Writer, *blockstore.Reader) (archive.Summary, error),
 ) (s archive.Summary, err error) {
-	reader, err := d.openStopped(ctx)
+	reader, err := d.openOffline(ctx)
 	if err != nil {
 		return s, err
 	}
 	defer func() { err = errors.Join(err, reader.Close()) }()
-	if _, err := d.storedGenesis(reader); err != nil {
+	if _, err := d.storedGenesisHash(reader); err != nil {
 		return s, fmt.Errorf("%s: %w", d.Path, err)
 	}
 	buf := bufio.NewWriterSize(f, 1<<20)
@@ -87,9 +87,9 @@ func (d Dir) exportStopped(
 	return s, buf.Flush()
 }
 
-// exportRunning downloads an archive from a running node into f. It parses the archive as it arrives, to detect
+// exportOnline downloads an archive from a running node into f. It parses the archive as it arrives, to detect
 // truncation.
-func exportRunning(ctx context.Context, f *os.File, dataDir string, r archive.Range) (archive.Summary, error) {
+func exportOnline(ctx context.Context, f *os.File, dataDir string, r archive.Range) (archive.Summary, error) {
 	body, err := admin.Export(ctx, dataDir, uint64(r.From), uint64(r.To), r.State)
 	if err != nil {
 		return archive.Summary{}, err

@@ -31,7 +31,7 @@ func (d Dir) Verify(ctx context.Context, keys operator.KeysFile, execute bool) (
 		return nil, err
 	}
 	if execute && report.OK() {
-		err := d.execute(ctx)
+		err := d.replayBlocks(ctx)
 		if errors.Is(err, chain.ErrNoCode) {
 			return nil, err // this binary is too old, which says nothing about the directory
 		}
@@ -57,8 +57,8 @@ func (d Dir) mergedSigners(keys operator.KeysFile) (block.Signers, error) {
 	return keys.Merge(d.Signers(r), zero.Hash())
 }
 
-// execute re-executes the committed blocks, and checks that they produce the recorded state roots.
-func (d Dir) execute(ctx context.Context) (err error) {
+// replayBlocks re-executes the committed blocks, and checks that they produce the recorded state roots.
+func (d Dir) replayBlocks(ctx context.Context) (err error) {
 	r, err := blockstore.OpenReader(nil, d.Path)
 	if err != nil {
 		return err

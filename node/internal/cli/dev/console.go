@@ -58,7 +58,7 @@ func (c *console) close() {
 
 // printf prints one line with a timestamp. The arguments may be untrusted.
 func (c *console) printf(format string, args ...any) {
-	text := strings.ReplaceAll(terminal.Printable(fmt.Sprintf(format, args...)), "\n", " ")
+	text := strings.ReplaceAll(terminal.Sanitize(fmt.Sprintf(format, args...)), "\n", " ")
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	_, _ = fmt.Fprintf(c.out, "%s  %s\n", time.Now().Format(time.TimeOnly), text)
@@ -144,14 +144,14 @@ func (l *nodeLog) Write(p []byte) (int, error) {
 		l.partial = rest
 		// If the application has printed something without a newline, the node's next entry follows on the same line.
 		if i := bytes.Index(line, []byte(`{"level":"`)); i > 0 {
-			l.handle(line[:i])
+			l.handleLine(line[:i])
 			line = line[i:]
 		}
-		l.handle(line)
+		l.handleLine(line)
 	}
 }
 
-func (l *nodeLog) handle(line []byte) {
+func (l *nodeLog) handleLine(line []byte) {
 	var fields map[string]json.RawMessage
 	_ = json.Unmarshal(line, &fields) // a line that is not JSON has no fields
 	get := func(name string) (value string) {

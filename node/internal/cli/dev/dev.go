@@ -89,13 +89,13 @@ func (s *session) run(ctx context.Context) error {
 	}
 	chain := Chain{Dir: s.dir, URLs: s.cluster.URLs()}
 	// Without a writable home directory the chain still works, and the banner shows the flags that commands need.
-	if unregister, err := register(s.binary.Name, chain); err == nil {
+	if unregister, err := registerChain(s.binary.Name, chain); err == nil {
 		defer unregister()
 	}
 	for _, n := range s.cluster.Nodes {
 		n.Env = []string{config.EnvName("log.level") + "=debug", config.EnvName("log.format") + "=json"}
 		n.Output = &nodeLog{id: n.ID, path: n.Log, console: s.console}
-		if err := s.start(n); err != nil {
+		if err := s.startNode(n); err != nil {
 			return err
 		}
 	}
@@ -117,7 +117,7 @@ func (s *session) run(ctx context.Context) error {
 	return s.watchNodes(ctx)
 }
 
-func (s *session) start(n *launch.Node) error {
+func (s *session) startNode(n *launch.Node) error {
 	defer s.cleaner.track(s.cluster.Nodes)
 	return n.Start()
 }
@@ -193,7 +193,7 @@ func (s *session) watchNodes(ctx context.Context) error {
 					return s.exitError(n)
 				}
 				s.console.printf("%s has stopped; restarting it", n.ID)
-				if err := s.start(n); err != nil {
+				if err := s.startNode(n); err != nil {
 					return err
 				}
 			}

@@ -32,7 +32,7 @@ func (s *session) prepare(ctx context.Context) error {
 	genesisFile := filepath.Join(s.dir, "genesis.json")
 	_, err := os.Stat(genesisFile)
 	if errors.Is(err, fs.ErrNotExist) {
-		return s.create(ctx)
+		return s.createChain(ctx)
 	}
 	g, err := s.binary.LoadGenesis(genesisFile)
 	if err != nil {
@@ -63,8 +63,8 @@ func (s *session) prepare(ctx context.Context) error {
 	return nil
 }
 
-// create writes the files of a new chain.
-func (s *session) create(ctx context.Context) error {
+// createChain writes the files of a new chain.
+func (s *session) createChain(ctx context.Context) error {
 	opts := config.InitOptions{
 		Out: s.dir, Nodes: cmp.Or(s.opts.Nodes, 1), BasePort: cmp.Or(s.opts.BasePort, DefaultBasePort),
 		ChainID: s.chainID(), ChainVersion: s.binary.Apps[0].CodeVersion(), App: s.opts.App, Apps: s.binary.Apps,
@@ -183,7 +183,7 @@ func (s *session) checkData(ctx context.Context, g *chain.Genesis, cfg *config.C
 	}
 	defer r.Close() //nolint:errcheck // only read from
 	_, st, err := executor.Genesis(r)
-	if err == nil && st.Adopted() && executor.HasCode(g.ChainVersion) {
+	if err == nil && st.IsPlaceholder() && executor.HasCode(g.ChainVersion) {
 		s.console.printf("the application's Genesis method has changed, which affects only new chains")
 	}
 	if cp, ok := r.Checkpoint(); ok && err == nil {
@@ -206,7 +206,7 @@ func (s *session) checkData(ctx context.Context, g *chain.Genesis, cfg *config.C
 	switch version := st.ChainVersion(); {
 	case !executor.HasCode(version):
 		return fmt.Errorf("the chain needs version %s, which the binary no longer contains", version)
-	case st.Adopted():
+	case st.IsPlaceholder():
 		return errors.New("the application's Genesis method has changed")
 	default:
 		return executor.CheckState(ctx, st, version)
@@ -216,4 +216,6 @@ func (s *session) checkData(ctx context.Context, g *chain.Genesis, cfg *config.C
 // storedResults adapts a Reader for [chain.Executor.Restore], which uses only the height of the signer record.
 type storedResults struct{ *blockstore.Reader }
 
-func (r storedResults) SignerRecord() (block.Height, block.Hash) { return r.Signed(), block.Hash{} }
+func (r storedResults) SignerRecord() (block.Height, block.Hash) {
+	return r.SignedHeight(), block.Hash{}
+}

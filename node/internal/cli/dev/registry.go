@@ -50,8 +50,8 @@ func registryDir(program string) (string, error) {
 	return filepath.Join(home, ".local", "state", program, "dev"), err
 }
 
-// register makes [Running] return c until unregister is called or the process exits.
-func register(program string, c Chain) (unregister func(), err error) {
+// registerChain makes [RunningChains] return c until unregister is called or the process exits.
+func registerChain(program string, c Chain) (unregister func(), err error) {
 	dir, err := registryDir(program)
 	if err != nil {
 		return nil, err
@@ -73,8 +73,8 @@ func register(program string, c Chain) (unregister func(), err error) {
 	return unregister, nil
 }
 
-// Running returns the development chains of the named program that the current user is running.
-func Running(program string) (chains []Chain) {
+// RunningChains returns the development chains of the named program that the current user is running.
+func RunningChains(program string) (chains []Chain) {
 	dir, err := registryDir(program)
 	if err != nil {
 		return nil

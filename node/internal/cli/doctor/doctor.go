@@ -76,7 +76,7 @@ func Diagnose(ctx context.Context, n *operator.Node, user string) (*Diagnosis, e
 	return d, nil
 }
 
-func (d *Diagnosis) add(level api.Level, subject, format string, args ...any) {
+func (d *Diagnosis) addFinding(level api.Level, subject, format string, args ...any) {
 	d.Findings = append(d.Findings, Finding{level, subject, fmt.Sprintf(format, args...)})
 	if d.Level == "" || level.ExitStatus() > d.Level.ExitStatus() {
 		d.Level = level
@@ -86,14 +86,14 @@ func (d *Diagnosis) add(level api.Level, subject, format string, args ...any) {
 func (d *Diagnosis) checkFiles(ctx context.Context, n *operator.Node, c *config.Config, user string) {
 	const subject = "permissions"
 	if as, err := host.CheckAccess(ctx, n.ConfigFile, c, user); err != nil {
-		d.add(api.LevelCritical, subject, "%s", admin.OneLine(err))
+		d.addFinding(api.LevelCritical, subject, "%s", admin.OneLine(err))
 	} else {
-		d.add(api.LevelOK, subject, "%s can read the files and write to the directories; the keys are private",
+		d.addFinding(api.LevelOK, subject, "%s can read the files and write to the directories; the keys are private",
 			cmp.Or(as, "this user"))
 	}
 	for _, path := range []string{n.ConfigFile, c.Paths().Genesis, c.Paths().DataDir} {
 		if info, err := os.Stat(path); err == nil && info.Mode().Perm()&0o002 != 0 {
-			d.add(api.LevelWarning, subject, "%s is world-writable: run chmod o-w %s", path,
+			d.addFinding(api.LevelWarning, subject, "%s is world-writable: run chmod o-w %s", path,
 				shellquote.Path(path))
 		}
 	}
@@ -102,7 +102,7 @@ func (d *Diagnosis) checkFiles(ctx context.Context, n *operator.Node, c *config.
 func (d *Diagnosis) checkLocalDisk(c *config.Config) {
 	var own adminapi.Diagnostics
 	health.MeasureFsync(blockstore.Disk(), host.NearestExistingDir(c.Paths().DataDir), &own)
-	d.addDisk(c.ID, &own)
+	d.checkDisk(c.ID, &own)
 }
 
 // checkLocalPorts checks that the local node, which is not running, would be able to listen on its ports.
@@ -118,16 +118,16 @@ func (d *Diagnosis) checkLocalPorts(ctx context.Context, files *config.Node) {
 		errs = append(errs, err)
 	}
 	if err := errors.Join(errs...); err != nil {
-		d.add(api.LevelCritical, c.ID, "cannot listen: %s", admin.OneLine(err))
+		d.addFinding(api.LevelCritical, c.ID, "cannot listen: %s", admin.OneLine(err))
 	} else {
-		d.add(api.LevelWarning, c.ID, "not running, and its ports are free: start the node to test its connections")
+		d.addFinding(api.LevelWarning, c.ID, "not running, and its ports are free: start the node to test its connections")
 	}
 }
 
 func (d *Diagnosis) checkCluster(ctx context.Context, n *operator.Node, files *config.Node) {
 	responses, err := operator.Inspect[adminapi.Diagnostics](ctx, n, adminapi.TopicDiagnostics)
 	if err != nil {
-		d.add(api.LevelCritical, files.Config.ID, "%s", admin.OneLine(err))
+		d.addFinding(api.LevelCritical, files.Config.ID, "%s", admin.OneLine(err))
 		return
 	}
 	stopped := ""
@@ -142,23 +142,23 @@ func (d *Diagnosis) checkCluster(ctx context.Context, n *operator.Node, files *c
 		switch {
 		case a.ID == stopped:
 		case a.Value == nil:
-			d.add(api.LevelCritical, a.ID, "no response from %s: %s", a.Addr, a.Error)
+			d.addFinding(api.LevelCritical, a.ID, "no response from %s: %s", a.Addr, a.Error)
 		default:
-			d.addDisk(a.ID, a.Value)
-			d.addClock(a.ID, a.Value)
-			d.addRecipient(a.ID, a.Value, files.Config)
+			d.checkDisk(a.ID, a.Value)
+			d.checkClock(a.ID, a.Value)
+			d.checkBackupRecipient(a.ID, a.Value, files.Config)
 			for _, path := range a.Value.Paths {
 				if path.To != stopped {
-					d.addPath(a.ID, path)
+					d.checkNetworkPath(a.ID, path)
 				}
 			}
 			timeouts[a.Value.ElectionTimeoutMs] = true
 		}
 	}
 	if len(timeouts) > 1 {
-		d.add(api.LevelWarning, "timing", "the nodes have different election timeouts: see `baton config check`")
+		d.addFinding(api.LevelWarning, "timing", "the nodes have different election timeouts: see `baton config check`")
 	}
-	d.recommend(files.Config.RaftTiming().MinElection, files.Config.Raftify.Performance)
+	d.recommendPerformance(files.Config.RaftTiming().MinElection, files.Config.Raftify.Performance)
 }
 
 // checkBackups adds findings for the backup status that the running members report.
@@ -168,42 +168,42 @@ func (d *Diagnosis) checkBackups(ctx context.Context, n *operator.Node) {
 		return // checkCluster has already reported that the cluster is unreachable
 	}
 	for _, m := range c.Members {
-		if p, found := health.Find(m.Problems, api.ReasonBackup); found {
-			d.add(api.LevelWarning, m.ID+" backup", "%s", p.Text)
+		if p, found := health.FindProblem(m.Problems, api.ReasonBackup); found {
+			d.addFinding(api.LevelWarning, m.ID+" backup", "%s", p.Text)
 		}
 	}
-	d.add(api.LevelOK, "backup", "%s", cmp.Or(health.DescribeBackup(c), "no backup has been made yet: see BACKUP.md"))
+	d.addFinding(api.LevelOK, "backup", "%s", cmp.Or(health.DescribeBackup(c), "no backup has been made yet: see BACKUP.md"))
 }
 
-// addRecipient warns if a running node's backup.recipient differs from the one in the local config file.
-func (d *Diagnosis) addRecipient(id string, c *adminapi.Diagnostics, local *config.Config) {
+// checkBackupRecipient warns if a running node's backup.recipient differs from the one in the local config file.
+func (d *Diagnosis) checkBackupRecipient(id string, c *adminapi.Diagnostics, local *config.Config) {
 	if want := adminapi.BackupKeyID(local.Backup.Recipient); c.BackupKey != want {
-		d.add(api.LevelWarning, id+" backup", "backup.recipient differs from the config file of %s (this node uses "+
+		d.addFinding(api.LevelWarning, id+" backup", "backup.recipient differs from the config file of %s (this node uses "+
 			"key %s, the file specifies %s): reload all nodes with the same recipient", local.ID,
 			cmp.Or(c.BackupKey, "none"), cmp.Or(want, "none"))
 	}
 }
 
-func micros(n int64) time.Duration { return time.Duration(n) * time.Microsecond }
+func fromMicros(n int64) time.Duration { return time.Duration(n) * time.Microsecond }
 
-func (d *Diagnosis) addDisk(id string, c *adminapi.Diagnostics) {
-	median := micros(c.FsyncMicros)
+func (d *Diagnosis) checkDisk(id string, c *adminapi.Diagnostics) {
+	median := fromMicros(c.FsyncMicros)
 	d.fsync = max(d.fsync, median)
 	text := fmt.Sprintf("fsync takes %s, at worst %s",
-		health.FormatDuration(median), health.FormatDuration(micros(c.MaxFsyncMicros)))
+		health.FormatDuration(median), health.FormatDuration(fromMicros(c.MaxFsyncMicros)))
 	switch {
 	case c.FsyncError != "":
-		d.add(api.LevelCritical, id+" disk", "%s", c.FsyncError)
+		d.addFinding(api.LevelCritical, id+" disk", "%s", c.FsyncError)
 	case median > slowFsync:
-		d.add(api.LevelWarning, id+" disk", "%s: this delays every transaction, so use an SSD", text)
+		d.addFinding(api.LevelWarning, id+" disk", "%s: this delays every transaction, so use an SSD", text)
 	default:
-		d.add(api.LevelOK, id+" disk", "%s", text)
+		d.addFinding(api.LevelOK, id+" disk", "%s", text)
 	}
 }
 
-func (d *Diagnosis) addClock(id string, c *adminapi.Diagnostics) {
+func (d *Diagnosis) checkClock(id string, c *adminapi.Diagnostics) {
 	if c.ClockOffsetMs == nil {
-		d.add(api.LevelWarning, id+" clock", "offset unknown: this node cannot reach a majority of the voters")
+		d.addFinding(api.LevelWarning, id+" clock", "offset unknown: this node cannot reach a majority of the voters")
 		return
 	}
 	offset := (time.Duration(*c.ClockOffsetMs) * time.Millisecond).Abs()
@@ -214,36 +214,36 @@ func (d *Diagnosis) addClock(id string, c *adminapi.Diagnostics) {
 	if offset > clockOffsetCritical {
 		level = api.LevelCritical
 	}
-	d.add(level, id+" clock", "differs by %s from the cluster's time%s", health.FormatDuration(offset), advice)
+	d.addFinding(level, id+" clock", "differs by %s from the cluster's time%s", health.FormatDuration(offset), advice)
 }
 
-func (d *Diagnosis) addPath(from string, p adminapi.Path) {
+func (d *Diagnosis) checkNetworkPath(from string, p adminapi.Path) {
 	subject, found := from+" -> "+p.To, len(d.Findings)
-	d.rtt = max(d.rtt, micros(p.RTTMicros))
+	d.rtt = max(d.rtt, fromMicros(p.RTTMicros))
 	if p.GossipError != "" && p.PeerError != "" && !p.InboundUDP {
-		d.add(api.LevelCritical, subject, "unreachable: %s", p.GossipError)
+		d.addFinding(api.LevelCritical, subject, "unreachable: %s", p.GossipError)
 		return
 	}
 	if p.GossipError != "" {
-		d.add(api.LevelCritical, subject, "TCP to the gossip port fails: %s", p.GossipError)
+		d.addFinding(api.LevelCritical, subject, "TCP to the gossip port fails: %s", p.GossipError)
 	} else if !p.LargePacketsOK {
-		d.add(api.LevelCritical, subject, "small packets reach %s, but large packets do not: check the MTU", p.Addr)
+		d.addFinding(api.LevelCritical, subject, "small packets reach %s, but large packets do not: check the MTU", p.Addr)
 	}
 	if p.PeerError != "" {
-		d.add(api.LevelCritical, subject, "TCP to the peer port fails: %s", p.PeerError)
+		d.addFinding(api.LevelCritical, subject, "TCP to the peer port fails: %s", p.PeerError)
 	}
 	if len(d.Findings) == found {
-		d.add(api.LevelOK, subject, "round trip %s; both TCP ports and large packets work",
-			health.FormatDuration(micros(p.RTTMicros)))
+		d.addFinding(api.LevelOK, subject, "round trip %s; both TCP ports and large packets work",
+			health.FormatDuration(fromMicros(p.RTTMicros)))
 	}
 	if !p.InboundUDP {
-		d.add(api.LevelCritical, p.To+" -> "+from, "UDP from %s to the gossip port does not arrive", p.Addr)
+		d.addFinding(api.LevelCritical, p.To+" -> "+from, "UDP from %s to the gossip port does not arrive", p.Addr)
 	}
 }
 
-// recommend derives a value for raftify.performance from the measured round trip and fsync times, and warns if the
-// configured election timeout is too short.
-func (d *Diagnosis) recommend(timeout time.Duration, performance int) {
+// recommendPerformance derives a value for raftify.performance from the measured round trip and fsync times, and warns
+// if the configured election timeout is too short.
+func (d *Diagnosis) recommendPerformance(timeout time.Duration, performance int) {
 	if d.rtt == 0 {
 		return
 	}
@@ -254,7 +254,7 @@ func (d *Diagnosis) recommend(timeout time.Duration, performance int) {
 	if driver.TimingOf(d.Performance).MinElection > timeout {
 		level = api.LevelWarning
 	}
-	d.add(level, "timing", "raftify.performance should be at least %d on all nodes, for a round trip of %s and an "+
+	d.addFinding(level, "timing", "raftify.performance should be at least %d on all nodes, for a round trip of %s and an "+
 		"fsync of %s (currently %d)",
 		d.Performance, health.FormatDuration(d.rtt), health.FormatDuration(d.fsync), performance)
 }

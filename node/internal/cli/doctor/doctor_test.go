@@ -24,8 +24,8 @@ func TestFindings(t *testing.T) {
 		var d Diagnosis
 		path := good
 		change(&path)
-		d.addPath("a", path)
-		d.recommend(300*time.Millisecond, 1)
+		d.checkNetworkPath("a", path)
+		d.recommendPerformance(300*time.Millisecond, 1)
 		if !slices.ContainsFunc(d.Findings, func(f Finding) bool {
 			return strings.HasPrefix(marks[f.Level]+" "+f.Subject+" "+f.Text, want)
 		}) {

@@ -16,16 +16,17 @@ import (
 // It skips whatever is missing, may not be opened by this user, or does not support fsync, such as a pipe or a
 // read-only file system. It returns all other errors.
 func Sync(paths ...string) error {
-	for _, path := range dependencies(paths) {
-		if err := syncPath(path); err != nil && !skippable(err) {
+	for _, path := range pathDependencies(paths) {
+		if err := syncPath(path); err != nil && !isIgnorableError(err) {
 			return fmt.Errorf("flush to disk: %w", err)
 		}
 	}
 	return nil
 }
 
-// dependencies returns the regular files and directories that the kernel visits to resolve paths, without duplicates.
-func dependencies(paths []string) (found []string) {
+// pathDependencies returns the regular files and directories that the kernel visits to resolve paths, without
+// duplicates.
+func pathDependencies(paths []string) (found []string) {
 	seen := map[string]bool{}
 	var visit func(path string)
 	visit = func(path string) {
@@ -41,7 +42,7 @@ func dependencies(paths []string) (found []string) {
 				if info.IsDir() || info.Mode().IsRegular() {
 					found = append(found, entry)
 				} else if target, err := os.Readlink(entry); err == nil {
-					visit(resolve(dir, target))
+					visit(absPath(dir, target))
 				}
 			}
 			if dir, err = filepath.EvalSymlinks(entry); err != nil {
@@ -51,13 +52,13 @@ func dependencies(paths []string) (found []string) {
 	}
 	wd, _ := os.Getwd() // without a working directory, relative paths do not exist
 	for _, path := range paths {
-		visit(resolve(wd, path))
+		visit(absPath(wd, path))
 	}
 	return found
 }
 
-// resolve makes path absolute. It does not clean the result, because ".." may follow a symbolic link.
-func resolve(dir, path string) string {
+// absPath makes path absolute. It does not clean the result, because ".." may follow a symbolic link.
+func absPath(dir, path string) string {
 	if filepath.IsAbs(path) {
 		return path
 	}
@@ -72,7 +73,7 @@ func syncPath(path string) error {
 	return errors.Join(f.Sync(), f.Close())
 }
 
-func skippable(err error) bool {
+func isIgnorableError(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) ||
 		errors.Is(err, errors.ErrUnsupported) || errors.Is(err, syscall.EINVAL) || errors.Is(err, syscall.EROFS)
 }

@@ -24,7 +24,7 @@ func TestDependencies(t *testing.T) {
 	}
 	paths := []string{"etc/tls/cert.pem", root + "/etc/missing", "loop", "pipe", "/proc/version"}
 	var got []string
-	for _, path := range dependencies(paths) {
+	for _, path := range pathDependencies(paths) {
 		if rest, ok := strings.CutPrefix(path, root); ok {
 			got = append(got, "."+rest)
 		}

@@ -51,8 +51,8 @@ func CheckAccess(ctx context.Context, file string, c *config.Config, name string
 	return as, errors.Join(err, sandbox, checkAddresses(ctx, c))
 }
 
-// listeners returns the addresses on which a node listens. Some may be empty.
-func listeners(c *config.Config) []string {
+// listenAddrs returns the addresses on which a node listens. Some may be empty.
+func listenAddrs(c *config.Config) []string {
 	addrs := []string{c.API.Listen, c.Sync.Listen}
 	if c.IsReplica() {
 		return addrs
@@ -72,13 +72,13 @@ func checkAddresses(ctx context.Context, c *config.Config) error {
 		}
 	}
 	checked := map[string]bool{"": true}
-	for _, addr := range listeners(c) {
+	for _, addr := range listenAddrs(c) {
 		host, _, _ := net.SplitHostPort(addr)
 		if checked[host] {
 			continue
 		}
 		checked[host] = true
-		if _, err := hosts.Outside(ctx, host); err != nil {
+		if _, err := hosts.ExternalIP(ctx, host); err != nil {
 			return fmt.Errorf("cannot listen on %s: %w", addr, err)
 		}
 		if c.Service().Unit == "" {
@@ -95,7 +95,7 @@ func checkAddresses(ctx context.Context, c *config.Config) error {
 		hosts.Self = cmp.Or(c.Raftify.AdvertiseAddr, hosts.Self)
 		host, _, _ := net.SplitHostPort(hosts.Self)
 		host = cmp.Or(host, hosts.Self)
-		_, err := hosts.Outside(ctx, host)
+		_, err := hosts.ExternalIP(ctx, host)
 		if err == nil && c.Service().Unit != "" {
 			_, err = net.DefaultResolver.LookupHost(ctx, host)
 		}
@@ -127,7 +127,7 @@ func checkUser(c *config.Config, name string, read, write []string) (as string, 
 		}
 	}
 	groups, _ := u.GroupIds() // on error, only the primary group is used
-	for _, name := range s.Words("SupplementaryGroups") {
+	for _, name := range s.ListValue("SupplementaryGroups") {
 		if g, err := user.LookupGroup(name); err == nil {
 			groups = append(groups, g.Gid)
 		}
@@ -139,7 +139,7 @@ func checkUser(c *config.Config, name string, read, write []string) (as string, 
 }
 
 func stateDirs(s config.Service) []string {
-	dirs := s.Words("StateDirectory")
+	dirs := s.ListValue("StateDirectory")
 	for i := range dirs {
 		dirs[i] = filepath.Join("/var/lib", dirs[i])
 	}
@@ -154,7 +154,7 @@ func checkSandbox(c *config.Config, read, write []string) error {
 		return !slices.Contains([]string{"", "no", "false", "off", "0", "read-only"}, s.Value(key))
 	}
 	var errs []error
-	bound := append(s.Words("BindPaths"), s.Words("BindReadOnlyPaths")...)
+	bound := append(s.ListValue("BindPaths"), s.ListValue("BindReadOnlyPaths")...)
 	for _, path := range slices.Concat(read, write) {
 		if (enabled("ProtectHome") && IsWithin(path, "/home", "/root", "/run/user") ||
 			enabled("PrivateTmp") && IsWithin(path, "/tmp", "/var/tmp")) && !IsWithin(path, bound...) {
@@ -166,8 +166,8 @@ func checkSandbox(c *config.Config, read, write []string) error {
 		return errors.Join(errs...)
 	}
 	var forbidden, lines []string
-	mustExist := s.Words("ReadWritePaths")
-	writable := slices.Concat(stateDirs(s), s.Words("ReadWritePaths"), s.Words("BindPaths"))
+	mustExist := s.ListValue("ReadWritePaths")
+	writable := slices.Concat(stateDirs(s), s.ListValue("ReadWritePaths"), s.ListValue("BindPaths"))
 	for _, dir := range write {
 		if s.Value("ProtectSystem") != "strict" || IsWithin(dir, writable...) {
 			continue
@@ -186,8 +186,8 @@ func checkSandbox(c *config.Config, read, write []string) error {
 		}
 	}
 	const bind = "CAP_NET_BIND_SERVICE" // has no effect inside a user namespace (PrivateUsers)
-	mayBind := slices.Contains(s.Words("AmbientCapabilities"), bind) && !enabled("PrivateUsers") &&
-		slices.Contains(s.Words("CapabilityBoundingSet"), bind)
+	mayBind := slices.Contains(s.ListValue("AmbientCapabilities"), bind) && !enabled("PrivateUsers") &&
+		slices.Contains(s.ListValue("CapabilityBoundingSet"), bind)
 	if port := privilegedPort(c); port > 0 && !mayBind && s.Value("User") != "" {
 		forbidden = append(forbidden, fmt.Sprint("listen on port ", port))
 		lines = append(lines, "[Service]", "AmbientCapabilities="+bind, "CapabilityBoundingSet="+bind,
@@ -225,7 +225,7 @@ func privilegedPort(c *config.Config) int {
 	if text, err := os.ReadFile("/proc/sys/net/ipv4/ip_unprivileged_port_start"); err == nil {
 		free, _ = strconv.Atoi(strings.TrimSpace(string(text)))
 	}
-	for _, addr := range listeners(c) {
+	for _, addr := range listenAddrs(c) {
 		_, text, _ := net.SplitHostPort(addr)
 		if port, _ := strconv.Atoi(text); 0 < port && port < free {
 			return port

@@ -18,18 +18,18 @@ import (
 	"github.com/baton-ha/baton/node/internal/consensus/keyring"
 )
 
-// AddResult is the result of [Node.Add] for one node.
+// AddResult is the result of [Node.AddMembers] for one node.
 type AddResult struct {
 	config.JoinResult
 	// Changed is false if the node had already been added, in which case no files were written.
 	Changed bool `json:"changed"`
 }
 
-// Add writes the files for new nodes and invites them to the cluster. A new node may reuse the ID and address of a
-// removed node. Add is idempotent: it skips a node that is already a member at the given address, and an invited node
-// whose files are still in its output directory. Any other invited node gets a new key. If Add fails, it removes the
-// files that it wrote.
-func (n *Node) Add(ctx context.Context, nodes []config.NodeSpec) ([]AddResult, error) {
+// AddMembers writes the files for new nodes and invites them to the cluster. A new node may reuse the ID and address of
+// a removed node. Add is idempotent: it skips a node that is already a member at the given address, and an invited node
+// whose files are still in its output directory. Any other invited node gets a new key. If AddMembers fails, it removes
+// the files that it wrote.
+func (n *Node) AddMembers(ctx context.Context, nodes []config.NodeSpec) ([]AddResult, error) {
 	if err := n.Call(ctx, http.MethodGet, "/status", nil, new(api.Status)); err != nil {
 		return nil, err
 	}
@@ -86,7 +86,7 @@ func (n *Node) hasInvitedFiles(status *api.Status, x config.NodeSpec) bool {
 		return false
 	}
 	self, _ := cfg.Self()
-	return self.ID == x.ID && slices.Contains(status.InvitedKeys, self.PublicKey) && hasHost(cfg.Raftify.Gossip(), x)
+	return self.ID == x.ID && slices.Contains(status.InvitedKeys, self.PublicKey) && hasHost(cfg.Raftify.GossipAddr(), x)
 }
 
 // invite writes the files for nodes that are not yet members, and registers their keys with the cluster.
@@ -139,7 +139,7 @@ func (n *Node) writeFiles(opts config.JoinOptions) ([]config.JoinResult, error) 
 	}
 	for _, x := range stored.Peers {
 		if x.ID == cfg.ID {
-			x.Peer, x.Gossip = like.Peer.Self().Addr, cfg.Raftify.Gossip()
+			x.Peer, x.Gossip = like.Peer.Self().Addr, cfg.Raftify.GossipAddr()
 		}
 		if !x.Removed && x.Gossip != "" {
 			opts.Peers = append(opts.Peers, config.Peer{ID: x.ID, Addr: x.Peer, PublicKey: x.Key.String()})
@@ -147,7 +147,7 @@ func (n *Node) writeFiles(opts config.JoinOptions) ([]config.JoinResult, error) 
 		}
 	}
 	// Open the key ring only if there is one, because that may require a passphrase.
-	if keyring.Stored(blockstore.Disk(), like.MetaDir, cfg.ID) {
+	if keyring.Exists(blockstore.Disk(), like.MetaDir, cfg.ID) {
 		if opts.ProcessorKey, _, err = n.Binary.CurrentKeyFile(n.ConfigFile); err != nil {
 			return nil, err
 		}

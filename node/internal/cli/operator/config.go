@@ -135,7 +135,7 @@ func (b *Binary) SetConfig(ctx context.Context, file string, pairs []string, opt
 		for pair := range slices.Chunk(pairs, 2) {
 			err = errors.Join(err, c.Set(pair[0], pair[1]))
 		}
-		result.compare(before, c.Values())
+		result.recordDiff(before, c.Values())
 		return err
 	}
 	check := func(next *config.Config) error {
@@ -164,8 +164,8 @@ func (b *Binary) SetConfig(ctx context.Context, file string, pairs []string, opt
 	return result, nil
 }
 
-// compare records the differences between two results of [config.Config.Values].
-func (c *ConfigChange) compare(before, after map[string]string) {
+// recordDiff records the differences between two results of [config.Config.Values].
+func (c *ConfigChange) recordDiff(before, after map[string]string) {
 	for _, key := range slices.Sorted(maps.Keys(after)) {
 		if before[key] == after[key] {
 			continue

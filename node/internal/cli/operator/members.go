@@ -42,7 +42,7 @@ func (n *Node) ChangeMembers(ctx context.Context, req adminapi.MemberRequest, aw
 	var members adminapi.Members
 	err := n.Call(ctx, http.MethodPost, "/members", req, &members)
 	removesSelf := req.Op == adminapi.MemberRemove && req.ID == local.ID && local.Leader != ""
-	if removesSelf && (err == nil || !admin.IsRejected(err) && n.lockedOut(ctx)) {
+	if removesSelf && (err == nil || !admin.IsRejected(err) && n.awaitLockout(ctx)) {
 		return MemberChange{RemovedSelf: true}, nil
 	}
 	if err == nil && awaitVoter > 0 {
@@ -69,15 +69,15 @@ func (n *Node) checkLoss(ctx context.Context, id string) error {
 // lockoutTime is how long a removed node may take to notice its removal.
 const lockoutTime = 15 * time.Second
 
-// lockedOut waits up to lockoutTime for the local node to notice that it has been removed, and reports whether it did.
-// The leader disconnects a removed node, so a node that removes itself may never get a response to its request.
-func (n *Node) lockedOut(ctx context.Context) bool {
+// awaitLockout waits up to lockoutTime for the local node to notice that it has been removed, and reports whether it
+// did. The leader disconnects a removed node, so a node that removes itself may never get a response to its request.
+func (n *Node) awaitLockout(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, lockoutTime)
 	defer cancel()
 	for range wait.Ticks(ctx, pollInterval, nil) {
 		var local api.Status
 		_ = n.Call(ctx, http.MethodGet, "/status", nil, &local) // on error, retry at the next tick
-		if _, removed := health.Find(local.Problems, api.ReasonRemoved); removed {
+		if _, removed := health.FindProblem(local.Problems, api.ReasonRemoved); removed {
 			return true
 		}
 	}

@@ -55,7 +55,7 @@ func (n *Node) announceMove(ctx context.Context, move *config.Move, force bool) 
 	if m.Held || c.Leader == "" || c.Leader == m.ID && health.CountVoters(c).Alive() == 1 {
 		return nil
 	}
-	if err := n.transferFrom(ctx, c, move.ID); err != nil {
+	if err := n.transferLeadershipFrom(ctx, c, move.ID); err != nil {
 		return err
 	}
 	return n.admit(ctx, move.JoinResult, adminapi.MemberAdd, false)

@@ -55,9 +55,9 @@ func (n *Node) Reinit(ctx context.Context, opts ReinitOptions) (res ReinitResult
 	}
 	var local localHistory
 	if !opts.Force {
-		local = readLocalHistory(cfg) // needs the directory's lock, so it must precede lockStopped
+		local = readLocalHistory(cfg) // needs the directory's lock, so it must precede lockDataDir
 	}
-	lock, err := lockStopped(ctx, res.DataDir)
+	lock, err := lockDataDir(ctx, res.DataDir)
 	if err != nil {
 		return res, err
 	}
@@ -65,7 +65,7 @@ func (n *Node) Reinit(ctx context.Context, opts ReinitOptions) (res ReinitResult
 	switch {
 	case opts.Force:
 	case cfg.IsReplica():
-		res.UniqueHistory = n.uniqueOnReplica(ctx, local)
+		res.UniqueHistory = n.replicaOnlyHistory(ctx, local)
 	default:
 		if res.UniqueHistory, err = n.checkDataUnneeded(ctx, local); err != nil {
 			return res, err
@@ -85,7 +85,7 @@ func (n *Node) Reinit(ctx context.Context, opts ReinitOptions) (res ReinitResult
 	if _, err := os.Stat(index); err == nil {
 		protected = append(protected, index)
 	}
-	res.OldDir, err = resetDir(res.DataDir, opts.Delete, protected...)
+	res.OldDir, err = moveAsideAndRecreate(res.DataDir, opts.Delete, protected...)
 	return res, err
 }
 
@@ -113,11 +113,12 @@ func readLocalHistory(cfg *config.Config) localHistory {
 	return local
 }
 
-// unique describes the part of the history that no other member of c stores, or returns "" if there is none.
-func (h localHistory) unique(c *api.Cluster) string {
+// describeUnreplicated describes the part of the history that no other member of c stores, or returns "" if there is
+// none.
+func (h localHistory) describeUnreplicated(c *api.Cluster) string {
 	stored, height := h.stored, h.height
 	if h.unreadable {
-		stored, height = health.UnknownHistory(), c.Height
+		stored, height = health.WorstCaseHistory(), c.Height
 		if m, found := FindMember(c, h.id); found && m.ReportAgeMs >= 0 {
 			stored = m.StoredHistory
 		}
@@ -126,8 +127,8 @@ func (h localHistory) unique(c *api.Cluster) string {
 	return health.UniqueHistory(c, h.id, stored, height)
 }
 
-// uniqueOnReplica describes the history of a stopped replica that its processors are not known to store.
-func (n *Node) uniqueOnReplica(ctx context.Context, local localHistory) string {
+// replicaOnlyHistory describes the history of a stopped replica that its processors are not known to store.
+func (n *Node) replicaOnlyHistory(ctx context.Context, local localHistory) string {
 	if local.height == 0 && !local.unreadable {
 		return ""
 	}
@@ -135,7 +136,7 @@ func (n *Node) uniqueOnReplica(ctx context.Context, local localHistory) string {
 	if err != nil {
 		return fmt.Sprintf("this replica's blocks (cannot query the processors: %s)", admin.OneLine(err))
 	}
-	return local.unique(c)
+	return local.describeUnreplicated(c)
 }
 
 // upstreamStatus returns the view of the cluster from the first of a replica's processors that responds.
@@ -157,8 +158,8 @@ func (n *Node) upstreamStatus(ctx context.Context) (*api.Cluster, error) {
 	return nil, err
 }
 
-// lockStopped locks the data directory of a stopped node, so that the node cannot start while we work on it.
-func lockStopped(ctx context.Context, dir string) (lock io.Closer, err error) {
+// lockDataDir locks the data directory of a stopped node, so that the node cannot start while we work on it.
+func lockDataDir(ctx context.Context, dir string) (lock io.Closer, err error) {
 	if err = admin.CheckStopped(ctx, dir); err == nil {
 		lock, err = blockstore.Lock(dir)
 	}
@@ -196,7 +197,7 @@ func (h localHistory) checkReinit(c *api.Cluster) (unique string, err error) {
 	if err := checkCanRejoin(c, h.id); err != nil {
 		return "", err
 	}
-	if unique = h.unique(c); unique != "" && !slices.Contains(c.Invited, h.id) {
+	if unique = h.describeUnreplicated(c); unique != "" && !slices.Contains(c.Invited, h.id) {
 		return unique, errLastCopy
 	}
 	return unique, nil
@@ -228,10 +229,10 @@ func checkCanRejoin(c *api.Cluster, id string) error {
 	return nil
 }
 
-// resetDir moves dir aside and creates an empty directory in its place, and returns the new path of the old directory.
-// If remove is true, it deletes the contents instead and returns "". It refuses to do either if dir contains any of
-// the paths in protected.
-func resetDir(dir string, remove bool, protected ...string) (kept string, err error) {
+// moveAsideAndRecreate moves dir aside and creates an empty directory in its place, and returns the new path of the old
+// directory. If remove is true, it deletes the contents instead and returns "". It refuses to do either if dir contains
+// any of the paths in protected.
+func moveAsideAndRecreate(dir string, remove bool, protected ...string) (kept string, err error) {
 	info, err := os.Stat(dir)
 	if err != nil {
 		return "", err

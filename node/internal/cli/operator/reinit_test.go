@@ -15,7 +15,7 @@ func TestResetDirTwiceInOneSecond(t *testing.T) {
 		t.Fatal(err)
 	}
 	for range 3 {
-		if _, err := resetDir(dir, false); err != nil {
+		if _, err := moveAsideAndRecreate(dir, false); err != nil {
 			t.Fatal(err)
 		}
 	}

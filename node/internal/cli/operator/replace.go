@@ -13,7 +13,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/health"
 )
 
-// ReplaceResult is the result of [Node.Replace].
+// ReplaceResult is the result of [Node.ReplaceMember].
 type ReplaceResult struct {
 	config.JoinResult
 	// Stalls is true if the cluster has no majority without this member. The chain then stalls until the member
@@ -22,14 +22,14 @@ type ReplaceResult struct {
 	Stalls bool `json:"stalls,omitempty"`
 }
 
-// Replace gives a member a new node key. It checks that the cluster works without the member, writes the member's new
-// files to next.Out, and revokes the old key. The member must not be n itself.
+// ReplaceMember gives a member a new node key. It checks that the cluster works without the member, writes the member's
+// new files to next.Out, and revokes the old key. The member must not be n itself.
 //
 // If next.Host is set, the files are for a new machine. force then allows the replacement even if the old machine is
 // healthy, membership changes are paused, or old blocks may be lost. If next.Host is empty, the member keeps its
 // machine and its data directory, and therefore its vote. force then also allows replacing the key of a member that
 // the majority depends on.
-func (n *Node) Replace(ctx context.Context, next config.NodeSpec, force bool) (*ReplaceResult, error) {
+func (n *Node) ReplaceMember(ctx context.Context, next config.NodeSpec, force bool) (*ReplaceResult, error) {
 	var local api.Status
 	if err := n.Call(ctx, http.MethodGet, "/status", nil, &local); err != nil {
 		return nil, err
@@ -39,7 +39,7 @@ func (n *Node) Replace(ctx context.Context, next config.NodeSpec, force bool) (*
 	}
 	c, err := n.AwaitSafe(ctx, settleTime, func(c *api.Cluster) error { return checkCanReplace(c, next, force) })
 	if err == nil {
-		err = n.transferFrom(ctx, c, next.ID)
+		err = n.transferLeadershipFrom(ctx, c, next.ID)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%s was not replaced: %w", next.ID, err)
@@ -51,7 +51,7 @@ func (n *Node) Replace(ctx context.Context, next config.NodeSpec, force bool) (*
 	m, _ := FindMember(c, next.ID) // an invited node yields the zero member, which is not a voter
 	res := &ReplaceResult{JoinResult: written[0], Stalls: m.Voter && health.CheckWipe(c, next.ID) != nil}
 	if res.Stalls {
-		return res, n.admitNeededVoter(ctx, res.JoinResult)
+		return res, n.replaceCriticalVoterKey(ctx, res.JoinResult)
 	}
 	if err := n.admit(ctx, res.JoinResult, adminapi.MemberReplace, true); err != nil {
 		return nil, discardFiles(written, err)
@@ -79,7 +79,7 @@ func checkCanReplace(c *api.Cluster, next config.NodeSpec, force bool) error {
 	}
 	// Every member reports missing history, so it says nothing about this machine.
 	faulty := slices.ContainsFunc(m.Problems, func(p api.Problem) bool { return p.Reason != api.ReasonHistoryMissing })
-	healthy := m.Alive && health.IsFresh(m) && m.Ready && !m.Stopping && !faulty
+	healthy := m.Alive && health.HasFreshReport(m) && m.Ready && !m.Stopping && !faulty
 	if healthy && next.Host != "" && !force {
 		return fmt.Errorf("%s is running and healthy: stop that node before you replace its machine (--force locks "+
 			"the node out immediately)", health.FormatMember(m.ID, m.Addr))
@@ -93,11 +93,11 @@ func checkCanReplace(c *api.Cluster, next config.NodeSpec, force bool) error {
 	return nil
 }
 
-// admitNeededVoter replaces the key of a voter that the majority depends on. The leader applies the new configuration
-// immediately, but cannot commit it until that voter is running with its new key. The request therefore usually
-// returns an error even though it has taken effect. We must keep the new files in that case, because without them the
-// cluster would have lost its majority.
-func (n *Node) admitNeededVoter(ctx context.Context, x config.JoinResult) error {
+// replaceCriticalVoterKey replaces the key of a voter that the majority depends on. The leader applies the new
+// configuration immediately, but cannot commit it until that voter is running with its new key. The request therefore
+// usually returns an error even though it has taken effect. We must keep the new files in that case, because without
+// them the cluster would have lost its majority.
+func (n *Node) replaceCriticalVoterKey(ctx context.Context, x config.JoinResult) error {
 	err := n.admit(ctx, x, adminapi.MemberAdd, true) // the leader refuses MemberReplace for such a voter
 	if err == nil {
 		return nil
@@ -114,8 +114,8 @@ func (n *Node) admitNeededVoter(ctx context.Context, x config.JoinResult) error 
 		"shows the key %s on any member", err, x.ID, n.Binary.Program, x.PublicKey)
 }
 
-// transferFrom transfers leadership to another voter if member id is the leader.
-func (n *Node) transferFrom(ctx context.Context, c *api.Cluster, id string) error {
+// transferLeadershipFrom transfers leadership to another voter if member id is the leader.
+func (n *Node) transferLeadershipFrom(ctx context.Context, c *api.Cluster, id string) error {
 	if c.Leader != id {
 		return nil
 	}

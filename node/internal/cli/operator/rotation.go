@@ -18,7 +18,7 @@ import (
 
 // PrepareRotation generates a new processor key on the running node, and returns a request to switch to it. The
 // request is signed by the current processor key, unless forRoot is true, in which case the root keys must sign it
-// with [Grant].
+// with [SignGrant].
 func (n *Node) PrepareRotation(ctx context.Context, forRoot bool) (req adminapi.RotationRequest, err error) {
 	err = n.Call(ctx, http.MethodPost, "/keys/prepare", adminapi.PrepareRequest{Root: forRoot}, &req)
 	return req, err
@@ -35,8 +35,8 @@ func CheckSerial(req *adminapi.RotationRequest) error {
 	return nil
 }
 
-// Grant signs a request with a root key.
-func Grant(req *adminapi.RotationRequest, root ed25519.PrivateKey) error {
+// SignGrant signs a request with a root key.
+func SignGrant(req *adminapi.RotationRequest, root ed25519.PrivateKey) error {
 	if key := block.KeyOf(root); !slices.Contains(req.Roots, key) {
 		return fmt.Errorf("%s is not a root key of the chain %s", key, req.ChainID)
 	}

@@ -60,7 +60,7 @@ func (r *Report) checkLearners() (found bool) {
 			continue
 		}
 		found = true
-		if r.Verdict.Level == api.LevelOK && (!health.IsFresh(m) || m.Empty || m.Syncing || !m.Ready) {
+		if r.Verdict.Level == api.LevelOK && (!health.HasFreshReport(m) || m.Empty || m.Syncing || !m.Ready) {
 			r.Verdict.Level = api.LevelWarning
 			r.Verdict.Text = fmt.Sprintf("WARNING: %v. The learner %s has not caught up",
 				health.CountVoters(&r.Cluster), health.FormatMember(m.ID, m.Addr))

@@ -66,7 +66,7 @@ func printJSON(cmd *cobra.Command, text string) error {
 // Text prints formatted text to stdout. It replaces terminal control characters, because much of the text comes from
 // remote nodes.
 func Text(cmd *cobra.Command, format string, args ...any) error {
-	_, err := io.WriteString(cmd.OutOrStdout(), terminal.Printable(fmt.Sprintf(format, args...)))
+	_, err := io.WriteString(cmd.OutOrStdout(), terminal.Sanitize(fmt.Sprintf(format, args...)))
 	return err
 }
 

@@ -35,11 +35,12 @@ func (r *Reloader) recordReload(unapplied []string, values map[string]string) {
 	})
 }
 
-// ReportPending tells n which changes to its config file and its executable need a restart. It applies nothing, and is
-// cheap enough to call every second. Only [Reloader.Apply] notices a replaced key file, because decryption is slow.
-func (r *Reloader) ReportPending(n Node) {
+// ReportPendingRestart tells n which changes to its config file and its executable need a restart. It applies nothing,
+// and is cheap enough to call every second. Only [Reloader.Apply] notices a replaced key file, because decryption is
+// slow.
+func (r *Reloader) ReportPendingRestart(n Node) {
 	p := &r.pending
-	if info, err := os.Stat(r.file); err == nil && !unchanged(p.config, info) {
+	if info, err := os.Stat(r.file); err == nil && !isFileUnchanged(p.config, info) {
 		p.config = info
 		if c, err := r.binary.Load(r.file); err == nil { // ignore an invalid file: a restart would not apply it either
 			p.values = c.Values()
@@ -51,14 +52,14 @@ func (r *Reloader) ReportPending(n Node) {
 			changes = append(changes, key)
 		}
 	}
-	if info, err := os.Stat(p.executable); err == nil && p.program != nil && !unchanged(p.program, info) {
+	if info, err := os.Stat(p.executable); err == nil && p.program != nil && !isFileUnchanged(p.program, info) {
 		changes = append(changes, "program")
 	}
 	slices.Sort(changes)
 	n.SetPendingRestart(slices.Compact(changes))
 }
 
-// unchanged reports whether a file has been neither replaced nor modified. before may be nil.
-func unchanged(before, now fs.FileInfo) bool {
+// isFileUnchanged reports whether a file has been neither replaced nor modified. before may be nil.
+func isFileUnchanged(before, now fs.FileInfo) bool {
 	return os.SameFile(before, now) && before.ModTime().Equal(now.ModTime()) && before.Size() == now.Size()
 }

@@ -75,7 +75,7 @@ func (r *Reloader) Apply(n Node) (adminapi.ReloadResult, error) {
 	}
 
 	// The files are valid. From here on, a setting that cannot be applied is reported as requiring a restart.
-	d := r.compare(next)
+	d := r.diffConfig(next)
 	c := next.Config
 	if d.markApplied("log.level") {
 		r.log.SetLevel(c.Log.Level)
@@ -108,7 +108,7 @@ func (r *Reloader) Apply(n Node) (adminapi.ReloadResult, error) {
 		Restart: append([]string{}, slices.Sorted(maps.Keys(d.unapplied))...),
 	}
 	r.recordReload(done.Restart, d.next)
-	r.ReportPending(n)
+	r.ReportPendingRestart(n)
 	for _, v := range r.binary.EnvVars(c) {
 		if v.Key != "" {
 			done.Overridden = append(done.Overridden, v.Name)
@@ -152,7 +152,7 @@ type configDiff struct {
 	applied       []string
 }
 
-func (r *Reloader) compare(next *config.Node) *configDiff {
+func (r *Reloader) diffConfig(next *config.Node) *configDiff {
 	d := &configDiff{current: r.values, next: next.Config.Values(), applied: []string{}, unapplied: map[string]bool{
 		"keys.node":      !bytes.Equal(next.NodeKey, r.files.NodeKey),
 		"keys.app":       !bytes.Equal(next.AppKey, r.files.AppKey),

@@ -37,11 +37,12 @@ func (p *Parent) LastCrash() (Crash, bool) {
 	}
 	d := &p.poison.crash
 	cause := strings.ToValidUTF8(string(d.cause[:d.length]), "") // truncation may have split a UTF-8 sequence
-	return Crash{Time: time.UnixMilli(d.timeMs), Cause: terminal.Printable(cause), Killed: d.killed}, true
+	return Crash{Time: time.UnixMilli(d.timeMs), Cause: terminal.Sanitize(cause), Killed: d.killed}, true
 }
 
-// reportCrashes makes the Go runtime copy the output of a panic to a file that the supervisor reads after the crash.
-func reportCrashes() error {
+// captureCrashOutput makes the Go runtime copy the output of a panic to a file that the supervisor reads after the
+// crash.
+func captureCrashOutput() error {
 	f := os.NewFile(crashOutputFD, "crash output")
 	defer f.Close() //nolint:errcheck // the runtime has its own descriptor
 	if err := debug.SetCrashOutput(f, debug.CrashOptions{}); err != nil {

@@ -63,7 +63,7 @@ func Attach(quit func()) (*Parent, error) {
 		return nil, err
 	}
 	if poison != nil { // otherwise the supervisor is a different version that passes no crash file
-		if err := reportCrashes(); err != nil {
+		if err := captureCrashOutput(); err != nil {
 			return nil, err
 		}
 	}
@@ -120,8 +120,8 @@ func (p *Parent) Context(ctx context.Context) context.Context {
 // nothing until Context has been called, or if there is no supervisor.
 func (p *Parent) Reloads() <-chan struct{} { return p.reloads }
 
-// Reloading reports that the node has started to reload its config. Call Ready when the reload is complete.
-func (p *Parent) Reloading() error {
+// NotifyReloading reports that the node has started to reload its config. Call Ready when the reload is complete.
+func (p *Parent) NotifyReloading() error {
 	var now unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_MONOTONIC, &now); err != nil {
 		return fmt.Errorf("monotonic clock: %w", err)
@@ -129,16 +129,18 @@ func (p *Parent) Reloading() error {
 	return p.send(message{Reloading: now.Nano() / 1000})
 }
 
-// Level sends new log settings to the supervisor, which applies them to its own log.
-func (p *Parent) Level(level, format string) error {
+// SetLogLevel sends new log settings to the supervisor, which applies them to its own log.
+func (p *Parent) SetLogLevel(level, format string) error {
 	return p.send(message{Level: &Level{Level: level, Format: format}})
 }
 
-// Hello reports that the node was created. It must be the first message. An error means that the supervisor is gone.
-func (p *Parent) Hello(h Hello) error { return p.send(message{Hello: &h}) }
+// SendHello reports that the node was created. It must be the first message. An error means that the supervisor is
+// gone.
+func (p *Parent) SendHello(h Hello) error { return p.send(message{Hello: &h}) }
 
-// Targets tells the supervisor where to send the exit notice. It does nothing if the addresses have not changed.
-func (p *Parent) Targets(addrs []string) error {
+// SetNoticeTargets tells the supervisor where to send the exit notice. It does nothing if the addresses have not
+// changed.
+func (p *Parent) SetNoticeTargets(addrs []string) error {
 	p.mu.Lock()
 	same := p.targets != nil && slices.Equal(p.targets, addrs)
 	p.targets = slices.Clone(addrs)
@@ -149,32 +151,32 @@ func (p *Parent) Targets(addrs []string) error {
 	return p.send(message{Targets: addrs})
 }
 
-// Ready reports that the node is serving requests.
-func (p *Parent) Ready() error { return p.send(message{Ready: true}) }
+// NotifyReady reports that the node is serving requests.
+func (p *Parent) NotifyReady() error { return p.send(message{Ready: true}) }
 
-// Status sets the status line that `systemctl status` shows. The text is sanitized, because it may come from other
+// SetStatus sets the status line that `systemctl status` shows. The text is sanitized, because it may come from other
 // machines.
-func (p *Parent) Status(text string) error {
-	line := strings.ReplaceAll(terminal.Printable(text), "\n", " ") // systemd would parse a second line as a command
+func (p *Parent) SetStatus(text string) error {
+	line := strings.ReplaceAll(terminal.Sanitize(text), "\n", " ") // systemd would parse a second line as a command
 	return p.send(message{Status: fmt.Sprintf("%.*s", maxStatus, line)})
 }
 
 // maxStatus is the maximum number of characters in a status line. systemd ignores messages longer than 4096 bytes.
 const maxStatus = 1000
 
-// Stopping reports that the node is transferring leadership and shutting down.
-func (p *Parent) Stopping() error { return p.send(message{Stopping: true}) }
+// NotifyStopping reports that the node is transferring leadership and shutting down.
+func (p *Parent) NotifyStopping() error { return p.send(message{Stopping: true}) }
 
-// Exiting announces that the worker is about to exit deliberately. The supervisor treats any unannounced exit as a
-// crash, because the application may also call os.Exit.
-func (p *Parent) Exiting() error { return p.send(message{Exiting: true}) }
+// NotifyExiting announces that the worker is about to exit deliberately. The supervisor treats any unannounced exit as
+// a crash, because the application may also call os.Exit.
+func (p *Parent) NotifyExiting() error { return p.send(message{Exiting: true}) }
 
-// Watchdog reports that the node's owner loop is still making progress.
-func (p *Parent) Watchdog() error { return p.send(message{Heartbeat: true}) }
+// PingWatchdog reports that the node's owner loop is still making progress.
+func (p *Parent) PingWatchdog() error { return p.send(message{Heartbeat: true}) }
 
 func (p *Parent) send(m message) error {
 	if p.out == nil {
-		if state := m.state(); state != "" {
+		if state := m.sdNotifyState(); state != "" {
 			NotifySystemd(state)
 		}
 		return nil

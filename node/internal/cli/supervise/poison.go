@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// hash identifies a unit of application work, such as a transaction.
-type hash = [32]byte
+// workHash identifies a unit of application work, such as a transaction.
+type workHash = [32]byte
 
 // maxRunning is the maximum number of units of work that can be recorded as running at the same time. A leader may run
 // up to 256 fetches concurrently.
@@ -19,14 +19,14 @@ const maxRunning = 512
 // workItem is a unit of application work, such as a transaction or a query. It lives in shared memory, so it must not
 // contain pointers.
 type workItem struct {
-	id     hash
+	id     workHash
 	name   [93]byte // human-readable description
 	length uint8    // bytes used in name
 	used   bool     // false in a free slot
 	rank   uint8    // see Parent.Begin
 }
 
-func newWorkItem(id hash, name string, rank uint8) workItem {
+func newWorkItem(id workHash, name string, rank uint8) workItem {
 	w := workItem{id: id, used: true, rank: rank}
 	w.length = uint8(copy(w.name[:], name))
 	return w
@@ -47,8 +47,8 @@ type poisonTable struct {
 	crash crashRecord
 }
 
-// shareMemory creates the shared memory and maps it into this process. Workers inherit the returned file.
-func shareMemory() (*os.File, *poisonTable, error) {
+// createSharedMemory creates the shared memory and maps it into this process. Workers inherit the returned file.
+func createSharedMemory() (*os.File, *poisonTable, error) {
 	f, err := memoryFile()
 	if err != nil {
 		return nil, nil, fmt.Errorf("create the memory shared with workers: %w", err)
@@ -91,8 +91,8 @@ func (c *poisonTable) add(w workItem) {
 // attributeCrash is called after a worker has died. It determines which running work, if any, caused the crash, adds
 // that work to the list and returns it. certain means that the worker crashed by itself rather than being killed.
 // deaths counts how often each unit of work has been suspected before.
-func (c *poisonTable) attributeCrash(crashes map[hash]int, certain bool) (found []workItem) {
-	running := map[hash]workItem{}
+func (c *poisonTable) attributeCrash(crashes map[workHash]int, certain bool) (found []workItem) {
+	running := map[workHash]workItem{}
 	lowest := uint8(math.MaxUint8)
 	for _, w := range &c.running {
 		if w.used {
@@ -140,7 +140,7 @@ func (p *Parent) End(slot int) {
 func (p *Parent) Poison() map[[32]byte]string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	known := map[hash]string{}
+	known := map[workHash]string{}
 	for i := 0; p.poison != nil && i < int(min(p.poison.count, uint64(len(p.poison.list)))); i++ {
 		known[p.poison.list[i].id] = p.poison.list[i].String()
 	}

@@ -54,9 +54,9 @@ type message struct {
 	Level *Level `json:"level,omitempty"`
 }
 
-// state formats m as an sd_notify message for the service manager. It returns "" if m is meant only for the
+// sdNotifyState formats m as an sd_notify message for the service manager. It returns "" if m is meant only for the
 // supervisor.
-func (m message) state() string {
+func (m message) sdNotifyState() string {
 	switch {
 	case m.Ready:
 		return "READY=1"

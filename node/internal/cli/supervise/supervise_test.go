@@ -57,15 +57,15 @@ func runWorker(acts []string) int {
 		err := error(nil)
 		switch {
 		case strings.HasPrefix(act, "hello:"):
-			err = errors.Join(p.Hello(Hello{Notice: []byte(act[len("hello:"):]), LogLevel: "warn", LogFormat: "json"}),
-				p.Targets([]string{os.Getenv(target)}))
+			err = errors.Join(p.SendHello(Hello{Notice: []byte(act[len("hello:"):]), LogLevel: "warn", LogFormat: "json"}),
+				p.SetNoticeTargets([]string{os.Getenv(target)}))
 		case act == "ready":
-			err = errors.Join(p.Ready(), p.Watchdog())
+			err = errors.Join(p.NotifyReady(), p.PingWatchdog())
 		case strings.HasPrefix(act, "status:"):
-			err = p.Status(act[len("status:"):])
+			err = p.SetStatus(act[len("status:"):])
 		case act == "stop":
 			<-p.Context(context.Background()).Done()
-			err = p.Stopping()
+			err = p.NotifyStopping()
 		case strings.HasPrefix(act, "executing:"):
 			p.End(slot)
 			slot = -1
@@ -81,7 +81,7 @@ func runWorker(acts []string) int {
 			ctx := p.Context(context.Background())
 			p.Restart(fakeHash(act[len("loops:"):]), act[len("loops:"):])
 			<-ctx.Done()
-			_ = p.Exiting()
+			_ = p.NotifyExiting()
 			return StatusRestart
 		case strings.HasPrefix(act, "exit:"): // like an application that calls os.Exit
 			return int(act[len("exit:")] - '0')
@@ -90,17 +90,17 @@ func runWorker(acts []string) int {
 		case act == "killed":
 			_ = syscall.Kill(os.Getpid(), syscall.SIGKILL)
 		case act == "fails":
-			_ = p.Exiting()
+			_ = p.NotifyExiting()
 			return 1
 		case act == "panics":
 			return 2
 		}
 		if err != nil {
-			_ = p.Exiting()
+			_ = p.NotifyExiting()
 			return 95
 		}
 	}
-	_ = p.Exiting()
+	_ = p.NotifyExiting()
 	return 0
 }
 
@@ -349,7 +349,7 @@ func TestPoisonSurvivesWorkerRestart(t *testing.T) {
 // Each letter is a unit of work that was running when the worker died. Q and R are queries, B is a block, and lowercase
 // letters are transactions.
 func TestAttributeCrash(t *testing.T) {
-	crashes := map[hash]int{}
+	crashes := map[workHash]int{}
 	for _, x := range []struct {
 		running string
 		killed  bool
@@ -388,7 +388,7 @@ func TestAttributeCrash(t *testing.T) {
 
 func TestOldPoisonIsForgotten(t *testing.T) {
 	p := &Parent{poison: &poisonTable{}}
-	id := func(i int) hash { return hash{byte(i), byte(i >> 8)} }
+	id := func(i int) workHash { return workHash{byte(i), byte(i >> 8)} }
 	n := len(p.poison.list)
 	for i := range n + 2 {
 		p.poison.add(newWorkItem(id(i), "x", 0))

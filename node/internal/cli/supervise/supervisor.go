@@ -50,11 +50,11 @@ type Options struct {
 // reports its errors itself. When ctx is canceled, Run stops the worker.
 func Run(ctx context.Context, opt Options) (status int, err error) {
 	s := &supervisor{opt: opt, log: zerolog.Nop()}
-	if s.memory, s.poison, err = shareMemory(); err != nil {
+	if s.memory, s.poison, err = createSharedMemory(); err != nil {
 		return 1, err
 	}
 	defer s.memory.Close() //nolint:errcheck // nobody reads it any more
-	crashes := map[hash]int{}
+	crashes := map[workHash]int{}
 	wait := time.Duration(0)
 	for {
 		started, known := time.Now(), s.poison.count
@@ -63,16 +63,16 @@ func Run(ctx context.Context, opt Options) (status int, err error) {
 		if err != nil {
 			return 1, err
 		}
-		if end.final(ctx) {
+		if end.preventsRestart(ctx) {
 			limit, cancel := context.WithTimeout(context.WithoutCancel(ctx), finalNoticeTime)
 			end.notified(limit)
 			cancel()
-			return end.status(), nil
+			return end.shellCode(), nil
 		}
 		if time.Since(started) >= forgetAfter {
 			clear(crashes)
 		}
-		if _, killed := end.signal(); !end.deliberate() {
+		if _, killed := end.signal(); !end.isDeliberate() {
 			for _, w := range s.poison.attributeCrash(crashes, !killed) {
 				s.log.Error().Hex("hash", w.id[:]).Msgf("the worker died while the application was executing %s; "+
 					"this node will refuse to execute it until the service is restarted", &w)
@@ -120,20 +120,21 @@ func (e *exitStatus) signal() (syscall.Signal, bool) {
 	return ws.Signal(), ok && ws.Signaled()
 }
 
-// deliberate reports whether the worker exited deliberately, as opposed to crashing or being killed.
-func (e *exitStatus) deliberate() bool {
+// isDeliberate reports whether the worker exited deliberately, as opposed to crashing or being killed.
+func (e *exitStatus) isDeliberate() bool {
 	return e.exiting && e.state.Exited() && e.state.ExitCode() != statusFatal
 }
 
-// final reports whether the worker should not be restarted: the supervisor is stopping, the worker exited deliberately
-// without requesting a restart, or it failed during startup, for example with a config error that would only recur.
-func (e *exitStatus) final(ctx context.Context) bool {
+// preventsRestart reports whether the worker should not be restarted: the supervisor is stopping, the worker exited
+// deliberately without requesting a restart, or it failed during startup, for example with a config error that would
+// only recur.
+func (e *exitStatus) preventsRestart(ctx context.Context) bool {
 	_, killed := e.signal()
-	return ctx.Err() != nil || e.deliberate() && e.state.ExitCode() != StatusRestart || !e.wasNode && !killed
+	return ctx.Err() != nil || e.isDeliberate() && e.state.ExitCode() != StatusRestart || !e.wasNode && !killed
 }
 
-// status returns the exit status as a shell would report it: 128 plus the signal number for a killed process.
-func (e *exitStatus) status() int {
+// shellCode returns the exit status as a shell would report it: 128 plus the signal number for a killed process.
+func (e *exitStatus) shellCode() int {
 	if sig, ok := e.signal(); ok {
 		return 128 + int(sig)
 	}
@@ -224,7 +225,7 @@ func (s *supervisor) runWorker(ctx context.Context) (*exitStatus, error) {
 	}
 	end.state = cmd.ProcessState
 	s.poison.crash = crashRecord{}
-	if !end.deliberate() {
+	if !end.isDeliberate() {
 		s.poison.crash = newCrashRecord(end, crash)
 	}
 	return end, nil
@@ -237,7 +238,7 @@ func (s *supervisor) relay(ctx context.Context, w *exitNotifier, m message) {
 		w.setTargets(ctx, m.Targets)
 	case m.Level != nil:
 		s.log = s.opt.Logger(m.Level.Level, m.Level.Format)
-	case m.state() != "":
-		s.opt.Notify(m.state())
+	case m.sdNotifyState() != "":
+		s.opt.Notify(m.sdNotifyState())
 	}
 }

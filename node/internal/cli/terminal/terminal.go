@@ -16,8 +16,8 @@ import (
 // IsPrintable reports whether r is safe to print on a terminal: a graphic character, a newline or a tab.
 func IsPrintable(r rune) bool { return r == '\n' || r == '\t' || unicode.IsGraphic(r) }
 
-// Printable returns text with every character that fails IsPrintable replaced by a question mark.
-func Printable(text string) string {
+// Sanitize returns text with every character that fails IsPrintable replaced by a question mark.
+func Sanitize(text string) string {
 	return strings.Map(func(r rune) rune {
 		if !IsPrintable(r) {
 			return '?'
@@ -26,18 +26,18 @@ func Printable(text string) string {
 	}, text)
 }
 
-// logMessage sanitizes a log message for zerolog.ConsoleWriter, which escapes the fields but not the message. The
-// result is always a single line, so that a message cannot forge another log entry.
-func logMessage(message any) string {
+// sanitizeLogMessage sanitizes a log message for zerolog.ConsoleWriter, which escapes the fields but not the message.
+// The result is always a single line, so that a message cannot forge another log entry.
+func sanitizeLogMessage(message any) string {
 	text, _ := message.(string)
-	return Printable(strings.ReplaceAll(text, "\n", "; "))
+	return Sanitize(strings.ReplaceAll(text, "\n", "; "))
 }
 
 // NewLogWriter returns a zerolog writer that formats log events and writes them to the given writer, which must lead
 // to stderr. The output is JSON unless console is set. If stderr is connected to the systemd journal, each line is
 // prefixed with its priority. Each line is emitted in a single write.
 func NewLogWriter(to io.Writer, console bool, timeFormat string) zerolog.LevelWriter {
-	return logWriter{Writer: to, console: console, timeFormat: timeFormat, journal: toJournal()}
+	return logWriter{Writer: to, console: console, timeFormat: timeFormat, journal: stderrIsJournal()}
 }
 
 type logWriter struct {
@@ -50,12 +50,12 @@ type logWriter struct {
 func (w logWriter) WriteLevel(level zerolog.Level, event []byte) (int, error) {
 	var line bytes.Buffer
 	if w.journal {
-		line.WriteString(priority(level))
+		line.WriteString(journalPriority(level))
 	}
 	var format io.Writer = &line
 	if w.console {
 		format = zerolog.ConsoleWriter{
-			Out: &line, NoColor: true, TimeFormat: w.timeFormat, TimeLocation: time.UTC, FormatMessage: logMessage,
+			Out: &line, NoColor: true, TimeFormat: w.timeFormat, TimeLocation: time.UTC, FormatMessage: sanitizeLogMessage,
 		}
 	}
 	n, err := format.Write(event)
@@ -68,20 +68,20 @@ func (w logWriter) WriteLevel(level zerolog.Level, event []byte) (int, error) {
 // ErrorPrefix returns the prefix for an error line on stderr: the error priority if stderr is connected to the systemd
 // journal, and "" otherwise.
 func ErrorPrefix() string {
-	if toJournal() {
-		return priority(zerolog.ErrorLevel)
+	if stderrIsJournal() {
+		return journalPriority(zerolog.ErrorLevel)
 	}
 	return ""
 }
 
-func toJournal() bool {
+func stderrIsJournal() bool {
 	is, _ := journal.StderrIsJournalStream() // false on error
 	return is
 }
 
-// priority returns the sd-daemon(3) priority prefix for a log level. The journal treats a line without a prefix as
-// info.
-func priority(level zerolog.Level) string {
+// journalPriority returns the sd-daemon(3) priority prefix for a log level. The journal treats a line without a prefix
+// as info.
+func journalPriority(level zerolog.Level) string {
 	switch level {
 	case zerolog.TraceLevel, zerolog.DebugLevel:
 		return "<7>"

@@ -26,8 +26,8 @@ func (c *Config) Path() string {
 	return filepath.Join(c.Dir, fmt.Sprintf("%s.%.8s.keys", c.ID, block.KeyOf(c.NodeKey).String()))
 }
 
-// Stored reports whether dir contains a keyring file for node id, regardless of which node key encrypts it.
-func Stored(disk blockstore.FS, dir, id string) bool {
+// Exists reports whether dir contains a keyring file for node id, regardless of which node key encrypts it.
+func Exists(disk blockstore.FS, dir, id string) bool {
 	names, _ := disk.List(dir) // treat a missing directory as empty
 	return slices.ContainsFunc(names, func(name string) bool {
 		return strings.HasPrefix(name, id+".") && strings.HasSuffix(name, ".keys")

@@ -125,7 +125,7 @@ func (r *Ring) Current() (ed25519.PrivateKey, block.Height) {
 func (r *Ring) Keys() []ed25519.PrivateKey {
 	var valid, revoked []ed25519.PrivateKey
 	for _, key := range r.state.Load().Keys {
-		if r.Revoked(block.KeyOf(key)) {
+		if r.IsRevoked(block.KeyOf(key)) {
 			revoked = append(revoked, key)
 		} else {
 			valid = append(valid, key)
@@ -134,9 +134,9 @@ func (r *Ring) Keys() []ed25519.PrivateKey {
 	return append(valid, revoked...)
 }
 
-// Revoked reports whether a later root-key grant has superseded key. Such a key may have been stolen, so its holder
+// IsRevoked reports whether a later root-key grant has superseded key. Such a key may have been stolen, so its holder
 // must not be able to halt the cluster or take part in a recovery (K6).
-func (r *Ring) Revoked(key block.Key) bool { return slices.Contains(r.state.Load().Revoked, key) }
+func (r *Ring) IsRevoked(key block.Key) bool { return slices.Contains(r.state.Load().Revoked, key) }
 
 // AwaitRevoked blocks until key is revoked and returns true. It returns false if ctx is canceled first.
 func (r *Ring) AwaitRevoked(ctx context.Context, key block.Key) bool {
@@ -177,8 +177,8 @@ func (r *Ring) ApplySigners(s block.Signers) error {
 			return
 		}
 		if latest.Serial < c.Serial {
-			// The list predates a grant that the ring has already seen (see Outdated). A revoked key must never become
-			// the current key again (K6).
+			// The list predates a grant that the ring has already seen (see HasNewerGrant). A revoked key must never
+			// become the current key again (K6).
 			return
 		}
 		c.Current = latest.PublicKey
@@ -207,12 +207,12 @@ func (r *Ring) ApplySigners(s block.Signers) error {
 	})
 }
 
-// Outdated reports whether the ring has seen a root-key grant that is missing from s. In that case, either the node is
-// still catching up or the grant was lost in a recovery.
-func (r *Ring) Outdated(s block.Signers) bool { return s.Latest().Serial < r.Serial() }
+// HasNewerGrant reports whether the ring has seen a root-key grant that is missing from s. In that case, either the
+// node is still catching up or the grant was lost in a recovery.
+func (r *Ring) HasNewerGrant(s block.Signers) bool { return s.Latest().Serial < r.Serial() }
 
-// Durable reports whether all changes to the ring have been written to the file.
-func (r *Ring) Durable() bool {
+// IsDurable reports whether all changes to the ring have been written to the file.
+func (r *Ring) IsDurable() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.state.Load().equal(r.stored)
@@ -244,9 +244,9 @@ func (s *ringState) equal(o *ringState) bool {
 		slices.Equal(s.Revoked, o.Revoked)
 }
 
-// CheckConfigured returns [ErrWrongKey] if the configured key does not belong to the chain. s is the chain's signer
+// CheckConfiguredKey returns [ErrWrongKey] if the configured key does not belong to the chain. s is the chain's signer
 // list at height h.
-func (r *Ring) CheckConfigured(s block.Signers, h block.Height) error {
+func (r *Ring) CheckConfiguredKey(s block.Signers, h block.Height) error {
 	key := block.KeyOf(r.cfg.Key)
 	if _, listed := s.Find(key); listed {
 		return nil
@@ -273,17 +273,17 @@ func (r *Ring) Fetch(ctx context.Context, key block.Key) (ed25519.PrivateKey, er
 	return private, nil
 }
 
-// FetchEarlier requests from the other members any earlier keys in s that are missing from the ring and have not been
-// revoked. These keys no longer sign blocks, but they are needed to detect a split brain: a cluster from before a
+// FetchEarlierKeys requests from the other members any earlier keys in s that are missing from the ring and have not
+// been revoked. These keys no longer sign blocks, but they are needed to detect a split brain: a cluster from before a
 // recovery does not know the later keys, and can authenticate this node only by an earlier key (K6). A key that no
 // member has remains missing.
-func (r *Ring) FetchEarlier(ctx context.Context, s block.Signers) {
+func (r *Ring) FetchEarlierKeys(ctx context.Context, s block.Signers) {
 	listed := []block.Key{s.First}
 	for _, rotation := range s.Rotations {
 		listed = append(listed, rotation.PublicKey)
 	}
 	for _, key := range slices.Backward(listed) {
-		if ctx.Err() != nil || r.Revoked(key) || r.Key(key) != nil {
+		if ctx.Err() != nil || r.IsRevoked(key) || r.Key(key) != nil {
 			continue
 		}
 		if private := r.fetchFromMembers(ctx, key); private != nil {

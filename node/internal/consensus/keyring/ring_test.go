@@ -48,7 +48,7 @@ func list(serials ...uint64) block.Signers {
 func TestFileIsForOneNodeKey(t *testing.T) {
 	cfg := testConfig()
 	r := open(t, cfg)
-	if err := r.ApplySigners(list()); err != nil || Stored(cfg.Disk, cfg.Dir, cfg.ID) {
+	if err := r.ApplySigners(list()); err != nil || Exists(cfg.Disk, cfg.Dir, cfg.ID) {
 		t.Fatalf("a file before the first rotation, or %v", err)
 	}
 	if err := errors.Join(r.Add(key(2)), r.Add(key(3)), r.ApplySigners(list(0))); err != nil {
@@ -107,13 +107,13 @@ func TestOnlyTheRootRevokes(t *testing.T) {
 		err := r.ApplySigners(step.chain)
 		revoked := ""
 		for n := range byte(10) {
-			if r.Revoked(public(n)) {
+			if r.IsRevoked(public(n)) {
 				revoked += string('0' + n)
 			}
 		}
 		present, _ := r.Current()
-		if err != nil || revoked != step.revoked || r.Revoked(block.KeyOf(r.Keys()[0])) ||
-			r.Revoked(block.KeyOf(present)) {
+		if err != nil || revoked != step.revoked || r.IsRevoked(block.KeyOf(r.Keys()[0])) ||
+			r.IsRevoked(block.KeyOf(present)) {
 			t.Errorf("step %d: revoked %q, want %q: %v", i, revoked, step.revoked, err)
 		}
 	}
@@ -135,7 +135,7 @@ func TestCheckConfigured(t *testing.T) {
 		{3, 30, 30, list(0), ErrWrongKey},
 		{3, 30, 30, recovered, nil},
 	} {
-		if err := open(t, Config{Key: key(c.key), From: c.from}).CheckConfigured(c.chain, c.height); !errors.Is(err,
+		if err := open(t, Config{Key: key(c.key), From: c.from}).CheckConfiguredKey(c.chain, c.height); !errors.Is(err,
 			c.want) {
 			t.Errorf("key %d from %d at %d: %v", c.key, c.from, c.height, err)
 		}

@@ -118,7 +118,7 @@ func (c *Chain) mustAdoptLeader() bool {
 // now. Any own blocks beyond the takeover block are cut. They are not committed, because the takeover block covers all
 // commits of earlier terms (I9).
 func (c *Chain) followerSyncJob() *syncJob {
-	if c.atEndOfCode() && c.takeoverBlock.Height > c.commit.Height {
+	if c.needsNewerBinary() && c.takeoverBlock.Height > c.commit.Height {
 		return nil // this program cannot execute the blocks
 	}
 	j := syncJob{kind: jobSync, target: *c.takeoverBlock, term: c.status.Term, prefer: []core.NodeID{c.status.Leader}}
@@ -139,7 +139,7 @@ func (c *Chain) commitSyncJob(own Position) *syncJob {
 	if c.certFailed && c.now.SinceMin(c.certFailedAt) < 2*c.opt.MinElection {
 		return nil // a certified block has just failed here, see onNotReproducible
 	}
-	if c.atEndOfCode() {
+	if c.needsNewerBinary() {
 		return nil // this program cannot execute any later block
 	}
 	var best *certificate
@@ -259,13 +259,13 @@ func (c *Chain) writeSync(j *syncJob, fork block.Height, path []*block.Block) bo
 	switch j.kind {
 	case jobTakeover:
 		c.takeover.writeSeq = c.write(Write{Cut: cutAt(fork, c.tip.Height), Append: path, Synced: &syncedTerm})
-		c.event(Event{Kind: EventSynced, Ref: c.tip, CTerm: syncedTerm})
-		c.command(core.CmdProgress, syncedTerm)
+		c.emitEvent(Event{Kind: EventSynced, Ref: c.tip, CTerm: syncedTerm})
+		c.queueCommand(core.CmdProgress, syncedTerm)
 		// The election core now stores its part of the takeover. maybeFinishTakeover waits for both writes.
-		c.command(core.CmdTakeoverWriting, syncedTerm)
+		c.queueCommand(core.CmdTakeoverWriting, syncedTerm)
 	case jobSync:
-		c.syncRecord(fork, path, syncedTerm)
-		c.event(Event{Kind: EventSynced, Ref: c.tip, CTerm: syncedTerm})
+		c.queueSyncWrite(fork, path, syncedTerm)
+		c.emitEvent(Event{Kind: EventSynced, Ref: c.tip, CTerm: syncedTerm})
 		c.ackDue = true // the leader sends no proposals before the first Ack
 	case jobCommit:
 		// A certified block is at or above the takeover block of the certificate's term, so the chain up to it is
@@ -273,20 +273,20 @@ func (c *Chain) writeSync(j *syncJob, fork block.Height, path []*block.Block) bo
 		// blocks that this node may have acknowledged (R11).
 		syncedTerm = max(syncedTerm, c.synced)
 		if (Position{c.synced, c.tip}).Less(Position{syncedTerm, j.target}) {
-			c.syncRecord(fork, path, syncedTerm)
-			c.event(Event{Kind: EventSynced, Ref: c.tip, CTerm: syncedTerm})
+			c.queueSyncWrite(fork, path, syncedTerm)
+			c.emitEvent(Event{Kind: EventSynced, Ref: c.tip, CTerm: syncedTerm})
 		}
 		c.setCommit(j.cert)
 	case jobRepair:
-		c.syncRecord(fork, path, syncedTerm)
-		c.event(Event{Kind: EventSynced, Ref: c.tip, CTerm: syncedTerm})
+		c.queueSyncWrite(fork, path, syncedTerm)
+		c.emitEvent(Event{Kind: EventSynced, Ref: c.tip, CTerm: syncedTerm})
 	}
 	return true
 }
 
-// syncRecord queues the cut, the blocks and the synced term as one write, so that a crash leaves all of them or none
-// (R7).
-func (c *Chain) syncRecord(fork block.Height, path []*block.Block, syncedTerm core.Term) {
+// queueSyncWrite queues the cut, the blocks and the synced term as one write, so that a crash leaves all of them or
+// none (R7).
+func (c *Chain) queueSyncWrite(fork block.Height, path []*block.Block, syncedTerm core.Term) {
 	c.write(Write{Cut: cutAt(fork, c.tip.Height), Append: path, Synced: &syncedTerm})
 }
 
@@ -302,7 +302,7 @@ func cutAt(h, tip block.Height) *block.Height {
 // (R13). It returns true if another job may be due at once.
 func (c *Chain) onNotReproducible(j *syncJob, b *block.Block) bool {
 	ref := Ref{b.Header.Height, b.Hash()}
-	if c.lastNotReproducible != ref && !c.lacksCode(b) {
+	if c.lastNotReproducible != ref && !c.lacksVersionFor(b) {
 		c.lastNotReproducible = ref
 		c.alarm("state root of block %v cannot be reproduced on this node", ref)
 	}
@@ -320,7 +320,7 @@ func (c *Chain) onNotReproducible(j *syncJob, b *block.Block) bool {
 		// A block that is known to be committed gets no Nack. No leader may drop it, and the Nack would keep this node
 		// from acknowledging after a snapshot has taken it past the block.
 		certified := slices.ContainsFunc(c.certs, func(k certificate) bool { return k.Ref.Height >= ref.Height })
-		if !c.lacksCode(b) && !certified {
+		if !c.lacksVersionFor(b) && !certified {
 			c.nack(ref)
 		}
 	case jobCommit:
@@ -328,8 +328,8 @@ func (c *Chain) onNotReproducible(j *syncJob, b *block.Block) bool {
 		// while, and the event lets the driver look for a snapshot.
 		c.certFailed = true
 		c.certFailedAt = c.now
-		if !c.lacksCode(b) {
-			c.event(Event{Kind: EventNotReproduced, Ref: ref})
+		if !c.lacksVersionFor(b) {
+			c.emitEvent(Event{Kind: EventNotReproduced, Ref: ref})
 		}
 	case jobRepair:
 		// The block was reproduced before the disk lost it, so the fault may pass. The job is tried again after a
@@ -371,7 +371,7 @@ func (c *Chain) addCertificate(r CommitRecord, from core.NodeID) bool {
 func (c *Chain) observeTerm(t core.Term) {
 	mayStillVote := t == c.status.Term && c.status.Vote.Kind == core.VoteNone
 	if t > c.status.Term || mayStillVote {
-		c.command(core.CmdObserveTerm, t)
+		c.queueCommand(core.CmdObserveTerm, t)
 	}
 }
 
@@ -403,12 +403,12 @@ func (c *Chain) setCommit(r CommitRecord) {
 		at: c.now,
 	})
 	c.out.Writes = append(c.out.Writes, Write{Seq: c.seq, Commit: &rec, NoSync: true})
-	c.event(Event{Kind: EventCommitted, Ref: r.Ref, CTerm: r.CTerm})
-	c.command(core.CmdCommitted, c.status.Term)
+	c.emitEvent(Event{Kind: EventCommitted, Ref: r.Ref, CTerm: r.CTerm})
+	c.queueCommand(core.CmdCommitted, c.status.Term)
 	c.forgetUpTo(r.Ref.Height)
 	if len(c.executed)+len(c.notReproducible) > 4*maxBodies {
 		clear(c.executed) // blocks can be executed again
 		clear(c.notReproducible)
 	}
-	c.trim()
+	c.evictOldBlocks()
 }

@@ -233,7 +233,7 @@ func (n *testNode) drain() {
 		w.elect = append(w.elect, rd.Messages...)
 		for i := range cr.Messages {
 			m := cr.Messages[i]
-			if !n.ch.Address(n.el.Header(m.To), &m) {
+			if !n.ch.FillHeader(n.el.Header(m.To), &m) {
 				w.printf("%s drops %v of term %d", n.id, m.Type, m.Term)
 				continue
 			}

@@ -35,23 +35,23 @@ func (c *Chain) codeAfter(h block.Hash) NextCode {
 	return c.opt.CodeAfter(h)
 }
 
-// lacksCodeAfter reports whether this node has no code for the blocks on top of a block.
-func (c *Chain) lacksCodeAfter(h block.Hash) bool {
+// lacksVersionAfter reports whether this node has no code for the blocks on top of a block.
+func (c *Chain) lacksVersionAfter(h block.Hash) bool {
 	return c.codeAfter(h).Missing
 }
 
-// lacksCode reports whether this node has no code for b. The block may well be valid, so the node sends no Nack;
+// lacksVersionFor reports whether this node has no code for b. The block may well be valid, so the node sends no Nack;
 // otherwise old programs would make every leader drop the first new block and step down. The node's chain ends at the
 // parent, and it acknowledges that (U2).
-func (c *Chain) lacksCode(b *block.Block) bool { return c.lacksCodeAfter(b.Header.Parent) }
+func (c *Chain) lacksVersionFor(b *block.Block) bool { return c.lacksVersionAfter(b.Header.Parent) }
 
-// atEndOfCode reports whether this node has committed the last block that its program can execute (U3).
-func (c *Chain) atEndOfCode() bool { return c.lacksCodeAfter(c.commit.Hash) }
+// needsNewerBinary reports whether this node has committed the last block that its program can execute (U3).
+func (c *Chain) needsNewerBinary() bool { return c.lacksVersionAfter(c.commit.Hash) }
 
-// hasNextCode reports whether a follower is known to have the code of the block after the latest commit. An Ack
+// supportsNextVersion reports whether a follower is known to have the code of the block after the latest commit. An Ack
 // describes only the block after the acknowledged one, so it proves nothing about the current version until the
 // follower has reached the last switch (U9).
-func (c *Chain) hasNextCode(p *followerProgress) bool {
+func (c *Chain) supportsNextVersion(p *followerProgress) bool {
 	return !p.noCode && p.match.Height >= c.codeAfter(c.commit.Hash).Since
 }
 
@@ -85,7 +85,7 @@ type Election interface {
 // one more failure has the same effect. So the leader also waits a while if votes are about to move to nodes with the
 // code.
 func (c *Chain) MayActivate(e Election) bool {
-	if !c.beforeActivation() || c.votersWithCode() < c.status.DurableCfg.Majority() {
+	if !c.awaitsActivation() || c.countUpgradedVoters() < c.status.DurableCfg.Majority() {
 		return false
 	}
 	return !c.AwaitsVoters() || !c.votersChanging(e)
@@ -94,10 +94,10 @@ func (c *Chain) MayActivate(e Election) bool {
 // AwaitsVoters implements core.Hook. It reports whether the first block of a version waits for more voters with its
 // code. The election core then promotes learners without the usual delay (U9).
 func (c *Chain) AwaitsVoters() bool {
-	if !c.beforeActivation() {
+	if !c.awaitsActivation() {
 		return false
 	}
-	have, cfg := c.votersWithCode(), c.status.DurableCfg
+	have, cfg := c.countUpgradedVoters(), c.status.DurableCfg
 	if have < cfg.Majority() {
 		return true
 	}
@@ -105,13 +105,13 @@ func (c *Chain) AwaitsVoters() bool {
 	return have < len(cfg.Voters()) && c.now.SinceMin(c.lastCommit) < allVotersTimeouts*c.opt.MinElection
 }
 
-// beforeActivation reports whether this node leads, and its tip is the committed last block of a version.
-func (c *Chain) beforeActivation() bool { return c.leading && c.atVersionSwitch() && c.commit == c.tip }
+// awaitsActivation reports whether this node leads, and its tip is the committed last block of a version.
+func (c *Chain) awaitsActivation() bool { return c.leading && c.atVersionSwitch() && c.commit == c.tip }
 
-// votersWithCode counts the voters that are known to have the tip and the code of the next block.
-func (c *Chain) votersWithCode() (have int) {
+// countUpgradedVoters counts the voters that are known to have the tip and the code of the next block.
+func (c *Chain) countUpgradedVoters() (have int) {
 	for _, id := range c.status.DurableCfg.Voters() {
-		selfWithCode := id == c.opt.ID && !c.lacksCodeAfter(c.tip.Hash)
+		selfWithCode := id == c.opt.ID && !c.lacksVersionAfter(c.tip.Hash)
 		if selfWithCode || c.TransferReady(id) {
 			have++
 		}

@@ -13,7 +13,7 @@ import (
 	"github.com/baton-ha/baton/raftify/pkg/boundedmsgpack"
 )
 
-// ErrMalformed is returned by DecodeMessage and DecodeCertified for bytes that the encoders do not produce.
+// ErrMalformed is returned by DecodeMessage and DecodeFetchResponse for bytes that the encoders do not produce.
 var ErrMalformed = boundedmsgpack.ErrMalformed
 
 const (
@@ -142,8 +142,8 @@ func DecodeMessage(b []byte) (Message, error) {
 	return m, d.End()
 }
 
-// EncodeCertified encodes the answer to a Fetch.
-func EncodeCertified(blocks []CertifiedBlock) ([]byte, error) {
+// EncodeFetchResponse encodes the answer to a Fetch.
+func EncodeFetchResponse(blocks []CertifiedBlock) ([]byte, error) {
 	var buf bytes.Buffer
 	e := msgpack.NewEncoder(&buf)
 	err := errors.Join(e.EncodeArrayLen(2), e.EncodeUint(codecVersion), e.EncodeArrayLen(3*len(blocks)))
@@ -157,8 +157,8 @@ func EncodeCertified(blocks []CertifiedBlock) ([]byte, error) {
 	return buf.Bytes(), nil
 }
 
-// EncodePruned encodes the answer to a Fetch for pruned blocks.
-func EncodePruned(p *PrunedError) ([]byte, error) {
+// EncodePrunedResponse encodes the answer to a Fetch for pruned blocks.
+func EncodePrunedResponse(p *PrunedError) ([]byte, error) {
 	var buf bytes.Buffer
 	e := msgpack.NewEncoder(&buf)
 	e.UseCompactInts(true)
@@ -168,8 +168,8 @@ func EncodePruned(p *PrunedError) ([]byte, error) {
 	return buf.Bytes(), nil
 }
 
-// DecodeCertified decodes the answer to a Fetch. It returns the answer of EncodePruned as a *PrunedError.
-func DecodeCertified(b []byte) ([]CertifiedBlock, error) {
+// DecodeFetchResponse decodes the answer to a Fetch. It returns the answer of EncodePrunedResponse as a *PrunedError.
+func DecodeFetchResponse(b []byte) ([]CertifiedBlock, error) {
 	d := newDecoder(b)
 	d.Fields(2)
 	switch v := d.Uint(); {
@@ -203,11 +203,11 @@ func DecodeCertified(b []byte) ([]CertifiedBlock, error) {
 	return out, nil
 }
 
-// Address fills in the sender's part of a message header, which the election core provides for its current term. It
+// FillHeader fills in the sender's part of a message header, which the election core provides for its current term. It
 // returns false if the term has changed since the message was created, and the message must then be dropped. An Ack
 // that left under the new term would count for a leader whose chain this node has not adopted. Under the old term it
 // could promise more than the node's vote has reported (R1).
-func (c *Chain) Address(h core.Header, m *Message) bool {
+func (c *Chain) FillHeader(h core.Header, m *Message) bool {
 	if m.Term != h.Term {
 		return false
 	}

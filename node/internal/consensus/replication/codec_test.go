@@ -74,16 +74,16 @@ func TestDecodeDoesNotTrustLengths(t *testing.T) {
 }
 
 func TestPrunedOnTheWire(t *testing.T) {
-	b, err := EncodePruned(&PrunedError{Base: 1 << 60})
+	b, err := EncodePrunedResponse(&PrunedError{Base: 1 << 60})
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, err = DecodeCertified(b)
+	_, err = DecodeFetchResponse(b)
 	if gone := (*PrunedError)(nil); !errors.As(err, &gone) || gone.Base != 1<<60 {
 		t.Errorf("got %v", err)
 	}
 	for _, bad := range [][]byte{append(b, 0), b[:len(b)-1]} {
-		if _, err := DecodeCertified(bad); !errors.Is(err, ErrMalformed) {
+		if _, err := DecodeFetchResponse(bad); !errors.Is(err, ErrMalformed) {
 			t.Errorf("%x: %v", bad, err)
 		}
 	}
@@ -119,21 +119,21 @@ func FuzzDecodeMessage(f *testing.F) {
 
 func FuzzDecodeCertified(f *testing.F) {
 	one := sampleBlock(1, block.Hash{9})
-	b, err := EncodeCertified([]CertifiedBlock{{one, 4, block.Signature{1}}, {Block: sampleBlock(2, one.Hash())}})
+	b, err := EncodeFetchResponse([]CertifiedBlock{{one, 4, block.Signature{1}}, {Block: sampleBlock(2, one.Hash())}})
 	if err != nil {
 		f.Fatal(err)
 	}
 	f.Add(b)
 	f.Fuzz(func(t *testing.T, b []byte) {
-		got, err := DecodeCertified(b)
+		got, err := DecodeFetchResponse(b)
 		if err != nil {
 			return
 		}
-		again, err := EncodeCertified(got)
+		again, err := EncodeFetchResponse(got)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got2, err := DecodeCertified(again); err != nil || len(got2) != len(got) {
+		if got2, err := DecodeFetchResponse(again); err != nil || len(got2) != len(got) {
 			t.Fatalf("%d blocks became %d: %v", len(got), len(got2), err)
 		}
 	})

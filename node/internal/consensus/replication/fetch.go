@@ -77,10 +77,10 @@ func (c *Chain) Fetched(now core.Instant, id uint64, blocks []CertifiedBlock, er
 		return
 	}
 	c.fetching = 0
-	news := c.cacheFetched(blocks)
+	news := c.cacheFetchedBlocks(blocks)
 	// A peer that has pruned the next block cannot help. The driver may fetch a snapshot instead.
 	if gone := (*PrunedError)(nil); errors.As(err, &gone) && c.commit.Height+1 < gone.Base {
-		c.event(Event{Kind: EventPruned, Ref: Ref{Height: gone.Base}, Peer: c.fetchPeer})
+		c.emitEvent(Event{Kind: EventPruned, Ref: Ref{Height: gone.Base}, Peer: c.fetchPeer})
 		if t := c.takeover; t != nil && t.writeSeq == 0 {
 			c.abortTakeover(reasonPruned) // a leader cannot install a snapshot, and another node may be able to lead
 		}
@@ -94,15 +94,15 @@ func (c *Chain) Fetched(now core.Instant, id uint64, blocks []CertifiedBlock, er
 		if c.takeover != nil {
 			// A takeover may take long, as long as its blocks keep arriving (R6).
 			c.takeover.progressAt = now
-			c.command(core.CmdProgress, c.takeover.term)
+			c.queueCommand(core.CmdProgress, c.takeover.term)
 		}
 	}
 	c.scheduleSync()
 }
 
-// cacheFetched caches the blocks of an answer as far as they form a chain, and records their certificates. It reports
-// whether any block or certificate was new.
-func (c *Chain) cacheFetched(blocks []CertifiedBlock) bool {
+// cacheFetchedBlocks caches the blocks of an answer as far as they form a chain, and records their certificates. It
+// reports whether any block or certificate was new.
+func (c *Chain) cacheFetchedBlocks(blocks []CertifiedBlock) bool {
 	news := false
 	// Consecutive blocks with certificates of one term form a run, which needs only one SYNC. A run also ends where the
 	// code version changes, so that a node without the next version can commit the blocks before it.

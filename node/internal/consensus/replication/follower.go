@@ -34,7 +34,7 @@ func (c *Chain) Committed(now core.Instant, m Message) {
 	certified := m.Ref.Height > 0 && m.CTerm > 0 // a node that only asks may have no certificate of its own
 	if certified && c.addCertificate(CommitRecord{Ref: m.Ref, CTerm: m.CTerm, From: m.Ref.Height}, m.From) {
 		c.scheduleSync()
-		c.ack()
+		c.maybeSendAck()
 	}
 	c.recordSubscriber(m)
 }
@@ -64,8 +64,8 @@ func (c *Chain) stepProposal(m Message) {
 	c.leaderTip = max(c.leaderTip, ref.Height)
 	c.lastProposalAt = c.now
 	c.onLeaderCommit(m.Commit, m.Term)
-	defer c.ack()
-	if c.atEndOfCode() {
+	defer c.maybeSendAck()
+	if c.needsNewerBinary() {
 		// This program cannot execute any later block, see code.go.
 		c.scheduleSync()
 		return
@@ -87,7 +87,7 @@ func (c *Chain) stepProposal(m Message) {
 	case ref.Height == tip.Height+1 && b.Header.Parent == tip.Hash:
 		c.executing = append(c.executing, b)
 		c.requestExecution(b)
-		c.advance()
+		c.appendExecuted()
 	case ref.Height > tip.Height+1:
 		c.requestResend(m.From) // the blocks in between were lost
 	}
@@ -99,7 +99,7 @@ func (c *Chain) stepProbe(m Message) {
 	switch {
 	case m.Ref.Height <= c.execTip().Height:
 		// All blocks have arrived. Their execution or their fsync is still running.
-	case c.atEndOfCode():
+	case c.needsNewerBinary():
 		// This program could not execute the missing blocks.
 	case c.nacked == c.status.Term && !c.hasRejectedBlock():
 		// This node refused a block and then restarted. It needs the block to refuse it again, and asks with a Nack
@@ -117,7 +117,7 @@ func (c *Chain) requestResend(leader core.NodeID) {
 	if c.durable.SyncedTerm != c.status.Term || c.nacked == c.status.Term {
 		return
 	}
-	if c.status.CheckingDir || c.promised != nil || c.installing() {
+	if c.status.CheckingDir || c.promised != nil || c.isInstalling() {
 		return
 	}
 	if c.fetching != 0 {
@@ -130,7 +130,7 @@ func (c *Chain) requestResend(leader core.NodeID) {
 	// Proposals are now expected, so commitSyncJob must not fetch the same blocks over the same link.
 	c.lastProposalAt = c.now
 	c.send(leader, Message{
-		Type: MsgAck, Ref: c.durable.Tip, NoCode: c.lacksCodeAfter(c.durable.Tip.Hash), Resend: true,
+		Type: MsgAck, Ref: c.durable.Tip, NoCode: c.lacksVersionAfter(c.durable.Tip.Hash), Resend: true,
 	})
 }
 
@@ -154,9 +154,9 @@ func (c *Chain) Executed(now core.Instant, hash block.Hash, ok bool) {
 	case sameLeader:
 		c.notReproducible[hash] = now
 	}
-	c.advance()
+	c.appendExecuted()
 	c.scheduleSync()
-	c.ack()
+	c.maybeSendAck()
 }
 
 // NotExecuted reports that the executor could not start with a block, because it refused the parent or lacks the code.
@@ -173,12 +173,12 @@ func (c *Chain) NotExecuted(now core.Instant, hash block.Hash) {
 	}
 }
 
-// advance appends the proposals whose execution has finished, in order.
+// appendExecuted appends the proposals whose execution has finished, in order.
 //
 // Execution runs on another goroutine. Meanwhile this node may have voted in a higher term or adopted another chain,
 // and an append would then put the old leader's block on a chain that claims to be the new leader's. So advance checks
 // the conditions of stepProposal again, in the same step as the append (R1, R8).
-func (c *Chain) advance() {
+func (c *Chain) appendExecuted() {
 	for len(c.executing) > 0 {
 		b := c.executing[0]
 		reproduced, known := c.requestExecution(b)
@@ -195,7 +195,7 @@ func (c *Chain) advance() {
 			// A SYNC has moved the tip.
 			c.executing = nil
 			return
-		case !reproduced && c.lacksCode(b):
+		case !reproduced && c.lacksVersionFor(b):
 			// This program is too old for the block. The block may be valid, so it is not refused (U2).
 			c.executing = nil
 			return
@@ -211,7 +211,7 @@ func (c *Chain) advance() {
 		}
 		c.executing = c.executing[1:]
 		c.write(Write{Append: []*block.Block{b}})
-		c.event(Event{Kind: EventAppended, Ref: ref})
+		c.emitEvent(Event{Kind: EventAppended, Ref: ref})
 	}
 }
 
@@ -232,7 +232,7 @@ func (c *Chain) nack(ref Ref) {
 	t := c.status.Term
 	c.write(Write{Nacked: &t})
 	c.writes[len(c.writes)-1].nack = &ref
-	c.event(Event{Kind: EventNacked, Ref: ref, Peer: c.status.Leader})
+	c.emitEvent(Event{Kind: EventNacked, Ref: ref, Peer: c.status.Leader})
 }
 
 // hasRejectedBlock reports whether this node has refused a block in this term, and still has the reference of that
@@ -268,14 +268,14 @@ func (c *Chain) nackPending() bool {
 	return false
 }
 
-// ack acknowledges the durable chain to the leader, if that is allowed and there is something new to report. One Ack
-// covers all blocks up to its height.
+// maybeSendAck acknowledges the durable chain to the leader, if that is allowed and there is something new to report.
+// One Ack covers all blocks up to its height.
 //
 // An Ack of height h in term T is a promise: every later vote of this node reports a position of at least (T, h). The
 // commit rule rests on that promise, see maybeCommit (R8, I4).
-func (c *Chain) ack() {
+func (c *Chain) maybeSendAck() {
 	if c.status.Role == core.RoleLeader {
-		return // ackedBy reads the leader's durable chain directly
+		return // ackedHeight reads the leader's durable chain directly
 	}
 	to, term := c.status.Leader, c.status.Term
 	if c.durable.SyncedTerm != term {
@@ -298,7 +298,7 @@ func (c *Chain) ack() {
 	if c.promised != nil {
 		return // the disk has lost blocks, and an Ack would report less than an earlier one did (R25)
 	}
-	if c.installing() {
+	if c.isInstalling() {
 		return // a snapshot is about to replace the durable chain
 	}
 	if c.durable == c.acked && !c.ackDue {
@@ -307,5 +307,5 @@ func (c *Chain) ack() {
 	c.acked = c.durable
 	c.ackAt = c.now
 	c.ackDue = false
-	c.sendInTerm(to, term, Message{Type: MsgAck, Ref: c.durable.Tip, NoCode: c.lacksCodeAfter(c.durable.Tip.Hash)})
+	c.sendInTerm(to, term, Message{Type: MsgAck, Ref: c.durable.Tip, NoCode: c.lacksVersionAfter(c.durable.Tip.Hash)})
 }

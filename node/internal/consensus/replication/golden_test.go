@@ -26,11 +26,11 @@ func TestGoldenMessages(t *testing.T) {
 		}
 	}
 	one := sampleBlock(1, block.Hash{9})
-	certified, err := EncodeCertified([]CertifiedBlock{{one, 4, block.Signature{1}}, {Block: sampleBlock(2, one.Hash())}})
+	certified, err := EncodeFetchResponse([]CertifiedBlock{{one, 4, block.Signature{1}}, {Block: sampleBlock(2, one.Hash())}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	pruned, err := EncodePruned(&PrunedError{Base: 70000})
+	pruned, err := EncodePrunedResponse(&PrunedError{Base: 70000})
 	if err != nil {
 		t.Fatal(err)
 	}

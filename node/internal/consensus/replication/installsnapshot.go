@@ -63,7 +63,7 @@ func (c *Chain) InstallSnapshot(now core.Instant, b *block.Block, cterm core.Ter
 	c.observeTerm(cterm)
 	c.installSnapshot(b, cert, snapshot)
 	c.scheduleSync()
-	c.ack()
+	c.maybeSendAck()
 	return nil
 }
 
@@ -107,14 +107,14 @@ func (c *Chain) installSnapshot(b *block.Block, cert CommitRecord, snapshot any)
 	c.certFailed = false
 	c.repairFailed = false
 	c.forgetUpTo(ref.Height)
-	c.event(Event{Kind: EventSnapshotInstalled, Ref: ref, CTerm: cert.CTerm})
-	c.command(core.CmdCommitted, c.status.Term)
+	c.emitEvent(Event{Kind: EventSnapshotInstalled, Ref: ref, CTerm: cert.CTerm})
+	c.queueCommand(core.CmdCommitted, c.status.Term)
 }
 
-// installing reports whether a snapshot is queued and not durable yet. The node sends no Ack meanwhile. It has dropped
-// the state of its old tip, so the Ack could wrongly claim that it has the code of the next block, and the leader could
-// promote a learner that cannot execute anything (U9).
-func (c *Chain) installing() bool { return c.durable.Tip.Height < c.snapshotHeight }
+// isInstalling reports whether a snapshot is queued and not durable yet. The node sends no Ack meanwhile. It has
+// dropped the state of its old tip, so the Ack could wrongly claim that it has the code of the next block, and the
+// leader could promote a learner that cannot execute anything (U9).
+func (c *Chain) isInstalling() bool { return c.durable.Tip.Height < c.snapshotHeight }
 
 // forgetUpTo drops the cached blocks and the certificates up to a committed height. No SYNC can need them any more.
 func (c *Chain) forgetUpTo(h block.Height) {

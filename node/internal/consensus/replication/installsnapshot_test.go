@@ -91,7 +91,7 @@ func TestInstallHidesOldChain(t *testing.T) {
 	c.write(Write{Append: other[5:8]})
 	c.setCommit(CommitRecord{Ref: refOf(other[7]), CTerm: 4, From: 5})
 	c.opt.KeepEntries = 1
-	c.trim()
+	c.evictOldBlocks()
 	for h := range block.Height(10) {
 		hash, ok := c.hashAt(h)
 		want := h == 0 || h >= 4 && h <= 7
@@ -113,7 +113,7 @@ func TestNoAckDuringInstall(t *testing.T) {
 	c.opt.CodeAfter = func(h block.Hash) NextCode { return NextCode{Missing: h == state} }
 	acks := func() (out []Message) {
 		c.ackDue = true
-		c.ack()
+		c.maybeSendAck()
 		for _, m := range c.Ready().Messages {
 			if m.Type == MsgAck {
 				out = append(out, m)

@@ -34,10 +34,10 @@ func (c *Chain) Propose(now core.Instant, b *block.Block) error {
 	}
 	c.executed[b.Hash()] = true
 	c.write(Write{Append: []*block.Block{b}})
-	c.event(Event{Kind: EventAppended, Ref: c.tip})
+	c.emitEvent(Event{Kind: EventAppended, Ref: c.tip})
 	if c.CanPropose() {
 		// The next block may be built before this one is committed.
-		c.event(Event{Kind: EventTip, Ref: c.tip})
+		c.emitEvent(Event{Kind: EventTip, Ref: c.tip})
 	}
 	c.sendBlocksToAll()
 	return nil
@@ -97,19 +97,19 @@ func (c *Chain) PeerUp(now core.Instant, id core.NodeID) {
 	c.now = now
 	if p := c.peers[id]; p != nil {
 		p.resentFor = 0 // blocks that were resent on the old connection will not arrive
-		c.probe(id, p)
+		c.sendProbe(id, p)
 	} else if id == c.status.Leader {
 		c.ackDue = true
-		c.ack()
+		c.maybeSendAck()
 	}
 }
 
-// probe sends a follower the height of the latest block that was sent to it, if some blocks are not acknowledged.
+// sendProbe sends a follower the height of the latest block that was sent to it, if some blocks are not acknowledged.
 //
 // The leader cannot distinguish lost blocks from slow ones, and on a narrow link a second copy would only delay the
 // first. The follower can: the probe travels behind the blocks, so a block that is missing when the probe arrives is
 // lost. The follower then asks for it (R8).
-func (c *Chain) probe(id core.NodeID, p *followerProgress) {
+func (c *Chain) sendProbe(id core.NodeID, p *followerProgress) {
 	if p.synced && p.next > p.match.Height+1 {
 		p.at = c.now
 		hash, _ := c.hashAt(p.next - 1)
@@ -196,7 +196,7 @@ func (c *Chain) resend(id core.NodeID, p *followerProgress) {
 // is to count replicas only for an entry of the current term, so a new leader appends an empty entry. Here the synced
 // term does the work of that entry, and a new leader commits the blocks that it has inherited without adding one.
 func (c *Chain) maybeCommit() {
-	h, ok := c.majorityAcked()
+	h, ok := c.quorumAckedHeight()
 	if !ok {
 		return
 	}
@@ -227,22 +227,22 @@ func (c *Chain) maybeCommit() {
 	}
 	if c.CanPropose() {
 		// The commit may have made room for another uncommitted block.
-		c.event(Event{Kind: EventTip, Ref: c.tip})
+		c.emitEvent(Event{Kind: EventTip, Ref: c.tip})
 	}
 }
 
-// majorityAcked returns the greatest height that a majority of the voters has acknowledged in this term. It returns
+// quorumAckedHeight returns the greatest height that a majority of the voters has acknowledged in this term. It returns
 // false if no majority has acknowledged anything yet.
 //
 // It counts the voters of the latest configuration that is durable here. A configuration that is still being written
 // has reached no other node. A crash would erase that configuration, and the next election would use the majorities of
 // the durable one (R10).
-func (c *Chain) majorityAcked() (block.Height, bool) {
+func (c *Chain) quorumAckedHeight() (block.Height, bool) {
 	voters := c.status.DurableCfg.Voters()
 	heights := make([]block.Height, 0, len(voters))
 	acked := 0
 	for _, id := range voters {
-		h, some := c.ackedBy(id)
+		h, some := c.ackedHeight(id)
 		if some {
 			acked++
 		}
@@ -257,8 +257,8 @@ func (c *Chain) majorityAcked() (block.Height, bool) {
 	return heights[maj-1], true
 }
 
-// ackedBy returns the height that a voter has acknowledged in this term. It returns false if there is none.
-func (c *Chain) ackedBy(id core.NodeID) (block.Height, bool) {
+// ackedHeight returns the height that a voter has acknowledged in this term. It returns false if there is none.
+func (c *Chain) ackedHeight(id core.NodeID) (block.Height, bool) {
 	if id == c.opt.ID {
 		// The leader counts like any other voter: only with blocks that would survive its crash.
 		if c.durable.SyncedTerm != c.status.Term {
@@ -272,22 +272,22 @@ func (c *Chain) ackedBy(id core.NodeID) (block.Height, bool) {
 	return 0, false
 }
 
-// Acknowledged returns the height that each follower has acknowledged to this leader. It omits the followers that have
+// AckedHeights returns the height that each follower has acknowledged to this leader. It omits the followers that have
 // acknowledged nothing in this term. It is for diagnostics.
-func (c *Chain) Acknowledged() map[core.NodeID]block.Height {
+func (c *Chain) AckedHeights() map[core.NodeID]block.Height {
 	heights := map[core.NodeID]block.Height{}
 	for _, m := range c.status.Cfg.Members {
-		if h, ok := c.ackedBy(m.ID); ok && m.ID != c.opt.ID {
+		if h, ok := c.ackedHeight(m.ID); ok && m.ID != c.opt.ID {
 			heights[m.ID] = h
 		}
 	}
 	return heights
 }
 
-// Unacknowledged returns the other voters that have not acknowledged a height to this leader. It is for diagnostics.
-func (c *Chain) Unacknowledged(h block.Height) (voters []core.NodeID) {
+// LaggingVoters returns the other voters that have not acknowledged a height to this leader. It is for diagnostics.
+func (c *Chain) LaggingVoters(h block.Height) (voters []core.NodeID) {
 	for _, id := range c.status.DurableCfg.Voters() {
-		if acked, _ := c.ackedBy(id); id != c.opt.ID && acked < h {
+		if acked, _ := c.ackedHeight(id); id != c.opt.ID && acked < h {
 			voters = append(voters, id)
 		}
 	}
@@ -306,7 +306,7 @@ func (c *Chain) Unacknowledged(h block.Height) (voters []core.NodeID) {
 // If the hash of that height cannot be read, only the height is checked. So the caller must take r from the committed
 // chain.
 func (c *Chain) MaySign(r Ref) bool {
-	return c.status.Role == core.RoleLeader && r.Height <= c.commit.Height && !c.Lacks(r)
+	return c.status.Role == core.RoleLeader && r.Height <= c.commit.Height && !c.LacksBlock(r)
 }
 
 // stepNack handles a follower's report that it cannot reproduce the state root of a block. That follower acknowledges
@@ -341,7 +341,7 @@ func (c *Chain) stepNack(m Message) {
 	slices.Sort(hs)
 	h := hs[spare]
 	for _, id := range voters {
-		if acked, ok := c.ackedBy(id); id != c.opt.ID && ok && acked >= h {
+		if acked, ok := c.ackedHeight(id); id != c.opt.ID && ok && acked >= h {
 			// A second node has the same result as the leader, so this is not the damage of one machine. The
 			// application is probably not deterministic, and only an operator can decide which result is right.
 			c.alarm("determinism fault: %s reproduced block %d, but other voters cannot", id, h)
@@ -435,7 +435,7 @@ func (c *Chain) tickLeader() {
 	}
 	for _, m := range c.status.Cfg.Members {
 		if p := c.peers[m.ID]; p != nil && c.now.SinceMin(p.at) >= c.opt.MinElection {
-			c.probe(m.ID, p)
+			c.sendProbe(m.ID, p)
 		}
 	}
 }

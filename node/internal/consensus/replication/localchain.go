@@ -34,7 +34,7 @@ type pendingWrite struct {
 
 // hashAt returns the hash of the local chain at h. It returns false above the tip, for a height that a snapshot has
 // skipped, and for one that the store cannot read. The last two are committed heights, where all chains have the same
-// block (I8). They are never cut, and Lacks accepts any hash there.
+// block (I8). They are never cut, and LacksBlock accepts any hash there.
 func (c *Chain) hashAt(h block.Height) (block.Hash, bool) {
 	switch {
 	case h > c.tip.Height:
@@ -57,9 +57,9 @@ func (c *Chain) has(r Ref) bool {
 	return ok && h == r.Hash
 }
 
-// Lacks reports whether the local chain ends below a block or has another one there. A committed height whose hash
+// LacksBlock reports whether the local chain ends below a block or has another one there. A committed height whose hash
 // cannot be read does not count.
-func (c *Chain) Lacks(r Ref) bool {
+func (c *Chain) LacksBlock(r Ref) bool {
 	hash, ok := c.hashAt(r.Height)
 	return r.Height > c.tip.Height || ok && hash != r.Hash
 }
@@ -122,7 +122,7 @@ func (c *Chain) truncateTo(h block.Height) {
 	c.base = min(c.base, h)
 	c.tip = Ref{h, hash}
 	c.executing = nil
-	c.event(Event{Kind: EventCut, Ref: c.tip})
+	c.emitEvent(Event{Kind: EventCut, Ref: c.tip})
 }
 
 // Durable reports that the write seq and all before it are durable. Everything that had to wait for the fsync follows
@@ -134,14 +134,14 @@ func (c *Chain) Durable(now core.Instant, seq uint64) {
 		w := c.writes[0]
 		c.writes = c.writes[1:]
 		c.durable = w.position
-		c.clearPromised()
+		c.maybeClearPromise()
 		if w.nack != nil {
 			c.nackRef = *w.nack
 			c.nackDue = true
 		}
 		if t := c.takeover; t != nil && w.seq == t.writeSeq {
 			t.chainDurable = true
-			c.command(core.CmdProgress, t.term)
+			c.queueCommand(core.CmdProgress, t.term)
 		}
 	}
 	if c.nackDue {
@@ -151,14 +151,14 @@ func (c *Chain) Durable(now core.Instant, seq uint64) {
 	if c.leading {
 		c.maybeCommit()
 	}
-	c.ack()
-	c.trim()
+	c.maybeSendAck()
+	c.evictOldBlocks()
 	c.sendToSubscribers()
 }
 
-// clearPromised removes the promised position when the durable chain has reached it: the missing blocks are back, or a
-// later leader's chain has replaced them.
-func (c *Chain) clearPromised() {
+// maybeClearPromise removes the promised position when the durable chain has reached it: the missing blocks are back,
+// or a later leader's chain has replaced them.
+func (c *Chain) maybeClearPromise() {
 	if c.promised == nil || c.durable.Less(*c.promised) {
 		return
 	}
@@ -169,12 +169,12 @@ func (c *Chain) clearPromised() {
 			c.promised.SyncedTerm)
 	}
 	c.promised = nil
-	c.event(Event{Kind: EventRepaired, Ref: c.durable.Tip, CTerm: c.durable.SyncedTerm})
+	c.emitEvent(Event{Kind: EventRepaired, Ref: c.durable.Tip, CTerm: c.durable.SyncedTerm})
 }
 
-// durableCommon returns the height up to which the stored chain equals the chain in memory. Above it the store has no
-// blocks yet, or blocks that a queued write will replace.
-func (c *Chain) durableCommon() block.Height {
+// durableMatchHeight returns the height up to which the stored chain equals the chain in memory. Above it the store has
+// no blocks yet, or blocks that a queued write will replace.
+func (c *Chain) durableMatchHeight() block.Height {
 	h := c.durable.Tip.Height
 	for _, w := range c.writes {
 		h = min(h, w.fork)
@@ -182,10 +182,10 @@ func (c *Chain) durableCommon() block.Height {
 	return h
 }
 
-// trim drops the oldest blocks from memory while there are more than the options allow. It drops only blocks that are
-// committed and durable: they are never cut, and the store can serve them.
-func (c *Chain) trim() {
-	limit := min(c.commit.Height, c.durableCommon())
+// evictOldBlocks drops the oldest blocks from memory while there are more than the options allow. It drops only blocks
+// that are committed and durable: they are never cut, and the store can serve them.
+func (c *Chain) evictOldBlocks() {
+	limit := min(c.commit.Height, c.durableMatchHeight())
 	n, size := 0, 0
 	for len(c.recent)-n > 1 && c.base+block.Height(n)+1 <= limit {
 		if len(c.recent)-n <= c.opt.KeepEntries && c.bytes-size <= c.opt.KeepBytes {

@@ -73,7 +73,7 @@ func (c *Chain) sendToSubscribers() {
 	if c.leading {
 		return // a leader sends its certificates to all members anyway
 	}
-	if c.durableCommon() < c.commit.Height {
+	if c.durableMatchHeight() < c.commit.Height {
 		return // the subscriber would fetch the block at once, and the store does not have it yet
 	}
 	for _, id := range slices.Sorted(maps.Keys(c.subscribers)) {

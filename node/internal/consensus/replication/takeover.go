@@ -104,14 +104,14 @@ func (c *Chain) chooseBestChain() {
 	t := c.takeover
 	t.progressAt = c.now
 	ignored := map[Ref]bool{}
-	usable, available := c.maxPosition(ignored)
+	usable, available := c.selectBestPosition(ignored)
 	// Fall back to the next lower position while the best one cannot be fetched and a majority remains without it.
-	for !available && usable > 0 && c.votesWithout(ignored, c.best.Tip) >= c.status.Cfg.Majority() {
+	for !available && usable > 0 && c.countVotesExcluding(ignored, c.best.Tip) >= c.status.Cfg.Majority() {
 		ignored[c.best.Tip] = true
 		if t.unfetchable[c.best.Tip] {
-			c.event(Event{Kind: EventVoterChainSkipped, Ref: c.best.Tip})
+			c.emitEvent(Event{Kind: EventVoterChainSkipped, Ref: c.best.Tip})
 		}
-		usable, available = c.maxPosition(ignored)
+		usable, available = c.selectBestPosition(ignored)
 	}
 	t.incomplete = !available && usable > 0
 	switch {
@@ -120,7 +120,7 @@ func (c *Chain) chooseBestChain() {
 		if t.incomplete && len(c.votes) < len(c.status.Cfg.Voters()) {
 			// The choice stands, and its blocks may still arrive. Another voter may have them, or may complete a
 			// majority that does without them (R25).
-			c.command(core.CmdMoreVotes, t.term)
+			c.queueCommand(core.CmdMoreVotes, t.term)
 		}
 	case len(c.votes) < len(c.status.Cfg.Voters()):
 		// The usable votes are no majority, so c.best may lack a committed block. nextSyncJob does not adopt it while
@@ -129,16 +129,16 @@ func (c *Chain) chooseBestChain() {
 			t.awaitingVotes = true
 			t.awaitingSince = c.now
 		}
-		c.command(core.CmdMoreVotes, t.term)
+		c.queueCommand(core.CmdMoreVotes, t.term)
 	default:
 		// All voters have voted, and every majority has a block that cannot be reproduced here. Another node must lead.
 		c.abortTakeover(reasonNotReproducible)
 	}
 }
 
-// maxPosition sets c.best to the greatest position among the usable votes, and c.sources to the voters that have
+// selectBestPosition sets c.best to the greatest position among the usable votes, and c.sources to the voters that have
 // all of its blocks. It returns the number of usable votes, and whether the blocks of c.best can be fetched.
-func (c *Chain) maxPosition(ignored map[Ref]bool) (usable int, available bool) {
+func (c *Chain) selectBestPosition(ignored map[Ref]bool) (usable int, available bool) {
 	c.best = Position{}
 	c.sources = nil
 	for _, v := range c.votes {
@@ -191,8 +191,8 @@ func (c *Chain) isFetchingBestChain() bool {
 	return c.fetching != 0 || c.fetchWait
 }
 
-// votesWithout returns the number of usable votes that remain if the votes for tip are ignored too.
-func (c *Chain) votesWithout(ignored map[Ref]bool, tip Ref) int {
+// countVotesExcluding returns the number of usable votes that remain if the votes for tip are ignored too.
+func (c *Chain) countVotesExcluding(ignored map[Ref]bool, tip Ref) int {
 	n := 0
 	for _, v := range c.votes {
 		if r := v.position.Tip; !c.takeover.notReproducible[r] && !ignored[r] && r != tip {
@@ -242,8 +242,8 @@ func (c *Chain) maybeFinishTakeover() {
 	c.peers = map[core.NodeID]*followerProgress{}
 	c.nacks = map[core.NodeID]Ref{}
 	c.lastCommit = c.now
-	c.event(Event{Kind: EventTakeover, Ref: take, CTerm: c.status.Term})
-	c.event(Event{Kind: EventTip, Ref: take})
-	c.command(core.CmdTakeoverDone, c.status.Term)
+	c.emitEvent(Event{Kind: EventTakeover, Ref: take, CTerm: c.status.Term})
+	c.emitEvent(Event{Kind: EventTip, Ref: take})
+	c.queueCommand(core.CmdTakeoverDone, c.status.Term)
 	c.maybeCommit() // a single voter is a majority by itself
 }

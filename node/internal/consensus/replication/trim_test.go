@@ -29,13 +29,13 @@ func TestKeptBlocksAreBoundedByBytes(t *testing.T) {
 	}
 	for i := 0; i < len(more); i += 4 {
 		seq := c.write(Write{Append: more[i : i+4]})
-		c.trim()
+		c.evictOldBlocks()
 		if n, _ := held(); n < 4 {
 			t.Fatalf("%d blocks are kept, 4 are not durable", n)
 		}
 		c.Durable(at(0), seq)
 		c.setCommit(CommitRecord{Ref: refOf(more[i+3]), CTerm: 4, From: 1})
-		c.trim()
+		c.evictOldBlocks()
 		if n, bytes := held(); bytes > c.opt.KeepBytes*9/8 || n < min(i+4, kept-1) {
 			t.Fatalf("after %d blocks %d are kept, %d bytes", i+4, n, bytes)
 		}

@@ -6,8 +6,8 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// monotonic reads CLOCK_MONOTONIC, which all processes on a machine share.
-func monotonic() int64 {
+// sharedClockNanos reads CLOCK_MONOTONIC, which all processes on a machine share.
+func sharedClockNanos() int64 {
 	var ts unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_MONOTONIC, &ts); err != nil {
 		return 0
@@ -15,5 +15,5 @@ func monotonic() int64 {
 	return ts.Nano()
 }
 
-// elapsed returns the nanoseconds from now to at, which must both be readings of the monotonic clock.
-func elapsed(now core.Instant, at int64) int64 { return max(at-now.Mono, 0) }
+// nanosBetween returns the nanoseconds from now to at, which must both be readings of the monotonic clock.
+func nanosBetween(now core.Instant, at int64) int64 { return max(at-now.Mono, 0) }

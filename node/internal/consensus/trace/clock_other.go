@@ -9,7 +9,7 @@ import (
 )
 
 // monotonic reads the wall clock, because there is no portable monotonic clock that processes share.
-func monotonic() int64 { return time.Now().UnixNano() }
+func sharedClockNanos() int64 { return time.Now().UnixNano() }
 
 // elapsed returns 0, because the two clocks have different origins.
-func elapsed(core.Instant, int64) int64 { return 0 }
+func nanosBetween(core.Instant, int64) int64 { return 0 }

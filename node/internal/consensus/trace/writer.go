@@ -41,7 +41,7 @@ type reportedLease struct {
 // New returns a Writer that writes to w, which should be unbuffered. After the first write error, the Writer logs the
 // error and stops writing.
 func New(w io.Writer, log zerolog.Logger) *Writer {
-	t := &Writer{to: w, log: log, clock: monotonic, since: elapsed, sentTerms: map[core.MessageType]core.Term{}}
+	t := &Writer{to: w, log: log, clock: sharedClockNanos, since: nanosBetween, sentTerms: map[core.MessageType]core.Term{}}
 	t.enc = json.NewEncoder(&t.buf)
 	t.enc.SetEscapeHTML(false)
 	return t
@@ -84,8 +84,8 @@ func (tw *Writer) Flush() {
 	tw.buf.Reset()
 }
 
-// Start records the durable state at startup.
-func (tw *Writer) Start(id core.NodeID, s core.Status, synced core.Term, tip, commit replication.Ref) {
+// RecordStart records the durable state at startup.
+func (tw *Writer) RecordStart(id core.NodeID, s core.Status, synced core.Term, tip, commit replication.Ref) {
 	if tw == nil {
 		return
 	}
@@ -100,9 +100,9 @@ func (tw *Writer) Start(id core.NodeID, s core.Status, synced core.Term, tip, co
 	tw.commit = commit
 }
 
-// Election records the actions of the election core. If they include a hard state, it flushes the trace, for the same
-// reason as [Writer.Chain].
-func (tw *Writer) Election(rd core.Ready) {
+// RecordElection records the actions of the election core. If they include a hard state, it flushes the trace, for the
+// same reason as [Writer.RecordReplication].
+func (tw *Writer) RecordElection(rd core.Ready) {
 	if tw == nil {
 		return
 	}
@@ -136,8 +136,8 @@ func (tw *Writer) Election(rd core.Ready) {
 	}
 }
 
-// Elected records that a majority has elected this node, along with the chain position that each voter reported.
-func (tw *Writer) Elected(term core.Term, reports []core.Report) {
+// RecordElected records that a majority has elected this node, along with the chain position that each voter reported.
+func (tw *Writer) RecordElected(term core.Term, reports []core.Report) {
 	if tw == nil {
 		return
 	}
@@ -152,12 +152,12 @@ func (tw *Writer) Elected(term core.Term, reports []core.Report) {
 	tw.add(e)
 }
 
-// Chain records the actions of the replication core, in the order that the simulator's checker expects. id is this
-// node's id. Messages are not included, because Message records them when they are sent.
+// RecordReplication records the actions of the replication core, in the order that the simulator's checker expects. id
+// is this node's id. Messages are not included, because RecordMessage records them when they are sent.
 //
-// If the actions include a write, Chain flushes the trace. The store writes on its own goroutine, so a killed process
-// could otherwise leave a block on disk that appears in no trace.
-func (tw *Writer) Chain(id core.NodeID, lead bool, r *replication.Ready) {
+// If the actions include a write, RecordReplication flushes the trace. The store writes on its own goroutine, so a
+// killed process could otherwise leave a block on disk that appears in no trace.
+func (tw *Writer) RecordReplication(id core.NodeID, lead bool, r *replication.Ready) {
 	if tw == nil {
 		return
 	}
@@ -202,8 +202,8 @@ func (tw *Writer) write(id core.NodeID, lead bool, w *replication.Write) {
 	tw.add(e)
 }
 
-// Message records that a replication message is being sent.
-func (tw *Writer) Message(m *replication.Message) {
+// RecordMessage records that a replication message is being sent.
+func (tw *Writer) RecordMessage(m *replication.Message) {
 	if tw == nil {
 		return
 	}
@@ -218,8 +218,8 @@ func (tw *Writer) Message(m *replication.Message) {
 	}
 }
 
-// Durable records that the writes up to seq are durable.
-func (tw *Writer) Durable(seq uint64) {
+// RecordDurable records that the writes up to seq are durable.
+func (tw *Writer) RecordDurable(seq uint64) {
 	if tw == nil {
 		return
 	}
@@ -228,8 +228,8 @@ func (tw *Writer) Durable(seq uint64) {
 	tw.add(Event{Kind: KindDurable, Seq: seq})
 }
 
-// Stepped records the latest commit and the state of the lease after a step of the owner loop, if they have changed.
-func (tw *Writer) Stepped(now core.Instant, l core.Lease, commit replication.Ref) {
+// RecordStep records the latest commit and the state of the lease after a step of the owner loop, if they have changed.
+func (tw *Writer) RecordStep(now core.Instant, l core.Lease, commit replication.Ref) {
 	if tw == nil {
 		return
 	}
@@ -256,8 +256,8 @@ func (tw *Writer) Stepped(now core.Instant, l core.Lease, commit replication.Ref
 // would otherwise look like an extension.
 const minLeaseGrowth = 100 * time.Microsecond
 
-// Signed records that the node signed a block, and calls Flush.
-func (tw *Writer) Signed(height block.Height, hash block.Hash) {
+// RecordSignature records that the node signed a block, and calls Flush.
+func (tw *Writer) RecordSignature(height block.Height, hash block.Hash) {
 	if tw == nil {
 		return
 	}

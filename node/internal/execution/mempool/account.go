@@ -28,7 +28,7 @@ func compareEntries(a, b *entry) int {
 	return cmp.Or(cmp.Compare(a.tx.Nonce(), b.tx.Nonce()), cmp.Compare(a.arrival, b.arrival))
 }
 
-func insert(list []*entry, e *entry) []*entry {
+func insertEntry(list []*entry, e *entry) []*entry {
 	if n := len(list); n == 0 || compareEntries(list[n-1], e) < 0 {
 		return append(list, e)
 	}
@@ -36,7 +36,7 @@ func insert(list []*entry, e *entry) []*entry {
 	return slices.Insert(list, i, e)
 }
 
-func without(list []*entry, e *entry) []*entry {
+func removeEntry(list []*entry, e *entry) []*entry {
 	i, ok := slices.BinarySearchFunc(list, e, compareEntries)
 	invariant(ok && list[i] == e, "a transaction is missing from its account's ready or waiting list")
 	if i == 0 { // fast path for the common case: no elements need to be shifted
@@ -46,8 +46,8 @@ func without(list []*entry, e *entry) []*entry {
 	return slices.Delete(list, i, i+1)
 }
 
-// accountOf returns the sender's account and creates it if necessary.
-func (p *Pool) accountOf(sender chain.PublicKey) *account {
+// ensureAccount returns the sender's account and creates it if necessary.
+func (p *Pool) ensureAccount(sender chain.PublicKey) *account {
 	a, ok := p.accounts[sender]
 	if !ok {
 		a = &account{sender: sender}
@@ -59,7 +59,7 @@ func (p *Pool) accountOf(sender chain.PublicKey) *account {
 // enqueue adds an entry to its account's ready or waiting list. If first is set and the entry is ready, the account
 // moves to the front of its client's queue.
 func (p *Pool) enqueue(e *entry, first bool) {
-	a := p.accountOf(e.tx.Sender())
+	a := p.ensureAccount(e.tx.Sender())
 	if a.mustWait(e.tx.Nonce()) {
 		p.putWaiting(a, e)
 		return
@@ -83,7 +83,7 @@ func (p *Pool) requeue(entries []*entry) {
 // moveToWaiting moves an entry whose nonce is too high to the waiting list, along with the account's ready entries
 // that follow it. If the preceding nonce has arrived in the meantime, the entry becomes ready instead.
 func (p *Pool) moveToWaiting(e *entry) {
-	a := p.accountOf(e.tx.Sender())
+	a := p.ensureAccount(e.tx.Sender())
 	for n := len(a.ready); n > 0 && a.ready[n-1].tx.Nonce() >= e.tx.Nonce(); n = len(a.ready) {
 		above := a.ready[n-1]
 		p.removeReady(a, above)
@@ -132,24 +132,24 @@ func (p *Pool) promote(a *account, next uint64) {
 
 func (p *Pool) putReady(a *account, e *entry) {
 	e.status = statusReady
-	a.ready = insert(a.ready, e)
+	a.ready = insertEntry(a.ready, e)
 	p.schedule(a)
 }
 
 func (p *Pool) removeReady(a *account, e *entry) {
-	a.ready = without(a.ready, e)
+	a.ready = removeEntry(a.ready, e)
 	e.status = 0
 	p.schedule(a)
 }
 
 func (p *Pool) putWaiting(a *account, e *entry) {
 	e.status = statusWaiting
-	a.waiting = insert(a.waiting, e)
+	a.waiting = insertEntry(a.waiting, e)
 	heap.Push(&p.waiting, e)
 }
 
 func (p *Pool) removeWaiting(a *account, e *entry) {
-	a.waiting = without(a.waiting, e)
+	a.waiting = removeEntry(a.waiting, e)
 	e.status = 0
 	heap.Remove(&p.waiting, e.heapIndex)
 }

@@ -30,13 +30,13 @@ type client struct {
 // roughly to the default block work limit.
 const byteWork = 5 * time.Nanosecond
 
-func sizeWork(tx *chain.Tx) time.Duration { return time.Duration(tx.Size()) * byteWork }
+func costFromSize(tx *chain.Tx) time.Duration { return time.Duration(tx.Size()) * byteWork }
 
 // minIdleClients is the minimum number of idle clients whose accounting is retained.
 const minIdleClients = 1024
 
-// clientOf returns the record for the client id, creating it if necessary.
-func (p *Pool) clientOf(id fairshare.Client) *client {
+// ensureClient returns the record for the client id, creating it if necessary.
+func (p *Pool) ensureClient(id fairshare.Client) *client {
 	c := p.clients[id]
 	if c == nil {
 		if len(p.clients) > 2*len(p.entries)+minIdleClients {
@@ -111,7 +111,7 @@ func (p *Pool) Charge(txs []*chain.Tx, work []time.Duration) {
 		t := total{totals[c].txs + 1, totals[c].work + took}
 		totals[c] = t
 		p.served = max(p.served, c.work)
-		c.work += took + sizeWork(e.tx)
+		c.work += took + costFromSize(e.tx)
 		c.estimate = t.work / t.txs
 		p.reorder(c)
 	}

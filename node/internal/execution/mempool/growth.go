@@ -96,5 +96,5 @@ func (l *Limiter) Remaining(now time.Time) (bytes float64, limited bool) {
 	return b.TokensAt(now), true
 }
 
-// Refused returns the number of refused transactions.
-func (l *Limiter) Refused() uint64 { return l.refused.Load() }
+// RefusedCount returns the number of refused transactions.
+func (l *Limiter) RefusedCount() uint64 { return l.refused.Load() }

@@ -79,7 +79,7 @@ func TestAttackersLeaveRoomForSmallTransactions(t *testing.T) {
 	if most := burst + perSecond*seconds; total > most || total < most*9/10 {
 		t.Errorf("the chain grew by %d bytes, at most %d are allowed", total, most)
 	}
-	if l.Refused() == 0 {
+	if l.RefusedCount() == 0 {
 		t.Error("nothing was refused")
 	}
 }

@@ -29,7 +29,7 @@ func (a *approver) step(ctx context.Context, b *ledger.Bridge, st *ledger.State)
 		return waitCondition{}, fmt.Errorf("cannot approve withdrawals: %w", err)
 	}
 	sets := st.Sets(b)
-	if err := a.voter.check("approver", sets.Approvers); err != nil {
+	if err := a.voter.checkMembership("approver", sets.Approvers); err != nil {
 		return waitCondition{}, err
 	}
 	if b.Stopped() {
@@ -79,7 +79,7 @@ func (a *approver) step(ctx context.Context, b *ledger.Bridge, st *ledger.State)
 		}
 		a.link.counts.approve.Add(1)
 		// The chain rejects the message as redundant if the withdrawals have been closed in the meantime.
-		if err := send(ctx, a.voter.Sender, m); err != nil && !isRedundant(err) {
+		if err := submitMessage(ctx, a.voter.Sender, m); err != nil && !isRedundant(err) {
 			return waitCondition{}, err
 		}
 	}
@@ -95,5 +95,5 @@ func (a *approver) needsApproval(w *ledger.Withdrawal, sets *ledger.Sets) bool {
 
 // isApproved reports whether a quorum of the current approvers has signed a withdrawal.
 func isApproved(w *ledger.Withdrawal, sets *ledger.Sets) bool {
-	return sets.Approvals(w) >= sets.ApproverQuorum
+	return sets.CountApprovals(w) >= sets.ApproverQuorum
 }

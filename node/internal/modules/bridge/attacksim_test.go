@@ -93,7 +93,7 @@ func (s *attackSim) newKey() *ethsig.PrivateKey {
 // attempt sends a message that the chain may reject.
 func (s *attackSim) attempt(key *ethsig.PrivateKey, message any) {
 	s.Helper()
-	if err := send(s.Context(), account{s.testEnv, key}, message); err != nil {
+	if err := submitMessage(s.Context(), account{s.testEnv, key}, message); err != nil {
 		if _, rejected := errors.AsType[*rejectedError](err); !rejected {
 			s.Fatal(err)
 		}
@@ -125,7 +125,7 @@ func (s *attackSim) stepAll(role string, key *ethsig.PrivateKey) {
 
 // pass advances the external chain's clock.
 func (s *attackSim) pass(d time.Duration) {
-	s.external.Skip(d)
+	s.external.AdvanceTime(d)
 	s.mine()
 }
 
@@ -240,7 +240,7 @@ func (s *attackSim) hoard() {
 			slices.Reverse(pair)
 		}
 		order := &ledger.SignedPaymentCall{Withdrawal: w, Signatures: slices.Concat(local[:], pair[0], pair[1])}
-		s.hoarded = append(s.hoarded, contract.Withdraw(order))
+		s.hoarded = append(s.hoarded, contract.EncodeWithdraw(order))
 	}
 }
 
@@ -314,7 +314,7 @@ func (s *attackSim) restoreApprover(attacker *ethsig.PrivateKey) {
 func (s *attackSim) deceiveApprover() {
 	b := s.bridge()
 	s.withProvider("eth_call", func(params string) any {
-		if !strings.Contains(params, fmt.Sprintf("%x", contract.HistoryUpTo(b.Events))) {
+		if !strings.Contains(params, fmt.Sprintf("%x", contract.EncodeHistoryUpTo(b.Events))) {
 			return nil
 		}
 		return ethwire.Data(slices.Concat(contract.Uint(0), contract.Uint(b.Events), b.History[:]))

@@ -51,7 +51,7 @@ const auditAttempts = 3
 
 // NewAudit audits the named bridge, reading the external chain up to its latest block. It returns an error if the
 // contract's event history does not extend the history that the chain has executed.
-func NewAudit(ctx context.Context, node AuditedNode, name string, contract External) (*Audit, error) {
+func NewAudit(ctx context.Context, node AuditedNode, name string, contract ContractClient) (*Audit, error) {
 	for try := 1; ; try++ {
 		all, err := node.Bridges(ctx)
 		if err != nil {
@@ -61,7 +61,7 @@ func NewAudit(ctx context.Context, node AuditedNode, name string, contract Exter
 		if i < 0 {
 			return nil, fmt.Errorf("%w: %s", ledger.ErrNoBridge, name)
 		}
-		a, err := new(backlog).audit(ctx, &all.Bridges[i], contract, func(id uint64) (api.Withdrawal, error) {
+		a, err := new(eventBacklog).audit(ctx, &all.Bridges[i], contract, func(id uint64) (api.Withdrawal, error) {
 			w, err := node.Withdrawal(ctx, name, id)
 			if client.IsCode(err, api.CodeNotFound) {
 				err = nil
@@ -74,13 +74,14 @@ func NewAudit(ctx context.Context, node AuditedNode, name string, contract Exter
 	}
 }
 
-// backlog holds the contract events, final or not, that the chain has not yet executed. An audit fetches these events
-// directly from the contract, because compromised processors could hide a theft by keeping its event off the chain.
-type backlog []ledger.Event
+// eventBacklog holds the contract events, final or not, that the chain has not yet executed. An audit fetches these
+// events directly from the contract, because compromised processors could hide a theft by keeping its event off the
+// chain.
+type eventBacklog []ledger.Event
 
 // audit updates the backlog and compares the contract's holdings with what it owes. The withdrawal callback must
 // return the zero value for an unknown id.
-func (l *backlog) audit(ctx context.Context, b *api.Bridge, contract External,
+func (l *eventBacklog) audit(ctx context.Context, b *api.Bridge, contract ContractClient,
 	withdrawal func(id uint64) (api.Withdrawal, error),
 ) (*Audit, error) {
 	tokens := make([]ethsig.Address, len(b.Assets))
@@ -97,7 +98,7 @@ func (l *backlog) audit(ctx context.Context, b *api.Bridge, contract External,
 	if err != nil {
 		return nil, fmt.Errorf("read the contract's holdings: %w", err)
 	}
-	if err := l.read(ctx, b, contract, held); err != nil {
+	if err := l.refresh(ctx, b, contract, held); err != nil {
 		return nil, err
 	}
 	for _, e := range *l {
@@ -133,10 +134,10 @@ func isOrderedPayment(w *api.Withdrawal, asset string, e *ledger.Event) bool {
 	return w.Asset == asset && w.To == e.To.String() && w.Amount == e.Amount.String()
 }
 
-// read drops executed events from the backlog and fetches new ones. It returns errDiverged unless applying the
+// refresh drops executed events from the backlog and fetches new ones. It returns errDiverged unless applying the
 // backlog to the chain's history hash yields held.History. After any other error, the events fetched so far are kept
 // for the next call.
-func (l *backlog) read(ctx context.Context, b *api.Bridge, contract External, held *evm.Holdings) error {
+func (l *eventBacklog) refresh(ctx context.Context, b *api.Bridge, contract ContractClient, held *evm.Holdings) error {
 	*l = slices.DeleteFunc(*l, func(e ledger.Event) bool { return e.ID <= b.Events })
 	for b.Events+uint64(len(*l)) < held.Events {
 		events, err := contract.EventsUntil(ctx, b.Events+uint64(len(*l)), b.Start, held.Block, maxBatchSize)
@@ -150,7 +151,7 @@ func (l *backlog) read(ctx context.Context, b *api.Bridge, contract External, he
 	}
 	history := b.History
 	for i := range *l {
-		history = (*l)[i].Extend(history)
+		history = (*l)[i].ExtendHash(history)
 	}
 	if history != held.History {
 		*l = nil

@@ -82,7 +82,7 @@ func (w *testEnv) configure(m *ledger.RotateMessage, by ...*ethsig.PrivateKey) {
 	w.Helper()
 	for i := range m.Bridges {
 		call := &ledger.SignedConfigureCall{Sets: m.Sets(i), Signatures: sign(m.Digest(testChain, i), by...)}
-		w.call(devchain.Key(0), &m.Bridges[i].Contract, 0, contract.Configure(call))
+		w.call(devchain.Key(0), &m.Bridges[i].Contract, 0, contract.EncodeConfigure(call))
 	}
 	w.mine()
 }
@@ -95,7 +95,7 @@ func (w *testEnv) tellChain(m *ledger.RotateMessage) {
 			m.Calls[i].Signatures = append(m.Calls[i].Signatures, k.Sign(m.Digest(testChain, i)))
 		}
 	}
-	w.check(send(w.Context(), account{w, blockKey}, m))
+	w.check(submitMessage(w.Context(), account{w, blockKey}, m))
 }
 
 // install applies a change: it announces m to the contracts, waits out their delay, completes the change there, and
@@ -103,7 +103,7 @@ func (w *testEnv) tellChain(m *ledger.RotateMessage) {
 func (w *testEnv) install(m *ledger.RotateMessage) {
 	w.Helper()
 	w.configure(m, w.twoGroups()...)
-	w.external.Skip(time.Duration(w.bridge().Delay) * time.Second)
+	w.external.AdvanceTime(time.Duration(w.bridge().Delay) * time.Second)
 	w.configure(m, w.twoGroups()...)
 	w.tellChain(m)
 }
@@ -170,7 +170,7 @@ func TestChangeLimitAndDelay(t *testing.T) {
 	if held := w.held(ethsig.Address{}, to); held != "300" {
 		t.Errorf("the receiver has %s at once", held)
 	}
-	w.external.Skip(time.Minute)
+	w.external.AdvanceTime(time.Minute)
 	w.mine()
 	w.settle(w.approvers...)
 	if held := w.held(ethsig.Address{}, to); held != "601" {

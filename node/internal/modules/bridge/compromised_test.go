@@ -103,7 +103,7 @@ func TestTwoChainsOfHackedProcessors(t *testing.T) {
 			open, err := w.st.Withdrawal(testBridge, id)
 			w.check(err)
 			if o, ok := w.st.PaymentCall(w.bridge(), open, w.processor); ok {
-				return contract.Withdraw(o)
+				return contract.EncodeWithdraw(o)
 			}
 			return nil
 		}

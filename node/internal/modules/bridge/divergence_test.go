@@ -74,7 +74,7 @@ func (w *testEnv) call(key *ethsig.PrivateKey, to *ethsig.Address, wei uint64, d
 func (w *testEnv) depositFor(n int, to *ethsig.PrivateKey, amount uint64) {
 	w.Helper()
 	w.call(devchain.Key(n), &w.bridge().Contract, amount,
-		contract.Deposit(accountOf(to), ethsig.Address{}, chain.NewAmount(amount)))
+		contract.EncodeDeposit(accountOf(to), ethsig.Address{}, chain.NewAmount(amount)))
 	w.mine()
 }
 

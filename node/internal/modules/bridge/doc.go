@@ -22,5 +22,5 @@
 //
 // [Roles] runs one loop per role and bridge, plus a watcher loop per bridge that reports the contract's pauses,
 // delayed calls and losses. A loop reads the chain through the local node, which implements [Chain], and reads the
-// contract through [External], which package evm implements.
+// contract through [ContractClient], which package evm implements.
 package bridge

@@ -52,7 +52,7 @@ func (w *testEnv) watchContract() map[string]float64 {
 		w.check(err)
 	}
 	metrics := map[string]float64{}
-	l.step.(*watcher).collect(func(name, _ string, v float64, _ string, labels ...string) {
+	l.step.(*watcher).collectMetrics(func(name, _ string, v float64, _ string, labels ...string) {
 		if !slices.Contains(labels, "TOK") {
 			metrics[name] = v
 		}
@@ -65,8 +65,8 @@ func (w *testEnv) guard(action ledger.EmergencyAction, keys ...*ethsig.PrivateKe
 	w.Helper()
 	g := w.guardState()
 	b := w.bridge()
-	signatures := sign(b.Domain(testChain).Guard(action, g.Round(action)), keys...)
-	w.call(devchain.Key(0), &b.Contract, 0, contract.Guard(action, signatures))
+	signatures := sign(b.Domain(testChain).GuardDigest(action, g.Round(action)), keys...)
+	w.call(devchain.Key(0), &b.Contract, 0, contract.EncodeGuard(action, signatures))
 	w.mine()
 }
 
@@ -86,7 +86,7 @@ func TestLargePaymentsWait(t *testing.T) {
 	}
 	w.withdraw(to, "ETH", 600)
 	w.submit()
-	w.external.Skip(time.Hour)
+	w.external.AdvanceTime(time.Hour)
 	w.settle(w.approvers...)
 	if held := w.held(ethsig.Address{}, to); held != "630" {
 		t.Errorf("the receiver has %s after the delay", held)
@@ -100,12 +100,12 @@ func TestDuePaymentIsStillReported(t *testing.T) {
 	w.submit()
 	w.guard(ledger.EmergencyPause, w.processor)
 	w.submit()
-	w.external.Skip(2 * time.Hour)
+	w.external.AdvanceTime(2 * time.Hour)
 	w.mine()
 	if w.watchContract()["bridge_held_seconds"] == 0 {
 		t.Error("no alarm for a payment that is made when the pause ends")
 	}
-	w.external.Skip(25 * time.Hour)
+	w.external.AdvanceTime(25 * time.Hour)
 	w.mine()
 	w.settle(w.approvers...)
 	if w.watchContract()["bridge_held_seconds"] != 0 {
@@ -122,7 +122,7 @@ func TestWithdrawalsWaitInAPause(t *testing.T) {
 	if held := w.held(ethsig.Address{}, to); held != "0" || w.watchContract()["bridge_paused_seconds"] == 0 {
 		t.Fatalf("the receiver has %s, metrics %v", held, w.watchContract())
 	}
-	w.external.Skip(25 * time.Hour)
+	w.external.AdvanceTime(25 * time.Hour)
 	w.mine()
 	w.settle(w.approvers...)
 	if held := w.held(ethsig.Address{}, to); held != "30" {
@@ -137,11 +137,11 @@ func TestEachWaitingCallIsAnAlarm(t *testing.T) {
 	l := w.roles("submitter", devchain.Key(3)).loops[1]
 	series := map[string]bool{}
 	for i := range byte(2) {
-		w.external.Skip(time.Second)
+		w.external.AdvanceTime(time.Second)
 		w.steal(1+uint64(i), 500)
 		w.configure(w.withApprovers(testKey(t, 60), testKey(t, 61+i)), w.twoGroups()...)
 		w.try(l)
-		l.step.(*watcher).collect(func(name, _ string, _ float64, _ string, labels ...string) {
+		l.step.(*watcher).collectMetrics(func(name, _ string, _ float64, _ string, labels ...string) {
 			if slices.Contains(labels, "due") {
 				series[fmt.Sprint(name, labels)] = true
 			}

@@ -213,7 +213,7 @@ func (w *testEnv) Withdrawals(_ context.Context, name string, q api.WithdrawalQu
 			ID: open[i].ID, Account: open[i].Account.String(), Asset: open[i].Asset, Amount: open[i].Amount.String(),
 		}
 		if order, ok := w.st.PaymentCall(b, &open[i], w.processor); ok {
-			x.Order = &api.Order{Data: contract.Withdraw(order)}
+			x.Order = &api.Order{Data: contract.EncodeWithdraw(order)}
 		}
 		out.Withdrawals = append(out.Withdrawals, x)
 	}
@@ -255,7 +255,7 @@ func (a account) Send(_ context.Context, messages ...json.RawMessage) (api.Recei
 
 func (w *testEnv) must(key *ethsig.PrivateKey, message any) {
 	w.Helper()
-	if err := send(w.Context(), account{w, key}, message); err != nil {
+	if err := submitMessage(w.Context(), account{w, key}, message); err != nil {
 		w.Fatal(err)
 	}
 }

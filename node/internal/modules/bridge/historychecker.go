@@ -40,7 +40,7 @@ func (c *historyChecker) run(
 	case c.awaited.Events <= final.Events:
 		*c = historyChecker{confirmed: c.awaited, awaited: b, since: time.Now()}
 	}
-	if err := c.contradiction(b, st, final); err != nil {
+	if err := c.divergenceError(b, st, final); err != nil {
 		c.confirmed = nil
 		return nil, err
 	}
@@ -53,7 +53,7 @@ func (c *historyChecker) run(
 	return c.confirmed, nil
 }
 
-func (c *historyChecker) contradiction(b *ledger.Bridge, st *ledger.State, final evm.History) error {
+func (c *historyChecker) divergenceError(b *ledger.Bridge, st *ledger.State, final evm.History) error {
 	if final.Events > 0 {
 		after, err := st.ProgressAfter(b.Name, final.Events)
 		if err != nil {

@@ -23,7 +23,7 @@ type listener struct {
 }
 
 func (l *listener) step(ctx context.Context, b *ledger.Bridge, st *ledger.State) (waitCondition, error) {
-	if err := l.voter.check("listener", st.Sets(b).Listeners); err != nil {
+	if err := l.voter.checkMembership("listener", st.Sets(b).Listeners); err != nil {
 		return waitCondition{}, err
 	}
 	// Wait until our provider has confirmed every executed event. Other listeners may simply be ahead of us.
@@ -49,7 +49,7 @@ func (l *listener) step(ctx context.Context, b *ledger.Bridge, st *ledger.State)
 		return next, nil
 	}
 	l.link.counts.attest.Add(1)
-	err = send(ctx, l.voter.Sender, ledger.AttestMessage{Bridge: b.Name, Events: events[first:]})
+	err = submitMessage(ctx, l.voter.Sender, ledger.AttestMessage{Bridge: b.Name, Events: events[first:]})
 	if isRedundant(err) {
 		err = nil // the events were executed in the meantime
 	}

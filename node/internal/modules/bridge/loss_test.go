@@ -25,7 +25,7 @@ func (w *testEnv) steal(id, amount uint64) {
 	}
 	digest := w.st.WithdrawalDigest(w.bridge(), &o.Withdrawal)
 	o.Signatures = append(sign(digest, w.processor), sign(digest, w.approvers[:quorum]...)...)
-	w.call(devchain.Key(4), &w.bridge().Contract, 0, contract.Withdraw(&o))
+	w.call(devchain.Key(4), &w.bridge().Contract, 0, contract.EncodeWithdraw(&o))
 	w.mine()
 }
 
@@ -102,7 +102,7 @@ func TestListBurnsOnlyTheShortfall(t *testing.T) {
 func TestBrokenTokenHidesNoOtherAsset(t *testing.T) {
 	w := newLimitedEnv(t)
 	w.steal(1, 5)
-	call := fmt.Sprintf("%x", contract.BalanceOf(w.bridge().Contract))
+	call := fmt.Sprintf("%x", contract.EncodeBalanceOf(w.bridge().Contract))
 	w.withProvider("eth_call", func(params string) any {
 		if strings.Contains(params, call) {
 			return "0x"

@@ -71,12 +71,12 @@ func (r *Roles) Collect(ch chan<- prometheus.Metric) {
 			gauge("bridge_consecutive_returns", "Withdrawals returned unpaid since the last successful payment.",
 				float64(b.Funds[j].Returned), name, "asset", a.Asset)
 		}
-		if open, ready, first, err := countOpen(st, b); err == nil {
+		if open, ready, first, err := countOpenWithdrawals(st, b); err == nil {
 			gauge("bridge_open", "Open withdrawals.", float64(open), name)
 			gauge("bridge_ready", "Open withdrawals that a quorum has approved.", float64(ready), name)
 			gauge("bridge_oldest_seconds",
 				"Seconds since this node first saw the oldest open withdrawal at the head of the queue.",
-				r.age(name, first).Seconds(), name)
+				r.trackOldestWithdrawal(name, first).Seconds(), name)
 		}
 	}
 	for _, l := range r.loops {
@@ -90,7 +90,7 @@ func (r *Roles) Collect(ch chan<- prometheus.Metric) {
 			gauge("bridge_seen", "ID of the latest final contract event that this listener has read.",
 				float64(s.seen.Load()), l.link.Name)
 		case *watcher:
-			s.collect(gauge)
+			s.collectMetrics(gauge)
 		case *submitter:
 			if balance := s.balance.Load(); balance != nil {
 				gauge("submitter_balance_gwei", "The submitter's balance for gas.", float64(*balance), l.link.Name)
@@ -115,19 +115,19 @@ func collectVotes(ch chan<- prometheus.Metric, st *ledger.State, b *ledger.Bridg
 			desc := prometheus.NewDesc("baton_"+name, help, []string{"bridge", "listener"}, nil)
 			ch <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, float64(v), b.Name, address.String())
 		}
-		if id, err := st.Outvoted(b.Name, key); err == nil {
+		if id, err := st.LastOutvotedID(b.Name, key); err == nil {
 			gauge("bridge_listener_outvoted", "Latest event that was executed against the vote of a listener.", id)
 		}
-		if id, err := st.Attested(b, key); err == nil {
+		if id, err := st.LastAttestedID(b, key); err == nil {
 			gauge("bridge_listener_ahead", "How many events ahead of the last executed one a listener has voted.",
 				id-b.Events)
 		}
 	}
 }
 
-// countOpen returns the number of open withdrawals, how many of them are approved by a quorum, and the lowest open id
-// (0 if none is open). It examines at most [maxPaymentsPerStep] withdrawals.
-func countOpen(st *ledger.State, b *ledger.Bridge) (open, ready int, first uint64, err error) {
+// countOpenWithdrawals returns the number of open withdrawals, how many of them are approved by a quorum, and the
+// lowest open id (0 if none is open). It examines at most [maxPaymentsPerStep] withdrawals.
+func countOpenWithdrawals(st *ledger.State, b *ledger.Bridge) (open, ready int, first uint64, err error) {
 	sets := st.Sets(b)
 	list, err := st.Withdrawals(b.Name, 0, maxPaymentsPerStep)
 	for i := range list {
@@ -141,8 +141,9 @@ func countOpen(st *ledger.State, b *ledger.Bridge) (open, ready int, first uint6
 	return len(list), ready, first, err
 }
 
-// age returns how long withdrawal first has been the bridge's oldest open withdrawal, or 0 if first is 0.
-func (r *Roles) age(bridge string, first uint64) time.Duration {
+// trackOldestWithdrawal returns how long withdrawal first has been the bridge's oldest open withdrawal, or 0 if first
+// is 0.
+func (r *Roles) trackOldestWithdrawal(bridge string, first uint64) time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if first == 0 {

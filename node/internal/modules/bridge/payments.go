@@ -12,9 +12,9 @@ import (
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
-// payments provides the signed contract calls that pay approved withdrawals, keyed by withdrawal id. The withdrawals
-// passed to Calls must belong to one bridge and be sorted by id.
-type payments interface {
+// paymentSource provides the signed contract calls that pay approved withdrawals, keyed by withdrawal id. The
+// withdrawals passed to Calls must belong to one bridge and be sorted by id.
+type paymentSource interface {
 	Calls(ctx context.Context, st *ledger.State, b *ledger.Bridge, approved []ledger.Withdrawal) (map[uint64][]byte,
 		error)
 }
@@ -32,7 +32,7 @@ func (s *paymentSigner) Calls(
 		if !ok {
 			return nil, errors.New("this processor's bridge key has been rotated out; install the new key file")
 		}
-		calls[order.ID] = contract.Withdraw(order)
+		calls[order.ID] = contract.EncodeWithdraw(order)
 	}
 	return calls, nil
 }

@@ -66,7 +66,7 @@ func TestEmptyResponsesDecideNothing(t *testing.T) {
 	}
 	w.submit()
 	w.withProvider("eth_getLogs", func(string) any { return []any{} }, func() {
-		if waiting, err := w.client(nil).Waiting(t.Context()); !errors.Is(err, evm.ErrNoLog) {
+		if waiting, err := w.client(nil).PendingCalls(t.Context()); !errors.Is(err, evm.ErrNoLog) {
 			t.Errorf("a held payment: %+v, %v", waiting, err)
 		}
 	})

@@ -224,8 +224,8 @@ func (s *attackSim) checkInvariants() error {
 	deposited := map[chain.PublicKey]uint64{}
 	held, err := s.reader.Holdings(s.Context(), nil)
 	s.check(err)
-	var events backlog
-	s.check(events.read(s.Context(), &api.Bridge{}, s.reader, held))
+	var events eventBacklog
+	s.check(events.refresh(s.Context(), &api.Bridge{}, s.reader, held))
 	for _, e := range events {
 		deposited[e.Account] += s.number(e.Amount.String())
 	}

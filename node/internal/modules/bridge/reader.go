@@ -26,7 +26,7 @@ type StateSource interface {
 // reader serves client queries about bridges. It is safe for concurrent use.
 type reader struct {
 	node     StateSource
-	payments payments
+	payments paymentSource
 	log      zerolog.Logger
 }
 
@@ -53,17 +53,17 @@ func (r *reader) Bridges(ctx context.Context, local bool) (api.Bridges, error) {
 	all, err := st.Bridges()
 	for i := 0; i < len(all) && err == nil; i++ {
 		var b api.Bridge
-		b, err = describe(st, &all[i])
+		b, err = toAPIBridge(st, &all[i])
 		out.Bridges = append(out.Bridges, b)
 	}
 	if err == nil && len(all) > 0 {
-		out.Keys = new(keysOf(st.PaymentKey(), st.Listeners(), st.Approvers()))
+		out.Keys = new(toAPIKeys(st.PaymentKey(), st.Listeners(), st.Approvers()))
 	}
 	return out, r.node.ClientError(st.State, err)
 }
 
-// keysOf returns the JSON form of the keys of the three groups.
-func keysOf(processor chain.PublicKey, listeners, approvers chain.SignerSet) api.BridgeKeys {
+// toAPIKeys returns the JSON form of the keys of the three groups.
+func toAPIKeys(processor chain.PublicKey, listeners, approvers chain.SignerSet) api.BridgeKeys {
 	group := func(s chain.SignerSet) api.BridgeGroup {
 		g := api.BridgeGroup{Quorum: s.Quorum}
 		for _, k := range s.PublicKeys {
@@ -75,7 +75,7 @@ func keysOf(processor chain.PublicKey, listeners, approvers chain.SignerSet) api
 	return api.BridgeKeys{Processor: processor.String(), Listeners: group(listeners), Approvers: group(approvers)}
 }
 
-func describe(st *ledger.State, b *ledger.Bridge) (api.Bridge, error) {
+func toAPIBridge(st *ledger.State, b *ledger.Bridge) (api.Bridge, error) {
 	out := api.Bridge{
 		Name: b.Name, ChainID: b.ChainID, Contract: b.Contract.String(), Version: b.Version, Events: b.Events,
 		History: b.History, Start: b.Start, At: max(b.At, b.Start), KeysVersion: b.KeysVersion,
@@ -103,10 +103,10 @@ func describe(st *ledger.State, b *ledger.Bridge) (api.Bridge, error) {
 	}
 	for _, k := range st.Listeners().PublicKeys {
 		l := api.BridgeListener{PublicKey: k.String()}
-		if l.Attested, err = st.Attested(b, k); err != nil {
+		if l.Attested, err = st.LastAttestedID(b, k); err != nil {
 			return out, err
 		}
-		if l.Outvoted, err = st.Outvoted(b.Name, k); err != nil {
+		if l.Outvoted, err = st.LastOutvotedID(b.Name, k); err != nil {
 			return out, err
 		}
 		out.Listeners = append(out.Listeners, l)
@@ -158,7 +158,7 @@ func (r *reader) Withdrawals(ctx context.Context, bridge string, q api.Withdrawa
 	if err != nil {
 		return api.Withdrawals{}, r.node.ClientError(st.State, err)
 	}
-	out, err := r.withdrawals(ctx, st, b, list)
+	out, err := r.toAPIWithdrawals(ctx, st, b, list)
 	return api.Withdrawals{Height: st.Height(), Withdrawals: out}, err
 }
 
@@ -180,15 +180,15 @@ func (r *reader) Withdrawal(ctx context.Context, bridge string, id uint64, local
 		out, err := closedWithdrawal(st, bridge, id)
 		return out, r.node.ClientError(st.State, err)
 	}
-	out, err := r.withdrawals(ctx, st, b, []ledger.Withdrawal{*w})
+	out, err := r.toAPIWithdrawals(ctx, st, b, []ledger.Withdrawal{*w})
 	if len(out) == 0 {
 		return api.Withdrawal{}, err
 	}
 	return out[0], nil
 }
 
-// describeWithdrawal converts an open withdrawal to its API form, leaving out the approvals.
-func describeWithdrawal(w *ledger.Withdrawal) api.Withdrawal {
+// toAPIWithdrawal converts an open withdrawal to its API form, leaving out the approvals.
+func toAPIWithdrawal(w *ledger.Withdrawal) api.Withdrawal {
 	return api.Withdrawal{
 		ID: w.ID, State: api.WithdrawalOpen, Account: w.Account.String(), Asset: w.Asset, Amount: w.Amount.String(),
 		To: w.To.String(), Tx: &w.Tx,
@@ -224,9 +224,9 @@ func (r *reader) bridge(ctx context.Context, name string, local bool) (*ledger.S
 	return st, b, r.node.ClientError(st.State, err)
 }
 
-// withdrawals converts list to its API form, and attaches the signed contract call to each approved withdrawal. If no
-// processor can sign, it returns the withdrawals without calls, together with an error.
-func (r *reader) withdrawals(ctx context.Context, st *ledger.State, b *ledger.Bridge,
+// toAPIWithdrawals converts list to its API form, and attaches the signed contract call to each approved withdrawal. If
+// no processor can sign, it returns the withdrawals without calls, together with an error.
+func (r *reader) toAPIWithdrawals(ctx context.Context, st *ledger.State, b *ledger.Bridge,
 	list []ledger.Withdrawal,
 ) ([]api.Withdrawal, error) {
 	sets := st.Sets(b)
@@ -234,8 +234,8 @@ func (r *reader) withdrawals(ctx context.Context, st *ledger.State, b *ledger.Br
 	var approved []ledger.Withdrawal
 	for i := range list {
 		w := &list[i]
-		out[i] = describeWithdrawal(w)
-		out[i].Approvals = sets.Approvals(w)
+		out[i] = toAPIWithdrawal(w)
+		out[i].Approvals = sets.CountApprovals(w)
 		if out[i].Approvals >= sets.ApproverQuorum {
 			out[i].State = api.WithdrawalApproved
 			approved = append(approved, *w)

@@ -30,7 +30,7 @@ func TestEventsOfTheFutureDiverge(t *testing.T) {
 		return w.step(l)
 	}
 	w.check(errors.Join(lie(), lie())) // the provider may be behind
-	w.external.Skip(time.Hour)
+	w.external.AdvanceTime(time.Hour)
 	w.mine()
 	if err := lie(); !errors.Is(err, errDiverged) {
 		t.Fatal(err)
@@ -90,7 +90,7 @@ func (w *testEnv) cashOut(attacker *ethsig.PrivateKey) string {
 	w.check(err)
 	for i := range open {
 		if order, ok := w.st.PaymentCall(w.bridge(), &open[i], w.processor); ok {
-			w.call(devchain.Key(1), &w.bridge().Contract, 0, contract.Withdraw(order))
+			w.call(devchain.Key(1), &w.bridge().Contract, 0, contract.EncodeWithdraw(order))
 		}
 	}
 	w.mine()

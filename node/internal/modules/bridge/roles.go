@@ -48,13 +48,13 @@ type Sender interface {
 	Send(ctx context.Context, messages ...json.RawMessage) (api.Receipt, error)
 }
 
-// External is a client for a bridge's contract on the external chain. Package evm implements it.
-type External interface {
+// ContractClient is a client for a bridge's contract on the external chain. Package evm implements it.
+type ContractClient interface {
 	Events(ctx context.Context, after, start uint64, limit int) ([]ledger.Event, error)
 	EventsUntil(ctx context.Context, after, start, end uint64, limit int) ([]ledger.Event, error)
 	History(ctx context.Context, id, start uint64) (evm.History, error)
 	Holdings(ctx context.Context, tokens []ethsig.Address) (*evm.Holdings, error)
-	PaidAll(ctx context.Context, ids []uint64) (map[uint64]bool, error)
+	ArePaid(ctx context.Context, ids []uint64) (map[uint64]bool, error)
 	Relay(ctx context.Context, id uint64, call []byte) (tx string, err error)
 	GuardState(ctx context.Context) (evm.GuardState, error)
 	Check(ctx context.Context, b *ledger.Bridge, sets ledger.Sets) error
@@ -65,7 +65,7 @@ type External interface {
 type Link struct {
 	// Name is the name of the bridge in the genesis file.
 	Name     string
-	External External
+	External ContractClient
 	// Providers, if not nil, is used to create a client that replaces External. The client's chain id and contract
 	// address are taken from the chain state, so the bridge does not have to exist yet when the node starts.
 	Providers *evm.Config
@@ -85,9 +85,9 @@ type Voter struct {
 	Sender Sender // must sign with Key
 }
 
-// check returns an error if the voter's address is not in set, the role's current members. A key rotation may have
-// removed it.
-func (v *Voter) check(role string, set []ethsig.Address) error {
+// checkMembership returns an error if the voter's address is not in set, the role's current members. A key rotation may
+// have removed it.
+func (v *Voter) checkMembership(role string, set []ethsig.Address) error {
 	if local := v.Key.Address(); !slices.Contains(set, local) {
 		return fmt.Errorf("address %s is not a current %s on the chain; check this node's key file", local, role)
 	}
@@ -199,7 +199,7 @@ type roleLoop struct {
 	step  stepper
 	log   zerolog.Logger
 
-	checked bool        // External.Check has passed, or is not required
+	checked bool        // ContractClient.Check has passed, or is not required
 	client  *evm.Client // created from Link.Providers
 
 	mu       sync.Mutex
@@ -284,9 +284,9 @@ func (l *roleLoop) closeClient() {
 	}
 }
 
-// isWatcher reports whether s is the watcher, which must keep running even if [External.Check] fails or the node is
-// not ready. Either can be a symptom of the attack that the watcher is there to report: a divergence or replaced keys
-// make the check fail, and compromised processors can cut the node off.
+// isWatcher reports whether s is the watcher, which must keep running even if [ContractClient.Check] fails or the node
+// is not ready. Either can be a symptom of the attack that the watcher is there to report: a divergence or replaced
+// keys make the check fail, and compromised processors can cut the node off.
 func isWatcher(s stepper) bool {
 	_, ok := s.(*watcher)
 	return ok
@@ -362,9 +362,9 @@ func (l *roleLoop) recordResult(err error) {
 	}
 }
 
-// send submits one message to the chain. It returns a *rejectedError if the chain rejects the message, typically
-// because other voters were faster or the state has changed.
-func send(ctx context.Context, s Sender, message any) error {
+// submitMessage submits one message to the chain. It returns a *rejectedError if the chain rejects the message,
+// typically because other voters were faster or the state has changed.
+func submitMessage(ctx context.Context, s Sender, message any) error {
 	text, err := json.Marshal(message)
 	if err != nil {
 		return fmt.Errorf("encode message: %w", err)

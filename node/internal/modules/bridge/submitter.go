@@ -71,7 +71,7 @@ func (s *submitter) step(ctx context.Context, b *ledger.Bridge, st *ledger.State
 	if guard.Paused() || b.Stopped() {
 		return waitCondition{poll: true}, nil
 	}
-	ready, err := s.ready(b, st)
+	ready, err := s.refreshApproved(b, st)
 	if err != nil || len(ready) == 0 {
 		return waitCondition{poll: true, block: true}, err
 	}
@@ -82,8 +82,9 @@ func (s *submitter) step(ctx context.Context, b *ledger.Bridge, st *ledger.State
 	return waitCondition{poll: true}, s.pay(ctx, due)
 }
 
-// ready returns the open withdrawals that a quorum has approved, sorted by id, and updates s.payments to match.
-func (s *submitter) ready(b *ledger.Bridge, st *ledger.State) ([]ledger.Withdrawal, error) {
+// refreshApproved returns the open withdrawals that a quorum has approved, sorted by id, and updates s.payments to
+// match.
+func (s *submitter) refreshApproved(b *ledger.Bridge, st *ledger.State) ([]ledger.Withdrawal, error) {
 	sets := st.Sets(b)
 	open, err := st.Withdrawals(b.Name, 0, maxPaymentsPerStep)
 	if err != nil {
@@ -111,7 +112,7 @@ func (s *submitter) duePayments(
 	for i := range ready {
 		ids[i] = ready[i].ID
 	}
-	paid, err := s.link.External.PaidAll(ctx, ids)
+	paid, err := s.link.External.ArePaid(ctx, ids)
 	if err != nil {
 		return nil, fmt.Errorf("check which withdrawals are already paid: %w", err)
 	}

@@ -26,7 +26,7 @@ type watcher struct {
 	link    *Link
 	log     zerolog.Logger
 	history historyChecker
-	backlog backlog
+	backlog eventBacklog
 
 	guard     atomic.Pointer[evm.GuardState] // nil until first read
 	audit     atomic.Pointer[Audit]          // nil while the surplus is unknown
@@ -39,7 +39,7 @@ const pollsPerAudit = 5
 
 func (w *watcher) step(ctx context.Context, b *ledger.Bridge, st *ledger.State) (waitCondition, error) {
 	_, diverged := w.history.run(ctx, w.link, b, st)
-	return waitCondition{poll: true}, errors.Join(diverged, w.readGuard(ctx), w.compareHoldings(ctx, b, st))
+	return waitCondition{poll: true}, errors.Join(diverged, w.readGuard(ctx), w.maybeAudit(ctx, b, st))
 }
 
 // readGuard fetches the contract's guard state, and logs a warning for each new pause, held payment or announced key
@@ -64,11 +64,11 @@ func (w *watcher) readGuard(ctx context.Context) error {
 	return nil
 }
 
-// compareHoldings runs an audit if one is due. It returns [ErrShortfall] if the latest audit found that the contract
+// maybeAudit runs an audit if one is due. It returns [ErrShortfall] if the latest audit found that the contract
 // holds less than it owes (PROTOCOL B22).
-func (w *watcher) compareHoldings(ctx context.Context, b *ledger.Bridge, st *ledger.State) error {
+func (w *watcher) maybeAudit(ctx context.Context, b *ledger.Bridge, st *ledger.State) error {
 	if time.Since(w.auditedAt) >= pollsPerAudit*w.link.Poll {
-		described, err := describe(st, b)
+		described, err := toAPIBridge(st, b)
 		if err != nil {
 			return err
 		}
@@ -77,7 +77,7 @@ func (w *watcher) compareHoldings(ctx context.Context, b *ledger.Bridge, st *led
 			if open == nil {
 				return api.Withdrawal{}, err
 			}
-			return describeWithdrawal(open), nil
+			return toAPIWithdrawal(open), nil
 		})
 		// Ignore errDiverged here. An audit reads blocks that are not final, so a shallow reorg or a lagging provider
 		// also causes that error. Real divergences are reported by w.history, which compares final blocks.
@@ -93,8 +93,8 @@ func (w *watcher) compareHoldings(ctx context.Context, b *ledger.Bridge, st *led
 	return nil
 }
 
-// collect emits the metrics from the latest audit and guard state.
-func (w *watcher) collect(gauge func(name, help string, v float64, bridge string, labels ...string)) {
+// collectMetrics emits the metrics from the latest audit and guard state.
+func (w *watcher) collectMetrics(gauge func(name, help string, v float64, bridge string, labels ...string)) {
 	if a := w.audit.Load(); a != nil {
 		for _, x := range a.Assets {
 			surplus, _ := strconv.ParseFloat(x.Surplus, 64)

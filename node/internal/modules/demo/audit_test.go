@@ -131,10 +131,10 @@ func TestScreen(t *testing.T) {
 	var out strings.Builder
 	s := &Screen{Out: &out}
 	s.begin()
-	s.event(red, "one")
-	s.hint("not shown")
-	s.status("two")
-	s.wipe()
+	s.recordEvent(red, "one")
+	s.printHint("not shown")
+	s.printStatus("two")
+	s.clearStatus()
 	if text := out.String(); strings.ContainsAny(text, "\x1b\r") || strings.Count(text, "\n") != 2 ||
 		strings.Contains(text, "not") {
 		t.Errorf("plain: %q", text)
@@ -142,8 +142,8 @@ func TestScreen(t *testing.T) {
 	out.Reset()
 	s.Terminal = true
 	s.Color = true
-	s.status("three")
-	s.event(red, "four")
+	s.printStatus("three")
+	s.recordEvent(red, "four")
 	if text := out.String(); !strings.Contains(text, "three\x1b[0m\r\x1b[K") ||
 		!strings.Contains(text, "\x1b[31mfour\x1b[0m\n") {
 		t.Errorf("terminal: %q", text)

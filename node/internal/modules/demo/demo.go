@@ -57,14 +57,14 @@ func (o Options) Validate() error {
 	if o.Nodes != 3 && o.Nodes != 5 {
 		p.Add("--nodes", o.Nodes, "3 or 5, so that a majority survives the leader")
 	}
-	p.InRange("--kills", o.Kills, 0, 1000)
-	p.InRange("--upgrade", o.Upgrades, 0, 100)
+	p.CheckRange("--kills", o.Kills, 0, 1000)
+	p.CheckRange("--upgrade", o.Upgrades, 0, 100)
 	if o.Duration < 100*time.Millisecond || o.Duration > time.Hour {
 		p.Add("--duration", o.Duration, "100ms to 1h")
 	}
-	p.InRange("--clients", o.Clients, 2, 1000)
+	p.CheckRange("--clients", o.Clients, 2, 1000)
 	if o.BasePort != 0 {
-		p.InRange("--base-port", o.BasePort, 1024, 65535-launch.PortStep*5)
+		p.CheckRange("--base-port", o.BasePort, 1024, 65535-launch.PortStep*5)
 	}
 	return errors.Join(p...)
 }
@@ -110,8 +110,8 @@ func Run(ctx context.Context, opts Options, screen *Screen) (*Report, error) {
 		return nil, err
 	}
 	r := &run{opts: opts, screen: screen, dir: dir, report: newReport(opts)}
-	err = r.do(ctx)
-	screen.wipe()
+	err = r.execute(ctx)
+	screen.clearStatus()
 	if err != nil {
 		r.report.Problems = append(r.report.Problems, err.Error())
 	}
@@ -128,6 +128,6 @@ func Run(ctx context.Context, opts Options, screen *Screen) (*Report, error) {
 			err = fmt.Errorf("%w; and %d more", err, problems-1)
 		}
 	}
-	screen.summary(r.report)
+	screen.printSummary(r.report)
 	return r.report, err
 }

@@ -103,24 +103,26 @@ func newReport(o Options) *Report {
 	}
 }
 
-func ms(d time.Duration) float64 { return math.Round(float64(d)/float64(time.Microsecond)) / 1000 }
+func toMillis(d time.Duration) float64 {
+	return math.Round(float64(d)/float64(time.Microsecond)) / 1000
+}
 
 // measure fills in the report's throughput and latency from the payments that l recorded.
 func (r *Report) measure(l *load.Load, begin, end time.Time) {
 	took := load.Latencies(l.Ops())
-	r.TrafficMs = ms(end.Sub(begin))
+	r.TrafficMs = toMillis(end.Sub(begin))
 	r.Transactions.Acknowledged = len(took)
 	if d := end.Sub(begin).Seconds(); d > 0 {
 		r.Transactions.PerSecond = math.Round(float64(len(took))/d*10) / 10
 	}
-	r.LatencyMs = latencyOf(took)
+	r.LatencyMs = latencyPercentiles(took)
 }
 
-// latencyOf sorts took in place and returns its percentiles.
-func latencyOf(took []time.Duration) Latency {
+// latencyPercentiles sorts took in place and returns its percentiles.
+func latencyPercentiles(took []time.Duration) Latency {
 	slices.Sort(took)
 	return Latency{
-		P50: ms(load.Percentile(took, 50)), P99: ms(load.Percentile(took, 99)), Max: ms(load.Percentile(took, 100)),
+		P50: toMillis(load.Percentile(took, 50)), P99: toMillis(load.Percentile(took, 99)), Max: toMillis(load.Percentile(took, 100)),
 	}
 }
 

@@ -32,8 +32,8 @@ type run struct {
 	known map[uint64]string
 }
 
-// do performs the whole run. All of its processes and goroutines have stopped by the time it returns.
-func (r *run) do(ctx context.Context) error {
+// execute performs the whole run. All of its processes and goroutines have stopped by the time it returns.
+func (r *run) execute(ctx context.Context) error {
 	faults := fmt.Sprintf("leader killed with SIGKILL %d times", r.opts.Kills)
 	if r.opts.Kills == 1 {
 		faults = "leader killed with SIGKILL once"
@@ -41,13 +41,13 @@ func (r *run) do(ctx context.Context) error {
 	if r.opts.Upgrades > 0 {
 		faults = "application upgraded under load"
 	}
-	r.screen.line(r.screen.paint(bold, fmt.Sprintf("%s demo: %d nodes, %v of payments, %s", r.opts.Program,
+	r.screen.printLine(r.screen.colorize(bold, fmt.Sprintf("%s demo: %d nodes, %v of payments, %s", r.opts.Program,
 		r.opts.Nodes, r.opts.Duration, faults)))
 	if err := r.startCluster(ctx); err != nil {
 		return err
 	}
 	defer r.close()
-	if err := r.Guard(ctx, r.payAndKill); err != nil {
+	if err := r.Guard(ctx, r.runFailoversUnderLoad); err != nil {
 		return err
 	}
 	return r.Guard(ctx, r.verify)
@@ -72,7 +72,7 @@ func (r *run) startCluster(ctx context.Context) (err error) {
 		if r.opts.BasePort != 0 || try == 3 || !strings.Contains(err.Error(), "address already in use") {
 			return err
 		}
-		r.screen.event(yellow, "a port is already in use: retrying with other ports")
+		r.screen.recordEvent(yellow, "a port is already in use: retrying with other ports")
 		if err := clearDir(r.dir); err != nil {
 			return err
 		}
@@ -83,11 +83,11 @@ func (r *run) startCluster(ctx context.Context) (err error) {
 func (r *run) startNodes(ctx context.Context) error {
 	r.report.ChainID = r.Genesis.ChainID
 	r.report.BasePort = r.basePort
-	r.screen.event(plain, "created chain %s in %s", r.Genesis.ChainID, r.dir)
+	r.screen.recordEvent(plain, "created chain %s in %s", r.Genesis.ChainID, r.dir)
 	for _, n := range r.Nodes {
 		n.Command = append(n.Command, "--trace", traceFile(n))
 		n.Env = append(n.Env, fmt.Sprintf("%s=%d", config.EnvName("state.checkpoint_blocks"), checkpointBlocks))
-		if err := r.start(n, "started"); err != nil {
+		if err := r.startNode(n, "started"); err != nil {
 			return err
 		}
 	}
@@ -96,15 +96,15 @@ func (r *run) startNodes(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	r.screen.event(green, "%s elected leader in term %d, %.0f ms after startup", leader.ID, term,
-		ms(time.Since(started)))
+	r.screen.recordEvent(green, "%s elected leader in term %d, %.0f ms after startup", leader.ID, term,
+		toMillis(time.Since(started)))
 	return r.awaitReady(ctx, r.Nodes...)
 }
 
-func (r *run) start(n *launch.Node, verb string) error {
+func (r *run) startNode(n *launch.Node, verb string) error {
 	err := n.Start()
 	if err == nil {
-		r.screen.event(plain, "%s %s: pid %d, %s", n.ID, verb, n.Process().PID(), n.URL)
+		r.screen.recordEvent(plain, "%s %s: pid %d, %s", n.ID, verb, n.Process().PID(), n.URL)
 	}
 	return err
 }
@@ -136,9 +136,9 @@ func (r *run) finishPayments(ctx context.Context) (err error) {
 	return err
 }
 
-// payAndKill sends payments through all nodes and kills the leader r.opts.Kills times. All payments have finished by
-// the time it returns.
-func (r *run) payAndKill(ctx context.Context) (err error) {
+// runFailoversUnderLoad sends payments through all nodes and kills the leader r.opts.Kills times. All payments have
+// finished by the time it returns.
+func (r *run) runFailoversUnderLoad(ctx context.Context) (err error) {
 	leader, _, err := r.awaitLeader(ctx, 0)
 	if err != nil {
 		return err
@@ -151,10 +151,10 @@ func (r *run) payAndKill(ctx context.Context) (err error) {
 		return err
 	}
 	begin := r.load.StartedAt
-	r.screen.event(plain, "%d accounts are sending payments through all %d nodes; %s is the leader", r.opts.Clients,
+	r.screen.recordEvent(plain, "%d accounts are sending payments through all %d nodes; %s is the leader", r.opts.Clients,
 		len(r.Nodes), leader.ID)
 	var showing sync.WaitGroup
-	showing.Go(func() { r.show(paying, begin) })
+	showing.Go(func() { r.showProgress(paying, begin) })
 
 	defer func() {
 		if err != nil {
@@ -165,7 +165,7 @@ func (r *run) payAndKill(ctx context.Context) (err error) {
 		showing.Wait()
 		r.report.measure(r.load, begin, time.Now())
 		if err == nil {
-			r.screen.event(plain, "stopped sending: all %s payments have receipts",
+			r.screen.recordEvent(plain, "stopped sending: all %s payments have receipts",
 				formatCount(r.report.Transactions.Acknowledged))
 		}
 	}()
@@ -194,8 +194,8 @@ func (r *run) payAndKill(ctx context.Context) (err error) {
 // sleepUntil sleeps until the given time, or until ctx is done.
 func sleepUntil(ctx context.Context, at time.Time) error { return launch.Sleep(ctx, time.Until(at)) }
 
-// show periodically updates the status line until ctx is done.
-func (r *run) show(ctx context.Context, begin time.Time) {
+// showProgress periodically updates the status line until ctx is done.
+func (r *run) showProgress(ctx context.Context, begin time.Time) {
 	tick := time.NewTicker(r.screen.statusInterval())
 	defer tick.Stop()
 	last := int64(0)
@@ -211,7 +211,7 @@ func (r *run) show(ctx context.Context, begin time.Time) {
 			if leader := r.watcher.Leader(); leader != nil {
 				leads = "leader " + leader.ID
 			}
-			r.screen.status(fmt.Sprintf("%s acknowledged, %s per second, height %s, %s",
+			r.screen.printStatus(fmt.Sprintf("%s acknowledged, %s per second, height %s, %s",
 				formatCount(int(n)), formatCount(int(rate)), formatCount(int(r.watcher.Height())), leads))
 			if now.Sub(lastAt) >= time.Second {
 				last = n
@@ -243,8 +243,8 @@ func (r *run) failover(ctx context.Context, all bool) error {
 	} else if err := syscall.Kill(pid, syscall.SIGKILL); err != nil {
 		return fmt.Errorf("kill %s, pid %d: %w", id, pid, err)
 	}
-	f.AtMs = ms(killed.Sub(r.screen.start))
-	r.screen.eventAt(killed, red, "%s: the leader of term %d, with %s payments acknowledged", what, term,
+	f.AtMs = toMillis(killed.Sub(r.screen.start))
+	r.screen.recordEventAt(killed, red, "%s: the leader of term %d, with %s payments acknowledged", what, term,
 		formatCount(int(before)))
 
 	next, term, err := r.awaitLeader(ctx, term)
@@ -262,16 +262,16 @@ func (r *run) failover(ctx context.Context, all bool) error {
 	if seen.After(first) {
 		seen = first // an acknowledgement proves that there was a leader before our poll saw it
 	}
-	f.LeaderMs = ms(seen.Sub(killed))
-	r.screen.eventAt(seen, green, "%s elected leader in term %d, %.0f ms after the kill", f.Leader, f.Term, f.LeaderMs)
+	f.LeaderMs = toMillis(seen.Sub(killed))
+	r.screen.recordEventAt(seen, green, "%s elected leader in term %d, %.0f ms after the kill", f.Leader, f.Term, f.LeaderMs)
 	if err := r.await(ctx, "a new payment of each account", func() bool {
 		longest, complete := r.load.LongestWait(killed)
-		f.LongestWaitMs = ms(longest)
+		f.LongestWaitMs = toMillis(longest)
 		return complete
 	}); err != nil {
 		return err
 	}
-	r.screen.event(green, "payments resumed for all accounts: the longest wait was %.0f ms", f.LongestWaitMs)
+	r.screen.recordEvent(green, "payments resumed for all accounts: the longest wait was %.0f ms", f.LongestWaitMs)
 
 	target := r.watcher.Height()
 	started, installed := killed, countSnapshotInstalls(n)
@@ -280,7 +280,7 @@ func (r *run) failover(ctx context.Context, all bool) error {
 			return err
 		}
 		started = time.Now()
-		if err := r.start(n, "restarted with an empty data directory"); err != nil {
+		if err := r.startNode(n, "restarted with an empty data directory"); err != nil {
 			return err
 		}
 	} else {
@@ -291,7 +291,7 @@ func (r *run) failover(ctx context.Context, all bool) error {
 		}); err != nil {
 			return err
 		}
-		r.screen.event(plain, "%s restarted by its supervisor: pid %d", id, again)
+		r.screen.recordEvent(plain, "%s restarted by its supervisor: pid %d", id, again)
 	}
 	if err := r.awaitHeight(ctx, n, target, started); err != nil {
 		return err
@@ -299,7 +299,7 @@ func (r *run) failover(ctx context.Context, all bool) error {
 	if err := r.awaitReady(ctx, n); err != nil {
 		return err
 	}
-	f.CaughtUpMs = ms(time.Since(started))
+	f.CaughtUpMs = toMillis(time.Since(started))
 	since := "its restart"
 	if !all {
 		since = "the kill"
@@ -308,7 +308,7 @@ func (r *run) failover(ctx context.Context, all bool) error {
 	if f.FastSync = countSnapshotInstalls(n) > installed; f.FastSync {
 		how = " by fast sync"
 	}
-	r.screen.event(plain, "%s caught up to height %s%s, %.0f ms after %s", id, formatCount(int(target)), how,
+	r.screen.recordEvent(plain, "%s caught up to height %s%s, %.0f ms after %s", id, formatCount(int(target)), how,
 		f.CaughtUpMs, since)
 	r.report.Failovers = append(r.report.Failovers, f)
 	return r.await(ctx, id+" to vote again", func() bool { // the next failover needs its vote
@@ -319,12 +319,12 @@ func (r *run) failover(ctx context.Context, all bool) error {
 
 // verify audits the cluster after the payments, stops it and verifies the data directories.
 func (r *run) verify(ctx context.Context) error {
-	r.screen.hint("waiting until all nodes have the same tip")
+	r.screen.printHint("waiting until all nodes have the same tip")
 	if err := r.watcher.AwaitSameHeight(ctx, waitTimeout); err != nil {
 		return err
 	}
-	r.screen.event(plain, "all nodes have the same tip: fetching and verifying all blocks of all nodes")
-	r.screen.hint("fetching")
+	r.screen.recordEvent(plain, "all nodes have the same tip: fetching and verifying all blocks of all nodes")
+	r.screen.printHint("fetching")
 	nodes, err := r.Sources()
 	if err != nil {
 		return err
@@ -332,7 +332,7 @@ func (r *run) verify(ctx context.Context) error {
 	if err := r.audit(ctx, r.report, nodes, r.load.Ops()); err != nil {
 		return err
 	}
-	r.screen.event(plain, "verified: hashes, parents, signatures, receipts, balances, nonces")
+	r.screen.recordEvent(plain, "verified: hashes, parents, signatures, receipts, balances, nonces")
 	led, both := r.watcher.Terms()
 	r.report.Problems = append(r.report.Problems, both...)
 	for term := range led {
@@ -343,12 +343,12 @@ func (r *run) verify(ctx context.Context) error {
 	if err := r.stopAll(ctx); err != nil {
 		return err
 	}
-	r.screen.event(plain, "all nodes exited with status 0 after SIGTERM")
+	r.screen.recordEvent(plain, "all nodes exited with status 0 after SIGTERM")
 	if err := r.verifyDirs(r.opts.App); err != nil {
 		return err
 	}
 	r.report.DataVerified = true
-	r.screen.event(plain, "all data directories verified")
+	r.screen.recordEvent(plain, "all data directories verified")
 	if r.report.Signers, err = r.signers(); err != nil {
 		return err
 	}

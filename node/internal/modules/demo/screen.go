@@ -36,7 +36,7 @@ const (
 	yellow style = "33"
 )
 
-func (s *Screen) paint(c style, text string) string {
+func (s *Screen) colorize(c style, text string) string {
 	if !s.Color || c == plain {
 		return text
 	}
@@ -50,51 +50,51 @@ func (s *Screen) begin() {
 	s.start = time.Now()
 }
 
-// event prints an event with the current time, and records it for the report.
-func (s *Screen) event(c style, format string, args ...any) {
-	s.eventAt(time.Now(), c, format, args...)
+// recordEvent prints an event with the current time, and records it for the report.
+func (s *Screen) recordEvent(c style, format string, args ...any) {
+	s.recordEventAt(time.Now(), c, format, args...)
 }
 
-func (s *Screen) eventAt(at time.Time, c style, format string, args ...any) {
+func (s *Screen) recordEventAt(at time.Time, c style, format string, args ...any) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	since := at.Sub(s.start)
 	text := fmt.Sprintf(format, args...)
-	s.events = append(s.events, Event{AtMs: ms(since), Text: text})
-	s.print(s.paint(dim, clock(since)) + "  " + s.paint(c, text) + "\n")
+	s.events = append(s.events, Event{AtMs: toMillis(since), Text: text})
+	s.print(s.colorize(dim, formatElapsed(since)) + "  " + s.colorize(c, text) + "\n")
 }
 
-func clock(d time.Duration) string { return fmt.Sprintf("%7.2f s", d.Seconds()) }
+func formatElapsed(d time.Duration) string { return fmt.Sprintf("%7.2f s", d.Seconds()) }
 
-// line prints a line of text without a timestamp and without recording an event.
-func (s *Screen) line(text string) {
+// printLine prints a line of text without a timestamp and without recording an event.
+func (s *Screen) printLine(text string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.print(text + "\n")
 }
 
-// status prints the current state. On a terminal it overwrites the last status line.
-func (s *Screen) status(text string) {
+// printStatus prints the current state. On a terminal it overwrites the last status line.
+func (s *Screen) printStatus(text string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	text = clock(time.Since(s.start)) + "  " + text
+	text = formatElapsed(time.Since(s.start)) + "  " + text
 	if !s.Terminal {
 		s.print(text + "\n")
 		return
 	}
-	s.print(s.paint(dim, text))
+	s.print(s.colorize(dim, text))
 	s.live = true
 }
 
-// hint prints the current activity, on a terminal only.
-func (s *Screen) hint(text string) {
+// printHint prints the current activity, on a terminal only.
+func (s *Screen) printHint(text string) {
 	if s.Terminal {
-		s.status(text)
+		s.printStatus(text)
 	}
 }
 
-// wipe removes the status line.
-func (s *Screen) wipe() {
+// clearStatus removes the status line.
+func (s *Screen) clearStatus() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.print("")
@@ -125,22 +125,22 @@ func (s *Screen) history() []Event {
 	return append([]Event{}, s.events...)
 }
 
-// summary prints the report.
-func (s *Screen) summary(r *Report) {
+// printSummary prints the report.
+func (s *Screen) printSummary(r *Report) {
 	row := func(name, format string, args ...any) {
-		s.line(s.paint(bold, fmt.Sprintf("%-13s", name)) + fmt.Sprintf(format, args...))
+		s.printLine(s.colorize(bold, fmt.Sprintf("%-13s", name)) + fmt.Sprintf(format, args...))
 	}
 	good := func(ok bool, yes, no string) string {
 		if ok {
-			return s.paint(green, yes)
+			return s.colorize(green, yes)
 		}
-		return s.paint(red, no)
+		return s.colorize(red, no)
 	}
 	count := func(n int, what string) string {
 		return good(n == 0, "0 "+what, formatCount(n)+" "+what)
 	}
 	t := r.Transactions
-	s.line("")
+	s.printLine("")
 	row("transactions", "%s acknowledged in %.1f s, %s per second, from %d accounts through %d nodes",
 		formatCount(t.Acknowledged), r.TrafficMs/1000, formatCount(int(t.PerSecond+0.5)), r.Clients, r.Nodes)
 	if r.Chains == nil {
@@ -152,8 +152,8 @@ func (s *Screen) summary(r *Report) {
 	row("latency", "median %.1f ms, 99%% within %.1f ms, all within %.0f ms", r.LatencyMs.P50, r.LatencyMs.P99,
 		r.LatencyMs.Max)
 	for i, f := range r.Failovers {
-		row(first(i == 0, "failovers"), "%s killed, %s became leader: the longest client wait was %s",
-			f.Killed, f.Leader, s.paint(bold, fmt.Sprintf("%.0f ms", f.LongestWaitMs)))
+		row(stringIf(i == 0, "failovers"), "%s killed, %s became leader: the longest client wait was %s",
+			f.Killed, f.Leader, s.colorize(bold, fmt.Sprintf("%.0f ms", f.LongestWaitMs)))
 	}
 	if n := len(r.Upgrades); n > 0 {
 		var pauses []time.Duration
@@ -163,17 +163,17 @@ func (s *Screen) summary(r *Report) {
 		slices.Sort(pauses)
 		row("upgrades",
 			"%d version switches under load: payments paused for %s (median), %.0f ms at most", n,
-			s.paint(bold, fmt.Sprintf("%.0f ms", ms(load.Percentile(pauses, 50)))), ms(pauses[n-1]))
+			s.colorize(bold, fmt.Sprintf("%.0f ms", toMillis(load.Percentile(pauses, 50)))), toMillis(pauses[n-1]))
 	}
 	if n := r.LeaderChangesWithoutFault; n > 0 {
-		row("", "%s", s.paint(yellow, fmt.Sprintf("leader changes without a kill: %d", n)))
+		row("", "%s", s.colorize(yellow, fmt.Sprintf("leader changes without a kill: %d", n)))
 	}
 	for i, by := range r.Signers {
-		row(first(i == 0, "signed by"), "%s  heights %s to %s, %s term %d", by.Node, formatCount(int(by.From)),
+		row(stringIf(i == 0, "signed by"), "%s  heights %s to %s, %s term %d", by.Node, formatCount(int(by.From)),
 			formatCount(int(by.To)), good(by.Elected, "as the leader of", "WITHOUT BEING ELECTED in"), by.Term)
 	}
 	for i, c := range r.Chains {
-		row(first(i == 0, "chains"), "%s  height %s  tip %.16s…  %s transactions, %s valid signatures",
+		row(stringIf(i == 0, "chains"), "%s  height %s  tip %.16s…  %s transactions, %s valid signatures",
 			c.ID, formatCount(int(c.Height)), c.TipHash, formatCount(c.Transactions), formatCount(c.Signatures))
 	}
 	if r.Chains != nil {
@@ -182,22 +182,22 @@ func (s *Screen) summary(r *Report) {
 		row("nonces", "%s", good(r.NoncesMatch, "all nonces on all nodes match the number of payments", "WRONG"))
 	}
 	for i, line := range r.LogErrors {
-		row(first(i == 0, "log errors"), "%s", s.paint(yellow, line))
+		row(stringIf(i == 0, "log errors"), "%s", s.colorize(yellow, line))
 	}
 	if r.Dir != "" {
 		row("files", "%s", r.Dir)
 	}
-	s.line("")
+	s.printLine("")
 	if r.OK {
-		s.line(s.paint(green, "Nothing that was acknowledged was lost."))
+		s.printLine(s.colorize(green, "Nothing that was acknowledged was lost."))
 		return
 	}
 	for _, p := range r.Problems {
-		s.line(s.paint(red, "WRONG: "+p))
+		s.printLine(s.colorize(red, "WRONG: "+p))
 	}
 }
 
-func first(yes bool, name string) string {
+func stringIf(yes bool, name string) string {
 	if yes {
 		return name
 	}

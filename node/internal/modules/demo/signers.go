@@ -39,7 +39,7 @@ func (c *cluster) signers() (all []Signer, err error) {
 		if err := errors.Join(err, f.Close()); err != nil {
 			return nil, fmt.Errorf("trace of %s: %w", n.ID, err)
 		}
-		all = append(all, signersOf(events)...)
+		all = append(all, signedRanges(events)...)
 	}
 	slices.SortFunc(all, func(a, b Signer) int {
 		return cmp.Or(cmp.Compare(a.From, b.From), cmp.Compare(a.Term, b.Term))
@@ -47,8 +47,8 @@ func (c *cluster) signers() (all []Signer, err error) {
 	return all, nil
 }
 
-// signersOf returns the ranges of signed heights in one node's trace.
-func signersOf(events []trace.Event) (all []Signer) {
+// signedRanges returns the ranges of signed heights in one node's trace.
+func signedRanges(events []trace.Event) (all []Signer) {
 	var term, won core.Term
 	for _, e := range events {
 		switch e.Kind {

@@ -28,26 +28,26 @@ func (r *run) upgrade(ctx context.Context) error {
 			return err
 		}
 		n.Command = append(n.Command, "--versions", strings.Join(versions, ","))
-		if err := r.start(n, "restarted with the new binary"); err != nil {
+		if err := r.startNode(n, "restarted with the new binary"); err != nil {
 			return err
 		}
 		if err := r.awaitReady(ctx, n); err != nil {
 			return err
 		}
-		r.screen.event(plain, "%s is ready again; longest pause in payments: %.0f ms", n.ID,
-			ms(r.load.LongestPause(begin, time.Now())))
+		r.screen.recordEvent(plain, "%s is ready again; longest pause in payments: %.0f ms", n.ID,
+			toMillis(r.load.LongestPause(begin, time.Now())))
 	}
 	r.expectTerms() // each graceful stop of a leader started a new term
 	for i := len(versions) - 2; i >= 0; i-- {
-		if err := r.switchTo(ctx, versions[i]); err != nil {
+		if err := r.switchVersion(ctx, versions[i]); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// switchTo proposes a version, and waits until a payment has been acknowledged under that version.
-func (r *run) switchTo(ctx context.Context, version string) error {
+// switchVersion proposes a version, and waits until a payment has been acknowledged under that version.
+func (r *run) switchVersion(ctx context.Context, version string) error {
 	begin := time.Now()
 	cmd := exec.CommandContext(ctx, r.opts.Binary, "upgrade", "propose", "--config", r.Nodes[0].Config,
 		"--to", version, "--wait", waitTimeout.String())
@@ -57,8 +57,8 @@ func (r *run) switchTo(ctx context.Context, version string) error {
 	if _, err := r.awaitAck(ctx, time.Now()); err != nil {
 		return fmt.Errorf("version %s: %w", version, err)
 	}
-	u := Upgrade{Version: version, PauseMs: ms(r.load.LongestPause(begin, time.Now()))}
+	u := Upgrade{Version: version, PauseMs: toMillis(r.load.LongestPause(begin, time.Now()))}
 	r.report.Upgrades = append(r.report.Upgrades, u)
-	r.screen.event(green, "the chain runs version %s; longest pause in payments: %.0f ms", version, u.PauseMs)
+	r.screen.recordEvent(green, "the chain runs version %s; longest pause in payments: %.0f ms", version, u.PauseMs)
 	return nil
 }

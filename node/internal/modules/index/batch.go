@@ -33,8 +33,8 @@ type balanceChange struct {
 	tx            any // transaction index (int64), or nil for an opening balance
 }
 
-// holding identifies one account's balance of one asset.
-type holding struct {
+// balanceKey identifies one account's balance of one asset.
+type balanceKey struct {
 	account chain.PublicKey
 	asset   string
 }
@@ -66,7 +66,7 @@ func newBatch() *batch {
 }
 
 func (b *batch) addHeader(h block.Header, hash block.Hash) {
-	b.blocks.add(int64(h.Height), hash.String(), h.TimeMs, h.ChainVersion, storableText(h.Proposer),
+	b.blocks.add(int64(h.Height), hash.String(), h.TimeMs, h.ChainVersion, sanitizeText(h.Proposer),
 		h.StateRoot.String(), int64(h.TxCount))
 }
 
@@ -80,11 +80,11 @@ func (b *batch) addBlock(f *chain.FinalBlock) error {
 		sender := tx.Sender.String()
 		b.transactions.add(height, index, tx.Hash.String(), sender, int64(tx.Nonce))
 		for k, m := range tx.Messages {
-			b.messages.add(height, index, int64(k), storableText(m.Type), storableJSON(m.Fields))
+			b.messages.add(height, index, int64(k), sanitizeText(m.Type), sanitizeJSON(m.Fields))
 		}
 		concerned = append(concerned[:0], sender)
 		for _, e := range tx.Events {
-			b.events.add(height, index, events, e.Type, storableJSON(e.Fields))
+			b.events.add(height, index, events, e.Type, sanitizeJSON(e.Fields))
 			concerned = appendAccounts(concerned, e.Fields)
 			if err := b.addEvent(e, height, events); err != nil {
 				return fmt.Errorf("event %d: %w", events, err)
@@ -198,8 +198,8 @@ const balancesPerQuery = 64
 
 // readBalances returns the current values of the balances that b.balanceChanges change. It also loads the affected
 // assets into b.supplies.
-func (b *batch) readBalances(ctx context.Context, tx *writeTx) (map[holding]chain.Amount, error) {
-	balances, accounts := map[holding]chain.Amount{}, map[string][]any{}
+func (b *batch) readBalances(ctx context.Context, tx *writeTx) (map[balanceKey]chain.Amount, error) {
+	balances, accounts := map[balanceKey]chain.Amount{}, map[string][]any{}
 	for i := range b.balanceChanges {
 		m := &b.balanceChanges[i]
 		b.supplies[m.Asset] = nil
@@ -207,8 +207,8 @@ func (b *batch) readBalances(ctx context.Context, tx *writeTx) (map[holding]chai
 			if of == nil {
 				continue
 			}
-			if _, ok := balances[holding{*of, m.Asset}]; !ok {
-				balances[holding{*of, m.Asset}] = chain.Amount{}
+			if _, ok := balances[balanceKey{*of, m.Asset}]; !ok {
+				balances[balanceKey{*of, m.Asset}] = chain.Amount{}
 				accounts[m.Asset] = append(accounts[m.Asset], of.String())
 			}
 		}
@@ -226,7 +226,7 @@ func (b *batch) readBalances(ctx context.Context, tx *writeTx) (map[holding]chai
 			args := make([]any, balancesPerQuery+1) // unused parameters stay NULL
 			copy(args, some)
 			args[balancesPerQuery] = asset
-			h, balance := holding{asset: asset}, chain.Amount{}
+			h, balance := balanceKey{asset: asset}, chain.Amount{}
 			if err := scanRows(ctx, tx, query, args, []any{textScanner{&h.account}, textScanner{&balance}}, func() {
 				balances[h] = balance
 			}); err != nil {
@@ -238,7 +238,7 @@ func (b *batch) readBalances(ctx context.Context, tx *writeTx) (map[holding]chai
 }
 
 // applyBalanceChanges applies the moves to the balances and to b.supplies, and returns the rows of balance_changes.
-func (b *batch) applyBalanceChanges(balances map[holding]chain.Amount) (*rowBuffer, error) {
+func (b *batch) applyBalanceChanges(balances map[balanceKey]chain.Amount) (*rowBuffer, error) {
 	changed := &rowBuffer{
 		table: "balance_changes", columns: "account, asset, height, event_index, tx_index, kind, amount, balance",
 	}
@@ -256,7 +256,7 @@ func (b *batch) applyBalanceChanges(balances map[holding]chain.Amount) (*rowBuff
 			if of == nil || m.Amount.IsZero() || !fits {
 				continue
 			}
-			h, sign := holding{*of, m.Asset}, ""
+			h, sign := balanceKey{*of, m.Asset}, ""
 			before := balances[h]
 			var after chain.Amount
 			if of == m.From {

@@ -30,7 +30,7 @@ func BenchmarkSQLite(b *testing.B) {
 					err = rows.addBlock(final)
 				}
 				if err == nil {
-					err = db.write(b.Context(), func(tx *writeTx) error { return rows.write(b.Context(), tx) })
+					err = db.withWriteTx(b.Context(), func(tx *writeTx) error { return rows.write(b.Context(), tx) })
 				}
 			}
 			if err != nil {

@@ -54,7 +54,7 @@ func (j *blockJob) prepare(ctx context.Context, p *position) (bool, error) {
 	}
 	added := map[string]block.Height{}
 	if _, ok := p.cursors[cursorApp]; j.app != nil && !ok {
-		added[cursorApp] = max(p.first, min(p.height(), j.oldest()))
+		added[cursorApp] = max(p.first, min(p.height(), j.lowestStartHeight()))
 		if added[cursorApp] > p.first {
 			j.cfg.Logger.Warn().Uint64("height", uint64(added[cursorApp])).
 				Msg("application tables will omit blocks up to this height, because this node does not store them")
@@ -72,7 +72,7 @@ func (j *blockJob) prepare(ctx context.Context, p *position) (bool, error) {
 		j.readyOnce.Do(func() { close(j.ready) })
 		return false, nil
 	}
-	return true, j.db.write(ctx, func(tx *writeTx) error {
+	return true, j.db.withWriteTx(ctx, func(tx *writeTx) error {
 		for name, h := range added {
 			if err := tx.addCursor(ctx, name, h); err != nil {
 				return err
@@ -82,8 +82,9 @@ func (j *blockJob) prepare(ctx context.Context, p *position) (bool, error) {
 	})
 }
 
-// oldest returns the lowest height at which an index can start, given the blocks that this node still stores.
-func (j *blockJob) oldest() block.Height {
+// lowestStartHeight returns the lowest height at which an index can start, given the blocks that this node still
+// stores.
+func (j *blockJob) lowestStartHeight() block.Height {
 	if base := j.node.Status().Base; base > 1 {
 		return base
 	}
@@ -149,7 +150,7 @@ func (j *blockJob) writeBlocks(ctx context.Context, p *position, app cursor) (er
 		// A prefetch error can be ignored, because the next call then reads the batch again.
 		reading.Go(func() { j.ahead, _ = j.readBatch(ctx, end.height, latest) })
 	}
-	return j.db.write(ctx, func(tx *writeTx) error {
+	return j.db.withWriteTx(ctx, func(tx *writeTx) error {
 		if err := tx.moveCursor(ctx, cursorBlocks, local, end); err != nil {
 			return err
 		}
@@ -183,7 +184,7 @@ func (j *blockJob) catchUpApp(ctx context.Context, local, app cursor) (cursor, e
 		return app, err
 	}
 	j.lastBlocks = len(blocks)
-	err = j.db.write(ctx, func(tx *writeTx) error {
+	err = j.db.withWriteTx(ctx, func(tx *writeTx) error {
 		if err := tx.moveCursor(ctx, cursorBlocks, local, local); err != nil {
 			return err
 		}
@@ -225,7 +226,7 @@ func (j *blockJob) callApp(ctx context.Context, tx *sql.Tx, b *chain.FinalBlock)
 // readBlocks reads one batch of blocks from the height range (above, upTo]. It returns at least one block, and stops
 // early at the batch size limits.
 func (j *blockJob) readBlocks(ctx context.Context, above, upTo block.Height) ([]*chain.FinalBlock, error) {
-	if _, err := j.chain.Events(above + 1); isEventsMissing(err) || above+1 < j.oldest() {
+	if _, err := j.chain.Events(above + 1); isEventsMissing(err) || above+1 < j.lowestStartHeight() {
 		return nil, fmt.Errorf("the index needs block %d and its events, which this node does not store (see "+
 			"\"Error messages\" in TROUBLESHOOTING.md)", above+1)
 	}

@@ -134,8 +134,8 @@ func (d *database) checkpoint(ctx context.Context, most int) error {
 
 func (d *database) close() error { return errors.Join(d.reader.Close(), d.writer.Close()) }
 
-// read runs fn in a read-only transaction that sees a consistent snapshot of the database.
-func (d *database) read(ctx context.Context, fn func(*sql.Tx) error) error {
+// withReadTx runs fn in a read-only transaction that sees a consistent snapshot of the database.
+func (d *database) withReadTx(ctx context.Context, fn func(*sql.Tx) error) error {
 	opts := &sql.TxOptions{ReadOnly: true}
 	if d.postgres != nil {
 		opts.Isolation = sql.LevelRepeatableRead
@@ -148,10 +148,10 @@ func (d *database) read(ctx context.Context, fn func(*sql.Tx) error) error {
 	return fn(tx)
 }
 
-// terminateStalled terminates the PostgreSQL sessions of writers whose open transaction has been waiting for its client
-// for longer than takeoverDelay. Otherwise a frozen or partitioned writer would hold its locks for hours. SQLite has no
-// equivalent, so there it does nothing.
-func (d *database) terminateStalled(ctx context.Context, takeoverDelay time.Duration) error {
+// terminateStalledWriters terminates the PostgreSQL sessions of writers whose open transaction has been waiting for its
+// client for longer than takeoverDelay. Otherwise a frozen or partitioned writer would hold its locks for hours. SQLite
+// has no equivalent, so there it does nothing.
+func (d *database) terminateStalledWriters(ctx context.Context, takeoverDelay time.Duration) error {
 	if d.postgres == nil {
 		return nil
 	}
@@ -173,11 +173,11 @@ type writeTx struct {
 }
 
 // lockTimeout is how long a writer waits for a PostgreSQL lock. After a timeout, it terminates any stalled writers
-// (see terminateStalled) and retries.
+// (see terminateStalledWriters) and retries.
 const lockTimeout = "3s"
 
-// write runs fn in a transaction, and commits it if fn returns nil.
-func (d *database) write(ctx context.Context, fn func(*writeTx) error) error {
+// withWriteTx runs fn in a transaction, and commits it if fn returns nil.
+func (d *database) withWriteTx(ctx context.Context, fn func(*writeTx) error) error {
 	conn, err := d.writer.Conn(ctx)
 	if err != nil {
 		return err
@@ -230,7 +230,7 @@ func (tx *writeTx) insert(ctx context.Context, tables ...*rowBuffer) error {
 	for _, r := range tables {
 		var err error
 		if tx.db.postgres != nil && r.conflict == "" {
-			err = tx.copy(ctx, r)
+			err = tx.copyRows(ctx, r)
 		} else {
 			err = tx.insertValues(ctx, r)
 		}
@@ -309,8 +309,8 @@ func (d *database) placeholders(count, width int) string {
 	return text.String() + ")"
 }
 
-// copy writes rows with PostgreSQL's COPY, in its text format.
-func (tx *writeTx) copy(ctx context.Context, r *rowBuffer) error {
+// copyRows writes rows with PostgreSQL's COPY, in its text format.
+func (tx *writeTx) copyRows(ctx context.Context, r *rowBuffer) error {
 	if len(r.values) == 0 {
 		return nil
 	}

@@ -64,7 +64,7 @@ func (x *index) runJob(ctx context.Context, j job, takeoverDelay time.Duration) 
 	for ctx.Err() == nil {
 		var err error
 		if !connected && x.isWriter() {
-			if err = x.db.terminateStalled(ctx, f.takeoverDelay); err == nil && j.cursor() == cursorBlocks {
+			if err = x.db.terminateStalledWriters(ctx, f.takeoverDelay); err == nil && j.cursor() == cursorBlocks {
 				err = x.migrate(ctx)
 			}
 		}
@@ -100,7 +100,7 @@ func (r *jobRunner) step(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	r.observe(p)
+	r.recordPosition(p)
 	if err := r.checkHistory(reading, p); err != nil {
 		return err
 	}
@@ -149,12 +149,12 @@ func (r *jobRunner) awaitBlock(ctx context.Context, h block.Height) {
 // takeover delay until the cursor advances. Otherwise, with a slow database, two indexers could keep
 // interrupting each other's batches forever.
 func (r *jobRunner) takeOver(ctx context.Context, p *position) error {
-	if err := r.db.terminateStalled(ctx, r.takeoverDelay/2); err != nil {
+	if err := r.db.terminateStalledWriters(ctx, r.takeoverDelay/2); err != nil {
 		return err
 	}
 	name := r.job.cursor()
 	old := p.cursors[name]
-	err := r.db.write(ctx, func(tx *writeTx) error {
+	err := r.db.withWriteTx(ctx, func(tx *writeTx) error {
 		return tx.moveCursor(ctx, name, old, cursor{old.height, r.cfg.Writer})
 	})
 	if err != nil {

@@ -149,7 +149,7 @@ func TestFrozenWriter(t *testing.T) {
 	db, err := openDatabase(postgres.Driver{}, w.db, sessionName(first.FinalChain().Genesis()), true)
 	w.must(err)
 	defer db.close() //nolint:errcheck // the test is over
-	err = db.write(t.Context(), func(tx *writeTx) error {
+	err = db.withWriteTx(t.Context(), func(tx *writeTx) error {
 		w.must(tx.moveCursor(t.Context(), cursorBlocks, cursor{1, "first"}, cursor{2, "first"}))
 		w.start("second")
 		w.payOften(3)
@@ -531,9 +531,9 @@ func TestSlowWebhook(t *testing.T) {
 		lags: map[string]*lagTracker{cursorBlocks: {}, "webhook shop": {}},
 	}
 	for done, want := range map[block.Height]bool{4: true, 5: false} {
-		x.observe(&position{cursors: map[string]cursor{cursorBlocks: {height: 5}, "webhook shop": {height: done}}})
+		x.recordPosition(&position{cursors: map[string]cursor{cursorBlocks: {height: 5}, "webhook shop": {height: done}}})
 		problems := x.CheckHealth(time.Now().Add(2 * webhookBehindAfter))
-		if _, found := health.Find(problems, api.ReasonWebhook); found != want {
+		if _, found := health.FindProblem(problems, api.ReasonWebhook); found != want {
 			t.Errorf("at block %d of 5: %v", done, problems)
 		}
 	}
@@ -548,7 +548,7 @@ func TestOpenTransactionBlocksCheckpoint(t *testing.T) {
 	ctx := t.Context()
 	var blocked error
 	_, created := db.writer.ExecContext(ctx, `CREATE TABLE t (x)`)
-	err = db.read(ctx, func(tx *sql.Tx) error {
+	err = db.withReadTx(ctx, func(tx *sql.Tx) error {
 		reading := tx.QueryRowContext(ctx, `SELECT count(*) FROM t`).Scan(new(int))
 		_, writing := db.writer.ExecContext(ctx, `INSERT INTO t VALUES (zeroblob(100000))`)
 		blocked = db.checkpoint(ctx, 10)

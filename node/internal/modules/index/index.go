@@ -164,8 +164,8 @@ func (x *index) Close() error {
 	return x.db.close()
 }
 
-// observe records the position that a job has just read, and updates the lag of each cursor.
-func (x *index) observe(p *position) {
+// recordPosition records the position that a job has just read, and updates the lag of each cursor.
+func (x *index) recordPosition(p *position) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.seen = p

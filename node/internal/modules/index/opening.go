@@ -51,7 +51,7 @@ func (j *blockJob) initialize(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("read block %d: %w", first, err)
 	}
-	err = j.db.write(ctx, func(tx *writeTx) error {
+	err = j.db.withWriteTx(ctx, func(tx *writeTx) error {
 		if err := tx.lockSchema(ctx); err != nil {
 			return err
 		}
@@ -63,7 +63,7 @@ func (j *blockJob) initialize(ctx context.Context) error {
 		if err := b.addOpenWithdrawals(st, first); err != nil {
 			return err
 		}
-		if err := writeOpening(ctx, tx, b, st, first, since); err != nil {
+		if err := writeOpeningBalances(ctx, tx, b, st, first, since); err != nil {
 			return err
 		}
 		if _, err := tx.ExecContext(ctx, `UPDATE index_info SET first_height = $1`, int64(first)); err != nil {
@@ -78,27 +78,28 @@ func (j *blockJob) initialize(ctx context.Context) error {
 	return err
 }
 
-// changes holds the net change of each balance over a range of blocks, and the assets that were minted in that range.
-type changes struct {
-	balances map[holding]*big.Int
+// balanceDeltas holds the net change of each balance over a range of blocks, and the assets that were minted in that
+// range.
+type balanceDeltas struct {
+	balances map[balanceKey]*big.Int
 	minted   map[string]bool
 }
 
 // rewind walks backwards from height h for as long as the node has the blocks' events. It returns the height at which
 // it stopped, and the net changes between that height and h.
-func (j *blockJob) rewind(ctx context.Context, h block.Height) (block.Height, changes, error) {
-	since := changes{map[holding]*big.Int{}, map[string]bool{}}
+func (j *blockJob) rewind(ctx context.Context, h block.Height) (block.Height, balanceDeltas, error) {
+	since := balanceDeltas{map[balanceKey]*big.Int{}, map[string]bool{}}
 	add := func(of *chain.PublicKey, asset string, amount *big.Int) {
 		if of != nil {
-			sum := since.balances[holding{*of, asset}]
+			sum := since.balances[balanceKey{*of, asset}]
 			if sum == nil {
 				sum = new(big.Int)
-				since.balances[holding{*of, asset}] = sum
+				since.balances[balanceKey{*of, asset}] = sum
 			}
 			sum.Add(sum, amount)
 		}
 	}
-	for oldest := j.oldest(); h > oldest; h-- {
+	for oldest := j.lowestStartHeight(); h > oldest; h-- {
 		events, err := j.chain.Events(h)
 		if isEventsMissing(err) {
 			break
@@ -123,10 +124,10 @@ func (j *blockJob) rewind(ctx context.Context, h block.Height) (block.Height, ch
 	return h, since, nil
 }
 
-// writeOpening writes b together with the opening balances at height first. Each opening balance is the balance in st
-// minus its net change in since, and is recorded like a mint at that height.
-func writeOpening(ctx context.Context, tx *writeTx, b *batch, st *chain.State, first block.Height,
-	since changes,
+// writeOpeningBalances writes b together with the opening balances at height first. Each opening balance is the balance
+// in st minus its net change in since, and is recorded like a mint at that height.
+func writeOpeningBalances(ctx context.Context, tx *writeTx, b *batch, st *chain.State, first block.Height,
+	since balanceDeltas,
 ) error {
 	supplies, err := st.Supplies()
 	if err != nil {
@@ -140,7 +141,7 @@ func writeOpening(ctx context.Context, tx *writeTx, b *batch, st *chain.State, f
 		}
 	}
 	var failed error
-	add := func(h holding, now *big.Int) bool {
+	add := func(h balanceKey, now *big.Int) bool {
 		if change := since.balances[h]; change != nil {
 			now.Sub(now, change)
 			delete(since.balances, h)
@@ -163,7 +164,7 @@ func writeOpening(ctx context.Context, tx *writeTx, b *batch, st *chain.State, f
 		return failed == nil
 	}
 	err = st.Balances(ctx, func(of chain.PublicKey, asset string, amount chain.Amount) bool {
-		return add(holding{of, asset}, amount.Big())
+		return add(balanceKey{of, asset}, amount.Big())
 	})
 	for h := range since.balances { // the remaining balances are zero in the latest state
 		if err != nil || failed != nil || !add(h, new(big.Int)) {

@@ -46,7 +46,7 @@ func (x *index) read(ctx context.Context, local bool, fn func(*sql.Tx, *position
 		}
 	}
 	for started := time.Now(); ; wait.Sleep(ctx, readInterval) {
-		err := x.db.read(ctx, func(tx *sql.Tx) error {
+		err := x.db.withReadTx(ctx, func(tx *sql.Tx) error {
 			p, err := x.readPosition(ctx, tx)
 			if err != nil {
 				return err
@@ -248,7 +248,7 @@ func (x *index) Assets(ctx context.Context, after string, limit int, local bool)
 		page = api.Assets{Assets: []api.Asset{}, Height: p.height()}
 		var a api.Asset
 		return scanRows(ctx, tx, `SELECT asset, supply, owners FROM assets WHERE asset > $1 ORDER BY asset LIMIT $2`,
-			[]any{storableText(after), limit + 1}, []any{&a.Name, &a.Supply, &a.OwnerCount}, func() {
+			[]any{sanitizeText(after), limit + 1}, []any{&a.Name, &a.Supply, &a.OwnerCount}, func() {
 				if len(page.Assets) == limit {
 					page.Next = page.Assets[limit-1].Name
 				} else {
@@ -263,7 +263,7 @@ func (x *index) Assets(ctx context.Context, after string, limit int, local bool)
 func (x *index) AssetOwners(ctx context.Context, asset, after string, limit int, local bool) (
 	page api.AssetOwners, err error,
 ) {
-	asset = storableText(asset)
+	asset = sanitizeText(asset)
 	balance, account := strings.Repeat("9", 78), "" // larger than any amount, so the first page starts at the top
 	if after != "" {
 		balance, account, _ = strings.Cut(after, ".")
@@ -304,7 +304,7 @@ func (x *index) Search(ctx context.Context, wanted string, local bool) (found ap
 		kind, query string
 		args        []any
 	}
-	wanted = storableText(wanted)
+	wanted = sanitizeText(wanted)
 	searches := []search{{
 		"asset", `SELECT asset, 0 FROM assets WHERE asset >= $1 AND asset < $2`, []any{wanted, wanted + "~"},
 	}}

@@ -263,7 +263,7 @@ func FuzzStorableJSON(f *testing.F) {
 		if !json.Valid(object) {
 			return
 		}
-		if stored := storableJSON(object); !json.Valid([]byte(stored)) || !withinBounds([]byte(stored)) {
+		if stored := sanitizeJSON(object); !json.Valid([]byte(stored)) || !withinJSONLimits([]byte(stored)) {
 			t.Fatalf("%q is stored as %q", object, stored)
 		}
 	})

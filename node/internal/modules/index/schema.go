@@ -218,7 +218,7 @@ func (x *index) readPosition(ctx context.Context, q querier) (*position, error) 
 
 // migrate upgrades the index's schema and the application's tables to this binary's versions, in one transaction.
 func (x *index) migrate(ctx context.Context) error {
-	return x.db.write(ctx, func(tx *writeTx) error {
+	return x.db.withWriteTx(ctx, func(tx *writeTx) error {
 		if err := tx.lockSchema(ctx); err != nil {
 			return err
 		}

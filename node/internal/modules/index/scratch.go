@@ -22,10 +22,10 @@ func NewScratch(ctx context.Context, file string, genesis *block.Block, st *chai
 	}
 	s := &Scratch{blockJob{index: &index{db: db, genesis: genesis}}}
 	if err = s.job.migrate(ctx); err == nil {
-		err = db.write(ctx, func(tx *writeTx) error {
+		err = db.withWriteTx(ctx, func(tx *writeTx) error {
 			b := newBatch()
 			b.addHeader(genesis.Header, genesis.Hash())
-			return writeOpening(ctx, tx, b, st, 0, changes{})
+			return writeOpeningBalances(ctx, tx, b, st, 0, balanceDeltas{})
 		})
 	}
 	if err != nil {
@@ -52,7 +52,7 @@ func (s *Scratch) Add(ctx context.Context, app chain.Indexer, b *block.Block, ev
 	if err := rows.addBlock(final); err != nil {
 		return fmt.Errorf("block %d: %w", b.Header.Height, err)
 	}
-	return j.db.write(ctx, func(tx *writeTx) error {
+	return j.db.withWriteTx(ctx, func(tx *writeTx) error {
 		if err := rows.write(ctx, tx); err != nil || app == nil {
 			return err
 		}

@@ -17,23 +17,23 @@ const (
 	maxExponent = 3 // number of digits in an exponent
 )
 
-// storableText replaces NUL characters and invalid UTF-8, which PostgreSQL cannot store, with U+FFFD.
-func storableText(text string) string {
+// sanitizeText replaces NUL characters and invalid UTF-8, which PostgreSQL cannot store, with U+FFFD.
+func sanitizeText(text string) string {
 	return strings.ReplaceAll(strings.ToValidUTF8(text, "\ufffd"), "\x00", "\ufffd")
 }
 
-// storableJSON returns a JSON object from a chain.FinalBlock in a form that both databases accept. An object that is
+// sanitizeJSON returns a JSON object from a chain.FinalBlock in a form that both databases accept. An object that is
 // nested too deeply or contains oversized numbers is wrapped as a string: {"unreadable":"ORIGINAL JSON"}.
-func storableJSON(object []byte) string {
-	if !withinBounds(object) {
+func sanitizeJSON(object []byte) string {
+	if !withinJSONLimits(object) {
 		wrapped, _ := json.Marshal(map[string]string{"unreadable": string(object)}) // strings always encode
 		return string(wrapped)
 	}
 	return string(object)
 }
 
-// withinBounds reports whether text, which must be valid JSON, stays within maxNesting, maxDigits and maxExponent.
-func withinBounds(text []byte) bool {
+// withinJSONLimits reports whether text, which must be valid JSON, stays within maxNesting, maxDigits and maxExponent.
+func withinJSONLimits(text []byte) bool {
 	depth := 0
 	for i := 0; i < len(text); i++ {
 		switch c := text[i]; {

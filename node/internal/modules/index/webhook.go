@@ -82,7 +82,7 @@ func (j *webhookJob) advance(ctx context.Context, p *position) error {
 	defer cancel()
 	// On shutdown, allow a short grace period to save the cursor, so that fewer events are delivered twice.
 	defer context.AfterFunc(ctx, func() { time.AfterFunc(saveInterval, cancel) })()
-	return cmp.Or(sending, j.db.write(saving, func(tx *writeTx) error {
+	return cmp.Or(sending, j.db.withWriteTx(saving, func(tx *writeTx) error {
 		return tx.moveCursor(saving, j.cursor(), from, cursor{done, from.writer})
 	}))
 }
@@ -94,7 +94,7 @@ func (j *webhookJob) sendBatch(ctx context.Context, done, upTo block.Height) (bl
 	defer cancel()
 	var heights []block.Height
 	var next block.Height
-	query, args := j.selectEvents("DISTINCT e.height", "1", done+1, upTo)
+	query, args := j.buildEventQuery("DISTINCT e.height", "1", done+1, upTo)
 	if err := scanRows(ctx, j.db.reader, query, args, []any{&next}, func() {
 		heights = append(heights, next)
 	}); err != nil {
@@ -112,9 +112,9 @@ func (j *webhookJob) sendBatch(ctx context.Context, done, upTo block.Height) (bl
 	return upTo, nil
 }
 
-// selectEvents builds a query for the webhook's matching events in blocks from through to. columns and order may use
+// buildEventQuery builds a query for the webhook's matching events in blocks from through to. columns and order may use
 // the aliases e (events), t (transactions) and b (blocks).
-func (j *webhookJob) selectEvents(columns, order string, from, to block.Height) (query string, args []any) {
+func (j *webhookJob) buildEventQuery(columns, order string, from, to block.Height) (query string, args []any) {
 	args = []any{int64(from), int64(to)}
 	query = "SELECT " + columns + ` FROM events e JOIN transactions t USING (height, tx_index)
 		JOIN blocks b USING (height) WHERE e.height BETWEEN $1 AND $2`
@@ -139,7 +139,7 @@ func (j *webhookJob) send(ctx context.Context, h block.Height) error {
 	d := api.Delivery{ChainID: j.chain.Genesis().Header.ChainID, Height: h}
 	var e api.TxEvent
 	var fields sql.RawBytes
-	query, args := j.selectEvents("b.hash, b.time_ms, t.hash, e.tx_index, e.type, e.fields", "e.event_index", h, h)
+	query, args := j.buildEventQuery("b.hash, b.time_ms, t.hash, e.tx_index, e.type, e.fields", "e.event_index", h, h)
 	targets := []any{textScanner{&d.BlockHash}, &d.Time, textScanner{&e.Tx}, &e.Index, &e.Type, &fields}
 	if err := scanRows(ctx, j.db.reader, query, args, targets, func() {
 		e.Fields = bytes.Clone(fields)

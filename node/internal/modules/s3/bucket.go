@@ -85,7 +85,7 @@ func (b *Bucket) List(ctx context.Context, dir string) (names []string, err erro
 
 // Put implements backup.Store. It buffers one part at a time in memory.
 func (b *Bucket) Put(ctx context.Context, name string, r io.Reader) error {
-	_, err := b.api.Client.PutObject(ctx, b.bucket, b.prefix+name, source{r}, -1,
+	_, err := b.api.Client.PutObject(ctx, b.bucket, b.prefix+name, uploadReader{r}, -1,
 		minio.PutObjectOptions{PartSize: b.partBytes, SendContentMd5: true})
 	return err
 }
@@ -95,11 +95,11 @@ func (b *Bucket) Delete(ctx context.Context, name string) error {
 	return b.api.RemoveObject(ctx, b.bucket, b.prefix+name, minio.RemoveObjectOptions{})
 }
 
-// source wraps every error from its reader except io.EOF. PutObject treats an unwrapped io.ErrUnexpectedEOF as the end
-// of the data, and would store a truncated object.
-type source struct{ io.Reader }
+// uploadReader wraps every error from its reader except io.EOF. PutObject treats an unwrapped io.ErrUnexpectedEOF as
+// the end of the data, and would store a truncated object.
+type uploadReader struct{ io.Reader }
 
-func (s source) Read(p []byte) (int, error) {
+func (s uploadReader) Read(p []byte) (int, error) {
 	n, err := s.Reader.Read(p)
 	if err != nil && err != io.EOF { //nolint:errorlint // a wrapped io.EOF is an error
 		err = fmt.Errorf("read the data to store: %w", err)

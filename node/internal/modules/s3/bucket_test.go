@@ -336,7 +336,7 @@ func TestPermanentErrors(t *testing.T) {
 			return true
 		}
 		_, err := b.List(t.Context(), "")
-		if statusOf(err) != want || len(s.requests) != 1 {
+		if httpStatusOf(err) != want || len(s.requests) != 1 {
 			t.Errorf("%s: %v after %v", code, err, s.requests)
 		}
 	}

@@ -18,15 +18,15 @@ var errChanged = errors.New("the object was deleted or replaced while it was bei
 
 // Open implements backup.Store.
 func (b *Bucket) Open(ctx context.Context, name string) (io.ReadCloser, error) {
-	o := &object{bucket: b, ctx: ctx, key: b.prefix + name}
+	o := &objectReader{bucket: b, ctx: ctx, key: b.prefix + name}
 	if err := o.open(); err != nil {
 		return nil, fmt.Errorf("read %s: %w", o.key, err)
 	}
 	return o, nil
 }
 
-// object reads an S3 object sequentially. If the connection breaks, it reconnects and resumes at the same offset.
-type object struct {
+// objectReader reads an S3 object sequentially. If the connection breaks, it reconnects and resumes at the same offset.
+type objectReader struct {
 	bucket *Bucket
 	ctx    context.Context
 	key    string
@@ -38,7 +38,7 @@ type object struct {
 
 // open requests the object, starting at the current offset. It returns errChanged if the object has been replaced or
 // deleted since the first request.
-func (o *object) open() error {
+func (o *objectReader) open() error {
 	opts := minio.GetObjectOptions{}
 	if o.etag != "" {
 		if err := errors.Join(opts.SetMatchETag(o.etag), opts.SetRange(o.offset, 0)); err != nil {
@@ -46,7 +46,7 @@ func (o *object) open() error {
 		}
 	}
 	body, info, header, err := o.bucket.api.GetObject(o.ctx, o.bucket.bucket, o.key, opts)
-	switch status := statusOf(err); {
+	switch status := httpStatusOf(err); {
 	case status == http.StatusNotFound && o.etag == "":
 		return fs.ErrNotExist
 	case status == http.StatusNotFound || status == http.StatusPreconditionFailed:
@@ -68,7 +68,7 @@ func (o *object) open() error {
 }
 
 // Read implements io.Reader.
-func (o *object) Read(p []byte) (int, error) {
+func (o *objectReader) Read(p []byte) (int, error) {
 	if len(p) == 0 {
 		return 0, nil
 	}
@@ -94,15 +94,15 @@ func (o *object) Read(p []byte) (int, error) {
 }
 
 // Close implements io.Closer.
-func (o *object) Close() error {
+func (o *objectReader) Close() error {
 	if o.body == nil {
 		return nil
 	}
 	return o.body.Close()
 }
 
-// statusOf returns the HTTP status if err is an S3 error response, and 0 otherwise.
-func statusOf(err error) int {
+// httpStatusOf returns the HTTP status if err is an S3 error response, and 0 otherwise.
+func httpStatusOf(err error) int {
 	resp := minio.ErrorResponse{}
 	if errors.As(err, &resp) {
 		return resp.StatusCode

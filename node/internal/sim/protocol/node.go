@@ -264,7 +264,7 @@ func (n *node) countWrite(w *replication.Write) {
 func (n *node) sendChain(ms []replication.Message) {
 	for i := range ms {
 		m := ms[i]
-		if !n.ch.Address(n.Core().Header(m.To), &m) {
+		if !n.ch.FillHeader(n.Core().Header(m.To), &m) {
 			n.s.reached("message of an old term held back")
 			continue
 		}

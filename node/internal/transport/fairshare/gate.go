@@ -29,20 +29,20 @@ func NewGate(units int) *Gate { return &Gate{units: int64(units), clients: map[C
 // must call leave, which is idempotent.
 func (g *Gate) Enter(ctx context.Context, size int) (leave func(), err error) {
 	id, units := ClientFromContext(ctx), min(int64(size), g.units)
-	c := g.count(id, 1)
+	c := g.addCalls(id, 1)
 	if err := c.running.Acquire(ctx, units); err != nil {
-		g.count(id, -1)
+		g.addCalls(id, -1)
 		return nil, err
 	}
 	return sync.OnceFunc(func() {
 		c.running.Release(units)
-		g.count(id, -1)
+		g.addCalls(id, -1)
 	}), nil
 }
 
-// count adjusts a client's number of calls by n. It creates the client's entry on demand and deletes it when the
+// addCalls adjusts a client's number of calls by n. It creates the client's entry on demand and deletes it when the
 // number drops to zero.
-func (g *Gate) count(id Client, n int) *gateClient {
+func (g *Gate) addCalls(id Client, n int) *gateClient {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	c := g.clients[id]

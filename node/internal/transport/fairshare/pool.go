@@ -65,7 +65,7 @@ func (p *Pool) acquire(id Client, size int64, evict func() bool) *Slot {
 		heap.Push(&p.order, c)
 	}
 	if !p.reserve(c, size) {
-		p.forget(c)
+		p.removeIfEmpty(c)
 		return nil
 	}
 	p.serial++
@@ -87,7 +87,7 @@ func (p *Pool) Used() int64 {
 func (p *Pool) reserve(c *client, n int64) bool {
 	p.add(c, n)
 	for p.used > p.max {
-		slot := p.displace(p.order[0], c)
+		slot := p.evictFor(p.order[0], c)
 		if slot == nil {
 			p.add(c, -n)
 			return false
@@ -97,9 +97,9 @@ func (p *Pool) reserve(c *client, n int64) bool {
 	return true
 }
 
-// displace asks the largest holder, most, to give up a slot in favour of client c. It returns the evicted slot, or nil
+// evictFor asks the largest holder, most, to give up a slot in favour of client c. It returns the evicted slot, or nil
 // if none can be evicted.
-func (p *Pool) displace(most, c *client) *Slot {
+func (p *Pool) evictFor(most, c *client) *Slot {
 	if most.idle.Len() == 0 && most.held <= c.held {
 		return nil
 	}
@@ -123,8 +123,8 @@ func (p *Pool) add(c *client, n int64) {
 	heap.Fix(&p.order, c.index)
 }
 
-// forget removes the client from the pool if it no longer holds any units.
-func (p *Pool) forget(c *client) {
+// removeIfEmpty removes the client from the pool if it no longer holds any units.
+func (p *Pool) removeIfEmpty(c *client) {
 	if c.held == 0 {
 		heap.Remove(&p.order, c.index)
 		delete(p.clients, c.id)
@@ -186,7 +186,7 @@ func (s *Slot) remove() {
 	s.list.Remove(s.element)
 	s.element = nil
 	s.pool.add(s.owner, -s.size)
-	s.pool.forget(s.owner)
+	s.pool.removeIfEmpty(s.owner)
 }
 
 // Backlog is a [Pool] for ordered, queued work such as transactions. It limits both the number of items and their

@@ -18,7 +18,7 @@ func (l *Link) acceptLoop() {
 		raw, err := l.ln.Accept()
 		if err == nil {
 			pause = 0
-			pending := l.limiter.enter(raw)
+			pending := l.limiter.acquirePending(raw)
 			if pending == nil {
 				_ = raw.Close()
 				l.countRefused(raw.RemoteAddr(), refusedError("too many connections"))
@@ -59,7 +59,7 @@ func (l *Link) serve(raw net.Conn, pending *fairshare.Slot) {
 	// A SharedProtocol connection (r == nil) stays in the unauthenticated pool. Its secret may have been stolen or
 	// revoked, so it must not take a slot that is reserved for peers.
 	if err == nil && r != nil {
-		if slot := l.limiter.admit(pending); slot != nil {
+		if slot := l.limiter.markAuthenticated(pending); slot != nil {
 			defer slot.Release()
 		} else {
 			err = refusedError("too many connections")
@@ -130,7 +130,7 @@ func (l *Link) authenticate(raw net.Conn) (*remotePeer, *tls.Conn, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	r := l.remoteOf(key)
+	r := l.peerByKey(key)
 	if r == nil {
 		return nil, nil, errWrongKey // the peer was removed during the handshake
 	}
@@ -140,7 +140,7 @@ func (l *Link) authenticate(raw net.Conn) (*remotePeer, *tls.Conn, error) {
 // receiveHello reads and validates the hello frame from an authenticated peer, and replies with a welcome or a
 // refusal.
 func (l *Link) receiveHello(r *remotePeer, w *frameConn) (role, error) {
-	c, body, err := w.next()
+	c, body, err := w.readFrame()
 	if err != nil {
 		return 0, fmt.Errorf("read hello: %w", err)
 	}
@@ -178,7 +178,7 @@ func (l *Link) serveMessages(r *remotePeer, w *frameConn) error {
 			<-r.slots.in
 		}
 	}()
-	return w.run(func(c class, body []byte) error {
+	return w.run(func(c frameType, body []byte) error {
 		if c != classMessage {
 			return protocolError(fmt.Sprintf("unexpected frame of class %d on a stream connection", c))
 		}
@@ -194,7 +194,7 @@ func (l *Link) serveMessages(r *remotePeer, w *frameConn) error {
 				return w.cause
 			}
 		}
-		if w.closed() {
+		if w.isClosed() {
 			return w.cause
 		}
 		if r.ctx.Err() != nil {
@@ -217,8 +217,8 @@ func newConnLimiter(maxPending, maxOpen int) *connLimiter {
 	return &connLimiter{fairshare.NewPool(int64(maxPending)), fairshare.NewPool(int64(maxOpen - maxPending))}
 }
 
-// enter returns a slot in the unauthenticated pool for a new connection, or nil if there is no room.
-func (l *connLimiter) enter(c net.Conn) *fairshare.Slot {
+// acquirePending returns a slot in the unauthenticated pool for a new connection, or nil if there is no room.
+func (l *connLimiter) acquirePending(c net.Conn) *fairshare.Slot {
 	slot := l.pending.Acquire(fairshare.ClientOf(c.RemoteAddr()), 1, func() { _ = c.Close() }) // Close does not block
 	if slot != nil {
 		slot.SetIdle(true)
@@ -226,10 +226,10 @@ func (l *connLimiter) enter(c net.Conn) *fairshare.Slot {
 	return slot
 }
 
-// admit moves a connection from the pending pool to the authenticated pool. It returns nil if the connection has
-// already been evicted or the authenticated pool is full. That pool counts all peers as one client, so that no peer
-// can evict another.
-func (l *connLimiter) admit(pending *fairshare.Slot) *fairshare.Slot {
+// markAuthenticated moves a connection from the pending pool to the authenticated pool. It returns nil if the
+// connection has already been evicted or the authenticated pool is full. That pool counts all peers as one client, so
+// that no peer can evict another.
+func (l *connLimiter) markAuthenticated(pending *fairshare.Slot) *fairshare.Slot {
 	if !pending.Release() {
 		return nil
 	}

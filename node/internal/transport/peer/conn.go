@@ -82,7 +82,7 @@ func newFrameConn(cfg *Config, count *counters, raw net.Conn, conn *tls.Conn) *f
 }
 
 // writeHandshake writes a hello, welcome or refusal frame directly, bypassing the queue.
-func (fc *frameConn) writeHandshake(c class, body []byte) error {
+func (fc *frameConn) writeHandshake(c frameType, body []byte) error {
 	f := newFrame(c, body)
 	whole := append(append(make([]byte, 0, f.size()), f.head[:f.headLen]...), body...)
 	if _, err := fc.conn.Write(whole); err != nil {
@@ -92,8 +92,8 @@ func (fc *frameConn) writeHandshake(c class, body []byte) error {
 	return nil
 }
 
-// next reads one frame and updates the traffic counters.
-func (fc *frameConn) next() (class, []byte, error) {
+// readFrame reads one frame and updates the traffic counters.
+func (fc *frameConn) readFrame() (frameType, []byte, error) {
 	c, body, err := fc.in.next()
 	if err != nil {
 		return 0, nil, err
@@ -103,9 +103,9 @@ func (fc *frameConn) next() (class, []byte, error) {
 	return c, body, nil
 }
 
-// arriving reports whether a large frame is partially received and more of it has arrived within the last second. fc
-// may be nil.
-func (fc *frameConn) arriving() bool {
+// isReceivingFrame reports whether a large frame is partially received and more of it has arrived within the last
+// second. fc may be nil.
+func (fc *frameConn) isReceivingFrame() bool {
 	return fc != nil && fc.in.inLargeFrame.Load() &&
 		time.Since(time.Unix(0, fc.limit.lastRead.Load())).Abs() < time.Second
 }
@@ -126,7 +126,7 @@ func (fc *frameConn) finishHandshake(maxFrameBytes int) error {
 // run sends and receives frames until the connection is closed, and returns the cause. It calls onFrame sequentially
 // for every received frame except pings, and closes the connection if onFrame returns an error. While onFrame blocks,
 // run stops reading but keeps sending pings, so that the peer does not consider this node dead.
-func (fc *frameConn) run(onFrame func(class, []byte) error) error {
+func (fc *frameConn) run(onFrame func(frameType, []byte) error) error {
 	var writer sync.WaitGroup
 	writer.Go(fc.writeLoop)
 	fc.close(fc.readLoop(onFrame))
@@ -137,9 +137,9 @@ func (fc *frameConn) run(onFrame func(class, []byte) error) error {
 	return fc.cause
 }
 
-func (fc *frameConn) readLoop(onFrame func(class, []byte) error) error {
+func (fc *frameConn) readLoop(onFrame func(frameType, []byte) error) error {
 	for {
-		c, body, err := fc.next()
+		c, body, err := fc.readFrame()
 		if err != nil {
 			return err
 		}
@@ -268,7 +268,7 @@ func (fc *frameConn) close(cause error) {
 	})
 }
 
-func (fc *frameConn) closed() bool {
+func (fc *frameConn) isClosed() bool {
 	select {
 	case <-fc.done:
 		return true

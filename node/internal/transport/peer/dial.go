@@ -88,7 +88,7 @@ func (l *Link) logOutgoing(r *remotePeer, role role, err error, text string) {
 	level := zerolog.DebugLevel
 	var suppressed uint64
 	// Network errors and EOF just mean that the peer is down. Log them at debug level, because the link's owner
-	// reports unreachable peers itself, using Failure.
+	// reports unreachable peers itself, using LastDialError.
 	if _, down := errors.AsType[net.Error](err); !down && !errors.Is(err, io.EOF) {
 		var ok bool
 		if suppressed, ok = r.warn.allow(time.Now()); ok {
@@ -99,10 +99,10 @@ func (l *Link) logOutgoing(r *remotePeer, role role, err error, text string) {
 		Uint64("suppressed", suppressed).Err(err).Msg(text)
 }
 
-// Failure returns the error message from the latest attempt to connect to a peer, or "" if that attempt succeeded.
-// keyRefused is true if the peer is reachable but rejected this node's key.
-func (l *Link) Failure(id string) (text string, keyRefused bool) {
-	r, err := l.remote(id, nil)
+// LastDialError returns the error message from the latest attempt to connect to a peer, or "" if that attempt
+// succeeded. keyRefused is true if the peer is reachable but rejected this node's key.
+func (l *Link) LastDialError(id string) (text string, keyRefused bool) {
+	r, err := l.lookupPeer(id, nil)
 	if err != nil {
 		return err.Error(), false
 	}
@@ -118,7 +118,7 @@ func (l *Link) Failure(id string) (text string, keyRefused bool) {
 // HasKeyMismatch reports whether the latest attempt to connect to a peer failed because the peer presented a key other
 // than the configured key.
 func (l *Link) HasKeyMismatch(id string) bool {
-	r, err := l.remote(id, nil)
+	r, err := l.lookupPeer(id, nil)
 	if err != nil {
 		return false
 	}
@@ -130,7 +130,7 @@ func (l *Link) HasKeyMismatch(id string) bool {
 // NameUnresolved reports whether the latest attempt to connect to a peer failed because its host name could not be
 // resolved.
 func (l *Link) NameUnresolved(id string) bool {
-	r, err := l.remote(id, nil)
+	r, err := l.lookupPeer(id, nil)
 	if err != nil {
 		return false
 	}
@@ -140,9 +140,9 @@ func (l *Link) NameUnresolved(id string) bool {
 	return unresolved
 }
 
-// Reached returns the address at which this link last dialled and successfully authenticated the peer, or "" if it
-// never has.
-func (l *Link) Reached(id string) string {
+// LastDialedAddr returns the address at which this link last dialled and successfully authenticated the peer, or "" if
+// it never has.
+func (l *Link) LastDialedAddr(id string) string {
 	l.mu.Lock()
 	r := l.byID[id]
 	l.mu.Unlock()
@@ -180,7 +180,7 @@ func (l *Link) sendHello(r *remotePeer, role role, raw net.Conn, conn *tls.Conn)
 	if err := w.writeHandshake(classHello, hello{role: role, from: l.cfg.ID, to: r.id}.encode()); err != nil {
 		return nil, fmt.Errorf("write hello: %w", err)
 	}
-	c, body, err := w.next()
+	c, body, err := w.readFrame()
 	switch {
 	case err != nil:
 		return nil, fmt.Errorf("read welcome: %w", err)
@@ -211,7 +211,7 @@ func (l *Link) runOutgoing(r *remotePeer, role role, w *frameConn) error {
 	r.setStream(w)
 	l.log.Info().Str("peer", r.id).Stringer("addr", w.raw.RemoteAddr()).Msg("connected to peer")
 	l.h.PeerUp(r.id)
-	err := w.run(func(c class, _ []byte) error {
+	err := w.run(func(c frameType, _ []byte) error {
 		return protocolError(fmt.Sprintf("unexpected frame of class %d on an outgoing stream", c))
 	})
 	r.setStream(nil)
@@ -228,7 +228,7 @@ func (l *Link) dialTLS(ctx context.Context, r *remotePeer, proto string) (net.Co
 		return nil, nil, err
 	}
 	if proto != Proto { // for the link's own protocol, runOutgoing closes the connection instead
-		raw = closeWith(r.ctx, raw) //nolint:contextcheck // it outlives the dial, but not the admission of r
+		raw = closeOnCancel(r.ctx, raw) //nolint:contextcheck // it outlives the dial, but not the admission of r
 	}
 	conn := tls.Client(newNonblockingConn(raw), clientTLS(l.cert, proto, r.key))
 	if err = raw.SetDeadline(time.Now().Add(l.cfg.HandshakeTimeout)); err == nil {
@@ -251,7 +251,7 @@ type boundConn struct {
 	release func() bool
 }
 
-func closeWith(ctx context.Context, conn net.Conn) boundConn {
+func closeOnCancel(ctx context.Context, conn net.Conn) boundConn {
 	return boundConn{conn, context.AfterFunc(ctx, func() { _ = conn.Close() })}
 }
 
@@ -265,7 +265,7 @@ func (c boundConn) Close() error {
 // it accepts this node's key. The caller must close the connection. The link also closes it if the peer is removed or
 // its key changes.
 func (l *Link) Dial(ctx context.Context, to, proto string) (net.Conn, error) {
-	r, err := l.remote(to, nil)
+	r, err := l.lookupPeer(to, nil)
 	if err != nil {
 		return nil, fmt.Errorf("dial %s: %w", to, err)
 	}

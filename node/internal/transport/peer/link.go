@@ -102,7 +102,7 @@ func New(cfg Config, h Handler, log zerolog.Logger) (*Link, error) {
 	}
 	l.ctx, l.cancel = context.WithCancel(context.Background())
 	protos := append([]string{Proto}, slices.Sorted(maps.Keys(cfg.ALPN))...)
-	l.server = serverTLS(cert, protos, func(key ed25519.PublicKey) bool { return l.remoteOf(key) != nil })
+	l.server = serverTLS(cert, protos, func(key ed25519.PublicKey) bool { return l.peerByKey(key) != nil })
 	if cfg.Shared != nil {
 		l.server.GetConfigForClient = cfg.Shared.serverTLS
 	}
@@ -211,11 +211,11 @@ func (l *Link) setPeersLocked(peers []Peer) {
 // afterwards. A nil error means only that the message was queued, and it may still be lost if the connection fails.
 // Send fails with ErrUnknownPeer, ErrNotConnected, ErrQueueFull, ErrTooLarge or ErrClosed.
 func (l *Link) Send(to string, kind byte, payload []byte) error {
-	r, err := l.remote(to, payload)
+	r, err := l.lookupPeer(to, payload)
 	if err != nil {
 		return fmt.Errorf("send to %s: %w", to, err)
 	}
-	stream, _, _ := r.outgoing()
+	stream, _, _ := r.outgoingConns()
 	if stream == nil {
 		return fmt.Errorf("send to %s: %w", to, ErrNotConnected)
 	}
@@ -231,13 +231,13 @@ func (l *Link) Send(to string, kind byte, payload []byte) error {
 // Arriving reports whether a large message and whether a large response from the peer are partially received and still
 // making progress. Callers use it to distinguish a slow link from a lost frame.
 func (l *Link) Arriving(from string) (message, answer bool) {
-	r, err := l.remote(from, nil)
+	r, err := l.lookupPeer(from, nil)
 	if err != nil {
 		return false, false
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.incoming[roleStream].arriving(), r.rpc != nil && r.rpc.w.arriving()
+	return r.incoming[roleStream].isReceivingFrame(), r.rpc != nil && r.rpc.w.isReceivingFrame()
 }
 
 // Connected returns the sorted IDs of the peers to which an outgoing stream is established.
@@ -246,7 +246,7 @@ func (l *Link) Connected() []string {
 	defer l.mu.RUnlock()
 	var ids []string
 	for id, r := range l.byID {
-		if stream, _, _ := r.outgoing(); stream != nil && !stream.closed() {
+		if stream, _, _ := r.outgoingConns(); stream != nil && !stream.isClosed() {
 			ids = append(ids, id)
 		}
 	}
@@ -254,8 +254,8 @@ func (l *Link) Connected() []string {
 	return ids
 }
 
-// remote looks up the destination peer, and checks that the link is open and the payload fits in a frame.
-func (l *Link) remote(to string, payload []byte) (*remotePeer, error) {
+// lookupPeer looks up the destination peer, and checks that the link is open and the payload fits in a frame.
+func (l *Link) lookupPeer(to string, payload []byte) (*remotePeer, error) {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	r := l.byID[to]
@@ -271,7 +271,7 @@ func (l *Link) remote(to string, payload []byte) (*remotePeer, error) {
 	return r, nil
 }
 
-func (l *Link) remoteOf(key ed25519.PublicKey) *remotePeer {
+func (l *Link) peerByKey(key ed25519.PublicKey) *remotePeer {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	return l.byKey[string(key)]

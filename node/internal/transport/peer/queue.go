@@ -32,7 +32,7 @@ func newQueue(maxBytes, maxFrames int) *queue {
 	return &queue{maxBytes: maxBytes, maxFrames: maxFrames, wake: make(chan struct{}, 1)}
 }
 
-func cost(f *frame) int { return f.size() + frameCostBytes }
+func frameCost(f *frame) int { return f.size() + frameCostBytes }
 
 // push queues f without blocking. It returns ErrQueueFull if there is no room, and ErrNotConnected if the queue is
 // closed.
@@ -46,11 +46,11 @@ func (q *queue) pushLocked(f frame) error {
 	if q.closed {
 		return ErrNotConnected
 	}
-	if q.count+1 > q.maxFrames || q.bytes+cost(&f) > q.maxBytes {
+	if q.count+1 > q.maxFrames || q.bytes+frameCost(&f) > q.maxBytes {
 		return ErrQueueFull
 	}
 	q.count++
-	q.bytes += cost(&f)
+	q.bytes += frameCost(&f)
 	q.frames = append(q.frames, f)
 	q.signal()
 	return nil
@@ -61,11 +61,11 @@ func (q *queue) pushLocked(f frame) error {
 func (q *queue) tryBypass(f *frame) (alone bool, err error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.closed || q.count > 0 || cost(f) > q.maxBytes {
+	if q.closed || q.count > 0 || frameCost(f) > q.maxBytes {
 		return false, q.pushLocked(*f)
 	}
 	q.count++
-	q.bytes += cost(f)
+	q.bytes += frameCost(f)
 	return true, nil
 }
 
@@ -113,7 +113,7 @@ func (q *queue) release(f *frame) {
 		return
 	}
 	q.count--
-	q.bytes -= cost(f)
+	q.bytes -= frameCost(f)
 	invariant(q.count >= 0, "more frames released than queued")
 	invariant(q.bytes >= 0, "more bytes released than queued")
 	q.wakeWaitersLocked()
@@ -139,8 +139,8 @@ func (q *queue) close() int {
 	return lost
 }
 
-// held returns the bytes that count against the limit.
-func (q *queue) held() int {
+// queuedBytes returns the bytes that count against the limit.
+func (q *queue) queuedBytes() int {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return q.bytes

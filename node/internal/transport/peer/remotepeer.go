@@ -93,9 +93,9 @@ func (r *remotePeer) redial() {
 	wait.Wake(r.redialNow[roleRPC])
 }
 
-// outgoing returns the two outgoing connections, which may be nil, and a channel that is closed when one of them
+// outgoingConns returns the two outgoing connections, which may be nil, and a channel that is closed when one of them
 // changes.
-func (r *remotePeer) outgoing() (*frameConn, *rpcClient, <-chan struct{}) {
+func (r *remotePeer) outgoingConns() (*frameConn, *rpcClient, <-chan struct{}) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.stream, r.rpc, r.changed
@@ -106,17 +106,17 @@ func (r *remotePeer) setStream(w *frameConn) {
 	defer r.mu.Unlock()
 	r.stream = w
 	r.failure = nil
-	r.announceLocked()
+	r.notifyLocked()
 }
 
 func (r *remotePeer) setRPC(c *rpcClient) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.rpc = c
-	r.announceLocked()
+	r.notifyLocked()
 }
 
-func (r *remotePeer) announceLocked() {
+func (r *remotePeer) notifyLocked() {
 	close(r.changed)
 	r.changed = make(chan struct{})
 }

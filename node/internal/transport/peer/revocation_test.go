@@ -84,7 +84,7 @@ type holder struct{ served chan struct{} }
 
 func (holder) Keys() []ed25519.PrivateKey { return []ed25519.PrivateKey{keyOf(9)} }
 
-func (holder) Revoked(block.Key) bool { return false }
+func (holder) IsRevoked(block.Key) bool { return false }
 
 func (h holder) ServeConn(_ context.Context, conn net.Conn, _ block.Key) {
 	h.served <- struct{}{}
@@ -101,7 +101,7 @@ func TestSharedProtocolCannotBlockPeers(t *testing.T) {
 		cfg.MaxHandshakes = 8
 		cfg.MaxConns = 8 + slots
 		cfg.HandshakeTimeout = time.Hour
-		cfg.Shared = protocol.ServedBy(h)
+		cfg.Shared = protocol.WithServer(h)
 	})
 	n := nodes[0]
 	n.Start()

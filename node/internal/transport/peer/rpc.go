@@ -27,7 +27,7 @@ func (l *Link) Request(ctx context.Context, to string, kind byte, payload []byte
 }
 
 func (l *Link) request(ctx context.Context, to string, kind byte, payload []byte) ([]byte, error) {
-	r, err := l.remote(to, payload)
+	r, err := l.lookupPeer(to, payload)
 	if err != nil {
 		return nil, err
 	}
@@ -35,7 +35,7 @@ func (l *Link) request(ctx context.Context, to string, kind byte, payload []byte
 		return nil, err
 	}
 	for {
-		stream, rpc, changed := r.outgoing()
+		stream, rpc, changed := r.outgoingConns()
 		if rpc != nil {
 			return rpc.call(ctx, kind, payload)
 		}
@@ -52,7 +52,7 @@ func (l *Link) request(ctx context.Context, to string, kind byte, payload []byte
 	}
 }
 
-type result struct {
+type rpcResult struct {
 	payload []byte
 	err     error
 }
@@ -65,14 +65,14 @@ type rpcClient struct {
 
 	mu      sync.Mutex
 	last    uint64
-	pending map[uint64]chan result // keyed by request ID; each channel buffers one result
+	pending map[uint64]chan rpcResult // keyed by request ID; each channel buffers one result
 }
 
 func newRPCClient(w *frameConn, peer string, maxRequests int) *rpcClient {
 	return &rpcClient{
 		w: w, peer: peer,
 		slots:   make(chan struct{}, maxRequests),
-		pending: make(map[uint64]chan result),
+		pending: make(map[uint64]chan rpcResult),
 	}
 }
 
@@ -109,11 +109,11 @@ func (c *rpcClient) call(ctx context.Context, kind byte, payload []byte) ([]byte
 	}
 }
 
-func (c *rpcClient) addPending() (uint64, <-chan result) {
+func (c *rpcClient) addPending() (uint64, <-chan rpcResult) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.last++
-	answer := make(chan result, 1)
+	answer := make(chan rpcResult, 1)
 	c.pending[c.last] = answer
 	return c.last, answer
 }
@@ -125,7 +125,7 @@ func (c *rpcClient) removePending(id uint64) {
 }
 
 // onFrame delivers a response to the waiting caller. It drops responses to cancelled requests.
-func (c *rpcClient) onFrame(cl class, body []byte) error {
+func (c *rpcClient) onFrame(cl frameType, body []byte) error {
 	if cl != classResponse && cl != classFailure {
 		return protocolError(fmt.Sprintf("expected a response frame, got class %d", cl))
 	}
@@ -141,9 +141,9 @@ func (c *rpcClient) onFrame(cl class, body []byte) error {
 		return nil
 	}
 	if cl == classFailure {
-		answer <- result{err: &RemoteError{Peer: c.peer, Text: sanitize(string(rest))}}
+		answer <- rpcResult{err: &RemoteError{Peer: c.peer, Text: sanitize(string(rest))}}
 	} else {
-		answer <- result{payload: rest}
+		answer <- rpcResult{payload: rest}
 	}
 	return nil
 }
@@ -171,7 +171,7 @@ func (l *Link) serveRequests(r *remotePeer, w *frameConn) error {
 
 // onFrame starts or cancels a request. It blocks while the peer already has MaxRequests requests running. The client
 // never has more than that in flight, so blocking here does not delay its cancel frames.
-func (s *rpcServer) onFrame(c class, body []byte) error {
+func (s *rpcServer) onFrame(c frameType, body []byte) error {
 	id, rest, err := cutID(body)
 	if err != nil {
 		return err

@@ -27,7 +27,7 @@ type ConnServer interface {
 type Secrets interface {
 	// Keys returns all secrets, with revoked secrets last.
 	Keys() []ed25519.PrivateKey
-	Revoked(key block.Key) bool
+	IsRevoked(key block.Key) bool
 }
 
 // SharedProtocol is a protocol on the peer port in which both sides authenticate by proving that they hold the same
@@ -48,8 +48,8 @@ func NewSharedProtocol(name string, salt []byte, secrets Secrets) *SharedProtoco
 	return &SharedProtocol{name: name, salt: salt, secrets: secrets, open: open}
 }
 
-// ServedBy returns a copy of the protocol whose incoming connections are served by s, for use as Config.Shared.
-func (p *SharedProtocol) ServedBy(s ConnServer) *SharedProtocol {
+// WithServer returns a copy of the protocol whose incoming connections are served by s, for use as Config.Shared.
+func (p *SharedProtocol) WithServer(s ConnServer) *SharedProtocol {
 	served := *p
 	served.server = s
 	return &served
@@ -60,17 +60,17 @@ func (p *SharedProtocol) alpn(secret ed25519.PrivateKey) string {
 	return fmt.Sprintf("%s/%.16s", p.name, block.KeyOf(secret).String())
 }
 
-// choose returns the secret that corresponds to one of the given ALPN names, or nil if no name is recognized. It
+// secretForALPN returns the secret that corresponds to one of the given ALPN names, or nil if no name is recognized. It
 // prefers the first secret that this node has not revoked. A client lists its revoked secrets last, so if any secret
 // is valid on both sides, the result is too, even if one side has not yet learned of a revocation.
-func (p *SharedProtocol) choose(names ...string) (chosen ed25519.PrivateKey) {
+func (p *SharedProtocol) secretForALPN(names ...string) (chosen ed25519.PrivateKey) {
 	byName := map[string]ed25519.PrivateKey{p.alpn(p.open): p.open}
 	for _, secret := range p.secrets.Keys() {
 		byName[p.alpn(secret)] = secret
 	}
 	for _, name := range names {
 		secret := byName[name]
-		if secret != nil && !secret.Equal(p.open) && !p.secrets.Revoked(block.KeyOf(secret)) {
+		if secret != nil && !secret.Equal(p.open) && !p.secrets.IsRevoked(block.KeyOf(secret)) {
 			return secret
 		}
 		if chosen == nil {
@@ -98,7 +98,7 @@ func (p *SharedProtocol) Client(raw net.Conn) *tls.Conn {
 	// client verifies the server before it sends its own certificate.
 	var key ed25519.PrivateKey
 	c.VerifyConnection = func(cs tls.ConnectionState) error {
-		secret := p.choose(cs.NegotiatedProtocol)
+		secret := p.secretForALPN(cs.NegotiatedProtocol)
 		if secret == nil {
 			return refusedError("the server does not support " + p.name)
 		}
@@ -115,7 +115,7 @@ func (p *SharedProtocol) Client(raw net.Conn) *tls.Conn {
 // Secret returns the public key of the secret that both sides of the connection have proved they hold, or zero if they
 // have no secret in common. ok is false before the handshake and for connections that use another protocol.
 func (p *SharedProtocol) Secret(conn *tls.Conn) (_ block.Key, ok bool) {
-	secret := p.choose(conn.ConnectionState().NegotiatedProtocol)
+	secret := p.secretForALPN(conn.ConnectionState().NegotiatedProtocol)
 	if secret == nil || secret.Equal(p.open) {
 		return block.Key{}, secret != nil
 	}
@@ -124,7 +124,7 @@ func (p *SharedProtocol) Secret(conn *tls.Conn) (_ block.Key, ok bool) {
 
 // serverTLS returns the TLS configuration for a client that offers this protocol, and nil for any other client.
 func (p *SharedProtocol) serverTLS(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-	secret := p.choose(hello.SupportedProtos...)
+	secret := p.secretForALPN(hello.SupportedProtos...)
 	if secret == nil {
 		return nil, nil
 	}

@@ -38,12 +38,12 @@ func (l *Link) Stats() Stats {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	for _, r := range l.byID {
-		stream, rpc, _ := r.outgoing()
+		stream, rpc, _ := r.outgoingConns()
 		if stream != nil {
-			s.QueuedBytes += uint64(stream.out.held())
+			s.QueuedBytes += uint64(stream.out.queuedBytes())
 		}
 		if rpc != nil {
-			s.QueuedBytes += uint64(rpc.w.out.held())
+			s.QueuedBytes += uint64(rpc.w.out.queuedBytes())
 		}
 	}
 	return s

@@ -160,8 +160,8 @@ func TestQueueBoundsAndOrder(t *testing.T) {
 	if err := q.push(messageFrame(1, nil)); !errors.Is(err, ErrNotConnected) {
 		t.Errorf("push after close: %v", err)
 	}
-	if q.held() != 0 {
-		t.Errorf("%d bytes held after close", q.held())
+	if q.queuedBytes() != 0 {
+		t.Errorf("%d bytes held after close", q.queuedBytes())
 	}
 }
 

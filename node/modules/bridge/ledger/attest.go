@@ -33,7 +33,7 @@ func (m *AttestMessage) Execute(h chain.Host) error {
 		if e.ID < next {
 			continue
 		}
-		voted, err := ex.vote(b, e, listener, &now.listeners)
+		voted, err := ex.recordVote(b, e, listener, &now.listeners)
 		if err != nil {
 			return err
 		}
@@ -47,11 +47,11 @@ func (m *AttestMessage) Execute(h chain.Host) error {
 	return ex.executeBridgeEvents(b, now)
 }
 
-// vote records a listener's vote for event e, replacing its earlier vote for the same id. It returns false if the vote
-// is unchanged.
-func (ex *execution) vote(b *Config, e Event, listener ethsig.Address, listeners *chain.SignerSet) (bool, error) {
+// recordVote records a listener's vote for event e, replacing its earlier vote for the same id. It returns false if the
+// vote is unchanged.
+func (ex *execution) recordVote(b *Config, e Event, listener ethsig.Address, listeners *chain.SignerSet) (bool, error) {
 	key := bridgeItemKey(b.Name, bridgeEvents, e.ID)
-	before, err := ex.variants(key, e.ID)
+	before, err := ex.eventVariants(key, e.ID)
 	if err != nil {
 		return false, err
 	}
@@ -80,8 +80,8 @@ func (ex *execution) vote(b *Config, e Event, listener ethsig.Address, listeners
 	return true, ex.Set(key, encodeVariants(after))
 }
 
-// variants returns the competing versions of a pending event with their voters, or nil if nobody has voted for it.
-func (ex *execution) variants(key []byte, id uint64) ([]eventVariant, error) {
+// eventVariants returns the competing versions of a pending event with their voters, or nil if nobody has voted for it.
+func (ex *execution) eventVariants(key []byte, id uint64) ([]eventVariant, error) {
 	data, ok, err := ex.Get(key)
 	if err != nil || !ok {
 		return nil, err
@@ -101,7 +101,7 @@ func (ex *execution) executeBridgeEvents(b *Config, now *params) error {
 	before := p.Events
 	for {
 		key := bridgeItemKey(b.Name, bridgeEvents, p.Events+1)
-		variants, err := ex.variants(key, p.Events+1)
+		variants, err := ex.eventVariants(key, p.Events+1)
 		if err != nil {
 			return err
 		}
@@ -147,16 +147,16 @@ func (ex *execution) hasListenerQuorum(v *eventVariant, listeners *chain.SignerS
 func (ex *execution) executeBridgeEvent(b *Config, p *Progress, e *Event) error {
 	p.Events = e.ID
 	p.At = e.At
-	p.History = e.Extend(p.History)
+	p.History = e.ExtendHash(p.History)
 	switch e.Kind {
 	case KindDeposit:
-		return ex.deposit(b, p, e)
+		return ex.applyDeposit(b, p, e)
 	case KindDone:
 		return ex.closeWithdrawal(b, p, e)
 	case KindConfigured:
 		p.Version = e.Version
 		p.Sets = e.Sets
-		p.confirm()
+		p.maybeConfirmRotation()
 		return nil
 	}
 	panic("ledger: unknown bridge event kind: " + e.Kind)
@@ -167,10 +167,10 @@ func (ex *execution) executeBridgeEvent(b *Config, p *Progress, e *Event) error 
 // count. The limit does not apply to withdrawals, which are always returned in full.
 const maxCreditBits = 192
 
-// deposit applies an event of [KindDeposit].
-func (ex *execution) deposit(b *Config, p *Progress, e *Event) error {
+// applyDeposit applies an event of [KindDeposit].
+func (ex *execution) applyDeposit(b *Config, p *Progress, e *Event) error {
 	fields := BridgeEventFields{Bridge: b.Name, ID: e.ID, Account: e.Account, Amount: e.Amount}
-	asset := b.token(e.Token)
+	asset := b.assetByToken(e.Token)
 	if asset != nil {
 		fields.Asset = asset.Asset
 	}
@@ -190,7 +190,7 @@ func (ex *execution) closeWithdrawal(b *Config, p *Progress, e *Event) error {
 	if funds := p.funds(b, e.Token); funds != nil && e.Paid {
 		funds.Held = saturatingSub(funds.Held, e.Amount)
 	}
-	w, err := b.withdrawal(ex.Get, e.Withdrawal)
+	w, err := b.loadWithdrawal(ex.Get, e.Withdrawal)
 	if err != nil {
 		return ex.Fail(err)
 	}
@@ -206,7 +206,7 @@ func (ex *execution) closeWithdrawal(b *Config, p *Progress, e *Event) error {
 	}
 	funds := p.funds(b, w.Token)
 	funds.Open = saturatingSub(funds.Open, w.Amount)
-	if err := ex.saveClosed(b, e, *w); err != nil {
+	if err := ex.saveClosedWithdrawal(b, e, *w); err != nil {
 		return err
 	}
 	if paid {

@@ -31,15 +31,15 @@ func (d *Domain) digest(structType string, words ...[32]byte) [32]byte {
 	return ethsig.Keccak256([]byte{0x19, 0x01}, domain[:], content[:])
 }
 
-// Withdraw returns the digest that the processor and the approvers sign to authorize a payment.
-func (d *Domain) Withdraw(id uint64, token, to ethsig.Address, amount chain.Amount) [32]byte {
+// WithdrawDigest returns the digest that the processor and the approvers sign to authorize a payment.
+func (d *Domain) WithdrawDigest(id uint64, token, to ethsig.Address, amount chain.Amount) [32]byte {
 	return d.digest("Withdraw(uint64 id,address token,address to,uint256 amount)",
 		abiUint(id), abiAddress(token), abiAddress(to), amount.Bytes32())
 }
 
-// Configure returns the digest that at least two of the three groups sign to authorize new keys and settings. sets is
-// their [Sets.Hash].
-func (d *Domain) Configure(version uint64, sets [32]byte) [32]byte {
+// ConfigureDigest returns the digest that at least two of the three groups sign to authorize new keys and settings.
+// sets is their [Sets.Hash].
+func (d *Domain) ConfigureDigest(version uint64, sets [32]byte) [32]byte {
 	return d.digest("Configure(uint64 version,bytes32 sets)", abiUint(version), sets)
 }
 
@@ -56,14 +56,14 @@ const (
 	EmergencyStop
 )
 
-// Guard returns the digest that a group signs to authorize an emergency action. round is the contract's current
+// GuardDigest returns the digest that a group signs to authorize an emergency action. round is the contract's current
 // counter for that action, which prevents replays.
-func (d *Domain) Guard(action EmergencyAction, round uint64) [32]byte {
+func (d *Domain) GuardDigest(action EmergencyAction, round uint64) [32]byte {
 	return d.digest("Guard(uint8 action,uint64 round)", abiUint(uint64(action)), abiUint(round))
 }
 
 func (b *Config) withdrawalDigest(chainID string, w *Withdrawal) [32]byte {
-	return b.Domain(chainID).Withdraw(w.ID, w.Token, w.To, w.Amount)
+	return b.Domain(chainID).WithdrawDigest(w.ID, w.Token, w.To, w.Amount)
 }
 
 // WithdrawalDigest returns the EIP-712 digest that approvers and the processor sign.

@@ -239,16 +239,16 @@ func findBridge(bridges []Config, name string) *Config {
 	return nil
 }
 
-// asset returns the bridge's asset with the given name, or nil.
-func (b *Config) asset(name string) *Asset {
+// assetByName returns the bridge's asset with the given name, or nil.
+func (b *Config) assetByName(name string) *Asset {
 	if i := slices.IndexFunc(b.Assets, func(a Asset) bool { return a.Asset == name }); i >= 0 {
 		return &b.Assets[i]
 	}
 	return nil
 }
 
-// token returns the bridge's asset for the given token address, or nil.
-func (b *Config) token(token ethsig.Address) *Asset {
+// assetByToken returns the bridge's asset for the given token address, or nil.
+func (b *Config) assetByToken(token ethsig.Address) *Asset {
 	if i := slices.IndexFunc(b.Assets, func(a Asset) bool { return a.Token == token }); i >= 0 {
 		return &b.Assets[i]
 	}
@@ -266,7 +266,7 @@ func (b *Config) sets(processor chain.PublicKey, listeners, approvers *chain.Sig
 	}
 	s := Sets{
 		ListenerQuorum: listeners.Quorum, ApproverQuorum: approvers.Quorum, PayGas: b.PayGas, Delay: b.Delay,
-		Closed: b.Closed, Terms: b.terms(), Listeners: addresses(listeners), Approvers: addresses(approvers),
+		Closed: b.Closed, Terms: b.termsHash(), Listeners: addresses(listeners), Approvers: addresses(approvers),
 	}
 	s.Processor, _ = processor.EVMAddress()
 	for _, a := range b.Assets {
@@ -276,9 +276,9 @@ func (b *Config) sets(processor chain.PublicKey, listeners, approvers *chain.Sig
 	return s
 }
 
-// terms computes [Sets.Terms], the hash of the bridge's configuration. It excludes Contract and Start, which are not
-// known until the contract has been deployed.
-func (b *Config) terms() block.Hash {
+// termsHash computes [Sets.Terms], the hash of the bridge's configuration. It excludes Contract and Start, which are
+// not known until the contract has been deployed.
+func (b *Config) termsHash() block.Hash {
 	c := *b
 	c.Contract = ethsig.Address{}
 	c.Start = 0

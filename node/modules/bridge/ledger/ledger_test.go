@@ -82,12 +82,12 @@ func TestBridge(t *testing.T) {
 	if open, err := b.s.Withdrawals("eth", 0, 10); err != nil || len(open) != 0 {
 		t.Errorf("open: %+v, %v", open, err)
 	}
-	history := configured.Extend([32]byte{})
+	history := configured.ExtendHash([32]byte{})
 	for _, e := range []Event{
 		deposit(2, user.pub, ethsig.Address{}, 100), deposit(3, user.pub, testToken, 7),
 		ends[0], ends[1],
 	} {
-		history = e.Extend(history)
+		history = e.ExtendHash(history)
 	}
 	if s := b.bridge(); s.Events != 5 || s.At != 105 || s.History != history || s.NextWithdrawal != 3 ||
 		s.Version != 1 {

@@ -50,8 +50,8 @@ func (Module) Describe() ([]chain.MessageType, []chain.EventType) {
 // added earlier in the current block.
 func (Module) CheckSupply(h chain.Host, asset string) error {
 	ex := &execution{Host: h}
-	lists := func(b Config) bool { return b.asset(asset) != nil }
-	if slices.ContainsFunc(ex.parent().bridges, lists) || ex.added(asset) {
+	lists := func(b Config) bool { return b.assetByName(asset) != nil }
+	if slices.ContainsFunc(ex.parentParams().bridges, lists) || ex.isAddedAsset(asset) {
 		return ErrBridgedAsset
 	}
 	return nil
@@ -59,7 +59,7 @@ func (Module) CheckSupply(h chain.Host, asset string) error {
 
 // HasRole implements [chain.Module]. It reports whether account belongs to the processor's bridge key.
 func (Module) HasRole(h chain.Host, account chain.PublicKey) bool {
-	return account == (&execution{Host: h}).parent().bridgeProcessor
+	return account == (&execution{Host: h}).parentParams().bridgeProcessor
 }
 
 // Call implements [chain.Module]. It handles the requests that an App makes through [Withdraw].
@@ -134,9 +134,9 @@ func Open(s *chain.State) (*State, error) {
 // execution is the context for executing one bridge message, or one call from the App.
 type execution struct{ chain.Host }
 
-// parent returns the parameters as of the previous block. Withdrawals use these, so that a configuration change
+// parentParams returns the parameters as of the previous block. Withdrawals use these, so that a configuration change
 // affects users only from the next block.
-func (ex *execution) parent() *params { return ex.ParentParams().(*params) }
+func (ex *execution) parentParams() *params { return ex.ParentParams().(*params) }
 
 // params returns the parameters including any changes made earlier in this block. The attest, approve, rotate and
 // resolve messages use these.

@@ -33,7 +33,7 @@ func newNaiveContract(sets Sets) *naiveContract {
 func (c *naiveContract) emit(e Event, token ethsig.Address, change int64) {
 	e.ID, e.At = uint64(len(c.events)+1), uint64(len(c.events)/3)
 	c.events = append(c.events, e)
-	c.history = append(c.history, e.Extend(c.history[len(c.history)-1]))
+	c.history = append(c.history, e.ExtendHash(c.history[len(c.history)-1]))
 	held := maps.Clone(c.held[len(c.held)-1])
 	held[token] = uint64(int64(held[token]) + change)
 	c.held = append(c.held, held)
@@ -370,7 +370,7 @@ func (w *bridgeModel) configure() error {
 		signerSet(2, newEVMWallets(30+shift, 3)...))
 	var by []evmWallet
 	groups := 0
-	for _, g := range w.s.params.groups() {
+	for _, g := range w.s.params.signerGroups() {
 		n := w.r.IntN(len(g.PublicKeys) + 1)
 		for _, k := range g.PublicKeys[:n] {
 			by = append(by, w.keys[k])

@@ -58,9 +58,9 @@ func (ex *execution) recordOutvoted(b *Config, variants []eventVariant, elected 
 	return nil
 }
 
-// Outvoted returns the id of the latest event that the chain executed against the listener's vote, or 0 if there is
-// none.
-func (s *State) Outvoted(bridge string, listener chain.PublicKey) (uint64, error) {
+// LastOutvotedID returns the id of the latest event that the chain executed against the listener's vote, or 0 if there
+// is none.
+func (s *State) LastOutvotedID(bridge string, listener chain.PublicKey) (uint64, error) {
 	address, _ := listener.EVMAddress()
 	value, err := readFixedEntry(s.Map().Get, outvotedKey(bridge, address), 8)
 	if value == nil {
@@ -69,9 +69,9 @@ func (s *State) Outvoted(bridge string, listener chain.PublicKey) (uint64, error
 	return binary.BigEndian.Uint64(value), nil
 }
 
-// Attested returns the highest event id that the listener has voted for, or the id of the latest executed event if
-// that is higher.
-func (s *State) Attested(b *Bridge, listener chain.PublicKey) (uint64, error) {
+// LastAttestedID returns the highest event id that the listener has voted for, or the id of the latest executed event
+// if that is higher.
+func (s *State) LastAttestedID(b *Bridge, listener chain.PublicKey) (uint64, error) {
 	votes, err := s.Votes(b.Name, listener)
 	latest := b.Events
 	for id := range votes {

@@ -83,7 +83,7 @@ func (m *ResolveMessage) Execute(h chain.Host) error {
 	}
 	latest := p.Events
 	if m.From > 0 { // p is not stored unless all groups agree
-		if err := ex.dropEvents(m, p); err != nil {
+		if err := ex.rollBackEvents(m, p); err != nil {
 			return err
 		}
 	}
@@ -97,7 +97,7 @@ func (m *ResolveMessage) Execute(h chain.Host) error {
 	}
 	ex.Emit(EventResolved, resolvedFields{m.Bridge, m.From})
 	for event := p.Events + 1; event <= latest; event++ {
-		if err := ex.reopen(b, p, event); err != nil {
+		if err := ex.reopenWithdrawal(b, p, event); err != nil {
 			return err
 		}
 	}
@@ -110,24 +110,24 @@ func (m *ResolveMessage) Execute(h chain.Host) error {
 	p.Resolutions++
 	p.Unconfirmed = sets.Hash()
 	p.UnconfirmedVersion = p.KeysVersion
-	p.confirm()
+	p.maybeConfirmRotation()
 	// Delete all pending votes, because they may build on the dropped history. Honest listeners will resend theirs.
-	return errors.Join(ex.deleteAll(bridgeKey(b.Name+bridgeEvents)), ex.deleteAll(bridgeKey(b.Name+bridgeResolveVotes)),
+	return errors.Join(ex.deletePrefix(bridgeKey(b.Name+bridgeEvents)), ex.deletePrefix(bridgeKey(b.Name+bridgeResolveVotes)),
 		ex.setProgress(b, p))
 }
 
-// confirm clears [Progress.Unconfirmed] if the executed events show that the contract has installed those keys. An
-// earlier version with the same hash does not count, because a resolution could roll back to a time when keys that
-// have since been retired were still installed.
-func (p *Progress) confirm() {
+// maybeConfirmRotation clears [Progress.Unconfirmed] if the executed events show that the contract has installed those
+// keys. An earlier version with the same hash does not count, because a resolution could roll back to a time when keys
+// that have since been retired were still installed.
+func (p *Progress) maybeConfirmRotation() {
 	if p.Unconfirmed == p.Sets && p.Version >= p.UnconfirmedVersion {
 		p.Unconfirmed = [32]byte{}
 		p.UnconfirmedVersion = 0
 	}
 }
 
-// dropEvents rolls the fields of p that mirror the contract back to their values before event m.From.
-func (ex *execution) dropEvents(m *ResolveMessage, p *Progress) error {
+// rollBackEvents rolls the fields of p that mirror the contract back to their values before event m.From.
+func (ex *execution) rollBackEvents(m *ResolveMessage, p *Progress) error {
 	if m.From > p.Events {
 		return fmt.Errorf("the chain has not executed event %d", m.From)
 	}
@@ -152,19 +152,19 @@ func (ex *execution) dropEvents(m *ResolveMessage, p *Progress) error {
 	return nil
 }
 
-// saveClosed saves a paid or returned withdrawal under the id of the event that closed it, so that [execution.reopen]
-// can restore it if a resolution drops the event.
-func (ex *execution) saveClosed(b *Config, e *Event, w Withdrawal) error {
+// saveClosedWithdrawal saves a paid or returned withdrawal under the id of the event that closed it, so that
+// [execution.reopen] can restore it if a resolution drops the event.
+func (ex *execution) saveClosedWithdrawal(b *Config, e *Event, w Withdrawal) error {
 	w.Approvals = nil
 	w.Fee = chain.Amount{} // a reopened withdrawal must not pay out its fee again
 	value := append(binary.BigEndian.AppendUint64(nil, w.ID), w.encode()...)
 	return ex.Set(bridgeItemKey(b.Name, bridgeEnded, e.ID), value)
 }
 
-// reopen restores the withdrawal that a dropped event closed, if any. Without this, malicious listeners could report a
-// user's withdrawal as paid and fabricate a deposit of the same amount, without causing a shortfall. They could also
-// report their own withdrawal as returned, and still have the contract pay it.
-func (ex *execution) reopen(b *Config, p *Progress, event uint64) error {
+// reopenWithdrawal restores the withdrawal that a dropped event closed, if any. Without this, malicious listeners could
+// report a user's withdrawal as paid and fabricate a deposit of the same amount, without causing a shortfall. They
+// could also report their own withdrawal as returned, and still have the contract pay it.
+func (ex *execution) reopenWithdrawal(b *Config, p *Progress, event uint64) error {
 	key := bridgeItemKey(b.Name, bridgeEnded, event)
 	value, ended, err := ex.Get(key)
 	if !ended {
@@ -192,7 +192,7 @@ func (ex *execution) voteToResolve(m *ResolveMessage, now *params) (voters []eth
 	vote := append([]byte{bridgeLayout}, hash[:]...)
 	key := func(k chain.PublicKey) []byte { return append(bridgeKey(m.Bridge+bridgeResolveVotes), k[:]...) }
 	var members []chain.PublicKey
-	for _, group := range now.groups() {
+	for _, group := range now.signerGroups() {
 		members = append(members, group.PublicKeys...)
 	}
 	if !slices.Contains(members, ex.sender()) {
@@ -215,7 +215,7 @@ func (ex *execution) voteToResolve(m *ResolveMessage, now *params) (voters []eth
 
 // burn applies one entry of a resolution's burn list, capped at the asset's remaining shortfall (PROTOCOL B20).
 func (ex *execution) burn(b *Config, p *Progress, x Burn) error {
-	asset := b.asset(x.Asset)
+	asset := b.assetByName(x.Asset)
 	if asset == nil {
 		return fmt.Errorf("asset %s does not belong to this bridge", codec.Quote([]byte(x.Asset)))
 	}
@@ -233,7 +233,7 @@ func (ex *execution) burn(b *Config, p *Progress, x Burn) error {
 	case x.Withdrawal == 0:
 		return ex.Burn(x.Account, x.Asset, x.Amount)
 	}
-	w, err := b.withdrawal(ex.Get, x.Withdrawal)
+	w, err := b.loadWithdrawal(ex.Get, x.Withdrawal)
 	if err != nil {
 		return ex.Fail(err)
 	}
@@ -249,8 +249,8 @@ func (ex *execution) burn(b *Config, p *Progress, x Burn) error {
 	return ex.setWithdrawal(b, w)
 }
 
-// deleteAll deletes all state entries whose keys start with prefix.
-func (ex *execution) deleteAll(prefix []byte) error {
+// deletePrefix deletes all state entries whose keys start with prefix.
+func (ex *execution) deletePrefix(prefix []byte) error {
 	err := ex.Walk(prefix, func(key string, _ []byte) bool { return ex.Set([]byte(key), nil) == nil })
 	return cmp.Or(err, ex.Err())
 }

@@ -70,7 +70,7 @@ func (m *RotateMessage) Sets(i int) Sets {
 // Digest returns the EIP-712 digest that the groups sign for m.Bridges[i], on the baton chain with the given id.
 func (m *RotateMessage) Digest(chainID string, i int) [32]byte {
 	sets := m.Sets(i)
-	return m.Bridges[i].Domain(chainID).Configure(m.Calls[i].Version, sets.Hash())
+	return m.Bridges[i].Domain(chainID).ConfigureDigest(m.Calls[i].Version, sets.Hash())
 }
 
 // Check returns an error if the new keys or settings are invalid, or incompatible with the existing bridges in before
@@ -172,7 +172,7 @@ func (ex *execution) rotateBridge(m *RotateMessage, i int, old *params) error {
 			return fmt.Errorf("the chain is already at key version %d", p.KeysVersion)
 		}
 	}
-	if old.countQuorums(ex.signers(m.Digest(old.chainID, i), call.Signatures)) < 2 {
+	if old.countQuorums(ex.recoverSigners(m.Digest(old.chainID, i), call.Signatures)) < 2 {
 		return errors.New("fewer than two groups have signed the key rotation")
 	}
 	for _, a := range b.Assets[len(p.Funds):] {
@@ -193,10 +193,10 @@ func (ex *execution) rotateBridge(m *RotateMessage, i int, old *params) error {
 	return ex.setProgress(b, p)
 }
 
-// added reports whether a rotation has added the asset to a bridge. It also returns true on a storage error. The App
-// sees the previous block's parameters, so without this check it could mint the asset in the same block as the
+// isAddedAsset reports whether a rotation has added the asset to a bridge. It also returns true on a storage error. The
+// App sees the previous block's parameters, so without this check it could mint the asset in the same block as the
 // rotation.
-func (ex *execution) added(asset string) bool {
+func (ex *execution) isAddedAsset(asset string) bool {
 	if !codec.ValidName(asset) {
 		return false
 	}
@@ -204,9 +204,9 @@ func (ex *execution) added(asset string) bool {
 	return ok || err != nil
 }
 
-// signers returns the distinct addresses that have signed digest. To bound the work, it ignores signatures beyond the
-// maximum possible number of keys.
-func (ex *execution) signers(digest [32]byte, signatures []block.Signature) (signers []ethsig.Address) {
+// recoverSigners returns the distinct addresses that have signed digest. To bound the work, it ignores signatures
+// beyond the maximum possible number of keys.
+func (ex *execution) recoverSigners(digest [32]byte, signatures []block.Signature) (signers []ethsig.Address) {
 	for _, s := range signatures[:min(len(signatures), 1+maxBridgeKeys)] {
 		ex.Charge(signatureAccesses)
 		if by, ok := ethsig.Recover(digest, s); ok && !slices.Contains(signers, by) {
@@ -216,8 +216,8 @@ func (ex *execution) signers(digest [32]byte, signatures []block.Signature) (sig
 	return signers
 }
 
-// groups returns the processor, the listeners and the approvers.
-func (p *params) groups() [3]*chain.SignerSet {
+// signerGroups returns the processor, the listeners and the approvers.
+func (p *params) signerGroups() [3]*chain.SignerSet {
 	return [3]*chain.SignerSet{
 		{Quorum: 1, PublicKeys: []chain.PublicKey{p.bridgeProcessor}},
 		&p.listeners,
@@ -227,7 +227,7 @@ func (p *params) groups() [3]*chain.SignerSet {
 
 // countQuorums returns the number of groups that have a quorum among voters, which must not contain duplicates.
 func (p *params) countQuorums(voters []ethsig.Address) (groups int) {
-	for _, set := range p.groups() {
+	for _, set := range p.signerGroups() {
 		if hasQuorum(set, voters) {
 			groups++
 		}

@@ -192,7 +192,7 @@ func (b *Config) decodeWithdrawal(id uint64, data []byte) (*Withdrawal, bool) {
 		return nil, false
 	}
 	number, rest, ok := codec.CutShortBytes(rest, chain.AmountBytes)
-	asset := b.asset(string(name))
+	asset := b.assetByName(string(name))
 	if !ok || asset == nil || len(rest)%approvalBytes != chain.AmountBytes {
 		return nil, false
 	}
@@ -312,10 +312,10 @@ func (s *State) Withdrawal(bridge string, id uint64) (*Withdrawal, error) {
 	if err != nil {
 		return nil, err
 	}
-	return b.withdrawal(s.Map().Get, id)
+	return b.loadWithdrawal(s.Map().Get, id)
 }
 
-func (b *Config) withdrawal(get func(key []byte) ([]byte, bool, error), id uint64) (*Withdrawal, error) {
+func (b *Config) loadWithdrawal(get func(key []byte) ([]byte, bool, error), id uint64) (*Withdrawal, error) {
 	data, ok, err := get(withdrawalKey(b.Name, id))
 	if err != nil {
 		return nil, fmt.Errorf("read withdrawal %d: %w", id, err)
@@ -354,8 +354,8 @@ func (s *State) Votes(bridge string, listener chain.PublicKey) (map[uint64]Event
 	return votes, err
 }
 
-// Approvals returns how many of the approvers in the sets have signed a withdrawal.
-func (s *Sets) Approvals(w *Withdrawal) int {
+// CountApprovals returns how many of the approvers in the sets have signed a withdrawal.
+func (s *Sets) CountApprovals(w *Withdrawal) int {
 	n := 0
 	for i := range w.Approvals {
 		if slices.Contains(s.Approvers, w.Approvals[i].Approver) {

@@ -140,8 +140,8 @@ func (e Event) MarshalJSON() ([]byte, error) {
 	return nil, fmt.Errorf("event %d has the unknown kind %q", e.ID, e.Kind)
 }
 
-// Extend returns the contract's running hash after e, given the running hash after the previous event.
-func (e *Event) Extend(history [32]byte) [32]byte {
+// ExtendHash returns the contract's running hash after e, given the running hash after the previous event.
+func (e *Event) ExtendHash(history [32]byte) [32]byte {
 	var words []byte
 	switch e.Kind {
 	case KindDeposit:
@@ -193,8 +193,8 @@ type Sets struct {
 	Limits []chain.Amount `json:"limits"`
 }
 
-// ABI returns the Solidity ABI encoding of s as a dynamic tuple, without the leading offset word.
-func (s *Sets) ABI() []byte {
+// EncodeABI returns the Solidity ABI encoding of s as a dynamic tuple, without the leading offset word.
+func (s *Sets) EncodeABI() []byte {
 	const head = 11 // number of words before the array contents
 	at := uint64(32 * head)
 	words := [][32]byte{
@@ -225,7 +225,7 @@ func (s *Sets) ABI() []byte {
 // Hash returns the Keccak-256 hash of Solidity's abi.encode(sets), as reported in the contract's Configured event.
 func (s *Sets) Hash() [32]byte {
 	offset := abiUint(32)
-	return ethsig.Keccak256(offset[:], s.ABI())
+	return ethsig.Keccak256(offset[:], s.EncodeABI())
 }
 
 // Withdrawal is an open withdrawal: the chain has debited the account, but has not yet learned whether the contract

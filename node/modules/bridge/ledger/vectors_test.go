@@ -44,7 +44,7 @@ func TestBridgeVectors(t *testing.T) {
 	var history [32]byte
 	var histories []hexBytes
 	for i := range events {
-		history = events[i].Extend(history)
+		history = events[i].ExtendHash(history)
 		histories = append(histories, bytes.Clone(history[:]))
 	}
 	b.attest(events[:3]...)
@@ -71,7 +71,7 @@ func TestBridgeVectors(t *testing.T) {
 	setsHash, nextHash := sets.Hash(), configure.Sets.Hash()
 	got, err := json.MarshalIndent(map[string]any{
 		"baton_chain": "test", "external_chain": 1337, "deployer": deployer, "contract": Bridges(g)[0].Contract,
-		"sets":    map[string]any{"fields": sets, "abi": hexBytes(sets.ABI()), "hash": hexBytes(setsHash[:])},
+		"sets":    map[string]any{"fields": sets, "abi": hexBytes(sets.EncodeABI()), "hash": hexBytes(setsHash[:])},
 		"events":  events,
 		"history": histories,
 		"payment": map[string]any{

@@ -68,11 +68,11 @@ func (m *WithdrawMessage) Execute(h chain.Host) error {
 }
 
 func (ex *execution) withdraw(from chain.PublicKey, m WithdrawMessage) (uint64, error) {
-	b := findBridge(ex.parent().bridges, m.Bridge)
+	b := findBridge(ex.parentParams().bridges, m.Bridge)
 	if b == nil {
 		return 0, unknownBridgeError(m.Bridge)
 	}
-	asset := b.asset(m.Asset)
+	asset := b.assetByName(m.Asset)
 	switch {
 	case asset == nil:
 		return 0, fmt.Errorf("asset %s does not belong to this bridge", codec.Quote([]byte(m.Asset)))
@@ -182,7 +182,7 @@ func (m *ApproveMessage) Execute(h chain.Host) error {
 	}
 	added := false
 	for i := range m.Withdrawals {
-		w, err := b.withdrawal(ex.Get, m.Withdrawals[i].ID)
+		w, err := b.loadWithdrawal(ex.Get, m.Withdrawals[i].ID)
 		if err != nil {
 			return ex.Fail(err)
 		}

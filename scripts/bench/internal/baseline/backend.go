@@ -120,7 +120,7 @@ type submitter interface {
 
 // submitEach submits all transactions concurrently. It does not preserve their order, so they must come from different
 // accounts.
-func submitEach(ctx context.Context, s submitter, txs []chain.Parsed, wait api.Wait) []api.Outcome {
+func submitEach(ctx context.Context, s submitter, txs []chain.ParseResult, wait api.Wait) []api.Outcome {
 	out := make([]api.Outcome, len(txs))
 	var wg sync.WaitGroup
 	for i, p := range txs {

@@ -27,12 +27,12 @@ const (
 
 // request is an HTTP request that waits for the next batch.
 type request struct {
-	txs  []chain.Parsed
+	txs  []chain.ParseResult
 	done chan []api.Outcome
 }
 
 // SubmitParsed implements server.Backend. It always waits for the commit.
-func (p *Postgres) SubmitParsed(ctx context.Context, txs []chain.Parsed, _ api.Wait) []api.Outcome {
+func (p *Postgres) SubmitParsed(ctx context.Context, txs []chain.ParseResult, _ api.Wait) []api.Outcome {
 	if p.queue == nil {
 		return p.commit(ctx, txs)
 	}
@@ -53,7 +53,7 @@ func (p *Postgres) SubmitParsed(ctx context.Context, txs []chain.Parsed, _ api.W
 func (p *Postgres) commitBatches(ctx context.Context) {
 	for {
 		var requests []*request
-		var txs []chain.Parsed
+		var txs []chain.ParseResult
 		for len(requests) == 0 || (len(p.queue) > 0 && len(txs) < maxBatch) {
 			select {
 			case r := <-p.queue:
@@ -73,7 +73,7 @@ func (p *Postgres) commitBatches(ctx context.Context) {
 
 // commit executes txs in one database transaction. If that fails, it executes them one at a time, so that an invalid
 // transaction does not affect the others.
-func (p *Postgres) commit(ctx context.Context, txs []chain.Parsed) []api.Outcome {
+func (p *Postgres) commit(ctx context.Context, txs []chain.ParseResult) []api.Outcome {
 	height, err := p.pay(ctx, txs)
 	outcomes := make([]api.Outcome, len(txs))
 	for i, tx := range txs {
@@ -91,7 +91,7 @@ func (p *Postgres) commit(ctx context.Context, txs []chain.Parsed) []api.Outcome
 
 // pay calls the SQL function of the same name, which takes one round trip including the commit. For a single
 // transaction that was executed before, it returns the original height.
-func (p *Postgres) pay(ctx context.Context, txs []chain.Parsed) (height block.Height, err error) {
+func (p *Postgres) pay(ctx context.Context, txs []chain.ParseResult) (height block.Height, err error) {
 	changes := accountChanges{}
 	var hashes, bodies, ids [][]byte
 	for _, tx := range txs {

@@ -169,7 +169,7 @@ func remove(ctx context.Context, w *World, rng *rand.Rand) (*Active, error) {
 				return nil
 			}
 			return w.admin(ctx, leader, "member", "add", "--id", n.ID, "--key", self.PublicKey,
-				"--addr", files.Raftify.Gossip())
+				"--addr", files.Raftify.GossipAddr())
 		}
 		if err := w.retry(ctx, add); err != nil {
 			w.reportViolation("I14: %s cannot be added again: %v", n.ID, err)

@@ -9,25 +9,25 @@ import (
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
-// args decodes the ABI-encoded arguments of a contract call.
-type args struct {
+// callArgs decodes the ABI-encoded arguments of a contract call.
+type callArgs struct {
 	contract.Words
 	selector []byte
 }
 
-func decodeCall(data []byte) args {
+func decodeCall(data []byte) callArgs {
 	if len(data) < 4 {
-		return args{}
+		return callArgs{}
 	}
-	return args{contract.Words{Data: data[4:]}, data[:4]}
+	return callArgs{contract.Words{Data: data[4:]}, data[:4]}
 }
 
-func (a *args) is(signature string) bool {
+func (a *callArgs) hasSelector(signature string) bool {
 	return bytes.Equal(a.selector, contract.Selector(signature))
 }
 
-// small decodes word i as a length or byte offset. It sets Failed if the value exceeds the size of the call data.
-func (a *args) small(i int) int {
+// length decodes word i as a length or byte offset. It sets Failed if the value exceeds the size of the call data.
+func (a *callArgs) length(i int) int {
 	v := a.Uint(i)
 	if v > uint64(len(a.Data)) {
 		a.Failed = true
@@ -36,15 +36,15 @@ func (a *args) small(i int) int {
 	return int(v)
 }
 
-func (a *args) offset(i int) int {
-	v := a.small(i)
+func (a *callArgs) offset(i int) int {
+	v := a.length(i)
 	a.Failed = a.Failed || v%32 != 0
 	return v / 32
 }
 
-func (a *args) bytes(i int) []byte {
+func (a *callArgs) bytes(i int) []byte {
 	at := a.offset(i)
-	length := a.small(at)
+	length := a.length(at)
 	if a.Failed || 32*(at+1)+length > len(a.Data) {
 		a.Failed = true
 		return nil
@@ -53,10 +53,10 @@ func (a *args) bytes(i int) []byte {
 }
 
 // sets decodes the ABI-encoded Sets struct that starts at word i.
-func (a *args) sets(i int) ledger.Sets {
+func (a *callArgs) sets(i int) ledger.Sets {
 	list := func(field int) (members []ethsig.Address) {
 		at := i + a.offset(i+field)
-		for n := range a.small(at) {
+		for n := range a.length(at) {
 			if a.Failed {
 				return nil
 			}
@@ -66,7 +66,7 @@ func (a *args) sets(i int) ledger.Sets {
 	}
 	var limits []chain.Amount
 	at := i + a.offset(i+10)
-	for n := range a.small(at) {
+	for n := range a.length(at) {
 		limits = append(limits, a.Amount(at+1+n))
 	}
 	return ledger.Sets{

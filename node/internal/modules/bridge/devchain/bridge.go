@@ -46,13 +46,13 @@ func deploy(address ethsig.Address, data []byte) (*bridge, func() ethwire.Log, e
 	if !ok {
 		return nil, nil, errReverted
 	}
-	a := args{Words: contract.Words{Data: encoded}}
+	a := callArgs{Words: contract.Words{Data: encoded}}
 	b := &bridge{
 		histories: make([][32]byte, 1),
 		address:   address, chainHash: a.Word(0), paid: make(map[uint64]bool),
 		checked: make(map[signed]ethsig.Address),
 		guardState: guardState{
-			quotas: make(map[ethsig.Address]quota), waits: make(map[[32]byte]wait), held: make(map[uint64]bool),
+			quotas: make(map[ethsig.Address]quota), waits: make(map[[32]byte]delayedCall), held: make(map[uint64]bool),
 		},
 	}
 	apply, err := b.configureTo(a.sets(a.offset(1)), a.Failed)
@@ -64,16 +64,16 @@ func (b *bridge) call(l *worldState, sender ethsig.Address, value chain.Amount, 
 	var apply func() ethwire.Log
 	var err error
 	switch {
-	case a.is("deposit(bytes32,address,uint256)"):
+	case a.hasSelector("deposit(bytes32,address,uint256)"):
 		apply, err = b.deposit(l, sender, value, chain.PublicKey(a.Word(0)), a.Address(1), a.Amount(2))
 	case !value.IsZero():
 		return nil, errReverted
-	case a.is("withdraw(uint64,address,address,uint256,bytes)"):
+	case a.hasSelector("withdraw(uint64,address,address,uint256,bytes)"):
 		apply, err = b.withdraw(l, sender,
 			&ledger.Withdrawal{ID: a.Uint(0), Token: a.Address(1), To: a.Address(2), Amount: a.Amount(3)}, a.bytes(4))
-	case a.is(contract.ConfigureSignature):
+	case a.hasSelector(contract.ConfigureSignature):
 		apply, err = b.configure(l, a.sets(a.offset(0)), a.bytes(1), a.Failed)
-	case a.is("guard(uint8,bytes)") && a.Uint(0) < 256:
+	case a.hasSelector("guard(uint8,bytes)") && a.Uint(0) < 256:
 		apply, err = b.guard(l.now, ledger.EmergencyAction(a.Uint(0)), a.bytes(1))
 	default:
 		return nil, errReverted
@@ -110,7 +110,7 @@ func (b *bridge) deposit(l *worldState, sender ethsig.Address, value chain.Amoun
 	case !asset.IsZero() && (asset != Token || !isAllowed):
 		return nil, revertError("BadToken")
 	}
-	from := holding{asset, sender}
+	from := balanceKey{asset, sender}
 	left, ok := l.balances[from].Sub(amount)
 	if !ok {
 		return nil, revertError("BadToken")
@@ -119,13 +119,13 @@ func (b *bridge) deposit(l *worldState, sender ethsig.Address, value chain.Amoun
 		return nil, revertError("BadAmount")
 	}
 	return func() ethwire.Log {
-		to := holding{asset, b.address}
+		to := balanceKey{asset, b.address}
 		l.balances[from] = left
 		l.balances[to], _ = l.balances[to].Add(amount)
 		if !asset.IsZero() {
 			l.allowed[allowance{sender, b.address}] = rest
 		}
-		return b.record(ledger.Event{Kind: ledger.KindDeposit, Account: account, Token: asset, Amount: amount})
+		return b.recordEvent(ledger.Event{Kind: ledger.KindDeposit, Account: account, Token: asset, Amount: amount})
 	}, nil
 }
 
@@ -138,9 +138,9 @@ func (b *bridge) withdraw(l *worldState, sender ethsig.Address, w *ledger.Withdr
 	if l.now < b.pausedUntil {
 		return nil, revertError("Paused")
 	}
-	digest := b.domain().Withdraw(w.ID, w.Token, w.To, w.Amount)
-	by, ok := b.signers(digest, signatures)
-	if !ok || len(by) != 1+b.sets.ApproverQuorum || by[0] != b.sets.Processor || !ascending(by[1:]) {
+	digest := b.domain().WithdrawDigest(w.ID, w.Token, w.To, w.Amount)
+	by, ok := b.recoverSigners(digest, signatures)
+	if !ok || len(by) != 1+b.sets.ApproverQuorum || by[0] != b.sets.Processor || !isAscending(by[1:]) {
 		return nil, revertError("BadSignatures")
 	}
 	for _, a := range by[1:] {
@@ -149,20 +149,20 @@ func (b *bridge) withdraw(l *worldState, sender ethsig.Address, w *ledger.Withdr
 		}
 	}
 	waited, held := b.waits[digest]
-	after, fits := b.spend(l.now, w.Token, w.Amount)
+	after, fits := b.quotaAfter(l.now, w.Token, w.Amount)
 	stopped := held && waited.round != b.stops
 	switch {
 	case !held && !fits:
 		return func() ethwire.Log {
 			b.held[w.ID] = true
-			b.heldUntil = b.beginWait(l, digest, b.stops)
-			held := contract.Held{Withdrawal: w.ID, Token: w.Token, To: w.To, Amount: w.Amount, Until: b.heldUntil}
+			b.heldUntil = b.startDelay(l, digest, b.stops)
+			held := contract.HeldPayment{Withdrawal: w.ID, Token: w.Token, To: w.To, Amount: w.Amount, Until: b.heldUntil}
 			return held.Log(b.address)
 		}, nil
 	case held && !stopped && l.now < waited.until:
 		return nil, revertError("TooEarly")
 	}
-	pay, err := l.transfer(w.Token, b.address, w.To, w.Amount)
+	pay, err := l.prepareTransfer(w.Token, b.address, w.To, w.Amount)
 	paid := !stopped && err == nil && w.To != b.address &&
 		(w.Token.IsZero() || w.Token == Token && !w.Amount.IsZero())
 	return func() ethwire.Log {
@@ -176,7 +176,7 @@ func (b *bridge) withdraw(l *worldState, sender ethsig.Address, w *ledger.Withdr
 		if paid && !held {
 			b.quotas[w.Token] = after
 		}
-		return b.record(ledger.Event{
+		return b.recordEvent(ledger.Event{
 			Kind: ledger.KindDone, Withdrawal: w.ID, Paid: paid, Payer: sender,
 			Token: w.Token, To: w.To, Amount: w.Amount,
 		})
@@ -190,8 +190,8 @@ func (b *bridge) configure(l *worldState, next ledger.Sets, signatures []byte,
 		return nil, errReverted
 	}
 	hash := next.Hash()
-	digest := b.domain().Configure(b.version+1, hash)
-	groups := len(b.groups(digest, signatures))
+	digest := b.domain().ConfigureDigest(b.version+1, hash)
+	groups := len(b.groupsWithQuorum(digest, signatures))
 	if groups < 2 {
 		return nil, revertError("BadSignatures")
 	}
@@ -231,7 +231,7 @@ func (b *bridge) configureTo(s ledger.Sets, failed bool) (func() ethwire.Log, er
 		b.roles = roles
 		b.keysAt = 0
 		b.unanimous = false
-		return b.record(ledger.Event{Kind: ledger.KindConfigured, Version: b.version, Sets: b.setsHash})
+		return b.recordEvent(ledger.Event{Kind: ledger.KindConfigured, Version: b.version, Sets: b.setsHash})
 	}, nil
 }
 
@@ -239,14 +239,14 @@ func (b *bridge) domain() *ledger.Domain {
 	return &ledger.Domain{ChainID: ChainID, Contract: b.address, ChainHash: b.chainHash}
 }
 
-func (b *bridge) record(e ledger.Event) ethwire.Log {
+func (b *bridge) recordEvent(e ledger.Event) ethwire.Log {
 	e.ID = uint64(len(b.histories))
-	b.histories = append(b.histories, e.Extend(b.histories[e.ID-1]))
+	b.histories = append(b.histories, e.ExtendHash(b.histories[e.ID-1]))
 	return contract.EncodeLog(b.address, &e, b.histories[e.ID])
 }
 
-// signers returns the accounts that signed the digest. It returns false if a signature is invalid.
-func (b *bridge) signers(digest [32]byte, signatures []byte) ([]ethsig.Address, bool) {
+// recoverSigners returns the accounts that signed the digest. It returns false if a signature is invalid.
+func (b *bridge) recoverSigners(digest [32]byte, signatures []byte) ([]ethsig.Address, bool) {
 	if len(signatures)%ethsig.SignatureBytes != 0 {
 		return nil, false
 	}
@@ -265,7 +265,7 @@ func (b *bridge) signers(digest [32]byte, signatures []byte) ([]ethsig.Address, 
 	return by, true
 }
 
-func ascending(list []ethsig.Address) bool {
+func isAscending(list []ethsig.Address) bool {
 	for i := 1; i < len(list); i++ {
 		if bytes.Compare(list[i-1][:], list[i][:]) >= 0 {
 			return false
@@ -277,21 +277,21 @@ func ascending(list []ethsig.Address) bool {
 func (b *bridge) view(now uint64, data []byte) ([]byte, error) {
 	a := decodeCall(data)
 	switch {
-	case a.is("historyUpTo(uint64)"):
+	case a.hasSelector("historyUpTo(uint64)"):
 		id := min(a.Uint(0), uint64(len(b.histories)-1))
 		return slices.Concat(contract.Uint(now), contract.Uint(id), b.histories[id][:]), nil
-	case a.is("version()"):
+	case a.hasSelector("version()"):
 		return contract.Uint(b.version), nil
-	case a.is("guardState()"):
+	case a.hasSelector("guardState()"):
 		return slices.Concat(contract.Uint(now), contract.Uint(b.pausedUntil), contract.Uint(b.heldUntil),
 			contract.Uint(b.keysAt), contract.Uint(b.pauses), contract.Uint(b.stops)), nil
-	case a.is("waitingSince()"):
+	case a.hasSelector("waitingSince()"):
 		return contract.Uint(b.waitingSince), nil
-	case a.is("chain()"):
+	case a.hasSelector("chain()"):
 		return b.chainHash[:], nil
-	case a.is("sets()"):
+	case a.hasSelector("sets()"):
 		return b.setsHash[:], nil
-	case a.is("paid(uint256)"):
+	case a.hasSelector("paid(uint256)"):
 		bits, first := new(big.Int), a.Uint(0)*256
 		for i := range 256 {
 			if b.paid[first+uint64(i)] {

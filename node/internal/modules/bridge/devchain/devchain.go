@@ -41,8 +41,8 @@ func Key(n int) *ethsig.PrivateKey {
 	return key
 }
 
-// Funds returns the initial balance of each funded account: 10^24, both in wei and in token units.
-func Funds() chain.Amount {
+// InitialBalance returns the initial balance of each funded account: 10^24, both in wei and in token units.
+func InitialBalance() chain.Amount {
 	a, err := chain.ParseAmount("1000000000000000000000000")
 	if err != nil {
 		panic(err)
@@ -66,7 +66,7 @@ type Chain struct {
 	number     uint64        // number of the latest block
 	now        uint64        // timestamp of the latest block, in Unix seconds
 	times      []blockTime   // the blocks at which the timestamp advanced
-	ahead      time.Duration // offset from the system clock, see Skip
+	ahead      time.Duration // offset from the system clock, see AdvanceTime
 	blocks     []block       // non-empty blocks only
 	accounting *worldState
 	pool       []*signedTx // in the order of arrival
@@ -132,8 +132,8 @@ func (c *Chain) MineAt(seconds uint64) {
 	c.mine(seconds)
 }
 
-// Skip advances the timestamps of all future blocks by d.
-func (c *Chain) Skip(d time.Duration) {
+// AdvanceTime advances the timestamps of all future blocks by d.
+func (c *Chain) AdvanceTime(d time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.ahead += d
@@ -197,8 +197,8 @@ func replay(blocks []block) *worldState {
 	return l
 }
 
-// timeOf returns the time of a block.
-func (c *Chain) timeOf(number uint64) uint64 {
+// blockTimestamp returns the time of a block.
+func (c *Chain) blockTimestamp(number uint64) uint64 {
 	for _, b := range slices.Backward(c.times) {
 		if b.number <= number {
 			return b.time
@@ -207,8 +207,8 @@ func (c *Chain) timeOf(number uint64) uint64 {
 	return 0
 }
 
-// after returns the state after a block.
-func (c *Chain) after(number uint64) *worldState {
+// stateAfter returns the state after a block.
+func (c *Chain) stateAfter(number uint64) *worldState {
 	at := slices.IndexFunc(c.blocks, func(b block) bool { return b.number > number })
 	if at < 0 {
 		return c.accounting
@@ -220,8 +220,8 @@ func (c *Chain) after(number uint64) *worldState {
 	return c.past
 }
 
-// add adds a raw transaction to the pool, mimicking go-ethereum's admission rules and error messages.
-func (c *Chain) add(raw []byte) (ethwire.Hash, error) {
+// addToPool adds a raw transaction to the pool, mimicking go-ethereum's admission rules and error messages.
+func (c *Chain) addToPool(raw []byte) (ethwire.Hash, error) {
 	tx, sender, err := ethwire.DecodeTx(raw)
 	if err != nil {
 		return ethwire.Hash{}, err
@@ -233,7 +233,7 @@ func (c *Chain) add(raw []byte) (ethwire.Hash, error) {
 	case tx.Nonce < c.accounting.nonces[sender]:
 		return t.hash, errors.New("nonce too low")
 	}
-	if _, ok := c.accounting.balances[holding{owner: sender}].Sub(amountOf(tx.Value)); !ok {
+	if _, ok := c.accounting.balances[balanceKey{owner: sender}].Sub(amountOf(tx.Value)); !ok {
 		return t.hash, errInsufficient
 	}
 	for i, old := range c.pool {
@@ -243,7 +243,7 @@ func (c *Chain) add(raw []byte) (ethwire.Hash, error) {
 		if old.hash == t.hash {
 			return t.hash, errors.New("already known")
 		}
-		if tx.MaxFee < raised(old.MaxFee) || tx.Tip < raised(old.Tip) {
+		if tx.MaxFee < replacementFee(old.MaxFee) || tx.Tip < replacementFee(old.Tip) {
 			return t.hash, errors.New("replacement transaction underpriced")
 		}
 		c.pool[i] = t
@@ -253,12 +253,12 @@ func (c *Chain) add(raw []byte) (ethwire.Hash, error) {
 	return t.hash, nil
 }
 
-// raised returns the minimum fee needed to replace a pooled transaction that offers fee.
-func raised(fee uint64) uint64 { return fee + fee/10 }
+// replacementFee returns the minimum fee needed to replace a pooled transaction that offers fee.
+func replacementFee(fee uint64) uint64 { return fee + fee/10 }
 
-// pending returns the sender's next nonce, counting both mined transactions and the pooled ones that follow them
+// pendingNonce returns the sender's next nonce, counting both mined transactions and the pooled ones that follow them
 // without a gap.
-func (c *Chain) pending(sender ethsig.Address) uint64 {
+func (c *Chain) pendingNonce(sender ethsig.Address) uint64 {
 	next := c.accounting.nonces[sender]
 	for slices.ContainsFunc(c.pool, func(t *signedTx) bool { return t.sender == sender && t.Nonce == next }) {
 		next++

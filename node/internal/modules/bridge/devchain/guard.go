@@ -19,7 +19,7 @@ type guardState struct {
 	unanimous                      bool
 	nextPause                      [3]uint64
 	quotas                         map[ethsig.Address]quota
-	waits                          map[[32]byte]wait
+	waits                          map[[32]byte]delayedCall
 }
 
 // quota tracks how much of a token's limit has been used in the current period. It corresponds to Allowance in
@@ -29,12 +29,13 @@ type quota struct {
 	until uint64
 }
 
-type wait struct{ until, round uint64 }
+type delayedCall struct{ until, round uint64 }
 
 const allGroups = 3
 
-// spend returns what the token's quota would be after paying amount, and whether the limit allows that payment now.
-func (b *bridge) spend(now uint64, token ethsig.Address, amount chain.Amount) (quota, bool) {
+// quotaAfter returns what the token's quota would be after paying amount, and whether the limit allows that payment
+// now.
+func (b *bridge) quotaAfter(now uint64, token ethsig.Address, amount chain.Amount) (quota, bool) {
 	q := b.quotas[token]
 	var limit chain.Amount // stays zero for an unlisted token
 	i := slices.Index(b.sets.Tokens, token)
@@ -61,9 +62,9 @@ func (b *bridge) announce(l *worldState, digest, hash [32]byte, byAll bool) (fun
 	case b.sets.Delay == 0:
 	case !announced || waited.round != b.pauses && !b.unanimous:
 		return func() ethwire.Log {
-			b.keysAt = b.beginWait(l, digest, b.pauses)
+			b.keysAt = b.startDelay(l, digest, b.pauses)
 			b.unanimous = byAll
-			order := contract.Announced{Version: b.version + 1, Sets: hash, Until: b.keysAt, Unanimous: byAll}
+			order := contract.AnnouncedChange{Version: b.version + 1, Sets: hash, Until: b.keysAt, Unanimous: byAll}
 			return order.Log(b.address)
 		}, nil
 	case l.now < waited.until:
@@ -72,20 +73,20 @@ func (b *bridge) announce(l *worldState, digest, hash [32]byte, byAll bool) (fun
 	return nil, nil
 }
 
-func (b *bridge) beginWait(l *worldState, digest [32]byte, round uint64) (until uint64) {
+func (b *bridge) startDelay(l *worldState, digest [32]byte, round uint64) (until uint64) {
 	if b.heldUntil == 0 && b.keysAt == 0 {
 		b.waitingSince = l.number
 	}
 	until = l.now + uint64(b.sets.Delay)
-	b.waits[digest] = wait{until, round}
+	b.waits[digest] = delayedCall{until, round}
 	return until
 }
 
-// groups returns the signer groups that have a quorum among the signatures: 0 for the processor, 1 for the listeners
-// and 2 for the approvers. It returns nil if any signature is invalid, out of order or from a non-member.
-func (b *bridge) groups(digest [32]byte, signatures []byte) (groups []int) {
-	by, ok := b.signers(digest, signatures)
-	if !ok || !ascending(by) {
+// groupsWithQuorum returns the signer groups that have a quorum among the signatures: 0 for the processor, 1 for the
+// listeners and 2 for the approvers. It returns nil if any signature is invalid, out of order or from a non-member.
+func (b *bridge) groupsWithQuorum(digest [32]byte, signatures []byte) (groups []int) {
+	by, ok := b.recoverSigners(digest, signatures)
+	if !ok || !isAscending(by) {
 		return nil
 	}
 	var count [3]int
@@ -112,7 +113,7 @@ func (b *bridge) guard(now uint64, action ledger.EmergencyAction, signatures []b
 	if action == ledger.EmergencyStop {
 		round = &b.stops
 	}
-	groups := b.groups(b.domain().Guard(action, *round), signatures)
+	groups := b.groupsWithQuorum(b.domain().GuardDigest(action, *round), signatures)
 	if action < ledger.EmergencyPause || action > ledger.EmergencyStop || len(groups) == 0 {
 		return nil, revertError("BadSignatures")
 	}

@@ -26,15 +26,15 @@ type worldState struct {
 	now      uint64 // time of the block, in Unix seconds
 	number   uint64 // number of the latest non-empty block
 	nonces   map[ethsig.Address]uint64
-	balances map[holding]chain.Amount
+	balances map[balanceKey]chain.Amount
 	allowed  map[allowance]chain.Amount // ERC-20 allowances
 	bridges  map[ethsig.Address]*bridge
 	receipts map[ethwire.Hash]receipt
 	logs     []ethwire.Log
 }
 
-// holding identifies an owner's balance of the token, or of Ether if token is the zero address.
-type holding struct{ token, owner ethsig.Address }
+// balanceKey identifies an owner's balance of the token, or of Ether if token is the zero address.
+type balanceKey struct{ token, owner ethsig.Address }
 
 type allowance struct{ owner, spender ethsig.Address }
 
@@ -49,14 +49,14 @@ type receipt struct {
 func newWorldState() *worldState {
 	l := &worldState{
 		nonces:   make(map[ethsig.Address]uint64),
-		balances: make(map[holding]chain.Amount),
+		balances: make(map[balanceKey]chain.Amount),
 		allowed:  make(map[allowance]chain.Amount),
 		bridges:  make(map[ethsig.Address]*bridge),
 		receipts: make(map[ethwire.Hash]receipt),
 	}
 	for n := range Keys {
 		owner := Key(n).Address()
-		l.balances[holding{owner: owner}], l.balances[holding{Token, owner}] = Funds(), Funds()
+		l.balances[balanceKey{owner: owner}], l.balances[balanceKey{Token, owner}] = InitialBalance(), InitialBalance()
 	}
 	return l
 }
@@ -67,7 +67,7 @@ func (w *worldState) execute(t *signedTx, number uint64) {
 	w.number = number
 	nonce := w.nonces[t.sender]
 	w.nonces[t.sender]++
-	if apply, err := w.call(t.sender, nonce, t.To, t.Value, t.Data); err == nil {
+	if apply, err := w.prepareCall(t.sender, nonce, t.To, t.Value, t.Data); err == nil {
 		before := len(w.logs)
 		r.Status, r.ContractAddress = 1, apply()
 		for i := range w.logs[before:] {
@@ -79,16 +79,16 @@ func (w *worldState) execute(t *signedTx, number uint64) {
 	w.receipts[t.hash] = r
 }
 
-// call validates a transaction without changing the state, and returns a function that applies it. That function
+// prepareCall validates a transaction without changing the state, and returns a function that applies it. That function
 // returns the address of the new contract for a deployment, and nil otherwise.
-func (w *worldState) call(sender ethsig.Address, nonce uint64, to *ethsig.Address, wei *big.Int,
+func (w *worldState) prepareCall(sender ethsig.Address, nonce uint64, to *ethsig.Address, wei *big.Int,
 	data []byte,
 ) (func() *ethsig.Address, error) {
 	if wei.BitLen() > 256 {
 		return nil, errReverted
 	}
 	value := amountOf(wei)
-	if _, ok := w.balances[holding{owner: sender}].Sub(value); !ok {
+	if _, ok := w.balances[balanceKey{owner: sender}].Sub(value); !ok {
 		return nil, errInsufficient
 	}
 	if to == nil {
@@ -112,9 +112,9 @@ func (w *worldState) call(sender ethsig.Address, nonce uint64, to *ethsig.Addres
 		if !value.IsZero() {
 			return nil, errReverted
 		}
-		apply, err = w.callToken(sender, data)
+		apply, err = w.prepareTokenCall(sender, data)
 	default:
-		apply, err = w.transfer(ethsig.Address{}, sender, *to, value)
+		apply, err = w.prepareTransfer(ethsig.Address{}, sender, *to, value)
 	}
 	if err != nil {
 		return nil, err
@@ -122,32 +122,32 @@ func (w *worldState) call(sender ethsig.Address, nonce uint64, to *ethsig.Addres
 	return func() *ethsig.Address { apply(); return nil }, nil
 }
 
-// transfer validates a transfer of Ether or of the token, and returns a function that applies it.
-func (w *worldState) transfer(token, from, to ethsig.Address, amount chain.Amount) (func(), error) {
-	rest, ok := w.balances[holding{token, from}].Sub(amount)
+// prepareTransfer validates a transfer of Ether or of the token, and returns a function that applies it.
+func (w *worldState) prepareTransfer(token, from, to ethsig.Address, amount chain.Amount) (func(), error) {
+	rest, ok := w.balances[balanceKey{token, from}].Sub(amount)
 	if !ok || (token.IsZero() && (to == Refuser || to == Token || w.bridges[to] != nil)) {
 		return nil, errReverted
 	}
 	return func() {
-		w.balances[holding{token, from}] = rest
-		sum, _ := w.balances[holding{token, to}].Add(amount) // cannot overflow: total funds are far below 2^256
-		w.balances[holding{token, to}] = sum
+		w.balances[balanceKey{token, from}] = rest
+		sum, _ := w.balances[balanceKey{token, to}].Add(amount) // cannot overflow: total funds are far below 2^256
+		w.balances[balanceKey{token, to}] = sum
 	}, nil
 }
 
-// callToken validates a call to the ERC-20 token's approve or transfer function, and returns a function that applies
-// it.
-func (w *worldState) callToken(sender ethsig.Address, data []byte) (func(), error) {
+// prepareTokenCall validates a call to the ERC-20 token's approve or transfer function, and returns a function that
+// applies it.
+func (w *worldState) prepareTokenCall(sender ethsig.Address, data []byte) (func(), error) {
 	a := decodeCall(data)
 	other, amount := a.Address(0), a.Amount(1)
 	if a.Failed {
 		return nil, errReverted
 	}
 	switch {
-	case a.is("approve(address,uint256)"):
+	case a.hasSelector("approve(address,uint256)"):
 		return func() { w.allowed[allowance{sender, other}] = amount }, nil
-	case a.is("transfer(address,uint256)"):
-		return w.transfer(Token, sender, other, amount)
+	case a.hasSelector("transfer(address,uint256)"):
+		return w.prepareTransfer(Token, sender, other, amount)
 	}
 	return nil, errReverted
 }
@@ -157,8 +157,8 @@ func (w *worldState) view(now uint64, to ethsig.Address, data []byte) ([]byte, e
 	if b := w.bridges[to]; b != nil {
 		return b.view(now, data)
 	}
-	if a := decodeCall(data); to == Token && a.is("balanceOf(address)") && !a.Failed {
-		return contract.Amount(w.balances[holding{Token, a.Address(0)}]), nil
+	if a := decodeCall(data); to == Token && a.hasSelector("balanceOf(address)") && !a.Failed {
+		return contract.Amount(w.balances[balanceKey{Token, a.Address(0)}]), nil
 	}
 	return nil, errReverted
 }

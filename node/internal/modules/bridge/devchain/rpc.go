@@ -126,7 +126,7 @@ func (c *Chain) serve(q *request) (any, error) {
 	case "eth_maxPriorityFeePerGas", "eth_gasPrice":
 		return ethwire.Quantity(price), nil
 	case "eth_getBlockByNumber":
-		number, err := c.numberOf(q, 0)
+		number, err := c.resolveBlockNumber(q, 0)
 		if err != nil || number > c.number {
 			return nil, err
 		}
@@ -137,20 +137,20 @@ func (c *Chain) serve(q *request) (any, error) {
 		param(0, &owner)
 		param(1, &tag)
 		if tag == "pending" {
-			return ethwire.Quantity(c.pending(owner)), problem
+			return ethwire.Quantity(c.pendingNonce(owner)), problem
 		}
 		return ethwire.Quantity(c.accounting.nonces[owner]), problem
 	case "eth_getBalance":
 		var owner ethsig.Address
 		param(0, &owner)
-		number, err := c.numberOf(q, 1)
-		wei := c.after(number).balances[holding{owner: owner}]
+		number, err := c.resolveBlockNumber(q, 1)
+		wei := c.stateAfter(number).balances[balanceKey{owner: owner}]
 		return "0x" + wei.Big().Text(16), errors.Join(problem, err)
 	case "eth_getCode":
 		var address ethsig.Address
 		param(0, &address)
 		if b := c.accounting.bridges[address]; b != nil {
-			return ethwire.Data(contract.Deployed(b.chainHash)), problem
+			return ethwire.Data(contract.RuntimeCode(b.chainHash)), problem
 		}
 		return ethwire.Data{}, problem
 	case "eth_call", "eth_estimateGas":
@@ -160,13 +160,13 @@ func (c *Chain) serve(q *request) (any, error) {
 			return nil, problem
 		}
 		if q.Method == "eth_estimateGas" {
-			return c.estimate(&call)
+			return c.estimateGas(&call)
 		}
-		number, err := c.numberOf(q, 1)
+		number, err := c.resolveBlockNumber(q, 1)
 		if err != nil || call.To == nil {
 			return nil, errors.Join(errReverted, err)
 		}
-		returned, err := c.after(number).view(c.timeOf(number), *call.To, call.Data)
+		returned, err := c.stateAfter(number).view(c.blockTimestamp(number), *call.To, call.Data)
 		return ethwire.Data(returned), err
 	case "eth_sendRawTransaction":
 		var raw ethwire.Data
@@ -174,7 +174,7 @@ func (c *Chain) serve(q *request) (any, error) {
 		if problem != nil {
 			return nil, problem
 		}
-		return c.add(raw)
+		return c.addToPool(raw)
 	case "eth_getTransactionReceipt":
 		var hash ethwire.Hash
 		param(0, &hash)
@@ -226,17 +226,18 @@ func (c *Chain) logs(q *request) (any, error) {
 	return found, nil
 }
 
-func (c *Chain) estimate(call *callParams) (any, error) {
+func (c *Chain) estimateGas(call *callParams) (any, error) {
 	wei, ok := new(big.Int).SetString(cmp.Or(call.Value, "0x0"), 0)
 	if !ok || wei.Sign() < 0 {
 		return nil, errors.New("malformed value")
 	}
-	_, err := c.accounting.call(call.From, c.accounting.nonces[call.From], call.To, wei, call.Data)
+	_, err := c.accounting.prepareCall(call.From, c.accounting.nonces[call.From], call.To, wei, call.Data)
 	return ethwire.Quantity(callGas), err
 }
 
-// numberOf resolves parameter i, a block number or tag, to a block number. An absent parameter means the latest block.
-func (c *Chain) numberOf(q *request, i int) (uint64, error) {
+// resolveBlockNumber resolves parameter i, a block number or tag, to a block number. An absent parameter means the
+// latest block.
+func (c *Chain) resolveBlockNumber(q *request, i int) (uint64, error) {
 	tag := "latest"
 	if i < len(q.Params) {
 		if err := json.Unmarshal(q.Params[i], &tag); err != nil {

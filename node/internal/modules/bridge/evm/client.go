@@ -138,7 +138,7 @@ func (c *Client) tryProviders(ctx context.Context, operation func(*provider) err
 	for i := range c.providers {
 		n := (first + i) % len(c.providers)
 		p := c.providers[n]
-		err := p.check(ctx, c.config.ChainID)
+		err := p.checkChainID(ctx, c.config.ChainID)
 		if err == nil {
 			err = operation(p)
 		}

@@ -21,7 +21,7 @@ type Deployment struct {
 
 // Deploy deploys a bridge contract for the baton chain [Config.Chain], with the given initial keys and settings.
 func (c *Client) Deploy(ctx context.Context, sets ledger.Sets) (Deployment, error) {
-	r, err := c.execute(ctx, nil, nil, contract.Deploy(c.config.Chain, &sets))
+	r, err := c.sendAndWait(ctx, nil, nil, contract.EncodeDeploy(c.config.Chain, &sets))
 	if err != nil {
 		return Deployment{}, err
 	}
@@ -48,7 +48,7 @@ func (c *Client) CheckDeployment(ctx context.Context, address ethsig.Address, tx
 		if r.Status != 1 || r.ContractAddress == nil || *r.ContractAddress != address {
 			return 0, fmt.Errorf("transaction %s did not create contract %s", tx, address)
 		}
-		if !bytes.Equal(sent.Input, contract.Deploy(c.config.Chain, &sets)) {
+		if !bytes.Equal(sent.Input, contract.EncodeDeploy(c.config.Chain, &sets)) {
 			return 0, fmt.Errorf("contract %s was deployed with different code, keys or settings", address)
 		}
 		return uint64(r.BlockNumber), nil

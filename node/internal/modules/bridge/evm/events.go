@@ -44,12 +44,12 @@ func (c *Client) History(ctx context.Context, id, start uint64) (History, error)
 }
 
 func (c *Client) history(ctx context.Context, p *provider, id, block uint64) (History, error) {
-	w, err := p.view(ctx, c.config.Contract, contract.HistoryUpTo(id), ethwire.Quantity(block), 3)
+	w, err := p.callView(ctx, c.config.Contract, contract.EncodeHistoryUpTo(id), ethwire.Quantity(block), 3)
 	h := History{Block: block, Time: w.Uint(0), Events: w.Uint(1), Hash: w.Word(2)}
 	if err == nil && (h.Events > id || h.Events == 0 && id > 0) { // the deployment itself emits event 1
 		err = errors.New("eth_call: malformed result: event count out of range")
 	}
-	return h, checked(w, err)
+	return h, checkDecoded(w, err)
 }
 
 // Events returns the final events with ids after+1, after+2 and so on, up to limit events and never more than 256. An
@@ -94,7 +94,7 @@ func decodeEvents(logs []ethwire.Log, from, to History) (events []ledger.Event, 
 		if err != nil {
 			return nil, err
 		}
-		hash = e.Extend(hash)
+		hash = e.ExtendHash(hash)
 		events = append(events, e)
 	}
 	if hash != to.Hash {
@@ -122,7 +122,7 @@ func (p *provider) logs(ctx context.Context, address ethsig.Address, topics cont
 			err = checkLogs(logs, address, topics, end-blocks, end-1)
 		}
 		if err == nil {
-			p.adjustSpan(blocks, true)
+			p.adjustLogRange(blocks, true)
 			all = slices.Concat(logs, all)
 			end -= blocks
 			continue
@@ -132,7 +132,7 @@ func (p *provider) logs(ctx context.Context, address ethsig.Address, topics cont
 		var resp *rpcError
 		tooLong := errors.As(err, &resp) || errors.Is(err, errTooLarge)
 		if blocks > 1 && (tooLong || errors.Is(err, context.DeadlineExceeded)) {
-			p.adjustSpan(blocks, false)
+			p.adjustLogRange(blocks, false)
 		}
 		if blocks == 1 || !tooLong || ctx.Err() != nil {
 			return nil, err
@@ -141,9 +141,9 @@ func (p *provider) logs(ctx context.Context, address ethsig.Address, topics cont
 	return all, nil
 }
 
-// adjustSpan adapts the block range of log requests. It halves the range after a failure, and grows it by a quarter
+// adjustLogRange adapts the block range of log requests. It halves the range after a failure, and grows it by a quarter
 // after a full-length request succeeds.
-func (p *provider) adjustSpan(blocks uint64, ok bool) {
+func (p *provider) adjustLogRange(blocks uint64, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !ok {

@@ -51,7 +51,7 @@ func (w *testEnv) checkEvents(events []ledger.Event, want int) {
 		if e.ID != uint64(i+1) {
 			w.Fatalf("event %d has id %d", i+1, e.ID)
 		}
-		history = e.Extend(history)
+		history = e.ExtendHash(history)
 	}
 	got, err := w.client(evm.Config{}).History(w.Context(), uint64(want), events[want-1].At)
 	if err != nil || got.Hash != history {

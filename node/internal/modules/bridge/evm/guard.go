@@ -44,15 +44,15 @@ func (c *Client) GuardState(ctx context.Context) (GuardState, error) {
 }
 
 func (c *Client) guardState(ctx context.Context, p *provider, block any) (GuardState, error) {
-	w, err := p.view(ctx, c.config.Contract, contract.View("guardState"), block, 6)
+	w, err := p.callView(ctx, c.config.Contract, contract.EncodeView("guardState"), block, 6)
 	g := GuardState{w.Uint(0), w.Uint(1), w.Uint(2), w.Uint(3), w.Uint(4), w.Uint(5)}
-	return g, checked(w, err)
+	return g, checkDecoded(w, err)
 }
 
-// Waiting returns the held payments and announced key changes that are pending in the contract at the latest block,
-// final or not. It reconstructs them by replaying the logs since the last time that nothing was pending.
-func (c *Client) Waiting(ctx context.Context) (contract.Waiting, error) {
-	return query(ctx, c, func(p *provider) (w contract.Waiting, err error) {
+// PendingCalls returns the held payments and announced key changes that are pending in the contract at the latest
+// block, final or not. It reconstructs them by replaying the logs since the last time that nothing was pending.
+func (c *Client) PendingCalls(ctx context.Context) (contract.PendingCalls, error) {
+	return query(ctx, c, func(p *provider) (w contract.PendingCalls, err error) {
 		head, err := p.finalBlock(ctx, finality{tag: latest})
 		if err != nil {
 			return w, err
@@ -68,7 +68,7 @@ func (c *Client) Waiting(ctx context.Context) (contract.Waiting, error) {
 		if err != nil {
 			return w, err
 		}
-		logs, err := p.logs(ctx, c.config.Contract, contract.WaitingTopics(), from, head, math.MaxInt)
+		logs, err := p.logs(ctx, c.config.Contract, contract.PendingCallTopics(), from, head, math.MaxInt)
 		for i := 0; i < len(logs) && err == nil; i++ {
 			err = w.Apply(&logs[i])
 		}
@@ -89,15 +89,15 @@ type Keys struct {
 // Keys returns the version and hash of the contract's keys and settings at the latest block, final or not.
 func (c *Client) Keys(ctx context.Context) (Keys, error) {
 	return query(ctx, c, func(p *provider) (Keys, error) {
-		w, err := p.views(ctx, c.config.Contract, latest, "version", "sets")
+		w, err := p.callGetters(ctx, c.config.Contract, latest, "version", "sets")
 		k := Keys{Version: w.Uint(0), Hash: w.Word(1)}
-		return k, checked(w, err)
+		return k, checkDecoded(w, err)
 	})
 }
 
 // Call sends a transaction with the given call data to the contract, waits until it is mined, and returns its hash.
 func (c *Client) Call(ctx context.Context, data []byte) (tx string, err error) {
-	return txOf(c.execute(ctx, &c.config.Contract, nil, data))
+	return txHashOf(c.sendAndWait(ctx, &c.config.Contract, nil, data))
 }
 
 // IsRevert reports whether err is a [RevertError] caused by the named contract error, such as "Paused".

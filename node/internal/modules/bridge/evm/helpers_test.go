@@ -128,7 +128,7 @@ func (w *testEnv) deposit(n int) {
 func (w *testEnv) order(id uint64, to ethsig.Address) *ledger.SignedPaymentCall {
 	d := ledger.Domain{ChainID: devchain.ChainID, Contract: w.contract, ChainHash: contract.ChainHash("demo")}
 	o := &ledger.SignedPaymentCall{Withdrawal: ledger.Withdrawal{ID: id, To: to, Amount: chain.NewAmount(1)}}
-	digest := d.Withdraw(o.ID, o.Token, o.To, o.Amount)
+	digest := d.WithdrawDigest(o.ID, o.Token, o.To, o.Amount)
 	signers := []*ethsig.PrivateKey{devchain.Key(approver1Key), devchain.Key(approver2Key)}
 	slices.SortFunc(signers, func(a, b *ethsig.PrivateKey) int {
 		x, y := a.Address(), b.Address()

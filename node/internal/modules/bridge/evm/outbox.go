@@ -40,15 +40,15 @@ var (
 	errUnderpriced = errors.New("the fee is too low to replace a transaction")
 )
 
-// task identifies the purpose of a transaction, so that a repeated call does not send it twice.
-type task struct {
+// txPurpose identifies the purpose of a transaction, so that a repeated call does not send it twice.
+type txPurpose struct {
 	kind string
 	id   uint64
 }
 
 // transaction is an outgoing transaction that, as far as the client knows, has not been mined yet.
 type transaction struct {
-	task     task
+	task     txPurpose
 	tx       ethwire.Tx
 	hash     ethwire.Hash
 	accepted bool      // a provider has accepted it
@@ -70,21 +70,21 @@ type outbox struct {
 	tip, fee  uint64    // for new transactions, in wei
 }
 
-// post sends a new transaction for task t or, if one is already in flight, resends it when necessary. It does not wait
-// for the transaction to be mined.
-func (c *Client) post(ctx context.Context, t task, to *ethsig.Address, value *big.Int, data []byte) (ethwire.Hash,
+// sendOrResend sends a new transaction for task t or, if one is already in flight, resends it when necessary. It does
+// not wait for the transaction to be mined.
+func (c *Client) sendOrResend(ctx context.Context, t txPurpose, to *ethsig.Address, value *big.Int, data []byte) (ethwire.Hash,
 	error,
 ) {
 	if c.config.Key == nil {
 		return ethwire.Hash{}, errNoKey
 	}
-	if err := c.refresh(ctx); err != nil {
+	if err := c.refreshNoncesAndFees(ctx); err != nil {
 		return ethwire.Hash{}, err
 	}
 	if hash, found, err := c.resendStalled(ctx, t); found {
 		return hash, err
 	}
-	gas, err := c.estimate(ctx, to, value, data)
+	gas, err := c.estimateGas(ctx, to, value, data)
 	if err != nil {
 		return ethwire.Hash{}, err
 	}
@@ -98,7 +98,7 @@ func (c *Client) post(ctx context.Context, t task, to *ethsig.Address, value *bi
 
 // add registers tx under the lowest free nonce. If a concurrent call has already added a transaction for this task,
 // add returns that transaction instead.
-func (o *outbox) add(t task, tx ethwire.Tx, resendAfter time.Duration) (*transaction, error) {
+func (o *outbox) add(t txPurpose, tx ethwire.Tx, resendAfter time.Duration) (*transaction, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if sent := o.find(t); sent != nil {
@@ -124,7 +124,7 @@ func (o *outbox) add(t task, tx ethwire.Tx, resendAfter time.Duration) (*transac
 	return o.inFlight[nonce], nil
 }
 
-func (o *outbox) find(t task) *transaction {
+func (o *outbox) find(t txPurpose) *transaction {
 	for _, sent := range o.inFlight {
 		if sent.task == t {
 			return sent
@@ -133,8 +133,8 @@ func (o *outbox) find(t task) *transaction {
 	return nil
 }
 
-// refresh fetches the current nonces and fees, unless the cached values are younger than refreshInterval.
-func (c *Client) refresh(ctx context.Context) error {
+// refreshNoncesAndFees fetches the current nonces and fees, unless the cached values are younger than refreshInterval.
+func (c *Client) refreshNoncesAndFees(ctx context.Context) error {
 	o := &c.outbox
 	select {
 	case o.refreshMu <- struct{}{}:
@@ -184,7 +184,7 @@ func (c *Client) refresh(ctx context.Context) error {
 
 // resendStalled resends two transactions if necessary: the oldest one in flight, which blocks all the others, and the
 // one for task t. It returns the hash of the task's transaction, or false if the task has none.
-func (c *Client) resendStalled(ctx context.Context, t task) (ethwire.Hash, bool, error) {
+func (c *Client) resendStalled(ctx context.Context, t txPurpose) (ethwire.Hash, bool, error) {
 	o := &c.outbox
 	o.mu.Lock()
 	oldest, local := o.inFlight[o.mined], o.find(t)
@@ -214,7 +214,7 @@ func (c *Client) resend(ctx context.Context, t *transaction) (ethwire.Hash, erro
 	}
 	// A gap means that a provider reported a wrong nonce. Drop the transaction, so that the next call assigns a new
 	// nonce.
-	if o.hasGapBefore(t.tx.Nonce) {
+	if o.hasNonceGap(t.tx.Nonce) {
 		delete(o.inFlight, t.tx.Nonce)
 		defer o.mu.Unlock()
 		return t.hash, nil
@@ -231,8 +231,8 @@ func (c *Client) resend(ctx context.Context, t *transaction) (ethwire.Hash, erro
 	return c.send(ctx, t)
 }
 
-// hasGapBefore reports whether some lower nonce has no transaction, either in the outbox or at the providers.
-func (o *outbox) hasGapBefore(nonce uint64) bool {
+// hasNonceGap reports whether some lower nonce has no transaction, either in the outbox or at the providers.
+func (o *outbox) hasNonceGap(nonce uint64) bool {
 	for n := max(o.mined, o.pending); n < nonce; n++ {
 		if o.inFlight[n] == nil {
 			return true
@@ -291,7 +291,7 @@ func (c *Client) sendRaw(ctx context.Context, raw []byte, again bool) error {
 	send := func(p *provider) error {
 		var hash ethwire.Hash
 		err := p.call(ctx, &hash, "eth_sendRawTransaction", ethwire.Data(raw))
-		return sendError(err)
+		return classifySendError(err)
 	}
 	if !again {
 		return c.tryProviders(ctx, send)
@@ -308,9 +308,9 @@ func (c *Client) sendRaw(ctx context.Context, raw []byte, again bool) error {
 	return errors.Join(problems...)
 }
 
-// sendError maps the error messages of common Ethereum node implementations to our sentinel errors. A transaction that
-// the node already knows counts as a success.
-func sendError(err error) error {
+// classifySendError maps the error messages of common Ethereum node implementations to our sentinel errors. A
+// transaction that the node already knows counts as a success.
+func classifySendError(err error) error {
 	var resp *rpcError
 	if !errors.As(err, &resp) {
 		return err
@@ -331,9 +331,9 @@ func sendError(err error) error {
 	return err
 }
 
-// estimate returns a gas limit for a transaction, with a 10% margin. It returns a [RevertError] if the transaction
+// estimateGas returns a gas limit for a transaction, with a 10% margin. It returns a [RevertError] if the transaction
 // would revert.
-func (c *Client) estimate(ctx context.Context, to *ethsig.Address, value *big.Int, data []byte) (uint64, error) {
+func (c *Client) estimateGas(ctx context.Context, to *ethsig.Address, value *big.Int, data []byte) (uint64, error) {
 	call := map[string]any{"from": c.config.Key.Address(), "data": ethwire.Data(data)}
 	if to != nil {
 		call["to"] = to

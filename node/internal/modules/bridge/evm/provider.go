@@ -62,8 +62,8 @@ type provider struct {
 	span uint64 // current block range of an eth_getLogs request
 }
 
-// check verifies that the provider serves the expected chain id. A successful check is not repeated.
-func (p *provider) check(ctx context.Context, want uint64) error {
+// checkChainID verifies that the provider serves the expected chain id. A successful check is not repeated.
+func (p *provider) checkChainID(ctx context.Context, want uint64) error {
 	if p.checked.Load() {
 		return nil
 	}

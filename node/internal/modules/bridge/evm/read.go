@@ -16,8 +16,8 @@ import (
 
 const latest = "latest"
 
-// view calls a read-only contract function at the given block, and checks that the result is n words long.
-func (p *provider) view(ctx context.Context, to ethsig.Address, data []byte, block any, n int,
+// callView calls a read-only contract function at the given block, and checks that the result is n words long.
+func (p *provider) callView(ctx context.Context, to ethsig.Address, data []byte, block any, n int,
 ) (*contract.Words, error) {
 	var out ethwire.Data
 	err := p.call(ctx, &out, "eth_call", map[string]any{"to": to, "data": ethwire.Data(data)}, block)
@@ -27,12 +27,12 @@ func (p *provider) view(ctx context.Context, to ethsig.Address, data []byte, blo
 	return &contract.Words{Data: out}, err
 }
 
-// views calls the named contract getters, each of which takes no arguments and returns one word, and returns the
+// callGetters calls the named contract getters, each of which takes no arguments and returns one word, and returns the
 // results in order.
-func (p *provider) views(ctx context.Context, to ethsig.Address, block any, names ...string) (*contract.Words, error) {
+func (p *provider) callGetters(ctx context.Context, to ethsig.Address, block any, names ...string) (*contract.Words, error) {
 	all := &contract.Words{}
 	for _, name := range names {
-		w, err := p.view(ctx, to, contract.View(name), block, 1)
+		w, err := p.callView(ctx, to, contract.EncodeView(name), block, 1)
 		if err != nil {
 			return all, err
 		}
@@ -41,9 +41,9 @@ func (p *provider) views(ctx context.Context, to ethsig.Address, block any, name
 	return all, nil
 }
 
-// checked returns err if it is not nil. Otherwise it returns an error if a word of w failed to decode, for example
+// checkDecoded returns err if it is not nil. Otherwise it returns an error if a word of w failed to decode, for example
 // because it was too large for its type.
-func checked(w *contract.Words, err error) error {
+func checkDecoded(w *contract.Words, err error) error {
 	if err == nil && w.Failed {
 		return errors.New("eth_call: malformed result: a number or an address is too long")
 	}
@@ -51,21 +51,21 @@ func checked(w *contract.Words, err error) error {
 }
 
 func (p *provider) viewUint(ctx context.Context, to ethsig.Address, name string) (uint64, error) {
-	w, err := p.views(ctx, to, latest, name)
+	w, err := p.callGetters(ctx, to, latest, name)
 	v := w.Uint(0)
-	return v, checked(w, err)
+	return v, checkDecoded(w, err)
 }
 
-// PaidAll reports for each withdrawal id whether the contract has completed it, even if the receiver refused the
+// ArePaid reports for each withdrawal id whether the contract has completed it, even if the receiver refused the
 // payment. It reads the latest block, final or not, with one request per range of 256 ids.
-func (c *Client) PaidAll(ctx context.Context, ids []uint64) (map[uint64]bool, error) {
+func (c *Client) ArePaid(ctx context.Context, ids []uint64) (map[uint64]bool, error) {
 	paid := make(map[uint64]bool, len(ids))
 	err := c.tryProviders(ctx, func(p *provider) error {
 		words := make(map[uint64]*big.Int)
 		for _, id := range ids {
 			bits := words[id/256]
 			if bits == nil {
-				w, err := p.view(ctx, c.config.Contract, contract.Paid(id/256), latest, 1)
+				w, err := p.callView(ctx, c.config.Contract, contract.EncodePaid(id/256), latest, 1)
 				if err != nil {
 					return err
 				}
@@ -95,11 +95,11 @@ func (c *Client) Check(ctx context.Context, b *ledger.Bridge, sets ledger.Sets) 
 		if len(code) == 0 {
 			return fmt.Errorf("there is no contract at %s", c.config.Contract)
 		}
-		w, err := p.views(ctx, c.config.Contract, latest, "chain", "version", "sets")
+		w, err := p.callGetters(ctx, c.config.Contract, latest, "chain", "version", "sets")
 		owner := w.Word(0)
 		got := w.Uint(1)
 		hash := w.Word(2)
-		if err := checked(w, err); err != nil {
+		if err := checkDecoded(w, err); err != nil {
 			return err
 		}
 		if owner != contract.ChainHash(c.config.Chain) {
@@ -124,7 +124,7 @@ func (c *Client) Balance(ctx context.Context, token, owner ethsig.Address) (chai
 
 func (p *provider) balance(ctx context.Context, token, owner ethsig.Address, block any) (chain.Amount, error) {
 	if !token.IsZero() {
-		w, err := p.view(ctx, token, contract.BalanceOf(owner), block, 1)
+		w, err := p.callView(ctx, token, contract.EncodeBalanceOf(owner), block, 1)
 		return w.Amount(0), err
 	}
 	var text string

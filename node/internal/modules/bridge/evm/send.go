@@ -26,7 +26,7 @@ func (c *Client) Relay(ctx context.Context, id uint64, call []byte) (tx string, 
 	if !contract.IsWithdraw(call, id) {
 		return "", fmt.Errorf("call data is not a payment of withdrawal %d", id)
 	}
-	hash, err := c.post(ctx, task{"pay", id}, &c.config.Contract, nil, call)
+	hash, err := c.sendOrResend(ctx, txPurpose{"pay", id}, &c.config.Contract, nil, call)
 	if err != nil {
 		return "", err
 	}
@@ -42,23 +42,23 @@ func (c *Client) Deposit(ctx context.Context, account chain.PublicKey, token eth
 	var value *big.Int
 	if token.IsZero() {
 		value = amount.Big()
-	} else if _, err := c.execute(ctx, &token, nil, contract.Approve(c.config.Contract, amount)); err != nil {
+	} else if _, err := c.sendAndWait(ctx, &token, nil, contract.EncodeApprove(c.config.Contract, amount)); err != nil {
 		return "", fmt.Errorf("approve: %w", err)
 	}
-	return txOf(c.execute(ctx, &c.config.Contract, value, contract.Deposit(account, token, amount)))
+	return txHashOf(c.sendAndWait(ctx, &c.config.Contract, value, contract.EncodeDeposit(account, token, amount)))
 }
 
-// txOf extracts the transaction hash from the result of execute.
-func txOf(r *receipt, err error) (string, error) {
+// txHashOf extracts the transaction hash from the result of execute.
+func txHashOf(r *receipt, err error) (string, error) {
 	if err != nil {
 		return "", err
 	}
 	return r.TransactionHash.String(), nil
 }
 
-// Send transfers Ether from the address of [Config.Key], and waits until the transaction is mined.
-func (c *Client) Send(ctx context.Context, to ethsig.Address, amount chain.Amount) error {
-	_, err := c.execute(ctx, &to, amount.Big(), nil)
+// SendEther transfers Ether from the address of [Config.Key], and waits until the transaction is mined.
+func (c *Client) SendEther(ctx context.Context, to ethsig.Address, amount chain.Amount) error {
+	_, err := c.sendAndWait(ctx, &to, amount.Big(), nil)
 	return err
 }
 
@@ -73,9 +73,9 @@ type receipt struct {
 // receipt appears within this time, we assume that a different transaction used the nonce.
 const receiptTimeout = 3 * time.Second
 
-// execute sends a transaction and waits until it is mined.
-func (c *Client) execute(ctx context.Context, to *ethsig.Address, value *big.Int, data []byte) (*receipt, error) {
-	t := task{"call", c.calls.Add(1)}
+// sendAndWait sends a transaction and waits until it is mined.
+func (c *Client) sendAndWait(ctx context.Context, to *ethsig.Address, value *big.Int, data []byte) (*receipt, error) {
+	t := txPurpose{"call", c.calls.Add(1)}
 	var hashes []ethwire.Hash // each fee increase changes the hash
 	var used time.Time        // when the first send failed with ErrNonceUsed
 	for {
@@ -87,9 +87,9 @@ func (c *Client) execute(ctx context.Context, to *ethsig.Address, value *big.Int
 		first := len(hashes) == 0
 		switch {
 		case first:
-			hash, err = c.post(ctx, t, to, value, data)
+			hash, err = c.sendOrResend(ctx, t, to, value, data)
 		case used.IsZero():
-			if err = c.refresh(ctx); err == nil {
+			if err = c.refreshNoncesAndFees(ctx); err == nil {
 				hash, _, err = c.resendStalled(ctx, t)
 			}
 		}

@@ -45,7 +45,7 @@ func (l *lab) payAll(c *evm.Client, first, last uint64) (left int, err error) {
 	for id := first; id <= last; id++ {
 		ids = append(ids, id)
 	}
-	paid, err := c.PaidAll(l.Context(), ids)
+	paid, err := c.ArePaid(l.Context(), ids)
 	if err != nil {
 		l.Fatal(err)
 	}
@@ -144,7 +144,7 @@ func testClient(t *testing.T, rules Rules) {
 		}
 	}
 	l.node.Mine()
-	paid, err := c.PaidAll(t.Context(), []uint64{501, 502, 503, 504, 505, 506})
+	paid, err := c.ArePaid(t.Context(), []uint64{501, 502, 503, 504, 505, 506})
 	if err != nil || paid[501] || paid[502] || paid[503] || !paid[504] || !paid[505] || !paid[506] {
 		t.Errorf("paid: %v, %v", paid, err)
 	}
@@ -160,7 +160,7 @@ func testClient(t *testing.T, rules Rules) {
 			break
 		}
 		for _, e := range events {
-			history, after, at = e.Extend(history), e.ID, e.At
+			history, after, at = e.ExtendHash(history), e.ID, e.At
 		}
 	}
 	h, err := c.Holdings(t.Context(), []ethsig.Address{ether, devchain.Token})

@@ -56,7 +56,7 @@ func TestAttacks(t *testing.T) {
 
 func deposits(l *lab) {
 	call := func(account chain.PublicKey, token ethsig.Address, amount uint64) []byte {
-		return contract.Deposit(account, token, chain.NewAmount(amount))
+		return contract.EncodeDeposit(account, token, chain.NewAmount(amount))
 	}
 	l.refuses("no account", "BadAccount", 5, call(chain.PublicKey{}, ether, 5))
 	l.refuses("nothing", "BadAmount", 0, call(account, ether, 0))
@@ -96,14 +96,14 @@ func signatures(l *lab) {
 		"a stranger":                order(p, a[0], stranger),
 		"more approvers than asked": order(p, a[0], a[1], a[2]),
 	} {
-		l.refuses(name, "BadSignatures", 0, contract.Withdraw(o))
+		l.refuses(name, "BadSignatures", 0, contract.EncodeWithdraw(o))
 	}
 	good := order(p, a[0], a[1])
 	change := func(name string, f func(o *ledger.SignedPaymentCall)) {
 		o := *good
 		o.Signatures = slices.Clone(good.Signatures)
 		f(&o)
-		l.refuses(name, "BadSignatures", 0, contract.Withdraw(&o))
+		l.refuses(name, "BadSignatures", 0, contract.EncodeWithdraw(&o))
 	}
 	change("other id", func(o *ledger.SignedPaymentCall) { o.ID++ })
 	change("other token", func(o *ledger.SignedPaymentCall) { o.Token = l.tokens[0] })
@@ -123,7 +123,7 @@ func signatures(l *lab) {
 		new(big.Int).Sub(order, new(big.Int).SetBytes(s)).FillBytes(s)
 		s[0] ^= parity
 	})
-	l.refuses("good", "", 0, contract.Withdraw(good))
+	l.refuses("good", "", 0, contract.EncodeWithdraw(good))
 }
 
 func replay(l *lab) {
@@ -143,9 +143,9 @@ func replay(l *lab) {
 		d := l.domain
 		change(&d)
 		l.refuses("signed for another "+name, "BadSignatures", 0,
-			contract.Withdraw(signOrder(&d, w, processor, approvers[0], approvers[1])))
+			contract.EncodeWithdraw(signOrder(&d, w, processor, approvers[0], approvers[1])))
 	}
-	l.refuses("good", "", 0, contract.Withdraw(signOrder(&l.domain, w, processor, approvers[0], approvers[1])))
+	l.refuses("good", "", 0, contract.EncodeWithdraw(signOrder(&l.domain, w, processor, approvers[0], approvers[1])))
 }
 
 // The modes of Receiver.sol.
@@ -160,7 +160,7 @@ const (
 // receiver deploys a contract that handles incoming payments according to mode.
 func (l *lab) receiver(mode uint64, data []byte, gasNeeded uint64) ethsig.Address {
 	l.Helper()
-	create, _ := compiled(receiverArtifact)
+	create, _ := parseArtifact(receiverArtifact)
 	a := ethsig.Address(l.send(gas, nil, 0, 10_000_000, create).ContractAddress)
 	padded := append(slices.Clone(data), make([]byte, 31-(len(data)+31)%32)...)
 	set := slices.Concat(contract.Selector("set(uint256,address,bytes,uint256)"), contract.Uint(mode),
@@ -239,8 +239,8 @@ func reentrancy(l *lab) {
 	s := l.sets()
 	inner := map[string][]byte{
 		"withdraw":  l.good(500, ether, fresh, 9),
-		"deposit":   contract.Deposit(account, ether, chain.Amount{}),
-		"configure": contract.Configure(l.rotation(2, s, processor, approvers[0], approvers[1])),
+		"deposit":   contract.EncodeDeposit(account, ether, chain.Amount{}),
+		"configure": contract.EncodeConfigure(l.rotation(2, s, processor, approvers[0], approvers[1])),
 	}
 	id, paid := uint64(501), 0
 	for name, data := range inner {
@@ -313,7 +313,7 @@ func tokens(l *lab) {
 func (l *lab) rotation(version uint64, next ledger.Sets, keys ...*ethsig.PrivateKey) *ledger.SignedConfigureCall {
 	return &ledger.SignedConfigureCall{
 		Sets:       next,
-		Signatures: sign(l.domain.Configure(version, next.Hash()), sorted(keys...)...),
+		Signatures: sign(l.domain.ConfigureDigest(version, next.Hash()), sorted(keys...)...),
 	}
 }
 
@@ -333,10 +333,10 @@ func rotation(l *lab) {
 		"one listener twice, and processor":  {p, ls[0], ls[0]},
 		"listeners, approvers, and stranger": {ls[0], ls[1], a[0], a[1], stranger},
 	} {
-		l.refuses(name, "BadSignatures", 0, contract.Configure(l.rotation(2, next, signers...)))
+		l.refuses(name, "BadSignatures", 0, contract.EncodeConfigure(l.rotation(2, next, signers...)))
 	}
-	l.refuses("the current version", "BadSignatures", 0, contract.Configure(l.rotation(1, next, p, a[0], a[1])))
-	l.refuses("two versions ahead", "BadSignatures", 0, contract.Configure(l.rotation(3, next, p, a[0], a[1])))
+	l.refuses("the current version", "BadSignatures", 0, contract.EncodeConfigure(l.rotation(1, next, p, a[0], a[1])))
+	l.refuses("two versions ahead", "BadSignatures", 0, contract.EncodeConfigure(l.rotation(3, next, p, a[0], a[1])))
 	for name, change := range map[string]func(*ledger.Sets){
 		"no processor":             func(s *ledger.Sets) { s.Processor = ethsig.Address{} },
 		"no gas":                   func(s *ledger.Sets) { s.PayGas = 0 },
@@ -350,7 +350,7 @@ func rotation(l *lab) {
 	} {
 		s := next
 		change(&s)
-		l.refuses(name, "BadSets", 0, contract.Configure(l.rotation(2, s, p, a[0], a[1])))
+		l.refuses(name, "BadSets", 0, contract.EncodeConfigure(l.rotation(2, s, p, a[0], a[1])))
 	}
 	for name, signers := range map[string]keys{
 		"processor and listeners": {p, ls[0], ls[2]},
@@ -358,19 +358,19 @@ func rotation(l *lab) {
 		"listeners and approvers": {ls[0], ls[1], a[0], a[1]},
 		"all":                     {p, ls[0], ls[1], ls[2], a[0], a[1], a[2]},
 	} {
-		l.refuses(name, "", 0, contract.Configure(l.rotation(2, next, signers...)))
+		l.refuses(name, "", 0, contract.EncodeConfigure(l.rotation(2, next, signers...)))
 	}
 
 	old, signed := l.good(700, ether, fresh, 5), l.rotation(2, next, p, ls[0], ls[2])
-	e := l.event(l.send(gas, &l.domain.Contract, 0, 5_000_000, contract.Configure(signed)))
+	e := l.event(l.send(gas, &l.domain.Contract, 0, 5_000_000, contract.EncodeConfigure(signed)))
 	if e == nil || e.Version != 2 || e.Sets != next.Hash() {
 		l.Fatalf("the rotation made %+v", e)
 	}
 	l.refuses("old approvers", "BadSignatures", 0, old)
-	l.refuses("the same rotation again", "BadSignatures", 0, contract.Configure(signed))
-	l.refuses("new approvers", "", 0, contract.Withdraw(l.order(700, ether, fresh, 5, p, user, stranger)))
+	l.refuses("the same rotation again", "BadSignatures", 0, contract.EncodeConfigure(signed))
+	l.refuses("new approvers", "", 0, contract.EncodeWithdraw(l.order(700, ether, fresh, 5, p, user, stranger)))
 	l.refuses("deposit of a token that has left", "BadToken", 0,
-		contract.Deposit(account, l.tokens[0], chain.NewAmount(1)))
+		contract.EncodeDeposit(account, l.tokens[0], chain.NewAmount(1)))
 	l.refuses("payment of a token that has left", "", 0,
-		contract.Withdraw(l.order(701, l.tokens[0], stranger.Address(), 1, p, user, stranger)))
+		contract.EncodeWithdraw(l.order(701, l.tokens[0], stranger.Address(), 1, p, user, stranger)))
 }

@@ -117,10 +117,10 @@ func TestDevchain(t *testing.T) {
 		ChainID: devchain.ChainID, Contract: ethwire.ContractAddress(gas.Address(), 0),
 		ChainHash: contract.ChainHash(batonChain),
 	}
-	if !both("deploy", gas, nil, 0, contract.Deploy(batonChain, &sets)) {
+	if !both("deploy", gas, nil, 0, contract.EncodeDeploy(batonChain, &sets)) {
 		t.Fatal("not deployed")
 	}
-	both("approve", user, &devchain.Token, 0, contract.Approve(d.Contract, chain.NewAmount(2000)))
+	both("approve", user, &devchain.Token, 0, contract.EncodeApprove(d.Contract, chain.NewAmount(2000)))
 
 	everybody := slices.Concat([]*ethsig.PrivateKey{processor}, listeners, approvers, []*ethsig.PrivateKey{stranger})
 	receivers := []ethsig.Address{fresh, {0xab}, devchain.Refuser, devchain.Token, d.Contract}
@@ -167,10 +167,10 @@ func TestDevchain(t *testing.T) {
 				who = chain.PublicKey{}
 			}
 			count("deposit", both("deposit", user, &d.Contract, wei,
-				contract.Deposit(who, token, chain.NewAmount(amount))))
+				contract.EncodeDeposit(who, token, chain.NewAmount(amount))))
 		case 3:
 			both("approve", user, &devchain.Token, 0,
-				contract.Approve(d.Contract, chain.NewAmount(uint64(r.IntN(1000)))))
+				contract.EncodeApprove(d.Contract, chain.NewAmount(uint64(r.IntN(1000)))))
 		case 4, 5, 6:
 			if pick(10) {
 				amount = 1 << 50
@@ -183,9 +183,9 @@ func TestDevchain(t *testing.T) {
 			if again {
 				w, held = held[0], held[1:]
 			}
-			ok := both("withdraw", gas, &d.Contract, 0, contract.Withdraw(signOrder(&d, w, signers()...)))
+			ok := both("withdraw", gas, &d.Contract, 0, contract.EncodeWithdraw(signOrder(&d, w, signers()...)))
 			count("withdraw", ok)
-			if paid, err := client.PaidAll(t.Context(), []uint64{w.ID}); err == nil && !paid[w.ID] && (ok || again) {
+			if paid, err := client.ArePaid(t.Context(), []uint64{w.ID}); err == nil && !paid[w.ID] && (ok || again) {
 				held = append(held, w)
 			}
 			if again {
@@ -206,9 +206,9 @@ func TestDevchain(t *testing.T) {
 			announced = next
 			o := &ledger.SignedConfigureCall{
 				Sets:       next,
-				Signatures: sign(d.Configure(version+1, next.Hash()), sorted(signers()...)...),
+				Signatures: sign(d.ConfigureDigest(version+1, next.Hash()), sorted(signers()...)...),
 			}
-			ok := both("configure", gas, &d.Contract, 0, contract.Configure(o))
+			ok := both("configure", gas, &d.Contract, 0, contract.EncodeConfigure(o))
 			if now, err := client.Keys(t.Context()); err != nil || now.Version > version {
 				version++
 				sets = next
@@ -248,15 +248,15 @@ func TestDevchain(t *testing.T) {
 		see("eth_getCode", d.Contract)
 		for _, owner := range receivers {
 			see("eth_getBalance", owner)
-			call(devchain.Token, contract.BalanceOf(owner))
+			call(devchain.Token, contract.EncodeBalanceOf(owner))
 		}
-		call(d.Contract, contract.HistoryUpTo(50))
-		call(d.Contract, contract.HistoryUpTo(steps))
+		call(d.Contract, contract.EncodeHistoryUpTo(50))
+		call(d.Contract, contract.EncodeHistoryUpTo(steps))
 		for _, name := range []string{"sets", "version", "guardState"} {
-			call(d.Contract, contract.View(name))
+			call(d.Contract, contract.EncodeView(name))
 		}
 		for word := range uint64(3) {
-			call(d.Contract, contract.Paid(word))
+			call(d.Contract, contract.EncodePaid(word))
 		}
 	}
 	if len(logs[0]) < 100 || !reflect.DeepEqual(logs[0], logs[1]) {

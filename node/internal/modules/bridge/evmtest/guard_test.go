@@ -50,8 +50,8 @@ func (l *lab) guardState() evm.GuardState {
 // guard returns the call data for an emergency action in the current round, signed with keys.
 func (l *lab) guard(action ledger.EmergencyAction, keys ...*ethsig.PrivateKey) []byte {
 	g := l.guardState()
-	digest := l.domain.Guard(action, g.Round(action))
-	return contract.Guard(action, sign(digest, sorted(keys...)...))
+	digest := l.domain.GuardDigest(action, g.Round(action))
+	return contract.EncodeGuard(action, sign(digest, sorted(keys...)...))
 }
 
 // accepts sends a call that must succeed, and returns its event or nil.
@@ -116,7 +116,7 @@ func pauses(l *lab) {
 	l.limited()
 	check := func(name, reason string) {
 		l.Helper()
-		l.refuses("a deposit "+name, reason, 5, contract.Deposit(account, ether, chain.NewAmount(5)))
+		l.refuses("a deposit "+name, reason, 5, contract.EncodeDeposit(account, ether, chain.NewAmount(5)))
 		l.refuses("a payment "+name, reason, 0, l.good(1, ether, fresh, 5))
 	}
 	l.refuses("less than a group", "BadSignatures", 0, l.guard(ledger.EmergencyPause, listeners[0], approvers[0]))
@@ -145,15 +145,15 @@ func delayedKeys(l *lab) {
 	next := current
 	next.Approvers = addresses([]*ethsig.PrivateKey{user, stranger})
 	next.Delay = 0
-	theft := contract.Configure(l.rotation(2, next, processor, listeners[0], listeners[1]))
+	theft := contract.EncodeConfigure(l.rotation(2, next, processor, listeners[0], listeners[1]))
 	l.holds("new keys", theft)
 	if g := l.guardState(); g.KeysAt <= g.Now {
 		l.Errorf("the keys cannot be seen: %+v", g)
 	}
-	pay := contract.Withdraw(l.order(1, ether, fresh, 5, processor, user, stranger))
+	pay := contract.EncodeWithdraw(l.order(1, ether, fresh, 5, processor, user, stranger))
 	l.refuses("keys that wait", "BadSignatures", 0, pay)
-	l.refuses("one group takes back", "BadSignatures", 0, contract.Configure(l.rotation(2, current, approvers...)))
-	back := contract.Configure(l.rotation(2, current, processor, approvers[0], approvers[1]))
+	l.refuses("one group takes back", "BadSignatures", 0, contract.EncodeConfigure(l.rotation(2, current, approvers...)))
+	back := contract.EncodeConfigure(l.rotation(2, current, processor, approvers[0], approvers[1]))
 	if e := l.accepts("take back", back); e == nil || l.guardState().KeysAt != 0 {
 		l.Fatal("the keys were not taken back")
 	}
@@ -162,7 +162,7 @@ func delayedKeys(l *lab) {
 
 	// A single compromised group can cancel a key change by pausing only once, because the repeated change becomes due
 	// before that group may pause again.
-	wanted := contract.Configure(l.rotation(3, next, processor, listeners[0], listeners[1]))
+	wanted := contract.EncodeConfigure(l.rotation(3, next, processor, listeners[0], listeners[1]))
 	l.holds("wanted keys", wanted)
 	l.accepts("pause", l.guard(ledger.EmergencyPause, approvers...))
 	l.skip(pauseLength)
@@ -198,13 +198,13 @@ func (l *lab) outlast(local, first, second []*ethsig.PrivateKey) {
 	rescue.Approvers = addresses([]*ethsig.PrivateKey{gas, stranger})
 	stolen := slices.Concat(first, second)
 	payment := l.good(1, ether, fresh, 900)
-	keys := contract.Configure(l.rotation(2, loot, stolen...))
+	keys := contract.EncodeConfigure(l.rotation(2, loot, stolen...))
 	l.holds("the thief's payment", payment)
 	l.holds("the thief's keys", keys)
 	l.skip(delay) // both are due
 	react := func() {
 		for _, call := range [][]byte{
-			keys, contract.Configure(l.rotation(2, current, stolen...)), payment, l.good(2, ether, fresh, 100),
+			keys, contract.EncodeConfigure(l.rotation(2, current, stolen...)), payment, l.good(2, ether, fresh, 100),
 		} {
 			l.send(stranger, &l.domain.Contract, 0, 5_000_000, call)
 		}
@@ -216,7 +216,7 @@ func (l *lab) outlast(local, first, second []*ethsig.PrivateKey) {
 	l.skip(pauseLength - delay/2) // the new keys would be due after the pause
 	react()
 	l.accepts("all groups renew the pause", l.guard(ledger.EmergencyPause, allGroups...))
-	wanted := contract.Configure(l.rotation(2, rescue, allGroups...))
+	wanted := contract.EncodeConfigure(l.rotation(2, rescue, allGroups...))
 	l.holds("the owners' keys", wanted)
 	react()
 	l.skip(delay)
@@ -236,27 +236,27 @@ func threeGroups(l *lab) {
 	next := current
 	next.PayGas++
 	two := []*ethsig.PrivateKey{processor, approvers[0], approvers[1]}
-	wanted := contract.Configure(l.rotation(2, next, allGroups...))
+	wanted := contract.EncodeConfigure(l.rotation(2, next, allGroups...))
 	l.holds("keys of three groups", wanted)
-	l.refuses("two take them back", "NeedsAllGroups", 0, contract.Configure(l.rotation(2, current, two...)))
-	l.refuses("three take them back", "", 0, contract.Configure(l.rotation(2, current, allGroups...)))
+	l.refuses("two take them back", "NeedsAllGroups", 0, contract.EncodeConfigure(l.rotation(2, current, two...)))
+	l.refuses("three take them back", "", 0, contract.EncodeConfigure(l.rotation(2, current, allGroups...)))
 	l.accepts("pause", l.guard(ledger.EmergencyPause, two...))
-	if w, err := l.client(nil).Waiting(l.Context()); err != nil || len(w.Sets) != 1 || !w.Sets[0].Unanimous {
+	if w, err := l.client(nil).PendingCalls(l.Context()); err != nil || len(w.Sets) != 1 || !w.Sets[0].Unanimous {
 		l.Errorf("after a pause: %+v, %v", w, err)
 	}
 	l.skip(pauseLength)
 	if e := l.accepts("after the delay", wanted); e == nil {
 		l.Fatal("the keys wait again")
 	}
-	l.refuses("two groups afterwards", "", 0, contract.Configure(l.rotation(3, current, two...)))
+	l.refuses("two groups afterwards", "", 0, contract.EncodeConfigure(l.rotation(3, current, two...)))
 }
 
 // waitingOrders checks that every delayed call can be listed for as long as it is pending.
 func waitingOrders(l *lab) {
 	current := l.limited()
-	expect := func(when string, payments []uint64, sets int) contract.Waiting {
+	expect := func(when string, payments []uint64, sets int) contract.PendingCalls {
 		l.Helper()
-		w, err := l.client(nil).Waiting(l.Context())
+		w, err := l.client(nil).PendingCalls(l.Context())
 		var ids []uint64
 		for _, h := range w.Payments {
 			ids = append(ids, h.Withdrawal)
@@ -272,7 +272,7 @@ func waitingOrders(l *lab) {
 	next := current
 	next.PayGas++
 	order := l.rotation(2, next, processor, listeners[0], listeners[1])
-	l.holds("keys", contract.Configure(order))
+	l.holds("keys", contract.EncodeConfigure(order))
 	w := expect("three signed calls", []uint64{1, 2}, 1)
 	if h := w.Payments[1]; h.To != fresh || h.Amount != chain.NewAmount(300) || w.Sets[0].Sets != next.Hash() {
 		l.Errorf("%+v", w)
@@ -283,12 +283,12 @@ func waitingOrders(l *lab) {
 	l.accepts("stop", l.guard(ledger.EmergencyStop, processor))
 	expect("stopped", nil, 1)
 	l.holds("a third one", l.good(3, ether, fresh, 400))
-	l.accepts("take back", contract.Configure(l.rotation(2, current, processor, approvers[0], approvers[1])))
+	l.accepts("take back", contract.EncodeConfigure(l.rotation(2, current, processor, approvers[0], approvers[1])))
 	expect("taken back", []uint64{3}, 0)
 	l.holds("another amount for its number", l.good(3, ether, fresh, 500))
 	l.pay(3, ether, l.domain.Contract, 0)
 	expect("ended by another call", nil, 0)
-	l.holds("keys again", contract.Configure(l.rotation(3, next, processor, listeners[0], listeners[1])))
+	l.holds("keys again", contract.EncodeConfigure(l.rotation(3, next, processor, listeners[0], listeners[1])))
 	l.holds("a fourth payment", l.good(4, ether, fresh, 400))
 	l.accepts("pause", l.guard(ledger.EmergencyPause, processor))
 	expect("paused", []uint64{4}, 0)
@@ -298,11 +298,11 @@ func waitingOrders(l *lab) {
 func closedToDeposits(l *lab) {
 	next := l.limited()
 	next.Closed = true
-	order := contract.Configure(l.rotation(2, next, processor, listeners[0], listeners[1]))
+	order := contract.EncodeConfigure(l.rotation(2, next, processor, listeners[0], listeners[1]))
 	l.holds("the end of deposits", order)
 	l.skip(delay)
 	l.accepts("the same after the delay", order)
-	l.refuses("a deposit", "Closed", 5, contract.Deposit(account, ether, chain.NewAmount(5)))
+	l.refuses("a deposit", "Closed", 5, contract.EncodeDeposit(account, ether, chain.NewAmount(5)))
 	if !l.pay(1, ether, fresh, 5) {
 		l.Error("a closed contract does not pay")
 	}

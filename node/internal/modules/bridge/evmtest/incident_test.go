@@ -31,7 +31,7 @@ func TestLyingProvider(t *testing.T) {
 		r.withdraw(stranger, fresh, 100)
 		b := r.bridge()
 		liar := r.provider(func(request string) any {
-			if !strings.Contains(request, fmt.Sprintf("%x", contract.HistoryUpTo(b.Events))) {
+			if !strings.Contains(request, fmt.Sprintf("%x", contract.EncodeHistoryUpTo(b.Events))) {
 				return nil
 			}
 			return ethwire.Data(slices.Concat(contract.Uint(0), contract.Uint(b.Events), b.History[:]))
@@ -137,9 +137,9 @@ func TestRolesOutlastAnInvalidBlock(t *testing.T) {
 func TestFullBlock(t *testing.T) {
 	const txs, each = 40, 300
 	r := newTestnet(t, startNodeWith(t, Current, 700_000_000, nil), 1)
-	create, _ := compiled(receiverArtifact)
+	create, _ := parseArtifact(receiverArtifact)
 	flooder := ethsig.Address(r.send(gas, nil, 0, 10_000_000, create).ContractAddress)
-	call := contract.Deposit(accountOf(stranger), ether, chain.NewAmount(1))
+	call := contract.EncodeDeposit(accountOf(stranger), ether, chain.NewAmount(1))
 	data := slices.Concat(contract.Selector("repeat(address,bytes)"), contract.Address(r.domain.Contract),
 		contract.Uint(64), contract.Uint(uint64(len(call))), call)
 	r.mining(100*time.Millisecond, func() { r.steal(1, 500) }) // held, so `bridge waiting` reads logs
@@ -169,10 +169,10 @@ func TestTrickleOfDeposits(t *testing.T) {
 	r := newTestnet(t, startNode(t, Current), 1)
 	r.link(r.approvers, "20", r.node.URL)
 	r.start(r.honest, r.all...)
-	r.send(user, &r.domain.Contract, 10, 600_000, contract.Deposit(accountOf(user), ether, chain.NewAmount(10)))
+	r.send(user, &r.domain.Contract, 10, 600_000, contract.EncodeDeposit(accountOf(user), ether, chain.NewAmount(10)))
 	r.awaitBalance(user, 10)
 	r.withdraw(user, fresh, 10)
-	drip := contract.Deposit(accountOf(stranger), ether, chain.NewAmount(1))
+	drip := contract.EncodeDeposit(accountOf(stranger), ether, chain.NewAmount(1))
 	var dripped uint64
 	r.until("the user is paid", func() bool {
 		r.send(stranger, &r.domain.Contract, 1, 600_000, drip)

@@ -82,7 +82,7 @@ func startBridgedCluster(l *lab, binary string) *bridgedCluster {
 	for _, n := range c.WithRole(config.RoleSubmitter) { // a submitter pays for gas
 		key, err := program.LoadWalletKey(filepath.Join(n.Dir, "keys", "submitter.json"))
 		l.check(err)
-		l.check(c.contract.Send(ctx, key.Address(), chain.NewAmount(1e18)))
+		l.check(c.contract.SendEther(ctx, key.Address(), chain.NewAmount(1e18)))
 	}
 
 	all := slices.Concat(c.Nodes, c.Roles)

@@ -71,7 +71,7 @@ func startNodeWith(tb testing.TB, rules Rules, blockGas uint64, tokens []ethsig.
 func newLab(tb testing.TB, rules Rules, code []byte) *lab {
 	tb.Helper()
 	l := &lab{TB: tb, node: startNode(tb, rules), code: code, tokens: []ethsig.Address{devchain.Token}}
-	create, _ := compiled(tokenArtifact)
+	create, _ := parseArtifact(tokenArtifact)
 	for mode := uint64(1); mode <= 5; mode++ {
 		args := slices.Concat(contract.Uint(mode), contract.Uint(96), contract.Uint(1_000_000), contract.Uint(1),
 			contract.Address(user.Address()))
@@ -93,9 +93,9 @@ func (l *lab) check(err error) {
 
 func (l *lab) deploy(chainID string, s *ledger.Sets) ethsig.Address {
 	l.Helper()
-	data := contract.Deploy(chainID, s)
+	data := contract.EncodeDeploy(chainID, s)
 	if l.code != nil {
-		data = append(slices.Clone(l.code), data[len(data)-2*32-len(s.ABI()):]...)
+		data = append(slices.Clone(l.code), data[len(data)-2*32-len(s.EncodeABI()):]...)
 	}
 	r := l.send(gas, nil, 0, 10_000_000, data)
 	if r.Status != 1 {
@@ -201,10 +201,10 @@ func (l *lab) deposit(token ethsig.Address, amount int64) *ledger.Event {
 	wei := amount
 	if token != ether {
 		wei = 0
-		l.send(user, &token, 0, 200_000, contract.Approve(l.domain.Contract, chain.NewAmount(uint64(amount))))
+		l.send(user, &token, 0, 200_000, contract.EncodeApprove(l.domain.Contract, chain.NewAmount(uint64(amount))))
 	}
 	r := l.send(user, &l.domain.Contract, wei, 600_000,
-		contract.Deposit(account, token, chain.NewAmount(uint64(amount))))
+		contract.EncodeDeposit(account, token, chain.NewAmount(uint64(amount))))
 	return l.event(r)
 }
 
@@ -241,7 +241,7 @@ func (l *lab) order(id uint64, token, to ethsig.Address, amount uint64,
 }
 
 func signOrder(d *ledger.Domain, w ledger.Withdrawal, keys ...*ethsig.PrivateKey) *ledger.SignedPaymentCall {
-	digest := d.Withdraw(w.ID, w.Token, w.To, w.Amount)
+	digest := d.WithdrawDigest(w.ID, w.Token, w.To, w.Amount)
 	return &ledger.SignedPaymentCall{
 		Withdrawal: w,
 		Signatures: slices.Concat(sign(digest, keys[0]), sign(digest, sorted(keys[1:]...)...)),
@@ -264,7 +264,7 @@ func sorted(keys ...*ethsig.PrivateKey) []*ethsig.PrivateKey {
 
 // good returns the call data for a validly signed payment.
 func (l *lab) good(id uint64, token, to ethsig.Address, amount uint64) []byte {
-	return contract.Withdraw(l.order(id, token, to, amount, processor, approvers[0], approvers[2]))
+	return contract.EncodeWithdraw(l.order(id, token, to, amount, processor, approvers[0], approvers[2]))
 }
 
 // pay sends a payment, and returns whether the receiver got it.

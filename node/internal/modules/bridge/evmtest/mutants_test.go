@@ -93,7 +93,7 @@ func TestMutants(t *testing.T) {
 	artifacts := compileVariants(t, edits...)
 	for i, m := range mutants {
 		t.Run(strings.ReplaceAll(m.name, " ", "_"), func(t *testing.T) {
-			create, _ := compiled(artifacts[i])
+			create, _ := parseArtifact(artifacts[i])
 			l := newLab(t, Current, create)
 			for _, attack := range attacks {
 				if failures := record(t, l, attack.run); len(failures) > 0 {

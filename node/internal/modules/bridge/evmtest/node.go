@@ -40,8 +40,8 @@ var (
 	receiverArtifact []byte
 )
 
-// compiled returns the creation bytecode and the runtime bytecode in a compiler artifact.
-func compiled(artifact []byte) (create, deployed []byte) {
+// parseArtifact returns the creation bytecode and the runtime bytecode in a compiler artifact.
+func parseArtifact(artifact []byte) (create, deployed []byte) {
 	var a struct{ Code, Deployed string }
 	err := json.Unmarshal(artifact, &a)
 	create, err1 := hex.DecodeString(a.Code)
@@ -87,8 +87,8 @@ func start(rules Rules, blockGas uint64, tokens []ethsig.Address) (n *Node, err 
 	if err := l.Close(); err != nil { // go-ethereum opens the port itself
 		return nil, err
 	}
-	funds := devchain.Funds().Bytes32()
-	_, tokenCode := compiled(tokenArtifact) // the token's immutable mode is left at 0
+	funds := devchain.InitialBalance().Bytes32()
+	_, tokenCode := parseArtifact(tokenArtifact) // the token's immutable mode is left at 0
 	storage := make(map[common.Hash]common.Hash)
 	// The code of Refuser (PUSH0 PUSH0 REVERT) reverts every call.
 	alloc := types.GenesisAlloc{common.Address(devchain.Refuser): {

@@ -120,7 +120,7 @@ func (r *testnet) steal(id, amount uint64) {
 	for _, n := range r.payers() {
 		keys = append(keys, r.key(n))
 	}
-	_, err := r.client(stranger).Call(r.Context(), contract.Withdraw(r.order(id, ether, fresh, amount, keys...)))
+	_, err := r.client(stranger).Call(r.Context(), contract.EncodeWithdraw(r.order(id, ether, fresh, amount, keys...)))
 	r.check(err)
 }
 

@@ -50,10 +50,10 @@ func (x *attacker) react() {
 	local := x.sets
 	local.Delay = 0
 	for _, call := range [][]byte{
-		contract.Configure(x.rotation(keys.Version+1, local, x.keys...)),
-		contract.Configure(x.rotation(keys.Version+1, x.sets, x.keys...)),
-		contract.Withdraw(x.order(3, ether, fresh, 800, x.keys...)),
-		contract.Withdraw(x.order(77, ether, fresh, 100, x.keys...)),
+		contract.EncodeConfigure(x.rotation(keys.Version+1, local, x.keys...)),
+		contract.EncodeConfigure(x.rotation(keys.Version+1, x.sets, x.keys...)),
+		contract.EncodeWithdraw(x.order(3, ether, fresh, 800, x.keys...)),
+		contract.EncodeWithdraw(x.order(77, ether, fresh, 100, x.keys...)),
 	} {
 		if _, err := c.Call(x.Context(), call); err != nil && !errors.As(err, new(*evm.RevertError)) {
 			x.Fatal(err)
@@ -121,13 +121,13 @@ func TestOldSignatureDoesNotCancelTheRescue(t *testing.T) {
 	routine, rescue := current, current
 	routine.PayGas++
 	rescue.Processor = user.Address()
-	l.holds("the routine change", contract.Configure(l.rotation(2, routine, processor, listeners[0], listeners[1])))
+	l.holds("the routine change", contract.EncodeConfigure(l.rotation(2, routine, processor, listeners[0], listeners[1])))
 	l.accepts("pause", l.guard(ledger.EmergencyPause, listeners[:2]...))
-	l.accepts("no change", contract.Configure(l.rotation(2, current, allGroups...)))
-	wanted := contract.Configure(l.rotation(3, rescue, allGroups...))
+	l.accepts("no change", contract.EncodeConfigure(l.rotation(2, current, allGroups...)))
+	wanted := contract.EncodeConfigure(l.rotation(3, rescue, allGroups...))
 	l.holds("the rescue", wanted)
 	l.skip(delay)
-	l.refuses("the old change", "BadSignatures", 0, contract.Configure(l.rotation(2, routine, allGroups...)))
+	l.refuses("the old change", "BadSignatures", 0, contract.EncodeConfigure(l.rotation(2, routine, allGroups...)))
 	if l.accepts("the rescue after the delay", wanted) == nil {
 		t.Error("the keys wait again")
 	}
@@ -251,7 +251,7 @@ func TestForkSwapsDeposits(t *testing.T) {
 	deposit := func(key *ethsig.PrivateKey, amount, tip uint64) {
 		r.post(key, ethwire.Tx{
 			Tip: tip, MaxFee: 100e9, Gas: 600_000, To: &r.domain.Contract, Value: new(big.Int).SetUint64(amount),
-			Data: contract.Deposit(accountOf(key), ether, chain.NewAmount(amount)),
+			Data: contract.EncodeDeposit(accountOf(key), ether, chain.NewAmount(amount)),
 		})
 		r.awaitBalance(key, amount)
 	}

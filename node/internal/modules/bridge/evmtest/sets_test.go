@@ -36,7 +36,7 @@ func TestLargestSets(t *testing.T) {
 		s := l.sets()
 		s.Listeners, s.Approvers, s.Tokens = list(1, keys/2), list(2, keys/2),
 			append([]ethsig.Address{ether}, list(3, tokens-1)...)
-		digest := l.domain.Configure(2, s.Hash())
+		digest := l.domain.ConfigureDigest(2, s.Hash())
 		signers := append([]*ethsig.PrivateKey{processor}, approvers...)
 		slices.SortFunc(signers, func(a, b *ethsig.PrivateKey) int { return compare(a.Address(), b.Address()) })
 		order := ledger.SignedConfigureCall{Sets: s}
@@ -46,7 +46,7 @@ func TestLargestSets(t *testing.T) {
 		}
 		gas, err := l.node.backend.Client().EstimateGas(t.Context(), ethereum.CallMsg{
 			From: common.Address(user.Address()), To: (*common.Address)(&l.domain.Contract),
-			Data: contract.Configure(&order),
+			Data: contract.EncodeConfigure(&order),
 		})
 		if err != nil || gas+spare > limit {
 			t.Errorf("%s: %d gas, %v", rules, gas, err)

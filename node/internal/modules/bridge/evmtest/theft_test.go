@@ -163,7 +163,7 @@ func (n *approverNode) Write(line []byte) (int, error) {
 
 // lyingProvider confirms the compromised chain's event history.
 type lyingProvider struct {
-	bridge.External
+	bridge.ContractClient
 	history [32]byte
 }
 
@@ -199,7 +199,7 @@ func (h *compromisedChain) cash() {
 		for _, a := range open[i].Approvals {
 			order.Signatures = slices.Concat(order.Signatures, a.Signature[:])
 		}
-		h.send(stranger, &h.domain.Contract, 0, 2_000_000, contract.Withdraw(&order))
+		h.send(stranger, &h.domain.Contract, 0, 2_000_000, contract.EncodeWithdraw(&order))
 	}
 }
 

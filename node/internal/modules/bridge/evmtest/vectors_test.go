@@ -73,7 +73,7 @@ func TestVectors(t *testing.T) {
 	deployer := vectorKey(t, 1)
 	to := deployer.Address()
 	l.send(gas, &to, 1e18, 21_000, nil)
-	r := l.send(deployer, nil, 0, 10_000_000, contract.Deploy(v.Chain, &sets))
+	r := l.send(deployer, nil, 0, 10_000_000, contract.EncodeDeploy(v.Chain, &sets))
 	if got := ethsig.Address(r.ContractAddress); got != v.Contract {
 		t.Fatalf("the contract is at %s, want %s", got, v.Contract)
 	}
@@ -97,9 +97,9 @@ func TestVectors(t *testing.T) {
 			}
 			if e.Token != ether {
 				wei = 0
-				l.send(user, &e.Token, 0, 200_000, contract.Approve(v.Contract, e.Amount))
+				l.send(user, &e.Token, 0, 200_000, contract.EncodeApprove(v.Contract, e.Amount))
 			}
-			check(i+1, l.send(user, &v.Contract, wei, 600_000, contract.Deposit(e.Account, e.Token, e.Amount)))
+			check(i+1, l.send(user, &v.Contract, wei, 600_000, contract.EncodeDeposit(e.Account, e.Token, e.Amount)))
 		case e.Paid:
 			if e.Withdrawal != v.Payment.ID {
 				t.Fatalf("no payment for withdrawal %d", e.Withdrawal)
@@ -109,22 +109,22 @@ func TestVectors(t *testing.T) {
 				Withdrawal: ledger.Withdrawal{ID: p.ID, Token: p.Token, To: p.To, Amount: p.Amount},
 				Signatures: p.Signatures,
 			}
-			if got := l.domain.Withdraw(o.ID, o.Token, o.To, o.Amount); got != p.Digest {
+			if got := l.domain.WithdrawDigest(o.ID, o.Token, o.To, o.Amount); got != p.Digest {
 				t.Errorf("digest of the payment: %x, want %s", got, p.Digest)
 			}
-			check(i+1, l.send(deployer, &v.Contract, 0, 2_000_000, contract.Withdraw(o)))
+			check(i+1, l.send(deployer, &v.Contract, 0, 2_000_000, contract.EncodeWithdraw(o)))
 		default: // the vectors contain no signed call for this event
 			o := l.order(e.Withdrawal, ether, devchain.Refuser, 1, vectorKey(t, 10), vectorKey(t, 30), vectorKey(t, 31))
-			check(i+1, l.send(deployer, &v.Contract, 0, 2_000_000, contract.Withdraw(o)))
+			check(i+1, l.send(deployer, &v.Contract, 0, 2_000_000, contract.EncodeWithdraw(o)))
 		}
 	}
 	next := &ledger.SignedConfigureCall{
 		Sets:       v.Configure.Sets,
 		Signatures: v.Configure.Signatures,
 	}
-	e := l.event(l.send(gas, &v.Contract, 0, 5_000_000, contract.Configure(next)))
+	e := l.event(l.send(gas, &v.Contract, 0, 5_000_000, contract.EncodeConfigure(next)))
 	if e == nil || e.Version != v.Configure.Version || e.Sets != v.Configure.Hash ||
-		l.domain.Configure(e.Version, e.Sets) != v.Configure.Digest {
+		l.domain.ConfigureDigest(e.Version, e.Sets) != v.Configure.Digest {
 		t.Errorf("the rotation made the event %+v", e)
 	}
 }

@@ -44,7 +44,7 @@ type server struct {
 
 // open waits until every node knows the leader, and then posts the bank's initial offers.
 func (s *server) open(ctx context.Context) error {
-	if err := s.watcher.Await(ctx, time.Minute, "all nodes", s.complete); err != nil {
+	if err := s.watcher.Await(ctx, time.Minute, "all nodes", s.allNodesReady); err != nil {
 		return err
 	}
 	var offers []json.RawMessage
@@ -56,8 +56,8 @@ func (s *server) open(ctx context.Context) error {
 	return err
 }
 
-// complete reports whether all nodes are up and know the leader.
-func (s *server) complete() bool {
+// allNodesReady reports whether all nodes are up and know the leader.
+func (s *server) allNodesReady() bool {
 	return !slices.ContainsFunc(s.watcher.Last(), func(n launch.Sample) bool { return !n.Up || n.Leader == "" })
 }
 
@@ -94,14 +94,14 @@ func (s *server) handler(ctx context.Context, host string) (http.Handler, error)
 			"bridge": ledger.Bridges(genesis)[0], "bank": hex.EncodeToString(s.bankKey),
 		})
 	})
-	mux.HandleFunc("POST /welcome/{account}", s.welcome)
-	mux.HandleFunc("POST /kill", s.kill)
-	return ownPagesOnly(host, mux), nil
+	mux.HandleFunc("POST /welcome/{account}", s.fundAccount)
+	mux.HandleFunc("POST /kill", s.killLeader)
+	return sameOriginOnly(host, mux), nil
 }
 
-// ownPagesOnly protects the market from other websites. It blocks cross-origin POST requests, embedding in a frame,
+// sameOriginOnly protects the market from other websites. It blocks cross-origin POST requests, embedding in a frame,
 // and DNS rebinding.
-func ownPagesOnly(host string, next http.Handler) http.Handler {
+func sameOriginOnly(host string, next http.Handler) http.Handler {
 	return http.NewCrossOriginProtection().Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Host != host {
 			http.Error(w, "The market is at http://"+host, http.StatusMisdirectedRequest)
@@ -112,8 +112,8 @@ func ownPagesOnly(host string, next http.Handler) http.Handler {
 	}))
 }
 
-// welcome funds a new account, so that it has something to trade.
-func (s *server) welcome(w http.ResponseWriter, r *http.Request) {
+// fundAccount funds a new account, so that it has something to trade.
+func (s *server) fundAccount(w http.ResponseWriter, r *http.Request) {
 	to, _ := hex.DecodeString(r.PathValue("account")) // Transfer rejects an invalid key
 	gifts := []client.Transfer{{To: to, Amount: "1000"}, {To: to, Asset: "gold", Amount: "50"}}
 	if _, err := s.pay(r, gifts...); err != nil {
@@ -127,12 +127,12 @@ func (s *server) pay(r *http.Request, transfers ...client.Transfer) (client.Rece
 	return s.bank.Transfer(context.WithoutCancel(r.Context()), transfers...)
 }
 
-// kill sends SIGKILL to the leader and its supervisor, and measures the time until the next payment is final.
-func (s *server) kill(w http.ResponseWriter, r *http.Request) {
+// killLeader sends SIGKILL to the leader and its supervisor, and measures the time until the next payment is final.
+func (s *server) killLeader(w http.ResponseWriter, r *http.Request) {
 	var leader *launch.Node
 	if s.down.Load() || s.watcher.Await(r.Context(), time.Minute, "a leader", func() bool {
 		leader = s.watcher.Leader()
-		return leader != nil && s.complete()
+		return leader != nil && s.allNodesReady()
 	}) != nil || s.down.Swap(true) {
 		http.Error(w, "A node is still down, and the chain needs two of its three nodes.", http.StatusConflict)
 		return

@@ -37,7 +37,7 @@ func Audit(ctx context.Context, location string, c *client.Client) error {
 	if newest, err := c.ReadIndex(ctx); err != nil || newest != a.last {
 		return fmt.Errorf("the index is at block %d, but the chain is at block %d: %w", a.last, newest, err)
 	}
-	for _, step := range []func(context.Context) error{a.readOpening, a.readBlocks, a.readEvents, a.compareState} {
+	for _, step := range []func(context.Context) error{a.readOpeningBalances, a.readBlocks, a.readEvents, a.compareState} {
 		if err := step(ctx); err != nil {
 			return err
 		}
@@ -56,7 +56,7 @@ func Audit(ctx context.Context, location string, c *client.Client) error {
 		"withdrawals": fmt.Sprintf(`SELECT bridge, id, account, asset, amount, receiver, state FROM withdrawals
 			WHERE opened_height > %d OR closed_height IS NOT NULL`, a.first),
 	} {
-		errs = append(errs, a.compare(ctx, table, query))
+		errs = append(errs, a.compareTable(ctx, table, query))
 	}
 	return errors.Join(errs...)
 }
@@ -72,13 +72,13 @@ type auditor struct {
 	withdrawals map[string]string // expected rows, by bridge and id
 }
 
-func (a *auditor) add(table string, columns ...any) {
+func (a *auditor) expectRow(table string, columns ...any) {
 	a.want[table] = append(a.want[table], strings.TrimSuffix(fmt.Sprintln(columns...), "\n"))
 }
 
-// canonical normalizes a JSON object by sorting its fields and removing whitespace. It returns any other string
+// canonicalJSON normalizes a JSON object by sorting its fields and removing whitespace. It returns any other string
 // unchanged.
-func canonical(text string) string {
+func canonicalJSON(text string) string {
 	var object map[string]any
 	if !strings.HasPrefix(text, "{") || json.Unmarshal([]byte(text), &object) != nil {
 		return text
@@ -87,18 +87,18 @@ func canonical(text string) string {
 	return strings.ReplaceAll(string(sorted), `\u0000`, "\ufffd")
 }
 
-// readOpening loads the opening balances from the database on trust. If one is wrong, compareState detects it.
-func (a *auditor) readOpening(ctx context.Context) error {
+// readOpeningBalances loads the opening balances from the database on trust. If one is wrong, compareState detects it.
+func (a *auditor) readOpeningBalances(ctx context.Context) error {
 	lines, err := Rows(ctx, a.location, `SELECT account, asset, amount FROM balance_changes WHERE kind = 'opening'`)
 	for _, line := range lines {
 		columns := strings.Fields(line)
-		a.change(columns[0], columns[1], columns[2])
+		a.adjustBalance(columns[0], columns[1], columns[2])
 	}
 	return err
 }
 
-// change adds a signed amount to a balance, and returns the new balance.
-func (a *auditor) change(account, asset, amount string) *big.Int {
+// adjustBalance adds a signed amount to a balance, and returns the new balance.
+func (a *auditor) adjustBalance(account, asset, amount string) *big.Int {
 	sum, _ := new(big.Int).SetString(amount, 10)
 	if before := a.balances[[2]string{account, asset}]; before != nil {
 		sum.Add(sum, before)
@@ -114,7 +114,7 @@ func (a *auditor) readBlocks(ctx context.Context) error {
 			return fmt.Errorf("blocks from %d: %w", h, err)
 		}
 		for _, b := range blocks {
-			a.add("blocks", b.Height, b.Hash, b.Time, b.ChainVersion, b.Proposer, b.StateRoot, len(b.Transactions))
+			a.expectRow("blocks", b.Height, b.Hash, b.Time, b.ChainVersion, b.Proposer, b.StateRoot, len(b.Transactions))
 			for i := 0; i < len(b.Transactions) && b.Height > a.first; i++ {
 				var payload struct {
 					Sender   string `json:"public_key"`
@@ -126,14 +126,14 @@ func (a *auditor) readBlocks(ctx context.Context) error {
 					return err
 				}
 				sender := strings.ToLower(cmp.Or(payload.Account, payload.Sender))
-				a.add("transactions", b.Height, i, b.Transactions[i].Hash, sender, payload.Nonce)
-				a.add("account_transactions", sender, b.Height, i)
+				a.expectRow("transactions", b.Height, i, b.Transactions[i].Hash, sender, payload.Nonce)
+				a.expectRow("account_transactions", sender, b.Height, i)
 				for k, m := range payload.Messages {
 					var fields map[string]any
 					if err := json.Unmarshal(m, &fields); err != nil {
 						return err
 					}
-					a.add("messages", b.Height, i, k, fields["type"], canonical(string(m)))
+					a.expectRow("messages", b.Height, i, k, fields["type"], canonicalJSON(string(m)))
 				}
 			}
 			h++
@@ -158,9 +158,9 @@ func (a *auditor) readEvents(ctx context.Context) error {
 			return err
 		}
 		for i, e := range b.Events {
-			a.add("events", b.Height, e.Index, i, e.Type, canonical(string(e.Fields)))
+			a.expectRow("events", b.Height, e.Index, i, e.Type, canonicalJSON(string(e.Fields)))
 			for _, key := range keyPattern.FindAllSubmatch(e.Fields, -1) {
-				a.add("account_transactions", string(key[1]), b.Height, e.Index)
+				a.expectRow("account_transactions", string(key[1]), b.Height, e.Index)
 			}
 			var f struct {
 				From, To, Asset, Amount, Bridge, Account string
@@ -171,8 +171,8 @@ func (a *auditor) readEvents(ctx context.Context) error {
 			case "transfer", "fee", "mint", "burn":
 				for account, amount := range map[string]string{f.From: "-" + f.Amount, f.To: f.Amount} {
 					if account != "" && f.Amount != "0" {
-						a.add("balance_changes", account, f.Asset, b.Height, i, e.Index, e.Type, amount,
-							a.change(account, f.Asset, amount))
+						a.expectRow("balance_changes", account, f.Asset, b.Height, i, e.Index, e.Type, amount,
+							a.adjustBalance(account, f.Asset, amount))
 					}
 				}
 			case "bridge.withdrawal", "bridge.paid", "bridge.returned", "bridge.reopened":
@@ -202,7 +202,7 @@ func (a *auditor) compareState(ctx context.Context) error {
 	owners := map[string]int{}
 	for key, balance := range a.balances {
 		if balance.Sign() > 0 {
-			a.add("balances", key[0], key[1], balance)
+			a.expectRow("balances", key[0], key[1], balance)
 			owners[key[1]]++
 			a.supplies[key[1]] = new(big.Int).Add(balance, cmp.Or(a.supplies[key[1]], new(big.Int)))
 		}
@@ -215,10 +215,10 @@ func (a *auditor) compareState(ctx context.Context) error {
 		if !entry.Present || new(big.Int).SetBytes(entry.Value[1:]).Cmp(sum) != 0 {
 			return fmt.Errorf("the balances of %s add up to %v, but its stored supply is %x", asset, sum, entry.Value)
 		}
-		a.add("assets", asset, sum, owners[asset])
+		a.expectRow("assets", asset, sum, owners[asset])
 	}
 	for _, row := range a.withdrawals {
-		a.add("withdrawals", row)
+		a.expectRow("withdrawals", row)
 	}
 	return nil
 }
@@ -254,7 +254,7 @@ func (a *auditor) compareAccount(ctx context.Context, key [2]string) error {
 	return nil
 }
 
-func (a *auditor) compare(ctx context.Context, table, query string) error {
+func (a *auditor) compareTable(ctx context.Context, table, query string) error {
 	got, err := Rows(ctx, a.location, query)
 	if err != nil {
 		return fmt.Errorf("%s: %w", table, err)

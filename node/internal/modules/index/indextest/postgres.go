@@ -245,7 +245,7 @@ func Rows(ctx context.Context, location, query string) (lines []string, err erro
 		}
 		columns := make([]string, len(values))
 		for i, v := range values {
-			columns[i] = canonical(v.String)
+			columns[i] = canonicalJSON(v.String)
 			if !v.Valid {
 				columns[i] = "NULL"
 			}

@@ -23,13 +23,13 @@ import (
 //go:embed Bridge.json
 var artifact []byte
 
-type compiled struct {
+type compilerArtifact struct {
 	code, deployed []byte
 	immutables     []int // offsets in deployed
 	source         string
 }
 
-var load = sync.OnceValue(func() compiled {
+var load = sync.OnceValue(func() compilerArtifact {
 	var a struct {
 		Code, Deployed, Source string
 		Immutables             []int
@@ -40,7 +40,7 @@ var load = sync.OnceValue(func() compiled {
 	if err := errors.Join(err, err1, err2); err != nil {
 		panic(fmt.Sprintf("Bridge.json: %v", err))
 	}
-	return compiled{code, deployed, a.Immutables, a.Source}
+	return compilerArtifact{code, deployed, a.Immutables, a.Source}
 })
 
 // Selectors of the contract's state-changing functions.
@@ -60,18 +60,18 @@ func Selector(signature string) []byte {
 // ChainHash returns the hash by which the contract identifies the baton chain with the given id.
 func ChainHash(chainID string) [32]byte { return sha256.Sum256([]byte(chainID)) }
 
-// Deploy returns the data of a transaction that deploys the contract for the baton chain with the given id.
-func Deploy(chainID string, sets *ledger.Sets) []byte {
+// EncodeDeploy returns the data of a transaction that deploys the contract for the baton chain with the given id.
+func EncodeDeploy(chainID string, sets *ledger.Sets) []byte {
 	hash := ChainHash(chainID)
-	return join(load().code, hash[:], Uint(2*32), sets.ABI())
+	return join(load().code, hash[:], Uint(2*32), sets.EncodeABI())
 }
 
-// DecodeDeploy extracts the ABI-encoded constructor arguments from the output of [Deploy]. It returns false for any
-// other data.
+// DecodeDeploy extracts the ABI-encoded constructor arguments from the output of [EncodeDeploy]. It returns false for
+// any other data.
 func DecodeDeploy(data []byte) (args []byte, ok bool) { return bytes.CutPrefix(data, load().code) }
 
-// Deployed returns the runtime bytecode of a deployed contract. chainHash is the [ChainHash] of its baton chain.
-func Deployed(chainHash [32]byte) []byte {
+// RuntimeCode returns the runtime bytecode of a deployed contract. chainHash is the [ChainHash] of its baton chain.
+func RuntimeCode(chainHash [32]byte) []byte {
 	c := load()
 	code := bytes.Clone(c.deployed)
 	for _, at := range c.immutables {
@@ -80,20 +80,20 @@ func Deployed(chainHash [32]byte) []byte {
 	return code
 }
 
-// Deposit returns the call data that deposits amount for account. For Ether, token is the zero address and the
+// EncodeDeposit returns the call data that deposits amount for account. For Ether, token is the zero address and the
 // transaction's value must equal amount.
-func Deposit(account chain.PublicKey, token ethsig.Address, amount chain.Amount) []byte {
+func EncodeDeposit(account chain.PublicKey, token ethsig.Address, amount chain.Amount) []byte {
 	return join(deposit, account[:], Address(token), Amount(amount))
 }
 
-// Withdraw returns the call data that executes a signed payment.
-func Withdraw(o *ledger.SignedPaymentCall) []byte {
+// EncodeWithdraw returns the call data that executes a signed payment.
+func EncodeWithdraw(o *ledger.SignedPaymentCall) []byte {
 	return join(withdraw, Uint(o.ID), Address(o.Token), Address(o.To), Amount(o.Amount), Uint(5*32),
 		Uint(uint64(len(o.Signatures))), o.Signatures)
 }
 
-// IsWithdraw reports whether data is the output of [Withdraw] for the given withdrawal id. It rejects trailing bytes,
-// which the contract would ignore but which cost gas.
+// IsWithdraw reports whether data is the output of [EncodeWithdraw] for the given withdrawal id. It rejects trailing
+// bytes, which the contract would ignore but which cost gas.
 func IsWithdraw(data []byte, id uint64) bool {
 	const head = 4 + 6*32 // selector and arguments, through the signatures' length word
 	return len(data) >= head && bytes.HasPrefix(data, join(withdraw, Uint(id))) &&
@@ -104,27 +104,27 @@ func IsWithdraw(data []byte, id uint64) bool {
 const ConfigureSignature = "configure((address,uint16,uint16,uint32,uint32,bool,bytes32,address[],address[]," +
 	"address[],uint256[]),bytes)"
 
-// Configure returns the call data that announces or installs new keys and settings.
-func Configure(o *ledger.SignedConfigureCall) []byte {
-	sets := o.Sets.ABI()
+// EncodeConfigure returns the call data that announces or installs new keys and settings.
+func EncodeConfigure(o *ledger.SignedConfigureCall) []byte {
+	sets := o.Sets.EncodeABI()
 	return join(configure, Uint(64), Uint(uint64(64+len(sets))), sets, Uint(uint64(len(o.Signatures))), o.Signatures)
 }
 
-// Guard returns the call data that pauses the contract or stops its held payments. The signatures must be sorted by
-// signer address.
-func Guard(action ledger.EmergencyAction, signatures []byte) []byte {
+// EncodeGuard returns the call data that pauses the contract or stops its held payments. The signatures must be sorted
+// by signer address.
+func EncodeGuard(action ledger.EmergencyAction, signatures []byte) []byte {
 	return join(guard, Uint(uint64(action)), Uint(64), Uint(uint64(len(signatures))), signatures)
 }
 
-// View returns the call data for the named function, which must take no arguments.
-func View(name string) []byte { return Selector(name + "()") }
+// EncodeView returns the call data for the named function, which must take no arguments.
+func EncodeView(name string) []byte { return Selector(name + "()") }
 
-// Paid returns the call data that reads one word of the contract's bitmap of completed withdrawals. The word covers
-// the 256 ids starting at 256·word.
-func Paid(word uint64) []byte { return join(Selector("paid(uint256)"), Uint(word)) }
+// EncodePaid returns the call data that reads one word of the contract's bitmap of completed withdrawals. The word
+// covers the 256 ids starting at 256·word.
+func EncodePaid(word uint64) []byte { return join(Selector("paid(uint256)"), Uint(word)) }
 
-// HistoryUpTo returns the call data that reads the running hash of the events up to id.
-func HistoryUpTo(id uint64) []byte { return join(Selector("historyUpTo(uint64)"), Uint(id)) }
+// EncodeHistoryUpTo returns the call data that reads the running hash of the events up to id.
+func EncodeHistoryUpTo(id uint64) []byte { return join(Selector("historyUpTo(uint64)"), Uint(id)) }
 
 // Uint encodes v as a 32-byte ABI word.
 func Uint(v uint64) []byte { return new(big.Int).SetUint64(v).FillBytes(make([]byte, 32)) }
@@ -166,12 +166,12 @@ func RevertReason(returned []byte) string { return reasons[string(returned)] }
 // EncodeRevert returns the revert data for the named custom error. It is the inverse of [RevertReason].
 func EncodeRevert(reason string) []byte { return Selector(reason + "()") }
 
-// BalanceOf returns the call data that reads owner's balance of an ERC-20 token.
-func BalanceOf(owner ethsig.Address) []byte {
+// EncodeBalanceOf returns the call data that reads owner's balance of an ERC-20 token.
+func EncodeBalanceOf(owner ethsig.Address) []byte {
 	return join(Selector("balanceOf(address)"), Address(owner))
 }
 
-// Approve returns the call data that allows spender to transfer amount of an ERC-20 token.
-func Approve(spender ethsig.Address, amount chain.Amount) []byte {
+// EncodeApprove returns the call data that allows spender to transfer amount of an ERC-20 token.
+func EncodeApprove(spender ethsig.Address, amount chain.Amount) []byte {
 	return join(Selector("approve(address,uint256)"), Address(spender), Amount(amount))
 }

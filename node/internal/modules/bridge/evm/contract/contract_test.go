@@ -93,9 +93,9 @@ func TestUint(t *testing.T) {
 // A notice survives an encoding round trip. It is rejected if it has an extra topic, a missing word or an out-of-range
 // number.
 func TestNotices(t *testing.T) {
-	held := Held{Withdrawal: 1, Token: ethsig.Address{2}, To: ethsig.Address{3}, Amount: chain.NewAmount(4), Until: 5}
-	announced := Announced{Version: 6, Sets: ethwire.Hash{7}, Until: 9, Unanimous: true}
-	var got Waiting
+	held := HeldPayment{Withdrawal: 1, Token: ethsig.Address{2}, To: ethsig.Address{3}, Amount: chain.NewAmount(4), Until: 5}
+	announced := AnnouncedChange{Version: 6, Sets: ethwire.Hash{7}, Until: 9, Unanimous: true}
+	var got PendingCalls
 	for _, l := range []ethwire.Log{
 		held.Log(ethsig.Address{}), GuardedLog(ethsig.Address{}, ledger.EmergencyStop, 0), held.Log(ethsig.Address{}),
 		announced.Log(ethsig.Address{}), GuardedLog(ethsig.Address{}, ledger.EmergencyPause, 0),
@@ -108,12 +108,12 @@ func TestNotices(t *testing.T) {
 			{Topics: l.Topics, Data: l.Data[32:]},
 			{Topics: []ethwire.Hash{l.Topics[0], {1}}, Data: l.Data},
 		} {
-			if err := new(Waiting).Apply(&bad); !errors.Is(err, errBadLog) {
+			if err := new(PendingCalls).Apply(&bad); !errors.Is(err, errBadLog) {
 				t.Errorf("%+v: %v", bad, err)
 			}
 		}
 	}
-	if want := (Waiting{Payments: []Held{held}, Sets: []Announced{announced}}); !reflect.DeepEqual(got, want) {
+	if want := (PendingCalls{Payments: []HeldPayment{held}, Sets: []AnnouncedChange{announced}}); !reflect.DeepEqual(got, want) {
 		t.Errorf("%+v, want %+v", got, want)
 	}
 }

@@ -35,8 +35,8 @@ func EventTopics(first, last uint64) Topics {
 	return Topics{{topicDeposit, topicDone, topicConfigured}, ids}
 }
 
-// WaitingTopics returns a filter for the logs that [Waiting.Apply] needs.
-func WaitingTopics() Topics {
+// PendingCallTopics returns a filter for the logs that [PendingCalls.Apply] needs.
+func PendingCallTopics() Topics {
 	return Topics{{topicHeld, topicAnnounced, topicGuarded, topicDone, topicConfigured}}
 }
 

@@ -24,8 +24,8 @@ func IsNotice(l *ethwire.Log) bool {
 		(l.Topics[0] == topicHeld || l.Topics[0] == topicAnnounced || l.Topics[0] == topicGuarded)
 }
 
-// Held is a payment that the contract is delaying because it exceeds a limit.
-type Held struct {
+// HeldPayment is a payment that the contract is delaying because it exceeds a limit.
+type HeldPayment struct {
 	Withdrawal uint64         `json:"withdrawal"`
 	Token      ethsig.Address `json:"token"`
 	To         ethsig.Address `json:"to"`
@@ -36,12 +36,12 @@ type Held struct {
 }
 
 // Log returns the log that the contract emits when it holds the payment. The transaction hash is left unset.
-func (h *Held) Log(contract ethsig.Address) ethwire.Log {
-	return notice(contract, topicHeld, h.Withdrawal, Address(h.Token), Address(h.To), Amount(h.Amount), Uint(h.Until))
+func (h *HeldPayment) Log(contract ethsig.Address) ethwire.Log {
+	return noticeLog(contract, topicHeld, h.Withdrawal, Address(h.Token), Address(h.To), Amount(h.Amount), Uint(h.Until))
 }
 
-// Announced is a change of keys or settings that has been submitted to the contract but not yet installed.
-type Announced struct {
+// AnnouncedChange is a change of keys or settings that has been submitted to the contract but not yet installed.
+type AnnouncedChange struct {
 	Version uint64 `json:"version"`
 	// Sets is the [ledger.Sets.Hash] of the new keys and settings.
 	Sets ethwire.Hash `json:"sets"`
@@ -53,25 +53,25 @@ type Announced struct {
 }
 
 // Log returns the log that the contract emits for the announcement. The transaction hash is left unset.
-func (a *Announced) Log(contract ethsig.Address) ethwire.Log {
-	return notice(contract, topicAnnounced, a.Version, a.Sets[:], Uint(a.Until), boolWord(a.Unanimous))
+func (a *AnnouncedChange) Log(contract ethsig.Address) ethwire.Log {
+	return noticeLog(contract, topicAnnounced, a.Version, a.Sets[:], Uint(a.Until), boolWord(a.Unanimous))
 }
 
 // GuardedLog returns the log that the contract emits for a pause or a stop.
 func GuardedLog(contract ethsig.Address, action ledger.EmergencyAction, round uint64) ethwire.Log {
-	return notice(contract, topicGuarded, uint64(action), Uint(round))
+	return noticeLog(contract, topicGuarded, uint64(action), Uint(round))
 }
 
-func notice(contract ethsig.Address, topic ethwire.Hash, subject uint64, words ...[]byte) ethwire.Log {
+func noticeLog(contract ethsig.Address, topic ethwire.Hash, subject uint64, words ...[]byte) ethwire.Log {
 	topics := []ethwire.Hash{topic, ethwire.Hash(Uint(subject))}
 	return ethwire.Log{Address: contract, Topics: topics, Data: join(words...)}
 }
 
-// Waiting lists a contract's pending payments and key changes, oldest first. It includes those whose delay has elapsed
-// but that nobody has executed yet.
-type Waiting struct {
-	Payments []Held      `json:"payments"`
-	Sets     []Announced `json:"sets"`
+// PendingCalls lists a contract's pending payments and key changes, oldest first. It includes those whose delay has
+// elapsed but that nobody has executed yet.
+type PendingCalls struct {
+	Payments []HeldPayment     `json:"payments"`
+	Sets     []AnnouncedChange `json:"sets"`
 	// PausedUntil is when the current pause ends, in Unix seconds, or 0 if the contract is not paused. It does not
 	// appear in any log, so Apply does not set it.
 	PausedUntil uint64 `json:"paused_until,omitempty"`
@@ -79,12 +79,12 @@ type Waiting struct {
 
 // Apply updates w from a log, adding the pending call that the log starts or removing those that it completes or
 // cancels. It returns an error if the log is malformed.
-func (w *Waiting) Apply(l *ethwire.Log) error {
+func (w *PendingCalls) Apply(l *ethwire.Log) error {
 	if !IsNotice(l) {
 		e, _, err := DecodeLog(l)
 		switch e.Kind {
 		case ledger.KindDone:
-			w.Payments = slices.DeleteFunc(w.Payments, func(h Held) bool { return h.Withdrawal == e.Withdrawal })
+			w.Payments = slices.DeleteFunc(w.Payments, func(h HeldPayment) bool { return h.Withdrawal == e.Withdrawal })
 		case ledger.KindConfigured:
 			w.Sets = nil
 		}
@@ -94,16 +94,16 @@ func (w *Waiting) Apply(l *ethwire.Log) error {
 	switch tx := l.TransactionHash; l.Topics[0] {
 	case topicHeld:
 		in = logWords(l, 2, 4)
-		w.Payments = append(w.Payments, Held{in.Uint(1), in.Address(2), in.Address(3), in.Amount(4), in.Uint(5), tx})
+		w.Payments = append(w.Payments, HeldPayment{in.Uint(1), in.Address(2), in.Address(3), in.Amount(4), in.Uint(5), tx})
 	case topicAnnounced:
 		in = logWords(l, 2, 3)
-		w.Sets = append(w.Sets, Announced{in.Uint(1), in.Word(2), in.Uint(3), tx, in.Uint(4) == 1})
+		w.Sets = append(w.Sets, AnnouncedChange{in.Uint(1), in.Word(2), in.Uint(3), tx, in.Uint(4) == 1})
 	default: // topicGuarded
 		in = logWords(l, 2, 1)
 		if in.Uint(1) == uint64(ledger.EmergencyStop) {
 			w.Payments = nil
 		} else {
-			w.Sets = slices.DeleteFunc(w.Sets, func(a Announced) bool { return !a.Unanimous })
+			w.Sets = slices.DeleteFunc(w.Sets, func(a AnnouncedChange) bool { return !a.Unanimous })
 		}
 	}
 	if in.Failed {

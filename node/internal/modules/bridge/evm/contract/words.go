@@ -28,19 +28,21 @@ func logWords(l *ethwire.Log, topics, data int) *Words {
 }
 
 // Word returns the raw bytes of word i.
-func (w *Words) Word(i int) [32]byte { return [32]byte(w.last(i, 32)) }
+func (w *Words) Word(i int) [32]byte { return [32]byte(w.lastBytes(i, 32)) }
 
 // Uint returns word i as a number.
-func (w *Words) Uint(i int) uint64 { return binary.BigEndian.Uint64(w.last(i, 8)) }
+func (w *Words) Uint(i int) uint64 { return binary.BigEndian.Uint64(w.lastBytes(i, 8)) }
 
 // Amount returns word i as an amount.
 func (w *Words) Amount(i int) chain.Amount { return chain.AmountFromBytes32(w.Word(i)) }
 
 // Address returns word i as an address.
-func (w *Words) Address(i int) ethsig.Address { return ethsig.Address(w.last(i, ethsig.AddressBytes)) }
+func (w *Words) Address(i int) ethsig.Address {
+	return ethsig.Address(w.lastBytes(i, ethsig.AddressBytes))
+}
 
-// last returns the last n bytes of word i. It sets Failed if the word is missing or its other bytes are not zero.
-func (w *Words) last(i, n int) []byte {
+// lastBytes returns the last n bytes of word i. It sets Failed if the word is missing or its other bytes are not zero.
+func (w *Words) lastBytes(i, n int) []byte {
 	zeros := make([]byte, 32)
 	if i < 0 || i >= len(w.Data)/32 || !bytes.HasPrefix(w.Data[32*i:], zeros[n:]) {
 		w.Failed = true
