@@ -214,7 +214,8 @@ func (p Program) joinTemplate(base *Config, opts JoinOptions) (*template, error)
 // caller can clean up.
 func (t template) writeNewMember(n NodeSpec, m machine) (JoinResult, error) {
 	res := JoinResult{
-		Config: filepath.Join(n.Out, configName), ID: m.id, PublicKey: publicKeyHex(m.key), Gossip: m.gossip, Peer: m.peer,
+		Config: filepath.Join(n.Out, configName), ID: m.id, PublicKey: publicKeyHex(m.key), Gossip: m.gossip,
+		Peer: m.peer,
 	}
 	base := *t.config
 	t.config = &base

@@ -65,7 +65,9 @@ func (p peerHandler) Inspect(ctx context.Context, topic adminapi.Topic) (any, er
 }
 
 func (n *Node) diagnostics(ctx context.Context) adminapi.Diagnostics {
-	c := adminapi.Diagnostics{Paths: n.prober.ProbePaths(ctx), ElectionTimeoutMs: n.detector.ElectionTimeout.Milliseconds()}
+	c := adminapi.Diagnostics{
+		Paths: n.prober.ProbePaths(ctx), ElectionTimeoutMs: n.detector.ElectionTimeout.Milliseconds(),
+	}
 	c.BackupKey = *n.backupKey.Load()
 	health.MeasureFsync(n.cfg.Machine.Disk, n.cfg.DataDir, &c)
 	if offset, known := n.clocks.Offset(); known && n.raft.Status().Cfg.Version.Ver > 0 {

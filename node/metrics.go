@@ -122,7 +122,8 @@ func (n *Node) collectMetrics(ch base.Samples) {
 	if left, limited := n.growth.Remaining(time.Now()); limited {
 		gauge("growth_limit_remaining_bytes", "Remaining burst allowance of the chain growth limit, in bytes.", left)
 	}
-	counter("growth_limit_refused_total", "Transactions refused because the chain grew too fast.", n.growth.RefusedCount())
+	counter("growth_limit_refused_total", "Transactions refused because the chain grew too fast.",
+		n.growth.RefusedCount())
 	load := n.submit.Load()
 	gauge("pending_transactions", "Transactions submitted to this node that are not final yet.",
 		float64(load.Transactions))

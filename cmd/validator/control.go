@@ -162,7 +162,9 @@ func jsonHandler[In, Out any](do func(context.Context, In) (Out, error)) http.Ha
 
 // startHTTPServer starts an HTTP server in the background, which runs until ctx is canceled. It calls fail if the
 // server stops for any other reason.
-func startHTTPServer(ctx context.Context, wg *sync.WaitGroup, network, address string, h http.Handler, fail func(error)) error {
+func startHTTPServer(
+	ctx context.Context, wg *sync.WaitGroup, network, address string, h http.Handler, fail func(error),
+) error {
 	if network == "unix" { // we hold the data directory's lock, so an existing socket is stale
 		if err := os.Remove(address); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err

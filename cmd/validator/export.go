@@ -78,8 +78,8 @@ func (e *exporter) run(cmd *cobra.Command, cfg *config) error {
 			"next signer might ever run.", strings.Join(others, ", "))
 	}
 	return printLine(cmd, "stopped signing for %s; the next signer will resume above height/round/step %v\n"+
-		"state: %s\nkey: %s\n%s\n%s", chain.ID, exported.LatestHRS(), strings.Join(states, ", "), key, format.installAdvice(),
-		rest)
+		"state: %s\nkey: %s\n%s\n%s", chain.ID, exported.LatestHRS(), strings.Join(states, ", "), key,
+		format.installAdvice(), rest)
 }
 
 // prepare validates the flags and returns the paths of the state files to write. It runs before the chain is closed,

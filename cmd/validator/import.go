@@ -154,7 +154,9 @@ func (i *importer) readLatestHRS(cmd *cobra.Command, chain chainConfig) (*signst
 // watchVotes observes the chain for votes by the validator and returns what it saw. It returns nil if the chain has not
 // started yet, or if no RPC endpoint is available and --force permits importing without one. If the operator
 // passed --rpc, it is always an error if none of those endpoints is available.
-func (i *importer) watchVotes(cmd *cobra.Command, chain chainConfig, in signstate.Import) (*signstate.Observation, error) {
+func (i *importer) watchVotes(
+	cmd *cobra.Command, chain chainConfig, in signstate.Import,
+) (*signstate.Observation, error) {
 	reader, err := newChainReader(chain, i.rpc)
 	if err != nil {
 		return nil, err

@@ -131,9 +131,9 @@ func (m *newMember) add(cmd *cobra.Command, cfg *config) error {
 }
 
 // generateFiles returns the config and key files for the new machine. Its config is derived from this machine's config.
-func (m *newMember) generateFiles(cfg *config, seed []byte, peers []core.Peer, keys map[string]string) (map[string][]byte,
-	error,
-) {
+func (m *newMember) generateFiles(
+	cfg *config, seed []byte, peers []core.Peer, keys map[string]string,
+) (map[string][]byte, error) {
 	next, election, err := editConfig(cfg, peers, keys)
 	if err != nil {
 		return nil, err

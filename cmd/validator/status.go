@@ -126,11 +126,12 @@ func (c *controlServer) status() statusResponse {
 	s := statusResponse{ID: string(c.cluster.node.ID()), Leader: string(election.Leader), Problems: []problem{}}
 	state, unreadable := signstate.Parse(election.Cfg.Register)
 	if unreadable != nil {
-		s.addProblem(reasonUnreadable, "this machine cannot sign: %v. Install the same version as on the other machines (do "+
-			"not run import or empty any data directory)", unreadable)
+		s.addProblem(reasonUnreadable, "this machine cannot sign: %v. Install the same version as on the other "+
+			"machines (do not run import or empty any data directory)", unreadable)
 	}
 	if s.Leader == "" {
-		s.addProblem(reasonNoLeader, "this machine cannot sign because there is no leader: %s", noLeaderReason(c.cluster.node))
+		s.addProblem(reasonNoLeader, "this machine cannot sign because there is no leader: %s",
+			noLeaderReason(c.cluster.node))
 	}
 	c.checkMachines(&s, election.Cfg)
 	for _, v := range c.validators {
@@ -157,8 +158,8 @@ func (c *controlServer) checkMachines(s *statusResponse, members core.Configurat
 		s.Machines = append(s.Machines, machineStatus{string(m.ID), m.Voter, m.Alive, roundTrip.Seconds()})
 		switch {
 		case !m.Self && !slices.ContainsFunc(listed, func(p core.Peer) bool { return p.ID == m.ID }):
-			s.addProblem(reasonMembers, "machine %s is a cluster member but is not in this signer's config: restart the "+
-				"signer with the current config, or run `baton-validator member remove %s` on the leader", m.ID,
+			s.addProblem(reasonMembers, "machine %s is a cluster member but is not in this signer's config: restart "+
+				"the signer with the current config, or run `baton-validator member remove %s` on the leader", m.ID,
 				shellquote.Word(string(m.ID)))
 		case !m.Alive:
 			s.addProblem(reasonMachineDown, "machine %s is not responding", m.ID)
@@ -168,14 +169,15 @@ func (c *controlServer) checkMachines(s *statusResponse, members core.Configurat
 	}
 	for _, p := range listed {
 		if _, member := members.Member(p.ID); !member && members.Version.Ver > 0 {
-			s.addProblem(reasonMembers, "machine %s is in this signer's config but is not a cluster member: start that "+
-				"machine, or finish running `member add` or `member remove` on all machines and restart their signers",
+			s.addProblem(reasonMembers, "machine %s is in this signer's config but is not a cluster member: start "+
+				"that machine, or finish running `member add` or `member remove` on all machines and "+
+				"restart their signers",
 				p.ID)
 		}
 	}
 	if needed, have := performanceForRTT(longest), c.cfg.raftify.Performance; needed > have {
-		s.addProblem(reasonPerformance, "the round-trip time between the machines is %v: set raftify.performance to %d on "+
-			"all machines (currently %d)", longest.Round(time.Millisecond), needed, have)
+		s.addProblem(reasonPerformance, "the round-trip time between the machines is %v: set raftify.performance to "+
+			"%d on all machines (currently %d)", longest.Round(time.Millisecond), needed, have)
 	}
 }
 
@@ -202,8 +204,8 @@ func (s *statusResponse) checkChain(v *validator, state signstate.State, known b
 		out.Nodes = append(out.Nodes, nodeStatus{Address: l.addr.String(), Listen: listen, Connected: down == nil})
 		switch {
 		case down != nil:
-			s.addProblem(reasonNodeDown, "chain %s: no connection to the node at %v: %v. Check that the node is running "+
-				"with priv_validator_laddr = %q", v.ID, l.addr, down, listen)
+			s.addProblem(reasonNodeDown, "chain %s: no connection to the node at %v: %v. Check that the node is "+
+				"running with priv_validator_laddr = %q", v.ID, l.addr, down, listen)
 		case errors.Is(refusal, signstate.ErrRegression):
 			cause = "the last request failed: " + refusal.Error() + ". " + signstate.AheadAdvice
 		case refusal != nil:
@@ -223,9 +225,11 @@ func (s *statusResponse) checkChain(v *validator, state signstate.State, known b
 	case !chain.IsOpen():
 		s.addProblem(reasonNotImported, "chain %s: not imported, so the cluster is not signing for this chain", v.ID)
 	case chain.IsFreshImport():
-		s.addProblem(reasonSilent, "chain %s: nothing has been signed since the import at %v; %s", v.ID, chain.LatestHRS(), cause)
+		s.addProblem(reasonSilent, "chain %s: nothing has been signed since the import at %v; %s",
+			v.ID, chain.LatestHRS(), cause)
 	case silence > v.maxSilence:
-		s.addProblem(reasonSilent, "chain %s: nothing has been signed for %v; %s", v.ID, silence.Round(time.Second), cause)
+		s.addProblem(reasonSilent, "chain %s: nothing has been signed for %v; %s",
+			v.ID, silence.Round(time.Second), cause)
 	default:
 		s.checkCommits(v, out.Height)
 	}
@@ -248,8 +252,9 @@ func (s *statusResponse) checkCommits(v *validator, signed int64) {
 		if signed > state.height+1 {
 			advice = signstate.AheadAdvice
 		}
-		s.addProblem(reasonSilent, "chain %s: the last %d commits at rpc %v, up to block %d, lack the validator's vote, "+
-			"although the cluster has signed height %d. %s", v.ID, state.missed, w.rpc, state.height, signed, advice)
+		s.addProblem(reasonSilent, "chain %s: the last %d commits at rpc %v, up to block %d, lack the validator's "+
+			"vote, although the cluster has signed height %d. %s",
+			v.ID, state.missed, w.rpc, state.height, signed, advice)
 		return
 	}
 }
@@ -262,8 +267,8 @@ func (s *statusResponse) checkWatcher(v *validator, chain signstate.Chain) (heig
 		height = v.watchers[0].status().height
 	}
 	if chain.Alarmed() {
-		s.addProblem(reasonForeign, "chain %s: another signer has used the key at %v, so the cluster has stopped signing. "+
-			"Stop and disable that signer, and delete its key. Then run `baton-validator import --from-chain "+
+		s.addProblem(reasonForeign, "chain %s: another signer has used the key at %v, so the cluster has stopped "+
+			"signing. Stop and disable that signer, and delete its key. Then run `baton-validator import --from-chain "+
 			"--chain-id %s`, adding --rpc with the URL of a node that someone else runs", v.ID, chain.Foreign,
 			shellquote.Word(v.ID))
 	}
@@ -275,7 +280,8 @@ func (s *statusResponse) checkWatcher(v *validator, chain signstate.Chain) (heig
 		s.addProblem(reasonUnwatched, unwatched+"no rpc endpoint is configured", v.ID)
 	}
 	if since := time.Unix(0, chain.Since); time.Until(since) > v.maxSilence {
-		s.addProblem(reasonUnwatched, unwatched+"the import time %s is in the future", v.ID, since.UTC().Format(time.RFC3339))
+		s.addProblem(reasonUnwatched, unwatched+"the import time %s is in the future",
+			v.ID, since.UTC().Format(time.RFC3339))
 	}
 	signed := chain.LastSigned().Height
 	for i, w := range v.watchers {
@@ -284,12 +290,13 @@ func (s *statusResponse) checkWatcher(v *validator, chain signstate.Chain) (heig
 			s.addProblem(reasonUnwatched, unwatched+"rpc %v is failing: %.300v", v.ID, w.rpc, state.err)
 		case signed-state.height <= maxLag, state.height == 0 && state.err != nil:
 		case i == 0:
-			s.addProblem(reasonUnwatched, "chain %s: the cluster has signed height %d, but rpc %v is at block %d. If that "+
-				"node is behind, this machine may fail to detect another signer. %s", v.ID, signed, w.rpc, state.height,
+			s.addProblem(reasonUnwatched, "chain %s: the cluster has signed height %d, but rpc %v is at block %d. If "+
+				"that node is behind, this machine may fail to detect another signer. %s",
+				v.ID, signed, w.rpc, state.height,
 				signstate.AheadAdvice)
 		default:
-			s.addProblem(reasonUnwatched, unwatched+"rpc %v is at block %d, but the cluster has signed height %d", v.ID, w.rpc,
-				state.height, signed)
+			s.addProblem(reasonUnwatched, unwatched+"rpc %v is at block %d, but the cluster has signed height %d", v.ID,
+				w.rpc, state.height, signed)
 		}
 	}
 	return height

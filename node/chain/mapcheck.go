@@ -195,7 +195,8 @@ func (c *appCode) checkMapMigrations(ctx context.Context, s *State, size int) er
 // checkScheduled checks that c can decode a sample of the pending scheduled messages. It ignores messages that the
 // running version cannot decode either, so that they do not block upgrades. running may be nil.
 func (c *appCode) checkScheduled(ctx context.Context, s *State, running *appCode, size int) error {
-	return checkSample(s.tree.Range, s.tree.RangeReverse, []byte(keyScheduledPrefix), size, func(key, value []byte) error {
+	prefix := []byte(keyScheduledPrefix)
+	return checkSample(s.tree.Range, s.tree.RangeReverse, prefix, size, func(key, value []byte) error {
 		if err := ctx.Err(); err != nil {
 			return err
 		}

@@ -82,7 +82,9 @@ func (t *MigrationTrial) eachMovedMap(ctx context.Context, fn func(r Reader, app
 // ForEachConversion calls fn with the old and the new form of each entry that remains to be migrated, one map at a
 // time. It can return the error from a conversion, a context error or a storage error.
 func (t *MigrationTrial) ForEachConversion(ctx context.Context, fn func(before, after MapEntry)) error {
-	return t.eachMovedMap(ctx, func(r Reader, app string, m *versionMap) error { return m.forEachConversion(r, app, fn) })
+	return t.eachMovedMap(ctx, func(r Reader, app string, m *versionMap) error {
+		return m.forEachConversion(r, app, fn)
+	})
 }
 
 func (m *Map[K, V]) forEachConversion(r Reader, app string, fn func(before, after MapEntry)) error {
@@ -90,7 +92,9 @@ func (m *Map[K, V]) forEachConversion(r Reader, app string, fn func(before, afte
 }
 
 // forEachConversion calls fn with the old and the new form of each unmigrated entry.
-func (m *mapMigration[OldK, OldV, K, V]) forEachConversion(r Reader, app string, fn func(before, after MapEntry)) error {
+func (m *mapMigration[OldK, OldV, K, V]) forEachConversion(
+	r Reader, app string, fn func(before, after MapEntry),
+) error {
 	return m.convertEach(r, app, math.MaxInt, func(old Entry[OldK, OldV], e Entry[K, V]) error {
 		// convert may have modified a slice or a Go map inside the old value, so read that value again.
 		value, _, err := m.from.get(r, old.Key)

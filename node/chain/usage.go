@@ -30,7 +30,8 @@ func (r *Recording) Usage() []Usage { return r.usage }
 // transactions that are exempt from the usual limits.
 func (ex *execution) callName(tx *Tx) string {
 	if due, ok := tx.messages[0].builtin.(*timerMessage); ok {
-		w, _ := ex.overlay.getScheduled(due.Timer) // a storage error is recorded in the overlay, and aborts the execution
+		// A storage error is recorded in the overlay, and aborts the execution.
+		w, _ := ex.overlay.getScheduled(due.Timer)
 		if w == nil || w.isMigrationStep() {
 			return ""
 		}

@@ -230,7 +230,8 @@ func classifyError(err error) outcome {
 // node. Otherwise the client would keep using a node that accepts connections but is frozen or cut off. rotation is the
 // value at the start of the failed request, so that concurrent failures advance by only one address.
 func (c *Client) rotateAddress(rotation uint32, err error) {
-	if !c.singleHost || classifyError(err) == final || IsCode(err, api.CodeOverloaded) || errors.Is(err, context.Canceled) {
+	if !c.singleHost || classifyError(err) == final || IsCode(err, api.CodeOverloaded) ||
+		errors.Is(err, context.Canceled) {
 		return
 	}
 	if c.rotation.CompareAndSwap(rotation, rotation+1) {

@@ -293,7 +293,8 @@ func (r *eventReader) dispatch(id string, typ api.EventType, data []byte) error 
 		// The first position that a node sends is the block just before the start height. After that, only a filtered
 		// stream may skip blocks.
 		_, known := r.history.last()
-		if next := r.nextHeight(); !known && (next == 0 || p.Height+1 == next) || r.query.Has("app") && p.Height >= next {
+		if next := r.nextHeight(); !known && (next == 0 || p.Height+1 == next) ||
+			r.query.Has("app") && p.Height >= next {
 			r.history.add(p)
 		}
 		return nil

@@ -133,8 +133,8 @@ func (c *Core) recordJoin(now Instant, m Message) uint64 {
 	// A new incarnation usually means that the old one has lost its disk. But if the old one has answered a heartbeat
 	// since the new one first asked, both are running under one id.
 	if known && had.Inc != m.Inc && c.timeSinceAck(now, m.From) < now.SinceMin(j.since) {
-		c.emitEvent(Event{Kind: EventAlarm, Peer: m.From, Detail: fmt.Sprintf("two nodes are configured as %s: stop the "+
-			"machine at %s, which is asking to join while the member at %s is still responding",
+		c.emitEvent(Event{Kind: EventAlarm, Peer: m.From, Detail: fmt.Sprintf("two nodes are configured as %s: stop "+
+			"the machine at %s, which is asking to join while the member at %s is still responding",
 			m.From, m.Addr, had.Addr)})
 	}
 	j.addr = m.Addr

@@ -93,7 +93,7 @@ func (c *Core) stepHeartbeatAck(now Instant, m Message) {
 		return
 	}
 	// Answers may arrive out of order. A second answer to the same heartbeat counts only if it reports a newer
-	// configuration, see acknowledge.
+	// configuration, see ackHeartbeat.
 	a := c.acks[m.From]
 	older := m.Seq < a.seq
 	repeated := m.Seq == a.seq && m.CfgVersion.Compare(a.cfgKey) <= 0

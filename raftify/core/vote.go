@@ -212,7 +212,8 @@ func (c *Core) requestVotes() {
 	cfg := c.hs.Cfg
 	for _, id := range cfg.Voters() {
 		if _, ok := c.votes[id]; !ok {
-			c.sendWhenDurable(id, Message{Type: MsgVote, Cfg: &cfg, TransferOf: c.transferOf, ExitNotice: c.notice}, false)
+			c.sendWhenDurable(id,
+				Message{Type: MsgVote, Cfg: &cfg, TransferOf: c.transferOf, ExitNotice: c.notice}, false)
 		}
 	}
 }

@@ -98,7 +98,7 @@ func (p *heartbeatRepeater) shutdown() {
 	<-p.done
 }
 
-// run repeats late heartbeats until end is called.
+// run repeats late heartbeats until shutdown is called.
 func (p *heartbeatRepeater) run() {
 	defer close(p.done)
 	defer p.late.Stop()

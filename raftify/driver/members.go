@@ -167,7 +167,8 @@ func (n *Node) Leave(ctx context.Context, toOne bool) error {
 	defer again.Stop()
 	for {
 		var err error
-		if called := n.callInLoop(ctx, func(now core.Instant, c *core.Core) { err = c.Leave(now, toOne) }); called != nil {
+		called := n.callInLoop(ctx, func(now core.Instant, c *core.Core) { err = c.Leave(now, toOne) })
+		if called != nil {
 			return fmt.Errorf("leave: %w", called)
 		}
 		if errors.Is(err, core.ErrSelf) {

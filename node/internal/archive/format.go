@@ -94,7 +94,7 @@ func malformedError(format string, args ...any) error {
 	return fmt.Errorf("%w: %s", errFormat, fmt.Sprintf(format, args...))
 }
 
-// writer writes an archive: call begin, then block and node for the entries, then end.
+// writer writes an archive: call writeHeader, then writeBlock and writeNode for the entries, then finish.
 type writer struct {
 	w   io.Writer
 	enc *zstd.Encoder

@@ -49,7 +49,8 @@ func (r *Restore) checkNotUndone(ctx context.Context) (block.Height, error) {
 	s, local := r.survey, r.state.Signers()
 	// Only what happened after the selected cluster counts, because that cluster may have brought undone blocks back.
 	// Its keys must confirm the term in its prefix, since anyone can copy files to a new prefix.
-	selected := max(local.Latest().FoundedTerm, min(clusterTermFromPath(r.sources[0].prefix), r.signers.Latest().FoundedTerm))
+	selected := max(local.Latest().FoundedTerm,
+		min(clusterTermFromPath(r.sources[0].prefix), r.signers.Latest().FoundedTerm))
 	from, evidence := block.Height(math.MaxUint64), ""
 	for _, prefix := range s.prefixesFor(r.opts.Key) {
 		if clusterTermFromPath(prefix) != selected {

@@ -182,8 +182,8 @@ func (b *Base) MakeGenesis() (*block.Block, error) { return b.Executor.BlockZero
 // settings to the result.
 func (b *Base) ExecutionConfig(o execution.Observer) execution.Config {
 	return execution.Config{
-		ID: b.cfg.ID, Sections: b.cfg.Sections, Trusted: statesync.TrustedBlockFromPin(b.cfg.Sync.Pin), MayObserve: true,
-		Store: b.Store, Executor: b.Executor, Repairer: b.Repairer, Owner: b, Observer: o,
+		ID: b.cfg.ID, Sections: b.cfg.Sections, Trusted: statesync.TrustedBlockFromPin(b.cfg.Sync.Pin),
+		MayObserve: true, Store: b.Store, Executor: b.Executor, Repairer: b.Repairer, Owner: b, Observer: o,
 		Supervisor: b.cfg.Supervisor, Monitor: b.Monitor, Metrics: b.Metrics, Stopping: b.ctx.Done(),
 		Logger: b.cfg.Logger, Status: b.cfg.Status, Interrupt: b.cfg.Interrupt,
 	}
@@ -193,7 +193,8 @@ func (b *Base) ExecutionConfig(o execution.Observer) execution.Config {
 // block 0.
 func (b *Base) NewSyncClient(genesis block.Hash, peers statesync.PeerList) *statesync.Client {
 	return statesync.NewClient(statesync.ClientConfig{
-		ChainID: b.cfg.Genesis.ChainID, Genesis: genesis, Signers: b, Trusted: statesync.TrustedBlockFromPin(b.cfg.Sync.Pin),
+		ChainID: b.cfg.Genesis.ChainID, Genesis: genesis, Signers: b,
+		Trusted: statesync.TrustedBlockFromPin(b.cfg.Sync.Pin),
 		Cluster: b, Peers: peers, Net: b.cfg.Machine.Net, Token: b.cfg.Token, Logger: b.Logger("sync"),
 	})
 }

@@ -149,7 +149,8 @@ func (lm *LatencyMonitor) PipelineIntervalTo(id string) time.Duration {
 func (lm *LatencyMonitor) RecordExecution(took time.Duration, txs int) {
 	lm.mu.Lock()
 	defer lm.mu.Unlock()
-	lm.blocks = append(lm.blocks[max(0, len(lm.blocks)+1-maxBlocks):], latencySample{time.Now(), took / time.Duration(txs)})
+	lm.blocks = append(lm.blocks[max(0, len(lm.blocks)+1-maxBlocks):],
+		latencySample{time.Now(), took / time.Duration(txs)})
 	wait.Wake(lm.wake)
 }
 

@@ -75,7 +75,8 @@ func (e *Engine) OpenSnapshot(install *blockstore.SnapshotInstall) (*Snapshot, e
 	if err := e.cfg.Keys.CheckConfiguredKey(st.Signers(), st.Height()); err != nil {
 		return nil, err
 	}
-	if ex := e.cfg.Executor; !ex.HasCode(st.ChainVersion()) && !ex.HasCode(b.Header.ChainVersion) && !ex.NeedsSnapshot(st) {
+	if ex := e.cfg.Executor; !ex.HasCode(st.ChainVersion()) && !ex.HasCode(b.Header.ChainVersion) &&
+		!ex.NeedsSnapshot(st) {
 		return nil, binaryTooOldError(ex, b.Header.Height, b.Header.ChainVersion)
 	}
 	return &Snapshot{

@@ -184,7 +184,9 @@ func (e *Engine) recordMigrationFailure(st *chain.State, err error, pause time.D
 	}
 	// The pause exceeds the trial's time limit only if the whole process was suspended.
 	backoff = max(backoff, backoffPerPause*min(pause, trialTimeout+trialStopTimeout))
-	e.migrationFailure.Store(&migrationFailure{stage: upgradeStageHeight(st), err: err, backoff: backoff, at: time.Now()})
+	e.migrationFailure.Store(&migrationFailure{
+		stage: upgradeStageHeight(st), err: err, backoff: backoff, at: time.Now(),
+	})
 	return backoff
 }
 

@@ -19,8 +19,8 @@ import (
 const upgradePollInterval = time.Millisecond
 
 // InitiateUpgrade asks this leader to start the upgrade to the proposed version in its next block. The caller must have
-// checked that enough voters have that version (PROTOCOL U7). Initiate has no effect if the proposal changes or this
-// node loses leadership first, if the final trial fails, or during the backoff after such a failure (U14).
+// checked that enough voters have that version (PROTOCOL U7). InitiateUpgrade has no effect if the proposal changes or
+// this node loses leadership first, if the final trial fails, or during the backoff after such a failure (U14).
 func (e *Engine) InitiateUpgrade(p *chain.Proposal) {
 	e.initiate.Store(p)
 	e.signal()
@@ -93,7 +93,9 @@ func (e *Engine) CodeAfter(h block.Hash) replication.NextCode {
 // buildUpgrade builds the two blocks that perform an upgrade: the last block of the old version and the first block of
 // the new version. Each contains a single transaction from the leader. It also builds key rotation blocks, except
 // between those two. done means that no other block may be built now.
-func (e *Engine) buildUpgrade(ctx context.Context, t buildTarget, nowMs int64) (delay time.Duration, done bool, err error) {
+func (e *Engine) buildUpgrade(
+	ctx context.Context, t buildTarget, nowMs int64,
+) (delay time.Duration, done bool, err error) {
 	parent := e.states.get(t.tip.Hash)
 	if parent == nil {
 		return 0, false, nil
@@ -205,7 +207,9 @@ func (e *Engine) buildActivation(
 
 // awaitActivation waits for the block that follows parent, and reports a migration that appears to be hung. It returns
 // false if the node is stopping, which must remain possible so that the operator can install a fixed binary.
-func (e *Engine) awaitActivation(parent *chain.State, watch *chain.BuildMonitor, done <-chan buildResult) (buildResult, bool) {
+func (e *Engine) awaitActivation(
+	parent *chain.State, watch *chain.BuildMonitor, done <-chan buildResult,
+) (buildResult, bool) {
 	const hungAfter = trialTimeout + trialStopTimeout
 	hung := time.After(hungAfter)
 	for {

@@ -243,7 +243,9 @@ func detectOutdatedKeys(f *Snapshot) (api.Problem, bool) {
 // of the recently reported fingerprints differ from the node's own.
 func BinaryMismatch(c *api.Cluster, local map[string]string) []api.Problem {
 	for _, version := range slices.Sorted(maps.Keys(local)) {
-		have := filterPeers(c, func(m api.ClusterMember) bool { return HasFreshReport(m) && m.Fingerprints[version] != "" })
+		have := filterPeers(c, func(m api.ClusterMember) bool {
+			return HasFreshReport(m) && m.Fingerprints[version] != ""
+		})
 		differ := slices.DeleteFunc(slices.Clone(have), func(m api.ClusterMember) bool {
 			return m.Fingerprints[version] == local[version]
 		})
@@ -300,7 +302,8 @@ func noClusterProblem(f *Snapshot) api.Problem {
 			"this node is a member, and `baton member add` otherwise."
 		return p
 	}
-	if led := filterPeers(c, func(m api.ClusterMember) bool { return HasFreshReport(m) && m.Leader != "" }); len(led) > 0 {
+	led := filterPeers(c, func(m api.ClusterMember) bool { return HasFreshReport(m) && m.Leader != "" })
+	if len(led) > 0 {
 		p := NewProblem(api.ReasonNoCluster, "waiting for the leader %s to admit this node", led[0].Leader)
 		p.Next = "If this persists, read the leader's log. No node is admitted while `baton pause` is in effect."
 		return p
@@ -380,7 +383,8 @@ func (det *Detector) detectNetwork(f *Snapshot, now time.Time) (problems []api.P
 	})
 	down := filterPeers(c, func(m api.ClusterMember) bool {
 		link := f.Links[m.ID]
-		return det.trackCondition("link "+m.ID, (m.Alive || link.NameUnresolved) && !link.Connected, det.stallThreshold(), now)
+		return det.trackCondition("link "+m.ID, (m.Alive || link.NameUnresolved) && !link.Connected,
+			det.stallThreshold(), now)
 	})
 	var unlinked []api.ClusterMember
 	for _, m := range down {
@@ -429,15 +433,16 @@ func (det *Detector) detectStalls(f *Snapshot, now time.Time) (problems []api.Pr
 			max(f.LeaderHeight, c.Height)-c.Height))
 	}
 	behind := f.LeaderHeight > c.Height || f.Sync != nil || f.NoCode
-	if det.trackCondition("sync_stalled", still && behind && f.Sync == nil && !f.NoCode && c.Leader != "", 2*det.stallThreshold(),
-		now) {
+	if det.trackCondition("sync_stalled", still && behind && f.Sync == nil && !f.NoCode && c.Leader != "",
+		2*det.stallThreshold(), now) {
 		problems = append(problems, NewProblem(api.ReasonSyncStalled,
 			"the leader has later blocks, but this node is stuck at height %d", c.Height))
 	}
 	// Expect progress only if a majority is available. Otherwise the missing majority is reported, not a stall.
 	expected := still && !behind && c.ConfigVersion > 0 && CountVoters(c).FaultTolerance() >= 0
 	blocks := det.trackCondition("blocks", expected && f.Tip > c.Height, det.stallThreshold(), now)
-	clients := det.trackCondition("clients", expected, det.stallThreshold(), now) && f.OldestWait >= det.stallThreshold() && c.Leader != ""
+	clients := det.trackCondition("clients", expected, det.stallThreshold(), now) &&
+		f.OldestWait >= det.stallThreshold() && c.Leader != ""
 	lacking := ""
 	if late := filterPeers(c, func(m api.ClusterMember) bool { return m.Voter && m.Tip < f.Tip }); len(late) > 0 {
 		lacking = fmt.Sprintf("; block %d has not reached %s", f.Tip, formatMembers(late))

@@ -212,7 +212,8 @@ func BackfillRemaining(c *api.Cluster, local api.StoredHistory) (blocks block.He
 		heightAbove(uncoveredRanges(1, noHeight, append(hs.storedRanges(allBlocks), blockRanges...))))
 	eventsFrom := max(blocksFrom, hs.oldestEventHeight(),
 		heightAbove(uncoveredRanges(1, noHeight, append(hs.storedRanges(withEvents), eventRanges...))))
-	gaps := append(uncoveredRanges(blocksFrom, eventsFrom-1, blockRanges), uncoveredRanges(eventsFrom, noHeight, eventRanges)...)
+	gaps := append(uncoveredRanges(blocksFrom, eventsFrom-1, blockRanges),
+		uncoveredRanges(eventsFrom, noHeight, eventRanges)...)
 	for _, gap := range gaps {
 		blocks += gap.To - gap.From + 1
 	}

@@ -138,7 +138,8 @@ func leaderlessProblem(c *api.Cluster) api.Problem {
 		return NewProblem(api.ReasonNoMajority, "%s%v%s", formatMachineCount(c), v, v.describeMissing())
 	}
 	for _, m := range c.Members {
-		if HasFreshReport(m) && m.ID != c.Node && m.State == api.StateLeader && m.Term >= c.Term && c.LeaderlessMs > 1000 {
+		if HasFreshReport(m) && m.ID != c.Node && m.State == api.StateLeader && m.Term >= c.Term &&
+			c.LeaderlessMs > 1000 {
 			return NewProblem(api.ReasonNoLeader, "%s is the leader, but its heartbeats do not reach %s%s",
 				FormatMember(m.ID, m.Addr), c.Node, v.describeMissing())
 		}
@@ -190,7 +191,8 @@ func findOutage(c *api.Cluster, problems []api.Problem) (head string, p api.Prob
 		api.ReasonCommitStalled: "STALLED", api.ReasonLargePackets: "STALLED",
 		api.ReasonRecovering: "RECOVERING",
 	}
-	p, found = FindProblem(c.Problems, api.ReasonUnresponsive, api.ReasonRemoved, api.ReasonReplaced, api.ReasonIsolated)
+	p, found = FindProblem(c.Problems, api.ReasonUnresponsive, api.ReasonRemoved, api.ReasonReplaced,
+		api.ReasonIsolated)
 	if found {
 		return heads[p.Reason], p, true
 	}
@@ -311,7 +313,9 @@ func collectFindings(c *api.Cluster) (notes []string, problems []api.Problem) {
 			}
 		}
 	}
-	slices.SortStableFunc(problems, func(a, b api.Problem) int { return cmp.Compare(reasonRank(a.Reason), reasonRank(b.Reason)) })
+	slices.SortStableFunc(problems, func(a, b api.Problem) int {
+		return cmp.Compare(reasonRank(a.Reason), reasonRank(b.Reason))
+	})
 	for _, p := range problems {
 		notes = append(notes, p.Text)
 	}
@@ -424,7 +428,8 @@ func checkRestart(c *api.Cluster, id string) error {
 		if m.ID != id || !m.Alive || !HasFreshReport(m) {
 			continue
 		}
-		if _, full := FindProblem(m.Problems, api.ReasonDiskFull, api.ReasonDiskLow); full && m.FreeBytes < restartBytes {
+		_, full := FindProblem(m.Problems, api.ReasonDiskFull, api.ReasonDiskLow)
+		if full && m.FreeBytes < restartBytes {
 			return fmt.Errorf("the node might fail to restart, because its data disk has %d MiB free and startup "+
 				"needs up to %d MiB: free some space first", m.FreeBytes>>20, restartBytes>>20)
 		}

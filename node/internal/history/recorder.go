@@ -111,7 +111,8 @@ func (r *Recorder) RecordCrash(d health.Crash) {
 	at := d.Time.UnixMilli()
 	key := fmt.Sprint(kindCrash, " ", r.cfg.ID, " ", at)
 	e := adminapi.HistoryEntry{Time: at, Kind: kindCrash, Member: r.cfg.ID, Key: key}
-	r.record(zerolog.DebugLevel, e, "the process of %s exits unexpectedly: %s", r.formatMember(core.NodeID(r.cfg.ID)), d.Cause)
+	r.record(zerolog.DebugLevel, e, "the process of %s exits unexpectedly: %s", r.formatMember(core.NodeID(r.cfg.ID)),
+		d.Cause)
 }
 
 // RecordStop records that this node is stopping. err is the cause, or nil for a graceful shutdown.

@@ -103,7 +103,9 @@ func (c *Config) unresponsiveMembers(lists []cluster.StoredPeers, others []*Node
 
 // inviteMembers records each other member known to this machine in f.Invited if it responded with a valid node key, and
 // otherwise in f.Removed (PROTOCOL K9). It returns the statuses of the invited members.
-func (c *Config) inviteMembers(f *Formation, lists []cluster.StoredPeers, others []*NodeStatus) (invited []*NodeStatus) {
+func (c *Config) inviteMembers(
+	f *Formation, lists []cluster.StoredPeers, others []*NodeStatus,
+) (invited []*NodeStatus) {
 	for _, x := range lists[0].Peers {
 		if x.ID == c.ID {
 			continue

@@ -177,7 +177,8 @@ func (c *Chain) lowerImportedHRS(req Chain) error {
 	case c.IsOpen() && c.Key != req.Key:
 		return fmt.Errorf("%w: the cluster uses %v, but this machine uses %v", ErrKeyMismatch, c.Key, req.Key)
 	case req.LatestHRS().Compare(MaxHRS(c.signedBeforeImport, c.Foreign)) < 0:
-		return fmt.Errorf("%w: %v is below %v", errStaleImport, req.LatestHRS(), MaxHRS(c.signedBeforeImport, c.Foreign))
+		return fmt.Errorf("%w: %v is below %v",
+			errStaleImport, req.LatestHRS(), MaxHRS(c.signedBeforeImport, c.Foreign))
 	}
 	req.Generation = next
 	req.signedBeforeImport = c.signedBeforeImport

@@ -66,7 +66,8 @@ func WitnessRequest(c Chain, by Machine, height, now int64) []byte {
 		return nil
 	}
 	return encodeRequest(opWitness, Chain{
-		ID: c.ID, Generation: c.Generation, Claim: Claim{By: by}, Since: now, Entries: importedEntries(HRS{Height: height}),
+		ID: c.ID, Generation: c.Generation, Claim: Claim{By: by}, Since: now,
+		Entries: importedEntries(HRS{Height: height}),
 	})
 }
 
@@ -99,7 +100,8 @@ func ExportRequest(state []byte, chain string) []byte {
 // ForgetRequest encodes a request to remove an exported chain from the state. state is the current state, as for
 // ImportRequest.
 func ForgetRequest(state []byte, chain string) []byte {
-	return encodeRequest(opForget, Chain{ID: chain, Generation: generationOf(state, chain), Entries: importedEntries(HRS{})})
+	return encodeRequest(opForget,
+		Chain{ID: chain, Generation: generationOf(state, chain), Entries: importedEntries(HRS{})})
 }
 
 // AlarmRequest encodes a request to stop signing for a chain because DecisionCache.IsForeignVote has found another

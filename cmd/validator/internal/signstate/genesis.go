@@ -44,7 +44,8 @@ func genesisRequest(i Import, have Chain, state []byte) ([]byte, error) {
 			"previous chain, or pass its RPC URL with --rpc", errChainStarted, i.RequestedHeight)
 	case first.Compare(have.LatestHRS()) < 0:
 		return nil, fmt.Errorf("%w: the cluster's state is at %v. %s", errPassedGenesis, have.LatestHRS(), resetAdvice)
-	case have.IsOpen() && !have.IsFreshImport(): // raising the HRS would stop the validator from signing on the running chain
+	case have.IsOpen() && !have.IsFreshImport():
+		// Raising the HRS would stop the validator from signing on the running chain.
 		return nil, fmt.Errorf("%w: the cluster has signed %v. If that chain has ended, export it first",
 			errChainStarted, have.LatestHRS())
 	case have.IsOpen() && have.LatestHRS() == first:

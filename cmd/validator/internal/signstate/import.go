@@ -108,7 +108,8 @@ func (r rules) buildImportRequest(i Import, before, now []byte) ([]byte, error) 
 	last := MaxHRS(r.lastHRS(i), have.Foreign)
 	switch {
 	case last.Compare(have.LatestHRS()) > 0:
-	case have.IsFreshImport() && i.Observation != nil && (have.LatestHRS().Height-i.Observation.Height > maxLead || r.anyLower):
+	case have.IsFreshImport() && i.Observation != nil &&
+		(have.LatestHRS().Height-i.Observation.Height > maxLead || r.anyLower):
 		return lowerRequest(now, i.Chain, i.Key, last, i.Time), nil
 	case i.Observation == nil && have.LatestHRS().Height-last.Height > maxLead:
 		return nil, fmt.Errorf("%w: an earlier import recorded %v as the last signed position. Replacing it with a "+

@@ -107,8 +107,8 @@ func (s *Scrubber) Run(ctx context.Context) {
 }
 
 // RunPass checks the latest state and then the committed blocks, each from where an interrupted pass stopped, and
-// repairs corrupt blocks. The returned error describes any corruption that remains. Pass must not be called while Run
-// is running, unless cfg.Interval is 0.
+// repairs corrupt blocks. The returned error describes any corruption that remains. RunPass must not be called while
+// Run is running, unless cfg.Interval is 0.
 func (s *Scrubber) RunPass(ctx context.Context) error {
 	s.savedAt = time.Now()
 	defer s.saveProgress()

@@ -57,7 +57,7 @@ func (s *source) fetchBlocks(ctx context.Context, req blockRequest, from, to blo
 	})
 }
 
-// fetchHeaders is like blocks, but requests only the block headers.
+// fetchHeaders is like fetchBlocks, but requests only the block headers.
 func (s *source) fetchHeaders(ctx context.Context, from, to block.Height, take func(block.Header) error) error {
 	a, err := s.request(ctx, pathHeaders, rangeQuery(from, to), "", chunkBytes+maxHeaderBytes)
 	if err != nil {

@@ -127,7 +127,9 @@ func (c *Client) findOffer(ctx context.Context, at, least block.Height) (Offer, 
 
 // collectCandidates collects the states that the peers offer, sorted by descending height. It also returns the highest
 // signed height that any peer reported.
-func (c *Client) collectCandidates(ctx context.Context, at block.Height) (out []*candidateState, tip block.Height, err error) {
+func (c *Client) collectCandidates(
+	ctx context.Context, at block.Height,
+) (out []*candidateState, tip block.Height, err error) {
 	byHeight := map[block.Height]*candidateState{}
 	var forked error
 	add := func(h signedHeader) *candidateState {

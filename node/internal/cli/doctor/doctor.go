@@ -120,7 +120,8 @@ func (d *Diagnosis) checkLocalPorts(ctx context.Context, files *config.Node) {
 	if err := errors.Join(errs...); err != nil {
 		d.addFinding(api.LevelCritical, c.ID, "cannot listen: %s", admin.OneLine(err))
 	} else {
-		d.addFinding(api.LevelWarning, c.ID, "not running, and its ports are free: start the node to test its connections")
+		d.addFinding(api.LevelWarning, c.ID,
+			"not running, and its ports are free: start the node to test its connections")
 	}
 }
 
@@ -172,14 +173,15 @@ func (d *Diagnosis) checkBackups(ctx context.Context, n *operator.Node) {
 			d.addFinding(api.LevelWarning, m.ID+" backup", "%s", p.Text)
 		}
 	}
-	d.addFinding(api.LevelOK, "backup", "%s", cmp.Or(health.DescribeBackup(c), "no backup has been made yet: see BACKUP.md"))
+	d.addFinding(api.LevelOK, "backup", "%s",
+		cmp.Or(health.DescribeBackup(c), "no backup has been made yet: see BACKUP.md"))
 }
 
 // checkBackupRecipient warns if a running node's backup.recipient differs from the one in the local config file.
 func (d *Diagnosis) checkBackupRecipient(id string, c *adminapi.Diagnostics, local *config.Config) {
 	if want := adminapi.BackupKeyID(local.Backup.Recipient); c.BackupKey != want {
-		d.addFinding(api.LevelWarning, id+" backup", "backup.recipient differs from the config file of %s (this node uses "+
-			"key %s, the file specifies %s): reload all nodes with the same recipient", local.ID,
+		d.addFinding(api.LevelWarning, id+" backup", "backup.recipient differs from the config file of %s (this node "+
+			"uses key %s, the file specifies %s): reload all nodes with the same recipient", local.ID,
 			cmp.Or(c.BackupKey, "none"), cmp.Or(want, "none"))
 	}
 }
@@ -227,7 +229,8 @@ func (d *Diagnosis) checkNetworkPath(from string, p adminapi.Path) {
 	if p.GossipError != "" {
 		d.addFinding(api.LevelCritical, subject, "TCP to the gossip port fails: %s", p.GossipError)
 	} else if !p.LargePacketsOK {
-		d.addFinding(api.LevelCritical, subject, "small packets reach %s, but large packets do not: check the MTU", p.Addr)
+		d.addFinding(api.LevelCritical, subject,
+			"small packets reach %s, but large packets do not: check the MTU", p.Addr)
 	}
 	if p.PeerError != "" {
 		d.addFinding(api.LevelCritical, subject, "TCP to the peer port fails: %s", p.PeerError)
@@ -254,7 +257,7 @@ func (d *Diagnosis) recommendPerformance(timeout time.Duration, performance int)
 	if driver.TimingOf(d.Performance).MinElection > timeout {
 		level = api.LevelWarning
 	}
-	d.addFinding(level, "timing", "raftify.performance should be at least %d on all nodes, for a round trip of %s and an "+
-		"fsync of %s (currently %d)",
+	d.addFinding(level, "timing", "raftify.performance should be at least %d on all nodes, for a round trip of %s and "+
+		"an fsync of %s (currently %d)",
 		d.Performance, health.FormatDuration(d.rtt), health.FormatDuration(d.fsync), performance)
 }

@@ -86,7 +86,8 @@ func (n *Node) hasInvitedFiles(status *api.Status, x config.NodeSpec) bool {
 		return false
 	}
 	self, _ := cfg.Self()
-	return self.ID == x.ID && slices.Contains(status.InvitedKeys, self.PublicKey) && hasHost(cfg.Raftify.GossipAddr(), x)
+	return self.ID == x.ID && slices.Contains(status.InvitedKeys, self.PublicKey) &&
+		hasHost(cfg.Raftify.GossipAddr(), x)
 }
 
 // invite writes the files for nodes that are not yet members, and registers their keys with the cluster.

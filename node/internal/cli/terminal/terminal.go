@@ -55,7 +55,8 @@ func (w logWriter) WriteLevel(level zerolog.Level, event []byte) (int, error) {
 	var format io.Writer = &line
 	if w.console {
 		format = zerolog.ConsoleWriter{
-			Out: &line, NoColor: true, TimeFormat: w.timeFormat, TimeLocation: time.UTC, FormatMessage: sanitizeLogMessage,
+			Out: &line, NoColor: true, TimeFormat: w.timeFormat, TimeLocation: time.UTC,
+			FormatMessage: sanitizeLogMessage,
 		}
 	}
 	n, err := format.Write(event)

@@ -181,8 +181,8 @@ func (c *Chain) resend(id core.NodeID, p *followerProgress) {
 //
 // The rule is safe because no later leader can miss such a block. Suppose that height h is committed in term T.
 //
-//  1. A follower acknowledges in T only when its durable chain is synced to T (see ack). So a majority has a durable
-//     [Position] of at least (T, h).
+//  1. A follower acknowledges in T only when its durable chain is synced to T (see maybeSendAck). So a majority has a
+//     durable [Position] of at least (T, h).
 //  2. The winner of a later term has the votes of a majority, so one of its voters is among those nodes. That voter
 //     acknowledged before it voted, because a vote ends its part in T. Its vote reports at least (T, h).
 //  3. The winner adopts the greatest position of its votes (see chooseBestChain). If that position is of term T, it is

@@ -41,7 +41,9 @@ type reportedLease struct {
 // New returns a Writer that writes to w, which should be unbuffered. After the first write error, the Writer logs the
 // error and stops writing.
 func New(w io.Writer, log zerolog.Logger) *Writer {
-	t := &Writer{to: w, log: log, clock: sharedClockNanos, since: nanosBetween, sentTerms: map[core.MessageType]core.Term{}}
+	t := &Writer{
+		to: w, log: log, clock: sharedClockNanos, since: nanosBetween, sentTerms: map[core.MessageType]core.Term{},
+	}
 	t.enc = json.NewEncoder(&t.buf)
 	t.enc.SetEscapeHTML(false)
 	return t

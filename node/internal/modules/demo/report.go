@@ -122,7 +122,8 @@ func (r *Report) measure(l *load.Load, begin, end time.Time) {
 func latencyPercentiles(took []time.Duration) Latency {
 	slices.Sort(took)
 	return Latency{
-		P50: toMillis(load.Percentile(took, 50)), P99: toMillis(load.Percentile(took, 99)), Max: toMillis(load.Percentile(took, 100)),
+		P50: toMillis(load.Percentile(took, 50)), P99: toMillis(load.Percentile(took, 99)),
+		Max: toMillis(load.Percentile(took, 100)),
 	}
 }
 

@@ -151,8 +151,8 @@ func (r *run) runFailoversUnderLoad(ctx context.Context) (err error) {
 		return err
 	}
 	begin := r.load.StartedAt
-	r.screen.recordEvent(plain, "%d accounts are sending payments through all %d nodes; %s is the leader", r.opts.Clients,
-		len(r.Nodes), leader.ID)
+	r.screen.recordEvent(plain, "%d accounts are sending payments through all %d nodes; %s is the leader",
+		r.opts.Clients, len(r.Nodes), leader.ID)
 	var showing sync.WaitGroup
 	showing.Go(func() { r.showProgress(paying, begin) })
 
@@ -263,7 +263,8 @@ func (r *run) failover(ctx context.Context, all bool) error {
 		seen = first // an acknowledgement proves that there was a leader before our poll saw it
 	}
 	f.LeaderMs = toMillis(seen.Sub(killed))
-	r.screen.recordEventAt(seen, green, "%s elected leader in term %d, %.0f ms after the kill", f.Leader, f.Term, f.LeaderMs)
+	r.screen.recordEventAt(seen, green, "%s elected leader in term %d, %.0f ms after the kill", f.Leader, f.Term,
+		f.LeaderMs)
 	if err := r.await(ctx, "a new payment of each account", func() bool {
 		longest, complete := r.load.LongestWait(killed)
 		f.LongestWaitMs = toMillis(longest)

@@ -112,8 +112,8 @@ func (m *ResolveMessage) Execute(h chain.Host) error {
 	p.UnconfirmedVersion = p.KeysVersion
 	p.maybeConfirmRotation()
 	// Delete all pending votes, because they may build on the dropped history. Honest listeners will resend theirs.
-	return errors.Join(ex.deletePrefix(bridgeKey(b.Name+bridgeEvents)), ex.deletePrefix(bridgeKey(b.Name+bridgeResolveVotes)),
-		ex.setProgress(b, p))
+	return errors.Join(ex.deletePrefix(bridgeKey(b.Name+bridgeEvents)),
+		ex.deletePrefix(bridgeKey(b.Name+bridgeResolveVotes)), ex.setProgress(b, p))
 }
 
 // maybeConfirmRotation clears [Progress.Unconfirmed] if the executed events show that the contract has installed those

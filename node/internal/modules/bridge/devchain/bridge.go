@@ -156,7 +156,9 @@ func (b *bridge) withdraw(l *worldState, sender ethsig.Address, w *ledger.Withdr
 		return func() ethwire.Log {
 			b.held[w.ID] = true
 			b.heldUntil = b.startDelay(l, digest, b.stops)
-			held := contract.HeldPayment{Withdrawal: w.ID, Token: w.Token, To: w.To, Amount: w.Amount, Until: b.heldUntil}
+			held := contract.HeldPayment{
+				Withdrawal: w.ID, Token: w.Token, To: w.To, Amount: w.Amount, Until: b.heldUntil,
+			}
 			return held.Log(b.address)
 		}, nil
 	case held && !stopped && l.now < waited.until:

@@ -72,9 +72,9 @@ type outbox struct {
 
 // sendOrResend sends a new transaction for task t or, if one is already in flight, resends it when necessary. It does
 // not wait for the transaction to be mined.
-func (c *Client) sendOrResend(ctx context.Context, t txPurpose, to *ethsig.Address, value *big.Int, data []byte) (ethwire.Hash,
-	error,
-) {
+func (c *Client) sendOrResend(
+	ctx context.Context, t txPurpose, to *ethsig.Address, value *big.Int, data []byte,
+) (ethwire.Hash, error) {
 	if c.config.Key == nil {
 		return ethwire.Hash{}, errNoKey
 	}

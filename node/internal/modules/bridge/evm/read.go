@@ -29,7 +29,9 @@ func (p *provider) callView(ctx context.Context, to ethsig.Address, data []byte,
 
 // callGetters calls the named contract getters, each of which takes no arguments and returns one word, and returns the
 // results in order.
-func (p *provider) callGetters(ctx context.Context, to ethsig.Address, block any, names ...string) (*contract.Words, error) {
+func (p *provider) callGetters(
+	ctx context.Context, to ethsig.Address, block any, names ...string,
+) (*contract.Words, error) {
 	all := &contract.Words{}
 	for _, name := range names {
 		w, err := p.callView(ctx, to, contract.EncodeView(name), block, 1)

@@ -37,7 +37,8 @@ func Audit(ctx context.Context, location string, c *client.Client) error {
 	if newest, err := c.ReadIndex(ctx); err != nil || newest != a.last {
 		return fmt.Errorf("the index is at block %d, but the chain is at block %d: %w", a.last, newest, err)
 	}
-	for _, step := range []func(context.Context) error{a.readOpeningBalances, a.readBlocks, a.readEvents, a.compareState} {
+	steps := []func(context.Context) error{a.readOpeningBalances, a.readBlocks, a.readEvents, a.compareState}
+	for _, step := range steps {
 		if err := step(ctx); err != nil {
 			return err
 		}
@@ -114,7 +115,8 @@ func (a *auditor) readBlocks(ctx context.Context) error {
 			return fmt.Errorf("blocks from %d: %w", h, err)
 		}
 		for _, b := range blocks {
-			a.expectRow("blocks", b.Height, b.Hash, b.Time, b.ChainVersion, b.Proposer, b.StateRoot, len(b.Transactions))
+			a.expectRow("blocks", b.Height, b.Hash, b.Time, b.ChainVersion, b.Proposer, b.StateRoot,
+				len(b.Transactions))
 			for i := 0; i < len(b.Transactions) && b.Height > a.first; i++ {
 				var payload struct {
 					Sender   string `json:"public_key"`

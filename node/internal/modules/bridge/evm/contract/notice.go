@@ -37,7 +37,8 @@ type HeldPayment struct {
 
 // Log returns the log that the contract emits when it holds the payment. The transaction hash is left unset.
 func (h *HeldPayment) Log(contract ethsig.Address) ethwire.Log {
-	return noticeLog(contract, topicHeld, h.Withdrawal, Address(h.Token), Address(h.To), Amount(h.Amount), Uint(h.Until))
+	return noticeLog(contract, topicHeld, h.Withdrawal, Address(h.Token), Address(h.To), Amount(h.Amount),
+		Uint(h.Until))
 }
 
 // AnnouncedChange is a change of keys or settings that has been submitted to the contract but not yet installed.
@@ -94,7 +95,8 @@ func (w *PendingCalls) Apply(l *ethwire.Log) error {
 	switch tx := l.TransactionHash; l.Topics[0] {
 	case topicHeld:
 		in = logWords(l, 2, 4)
-		w.Payments = append(w.Payments, HeldPayment{in.Uint(1), in.Address(2), in.Address(3), in.Amount(4), in.Uint(5), tx})
+		w.Payments = append(w.Payments,
+			HeldPayment{in.Uint(1), in.Address(2), in.Address(3), in.Amount(4), in.Uint(5), tx})
 	case topicAnnounced:
 		in = logWords(l, 2, 3)
 		w.Sets = append(w.Sets, AnnouncedChange{in.Uint(1), in.Word(2), in.Uint(3), tx, in.Uint(4) == 1})
