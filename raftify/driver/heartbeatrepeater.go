@@ -27,7 +27,7 @@ type heartbeatRepeater struct {
 
 	lastTurn  atomicInstant                 // when the owner loop last ran
 	heartbeat atomic.Pointer[sentHeartbeat] // the latest heartbeat; nil if this node is not the leader
-	quit      chan struct{}                 // closed by end
+	quit      chan struct{}                 // closed by shutdown
 	done      chan struct{}                 // closed when run returns
 }
 

@@ -54,8 +54,8 @@ func (t *Tracker) applyDeferredRejections() {
 }
 
 // applyRejection acts on the rejection r if the block that r was decided on is final: it either responds to the client
-// or resends the transaction. swept means that r has already been deferred until a sweep. settle reads from the store,
-// so it must be called without the lock, which the owner loop also takes.
+// or resends the transaction. swept means that r has already been deferred until a sweep. applyRejection reads from the
+// store, so it must be called without the lock, which the owner loop also takes.
 func (t *Tracker) applyRejection(r *peerapi.Rejection, swept bool) {
 	if r.DecidedOn.Height > t.cfg.Chain.State().Height() {
 		return

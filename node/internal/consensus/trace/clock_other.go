@@ -8,8 +8,8 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// monotonic reads the wall clock, because there is no portable monotonic clock that processes share.
+// sharedClockNanos reads the wall clock, because there is no portable monotonic clock that processes share.
 func sharedClockNanos() int64 { return time.Now().UnixNano() }
 
-// elapsed returns 0, because the two clocks have different origins.
+// nanosBetween returns 0, because the two clocks have different origins.
 func nanosBetween(core.Instant, int64) int64 { return 0 }
