@@ -53,7 +53,7 @@ func TestObserversAreReady(t *testing.T) {
 		"another build": {trials{
 			"n1": old, "n2": old, "n3": old, "n4": peerapi.TrialResult{On: local, Root: block.Hash{5}},
 			"n5": peerapi.TrialResult{On: local, Root: block.Hash{6}}, "n6": 4,
-		}, 2, "n5: its code", false},
+		}, 2, "n5: the node's code", false},
 		"no state yet": {
 			trials{"n1": old, "n2": old, "n3": old, "n4": peerapi.TrialResult{}, "n5": peerapi.TrialResult{}},
 			0, "n4: " + noStateYet, false,
