@@ -20,7 +20,7 @@ func TestAlarmNamesTheMachine(t *testing.T) {
 		o.record(original, netip.MustParseAddrPort("10.0.0.2:7000"))
 		const machine = ". The process is running on the machine at 10.0.0.9:7000"
 		got := o.describe("b", 4)
-		if got != machine+". The machine at 10.0.0.2:7000 is also running as b, so one of them is a clone" {
+		if got != machine+". The machine at 10.0.0.2:7000 is also running as b, so one of the machines is a clone" {
 			t.Error(got)
 		}
 		<-time.After(originTTL)

@@ -9,6 +9,7 @@ import (
 	"io"
 	"math"
 	"slices"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -262,7 +263,7 @@ func TestRebuildWithCorruptTable(t *testing.T) {
 	}
 	var log strings.Builder
 	cfg.Store, cfg.Logger = w.store, zerolog.New(&log)
-	if err := rollBackState(cfg, nil); err != nil || !strings.Contains(log.String(), blockstore.CorruptTableHint) {
+	if err := rollBackState(cfg, nil); err != nil || !strings.Contains(log.String(), strconv.Quote(blockstore.CorruptTableHint)) {
 		t.Errorf("%v, log %s", err, &log)
 	}
 }

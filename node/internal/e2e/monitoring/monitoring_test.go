@@ -166,7 +166,7 @@ func checkLinks(t *testing.T, rules string) {
 func TestAlertsFireBeforeReasonsExpire(t *testing.T) {
 	t.Chdir(rulesDir)
 	need(t, "promtool")
-	lasts := regexp.MustCompile(`TroubleLasts = (\d+) \* time.Minute`).
+	lasts := regexp.MustCompile(`ProblemTTL = (\d+) \* time.Minute`).
 		FindStringSubmatch(read(t, "../../node/internal/execution/appreport.go"))
 	if lasts == nil {
 		t.Fatal("execution.ProblemTTL is not defined in minutes")
