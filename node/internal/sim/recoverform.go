@@ -96,7 +96,7 @@ func (d *disaster) form(members []*machine, first *machine) (*machine, *recovery
 		}
 		i := slices.IndexFunc(members, func(m *machine) bool {
 			return strings.Contains(err.Error(), strconv.Quote(m.id)+" at") &&
-				strings.Contains(err.Error(), "this command there")
+				strings.Contains(err.Error(), "run this command")
 		})
 		if i < 0 || !errors.Is(err, recovery.ErrRefused) {
 			d.reportProblem("recover start on %s: %v", first.id, err)
