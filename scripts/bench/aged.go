@@ -31,7 +31,7 @@ func runAged(ctx context.Context, bed *testbed, args []string) error {
 	accounts := flags.Int("accounts", 1_000_000, "number of accounts that agechain created")
 	// Checkpoints and compactions are a large part of an aged cluster's work. Measurements must be long enough to
 	// include them, and the remainder must not slow down the fresh cluster.
-	o := options{cooldown: 10 * time.Second}
+	o := options{cooldown: 2 * time.Minute}
 	o.addFlags(flags, "1,512,48x1x64", 20*time.Second)
 	if err := bed.open(flags, args); err != nil {
 		return err

@@ -30,7 +30,7 @@ type options struct {
 	warm, measure time.Duration
 	profile       time.Duration
 	fsyncs        bool
-	cooldown      time.Duration // the longest wait for a system's background work after each measurement
+	cooldown      time.Duration // the longest wait for a system's background work between measurements
 }
 
 const defaultMeasure = 2500 * time.Millisecond
@@ -254,6 +254,10 @@ func (r *report) idle(ctx context.Context, o options, systems []*system) error {
 		if err != nil {
 			return err
 		}
+		// A node that has just started is still prefetching its state.
+		if err := awaitIdle(st.pids, o.cooldown); err != nil {
+			return err
+		}
 		pids = append(pids, st.pids...)
 	}
 	before, err := proc.Read(pids)
@@ -327,6 +331,9 @@ func awaitIdle(pids []int, limit time.Duration) error {
 		if err != nil || sum(after.Since(before).PIDs) < idleCores {
 			return err
 		}
+	}
+	if limit > 0 {
+		fmt.Fprintf(os.Stderr, "\nwarning: the nodes are still busy after %v, which distorts the results\n", limit)
 	}
 	return nil
 }

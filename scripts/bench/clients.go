@@ -71,7 +71,7 @@ func (w etcdWriter) close() { _ = w.client.Close() }
 type clients struct {
 	writers []writer
 	nonces  []uint64 // number of acknowledged writes, by account
-	// deadline limits a single attempt, and patience limits all attempts of one write together. baton's client needs no
+	// deadline limits a single attempt, and timeout limits all attempts of one write together. baton's client needs no
 	// deadline. etcd's client has no timeout of its own, so without a deadline it would wait until a dead node returns.
 	deadline, timeout time.Duration
 }

@@ -154,7 +154,7 @@ func splitCPUTime(total float64, profiles ...*profile.Profile) nodeTime {
 	return t
 }
 
-// categoryOf returns the name of the first category in uses that matches one of the functions, or "" if none does.
+// categoryOf returns the name of the first category that matches one of the functions, or "" if none does.
 func categoryOf(functions string) string {
 	for _, a := range cpuCategories {
 		if slices.ContainsFunc(a.texts, func(text string) bool { return strings.Contains(functions, text) }) {
