@@ -41,7 +41,7 @@ func (i inspector) Inspect(ctx context.Context, id string, topic adminapi.Topic)
 	if id != i.node.cfg.ID {
 		return i.node.client.Inspect(ctx, id, topic)
 	}
-	resp, err := peerHandler{i.node}.Inspect(ctx, topic)
+	resp, err := peerHandler(i).Inspect(ctx, topic)
 	if err != nil {
 		return nil, err
 	}

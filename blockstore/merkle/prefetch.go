@@ -1,11 +1,11 @@
 package merkle
 
-// readsPerPause is the number of nodes that Prefetch reads between calls to its pace callback.
+// readsPerPause is the number of nodes that Prefetch reads between calls to its throttle callback.
 const readsPerPause = 256
 
 // Prefetch warms the cache, so that block execution does not wait for disk reads after a restart. It loads nodes level
 // by level from the root, until all nodes are cached or the cache is 7/8 full. It calls throttle every few hundred
-// reads. pace may block to throttle disk usage, and may return an error to stop Prefetch.
+// reads. throttle may block to throttle disk usage, and may return an error to stop Prefetch.
 func (m *Map) Prefetch(throttle func() error) error {
 	if m.root == nil {
 		return nil

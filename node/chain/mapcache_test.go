@@ -39,8 +39,16 @@ func TestIsCacheable(t *testing.T) {
 	for want, values := range map[bool][]any{
 		true: {"", false, int8(0), time.Second, payment{}, struct{ payment }{}},
 		false: {
-			[]byte{}, map[string]int{}, new(int), [1][]int{}, struct{ *payment }{}, time.Time{}, big.Int{},
-			jsonCounter(0), textCounter(0), [1]jsonCounter{}, struct{ C textCounter }{},
+			[]byte{},
+			map[string]int{},
+			new(int),
+			[1][]int{},
+			struct{ *payment }{},
+			time.Time{},
+			big.Int{},
+			jsonCounter(0), textCounter(0),
+			[1]jsonCounter{},
+			struct{ C textCounter }{},
 		},
 	} {
 		for _, v := range values {

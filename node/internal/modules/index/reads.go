@@ -110,7 +110,10 @@ func (x *index) AccountHistory(ctx context.Context, account block.Key, q api.His
 		var found []api.HistoryTx
 		var t api.HistoryTx
 		targets := []any{
-			&t.Height, &t.Index, textScanner{&t.Hash}, textScanner{&t.Sender}, &t.Nonce, &t.Time,
+			&t.Height, &t.Index,
+			textScanner{&t.Hash},
+			textScanner{&t.Sender},
+			&t.Nonce, &t.Time,
 			textScanner{&t.Position.BlockHash},
 		}
 		if err := scanRows(ctx, tx, query, args, targets, func() { found = append(found, t) }); err != nil {

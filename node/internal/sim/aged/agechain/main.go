@@ -58,7 +58,7 @@ func run(ctx context.Context) (err error) {
 	}
 	program, apps := config.Program{Name: "baton"}, []chain.App{chain.Ledger{}}
 	o.Messages = aged.Transfers(o.Blocks, *accounts)
-	if o.Sender, err = program.LoadKey(*key); err != nil { //nolint:contextcheck // LoadKey takes no context
+	if o.Sender, err = program.LoadKey(*key); err != nil {
 		return err
 	}
 	if files.Out == "" {
