@@ -224,7 +224,8 @@ func (t template) writeNewMember(n NodeSpec, m machine) (JoinResult, error) {
 	} else {
 		// The member stays on its machine and keeps its data directory, but we cannot know that path from here.
 		res.Notes = []string{fmt.Sprintf("the new config copies the settings of %s, including data_dir %s: before "+
-			"restarting %s, restore any settings that differed in its old config",
+			"restarting %s, restore any settings that differed in its old config (such as data_dir, lead or listen "+
+			"addresses)",
 			base.ID, base.DataDir, m.id)}
 	}
 	c, notes, err := t.writeNode(n.Out, m)

@@ -175,7 +175,7 @@ func (c *Core) checkSender(now Instant, h Header, cfg *Configuration, response b
 		return dropErrorf("%s (incarnation %v) is not a member", h.From, h.Inc)
 	}
 	if c.isFromExitedRun(now, h) {
-		return dropErrorf("boot %d of %s has ended", h.Boot, h.From)
+		return dropErrorf("the sending process on %s (boot %d) has exited", h.From, h.Boot)
 	}
 	if err := c.checkRun(c.markFromHeader(h)); err != nil {
 		return err

@@ -154,8 +154,11 @@ func New(opt Options) (*Node, error) {
 	if opt.Store == nil {
 		return nil, errors.New("a Store is required")
 	}
-	if opt.NodeKey != nil && (len(opt.NodeKey) != ed25519.PrivateKeySize || opt.PeerKey == nil) {
-		return nil, errors.New("a NodeKey must be a 64-byte Ed25519 private key, and requires PeerKey")
+	if opt.NodeKey != nil && len(opt.NodeKey) != ed25519.PrivateKeySize {
+		return nil, fmt.Errorf("option NodeKey has %d bytes, want a 64-byte Ed25519 private key", len(opt.NodeKey))
+	}
+	if opt.NodeKey != nil && opt.PeerKey == nil {
+		return nil, errors.New("option NodeKey requires PeerKey")
 	}
 	if opt.Clock == nil {
 		opt.Clock = SystemClock()
