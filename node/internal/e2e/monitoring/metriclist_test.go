@@ -111,7 +111,7 @@ func declaredMetrics(t *testing.T) map[string]metric {
 
 var (
 	// metricHelper matches the functions that take a metric's name and help text as consecutive arguments.
-	metricHelper = regexp.MustCompile(`(?i)(^|\.)(gauge|counter|histogram|desc|metric|emit|waiting)$`)
+	metricHelper = regexp.MustCompile(`(?i)(^|\.)(gauge|counter|histogram|(new)?desc|metric|emit|waiting)$`)
 	metricOpts   = regexp.MustCompile(`^prometheus\.\w+Opts$`)
 	helpLine     = regexp.MustCompile(`^# HELP (baton_\w+) (.*)\n`)
 	identifier   = regexp.MustCompile(`^[a-z][a-z0-9_]*$`)
