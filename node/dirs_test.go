@@ -157,7 +157,7 @@ func TestDuplicateNodeID(t *testing.T) {
 			}
 			return sum > 0
 		})
-		if text := log.take(); !strings.Contains(text, "the machine at "+address(3)+":7000 is asking to join") {
+		if text := log.take(); !strings.Contains(text, "the machine at "+address(3)+":7000, which is asking to join") {
 			t.Errorf("the alarm does not name the second machine:\n%s", text)
 		}
 		c.pay(lead, 5)

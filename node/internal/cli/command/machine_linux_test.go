@@ -173,7 +173,7 @@ func TestSourceAddress(t *testing.T) {
 func TestAdviceForAFullDisk(t *testing.T) {
 	out := inNamespaces(t, "fulldisk.sh")
 	clitest.MustContain(t, out, "Next: Free space", "might fail to restart", "block 2")
-	if strings.Contains(out, "restart") {
+	if strings.Contains(strings.Replace(out, "might fail to restart", "", 1), "restart") {
 		t.Errorf("the advice mentions a restart:\n%s", out)
 	}
 }

@@ -455,7 +455,7 @@ func TestMistakeDeletedFiles(t *testing.T) {
 		}
 		c.ok(err)
 	}
-	c.shows(`(?s)(deleted or replaced.*){3}block export.*reinit`)
+	c.shows(`(?s)(deleted or replaced.*){3}block export.*"Corrupt data"`)
 	c.command(c.processors[0], "block", "export", "--out", filepath.Join(t.TempDir(), "backup"))
 	clitest.MustContain(t, clitest.MustFail(t, c.program, "reinit", "--force", "--config", c.processors[0].Config),
 		"in use")
@@ -463,7 +463,7 @@ func TestMistakeDeletedFiles(t *testing.T) {
 		for _, other := range c.processors { // reinit may ask any of them
 			c.await(other.ID+" knows of the damage", func() (bool, error) {
 				body, err := other.Get(t.Context(), "/v1/cluster")
-				return regexp.MustCompile(n.ID + ` \(\S+\): files of`).Match(body), err
+				return regexp.MustCompile(n.ID + ` \(\S+\): data files`).Match(body), err
 			})
 		}
 		c.command(n, "check", "--stop", n.ID)
