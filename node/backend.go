@@ -261,24 +261,21 @@ func (e engineObserver) Rejected(term core.Term, rejections []execution.Rejectio
 	e.node.submit.Rejected(term, rejections)
 }
 
-// ErrPeersChanged is returned by SetPeers when the set of peers differs from the set that the node was started with.
-var ErrPeersChanged = driver.ErrPeersChanged
-
 // SetPeers updates the peers' addresses on a running node: links contains their peer link addresses, and gossip their
 // gossip addresses, as in driver.Config. If the peers' ids or keys, or this node's own address, have changed, it
-// returns ErrPeersChanged and changes nothing. Existing connections stay open, and a new address takes effect on the
-// next dial. An address given with `member add` takes precedence. SetPeers is safe for concurrent use.
+// returns driver.ErrPeersChanged and changes nothing. Existing connections stay open, and a new address takes effect on
+// the next dial. An address given with `member add` takes precedence. SetPeers is safe for concurrent use.
 func (n *Node) SetPeers(links []peer.Peer, gossip []core.Peer) error {
 	n.reloadMu.Lock()
 	defer n.reloadMu.Unlock()
 	old := n.peers.Configured()
 	if len(old) != len(links) {
-		return fmt.Errorf("set peers: %w", ErrPeersChanged)
+		return fmt.Errorf("set peers: %w", driver.ErrPeersChanged)
 	}
 	for _, p := range links {
 		i := slices.IndexFunc(old, func(q peer.Peer) bool { return q.ID == p.ID })
 		if i < 0 || !old[i].PublicKey.Equal(p.PublicKey) || p.ID == n.cfg.ID && p.Addr != old[i].Addr {
-			return fmt.Errorf("set peers: %s: %w", p.ID, ErrPeersChanged)
+			return fmt.Errorf("set peers: %s: %w", p.ID, driver.ErrPeersChanged)
 		}
 	}
 	if err := n.raft.SetPeers(gossip); err != nil {

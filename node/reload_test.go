@@ -17,6 +17,7 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
 	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/driver"
 )
 
 // TestGenesisMismatchIsReported gives one node a different genesis.json. Both that node and its peers must log the
@@ -132,7 +133,7 @@ func TestPeersAreMoved(t *testing.T) {
 		stranger[2].PublicKey = pubKey(testKey(77))
 		for name, links := range map[string][]peer.Peer{"fewer": before.Peer.Peers[:2], "another key": stranger} {
 			if err := c.nodes[0].SetPeers(links, before.Raftify.Peers); !errors.Is(err,
-				ErrPeersChanged) {
+				driver.ErrPeersChanged) {
 				t.Errorf("%s: %v", name, err)
 			}
 		}

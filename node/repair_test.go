@@ -15,6 +15,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/internal/storetest"
 	"github.com/baton-ha/baton/raftify/core"
 )
@@ -230,7 +231,7 @@ func TestCorruptStateIsRebuilt(t *testing.T) {
 					}
 					cancel()
 					err = <-ended
-					if errors.Is(err, ErrStateCorrupt) {
+					if errors.Is(err, execution.ErrStateCorrupt) {
 						continue // found while the node ran; the next start repairs it
 					}
 					if err != nil {

@@ -15,16 +15,6 @@ import (
 	"github.com/baton-ha/baton/raftify/driver"
 )
 
-// ErrStateCorrupt is returned by Run when the stored state has become unreadable (PROTOCOL R25). The node transfers
-// leadership before it stops. The next call to New rolls back to an older state and rebuilds the later states.
-var ErrStateCorrupt = execution.ErrStateCorrupt
-
-// ErrWrongChain is returned by New when the chain in the data directory does not match the genesis file.
-var ErrWrongChain = execution.ErrWrongChain
-
-// ErrWrongKey is returned by New when Config.ProcessorKey is not one of the chain's processor keys.
-var ErrWrongKey = execution.ErrWrongKey
-
 // restoreOrRepair restores the chain from the store. If a corrupt block prevents that, it fetches the block from peers
 // and tries again. All of this happens before the node takes part in elections or replication.
 func (n *Node) restoreOrRepair(cfg execution.Config) (*execution.RestoredChain, error) {

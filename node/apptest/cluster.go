@@ -25,6 +25,7 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/internal/base"
 	"github.com/baton-ha/baton/node/internal/sim/simulated"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
 	"github.com/baton-ha/baton/raftify/core"
@@ -317,7 +318,7 @@ func (c *Cluster) stopNode(i int, how func(*runningNode)) {
 	defer r.stop()
 	select {
 	case err := <-r.done:
-		if err != nil && !errors.Is(err, node.ErrKilled) {
+		if err != nil && !errors.Is(err, base.ErrKilled) {
 			c.t.Errorf("node %d: %v", i, err)
 		}
 	case <-time.After(waitTimeout):

@@ -26,6 +26,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/cli/reload"
 	"github.com/baton-ha/baton/node/internal/cli/supervise"
 	"github.com/baton-ha/baton/node/internal/consensus/trace"
+	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/internal/recovery"
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
@@ -154,7 +155,7 @@ func newServer(files *config.Node, cfg node.Config) (Node, error) {
 		return node.NewReplica(cfg, files.Config.Upstream)
 	}
 	n, err := node.New(cfg)
-	if errors.Is(err, node.ErrWrongKey) {
+	if errors.Is(err, execution.ErrWrongKey) {
 		// Put the error from CheckProcessorKey first, because it includes the path of the key file.
 		err = errors.Join(files.CheckProcessorKey(), err)
 	}
@@ -231,7 +232,7 @@ func (p *Program) runNode(cmd *cobra.Command, file string, files *config.Node, p
 	if errors.Is(err, context.Canceled) {
 		return nil // a shutdown that interrupts startup is not a failure
 	}
-	if errors.Is(err, node.ErrWrongChain) {
+	if errors.Is(err, execution.ErrWrongChain) {
 		return fmt.Errorf("%w; if genesis.json matches the other nodes' copies, run `%s reinit`",
 			err, p.Program)
 	}
@@ -270,7 +271,7 @@ func (p *Program) runNode(cmd *cobra.Command, file string, files *config.Node, p
 
 // shouldRestart reports whether the supervisor should start a new worker after the node has stopped with err.
 func shouldRestart(parent *supervise.Parent, err error) bool {
-	return parent.Restarting() || errors.Is(err, node.ErrStateCorrupt) && parent.PID() > 0
+	return parent.Restarting() || errors.Is(err, execution.ErrStateCorrupt) && parent.PID() > 0
 }
 
 // runHaltedNode keeps the process in the halted state until the node is allowed to run again. It returns the node's

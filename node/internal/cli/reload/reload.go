@@ -18,6 +18,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/cli/host"
 	"github.com/baton-ha/baton/node/internal/cli/operator"
+	"github.com/baton-ha/baton/raftify/driver"
 )
 
 // Node contains the setters that *node.Node and *node.Replica both support while running.
@@ -123,7 +124,7 @@ func (r *Reloader) applyToProcessor(n *node.Node, d *configDiff, next *config.No
 	if d.unapplied["peer.peers"] || d.unapplied["raftify.peer_list"] {
 		if err := n.SetPeers(cfg.Peer.Peers, cfg.Raftify.Peers); err == nil {
 			d.markApplied("peer.peers", "raftify.peer_list")
-		} else if !errors.Is(err, node.ErrPeersChanged) {
+		} else if !errors.Is(err, driver.ErrPeersChanged) {
 			return err
 		}
 	}
