@@ -24,6 +24,9 @@ var (
 func functions(path string) (map[string]bool, error) {
 	out := map[string]bool{}
 	err := filepath.WalkDir(path, func(file string, d fs.DirEntry, err error) error {
+		if err == nil && d.IsDir() && (d.Name() == "bin" || d.Name() == "node_modules") {
+			return fs.SkipDir // other make targets create and delete files there
+		}
 		if err != nil || d.IsDir() || !strings.HasSuffix(file, ".go") {
 			return err
 		}
