@@ -24,6 +24,10 @@ type payerService struct {
 	db     *sql.DB
 	log    string
 	orders int
+
+	launcher  *launch.Launcher
+	command   []string
+	processes []*launch.Process
 }
 
 func startPayers(s *site, binary string) *payerService {
@@ -33,21 +37,37 @@ func startPayers(s *site, binary string) *payerService {
 	s.must(err)
 	s.must(db.PingContext(s.t.Context()))
 	p := &payerService{site: s, db: db, log: filepath.Join(dir, "log")}
-	launcher := launch.New()
+	p.launcher = launch.New()
+	p.command = append([]string{binary, file, s.payerKey}, s.URLs()...)
 	s.t.Cleanup(func() {
-		launcher.Close()
+		p.killPayers()
+		p.launcher.Close()
 		if s.must(db.Close()); s.t.Failed() {
 			s.t.Log(launch.Tail(p.log, 20))
 		}
 	})
+	p.restartPayers()
+	return p
+}
+
+func (p *payerService) killPayers() {
+	for _, process := range p.processes {
+		process.Kill()
+	}
+	p.processes = nil
+}
+
+// restartPayers replaces both processes, as the recovery guide requires. Otherwise a process could still be retrying a
+// replaced transaction, which the loss of blocks revives.
+func (p *payerService) restartPayers() {
+	p.killPayers()
 	for range 2 {
-		cmd := exec.CommandContext(s.t.Context(), binary, append([]string{file, s.payerKey}, s.URLs()...)...)
-		process, err := launcher.StartLogged(cmd, p.log, nil)
-		s.must(err)
-		s.t.Cleanup(process.Kill)
+		cmd := exec.CommandContext(p.t.Context(), p.command[0], p.command[1:]...)
+		process, err := p.launcher.StartLogged(cmd, p.log, nil)
+		p.must(err)
+		p.processes = append(p.processes, process)
 		p.awaitOpen(0) // the table exists
 	}
-	return p
 }
 
 func (p *payerService) place(orders int) {
@@ -106,8 +126,8 @@ func (p *payerService) repair(report string) {
 	p.wantEachPaidOnce()
 }
 
-// The example payer keeps running while the chain loses some of its payments. Reopening the orders repeats exactly
-// those payments.
+// The example payer is restarted during an outage in which the chain loses some of its payments. Reopening the orders
+// repeats exactly those payments.
 func TestPayerReopensOrders(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
@@ -132,6 +152,7 @@ func TestPayerReopensOrders(t *testing.T) {
 		survivor.Kill()
 		p.pay(lost)
 		launch.Kill(p.Nodes...)
+		p.restartPayers()
 		p.place(duringOutage)
 		report := p.retry(survivor, "recover", "start", "--chain-id", p.Genesis.ChainID, "--lost", "node1,node2")
 		p.must(survivor.Start())
@@ -148,6 +169,7 @@ func TestPayerReopensOrders(t *testing.T) {
 		p.retry(p.Nodes[0], "backup")
 		p.pay(lost)
 		launch.Kill(p.Nodes...)
+		p.restartPayers()
 		p.place(duringOutage)
 		p.repair(p.restore())
 
