@@ -195,8 +195,8 @@ func TestGuide(t *testing.T) {
 			if name == "bridge" {
 				home["evmnode"] = build(t, `CGO_ENABLED=0 go -C node/internal/modules/bridge/evmtest build -o "$OUT" ./evmnode`)
 			}
-			if name == "gameday" {
-				home["shop"] = "testdata/shop.sh"
+			if name == "incidents" {
+				home["payer"] = "testdata/payer.sh"
 			}
 			if strings.HasPrefix(name, "ansible") {
 				home["play"] = "testdata/play.sh"

@@ -1,11 +1,13 @@
 #!/usr/bin/env bash
-# The client for the power scenarios. It runs on admin, and appends each receipt to the file "receipts".
+# The client for power.txt and incidents.txt. It runs on admin, and appends each receipt to the file "receipts".
 #
-#	payer start      send payments in the background, and wait for the first receipts
-#	payer stop       stop sending payments
-#	payer await      wait for five more receipts
-#	payer verify     fail unless node1 to node3 return every receipt unchanged
-#	payer survived   wait until the cluster accepts payments again, and all nodes have all receipts
+#	payer start         send payments in the background, and wait for the first receipts
+#	payer stop          stop sending payments
+#	payer await         wait for five more receipts
+#	payer verify        fail unless node1 to node3 return every receipt unchanged
+#	payer survived      wait until the cluster accepts payments again, and all nodes have all receipts
+#	payer healthy       like survived, but also require three voters that reject requests without a token
+#	payer lost HEIGHT   fail unless the nodes have lost exactly the receipts from that height on, and at least one
 set -euo pipefail
 export SSL_CERT_FILE=ca.pem BATON_TOKEN=file:shop.token
 
@@ -34,27 +36,55 @@ stop() { systemctl stop payer; }
 has() { (($(wc -l <receipts) >= $1)); }
 await() { retry has $(($(wc -l <receipts) + 5)); }
 
-# compare NUMBER fails unless that node returns all receipts in the file "expected", which lists their
-# transaction hashes and block hashes.
+# parse prints the transaction hash, height and block hash of each receipt on standard input, sorted.
+parse() { sed -En 's/^final: transaction (\w+) .* ([0-9]+) \((\w+)\)$/\1 \2 \3/p' | sort -u; }
+
+# compare NUMBER fails unless that node returns all receipts in the file "expected", and none in the file "unexpected".
 compare() {
-	local lost
-	sed -E "s|(\w+) .*|url https://10.0.0.$1:7002/v1/transactions/\1|" expected |
+	local lost kept
+	sed -E "s|(\w+) .*|url https://10.0.0.$1:7002/v1/transactions/\1|" expected unexpected |
 		curl -sS --fail-early -m 10 --cacert ca.pem --oauth2-bearer "$(<shop.token)" -K - >responses || return
-	lost=$(sed -En 's/^\{"hash":"(\w+)".*"block_hash":"(\w+)".*/\1 \2/p' responses | comm -23 expected - | wc -l)
-	echo "node$1 lacks $lost of $(wc -l <expected) receipts"
-	((lost == 0))
+	sed -En 's/^\{"hash":"(\w+)".*"height":([0-9]+),.*"block_hash":"(\w+)".*/\1 \2 \3/p' responses | sort -u >returned
+	lost=$(comm -23 expected returned | wc -l)
+	kept=$(comm -12 unexpected returned | wc -l)
+	echo "node$1 lacks $lost of $(wc -l <expected) receipts, and has $kept of $(wc -l <unexpected) declared lost"
+	((lost == 0 && kept == 0))
 }
 
 # verify [retry]
 verify() {
-	sed -En 's/^final: transaction (\w+) .*\((\w+)\)$/\1 \2/p' receipts | sort -u >expected
+	parse <receipts >expected
+	: >unexpected
 	test -s expected
 	for i in 1 2 3; do "$@" compare $i; done
+}
+
+# lost HEIGHT [retry] requires a stopped client. If the check passes, it removes the lost receipts from "receipts", so
+# the loss does not excuse any later receipt.
+lost() {
+	awk -v height="$1" '$9 < height' receipts >remaining
+	parse <remaining >expected
+	parse <receipts | comm -23 - expected >unexpected
+	test -s expected
+	for i in 1 2 3; do "${@:2}" compare $i; done
+	test -s unexpected
+	mv remaining receipts
 }
 
 survived() {
 	await
 	verify retry
+}
+
+all_vote() { baton status --api https://10.0.0.1:7002 --token file:monitor.token | grep '^OK: 3 of 3 voters'; }
+
+healthy() {
+	retry all_vote
+	survived
+	for i in 1 2 3; do
+		curl -sS --cacert ca.pem https://10.0.0.$i:7002/v1/status | grep bad_token
+		curl -sS --cacert ca.pem https://10.0.0.$i:7002/v1/transactions -d '{}' | grep bad_token
+	done >/dev/null
 }
 
 "$@"
