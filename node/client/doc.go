@@ -51,6 +51,8 @@
 // it is sent, and so pays exactly once even if it crashes or runs as several instances. The section "Make a payment
 // exactly once" in node/docs/API.md shows a complete service.
 //
+// These guarantees hold as long as the chain loses no blocks. See [Sender] for the effect of a recovery or a restore.
+//
 // # Trust
 //
 // Transactions include the hash of the genesis block, which makes them valid on only one chain. The client fetches that

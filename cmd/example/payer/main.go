@@ -1,6 +1,9 @@
 // Command payer is an example service that pays each order in a SQLite database exactly once. It can be killed at any
 // time, and several copies can share the database and the account. See "Make a payment exactly once" in
 // node/docs/API.md.
+//
+// The guarantee holds as long as the chain loses no blocks. Before a recovery or a restore, stop all copies and follow
+// "What payment services do" in node/docs/RECOVERY.md.
 package main
 
 import (

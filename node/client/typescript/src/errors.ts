@@ -33,7 +33,8 @@ export class ApiError extends Error {
 
 /**
  * A sender's final rejection: the transaction was not executed, and no node will execute it. This is the only error
- * after which a service may close an order as failed.
+ * after which a service may close an order as failed. A recovery or a restore that loses blocks can make the
+ * transaction valid again; see `Sender`.
  */
 export class RejectedError extends ApiError {
   override name = 'RejectedError';

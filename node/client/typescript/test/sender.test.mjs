@@ -270,6 +270,24 @@ test('signing again keeps the messages and max_height, and the hook admits one r
   assert.deepEqual([again, max_height], [messages, 2n ** 63n - 1n]);
 });
 
+// Documents the limit of T7: once the block that used its nonce is lost, anyone can execute a replaced transaction.
+for (const resent of [false, true]) {
+  test(`after lost blocks, a replaced transaction ${resent ? 'pays twice if resent' : 'is cancelled'}`, async (t) => {
+    const old = new Model(t);
+    const replaced = await signed(0, pay(5));
+    await old.sender().send(pay(100));
+    let stored;
+    const hook = (_previous, next) => void (stored = next);
+    await old.sender().resume(replaced, { hook });
+
+    t.mock.restoreAll();
+    const recovered = new Model(t);
+    if (resent) await recovered.sender().resume(replaced, { hook });
+    await recovered.sender().resume(stored, { hook });
+    assert.deepEqual([funds - recovered.balance, recovered.noops], resent ? [10, 0] : [5, 1]);
+  });
+}
+
 test('a failing hook sends nothing and leaves no gap', async (t) => {
   const model = new Model(t);
   const sender = model.sender();
