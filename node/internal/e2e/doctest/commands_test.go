@@ -73,18 +73,18 @@ func TestExampleCode(t *testing.T) {
 	}
 }
 
+// clone prepares a scratch directory that stands in for the reader's clone. make is wrapped so that it does not rebuild
+// the binary there.
+const clone = `go build -o ~/clone/bin/baton ./cmd/baton; cp Makefile ~/clone; cd ~/clone
+make() { command make --no-print-directory --old-file=build "$@"; }`
+
 // Each document's commands must work when run in a single shell against real nodes, and must print what the document
 // shows.
 func TestCommands(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
-	// A scratch directory stands in for the reader's clone. make is wrapped so that it does not rebuild the binary
-	// there.
-	const clone = `go build -o ~/clone/bin/baton ./cmd/baton; cp Makefile ~/clone; cd ~/clone
-make() { command make --no-print-directory --old-file=build "$@"; }`
 	for _, c := range []struct{ name, document, prepare, findTools string }{
-		{"readme", "README.md", clone, "hash curl make"},
 		{"api", "node/docs/API.md", clone, "hash curl jq && openssl version | grep '^OpenSSL [3-9]'"},
 		{"access", "node/docs/ACCESS.md", clone, "hash curl"},
 		{"example", "cmd/example/README.md", "cd cmd/example", "hash curl"},
