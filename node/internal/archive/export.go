@@ -9,6 +9,7 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/merkle"
+	"github.com/baton-ha/baton/node/internal/progress"
 )
 
 // Source is the chain to export: a [blockstore.Store] or a [blockstore.Reader].
@@ -188,6 +189,7 @@ func (p *exportPlan) copy(ctx context.Context, out *writer, src Source, v verifi
 		if err := ctx.Err(); err != nil {
 			return err
 		}
+		progress.Reportf(ctx, "exporting block %d of %d", h, p.head.To)
 		f, err := src.Final(h)
 		if err != nil {
 			return err
@@ -221,8 +223,12 @@ func exportState(ctx context.Context, out *writer, src Source, c blockstore.Chec
 	if err != nil {
 		return err
 	}
+	var nodes uint64
 	var stopped error
 	err = m.Walk(nil, nil, func(_, enc []byte) bool {
+		if nodes++; nodes%nodesPerReport == 0 {
+			progress.Reportf(ctx, "exporting the state: %d tree nodes", nodes)
+		}
 		stopped = errors.Join(out.writeNode(enc), ctx.Err())
 		return stopped == nil
 	})

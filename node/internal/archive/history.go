@@ -16,6 +16,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/internal/progress"
 )
 
 const (
@@ -95,6 +96,7 @@ func (w *HistoryWriter) copyRange(
 ) error {
 	var parent block.Hash
 	for h := r.Last; h >= max(r.First, 1) && w.size < maxBytes; h-- {
+		progress.Reportf(ctx, "exporting the blocks, latest first: at block %d", h)
 		f, errBlock := src.Final(h)
 		events, errEvents := src.Events(h)
 		if err := errors.Join(errBlock, errEvents, ctx.Err()); err != nil {

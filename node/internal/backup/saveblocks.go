@@ -13,6 +13,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/archive"
+	"github.com/baton-ha/baton/node/internal/progress"
 )
 
 const (
@@ -198,6 +199,7 @@ func (r *run) recordSegment(s segment) {
 // exportSegment reads the highest blocks of a range from the node. The node limits the size of its response, so the
 // segment may not cover the whole range.
 func (r *run) exportSegment(ctx context.Context, blocks api.HeightRange) (segment, *bytes.Buffer, error) {
+	progress.Reportf(ctx, "saving blocks %d to %d", blocks.From, blocks.To)
 	var history bytes.Buffer
 	var blockTime time.Time
 	err := r.Node.ExportHistory(ctx, &history, blocks)

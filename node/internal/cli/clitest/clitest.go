@@ -8,6 +8,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"regexp"
 	"strings"
 	"testing"
 )
@@ -17,17 +18,21 @@ type Program interface {
 	Execute(ctx context.Context, args []string, stdout, stderr io.Writer) int
 }
 
+// progressLine matches the lines that a command prints only if it is slow. Run omits them.
+var progressLine = regexp.MustCompile(`(?m)^progress: .*\n`)
+
 // Run runs a command of a binary named baton. It fails the test if a successful command writes to stderr, or if a
 // failing one does not. A verdict from status or doctor counts as success, whatever the exit status.
 func Run(t *testing.T, p Program, args ...string) (code int, stdout, stderr string) {
 	t.Helper()
 	var out, errs bytes.Buffer
 	code = p.Execute(t.Context(), args, &out, &errs)
+	stderr = progressLine.ReplaceAllString(errs.String(), "")
 	verdict := len(args) > 0 && (args[0] == "status" || args[0] == "doctor") && out.Len() > 0
-	if (code == 0 || verdict) != (stripResendFlags(errs.String()) == "") {
+	if (code == 0 || verdict) != (stripResendFlags(stderr) == "") {
 		t.Errorf("baton %v: status %d with stderr %q", args, code, errs.String())
 	}
-	return code, out.String(), errs.String()
+	return code, out.String(), stderr
 }
 
 // stripResendFlags removes the lines that a tx command prints before it sends a transaction, which are not errors.

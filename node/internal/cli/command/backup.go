@@ -24,6 +24,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/cli/flagset"
 	"github.com/baton-ha/baton/node/internal/cli/operator"
 	"github.com/baton-ha/baton/node/internal/cli/output"
+	"github.com/baton-ha/baton/node/internal/progress"
 	"github.com/baton-ha/baton/node/internal/recovery"
 )
 
@@ -108,6 +109,7 @@ func newBackupCmd(p *Program) *cobra.Command {
 				return backup.RecordFailure(cmd.Context(), &node, err)
 			}
 			to := strings.TrimSuffix(node.config.Backup.To, "/")
+			progress.Reportf(cmd.Context(), "listing the backup store")
 			res, err := job.Run(cmd.Context())
 			if err != nil {
 				return fmt.Errorf("backup to %s: %w", to, err)
@@ -128,7 +130,7 @@ func newBackupCmd(p *Program) *cobra.Command {
 	cmd.Flags().BoolVar(&job.Recheck, "recheck", false,
 		"check that backup.to contains every block, and save any that are missing")
 	cmd.AddCommand(newBackupVerifyCmd(p), newBackupBlocksCmd(p))
-	return cmd
+	return withProgress(cmd)
 }
 
 func formatBackup(to string, res *backup.Result) string {

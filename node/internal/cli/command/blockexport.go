@@ -58,5 +58,5 @@ func newBlockExportCmd(p *Program) *cobra.Command {
 	cmd.Flags().BoolVar(&history, "history", false, "export blocks and events for import into a running node")
 	cmd.MarkFlagsMutuallyExclusive("state", "history")
 	flagset.AddJSON(cmd, &asJSON)
-	return cmd
+	return withProgress(cmd)
 }

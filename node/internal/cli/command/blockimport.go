@@ -16,6 +16,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/cli/flagset"
 	"github.com/baton-ha/baton/node/internal/cli/operator"
 	"github.com/baton-ha/baton/node/internal/cli/output"
+	"github.com/baton-ha/baton/node/internal/progress"
 )
 
 func newBlockImportCmd(p *Program) *cobra.Command {
@@ -78,13 +79,14 @@ func newBlockImportCmd(p *Program) *cobra.Command {
 	addKeysFlag(cmd, &keys)
 	flagset.RequireString(cmd, &in, "in", "file to read, or - for stdin")
 	flagset.AddJSON(cmd, &asJSON)
-	return cmd
+	return withProgress(cmd)
 }
 
 // importHistory streams the output of `backup blocks` to the node running in dataDir, and prints the result.
 func importHistory(cmd *cobra.Command, dataDir string, history io.Reader, asJSON bool) error {
 	var res adminapi.ImportedHistory
 	ctx := cmd.Context()
+	history = progress.NewReader(ctx, history, "importing old blocks")
 	err := admin.CallRaw(ctx, "the node", dataDir, http.MethodPost, "/history", history, func(r io.Reader) error {
 		return json.NewDecoder(r).Decode(&res)
 	})

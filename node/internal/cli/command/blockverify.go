@@ -66,7 +66,7 @@ func newBlockVerifyCmd(p *Program) *cobra.Command {
 	addKeysFlag(cmd, &keys)
 	cmd.Flags().BoolVar(&execute, "execute", false, "also re-execute all committed blocks")
 	flagset.AddJSON(cmd, &asJSON)
-	return cmd
+	return withProgress(cmd)
 }
 
 // printReport prints the result of `block verify`. It returns an error, with advice, if the report lists problems.

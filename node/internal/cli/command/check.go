@@ -51,7 +51,7 @@ func newCheckCmd(p *Program) *cobra.Command {
 	cmd.Flags().StringVar(&c.stop, "stop", "", "id of the node that you want to stop")
 	cmd.Flags().StringVar(&c.voter, "voter", "", "id of the node that should be a healthy voter")
 	cmd.Flags().DurationVar(&c.wait, "wait", 0, "how long to wait for the check to succeed")
-	return cmd
+	return withProgress(cmd)
 }
 
 // await polls the cluster until test succeeds for node id, or until --wait expires. With --json, it prints the outcome

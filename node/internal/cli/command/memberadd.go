@@ -66,7 +66,7 @@ func newMemberAddCmd(p *Program) *cobra.Command {
 		}
 		return c.run(cmd)
 	}
-	return cmd
+	return withProgress(cmd)
 }
 
 // checkKey validates --key, --addr and --peer-addr, which describe a node whose files already exist.

@@ -68,7 +68,7 @@ func newStatusCmd(p *Program) *cobra.Command {
 	cmd.Flags().BoolVar(&watch, "watch", false, "print the status every second, until interrupted")
 	cmd.Flags().DurationVar(&limit, "wait", 0, "how long to wait for an OK verdict, and for learners to catch up")
 	cmd.MarkFlagsMutuallyExclusive("watch", "wait")
-	return cmd
+	return withProgress(cmd)
 }
 
 func (p *Program) printStatus(cmd *cobra.Command, r *operator.Report, asJSON, watch bool) error {

@@ -20,6 +20,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/cli/flagset"
 	"github.com/baton-ha/baton/node/internal/cli/operator"
 	"github.com/baton-ha/baton/node/internal/cli/output"
+	"github.com/baton-ha/baton/node/internal/progress"
 )
 
 func newUpgradeCmd(p *Program) *cobra.Command {
@@ -89,7 +90,7 @@ func newUpgradeProposeCmd(p *Program) *cobra.Command {
 		"how long to wait until the chain runs the version (default: return when it is proposed)")
 	cmd.Flags().BoolVar(&req.Force, "force", false,
 		"switch as soon as a majority of the voters has the version; the others stall until they are updated")
-	return cmd
+	return withProgress(cmd)
 }
 
 func newUpgradeCancelCmd(p *Program) *cobra.Command {
@@ -251,6 +252,7 @@ func newUpgradeRehearseCmd(p *Program) *cobra.Command {
 			if err := chain.CheckVersion(req.Version); err != nil {
 				return fmt.Errorf("--to: %w", err)
 			}
+			progress.Reportf(cmd.Context(), "waiting for the node to check its state and replay the blocks")
 			var r adminapi.Rehearsal
 			if err := admin.Call(cmd.Context(), http.MethodPost, "/upgrade/rehearse", req, &r); err != nil {
 				return err
@@ -272,7 +274,7 @@ func newUpgradeRehearseCmd(p *Program) *cobra.Command {
 	flagset.RequireString(cmd, &req.Version, "to", "the version to try (required)")
 	cmd.Flags().Uint64Var((*uint64)(&req.Blocks), "blocks", 1000, "maximum number of blocks to replay")
 	cmd.Flags().BoolVar(&req.Force, "force", false, "run even on the leader, which slows down all clients")
-	return cmd
+	return withProgress(cmd)
 }
 
 // formatRehearsal formats the report of `upgrade rehearse`.

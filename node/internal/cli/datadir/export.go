@@ -12,6 +12,7 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/node/internal/admin"
 	"github.com/baton-ha/baton/node/internal/archive"
+	"github.com/baton-ha/baton/node/internal/progress"
 )
 
 // ExportFile exports a range of blocks to out, which must not exist. The file appears under that name only once it is
@@ -95,7 +96,8 @@ func exportOnline(ctx context.Context, f *os.File, dataDir string, r archive.Ran
 		return archive.Summary{}, err
 	}
 	defer body.Close() //nolint:errcheck // only read from
-	a, err := archive.NewReader(bufio.NewReaderSize(io.TeeReader(body, f), 1<<20))
+	download := progress.NewReader(ctx, body, "exporting")
+	a, err := archive.NewReader(bufio.NewReaderSize(io.TeeReader(download, f), 1<<20))
 	if err != nil {
 		return archive.Summary{}, err
 	}

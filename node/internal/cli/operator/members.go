@@ -12,6 +12,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/admin"
 	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/health"
+	"github.com/baton-ha/baton/node/internal/progress"
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
@@ -98,6 +99,7 @@ func (n *Node) awaitVoter(ctx context.Context, id string, limit time.Duration) (
 		case !wait.Sleep(ctx, pollInterval):
 			return members, ctx.Err()
 		}
+		progress.Reportf(ctx, "waiting for %s to catch up and become a voter", id)
 	}
 }
 

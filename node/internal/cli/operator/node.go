@@ -12,12 +12,15 @@ import (
 	"os"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/admin"
 	"github.com/baton-ha/baton/node/internal/adminapi"
+	"github.com/baton-ha/baton/node/internal/health"
+	"github.com/baton-ha/baton/node/internal/progress"
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
@@ -135,7 +138,22 @@ func (n *Node) AwaitSafe(ctx context.Context, limit time.Duration, safe func(*ap
 		if err == nil || time.Now().After(end) || !wait.Sleep(ctx, pollInterval) {
 			return c, err
 		}
+		progress.Reportf(ctx, "waiting: %s%s", admin.OneLine(err), describeCatchUp(c))
 	}
+}
+
+// describeCatchUp returns a clause, starting with a semicolon, for each member of c that is catching up. c may be nil.
+func describeCatchUp(c *api.Cluster) string {
+	if c == nil {
+		return ""
+	}
+	var text strings.Builder
+	for _, m := range c.Members {
+		if p, behind := health.FindProblem(m.Problems, api.ReasonBehind); behind {
+			fmt.Fprintf(&text, "; %s: %s", m.ID, p.Text)
+		}
+	}
+	return text.String()
 }
 
 // FindMember looks up the member with the given ID in c.

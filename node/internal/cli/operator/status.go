@@ -15,6 +15,7 @@ import (
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/admin"
 	"github.com/baton-ha/baton/node/internal/health"
+	"github.com/baton-ha/baton/node/internal/progress"
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
@@ -49,6 +50,7 @@ func AwaitStatus(ctx context.Context, c *client.Client, timeout, limit time.Dura
 		if !waits || !time.Now().Before(end) || !wait.Sleep(ctx, pollInterval) {
 			return r
 		}
+		progress.Reportf(ctx, "waiting: %s%s", r.Verdict.Text, describeCatchUp(&r.Cluster))
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/progress"
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
@@ -37,6 +38,7 @@ func (n *Node) AwaitVersion(ctx context.Context, now api.Upgrade, version string
 		case !wait.Sleep(ctx, pollInterval):
 			return now, ctx.Err()
 		}
+		progress.Reportf(ctx, "waiting for the switch to %s: %s", version, describeUpgradeBlockers(now.Proposal))
 		next, err := n.Upgrade(ctx, http.MethodGet, nil)
 		if err != nil {
 			return now, err

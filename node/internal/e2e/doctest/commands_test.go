@@ -156,6 +156,8 @@ func run(t *testing.T, prepare string, commands []command) {
 		t.Errorf("%v: %s", err, stderr.String())
 	}
 	out = regexp.MustCompile(`sending: .*\n`).ReplaceAll(out, nil) // the guides omit the tx commands' resend flags
+	// A command prints its progress only if the machine is slow.
+	out = regexp.MustCompile(`progress: .* elapsed\)\n`).ReplaceAll(out, nil)
 	outputs := strings.Split(string(out), mark)[1:]
 	for i, got := range outputs {
 		if !commands[i].matches(got) {

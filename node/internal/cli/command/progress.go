@@ -1,0 +1,59 @@
+package command
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-ha/baton/node/internal/cli/terminal"
+	"github.com/baton-ha/baton/node/internal/progress"
+	"github.com/baton-ha/baton/raftify/pkg/wait"
+)
+
+// progressInterval is the time between progress lines. A command that finishes sooner prints none.
+const progressInterval = 10 * time.Second
+
+// withProgress makes cmd print its latest progress report to stderr at every progressInterval, and returns cmd. It
+// prints whole lines, which suit the journal as well as a terminal.
+func withProgress(cmd *cobra.Command) *cobra.Command {
+	run := cmd.RunE
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		var printer sync.WaitGroup
+		defer printer.Wait()
+		ctx, cancel := context.WithCancel(cmd.Context())
+		defer cancel()
+
+		var latest atomic.Pointer[string]
+		cmd.SetContext(progress.WithListener(ctx, func(step string) { latest.Store(&step) }))
+		stderr := &lockedWriter{w: cmd.ErrOrStderr()}
+		cmd.SetErr(stderr)
+		started := time.Now()
+		printer.Go(func() {
+			for wait.Sleep(ctx, progressInterval) {
+				if step := latest.Load(); step != nil {
+					elapsed := time.Since(started).Round(time.Second)
+					_, _ = fmt.Fprintf(stderr, "progress: %s (%v elapsed)\n", terminal.Sanitize(*step), elapsed)
+				}
+			}
+		})
+		return run(cmd, args)
+	}
+	return cmd
+}
+
+// lockedWriter serializes a command's warnings and its progress lines.
+type lockedWriter struct {
+	mu sync.Mutex
+	w  io.Writer
+}
+
+func (l *lockedWriter) Write(p []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.w.Write(p)
+}
