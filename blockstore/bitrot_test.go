@@ -247,7 +247,7 @@ func TestCorruptLargeWrite(t *testing.T) {
 	bigger := largeChild(big)
 	disk := dirWithoutLastWrite(t, append(ackedHistory(blocks),
 		Batch{Append: []*block.Block{big, bigger}, Synced: new(uint64(6)), Election: []byte("term 6")})...)
-	rep, err := VerifyDir(disk, testDir, testSigners, blocks[0].Hash())
+	rep, err := VerifyDir(disk, testDir, testSigners, blocks[0].Hash(), nil)
 	if err != nil || rep.OK() {
 		t.Errorf("VerifyDir: %v, %v", rep, err)
 	}
@@ -287,7 +287,7 @@ func TestCorruptLargeWrite(t *testing.T) {
 
 func checkVerifies(t *testing.T, disk vfs.FS) {
 	t.Helper()
-	rep, err := VerifyDir(disk, testDir, testSigners, genesis().Hash())
+	rep, err := VerifyDir(disk, testDir, testSigners, genesis().Hash(), nil)
 	if err != nil {
 		t.Fatal(err)
 	}

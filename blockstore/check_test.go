@@ -79,7 +79,7 @@ func TestCorruptTableIsReported(t *testing.T) {
 				if must(t, mustOpen(t, fs).Close()); time.Since(startedAt) > 0 {
 					t.Errorf("a start waits %v for the pause", time.Since(startedAt))
 				}
-				rep, err := VerifyDir(fs, testDir, nil, block.Hash{})
+				rep, err := VerifyDir(fs, testDir, nil, block.Hash{}, nil)
 				if err != nil || len(rep.Problems) != 1 {
 					t.Errorf("verify: %v %v", err, rep.Problems)
 				}

@@ -189,7 +189,7 @@ func audit(tb testing.TB, fs vfs.FS, s *Store) Report {
 	if err := s.Close(); err != nil {
 		tb.Fatal(err)
 	}
-	rep, err := VerifyDir(fs, testDir, testSigners, block.Hash{})
+	rep, err := VerifyDir(fs, testDir, testSigners, block.Hash{}, nil)
 	if err != nil || !rep.OK() {
 		tb.Fatalf("verify: %v %v", err, rep.Problems)
 	}
@@ -465,7 +465,7 @@ func TestCheckpointIsStopped(t *testing.T) {
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
-	rep, err := VerifyDir(fs, testDir, nil, block.Hash{})
+	rep, err := VerifyDir(fs, testDir, nil, block.Hash{}, nil)
 	if err != nil || rep.StaleNodes != 0 || rep.StateEntries != 3000 {
 		t.Fatalf("%+v %v", rep, err)
 	}

@@ -264,7 +264,7 @@ func checkCrashed(t *testing.T, disk *vfs.MemFS, acked int, want []string, k int
 	if n == 0 {
 		return n
 	}
-	rep, err := VerifyDir(again, testDir, testSigners, genesis().Hash())
+	rep, err := VerifyDir(again, testDir, testSigners, genesis().Hash(), nil)
 	if err != nil {
 		t.Fatal(err)
 	}

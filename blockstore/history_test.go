@@ -275,6 +275,35 @@ func TestDetachedFork(t *testing.T) {
 	l.checkPrepended(t, s, 1)
 }
 
+func TestVerifyReportsDetachedFork(t *testing.T) {
+	l := emptyLedger(10)
+	// Another key is valid only for block 5, so the lost block is signed by a replaced key.
+	rotated := &block.Signers{First: testSigners.First, Rotations: []block.Rotation{
+		{From: 5}, {Grant: block.Grant{PublicKey: testSigners.First}, From: 6},
+	}}
+	for name, c := range map[string]struct {
+		backfillTo int
+		signers    *block.Signers
+	}{
+		"replaced key":         {9, rotated},
+		"repeated transaction": {8, testSigners},
+		"parent link":          {6, testSigners},
+	} {
+		t.Run(name, func(t *testing.T) {
+			fs := vfs.NewMem()
+			s := l.storeUpTo(t, fs, 4)
+			appendFinal(t, s, block.New(child(l.blocks[4], "fork", 0).Header, l.blocks[8].Txs))
+			installEmpty(t, s, l.blocks[10], false)
+			must(t, s.PrependBlocks(l.finals(c.backfillTo, 9)))
+			must(t, s.Close())
+			rep, err := VerifyDir(fs, testDir, c.signers, block.Hash{}, nil)
+			if err != nil || len(rep.Problems) != 1 || !errors.Is(rep.Problems[0], ErrForked) {
+				t.Errorf("problems %v, error %v; want only ErrForked", rep.Problems, err)
+			}
+		})
+	}
+}
+
 // A backfill does not replace the events that precede a detached range.
 func TestOlderEventsSurviveBackfill(t *testing.T) {
 	l := emptyLedger(10)

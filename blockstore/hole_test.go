@@ -32,7 +32,7 @@ func TestLostWritesBeforeTheEndOfLog(t *testing.T) {
 		cache.Unref()
 		if key != "" {
 			refused(t, disk, "differs from the journal")
-		} else if rep, err := VerifyDir(disk, testDir, testSigners, block.Hash{}); err != nil || !rep.OK() {
+		} else if rep, err := VerifyDir(disk, testDir, testSigners, block.Hash{}, nil); err != nil || !rep.OK() {
 			t.Errorf("nothing is wrong: %v %v", rep.Problems, err)
 		}
 	}

@@ -123,7 +123,7 @@ func refused(t *testing.T, disk *vfs.MemFS, want string) {
 		!strings.Contains(err.Error(), ReinitHint) {
 		t.Errorf("Open: %v, want %q", err, want)
 	}
-	rep, err := VerifyDir(disk, testDir, nil, block.Hash{})
+	rep, err := VerifyDir(disk, testDir, nil, block.Hash{}, nil)
 	if err == nil && rep.OK() {
 		t.Error("VerifyDir finds nothing wrong")
 	}

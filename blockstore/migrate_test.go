@@ -71,7 +71,7 @@ func oldDir(t *testing.T) (disk *vfs.MemFS, want string, entries int) {
 // Open migrates a directory in an older format, and does so only once.
 func TestMigration(t *testing.T) {
 	disk, want, entries := oldDir(t)
-	if _, err := VerifyDir(disk, testDir, nil, block.Hash{}); err == nil ||
+	if _, err := VerifyDir(disk, testDir, nil, block.Hash{}, nil); err == nil ||
 		!strings.Contains(err.Error(), "run an intermediate release first") {
 		t.Errorf("a reader without the migration: %v", err)
 	}

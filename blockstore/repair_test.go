@@ -83,7 +83,7 @@ func TestRepairBlock(t *testing.T) {
 			if err := s.Close(); err != nil {
 				t.Fatal(err)
 			}
-			rep, err := VerifyDir(fs, testDir, testSigners, blocks[0].Hash())
+			rep, err := VerifyDir(fs, testDir, testSigners, blocks[0].Hash(), nil)
 			if err != nil || !rep.OK() {
 				t.Errorf("%v %v", err, rep.Problems)
 			}

@@ -164,7 +164,7 @@ func TestInUse(t *testing.T) {
 			if _, err := Open(o); !errors.Is(err, ErrInUse) {
 				t.Errorf("second Open: %v", err)
 			}
-			if _, err := VerifyDir(o.FS, o.Dir, nil, block.Hash{}); !errors.Is(err, ErrInUse) {
+			if _, err := VerifyDir(o.FS, o.Dir, nil, block.Hash{}, nil); !errors.Is(err, ErrInUse) {
 				t.Errorf("VerifyDir: %v", err)
 			}
 			if err := s.Close(); err != nil {

@@ -1,6 +1,7 @@
 package blockstore
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -63,8 +64,13 @@ func (r *Report) addProblem(err error) {
 // parent link of every block, as well as the signatures, indexes, journal and stored states. Signatures are not
 // verified if signers is nil, and the genesis hash is not checked if genesisHash is zero.
 //
-// Corruption is listed in the report. An error, such as [ErrInUse], means that the directory could not be checked.
-func VerifyDir(fs vfs.FS, dir string, signers *block.Signers, genesisHash block.Hash) (rep Report, err error) {
+// onBlock, if not nil, is called before each block is checked, in ascending order. An error from it stops VerifyDir.
+//
+// Corruption is listed in the report, followed by [ErrForked] if a detached range is known to be on another fork. An
+// error, such as [ErrInUse], means that the directory could not be checked.
+func VerifyDir(
+	fs vfs.FS, dir string, signers *block.Signers, genesisHash block.Hash, onBlock func(h, tip block.Height) error,
+) (rep Report, err error) {
 	defer func() {
 		if err != nil {
 			err = fmt.Errorf("verify %s: %w", dir, err)
@@ -81,13 +87,17 @@ func VerifyDir(fs vfs.FS, dir string, signers *block.Signers, genesisHash block.
 	for _, err := range r.journalCorruption {
 		rep.addProblem(&CorruptionError{Op: "verify journal", Err: err})
 	}
-	v := verifier{db: r.db, signers: signers, genesis: genesisHash, rep: &rep}
+	v := verifier{db: r.db, signers: signers, genesis: genesisHash, onBlock: onBlock, rep: &rep}
 	if err := v.run(r.state); pebble.IsCorruptionError(err) {
 		rep.addProblem(readError("verify", err))
 	} else if err != nil {
 		return rep, err
 	}
-	return rep, r.checkTables(dir, &rep)
+	err = r.checkTables(dir, &rep)
+	if v.forkedAt > 0 {
+		rep.addProblem(fmt.Errorf("block %d: %w", v.forkedAt, ErrForked))
+	}
+	return rep, err
 }
 
 // checkTables verifies the checksums of all Pebble table files. Lookups alone would miss corruption in old values that
@@ -129,8 +139,12 @@ type verifier struct {
 	db      database
 	signers *block.Signers
 	genesis block.Hash
+	onBlock func(h, tip block.Height) error
 	rep     *Report
 	blocks  uint64 // number of blocks that the directory should contain
+
+	forkedAt block.Height // the first detached block that is known to be on another fork, or 0
+	repeated uint64       // number of transactions on such a fork whose index entry refers to a later block
 }
 
 func (v *verifier) run(st *summary) error {
@@ -151,7 +165,10 @@ func (v *verifier) run(st *summary) error {
 	v.rep.Final = st.signer.height
 	v.rep.Base = st.history.base
 	v.rep.Detached = st.history.detachedRanges()
-	v.checkRanges(slices.Concat([]Range{{0, 0}}, v.rep.Detached, []Range{{max(v.rep.Base, 1), v.rep.Tip}}))
+	ranges := slices.Concat([]Range{{0, 0}}, v.rep.Detached, []Range{{max(v.rep.Base, 1), v.rep.Tip}})
+	if err := v.checkRanges(ranges); err != nil {
+		return err
+	}
 	if err := v.checkIndexCounts(st); err != nil {
 		return err
 	}
@@ -165,19 +182,28 @@ func (v *verifier) run(st *summary) error {
 }
 
 // checkRanges checks every block in the given ranges, which are in ascending order.
-func (v *verifier) checkRanges(ranges []Range) {
+func (v *verifier) checkRanges(ranges []Range) error {
 	var below *block.Block
 	for _, r := range ranges {
 		if below != nil && below.Header.Height+1 != r.First {
 			below = nil
 		}
 		for h := r.First; h <= r.Last; h++ {
+			if v.onBlock != nil {
+				if err := v.onBlock(h, v.rep.Tip); err != nil {
+					return err
+				}
+			}
 			v.blocks++
 			b, err := loadIndexedBlock(v.db, h)
 			if err != nil {
 				v.rep.addProblem(err)
 				below = nil
 				continue
+			}
+			if h == r.First && h > 1 && below != nil && b.Header.Parent != below.Hash() {
+				v.forkedAt = cmp.Or(v.forkedAt, h-1)
+				below = nil
 			}
 			v.checkBlock(h, b, below)
 			if h <= v.rep.Committed {
@@ -186,6 +212,7 @@ func (v *verifier) checkRanges(ranges []Range) {
 			below = b
 		}
 	}
+	return nil
 }
 
 // checkBlock checks that b is consistent with its parent, below, which is nil if the parent is unreadable or pruned.
@@ -221,6 +248,10 @@ func (v *verifier) checkCommitted(h block.Height, b *block.Block) {
 		case err != nil:
 			v.rep.addProblem(wrapWithHeight(h, err))
 		case v.signers != nil && !v.signers.Verify(h, b.Hash(), sig):
+			if h < v.rep.Base && v.isSignedByReplacedKey(b, sig) {
+				v.forkedAt = cmp.Or(v.forkedAt, h)
+				break
+			}
 			v.rep.addProblem(corrupt("verify signature", h, "block signature does not verify with this processor key"))
 		default:
 			v.rep.Signed++
@@ -228,10 +259,33 @@ func (v *verifier) checkCommitted(h block.Height, b *block.Block) {
 	}
 	for i, tx := range b.Txs {
 		v.rep.Transactions++
-		if err := checkTxIndex(v.db, "verify index", tx.Hash(), h, i); err != nil {
+		switch err := checkTxIndex(v.db, "verify index", tx.Hash(), h, i); {
+		case err == nil:
+		case h < v.rep.Base && v.isRepeatedAbove(h, tx.Hash()):
+			v.forkedAt = cmp.Or(v.forkedAt, h)
+			v.repeated++
+		default:
 			v.rep.addProblem(err)
 		}
 	}
+}
+
+// isSignedByReplacedKey reports whether sig was made with a processor key that the chain replaced at or below b. A
+// recovery rotates the key, so this is usually true of the blocks that it abandons.
+func (v *verifier) isSignedByReplacedKey(b *block.Block, sig block.Signature) bool {
+	return slices.ContainsFunc(v.signers.Rotations, func(r block.Rotation) bool {
+		return r.From <= b.Header.Height && v.signers.Verify(r.From-1, b.Hash(), sig)
+	})
+}
+
+// isRepeatedAbove reports whether the transaction index refers to a block above h that contains tx.
+func (v *verifier) isRepeatedAbove(h block.Height, tx block.Hash) bool {
+	at, err := read(v.db, "verify index", hashKey(spaceTx, tx), decodeTxRef)
+	if err != nil || at.height <= h {
+		return false
+	}
+	b, err := loadIndexedBlock(v.db, at.height)
+	return err == nil && uint64(at.index) < uint64(len(b.Txs)) && b.Txs[at.index].Hash() == tx
 }
 
 // checkCertificate checks that the term of a block's commit certificate, if it has one, is not lower than the term in
@@ -259,7 +313,7 @@ func (v *verifier) checkIndexCounts(st *summary) error {
 		{"blocks", spaceBlock, v.blocks},
 		{"hashes", spaceHash, v.blocks},
 		{"heights", spaceHeight, v.blocks},
-		{"transactions", spaceTx, v.rep.Transactions},
+		{"transactions", spaceTx, v.rep.Transactions - v.repeated},
 	} {
 		got, err := countKeys(v.db, []byte{c.space}, []byte{c.space + 1})
 		if err != nil {

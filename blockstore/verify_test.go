@@ -51,7 +51,7 @@ func goodDir(t *testing.T) (*vfs.MemFS, []*block.Block) {
 func TestVerifyGood(t *testing.T) {
 	fs, blocks := goodDir(t)
 	before := fs.String()
-	rep, err := VerifyDir(fs, testDir, testSigners, blocks[0].Hash())
+	rep, err := VerifyDir(fs, testDir, testSigners, blocks[0].Hash(), nil)
 	if err != nil || !rep.OK() {
 		t.Fatalf("%v %v", err, rep.Problems)
 	}
@@ -63,7 +63,7 @@ func TestVerifyGood(t *testing.T) {
 	if after := fs.String(); after != before {
 		t.Errorf("the directory changed from\n%s to\n%s", before, after)
 	}
-	if _, err := VerifyDir(fs, "elsewhere", nil, block.Hash{}); err == nil {
+	if _, err := VerifyDir(fs, "elsewhere", nil, block.Hash{}, nil); err == nil {
 		t.Error("a directory that is not there was verified")
 	}
 }
@@ -157,7 +157,7 @@ func TestCorruption(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			fs, _ := goodDir(t)
 			corruptStore(t, fs, c.edit)
-			rep, err := VerifyDir(fs, testDir, testSigners, blocks[0].Hash())
+			rep, err := VerifyDir(fs, testDir, testSigners, blocks[0].Hash(), nil)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -177,7 +177,7 @@ func TestCorruption(t *testing.T) {
 					t.Fatalf("Open: %v, want a CorruptionError", err)
 				}
 				// The failed Open must have released the directory lock.
-				if _, err := VerifyDir(fs, testDir, nil, block.Hash{}); err != nil {
+				if _, err := VerifyDir(fs, testDir, nil, block.Hash{}, nil); err != nil {
 					t.Fatal(err)
 				}
 				return
@@ -210,7 +210,7 @@ func TestCorruptMeta(t *testing.T) {
 		if _, err := Open(testOptions(fs)); !errors.As(err, &corruption) {
 			t.Errorf("%s: %v", key, err)
 		}
-		rep, err := VerifyDir(fs, testDir, nil, block.Hash{})
+		rep, err := VerifyDir(fs, testDir, nil, block.Hash{}, nil)
 		if !errors.As(errors.Join(append(rep.Problems, err)...), &corruption) {
 			t.Errorf("%s: VerifyDir: %v", key, err)
 		}
@@ -254,7 +254,7 @@ func TestReadCorruption(t *testing.T) {
 
 func TestVerifyAnotherChain(t *testing.T) {
 	fs, _ := goodDir(t)
-	rep, err := VerifyDir(fs, testDir, &block.Signers{}, block.Hash{1})
+	rep, err := VerifyDir(fs, testDir, &block.Signers{}, block.Hash{1}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -299,7 +299,7 @@ func TestVerifyOlderStates(t *testing.T) {
 	corruptStore(t, fs, func(db *pebble.DB) error {
 		return db.Set(seqKey(spaceNode, uint64(all[0].RootNode)), []byte("nonsense"), pebble.Sync)
 	})
-	rep, err := VerifyDir(fs, testDir, testSigners, blocks[0].Hash())
+	rep, err := VerifyDir(fs, testDir, testSigners, blocks[0].Hash(), nil)
 	if err != nil || len(rep.Problems) != 1 ||
 		!strings.Contains(rep.Problems[0].Error(), "verify older state (height 1)") {
 		t.Errorf("%v %v", err, rep.Problems)
@@ -314,7 +314,7 @@ func TestVerifyCertificates(t *testing.T) {
 			db.Set(heightKey(spaceCTerm, 3), encodeUint64(0), pebble.Sync),
 			db.Set(heightKey(spaceCTerm, 4), []byte("x"), pebble.Sync))
 	})
-	rep, err := VerifyDir(fs, testDir, testSigners, blocks[0].Hash())
+	rep, err := VerifyDir(fs, testDir, testSigners, blocks[0].Hash(), nil)
 	if err != nil || len(rep.Problems) != 2 {
 		t.Errorf("%v %v", err, rep.Problems)
 	}
@@ -335,7 +335,7 @@ func TestVerifyCorruptTables(t *testing.T) {
 		tables++
 		for at := 10; at < len(readFile(t, fs, name)); at += effort(97, 97, 397) {
 			flipByte(t, fs, name, at)
-			rep, err := VerifyDir(fs, testDir, testSigners, blocks[0].Hash())
+			rep, err := VerifyDir(fs, testDir, testSigners, blocks[0].Hash(), nil)
 			if err == nil && rep.OK() && at < len(readFile(t, fs, name))/2 {
 				t.Errorf("byte %d of %s: nothing found", at, name)
 			}
@@ -345,7 +345,7 @@ func TestVerifyCorruptTables(t *testing.T) {
 	if tables == 0 {
 		t.Error("no tables")
 	}
-	if rep, err := VerifyDir(fs, testDir, testSigners, blocks[0].Hash()); err != nil || !rep.OK() {
+	if rep, err := VerifyDir(fs, testDir, testSigners, blocks[0].Hash(), nil); err != nil || !rep.OK() {
 		t.Errorf("undamaged again: %v %v", err, rep.Problems)
 	}
 }

@@ -78,7 +78,7 @@ func TestStateIsProvenAndPruned(t *testing.T) {
 			return latest.Seq > 10 && latest.Height > 50 && len(all) <= 4
 		})
 		c.stop(0)
-		rep, err := blockstore.VerifyDir(c.disk, c.cfgs[0].DataDir, &trusted, c.genesisHash())
+		rep, err := blockstore.VerifyDir(c.disk, c.cfgs[0].DataDir, &trusted, c.genesisHash(), nil)
 		if err != nil || !rep.OK() || rep.StaleNodes == 0 {
 			t.Fatalf("%+v %v", rep, err)
 		}

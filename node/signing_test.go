@@ -257,7 +257,7 @@ func recoverUnsigned(t *testing.T, signed block.Height, source string) {
 	c.start(0)
 	c.wantFinals(0, want)
 	c.stop(0)
-	if report, err := blockstore.VerifyDir(c.disk, c.cfgs[0].DataDir, nil, want[0].Block.Hash()); err != nil ||
+	if report, err := blockstore.VerifyDir(c.disk, c.cfgs[0].DataDir, nil, want[0].Block.Hash(), nil); err != nil ||
 		!report.OK() {
 		t.Errorf("signed up to %d, source %s: %v %v", signed, source, report.Problems, err)
 	}

@@ -161,7 +161,7 @@ func TestOldDirs(t *testing.T) {
 				t.Errorf("the present format is not recorded: run `make fixture`: %v", err)
 			}
 			signers := cfg.Genesis.Signers()
-			if rep, err := blockstore.VerifyDir(nil, cfg.DataDir, &signers, genesis.Block.Hash()); err != nil ||
+			if rep, err := blockstore.VerifyDir(nil, cfg.DataDir, &signers, genesis.Block.Hash(), nil); err != nil ||
 				!rep.OK() || rep.Committed != st.Height()+1 {
 				t.Errorf("%+v, %v", rep, err)
 			}

@@ -169,7 +169,7 @@ func verified(t *testing.T, fs vfs.FS, src *blockstore.Store, h block.Height) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	rep, err := blockstore.VerifyDir(fs, storetest.Dir, &signers, zero)
+	rep, err := blockstore.VerifyDir(fs, storetest.Dir, &signers, zero, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

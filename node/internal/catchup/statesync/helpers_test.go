@@ -214,7 +214,7 @@ func (w *chainFixture) checkStore(fs vfs.FS, s *blockstore.Store, b *block.Block
 	if err := s.Close(); err != nil {
 		w.tb.Fatal(err)
 	}
-	rep, err := blockstore.VerifyDir(fs, storetest.Dir, &signers, w.blocks[0].Hash())
+	rep, err := blockstore.VerifyDir(fs, storetest.Dir, &signers, w.blocks[0].Hash(), nil)
 	if err != nil {
 		w.tb.Fatal(err)
 	}

@@ -409,6 +409,14 @@ func TestBlockVerify(t *testing.T) {
 		t.Errorf("verify = %+v", got)
 	}
 
+	interrupted, cancel := context.WithCancel(t.Context())
+	cancel()
+	var out strings.Builder
+	code := batonProgram().Execute(interrupted, []string{"block", "verify", "--execute", "--config", conf}, &out, &out)
+	if code != 1 || !strings.Contains(out.String(), "canceled") || strings.Contains(out.String(), "corrupt") {
+		t.Errorf("interrupted verify: status %d, %s", code, &out)
+	}
+
 	other, _ := cluster(t)
 	clitest.MustContain(t, mustFail(t, "block", "verify", "--data-dir", data, "--genesis",
 		filepath.Join(other, "genesis.json")),

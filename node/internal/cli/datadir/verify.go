@@ -9,6 +9,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/cli/operator"
+	"github.com/baton-ha/baton/node/internal/progress"
 )
 
 // Verify checks the whole data directory of a stopped node without modifying it; see [blockstore.VerifyDir]. If
@@ -23,7 +24,14 @@ func (d Dir) Verify(ctx context.Context, keys operator.KeysFile, execute bool) (
 	if err != nil {
 		return nil, err
 	}
-	report, err := blockstore.VerifyDir(nil, d.Path, &signers, hash)
+	report, err := blockstore.VerifyDir(nil, d.Path, &signers, hash, func(h, tip block.Height) error {
+		if h < tip {
+			progress.Reportf(ctx, "verifying block %d of %d", h, tip)
+		} else {
+			progress.Reportf(ctx, "verifying the indexes, states and table files")
+		}
+		return ctx.Err()
+	})
 	switch {
 	case errors.Is(err, blockstore.ErrInUse):
 		return nil, fmt.Errorf("%w; stop the node first", err)
@@ -32,8 +40,8 @@ func (d Dir) Verify(ctx context.Context, keys operator.KeysFile, execute bool) (
 	}
 	if execute && report.OK() {
 		err := d.replayBlocks(ctx)
-		if errors.Is(err, chain.ErrNoCode) {
-			return nil, err // this binary is too old, which says nothing about the directory
+		if errors.Is(err, chain.ErrNoCode) || errors.Is(err, context.Canceled) {
+			return nil, err // an old binary or an interruption says nothing about the directory
 		}
 		if err != nil {
 			report.Problems = append(report.Problems, err)
@@ -93,6 +101,7 @@ func (d Dir) replayBlocks(ctx context.Context) (err error) {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
+		progress.Reportf(ctx, "executing block %d of %d", h, r.Committed().Height)
 		b, err := r.Block(h)
 		if err != nil {
 			return err

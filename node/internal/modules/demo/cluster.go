@@ -130,7 +130,7 @@ func (c *cluster) verifyDirs(app chain.App) error {
 	var wg sync.WaitGroup
 	for i, n := range c.Nodes {
 		wg.Go(func() {
-			report, err := blockstore.VerifyDir(nil, n.Data, new(c.Genesis.Signers()), genesis.Hash())
+			report, err := blockstore.VerifyDir(nil, n.Data, new(c.Genesis.Signers()), genesis.Hash(), nil)
 			if err == nil && !report.OK() {
 				err = fmt.Errorf("data directory of %s: %w", n.ID, errors.Join(report.Problems...))
 			}
