@@ -53,8 +53,8 @@ func (p *Program) warnNonFinalBlocks(cmd *cobra.Command, t datadir.Tail) {
 		cmd.PrintErrf("%s: warning: the latest blocks may be missing: %s\n", p.Program, oneLine(t.Unusable))
 	}
 	if t.Durable > t.Final {
-		cmd.PrintErrf("%s: warning: blocks %d to %d were skipped, because they are not known to be final; clients "+
-			"may have receipts for them, so keep the data directory for a restart or `%[1]s recover start`\n",
+		cmd.PrintErrf("%s: warning: blocks %d to %d are stored, but not known to be final; clients may have "+
+			"receipts for them, so keep the data directory for a restart or `%[1]s recover start`\n",
 			p.Program, t.Final+1, t.Durable)
 	}
 }

@@ -332,7 +332,7 @@ func TestBlockShowWithoutLeader(t *testing.T) {
 		clitest.Reply(t, w, http.StatusServiceUnavailable, apierror.NoLeader(0).Body())
 	})
 	_, _, stderr := clitest.Run(t, batonProgram(), "block", "show", "2", "--api", url, "--timeout", "3s")
-	clitest.MustContain(t, stderr, "needs a leader", "blocks 2 to 2 were skipped")
+	clitest.MustContain(t, stderr, "needs a leader", "blocks 2 to 2 are stored, but not known to be final")
 }
 
 func TestBlockShow(t *testing.T) {
