@@ -7,6 +7,7 @@ import (
 	"io"
 	"slices"
 
+	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/apierror"
@@ -82,10 +83,15 @@ func (im *importer) flush(ctx context.Context) error {
 		return errors.New("not enough free disk space to import blocks")
 	}
 	slices.Reverse(blocks)
+	detached := im.Store.DetachedRanges() // PrependBlocks skips these blocks, which are already stored
 	if err := im.Store.PrependBlocks(blocks); err != nil {
 		return err
 	}
-	im.result.Blocks += uint64(len(blocks))
+	for _, f := range blocks {
+		if !slices.ContainsFunc(detached, func(r blockstore.Range) bool { return r.Contains(f.Block.Header.Height) }) {
+			im.result.Blocks++
+		}
+	}
 	retainFrom, err := im.retentionHeight()
 	im.result.RetainsFrom = retainFrom
 	wait.Sleep(ctx, backfillDelay(bytes))

@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
 
+	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/adminapi"
@@ -39,6 +40,26 @@ func TestImportStopsAtRetentionPeriod(t *testing.T) {
 	storetest.WriteChain(t, s, blocks)
 	storetest.Prune(t, s, base)
 
+	got, err := importBlocks(t, s, blocks[1:], retainFrom)
+	want := adminapi.ImportedHistory{Blocks: base - retainFrom, From: retainFrom, RetainsFrom: retainFrom}
+	if got != want || err != nil {
+		t.Errorf("Import = %+v, %v; want %+v", got, err, want)
+	}
+}
+
+func TestImportCountsOnlyMissingBlocks(t *testing.T) {
+	const kept, snapshot = 50, 60
+	blocks, s := storetest.Chain(snapshot), storetest.Open(t, vfs.NewMem())
+	storetest.WriteChain(t, s, blocks[:kept+1])
+	storetest.Install(t, s, blocks[snapshot])
+	got, err := importBlocks(t, s, blocks[1:], 1)
+	if want := uint64(snapshot - kept - 1); got.Blocks != want || err != nil {
+		t.Errorf("Import = %+v, %v; want %d blocks", got, err, want)
+	}
+}
+
+func importBlocks(t *testing.T, s *blockstore.Store, blocks []*block.Block, retainFrom block.Height) (adminapi.ImportedHistory, error) {
+	t.Helper()
 	ex, err := chain.New(&chain.Genesis{
 		ChainID: "test", ChainVersion: chain.LedgerVersion, Created: time.Unix(1_700_000_000, 0).UTC(),
 		Processor: chain.Processor{PublicKey: chain.PublicKey(storetest.Processor.Public().(ed25519.PublicKey))},
@@ -50,14 +71,10 @@ func TestImportStopsAtRetentionPeriod(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	got, err := Import(t.Context(), Deps{
+	return Import(t.Context(), Deps{
 		Store: s, Chain: signedChain{oldEvents{retainFrom: retainFrom}, st},
 		Monitor: health.NewMonitor(zerolog.Nop(), prometheus.NewRegistry()),
-	}, encodeHistory(t, blocks[1:]))
-	want := adminapi.ImportedHistory{Blocks: base - retainFrom, From: retainFrom, RetainsFrom: retainFrom}
-	if got != want || err != nil {
-		t.Errorf("Import = %+v, %v; want %+v", got, err, want)
-	}
+	}, encodeHistory(t, blocks))
 }
 
 func encodeHistory(t *testing.T, blocks []*block.Block) *bytes.Buffer {
