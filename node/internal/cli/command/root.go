@@ -2,6 +2,7 @@ package command
 
 import (
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
@@ -54,6 +55,10 @@ func (p *Program) Execute(ctx context.Context, args []string, stdout, stderr io.
 func (p *Program) printError(stderr io.Writer, err error) int {
 	if status, ok := errors.AsType[exitError](err); ok || err == nil {
 		return int(status)
+	}
+	if errors.Is(err, client.ErrUnavailable) && errors.As(err, new(x509.UnknownAuthorityError)) {
+		// The client retries until its deadline, so its error starts with the timeout and ends with the cause.
+		err = fmt.Errorf("the node's TLS certificate is not trusted: set SSL_CERT_FILE to the CA certificate (%w)", err)
 	}
 	_, _ = fmt.Fprintln(stderr, terminal.ErrorPrefix()+p.Name+": "+oneLine(err))
 	if errors.As(err, new(UnknownOutcomeError)) || errors.Is(err, client.ErrUnknownOutcome) {

@@ -3,9 +3,12 @@ package command
 import (
 	"context"
 	"crypto/ed25519"
+	"crypto/x509"
 	"encoding/hex"
+	"errors"
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"path/filepath"
 	"strings"
 	"sync/atomic"
@@ -18,6 +21,7 @@ import (
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/admin/admintest"
 	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/apierror"
@@ -333,6 +337,17 @@ func TestBlockShowWithoutLeader(t *testing.T) {
 	})
 	_, _, stderr := clitest.Run(t, batonProgram(), "block", "show", "2", "--api", url, "--timeout", "3s")
 	clitest.MustContain(t, stderr, "needs a leader", "blocks 2 to 2 are stored, but not known to be final")
+}
+
+func TestMissingCA(t *testing.T) {
+	server := httptest.NewTLSServer(http.NotFoundHandler())
+	defer server.Close()
+	_, verdict, _ := clitest.Run(t, batonProgram(), "status", "--api", server.URL, "--timeout", "1m")
+	clitest.MustContain(t, verdict, "SSL_CERT_FILE")
+
+	var stderr strings.Builder
+	batonProgram().printError(&stderr, errors.Join(client.ErrUnavailable, context.DeadlineExceeded, x509.UnknownAuthorityError{}))
+	clitest.MustContain(t, stderr.String(), "baton: the node's TLS certificate is not trusted", "SSL_CERT_FILE")
 }
 
 func TestBlockShow(t *testing.T) {

@@ -3,6 +3,7 @@ package operator
 import (
 	"cmp"
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"iter"
@@ -138,6 +139,9 @@ func readStatus(ctx context.Context, c *client.Client, timeout time.Duration) Re
 		case client.IsAuthError(err):
 			refusing = append(refusing, criticalStatus("REFUSED: "+admin.OneLine(err),
 				"Pass a token with the monitor scope in --token, or use --config on the node's machine."))
+		case errors.As(err, new(x509.UnknownAuthorityError)):
+			refusing = append(refusing, criticalStatus("NO ANSWER: "+admin.OneLine(err),
+				"The node's TLS certificate is not trusted. Set SSL_CERT_FILE to the CA certificate."))
 		case errors.Is(err, os.ErrPermission):
 			refusing = append(refusing, criticalStatus("REFUSED: "+admin.OneLine(err),
 				"Run the command as root or as the user of the node, or use --api."))
