@@ -258,17 +258,13 @@ func (a *Admin) postUpgrade(w http.ResponseWriter, r *http.Request) error {
 	return a.router.reply(w, result, err)
 }
 
-// rehearsalTimeout is the timeout for an upgrade rehearsal.
-const rehearsalTimeout = 30 * time.Minute
-
-// postRehearsal handles POST /upgrade/rehearse. It responds once the rehearsal has finished.
+// postRehearsal handles POST /upgrade/rehearse. It responds once the rehearsal has finished. A rehearsal reads the
+// entire state, so it has no time limit, and is canceled when the client disconnects.
 func (a *Admin) postRehearsal(w http.ResponseWriter, r *http.Request) error {
 	var req adminapi.RehearsalRequest
 	if err := a.readJSON(w, r, &req); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), rehearsalTimeout)
-	defer cancel()
-	result, err := a.backend.RehearseUpgrade(ctx, req)
+	result, err := a.backend.RehearseUpgrade(r.Context(), req)
 	return a.router.reply(w, result, err)
 }

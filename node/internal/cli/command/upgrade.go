@@ -227,8 +227,8 @@ func describeUpgrade(u *api.Upgrade, idle string) string {
 	return out.String()
 }
 
-// rehearsalTimeout is the default --timeout of `upgrade rehearse`.
-const rehearsalTimeout = 10 * time.Minute
+// rehearsalTimeout is the default --timeout of `upgrade rehearse`, which reads and converts the entire state.
+const rehearsalTimeout = 24 * time.Hour
 
 func newUpgradeRehearseCmd(p *Program) *cobra.Command {
 	var (
