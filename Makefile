@@ -35,7 +35,7 @@ SLOWEST := ./raftify/driver ./node/internal/cli/command ./node/internal/e2e/doct
 except   = $(filter-out $(1),$(patsubst $(MODULE)/%,./%,$(shell $(GO) list -e -find $(SLOWEST) ./...)))
 # PKG selects the packages for `make test` and `make flake`. The default omits CIPKGS, which are slow to build and are
 # left to .ci/run: the full-node simulator, the election search, the examples and most tools.
-CIPKGS := ./node/internal/sim ./raftify/internal/explore ./cmd/example% \
+CIPKGS := ./node/internal/sim ./node/internal/sim/year% ./raftify/internal/explore ./cmd/example% \
 	./node/internal/e2e ./node/internal/e2e/monitoring ./node/internal/modules/demo/market \
 	./scripts ./scripts/compat ./scripts/longtests ./scripts/systemd
 PKG    ?= $(call except,$(CIPKGS))
@@ -82,7 +82,7 @@ ROUNDS ?= 3
 flake: ## find flaky tests by running PKG in random order under CPU load (ROUNDS, SEED, TESTFLAGS)
 	@ROUNDS='$(ROUNDS)' SEED='$(SEED)' scripts/flake.sh $(GOTEST) -short $(TESTFLAGS) $(PKG)
 
-PART ?= guides ansible deb s3 evm validator browser systems chaos replay
+PART ?= guides ansible year deb s3 evm validator browser systems chaos replay
 test-release: ## run the tests that .ci/run omits; needs root (PART=guides selects one; see .github/CONTRIBUTING.md)
 	@scripts/parts.sh $(addprefix part-,$(PART))
 
@@ -152,6 +152,10 @@ vet: ## run go vet on the nested Go modules
 
 sim: ## run the simulators with today's seeds (SIMS=election, SEEDS=FROM-TO, COUNT=10; see scripts/sim.sh)
 	@GO="$(GO)" scripts/sim.sh
+
+year: ## take a cluster with AGE=1000000 blocks through a year's maintenance, and print each step's cost; needs root
+	@scripts/setup.sh lab
+	$(GO) -C scripts/lab test -vet=off -count=1 -timeout 0 -v -run TestGuide/year . -age $(AGE)
 
 sim-failover: ## measure the longest client wait across 1,000 simulated faults
 	$(GO) test -timeout 0 -count=1 -run '^Test(FailoverOf|NoStorm)' -v ./node/internal/sim -faults 100
@@ -272,12 +276,16 @@ part-short-chaos:
 
 part-guides:
 	@scripts/setup.sh lab
-	@cd scripts/lab && $(GOTEST) -count=1 -timeout 120m -skip TestGuide/ansible .
+	@cd scripts/lab && $(GOTEST) -count=1 -timeout 120m -skip 'TestGuide/(ansible|year)' .
 
 part-ansible:
 	@scripts/setup.sh lab ansible
 	cd scripts/ansible && ansible-lint --offline --strict --project-dir . *.yml roles/* </dev/null
 	@cd scripts/lab && $(GOTEST) -count=1 -timeout 120m -run TestGuide/ansible .
+
+part-year:
+	@scripts/setup.sh lab
+	@cd scripts/lab && $(GOTEST) -count=1 -timeout 120m -run TestGuide/year .
 
 part-deb:
 	@cd scripts/deb && $(GOTEST) -count=1 -timeout 60m ./...

@@ -207,6 +207,10 @@ func TestGuide(t *testing.T) {
 			if name == "ansible3" || name == "ansible5" {
 				home["baton-chaos"] = build(t, `CGO_ENABLED=0 go -C scripts/chaos build -o "$OUT" .`)
 			}
+			if name == "year" {
+				t.Setenv("DISK", "16G")
+				home = yearFiles(t)
+			}
 			if name == "validator" {
 				home = map[string]string{
 					"baton-validator.deb": build(t, `NAME=baton-validator scripts/deb/build.sh "$OUT"`),
@@ -245,6 +249,9 @@ func runScenario(t *testing.T, steps []step, home map[string]string) {
 			t.Errorf("remove the machines in %s: %v", dir, err)
 		}
 	}()
+	if home["year"] != "" {
+		defer l.logMemory()()
+	}
 	for name, from := range home {
 		if err := l.addFile(name, from); err != nil {
 			t.Fatal(err)

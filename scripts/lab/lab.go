@@ -14,8 +14,9 @@ import (
 	"time"
 )
 
-// commandTimeout is the timeout for one call to lab.sh. It is long because the first call downloads Debian.
-const commandTimeout = 10 * time.Minute
+// commandTimeout is the timeout for one call to lab.sh. It is long because the first call downloads Debian, and
+// because a command may process a million blocks.
+const commandTimeout = 30 * time.Minute
 
 // lab is one set of machines.
 type lab struct {
@@ -43,7 +44,7 @@ func (l *lab) addFile(name, from string) error {
 	if err := errors.Join(err, os.MkdirAll(filepath.Join(l.dir, "home"), 0o700)); err != nil {
 		return err
 	}
-	return os.WriteFile(filepath.Join(l.dir, "home", name), data, 0o644)
+	return os.WriteFile(filepath.Join(l.dir, "home", name), data, 0o755)
 }
 
 // exists reports whether a machine has a disk.

@@ -17,6 +17,7 @@ set -euo pipefail
 # These settings only save CPU time.
 export ANSIBLE_PYTHON_INTERPRETER=/usr/bin/python3 ANSIBLE_MODULE_COMPRESSION=ZIP_STORED
 export ANSIBLE_SSH_ARGS='-o ControlMaster=auto -o ControlPersist=60s -o KexAlgorithms=curve25519-sha256'
+printf '[defaults]\ninternal_poll_interval = 0.02\n' >~/.ansible.cfg
 
 run() {
 	local status=0

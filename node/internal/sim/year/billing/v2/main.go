@@ -1,0 +1,9 @@
+// Command v2 is the binary with both versions of the billing application.
+package main
+
+import (
+	"github.com/baton-ha/baton/node/cli"
+	"github.com/baton-ha/baton/node/internal/sim/year/billing"
+)
+
+func main() { cli.Main("billing", billing.V2(), billing.V1()) }
