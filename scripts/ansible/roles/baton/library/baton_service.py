@@ -6,6 +6,7 @@ With `restart`, a running node restarts in any case. With `verify`, the module t
 
 import http.client
 import json
+import math
 import re
 import ssl
 import time
@@ -105,17 +106,24 @@ class Service:
             connection.close()
 
     def await_replica(self):
-        """Waits until the replica is ready and has caught up. /readyz alone tolerates a few missing blocks."""
-        deadline, target = time.monotonic() + seconds(self.wait), None
+        """Waits until the replica is ready and has caught up. /readyz alone tolerates a few missing blocks.
+
+        A new indexer executes the whole chain, so the timeout starts again whenever the replica reduces its lag.
+        """
+        deadline, target, least_lag = time.monotonic() + seconds(self.wait), None, math.inf
         while True:
             status, _ = read_status(self.module)
             if status.get("leader") and status["nodes"]:
+                tip = max(node.get("height", 0) for node in status["nodes"])
                 if target is None:
-                    target = max(node.get("height", 0) for node in status["nodes"])
+                    target = tip
                 if status["height"] >= target and self.is_ready():
                     return
+                if tip - status["height"] < least_lag:
+                    deadline, least_lag = time.monotonic() + seconds(self.wait), tip - status["height"]
             if time.monotonic() > deadline:
-                self.module.fail_json(msg=f"The replica {self.id} has not caught up after {self.wait}.",
+                self.module.fail_json(msg=f"The replica {self.id} is not ready, and has not reduced its lag for "
+                                      f"{self.wait}.",
                                       verdict=status.get("verdict"))
             time.sleep(1)
 
