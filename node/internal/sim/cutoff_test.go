@@ -2,6 +2,8 @@ package sim
 
 import (
 	"context"
+	"encoding/json"
+	"errors"
 	"testing"
 	"time"
 
@@ -28,6 +30,55 @@ func TestClientsLeaveCutOffNode(t *testing.T) {
 		// Give a discarded payment time to execute by mistake, so that the final balance check would catch it.
 		<-time.After(time.Second)
 	})
+}
+
+// TestRejectionCoversOneSubmission has a leader reject two transactions for a reason that no other node shares, and
+// then kills it. The next leader must not execute the transaction that was submitted once. It does execute the other,
+// which a partitioned node still holds, so the client must have reported that earlier attempt (PROTOCOL T3).
+func TestRejectionCoversOneSubmission(t *testing.T) {
+	inClientLab(t, 1, ms, nil, func(s *clientLab) {
+		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+		defer cancel()
+		leader := s.leader()
+		followers := s.besides(leader)
+		partitioned, healthy := followers[0], followers[1]
+		s.rejecter.Store(leader)
+		s.cutFromCluster(partitioned, true)
+
+		once, err := s.submitWork(ctx, healthy)
+		if !client.IsCode(err, api.CodeRejected) || errors.Is(err, client.ErrEarlierAttempt) {
+			s.t.Fatalf("single submission: got %v, want a final rejection", err)
+		}
+		hedged, err := s.submitWork(ctx, partitioned, healthy)
+		if !client.IsCode(err, api.CodeRejected) || !errors.Is(err, client.ErrEarlierAttempt) {
+			s.t.Fatalf("hedged submission: got %v, want a rejection with ErrEarlierAttempt", err)
+		}
+
+		leader.kill(true)
+		s.cutFromCluster(partitioned, false)
+		u := s.newUser(followers, 0)
+		defer u.Close()
+		s.await(callLimit, "a receipt for the hedged transaction", func() bool {
+			_, err := u.Receipt(ctx, hedged)
+			return err == nil
+		})
+		if _, err := u.Receipt(ctx, once); !client.IsCode(err, api.CodeNotFound) {
+			s.t.Errorf("receipt after a final rejection: got %v, want not_found", err)
+		}
+	})
+}
+
+// submitWork submits a work message from an unused account, with a client that tries the given machines in order.
+func (s *clientLab) submitWork(ctx context.Context, known ...*machine) (block.Hash, error) {
+	tx, err := client.Build(client.Chain{ID: chainID}, (<-s.payers).key, 0, 0,
+		json.RawMessage(`{"type":"work","padding":""}`))
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	u := s.newUser(known, 0)
+	defer u.Close()
+	_, err = u.Submit(ctx, tx)
+	return tx.Hash(), err
 }
 
 func (s *clientLab) cutFromCluster(victim *machine, cut bool) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/ed25519"
 	"encoding/json"
+	"errors"
 	"math/rand/v2"
 	"path"
 	"slices"
@@ -38,6 +39,8 @@ type lab struct {
 	work map[*machine]*atomic.Int64 // execution time per transaction, in nanoseconds
 	// slowDisk is the mean of a random delay added to each fsync, in nanoseconds.
 	slowDisk atomic.Int64
+	// rejecter is a machine on which the application rejects all work, or nil.
+	rejecter atomic.Pointer[machine]
 
 	accounts sync.Mutex
 	idle     []*account
@@ -130,6 +133,9 @@ func (l *lab) install(m *machine) {
 	l.work[m] = took
 	a := newApp(1)
 	a.Handlers = append(a.Handlers, chain.On("work", func(*chain.Context, work) error {
+		if l.rejecter.Load() == m {
+			return errors.New("this machine rejects all work")
+		}
 		if d := took.Load(); d > 0 {
 			<-time.After(time.Duration(d))
 		}

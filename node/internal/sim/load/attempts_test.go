@@ -29,13 +29,15 @@ func (n faultyNodes) RoundTrip(r *http.Request) (*http.Response, error) {
 		return nil, errors.New("connection refused")
 	case "leaderless":
 		failure = apierror.NoLeader(time.Minute)
+	case "vetoing":
+		failure = apierror.Rejected("the application is not deterministic")
 	default:
 		<-time.After(n.delay)
 	}
 	w := httptest.NewRecorder()
 	w.Header().Set("Retry-After", "60")
 	w.WriteHeader(failure.Status)
-	err := json.NewEncoder(w).Encode(api.ErrorBody{Error: api.ErrorDetail{Code: failure.Code}})
+	err := json.NewEncoder(w).Encode(api.ErrorBody{Error: api.ErrorDetail{Code: failure.Code, Message: failure.Message}})
 	return w.Result(), err
 }
 

@@ -349,8 +349,8 @@ func (l *Load) write(ctx context.Context, account int, cl *client.Client, interv
 // retryInterval is the timeout of one Submit call. The history counts each call as a try.
 const retryInterval = 15 * time.Second
 
-// pay sends a payment until its outcome is known. It returns false if ctx ends first. If duplicate is set, it also
-// sends the payment through another node.
+// pay sends a payment until its outcome is known. It returns false if ctx ends first, or if a rejection leaves the
+// outcome open. If duplicate is set, it also sends the payment through another node.
 func (l *Load) pay(ctx context.Context, cl *client.Client, chain client.Chain, op *Op, duplicate bool) bool {
 	from := l.Accounts[op.Account]
 	to := l.Accounts[op.To]
@@ -402,6 +402,13 @@ func (l *Load) pay(ctx context.Context, cl *client.Client, chain client.Chain, o
 			return true
 		case errors.As(err, &response):
 			attempts.finish(op)
+			vetoed := l.vetoed(op, response)
+			if vetoed && (errors.Is(err, client.ErrEarlierAttempt) || duplicate || op.Tries > 1 || op.Resent != 0) {
+				// The rejection covers only one of several submissions, and the next leader may execute another
+				// (PROTOCOL T3). The outcome therefore stays unknown.
+				l.record(*op)
+				return false
+			}
 			op.Outcome = Rejected
 			l.record(*op)
 			if response.Code != api.CodeRejected {
@@ -409,8 +416,7 @@ func (l *Load) pay(ctx context.Context, cl *client.Client, chain client.Chain, o
 					"I16: transaction %s with nonce %d of account %d is rejected, although all earlier ones were "+
 						"acknowledged: %v",
 					op.Hash, op.Nonce, op.Account, err)
-			} else if op.Amount <= maxAmount &&
-				(!l.cfg.Nondeterministic || !strings.Contains(response.Message, "determin")) {
+			} else if op.Amount <= maxAmount && !vetoed {
 				l.reportViolation("I16: payment %s of %d is rejected, although account %d has enough money: %v",
 					op.Hash, op.Amount, op.Account, err)
 			}
@@ -425,6 +431,13 @@ func (l *Load) pay(ctx context.Context, cl *client.Client, chain client.Chain, o
 			return false
 		}
 	}
+}
+
+// vetoed reports whether a leader rejected an affordable payment as non-deterministic, and was allowed to. Unlike a
+// lack of funds, this reason is local to that leader.
+func (l *Load) vetoed(op *Op, response *client.APIError) bool {
+	return l.cfg.Nondeterministic && op.Amount <= maxAmount && response.Code == api.CodeRejected &&
+		strings.Contains(response.Message, "determin")
 }
 
 // isTimeout reports whether err means that a call ended without a definite response.
