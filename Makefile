@@ -91,7 +91,7 @@ test-release: ## run the tests that .ci/run omits; needs root (PART=guides selec
 DURATION ?= 15m
 CHAOS    := bin/baton-chaos
 SWITCHES  = $(filter --injected --mutants,$(CHAOSFLAGS))
-chaos: chaos-build ## partition, kill and pause real nodes; needs root (DURATION=15m; CHAOSFLAGS=--soak, --injected, --mutants)
+chaos: chaos-build ## partition, kill and pause real nodes; needs root (DURATION=15m; CHAOSFLAGS=--soak, --age N, --injected, --mutants)
 ifneq ($(SWITCHES),)
 	$(GO) run ./scripts/mutants bin/_mutants
 	$(GO) build $(MUTANTS) -ldflags '$(LDFLAGS)' -o bin/baton-faults ./cmd/baton

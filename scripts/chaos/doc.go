@@ -26,6 +26,11 @@
 // payment that took longer than 2 s, report.json lists every attempt with its time, node and outcome. The summary shows
 // the attempts of the slowest payment in each fault that left a majority connected.
 //
+// With --age N, each cluster starts with N blocks and N accounts (node/internal/sim/aged), so that faults also
+// interrupt snapshot downloads and backfills. The checks cover these blocks too: at the end, every node must store all
+// of them with their events, and return a sample of their receipts unchanged. Generating and checking the blocks does
+// not count towards --duration. The nodes' disks are in memory, and each needs about 1 KB per block.
+//
 // With --soak, a single cluster runs for the whole duration with pruning enabled and the default cache sizes. Before
 // the load starts, a warm-up creates 500,000 accounts (--accounts). A replica and an indexer also serve clients; both
 // run on the clients' host and share its network faults. A second replica retains all blocks, and serves as the

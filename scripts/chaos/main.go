@@ -44,6 +44,7 @@ type settings struct {
 	short       bool
 	soak        bool
 	accounts    int
+	age         int
 	only        []string
 	out         string
 	summary     string
@@ -116,6 +117,7 @@ func parse(args []string) (*settings, bool, error) {
 	f.BoolVar(&s.soak, "soak", false,
 		"look for leaks in the first cluster only, with pruning, replicas, an index and backups (use --duration 1h)")
 	f.IntVar(&s.accounts, "accounts", 500_000, "number of accounts that --soak creates before the load starts")
+	f.IntVar(&s.age, "age", 0, "number of blocks, and of accounts, that each cluster starts with")
 	only := f.String("only", "", "inject only these kinds of faults, separated by commas (see --list)")
 	f.StringVar(&s.out, "out", "chaos-report", "output directory for the report")
 	f.StringVar(&s.summary, "summary", "", "also write a Markdown summary to this file")
@@ -167,6 +169,12 @@ func parse(args []string) (*settings, bool, error) {
 	s.command = repeatCommand(f)
 	if s.accounts < 1 || s.accounts > load.StartBalance { // one funded account pays 1 to each of them
 		return nil, false, fmt.Errorf("--accounts is %d; want 1 to %d", s.accounts, load.StartBalance)
+	}
+	if s.age < 0 || s.age > maxAge {
+		return nil, false, fmt.Errorf("--age is %d; want 0 to %d", s.age, maxAge)
+	}
+	if s.age > 0 && s.soak {
+		return nil, false, errors.New("--age cannot be combined with --soak, which prunes old blocks")
 	}
 	if s.rtt < 0 || s.rtt > time.Second || s.performance < 0 {
 		return nil, false, errors.New("--rtt must be between 0 and 1s, and --level must not be negative")

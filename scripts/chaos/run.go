@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/chaos/internal/cluster"
 	"github.com/baton-ha/baton/node/chaos/internal/fabric"
@@ -116,6 +117,8 @@ type testbed struct {
 	world  *nemesis.World
 	hosts  []*sandbox.Host // one for each processor, followed by the clients' host
 	soak   *soak           // nil without --soak
+	aged   agedChain
+	fund   map[string]uint64 // the balances at genesis
 }
 
 const (
@@ -199,12 +202,16 @@ func (t *testbed) setUp(ctx context.Context, seed uint64, nodes, i int) error {
 		replicaHost = own
 	}
 	t.load = load.New(clients)
+	t.fund = t.load.Fund()
+	if t.s.age > 0 {
+		t.fund[block.KeyOf(agedSender()).String()] = 2 * maxAge
+	}
 	var env []string
 	if t.s.rule != "" {
 		env = append(env, "BATON_BREAK="+t.s.rule)
 	}
 	if t.cl, err = cluster.New(ctx, cluster.Options{
-		Binary: t.s.binary, Dir: t.dir, Hosts: t.hosts[:nodes], Fund: t.load.Fund(), DiskBytes: diskBytes,
+		Binary: t.s.binary, Dir: t.dir, Hosts: t.hosts[:nodes], Fund: t.fund, DiskBytes: diskBytes,
 		Level: t.s.performance, Env: env,
 		Versions: versions(), ReplicaHost: replicaHost,
 	}); err != nil {
@@ -213,6 +220,11 @@ func (t *testbed) setUp(ctx context.Context, seed uint64, nodes, i int) error {
 	if t.s.soak {
 		if t.soak, err = newSoak(ctx, t.cl, t.s.accounts); err != nil {
 			return err
+		}
+	}
+	if t.s.age > 0 {
+		if err := t.aged.generate(ctx, t.cl, t.s.age); err != nil {
+			return fmt.Errorf("age the cluster: %w; logs are in %s", err, t.dir)
 		}
 	}
 	return launch.Start(t.allNodes()...)
@@ -286,6 +298,9 @@ func (t *testbed) test(ctx context.Context, seed uint64) (*report.Run, error) {
 	if err := t.world.WaitHealthy(ctx, recoveryLimit); err != nil {
 		return nil, fmt.Errorf("start the cluster: %w; logs are in %s", err, t.dir)
 	}
+	if err := t.aged.sampleReceipts(ctx, t.cl); err != nil {
+		return nil, err
+	}
 	kinds := nemesis.Possible(ctx, t.world, t.s.short)
 	if len(t.s.only) > 0 {
 		kinds = slices.DeleteFunc(nemesis.Possible(ctx, t.world, false), func(k nemesis.Kind) bool {
@@ -297,7 +312,8 @@ func (t *testbed) test(ctx context.Context, seed uint64) (*report.Run, error) {
 	}
 	plan := nemesis.Plan{
 		Seed: seed, Kinds: kinds, Duration: t.s.duration / time.Duration(len(t.s.nodes)),
-		HoldMin: min(time.Second, t.s.hold/2), HoldMax: t.s.hold, Overlap: t.s.overlap, RecoveryLimit: recoveryLimit,
+		HoldMin: min(time.Second, t.s.hold/2), HoldMax: t.s.hold, Overlap: t.s.overlap,
+		RecoveryLimit: t.s.timeout(recoveryLimit, recoveryPerBlock),
 	}
 	if t.s.short {
 		plan.HoldMax = min(plan.HoldMax, 2500*time.Millisecond)
@@ -345,7 +361,7 @@ func (t *testbed) test(ctx context.Context, seed uint64) (*report.Run, error) {
 
 // verdicts runs all checks. A node that does not respond also counts as a failure.
 func (t *testbed) verdicts(ctx context.Context, r *report.Run) []*checker.Verdict {
-	ctx, cancel := context.WithTimeout(ctx, 30*time.Minute+2*t.s.duration)
+	ctx, cancel := context.WithTimeout(ctx, t.s.timeout(30*time.Minute+2*t.s.duration, checksPerBlock))
 	defer cancel()
 	ops := t.load.Ops()
 	all := []*checker.Verdict{t.checkProcesses(), t.checkLeaders()}
@@ -379,6 +395,10 @@ func (t *testbed) verdicts(ctx context.Context, r *report.Run) []*checker.Verdic
 		all = append(all, t.checkBackfills(ctx))
 	}
 	all = append(all, checker.CheckOldestReceipts(ctx, ops, whole))
+	if t.s.age > 0 {
+		all = append(all, t.aged.checkReceipts(ctx, whole))
+		ops = append(ops, t.aged.payments()...)
+	}
 	blocks, vs, err := checker.CheckChains(ctx, t.cl.Genesis, whole, chain.Renamed(chain.Ledger{}, versions())...)
 	if err != nil {
 		return failed(err)
@@ -388,20 +408,20 @@ func (t *testbed) verdicts(ctx context.Context, r *report.Run) []*checker.Verdic
 	if t.soak != nil {
 		all = append(all, t.soak.checkPruned(ctx, blocks), t.soak.checkIndex(ctx, blocks))
 	}
-	money, err := blocks.CheckBalances(ctx, t.load.Fund(), nodes)
+	money, err := blocks.CheckBalances(ctx, t.fund, nodes)
 	if err != nil {
 		return failed(err)
 	}
 	limit := min(max(30*time.Second, time.Duration(r.Duration/10)*time.Second), 5*time.Minute)
 	all = append(all, blocks.CheckReceipts(ops, t.load.Violations()), money,
-		blocks.CheckOrder(ops, t.load.Accounts, t.load.Fund()),
+		blocks.CheckOrder(ops, t.load.Accounts, t.fund),
 		histories.CheckLinearizable(t.load.Ops(), t.s.groups(), members, blocks, limit))
 	all = append(all, t.checkDataDirs(ctx)) // stops the nodes, which completes their traces
 	if t.soak != nil {
 		if err := t.soak.measureDisks(blocks); err != nil {
 			r.Problems = append(r.Problems, err.Error())
 		}
-		all = append(all, t.soak.backups.checkRestore(ctx, blocks, t.load.Fund(), filepath.Join(t.dir, "restore")))
+		all = append(all, t.soak.backups.checkRestore(ctx, blocks, t.fund, filepath.Join(t.dir, "restore")))
 	}
 	return append(all, t.checkTraces(blocks)...)
 }
@@ -427,14 +447,15 @@ func (t *testbed) checkProcesses() *checker.Verdict {
 	return v.Describe("%d starts of %d nodes, %d exits because of disk faults", starts, len(t.cl.Nodes), allowed)
 }
 
-// checkBackfills waits until every node stores all blocks. A node with a gap forwards lookups to its peers, so the
-// later checks would not notice what it has lost.
+// checkBackfills waits until every node stores all blocks and events. A node with a gap forwards lookups to its peers,
+// so the later checks would not notice what it has lost.
 func (t *testbed) checkBackfills(ctx context.Context) *checker.Verdict {
 	v := checker.NewVerdict("every node stores the chain from its first block", "I22")
+	limit := t.s.timeout(recoveryLimit, backfillPerBlock)
 	for i, n := range t.cl.Nodes {
-		complete := func() bool { return t.watch.Status(i).Base <= 1 }
-		if err := t.watch.Await(ctx, recoveryLimit, "the end of the backfill", complete); err != nil {
-			v.Fail("I22: %s lacks blocks below %d: %v", n.ID, t.watch.Status(i).Base, err)
+		complete := func() bool { return t.watch.Status(i).Base <= 1 && n.FullHistoryHolders(ctx)[n.ID] }
+		if err := t.watch.Await(ctx, limit, "the end of the backfill", complete); err != nil {
+			v.Fail("I22: %s lacks old blocks or events (its blocks start at %d): %v", n.ID, t.watch.Status(i).Base, err)
 		}
 	}
 	return v.Describe("%d nodes", len(t.cl.Nodes))
@@ -475,7 +496,7 @@ func (t *testbed) checkTraces(c *checker.Chain) []*checker.Verdict {
 	traces, err := histories.ReadTraces(files)
 	var vs []*checker.Verdict
 	if err == nil {
-		vs, err = histories.CheckTraces(t.cl.Genesis, []*checker.History{{Traces: traces}}, c)
+		vs, err = histories.CheckTraces(t.cl.Genesis, []*checker.History{{Initial: t.aged.blocks, Traces: traces}}, c)
 	}
 	if err != nil {
 		v := checker.NewVerdict("traces", "I1 to I18")
@@ -507,6 +528,9 @@ func (t *testbed) addObservations(r *report.Run, end time.Duration) {
 	r.LeaderChanges = max(0, len(terms)-1)
 	for _, n := range t.cl.Nodes {
 		r.Restarts += n.Starts() - 1
+	}
+	if t.s.age > 0 {
+		r.Restarts -= len(t.cl.Nodes) // each node also ran once before the blocks were generated
 	}
 	since := func(at time.Time) float64 { return max(0, at.Sub(t.load.StartedAt).Seconds()) }
 	for _, history := range t.watch.History() {

@@ -14,6 +14,8 @@ import (
 type History struct {
 	// Formation describes the recovery that formed the cluster. It is nil for the original cluster.
 	Formation *recovery.Formation
+	// Initial holds the blocks, from height 1, that were already final when the original cluster's traces started.
+	Initial []*block.Block
 	// Traces holds the trace of each of the cluster's nodes.
 	Traces [][]trace.Event
 

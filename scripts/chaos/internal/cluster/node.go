@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -8,6 +9,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/launch"
 )
 
@@ -22,6 +24,20 @@ type Node struct {
 	suspended time.Duration // total suspend time simulated by ShiftClock
 
 	c *Cluster
+}
+
+// FullHistoryHolders returns the set of member IDs that store all blocks and all events, according to the node's
+// cluster status. The set is empty if the node does not respond.
+func (n *Node) FullHistoryHolders(ctx context.Context) map[string]bool {
+	var c api.Cluster
+	_ = n.GetJSON(ctx, 5*time.Second, "/v1/cluster", &c) // on error, c lists no members
+	holders := map[string]bool{}
+	for _, m := range c.Members {
+		if m.Base == 1 && len(m.EventGaps) == 0 {
+			holders[m.ID] = true
+		}
+	}
+	return holders
 }
 
 // worker returns the PID of the node's worker, or 0 if the node has no supervisor or is not running.

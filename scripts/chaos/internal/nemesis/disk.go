@@ -76,24 +76,31 @@ func (w *World) awaitDiskExit(ctx context.Context, n *cluster.Node) {
 	n.AllowExit(false)
 }
 
-// historyTimeout is how long a disk fault waits for the other nodes to fetch all old blocks.
+// historyTimeout is how long a disk fault waits for the other nodes to fetch all old blocks. After that, the fault is
+// postponed, so that other faults can interrupt a long backfill.
 const historyTimeout = 30 * time.Second
 
-// waitForHistory waits until a majority of the cluster, not counting the victim, stores all old blocks. Operators must
-// do the same before replacing a disk. A new node installs a snapshot first and fetches older blocks later, so
-// replacing several disks in a row could otherwise destroy the last copy of a block.
+// waitForHistory waits until a majority of the cluster, not counting the victim, stores all old blocks and events.
+// Operators must do the same before replacing a disk. A new node installs a snapshot first and fetches older blocks
+// later, so replacing several disks in a row could otherwise destroy the last copy of a block.
 func (w *World) waitForHistory(ctx context.Context, victim int) error {
 	if w.Spared != nil {
 		return nil // the spared node never loses its disk
 	}
 	err := w.waitUntil(ctx, historyTimeout, func() bool {
 		whole := 0
-		for i := range w.Cluster.Nodes {
-			if i != victim && w.Watcher.Status(i).Base <= 1 {
+		holders := w.Cluster.Nodes[victim].FullHistoryHolders(ctx)
+		for i, n := range w.Cluster.Nodes {
+			// The victim's view may predate the loss of a disk, so also consult the node's own status.
+			if i != victim && holders[n.ID] && w.Watcher.Status(i).Base <= 1 {
 				whole++
 			}
 		}
-		return 2*whole > len(w.Cluster.Nodes)
+		if 2*whole <= len(w.Cluster.Nodes) {
+			wait(ctx, 250*time.Millisecond) // to save CPU time
+			return false
+		}
+		return true
 	})
 	if err != nil {
 		return fmt.Errorf("%w: the other nodes do not have all old blocks: %w", ErrNoVictim, err)

@@ -14,6 +14,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/consensus/trace"
 	"github.com/baton-ha/baton/node/internal/sim/checker"
 	"github.com/baton-ha/baton/node/internal/sim/protocol"
+	"github.com/baton-ha/baton/raftify/core"
 )
 
 // traceInvariants lists the invariants that can be checked from traces. needs lists the kinds of trace lines that a
@@ -71,6 +72,15 @@ func CheckTraces(g *chain.Genesis, all []*checker.History, c *checker.Chain, app
 	total := protocol.Coverage{}
 	invariants := protocol.NewChecker(genesis)
 	for _, h := range all {
+		if len(h.Initial) > 0 {
+			for _, b := range h.Initial {
+				invariants.Block(b)
+			}
+			// As after a recovery, the cluster starts with blocks that it did not commit itself.
+			tip := h.Initial[len(h.Initial)-1]
+			final := replication.Ref{Height: tip.Header.Height, Hash: tip.Hash()}
+			invariants = invariants.Recovered(core.Term(tip.Header.Term), final)
+		}
 		if f := h.Formation; f != nil {
 			invariants = invariants.Recovered(f.Term, replication.Ref(f.Final))
 		}
