@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shutil
 from pathlib import Path
 
@@ -16,7 +17,8 @@ def run(module, *args):
     """Returns a command's output, or fails the task with its error. The arguments may be secret, and are not shown."""
     rc, stdout, stderr = module.run_command([str(arg) for arg in args], expand_user_and_vars=False)
     if rc != 0:
-        module.fail_json(msg=(stderr or stdout).strip())
+        error = re.sub(r"(?m)^progress: .*\n", "", stderr)  # a wait prints such a line every ten seconds
+        module.fail_json(msg=(error or stdout).strip())
     return stdout.strip()
 
 
