@@ -27,7 +27,8 @@ func awaitOutput(t *testing.T, args []string, parts ...string) {
 	}()
 	eventually(t, fmt.Sprintf("%v prints %q", args, parts), func() bool {
 		out.Reset()
-		fmt.Fprintf(&out, "\nexit %d", batonProgram().Execute(t.Context(), args, &out, &out))
+		both := &lockedWriter{w: &out}
+		fmt.Fprintf(&out, "\nexit %d", batonProgram().Execute(t.Context(), args, both, both))
 		return !slices.ContainsFunc(parts, func(part string) bool { return !strings.Contains(out.String(), part) })
 	})
 	done = true

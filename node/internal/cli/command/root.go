@@ -35,7 +35,7 @@ func Main(name string, modules []Module, versions ...chain.App) {
 }
 
 // Execute runs the command given by args and returns its exit status. Canceling ctx stops the command, as SIGINT or
-// SIGTERM would.
+// SIGTERM would. A command may write to stdout and stderr concurrently.
 func (p *Program) Execute(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	if err := p.validate(); err != nil {
 		fmt.Fprintln(stderr, oneLine(err)) //nolint:errcheck // nothing can be done about it

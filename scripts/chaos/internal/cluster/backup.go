@@ -91,13 +91,15 @@ func (c *Cluster) restore(ctx context.Context, b Backups) error {
 }
 
 // ImportBlocks imports all backed-up blocks into the first node of a restored cluster, and returns the command's
-// output.
+// standard output.
 func (c *Cluster) ImportBlocks(ctx context.Context, b Backups) (string, error) {
 	const pipe = `set -o pipefail; "$0" backup blocks --from "$1" --key "$2" | "$0" block import --config "$3" --in -`
 	cmd := exec.CommandContext(ctx, "bash", "-c", pipe, c.opts.Binary, b.dir, b.key, c.Nodes[0].Config)
-	out, err := cmd.CombinedOutput()
+	var stderr strings.Builder
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
 	if err != nil {
-		return "", fmt.Errorf("import the old blocks: %w: %s", err, out)
+		return "", fmt.Errorf("import the old blocks: %w: %s%s", err, out, &stderr)
 	}
 	return strings.TrimSpace(string(out)), nil
 }
