@@ -4,8 +4,11 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"os"
+	"os/signal"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -37,7 +40,7 @@ func withProgress(cmd *cobra.Command) *cobra.Command {
 			for wait.Sleep(ctx, progressInterval) {
 				if step := latest.Load(); step != nil {
 					elapsed := time.Since(started).Round(time.Second)
-					_, _ = fmt.Fprintf(stderr, "progress: %s (%v elapsed)\n", terminal.Sanitize(*step), elapsed)
+					stderr.tryPrint(fmt.Sprintf("progress: %s (%v elapsed)\n", terminal.Sanitize(*step), elapsed))
 				}
 			}
 		})
@@ -56,4 +59,15 @@ func (l *lockedWriter) Write(p []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.w.Write(p)
+}
+
+// tryPrint writes text, and ignores errors. That includes SIGPIPE, as after a dropped SSH connection, which would
+// otherwise kill a recovery halfway, or keep `backup verify` from deleting its copy of the processor key.
+func (l *lockedWriter) tryPrint(text string) {
+	if l.w == os.Stderr {
+		ignored := make(chan os.Signal, 1)
+		signal.Notify(ignored, syscall.SIGPIPE)
+		defer signal.Stop(ignored)
+	}
+	_, _ = io.WriteString(l, text)
 }
