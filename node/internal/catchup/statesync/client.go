@@ -121,7 +121,7 @@ type Client struct {
 	cfg           ClientConfig
 	defaultClient *http.Client // used for peers that have no Peer.Client
 	progress      progressTracker
-	sizes         transferSizes
+	chunk         int // chunkBytes; tests use a smaller value
 	peak          int // peak number of queued tasks in the last transfer, for tests
 
 	followed        atomic.Pointer[source] // peer that served the last NextBlocks call
@@ -152,7 +152,7 @@ func NewClient(cfg ClientConfig) *Client {
 		t.DialContext = cfg.Net.DialContext
 	}
 	return &Client{
-		cfg: cfg, sources: map[string]*source{}, trusted: cfg.Trusted, sizes: transferSizes{chunkBytes, partBytes},
+		cfg: cfg, sources: map[string]*source{}, trusted: cfg.Trusted, chunk: chunkBytes,
 		defaultClient: &http.Client{Transport: t},
 	}
 }

@@ -66,7 +66,7 @@ func (s *scheduler) fetchDiff(a *attempt) error {
 			s.c.progress.update(func(p *Progress) { p.Linked += linked * task.weight })
 			break
 		}
-		if len(nodes) > 1 && nodes.size() > s.c.sizes.chunk {
+		if len(nodes) > 1 && nodes.size() > s.c.chunk {
 			return s.splitDiff(a, nodes, have)
 		}
 		err = s.fetchNodes(a, missing[:min(len(missing), maxPositions)], nodes)

@@ -67,6 +67,20 @@ func (n *nodeStream) advance() {
 	n.nodes++
 }
 
+// discard skips the rest of the response, so that the connection can be reused.
+func (n *nodeStream) discard() error {
+	n.node = nil
+	for {
+		_, err := n.frames.next(maxNodeBytes)
+		if err == io.EOF { //nolint:errorlint // the end of the response
+			return nil
+		}
+		if err != nil {
+			return readError("read node: %w", err)
+		}
+	}
+}
+
 // feed passes nodes to the subtree writer until the subtree is complete or the response ends.
 func (n *nodeStream) feed(part *blockstore.SubtreeWriter) (complete bool, err error) {
 	for {
@@ -90,7 +104,7 @@ func (n *nodeStream) feed(part *blockstore.SubtreeWriter) (complete bool, err er
 	}
 }
 
-// fetchSubtree fetches all nodes of a subtree. If the subtree turns out to be large, fetchSubtree splits it into
+// fetchSubtree fetches all nodes of a subtree. If they do not fit in one response, it splits the subtree into
 // smaller tasks and keeps the nodes received so far.
 func (s *scheduler) fetchSubtree(a *attempt) error {
 	task := a.task
@@ -108,14 +122,14 @@ func (s *scheduler) fetchSubtree(a *attempt) error {
 			return err
 		}
 		if fresh && st.resumeAt != nil {
-			node, large, err := st.nextIsLarge(task)
-			if err == nil && large {
+			node, branch, err := st.peekBranch(task)
+			if err == nil && branch {
 				a.part = nil
 				if s.claimTask(a) {
 					err = s.splitTruncated(st, task, &node)
 				}
 			}
-			if err != nil || large {
+			if err != nil || branch {
 				st.close()
 				return err
 			}
@@ -146,9 +160,9 @@ func (s *scheduler) commit(a *attempt) error {
 	return s.onSubtreeStored(a.task, id, false)
 }
 
-// nextIsLarge estimates whether the next subtree in a truncated response is too large to fetch as a single part, based
-// on how far into the subtree the response got. It also returns the subtree's top node.
-func (n *nodeStream) nextIsLarge(task *subtreeTask) (merkle.NodeHeader, bool, error) {
+// peekBranch returns the top node of task's subtree, which is next in the response, and reports whether it has
+// children. It returns false at the end of the response.
+func (n *nodeStream) peekBranch(task *subtreeTask) (merkle.NodeHeader, bool, error) {
 	enc, err := n.peek()
 	if err == io.EOF { //nolint:errorlint // the end of the answer
 		return merkle.NodeHeader{}, false, nil
@@ -157,24 +171,11 @@ func (n *nodeStream) nextIsLarge(task *subtreeTask) (merkle.NodeHeader, bool, er
 		return merkle.NodeHeader{}, false, err
 	}
 	node, err := readNode(enc, task.pos, task.hash)
-	if err != nil {
-		return merkle.NodeHeader{}, false, err
-	}
-	rest := n.resumeAt[len(task.pos):]
-	if len(node.Children) == 0 || len(rest) <= len(node.Path) {
-		return node, false, nil
-	}
-	here, part := 0.0, 1.0/16
-	for _, nibble := range rest[len(node.Path):] {
-		here += float64(nibble) * part
-		part /= 16
-	}
-	size := n.scheduler.c.sizes
-	return node, float64(size.chunk-n.bytesRead) > here*float64(size.part), nil
+	return node, len(node.Children) > 0, err
 }
 
 // splitTruncated splits the subtree in which a truncated response ends. It stores the children that the response
-// contains in full, starts storing or recursively splits the child that was cut off, and queues the remaining children.
+// contains in full, queues or recursively splits the child that was cut off, and queues the remaining children.
 func (s *scheduler) splitTruncated(st *nodeStream, task *subtreeTask, node *merkle.NodeHeader) error {
 	children := s.split(task, bytes.Clone(st.node), node)
 	st.advance()
@@ -199,12 +200,18 @@ func (s *scheduler) splitTruncated(st *nodeStream, task *subtreeTask, node *merk
 // is incomplete.
 func (s *scheduler) storeFromResponse(st *nodeStream, task *subtreeTask) error {
 	if st.resumeAt != nil && bytes.HasPrefix(st.resumeAt, task.pos) && len(st.resumeAt) > len(task.pos) {
-		node, large, err := st.nextIsLarge(task)
+		// The subtree was cut off, and may be of any size. A partly written subtree cannot be split, so a single peer
+		// would have to send all the rest. Either split it now, or start over if little of it has arrived.
+		if s.c.chunk-st.bytesRead < s.c.chunk/16 {
+			s.push(task)
+			return st.discard()
+		}
+		node, branch, err := st.peekBranch(task)
 		if err != nil {
 			s.push(task)
 			return err
 		}
-		if large {
+		if branch {
 			return s.splitTruncated(st, task, &node)
 		}
 	}

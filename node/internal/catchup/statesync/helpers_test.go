@@ -127,18 +127,18 @@ func accounts(n int, seed, round uint64) []merkle.Change {
 	return out
 }
 
-// small lowers the transfer's size thresholds, so that a small state is handled like a large one.
-var small = transferSizes{chunk: 16 << 10, part: 32 << 10}
+// smallChunk replaces chunkBytes, so that a small state is handled like a large one.
+const smallChunk = 16 << 10
 
 func (w *chainFixture) smallServer(i int) *Server {
 	s := w.server(i)
-	s.maxResponse = small.chunk
+	s.maxResponse = smallChunk
 	return s
 }
 
 func (w *chainFixture) smallClient(cfg ClientConfig) *Client {
 	c := NewClient(cfg)
-	c.sizes = small
+	c.chunk = smallChunk
 	return c
 }
 

@@ -12,7 +12,7 @@ type Progress struct {
 	// Height is the height of the state being transferred, or 0 before the first transfer.
 	Height block.Height
 	// Done is the fraction of the state that is stored, from 0 to 1. Linked is the fraction that was already stored
-	// before the transfer. Both are estimates, which assume that sibling subtrees are equal in size.
+	// before the transfer. Both are estimates, based on a sample of the nodes.
 	Done, Linked float64
 	// Bytes is the number of bytes received, before decompression and excluding HTTP headers.
 	Bytes uint64

@@ -22,9 +22,10 @@ const taskHedgeDelay = time.Second
 type subtreeTask struct {
 	pos    position
 	hash   merkle.Hash
-	weight float64    // estimated fraction of the whole state
-	parent *splitNode // nil for the root
-	index  int        // index among the parent's children
+	weight float64       // estimated fraction of the whole state
+	size   *sizeEstimate // nil if the subtree was not sampled; for the root, see scheduler.rootSize
+	parent *splitNode    // nil for the root
+	index  int           // index among the parent's children
 
 	// The following fields are guarded by scheduler.mu.
 	attempts  []*attempt
@@ -63,8 +64,9 @@ type scheduler struct {
 	t        *blockstore.SnapshotWriter
 	root     block.Hash
 	wg       sync.WaitGroup
-	finished chan struct{} // closed when the transfer ends
-	method   atomic.Int32  // the method selected by chooseMethod
+	finished chan struct{}                // closed when the transfer ends
+	method   atomic.Int32                 // the method selected by chooseMethod
+	rootSize atomic.Pointer[sizeEstimate] // nil until estimateDifference has succeeded
 
 	mu           sync.Mutex
 	pending      []*subtreeTask // stack of pending tasks; the last element is taken first
@@ -215,7 +217,7 @@ func (s *scheduler) chooseTask(src *source, now time.Time) *subtreeTask {
 			return task
 		}
 	}
-	expected := max(taskHedgeDelay, src.estimateDuration(s.c.sizes.chunk))
+	expected := max(taskHedgeDelay, src.estimateDuration(s.c.chunk))
 	for _, task := range s.busy {
 		if task.missingAt[src] || task.claimed || len(task.attempts) != 1 || task.attempts[0].src == src {
 			continue

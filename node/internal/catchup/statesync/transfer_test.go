@@ -242,11 +242,12 @@ func TestTransferContinues(t *testing.T) {
 	mem := vfs.NewCrashableMem()
 	killed := w.newStore(mem)
 	var crashed *vfs.MemFS
-	var asked, at atomic.Int64
+	var crashAt atomic.Int64 // number of bytes received, or 0 for no crash
 	client := func() (*Client, *atomic.Int64) {
 		var got atomic.Int64
 		cfg := w.config(w.peer("a", http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
-			if strings.HasPrefix(r.URL.Path, pathState) && asked.Add(1) == at.Load() {
+			if at := crashAt.Load(); at > 0 && got.Load() >= at {
+				crashAt.Store(0)
 				// Pebble writes its log from a separate goroutine. Write a synced batch, because otherwise the
 				// scheduler would decide how much data the crash loses.
 				written := make(chan error, 1)
@@ -265,8 +266,7 @@ func TestTransferContinues(t *testing.T) {
 	c, got := client()
 	w.mustSync(c, w.newStore(vfs.NewMem()))
 	all := got.Load()
-	at.Store(asked.Load() * 3 / 4)
-	asked.Store(0)
+	crashAt.Store(all * 3 / 4)
 	c, _ = client()
 	w.mustSync(c, killed)
 	if crashed == nil {

@@ -30,8 +30,6 @@ const (
 	// chunkBytes is the target size of a response. The server stops adding nodes, blocks or headers at this size, but
 	// always includes at least one.
 	chunkBytes = 1 << 20
-	// partBytes is the largest estimated size of a subtree that is fetched as one part. Larger subtrees are split.
-	partBytes = 2 << 20
 	// maxNodeBytes is the maximum size of an encoded node.
 	maxNodeBytes = merkle.MaxValueBytes + merkle.MaxKeyBytes + 1<<10
 	// maxHeaderBytes is the maximum size of an encoded header, which consists of three strings and some fixed-length
@@ -54,9 +52,6 @@ var errMalformed = errors.New("malformed")
 func malformedError(format string, args ...any) error {
 	return fmt.Errorf("%w: %s", errMalformed, fmt.Sprintf(format, args...))
 }
-
-// transferSizes holds chunkBytes and partBytes. Tests use smaller values.
-type transferSizes struct{ chunk, part int }
 
 // position is the path from the root of the Merkle tree to a node. It stores one nibble per byte, and its text form is
 // one hex digit per nibble.
