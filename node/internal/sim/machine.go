@@ -30,6 +30,8 @@ type machine struct {
 	open    func(*process) (server, error)
 	config  *node.Config     // nil for a replica
 	history *checker.History // history of the cluster that the next process will belong to
+	// startedIn is the history of the cluster that the latest process belongs to.
+	startedIn atomic.Pointer[checker.History]
 	// otherHistory is set while the machine's data directory contains blocks that the cluster lacks.
 	otherHistory atomic.Bool
 	snapshots    []snapshot    // oldest first
@@ -96,6 +98,7 @@ func (m *machine) start() {
 	p.ctx = ctx
 	p.cancel = cancel
 	m.run = p
+	m.startedIn.Store(m.history)
 	m.traces[m.history] = append(m.traces[m.history], p.trace)
 	m.c.logf("%s starts", m.id)
 	go m.execute(ctx, p)

@@ -5,8 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"net/http"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
@@ -21,13 +23,49 @@ import (
 type subscriber struct {
 	name      string
 	client    *client.Client
+	transport *streamTransport
 	eventType string        // application event type to follow, or "" for block events
 	uptime    time.Duration // time between restarts from the last record; 0 for never
 
 	mu       sync.Mutex
 	records  []api.StreamPosition
-	rejected []api.StreamPosition // positions for which it received a ChainReplacedError
-	failure  error                // an unexpected error that a recovery does not explain
+	rejected []rejectedPosition
+	failure  error // an unexpected error that a recovery does not explain
+}
+
+// rejectedPosition is a position for which a subscriber received a ChainReplacedError.
+type rejectedPosition struct {
+	position api.StreamPosition
+	by       *checker.History // history of the responding processor's cluster; nil for a replica
+}
+
+// byAbandonedFork reports whether the position was rejected by the losing side of a split brain, at a height where that
+// side may differ from the surviving chain. Until the two clusters meet, each rightly rejects the other's blocks.
+func (r rejectedPosition) byAbandonedFork(surviving *checker.History) bool {
+	return r.by != nil && r.by != surviving && surviving.Formation != nil &&
+		r.position.Height >= surviving.Formation.LostFrom
+}
+
+// streamTransport is an HTTP transport that records which cluster last rejected the position of a stream.
+type streamTransport struct {
+	next       http.RoundTripper
+	processors []*machine
+	rejectedBy atomic.Pointer[checker.History] // nil for a replica
+}
+
+// RoundTrip implements [http.RoundTripper].
+func (t *streamTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	resp, err := t.next.RoundTrip(r)
+	if err == nil && r.Method == http.MethodGet && resp.StatusCode == http.StatusGone {
+		var by *checker.History
+		for _, m := range t.processors {
+			if m.apiAddr() == r.URL.Host {
+				by = m.startedIn.Load()
+			}
+		}
+		t.rejectedBy.Store(by)
+	}
+	return resp, err
 }
 
 // subscriberGroup is the set of subscribers of a run.
@@ -55,8 +93,11 @@ func (c *cluster) startSubscribers() *subscriberGroup {
 	}
 	for i, s := range a.subscribers {
 		nodes := c.urls()
+		s.transport = &streamTransport{next: c.http.Transport, processors: slices.Clone(c.machines)}
+		httpClient := *c.http
+		httpClient.Transport = s.transport
 		var err error
-		if s.client, err = client.New(nodes, client.Options{HTTP: c.http}); err != nil {
+		if s.client, err = client.New(nodes, client.Options{HTTP: &httpClient}); err != nil {
 			panic(err) // cannot happen: the simulator generated these URLs
 		}
 		s.client.Prefer(nodes[len(nodes)-1-i%len(nodes)]) // replicas come last
@@ -82,7 +123,7 @@ func (s *subscriber) run(ctx context.Context) {
 			s.failure = err
 		}
 		if isReplaced {
-			s.rejected = append(s.rejected, replaced.Position)
+			s.rejected = append(s.rejected, rejectedPosition{replaced.Position, s.transport.rejectedBy.Load()})
 		}
 		s.mu.Unlock()
 		if !isReplaced {
@@ -227,9 +268,10 @@ func (c *cluster) checkSubscribers(ctx context.Context, a *subscriberGroup) *che
 		if s.failure != nil {
 			v.Fail("%s: %v", s.name, s.failure)
 		}
-		for _, b := range chain {
-			if !mayReturn && slices.Contains(s.rejected, b.position) {
-				v.Fail("%s was told that block %d is lost, but it has survived", s.name, b.position.Height)
+		for _, r := range s.rejected {
+			survived := slices.ContainsFunc(chain, func(b survivingBlock) bool { return b.position == r.position })
+			if survived && !mayReturn && !r.byAbandonedFork(c.history) {
+				v.Fail("%s was told that block %d is lost, but it has survived", s.name, r.position.Height)
 			}
 		}
 	}

@@ -10,6 +10,8 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/internal/recovery"
+	"github.com/baton-ha/baton/node/internal/sim/checker"
 	"github.com/baton-ha/baton/node/internal/sim/simulated"
 )
 
@@ -98,6 +100,27 @@ func TestStreamReportsBlocksThatNoNodeHas(t *testing.T) {
 			p.reportProblem("range: got %d blocks and %v, want not_found", len(blocks), err)
 		}
 	})
+}
+
+func TestOnlyAnAbandonedForkMayRejectSurvivingBlocks(t *testing.T) {
+	const lostFrom = 13
+	old := &checker.History{}
+	recovered := &checker.History{Formation: &recovery.Formation{LostFrom: lostFrom}}
+	for name, test := range map[string]struct {
+		by     *checker.History
+		height block.Height
+		want   bool
+	}{
+		"old cluster, forked block": {old, lostFrom, true},
+		"old cluster, common block": {old, lostFrom - 1, false},
+		"surviving cluster":         {recovered, lostFrom, false},
+		"replica":                   {nil, lostFrom, false},
+	} {
+		r := rejectedPosition{api.StreamPosition{Height: test.height}, test.by}
+		if got := r.byAbandonedFork(recovered); got != test.want {
+			t.Errorf("%s: got %t, want %t", name, got, test.want)
+		}
+	}
 }
 
 func TestSubscriberCheckerFindsDifferences(t *testing.T) {
