@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/launch"
 	"github.com/baton-ha/baton/node/internal/sim/year/billing"
@@ -97,6 +98,24 @@ func checkReceipt(ctx context.Context, node *client.Client, want receipt) error 
 		err = fmt.Errorf("the receipt has changed from %v to %v", want, receiptOf(got))
 	}
 	return err
+}
+
+// recordLoss records a loss that baton has reported, and prints the period in which the lost receipts were issued.
+func recordLoss(from block.Height) error {
+	if err := record(entry{LostFrom: from}); err != nil {
+		return err
+	}
+	j, err := readJournal()
+	if err != nil {
+		return err
+	}
+	_, excused := j.receipts()
+	if len(excused) == 0 {
+		return fmt.Errorf("no receipt is at or above height %d", from)
+	}
+	period := excused[0].Time.Sub(excused[len(excused)-1].Time).Abs()
+	fmt.Printf("lost %d receipts, which were issued within %.0f s\n", len(excused), period.Seconds())
+	return nil
 }
 
 // peakMemory returns the largest resident set of any baton process since the given time, in KiB.

@@ -38,27 +38,30 @@ func age(ctx context.Context, blocks int, dirs []string) (err error) {
 	}
 	return aged.Grow(ctx, ex, node.ProcessorKey, aged.Options{
 		Blocks: blocks, Sender: billing.Key(historyPayer), Until: time.Now(),
-		Messages: func(i int) []json.RawMessage { return []json.RawMessage{payment{historyPayer, uint64(i)}.message()} },
+		Messages: func(i int) []json.RawMessage {
+			return []json.RawMessage{payment{historyPayer, uint64(i)}.message()}
+		},
 	}, stores...)
 }
 
 // flip corrupts the table files of this machine's stopped node. It finds a record by its random bytes, which
 // compression leaves intact. The files may also hold outdated copies of the record, so it flips the bit in every copy.
 func flip(target string) error {
-	first := payment{historyPayer, 0}
+	const height = 1000 // a node reads its first block at startup, and would refuse to start
+	old := payment{historyPayer, height - 1}
 	var pattern []byte
 	switch target {
 	case "block":
-		tx, err := first.sign()
+		tx, err := old.sign()
 		if err != nil {
 			return err
 		}
 		pattern = tx.Signature[:]
-		fmt.Println("/v1/blocks/1")
+		fmt.Printf("/v1/blocks/%d\n", height)
 	case "state":
-		reference := billing.Reference(first.invoice())
+		reference := billing.Reference(old.invoice())
 		pattern = reference[:]
-		fmt.Println("/v1/maps/invoices-2?key=" + first.invoice())
+		fmt.Println("/v1/maps/invoices-2?key=" + old.invoice())
 	default:
 		return errUsage
 	}

@@ -4,7 +4,7 @@
 // On a node:
 //
 //	year age BLOCKS DIR...   append blocks with one payment each to the data directories of a new, stopped cluster
-//	year flip block|state    flip a bit of the first payment or of its invoice, and print the API path that reads it
+//	year flip block|state    flip a bit of an old payment or of its invoice, and print the API path that reads it
 //
 // On admin, in the inventory's directory:
 //
@@ -65,7 +65,7 @@ func run(ctx context.Context, args []string) error {
 	case command == "flip":
 		return flip(argument)
 	case command == "lost" && number > 0:
-		return record(entry{LostFrom: block.Height(number)})
+		return recordLoss(block.Height(number))
 	}
 	c, err := connect()
 	if err != nil {
@@ -93,7 +93,7 @@ func run(ctx context.Context, args []string) error {
 // cluster holds the clients of the lab's machines.
 type cluster struct {
 	members *client.Client   // fails over between all members
-	nodes   []*client.Client // one for each machine, so that failover cannot hide a wrong response
+	nodes   []*client.Client // one for each machine; a node that is backfilling asks its peers for old receipts
 }
 
 // connect creates the clients from the files that the playbooks have written.

@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"encoding/json"
 	"fmt"
+	"math/rand/v2"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
@@ -24,8 +25,9 @@ const (
 
 const (
 	payees = 1000
-	// pause is the time between a steady payer's receipt and its next payment.
-	pause = 400 * time.Millisecond
+	// maxPause limits the time between a steady payer's receipt and its next payment. The pause is random, because
+	// payers that fall into step could all miss a short outage.
+	maxPause = 600 * time.Millisecond
 )
 
 // payment identifies a transaction. Signing it again yields the same bytes, so the payers need not store them.
@@ -68,7 +70,7 @@ func (c *cluster) pay(ctx context.Context, j journal) error {
 		go func() {
 			since := cmp.Or(j.lastPaid(payer), time.Now()) // a restart during an outage does not end the wait
 			for p := j.nextPayment(payer); ; p.Nonce++ {
-				if _, err := c.send(ctx, p, since); err != nil || !wait.Sleep(ctx, pause) {
+				if _, err := c.send(ctx, p, since); err != nil || !wait.Sleep(ctx, rand.N(maxPause)) {
 					errs <- err
 					return
 				}

@@ -85,7 +85,8 @@ func (c *cluster) readChain(ctx context.Context, visit func(*client.Block) error
 			return err
 		}
 		if b.Hash != tip.Hash {
-			return fmt.Errorf("node%d ends with block %d (%s), not %d (%s)", n+1, b.Height, b.Hash, tip.Height, tip.Hash)
+			return fmt.Errorf("node%d ends with block %d (%s), not %d (%s)",
+				n+1, b.Height, b.Hash, tip.Height, tip.Hash)
 		}
 	}
 	return nil
