@@ -59,8 +59,7 @@ func flip(target string) error {
 		pattern = tx.Signature[:]
 		fmt.Printf("/v1/blocks/%d\n", height)
 	case "state":
-		reference := billing.Reference(old.invoice())
-		pattern = reference[:]
+		pattern = []byte(billing.Reference(old.invoice()))
 		fmt.Println("/v1/maps/invoices-2?key=" + old.invoice())
 	default:
 		return errUsage

@@ -5,6 +5,7 @@ package billing
 import (
 	"crypto/ed25519"
 	"crypto/sha256"
+	"encoding/base64"
 	"fmt"
 
 	"github.com/baton-ha/baton/blockstore/block"
@@ -35,13 +36,16 @@ type Pay struct {
 // Invoice is a paid invoice.
 type Invoice struct {
 	Payer chain.PublicKey `json:"payer"`
-	// Reference is zero in the first version. See [Reference].
-	Reference chain.PublicKey `json:"reference,omitzero"`
+	// Reference is empty in the first version. See [Reference].
+	Reference string `json:"reference,omitempty"`
 }
 
 // Reference returns the value that the second version adds to an invoice. No block contains it, so it identifies the
-// invoice's state entry on disk.
-func Reference(invoice string) chain.PublicKey { return sha256.Sum256([]byte(invoice)) }
+// invoice's state entry on disk. It is in base64, because compression would find repetitions in hex.
+func Reference(invoice string) string {
+	hash := sha256.Sum256([]byte(invoice))
+	return base64.RawURLEncoding.EncodeToString(hash[:24])
+}
 
 // App is one version of the application.
 type App struct {
