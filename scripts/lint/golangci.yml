@@ -178,7 +178,7 @@ linters:
         linters: [forbidigo]
         text: time\.Now
       # cobra passes the context inside the command.
-      - path: ^(cmd/|node/cli/|node/modules/\w+/\w+\.go|node/internal/(cli|e2e|launch|modules/demo|sim/(aged/agechain|faultmachine))/)
+      - path: ^(cmd/|node/cli/|node/modules/\w+/\w+\.go|node/internal/(cli|e2e|launch|modules/demo|sim/(aged/agechain|faultmachine|year))/)
         linters: [contextcheck]
       # The procedures in node/internal/cli return values and leave the printing to the commands.
       - path: ^(cmd/|node/cli/|node/modules/\w+/\w+\.go|node/internal/(e2e|launch|modules/demo|sim/(aged/agechain|faultmachine|year))/|node/internal/cli/(clitest|command|flagset|logqueue|output|supervise|terminal)/|scripts/|raftify/example/)
