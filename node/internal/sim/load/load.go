@@ -402,8 +402,9 @@ func (l *Load) pay(ctx context.Context, cl *client.Client, chain client.Chain, o
 			return true
 		case errors.As(err, &response):
 			attempts.finish(op)
-			vetoed := l.vetoed(op, response)
-			if vetoed && (errors.Is(err, client.ErrEarlierAttempt) || duplicate || op.Tries > 1 || op.Resent != 0) {
+			nondeterministic := l.rejectedAsNondeterministic(op, response)
+			resubmitted := errors.Is(err, client.ErrEarlierAttempt) || duplicate || op.Tries > 1 || op.Resent != 0
+			if nondeterministic && resubmitted {
 				// The rejection covers only one of several submissions, and the next leader may execute another
 				// (PROTOCOL T3). The outcome therefore stays unknown.
 				l.record(*op)
@@ -416,7 +417,7 @@ func (l *Load) pay(ctx context.Context, cl *client.Client, chain client.Chain, o
 					"I16: transaction %s with nonce %d of account %d is rejected, although all earlier ones were "+
 						"acknowledged: %v",
 					op.Hash, op.Nonce, op.Account, err)
-			} else if op.Amount <= maxAmount && !vetoed {
+			} else if op.Amount <= maxAmount && !nondeterministic {
 				l.reportViolation("I16: payment %s of %d is rejected, although account %d has enough money: %v",
 					op.Hash, op.Amount, op.Account, err)
 			}
@@ -433,9 +434,9 @@ func (l *Load) pay(ctx context.Context, cl *client.Client, chain client.Chain, o
 	}
 }
 
-// vetoed reports whether a leader rejected an affordable payment as non-deterministic, and was allowed to. Unlike a
-// lack of funds, this reason is local to that leader.
-func (l *Load) vetoed(op *Op, response *client.APIError) bool {
+// rejectedAsNondeterministic reports whether a leader rejected an affordable payment as non-deterministic, and was
+// allowed to. Unlike a lack of funds, this reason is local to that leader.
+func (l *Load) rejectedAsNondeterministic(op *Op, response *client.APIError) bool {
 	return l.cfg.Nondeterministic && op.Amount <= maxAmount && response.Code == api.CodeRejected &&
 		strings.Contains(response.Message, "determin")
 }
