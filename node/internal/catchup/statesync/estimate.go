@@ -51,6 +51,16 @@ func (s *scheduler) chooseMethod(a *attempt, fetched int) (transferMethod, error
 	return m, nil
 }
 
+// sampleSizes estimates the sizes of the subtrees when there is no method to choose. They are only needed to report
+// progress, so it tries each peer once: a sample takes several requests in a row, which a busy peer may never allow.
+func (s *scheduler) sampleSizes(a *attempt) error {
+	if _, tried := s.sampled.LoadOrStore(a.src, true); tried || s.rootSize.Load() != nil {
+		return nil
+	}
+	_, _, err := s.estimateDifference(a)
+	return err
+}
+
 // sizeEstimate is the estimated size of a subtree whose top node was sampled.
 type sizeEstimate struct {
 	bytes    float64

@@ -67,15 +67,17 @@ type scheduler struct {
 	finished chan struct{}                // closed when the transfer ends
 	method   atomic.Int32                 // the method selected by chooseMethod
 	rootSize atomic.Pointer[sizeEstimate] // nil until estimateDifference has succeeded
+	sampled  sync.Map                     // the set of *source that sampleSizes has tried
 
 	mu           sync.Mutex
 	pending      []*subtreeTask // stack of pending tasks; the last element is taken first
 	busy         []*subtreeTask // tasks with at least one running attempt
 	changed      chan struct{}
 	sources      []*source
-	lastProgress time.Time // when data was last received
+	lastProgress time.Time // when data was last received, plus the time spent on local reads since then
 	peak         int       // peak length of pending, for tests
 	localReads   int       // number of running local store lookups, which may be slow
+	readsStarted time.Time // when localReads last rose from zero
 	done         bool
 	err          error
 }
@@ -166,11 +168,20 @@ func (s *scheduler) findLocalSubtree(pos position, hash merkle.Hash) (merkle.Nod
 	return id, ok, storeError(err)
 }
 
+// countLocalReads pauses the stall timer while local reads are running. They must not reset it, because every retry
+// starts with a local read, so an unreachable peer would keep a stalled transfer alive forever.
 func (s *scheduler) countLocalReads(change int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	now := time.Now()
+	if s.localReads == 0 {
+		s.readsStarted = now
+	}
 	s.localReads += change
-	s.lastProgress = time.Now()
+	if s.localReads == 0 {
+		stalledFor := max(0, s.readsStarted.Sub(s.lastProgress))
+		s.lastProgress = now.Add(-stalledFor)
+	}
 }
 
 // awaitTask blocks until a task is available for src, and returns a new attempt at it. It returns nil once the transfer
