@@ -99,8 +99,9 @@ func (e *Executor) findBlockZero(dir GenesisStore, store merkle.NodeStore, opts 
 		b, st, err = e.executeGenesis(store, opts...)
 	}
 	if errors.Is(err, ErrNoCode) {
-		err = fmt.Errorf(`%w, and the genesis file has no valid "block0" section: add the section that `+
-			"`config check` prints on a stopped node of this chain", err)
+		err = fmt.Errorf(`%w, and the genesis file has no valid "block0" section for application %q: `+
+			"if the chain runs this application, add the section that `config check` prints on a stopped node",
+			err, e.apps[0].app.Name())
 	}
 	if err != nil {
 		return nil, nil, errors.Join(err, errDir)
