@@ -51,16 +51,6 @@ func (s *scheduler) chooseMethod(a *attempt, fetched int) (transferMethod, error
 	return m, nil
 }
 
-// sampleSizes estimates the sizes of the subtrees when there is no method to choose. They are only needed to report
-// progress, so it tries each peer once: a sample takes several requests in a row, which a busy peer may never allow.
-func (s *scheduler) sampleSizes(a *attempt) error {
-	if _, tried := s.sampled.LoadOrStore(a.src, true); tried || s.rootSize.Load() != nil {
-		return nil
-	}
-	_, _, err := s.estimateDifference(a)
-	return err
-}
-
 // sizeEstimate is the estimated size of a subtree whose top node was sampled.
 type sizeEstimate struct {
 	bytes    float64
@@ -122,6 +112,7 @@ func (s *scheduler) estimateDifference(a *attempt) (missing, all float64, err er
 		level = stratifiedSample(below, sampledNodes)
 	}
 	s.rootSize.Store(root)
+	s.sampled.Clear()
 	return missing, root.bytes, nil
 }
 
@@ -170,12 +161,19 @@ func groupByBranch(nodes []sampleNode) [][]sampleNode {
 }
 
 // forEachNode calls visit for every node in list. It reads nodes from the latest local checkpoint where possible, and
-// fetches the rest.
+// fetches the rest. It caches the fetched nodes, because a busy peer may never serve a whole sample in one attempt.
 func (s *scheduler) forEachNode(
 	a *attempt, list []sampleNode, visit func(at sampleNode, enc []byte, local bool) error,
 ) error {
 	var missing []sampleNode
 	for _, at := range list {
+		cached, _ := s.sampled.Load(at.hash)
+		if enc, ok := cached.([]byte); ok {
+			if err := visit(at, enc, false); err != nil {
+				return err
+			}
+			continue
+		}
 		s.countLocalReads(1)
 		enc, err := s.t.LocalNode(at.pos, at.hash)
 		s.countLocalReads(-1)
@@ -198,6 +196,7 @@ func (s *scheduler) forEachNode(
 			return err
 		}
 		for _, at := range missing[:len(nodes)] {
+			s.sampled.Store(at.hash, nodes[string(at.pos)])
 			if err := visit(at, nodes[string(at.pos)], false); err != nil {
 				return err
 			}

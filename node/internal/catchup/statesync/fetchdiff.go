@@ -201,6 +201,7 @@ func (s *scheduler) fetchNodes(a *attempt, list []nodeRef, nodes nodeSet) error 
 		}
 		nodes[string(w.pos)] = bytes.Clone(enc)
 		took++
+		s.resetStallTimer()
 	}
 	return nil
 }

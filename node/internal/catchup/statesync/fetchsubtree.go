@@ -65,6 +65,7 @@ func (n *nodeStream) advance() {
 	n.bytesRead += 4 + len(n.node)
 	n.node = nil
 	n.nodes++
+	n.scheduler.resetStallTimer()
 }
 
 // discard skips the rest of the response, so that the connection can be reused.

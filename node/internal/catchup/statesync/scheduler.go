@@ -67,7 +67,7 @@ type scheduler struct {
 	finished chan struct{}                // closed when the transfer ends
 	method   atomic.Int32                 // the method selected by chooseMethod
 	rootSize atomic.Pointer[sizeEstimate] // nil until estimateDifference has succeeded
-	sampled  sync.Map                     // the set of *source that sampleSizes has tried
+	sampled  sync.Map                     // encoded nodes by hash, so that an interrupted estimate can resume
 
 	mu           sync.Mutex
 	pending      []*subtreeTask // stack of pending tasks; the last element is taken first
@@ -145,15 +145,17 @@ func (s *scheduler) result(now time.Time) (over bool, err error) {
 	return over, err
 }
 
+// resetStallTimer is called for every verified node, because a rate-limited response can outlast the stall timeout.
+func (s *scheduler) resetStallTimer() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.lastProgress = time.Now()
+}
+
 // closeResponse closes a response and adds it to the transfer's progress. nodes is the number of nodes that were
 // accepted from the response.
 func (s *scheduler) closeResponse(resp *response, nodes int) {
 	resp.Close()
-	if nodes > 0 {
-		s.mu.Lock()
-		s.lastProgress = time.Now()
-		s.mu.Unlock()
-	}
 	s.c.progress.update(func(p *Progress) {
 		p.Nodes += uint64(nodes)
 		p.Bytes += uint64(resp.wire.bytes)
