@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"math"
+	"slices"
 	"time"
 
 	"filippo.io/age"
@@ -62,7 +63,8 @@ func (r *run) whileSavingBlocks(ctx context.Context, export func() error) error 
 }
 
 // saveDueBlocks saves the missing blocks, except for the latest blocks if another node has just saved their
-// predecessors. The number of segments therefore does not grow with the number of nodes.
+// predecessors, and a backlog of old blocks that another run is working on. The number of segments therefore does not
+// grow with the number of nodes.
 func (r *run) saveDueBlocks(ctx context.Context) error {
 	p := r.newPass(r.status.Blocks.To, r.blockSaveBudget())
 	p.shared = true
@@ -80,12 +82,17 @@ type blockPass struct {
 	top     block.Height
 	started time.Time
 	limit   time.Duration
-	shared  bool                  // the latest blocks may be left to another node
+	shared  bool                  // blocks may be left to another run
 	listed  map[block.Height]bool // the groups that this pass has listed
+	known   rangeSet              // the blocks that were known to be saved when the pass started
+	written map[string]bool       // the names of the segments that this pass has saved
 }
 
 func (r *run) newPass(top block.Height, limit time.Duration) *blockPass {
-	return &blockPass{run: r, top: top, started: time.Now(), limit: limit, listed: map[block.Height]bool{}}
+	return &blockPass{
+		run: r, top: top, started: time.Now(), limit: limit, known: r.saved,
+		listed: map[block.Height]bool{}, written: map[string]bool{},
+	}
 }
 
 // save works outwards from the latest state, because a restore can use only the blocks that connect to a state. An
@@ -125,7 +132,7 @@ func (p *blockPass) saveUpwards(ctx context.Context, from block.Height) error {
 		}
 		if s.From > gap.From { // the node has omitted the lowest blocks, so ask for fewer
 			width = (s.To-s.From)*3/4 + 1
-		} else if err := r.putSegment(ctx, s, history); err != nil {
+		} else if err := p.putSegment(ctx, s, history); err != nil {
 			return err
 		}
 	}
@@ -156,18 +163,41 @@ func (p *blockPass) saveDownwards(ctx context.Context, to block.Height) error {
 			}
 			continue
 		}
-		if gap.From = max(gap.From, group, r.status.Blocks.From); gap.To < gap.From {
+		if gap.From = max(gap.From, r.status.Blocks.From); gap.To < gap.From {
 			break
 		}
+		if yield, err := p.shouldYieldBacklog(ctx, gap); yield || err != nil {
+			return err
+		}
+		gap.From = max(gap.From, group)
 		s, history, err := r.exportSegment(ctx, gap)
 		if err != nil {
 			return err
 		}
-		if err := r.putSegment(ctx, s, history); err != nil {
+		if err := p.putSegment(ctx, s, history); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// shouldYieldBacklog reports whether to leave a large gap to another run, because that run has saved the block above
+// the gap since this node last looked. Otherwise, every node would save its own copy of an old chain. If the other run
+// makes no further progress, this node's next run takes over. If several runs have saved that block, the run with the
+// lowest file name continues.
+func (p *blockPass) shouldYieldBacklog(ctx context.Context, gap api.HeightRange) (bool, error) {
+	h := gap.To + 1
+	if !p.shared || h-gap.From < groupSize || p.known.rangeStart(h) != 0 {
+		return false, nil
+	}
+	segments, _, err := listSegments(ctx, p.run.Store, p.run.result.Prefix, h)
+	var names []string
+	for _, s := range segments {
+		if s.From == h && s.To <= p.top { // see readGroup
+			names = append(names, s.name)
+		}
+	}
+	return len(names) > 0 && !p.written[slices.Min(names)], err
 }
 
 // readGroup lists the segments of one group, and updates run.saved to match their names. It ignores a segment that
@@ -219,7 +249,8 @@ func (r *run) exportSegment(ctx context.Context, blocks api.HeightRange) (segmen
 }
 
 // putSegment encrypts a segment and writes it to the store.
-func (r *run) putSegment(ctx context.Context, s segment, history *bytes.Buffer) error {
+func (p *blockPass) putSegment(ctx context.Context, s segment, history *bytes.Buffer) error {
+	r := p.run
 	encrypted, err := age.EncryptReader(history, r.Recipient)
 	if err != nil {
 		return err
@@ -228,6 +259,7 @@ func (r *run) putSegment(ctx context.Context, s segment, history *bytes.Buffer) 
 	if err != nil {
 		return err
 	}
+	p.written[s.name] = true
 	r.recordSegment(s)
 	r.saved = r.saved.union(s.HeightRange)
 	r.result.Blocks += uint64(s.To-s.From) + 1

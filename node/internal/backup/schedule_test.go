@@ -112,6 +112,56 @@ func TestNodesShareTheBlocks(t *testing.T) {
 	})
 }
 
+// slowHistoryNode takes three seconds to export a segment. It releases mu in the meantime, so that other runs can use
+// the fake store, which is not safe for concurrent use.
+type slowHistoryNode struct {
+	*blockOnlyNode
+	mu *sync.Mutex
+}
+
+func (n slowHistoryNode) ExportHistory(ctx context.Context, w io.Writer, blocks api.HeightRange) error {
+	n.mu.Unlock()
+	<-time.After(3 * time.Second)
+	n.mu.Lock()
+	return n.blockOnlyNode.ExportHistory(ctx, w, blocks)
+}
+
+// Five nodes save about one copy of an old chain, and finish it although four of them fail one after the other.
+func TestNodesShareABacklog(t *testing.T) {
+	for _, stagger := range []time.Duration{0, 2 * time.Second, 12 * time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			const height = 1_000_000 // one node needs 20 runs
+			template, first, _ := scheduled(t, newNamesOnly(), api.HeightRange{From: 1, To: height})
+			var mu sync.Mutex
+			var nodes sync.WaitGroup
+			var saved uint64
+			var latest api.Backup
+			for i, runs := range []int{4, 8, 12, 16, 28} {
+				job, n := *template, &blockOnlyNode{status: first.status}
+				n.status.ID, job.Node = fmt.Sprint("node-", i), slowHistoryNode{n, &mu}
+				nodes.Go(func() {
+					next := time.After(time.Duration(i) * stagger)
+					for range runs {
+						<-next
+						next = time.After(BlockInterval)
+						mu.Lock()
+						res, err := job.Run(t.Context())
+						saved, latest = saved+res.Blocks, res.Latest
+						mu.Unlock()
+						if err != nil {
+							t.Error(err)
+						}
+					}
+				})
+			}
+			nodes.Wait()
+			if latest.From != 1 || saved > height*5/4 {
+				t.Errorf("timers %v apart: saved %d blocks, and the store contains %v", stagger, saved, latest)
+			}
+		})
+	}
+}
+
 // interruptedStore calls afterPut between the upload of a file and its verification.
 type interruptedStore struct {
 	Store
