@@ -192,14 +192,15 @@ func (s *scheduler) forEachNode(
 			refs[i] = at.nodeRef
 		}
 		nodes := nodeSet{}
-		if err := s.fetchNodes(a, refs, nodes); err != nil {
-			return err
-		}
+		fetchErr := s.fetchNodes(a, refs, nodes) // the nodes of an interrupted response are cached too
 		for _, at := range missing[:len(nodes)] {
 			s.sampled.Store(at.hash, nodes[string(at.pos)])
 			if err := visit(at, nodes[string(at.pos)], false); err != nil {
 				return err
 			}
+		}
+		if fetchErr != nil {
+			return fetchErr
 		}
 		missing = missing[len(nodes):]
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net"
 	"net/http"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -115,6 +116,26 @@ func TestEstimateFromBusyPeer(t *testing.T) {
 		w.mustSync(c, store)
 		w.add(accounts(2000, 1, 0), 0)
 		w.mustSync(c, store)
+	})
+}
+
+// TestEstimateFromInterruptedResponses verifies that a transfer succeeds if every long sample response is cut off.
+func TestEstimateFromInterruptedResponses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newChainFixture(t, 1)
+		w.add(accounts(300, 1, 0), 0)
+		var requests atomic.Int64
+		cut := func(rw http.ResponseWriter, _ *http.Request, _ int, body []byte) {
+			if requests.Add(1) > 200 {
+				rw.WriteHeader(http.StatusNotFound) // end a livelock
+				return
+			}
+			rw.Header().Set("Content-Length", strconv.Itoa(len(body)))
+			_, _ = rw.Write(body[:min(len(body), 2000)])
+		}
+		cfg := w.config(pipePeer(t, tampered(w.server(0), pathNodes, cut)))
+		cfg.StallTimeout = 2 * maxBackoff
+		w.mustSync(NewClient(cfg), w.newStore(vfs.NewMem()))
 	})
 }
 
