@@ -190,6 +190,10 @@ func (p *blockPass) shouldYieldBacklog(ctx context.Context, gap api.HeightRange)
 	if !p.shared || h-gap.From < groupSize || p.known.rangeStart(h) != 0 {
 		return false, nil
 	}
+	if p.run.latest.name == "" && p.run.status.Exporting == 0 {
+		// Until a state is saved, readStates discards the node's record, so every segment would look like progress.
+		return false, nil
+	}
 	segments, _, err := listSegments(ctx, p.run.Store, p.run.result.Prefix, h)
 	var names []string
 	for _, s := range segments {

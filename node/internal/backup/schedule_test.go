@@ -162,6 +162,17 @@ func TestNodesShareABacklog(t *testing.T) {
 	}
 }
 
+func TestBacklogIsSavedWithoutAState(t *testing.T) {
+	store := newNamesOnly()
+	job, n, prefix := scheduled(t, store, api.HeightRange{From: 1, To: 25_000})
+	n.status.Ready = false
+	clear(store.dirs)
+	store.add(segmentName(prefix, api.HeightRange{From: 20_001, To: 25_000}, time.Now(), n.status.ID))
+	if res := mustRun(t, job); res.Blocks != 20_000 {
+		t.Errorf("saved %d blocks, want 20000", res.Blocks)
+	}
+}
+
 // interruptedStore calls afterPut between the upload of a file and its verification.
 type interruptedStore struct {
 	Store
