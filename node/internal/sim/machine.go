@@ -181,6 +181,7 @@ func (m *machine) removeDataDir() {
 	defer m.mu.Unlock()
 	m.c.logf("%s has an empty data directory", m.id)
 	_ = m.disk.RemoveAll(dataDir) // cannot fail
+	m.disk.SyncEntry(dataDir)     // a power failure does not bring back a replaced disk
 	m.restored = false
 	m.blocks.reset()
 }

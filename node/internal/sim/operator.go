@@ -127,6 +127,7 @@ func (c *cluster) newProcessor(like node.Config) *machine {
 func (m *machine) wipe() {
 	m.removeDataDir()
 	_ = errors.Join(m.disk.RemoveAll(metaDir), m.disk.MkdirAll(metaDir, 0)) // cannot fail
+	m.disk.SyncEntry(metaDir)
 }
 
 // admit runs `member add` with m's node key, starts m's node, and waits until all processors are voters.

@@ -182,6 +182,20 @@ func (d *Disk) Restore(b *Backup) {
 	}
 }
 
+// SyncEntry makes the creation or removal of name durable, regardless of the disk's fault.
+func (d *Disk) SyncEntry(name string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	dir, last, err := d.find(name)
+	if err != nil {
+		return
+	}
+	delete(dir.synced, last)
+	if i := dir.children[last]; i != nil {
+		dir.synced[last] = i
+	}
+}
+
 // Restores returns how often Restore has replaced a directory. The count survives crashes.
 func (d *Disk) Restores(directory string) int {
 	d.mu.Lock()
