@@ -20,7 +20,12 @@ USERFLAGS := $(shell $(GO) env GOFLAGS)
 export GOFLAGS := $(USERFLAGS) $(if $(findstring -dwarf=false,$(USERFLAGS)),,$(FASTBUILD))
 # Releases are built without cgo, so tests, benchmarks and chaos runs are too. Only the race detector requires cgo.
 export CGO_ENABLED := $(if $(findstring -race,$(TESTFLAGS)),1,0)
-RACETEST = CGO_ENABLED=1 $(GOTEST) -race
+# UNINSTRUMENTED lists dependencies that only compute, and that the race detector would slow down the most. Never add a
+# package that synchronizes our goroutines: the detector would miss its atomic operations and report false races.
+UNINSTRUMENTED := $(addprefix crypto/internal/fips140/,edwards25519/... nistec/... mlkem sha3) \
+	$(addprefix github.com/oasisprotocol/curve25519-voi/,curve/... internal/...) filippo.io/edwards25519/... \
+	github.com/decred/dcrd/dcrec/secp256k1/... $(addprefix golang.org/x/crypto/,scrypt sha3) modernc.org/sqlite/lib
+RACETEST = CGO_ENABLED=1 $(GOTEST) -race $(foreach p,$(UNINSTRUMENTED),'-gcflags=$(p)=-dwarf=false -race=false')
 # By default, a process built with the race detector sleeps for a second before it exits. Disable that delay.
 export GORACE ?= atexit_sleep_ms=0
 
@@ -250,15 +255,9 @@ clean: ## remove build output and clear the test cache
 # The race detector has nothing to find in SERIALPKGS, whose code is single-threaded. `make test` covers them.
 SERIALPKGS := ./raftify/core ./raftify/raftifytest ./node/internal/consensus/replication ./node/internal/sim/protocol \
 	./node/internal/e2e/doctest ./scripts/mutants
-# UNINSTRUMENTED lists dependencies that only compute, and that the race detector would slow down the most. Never add a
-# package that synchronizes our goroutines: the detector would miss its atomic operations and report false races.
-UNINSTRUMENTED := $(addprefix crypto/internal/fips140/,edwards25519/... nistec/... mlkem sha3) \
-	$(addprefix github.com/oasisprotocol/curve25519-voi/,curve/... internal/...) filippo.io/edwards25519/... \
-	github.com/decred/dcrd/dcrec/secp256k1/... $(addprefix golang.org/x/crypto/,scrypt sha3) modernc.org/sqlite/lib
 part-race:
 	@scripts/setup.sh race
-	@$(RACETEST) $(foreach p,$(UNINSTRUMENTED),'-gcflags=$(p)=-dwarf=false -race=false') \
-		-short $(call except,$(SERIALPKGS))
+	@$(RACETEST) -short $(call except,$(SERIALPKGS))
 
 # LONGPKGS lists the packages whose tests -short skips or shortens, except for the packages that sim-test covers.
 LONGPKGS = $(shell for dir in $(call except,$(SIMPKGS) ./node/internal/sim); do \
