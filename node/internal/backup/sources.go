@@ -103,8 +103,8 @@ func (r *Restore) findSourcesWithoutState(ctx context.Context, prefix string, ea
 		}
 	}
 	if r.signers.Rotations == nil {
-		return fmt.Errorf("%s contains no state, and no new block that continues an earlier prefix: pass the "+
-			"previous prefix to --from", prefix)
+		return fmt.Errorf("%s contains no state, and no new block that continues an earlier prefix: set --from "+
+			"to the prefix of the cluster from which it was recovered", prefix)
 	}
 	r.addHeader(prefix, anchor.Zero.Hash(), r.signers)
 	r.addAncestors(earlier)
