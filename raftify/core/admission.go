@@ -7,39 +7,41 @@ import (
 	"slices"
 )
 
-// ErrTooManyAdmissions is returned by Reconfigure when the configuration has no room for another admission.
+// ErrTooManyAdmissions is returned by [Core.Reconfigure] when a change would exceed [MaxAdmissions] or
+// [MaxAdmissionInfoBytes].
 var ErrTooManyAdmissions = errors.New("too many admissions")
 
 const (
 	// MaxAdmissions is the largest number of admissions in a configuration.
 	MaxAdmissions = 64
-	// MaxAdmissionInfoBytes is the largest length of Admission.Info.
+	// MaxAdmissionInfoBytes is the maximum length of [Admission.Info].
 	MaxAdmissionInfoBytes = 512
 )
 
-// Admission is an operator's decision about an id. It is part of the configuration, so it is as durable as the
-// members are and survives a change of the leader. It gives no vote and counts in no majority.
+// Admission records an operator's decision about whether a node may join the cluster and become a voter. It is stored
+// in the configuration, so it survives restarts and leader changes. An admission alone does not make the node a member.
 type Admission struct {
 	ID    NodeID
 	State AdmissionState
-	// Info belongs to the application, for example the node's public key.
+	// Info is application-defined data about the node, such as its public key.
 	Info string
 }
 
-// AdmissionState is the decision. Zero is invalid.
+// AdmissionState is the decision that an [Admission] records. Zero is invalid.
 type AdmissionState uint8
 
 // The states of an admission.
 const (
-	// AdmissionInvited lets a node join, also after a removal. The state becomes AdmissionMember when the node has
-	// joined.
+	// AdmissionInvited allows a node to join, even if it was removed earlier. The invitation is used up when the node
+	// joins; see [memberAdmission].
 	AdmissionInvited AdmissionState = iota + 1
-	// AdmissionMember is an initial member, or a node that has joined by invitation. It is promoted although there are
-	// MaxVoters, and may join again with an empty directory.
+	// AdmissionMember marks an initial member, or a node that has joined by invitation. Such a node is promoted
+	// regardless of [Membership.MaxVoters], and may rejoin with an empty data directory. An invitation without an
+	// [Admission.Info] is deleted on joining instead; see [memberAdmission].
 	AdmissionMember
-	// AdmissionNoVote is a node whose vote an operator has taken away. It is not promoted automatically.
+	// AdmissionNoVote marks a node that an operator has demoted. It is not promoted automatically.
 	AdmissionNoVote
-	// AdmissionRemoved is a node that was removed. It may join only after another invitation.
+	// AdmissionRemoved marks a node that an operator has removed. It needs a new invitation to join again.
 	AdmissionRemoved
 )
 
@@ -58,7 +60,7 @@ func (s AdmissionState) String() string {
 	return fmt.Sprintf("AdmissionState(%d)", uint8(s))
 }
 
-// Admission returns the admission of an id.
+// Admission returns the admission for the given id, and whether it exists.
 func (c Configuration) Admission(id NodeID) (Admission, bool) {
 	for _, p := range c.Admissions {
 		if p.ID == id {
@@ -68,7 +70,8 @@ func (c Configuration) Admission(id NodeID) (Admission, bool) {
 	return Admission{}, false
 }
 
-// initialAdmissions returns the admissions of version 1. The peers beyond its members are invited.
+// initialAdmissions returns the admissions for a new cluster's first configuration, one for each entry in
+// [Options.PeerInfo]. Peers that are not among the initial members are invited, so that they can join later.
 func (c *Core) initialAdmissions(members []NodeID) (admissions []Admission) {
 	for _, id := range sortedKeys(c.opt.PeerInfo) {
 		p := Admission{ID: id, State: AdmissionInvited, Info: c.opt.PeerInfo[id]}
@@ -80,8 +83,8 @@ func (c *Core) initialAdmissions(members []NodeID) (admissions []Admission) {
 	return admissions
 }
 
-// withAdmission returns a copy of the list in which p replaces the admission of p.ID. If p has no state, the copy has
-// no admission for that id.
+// withAdmission returns a sorted copy of admissions in which p replaces any existing entry for the same id. If p has
+// the zero state, the entry is deleted instead.
 func withAdmission(admissions []Admission, p Admission) []Admission {
 	out := slices.DeleteFunc(slices.Clone(admissions), func(o Admission) bool { return o.ID == p.ID })
 	if p.State != 0 {
@@ -91,18 +94,22 @@ func withAdmission(admissions []Admission, p Admission) []Admission {
 	return out
 }
 
-// memberAdmission returns the admission of a node that has become a member or a voter.
+// memberAdmission returns the admission that replaces p when its node joins or is promoted. An invitation, or an
+// operator's earlier demotion, turns into [AdmissionMember]. If there is no [Admission.Info] to keep, the result has
+// the zero state instead, which deletes the admission.
 func memberAdmission(p Admission) Admission {
 	if p.State == AdmissionInvited || p.State == AdmissionNoVote {
 		p.State = AdmissionMember
 	}
 	if p.State == AdmissionMember && p.Info == "" {
-		return Admission{ID: p.ID} // the peer list admits it anyway
+		// Without an admission, the peer list decides whether the node may join again.
+		return Admission{ID: p.ID}
 	}
 	return p
 }
 
-// nextAdmissions returns the admissions after a change. nextMembers has already accepted the change.
+// nextAdmissions returns the admissions that would result from a change. [Core.nextMembers] must already have validated
+// the change.
 func (c *Core) nextAdmissions(ch Change) ([]Admission, error) {
 	id := ch.Member.ID
 	_, member := c.hs.Cfg.Member(id)
@@ -110,7 +117,7 @@ func (c *Core) nextAdmissions(ch Change) ([]Admission, error) {
 	next := Admission{ID: id, State: old.State, Info: old.Info}
 	switch ch.Kind {
 	case ChangeAdd:
-		// An operator's decision to take the vote away is about the id. A new disk does not cancel it (R16).
+		// A node that an operator has demoted stays demoted, even if it rejoins with a new data directory (R16).
 		if next.State != AdmissionNoVote {
 			next = memberAdmission(next)
 		}
@@ -140,7 +147,8 @@ func (c *Core) nextAdmissions(ch Change) ([]Admission, error) {
 	}
 	admissions := withAdmission(c.hs.Cfg.Admissions, next)
 	if len(admissions) > MaxAdmissions {
-		// Room is made by forgetting removed nodes that the peer list does not admit. They need an invitation anyway.
+		// Make room by dropping the entries of removed nodes that the peer list does not admit. Such nodes cannot join
+		// without an invitation, whether or not they have an entry.
 		admissions = slices.DeleteFunc(admissions, func(p Admission) bool {
 			return p.State == AdmissionRemoved && !c.mem.configured[p.ID]
 		})
@@ -151,8 +159,8 @@ func (c *Core) nextAdmissions(ch Change) ([]Admission, error) {
 	return admissions, nil
 }
 
-// joinRejectReason returns why the sender of a Join must not join, or "" if it may. Only an operator lets a node in, by
-// an invitation or by the peer list (R26.9).
+// joinRejectReason returns the reason why the sender of a [MsgJoin] may not join, or "" if it may. A node needs an
+// operator's authorization, in the form of an [Admission] or an entry in the peer list (R26.9).
 func (c *Core) joinRejectReason(m Message) string {
 	admission, _ := c.hs.Cfg.Admission(m.From)
 	present, member := c.hs.Cfg.Member(m.From)
@@ -165,11 +173,12 @@ func (c *Core) joinRejectReason(m Message) string {
 	case admission.State == 0 && !c.mem.configured[m.From]:
 		return "the node is not a configured peer and was not added by an operator"
 	case !member || !present.Voter:
-		// The sender displaces no voter. It may join even if it has been a member before, because the configuration
-		// that added it may have been lost with its leader (R26.10).
+		// No voter has the sender's id, so accepting it does not displace a voter. This is allowed even if the sender
+		// has joined once before, because the leader that added it may have failed before that configuration reached a
+		// majority (R26.10).
 	case m.ClusterID != (ClusterID{}) && admission.State != AdmissionInvited:
-		// The sender has a cluster id, so its directory has been a member, but another incarnation votes under its id
-		// now. An old directory must not displace its successor (R26.10).
+		// The sender has a cluster id, so its data directory belonged to a member in the past. A different directory
+		// now votes under the same node id, and the old directory must not displace its replacement (R26.10).
 		return fmt.Sprintf(
 			"the node's data directory (incarnation %v) was replaced: restart the node with an empty data directory",
 			m.Inc)

@@ -6,14 +6,15 @@ import (
 	"time"
 )
 
-// This file has the changes of the members that a leader makes by itself, see [Membership]. It promotes learners that
-// have caught up (R17). It demotes dead voters, so that the remaining ones can survive a further failure (R16).
+// This file contains the membership changes that a leader makes automatically; see [Membership]. It promotes learners
+// that have caught up (R17), and demotes dead voters so that the cluster can survive a further failure (R16).
 
-// caughtUpTimeouts is how long a learner must have been caught up before its promotion, in election timeouts. The wait
-// shows that the learner also keeps up (R17).
+// caughtUpTimeouts is the number of election timeouts for which a learner must stay caught up before it is promoted.
+// The wait shows that the learner can keep up with new data (R17).
 const caughtUpTimeouts = 2
 
-// tickMembers does the periodic work of the membership.
+// tickMembers performs the periodic membership work: automatic changes on the leader, and join requests and
+// reachability probes on any node.
 func (c *Core) tickMembers(now Instant) {
 	k := c.opt.Membership
 	leads := c.isActiveLeader()
@@ -26,14 +27,15 @@ func (c *Core) tickMembers(now Instant) {
 	if leads {
 		c.runAutopilot(now)
 	}
-	// A Join also announces a new address, and asks whether this node is still a member (R26.11).
+	// Send join requests if this node's address has changed, so that the leader updates it. Also send them if no leader
+	// has been in contact for a long time, because this node may have been removed without being told (R26.11).
 	needsJoin := c.hasMoved() || c.leaderOverdue(now)
 	if needsJoin && now.SinceMin(c.mem.joinSent) >= 2*c.timing.MinElection {
 		c.mem.joinSent = now
 		c.sendJoins()
 	}
-	// Followers rarely send each other messages. So each node probes the members that are silent, and can then report
-	// to the leader which ones it reaches (R16).
+	// Ping the members that this node has not heard from recently. The leader asks each voter which members it can
+	// reach before demoting one, and followers otherwise rarely talk to each other (R16).
 	if k.DemoteAfter > 0 && c.hasConfig() && now.SinceMin(c.mem.pingSent) >= c.timing.MinElection {
 		c.mem.pingSent = now
 		for _, m := range c.hs.Cfg.Members {
@@ -44,13 +46,13 @@ func (c *Core) tickMembers(now Instant) {
 	}
 }
 
-// isCaughtUp reports whether a learner answers, knows the current members, and has all but the latest data of this
-// leader.
+// isCaughtUp reports whether a learner is responding to heartbeats, has stored the current member list, and has nearly
+// all of this leader's data.
 func (c *Core) isCaughtUp(now Instant, id NodeID) bool {
 	return c.recentlyAcked(now, id) && c.acks[id].cfgKey.Compare(c.mem.since) >= 0 && c.hook.CaughtUp(id)
 }
 
-// recordCaughtUp notes since when each learner has been caught up.
+// recordCaughtUp records the time at which each learner caught up, and clears it if the learner falls behind again.
 func (c *Core) recordCaughtUp(now Instant) {
 	for _, m := range c.hs.Cfg.Members {
 		if m.Voter || !c.isCaughtUp(now, m.ID) {
@@ -63,10 +65,10 @@ func (c *Core) recordCaughtUp(now Instant) {
 	}
 }
 
-// runAutopilot makes the next automatic change that is due. It makes at most one, because each configuration
-// must be settled before the next (R14). Nodes join first, then learners are promoted, then silent voters are demoted.
+// runAutopilot makes at most one automatic membership change, because a majority must store each configuration before
+// the next is installed (R14). Join requests have the highest priority, followed by promotions and then demotions.
 func (c *Core) runAutopilot(now Instant) {
-	// A node that wants to join repeats its request. One that has stopped doing so is forgotten.
+	// A node repeats its join request until it has joined, so forget requests that are no longer being repeated.
 	for id, j := range c.mem.joinRequests {
 		if now.SinceMin(j.at) > 10*c.timing.MinElection {
 			delete(c.mem.joinRequests, id)
@@ -75,7 +77,7 @@ func (c *Core) runAutopilot(now Instant) {
 	if c.checkSettled() != nil {
 		return
 	}
-	// A pause does not hold back changes without which the application cannot go on.
+	// Ignore [Core.SetPaused] if the application cannot make progress without a change of voters.
 	paused := c.mem.paused && !c.hook.AwaitsVoters()
 	if c.processNextJoin(now, paused) {
 		return
@@ -89,12 +91,12 @@ func (c *Core) runAutopilot(now Instant) {
 		}
 	}
 	if id := c.voterToDemote(now); id != "" {
-		c.tryReconfigure(now, ChangeDemote, Member{ID: id}) // after an error it tries again with the next tick
+		c.tryReconfigure(now, ChangeDemote, Member{ID: id}) // if this fails, the next tick retries it
 	}
 }
 
-// PendingVotes returns the members whose votes this leader may soon change by itself: the learners that answer and are
-// promoted once they have caught up (R17), and the voter that is demoted next (R16).
+// PendingVotes returns the members that this leader may soon promote or demote automatically. These are the responding
+// learners that will be promoted once they have caught up (R17), and the next voter to be demoted, if any (R16).
 func (c *Core) PendingVotes(now Instant) (ids []NodeID) {
 	if c.role != RoleLeader || c.opt.Membership == nil {
 		return nil
@@ -110,23 +112,25 @@ func (c *Core) PendingVotes(now Instant) (ids []NodeID) {
 	return ids
 }
 
-// mayPromote reports whether a learner that is caught up is wanted as a voter, and has kept up for long enough (R17).
+// mayPromote reports whether a learner that has caught up is eligible for automatic promotion, and has stayed caught up
+// for long enough (R17).
 func (c *Core) mayPromote(now Instant, id NodeID) bool {
 	return c.shouldPromote(id) && now.SinceMin(c.mem.caughtUp[id]) >= c.promotionDelay()
 }
 
-// shouldPromote reports whether a learner is promoted once it has caught up.
+// shouldPromote reports whether a learner is eligible for automatic promotion once it has caught up.
 func (c *Core) shouldPromote(id NodeID) bool {
 	admission, _ := c.hs.Cfg.Admission(id)
-	// MaxVoters does not limit members that an operator has invited.
+	// An admitted member ([AdmissionMember]) is promoted even if there are already [Membership.MaxVoters] voters.
 	hasRoom := admission.State == AdmissionMember || len(c.hs.Cfg.Voters()) < c.opt.Membership.MaxVoters
-	// A promotion must not undo a demotion that an operator or the node itself has asked for (R16).
+	// Do not undo a demotion that an operator or the node itself has requested (R16).
 	keptOut := admission.State == AdmissionNoVote || c.acks[id].fitness == Leaving
 	return hasRoom && !keptOut
 }
 
-// promotionDelay returns how long a learner must have been caught up before its promotion. If the application is
-// stalled until it gets new voters, there is nothing to keep up with, and a wait would only prolong the stall.
+// promotionDelay returns how long a learner must stay caught up before it is promoted. There is no delay if the
+// application is stalled until it gets new voters: no new data is arriving for the learner to keep up with, so waiting
+// would only prolong the stall.
 func (c *Core) promotionDelay() time.Duration {
 	if c.hook.AwaitsVoters() {
 		return 0
@@ -134,10 +138,11 @@ func (c *Core) promotionDelay() time.Duration {
 	return caughtUpTimeouts * c.timing.MinElection
 }
 
-// voterToDemote returns the voter that has been silent for the longest time, or "" if no voter should be demoted (R16).
+// voterToDemote returns the voter that should be demoted next, or "" if there is none. Among the unresponsive voters,
+// it chooses the one that has been silent the longest (R16).
 //
-// Voters that the application calls outdated count as silent, also without DemoteAfter. They cannot acknowledge
-// anything new, so the cluster survives one failure less while they have a vote.
+// A voter for which [Hook.Outdated] is true counts as unresponsive immediately. It cannot acknowledge new data, so it
+// reduces the cluster's fault tolerance just as a dead voter does.
 func (c *Core) voterToDemote(now Instant) NodeID {
 	voters := c.hs.Cfg.Voters()
 	var silent []NodeID
@@ -146,9 +151,9 @@ func (c *Core) voterToDemote(now Instant) NodeID {
 			silent = append(silent, id)
 		}
 	}
-	// The goal is an odd number of voters, and at least three. To go from five to four, or from three to two, leaves
-	// the majority as large as it was, and takes the vote from a node that may return. So of an odd number of voters
-	// two must be silent before the first one is demoted.
+	// Aim for an odd number of voters, and at least three. Going from five voters to four gains nothing, because a
+	// majority is still three, and the demoted node could no longer help by coming back. With an odd number of voters,
+	// two must therefore be unresponsive before the first is demoted.
 	need := 1
 	if len(voters)%2 == 1 {
 		need = 2
@@ -161,19 +166,21 @@ func (c *Core) voterToDemote(now Instant) NodeID {
 	})
 }
 
-// isSilent reports whether a voter was silent for DemoteAfter, and no other voter can reach it. The leader's own view
-// is not enough: only the link between the two may be cut (R16).
+// isSilent reports whether neither this leader nor any other responding voter has heard from the voter id for
+// [Membership.DemoteAfter]. The leader's own view is not enough, because only the link between the leader and that
+// voter may be down (R16).
 func (c *Core) isSilent(now Instant, id NodeID) bool {
 	k := c.opt.Membership.DemoteAfter
 	if k <= 0 || c.timeSinceAck(now, id) < k {
 		return false
 	}
-	// The voter has answered no heartbeat. It may still have sent other messages, to this node or to others.
+	// The voter has stopped acknowledging heartbeats. Check that it has not sent any other messages either, to this
+	// leader or to other voters.
 	return c.isSilentLocally(now, id) && !c.reachedByVoter(now, id)
 }
 
-// reachedByVoter reports whether another voter that answers can reach id. A voter that sends no list of reachable
-// members counts as reaching it: in doubt nobody is demoted.
+// reachedByVoter reports whether any responding voter, other than the leader, says that it can reach the member id. A
+// voter that does not track reachability is assumed to reach it, so that nobody is demoted in case of doubt.
 func (c *Core) reachedByVoter(now Instant, id NodeID) bool {
 	for _, v := range c.hs.Cfg.Voters() {
 		if v == id || v == c.hs.ID || !c.recentlyAcked(now, v) {

@@ -8,37 +8,41 @@ import (
 	"slices"
 )
 
-// bootstrap forms a new cluster. The initial members are the Expect smallest ids of the peer list, and the smallest of
-// them is the proposer:
+// bootstrap is the state of the protocol that forms a new cluster. The initial members are the [Options.Expect] peers
+// with the smallest ids, and the smallest of these acts as the proposer:
 //
-//  1. The proposer asks each initial member for its incarnation and address (BootProbe, BootInfo).
-//  2. It proposes a first configuration with these members (BootPropose).
-//  3. Each member writes the hash of the proposal to its disk, as a promise (BootPromise).
-//  4. When all have promised, the proposer adopts the configuration and campaigns.
+//  1. The proposer asks each initial member for its incarnation and address ([MsgBootProbe], [MsgBootInfo]).
+//  2. It proposes a first configuration that contains these members ([MsgBootPropose]).
+//  3. Each member promises to adopt the proposal, by writing its hash to disk ([MsgBootPromise]).
+//  4. Once all members have promised, the proposer adopts the configuration and campaigns.
 //
-// A majority of promises would not be enough, because nodes may lose their disks and promise again. With all of them,
-// one initial member that still has its configuration blocks a second bootstrap (R26.1).
+// A majority of promises would not be enough, because members that lose their disks could promise again and form a
+// second cluster. Requiring all promises means that a single initial member that still has its configuration prevents
+// this (R26.1).
 type bootstrap struct {
-	members  []NodeID // the initial members; nil: this node has no part in the bootstrap
+	members  []NodeID // the initial members, or nil if this node takes no part in the bootstrap
 	proposer bool
-	infos    map[NodeID]Member // proposer: the latest BootInfo of each member
+	infos    map[NodeID]Member // on the proposer: each member's latest incarnation and address
 	proposal Configuration
-	promises map[NodeID]bool // proposer: the members that have promised proposal
-	last     Instant         // when tick last did its work
-	started  bool            // tick has run
-	// A delayed proposal must not replace a promise that the proposer has counted, or that member could never adopt the
-	// configuration. So each BootInfo has a ticket that is valid for one proposal, and each promise repeats the number
-	// of its proposal. Both counters begin at the random session, so they differ between runs (R26.2).
-	ticket  uint64            // the ticket that the next proposal to this node must have
-	tickets map[NodeID]uint64 // proposer: the latest ticket of each member
-	number  uint64            // proposer: the number of proposal
-	alarmed bool              // the alarm about an old directory was raised
+	promises map[NodeID]bool // on the proposer: the members that have promised the current proposal
+	last     Instant         // when [bootstrap.tick] last did its periodic work
+	started  bool            // whether [bootstrap.tick] has run at least once
+	// ticket is the number that the next proposal to this node must echo. The node sends it in [MsgBootInfo], and
+	// increments it with each promise, so a delayed older proposal is rejected. Such a proposal could otherwise
+	// overwrite a promise that the proposer has already counted, and this node could then never adopt the first
+	// configuration (R26.2).
+	//
+	// The counter starts at the random [Options.Session], so that tickets from before a restart are invalid.
+	ticket  uint64
+	tickets map[NodeID]uint64 // on the proposer: the latest ticket received from each member
+	number  uint64            // on the proposer: numbers the current proposal; promises must echo it
+	alarmed bool              // whether [bootstrap.dropUnpromised] has already raised its alarm
 
-	// A node listens for an existing cluster from its first tick on. If it receives a message of one, it does not
-	// bootstrap for the rest of the run (R26.3).
+	// listenSince is when this node started listening for an existing cluster. If it hears from one, it does not take
+	// part in forming a new cluster until it is restarted (R26.3).
 	listenSince Instant
-	heard       Header // the header of such a message, see recordCluster
-	refused     bool   // EventBootstrapRefused was published
+	heard       Header // the header of a message from an existing cluster; see [bootstrap.recordCluster]
+	refused     bool   // whether [EventBootstrapRefused] has already been emitted
 }
 
 func (b *bootstrap) clone() bootstrap {
@@ -60,7 +64,8 @@ func (b *bootstrap) init(c *Core) {
 	}
 	slices.Sort(ids)
 	ids = slices.Compact(ids)
-	// If the initial members were at most half of the peers, the other peers could form a cluster of their own (R26.1).
+	// The initial members must be more than half of the peers. Otherwise the remaining peers could form a second
+	// cluster (R26.1).
 	if c.opt.Expect > len(ids) || 2*c.opt.Expect <= len(ids) {
 		return
 	}
@@ -77,14 +82,14 @@ func (b *bootstrap) init(c *Core) {
 	b.number = c.opt.Session
 }
 
-// PermitBootstrap gives or withdraws the permission to propose a bootstrap. Only the smallest id proposes, so only that
-// node needs it. An application that gives the permission only once cannot begin a second time after the loss of all
-// disks (R26.7).
+// PermitBootstrap grants or withdraws this node's permission to propose a new cluster. It only affects the initial
+// member with the smallest id, because no other node proposes. An application that grants the permission only once
+// ensures that its nodes do not silently form a new cluster after they have all lost their disks (R26.7).
 func (c *Core) PermitBootstrap(permitted bool) {
 	c.boot.proposer = permitted && len(c.boot.members) > 0 && c.boot.members[0] == c.hs.ID
 }
 
-// tick repeats the messages of the bootstrap once in each heartbeat interval.
+// tick sends the bootstrap messages, and repeats them once per heartbeat interval until this node has a configuration.
 func (b *bootstrap) tick(c *Core, now Instant) {
 	if b.members == nil || c.hasConfig() {
 		return
@@ -98,7 +103,7 @@ func (b *bootstrap) tick(c *Core, now Instant) {
 	b.last = now
 	if b.isDiscovering(c, now) {
 		if c.opt.Membership != nil {
-			c.sendJoins() // a member of a cluster answers, even if it does not know this node
+			c.sendJoins() // any member of an existing cluster responds, even if it does not know this node
 		}
 		return
 	}
@@ -114,32 +119,35 @@ func (b *bootstrap) tick(c *Core, now Instant) {
 	b.propose(c, now)
 }
 
-// isDiscovering reports whether it is too early to bootstrap: a running cluster may not have reached this node yet
-// (R26.3).
+// isDiscovering reports whether this node is still in its initial listening period. It takes no part in forming a new
+// cluster during this time, so that an existing cluster has a chance to contact it first (R26.3).
 func (b *bootstrap) isDiscovering(c *Core, now Instant) bool {
 	return !b.started || now.SinceMin(b.listenSince) < c.timing.MinElection
 }
 
-// recordCluster records that a node without a configuration has received a message of a cluster. That cluster may be
-// working although all initial members have empty directories: their votes may have moved to other nodes long ago
-// (R26.3).
+// recordCluster remembers that this node, which has no configuration yet, has received a message from an existing
+// cluster. The node must then not form a new one. The existing cluster may be healthy even if all its initial members
+// have empty disks, because other nodes may have replaced them as voters (R26.3).
 //
-// A cluster that this node has not promised stays recorded, because it forbids more than the promised one does.
+// Once a cluster other than the one that this node promised to join has been recorded, the record is never overwritten.
+// [Core.enterCluster] needs it to refuse the promised cluster too.
 func (b *bootstrap) recordCluster(c *Core, h Header) {
 	if !c.hasConfig() && h.ClusterID != (ClusterID{}) && !b.sawOtherCluster(c) {
 		b.heard = h
 	}
 }
 
-// sawAnyCluster reports whether this run has received a message of any cluster.
+// sawAnyCluster reports whether this process received a message from an existing cluster before it had a configuration.
 func (b *bootstrap) sawAnyCluster() bool { return b.heard.ClusterID != (ClusterID{}) }
 
-// sawOtherCluster reports whether this run has received a message of a cluster that it has not promised.
+// sawOtherCluster reports whether this process has heard from an existing cluster other than the one that it promised
+// to join.
 func (b *bootstrap) sawOtherCluster(c *Core) bool {
 	return b.sawAnyCluster() && b.heard.ClusterID != c.hs.Promise
 }
 
-// refuseMessage drops a message of a bootstrap, because another cluster exists. It reports that to the operator once.
+// refuseMessage returns the error for a bootstrap message that is dropped because a cluster already exists. The first
+// time, it also emits an event for the operator.
 func (b *bootstrap) refuseMessage(c *Core) error {
 	if !b.refused {
 		b.refused = true
@@ -150,7 +158,8 @@ func (b *bootstrap) refuseMessage(c *Core) error {
 	return dropErrorf("cluster %v exists", b.heard.ClusterID)
 }
 
-// propose makes a new proposal if a member has changed, and sends it to the members that have not promised it.
+// propose sends the proposed first configuration to the initial members that have not promised it yet. It creates a new
+// proposal whenever a member's incarnation or address has changed.
 func (b *bootstrap) propose(c *Core, now Instant) {
 	if len(b.infos) < len(b.members) || b.sawAnyCluster() {
 		return
@@ -161,8 +170,8 @@ func (b *bootstrap) propose(c *Core, now Instant) {
 	}
 	cfg := NewConfig(ConfigVersion{CTerm: 0, Ver: 1}, ms, c.initialAdmissions(b.members)...)
 	if b.proposal.Version.Ver == 0 || cfg.Hash() != b.proposal.Hash() {
-		// The promises so far were for another proposal. The proposer promises too, and counts itself once that is
-		// durable.
+		// Start over, because any earlier promises were for a different proposal. The proposer makes a promise too, and
+		// counts it once it is durable.
 		b.proposal = cfg
 		b.promises = map[NodeID]bool{}
 		b.number++
@@ -177,13 +186,13 @@ func (b *bootstrap) propose(c *Core, now Instant) {
 				Type: MsgBootPropose, Cfg: &p, Seq: t,
 				Attachment: binary.BigEndian.AppendUint64(nil, b.number),
 			}, false)
-			delete(b.tickets, id) // the next BootInfo brings a ticket for the next attempt
+			delete(b.tickets, id) // each ticket is used once; the member's next [MsgBootInfo] provides one for a retry
 		}
 	}
 	b.finish(c, now)
 }
 
-// onPromiseDurable counts the proposer's own promise, unless the proposal has changed during the write.
+// onPromiseDurable counts the proposer's own promise once it is on disk, unless the proposal changed during the write.
 func (b *bootstrap) onPromiseDurable(c *Core, now Instant, promise ClusterID) {
 	if b.proposal.Version.Ver > 0 && promise == b.proposal.Hash() {
 		b.promises[c.hs.ID] = true
@@ -199,24 +208,24 @@ func (b *bootstrap) finish(c *Core, now Instant) {
 	if len(b.promises) < len(b.members) {
 		return
 	}
-	// An existing cluster may have reached this node since the proposal (R26.3).
+	// Do not form a new cluster if an existing one has contacted this node since it made the proposal (R26.3).
 	if b.sawAnyCluster() {
 		return
 	}
 	c.hs.ClusterID = b.proposal.Hash()
 	c.adoptConfig(now, b.proposal)
 	c.emitEvent(Event{Kind: EventBootstrapped, Cfg: c.hs.Cfg.Version})
-	// This node campaigns soon. There is no leader to wait for, and the others learn the configuration from its first
-	// pre-vote.
+	// Campaign soon, instead of after a full election timeout. A new cluster has no leader to wait for, and the other
+	// members learn the configuration from this node's first pre-vote request.
 	c.timer = timer{now, c.timing.Heartbeat}
 }
 
-// step handles the four messages of the bootstrap.
+// step handles the four message types that are used to form a new cluster.
 func (b *bootstrap) step(c *Core, now Instant, m Message) error {
 	if c.hasConfig() {
 		switch m.Type {
 		case MsgBootProbe, MsgBootPropose:
-			c.sendTerm(m.From) // the cluster exists, so the sender has lost its directory
+			c.sendTerm(m.From) // the sender is trying to form a cluster, so tell it that one already exists
 		default:
 		}
 		return dropErrorf("%v: this node has a configuration", m.Type)
@@ -252,7 +261,7 @@ func (b *bootstrap) step(c *Core, now Instant, m Message) error {
 	return nil
 }
 
-// stepPromise counts a member's promise of the current proposal.
+// stepPromise records a member's promise to adopt the current proposal.
 func (b *bootstrap) stepPromise(c *Core, now Instant, m Message) error {
 	if !b.proposer || !b.isCurrentPromise(m) {
 		return dropErrorf("promise from %s is not for the current proposal", m.From)
@@ -265,8 +274,9 @@ func (b *bootstrap) stepPromise(c *Core, now Instant, m Message) error {
 	return nil
 }
 
-// isCurrentPromise reports whether a promise answers the current proposal. The hash is not enough. The same proposal
-// may have been made before, and the member may have promised another one in between (R26.2).
+// isCurrentPromise reports whether the promise in m is for the current proposal. It compares the proposal's number as
+// well as its hash. If the proposer has proposed A, then B, and then A again, a delayed promise for the first A has the
+// right hash, although the member may since have promised B (R26.2).
 func (b *bootstrap) isCurrentPromise(m Message) bool {
 	if b.proposal.Version.Ver == 0 || m.Promise != b.proposal.Hash() {
 		return false
@@ -274,8 +284,10 @@ func (b *bootstrap) isCurrentPromise(m Message) bool {
 	return bytes.Equal(m.Attachment, binary.BigEndian.AppendUint64(nil, b.number))
 }
 
-// stepPropose promises the latest proposal of the smallest id. It replaces an earlier promise, and accepts any
-// incarnation of the proposer. Otherwise a disk that is lost during the bootstrap would block it for ever.
+// stepPropose validates a proposed first configuration, and durably promises to adopt it.
+//
+// The new promise replaces any earlier one, even if the proposer now has a different incarnation. Otherwise a node that
+// lost its disk partway through would block the bootstrap forever.
 func (b *bootstrap) stepPropose(c *Core, m Message) error {
 	isFirstConfig := m.Cfg != nil && m.Cfg.Version == (ConfigVersion{Ver: 1})
 	if m.From != b.members[0] || !isFirstConfig || len(m.Cfg.Members) != len(b.members) {
@@ -290,7 +302,8 @@ func (b *bootstrap) stepPropose(c *Core, m Message) error {
 	if me, _ := cfg.Member(c.hs.ID); me.Inc != c.hs.Inc {
 		return dropErrorf("proposal from %s lists another incarnation of this node", m.From)
 	}
-	// A ticket is valid for one proposal, so a delayed proposal cannot replace a newer promise (R26.2).
+	// The proposal must echo this node's current ticket, which changes with every promise. This prevents a delayed
+	// proposal from overwriting a newer promise (R26.2).
 	if m.Seq != b.ticket {
 		return dropErrorf("proposal from %s is outdated", m.From)
 	}
@@ -303,10 +316,12 @@ func (b *bootstrap) stepPropose(c *Core, m Message) error {
 	return nil
 }
 
-// dropUnpromised drops a configuration that this node has neither promised nor been invited to.
+// dropUnpromised returns the error for a configuration that this node may not adopt as its first, because it has
+// neither promised to join that cluster nor been added to it as a learner.
 //
-// If this incarnation is a voter in it, the directory is a copy from before the promise, and lacks all votes and
-// acknowledgements since then. The node raises an alarm, and takes no part until its directory is emptied (R26.5).
+// If cfg nevertheless lists this node's incarnation as a voter, the data directory must be a backup from before the
+// node entered the cluster. The node has then forgotten all its votes and acknowledgements, so it raises an alarm and
+// stays out until its directory is emptied (R26.5).
 func (b *bootstrap) dropUnpromised(c *Core, h Header, cfg Configuration) error {
 	if m, _ := cfg.Member(c.hs.ID); m.Voter && m.Inc == c.hs.Inc && !b.alarmed {
 		b.alarmed = true

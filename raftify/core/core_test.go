@@ -444,7 +444,7 @@ func TestUnexpectedMessagesAreDropped(t *testing.T) {
 	}
 }
 
-// Timing.Validate reports each kind of invalid setting.
+// [core.Timing.Validate] reports each kind of invalid setting.
 func TestTimingValidate(t *testing.T) {
 	if err := core.DefaultTiming(1).Validate(); err != nil {
 		t.Error(err)
@@ -466,8 +466,8 @@ func TestTimingValidate(t *testing.T) {
 	}
 }
 
-// A configuration is limited to MaxMembers members. A larger configuration could be neither sent nor stored, and would
-// stop each leader in turn.
+// A configuration is limited to [core.MaxMembers] members. A larger configuration could be neither sent nor stored, and
+// would stop each leader in turn.
 func TestMembersAreBounded(t *testing.T) {
 	ms := []core.Member{{ID: "1", Inc: core.Inc{'1'}, Voter: true}}
 	for i := range core.MaxMembers - 1 {

@@ -1,43 +1,60 @@
-// Package core is the election protocol of one node: one leader a term among three or five voters, a lease for that
-// leader, and the membership of the cluster, all without a log. It is a plain state machine with no goroutines, locks,
-// clocks, I/O or logging. A driver (package raftify) passes it time, messages and completed writes, and carries out
-// what Ready returns.
+// Package core implements one node's part of the election protocol. The protocol elects at most one leader per term
+// among three or five voters, gives that leader a lease, and manages the cluster's membership, all without a log.
 //
-// A comment gives the reason for what the code does, and then the number of the rule (R1...) or invariant (I1...) in
-// ../PROTOCOL.md. That document also lists the messages and the tests of each rule.
+// [Core] is a plain state machine with no goroutines, locks, clocks, I/O or logging. A driver, such as package
+// raftify/driver, passes it the time, incoming messages and completed writes, and performs the work that [Core.Ready]
+// returns.
+//
+// Numbers such as R4 and I1 refer to the rules and invariants in ../PROTOCOL.md, which also lists the tests of each
+// rule.
 //
 // # Differences from Raft
 //
-// There is no log here, so voters compare configurations instead of logs. A node with outdated data can therefore win.
-// Each vote carries a report of the voter's data, and the winner adopts the best data of its majority before it acts as
-// the leader. This phase is the takeover.
+// There is no log, so voters compare configurations instead of logs, and a node whose data is outdated can win. To make
+// up for that, each vote carries a report that describes the voter's data. The winner adopts the most up-to-date data
+// among the nodes that voted for it before it acts as the leader. This phase is called the takeover.
 //
-// The members are not log entries either. A configuration has a version, the greater version wins, and any node may
-// pass it on.
+// Membership changes are not log entries either. Each [Configuration] has a version, any node may pass a configuration
+// on, and the receiver adopts it if its version is greater than the receiver's own.
 //
-// Raft assumes that a disk never forgets. This package does not: it tells the data directories of a node apart by their
-// incarnation, and it detects most directories that were restored from a backup.
+// Raft assumes that a node never loses what it has written to disk. This package does not. It detects that a node has a
+// new, empty data directory, and it detects most directories that were restored from a backup.
+//
+// # Terms
+//
+//   - An incarnation ([Inc]) identifies one data directory. A node that loses its disk keeps its id, but gets a new
+//     incarnation.
+//   - A run is one execution of a node's process, from start to exit. It is identified by a boot number, which
+//     increases with each start, and a session, which is a random number.
+//   - A stale copy is a data directory that was restored or copied, and lacks state that its node has already reported
+//     to others ([ErrStaleDir]).
+//   - A node is sticky while it refuses to vote because it has recently heard from the leader ([Core.isSticky]).
+//   - A configuration is settled once a majority has stored it, together with all committed data ([Core.checkSettled]).
+//   - The register is a small application-defined value that is replicated as part of the configuration
+//     ([ChangeRegister]).
 //
 // # Where to start
 //
-// An election is in vote.go, and continues with the takeover at Core.maybeBecomeLeader. tick.go has the timeouts that
-// start it, and step.go decides which messages count. leader.go has heartbeats and the lease. ready.go holds messages
-// back until the state that they report is durable.
+// An election starts in vote.go, and continues with the takeover at [Core.maybeBecomeLeader]. tick.go contains the
+// timeouts that trigger it, and step.go decides which messages are accepted. leader.go implements heartbeats and the
+// lease. ready.go holds messages back until the state that they report is durable.
 //
-// # Promise
+// # Guarantees
 //
-// At most one node leads a term (I1), whatever clocks, networks and crashes do. At no instant are two leases valid
-// (I15), as long as no clock of the cluster is faster or slower than true time by more than Timing.Drift. If one node
-// stays connected both ways to a majority, a leader is elected within 10 MinElection (I14). A cold start with a missing
-// member takes 10 MinElection more (R3.7).
+//   - Each term has at most one leader, regardless of clocks, network faults and crashes (I1).
+//   - Two leases are never valid at the same instant, provided that no clock runs faster or slower than true time by
+//     more than [Timing.Drift] (I15).
+//   - If one node stays connected to a majority in both directions, a leader is elected within 10 times
+//     [Timing.MinElection] (I14). If all nodes have just started and a member is missing, add [Timing.ColdStart]
+//     (R3.7).
 //
-// The core does not deal with blocks. An application that replicates data registers a Hook. The core calls the Hook
-// inline, and the application answers with Commands.
+// The core does not replicate blocks. An application that replicates data provides a [Hook]. The core calls the hook
+// synchronously, and the hook responds by queuing a [Command].
 //
 // # States
 //
-// A voter is sticky for MinElection after a heartbeat: it refuses pre-votes and votes to other candidates. The leader's
-// lease rests on that.
+// After each heartbeat, a voter is sticky for [Timing.MinElection]: it refuses pre-votes and votes to other candidates.
+// The leader's lease depends on this.
 //
 //	              timeout (R4)              majority of pre-votes, not sticky (R6)
 //	+----------+ ------------> +---------------+ ------------------> +-----------+
@@ -57,33 +74,39 @@
 //	  +---------------------------------------------------------| leader      |
 //	                                                            +-------------+
 //
-// A node that is not a voter of its configuration is a learner: it answers messages and never campaigns.
+// A node that is not a voter in its own configuration is a learner. It responds to messages, but never campaigns.
 //
 // # Durable state
 //
-// HardState holds the cluster id, id, incarnation, boot number, term, vote, configuration, bootstrap promise, and the
-// latest statement of each other member. After a restart a node is a follower of its term. It may have acknowledged a
-// heartbeat just before the restart, and a lease may rest on that. So it refuses votes for MinElection (R4).
+// [HardState] contains everything that must survive a crash. A node always restarts as a follower or a learner. It may
+// have acknowledged a heartbeat just before the restart, and the leader's lease may depend on that acknowledgement, so
+// it refuses votes for [Timing.MinElection] after it starts (R4).
 //
 // # What a driver must do
 //
-//   - Raise Boot and make it durable before New. Other nodes tell the runs of this node apart by that number.
-//   - Make each HardState durable in the order of Seq, in one queue with the application's writes, then call Durable.
-//     The Messages of a Ready may leave at once: the core holds back those that assert more than is durable.
-//   - Queue the HardState of a Ready before the application queues anything of a later step. Otherwise the application
-//     could acknowledge data of a term that a crash makes this node forget (R1).
-//   - Publish Status with its Lease before the Messages of the same step leave. TimeoutNow lets another node win at
-//     once, so readers must see first that the lease has ended (R22).
-//   - Read the clocks after a message was received for Step, and before anything is sent for Tick. Otherwise a
-//     follower's stickiness could begin, and so end, earlier than the lease that it protects (R21).
-//   - Call Tick at least every quarter of a heartbeat, or after NextTick. If WasStalled, call Stalled before Tick.
-//   - Verify signatures. Remove an ExitNotice or a Statement from a message if the node that it names did not sign it.
+//   - Increment [HardState.Boot] and make it durable before calling [New]. Other nodes use this number to tell the runs
+//     of this node apart.
+//   - Write each [Ready.HardState] in the order of [Ready.Seq], in the same queue as the application's writes, and call
+//     [Core.Durable] after the fsync. [Ready.Messages] can be sent immediately, because the core holds back every
+//     message that depends on an unfinished write.
+//   - Queue [Ready.HardState] before any application write that results from a later step. Otherwise the application
+//     could acknowledge data in a term that this node forgets in a crash (R1).
+//   - Publish [Core.Status], which includes the lease, before sending the messages from the same step. [MsgTimeoutNow]
+//     lets another node win immediately, so readers must see first that the lease has ended (R22).
+//   - Read the time for [Core.Step] after the message has arrived, and the time for [Core.Tick] before anything is
+//     sent. Otherwise a follower's stickiness could start earlier than the lease that it protects, and so end earlier
+//     too (R21).
+//   - Call [Core.Tick] at least four times per heartbeat interval, or after the delay that [Core.NextTick] returns. If
+//     [Core.WasStalled] returns true, call [Core.Stalled] first.
+//   - Verify signatures. Remove an [ExitNotice] or a [Statement] from a message unless it was signed by the node that
+//     it names.
 //
 // # Limits
 //
-// Members are not Byzantine. The core detects a data directory that was restored from a backup only if a member that
-// can be reached remembers more than the directory has (R3). If the smallest id loses its disk during the bootstrap,
-// after others have adopted version 1, an operator has to help.
+// Members are assumed not to be Byzantine. The core detects a restored data directory only if a reachable member
+// remembers a later state of that directory (R3). An operator must intervene if the node with the smallest id loses its
+// disk during the bootstrap, after other nodes have adopted the first configuration.
 //
-// Mutation tests switch off single rules in a copy of this package, see scripts/mutants. Clone is for exploration.
+// Mutation tests disable individual rules in a copy of this package; see scripts/mutants. [Core.Clone] lets tests
+// explore all possible orders of events.
 package core

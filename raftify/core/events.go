@@ -2,43 +2,48 @@ package core
 
 import "fmt"
 
-// EventKind is the type of an Event. Zero is invalid.
+// EventKind is the type of an [Event]. Zero is invalid.
 type EventKind uint8
 
-// The events that a driver logs and a checker reads.
+// The kinds of events. A driver logs them, and the test checkers use them to verify invariants.
 const (
-	EventTerm        EventKind = iota + 1 // the term or the vote changed
-	EventRole                             // Role changed
-	EventLeader                           // Leader became known or unknown
-	EventElected                          // this node won the election; its takeover begins
-	EventLeading                          // the takeover is done
-	EventStepDown                         // Detail has the reason
-	EventConfig                           // another configuration was adopted or installed
-	EventVoteGranted                      // this node's vote for Peer
-	EventVoteRefused                      // Detail has the reason
-	// EventAlarm needs an operator's attention. Detail has the text. If Peer is set, its run Seq is the cause.
+	EventTerm        EventKind = iota + 1 // this node advanced to a higher term
+	EventRole                             // this node started or abandoned a pre-vote or an election
+	EventLeader                           // this node learned that [Event.Peer] is the leader, or forgot its leader
+	EventElected                          // this node won the election, and is starting its takeover
+	EventLeading                          // this node finished its takeover, and now acts as the leader
+	EventStepDown                         // this node stopped leading; [Event.Detail] gives the reason
+	EventConfig                           // this node adopted or installed the configuration version [Event.Cfg]
+	EventVoteGranted                      // this node voted for [Event.Peer]
+	EventVoteRefused                      // this node refused a vote or pre-vote; [Event.Detail] gives the reason
+	// EventAlarm reports a problem that needs an operator's attention, described in [Event.Detail]. If a particular
+	// node triggered the alarm, [Event.Peer] is its id, and [Event.Seq] is its boot number or 0.
 	EventAlarm
-	EventRound        // a majority acknowledged heartbeat round Seq (R20)
-	EventBootstrapped // the first configuration was adopted by the bootstrap
-	EventTransfer     // a leadership transfer began, to or from Peer, or was cancelled (Detail)
-	// EventReconfigured: this leader installed Cfg. Peer is the member that changed, and Detail the kind of change.
+	EventRound        // a majority acknowledged heartbeat [Event.Seq]; see [Core.RequestRound] (R20)
+	EventBootstrapped // this node adopted the first configuration of a cluster that it helped to form
+	EventTransfer     // a leadership transfer to or from [Event.Peer] started, or a transfer was cancelled
+	// EventReconfigured reports that this leader installed a membership change, with the version [Event.Cfg].
+	// [Event.Peer] is the affected node, and [Event.Detail] is the kind of change.
 	EventReconfigured
-	EventJoined      // the first configuration was adopted, as a learner
-	EventJoinRefused // Peer must not join; Detail has the reason
-	EventExitNotice  // an exit notice for run Seq of Peer was accepted (R23)
-	EventSuspected   // the host of the leader, Peer, refused a connection (R23)
-	// EventLeave: the leader, Peer, answered this node's Leave. Detail has the reason of a refusal.
+	EventJoined      // this node joined an existing cluster as a learner
+	EventJoinRefused // this leader refused to let [Event.Peer] join; [Event.Detail] gives the reason
+	EventExitNotice  // this node learned that the process of [Event.Peer] with boot number [Event.Seq] exited (R23)
+	EventSuspected   // the host of the leader, [Event.Peer], refused a connection (R23)
+	// EventLeave reports that the leader, [Event.Peer], responded to [Core.Leave]. If it refused the request,
+	// [Event.Detail] gives the reason.
 	EventLeave
-	EventFitness // this node's fitness to lead changed; Detail has the new one
-	// EventStale: this directory is durably marked as a stale copy, and is not used any more. Detail has the reason.
+	EventFitness // this node's [Fitness] changed; [Event.Detail] is the new value
+	// EventStale reports that this node's data directory has been durably marked as unusable (see [ErrStaleDir]).
+	// [Event.Detail] says what the directory is missing.
 	EventStale
-	// EventRegister: this node installed or adopted Cfg, in which only the register has changed.
+	// EventRegister reports that this node installed or adopted a configuration in which only [Configuration.Register]
+	// has changed. [Event.Cfg] is its version.
 	EventRegister
-	// EventAwaitsMembers: the startup check takes longer than MinElection, because the members in Detail have not
-	// answered (R3.7).
+	// EventAwaitsMembers reports that the [startupCheck] is taking longer than [Timing.MinElection], so this node
+	// cannot vote yet. [Event.Detail] lists the members that have not responded (R3.7).
 	EventAwaitsMembers
-	// EventBootstrapRefused: this node takes no part in a bootstrap, because Peer is in a cluster already. Detail has
-	// advice for the operator.
+	// EventBootstrapRefused reports that this node will not help to form a new cluster, because [Event.Peer] already
+	// belongs to one. [Event.Detail] explains this to the operator.
 	EventBootstrapRefused
 )
 
@@ -61,7 +66,8 @@ func (k EventKind) String() string {
 	return fmt.Sprintf("EventKind(%d)", uint8(k))
 }
 
-// Event reports something to the driver. The core neither logs nor waits.
+// Event tells the driver about something that happened in the core, which does no logging of its own. The meaning of
+// the fields depends on the [EventKind].
 type Event struct {
 	Kind   EventKind
 	Term   Term
@@ -72,7 +78,7 @@ type Event struct {
 	Detail string
 }
 
-// invariant panics if this package's own code has broken a promise. It never judges input.
+// invariant panics unless ok is true. Use it only to detect bugs in our own code, never to validate input.
 func invariant(ok bool, format string, args ...any) {
 	if !ok {
 		panic(fmt.Sprintf("raftify/core: invariant broken: "+format, args...))

@@ -5,49 +5,54 @@ import (
 	"time"
 )
 
-// Most leaders fail because their process ends, not their machine. The voters can then elect a successor before the
-// election timeout, on one of two signs (R23). An exit notice is a proof, and ends stickiness at once. A refused
-// connection is only a hint, and shortens stickiness to the length of the lease.
+// Most leader failures are process exits, after which the machine keeps running. This file lets the voters elect a
+// successor without waiting for the election timeout, based on one of two signs (R23):
+//
+//   - An [ExitNotice] proves that the process has exited, so the voters may vote immediately.
+//   - A refused connection only suggests it, so they must still wait until the leader's lease has expired.
 
-// ExitNotice states that one run of a node has ended, so this process will never use a lease again (R23). It stays
-// true, so it may arrive late, repeatedly and from any node. The core cannot check that it is true. Sig is the
-// evidence, made with the node's own key. The driver removes an ExitNotice with a wrong signature from a message
-// before it calls Step.
+// ExitNotice states that a particular process of a node has exited, and so will never use its lease again (R23). That
+// remains true forever, so a notice may arrive late, more than once, and from any node.
+//
+// The core cannot verify the claim, and relies on [ExitNotice.Sig], a signature made with the node's own key. The
+// driver must remove a notice with an invalid signature from a message before it calls [Core.Step].
 type ExitNotice struct {
 	ID            NodeID
 	Inc           Inc
 	Boot, Session uint64
-	Sig           []byte // never modified once the core has the notice
+	Sig           []byte // must not be modified once the core has the notice
 }
 
-// String names the run, for logs.
+// String describes the process that has exited, for logs.
 func (n ExitNotice) String() string { return fmt.Sprintf("run %d of %s (%v)", n.Boot, n.ID, n.Inc) }
 
-// nodeRun identifies one run of a node.
+// nodeRun identifies a run: one execution of a node's process, from start to exit.
 type nodeRun struct {
 	id            NodeID
 	inc           Inc
 	boot, session uint64
 }
 
-// highWaterMark returns what a notice proves about its node: that the run existed.
+// highWaterMark returns the [HighWaterMark] that the notice proves its node to have reached. It contains only the
+// identity of the process, including its boot number, because a notice says nothing about terms or data.
 func (n ExitNotice) highWaterMark() HighWaterMark {
 	return HighWaterMark{ID: n.ID, Inc: n.Inc, Boot: n.Boot, Session: n.Session}
 }
 
-// exitedRun is the latest run of a node that has an exit notice.
+// exitedRun is the exit notice for a member's most recently exited process, and the time at which it arrived.
 type exitedRun struct {
 	ExitNotice
 	at Instant
 }
 
-// ExitNotice returns the notice for the current run of this node, without a signature.
+// ExitNotice returns an unsigned notice for the current process. It must not be sent until the process has exited.
 func (c *Core) ExitNotice() ExitNotice {
 	return ExitNotice{ID: c.hs.ID, Inc: c.hs.Inc, Boot: c.hs.Boot, Session: c.opt.Session}
 }
 
-// provesExit reports whether a notice proves that run s has ended. Only the notice of that very run does. A higher boot
-// number proves nothing: a copy that has joined again repeats the lower ones (R26.10).
+// provesExit reports whether the notice d proves that the process s has exited. The notice must name exactly that
+// process. A notice with a higher boot number is not enough, because a restored data directory that has rejoined the
+// cluster uses lower boot numbers again (R26.10).
 func (c *Core) provesExit(d ExitNotice, s nodeRun) bool {
 	if d.ID != s.id || d.Inc != s.inc {
 		return false
@@ -55,15 +60,18 @@ func (c *Core) provesExit(d ExitNotice, s nodeRun) bool {
 	return d.Boot == s.boot && d.Session == s.session
 }
 
-// onExitNotice handles a verified notice. direct means that the notice arrived by itself, so this node may campaign at
-// once. Otherwise it was part of a vote request, and the sender of that request goes first.
+// onExitNotice handles an exit notice whose signature has been verified. If the notice is for the current leader's
+// process, this node becomes willing to vote immediately, and schedules its own campaign.
+//
+// direct is true if the notice arrived in a message of its own. If it was attached to a vote request instead, this node
+// campaigns later, to let that candidate go first.
 func (c *Core) onExitNotice(now Instant, d ExitNotice, direct bool) error {
 	if d.ID == c.hs.ID {
 		if d.highWaterMark() != (HighWaterMark{ID: c.hs.ID, Inc: c.hs.Inc, Boot: c.hs.Boot, Session: c.opt.Session}) {
 			return dropErrorf("exit notice for another run of this node")
 		}
-		// The notice is false. Other nodes may not be sticky to this run any more, so its lease is not safe. They also
-		// ignore its messages from now on, so only a restart helps.
+		// The notice claims that this very process has exited. Nodes that believe it will vote immediately, so this
+		// node must step down to give up its lease. They will also ignore its messages until it is restarted.
 		c.alarm(
 			"R23: received an exit notice for this process, which is still running: check for a second supervisor or " +
 				"a stolen notice")
@@ -90,12 +98,12 @@ func (c *Core) onExitNotice(now Instant, d ExitNotice, direct bool) error {
 		s := last.HighWaterMark
 		s.Boot = d.Boot
 		s.Session = d.Session
-		// The run may have ended before any of its messages arrived here. It is remembered all the same, so that a
-		// stale copy cannot start with the same boot number (R3.3).
+		// Record the boot number of the exited process, even if none of its messages reached this node. A restored
+		// backup that starts with the same boot number can then be detected (R3.3).
 		_ = c.checkRun(s)
 	}
-	// Only a notice for the very run that sent the last heartbeat ends stickiness. A notice for an earlier run of the
-	// same node proves nothing about the current lease (R23).
+	// Stop protecting the leader's lease only if the notice is for the exact process that sent the last heartbeat. A
+	// notice for an earlier process of the same node says nothing about the current lease (R23).
 	if c.stickinessLifted || !c.provesExit(d, c.stickyTo) {
 		return nil
 	}
@@ -105,8 +113,8 @@ func (c *Core) onExitNotice(now Instant, d ExitNotice, direct bool) error {
 	return nil
 }
 
-// campaignAfterExit sets the timer for a campaign, after a sign that the leader has exited. This node campaigns as
-// soon as it is not sticky any more.
+// campaignAfterExit schedules an early campaign, after a sign that the leader id has exited. The campaign starts once
+// that leader's lease can no longer be valid, and it is this node's turn (see [Core.campaignOrder]).
 func (c *Core) campaignAfterExit(now Instant, id NodeID, direct bool) {
 	if c.role == RolePreCandidate {
 		c.sendPreVotes(now)
@@ -115,31 +123,33 @@ func (c *Core) campaignAfterExit(now Instant, id NodeID, direct bool) {
 	if !c.mayCampaignEarly() {
 		return
 	}
-	// This node follows a newer leader already.
+	// This node already follows a different leader, so no election is needed.
 	if c.leader != id && c.leader != "" {
 		return
 	}
 	c.timer = timer{now, time.Duration(c.campaignOrder(id)) * c.campaignStagger()}
 	if left := c.stickyTimeLeft(now); left > 0 {
-		// The other voters received the last heartbeat at about the same time, so they are sticky for about as long.
+		// Wait until this node is willing to vote again. The other voters received the last heartbeat at about the same
+		// time, so they would refuse an earlier request too.
 		c.timer.after += left + c.timing.Epsilon
 	}
 	if !direct {
-		// Another node is campaigning already. This node waits for one more pass through all turns.
+		// The notice came with a vote request, so another node is already campaigning. Give it time to win, by waiting
+		// one extra turn per member.
 		c.timer.after += c.campaignStagger() * time.Duration(len(c.hs.Cfg.Members))
 	}
 	c.maybeCampaign(now)
 }
 
-// mayCampaignEarly reports whether this node is one of those that campaign before the election timeout when the leader
-// has exited. A node that is Unable is not: it must campaign last (R24).
+// mayCampaignEarly reports whether this node may campaign before its election timeout when the leader seems to have
+// exited. A node whose fitness is [Unable] may not, because it must campaign after all others (R24).
 func (c *Core) mayCampaignEarly() bool {
 	return c.role == RoleFollower && c.isVoter() && c.fitness != Unable
 }
 
-// campaignOrder returns this node's place among the voters that campaign after the loss of a leader. They campaign in
-// the order of their ids, so that they do not split the votes. CampaignDelay puts nodes that are behind after the
-// others.
+// campaignOrder returns how many voters campaign before this node after the leader named by lost has failed. Voters
+// campaign in the order of their ids, so that they do not split the vote. The delays for nodes that are behind or unfit
+// are added separately.
 func (c *Core) campaignOrder(lost NodeID) int {
 	n := 0
 	for _, id := range c.hs.Cfg.Voters() {
@@ -150,11 +160,12 @@ func (c *Core) campaignOrder(lost NodeID) int {
 	return n
 }
 
-// campaignStagger returns the delay between the turns of two voters after a leader's exit. It is the interval at which
-// a driver ticks.
+// campaignStagger returns the delay between the campaigns of two successive voters after the leader has exited. It is a
+// quarter of a heartbeat interval, which is how often a driver calls [Core.Tick].
 func (c *Core) campaignStagger() time.Duration { return c.timing.Heartbeat / 4 }
 
-// maybeCampaign starts the election after a leader's exit, when it is this node's turn.
+// maybeCampaign starts a pre-vote before the election timeout, if the leader seems to have exited and it is this node's
+// turn to campaign.
 func (c *Core) maybeCampaign(now Instant) {
 	if !c.leaderSeemsDown() || !c.mayCampaignEarly() {
 		return
@@ -162,8 +173,9 @@ func (c *Core) maybeCampaign(now Instant) {
 	if !c.campaignHoldoff.expired(now) || !c.mayCampaign() {
 		return
 	}
-	// For each degree of unfitness this node lets all other members have their turn first. A node that is behind does
-	// so once. That is only a moment, because it may be behind by a single write that is not done yet.
+	// Let better candidates go first. For each level of [Fitness] below [Fit], wait long enough for every member to
+	// have a turn. A node whose data is behind waits for at least one such round. This delay is kept short, because the
+	// node may be behind by only a single unfinished write.
 	turns := int(c.fitness)
 	if c.hook.CampaignDelay() > 0 {
 		turns = max(turns, 1)
@@ -174,9 +186,12 @@ func (c *Core) maybeCampaign(now Instant) {
 	}
 }
 
-// Suspect reports that the leader's host refused a connection just now. Until the next heartbeat this node is sticky
-// for Timing.Lease after its last contact, instead of MinElection, and then it campaigns (R23). A firewall that
-// rejects connections looks the same, so every lease has to end before that.
+// Suspect tells the core that the host of the node id has just refused a connection. If that node is the leader, it has
+// probably exited. This node then votes and campaigns once [Timing.Lease] has passed since the last heartbeat, instead
+// of waiting for [Timing.MinElection]. The next heartbeat clears the suspicion (R23).
+//
+// The node cannot vote any earlier, because the leader may be alive, holding its lease behind a firewall that rejects
+// connections.
 func (c *Core) Suspect(now Instant, id NodeID) {
 	isLeader := id != "" && id == c.leader
 	if isLeader && c.role == RoleFollower && !c.leaderSeemsDown() {
@@ -187,8 +202,9 @@ func (c *Core) Suspect(now Instant, id NodeID) {
 	c.runCommands(now)
 }
 
-// recordLeaderContact records a heartbeat. From now on this node is sticky to the run that sent it. Earlier signs of an
-// exit no longer apply, because the answer to this heartbeat extends a lease.
+// recordLeaderContact records the arrival of a heartbeat, which restarts the period in which this node refuses to vote.
+// It also clears any earlier sign that the leader has exited, because acknowledging this heartbeat renews the sender's
+// lease.
 func (c *Core) recordLeaderContact(now Instant, h Header) {
 	c.lastContact = now
 	c.stickyTo = nodeRun{h.From, h.Inc, h.Boot, h.Session}
@@ -197,9 +213,11 @@ func (c *Core) recordLeaderContact(now Instant, h Header) {
 	c.unreachable = false
 }
 
-// isFromExitedRun reports whether a message is from a run that has an exit notice. Such a message is ignored: a delayed
-// heartbeat would make this node sticky to a dead leader again (R23). If the run still sends messages after an election
-// timeout, the notice was false, and the operator gets an alarm.
+// isFromExitedRun reports whether a message comes from a process for which this node has an exit notice. Such messages
+// must be ignored, or a delayed heartbeat would make this node wait for a dead leader again (R23).
+//
+// If messages still arrive an election timeout after the notice, the notice was probably false, so isFromExitedRun
+// raises an alarm.
 func (c *Core) isFromExitedRun(now Instant, h Header) bool {
 	g, ok := c.exitedRuns[h.From]
 	sameRun := g.Inc == h.Inc && g.Boot == h.Boot && g.Session == h.Session

@@ -5,25 +5,30 @@ import (
 	"time"
 )
 
-// ErrUnfit is returned by Transfer when the named target is not fit to lead.
+// ErrUnfit is returned by [Core.Transfer] when the named target is neither [Fit] nor fitter than the leader.
 var ErrUnfit = errors.New("transfer target is not fit to lead")
 
-// Fitness describes how well a node can lead, from the view of its application and its disk. Safety does not depend
-// on it. A leader that no voter can replace goes on, whatever its fitness.
+// Fitness describes how suitable a node is as a leader, as judged by its application, for example from the state of its
+// disk. It is only a preference, and safety does not depend on it. An unfit leader keeps leading if there is no fitter
+// voter to replace it.
 type Fitness uint8
 
-// The degrees of fitness, best first: a smaller value is fitter. A leader transfers leadership to a fitter voter.
+// The fitness levels, from best to worst, so a smaller value is fitter. A leader transfers leadership to a fitter voter
+// if there is one.
 const (
-	// Fit is a node that may lead.
+	// Fit means that there is no reason to avoid this node as the leader.
 	Fit Fitness = iota
-	// LastResort is a node that is healthy, but small or far away. It campaigns after the fit voters.
+	// LastResort means that the node is healthy but not preferred, for example because it is small or far away. It
+	// campaigns after the fit voters.
 	LastResort
-	// Unfit is a node that would lead badly at present. It campaigns later still.
+	// Unfit means that the node would currently be a poor leader, for example because it is slow. It campaigns after
+	// the [LastResort] voters.
 	Unfit
-	// Unable is a node that cannot do a leader's work, such as one without reserved disk space. It campaigns last, but
-	// it does campaign: if all disks are full, the cluster still needs a leader for reads (R24).
+	// Unable means that the node cannot do all of a leader's work, for example because its disk is nearly full. It
+	// campaigns last, but it does campaign: if all disks are full, the cluster still needs a leader to serve reads
+	// (R24).
 	Unable
-	// Leaving is a node that is about to stop. It does not campaign.
+	// Leaving means that the node is about to shut down. It does not campaign.
 	Leaving
 )
 
@@ -44,27 +49,29 @@ func (f Fitness) String() string {
 	return "invalid"
 }
 
-// The shortest and the longest time between two transfers by an unfit leader, in election timeouts. The time doubles,
-// because the target may turn out to be unfit as well: two such nodes must not pass leadership back and forth.
+// The minimum and maximum time between an unfit leader's attempts to transfer leadership, in election timeouts. The
+// time doubles with each attempt, because the target may turn out to be unfit too, and two such nodes must not keep
+// passing leadership back and forth.
 const (
 	minTransferWait = 4
 	maxTransferWait = 1 << 11
 )
 
-// transferBackoff holds the time of an unfit leader's last transfer, and the number of its transfers since it became
-// unfit.
+// transferBackoff records when this node last tried to hand over leadership because it was unfit, and how often it has
+// tried since it became unfit.
 type transferBackoff struct {
 	at    Instant
 	tries int
 }
 
-// SetFitness sets how fit this node is to lead. Followers report it to their leader with each HBAck.
+// SetFitness sets how suitable this node is as a leader. A follower reports the value to its leader with each heartbeat
+// acknowledgement. A leader that is not [Fit] tries to transfer leadership to a fitter voter.
 func (c *Core) SetFitness(now Instant, f Fitness) {
 	if f == c.fitness {
 		return
 	}
-	// The node was healthy, or is healthy again. Its next trouble begins with a transfer at once, without the back-off
-	// of the last one.
+	// Reset the backoff if the node was healthy until now, or is healthy again. A new problem should trigger a
+	// leadership transfer immediately, regardless of the attempts made for an earlier problem.
 	if min(f, c.fitness) <= LastResort {
 		c.transferTries = transferBackoff{}
 	}
@@ -78,11 +85,11 @@ func (c *Core) SetFitness(now Instant, f Fitness) {
 	c.runCommands(now)
 }
 
-// fitnessDelay is added to the election timeout of a node that should not lead, so that others campaign first. A node
-// that is Unable waits for at least four election timeouts in which nobody else is elected (R24).
+// fitnessDelay returns the time that a less fit node adds to its election timeout, so that fitter nodes campaign first.
+// For example, an [Unable] node waits for at least four election timeouts in total (R24).
 //
-// Fitness only delays a campaign. It is never a reason to refuse a vote, because the unfit node may be the only one
-// that reaches a majority (R4).
+// Poor fitness only delays a node's campaign. Voters never refuse a candidate because of it, since that candidate may
+// be the only node that can reach a majority (R4).
 func (c *Core) fitnessDelay() time.Duration {
 	switch c.fitness {
 	case LastResort:
@@ -96,21 +103,23 @@ func (c *Core) fitnessDelay() time.Duration {
 	return 0
 }
 
-// mayCampaign reports whether anything other than a timer keeps this node from campaigning.
+// mayCampaign reports whether this node is in a state to campaign. It does not check any timers.
 func (c *Core) mayCampaign() bool {
-	// A node that is about to stop would only cause a second election. It does campaign before the cluster's first
-	// takeover, because the others learn the first configuration from the pre-vote of the node that made it.
+	// A node that is about to shut down does not campaign, since winning would only cause another election. The
+	// exception is a new cluster that has never had a leader: the other members learn the first configuration from the
+	// pre-vote requests of the node that proposed it.
 	if c.fitness == Leaving && c.hs.Cfg.Version.CTerm != 0 {
 		return false
 	}
-	// A campaign is a vote for oneself, and a directory that may be a stale copy must not vote (R3.7).
+	// Campaigning includes voting for oneself, and a node must not vote until it has checked that its data directory
+	// was not restored from a backup (R3.7).
 	if c.startupCheck.on {
 		return false
 	}
 	return c.hook.CanCampaign()
 }
 
-// transferIfUnfit transfers leadership to a voter that answers and is fitter than this leader (R22).
+// transferIfUnfit starts a leadership transfer if a responding voter has a better [Fitness] than this leader (R22).
 func (c *Core) transferIfUnfit(now Instant) {
 	if c.fitness == Fit || !c.isActiveLeader() || c.transfer != nil {
 		return
@@ -125,13 +134,13 @@ func (c *Core) transferIfUnfit(now Instant) {
 	if to == "" || c.acks[to].fitness >= c.fitness {
 		return
 	}
-	// Each attempt stops the proposals, so it should begin only when it is likely to succeed. Normally it is enough
-	// that the target has nearly caught up. While the application waits for new voters the target must have everything,
-	// because a transfer that drags on would block the changes of the configuration.
+	// A transfer pauses proposals, so start one only if it is likely to succeed. Normally it is enough for the target
+	// to have nearly caught up. But a transfer also blocks membership changes, so while the application is waiting for
+	// such a change, the target must already have all the data.
 	closeEnough := !c.hook.AwaitsVoters() && c.hook.CaughtUp(to)
 	if !closeEnough && !c.hook.TransferReady(to) {
 		return
 	}
 	c.transferTries = transferBackoff{now, c.transferTries.tries + 1}
-	_ = c.Transfer(now, to) // after an error it tries again when the wait is over
+	_ = c.Transfer(now, to) // if this fails, it is retried after the backoff
 }

@@ -7,24 +7,31 @@ import (
 	"time"
 )
 
-// A node whose data directory was restored from a backup has forgotten votes and acknowledgements, and cannot notice
-// that by itself. So each node remembers how far the others have come, and refuses a run that begins with less (R3.3).
-// This file has that memory. startupcheck.go makes a new run ask before it votes, and staledir.go stops a run that
-// was refused.
+// A node whose data directory was restored from a backup has forgotten votes and acknowledgements, and cannot detect
+// that by itself. Each node therefore remembers the highest state that every other member has reported, and ignores a
+// member that restarts with less (R3.3).
+//
+// This file maintains those records. startupcheck.go makes a starting node consult the other members before it votes,
+// and staledir.go stops a node whose directory turns out to be such a stale copy.
 
-// Position is the promised position: how much of the application's data a node has acknowledged as durable.
+// Position measures how much of the application's data a node has acknowledged as durable, like the term and index of
+// the last log entry in Raft. [Position.Synced] is the term of the latest leader whose data the node has adopted, and
+// [Position.Height] is how far that data extends. PROTOCOL.md calls this the promised position.
 type Position struct {
 	Synced Term
 	Height uint64
 }
 
-// Compare returns -1, 0 or +1.
+// Compare returns -1 if p is behind o, 0 if they are equal, and +1 if p is ahead. It compares the terms first.
 func (p Position) Compare(o Position) int {
 	return cmp.Or(cmp.Compare(p.Synced, o.Synced), cmp.Compare(p.Height, o.Height))
 }
 
-// HighWaterMark is what one run of a node has shown to others. On an intact directory Boot, Term, Cfg and Pos never
-// fall. So if a later run begins with less, its directory is a stale copy (R3.3).
+// HighWaterMark is the highest state that a node has reported to others: its boot number, term, configuration version
+// and data position. The remaining fields identify the data directory and the run (the process) that reported it.
+//
+// None of the four values ever decreases in an intact data directory. If a node restarts with a lower value, its
+// directory must be a stale copy, such as a restored backup (R3.3).
 type HighWaterMark struct {
 	ID            NodeID
 	Inc           Inc
@@ -34,32 +41,34 @@ type HighWaterMark struct {
 	Pos           Position
 }
 
-// Statement is a node's signed description of its own run. Other members store it, and can later prove with it that a
-// copy of the directory is stale (R3.4).
+// Statement is a node's [HighWaterMark], signed by that node. The other members store it. If the node later starts from
+// an older copy of its data directory, they send the statement back as proof that it has lost state (R3.4).
 type Statement struct {
 	HighWaterMark
-	// Sig is made with the node's own key, or nil without a key. The driver removes a statement with a wrong
-	// signature before the core gets the message. Sig is never modified.
+	// Sig is the signature made with the node's key, or nil if the cluster has no node keys. The driver removes a
+	// statement with an invalid signature before the message reaches the core. The slice must not be modified.
 	Sig []byte
 }
 
-// runID identifies one run of a directory.
+// runID identifies one run (one execution of the process) among those that have used the same data directory.
 type runID struct{ boot, session uint64 }
 
 func (s HighWaterMark) run() runID { return runID{s.Boot, s.Session} }
 
-// StaleReason compares a run that has shown s with what its incarnation has shown before, o. It returns a description
-// of what is missing in s, or "" if nothing is. All checks for stale copies use it: against the node's own record,
-// against the memory of its peers, and against evidence (R3.3).
+// StaleReason checks whether a node has lost state across a restart. s is the mark that the node reports now, and o is
+// the mark that it reported earlier. If s is behind o, the result describes what is missing. Otherwise it is "". All
+// checks for restored or copied data directories use this comparison (R3.3).
 func (s HighWaterMark) StaleReason(o HighWaterMark) string {
 	switch {
 	case s.ID != o.ID || s.Inc != o.Inc || s.run() == o.run():
-		// Different directories are not comparable. Within one run a lower value is only a delayed message.
+		// Marks from different data directories cannot be compared. If both marks come from the same process, a lower
+		// value only means that a message was delayed.
 		return ""
 	case s.Boot < o.Boot:
 		return fmt.Sprintf("the boot number is %d, but previously reached %d", s.Boot, o.Boot)
 	case s.Boot == o.Boot:
-		// The sessions differ, so two processes have started from the same state of the directory.
+		// The boot numbers are equal but the sessions differ, so two processes have started from the same state of the
+		// data directory.
 		return fmt.Sprintf("boot number %d was already used by another process", o.Boot)
 	case s.Term < o.Term:
 		return fmt.Sprintf("the term is %d, but previously reached %d", s.Term, o.Term)
@@ -73,7 +82,7 @@ func (s HighWaterMark) StaleReason(o HighWaterMark) string {
 	return ""
 }
 
-// merge returns o's run with the greater values of both.
+// merge returns o with its term, configuration version and position each raised to at least the value in s.
 func (s HighWaterMark) merge(o HighWaterMark) HighWaterMark {
 	o.Term = max(o.Term, s.Term)
 	if o.Cfg.Compare(s.Cfg) < 0 {
@@ -85,7 +94,8 @@ func (s HighWaterMark) merge(o HighWaterMark) HighWaterMark {
 	return o
 }
 
-// HighWaterMark returns what this run may have shown to others. All of it is durable.
+// HighWaterMark returns this node's current high-water mark. It includes only durable state, so the node will not fall
+// below it after a crash.
 func (c *Core) HighWaterMark() HighWaterMark {
 	return HighWaterMark{
 		ID: c.hs.ID, Inc: c.hs.Inc, Boot: c.hs.Boot, Session: c.opt.Session, Term: c.durableTerm,
@@ -93,7 +103,7 @@ func (c *Core) HighWaterMark() HighWaterMark {
 	}
 }
 
-// signStatement returns a statement, signed if this node has a key.
+// signStatement turns a high-water mark into a [Statement], which is signed if this node has a key.
 func (c *Core) signStatement(s HighWaterMark) Statement {
 	if c.opt.Sign == nil {
 		return Statement{HighWaterMark: s}
@@ -101,23 +111,28 @@ func (c *Core) signStatement(s HighWaterMark) Statement {
 	return Statement{s, c.opt.Sign(s)}
 }
 
-// peerRecord is what this node remembers of a member.
+// peerRecord is what this node remembers about another member, to detect whether that member restarts from an outdated
+// copy of its data directory. A run is one execution of the member's process.
 type peerRecord struct {
-	// HighWaterMark names the latest run that counts, and has the greatest values of all runs so far.
+	// HighWaterMark contains the highest values that the member has ever reported. Its boot number and session identify
+	// the member's current run, which is the latest process that this node has accepted.
 	HighWaterMark
-	// past is what HighWaterMark was when that run appeared. The run is compared with past, not with its own later
-	// values, because its messages may arrive out of order.
+	// past is the member's mark from before its latest restart. Messages from the current process are compared with
+	// past instead of the latest mark, because they may arrive out of order.
 	past HighWaterMark
-	// ended has the earlier runs that counted, the newest first. It tells a delayed message from a stale copy, which
-	// starts with a new session.
+	// ended lists the member's previously accepted processes, newest first. An outdated message from one of them was
+	// merely delayed, and raises no alarm. A restored directory cannot match an entry, because every process has a new
+	// random session.
 	ended [4]runID
-	// refused is the latest run that does not count.
+	// refused identifies the member's latest process that was found to be running on an outdated data directory. All
+	// its messages are ignored.
 	refused runID
-	// statement is the latest statement of the member, or zero. Only this field is part of the hard state.
+	// statement is the latest signed mark received from the member, or zero. It is the only field that is saved in the
+	// hard state.
 	statement Statement
 }
 
-// peerRecordFor returns what this node remembers of an incarnation.
+// peerRecordFor returns this node's record for the given incarnation of a member, or an empty record if it has none.
 func (c *Core) peerRecordFor(id NodeID, inc Inc) peerRecord {
 	if m := c.seen[id]; m.Inc == inc {
 		return m
@@ -125,9 +140,9 @@ func (c *Core) peerRecordFor(id NodeID, inc Inc) peerRecord {
 	return peerRecord{HighWaterMark: HighWaterMark{ID: id, Inc: inc}}
 }
 
-// markFromHeader returns what the header of a message shows of its sender's run. A header has no configuration version
-// and no position. These are filled in with the values that checkRun compares them with, so they neither fail the check
-// nor raise the mark.
+// markFromHeader returns the sender's high-water mark as far as a message header reveals it, for use with
+// [Core.checkRun]. A header contains no configuration version or data position. These two fields are copied from the
+// stored mark that the result will be compared with, so that they neither fail the check nor raise the mark.
 func (c *Core) markFromHeader(h Header) HighWaterMark {
 	m := c.peerRecordFor(h.From, h.Inc)
 	s := m.HighWaterMark
@@ -142,8 +157,9 @@ func (c *Core) markFromHeader(h Header) HighWaterMark {
 	return s
 }
 
-// checkRun returns an error if a run has shown less than its incarnation had shown before, because its directory is
-// then a stale copy. Otherwise it raises the remembered mark to s (R3.3).
+// checkRun compares the mark s, which a member has just reported, with what that member reported before it last
+// restarted. If s is lower, the member is running on an outdated copy of its data directory: checkRun sends it the
+// evidence and returns an error. Otherwise checkRun raises the stored mark to s (R3.3).
 func (c *Core) checkRun(s HighWaterMark) error {
 	m := c.peerRecordFor(s.ID, s.Inc)
 	before := m.HighWaterMark
@@ -154,17 +170,17 @@ func (c *Core) checkRun(s HighWaterMark) error {
 	reason := s.StaleReason(before)
 	switch {
 	case s.run() == m.refused:
-		// A refused run stays refused. It may have reached a higher term since, but what it has forgotten is still
-		// lost.
+		// Once a process has been refused, it stays refused. It may have reached a higher term since, but that does not
+		// bring back the votes and acknowledgements that it has forgotten.
 		c.sendEvidence(m)
 		return dropErrorf("run %d of %s was rejected", s.Boot, s.ID)
 	case reason != "" && slices.Contains(m.ended[:], s.run()):
-		// This is a delayed message of a run that once counted, and no reason for an alarm.
+		// This is only a delayed message from before the member restarted, so drop it without raising an alarm.
 		c.sendEvidence(m)
 		return dropErrorf("run %d of %s has ended: %s", s.Boot, s.ID, reason)
 	case reason != "":
-		// The run may have counted so far, because its first messages showed only the boot number and the term. What it
-		// has added to the mark is taken back.
+		// The member has lost state. Its earlier messages may have been accepted, because a header reveals only the
+		// boot number and the term. In that case, undo their effect on the stored mark.
 		if present {
 			m.HighWaterMark = m.past
 		}
@@ -179,7 +195,7 @@ func (c *Core) checkRun(s HighWaterMark) error {
 		c.sendEvidence(m)
 		return dropErrorf("run %d of %s was rejected: %s", s.Boot, s.ID, reason)
 	}
-	// A new run has appeared, and counts.
+	// If this is the first message from a new process, keep the previous mark to compare its later messages with.
 	if !present {
 		m.past = m.HighWaterMark
 		copy(m.ended[1:], m.ended[:])
@@ -192,8 +208,9 @@ func (c *Core) checkRun(s HighWaterMark) error {
 	return nil
 }
 
-// dropAcks forgets which configuration and which data a member has acknowledged, since its directory may lack them now.
-// The time of its last answer to a heartbeat is kept: a restarted node is sticky, whatever its directory has.
+// dropAcks forgets which configuration and data a member has acknowledged, because its restored data directory may no
+// longer contain them. The time of its last heartbeat acknowledgement is kept for the lease. That is safe, because
+// every node refuses votes for a while after it starts, regardless of what its directory contains.
 func (c *Core) dropAcks(id NodeID) {
 	if a, ok := c.acks[id]; ok {
 		a.cfgKey = ConfigVersion{}
@@ -202,17 +219,17 @@ func (c *Core) dropAcks(id NodeID) {
 	c.hook.Forget(id)
 }
 
-// Acknowledged checks an acknowledgement of the application's data, after Admit has accepted its message. It returns
-// false if an earlier run of the sender has acknowledged more. The sender then runs on a stale copy, and the
-// application must ignore the acknowledgement (R3.3).
+// Acknowledged checks a member's acknowledgement of the application's data up to pos. Call it after [Core.Admit] has
+// accepted the message. It returns false if the member acknowledged more than pos before it restarted. The member has
+// then lost data, and the application must ignore the acknowledgement (R3.3).
 func (c *Core) Acknowledged(h Header, pos Position) bool {
 	s := c.markFromHeader(h)
 	s.Pos = pos
 	return c.checkRun(s) == nil
 }
 
-// stepStatement checks a member's statement of its own present run, and keeps it as evidence against older copies of
-// that directory (R3.4).
+// stepStatement checks the signed high-water mark that a member has sent about itself, and stores it. It serves as
+// evidence if the member later restarts from an older copy of its data directory (R3.4).
 func (c *Core) stepStatement(h Header, s Statement) error {
 	if s.ID != h.From || s.Inc != h.Inc || s.run() != (runID{h.Boot, h.Session}) {
 		return dropErrorf("%s sent a statement from another run", h.From)
@@ -221,7 +238,8 @@ func (c *Core) stepStatement(h Header, s Statement) error {
 		return err
 	}
 	m := c.seen[s.ID]
-	// Statements may arrive out of order. Within one run, only one that shows more replaces the stored one.
+	// Statements can arrive out of order, so a statement from the same process replaces the stored one only if it
+	// contains a higher value.
 	old := m.statement.HighWaterMark
 	showsMore := old.merge(s.HighWaterMark) != old
 	if old.run() != s.run() || showsMore {
@@ -232,7 +250,7 @@ func (c *Core) stepStatement(h Header, s Statement) error {
 	return nil
 }
 
-// statements returns the latest statements of the members, for the hard state.
+// statements returns the latest statement from each current member, to be saved in the hard state.
 func (c *Core) statements() []Statement {
 	var out []Statement
 	for _, m := range c.hs.Cfg.Members {
@@ -243,12 +261,13 @@ func (c *Core) statements() []Statement {
 	return out
 }
 
-// statementInterval is the interval at which a node repeats its statement to all members.
+// statementInterval is how often a node sends its [Statement] to all other members.
 const statementInterval = time.Second
 
-// nextStatementDelay returns the time until this node has to send its statement: one second after the last one, or one
-// heartbeat after it if the term or configuration has changed. A node without other members, or without automatic
-// membership, sends none.
+// nextStatementDelay returns the time until this node must next send its [Statement]. Statements are normally sent once
+// per [statementInterval], but already after one heartbeat interval if the term or the configuration has changed.
+//
+// A node that has no other members, or no [Options.Membership], sends no statements, so the delay never reaches zero.
 func (c *Core) nextStatementDelay(now Instant) time.Duration {
 	if c.opt.Membership == nil || len(c.hs.Cfg.Members) < 2 {
 		return statementInterval
@@ -260,19 +279,20 @@ func (c *Core) nextStatementDelay(now Instant) time.Duration {
 	return every - now.SinceMin(c.statementSent)
 }
 
-// statementOutdated reports whether the term or the configuration has changed since this node's latest statement.
+// statementOutdated reports whether the durable term or configuration has changed since this node's latest [Statement].
 func (c *Core) statementOutdated() bool {
 	return c.durableTerm != c.ownStatement.Term || c.durableCfg.Version != c.ownStatement.Cfg
 }
 
-// tickStatement sends this node's statement to all members when it is due (R3.4).
+// tickStatement sends this node's signed high-water mark to all other members when it is due (R3.4).
 func (c *Core) tickStatement(now Instant) {
 	if c.startupCheck.on || c.nextStatementDelay(now) > 0 {
 		return
 	}
 	c.statementSent = now
-	// New statements of other members are part of each write of the hard state. They get a write of their own only
-	// after a second without a change. Otherwise each change of the register would cost two writes.
+	// Statements received from other members are saved with every hard-state write. Request a separate write for them
+	// only if the term and the configuration have not changed since the last statement. Otherwise every register update
+	// would cost two writes.
 	if c.statementsChanged && !c.statementOutdated() {
 		c.writeStatements = true
 	}

@@ -5,94 +5,116 @@ import (
 	"time"
 )
 
-// Report is the attachment that a voter has added to its vote.
+// Report is the description of its data that a voter attached to its vote. See [Hook.Report].
 type Report struct {
 	From       NodeID
 	Attachment []byte
 }
 
-// Hook is the replicated part of an application. The core calls it inline, in the goroutine of the caller, as part of
-// the same step. Its methods must not block, must not call the core and must be deterministic. Commands returns the
-// application's requests to the core. The core carries them out at the end of each of its own calls, and in Process.
+// Hook connects the core to an application that replicates data. The core calls its methods synchronously, from within
+// its own methods. They must be deterministic, must not block, and must not call back into the core.
+//
+// To make a request to the core, the hook queues a [Command]. The core collects the queue through [Hook.Commands] at
+// the end of calls such as [Core.Step] and [Core.Tick], and in [Core.Process].
 type Hook interface {
-	// Observe passes the term, role and leader after each change, before anything else happens in the new state.
+	// Observe is called after a change of the term, role, leader or configuration, so that the application can update
+	// its own state before it handles anything else.
 	Observe(now Instant, s Status)
-	// Report returns the attachment to a vote: a description of the application's data, from which the winner chooses
-	// the best. It is called after the vote is durable, when the node can no longer acknowledge anything to an older
-	// leader. It must describe only durable data (R1).
+	// Report returns a description of the application's data, which is attached to this node's vote. The winner
+	// compares the reports to find the most up-to-date data. A report must describe only durable data.
+	//
+	// Report is called after the vote is durable. By then the node can no longer acknowledge data to an earlier leader,
+	// so the report covers everything that it has acknowledged (R1).
 	Report() []byte
-	// Position returns the promised position, all of it durable. It never falls, also across restarts. An application
-	// without one returns the zero value.
+	// Position returns how much data this node has durably stored and may have acknowledged. It must never decrease,
+	// even across restarts, because the other members treat a decrease as a sign that the data directory was restored
+	// from a backup. An application that does not track a position returns the zero value.
 	Position() Position
-	// Forget drops the acknowledgements of id, because its directory was replaced by a stale copy.
+	// Forget discards the acknowledgements received from the member id. The member is running on an outdated copy of
+	// its data directory, so it may no longer have the data that it acknowledged.
 	Forget(id NodeID)
-	// Elected starts a takeover. reports holds the attachments of a majority, this node's own included, sorted by id.
-	// After CmdMoreVotes it is called again, with all votes so far, until the takeover is written.
+	// Elected tells the application that this node has won the election for term. The application must now perform the
+	// takeover: it fetches the most up-to-date data that the reports describe. The reports come from a majority that
+	// includes this node, and are sorted by id.
+	//
+	// If the application issues [CmdMoreVotes], Elected is called again with all reports whenever another vote arrives,
+	// until the application issues [CmdTakeoverWriting].
 	Elected(now Instant, term Term, reports []Report)
-	// TakeoverDurable reports that the hard state of the takeover (see CmdTakeoverWriting) is durable.
+	// TakeoverDurable tells the application that the hard-state write which it triggered with [CmdTakeoverWriting] is
+	// durable.
 	TakeoverDurable(now Instant, term Term)
-	// HeartbeatAttachment returns the application's part of an outgoing heartbeat.
+	// HeartbeatAttachment returns the application's payload for an outgoing heartbeat.
 	HeartbeatAttachment() []byte
-	// LeaderHeartbeat passes the application's part of an accepted heartbeat.
+	// LeaderHeartbeat delivers the application's payload from a heartbeat that this node has accepted.
 	LeaderHeartbeat(now Instant, from NodeID, term Term, attachment []byte)
-	// Tick lets time pass.
+	// Tick is called from [Core.Tick], so that the application can check its own timers.
 	Tick(now Instant)
-	// CampaignDelay is added to the election timeout. It is positive when this node is behind, so that a node with a
-	// shorter takeover wins first (R4).
+	// CampaignDelay returns extra time to add to this node's election timeout. It should be positive if the node's data
+	// is behind, so that a node that has less to fetch wins the election (R4).
 	CampaignDelay() time.Duration
-	// CanCampaign reports whether this node could finish a takeover. It could not, for example, while it lacks data
-	// that it has acknowledged (R25). While CanCampaign returns false, the node votes but does not campaign, not even
-	// after a TimeoutNow.
+	// CanCampaign reports whether this node would be able to lead if it won an election. For example, a node cannot
+	// lead while it is missing data that it once acknowledged (R25). While the result is false, the node still votes,
+	// but does not campaign, even in a leadership transfer.
 	CanCampaign() bool
-	// Transferring reports that a leadership transfer began (stop proposing) or was cancelled (go on). If the
-	// leadership ends, only Observe is called.
+	// Transferring is called with on set to true when a leadership transfer starts, and the application must then stop
+	// proposing. It is called with false if the transfer is cancelled and proposing can resume. If this node stops
+	// leading instead, only [Hook.Observe] is called.
 	Transferring(now Instant, on bool)
-	// TransferReady reports whether id has acknowledged everything that this leader has, so that its takeover needs to
-	// fetch nothing (R22).
+	// TransferReady reports whether the member id has acknowledged all of this leader's data, so that it could become
+	// the leader without fetching anything (R22).
 	TransferReady(id NodeID) bool
-	// MayReconfigure reports whether a majority of the latest observed configuration has acknowledged, in this term,
-	// the result of the takeover and everything that is committed. Otherwise a further change could move the majority
-	// away from the nodes that have the data (R14). The core calls it only on a leader whose takeover is done.
+	// MayReconfigure reports whether a majority of the current voters has acknowledged, in this term, all data that may
+	// be committed. That includes the data that this leader adopted when it was elected. Until then, a membership
+	// change could create a majority in which no node has that data (R14).
+	//
+	// The current voters are those most recently passed to [Hook.Observe]. The core calls MayReconfigure only on a
+	// leader that has finished its takeover.
 	MayReconfigure() bool
-	// CaughtUp reports whether id, which may be a learner, has nearly everything that this leader has. Only such a
-	// learner is promoted, because a voter that is behind could stall the commits (R17).
+	// CaughtUp reports whether the member id has nearly all of this leader's data. A learner is promoted only if it has
+	// caught up, because a voter that is far behind could stall commits (R17).
 	CaughtUp(id NodeID) bool
-	// Outdated reports whether id answers heartbeats, but cannot acknowledge new data, for example because its program
-	// is too old. Its vote is then as useless as that of a silent voter, and it is demoted like one (R16).
+	// Outdated reports whether the member id responds to heartbeats but cannot acknowledge new data, for example
+	// because its software is too old. Such a voter is of no more use for commits than a dead one, so it is demoted in
+	// the same way (R16).
 	Outdated(id NodeID) bool
-	// AwaitsVoters reports whether the application is stalled until other members have votes. Learners that have caught
-	// up are then promoted without the usual wait (R17).
+	// AwaitsVoters reports whether the application cannot make progress until the set of voters changes. Learners are
+	// then promoted as soon as they have caught up, without the usual waiting period (R17).
 	AwaitsVoters() bool
 	// Commands returns the queued commands and clears the queue.
 	Commands() []Command
 }
 
-// CommandKind is the type of a Command. Zero is invalid.
+// CommandKind is the type of a [Command]. Zero is invalid.
 type CommandKind uint8
 
-// The commands of a Hook.
+// The commands that a [Hook] can issue.
 const (
-	// CmdTakeoverWriting: the application has queued the write of the data that it has adopted. The core labels its
-	// configuration with Term, and calls TakeoverDurable when that is durable.
+	// CmdTakeoverWriting tells the core that the application on a newly elected leader has fetched the most up-to-date
+	// data, and has queued its write. The core then relabels its configuration with the new term, and calls
+	// [Hook.TakeoverDurable] once that is durable.
 	CmdTakeoverWriting CommandKind = iota + 1
-	// CmdTakeoverDone: the takeover is durable, and the leader may act.
+	// CmdTakeoverDone tells the core that the data adopted after the election is durable, so this node can start acting
+	// as the leader.
 	CmdTakeoverDone
-	// CmdProgress: the takeover has made progress. Its time limit starts again.
+	// CmdProgress tells the core that a newly elected leader is making progress with its takeover, for example by
+	// fetching a block. It restarts the timeout after which a stuck leader steps down.
 	CmdProgress
-	// CmdMoreVotes: the takeover cannot succeed with the reports so far, so the core asks the other voters too. Any
-	// majority that has voted for this node in Term will do, because each has all committed data (R6).
+	// CmdMoreVotes makes a newly elected leader request votes from the remaining voters too. The application issues it
+	// when it cannot obtain the data that the first majority reported. The reports of any other majority that votes for
+	// this node are just as good, because every majority holds all committed data (R6).
 	CmdMoreVotes
-	// CmdCommitted: something was committed, so the cluster works. The time limits that double with each failure return
-	// to their first values.
+	// CmdCommitted tells the core that data was committed, which shows that the cluster is working. It resets the
+	// backoff that lengthens the time limits after each failed candidacy or leadership.
 	CmdCommitted
-	// CmdStepDown: give up leadership, and do not campaign for Holdoff election timeouts.
+	// CmdStepDown makes the leader step down, and refrain from campaigning for [Command.Holdoff] election timeouts.
 	CmdStepDown
-	// CmdObserveTerm: a commit certificate has shown that Term has a leader. The core raises its term and votes for
-	// nobody in it, so that the term gets no second leader (R11).
+	// CmdObserveTerm tells the core that [Command.Term] already has a leader, because the application has seen a commit
+	// from that term. The core advances to the term if it is behind, and gives up any unused vote in it, so that it
+	// cannot help to elect a second leader (R11).
 	CmdObserveTerm
 )
 
-// Command is a request of the application to the core.
+// Command is a request from the application to the core. See [Hook.Commands].
 type Command struct {
 	Kind    CommandKind
 	Term    Term
@@ -100,13 +122,18 @@ type Command struct {
 	Reason  string
 }
 
-// Process carries out commands that the hook has queued outside of a call by the core.
+// Process executes the commands that the hook has queued. The core does this automatically at the end of calls such as
+// [Core.Step] and [Core.Tick]. Call Process when the application may have queued a command at some other time, for
+// example after one of its own disk writes has completed.
+//
+// Process also starts a campaign that has become due because the leader seems to have exited.
 func (c *Core) Process(now Instant) {
 	c.maybeCampaign(now)
 	c.runCommands(now)
 }
 
-// runCommands carries out the hook's commands and everything that may have become possible by them.
+// runCommands executes the hook's queued commands. It then advances any leadership transfer and any register requests,
+// which may have been waiting for the state to change.
 func (c *Core) runCommands(now Instant) {
 	c.runHookCommands(now)
 	if c.role == RoleLeader && c.transfer != nil {
@@ -115,8 +142,8 @@ func (c *Core) runCommands(now Instant) {
 	c.advanceRegister(now)
 }
 
-// runHookCommands carries out the hook's commands. A command may call the hook, which may queue further ones. The
-// number of passes is limited, so that a faulty hook cannot block the caller for ever.
+// runHookCommands executes the hook's queued commands until none remain. Executing a command may call the hook, which
+// may queue further commands. The number of passes is limited, so that a faulty hook cannot cause an infinite loop.
 func (c *Core) runHookCommands(now Instant) {
 	for range 64 {
 		cmds := c.hook.Commands()
@@ -133,14 +160,15 @@ func (c *Core) runCommand(now Instant, cmd Command) {
 	if c.hs.Stale {
 		return
 	}
-	// The hook may have queued the command in a leadership that has ended since. Such a command must not affect a later
-	// one.
+	// Most commands apply only to the leader of the term for which they were queued. This node may have stepped down
+	// since, or even been elected again in a later term.
 	mine := c.role == RoleLeader && cmd.Term == c.hs.Term
 	switch cmd.Kind {
 	case CmdTakeoverWriting:
 		if mine && c.takingOver {
-			// The winner labels its configuration with its own term. An earlier leader may have left a configuration
-			// with a higher Ver on a few nodes. With the new label this one is greater, and replaces it (R6).
+			// Relabel the configuration with the new term. An earlier leader may have sent a newer configuration to a
+			// few nodes before it failed. Versions are compared by term first, so this leader's configuration now
+			// supersedes that one (R6).
 			cfg := c.hs.Cfg
 			cfg.Version.CTerm = c.hs.Term
 			c.hs.Cfg = cfg
@@ -150,7 +178,7 @@ func (c *Core) runCommand(now Instant, cmd Command) {
 		}
 	case CmdTakeoverDone:
 		if mine && c.takingOver {
-			// From here on the node acts as the leader: it may have a lease, and may change the configuration.
+			// From now on the node acts as the leader: it may hold a lease and change the configuration.
 			invariant(c.durableCfg.Version.CTerm == c.hs.Term,
 				"R6: takeover of term %d done before its configuration %+v was durable",
 				c.hs.Term, c.durableCfg.Version)
@@ -161,8 +189,8 @@ func (c *Core) runCommand(now Instant, cmd Command) {
 			c.mem.since = c.hs.Cfg.Version
 			c.emitEvent(Event{Kind: EventLeading})
 			c.emitEvent(Event{Kind: EventConfig, Cfg: c.hs.Cfg.Version})
-			// The followers need the result of the takeover before they can acknowledge anything, so the heartbeat
-			// leaves at once.
+			// Send a heartbeat immediately. It tells the followers which data this leader has adopted, and they cannot
+			// acknowledge any data until they know that.
 			c.broadcastHeartbeat(now)
 			c.notifyHook(now)
 		}
@@ -189,14 +217,16 @@ func (c *Core) runCommand(now Instant, cmd Command) {
 	}
 }
 
-// BasicHook is the Hook of a node without replicated data: its takeover is done as soon as the hard state is durable.
-// Embed it and override the methods that you need. For attachments on votes, override Report, which returns this
-// node's attachment, and Elected, which passes those of the majority to the winner. End your Elected with
-// BasicHook.Elected, or with BasicHook.Refuse if this node must not lead. The methods are called in the owner loop
-// and must not block. The zero value is ready to use.
+// BasicHook is a [Hook] for applications that do not replicate data. A new leader has nothing to fetch, so it starts
+// leading as soon as its hard state is durable. The zero value is ready to use.
+//
+// You can embed BasicHook and override individual methods, which must not block. For example, to send information with
+// each vote, override [BasicHook.Report] to provide it and [BasicHook.Elected] to receive it on the winner. Your
+// override must finish by calling either [BasicHook.Elected] to accept the leadership, or [BasicHook.Refuse] to decline
+// it.
 type BasicHook struct {
 	cmds  []Command
-	leads Term // the term whose takeover is done, or 0
+	leads Term // the value that [BasicHook.Leads] returns
 }
 
 var _ Hook = (*BasicHook)(nil)
@@ -246,21 +276,25 @@ func (h *BasicHook) Elected(_ Instant, term Term, _ []Report) {
 	h.Command(Command{Kind: CmdTakeoverWriting, Term: term})
 }
 
-// Refuse gives up a term that this node has won, and stays out of elections for two election timeouts.
+// Refuse declines the leadership of a term that this node has won. The node does not campaign again for two election
+// timeouts.
 func (h *BasicHook) Refuse(term Term, reason string) {
 	h.leads = 0
 	h.Command(Command{Kind: CmdStepDown, Term: term, Holdoff: 2, Reason: reason})
 }
 
-// TakeoverDurable ends the takeover.
+// TakeoverDurable tells the core that the takeover is done, so that this node starts acting as the leader.
 func (h *BasicHook) TakeoverDurable(_ Instant, term Term) {
 	h.leads = term
 	h.Command(Command{Kind: CmdTakeoverDone, Term: term})
 	h.Command(Command{Kind: CmdCommitted, Term: term})
 }
 
-// HeartbeatAttachment returns one byte once the takeover is done. That counts as a commit: the followers reset their
-// back-off. The byte cannot be left over from an earlier term, since no heartbeat is sent before Elected.
+// HeartbeatAttachment returns a single byte once this leader has finished its takeover, and nil before that. There are
+// no commits without replicated data, so followers use this byte as the signal to reset their election backoff.
+//
+// The signal cannot be left over from an earlier term, because [BasicHook.Elected] clears it before the first heartbeat
+// is sent.
 func (h *BasicHook) HeartbeatAttachment() []byte {
 	if h.leads > 0 {
 		return []byte{1}
@@ -268,27 +302,28 @@ func (h *BasicHook) HeartbeatAttachment() []byte {
 	return nil
 }
 
-// LeaderHeartbeat resets the back-off when the leader's takeover is done.
+// LeaderHeartbeat resets this node's election backoff if the heartbeat shows that the leader has finished its takeover.
 func (h *BasicHook) LeaderHeartbeat(_ Instant, _ NodeID, term Term, attachment []byte) {
 	if len(attachment) > 0 {
 		h.Command(Command{Kind: CmdCommitted, Term: term})
 	}
 }
 
-// Command queues a command for the end of the current step.
+// Command queues a command, which the core executes when it next calls [BasicHook.Commands].
 func (h *BasicHook) Command(c Command) { h.cmds = append(h.cmds, c) }
 
-// Commands implements Hook.
+// Commands returns the queued commands and clears the queue.
 func (h *BasicHook) Commands() []Command {
 	c := h.cmds
 	h.cmds = nil
 	return c
 }
 
-// Leads returns the term whose takeover is done, or 0.
+// Leads returns the term that this node most recently won, once its takeover is done, and otherwise 0. The result is
+// not reset when the node steps down.
 func (h *BasicHook) Leads() Term { return h.leads }
 
-// Clone returns an independent copy, for Core.Clone.
+// Clone returns an independent copy of the hook, for use with [Core.Clone].
 func (h *BasicHook) Clone() BasicHook {
 	return BasicHook{cmds: slices.Clone(h.cmds), leads: h.leads}
 }

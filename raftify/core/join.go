@@ -2,58 +2,64 @@ package core
 
 import "fmt"
 
-// joinRequest is a node's request to join, as the leader records it. The leader answers with a random token, and acts
-// only after the node has repeated the token. So a request that was delayed in the network has no effect. It could
-// otherwise replace a member by an incarnation or an address that no longer exists.
+// joinRequest is the leader's record of a node's request to join, or to change its address.
+//
+// The leader responds to the request with a random token, and acts only after the node has echoed it. This proves that
+// the request is current. An old request that was delayed in the network could otherwise replace a member with an
+// incarnation or an address that no longer exists.
 type joinRequest struct {
 	inc       Inc
 	addr      string
 	token     uint64
-	confirmed bool    // the node has repeated the token
+	confirmed bool    // whether the node has echoed the token
 	since     Instant // when the first request arrived
-	at        Instant // when the latest one arrived
+	at        Instant // when the latest request arrived
 }
 
-// announcedAddr is the address that a node has given for itself.
+// announcedAddr is the address that a node has sent in a join request, together with the node's incarnation.
 type announcedAddr struct {
 	inc  Inc
 	addr string
 }
 
-// AnnouncedAddr returns the address that the receiver of m has given in a Join, if the configuration does not have it
-// yet, because the node is joining or has moved. Otherwise it returns "".
+// AnnouncedAddr returns the address to which the outgoing message m must be sent if its receiver is joining or has
+// moved. The address comes from the receiver's join request, because the configuration does not contain it yet. In all
+// other cases, AnnouncedAddr returns "".
 func (c *Core) AnnouncedAddr(m Message) string {
 	g, ok := c.mem.announced[m.To]
 	if !ok {
 		return ""
 	}
 	mem, known := c.hs.Cfg.Member(m.To)
-	// The Join came from another incarnation than the member's. That one gets only the answer to its Join. All other
-	// messages still belong to the member.
+	// The join request came from a node with the member's id but a different data directory. Send that node only the
+	// response to its request. All other messages are meant for the existing member.
 	if known && mem.Inc != g.inc && m.Type != MsgJoinResp {
 		return ""
 	}
 	if known && mem.Inc == g.inc && mem.Addr == g.addr {
-		return "" // it asked before it knew the configuration
+		return "" // the configuration already contains this address
 	}
 	return g.addr
 }
 
-// LearnedAddr returns the address of id in a configuration that answered a Join. If there is none, it returns "".
+// LearnedAddr returns the address of the node id that this node has learned from the responses to its join requests, or
+// "" if there is none.
 func (c *Core) LearnedAddr(id NodeID) string { return c.mem.learnedAddrs[id] }
 
-// hasMoved reports whether the configuration has an old address of this node.
+// hasMoved reports whether this node's address differs from the address that the configuration lists for it.
 func (c *Core) hasMoved() bool {
 	m, ok := c.hs.Cfg.Member(c.hs.ID)
 	return ok && m.Inc == c.hs.Inc && c.opt.Addr != "" && m.Addr != c.opt.Addr
 }
 
-// leaderOverdue reports whether heartbeats have been missing for longer than an election takes.
+// leaderOverdue reports whether this node has received no heartbeat for four election timeouts, which is longer than an
+// election normally takes. It is always false on the leader.
 func (c *Core) leaderOverdue(now Instant) bool {
 	return c.role != RoleLeader && now.SinceMin(c.lastContact) >= 4*c.timing.MinElection
 }
 
-// LostVoters returns the voters that ask to join with a new directory, while there is no leader to admit them.
+// LostVoters returns the voters that appear to have lost their disks, because they are asking to join with a new data
+// directory. It reports them only while the cluster has no leader that could admit them.
 func (c *Core) LostVoters(now Instant) (ids []NodeID) {
 	for _, m := range c.hs.Cfg.Members {
 		if a, ok := c.mem.announced[m.ID]; ok && m.Voter && a.inc != m.Inc && c.leaderOverdue(now) {
@@ -63,8 +69,9 @@ func (c *Core) LostVoters(now Instant) (ids []NodeID) {
 	return ids
 }
 
-// sendJoins sends a Join to every node that this one knows. A member without a leader sends Joins as well, because it
-// may have been removed, and nobody sends the configuration to a removed node unasked (R26.11).
+// sendJoins sends a join request to every node that this node knows of. Members that have no leader send these requests
+// too. They may have been removed, and since nobody sends the configuration to a removed node, they have to ask to find
+// out (R26.11).
 func (c *Core) sendJoins() {
 	to := map[NodeID]bool{}
 	for _, p := range c.opt.Peers {
@@ -83,9 +90,10 @@ func (c *Core) sendJoins() {
 	}
 }
 
-// stepJoin answers a node that wants to join, or to know whether it is a member. The sender need not be a member, so
-// checkSender does not apply (R3.1). Every node answers with its configuration, which leads the sender to the present
-// members. Only the leader records the request (R26.9).
+// stepJoin responds to a node that wants to join, or to find out whether it is still a member. Any node responds with
+// its configuration, so that the sender can find the current members, but only the leader records the request (R26.9).
+//
+// The sender is usually not a member, so the message has not passed [Core.checkSender] (R3.1).
 func (c *Core) stepJoin(now Instant, m Message) error {
 	if !c.hasConfig() {
 		return dropErrorf("join request from %s: this node has no configuration yet", m.From)
@@ -96,7 +104,8 @@ func (c *Core) stepJoin(now Instant, m Message) error {
 	if m.Inc == (Inc{}) || m.Addr == "" {
 		return dropErrorf("join request from %s has no incarnation or address", m.From)
 	}
-	// A stale copy must not come back by joining under its old incarnation (R3.3).
+	// Reject a node whose data directory is older than what this node has already seen from it. A restored backup must
+	// not get back into the cluster by joining again (R3.3).
 	last := c.peerRecordFor(m.From, m.Inc)
 	if c.markFromHeader(m.Header).StaleReason(last.HighWaterMark) != "" {
 		c.sendEvidence(last)
@@ -112,15 +121,15 @@ func (c *Core) stepJoin(now Instant, m Message) error {
 	return nil
 }
 
-// recordJoin records a request to join or to move. It returns the token that the node must repeat, or 0 if there is
-// nothing to change or the node must not join.
+// recordJoin records a node's request to join or to change its address. It returns the token that the node must echo to
+// confirm the request, or 0 if the request is refused or would change nothing.
 func (c *Core) recordJoin(now Instant, m Message) uint64 {
 	had, known := c.hs.Cfg.Member(m.From)
 	isMember := known && had.Inc == m.Inc
 	if isMember && had.Addr == m.Addr {
 		return 0
 	}
-	// A member that only has a new address needs no permission.
+	// An existing member may change its address even if it would not be allowed to join.
 	reason := c.joinRejectReason(m)
 	if reason != "" && !isMember {
 		c.emitEvent(Event{Kind: EventJoinRefused, Peer: m.From, Detail: reason})
@@ -130,8 +139,8 @@ func (c *Core) recordJoin(now Instant, m Message) uint64 {
 	if !ok || j.inc != m.Inc || j.addr != m.Addr {
 		j = joinRequest{inc: m.Inc, since: now, token: 1 + uint64(c.opt.Rand(1<<62))}
 	}
-	// A new incarnation usually means that the old one has lost its disk. But if the old one has answered a heartbeat
-	// since the new one first asked, both are running under one id.
+	// A request from a new incarnation usually means that the member has lost its disk. But if the existing member has
+	// acknowledged a heartbeat since the first such request, two machines are running with the same id.
 	if known && had.Inc != m.Inc && c.timeSinceAck(now, m.From) < now.SinceMin(j.since) {
 		c.emitEvent(Event{Kind: EventAlarm, Peer: m.From, Detail: fmt.Sprintf("two nodes are configured as %s: stop "+
 			"the machine at %s, which is asking to join while the member at %s is still responding",
@@ -144,8 +153,11 @@ func (c *Core) recordJoin(now Instant, m Message) uint64 {
 	return j.token
 }
 
-// stepJoinResp learns the addresses of the members, and repeats the leader's token. A node without a configuration does
-// not adopt the one in the answer: it enters the cluster only through enterCluster (R26.9).
+// stepJoinResp handles the response to a join request. It records the members' addresses, and echoes the leader's token
+// to confirm the request.
+//
+// A node that has no configuration yet does not adopt the one in the response. It waits until a leader has added it;
+// see [Core.enterCluster] (R26.9).
 func (c *Core) stepJoinResp(now Instant, m Message) error {
 	if m.Cfg == nil || m.Cfg.Version.Ver == 0 || c.opt.Membership == nil {
 		return dropErrorf("join response from %s has no configuration", m.From)
@@ -167,7 +179,8 @@ func (c *Core) stepJoinResp(now Instant, m Message) error {
 	if upToDate || !hasToken {
 		return nil
 	}
-	// Only a new token is repeated at once. Each Join gets an answer, so the two nodes would otherwise never stop.
+	// Echo the token immediately only if it is new. Every join request triggers a response, so the two nodes would
+	// otherwise exchange messages in an endless loop.
 	if c.mem.tokens[m.From] != m.Seq {
 		c.mem.tokens = setBounded(c.mem.tokens, m.From, m.Seq)
 		c.sendWhenDurable(m.From, Message{Type: MsgJoin, Addr: c.opt.Addr, Seq: m.Seq}, false)
@@ -175,12 +188,15 @@ func (c *Core) stepJoinResp(now Instant, m Message) error {
 	return nil
 }
 
-// processNextJoin makes the next change for the nodes that want to join or have moved, and reports whether it made one.
-// With onlyMoves it changes nothing but addresses.
+// processNextJoin makes at most one membership change for the nodes that are waiting to join or to update their
+// address, and reports whether it made one. If onlyMoves is set, it only updates addresses.
 //
-// A node that has lost its disk replaces its old incarnation in three changes: the old voter is demoted, the new
-// incarnation replaces it as a learner, and that learner is promoted like any other. To exchange two voters in one
-// change would not be safe (R14, R26.10).
+// Replacing a voter that has lost its disk takes three changes, because a single change must not affect two voters
+// (R14, R26.10):
+//
+//  1. The old incarnation is demoted to a learner.
+//  2. The new incarnation replaces it, still as a learner.
+//  3. The new incarnation is promoted once it has caught up, like any other learner.
 func (c *Core) processNextJoin(now Instant, onlyMoves bool) bool {
 	if c.hasMoved() && c.tryReconfigure(now, ChangeMove, Member{ID: c.hs.ID, Addr: c.opt.Addr}) {
 		return true
@@ -190,15 +206,16 @@ func (c *Core) processNextJoin(now Instant, onlyMoves bool) bool {
 		m, known := c.hs.Cfg.Member(id)
 		switch {
 		case !j.confirmed:
-			// The request may be a delayed one, see joinRequest.
+			// The node has not echoed its token yet, so this could be an old, delayed request. See [joinRequest].
 		case known && m.Inc == j.inc:
 			if c.tryReconfigure(now, ChangeMove, Member{ID: id, Inc: j.inc, Addr: j.addr}) {
 				return true
 			}
 		case onlyMoves:
-			// All cases below change the members.
+			// Only address updates are allowed, so skip the cases below, which add or demote a member.
 		case known && c.timeSinceAck(now, id) < 4*c.timing.MinElection:
-			// The old incarnation has answered recently. A member that works is not replaced.
+			// The existing member with this id has acknowledged a heartbeat recently, so it is alive and must not be
+			// replaced.
 		case known && m.Voter:
 			if c.tryReconfigure(now, ChangeDemote, Member{ID: id, Inc: m.Inc}) {
 				return true
@@ -210,13 +227,15 @@ func (c *Core) processNextJoin(now Instant, onlyMoves bool) bool {
 	return false
 }
 
-// SetPaused stops or resumes the automatic changes of the members while this node leads (R16). Elections and requested
-// changes go on. So do the automatic changes that the application waits for, see Hook.AwaitsVoters. New addresses
-// of members are recorded too: two members that have moved would not find each other.
+// SetPaused pauses or resumes the automatic membership changes that this node makes as the leader (R16). Elections and
+// explicitly requested changes are not affected. Two kinds of automatic change also continue during a pause:
+//
+//   - changes that the application needs to make progress (see [Hook.AwaitsVoters]), and
+//   - address updates, because two members that have both moved could not find each other without them.
 func (c *Core) SetPaused(paused bool) { c.mem.paused = paused }
 
-// tryReconfigure reports whether Reconfigure has installed a change. Automatic changes are tried again with a later
-// tick, so the reason for a refusal does not matter.
+// tryReconfigure calls [Core.Reconfigure] and reports whether it succeeded. The error is discarded, because a later
+// tick retries automatic changes anyway.
 func (c *Core) tryReconfigure(now Instant, kind ChangeKind, m Member) bool {
 	return c.Reconfigure(now, Change{Kind: kind, Member: m}) == nil
 }

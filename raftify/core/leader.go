@@ -8,10 +8,10 @@ import (
 	"time"
 )
 
-// tickLeader sends the heartbeats, and steps down if this leader can no longer do its work.
+// tickLeader sends heartbeats when they are due, and steps down if this leader can no longer do its job.
 func (c *Core) tickLeader(now Instant) {
-	// A leader without a majority can commit nothing, and the others may be electing a successor. It steps down, so
-	// that clients and the application stop relying on it (R18).
+	// A leader that cannot reach a majority cannot commit anything, and the other nodes may be electing a successor.
+	// Step down, so that clients and the application stop relying on this node (R18).
 	lost := c.lostQuorum(now)
 	if lost && !c.inStallGrace(now) {
 		c.stepDown(now, "lost quorum: a majority is not acknowledging heartbeats", 0)
@@ -20,20 +20,22 @@ func (c *Core) tickLeader(now Instant) {
 	if !lost {
 		c.stallGrace.spent = false
 	}
-	// The heartbeats of a winner keep all voters sticky. If its takeover is stuck, it has to make room itself (R6).
+	// Step down if the takeover (fetching the voters' latest data) is stuck. No other node can replace this leader
+	// otherwise, because its heartbeats keep the voters from starting an election (R6).
 	if c.takingOver && now.SinceMax(c.progressAt) > c.withBackoff(2*c.timing.MinElection) {
 		c.failures++
 		c.stepDown(now, "takeover made no progress", 1)
-		// It stays out longer after each failure. Otherwise it would always win again before the voters that campaign
-		// late.
+		// Wait longer before campaigning after each failure. Otherwise this node would always be re-elected ahead of
+		// the voters that delay their campaigns.
 		c.campaignHoldoff.after = c.withBackoff(c.campaignHoldoff.after)
 		return
 	}
-	// The application proposes nothing during a transfer, so each of its two phases has a time limit (R22).
+	// The application accepts no proposals during a leadership transfer, so give up if the target takes too long to
+	// catch up or to win its election (R22).
 	if c.transfer != nil && now.SinceMax(c.transfer.start) > c.timing.MinElection {
 		if c.transfer.sent {
-			// A delayed TimeoutNow may still elect the target at any moment. This leader could never have a lease again
-			// in this term, so it does not go on.
+			// The transfer cannot be cancelled, because a delayed [MsgTimeoutNow] could still get the target elected at
+			// any moment. This leader could never hold a lease again in this term, so it steps down.
 			c.stepDown(now, "the transfer target did not take over", 1)
 			return
 		}
@@ -52,18 +54,19 @@ func (c *Core) tickLeader(now Instant) {
 	c.transferIfUnfit(now)
 }
 
-// broadcastHeartbeat sends a heartbeat to every other member, and records the time. A lease counts from this moment,
-// because a voter cannot have received the heartbeat any earlier (R21).
+// broadcastHeartbeat sends a heartbeat to every other member, and records the send time. The lease is measured from the
+// send time, because no voter can have received the heartbeat earlier than that (R21).
 func (c *Core) broadcastHeartbeat(now Instant) {
 	c.hbSeq++
 	c.lastHB = now
 	c.sent = append(c.sent, sentHeartbeat{c.hbSeq, now})
-	// An answer to a heartbeat this old could extend neither the lease nor the leadership.
+	// Forget old heartbeats. Even if one were still acknowledged, it would be too old to renew the lease or to keep
+	// this leader from stepping down.
 	for len(c.sent) > 1 && now.SinceMin(c.sent[0].at) > 2*c.timing.MinElection {
 		c.sent = c.sent[1:]
 	}
-	// Other nodes get a configuration only once it is durable here. The application counts acknowledgements with the
-	// durable configuration, so no other node may be ahead of that one (R10, R14).
+	// Send the durable configuration, even if a newer one is being written. The application counts the majority for a
+	// commit in the durable configuration, so no other node may get ahead of it (R10, R14).
 	cfg := c.durableCfg
 	att := c.hook.HeartbeatAttachment()
 	for _, m := range c.hs.Cfg.Members {
@@ -71,29 +74,31 @@ func (c *Core) broadcastHeartbeat(now Instant) {
 			continue
 		}
 		hb := Message{Type: MsgHB, Seq: c.hbSeq, Attachment: att}
-		// A member that has acknowledged the configuration, and still answers, does not get it again. A long
-		// configuration does not fit a datagram, and would need a connection for each heartbeat.
+		// Omit the configuration if the member has acknowledged this version and is still responding. A large
+		// configuration does not fit in a datagram, so each heartbeat would need a connection.
 		if c.acks[m.ID].cfgKey != cfg.Version || !c.recentlyAcked(now, m.ID) {
 			hb.Cfg = &cfg
 		}
 		c.send(m.ID, hb)
 	}
-	// A single voter is its own majority, and gets no answer that would finish its rounds.
+	// If this leader is the only voter, it is a majority by itself and needs no acknowledgements, so pending reads can
+	// finish now.
 	c.finishReadRounds()
 }
 
-// stepHeartbeatAck records a member's answer to a heartbeat. The quorum check, the lease, reads and changes of the
-// configuration all rest on these answers.
+// stepHeartbeatAck records a member's acknowledgement of a heartbeat. The leader uses these records to check its
+// quorum, renew its lease, confirm reads and decide when it may change the configuration.
 func (c *Core) stepHeartbeatAck(now Instant, m Message) {
 	if c.role != RoleLeader {
 		return
 	}
-	// The heartbeat is too old, or was not sent in this term. Either way its send time is unknown.
+	// Ignore the acknowledgement if the heartbeat's send time is unknown, because the heartbeat is too old or was not
+	// sent in this term.
 	if len(c.sent) == 0 || m.Seq < c.sent[0].seq || m.Seq > c.hbSeq {
 		return
 	}
-	// Answers may arrive out of order. A second answer to the same heartbeat counts only if it reports a newer
-	// configuration, see ackHeartbeat.
+	// Acknowledgements can arrive out of order, so keep only the latest. A member may acknowledge the same heartbeat
+	// twice (see [Core.ackHeartbeat]). The second time matters only if it reports a newer configuration.
 	a := c.acks[m.From]
 	older := m.Seq < a.seq
 	repeated := m.Seq == a.seq && m.CfgVersion.Compare(a.cfgKey) <= 0
@@ -114,8 +119,9 @@ func (c *Core) stepHeartbeatAck(now Instant, m Message) {
 	c.finishLeaves(now)
 }
 
-// protectedLease returns the longest lease that the sender of an HBAck protects with its stickiness. The sender may
-// have shorter timings than this leader (R21). If the answer has no duration, the timings are taken to be the same.
+// protectedLease returns the longest lease that is safe with the timing settings of the member that sent ack. If they
+// are shorter than the leader's, the member becomes willing to vote for another node sooner (R21). If ack contains no
+// duration, the member is assumed to use the leader's settings.
 func (c *Core) protectedLease(ack Message) time.Duration {
 	if len(ack.Attachment) != 8 {
 		return c.timing.LeaseDuration()
@@ -124,11 +130,12 @@ func (c *Core) protectedLease(ack Message) time.Duration {
 }
 
 // quorumAckTime returns the quorum time: the latest time such that a majority of the voters has acknowledged a
-// heartbeat that was sent then or later. For example, if the two followers of three voters have acknowledged the
-// heartbeats sent at 10 and at 30, the leader and the second follower are a majority, and the quorum time is 30.
+// heartbeat sent at or after it. For example, suppose that there are three voters, and the two followers have
+// acknowledged heartbeats sent at times 10 and 30. The leader and the second follower form a majority, so the quorum
+// time is 30.
 //
-// This node counts with now. A voter that has acknowledged no heartbeat counts with floor. ok is false if the result is
-// floor for that reason.
+// The leader counts as having acknowledged at now. If too few voters have acknowledged any heartbeat to form a
+// majority, the result is floor, and ok is false.
 func (c *Core) quorumAckTime(now, floor Instant) (at Instant, ok bool) {
 	sent := make([]sentHeartbeat, 0, len(c.hs.Cfg.Members))
 	ever := 0
@@ -147,7 +154,8 @@ func (c *Core) quorumAckTime(now, floor Instant) (at Instant, ok bool) {
 			sent = append(sent, sentHeartbeat{0, floor})
 		}
 	}
-	// Sorts by number, not by time: a stopped clock gives two heartbeats the same time.
+	// Sort by sequence number instead of by time, because two heartbeats have the same send time if the clock has
+	// stopped.
 	slices.SortFunc(sent, func(a, b sentHeartbeat) int { return cmp.Compare(b.seq, a.seq) })
 	maj := len(sent)/2 + 1
 	if len(sent) < maj {
@@ -156,31 +164,35 @@ func (c *Core) quorumAckTime(now, floor Instant) (at Instant, ok bool) {
 	return sent[maj-1].at, ever >= maj
 }
 
-// lostQuorum reports whether a majority has been silent for so long that its voters are about to time out. A leader
-// that checks this in time steps down before they do (R18).
+// lostQuorum reports whether this leader has gone without acknowledgements from a majority for so long that the voters
+// are about to start an election. The limit is slightly shorter than their election timeout, so that the leader steps
+// down first (R18).
 func (c *Core) lostQuorum(now Instant) bool {
 	at, ever := c.quorumAckTime(now, c.electedAt)
 	limit := c.timing.QuorumTimeout()
 	if !ever {
-		// No majority has answered yet, so the time counts from the election. There is no lease in this state, so the
-		// limit needs no margin for clock drift.
+		// No majority has acknowledged a heartbeat yet, so the time is measured from the election. The leader holds no
+		// lease in this state, so the limit needs no margin for clock drift.
 		limit = c.timing.MinElection
 	}
 	return now.SinceMax(at) > limit
 }
 
-// lease returns the time in which no other node can become the leader (R21).
+// lease returns the period during which no other node can become the leader (R21).
 //
-// A majority has received a heartbeat at the quorum time or later, and each of these voters refuses votes for at least
-// Timing.Lease after that. A successor needs the vote of one of them. So no successor exists until that time has
-// passed. A voter votes earlier only when this lease has ended: after an exit notice, in a leadership transfer, or for
-// this node's own new candidacy. The value has its own start, and each reader compares it with the clock.
+// The period starts at the quorum time (see [Core.quorumAckTime]). A majority of the voters received a heartbeat at or
+// after that time, and each of them refuses votes for at least [Timing.Lease] afterwards. A successor needs a vote from
+// one of them, so it cannot be elected any sooner.
+//
+// A voter may vote earlier in three cases, but in each of them the lease is no longer in use: this process has exited,
+// this node is transferring its leadership, or this node has stepped down and is campaigning again.
 func (c *Core) lease() Lease {
-	// During the takeover this node may still lack committed data, so it must not act on a lease.
+	// A new leader has no lease until its takeover is done, because it may still lack committed data.
 	if !c.isActiveLeader() || c.timing.Lease == 0 {
 		return Lease{}
 	}
-	// After TimeoutNow the voters' stickiness protects nothing, see advanceTransfer.
+	// Once this leader has told a transfer target to campaign, the voters may elect that target at any moment. See
+	// [Core.advanceTransfer].
 	if c.leaseRevoked {
 		return Lease{}
 	}
@@ -189,17 +201,17 @@ func (c *Core) lease() Lease {
 	if c.hs.Cfg.Majority() == 1 {
 		return l
 	}
-	// lease reads no clock. This node only has to count as the latest of the voters, and the time of its last heartbeat
-	// is enough for that.
+	// The current time is not available here, so pass the time of the last heartbeat instead. That is enough to rank
+	// the leader as the voter with the most recent acknowledgement.
 	at, ok := c.quorumAckTime(c.lastHB, c.electedAt)
 	if !ok {
-		// A vote does not make the voter sticky. Only a heartbeat does, and no majority has acknowledged one yet.
+		// There is no lease until a majority has acknowledged a heartbeat. Winning the election is not enough, because
+		// granting a vote does not stop a voter from voting again in a later term, while receiving a heartbeat does.
 		return Lease{}
 	}
 	l.Start = at
-	// A voter with shorter timings stops being sticky sooner. If the quorum time rests on such a voter, the lease is
-	// only as long as that voter protects it. The quorum time rests on the voters that have answered the majority's
-	// latest round, or a later one.
+	// A voter with shorter timing settings becomes willing to vote again sooner. If such a voter is part of the
+	// majority that determines the start of the lease, shorten the lease to what that voter allows.
 	for id, a := range c.acks {
 		shorter := a.lease < min(l.D, own)
 		if shorter && c.hs.Cfg.IsVoter(id) && a.seq >= c.ackedRound() {
@@ -209,11 +221,12 @@ func (c *Core) lease() Lease {
 	return l
 }
 
-// RequestRound starts a heartbeat round for a linearizable read, and returns its number. An EventRound with this or a
-// greater number follows when a majority has answered. Reads that arrive together share a round.
+// RequestRound sends a round of heartbeats to confirm a linearizable read, and returns the round's number. Once a
+// majority has acknowledged it, the core emits an [EventRound] with this number or a greater one. The caller can use
+// one round for all reads that arrived before the call.
 //
-// This is Raft's ReadIndex. If a majority answers a heartbeat that was sent after the read began, no later leader
-// existed at that moment. The argument needs no clock (R20).
+// This is Raft's ReadIndex algorithm, and does not depend on clocks. If a majority acknowledges a heartbeat that was
+// sent after the read started, no newer leader existed when the read started (R20).
 func (c *Core) RequestRound(now Instant) (uint64, error) {
 	if !c.isActiveLeader() {
 		return 0, ErrNotLeader
@@ -223,7 +236,8 @@ func (c *Core) RequestRound(now Instant) (uint64, error) {
 	return c.hbSeq, nil
 }
 
-// ackedRound returns the latest heartbeat round that a majority has answered.
+// ackedRound returns the highest sequence number such that a majority of the voters has acknowledged that heartbeat or
+// a later one.
 func (c *Core) ackedRound() uint64 {
 	seqs := []uint64{}
 	for _, id := range c.hs.Cfg.Voters() {
@@ -237,8 +251,8 @@ func (c *Core) ackedRound() uint64 {
 	return seqs[c.hs.Cfg.Majority()-1]
 }
 
-// finishReadRounds reports the latest requested round that a majority has answered. An answer to a later heartbeat
-// counts for all earlier rounds too, so one event is enough.
+// finishReadRounds emits an [EventRound] for the latest round from [Core.RequestRound] that a majority has
+// acknowledged. One event is enough, because it also confirms all earlier rounds.
 func (c *Core) finishReadRounds() {
 	if len(c.readRounds) == 0 {
 		return
@@ -254,11 +268,12 @@ func (c *Core) finishReadRounds() {
 	}
 }
 
-// Transfer starts a leadership transfer to a voter, or with to == "" to the best one. A target that is named must be
-// fit to lead, or fitter than this leader. Status and events report the result.
+// Transfer starts transferring leadership to the voter named by to, or to the most suitable voter if to is empty. It
+// returns before the transfer completes; watch [Core.Status] and the events for the outcome. A named target must be
+// [Fit], or at least fitter than this leader.
 //
-// The application stops proposing, so that the target can catch up. advanceTransfer then tells the target to campaign
-// (R22).
+// The application first stops proposing, so that the target can catch up. [Core.advanceTransfer] then tells the target
+// to campaign (R22).
 func (c *Core) Transfer(now Instant, to NodeID) error {
 	if !c.isActiveLeader() {
 		return ErrNotLeader
@@ -291,8 +306,9 @@ func (c *Core) Transfer(now Instant, to NodeID) error {
 	return nil
 }
 
-// bestTransferTarget returns the best voter for a transfer, or "" if no other voter answers. It prefers the fittest
-// voter, then one that has caught up, then the one that answered last, then the smallest id.
+// bestTransferTarget returns the most suitable target for a leadership transfer, or "" if no other voter is responding.
+// It prefers the voter with the best [Fitness]. Ties go to a voter that has caught up, then to the voter that has
+// acknowledged the latest heartbeat, and finally to the smallest id.
 func (c *Core) bestTransferTarget(now Instant) NodeID {
 	best := NodeID("")
 	bestReady := false
@@ -323,20 +339,22 @@ func (c *Core) bestTransferTarget(now Instant) NodeID {
 	return best
 }
 
-// advanceTransfer sends TimeoutNow once the target has caught up, and then repeats it, since it may be lost.
+// advanceTransfer sends [MsgTimeoutNow] to the target of a leadership transfer once the target has caught up. It then
+// resends the message periodically, in case it was lost.
 func (c *Core) advanceTransfer(now Instant) {
 	t := c.transfer
 	if !t.sent {
 		if !c.hook.TransferReady(t.to) {
 			return
 		}
-		// The voters would refuse a target with an older configuration (R5).
+		// Wait until the target has stored the current configuration, because voters refuse a candidate with an older
+		// one (R5).
 		if c.acks[t.to].cfgKey.Ver != c.hs.Cfg.Version.Ver {
 			return
 		}
-		// The voters will vote for the target although they are sticky, so the lease must end before TimeoutNow leaves.
-		// It ends for the rest of the term, because the message may be delayed for any time and still elect the target
-		// (R22).
+		// Give up the lease before telling the target to campaign, because the voters will elect it without waiting for
+		// the lease to expire. The message could be delayed indefinitely and still trigger that election, so the lease
+		// stays revoked for the rest of the term (R22).
 		c.leaseRevoked = true
 		t.sent = true
 		t.start = now
@@ -348,7 +366,8 @@ func (c *Core) advanceTransfer(now Instant) {
 	c.send(t.to, Message{Type: MsgTimeoutNow})
 }
 
-// LastHeard returns how long ago the latest acknowledged heartbeat to id was sent. ok is false if there was none.
+// LastHeard returns how long ago this leader sent the latest heartbeat that the member id has acknowledged. ok is false
+// if the member has not acknowledged any.
 func (c *Core) LastHeard(now Instant, id NodeID) (d time.Duration, ok bool) {
 	a := c.acks[id]
 	return now.SinceMax(a.sent), a.received

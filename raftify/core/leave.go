@@ -5,21 +5,23 @@ import (
 	"slices"
 )
 
-// ErrSingleVoter is returned when a Leave would leave fewer than two voters.
+// ErrSingleVoter is returned by [Core.Leave] when fewer than two voters would remain.
 var ErrSingleVoter = errors.New("fewer than two voters would remain")
 
-// The reasons for the refusal of a Leave, in LeaveResp.Seq.
+// The reasons for which a leader refuses a request to leave. They are sent in the [Message.Seq] of a [MsgLeaveResp].
 const (
 	leaveUnsafe = iota + 1
 	leaveSingleVoter
 )
 
-// Leave asks the leader to demote this node to a learner for the rest of this run (R16). The leader refuses the step
-// from two voters to one, unless toOne is set. An EventLeave reports the answer. The caller repeats Leave until then,
-// since a message may be lost, and the leader may have to finish an earlier change first.
+// Leave asks the leader to demote this node to a learner. The node is not promoted again automatically until it has
+// restarted (R16). If only one voter would remain, the leader refuses unless toOne is set.
 //
-// Leave returns ErrNotMember on a node that is not a member. On the leader it returns ErrSelf, or ErrSingleVoter if a
-// successor would refuse the request.
+// The leader's response is reported as an [EventLeave]. Call Leave repeatedly until then, because a message may be
+// lost, or the leader may have to finish another change first.
+//
+// Leave returns [ErrNotMember] if this node is not a member. The leader itself cannot leave: it gets [ErrSelf], or
+// [ErrSingleVoter] if the request would be refused even after a leadership transfer.
 func (c *Core) Leave(now Instant, toOne bool) error {
 	if _, ok := c.hs.Cfg.Member(c.hs.ID); !ok {
 		return ErrNotMember
@@ -38,8 +40,9 @@ func (c *Core) Leave(now Instant, toOne bool) error {
 	return nil
 }
 
-// reportedFitness returns the fitness for an HBAck. A run that has left reports Leaving, which keeps every leader from
-// promoting it. The next run of the node is an ordinary learner.
+// reportedFitness returns the [Fitness] that this node reports in its heartbeat acknowledgements. A learner that has
+// called [Core.Leave] reports [Leaving], so that no leader promotes it again automatically. This lasts until the
+// process restarts.
 func (c *Core) reportedFitness() Fitness {
 	if c.mem.leaving && !c.isVoter() {
 		return Leaving
@@ -47,8 +50,8 @@ func (c *Core) reportedFitness() Fitness {
 	return c.fitness
 }
 
-// tooFewVotersToLeave reports whether the number of voters forbids a Leave of one of them. The last voter can never
-// leave. With a single voter all data rests on one disk, so the step from two to one needs toOne (R16).
+// tooFewVotersToLeave reports whether the cluster has too few voters to let one of them leave. The last voter can never
+// leave. Going from two voters to one requires toOne, because all data would then depend on a single disk (R16).
 func (c *Core) tooFewVotersToLeave(toOne bool) bool {
 	voters := len(c.hs.Cfg.Voters())
 	return voters < 2 || voters == 2 && !toOne
@@ -61,28 +64,30 @@ func (c *Core) promotionIsDue(now Instant) bool {
 	})
 }
 
-// stepLeave demotes a member at its own request (R16). Where it returns without an answer, the member repeats the
-// request.
+// stepLeave handles a member's request to be demoted to a learner (R16). If the outcome is not known yet, it sends no
+// response, and relies on the member to repeat the request.
 func (c *Core) stepLeave(now Instant, m Message) error {
 	if !c.isActiveLeader() {
 		return dropErrorf("leave request from %s, but this node is not the leader", m.From)
 	}
 	if !c.hs.Cfg.IsVoter(m.From) {
-		// The demotion is installed. It is confirmed only when it is settled, so that no change of the leader can undo
-		// it after the member has stopped. The member must also have reported Leaving, or it would be promoted again.
+		// The member has already been demoted. It may shut down as soon as it receives the confirmation, so confirm
+		// only when the demotion will last. A majority must have stored the configuration, or a new leader could undo
+		// it. The member must also have reported [Leaving], or it would be promoted again automatically.
 		if c.acks[m.From].fitness == Leaving && c.Settled(now) == nil {
 			c.sendWhenDurable(m.From, Message{Type: MsgLeaveResp, OK: true}, false)
 		}
 		return nil
 	}
-	// The request is from before the latest change of the members. It may be a delayed one, and the node may have been
-	// promoted again since.
+	// Ignore a request that predates the latest membership change. It may be a delayed message from a node that has
+	// since left and been promoted again.
 	if m.CfgVersion.Compare(c.mem.since) < 0 {
 		return dropErrorf("leave request from %s is based on a different member list", m.From)
 	}
 	if c.tooFewVotersToLeave(m.OK) {
-		// In a rolling restart the previous node is about to get its vote back, and then this one may leave. So the
-		// request is refused only if no promotion is due. A new leader cannot judge that yet.
+		// Refuse only if no learner is about to be promoted. In a rolling restart, the previously restarted node will
+		// soon be a voter again, and the request can succeed then. A newly elected leader does not refuse either,
+		// because it may not have heard from the learners yet.
 		if !c.promotionIsDue(now) && now.SinceMin(c.electedAt) >= c.timing.MinElection {
 			c.sendWhenDurable(m.From, Message{Type: MsgLeaveResp, Seq: leaveSingleVoter}, false)
 		}
@@ -92,14 +97,16 @@ func (c *Core) stepLeave(now Instant, m Message) error {
 	if errors.Is(err, ErrUnsafe) {
 		c.sendWhenDurable(m.From, Message{Type: MsgLeaveResp, Seq: leaveUnsafe}, false)
 	} else if w, ok := c.mem.removals[m.From]; ok {
-		// The removal waits for the answers of the remaining voters. finishLeaves completes it when they arrive.
+		// The demotion is waiting for the remaining voters to acknowledge a heartbeat. Mark it, so that
+		// [Core.finishLeaves] completes it as soon as they have.
 		w.requestedByMember = true
 		c.mem.removals[m.From] = w
 	}
 	return nil
 }
 
-// stepLeaveResp reports the leader's answer to a Leave. After a refusal this node is an ordinary member again.
+// stepLeaveResp emits an event for the leader's response to [Core.Leave]. If the request was refused, this node no
+// longer counts as leaving.
 func (c *Core) stepLeaveResp(m Message) error {
 	if m.From != c.leader {
 		return dropErrorf("leave response from %s, but the leader is %q", m.From, c.leader)

@@ -9,55 +9,63 @@ import (
 )
 
 var (
-	// ErrReconfiguring is returned by Reconfigure when the current configuration is not settled yet (R14), or a
-	// leadership transfer is in progress. Try again in a moment.
+	// ErrReconfiguring is returned by [Core.Reconfigure] when the change has to wait, typically because a majority has
+	// not stored the previous change yet (R14), or because a leadership transfer is in progress. Retry after a short
+	// delay.
 	ErrReconfiguring = errors.New("a configuration change is still in progress")
-	// ErrUnsafe is returned by Reconfigure when the new voters that answer heartbeats are no majority.
+	// ErrUnsafe is returned by [Core.Reconfigure] when the voters that respond to heartbeats would not form a majority
+	// after the change.
 	ErrUnsafe = errors.New("the remaining responsive voters would not form a majority")
-	// ErrNotMember is returned by Reconfigure when there is no such member, or it has another incarnation.
+	// ErrNotMember is returned by [Core.Reconfigure] when no member has the given id, or the member has a different
+	// incarnation.
 	ErrNotMember = errors.New("no such member")
-	// ErrNoChange is returned by Reconfigure when the change has no effect.
+	// ErrNoChange is returned by [Core.Reconfigure] when the change would have no effect.
 	ErrNoChange = errors.New("the configuration already contains this change")
-	// ErrNotCaughtUp is returned by Reconfigure when the learner to promote has not caught up (R17).
+	// ErrNotCaughtUp is returned by [Core.Reconfigure] when the learner to be promoted has not caught up (R17).
 	ErrNotCaughtUp = errors.New("the learner has not caught up")
-	// ErrStillVoter is returned by Reconfigure when a new incarnation is to be added while the old one is a voter.
-	// Demote the old one first (R26.10).
+	// ErrStillVoter is returned by [Core.Reconfigure] when a node is added with a new data directory while its previous
+	// incarnation is still a voter. Demote the member first (R26.10).
 	ErrStillVoter = errors.New("the member's previous incarnation is still a voter: demote the member first")
-	// ErrTooManyMembers is returned by Reconfigure when the configuration has MaxMembers members already.
+	// ErrTooManyMembers is returned by [Core.Reconfigure] when the configuration already has [MaxMembers] members.
 	ErrTooManyMembers = errors.New("too many members")
-	// ErrSelf is returned by Reconfigure when the leader would lose its own vote. Transfer leadership first.
+	// ErrSelf is returned by [Core.Reconfigure] when the change would demote or remove the leader itself. Transfer
+	// leadership first.
 	ErrSelf = errors.New("the leader cannot be demoted or removed: transfer leadership first")
 )
 
 // MaxMembers is the largest number of members in a configuration, learners included.
 const MaxMembers = 64
 
-// maxJoining limits the number of joining nodes that are remembered.
+// maxJoining limits the size of the maps that track joining nodes. See [setBounded].
 const maxJoining = 64
 
-// Membership switches on automatic changes: nodes join, learners that have caught up are promoted, and voters that no
-// member can reach are demoted (R16, R17, R26.9). Without it only Reconfigure changes a configuration.
+// Membership configures automatic membership changes. With it, the leader adds nodes that ask to join, promotes
+// learners that have caught up, and demotes voters that have become unreachable (R16, R17, R26.9). Without it, the
+// members change only on request.
 type Membership struct {
-	// DemoteAfter is how long a voter must have been silent before it is demoted. 0: never. Outdated voters do not
-	// wait, see Hook.Outdated.
+	// DemoteAfter is how long a voter must be unreachable before it is demoted to a learner. If it is 0, unreachable
+	// voters are never demoted. It does not apply to voters for which [Hook.Outdated] is true, which can be demoted
+	// immediately.
 	DemoteAfter time.Duration
-	// MaxVoters is the number of voters at which automatic promotion ends. 0: there is none.
+	// MaxVoters limits automatic promotion: a learner is promoted only while there are fewer voters than this. Learners
+	// whose admission is [AdmissionMember] are exempt, so with a limit of 0 only they are promoted.
 	MaxVoters int
 }
 
-// ChangeKind is the type of a Change. Zero is invalid.
+// ChangeKind is the type of a [Change]. Zero is invalid.
 type ChangeKind uint8
 
-// The changes. Each adds or removes at most one voter.
+// The kinds of membership changes. Each adds or removes at most one voter.
 const (
-	// ChangeAdd makes Member a learner. It replaces a learner with the same id and another incarnation.
+	// ChangeAdd adds [Change.Member] as a learner. If a learner with the same id but a different incarnation exists, it
+	// is replaced.
 	ChangeAdd     ChangeKind = iota + 1
-	ChangePromote            // a learner becomes a voter
-	ChangeDemote             // a voter becomes a learner
-	ChangeRemove             // a member is removed and may not join again; or an invitation is withdrawn
-	ChangeInvite             // a node may join (AdmissionInvited), whatever was decided before
-	ChangeLeave              // a member becomes a learner that is not promoted automatically (R16)
-	ChangeMove               // a member gets another address
+	ChangePromote            // makes a learner a voter
+	ChangeDemote             // makes a voter a learner, which may later be promoted automatically
+	ChangeRemove             // removes a member or withdraws an invitation; the node cannot join until invited again
+	ChangeInvite             // allows a node to join, even if it was removed earlier; see [AdmissionInvited]
+	ChangeLeave              // makes a member a learner that is not promoted automatically (R16)
+	ChangeMove               // updates a member's address
 )
 
 // String returns the name for logs.
@@ -81,38 +89,46 @@ func (k ChangeKind) String() string {
 	return fmt.Sprintf("ChangeKind(%d)", uint8(k))
 }
 
-// Change is one change of a configuration. Member.Voter is ignored. ChangeAdd needs ID, Inc and Addr, ChangeMove
-// needs ID and Addr, the others need ID. If Inc is set, it must be the member's.
+// Change describes a single membership change, for [Core.Reconfigure].
 type Change struct {
-	Kind   ChangeKind
+	Kind ChangeKind
+	// Member identifies the affected node. [Member.ID] is always required, and [Member.Voter] is ignored.
+	//
+	// [Member.Addr] is required for [ChangeAdd] and [ChangeMove].
+	//
+	// [Member.Inc] is required for [ChangeAdd]. When you change an existing member, it is an optional safeguard: if it
+	// is set, the change fails unless the member still has that incarnation.
 	Member Member
-	Info   string // for ChangeInvite: Admission.Info; "" keeps the current one
+	// Info is the new [Admission.Info] for [ChangeInvite]. If it is empty, the current value is kept.
+	Info string
 }
 
-// peerContact records when a message of an incarnation last counted.
+// peerContact records when this node last accepted a message from a particular incarnation of a member.
 type peerContact struct {
 	inc Inc
 	at  Instant
 }
 
-// membershipState is the volatile state of the membership.
+// membershipState is the in-memory state for membership changes. It is lost in a restart.
 type membershipState struct {
-	heard      map[NodeID]peerContact   // when a message of each member last counted
-	pingSent   Instant                  // when silent members were probed last
-	configured map[NodeID]bool          // the ids that the peer list admits
-	announced  map[NodeID]announcedAddr // addresses from Joins that are not in the configuration
-	leaving    bool                     // this run has asked to leave, and was neither refused nor promoted since
-	paused     bool                     // see Core.SetPaused
-	// For a joining node: when it last sent Joins, the addresses that it learned, and the token for each node.
+	heard      map[NodeID]peerContact   // when this node last accepted a message from each member
+	pingSent   Instant                  // when this node last pinged the members that it had not heard from
+	configured map[NodeID]bool          // the ids that may join because they are in [Options.Peers]
+	announced  map[NodeID]announcedAddr // the addresses that nodes have sent in their join requests
+	leaving    bool                     // [Core.Leave] was called, with no refusal or promotion since
+	paused     bool                     // automatic changes are paused; see [Core.SetPaused]
+	// State of a node that is asking to join: when it last sent requests, the member addresses that it has learned from
+	// the responses, and the token that it must echo to each node (see [joinRequest]).
 	joinSent     Instant
 	learnedAddrs map[NodeID]string
 	tokens       map[NodeID]uint64
-	// Leader only.
+	// The remaining fields are used only on the leader.
 	joinRequests map[NodeID]joinRequest
-	caughtUp     map[NodeID]Instant        // since when a learner has been caught up
-	removals     map[NodeID]pendingRemoval // requested removals of a vote, which wait for answers
-	// since is the oldest version of this term that has the current members. Later versions have changed only the
-	// register, so a node with any of them knows who the members are.
+	caughtUp     map[NodeID]Instant        // the time since which each learner has been caught up
+	removals     map[NodeID]pendingRemoval // requests to demote or remove a voter that await confirmation
+	// since is the configuration version of this leader's latest membership change, or the first version of its term if
+	// it has made none. Later versions differ only in [Configuration.Register], so a node that has at least this
+	// version knows the current members.
 	since ConfigVersion
 }
 
@@ -140,14 +156,15 @@ func (m *membershipState) clone() membershipState {
 	return d
 }
 
-// recordMembers updates the volatile state after the configuration has changed from old.
+// recordMembers updates the in-memory state after the current configuration has replaced old.
 func (c *Core) recordMembers(now Instant, old Configuration) {
 	c.alarmIfReplaced(old)
-	// A promotion ends this run's leave.
+	// If this node has been promoted to a voter, its earlier request to leave no longer applies.
 	if c.isVoter() && !old.IsVoter(c.hs.ID) {
 		c.mem.leaving = false
 	}
-	// An address from a Join is outdated once the configuration has new data about that node.
+	// If the configuration has a new address or incarnation for a member, it supersedes the address from that member's
+	// join request.
 	for _, m := range c.hs.Cfg.Members {
 		if o, _ := old.Member(m.ID); o.Inc != m.Inc || o.Addr != m.Addr {
 			delete(c.mem.announced, m.ID)
@@ -166,7 +183,8 @@ func (c *Core) recordMembers(now Instant, old Configuration) {
 			delete(c.mem.heard, id)
 		}
 	}
-	// A new member counts as heard now. This node did not listen for it before, and must not report it as silent.
+	// Treat a new member as if it had just been heard from. This node was not tracking it before, and would otherwise
+	// immediately report it as unreachable.
 	for _, m := range c.hs.Cfg.Members {
 		if _, ok := c.mem.heard[m.ID]; !ok && m.ID != c.hs.ID {
 			c.mem.heard[m.ID] = peerContact{m.Inc, now}
@@ -174,9 +192,11 @@ func (c *Core) recordMembers(now Instant, old Configuration) {
 	}
 }
 
-// reachableMembers returns the members from which this node has received a message within DemoteAfter. The leader
-// demotes no voter that is in such a list (R16). It returns false if this node does not keep track of the members. The
-// leader then assumes that this node reaches all of them. A node of a version without the list answers false as well.
+// reachableMembers returns the members that this node has heard from within [Membership.DemoteAfter]. A follower sends
+// this list to the leader, which does not demote a voter that another voter can still reach (R16).
+//
+// The second result is false if this node does not track reachability. The leader then assumes that it can reach every
+// member.
 func (c *Core) reachableMembers(now Instant) ([]NodeID, bool) {
 	if k := c.opt.Membership; k == nil || k.DemoteAfter <= 0 {
 		return nil, false
@@ -190,17 +210,19 @@ func (c *Core) reachableMembers(now Instant) ([]NodeID, bool) {
 	return out, true
 }
 
-// isSilentLocally reports whether this node has received no message of a member for DemoteAfter.
+// isSilentLocally reports whether this node has received no message from a member for [Membership.DemoteAfter].
 func (c *Core) isSilentLocally(now Instant, id NodeID) bool {
 	k := c.opt.Membership
 	return k != nil && k.DemoteAfter > 0 && now.SinceMin(c.mem.heard[id].at) >= k.DemoteAfter
 }
 
-// Reconfigure installs the next configuration. It returns when the write is queued, and an EventReconfigured follows.
-// Other nodes receive the configuration once it is durable here. The leader itself must stay a voter.
+// Reconfigure makes a membership change on the leader, and emits [EventReconfigured]. It returns without waiting for
+// the new configuration to become durable. The other nodes receive the configuration after that. The leader cannot
+// demote or remove itself.
 //
-// A change adds or removes at most one voter, so every majority of the old voters shares a node with every majority of
-// the new ones. That holds only for neighbouring configurations, so the current one must be settled first (R14).
+// Each change adds or removes at most one voter, so every majority of the old voters overlaps every majority of the new
+// voters. After two changes that is no longer guaranteed, so Reconfigure returns [ErrReconfiguring] until the previous
+// change has settled (see [Core.Settled], R14).
 func (c *Core) Reconfigure(now Instant, ch Change) error {
 	return c.prioritizeMemberChange(now, c.reconfigure(now, ch))
 }
@@ -219,8 +241,8 @@ func (c *Core) reconfigure(now Instant, ch Change) error {
 	}
 	next := NewConfig(ConfigVersion{c.hs.Term, c.hs.Cfg.Version.Ver + 1}, ms, admissions...)
 	next.Register = c.hs.Cfg.Register
-	// The new configuration takes effect without a commit. If no majority of its voters answers, the cluster stops, and
-	// cannot even undo the change.
+	// Refuse the change unless a majority of the new voters is responding. The new configuration takes effect without
+	// being committed, so the cluster would otherwise stop, and could not even undo the change.
 	if !c.quorumActive(now, next) {
 		return ErrUnsafe
 	}
@@ -229,17 +251,20 @@ func (c *Core) reconfigure(now Instant, ch Change) error {
 	return nil
 }
 
-// Settled returns nil when a majority has the current configuration and everything that is committed. From then on
-// neither can be lost, and Reconfigure is possible. Otherwise the error has the reason.
+// Settled returns nil if this node is the leader and its configuration is settled: a majority of the voters has stored
+// both the configuration and all committed data. A settled configuration survives a change of leader, and allows the
+// next call to [Core.Reconfigure]. Otherwise the error says what is missing.
 func (c *Core) Settled(now Instant) error { return c.prioritizeMemberChange(now, c.checkSettled()) }
 
-// checkSettled returns nil if the current configuration may be replaced. It checks the conditions that do not depend on
-// the change (R14).
+// checkSettled returns nil if this leader's configuration is settled, which is the precondition for replacing it. A
+// configuration is settled once a majority of its voters has stored it, and a majority has acknowledged all committed
+// data (R14).
 func (c *Core) checkSettled() error {
 	if !c.isActiveLeader() {
 		return ErrNotLeader
 	}
-	// The target of a transfer needs the latest configuration to win.
+	// Do not change the configuration during a leadership transfer, because the target needs the latest configuration
+	// to win its election.
 	if c.transfer != nil {
 		return fmt.Errorf("%w: a leadership transfer is in progress", ErrReconfiguring)
 	}
@@ -248,9 +273,11 @@ func (c *Core) checkSettled() error {
 	if c.durableCfg.Version != c.hs.Cfg.Version {
 		return fmt.Errorf("%w: the leader has not stored the current configuration yet", ErrReconfiguring)
 	}
-	// A majority must have the current configuration, and must have reported that in this term. Then no candidate with
-	// an older configuration can win any more, because these voters refuse it (R5). Without this wait, two changes in a
-	// row could produce two majorities that share no voter.
+	// A majority must have reported in this term that it has stored the current configuration. Those voters refuse any
+	// candidate with an older configuration (R5), so no such candidate can win any more.
+	//
+	// Without this wait, the voters could grow from {A, B, C} to {A, B, C, D, E} before B and C had heard of either
+	// change. {B, C} and {A, D, E} could then each elect a leader.
 	have := 0
 	for _, id := range c.hs.Cfg.Voters() {
 		a := c.acks[id]
@@ -263,19 +290,21 @@ func (c *Core) checkSettled() error {
 		return fmt.Errorf("%w: only %d of %d voters have stored the current configuration",
 			ErrReconfiguring, have, len(c.hs.Cfg.Voters()))
 	}
-	// Data that was committed under an earlier configuration may be on only a minority of the current voters. After one
-	// more change, a majority without any of those nodes could elect a leader, and the data would be lost.
+	// A majority of the current voters must also have all committed data. Data that was committed under an earlier
+	// configuration may be stored on only a minority of them. After one more change, a majority without that data could
+	// elect a leader, and the data would be lost.
 	if !c.hook.MayReconfigure() {
 		return fmt.Errorf("%w: a majority has not yet acknowledged all committed data", ErrReconfiguring)
 	}
 	return nil
 }
 
-// nextMembers returns the members after a change, or the reason why the change is refused.
+// nextMembers returns the members that would result from a change, or an error if the change is not allowed.
 func (c *Core) nextMembers(now Instant, ch Change) ([]Member, error) {
 	ms := slices.Clone(c.hs.Cfg.Members)
 	i := slices.IndexFunc(ms, func(m Member) bool { return m.ID == ch.Member.ID })
-	// The leader counts itself in each majority, so it must stay a voter. Only its address may change (R14).
+	// The leader counts itself towards every majority, so it must remain a voter. The only change that it can make to
+	// itself is a new address (R14).
 	if ch.Member.ID == c.hs.ID && ch.Kind != ChangeMove {
 		plainInvitation := ch.Kind == ChangeInvite && ch.Info == ""
 		if ch.Kind == ChangePromote || plainInvitation {
@@ -289,8 +318,8 @@ func (c *Core) nextMembers(now Instant, ch Change) ([]Member, error) {
 	if ch.Kind == ChangeInvite {
 		return ms, nil // only the admissions change
 	}
-	// The removal of a node that is not a member changes only its admission. It withdraws an invitation that was not
-	// used, or erases the Info of a removed node.
+	// Removing a node that is not a member changes only its admission. This withdraws an unused invitation, or erases
+	// the [Admission.Info] of a node that was removed earlier.
 	admission, _ := c.hs.Cfg.Admission(ch.Member.ID)
 	if ch.Kind == ChangeRemove && i < 0 && admission.State != 0 {
 		if admission.State == AdmissionRemoved && admission.Info == "" {
@@ -299,7 +328,8 @@ func (c *Core) nextMembers(now Instant, ch Change) ([]Member, error) {
 		return ms, nil
 	}
 
-	// All other changes need an existing member. A change that names an incarnation must not affect its successor.
+	// The remaining kinds of change require an existing member. If the change names an incarnation, it must match, so
+	// that a request meant for a node's old data directory does not affect its replacement.
 	if i < 0 || (ch.Member.Inc != (Inc{}) && ms[i].Inc != ch.Member.Inc) {
 		return nil, fmt.Errorf("%w: %s", ErrNotMember, ch.Member.ID)
 	}
@@ -308,7 +338,8 @@ func (c *Core) nextMembers(now Instant, ch Change) ([]Member, error) {
 		if ms[i].Voter {
 			return nil, ErrNoChange
 		}
-		// A voter that is behind may enlarge the majority, but cannot acknowledge anything new yet (R17).
+		// A new voter can increase the size of the majority. If it is too far behind to acknowledge new data, commits
+		// could stall (R17).
 		if !c.isCaughtUp(now, ms[i].ID) {
 			return nil, ErrNotCaughtUp
 		}
@@ -340,7 +371,8 @@ func (c *Core) nextMembers(now Instant, ch Change) ([]Member, error) {
 	return ms, nil
 }
 
-// addLearner adds m to ms as a learner. i is the index of the member with the same id, or negative if there is none.
+// addLearner adds m to the members ms as a learner. i is the index of the existing member with the same id, or negative
+// if there is none.
 func addLearner(ms []Member, i int, m Member) ([]Member, error) {
 	m.Voter = false
 	if m.ID == "" || m.Inc == (Inc{}) || m.Addr == "" {
@@ -355,7 +387,8 @@ func addLearner(ms []Member, i int, m Member) ([]Member, error) {
 	if ms[i].Inc == m.Inc {
 		return nil, ErrNoChange
 	}
-	// A new incarnation replaces only a learner. The old one must lose its vote in a change of its own (R26.10).
+	// A node with a new data directory may replace its old incarnation only if that is a learner. Replacing a voter
+	// takes separate changes, starting with its demotion (R26.10).
 	if ms[i].Voter {
 		return nil, ErrStillVoter
 	}
@@ -363,7 +396,8 @@ func addLearner(ms []Member, i int, m Member) ([]Member, error) {
 	return ms, nil
 }
 
-// quorumActive reports whether a majority of the voters of a configuration answers heartbeats at present.
+// quorumActive reports whether a majority of the voters in cfg has recently acknowledged a heartbeat. The leader counts
+// itself.
 func (c *Core) quorumActive(now Instant, cfg Configuration) bool {
 	n := 0
 	for _, id := range cfg.Voters() {
@@ -380,8 +414,8 @@ func (c *Core) recentlyAcked(now Instant, id NodeID) bool {
 	return a.received && now.SinceMax(a.sent) <= c.timing.MinElection
 }
 
-// timeSinceAck returns how long ago a member last answered a heartbeat, or the time since the election if it never
-// did.
+// timeSinceAck returns the age of the latest heartbeat that a member has acknowledged. If the member has not
+// acknowledged any, it returns the time since this leader was elected.
 func (c *Core) timeSinceAck(now Instant, id NodeID) time.Duration {
 	if a := c.acks[id]; a.received {
 		return now.SinceMin(a.sent)
@@ -389,9 +423,11 @@ func (c *Core) timeSinceAck(now Instant, id NodeID) time.Duration {
 	return now.SinceMin(c.electedAt)
 }
 
-// installConfig makes next the leader's configuration, and queues its write. There is no separate commit: as in Raft, a
-// node uses the latest configuration that it has. The election uses it at once. Heartbeats carry it, and commits are
-// counted with it, only when it is durable here (R10).
+// installConfig makes next the leader's configuration, and schedules its write. As in Raft, a configuration does not
+// have to be committed before it takes effect.
+//
+// The core uses the new configuration immediately, for example to check its quorum. Sending it to the followers, and
+// using it to count commits, must wait until it is durable on this node (R10).
 func (c *Core) installConfig(now Instant, next Configuration, ch Change) {
 	old := c.hs.Cfg
 	invariant(next.Version.Compare(old.Version) > 0, "I11: configuration would fall from %+v to %+v", old.Version,
@@ -404,17 +440,17 @@ func (c *Core) installConfig(now Instant, next Configuration, ch Change) {
 	c.nextWrite.installed = true
 	id := ch.Member.ID
 	if ch.Kind == ChangeAdd || ch.Kind == ChangeRemove {
-		// The acknowledgements belong to the incarnation that was replaced or removed. An empty directory must not
-		// inherit them.
+		// Discard the acknowledgements of the member that was removed or replaced, so that a node with the same id and
+		// an empty data directory does not inherit them.
 		delete(c.acks, id)
 	}
-	// A request to join is done now, except after a demotion. That is only the first step in the replacement of an old
-	// incarnation, see processNextJoin.
+	// The change completes any join request from this node, unless it is a demotion. A demotion is only the first step
+	// in replacing a voter that has lost its disk, so the request is still needed. See [Core.processNextJoin].
 	if ch.Kind != ChangeDemote {
 		delete(c.mem.joinRequests, id)
 	}
 	delete(c.mem.caughtUp, id)
-	// The pending removals of votes were judged by the voters of the previous configuration.
+	// Pending requests to demote or remove a voter were checked against the old set of voters, so they must start over.
 	c.mem.removals = nil
 	c.recordMembers(now, old)
 	c.emitEvent(Event{Kind: EventReconfigured, Peer: id, Cfg: next.Version, Detail: ch.Kind.String()})
@@ -422,7 +458,8 @@ func (c *Core) installConfig(now Instant, next Configuration, ch Change) {
 	c.notifyHook(now)
 }
 
-// voterDifference counts the voters that only one of two configurations has. Another incarnation is another voter.
+// voterDifference counts the voters that are in only one of the two configurations. Two incarnations of the same id
+// count as different voters.
 func voterDifference(a, b Configuration) int {
 	n := 0
 	count := func(x, y Configuration) {
@@ -439,8 +476,9 @@ func voterDifference(a, b Configuration) int {
 	return n
 }
 
-// setBounded sets an entry and returns the map. Nodes that are no members can cause entries, so the size must be
-// limited. A full map starts again empty. That only delays things, because requests are repeated.
+// setBounded sets m[id] to v and returns the map, which it allocates if necessary. Nodes that are not members can cause
+// entries to be added, so the size is limited: a map with [maxJoining] entries is replaced by an empty one. That only
+// causes a delay, because nodes repeat their requests.
 func setBounded[V any](m map[NodeID]V, id NodeID, v V) map[NodeID]V {
 	if m == nil || len(m) >= maxJoining {
 		m = map[NodeID]V{}

@@ -2,5 +2,7 @@
 
 package core
 
-// The overlay of scripts/mutants replaces this file. A build without it would have no switches, so it must fail.
+// Mutation tests build this package with the faults tag, and with an overlay from scripts/mutants that replaces this
+// file and adds switches for disabling protocol rules. If the overlay is missing, the tests would disable nothing, so
+// this constant deliberately fails to compile.
 const _ int = "the faults build tag requires the mutant overlay: see go doc ./scripts/mutants"

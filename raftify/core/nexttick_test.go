@@ -7,8 +7,8 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// tickUntilDue checks that ticks have no effect during the interval that NextTick returns. It ticks once more at the
-// end of the interval, and returns its length.
+// tickUntilDue checks that ticks have no effect during the interval that [core.Core.NextTick] returns. It ticks once
+// more at the end of the interval, and returns its length.
 func (s *soloCore) tickUntilDue() time.Duration {
 	s.t.Helper()
 	s.take()
@@ -29,8 +29,8 @@ func (s *soloCore) tickUntilDue() time.Duration {
 	return quiet
 }
 
-// On a leader, NextTick returns the time until the next heartbeat or the quorum timeout, so that a leader that has lost
-// its quorum steps down on time.
+// On a leader, [core.Core.NextTick] returns the time until the next heartbeat or the quorum timeout, so that a leader
+// that has lost its quorum steps down on time.
 func TestLeaderNextTick(t *testing.T) {
 	s := newSolo(t, "123", nil)
 	s.lead()
@@ -67,7 +67,8 @@ func TestLeaderNextTick(t *testing.T) {
 	}
 }
 
-// On a follower, ticking only when NextTick asks for it starts the campaign exactly at the election timeout.
+// On a follower, ticking only when [core.Core.NextTick] asks for it starts the campaign exactly at the election
+// timeout.
 func TestFollowerNextTick(t *testing.T) {
 	s := newSolo(t, "123", nil)
 	s.tick(0)

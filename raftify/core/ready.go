@@ -5,32 +5,35 @@ import (
 	"slices"
 )
 
-// A node must not send anything that a crash could make untrue: a vote that it then forgets could be given a second
-// time. So each message that reports hard state waits here until that state is durable (R1).
+// A node must not send a message that a crash could make untrue. For example, if it sent a vote and then forgot it in a
+// crash, it could vote twice in one term. This file therefore holds back each message that reports hard state until
+// that state is durable (R1).
 
-// heldMessage is a message that waits for a write.
+// heldMessage is an outgoing message that cannot be sent until a hard-state write is durable.
 type heldMessage struct {
-	seq  uint64 // the hard-state write that must be durable first
+	seq  uint64 // sequence number of the write that must be durable first
 	term Term
 	msg  Message
-	// report is set for a granted vote. The hook provides its attachment when the message is released.
+	// report is set if the message grants a vote. The description of this node's data ([Hook.Report]) is then attached
+	// just before the message is sent.
 	report bool
 }
 
-// hardStateWrite is a hard-state write that is not durable yet, with the actions that wait for it. Several may be
-// pending on a slow disk, and the term may change meanwhile. So each action names the term that it belongs to.
+// hardStateWrite describes a hard-state write that is not durable yet, so that [Core.finishWrite] knows what to do when
+// it completes. The term may change while a slow write is in flight, so the actions that are valid in only one term
+// record that term.
 type hardStateWrite struct {
 	seq       uint64
 	cfg       Configuration
 	term      Term
-	installed bool      // it has a configuration that this leader installed
-	takeover  Term      // it has the configuration that this node's takeover labelled with that term, or 0
-	ownVote   Term      // it has this node's vote for itself in that term, or 0
-	stale     string    // it marks the directory as a stale copy, for this reason, or ""
-	boot      ClusterID // it has this node's promise of its own proposal, or zero
+	installed bool      // the write contains a configuration that this node created as the leader
+	takeover  Term      // if not 0, the write contains the configuration relabelled by the winner of that term
+	ownVote   Term      // if not 0, the write contains this node's vote for itself in that term
+	stale     string    // if not empty, the write marks the data directory as stale, for this reason
+	boot      ClusterID // if not zero, the write contains the bootstrap proposer's own promise of this proposal
 }
 
-// header returns the sender's part of a message.
+// header returns the header for a message from this node to the given receiver.
 func (c *Core) header(to NodeID) Header {
 	return Header{
 		ClusterID: c.hs.ClusterID, From: c.hs.ID, To: to, Inc: c.hs.Inc, Boot: c.hs.Boot,
@@ -38,21 +41,22 @@ func (c *Core) header(to NodeID) Header {
 	}
 }
 
-// Header returns the header of an application message to a peer, in the current term.
+// Header returns the header that the application must put on a message to a peer. It contains the current term.
 func (c *Core) Header(to NodeID) Header { return c.header(to) }
 
-// withHeader completes a message for its receiver.
+// withHeader returns m with its header filled in, ready to be sent to the given receiver.
 func (c *Core) withHeader(to NodeID, m Message) Message {
 	m.Header = c.header(to)
-	// The receiver has not confirmed this run yet. It needs the first statement to detect a stale copy before it adopts
-	// the configuration, see checkConfigSender (R3.9).
+	// If this node was restored from a backup, the receiver must not adopt its configuration. Until the receiver has
+	// checked for that, attach the statement of this node's state at startup. See [Core.checkConfigSender] (R3.9).
 	if m.Cfg != nil && c.startupCheckPending(to) {
 		m.Statement = c.startupCheckMessage().Statement
 	}
 	return m
 }
 
-// send sends a message at once. The caller must be sure that the message asserts nothing that is not durable.
+// send queues a message without waiting for any write. The caller must ensure that the message reports only state that
+// is already durable.
 func (c *Core) send(to NodeID, m Message) {
 	if c.hs.Stale {
 		return
@@ -60,8 +64,8 @@ func (c *Core) send(to NodeID, m Message) {
 	c.out = append(c.out, c.withHeader(to, m))
 }
 
-// pendingWriteSeq returns the number of the write that has all changes so far. Statements of other members do not
-// count, because no message depends on them.
+// pendingWriteSeq returns the sequence number of the write after which all changes made to the hard state so far are
+// durable. It ignores writes that only store other members' statements, because no message has to wait for those.
 func (c *Core) pendingWriteSeq() uint64 {
 	if c.dirty {
 		return c.hseq + 1
@@ -69,8 +73,8 @@ func (c *Core) pendingWriteSeq() uint64 {
 	return c.dirtySeq
 }
 
-// voteWriteSeq returns the number of the write that first had the current term and vote. A message that asserts only
-// these two need not wait for later writes.
+// voteWriteSeq returns the sequence number of the write that makes the current term and vote durable. A message that
+// reports only the term and the vote does not have to wait for later writes.
 func (c *Core) voteWriteSeq() uint64 {
 	if c.voteDirty {
 		return c.hseq + 1
@@ -78,21 +82,24 @@ func (c *Core) voteWriteSeq() uint64 {
 	return c.voteSeq
 }
 
-// setVote changes the vote of the current term.
+// setVote changes this node's vote in the current term, and schedules a hard-state write.
 func (c *Core) setVote(v Vote) {
 	c.hs.Vote = v
 	c.dirty = true
 	c.voteDirty = true
 }
 
-// sendWhenDurable sends a message once the current hard state is durable, so that no crash can undo what the message
-// asserts (R1).
+// sendWhenDurable sends a message once the current hard state is durable, so that a crash cannot undo what the message
+// reports (R1). If report is set, the result of [Hook.Report] is attached at that point.
 func (c *Core) sendWhenDurable(to NodeID, m Message, report bool) {
 	c.sendAfterWrite(c.pendingWriteSeq(), to, m, report)
 }
 
-// sendAfterWrite sends a message once write seq is durable. The message must not assert more than that write has. It
-// replaces a message of the same type that waits for the same write, so the queue stays short while a disk hangs.
+// sendAfterWrite sends a message once the write with the sequence number seq is durable. The message must not report
+// any state that is newer than that write.
+//
+// If a message with the same type and receiver is already waiting for that write, the new message replaces it. This
+// keeps the queue from growing while the disk hangs.
 func (c *Core) sendAfterWrite(seq uint64, to NodeID, m Message, report bool) {
 	if c.hs.Stale {
 		return
@@ -112,22 +119,24 @@ func (c *Core) sendAfterWrite(seq uint64, to NodeID, m Message, report bool) {
 	c.held = append(c.held, h)
 }
 
-// releaseMessage sends a message whose write is durable.
+// releaseMessage sends a held message, now that the write that it was waiting for is durable.
 func (c *Core) releaseMessage(h heldMessage) {
-	// The term has changed while the message waited, so the message describes a state that this node has left (R1).
+	// Drop the message if the term changed while it was waiting, because it describes an outdated state (R1).
 	if h.term != c.hs.Term {
 		return
 	}
-	// The report is read now, not when the vote request arrived. The application's writes share one queue with the hard
-	// state. So everything that this node could still acknowledge to an older leader is durable by now, and is in the
-	// report. An earlier report could lack a block that the old leader then commits (R1).
+	// Describe this node's data now, not when the vote request arrived. At that time, a block from the old leader may
+	// still have been on its way to disk. The old leader could commit that block, while the new leader would never hear
+	// of it. The application's writes share a queue with the hard state, so by now all such blocks are durable and are
+	// included in the report (R1).
 	if h.report {
 		h.msg.Attachment = c.hook.Report()
 	}
 	c.out = append(c.out, h.msg)
 }
 
-// Durable reports that hard-state write seq, and all before it, are fsynced.
+// Durable tells the core that the hard-state write with the sequence number seq (see [Ready.Seq]) and all earlier
+// writes have been fsynced. The core then releases the messages that were waiting for them.
 func (c *Core) Durable(now Instant, seq uint64) {
 	if seq <= c.durable {
 		return
@@ -144,8 +153,9 @@ func (c *Core) Durable(now Instant, seq uint64) {
 		c.durableCfg = p.cfg
 		c.durableTerm = p.term
 	}
-	// The answer to the latest heartbeat may have waited for this write. It is also repeated when a newer configuration
-	// has become durable, because the leader waits for that before its next change (R14, R15).
+	// Acknowledge the latest heartbeat if the acknowledgement was waiting for this write. Also acknowledge it again if
+	// a newer configuration has just become durable, because the leader cannot make its next membership change until a
+	// majority has reported storing this one (R14, R15).
 	if !c.heartbeat.acked || c.durableCfg.Version != old {
 		c.ackHeartbeat(now)
 	}
@@ -156,8 +166,8 @@ func (c *Core) Durable(now Instant, seq uint64) {
 	c.runCommands(now)
 }
 
-// finishWrite carries out the actions that have waited for a write. The term or the role may have changed during the
-// write, so each action checks that it still applies.
+// finishWrite performs the actions that were waiting for a write to become durable. The term or the role may have
+// changed during the write, so each action first checks that it still applies.
 func (c *Core) finishWrite(now Instant, p hardStateWrite) {
 	if p.takeover == c.hs.Term && c.role == RoleLeader && c.takingOver {
 		c.progressAt = now
@@ -166,7 +176,8 @@ func (c *Core) finishWrite(now Instant, p hardStateWrite) {
 	if p.ownVote == c.hs.Term {
 		c.onSelfVoteDurable(now)
 	}
-	// Heartbeats carry only a configuration that is durable on the leader. The new one can leave now (R14).
+	// A leader sends a new configuration only after its own copy is durable. That is now the case, so send it without
+	// waiting for the next regular heartbeat (R14).
 	if p.installed && c.isActiveLeader() && p.cfg.Version == c.hs.Cfg.Version {
 		c.notifyHook(now)
 		c.broadcastHeartbeat(now)
@@ -179,7 +190,7 @@ func (c *Core) finishWrite(now Instant, p hardStateWrite) {
 	}
 }
 
-// releaseUpTo releases the messages that wait for write seq or an earlier one.
+// releaseUpTo sends the held messages that were waiting for the write seq or an earlier write.
 func (c *Core) releaseUpTo(seq uint64) {
 	keep := c.held[:0]
 	ready := []heldMessage{}
@@ -196,23 +207,28 @@ func (c *Core) releaseUpTo(seq uint64) {
 	}
 }
 
-// Ready is the work for the driver. The driver owns everything in it.
+// Ready is a batch of work for the driver: state to write, messages to send, and events and results to deliver. The
+// core does not modify it after [Core.Ready] has returned it.
 type Ready struct {
-	// HardState, if not nil, is write number Seq. Make it durable after all earlier ones, then call Durable(Seq).
-	// Messages do not depend on it, so they may leave at once.
-	HardState       *HardState
-	Seq             uint64
+	// HardState is the state to write to disk, or nil if there is nothing to write. The driver must perform these
+	// writes in order, and call [Core.Durable] after each fsync.
+	HardState *HardState
+	// Seq is the sequence number of the hard-state write. Pass it to [Core.Durable].
+	Seq uint64
+	// Messages can be sent immediately, without waiting for the write. The core holds back any message that depends on
+	// an unfinished write, and returns it in a later batch.
 	Messages        []Message
 	Events          []Event
 	RegisterResults []RegisterResult
 }
 
-// HasReady reports whether Ready would return any work.
+// HasReady reports whether [Core.Ready] would return any work.
 func (c *Core) HasReady() bool {
 	return c.dirty || c.writeStatements || len(c.out) > 0 || len(c.events) > 0 || len(c.register.results) > 0
 }
 
-// Ready returns the work and removes it from the core.
+// Ready returns the work that has accumulated since the previous call. The driver must perform all of it, because it is
+// returned only once.
 func (c *Core) Ready() Ready {
 	r := Ready{Messages: c.out, Events: c.events, RegisterResults: c.register.results}
 	c.out = nil
@@ -246,11 +262,13 @@ func (c *Core) Ready() Ready {
 	return r
 }
 
-// Clone returns an independent copy of the core that calls h, a clone of the application's hook. If h is nil, the copy
-// gets a clone of the present BasicHook, or else a new one.
+// Clone returns an independent copy of the core, so that a test can explore several continuations from one state. The
+// copy includes the output that [Core.Ready] has not returned yet.
 //
-// Both cores draw from Options.Rand, so for exploration Rand must be a pure function. Both have the events and messages
-// that Ready has not returned yet.
+// The copy uses h as its hook, which should be a clone of the original's hook. If h is nil, the copy gets a
+// [BasicHook], which is cloned from the original's hook if that has the same type.
+//
+// Both cores share [Options.Rand], so they are independent only if that function has no state.
 func (c *Core) Clone(h Hook) *Core {
 	d := *c
 	if h == nil {

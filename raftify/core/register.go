@@ -7,41 +7,47 @@ import (
 	"slices"
 )
 
-// The register is one small value of the application that is replicated without a log. It is part of the configuration,
-// so the rules for configurations protect it: a settled value is on a majority, and voters refuse a candidate with an
-// older one. Each later leader therefore begins with the latest decided value (R27).
+// The register is a small application-defined value that is replicated without a log. It is stored in the
+// configuration, so the rules for configurations protect it too. A value is decided once a majority has stored it, and
+// those voters refuse any candidate with an older configuration. Every later leader therefore starts with the latest
+// decided value (R27).
 
-// MaxRegisterBytes is the largest length of the register, and of a request. A few hundred bytes are better than a few
-// thousand: each change is sent to all members, and a message that does not fit a datagram needs a connection.
+// MaxRegisterBytes is the maximum size of the register's value, and of a request to change it. Keep values to a few
+// hundred bytes if you can: each change is sent to all members, and a message that does not fit in a datagram needs a
+// connection.
 const MaxRegisterBytes = 4 << 10
 
 var (
-	// ErrNoRegister is returned by RequestRegister when Options.ChangeRegister is nil.
+	// ErrNoRegister is returned by [Core.RequestRegister] when [Options.ChangeRegister] is nil.
 	ErrNoRegister = errors.New("no register update function is configured")
-	// ErrRegisterTooLong is returned when the register or a request would be longer than MaxRegisterBytes.
+	// ErrRegisterTooLong is returned when a request, or the value that results from it, exceeds [MaxRegisterBytes].
 	ErrRegisterTooLong = fmt.Errorf("the register is limited to %d bytes", MaxRegisterBytes)
-	// ErrRegisterFunction is returned when ChangeRegister panics, or would change the register again after the same
-	// request.
+	// ErrRegisterFunction is returned when the application's [ChangeRegister] function panics or is not idempotent.
 	ErrRegisterFunction = errors.New("the register update function has a bug")
 )
 
 const (
-	// maxRegisterRequests limits how many requests wait on the leader. Further ones are dropped, and their senders
-	// repeat them.
+	// maxRegisterRequests limits how many register requests can be queued on the leader. Further requests are dropped,
+	// and their senders retry them.
 	maxRegisterRequests = 256
-	// maxRegisterBatch limits how many requests one configuration applies.
+	// maxRegisterBatch limits how many register requests are combined into one new configuration.
 	maxRegisterBatch = 16
 )
 
-// ChangeRegister returns the register after a request, or an error if the request is refused. It must be a pure
-// function, and the same one on all nodes. The leader applies a request again when its answer was lost. So a request
-// that has been applied must return the value unchanged.
+// ChangeRegister is the application's function for updating the register, a small value that is replicated as part of
+// the configuration. It returns the value that results from applying request to value, or an error to refuse the
+// request.
+//
+// The function must be pure, and the same on all nodes. It must also be idempotent, because the leader applies a
+// request again if the response was lost: given a value that already reflects the request, it must return that value
+// unchanged.
 type ChangeRegister func(value, request []byte) ([]byte, error)
 
-// Apply calls the function, and checks its result. An empty request only reads.
+// Apply calls the function and validates the result. An empty request is a read, and returns value unchanged.
 //
-// A request for which the function has a bug is refused. A panic would otherwise stop one leader after the other. And a
-// leader would apply a request for ever if each application changed the value again.
+// Apply returns [ErrRegisterFunction] if the function panics, because the request would otherwise crash each leader in
+// turn. It does the same if applying the request twice changes the value again, because the leader would otherwise keep
+// applying it forever.
 func (c ChangeRegister) Apply(value, request []byte) (next []byte, err error) {
 	if len(request) == 0 {
 		return value, nil
@@ -52,7 +58,7 @@ func (c ChangeRegister) Apply(value, request []byte) (next []byte, err error) {
 			err = fmt.Errorf("%w: panic: %v", ErrRegisterFunction, p)
 		}
 	}()
-	next, err = c(slices.Clip(value), request) // clipped, so the function may append to it
+	next, err = c(slices.Clip(value), request) // Clip makes it safe for the function to append to the shared value
 	switch {
 	case err != nil || bytes.Equal(next, value):
 		return next, err
@@ -66,38 +72,43 @@ func (c ChangeRegister) Apply(value, request []byte) (next []byte, err error) {
 	return next, nil
 }
 
-// RegisterResult answers a request for the register. At some moment after the request was made, Value was on the disks
-// of a majority, and was the latest decided value. To learn the result, apply ChangeRegister to Value and the request:
-// it returns Value if the request was applied, and an error if it was refused.
+// RegisterResult is the response to [Core.RequestRegister]. [RegisterResult.Value] was the latest decided value,
+// durable on a majority, at some moment after the request was made.
+//
+// To find out whether the request succeeded, apply it to that value with [ChangeRegister.Apply]. The result is the same
+// value if the request took effect, and an error if it was refused.
 type RegisterResult struct {
 	Seq   uint64
 	Value []byte // must not be modified
 }
 
-// registerRequest is a request that waits on the leader.
+// registerRequest is a request to read or update the register that is queued on the leader.
 type registerRequest struct {
 	from  NodeID
 	seq   uint64
-	round uint64 // the first heartbeat after the request
+	round uint64 // sequence number of the first heartbeat sent after the request arrived
 	body  []byte
-	// changes caches the result of changesRegister for the configuration with the version judged. advanceRegister runs
-	// after each message, and would otherwise call the application's function for all waiting requests each time.
+	// These two fields cache the result of [Core.changesRegister], and the configuration version for which it was
+	// computed. [Core.advanceRegister] runs after every message, and would otherwise call the application's function
+	// for every queued request each time.
 	evaluated ConfigVersion
 	changes   bool
 }
 
-// register is the volatile state of the register, which itself is part of the configuration (R27).
+// register is the in-memory state for register requests. The value itself is stored in [Configuration.Register] (R27).
 type register struct {
-	results []RegisterResult // for the driver
-	// Leader only.
+	results []RegisterResult // results that [Core.Ready] has not returned yet
+	// The remaining fields are used only on the leader.
 	requests []registerRequest
-	pause    timer // changes of the register wait until it has expired, so that a change of the members gets its turn
+	pause    timer // register updates wait until this timer expires, to give a membership change its turn
 }
 
-// RequestRegister sends a request to the leader, or makes it if this node leads (R27). A RegisterResult with the same
-// seq follows. The caller repeats the request with the same seq until then, because a message may be lost and the
-// leader may change. seq must be random: answers of earlier runs may still arrive. It returns ErrNotLeader while no
-// leader is known.
+// RequestRegister submits a request to update the register, or to read it if request is empty. The request is forwarded
+// to the leader if necessary, and the response arrives in [Ready.RegisterResults] with the same seq (R27).
+// RequestRegister returns [ErrNotLeader] if no leader is known.
+//
+// Repeat the call with the same seq until the response arrives, because messages can be lost and the leader can change.
+// Choose seq at random, so that it cannot match a delayed response to a request from before a restart.
 func (c *Core) RequestRegister(now Instant, seq uint64, request []byte) error {
 	switch {
 	case c.opt.ChangeRegister == nil:
@@ -130,7 +141,7 @@ func (c *Core) stepRegisterResp(m Message) {
 func (c *Core) addRegisterRequest(from NodeID, seq uint64, body []byte) {
 	for _, r := range c.register.requests {
 		if r.from == from && r.seq == seq {
-			return // it was repeated
+			return // a retry of a request that is already queued
 		}
 	}
 	if len(c.register.requests) < maxRegisterRequests {
@@ -139,11 +150,12 @@ func (c *Core) addRegisterRequest(from NodeID, seq uint64, body []byte) {
 	}
 }
 
-// advanceRegister answers and applies the waiting requests. It does so only while the configuration is settled, because
-// a later leader may not know a value that is not (R27).
+// advanceRegister applies the queued register requests and responds to them. It does nothing until a majority has
+// stored the current configuration, because the value in it could otherwise be lost in a leader change (R27).
 //
-// A request is answered when it would no longer change the value. So a request that changes the value passes here
-// twice: first it is applied, and when the new value is settled it is answered like a read.
+// A request gets its response once applying it would no longer change the value. An update is therefore processed
+// twice: the first pass installs the new value, and after a majority has stored that value, the second pass treats the
+// request as a read.
 func (c *Core) advanceRegister(now Instant) {
 	if len(c.register.requests) == 0 || c.checkSettled() != nil {
 		return
@@ -163,8 +175,8 @@ func (c *Core) advanceRegister(now Instant) {
 	}
 	c.register.requests = changes
 	for _, r := range reads {
-		// This leader may have been replaced, and its successor may have decided another value. If a majority answers a
-		// heartbeat that was sent after the request, there was no successor when the request was made.
+		// Before responding, wait for a majority to acknowledge a heartbeat that was sent after the request arrived.
+		// This proves that no newer leader had been elected by then, which could have decided a different value.
 		if c.hbSeq < r.round {
 			c.broadcastHeartbeat(now)
 		}
@@ -177,8 +189,8 @@ func (c *Core) advanceRegister(now Instant) {
 	if len(changes) == 0 || !c.register.pause.expired(now) {
 		return
 	}
-	// Each change of the register makes the configuration unsettled. A change of the members that is due goes first, or
-	// a busy register would delay it for ever.
+	// Let any automatic membership change that is due go first. Each register update blocks membership changes until a
+	// majority has stored it, so a busy register could otherwise starve them.
 	if c.opt.Membership != nil {
 		c.runAutopilot(now)
 		if c.checkSettled() != nil {
@@ -188,15 +200,18 @@ func (c *Core) advanceRegister(now Instant) {
 	c.installRegister(now, c.nextRegister(value, changes))
 }
 
-// changesRegister reports whether a request is neither applied nor refused in a value.
+// changesRegister reports whether applying the request r would change value. That is not the case if r is a read, has
+// already been applied, or is refused.
 func (c *Core) changesRegister(value []byte, r registerRequest) bool {
 	next, err := c.opt.ChangeRegister.Apply(value, r.body)
 	return err == nil && !bytes.Equal(next, value)
 }
 
-// nextRegister applies several requests to a value, so that they share one write. It leaves a request for a later
-// configuration if that request would hide the effect of an earlier one. The earlier request could not be answered
-// otherwise, and would be applied again.
+// nextRegister applies a batch of requests to value, so that they share a single write, and returns the result.
+//
+// A request is deferred to a later batch if it would overwrite the effect of an earlier request in this batch. The
+// leader responds to a request only when the stored value reflects it, so the earlier request would otherwise get no
+// response and be applied again.
 func (c *Core) nextRegister(value []byte, changes []registerRequest) []byte {
 	changes = changes[:min(len(changes), maxRegisterBatch)]
 	for i, r := range changes {
@@ -224,8 +239,8 @@ func (c *Core) sendRegisterResult(r registerRequest, value []byte) {
 	}
 }
 
-// installRegister installs the next configuration, with the same members and a new value. The caller has checked that
-// the current one is settled, which is all that such a change needs (R14).
+// installRegister installs a new configuration with the same members and a new register value. The caller must have
+// called [Core.checkSettled]. No other check is needed, because the voters do not change (R14).
 func (c *Core) installRegister(now Instant, value []byte) {
 	next := c.hs.Cfg
 	next.Version.Ver++
@@ -238,9 +253,9 @@ func (c *Core) installRegister(now Instant, value []byte) {
 	c.runHookCommands(now)
 }
 
-// prioritizeMemberChange passes on the result of a requested change of the members. If that change has to wait,
-// prioritizeMemberChange pauses the changes of the register for one heartbeat. The caller tries again within that time,
-// and then finds the configuration settled (R27).
+// prioritizeMemberChange returns err, the result of an attempted membership change, unchanged. If err says that the
+// change has to wait, it also pauses register updates for one heartbeat interval. Otherwise a steady stream of updates
+// could keep the configuration changing, and the caller's retries would never succeed (R27).
 func (c *Core) prioritizeMemberChange(now Instant, err error) error {
 	if errors.Is(err, ErrReconfiguring) {
 		c.register.pause = timer{now, c.timing.Heartbeat}

@@ -5,23 +5,25 @@ import (
 	"slices"
 )
 
-// pendingRemoval is a requested removal of a vote. It waits until the remaining voters have answered heartbeat seq.
+// pendingRemoval is a request to demote or remove a voter. It is waiting for a majority of the remaining voters to
+// prove that they are alive, by acknowledging the heartbeat with the sequence number [pendingRemoval.seq].
 type pendingRemoval struct {
 	kind              ChangeKind
 	seq               uint64
 	at                Instant
-	requestedByMember bool // a Leave: it is carried out as soon as they have answered
+	requestedByMember bool // the voter itself asked to leave, so [Core.finishLeaves] completes the change
 }
 
-// ReconfigureConfirmed is Reconfigure for requested changes. It removes a vote only when a majority of the remaining
-// voters has answered a heartbeat that was sent after the request. Earlier answers are not enough. A voter may have
-// failed a moment ago, and without both that voter and the removed one the next configuration might never have a
-// majority (R16).
+// ReconfigureConfirmed is like [Core.Reconfigure], with an extra check for changes that an operator or a member has
+// requested. Before it demotes or removes a voter, a majority of the remaining voters must acknowledge a heartbeat that
+// was sent after the request (R16).
 //
-// ReconfigureConfirmed returns ErrReconfiguring until the voters have answered, and must then be called again. It
-// returns ErrUnsafe if they do not answer within an election timeout.
+// Older acknowledgements are not enough. For example, if the voters are A, B and C, and C crashed a moment ago,
+// removing B would leave A without a majority. Automatic demotions do not need the check, because they only affect
+// voters that have stopped participating.
 //
-// An automatic demotion does not need this check, because it removes only a voter that has been silent for long.
+// ReconfigureConfirmed returns [ErrReconfiguring] while it waits for the acknowledgements, and the caller must retry.
+// It returns [ErrUnsafe] if they do not arrive within an election timeout.
 func (c *Core) ReconfigureConfirmed(now Instant, ch Change) error {
 	return c.prioritizeMemberChange(now, c.reconfigureConfirmed(now, ch))
 }
@@ -43,12 +45,13 @@ func (c *Core) reconfigureConfirmed(now Instant, ch Change) error {
 	return c.Reconfigure(now, ch)
 }
 
-// confirmRemoval sends a heartbeat to the voters of the next configuration, and returns nil when a majority of them
-// has answered it.
+// confirmRemoval checks that the voters in next, the configuration that would result from ch, are alive. The first call
+// sends a heartbeat. Calls return nil once a majority of those voters has acknowledged it.
 func (c *Core) confirmRemoval(now Instant, ch Change, next Configuration) error {
 	id := ch.Member.ID
 	a, ok := c.mem.removals[id]
-	// This is a new request, or the caller has abandoned the earlier one, whose answers are too old by now.
+	// Send a fresh heartbeat if this is a new request. Also do so if an earlier request was abandoned, because its
+	// acknowledgements no longer show that the voters are alive.
 	if !ok || a.kind != ch.Kind || now.SinceMin(a.at) > 2*c.timing.MinElection {
 		if !c.quorumActive(now, next) {
 			return ErrUnsafe
@@ -57,8 +60,9 @@ func (c *Core) confirmRemoval(now Instant, ch Change, next Configuration) error 
 		c.mem.removals = setBounded(c.mem.removals, id, a)
 		c.broadcastHeartbeat(now)
 	}
-	// An outdated voter answers heartbeats but cannot acknowledge new data, so it cannot make up for the removed one.
-	// Its answer counts only if the removed voter is outdated as well: then the change makes nothing worse.
+	// An outdated voter (see [Hook.Outdated]) responds to heartbeats but cannot acknowledge new data, so it normally
+	// does not count towards the remaining majority. It does count if the voter being removed is outdated too, because
+	// removing that voter makes nothing worse.
 	outdatedCounts := c.hook.Outdated(id)
 	n := 0
 	for _, v := range next.Voters() {
@@ -83,7 +87,8 @@ func (c *Core) confirmRemoval(now Instant, ch Change, next Configuration) error 
 		"%w: %d of the %d remaining voters have responded so far", ErrReconfiguring, n, len(next.Voters()))
 }
 
-// finishLeaves carries out a pending Leave if the remaining voters have answered.
+// finishLeaves demotes a voter that has asked to leave, once a majority of the remaining voters has acknowledged a
+// heartbeat sent after the request.
 func (c *Core) finishLeaves(now Instant) {
 	for _, id := range sortedKeys(c.mem.removals) {
 		a := c.mem.removals[id]

@@ -2,36 +2,41 @@ package core
 
 import "errors"
 
-// ErrStaleDir is returned by New for a directory that lacks state which its incarnation has already reported, because
-// it was restored from a backup or copied. It may be missing votes and acknowledgements, so it is never used again.
+// ErrStaleDir is returned by [New] if the data directory is a stale copy: it was restored from a backup or copied, and
+// lacks state that the node had already reported to others. The node may have forgotten votes and acknowledgements, so
+// the directory is never used again.
 //
-// With an empty directory the node rejoins as a new incarnation (R3.6), but only if the other members have a leader.
-// If a majority is stale, their directories may contain the last copy of the data, so the message gives no advice.
+// The usual remedy is to empty the directory, so that the node rejoins as a new incarnation (R3.6). The error text does
+// not recommend that, because it works only if the other members have a leader. If a majority of the directories is
+// stale, they may hold the last copy of the data.
 var ErrStaleDir = errors.New("the data directory is a stale copy, probably restored from a backup")
 
-// ProvenStaleReason returns what a run lacks according to the evidence that this node has, or "". Unlike checkRun it
-// uses only what would convince that run itself.
+// ProvenStaleReason returns what a member that starts with the mark s would be missing, or "" if this node cannot prove
+// that anything is missing. Unlike [Core.checkRun], it considers only the evidence that this node could send to the
+// member, such as a [Statement], and ignores what it has seen in ordinary messages.
 func (c *Core) ProvenStaleReason(s HighWaterMark) string {
 	e := c.evidenceMessage(c.peerRecordFor(s.ID, s.Inc))
 	return c.checkEvidence(s, &e)
 }
 
-// isEvidence reports whether a statement can prove that a directory is a stale copy. In a cluster with node keys it
-// needs the signature of the accused node, or one false message could stop a healthy node for good. In a cluster
-// without keys a forger could send any other message in any node's name as well (R3.6).
+// isEvidence reports whether a statement can be used to prove that a data directory is outdated. If the cluster has
+// node keys, the statement must be signed by the accused node, or a single forged message could stop a healthy node
+// permanently. Without node keys no signature is required, because an attacker could forge any other message just as
+// well (R3.6).
 func (c *Core) isEvidence(s *Statement) bool {
 	return s != nil && s.Boot > 0 && (len(s.Sig) > 0 || c.opt.Sign == nil)
 }
 
-// evidenceMessage returns a MsgStale for a member, with the statement and the exit notice that this node has of its
-// runs. Seq names the refused run, which makes the message an objection if it has no evidence (R3.8).
+// evidenceMessage returns a [MsgStale], which tells a member that its data directory is outdated. The evidence consists
+// of the member's latest statement and exit notice, if this node has them. Even without evidence, the message can keep
+// the member from voting; see [Core.stepObjection] (R3.8).
 func (c *Core) evidenceMessage(m peerRecord) Message {
 	e := Message{Type: MsgStale, Seq: m.refused.session}
 	if c.isEvidence(&m.statement) {
 		e.Statement = &m.statement
 	}
-	// A signed exit notice proves that its run has existed. The notice of the refused run itself proves nothing against
-	// that run.
+	// A signed exit notice is evidence too, because it proves that the member once reached that boot number. Omit it if
+	// it is for the refused process itself, since it then says nothing about earlier state.
 	g, ok := c.exitedRuns[m.ID]
 	hasSignedNotice := ok && g.Inc == m.Inc && len(g.Sig) > 0
 	if hasSignedNotice && g.highWaterMark().run() != m.refused {
@@ -40,7 +45,8 @@ func (c *Core) evidenceMessage(m peerRecord) Message {
 	return e
 }
 
-// checkEvidence returns what a run lacks according to the evidence in a message, or "".
+// checkEvidence compares the mark s with the statement and the exit notice in m. If either proves that the node once
+// had a later state than s, it returns a description of what is missing. Otherwise it returns "".
 func (c *Core) checkEvidence(s HighWaterMark, m *Message) string {
 	reason := ""
 	if c.isEvidence(m.Statement) {
@@ -52,17 +58,19 @@ func (c *Core) checkEvidence(s HighWaterMark, m *Message) string {
 	return reason
 }
 
-// sendEvidence sends a member the evidence against its refused run, so that the run stops. The message does no harm if
-// it arrives late: a run that has at least as much as the evidence ignores it.
+// sendEvidence tells a member that its data directory is outdated, so that it stops. The message is harmless if it
+// arrives late, because a node whose directory is up to date ignores it.
 func (c *Core) sendEvidence(m peerRecord) {
 	if e := c.evidenceMessage(m); e.Statement != nil || e.ExitNotice != nil || e.Seq != 0 {
 		c.sendAfterWrite(c.voteWriteSeq(), m.ID, e, false)
 	}
 }
 
-// stepStale handles the claim that this directory is a stale copy. Any node may send the claim, so this node gives its
-// directory up only for evidence (R3.6). It compares the evidence with the state in which this run began, because later
-// progress does not bring back what the copy has forgotten.
+// stepStale handles a claim that this node's data directory is an outdated copy. Any node can make that claim, so this
+// node abandons its directory only if the message contains evidence (R3.6).
+//
+// The evidence is compared with this node's state at startup, not with its current state. Reaching a higher term since
+// then does not bring back the votes that it has forgotten.
 func (c *Core) stepStale(now Instant, m Message) error {
 	reason := c.checkEvidence(c.firstStatement.HighWaterMark, &m)
 	if reason == "" {
@@ -72,8 +80,9 @@ func (c *Core) stepStale(now Instant, m Message) error {
 	return nil
 }
 
-// markDirStale marks this directory as unusable, and drops all messages that have not left yet. The mark is durable.
-// Otherwise each restart would raise the boot number, until the directory could pass for the latest one (R3.6).
+// markDirStale permanently marks the data directory as unusable, and drops all unsent messages. The mark is written to
+// disk because every restart increments the boot number, so after enough restarts the outdated directory would look
+// current to the other members (R3.6).
 func (c *Core) markDirStale(now Instant, reason string) {
 	c.stepDown(now, "data directory is a stale copy", 0)
 	c.hs.Stale = true
@@ -86,16 +95,16 @@ func (c *Core) markDirStale(now Instant, reason string) {
 	c.notifyHook(now)
 }
 
-// isReplacedIn reports whether a configuration has another incarnation under this node's id. The leader's messages for
-// that incarnation arrive here. If this node followed them it would look healthy, although none of its acknowledgements
-// counts (R3.10).
+// isReplacedIn reports whether cfg lists this node's id with a different incarnation, which means that another data
+// directory has taken this node's place. The leader's messages for that id may still arrive here. This node must not
+// follow them, because it would look healthy although its acknowledgements are ignored (R3.10).
 func (c *Core) isReplacedIn(cfg Configuration) bool {
 	m, ok := cfg.Member(c.hs.ID)
 	return ok && m.Inc != c.hs.Inc
 }
 
-// alarmIfReplaced raises an alarm and forgets the leader, if the change from old to the current configuration has
-// replaced this incarnation.
+// alarmIfReplaced raises an alarm and forgets the leader if the current configuration lists a different data directory
+// under this node's id. It does nothing if old, the previous configuration, already did so.
 func (c *Core) alarmIfReplaced(old Configuration) {
 	if !c.isReplacedIn(c.hs.Cfg) || c.isReplacedIn(old) {
 		return

@@ -1,35 +1,39 @@
 package core
 
-// stallGrace gives a stalled node one more round. A driver that did not run for a while reads the clock before it has
-// read the waiting messages. A follower would then suspect a leader whose heartbeats are in its socket, and a leader
-// would miss answers that it has not read yet. If a whole machine stalls, all of its nodes do that at once.
+// stallGrace is a short grace period for a node whose process was stalled, for example because its machine was
+// overloaded. When the driver resumes, it sees that a timeout has passed before it reads the messages that arrived in
+// the meantime. Without the grace period, a follower would campaign although heartbeats are waiting in its socket
+// buffer, and a leader would step down although acknowledgements are waiting.
 //
-// The grace changes only when a node campaigns or steps down. Stickiness (R4) and leases (R21) follow the clock as
-// always, and others may elect a leader meanwhile. It is granted once until the next heartbeat or quorum.
+// The grace period only delays campaigning and stepping down. It extends neither the leader's lease nor the time for
+// which a voter refuses votes, so it does not affect safety (R18).
 type stallGrace struct {
 	timer timer
-	spent bool // the grace was used, and is not granted again before the next heartbeat or quorum
+	spent bool // no further grace period until the next heartbeat arrives or the leader regains its quorum
 }
 
-// stallHeartbeats is how many heartbeats fall due between two turns of a stalled driver. Without a stall there is at
-// most one.
+// stallHeartbeats is the number of heartbeat intervals without a tick after which the driver counts as stalled. A
+// driver normally ticks at least once per interval.
 const stallHeartbeats = 2
 
-// stallRounds is how many heartbeats a stalled follower waits for its leader.
+// stallRounds is how many heartbeat intervals a follower waits for its leader after the follower's own process was
+// stalled.
 const stallRounds = 3
 
-// WasStalled reports whether the driver was stalled between its last Tick and now.
+// WasStalled reports whether so much time has passed since last, the time of the previous [Core.Tick], that the driver
+// must have been stalled.
 func (c *Core) WasStalled(now, last Instant) bool {
 	return now.SinceMax(last) > stallHeartbeats*c.timing.Heartbeat
 }
 
-// Stalled reports that the driver was stalled. Call it before Tick if WasStalled.
+// Stalled tells the core that the driver was stalled, so that the node gets time to read its waiting messages before it
+// campaigns or steps down. Call it before [Core.Tick] if [Core.WasStalled] returns true.
 func (c *Core) Stalled(now Instant) {
 	p := &c.stallGrace
 	switch c.role {
 	case RoleLeader:
-		// A stall that has not cost the quorum does not use up the grace. A leader that stalls again and again without
-		// a quorum gets the grace only once, and then steps down.
+		// A leader that has lost its quorum gets the grace period only once, so that repeated stalls cannot keep it in
+		// office. A stall during which it kept its quorum does not use up that one chance.
 		lost := c.lostQuorum(now)
 		if !lost || !p.spent {
 			*p = stallGrace{timer{now, c.timing.MinElection}, lost}
@@ -42,8 +46,8 @@ func (c *Core) Stalled(now Instant) {
 	}
 }
 
-// inStallGrace reports whether this node waits because it was stalled.
+// inStallGrace reports whether this node is postponing its timeouts because its process was recently stalled.
 func (c *Core) inStallGrace(now Instant) bool { return !c.stallGrace.timer.expired(now) }
 
-// clearStallGrace ends the grace.
+// clearStallGrace ends the current grace period, and allows a new one after the next stall.
 func (c *Core) clearStallGrace() { c.stallGrace = stallGrace{} }

@@ -6,36 +6,38 @@ import (
 	"time"
 )
 
-// coldStartTimeouts is Timing.ColdStart in election timeouts.
+// coldStartTimeouts is the duration of [Timing.ColdStart], in election timeouts.
 const coldStartTimeouts = 10
 
-// ColdStart returns how long nodes that have all just started wait for a missing member. They may all have been
-// restored from backups, and only the missing member could reveal that (R3.7).
+// ColdStart returns how long the nodes wait for a missing member before they elect a leader, if all of them have just
+// started. They may all have been restored from backups, and only the missing member could reveal that (R3.7).
 func (t Timing) ColdStart() time.Duration { return coldStartTimeouts * t.MinElection }
 
-// startupCheck asks all members whether they remember more of this node's incarnation than its directory has. The
-// directory may be a stale copy, so the node does not vote, campaign or acknowledge data until the check ends (R3.7).
+// startupCheck is the state of the check with which a starting node detects that its data directory was restored from a
+// backup. The node sends its [HighWaterMark] to all members, and each member responds only if it does not remember a
+// higher mark. Until the check ends, the node does not vote, campaign or acknowledge data (R3.7).
 //
-// The answers of a majority would prove nothing, since the member that remembers may be the missing one. But to wait
-// for all members would let one failed node and one restart stop the cluster. So the check ends in one of three ways:
+// Responses from a majority would prove nothing, because the missing member may be the only one that remembers. But if
+// the node always waited for every member, one failed node plus one restart would stop the cluster. The check therefore
+// ends in one of three ways:
 //
-//   - All members have answered.
-//   - A member has answered whose own check is over, so it was not restored together with this node. MinElection must
-//     have passed too. That gives the others time to answer and costs nothing, because a new run is sticky for so long
-//     anyway (R4).
-//   - ColdStart has passed since the first contact with a member. The time before does not count, because the network
-//     of a restored machine may come up long after the node.
+//   - All members have responded.
+//   - A member that has finished its own check has responded, and [Timing.MinElection] has passed since startup. That
+//     member was not restored together with this node. The delay gives the others time to respond, and costs nothing,
+//     because a node refuses votes for that long after it starts anyway (R4).
+//   - [Timing.ColdStart] has passed since the first contact with any member. Earlier time does not count, because a
+//     restored machine's network may come up long after the node has started.
 //
-// Members that have not answered by then are asked for the rest of the run, see startupCheckPending.
+// The node keeps asking any members that have not responded by then; see [Core.startupCheckPending].
 type startupCheck struct {
 	on        bool
 	start     Instant
-	last      Instant         // when the question was sent last
-	responded map[NodeID]bool // members that remember no more than the directory has; nil: this run asks nobody
-	vouched   bool            // one of them had finished its own check
-	coldStart timer           // zero before the first contact
-	objected  bool            // a member remembers more and has no evidence: the check never ends
-	reported  bool            // EventAwaitsMembers was published
+	last      Instant         // when this node last sent its requests to the members
+	responded map[NodeID]bool // the members that have confirmed this node's state; nil if no check was started
+	vouched   bool            // a member that had finished its own check has responded
+	coldStart timer           // limits the wait for missing members; zero until the first contact with any member
+	objected  bool            // a member claims without evidence that this node lost state; the check never ends
+	reported  bool            // whether [EventAwaitsMembers] has already been emitted
 }
 
 func (s *startupCheck) clone() startupCheck {
@@ -44,35 +46,40 @@ func (s *startupCheck) clone() startupCheck {
 	return d
 }
 
-// isWaitingFor reports whether the answer of a member is still missing.
+// isWaitingFor reports whether the member id has yet to respond to this node's startup check.
 func (s *startupCheck) isWaitingFor(id NodeID) bool { return s.responded != nil && !s.responded[id] }
 
-// withholdsAck reports whether the heartbeats of a leader must stay unanswered. A leader that has answered the question
-// gets its answers before the check is over, so that the restart of a follower does not cost it the quorum (R3.7).
+// withholdsAck reports whether the startup check forbids acknowledging heartbeats from the given leader.
+// Acknowledgements are allowed as soon as that leader has responded to the check, even if other members have not.
+// Otherwise restarting a follower could cost the leader its quorum (R3.7). After an objection (see
+// [Core.stepObjection]), they are never allowed.
 func (s *startupCheck) withholdsAck(leader NodeID) bool {
 	return s.objected || s.on && s.isWaitingFor(leader)
 }
 
-// beginStartupCheck is called when a node with a configuration starts, and when a node without one adopts its first.
-// A node without automatic membership could not join again with an empty directory, so it does not ask.
+// beginStartupCheck starts the [startupCheck]. It is called when a node starts, and again when it adopts its first
+// configuration. The check is skipped if there are no other members to ask. It is also skipped without
+// [Options.Membership], because a node that failed it could not rejoin with an empty directory.
 func (c *Core) beginStartupCheck(now Instant) {
 	if c.opt.Membership == nil || len(c.hs.Cfg.Members) < 2 {
 		return
 	}
 	c.startupCheck = startupCheck{on: true, start: now, responded: map[NodeID]bool{}}
-	if c.isVoter() && c.hs.Cfg.Majority() == 1 { // the only voter does not depend on a contact
+	if c.isVoter() && c.hs.Cfg.Majority() == 1 { // a sole voter needs no other member, so its wait starts now
 		c.beginColdStart(now)
 	}
 }
 
-// beginColdStart starts the wait for missing members, unless it runs already.
+// beginColdStart starts the timer that limits how long the startup check waits for missing members, unless the timer is
+// already running.
 func (c *Core) beginColdStart(now Instant) {
 	if a := &c.startupCheck; a.on && a.coldStart.after == 0 {
 		a.coldStart = timer{now, c.timing.ColdStart()}
 	}
 }
 
-// endStartupCheck gives this run its rights. It keeps the list of answers, because the missing members are still asked.
+// endStartupCheck ends the startup check, which allows this node to vote, campaign and acknowledge data. It keeps the
+// record of which members have responded, because the node continues to ask the others.
 func (c *Core) endStartupCheck(now Instant) {
 	if c.startupCheck.on {
 		c.startupCheck = startupCheck{responded: c.startupCheck.responded}
@@ -80,7 +87,7 @@ func (c *Core) endStartupCheck(now Instant) {
 	}
 }
 
-// pendingMembers returns the members that have not answered the question of this run.
+// pendingMembers returns the members that have not yet responded to this node's startup check.
 func (c *Core) pendingMembers() []NodeID {
 	var ids []NodeID
 	for _, m := range c.hs.Cfg.Members {
@@ -91,7 +98,8 @@ func (c *Core) pendingMembers() []NodeID {
 	return ids
 }
 
-// tickStartupCheck ends the check when its time is over, and repeats the question until then.
+// tickStartupCheck ends the startup check once it has waited long enough. Until then, it periodically repeats the
+// requests to the members.
 func (c *Core) tickStartupCheck(now Instant) {
 	a := &c.startupCheck
 	if !a.on || a.objected {
@@ -116,33 +124,39 @@ func (c *Core) tickStartupCheck(now Instant) {
 	}
 	a.last = now
 	for _, m := range c.hs.Cfg.Members {
-		// A member that has answered during its own check is asked again, because it may have finished that check
-		// since.
+		// Until a member that has finished its own startup check responds, also ask the members that have responded
+		// before. They may have finished in the meantime, which would let this check end sooner.
 		if m.ID != c.hs.ID && (a.isWaitingFor(m.ID) || !a.vouched) {
 			c.sendWhenDurable(m.ID, c.startupCheckMessage(), false)
 		}
 	}
 }
 
-// startupCheckMessage returns the message that asks a member whether it remembers more than this run began with.
+// startupCheckMessage returns the request of the [startupCheck]. It carries this node's high-water mark from when the
+// process started, for the receiver to compare with the mark that it remembers.
 func (c *Core) startupCheckMessage() Message {
 	s := c.firstStatement
 	return Message{Type: MsgPing, Seq: c.opt.Session, Statement: &s}
 }
 
-// startupCheckPending reports whether a member has yet to compare the beginning of this run with its memory. Until then
-// it gets only the first statement. A later one would hide a stale copy, because restored nodes that elect a leader
-// soon have a higher term than the member remembers (R3.9).
+// startupCheckPending reports whether the member id has yet to confirm that this node started with an up-to-date data
+// directory. Until it does, it is sent only the [Statement] from startup.
+//
+// A later statement could hide the loss of state. For example, if two nodes are restored from backups and elect a
+// leader, they soon reach a higher term than the third member remembers (R3.9).
 func (c *Core) startupCheckPending(id NodeID) bool { return c.startupCheck.isWaitingFor(id) }
 
-// checkConfigSender judges the statement that comes with a configuration, before the configuration is adopted. Restored
-// nodes may have elected a leader while this node was away. Their configuration then has a greater version, but must
-// not replace the one here, which has what they have forgotten (R3.9).
+// checkConfigSender returns an error if a message carries a configuration, and the accompanying statement shows that
+// the sender was restored from a backup. It must run before the configuration is adopted.
+//
+// For example, two restored nodes may have elected a leader while this node was offline. Their configuration then has a
+// greater version, but adopting it would overwrite the changes that they have forgotten (R3.9).
 func (c *Core) checkConfigSender(m Message) error {
 	if m.Cfg == nil || m.Statement == nil {
 		return nil
 	}
-	// This node remembers only its own members. checkSender deals with all other senders.
+	// This node keeps high-water marks only for its own members, so it has nothing to compare for any other sender.
+	// [Core.checkSender] handles those.
 	sender, ok := c.hs.Cfg.Member(m.From)
 	if !ok || sender.Inc != m.Inc || m.ClusterID != c.hs.ClusterID {
 		return nil
@@ -150,12 +164,12 @@ func (c *Core) checkConfigSender(m Message) error {
 	return c.stepStatement(m.Header, *m.Statement)
 }
 
-// stepPing handles the three uses of a Ping:
+// stepPing handles a [MsgPing], which has three uses:
 //
-//   - With a statement and a Seq it is the question of a startup check. It gets an answer only if the statement shows
-//     at least as much as this node remembers (R3.7).
-//   - With a statement alone it is the periodic statement, and needs no answer (R3.4).
-//   - With neither it only probes whether this node is reachable (R16).
+//   - A ping with a [Statement] and a nonzero [Message.Seq] is a request from the sender's [startupCheck]. This node
+//     responds only if it does not remember a later state of the sender (R3.7).
+//   - A ping with only a statement is the sender's periodic report of its state, and needs no response (R3.4).
+//   - A ping with neither checks whether this node is reachable, and always gets a response (R16).
 func (c *Core) stepPing(m Message) error {
 	switch {
 	case m.Statement != nil:
@@ -172,8 +186,9 @@ func (c *Core) stepPing(m Message) error {
 	return nil
 }
 
-// stepPong records that a member remembers no more than this run began with. The answer must repeat this run's session,
-// because an answer to an earlier run proves nothing about this one.
+// stepPong records a member's response to the [startupCheck], which confirms that the member remembers no later state
+// of this node. The response must echo this process's session, because a response from before a restart says nothing
+// about the data directory that is in use now.
 func (c *Core) stepPong(now Instant, m Message) {
 	a := &c.startupCheck
 	if a.responded == nil || a.objected || m.Seq != c.opt.Session {
@@ -187,9 +202,11 @@ func (c *Core) stepPong(now Instant, m Message) {
 	}
 }
 
-// stepObjection handles a member's refusal of this run that comes without evidence. The member has seen messages that
-// are newer than its last statement of this node. That is not enough to give the directory up. But the member is
-// probably right, so this run never ends its check, and never votes (R3.8).
+// stepObjection handles an objection: a member's claim, without evidence, that this node has lost state. This happens
+// if the member has seen ordinary messages from this node that are newer than the last signed [Statement] it holds.
+//
+// Without evidence, the node does not abandon its data directory. But the member is probably right, so the node never
+// finishes its startup check, and does not vote for as long as this process runs (R3.8).
 func (c *Core) stepObjection(m Message) error {
 	a := &c.startupCheck
 	sender, ok := c.hs.Cfg.Member(m.From)

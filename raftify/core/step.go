@@ -7,20 +7,21 @@ import (
 	"slices"
 )
 
-// dropErrorf returns an ErrDropped with the reason.
+// dropErrorf returns an error that wraps [ErrDropped] and gives the reason for dropping a message.
 func dropErrorf(format string, args ...any) error {
 	return fmt.Errorf("%w: %s", ErrDropped, fmt.Sprintf(format, args...))
 }
 
-// Step handles one message. An error means that the message did not count. It is no reason to stop.
+// Step processes a message from another node. An error only explains why the message was dropped; the core remains
+// usable.
 func (c *Core) Step(now Instant, m Message) error {
 	err := c.step(now, m)
 	c.runCommands(now)
 	return err
 }
 
-// step checks a message in three stages: its address, its sender, and its term. Some types of messages leave early,
-// because the later checks do not apply to them.
+// step validates a message and dispatches it to its handler. It checks the addressing first, then the sender, and
+// finally the term. Message types to which the later checks do not apply are dispatched before those checks.
 func (c *Core) step(now Instant, m Message) error {
 	if c.hs.Stale {
 		return dropErrorf("this directory is a stale copy")
@@ -34,14 +35,15 @@ func (c *Core) step(now Instant, m Message) error {
 	if err := c.checkConfigSender(m); err != nil {
 		return err
 	}
-	// Any message of a cluster shows that this node must not bootstrap another one (R26.3). An exit notice is the
-	// exception, because its header is not authenticated.
+	// A message that carries a cluster id proves that a cluster already exists, so this node must not form another
+	// (R26.3). Exit notices are excluded, because their header is not authenticated.
 	if m.Type != MsgExitNotice {
 		c.boot.recordCluster(c, m.Header)
 	}
 
-	// These messages count although the sender may be no member. It is about to become one, or the message has signed
-	// evidence that is true whoever delivers it (R3.1).
+	// These messages are accepted even if the sender is not a member. Bootstrap and join messages involve nodes that
+	// are not members yet. Exit notices and reports of a stale directory carry their own evidence, so it does not
+	// matter who delivers them (R3.1).
 	switch m.Type {
 	case MsgBootProbe, MsgBootInfo, MsgBootPropose, MsgBootPromise:
 		return c.boot.step(c, now, m)
@@ -59,20 +61,21 @@ func (c *Core) step(now Instant, m Message) error {
 	default:
 	}
 
-	// A sender that is not a member gets a MsgTerm. A MsgTerm itself gets no answer, or two nodes could exchange them
-	// for ever.
+	// If the sender is not a member, respond with [MsgTerm] so that it learns the current configuration. Never respond
+	// to a [MsgTerm] this way, or two nodes could keep exchanging them forever.
 	response := m.Type != MsgTerm
 	if err := c.checkSender(now, m.Header, m.Cfg, response); err != nil {
 		return err
 	}
 	if m.ExitNotice != nil {
-		// The notice may end this node's stickiness, so it is handled before the vote request that carries it. An
-		// outdated notice does not make the request invalid.
+		// Process the attached exit notice before the vote request, because proof that the leader has exited allows
+		// this node to vote immediately. The error is ignored, since an outdated notice does not invalidate the
+		// request.
 		_ = c.onExitNotice(now, *m.ExitNotice, false)
 	}
 
-	// These messages do not raise the term by themselves. Otherwise a node that campaigns in vain could depose a
-	// working leader (R2, R4).
+	// These messages are handled before the term check, so a higher term in them is not adopted automatically.
+	// Otherwise a node that keeps campaigning but cannot win would depose a healthy leader (R2, R4).
 	switch m.Type {
 	case MsgPreVote:
 		return c.stepPreVote(now, m)
@@ -86,20 +89,21 @@ func (c *Core) step(now Instant, m Message) error {
 	default:
 	}
 
-	// All other messages follow Raft's rule for terms: a higher term is adopted, and a lower one is rejected (R2).
+	// All other messages follow Raft's rule: adopt a higher term, and reject a message from a lower term (R2).
 	if m.Term > c.hs.Term {
 		c.setTerm(now, m.Term, "higher term from "+string(m.From))
 	}
-	// A granted pre-vote is the exception. A pre-vote raises no term, so a voter may grant one while its term is lower
-	// than the candidate's. If that answer were dropped, two connected voters of three could stay without a leader for
-	// ever. NextTerm and the round number identify the request instead (R4).
+	// Accept a granted pre-vote even if it comes from a lower term. Granting a pre-vote does not raise the voter's
+	// term, so a voter in term 4 responds with term 4 to a pre-candidate in term 5. If that response were dropped, the
+	// two nodes might never elect a leader. [Core.stepPreVoteResp] discards outdated responses instead (R4).
 	granted := m.Type == MsgPreVoteResp && m.OK
 	if m.Term < c.hs.Term && !granted {
 		switch m.Type {
 		case MsgHB, MsgTimeoutNow, MsgLeave, MsgRegister:
 			c.sendTerm(m.From)
 		default:
-			// The message is itself an answer. Its sender learns the newer term with its next request.
+			// The message is a response, so it needs no reply. Its sender will learn the current term when it next
+			// sends a request.
 		}
 		return dropErrorf("%v is from term %d, but the current term is %d", m.Type, m.Term, c.hs.Term)
 	}
@@ -111,8 +115,8 @@ func (c *Core) step(now Instant, m Message) error {
 	case MsgHB:
 		return c.stepHeartbeat(now, m)
 	case MsgHBAck:
-		// The answer shows which configuration is durable on the sender. If an earlier run had a newer one, the sender
-		// runs on a stale copy (R3.3).
+		// The acknowledgement reports the sender's durable configuration. If the sender reported a newer one before it
+		// restarted, it has lost state, and its messages must be ignored (R3.3).
 		s := c.markFromHeader(m.Header)
 		s.Cfg = m.CfgVersion
 		if err := c.checkRun(s); err != nil {
@@ -129,13 +133,13 @@ func (c *Core) step(now Instant, m Message) error {
 		return c.stepRegister(m)
 	case MsgRegisterResp:
 		c.stepRegisterResp(m)
-	default: // MsgTerm has only a header and a configuration, which are handled above
+	default: // [MsgTerm] carries only a term and a configuration, which were both handled above
 	}
 	return nil
 }
 
-// sendTerm sends this node's term and configuration to a node that is behind. If that node got no answer, it would go
-// on leading or campaigning with its outdated state (R2).
+// sendTerm sends this node's term and configuration to a node whose own are outdated. Without this response, that node
+// would keep leading or campaigning based on its outdated state (R2).
 func (c *Core) sendTerm(to NodeID) {
 	cfg := c.durableCfg
 	m := Message{Type: MsgTerm}
@@ -145,9 +149,15 @@ func (c *Core) sendTerm(to NodeID) {
 	c.sendWhenDurable(to, m, false)
 }
 
-// checkSender returns an error unless the sender is a member of this cluster, with the incarnation that the
-// configuration has for it (R3.1), and in a run that counts (R3.3). cfg is the configuration in the message, or nil.
-// With answer, a sender that is not a member receives this node's configuration, and so learns that it was removed or
+// checkSender returns an error if a message with the header h must be ignored because of who sent it. The sender must:
+//
+//   - belong to this cluster,
+//   - be a member, with the incarnation (data directory) that the configuration lists for it (R3.1),
+//   - not be a process that is known to have exited (R23), and
+//   - not have lost state that it reported earlier (R3.3).
+//
+// cfg is the configuration in the message, or nil. If it is newer than this node's, it is adopted first. If response is
+// set, a sender that is not a member is sent this node's configuration, so that it learns that it was removed or
 // replaced.
 func (c *Core) checkSender(now Instant, h Header, cfg *Configuration, response bool) error {
 	if !c.hasConfig() {
@@ -160,13 +170,14 @@ func (c *Core) checkSender(now Instant, h Header, cfg *Configuration, response b
 			h.From, h.ClusterID, c.hs.ClusterID)
 		return dropErrorf("sender belongs to cluster %v", h.ClusterID)
 	}
-	// A newer configuration is adopted before the sender is judged. This node may have been away while all members that
-	// it knows were replaced, and would then ignore the current ones for ever (R3.1, R15).
+	// Adopt a newer configuration before checking whether the sender is a member. All the members that this node knows
+	// may have been replaced while it was offline, and it would otherwise ignore the current members forever (R3.1,
+	// R15).
 	if cfg != nil && cfg.Version.Compare(c.hs.Cfg.Version) > 0 {
 		c.adoptConfig(now, *cfg)
 	}
-	// A node with another incarnation has lost its disk, and with it the memory of its votes. It must not use the
-	// rights of the old incarnation.
+	// The incarnation must match as well as the id. A node with a different incarnation has a different data directory
+	// and does not remember the member's votes, so it could vote twice in one term.
 	m, ok := c.hs.Cfg.Member(h.From)
 	if !ok || m.Inc != h.Inc {
 		if response {
@@ -181,22 +192,27 @@ func (c *Core) checkSender(now Instant, h Header, cfg *Configuration, response b
 		return err
 	}
 
-	// The message counts.
+	// The sender has passed all checks, so record the contact.
 	if c.opt.Membership != nil {
 		c.mem.heard[h.From] = peerContact{h.Inc, now}
 	}
 	if c.mem.announced[h.From].inc != h.Inc {
-		// Another incarnation may have asked to join under this id. The member's own directory is evidently not lost,
-		// so LostVoters must not report it.
+		// The member is evidently still running with its original data directory. Forget any join request from a
+		// different directory under the same id, so that [Core.LostVoters] does not report the member.
 		delete(c.mem.announced, h.From)
 	}
 	c.beginColdStart(now)
 	return nil
 }
 
-// enterCluster adopts the configuration in a message as this node's first one, or returns why it must not. There are
-// two ways into a cluster: a leader has added the node as a learner, or the node has promised this very cluster during
-// the bootstrap. So a node never begins as a voter without its own promise (R26.5).
+// enterCluster adopts cfg as this node's first configuration, or returns an error if that is not allowed. It is allowed
+// in two cases:
+//
+//   - A leader has added this node to cfg as a learner.
+//   - This node is an initial member, and promised to join this exact cluster during the [bootstrap].
+//
+// In any other case, a node that cfg lists as a voter must have lost its earlier state, and could vote twice in one
+// term (R26.5).
 func (c *Core) enterCluster(now Instant, h Header, cfg *Configuration) error {
 	if cfg == nil || cfg.Version.Ver == 0 {
 		return dropErrorf("no configuration yet")
@@ -213,7 +229,8 @@ func (c *Core) enterCluster(now Instant, h Header, cfg *Configuration) error {
 	if m, ok := cfg.Member(c.hs.ID); !ok || m.Inc != c.hs.Inc {
 		return dropErrorf("configuration does not include this node")
 	}
-	// This node has met an existing cluster since its promise. It must not help to start a second one (R26.3).
+	// This node has heard from a different cluster, so it must not help to start a second one, even though it promised
+	// to do so earlier (R26.3).
 	if c.boot.sawOtherCluster(c) {
 		return c.boot.refuseMessage(c)
 	}
@@ -223,8 +240,8 @@ func (c *Core) enterCluster(now Instant, h Header, cfg *Configuration) error {
 	return nil
 }
 
-// isInvitedBy reports whether a leader has added this node to cfg as a learner, with its current incarnation. That is
-// safe to accept without a promise, because a learner counts in no majority (R26.9).
+// isInvitedBy reports whether a leader has added this node, with its current incarnation, to cfg as a learner. A node
+// can safely adopt such a configuration as its first, because a learner does not count towards any majority (R26.9).
 func (c *Core) isInvitedBy(h Header, cfg Configuration) bool {
 	m, ok := cfg.Member(c.hs.ID)
 	asLearner := m.Inc == c.hs.Inc && !m.Voter
@@ -232,15 +249,17 @@ func (c *Core) isInvitedBy(h Header, cfg Configuration) bool {
 	return ok && asLearner && byLeader && c.opt.Membership != nil
 }
 
-// adoptInitialConfig adopts the first configuration of a node. The directory may be a copy from just before the node
-// entered the cluster. So the node asks the members what they remember of it, as on startup (R26.5).
+// adoptInitialConfig adopts this node's first configuration, and starts a [startupCheck]. The check is needed because
+// the data directory only appears to be new: it could be a backup that was taken just before the node first entered the
+// cluster, in which case the node has forgotten its votes since then (R26.5).
 func (c *Core) adoptInitialConfig(now Instant, cfg Configuration) {
 	c.adoptConfig(now, cfg)
 	c.beginStartupCheck(now)
 }
 
-// adoptConfig adopts a configuration with a greater version, from whichever node it comes. That is safe because only a
-// leader makes configurations, and a version identifies its configuration (R15, I11).
+// adoptConfig replaces this node's configuration with cfg, which must have a greater version. It does not matter which
+// node sent cfg, because only leaders create new versions, and two different configurations never have the same version
+// (R15, I11).
 func (c *Core) adoptConfig(now Instant, cfg Configuration) {
 	if c.isActiveLeader() && cfg.Version.CTerm == c.hs.Term {
 		c.alarm("I11: received configuration %+v from this leader's term, but this leader did not create it",
@@ -254,19 +273,20 @@ func (c *Core) adoptConfig(now Instant, cfg Configuration) {
 	c.hs.Cfg.Register = cfg.Register
 	c.dirty = true
 	c.recordMembers(now, old)
-	// The configuration proves that term CTerm has had a leader, so this node moves to that term.
+	// The configuration was installed by the leader of a later term, so advance to that term.
 	if cfg.Version.CTerm > c.hs.Term {
 		c.setTerm(now, cfg.Version.CTerm, "configuration of a higher term")
 	}
-	// This node must not vote in a term that has a leader already. That leader may have changed the voters since its
-	// election, so a second candidate could find a majority that shares no voter with the first one (R15).
+	// A configuration from the current term proves that the term already has a leader, so give up any unused vote. That
+	// leader may have changed the voters since its election. A second candidate could otherwise win the same term with
+	// a majority that does not overlap the first leader's (R15).
 	termHasLeader := cfg.Version.CTerm > 0 && cfg.Version.CTerm == c.hs.Term
 	if termHasLeader && c.hs.Vote.Kind == VoteNone {
 		c.setVote(Vote{Kind: VoteClosed})
 	}
 	switch c.role {
 	case RolePreCandidate, RoleCandidate, RoleLeader:
-		// The votes so far were counted among the old voters. They need not be a majority of the new ones (R6).
+		// This node's votes were counted against the old set of voters, and may not be a majority of the new set (R6).
 		c.stepDown(now, "another configuration was adopted", 0)
 	case RoleFollower, RoleLearner:
 		c.role = c.idleRole()
@@ -280,12 +300,13 @@ func (c *Core) adoptConfig(now Instant, cfg Configuration) {
 	c.notifyHook(now)
 }
 
-// Admit decides whether a message of the application counts. If it returns false, the application must ignore the
-// message. Both layers share one term, so the message passes the same checks of sender and term as a message of the
-// election, and may raise the term (R2, R3.1).
+// Admit checks the header of one of the application's own messages. If it returns false, the application must ignore
+// the message. The application and the core share one term, so Admit applies the same checks of sender and term as
+// [Core.Step], and adopts a higher term (R2, R3.1).
 //
-// With fromLeader the sender claims to lead its term. The first such message of a term uses up this node's vote, see
-// acceptLeader. The vote becomes durable before anything that the application writes after this call.
+// Set fromLeader for messages that only a leader sends. The node then accepts the sender as the leader of the term,
+// which uses up its vote (see [Core.acceptLeader]). That vote becomes durable before anything that the application
+// writes after this call.
 func (c *Core) Admit(now Instant, h Header, fromLeader bool) bool {
 	ok := c.admit(now, h, fromLeader)
 	c.runCommands(now)
@@ -317,9 +338,10 @@ func (c *Core) admit(now Instant, h Header, fromLeader bool) bool {
 	return true
 }
 
-// acceptLeader records the leader of the current term. It returns false if this node must not follow that leader.
+// acceptLeader records id as the leader of the current term. It returns false if this node must not follow that leader.
 func (c *Core) acceptLeader(now Instant, id NodeID) bool {
-	// The leader's messages are meant for the incarnation that has replaced this one (R3.10).
+	// The configuration lists a different data directory under this node's id. If this node followed the leader, it
+	// would look healthy although its acknowledgements are ignored (R3.10).
 	if c.isReplacedIn(c.hs.Cfg) {
 		return false
 	}
@@ -333,9 +355,9 @@ func (c *Core) acceptLeader(now Instant, id NodeID) bool {
 	}
 	changed := c.leader != id
 	c.leader = id
-	// To accept a leader uses up the vote, even if this node took no part in the election. Raft does not need this.
-	// Here the leader may change the voters, and a second candidate of this term could then find a majority among nodes
-	// that never voted (R2).
+	// Record a vote for the leader, even if this node took no part in the election. Raft does not need this, but here
+	// the leader may change the voters during its term. A second candidate could then win the same term with a majority
+	// of nodes that have not voted yet (R2).
 	if c.hs.Vote.Kind == VoteNone {
 		c.setVote(Vote{Kind: VoteFor, ID: id})
 	}
@@ -351,8 +373,8 @@ func (c *Core) acceptLeader(now Instant, id NodeID) bool {
 	return true
 }
 
-// stepHeartbeat handles a heartbeat of the current term: this node becomes sticky again, restarts its election timeout,
-// and answers.
+// stepHeartbeat handles a heartbeat from the leader of the current term. It renews the period in which this node
+// refuses votes, restarts the election timer, and acknowledges the heartbeat.
 func (c *Core) stepHeartbeat(now Instant, m Message) error {
 	if !c.acceptLeader(now, m.From) {
 		return dropErrorf("this node does not follow %s in term %d", m.From, m.Term)
@@ -365,22 +387,23 @@ func (c *Core) stepHeartbeat(now Instant, m Message) error {
 	return nil
 }
 
-// receivedHeartbeat is the latest heartbeat of the leader. It is zero when no answer is due.
+// receivedHeartbeat identifies the leader's latest heartbeat while this node still has to acknowledge it. It is zero if
+// no acknowledgement is due.
 type receivedHeartbeat struct {
 	term  Term
 	seq   uint64
 	acked bool
 }
 
-// ackHeartbeat answers the latest heartbeat. The answer asserts the term, the vote, and the configuration that is
-// durable here.
+// ackHeartbeat acknowledges the latest heartbeat, provided that the current term and vote are durable. If they are not,
+// [Core.Durable] calls it again later.
 //
-// The answer waits until the term and the vote are durable, but not for a newer configuration. Each takeover makes a
-// new configuration, so a leader whose followers have slow disks would otherwise lose its quorum. Durable calls
-// acknowledge again when one of the three has become durable (R15).
+// The acknowledgement does not wait for a new configuration to become durable. Every new leader sends a new
+// configuration, so a leader whose followers have slow disks would otherwise lose its quorum. Instead, the
+// acknowledgement reports the version that is durable now, and is sent again when the write completes (R15).
 func (c *Core) ackHeartbeat(now Instant) {
-	// A heartbeat is answered only in its own term. The leader takes the answer as proof that this node had the
-	// configuration while it was still in the leader's term (R14).
+	// Never acknowledge a heartbeat from an earlier term. The leader treats the acknowledgement as proof that this node
+	// stored the reported configuration while it was still in the leader's term (R14).
 	if c.heartbeat.seq == 0 || c.heartbeat.term != c.hs.Term {
 		return
 	}
@@ -393,19 +416,21 @@ func (c *Core) ackHeartbeat(now Instant) {
 	c.heartbeat.acked = true
 	ack := Message{
 		Type: MsgHBAck, Seq: c.heartbeat.seq, CfgVersion: c.durableCfg.Version, Fitness: c.reportedFitness(),
-		// The leader's lease must not outlast this node's stickiness, also if their timings differ (R21).
+		// Tell the leader the longest lease that this node's timing settings allow, since they may be shorter than the
+		// leader's own (R21).
 		Attachment: binary.BigEndian.AppendUint64(nil, uint64(c.timing.LeaseDuration())),
 	}
 	ack.Reachable, ack.OK = c.reachableMembers(now)
 	c.send(c.leader, ack)
-	// While a newer configuration is being written, the heartbeat is kept for a second answer.
+	// Forget the heartbeat, unless a newer configuration is still being written. In that case the heartbeat will be
+	// acknowledged again to report the new version.
 	if c.durableCfg.Version == c.hs.Cfg.Version {
 		c.heartbeat = receivedHeartbeat{}
 	}
 }
 
-// stepTimeoutNow campaigns at once, because the leader hands over to this node. It skips the pre-vote, which the voters
-// would refuse while they are sticky to that leader (R22).
+// stepTimeoutNow starts an election immediately, because the leader is transferring leadership to this node. It skips
+// the pre-vote, which the voters would refuse because they have recently heard from that leader (R22).
 func (c *Core) stepTimeoutNow(now Instant, m Message) error {
 	if m.From != c.leader || c.role != RoleFollower || !c.isVoter() {
 		return dropErrorf("TimeoutNow from %s, but the leader is %q", m.From, c.leader)

@@ -2,7 +2,8 @@ package core
 
 import "time"
 
-// Tick lets time pass. Call it at least every quarter of a heartbeat, or after NextTick.
+// Tick advances the core's timers to now, and performs any work that is due. Call it at least four times per heartbeat
+// interval, or after the delay that [Core.NextTick] returns.
 func (c *Core) Tick(now Instant) {
 	if c.hs.Stale {
 		return
@@ -30,12 +31,14 @@ func (c *Core) Tick(now Instant) {
 	c.runCommands(now)
 }
 
-// electionIsDue reports whether a follower has waited long enough for its leader, and may campaign.
+// electionIsDue reports whether this follower's election timeout has expired, and nothing else prevents it from
+// campaigning.
 func (c *Core) electionIsDue(now Instant) bool {
 	if !c.isVoter() {
 		return false
 	}
-	// A node that is behind or unfit would be a poor leader. It waits longer, so that a better one wins (R4, R22).
+	// A node that is behind or unfit would be a poor leader, so it waits longer to let a better candidate win (R4,
+	// R22).
 	timeout := c.timer.after + c.hook.CampaignDelay() + c.fitnessDelay()
 	if now.SinceMin(c.timer.start) < timeout {
 		return false
@@ -43,8 +46,8 @@ func (c *Core) electionIsDue(now Instant) bool {
 	return c.campaignHoldoff.expired(now) && !c.inStallGrace(now) && c.mayCampaign()
 }
 
-// tickPreCandidate repeats the pre-vote until it succeeds or a leader appears. It needs no time limit, because a
-// pre-vote raises no term and so disturbs nobody.
+// tickPreCandidate repeats the pre-vote requests until a majority grants them or a leader appears. There is no time
+// limit, because a pre-vote does not raise any term and so cannot disrupt the cluster.
 func (c *Core) tickPreCandidate(now Instant) {
 	switch {
 	case now.SinceMin(c.roundStart) >= c.timing.MinElection:
@@ -52,15 +55,17 @@ func (c *Core) tickPreCandidate(now Instant) {
 	case now.SinceMin(c.resend) >= c.preVoteInterval(now):
 		c.sendPreVotes(now)
 	default:
-		// This node may have a majority already, and have waited only for a smaller id. See yieldToSmallerID.
+		// This node may already have a majority of pre-votes, and only be waiting for the delay set by
+		// [Core.yieldToSmallerID] to expire.
 		c.maybeStartElection(now)
 	}
 }
 
-// tickCandidate repeats the vote requests, and ends a candidacy that takes too long. The next attempt begins with a
-// pre-vote again, so a candidate that is cut off does not raise its term for ever.
+// tickCandidate repeats the vote requests, and abandons an election that takes too long. The next attempt starts with a
+// pre-vote again, so a partitioned candidate does not keep raising its term.
 func (c *Core) tickCandidate(now Instant) {
-	// After a refusal the limit applies without its doubling, see stepVoteResp.
+	// If a voter has refused, the vote is probably split. Give up after the normal election timeout, without the
+	// backoff that allows for slow voters.
 	likelyLost := c.voteRefused && now.SinceMin(c.candidacyTimer.start) >= c.candidacyLimit
 	if c.candidacyTimer.expired(now) || likelyLost {
 		c.failures++
@@ -78,8 +83,9 @@ func (c *Core) tickCandidate(now Instant) {
 	}
 }
 
-// forgetSilentLeader forgets a leader that has sent no heartbeat for a long time. A voter forgets its leader when it
-// campaigns. A node that does not campaign, such as a learner, would otherwise report a dead leader for ever (R4).
+// forgetSilentLeader clears the known leader if it has not sent a heartbeat for a long time. A voter normally forgets
+// its leader when it campaigns. A node that does not campaign, such as a learner, would otherwise report a dead leader
+// forever (R4).
 func (c *Core) forgetSilentLeader(now Instant) {
 	if c.leader == "" || !c.leaderOverdue(now) {
 		return
@@ -91,7 +97,7 @@ func (c *Core) forgetSilentLeader(now Instant) {
 	}
 }
 
-// timer expires a duration after its start. The zero value has expired.
+// timer is a deadline, stored as a start time and a duration. The zero value has already expired.
 type timer struct {
 	start Instant
 	after time.Duration
@@ -99,8 +105,9 @@ type timer struct {
 
 func (t timer) expired(now Instant) bool { return now.SinceMin(t.start) >= t.after }
 
-// withBackoff doubles a time limit for each failure since the last commit, up to MaxBackoff. With fixed limits, a
-// cluster whose majority needs a slow disk would start one election after the other and finish none (R6).
+// withBackoff doubles the time limit d for each failed candidacy or leadership since the last commit, up to
+// [Timing.MaxBackoff]. With a fixed limit, a cluster whose majority includes a node with a very slow disk would time
+// out in every election, and never get a leader (R6).
 func (c *Core) withBackoff(d time.Duration) time.Duration {
 	for range min(c.failures, 20) {
 		d *= 2
@@ -111,26 +118,27 @@ func (c *Core) withBackoff(d time.Duration) time.Duration {
 	return d
 }
 
-// randTimeout returns a random election timeout between MinElection and twice that.
+// randTimeout returns a random election timeout between one and two times [Timing.MinElection].
 func (c *Core) randTimeout() time.Duration {
 	return c.timing.MinElection + time.Duration(c.opt.Rand(int64(c.timing.MinElection)))
 }
 
-// resetTimer starts a random election timeout, as in Raft.
+// resetTimer restarts the election timer with a random timeout, as in Raft.
 func (c *Core) resetTimer(now Instant) {
 	c.timer = timer{now, c.randTimeout()}
 	c.clearStallGrace()
 }
 
-// resetHeartbeatTimer starts the election timeout after a heartbeat. This timeout is not random. All voters have
-// received the heartbeat at about the same time, so they can take turns in the order of their ids. The first one
-// campaigns as soon as nobody is sticky any more, which is the earliest moment at which it can win (R4).
+// resetHeartbeatTimer restarts the election timer after a heartbeat. Unlike in Raft, this timeout is not random. All
+// voters receive a heartbeat at about the same time, so they can avoid a split vote by campaigning one after another,
+// in the order of their ids. The first voter campaigns just after [Timing.MinElection], which is the earliest time at
+// which the others will vote (R4).
 func (c *Core) resetHeartbeatTimer(now Instant) {
 	turn := time.Duration(c.campaignOrder(c.leader)) * c.campaignSlot()
 	c.timer = timer{now, c.timing.MinElection + c.timing.Epsilon + turn}
 	c.clearStallGrace()
 }
 
-// campaignSlot is the time that one voter has before the next one campaigns. It must be longer than a round trip, or
-// the two would split the votes.
+// campaignSlot returns how much time each voter gets to win an election before the voter with the next id campaigns. It
+// must be longer than a network round trip, or the two would split the vote.
 func (c *Core) campaignSlot() time.Duration { return max(c.timing.Heartbeat, c.timing.MinElection/6) }

@@ -7,26 +7,30 @@ import (
 	"time"
 )
 
-// Timing has the durations of the election. All nodes of a cluster should use the same. If they differ, a lease
-// follows the shortest timings among the voters that it rests on (R21).
+// Timing contains the protocol's timeouts and its assumptions about clocks. All nodes of a cluster should use the same
+// values. If they differ, the leader shortens its lease to what is safe for the voters that acknowledged it (R21).
 type Timing struct {
-	Heartbeat   time.Duration // between two heartbeats of a leader
-	MinElection time.Duration // minET: the shortest election timeout, and how long a voter is sticky
-	// Lease is the upper bound of a leader's lease; LeaseDuration subtracts the margin for clocks. A voter stays sticky
-	// this long after a heartbeat, even if the leader's host refuses connections (R21, R23). It is at most MinElection.
-	// A shorter Lease means that a leader whose process has exited is replaced sooner, and that a leader with late
-	// heartbeats loses its lease sooner. 0: there are no leases, so linearizable reads need a heartbeat round.
+	Heartbeat   time.Duration // the interval between a leader's heartbeats
+	MinElection time.Duration // the shortest election timeout, and how long a voter refuses votes after a heartbeat
+	// Lease is how long a voter refuses votes after a heartbeat even if the leader's host refuses connections. The
+	// leader's lease is slightly shorter (see [Timing.LeaseDuration]). Lease must not exceed [Timing.MinElection] (R21,
+	// R23).
+	//
+	// With a smaller value, a crashed leader is replaced sooner, but a leader whose heartbeats are delayed also loses
+	// its lease sooner. Zero disables leases, so every linearizable read needs a round of heartbeats.
 	Lease time.Duration
-	// Drift is how much faster or slower than true time any clock of the cluster may run (0.01 = 1 %).
+	// Drift is the largest fraction by which any node's clock may run faster or slower than true time. For example,
+	// 0.01 means 1%.
 	Drift float64
 	// Epsilon is subtracted from each lease because clocks have a limited resolution.
 	Epsilon time.Duration
-	// MaxBackoff is the largest value of the limits that double with each failure.
+	// MaxBackoff is the upper bound for the time limits that double after each failed candidacy or leadership.
 	MaxBackoff time.Duration
 }
 
-// DefaultTiming returns the timings of a performance level, 1 being the fastest, for simulated machines that always
-// run their processes in time. For real machines see driver.TimingOf.
+// DefaultTiming returns timings for simulated machines, whose processes are never scheduled late. A performance of 1
+// gives the shortest timeouts, and n multiplies them by n. For real machines, use
+// [github.com/baton-ha/baton/raftify/driver.TimingOf].
 func DefaultTiming(performance int) Timing {
 	p := time.Duration(max(performance, 1))
 	return Timing{
@@ -39,22 +43,22 @@ func DefaultTiming(performance int) Timing {
 	}
 }
 
-// LeaseDuration returns how long a leader's lease lasts after a heartbeat, or 0 without leases. It is a little shorter
-// than Lease, because the lease must end before any voter stops being sticky, even if the leader's clock is slow and
-// the voter's clock is fast (D in R21).
+// LeaseDuration returns how long a leader's lease lasts after it sends a heartbeat, or 0 if leases are disabled. It is
+// slightly shorter than [Timing.Lease], so that the lease expires before any voter is willing to vote again, even if
+// the leader's clock runs slow and the voter's clock runs fast (R21).
 func (t Timing) LeaseDuration() time.Duration { return t.minElapsed(t.Lease) }
 
-// QuorumTimeout returns how long a leader goes on without answers of a majority. It is a little shorter than
-// MinElection, so that the leader steps down before its voters time out (R18).
+// QuorumTimeout returns how long a leader keeps leading without acknowledgements from a majority. It is slightly
+// shorter than [Timing.MinElection], so that the leader steps down before its voters start an election (R18).
 func (t Timing) QuorumTimeout() time.Duration { return t.minElapsed(t.MinElection) }
 
-// minElapsed returns the time that the slowest clock of the cluster shows when d has passed on the fastest, less
-// Epsilon.
+// minElapsed returns the least time that can have passed on one node's clock when d has passed on another node's clock,
+// allowing for [Timing.Drift] and [Timing.Epsilon].
 func (t Timing) minElapsed(d time.Duration) time.Duration {
 	return max(time.Duration(float64(d)*(1-t.Drift)/(1+t.Drift))-t.Epsilon, 0)
 }
 
-// Validate reports all problems of the timings.
+// Validate returns an error that lists all invalid settings, or nil.
 func (t Timing) Validate() error {
 	var errs []error
 	if t.Heartbeat <= 0 {
@@ -87,11 +91,12 @@ func (t Timing) Validate() error {
 	return errors.Join(errs...)
 }
 
-// NextTick returns how long the driver may sleep before the next Tick, if no input arrives. It returns 0 if something
-// is due, and at most one heartbeat. The result may be shorter than necessary.
+// NextTick returns how long the driver may sleep before it calls [Core.Tick], unless other input arrives first. The
+// result is 0 if work is due now, and never more than one heartbeat interval. It may be shorter than necessary.
 //
-// NextTick computes the time only for the two states in which a healthy node spends its life: a leader, and a follower
-// with a leader. The other states have more timers, and get a quarter of a heartbeat.
+// The delay is computed exactly only for the two states in which a healthy node spends nearly all its time: leading,
+// and following a known leader. The other states involve more timers, so they simply tick four times per heartbeat
+// interval.
 func (c *Core) NextTick(now Instant) time.Duration {
 	least := c.timing.Heartbeat / 4
 	var left time.Duration
@@ -104,7 +109,8 @@ func (c *Core) NextTick(now Instant) time.Duration {
 			return least
 		}
 		left = min(c.timing.Heartbeat-now.SinceMax(c.lastHB), c.timing.QuorumTimeout()-now.SinceMax(at))
-	// A refused connection needs no case of its own, because Suspect has shortened the timer.
+	// This case also covers a follower whose leader has refused a connection, because [Core.Suspect] shortens the same
+	// election timer.
 	case c.role == RoleFollower && c.leader != "" && !c.stickinessLifted:
 		left = c.timer.after + c.hook.CampaignDelay() - now.SinceMin(c.timer.start)
 	default:

@@ -11,63 +11,71 @@ import (
 	"time"
 )
 
-// Term numbers the elections. Zero is the time before the first one.
+// Term is an election term, as in Raft. Term 0 precedes the first election.
 type Term uint64
 
-// NodeID names a node. It is unique in the cluster, and the node keeps it when it gets a new disk (see Inc).
+// NodeID names a node. It is unique in the cluster, and stays the same when the node gets a new disk (see [Inc]).
 type NodeID string
 
-// Inc is an incarnation: 128 random bits that are made together with a data directory. A node that comes back with an
-// empty disk has another incarnation and none of the rights of the old one.
+// Inc is an incarnation: the identity of a data directory, consisting of 128 random bits that are generated when the
+// directory is created. A node that returns with an empty disk has a new incarnation, and must join the cluster again
+// before it can vote.
 type Inc [16]byte
 
 // String returns the first four bytes in hex, enough to tell incarnations apart in a log.
 func (i Inc) String() string { return hex.EncodeToString(i[:4]) }
 
-// ClusterID is the hash of the cluster's first configuration. That covers the incarnations of the initial members, so a
-// second bootstrap of the same peer list has another id (R26.1).
+// ClusterID identifies a cluster. It is the hash of the cluster's first configuration, which includes the random
+// incarnations of the initial members. A cluster that is formed again from the same peers with empty disks therefore
+// gets a different id (R26.1).
 type ClusterID [32]byte
 
 // String returns the first four bytes in hex.
 func (c ClusterID) String() string { return hex.EncodeToString(c[:4]) }
 
-// Instant is one reading of three clocks, in nanoseconds since an arbitrary origin that stays fixed for the life of
-// the process. Mono stops while the machine sleeps, Boot does not. An operator may step Real.
+// Instant is a simultaneous reading of three clocks. Each value is in nanoseconds since an arbitrary origin that is
+// fixed for the life of the process.
+//
+//   - [Instant.Mono] is the monotonic clock, which stops while the machine is suspended.
+//   - [Instant.Boot] is like the monotonic clock, but keeps running while the machine is suspended.
+//   - [Instant.Real] is the wall clock, which can jump when someone sets it.
 type Instant struct {
 	Mono, Boot, Real int64
 }
 
-// SinceMax returns the largest time that any of the clocks shows since earlier, never less than 0. Leaders use it for
-// their lease. If a clock jumps ahead, the lease ends too early, which is safe (R21).
+// SinceMax returns the time elapsed since earlier according to whichever clock has advanced the most. The result is
+// never negative. A leader measures its lease this way, so that a clock that stops or jumps can only end the lease
+// early, which is safe (R21).
 func (i Instant) SinceMax(earlier Instant) time.Duration {
 	return time.Duration(max(i.Mono-earlier.Mono, i.Boot-earlier.Boot, i.Real-earlier.Real, 0))
 }
 
-// SinceMin returns the smaller of the times that Mono and Boot show since earlier, never less than 0. Followers use
-// it: to be sticky for too long does no harm (R21).
+// SinceMin returns the time elapsed since earlier according to the monotonic clock or the boot clock, whichever has
+// advanced less. The result is never negative. A follower uses it to measure how long it must refuse votes after a
+// heartbeat, because refusing for too long is safe, while voting too early could break the leader's lease (R21).
 func (i Instant) SinceMin(earlier Instant) time.Duration {
 	return time.Duration(max(min(i.Mono-earlier.Mono, i.Boot-earlier.Boot), 0))
 }
 
-// VoteKind is the state of a node's one vote in a term.
+// VoteKind says whether, and how, a node has used its vote in the current term.
 type VoteKind uint8
 
 // The states of a vote.
 const (
-	// VoteNone means that the vote is still free.
+	// VoteNone means that the node has not voted in this term yet.
 	VoteNone VoteKind = iota + 1
-	// VoteFor means that the node has voted for Vote.ID, or has accepted that node as the leader of the term.
+	// VoteFor means that the node has voted for [Vote.ID], or has accepted that node as the leader of the term.
 	VoteFor
-	// VoteClosed means that the term has a leader, but the node has learned that from a configuration or a commit
-	// certificate, which do not name the leader. A vote for anybody could elect a second leader, so the node votes for
-	// nobody in this term (R11, R15).
+	// VoteClosed means that the node votes for nobody in this term, because the term already has a leader and a vote
+	// could help to elect a second one. It is used when the node does not know who that leader is: it has only seen a
+	// configuration or a commit from the term (R11, R15).
 	VoteClosed
 )
 
-// Vote is the durable vote of the current term.
+// Vote is a node's vote in its current term. It is part of the [HardState].
 type Vote struct {
 	Kind VoteKind
-	ID   NodeID // set for VoteFor
+	ID   NodeID // the node that received the vote; set only for [VoteFor]
 }
 
 // String returns "none", "closed" or the id voted for.
@@ -87,33 +95,38 @@ func (v Vote) String() string {
 type Member struct {
 	ID    NodeID
 	Inc   Inc
-	Addr  string // host:port of the transport
-	Voter bool   // false: learner
+	Addr  string // the host:port at which the member receives messages
+	Voter bool   // false for a learner
 }
 
-// ConfigVersion orders configurations: by the term of the leader that installed them, then by Ver. It has the role that
-// the term and the index of the last log entry have in Raft. Each new leader sets CTerm to its own term, so its
-// configuration wins over one that an earlier leader could not spread any more.
+// ConfigVersion orders configurations, much as the term and index of the last entry order logs in Raft. Versions are
+// compared first by [ConfigVersion.CTerm], the term of the leader that installed the configuration, and then by
+// [ConfigVersion.Ver], which counts the changes.
+//
+// Each new leader relabels its configuration with its own term. That configuration then supersedes any change that an
+// earlier leader started but did not finish distributing.
 type ConfigVersion struct {
 	CTerm Term
 	Ver   uint64
 }
 
-// Compare returns -1, 0 or +1.
+// Compare returns -1 if v is older than o, 0 if they are equal, and +1 if v is newer.
 func (v ConfigVersion) Compare(o ConfigVersion) int {
 	return cmp.Or(cmp.Compare(v.CTerm, o.CTerm), cmp.Compare(v.Ver, o.Ver))
 }
 
-// Configuration is the set of members. Ver 0 means that there is none yet. Members and Admissions are sorted by ID.
-// The slices are never modified once the core has them, so copies may share them.
+// Configuration describes the cluster's membership. A node that has not bootstrapped or joined a cluster yet has the
+// zero value. Members and admissions are sorted by id.
+//
+// The slices must not be modified once the core has the configuration, because copies share them.
 type Configuration struct {
 	Version    ConfigVersion
 	Members    []Member
 	Admissions []Admission
-	Register   []byte // a value of the application, which is replicated together with the members (R27)
+	Register   []byte // a small application-defined value that is replicated with the members (R27)
 }
 
-// Member returns the member with an id.
+// Member returns the member with the given id, and whether it exists.
 func (c Configuration) Member(id NodeID) (Member, bool) {
 	for _, m := range c.Members {
 		if m.ID == id {
@@ -151,7 +164,8 @@ func (c Configuration) Majority() int {
 	return n/2 + 1
 }
 
-// Hash returns the SHA-256 of the members and the admissions. It identifies a configuration of version 1.
+// Hash returns the SHA-256 of the members and the admissions. The hash of a cluster's first configuration becomes its
+// [ClusterID].
 func (c Configuration) Hash() ClusterID {
 	var b bytes.Buffer
 	b.WriteString("baton/config/v1\n")
@@ -172,7 +186,7 @@ func (c Configuration) Hash() ClusterID {
 		}
 	}
 	for _, p := range c.Admissions {
-		put(nil) // no member has an empty id
+		put(nil) // an empty id marks an admission, since no member has one
 		put([]byte(p.ID))
 		put(append([]byte{byte(p.State)}, p.Info...))
 	}
@@ -188,49 +202,100 @@ func NewConfig(key ConfigVersion, members []Member, admissions ...Admission) Con
 	return Configuration{Version: key, Members: ms, Admissions: ps}
 }
 
-// HardState is the state that must survive a crash. The core sends nothing that depends on a change before the driver
-// has reported the write through Durable.
+// HardState is the state that must survive a crash. The core holds back any message that depends on a change to it
+// until the driver has called [Core.Durable] for that write.
 type HardState struct {
 	ClusterID ClusterID
 	ID        NodeID
 	Inc       Inc
-	Boot      uint64 // +1 on each startup, durable before anything is sent
+	Boot      uint64 // the boot number: incremented at each startup, and durable before any message is sent
 	Term      Term
 	Vote      Vote
 	Cfg       Configuration
-	// Promise is the hash of the first configuration that this node has promised to adopt during the bootstrap (R26.1).
+	// Promise is the hash of the first configuration that this node has agreed to adopt while the cluster is being
+	// formed, or zero. See [bootstrap] (R26.1).
 	Promise ClusterID
-	Stale   bool // this directory is a stale copy and is never used again (see ErrStaleDir)
-	// Statements holds the latest statement of each other member, sorted by id. The slice is never modified.
+	Stale   bool // the data directory was found to be outdated and must not be used again; see [ErrStaleDir]
+	// Statements contains the latest [Statement] received from each other member, sorted by id. The slice is shared and
+	// must not be modified.
 	Statements []Statement
 }
 
-// MessageType is the type of a Message. Zero is invalid.
+// MessageType is the type of a [Message]. Zero is invalid.
 type MessageType uint8
 
-// The messages of the election.
+// The message types. Each comment names the fields of [Message] that the type uses in addition to the [Header].
 const (
+	// MsgPreVote asks whether the receiver would vote for the sender in term [Message.NextTerm]. [Message.Cfg] is the
+	// sender's configuration, and [Message.Seq] numbers the round of requests.
 	MsgPreVote MessageType = iota + 1
+	// MsgPreVoteResp responds to [MsgPreVote], and echoes its [Message.NextTerm] and [Message.Seq]. [Message.OK] is set
+	// if the pre-vote is granted.
 	MsgPreVoteResp
+	// MsgVote requests the receiver's vote. [Message.Cfg] is the candidate's configuration. In a leadership transfer,
+	// [Message.TransferOf] is the term of the leader that asked the candidate to campaign.
 	MsgVote
+	// MsgVoteResp responds to [MsgVote]. If the vote is granted, [Message.OK] is set, and [Message.Attachment]
+	// describes the voter's data (see [Hook.Report]).
 	MsgVoteResp
+	// MsgHB is the leader's heartbeat. [Message.Seq] is its sequence number, and [Message.Attachment] comes from
+	// [Hook.HeartbeatAttachment]. [Message.Cfg] is the leader's configuration, or nil if the receiver has it already.
 	MsgHB
+	// MsgHBAck acknowledges the heartbeat with the sequence number [Message.Seq]. It also tells the leader about the
+	// sender:
+	//
+	//   - [Message.CfgVersion] is the version of its latest durable configuration.
+	//   - [Message.Reachable] lists the members that it can reach. The list is valid only if [Message.OK] is set.
+	//   - [Message.Fitness] says how suitable it is as a leader.
+	//   - [Message.Attachment] is its [Timing.LeaseDuration] in nanoseconds, as 8 big-endian bytes.
 	MsgHBAck
+	// MsgTimeoutNow tells the target of a leadership transfer to campaign immediately (R22).
 	MsgTimeoutNow
-	MsgTerm        // answers a message of a lower term: carries the term and the configuration (R2)
-	MsgBootProbe   // bootstrap: the smallest id asks for a BootInfo
-	MsgBootInfo    // bootstrap: id, incarnation and address of the sender
-	MsgBootPropose // bootstrap: a version-1 configuration to promise
-	MsgBootPromise // bootstrap: the promise is durable
-	MsgJoin        // a node that is not a member, or has no leader, asks to be admitted
-	MsgJoinResp    // carries the configuration, and from the leader a token for the next Join
-	MsgPing        // probes a member that sent nothing for a while (R16), or carries a statement (R3.4)
+	// MsgTerm updates a node whose term or configuration is outdated. It carries the sender's term in the header, and
+	// its configuration in [Message.Cfg] (R2).
+	MsgTerm
+	// MsgBootProbe is sent by the node that proposes a new cluster. It asks another initial member to respond with
+	// [MsgBootInfo].
+	MsgBootProbe
+	// MsgBootInfo gives the proposer of a new cluster the sender's incarnation, in the header, and its address, in
+	// [Message.Addr]. [Message.Seq] is a ticket that the next proposal must echo (see [bootstrap.ticket]).
+	MsgBootInfo
+	// MsgBootPropose proposes [Message.Cfg] as the first configuration of a new cluster. [Message.Seq] echoes the
+	// ticket from the receiver's [MsgBootInfo], and [Message.Attachment] is the proposal's number.
+	MsgBootPropose
+	// MsgBootPromise confirms that the sender has durably promised to adopt a proposed first configuration.
+	// [Message.Promise] is the proposal's hash, and [Message.Attachment] echoes the proposal's number.
+	MsgBootPromise
+	// MsgJoin asks for the sender to be added to the cluster, or for its address to be updated to [Message.Addr].
+	// [Message.Seq] echoes the token from the receiver's last [MsgJoinResp], or is 0.
+	MsgJoin
+	// MsgJoinResp responds to [MsgJoin] with the sender's configuration in [Message.Cfg]. A leader that accepts the
+	// request also sends a token in [Message.Seq], which the node must echo to confirm it (see [joinRequest]).
+	MsgJoinResp
+	// MsgPing checks whether a member is reachable (R16), or delivers the sender's [Message.Statement] (R3.4). See
+	// [Core.stepPing] for its uses.
+	MsgPing
+	// MsgPong responds to [MsgPing], and echoes its [Message.Seq]. [Message.OK] is set if the sender's own
+	// [startupCheck] is still in progress.
 	MsgPong
-	MsgExitNotice // a run of a node has ended; only the signed notice in it counts (R23)
-	MsgStale      // evidence for a run that does not count: its directory is a stale copy (R3.6)
-	MsgLeave      // a member asks its leader for a demotion (R16)
-	MsgLeaveResp  // the demotion is settled, or refused: Seq has the reason
-	MsgRegister   // a member asks its leader to change the register (R27)
+	// MsgExitNotice reports that a node's process has exited. The receiver relies only on the signed
+	// [Message.ExitNotice], so it does not matter who sends the message (R23).
+	MsgExitNotice
+	// MsgStale tells the receiver that its data directory is an outdated copy. The evidence, if any, is a
+	// [Message.Statement] or a [Message.ExitNotice] that was signed with the receiver's own key. [Message.Seq] is the
+	// session of the process whose messages the sender refuses (R3.6).
+	MsgStale
+	// MsgLeave asks the leader to demote the sender to a learner. [Message.CfgVersion] is the version of the sender's
+	// configuration. [Message.OK] allows the demotion even if only one voter would remain (R16).
+	MsgLeave
+	// MsgLeaveResp responds to [MsgLeave]. If [Message.OK] is set, the demotion is complete. Otherwise the request was
+	// refused, and [Message.Seq] is the reason: [leaveUnsafe] or [leaveSingleVoter].
+	MsgLeaveResp
+	// MsgRegister asks the leader to read or update [Configuration.Register]. [Message.Attachment] is the request, and
+	// [Message.Seq] identifies it (R27).
+	MsgRegister
+	// MsgRegisterResp responds to [MsgRegister], and echoes its [Message.Seq]. [Message.Attachment] is the register's
+	// value.
 	MsgRegisterResp
 	msgEnd
 )
@@ -252,36 +317,19 @@ func (t MessageType) String() string {
 	return fmt.Sprintf("MessageType(%d)", uint8(t))
 }
 
-// Header is part of every message of both layers.
+// Header identifies the sender and the receiver of a message. The core's messages and the application's messages use
+// the same header.
 type Header struct {
 	ClusterID ClusterID
 	From, To  NodeID
 	Inc       Inc    // the sender's incarnation
-	Boot      uint64 // the sender's boot number
-	Session   uint64 // random for each run: two processes on one directory differ in it
+	Boot      uint64 // the sender's boot number, which increases with each restart
+	Session   uint64 // random for each process, to tell apart two processes that have the same boot number
 	Term      Term   // the sender's term
 }
 
-// Message is one message of the election. Its Type determines the fields that count besides the header:
-//
-//	PreVote      NextTerm, Seq (round), Cfg, ExitNotice     VoteResp  OK, Attachment (of the Hook)
-//	PreVoteResp  NextTerm, Seq (round), OK                  Vote      Cfg, TransferOf, ExitNotice
-//	HB           Seq, Cfg (nil: unchanged), Attachment (of the Hook)
-//	HBAck        Seq, CfgVersion, OK (Reachable is valid), Reachable, Fitness
-//	TimeoutNow   -                                          Term      Cfg
-//	BootProbe    -                                          BootInfo  Addr, Seq (ticket)
-//	BootPropose  Cfg, Seq (ticket), Attachment (number)     BootPromise  Promise, Attachment (number)
-//	Join         Addr, Seq (token)                          JoinResp  Cfg, Seq (token)
-//	Ping         Seq (session if the sender wants a Pong, or 0), Statement (of the sender)
-//	Pong         Seq (of the Ping), OK (the sender still checks its own directory)
-//	ExitNotice   ExitNotice
-//	Stale        Statement, ExitNotice (both of the receiver), Seq (session of the run that does not count)
-//	Leave        CfgVersion, OK (one voter may remain)      LeaveResp OK, Seq (reason)
-//	Register     Seq (of the request), Attachment           RegisterResp  Seq (of the Register), Attachment (value)
-//
-// For tickets and numbers see bootstrap, and for tokens see joinRequest.
-//
-// The Attachment of an HBAck is the sender's Timing.LeaseDuration: nanoseconds, 8 bytes, big-endian.
+// Message is a message of the election protocol. Which fields are used depends on the [MessageType], and is documented
+// with each type's constant.
 type Message struct {
 	Type MessageType
 	Header
@@ -296,19 +344,23 @@ type Message struct {
 	Addr       string
 	Promise    ClusterID
 	Attachment []byte
-	// ExitNotice, in a PreVote or Vote, proves that the old leader has exited, so that the receiver need not be sticky
-	// any more. The driver has verified its signature.
+	// ExitNotice proves that a node's process has exited. A candidate attaches the old leader's notice to [MsgPreVote]
+	// and [MsgVote], so that the receiver can vote without waiting for that leader's lease to expire. The driver has
+	// verified the signature.
 	ExitNotice *ExitNotice
-	// Statement describes the sender, or in MsgStale the receiver. The driver has verified its signature. A message
-	// with Cfg also has the first statement of the sender's run, until the receiver has answered that statement. So the
-	// receiver can detect a stale copy before it adopts the configuration (R3.9).
+	// Statement is the sender's signed high-water mark, or in [MsgStale] the receiver's. The driver has verified the
+	// signature.
+	//
+	// Besides [MsgPing], any message with a configuration may carry a statement. It lets the receiver check that the
+	// sender was not restored from a backup before adopting that configuration; see [Core.checkConfigSender] (R3.9).
 	Statement *Statement
 }
 
 // Role is a node's part in the current term.
 type Role uint8
 
-// The roles. A leader that has not finished its takeover is RoleLeader with Status.TakingOver set.
+// The roles. A node that has won the election but not yet finished its takeover has [RoleLeader], with
+// [Status.TakingOver] set.
 const (
 	RoleFollower Role = iota + 1
 	RolePreCandidate
@@ -334,38 +386,41 @@ func (r Role) String() string {
 	return fmt.Sprintf("Role(%d)", uint8(r))
 }
 
-// Status is a snapshot of the core for readers outside of the owner loop.
+// Status is a snapshot of the core's state. Unlike the [Core] itself, it may be read from other goroutines.
 type Status struct {
 	Term         Term
 	Vote         Vote
 	Role         Role
-	TakingOver   bool // leads the term, and its takeover is not done yet
+	TakingOver   bool // this node has won the election, but is still adopting its voters' latest data
 	Transferring bool
 	Leader       NodeID // "" if unknown
 	Cfg          Configuration
-	// DurableCfg is the latest configuration that is durable here. Cfg may be newer, and a crash could lose that one,
-	// so a leader counts acknowledgements with DurableCfg (R10).
+	// DurableCfg is the latest configuration that is durable on this node. A leader counts the majority for a commit in
+	// this configuration, because [Status.Cfg] may be newer and could still be lost in a crash (R10).
 	DurableCfg Configuration
 	ClusterID  ClusterID
 	Inc        Inc
 	Boot       uint64
-	Backoff    int // failures since the last commit; the limits double with each (R6)
+	Backoff    int // failed candidacies and leaderships since the last commit; each doubles the time limits (R6)
 	Lease      Lease
-	Fitness    Fitness // of this node
-	// CheckingDir is set during the startup check, in which the node asks the members whether they remember more than
-	// its directory has. During the check the node must not vote or acknowledge data (R3.7).
+	Fitness    Fitness // how suitable this node is as a leader
+	// CheckingDir is set while a node that has just started is asking the other members whether its data directory is
+	// outdated, as it would be after a restore from a backup. Until this [startupCheck] ends, the node must not vote or
+	// acknowledge data (R3.7).
 	CheckingDir bool
 }
 
-// Lease is a leader's right to act as the only one. It is a value, so reading it never blocks. A process may be paused
-// at any moment. So each reader compares the lease with the clock at the moment of use, and never keeps the result
-// (R21).
+// Lease is a period during which no other node can become the leader. It is a plain value, so reading it never blocks.
+//
+// Call [Lease.Left] with the current time whenever you rely on the lease, and never cache the result. The process may
+// be paused at any moment, and the lease can expire during the pause (R21).
 type Lease struct {
-	Valid bool // false: there is no lease, whatever the clock says
+	Valid bool // if false, there is no lease, regardless of the time
 	Term  Term
-	// Start is the quorum time: a majority has acknowledged a heartbeat that was sent then or later.
+	// Start is when the lease was last renewed: a majority of the voters has acknowledged heartbeats that were sent at
+	// or after this time.
 	Start Instant
-	D     time.Duration // how long the lease lasts from Start
+	D     time.Duration // the duration of the lease, measured from [Lease.Start]
 }
 
 // Left returns how long the lease is still valid at now, or 0.

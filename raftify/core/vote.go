@@ -7,13 +7,15 @@ import (
 
 // An election has four steps:
 //
-//  1. preCampaign asks the voters whether they would vote for this node.
-//  2. campaign raises the term and writes this node's own vote. onSelfVoteDurable then requests the others.
-//  3. stepVote grants a vote. The answer carries a report of the voter's data.
-//  4. maybeBecomeLeader makes the node the leader, and starts the takeover with the reports of its majority.
+//  1. [Core.preCampaign] asks the voters whether they would vote for this node.
+//  2. [Core.campaign] starts a new term and writes this node's own vote to disk. [Core.onSelfVoteDurable] then requests
+//     the other votes.
+//  3. Each voter decides in [Core.stepVote]. A granted vote includes a report that describes the voter's data.
+//  4. [Core.maybeBecomeLeader] makes the candidate the leader, which then uses the reports to fetch any data that it
+//     lacks.
 
-// preCampaign starts a pre-vote: the node asks whether it could win, without raising any term. A node that is cut off
-// therefore stays in its term, and does not depose a working leader when it returns (R4).
+// preCampaign starts a pre-vote, in which this node asks whether it could win an election without raising anyone's
+// term. A partitioned node therefore stays in its term, and does not depose a healthy leader when it reconnects (R4).
 func (c *Core) preCampaign(now Instant) {
 	c.role = RolePreCandidate
 	c.yielded = false
@@ -34,8 +36,8 @@ func (c *Core) preCampaign(now Instant) {
 	c.startPreVoteRound(now)
 }
 
-// startPreVoteRound starts a new round of pre-votes. It discards the old grants, because those voters may have a leader
-// again. A round lasts MinElection, so answers may take that long.
+// startPreVoteRound starts a new round of pre-votes, which lasts for [Timing.MinElection]. Pre-votes from the previous
+// round are discarded, because those voters may have heard from a leader since.
 func (c *Core) startPreVoteRound(now Instant) {
 	c.roundSeq++
 	c.roundStart = now
@@ -43,11 +45,12 @@ func (c *Core) startPreVoteRound(now Instant) {
 	c.sendPreVotes(now)
 }
 
-// sendPreVotes asks each voter that has not granted this round yet, this node included.
+// sendPreVotes requests a pre-vote from each voter that has not granted one in this round. It also grants this node's
+// own pre-vote, if that is allowed.
 func (c *Core) sendPreVotes(now Instant) {
 	c.resend = now
-	// This node is a voter like any other: while it is sticky, it must not count itself. The leader's lease may rest on
-	// its acknowledgement (R6).
+	// While this node would refuse other candidates because it recently heard from the leader, it must refuse itself
+	// too. The leader's lease may depend on this node just as on any other voter (R6).
 	if !c.isSticky(now) {
 		c.grants[c.hs.ID] = true
 	}
@@ -63,8 +66,9 @@ func (c *Core) sendPreVotes(now Instant) {
 	c.maybeStartElection(now)
 }
 
-// preVoteInterval returns how long to wait before the pre-votes are repeated. After the loss of a leader all voters
-// stop being sticky at about the same time, some a moment after this node.
+// preVoteInterval returns how long to wait before repeating the pre-vote requests. The interval is shorter at first.
+// After a leader fails, all voters become willing to vote at about the same time, so a voter that has just refused will
+// probably agree a moment later.
 func (c *Core) preVoteInterval(now Instant) time.Duration {
 	if now.SinceMin(c.preCampaignAt) < c.timing.Heartbeat {
 		return c.campaignStagger()
@@ -72,16 +76,19 @@ func (c *Core) preVoteInterval(now Instant) time.Duration {
 	return c.timing.Heartbeat
 }
 
-// maybeStartElection starts the real election once a majority has granted the pre-vote.
+// maybeStartElection starts the real election once a majority has granted the pre-vote, unless this node is waiting for
+// another candidate (see [Core.yieldToSmallerID]).
 func (c *Core) maybeStartElection(now Instant) {
 	if len(c.grants) >= c.hs.Cfg.Majority() && c.yieldTimer.expired(now) {
 		c.campaign(now, 0)
 	}
 }
 
-// yieldToSmallerID lets a node with a smaller id campaign first, after this node has granted it a pre-vote. When a
-// leader fails, two followers may time out at the same moment, grant each other's pre-votes, and split the votes. The
-// delay is short and happens once for each pre-candidacy, so it does no harm if the other node cannot win.
+// yieldToSmallerID briefly delays this node's own election after it has granted a pre-vote to a node with a smaller id.
+// Without the delay, two followers that time out at the same moment could grant each other's pre-votes, both campaign,
+// and split the vote.
+//
+// A pre-candidate yields only once, so a node that cannot win does not hold it back indefinitely.
 func (c *Core) yieldToSmallerID(now Instant, other NodeID) {
 	if other > c.hs.ID {
 		return
@@ -93,17 +100,17 @@ func (c *Core) yieldToSmallerID(now Instant, other NodeID) {
 	c.yieldTimer = timer{now, 2 * c.campaignSlot()}
 }
 
-// stepPreVote answers whether this node would vote for the sender in the next term. It changes neither the term nor the
-// vote, so it may grant pre-votes to several nodes. A refusal is answered too: the term in its header corrects a sender
-// that is behind (R2, R4).
+// stepPreVote tells the sender whether this node would vote for it in the next term. It changes neither the term nor
+// the vote, so it may grant pre-votes to several nodes. It also responds when it refuses, so that a sender with an
+// outdated term learns the current one (R2, R4).
 func (c *Core) stepPreVote(now Instant, m Message) error {
 	grant := false
 	switch {
 	case m.NextTerm <= c.hs.Term:
 		c.reportVoteRefused(m.From, "pre-vote for term %d", m.NextTerm)
 	case m.Cfg == nil || m.Cfg.Version.Compare(c.hs.Cfg.Version) < 0:
-		// The vote would be refused as well, see stepVote. The sender gets the newer configuration for its next
-		// attempt.
+		// The sender's configuration is outdated, so [Core.stepVote] would refuse the real vote too. Send it the newer
+		// configuration for its next attempt.
 		c.reportVoteRefused(m.From, "pre-vote with an older configuration")
 		c.sendTerm(m.From)
 	case c.isStickyAgainst(now, m.From):
@@ -119,22 +126,22 @@ func (c *Core) stepPreVote(now Instant, m Message) error {
 	return nil
 }
 
-// postponeCampaignAfterExit gives another node time to win, after this follower has granted it a pre-vote. When the
-// leader has exited, the voters' turns are only moments apart, so this node would otherwise campaign during the other
-// node's election.
+// postponeCampaignAfterExit delays this follower's own campaign after it has granted a pre-vote, to give the other node
+// time to win. This is needed only when the leader seems to have exited: the voters then campaign in quick succession,
+// so this node would otherwise disrupt the other node's election.
 func (c *Core) postponeCampaignAfterExit(now Instant) {
 	if !c.leaderSeemsDown() || c.role != RoleFollower || c.fitness == Unable {
 		return
 	}
-	// A node that cannot win repeats its pre-votes for ever. So this node waits only once: if the timer has this
-	// duration already, it is not started again.
+	// Postpone the campaign only once, because a node that cannot win repeats its pre-vote requests forever. If the
+	// timer already has this duration, an earlier request has set it.
 	wait := c.timing.Heartbeat + c.campaignStagger()*time.Duration(c.campaignOrder(""))
 	if c.timer.after != wait {
 		c.timer = timer{now, wait}
 	}
 }
 
-// stickyReason explains for logs why this node is sticky.
+// stickyReason returns a phrase for the log that explains why this node refuses to vote.
 func (c *Core) stickyReason() string {
 	switch c.leader {
 	case "":
@@ -145,17 +152,17 @@ func (c *Core) stickyReason() string {
 	return "sticky to leader " + string(c.leader)
 }
 
-// reportVoteRefused reports a refused pre-vote or vote to the driver's log.
+// reportVoteRefused emits an event for a refused pre-vote or vote, which the driver can log.
 func (c *Core) reportVoteRefused(who NodeID, format string, args ...any) {
 	c.emitEvent(Event{Kind: EventVoteRefused, Peer: who, Detail: fmt.Sprintf(format, args...)})
 }
 
-// stepPreVoteResp counts a granted pre-vote.
+// stepPreVoteResp counts a granted pre-vote, and starts the election if this node now has a majority.
 func (c *Core) stepPreVoteResp(now Instant, m Message) {
 	if c.role != RolePreCandidate || !m.OK {
 		return
 	}
-	// The answer belongs to an earlier round. Its sender may have a leader again.
+	// Ignore a response from an earlier round, because its sender may have heard from a leader since.
 	if m.Seq != c.roundSeq || m.NextTerm != c.hs.Term+1 {
 		return
 	}
@@ -166,20 +173,21 @@ func (c *Core) stepPreVoteResp(now Instant, m Message) {
 	c.maybeStartElection(now)
 }
 
-// campaign raises the term and votes for this node. transferOf is the term whose leader has asked this node to
-// campaign, or 0.
+// campaign starts a new term and votes for this node. In a leadership transfer, transferOf is the term of the leader
+// that asked this node to campaign. Otherwise it is 0.
 //
-// The other votes are requested only when the local vote is durable, see onSelfVoteDurable. Otherwise the node could
-// crash, forget its vote, and vote for another node in a term in which it has counted itself (R6).
+// The other votes are requested only after this node's own vote is durable, in [Core.onSelfVoteDurable]. Otherwise the
+// node could count its own vote, crash, and then vote for another candidate in the same term (R6).
 func (c *Core) campaign(now Instant, transferOf Term) {
-	// A sticky node refuses its vote to everybody, itself included, because a lease may rest on it (R6). A transfer is
-	// the exception: the leader has given up its lease before it asked (R22).
+	// A node that has recently heard from the leader must not vote for anyone, including itself, because the leader's
+	// lease may depend on it (R6). A leadership transfer is exempt, since the leader has already given up its lease
+	// (R22).
 	isTransfer := transferOf != 0 && transferOf == c.hs.Term
 	if c.isSticky(now) && !isTransfer {
 		return
 	}
 	term := c.hs.Term + 1
-	if !isTransfer { // the voters end their stickiness only for the very next term (R22)
+	if !isTransfer { // a transfer must not skip terms, because voters honour it only for the very next term (R22)
 		term = max(term, c.opt.MinTerm)
 	}
 	c.setTerm(now, term, "campaigning")
@@ -195,8 +203,8 @@ func (c *Core) campaign(now Instant, transferOf Term) {
 	c.notifyHook(now)
 }
 
-// onSelfVoteDurable counts the candidate's own vote, with its report, and requests the others. A single voter wins
-// here.
+// onSelfVoteDurable counts the candidate's own vote once it is on disk, and requests the other votes. If this node is
+// the only voter, it wins immediately.
 func (c *Core) onSelfVoteDurable(now Instant) {
 	if c.role != RoleCandidate || c.votes != nil {
 		return
@@ -207,7 +215,7 @@ func (c *Core) onSelfVoteDurable(now Instant) {
 	c.maybeBecomeLeader(now)
 }
 
-// requestVotes asks each voter whose vote is still missing.
+// requestVotes sends a vote request to each voter that has not voted for this node yet.
 func (c *Core) requestVotes() {
 	cfg := c.hs.Cfg
 	for _, id := range cfg.Voters() {
@@ -218,30 +226,33 @@ func (c *Core) requestVotes() {
 	}
 }
 
-// stepVote answers a vote request (R5). As in Raft, a node votes at most once in a term, and the vote is durable before
-// the answer leaves. Any two majorities share a voter, so a term has at most one leader.
+// stepVote responds to a vote request (R5). As in Raft, a node votes at most once per term, and makes the vote durable
+// before it responds. Any two majorities share a voter, so a term has at most one leader.
 //
-// Unlike in Raft, the voter does not compare its data with the candidate's. It reports its data with the vote, and the
-// winner fetches what it lacks, see maybeBecomeLeader.
+// Unlike in Raft, the voter does not compare its data with the candidate's. It attaches a description of its data to
+// the vote, and the winner fetches whatever it lacks. See [Core.maybeBecomeLeader].
 func (c *Core) stepVote(now Instant, m Message) error {
 	if m.Cfg == nil {
 		return dropErrorf("vote request without a configuration")
 	}
-	// This directory may be a stale copy, which has forgotten an earlier vote in this term (R3.7).
+	// Do not vote until the startup check has ended. If the data directory was restored from a backup, this node may
+	// already have voted in this term and forgotten it (R3.7).
 	if c.startupCheck.on {
 		c.reportVoteRefused(m.From, "vote for term %d during the check of this directory", m.Term)
 		c.sendWhenDurable(m.From, Message{Type: MsgVoteResp}, false)
 		return nil
 	}
 
-	// Stickiness is judged before the term rises, because setTerm forgets the leader. It does not apply if the leader
-	// of this node's term has handed over to the sender: that leader has given up its lease (R22). The lease of a later
-	// leader is not affected, since the exception holds for this one term only.
+	// A node that has recently heard from its leader is sticky: it refuses votes to protect that leader's lease.
+	// Evaluate this before adopting the candidate's term, because [Core.setTerm] forgets who the leader is.
+	//
+	// A leadership transfer overrides stickiness, because the leader has given up its lease. The transfer must come
+	// from the leader of this node's current term, so that a delayed request cannot break a later leader's lease (R22).
 	isTransfer := m.TransferOf > 0 && m.TransferOf == c.hs.Term && m.Term == c.hs.Term+1
 	sticky := c.isStickyAgainst(now, m.From) && !isTransfer
 	if m.Term > c.hs.Term && sticky {
-		// This node does not even adopt the higher term. Its next answer to the leader would carry that term, and
-		// depose a leader that works (R2).
+		// Refuse without adopting the higher term. Otherwise this node's next message to its leader would carry that
+		// term, and force a healthy leader to step down (R2).
 		c.reportVoteRefused(m.From, "vote for term %d while %s", m.Term, c.stickyReason())
 		c.sendWhenDurable(m.From, Message{Type: MsgVoteResp}, false)
 		return nil
@@ -250,22 +261,23 @@ func (c *Core) stepVote(now Instant, m Message) error {
 		c.setTerm(now, m.Term, "vote request from "+string(m.From))
 	}
 
-	// A vote that was given is confirmed again, sticky or not, because the first answer may have been lost. If this
-	// node has become sticky to another leader of the same term since, that leader has won the term already and the
-	// sender cannot win it.
+	// If this node has already voted for the sender, grant the vote again, because the first response may have been
+	// lost. This is safe even if the node has heard from another leader of this term since: that leader has won the
+	// term, so the sender cannot.
 	again := c.hs.Vote.Kind == VoteFor && c.hs.Vote.ID == m.From
 	free := c.hs.Vote.Kind == VoteNone
 	switch {
 	case m.Term < c.hs.Term:
 		c.reportVoteRefused(m.From, "vote for old term %d", m.Term)
 	case m.Cfg.Version.Compare(c.hs.Cfg.Version) < 0:
-		// This takes the place of Raft's comparison of logs. A candidate with an outdated configuration would count a
-		// majority of the wrong voters. A configuration is replaced only when a majority has it (R14), and that
-		// majority refuses such a candidate here.
+		// Refuse a candidate with an outdated configuration, because it would count a majority of the wrong voters.
+		// This check replaces Raft's log comparison. A configuration is replaced only after a majority has stored it
+		// (R14), so that majority blocks every candidate with an older one.
 		c.reportVoteRefused(m.From, "vote with an older configuration")
 		c.sendTerm(m.From)
 	case sticky && free:
-		// Another message has raised the term before this request. The old leader's lease may still be valid.
+		// This node is already in the candidate's term, because another message raised it. But it heard from the old
+		// leader recently, so that leader's lease may still be valid.
 		c.reportVoteRefused(m.From, "vote for term %d while %s", m.Term, c.stickyReason())
 	case !again && !free:
 		c.reportVoteRefused(m.From, "vote for term %d was given to %v", m.Term, c.hs.Vote)
@@ -280,8 +292,8 @@ func (c *Core) stepVote(now Instant, m Message) error {
 	return nil
 }
 
-// grantVote gives the vote of this term to a candidate. This node also starts a new election timeout and ends its own
-// pre-vote, so that it does not interrupt the node that it has voted for.
+// grantVote votes for a candidate in the current term. It also restarts the election timer and abandons any pre-vote of
+// this node's own, so that this node does not disrupt the candidate.
 func (c *Core) grantVote(now Instant, candidate NodeID) {
 	c.setVote(Vote{Kind: VoteFor, ID: candidate})
 	c.resetTimer(now)
@@ -293,20 +305,21 @@ func (c *Core) grantVote(now Instant, candidate NodeID) {
 	c.notifyHook(now)
 }
 
-// stepVoteResp records a vote of the current term. A winner still collects votes during its takeover, because it may
-// need another majority, see CmdMoreVotes.
+// stepVoteResp records a response to this node's vote request. A winner keeps collecting votes during its takeover,
+// because it may need them if it cannot fetch the data that the first majority reported. See [CmdMoreVotes].
 func (c *Core) stepVoteResp(now Instant, m Message) {
 	if c.role != RoleCandidate && !c.takingOver {
 		return
 	}
-	// No vote counts before the local one is durable, and only the votes of this node's own configuration count (R6).
+	// Ignore votes until this node's own vote is durable, and ignore nodes that are not voters in this node's
+	// configuration (R6).
 	if c.votes == nil || !c.hs.Cfg.IsVoter(m.From) {
 		return
 	}
 	if !m.OK {
-		// Usually the voter has given its vote of this term to another node. The doubled limit of a candidacy is meant
-		// for slow voters, not for a split vote, so tickCandidate now uses the plain limit. Otherwise the only node
-		// that reaches a majority could wait half a minute in a term that it cannot win (I14).
+		// A refusal usually means a split vote, so tell [Core.tickCandidate] to give up after the normal election
+		// timeout. The longer timeout that applies after failed elections is meant for slow voters. Here it could keep
+		// this node waiting for up to [Timing.MaxBackoff] in a term that it cannot win (I14).
 		c.voteRefused = true
 		return
 	}
@@ -321,7 +334,8 @@ func (c *Core) stepVoteResp(now Instant, m Message) {
 	c.maybeBecomeLeader(now)
 }
 
-// reportLateVotes passes votes to the hook that came after the majority, if the hook has asked for them.
+// reportLateVotes calls [Hook.Elected] again if more votes have arrived since the last call, and the hook has asked for
+// them with [CmdMoreVotes].
 func (c *Core) reportLateVotes(now Instant) {
 	if c.wantsMoreVotes && len(c.votes) > c.votesReported {
 		c.votesReported = len(c.votes)
@@ -329,7 +343,7 @@ func (c *Core) reportLateVotes(now Instant) {
 	}
 }
 
-// voteReports returns the reports of all votes so far, sorted by voter.
+// voteReports returns the reports attached to the votes received so far, sorted by voter id.
 func (c *Core) voteReports() []Report {
 	out := make([]Report, 0, len(c.votes))
 	for _, id := range sortedKeys(c.votes) {
@@ -340,16 +354,18 @@ func (c *Core) voteReports() []Report {
 
 // maybeBecomeLeader makes this node the leader once a majority has voted for it, and starts the takeover (R6).
 //
-// The voters did not compare data, so the winner may lack committed data. But all that an earlier leader could commit
-// is on a majority, and so on at least one of these voters. They wrote their reports after they had moved to this term,
-// when they could no longer acknowledge anything to an earlier leader. So the best report covers all of it. The
-// takeover adopts that data:
+// Voters do not compare their data with the candidate's, so the winner may lack committed data. The takeover is the
+// phase in which it fetches that data. Anything that an earlier leader committed is stored on a majority, and therefore
+// on at least one node that voted for the winner. Each voter described its data after it had stopped acknowledging
+// earlier leaders, so the most up-to-date of these reports covers every commit.
 //
-//  1. Hook.Elected passes the reports to the application, which fetches the best data.
-//  2. The application queues the write of that data, and sends CmdTakeoverWriting. The core labels its configuration
-//     with the new term.
-//  3. Hook.TakeoverDurable reports that the label is durable.
-//  4. The application sends CmdTakeoverDone. Only then does the node act as the leader.
+// The takeover has four steps:
+//
+//  1. [Hook.Elected] passes the reports to the application, which fetches the most up-to-date data.
+//  2. The application queues the write of that data, and issues [CmdTakeoverWriting]. The core relabels its
+//     configuration with the new term.
+//  3. [Hook.TakeoverDurable] reports that the relabelled configuration is durable.
+//  4. The application issues [CmdTakeoverDone]. Only then does the node act as the leader.
 func (c *Core) maybeBecomeLeader(now Instant) {
 	if len(c.votes) < c.hs.Cfg.Majority() {
 		return
@@ -368,6 +384,7 @@ func (c *Core) maybeBecomeLeader(now Instant) {
 	c.emitEvent(Event{Kind: EventElected})
 	c.notifyHook(now)
 	c.hook.Elected(now, c.hs.Term, reports)
-	// Heartbeats begin before the takeover is done. It may take long, and the voters must not time out meanwhile.
+	// Start sending heartbeats now. Fetching the missing data may take a long time, and the voters must not start
+	// another election in the meantime.
 	c.broadcastHeartbeat(now)
 }
