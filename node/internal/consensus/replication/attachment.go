@@ -9,8 +9,8 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// This file encodes the attachments: the chain's parts of votes and heartbeats. The election core carries them as
-// opaque bytes, so it needs no knowledge of blocks.
+// This file encodes attachments: the data that the chain adds to votes and heartbeats. The election core carries
+// attachments as opaque bytes, so it does not need to know about blocks.
 
 var errMalformedAttachment = errors.New("invalid attachment length or version")
 
@@ -20,8 +20,8 @@ const (
 	heartbeatLen      = 1 + 40 + 40 + 8
 )
 
-// heartbeat is the chain's part of a heartbeat: the leader's takeover block, its latest commit of this term (zero for
-// none) and its tip.
+// heartbeat is the data that the leader's chain attaches to each heartbeat: the leader's [Chain.takeoverBlock], the
+// latest block that it has committed in this term (zero if there is none), and the height of its tip.
 type heartbeat struct {
 	takeover, commit Ref
 	tip              block.Height
@@ -38,8 +38,8 @@ func decodeRef(b []byte) (r Ref) {
 	return r
 }
 
-// encodePosition returns the attachment of a vote. lost means that the voter's disk has lost some blocks of this
-// position, so the winner must fetch them elsewhere.
+// encodePosition encodes position r as the attachment of a vote. lost means that the voter's disk has lost some of the
+// blocks up to r, so the election winner must fetch them from another node.
 func encodePosition(r Position, lost bool) []byte {
 	b := appendRef(binary.BigEndian.AppendUint64([]byte{attachmentVersion}, uint64(r.SyncedTerm)), r.Tip)
 	if lost {
@@ -70,10 +70,10 @@ func decodeHeartbeat(b []byte) (heartbeat, error) {
 	}, nil
 }
 
-// EncodePosition returns the attachment of a vote with the position r.
+// EncodePosition encodes position r as the attachment of a vote.
 func EncodePosition(r Position) []byte { return encodePosition(r, false) }
 
-// DecodePosition returns the position in the attachment of a vote.
+// DecodePosition decodes the position from the attachment of a vote.
 func DecodePosition(b []byte) (Position, error) {
 	r, _, err := decodePosition(b)
 	return r, err

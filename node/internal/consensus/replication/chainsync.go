@@ -7,38 +7,42 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// This file has the SYNC, by which a node adopts a chain from elsewhere: as the winner of an election, as the follower
-// of a new leader, after a commit certificate, or to repair its disk.
+// This file implements SYNC, the operation with which a node adopts blocks from another node's chain. A node performs a
+// SYNC when it wins an election, follows a new leader, learns of a commit that it has missed, or repairs its disk.
 //
-// A Raft follower repairs its log entry by entry, and each entry carries its own term. Here one synced term describes
-// the whole chain, and claims that it is a prefix of that term's chain up to at least the takeover block. With half of
-// the new blocks, or with an old tail left in place, the claim would be false, and the node's vote could win a takeover
-// with a chain that lacks a committed block. So a node first gathers and executes all blocks in a cache. Then one
-// atomic write cuts its chain at the fork, appends the blocks and sets the synced term (R7).
+// A Raft follower repairs its log entry by entry, and each entry carries its own term. Here, a single synced term
+// labels the whole chain. The label claims that the chain is a prefix of that term's leader's chain, and contains every
+// block that was committed in earlier terms.
+//
+// That claim would be false if a crash left only some of the new blocks on disk, or left old blocks after them. The
+// next election winner could then adopt this chain although it lacks a committed block. A node therefore first collects
+// and executes all the blocks in a cache. A single atomic write then truncates its chain where the two chains diverge,
+// appends the blocks, and sets the synced term (R7).
 
-// syncJob is one SYNC in progress: it brings the block target into the local chain, and term becomes the synced term.
-// One job runs at a time, and nextSyncJob selects it.
+// syncJob describes a SYNC in progress: the node fetches and executes the blocks up to a target block, and then adopts
+// them in one atomic write. Only one job runs at a time, and [Chain.nextSyncJob] selects it.
 type syncJob struct {
 	kind   jobKind
-	target Ref
-	term   core.Term
-	// prefer lists the peers that are asked for blocks first.
+	target Ref       // the last block to adopt
+	term   core.Term // the term of the leader whose chain is being adopted
+	// prefer lists the peers to ask first for missing blocks.
 	prefer []core.NodeID
-	// cert is the certificate of a jobCommit.
+	// cert is the commit certificate that a [jobCommit] applies.
 	cert CommitRecord
 }
 
 type jobKind uint8
 
 const (
-	jobTakeover jobKind = iota + 1 // the winner adopts the greatest position (R6)
-	jobSync                        // a follower adopts the leader's chain up to the takeover block (R7)
-	jobCommit                      // a certificate is newer than the local position (R11)
-	jobRepair                      // the node fetches missing blocks of its own chain (R25)
+	jobTakeover jobKind = iota + 1 // an election winner adopts the most up-to-date chain of its voters (R6)
+	jobSync                        // a follower adopts the chain that a new leader has inherited (R7)
+	jobCommit                      // a node catches up to a block that it has learned is committed (R11)
+	jobRepair                      // a node fetches acknowledged blocks that its disk has lost (R25)
 )
 
-// scheduleSync selects the next job and advances it. It is called after every change that may affect the choice. A
-// finished job may enable another one; the bound on the loop keeps a single step short.
+// scheduleSync selects the [syncJob] that the current state requires, and advances it as far as possible. It is called
+// after every change that may affect the selection. Finishing one job may enable another, so it loops, but with a bound
+// that keeps a single step short.
 func (c *Chain) scheduleSync() {
 	for range 64 {
 		j := c.nextSyncJob()
@@ -55,31 +59,33 @@ func (c *Chain) scheduleSync() {
 	}
 }
 
-// nextSyncJob returns the job that the current state calls for, or nil. A certificate comes first in every role that
-// may sync, because its blocks are certainly committed and no later job will have to cut them.
+// nextSyncJob returns the [syncJob] that the current state requires, or nil. Catching up to a known commit takes
+// priority over the other jobs, because no later job will ever have to truncate committed blocks.
 func (c *Chain) nextSyncJob() *syncJob {
 	own := Position{c.synced, c.tip}
 	if c.takeover != nil {
-		// After the SYNC of the takeover, the chain may grow only by this leader's proposals (R9).
+		// The winner has already adopted a chain for its term. From now on, only its own proposals may extend that
+		// chain (R9).
 		if c.takeover.writeSeq != 0 {
 			return nil
 		}
-		// A certified block shortens the takeover.
+		// Apply known commits first, which leaves fewer blocks for the takeover to adopt.
 		if j := c.commitSyncJob(own); j != nil {
 			return j
 		}
 		if c.synced > c.takeover.term {
-			// The certificate was of a later term. The election core steps down at the end of this step, and a SYNC of
-			// the old term would lower the local position (I4).
+			// This node has applied a commit from a later term, so it has already been replaced as leader. The election
+			// core will step down at the end of this step. Do not adopt a chain for the old term, because that would
+			// lower this node's position (I4).
 			return nil
 		}
 		if c.takeover.awaitingVotes {
-			return nil // c.best is not the choice of a majority
+			return nil // too few votes are usable, so the best of them may lack a committed block
 		}
 		j := syncJob{kind: jobTakeover, target: c.best.Tip, term: c.takeover.term, prefer: c.sources}
 		if c.best.Less(own) {
-			// Certificates have moved the local chain beyond the chosen position. Going back would cut committed
-			// blocks.
+			// Commits that arrived since the vote have advanced the local chain beyond the chosen chain. Keep the local
+			// chain, because going back would truncate committed blocks.
 			j.target = own.Tip
 		}
 		return &j
@@ -105,27 +111,30 @@ func (c *Chain) nextSyncJob() *syncJob {
 	return nil
 }
 
-// mustAdoptLeader reports whether this node has yet to sync its chain to the leader of the current term.
+// mustAdoptLeader reports whether this node is a follower that still has to adopt the current leader's chain.
 func (c *Chain) mustAdoptLeader() bool {
 	if c.status.Role == core.RoleLeader || c.takeoverBlock == nil {
-		return false // no other node has announced a takeover in this term
+		return false // there is nothing to adopt until another node announces that it has completed a takeover
 	}
-	// A node that has refused one of the leader's blocks would only fail on it again.
+	// A node that has refused one of the leader's blocks does not try again, because it would fail on the same block.
 	return c.synced < c.status.Term && !c.hasRejectedBlock()
 }
 
-// followerSyncJob returns the job of adopting the leader's chain up to the takeover block, or nil if that is impossible
-// now. Any own blocks beyond the takeover block are cut. They are not committed, because the takeover block covers all
-// commits of earlier terms (I9).
+// followerSyncJob returns the job in which a follower adopts the leader's chain up to [Chain.takeoverBlock], the last
+// block that the leader inherited from earlier terms. It returns nil if that is not possible at the moment.
+//
+// The job truncates any local blocks beyond the takeover block. No earlier term can have committed them, because every
+// block committed in an earlier term is at or below the takeover block (I9).
 func (c *Chain) followerSyncJob() *syncJob {
 	if c.needsNewerBinary() && c.takeoverBlock.Height > c.commit.Height {
-		return nil // this program cannot execute the blocks
+		return nil // this binary lacks the application version for the missing blocks
 	}
 	j := syncJob{kind: jobSync, target: *c.takeoverBlock, term: c.status.Term, prefer: []core.NodeID{c.status.Leader}}
 	if c.commit.Height > j.target.Height {
-		// Only a chain that an operator has imported can be committed beyond the takeover block without being synced to
-		// this term. Committed blocks are never cut (I12), so the node syncs to its own commit instead. It waits until
-		// the leader announces the same commit, which proves that the block is in the leader's chain.
+		// The local commit is beyond the takeover block, although this node has not adopted the leader's chain yet.
+		// That happens only if an operator has imported the chain. Committed blocks must never be truncated (I12), so
+		// use the local commit as the target instead. First wait for the leader to announce the same commit, which
+		// proves that the block is in the leader's chain.
 		if c.leaderCommitRef != c.commit {
 			return nil
 		}
@@ -134,25 +143,28 @@ func (c *Chain) followerSyncJob() *syncJob {
 	return &j
 }
 
-// commitSyncJob returns the job for the certificate that should be applied next, or nil if there is none.
+// commitSyncJob returns the job that applies the next of the received commit certificates, or nil if no certificate can
+// be applied now. own is the position of the local chain.
 func (c *Chain) commitSyncJob(own Position) *syncJob {
 	if c.certFailed && c.now.SinceMin(c.certFailedAt) < 2*c.opt.MinElection {
-		return nil // a certified block has just failed here, see onNotReproducible
+		// A committed block recently failed to execute, so pause before retrying. See [Chain.onNotReproducible].
+		return nil
 	}
 	if c.needsNewerBinary() {
-		return nil // this program cannot execute any later block
+		return nil // this binary lacks the application version for the blocks after the commit
 	}
 	var best *certificate
 	for i := range c.certs {
 		r := &c.certs[i]
 		if !c.has(r.Ref) {
 			if !own.Less(Position{r.CTerm, r.Ref}) && !c.isLostBlock(r.Ref) {
-				// Adopting the block could cut blocks that this node has acknowledged. A SYNC must lead to a greater
-				// position, so that no vote reports less than an earlier Ack (R11, I4).
+				// The certificate is not ahead of the local position, so adopting its chain could truncate blocks that
+				// this node has acknowledged. A later vote would then report less than an earlier Ack promised (R11,
+				// I4).
 				continue
 			}
 			if r.CTerm == c.status.Term && c.receivesProposals() {
-				continue // a proposal will bring the block, and a fetch would transfer it twice
+				continue // the block should arrive as a proposal, so fetching it would transfer it twice
 			}
 		}
 		if best == nil || c.appliesBefore(r, best) {
@@ -168,41 +180,48 @@ func (c *Chain) commitSyncJob(own Position) *syncJob {
 	}
 }
 
-// receivesProposals reports whether the local chain is synced to the current leader, and its proposals are arriving.
+// receivesProposals reports whether this node has adopted the current leader's chain, and has recently received or
+// requested proposals from that leader.
 func (c *Chain) receivesProposals() bool {
 	return c.synced == c.status.Term && c.now.SinceMin(c.lastProposalAt) < c.opt.MinElection/2
 }
 
-// appliesBefore reports whether the certificate a should be applied before b. Any order is safe; this one saves work.
+// appliesBefore reports whether commit certificate a should be applied before b. Any order is safe, but this order
+// avoids unnecessary work.
 func (c *Chain) appliesBefore(a, b *certificate) bool {
 	aInChain, bInChain := c.has(a.Ref), c.has(b.Ref)
 	aHere := aInChain || c.bodies[a.Ref.Hash] != nil
 	bHere := bInChain || c.bodies[b.Ref.Hash] != nil
 	switch {
 	case aInChain && bInChain:
-		// The higher commit includes the lower one.
+		// Both blocks are in the chain, and committing the higher block also commits the lower block.
 		return a.Ref.Height > b.Ref.Height
 	case aHere && bHere:
-		// In ascending order, each run of fetched blocks is stored with its own certificate.
+		// Neither block needs a fetch. Apply the lower certificate first, so that each range of blocks is stored with
+		// its own certificate.
 		return a.Ref.Height < b.Ref.Height
 	case aHere != bHere:
-		// A block that is here needs no fetch.
+		// Prefer the certificate whose block does not have to be fetched.
 		return aHere
 	default:
-		// A fetch towards the newer block brings the older one too.
+		// Both blocks must be fetched. Prefer the newer certificate, because fetching its chain also delivers the older
+		// block.
 		return Position{b.CTerm, b.Ref}.Less(Position{a.CTerm, a.Ref})
 	}
 }
 
-// isLostBlock reports whether a committed block is one that this node's disk has lost. Its certificate is accepted even
-// if its term is older than the synced term. The leader of the synced term had the block at its takeover (I9), so the
-// block belongs to the local chain (R25).
+// isLostBlock reports whether this node is repairing a chain that has lost blocks on disk, and the given committed
+// block is above what remains of that chain.
+//
+// The certificate for such a block is applied even if its term is older than the synced term, which normally
+// disqualifies it. That is safe because the leader of the synced term had every block that was committed in older terms
+// (I9), so the block belongs to the chain that this node has adopted (R25).
 func (c *Chain) isLostBlock(committed Ref) bool {
 	return c.promised != nil && committed.Height > c.tip.Height
 }
 
-// advanceSync takes the next step of the job: it fetches the missing blocks, has them executed, and finally writes the
-// SYNC. It returns true when the job has ended and another one may be due.
+// advanceSync performs the next step of the current [syncJob]: it fetches the missing blocks, requests their execution,
+// or finally writes them to the chain. It returns true if the job has ended and another job may be able to start.
 func (c *Chain) advanceSync() bool {
 	j := c.job
 	if c.has(j.target) {
@@ -213,7 +232,7 @@ func (c *Chain) advanceSync() bool {
 		c.fetch(j)
 		return false
 	}
-	// All executions are requested at once. The SYNC waits until each block has reproduced its state root.
+	// Request all executions at once. Nothing is written until every block has produced the expected state root.
 	ok := true
 	for _, b := range path {
 		reproduced, known := c.requestExecution(b)
@@ -228,16 +247,16 @@ func (c *Chain) advanceSync() bool {
 	return c.writeSync(j, path[0].Header.Height-1, path)
 }
 
-// missingBlocks returns the blocks from the fork with the local chain up to target, in ascending order. It returns
-// false if one of them has to be fetched. It follows the parent hashes down from target, so the result is the right
-// chain whichever peers the blocks came from.
+// missingBlocks returns the blocks that the local chain lacks on the way to target, in ascending order, starting where
+// the two chains diverge. It returns false if any of them is not in the cache yet. It follows the parent hashes down
+// from target, so it does not matter which peers supplied the blocks.
 func (c *Chain) missingBlocks(target Ref) ([]*block.Block, bool) {
 	var rev []*block.Block
 	at := target
 	for !c.has(at) {
 		if at.Height <= c.commit.Height {
-			// The target contradicts a committed block. The protocol rules that out, so this is a fault, and the node
-			// keeps its chain.
+			// The target's chain conflicts with a block that this node has committed. The protocol makes that
+			// impossible unless a node is faulty, so raise an alarm and keep the local chain.
 			c.alarm("I8: the chain ending at block %v forks below the locally committed block %v", target, c.commit)
 			return nil, false
 		}
@@ -252,8 +271,8 @@ func (c *Chain) missingBlocks(target Ref) ([]*block.Block, bool) {
 	return rev, true
 }
 
-// writeSync ends a job whose blocks are all executed. It queues the SYNC, which cuts the local chain above fork,
-// appends path and sets the synced term.
+// writeSync completes a job whose blocks have all been executed. It queues the atomic write that truncates the local
+// chain above height fork, appends path and sets the synced term.
 func (c *Chain) writeSync(j *syncJob, fork block.Height, path []*block.Block) bool {
 	syncedTerm := j.term
 	switch j.kind {
@@ -261,16 +280,19 @@ func (c *Chain) writeSync(j *syncJob, fork block.Height, path []*block.Block) bo
 		c.takeover.writeSeq = c.write(Write{Cut: cutAt(fork, c.tip.Height), Append: path, Synced: &syncedTerm})
 		c.emitEvent(Event{Kind: EventSynced, Ref: c.tip, CTerm: syncedTerm})
 		c.queueCommand(core.CmdProgress, syncedTerm)
-		// The election core now stores its part of the takeover. maybeFinishTakeover waits for both writes.
+		// Tell the election core to label its configuration with the new term. [Chain.maybeFinishTakeover] waits for
+		// both that write and the chain's write.
 		c.queueCommand(core.CmdTakeoverWriting, syncedTerm)
 	case jobSync:
 		c.queueSyncWrite(fork, path, syncedTerm)
 		c.emitEvent(Event{Kind: EventSynced, Ref: c.tip, CTerm: syncedTerm})
-		c.ackDue = true // the leader sends no proposals before the first Ack
+		c.ackDue = true // the leader sends no proposals until it has received the first Ack
 	case jobCommit:
-		// A certified block is at or above the takeover block of the certificate's term, so the chain up to it is
-		// synced to that term. If the local position is that far already, only the commit moves: a SYNC would cut later
-		// blocks that this node may have acknowledged (R11).
+		// A leader's certificates always cover all the blocks that it inherited from earlier terms. A chain that ends
+		// at the certified block can therefore take the certificate's term as its synced term.
+		//
+		// If the local position is already at least that far, only advance the commit. Rewriting the chain would
+		// truncate later blocks that this node may have acknowledged (R11).
 		syncedTerm = max(syncedTerm, c.synced)
 		if (Position{c.synced, c.tip}).Less(Position{syncedTerm, j.target}) {
 			c.queueSyncWrite(fork, path, syncedTerm)
@@ -284,13 +306,13 @@ func (c *Chain) writeSync(j *syncJob, fork block.Height, path []*block.Block) bo
 	return true
 }
 
-// queueSyncWrite queues the cut, the blocks and the synced term as one write, so that a crash leaves all of them or
-// none (R7).
+// queueSyncWrite truncates the chain above height fork, appends path and sets the synced term. It queues all three
+// changes as one write, so that a crash cannot leave the new synced term on a partly updated chain (R7).
 func (c *Chain) queueSyncWrite(fork block.Height, path []*block.Block, syncedTerm core.Term) {
 	c.write(Write{Cut: cutAt(fork, c.tip.Height), Append: path, Synced: &syncedTerm})
 }
 
-// cutAt returns the Write.Cut that drops the blocks above h, or nil if the chain has none.
+// cutAt returns the value of [Write.Cut] that removes the blocks above h, or nil if the tip is not above h.
 func cutAt(h, tip block.Height) *block.Height {
 	if h >= tip {
 		return nil
@@ -298,8 +320,8 @@ func cutAt(h, tip block.Height) *block.Height {
 	return &h
 }
 
-// onNotReproducible ends a job because one of its blocks cannot be reproduced here. A node never appends such a block
-// (R13). It returns true if another job may be due at once.
+// onNotReproducible ends a job because this node cannot reproduce the state root of its block b. A node never appends
+// such a block (R13). The result is true if another job may be able to start immediately.
 func (c *Chain) onNotReproducible(j *syncJob, b *block.Block) bool {
 	ref := Ref{b.Header.Height, b.Hash()}
 	if c.lastNotReproducible != ref && !c.lacksVersionFor(b) {
@@ -308,7 +330,7 @@ func (c *Chain) onNotReproducible(j *syncJob, b *block.Block) bool {
 	}
 	switch j.kind {
 	case jobTakeover:
-		// The votes of another majority may lead to a chain without the block.
+		// Choose a chain again without this one. The votes of a different majority may not require the block.
 		if c.takeover.notReproducible == nil {
 			c.takeover.notReproducible = map[Ref]bool{}
 		}
@@ -317,23 +339,24 @@ func (c *Chain) onNotReproducible(j *syncJob, b *block.Block) bool {
 		c.job = nil
 		return true
 	case jobSync:
-		// A block that is known to be committed gets no Nack. No leader may drop it, and the Nack would keep this node
-		// from acknowledging after a snapshot has taken it past the block.
+		// Send the leader a Nack, unless the block is known to be committed. No leader may drop a committed block, so
+		// the Nack would achieve nothing. It would only keep this node from sending Acks for the rest of the term, even
+		// after it has skipped the block by installing a snapshot (A2).
 		certified := slices.ContainsFunc(c.certs, func(k certificate) bool { return k.Ref.Height >= ref.Height })
 		if !c.lacksVersionFor(b) && !certified {
 			c.nack(ref)
 		}
 	case jobCommit:
-		// The block is committed, so a majority has reproduced it and the fault is here. The job is tried again after a
-		// while, and the event lets the driver look for a snapshot.
+		// The block is committed, so a majority has reproduced it and the fault is probably on this node. Retry after a
+		// pause. The event lets the driver look for a snapshot that skips the block.
 		c.certFailed = true
 		c.certFailedAt = c.now
 		if !c.lacksVersionFor(b) {
 			c.emitEvent(Event{Kind: EventNotReproduced, Ref: ref})
 		}
 	case jobRepair:
-		// The block was reproduced before the disk lost it, so the fault may pass. The job is tried again after a
-		// while.
+		// This node executed the block successfully before its disk lost it, so the failure may be temporary. Retry
+		// after a pause.
 		c.repairFailed = true
 		c.repairFailedAt = c.now
 	}
@@ -341,8 +364,8 @@ func (c *Chain) onNotReproducible(j *syncJob, b *block.Block) bool {
 	return false
 }
 
-// addCertificate records a certificate until commitSyncJob applies it. It returns false if the certificate adds nothing
-// to the local commit and the recorded ones.
+// addCertificate queues a commit certificate for [Chain.commitSyncJob] to apply. It returns false if the certificate is
+// redundant, because its height is already committed or an equivalent certificate is already queued.
 func (c *Chain) addCertificate(r CommitRecord, from core.NodeID) bool {
 	if r.Ref.Height <= c.commit.Height {
 		if r.Ref.Height == c.commit.Height && r.Ref.Hash != c.commit.Hash {
@@ -359,15 +382,15 @@ func (c *Chain) addCertificate(r CommitRecord, from core.NodeID) bool {
 	c.highestTipSeen = max(c.highestTipSeen, r.Ref.Height)
 	c.certs = append(c.certs, certificate{r, from})
 	if len(c.certs) > maxCerts {
-		// Keep the oldest half, which is needed first, and the latest one.
+		// The queue is full. Keep the older half, which is needed first, and the certificate that was just added.
 		c.certs = slices.Delete(c.certs, maxCerts/2, len(c.certs)-1)
 	}
 	return true
 }
 
-// observeTerm passes the term of a certificate to the election core. The certificate proves that the term has had a
-// leader. So the node enters that term if it is behind, and gives no vote in it any more, which could only help to
-// elect a second leader (R11).
+// observeTerm tells the election core that term t has had a leader, as a commit certificate from that term proves. A
+// node in an older term then advances to t. It also grants no new vote in t, because such a vote could only help to
+// elect a second leader in that term (R11).
 func (c *Chain) observeTerm(t core.Term) {
 	mayStillVote := t == c.status.Term && c.status.Vote.Kind == core.VoteNone
 	if t > c.status.Term || mayStillVote {
@@ -375,17 +398,19 @@ func (c *Chain) observeTerm(t core.Term) {
 	}
 }
 
-// setCommit moves the commit up to a block of the local chain. The leader calls it when it has counted a majority
-// (R10), and any node when it applies a certificate (R11).
+// setCommit advances the commit to a block in the local chain. The leader calls it when a majority has acknowledged the
+// block (R10), and any node calls it when it applies a commit certificate (R11).
 func (c *Chain) setCommit(r CommitRecord) {
 	if r.Ref.Height <= c.commit.Height {
 		c.forgetUpTo(r.Ref.Height)
 		return
 	}
 	invariant(c.has(r.Ref), "I8: commit %v is not in the local chain", r.Ref)
-	// The certificate is stored for the newly committed heights, so that this node can pass it on. It is not valid
-	// below the takeover block of its term, see CommitRecord. For the current term that block is known, so the range
-	// may reach down to it.
+	// Store the certificate for the newly committed heights, so that this node can serve it together with those blocks.
+	//
+	// A certificate is valid only from the takeover block of its term upwards (see [CommitRecord.From]). If it is from
+	// the current term and this node knows that block, the stored range can reach down to it. Otherwise the range does
+	// not extend below the one that the certificate came with.
 	rec := r
 	if c.takeoverBlock != nil && r.CTerm == c.status.Term {
 		rec.From = max(c.takeoverBlock.Height, c.commit.Height+1)
@@ -394,9 +419,9 @@ func (c *Chain) setCommit(r CommitRecord) {
 	c.commit = r.Ref
 	c.commitTerm = r.CTerm
 	c.lastCommit = c.now
-	c.status.Backoff = 0 // the election core does the same for CmdCommitted
-	// Like Raft's commit index, the commit needs no fsync. The blocks are durable on a majority, so a node that forgets
-	// the commit in a crash learns it again.
+	c.status.Backoff = 0 // a commit resets the backoff; the election core does the same on [core.CmdCommitted]
+	// Like Raft's commit index, the commit does not need an fsync. The blocks are durable on a majority, so a node that
+	// forgets the commit in a crash will learn it again.
 	c.seq++
 	c.writes = append(c.writes, pendingWrite{
 		seq: c.seq, position: Position{c.synced, c.tip}, fork: c.tip.Height,
@@ -407,7 +432,7 @@ func (c *Chain) setCommit(r CommitRecord) {
 	c.queueCommand(core.CmdCommitted, c.status.Term)
 	c.forgetUpTo(r.Ref.Height)
 	if len(c.executed)+len(c.notReproducible) > 4*maxBodies {
-		clear(c.executed) // blocks can be executed again
+		clear(c.executed) // bound the memory use; a block whose result is forgotten is simply executed again
 		clear(c.notReproducible)
 	}
 	c.evictOldBlocks()

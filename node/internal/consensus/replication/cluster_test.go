@@ -67,7 +67,7 @@ type testNode struct {
 	keep      int
 }
 
-// HashAt implements replication.Reader.
+// HashAt implements [replication.Reader].
 func (n *testNode) HashAt(h block.Height) (block.Hash, bool) {
 	if int(h) >= len(n.chain) || n.chain[h].blk == nil {
 		return block.Hash{}, false
@@ -425,7 +425,7 @@ func (n *testNode) execute(want string) {
 	n.drain()
 }
 
-// codeAfter implements replication.Options.CodeAfter.
+// codeAfter implements [replication.Options.CodeAfter].
 func (n *testNode) codeAfter(h block.Hash) (c replication.NextCode) {
 	if b := n.w.blocks[h]; b != nil && n.known[h] && n.w.last > 0 && b.Header.Height >= n.w.last {
 		return replication.NextCode{Missing: n.old, Since: n.w.last}

@@ -7,27 +7,28 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// This file handles the switch of a chain to another version of the application's code. It concerns progress only: no
-// rule here decides which block is committed.
+// This file handles upgrades, in which the chain switches to a new version of the application's code at a particular
+// height. It affects only liveness: nothing here decides which block is committed.
 //
-// A node whose program lacks the new code stays at the last block of the old version. If too many voters are such
-// nodes, no new block can be committed. So each Ack reports whether its sender has the code of the next block, and the
-// leader moves the votes to the nodes that have it before it builds the first new block. These are the rules U2, U3 and
-// U9 of node/chain/PROTOCOL.md.
+// A node whose binary lacks the new version stops at the last block of the old version. If too many voters stop there,
+// no new block can be committed. Each Ack therefore reports whether its sender can execute the next block. Before the
+// leader builds the first block of the new version, it can demote outdated voters and promote upgraded learners. See
+// rules U2, U3 and U9 in node/chain/PROTOCOL.md.
 
-// allVotersTimeouts is how long the leader waits for votes that move to nodes with the code, in election timeouts.
+// allVotersTimeouts limits how long the leader delays the first block of a new application version for a membership
+// change, once a majority of the voters supports that version. The unit is election timeouts.
 const allVotersTimeouts = 2
 
-// NextCode describes the code that is needed for the block after a given block.
+// NextCode describes the application version that is needed to execute the block after a given block.
 type NextCode struct {
-	// Missing is set if the node's program does not have that code.
+	// Missing is true if this node's binary does not contain that version.
 	Missing bool
-	// Since is the last block of the version before, 0 if there is none.
+	// Since is the height of the last block of the preceding version, or 0 if the chain has never been upgraded.
 	Since block.Height
 }
 
-// codeAfter returns the code that the blocks after an executed block need. It returns the zero value if that is not
-// known.
+// codeAfter describes the application version that is needed for the block after the block with hash h. It returns the
+// zero value if that is unknown, for example because the block has not been executed.
 func (c *Chain) codeAfter(h block.Hash) NextCode {
 	if c.opt.CodeAfter == nil {
 		return NextCode{}
@@ -35,29 +36,34 @@ func (c *Chain) codeAfter(h block.Hash) NextCode {
 	return c.opt.CodeAfter(h)
 }
 
-// lacksVersionAfter reports whether this node has no code for the blocks on top of a block.
+// lacksVersionAfter reports whether this binary lacks the application version that is needed for the block after the
+// block with hash h.
 func (c *Chain) lacksVersionAfter(h block.Hash) bool {
 	return c.codeAfter(h).Missing
 }
 
-// lacksVersionFor reports whether this node has no code for b. The block may well be valid, so the node sends no Nack;
-// otherwise old programs would make every leader drop the first new block and step down. The node's chain ends at the
-// parent, and it acknowledges that (U2).
+// lacksVersionFor reports whether this binary lacks the application version that is needed to execute b.
+//
+// Such a block may well be valid, so the node stops at its parent without sending a Nack. Otherwise, outdated nodes
+// would make each leader drop the first block of the new version and step down (U2).
 func (c *Chain) lacksVersionFor(b *block.Block) bool { return c.lacksVersionAfter(b.Header.Parent) }
 
-// needsNewerBinary reports whether this node has committed the last block that its program can execute (U3).
+// needsNewerBinary reports whether this node cannot advance beyond its commit, because its binary lacks the application
+// version for the next block (U3).
 func (c *Chain) needsNewerBinary() bool { return c.lacksVersionAfter(c.commit.Hash) }
 
-// supportsNextVersion reports whether a follower is known to have the code of the block after the latest commit. An Ack
-// describes only the block after the acknowledged one, so it proves nothing about the current version until the
-// follower has reached the last switch (U9).
+// supportsNextVersion reports whether a follower is known to have the application version for the block after the
+// leader's commit.
+//
+// An Ack reports only whether the follower can execute the block after the acknowledged block. If the follower has not
+// reached the latest upgrade yet, its Ack describes an older version and proves nothing (U9).
 func (c *Chain) supportsNextVersion(p *followerProgress) bool {
 	return !p.noCode && p.match.Height >= c.codeAfter(c.commit.Hash).Since
 }
 
-// Outdated implements core.Hook. It reports whether a member's program cannot execute the next block, so that the
-// member should lose its vote (U9). The member's last block must be committed: an uncommitted block may still be
-// replaced by one that switches nothing.
+// Outdated implements [core.Hook]. It reports whether a member is stuck because its binary lacks the application
+// version for the next block, in which case it should be demoted (U9). The block at which the member has stopped must
+// be committed. Until then, that block could be replaced with one that does not start an upgrade.
 func (c *Chain) Outdated(id core.NodeID) bool {
 	p := c.peers[id]
 	if !c.leading || p == nil {
@@ -66,24 +72,27 @@ func (c *Chain) Outdated(id core.NodeID) bool {
 	return p.noCode && p.match.Height <= c.commit.Height
 }
 
-// atVersionSwitch reports whether the tip is the last block of a version.
+// atVersionSwitch reports whether the tip is the last block of an application version, so that the next block starts a
+// new version.
 func (c *Chain) atVersionSwitch() bool {
 	since := c.codeAfter(c.tip.Hash).Since
 	return since > 0 && since == c.tip.Height
 }
 
-// Election is the election core of the same node: *core.Core.
+// Election is the part of [core.Core] that [Chain.MayActivate] needs.
 type Election interface {
 	PendingVotes(now core.Instant) []core.NodeID
 }
 
-// MayActivate reports whether this leader may build the first block of a version. The last block of the previous
-// version must be committed, and a majority of the voters must be known to have the new code (U9).
+// MayActivate reports whether this leader may build the first block of a new application version. The last block of the
+// old version must be committed, and a majority of the voters must be known to support the new version (U9).
 //
-// Without that majority the new block could not be committed. Nor could the voters be changed to fix that: a later
-// leader would inherit the block, and MayReconfigure waits until a majority has acknowledged it. With a bare majority,
-// one more failure has the same effect. So the leader also waits a while if votes are about to move to nodes with the
-// code.
+// Without that majority, the cluster would be stuck. The new block could not be committed. A later leader that
+// inherited the block could not replace the outdated voters either, because [Chain.MayReconfigure] requires a majority
+// to acknowledge all inherited blocks first.
+//
+// If only a bare majority supports the new version, a single failure would have the same effect. So if some voters are
+// not known to support it and the set of voters is about to change, the leader briefly waits for that change.
 func (c *Chain) MayActivate(e Election) bool {
 	if !c.awaitsActivation() || c.countUpgradedVoters() < c.status.DurableCfg.Majority() {
 		return false
@@ -91,8 +100,9 @@ func (c *Chain) MayActivate(e Election) bool {
 	return !c.AwaitsVoters() || !c.votersChanging(e)
 }
 
-// AwaitsVoters implements core.Hook. It reports whether the first block of a version waits for more voters with its
-// code. The election core then promotes learners without the usual delay (U9).
+// AwaitsVoters implements [core.Hook]. It reports whether the leader is waiting for more voters to support a new
+// application version before it builds that version's first block. The election core then promotes learners without the
+// usual delay (U9).
 func (c *Chain) AwaitsVoters() bool {
 	if !c.awaitsActivation() {
 		return false
@@ -101,14 +111,16 @@ func (c *Chain) AwaitsVoters() bool {
 	if have < cfg.Majority() {
 		return true
 	}
-	// A majority is enough to go on, so the wait for the remaining voters is limited.
+	// A majority is enough to continue, so wait only a limited time for the remaining voters.
 	return have < len(cfg.Voters()) && c.now.SinceMin(c.lastCommit) < allVotersTimeouts*c.opt.MinElection
 }
 
-// awaitsActivation reports whether this node leads, and its tip is the committed last block of a version.
+// awaitsActivation reports whether this node is the leader and its next block would start a new application version:
+// the tip is the last block of the old version, and is committed.
 func (c *Chain) awaitsActivation() bool { return c.leading && c.atVersionSwitch() && c.commit == c.tip }
 
-// countUpgradedVoters counts the voters that are known to have the tip and the code of the next block.
+// countUpgradedVoters counts the voters that are known to store the tip and to support the application version of the
+// next block.
 func (c *Chain) countUpgradedVoters() (have int) {
 	for _, id := range c.status.DurableCfg.Voters() {
 		selfWithCode := id == c.opt.ID && !c.lacksVersionAfter(c.tip.Hash)
@@ -122,14 +134,15 @@ func (c *Chain) countUpgradedVoters() (have int) {
 // votersChanging reports whether the set of voters is about to change.
 func (c *Chain) votersChanging(e Election) bool {
 	if c.status.Cfg.Version != c.status.DurableCfg.Version {
-		return true // a change is being written
+		return true // a new configuration is being written
 	}
 	return slices.ContainsFunc(e.PendingVotes(c.now), func(id core.NodeID) bool {
 		if c.status.Cfg.IsVoter(id) {
-			return true // it is about to be demoted
+			return true // this voter is about to be demoted
 		}
-		// A learner may be promoted unless it has reported at the tip that it lacks the code. Its silence proves
-		// nothing: a node with only the new code has to install the state of the tip before it can report.
+		// Assume that this learner will be promoted, unless it has acknowledged the tip and reported that it lacks the
+		// new version. The absence of a report proves nothing: a node whose binary contains only the new version cannot
+		// report until it has installed a snapshot of the tip.
 		p := c.peers[id]
 		lacksCode := p != nil && p.match == c.tip && p.noCode
 		return !lacksCode

@@ -13,18 +13,19 @@ import (
 	"github.com/baton-ha/baton/raftify/pkg/boundedmsgpack"
 )
 
-// ErrMalformed is returned by DecodeMessage and DecodeFetchResponse for bytes that the encoders do not produce.
+// ErrMalformed is returned by [DecodeMessage] and [DecodeFetchResponse] for input that is not a valid encoding.
 var ErrMalformed = boundedmsgpack.ErrMalformed
 
 const (
 	codecVersion   = 1
-	prunedResponse = 2  // in place of the version: the answer holds the lowest height with blocks
-	messageLen     = 17 // number of fields of a message
+	prunedResponse = 2  // replaces the version in a fetch response that encodes a [PrunedError]
+	messageLen     = 17 // number of fields in an encoded message
 	maxIDBytes     = 64
-	headBytes      = 384 // upper bound of a message without its block and its signatures
+	headBytes      = 384 // maximum size of an encoded message, excluding its block and signatures
 )
 
-// EncodeMessage encodes a message as a msgpack array of fixed length. A block is encoded as in package block.
+// EncodeMessage encodes a message as a msgpack array with a fixed number of fields. A proposed block is embedded in the
+// encoding of [block.Block.Encode].
 func EncodeMessage(m *Message) ([]byte, error) {
 	size := 0
 	if m.Block != nil {
@@ -57,7 +58,7 @@ func EncodeMessage(m *Message) ([]byte, error) {
 
 func encodeRef(e *msgpack.Encoder, r Ref) error { return e.EncodeBytes(appendRef(nil, r)) }
 
-// JoinSignatures returns the bytes of a list of signatures.
+// JoinSignatures concatenates a list of signatures into one byte slice.
 func JoinSignatures(list []block.Signature) []byte {
 	b := make([]byte, 0, len(list)*block.SignatureBytes)
 	for i := range list {
@@ -66,7 +67,8 @@ func JoinSignatures(list []block.Signature) []byte {
 	return b
 }
 
-// ReadSignatures reads a value with the output of JoinSignatures, for at most MaxSignatures.
+// ReadSignatures reads a byte string that was produced by [JoinSignatures], and splits it into signatures. It accepts
+// at most [MaxSignatures].
 func ReadSignatures(d *boundedmsgpack.Reader) (list []block.Signature) {
 	b := d.View(MaxSignatures * block.SignatureBytes)
 	if len(b)%block.SignatureBytes != 0 {
@@ -79,7 +81,7 @@ func ReadSignatures(d *boundedmsgpack.Reader) (list []block.Signature) {
 	return list
 }
 
-// decoder reads the parts that several messages have.
+// decoder extends the msgpack reader with methods for block references and blocks.
 type decoder struct{ *boundedmsgpack.Reader }
 
 func newDecoder(b []byte) decoder { return decoder{boundedmsgpack.New(b)} }
@@ -91,7 +93,7 @@ func (d decoder) ref() Ref {
 }
 
 func (d decoder) block() *block.Block {
-	b := d.View(d.Len()) // Decode copies
+	b := d.View(d.Len()) // no copy is needed here, because [block.Decode] copies its input
 	if len(b) == 0 {
 		return nil
 	}
@@ -102,8 +104,8 @@ func (d decoder) block() *block.Block {
 	return blk
 }
 
-// DecodeMessage decodes the output of EncodeMessage. The message shares no memory with b. The caller must check that
-// the sender is the authenticated peer; Chain.Step checks the content.
+// DecodeMessage decodes the output of [EncodeMessage]. The message shares no memory with b. The caller must check that
+// the sender named in the message is the authenticated peer. [Deliver] performs the protocol's checks.
 func DecodeMessage(b []byte) (Message, error) {
 	d := newDecoder(b)
 	d.Fields(messageLen)
@@ -128,7 +130,8 @@ func DecodeMessage(b []byte) (Message, error) {
 	m.NoCode = d.Bool()
 	m.Commit = d.ref()
 	m.Signatures = ReadSignatures(d.Reader)
-	// The signatures end at Ref and must not reach below height 1.
+	// The signatures belong to consecutive blocks that end at [Message.Ref]. The lowest signed block has height 1, so
+	// there cannot be more signatures than that block's height.
 	if n := block.Height(len(m.Signatures)); n > m.Ref.Height {
 		d.Fail("%v message for block %v has an invalid number of signatures (%d)", m.Type, m.Ref, n)
 	}
@@ -142,7 +145,7 @@ func DecodeMessage(b []byte) (Message, error) {
 	return m, d.End()
 }
 
-// EncodeFetchResponse encodes the answer to a Fetch.
+// EncodeFetchResponse encodes the response to a [Fetch].
 func EncodeFetchResponse(blocks []CertifiedBlock) ([]byte, error) {
 	var buf bytes.Buffer
 	e := msgpack.NewEncoder(&buf)
@@ -157,7 +160,7 @@ func EncodeFetchResponse(blocks []CertifiedBlock) ([]byte, error) {
 	return buf.Bytes(), nil
 }
 
-// EncodePrunedResponse encodes the answer to a Fetch for pruned blocks.
+// EncodePrunedResponse encodes the response to a [Fetch] for blocks that this node has pruned.
 func EncodePrunedResponse(p *PrunedError) ([]byte, error) {
 	var buf bytes.Buffer
 	e := msgpack.NewEncoder(&buf)
@@ -168,7 +171,8 @@ func EncodePrunedResponse(p *PrunedError) ([]byte, error) {
 	return buf.Bytes(), nil
 }
 
-// DecodeFetchResponse decodes the answer to a Fetch. It returns the answer of EncodePrunedResponse as a *PrunedError.
+// DecodeFetchResponse decodes the response to a [Fetch]. If the response was produced by [EncodePrunedResponse], it
+// returns a [PrunedError].
 func DecodeFetchResponse(b []byte) ([]CertifiedBlock, error) {
 	d := newDecoder(b)
 	d.Fields(2)
@@ -203,10 +207,12 @@ func DecodeFetchResponse(b []byte) ([]CertifiedBlock, error) {
 	return out, nil
 }
 
-// FillHeader fills in the sender's part of a message header, which the election core provides for its current term. It
-// returns false if the term has changed since the message was created, and the message must then be dropped. An Ack
-// that left under the new term would count for a leader whose chain this node has not adopted. Under the old term it
-// could promise more than the node's vote has reported (R1).
+// FillHeader sets the header of an outgoing message to h, which the election core provides for its current term. It
+// returns false if the term has changed since the message was created, and the driver must then drop the message (R1).
+//
+// An outdated Ack, for example, would be unsafe in either term. Sent with the new term, it would count for a leader
+// whose chain this node has not adopted. Sent with the old term, it could let the old leader commit a block that this
+// node did not report in its vote for the new leader.
 func (c *Chain) FillHeader(h core.Header, m *Message) bool {
 	if m.Term != h.Term {
 		return false
@@ -216,12 +222,12 @@ func (c *Chain) FillHeader(h core.Header, m *Message) bool {
 	return true
 }
 
-// Deliver passes a message of another node to the chain. The election core checks the message first, in the same step,
-// so that the term cannot change between the check and the effect (R1).
+// Deliver passes a message from another node to the chain, after the election core has checked its sender and term.
+// Both happen in the same step, so the term cannot change between the check and the message's effect (R1).
 func Deliver(now core.Instant, el *core.Core, ch *Chain, m Message) {
 	if m.Type == MsgCommitted {
-		// A certificate is true whatever the term and the membership of its sender. It only has to be of this cluster
-		// (R11).
+		// A commit remains true regardless of the sender's term and membership, so skip those checks. The message only
+		// has to come from this cluster (R11).
 		if own := el.Header(m.From).ClusterID; own == (core.ClusterID{}) || m.ClusterID != own {
 			return
 		}
@@ -232,8 +238,8 @@ func Deliver(now core.Instant, el *core.Core, ch *Chain, m Message) {
 	el.Process(now)
 }
 
-// admit reports whether the election core accepts a message. The sender must be a member and in the current term; a
-// higher term first makes this node a follower in it (R2, R3).
+// admit reports whether the election core accepts a message. The sender must be a member, and the message must not be
+// from an older term. If it is from a newer term, this node first becomes a follower in that term (R2, R3).
 func admit(now core.Instant, el *core.Core, m Message) bool {
 	if !el.Admit(now, m.Header, m.FromLeader()) {
 		return false
@@ -241,7 +247,7 @@ func admit(now core.Instant, el *core.Core, m Message) bool {
 	if m.Type != MsgAck {
 		return true
 	}
-	// The election core remembers the acknowledged position. If the sender ever restarts with less, its data directory
-	// is a stale copy, and its messages no longer count (R3).
+	// Let the election core remember the position that the sender has acknowledged. If the sender ever restarts with a
+	// lower position, it is running on a stale copy of its data directory, and its messages are ignored (R3).
 	return el.Acknowledged(m.Header, core.Position{Synced: m.Term, Height: uint64(m.Ref.Height)})
 }

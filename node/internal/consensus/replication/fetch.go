@@ -7,15 +7,16 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// This file fetches the blocks that a SYNC lacks. A Raft leader pushes missing entries to each follower. Here the node
-// that lacks blocks pulls them, and from any member, because the winner of an election may be that node.
+// This file fetches the blocks that a node needs in order to adopt another node's chain. In Raft, the leader pushes
+// missing entries to each follower. Here, the node that lacks the blocks pulls them from any member, because that node
+// may itself be the newly elected leader.
 
-// fetch requests the blocks that the job lacks. One request runs at a time, and the request after a failure waits a
-// little.
+// fetch requests the missing blocks of job j from a peer. Only one request is in flight at a time, and a failed request
+// is retried after a short delay.
 func (c *Chain) fetch(j *syncJob) {
 	wait := c.opt.MinElection / 8
 	if j.kind == jobRepair {
-		wait = c.opt.MinElection // it is not urgent, and may last until another node is back
+		wait = c.opt.MinElection // a repair is not urgent, and may have to wait for another node to come back
 	}
 	if (j.kind == jobSync || j.kind == jobCommit) && c.isAwaitingSnapshot() {
 		return // the snapshot will make the blocks unnecessary
@@ -26,7 +27,8 @@ func (c *Chain) fetch(j *syncJob) {
 	if c.fetchWait && c.now.SinceMin(c.fetchAt) < wait {
 		return
 	}
-	// Any member will do if the preferred peers fail, because missingBlocks checks the blocks by their hashes.
+	// Try the job's preferred peers first, and then all other members. Any member will do, because
+	// [Chain.missingBlocks] verifies the blocks by their hashes.
 	var from []core.NodeID
 	add := func(id core.NodeID) {
 		if id != "" && id != c.opt.ID && !slices.Contains(from, id) {
@@ -46,15 +48,17 @@ func (c *Chain) fetch(j *syncJob) {
 	c.fetchID++
 	c.fetching = c.fetchID
 	c.fetchPeer = c.pickPeer(from)
-	// The request begins above the commit, because any uncommitted block of the local chain may be on another fork.
+	// Request everything above the commit rather than above the tip, because the uncommitted local blocks may differ
+	// from the target's chain.
 	c.out.Fetches = append(c.out.Fetches, Fetch{
 		ID: c.fetchID, Peer: c.fetchPeer, From: c.commit.Height + 1, To: j.target,
 		Within: c.withBackoff(4 * c.opt.MinElection),
 	})
 }
 
-// pickPeer returns the first peer without a recent failure, or else the one with the oldest failure. Failures are
-// remembered across jobs, because catching up takes many jobs, and each would wait for the same dead peer.
+// pickPeer returns the first peer in from that has not failed a fetch recently. If all of them have, it returns the
+// peer whose failure is oldest. Failures are remembered across jobs, because catching up takes many jobs, and each job
+// would otherwise wait for the same dead peer to time out.
 func (c *Chain) pickPeer(from []core.NodeID) core.NodeID {
 	oldest := from[0]
 	for _, id := range from {
@@ -69,8 +73,9 @@ func (c *Chain) pickPeer(from []core.NodeID) core.NodeID {
 	return oldest
 }
 
-// Fetched reports the answer to a Fetch: blocks of the peer's chain from the requested height, in ascending order, or
-// an error. A *PrunedError means that the peer has pruned them. The driver has only decoded the blocks.
+// Fetched delivers the outcome of the [Fetch] with the given id: either consecutive blocks of the peer's chain in
+// ascending order, or an error. A [PrunedError] means that the peer has pruned the requested blocks. The driver does
+// not need to validate the blocks.
 func (c *Chain) Fetched(now core.Instant, id uint64, blocks []CertifiedBlock, err error) {
 	c.now = now
 	if id != c.fetching {
@@ -78,11 +83,11 @@ func (c *Chain) Fetched(now core.Instant, id uint64, blocks []CertifiedBlock, er
 	}
 	c.fetching = 0
 	news := c.cacheFetchedBlocks(blocks)
-	// A peer that has pruned the next block cannot help. The driver may fetch a snapshot instead.
+	// The peer has pruned the next block that this node needs. Notify the driver, which may fetch a snapshot instead.
 	if gone := (*PrunedError)(nil); errors.As(err, &gone) && c.commit.Height+1 < gone.Base {
 		c.emitEvent(Event{Kind: EventPruned, Ref: Ref{Height: gone.Base}, Peer: c.fetchPeer})
 		if t := c.takeover; t != nil && t.writeSeq == 0 {
-			c.abortTakeover(reasonPruned) // a leader cannot install a snapshot, and another node may be able to lead
+			c.abortTakeover(reasonPruned) // an election winner cannot install a snapshot, so let another node lead
 		}
 	}
 	if err != nil || !news {
@@ -92,7 +97,8 @@ func (c *Chain) Fetched(now core.Instant, id uint64, blocks []CertifiedBlock, er
 	} else {
 		delete(c.fetchFailures, c.fetchPeer)
 		if c.takeover != nil {
-			// A takeover may take long, as long as its blocks keep arriving (R6).
+			// Restart the takeover's timeouts. An election winner may take any amount of time to catch up, as long as
+			// blocks keep arriving (R6).
 			c.takeover.progressAt = now
 			c.queueCommand(core.CmdProgress, c.takeover.term)
 		}
@@ -100,18 +106,19 @@ func (c *Chain) Fetched(now core.Instant, id uint64, blocks []CertifiedBlock, er
 	c.scheduleSync()
 }
 
-// cacheFetchedBlocks caches the blocks of an answer as far as they form a chain, and records their certificates. It
-// reports whether any block or certificate was new.
+// cacheFetchedBlocks caches the blocks in a fetch response and queues their commit certificates. It stops at the first
+// block that does not extend the previous block. It reports whether any block or certificate was new.
 func (c *Chain) cacheFetchedBlocks(blocks []CertifiedBlock) bool {
 	news := false
-	// Consecutive blocks with certificates of one term form a run, which needs only one SYNC. A run also ends where the
-	// code version changes, so that a node without the next version can commit the blocks before it.
+	// Combine consecutive blocks that were committed in the same term into one run with a single certificate, so that
+	// they can be adopted in one write. Also start a new run where the application version changes, so that a node
+	// whose binary lacks the new version can still commit the blocks before the change.
 	var runs []CommitRecord
 	parent, version := c.commit, ""
 	for i, b := range blocks {
 		if i == 0 && b.Block.Header.Height != parent.Height+1 {
-			// The commit has moved since the request. An answer that begins below it is still useful, but one that
-			// leaves a gap is not.
+			// The response does not start right above the commit, usually because the commit has advanced since the
+			// request. A response that starts lower is still useful, but a response that leaves a gap is not.
 			if b.Block.Header.Height == 0 || b.Block.Header.Height > parent.Height+1 {
 				break
 			}

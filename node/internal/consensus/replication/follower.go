@@ -5,11 +5,11 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// This file has the follower once its chain is synced to the leader's term: it executes proposals, appends them and
-// acknowledges them. chainsync.go brings the chain to that point.
+// This file implements a follower that has adopted the current leader's chain: it executes, appends and acknowledges
+// the leader's proposals. See chainsync.go for how a follower adopts that chain.
 
-// Step processes a message that core.Core.Admit has accepted. So its sender is a member, and its term is the present
-// one.
+// Step processes a message from another node. [core.Core.Admit] must have accepted the message, which guarantees that
+// the sender is a member and that the message is from the current term.
 func (c *Chain) Step(now core.Instant, m Message) {
 	c.now = now
 	switch m.Type {
@@ -21,17 +21,19 @@ func (c *Chain) Step(now core.Instant, m Message) {
 		c.stepNack(m)
 	case MsgProbe:
 		c.stepProbe(m)
-	case MsgCommitted: // Deliver passes it to Committed instead
+	case MsgCommitted: // [Deliver] passes this type to [Chain.Committed] instead
 	case msgEnd:
 	}
 }
 
-// Committed processes a commit certificate. A commit stays true for ever, so the certificate counts in any term and
-// from any node of the cluster, member or not. That lets a node catch up when it cannot reach the leader (R11). With
-// Resend the sender also asks for later certificates.
+// Committed processes a [MsgCommitted], which announces that a block is committed. If [Message.Resend] is set, it also
+// subscribes the sender to later commits.
+//
+// A commit remains true forever, so the message is accepted from any term and from any node with this cluster's ID,
+// even a node that is not a member. This lets a node catch up when it cannot reach the leader (R11).
 func (c *Chain) Committed(now core.Instant, m Message) {
 	c.now = now
-	certified := m.Ref.Height > 0 && m.CTerm > 0 // a node that only asks may have no certificate of its own
+	certified := m.Ref.Height > 0 && m.CTerm > 0 // false if the sender only asks for commits and has none to report
 	if certified && c.addCertificate(CommitRecord{Ref: m.Ref, CTerm: m.CTerm, From: m.Ref.Height}, m.From) {
 		c.scheduleSync()
 		c.maybeSendAck()
@@ -39,7 +41,8 @@ func (c *Chain) Committed(now core.Instant, m Message) {
 	c.recordSubscriber(m)
 }
 
-// execTip returns the last block that is appended or under execution.
+// execTip returns the block that the next proposal must extend: the last proposal that is being executed, or the tip if
+// there is none.
 func (c *Chain) execTip() Ref {
 	if n := len(c.executing); n > 0 {
 		b := c.executing[n-1]
@@ -48,12 +51,12 @@ func (c *Chain) execTip() Ref {
 	return c.tip
 }
 
-// stepProposal handles a proposal of the current leader. The block is appended if the local chain is synced to this
-// term, the block's parent is the tip, and its execution gives its state root (R8). stepProposal only starts the
-// execution; advance appends the block.
+// stepProposal handles a block proposed by the current leader. It starts executing the block if this node has adopted
+// the leader's chain and the block is the next in that chain. [Chain.appendExecuted] appends the block later, provided
+// that the execution produces the state root in the block's header (R8).
 //
-// Unlike Raft's AppendEntries, a proposal never cuts the follower's chain. A synced chain is a prefix of the leader's,
-// so there can be no conflict.
+// Unlike AppendEntries in Raft, a proposal never truncates the follower's chain. Once the follower has adopted the
+// leader's chain, its own chain is a prefix of the leader's, so there can be no conflict.
 func (c *Chain) stepProposal(m Message) {
 	b := m.Block
 	if b == nil || c.status.Role == core.RoleLeader {
@@ -66,20 +69,21 @@ func (c *Chain) stepProposal(m Message) {
 	c.onLeaderCommit(m.Commit, m.Term)
 	defer c.maybeSendAck()
 	if c.needsNewerBinary() {
-		// This program cannot execute any later block, see code.go.
+		// The chain has moved on to an application version that this binary cannot execute. See code.go.
 		c.scheduleSync()
 		return
 	}
 	if c.has(ref) {
-		// The leader repeats a block, so the acknowledgement may have been lost.
+		// This node already has the block. The leader may have sent it again because the acknowledgement was lost, so
+		// repeat the acknowledgement.
 		c.ackDue = c.ackDue || c.synced == c.status.Term
 		c.scheduleSync()
 		return
 	}
 	c.cacheBody(b)
 	if c.synced != c.status.Term || c.hasRejectedBlock() {
-		// The local chain may still differ from the leader's, or this node has refused an earlier block. The block
-		// stays in the cache, where a SYNC finds it without a fetch.
+		// The block cannot be appended, because this node has not adopted the leader's chain yet or has refused an
+		// earlier block. It stays in the cache, so that it does not have to be fetched when the node catches up.
 		c.scheduleSync()
 		return
 	}
@@ -89,31 +93,35 @@ func (c *Chain) stepProposal(m Message) {
 		c.requestExecution(b)
 		c.appendExecuted()
 	case ref.Height > tip.Height+1:
-		c.requestResend(m.From) // the blocks in between were lost
+		c.requestResend(m.From) // the blocks between the tip and this proposal were lost
 	}
 	c.scheduleSync()
 }
 
-// stepProbe handles a probe. The leader has sent the blocks up to m.Ref before it, so any that are missing are lost.
+// stepProbe handles a probe from the leader. The leader sent all blocks up to m.Ref before the probe, so any block that
+// has not arrived by now was lost and must be requested again.
 func (c *Chain) stepProbe(m Message) {
 	switch {
 	case m.Ref.Height <= c.execTip().Height:
-		// All blocks have arrived. Their execution or their fsync is still running.
+		// All blocks have arrived, although they may still be executing or waiting for their fsync.
 	case c.needsNewerBinary():
-		// This program could not execute the missing blocks.
+		// Requesting the missing blocks is pointless, because this binary could not execute them.
 	case c.nacked == c.status.Term && !c.hasRejectedBlock():
-		// This node refused a block and then restarted. It needs the block to refuse it again, and asks with a Nack
-		// because it may send no more Acks in this term.
+		// This node refused a block in this term, and then restarted and forgot which block it was. It needs the block
+		// again to repeat the refusal. It requests the block with a Nack instead of the usual Ack, because a node that
+		// has refused a block sends no more Acks in that term.
 		c.send(m.From, Message{Type: MsgNack, Resend: true})
 	default:
 		c.requestResend(m.From)
 	}
 }
 
-// requestResend asks the leader for the blocks above the durable chain, because some of them are lost. If it cannot ask
-// now, the next gap or probe calls it again.
+// requestResend asks the leader to resend the blocks above the durable tip, because some of them were lost. It does
+// nothing if a request is not allowed or not useful at the moment. The next out-of-order proposal or probe triggers
+// another attempt.
 func (c *Chain) requestResend(leader core.NodeID) {
-	// The request is an Ack, and the leader counts it as one. So the conditions that ack explains apply here too.
+	// The request is an Ack with [Message.Resend] set, and the leader counts it like any other Ack. It must therefore
+	// pass the same safety checks, which [Chain.maybeSendAck] explains.
 	if c.durable.SyncedTerm != c.status.Term || c.nacked == c.status.Term {
 		return
 	}
@@ -121,29 +129,31 @@ func (c *Chain) requestResend(leader core.NodeID) {
 		return
 	}
 	if c.fetching != 0 {
-		return // the running fetch may bring the blocks
+		return // the fetch in progress may deliver the missing blocks
 	}
 	if c.now.SinceMin(c.resendRequestedAt) < c.opt.MinElection/8 {
-		return // every proposal behind a gap leads here, and one request is enough
+		return // each proposal after a lost block triggers this call, but one request is enough
 	}
 	c.resendRequestedAt = c.now
-	// Proposals are now expected, so commitSyncJob must not fetch the same blocks over the same link.
+	// The leader is about to resend the blocks. Treat them as arriving, so that [Chain.commitSyncJob] does not fetch a
+	// second copy.
 	c.lastProposalAt = c.now
 	c.send(leader, Message{
 		Type: MsgAck, Ref: c.durable.Tip, NoCode: c.lacksVersionAfter(c.durable.Tip.Hash), Resend: true,
 	})
 }
 
-// ProposalArriving reports that a long message of the leader has begun to arrive. A heartbeat may overtake that message
-// and announce the commit of its block. Without this call the node would take the block for lost, and fetch a second
-// copy.
+// ProposalArriving tells the chain that a large message from the leader, presumably a proposal, is partly received. A
+// heartbeat can overtake that message and announce that its block is committed. Without this call, the node would
+// conclude that the block was lost, and fetch a second copy.
 func (c *Chain) ProposalArriving(now core.Instant) { c.lastProposalAt = now }
 
-// Executed reports whether the executor reproduced the state root of a block.
+// Executed delivers the result of an [Exec]. ok reports whether executing the block produced the state root in its
+// header.
 //
-// A failure counts only if the leader has not changed since the execution was requested. Otherwise the block is
-// executed again: the cause may have passed, and a Nack would cost the new leader this node's acknowledgements for its
-// whole term (R13).
+// If the term or the leader has changed since the execution was requested, a failure is ignored, and the block is
+// executed again when it is needed. The cause of the failure may have gone away, and refusing the block would cost the
+// new leader this node's acknowledgements for its whole term (R13).
 func (c *Chain) Executed(now core.Instant, hash block.Hash, ok bool) {
 	c.now = now
 	sameLeader := c.executionRequested[hash]
@@ -159,14 +169,15 @@ func (c *Chain) Executed(now core.Instant, hash block.Hash, ok bool) {
 	c.maybeSendAck()
 }
 
-// NotExecuted reports that the executor could not start with a block, because it refused the parent or lacks the code.
-// The block itself may be valid, so this is no reason for a Nack.
+// NotExecuted tells the chain that an [Exec] produced no result, for example because the parent's state is missing or
+// the binary lacks the block's application version. The block itself may be valid, so the node does not refuse it.
 func (c *Chain) NotExecuted(now core.Instant, hash block.Hash) {
 	c.now = now
 	delete(c.executionRequested, hash)
 	for i, b := range c.executing {
 		if b.Hash() == hash {
-			// The later proposals build on this block and are dropped too. The next gap or probe brings them back.
+			// Drop this proposal and the later proposals that build on it. The node requests them again when the next
+			// proposal or probe reveals the gap.
 			c.executing = c.executing[:i:i]
 			return
 		}
@@ -175,9 +186,10 @@ func (c *Chain) NotExecuted(now core.Instant, hash block.Hash) {
 
 // appendExecuted appends the proposals whose execution has finished, in order.
 //
-// Execution runs on another goroutine. Meanwhile this node may have voted in a higher term or adopted another chain,
-// and an append would then put the old leader's block on a chain that claims to be the new leader's. So advance checks
-// the conditions of stepProposal again, in the same step as the append (R1, R8).
+// It repeats the checks of [Chain.stepProposal] in the same step as the append, because execution runs on another
+// goroutine and the state may have changed in the meantime (R1, R8). For example, while a block from the leader of term
+// 4 is executing, this node may vote in term 5 and adopt the new leader's chain. Appending the old block would then add
+// it to a chain that is supposed to be a prefix of the new leader's.
 func (c *Chain) appendExecuted() {
 	for len(c.executing) > 0 {
 		b := c.executing[0]
@@ -192,11 +204,12 @@ func (c *Chain) appendExecuted() {
 			c.executing = nil
 			return
 		case b.Header.Parent != c.tip.Hash:
-			// A SYNC has moved the tip.
+			// The tip has changed during the execution, because the node has adopted blocks from another source.
 			c.executing = nil
 			return
 		case !reproduced && c.lacksVersionFor(b):
-			// This program is too old for the block. The block may be valid, so it is not refused (U2).
+			// This binary lacks the block's application version. The block may be valid, so drop it without refusing it
+			// (U2).
 			c.executing = nil
 			return
 		case !reproduced:
@@ -205,7 +218,7 @@ func (c *Chain) appendExecuted() {
 			c.nack(ref)
 			return
 		case c.nacked == c.status.Term:
-			// The node has refused a block in this term, perhaps another one, and accepts no more proposals.
+			// The node has already refused a block in this term, so it accepts no more proposals from this leader.
 			c.executing = nil
 			return
 		}
@@ -215,15 +228,16 @@ func (c *Chain) appendExecuted() {
 	}
 }
 
-// nack refuses a block of the leader. The node then acknowledges nothing more in this term (R13).
+// nack refuses one of the leader's blocks because this node computed a different state root for it. The node then
+// acknowledges nothing more in this term (R13).
 //
-// The leader concludes from Nacks that a block cannot be committed in this term, so a refusal must outlast a restart.
-// The Nack is therefore sent only when its term is durable. The block is not stored with the term: a restarted node
-// finds it again when its execution fails once more.
+// The leader concludes from Nacks that a block cannot be committed in this term, so the refusal must survive a restart.
+// nack therefore writes the current term to disk, and the Nack is sent only once that write is durable. Only the term
+// is stored: a restarted node identifies the block again when executing it fails again.
 func (c *Chain) nack(ref Ref) {
 	if c.nacked == c.status.Term {
 		if !c.hasRejectedBlock() {
-			// The term is durable from before a restart, so the Nack can leave at once.
+			// The refusal was already made durable before a restart, so the Nack can be sent immediately.
 			c.nackRef = ref
 			c.sendNack()
 		}
@@ -235,30 +249,32 @@ func (c *Chain) nack(ref Ref) {
 	c.emitEvent(Event{Kind: EventNacked, Ref: ref, Peer: c.status.Leader})
 }
 
-// hasRejectedBlock reports whether this node has refused a block in this term, and still has the reference of that
-// block. After a restart it has only the term.
+// hasRejectedBlock reports whether this node has refused a block in the current term and still knows which block it
+// was. After a restart it returns false until the block fails again, because only the term of a refusal is stored.
 func (c *Chain) hasRejectedBlock() bool {
 	return c.nacked == c.status.Term && (c.nackRef != (Ref{}) || c.nackPending())
 }
 
-// sendNack sends the durable Nack to the leader. The Nack is repeated while heartbeats arrive. A leader that never
-// received it would step down with the block still in its chain, and later leaders may not drop an inherited block.
+// sendNack tells the leader which block this node has refused, provided that the refusal is durable.
+//
+// [Chain.LeaderHeartbeat] keeps repeating the Nack, in case it is lost. A leader that never received it would step down
+// with the block still in its chain, and later leaders are not allowed to drop a block that they inherit.
 func (c *Chain) sendNack() {
 	c.nackDue = false
 	if c.status.Leader == "" || c.status.Leader == c.opt.ID {
 		return
 	}
 	if c.nacked != c.status.Term || c.nackRef == (Ref{}) {
-		return // no refused block of this term is known
+		return // this node has refused no block in this term, or has forgotten the block in a restart
 	}
 	if c.nackPending() {
-		return // Durable sends it after the fsync
+		return // [Chain.Durable] sends the Nack after the fsync
 	}
 	c.nackAt = c.now
 	c.send(c.status.Leader, Message{Type: MsgNack, Ref: c.nackRef})
 }
 
-// nackPending reports whether the Nack is not durable yet.
+// nackPending reports whether the write that records a refused block is still waiting for its fsync.
 func (c *Chain) nackPending() bool {
 	for _, w := range c.writes {
 		if w.nack != nil {
@@ -268,35 +284,39 @@ func (c *Chain) nackPending() bool {
 	return false
 }
 
-// maybeSendAck acknowledges the durable chain to the leader, if that is allowed and there is something new to report.
-// One Ack covers all blocks up to its height.
+// maybeSendAck acknowledges the durable tip to the leader, if that is allowed and the tip has changed or a repeat is
+// due. An Ack covers all blocks up to its height.
 //
-// An Ack of height h in term T is a promise: every later vote of this node reports a position of at least (T, h). The
-// commit rule rests on that promise, see maybeCommit (R8, I4).
+// An Ack for height h in term T is a promise that every later vote from this node will report a [Position] of at least
+// (T, h). This promise is what keeps a committed block from being lost in the next election; see [Chain.maybeCommit]
+// (R8, I4).
 func (c *Chain) maybeSendAck() {
 	if c.status.Role == core.RoleLeader {
-		return // ackedHeight reads the leader's durable chain directly
+		return // a leader sends no Acks; [Chain.ackedHeight] reads its durable position directly
 	}
 	to, term := c.status.Leader, c.status.Term
 	if c.durable.SyncedTerm != term {
-		// A vote would still report an older synced term, even if the node has the same blocks as the leader. This
-		// check also ends the acknowledgements of a term when the node enters a higher one. Its vote there has reported
-		// a position, and the old leader must not commit anything beyond that (I3).
+		// This node has not durably adopted the current leader's chain. Even if it stores the same blocks as the
+		// leader, its next vote would report an older synced term, which would break the Ack's promise.
+		//
+		// This check also stops Acks to an old leader as soon as the node enters a higher term. The node may have
+		// reported its position in a vote, and the old leader must not commit blocks beyond that position (I3).
 		return
 	}
 	if to == "" || to == c.opt.ID {
 		return
 	}
 	if c.nacked == c.status.Term {
-		return // the leader relies on a Nack being final for its term (R13)
+		return // this node has refused a block, and the leader assumes that no Acks follow in this term (R13)
 	}
 	if c.status.CheckingDir {
-		// The node has just started, and its data directory may still turn out to be a stale copy that must not count
-		// in a majority (R3). A heartbeat after the check triggers the acknowledgement.
+		// The node has just started, and is still asking the other members whether its data directory is a stale copy,
+		// such as a restored backup. A stale copy must not count towards a majority (R3.7). A heartbeat after the check
+		// triggers the acknowledgement.
 		return
 	}
 	if c.promised != nil {
-		return // the disk has lost blocks, and an Ack would report less than an earlier one did (R25)
+		return // the disk has lost acknowledged blocks, so an Ack would report less than an earlier Ack did (R25)
 	}
 	if c.isInstalling() {
 		return // a snapshot is about to replace the durable chain

@@ -10,16 +10,17 @@ import (
 )
 
 var (
-	// ErrLeaderOrCandidate is returned by InstallSnapshot on a leader or candidate. The caller may try again later.
+	// ErrLeaderOrCandidate is returned by [Chain.InstallSnapshot] on a leader or candidate. The caller may try again
+	// later.
 	ErrLeaderOrCandidate = errors.New("a leader or candidate cannot install a snapshot")
-	// ErrNotNewer is returned by InstallSnapshot for a block that is not newer than the local chain or the promised
-	// position.
+	// ErrNotNewer is returned by [Chain.InstallSnapshot] if the snapshot's block has no commit certificate, is not
+	// ahead of the local chain, or is behind a position that this node has acknowledged.
 	ErrNotNewer = errors.New("snapshot is not newer than the local chain")
 )
 
-// PrunedError is the answer to a Fetch if the peer has pruned the first block of the request.
+// PrunedError is the result of a [Fetch] if the peer has pruned the first requested block.
 type PrunedError struct {
-	// Base is the first height of the peer's gapless range of blocks.
+	// Base is the lowest height from which the peer stores all blocks.
 	Base block.Height
 }
 
@@ -28,14 +29,15 @@ func (e *PrunedError) Error() string {
 	return fmt.Sprintf("the peer has pruned the blocks below %d", e.Base)
 }
 
-// InstallSnapshot replaces the local chain by a committed block whose state the driver has fetched. cterm is the term
-// of the block's certificate. The change is one atomic write, like a SYNC, but without the blocks in between.
-// Afterwards the local chain begins at b, as if the older blocks were pruned, and the executor continues from the state
-// of b (R11).
+// InstallSnapshot replaces the local chain with the committed block b, whose application state the driver has fetched.
+// cterm is the term of the leader that committed b (see [CommitRecord.CTerm]).
+//
+// The replacement is a single atomic write. Afterwards the local chain starts at b, as if the older blocks had been
+// pruned, and execution continues from the state after b (R11).
 //
 // It returns [ErrNotNewer] or [ErrLeaderOrCandidate] if the snapshot must not be installed.
 //
-// snapshot is passed on to the driver in Write.Snapshot. The chain does not read it.
+// The snapshot argument is opaque to the chain, which hands it back to the driver in [Write.Snapshot].
 func (c *Chain) InstallSnapshot(now core.Instant, b *block.Block, cterm core.Term, snapshot any) error {
 	c.now = now
 	ref := Ref{b.Header.Height, b.Hash()}
@@ -43,20 +45,21 @@ func (c *Chain) InstallSnapshot(now core.Instant, b *block.Block, cterm core.Ter
 		return fmt.Errorf("install snapshot of %v without a certificate: %w", ref, ErrNotNewer)
 	}
 	if c.status.Role == core.RoleLeader || c.status.Role == core.RoleCandidate || c.takeover != nil {
-		// A takeover works with the position that the local vote has reported, and a leader's chain grows only by its
-		// proposals. Neither may be replaced underneath (R6, R9).
+		// The chain must not be replaced in these roles. An election winner chooses its chain based on the position
+		// that its own vote reported (R6), and a leader's chain may grow only through its own proposals (R9).
 		return fmt.Errorf("install snapshot of %v: %w", ref, ErrLeaderOrCandidate)
 	}
 	cert := CommitRecord{Ref: ref, CTerm: cterm, From: ref.Height}
 	if ref.Height <= c.commit.Height || c.has(ref) {
-		// The node has the block, or has committed a later one, and a commit never goes back (I12). The certificate may
-		// still advance the commit.
+		// The node already has this block or has committed at least this height, and the commit must never move
+		// backwards (I12). Skip the snapshot, but apply its certificate, which may still advance the commit.
 		c.addCertificate(cert, "")
 		c.scheduleSync()
 		return fmt.Errorf("install snapshot of block %v (the local commit is %v): %w", ref, c.commit, ErrNotNewer)
 	}
 	if !c.isNewerPosition(Position{cterm, ref}) {
-		// The install replaces the local tip. A later vote must not report less than this node has acknowledged (I4).
+		// Installing this snapshot would not advance the node's position. It could discard acknowledged blocks, and a
+		// later vote must never report less than this node has acknowledged (I4).
 		return fmt.Errorf("install snapshot (term %d, block %v) over the local chain (term %d, block %v): %w",
 			cterm, ref, c.synced, c.tip, ErrNotNewer)
 	}
@@ -68,12 +71,12 @@ func (c *Chain) InstallSnapshot(now core.Instant, b *block.Block, cterm core.Ter
 }
 
 // isNewerPosition reports whether r is greater than the local position, both in memory and on disk. If the disk has
-// lost acknowledged blocks, r must also reach the position that included them (R25).
+// lost acknowledged blocks, r must also be at least the position that this node acknowledged before the loss (R25).
 func (c *Chain) isNewerPosition(r Position) bool {
 	return Position{c.synced, c.tip}.Less(r) && c.durable.Less(r) && (c.promised == nil || !r.Less(*c.promised))
 }
 
-// installSnapshot queues the write, and resets the chain in memory to the single block b.
+// installSnapshot queues the write that installs a snapshot, and resets the chain in memory to the snapshot's block b.
 func (c *Chain) installSnapshot(b *block.Block, cert CommitRecord, snapshot any) {
 	ref := cert.Ref
 	syncedTerm := max(cert.CTerm, c.synced)
@@ -82,7 +85,8 @@ func (c *Chain) installSnapshot(b *block.Block, cert CommitRecord, snapshot any)
 		Seq: c.seq, Install: b, Snapshot: snapshot, Synced: &syncedTerm,
 		Commit: &cert,
 	})
-	// Until the write is durable, the store may still have another block at this height, hence the fork below it.
+	// Until the write is durable, the store may still contain a different block at the snapshot's height, so
+	// [pendingWrite.fork] is the height below it.
 	c.writes = append(c.writes, pendingWrite{
 		seq: c.seq, position: Position{syncedTerm, ref}, fork: ref.Height - 1,
 		at: c.now,
@@ -98,7 +102,7 @@ func (c *Chain) installSnapshot(b *block.Block, cert CommitRecord, snapshot any)
 	c.lastCommit = c.now
 	c.highestTipSeen = max(c.highestTipSeen, ref.Height)
 
-	// All work in progress and all results of the executor belong to the replaced chain.
+	// Discard all work in progress and all execution results, because they belong to the replaced chain.
 	c.job = nil
 	c.executing = nil
 	clear(c.executed)
@@ -111,12 +115,15 @@ func (c *Chain) installSnapshot(b *block.Block, cert CommitRecord, snapshot any)
 	c.queueCommand(core.CmdCommitted, c.status.Term)
 }
 
-// isInstalling reports whether a snapshot is queued and not durable yet. The node sends no Ack meanwhile. It has
-// dropped the state of its old tip, so the Ack could wrongly claim that it has the code of the next block, and the
-// leader could promote a learner that cannot execute anything (U9).
+// isInstalling reports whether a snapshot above the durable tip has been queued for writing and is not durable yet.
+//
+// The node sends no Acks during that time. An Ack also reports whether this binary can execute the block after the
+// durable tip, and the node can no longer tell, because it has discarded that tip's state. A wrong answer could make
+// the leader promote a learner that cannot execute the next block (U9).
 func (c *Chain) isInstalling() bool { return c.durable.Tip.Height < c.snapshotHeight }
 
-// forgetUpTo drops the cached blocks and the certificates up to a committed height. No SYNC can need them any more.
+// forgetUpTo discards the cached blocks and queued commit certificates up to the committed height h. They are no longer
+// needed, because the chain never changes at or below the commit.
 func (c *Chain) forgetUpTo(h block.Height) {
 	c.certs = slices.DeleteFunc(c.certs, func(k certificate) bool { return k.Ref.Height <= h })
 	for hash, b := range c.bodies {
@@ -126,9 +133,11 @@ func (c *Chain) forgetUpTo(h block.Height) {
 	}
 }
 
-// PauseFetch reports whether the driver is fetching a snapshot. Meanwhile the node fetches no blocks to follow the
-// leader, because the snapshot will replace them. It still fetches blocks for a takeover and for a repair. It also
-// fetches them when the leader stops committing, because the majority may then need this node's acknowledgement (R11).
+// PauseFetch tells the chain whether the driver is downloading a snapshot. During the download, a follower does not
+// fetch blocks to catch up, because the snapshot will make them unnecessary.
+//
+// Fetches for a takeover or a disk repair continue. Catching up also resumes if the leader stops committing, because
+// the leader may need this node's acknowledgement to reach a majority (R11).
 func (c *Chain) PauseFetch(now core.Instant, on bool) {
 	c.now = now
 	c.snapshotPending = on
@@ -137,13 +146,14 @@ func (c *Chain) PauseFetch(now core.Instant, on bool) {
 	}
 }
 
-// isAwaitingSnapshot reports whether fetching blocks is unnecessary: a snapshot is being fetched, and the leader
-// commits without this node.
+// isAwaitingSnapshot reports whether this node can wait for a snapshot instead of fetching blocks. That is the case
+// while the driver is downloading a snapshot and the leader is making progress without this node.
 func (c *Chain) isAwaitingSnapshot() bool {
 	return c.snapshotPending && c.takeover == nil && c.now.SinceMin(c.leaderProgressAt) < c.opt.MinElection
 }
 
-// CertificateOf returns the term of a known certificate for a block, 0 for none.
+// CertificateOf returns the term in which block r was committed, according to the leader's last heartbeat or a queued
+// commit certificate. It returns 0 if neither of them names r.
 func (c *Chain) CertificateOf(r Ref) core.Term {
 	if c.leaderCommitRef == r {
 		return c.status.Term

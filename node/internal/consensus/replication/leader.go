@@ -9,15 +9,17 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// This file has the leader after its takeover: it proposes blocks, counts acknowledgements and commits. maybeCommit has
-// the commit rule, and the argument why it is safe.
+// This file implements the leader once its takeover is complete: it proposes blocks, counts acknowledgements and
+// commits. See [Chain.maybeCommit] for the commit rule and the argument for its safety.
 
-// Propose appends a block that this leader has built on its tip, and sends it to the followers at once, in parallel
-// with the local fsync.
+// Propose appends a block that this leader has built on its tip. It sends the block to the followers immediately, in
+// parallel with the local fsync.
 //
-// The block was built on another goroutine, so the term, the role or the tip may have changed meanwhile. Propose
-// therefore checks them in the same step as the append, and returns [ErrNotLeading], [ErrStaleParent] or
-// [ErrWindowFull] (R1). It only ever extends the tip, so a term has at most one block at each height (R9).
+// Blocks are built on another goroutine, so the term, the role or the tip may have changed since the build started.
+// Propose therefore checks them again in the same step as the append (R1). It returns [ErrNotLeading], [ErrStaleParent]
+// or [ErrWindowFull] if the block cannot be appended.
+//
+// Propose only ever extends the tip, so a term has at most one block at each height (R9).
 func (c *Chain) Propose(now core.Instant, b *block.Block) error {
 	c.now = now
 	switch {
@@ -29,7 +31,8 @@ func (c *Chain) Propose(now core.Instant, b *block.Block) error {
 		return ErrWindowFull
 	}
 	if c.tip == c.commit {
-		// The chain was idle. The watchdog in tickLeader must not count that time against the new block.
+		// There was nothing to commit until now. Restart the commit timeout, so that [Chain.tickLeader] does not count
+		// the idle time against the new block.
 		c.lastCommit = now
 	}
 	c.executed[b.Hash()] = true
@@ -43,20 +46,24 @@ func (c *Chain) Propose(now core.Instant, b *block.Block) error {
 	return nil
 }
 
-// TakeoverAcked reports whether this node leads and a majority has acknowledged its takeover block. From then on every
-// later leader adopts a chain that is synced to this term or a later one. So an earlier leader's block that is not in
-// this chain can never be committed.
+// TakeoverAcked reports whether this node is the leader and a majority has adopted its chain, including all the blocks
+// that it inherited from earlier terms.
+//
+// From then on, every majority includes a voter whose chain is synced to this term or a later term, and such a chain
+// outranks all older chains in an election. A block that an earlier leader proposed, and that is not in this leader's
+// chain, can therefore never be committed.
 func (c *Chain) TakeoverAcked() bool { return c.leading && c.takeoverAcked }
 
-// CanPropose reports whether another block may be proposed. A leader proposes nothing during a leadership transfer, so
-// that the target can reach its tip, and nothing while Options.MaxInflight blocks are uncommitted.
+// CanPropose reports whether this node may propose another block. A leader stops proposing during a leadership
+// transfer, so that the target can catch up with its tip. It also stops while [Options.MaxInflight] blocks are
+// uncommitted.
 func (c *Chain) CanPropose() bool {
 	return c.leading && !c.transferring &&
 		c.tip.Height-min(c.commit.Height, c.tip.Height) < block.Height(c.opt.MaxInflight)
 }
 
-// sendBlocksToAll calls sendBlocks for each follower that has acknowledged something in this term. The others are still
-// adopting the takeover block, and could not append a proposal.
+// sendBlocksToAll sends new blocks to each follower that has sent an acknowledgement in this term. The other followers
+// have not adopted this leader's chain yet, so they could not append a proposal.
 func (c *Chain) sendBlocksToAll() {
 	for _, m := range c.status.Cfg.Members {
 		if p := c.peers[m.ID]; p != nil && m.ID != c.opt.ID {
@@ -65,11 +72,12 @@ func (c *Chain) sendBlocksToAll() {
 	}
 }
 
-// sendBlocks sends a follower its next blocks, within a window of unacknowledged ones, and returns their size. It sends
-// only blocks that are in memory, because the core must not wait for the disk. The follower fetches older ones itself.
+// sendBlocks sends a follower its next blocks, with at most [sendWindow] of them unacknowledged, and returns the number
+// of bytes sent. It sends only blocks that are in memory, because a [Chain] must not wait for the disk. The follower
+// has to fetch older blocks itself.
 func (c *Chain) sendBlocks(id core.NodeID, p *followerProgress) (size int) {
 	if !p.synced || p.noCode {
-		return 0 // the follower could not append the blocks
+		return 0 // the follower has not adopted this chain yet, or cannot execute its next block
 	}
 	for p.next <= c.tip.Height && p.next <= p.match.Height+sendWindow && size < sendWindowLen {
 		b, ok := c.BlockAt(p.next)
@@ -77,12 +85,13 @@ func (c *Chain) sendBlocks(id core.NodeID, p *followerProgress) (size int) {
 			break
 		}
 		if p.next == p.match.Height+1 {
-			p.at = c.now // the first unacknowledged block starts the timer for a probe
+			p.at = c.now // start the probe timer when the first unacknowledged block is sent
 		}
 		size += b.Size()
 		m := Message{Type: MsgProp, Ref: Ref{b.Header.Height, b.Hash()}, Block: b, Commit: c.termCommit}
 		if p.next <= c.commit.Height {
-			// The follower may have missed the Committed message with the signature, so the block carries it.
+			// The block is already committed, and the follower may have missed the [MsgCommitted] that carried its
+			// signature. Ask the driver to attach the signature to the proposal.
 			m.Unsigned = 1
 		}
 		c.send(id, m)
@@ -91,8 +100,8 @@ func (c *Chain) sendBlocks(id core.NodeID, p *followerProgress) (size int) {
 	return size
 }
 
-// PeerUp reports a new connection to a peer. Messages on the old one may be lost, so a leader probes the follower, and
-// a follower repeats its acknowledgement to the leader.
+// PeerUp tells the chain that a new connection to a peer has been established. Messages on the old connection may have
+// been lost, so a leader probes the follower, and a follower repeats its acknowledgement to the leader.
 func (c *Chain) PeerUp(now core.Instant, id core.NodeID) {
 	c.now = now
 	if p := c.peers[id]; p != nil {
@@ -104,11 +113,12 @@ func (c *Chain) PeerUp(now core.Instant, id core.NodeID) {
 	}
 }
 
-// sendProbe sends a follower the height of the latest block that was sent to it, if some blocks are not acknowledged.
+// sendProbe tells a follower with unacknowledged blocks which block was last sent to it, so that the follower can
+// request any blocks that were lost (R8).
 //
-// The leader cannot distinguish lost blocks from slow ones, and on a narrow link a second copy would only delay the
-// first. The follower can: the probe travels behind the blocks, so a block that is missing when the probe arrives is
-// lost. The follower then asks for it (R8).
+// The leader does not simply resend the blocks. It cannot tell whether they are lost or merely slow, and a second copy
+// would only add to the congestion on a slow link. The follower can tell, because the probe is queued behind the
+// blocks: a block that is still missing when the probe arrives has been lost.
 func (c *Chain) sendProbe(id core.NodeID, p *followerProgress) {
 	if p.synced && p.next > p.match.Height+1 {
 		p.at = c.now
@@ -117,19 +127,21 @@ func (c *Chain) sendProbe(id core.NodeID, p *followerProgress) {
 	}
 }
 
-// stepAck records that a follower's chain is durable up to m.Ref, and commits if that completes a majority. The message
-// is of this leader's term, because Deliver drops those of other terms.
+// stepAck records that a follower has durably stored this leader's chain up to m.Ref, and commits if that completes a
+// majority. The message is from the current term, because [Deliver] drops acknowledgements from other terms.
 func (c *Chain) stepAck(m Message) {
 	if !c.leading {
 		return
 	}
-	// A follower acknowledges only after it has adopted this chain up to the takeover block. A lower or a foreign block
-	// shows a fault of that node, and must not count towards a commit (I6, I7).
+	// A correct follower sends no acknowledgement until it has adopted this leader's chain up to the takeover block,
+	// the last block inherited from earlier terms. An acknowledgement of a lower block comes from a faulty node, and
+	// must not count towards a commit (I7).
 	if m.Ref.Height < c.takeoverBlock.Height {
 		c.alarm("I7: %s acknowledged block %v, which is below the takeover block %v", m.From, m.Ref, *c.takeoverBlock)
 		return
 	}
-	// A committed height whose hash is not stored here is accepted: all nodes have the same block there (I8).
+	// The acknowledged block must also be in this leader's chain (I6). If the height is committed and its local hash is
+	// unavailable, the check is skipped, because only one block is ever committed at a height (I8).
 	hash, known := c.hashAt(m.Ref.Height)
 	otherBlock := known && hash != m.Ref.Hash
 	aboveTip := !known && m.Ref.Height > c.commit.Height
@@ -143,10 +155,11 @@ func (c *Chain) stepAck(m Message) {
 		c.peers[m.From] = p
 	}
 	if p.inc != m.Inc {
-		// An acknowledgement describes one data directory. Those of two directories of a node must not be mixed.
+		// The earlier acknowledgements from this follower came from a different data directory. One directory's
+		// acknowledgement says nothing about the blocks in the other, so the two must not be combined.
 		return
 	}
-	// Acknowledgements may be reordered, and an older one must not undo a newer one.
+	// Acknowledgements may arrive out of order, and an older acknowledgement must not overwrite a newer one.
 	if m.Ref.Height >= p.match.Height {
 		p.noCode = m.NoCode
 	}
@@ -164,8 +177,8 @@ func (c *Chain) stepAck(m Message) {
 	c.sendBlocks(m.From, p)
 }
 
-// resend sends a follower its unacknowledged blocks again, at its request. It ignores the request while the previous
-// copy may still be on its way, because further copies would fill a narrow link.
+// resend sends a follower its unacknowledged blocks again, at the follower's request. It ignores the request while the
+// previously resent blocks may still be in transit, because more copies would congest a slow link.
 func (c *Chain) resend(id core.NodeID, p *followerProgress) {
 	if p == nil || c.now.SinceMin(p.resentAt) < p.resentFor {
 		return
@@ -176,25 +189,26 @@ func (c *Chain) resend(id core.NodeID, p *followerProgress) {
 	p.resentFor = TransferTime(size)
 }
 
-// maybeCommit applies the commit rule: a height is committed when it is at or above the takeover block, and a majority
-// of the voters has acknowledged it in this term (R10).
+// maybeCommit commits the highest block that a majority of the voters has acknowledged in this term. That block must be
+// at or above the takeover block, the last block that this leader inherited from earlier terms (R10).
 //
-// The rule is safe because no later leader can miss such a block. Suppose that height h is committed in term T.
+// This is safe because no later leader can miss such a block. Suppose that height h is committed in term T.
 //
-//  1. A follower acknowledges in T only when its durable chain is synced to T (see maybeSendAck). So a majority has a
-//     durable [Position] of at least (T, h).
-//  2. The winner of a later term has the votes of a majority, so one of its voters is among those nodes. That voter
-//     acknowledged before it voted, because a vote ends its part in T. Its vote reports at least (T, h).
-//  3. The winner adopts the greatest position of its votes (see chooseBestChain). If that position is of term T, it is
-//     a prefix of this leader's chain that reaches h. If it is of a later term U, it contains the takeover block of U.
-//     By induction over the terms after T, the leader of U adopted the block at h, so this chain has it too.
+//  1. A follower sends acknowledgements in T only after it has durably adopted this leader's chain (see
+//     [Chain.maybeSendAck]). A majority therefore has a durable [Position] of at least (T, h).
+//  2. The winner of a later term also needs a majority, so at least one of those nodes votes for it. That node
+//     acknowledged h before it voted, because it sends no acknowledgements for T once it is in a later term. Its vote
+//     therefore reports at least (T, h).
+//  3. The winner adopts the chain with the greatest reported position (see [Chain.chooseBestChain]). If that chain is
+//     synced to T, it is a prefix of this leader's chain that reaches h. If it is synced to a later term U, it contains
+//     everything that the leader of U adopted, which by induction includes the block at h.
 //
-// MayReconfigure keeps step 2 true when the voters change.
+// [Chain.MayReconfigure] ensures that the majorities in step 2 still overlap when the voters change.
 //
-// It is not enough that a majority merely stores a block. Those nodes may still be synced to an old term, and a
-// different chain of a newer term would then win the next takeover. This is figure 8 of the Raft paper. Raft's answer
-// is to count replicas only for an entry of the current term, so a new leader appends an empty entry. Here the synced
-// term does the work of that entry, and a new leader commits the blocks that it has inherited without adding one.
+// It would not be enough for a majority merely to store the block. Those nodes might still report an old synced term in
+// their votes, and lose the next election to a different chain with a newer term. This is the scenario in figure 8 of
+// the Raft paper. Raft avoids it by having a new leader commit an entry of its own term first. Here, updating the
+// synced term has the same effect, so a new leader can commit inherited blocks without appending a block.
 func (c *Chain) maybeCommit() {
 	h, ok := c.quorumAckedHeight()
 	if !ok {
@@ -202,21 +216,22 @@ func (c *Chain) maybeCommit() {
 	}
 	c.takeoverAcked = true
 	if h < c.takeoverBlock.Height {
-		// Other nodes adopt the certificate (term, h) as their position. Below the takeover block, that position would
-		// outrank all older ones and still lack blocks that older terms may have committed. No lower acknowledgement is
-		// ever recorded, so this is a second guard.
+		// Never announce a commit that covers only some of the blocks that this leader inherited. A node that caught up
+		// to such a commit would report this term in its votes, and so outrank all older chains, although it may lack
+		// blocks that older terms committed. This check is a second safeguard: [Chain.stepAck] already rejects such
+		// acknowledgements.
 		return
 	}
 	if h <= c.termCommit.Height {
-		// This leader has announced h already, or h is the genesis block, which needs no commit.
+		// This leader has already announced a commit at h or above, or h is the genesis block, which needs no commit.
 		return
 	}
 	hash, ok := c.hashAt(h)
 	invariant(ok, "R10: acknowledged height %d is not in the local chain", h)
 	unsigned := h - c.termCommit.Height
 	c.termCommit = Ref{h, hash}
-	// An earlier leader may have committed h already. It is announced in any case, because some followers may have
-	// missed that commit.
+	// This node may already know that an earlier leader committed h. Announce the commit even then, because some
+	// followers may have missed the earlier announcement.
 	if h > c.commit.Height {
 		c.setCommit(CommitRecord{Ref: c.termCommit, CTerm: c.status.Term, From: c.takeoverBlock.Height})
 	}
@@ -226,17 +241,18 @@ func (c *Chain) maybeCommit() {
 		}
 	}
 	if c.CanPropose() {
-		// The commit may have made room for another uncommitted block.
+		// The commit may have brought the number of uncommitted blocks below [Options.MaxInflight], so the leader can
+		// build another block.
 		c.emitEvent(Event{Kind: EventTip, Ref: c.tip})
 	}
 }
 
 // quorumAckedHeight returns the greatest height that a majority of the voters has acknowledged in this term. It returns
-// false if no majority has acknowledged anything yet.
+// false if fewer than a majority have acknowledged anything.
 //
-// It counts the voters of the latest configuration that is durable here. A configuration that is still being written
-// has reached no other node. A crash would erase that configuration, and the next election would use the majorities of
-// the durable one (R10).
+// It counts the voters in the latest configuration that is durable on this node, and ignores a configuration that is
+// still being written. No other node has received that configuration yet, so a crash would erase it, and the next
+// election would use the previous set of voters (R10).
 func (c *Chain) quorumAckedHeight() (block.Height, bool) {
 	voters := c.status.DurableCfg.Voters()
 	heights := make([]block.Height, 0, len(voters))
@@ -252,7 +268,7 @@ func (c *Chain) quorumAckedHeight() (block.Height, bool) {
 	if acked < maj {
 		return 0, false
 	}
-	// In descending order, the first maj voters all have at least the height of the last of them.
+	// With the heights in descending order, the first maj voters have all acknowledged at least heights[maj-1].
 	slices.SortFunc(heights, func(a, b block.Height) int { return cmp.Compare(b, a) })
 	return heights[maj-1], true
 }
@@ -260,7 +276,7 @@ func (c *Chain) quorumAckedHeight() (block.Height, bool) {
 // ackedHeight returns the height that a voter has acknowledged in this term. It returns false if there is none.
 func (c *Chain) ackedHeight(id core.NodeID) (block.Height, bool) {
 	if id == c.opt.ID {
-		// The leader counts like any other voter: only with blocks that would survive its crash.
+		// Like any other voter, the leader counts only the blocks that are durable on its own disk.
 		if c.durable.SyncedTerm != c.status.Term {
 			return 0, false
 		}
@@ -284,7 +300,7 @@ func (c *Chain) AckedHeights() map[core.NodeID]block.Height {
 	return heights
 }
 
-// LaggingVoters returns the other voters that have not acknowledged a height to this leader. It is for diagnostics.
+// LaggingVoters returns the other voters that have not acknowledged height h to this leader. It is for diagnostics.
 func (c *Chain) LaggingVoters(h block.Height) (voters []core.NodeID) {
 	for _, id := range c.status.DurableCfg.Voters() {
 		if acked, _ := c.ackedHeight(id); id != c.opt.ID && acked < h {
@@ -294,28 +310,31 @@ func (c *Chain) LaggingVoters(h block.Height) (voters []core.NodeID) {
 	return voters
 }
 
-// MaySign reports whether this node may sign a block: it has won the election of the current term, and the block is a
-// committed one of its own chain (R12).
+// MaySign reports whether this node may sign block r. The node must have won the current term's election, and r must be
+// a committed block in its chain (R12).
 //
-// A signature cannot be taken back, so the block must be one that no later leader can replace. A deposed leader that
-// has not noticed its successor does no harm, because it can only sign the same blocks.
+// A signature cannot be revoked, so only a block that no later leader can replace may be signed. That also makes it
+// harmless if a deposed leader keeps signing: it can sign only the same blocks as its successor.
 //
-// The takeover need not be complete. Execution stops when too many committed blocks wait for their signatures, so a
-// winner that did not sign might never finish its takeover.
+// The winner may sign while it is still catching up in its takeover. Execution pauses when too many committed blocks
+// are unsigned, so a winner that did not sign might never finish catching up.
 //
-// If the hash of that height cannot be read, only the height is checked. So the caller must take r from the committed
-// chain.
+// If the local hash at r's height cannot be read, only the height is checked. The caller must therefore take r from the
+// committed chain.
 func (c *Chain) MaySign(r Ref) bool {
 	return c.status.Role == core.RoleLeader && r.Height <= c.commit.Height && !c.LacksBlock(r)
 }
 
-// stepNack handles a follower's report that it cannot reproduce the state root of a block. That follower acknowledges
-// nothing more in this term. If the remaining voters are no majority, the block cannot be committed in this term, and
-// this leader is probably the corrupt node. It then steps down. If possible it first drops the block, because otherwise
-// a later takeover would adopt the block and fail on it again (R13).
+// stepNack handles a follower's report that it computed a different state root for one of this leader's blocks. That
+// follower will acknowledge nothing more in this term (R13).
+//
+// Once so many voters have refused a block that the others are not a majority, the block cannot be committed in this
+// term. The leader is then probably the faulty node, and steps down. If it is safe to do so, it first truncates the
+// block from its chain. Otherwise a later leader could inherit the block and be unable to commit it too.
 func (c *Chain) stepNack(m Message) {
 	if m.Resend {
-		// The follower has restarted and needs the refused block again, see stepProbe.
+		// The follower has restarted and forgotten which block it refused. It needs the block again to repeat the
+		// refusal (see [Chain.stepProbe]).
 		c.resend(m.From, c.peers[m.From])
 	}
 	if !c.leading || !c.has(m.Ref) {
@@ -332,8 +351,9 @@ func (c *Chain) stepNack(m Message) {
 			hs = append(hs, r.Height)
 		}
 	}
-	// A majority can do without spare voters. With one refusal more than that, h is the lowest height that can no
-	// longer get a majority.
+	// spare is the number of voters that a majority can do without, for example 2 out of 5. A follower that refuses a
+	// block also acknowledges no later block, so commits are impossible from the height at which more than spare voters
+	// have refused. That height is h below.
 	spare := len(voters) - c.status.Cfg.Majority()
 	if len(hs) <= spare {
 		return
@@ -342,15 +362,17 @@ func (c *Chain) stepNack(m Message) {
 	h := hs[spare]
 	for _, id := range voters {
 		if acked, ok := c.ackedHeight(id); id != c.opt.ID && ok && acked >= h {
-			// A second node has the same result as the leader, so this is not the damage of one machine. The
-			// application is probably not deterministic, and only an operator can decide which result is right.
+			// Another voter computed the same state root as the leader, so a fault on the leader's machine does not
+			// explain the mismatch. The application is probably nondeterministic. Keep the block, because only an
+			// operator can decide which result is correct.
 			c.alarm("determinism fault: %s reproduced block %d, but other voters cannot", id, h)
 			c.stepDown(reasonNacked)
 			return
 		}
 	}
 	if h <= c.truncationFloor() {
-		// The block is committed, or it came with the takeover and an earlier leader may have committed it.
+		// The block must not be truncated. Either it is committed, or this leader inherited it and an earlier leader
+		// may have committed it.
 		c.alarm("a majority cannot reproduce block %d, but the block was inherited from an earlier leader and "+
 			"cannot be dropped", h)
 		c.stepDown(reasonNacked)
@@ -359,42 +381,45 @@ func (c *Chain) stepNack(m Message) {
 	c.truncateAndStepDown(h-1, reasonNacked)
 }
 
-// truncationFloor returns the height below which this leader may never cut its chain. It has committed the blocks up to
-// there, or they came with the takeover and an earlier leader may have committed them.
+// truncationFloor returns the height of the last block that this leader must keep in its chain. Each block up to that
+// height is either known to be committed, or was inherited from an earlier leader that may have committed it.
 func (c *Chain) truncationFloor() block.Height { return max(c.takeoverBlock.Height, c.commit.Height) }
 
-// truncateAndStepDown drops the blocks above a height, which must be at least truncationFloor, and ends the leadership
-// (R13).
+// truncateAndStepDown removes the blocks above height to from the leader's chain, and steps down. The height must be at
+// least [Chain.truncationFloor] (R13).
 //
-// No commit rests on this node's copies of these blocks. This leader has proposed them, and only it counts the
-// acknowledgements of this term, so they are not committed in this term. A later leader may still find them on another
-// node and commit them, but it counts this node only after a new SYNC.
+// Removing these blocks cannot lose a commit. This leader proposed them, and only this leader counts acknowledgements
+// in this term, so it knows that it has not committed them. A later leader may find them on another node and commit
+// them, but it will count this node only after this node has adopted that leader's chain.
 func (c *Chain) truncateAndStepDown(to block.Height, reason string) {
 	c.write(Write{Cut: &to})
-	// Two different blocks must never have the same term and height, so a leader that has cut its chain proposes and
-	// commits no more in this term (R9). The step-down alone would take effect only at the end of the step.
+	// Stop proposing and committing immediately, because the step-down takes effect only at the end of the step. A new
+	// proposal could otherwise reuse the term and height of a truncated block, and a term and height must identify a
+	// single block (R9).
 	c.leading = false
 	c.stepDown(reason)
 }
 
 const reasonNacked = "too many voters cannot reproduce this leader's block"
 
-// stepDown asks the election core to end this node's leadership, and not to campaign for some election timeouts. Their
-// number doubles after each failure. Otherwise a node that can never complete a takeover or a commit would win every
-// election against healthy nodes that campaign later (R6).
+// stepDown asks the election core to give up leadership, and not to campaign for a number of election timeouts. That
+// number starts at 2 and doubles after each failure. Without the pause, a node that can win elections but cannot commit
+// could keep winning them ahead of the healthy nodes (R6).
 func (c *Chain) stepDown(reason string) {
 	n := 2
 	for range c.status.Backoff {
 		if time.Duration(4*n)*c.opt.MinElection > maxBackoff {
-			break // a random timeout lasts up to twice MinElection
+			// Doubling again could exceed the limit, because each of the 2n randomized timeouts lasts up to twice the
+			// minimum election timeout.
+			break
 		}
 		n *= 2
 	}
 	c.cmds = append(c.cmds, core.Command{Kind: core.CmdStepDown, Term: c.status.Term, Holdoff: n, Reason: reason})
 }
 
-// withBackoff returns the time limit d, doubled for each failure since the last commit, and at most maxBackoff. With
-// fixed limits, a cluster whose disks or links are slower than the limits would replace its leaders for ever (R6).
+// withBackoff returns the timeout d, doubled for each failed attempt to lead since the last commit, up to [maxBackoff].
+// With fixed timeouts, a cluster whose disks or links are too slow to meet them would replace its leader forever (R6).
 func (c *Chain) withBackoff(d time.Duration) time.Duration {
 	for range min(c.status.Backoff, 10) {
 		d = min(2*d, maxBackoff)
@@ -402,17 +427,19 @@ func (c *Chain) withBackoff(d time.Duration) time.Duration {
 	return d
 }
 
-// ReasonCommitTimeout is the reason with which a leader steps down when a majority does not acknowledge its blocks.
+// ReasonCommitTimeout is the reason that a leader gives for stepping down when a majority has not acknowledged its
+// blocks in time.
 const ReasonCommitTimeout = "no commit in time"
 
-// tickLeader runs the leader's watchdog, and probes the followers whose acknowledgements are overdue.
+// tickLeader makes the leader step down if commits or its own disk writes have stalled. Otherwise it probes the
+// followers whose acknowledgements are overdue.
 //
-// Heartbeats use another connection than blocks, and do not wait for the disk. So a leader can keep its followers from
-// campaigning although it cannot commit anything. The watchdog makes such a leader step down (R19).
+// The election timeout does not catch such a stall. Heartbeats travel separately from blocks and do not wait for the
+// disk, so a leader that cannot commit anything would still keep its followers from campaigning (R19).
 func (c *Chain) tickLeader() {
 	limit := c.withBackoff(4 * c.opt.MinElection)
 	stuck := ""
-	// A large block gets the time that it needs on a slow link.
+	// Extend the timeout by the time that the oldest uncommitted block needs on a slow link.
 	var transfer time.Duration
 	if b, ok := c.BlockAt(c.commit.Height + 1); ok {
 		transfer = TransferTime(b.Size())
@@ -423,8 +450,9 @@ func (c *Chain) tickLeader() {
 	if len(c.writes) > 0 && c.now.SinceMax(c.writes[0].at) > limit {
 		stuck = "local disk write is stalled"
 	}
-	// A follower has refused a block, and the voters that could outvote it are silent. If this leader kept its blocks,
-	// every later takeover would inherit them, and could neither commit nor drop them (R13).
+	// Commits have stalled after a follower refused a block. With three voters, for example, one follower has refused
+	// it and the other is down. Truncate this leader's own uncommitted blocks before stepping down. Otherwise later
+	// leaders would inherit them, and would be neither able to commit them nor allowed to drop them (R13).
 	if stuck == ReasonCommitTimeout && len(c.nacks) > 0 && c.tip.Height > c.truncationFloor() {
 		c.truncateAndStepDown(c.truncationFloor(), stuck)
 		return

@@ -7,13 +7,13 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// This file has the node's own chain: its latest blocks in memory, the writes that change it, and the cache of blocks
-// that are not part of it.
+// This file manages the node's own chain: the recent blocks that are kept in memory, the writes that change the chain,
+// and the cache of blocks that are not part of it.
 
 // entry is a block of the local chain that is kept in memory.
 type entry struct {
 	hash block.Hash
-	blk  *block.Block // nil if only the hash was read
+	blk  *block.Block // nil for a block from before startup, of which only the hash was loaded
 }
 
 func (e entry) size() int {
@@ -26,15 +26,17 @@ func (e entry) size() int {
 // pendingWrite is a write that was handed to the driver and is not durable yet.
 type pendingWrite struct {
 	seq      uint64
-	position Position     // own position once this write is durable
-	fork     block.Height // until then the durable chain may differ above this height
-	nack     *Ref         // the refused block, if a Nack waits for this write
+	position Position     // the node's durable position once this write completes
+	fork     block.Height // until this write completes, disk and memory may differ above this height
+	nack     *Ref         // the refused block, if this write records a refusal; its Nack is sent afterwards
 	at       core.Instant // when the write was queued
 }
 
-// hashAt returns the hash of the local chain at h. It returns false above the tip, for a height that a snapshot has
-// skipped, and for one that the store cannot read. The last two are committed heights, where all chains have the same
-// block (I8). They are never cut, and LacksBlock accepts any hash there.
+// hashAt returns the hash of the block at height h in the local chain. It returns false if h is above the tip, was
+// skipped by a snapshot, or cannot be read from the store.
+//
+// The last two cases occur only at committed heights. Callers can do without those hashes, because committed blocks are
+// never truncated and only one block is ever committed at each height (I8).
 func (c *Chain) hashAt(h block.Height) (block.Hash, bool) {
 	switch {
 	case h > c.tip.Height:
@@ -57,14 +59,14 @@ func (c *Chain) has(r Ref) bool {
 	return ok && h == r.Hash
 }
 
-// LacksBlock reports whether the local chain ends below a block or has another one there. A committed height whose hash
-// cannot be read does not count.
+// LacksBlock reports whether block r is definitely not in the local chain: either the chain ends below r's height, or
+// it contains a different block at that height. It returns false for a committed height whose hash is unavailable.
 func (c *Chain) LacksBlock(r Ref) bool {
 	hash, ok := c.hashAt(r.Height)
 	return r.Height > c.tip.Height || ok && hash != r.Hash
 }
 
-// BlockAt returns the block at h if it is in memory. Otherwise the store has it.
+// BlockAt returns the block at height h of the local chain if that block is in memory. It never reads from the store.
 func (c *Chain) BlockAt(h block.Height) (*block.Block, bool) {
 	if h <= c.base || h > c.tip.Height || c.recent[h-c.base-1].blk == nil {
 		return nil, false
@@ -72,8 +74,9 @@ func (c *Chain) BlockAt(h block.Height) (*block.Block, bool) {
 	return c.recent[h-c.base-1].blk, true
 }
 
-// write queues an atomic change for the store, and returns its sequence number. The chain in memory changes at once, so
-// that later steps can build on the change. c.durable follows only in Durable.
+// write queues an atomic change for the store, and returns its sequence number. It updates the chain in memory
+// immediately, so that later steps can build on the change. [Chain.durable] is not updated until the driver calls
+// [Chain.Durable].
 func (c *Chain) write(w Write) uint64 {
 	c.seq++
 	w.Seq = c.seq
@@ -102,8 +105,8 @@ func (c *Chain) write(w Write) uint64 {
 	return c.seq
 }
 
-// truncateTo drops the blocks above h from the chain in memory. They move to the cache, because a later SYNC may need
-// them again.
+// truncateTo removes the blocks above height h from the chain in memory. It moves them to the block cache, because the
+// node may later adopt a chain that contains them.
 func (c *Chain) truncateTo(h block.Height) {
 	if h >= c.tip.Height {
 		return
@@ -125,9 +128,11 @@ func (c *Chain) truncateTo(h block.Height) {
 	c.emitEvent(Event{Kind: EventCut, Ref: c.tip})
 }
 
-// Durable reports that the write seq and all before it are durable. Everything that had to wait for the fsync follows
-// from here: Acks, Nacks, the end of a takeover, and the leader's own part in a commit. A NoSync write is reported when
-// it is applied.
+// Durable tells the chain that the write with sequence number seq, and all earlier writes, are durable. The driver
+// reports a [Write.NoSync] write as soon as the store has applied it.
+//
+// Durable then performs the actions that were waiting for the fsync: it sends Acks and Nacks, completes a takeover, and
+// counts the leader's own copy of a block towards a commit.
 func (c *Chain) Durable(now core.Instant, seq uint64) {
 	c.now = now
 	for len(c.writes) > 0 && c.writes[0].seq <= seq {
@@ -156,15 +161,16 @@ func (c *Chain) Durable(now core.Instant, seq uint64) {
 	c.sendToSubscribers()
 }
 
-// maybeClearPromise removes the promised position when the durable chain has reached it: the missing blocks are back,
-// or a later leader's chain has replaced them.
+// maybeClearPromise ends the repair of a chain that had lost acknowledged blocks, once the durable position has reached
+// the acknowledged position, [Chain.promised]. By then the lost blocks have been fetched again, or a later leader's
+// chain has replaced them.
 func (c *Chain) maybeClearPromise() {
 	if c.promised == nil || c.durable.Less(*c.promised) {
 		return
 	}
 	if c.durable.SyncedTerm == c.promised.SyncedTerm && c.durable.Tip.Height == c.promised.Tip.Height &&
 		c.durable.Tip.Hash != c.promised.Tip.Hash {
-		// A term has only one block at each height, so the repair should have brought back the same block.
+		// A leader proposes only one block at each height, so the repair should have restored the same block.
 		c.alarm("I6: block %v has replaced the acknowledged block %v within term %d", c.durable.Tip, c.promised.Tip,
 			c.promised.SyncedTerm)
 	}
@@ -172,8 +178,8 @@ func (c *Chain) maybeClearPromise() {
 	c.emitEvent(Event{Kind: EventRepaired, Ref: c.durable.Tip, CTerm: c.durable.SyncedTerm})
 }
 
-// durableMatchHeight returns the height up to which the stored chain equals the chain in memory. Above it the store has
-// no blocks yet, or blocks that a queued write will replace.
+// durableMatchHeight returns the height up to which the chain on disk matches the chain in memory. Above that height,
+// the store either has no blocks yet or has blocks that a queued write will replace.
 func (c *Chain) durableMatchHeight() block.Height {
 	h := c.durable.Tip.Height
 	for _, w := range c.writes {
@@ -182,8 +188,9 @@ func (c *Chain) durableMatchHeight() block.Height {
 	return h
 }
 
-// evictOldBlocks drops the oldest blocks from memory while there are more than the options allow. It drops only blocks
-// that are committed and durable: they are never cut, and the store can serve them.
+// evictOldBlocks removes the oldest blocks from memory while they exceed [Options.KeepEntries] or [Options.KeepBytes].
+// It evicts only blocks that are both committed and durable, because those are never truncated and can be read from the
+// store.
 func (c *Chain) evictOldBlocks() {
 	limit := min(c.commit.Height, c.durableMatchHeight())
 	n, size := 0, 0
@@ -194,7 +201,7 @@ func (c *Chain) evictOldBlocks() {
 		size += c.recent[n].size()
 		n++
 	}
-	// Dropping copies the remaining entries, so it waits until that is worth the cost.
+	// Evicting copies the remaining entries, so wait until enough blocks can be evicted at once.
 	if n > c.opt.KeepEntries/8 || size > c.opt.KeepBytes/8 {
 		c.recent = slices.Clone(c.recent[n:])
 		c.base += block.Height(n)
@@ -202,8 +209,8 @@ func (c *Chain) evictOldBlocks() {
 	}
 }
 
-// cacheBody caches a block that is not in the local chain. A full cache is simply emptied, because its blocks can be
-// fetched again.
+// cacheBody caches a block that is not in the local chain. When the cache is full it is simply emptied, because its
+// blocks can be fetched again.
 func (c *Chain) cacheBody(b *block.Block) {
 	if b.Header.Height <= c.commit.Height {
 		return

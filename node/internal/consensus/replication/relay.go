@@ -8,34 +8,35 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// This file lets committed blocks travel from follower to follower, so that a node keeps up when only its link to the
-// leader is broken (R11).
+// This file lets followers relay committed blocks to each other, so that a node keeps up even if its link to the leader
+// is broken (R11).
 //
-// A node that receives no heartbeats repeatedly asks all other members for certificates. Each member answers with its
-// latest one, and sends later ones at once until the node stops asking. The node fetches the blocks from the sender of
-// the certificate, and serves others in the same way. While all members receive the leader's heartbeats, none of these
-// messages is sent.
+// A node that receives no heartbeats periodically asks all other members for commit certificates. Each member responds
+// with its latest certificate, and forwards later certificates until the node stops asking. The node then fetches the
+// blocks, preferably from the member that sent the certificate, and can relay them to others in the same way. As long
+// as all members receive the leader's heartbeats, none of these messages are sent.
 
 // certificate is a received commit certificate that has not been applied to the local chain yet.
 type certificate struct {
 	CommitRecord
-	from core.NodeID // its sender, who can serve the block
+	from core.NodeID // the node that sent the certificate, which should be able to serve the block
 }
 
-// subscriber is a member that asked this node for certificates.
+// subscriber is a member that receives no heartbeats, and has asked this node to forward commit certificates.
 type subscriber struct {
 	requestedAt core.Instant
-	height      block.Height // of the latest certificate that it sent or was sent
+	height      block.Height // the highest commit that the subscriber has reported or has been sent
 }
 
-// requestCertificates asks all members for certificates, twice in each election timeout, while no heartbeats arrive.
+// requestCertificates asks all members for their latest commit certificate while this node receives no heartbeats from
+// a leader. It repeats the request twice per election timeout.
 func (c *Chain) requestCertificates() {
 	half := c.opt.MinElection / 2
 	if c.status.Role == core.RoleLeader {
 		return
 	}
 	if c.now.SinceMin(c.lastHeartbeatAt) < 3*half {
-		return // an ordinary failover is over within this time, and needs no relay
+		return // an ordinary failover completes within this time, and needs no relaying
 	}
 	if c.now.SinceMin(c.certificatesRequestedAt) < half {
 		return
@@ -48,7 +49,9 @@ func (c *Chain) requestCertificates() {
 	}
 }
 
-// recordSubscriber records which certificate the sender of a message has, and whether it asks for later ones.
+// recordSubscriber handles the subscription part of a [MsgCommitted]. If the sender is a member and asks for later
+// commits, it starts or renews the subscription. For a message without that request, it only notes which commit an
+// existing subscriber already knows.
 func (c *Chain) recordSubscriber(m Message) {
 	s := c.subscribers[m.From]
 	if !m.Resend {
@@ -64,17 +67,17 @@ func (c *Chain) recordSubscriber(m Message) {
 	c.sendToSubscribers()
 }
 
-// sendToSubscribers sends the latest certificate to the subscribers that lack it, and drops those that have stopped
-// asking.
+// sendToSubscribers sends the latest commit certificate to each subscriber that does not have it yet. It removes the
+// subscribers that have stopped renewing their request.
 func (c *Chain) sendToSubscribers() {
 	if len(c.subscribers) == 0 || c.commitTerm == 0 {
 		return
 	}
 	if c.leading {
-		return // a leader sends its certificates to all members anyway
+		return // a leader already sends its commits to all members
 	}
 	if c.durableMatchHeight() < c.commit.Height {
-		return // the subscriber would fetch the block at once, and the store does not have it yet
+		return // wait until the committed block is in the store, because subscribers will fetch it immediately
 	}
 	for _, id := range slices.Sorted(maps.Keys(c.subscribers)) {
 		s := c.subscribers[id]

@@ -51,7 +51,7 @@ func TestTranscripts(t *testing.T) {
 	})
 }
 
-// Command implements transcript.World.
+// Command implements [transcript.World].
 func (w *testCluster) Command(args []string) string {
 	w.t.Helper()
 	w.out.Reset()

@@ -8,30 +8,32 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// Ref names a block: its height and hash.
+// Ref identifies a block by its height and hash.
 type Ref struct {
 	Height block.Height
 	Hash   block.Hash
 }
 
-// String returns "height/first four bytes of the hash".
+// String returns the height and the first four bytes of the hash, for example "42/9f86d081".
 func (r Ref) String() string { return fmt.Sprintf("%d/%x", r.Height, r.Hash[:4]) }
 
-// Position describes a node's chain, and decides which chain a new leader adopts. It takes the place of Raft's pair of
-// last log term and last log index.
+// Position describes how up to date a node's chain is, like the term and index of the last log entry in Raft. Each vote
+// reports the voter's position, and the winner of the election adopts the chain with the greatest position.
 type Position struct {
-	// SyncedTerm is the latest term whose leader's chain this node has adopted. The node's chain is a prefix of that
-	// leader's chain, and reaches at least its takeover block.
+	// SyncedTerm is the term of the latest leader whose chain this node has adopted. The node's chain is a prefix of
+	// that leader's chain, and includes at least the blocks that the leader inherited from earlier terms.
 	//
-	// This is not the term in which Tip was built. A node that adopts a new leader's chain gets that leader's term,
-	// even if all the blocks are older.
+	// It is not the term in which the tip was built. For example, if the leader of term 5 has proposed nothing yet, a
+	// follower that adopts its chain has synced term 5, although all the blocks are from earlier terms.
 	SyncedTerm core.Term
 	Tip        Ref
 }
 
-// Less reports whether p is smaller than o. The synced term decides first: a chain of a later term has every block that
-// was committed in earlier terms, while a longer chain of an earlier term may end in blocks that were abandoned. Within
-// one term, the shorter chain is a prefix of the longer one.
+// Less reports whether p is less up to date than o.
+//
+// The synced terms are compared first. A chain that is synced to a later term contains every block that was committed
+// in earlier terms, whereas a longer chain from an earlier term may end in abandoned blocks. If the synced terms are
+// equal, the heights decide, because the shorter chain is then a prefix of the longer chain.
 func (p Position) Less(o Position) bool {
 	if p.SyncedTerm != o.SyncedTerm {
 		return p.SyncedTerm < o.SyncedTerm
@@ -39,16 +41,25 @@ func (p Position) Less(o Position) bool {
 	return p.Tip.Height < o.Tip.Height
 }
 
-// MessageType is the kind of a Message. Zero is invalid.
+// MessageType is the kind of a [Message]. Zero is invalid.
 type MessageType uint8
 
-// The messages of the chain layer. Fetch and ReadIndex are requests with an answer, which the driver handles.
+// The types of one-way replication messages. Requests that need a response, such as a [Fetch], are handled by the
+// driver instead.
 const (
-	MsgProp      MessageType = iota + 1 // leader -> all: Block, Commit
-	MsgAck                              // follower -> leader: everything up to Ref is durable here
-	MsgNack                             // follower -> leader: the block Ref cannot be reproduced here
-	MsgCommitted                        // any -> any: the leader of CTerm committed Ref
-	MsgProbe                            // leader -> follower: the blocks up to Ref were sent before this message
+	// MsgProp proposes a block. The leader sends it to its followers.
+	MsgProp MessageType = iota + 1
+	// MsgAck tells the leader that the follower has durably stored the leader's chain up to [Message.Ref].
+	MsgAck
+	// MsgNack tells the leader that the follower refuses block [Message.Ref], because executing it did not produce the
+	// state root in its header.
+	MsgNack
+	// MsgCommitted announces that the leader of [Message.CTerm] has committed block [Message.Ref]. Any node may send
+	// it.
+	MsgCommitted
+	// MsgProbe tells a follower that the leader has sent all blocks up to [Message.Ref], so that the follower can
+	// detect lost blocks.
+	MsgProbe
 	msgEnd
 )
 
@@ -70,104 +81,139 @@ func (t MessageType) String() string {
 	return fmt.Sprintf("MessageType(%d)", uint8(t))
 }
 
-// Message is a one-way message of the chain layer.
+// Message is a one-way replication message between two nodes.
 type Message struct {
 	Type MessageType
 	core.Header
-	Ref    Ref
-	CTerm  core.Term    // Committed: the term whose leader counted the commit
-	Resend bool         // Ack, Nack, Committed: the sender asks for the blocks or certificates that it lacks
-	NoCode bool         // Ack: the sender's program has no code for the block after Ref
-	Block  *block.Block // Prop
-	Commit Ref          // Prop: latest commit counted in this term, zero for none
-	// Signatures are those of the heights up to Ref, the last one that of Ref. A zero signature is missing. The driver
-	// sets and reads them; the core never handles a signature (R12).
+	Ref Ref
+	// CTerm, in a [MsgCommitted], is the term of the leader that committed the block.
+	CTerm core.Term
+	// Resend turns the message into a request. In a [MsgAck] or [MsgNack], it asks the leader to send the
+	// unacknowledged blocks again. In a [MsgCommitted], it asks the receiver to pass on later commits.
+	Resend bool
+	// NoCode, in a [MsgAck], means that the sender's binary lacks the application version that is needed to execute the
+	// next block.
+	NoCode bool
+	// Block, in a [MsgProp], is the proposed block.
+	Block *block.Block
+	// Commit, in a [MsgProp], is the latest block that the leader has committed in its term, or zero if there is none.
+	Commit Ref
+	// Signatures contains the signatures of consecutive blocks, ending with block [Message.Ref]. A zero entry means
+	// that the signature is missing. Only the driver sets and reads this field; [Chain] never handles signatures.
 	Signatures []block.Signature
-	// Unsigned is not sent. With it the core asks the driver to attach the signatures of so many heights up to Ref,
-	// because the receiver probably lacks them.
+	// Unsigned tells the driver how many signatures to put in [Message.Signatures], because the receiver probably lacks
+	// them. It is not transmitted.
 	Unsigned block.Height
 }
 
-// MaxSignatures is the most signatures in one message.
+// MaxSignatures is the maximum number of signatures in one message.
 const MaxSignatures = 256
 
-// FromLeader reports whether the sender claims to lead the message's term.
+// FromLeader reports whether m has a type that only a leader sends.
 func (m Message) FromLeader() bool { return m.Type == MsgProp || m.Type == MsgProbe }
 
-// CommitRecord is a commit certificate: the statement that the leader of CTerm has counted a majority for Ref. It
-// carries no cryptographic proof, because members trust each other.
-//
-// A node that applies the certificate takes CTerm as its synced term. So CTerm must be the term that counted the
-// commit, not the term of the block or of the message, and the certificate is valid only at or above that term's
-// takeover block (R11). It is stored for the heights from From to Ref.Height, and for none if From is greater.
+// CommitRecord is a commit certificate. It states that a leader has received acknowledgements for a block from a
+// majority, which commits that block and all blocks before it. The certificate is not signed, because cluster members
+// trust each other.
 type CommitRecord struct {
-	Ref   Ref
-	CTerm core.Term // unrelated to the CTerm of a core.ConfigVersion
-	From  block.Height
+	Ref Ref
+	// CTerm is the term of the leader that counted the majority. For example, if a block is proposed in term 3,
+	// committed in term 5 and passed on to another node in term 7, CTerm is 5.
+	//
+	// The distinction matters because a node that catches up from the certificate uses CTerm as its
+	// [Position.SyncedTerm]. With a wrong term, its chain could be preferred in an election over a chain that contains
+	// more committed blocks (R11). The field is unrelated to [core.ConfigVersion.CTerm].
+	CTerm core.Term
+	// From is the lowest height for which the store records this certificate, so that the node can later serve it with
+	// any block from there up to [CommitRecord.Ref]. If From is above that block, nothing is recorded.
+	//
+	// From is never below the takeover block, the last block that the committing leader inherited from earlier terms. A
+	// node that caught up to a lower block would claim to have adopted that leader's chain, although it may still lack
+	// blocks that were committed in earlier terms.
+	From block.Height
 }
 
-// Write is one atomic change of the durable chain. Nil fields are absent.
+// Write is one atomic change to the stored chain. Nil fields leave the corresponding data unchanged.
 type Write struct {
-	Seq    uint64        // pass it to Chain.Durable when the write is durable
-	Cut    *block.Height // drop the blocks above this height, before Append
+	Seq    uint64        // pass to [Chain.Durable] once the write is durable
+	Cut    *block.Height // delete the blocks above this height before appending
 	Append []*block.Block
-	// Install replaces the chain above genesis by this block, whose state is stored. Synced and Commit are set too, and
-	// nothing else.
+	// Install is the block of a snapshot, which replaces the whole chain except for genesis. The driver has already
+	// stored the state after that block. Such a write also sets [Write.Synced] and [Write.Commit], and leaves
+	// [Write.Cut] and [Write.Append] nil.
 	Install *block.Block
-	// Snapshot is the last argument of InstallSnapshot, nil without Install.
+	// Snapshot is the opaque value that the driver passed to [Chain.InstallSnapshot]. It is set only together with
+	// [Write.Install].
 	Snapshot any
-	Synced   *core.Term // the new synced term
-	Nacked   *core.Term // the term in which this node has refused a block
+	Synced   *core.Term // the new [Position.SyncedTerm]
+	Nacked   *core.Term // the term in which this node has refused one of the leader's blocks
 	Commit   *CommitRecord
-	// NoSync allows the write to wait for the next one that needs an fsync.
+	// NoSync lets the store skip the fsync. The write then becomes durable together with the next fsynced write.
 	NoSync bool
 }
 
-// Exec asks for the execution of a block on the state of its parent.
+// Exec asks the driver to execute a block on top of its parent's state. The driver reports the outcome through
+// [Chain.Executed] or [Chain.NotExecuted].
 type Exec struct {
 	Block *block.Block
 }
 
-// Fetch asks a peer for the blocks of its chain from the height From up to To. The driver must call Fetched for every
-// Fetch, also when the peer does not answer in time.
+// Fetch asks the driver to request blocks from a peer, starting at height [Fetch.From] and leading up to block
+// [Fetch.To]. The driver must call [Chain.Fetched] for every Fetch, even if the peer does not respond in time.
 type Fetch struct {
 	ID   uint64
 	Peer core.NodeID
 	From block.Height
 	To   Ref
-	// Within limits the time until the answer begins to arrive. It doubles after each failed election, so that a
-	// takeover also succeeds over a slow link.
+	// Within is how long to wait for the response to start arriving. It doubles after each failed attempt to lead, so
+	// that a new leader can eventually fetch its missing blocks even over a slow link.
 	Within time.Duration
 }
 
-// CertifiedBlock is a block in the answer to a Fetch. CTerm is the term of its certificate, 0 for none. Signature is
-// zero if the sender has none. The core ignores it, and the driver verifies it.
+// CertifiedBlock is a block in the response to a [Fetch], together with what the sender knows about its commit.
 type CertifiedBlock struct {
 	Block     *block.Block
-	CTerm     core.Term
-	Signature block.Signature
+	CTerm     core.Term       // the term of the block's commit certificate, or 0 if the sender has none
+	Signature block.Signature // zero if the sender has none; verified by the driver and ignored by [Chain]
 }
 
-// EventKind is the kind of an Event. Zero is invalid.
+// EventKind is the kind of an [Event]. Zero is invalid.
 type EventKind uint8
 
-// The events of the chain layer.
+// The kinds of events that a [Chain] reports to its driver.
 const (
-	EventCommitted EventKind = iota + 1 // Ref and all blocks before it are committed; CTerm
-	EventAppended                       // the local chain grew to Ref, which is not durable yet
-	EventCut                            // the local chain was cut back to Ref
-	EventSynced                         // up to Ref the local chain is a prefix of the chain of CTerm's leader
-	EventTakeover                       // this node completed its takeover at Ref
-	EventNacked                         // this node cannot reproduce Ref and sends a Nack
-	EventAlarm                          // an operator must investigate; Detail
-	EventTip                            // this leader can build the next block on Ref
-	// the missing blocks are back or were replaced; CTerm is the synced term
+	// EventCommitted means that the leader of [Event.CTerm] has committed block [Event.Ref] and all blocks before it.
+	EventCommitted EventKind = iota + 1
+	// EventAppended means that block [Event.Ref] was appended to the local chain. It is not durable yet.
+	EventAppended
+	// EventCut means that the local chain was truncated, and now ends at [Event.Ref].
+	EventCut
+	// EventSynced means that this node has adopted the chain of the leader of [Event.CTerm], up to [Event.Ref].
+	EventSynced
+	// EventTakeover means that this node, having won an election, has finished adopting the most up-to-date chain of
+	// its voters and now leads. [Event.Ref] is its tip.
+	EventTakeover
+	// EventNacked means that this node refuses the leader's block [Event.Ref], because it computed a different state
+	// root.
+	EventNacked
+	// EventAlarm reports a problem that an operator must investigate. [Event.Detail] describes it.
+	EventAlarm
+	// EventTip invites this node, as the leader, to build the next block on top of [Event.Ref].
+	EventTip
+	// EventRepaired means that the acknowledged blocks that the disk had lost have been fetched again, or have been
+	// replaced by a later leader's chain. [Event.Ref] and [Event.CTerm] are the new durable [Position].
 	EventRepaired
-	EventSnapshotInstalled // the local chain consists of Ref, which the leader of CTerm committed
-	// the takeover continues without Ref, a voter's tip, because its blocks do not arrive
+	// EventSnapshotInstalled means that the local chain was replaced with a snapshot at block [Event.Ref], which the
+	// leader of [Event.CTerm] committed.
+	EventSnapshotInstalled
+	// EventVoterChainSkipped means that this node, having won an election, could not fetch the voter's chain that ends
+	// at [Event.Ref]. It adopts the best chain of a majority that excludes that voter instead.
 	EventVoterChainSkipped
-	EventPruned // Peer has pruned the blocks below Ref.Height, which this node lacks
-	// Ref is committed, and this node cannot reproduce it: only a snapshot lets it go on
+	// EventPruned means that a fetch failed because [Event.Peer] has pruned the blocks that this node needs next. The
+	// height in [Event.Ref] is the lowest that the peer still serves.
+	EventPruned
+	// EventNotReproduced means that block [Event.Ref] is committed, but this node computes a different state root for
+	// it. If the mismatch persists, the node can get past the block only by installing a snapshot.
 	EventNotReproduced
 )
 
@@ -187,7 +233,7 @@ func (k EventKind) String() string {
 	return fmt.Sprintf("EventKind(%d)", uint8(k))
 }
 
-// Event informs the driver about a change.
+// Event notifies the driver of a change. Each [EventKind] describes the fields that it uses.
 type Event struct {
 	Kind   EventKind
 	Ref    Ref
@@ -196,9 +242,11 @@ type Event struct {
 	Detail string
 }
 
-// Ready holds the actions that the driver must take: pass Writes in order to the store, send Messages, start Execs and
-// Fetches. The messages need not wait for the writes, because the core holds back every message that promises
-// durability until [Chain.Durable].
+// Ready contains the actions that the driver must perform: pass the writes to the store in order, send the messages,
+// start the executions and fetches, and handle the events.
+//
+// The driver may send the messages before the writes are durable. A message that depends on a write, such as an
+// acknowledgement, is not produced until the driver has called [Chain.Durable] for that write.
 type Ready struct {
 	Writes   []Write
 	Messages []Message
@@ -207,22 +255,24 @@ type Ready struct {
 	Events   []Event
 }
 
-// View is what the rest of a node sees of its election and its chain. The driver publishes a new View after each step
-// that changes one of the fields. A published View is never changed.
+// View is a summary of the election and replication state for the rest of the node. The driver publishes a new View
+// after each step that changes one of its fields, and never modifies a published View.
 type View struct {
 	Term core.Term
 	Role core.Role
 	// Leader is the ID of the leader, or "" if none is known. It is set as soon as a node wins an election, even if
-	// that node has not finished its takeover yet.
+	// that node is still fetching blocks and cannot propose yet.
 	Leader string
-	// Leading means that this node leads: its takeover is done.
+	// Leading means that this node is the leader and has completed its takeover: it has adopted the most up-to-date
+	// chain of its voters, and can propose blocks.
 	Leading bool
-	// TakeoverAcked means that a majority has acknowledged this node's takeover.
+	// TakeoverAcked means that this node is the leader, and that a majority has adopted its chain. See
+	// [Chain.TakeoverAcked].
 	TakeoverAcked bool
-	// MayActivate means that this leader may build the first block of another code version, because enough voters have
-	// that code (U9).
+	// MayActivate means that this leader may build the first block of a new application version, because enough voters
+	// can execute that version. See [Chain.MayActivate].
 	MayActivate bool
-	// Tip is the latest block of this node's chain, final or not.
+	// Tip is the latest block in this node's chain. It may not be durable or committed yet.
 	Tip Ref
 	// LeaderHeight is the latest committed height that the leader is known to have.
 	LeaderHeight block.Height
@@ -230,9 +280,9 @@ type View struct {
 	Members int
 }
 
-// minBandwidth is the slowest link between two members for which the time limits are made, in bytes a second.
+// minBandwidth is the lowest bandwidth between two members that the timeouts allow for, in bytes per second.
 const minBandwidth = 256 << 10
 
-// TransferTime returns how long so many bytes may take to reach another member. The time limits of the watchdog, of
-// resending and of forwarding include it.
+// TransferTime returns how long it takes to send the given number of bytes over the slowest supported link. Timeouts
+// add this time so that a large message on a slow link is not mistaken for a failure.
 func TransferTime(bytes int) time.Duration { return time.Duration(bytes) * time.Second / minBandwidth }
