@@ -16,12 +16,12 @@
 // ensures that each term has at most one leader. Replication commits at most one block per height, and ensures that
 // every later leader has that block. The signer signs only committed blocks.
 //
-// Comments state the reason for a rule, followed by its number. Rules R and T and invariants I are defined in
-// raftify/PROTOCOL.md, rules K in keyring/PROTOCOL.md, rules U and A in node/chain/PROTOCOL.md, and rules F in
-// node/internal/recovery/PROTOCOL.md.
+// Comments give the reason for a rule, followed by the rule's number, such as (R10). The letter identifies the document
+// that defines the rule: R, T and I (invariants) are in raftify/PROTOCOL.md, K is in keyring/PROTOCOL.md, U and A are
+// in node/chain/PROTOCOL.md, and F is in node/internal/recovery/PROTOCOL.md.
 //
-// The package imports only raftify, blockstore and its own subpackages, which TestCoreImports enforces.
-// TestOneSigner checks that no other code signs blocks. The rest of the node is hidden behind the [Executor], [Peers]
+// The package imports only raftify, blockstore and its own subpackages, which [TestCoreImports] enforces.
+// [TestOneSigner] checks that no other code signs blocks. The rest of the node is hidden behind the [Executor], [Peers]
 // and [Observer] interfaces.
 //
 // # Safety-critical code outside this package
@@ -33,13 +33,14 @@
 //     checks their writes (rules F).
 //   - bootstrap.go decides when a chain may be bootstrapped. A second bootstrap would sign the same heights again
 //     (R26).
-//   - internal/execution passes committed blocks to the signer in order, each with the key for its height (Finalize in
-//     engine.go). At startup it rejects a chain that is missing its latest signed block (restore.go).
+//   - internal/execution passes committed blocks to the signer in order, each with the key for its height
+//     ([execution.Engine.Finalize]). At startup it rejects a chain that is missing its latest signed block
+//     (restore.go).
 //   - internal/catchup/statesync verifies snapshots. The core treats a snapshot as committed and replaces the chain
 //     with it (R11).
 //   - internal/transport/peer authenticates members, and internal/cluster/admission.go decides which node keys are
 //     accepted. The core trusts every message from a member (K8, K9).
-//   - Tracker.completeIncluded in internal/submit/pending.go acknowledges a transaction to the client, and rejection.go
+//   - [submit.Tracker.completeIncluded] acknowledges a transaction to the client, and internal/submit/rejection.go
 //     rejects it. Clients rely on both responses being final (T3).
 //
 // # Durable data

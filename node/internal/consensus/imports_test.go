@@ -38,7 +38,7 @@ func TestCoreImports(t *testing.T) {
 	}
 }
 
-// Outside of tests and their tools, only signer.go calls block.Sign.
+// Outside of tests and their tools, only signer.go calls [block.Sign].
 func TestOneSigner(t *testing.T) {
 	const root = "../../.."
 	tools := []string{"bin", "dist", "scripts", "node/internal/sim", "node/internal/storetest"}

@@ -15,9 +15,10 @@ import (
 	"github.com/baton-ha/baton/raftify/driver"
 )
 
-// Loop drives the replication core, and is its only user. It has no goroutine of its own, but runs in raftify's owner
-// loop, the single goroutine that also steps the election core. After each step it performs the actions that the
-// replication core has requested, and posts their results back as later steps.
+// Loop is the driver of the replication core, [replication.Chain]. It has no goroutine of its own, but runs in
+// raftify's owner loop, the single goroutine that also runs the election core. A step is the handling of one input by
+// that goroutine. After each step, Loop performs the actions that the replication core has requested, and posts their
+// results back as later steps.
 //
 // Running both cores on one goroutine means that the term and role cannot change between a check and the action that
 // depends on it. With two goroutines, a node could vote in a new term while acknowledging a block to the old leader,
@@ -26,14 +27,14 @@ import (
 // A pointer to a zero Loop may be handed to components that call it later. [Loop.Open] and [Loop.NewElection]
 // initialize it.
 //
-// afterStep and the methods that it calls run in the owner loop. They must never block on I/O or on another goroutine,
-// because that would also stall the election.
+// [Loop.afterStep] and the methods that it calls run in the owner loop. They must never block on I/O or on another
+// goroutine, because that would also stall the election.
 type Loop struct {
 	cfg      Config
 	trace    *trace.Writer // nil disables tracing
 	election *driver.Node
 
-	snapshotPending atomic.Bool // see SetSnapshotPending
+	snapshotPending atomic.Bool // see [Loop.SetSnapshotPending]
 
 	// Only the owner loop uses these fields.
 	chain       *replication.Chain
@@ -41,12 +42,15 @@ type Loop struct {
 	fetchPaused bool              // block fetching is paused during a snapshot transfer
 }
 
-// afterStep performs the actions that the replication core has requested. raftify calls it after each input, once it
-// has queued any hard state that the input produced. The writes of both cores therefore reach the disk in step order:
-// a vote never becomes durable before an earlier block, and a block never becomes durable before its term (R1).
+// afterStep performs the actions that the replication core has requested.
+//
+// raftify calls it after each input, once it has queued any term or vote that the input changed. The writes of the
+// election and of replication therefore reach the disk in the order in which they were produced. In particular, a vote
+// never becomes durable before a block that was appended earlier, and a block never becomes durable before its term
+// (R1).
 func (l *Loop) afterStep(now core.Instant, c *core.Core) {
-	// The operator's maintenance pause is stored in the register, which is opaque to the election core. Decode it here
-	// and pass it in.
+	// An operator can pause automatic membership changes for maintenance. The end of the pause is stored in the
+	// [Register], which is opaque to the election core, so decode it here and pass in the result.
 	c.SetPaused(PausedUntil(c.Status().Cfg) > now.Real/int64(time.Millisecond))
 	l.pauseFetching(now, c)
 	if l.view.Role != core.RoleLeader && l.cfg.Peers.MessageArriving(l.view.Leader) {
@@ -81,8 +85,8 @@ func (l *Loop) afterStep(now core.Instant, c *core.Core) {
 // core, which only then acknowledges it.
 func (l *Loop) write(w replication.Write) {
 	b := blockstore.Batch{Append: w.Append, Cut: w.Cut, NoSync: w.NoSync}
-	// Store each block's execution result in the same batch as the block. A restart then never has to re-execute a
-	// block, and so cannot fail because the application produces a different result (A1).
+	// Store each block's execution result in the same batch as the block. A restart can then restore the state without
+	// executing the block again, which would fail if the application now produced a different result (A1).
 	for _, appended := range w.Append {
 		b.Results = append(b.Results, l.cfg.Executor.Result(appended.Hash()))
 	}
@@ -99,7 +103,7 @@ func (l *Loop) write(w replication.Write) {
 		t := uint64(*w.Nacked)
 		b.Nacked = &t
 	}
-	// A snapshot install already includes its commit record.
+	// A snapshot install already includes its commit record, so do not write the commit separately.
 	if r := w.Commit; r != nil && snapshot == nil {
 		b.Commit = &blockstore.Commit{Height: r.Ref.Height, Hash: r.Ref.Hash, CTerm: uint64(r.CTerm), From: r.From}
 	}
@@ -194,12 +198,14 @@ func (l *Loop) handleEvent(e replication.Event) {
 	case replication.EventCommitted:
 		l.cfg.Executor.Finalize(e.Ref.Height, e.CTerm, l.chain)
 	case replication.EventTip:
-		// A later change in the same step may have made the event obsolete, so check the tip again.
+		// A later change in the same step may have made the event obsolete, so check again that this node can propose
+		// on that tip.
 		if l.chain.CanPropose() && l.chain.Tip() == e.Ref {
 			l.cfg.Executor.BuildOn(e.Ref, l.view.Term)
 		}
 	case replication.EventAppended:
-		// The block came from another leader, so any block that this node is still building can never be proposed.
+		// If this node is not the leader, the appended block came from another leader. Any block that this node is
+		// still building can then never be proposed.
 		if !l.chain.Leading() {
 			l.cfg.Executor.StopBuilding()
 		}
@@ -207,9 +213,9 @@ func (l *Loop) handleEvent(e replication.Event) {
 	}
 }
 
-// The remaining methods are called from other goroutines. Each posts a function that runs as a single step of the
-// owner loop, so that the conditions it checks still hold when the core acts (R1). The methods that return only a bool
-// do not wait for that step. They return false if the step will never run because the node is stopping.
+// The remaining methods are called from other goroutines. Each posts a function that runs as a single step of the owner
+// loop, so that the state cannot change between the function's checks and its actions (R1). The methods that return
+// only a bool do not wait for that step. They return false if the step will never run because the node is stopping.
 
 // Start passes the stored election state to the replication core. It must be called once, before raftify starts.
 func (l *Loop) Start() {
@@ -219,8 +225,8 @@ func (l *Loop) Start() {
 	})
 }
 
-// Propose proposes a block that this node has built as the leader. proposed is called in the same step with the result
-// of [replication.Chain.Propose].
+// Propose proposes a block that this node has built as the leader. The proposed callback runs in the owner loop, and
+// receives the result of [replication.Chain.Propose].
 func (l *Loop) Propose(b *block.Block, proposed func(error)) bool {
 	return l.election.Post(func(now core.Instant, c *core.Core) {
 		err := l.chain.Propose(now, b)
@@ -234,8 +240,8 @@ type Result uint8
 
 const (
 	// ResultNone means that the block was not executed, because its result is no longer needed, its parent's state is
-	// missing, or this binary lacks the required code version. The block may be valid, so the node does not reject it
-	// (U2).
+	// missing, or this binary lacks the required application version. The block may be valid, so the node does not
+	// refuse it (U2).
 	ResultNone Result = iota
 	// ResultReproduced means that executing the block produced the state root in its header.
 	ResultReproduced
@@ -243,8 +249,8 @@ const (
 	ResultMismatch
 )
 
-// Executed reports that a block has finished executing. result is a function so that it can be evaluated inside the
-// owner loop: a snapshot installed before that step would make an earlier result obsolete.
+// Executed reports that block b has finished executing. The result is passed as a function so that it can be evaluated
+// inside the owner loop, because a snapshot that is installed before then makes the result obsolete.
 func (l *Loop) Executed(b block.Hash, result func() Result) bool {
 	return l.election.Post(func(now core.Instant, c *core.Core) {
 		switch r := result(); r {
@@ -271,7 +277,7 @@ func (l *Loop) Receive(m replication.Message) {
 	}
 	reproduced := m.Type == replication.MsgProp && l.cfg.Executor.TryExecuteInline(m.Block)
 	l.election.Post(func(now core.Instant, c *core.Core) {
-		if reproduced && l.cfg.Executor.HasState(m.Ref.Hash) { // a snapshot may have been installed since
+		if reproduced && l.cfg.Executor.HasState(m.Ref.Hash) { // a snapshot install may have discarded the state
 			l.chain.Executed(now, m.Ref.Hash, true)
 		}
 		replication.Deliver(now, c, l.chain, m)

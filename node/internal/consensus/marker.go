@@ -24,16 +24,17 @@ import (
 //   - The file records the node's high-water mark: its latest boot number, term, configuration version and
 //     acknowledged position. A directory that is behind this mark is a stale copy, and the node refuses to start with
 //     it (R3).
-//   - The term also orders the directories of different incarnations. If an old directory is put back after a
-//     recovery, its term is lower than the term of the directory that replaced it, so it is rejected as well (R3.5).
+//   - The term also reveals a directory that has been superseded by a different directory. For example, a disaster
+//     recovery creates a new directory with a higher term. If the old directory is put back afterwards, its lower term
+//     causes it to be rejected (R3.5).
 //
-// A Marker is not safe for concurrent use, except for its Failure method.
+// A Marker is not safe for concurrent use, except for [Marker.Failure].
 type Marker struct {
 	disk    blockstore.FS
 	path    string                // "" disables the marker: nothing is recorded or checked
 	text    string                // the human-readable first line of the file
 	written core.HighWaterMark    // the mark that this run last wrote
-	failure atomic.Pointer[error] // the result of the latest write by Run
+	failure atomic.Pointer[error] // the result of the latest write by [Marker.Run]
 }
 
 // markerInterval is how often the marker is written while the node acknowledges new blocks.
@@ -60,12 +61,13 @@ func (m *Marker) Exists() bool {
 	return err == nil
 }
 
-// CheckDir returns driver.ErrStaleDir if the data directory is behind the high-water mark in the marker file. election
-// is the stored hard state, and position is the chain position that the node has acknowledged. An empty directory
-// passes the check, because the node then joins as a new incarnation that has made no promises.
+// CheckDir returns [driver.ErrStaleDir] if the data directory is older than the state recorded in the marker file.
+// election is the stored hard state, and position is the chain position that the node has acknowledged. An empty
+// directory passes the check, because the node then joins under a new identity (incarnation) that has never voted or
+// acknowledged a block.
 //
-// CheckDir must be called before this run's boot number is stored. Otherwise each rejected start would increment the
-// boot number, and a stale copy would pass after enough attempts.
+// Each start increments the directory's boot number, and CheckDir must be called before the new number is stored.
+// Otherwise even rejected starts would increment it, and a stale copy would pass after enough attempts.
 func (m *Marker) CheckDir(election []byte, position core.Position) error {
 	if m.path == "" || election == nil {
 		return nil
@@ -94,9 +96,9 @@ func (m *Marker) CheckDir(election []byte, position core.Position) error {
 	return nil
 }
 
-// wasReplaced reports whether the node has reached a later term with a different data directory. That directory may
-// belong to a recovered cluster, which has already signed other blocks at the heights that this directory's cluster
-// would sign next (R3.5).
+// wasReplaced reports whether this node has used a different data directory that reached a later term than hs. The
+// other directory may belong to a cluster that was formed by a disaster recovery. Starting with the older directory
+// could then sign different blocks at heights that the recovered cluster has already signed (R3.5).
 func wasReplaced(hs *core.HardState, recorded *core.HighWaterMark) bool {
 	if hs.Cfg.Version.Ver == 0 {
 		return false // the directory has not joined a cluster yet, so its term means nothing
@@ -104,8 +106,8 @@ func wasReplaced(hs *core.HardState, recorded *core.HighWaterMark) bool {
 	return hs.Inc != recorded.Inc && hs.Term < recorded.Term
 }
 
-// HighWaterMark returns the high-water mark in the file, or the zero value if there is no file. A recovery must form
-// its cluster in a later term than this mark's, or CheckDir would reject the recovered directory.
+// HighWaterMark returns the high-water mark in the file, or the zero value if there is no file. A disaster recovery
+// must form its new cluster in a later term than the mark's, or [Marker.CheckDir] would reject the recovered directory.
 func (m *Marker) HighWaterMark() (core.HighWaterMark, error) {
 	if m.path == "" {
 		return core.HighWaterMark{}, nil
@@ -141,8 +143,10 @@ func (m *Marker) read() (*core.HighWaterMark, error) {
 }
 
 // Write stores the high-water mark s in the file. It writes nothing until the node is a cluster member, because the
-// file's existence would prevent the initial bootstrap. The mark of a new incarnation replaces the old mark even if
-// its term is lower, since the operator may have abandoned a recovered cluster and kept the original cluster.
+// file's existence would prevent the initial bootstrap.
+//
+// The mark of a new data directory replaces the old mark even if its term is lower. This happens when an operator
+// abandons a cluster that was formed by a disaster recovery, and the node rejoins the original cluster.
 func (m *Marker) Write(s core.HighWaterMark) error {
 	if m.path == "" || s == m.written || s.Cfg.Ver == 0 {
 		return nil
@@ -177,7 +181,7 @@ func (m *Marker) store(content string) error {
 	return errors.Join(err, f.Sync(), f.Close(), blockstore.SyncDir(m.disk, filepath.Dir(m.path)))
 }
 
-// MarkerSource is the part of driver.Node that a Marker needs.
+// MarkerSource is the part of [driver.Node] that a [Marker] needs.
 type MarkerSource interface {
 	HighWaterMark() core.HighWaterMark
 	Stopped() <-chan struct{}
@@ -199,7 +203,7 @@ func (m *Marker) Run(election MarkerSource) {
 	}
 }
 
-// Failure returns the error from Run's latest attempt to write the file, or nil if it succeeded.
+// Failure returns the error from the latest attempt by [Marker.Run] to write the file, or nil if it succeeded.
 func (m *Marker) Failure() error {
 	if err := m.failure.Load(); err != nil {
 		return *err

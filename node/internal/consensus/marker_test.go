@@ -15,7 +15,8 @@ import (
 	"github.com/baton-ha/baton/raftify/driver"
 )
 
-// otherElection returns the election state of a data directory with a different incarnation from storedElection's.
+// otherElection returns the election state of a data directory with a different incarnation from that of
+// [storedElection].
 func otherElection(t *testing.T, term core.Term, cfg core.Configuration) []byte {
 	t.Helper()
 	raw, err := driver.EncodeState(core.HardState{

@@ -30,14 +30,15 @@ type Config struct {
 	Peers      Peers
 	Observer   Observer
 	Tasks      Tasks
-	// Trace records the steps for a checker. It is nil in production.
+	// Trace records the node's actions so that tests can check them against the protocol's invariants. It is nil in
+	// production.
 	Trace  *trace.Writer
 	Logger zerolog.Logger
 }
 
 // Executor builds and executes blocks, and reports the results through [Loop.Propose] and [Loop.Executed]. It is
-// implemented by *execution.Engine. All methods except TryExecuteInline are called from the owner loop and must not
-// block.
+// implemented by [execution.Engine]. All methods except [Executor.TryExecuteInline] are called from the owner loop and
+// must not block.
 type Executor interface {
 	// Execute starts executing a block that another node has built.
 	Execute(b *block.Block)
@@ -48,18 +49,19 @@ type Executor interface {
 	HasState(b block.Hash) bool
 	// Result returns the execution result of a block that this node has built or reproduced and is about to append.
 	Result(b block.Hash) block.Result
-	// CodeAfter reports whether this binary contains the code version needed to execute the block after b. An outdated
-	// binary stops at the last block of its version, without rejecting the next block (U2).
+	// CodeAfter reports whether this binary contains the application version needed to execute the block after b. If it
+	// does not, the node stops at b without refusing the next block, which may well be valid (U2).
 	CodeAfter(b block.Hash) replication.NextCode
-	// BuildOn lets this node, as the leader of term, build blocks on top of tip until StopBuilding is called.
+	// BuildOn lets this node, as the leader of term, build blocks on top of tip until [Executor.StopBuilding] is
+	// called.
 	BuildOn(tip replication.Ref, term core.Term)
 	StopBuilding()
-	// Finalize starts finalizing the committed blocks up to height h, and passes each of them to
-	// [Signatures.SignCommitted]. term is the term of the commit certificate.
+	// Finalize starts making the committed blocks up to height h final, which requires a signature for each. It passes
+	// each block to [Signatures.SignCommitted]. term is the term of the leader that committed them.
 	Finalize(h block.Height, term core.Term, own LocalChain)
 }
 
-// Peers sends messages and requests to the other members. It is implemented by *peerapi.Client.
+// Peers sends messages and requests to the other members. It is implemented by [peerapi.Client].
 type Peers interface {
 	// SendChain queues a message without blocking. On error the message is dropped, and the protocol resends it later.
 	SendChain(m *replication.Message) error
@@ -79,18 +81,18 @@ type Observer interface {
 	ViewChanged(old, now *replication.View)
 	// Event is called with each event of the replication core, before the loop acts on it.
 	Event(e replication.Event)
-	// Dropped is called for each message that Peers.SendChain failed to queue.
+	// Dropped is called for each message that [Peers.SendChain] failed to queue.
 	Dropped()
 }
 
-// Tasks runs functions on goroutines whose context is canceled when the node stops. It is implemented by *base.Base.
+// Tasks runs functions on goroutines whose context is canceled when the node stops. It is implemented by [base.Base].
 type Tasks interface {
 	Go(tasks ...func(ctx context.Context))
 }
 
-// Open initializes the loop with the stored chain. It returns driver.ErrStaleDir if the store is behind the marker's
-// high-water mark. Such a node has forgotten votes or blocks that others rely on, and must not participate in the
-// cluster (R3).
+// Open initializes the loop from the stored chain. It returns [driver.ErrStaleDir] if the [Marker] shows that the data
+// directory has been rolled back. Such a node has forgotten votes or blocks that other nodes rely on, and must not
+// participate in the cluster (R3).
 func (l *Loop) Open(cfg Config, now core.Instant) (err error) {
 	l.cfg = cfg
 	l.trace = cfg.Trace
@@ -101,13 +103,14 @@ func (l *Loop) Open(cfg Config, now core.Instant) (err error) {
 	return cfg.Marker.CheckDir(cfg.Store.Election(), l.chain.Position())
 }
 
-// NewElection creates the raftify node whose owner loop runs this Loop. It fills in the options that connect raftify
-// to the Loop and to the store. Call it once, after Open. The caller is responsible for starting and closing the
+// NewElection creates the raftify node whose owner loop runs this Loop. It fills in the options that connect raftify to
+// the Loop and to the store. Call it once, after [Loop.Open]. The caller is responsible for starting and closing the
 // returned node.
 func (l *Loop) NewElection(o driver.Options) (*driver.Node, error) {
 	store, marker := l.cfg.Store, l.cfg.Marker
-	// The directory looks new, but the marker or an import shows that the chain already has a cluster. Bootstrapping
-	// would form a second cluster, which would sign different blocks at the same heights (R26).
+	// The data directory looks new, but the chain already has a cluster: either the marker shows that this node has
+	// been a member, or the chain was imported and may only join an existing cluster. Bootstrapping would form a second
+	// cluster, which would sign different blocks at the same heights (R26).
 	if neverJoined(store) && (marker.Exists() || store.ImportState() == blockstore.ImportedJoinOnly) {
 		o.Config.NeverBootstrap = true
 	}
@@ -121,8 +124,8 @@ func (l *Loop) NewElection(o driver.Options) (*driver.Node, error) {
 		return nil, fmt.Errorf("election: %w", err)
 	}
 	l.election = election
-	// Record this run's boot number in the marker before the node sends any message. From then on, the marker rejects
-	// every copy of the directory that was taken during an earlier run.
+	// Record the new boot number, which increases with every start, in the marker before the node sends any message.
+	// From then on, the marker rejects every copy of the data directory that was taken before this start.
 	if err := marker.Write(election.HighWaterMark()); err != nil {
 		return nil, err
 	}
@@ -167,8 +170,8 @@ func newChain(cfg *Config, now core.Instant) (*replication.Chain, error) {
 }
 
 // neverJoined reports whether the data directory has never belonged to a cluster: it contains neither a configuration
-// nor a promise to bootstrap a cluster. If the marker exists nevertheless, the directory was wiped or is a copy from
-// before the bootstrap.
+// nor a promise to take part in bootstrapping a cluster. If the [Marker] file exists anyway, the directory has been
+// wiped, or restored from a copy taken before the bootstrap.
 func neverJoined(store *blockstore.Store) bool {
 	raw := store.Election()
 	if raw == nil {

@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// MaxSignaturesAhead is how far above the final height a received signature may be and still be kept. It limits
-	// memory use.
+	// MaxSignaturesAhead limits the memory used for signatures that arrive early. A received signature is dropped if it
+	// is more than this many blocks above the latest final (committed and signed) block.
 	MaxSignaturesAhead = 8192
 	// FetchAfter is how long a node waits for a committed block's signature before it requests it from the other
 	// members. The delay doubles after each round of requests. fetchTimeout limits both the delay and the duration of a
@@ -41,11 +41,11 @@ type SignatureList struct {
 	// List contains consecutive signatures, starting at the requested height. A zero entry means that the signature is
 	// missing. The receiver must verify the others.
 	List []block.Signature
-	// Base is the lowest height that the member still stores. All blocks below it are final.
+	// Base is the lowest height that the member still stores. All blocks below it are committed and signed.
 	Base block.Height
 }
 
-// Members requests signatures from the other members. It is implemented by *peerapi.Client.
+// Members requests signatures from the other members. It is implemented by [peerapi.Client].
 type Members interface {
 	Connected() []string
 	Signatures(ctx context.Context, id string, from block.Height) (SignatureList, error)
@@ -62,21 +62,21 @@ type Members interface {
 type Signatures struct {
 	cfg     *SignerConfig
 	signer  signer
-	members Members       // nil before Connect
-	changed chan struct{} // wakes Await
+	members Members       // nil before [Signatures.Connect]
+	changed chan struct{} // wakes [Signatures.Await]
 
 	mu    sync.Mutex
-	floor block.Height                      // signatures up to this height are in the final chain
+	floor block.Height                      // signatures up to this height have been handed to the [FinalChain]
 	ahead map[block.Height]pendingSignature // the signatures above floor
 }
 
-// pendingSignature is the signature of a block that is not in the final chain yet.
+// pendingSignature is the signature of a block that has not been added to the [FinalChain] yet.
 type pendingSignature struct {
 	signature block.Signature
 	checked   bool // this node created or verified it
 }
 
-// NewSignatures returns a Signatures that continues from the tip of cfg.Final.
+// NewSignatures returns a [Signatures] that starts after the latest block in [SignerConfig.Final].
 func NewSignatures(cfg SignerConfig) *Signatures {
 	return &Signatures{
 		cfg: &cfg, signer: signer{&cfg}, changed: make(chan struct{}, 1),
@@ -102,8 +102,8 @@ func (s *Signatures) Receive(first block.Height, list ...block.Signature) {
 	}
 }
 
-// Wake makes a blocked Await check its conditions again. It is called when this node has won an election, and when a
-// snapshot has replaced the block that Await waits for.
+// Wake makes a blocked [Signatures.Await] check its conditions again. It is called when this node has won an election,
+// and when a snapshot has replaced the block that [Signatures.Await] waits for.
 func (s *Signatures) Wake() { wait.Wake(s.changed) }
 
 // addVerified stores a signature that is already known to be valid.
@@ -116,7 +116,7 @@ func (s *Signatures) addVerified(h block.Height, signature block.Signature) {
 	}
 }
 
-// ForgetUpTo discards the signatures up to height h. Call it after they have been added to the final chain.
+// ForgetUpTo discards the signatures up to height h. Call it after they have been added to the [FinalChain].
 func (s *Signatures) ForgetUpTo(h block.Height) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -140,7 +140,8 @@ func (s *Signatures) cachedSignature(h block.Height) block.Signature {
 	if p, ok := s.getPending(h); ok {
 		return p.signature
 	}
-	// A signature is added to the final chain before ForgetUpTo discards it, so looking in this order cannot miss it.
+	// A signature is added to the [FinalChain] before [Signatures.ForgetUpTo] discards the pending copy. Checking the
+	// pending signatures first therefore cannot miss a signature that is being moved.
 	return s.cfg.Final.RecentSignature(h)
 }
 
@@ -164,8 +165,8 @@ func (s *Signatures) Recent(h, count block.Height) (list []block.Signature) {
 func (s *Signatures) At(h block.Height) block.Signature {
 	signature := s.cachedSignature(h)
 	if signature.IsZero() && h <= s.cfg.Final.Tip().Height {
-		// On a read error the member receives zero and requests the signature again, and Serve then reports the
-		// corruption.
+		// Ignore a read error and return zero. The member will then request the signature explicitly, and
+		// [Signatures.Serve] reports the corruption.
 		signature, _ = s.cfg.Store.Signature(h)
 	}
 	return signature
@@ -194,13 +195,14 @@ func (s *Signatures) Serve(ctx context.Context, from block.Height) SignatureList
 	return out
 }
 
-// SignCommitted signs a block in the same owner loop step that committed it, if this node is the leader, so that the
-// signature is sent in the same message as the commit. It ignores errors, because Await retries and reports them.
+// SignCommitted signs a newly committed block if this node is the leader. It is called in the same step of the owner
+// loop as the commit, so that the signature can be sent in the same message as the commit. It ignores errors, because
+// [Signatures.Await] retries and reports them.
 func (s *Signatures) SignCommitted(own LocalChain, ref replication.Ref, signers block.Signers) {
 	if _, signed := s.getPending(ref.Height); signed {
 		return
 	}
-	// Blocks are signed in order. If the parent has no signature yet, leave both blocks for Await to sign.
+	// Blocks are signed in order. If the parent has no signature yet, leave both blocks for [Signatures.Await] to sign.
 	_, parentPending := s.getPending(ref.Height - 1)
 	if !parentPending && s.cfg.Final.Tip().Height < ref.Height-1 {
 		return
@@ -211,7 +213,7 @@ func (s *Signatures) SignCommitted(own LocalChain, ref replication.Ref, signers 
 }
 
 // verifyPending returns the stored signature of a committed block if it is valid. An invalid signature is discarded, so
-// that Receive can accept a replacement.
+// that [Signatures.Receive] can accept a replacement.
 func (s *Signatures) verifyPending(ref replication.Ref, signers block.Signers) (block.Signature, bool) {
 	p, ok := s.getPending(ref.Height)
 	if !ok {
@@ -266,8 +268,9 @@ func (s *Signatures) Await(
 	return block.Signature{}, context.Canceled
 }
 
-// fetchWithRetry retries Obtain until it succeeds. It runs on its own goroutine, so that an unresponsive member cannot
-// keep Await from using a signature that arrives in the meantime, or from signing after an election.
+// fetchWithRetry retries [Signatures.Obtain] until it succeeds. It runs on its own goroutine, so that an unresponsive
+// member cannot keep [Signatures.Await] from using a signature that arrives in the meantime, or from signing after an
+// election.
 func (s *Signatures) fetchWithRetry(ctx context.Context, ref replication.Ref, signers block.Signers) {
 	logAt := time.Now().Add(unsignedLogAfter)
 	for pause := FetchAfter; wait.Sleep(ctx, pause); pause = min(2*pause, fetchTimeout) {

@@ -15,7 +15,7 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// LocalChain is the part of *replication.Chain that signing needs. Only the owner loop may call it.
+// LocalChain is the part of [replication.Chain] that signing needs. Only the owner loop may call it.
 type LocalChain interface {
 	BlockAt(h block.Height) (*block.Block, bool)
 	MaySign(r replication.Ref) bool
@@ -32,7 +32,8 @@ type SignerConfig struct {
 		WithChain(use func(LocalChain)) bool
 	}
 	View interface{ Load() *replication.View }
-	// Trusted returns an error for a block that conflicts with the block that the operator has pinned in the config.
+	// Trusted returns an error if a block conflicts with the height and hash that the operator has pinned in the
+	// sync.pin setting.
 	Trusted interface {
 		Check(h block.Height, hash block.Hash) error
 	}
@@ -43,7 +44,7 @@ type SignerConfig struct {
 	Logger zerolog.Logger
 }
 
-// FinalChain provides the blocks that are both committed and signed. It is implemented by *execution.FinalChain.
+// FinalChain provides the blocks that are both committed and signed. It is implemented by [execution.FinalChain].
 type FinalChain interface {
 	// Tip returns the latest final block.
 	Tip() replication.Ref
@@ -72,20 +73,21 @@ type signer struct {
 	cfg *SignerConfig
 }
 
-// sign signs a committed block with the processor key for its height. It returns errNotLeader if this node may not
+// sign signs a committed block with the processor key for its height. It returns [errNotLeader] if this node may not
 // sign the block, and [keyring.ErrKeyMissing] if it lacks the key. Any other error must stop the node. sign runs in the
 // owner loop.
 func (s *signer) sign(own LocalChain, ref replication.Ref, signers block.Signers) (block.Signature, error) {
 	if !own.MaySign(ref) {
 		return block.Signature{}, errNotLeader
 	}
-	// Defense in depth, which the protocol itself does not require. If the chain is missing a block that this node
-	// knows to be signed, it has been rolled back, and could now contain a different block at a height that is already
-	// signed (R12).
+	// Refuse to sign if the chain is missing a block that this node knows to be signed. Such a chain has been rolled
+	// back, and could now contain a different block at a height that already has a signature. This check is defense in
+	// depth: the protocol's safety does not depend on it (R12).
 	if last := s.cfg.Final.Tip(); own.LacksBlock(last) {
 		return block.Signature{}, fmt.Errorf("%w (signed %v)", ErrRolledBack, last)
 	}
-	// Never sign a block that conflicts with the block that the operator has pinned: this would be the wrong chain.
+	// An operator can pin the hash of a block in the config. A different block at that height means that this node is
+	// on the wrong chain, so never sign it.
 	if err := s.cfg.Trusted.Check(ref.Height, ref.Hash); err != nil {
 		return block.Signature{}, err
 	}
@@ -99,11 +101,11 @@ func (s *signer) sign(own LocalChain, ref replication.Ref, signers block.Signers
 	return block.Sign(key, ref.Hash), nil
 }
 
-// signInLoop lets another goroutine call sign. It runs sign in a step of the owner loop and waits for the result, or
-// until ctx is done.
+// signInLoop lets another goroutine call [signer.sign]. It runs the call in a step of the owner loop, and waits until
+// the result is available or ctx is done.
 func (s *signer) signInLoop(ctx context.Context, ref replication.Ref, signers block.Signers) (block.Signature, error) {
-	// Fast path that saves followers a trip through the owner loop. The view may be stale, so sign checks the role
-	// again.
+	// Fast path that saves followers a trip through the owner loop. The view may be stale, so [signer.sign] checks the
+	// role again.
 	if s.cfg.View.Load().Role != core.RoleLeader {
 		return block.Signature{}, errNotLeader
 	}

@@ -9,23 +9,26 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// Snapshot is a stored state that is about to replace the local chain. It is implemented by *execution.Snapshot.
+// Snapshot is a downloaded application state that is about to replace the local chain. It is implemented by
+// [execution.Snapshot].
 type Snapshot interface {
-	// Final returns the snapshot's block, with its signature and the term of its commit certificate.
+	// Final returns the snapshot's block, with its signature and the term in which it was committed.
 	Final() block.Final
 	// Begin cancels all work on the current chain and returns the change to write to the store. It runs in the owner
 	// loop.
 	Begin() *blockstore.SnapshotInstall
-	// MarkQueued is called in the same step as Begin, after the change has been added to the store's write queue.
+	// MarkQueued is called in the same step as [Snapshot.Begin], after the change has been added to the store's write
+	// queue.
 	MarkQueued()
 	// MarkDurable is called when the change is durable.
 	MarkDurable()
 }
 
-// Install replaces the local chain with a snapshot, in a single step of the owner loop. The step first calls start,
-// which can cancel the install by returning false. Otherwise done is called with the result of
-// [replication.Chain.InstallSnapshot]. If that result is nil, the loop writes the snapshot and calls the methods of s
-// (R11).
+// Install replaces the local chain with snapshot s, in a single step of the owner loop (R11).
+//
+// The step first calls start, which can cancel the install by returning false. Otherwise it calls done with the result
+// of [replication.Chain.InstallSnapshot]. If that result is nil, the loop goes on to write the snapshot to the store,
+// and reports its progress through the methods of s.
 func (l *Loop) Install(s Snapshot, start func() bool, done func(error)) bool {
 	return l.election.Post(func(now core.Instant, c *core.Core) {
 		if !start() {
@@ -38,15 +41,17 @@ func (l *Loop) Install(s Snapshot, start func() bool, done func(error)) bool {
 	})
 }
 
-// SetSnapshotPending pauses or resumes block fetching. Fetching is paused while a snapshot is being transferred.
+// SetSnapshotPending tells the loop whether a snapshot is being downloaded. A follower pauses block fetching during the
+// download, because the snapshot will make those blocks unnecessary.
 func (l *Loop) SetSnapshotPending(on bool) {
 	l.snapshotPending.Store(on)
-	// Post an empty step to trigger afterStep, which applies the change.
+	// Post an empty step to trigger [Loop.afterStep], which applies the change.
 	l.election.Post(func(core.Instant, *core.Core) {})
 }
 
-// pauseFetching pauses block fetching while a snapshot is being transferred. A leader or candidate keeps fetching,
-// because it cannot install the snapshot and the cluster is waiting for its takeover.
+// pauseFetching pauses block fetching while a snapshot is being downloaded, and resumes it afterwards. A leader or
+// candidate keeps fetching, because it is not allowed to install the snapshot, and the cluster may be waiting for it to
+// catch up and start proposing.
 func (l *Loop) pauseFetching(now core.Instant, c *core.Core) {
 	on := l.snapshotPending.Load() && MayInstallSnapshot(c.Status().Role)
 	if on != l.fetchPaused {
@@ -61,13 +66,14 @@ func (l *Loop) pauseFetching(now core.Instant, c *core.Core) {
 func (l *Loop) FetchPaused() bool { return l.fetchPaused }
 
 // MayInstallSnapshot reports whether a node in this role may wait for a snapshot and install it. A leader or candidate
-// may not, because the install would replace the chain on which its takeover and its proposals build (R11).
+// may not, because the install would replace the chain that it reported in its own vote and builds its proposals on
+// (R11).
 func MayInstallSnapshot(role core.Role) bool {
 	return role == core.RoleFollower || role == core.RoleLearner
 }
 
-// CommitTerm returns the term of the commit certificate that the core has received for ref, or 0 if it has received
-// none.
+// CommitTerm returns the term in which block ref was committed, as reported by [replication.Chain.CertificateOf]. It
+// returns 0 if the term is unknown or ctx is done first.
 func (l *Loop) CommitTerm(ctx context.Context, ref replication.Ref) (core.Term, error) {
 	term := make(chan core.Term, 1)
 	if !l.election.Post(func(core.Instant, *core.Core) { term <- l.chain.CertificateOf(ref) }) {

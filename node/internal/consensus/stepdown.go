@@ -8,11 +8,12 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// stepDownAnnotator extends the reason for a step-down with the followers that did not acknowledge a block. This cannot
-// wait for the step-down event, because the replication core discards the acknowledgements when the leadership ends.
+// stepDownAnnotator wraps the replication core to improve a log message. When a leader steps down because it cannot
+// commit, the wrapper adds the names of the lagging voters to the reason. They must be collected before the step-down
+// takes effect, because the replication core then discards the followers' acknowledgements.
 type stepDownAnnotator struct{ *replication.Chain }
 
-// Commands implements core.Hook.
+// Commands implements [core.Hook].
 func (a stepDownAnnotator) Commands() []core.Command {
 	commands := a.Chain.Commands()
 	for i, command := range commands {

@@ -6,8 +6,8 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// tracedChain wraps the election hook to trace the votes that won an election. The election core passes those votes
-// directly to the hook, so the loop would not otherwise see them.
+// tracedChain wraps the replication core's [core.Hook] to trace the votes that won an election. The election core
+// passes those votes directly to the hook, so the loop would not otherwise see them.
 type tracedChain struct {
 	stepDownAnnotator
 	t *trace.Writer

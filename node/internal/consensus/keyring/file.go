@@ -20,8 +20,8 @@ import (
 
 const filePurpose = "baton/keyring/v1"
 
-// Path returns the path of the keyring file. The name includes the node key, so that a node whose key is replaced
-// starts with no file instead of failing on a file that it cannot decrypt.
+// Path returns the path of the keyring file. The file name includes a prefix of the node's public key, so that a node
+// whose key is replaced starts with no file instead of failing on a file that it cannot decrypt.
 func (c *Config) Path() string {
 	return filepath.Join(c.Dir, fmt.Sprintf("%s.%.8s.keys", c.ID, block.KeyOf(c.NodeKey).String()))
 }

@@ -25,20 +25,20 @@ var (
 // fetchTimeout bounds one request to a member.
 const fetchTimeout = 2 * time.Second
 
-// Config configures a Ring.
+// Config configures a [Ring].
 type Config struct {
 	// Key is the processor key from the node's config. From is the first height that it signs if it was installed by a
 	// rotation, or 0 if it is the genesis key.
 	Key  ed25519.PrivateKey
 	From block.Height
-	// The keyring file is stored in Dir on Disk, named after the node ID and encrypted with a key derived from
-	// NodeKey. If Dir is empty, nothing is stored.
+	// The keyring file is stored in [Config.Dir] on [Config.Disk], named after the node ID and encrypted with a key
+	// derived from [Config.NodeKey]. If [Config.Dir] is empty, nothing is stored.
 	Disk    blockstore.FS
 	Dir, ID string
 	NodeKey ed25519.PrivateKey
 }
 
-// Members requests keys from the other members. It is implemented by *peerapi.Client.
+// Members requests keys from the other members. It is implemented by [peerapi.Client].
 type Members interface {
 	Connected() []string
 	// FetchKey requests the private half of key from member id. It returns nil if the member does not have it.
@@ -57,16 +57,17 @@ type Ring struct {
 	stored *ringState // what the file contains, or the configured key if there is no file
 }
 
-// ringState is the decrypted content of the keyring file. It is immutable once it has been published in Ring.state.
+// ringState is the decrypted content of the keyring file. It is immutable once it has been published in [Ring.state].
 type ringState struct {
 	Keys []ed25519.PrivateKey `json:"keys"` // newest first
-	// Revoked lists the public keys that the root keys have revoked, including keys whose private half is not in the
-	// ring.
+	// Revoked lists the public keys that were revoked by a rotation that the offline root keys authorized. It may
+	// include keys whose private half is not in the ring.
 	Revoked []block.Key `json:"revoked"`
 	// Current is the key that signed the latest final block, and From is the first height that it signs.
 	Current block.Key    `json:"present"`
 	From    block.Height `json:"from"`
-	// Serial is the serial number of the latest root-key grant that ApplySigners has applied.
+	// Serial is the serial number of the latest root-key grant that [Ring.ApplySigners] has applied. A grant authorizes
+	// a key rotation, and each grant signed by the root keys has a higher serial number.
 	Serial uint64 `json:"serial"`
 
 	replaced chan struct{} // closed when the next value is published
@@ -114,8 +115,8 @@ func (r *Ring) Key(key block.Key) ed25519.PrivateKey {
 	return nil
 }
 
-// Current returns the latest of the chain's processor keys that is in the ring, as of the last [Ring.ApplySigners], and
-// the first height that it signs.
+// Current returns the chain's current processor key, and the first height that it signs. [Ring.ApplySigners] updates
+// the result only once the ring contains the new key, so it may lag behind the chain.
 func (r *Ring) Current() (ed25519.PrivateKey, block.Height) {
 	c := r.state.Load()
 	return r.Key(c.Current), c.From
@@ -134,8 +135,8 @@ func (r *Ring) Keys() []ed25519.PrivateKey {
 	return append(valid, revoked...)
 }
 
-// IsRevoked reports whether a later root-key grant has superseded key. Such a key may have been stolen, so its holder
-// must not be able to halt the cluster or take part in a recovery (K6).
+// IsRevoked reports whether key was revoked by a later rotation that the offline root keys authorized. Such a key may
+// have been stolen, so its holder must not be able to halt the cluster or take part in a recovery (K6).
 func (r *Ring) IsRevoked(key block.Key) bool { return slices.Contains(r.state.Load().Revoked, key) }
 
 // AwaitRevoked blocks until key is revoked and returns true. It returns false if ctx is canceled first.
@@ -153,11 +154,13 @@ func (r *Ring) AwaitRevoked(ctx context.Context, key block.Key) bool {
 	}
 }
 
-// Serial returns the serial number of the latest root-key grant that the ring has applied, or 0 if there is none.
+// Serial returns the serial number of the latest key rotation authorized by the root keys that the ring has applied, or
+// 0 if there is none.
 func (r *Ring) Serial() uint64 { return r.state.Load().Serial }
 
-// Add adds a key and returns once it is durable. A rotation waits for this on the voters, so that a crash cannot leave
-// committed blocks that nobody can sign (K4). If Add returns an error, the key is held only in memory.
+// Add adds a key and returns once it is durable. A key rotation waits until the voters have added the new key, so that
+// a crash cannot leave committed blocks that no node can sign (K4). If Add returns an error, the key is held only in
+// memory.
 func (r *Ring) Add(key ed25519.PrivateKey) error {
 	return r.update(func(c *ringState) {
 		if c.find(block.KeyOf(key)) < 0 {
@@ -166,8 +169,8 @@ func (r *Ring) Add(key ed25519.PrivateKey) error {
 	})
 }
 
-// ApplySigners updates the current key and the set of revoked keys from s, the signer list of a final state. It also
-// retries an earlier failed write.
+// ApplySigners updates the current key and the set of revoked keys from s, the chain's list of processor keys as of a
+// final block. It also retries an earlier failed write of the keyring file.
 func (r *Ring) ApplySigners(s block.Signers) error {
 	latest := s.Latest()
 	return r.update(func(c *ringState) {
@@ -177,16 +180,16 @@ func (r *Ring) ApplySigners(s block.Signers) error {
 			return
 		}
 		if latest.Serial < c.Serial {
-			// The list predates a grant that the ring has already seen (see HasNewerGrant). A revoked key must never
-			// become the current key again (K6).
+			// The list is outdated: it lacks a rotation by the root keys that the ring has already applied (see
+			// [Ring.HasNewerGrant]). Ignore it, because a revoked key must never become the current key again (K6).
 			return
 		}
 		c.Current = latest.PublicKey
 		c.From = latest.From
 		if latest.Serial > c.Serial {
-			// A new root-key grant revokes all earlier keys: those in the signer list, and those that exist only in
-			// the ring, such as the key from a failed rotation (K6). The keys that are still valid are removed from
-			// Revoked again below.
+			// The root keys have authorized a new rotation, which revokes all earlier keys (K6). That includes keys
+			// that exist only in the ring, such as the key from a failed rotation. Start by marking every known key as
+			// revoked; the next statement restores the keys that are still valid.
 			c.Revoked = []block.Key{s.First}
 			for _, r := range s.Rotations {
 				c.Revoked = append(c.Revoked, r.PublicKey)
@@ -197,8 +200,9 @@ func (r *Ring) ApplySigners(s block.Signers) error {
 				}
 			}
 		}
-		// The key from the latest root-key grant and the keys from later rotations are valid. Check this on every
-		// call, because the ring may have received such a key, and revoked it, before it appeared in the signer list.
+		// Keys with the latest serial number are valid: the key that the root keys last authorized, and the keys from
+		// later rotations. Restore them on every call, not only when the serial number changes, because the ring may
+		// have received such a key, and marked it as revoked, before it appeared in s.
 		c.Revoked = slices.DeleteFunc(slices.Clone(c.Revoked), func(key block.Key) bool {
 			named, listed := s.Find(key)
 			return listed && named.Serial == latest.Serial
@@ -207,8 +211,8 @@ func (r *Ring) ApplySigners(s block.Signers) error {
 	})
 }
 
-// HasNewerGrant reports whether the ring has seen a root-key grant that is missing from s. In that case, either the
-// node is still catching up or the grant was lost in a recovery.
+// HasNewerGrant reports whether the ring has applied a key rotation, authorized by the root keys, that is missing from
+// s. In that case, either the node is still catching up or the rotation was lost in a disaster recovery.
 func (r *Ring) HasNewerGrant(s block.Signers) bool { return s.Latest().Serial < r.Serial() }
 
 // IsDurable reports whether all changes to the ring have been written to the file.
@@ -218,8 +222,8 @@ func (r *Ring) IsDurable() bool {
 	return r.state.Load().equal(r.stored)
 }
 
-// update applies edit to a copy of the content, publishes the copy and then writes it to disk. If the write fails, the
-// change remains in effect in memory, so that a node with a full disk can still sign.
+// update applies edit to a copy of the ring's state, publishes the copy and then writes it to disk. If the write fails,
+// the change remains in effect in memory, so that a node with a full disk can still sign.
 func (r *Ring) update(edit func(*ringState)) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -238,7 +242,7 @@ func (r *Ring) update(edit func(*ringState)) error {
 	return nil
 }
 
-// equal reports whether c and o are the same. Keys are never removed, so comparing their number is sufficient.
+// equal reports whether s and o have the same content. Keys are never removed, so comparing their number is sufficient.
 func (s *ringState) equal(o *ringState) bool {
 	return s.Current == o.Current && s.From == o.From && s.Serial == o.Serial && len(s.Keys) == len(o.Keys) &&
 		slices.Equal(s.Revoked, o.Revoked)
@@ -251,8 +255,8 @@ func (r *Ring) CheckConfiguredKey(s block.Signers, h block.Height) error {
 	if _, listed := s.Find(key); listed {
 		return nil
 	}
-	// A rotated key may legitimately be missing from the list: either the node has not caught up to that rotation yet,
-	// or the rotation was lost in a recovery.
+	// A key that was installed by a rotation may legitimately be missing from the list: either the node has not caught
+	// up to that rotation yet, or the rotation was lost in a disaster recovery.
 	if r.cfg.From > 0 && (h < r.cfg.From || s.Latest().FoundedTerm > 0) {
 		return nil
 	}
@@ -269,14 +273,16 @@ func (r *Ring) Fetch(ctx context.Context, key block.Key) (ed25519.PrivateKey, er
 	if private == nil {
 		return nil, fmt.Errorf("%w %s", ErrKeyMissing, key)
 	}
-	_ = r.Add(private) // if the write fails, ApplySigners retries it and reports the error
+	_ = r.Add(private) // if the write fails, [Ring.ApplySigners] retries it and reports the error
 	return private, nil
 }
 
-// FetchEarlierKeys requests from the other members any earlier keys in s that are missing from the ring and have not
-// been revoked. These keys no longer sign blocks, but they are needed to detect a split brain: a cluster from before a
-// recovery does not know the later keys, and can authenticate this node only by an earlier key (K6). A key that no
-// member has remains missing.
+// FetchEarlierKeys requests from the other members any keys in s that are missing from the ring and have not been
+// revoked. A key that no member has remains missing.
+//
+// Earlier keys no longer sign blocks, but they are needed to detect a split brain. If the old cluster is still running
+// after a disaster recovery, it does not know the later keys, and can authenticate this node only by an earlier key
+// (K6).
 func (r *Ring) FetchEarlierKeys(ctx context.Context, s block.Signers) {
 	listed := []block.Key{s.First}
 	for _, rotation := range s.Rotations {
@@ -287,7 +293,8 @@ func (r *Ring) FetchEarlierKeys(ctx context.Context, s block.Signers) {
 			continue
 		}
 		if private := r.fetchFromMembers(ctx, key); private != nil {
-			_ = r.update(func(c *ringState) { c.Keys = append(c.Keys, private) }) // ApplySigners retries a failed write
+			// If the write fails, [Ring.ApplySigners] retries it.
+			_ = r.update(func(c *ringState) { c.Keys = append(c.Keys, private) })
 		}
 	}
 }

@@ -15,5 +15,6 @@ func sharedClockNanos() int64 {
 	return ts.Nano()
 }
 
-// nanosBetween returns the nanoseconds from now to at, which must both be readings of the monotonic clock.
+// nanosBetween returns the nanoseconds that elapsed between now and the later reading at. Both must come from the
+// monotonic clock.
 func nanosBetween(now core.Instant, at int64) int64 { return max(at-now.Mono, 0) }

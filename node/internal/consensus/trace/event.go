@@ -69,13 +69,13 @@ type Event struct {
 	Text      string        `json:"text,omitempty"`
 }
 
-// Inc is an incarnation, encoded in hex.
+// Inc is an incarnation, the random identity of a data directory. It is encoded in hex.
 type Inc core.Inc
 
-// MarshalText implements encoding.TextMarshaler.
+// MarshalText implements [encoding.TextMarshaler].
 func (i Inc) MarshalText() ([]byte, error) { return hex.AppendEncode(nil, i[:]), nil }
 
-// UnmarshalText implements encoding.TextUnmarshaler.
+// UnmarshalText implements [encoding.TextUnmarshaler].
 func (i *Inc) UnmarshalText(text []byte) error {
 	if hex.DecodedLen(len(text)) != len(i) {
 		return fmt.Errorf("invalid incarnation length: %d hex digits", len(text))
@@ -90,10 +90,10 @@ type Ref struct {
 	Hash   block.Hash   `json:"hash"`
 }
 
-// newRef converts a replication.Ref to its trace representation.
+// newRef converts a [replication.Ref] to its trace representation.
 func newRef(r replication.Ref) *Ref { return &Ref{r.Height, r.Hash} }
 
-// Ref converts r to a replication.Ref. A nil r yields the zero value.
+// Ref converts r to a [replication.Ref]. A nil r yields the zero value.
 func (r *Ref) Ref() replication.Ref {
 	if r == nil {
 		return replication.Ref{}
@@ -109,7 +109,7 @@ type Position struct {
 	Hash   block.Hash   `json:"hash"`
 }
 
-// Position converts p to a replication.Position.
+// Position converts p to a [replication.Position].
 func (p Position) Position() replication.Position {
 	return replication.Position{SyncedTerm: p.Synced, Tip: replication.Ref{Height: p.Height, Hash: p.Hash}}
 }
@@ -146,7 +146,7 @@ func newConfig(c core.Configuration) *Config {
 	return out
 }
 
-// Config converts c to a core.Configuration.
+// Config converts c to a [core.Configuration].
 func (c *Config) Config() core.Configuration {
 	if c == nil {
 		return core.Configuration{}

@@ -14,8 +14,8 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// Writer writes the trace of one process. Lines are buffered in memory until Flush. It is safe for concurrent use, and
-// its recording methods do nothing on a nil *Writer.
+// Writer writes the trace of one process. Lines are buffered in memory until [Writer.Flush]. It is safe for concurrent
+// use, and its recording methods do nothing on a nil receiver.
 type Writer struct {
 	to    io.Writer
 	log   zerolog.Logger
@@ -27,7 +27,7 @@ type Writer struct {
 	enc    *json.Encoder
 	failed bool
 
-	// The last values written, so that unchanged ones are not repeated.
+	// The values that were last recorded, so that unchanged values are not recorded again.
 	sentTerms map[core.MessageType]core.Term
 	commit    replication.Ref
 	lease     reportedLease
@@ -38,8 +38,8 @@ type reportedLease struct {
 	until int64
 }
 
-// New returns a Writer that writes to w, which should be unbuffered. After the first write error, the Writer logs the
-// error and stops writing.
+// New returns a [Writer] that writes to w, which should be unbuffered. After the first write error, it logs the error
+// and stops writing.
 func New(w io.Writer, log zerolog.Logger) *Writer {
 	t := &Writer{
 		to: w, log: log, clock: sharedClockNanos, since: nanosBetween, sentTerms: map[core.MessageType]core.Term{},
@@ -55,7 +55,7 @@ func (tw *Writer) SetClock(now func() int64, since func(core.Instant) time.Durat
 	tw.clock, tw.since = now, func(i core.Instant, _ int64) int64 { return max(int64(since(i)), 0) }
 }
 
-// add appends an event to the buffer. The caller must hold mu.
+// add appends an event to the buffer. The caller must hold [Writer.mu].
 func (tw *Writer) add(e Event) {
 	if tw.failed {
 		return
@@ -102,8 +102,8 @@ func (tw *Writer) RecordStart(id core.NodeID, s core.Status, synced core.Term, t
 	tw.commit = commit
 }
 
-// RecordElection records the actions of the election core. If they include a hard state, it flushes the trace, for the
-// same reason as [Writer.RecordReplication].
+// RecordElection records the actions of the election core. If they include a write of the hard state, it flushes the
+// trace, so that a killed process cannot leave a term or vote on disk that appears in no trace.
 func (tw *Writer) RecordElection(rd core.Ready) {
 	if tw == nil {
 		return
@@ -155,7 +155,8 @@ func (tw *Writer) RecordElected(term core.Term, reports []core.Report) {
 }
 
 // RecordReplication records the actions of the replication core, in the order that the simulator's checker expects. id
-// is this node's id. Messages are not included, because RecordMessage records them when they are sent.
+// is this node's ID, and lead reports whether it is the leader. Messages are not included, because
+// [Writer.RecordMessage] records them when they are sent.
 //
 // If the actions include a write, RecordReplication flushes the trace. The store writes on its own goroutine, so a
 // killed process could otherwise leave a block on disk that appears in no trace.
@@ -254,11 +255,11 @@ func (tw *Writer) RecordStep(now core.Instant, l core.Lease, commit replication.
 	tw.add(Event{Kind: KindLease, Term: l.Term, Left: left})
 }
 
-// minLeaseGrowth is the smallest lease extension that is recorded. It exceeds the delay between two clock reads, which
-// would otherwise look like an extension.
+// minLeaseGrowth is the smallest lease extension that is recorded. The end of a lease is computed from two separate
+// clock readings, so it varies slightly between steps, and that noise must not be recorded as an extension.
 const minLeaseGrowth = 100 * time.Microsecond
 
-// RecordSignature records that the node signed a block, and calls Flush.
+// RecordSignature records that the node signed a block, and calls [Writer.Flush].
 func (tw *Writer) RecordSignature(height block.Height, hash block.Hash) {
 	if tw == nil {
 		return
