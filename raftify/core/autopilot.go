@@ -34,8 +34,9 @@ func (c *Core) tickMembers(now Instant) {
 		c.mem.joinSent = now
 		c.sendJoins()
 	}
-	// Ping the members that this node has not heard from recently. The leader asks each voter which members it can
-	// reach before demoting one, and followers otherwise rarely talk to each other (R16).
+	// Ping the members that this node has not heard from recently. Each heartbeat acknowledgement lists the members
+	// that this node can reach, and the leader consults these lists before it demotes a voter. Followers rarely talk to
+	// each other, so the lists would be incomplete without the pings (R16).
 	if k.DemoteAfter > 0 && c.hasConfig() && now.SinceMin(c.mem.pingSent) >= c.timing.MinElection {
 		c.mem.pingSent = now
 		for _, m := range c.hs.Cfg.Members {
@@ -152,8 +153,9 @@ func (c *Core) voterToDemote(now Instant) NodeID {
 		}
 	}
 	// Aim for an odd number of voters, and at least three. Going from five voters to four gains nothing, because a
-	// majority is still three, and the demoted node could no longer help by coming back. With an odd number of voters,
-	// two must therefore be unresponsive before the first is demoted.
+	// majority is still three, and the demoted node could no longer help by coming back. The same applies to going from
+	// three voters to two. With an odd number of voters, two must therefore be unresponsive before the first is
+	// demoted.
 	need := 1
 	if len(voters)%2 == 1 {
 		need = 2

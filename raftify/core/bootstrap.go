@@ -32,7 +32,8 @@ type bootstrap struct {
 	// overwrite a promise that the proposer has already counted, and this node could then never adopt the first
 	// configuration (R26.2).
 	//
-	// The counter starts at the random [Options.Session], so that tickets from before a restart are invalid.
+	// The counter starts at the random [Options.Session], so that tickets from before a restart are invalid. The same
+	// applies to [bootstrap.number].
 	ticket  uint64
 	tickets map[NodeID]uint64 // on the proposer: the latest ticket received from each member
 	number  uint64            // on the proposer: numbers the current proposal; promises must echo it

@@ -29,7 +29,8 @@
 //   - A stale copy is a data directory that was restored or copied, and lacks state that its node has already reported
 //     to others ([ErrStaleDir]).
 //   - A node is sticky while it refuses to vote because it has recently heard from the leader ([Core.isSticky]).
-//   - A configuration is settled once a majority has stored it, together with all committed data ([Core.checkSettled]).
+//   - A configuration is settled once a majority of its voters has confirmed, in the leader's term, that it has stored
+//     the configuration and all committed data ([Core.checkSettled]).
 //   - The register is a small application-defined value that is replicated as part of the configuration
 //     ([ChangeRegister]).
 //
@@ -43,7 +44,7 @@
 //
 //   - Each term has at most one leader, regardless of clocks, network faults and crashes (I1).
 //   - Two leases are never valid at the same instant, provided that no clock runs faster or slower than true time by
-//     more than [Timing.Drift] (I15).
+//     more than [Timing.Drift], and that two copies of a data directory never run at the same time (I15).
 //   - If one node stays connected to a majority in both directions, a leader is elected within 10 times
 //     [Timing.MinElection] (I14). If all nodes have just started and a member is missing, add [Timing.ColdStart]
 //     (R3.7).

@@ -70,8 +70,9 @@ func (c *Core) onExitNotice(now Instant, d ExitNotice, direct bool) error {
 		if d.highWaterMark() != (HighWaterMark{ID: c.hs.ID, Inc: c.hs.Inc, Boot: c.hs.Boot, Session: c.opt.Session}) {
 			return dropErrorf("exit notice for another run of this node")
 		}
-		// The notice claims that this very process has exited. Nodes that believe it will vote immediately, so this
-		// node must step down to give up its lease. They will also ignore its messages until it is restarted.
+		// The notice claims that this very process has exited. Nodes that accept the notice may vote for another
+		// candidate immediately, so this node must step down to give up its lease. Those nodes will also ignore its
+		// messages until it is restarted.
 		c.alarm(
 			"R23: received an exit notice for this process, which is still running: check for a second supervisor or " +
 				"a stolen notice")

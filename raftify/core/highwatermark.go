@@ -158,8 +158,9 @@ func (c *Core) markFromHeader(h Header) HighWaterMark {
 }
 
 // checkRun compares the mark s, which a member has just reported, with what that member reported before it last
-// restarted. If s is lower, the member is running on an outdated copy of its data directory: checkRun sends it the
-// evidence and returns an error. Otherwise checkRun raises the stored mark to s (R3.3).
+// restarted. If s is lower, checkRun sends the member the evidence and returns an error: either the member is running
+// on an outdated copy of its data directory, or the message is a delayed one from an earlier process. If s is not
+// lower, and its process has not been refused before, checkRun raises the stored mark to s (R3.3).
 func (c *Core) checkRun(s HighWaterMark) error {
 	m := c.peerRecordFor(s.ID, s.Inc)
 	before := m.HighWaterMark
@@ -265,7 +266,8 @@ func (c *Core) statements() []Statement {
 const statementInterval = time.Second
 
 // nextStatementDelay returns the time until this node must next send its [Statement]. Statements are normally sent once
-// per [statementInterval], but already after one heartbeat interval if the term or the configuration has changed.
+// per [statementInterval], but the interval drops to one heartbeat interval when the term or the configuration has
+// changed.
 //
 // A node that has no other members, or no [Options.Membership], sends no statements, so the delay never reaches zero.
 func (c *Core) nextStatementDelay(now Instant) time.Duration {

@@ -26,9 +26,10 @@ type Hook interface {
 	// Report is called after the vote is durable. By then the node can no longer acknowledge data to an earlier leader,
 	// so the report covers everything that it has acknowledged (R1).
 	Report() []byte
-	// Position returns how much data this node has durably stored and may have acknowledged. It must never decrease,
-	// even across restarts, because the other members treat a decrease as a sign that the data directory was restored
-	// from a backup. An application that does not track a position returns the zero value.
+	// Position returns the node's promised position: how much data it has acknowledged as durable. It must never
+	// decrease, even across restarts, because the other members treat a decrease as a sign that the data directory was
+	// restored from a backup. It must therefore exclude data that the node may still discard, such as a leader's own
+	// uncommitted blocks (R13). An application that does not track a position returns the zero value.
 	Position() Position
 	// Forget discards the acknowledgements received from the member id. The member is running on an outdated copy of
 	// its data directory, so it may no longer have the data that it acknowledged.
@@ -222,8 +223,8 @@ func (c *Core) runCommand(now Instant, cmd Command) {
 //
 // You can embed BasicHook and override individual methods, which must not block. For example, to send information with
 // each vote, override [BasicHook.Report] to provide it and [BasicHook.Elected] to receive it on the winner. Your
-// override must finish by calling either [BasicHook.Elected] to accept the leadership, or [BasicHook.Refuse] to decline
-// it.
+// override of Elected must finish by calling either [BasicHook.Elected] to accept the leadership, or [BasicHook.Refuse]
+// to decline it.
 type BasicHook struct {
 	cmds  []Command
 	leads Term // the value that [BasicHook.Leads] returns

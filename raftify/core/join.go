@@ -59,7 +59,8 @@ func (c *Core) leaderOverdue(now Instant) bool {
 }
 
 // LostVoters returns the voters that appear to have lost their disks, because they are asking to join with a new data
-// directory. It reports them only while the cluster has no leader that could admit them.
+// directory. It reports them only while this node has not heard from a leader that could admit them (see
+// [Core.leaderOverdue]).
 func (c *Core) LostVoters(now Instant) (ids []NodeID) {
 	for _, m := range c.hs.Cfg.Members {
 		if a, ok := c.mem.announced[m.ID]; ok && m.Voter && a.inc != m.Inc && c.leaderOverdue(now) {

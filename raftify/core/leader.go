@@ -206,12 +206,14 @@ func (c *Core) lease() Lease {
 	at, ok := c.quorumAckTime(c.lastHB, c.electedAt)
 	if !ok {
 		// There is no lease until a majority has acknowledged a heartbeat. Winning the election is not enough, because
-		// granting a vote does not stop a voter from voting again in a later term, while receiving a heartbeat does.
+		// a voter that has granted a vote may vote again in a later term immediately. Only a heartbeat makes it refuse
+		// votes for a while.
 		return Lease{}
 	}
 	l.Start = at
-	// A voter with shorter timing settings becomes willing to vote again sooner. If such a voter is part of the
-	// majority that determines the start of the lease, shorten the lease to what that voter allows.
+	// A voter with shorter timing settings becomes willing to vote again sooner. If such a voter has acknowledged the
+	// heartbeat at which the lease starts, or a later one, the lease may depend on it, so shorten the lease to what
+	// that voter allows.
 	for id, a := range c.acks {
 		shorter := a.lease < min(l.D, own)
 		if shorter && c.hs.Cfg.IsVoter(id) && a.seq >= c.ackedRound() {

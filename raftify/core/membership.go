@@ -96,8 +96,8 @@ type Change struct {
 	//
 	// [Member.Addr] is required for [ChangeAdd] and [ChangeMove].
 	//
-	// [Member.Inc] is required for [ChangeAdd]. When you change an existing member, it is an optional safeguard: if it
-	// is set, the change fails unless the member still has that incarnation.
+	// [Member.Inc] is required for [ChangeAdd]. [ChangeInvite] ignores it. For the other changes to an existing member,
+	// it is an optional safeguard: if it is set, the change fails unless the member still has that incarnation.
 	Member Member
 	// Info is the new [Admission.Info] for [ChangeInvite]. If it is empty, the current value is kept.
 	Info string
@@ -195,8 +195,8 @@ func (c *Core) recordMembers(now Instant, old Configuration) {
 // reachableMembers returns the members that this node has heard from within [Membership.DemoteAfter]. A follower sends
 // this list to the leader, which does not demote a voter that another voter can still reach (R16).
 //
-// The second result is false if this node does not track reachability. The leader then assumes that it can reach every
-// member.
+// The second result is false if this node does not track reachability. The leader then assumes that this node can reach
+// every member.
 func (c *Core) reachableMembers(now Instant) ([]NodeID, bool) {
 	if k := c.opt.Membership; k == nil || k.DemoteAfter <= 0 {
 		return nil, false
@@ -216,9 +216,9 @@ func (c *Core) isSilentLocally(now Instant, id NodeID) bool {
 	return k != nil && k.DemoteAfter > 0 && now.SinceMin(c.mem.heard[id].at) >= k.DemoteAfter
 }
 
-// Reconfigure makes a membership change on the leader, and emits [EventReconfigured]. It returns without waiting for
-// the new configuration to become durable. The other nodes receive the configuration after that. The leader cannot
-// demote or remove itself.
+// Reconfigure makes a membership change on the leader, and emits [EventReconfigured]. It returns before the new
+// configuration is durable. The other nodes receive the configuration only once it is durable on the leader. The leader
+// cannot demote or remove itself.
 //
 // Each change adds or removes at most one voter, so every majority of the old voters overlaps every majority of the new
 // voters. After two changes that is no longer guaranteed, so Reconfigure returns [ErrReconfiguring] until the previous
@@ -251,14 +251,16 @@ func (c *Core) reconfigure(now Instant, ch Change) error {
 	return nil
 }
 
-// Settled returns nil if this node is the leader and its configuration is settled: a majority of the voters has stored
-// both the configuration and all committed data. A settled configuration survives a change of leader, and allows the
-// next call to [Core.Reconfigure]. Otherwise the error says what is missing.
+// Settled returns nil if this node is the leader and its configuration is settled: a majority of the voters has
+// confirmed in this term that it has stored both the configuration and all committed data. Otherwise the error says
+// what is missing. Settled also returns an error during a leadership transfer.
+//
+// A settled configuration survives a change of leader, and allows the next call to [Core.Reconfigure].
 func (c *Core) Settled(now Instant) error { return c.prioritizeMemberChange(now, c.checkSettled()) }
 
 // checkSettled returns nil if this leader's configuration is settled, which is the precondition for replacing it. A
-// configuration is settled once a majority of its voters has stored it, and a majority has acknowledged all committed
-// data (R14).
+// configuration is settled once a majority of its voters has reported storing it, and a majority has acknowledged all
+// committed data, both in this leader's term (R14).
 func (c *Core) checkSettled() error {
 	if !c.isActiveLeader() {
 		return ErrNotLeader
@@ -444,8 +446,9 @@ func (c *Core) installConfig(now Instant, next Configuration, ch Change) {
 		// an empty data directory does not inherit them.
 		delete(c.acks, id)
 	}
-	// The change completes any join request from this node, unless it is a demotion. A demotion is only the first step
-	// in replacing a voter that has lost its disk, so the request is still needed. See [Core.processNextJoin].
+	// The change completes any join request from the affected node, unless it is a demotion. A demotion is only the
+	// first step in replacing a voter that has lost its disk, so the request is still needed. See
+	// [Core.processNextJoin].
 	if ch.Kind != ChangeDemote {
 		delete(c.mem.joinRequests, id)
 	}

@@ -125,10 +125,10 @@ func (c *Core) releaseMessage(h heldMessage) {
 	if h.term != c.hs.Term {
 		return
 	}
-	// Describe this node's data now, not when the vote request arrived. At that time, a block from the old leader may
-	// still have been on its way to disk. The old leader could commit that block, while the new leader would never hear
-	// of it. The application's writes share a queue with the hard state, so by now all such blocks are durable and are
-	// included in the report (R1).
+	// Describe this node's data now, not when the vote request arrived. When the request arrived, a block from the old
+	// leader may still have been on its way to disk. The old leader could commit that block, while the new leader would
+	// never hear of it. The application's writes share a queue with the hard state, so by now all such blocks are
+	// durable and are included in the report (R1).
 	if h.report {
 		h.msg.Attachment = c.hook.Report()
 	}

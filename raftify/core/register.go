@@ -8,8 +8,9 @@ import (
 )
 
 // The register is a small application-defined value that is replicated without a log. It is stored in the
-// configuration, so the rules for configurations protect it too. A value is decided once a majority has stored it, and
-// those voters refuse any candidate with an older configuration. Every later leader therefore starts with the latest
+// configuration, so the rules for configurations protect it too. A value is decided once its configuration is settled,
+// which requires a majority to report in the leader's term that it has stored the value (see [Core.checkSettled]).
+// Those voters refuse any candidate with an older configuration. Every later leader therefore starts with the latest
 // decided value (R27).
 
 // MaxRegisterBytes is the maximum size of the register's value, and of a request to change it. Keep values to a few
@@ -150,12 +151,13 @@ func (c *Core) addRegisterRequest(from NodeID, seq uint64, body []byte) {
 	}
 }
 
-// advanceRegister applies the queued register requests and responds to them. It does nothing until a majority has
-// stored the current configuration, because the value in it could otherwise be lost in a leader change (R27).
+// advanceRegister applies the queued register requests and responds to them. It does nothing until the current
+// configuration is settled (see [Core.checkSettled]), because the value in it could otherwise be lost in a leader
+// change (R27).
 //
 // A request gets its response once applying it would no longer change the value. An update is therefore processed
-// twice: the first pass installs the new value, and after a majority has stored that value, the second pass treats the
-// request as a read.
+// twice: the first pass installs the new value, and once that value is settled, the second pass treats the request as a
+// read.
 func (c *Core) advanceRegister(now Instant) {
 	if len(c.register.requests) == 0 || c.checkSettled() != nil {
 		return
@@ -239,8 +241,8 @@ func (c *Core) sendRegisterResult(r registerRequest, value []byte) {
 	}
 }
 
-// installRegister installs a new configuration with the same members and a new register value. The caller must have
-// called [Core.checkSettled]. No other check is needed, because the voters do not change (R14).
+// installRegister installs a new configuration with the same members and a new register value. [Core.checkSettled] must
+// have returned nil. No other check is needed, because the voters do not change (R14).
 func (c *Core) installRegister(now Instant, value []byte) {
 	next := c.hs.Cfg
 	next.Version.Ver++

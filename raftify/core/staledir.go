@@ -2,9 +2,9 @@ package core
 
 import "errors"
 
-// ErrStaleDir is returned by [New] if the data directory is a stale copy: it was restored from a backup or copied, and
-// lacks state that the node had already reported to others. The node may have forgotten votes and acknowledgements, so
-// the directory is never used again.
+// ErrStaleDir is returned by [New] if the data directory has been found to be a stale copy: it was restored from a
+// backup or copied, and lacks state that the node had already reported to others. The node may have forgotten votes and
+// acknowledgements, so the directory is never used again.
 //
 // The usual remedy is to empty the directory, so that the node rejoins as a new incarnation (R3.6). The error text does
 // not recommend that, because it works only if the other members have a leader. If a majority of the directories is
@@ -104,7 +104,7 @@ func (c *Core) isReplacedIn(cfg Configuration) bool {
 }
 
 // alarmIfReplaced raises an alarm and forgets the leader if the current configuration lists a different data directory
-// under this node's id. It does nothing if old, the previous configuration, already did so.
+// under this node's id. It does nothing if old, the previous configuration, also listed a different directory.
 func (c *Core) alarmIfReplaced(old Configuration) {
 	if !c.isReplacedIn(c.hs.Cfg) || c.isReplacedIn(old) {
 		return

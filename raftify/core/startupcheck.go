@@ -14,8 +14,9 @@ const coldStartTimeouts = 10
 func (t Timing) ColdStart() time.Duration { return coldStartTimeouts * t.MinElection }
 
 // startupCheck is the state of the check with which a starting node detects that its data directory was restored from a
-// backup. The node sends its [HighWaterMark] to all members, and each member responds only if it does not remember a
-// higher mark. Until the check ends, the node does not vote, campaign or acknowledge data (R3.7).
+// backup. The node sends its [HighWaterMark] to all members, and each member responds with [MsgPong], or with
+// [MsgStale] if it remembers a higher mark. Until the check ends, the node does not vote, campaign or acknowledge data
+// (R3.7).
 //
 // Responses from a majority would prove nothing, because the missing member may be the only one that remembers. But if
 // the node always waited for every member, one failed node plus one restart would stop the cluster. The check therefore
@@ -206,7 +207,8 @@ func (c *Core) stepPong(now Instant, m Message) {
 // if the member has seen ordinary messages from this node that are newer than the last signed [Statement] it holds.
 //
 // Without evidence, the node does not abandon its data directory. But the member is probably right, so the node never
-// finishes its startup check, and does not vote for as long as this process runs (R3.8).
+// finishes its startup check, and does not vote for as long as this process runs (R3.8). An objection that arrives
+// after the check has ended is ignored.
 func (c *Core) stepObjection(m Message) error {
 	a := &c.startupCheck
 	sender, ok := c.hs.Cfg.Member(m.From)

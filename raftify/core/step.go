@@ -250,8 +250,8 @@ func (c *Core) isInvitedBy(h Header, cfg Configuration) bool {
 }
 
 // adoptInitialConfig adopts this node's first configuration, and starts a [startupCheck]. The check is needed because
-// the data directory only appears to be new: it could be a backup that was taken just before the node first entered the
-// cluster, in which case the node has forgotten its votes since then (R26.5).
+// the data directory may only appear to be new: it could be a backup that was taken just before the node first entered
+// the cluster, in which case the node has forgotten its votes since then (R26.5).
 func (c *Core) adoptInitialConfig(now Instant, cfg Configuration) {
 	c.adoptConfig(now, cfg)
 	c.beginStartupCheck(now)
@@ -273,7 +273,7 @@ func (c *Core) adoptConfig(now Instant, cfg Configuration) {
 	c.hs.Cfg.Register = cfg.Register
 	c.dirty = true
 	c.recordMembers(now, old)
-	// The configuration was installed by the leader of a later term, so advance to that term.
+	// If the configuration was installed by the leader of a later term, advance to that term.
 	if cfg.Version.CTerm > c.hs.Term {
 		c.setTerm(now, cfg.Version.CTerm, "configuration of a higher term")
 	}
@@ -396,7 +396,8 @@ type receivedHeartbeat struct {
 }
 
 // ackHeartbeat acknowledges the latest heartbeat, provided that the current term and vote are durable. If they are not,
-// [Core.Durable] calls it again later.
+// [Core.Durable] calls it again later. The startup check can also withhold the acknowledgement; see
+// [startupCheck.withholdsAck].
 //
 // The acknowledgement does not wait for a new configuration to become durable. Every new leader sends a new
 // configuration, so a leader whose followers have slow disks would otherwise lose its quorum. Instead, the

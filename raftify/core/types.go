@@ -44,8 +44,8 @@ type Instant struct {
 }
 
 // SinceMax returns the time elapsed since earlier according to whichever clock has advanced the most. The result is
-// never negative. A leader measures its lease this way, so that a clock that stops or jumps can only end the lease
-// early, which is safe (R21).
+// never negative. A leader measures its lease this way, so that one clock that stops or jumps back cannot extend the
+// lease. A clock that jumps ahead ends the lease early, which is safe (R21).
 func (i Instant) SinceMax(earlier Instant) time.Duration {
 	return time.Duration(max(i.Mono-earlier.Mono, i.Boot-earlier.Boot, i.Real-earlier.Real, 0))
 }
@@ -227,13 +227,15 @@ type MessageType uint8
 // The message types. Each comment names the fields of [Message] that the type uses in addition to the [Header].
 const (
 	// MsgPreVote asks whether the receiver would vote for the sender in term [Message.NextTerm]. [Message.Cfg] is the
-	// sender's configuration, and [Message.Seq] numbers the round of requests.
+	// sender's configuration, and [Message.Seq] numbers the round of requests. It may also carry a
+	// [Message.ExitNotice].
 	MsgPreVote MessageType = iota + 1
 	// MsgPreVoteResp responds to [MsgPreVote], and echoes its [Message.NextTerm] and [Message.Seq]. [Message.OK] is set
 	// if the pre-vote is granted.
 	MsgPreVoteResp
 	// MsgVote requests the receiver's vote. [Message.Cfg] is the candidate's configuration. In a leadership transfer,
-	// [Message.TransferOf] is the term of the leader that asked the candidate to campaign.
+	// [Message.TransferOf] is the term of the leader that asked the candidate to campaign. It may also carry a
+	// [Message.ExitNotice].
 	MsgVote
 	// MsgVoteResp responds to [MsgVote]. If the vote is granted, [Message.OK] is set, and [Message.Attachment]
 	// describes the voter's data (see [Hook.Report]).
@@ -272,8 +274,9 @@ const (
 	// MsgJoinResp responds to [MsgJoin] with the sender's configuration in [Message.Cfg]. A leader that accepts the
 	// request also sends a token in [Message.Seq], which the node must echo to confirm it (see [joinRequest]).
 	MsgJoinResp
-	// MsgPing checks whether a member is reachable (R16), or delivers the sender's [Message.Statement] (R3.4). See
-	// [Core.stepPing] for its uses.
+	// MsgPing checks whether a member is reachable (R16), or delivers the sender's [Message.Statement] (R3.4).
+	// [Message.Seq] is the sender's session if the ping belongs to its [startupCheck], and otherwise 0. See
+	// [Core.stepPing].
 	MsgPing
 	// MsgPong responds to [MsgPing], and echoes its [Message.Seq]. [Message.OK] is set if the sender's own
 	// [startupCheck] is still in progress.
@@ -351,8 +354,9 @@ type Message struct {
 	// Statement is the sender's signed high-water mark, or in [MsgStale] the receiver's. The driver has verified the
 	// signature.
 	//
-	// Besides [MsgPing], any message with a configuration may carry a statement. It lets the receiver check that the
-	// sender was not restored from a backup before adopting that configuration; see [Core.checkConfigSender] (R3.9).
+	// Until the receiver has responded to the sender's [startupCheck], every message with a configuration carries the
+	// statement from the sender's startup. It lets the receiver check that the sender was not restored from a backup
+	// before adopting that configuration; see [Core.checkConfigSender] (R3.9).
 	Statement *Statement
 }
 
