@@ -44,10 +44,10 @@ type Loop struct {
 
 // afterStep performs the actions that the replication core has requested.
 //
-// raftify calls it after each input, once it has queued any term or vote that the input changed. The writes of the
-// election and of replication therefore reach the disk in the order in which they were produced. In particular, a vote
-// never becomes durable before a block that was appended earlier, and a block never becomes durable before its term
-// (R1).
+// raftify calls it after each input, once it has queued any hard state (term, vote or configuration) that the input
+// changed. The writes of the election and of replication therefore reach the disk in the order in which they were
+// produced. In particular, a vote never becomes durable before a block that was appended earlier, and a block never
+// becomes durable before its term (R1).
 func (l *Loop) afterStep(now core.Instant, c *core.Core) {
 	// An operator can pause automatic membership changes for maintenance. The end of the pause is stored in the
 	// [Register], which is opaque to the election core, so decode it here and pass in the result.
@@ -225,8 +225,8 @@ func (l *Loop) Start() {
 	})
 }
 
-// Propose proposes a block that this node has built as the leader. The proposed callback runs in the owner loop, and
-// receives the result of [replication.Chain.Propose].
+// Propose proposes a block that this node has built as the leader. The proposed callback runs in the same step of the
+// owner loop, and receives the result of [replication.Chain.Propose].
 func (l *Loop) Propose(b *block.Block, proposed func(error)) bool {
 	return l.election.Post(func(now core.Instant, c *core.Core) {
 		err := l.chain.Propose(now, b)

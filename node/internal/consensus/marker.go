@@ -24,9 +24,9 @@ import (
 //   - The file records the node's high-water mark: its latest boot number, term, configuration version and
 //     acknowledged position. A directory that is behind this mark is a stale copy, and the node refuses to start with
 //     it (R3).
-//   - The term also reveals a directory that has been superseded by a different directory. For example, a disaster
-//     recovery creates a new directory with a higher term. If the old directory is put back afterwards, its lower term
-//     causes it to be rejected (R3.5).
+//   - The term also reveals a directory that has been superseded by one with a different identity (incarnation). For
+//     example, a disaster recovery gives the node a new incarnation and a higher term. If a directory from before the
+//     recovery is put back, its lower term causes it to be rejected (R3.5).
 //
 // A Marker is not safe for concurrent use, except for [Marker.Failure].
 type Marker struct {
@@ -145,8 +145,8 @@ func (m *Marker) read() (*core.HighWaterMark, error) {
 // Write stores the high-water mark s in the file. It writes nothing until the node is a cluster member, because the
 // file's existence would prevent the initial bootstrap.
 //
-// The mark of a new data directory replaces the old mark even if its term is lower. This happens when an operator
-// abandons a cluster that was formed by a disaster recovery, and the node rejoins the original cluster.
+// The mark of a new incarnation replaces the old mark even if its term is lower. This happens when an operator abandons
+// a cluster that was formed by a disaster recovery, and the node rejoins the original cluster.
 func (m *Marker) Write(s core.HighWaterMark) error {
 	if m.path == "" || s == m.written || s.Cfg.Ver == 0 {
 		return nil

@@ -15,7 +15,7 @@ import (
 	"github.com/baton-ha/baton/raftify/driver"
 )
 
-// otherElection returns the election state of a data directory with a different incarnation from that of
+// otherElection returns the election state of a data directory whose incarnation differs from the incarnation in
 // [storedElection].
 func otherElection(t *testing.T, term core.Term, cfg core.Configuration) []byte {
 	t.Helper()

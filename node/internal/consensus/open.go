@@ -125,7 +125,8 @@ func (l *Loop) NewElection(o driver.Options) (*driver.Node, error) {
 	}
 	l.election = election
 	// Record the new boot number, which increases with every start, in the marker before the node sends any message.
-	// From then on, the marker rejects every copy of the data directory that was taken before this start.
+	// From then on, the marker rejects every copy of the data directory that was taken during an earlier run or between
+	// runs.
 	if err := marker.Write(election.HighWaterMark()); err != nil {
 		return nil, err
 	}

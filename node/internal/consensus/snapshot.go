@@ -9,8 +9,8 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// Snapshot is a downloaded application state that is about to replace the local chain. It is implemented by
-// [execution.Snapshot].
+// Snapshot is an application state that has been downloaded and stored, and is about to replace the local chain. It is
+// implemented by [execution.Snapshot].
 type Snapshot interface {
 	// Final returns the snapshot's block, with its signature and the term in which it was committed.
 	Final() block.Final

@@ -189,7 +189,7 @@ func (r *Ring) ApplySigners(s block.Signers) error {
 		if latest.Serial > c.Serial {
 			// The root keys have authorized a new rotation, which revokes all earlier keys (K6). That includes keys
 			// that exist only in the ring, such as the key from a failed rotation. Start by marking every known key as
-			// revoked; the next statement restores the keys that are still valid.
+			// revoked; the code below restores the keys that are still valid.
 			c.Revoked = []block.Key{s.First}
 			for _, r := range s.Rotations {
 				c.Revoked = append(c.Revoked, r.PublicKey)

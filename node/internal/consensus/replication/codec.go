@@ -130,8 +130,8 @@ func DecodeMessage(b []byte) (Message, error) {
 	m.NoCode = d.Bool()
 	m.Commit = d.ref()
 	m.Signatures = ReadSignatures(d.Reader)
-	// The signatures belong to consecutive blocks that end at [Message.Ref]. The lowest signed block has height 1, so
-	// there cannot be more signatures than that block's height.
+	// The signatures belong to consecutive blocks that end at [Message.Ref]. Block 0 is not signed, so a message for
+	// height n carries at most n signatures.
 	if n := block.Height(len(m.Signatures)); n > m.Ref.Height {
 		d.Fail("%v message for block %v has an invalid number of signatures (%d)", m.Type, m.Ref, n)
 	}
@@ -210,9 +210,9 @@ func DecodeFetchResponse(b []byte) ([]CertifiedBlock, error) {
 // FillHeader sets the header of an outgoing message to h, which the election core provides for its current term. It
 // returns false if the term has changed since the message was created, and the driver must then drop the message (R1).
 //
-// An outdated Ack, for example, would be unsafe in either term. Sent with the new term, it would count for a leader
-// whose chain this node has not adopted. Sent with the old term, it could let the old leader commit a block that this
-// node did not report in its vote for the new leader.
+// An outdated Ack, for example, must not be sent with the new term, because it would count for a leader whose chain
+// this node has not adopted. It is not sent with the old term either, because a node stops acknowledging blocks in a
+// term as soon as it enters a higher term (I3).
 func (c *Chain) FillHeader(h core.Header, m *Message) bool {
 	if m.Term != h.Term {
 		return false

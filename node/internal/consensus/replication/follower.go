@@ -149,7 +149,7 @@ func (c *Chain) requestResend(leader core.NodeID) {
 func (c *Chain) ProposalArriving(now core.Instant) { c.lastProposalAt = now }
 
 // Executed delivers the result of an [Exec]. ok reports whether executing the block produced the state root in its
-// header.
+// header. It is also false for an invalid block.
 //
 // If the term or the leader has changed since the execution was requested, a failure is ignored, and the block is
 // executed again when it is needed. The cause of the failure may have gone away, and refusing the block would cost the
@@ -187,9 +187,12 @@ func (c *Chain) NotExecuted(now core.Instant, hash block.Hash) {
 // appendExecuted appends the proposals whose execution has finished, in order.
 //
 // It repeats the checks of [Chain.stepProposal] in the same step as the append, because execution runs on another
-// goroutine and the state may have changed in the meantime (R1, R8). For example, while a block from the leader of term
-// 4 is executing, this node may vote in term 5 and adopt the new leader's chain. Appending the old block would then add
-// it to a chain that is supposed to be a prefix of the new leader's.
+// goroutine and the state may have changed in the meantime (R1, R8). For example, this node may vote in term 5 while a
+// block from the leader of term 4 is executing.
+//
+// These checks alone would pass again once the node has adopted the chain of term 5, and the old block could then be
+// appended to a chain that must be a prefix of the new leader's. [Chain.Observe] prevents that by dropping the
+// executing proposals whenever the term changes.
 func (c *Chain) appendExecuted() {
 	for len(c.executing) > 0 {
 		b := c.executing[0]
@@ -288,7 +291,7 @@ func (c *Chain) nackPending() bool {
 // due. An Ack covers all blocks up to its height.
 //
 // An Ack for height h in term T is a promise that every later vote from this node will report a [Position] of at least
-// (T, h). This promise is what keeps a committed block from being lost in the next election; see [Chain.maybeCommit]
+// (T, h). This promise is what keeps a committed block from being lost when the leader changes; see [Chain.maybeCommit]
 // (R8, I4).
 func (c *Chain) maybeSendAck() {
 	if c.status.Role == core.RoleLeader {

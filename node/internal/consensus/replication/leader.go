@@ -49,9 +49,9 @@ func (c *Chain) Propose(now core.Instant, b *block.Block) error {
 // TakeoverAcked reports whether this node is the leader and a majority has adopted its chain, including all the blocks
 // that it inherited from earlier terms.
 //
-// From then on, every majority includes a voter whose chain is synced to this term or a later term, and such a chain
-// outranks all older chains in an election. A block that an earlier leader proposed, and that is not in this leader's
-// chain, can therefore never be committed.
+// From then on, every majority includes a voter whose chain is synced to this term or a later term, so no election
+// winner adopts a chain that is synced to an older term. A block that an earlier leader proposed, and that is not in
+// this leader's chain, can therefore never be committed.
 func (c *Chain) TakeoverAcked() bool { return c.leading && c.takeoverAcked }
 
 // CanPropose reports whether this node may propose another block. A leader stops proposing during a leadership
@@ -203,12 +203,13 @@ func (c *Chain) resend(id core.NodeID, p *followerProgress) {
 //     synced to T, it is a prefix of this leader's chain that reaches h. If it is synced to a later term U, it contains
 //     everything that the leader of U adopted, which by induction includes the block at h.
 //
-// [Chain.MayReconfigure] ensures that the majorities in step 2 still overlap when the voters change.
+// [Chain.MayReconfigure] keeps step 2 true when the voters change. Each change adds or removes only one voter, and is
+// allowed only once a majority of the current voters has acknowledged h.
 //
 // It would not be enough for a majority merely to store the block. Those nodes might still report an old synced term in
-// their votes, and lose the next election to a different chain with a newer term. This is the scenario in figure 8 of
-// the Raft paper. Raft avoids it by having a new leader commit an entry of its own term first. Here, updating the
-// synced term has the same effect, so a new leader can commit inherited blocks without appending a block.
+// their votes, so the next election winner could adopt a different chain with a newer synced term. This is the scenario
+// in figure 8 of the Raft paper. Raft avoids it by having a new leader commit an entry of its own term first. Here,
+// updating the synced term has the same effect, so a new leader can commit inherited blocks without appending a block.
 func (c *Chain) maybeCommit() {
 	h, ok := c.quorumAckedHeight()
 	if !ok {
@@ -314,7 +315,7 @@ func (c *Chain) LaggingVoters(h block.Height) (voters []core.NodeID) {
 // a committed block in its chain (R12).
 //
 // A signature cannot be revoked, so only a block that no later leader can replace may be signed. That also makes it
-// harmless if a deposed leader keeps signing: it can sign only the same blocks as its successor.
+// harmless if a deposed leader keeps signing until it steps down: it can sign only the same blocks as its successor.
 //
 // The winner may sign while it is still catching up in its takeover. Execution pauses when too many committed blocks
 // are unsigned, so a winner that did not sign might never finish catching up.
@@ -330,7 +331,7 @@ func (c *Chain) MaySign(r Ref) bool {
 //
 // Once so many voters have refused a block that the others are not a majority, the block cannot be committed in this
 // term. The leader is then probably the faulty node, and steps down. If it is safe to do so, it first truncates the
-// block from its chain. Otherwise a later leader could inherit the block and be unable to commit it too.
+// block from its chain, so that a later leader does not inherit the block and fail on it again.
 func (c *Chain) stepNack(m Message) {
 	if m.Resend {
 		// The follower has restarted and forgotten which block it refused. It needs the block again to repeat the
@@ -352,8 +353,8 @@ func (c *Chain) stepNack(m Message) {
 		}
 	}
 	// spare is the number of voters that a majority can do without, for example 2 out of 5. A follower that refuses a
-	// block also acknowledges no later block, so commits are impossible from the height at which more than spare voters
-	// have refused. That height is h below.
+	// block also acknowledges no later block, so a height cannot be committed once more than spare voters have refused
+	// a block at or below it. h is the lowest such height.
 	spare := len(voters) - c.status.Cfg.Majority()
 	if len(hs) <= spare {
 		return
@@ -403,8 +404,8 @@ func (c *Chain) truncateAndStepDown(to block.Height, reason string) {
 const reasonNacked = "too many voters cannot reproduce this leader's block"
 
 // stepDown asks the election core to give up leadership, and not to campaign for a number of election timeouts. That
-// number starts at 2 and doubles after each failure. Without the pause, a node that can win elections but cannot commit
-// could keep winning them ahead of the healthy nodes (R6).
+// number starts at 2 and doubles after each failure. Without the pause, a node that cannot complete a takeover or
+// commit a block could keep winning elections ahead of the healthy nodes (R6).
 func (c *Chain) stepDown(reason string) {
 	n := 2
 	for range c.status.Backoff {

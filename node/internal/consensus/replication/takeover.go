@@ -21,7 +21,7 @@ import "github.com/baton-ha/baton/raftify/core"
 // announcing it. See [Chain.maybeCommit] for why no committed block can be missing.
 //
 // A takeover that fails after step 3 is harmless. It leaves behind a chain that outranks older chains in the next
-// election, but that chain contains every block that was committed in an earlier term.
+// takeover, but that chain contains every block that was committed in an earlier term.
 
 // receivedVote is a vote that this node has received, with the position of the voter's chain.
 type receivedVote struct {
@@ -115,7 +115,8 @@ func (c *Chain) Elected(now core.Instant, term core.Term, reports []core.Report)
 //
 //   - It always ignores a chain with a block for which it cannot reproduce the state root. If too few votes remain, it
 //     asks the voters that have not voted yet, and gives up if there are none.
-//   - It ignores a chain that it cannot fetch only if enough votes remain. Otherwise it keeps trying to fetch it.
+//   - It ignores a chain whose blocks do not arrive, or are corrupt on all voters that report it, only if enough votes
+//     remain. Otherwise it keeps trying to fetch that chain.
 //
 // For example, suppose that A wins with the votes of A and B, and B reports the best chain but crashes before it sends
 // the blocks. Once the third voter, C, has also voted for A, A can adopt the better of the chains of A and C.

@@ -121,11 +121,12 @@ type CommitRecord struct {
 	// committed in term 5 and passed on to another node in term 7, CTerm is 5.
 	//
 	// The distinction matters because a node that catches up from the certificate uses CTerm as its
-	// [Position.SyncedTerm]. With a wrong term, its chain could be preferred in an election over a chain that contains
-	// more committed blocks (R11). The field is unrelated to [core.ConfigVersion.CTerm].
+	// [Position.SyncedTerm]. With a wrong term, an election winner could adopt this node's chain instead of a chain
+	// that contains more committed blocks (R11). The field is unrelated to [core.ConfigVersion.CTerm].
 	CTerm core.Term
 	// From is the lowest height for which the store records this certificate, so that the node can later serve it with
-	// any block from there up to [CommitRecord.Ref]. If From is above that block, nothing is recorded.
+	// any block from there up to [CommitRecord.Ref]. In a [Write], From must not be above that block. In
+	// [Options.Commit], a greater From means that no certificate is stored.
 	//
 	// From is never below the takeover block, the last block that the committing leader inherited from earlier terms. A
 	// node that caught up to a lower block would claim to have adopted that leader's chain, although it may still lack

@@ -5,7 +5,8 @@
 //
 //   - A line is written to the file before its action can have any effect outside the process. The trace of a killed
 //     process therefore contains every action that other nodes, or the same node after a restart, may have observed. It
-//     may also end with actions that the node had decided on but did not get to perform.
+//     may also contain actions that never took effect, but only actions that the node's durable state or its core had
+//     already permitted.
 //   - Timestamps come from the machine's monotonic clock, so the traces of several processes on one machine can be
 //     merged in causal order.
 //
