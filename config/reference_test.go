@@ -21,8 +21,8 @@ const referenceHead = `<!-- Generated from the fields of package config: go test
 # Configuration reference
 
 This page describes every key in 'config.json'. Dots separate nested sections, so 'api.listen' means
-'{"api": {"listen": ...}}'. Each entry gives the key's type or unit, its default, and when a change
-takes effect:
+'{"api": {"listen": ...}}'. Each entry gives the type or unit of the key, its default, and when a
+change takes effect:
 
 - *reload*: 'baton reload' applies the change to the running node.
 - *restart*: the change takes effect the next time the node starts.
