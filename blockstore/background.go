@@ -25,7 +25,8 @@ type backgroundMonitor struct {
 	db    pebble.DBForCompaction
 	open  context.Context // canceled by Unregister
 	close context.CancelFunc
-	// scheduling is held while next starts a compaction, so that no compaction starts after Unregister returns.
+	// scheduling is held while [backgroundMonitor.scheduleNext] starts a compaction, so that no compaction starts after
+	// Unregister returns.
 	scheduling sync.Mutex
 
 	mu            sync.Mutex

@@ -19,7 +19,7 @@ type journalScan struct {
 	// latest is the highest-numbered complete record, or nil if there is none. It may be assembled from parts of both
 	// mirrors.
 	latest *journalRecord
-	// foreign, if not nil, is a record whose directory id differs from the id in newest.
+	// foreign, if not nil, is a record whose directory id differs from the id in latest.
 	foreign *journalRecord
 	// copies holds the write groups journaled since the directory was last opened, keyed by sequence number.
 	copies map[uint64]groupCopy

@@ -147,7 +147,7 @@ func (p Program) Template(b *Bundle) (*Config, error) {
 
 // Restore writes one directory per host into out (node1, node2 and so on), with new node keys.
 // Each host is HOST, or HOST=LOCAL for a machine behind NAT. The nodes get their files from the bundle, and their
-// ports and settings from like, which must come from [Program.Template]. They do not get permission to bootstrap a new
+// ports and settings from base, which must come from [Program.Template]. They do not get permission to bootstrap a new
 // chain.
 func (p Program) Restore(b *Bundle, base *Config, hosts []string, out string) (*RestoreResult, error) {
 	var machines []machine

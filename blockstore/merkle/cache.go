@@ -64,7 +64,7 @@ type queue struct {
 
 type segment struct {
 	content []byte // never reallocated, so slices of it stay valid
-	dead    int    // total size of the entries removed by forget
+	dead    int    // total size of the removed entries
 }
 
 func newCache(limitBytes int64) *cache {

@@ -54,7 +54,8 @@ func TestPathAgainstNibbles(t *testing.T) {
 	}
 }
 
-// common compares long paths a word at a time. It must find a difference at any position and with any alignment.
+// [path.commonPrefixLen] compares long paths a word at a time. It must find a difference at any position and with any
+// alignment.
 func TestCommonOfLongPaths(t *testing.T) {
 	key := []byte("a key of more than three words")
 	for depth := range 2 * len(key) {

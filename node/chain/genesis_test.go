@@ -276,7 +276,7 @@ func TestSourcesOfBlockZero(t *testing.T) {
 			t.Errorf("%s: block 0 is %v, and originally was %v", name, b.Hash(), zero.Hash())
 		}
 		if e.CanExecute(st) != tt.canExecute || e.NeedsSnapshot(st) == tt.canExecute {
-			t.Errorf("%s: CanExecute is %v, Observes is %v", name, e.CanExecute(st), e.NeedsSnapshot(st))
+			t.Errorf("%s: CanExecute is %v, NeedsSnapshot is %v", name, e.CanExecute(st), e.NeedsSnapshot(st))
 		}
 	}
 }

@@ -103,7 +103,7 @@ func (p *params) readSigners(first PublicKey, get func(key []byte) ([]byte, bool
 }
 
 // SignRotation returns a transaction that makes key the processor key, starting with the block after s. formed becomes
-// the Formed field of the [block.Rotation]. It returns [block.ErrBadRotation] if the grant is not valid in state s.
+// [block.Rotation.FoundedTerm]. It returns [block.ErrBadRotation] if the grant is not valid in state s.
 func (e *Executor) SignRotation(s *State, g block.Grant, formed uint64, key ed25519.PrivateKey) (*Tx, error) {
 	genesis, err := e.genesisHash()
 	if err != nil {

@@ -158,8 +158,8 @@ func (b *batchCall) attempt(ctx context.Context, base string) (struct{}, error) 
 		if !s.final {
 			return struct{}{}, s.outcome.Err
 		}
-		// One missing nonce delays the whole batch. Prefer to return bad_nonce, so that conclude does not record that
-		// latency.
+		// One missing nonce delays the whole batch. Prefer to return bad_nonce, so that [call.finish] does not record
+		// that latency.
 		if refusal == nil || IsCode(s.outcome.Err, api.CodeBadNonce) {
 			refusal = s.outcome.Err
 		}

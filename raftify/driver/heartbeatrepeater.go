@@ -86,7 +86,7 @@ func (p *heartbeatRepeater) stop() {
 	}
 }
 
-// start starts the goroutine. It must be called before note.
+// start starts the goroutine. It must be called before [heartbeatRepeater.record].
 func (p *heartbeatRepeater) start() {
 	p.late, p.quit, p.done = time.NewTimer(p.after), make(chan struct{}), make(chan struct{})
 	go p.run()
@@ -112,7 +112,7 @@ func (p *heartbeatRepeater) run() {
 		}
 		b := p.heartbeat.Load()
 		if b == nil || p.stopped() {
-			continue // note restarts the timer when this node leads again
+			continue // [heartbeatRepeater.record] restarts the timer when this node leads again
 		}
 		now, last := p.clock.Now(), b.at
 		if repeated == b.seq {

@@ -29,7 +29,8 @@ func TestBackupsAwaitDetachedBlocks(t *testing.T) {
 	for peerBase, want := range map[block.Height]block.Height{15: 11, 30: 41} {
 		b.cfg.Reports = bases{peerBase}
 		if unsaved, found := b.RetentionHeight(); !found || unsaved != want {
-			t.Errorf("with a peer that starts at block %d: Awaited() = %d, %t; want %d", peerBase, unsaved, found, want)
+			t.Errorf("with a peer that starts at block %d: RetentionHeight() = %d, %t; want %d",
+				peerBase, unsaved, found, want)
 		}
 	}
 }

@@ -74,8 +74,8 @@ func (p *Prober) LargePacketsLost(id string) bool {
 	return p.largeLost[id] >= 2
 }
 
-// Run tests the network after each call to Suspect, and repeats the test for as long as large packets are being lost.
-// It returns when ctx is canceled.
+// Run tests the network after each call to [Prober.TriggerProbe], and repeats the test for as long as large packets are
+// being lost. It returns when ctx is canceled.
 func (p *Prober) Run(ctx context.Context) {
 	lost := map[string]int{}
 	for {

@@ -13,8 +13,8 @@ import (
 
 // Snapshot is a committed block whose state has been transferred to this node. Installing it takes these steps:
 //
-//	OpenSnapshot -> InstallSnapshot -> Loop.Install -> Begin -> Queued -> Written -> published
-//	(------- any goroutine -------)    (------------ owner loop ------------)    (store)    (finalizer)
+//	OpenSnapshot -> InstallSnapshot -> Loop.Install -> Begin -> MarkQueued -> MarkDurable -> published
+//	(------- any goroutine -------)    (---------- owner loop -----------)      (store)     (finalizer)
 type Snapshot struct {
 	engine  *Engine
 	install *blockstore.SnapshotInstall

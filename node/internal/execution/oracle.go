@@ -84,8 +84,8 @@ func (p *txPool) park(from *proposal) (begin []oracleFetch) {
 	return begin
 }
 
-// parkTx parks tx until its account's oracle fetch l finishes. If tx cannot be parked, wait drops it and returns false;
-// the forwarding nodes will then ask about it and resend it. The caller holds the lock.
+// parkTx parks tx until its account's oracle fetch l finishes. If tx cannot be parked, parkTx drops it and returns
+// false; the forwarding nodes will then ask about it and resend it. The caller holds the lock.
 //
 // Parked transactions cannot be evicted, and may occupy the pool for a long time: each response releases all of them,
 // but the next one may need a fetch too. They are therefore limited to half of the pool per client, and three quarters
@@ -121,8 +121,8 @@ func responsesSize(responses ...chain.OracleResponse) (bytes int) {
 // if this node is no longer the leader of term.
 //
 // A response can be a thousand times larger than its transaction, so it counts against the pool's size limit and the
-// chain's growth limit. If it does not fit, the fetch is recorded as failed, and answered returns [mempool.ErrFull] or
-// [mempool.ErrGrowthLimit].
+// chain's growth limit. If it does not fit, the fetch is recorded as failed, and onOracleResponse returns
+// [mempool.ErrFull] or [mempool.ErrGrowthLimit].
 func (p *txPool) onOracleResponse(term core.Term, tx *chain.Tx, a chain.OracleResponse) (err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -94,7 +94,7 @@ type Process struct {
 	cmd      *exec.Cmd
 	expected atomic.Bool
 	exited   chan struct{}
-	err      error // valid once ended is closed, and in onExit
+	err      error // valid once exited is closed, and in onExit
 }
 
 // PID returns the process id.
@@ -142,7 +142,7 @@ func (p *Process) Kill() {
 func (p *Process) signalGroup(sig syscall.Signal) { _ = syscall.Kill(-p.PID(), sig) }
 
 // Terminate sends SIGTERM to the process, and returns how long it took to exit along with its exit error. If the
-// process is still running after patience has elapsed, it is killed.
+// process is still running after timeout has elapsed, it is killed.
 func (p *Process) Terminate(ctx context.Context, timeout time.Duration) (time.Duration, error) {
 	start := time.Now()
 	p.ExpectExit()

@@ -108,8 +108,8 @@ func badTokenError(message string) *api.Error {
 }
 
 // cancelOnRevoke returns r with a context that is cancelled with errRevoked if SetTokens revokes the request's
-// authorization. Call watch before check, so that a revocation between the two calls is not missed. The handler must
-// call stop before it returns.
+// authorization. Call it before [authenticator.check], so that a revocation between the two calls is not missed. The
+// handler must call stop before it returns.
 func (a *authenticator) cancelOnRevoke(
 	w http.ResponseWriter, r *http.Request, n scopeRequirement,
 ) (_ *http.Request, stop func()) {

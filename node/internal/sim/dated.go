@@ -81,8 +81,8 @@ type calendar struct {
 	frozen bool
 }
 
-// date returns the date that the executing transaction sees: today or, once judge has been called, the date of its
-// first execution.
+// date returns the date that the executing transaction sees: today or, once [calendar.freeze] has been called, the
+// date of its first execution.
 func (c *calendar) date(ctx *chain.Context) int {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -111,7 +111,7 @@ func (c *cluster) withNewKey(files node.Config) node.Config {
 }
 
 // newProcessor returns a machine with a new ID, address and node key, and otherwise the given config. The caller must
-// still set its addresses and peers with layout.
+// still set its addresses and peers with [configWithPeers].
 func (c *cluster) newProcessor(like node.Config) *machine {
 	files := c.withNewKey(like)
 	i := c.plan.Nodes + c.nodeKeys

@@ -337,7 +337,7 @@ func (r *senderRun) gotRejection(tx *block.Tx, behindGap bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.noReplay[tx.Hash()] = behindGap
-	// Leave Call at 0, so that the judge does not excuse an execution because of a later submission. A rejection from
+	// Leave Call at 0, so that the checker does not excuse an execution because of a later submission. A rejection from
 	// a sender must be final.
 	r.results = append(r.results, load.Op{Kind: load.Transfer, Hash: tx.Hash(), Outcome: load.Rejected, Return: r.c.now()})
 }

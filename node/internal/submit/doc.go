@@ -6,10 +6,10 @@
 // to each successive leader, and each such forwarding is called an attempt. Repeated attempts are harmless, because a
 // nonce can be used only once. One peer message carries many transactions:
 //
-//	origin                                        leader of term T
-//	Sequencer.Next(T) -> Stamp ---- message -------> DedupWindow.Admit(Stamp): admits the whole message, or none of it
+//	origin                                           leader of term T
+//	Sequencer.Next(T) -> stamp ---- message -------> DedupWindow.Admit(stamp): admits the whole message, or none of it
 //	Sequencer.Done(number) <------- response ------- (or the origin abandons the message)
-//	                    <------- rejection ------ contains the number of the message that it refers to
+//	                       <------- rejection ------ contains the number of the message that it refers to
 //	final block: confirms its transactions, and the rejections that were decided on its state
 //
 // An attempt can be executed only by the leader of the term that it was made for. In addition, a leader refuses any

@@ -123,7 +123,7 @@ type Tracker struct {
 	forwardedAt  time.Duration // uptime at which the latest message was sent
 	paced        *time.Timer   // fires when pacing allows the next message; see hasForwardSlot
 
-	polling   bool          // set while ask is running
+	polling   bool          // set while [Tracker.pollLeader] is running
 	sweeping  bool          // set if the sweep timer is running or about to be started
 	retrySoon bool          // schedule the next sweep after retry instead of sweepInterval
 	retry     time.Duration // exponential backoff, reset when the leader changes

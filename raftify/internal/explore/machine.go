@@ -328,7 +328,7 @@ func (m *machine) tick(l *nodeState) {
 		l.rounds++
 		return
 	}
-	// settle has not run yet, so the pre-vote requests are still queued in the core.
+	// drainReady has not run yet, so the pre-vote requests are still queued in the core.
 	r := l.core.Ready()
 	if r.HardState != nil {
 		l.writes = append(slices.Clone(l.writes), write{r.Seq, *r.HardState})

@@ -25,8 +25,8 @@ type Hosts struct {
 // prefers IPv4. It returns the zero address for any other host, if the lookup fails, and if the whole cluster runs on
 // loopback addresses.
 //
-// Outside returns an error if the name resolves only to loopback addresses, or to several external addresses. It never
-// consults the routing table: during a boot, the only route may lead to the wrong network.
+// ExternalIP returns an error if the name resolves only to loopback addresses, or to several external addresses. It
+// never consults the routing table: during a boot, the only route may lead to the wrong network.
 func (h Hosts) ExternalIP(ctx context.Context, host string) (netip.Addr, error) {
 	if !h.isLocalName(host) {
 		return netip.Addr{}, nil

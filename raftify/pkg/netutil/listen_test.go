@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// Outside substitutes another address only for this machine's own name, and leaves all other hosts alone. The
+// ExternalIP substitutes another address only for this machine's own name, and leaves all other hosts alone. The
 // substitution itself is tested in node/internal/cli/command, using network namespaces.
 func TestOtherHostsStay(t *testing.T) {
 	for _, host := range []string{"", "127.0.0.1", "::1", "0.0.0.0", "localhost", "localhost.localdomain"} {

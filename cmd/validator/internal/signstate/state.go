@@ -71,7 +71,7 @@ type Chain struct {
 	// anchor is the last height confirmed by two machines. It limits how far a single machine may advance (M9).
 	anchor anchor
 	// signedBeforeImport is the last HRS that this cluster signed before the current import. It is set only while
-	// Imported returns true.
+	// [Chain.IsFreshImport] returns true.
 	signedBeforeImport HRS
 	// floor is the HRS of the last import. Previous signers may legitimately have signed anything up to it.
 	floor HRS

@@ -205,7 +205,7 @@ func (c *Client) recordResult(ctx context.Context, s *source, err error) {
 	}
 }
 
-// tryPeers calls ask for each of the named peers in turn, fastest first, until a call succeeds. If names is nil, it
+// tryPeers calls try for each of the named peers in turn, fastest first, until a call succeeds. If names is nil, it
 // tries all peers.
 func (c *Client) tryPeers(ctx context.Context, names []string, try func(ctx context.Context, s *source) error) error {
 	for round := range 2 { // the second round gives busy and paused peers another chance

@@ -216,7 +216,7 @@ func obtainPassphrase(p *Program, from, file string) (string, error) {
 	return phrase, err
 }
 
-// encryptWithPassphrase encrypts data with the passphrase that applies to file; see passphrase.
+// encryptWithPassphrase encrypts data with the passphrase that applies to file; see [obtainPassphrase].
 func encryptWithPassphrase(p *Program, from, file string, data []byte) ([]byte, error) {
 	phrase, err := obtainPassphrase(p, from, file)
 	if err != nil {

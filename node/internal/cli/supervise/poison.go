@@ -90,7 +90,7 @@ func (c *poisonTable) add(w workItem) {
 
 // attributeCrash is called after a worker has died. It determines which running work, if any, caused the crash, adds
 // that work to the list and returns it. certain means that the worker crashed by itself rather than being killed.
-// deaths counts how often each unit of work has been suspected before.
+// crashes counts how often each unit of work has been suspected before.
 func (c *poisonTable) attributeCrash(crashes map[workHash]int, certain bool) (found []workItem) {
 	running := map[workHash]workItem{}
 	lowest := uint8(math.MaxUint8)

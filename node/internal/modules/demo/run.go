@@ -19,7 +19,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/sim/load"
 )
 
-// run holds the state of one demo run. Only the goroutine that calls do uses it.
+// run holds the state of one demo run. Only the goroutine that calls [run.execute] uses it.
 type run struct {
 	opts   Options
 	screen *Screen

@@ -15,7 +15,7 @@ import (
 type Screen struct {
 	// Out receives the lines. It may be nil.
 	Out io.Writer
-	// Terminal enables a status line that is updated in place. Colour enables ANSI colours.
+	// Terminal enables a status line that is updated in place. Color enables ANSI colours.
 	Terminal, Color bool
 
 	mu     sync.Mutex

@@ -28,7 +28,7 @@ type Checker struct {
 	nodes         map[core.Inc]*history
 	proposed      map[termHeight]block.Hash
 	takeovers     map[core.Term]replication.Ref
-	takeoverTerms []core.Term // keys of takes, in takeover order
+	takeoverTerms []core.Term // keys of takeovers, in takeover order
 	elected       map[core.Term]electorate
 	committed     []block.Hash // by height
 	decidedIn     []core.Term  // by height: the lowest term whose leader committed the block

@@ -219,7 +219,7 @@ func checkLeaks(tb testing.TB) {
 	})
 }
 
-// ctxFor returns a context that times out after patience.
+// ctxFor returns a context that times out after [testTimeout].
 func ctxFor(tb testing.TB) context.Context {
 	tb.Helper()
 	ctx, cancel := context.WithTimeout(tb.Context(), testTimeout)

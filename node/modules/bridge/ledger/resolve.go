@@ -153,7 +153,7 @@ func (ex *execution) rollBackEvents(m *ResolveMessage, p *Progress) error {
 }
 
 // saveClosedWithdrawal saves a paid or returned withdrawal under the id of the event that closed it, so that
-// [execution.reopen] can restore it if a resolution drops the event.
+// [execution.reopenWithdrawal] can restore it if a resolution drops the event.
 func (ex *execution) saveClosedWithdrawal(b *Config, e *Event, w Withdrawal) error {
 	w.Approvals = nil
 	w.Fee = chain.Amount{} // a reopened withdrawal must not pay out its fee again

@@ -130,8 +130,8 @@ func New(config Config) (*Client, error) {
 func (c *Client) Close() { c.http.CloseIdleConnections() }
 
 // tryProviders runs operation against each provider in turn until one succeeds, and makes that provider the first
-// choice for the next operation. If the contract reverts the call, try returns the [RevertError] immediately, but
-// starts the next operation with a different provider in case this one was wrong.
+// choice for the next operation. If the contract reverts the call, tryProviders returns the [RevertError] immediately,
+// but starts the next operation with a different provider in case this one was wrong.
 func (c *Client) tryProviders(ctx context.Context, operation func(*provider) error) error {
 	first := int(c.first.Load())
 	var problems []error

@@ -48,7 +48,7 @@ func (c *Client) Deposit(ctx context.Context, account chain.PublicKey, token eth
 	return txHashOf(c.sendAndWait(ctx, &c.config.Contract, value, contract.EncodeDeposit(account, token, amount)))
 }
 
-// txHashOf extracts the transaction hash from the result of execute.
+// txHashOf extracts the transaction hash from the result of [Client.sendAndWait].
 func txHashOf(r *receipt, err error) (string, error) {
 	if err != nil {
 		return "", err
