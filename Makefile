@@ -42,7 +42,7 @@ except   = $(filter-out $(1),$(patsubst $(MODULE)/%,./%,$(shell $(GO) list -e -f
 # left to .ci/run: the full-node simulator, the election search, the examples and most tools.
 CIPKGS := ./node/internal/sim ./node/internal/sim/year% ./raftify/internal/explore ./cmd/example% \
 	./node/internal/e2e ./node/internal/e2e/monitoring ./node/internal/modules/demo/market \
-	./scripts ./scripts/compat ./scripts/longtests ./scripts/systemd
+	./scripts ./scripts/compat ./scripts/doclinks ./scripts/longtests ./scripts/systemd
 PKG    ?= $(call except,$(CIPKGS))
 # FAULTS lists the packages that contain mutation tests. MUTANTS contains the flags that build them with the overlay
 # from scripts/mutants, which adds switches for disabling protocol rules.
@@ -71,6 +71,7 @@ test: ## run the quick tests, which need only Go (PKG=./node/internal/submit/...
 # exclusions for cmd/ do not match paths inside the validator's separate module, so we pass --disable there instead.
 lint: export GOGC = 300
 lint: ## run the linters
+	$(GO) run ./scripts/doclinks
 	$(LINT) run $(LINTARGS) ./...
 	$(GO) -C cmd/validator tool -modfile=../../scripts/lint/go.mod golangci-lint run \
 		--config ../../scripts/lint/golangci.yml --disable forbidigo,contextcheck ./...
