@@ -12,7 +12,7 @@ import (
 	"github.com/baton-ha/baton/raftify/driver"
 )
 
-// Config holds the settings of a node. ID, Peers and Encrypt are required.
+// Config holds the settings of a node. [Config.ID], [Config.Peers] and [Config.Encrypt] are required.
 //
 // To run a single node, for example in a test, you must request it explicitly: Config{ID: "a", MaxNodes: 1}.
 type Config struct {
@@ -24,7 +24,8 @@ type Config struct {
 	//
 	// A node that is merely removed from Peers remains a voter until KickAfter has passed. To shrink from five nodes
 	// to three, have the two departing nodes call [Node.Leave] and stop, one after the other. Then restart the
-	// remaining three with the shorter list, one at a time. Status continues to list the departed nodes as non-voters.
+	// remaining three with the shorter list, one at a time. [Node.Status] continues to list the departed nodes as
+	// non-voters.
 	Peers map[string]string
 	// Encrypt is the cluster's shared secret key. It must be 16, 24 or 32 random bytes.
 	Encrypt []byte
@@ -89,7 +90,7 @@ func LoadConfig(path string) (Config, error) {
 	}, nil
 }
 
-// driverConfig converts c to a driver.Config, fills in the defaults and validates the result.
+// driverConfig converts c to a [driver.Config], fills in the defaults and validates the result.
 func (c Config) driverConfig() (driver.Config, error) {
 	d := driver.Config{
 		ID: core.NodeID(c.ID), Encrypt: c.Encrypt, EncryptAlso: c.EncryptAlso,

@@ -43,8 +43,8 @@
 //   - Two instances never hold a valid [Leadership] at the same time, regardless of network faults, crashes and
 //     pauses, as long as no clock runs more than 1% fast or slow. The clocks need not be synchronized. This guarantee
 //     applies within one cluster: "Bootstrapping a new cluster" explains how a second cluster can arise.
-//   - Each Leadership has a higher fencing token than every earlier Leadership in its cluster, even if the clocks are
-//     wrong.
+//   - Each [Leadership] has a higher fencing token than every earlier [Leadership] in its cluster, even if the clocks
+//     are wrong.
 //   - As long as a majority of the voters can reach each other, one of them will soon run the job.
 //
 // # Side effects that must not happen twice

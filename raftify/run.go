@@ -35,7 +35,7 @@ func Run(ctx context.Context, dir string, opt Options, job func(ctx context.Cont
 // job to return, and returns nil. It returns an error if the node's disk fails, or if another call to Run is in
 // progress.
 //
-// Each call to job gets its own [Leadership], and a context that is cancelled when that Leadership ends. The job
+// Each call to job gets its own [Leadership], and a context that is cancelled when that [Leadership] ends. The job
 // should keep working until then.
 //
 //   - If the job returns after its context was cancelled, it is called again the next time the node becomes the
@@ -152,18 +152,18 @@ type Leadership struct {
 	lead *driver.Leadership
 }
 
-// FromContext returns the Leadership associated with a job's context, or with any context derived from it. For other
+// FromContext returns the [Leadership] associated with a job's context, or with any context derived from it. For other
 // contexts it returns the zero value.
 func FromContext(ctx context.Context) Leadership {
 	return Leadership{driver.LeadershipFromContext(ctx)}
 }
 
 // Err checks the lease against the clock, and returns nil while the leadership is valid. Afterwards it returns
-// [ErrLeadershipLost], or the error of the context that was passed to Run. Call it immediately before each side
+// [ErrLeadershipLost], or the error of the context that was passed to [Run]. Call it immediately before each side
 // effect.
 //
 // The Err method of the job's own context does the same. But a context derived with context.WithCancel or WithTimeout
-// does not check the clock in Err and Done, so after a process pause it may briefly appear valid. FromContext cancels
+// does not check the clock in Err and Done, so after a process pause it may briefly appear valid. [FromContext] cancels
 // such a context if the lease has expired. So does any Value lookup that reaches the job's context, which net/http
 // performs before each request.
 func (l Leadership) Err() error {

@@ -8,7 +8,7 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// processStart is the fixed origin of all systemClock readings in this process.
+// processStart is the fixed origin of all [systemClock] readings in this process.
 var processStart = time.Now()
 
 type systemClock struct{}

@@ -14,12 +14,12 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// ErrNoKey is returned by New and Config.Complete when there is more than one peer, but neither a gossip key nor a node
-// key. Without a key, anyone who can reach the port could depose the leader.
+// ErrNoKey is returned by [New] and [Config.Complete] when there is more than one peer, but neither a gossip key nor a
+// node key. Without a key, anyone who can reach the port could depose the leader.
 var ErrNoKey = errors.New("a cluster of more than one node requires an encryption key")
 
-// ErrClusterMismatch is returned by New when the members stored in the data directory do not match the configured
-// peers. See Config.ListedOnly.
+// ErrClusterMismatch is returned by [New] when the members stored in the data directory do not match the configured
+// peers. See [Config.ListedOnly].
 var ErrClusterMismatch = errors.New("the directory belongs to another cluster")
 
 // defaultPort is the default port of memberlist and of the original Raftify.
@@ -33,7 +33,7 @@ const (
 	maxPerformance = 100
 )
 
-// Config holds the settings of a node. New validates them by calling Validate.
+// Config holds the settings of a node. [New] validates them by calling [Config.Validate].
 type Config struct {
 	ID       core.NodeID
 	BindAddr string // address or host name to listen on
@@ -42,7 +42,7 @@ type Config struct {
 	// node's address in Peers or, failing that, to the bind address.
 	AdvertiseAddr string
 	// ServiceAddr is the optional host:port of the application's own service. It is announced through gossip, so that
-	// the other nodes can find the service after this node has moved. See Node.ServiceAddr.
+	// the other nodes can find the service after this node has moved. See [Node.ServiceAddr].
 	ServiceAddr string
 	// Peers lists the ids and gossip addresses of the nodes that the operator has configured, including this node. If
 	// it is empty, the node runs alone. If the cluster's configuration records a different address for a peer,
@@ -51,11 +51,12 @@ type Config struct {
 	MaxNodes int // learners are promoted automatically until there are this many voters
 	Expect   int // number of members that bootstrap the cluster; must be more than half of Peers
 	// Encrypt is the gossip key, which must be 16, 24 or 32 bytes long (AES-128, -192 or -256). It may be empty if
-	// there is only one peer. It is not used if Options.NodeKey is set.
+	// there is only one peer. It is not used if [Options.NodeKey] is set.
 	Encrypt []byte
-	// EncryptAlso lists additional keys that are accepted from other nodes during a key rotation. See Node.InstallKey.
+	// EncryptAlso lists additional keys that are accepted from other nodes during a key rotation. See
+	// [Node.InstallKey].
 	EncryptAlso [][]byte
-	Performance int // performance level, 1 is the fastest; see TimingOf
+	Performance int // performance level, 1 is the fastest; see [TimingOf]
 	// Timing, if not nil, overrides the timings derived from Performance. It should be the same on all nodes.
 	Timing         *core.Timing
 	DemoteAfter    time.Duration // how long a voter may be unreachable before it is demoted (R16); 0 means never
@@ -75,7 +76,8 @@ func DefaultConfig() Config {
 	}
 }
 
-// Timings returns the effective timings: Timing if it is set, and otherwise the timings for Performance.
+// Timings returns the effective timings: [Config.Timing] if it is set, and otherwise the timings for
+// [Config.Performance].
 func (c *Config) Timings() core.Timing {
 	if c.Timing != nil {
 		return *c.Timing
@@ -84,7 +86,7 @@ func (c *Config) Timings() core.Timing {
 }
 
 // Validate checks the configuration and returns all problems as one joined error. It does not access files or the
-// network. It accepts an empty Encrypt, because the node may have a node key instead.
+// network. It accepts an empty [Config.Encrypt], because the node may have a node key instead.
 func (c *Config) Validate() error {
 	var errs []error
 	add := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
@@ -139,7 +141,7 @@ func (c *Config) Validate() error {
 	return errors.Join(errs...)
 }
 
-// requireGossipKey returns ErrNoKey if a node without a node key would be unable to authenticate its peers.
+// requireGossipKey returns [ErrNoKey] if a node without a node key would be unable to authenticate its peers.
 func (c *Config) requireGossipKey() error {
 	if len(c.Encrypt) > 0 || !c.hasMultiplePeers() {
 		return nil
@@ -148,11 +150,11 @@ func (c *Config) requireGossipKey() error {
 		len(c.Peers), ErrNoKey)
 }
 
-// Complete fills in defaults for unset fields, sets ListedOnly, and calls Validate. By default, the node listens on
-// the port in its own address (or 7946), and on all interfaces unless that address is a loopback address. All peers
-// take part in the bootstrap and become voters. DemoteAfter is left unchanged.
+// Complete fills in defaults for unset fields, sets [Config.ListedOnly], and calls [Config.Validate]. By default, the
+// node listens on the port in its own address (or 7946), and on all interfaces unless that address is a loopback
+// address. All peers take part in the bootstrap and become voters. [Config.DemoteAfter] is left unchanged.
 //
-// Complete is for nodes without a node key, so it also requires Encrypt if there is more than one peer.
+// Complete is for nodes without a node key, so it also requires [Config.Encrypt] if there is more than one peer.
 func (c *Config) Complete() error {
 	c.setDefaults()
 	return errors.Join(c.Validate(), c.requireGossipKey())
@@ -160,10 +162,10 @@ func (c *Config) Complete() error {
 
 func (c *Config) setDefaults() {
 	c.ListedOnly = true
-	host, port, _ := net.SplitHostPort(c.addr()) // Validate reports an invalid address
+	host, port, _ := net.SplitHostPort(c.addr()) // [Config.Validate] reports an invalid address
 	ownPort, _ := strconv.Atoi(port)
 	if _, listed, err := net.SplitHostPort((*addrsByID(c.Peers))[c.ID]); err == nil && ownPort == 0 {
-		ownPort, _ = strconv.Atoi(listed) // AdvertiseAddr has no port, so use the port from Peers
+		ownPort, _ = strconv.Atoi(listed) // [Config.AdvertiseAddr] has no port, so use the port from [Config.Peers]
 	}
 	c.BindAddr = cmp.Or(c.BindAddr, defaultBindAddr(host))
 	c.BindPort = cmp.Or(c.BindPort, ownPort, defaultPort)
@@ -206,9 +208,9 @@ func (c *Config) checkMembers(stored core.Configuration) error {
 		"could elect a second leader: add fewer nodes at a time", ErrClusterMismatch, known, len(c.peers()))
 }
 
-// maxVoters returns the number of voters at which automatic promotion stops. With ListedOnly, stored members that are
-// no longer in Peers do not count towards MaxNodes. The last three voters are never demoted, so the replacement for
-// such a member would otherwise never be promoted.
+// maxVoters returns the number of voters at which automatic promotion stops. With [Config.ListedOnly], stored members
+// that are no longer in [Config.Peers] do not count towards [Config.MaxNodes]. The last three voters are never demoted,
+// so the replacement for such a member would otherwise never be promoted.
 func (c *Config) maxVoters(stored core.Configuration) int {
 	n := c.MaxNodes
 	listed := *addrsByID(c.peers())
@@ -247,13 +249,13 @@ func (c *Config) validatePeers() []error {
 	return errs
 }
 
-// hasMultiplePeers reports whether Peers lists more than one node.
+// hasMultiplePeers reports whether [Config.Peers] lists more than one node.
 func (c *Config) hasMultiplePeers() bool { return len(c.Peers) > 1 }
 
 // bindAddrPort returns the bind address with its port.
 func (c *Config) bindAddrPort() string { return net.JoinHostPort(c.BindAddr, strconv.Itoa(c.BindPort)) }
 
-// advertiseAddr returns AdvertiseAddr as host:port, using BindPort if it has no port.
+// advertiseAddr returns [Config.AdvertiseAddr] as host:port, using [Config.BindPort] if it has no port.
 func (c *Config) advertiseAddr() string {
 	if _, _, err := net.SplitHostPort(c.AdvertiseAddr); err == nil {
 		return c.AdvertiseAddr
@@ -274,7 +276,7 @@ func (c *Config) addr() string {
 	return c.bindAddrPort()
 }
 
-// peers returns Peers, or a list containing only this node if Peers is empty.
+// peers returns [Config.Peers], or a list containing only this node if [Config.Peers] is empty.
 func (c *Config) peers() []core.Peer {
 	if len(c.Peers) > 0 {
 		return c.Peers

@@ -23,7 +23,7 @@ const (
 	maxKeyBytes    = 4 << 10
 )
 
-// LoadConfig reads a raftify.json file and parses it with ParseConfig. Key file paths are relative to the directory
+// LoadConfig reads a raftify.json file and parses it with [ParseConfig]. Key file paths are relative to the directory
 // that contains the file.
 func LoadConfig(path string) (Config, error) {
 	data, err := readFileLimited(path, maxConfigBytes)
@@ -37,8 +37,8 @@ func LoadConfig(path string) (Config, error) {
 	return c, nil
 }
 
-// ParseConfig parses the contents of a raftify.json file and calls Config.Complete. It rejects unknown and duplicate
-// settings. Key file paths are relative to dir. See raftify.LoadConfig for the file format.
+// ParseConfig parses the contents of a raftify.json file and calls [Config.Complete]. It rejects unknown and duplicate
+// settings. Key file paths are relative to dir. See [raftify.LoadConfig] for the file format.
 func ParseConfig(data []byte, dir string) (Config, error) {
 	c, f, err := decodeConfig(data)
 	if err != nil {
@@ -53,7 +53,8 @@ func ParseConfig(data []byte, dir string) (Config, error) {
 	return c, nil
 }
 
-// ParseNodeKeyConfig is like ParseConfig, but for a program that sets Options.NodeKey. It ignores the encrypt setting.
+// ParseNodeKeyConfig is like [ParseConfig], but for a program that sets [Options.NodeKey]. It ignores the encrypt
+// setting.
 func ParseNodeKeyConfig(data []byte) (Config, error) {
 	c, f, err := decodeConfig(data)
 	if err != nil {
@@ -69,7 +70,7 @@ func ParseNodeKeyConfig(data []byte) (Config, error) {
 	return c, nil
 }
 
-// decodeConfig decodes a raftify.json file, and copies all settings except for the keys and the peers to a Config.
+// decodeConfig decodes a raftify.json file, and copies all settings except for the keys and the peers to a [Config].
 func decodeConfig(data []byte) (Config, configFile, error) {
 	f := configFile{KickAfter: duration(DefaultConfig().DemoteAfter)}
 	if err := strictjson.Decode(data, &f); err != nil {
@@ -128,7 +129,7 @@ func (k *keyStrings) UnmarshalJSON(data []byte) error {
 	return nil
 }
 
-// setKeys loads the gossip keys into Encrypt and EncryptAlso. Its errors never include key material.
+// setKeys loads the gossip keys into [Config.Encrypt] and [Config.EncryptAlso]. Its errors never include key material.
 func (c *Config) setKeys(texts keyStrings, dir string) error {
 	var errs []error
 	for i, text := range texts {
@@ -164,7 +165,7 @@ func loadGossipKey(text, dir string) ([]byte, error) {
 	return key, nil
 }
 
-// setPeers parses peer_list into Peers. If the entries have no ids, it also sets ID to this node's address.
+// setPeers parses peer_list into [Config.Peers]. If the entries have no ids, it also sets ID to this node's address.
 func (c *Config) setPeers(list []string) error {
 	withID := 0
 	for _, entry := range list {

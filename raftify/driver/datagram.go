@@ -85,7 +85,7 @@ func (w *replayWindow) accept(n uint64) bool {
 // peerSession holds the encryption and replay-protection state for one peer. It is replaced when the keys change.
 type peerSession struct {
 	id       core.NodeID
-	roots    [][]byte // see keyDeriver.keyMaterial; to and from use the same order
+	roots    [][]byte // see [keyDeriver.keyMaterial]; to and from use the same order
 	to, from []secret
 
 	session       sessionID // id of the session in which we send to the peer

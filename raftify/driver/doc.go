@@ -1,5 +1,5 @@
 // Package driver runs the election protocol of package core with real clocks, sockets and disks. Use it if your
-// program replicates its own data (see core.Hook), keeps the hard state in its own store, or manages the cluster's
+// program replicates its own data (see [core.Hook]), keeps the hard state in its own store, or manages the cluster's
 // members. If you only need a single active instance, use package raftify, which is built on this package and
 // documents the guarantees.
 //
@@ -16,23 +16,23 @@
 //
 // # Durable state
 //
-// A Store persists core.HardState: the node's id and incarnation, its boot number, term, vote and configuration, and
-// the high-water marks that other members have reported. FileStore keeps this state in a single file. A message that
-// depends on a write is not sent until that write has been fsynced. If a write fails, the node stops permanently and
-// calls Options.Fatal. If the file is corrupt, New returns an error, because the node may have lost a vote that it has
-// cast. To recover, move the directory aside; the node then rejoins as a new member.
+// A [Store] persists [core.HardState]: the node's id and incarnation, its boot number, term, vote and configuration,
+// and the high-water marks that other members have reported. [FileStore] keeps this state in a single file. A message
+// that depends on a write is not sent until that write has been fsynced. If a write fails, the node stops permanently
+// and calls [Options.Fatal]. If the file is corrupt, [New] returns an error, because the node may have lost a vote that
+// it has cast. To recover, move the directory aside; the node then rejoins as a new member.
 //
 // # Authentication
 //
 // All traffic is encrypted and authenticated, except for exit notices, which are only signed. Replayed messages are
-// rejected (R3 in PROTOCOL.md). If Options.NodeKey is set, each node proves its identity with its own key. Otherwise,
-// as with a raftify.json file, the shared gossip key authenticates messages, and anyone who holds that key can
-// impersonate any node. Rotate a leaked key immediately; see Node.InstallKey.
+// rejected (R3 in PROTOCOL.md). If [Options.NodeKey] is set, each node proves its identity with its own key.
+// Otherwise, as with a raftify.json file, the shared gossip key authenticates messages, and anyone who holds that key
+// can impersonate any node. Rotate a leaked key immediately; see [Node.InstallKey].
 //
 // # Limits
 //
 // A cluster has at most 64 members. Ids are limited to 64 bytes, addresses to 256 bytes, and message attachments to 4
-// KiB. All nodes should use the same timings. To bootstrap a cluster, all Config.Expect initial members must be
+// KiB. All nodes should use the same timings. To bootstrap a cluster, all [Config.Expect] initial members must be
 // running at the same time. If a majority is permanently lost, an operator has to intervene. Byzantine members are not
 // tolerated.
 //

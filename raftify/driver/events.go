@@ -15,8 +15,8 @@ const subscriberBuffer = 256
 
 // Events subscribes to all future events. It returns a channel that delivers them in order, and a function that
 // cancels the subscription. The election never blocks on a subscriber: once 256 events are unread, the oldest is
-// dropped and counted in Stats.LostEvents. To act on leadership changes, use Leadership, which never misses one. The
-// channel is closed when the subscription is cancelled or the node stops.
+// dropped and counted in [Stats.LostEvents]. To act on leadership changes, use [Node.Leadership], which never misses
+// one. The channel is closed when the subscription is cancelled or the node stops.
 func (n *Node) Events() (<-chan core.Event, func()) { return n.subs.add() }
 
 type subscribers struct {

@@ -29,7 +29,7 @@ const (
 
 // SignExitNotice encodes d and signs it with the node's own key, ignoring d.Sig. A node creates its notice in advance,
 // while it is running, and must keep it secret: only the supervisor may send it, after it has seen the node's process
-// exit. SignExitNotice panics if the id is longer than Config allows.
+// exit. SignExitNotice panics if the id is longer than [Config] allows.
 func SignExitNotice(key ed25519.PrivateKey, d core.ExitNotice) []byte {
 	b := encodeExitNotice(d)
 	return append(b, ed25519.Sign(key, b)...)
@@ -46,8 +46,8 @@ func encodeExitNotice(d core.ExitNotice) []byte {
 	return binary.BigEndian.AppendUint64(b, d.Session)
 }
 
-// parseExitNotice decodes the output of SignExitNotice, and returns errMalformed for any other input. It does not
-// verify the signature; use verifyExitNotice for that. The result does not alias b.
+// parseExitNotice decodes the output of [SignExitNotice], and returns [errMalformed] for any other input. It does not
+// verify the signature; use [verifyExitNotice] for that. The result does not alias b.
 func parseExitNotice(b []byte) (core.ExitNotice, error) {
 	var d core.ExitNotice
 	if len(b) < noticeFixedBytes || len(b) > maxNoticeBytes || string(b[:len(noticePrefix)]) != noticePrefix {
@@ -73,7 +73,7 @@ func verifyExitNotice(key ed25519.PublicKey, d core.ExitNotice) bool {
 }
 
 // ExitNotice returns the unsigned exit notice for the current run of this node. The caller signs it with
-// SignExitNotice and passes it to the node's supervisor through a private pipe. It is safe for concurrent use.
+// [SignExitNotice] and passes it to the node's supervisor through a private pipe. It is safe for concurrent use.
 func (n *Node) ExitNotice() core.ExitNotice { return n.exitNotice }
 
 // exitNoticeVerifier verifies the signatures of exit notices before they reach the core.
@@ -90,7 +90,7 @@ const invalidNoticeBackoff = time.Millisecond
 
 // verify reports whether d is about a current member and was signed by that member. Notices are unencrypted, so an
 // attacker can send forgeries that each cost us a signature check. After each failed check we therefore reject new
-// notices for invalidNoticeBackoff. A flood then cannot delay heartbeats; at worst, a failover takes a full election
+// notices for [invalidNoticeBackoff]. A flood then cannot delay heartbeats; at worst, a failover takes a full election
 // timeout.
 func (v *exitNoticeVerifier) verify(cfg core.Configuration, d core.ExitNotice) bool {
 	m, ok := cfg.Member(d.ID)

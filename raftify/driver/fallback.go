@@ -95,7 +95,7 @@ func (p *pathTracker) lastDatagram(id core.NodeID) time.Time {
 	return p.get(id).heard
 }
 
-// DatagramsLost implements Liveness.
+// DatagramsLost implements [Liveness].
 func (g *gossip) DatagramsLost(from core.NodeID) bool {
 	g.paths.mu.Lock()
 	defer g.paths.mu.Unlock()

@@ -15,7 +15,7 @@ import (
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
-// ErrLocked is returned by OpenFileStore when another process or FileStore is using the directory.
+// ErrLocked is returned by [OpenFileStore] when another process or [FileStore] is using the directory.
 var ErrLocked = errors.New("directory is in use")
 
 // corruptionError is returned when the vote file is corrupt. The node must not start, because it may have lost a vote
@@ -40,8 +40,8 @@ const (
 	voteMagic = "baton/vote/v1\n" // this version also covers the format of the hard state and the register
 )
 
-// FileStore is a Store for programs that have no storage of their own. It keeps the hard state in a single file, which
-// it replaces atomically. Saves that are queued while a write is in progress are coalesced into one write of the
+// FileStore is a [Store] for programs that have no storage of their own. It keeps the hard state in a single file,
+// which it replaces atomically. Saves that are queued while a write is in progress are coalesced into one write of the
 // latest state. It is safe for concurrent use.
 type FileStore struct {
 	dir  string
@@ -106,7 +106,7 @@ func (s *FileStore) Load() ([]byte, error) {
 	return state, nil
 }
 
-// Save implements Store.
+// Save implements [Store].
 func (s *FileStore) Save(state []byte, done func(error)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

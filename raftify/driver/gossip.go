@@ -31,9 +31,9 @@ const (
 	rejoinInterval = 2 * time.Second
 )
 
-// gossip is the default Transport. It shares a single port with memberlist, and encrypts and authenticates all traffic
-// for the pair of nodes that exchange it. memberlist tells us which nodes appear to be alive, and propagates their
-// addresses.
+// gossip is the default [Transport]. It shares a single port with memberlist, and encrypts and authenticates all
+// traffic for the pair of nodes that exchange it. memberlist tells us which nodes appear to be alive, and propagates
+// their addresses.
 type gossip struct {
 	id           core.NodeID
 	serviceAddr  string
@@ -53,7 +53,7 @@ type gossip struct {
 	cancel       context.CancelFunc
 	wg           sync.WaitGroup
 	unknownNodes *logLimiter                         // rate-limits warnings about unknown nodes
-	large        map[core.NodeID]chan outgoingPacket // per-peer queues of long messages; used only by sendLoop
+	large        map[core.NodeID]chan outgoingPacket // per-peer queues of long messages; used only by [gossip.sendLoop]
 
 	mu        sync.Mutex
 	alive     map[core.NodeID]bool
@@ -71,7 +71,7 @@ type outgoingPacket struct {
 	large bool // if set, b is too long for a datagram; otherwise b is an encrypted datagram
 }
 
-// nodeKeys holds Options.NodeKey and Options.PeerKey.
+// nodeKeys holds [Options.NodeKey] and [Options.PeerKey].
 type nodeKeys struct {
 	own  ed25519.PrivateKey
 	peer func(core.NodeID) ed25519.PublicKey
@@ -199,7 +199,7 @@ func (g *gossip) memberlistConfig(cfg *Config, keys nodeKeys, network Network) (
 	return mc, nil
 }
 
-// Send implements Transport. A message that fits in a datagram is normally written to the socket before Send returns.
+// Send implements [Transport]. A message that fits in a datagram is normally written to the socket before Send returns.
 func (g *gossip) Send(to core.NodeID, addr string, m core.Message) {
 	b, err := EncodeMessage(&m)
 	if err != nil {
@@ -335,21 +335,21 @@ func (g *gossip) missingPeers() []netip.AddrPort {
 	return out
 }
 
-// Alive implements Liveness.
+// Alive implements [Liveness].
 func (g *gossip) Alive(id core.NodeID) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.alive[id]
 }
 
-// ServiceAddr implements Liveness.
+// ServiceAddr implements [Liveness].
 func (g *gossip) ServiceAddr(id core.NodeID) string {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.announced[id].service
 }
 
-// Close implements Transport. It does not leave the memberlist cluster, because a stopped node is still a member.
+// Close implements [Transport]. It does not leave the memberlist cluster, because a stopped node is still a member.
 func (g *gossip) Close() error {
 	g.cancel()
 	err := g.list.Shutdown()
@@ -392,7 +392,7 @@ func (g *gossip) recordRejected(err error) {
 }
 
 // handleExitNotice parses a packet that starts with the exit notice prefix, and delivers it. The packet has not been
-// authenticated yet; Node.deliver verifies its signature. handleExitNotice does not retain b.
+// authenticated yet; [Node.deliver] verifies its signature. handleExitNotice does not retain b.
 func (g *gossip) handleExitNotice(b []byte) {
 	d, err := parseExitNotice(b)
 	if err != nil {

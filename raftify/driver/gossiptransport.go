@@ -212,7 +212,7 @@ func (s *gossipTransport) dial(ctx context.Context, addr string, kind byte, time
 	return nil, errors.Join(err, conn.Close())
 }
 
-// dialNode is like dial, but fails unless the node at addr is the expected node.
+// dialNode is like [gossipTransport.dial], but fails unless the node at addr is the expected node.
 func (s *gossipTransport) dialNode(ctx context.Context, to core.NodeID, addr netip.AddrPort, kind byte,
 	timeout time.Duration,
 ) (*stream, error) {

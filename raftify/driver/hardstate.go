@@ -63,7 +63,7 @@ func appendState(hs *core.HardState) []byte {
 	return f.buf.Bytes()
 }
 
-// DecodeState decodes the output of EncodeState, and returns an error for any other input.
+// DecodeState decodes the output of [EncodeState], and returns an error for any other input.
 func DecodeState(b []byte) (core.HardState, error) {
 	if len(b) == 0 || len(b) > maxStateBytes || b[0] != stateVersion && b[0] != staleVersion {
 		return core.HardState{}, fmt.Errorf("%w: hard state has an invalid size (%d bytes) or is not version %d or %d",

@@ -44,7 +44,7 @@ type addressedMessage struct {
 	m    core.Message
 }
 
-// atomicInstant is a core.Instant that one goroutine writes while others read it. A reader may see a mix of clock
+// atomicInstant is a [core.Instant] that one goroutine writes while others read it. A reader may see a mix of clock
 // values from two writes, but each value was a genuine reading of its clock.
 type atomicInstant struct{ mono, boot, real atomic.Int64 }
 

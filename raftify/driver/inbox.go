@@ -9,11 +9,11 @@ import (
 )
 
 const (
-	// maxPosts is the number of queued functions at which Post starts to apply backpressure.
+	// maxPosts is the number of queued functions at which [Node.Post] starts to apply backpressure.
 	maxPosts = 1 << 16
-	// maxPostWait is the longest that Post waits for room in the queue. After that it queues the function anyway:
-	// dropping a write completion would stall the cluster, and waiting indefinitely could deadlock with the store's
-	// own queue.
+	// maxPostWait is the longest that [Node.Post] waits for room in the queue. After that it queues the function
+	// anyway: dropping a write completion would stall the cluster, and waiting indefinitely could deadlock with the
+	// store's own queue.
 	maxPostWait = 20 * time.Millisecond
 	// maxInbound is the capacity of the inbound message queue. When it is full we drop the oldest message, because
 	// newer heartbeats supersede older ones.
@@ -46,8 +46,8 @@ func (b *inbox) signal() {
 	wait.Wake(b.wake)
 }
 
-// post queues in and wakes the loop. If the queue is full, it first waits up to maxPostWait for room. It returns false
-// if the inbox is closed.
+// post queues in and wakes the loop. If the queue is full, it first waits up to [maxPostWait] for room. It returns
+// false if the inbox is closed.
 func (b *inbox) post(in loopTask) bool {
 	b.mu.Lock()
 	if !b.closed && b.posts.len() >= maxPosts {

@@ -9,8 +9,8 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// ErrLeadershipLost is the error of a Leadership whose lease has expired. ReadRound also returns it if this node loses
-// leadership before a majority has responded. It wraps context.Canceled.
+// ErrLeadershipLost is the error of a [Leadership] whose lease has expired. [Node.ReadRound] also returns it if this
+// node loses leadership before a majority has responded. It wraps context.Canceled.
 var ErrLeadershipLost = fmt.Errorf("leadership was lost: %w", context.Canceled)
 
 // TokensPerTerm is the number of fencing tokens reserved for each term. A token is term*TokensPerTerm + n, where n
@@ -18,7 +18,7 @@ var ErrLeadershipLost = fmt.Errorf("leadership was lost: %w", context.Canceled)
 // process can lead a given term (I1).
 const TokensPerTerm = 100_000_000
 
-// Lease is the leader lease that a Leadership is based on.
+// Lease is the leader lease that a [Leadership] is based on.
 type Lease interface {
 	// Left reads the clock and returns the remaining duration of the lease, or 0 if it has expired. It must be safe
 	// for concurrent use.
@@ -38,8 +38,8 @@ type Leadership struct {
 	token  uint64
 }
 
-// NewLeadership returns a Leadership for use in test doubles. Its lease is not watched by a background goroutine.
-// Production code should use Node.Leadership.
+// NewLeadership returns a [Leadership] for use in test doubles. Its lease is not watched by a background goroutine.
+// Production code should use [Node.Leadership].
 func NewLeadership(parent context.Context, lease Lease, token uint64) *Leadership {
 	ctx, cancel := context.WithCancelCause(parent)
 	return &Leadership{ctx: ctx, cancel: cancel, lease: lease, token: token}
@@ -47,7 +47,7 @@ func NewLeadership(parent context.Context, lease Lease, token uint64) *Leadershi
 
 type leadershipKey struct{}
 
-// LeadershipFromContext returns the Leadership that ctx is derived from, or nil.
+// LeadershipFromContext returns the [Leadership] that ctx is derived from, or nil.
 func LeadershipFromContext(ctx context.Context) *Leadership {
 	l, _ := ctx.Value(leadershipKey{}).(*Leadership)
 	return l
@@ -87,7 +87,7 @@ func (l *Leadership) Value(key any) any {
 	return ctx.Value(key)
 }
 
-// Err implements context.Context. It returns nil while the lease is valid, ErrLeadershipLost after the lease has
+// Err implements context.Context. It returns nil while the lease is valid, [ErrLeadershipLost] after the lease has
 // expired, or the parent context's error if the parent was cancelled first.
 func (l *Leadership) Err() error {
 	err := l.checkedContext().Err()
@@ -99,7 +99,7 @@ func (l *Leadership) Err() error {
 
 // Leadership blocks until this node holds a lease and is not transferring leadership. It returns a context that is
 // cancelled when the lease expires, ctx is done, or the node stops. If ctx is done or the node stops before it becomes
-// the leader, Leadership returns the context's error or ErrClosed.
+// the leader, Leadership returns the context's error or [ErrClosed].
 func (n *Node) Leadership(ctx context.Context) (*Leadership, error) {
 	// Poll, because the heartbeat acknowledgement that starts a lease does not signal a status change.
 	poll := time.NewTicker(n.timing.Heartbeat / 2)
@@ -149,7 +149,7 @@ func (n *Node) watchLease(l *Leadership) {
 	}
 }
 
-// termLease is the Lease that a node holds during one specific term.
+// termLease is the [Lease] that a node holds during one specific term.
 type termLease struct {
 	node *Node
 	term core.Term

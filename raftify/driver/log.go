@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// Logger returns Options.Logger, filtered by Config.LogLevel.
+// Logger returns [Options.Logger], filtered by [Config.LogLevel].
 func (n *Node) Logger() *slog.Logger { return n.log }
 
 // withLevel returns a logger that drops records below the given level. If l is nil, it uses slog.Default().
@@ -43,13 +43,13 @@ type gossipLog struct {
 }
 
 // unreachablePeerLogs lists substrings of memberlist's log lines about unresponsive peers. We log those lines at debug
-// level, because Node.Members reports the same information more usefully.
+// level, because [Node.Members] reports the same information more usefully.
 var unreachablePeerLogs = []string{
 	"Failed fallback", "Push/Pull with", "UDP probes failed", "Refuting a", "Failed to send",
 }
 
 // unencryptedWarning is the warning that memberlist logs on a public address if it has no keyring. We drop it, because
-// gossipTransport encrypts all of memberlist's traffic.
+// [gossipTransport] encrypts all of memberlist's traffic.
 const unencryptedWarning = "Binding to public address without encryption"
 
 func newGossipLog(l *slog.Logger) *log.Logger {

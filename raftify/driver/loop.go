@@ -168,8 +168,8 @@ func (n *Node) isStopping() bool {
 // sends the core's messages. This order ensures that readers have stopped seeing the lease before a TimeoutNow message
 // hands leadership to another node (R22). If applyReady returns false, the loop must exit.
 func (n *Node) applyReady(now core.Instant) bool {
-	// AfterStep may step the core, and a read round may start, either of which produces more work. The loop below
-	// makes a bounded number of passes, and leaves any remaining work for the next input.
+	// [Options.AfterStep] may step the core, and a read round may start, either of which produces more work. The loop
+	// below makes a bounded number of passes, and leaves any remaining work for the next input.
 	n.repeater.lastTurn.store(now)
 	for range 8 {
 		rd := n.core.Ready()
@@ -217,7 +217,7 @@ func (n *Node) saveHardState(rd core.Ready) {
 }
 
 // Fail stops the node permanently, as if writing the hard state had failed (R24). An application that owns the store
-// calls it when one of its own writes fails. Options.Fatal receives the first error. Fail is safe for concurrent use.
+// calls it when one of its own writes fails. [Options.Fatal] receives the first error. Fail is safe for concurrent use.
 func (n *Node) Fail(err error) {
 	n.mu.Lock()
 	if n.fatalErr == nil {

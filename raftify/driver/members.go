@@ -17,9 +17,9 @@ import (
 type Check func(cfg core.Configuration) error
 
 // InviteMember allows a node to join even though it is not in the peer list or was removed earlier. If the node was
-// demoted by LeaveMember, it is promoted again. info is opaque application data (see core.Admission); pass "" to keep
-// the current value. The invitation is stored in the configuration, so it survives leader changes. See RemoveMember
-// for the errors.
+// demoted by [Node.LeaveMember], it is promoted again. info is opaque application data (see [core.Admission]); pass ""
+// to keep the current value. The invitation is stored in the configuration, so it survives leader changes. See
+// [Node.RemoveMember] for the errors.
 func (n *Node) InviteMember(ctx context.Context, id core.NodeID, info string, checks ...Check) error {
 	if err := checkID(id); err != nil {
 		return fmt.Errorf("invite: %w", err)
@@ -30,22 +30,22 @@ func (n *Node) InviteMember(ctx context.Context, id core.NodeID, info string, ch
 // RemoveMember removes a voter or learner, or withdraws an invitation. The node cannot rejoin without a new
 // invitation. RemoveMember returns once a majority of the remaining members has stored the new configuration (R14).
 //
-// It returns core.ErrNotLeader if this node is not the leader, core.ErrSelf if the leader tries to remove itself,
-// core.ErrNotMember if there is no such member, and core.ErrUnsafe if too few of the remaining voters are responding
-// to form a majority. After core.ErrReconfiguring, which means that leadership was lost during the change, or after a
-// context error, the change may still take effect.
+// It returns [core.ErrNotLeader] if this node is not the leader, [core.ErrSelf] if the leader tries to remove itself,
+// [core.ErrNotMember] if there is no such member, and [core.ErrUnsafe] if too few of the remaining voters are
+// responding to form a majority. After [core.ErrReconfiguring], which means that leadership was lost during the change,
+// or after a context error, the change may still take effect.
 func (n *Node) RemoveMember(ctx context.Context, id core.NodeID, checks ...Check) error {
 	return n.reconfigure(ctx, core.Change{Kind: core.ChangeRemove, Member: core.Member{ID: id}}, checks...)
 }
 
-// LeaveMember demotes a voter to a learner that is not promoted again automatically. Use PromoteMember or InviteMember
-// to undo this. See RemoveMember for the errors.
+// LeaveMember demotes a voter to a learner that is not promoted again automatically. Use [Node.PromoteMember] or
+// [Node.InviteMember] to undo this. See [Node.RemoveMember] for the errors.
 func (n *Node) LeaveMember(ctx context.Context, id core.NodeID, checks ...Check) error {
 	return n.reconfigure(ctx, core.Change{Kind: core.ChangeLeave, Member: core.Member{ID: id}}, checks...)
 }
 
-// PromoteMember promotes a learner to a voter, even if that exceeds Config.MaxNodes. It returns core.ErrNotCaughtUp if
-// the learner has not caught up. See RemoveMember for the other errors.
+// PromoteMember promotes a learner to a voter, even if that exceeds [Config.MaxNodes]. It returns [core.ErrNotCaughtUp]
+// if the learner has not caught up. See [Node.RemoveMember] for the other errors.
 func (n *Node) PromoteMember(ctx context.Context, id core.NodeID) error {
 	return n.reconfigure(ctx, core.Change{Kind: core.ChangePromote, Member: core.Member{ID: id}})
 }
@@ -110,10 +110,11 @@ func checkAll(checks []Check, cfg core.Configuration) error {
 	return nil
 }
 
-// ErrPeersChanged is returned by SetPeers when the new list changes the set of peer ids or this node's own address.
+// ErrPeersChanged is returned by [Node.SetPeers] when the new list changes the set of peer ids or this node's own
+// address.
 var ErrPeersChanged = errors.New("the peer ids or this node's own address have changed since startup")
 
-// SetPeers updates the peer addresses (Config.Peers) of a running node. The set of peer ids and this node's own
+// SetPeers updates the peer addresses ([Config.Peers]) of a running node. The set of peer ids and this node's own
 // address must stay the same. SetPeers does not change the cluster's configuration; if that records a different
 // address for a member, messages are sent to both addresses.
 func (n *Node) SetPeers(peers []core.Peer) error {
@@ -150,13 +151,13 @@ func addrsByID(peers []core.Peer) *map[core.NodeID]string {
 // Leave demotes this node to a learner until it restarts, so that the remaining nodes need fewer votes for a majority
 // (R16). If the node is the leader, it transfers leadership first. Leave resends its request until the leader
 // responds, and returns once the demotion is certain to survive a leader change. After a restart, the node is promoted
-// like any other learner. To demote a node permanently, use LeaveMember.
+// like any other learner. To demote a node permanently, use [Node.LeaveMember].
 //
-// Leave returns core.ErrSingleVoter if this node is the only voter, or if it is one of two voters and toOne is false,
+// Leave returns [core.ErrSingleVoter] if this node is the only voter, or if it is one of two voters and toOne is false,
 // because a single voter's disk would hold the only copy of the data that is replicated to voters. It returns
-// core.ErrUnsafe if too few of the remaining voters are responding to form a majority, and core.ErrNotMember if this
-// node is not a member. It can also return an error from Transfer, or the context's error, in which case the demotion
-// may still take effect.
+// [core.ErrUnsafe] if too few of the remaining voters are responding to form a majority, and [core.ErrNotMember] if
+// this node is not a member. It can also return an error from [Node.Transfer], or the context's error, in which case
+// the demotion may still take effect.
 func (n *Node) Leave(ctx context.Context, toOne bool) error {
 	if err := ctx.Err(); err != nil {
 		return fmt.Errorf("leave: %w", err)
@@ -210,13 +211,13 @@ func (n *Node) awaitLeave(ctx context.Context, events <-chan core.Event, again <
 	}
 }
 
-// ErrTransferFailed is returned by Transfer when this node is still the leader afterwards, because the target did not
-// catch up or did not take over.
+// ErrTransferFailed is returned by [Node.Transfer] when this node is still the leader afterwards, because the target
+// did not catch up or did not take over.
 var ErrTransferFailed = errors.New("the leadership transfer failed")
 
 // Transfer hands leadership to the voter with the given id, or to the most suitable voter if to is "". It waits until
-// another node is the leader, which may not be the target if other failures intervene. It returns ErrNotLeader,
-// core.ErrTransferring, core.ErrNotVoter or core.ErrUnreachable if the transfer could not start. After a context
+// another node is the leader, which may not be the target if other failures intervene. It returns [ErrNotLeader],
+// [core.ErrTransferring], [core.ErrNotVoter] or [core.ErrUnreachable] if the transfer could not start. After a context
 // error, the transfer may still succeed.
 func (n *Node) Transfer(ctx context.Context, to core.NodeID) error {
 	var term core.Term

@@ -19,17 +19,17 @@ import (
 var (
 	// ErrClosed is returned when the node has been closed, or has stopped because its store failed.
 	ErrClosed = errors.New("the node is closed")
-	// errStarted is returned by Start if the node has already been started.
+	// errStarted is returned by [Node.Start] if the node has already been started.
 	errStarted = errors.New("the node was already started")
 	// ErrNotLeader is returned by operations that require this node to be the leader and to have completed its
 	// takeover.
 	ErrNotLeader = core.ErrNotLeader
-	// ErrStaleDir is returned by New, and passed to Options.Fatal, when the data directory is a stale copy, such as a
-	// restored snapshot: it lacks state that this node has already reported to other members (R3).
+	// ErrStaleDir is returned by [New], and passed to [Options.Fatal], when the data directory is a stale copy, such as
+	// a restored snapshot: it lacks state that this node has already reported to other members (R3).
 	ErrStaleDir = core.ErrStaleDir
 )
 
-// Options are the parameters of a Node. Config and Store are required.
+// Options are the parameters of a [Node]. Config and Store are required.
 type Options struct {
 	Config Config
 	// Store persists the hard state. The caller must close it after closing the node.
@@ -44,14 +44,14 @@ type Options struct {
 	// Store.Save and before any messages are sent. The application queues its own writes and messages here, so that
 	// they are ordered after the hard state. AfterStep may use the core, but must not block.
 	AfterStep func(now core.Instant, c *core.Core)
-	// OnReady, if set, is called in the owner loop with each core.Ready before the driver acts on it. It is intended
+	// OnReady, if set, is called in the owner loop with each [core.Ready] before the driver acts on it. It is intended
 	// for tracing, and must not block or modify anything.
 	OnReady func(core.Ready)
 	// OnEvent, if set, is called in the owner loop for each event. It must not block.
 	OnEvent func(core.Event)
 	// Fatal is called once if a write fails (R24) or the directory turns out to be a stale copy (R3). The process
 	// should then exit. Fatal runs in one of the node's goroutines after the owner loop has exited, so it may call
-	// Close. If Fatal is nil, the node simply stops.
+	// [Node.Close]. If Fatal is nil, the node simply stops.
 	Fatal func(error)
 	// NodeKey is this node's private key. It authenticates the sender and receiver of every message (R3), so that
 	// no other node can impersonate this node, and no gossip key is needed. It also signs the node's statements
@@ -67,12 +67,12 @@ type Options struct {
 	// PeerKey may be nil only if NodeKey is nil. Exit notices are then ignored and statements are accepted unsigned,
 	// so anyone who can send election messages can cause the cluster to ignore a node.
 	PeerKey func(core.NodeID) ed25519.PublicKey
-	// AwaitPermission is passed to the core; see core.Options.AwaitPermission.
+	// AwaitPermission is passed to the core; see [core.Options.AwaitPermission].
 	AwaitPermission bool
-	// MinTerm is passed to the core; see core.Options.MinTerm. Set it to the current UnixNano / TokensPerTerm to keep
-	// fencing tokens increasing even if the cluster is bootstrapped again.
+	// MinTerm is passed to the core; see [core.Options.MinTerm]. Set it to the current UnixNano / [TokensPerTerm] to
+	// keep fencing tokens increasing even if the cluster is bootstrapped again.
 	MinTerm core.Term
-	// PeerInfo is passed to the core; see core.Options.PeerInfo. It may be nil, and must not be modified.
+	// PeerInfo is passed to the core; see [core.Options.PeerInfo]. It may be nil, and must not be modified.
 	PeerInfo map[core.NodeID]string
 	// OnJoinResponse, if set, is called in the owner loop with the configuration from each response to this node's join
 	// request. It lets the application learn the members' keys, which the node may need in order to reach them. The
@@ -83,7 +83,7 @@ type Options struct {
 	// and must not be modified.
 	LastAddrs map[core.NodeID]string
 	// ChangeRegister applies a request to the register, a small replicated value that every later leader inherits (see
-	// Node.UpdateRegister). All nodes must use the same function. If it is nil, the register is disabled.
+	// [Node.UpdateRegister]). All nodes must use the same function. If it is nil, the register is disabled.
 	ChangeRegister core.ChangeRegister
 	// Clock, if set, is used instead of the system clocks.
 	Clock Clock
@@ -96,8 +96,9 @@ type Options struct {
 	Transport func(deliver func(core.Message)) (Transport, error)
 }
 
-// Node is one participant in the election. All methods are safe for concurrent use. Close, Shutdown and other blocking
-// methods must not be called from the owner loop, that is, from Hook, AfterStep, OnEvent or a posted function.
+// Node is one participant in the election. All methods are safe for concurrent use. [Node.Close], [Node.Shutdown] and
+// other blocking methods must not be called from the owner loop, that is, from [Options.Hook], [Options.AfterStep],
+// [Options.OnEvent] or a posted function.
 type Node struct {
 	opt         Options
 	cfg         Config
@@ -127,21 +128,21 @@ type Node struct {
 	failed        atomic.Bool // set after a fatal error; nothing may be sent from then on
 	subs          subscribers
 	lastHeard     contactTracker
-	stop          chan struct{} // closed by Close
+	stop          chan struct{} // closed by [Node.Close]
 	stopped       chan struct{} // closed when the owner loop has exited
 
 	mu       sync.Mutex
-	changed  chan struct{} // closed and replaced when something in statusKey changes
+	changed  chan struct{} // closed and replaced when something in [statusKey] changes
 	started  bool
 	closing  bool
 	fatalErr error
-	closed   chan struct{} // closed when Close is done
+	closed   chan struct{} // closed when [Node.Close] is done
 	closeErr error
 }
 
 // New loads the hard state, increments the boot number, waits until it is durable, and returns a node that has not
-// been started yet. Until Start is called, the node sends and receives nothing, but you can already queue functions
-// with Post.
+// been started yet. Until [Node.Start] is called, the node sends and receives nothing, but you can already queue
+// functions with [Node.Post].
 func New(opt Options) (*Node, error) {
 	cfg := opt.Config
 	err := cfg.Validate()
@@ -215,8 +216,8 @@ func randomUint64() uint64 {
 	return binary.BigEndian.Uint64(b[:])
 }
 
-// Start opens the transport and starts taking part in elections. It returns immediately; use WaitLeader to wait for a
-// leader.
+// Start opens the transport and starts taking part in elections. It returns immediately; use [Node.WaitLeader] to wait
+// for a leader.
 func (n *Node) Start() error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -256,7 +257,7 @@ func (n *Node) openTransport() (Transport, error) {
 }
 
 // needsGossip reports whether the node must open its gossip port. Even a single node opens the port, so that other
-// nodes can join later, if it has a gossip key, or a node key and an entry in Config.Peers.
+// nodes can join later, if it has a gossip key, or a node key and an entry in [Config.Peers].
 func (n *Node) needsGossip() bool {
 	if n.opt.NodeKey != nil {
 		return len(n.cfg.Peers) > 0
@@ -264,7 +265,7 @@ func (n *Node) needsGossip() bool {
 	return len(n.cfg.Encrypt) > 0
 }
 
-// noTransport is the Transport for a single-node cluster. It discards all messages.
+// noTransport is the [Transport] for a single-node cluster. It discards all messages.
 type noTransport struct{}
 
 func (noTransport) Send(core.NodeID, string, core.Message) {}
@@ -313,7 +314,7 @@ func (n *Node) callInLoop(ctx context.Context, fn func(now core.Instant, c *core
 }
 
 // AwaitLoop posts an empty function and waits for the owner loop to run it, which proves that the loop is responsive.
-// It returns ErrClosed if the loop has exited.
+// It returns [ErrClosed] if the loop has exited.
 func (n *Node) AwaitLoop(ctx context.Context) error {
 	return n.callInLoop(ctx, func(core.Instant, *core.Core) {})
 }
@@ -326,7 +327,7 @@ func (n *Node) Suspect(id core.NodeID) bool {
 }
 
 // SetFitness tells the election how suitable this node is as the leader, based on conditions that only the application
-// knows about; see core.Fitness. An unfit leader transfers leadership to a fit, responsive voter if there is one, and
+// knows about; see [core.Fitness]. An unfit leader transfers leadership to a fit, responsive voter if there is one, and
 // otherwise remains the leader. SetFitness returns false if the node is closed.
 func (n *Node) SetFitness(f core.Fitness) bool {
 	return n.Post(func(now core.Instant, c *core.Core) { c.SetFitness(now, f) })
@@ -381,10 +382,10 @@ func (n *Node) Close() error {
 	return n.closeErr
 }
 
-// Stopped returns a channel that is closed when the owner loop has exited, after Close or a failed write.
+// Stopped returns a channel that is closed when the owner loop has exited, after [Node.Close] or a failed write.
 func (n *Node) Stopped() <-chan struct{} { return n.stopped }
 
-// Err returns the fatal error that stopped the node, or nil. See Options.Fatal.
+// Err returns the fatal error that stopped the node, or nil. See [Options.Fatal].
 func (n *Node) Err() error {
 	n.mu.Lock()
 	defer n.mu.Unlock()

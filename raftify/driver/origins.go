@@ -50,7 +50,7 @@ func (o *originTracker) record(h core.Header, addr netip.AddrPort) {
 	o.runs[h.From] = append(runs, runOrigin{h.Boot, h.Session, addr, time.Now()})
 }
 
-// sendsFrom reports whether a message from node id has arrived from ip within the last retryAfter.
+// sendsFrom reports whether a message from node id has arrived from ip within the last [retryAfter].
 func (o *originTracker) sendsFrom(id core.NodeID, ip netip.Addr) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -81,7 +81,7 @@ func (g *gossip) probe(ctx context.Context, id core.NodeID, addr, own string) (p
 	return p
 }
 
-// checkEcho sends record and reports whether the peer echoes it within tcpTimeout.
+// checkEcho sends record and reports whether the peer echoes it within [tcpTimeout].
 func (s *stream) checkEcho(record []byte) bool {
 	if s.SetDeadline(time.Now().Add(tcpTimeout)) != nil || s.writeRecord(record) != nil {
 		return false

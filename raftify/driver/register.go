@@ -11,7 +11,7 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// Errors that UpdateRegister can return, in addition to the errors from Options.ChangeRegister.
+// Errors that [Node.UpdateRegister] can return, in addition to the errors from [Options.ChangeRegister].
 var (
 	ErrNoRegister       = core.ErrNoRegister
 	ErrRegisterTooLong  = core.ErrRegisterTooLong
@@ -23,9 +23,9 @@ var (
 // and every later leader starts from this value or a value derived from it. A program can therefore record a decision
 // first and act on it later: no pause, clock error or leader change in between can lead to a different decision.
 //
-// The leader calls Options.ChangeRegister with the current value and the request. If that fails, UpdateRegister
+// The leader calls [Options.ChangeRegister] with the current value and the request. If that fails, UpdateRegister
 // returns the wrapped error together with the value against which the request was rejected. A request is applied again
-// if its response is lost, so ChangeRegister must be idempotent.
+// if its response is lost, so [Options.ChangeRegister] must be idempotent.
 //
 // UpdateRegister can be called on any member. While there is no leader, it blocks until ctx is done. After a context
 // error, the request may still be applied. An update costs two sequential fsyncs: first on the leader, and then on a
@@ -76,10 +76,10 @@ func (n *Node) UpdateRegister(ctx context.Context, request []byte) (value []byte
 }
 
 // ReadRegister returns the value of the register. The read is linearizable: it reflects every update that completed
-// before the call. See UpdateRegister for the errors.
+// before the call. See [Node.UpdateRegister] for the errors.
 func (n *Node) ReadRegister(ctx context.Context) ([]byte, error) { return n.UpdateRegister(ctx, nil) }
 
-// registerCalls tracks the UpdateRegister calls that are waiting for a response.
+// registerCalls tracks the [Node.UpdateRegister] calls that are waiting for a response.
 type registerCalls struct {
 	mu    sync.Mutex
 	calls map[uint64]chan []byte

@@ -49,7 +49,7 @@ func (r *resolver) resolve(addr string) (ap netip.AddrPort, ok bool) {
 	return r.resolveWithMaxAge(addr, refreshAfter)
 }
 
-// resolveWithMaxAge is like resolve, but starts a new lookup if the cached address is older than age.
+// resolveWithMaxAge is like [resolver.resolve], but starts a new lookup if the cached address is older than age.
 func (r *resolver) resolveWithMaxAge(addr string, age time.Duration) (ap netip.AddrPort, ok bool) {
 	if ap, err := netip.ParseAddrPort(addr); err == nil {
 		return ap, true

@@ -41,13 +41,13 @@ func encodeHighWaterMark(s core.HighWaterMark) []byte {
 	return b
 }
 
-// EncodeStatement returns the encoded form of a statement. It panics if the id is longer than Config allows.
+// EncodeStatement returns the encoded form of a statement. It panics if the id is longer than [Config] allows.
 func EncodeStatement(s core.Statement) []byte {
 	return append(encodeHighWaterMark(s.HighWaterMark), s.Sig...)
 }
 
-// ParseStatement decodes the output of EncodeStatement, and returns an error for any other input. It does not
-// verify the signature; use VerifyStatement for that. The result does not alias b.
+// ParseStatement decodes the output of [EncodeStatement], and returns an error for any other input. It does not
+// verify the signature; use [VerifyStatement] for that. The result does not alias b.
 func ParseStatement(b []byte) (core.Statement, error) {
 	var s core.Statement
 	if len(b) < statementFixedBytes || string(b[:len(statementPrefix)]) != statementPrefix {
@@ -97,8 +97,8 @@ func newStatementSigner(key ed25519.PrivateKey) func(core.HighWaterMark) []byte 
 }
 
 // publicKeyOf returns the public key that verifies the statements and exit notices of node id, or nil if it is
-// unknown. For this node, we derive it from our private key rather than trusting PeerKey, because only our own
-// signature can prove that our directory is stale.
+// unknown. For this node, we derive it from our private key rather than trusting [Options.PeerKey], because only our
+// own signature can prove that our directory is stale.
 func (n *Node) publicKeyOf(id core.NodeID) ed25519.PublicKey {
 	switch {
 	case id == n.cfg.ID && n.opt.NodeKey != nil:
@@ -125,13 +125,13 @@ func (n *Node) verifiedStatement(s *core.Statement) *core.Statement {
 }
 
 // HighWaterMark returns the most recent state that this process may have revealed to other nodes. If the node later
-// starts with older state, its directory is a stale copy (see core.HighWaterMark.StaleReason). An application can store
-// the result outside the directory to detect such a copy itself. HighWaterMark is safe for concurrent use, even after
-// Close.
+// starts with older state, its directory is a stale copy (see [core.HighWaterMark.StaleReason]). An application can
+// store the result outside the directory to detect such a copy itself. HighWaterMark is safe for concurrent use, even
+// after [Node.Close].
 func (n *Node) HighWaterMark() core.HighWaterMark { return *n.highWaterMark.Load() }
 
-// publishHighWaterMark updates the value that HighWaterMark returns. It must be called from the owner loop, or before
-// the loop starts.
+// publishHighWaterMark updates the value that [Node.HighWaterMark] returns. It must be called from the owner loop, or
+// before the loop starts.
 func (n *Node) publishHighWaterMark() {
 	if s := n.core.HighWaterMark(); s != *n.highWaterMark.Load() {
 		n.highWaterMark.Store(new(s)) // a copy, so that only a change allocates

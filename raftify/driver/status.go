@@ -19,7 +19,7 @@ type statusKey struct {
 	takingOver, transferring bool
 }
 
-// publishStatus makes the core's status visible to other goroutines, and wakes up watchers if its statusKey has
+// publishStatus makes the core's status visible to other goroutines, and wakes up watchers if its [statusKey] has
 // changed. It must be called from the owner loop, or before the loop starts.
 func (n *Node) publishStatus() {
 	s := n.core.Status()
@@ -50,7 +50,7 @@ func (n *Node) Changed() <-chan struct{} {
 }
 
 // Status returns the latest snapshot of the node's state, which may already be stale when it is returned. Its slices
-// are shared and must not be modified. To check the lease, use Lease instead.
+// are shared and must not be modified. To check the lease, use [Node.Lease] instead.
 func (n *Node) Status() core.Status { return *n.status.Load() }
 
 // State returns this node's role in the election.
@@ -60,7 +60,7 @@ func (n *Node) State() core.Role { return n.status.Load().Role }
 func (n *Node) Term() core.Term { return n.status.Load().Term }
 
 // Leader returns the leader of the current term, or "" if it is unknown. Use it to decide where to forward requests.
-// To act as the leader, use Leadership or Lease instead.
+// To act as the leader, use [Node.Leadership] or [Node.Lease] instead.
 func (n *Node) Leader() core.NodeID { return n.status.Load().Leader }
 
 // ID returns this node's id.
@@ -151,7 +151,8 @@ func (n *Node) Members() []Member {
 		}
 		v.Alive = v.Self || v.Heard && v.LastHeard < 2*n.timing.MinElection
 		if !v.Alive && s.Role != core.RoleLeader && live != nil {
-			// We expect messages from other members while there is no leader, and at all times if DemoteAfter is set.
+			// We expect messages from other members while there is no leader, and at all times if [Config.DemoteAfter]
+			// is set.
 			expected := v.Heard && (s.Leader == "" || n.cfg.DemoteAfter > 0)
 			v.Alive = v.Heard && v.LastHeard < 5*n.timing.MinElection || !expected && live.Alive(m.ID)
 		}
@@ -161,8 +162,8 @@ func (n *Node) Members() []Member {
 	return out
 }
 
-// LoopAge returns the time since the owner loop last ran, which is also the age of Status. The loop normally runs at
-// least once per heartbeat interval. LoopAge returns 0 before the loop's first iteration.
+// LoopAge returns the time since the owner loop last ran, which is also the age of [Node.Status]. The loop normally
+// runs at least once per heartbeat interval. LoopAge returns 0 before the loop's first iteration.
 func (n *Node) LoopAge() time.Duration {
 	last := n.repeater.lastTurn.load()
 	if last == (core.Instant{}) {
@@ -181,7 +182,7 @@ func (n *Node) Addr(id core.NodeID) string {
 	return m.Addr
 }
 
-// ServiceAddr returns the Config.ServiceAddr that node id most recently announced, or "". The address is only a hint,
+// ServiceAddr returns the [Config.ServiceAddr] that node id most recently announced, or "". The address is only a hint,
 // so the caller must authenticate whichever node responds there.
 func (n *Node) ServiceAddr(id string) string {
 	if live := n.liveness(); live != nil {
@@ -190,7 +191,7 @@ func (n *Node) ServiceAddr(id string) string {
 	return ""
 }
 
-// liveness returns the transport if it is open and implements Liveness, and nil otherwise.
+// liveness returns the transport if it is open and implements [Liveness], and nil otherwise.
 func (n *Node) liveness() Liveness {
 	n.mu.Lock()
 	defer n.mu.Unlock()

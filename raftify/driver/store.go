@@ -12,16 +12,16 @@ import (
 )
 
 var (
-	// ErrWrongID is returned by New when the store contains the state of a node with a different id.
+	// ErrWrongID is returned by [New] when the store contains the state of a node with a different id.
 	ErrWrongID = errors.New("the stored state belongs to another node")
-	// ErrStoreFailed is wrapped by the error that Options.Fatal receives when writing the hard state fails (R24).
+	// ErrStoreFailed is wrapped by the error that [Options.Fatal] receives when writing the hard state fails (R24).
 	ErrStoreFailed = errors.New("the store failed")
 )
 
 // Store persists the hard state, and orders its writes with all other durable writes of the application that owns it
-// (R1). A Store serves a single node. New calls Load once, before the first Save.
+// (R1). A Store serves a single node. [New] calls [Store.Load] once, before the first [Store.Save].
 //
-// Node.Close does not wait for queued writes. Before you start another node on the same state, close the store, which
+// [Node.Close] does not wait for queued writes. Before you start another node on the same state, close the store, which
 // does wait for them, and reopen it.
 type Store interface {
 	// Load returns the latest durable state, or nil if there is none. It returns an error if the state is corrupt.

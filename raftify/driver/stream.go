@@ -44,7 +44,7 @@ type stream struct {
 	secret         secret // the secret from which the out cipher is derived
 	out, in        cipher.AEAD
 	sent, received uint64
-	rest           []byte // decrypted data that Read has not returned yet
+	rest           []byte // decrypted data that [stream.Read] has not returned yet
 }
 
 // greeting returns this node's part of the handshake: 16 random bytes and its length-prefixed id.

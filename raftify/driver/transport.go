@@ -19,23 +19,23 @@ type Transport interface {
 	Close() error
 }
 
-// Liveness is optionally implemented by a Transport that knows which nodes appear to be alive and at which addresses.
+// Liveness is optionally implemented by a [Transport] that knows which nodes appear to be alive and at which addresses.
 // This information never affects elections.
 type Liveness interface {
 	Alive(id core.NodeID) bool
 	// DatagramsLost reports whether a node's messages are arriving only over TCP.
 	DatagramsLost(from core.NodeID) bool
-	// ServiceAddr returns the Config.ServiceAddr that a node most recently announced, or "".
+	// ServiceAddr returns the [Config.ServiceAddr] that a node most recently announced, or "".
 	ServiceAddr(id core.NodeID) string
 }
 
-// Stats holds a node's message and event counters, accumulated since New.
+// Stats holds a node's message and event counters, accumulated since [New].
 type Stats struct {
 	Sent         uint64 // messages passed to the transport
 	Received     uint64 // messages received and decoded
 	Malformed    uint64 // packets and connections that could not be authenticated or decoded
 	Replayed     uint64 // replayed datagrams, and attempts to start a session without the correct challenge
-	Dropped      uint64 // messages that the core ignored (core.ErrDropped)
+	Dropped      uint64 // messages that the core ignored ([core.ErrDropped])
 	BadSignature uint64 // exit notices and statements with an invalid signature
 	Overflow     uint64 // messages dropped because a queue was full
 	NoAddress    uint64 // messages not sent because the receiver's address is unknown

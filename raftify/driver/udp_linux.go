@@ -15,8 +15,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// udpSocket is a DatagramConn whose writes never block: they fail if the send buffer is full. It is safe for concurrent
-// use. It also avoids two thread wake-ups that package net causes for every heartbeat:
+// udpSocket is a [DatagramConn] whose writes never block: they fail if the send buffer is full. It is safe for
+// concurrent use. It also avoids two thread wake-ups that package net causes for every heartbeat:
 //
 //   - An ordinary system call wakes the runtime's monitor thread, which then polls every 20 µs in case the call blocks.
 //     Our calls never block, so we use raw system calls.
@@ -78,7 +78,7 @@ func wrapDescriptor(fd int, name string, nonblocking bool) (*os.File, syscall.Ra
 	return f, raw, errors.Join(modeErr, err)
 }
 
-// WriteToUDPAddrPort implements DatagramConn.
+// WriteToUDPAddrPort implements [DatagramConn].
 func (s *udpSocket) WriteToUDPAddrPort(b []byte, to netip.AddrPort) (int, error) {
 	var sendErr error
 	err := s.rawSocket.Control(func(fd uintptr) { sendErr = s.send(fd, b, to) })
@@ -115,7 +115,7 @@ func interfaceIndex(socket uintptr, zone string) uint32 {
 	return uint32(index)
 }
 
-// ReadFromUDPAddrPort implements DatagramConn. It blocks until a datagram arrives or the socket is closed.
+// ReadFromUDPAddrPort implements [DatagramConn]. It blocks until a datagram arrives or the socket is closed.
 func (s *udpSocket) ReadFromUDPAddrPort(b []byte) (int, netip.AddrPort, error) {
 	r := receiveCall{buf: b}
 	receive := r.run
@@ -164,13 +164,13 @@ func (r *receiveCall) run(fd uintptr) {
 	}
 }
 
-// Close implements DatagramConn.
+// Close implements [DatagramConn].
 func (s *udpSocket) Close() error { return errors.Join(s.epoll.Close(), s.socket.Close()) }
 
 // sockaddrBuffer contains a sockaddr_in or a sockaddr_in6; see ip(7) and ipv6(7). Both start with the address family.
 type sockaddrBuffer [unix.SizeofSockaddrInet6]byte
 
-// The offsets of the other fields in a sockaddrBuffer.
+// The offsets of the other fields in a [sockaddrBuffer].
 const (
 	portOffset  = 2
 	ipv4Offset  = 4

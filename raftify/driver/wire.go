@@ -20,7 +20,7 @@ const (
 	maxMessageBytes = 80 << 10
 )
 
-// EncodeMessage returns the encoded form of m. It returns an error if DecodeMessage would reject the result.
+// EncodeMessage returns the encoded form of m. It returns an error if [DecodeMessage] would reject the result.
 func EncodeMessage(m *core.Message) ([]byte, error) {
 	if len(m.Attachment) > maxAttachmentBytes {
 		return nil, fmt.Errorf("attachment has %d bytes, the limit is %d", len(m.Attachment), maxAttachmentBytes)
@@ -85,7 +85,7 @@ func appendMessage(m *core.Message) []byte {
 	return f.buf.Bytes()
 }
 
-// DecodeMessage decodes the output of EncodeMessage, and returns an error for any other input. The result does not
+// DecodeMessage decodes the output of [EncodeMessage], and returns an error for any other input. The result does not
 // alias b. DecodeMessage checks only the format; the core decides whether to accept the message.
 func DecodeMessage(b []byte) (core.Message, error) {
 	if len(b) == 0 || len(b) > maxMessageBytes || b[0] != wireVersion {

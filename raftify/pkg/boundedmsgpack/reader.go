@@ -12,11 +12,12 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 )
 
-// ErrMalformed is returned when the input does not have the structure that the Reader's caller expects.
+// ErrMalformed is returned when the input does not have the structure that the [Reader]'s caller expects.
 var ErrMalformed = errors.New("malformed data")
 
 // Reader reads a sequence of msgpack values. Errors are sticky: after the first error, all methods return zero values,
-// so the caller only needs to check Err or End once. Only the result of View aliases the input.
+// so the caller only needs to check [Reader.Err] or [Reader.End] once. Only the result of [Reader.View] aliases the
+// input.
 type Reader struct {
 	all  []byte
 	rest *bytes.Reader
@@ -24,13 +25,13 @@ type Reader struct {
 	err  error
 }
 
-// New returns a Reader for b.
+// New returns a [Reader] for b.
 func New(b []byte) *Reader {
 	r := bytes.NewReader(b)
 	return &Reader{all: b, rest: r, dec: msgpack.NewDecoder(r)}
 }
 
-// Fail records a validation error found by the caller, wrapping ErrMalformed. Only the first error is kept.
+// Fail records a validation error found by the caller, wrapping [ErrMalformed]. Only the first error is kept.
 func (r *Reader) Fail(format string, args ...any) {
 	if r.err == nil {
 		r.err = fmt.Errorf("%w: %s", ErrMalformed, fmt.Sprintf(format, args...))
@@ -67,7 +68,7 @@ func (r *Reader) Array(limit int) int {
 	return n
 }
 
-// ArrayOrNil is like Array, but also accepts nil. ok is false if the value is nil or an error has occurred.
+// ArrayOrNil is like [Reader.Array], but also accepts nil. ok is false if the value is nil or an error has occurred.
 func (r *Reader) ArrayOrNil(limit int) (n int, ok bool) {
 	if r.err != nil {
 		return 0, false
@@ -120,7 +121,7 @@ func (r *Reader) Bytes(limit int) []byte {
 	return append(make([]byte, 0, len(view)), view...)
 }
 
-// View is like Bytes, but returns a slice of the input instead of a copy.
+// View is like [Reader.Bytes], but returns a slice of the input instead of a copy.
 func (r *Reader) View(limit int) []byte {
 	if r.err != nil {
 		return nil

@@ -63,7 +63,7 @@ func (h Hosts) isLocalName(host string) bool {
 	if _, err := netip.ParseAddr(host); err == nil || host == "" || strings.Contains(host, "localhost") {
 		return false
 	}
-	machine, _ := os.Hostname() // if this fails, only Self identifies this machine
+	machine, _ := os.Hostname() // if this fails, only [Hosts.Self] identifies this machine
 	machine, _, _ = strings.Cut(machine, ".")
 	first, _, _ := strings.Cut(host, ".")
 	return strings.EqualFold(host, hostOf(h.Self)) || strings.EqualFold(first, machine)

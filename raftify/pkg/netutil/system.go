@@ -22,7 +22,7 @@ type System struct {
 	KeepAlive net.KeepAliveConfig
 }
 
-// Listen calls [net.ListenConfig.Listen] with the KeepAlive settings of s.
+// Listen calls [net.ListenConfig.Listen] with the [System.KeepAlive] settings of s.
 func (s System) Listen(ctx context.Context, network, address string) (net.Listener, error) {
 	return (&net.ListenConfig{KeepAliveConfig: s.KeepAlive}).Listen(ctx, network, address)
 }
@@ -32,7 +32,7 @@ func (System) ListenPacket(ctx context.Context, network, address string) (net.Pa
 	return new(net.ListenConfig).ListenPacket(ctx, network, address)
 }
 
-// DialContext opens a TCP or UDP connection from Source.
+// DialContext opens a TCP or UDP connection from [System.Source].
 func (s System) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
 	// Dialer.LocalAddr would make destinations of the other family unreachable. Control runs after the name lookup,
 	// once for each address, so it can decide for each of them.
