@@ -23,16 +23,16 @@ const backgroundPause = 30 * time.Second
 // To be able to delay compactions it acts as Pebble's compaction scheduler, and runs one compaction at a time.
 type backgroundMonitor struct {
 	db    pebble.DBForCompaction
-	open  context.Context // canceled by Unregister
+	open  context.Context // canceled by [backgroundMonitor.Unregister]
 	close context.CancelFunc
 	// scheduling is held while [backgroundMonitor.scheduleNext] starts a compaction, so that no compaction starts after
-	// Unregister returns.
+	// [backgroundMonitor.Unregister] returns.
 	scheduling sync.Mutex
 
 	mu            sync.Mutex
 	running       bool  // a compaction is running, or we are pausing after a failure
 	refused       bool  // another compaction was refused and is waiting to run
-	compactionErr error // set by a failed compaction, cleared by Done
+	compactionErr error // set by a failed compaction, cleared by [backgroundMonitor.Done]
 	failure       error // the latest error from any background work
 	failedAt      time.Time
 	corrupted     map[string]bool // paths of corrupt table files
@@ -69,8 +69,8 @@ func (b *backgroundMonitor) withLock(f func()) {
 	f()
 }
 
-// onError records a background read error (failStopFS handles write errors) and sleeps to delay Pebble's retry. Pebble
-// holds its lock while it reports a failed compaction, so in that case Done sleeps instead.
+// onError records a background read error ([failStopFS] handles write errors) and sleeps to delay Pebble's retry.
+// Pebble holds its lock while it reports a failed compaction, so in that case [backgroundMonitor.Done] sleeps instead.
 func (b *backgroundMonitor) onError(err error) {
 	b.mu.Lock()
 	b.failure = err
@@ -153,13 +153,13 @@ func (b *backgroundMonitor) Done() {
 }
 
 // scheduleNext offers the free compaction slot to Pebble. If no compaction is waiting, it releases the slot for the
-// next TrySchedule call.
+// next [backgroundMonitor.TrySchedule] call.
 func (b *backgroundMonitor) scheduleNext() {
 	b.scheduling.Lock()
 	defer b.scheduling.Unlock()
 	for b.open.Err() == nil && !b.db.Schedule(b) {
-		// TrySchedule may have refused a compaction after Schedule found nothing to run. If so, keep the slot and
-		// offer it again.
+		// [backgroundMonitor.TrySchedule] may have refused a compaction after Schedule found nothing to run. If so,
+		// keep the slot and offer it again.
 		b.mu.Lock()
 		again := b.refused
 		b.running = again

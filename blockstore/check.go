@@ -30,7 +30,7 @@ func (s *Store) Check() (err error) {
 	return cmp.Or(s.checkFiles(), s.background.check(s.opts.FS))
 }
 
-// checkFiles returns ErrFilesLost if a required file is missing, or if the journal on disk is no longer the file that
+// checkFiles returns [ErrFilesLost] if a required file is missing, or if the journal on disk is no longer the file that
 // the store opened.
 func (s *Store) checkFiles() error {
 	missing := s.neededFiles()

@@ -22,8 +22,8 @@ func (s *Store) RecordGenesis(source [32]byte) error {
 	return nil
 }
 
-// GenesisFrom returns the genesis block if RecordGenesis recorded it for this source hash, and nil otherwise. It reads
-// from disk.
+// GenesisFrom returns the genesis block if [Store.RecordGenesis] recorded it for this source hash, and nil otherwise.
+// It reads from disk.
 func (s *Store) GenesisFrom(source [32]byte) (*block.Block, error) {
 	return genesisFrom(s.db, s, source)
 }
@@ -49,7 +49,7 @@ func genesisFrom(db database, blocks blockReader, source [32]byte) (*block.Block
 	return b, nil
 }
 
-// genesisRecord is the record that RecordGenesis writes.
+// genesisRecord is the record that [Store.RecordGenesis] writes.
 type genesisRecord struct{ source, hash block.Hash }
 
 func decodeGenesisRecord(rec []byte) (n genesisRecord, err error) {

@@ -49,7 +49,7 @@ func decodeImport(b []byte) (ImportState, error) {
 // Recovery returns a copy of the most recently written [Batch.Recovery] value, or nil if there is none.
 func (s *Store) Recovery() []byte { return bytes.Clone(s.summary.Load().recovery) }
 
-// addRecovery applies the batch's Recovery and Recertify fields.
+// addRecovery applies [Batch.Recovery] and [Batch.Recertify].
 func (g *group) addRecovery(b Batch) {
 	if b.Recovery != nil {
 		g.next.recovery = bytes.Clone(b.Recovery)

@@ -34,7 +34,7 @@ func (p chainPosition) append(b []byte) []byte {
 	return append(b, p.tip[:]...)
 }
 
-// decodeChainPosition decodes the first chainPositionBytes of b.
+// decodeChainPosition decodes the first [chainPositionBytes] of b.
 func decodeChainPosition(b []byte) chainPosition {
 	return chainPosition{
 		syncedTerm: binary.BigEndian.Uint64(b), height: block.Height(binary.BigEndian.Uint64(b[8:])),

@@ -12,7 +12,7 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// journalScan holds the records that scanJournal found in the journal file.
+// journalScan holds the records that [scanJournal] found in the journal file.
 type journalScan struct {
 	exists bool
 	bytes  int // size of the file
@@ -32,7 +32,7 @@ type journalScan struct {
 // scanJournal reads the journal of a directory. It does not compare the records with the database.
 func scanJournal(fs vfs.FS, dir string) (*journalScan, error) {
 	f := &journalScan{copies: map[uint64]groupCopy{}}
-	// Disable readahead, so that the file enters the page cache one page at a time. See createChunkBytes for why.
+	// Disable readahead, so that the file enters the page cache one page at a time. See [createChunkBytes] for why.
 	file, err := fs.Open(fs.PathJoin(dir, journalName), vfs.RandomReadsOption)
 	if errors.Is(err, os.ErrNotExist) {
 		return f, nil

@@ -224,7 +224,7 @@ func checkTxIndex(db database, op string, tx block.Hash, h block.Height, index i
 	return nil
 }
 
-// missingAsCorruption turns ErrNotFound for a record that must exist into a CorruptionError.
+// missingAsCorruption turns [ErrNotFound] for a record that must exist into a [CorruptionError].
 func missingAsCorruption(h block.Height, err error) error {
 	if errors.Is(err, ErrNotFound) {
 		return &CorruptionError{Op: "check tail", Height: h, Err: err}

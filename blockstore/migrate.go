@@ -14,7 +14,7 @@ import (
 //
 //  1. Prefer self-describing records and read both the old and the new layout, so that no migration is needed. Entries
 //     in the application state are part of the chain and are never migrated.
-//  2. Otherwise, increment formatVersion and add a migration from the old version to knownFormats. Crash recovery
+//  2. Otherwise, increment [formatVersion] and add a migration from the old version to [knownFormats]. Crash recovery
 //     (recovery.go) runs before the migration, so the records that it reads must be readable in both formats.
 //  3. Run `make fixture`, which adds a directory in the new format to node/apptest/testdata. Never delete an old
 //     fixture: the tests open all of them.
@@ -115,7 +115,7 @@ func (m *migrator) step(format uint64) (err error) {
 		b.Commit(pebble.Sync))
 }
 
-// logProgress logs the migration's progress, at most once per migrationReportInterval.
+// logProgress logs the migration's progress, at most once per [migrationReportInterval].
 func (m *migrator) logProgress(s migration, cursor []byte) {
 	if now().Sub(m.reported) < migrationReportInterval {
 		return

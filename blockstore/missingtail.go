@@ -105,7 +105,7 @@ func (g *group) dropReplacedBlocks(h block.Height, hash block.Hash) {
 	}
 }
 
-// clearMissingTail clears missingTail once the chain has reached or passed the promised position, either because the
+// clearMissingTail clears [missingTail] once the chain has reached or passed the promised position, either because the
 // missing blocks were fetched again or because a later leader's chain replaced them. It deletes any records that
 // remain above the tip.
 func (g *group) clearMissingTail() {

@@ -12,7 +12,7 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// memTableBytes is the size of a Pebble memtable, which bounds how much of the WAL Open has to replay. Pebble writes
+// memTableBytes is the size of a Pebble memtable, which bounds how much of the WAL [Open] has to replay. Pebble writes
 // batches larger than half this size through a slower path.
 const memTableBytes = 32 << 20
 
@@ -50,8 +50,8 @@ func pebbleOptions(fs vfs.FS, cache *pebble.Cache, log zerolog.Logger, fatal fun
 	return opts
 }
 
-// pebbleLogger forwards Pebble's log output to our logger. Its Fatalf does not exit, because the store's owner decides
-// when the process exits.
+// pebbleLogger forwards Pebble's log output to our logger. Its [pebbleLogger.Fatalf] does not exit, because the store's
+// owner decides when the process exits.
 type pebbleLogger struct {
 	log   zerolog.Logger
 	fatal func(error)
@@ -69,7 +69,7 @@ func (l pebbleLogger) Fatalf(format string, args ...any) { l.fatal(fmt.Errorf(fo
 
 // database is a [pebble.Reader]: a database, a snapshot or an indexed batch.
 //
-// The fields and methods of [Store] and [Reader] use database and writeBatch instead of Pebble's own types to keep
+// The fields and methods of [Store] and [Reader] use database and [writeBatch] instead of Pebble's own types to keep
 // builds fast. The Go compiler instantiates every generic type that it can reach from an imported type, even through
 // unexported fields and methods. With Pebble's internals, that takes over a second for each package that uses a store.
 type database interface {
@@ -108,7 +108,7 @@ func readError(op string, err error) error {
 	return fmt.Errorf("%s: %w", op, err)
 }
 
-// get returns a copy of the value stored under key. It returns ErrNotFound if the key does not exist, and a
+// get returns a copy of the value stored under key. It returns [ErrNotFound] if the key does not exist, and a
 // *CorruptionError if the value is corrupt.
 func get(db database, op string, key []byte) ([]byte, error) {
 	v, closer, err := db.Get(key)

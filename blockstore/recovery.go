@@ -32,7 +32,7 @@ import (
 // acknowledged) until the chain reaches it again (R25).
 //
 // Pebble itself detects corruption in the synced part of its WAL, because each WAL chunk records how far the log had
-// been synced. By the time Open returns, Pebble has flushed everything that it replayed, so data that was readable
+// been synced. By the time [Open] returns, Pebble has flushed everything that it replayed, so data that was readable
 // after one crash cannot be lost in the next (R24).
 
 // recoveryPlan describes what must be restored from the journal to bring the database up to date after a crash.

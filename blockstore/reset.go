@@ -17,7 +17,8 @@ func (s *Store) MarkStateCorrupt() error {
 	return nil
 }
 
-// StateCorrupt reports whether MarkStateCorrupt has been called since the last ResetState. It reads from disk.
+// StateCorrupt reports whether [Store.MarkStateCorrupt] has been called since the last [Store.ResetState]. It reads
+// from disk.
 func (s *Store) StateCorrupt() (bool, error) {
 	_, marked, err := readOptional(s.db, "load corruption flag", metaStateCorrupt, decodeOpaque)
 	return marked, err

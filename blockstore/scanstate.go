@@ -24,7 +24,7 @@ var errUnbalanced = errors.New("the stored state nodes do not match the referenc
 
 // ScanState returns nil if every state node of checkpoint c is intact. It is much cheaper than [Store.WalkState],
 // because it reads the nodes in storage order; see [merkle.Tally]. An error does not prove that c is corrupt, since it
-// may be caused by a node that c does not use. WalkState decides that, and identifies the node.
+// may be caused by a node that c does not use. [Store.WalkState] decides that, and identifies the node.
 //
 // ScanState regularly calls pause with the approximate number of bytes read since the previous call, and stops if pause
 // returns an error. It reads from a database snapshot, so checkpoints and pruning may continue, but deleted data stays
@@ -45,7 +45,7 @@ func (s *Store) ScanState(c Checkpoint, pause func(size int) error) (err error) 
 	return nil
 }
 
-// stateScan holds the state of one ScanState call.
+// stateScan holds the state of one [Store.ScanState] call.
 type stateScan struct {
 	snapshot database
 	tally    *merkle.Tally
@@ -68,8 +68,8 @@ func (sc *stateScan) each(from, to []byte, visit func(key, rec []byte) error) (e
 	return nil
 }
 
-// step visits about scanStepBytes of records, and returns the next key, or nil at the end of the range. Each step uses
-// a new iterator, because an open iterator pins memtables and table files.
+// step visits about [scanStepBytes] of records, and returns the next key, or nil at the end of the range. Each step
+// uses a new iterator, because an open iterator pins memtables and table files.
 func (sc *stateScan) step(from, to []byte, visit func(key, rec []byte) error) (next []byte, err error) {
 	it, err := newIter(sc.snapshot, &pebble.IterOptions{LowerBound: from, UpperBound: to})
 	if err != nil {
@@ -106,8 +106,8 @@ func (sc *stateScan) addNode(key, rec []byte) error {
 	return sc.tally.Add(id, rec)
 }
 
-// removeRetired removes the listed nodes from the tally. Skipping them in addNode would save the lookups, but would
-// keep all of their ids in memory, and a snapshot install can retire an entire state.
+// removeRetired removes the listed nodes from the tally. Skipping them in [stateScan.addNode] would save the lookups,
+// but would keep all of their ids in memory, and a snapshot install can retire an entire state.
 func (sc *stateScan) removeRetired(_, list []byte) error {
 	ids, err := decodeIDs(list)
 	if err != nil {

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Stats holds counters since Open, for metrics.
+// Stats holds counters since [Open], for metrics.
 type Stats struct {
 	// Batches is the number of batches written, Groups the number of write groups that they were merged into, and
 	// Syncs the number of groups that required an fdatasync.
@@ -26,7 +26,7 @@ type Stats struct {
 	CacheHits, CacheMisses uint64
 }
 
-// SyncBounds returns the upper bounds of Stats.SyncBuckets: from 128 µs, doubling, to about 8 s.
+// SyncBounds returns the upper bounds of [Stats.SyncBuckets]: from 128 µs, doubling, to about 8 s.
 func SyncBounds() []time.Duration {
 	bounds := make([]time.Duration, 17)
 	for i := range bounds {

@@ -45,8 +45,8 @@ func (p *SubtreeWriter) NextNeeded() (pos []byte, hash merkle.Hash, ok bool) {
 	return w.pos, w.hash, true
 }
 
-// Add adds the encoded node that NextNeeded asked for. If enc is any other node, it returns [ErrWrongNode] and changes
-// nothing.
+// Add adds the encoded node that [SubtreeWriter.NextNeeded] asked for. If enc is any other node, it returns
+// [ErrWrongNode] and changes nothing.
 func (p *SubtreeWriter) Add(enc []byte) error {
 	pos, hash, ok := p.NextNeeded()
 	if !ok || merkle.HashNode(enc) != hash {
@@ -72,8 +72,8 @@ func (p *SubtreeWriter) Add(enc []byte) error {
 	return p.writeCompleteNodes()
 }
 
-// Link supplies the node that NextNeeded asked for by referring to a subtree that is already stored. id must come from
-// [SnapshotWriter.Find], or from Commit on another SubtreeWriter.
+// Link supplies the node that [SubtreeWriter.NextNeeded] asked for by referring to a subtree that is already stored. id
+// must come from [SnapshotWriter.Find], or from [SubtreeWriter.Commit] on another SubtreeWriter.
 func (p *SubtreeWriter) Link(id merkle.NodeID) error {
 	_, _, ok := p.NextNeeded()
 	invariant(ok && id > 0, "link to node %d at a position where no node is expected", id)

@@ -84,7 +84,7 @@ func (w *walSyncer) syncCount() uint64 {
 	return w.syncs
 }
 
-// isStalled reports whether the sync in progress has been running for longer than walStallTimeout.
+// isStalled reports whether the sync in progress has been running for longer than [walStallTimeout].
 func (w *walSyncer) isStalled() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -124,7 +124,7 @@ func (w *walSyncer) run() {
 	}
 }
 
-// sync syncs all groups written to the WAL so far. It blocks forever if the file system has failed (see failStopFS).
+// sync syncs all groups written to the WAL so far. It blocks forever if the file system has failed (see [failStopFS]).
 func (w *walSyncer) sync() {
 	w.mu.Lock()
 	seq := w.written
@@ -154,7 +154,8 @@ func (w *walSyncer) flush() (err error) {
 	return nil
 }
 
-// setSynced records that the WAL has synced all groups up to seq, and wakes the callers waiting on nextSync.
+// setSynced records that the WAL has synced all groups up to seq, and wakes the callers waiting on
+// [walSyncer.nextSync].
 func (w *walSyncer) setSynced(seq uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

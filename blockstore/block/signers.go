@@ -21,7 +21,7 @@ const (
 	MaxRootKeys = 16
 	// MaxRotations is the maximum number of processor key rotations over the life of a chain.
 	MaxRotations = 4096
-	// reservedRotations is how many of the MaxRotations are reserved for grants signed by the root keys, so that an
+	// reservedRotations is how many of the [MaxRotations] are reserved for grants signed by the root keys, so that an
 	// attacker with a stolen processor key cannot use up all rotations.
 	reservedRotations = 256
 	// maxSerialStep limits how far one grant can advance the serial, so that a single grant cannot exhaust the serial
@@ -179,8 +179,8 @@ type Root struct {
 }
 
 // Signers is the history of the processor keys that sign a chain's blocks (PROTOCOL K1). First and Root come from the
-// genesis file. Rotations must only be added through Append and Merge, which verify them. A Signers value is
-// immutable.
+// genesis file. [Signers.Rotations] must only be added through [Signers.Append] and [Signers.Merge], which verify them.
+// A Signers value is immutable.
 type Signers struct {
 	First     Key
 	Root      Root
@@ -270,7 +270,7 @@ func (s Signers) acceptanceBytes(genesis Hash, r Rotation) []byte {
 	return slices.Concat([]byte(acceptDomain), genesis[:], previous[:], own[:len(own)-SignatureBytes])
 }
 
-// Accept returns r with its Acceptance signed by key, the new processor key, so that r can be appended to s.
+// Accept returns r with its [Rotation.Acceptance] signed by key, the new processor key, so that r can be appended to s.
 func (s Signers) Accept(genesis Hash, r Rotation, key ed25519.PrivateKey) Rotation {
 	r.Acceptance = Signature(sign(key, s.acceptanceBytes(genesis, r)))
 	return r

@@ -44,7 +44,7 @@ type cacheShard struct {
 // location locates a cache entry by segment number and offset. Each queue numbers its segments independently.
 type location struct {
 	segment uint32
-	at      uint32 // offset in the segment << locationBits, plus the flags below
+	at      uint32 // offset in the segment << [locationBits], plus the flags below
 }
 
 const (

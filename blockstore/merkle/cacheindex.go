@@ -4,7 +4,7 @@ import "math/bits"
 
 // index maps node ids to their locations in one cache shard. It is an open-addressing hash table with linear probing
 // and no pointers, so a lookup usually touches a single CPU cache line. All ids in a shard are congruent modulo
-// cacheShards. The zero value is an empty index.
+// [cacheShards]. The zero value is an empty index.
 type index struct {
 	slots []slot // length is a power of two; load factor is at most 3/4
 	used  int

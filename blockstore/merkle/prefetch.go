@@ -1,6 +1,6 @@
 package merkle
 
-// readsPerPause is the number of nodes that Prefetch reads between calls to its throttle callback.
+// readsPerPause is the number of nodes that [Map.Prefetch] reads between calls to its throttle callback.
 const readsPerPause = 256
 
 // Prefetch warms the cache, so that block execution does not wait for disk reads after a restart. It loads nodes level
@@ -21,7 +21,7 @@ func (m *Map) Prefetch(throttle func() error) error {
 	return nil
 }
 
-// prefetcher holds the state of one Prefetch call. It walks the tree from the root once for each level.
+// prefetcher holds the state of one [Map.Prefetch] call. It walks the tree from the root once for each level.
 type prefetcher struct {
 	tree     *tree
 	throttle func() error

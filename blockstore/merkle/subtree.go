@@ -173,8 +173,8 @@ func (m *Map) RetiredBy(next *Map, fn func(id NodeID) error) error {
 	return m.tree.retiredBy(ref{link: m.root}, nil, next.tree, refAtDepth{ref: ref{link: next.root}}, fn)
 }
 
-// retiredBy implements RetiredBy for the subtree r at position pos. other is a node in the tree next, at or above that
-// position.
+// retiredBy implements [Map.RetiredBy] for the subtree r at position pos. other is a node in the tree next, at or above
+// that position.
 func (t *tree) retiredBy(r ref, pos []byte, next *tree, other refAtDepth, fn func(id NodeID) error) error {
 	other, err := next.descend(other, pos)
 	if err != nil {

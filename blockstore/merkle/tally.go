@@ -17,7 +17,7 @@ type Tally struct {
 	sum  uint64
 }
 
-// NewTally returns a Tally for the map with the given root hash and root id.
+// NewTally returns a [Tally] for the map with the given root hash and root id.
 func NewTally(root Hash, id NodeID) *Tally {
 	t := &Tally{seed: maphash.MakeSeed()}
 	if root != EmptyRoot() {
