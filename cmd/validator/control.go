@@ -112,9 +112,9 @@ func (c *controlServer) handleTransfer(ctx context.Context, r transferRequest) (
 // handleMemberChange removes a machine from the cluster, or allows a previously removed machine to rejoin. Only the
 // leader can do either; a follower responds with the leader's ID.
 //
-// On a machine with an empty data directory, member succeeds without doing anything: the machine does not belong to a
-// cluster yet, so the command only has to edit its config. This lets the remaining machines form a new cluster without
-// a machine that is permanently lost.
+// On a machine with an empty data directory, handleMemberChange succeeds without doing anything: the machine does not
+// belong to a cluster yet, so the command only has to edit its config. This lets the remaining machines form a new
+// cluster without a machine that is permanently lost.
 func (c *controlServer) handleMemberChange(ctx context.Context, r memberRequest) (memberResponse, error) {
 	node, id := c.cluster.node, core.NodeID(r.ID)
 	if s := node.Status(); s.Cfg.Version.Ver == 0 && s.Leader == "" {

@@ -34,7 +34,7 @@ func readGenesis(path string) (string, *signstate.Genesis, error) {
 
 // hasStarted reports whether the chain with genesis g has started, meaning that some node has a block of that chain or
 // a vote by the validator. A node that reports a different chain ID is assumed to be waiting for its upgrade, and is
-// not queried again. started returns errNoRPC if no node responds.
+// not queried again. hasStarted returns errNoRPC if no node responds.
 func (r *chainReader) hasStarted(ctx context.Context, g *signstate.Genesis) (bool, error) {
 	var started, responded bool
 	var requested []rpcClient

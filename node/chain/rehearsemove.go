@@ -147,8 +147,8 @@ func (m *Map[K, V]) unavailableOrders(r Reader) (found []MapOrder, err error) {
 	return found, nil
 }
 
-// isOrderUnavailable reports whether batch would have to sort more than maxUnmoved entries for some range in the order
-// o.
+// isOrderUnavailable reports whether [mapMigration.nextBatch] would have to sort more than maxUnmoved entries for some
+// range in the order o.
 func (m *mapMigration[OldK, OldV, K, V]) isOrderUnavailable(r Reader, o *order[K, V]) (_ bool, err error) {
 	count := 0
 	switch old := m.equivalentOrder(o); {

@@ -26,9 +26,9 @@ type AddResult struct {
 }
 
 // AddMembers writes the files for new nodes and invites them to the cluster. A new node may reuse the ID and address of
-// a removed node. Add is idempotent: it skips a node that is already a member at the given address, and an invited node
-// whose files are still in its output directory. Any other invited node gets a new key. If AddMembers fails, it removes
-// the files that it wrote.
+// a removed node. AddMembers is idempotent: it skips a node that is already a member at the given address, and an
+// invited node whose files are still in its output directory. Any other invited node gets a new key. If AddMembers
+// fails, it removes the files that it wrote.
 func (n *Node) AddMembers(ctx context.Context, nodes []config.NodeSpec) ([]AddResult, error) {
 	if err := n.Call(ctx, http.MethodGet, "/status", nil, new(api.Status)); err != nil {
 		return nil, err

@@ -26,8 +26,8 @@ import (
 
 var receiver = ethsig.Address{0xaa, 1}
 
-// payAll calls Pay for each unpaid withdrawal, as a submitter does on every poll. It returns the number of outstanding
-// payments, and any errors.
+// payAll calls [relay] for each unpaid withdrawal, as a submitter does on every poll. It returns the number of
+// outstanding payments, and any errors.
 func payAll(w *testEnv, c *evm.Client, first, last uint64) (left int, failed []error) {
 	w.Helper()
 	var ids []uint64
