@@ -37,7 +37,7 @@ func TestEveryKeyIsRead(t *testing.T) {
 	// These keys exist only so that a raftify.json can be pasted into the config.
 	withoutEffect := []string{"raftify.id", "raftify.encrypt"}
 
-	program := typeCheck(t, modulePath+"node/cli")
+	program := typeCheck(t, modulePath+"cmd/baton")
 	read := program.fieldsRead()
 	for key, field := range program.keyFields("", reflect.TypeFor[Config]()) {
 		switch exempt := slices.Contains(withoutEffect, key); {

@@ -16,12 +16,11 @@
 // releases. Everything else, including Node and Replica, may change in any release. docs/COMPATIBILITY.md lists the
 // other stable names, which are in these packages:
 //
-//	node/cli         Main, which turns an application into a complete binary
-//	node/cli/custom  Main with a choice of modules: node/modules/index, s3 and demo
-//	node/chain       the API for applications
-//	node/apptest     test helpers for applications
-//	node/client      the HTTP API client, including the node/api and blockstore/block types in its signatures
-//	raftify          leader election as a standalone library
+//	node/cli      Main, which turns an application into a complete binary
+//	node/chain    the API for applications
+//	node/apptest  test helpers for applications
+//	node/client   the HTTP API client, including the node/api and blockstore/block types in its signatures
+//	raftify       leader election as a standalone library
 //
 // All other packages of this module may change in any release. So may everything related to the bridge, including its
 // names in the packages above (see docs/COMPATIBILITY.md).

@@ -4,9 +4,8 @@ package main
 import (
 	"github.com/baton-ha/baton/cmd/example/shop"
 	"github.com/baton-ha/baton/node/cli"
-	"github.com/baton-ha/baton/node/cli/custom"
-	"github.com/baton-ha/baton/node/modules/demo"
+	_ "github.com/baton-ha/baton/node/modules/demo"  // optional: the demo command
+	_ "github.com/baton-ha/baton/node/modules/index" // optional: the SQL index
 )
 
-// main adds the demo command to the standard modules. Your own binary needs only cli.Main("shop", shop.New()).
-func main() { custom.Main("shop", append(cli.Modules(), demo.Module{}), shop.New()) }
+func main() { cli.Main("shop", shop.New()) }

@@ -8,22 +8,18 @@
 // method, which [chain.Handlers] provides, each message type gets a tx subcommand. To add other commands, implement
 // [Commander].
 //
-// [Main] links the modules bridge, index and s3. To leave out modules and their dependencies, call custom.Main with
-// the modules that you need:
+// The binary contains only the s3 module. To add the SQL index or the bridge, import its module in the main package:
 //
-//	func main() { custom.Main("shop", []custom.Module{index.Module{}}, shop.New()) }
-//
-// The packages bridge, index, s3 and demo in node/modules provide one module each.
+//	import _ "github.com/baton-ha/baton/node/modules/index"
+//	import _ "github.com/baton-ha/baton/node/modules/bridge"
 package cli
 
 import (
 	"github.com/spf13/cobra"
 
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/cli/custom"
-	"github.com/baton-ha/baton/node/modules/bridge"
-	"github.com/baton-ha/baton/node/modules/index"
-	"github.com/baton-ha/baton/node/modules/s3"
+	"github.com/baton-ha/baton/node/internal/cli/command"
+	_ "github.com/baton-ha/baton/node/modules/s3" // every binary can back up to an object store
 )
 
 // Commander is implemented by applications that add their own commands. A command with the same name as a built-in
@@ -32,10 +28,4 @@ type Commander interface{ Commands() []*cobra.Command }
 
 // Main runs the command given in os.Args and exits the process. name is the name of the binary, and versions lists the
 // code versions of the application, latest first.
-func Main(name string, versions ...chain.App) { custom.Main(name, Modules(), versions...) }
-
-// Modules returns the modules that [Main] links. The demo module is left out, because it would add a load generator to
-// every binary.
-func Modules() []custom.Module {
-	return []custom.Module{bridge.Module{}, index.Module{}, s3.Module{}}
-}
+func Main(name string, versions ...chain.App) { command.Main(name, command.Registered(), versions...) }

@@ -8,7 +8,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/cli"
 	"github.com/baton-ha/baton/node/internal/cli/command"
 )
 
@@ -21,7 +20,7 @@ func (shop) Name() string                                 { return "shop" }
 func (shop) CodeVersion() string                          { return "shop-1" }
 func (shop) Genesis(*chain.Context, *chain.Genesis) error { return nil }
 
-// Commands implements [cli.Commander]. It adds the command "shop catalog" to the built-in commands.
+// Commands implements cli.Commander. It adds the command "shop catalog" to the built-in commands.
 func (shop) Commands() []*cobra.Command {
 	return []*cobra.Command{{
 		Use: "catalog", Short: "List the items for sale",
@@ -36,7 +35,7 @@ func Example() {
 	//	cli.Main("shop", newShop())
 	//
 	// Main reads os.Args and exits the process, so the example calls the code behind it instead.
-	binary := command.New("shop", cli.Modules(), newShop())
+	binary := command.New("shop", command.Registered(), newShop())
 	status := binary.Execute(context.Background(), []string{"catalog"}, os.Stdout, os.Stderr)
 	fmt.Println("exit status", status)
 	// Output:

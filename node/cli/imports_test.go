@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -13,10 +14,16 @@ import (
 
 const module = "github.com/baton-ha/baton/"
 
-// linked returns the import paths of a package and of all its transitive dependencies.
+// linked returns the import paths of a package in this repository and of all its transitive dependencies.
 func linked(t *testing.T, pkg string) []string {
 	t.Helper()
-	out, err := exec.CommandContext(t.Context(), "go", "list", "-deps", module+pkg).CombinedOutput()
+	return listDeps(t, module+pkg)
+}
+
+// listDeps is like linked, for any import path or Go file.
+func listDeps(t *testing.T, target string) []string {
+	t.Helper()
+	out, err := exec.CommandContext(t.Context(), "go", "list", "-deps", target).CombinedOutput()
 	if err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
@@ -31,14 +38,13 @@ func TestModulesAreOptional(t *testing.T) {
 	const sim = module + "node/internal/sim"
 	const demo = module + "node/internal/modules/demo"
 	for pkg, absent := range map[string][]string{
-		"node/cli":            {demo, sim, bridge + "/bridgeload"}, // the load generators are sim/load and bridgeload
-		"cmd/baton":           {bridge + "/devchain", bridge + "/bridgeload", sim + "/aged"},
-		"node/cli/custom":     {ledger, bridge, index, s3, sqlite, postgres, minio, sim},
-		"node/modules/bridge": {index, s3, sqlite, postgres, minio, sim},
-		"node/modules/index":  {bridge + "/evm", bridge + "/devchain", s3, minio, sim}, // it reads the bridge's ledger
-		"node/modules/s3":     {ledger, bridge, index, sqlite, postgres, sim},
-		"node/apptest":        {sqlite, postgres, minio},
-		"cmd/example/payer":   {module + "config", postgres},
+		"cmd/baton":                 {bridge + "/devchain", bridge + "/bridgeload", sim + "/aged"},
+		"node/internal/cli/command": {ledger, bridge, index, s3, demo, sqlite, postgres, minio, sim},
+		"node/modules/bridge":       {index, s3, sqlite, postgres, minio, sim},
+		"node/modules/index":        {bridge + "/evm", bridge + "/devchain", s3, minio, sim}, // it reads the ledger
+		"node/modules/s3":           {ledger, bridge, index, sqlite, postgres, sim},
+		"node/apptest":              {sqlite, postgres, minio},
+		"cmd/example/payer":         {module + "config", postgres},
 	} {
 		for _, path := range linked(t, pkg) {
 			for _, prefix := range absent {
@@ -46,6 +52,53 @@ func TestModulesAreOptional(t *testing.T) {
 					t.Errorf("%s links %s", pkg, path)
 				}
 			}
+		}
+	}
+}
+
+// modulesAmong returns the sorted names of the modules in a list of import paths.
+func modulesAmong(paths []string) (names []string) {
+	for _, path := range paths {
+		if name, ok := strings.CutPrefix(path, module+"node/modules/"); ok && !strings.Contains(name, "/") {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
+// The README's program asks for no module, so it must not compile the bridge or a database driver.
+func TestReadmeProgramLinksOnlyS3(t *testing.T) {
+	readme, err := os.ReadFile("../../README.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	program := regexp.MustCompile("(?ms)^package main$.*?^```").Find(readme)
+	file := filepath.Join(t.TempDir(), "main.go")
+	if err := os.WriteFile(file, bytes.TrimRight(program, "`"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	paths := listDeps(t, file)
+	if got := modulesAmong(paths); !slices.Equal(got, []string{"s3"}) {
+		t.Errorf("the program links the modules %q, want only s3", got)
+	}
+	forbidden := regexp.MustCompile(`/modules/(bridge|index|demo)|/internal/sim|^github\.com/jackc/|^modernc\.org/`)
+	for _, path := range paths {
+		if forbidden.MatchString(path) {
+			t.Errorf("the program links %s", path)
+		}
+	}
+}
+
+func TestStockBinaryLinksEveryModule(t *testing.T) {
+	dirs, err := os.ReadDir("../modules")
+	if err != nil {
+		t.Fatal(err)
+	}
+	got := modulesAmong(linked(t, "cmd/baton"))
+	for _, dir := range dirs {
+		if !slices.Contains(got, dir.Name()) {
+			t.Errorf("cmd/baton does not import node/modules/%s", dir.Name())
 		}
 	}
 }

@@ -24,8 +24,6 @@ var free = regexp.MustCompile(`^(` + strings.Join([]string{
 	`node/api\.ReasonBridge`,
 	`node/chain\.(Context\.Call|Genesis\.Modules|Processor\.Bridge|PublicKey\.EVMAddress)`,
 	`node/client\.Client\.(Bridges|Withdrawals?)`,
-	// A custom binary only passes modules to cli.Main; their methods are called by package command.
-	`node/modules/\w+\.Module\.\w+`,
 	// Members that only baton itself uses.
 	`node/api\.(Error\.(Body|BatchBody|RetrySeconds)|Receipt\.AppendJSON|BlockEvents\.Stored|Block\.Raw)`,
 	`node/apptest\.Cluster\.Machine`,

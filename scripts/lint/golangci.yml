@@ -114,8 +114,6 @@ linters:
               desc: "config must not import a program"
             - pkg: github.com/baton-ha/baton/node/cli$
               desc: "config must not import the command line"
-            - pkg: github.com/baton-ha/baton/node/cli/custom
-              desc: "config must not import the command line"
             - pkg: github.com/baton-ha/baton/node$
               desc: "config must not import package node, which imports config"
         viper-only-in-config:

@@ -5,6 +5,7 @@ package main
 import (
 	"github.com/baton-ha/baton/cmd/example/shop"
 	"github.com/baton-ha/baton/node/cli"
+	_ "github.com/baton-ha/baton/node/modules/index"
 )
 
 func main() { cli.Main("shop", shop.V2(), shop.New()) }

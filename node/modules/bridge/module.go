@@ -1,6 +1,10 @@
 // Package bridge is the CLI module for Ethereum bridges. It registers the "bridges" section of the genesis file,
 // attaches the bridge roles to a node, and adds the `bridge` and `tx withdraw` commands. The bridge is experimental,
 // and may change in any release.
+//
+// To add the module to a binary, import it in the main package:
+//
+//	import _ "github.com/baton-ha/baton/node/modules/bridge"
 package bridge
 
 import (
@@ -16,8 +20,10 @@ import (
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
-// Module is the bridge module. Pass it to custom.Main.
-type Module struct{}
+func init() { command.Register(module{}) }
+
+// module is the bridge module.
+type module struct{}
 
 var (
 	_ interface {
@@ -25,28 +31,28 @@ var (
 		command.TxCommands
 		command.ChainModule
 		command.NodeModule
-	} = Module{}
+	} = module{}
 	_, _ bridge.Node = (*node.Node)(nil), (*node.Replica)(nil)
 )
 
-// Name implements custom.Module.
-func (Module) Name() string { return "bridge" }
+// Name implements [command.Module].
+func (module) Name() string { return "bridge" }
 
 // Chain implements [command.ChainModule].
-func (Module) Chain() chain.Module { return ledger.Module{} }
+func (module) Chain() chain.Module { return ledger.Module{} }
 
 // Commands implements [command.Commands].
-func (Module) Commands(p *command.Program) []*cobra.Command {
+func (module) Commands(p *command.Program) []*cobra.Command {
 	return []*cobra.Command{newBridgeCmd(p)}
 }
 
 // TxCommands implements [command.TxCommands].
-func (Module) TxCommands(p *command.Program) []*cobra.Command {
+func (module) TxCommands(p *command.Program) []*cobra.Command {
 	return []*cobra.Command{newTxWithdrawCmd(p)}
 }
 
 // Attach adds the bridge API to a node, along with the roles for which the node has keys.
-func (Module) Attach(_ *command.Program, files *config.Node, n command.Node, log zerolog.Logger) error {
+func (module) Attach(_ *command.Program, files *config.Node, n command.Node, log zerolog.Logger) error {
 	cfg := bridge.ServiceConfig{
 		Logger: log, Processor: files.BridgeKey, Listener: files.ListenerKey, Approver: files.ApproverKey,
 	}

@@ -3,6 +3,10 @@
 //
 // Including the module also enables the hidden --versions flag, with which `demo --upgrade` runs the application under
 // other version names.
+//
+// To add the module to a binary, import it in the main package:
+//
+//	import _ "github.com/baton-ha/baton/node/modules/demo"
 package demo
 
 import (
@@ -18,16 +22,18 @@ import (
 	"github.com/baton-ha/baton/node/internal/modules/demo"
 )
 
-// Module is the module, for custom.Main.
-type Module struct{}
+func init() { command.Register(module{}) }
 
-var _ command.Commands = Module{}
+// module is the demo module.
+type module struct{}
 
-// Name implements custom.Module.
-func (Module) Name() string { return "demo" }
+var _ command.Commands = module{}
+
+// Name implements [command.Module].
+func (module) Name() string { return "demo" }
 
 // Commands implements [command.Commands].
-func (Module) Commands(p *command.Program) []*cobra.Command { return []*cobra.Command{newDemoCmd(p)} }
+func (module) Commands(p *command.Program) []*cobra.Command { return []*cobra.Command{newDemoCmd(p)} }
 
 func newDemoCmd(p *command.Program) *cobra.Command {
 	opts := demo.DefaultOptions(p.Program, p.Apps[0])

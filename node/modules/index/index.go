@@ -1,4 +1,8 @@
 // Package index is the module that writes the chain into SQLite or PostgreSQL, answers histories and calls webhooks.
+//
+// To add the module to a binary, import it in the main package:
+//
+//	import _ "github.com/baton-ha/baton/node/modules/index"
 package index
 
 import (
@@ -13,16 +17,18 @@ import (
 	"github.com/baton-ha/baton/node/internal/modules/index/postgres"
 )
 
-// Module is the module, for custom.Main.
-type Module struct{}
+func init() { command.Register(module{}) }
 
-var _ command.NodeModule = Module{}
+// module is the index module.
+type module struct{}
 
-// Name implements custom.Module.
-func (Module) Name() string { return "index" }
+var _ command.NodeModule = module{}
+
+// Name implements [command.Module].
+func (module) Name() string { return "index" }
 
 // Attach attaches an index to the node if the config has a database.
-func (Module) Attach(p *command.Program, files *config.Node, n command.Node, log zerolog.Logger) error {
+func (module) Attach(p *command.Program, files *config.Node, n command.Node, log zerolog.Logger) error {
 	c := files.Config
 	if files.Database == "" {
 		return nil

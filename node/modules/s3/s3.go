@@ -1,4 +1,5 @@
-// Package s3 is the module with which backups and restores use s3:// URLs.
+// Package s3 is the module with which backups and restores use s3:// URLs. Package cli imports it, so every
+// binary contains it.
 package s3
 
 import (
@@ -8,16 +9,18 @@ import (
 	"github.com/baton-ha/baton/node/internal/modules/s3"
 )
 
-// Module is the module, for custom.Main.
-type Module struct{}
+func init() { command.Register(module{}) }
 
-var _ command.ObjectStore = Module{}
+// module is the s3 module.
+type module struct{}
 
-// Name implements custom.Module.
-func (Module) Name() string { return "s3" }
+var _ command.ObjectStore = module{}
+
+// Name implements [command.Module].
+func (module) Name() string { return "s3" }
 
 // OpenBucket implements [command.ObjectStore].
-func (Module) OpenBucket(url string, store settings.ObjectStore) (backup.Store, error) {
+func (module) OpenBucket(url string, store settings.ObjectStore) (backup.Store, error) {
 	bucket, err := s3.Open(url, s3.Options(store))
 	if err != nil {
 		return nil, err

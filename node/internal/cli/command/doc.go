@@ -1,5 +1,5 @@
 // Package command implements the commands that every baton binary has; see package cli for an overview. [Main] runs
-// them with a given list of modules, which may be empty. Applications call it through cli.Main or custom.Main.
+// them with a given list of modules, which may be empty. Applications call it through cli.Main.
 //
 // The other exported names exist for the packages in node/modules. Help texts in this package call the binary "baton",
 // and newRootCmd substitutes the real name.

@@ -2,6 +2,7 @@ package command
 
 import (
 	"context"
+	"slices"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
@@ -12,6 +13,7 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/backup"
+	"github.com/baton-ha/baton/node/internal/cli/operator"
 	"github.com/baton-ha/baton/node/internal/cli/reload"
 )
 
@@ -58,6 +60,25 @@ type Node interface {
 	Cluster() api.Cluster
 	AddMetrics(c prometheus.Collector) error
 	reload.Node
+}
+
+// registered contains the modules that are linked into this binary. It changes only during package initialization.
+var registered []Module
+
+// Register adds m to the modules that [Registered] returns. Each package in node/modules calls it from its init
+// function, so that a blank import is enough to add the module to a binary, as with an SQL driver.
+func Register(m Module) { registered = append(registered, m) }
+
+// Registered returns the modules that are linked into this binary.
+func Registered() []Module { return slices.Clone(registered) }
+
+// missingModuleCmd returns a hidden stand-in for the top-level command of a module, which has the module's name. It
+// explains how to add the module. If the binary contains the module, the real command replaces the stand-in.
+func missingModuleCmd(module string) *cobra.Command {
+	return &cobra.Command{
+		Use: module, Hidden: true, DisableFlagParsing: true,
+		RunE: func(*cobra.Command, []string) error { return operator.MissingModuleError("command "+module, module) },
+	}
 }
 
 // modulesImplementing returns the modules of p that implement the interface T.

@@ -24,8 +24,7 @@ import (
 )
 
 // Main runs the command given in os.Args and exits the process. name is the name of the binary, and versions lists the
-// code versions of the application, latest first. Only the given modules are available; use cli.Main for the default
-// set.
+// code versions of the application, latest first. Only the given modules are available.
 func Main(name string, modules []Module, versions ...chain.App) {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	context.AfterFunc(ctx, stop) // restore the default handler, so that a second signal kills the process
@@ -96,7 +95,7 @@ func newRootCmd(p *Program) *cobra.Command {
 	}
 	docs := flagset.Group("docs", "Generate the documentation for baton's packages", newDocsManCmd(p))
 	docs.Hidden = true
-	root.AddCommand(docs)
+	root.AddCommand(docs, missingModuleCmd("bridge"))
 	addToGroup(root, GroupGettingStarted, newInitCmd(p), newRunCmd(p), newBootstrapCmd(p), newTxCmd(p),
 		newAccountCmd(p), newDevCmd(p), newQueryCmd(p), newVersionCmd(p),
 		flagset.Group("key", "Generate, encrypt and rotate keys", newKeyNewCmd(p), newKeyShowCmd(p),

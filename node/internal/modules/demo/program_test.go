@@ -8,8 +8,7 @@ import (
 
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/cli"
-	"github.com/baton-ha/baton/node/internal/cli/command"
-	"github.com/baton-ha/baton/node/modules/demo"
+	_ "github.com/baton-ha/baton/node/modules/demo"
 )
 
 // asBaton is set in the environment of processes that must run as baton.
@@ -18,7 +17,7 @@ const asBaton = "TEST_AS_BATON"
 // TestMain lets the test binary run as baton. The tests start it as the nodes and as the demo.
 func TestMain(m *testing.M) {
 	if os.Getenv(asBaton) != "" {
-		command.Main("baton", append(cli.Modules(), demo.Module{}), chain.Ledger{})
+		cli.Main("baton", chain.Ledger{})
 	}
 	if err := os.Setenv(asBaton, "1"); err != nil {
 		panic(err)

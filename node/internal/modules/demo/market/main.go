@@ -27,6 +27,8 @@ import (
 	"github.com/baton-ha/baton/node/internal/launch"
 	"github.com/baton-ha/baton/node/internal/launch/bridgecluster"
 	"github.com/baton-ha/baton/node/internal/modules/bridge/devchain"
+	_ "github.com/baton-ha/baton/node/modules/bridge"
+	_ "github.com/baton-ha/baton/node/modules/index" // the browser tests run indexers with this binary
 )
 
 func main() {

@@ -7,6 +7,7 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/cli"
 	"github.com/baton-ha/baton/node/internal/modules/bridge/devchain"
+	_ "github.com/baton-ha/baton/node/modules/bridge"
 )
 
 type ledger struct{ chain.Ledger }

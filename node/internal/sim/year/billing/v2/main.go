@@ -4,6 +4,7 @@ package main
 import (
 	"github.com/baton-ha/baton/node/cli"
 	"github.com/baton-ha/baton/node/internal/sim/year/billing"
+	_ "github.com/baton-ha/baton/node/modules/index"
 )
 
 func main() { cli.Main("billing", billing.V2(), billing.V1()) }
