@@ -14,16 +14,10 @@ import (
 	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/internal/execution"
-	"github.com/baton-ha/baton/node/internal/server"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
-)
-
-var (
-	_ server.Backend      = (*Node)(nil)
-	_ server.AdminBackend = (*Node)(nil)
 )
 
 // Submit forwards tx to the leader and waits until it is final or has failed. See [Node.SubmitAll].
@@ -37,7 +31,7 @@ func (n *Node) SubmitAll(ctx context.Context, txs []*block.Tx, wait api.Wait) []
 	return n.SubmitParsed(ctx, n.base.Executor.ParseRequest(txs), wait)
 }
 
-// SubmitParsed implements server.Backend, see [submit.Tracker.Submit].
+// SubmitParsed implements server.Submitter, see [submit.Tracker.Submit].
 func (n *Node) SubmitParsed(ctx context.Context, txs []chain.ParseResult, wait api.Wait) []api.Outcome {
 	if err := n.checkRecovering(); err != nil {
 		return slices.Repeat([]api.Outcome{{Err: err}}, len(txs))
@@ -122,7 +116,7 @@ func admissionKey(a core.Admission) string {
 	return hex.EncodeToString(info.Key)
 }
 
-// CheckFork implements server.Backend. It returns nil, because a processor stops as soon as it learns of a fork
+// CheckFork implements server.BlockReader. It returns nil, because a processor stops as soon as it learns of a fork
 // (PROTOCOL F4, F5).
 func (n *Node) CheckFork() error { return nil }
 
@@ -141,12 +135,12 @@ func (n *Node) HoldsLease(ctx context.Context) bool {
 	return n.raft.Round(ctx) == nil && n.raft.Leading()
 }
 
-// LeaderTransfer implements server.AdminBackend.
+// LeaderTransfer implements server.Membership.
 func (n *Node) LeaderTransfer(ctx context.Context, to string) error {
 	return n.membership.TransferLeadership(ctx, to)
 }
 
-// MemberChange implements server.AdminBackend.
+// MemberChange implements server.Membership.
 func (n *Node) MemberChange(ctx context.Context, req adminapi.MemberRequest) error {
 	return n.membership.Change(ctx, req)
 }
@@ -189,7 +183,7 @@ func (n *Node) localReport() api.NodeReport {
 	return r
 }
 
-// Leaders implements server.Backend. It supplements the in-memory leader history with earlier leaders from the
+// Leaders implements server.ClusterReporter. It supplements the in-memory leader history with earlier leaders from the
 // journal.
 func (n *Node) Leaders() api.Leaders {
 	l := n.base.Leaders.Leaders(n.cfg.ID, time.Now())

@@ -12,7 +12,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/health"
 )
 
-// UpgradeStatus implements server.AdminBackend.
+// UpgradeStatus implements server.ClusterReporter.
 func (n *Node) UpgradeStatus(ctx context.Context) (api.Upgrade, error) {
 	status, err := n.upgrades.CachedStatus(ctx)
 	if problem, failed := n.migrationProblem(); failed && status.Proposal != nil {
@@ -71,12 +71,12 @@ func (n *Node) ProposeUpgrade(ctx context.Context, version string, force bool) e
 	return n.submitUpgrade(ctx, chain.UpgradeMessage{Type: chain.ProposeUpgrade, Version: version, Force: force})
 }
 
-// UpgradeWarnings implements server.AdminBackend.
+// UpgradeWarnings implements server.Upgrader.
 func (n *Node) UpgradeWarnings(version string) []string {
 	return n.ex.UpgradeWarnings(n.finals.State(), version)
 }
 
-// RehearseUpgrade implements server.AdminBackend. A rehearsal on the leader would slow down clients, so the leader
+// RehearseUpgrade implements server.Upgrader. A rehearsal on the leader would slow down clients, so the leader
 // refuses it unless req.Force is set.
 func (n *Node) RehearseUpgrade(ctx context.Context, req adminapi.RehearsalRequest) (adminapi.Rehearsal, error) {
 	if n.Leading() && !req.Force {

@@ -15,6 +15,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/internal/history"
 	"github.com/baton-ha/baton/node/internal/recovery"
+	"github.com/baton-ha/baton/node/internal/server"
 	"github.com/baton-ha/baton/node/internal/submit"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
@@ -74,6 +75,7 @@ func (n *Node) initComponents() (err error) {
 		client: n.client, members: n.members, oldBlocks: n.oldBlocks,
 	}
 	err = b.Connect(n.finals, base.Role{
+		API: server.ProcessorBackend(n), Admin: server.ProcessorAdminBackend(n),
 		Node: n, Health: healthSource{n}, Follower: catchupAdapter{n}, Election: catchupAdapter{n},
 		Members: n.client, Backups: n.backups, Remote: others, Blocks: n.oldBlocks,
 		Snapshots: b.NewSyncClient(genesis, others),

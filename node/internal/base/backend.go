@@ -121,7 +121,7 @@ func (b *Backend) FinalChain() *execution.FinalChain { return b.base.Final }
 // Leaders returns the history of leaders that this node has observed since it started.
 func (b *Backend) Leaders() api.Leaders { return b.base.Leaders.Leaders(b.base.cfg.ID, time.Now()) }
 
-// Reload implements server.AdminBackend by calling Config.Reload.
+// Reload implements server.AdminNode by calling Config.Reload.
 func (b *Backend) Reload(ctx context.Context) (adminapi.ReloadResult, error) {
 	if b.base.cfg.Reload == nil {
 		return adminapi.ReloadResult{}, apierror.Rejected("this node has no config file to reload")
@@ -129,7 +129,7 @@ func (b *Backend) Reload(ctx context.Context) (adminapi.ReloadResult, error) {
 	return b.base.cfg.Reload(ctx)
 }
 
-// DryRun implements server.Backend. Replicas and processors both execute the transaction locally.
+// DryRun implements server.Application. Replicas and processors both execute the transaction locally.
 func (b *Backend) DryRun(ctx context.Context, tx *block.Tx) (api.DryRun, error) {
 	result, err := b.Try(ctx, tx, time.Now())
 	if err != nil {

@@ -86,10 +86,13 @@ type Base struct {
 
 // Role contains the components that differ between a processor and a replica.
 type Role struct {
-	// Node is the processor or replica itself. It embeds Backend and adds the remaining server methods.
+	// API and Admin are what the node serves on its HTTP API and on its admin socket.
+	API   server.Backend
+	Admin server.AdminBackend
+	// Node is the processor or replica itself.
 	Node interface {
-		server.Backend
-		server.AdminBackend
+		Ready() error
+		Cluster() api.Cluster
 		// Submit submits a transaction, and returns when it is final.
 		Submit(ctx context.Context, tx *block.Tx) (api.Receipt, error)
 	}
@@ -228,10 +231,10 @@ func (b *Base) Connect(final *execution.FinalChain, head Role) (err error) {
 	})
 	b.sampleHistory()
 	b.registerMetrics()
-	if b.server, err = server.New(cfg.apiConfig(), head.Node, b.Executor, b.Logger("api")); err != nil {
+	if b.server, err = server.New(cfg.apiConfig(), head.API, b.Executor, b.Logger("api")); err != nil {
 		return fmt.Errorf("api: %w", err)
 	}
-	b.admin = server.NewAdmin(cfg.DataDir, head.Node, b.Logger("admin"))
+	b.admin = server.NewAdmin(cfg.DataDir, head.Admin, b.Logger("admin"))
 	b.admin.ServeAPI(b.server)
 	return nil
 }

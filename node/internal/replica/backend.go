@@ -15,7 +15,6 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/internal/base"
 	"github.com/baton-ha/baton/node/internal/execution"
@@ -24,7 +23,18 @@ import (
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
-var _ server.Backend = (*Replica)(nil)
+// apiBackend returns the areas of the HTTP API that a replica serves. It never leads, so it is not a LeaseHolder.
+func (r *Replica) apiBackend() server.Backend {
+	return server.Backend{
+		StatusReporter: r, Submitter: r, BlockReader: r, AccountReader: r, StateReader: r, Application: r,
+		MapReader: r, EventSource: r, ClusterReporter: r, MetricsSource: r,
+	}
+}
+
+// adminBackend returns the areas of the admin socket that a replica serves. It cannot change the cluster.
+func (r *Replica) adminBackend() server.AdminBackend {
+	return server.AdminBackend{AdminNode: r, Exporter: r, Importer: r}
+}
 
 // maxViewAge is the maximum age of the last cluster status before the replica reports that it is not ready. Processors
 // send a status ten times per second. The value leaves time to fail over past two unresponsive processors, a failure
@@ -249,9 +259,9 @@ func (r *Replica) checkHalted() error {
 	return nil
 }
 
-// CheckFork implements server.Backend. It returns a 503 API error if the replica has halted, or if its chain conflicts
-// with the processors' chain (PROTOCOL F5). Exports skip this check, because the replica may hold the last copy of
-// blocks that the processors have lost.
+// CheckFork implements server.BlockReader. It returns a 503 API error if the replica has halted, or if its chain
+// conflicts with the processors' chain (PROTOCOL F5). Exports skip this check, because the replica may hold the last
+// copy of blocks that the processors have lost.
 func (r *Replica) CheckFork() error {
 	if err := r.checkHalted(); err != nil {
 		return err
@@ -262,7 +272,7 @@ func (r *Replica) CheckFork() error {
 	return nil
 }
 
-// Final implements server.Backend. A replica on a dead fork serves no blocks.
+// Final implements server.BlockReader. A replica on a dead fork serves no blocks.
 func (r *Replica) Final(ctx context.Context, h block.Height) (block.Final, error) {
 	if err := r.CheckFork(); err != nil {
 		return block.Final{}, err
@@ -270,7 +280,7 @@ func (r *Replica) Final(ctx context.Context, h block.Height) (block.Final, error
 	return r.Backend.Final(ctx, h)
 }
 
-// Receipt implements server.Backend. A replica on a dead fork serves no receipts.
+// Receipt implements server.BlockReader. A replica on a dead fork serves no receipts.
 func (r *Replica) Receipt(ctx context.Context, hash block.Hash) (api.Receipt, bool, error) {
 	if err := r.CheckFork(); err != nil {
 		return api.Receipt{}, false, err
@@ -278,30 +288,13 @@ func (r *Replica) Receipt(ctx context.Context, hash block.Hash) (api.Receipt, bo
 	return r.Backend.Receipt(ctx, hash)
 }
 
-// Events implements server.Backend. A replica on a dead fork serves no events.
+// Events implements server.EventSource. A replica on a dead fork serves no events.
 func (r *Replica) Events(ctx context.Context, h block.Height) (*block.Events, error) {
 	if err := r.CheckFork(); err != nil {
 		return nil, err
 	}
 	return r.Backend.Events(ctx, h)
 }
-
-// HoldsLease returns false: a replica never leads.
-func (r *Replica) HoldsLease(context.Context) bool { return false }
-
-var _ server.AdminBackend = (*Replica)(nil)
-
-// notMemberError returns the error for an operator who tries to change the cluster through a replica.
-func notMemberError() error {
-	return apierror.Rejected(
-		"a replica is not a member of the cluster: run this command with a processor's config file")
-}
-
-// LeaderTransfer implements server.AdminBackend.
-func (*Replica) LeaderTransfer(context.Context, string) error { return notMemberError() }
-
-// MemberChange implements server.AdminBackend.
-func (*Replica) MemberChange(context.Context, adminapi.MemberRequest) error { return notMemberError() }
 
 // UpgradeStatus fetches the upgrade status from a processor.
 func (r *Replica) UpgradeStatus(ctx context.Context) (api.Upgrade, error) {
@@ -311,25 +304,3 @@ func (r *Replica) UpgradeStatus(ctx context.Context) (api.Upgrade, error) {
 	}
 	return u, nil
 }
-
-// ProposeUpgrade implements server.AdminBackend.
-func (*Replica) ProposeUpgrade(context.Context, string, bool) error { return notMemberError() }
-
-// UpgradeWarnings implements server.AdminBackend. A replica cannot propose a version.
-func (*Replica) UpgradeWarnings(string) []string { return nil }
-
-// RehearseUpgrade implements server.AdminBackend.
-func (*Replica) RehearseUpgrade(context.Context, adminapi.RehearsalRequest) (adminapi.Rehearsal, error) {
-	return adminapi.Rehearsal{}, notMemberError()
-}
-
-// PrepareRotation implements server.AdminBackend.
-func (*Replica) PrepareRotation(bool) (adminapi.RotationRequest, error) {
-	return adminapi.RotationRequest{}, notMemberError()
-}
-
-// RotateProcessor implements server.AdminBackend.
-func (*Replica) RotateProcessor(context.Context, block.Grant, bool) error { return notMemberError() }
-
-// CancelUpgrade implements server.AdminBackend.
-func (*Replica) CancelUpgrade(context.Context) error { return notMemberError() }

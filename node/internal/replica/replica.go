@@ -147,7 +147,7 @@ func (r *Replica) initComponents() (err error) {
 	others := processorClient{r}
 	return b.Connect(f.chain.Final(), base.Role{
 		Node: r, Follower: f, Remote: others, Blocks: f.source, Snapshots: f.source,
-		Health: healthSource{r},
+		Health: healthSource{r}, API: r.apiBackend(), Admin: r.adminBackend(),
 	})
 }
 

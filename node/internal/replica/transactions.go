@@ -25,7 +25,7 @@ func (r *Replica) SubmitAll(ctx context.Context, txs []*block.Tx, wait api.Wait)
 	return r.SubmitParsed(ctx, r.base.Executor.ParseRequest(txs), wait)
 }
 
-// SubmitParsed implements server.Backend. It refuses the transactions that are unreadable or not signed for this chain,
+// SubmitParsed implements server.Submitter. It refuses transactions that are unreadable or not signed for this chain,
 // and forwards the rest. If a processor does not respond, it tries another. That is safe, and gives the same result,
 // because the nonce lets a transaction take effect only once.
 //

@@ -180,6 +180,9 @@ func (a *Admin) postMembers(w http.ResponseWriter, r *http.Request) error {
 	if req.ID == "" {
 		req.ID = a.backend.Status().ID
 	}
+	if a.backend.Membership == nil {
+		return notMemberError()
+	}
 	ctx, cancel := context.WithTimeout(r.Context(), adminTransferTimeout)
 	defer cancel()
 	if err := a.backend.MemberChange(ctx, req); err != nil {
@@ -198,6 +201,9 @@ func (a *Admin) postTransfer(w http.ResponseWriter, r *http.Request) error {
 	var req adminapi.TransferRequest
 	if err := a.readOptionalJSON(w, r, &req); err != nil {
 		return err
+	}
+	if a.backend.Membership == nil {
+		return notMemberError()
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), adminTransferTimeout)
 	defer cancel()
@@ -240,15 +246,17 @@ func (a *Admin) postUpgrade(w http.ResponseWriter, r *http.Request) error {
 	defer cancel()
 	var result adminapi.UpgradeResult
 	var err error
-	switch req.Op {
-	case adminapi.UpgradePropose:
+	switch {
+	case req.Op != adminapi.UpgradePropose && req.Op != adminapi.UpgradeCancel:
+		err = apierror.Malformed(fmt.Sprintf("op is %.32q: must be propose or cancel", req.Op))
+	case a.backend.Upgrader == nil:
+		err = notMemberError()
+	case req.Op == adminapi.UpgradePropose:
 		// Collect the warnings before proposing, because the chain may switch to the new version immediately.
 		result.Warnings = a.backend.UpgradeWarnings(req.Version)
 		err = a.backend.ProposeUpgrade(ctx, req.Version, req.Force)
-	case adminapi.UpgradeCancel:
-		err = a.backend.CancelUpgrade(ctx)
 	default:
-		err = apierror.Malformed(fmt.Sprintf("op is %.32q: must be propose or cancel", req.Op))
+		err = a.backend.CancelUpgrade(ctx)
 	}
 	if err != nil {
 		return err
@@ -264,6 +272,9 @@ func (a *Admin) postRehearsal(w http.ResponseWriter, r *http.Request) error {
 	var req adminapi.RehearsalRequest
 	if err := a.readJSON(w, r, &req); err != nil {
 		return err
+	}
+	if a.backend.Upgrader == nil {
+		return notMemberError()
 	}
 	result, err := a.backend.RehearseUpgrade(r.Context(), req)
 	return a.router.reply(w, result, err)

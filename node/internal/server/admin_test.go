@@ -61,7 +61,7 @@ func TestAdmin(t *testing.T) {
 		return give
 	}
 	dir := t.TempDir()
-	startAdmin(t, dir, b)
+	startAdmin(t, dir, b.admin())
 	if a := callAdmin(t, dir, "GET", "/members", ""); a.status != 200 ||
 		a.body != `{"members":[],"config_version":0,"quorum":2}`+"\n" {
 		t.Errorf("members: %d %s", a.status, a.body)
@@ -122,7 +122,7 @@ func TestAdminSocketFile(t *testing.T) {
 		t.Fatal(err)
 	}
 	b := newBackend(0)
-	first := startAdmin(t, long, b)
+	first := startAdmin(t, long, b.admin())
 	path := filepath.Join(long, admin.SocketName)
 	info, err := os.Lstat(path)
 	if err != nil || info.Mode() != fs.ModeSocket|0o600 {
@@ -131,7 +131,7 @@ func TestAdminSocketFile(t *testing.T) {
 	if a := callAdmin(t, long, "GET", "/status", ""); a.status != 200 {
 		t.Errorf("%d %s", a.status, a.body)
 	}
-	second := server.NewAdmin(long, b, zerolog.Nop())
+	second := server.NewAdmin(long, b.admin(), zerolog.Nop())
 	if err := second.Start(t.Context()); !errors.Is(err, admin.ErrInUse) {
 		t.Errorf("beside a live one: %v", err)
 	}
@@ -162,7 +162,7 @@ func TestAdminStaleSocket(t *testing.T) {
 	if _, err := admin.Dial(t.Context(), dir); !errors.Is(err, admin.ErrNoNode) {
 		t.Errorf("stale socket: %v", err)
 	}
-	startAdmin(t, dir, newBackend(0))
+	startAdmin(t, dir, newBackend(0).admin())
 	if a := callAdmin(t, dir, "GET", "/status", ""); a.status != 200 {
 		t.Errorf("%d %s", a.status, a.body)
 	}
@@ -175,14 +175,14 @@ func TestAdminForeignFile(t *testing.T) {
 	if err := os.WriteFile(path, []byte("mine"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := server.NewAdmin(dir, newBackend(0), zerolog.Nop()).Start(t.Context()); err == nil {
+	if err := server.NewAdmin(dir, newBackend(0).admin(), zerolog.Nop()).Start(t.Context()); err == nil {
 		t.Fatal("replaced a file")
 	}
 	if data, err := os.ReadFile(path); err != nil || string(data) != "mine" {
 		t.Errorf("%q %v", data, err)
 	}
 	missing := filepath.Join(dir, "missing")
-	if err := server.NewAdmin(missing, newBackend(0), zerolog.Nop()).Start(t.Context()); !errors.Is(err,
+	if err := server.NewAdmin(missing, newBackend(0).admin(), zerolog.Nop()).Start(t.Context()); !errors.Is(err,
 		fs.ErrNotExist) {
 		t.Errorf("no directory: %v", err)
 	}
@@ -198,7 +198,7 @@ func TestAdminExport(t *testing.T) {
 	if _, err := admin.Export(t.Context(), dir, 1, 2, false); !errors.Is(err, admin.ErrNoNode) {
 		t.Errorf("no node: %v", err)
 	}
-	startAdmin(t, dir, newBackend(0))
+	startAdmin(t, dir, newBackend(0).admin())
 	for _, c := range []struct {
 		from, to  uint64
 		text, err string

@@ -11,8 +11,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/apierror"
 )
 
-// Operator contains the additional methods that an [AdminBackend] implements if its node is a cluster member rather
-// than a replica. They are called concurrently.
+// Operator contains the remaining procedures that only a cluster member can carry out.
 type Operator interface {
 	Backups
 	// Inspect collects diagnostics on a topic from this node and all its peers. It returns within 30 seconds.
@@ -33,8 +32,8 @@ type Operator interface {
 }
 
 func (a *Admin) operator() (Operator, error) {
-	if o, ok := a.backend.(Operator); ok {
-		return o, nil
+	if a.backend.Operator != nil {
+		return a.backend.Operator, nil
 	}
 	return nil, apierror.Rejected("a replica is not a cluster member: run this command with a processor's config")
 }

@@ -8,7 +8,7 @@ import (
 
 func TestAdminUpgrade(t *testing.T) {
 	dir := t.TempDir()
-	startAdmin(t, dir, newBackend(0))
+	startAdmin(t, dir, newBackend(0).admin())
 	for _, c := range []struct {
 		method, body string
 		status       int

@@ -51,9 +51,9 @@
 //
 // # Routes
 //
-// routes.go contains the route table, which lists each route's parameters and body types. The router rejects
-// undeclared parameters and empty values. GET /v1/openapi.json is generated from this table and from the application's
-// types.
+// routes.go contains the route table, which lists each route's parameters, its body types, and the areas of the
+// [Backend] that it needs. The router rejects undeclared parameters and empty values. GET /v1/openapi.json is generated
+// from this table and from the application's types.
 //
 // # State and proofs
 //

@@ -35,7 +35,7 @@ var (
 
 func processorPub() [32]byte { return [32]byte(processorKey.Public().(ed25519.PublicKey)) }
 
-// backend is a fake server.Backend with an in-memory chain. Tests set the function fields to override its responses.
+// backend is a fake node with an in-memory chain. Tests set the function fields to override its responses.
 type backend struct {
 	proposal    *api.UpgradeProposal
 	submit      func(context.Context, *block.Tx) (api.Receipt, error)
@@ -66,6 +66,19 @@ type backend struct {
 	subs     []subscriber
 
 	subscribed chan struct{} // receives a value for each subscription
+}
+
+// api returns the areas of the HTTP API that the fake serves.
+func (b *backend) api() server.Backend {
+	return server.Backend{
+		StatusReporter: b, Submitter: b, BlockReader: b, AccountReader: b, StateReader: b, Application: b,
+		EventSource: b, ClusterReporter: b, LeaseHolder: b, MetricsSource: b,
+	}
+}
+
+// admin returns the areas of the admin socket that the fake serves.
+func (b *backend) admin() server.AdminBackend {
+	return server.AdminBackend{AdminNode: b, Exporter: b, Membership: b, Upgrader: b}
 }
 
 // subscriber is one open stream of the server.
@@ -169,12 +182,6 @@ func (b *backend) Final(ctx context.Context, h block.Height) (block.Final, error
 
 func (b *backend) Signers() block.Signers { return block.Signers{First: processorPub()} }
 
-func (b *backend) PrepareRotation(bool) (adminapi.RotationRequest, error) {
-	return adminapi.RotationRequest{}, nil
-}
-
-func (b *backend) RotateProcessor(context.Context, block.Grant, bool) error { return nil }
-
 func (b *backend) Latest(context.Context) block.Height {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -259,16 +266,6 @@ func (b *backend) QueryAt(
 ) ([]byte, block.Height, error) {
 	response, err := b.query(ctx, path, args, at.Local)
 	return response, *cmp.Or(at.Height, new(b.Latest(ctx))), err
-}
-
-func (b *backend) Maps(context.Context, api.ReadAt) (api.Maps, error) { return api.Maps{}, nil }
-
-func (b *backend) MapPage(context.Context, string, string, int, api.ReadAt) (api.MapPage, error) {
-	return api.MapPage{}, apierror.NotFound("this ledger has no maps")
-}
-
-func (b *backend) MapEntry(context.Context, string, string, bool, api.ReadAt) (api.MapEntry, error) {
-	return api.MapEntry{}, apierror.NotFound("this ledger has no maps")
 }
 
 func (b *backend) DryRun(_ context.Context, tx *block.Tx) (api.DryRun, error) {
@@ -368,25 +365,25 @@ func (b *backend) CancelUpgrade(context.Context) error {
 func (b *backend) LeaderTransfer(ctx context.Context, to string) error { return b.transfer(ctx, to) }
 
 // serve starts a server on a free port and returns its URL. The server is stopped when the test ends.
-func serve(t *testing.T, b server.Backend, change func(*server.Config)) string {
+func serve(t *testing.T, b *backend, change func(*server.Config)) string {
 	t.Helper()
 	_, base := start(t, b, change)
 	return base
 }
 
-func start(t *testing.T, b server.Backend, change func(*server.Config)) (*server.Server, string) {
+func start(t *testing.T, b *backend, change func(*server.Config)) (*server.Server, string) {
 	t.Helper()
 	cfg := defaultConfig()
 	cfg.Listen = "127.0.0.1:0"
 	if change != nil {
 		change(&cfg)
 	}
-	s, err := server.New(cfg, b, fakeParser{}, zerolog.Nop())
+	s, err := server.New(cfg, b.api(), fakeParser{}, zerolog.Nop())
 	if err != nil {
 		t.Fatal(err)
 	}
-	if fake, ok := b.(*backend); ok && fake.bridges.Bridges != nil {
-		s.SetBridges(fake)
+	if b.bridges.Bridges != nil {
+		s.SetBridges(b)
 	}
 	if err := s.Start(t.Context()); err != nil {
 		t.Fatal(err)
@@ -476,8 +473,4 @@ func requestOf(t *testing.T, tx *block.Tx) string {
 		t.Fatal(err)
 	}
 	return string(data)
-}
-
-func (*backend) ImportHistory(context.Context, io.Reader) (adminapi.ImportedHistory, error) {
-	return adminapi.ImportedHistory{}, errors.ErrUnsupported
 }

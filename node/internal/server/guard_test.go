@@ -118,7 +118,7 @@ func TestTLS(t *testing.T) {
 func TestProfilesRequireAdminSocket(t *testing.T) {
 	b := newBackend(1)
 	dir := t.TempDir()
-	startAdmin(t, dir, b)
+	startAdmin(t, dir, b.admin())
 	for path, magic := range map[string]string{
 		"/debug/pprof/heap": "\x1f\x8b", "/debug/pprof/goroutine?debug=1": "goroutine profile:",
 		"/debug/pprof/profile?seconds=0": "\x1f\x8b",
@@ -143,7 +143,7 @@ func TestAdminReload(t *testing.T) {
 		return adminapi.ReloadResult{Changed: []string{"log.level"}, Restart: []string{}}, give
 	}
 	dir := t.TempDir()
-	startAdmin(t, dir, b)
+	startAdmin(t, dir, b.admin())
 	if a := callAdmin(t, dir, "POST", "/reload", ""); a.status != 200 ||
 		a.body != `{"changed":["log.level"],"restart":[]}`+"\n" {
 		t.Errorf("%d %s", a.status, a.body)

@@ -27,6 +27,9 @@ func (a *Admin) postPrepare(w http.ResponseWriter, r *http.Request) error {
 	if err := a.readJSON(w, r, &req); err != nil {
 		return err
 	}
+	if a.backend.KeyRotator == nil {
+		return notMemberError()
+	}
 	prepared, err := a.backend.PrepareRotation(req.Root)
 	return a.router.reply(w, prepared, err)
 }
@@ -36,6 +39,9 @@ func (a *Admin) postRotate(w http.ResponseWriter, r *http.Request) error {
 	var req adminapi.RotationRequest
 	if err := a.readJSON(w, r, &req); err != nil {
 		return err
+	}
+	if a.backend.KeyRotator == nil {
+		return notMemberError()
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), adminTransferTimeout)
 	defer cancel()

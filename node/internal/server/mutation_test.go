@@ -19,7 +19,7 @@ func serveBroken(t *testing.T) string {
 	cfg := defaultConfig()
 	cfg.Listen = "127.0.0.1:0"
 	small(&cfg)
-	s, err := server.New(cfg, large(1<<20), fakeParser{}, zerolog.Nop())
+	s, err := server.New(cfg, large(1<<20).api(), fakeParser{}, zerolog.Nop())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -45,7 +45,7 @@ func TestForgersShareNoBatch(t *testing.T) {
 		b := newBackend(0)
 		cfg := defaultConfig()
 		cfg.Listen = "127.0.0.1:0"
-		s, err := server.New(cfg, b, parser, zerolog.Nop())
+		s, err := server.New(cfg, b.api(), parser, zerolog.Nop())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -92,7 +92,7 @@ func TestClientsAreVerifiedConcurrently(t *testing.T) {
 		cfg := defaultConfig()
 		cfg.Listen = "127.0.0.1:0"
 		defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
-		s, err := server.New(cfg, b, parser, zerolog.Nop())
+		s, err := server.New(cfg, b.api(), parser, zerolog.Nop())
 		if err != nil {
 			t.Fatal(err)
 		}

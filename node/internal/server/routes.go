@@ -7,6 +7,7 @@ import (
 
 	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/internal/transport/fairshare"
 )
 
@@ -26,6 +27,8 @@ type route struct {
 	method, path string
 	pool         *fairshare.Pool // limits in-flight requests; nil means no limit
 	handle       handler
+	// needs lists the areas of the [Backend] that handle calls. If one of them is nil, the route responds with 404.
+	needs []any
 	// scopes lists the token scopes that grant access; any one of them is enough. The default is the read scope. An
 	// open route requires no token.
 	scopes settings.Scope
@@ -94,8 +97,10 @@ var (
 func (s *Server) routes(scrape http.Handler) []route {
 	const get = http.MethodGet
 	const readOrMonitor = settings.ScopeRead | settings.ScopeMonitor
+	b := &s.backend
 	return []route{{
 		method: http.MethodPost, path: pathTransactions, pool: s.submits, handle: s.postTransaction,
+		needs:  []any{b.Submitter},
 		scopes: settings.ScopeSubmit,
 		name:   "submit", summary: "Submits a transaction or a batch. Resending the same bytes is safe.",
 		params: []param{
@@ -112,24 +117,26 @@ func (s *Server) routes(scrape http.Handler) []route {
 		accepted: submitResult{api.Accepted{}},
 	}, {
 		method: get, path: "/v1/transactions/{hash}", pool: s.reads, handle: s.getTransaction,
-		name: "getReceipt", summary: "Returns the receipt of a final transaction.", response: api.Receipt{},
+		needs: []any{b.BlockReader},
+		name:  "getReceipt", summary: "Returns the receipt of a final transaction.", response: api.Receipt{},
 		params: []param{{name: "hash", value: valueHex32, doc: "The hash of the transaction."}},
 	}, {
-		method: get, path: "/v1/blocks", pool: s.reads, handle: s.getBlocks,
+		method: get, path: "/v1/blocks", pool: s.reads, handle: s.getBlocks, needs: []any{b.BlockReader},
 		name: "getBlocks", summary: "Returns final blocks in ascending order.", response: api.Blocks{},
 		params: []param{
 			{name: "from", value: valueNumber, doc: "The height to start at. The default is 0."},
 			{name: "limit", value: valueNumber, doc: "Page size: 100 blocks by default, at most 1000."},
 		},
 	}, {
-		method: get, path: "/v1/blocks/{height}", pool: s.reads, handle: s.getBlock,
+		method: get, path: "/v1/blocks/{height}", pool: s.reads, handle: s.getBlock, needs: []any{b.BlockReader},
 		name: "getBlock", summary: "Returns a final block.", response: api.Block{},
 		params: []param{{name: "height", value: patternSchema("^([0-9]+|latest)$"), doc: "A height, or latest."}},
 	}, {
 		method: get, path: "/v1/height", pool: s.reads, handle: s.getHeight, response: api.Height{},
-		name: "getHeight", summary: "Returns a height that covers every block that was final before the request.",
+		needs: []any{b.BlockReader},
+		name:  "getHeight", summary: "Returns a height that covers every block that was final before the request.",
 	}, {
-		method: get, path: "/v1/accounts/{pubkey}", pool: s.reads, handle: s.getAccount,
+		method: get, path: "/v1/accounts/{pubkey}", pool: s.reads, handle: s.getAccount, needs: []any{b.AccountReader},
 		name: "getAccount", summary: "Returns the nonce, balances and keys of an account.",
 		params: []param{
 			paramPubkey, paramConsistency, paramProof,
@@ -138,18 +145,18 @@ func (s *Server) routes(scrape http.Handler) []route {
 		},
 		response: oneOf{api.Account{}, api.Balances{}},
 	}, {
-		method: get, path: "/v1/state/{key}", pool: s.reads, handle: s.getState,
+		method: get, path: "/v1/state/{key}", pool: s.reads, handle: s.getState, needs: []any{b.StateReader},
 		name: "getState", summary: "Returns a state entry, or reports that it is absent.", response: api.StateEntry{},
 		params: []param{
 			{name: "key", value: patternSchema("^([0-9a-fA-F]{2})+$"), doc: "The hex-encoded state key."},
 			paramConsistency, paramProof,
 		},
 	}, {
-		method: get, path: "/v1/maps", pool: s.reads, handle: s.getMaps,
+		method: get, path: "/v1/maps", pool: s.reads, handle: s.getMaps, needs: []any{b.MapReader},
 		name: "getMaps", summary: "Lists the application's maps and queries.", response: api.Maps{},
 		params: []param{paramConsistency},
 	}, {
-		method: get, path: "/v1/maps/{name...}", pool: s.reads, handle: s.getMap,
+		method: get, path: "/v1/maps/{name...}", pool: s.reads, handle: s.getMap, needs: []any{b.MapReader},
 		name: "getMap", summary: "Returns a page of a map's entries, or the entry for one key.",
 		params: []param{
 			{name: "name", value: valueString, doc: "The name of the map."},
@@ -160,7 +167,7 @@ func (s *Server) routes(scrape http.Handler) []route {
 		},
 		response: oneOf{api.MapPage{}, api.MapEntry{}},
 	}, {
-		method: get, path: "/v1/app/{path...}", pool: s.reads, handle: s.getApp,
+		method: get, path: "/v1/app/{path...}", pool: s.reads, handle: s.getApp, needs: []any{b.Application},
 		name: "query", response: json.RawMessage{},
 		summary: "Runs an application query. Parameters not listed here are passed to the application.",
 		params: []param{
@@ -170,7 +177,8 @@ func (s *Server) routes(scrape http.Handler) []route {
 		moreParams: true,
 	}, {
 		method: get, path: pathEvents, pool: s.streams, handle: s.getEvents, media: eventStream,
-		name: "getEvents", summary: "Streams server-sent events. Use Last-Event-ID or after to resume on any node.",
+		needs: []any{b.BlockReader, b.EventSource, b.ClusterReporter},
+		name:  "getEvents", summary: "Streams server-sent events. Use Last-Event-ID or after to resume on any node.",
 		params: []param{
 			{name: "from", value: valueNumber, doc: "The height to start at. The default is the next block."},
 			{name: "after", value: valueStreamPosition, doc: "Resumes after the event with this id, HEIGHT-HASH."},
@@ -180,7 +188,7 @@ func (s *Server) routes(scrape http.Handler) []route {
 			{name: "account", value: valueAccount, doc: "Like app, but only events that concern this account."},
 		},
 	}, {
-		method: get, path: "/v1/bridges", pool: s.reads, handle: s.getBridges,
+		method: get, path: "/v1/bridges", pool: s.reads, handle: s.getBridges, needs: []any{b.BlockReader},
 		name: "getBridges", summary: "Returns the bridges to other chains.", response: api.Bridges{},
 		params: []param{paramConsistency},
 	}, {
@@ -199,10 +207,10 @@ func (s *Server) routes(scrape http.Handler) []route {
 			paramBridge, {name: "id", value: valueNumber, doc: "The id of the withdrawal."}, paramConsistency,
 		},
 	}, {
-		method: get, path: "/v1/keys", pool: s.reads, handle: s.getKeys,
+		method: get, path: "/v1/keys", pool: s.reads, handle: s.getKeys, needs: []any{b.BlockReader},
 		name: "getKeys", summary: "Returns the keys that sign blocks, with their grants.", response: api.Keys{},
 	}, {
-		method: get, path: "/v1/recent", pool: s.reads, handle: s.getRecent,
+		method: get, path: "/v1/recent", pool: s.reads, handle: s.getRecent, needs: []any{b.BlockReader},
 		name: "getRecent", summary: "Returns summaries of the latest blocks and transactions.", response: api.Recent{},
 		params: []param{
 			{name: "blocks", value: valueNumber, doc: "Number of blocks: 10 by default, at most 50."},
@@ -213,15 +221,18 @@ func (s *Server) routes(scrape http.Handler) []route {
 		name: "getStatus", summary: "Returns the status of this node.", response: api.Status{},
 	}, {
 		method: get, path: "/v1/cluster", handle: s.getCluster, scopes: settings.ScopeMonitor,
-		name: "getCluster", summary: "Returns this node's view of all members.", response: api.Cluster{},
+		needs: []any{b.ClusterReporter},
+		name:  "getCluster", summary: "Returns this node's view of all members.", response: api.Cluster{},
 	}, {
 		method: get, path: "/v1/leaders", handle: s.getLeaders, scopes: settings.ScopeMonitor,
-		name: "getLeaders", summary: "Returns the leader history since this node started.", response: api.Leaders{},
+		needs: []any{b.ClusterReporter},
+		name:  "getLeaders", summary: "Returns the leader history since this node started.", response: api.Leaders{},
 	}, {
 		method: get, path: "/v1/upgrade", pool: s.reads, handle: s.getUpgrade, scopes: readOrMonitor,
-		name: "getUpgrade", summary: "Returns the code versions and any pending upgrade.", response: api.Upgrade{},
+		needs: []any{b.ClusterReporter},
+		name:  "getUpgrade", summary: "Returns the code versions and any pending upgrade.", response: api.Upgrade{},
 	}, {
-		method: get, path: "/v1/openapi.json", pool: s.reads, handle: s.getOpenAPI,
+		method: get, path: "/v1/openapi.json", pool: s.reads, handle: s.getOpenAPI, needs: []any{b.Application},
 		name: "getOpenAPI", summary: "Returns this document, which is rendered at /docs.", response: map[string]any{},
 	}, {
 		method: get, path: pathHealth, handle: s.getHealth, open: true,
@@ -236,6 +247,11 @@ func (s *Server) routes(scrape http.Handler) []route {
 		method: get, path: pathMetrics, pool: s.scrapes, handle: plainHandler(scrape), media: "text/plain",
 		name: "getMetrics", summary: "Returns metrics in the Prometheus format.", scopes: settings.ScopeMonitor,
 	}}
+}
+
+// notServed is the handler for a request that needs an area that the [Backend] lacks.
+func notServed(http.ResponseWriter, *http.Request) error {
+	return apierror.NotFound("this node does not serve this request")
 }
 
 // plainHandler adapts an http.Handler, which writes its own error responses, to the handler type.

@@ -30,7 +30,7 @@ func TestConfig(t *testing.T) {
 		t.Fatal(err)
 	}
 	cfg.Listen, cfg.Connections, cfg.Heartbeat, cfg.HeaderTimeout, cfg.HeldBytes = "", -1, 0, time.Hour, 5
-	_, err := server.New(cfg, newBackend(0), fakeParser{}, zerolog.Nop())
+	_, err := server.New(cfg, newBackend(0).api(), fakeParser{}, zerolog.Nop())
 	if err == nil {
 		t.Fatal("accepted")
 	}
@@ -45,7 +45,7 @@ func TestAddressInUse(t *testing.T) {
 	s, _ := start(t, newBackend(0), nil)
 	cfg := defaultConfig()
 	cfg.Listen = s.Addr().String()
-	second, err := server.New(cfg, newBackend(0), fakeParser{}, zerolog.Nop())
+	second, err := server.New(cfg, newBackend(0).api(), fakeParser{}, zerolog.Nop())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -90,7 +90,7 @@ func TestPanic(t *testing.T) {
 	var logged syncBuffer
 	cfg := defaultConfig()
 	cfg.Listen, cfg.ConcurrentReads = "127.0.0.1:0", 1
-	s, err := server.New(cfg, b, fakeParser{}, zerolog.New(&logged))
+	s, err := server.New(cfg, b.api(), fakeParser{}, zerolog.New(&logged))
 	if err != nil {
 		t.Fatal(err)
 	}

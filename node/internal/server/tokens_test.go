@@ -40,7 +40,7 @@ func withTokens(t *testing.T, log io.Writer, tokens settings.Tokens) *server.Ser
 	cfg := defaultConfig()
 	cfg.Listen = "127.0.0.1:0"
 	cfg.ValidTokens = tokens
-	s, err := server.New(cfg, newBackend(2), fakeParser{}, zerolog.New(log).Level(zerolog.TraceLevel))
+	s, err := server.New(cfg, newBackend(2).api(), fakeParser{}, zerolog.New(log).Level(zerolog.TraceLevel))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -10,11 +10,8 @@ import (
 	"github.com/baton-ha/baton/node/internal/server"
 )
 
-// Backend handles the admin requests that a node would normally handle.
-type Backend = server.AdminBackend
-
 // Serve serves the admin socket in dataDir, backed by b, until the test ends.
-func Serve(tb testing.TB, dataDir string, b Backend) {
+func Serve(tb testing.TB, dataDir string, b server.AdminBackend) {
 	tb.Helper()
 	s := server.NewAdmin(dataDir, b, zerolog.Nop())
 	if err := s.Start(tb.Context()); err != nil {

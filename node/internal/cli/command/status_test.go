@@ -28,6 +28,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/cli/clitest"
 	"github.com/baton-ha/baton/node/internal/cli/operator"
 	"github.com/baton-ha/baton/node/internal/health"
+	"github.com/baton-ha/baton/node/internal/server"
 )
 
 var testStatus = api.Status{
@@ -182,19 +183,11 @@ func TestStatusWatchOutlivesItsNode(t *testing.T) {
 
 // adminNode is a fake backend for an admin socket.
 type adminNode struct {
-	admintest.Backend // for the methods that no test calls
-	to                chan string
+	server.AdminNode // for the methods that no test calls
+	to               chan string
 }
 
 func (n adminNode) Status() api.Status { return testStatus }
-
-func (n adminNode) Reload(context.Context) (adminapi.ReloadResult, error) {
-	return adminapi.ReloadResult{}, nil
-}
-
-func (n adminNode) Export(context.Context, io.Writer, block.Height, block.Height, bool) error {
-	return nil
-}
 
 func (n adminNode) UpgradeStatus(context.Context) (api.Upgrade, error) {
 	return api.Upgrade{
@@ -255,7 +248,7 @@ func TestAdminCommands(t *testing.T) {
 	conf := filepath.Join(dir, "node1", "config.json")
 	data := filepath.Join(dir, "node1", "data")
 	node := adminNode{to: make(chan string, 2)}
-	admintest.Serve(t, data, node)
+	admintest.Serve(t, data, server.AdminBackend{AdminNode: node, Membership: node, Upgrader: node})
 
 	if got := mustSucceed(t, "leader", "transfer", "--config", conf, "--to", "node1"); got != "node2 leads, term 4\n" {
 		t.Errorf("leader transfer prints %q", got)

@@ -13,7 +13,6 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
-	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/blockstore/block"
@@ -31,7 +30,7 @@ const postgresTimeout = time.Minute
 // Postgres is a stateless front end of the ledger on PostgreSQL. The first member's database server is the primary, and
 // the other members' servers are its standbys.
 type Postgres struct {
-	backend
+	id      string
 	members []Member
 	primary *pgxpool.Pool
 	local   *pgxpool.Pool // this node's own server, for reads
@@ -50,7 +49,7 @@ func RunPostgres(ctx context.Context, cfg Config) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	self := cfg.Members[slices.IndexFunc(cfg.Members, func(m Member) bool { return m.ID == cfg.ID })]
-	p := &Postgres{backend: backend{cfg.ID, prometheus.NewRegistry()}, members: cfg.Members, fail: cancel}
+	p := &Postgres{id: cfg.ID, members: cfg.Members, fail: cancel}
 	if p.primary, err = newPool(ctx, cfg.Members[0], cfg.Password); err != nil {
 		return err
 	}
@@ -67,7 +66,7 @@ func RunPostgres(ctx context.Context, cfg Config) error {
 		running.Go(func() { p.commitBatches(ctx) })
 	}
 	if err = p.prepare(ctx, genesis); err == nil {
-		err = serve(ctx, self.API, p, ex, zerolog.New(os.Stderr).Level(zerolog.InfoLevel), nil)
+		err = serve(ctx, self.API, ledgerBackend(p), ex, zerolog.New(os.Stderr).Level(zerolog.InfoLevel), nil)
 	}
 	if cause := context.Cause(ctx); cause != nil && !errors.Is(cause, context.Canceled) {
 		return cause
@@ -142,13 +141,13 @@ func (p *Postgres) checkQuorum(ctx context.Context) error {
 	return nil
 }
 
-// Latest implements server.Backend. It returns the ID of the latest database transaction, or 0 if the query fails.
+// Latest returns the ID of the latest database transaction, or 0 if the query fails.
 func (p *Postgres) Latest(ctx context.Context) (height block.Height) {
 	_ = p.primary.QueryRow(ctx, "SELECT txid_snapshot_xmax(txid_current_snapshot()) - 1").Scan(&height)
 	return height
 }
 
-// Account implements server.Backend. It reads from this node's database server, which may be behind the primary.
+// Account implements server.AccountReader. It reads from this node's database server, which may be behind the primary.
 func (p *Postgres) Account(ctx context.Context, pub [32]byte, _ bool) (api.Account, error) {
 	a := api.Account{PublicKey: chain.PublicKey(pub).String()}
 	var balance int64
@@ -160,8 +159,8 @@ func (p *Postgres) Account(ctx context.Context, pub [32]byte, _ bool) (api.Accou
 	return a, nil
 }
 
-// Status implements server.Backend. The benchmark calls it before and after each measurement. A measurement without
-// quorum commit would be meaningless, so in that case Status stops the node.
+// Status implements server.StatusReporter. The benchmark calls it before and after each measurement. A measurement
+// without quorum commit would be meaningless, so in that case Status stops the node.
 func (p *Postgres) Status() api.Status {
 	ctx, cancel := context.WithTimeout(context.Background(), postgresTimeout)
 	defer cancel()
@@ -178,11 +177,8 @@ func (p *Postgres) Status() api.Status {
 	return s
 }
 
-// Ready implements server.Backend.
+// Ready implements server.StatusReporter.
 func (p *Postgres) Ready() error { return nil }
 
 // Leading reports whether this node's database server is the primary.
 func (p *Postgres) Leading() bool { return p.id == p.members[0].ID }
-
-// HoldsLease implements server.Backend.
-func (p *Postgres) HoldsLease(context.Context) bool { return p.Leading() }

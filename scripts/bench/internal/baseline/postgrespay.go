@@ -31,7 +31,7 @@ type request struct {
 	done chan []api.Outcome
 }
 
-// SubmitParsed implements server.Backend. It always waits for the commit.
+// SubmitParsed implements server.Submitter. It always waits for the commit.
 func (p *Postgres) SubmitParsed(ctx context.Context, txs []chain.ParseResult, _ api.Wait) []api.Outcome {
 	if p.queue == nil {
 		return p.commit(ctx, txs)
