@@ -36,8 +36,8 @@ const (
 	// joins; see [memberAdmission].
 	AdmissionInvited AdmissionState = iota + 1
 	// AdmissionMember marks an initial member, or a node that has joined by invitation. Such a node is promoted
-	// regardless of [Membership.MaxVoters], and may rejoin with an empty data directory. An invitation without an
-	// [Admission.Info] is deleted on joining instead; see [memberAdmission].
+	// regardless of [Membership.MaxVoters], and may rejoin with an empty data directory. Only admissions that have an
+	// [Admission.Info] enter this state on joining; see [memberAdmission].
 	AdmissionMember
 	// AdmissionNoVote marks a node that an operator has demoted. It is not promoted automatically.
 	AdmissionNoVote
@@ -147,8 +147,8 @@ func (c *Core) nextAdmissions(ch Change) ([]Admission, error) {
 	}
 	admissions := withAdmission(c.hs.Cfg.Admissions, next)
 	if len(admissions) > MaxAdmissions {
-		// Make room by dropping the entries of removed nodes that the peer list does not admit. Such nodes cannot join
-		// without an invitation, whether or not they have an entry.
+		// Make room by dropping [AdmissionRemoved] entries that are not needed. Such an entry matters only if
+		// [Options.Peers] would otherwise let the node join, since any other node needs an invitation anyway.
 		admissions = slices.DeleteFunc(admissions, func(p Admission) bool {
 			return p.State == AdmissionRemoved && !c.mem.configured[p.ID]
 		})
@@ -173,9 +173,8 @@ func (c *Core) joinRejectReason(m Message) string {
 	case admission.State == 0 && !c.mem.configured[m.From]:
 		return "the node is not a configured peer and was not added by an operator"
 	case !member || !present.Voter:
-		// No voter has the sender's id, so accepting it does not displace a voter. This is allowed even if the sender
-		// has joined once before, because the leader that added it may have failed before that configuration reached a
-		// majority (R26.10).
+		// No voter has the sender's id, so accepting it does not displace a voter. Accept it even if it has joined
+		// before: the leader that added it may have failed before a majority stored that change (R26.10).
 	case m.ClusterID != (ClusterID{}) && admission.State != AdmissionInvited:
 		// The sender has a cluster id, so its data directory belonged to a member in the past. A different directory
 		// now votes under the same node id, and the old directory must not displace its replacement (R26.10).

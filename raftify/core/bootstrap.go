@@ -22,20 +22,19 @@ import (
 type bootstrap struct {
 	members  []NodeID // the initial members, or nil if this node takes no part in the bootstrap
 	proposer bool
-	infos    map[NodeID]Member // on the proposer: each member's latest incarnation and address
+	infos    map[NodeID]Member // on the proposer: each member's latest data directory id and address
 	proposal Configuration
 	promises map[NodeID]bool // on the proposer: the members that have promised the current proposal
 	last     Instant         // when [bootstrap.tick] last did its periodic work
 	started  bool            // whether [bootstrap.tick] has run at least once
-	// ticket is the number that the next proposal to this node must echo. The node sends it in [MsgBootInfo], and
-	// increments it with each promise, so a delayed older proposal is rejected. Such a proposal could otherwise
-	// overwrite a promise that the proposer has already counted, and this node could then never adopt the first
-	// configuration (R26.2).
+	// ticket lets this node reject delayed proposals for a new cluster. The node sends it in [MsgBootInfo], accepts
+	// only a proposal that echoes it, and then increments it. An old proposal could otherwise replace the one that this
+	// node has promised to adopt, and the node could then never enter the cluster (R26.2).
 	//
 	// The counter starts at the random [Options.Session], so that tickets from before a restart are invalid. The same
 	// applies to [bootstrap.number].
 	ticket  uint64
-	tickets map[NodeID]uint64 // on the proposer: the latest ticket received from each member
+	tickets map[NodeID]uint64 // on the proposer: the latest [bootstrap.ticket] received from each member
 	number  uint64            // on the proposer: numbers the current proposal; promises must echo it
 	alarmed bool              // whether [bootstrap.dropUnpromised] has already raised its alarm
 
@@ -130,8 +129,8 @@ func (b *bootstrap) isDiscovering(c *Core, now Instant) bool {
 // cluster. The node must then not form a new one. The existing cluster may be healthy even if all its initial members
 // have empty disks, because other nodes may have replaced them as voters (R26.3).
 //
-// Once a cluster other than the one that this node promised to join has been recorded, the record is never overwritten.
-// [Core.enterCluster] needs it to refuse the promised cluster too.
+// If this node has promised to join one cluster and then hears from another, [Core.enterCluster] must refuse the
+// promised cluster. The record of any cluster other than the promised one is therefore never overwritten.
 func (b *bootstrap) recordCluster(c *Core, h Header) {
 	if !c.hasConfig() && h.ClusterID != (ClusterID{}) && !b.sawOtherCluster(c) {
 		b.heard = h
@@ -159,8 +158,8 @@ func (b *bootstrap) refuseMessage(c *Core) error {
 	return dropErrorf("cluster %v exists", b.heard.ClusterID)
 }
 
-// propose sends the proposed first configuration to the initial members that have not promised it yet. It creates a new
-// proposal whenever a member's incarnation or address has changed.
+// propose sends the proposed first configuration to the initial members that have not yet promised to adopt it. It
+// creates a new proposal whenever a member's data directory or address has changed.
 func (b *bootstrap) propose(c *Core, now Instant) {
 	if len(b.infos) < len(b.members) || b.sawAnyCluster() {
 		return
@@ -193,7 +192,8 @@ func (b *bootstrap) propose(c *Core, now Instant) {
 	b.finish(c, now)
 }
 
-// onPromiseDurable counts the proposer's own promise once it is on disk, unless the proposal changed during the write.
+// onPromiseDurable runs on the node that proposes a new cluster. It counts that node's own promise to adopt the
+// proposal once the promise is on disk, unless the proposal changed during the write.
 func (b *bootstrap) onPromiseDurable(c *Core, now Instant, promise ClusterID) {
 	if b.proposal.Version.Ver > 0 && promise == b.proposal.Hash() {
 		b.promises[c.hs.ID] = true
@@ -201,7 +201,7 @@ func (b *bootstrap) onPromiseDurable(c *Core, now Instant, promise ClusterID) {
 	}
 }
 
-// finish adopts the proposal as the first configuration, once all initial members have promised it (R26.1).
+// finish adopts the proposal as the first configuration, once all initial members have promised to adopt it (R26.1).
 func (b *bootstrap) finish(c *Core, now Instant) {
 	if c.hasConfig() || b.proposal.Version.Ver == 0 {
 		return
@@ -287,8 +287,8 @@ func (b *bootstrap) isCurrentPromise(m Message) bool {
 
 // stepPropose validates a proposed first configuration, and durably promises to adopt it.
 //
-// The new promise replaces any earlier one, even if the proposer now has a different incarnation. Otherwise a node that
-// lost its disk partway through would block the bootstrap forever.
+// The new promise replaces any earlier one, even if the proposer now has a different data directory. Otherwise a node
+// that lost its disk partway through would block the bootstrap forever.
 func (b *bootstrap) stepPropose(c *Core, m Message) error {
 	isFirstConfig := m.Cfg != nil && m.Cfg.Version == (ConfigVersion{Ver: 1})
 	if m.From != b.members[0] || !isFirstConfig || len(m.Cfg.Members) != len(b.members) {
@@ -303,8 +303,8 @@ func (b *bootstrap) stepPropose(c *Core, m Message) error {
 	if me, _ := cfg.Member(c.hs.ID); me.Inc != c.hs.Inc {
 		return dropErrorf("proposal from %s lists another incarnation of this node", m.From)
 	}
-	// The proposal must echo this node's current ticket, which changes with every promise. This prevents a delayed
-	// proposal from overwriting a newer promise (R26.2).
+	// The proposal must echo [bootstrap.ticket], a number that changes whenever this node accepts a proposal. This
+	// prevents a delayed proposal from replacing a newer one (R26.2).
 	if m.Seq != b.ticket {
 		return dropErrorf("proposal from %s is outdated", m.From)
 	}
@@ -320,9 +320,9 @@ func (b *bootstrap) stepPropose(c *Core, m Message) error {
 // dropUnpromised returns the error for a configuration that this node may not adopt as its first, because it has
 // neither promised to join that cluster nor been added to it as a learner.
 //
-// If cfg nevertheless lists this node's incarnation as a voter, the data directory must be a backup from before the
-// node entered the cluster. The node has then forgotten all its votes and acknowledgements, so it raises an alarm and
-// stays out until its directory is emptied (R26.5).
+// If cfg nevertheless lists this node as a voter with its current data directory, that directory must be a backup from
+// before the node entered the cluster. The node has then forgotten all its votes and acknowledgements, so it raises an
+// alarm and stays out until its directory is emptied (R26.5).
 func (b *bootstrap) dropUnpromised(c *Core, h Header, cfg Configuration) error {
 	if m, _ := cfg.Member(c.hs.ID); m.Voter && m.Inc == c.hs.Inc && !b.alarmed {
 		b.alarmed = true

@@ -10,8 +10,8 @@ const (
 	EventTerm        EventKind = iota + 1 // this node advanced to a higher term
 	EventRole                             // this node started or abandoned a pre-vote or an election
 	EventLeader                           // this node learned that [Event.Peer] is the leader, or forgot its leader
-	EventElected                          // this node won the election, and is starting its takeover
-	EventLeading                          // this node finished its takeover, and now acts as the leader
+	EventElected                          // this node won the election, and must adopt its voters' latest data
+	EventLeading                          // this node adopted its voters' latest data, and now acts as the leader
 	EventStepDown                         // this node stopped leading; [Event.Detail] gives the reason
 	EventConfig                           // this node adopted or installed the configuration version [Event.Cfg]
 	EventVoteGranted                      // this node voted for [Event.Peer]
@@ -39,8 +39,9 @@ const (
 	// EventRegister reports that this node installed or adopted a configuration in which only [Configuration.Register]
 	// has changed. [Event.Cfg] is its version.
 	EventRegister
-	// EventAwaitsMembers reports that the [startupCheck] is taking longer than [Timing.MinElection], so this node
-	// cannot vote yet. [Event.Detail] lists the members that have not responded (R3.7).
+	// EventAwaitsMembers reports that this node cannot vote yet, because it has waited longer than [Timing.MinElection]
+	// for the members to confirm that its data directory is up to date (see [startupCheck]). [Event.Detail] lists the
+	// members that have not responded (R3.7).
 	EventAwaitsMembers
 	// EventBootstrapRefused reports that this node will not help to form a new cluster, because [Event.Peer] already
 	// belongs to one. [Event.Detail] explains this to the operator.

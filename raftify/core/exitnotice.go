@@ -33,13 +33,13 @@ type nodeRun struct {
 	boot, session uint64
 }
 
-// highWaterMark returns the [HighWaterMark] that the notice proves its node to have reached. It contains only the
-// identity of the process, including its boot number, because a notice says nothing about terms or data.
+// highWaterMark converts the notice to a [HighWaterMark], for use in detecting restored data directories. The result
+// only identifies the exited process and its boot number, because a notice says nothing about terms or data.
 func (n ExitNotice) highWaterMark() HighWaterMark {
 	return HighWaterMark{ID: n.ID, Inc: n.Inc, Boot: n.Boot, Session: n.Session}
 }
 
-// exitedRun is the exit notice for a member's most recently exited process, and the time at which it arrived.
+// exitedRun is the [ExitNotice] for a member's most recently exited process, and the time at which it arrived.
 type exitedRun struct {
 	ExitNotice
 	at Instant
@@ -51,8 +51,8 @@ func (c *Core) ExitNotice() ExitNotice {
 }
 
 // provesExit reports whether the notice d proves that the process s has exited. The notice must name exactly that
-// process. A notice with a higher boot number is not enough, because a restored data directory that has rejoined the
-// cluster uses lower boot numbers again (R26.10).
+// process. A notice with a higher boot number does not prove that s is an earlier process, because boot numbers go back
+// when a node rejoins the cluster with a restored data directory (R26.10).
 func (c *Core) provesExit(d ExitNotice, s nodeRun) bool {
 	if d.ID != s.id || d.Inc != s.inc {
 		return false
@@ -60,8 +60,8 @@ func (c *Core) provesExit(d ExitNotice, s nodeRun) bool {
 	return d.Boot == s.boot && d.Session == s.session
 }
 
-// onExitNotice handles an exit notice whose signature has been verified. If the notice is for the current leader's
-// process, this node becomes willing to vote immediately, and schedules its own campaign.
+// onExitNotice handles a notice that a node's process has exited. The signature has already been verified. If the
+// process was the current leader, this node becomes willing to vote immediately, and schedules its own campaign.
 //
 // direct is true if the notice arrived in a message of its own. If it was attached to a vote request instead, this node
 // campaigns later, to let that candidate go first.
@@ -174,9 +174,8 @@ func (c *Core) maybeCampaign(now Instant) {
 	if !c.campaignHoldoff.expired(now) || !c.mayCampaign() {
 		return
 	}
-	// Let better candidates go first. For each level of [Fitness] below [Fit], wait long enough for every member to
-	// have a turn. A node whose data is behind waits for at least one such round. This delay is kept short, because the
-	// node may be behind by only a single unfinished write.
+	// Let better candidates go first, by waiting one round for each level of [Fitness] below [Fit]. A round is the time
+	// in which every member gets a turn to campaign. A node whose data is behind waits for at least one round.
 	turns := int(c.fitness)
 	if c.hook.CampaignDelay() > 0 {
 		turns = max(turns, 1)
@@ -214,8 +213,8 @@ func (c *Core) recordLeaderContact(now Instant, h Header) {
 	c.unreachable = false
 }
 
-// isFromExitedRun reports whether a message comes from a process for which this node has an exit notice. Such messages
-// must be ignored, or a delayed heartbeat would make this node wait for a dead leader again (R23).
+// isFromExitedRun reports whether a message comes from a process that is known to have exited (see [ExitNotice]). Such
+// messages must be ignored, or a delayed heartbeat would make this node wait for a dead leader again (R23).
 //
 // If messages still arrive an election timeout after the notice, the notice was probably false, so isFromExitedRun
 // raises an alarm.

@@ -135,8 +135,10 @@ func (c *Core) transferIfUnfit(now Instant) {
 		return
 	}
 	// A transfer pauses proposals, so start one only if it is likely to succeed. Normally it is enough for the target
-	// to have nearly caught up. But a transfer also blocks membership changes, so while the application is waiting for
-	// such a change, the target must already have all the data.
+	// to have nearly caught up.
+	//
+	// If the application is waiting for a membership change, the target must already have all the data, because the
+	// transfer blocks that change while the target catches up.
 	closeEnough := !c.hook.AwaitsVoters() && c.hook.CaughtUp(to)
 	if !closeEnough && !c.hook.TransferReady(to) {
 		return

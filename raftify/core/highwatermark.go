@@ -16,7 +16,7 @@ import (
 
 // Position measures how much of the application's data a node has acknowledged as durable, like the term and index of
 // the last log entry in Raft. [Position.Synced] is the term of the latest leader whose data the node has adopted, and
-// [Position.Height] is how far that data extends. PROTOCOL.md calls this the promised position.
+// [Position.Height] is the height up to which the node has that data. PROTOCOL.md calls this the promised position.
 type Position struct {
 	Synced Term
 	Height uint64
@@ -28,7 +28,8 @@ func (p Position) Compare(o Position) int {
 }
 
 // HighWaterMark is the highest state that a node has reported to others: its boot number, term, configuration version
-// and data position. The remaining fields identify the data directory and the run (the process) that reported it.
+// and amount of acknowledged data. The remaining fields identify the data directory and the run (the process) that
+// reported it.
 //
 // None of the four values ever decreases in an intact data directory. If a node restarts with a lower value, its
 // directory must be a stale copy, such as a restored backup (R3.3).
@@ -55,8 +56,8 @@ type runID struct{ boot, session uint64 }
 
 func (s HighWaterMark) run() runID { return runID{s.Boot, s.Session} }
 
-// StaleReason checks whether a node has lost state across a restart. s is the mark that the node reports now, and o is
-// the mark that it reported earlier. If s is behind o, the result describes what is missing. Otherwise it is "". All
+// StaleReason checks whether a node has lost state across a restart. s is the state that the node reports now, and o is
+// the state that it reported earlier. If s is behind o, the result describes what is missing. Otherwise it is "". All
 // checks for restored or copied data directories use this comparison (R3.3).
 func (s HighWaterMark) StaleReason(o HighWaterMark) string {
 	switch {
@@ -94,8 +95,8 @@ func (s HighWaterMark) merge(o HighWaterMark) HighWaterMark {
 	return o
 }
 
-// HighWaterMark returns this node's current high-water mark. It includes only durable state, so the node will not fall
-// below it after a crash.
+// HighWaterMark returns a summary of this node's state, which other members use to detect a restore from a backup. It
+// includes only durable state, so none of its values can decrease in a crash.
 func (c *Core) HighWaterMark() HighWaterMark {
 	return HighWaterMark{
 		ID: c.hs.ID, Inc: c.hs.Inc, Boot: c.hs.Boot, Session: c.opt.Session, Term: c.durableTerm,
@@ -103,7 +104,7 @@ func (c *Core) HighWaterMark() HighWaterMark {
 	}
 }
 
-// signStatement turns a high-water mark into a [Statement], which is signed if this node has a key.
+// signStatement turns a [HighWaterMark] into a [Statement], which is signed if this node has a key.
 func (c *Core) signStatement(s HighWaterMark) Statement {
 	if c.opt.Sign == nil {
 		return Statement{HighWaterMark: s}
@@ -117,22 +118,22 @@ type peerRecord struct {
 	// HighWaterMark contains the highest values that the member has ever reported. Its boot number and session identify
 	// the member's current run, which is the latest process that this node has accepted.
 	HighWaterMark
-	// past is the member's mark from before its latest restart. Messages from the current process are compared with
-	// past instead of the latest mark, because they may arrive out of order.
+	// past is the highest state that the member reported before its latest restart. Messages from its current process
+	// are compared with past, not with each other, because they may arrive out of order.
 	past HighWaterMark
 	// ended lists the member's previously accepted processes, newest first. An outdated message from one of them was
-	// merely delayed, and raises no alarm. A restored directory cannot match an entry, because every process has a new
-	// random session.
+	// merely delayed, and raises no alarm. A process that starts from a restored directory cannot match an entry,
+	// because every process has a new random session id.
 	ended [4]runID
 	// refused identifies the member's latest process that was found to be running on an outdated data directory. All
 	// its messages are ignored.
 	refused runID
-	// statement is the latest signed mark received from the member, or zero. It is the only field that is saved in the
-	// hard state.
+	// statement is the member's latest signed summary of its own state, or zero. It is the only field that is saved in
+	// the hard state.
 	statement Statement
 }
 
-// peerRecordFor returns this node's record for the given incarnation of a member, or an empty record if it has none.
+// peerRecordFor returns this node's record for a member with the data directory inc, or an empty record if it has none.
 func (c *Core) peerRecordFor(id NodeID, inc Inc) peerRecord {
 	if m := c.seen[id]; m.Inc == inc {
 		return m
@@ -140,9 +141,9 @@ func (c *Core) peerRecordFor(id NodeID, inc Inc) peerRecord {
 	return peerRecord{HighWaterMark: HighWaterMark{ID: id, Inc: inc}}
 }
 
-// markFromHeader returns the sender's high-water mark as far as a message header reveals it, for use with
-// [Core.checkRun]. A header contains no configuration version or data position. These two fields are copied from the
-// stored mark that the result will be compared with, so that they neither fail the check nor raise the mark.
+// markFromHeader builds the sender's [HighWaterMark] from a message header, so that [Core.checkRun] can check whether
+// the sender has lost state. A header lacks [HighWaterMark.Cfg] and [HighWaterMark.Pos]. They are copied from the
+// sender's stored mark, so that they have no effect on the check.
 func (c *Core) markFromHeader(h Header) HighWaterMark {
 	m := c.peerRecordFor(h.From, h.Inc)
 	s := m.HighWaterMark
@@ -157,10 +158,12 @@ func (c *Core) markFromHeader(h Header) HighWaterMark {
 	return s
 }
 
-// checkRun compares the mark s, which a member has just reported, with what that member reported before it last
-// restarted. If s is lower, checkRun sends the member the evidence and returns an error: either the member is running
-// on an outdated copy of its data directory, or the message is a delayed one from an earlier process. If s is not
-// lower, and its process has not been refused before, checkRun raises the stored mark to s (R3.3).
+// checkRun detects a member that has lost state across a restart. It compares s, the state that the member has just
+// reported, with what the member reported before it last restarted (R3.3).
+//
+// If s is behind, either the member is running on an outdated copy of its data directory, or the message is a delayed
+// one from an earlier process. checkRun then returns an error, and sends the member any evidence. It does the same for
+// all further messages from a process on an outdated directory. In all other cases, it records s.
 func (c *Core) checkRun(s HighWaterMark) error {
 	m := c.peerRecordFor(s.ID, s.Inc)
 	before := m.HighWaterMark
@@ -171,8 +174,9 @@ func (c *Core) checkRun(s HighWaterMark) error {
 	reason := s.StaleReason(before)
 	switch {
 	case s.run() == m.refused:
-		// Once a process has been refused, it stays refused. It may have reached a higher term since, but that does not
-		// bring back the votes and acknowledgements that it has forgotten.
+		// This process was already found to be running on an outdated data directory, so keep rejecting it. It may have
+		// reached a higher term since, but that does not bring back the votes and acknowledgements that it has
+		// forgotten.
 		c.sendEvidence(m)
 		return dropErrorf("run %d of %s was rejected", s.Boot, s.ID)
 	case reason != "" && slices.Contains(m.ended[:], s.run()):
@@ -181,7 +185,7 @@ func (c *Core) checkRun(s HighWaterMark) error {
 		return dropErrorf("run %d of %s has ended: %s", s.Boot, s.ID, reason)
 	case reason != "":
 		// The member has lost state. Its earlier messages may have been accepted, because a header reveals only the
-		// boot number and the term. In that case, undo their effect on the stored mark.
+		// boot number and the term. In that case, undo their effect on this node's record of the member.
 		if present {
 			m.HighWaterMark = m.past
 		}
@@ -196,7 +200,8 @@ func (c *Core) checkRun(s HighWaterMark) error {
 		c.sendEvidence(m)
 		return dropErrorf("run %d of %s was rejected: %s", s.Boot, s.ID, reason)
 	}
-	// If this is the first message from a new process, keep the previous mark to compare its later messages with.
+	// If this is the first message from a new process, save the state that the member reported before the restart.
+	// Later messages are compared with that state.
 	if !present {
 		m.past = m.HighWaterMark
 		copy(m.ended[1:], m.ended[:])
@@ -229,8 +234,8 @@ func (c *Core) Acknowledged(h Header, pos Position) bool {
 	return c.checkRun(s) == nil
 }
 
-// stepStatement checks the signed high-water mark that a member has sent about itself, and stores it. It serves as
-// evidence if the member later restarts from an older copy of its data directory (R3.4).
+// stepStatement checks and stores a member's signed summary of its own state. It serves as evidence if the member later
+// restarts from an older copy of its data directory (R3.4).
 func (c *Core) stepStatement(h Header, s Statement) error {
 	if s.ID != h.From || s.Inc != h.Inc || s.run() != (runID{h.Boot, h.Session}) {
 		return dropErrorf("%s sent a statement from another run", h.From)
@@ -251,7 +256,7 @@ func (c *Core) stepStatement(h Header, s Statement) error {
 	return nil
 }
 
-// statements returns the latest statement from each current member, to be saved in the hard state.
+// statements returns the latest [Statement] from each current member, to be saved in the hard state.
 func (c *Core) statements() []Statement {
 	var out []Statement
 	for _, m := range c.hs.Cfg.Members {
@@ -286,15 +291,15 @@ func (c *Core) statementOutdated() bool {
 	return c.durableTerm != c.ownStatement.Term || c.durableCfg.Version != c.ownStatement.Cfg
 }
 
-// tickStatement sends this node's signed high-water mark to all other members when it is due (R3.4).
+// tickStatement sends a signed summary of this node's state ([Statement]) to all other members when it is due (R3.4).
 func (c *Core) tickStatement(now Instant) {
 	if c.startupCheck.on || c.nextStatementDelay(now) > 0 {
 		return
 	}
 	c.statementSent = now
-	// Statements received from other members are saved with every hard-state write. Request a separate write for them
-	// only if the term and the configuration have not changed since the last statement. Otherwise every register update
-	// would cost two writes.
+	// Request a write to save the [Statement] values received from other members. Skip it if this node's term or
+	// configuration has just changed: every hard-state write saves them anyway, and frequent configuration changes
+	// would otherwise cost two writes each.
 	if c.statementsChanged && !c.statementOutdated() {
 		c.writeStatements = true
 	}

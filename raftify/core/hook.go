@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Report is the description of its data that a voter attached to its vote. See [Hook.Report].
+// Report describes the data that a voter has. The voter attaches it to its vote. See [Hook.Report].
 type Report struct {
 	From       NodeID
 	Attachment []byte
@@ -26,23 +26,25 @@ type Hook interface {
 	// Report is called after the vote is durable. By then the node can no longer acknowledge data to an earlier leader,
 	// so the report covers everything that it has acknowledged (R1).
 	Report() []byte
-	// Position returns the node's promised position: how much data it has acknowledged as durable. It must never
-	// decrease, even across restarts, because the other members treat a decrease as a sign that the data directory was
-	// restored from a backup. It must therefore exclude data that the node may still discard, such as a leader's own
-	// uncommitted blocks (R13). An application that does not track a position returns the zero value.
+	// Position returns how much data this node has acknowledged as durable, or the zero value if the application does
+	// not track that.
+	//
+	// The result must never decrease, even across restarts, because the other members would conclude that the data
+	// directory was restored from a backup. It must therefore exclude data that the node may still discard, such as a
+	// leader's own uncommitted blocks (R13).
 	Position() Position
 	// Forget discards the acknowledgements received from the member id. The member is running on an outdated copy of
 	// its data directory, so it may no longer have the data that it acknowledged.
 	Forget(id NodeID)
-	// Elected tells the application that this node has won the election for term. The application must now perform the
-	// takeover: it fetches the most up-to-date data that the reports describe. The reports come from a majority that
-	// includes this node, and are sorted by id.
+	// Elected tells the application that this node has won the election for term. Each report describes one voter's
+	// data, and the application must now fetch the most up-to-date data among them. The reports come from a majority
+	// that includes this node, and are sorted by id.
 	//
 	// If the application issues [CmdMoreVotes], Elected is called again with all reports whenever another vote arrives,
 	// until the application issues [CmdTakeoverWriting].
 	Elected(now Instant, term Term, reports []Report)
-	// TakeoverDurable tells the application that the hard-state write which it triggered with [CmdTakeoverWriting] is
-	// durable.
+	// TakeoverDurable tells the application on a newly elected leader that the hard-state write triggered by
+	// [CmdTakeoverWriting] is durable. The application can then issue [CmdTakeoverDone] to start leading.
 	TakeoverDurable(now Instant, term Term)
 	// HeartbeatAttachment returns the application's payload for an outgoing heartbeat.
 	HeartbeatAttachment() []byte
@@ -69,7 +71,7 @@ type Hook interface {
 	// change could create a majority in which no node has that data (R14).
 	//
 	// The current voters are those most recently passed to [Hook.Observe]. The core calls MayReconfigure only on a
-	// leader that has finished its takeover.
+	// leader, after [CmdTakeoverDone].
 	MayReconfigure() bool
 	// CaughtUp reports whether the member id has nearly all of this leader's data. A learner is promoted only if it has
 	// caught up, because a voter that is far behind could stall commits (R17).
@@ -97,12 +99,13 @@ const (
 	// CmdTakeoverDone tells the core that the data adopted after the election is durable, so this node can start acting
 	// as the leader.
 	CmdTakeoverDone
-	// CmdProgress tells the core that a newly elected leader is making progress with its takeover, for example by
-	// fetching a block. It restarts the timeout after which a stuck leader steps down.
+	// CmdProgress tells the core that a newly elected leader is making progress in adopting its voters' latest data,
+	// for example by fetching a block. It restarts the timeout after which a stuck leader steps down.
 	CmdProgress
-	// CmdMoreVotes makes a newly elected leader request votes from the remaining voters too. The application issues it
-	// when it cannot obtain the data that the first majority reported. The reports of any other majority that votes for
-	// this node are just as good, because every majority holds all committed data (R6).
+	// CmdMoreVotes makes a newly elected leader request votes from the remaining voters too. Each vote describes the
+	// voter's data, and the application issues this command when it cannot fetch the data described so far. It may then
+	// adopt the latest data of any other majority that votes for this node, because every majority holds all committed
+	// data (R6).
 	CmdMoreVotes
 	// CmdCommitted tells the core that data was committed, which shows that the cluster is working. It resets the
 	// backoff that lengthens the time limits after each failed candidacy or leadership.
@@ -123,9 +126,9 @@ type Command struct {
 	Reason  string
 }
 
-// Process executes the commands that the hook has queued. The core does this automatically at the end of calls such as
-// [Core.Step] and [Core.Tick]. Call Process when the application may have queued a command at some other time, for
-// example after one of its own disk writes has completed.
+// Process executes the commands that the application's [Hook] has queued. The core does this automatically at the end
+// of calls such as [Core.Step] and [Core.Tick]. Call Process when the application may have queued a command at some
+// other time, for example after one of its own disk writes has completed.
 //
 // Process also starts a campaign that has become due because the leader seems to have exited.
 func (c *Core) Process(now Instant) {
@@ -133,8 +136,8 @@ func (c *Core) Process(now Instant) {
 	c.runCommands(now)
 }
 
-// runCommands executes the hook's queued commands. It then advances any leadership transfer and any register requests,
-// which may have been waiting for the state to change.
+// runCommands executes the commands that the application has queued. It then advances any leadership transfer and any
+// requests from [Core.RequestRegister], which may have been waiting for the state to change.
 func (c *Core) runCommands(now Instant) {
 	c.runHookCommands(now)
 	if c.role == RoleLeader && c.transfer != nil {
@@ -143,8 +146,9 @@ func (c *Core) runCommands(now Instant) {
 	c.advanceRegister(now)
 }
 
-// runHookCommands executes the hook's queued commands until none remain. Executing a command may call the hook, which
-// may queue further commands. The number of passes is limited, so that a faulty hook cannot cause an infinite loop.
+// runHookCommands executes the commands that the application's [Hook] has queued, until none remain. Executing a
+// command may call the hook, which may queue further commands. The number of passes is limited, so that a faulty hook
+// cannot cause an infinite loop.
 func (c *Core) runHookCommands(now Instant) {
 	for range 64 {
 		cmds := c.hook.Commands()
@@ -284,18 +288,19 @@ func (h *BasicHook) Refuse(term Term, reason string) {
 	h.Command(Command{Kind: CmdStepDown, Term: term, Holdoff: 2, Reason: reason})
 }
 
-// TakeoverDurable tells the core that the takeover is done, so that this node starts acting as the leader.
+// TakeoverDurable tells the core to start acting as the leader, now that this newly elected node's hard state is
+// durable.
 func (h *BasicHook) TakeoverDurable(_ Instant, term Term) {
 	h.leads = term
 	h.Command(Command{Kind: CmdTakeoverDone, Term: term})
 	h.Command(Command{Kind: CmdCommitted, Term: term})
 }
 
-// HeartbeatAttachment returns a single byte once this leader has finished its takeover, and nil before that. There are
-// no commits without replicated data, so followers use this byte as the signal to reset their election backoff.
+// HeartbeatAttachment returns a single byte once this node has started acting as the leader, and nil before that. The
+// byte tells followers to reset their election backoff. A commit would normally do that, but an application without
+// replicated data has no commits.
 //
-// The signal cannot be left over from an earlier term, because [BasicHook.Elected] clears it before the first heartbeat
-// is sent.
+// [BasicHook.Elected] resets the result to nil before the first heartbeat of each term is sent.
 func (h *BasicHook) HeartbeatAttachment() []byte {
 	if h.leads > 0 {
 		return []byte{1}
@@ -303,7 +308,8 @@ func (h *BasicHook) HeartbeatAttachment() []byte {
 	return nil
 }
 
-// LeaderHeartbeat resets this node's election backoff if the heartbeat shows that the leader has finished its takeover.
+// LeaderHeartbeat resets this node's election backoff if the heartbeat shows that its sender has started acting as the
+// leader (see [BasicHook.HeartbeatAttachment]).
 func (h *BasicHook) LeaderHeartbeat(_ Instant, _ NodeID, term Term, attachment []byte) {
 	if len(attachment) > 0 {
 		h.Command(Command{Kind: CmdCommitted, Term: term})
@@ -320,8 +326,8 @@ func (h *BasicHook) Commands() []Command {
 	return c
 }
 
-// Leads returns the term that this node most recently won, once its takeover is done, and otherwise 0. The result is
-// not reset when the node steps down.
+// Leads returns the term that this node most recently won, or 0 if it has not started acting as the leader of that
+// term. The result is not reset when the node steps down.
 func (h *BasicHook) Leads() Term { return h.leads }
 
 // Clone returns an independent copy of the hook, for use with [Core.Clone].

@@ -5,8 +5,8 @@ import "fmt"
 // joinRequest is the leader's record of a node's request to join, or to change its address.
 //
 // The leader responds to the request with a random token, and acts only after the node has echoed it. This proves that
-// the request is current. An old request that was delayed in the network could otherwise replace a member with an
-// incarnation or an address that no longer exists.
+// the request is current. An old request that was delayed in the network could otherwise replace a member with a data
+// directory or an address that no longer exists.
 type joinRequest struct {
 	inc       Inc
 	addr      string
@@ -16,7 +16,7 @@ type joinRequest struct {
 	at        Instant // when the latest request arrived
 }
 
-// announcedAddr is the address that a node has sent in a join request, together with the node's incarnation.
+// announcedAddr is the address that a node has sent in a join request, together with the id of its data directory.
 type announcedAddr struct {
 	inc  Inc
 	addr string
@@ -140,8 +140,9 @@ func (c *Core) recordJoin(now Instant, m Message) uint64 {
 	if !ok || j.inc != m.Inc || j.addr != m.Addr {
 		j = joinRequest{inc: m.Inc, since: now, token: 1 + uint64(c.opt.Rand(1<<62))}
 	}
-	// A request from a new incarnation usually means that the member has lost its disk. But if the existing member has
-	// acknowledged a heartbeat since the first such request, two machines are running with the same id.
+	// A request with a member's id but a new data directory usually means that the member has lost its disk. But if the
+	// existing member has acknowledged a heartbeat since the first such request, two machines are running with the same
+	// id.
 	if known && had.Inc != m.Inc && c.timeSinceAck(now, m.From) < now.SinceMin(j.since) {
 		c.emitEvent(Event{Kind: EventAlarm, Peer: m.From, Detail: fmt.Sprintf("two nodes are configured as %s: stop "+
 			"the machine at %s, which is asking to join while the member at %s is still responding",
@@ -195,9 +196,9 @@ func (c *Core) stepJoinResp(now Instant, m Message) error {
 // Replacing a voter that has lost its disk takes three changes, because a single change must not affect two voters
 // (R14, R26.10):
 //
-//  1. The old incarnation is demoted to a learner.
-//  2. The new incarnation replaces it, still as a learner.
-//  3. The new incarnation is promoted once it has caught up, like any other learner.
+//  1. The member with the old data directory is demoted to a learner.
+//  2. The node with the new data directory replaces it, still as a learner.
+//  3. That node is promoted once it has caught up, like any other learner.
 func (c *Core) processNextJoin(now Instant, onlyMoves bool) bool {
 	if c.hasMoved() && c.tryReconfigure(now, ChangeMove, Member{ID: c.hs.ID, Addr: c.opt.Addr}) {
 		return true

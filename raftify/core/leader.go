@@ -25,8 +25,8 @@ func (c *Core) tickLeader(now Instant) {
 	if c.takingOver && now.SinceMax(c.progressAt) > c.withBackoff(2*c.timing.MinElection) {
 		c.failures++
 		c.stepDown(now, "takeover made no progress", 1)
-		// Wait longer before campaigning after each failure. Otherwise this node would always be re-elected ahead of
-		// the voters that delay their campaigns.
+		// Wait longer before campaigning after each failure. Otherwise this node would always be re-elected before
+		// voters that wait longer to campaign, such as those that are behind.
 		c.campaignHoldoff.after = c.withBackoff(c.campaignHoldoff.after)
 		return
 	}
@@ -65,8 +65,9 @@ func (c *Core) broadcastHeartbeat(now Instant) {
 	for len(c.sent) > 1 && now.SinceMin(c.sent[0].at) > 2*c.timing.MinElection {
 		c.sent = c.sent[1:]
 	}
-	// Send the durable configuration, even if a newer one is being written. The application counts the majority for a
-	// commit in the durable configuration, so no other node may get ahead of it (R10, R14).
+	// Send the durable configuration, even if a newer one is being written. The application uses the durable
+	// configuration to decide which voters count towards a commit, so no other node may receive a newer one yet (R10,
+	// R14).
 	cfg := c.durableCfg
 	att := c.hook.HeartbeatAttachment()
 	for _, m := range c.hs.Cfg.Members {
@@ -97,8 +98,8 @@ func (c *Core) stepHeartbeatAck(now Instant, m Message) {
 	if len(c.sent) == 0 || m.Seq < c.sent[0].seq || m.Seq > c.hbSeq {
 		return
 	}
-	// Acknowledgements can arrive out of order, so keep only the latest. A member may acknowledge the same heartbeat
-	// twice (see [Core.ackHeartbeat]). The second time matters only if it reports a newer configuration.
+	// Acknowledgements can arrive out of order, so keep only the latest. Accept a second acknowledgement of the same
+	// heartbeat only if it reports a newer configuration (see [Core.ackHeartbeat]).
 	a := c.acks[m.From]
 	older := m.Seq < a.seq
 	repeated := m.Seq == a.seq && m.CfgVersion.Compare(a.cfgKey) <= 0
@@ -119,9 +120,9 @@ func (c *Core) stepHeartbeatAck(now Instant, m Message) {
 	c.finishLeaves(now)
 }
 
-// protectedLease returns the longest lease that is safe with the timing settings of the member that sent ack. If they
-// are shorter than the leader's, the member becomes willing to vote for another node sooner (R21). If ack contains no
-// duration, the member is assumed to use the leader's settings.
+// protectedLease returns the longest lease that is safe with the timing settings of the member that sent ack. If its
+// timeouts are shorter than the leader's, the member becomes willing to vote for another node sooner (R21). If ack
+// contains no duration, the member is assumed to use the leader's settings.
 func (c *Core) protectedLease(ack Message) time.Duration {
 	if len(ack.Attachment) != 8 {
 		return c.timing.LeaseDuration()
@@ -180,14 +181,15 @@ func (c *Core) lostQuorum(now Instant) bool {
 
 // lease returns the period during which no other node can become the leader (R21).
 //
-// The period starts at the quorum time (see [Core.quorumAckTime]). A majority of the voters received a heartbeat at or
+// The period starts at the time that [Core.quorumAckTime] returns. A majority of the voters received a heartbeat at or
 // after that time, and each of them refuses votes for at least [Timing.Lease] afterwards. A successor needs a vote from
 // one of them, so it cannot be elected any sooner.
 //
 // A voter may vote earlier in three cases, but in each of them the lease is no longer in use: this process has exited,
 // this node is transferring its leadership, or this node has stepped down and is campaigning again.
 func (c *Core) lease() Lease {
-	// A new leader has no lease until its takeover is done, because it may still lack committed data.
+	// A new leader has no lease until it has adopted its voters' latest data, because it may lack committed data before
+	// that.
 	if !c.isActiveLeader() || c.timing.Lease == 0 {
 		return Lease{}
 	}
@@ -211,9 +213,9 @@ func (c *Core) lease() Lease {
 		return Lease{}
 	}
 	l.Start = at
-	// A voter with shorter timing settings becomes willing to vote again sooner. If such a voter has acknowledged the
-	// heartbeat at which the lease starts, or a later one, the lease may depend on it, so shorten the lease to what
-	// that voter allows.
+	// A voter with shorter timeouts becomes willing to vote again sooner, so shorten the lease to what that voter
+	// allows. Consider only the voters that the lease may depend on: those that have acknowledged the heartbeat at
+	// which it starts, or a later one.
 	for id, a := range c.acks {
 		shorter := a.lease < min(l.D, own)
 		if shorter && c.hs.Cfg.IsVoter(id) && a.seq >= c.ackedRound() {

@@ -72,8 +72,10 @@ func (c *Core) stepLeave(now Instant, m Message) error {
 	}
 	if !c.hs.Cfg.IsVoter(m.From) {
 		// The member has already been demoted. It may shut down as soon as it receives the confirmation, so confirm
-		// only when the demotion will last. A majority must have stored the configuration, or a new leader could undo
-		// it. The member must also have reported [Leaving], or it would be promoted again automatically.
+		// only when the demotion will last.
+		//
+		// A majority must have stored the configuration, or a new leader could undo the demotion. The member must also
+		// have reported [Leaving], or it would be promoted again automatically.
 		if c.acks[m.From].fitness == Leaving && c.Settled(now) == nil {
 			c.sendWhenDurable(m.From, Message{Type: MsgLeaveResp, OK: true}, false)
 		}

@@ -17,14 +17,14 @@ var (
 	// after the change.
 	ErrUnsafe = errors.New("the remaining responsive voters would not form a majority")
 	// ErrNotMember is returned by [Core.Reconfigure] when no member has the given id, or the member has a different
-	// incarnation.
+	// data directory ([Inc]).
 	ErrNotMember = errors.New("no such member")
 	// ErrNoChange is returned by [Core.Reconfigure] when the change would have no effect.
 	ErrNoChange = errors.New("the configuration already contains this change")
 	// ErrNotCaughtUp is returned by [Core.Reconfigure] when the learner to be promoted has not caught up (R17).
 	ErrNotCaughtUp = errors.New("the learner has not caught up")
-	// ErrStillVoter is returned by [Core.Reconfigure] when a node is added with a new data directory while its previous
-	// incarnation is still a voter. Demote the member first (R26.10).
+	// ErrStillVoter is returned by [Core.Reconfigure] when a node is added with a new data directory while it is still
+	// a voter with its old directory. Demote the member first (R26.10).
 	ErrStillVoter = errors.New("the member's previous incarnation is still a voter: demote the member first")
 	// ErrTooManyMembers is returned by [Core.Reconfigure] when the configuration already has [MaxMembers] members.
 	ErrTooManyMembers = errors.New("too many members")
@@ -47,8 +47,9 @@ type Membership struct {
 	// voters are never demoted. It does not apply to voters for which [Hook.Outdated] is true, which can be demoted
 	// immediately.
 	DemoteAfter time.Duration
-	// MaxVoters limits automatic promotion: a learner is promoted only while there are fewer voters than this. Learners
-	// whose admission is [AdmissionMember] are exempt, so with a limit of 0 only they are promoted.
+	// MaxVoters limits automatic promotion: a learner is promoted only while there are fewer voters than this. The
+	// limit does not apply to learners whose [Admission] has the state [AdmissionMember]. With a limit of 0, only those
+	// learners are promoted.
 	MaxVoters int
 }
 
@@ -57,8 +58,8 @@ type ChangeKind uint8
 
 // The kinds of membership changes. Each adds or removes at most one voter.
 const (
-	// ChangeAdd adds [Change.Member] as a learner. If a learner with the same id but a different incarnation exists, it
-	// is replaced.
+	// ChangeAdd adds [Change.Member] as a learner. If a learner with the same id but a different data directory exists,
+	// it is replaced.
 	ChangeAdd     ChangeKind = iota + 1
 	ChangePromote            // makes a learner a voter
 	ChangeDemote             // makes a voter a learner, which may later be promoted automatically
@@ -97,13 +98,14 @@ type Change struct {
 	// [Member.Addr] is required for [ChangeAdd] and [ChangeMove].
 	//
 	// [Member.Inc] is required for [ChangeAdd]. [ChangeInvite] ignores it. For the other changes to an existing member,
-	// it is an optional safeguard: if it is set, the change fails unless the member still has that incarnation.
+	// it is an optional safeguard: if it is set, the change fails unless the member still has that data directory.
 	Member Member
 	// Info is the new [Admission.Info] for [ChangeInvite]. If it is empty, the current value is kept.
 	Info string
 }
 
-// peerContact records when this node last accepted a message from a particular incarnation of a member.
+// peerContact records when this node last accepted a message from a member, and which data directory ([Inc]) the member
+// was using.
 type peerContact struct {
 	inc Inc
 	at  Instant
@@ -163,8 +165,8 @@ func (c *Core) recordMembers(now Instant, old Configuration) {
 	if c.isVoter() && !old.IsVoter(c.hs.ID) {
 		c.mem.leaving = false
 	}
-	// If the configuration has a new address or incarnation for a member, it supersedes the address from that member's
-	// join request.
+	// If the configuration has a new address or data directory for a member, it supersedes the address from that
+	// member's join request.
 	for _, m := range c.hs.Cfg.Members {
 		if o, _ := old.Member(m.ID); o.Inc != m.Inc || o.Addr != m.Addr {
 			delete(c.mem.announced, m.ID)
@@ -221,8 +223,8 @@ func (c *Core) isSilentLocally(now Instant, id NodeID) bool {
 // cannot demote or remove itself.
 //
 // Each change adds or removes at most one voter, so every majority of the old voters overlaps every majority of the new
-// voters. After two changes that is no longer guaranteed, so Reconfigure returns [ErrReconfiguring] until the previous
-// change has settled (see [Core.Settled], R14).
+// voters. After two changes that is no longer guaranteed, so Reconfigure returns [ErrReconfiguring] until a majority
+// has stored the previous change and all committed data (see [Core.Settled], R14).
 func (c *Core) Reconfigure(now Instant, ch Change) error {
 	return c.prioritizeMemberChange(now, c.reconfigure(now, ch))
 }
@@ -320,8 +322,8 @@ func (c *Core) nextMembers(now Instant, ch Change) ([]Member, error) {
 	if ch.Kind == ChangeInvite {
 		return ms, nil // only the admissions change
 	}
-	// Removing a node that is not a member changes only its admission. This withdraws an unused invitation, or erases
-	// the [Admission.Info] of a node that was removed earlier.
+	// Removing a node that is not a member changes only its [Admission], the record of whether it may join. This
+	// withdraws an unused invitation, or erases the [Admission.Info] of a node that was removed earlier.
 	admission, _ := c.hs.Cfg.Admission(ch.Member.ID)
 	if ch.Kind == ChangeRemove && i < 0 && admission.State != 0 {
 		if admission.State == AdmissionRemoved && admission.Info == "" {
@@ -330,8 +332,8 @@ func (c *Core) nextMembers(now Instant, ch Change) ([]Member, error) {
 		return ms, nil
 	}
 
-	// The remaining kinds of change require an existing member. If the change names an incarnation, it must match, so
-	// that a request meant for a node's old data directory does not affect its replacement.
+	// The remaining kinds of change require an existing member. If the change names a data directory ([Member.Inc]), it
+	// must match, so that a request meant for a node's old directory does not affect its replacement.
 	if i < 0 || (ch.Member.Inc != (Inc{}) && ms[i].Inc != ch.Member.Inc) {
 		return nil, fmt.Errorf("%w: %s", ErrNotMember, ch.Member.ID)
 	}
@@ -389,8 +391,8 @@ func addLearner(ms []Member, i int, m Member) ([]Member, error) {
 	if ms[i].Inc == m.Inc {
 		return nil, ErrNoChange
 	}
-	// A node with a new data directory may replace its old incarnation only if that is a learner. Replacing a voter
-	// takes separate changes, starting with its demotion (R26.10).
+	// A node with a new data directory may replace the member with the same id only if that member is a learner.
+	// Replacing a voter takes separate changes, starting with its demotion (R26.10).
 	if ms[i].Voter {
 		return nil, ErrStillVoter
 	}
@@ -461,8 +463,8 @@ func (c *Core) installConfig(now Instant, next Configuration, ch Change) {
 	c.notifyHook(now)
 }
 
-// voterDifference counts the voters that are in only one of the two configurations. Two incarnations of the same id
-// count as different voters.
+// voterDifference counts the voters that are in only one of the two configurations. Members with the same id but
+// different data directories count as different voters.
 func voterDifference(a, b Configuration) int {
 	n := 0
 	count := func(x, y Configuration) {

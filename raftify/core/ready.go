@@ -20,17 +20,17 @@ type heldMessage struct {
 }
 
 // hardStateWrite describes a hard-state write that is not durable yet, so that [Core.finishWrite] knows what to do when
-// it completes. The term may change while a slow write is in flight, so the actions that are valid in only one term
-// record that term.
+// it completes. Some fields record the term in which an action was scheduled, because the term may change before the
+// write completes.
 type hardStateWrite struct {
 	seq       uint64
 	cfg       Configuration
 	term      Term
 	installed bool      // the write contains a configuration that this node created as the leader
-	takeover  Term      // if not 0, the write contains the configuration relabelled by the winner of that term
+	takeover  Term      // if not 0, the write contains this node's first configuration as that term's leader
 	ownVote   Term      // if not 0, the write contains this node's vote for itself in that term
 	stale     string    // if not empty, the write marks the data directory as stale, for this reason
-	boot      ClusterID // if not zero, the write contains the bootstrap proposer's own promise of this proposal
+	boot      ClusterID // if not zero, the write contains this node's promise to form the cluster that it proposed
 }
 
 // header returns the header for a message from this node to the given receiver.
@@ -48,7 +48,7 @@ func (c *Core) Header(to NodeID) Header { return c.header(to) }
 func (c *Core) withHeader(to NodeID, m Message) Message {
 	m.Header = c.header(to)
 	// If this node was restored from a backup, the receiver must not adopt its configuration. Until the receiver has
-	// checked for that, attach the statement of this node's state at startup. See [Core.checkConfigSender] (R3.9).
+	// checked for that, attach a signed summary of this node's state at startup. See [Core.checkConfigSender] (R3.9).
 	if m.Cfg != nil && c.startupCheckPending(to) {
 		m.Statement = c.startupCheckMessage().Statement
 	}
@@ -65,7 +65,7 @@ func (c *Core) send(to NodeID, m Message) {
 }
 
 // pendingWriteSeq returns the sequence number of the write after which all changes made to the hard state so far are
-// durable. It ignores writes that only store other members' statements, because no message has to wait for those.
+// durable. It ignores writes that only update [HardState.Statements], because no message has to wait for those.
 func (c *Core) pendingWriteSeq() uint64 {
 	if c.dirty {
 		return c.hseq + 1
@@ -125,10 +125,12 @@ func (c *Core) releaseMessage(h heldMessage) {
 	if h.term != c.hs.Term {
 		return
 	}
-	// Describe this node's data now, not when the vote request arrived. When the request arrived, a block from the old
-	// leader may still have been on its way to disk. The old leader could commit that block, while the new leader would
-	// never hear of it. The application's writes share a queue with the hard state, so by now all such blocks are
-	// durable and are included in the report (R1).
+	// A vote carries a description of this node's data. Create it only now, because a block from the old leader may
+	// still have been on its way to disk when the vote was requested. If the description omitted that block, the old
+	// leader could commit it without the new leader ever hearing of it.
+	//
+	// The application's writes share a queue with the hard state, so by now all such blocks are durable and are
+	// included in the description (R1).
 	if h.report {
 		h.msg.Attachment = c.hook.Report()
 	}

@@ -8,14 +8,15 @@ import (
 )
 
 // The register is a small application-defined value that is replicated without a log. It is stored in the
-// configuration, so the rules for configurations protect it too. A value is decided once its configuration is settled,
-// which requires a majority to report in the leader's term that it has stored the value (see [Core.checkSettled]).
-// Those voters refuse any candidate with an older configuration. Every later leader therefore starts with the latest
-// decided value (R27).
+// configuration, so the rules for configurations protect it too.
+//
+// A value is decided only after a majority has reported, in the leader's term, that it has stored the value (see
+// [Core.checkSettled]). Those voters refuse any candidate with an older configuration. Every later leader therefore
+// starts with the latest decided value (R27).
 
-// MaxRegisterBytes is the maximum size of the register's value, and of a request to change it. Keep values to a few
-// hundred bytes if you can: each change is sent to all members, and a message that does not fit in a datagram needs a
-// connection.
+// MaxRegisterBytes is the maximum size of [Configuration.Register], and of a request to change that value. Keep values
+// to a few hundred bytes if you can: each change is sent to all members, and a message that does not fit in a datagram
+// needs a connection.
 const MaxRegisterBytes = 4 << 10
 
 var (
@@ -28,10 +29,10 @@ var (
 )
 
 const (
-	// maxRegisterRequests limits how many register requests can be queued on the leader. Further requests are dropped,
-	// and their senders retry them.
+	// maxRegisterRequests limits how many requests from [Core.RequestRegister] can be queued on the leader. Further
+	// requests are dropped, and their senders retry them.
 	maxRegisterRequests = 256
-	// maxRegisterBatch limits how many register requests are combined into one new configuration.
+	// maxRegisterBatch limits how many updates to [Configuration.Register] are combined into one new configuration.
 	maxRegisterBatch = 16
 )
 
@@ -47,8 +48,8 @@ type ChangeRegister func(value, request []byte) ([]byte, error)
 // Apply calls the function and validates the result. An empty request is a read, and returns value unchanged.
 //
 // Apply returns [ErrRegisterFunction] if the function panics, because the request would otherwise crash each leader in
-// turn. It does the same if applying the request twice changes the value again, because the leader would otherwise keep
-// applying it forever.
+// turn. It returns the same error if the function is not idempotent, because the leader would otherwise keep applying
+// the request forever.
 func (c ChangeRegister) Apply(value, request []byte) (next []byte, err error) {
 	if len(request) == 0 {
 		return value, nil
@@ -73,8 +74,9 @@ func (c ChangeRegister) Apply(value, request []byte) (next []byte, err error) {
 	return next, nil
 }
 
-// RegisterResult is the response to [Core.RequestRegister]. [RegisterResult.Value] was the latest decided value,
-// durable on a majority, at some moment after the request was made.
+// RegisterResult is the response to [Core.RequestRegister]. [RegisterResult.Value] is the result of a linearizable read
+// of [Configuration.Register]: at some moment after the request was made, it was the latest value that a majority had
+// durably agreed on.
 //
 // To find out whether the request succeeded, apply it to that value with [ChangeRegister.Apply]. The result is the same
 // value if the request took effect, and an error if it was refused.
@@ -83,7 +85,7 @@ type RegisterResult struct {
 	Value []byte // must not be modified
 }
 
-// registerRequest is a request to read or update the register that is queued on the leader.
+// registerRequest is a request to read or update [Configuration.Register]. It is queued on the leader.
 type registerRequest struct {
 	from  NodeID
 	seq   uint64
@@ -96,7 +98,8 @@ type registerRequest struct {
 	changes   bool
 }
 
-// register is the in-memory state for register requests. The value itself is stored in [Configuration.Register] (R27).
+// register tracks the requests to read or update [Configuration.Register], a small application-defined value that is
+// replicated with the configuration (R27). This state is kept only in memory.
 type register struct {
 	results []RegisterResult // results that [Core.Ready] has not returned yet
 	// The remaining fields are used only on the leader.
@@ -104,9 +107,9 @@ type register struct {
 	pause    timer // register updates wait until this timer expires, to give a membership change its turn
 }
 
-// RequestRegister submits a request to update the register, or to read it if request is empty. The request is forwarded
-// to the leader if necessary, and the response arrives in [Ready.RegisterResults] with the same seq (R27).
-// RequestRegister returns [ErrNotLeader] if no leader is known.
+// RequestRegister submits a request to update the application's replicated value, [Configuration.Register]. An empty
+// request only reads the value. The request is forwarded to the leader if necessary, and the response arrives in
+// [Ready.RegisterResults] with the same seq (R27). RequestRegister returns [ErrNotLeader] if no leader is known.
 //
 // Repeat the call with the same seq until the response arrives, because messages can be lost and the leader can change.
 // Choose seq at random, so that it cannot match a delayed response to a request from before a restart.
@@ -151,13 +154,13 @@ func (c *Core) addRegisterRequest(from NodeID, seq uint64, body []byte) {
 	}
 }
 
-// advanceRegister applies the queued register requests and responds to them. It does nothing until the current
-// configuration is settled (see [Core.checkSettled]), because the value in it could otherwise be lost in a leader
-// change (R27).
+// advanceRegister serves the queued requests to read or update [Configuration.Register]. It does nothing until a
+// majority has stored the current configuration (see [Core.checkSettled]), because the value could otherwise be lost in
+// a leader change (R27).
 //
 // A request gets its response once applying it would no longer change the value. An update is therefore processed
-// twice: the first pass installs the new value, and once that value is settled, the second pass treats the request as a
-// read.
+// twice: the first pass installs the new value, and once a majority has stored it, the second pass treats the request
+// as a read.
 func (c *Core) advanceRegister(now Instant) {
 	if len(c.register.requests) == 0 || c.checkSettled() != nil {
 		return
@@ -191,8 +194,8 @@ func (c *Core) advanceRegister(now Instant) {
 	if len(changes) == 0 || !c.register.pause.expired(now) {
 		return
 	}
-	// Let any automatic membership change that is due go first. Each register update blocks membership changes until a
-	// majority has stored it, so a busy register could otherwise starve them.
+	// Let any automatic membership change that is due go first. Each update of [Configuration.Register] blocks
+	// membership changes until a majority has stored it, so frequent updates could otherwise starve them.
 	if c.opt.Membership != nil {
 		c.runAutopilot(now)
 		if c.checkSettled() != nil {
@@ -241,8 +244,8 @@ func (c *Core) sendRegisterResult(r registerRequest, value []byte) {
 	}
 }
 
-// installRegister installs a new configuration with the same members and a new register value. [Core.checkSettled] must
-// have returned nil. No other check is needed, because the voters do not change (R14).
+// installRegister installs a new configuration with the same members and a new [Configuration.Register].
+// [Core.checkSettled] must have returned nil. No other check is needed, because the voters do not change (R14).
 func (c *Core) installRegister(now Instant, value []byte) {
 	next := c.hs.Cfg
 	next.Version.Ver++
@@ -256,8 +259,8 @@ func (c *Core) installRegister(now Instant, value []byte) {
 }
 
 // prioritizeMemberChange returns err, the result of an attempted membership change, unchanged. If err says that the
-// change has to wait, it also pauses register updates for one heartbeat interval. Otherwise a steady stream of updates
-// could keep the configuration changing, and the caller's retries would never succeed (R27).
+// change has to wait, it also pauses updates of [Configuration.Register] for one heartbeat interval. Otherwise a steady
+// stream of updates could keep the configuration changing, and the caller's retries would never succeed (R27).
 func (c *Core) prioritizeMemberChange(now Instant, err error) error {
 	if errors.Is(err, ErrReconfiguring) {
 		c.register.pause = timer{now, c.timing.Heartbeat}

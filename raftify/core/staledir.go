@@ -6,37 +6,40 @@ import "errors"
 // backup or copied, and lacks state that the node had already reported to others. The node may have forgotten votes and
 // acknowledgements, so the directory is never used again.
 //
-// The usual remedy is to empty the directory, so that the node rejoins as a new incarnation (R3.6). The error text does
-// not recommend that, because it works only if the other members have a leader. If a majority of the directories is
-// stale, they may hold the last copy of the data.
+// The usual remedy is to empty the directory, so that the node rejoins from scratch (R3.6). That works only if the
+// other members have a leader, so the error text does not recommend it. If most members have stale directories,
+// emptying them could destroy the last copy of the data.
 var ErrStaleDir = errors.New("the data directory is a stale copy, probably restored from a backup")
 
-// ProvenStaleReason returns what a member that starts with the mark s would be missing, or "" if this node cannot prove
-// that anything is missing. Unlike [Core.checkRun], it considers only the evidence that this node could send to the
-// member, such as a [Statement], and ignores what it has seen in ordinary messages.
+// ProvenStaleReason checks whether this node could prove that a member has lost state, if that member started with the
+// state s. It returns a description of what is missing, or "" if there is no proof.
+//
+// Unlike [Core.checkRun], it considers only the evidence that this node could send to the member, such as a
+// [Statement], and ignores what it has seen in ordinary messages.
 func (c *Core) ProvenStaleReason(s HighWaterMark) string {
 	e := c.evidenceMessage(c.peerRecordFor(s.ID, s.Inc))
 	return c.checkEvidence(s, &e)
 }
 
-// isEvidence reports whether a statement can be used to prove that a data directory is outdated. If the cluster has
-// node keys, the statement must be signed by the accused node, or a single forged message could stop a healthy node
-// permanently. Without node keys no signature is required, because an attacker could forge any other message just as
-// well (R3.6).
+// isEvidence reports whether a [Statement], a node's summary of its own earlier state, can be used to prove that a data
+// directory is outdated. If the cluster has node keys, the statement must be signed by the accused node, or a single
+// forged message could stop a healthy node permanently. Without node keys no signature is required, because an attacker
+// could forge any other message just as well (R3.6).
 func (c *Core) isEvidence(s *Statement) bool {
 	return s != nil && s.Boot > 0 && (len(s.Sig) > 0 || c.opt.Sign == nil)
 }
 
 // evidenceMessage returns a [MsgStale], which tells a member that its data directory is outdated. The evidence consists
-// of the member's latest statement and exit notice, if this node has them. Even without evidence, the message can keep
-// the member from voting; see [Core.stepObjection] (R3.8).
+// of the member's latest [Statement] and [ExitNotice], if this node has them. Even without evidence, the message can
+// keep the member from voting; see [Core.stepObjection] (R3.8).
 func (c *Core) evidenceMessage(m peerRecord) Message {
 	e := Message{Type: MsgStale, Seq: m.refused.session}
 	if c.isEvidence(&m.statement) {
 		e.Statement = &m.statement
 	}
-	// A signed exit notice is evidence too, because it proves that the member once reached that boot number. Omit it if
-	// it is for the refused process itself, since it then says nothing about earlier state.
+	// A signed exit notice is evidence too, because it proves that the member once reached that boot number. Omit the
+	// notice if it is for the very process that this node rejected as outdated, since it then says nothing about
+	// earlier state.
 	g, ok := c.exitedRuns[m.ID]
 	hasSignedNotice := ok && g.Inc == m.Inc && len(g.Sig) > 0
 	if hasSignedNotice && g.highWaterMark().run() != m.refused {
@@ -45,8 +48,8 @@ func (c *Core) evidenceMessage(m peerRecord) Message {
 	return e
 }
 
-// checkEvidence compares the mark s with the statement and the exit notice in m. If either proves that the node once
-// had a later state than s, it returns a description of what is missing. Otherwise it returns "".
+// checkEvidence compares a node's state s with the [Statement] and the [ExitNotice] in m. If either proves that the
+// node once had a later state than s, it returns a description of what is missing. Otherwise it returns "".
 func (c *Core) checkEvidence(s HighWaterMark, m *Message) string {
 	reason := ""
 	if c.isEvidence(m.Statement) {
@@ -80,9 +83,10 @@ func (c *Core) stepStale(now Instant, m Message) error {
 	return nil
 }
 
-// markDirStale permanently marks the data directory as unusable, and drops all unsent messages. The mark is written to
-// disk because every restart increments the boot number, so after enough restarts the outdated directory would look
-// current to the other members (R3.6).
+// markDirStale permanently marks the data directory as unusable, and drops all unsent messages.
+//
+// The flag must be written to disk. Every restart increments the boot number, so after enough restarts the other
+// members could no longer tell that the directory is outdated (R3.6).
 func (c *Core) markDirStale(now Instant, reason string) {
 	c.stepDown(now, "data directory is a stale copy", 0)
 	c.hs.Stale = true

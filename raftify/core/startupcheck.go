@@ -35,7 +35,7 @@ type startupCheck struct {
 	start     Instant
 	last      Instant         // when this node last sent its requests to the members
 	responded map[NodeID]bool // the members that have confirmed this node's state; nil if no check was started
-	vouched   bool            // a member that had finished its own check has responded
+	vouched   bool            // a member has responded after finishing its own [startupCheck]
 	coldStart timer           // limits the wait for missing members; zero until the first contact with any member
 	objected  bool            // a member claims without evidence that this node lost state; the check never ends
 	reported  bool            // whether [EventAwaitsMembers] has already been emitted
@@ -47,20 +47,24 @@ func (s *startupCheck) clone() startupCheck {
 	return d
 }
 
-// isWaitingFor reports whether the member id has yet to respond to this node's startup check.
+// isWaitingFor reports whether the member id has yet to confirm that this node's data directory is up to date.
 func (s *startupCheck) isWaitingFor(id NodeID) bool { return s.responded != nil && !s.responded[id] }
 
-// withholdsAck reports whether the startup check forbids acknowledging heartbeats from the given leader.
-// Acknowledgements are allowed as soon as that leader has responded to the check, even if other members have not.
-// Otherwise restarting a follower could cost the leader its quorum (R3.7). After an objection (see
-// [Core.stepObjection]), they are never allowed.
+// withholdsAck reports whether this node must not acknowledge the given leader's heartbeats, because its own data
+// directory may have been restored from a backup.
+//
+// It is enough for that leader to confirm that the directory is up to date. Waiting for all members could cost the
+// leader its quorum whenever a follower restarts (R3.7). But if a member has claimed during the [startupCheck] that
+// this node lost state (see [Core.stepObjection]), the result is always true.
 func (s *startupCheck) withholdsAck(leader NodeID) bool {
 	return s.objected || s.on && s.isWaitingFor(leader)
 }
 
-// beginStartupCheck starts the [startupCheck]. It is called when a node starts, and again when it adopts its first
-// configuration. The check is skipped if there are no other members to ask. It is also skipped without
-// [Options.Membership], because a node that failed it could not rejoin with an empty directory.
+// beginStartupCheck starts asking the members whether this node's data directory is outdated (see [startupCheck]). It
+// is called when a node starts, and again when it adopts its first configuration.
+//
+// The check is skipped if there are no other members to ask. It is also skipped without [Options.Membership], because a
+// node that failed it could not rejoin with an empty directory.
 func (c *Core) beginStartupCheck(now Instant) {
 	if c.opt.Membership == nil || len(c.hs.Cfg.Members) < 2 {
 		return
@@ -71,16 +75,17 @@ func (c *Core) beginStartupCheck(now Instant) {
 	}
 }
 
-// beginColdStart starts the timer that limits how long the startup check waits for missing members, unless the timer is
-// already running.
+// beginColdStart starts the timer that limits how long the [startupCheck] waits for missing members, unless the timer
+// is already running.
 func (c *Core) beginColdStart(now Instant) {
 	if a := &c.startupCheck; a.on && a.coldStart.after == 0 {
 		a.coldStart = timer{now, c.timing.ColdStart()}
 	}
 }
 
-// endStartupCheck ends the startup check, which allows this node to vote, campaign and acknowledge data. It keeps the
-// record of which members have responded, because the node continues to ask the others.
+// endStartupCheck ends the check for an outdated data directory ([startupCheck]), so that this node may vote, campaign
+// and acknowledge data. It keeps the record of which members have responded, because the node continues to ask the
+// others.
 func (c *Core) endStartupCheck(now Instant) {
 	if c.startupCheck.on {
 		c.startupCheck = startupCheck{responded: c.startupCheck.responded}
@@ -88,7 +93,7 @@ func (c *Core) endStartupCheck(now Instant) {
 	}
 }
 
-// pendingMembers returns the members that have not yet responded to this node's startup check.
+// pendingMembers returns the members that have not yet confirmed that this node's data directory is up to date.
 func (c *Core) pendingMembers() []NodeID {
 	var ids []NodeID
 	for _, m := range c.hs.Cfg.Members {
@@ -99,8 +104,8 @@ func (c *Core) pendingMembers() []NodeID {
 	return ids
 }
 
-// tickStartupCheck ends the startup check once it has waited long enough. Until then, it periodically repeats the
-// requests to the members.
+// tickStartupCheck periodically asks the members whether this node's data directory is outdated. It ends the
+// [startupCheck] once the node has waited long enough for their responses.
 func (c *Core) tickStartupCheck(now Instant) {
 	a := &c.startupCheck
 	if !a.on || a.objected {
@@ -125,29 +130,29 @@ func (c *Core) tickStartupCheck(now Instant) {
 	}
 	a.last = now
 	for _, m := range c.hs.Cfg.Members {
-		// Until a member that has finished its own startup check responds, also ask the members that have responded
-		// before. They may have finished in the meantime, which would let this check end sooner.
+		// This check can end sooner if a member responds after finishing its own [startupCheck]. Until one does, ask
+		// even the members that have already responded, because they may have finished since.
 		if m.ID != c.hs.ID && (a.isWaitingFor(m.ID) || !a.vouched) {
 			c.sendWhenDurable(m.ID, c.startupCheckMessage(), false)
 		}
 	}
 }
 
-// startupCheckMessage returns the request of the [startupCheck]. It carries this node's high-water mark from when the
-// process started, for the receiver to compare with the mark that it remembers.
+// startupCheckMessage returns the message that asks a member whether this node's data directory is outdated. It carries
+// a summary of this node's state at startup, for the receiver to compare with the state that it remembers.
 func (c *Core) startupCheckMessage() Message {
 	s := c.firstStatement
 	return Message{Type: MsgPing, Seq: c.opt.Session, Statement: &s}
 }
 
 // startupCheckPending reports whether the member id has yet to confirm that this node started with an up-to-date data
-// directory. Until it does, it is sent only the [Statement] from startup.
+// directory. Until it does, this node sends it only the [Statement] (signed summary) of its state at startup.
 //
 // A later statement could hide the loss of state. For example, if two nodes are restored from backups and elect a
 // leader, they soon reach a higher term than the third member remembers (R3.9).
 func (c *Core) startupCheckPending(id NodeID) bool { return c.startupCheck.isWaitingFor(id) }
 
-// checkConfigSender returns an error if a message carries a configuration, and the accompanying statement shows that
+// checkConfigSender returns an error if a message carries a configuration, and the accompanying [Statement] shows that
 // the sender was restored from a backup. It must run before the configuration is adopted.
 //
 // For example, two restored nodes may have elected a leader while this node was offline. Their configuration then has a
@@ -156,7 +161,7 @@ func (c *Core) checkConfigSender(m Message) error {
 	if m.Cfg == nil || m.Statement == nil {
 		return nil
 	}
-	// This node keeps high-water marks only for its own members, so it has nothing to compare for any other sender.
+	// This node remembers the earlier state only of its own members, so it has nothing to compare for any other sender.
 	// [Core.checkSender] handles those.
 	sender, ok := c.hs.Cfg.Member(m.From)
 	if !ok || sender.Inc != m.Inc || m.ClusterID != c.hs.ClusterID {
@@ -188,8 +193,8 @@ func (c *Core) stepPing(m Message) error {
 }
 
 // stepPong records a member's response to the [startupCheck], which confirms that the member remembers no later state
-// of this node. The response must echo this process's session, because a response from before a restart says nothing
-// about the data directory that is in use now.
+// of this node. The response must echo this process's random [Options.Session], because a response from before a
+// restart says nothing about the data directory that is in use now.
 func (c *Core) stepPong(now Instant, m Message) {
 	a := &c.startupCheck
 	if a.responded == nil || a.objected || m.Seq != c.opt.Session {
@@ -203,11 +208,11 @@ func (c *Core) stepPong(now Instant, m Message) {
 	}
 }
 
-// stepObjection handles an objection: a member's claim, without evidence, that this node has lost state. This happens
-// if the member has seen ordinary messages from this node that are newer than the last signed [Statement] it holds.
+// stepObjection handles an objection: a member's claim, without evidence, that this node has lost state. A member has
+// no evidence if it saw the lost state only in ordinary messages, and not in a signed [Statement].
 //
 // Without evidence, the node does not abandon its data directory. But the member is probably right, so the node never
-// finishes its startup check, and does not vote for as long as this process runs (R3.8). An objection that arrives
+// finishes its [startupCheck], and does not vote for as long as this process runs (R3.8). An objection that arrives
 // after the check has ended is ignored.
 func (c *Core) stepObjection(m Message) error {
 	a := &c.startupCheck

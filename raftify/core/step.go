@@ -36,14 +36,14 @@ func (c *Core) step(now Instant, m Message) error {
 		return err
 	}
 	// A message that carries a cluster id proves that a cluster already exists, so this node must not form another
-	// (R26.3). Exit notices are excluded, because their header is not authenticated.
+	// (R26.3). [MsgExitNotice] is excluded, because its header is not authenticated.
 	if m.Type != MsgExitNotice {
 		c.boot.recordCluster(c, m.Header)
 	}
 
 	// These messages are accepted even if the sender is not a member. Bootstrap and join messages involve nodes that
-	// are not members yet. Exit notices and reports of a stale directory carry their own evidence, so it does not
-	// matter who delivers them (R3.1).
+	// are not members yet. [MsgExitNotice] and [MsgStale] carry their own evidence, so it does not matter who delivers
+	// them (R3.1).
 	switch m.Type {
 	case MsgBootProbe, MsgBootInfo, MsgBootPropose, MsgBootPromise:
 		return c.boot.step(c, now, m)
@@ -68,8 +68,8 @@ func (c *Core) step(now Instant, m Message) error {
 		return err
 	}
 	if m.ExitNotice != nil {
-		// Process the attached exit notice before the vote request, because proof that the leader has exited allows
-		// this node to vote immediately. The error is ignored, since an outdated notice does not invalidate the
+		// A vote request may carry a notice that the leader's process has exited. Process the notice first, because it
+		// allows this node to vote immediately. The error is ignored, since an outdated notice does not invalidate the
 		// request.
 		_ = c.onExitNotice(now, *m.ExitNotice, false)
 	}
@@ -156,9 +156,10 @@ func (c *Core) sendTerm(to NodeID) {
 //   - not be a process that is known to have exited (R23), and
 //   - not have lost state that it reported earlier (R3.3).
 //
-// cfg is the configuration in the message, or nil. If it is newer than this node's, it is adopted first. If response is
-// set, a sender that is not a member is sent this node's configuration, so that it learns that it was removed or
-// replaced.
+// cfg is the configuration in the message, or nil. If it is newer than this node's, it is adopted first.
+//
+// If response is set and the sender is not a member, this node responds with its own configuration. That tells the
+// sender that it was removed or replaced.
 func (c *Core) checkSender(now Instant, h Header, cfg *Configuration, response bool) error {
 	if !c.hasConfig() {
 		if err := c.enterCluster(now, h, cfg); err != nil {
@@ -240,8 +241,9 @@ func (c *Core) enterCluster(now Instant, h Header, cfg *Configuration) error {
 	return nil
 }
 
-// isInvitedBy reports whether a leader has added this node, with its current incarnation, to cfg as a learner. A node
-// can safely adopt such a configuration as its first, because a learner does not count towards any majority (R26.9).
+// isInvitedBy reports whether a leader has added this node, with its current data directory, to cfg as a learner. A
+// node can safely adopt such a configuration as its first, because a learner does not count towards any majority
+// (R26.9).
 func (c *Core) isInvitedBy(h Header, cfg Configuration) bool {
 	m, ok := cfg.Member(c.hs.ID)
 	asLearner := m.Inc == c.hs.Inc && !m.Voter
@@ -249,9 +251,9 @@ func (c *Core) isInvitedBy(h Header, cfg Configuration) bool {
 	return ok && asLearner && byLeader && c.opt.Membership != nil
 }
 
-// adoptInitialConfig adopts this node's first configuration, and starts a [startupCheck]. The check is needed because
-// the data directory may only appear to be new: it could be a backup that was taken just before the node first entered
-// the cluster, in which case the node has forgotten its votes since then (R26.5).
+// adoptInitialConfig adopts this node's first configuration, and starts asking the members whether they remember a
+// later state of this node (see [startupCheck]). The data directory may only appear to be new. It could be a backup
+// from just before the node first entered the cluster, and lack the votes cast since then (R26.5).
 func (c *Core) adoptInitialConfig(now Instant, cfg Configuration) {
 	c.adoptConfig(now, cfg)
 	c.beginStartupCheck(now)
@@ -305,7 +307,7 @@ func (c *Core) adoptConfig(now Instant, cfg Configuration) {
 // [Core.Step], and adopts a higher term (R2, R3.1).
 //
 // Set fromLeader for messages that only a leader sends. The node then accepts the sender as the leader of the term,
-// which uses up its vote (see [Core.acceptLeader]). That vote becomes durable before anything that the application
+// which uses up its vote (see [Core.acceptLeader]). The vote becomes durable before anything that the application
 // writes after this call.
 func (c *Core) Admit(now Instant, h Header, fromLeader bool) bool {
 	ok := c.admit(now, h, fromLeader)
@@ -396,8 +398,8 @@ type receivedHeartbeat struct {
 }
 
 // ackHeartbeat acknowledges the latest heartbeat, provided that the current term and vote are durable. If they are not,
-// [Core.Durable] calls it again later. The startup check can also withhold the acknowledgement; see
-// [startupCheck.withholdsAck].
+// [Core.Durable] calls it again later. A node that may have been restored from a backup can also withhold the
+// acknowledgement; see [startupCheck.withholdsAck].
 //
 // The acknowledgement does not wait for a new configuration to become durable. Every new leader sends a new
 // configuration, so a leader whose followers have slow disks would otherwise lose its quorum. Instead, the

@@ -25,9 +25,9 @@ type Inc [16]byte
 // String returns the first four bytes in hex, enough to tell incarnations apart in a log.
 func (i Inc) String() string { return hex.EncodeToString(i[:4]) }
 
-// ClusterID identifies a cluster. It is the hash of the cluster's first configuration, which includes the random
-// incarnations of the initial members. A cluster that is formed again from the same peers with empty disks therefore
-// gets a different id (R26.1).
+// ClusterID identifies a cluster. It is the hash of the cluster's first configuration, which includes the random id
+// ([Inc]) of each initial member's data directory. A cluster that is formed again from the same peers with empty disks
+// therefore gets a different id (R26.1).
 type ClusterID [32]byte
 
 // String returns the first four bytes in hex.
@@ -67,8 +67,8 @@ const (
 	// VoteFor means that the node has voted for [Vote.ID], or has accepted that node as the leader of the term.
 	VoteFor
 	// VoteClosed means that the node votes for nobody in this term, because the term already has a leader and a vote
-	// could help to elect a second one. It is used when the node does not know who that leader is: it has only seen a
-	// configuration or a commit from the term (R11, R15).
+	// could help to elect a second one. It is used when the node has seen a configuration or a commit from the term,
+	// but does not know who the leader is (R11, R15).
 	VoteClosed
 )
 
@@ -212,8 +212,8 @@ type HardState struct {
 	Term      Term
 	Vote      Vote
 	Cfg       Configuration
-	// Promise is the hash of the first configuration that this node has agreed to adopt while the cluster is being
-	// formed, or zero. See [bootstrap] (R26.1).
+	// Promise is used while a new cluster is being formed. It is the hash of the proposed initial configuration that
+	// this node has agreed to adopt, or zero. See [bootstrap] (R26.1).
 	Promise ClusterID
 	Stale   bool // the data directory was found to be outdated and must not be used again; see [ErrStaleDir]
 	// Statements contains the latest [Statement] received from each other member, sorted by id. The slice is shared and
@@ -259,11 +259,12 @@ const (
 	// MsgBootProbe is sent by the node that proposes a new cluster. It asks another initial member to respond with
 	// [MsgBootInfo].
 	MsgBootProbe
-	// MsgBootInfo gives the proposer of a new cluster the sender's incarnation, in the header, and its address, in
-	// [Message.Addr]. [Message.Seq] is a ticket that the next proposal must echo (see [bootstrap.ticket]).
+	// MsgBootInfo describes the sender to the node that proposes a new cluster. [Header.Inc] identifies the sender's
+	// data directory, and [Message.Addr] is its address. [Message.Seq] is a number that the next proposal must echo
+	// (see [bootstrap.ticket]).
 	MsgBootInfo
-	// MsgBootPropose proposes [Message.Cfg] as the first configuration of a new cluster. [Message.Seq] echoes the
-	// ticket from the receiver's [MsgBootInfo], and [Message.Attachment] is the proposal's number.
+	// MsgBootPropose proposes [Message.Cfg] as the first configuration of a new cluster. [Message.Seq] echoes the same
+	// field of the receiver's [MsgBootInfo], and [Message.Attachment] is the proposal's number.
 	MsgBootPropose
 	// MsgBootPromise confirms that the sender has durably promised to adopt a proposed first configuration.
 	// [Message.Promise] is the proposal's hash, and [Message.Attachment] echoes the proposal's number.
@@ -274,9 +275,9 @@ const (
 	// MsgJoinResp responds to [MsgJoin] with the sender's configuration in [Message.Cfg]. A leader that accepts the
 	// request also sends a token in [Message.Seq], which the node must echo to confirm it (see [joinRequest]).
 	MsgJoinResp
-	// MsgPing checks whether a member is reachable (R16), or delivers the sender's [Message.Statement] (R3.4).
-	// [Message.Seq] is the sender's session if the ping belongs to its [startupCheck], and otherwise 0. See
-	// [Core.stepPing].
+	// MsgPing checks whether a member is reachable (R16), or delivers a signed summary of the sender's state in
+	// [Message.Statement] (R3.4). [Message.Seq] is 0, unless the sender is asking whether its data directory is
+	// outdated (see [startupCheck]). In that case it is the sender's [Header.Session].
 	MsgPing
 	// MsgPong responds to [MsgPing], and echoes its [Message.Seq]. [Message.OK] is set if the sender's own
 	// [startupCheck] is still in progress.
@@ -286,7 +287,7 @@ const (
 	MsgExitNotice
 	// MsgStale tells the receiver that its data directory is an outdated copy. The evidence, if any, is a
 	// [Message.Statement] or a [Message.ExitNotice] that was signed with the receiver's own key. [Message.Seq] is the
-	// session of the process whose messages the sender refuses (R3.6).
+	// [Header.Session] of the receiver's process that the sender has rejected (R3.6).
 	MsgStale
 	// MsgLeave asks the leader to demote the sender to a learner. [Message.CfgVersion] is the version of the sender's
 	// configuration. [Message.OK] allows the demotion even if only one voter would remain (R16).
@@ -297,8 +298,8 @@ const (
 	// MsgRegister asks the leader to read or update [Configuration.Register]. [Message.Attachment] is the request, and
 	// [Message.Seq] identifies it (R27).
 	MsgRegister
-	// MsgRegisterResp responds to [MsgRegister], and echoes its [Message.Seq]. [Message.Attachment] is the register's
-	// value.
+	// MsgRegisterResp responds to [MsgRegister], and echoes its [Message.Seq]. [Message.Attachment] is the value of
+	// [Configuration.Register].
 	MsgRegisterResp
 	msgEnd
 )
@@ -325,7 +326,7 @@ func (t MessageType) String() string {
 type Header struct {
 	ClusterID ClusterID
 	From, To  NodeID
-	Inc       Inc    // the sender's incarnation
+	Inc       Inc    // identifies the sender's data directory
 	Boot      uint64 // the sender's boot number, which increases with each restart
 	Session   uint64 // random for each process, to tell apart two processes that have the same boot number
 	Term      Term   // the sender's term
@@ -351,19 +352,19 @@ type Message struct {
 	// and [MsgVote], so that the receiver can vote without waiting for that leader's lease to expire. The driver has
 	// verified the signature.
 	ExitNotice *ExitNotice
-	// Statement is the sender's signed high-water mark, or in [MsgStale] the receiver's. The driver has verified the
-	// signature.
+	// Statement is a signed summary of the sender's durable state. In [MsgStale], it describes the receiver instead.
+	// The driver has verified the signature.
 	//
-	// Until the receiver has responded to the sender's [startupCheck], every message with a configuration carries the
-	// statement from the sender's startup. It lets the receiver check that the sender was not restored from a backup
-	// before adopting that configuration; see [Core.checkConfigSender] (R3.9).
+	// A configuration must not be adopted from a sender that was restored from a backup. Every message with a
+	// configuration therefore carries the sender's statement from startup, until the receiver has confirmed that
+	// statement. See [Core.checkConfigSender] (R3.9).
 	Statement *Statement
 }
 
 // Role is a node's part in the current term.
 type Role uint8
 
-// The roles. A node that has won the election but not yet finished its takeover has [RoleLeader], with
+// The roles. A node that has won the election but is still adopting its voters' latest data has [RoleLeader], with
 // [Status.TakingOver] set.
 const (
 	RoleFollower Role = iota + 1

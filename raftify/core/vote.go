@@ -235,8 +235,8 @@ func (c *Core) stepVote(now Instant, m Message) error {
 	if m.Cfg == nil {
 		return dropErrorf("vote request without a configuration")
 	}
-	// Do not vote until the startup check has ended. If the data directory was restored from a backup, this node may
-	// already have voted in this term and forgotten it (R3.7).
+	// Do not vote while this node is still checking whether its data directory was restored from a backup. If it was,
+	// the node may already have voted in this term and forgotten it (R3.7).
 	if c.startupCheck.on {
 		c.reportVoteRefused(m.From, "vote for term %d during the check of this directory", m.Term)
 		c.sendWhenDurable(m.From, Message{Type: MsgVoteResp}, false)
@@ -246,7 +246,7 @@ func (c *Core) stepVote(now Instant, m Message) error {
 	// A node that has recently heard from its leader is sticky: it refuses votes to protect that leader's lease.
 	// Evaluate this before adopting the candidate's term, because [Core.setTerm] forgets who the leader is.
 	//
-	// A leadership transfer overrides stickiness, because the leader has given up its lease. The transfer must come
+	// A candidate in a leadership transfer is exempt, because the leader has given up its lease. The transfer must come
 	// from the leader of this node's current term, so that a delayed request cannot break a later leader's lease (R22).
 	isTransfer := m.TransferOf > 0 && m.TransferOf == c.hs.Term && m.Term == c.hs.Term+1
 	sticky := c.isStickyAgainst(now, m.From) && !isTransfer
@@ -305,8 +305,10 @@ func (c *Core) grantVote(now Instant, candidate NodeID) {
 	c.notifyHook(now)
 }
 
-// stepVoteResp records a response to this node's vote request. A winner keeps collecting votes during its takeover,
-// because it may need them if it cannot fetch the data that the first majority reported. See [CmdMoreVotes].
+// stepVoteResp records a response to this node's vote request.
+//
+// Votes are still recorded after this node has won, while it is fetching the data that it lacks. Each vote describes
+// the voter's data, so extra votes give the winner an alternative if a fetch fails. See [CmdMoreVotes].
 func (c *Core) stepVoteResp(now Instant, m Message) {
 	if c.role != RoleCandidate && !c.takingOver {
 		return
@@ -317,9 +319,9 @@ func (c *Core) stepVoteResp(now Instant, m Message) {
 		return
 	}
 	if !m.OK {
-		// A refusal usually means a split vote, so tell [Core.tickCandidate] to give up after the normal election
-		// timeout. The longer timeout that applies after failed elections is meant for slow voters. Here it could keep
-		// this node waiting for up to [Timing.MaxBackoff] in a term that it cannot win (I14).
+		// The voter refused, which usually means a split vote. Tell [Core.tickCandidate] to give up after the normal
+		// election timeout. Otherwise earlier failed elections could extend the wait to [Timing.MaxBackoff], in a term
+		// that this node cannot win (I14).
 		c.voteRefused = true
 		return
 	}
@@ -334,8 +336,8 @@ func (c *Core) stepVoteResp(now Instant, m Message) {
 	c.maybeBecomeLeader(now)
 }
 
-// reportLateVotes calls [Hook.Elected] again if more votes have arrived since the last call, and the hook has asked for
-// them with [CmdMoreVotes].
+// reportLateVotes calls [Hook.Elected] again if more votes have arrived since the last call, and the application has
+// asked for them with [CmdMoreVotes].
 func (c *Core) reportLateVotes(now Instant) {
 	if c.wantsMoreVotes && len(c.votes) > c.votesReported {
 		c.votesReported = len(c.votes)
@@ -343,7 +345,7 @@ func (c *Core) reportLateVotes(now Instant) {
 	}
 }
 
-// voteReports returns the reports attached to the votes received so far, sorted by voter id.
+// voteReports returns each voter's description of its data, from the votes received so far, sorted by voter id.
 func (c *Core) voteReports() []Report {
 	out := make([]Report, 0, len(c.votes))
 	for _, id := range sortedKeys(c.votes) {
