@@ -44,7 +44,8 @@ type Hook interface {
 	// until the application issues [CmdTakeoverWriting].
 	Elected(now Instant, term Term, reports []Report)
 	// TakeoverDurable tells the application on a newly elected leader that the hard-state write triggered by
-	// [CmdTakeoverWriting] is durable. The application can then issue [CmdTakeoverDone] to start leading.
+	// [CmdTakeoverWriting] is durable. Once the data that the application has adopted is durable too, it can issue
+	// [CmdTakeoverDone] to start leading.
 	TakeoverDurable(now Instant, term Term)
 	// HeartbeatAttachment returns the application's payload for an outgoing heartbeat.
 	HeartbeatAttachment() []byte

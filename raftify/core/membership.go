@@ -224,7 +224,8 @@ func (c *Core) isSilentLocally(now Instant, id NodeID) bool {
 //
 // Each change adds or removes at most one voter, so every majority of the old voters overlaps every majority of the new
 // voters. After two changes that is no longer guaranteed, so Reconfigure returns [ErrReconfiguring] until a majority
-// has stored the previous change and all committed data (see [Core.Settled], R14).
+// has confirmed, in this leader's term, that it has stored the previous change and all data that may be committed (see
+// [Core.Settled], R14).
 func (c *Core) Reconfigure(now Instant, ch Change) error {
 	return c.prioritizeMemberChange(now, c.reconfigure(now, ch))
 }
