@@ -50,7 +50,8 @@ type Loop struct {
 // becomes durable before its term (R1).
 func (l *Loop) afterStep(now core.Instant, c *core.Core) {
 	// An operator can pause automatic membership changes for maintenance. The end of the pause is stored in the
-	// [Register], which is opaque to the election core, so decode it here and pass in the result.
+	// [Register], a part of the cluster configuration that the election core cannot interpret, so decode it here and
+	// pass in the result.
 	c.SetPaused(PausedUntil(c.Status().Cfg) > now.Real/int64(time.Millisecond))
 	l.pauseFetching(now, c)
 	if l.view.Role != core.RoleLeader && l.cfg.Peers.MessageArriving(l.view.Leader) {

@@ -106,8 +106,9 @@ func wasReplaced(hs *core.HardState, recorded *core.HighWaterMark) bool {
 	return hs.Inc != recorded.Inc && hs.Term < recorded.Term
 }
 
-// HighWaterMark returns the high-water mark in the file, or the zero value if there is no file. A disaster recovery
-// must form its new cluster in a later term than the mark's, or [Marker.CheckDir] would reject the recovered directory.
+// HighWaterMark returns the node's progress as recorded in the file, or the zero value if there is no file. A disaster
+// recovery must form its new cluster in a later term than the recorded term, or [Marker.CheckDir] would reject the
+// recovered directory.
 func (m *Marker) HighWaterMark() (core.HighWaterMark, error) {
 	if m.path == "" {
 		return core.HighWaterMark{}, nil
@@ -142,11 +143,12 @@ func (m *Marker) read() (*core.HighWaterMark, error) {
 	return &s.HighWaterMark, nil
 }
 
-// Write stores the high-water mark s in the file. It writes nothing until the node is a cluster member, because the
-// file's existence would prevent the initial bootstrap.
+// Write records s, the node's latest progress, in the file. It writes nothing until the node is a cluster member,
+// because the file's existence would prevent the initial bootstrap.
 //
-// The mark of a new incarnation replaces the old mark even if its term is lower. This happens when an operator abandons
-// a cluster that was formed by a disaster recovery, and the node rejoins the original cluster.
+// The mark of a data directory with a new identity (incarnation) replaces the old mark even if its term is lower. This
+// happens when an operator abandons a cluster that was formed by a disaster recovery, and the node rejoins the original
+// cluster.
 func (m *Marker) Write(s core.HighWaterMark) error {
 	if m.path == "" || s == m.written || s.Cfg.Ver == 0 {
 		return nil

@@ -172,9 +172,9 @@ func (s *Signatures) At(h block.Height) block.Signature {
 	return signature
 }
 
-// Serve responds to a member that is missing the signature for height from, and includes the signatures that follow
-// it. If the local copy of that signature is corrupt, Serve starts a repair. A leader also signs the block again,
-// because the signature may have been lost on every node (R12).
+// Serve responds to a member that is missing the signature for height from, and includes the signatures that follow it.
+// If the local copy of that signature is corrupt, Serve starts a repair. In that case a leader also signs the block
+// again, because the signature may have been lost on every node (R12).
 func (s *Signatures) Serve(ctx context.Context, from block.Height) SignatureList {
 	out := SignatureList{Base: s.cfg.Store.Base()}
 	for h := from; len(out.List) < replication.MaxSignatures; h++ {

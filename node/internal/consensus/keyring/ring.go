@@ -63,7 +63,7 @@ type ringState struct {
 	// Revoked lists the public keys that were revoked by a rotation that the offline root keys authorized. It may
 	// include keys whose private half is not in the ring.
 	Revoked []block.Key `json:"revoked"`
-	// Current is the key that signed the latest final block, and From is the first height that it signs.
+	// Current is the key that signed the chain's latest signed block, and From is the first height that it signs.
 	Current block.Key    `json:"present"`
 	From    block.Height `json:"from"`
 	// Serial is the serial number of the latest root-key grant that [Ring.ApplySigners] has applied. A grant authorizes
@@ -200,9 +200,11 @@ func (r *Ring) ApplySigners(s block.Signers) error {
 				}
 			}
 		}
-		// Keys with the latest serial number are valid: the key that the root keys last authorized, and the keys from
-		// later rotations. Restore them on every call, not only when the serial number changes, because the ring may
-		// have received such a key, and marked it as revoked, before it appeared in s.
+		// Remove the valid keys from the revoked list. They are the key that the root keys last authorized and all keys
+		// after it, which share the latest serial number.
+		//
+		// Do this on every call, because the ring may have received such a key, and marked it as revoked, before the
+		// key appeared in s.
 		c.Revoked = slices.DeleteFunc(slices.Clone(c.Revoked), func(key block.Key) bool {
 			named, listed := s.Find(key)
 			return listed && named.Serial == latest.Serial

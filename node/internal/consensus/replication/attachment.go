@@ -38,8 +38,8 @@ func decodeRef(b []byte) (r Ref) {
 	return r
 }
 
-// encodePosition encodes position r as the attachment of a vote. lost means that the voter's disk has lost some of the
-// blocks up to r, so the election winner must fetch them from another node.
+// encodePosition encodes a voter's chain [Position], to be sent with its vote. lost means that the voter's disk has
+// lost some of the blocks up to r, so the election winner must fetch them from another node.
 func encodePosition(r Position, lost bool) []byte {
 	b := appendRef(binary.BigEndian.AppendUint64([]byte{attachmentVersion}, uint64(r.SyncedTerm)), r.Tip)
 	if lost {
@@ -70,10 +70,10 @@ func decodeHeartbeat(b []byte) (heartbeat, error) {
 	}, nil
 }
 
-// EncodePosition encodes position r as the attachment of a vote.
+// EncodePosition encodes a voter's chain [Position], to be sent with its vote.
 func EncodePosition(r Position) []byte { return encodePosition(r, false) }
 
-// DecodePosition decodes the position from the attachment of a vote.
+// DecodePosition decodes the chain [Position] that a voter has sent with its vote.
 func DecodePosition(b []byte) (Position, error) {
 	r, _, err := decodePosition(b)
 	return r, err

@@ -10,24 +10,24 @@ import (
 // This file implements SYNC, the operation with which a node adopts blocks from another node's chain. A node performs a
 // SYNC when it wins an election, follows a new leader, learns of a commit that it has missed, or repairs its disk.
 //
-// A Raft follower repairs its log entry by entry, and each entry carries its own term. Here, a single synced term
-// labels the whole chain. The label claims that the chain is a prefix of that term's leader's chain, and contains every
-// block that was committed in earlier terms.
+// A Raft follower repairs its log entry by entry, and each entry carries its own term. Here, a single term labels the
+// whole chain. This term, [Position.SyncedTerm], claims that the chain is a prefix of the chain of that term's leader,
+// and contains every block that was committed in earlier terms.
 //
 // That claim would be false if a crash left only some of the new blocks on disk, or left old blocks after them. The
 // next election winner could then adopt this chain although it lacks a committed block. A node therefore first collects
 // and executes all the blocks in a cache. A single atomic write then truncates its chain where the two chains diverge,
 // appends the blocks, and sets the synced term (R7).
 
-// syncJob describes a SYNC in progress: the node fetches and executes the blocks up to a target block, and then adopts
-// them in one atomic write. Only one job runs at a time, and [Chain.nextSyncJob] selects it.
+// syncJob describes an attempt to adopt another node's chain: the node fetches and executes the blocks up to a target
+// block, and then adopts them in one atomic write. Only one job runs at a time, and [Chain.nextSyncJob] selects it.
 type syncJob struct {
 	kind   jobKind
 	target Ref       // the last block to adopt
 	term   core.Term // the term of the leader whose chain is being adopted
 	// prefer lists the peers to ask first for missing blocks.
 	prefer []core.NodeID
-	// cert is the commit certificate that a [jobCommit] applies.
+	// cert is the announced commit that a [jobCommit] catches up to.
 	cert CommitRecord
 }
 
@@ -69,14 +69,14 @@ func (c *Chain) nextSyncJob() *syncJob {
 		if c.takeover.writeSeq != 0 {
 			return nil
 		}
-		// Apply known commits first, which leaves fewer blocks for the takeover to adopt.
+		// Apply known commits first, which leaves fewer blocks to adopt from the voters.
 		if j := c.commitSyncJob(own); j != nil {
 			return j
 		}
 		if c.synced > c.takeover.term {
 			// This node has applied a commit from a later term, so it has already been replaced as leader. The election
-			// core will step down at the end of this step. Do not adopt a chain for the old term, because that would
-			// lower this node's position (I4).
+			// core will step down at the end of this step. Do not adopt a chain for the old term, because the term that
+			// this node reports with its chain ([Position.SyncedTerm]) must never decrease (I4).
 			return nil
 		}
 		if c.takeover.awaitingVotes {
@@ -114,7 +114,7 @@ func (c *Chain) nextSyncJob() *syncJob {
 // mustAdoptLeader reports whether this node is a follower that still has to adopt the current leader's chain.
 func (c *Chain) mustAdoptLeader() bool {
 	if c.status.Role == core.RoleLeader || c.takeoverBlock == nil {
-		return false // there is nothing to adopt until another node announces that it has completed a takeover
+		return false // there is nothing to adopt until a leader announces which chain it has inherited
 	}
 	// A node that has refused one of the leader's blocks does not try again, because it would fail on the same block.
 	return c.synced < c.status.Term && !c.hasRejectedBlock()
@@ -131,10 +131,11 @@ func (c *Chain) followerSyncJob() *syncJob {
 	}
 	j := syncJob{kind: jobSync, target: *c.takeoverBlock, term: c.status.Term, prefer: []core.NodeID{c.status.Leader}}
 	if c.commit.Height > j.target.Height {
-		// The local commit is beyond the takeover block, although this node has not adopted the leader's chain yet.
-		// That happens only if an operator has imported the chain. Committed blocks must never be truncated (I12), so
-		// use the local commit as the target instead. First wait for the leader to announce the same commit, which
-		// proves that the block is in the leader's chain.
+		// This node has committed more blocks than the leader inherited, although it has not adopted the leader's chain
+		// yet. That happens only if an operator has imported the chain.
+		//
+		// Committed blocks must never be truncated (I12), so adopt the leader's chain up to the local commit instead.
+		// First wait for the leader to announce the same commit, which proves that the block is in the leader's chain.
 		if c.leaderCommitRef != c.commit {
 			return nil
 		}
@@ -143,8 +144,8 @@ func (c *Chain) followerSyncJob() *syncJob {
 	return &j
 }
 
-// commitSyncJob returns the job that applies the next of the received commit certificates, or nil if no certificate can
-// be applied now. own is the position of the local chain.
+// commitSyncJob returns the job that catches up to one of the commits that other nodes have announced ([Chain.certs]),
+// or nil if none of them can be applied now. own is the position of the local chain.
 func (c *Chain) commitSyncJob(own Position) *syncJob {
 	if c.certFailed && c.now.SinceMin(c.certFailedAt) < 2*c.opt.MinElection {
 		// A committed block recently failed to execute, so pause before retrying. See [Chain.onNotReproducible].
@@ -158,9 +159,9 @@ func (c *Chain) commitSyncJob(own Position) *syncJob {
 		r := &c.certs[i]
 		if !c.has(r.Ref) {
 			if !own.Less(Position{r.CTerm, r.Ref}) && !c.isLostBlock(r.Ref) {
-				// The certificate is not ahead of the local position, so adopting its chain could truncate blocks that
-				// this node has acknowledged. A later vote would then report less than an earlier Ack promised (R11,
-				// I4).
+				// The announced commit is not ahead of the local chain by term and height, so adopting its chain could
+				// truncate blocks that this node has acknowledged. A later vote would then report less than an earlier
+				// Ack promised (R11, I4).
 				continue
 			}
 			if r.CTerm == c.status.Term && c.receivesProposals() {
@@ -186,7 +187,7 @@ func (c *Chain) receivesProposals() bool {
 	return c.synced == c.status.Term && c.now.SinceMin(c.lastProposalAt) < c.opt.MinElection/2
 }
 
-// appliesBefore reports whether commit certificate a should be applied before b. Any order is safe, but this order
+// appliesBefore reports whether the announced commit a should be applied before b. Any order is safe, but this order
 // avoids unnecessary work.
 func (c *Chain) appliesBefore(a, b *certificate) bool {
 	aInChain, bInChain := c.has(a.Ref), c.has(b.Ref)
@@ -197,14 +198,14 @@ func (c *Chain) appliesBefore(a, b *certificate) bool {
 		// Both blocks are in the chain, and committing the higher block also commits the lower block.
 		return a.Ref.Height > b.Ref.Height
 	case aHere && bHere:
-		// Neither block needs a fetch. Apply the lower certificate first, so that each range of blocks is stored with
-		// its own certificate.
+		// Neither block needs a fetch. Apply the lower commit first, so that each range of blocks is stored with the
+		// term that committed it.
 		return a.Ref.Height < b.Ref.Height
 	case aHere != bHere:
-		// Prefer the certificate whose block does not have to be fetched.
+		// Prefer the commit whose block does not have to be fetched.
 		return aHere
 	default:
-		// Both blocks must be fetched. Prefer the newer certificate, because fetching its chain also delivers the older
+		// Both blocks must be fetched. Prefer the newer commit, because fetching its chain also delivers the older
 		// block.
 		return Position{b.CTerm, b.Ref}.Less(Position{a.CTerm, a.Ref})
 	}
@@ -213,9 +214,9 @@ func (c *Chain) appliesBefore(a, b *certificate) bool {
 // isLostBlock reports whether this node is repairing a chain that has lost blocks on disk, and the given committed
 // block is above what remains of that chain.
 //
-// The certificate for such a block is applied even if its term is older than the synced term, which normally
-// disqualifies it. That is safe because the leader of the synced term had every block that was committed in older terms
-// (I9), so the block belongs to the chain that this node has adopted (R25).
+// A node normally does not fetch a block that was committed before the term of the leader whose chain it has adopted. A
+// lost block is an exception. That leader had every block that was committed in older terms (I9), so the block belongs
+// to the chain that is being repaired (R25).
 func (c *Chain) isLostBlock(committed Ref) bool {
 	return c.promised != nil && committed.Height > c.tip.Height
 }
@@ -272,7 +273,7 @@ func (c *Chain) missingBlocks(target Ref) ([]*block.Block, bool) {
 }
 
 // writeSync completes a job whose blocks have all been executed. It queues the atomic write that truncates the local
-// chain above height fork, appends path and sets the synced term.
+// chain above height fork, appends path and sets [Position.SyncedTerm].
 func (c *Chain) writeSync(j *syncJob, fork block.Height, path []*block.Block) bool {
 	syncedTerm := j.term
 	switch j.kind {
@@ -280,18 +281,19 @@ func (c *Chain) writeSync(j *syncJob, fork block.Height, path []*block.Block) bo
 		c.takeover.writeSeq = c.write(Write{Cut: cutAt(fork, c.tip.Height), Append: path, Synced: &syncedTerm})
 		c.emitEvent(Event{Kind: EventSynced, Ref: c.tip, CTerm: syncedTerm})
 		c.queueCommand(core.CmdProgress, syncedTerm)
-		// Tell the election core to label its configuration with the new term. [Chain.maybeFinishTakeover] waits for
-		// both that write and the chain's write.
+		// Tell the election core to store the membership configuration with the new term. This node starts leading once
+		// both the configuration and the adopted chain are durable (see [Chain.maybeFinishTakeover]).
 		c.queueCommand(core.CmdTakeoverWriting, syncedTerm)
 	case jobSync:
 		c.queueSyncWrite(fork, path, syncedTerm)
 		c.emitEvent(Event{Kind: EventSynced, Ref: c.tip, CTerm: syncedTerm})
 		c.ackDue = true // the leader sends no proposals until it has received the first Ack
 	case jobCommit:
-		// A leader's certificates always cover all the blocks that it inherited from earlier terms. A chain that ends
-		// at the certified block can therefore take the certificate's term as its synced term.
+		// The target block was committed by the leader of j.term, and a leader's commits always include all the blocks
+		// that it inherited. Catching up to the target therefore counts as adopting that leader's chain, so
+		// [Position.SyncedTerm] may advance to j.term.
 		//
-		// If the local position is already at least that far, only advance the commit. Rewriting the chain would
+		// If the local chain is already at least that up to date, only advance the commit. Rewriting the chain would
 		// truncate later blocks that this node may have acknowledged (R11).
 		syncedTerm = max(syncedTerm, c.synced)
 		if (Position{c.synced, c.tip}).Less(Position{syncedTerm, j.target}) {
@@ -306,8 +308,9 @@ func (c *Chain) writeSync(j *syncJob, fork block.Height, path []*block.Block) bo
 	return true
 }
 
-// queueSyncWrite truncates the chain above height fork, appends path and sets the synced term. It queues all three
-// changes as one write, so that a crash cannot leave the new synced term on a partly updated chain (R7).
+// queueSyncWrite truncates the chain above height fork, appends path and sets [Position.SyncedTerm], which records
+// whose chain this node has adopted. All three changes form one write, so that a crash cannot leave the node claiming a
+// chain that it has only partly stored (R7).
 func (c *Chain) queueSyncWrite(fork block.Height, path []*block.Block, syncedTerm core.Term) {
 	c.write(Write{Cut: cutAt(fork, c.tip.Height), Append: path, Synced: &syncedTerm})
 }
@@ -339,9 +342,9 @@ func (c *Chain) onNotReproducible(j *syncJob, b *block.Block) bool {
 		c.job = nil
 		return true
 	case jobSync:
-		// Send the leader a Nack, unless the block is known to be committed. No leader may drop a committed block, so
-		// the Nack would achieve nothing. It would only keep this node from sending Acks for the rest of the term, even
-		// after it has skipped the block by installing a snapshot (A2).
+		// Tell the leader that this node refuses the block, unless the block is known to be committed. No leader may
+		// drop a committed block, so refusing it would achieve nothing. It would only stop this node's acknowledgements
+		// for the rest of the term, even if a snapshot later gets it past the block (A2).
 		certified := slices.ContainsFunc(c.certs, func(k certificate) bool { return k.Ref.Height >= ref.Height })
 		if !c.lacksVersionFor(b) && !certified {
 			c.nack(ref)
@@ -364,8 +367,8 @@ func (c *Chain) onNotReproducible(j *syncJob, b *block.Block) bool {
 	return false
 }
 
-// addCertificate queues a commit certificate for [Chain.commitSyncJob] to apply. It returns false if the certificate is
-// redundant, because its height is already committed or an equivalent certificate is already queued.
+// addCertificate queues a commit that another node has announced, for [Chain.commitSyncJob] to apply. It returns false
+// if that height is already committed locally, or an equivalent commit is already queued.
 func (c *Chain) addCertificate(r CommitRecord, from core.NodeID) bool {
 	if r.Ref.Height <= c.commit.Height {
 		if r.Ref.Height == c.commit.Height && r.Ref.Hash != c.commit.Hash {
@@ -388,9 +391,9 @@ func (c *Chain) addCertificate(r CommitRecord, from core.NodeID) bool {
 	return true
 }
 
-// observeTerm tells the election core that term t has had a leader, as a commit certificate from that term proves. A
-// node in an older term then advances to t. It also grants no new vote in t, because such a vote could only help to
-// elect a second leader in that term (R11).
+// observeTerm tells the election core that term t has had a leader, as a commit from that term proves. A node in an
+// older term then advances to t. It also grants no new vote in t, because such a vote could only help to elect a second
+// leader in that term (R11).
 func (c *Chain) observeTerm(t core.Term) {
 	mayStillVote := t == c.status.Term && c.status.Vote.Kind == core.VoteNone
 	if t > c.status.Term || mayStillVote {
@@ -399,18 +402,17 @@ func (c *Chain) observeTerm(t core.Term) {
 }
 
 // setCommit advances the commit to a block in the local chain. The leader calls it when a majority has acknowledged the
-// block (R10), and any node calls it when it applies a commit certificate (R11).
+// block (R10), and any node calls it when it applies a commit that another node has announced (R11).
 func (c *Chain) setCommit(r CommitRecord) {
 	if r.Ref.Height <= c.commit.Height {
 		c.forgetUpTo(r.Ref.Height)
 		return
 	}
 	invariant(c.has(r.Ref), "I8: commit %v is not in the local chain", r.Ref)
-	// Store the certificate for the newly committed heights, so that this node can serve it together with those blocks.
+	// Record which term committed the new heights, so that this node can tell the peers that fetch those blocks.
 	//
-	// A certificate is valid only from the takeover block of its term upwards (see [CommitRecord.From]). If it is from
-	// the current term and this node knows that block, the stored range can reach down to it. Otherwise the range does
-	// not extend below the one that the certificate came with.
+	// The record must not start below the last block that the committing leader inherited (see [CommitRecord.From]). If
+	// this node does not know that block, or the commit is from another term, the record starts no lower than r.From.
 	rec := r
 	if c.takeoverBlock != nil && r.CTerm == c.status.Term {
 		rec.From = max(c.takeoverBlock.Height, c.commit.Height+1)

@@ -44,8 +44,8 @@ func (c *Chain) lacksVersionAfter(h block.Hash) bool {
 
 // lacksVersionFor reports whether this binary lacks the application version that is needed to execute b.
 //
-// Such a block may well be valid, so the node stops at its parent without sending a Nack. Otherwise, outdated nodes
-// would make each leader drop the first block of the new version and step down (U2).
+// Such a block may well be valid, so the node stops at its parent and does not report the block as invalid. Otherwise,
+// such reports from outdated nodes would make each leader drop the first block of the new version and step down (U2).
 func (c *Chain) lacksVersionFor(b *block.Block) bool { return c.lacksVersionAfter(b.Header.Parent) }
 
 // needsNewerBinary reports whether this node cannot advance beyond its commit, because its binary lacks the application
@@ -91,8 +91,8 @@ type Election interface {
 // inherited the block could not replace the outdated voters either, because [Chain.MayReconfigure] requires a majority
 // to acknowledge all inherited blocks first.
 //
-// If only a bare majority supports the new version, a single failure would have the same effect. So if some voters are
-// not known to support it and the set of voters is about to change, the leader briefly waits for that change.
+// With only a bare majority, one failed voter would also leave the cluster stuck. The leader therefore waits briefly if
+// some voters may lack the new version and a promotion or demotion is pending.
 func (c *Chain) MayActivate(e Election) bool {
 	if !c.awaitsActivation() || c.countUpgradedVoters() < c.status.DurableCfg.Majority() {
 		return false
@@ -141,8 +141,8 @@ func (c *Chain) votersChanging(e Election) bool {
 			return true // this voter is about to be demoted
 		}
 		// Assume that this learner will be promoted, unless it has acknowledged the tip and reported that it lacks the
-		// new version. The absence of a report proves nothing: a node whose binary contains only the new version cannot
-		// report until it has installed a snapshot of the tip.
+		// new version. A silent learner may well have that version: if its binary contains only the new version, it can
+		// acknowledge nothing until it has installed a snapshot of the tip.
 		p := c.peers[id]
 		lacksCode := p != nil && p.match == c.tip && p.noCode
 		return !lacksCode

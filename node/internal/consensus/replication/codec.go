@@ -247,7 +247,7 @@ func admit(now core.Instant, el *core.Core, m Message) bool {
 	if m.Type != MsgAck {
 		return true
 	}
-	// Let the election core remember the position that the sender has acknowledged. If the sender ever restarts with a
-	// lower position, it is running on a stale copy of its data directory, and its messages are ignored (R3).
+	// Let the election core remember the term and height that the sender has acknowledged. If the sender ever restarts
+	// with less than that, it is running on a stale copy of its data directory, and its messages are ignored (R3).
 	return el.Acknowledged(m.Header, core.Position{Synced: m.Term, Height: uint64(m.Ref.Height)})
 }

@@ -97,8 +97,8 @@ func (c *Chain) Fetched(now core.Instant, id uint64, blocks []CertifiedBlock, er
 	} else {
 		delete(c.fetchFailures, c.fetchPeer)
 		if c.takeover != nil {
-			// Restart the takeover's timeouts. An election winner may take any amount of time to catch up, as long as
-			// blocks keep arriving (R6).
+			// This node has won an election and is catching up. Restart its timeouts, because it may take any amount of
+			// time as long as blocks keep arriving (R6).
 			c.takeover.progressAt = now
 			c.queueCommand(core.CmdProgress, c.takeover.term)
 		}
@@ -106,12 +106,12 @@ func (c *Chain) Fetched(now core.Instant, id uint64, blocks []CertifiedBlock, er
 	c.scheduleSync()
 }
 
-// cacheFetchedBlocks caches the blocks in a fetch response and queues their commit certificates. It stops at the first
-// block that does not extend the previous block. It reports whether any block or certificate was new.
+// cacheFetchedBlocks caches the blocks in a fetch response and queues the commits that it reports. It stops at the
+// first block that does not extend the previous block. It reports whether any block or commit was new.
 func (c *Chain) cacheFetchedBlocks(blocks []CertifiedBlock) bool {
 	news := false
-	// Combine consecutive blocks that were committed in the same term into one run with a single certificate, so that
-	// they can be adopted in one write. Also start a new run where the application version changes, so that a node
+	// Combine consecutive blocks that were committed in the same term into one run with a single [CommitRecord], so
+	// that they can be adopted in one write. Also start a new run where the application version changes, so that a node
 	// whose binary lacks the new version can still commit the blocks before the change.
 	var runs []CommitRecord
 	parent, version := c.commit, ""

@@ -107,9 +107,11 @@ func (c *Chain) stepProbe(m Message) {
 	case c.needsNewerBinary():
 		// Requesting the missing blocks is pointless, because this binary could not execute them.
 	case c.nacked == c.status.Term && !c.hasRejectedBlock():
-		// This node refused a block in this term, and then restarted and forgot which block it was. It needs the block
-		// again to repeat the refusal. It requests the block with a Nack instead of the usual Ack, because a node that
-		// has refused a block sends no more Acks in that term.
+		// This node refused a block in this term, and then restarted and forgot which block it was. Ask the leader to
+		// resend its blocks, so that executing them reveals the bad block again.
+		//
+		// A resend request is normally a [MsgAck], but a node that has refused a block must acknowledge nothing more in
+		// that term, so use a [MsgNack].
 		c.send(m.From, Message{Type: MsgNack, Resend: true})
 	default:
 		c.requestResend(m.From)
@@ -152,8 +154,8 @@ func (c *Chain) ProposalArriving(now core.Instant) { c.lastProposalAt = now }
 // header. It is also false for an invalid block.
 //
 // If the term or the leader has changed since the execution was requested, a failure is ignored, and the block is
-// executed again when it is needed. The cause of the failure may have gone away, and refusing the block would cost the
-// new leader this node's acknowledgements for its whole term (R13).
+// executed again when it is needed. The failure may have been temporary, and a node that refuses a block acknowledges
+// nothing more for the rest of the term (R13).
 func (c *Chain) Executed(now core.Instant, hash block.Hash, ok bool) {
 	c.now = now
 	sameLeader := c.executionRequested[hash]
@@ -190,9 +192,9 @@ func (c *Chain) NotExecuted(now core.Instant, hash block.Hash) {
 // goroutine and the state may have changed in the meantime (R1, R8). For example, this node may vote in term 5 while a
 // block from the leader of term 4 is executing.
 //
-// These checks alone would pass again once the node has adopted the chain of term 5, and the old block could then be
-// appended to a chain that must be a prefix of the new leader's. [Chain.Observe] prevents that by dropping the
-// executing proposals whenever the term changes.
+// In addition, [Chain.Observe] drops the executing proposals whenever the term changes. Otherwise, the block from term
+// 4 could pass these checks once the node has adopted the chain of the leader of term 5, and be appended even though
+// that leader does not have it.
 func (c *Chain) appendExecuted() {
 	for len(c.executing) > 0 {
 		b := c.executing[0]
@@ -234,13 +236,14 @@ func (c *Chain) appendExecuted() {
 // nack refuses one of the leader's blocks because this node computed a different state root for it. The node then
 // acknowledges nothing more in this term (R13).
 //
-// The leader concludes from Nacks that a block cannot be committed in this term, so the refusal must survive a restart.
-// nack therefore writes the current term to disk, and the Nack is sent only once that write is durable. Only the term
-// is stored: a restarted node identifies the block again when executing it fails again.
+// The node informs the leader with a [MsgNack]. The leader then assumes that this node will not acknowledge the block
+// in this term, even after a restart. The message is therefore sent only once the current term has been durably stored
+// as [Chain.nacked].
 func (c *Chain) nack(ref Ref) {
 	if c.nacked == c.status.Term {
 		if !c.hasRejectedBlock() {
-			// The refusal was already made durable before a restart, so the Nack can be sent immediately.
+			// Before it restarted, this node had already recorded on disk that it refused a block in this term. It can
+			// therefore tell the leader immediately.
 			c.nackRef = ref
 			c.sendNack()
 		}
@@ -253,15 +256,17 @@ func (c *Chain) nack(ref Ref) {
 }
 
 // hasRejectedBlock reports whether this node has refused a block in the current term and still knows which block it
-// was. After a restart it returns false until the block fails again, because only the term of a refusal is stored.
+// was. After a restart it returns false until executing the block fails again, because the disk records only the term
+// and not the block.
 func (c *Chain) hasRejectedBlock() bool {
 	return c.nacked == c.status.Term && (c.nackRef != (Ref{}) || c.nackPending())
 }
 
-// sendNack tells the leader which block this node has refused, provided that the refusal is durable.
+// sendNack tells the leader which block this node has refused because it computed a different state root. It sends
+// nothing until the write that [Chain.nack] queued is durable.
 //
-// [Chain.LeaderHeartbeat] keeps repeating the Nack, in case it is lost. A leader that never received it would step down
-// with the block still in its chain, and later leaders are not allowed to drop a block that they inherit.
+// [Chain.LeaderHeartbeat] keeps repeating the message, in case it is lost. A leader that never received it would step
+// down with the block still in its chain, and later leaders are not allowed to drop a block that they inherit.
 func (c *Chain) sendNack() {
 	c.nackDue = false
 	if c.status.Leader == "" || c.status.Leader == c.opt.ID {
@@ -299,8 +304,9 @@ func (c *Chain) maybeSendAck() {
 	}
 	to, term := c.status.Leader, c.status.Term
 	if c.durable.SyncedTerm != term {
-		// This node has not durably adopted the current leader's chain. Even if it stores the same blocks as the
-		// leader, its next vote would report an older synced term, which would break the Ack's promise.
+		// This node has not durably adopted the current leader's chain. Even if it stores the same blocks, its next
+		// vote would report them under an older term ([Position.SyncedTerm]). An election winner could then prefer a
+		// chain that lacks the acknowledged blocks.
 		//
 		// This check also stops Acks to an old leader as soon as the node enters a higher term. The node may have
 		// reported its position in a vote, and the old leader must not commit blocks beyond that position (I3).

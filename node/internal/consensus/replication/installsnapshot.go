@@ -13,8 +13,8 @@ var (
 	// ErrLeaderOrCandidate is returned by [Chain.InstallSnapshot] on a leader or candidate. The caller may try again
 	// later.
 	ErrLeaderOrCandidate = errors.New("a leader or candidate cannot install a snapshot")
-	// ErrNotNewer is returned by [Chain.InstallSnapshot] if the snapshot's block has no commit certificate, is not
-	// ahead of the local chain, or is behind a position that this node has acknowledged.
+	// ErrNotNewer is returned by [Chain.InstallSnapshot] if the snapshot's block is not ahead of the local chain, is
+	// behind what this node has acknowledged, or lacks the term in which it was committed.
 	ErrNotNewer = errors.New("snapshot is not newer than the local chain")
 )
 
@@ -45,21 +45,22 @@ func (c *Chain) InstallSnapshot(now core.Instant, b *block.Block, cterm core.Ter
 		return fmt.Errorf("install snapshot of %v without a certificate: %w", ref, ErrNotNewer)
 	}
 	if c.status.Role == core.RoleLeader || c.status.Role == core.RoleCandidate || c.takeover != nil {
-		// The chain must not be replaced in these roles. An election winner chooses its chain based on the position
-		// that its own vote reported (R6), and a leader's chain may grow only through its own proposals (R9).
+		// The chain must not be replaced in these roles. An election winner relies on its chain being the one that its
+		// own vote reported (R6). A leader's chain may grow only through its own proposals (R9).
 		return fmt.Errorf("install snapshot of %v: %w", ref, ErrLeaderOrCandidate)
 	}
 	cert := CommitRecord{Ref: ref, CTerm: cterm, From: ref.Height}
 	if ref.Height <= c.commit.Height || c.has(ref) {
 		// The node already has this block or has committed at least this height, and the commit must never move
-		// backwards (I12). Skip the snapshot, but apply its certificate, which may still advance the commit.
+		// backwards (I12). Skip the snapshot, but record that its block is committed, which may still advance the local
+		// commit.
 		c.addCertificate(cert, "")
 		c.scheduleSync()
 		return fmt.Errorf("install snapshot of block %v (the local commit is %v): %w", ref, c.commit, ErrNotNewer)
 	}
 	if !c.isNewerPosition(Position{cterm, ref}) {
-		// Installing this snapshot would not advance the node's position. It could discard acknowledged blocks, and a
-		// later vote must never report less than this node has acknowledged (I4).
+		// The snapshot is not ahead of the local chain by term and height. Installing it could discard acknowledged
+		// blocks, and a later vote must never report less than this node has acknowledged (I4).
 		return fmt.Errorf("install snapshot (term %d, block %v) over the local chain (term %d, block %v): %w",
 			cterm, ref, c.synced, c.tip, ErrNotNewer)
 	}
@@ -122,8 +123,8 @@ func (c *Chain) installSnapshot(b *block.Block, cert CommitRecord, snapshot any)
 // the leader promote a learner that cannot execute the next block (U9).
 func (c *Chain) isInstalling() bool { return c.durable.Tip.Height < c.snapshotHeight }
 
-// forgetUpTo discards the cached blocks and queued commit certificates up to the committed height h. They are no longer
-// needed, because the chain never changes at or below the commit.
+// forgetUpTo discards the cached blocks and queued commits up to the committed height h. They are no longer needed,
+// because the chain never changes at or below the commit.
 func (c *Chain) forgetUpTo(h block.Height) {
 	c.certs = slices.DeleteFunc(c.certs, func(k certificate) bool { return k.Ref.Height <= h })
 	for hash, b := range c.bodies {
@@ -136,8 +137,9 @@ func (c *Chain) forgetUpTo(h block.Height) {
 // PauseFetch tells the chain whether the driver is downloading a snapshot. During the download, a follower does not
 // fetch blocks to catch up, because the snapshot will make them unnecessary.
 //
-// Fetches for a takeover or a disk repair continue. Catching up also resumes if the leader stops committing, because
-// the leader may need this node's acknowledgement to reach a majority (R11).
+// An election winner, or a node that is replacing blocks that its disk has lost, continues to fetch. Catching up also
+// resumes if the leader stops committing, because the leader may need this node's acknowledgement to reach a majority
+// (R11).
 func (c *Chain) PauseFetch(now core.Instant, on bool) {
 	c.now = now
 	c.snapshotPending = on
@@ -152,8 +154,8 @@ func (c *Chain) isAwaitingSnapshot() bool {
 	return c.snapshotPending && c.takeover == nil && c.now.SinceMin(c.leaderProgressAt) < c.opt.MinElection
 }
 
-// CertificateOf returns the term in which block r was committed, according to the leader's last heartbeat or a queued
-// commit certificate. It returns 0 if neither of them names r.
+// CertificateOf returns the term in which block r was committed, according to the leader's last heartbeat or a commit
+// that is queued in [Chain.certs]. It returns 0 if neither of them names r.
 func (c *Chain) CertificateOf(r Ref) core.Term {
 	if c.leaderCommitRef == r {
 		return c.status.Term

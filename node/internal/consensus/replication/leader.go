@@ -9,8 +9,8 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// This file implements the leader once its takeover is complete: it proposes blocks, counts acknowledgements and
-// commits. See [Chain.maybeCommit] for the commit rule and the argument for its safety.
+// This file implements the leader once it has caught up after its election (see takeover.go). It proposes blocks,
+// counts acknowledgements and commits. See [Chain.maybeCommit] for the commit rule and the argument for its safety.
 
 // Propose appends a block that this leader has built on its tip. It sends the block to the followers immediately, in
 // parallel with the local fsync.
@@ -49,8 +49,8 @@ func (c *Chain) Propose(now core.Instant, b *block.Block) error {
 // TakeoverAcked reports whether this node is the leader and a majority has adopted its chain, including all the blocks
 // that it inherited from earlier terms.
 //
-// From then on, every majority includes a voter whose chain is synced to this term or a later term, so no election
-// winner adopts a chain that is synced to an older term. A block that an earlier leader proposed, and that is not in
+// From then on, every majority includes a voter that has adopted the chain of this leader or a later leader, and
+// election winners prefer such a chain to any older chain. A block that an earlier leader proposed, and that is not in
 // this leader's chain, can therefore never be committed.
 func (c *Chain) TakeoverAcked() bool { return c.leading && c.takeoverAcked }
 
@@ -155,8 +155,8 @@ func (c *Chain) stepAck(m Message) {
 		c.peers[m.From] = p
 	}
 	if p.inc != m.Inc {
-		// The earlier acknowledgements from this follower came from a different data directory. One directory's
-		// acknowledgement says nothing about the blocks in the other, so the two must not be combined.
+		// This acknowledgement comes from a different data directory than the follower's earlier acknowledgements. The
+		// two directories may contain different blocks, so ignore it.
 		return
 	}
 	// Acknowledgements may arrive out of order, and an older acknowledgement must not overwrite a newer one.
@@ -206,10 +206,11 @@ func (c *Chain) resend(id core.NodeID, p *followerProgress) {
 // [Chain.MayReconfigure] keeps step 2 true when the voters change. Each change adds or removes only one voter, and is
 // allowed only once a majority of the current voters has acknowledged h.
 //
-// It would not be enough for a majority merely to store the block. Those nodes might still report an old synced term in
-// their votes, so the next election winner could adopt a different chain with a newer synced term. This is the scenario
-// in figure 8 of the Raft paper. Raft avoids it by having a new leader commit an entry of its own term first. Here,
-// updating the synced term has the same effect, so a new leader can commit inherited blocks without appending a block.
+// It would not be enough for a majority merely to store the block. The votes of those nodes might still report an old
+// [Position.SyncedTerm], the term of the last leader whose chain they adopted. The next election winner could then
+// prefer a different chain with a newer synced term. This is the scenario in figure 8 of the Raft paper. Raft avoids it
+// by having a new leader commit an entry of its own term first. Here, updating the synced term has the same effect, so
+// a new leader can commit inherited blocks without appending a block.
 func (c *Chain) maybeCommit() {
 	h, ok := c.quorumAckedHeight()
 	if !ok {
@@ -218,9 +219,10 @@ func (c *Chain) maybeCommit() {
 	c.takeoverAcked = true
 	if h < c.takeoverBlock.Height {
 		// Never announce a commit that covers only some of the blocks that this leader inherited. A node that caught up
-		// to such a commit would report this term in its votes, and so outrank all older chains, although it may lack
-		// blocks that older terms committed. This check is a second safeguard: [Chain.stepAck] already rejects such
-		// acknowledgements.
+		// to that commit would report this term in its votes. An election winner could then adopt its chain, which may
+		// lack blocks that earlier terms committed.
+		//
+		// This is a second safeguard, because [Chain.stepAck] already rejects acknowledgements below this height.
 		return
 	}
 	if h <= c.termCommit.Height {
@@ -317,8 +319,8 @@ func (c *Chain) LaggingVoters(h block.Height) (voters []core.NodeID) {
 // A signature cannot be revoked, so only a block that no later leader can replace may be signed. That also makes it
 // harmless if a deposed leader keeps signing until it steps down: it can sign only the same blocks as its successor.
 //
-// The winner may sign while it is still catching up in its takeover. Execution pauses when too many committed blocks
-// are unsigned, so a winner that did not sign might never finish catching up.
+// The winner may sign even while it is still fetching and executing the blocks that it lacks. Execution pauses when too
+// many committed blocks are unsigned, so a winner that did not sign might never finish catching up.
 //
 // If the local hash at r's height cannot be read, only the height is checked. The caller must therefore take r from the
 // committed chain.
@@ -334,8 +336,8 @@ func (c *Chain) MaySign(r Ref) bool {
 // block from its chain, so that a later leader does not inherit the block and fail on it again.
 func (c *Chain) stepNack(m Message) {
 	if m.Resend {
-		// The follower has restarted and forgotten which block it refused. It needs the block again to repeat the
-		// refusal (see [Chain.stepProbe]).
+		// The follower refused a block, and then restarted and forgot which block it was. Resend the unacknowledged
+		// blocks, so that it can execute them again and report the block that fails (see [Chain.stepProbe]).
 		c.resend(m.From, c.peers[m.From])
 	}
 	if !c.leading || !c.has(m.Ref) {
@@ -390,8 +392,8 @@ func (c *Chain) truncationFloor() block.Height { return max(c.takeoverBlock.Heig
 // least [Chain.truncationFloor] (R13).
 //
 // Removing these blocks cannot lose a commit. This leader proposed them, and only this leader counts acknowledgements
-// in this term, so it knows that it has not committed them. A later leader may find them on another node and commit
-// them, but it will count this node only after this node has adopted that leader's chain.
+// in this term, so it knows that it has not committed them. A later leader may still find them on another node and
+// commit them, but that commit will rely only on acknowledgements from its own term.
 func (c *Chain) truncateAndStepDown(to block.Height, reason string) {
 	c.write(Write{Cut: &to})
 	// Stop proposing and committing immediately, because the step-down takes effect only at the end of the step. A new
@@ -404,8 +406,8 @@ func (c *Chain) truncateAndStepDown(to block.Height, reason string) {
 const reasonNacked = "too many voters cannot reproduce this leader's block"
 
 // stepDown asks the election core to give up leadership, and not to campaign for a number of election timeouts. That
-// number starts at 2 and doubles after each failure. Without the pause, a node that cannot complete a takeover or
-// commit a block could keep winning elections ahead of the healthy nodes (R6).
+// number starts at 2 and doubles after each failure. Without the pause, a node that cannot catch up or commit a block
+// could keep winning elections ahead of the healthy nodes (R6).
 func (c *Chain) stepDown(reason string) {
 	n := 2
 	for range c.status.Backoff {
@@ -451,9 +453,10 @@ func (c *Chain) tickLeader() {
 	if len(c.writes) > 0 && c.now.SinceMax(c.writes[0].at) > limit {
 		stuck = "local disk write is stalled"
 	}
-	// Commits have stalled after a follower refused a block. With three voters, for example, one follower has refused
-	// it and the other is down. Truncate this leader's own uncommitted blocks before stepping down. Otherwise later
-	// leaders would inherit them, and would be neither able to commit them nor allowed to drop them (R13).
+	// Handle commits that have stalled after a follower refused a block because it computed a different state root.
+	// With three voters, for example, this happens if one follower refuses the block and the other is down. Truncate
+	// this leader's own uncommitted blocks before stepping down. Otherwise later leaders would inherit them, and would
+	// be neither able to commit them nor allowed to drop them (R13).
 	if stuck == ReasonCommitTimeout && len(c.nacks) > 0 && c.tip.Height > c.truncationFloor() {
 		c.truncateAndStepDown(c.truncationFloor(), stuck)
 		return

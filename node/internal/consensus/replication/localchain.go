@@ -28,7 +28,7 @@ type pendingWrite struct {
 	seq      uint64
 	position Position     // the node's durable position once this write completes
 	fork     block.Height // until this write completes, disk and memory may differ above this height
-	nack     *Ref         // the refused block, if this write records a refusal; its Nack is sent afterwards
+	nack     *Ref         // set by [Chain.nack]: the block to report as refused once this write is durable
 	at       core.Instant // when the write was queued
 }
 
@@ -131,8 +131,8 @@ func (c *Chain) truncateTo(h block.Height) {
 // Durable tells the chain that the write with sequence number seq, and all earlier writes, are durable. The driver
 // reports a [Write.NoSync] write as soon as the store has applied it.
 //
-// Durable then performs the actions that were waiting for the fsync: it sends Acks and Nacks, completes a takeover, and
-// counts the leader's own copy of a block towards a commit.
+// Durable then performs the actions that were waiting for the fsync: it acknowledges or refuses the leader's blocks,
+// lets an election winner start leading, and counts the leader's own copy of a block towards a commit.
 func (c *Chain) Durable(now core.Instant, seq uint64) {
 	c.now = now
 	for len(c.writes) > 0 && c.writes[0].seq <= seq {
@@ -161,9 +161,9 @@ func (c *Chain) Durable(now core.Instant, seq uint64) {
 	c.sendToSubscribers()
 }
 
-// maybeClearPromise ends the repair of a chain that had lost acknowledged blocks, once the durable position has reached
-// the acknowledged position, [Chain.promised]. By then the lost blocks have been fetched again, or a later leader's
-// chain has replaced them.
+// maybeClearPromise ends the repair of a chain that had lost acknowledged blocks, once the chain on disk has caught up
+// with what this node acknowledged before the loss ([Chain.promised]). By then the lost blocks have been fetched again,
+// or a later leader's chain has replaced them.
 func (c *Chain) maybeClearPromise() {
 	if c.promised == nil || c.durable.Less(*c.promised) {
 		return

@@ -11,25 +11,26 @@ import (
 // This file lets followers relay committed blocks to each other, so that a node keeps up even if its link to the leader
 // is broken (R11).
 //
-// A node that receives no heartbeats periodically asks all other members for commit certificates. Each member responds
-// with its latest certificate, and forwards later certificates until the node stops asking. The node then fetches the
-// blocks, preferably from the member that sent the certificate, and can relay them to others in the same way. As long
-// as all members receive the leader's heartbeats, none of these messages are sent.
+// A node that receives no heartbeats periodically asks all other members for commit certificates, which state that a
+// block is committed ([CommitRecord]). Each member responds with its latest certificate, and forwards later
+// certificates until the node stops asking. The node then fetches the blocks, preferably from the member that sent the
+// certificate, and can relay them to others in the same way. As long as all members receive the leader's heartbeats,
+// none of these messages are sent.
 
-// certificate is a received commit certificate that has not been applied to the local chain yet.
+// certificate is another node's announcement that a block is committed. It has not been applied to the local chain yet.
 type certificate struct {
 	CommitRecord
 	from core.NodeID // the node that sent the certificate, which should be able to serve the block
 }
 
-// subscriber is a member that receives no heartbeats, and has asked this node to forward commit certificates.
+// subscriber is a member that receives no heartbeats, and has asked this node to forward new commits to it.
 type subscriber struct {
 	requestedAt core.Instant
 	height      block.Height // the highest commit that the subscriber has reported or has been sent
 }
 
-// requestCertificates asks all members for their latest commit certificate while this node receives no heartbeats from
-// a leader. It repeats the request twice per election timeout.
+// requestCertificates asks all members for their latest commit while this node receives no heartbeats from a leader. It
+// repeats the request twice per election timeout.
 func (c *Chain) requestCertificates() {
 	half := c.opt.MinElection / 2
 	if c.status.Role == core.RoleLeader {
@@ -49,9 +50,8 @@ func (c *Chain) requestCertificates() {
 	}
 }
 
-// recordSubscriber handles the subscription part of a [MsgCommitted]. If the sender is a member and asks for later
-// commits, it starts or renews the subscription. For a message without that request, it only notes which commit an
-// existing subscriber already knows.
+// recordSubscriber starts or renews a member's subscription if its [MsgCommitted] asks this node to forward future
+// commits. If the message makes no such request, it only notes which commit an existing [subscriber] already knows.
 func (c *Chain) recordSubscriber(m Message) {
 	s := c.subscribers[m.From]
 	if !m.Resend {
@@ -67,7 +67,7 @@ func (c *Chain) recordSubscriber(m Message) {
 	c.sendToSubscribers()
 }
 
-// sendToSubscribers sends the latest commit certificate to each subscriber that does not have it yet. It removes the
+// sendToSubscribers announces the latest commit to each [subscriber] that does not know it yet. It removes the
 // subscribers that have stopped renewing their request.
 func (c *Chain) sendToSubscribers() {
 	if len(c.subscribers) == 0 || c.commitTerm == 0 {

@@ -20,8 +20,8 @@ import "github.com/baton-ha/baton/raftify/core"
 // The winner keeps all the blocks that it adopts, because an earlier leader may have committed any of them without
 // announcing it. See [Chain.maybeCommit] for why no committed block can be missing.
 //
-// A takeover that fails after step 3 is harmless. It leaves behind a chain that outranks older chains in the next
-// takeover, but that chain contains every block that was committed in an earlier term.
+// A takeover that fails after step 3 is harmless. The next winner may prefer the resulting chain because of its newer
+// term, but that chain contains every block that was committed in an earlier term.
 
 // receivedVote is a vote that this node has received, with the position of the voter's chain.
 type receivedVote struct {
@@ -52,16 +52,16 @@ type takeover struct {
 	writeSeq uint64
 	// chainDurable is set once the adopted chain is durable.
 	chainDurable bool
-	// hardStateDurable is set once the election core has durably labeled its configuration with the new term.
+	// hardStateDurable is set once the election core has durably stored the membership configuration with the new term.
 	hardStateDurable bool
 }
 
 // Report implements [core.Hook]. It returns the encoded [Position] that this node attaches to its vote.
 //
 // The position must cover every block that this node will ever acknowledge to an earlier leader, or the winner could
-// miss a committed block. That holds because the election core calls Report only once the vote is durable. Votes and
-// blocks share one write queue, so all earlier appends are durable by then, and the node sends no more acknowledgements
-// in older terms (R1).
+// miss a committed block. That holds because the election core calls Report only once the vote is durable. By then the
+// node has stopped acknowledging in older terms. Its earlier appends are also durable, because votes and blocks share
+// one write queue (R1).
 func (c *Chain) Report() []byte {
 	if c.promised != nil {
 		// The disk has lost blocks that this node had acknowledged. A leader may have committed them, so the vote must
@@ -230,7 +230,7 @@ func (c *Chain) countVotesExcluding(ignored map[Ref]bool, tip Ref) int {
 	return n
 }
 
-// The reasons that an election winner gives for stepping down before it has completed its takeover.
+// The reasons that an election winner gives for stepping down when it cannot catch up with its voters.
 const (
 	reasonNotReproducible = "cannot reproduce a block of the most up-to-date chain"
 	reasonPruned          = "this node needs a snapshot because the other nodes have pruned the blocks that it lacks"
@@ -243,8 +243,9 @@ func (c *Chain) abortTakeover(reason string) {
 	c.takeover = nil
 }
 
-// TakeoverDurable implements [core.Hook]. It is called once the election core has durably labeled its configuration
-// with the term that this node has won. That is one of the two writes that [Chain.maybeFinishTakeover] waits for.
+// TakeoverDurable implements [core.Hook]. It is called once the election core has durably stored the membership
+// configuration with the term that this node has won. That is one of the two writes that [Chain.maybeFinishTakeover]
+// waits for.
 func (c *Chain) TakeoverDurable(now core.Instant, term core.Term) {
 	c.now = now
 	if c.takeover != nil && c.takeover.term == term {
@@ -255,8 +256,8 @@ func (c *Chain) TakeoverDurable(now core.Instant, term core.Term) {
 
 // maybeFinishTakeover lets an election winner start leading once two writes are durable:
 //
-//   - The adopted chain, with the new synced term. The leader counts itself towards commits like a follower that has
-//     sent an Ack, so its later votes must report this term even after a crash.
+//   - The adopted chain, with the new term as its [Position.SyncedTerm]. The leader counts itself towards commits like
+//     a follower that has sent an Ack, so its later votes must report this term even after a crash.
 //   - The election's hard state, which labels the configuration with the new term. The configuration then supersedes
 //     any configuration that an earlier leader managed to send to only a few nodes (R6).
 //

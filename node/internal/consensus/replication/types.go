@@ -89,7 +89,8 @@ type Message struct {
 	// CTerm, in a [MsgCommitted], is the term of the leader that committed the block.
 	CTerm core.Term
 	// Resend turns the message into a request. In a [MsgAck] or [MsgNack], it asks the leader to send the
-	// unacknowledged blocks again. In a [MsgCommitted], it asks the receiver to pass on later commits.
+	// unacknowledged blocks again. In a [MsgCommitted], it asks the receiver to forward any commits above
+	// [Message.Ref].
 	Resend bool
 	// NoCode, in a [MsgAck], means that the sender's binary lacks the application version that is needed to execute the
 	// next block.
@@ -101,8 +102,8 @@ type Message struct {
 	// Signatures contains the signatures of consecutive blocks, ending with block [Message.Ref]. A zero entry means
 	// that the signature is missing. Only the driver sets and reads this field; [Chain] never handles signatures.
 	Signatures []block.Signature
-	// Unsigned tells the driver how many signatures to put in [Message.Signatures], because the receiver probably lacks
-	// them. It is not transmitted.
+	// Unsigned is the number of blocks, ending with [Message.Ref], whose signatures the receiver probably lacks. It
+	// tells the driver how many signatures to put in [Message.Signatures]. It is not transmitted.
 	Unsigned block.Height
 }
 
@@ -124,9 +125,11 @@ type CommitRecord struct {
 	// [Position.SyncedTerm]. With a wrong term, an election winner could adopt this node's chain instead of a chain
 	// that contains more committed blocks (R11). The field is unrelated to [core.ConfigVersion.CTerm].
 	CTerm core.Term
-	// From is the lowest height for which the store records this certificate, so that the node can later serve it with
-	// any block from there up to [CommitRecord.Ref]. In a [Write], From must not be above that block. In
-	// [Options.Commit], a greater From means that no certificate is stored.
+	// From is the first height for which the store records this commit. A peer that later fetches any block from this
+	// height up to [CommitRecord.Ref] is told that [CommitRecord.CTerm] committed it.
+	//
+	// In a [Write], From must not be above [CommitRecord.Ref]. In [Options.Commit], a From above that block means that
+	// the store has no record of which term committed it.
 	//
 	// From is never below the takeover block, the last block that the committing leader inherited from earlier terms. A
 	// node that caught up to a lower block would claim to have adopted that leader's chain, although it may still lack
@@ -174,7 +177,7 @@ type Fetch struct {
 // CertifiedBlock is a block in the response to a [Fetch], together with what the sender knows about its commit.
 type CertifiedBlock struct {
 	Block     *block.Block
-	CTerm     core.Term       // the term of the block's commit certificate, or 0 if the sender has none
+	CTerm     core.Term       // the term of the leader that committed the block, or 0 if unknown or uncommitted
 	Signature block.Signature // zero if the sender has none; verified by the driver and ignored by [Chain]
 }
 
