@@ -45,8 +45,8 @@ func (c *Chain) InstallSnapshot(now core.Instant, b *block.Block, cterm core.Ter
 		return fmt.Errorf("install snapshot of %v without a certificate: %w", ref, ErrNotNewer)
 	}
 	if c.status.Role == core.RoleLeader || c.status.Role == core.RoleCandidate || c.takeover != nil {
-		// The chain must not be replaced in these roles. An election winner relies on its chain being the one that its
-		// own vote reported (R6). A leader's chain may grow only through its own proposals (R9).
+		// The chain must not be replaced in these roles. An election winner chooses a chain from those that the votes
+		// describe, including its own (R6). A leader's chain may grow only through its own proposals (R9).
 		return fmt.Errorf("install snapshot of %v: %w", ref, ErrLeaderOrCandidate)
 	}
 	cert := CommitRecord{Ref: ref, CTerm: cterm, From: ref.Height}
@@ -59,8 +59,8 @@ func (c *Chain) InstallSnapshot(now core.Instant, b *block.Block, cterm core.Ter
 		return fmt.Errorf("install snapshot of block %v (the local commit is %v): %w", ref, c.commit, ErrNotNewer)
 	}
 	if !c.isNewerPosition(Position{cterm, ref}) {
-		// The snapshot is not ahead of the local chain by term and height. Installing it could discard acknowledged
-		// blocks, and a later vote must never report less than this node has acknowledged (I4).
+		// By term and height, the snapshot is not ahead of the local chain, or is behind acknowledged blocks that the
+		// disk has lost. Installing it could make a later vote report less than this node has acknowledged (I4).
 		return fmt.Errorf("install snapshot (term %d, block %v) over the local chain (term %d, block %v): %w",
 			cterm, ref, c.synced, c.tip, ErrNotNewer)
 	}
