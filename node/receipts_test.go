@@ -14,6 +14,8 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/internal/sim/simulated"
+	"github.com/baton-ha/baton/raftify/core"
 )
 
 // lossyTransport delivers the first transaction but drops the response. It simulates a client that is offline by
@@ -76,12 +78,24 @@ func TestLateClientPaysOnce(t *testing.T) {
 	})
 }
 
+// skippingClock lets hours of running time pass at once, on both the wall clock and the monotonic clocks.
+type skippingClock struct {
+	*simulated.Clock
+	skipped atomic.Int64 // in nanoseconds
+}
+
+func (c *skippingClock) Now() core.Instant {
+	now, skipped := c.Clock.Now(), c.skipped.Load()
+	return core.Instant{Mono: now.Mono + skipped, Boot: now.Boot + skipped, Real: now.Real + skipped}
+}
+
 // TestReceiptsAreKeptForATime verifies that receipts are kept for the configured retention period, however many blocks
 // follow.
 func TestReceiptsAreKeptForATime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
+		clock := &skippingClock{Clock: simulated.NewClock(0)}
 		c, _ := running(t, 1, func(cfg *Config) {
-			cfg.Retention.Period = settings.Duration(24 * time.Hour)
+			cfg.Retention.Period, cfg.Machine.Clock = settings.Duration(24*time.Hour), clock
 		})
 		store := c.nodes[0].store
 		for _, step := range []struct {
@@ -89,7 +103,7 @@ func TestReceiptsAreKeptForATime(t *testing.T) {
 			blocks int
 			oldest block.Height // the oldest block that still has receipts
 		}{{0, 7, 1}, {23 * time.Hour, 100, 1}, {2 * time.Hour, 20, 7}} {
-			c.moveClock(0, step.later)
+			clock.skipped.Add(int64(step.later))
 			for range step.blocks {
 				c.pay(0, 1)
 				synctest.Wait() // let the checkpointer prune

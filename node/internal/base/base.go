@@ -188,7 +188,7 @@ func (b *Base) ExecutionConfig(o execution.Observer) execution.Config {
 		ID: b.cfg.ID, Sections: b.cfg.Sections, Trusted: statesync.TrustedBlockFromPin(b.cfg.Sync.Pin),
 		MayObserve: true, Store: b.Store, Executor: b.Executor, Repairer: b.Repairer, Owner: b, Observer: o,
 		Supervisor: b.cfg.Supervisor, Monitor: b.Monitor, Metrics: b.Metrics, Stopping: b.ctx.Done(),
-		Logger: b.cfg.Logger, Status: b.cfg.Status, Interrupt: b.cfg.Interrupt,
+		Logger: b.cfg.Logger, Status: b.cfg.Status, Interrupt: b.cfg.Interrupt, MachineClock: b.cfg.Machine.Clock,
 	}
 }
 

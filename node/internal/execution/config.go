@@ -22,6 +22,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/health"
 	"github.com/baton-ha/baton/node/internal/pubsub"
 	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/driver"
 )
 
 // Config contains the settings and dependencies of an Engine. Restore needs only the fields up to and including
@@ -39,6 +40,9 @@ type Config struct {
 	// Status, if not nil, receives progress messages during a slow startup. Closing Interrupt aborts the startup.
 	Status    func(string)
 	Interrupt <-chan struct{}
+
+	// MachineClock drives the retention clock. If it is nil, the system's clocks are used.
+	MachineClock driver.Clock
 
 	// AppSection is the application's section of the config file. It is passed to the application's [chain.Loader].
 	AppSection json.RawMessage

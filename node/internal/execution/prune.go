@@ -13,29 +13,32 @@ import (
 type retentionCutoff struct {
 	retainFrom block.Height
 	base       block.Height // the store's base
-	tipTime    time.Time    // time of the latest final block
+	now        time.Time    // the time from which age was measured
 }
 
-// RetainFrom returns the lowest height that the retention period requires, or 1 if the node keeps all blocks. Age is
-// measured from the time of the latest final block, because the local clock may be wrong. The result is below the
-// store's base if blocks within the period may be missing; see [blockstore.Store.RetainFrom]. On error, it is 1.
+// RetainFrom returns the lowest height that the retention period requires, or 1 if the node keeps all blocks. Pruning,
+// the backfill, imports and health checks all use this cutoff. The result is below the store's base if blocks within
+// the period may be missing; see [blockstore.Store.RetainFrom]. On error, it is 1.
 //
-// Finding the height takes a search of the stored blocks, so a result is reused for a few seconds of chain time. An
-// outdated result is too low, which only keeps blocks for longer.
+// Age is measured from the time of the latest final block or from the [retentionClock], whichever is earlier. Blocks
+// therefore expire neither on an idle chain, nor because a block was stamped by a wrong clock.
+//
+// Finding the height takes a search of the stored blocks, so a result is reused until that time has advanced by a few
+// seconds. An outdated result is too low, which only keeps blocks for longer.
 func (f *FinalChain) RetainFrom() (block.Height, error) {
 	if f.retention == 0 {
 		return 1, nil
 	}
-	tip, base := f.State(), f.store.Base()
-	tipTime, maxAge := time.UnixMilli(tip.TimeMs()), min(pruneInterval, f.retention/1000)
-	if h := f.horizon.Load(); h != nil && h.base == base && tipTime.Sub(h.tipTime) <= maxAge {
+	now, base := time.UnixMilli(min(f.State().TimeMs(), f.clock.now().UnixMilli())), f.store.Base()
+	maxAge := min(pruneInterval, f.retention/1000)
+	if h := f.horizon.Load(); h != nil && h.base == base && now.Sub(h.now) <= maxAge {
 		return h.retainFrom, nil
 	}
-	from, err := f.store.RetainFrom(tipTime.Add(-f.retention).UnixMilli())
+	from, err := f.store.RetainFrom(now.Add(-f.retention).UnixMilli())
 	if err != nil {
 		return 1, fmt.Errorf("find the start of the retention period: %w", err)
 	}
-	f.horizon.Store(&retentionCutoff{retainFrom: from, base: base, tipTime: tipTime})
+	f.horizon.Store(&retentionCutoff{retainFrom: from, base: base, now: now})
 	return from, nil
 }
 
@@ -85,8 +88,12 @@ func (c *checkpointer) pruneBlocks(ctx context.Context) error {
 		}
 		c.replayFrom = &oldest.Height
 	}
-	for more := true; more && c.mayPrune(ctx) && c.final.exports.Load() == 0; {
-		below := min(retainFrom, c.lowestNeededHeight())
+	for more := true; more && c.mayPrune(ctx); {
+		below := min(retainFrom, lowestHold(c.activeHolds()).from)
+		if below > c.oldestHeight() {
+			// After a crash, the clock must not resume from an earlier time, at which these blocks would be missing.
+			c.final.clock.save(false)
+		}
 		if more, err = store.PruneBlocks(below); err != nil {
 			return err
 		}
@@ -96,19 +103,6 @@ func (c *checkpointer) pruneBlocks(ctx context.Context) error {
 			return err
 		}
 	}
+	c.final.pruningHold.Store(c.findPruningHold(retainFrom))
 	return nil
-}
-
-// lowestNeededHeight returns the lowest height that a checkpoint, an indexer or a backup needs, regardless of its age.
-func (c *checkpointer) lowestNeededHeight() block.Height {
-	lowest := max(*c.replayFrom, c.cfg.Store.Base()) // a checkpoint below the base cannot be replayed anyway
-	if indexed, found := c.final.KeptAbove(); found {
-		lowest = min(lowest, indexed)
-	}
-	if c.cfg.Backups != nil {
-		if unsaved, found := c.cfg.Backups.RetentionHeight(); found {
-			lowest = min(lowest, unsaved)
-		}
-	}
-	return lowest
 }

@@ -323,6 +323,7 @@ func collectFindings(c *api.Cluster) (notes []string, problems []api.Problem) {
 		notes = append(notes, p.Text)
 	}
 	facts = append(facts, backfillNotes(c, all)...)
+	facts = append(facts, pruningNotes(all)...)
 	facts = append(facts, pendingRestarts(all)...)
 	for _, id := range c.Invited {
 		facts = append(facts, id+" is invited, but has not joined yet")

@@ -198,7 +198,8 @@ func (r *senderRun) play(rich, poor []*service, bank *service) {
 	if !r.settle() {
 		return
 	}
-	if prune {
+	// A clock jump can delay pruning by hours.
+	if prune && !slices.ContainsFunc(r.c.plan.Faults, func(f Fault) bool { return f.Kind == "clock-jump" }) {
 		r.resumeAfterPruning(rich[0], shop)
 	}
 	// Test the no-ops. On a busy account, the next payment soon consumes a rejected payment's nonce. No payment
@@ -226,9 +227,6 @@ func (r *senderRun) resumeAfterPruning(s *service, shop ed25519.PublicKey) {
 	<-time.After(time.Minute) // snapshot downloads hold blocks for this long
 	paidBy := r.c.machines[0].height()
 	r.c.await("the order's block is pruned", func() bool {
-		for _, m := range r.c.machines {
-			m.moveClock(time.Hour) // chain time stands still if faults have set the clocks back
-		}
 		r.place(s, shop, equalAmount, true) // only new blocks make a block older
 		return !r.settle() || r.c.pruned(paidBy)
 	})
