@@ -92,6 +92,7 @@ type Role struct {
 	// Node is the processor or replica itself.
 	Node interface {
 		Ready() error
+		CheckFork() error
 		Cluster() api.Cluster
 		// Submit submits a transaction, and returns when it is final.
 		Submit(ctx context.Context, tx *block.Tx) (api.Receipt, error)
@@ -384,7 +385,7 @@ func (b *Base) serveReaders(ctx context.Context) error {
 	listening := ln.Addr()
 	b.readersAddr.Store(&listening)
 	mux := http.NewServeMux()
-	mux.Handle("/", b.server.Protect(settings.ScopeRead, b.Sync))
+	mux.Handle("/", b.server.Protect(settings.ScopeRead, http.HandlerFunc(b.handleSync)))
 	mux.Handle("POST "+ReportPath, b.server.Protect(settings.ScopeMonitor, http.HandlerFunc(b.handleReport)))
 	readers := statesync.ReadOnlyServer{
 		Handler: mux, MaxConns: b.files.Readers,
@@ -396,6 +397,16 @@ func (b *Base) serveReaders(ctx context.Context) error {
 		}
 	})
 	return nil
+}
+
+// handleSync serves blocks and states on sync.listen. A replica on a dead fork refuses, so that other replicas do not
+// copy its blocks.
+func (b *Base) handleSync(w http.ResponseWriter, r *http.Request) {
+	if err := b.role.Node.CheckFork(); err != nil {
+		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		return
+	}
+	b.Sync.ServeHTTP(w, r)
 }
 
 // DrainTimeout is how long a stopping node waits for in-flight client requests to finish.

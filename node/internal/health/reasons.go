@@ -82,7 +82,7 @@ var reasonInfos = []reasonInfo{
 			"the second case, the replica's old data directory is the record of what was lost, and may be the last " +
 			"copy.",
 		advice: "Stop the node with the wrong genesis.json, install the correct file, run `baton reinit`, and start " +
-			"it again. On a replica, keep the old data directory.",
+			"it again. On a replica, do the same with its current file, and keep the old data directory.",
 	},
 	{
 		reason: api.ReasonClusterMismatch, alarm: true,

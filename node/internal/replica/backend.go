@@ -47,6 +47,9 @@ func (r *Replica) Ready() error {
 	if err := r.halted.Load(); err != nil {
 		return *err
 	}
+	if r.forked.Load() { // before the version check, because an upgrade in the undone blocks no longer matters
+		return execution.ErrForked
+	}
 	if err := r.follower.checkOutdated(); err != nil {
 		return err
 	}
@@ -56,8 +59,6 @@ func (r *Replica) Ready() error {
 		return errors.New("this replica is cut off from the processors")
 	case v.Leader == "":
 		return errors.New("the processors have no leader")
-	case r.isForked():
-		return execution.ErrForked
 	case v.highest > local+base.MaxReadyLag:
 		return fmt.Errorf("this replica is %d blocks behind the processors", v.highest-local)
 	}
@@ -113,9 +114,9 @@ func (s healthSource) CheckHealth(now time.Time) []api.Problem {
 	switch err := r.Ready(); {
 	case errors.Is(err, chain.ErrNondeterministic):
 		return append(problems, health.NewProblem(api.ReasonNondeterminism, "%v", err))
-	case r.halted.Load() != nil:
+	case r.halted.Load() != nil, errors.Is(err, execution.ErrForked):
 		return append(problems, chainMismatchProblem(err))
-	case r.isStalled(now) && time.Since(v.at) <= maxViewAge && !r.isForked():
+	case r.isStalled(now) && time.Since(v.at) <= maxViewAge:
 		p := health.NewProblem(api.ReasonSyncStalled, "cannot fetch block %d from %s", r.awaited,
 			r.describeRoute(r.cfg.Sync.Sources))
 		p.Next = "Read the source node's log, and check sync.sources in this replica's config."
@@ -133,8 +134,6 @@ func (s healthSource) CheckHealth(now time.Time) []api.Problem {
 	case time.Since(v.at) > maxViewAge:
 		return append(problems, health.NewProblem(api.ReasonIsolated, "no processor responds at %s",
 			r.describeRoute(r.cfg.Upstream)))
-	case r.isForked():
-		return append(problems, chainMismatchProblem(err))
 	default:
 		return append(problems, health.NewProblem(api.ReasonBehind, "%v", err))
 	}
@@ -143,6 +142,10 @@ func (s healthSource) CheckHealth(now time.Time) []api.Problem {
 func chainMismatchProblem(err error) api.Problem {
 	p := health.NewProblem(api.ReasonChainMismatch, "%v", err)
 	p.Next = "Keep the data directory of this replica: it may be the last copy of its blocks. See RECOVERY.md."
+	if errors.Is(err, execution.ErrForked) {
+		p.Next = "Stop this replica, run `baton reinit`, and start it again. Keep the old data directory, which " +
+			"reinit moves aside."
+	}
 	return p
 }
 
@@ -266,7 +269,7 @@ func (r *Replica) CheckFork() error {
 	if err := r.checkHalted(); err != nil {
 		return err
 	}
-	if r.isForked() {
+	if r.forked.Load() {
 		return apierror.Unavailable(execution.ErrForked.Error())
 	}
 	return nil

@@ -46,9 +46,9 @@ type testCluster struct {
 }
 
 // newCluster returns a virtual cluster. It must be called inside a testing/synctest bubble.
-func newCluster(t *testing.T, processors int) *testCluster {
+func newCluster(t *testing.T, processors int, tune ...func(*node.Config)) *testCluster {
 	t.Helper()
-	return makeCluster(t, processors, true)
+	return makeAppCluster(t, processors, true, chain.Ledger{}, tune...)
 }
 
 func makeCluster(t *testing.T, processors int, virtual bool) *testCluster {
@@ -56,7 +56,8 @@ func makeCluster(t *testing.T, processors int, virtual bool) *testCluster {
 	return makeAppCluster(t, processors, virtual, chain.Ledger{})
 }
 
-func makeAppCluster(t *testing.T, processors int, virtual bool, app chain.App) *testCluster {
+func makeAppCluster(t *testing.T, processors int, virtual bool, app chain.App, tune ...func(*node.Config),
+) *testCluster {
 	t.Helper()
 	w := &testCluster{t: t, virtual: virtual}
 	balances := apptest.Balances{"ann": {chain.NativeAsset: 1_000_000}}
@@ -65,11 +66,16 @@ func makeAppCluster(t *testing.T, processors int, virtual bool, app chain.App) *
 	}
 	w.Cluster = apptest.NewCluster(t, processors, app, apptest.Options{
 		Balances: balances, Virtual: virtual,
+		// All clusters get the same genesis, so that one can stand in for a recovery of another.
+		Genesis: func(g *chain.Genesis) { g.Created = time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC) },
 		Node: func(cfg *node.Config) {
 			w.host, _, _ = net.SplitHostPort(cfg.API.Listen)
 			cfg.Sync.Listen, cfg.State.CheckpointBlocks = w.address(w.host, 7003), 10
 			w.sources, w.urls, w.genesis = append(w.sources, "http://"+cfg.Sync.Listen),
 				append(w.urls, "http://"+cfg.API.Listen), cfg.Genesis
+			for _, change := range tune {
+				change(cfg)
+			}
 			w.node = *cfg
 		},
 	})

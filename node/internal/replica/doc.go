@@ -10,7 +10,10 @@
 //     has the block itself.
 //   - A replica that is cut off responds with 503 to /readyz, to linearizable reads, and to requests for blocks and
 //     receipts that it lacks.
-//   - A replica that knows that it is on a dead fork serves no blocks, receipts or events.
+//   - If the processors have pruned the receipt of a resent transaction, the replica returns its own, once a processor
+//     has confirmed that the replica's latest block is on the chain.
+//   - A replica that reaches a processor learns whether it is on a dead fork, and then serves no blocks, receipts or
+//     events. The processor must have a leader, and no other processor may confirm the replica's latest block.
 //
 // # Components
 //

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -36,6 +37,7 @@ type follower struct {
 	base     *base.Base
 	source   *statesync.Client // downloads blocks and states
 	upstream *upstream
+	disputed *atomic.Bool // set while the processors say that this node's latest block is not on their chain
 	log      zerolog.Logger
 	signal   chan struct{} // signaled when wanted or snapshotPending changes
 
@@ -191,7 +193,11 @@ func (f *follower) checkOutdated() error {
 func (f *follower) HighestPeer() block.Height { return f.upstream.view().highest }
 
 // View implements catchup.Follower. It presents the replica as an additional cluster member that is always a follower.
+// A replica on a dead fork appears to be alone, so that it does not install a snapshot over the lost blocks.
 func (f *follower) View() *replication.View {
+	if f.disputed.Load() {
+		return &replication.View{Role: core.RoleFollower, Members: 1}
+	}
 	v := f.upstream.view()
 	return &replication.View{
 		Role: core.RoleFollower, Leader: v.Leader, LeaderHeight: v.highest, Members: 1 + len(v.Members),

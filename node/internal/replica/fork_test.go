@@ -2,6 +2,7 @@ package replica_test
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"fmt"
 	"net/http"
@@ -13,92 +14,326 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/config/settings"
+	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/apptest"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/internal/health"
+	"github.com/baton-ha/baton/node/internal/replica"
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
-// TestDeadFork verifies that a replica stops serving blocks if the processors are restored from a backup that lacks the
-// replica's latest blocks. A proxy simulates the restore by reporting the position of the restored chain instead of the
-// real one.
+// pruning makes a processor keep only the blocks of its latest checkpoints.
+func pruning(cfg *node.Config) {
+	cfg.Retention, cfg.State.Keep = settings.UnsafeRetention(time.Second), 2
+}
+
+// pruneAbove adds blocks until the cluster's only processor has pruned block h and its successor.
+func (w *testCluster) pruneAbove(h block.Height) {
+	w.t.Helper()
+	w.until("the processor has pruned", func() bool {
+		for range 10 {
+			w.pay()
+		}
+		<-time.After(time.Second)
+		s, err := w.Client().Status(w.t.Context())
+		return err == nil && s.Base > h+1
+	})
+}
+
+// rotateKey rotates the processor key of a cluster with one processor, which adds one block.
+func (w *testCluster) rotateKey() {
+	w.t.Helper()
+	w.Stop(0) // apptest has no access to the admin operations, so run the processor here for a moment
+	n, err := node.New(w.node)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	ctx, cancel := context.WithCancel(w.t.Context())
+	defer cancel()
+	done := make(chan error, 1)
+	go func() { done <- n.Run(ctx) }()
+	w.until("the processor is ready", func() bool { return n.Ready() == nil })
+	req, err := n.PrepareRotation(false)
+	if err == nil {
+		err = n.RotateProcessor(ctx, req.Grant, false)
+	}
+	cancel()
+	if stopped := <-done; err != nil || stopped != nil {
+		w.t.Fatal(err, stopped)
+	}
+	w.Start(0)
+	w.Leader()
+}
+
+// proxyTo returns a proxy for a URL in w's network.
+func (w *testCluster) proxyTo(target string) *httputil.ReverseProxy {
+	behind, err := url.Parse(target)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	proxy := httputil.NewSingleHostReverseProxy(behind)
+	proxy.Transport = w.HTTP().Transport
+	proxy.ErrorHandler = func(rw http.ResponseWriter, _ *http.Request, _ error) { rw.WriteHeader(http.StatusBadGateway) }
+	return proxy
+}
+
+// configFollowing returns the config of a replica in w's network that follows whichever cluster current points to.
+func (w *testCluster) configFollowing(current *atomic.Pointer[testCluster]) replica.Config {
+	cfg := w.config("replica1")
+	cfg.Sync.Listen = strings.Replace(cfg.API.Listen, ":7002", ":7003", 1)
+	cfg.Upstream = []string{w.serve(func(rw http.ResponseWriter, r *http.Request) {
+		c := current.Load()
+		c.proxyTo(c.urls[0]).ServeHTTP(rw, r)
+	})}
+	cfg.Sync.Sources = []string{w.serve(func(rw http.ResponseWriter, r *http.Request) {
+		c := current.Load()
+		c.proxyTo(c.sources[0]).ServeHTTP(rw, r)
+	})}
+	return cfg
+}
+
+// TestDeadFork verifies that a replica stops serving blocks that a recovery has undone. A second cluster with the same
+// genesis stands in for a recovery that keeps no block.
 func TestDeadFork(t *testing.T) {
-	for name, sameHash := range map[string]bool{"a different block": false, "no new block yet": true} {
-		t.Run(name, func(t *testing.T) {
+	payment := func(w *testCluster) { w.pay() }
+	rotation := (*testCluster).rotateKey
+	upgrade := func(w *testCluster) { // the replica lacks the new version, so it stops fetching blocks
+		w.Stop(0)
+		w.Install(0, nextLedger{}, chain.Ledger{})
+		w.Start(0)
+		w.Leader()
+		w.Propose("next")
+		w.AwaitVersion("next")
+	}
+	const noBlocks, shorter, asLong, longer, pruned = "no blocks", "shorter", "as long", "longer", "pruned"
+	for _, test := range []struct {
+		name     string
+		undone   func(*testCluster)
+		newChain string
+		restart  bool // the replica is stopped during the recovery
+	}{
+		{"payment", payment, noBlocks, false},
+		{"payment", payment, shorter, true},
+		{"payment", payment, asLong, false},
+		{"payment", payment, longer, true},
+		{"payment", payment, pruned, true},
+		{"rotation", rotation, shorter, false},
+		{"rotation", rotation, longer, false},
+		{"rotation", rotation, longer, true},
+		{"rotation", rotation, pruned, true},
+		{"upgrade", upgrade, shorter, true},
+		{"upgrade", upgrade, longer, false},
+	} {
+		t.Run(fmt.Sprintf("%s, %s, restart %t", test.name, test.newChain, test.restart), func(t *testing.T) {
+			if testing.Short() && test.name != "rotation" {
+				t.Skip("too long for -short")
+			}
 			synctest.Test(t, func(t *testing.T) {
-				w := newCluster(t, 1)
-				kept, lost := w.pay(), w.pay()
-				var restored atomic.Pointer[api.Cluster]
-				cfg := w.config("replica1")
-				cfg.Upstream = []string{w.serveRestored(&restored)}
+				recovered, w := newCluster(t, 1, pruning), newCluster(t, 1)
+				defer recovered.Kill(0) // or it would keep running while the other cluster's timers expire
+				var current atomic.Pointer[testCluster]
+				current.Store(w)
+				cfg := w.configFollowing(&current)
 				r := w.start(cfg)
-				paths := []string{
-					"/v1/transactions/" + lost.Hash.String(), "/v1/blocks/2", "/v1/blocks/latest", "/v1/blocks?from=2",
-					"/v1/recent", "/readyz",
+				tx := w.transfer("sender0", 0)
+				lost, err := r.api.Submit(t.Context(), tx)
+				if err != nil {
+					t.Fatal(err)
 				}
+				test.undone(w)
+				latest, err := w.Client().ReadIndex(t.Context())
+				if err != nil {
+					t.Fatal(err)
+				}
+				w.until("the replica has all that it can execute", func() bool {
+					return r.State().Height() >= latest || r.Base().CheckAppVersion() != nil
+				})
+				tip := r.State().Height()
 				wantAll := func(want int) {
 					t.Helper()
-					for _, path := range paths {
-						if got := w.statusOf(r.url + path); got != want {
+					for _, path := range []string{
+						r.url + "/v1/transactions/" + lost.Hash.String(), r.url + "/v1/blocks/1",
+						r.url + "/v1/blocks/latest", r.url + "/v1/blocks?from=1", r.url + "/v1/recent",
+						"http://" + cfg.Sync.Listen + "/sync/v1/blocks?from=1&to=1",
+					} {
+						if got := w.statusOf(path); got != want {
 							t.Errorf("GET %s: status %d, want %d", path, got, want)
 						}
 					}
 				}
-				w.ready(r)
 				wantAll(http.StatusOK)
 
-				view := api.Cluster{Leader: "node1", Height: kept.Height}
-				if sameHash {
-					view.TipHash = kept.BlockHash
-				}
-				restored.Store(&view)
-				w.until("the replica reports the fork", func() bool {
-					if sameHash {
-						w.statusOf(r.url + "/v1/height") // only a read index reveals that the leader is behind
+				height := map[string]block.Height{shorter: tip - 1, asLong: tip, longer: tip + 3, pruned: tip}
+				if test.newChain != noBlocks {
+					recovered.rotateKey() // like every recovery (PROTOCOL K5)
+					for range height[test.newChain] - 1 {
+						recovered.pay()
 					}
-					err := r.Ready()
-					return err != nil && strings.Contains(err.Error(), "different fork")
-				})
-				wantAll(http.StatusServiceUnavailable)
-				var archive bytes.Buffer
-				if err := r.Export(t.Context(), &archive, lost.Height, lost.Height, false); err != nil ||
-					!bytes.Contains(archive.Bytes(), kept.BlockHash[:]) {
-					t.Errorf("export of the lost block: %d bytes, error %v", archive.Len(), err)
 				}
-
-				// The reports were not signed, so the replica resumes when they stop.
-				restored.Store(nil)
-				w.ready(r)
-				wantAll(http.StatusOK)
+				if test.newChain == pruned {
+					recovered.pruneAbove(tip)
+				}
+				if test.restart {
+					r.stop()
+				}
+				current.Store(recovered)
+				w.Stop(0)
+				if test.restart {
+					r = w.start(cfg)
+					w.until("the replica reaches the processor", func() bool { return r.Status().Leader != "" })
+					wantAll(http.StatusServiceUnavailable)
+				}
+				w.until("the replica says how to fix the fork", func() bool {
+					p, _ := health.FindProblem(r.Status().Problems, api.ReasonChainMismatch)
+					return strings.Contains(p.Next, "baton reinit")
+				})
+				<-time.After(3 * time.Second) // of virtual time, in which the replica must not install a snapshot
+				wantAll(http.StatusServiceUnavailable)
+				if err := r.Ready(); err == nil || !strings.Contains(err.Error(), "different fork") {
+					t.Errorf("Ready: %v", err)
+				}
+				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+				defer cancel()
+				if receipt, err := r.Submit(ctx, tx); err == nil {
+					t.Errorf("a resend got the receipt %+v", receipt)
+				}
+				var archive bytes.Buffer
+				if err := r.Export(t.Context(), &archive, 2, 2, false); err != nil || archive.Len() == 0 {
+					t.Errorf("export of a lost block: %d bytes, error %v", archive.Len(), err)
+				}
 			})
 		})
 	}
 }
 
-// serveRestored runs a proxy for the first processor, and returns its URL. While restored is set, the proxy reports
-// that view of the cluster.
-func (w *testCluster) serveRestored(restored *atomic.Pointer[api.Cluster]) string {
-	processor, err := url.Parse(w.URL(0))
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	proxy := httputil.NewSingleHostReverseProxy(processor)
-	proxy.Transport = w.HTTP().Transport
-	return w.serve(func(rw http.ResponseWriter, r *http.Request) {
-		switch view := restored.Load(); {
-		case r.URL.Path == "/v1/events":
-			rw.Header().Set("Content-Type", "text/event-stream")
-			for wait.Sleep(r.Context(), 100*time.Millisecond) {
-				if view = restored.Load(); view == nil {
-					current, _ := w.Client().ClusterOf(r.Context(), w.URL(0))
-					view = &current
+// TestFalseForkReport verifies that a processor that denies a replica's blocks does not take the replica out of service
+// while another processor confirms them.
+func TestFalseForkReport(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newCluster(t, 1)
+		w.pay()
+		w.pay()
+		var denials atomic.Int32
+		liar := w.serve(func(rw http.ResponseWriter, r *http.Request) {
+			switch {
+			case r.Method == http.MethodHead:
+				denials.Add(1)
+				rw.WriteHeader(http.StatusGone)
+			case r.URL.Path == "/v1/events":
+				rw.Header().Set("Content-Type", "text/event-stream")
+				data, _ := json.Marshal(api.Cluster{Leader: "node1", Height: 1, TipHash: block.Hash{1}})
+				for wait.Sleep(r.Context(), 100*time.Millisecond) {
+					_, _ = fmt.Fprintf(rw, "event: cluster\ndata: %s\n\n", data)
+					_ = http.NewResponseController(rw).Flush()
 				}
-				data, _ := json.Marshal(view)
-				_, _ = fmt.Fprintf(rw, "event: cluster\ndata: %s\n\n", data)
-				_ = http.NewResponseController(rw).Flush()
+			case r.URL.Path == "/v1/height":
+				_ = json.NewEncoder(rw).Encode(api.Height{Height: 1})
+			default:
+				w.proxyTo(w.URL(0)).ServeHTTP(rw, r)
 			}
-		case r.URL.Path == "/v1/height" && view != nil:
-			_ = json.NewEncoder(rw).Encode(api.Height{Height: view.Height})
-		default:
-			proxy.ServeHTTP(rw, r)
+		})
+		var down atomic.Bool
+		honest := w.serve(func(rw http.ResponseWriter, r *http.Request) {
+			if down.Load() || r.URL.Query().Has("cluster") { // make the replica watch the liar
+				rw.WriteHeader(http.StatusBadGateway)
+				return
+			}
+			wait.Sleep(r.Context(), 100*time.Millisecond) // the liar responds first
+			w.proxyTo(w.URL(0)).ServeHTTP(rw, r)
+		})
+		cfg := w.config("replica1")
+		cfg.Upstream = []string{liar, honest}
+		r := w.start(cfg)
+		r.Want(2)
+		w.until("it has the blocks", func() bool { return r.State().Height() == 2 })
+		w.statusOf(r.url + "/v1/height")
+		for range 100 {
+			<-time.After(50 * time.Millisecond)
+			if err := r.CheckFork(); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if denials.Load() == 0 {
+			t.Error("the replica has not asked the liar")
+		}
+
+		// Without a second opinion, the replica has to believe the report, but only for as long as that lasts.
+		down.Store(true)
+		w.until("it reports a fork", func() bool { return r.CheckFork() != nil })
+		down.Store(false)
+		w.ready(r)
+	})
+}
+
+// TestOldMachineCannotConfirm verifies that a machine of the old cluster, which stores the undone blocks but has no
+// leader, does not hide a fork.
+func TestOldMachineCannotConfirm(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		recovered, w := newCluster(t, 1), newCluster(t, 3)
+		defer recovered.Kill(0)
+		cfg := w.config("replica1")
+		r := w.start(cfg)
+		w.pay()
+		w.until("it has the block", func() bool { return r.State().Height() == 1 })
+		w.RequireConverged()
+		r.stop()
+		w.Kill(1)
+		w.Kill(2)
+		cfg.Upstream = []string{w.URL(0), w.serve(recovered.proxyTo(recovered.URL(0)).ServeHTTP)}
+		r = w.start(cfg)
+		w.until("it reports a fork", func() bool { return r.CheckFork() != nil })
+	})
+}
+
+// TestResendOfPrunedPayment verifies that a replica responds to a resend with its own receipt if the processors have
+// pruned theirs, but only while they confirm its chain.
+func TestResendOfPrunedPayment(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newCluster(t, 1, pruning)
+		var compareStatus atomic.Int32 // replaces the processor's response to a comparison, unless it is 0
+		cfg := w.config("replica1")
+		cfg.Upstream = []string{w.serve(func(rw http.ResponseWriter, r *http.Request) {
+			if status := compareStatus.Load(); status != 0 && r.Method == http.MethodHead {
+				rw.WriteHeader(int(status))
+				return
+			}
+			w.proxyTo(w.URL(0)).ServeHTTP(rw, r)
+		})}
+		r := w.start(cfg)
+		txs := []*block.Tx{w.transfer("sender0", 0), w.transfer("sender0", 1)}
+		want := r.SubmitAll(t.Context(), txs, api.WaitFinal)
+		if want[0].Err != nil || want[1].Err != nil {
+			t.Fatal(want)
+		}
+		w.pruneAbove(want[1].Receipt.Height)
+		if _, err := w.Client().Submit(t.Context(), txs[0]); !client.IsCode(err, api.CodeReceiptGone) {
+			t.Fatalf("resend to the processor: %v", err)
+		}
+
+		if got, err := r.api.Submit(t.Context(), txs[0]); err != nil || got != want[0].Receipt {
+			t.Errorf("resend: %+v, %v", got, err)
+		}
+		conflict, err := client.BuildTransfer(client.Chain{ID: w.genesis.ChainID}, apptest.Key("sender0"), 0,
+			client.Transfer{To: key("bob"), Asset: chain.NativeAsset, Amount: "2"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		got := r.api.SubmitAll(t.Context(), []*block.Tx{txs[0], conflict, txs[1]}, api.WaitFinal)
+		if got[0] != want[0] || !client.IsCode(got[1].Err, api.CodeReceiptGone) || got[2] != want[1] {
+			t.Errorf("resend of a batch: %+v", got)
+		}
+
+		compareStatus.Store(http.StatusServiceUnavailable)
+		if _, err := r.Submit(t.Context(), txs[0]); !client.IsCode(err, api.CodeUnknownOutcome) {
+			t.Errorf("resend without a confirmation: %v", err)
+		}
+		compareStatus.Store(http.StatusGone)
+		if _, err := r.Submit(t.Context(), txs[0]); !client.IsCode(err, api.CodeReceiptGone) {
+			t.Errorf("resend on a fork: %v", err)
 		}
 	})
 }

@@ -80,23 +80,8 @@ func (r *Replica) fetchReadIndex(ctx context.Context) (block.Height, error) {
 	local := r.State().Height()
 	h, err := r.upstream.reads.ReadIndex(ctx)
 	r.follower.raiseTargetHeight(h)
-	if err == nil && h < local {
-		r.lost.Store(uint64(local))
-	}
-	if err == nil && (h < local || r.isForked()) {
+	if err == nil && (h < local || r.forked.Load()) {
 		err = apierror.Unavailable(execution.ErrForked.Error())
 	}
 	return h, err
-}
-
-// isForked reports whether this replica has a different block at the height of a processor's latest final block,
-// or a block that the leader lacks (PROTOCOL F5). The processors' reports are not signed, so the replica stops serving
-// only while the contradiction lasts.
-func (r *Replica) isForked() bool {
-	v := r.upstream.view()
-	if v.Height < block.Height(r.lost.Load()) {
-		return true
-	}
-	local, err := r.base.Store.HashAt(v.Height)
-	return err == nil && v.Height > 0 && local != v.TipHash
 }

@@ -73,7 +73,7 @@ type Replica struct {
 	disk     *cluster.Health
 	watchers pubsub.Topic[*api.Cluster]
 	halted   atomic.Pointer[error] // why the replica has stopped following the chain, or nil
-	lost     atomic.Uint64         // the height of a local block that was above the leader's read index, or 0
+	forked   atomic.Bool           // see compareChains
 
 	awaited      block.Height // height of the block that the replica is waiting for, or 0; see isStalled
 	awaitedSince time.Time
@@ -137,6 +137,7 @@ func (r *Replica) initComponents() (err error) {
 		return err
 	}
 	f.upstream = r.upstream
+	f.disputed = &r.forked
 	f.source = b.NewSyncClient(identity.Genesis, statesync.Sources(cfg.Sync.Sources))
 	r.follower = f
 	r.index.leader = r
@@ -156,7 +157,7 @@ func (r *Replica) initComponents() (err error) {
 func (r *Replica) Run(ctx context.Context) error {
 	r.base.StartTasks(ctx)
 	r.base.Go(r.follower.chain.Run, r.follower.run, r.follower.source.WatchKeys, r.watchProcessors, r.disk.Run,
-		r.reportProblems)
+		r.reportProblems, r.watchForFork)
 	err := r.base.Run(ctx)
 	// Halt instead of exiting. After a restart, a replica on a dead fork would report itself as ready until it
 	// encountered the conflicting block again (PROTOCOL F5).

@@ -3,6 +3,7 @@ package replica
 import (
 	"context"
 	"errors"
+	"sync"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
@@ -33,14 +34,14 @@ func (r *Replica) SubmitAll(ctx context.Context, txs []*block.Tx, wait api.Wait)
 // delay them all.
 func (r *Replica) SubmitParsed(ctx context.Context, txs []chain.ParseResult, wait api.Wait) []api.Outcome {
 	out := make([]api.Outcome, len(txs))
+	compare := sync.OnceValue(func() agreement { return r.compareChains(ctx) })
 	// This binary cannot execute new blocks, so return existing receipts and send the client to another node for the
 	// rest (PROTOCOL U12).
 	if other := execution.CheckCanExecute(r.base.Executor, r.base.Final.State()); other != nil {
 		for i, p := range txs {
-			if receipt, found, err := r.Receipt(ctx, p.Raw.Hash()); err == nil && found {
-				out[i].Receipt = receipt
-			} else {
-				out[i].Err = other
+			out[i].Err = other
+			if receipt, err := r.confirmedReceipt(ctx, p.Raw, compare); err == nil {
+				out[i] = api.Outcome{Receipt: receipt}
 			}
 		}
 		return out
@@ -66,6 +67,9 @@ func (r *Replica) SubmitParsed(ctx context.Context, txs []chain.ParseResult, wai
 		switch o := places[i]; {
 		case got.Err != nil:
 			o.Err = submitError(got.Err)
+			if client.IsCode(o.Err, api.CodeReceiptGone) { // this replica may keep blocks for longer
+				o.Receipt, o.Err = r.confirmedReceipt(ctx, valid[i], compare)
+			}
 			submit.LogRejection(&r.log, valid[i], o.Err)
 		case wait == api.WaitAccepted:
 			*o = got
@@ -74,6 +78,25 @@ func (r *Replica) SubmitParsed(ctx context.Context, txs []chain.ParseResult, wai
 		}
 	}
 	return out
+}
+
+// confirmedReceipt returns the receipt that this replica stores for tx, if compare confirms that the replica is on the
+// processors' chain. It returns [apierror.ReceiptGone] if there is no such receipt or if a recovery may have undone it,
+// and [apierror.UnknownOutcome] if a retry may succeed.
+func (r *Replica) confirmedReceipt(ctx context.Context, tx *block.Tx, compare func() agreement) (api.Receipt, error) {
+	if _, stored, err := r.base.Final.Receipt(tx.Hash()); err == nil && !stored {
+		return api.Receipt{}, apierror.ReceiptGone()
+	}
+	switch compare() {
+	case agreementForked:
+		return api.Receipt{}, apierror.ReceiptGone()
+	case agreementConfirmed:
+		if receipt, found, err := r.Receipt(ctx, tx.Hash()); err == nil && found {
+			return receipt, nil
+		}
+	case agreementUnknown, agreementLikely:
+	}
+	return api.Receipt{}, apierror.UnknownOutcome()
 }
 
 // verifyReceipt verifies a receipt from a processor. It waits until this node has the signed block, and returns the

@@ -40,17 +40,20 @@ type clusterView struct {
 // upstream holds this replica's view of the cluster, and its API clients for the processors. It is safe for concurrent
 // use.
 type upstream struct {
+	http    *http.Client
 	clients map[string]*client.Client // one client per processor URL
 	reads   *client.Client            // client for reads; uses all processors, preferring the leader
 	txs     *client.Client            // client for transactions; uses all processors
 
 	latest  pubsub.Value[clusterView]
 	refusal atomic.Pointer[api.Error] // why this replica's token was refused; cleared by the next view
+
+	leaderSeenAt time.Time // when a view last showed a leader; only watchProcessors uses it
 }
 
 // newUpstream creates the API clients for the processors at urls. They send their requests through http.
 func newUpstream(urls []string, chain client.Chain, http *http.Client) (*upstream, error) {
-	u := &upstream{clients: map[string]*client.Client{}}
+	u := &upstream{http: http, clients: map[string]*client.Client{}}
 	quick := client.Options{
 		HTTP: http, Chain: chain, AttemptTimeout: indexTimeout,
 		BackoffMin: 10 * time.Millisecond,
@@ -113,13 +116,13 @@ func (r *Replica) watchProcessors(ctx context.Context) {
 // viewTimeout, or reports no leader twice in a row. The result is false if the processor never reported a leader or
 // the stream failed.
 func (r *Replica) watchProcessor(ctx context.Context, url string) (useful bool) {
-	ctx, cancel := context.WithCancel(ctx)
+	streaming, cancel := context.WithCancel(ctx)
 	defer cancel()
 	patience := time.AfterFunc(viewTimeout, cancel)
 	defer patience.Stop()
 	hadLeader := true
 	var preferredAt time.Time
-	for e, err := range r.upstream.clients[url].ClusterEvents(ctx) {
+	for e, err := range r.upstream.clients[url].ClusterEvents(streaming) {
 		if refusal, _ := errors.AsType[*api.Error](err); client.IsAuthError(err) {
 			r.upstream.refusal.Store(refusal) // the health monitor reports the refusal
 			return false
@@ -127,6 +130,11 @@ func (r *Replica) watchProcessor(ctx context.Context, url string) (useful bool) 
 		if err != nil {
 			r.log.Warn().Err(err).Str("upstream", url).Msg("failed to stream events from processor")
 			return false
+		}
+		if e.Cluster != nil && e.Cluster.Leader != "" && time.Since(r.upstream.leaderSeenAt) > maxViewAge {
+			// A recovery may have happened while this replica was stopped or cut off. Find out before the view makes
+			// the replica ready, or starts a snapshot install.
+			r.compareChains(ctx)
 		}
 		r.handleEvent(e)
 		if e.Cluster == nil {
@@ -141,6 +149,7 @@ func (r *Replica) watchProcessor(ctx context.Context, url string) (useful bool) 
 		hadLeader = hasLeader
 		if hasLeader {
 			patience.Reset(viewTimeout)
+			r.upstream.leaderSeenAt = time.Now()
 			useful = true
 		}
 		if hasLeader && time.Since(preferredAt) >= preferInterval {
