@@ -58,7 +58,7 @@ type AccountHistory struct {
 	Transactions []HistoryTx `json:"transactions"`
 	// Next is the cursor for the next page, and is omitted on the last page. Pass it as the after parameter if this
 	// request used after, and as the before parameter otherwise. A page may contain fewer transactions than the limit
-	// if they are large.
+	// if they are large. If First is not 0, paging backwards has no last page, and ends with the error code gone.
 	Next *Position `json:"next,omitempty"`
 	// First and Height give the range of blocks that the index covers: from the block after First up to and including
 	// Height.

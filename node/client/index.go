@@ -15,7 +15,8 @@ const maxIndexResponse = 16 << 20
 
 // AccountHistory returns a page of the transactions that an account has signed or whose events mention it. The history
 // includes every transaction that was final before the call. Like all results from the index, it comes without a proof;
-// use [Client.VerifyReceipt] to verify a transaction. A node without an index returns [api.CodeNoIndex].
+// use [Client.VerifyReceipt] to verify a transaction. A node without an index returns [api.CodeNoIndex]. If the query
+// reaches into blocks that are older than the start of the index, the error code is [api.CodeGone].
 func (c *Client) AccountHistory(ctx context.Context, account ed25519.PublicKey, q api.HistoryQuery) (
 	api.AccountHistory, error,
 ) {
@@ -52,7 +53,8 @@ func (c *Client) AssetOwners(ctx context.Context, asset, after string, limit int
 	return getHistory[api.AssetOwners](ctx, c, path, maxIndexResponse)
 }
 
-// Search searches the index. text is a height, or a prefix of an asset name, a key or a hash.
+// Search searches the index. text is a height, or a prefix of an asset name, a key or a hash. If nothing
+// matches, but a block that is older than the start of the index might, the error code is [api.CodeGone].
 func (c *Client) Search(ctx context.Context, text string) (api.Search, error) {
 	return getHistory[api.Search](ctx, c, "/v1/search?q="+url.QueryEscape(text), maxIndexResponse)
 }

@@ -83,7 +83,7 @@ func ReplicaProblemText(r api.Reason) string {
 		api.ReasonChainMismatch:  "the local blocks are on a fork of the chain",
 		api.ReasonSyncStalled:    "block sync has stalled",
 		api.ReasonBehind:         "block sync has been behind for more than a minute",
-		api.ReasonIndexBehind:    "the index is behind",
+		api.ReasonIndexBehind:    "the index is behind or incomplete",
 		api.ReasonWebhook:        "a webhook is failing or behind",
 		api.ReasonBridge:         "a bridge role is failing",
 		api.ReasonCertificate:    "the TLS certificate is expiring or invalid",

@@ -222,8 +222,10 @@ var reasonInfos = []reasonInfo{
 	},
 	{
 		reason: api.ReasonIndexBehind,
-		cause:  "The index has been missing a block for 10 s (`baton_index_height`).",
-		advice: "If the lag grows, check the database's load and disk.",
+		cause: "The index has been missing a block for 10 s (`baton_index_height`), is still being built, or lacks " +
+			"older blocks that its node now stores.",
+		advice: "If the lag grows, check the database's load and disk. For older blocks, rebuild the index.",
+		guide:  "INDEXER.md#where-the-index-starts",
 	},
 	{
 		reason: api.ReasonSlow,

@@ -163,7 +163,8 @@ func formatTransactions(page *api.AccountHistory, forwards bool) string {
 		text += "for newer transactions, use --after " + page.Next.String() + "\n"
 	case page.Next != nil:
 		text += "for older transactions, use --before " + page.Next.String() + "\n"
-	case page.First > 0:
+	}
+	if page.First > 0 {
 		text += fmt.Sprintf("transactions up to block %d are not indexed\n", page.First)
 	}
 	return text

@@ -19,9 +19,13 @@
 //     cursor has not moved for some time. Having a single writer only avoids wasted work, and involves no lock that a
 //     frozen process could hold on to.
 //   - X3. An index is only ever extended with the chain that it already contains: its genesis hash and the block hash
-//     at the cursor must match the node's. Reads check this too.
+//     at the cursor must match the node's. Reads and webhooks check this too, and stop if the node itself is on a dead
+//     fork.
 //   - X4. A node never prunes blocks above the cursor.
 //   - X5. A webhook's cursor advances only past blocks whose events the receiver has acknowledged.
+//   - X6. A new index waits until its node has all the history that the cluster can supply within the node's retention
+//     period, and serves no query until it has indexed that history. If older history is gone, a query that reaches
+//     into it ends with an error, never with an empty or last page.
 //
 // # Durability
 //

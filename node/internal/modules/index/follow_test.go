@@ -27,6 +27,7 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/internal/health"
 	"github.com/baton-ha/baton/node/internal/modules/index/indextest"
 	"github.com/baton-ha/baton/node/internal/modules/index/postgres"
@@ -96,6 +97,24 @@ func TestFence(t *testing.T) {
 		w.must(w.writeAfter(late, `SELECT 1`))
 		w.audit()
 	})
+}
+
+// forkedNode is a node that knows that a recovery has undone its latest blocks.
+type forkedNode struct{ Node }
+
+func (forkedNode) CheckFork() error { return execution.ErrForked }
+
+// An index that matches its node is not served if the node itself is on a dead fork (X3).
+func TestIndexOnDeadFork(t *testing.T) {
+	t.Parallel()
+	x := newEnv(t, nil).lateWriter()
+	if _, err := x.Assets(t.Context(), "", 1, true); err != nil {
+		t.Fatal(err)
+	}
+	x.node = forkedNode{x.node}
+	if _, err := x.Assets(t.Context(), "", 1, true); !client.IsCode(err, api.CodeUnavailable) {
+		t.Errorf("on a dead fork: %v", err)
+	}
 }
 
 // The metrics collector reads the position from another goroutine, so a job must not modify it in place.

@@ -48,6 +48,7 @@ type Node interface {
 	Final(ctx context.Context, h block.Height) (block.Final, error)
 	ReadIndex(ctx context.Context) (block.Height, error)
 	Status() api.Status
+	CheckFork() error
 	AddService(base.Service) error
 }
 
@@ -64,6 +65,10 @@ type index struct {
 	http      *http.Client // sends webhook requests
 
 	call atomic.Pointer[appCall] // the running call to the application's Index, or nil
+	// waitingFor is the latest result of [blockJob.findStart], or nil.
+	waitingFor atomic.Pointer[string]
+	// omitsHistory is set while the node retains blocks below the start of the index, for example after an import.
+	omitsHistory atomic.Bool
 
 	mu       sync.Mutex
 	failures map[string]error       // each job's current error, by cursor name
@@ -201,10 +206,20 @@ func (x *index) CheckHealth(now time.Time) (problems []api.Problem) {
 			"the application's Index method is stuck on block %d, or is waiting for the database %s",
 			c.height, x.db.name)}
 	}
-	if now.Sub(x.lags[cursorBlocks].caughtUp) > behindAfter {
+	switch {
+	case x.seen.cursors != nil && !x.seen.complete(): // without cursors, no job has read the database yet
+		p := health.NewProblem(api.ReasonIndexBehind, "%s", x.describeIncomplete(x.seen))
+		p.Next = "Wait for the index, and start any member that is down. See INDEXER.md."
+		problems = append(problems, p)
+	case now.Sub(x.lags[cursorBlocks].caughtUp) > behindAfter:
 		problems = append(problems, health.NewProblem(api.ReasonIndexBehind,
 			"the index database %s is slow or still catching up (at block %d of %d)", x.db.name, x.seen.height(),
 			x.chain.Height()))
+	case x.omitsHistory.Load():
+		p := health.NewProblem(api.ReasonIndexBehind,
+			"the index starts after block %d, but this node now stores older blocks", x.seen.first)
+		p.Next = "To add them, rebuild the index. See INDEXER.md."
+		problems = append(problems, p)
 	}
 	for i := range x.cfg.Webhooks {
 		name := x.cfg.Webhooks[i].cursor()
@@ -221,6 +236,18 @@ func (x *index) CheckHealth(now time.Time) (problems []api.Problem) {
 		problems = append(problems, health.NewProblem(api.ReasonIndex, "the index database %s: %v", x.db.name, err))
 	}
 	return problems
+}
+
+// describeIncomplete explains why a new index at position p is not complete yet.
+func (x *index) describeIncomplete(p *position) string {
+	const text = "the index is not complete yet: "
+	switch waitingFor := x.waitingFor.Load(); {
+	case p.initialized():
+		return fmt.Sprintf("%sit has reached block %d of %d", text, p.height(), max(p.built, x.chain.Height()))
+	case waitingFor != nil && *waitingFor != "":
+		return text + "it is waiting for " + *waitingFor
+	}
+	return text + "it has no opening balances"
 }
 
 // oneLine returns err's message on a single line. pgx reports each failed connection attempt on a separate line.
@@ -246,8 +273,11 @@ func (x *index) Collect(ch chan<- prometheus.Metric) {
 }
 
 // checkHistory returns an error if the index contains a block that is not in the chain (X3). This happens after a
-// disaster recovery that lost blocks.
+// disaster recovery that lost blocks. A node that still holds those blocks itself cannot vouch for the index.
 func (x *index) checkHistory(ctx context.Context, p *position) error {
+	if err := x.node.CheckFork(); err != nil {
+		return err
+	}
 	h := p.height()
 	if h > x.chain.Height() {
 		// The index contains only final blocks, and p was read before this ReadIndex call. So if h is still higher,

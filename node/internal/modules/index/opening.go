@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"math"
 	"math/big"
@@ -11,7 +12,9 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
+	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
 // openingRows is the maximum number of opening balances that are buffered in memory before being written.
@@ -21,29 +24,48 @@ const openingRows = 10_000
 // index's first block.
 const kindOpening = "opening"
 
-// canInitialize reports whether a new index can be started, which requires that the node will execute every block from
-// now on. A new node may first install a snapshot, and a binary that lacks the chain's current code version keeps
-// installing snapshots instead of executing blocks (PROTOCOL U4).
-func (j *blockJob) canInitialize(ctx context.Context) bool {
-	s := j.node.Status()
-	if !slices.Contains(s.CodeVersions, s.ChainVersion) {
-		return false
-	}
-	if s.Height > 0 {
-		return true
-	}
+// findStart returns the height at which a new index starts. While the node may still obtain history that the index
+// should contain, it returns a description of what the index is waiting for instead (X6).
+func (j *blockJob) findStart(ctx context.Context) (first block.Height, waitingFor string) {
+	// A node that is behind may have to install a snapshot, which determines its oldest block. Its next step shows
+	// whether it can execute blocks instead.
 	latest, err := j.node.ReadIndex(ctx)
-	return err == nil && latest == 0
+	if err == nil {
+		brief, cancel := context.WithTimeout(ctx, idleInterval)
+		defer cancel()
+		_, err = j.chain.Wait(brief, min(latest, j.chain.Height()+1))
+	}
+	// An observer keeps installing snapshots instead of executing blocks (PROTOCOL U4).
+	if s := j.node.Status(); !slices.Contains(s.CodeVersions, s.ChainVersion) {
+		return 0, "the chain to run a version that this binary contains"
+	}
+	if err != nil {
+		return 0, "this node to catch up with the leader"
+	}
+	first = j.lowestStartHeight()
+	if retained, _ := j.chain.RetainFrom(); first <= retained { // after an error, retained is 1
+		return first, ""
+	}
+	// A lookup asks the other nodes for a block that this node lacks, and distinguishes a block that is gone from a
+	// block that is out of reach.
+	switch _, err := j.node.Final(ctx, first-1); {
+	case errors.Is(err, apierror.ErrNotFound):
+		return first, ""
+	case err == nil:
+		return 0, fmt.Sprintf("this node to backfill the blocks below %d", first)
+	}
+	return 0, fmt.Sprintf("the blocks below %d, which may be on a member that is down or backfilling", first)
 }
 
-// initialize initializes a new index by writing the opening balances. It starts at the oldest height after which the
-// node has all blocks and events, which is 0 unless the node has pruned blocks or installed a snapshot. It computes
-// those balances by undoing events backwards from the latest state, so it needs neither old states nor old code
-// versions.
-func (j *blockJob) initialize(ctx context.Context) error {
+// initialize initializes a new index by writing the opening balances at height first. It computes those balances by
+// undoing events backwards from the latest state, so it needs neither old states nor old code versions.
+func (j *blockJob) initialize(ctx context.Context, first block.Height) error {
 	defer j.chain.HoldStates()()
 	st := j.chain.State()
-	first, since, err := j.rewind(ctx, st.Height())
+	if st.Height() < first { // an install raises the store's base before the chain's height, so try again
+		return nil
+	}
+	since, err := j.rewind(ctx, st.Height(), first)
 	if err != nil {
 		return err
 	}
@@ -66,7 +88,8 @@ func (j *blockJob) initialize(ctx context.Context) error {
 		if err := writeOpeningBalances(ctx, tx, b, st, first, since); err != nil {
 			return err
 		}
-		if _, err := tx.ExecContext(ctx, `UPDATE index_info SET first_height = $1`, int64(first)); err != nil {
+		if _, err := tx.ExecContext(ctx, `UPDATE index_info SET first_height = $1, built_height = $2`,
+			int64(first), int64(st.Height())); err != nil {
 			return err
 		}
 		return tx.addCursor(ctx, cursorBlocks, first)
@@ -78,6 +101,20 @@ func (j *blockJob) initialize(ctx context.Context) error {
 	return err
 }
 
+// tryInitialize initializes a new index if the node is ready for that, and otherwise waits briefly.
+func (j *blockJob) tryInitialize(ctx context.Context) error {
+	first, waitingFor := j.findStart(ctx)
+	j.waitingFor.Store(&waitingFor)
+	if waitingFor == "" {
+		err := j.initialize(ctx, first)
+		if !isEventsMissing(err) { // otherwise a snapshot has left a gap, which the node has yet to backfill
+			return err
+		}
+	}
+	wait.Sleep(ctx, watchInterval)
+	return nil
+}
+
 // balanceDeltas holds the net change of each balance over a range of blocks, and the assets that were minted in that
 // range.
 type balanceDeltas struct {
@@ -85,9 +122,8 @@ type balanceDeltas struct {
 	minted   map[string]bool
 }
 
-// rewind walks backwards from height h for as long as the node has the blocks' events. It returns the height at which
-// it stopped, and the net changes between that height and h.
-func (j *blockJob) rewind(ctx context.Context, h block.Height) (block.Height, balanceDeltas, error) {
+// rewind walks backwards from height h, and returns the net changes between the heights first and h.
+func (j *blockJob) rewind(ctx context.Context, h, first block.Height) (balanceDeltas, error) {
 	since := balanceDeltas{map[balanceKey]*big.Int{}, map[string]bool{}}
 	add := func(of *chain.PublicKey, asset string, amount *big.Int) {
 		if of != nil {
@@ -99,13 +135,10 @@ func (j *blockJob) rewind(ctx context.Context, h block.Height) (block.Height, ba
 			sum.Add(sum, amount)
 		}
 	}
-	for oldest := j.lowestStartHeight(); h > oldest; h-- {
+	for ; h > first; h-- {
 		events, err := j.chain.Events(h)
-		if isEventsMissing(err) {
-			break
-		}
 		if err != nil || ctx.Err() != nil {
-			return 0, since, fmt.Errorf("read the events of block %d: %w", h, cmp.Or(err, ctx.Err()))
+			return since, fmt.Errorf("read the events of block %d: %w", h, cmp.Or(err, ctx.Err()))
 		}
 		for i := 0; events != nil && i < len(events.List); i++ {
 			var m chain.Movement
@@ -113,7 +146,7 @@ func (j *blockJob) rewind(ctx context.Context, h block.Height) (block.Height, ba
 				continue
 			}
 			if err := json.Unmarshal(events.List[i].Fields, &m); err != nil {
-				return 0, since, fmt.Errorf("event %d of block %d: %w", i, h, err)
+				return since, fmt.Errorf("event %d of block %d: %w", i, h, err)
 			}
 			amount := m.Amount.Big()
 			add(m.To, m.Asset, amount)
@@ -121,7 +154,7 @@ func (j *blockJob) rewind(ctx context.Context, h block.Height) (block.Height, ba
 			since.minted[m.Asset] = since.minted[m.Asset] || m.From == nil
 		}
 	}
-	return h, since, nil
+	return since, nil
 }
 
 // writeOpeningBalances writes b together with the opening balances at height first. Each opening balance is the balance

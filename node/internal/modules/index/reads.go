@@ -36,9 +36,10 @@ const (
 var errBehind = errors.New("index is behind the chain")
 
 // read calls fn with a consistent snapshot of the database. Unless local is set, it waits until the snapshot includes
-// every block that was final before the call.
+// every block that was final before the call. It never calls fn on a new index that is still incomplete (X6).
 func (x *index) read(ctx context.Context, local bool, fn func(*sql.Tx, *position) error) error {
 	var need, have block.Height
+	var incomplete *position
 	if !local {
 		var err error
 		if need, err = x.node.ReadIndex(ctx); err != nil {
@@ -51,7 +52,10 @@ func (x *index) read(ctx context.Context, local bool, fn func(*sql.Tx, *position
 			if err != nil {
 				return err
 			}
-			if have = p.height(); !p.initialized() || have < need {
+			if incomplete = nil; !p.complete() {
+				incomplete = p
+			}
+			if have = p.height(); incomplete != nil || have < need {
 				return errBehind
 			}
 			// Skip the check for a local read when the index is ahead of this node, because it would then need a
@@ -70,6 +74,8 @@ func (x *index) read(ctx context.Context, local bool, fn func(*sql.Tx, *position
 		case !errors.Is(err, errBehind):
 			x.cfg.Logger.Debug().Err(err).Msg("failed to read index")
 			return apierror.Unavailable("the index is currently unavailable; check this node's health")
+		case time.Since(started) > readWait && incomplete != nil:
+			return apierror.Unavailable(x.describeIncomplete(incomplete))
 		case time.Since(started) > readWait:
 			return apierror.Unavailable(fmt.Sprintf("the index has only reached block %d of %d; try again, or use "+
 				"consistency=local to accept a stale result", have, need))
@@ -106,6 +112,12 @@ func (x *index) AccountHistory(ctx context.Context, account block.Key, q api.His
 			checkPosition(ctx, tx, p, before, local)); err != nil {
 			return err
 		}
+		// The index omits the transactions of block p.first, so only the bare position FIRST.0 can refer to its start.
+		start := api.Position{Height: p.first}
+		if q.After != nil && p.first > 0 && after.Height <= p.first && after != start {
+			return apierror.Gone(fmt.Sprintf("transactions up to block %d are not indexed: to list the later "+
+				"transactions, start after position %s", p.first, start))
+		}
 		page = api.AccountHistory{Transactions: []api.HistoryTx{}, First: p.first, Height: p.height()}
 		var found []api.HistoryTx
 		var t api.HistoryTx
@@ -133,9 +145,22 @@ func (x *index) AccountHistory(ctx context.Context, account block.Key, q api.His
 			size += added
 			page.Transactions = append(page.Transactions, t)
 		}
+		// Going backwards, the start of the index is not the end of the history. The client gets the remaining
+		// transactions first, and an error when it asks for more.
+		if q.After == nil && p.first > 0 && page.Next == nil {
+			if len(found) == 0 {
+				return goneError(p)
+			}
+			page.Next = &page.Transactions[len(found)-1].Position
+		}
 		return nil
 	})
 	return page, err
+}
+
+// goneError returns the error for a query that has found nothing, but may match blocks below the start of the index.
+func goneError(p *position) error {
+	return apierror.Gone(fmt.Sprintf("nothing matches after block %d, and older blocks are not indexed", p.first))
 }
 
 // checkPosition returns an error if a client's pagination position refers to a block that is not in the index. Without
@@ -311,7 +336,9 @@ func (x *index) Search(ctx context.Context, wanted string, local bool) (found ap
 	searches := []search{{
 		"asset", `SELECT asset, 0 FROM assets WHERE asset >= $1 AND asset < $2`, []any{wanted, wanted + "~"},
 	}}
+	lowest := block.Height(math.MaxInt64) // the lowest height that can match
 	if h, err := strconv.ParseUint(wanted, 10, 63); err == nil {
+		lowest = block.Height(h)
 		searches = append(searches,
 			search{"block", `SELECT hash, height FROM blocks WHERE height = $1`, []any{int64(h)}})
 	}
@@ -319,13 +346,14 @@ func (x *index) Search(ctx context.Context, wanted string, local bool) (found ap
 		wanted = account.String()
 	}
 	if digits := strings.ToLower(wanted); len(digits) >= 4 && isHex(digits) {
+		lowest = 0
 		args := []any{digits, digits + "g"}
 		searches = append(searches,
 			search{"account", `SELECT DISTINCT account, 0 FROM balances WHERE account >= $1 AND account < $2`, args},
 			search{"transaction", `SELECT hash, height FROM transactions WHERE hash >= $1 AND hash < $2`, args},
 			search{"block", `SELECT hash, height FROM blocks WHERE hash >= $1 AND hash < $2`, args})
 	}
-	err = x.read(ctx, local, func(tx *sql.Tx, _ *position) error {
+	err = x.read(ctx, local, func(tx *sql.Tx, p *position) error {
 		found = api.Search{Results: []api.SearchResult{}}
 		for _, s := range searches {
 			r, query := api.SearchResult{Kind: s.kind}, s.query+" ORDER BY 1 LIMIT "+strconv.Itoa(searchLimit)
@@ -333,6 +361,9 @@ func (x *index) Search(ctx context.Context, wanted string, local bool) (found ap
 				func() { found.Results = append(found.Results, r) }); err != nil {
 				return err
 			}
+		}
+		if len(found.Results) == 0 && lowest < p.first {
+			return goneError(p)
 		}
 		return nil
 	})

@@ -132,6 +132,7 @@ const createInfo = `CREATE TABLE IF NOT EXISTS index_info (
 	chain_id           TEXT NOT NULL,
 	genesis            TEXT NOT NULL,
 	first_height       BIGINT NOT NULL,
+	built_height       BIGINT NOT NULL,
 	schema_version     INTEGER NOT NULL,
 	app_schema_version INTEGER NOT NULL
 )`
@@ -153,6 +154,7 @@ type cursor struct {
 type position struct {
 	chainID, genesis  string
 	first             block.Height // height of the opening balances
+	built             block.Height // the chain's height when the index was initialized
 	schema, appSchema int
 	cursors           map[string]cursor
 	hash              string // hash of the latest indexed block
@@ -165,6 +167,9 @@ func (p *position) initialized() bool {
 	return ok
 }
 
+// complete reports whether the index contains the history that existed when it was initialized (X6).
+func (p *position) complete() bool { return p.initialized() && p.height() >= p.built }
+
 // querier is a *sql.DB or a *sql.Tx.
 type querier interface {
 	QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error)
@@ -176,8 +181,8 @@ type querier interface {
 func (x *index) readInfo(ctx context.Context, q querier) (*position, error) {
 	p := &position{cursors: map[string]cursor{}}
 	err := q.QueryRowContext(ctx,
-		`SELECT chain_id, genesis, first_height, schema_version, app_schema_version FROM index_info`).
-		Scan(&p.chainID, &p.genesis, &p.first, &p.schema, &p.appSchema)
+		`SELECT chain_id, genesis, first_height, built_height, schema_version, app_schema_version FROM index_info`).
+		Scan(&p.chainID, &p.genesis, &p.first, &p.built, &p.schema, &p.appSchema)
 	switch genesis := x.genesis; {
 	case err != nil:
 		return nil, err
@@ -229,8 +234,8 @@ func (x *index) migrate(ctx context.Context) error {
 		p, err := x.readInfo(ctx, tx)
 		if errors.Is(err, sql.ErrNoRows) {
 			p = &position{}
-			_, err = tx.ExecContext(ctx, `INSERT INTO index_info VALUES ($1, $2, 0, 0, 0)`, genesis.Header.ChainID,
-				genesis.Hash().String())
+			_, err = tx.ExecContext(ctx, `INSERT INTO index_info VALUES ($1, $2, 0, 0, 0, 0)`,
+				genesis.Header.ChainID, genesis.Hash().String())
 		}
 		if err != nil || p.schema == len(migrations) && p.appSchema == len(x.appSchema) {
 			return err
