@@ -100,7 +100,8 @@ type Change struct {
 	// [Member.Inc] is required for [ChangeAdd]. [ChangeInvite] ignores it. For the other changes to an existing member,
 	// it is an optional safeguard: if it is set, the change fails unless the member still has that data directory.
 	Member Member
-	// Info is the new [Admission.Info] for [ChangeInvite]. If it is empty, the current value is kept.
+	// Info is application data to store with an invitation ([ChangeInvite]), such as the invited node's public key. If
+	// it is empty, the stored value is kept.
 	Info string
 }
 

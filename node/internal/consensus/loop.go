@@ -226,8 +226,8 @@ func (l *Loop) Start() {
 	})
 }
 
-// Propose proposes a block that this node has built as the leader. The proposed callback runs in the same step of the
-// owner loop, and receives the result of [replication.Chain.Propose].
+// Propose proposes a block that this node has built as the leader. The proposed callback receives the result of
+// [replication.Chain.Propose]. It runs on the loop's goroutine, before the loop handles any other event.
 func (l *Loop) Propose(b *block.Block, proposed func(error)) bool {
 	return l.election.Post(func(now core.Instant, c *core.Core) {
 		err := l.chain.Propose(now, b)

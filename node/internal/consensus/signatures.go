@@ -224,7 +224,8 @@ func (s *Signatures) verifyPending(ref replication.Ref, signers block.Signers) (
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.ahead[ref.Height] == p { // a valid signature may have replaced it meanwhile
+	// Discard the invalid signature, unless another signature has replaced it while the lock was released.
+	if s.ahead[ref.Height] == p {
 		delete(s.ahead, ref.Height)
 	}
 	return block.Signature{}, false

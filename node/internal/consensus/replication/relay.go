@@ -26,7 +26,7 @@ type certificate struct {
 // subscriber is a member that receives no heartbeats, and has asked this node to forward new commits to it.
 type subscriber struct {
 	requestedAt core.Instant
-	height      block.Height // the highest commit that the subscriber has reported or has been sent
+	height      block.Height // the highest commit that the subscriber knows, so that it is not sent again
 }
 
 // requestCertificates asks all members for their latest commit while this node receives no heartbeats from a leader. It
@@ -37,7 +37,7 @@ func (c *Chain) requestCertificates() {
 		return
 	}
 	if c.now.SinceMin(c.lastHeartbeatAt) < 3*half {
-		return // an ordinary failover completes within this time, and needs no relaying
+		return // this may be an ordinary failover, after which the new leader announces the commit itself
 	}
 	if c.now.SinceMin(c.certificatesRequestedAt) < half {
 		return
