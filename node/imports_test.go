@@ -15,7 +15,7 @@ func TestImportsRunDownwards(t *testing.T) {
 	layers := [][]string{
 		{".", "internal/modules/index", "internal/modules/bridge", "internal/backup", "internal/admin/admintest"},
 		{"internal/replica"},
-		{"internal/base", "internal/recovery", "internal/history"},
+		{"internal/base", "internal/recovery", "internal/timeline"},
 		{"internal/server"},
 		{"client", "internal/admin", "internal/schema", "internal/server/statuspage"},
 		{"internal/submit", "internal/reads", "internal/catchup", "internal/cluster"},

@@ -17,8 +17,8 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/health"
-	"github.com/baton-ha/baton/node/internal/history"
 	"github.com/baton-ha/baton/node/internal/sim/simulated"
+	"github.com/baton-ha/baton/node/internal/timeline"
 	"github.com/baton-ha/baton/raftify/core"
 )
 
@@ -212,7 +212,7 @@ func (c *testCluster) timeline(i int) (text string) {
 		}
 		records = append(records, entries)
 	}
-	for _, e := range history.Merge(records...) {
+	for _, e := range timeline.Merge(records...) {
 		text += e.Text + "\n"
 	}
 	return regexp.MustCompile(` \([\d.:]+\)`).ReplaceAllString(text, "")

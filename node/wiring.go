@@ -13,10 +13,10 @@ import (
 	"github.com/baton-ha/baton/node/internal/consensus"
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/execution"
-	"github.com/baton-ha/baton/node/internal/history"
 	"github.com/baton-ha/baton/node/internal/recovery"
 	"github.com/baton-ha/baton/node/internal/server"
 	"github.com/baton-ha/baton/node/internal/submit"
+	"github.com/baton-ha/baton/node/internal/timeline"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 	"github.com/baton-ha/baton/raftify/core"
@@ -231,10 +231,10 @@ func (n *Node) initCluster() {
 	n.detector.ElectionTimeout = timings.MinElection
 	n.prober = cluster.NewProber(n.raft, n.client)
 	var err error
-	if n.journal, err = history.Open(cfg.Machine.Disk, cfg.MetaDir, cfg.ID); err != nil {
+	if n.journal, err = timeline.Open(cfg.Machine.Disk, cfg.MetaDir, cfg.ID); err != nil {
 		n.log.Warn().Err(err).Msg("failed to read the cluster history; starting a new history")
 	}
-	n.recorder = history.NewRecorder(history.Config{
+	n.recorder = timeline.NewRecorder(timeline.Config{
 		ID: cfg.ID, Journal: n.journal, Election: n.raft, Leaders: n.base.Leaders, Peers: n.peerStatus,
 		Health: n.health, Store: n.store, Timing: cfg.Raftify.Timings(), Logger: n.log,
 	})

@@ -5,6 +5,6 @@
 //
 // Other packages implement the node's side of the administrative commands: archive writes and reads exports, backup
 // saves a chain to a backup store and reads it back, recovery restarts a cluster that has lost its majority, health
-// diagnoses a cluster, and history records its events. Procedures that only the command line uses are in
+// diagnoses a cluster, and timeline records its events. Procedures that only the command line uses are in
 // node/internal/cli.
 package admin

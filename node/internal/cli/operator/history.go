@@ -10,7 +10,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/admin"
 	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/health"
-	"github.com/baton-ha/baton/node/internal/history"
+	"github.com/baton-ha/baton/node/internal/timeline"
 )
 
 // History merges the event timelines of all members that respond. If the local node does not respond, its journal is
@@ -40,13 +40,13 @@ func (n *Node) History(ctx context.Context, since time.Duration,
 		}
 	}
 	if !local {
-		journal, err := history.Open(blockstore.Disk(), cfg.Paths().MetaDir, cfg.ID)
+		journal, err := timeline.Open(blockstore.Disk(), cfg.Paths().MetaDir, cfg.ID)
 		if err != nil {
 			return nil, nil, fmt.Errorf("history of %s: %w", cfg.ID, err)
 		}
 		records = append(records, journal.Entries())
 	}
-	entries = slices.DeleteFunc(history.Merge(records...), func(e adminapi.HistoryEntry) bool {
+	entries = slices.DeleteFunc(timeline.Merge(records...), func(e adminapi.HistoryEntry) bool {
 		return since > 0 && time.Since(time.UnixMilli(e.Time)) > since
 	})
 	return entries, missing, nil

@@ -1,8 +1,8 @@
-// Package history keeps a timeline of cluster events for operators: leader and membership changes, upgrades, key
+// Package timeline keeps a record of cluster events for operators: leader and membership changes, upgrades, key
 // rotations, pauses and recoveries. Each node records the events that it observes in a file in meta_dir, which
 // survives restarts and the loss of the data directory. [Merge] combines the records of several nodes into one
 // timeline. The timeline is purely informational: no decision depends on it.
-package history
+package timeline
 
 import (
 	"bytes"
