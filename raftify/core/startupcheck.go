@@ -37,7 +37,7 @@ type startupCheck struct {
 	responded map[NodeID]bool // the members that have confirmed this node's state; nil if no check was started
 	vouched   bool            // a member has responded after finishing its own [startupCheck]
 	coldStart timer           // limits the wait for missing members; zero until the first contact with any member
-	objected  bool            // a member claims without evidence that this node lost state; the check never ends
+	objected  bool            // a member has claimed that this node lost data, so this check must never pass
 	reported  bool            // whether [EventAwaitsMembers] has already been emitted
 }
 

@@ -298,8 +298,8 @@ const (
 	// MsgRegister asks the leader to read or update [Configuration.Register]. [Message.Attachment] is the request, and
 	// [Message.Seq] identifies it (R27).
 	MsgRegister
-	// MsgRegisterResp responds to [MsgRegister], and echoes its [Message.Seq]. [Message.Attachment] is the value of
-	// [Configuration.Register].
+	// MsgRegisterResp responds to [MsgRegister], and echoes its [Message.Seq]. [Message.Attachment] is the current
+	// [Configuration.Register], a small value that the application replicates with the member list.
 	MsgRegisterResp
 	msgEnd
 )

@@ -20,8 +20,10 @@ const (
 	heartbeatLen      = 1 + 40 + 40 + 8
 )
 
-// heartbeat is the data that the leader's chain attaches to each heartbeat: the leader's [Chain.takeoverBlock], the
-// latest block that it has committed in this term (zero if there is none), and the height of its tip.
+// heartbeat is the data that the leader's chain attaches to each heartbeat:
+//   - takeover is the last block that the leader inherited from earlier terms.
+//   - commit is the latest block that it has committed in its own term, or zero.
+//   - tip is the height of its highest block.
 type heartbeat struct {
 	takeover, commit Ref
 	tip              block.Height

@@ -114,7 +114,7 @@ func (c *Chain) nextSyncJob() *syncJob {
 // mustAdoptLeader reports whether this node is a follower that still has to adopt the current leader's chain.
 func (c *Chain) mustAdoptLeader() bool {
 	if c.status.Role == core.RoleLeader || c.takeoverBlock == nil {
-		return false // there is nothing to adopt until a leader announces which chain it has inherited
+		return false // this node leads, or no leader has announced yet which chain its followers must copy
 	}
 	// A node that has refused one of the leader's blocks does not try again, because it would fail on the same block.
 	return c.synced < c.status.Term && !c.hasRejectedBlock()
