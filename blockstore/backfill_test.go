@@ -16,7 +16,7 @@ import (
 func (l *ledger) finals(from, to int) []block.Final {
 	var out []block.Final
 	for _, b := range l.blocks[from : to+1] {
-		out = append(out, block.Final{Block: b, Signature: block.Sign(testKey, b.Hash()), CTerm: 3})
+		out = append(out, block.Final{Block: b, Signature: block.Sign(testKey, b.Hash()), Events: testEvents(b), CTerm: 3})
 	}
 	return out
 }
@@ -148,7 +148,7 @@ func TestCrashInPrependBlocks(t *testing.T) {
 				t.Fatal(err)
 			}
 			begun.Store(true)
-			if err := l.prependWithEvents(s); err != nil {
+			if err := l.prependAll(s); err != nil {
 				t.Fatal(err)
 			}
 			if err := s.Close(); err != nil {
@@ -160,60 +160,19 @@ func TestCrashInPrependBlocks(t *testing.T) {
 			s = mustOpen(t, crashed)
 			base := int(s.Base())
 			l.checkPrepended(t, s, base)
-			checkOldEvents(t, s, 20)
 			if base > 1 && base < 20 {
 				between++
 			}
 			audit(t, crashed, s)
 			s = mustOpen(t, crashed)
-			if err := l.prependWithEvents(s); err != nil {
+			if err := l.prependAll(s); err != nil {
 				t.Fatalf("operation %d: cannot continue from %d: %v", k, base, err)
 			}
 			l.checkPrepended(t, s, 1)
-			if lowest := checkOldEvents(t, s, 20); lowest != 1 {
-				t.Fatalf("operation %d: events from block %d on", k, lowest)
-			}
 			audit(t, crashed, s)
 		}
 		if step == 1 && percent > 0 && between == 0 {
 			t.Errorf("%d%%: no crash in between", percent)
 		}
 	}
-}
-
-// prependWithEvents backfills all older blocks, three at a time, followed by their events. Every block has events.
-func (l *ledger) prependWithEvents(s *Store) error {
-	for {
-		gap, _, err := s.MissingEvents()
-		base := int(s.Base())
-		switch {
-		case err != nil:
-		case gap.Last > 0:
-			var events []*block.Events
-			for h := gap.Last; h >= gap.First; h-- {
-				events = append(events, eventsAt(h))
-			}
-			err = s.PrependEvents(gap.Last+1, events)
-		case base > 1:
-			err = s.PrependBlocks(l.finals(max(base-3, 1), base-1))
-		default:
-			return nil
-		}
-		if err != nil {
-			return err
-		}
-	}
-}
-
-// checkOldEvents checks that the store contains the events written by prependWithEvents, starting at its history base.
-// It returns the history base.
-func checkOldEvents(t *testing.T, s *Store, installed block.Height) block.Height {
-	t.Helper()
-	lowest := s.HistoryBase()
-	for h := lowest; h <= installed; h++ {
-		if e, err := s.Events(h); err != nil || e == nil {
-			t.Fatalf("block %d has no events, though the history begins at %d: %v", h, lowest, err)
-		}
-	}
-	return lowest
 }

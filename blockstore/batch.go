@@ -28,15 +28,15 @@ type Batch struct {
 	// Nacked records the term in which this node sent a Nack, rejecting a block whose state root it could not
 	// reproduce (R13).
 	Nacked *uint64
-	// Commit raises the commit height.
-	Commit *Commit
-	// Signed stores signatures of committed blocks. The highest signed block is also recorded for [Store.SignerRecord]
-	// (R12).
-	Signed []Signed
 	// Results stores the execution results (events and write sets) of blocks in the chain, committed or not.
-	// Truncating the chain deletes the results along with their blocks. Events are retained as long as receipts. A
+	// Truncating the chain deletes the results along with their blocks. Events are retained as long as their block. A
 	// write set is retained until there are two checkpoints at or above its height.
 	Results []block.Result
+	// Commit raises the commit height.
+	Commit *Commit
+	// Signed stores signatures of committed blocks, whose events must already be stored. The highest signed block is
+	// also recorded for [Store.SignerRecord] (R12).
+	Signed []Signed
 	// Recovery is the opaque state of package node/internal/recovery.
 	Recovery []byte
 	// Recertify, if not zero, replaces the commit certificates of all currently committed blocks with certificates for

@@ -32,6 +32,7 @@ var (
 // Values of [CorruptionError.Op].
 const (
 	opReadNode   = "read state node"   // a stored state node is corrupt
+	OpReadEvents = "read events"       // a block's events are corrupt or missing
 	OpCheckFiles = "check table files" // a table file is corrupt, and stays so even after its data is repaired
 )
 

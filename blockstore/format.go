@@ -14,11 +14,15 @@ import (
 // formatVersion is the version of the data directory format that this binary writes. It covers everything in the
 // directory: the keys and records in keys.go, Pebble's file format, the journal, and the hard state of the election
 // and replication layers. See migrate.go for how to change it.
-const formatVersion = 4
+const formatVersion = 5
 
-// formatName is the name of the file that contains the directory's format version, such as "4", or "4>5" during a
+// firstFormat is the format of the first release. No binary can migrate an older directory, because the hashes of its
+// blocks do not cover their events.
+const firstFormat = 5
+
+// formatName is the name of the file that contains the directory's format version, such as "5", or "5>6" during a
 // migration. [Open] reads it before touching anything else, so that an older binary never modifies a newer directory.
-// A directory without this file has format 4.
+// A directory without this file has firstFormat.
 const formatName = "format"
 
 // dirFormat is the parsed content of the format file. from is the directory's current format version and to is the
@@ -43,12 +47,12 @@ func parseFormat(text string) (f dirFormat, ok bool) {
 	return f, errors.Join(errs[:]...) == nil && text == f.String()+"\n"
 }
 
-// readFormat reads the format version of dir. If the format file does not exist, it returns format 4, and found is
-// false.
+// readFormat reads the format version of dir. If the format file does not exist, it returns firstFormat, and found
+// is false.
 func readFormat(fs vfs.FS, dir string) (f dirFormat, found bool, err error) {
 	text, err := ReadFile(fs, fs.PathJoin(dir, formatName))
 	if errors.Is(err, os.ErrNotExist) {
-		return dirFormat{4, 4}, false, nil
+		return dirFormat{firstFormat, firstFormat}, false, nil
 	}
 	if err != nil {
 		return f, false, fmt.Errorf("read format: %w", err)
@@ -123,6 +127,9 @@ func (s formatSupport) check(f dirFormat) error {
 	case f.to > s.latest:
 		return fmt.Errorf("data directory has format %s, but this binary supports %s: install a newer binary",
 			f, known)
+	case f.from < min(s.oldest(), firstFormat):
+		return fmt.Errorf("data directory has format %s, which predates release 0.1 and cannot be migrated: "+
+			"keep using the binary that wrote it, or start a new chain", f)
 	case f.from < s.oldest():
 		return fmt.Errorf(
 			"data directory has format %s, but this binary supports %s: run an intermediate release first",

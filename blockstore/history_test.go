@@ -17,12 +17,13 @@ import (
 )
 
 // emptyLedger returns a ledger of n blocks whose state is always empty, so that snapshots are cheap to install.
+// Every block has events.
 func emptyLedger(n int) *ledger {
 	header := genesis().Header
 	header.StateRoot = merkle.EmptyRoot()
 	l := &ledger{blocks: []*block.Block{block.New(header, nil)}}
 	for i := range n {
-		l.blocks = append(l.blocks, child(l.blocks[i], "main", 1))
+		l.blocks = append(l.blocks, withEvents(child(l.blocks[i], "main", 1), eventsAt(block.Height(i+1))))
 	}
 	return l
 }
@@ -33,20 +34,20 @@ func installEmpty(tb testing.TB, s *Store, b *block.Block, discardHistory bool) 
 	w, err := s.NewSnapshotWriter(tb.Context())
 	must(tb, err)
 	defer w.Close()
-	snapshot, err := w.Finish(block.Final{Block: b, Signature: block.Sign(testKey, b.Hash())})
+	snapshot, err := w.Finish(block.Final{Block: b, Signature: block.Sign(testKey, b.Hash()), Events: testEvents(b)})
 	must(tb, err)
 	snapshot.DiscardHistory = discardHistory
 	write(tb, s, Batch{Install: snapshot})
 }
 
-// appendFinal appends committed and signed blocks, each with events.
+// appendFinal appends committed and signed blocks, with their events.
 func appendFinal(tb testing.TB, s *Store, blocks ...*block.Block) {
 	tb.Helper()
 	batch := Batch{
 		Append: blocks, Commit: commitTo(blocks[len(blocks)-1], 1, blocks[0].Header.Height), Signed: signed(blocks...),
 	}
 	for _, b := range blocks {
-		batch.Results = append(batch.Results, resultsOf(eventsAt(b.Header.Height))...)
+		batch.Results = append(batch.Results, block.Result{Height: b.Header.Height, Events: testEvents(b)})
 	}
 	write(tb, s, batch)
 }
@@ -93,11 +94,11 @@ func checkHidden(tb testing.TB, s *Store, b *block.Block) {
 	}
 }
 
-// historyModel is a naive model of which blocks and events a store contains.
+// historyModel is a naive model of which blocks a store contains.
 type historyModel struct {
 	*ledger
-	tip                int
-	hasBlock, hasEvent map[int]bool
+	tip      int
+	hasBlock map[int]bool
 }
 
 func (m *historyModel) base() int {
@@ -116,7 +117,7 @@ func (m *historyModel) step(tb testing.TB, s *Store, rng *rand.Rand) {
 	case 0, 1:
 		m.tip++
 		appendFinal(tb, s, m.blocks[m.tip])
-		m.hasBlock[m.tip], m.hasEvent[m.tip] = true, true
+		m.hasBlock[m.tip] = true
 	case 2, 3:
 		if next := m.blocks[m.tip+1]; n > 3 { // the install must delete an unsigned and an uncommitted block
 			write(tb, s, Batch{
@@ -134,18 +135,12 @@ func (m *historyModel) step(tb testing.TB, s *Store, rng *rand.Rand) {
 				m.hasBlock[h] = true
 			}
 		}
-		gap, _, err := s.MissingEvents()
-		must(tb, err)
-		if gap.Last > 0 {
-			must(tb, s.PrependEvents(gap.Last+1, []*block.Events{eventsAt(gap.Last)}))
-			m.hasEvent[int(gap.Last)] = true
-		}
 	default:
 		checkpoint, _ := s.Checkpoint()
 		below := rng.IntN(int(checkpoint.Height) + 1)
 		pruneBelow(tb, s, block.Height(below))
 		for h := range below {
-			m.hasBlock[h], m.hasEvent[h] = false, false
+			m.hasBlock[h] = false
 		}
 	}
 }
@@ -161,7 +156,7 @@ func (m *historyModel) check(tb testing.TB, s *Store) {
 		if m.hasBlock[i+1] {
 			retainFrom = h
 		}
-		detached := slices.ContainsFunc(s.DetachedRanges(), func(r Range) bool { return r.Contains(h) })
+		detached := slices.ContainsFunc(s.DetachedRanges(), func(r block.HeightRange) bool { return r.Contains(h) })
 		if detached != (m.hasBlock[i+1] && i+1 < base) {
 			tb.Fatalf("block %d: stored %t, base %d, but detached are %v", h, m.hasBlock[i+1], base, s.DetachedRanges())
 		}
@@ -173,8 +168,8 @@ func (m *historyModel) check(tb testing.TB, s *Store) {
 		if at, _, found, lookupErr := s.Lookup(b.Txs[0].Hash()); err != nil || lookupErr != nil || !found || at != h {
 			tb.Fatalf("block %d: %v; receipt at %d, %v", h, err, at, lookupErr)
 		}
-		if e, err := s.Events(h); (e != nil) != m.hasEvent[i+1] || errors.Is(err, ErrNoEvents) == m.hasEvent[i+1] {
-			tb.Fatalf("events of block %d: %+v, %v; stored %t", h, e, err, m.hasEvent[i+1])
+		if e, err := s.Events(h); e == nil || err != nil {
+			tb.Fatalf("events of block %d: %+v, %v", h, e, err)
 		}
 	}
 }
@@ -187,7 +182,7 @@ func TestHistoryMatchesModel(t *testing.T) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			rng, fs := rand.New(rand.NewPCG(seed, 0)), vfs.NewMem()
 			s := l.storeUpTo(t, fs, 1)
-			m := &historyModel{l, 1, map[int]bool{1: true}, map[int]bool{1: true}}
+			m := &historyModel{l, 1, map[int]bool{1: true}}
 			for i := range steps {
 				m.step(t, s, rng)
 				if i%10 == 9 {
@@ -237,15 +232,12 @@ func TestHistorySurvivesCrashes(t *testing.T) {
 	must(t, s.Close())
 
 	mostDetached := 0
-	for i, disk := range disks {
+	for _, disk := range disks {
 		s := mustOpen(t, disk)
 		mostDetached = max(mostDetached, len(s.DetachedRanges()))
 		backfill(s)
 		l.checkPrepended(t, s, min(int(s.Base()), 1))
-		if events := eventsBelow(t, s, kept+1); len(events) != kept {
-			t.Fatalf("crash %d: the events of %d blocks are left, want %d", i, len(events), kept)
-		}
-		audit(t, disk, s)
+		audit(t, disk, s) // also verifies the events of every block
 	}
 	if mostDetached != 2 {
 		t.Errorf("no crash left more than %d detached ranges", mostDetached)
@@ -266,11 +258,7 @@ func TestDetachedFork(t *testing.T) {
 		t.Fatalf("backfill into the fork: base %d, %v", s.Base(), err)
 	}
 	checkHidden(t, s, lost)
-	beforePruning := eventsBelow(t, s, 10)
 	pruneBelow(t, s, 6)
-	if events := append(beforePruning, eventsBelow(t, s, 10)...); len(events) > 0 {
-		t.Errorf("events of the fork are visible: %+v", events)
-	}
 	must(t, l.prependAll(s))
 	l.checkPrepended(t, s, 1)
 }
@@ -304,20 +292,6 @@ func TestVerifyReportsDetachedFork(t *testing.T) {
 	}
 }
 
-// A backfill does not replace the events that precede a detached range.
-func TestOlderEventsSurviveBackfill(t *testing.T) {
-	l := emptyLedger(10)
-	s := l.storeUpTo(t, vfs.NewMem(), 4)
-	installEmpty(t, s, l.blocks[5], false) // provides the checkpoint that pruning requires
-	pruneBelow(t, s, 3)
-	installEmpty(t, s, l.blocks[10], false)
-	must(t, s.PrependEvents(11, []*block.Events{eventsAt(9)}))
-	must(t, s.PrependBlocks(l.finals(6, 9)))
-	if events := eventsBelow(t, s, 3); len(events) != 1 || events[0].Height != 2 {
-		t.Errorf("events below the base: %+v", events)
-	}
-}
-
 func TestInstallDiscardsHistoryOnRequest(t *testing.T) {
 	l, fs := emptyLedger(10), vfs.NewMem()
 	s := l.storeUpTo(t, fs, 4)
@@ -340,7 +314,7 @@ func TestPruneCorruptDetachedBlock(t *testing.T) {
 		t.Errorf("RetainFrom = %d, %v; want at most 4", h, err)
 	}
 	pruneBelow(t, s, 5)
-	if got := s.DetachedRanges(); !slices.Equal(got, []Range{{5, 5}}) {
+	if got := s.DetachedRanges(); !slices.Equal(got, []block.HeightRange{{From: 5, To: 5}}) {
 		t.Errorf("detached are %v", got)
 	}
 }

@@ -27,7 +27,7 @@ func FuzzRecords(f *testing.F) {
 	f.Add(txRef{height: 1, index: 2}.encode())
 	f.Add(encodeUint64(7))
 	f.Add(encodeIDs([]merkle.NodeID{1, 5, 300, 1 << 40}))
-	f.Add((&history{base: 9, detached: []detachedRange{{Range{2, 5}, b.Hash()}}, eventGaps: []Range{{6, 9}}}).encode())
+	f.Add((&history{base: 9, detached: []detachedRange{{block.HeightRange{From: 2, To: 5}, b.Hash()}}}).encode())
 	f.Add(encodeBlock(b))
 	f.Fuzz(func(t *testing.T, rec []byte) {
 		same := func(name string, enc []byte, err error) {

@@ -64,7 +64,7 @@ func oldDir(t *testing.T) (disk *vfs.MemFS, want string, entries int) {
 		return errors.Join(err, it.Close(), b.Set([]byte(metaFormat), encodeUint64(formatVersion-1), nil),
 			b.Commit(pebble.Sync))
 	})
-	writeFile(t, disk, formatName, []byte("3\n"))
+	writeFile(t, disk, formatName, []byte("4\n"))
 	return disk, want, entries
 }
 
@@ -72,7 +72,7 @@ func oldDir(t *testing.T) (disk *vfs.MemFS, want string, entries int) {
 func TestMigration(t *testing.T) {
 	disk, want, entries := oldDir(t)
 	if _, err := VerifyDir(disk, testDir, nil, block.Hash{}, nil); err == nil ||
-		!strings.Contains(err.Error(), "run an intermediate release first") {
+		!strings.Contains(err.Error(), "cannot be migrated") {
 		t.Errorf("a reader without the migration: %v", err)
 	}
 	for run := range 2 {
@@ -89,7 +89,7 @@ func TestMigration(t *testing.T) {
 		if n := int(changed.Load()); n != entries*(1-run) {
 			t.Errorf("run %d changed %d entries, the directory has %d", run, n, entries)
 		}
-		if got := string(readFile(t, disk, formatName)); got != "4\n" {
+		if got := string(readFile(t, disk, formatName)); got != "5\n" {
 			t.Errorf("run %d leaves format %q", run, got)
 		}
 	}
@@ -147,15 +147,15 @@ func TestCrashDuringMigration(t *testing.T) {
 	}
 }
 
-// Open must refuse a directory written by a newer binary without modifying it, and return a one-line error that says
+// Open must refuse a directory in an unsupported format without modifying it, and return a one-line error that says
 // what to do.
-func TestNewerFormatIsNotTouched(t *testing.T) {
+func TestUnsupportedFormatIsNotTouched(t *testing.T) {
 	fs, _ := goodDir(t)
 	for text, want := range map[string]string{
-		"6\n":   "data directory has format 6, but this binary supports 4: install a newer binary",
-		"4>5\n": "data directory has format 4>5, but this binary supports 4: install a newer binary",
-		"3\n":   "data directory has format 3, but this binary supports 4: run an intermediate release first",
-		"x\n":   `file format contains "x\n", want a number such as 4`,
+		"7\n":   "data directory has format 7, but this binary supports 5: install a newer binary",
+		"5>6\n": "data directory has format 5>6, but this binary supports 5: install a newer binary",
+		"4\n":   "data directory has format 4, which predates release 0.1 and cannot be migrated",
+		"x\n":   `file format contains "x\n", want a number such as 5`,
 		"":      `file format contains ""`,
 	} {
 		writeFile(t, fs, formatName, []byte(text))
@@ -178,7 +178,7 @@ func TestNewerFormatIsNotTouched(t *testing.T) {
 			t.Errorf("%q: %d operations that change the disk", text, changes)
 		}
 	}
-	writeFile(t, fs, formatName, []byte("4\n"))
+	writeFile(t, fs, formatName, []byte("5\n"))
 	mustOpen(t, fs)
 }
 
@@ -189,7 +189,15 @@ func TestLostFormatFile(t *testing.T) {
 		t.Fatal(err)
 	}
 	mustOpen(t, fs)
-	if got := string(readFile(t, fs, formatName)); got != "4\n" {
+	if got := string(readFile(t, fs, formatName)); got != "5\n" {
 		t.Errorf("format %q", got)
+	}
+}
+
+// A release that no longer contains the migration from a published format sends the operator to an earlier release.
+func TestSkippedRelease(t *testing.T) {
+	err := formatSupport{latest: firstFormat + 1}.check(dirFormat{firstFormat, firstFormat})
+	if err == nil || !strings.Contains(err.Error(), "run an intermediate release first") {
+		t.Error(err)
 	}
 }

@@ -13,12 +13,13 @@ import (
 func BenchmarkOldReceipt(b *testing.B) {
 	const transfers = 2000
 	old := child(genesis(), "old", transfers)
-	tip := child(old, "tip", 1)
 	events := &block.Events{Height: 1}
 	for i, tx := range old.Txs {
 		fields := fmt.Appendf(nil, `{"from":"%s","to":"%s","asset":"native","amount":"1"}`, tx.Hash(), old.Hash())
 		events.List = append(events.List, block.Event{Tx: uint32(i), Type: "transfer", Fields: fields})
 	}
+	old = withEvents(old, events)
+	tip := child(old, "tip", 1)
 	s := mustOpen(b, vfs.NewMem())
 	write(b, s, Batch{
 		Append: []*block.Block{genesis(), old, tip}, Commit: commitTo(tip, 1, 1), Results: resultsOf(events),

@@ -13,7 +13,7 @@ func (s *Store) ReclaimSpace() error {
 	defer s.maintenance.Unlock()
 	lowest := s.Base()
 	if detached := s.DetachedRanges(); len(detached) > 0 {
-		lowest = detached[0].First
+		lowest = detached[0].From
 	}
 	if s.reclaimed = max(min(s.reclaimed, lowest), 1); s.reclaimed >= lowest { // genesis is never pruned
 		return nil

@@ -37,9 +37,9 @@ func (s *Store) SaveScrubPosition(p ScrubPosition) {
 	s.enqueueBackground(&backgroundWrite{set: []keyValue{{[]byte(metaScrub), rec}}}, false)
 }
 
-// ScanBlocks checks the final blocks from first to last, where want is the hash of block last. It is much cheaper than
-// [Store.CheckBlock], because it reads sequentially: it skips the indexes that are keyed by hash, and relies on
-// Pebble's checksums instead of verifying signatures.
+// ScanBlocks checks the final blocks from first to last and their events, where want is the hash of block last. It is
+// much cheaper than [Store.CheckBlock], because it reads sequentially: it skips the indexes that are keyed by hash, and
+// relies on Pebble's checksums instead of verifying signatures.
 //
 // It returns the hash of the block before first, and the number of bytes read. ok is false if any record is missing,
 // unreadable or corrupt, in which case CheckBlock can identify the problem.
@@ -69,6 +69,11 @@ func (s *Store) ScanBlocks(first, last block.Height, want block.Hash) (parent bl
 		if err != nil {
 			return false
 		}
+		events, err := loadEvents(s.db, &b.Header)
+		if err != nil {
+			return false
+		}
+		size += events.Size()
 		hashes[i] = block.Hash(rec) // verified by decodeBlock
 		if i == 0 {
 			parent = b.Header.Parent

@@ -36,7 +36,7 @@ type Report struct {
 	// Base is the first height of the contiguous range of blocks that ends at the tip; see [Store.Base].
 	Base block.Height
 	// Detached lists the ranges below Base that snapshot installs have kept. Their blocks are verified and counted too.
-	Detached []Range
+	Detached []block.HeightRange
 	// Checkpoint is the latest checkpoint, or nil if there is none. StateEntries is the number of key-value pairs in
 	// its state.
 	Checkpoint   *Checkpoint
@@ -61,7 +61,7 @@ func (r *Report) addProblem(err error) {
 }
 
 // VerifyDir checks a data directory that no node has open, without modifying it. It verifies the encoding, hash and
-// parent link of every block, as well as the signatures, indexes, journal and stored states. Signatures are not
+// parent link of every block, as well as the signatures, events, indexes, journal and stored states. Signatures are not
 // verified if signers is nil, and the genesis hash is not checked if genesisHash is zero.
 //
 // onBlock, if not nil, is called before each block is checked, in ascending order. An error from it stops VerifyDir.
@@ -165,7 +165,8 @@ func (v *verifier) run(st *summary) error {
 	v.rep.Final = st.signer.height
 	v.rep.Base = st.history.base
 	v.rep.Detached = st.history.detachedRanges()
-	ranges := slices.Concat([]Range{{0, 0}}, v.rep.Detached, []Range{{max(v.rep.Base, 1), v.rep.Tip}})
+	ranges := slices.Concat([]block.HeightRange{{From: 0, To: 0}}, v.rep.Detached,
+		[]block.HeightRange{{From: max(v.rep.Base, 1), To: v.rep.Tip}})
 	if err := v.checkRanges(ranges); err != nil {
 		return err
 	}
@@ -182,13 +183,13 @@ func (v *verifier) run(st *summary) error {
 }
 
 // checkRanges checks every block in the given ranges, which are in ascending order.
-func (v *verifier) checkRanges(ranges []Range) error {
+func (v *verifier) checkRanges(ranges []block.HeightRange) error {
 	var below *block.Block
 	for _, r := range ranges {
-		if below != nil && below.Header.Height+1 != r.First {
+		if below != nil && below.Header.Height+1 != r.From {
 			below = nil
 		}
-		for h := r.First; h <= r.Last; h++ {
+		for h := r.From; h <= r.To; h++ {
 			if v.onBlock != nil {
 				if err := v.onBlock(h, v.rep.Tip); err != nil {
 					return err
@@ -201,7 +202,7 @@ func (v *verifier) checkRanges(ranges []Range) error {
 				below = nil
 				continue
 			}
-			if h == r.First && h > 1 && below != nil && b.Header.Parent != below.Hash() {
+			if h == r.From && h > 1 && below != nil && b.Header.Parent != below.Hash() {
 				v.forkedAt = cmp.Or(v.forkedAt, h-1)
 				below = nil
 			}
@@ -235,9 +236,12 @@ func (v *verifier) checkBlock(h block.Height, b, below *block.Block) {
 	}
 }
 
-// checkCommitted checks the signature and the transaction index of a committed block.
+// checkCommitted checks the events, the signature and the transaction index of a committed block.
 func (v *verifier) checkCommitted(h block.Height, b *block.Block) {
 	v.checkCertificate(h, b)
+	if _, err := loadEvents(v.db, &b.Header); err != nil {
+		v.rep.addProblem(err)
+	}
 	if h > 0 {
 		sig, err := readSignature(v.db, "verify signature", h)
 		switch {

@@ -135,10 +135,6 @@ func TestStateSync(t *testing.T) {
 			t.Errorf("unknown transaction: %v %v", ok, err)
 		}
 		c.until("the chain is filled in", func() bool { return n.store.Base() <= 1 })
-		c.until("the events are filled in", func() bool {
-			gap, _, err := n.store.MissingEvents()
-			return err == nil && gap.Last == 0
-		})
 		for nonce, r := range receipts {
 			have, ok, err := n.finals.Receipt(r.Hash)
 			events, _ := n.finals.Events(r.Height)

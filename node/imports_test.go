@@ -19,6 +19,7 @@ func TestImportsRunDownwards(t *testing.T) {
 		{"internal/server"},
 		{"client", "internal/admin", "internal/schema", "internal/server/statuspage"},
 		{"internal/submit", "internal/reads", "internal/catchup", "internal/cluster"},
+		{"internal/lookup"},
 		{"internal/catchup/repair", "client/keyfile"},
 		{"internal/execution", "internal/archive"},
 		{"internal/health", "internal/transport/peerapi", "internal/catchup/statesync"},

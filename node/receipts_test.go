@@ -132,7 +132,7 @@ func TestReceiptsSurviveNewDisks(t *testing.T) {
 			c.fresh(i)
 			c.start(i)
 			c.caughtUp(i, want.Height+100)
-			c.until("the backfill ends", func() bool { return c.nodes[i].store.HistoryBase() < want.Height })
+			c.until("the backfill ends", func() bool { return c.nodes[i].store.Base() < want.Height })
 			c.untilVoters(0, 1, 2)
 		}
 		if got, _, err := c.nodes[0].Receipt(within(t), want.Hash); err != nil || got != want {

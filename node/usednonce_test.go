@@ -77,8 +77,6 @@ func TestPaymentInGapPaysOnce(t *testing.T) {
 			if _, err := n.Final(within(t), 2); !errors.Is(err, apierror.ErrNotFound) {
 				t.Errorf("block: %v", err)
 			}
-			_, err := n.Events(within(t), 2)
-			wantAPIError(t, err, 404, api.CodeNotFound)
 		}
 		// A member that is down may have imported the blocks.
 		c.stop((c.away + 1) % 3)

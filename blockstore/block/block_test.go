@@ -296,13 +296,14 @@ func BenchmarkDecode(b *testing.B) {
 	}
 }
 
-// Header layout 2 is layout 1 with the genesis hash inserted after the version byte. No header can be encoded in both
-// layouts.
+// Header layout 2 is layout 1 with the genesis hash and the latest events inserted after the version byte. No header
+// can be encoded in both layouts.
 func TestHeaderWithGenesis(t *testing.T) {
 	h := sample().Header
 	plain := h.Encode()
 	h.Genesis = genesis().Hash()
-	want := slices.Concat([]byte{2}, h.Genesis[:], plain[1:])
+	h.EventsHeight, h.EventsHash = 0x0102, block.Hash{3}
+	want := slices.Concat([]byte{2}, h.Genesis[:], []byte{0, 0, 0, 0, 0, 0, 1, 2}, h.EventsHash[:], plain[1:])
 	if got := h.Encode(); !bytes.Equal(got, want) {
 		t.Errorf("encoded %x, want %x", got, want)
 	}
@@ -311,6 +312,14 @@ func TestHeaderWithGenesis(t *testing.T) {
 	}
 	if b := block.New(h, nil); b.Size() != len(b.Encode()) {
 		t.Errorf("size %d of %d bytes", b.Size(), len(b.Encode()))
+	}
+	if got, err := block.PeekHeader(block.New(h, sample().Txs).Encode()); err != nil || got != h {
+		t.Errorf("peeked at %+v, %v", got, err)
+	}
+	long := strings.Repeat("x", block.MaxStringBytes)
+	h.ChainID, h.ChainVersion, h.Proposer = long, long, long
+	if got := len(h.Encode()); got != block.MaxHeaderBytes {
+		t.Errorf("the largest header has %d bytes, want %d", got, block.MaxHeaderBytes)
 	}
 	clear(want[1 : 1+block.HashBytes])
 	if _, err := block.DecodeHeader(want); !errors.Is(err, block.ErrMalformed) {

@@ -94,8 +94,8 @@ type BlockEvents struct {
 	BlockHash block.Hash   `json:"block_hash"`
 	Time      int64        `json:"time"` // Unix milliseconds
 	// PreviousHash is the events hash of the most recent earlier block that emitted events, or zero if there is no
-	// such block. Hashing it together with all of this block's events (see [BlockEvents.Hash]) yields the value stored
-	// in the state under the key "e/".
+	// such block. Hashing it together with all of this block's events (see [BlockEvents.Hash]) yields the events_hash
+	// in the block's header.
 	PreviousHash block.Hash `json:"previous_hash"`
 	Events       []TxEvent  `json:"events"`
 }
@@ -108,7 +108,7 @@ type TxEvent struct {
 	AppEvent
 }
 
-// Hash returns the hash of the events; see [block.Events.Hash]. It matches the hash stored in the state only if none
+// Hash returns the hash of the events; see [block.Events.Hash]. It matches the hash in the block's header only if none
 // of the block's events were filtered out.
 func (e *BlockEvents) Hash() block.Hash { return e.Stored().Hash() }
 

@@ -26,9 +26,3 @@ func (b Backup) String() string {
 	}
 	return fmt.Sprintf("the state of block %d, and the blocks from %d on", b.Height, b.From)
 }
-
-// HeightRange is the range of block heights between From and To, inclusive.
-type HeightRange struct {
-	From block.Height `json:"from"`
-	To   block.Height `json:"to"`
-}

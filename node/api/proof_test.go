@@ -80,6 +80,8 @@ func TestStateProofIsBound(t *testing.T) {
 		"nodes":         {func(p *StateProof) { p.Nodes = p.Nodes[1:] }, ErrBadProof},
 		"no nodes":      {func(p *StateProof) { p.Nodes = nil }, ErrBadProof},
 		"state root":    {func(p *StateProof) { p.Header.StateRoot[0] ^= 1 }, ErrBlockHash},
+		"events height": {func(p *StateProof) { p.Header.EventsHeight++ }, ErrBlockHash},
+		"events hash":   {func(p *StateProof) { p.Header.EventsHash[0] ^= 1 }, ErrBlockHash},
 		"height":        {func(p *StateProof) { p.Header.Height++ }, ErrBlockHash},
 		"parent":        {func(p *StateProof) { p.Header.ParentHash[0] ^= 1 }, ErrBlockHash},
 		"time":          {func(p *StateProof) { p.Header.Time++ }, ErrBlockHash},

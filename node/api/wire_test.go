@@ -23,6 +23,7 @@ func sample(t *testing.T, height block.Height) *api.Block {
 	built := block.New(block.Header{
 		ChainID: "test", Height: height, Parent: block.Hash{1}, TimeMs: 1700000000123, ChainVersion: "1",
 		StateRoot: block.Hash{2}, Proposer: "node1", Term: 9, Genesis: block.Hash{7},
+		EventsHeight: height, EventsHash: block.Hash{3},
 	}, []*block.Tx{block.SignTx(key(3), []byte("{\"a\":\"<é\u2028\"}")), block.SignTx(key(3), []byte("b"))})
 	data, err := json.Marshal(api.NewBlock(block.Final{
 		Block: built, Signature: block.Sign(key(1), built.Hash()),
@@ -52,20 +53,22 @@ func TestVerify(t *testing.T) {
 		change func(*api.Block)
 		want   error
 	}{
-		"height":       {func(b *api.Block) { b.Height++ }, api.ErrBlockHash},
-		"hash":         {func(b *api.Block) { b.Hash[0]++ }, api.ErrBlockHash},
-		"parent":       {func(b *api.Block) { b.ParentHash[0]++ }, api.ErrBlockHash},
-		"time":         {func(b *api.Block) { b.Time++ }, api.ErrBlockHash},
-		"chain":        {func(b *api.Block) { b.ChainID = "other" }, api.ErrBlockHash},
-		"genesis":      {func(b *api.Block) { b.Genesis[0]++ }, api.ErrBlockHash},
-		"version":      {func(b *api.Block) { b.ChainVersion = "2" }, api.ErrBlockHash},
-		"state root":   {func(b *api.Block) { b.StateRoot[0]++ }, api.ErrBlockHash},
-		"proposer":     {func(b *api.Block) { b.Proposer = "node2" }, api.ErrBlockHash},
-		"term":         {func(b *api.Block) { b.Term++ }, api.ErrBlockHash},
-		"payload":      {func(b *api.Block) { b.Transactions[0].Payload += " " }, api.ErrBlockHash},
-		"tx hash":      {func(b *api.Block) { b.Transactions[0].Hash[0]++ }, api.ErrBlockHash},
-		"tx signature": {func(b *api.Block) { b.Transactions[0].Signature[0]++ }, api.ErrBlockHash},
-		"tx dropped":   {func(b *api.Block) { b.Transactions = b.Transactions[1:] }, api.ErrBlockHash},
+		"height":        {func(b *api.Block) { b.Height++ }, api.ErrBlockHash},
+		"hash":          {func(b *api.Block) { b.Hash[0]++ }, api.ErrBlockHash},
+		"parent":        {func(b *api.Block) { b.ParentHash[0]++ }, api.ErrBlockHash},
+		"time":          {func(b *api.Block) { b.Time++ }, api.ErrBlockHash},
+		"chain":         {func(b *api.Block) { b.ChainID = "other" }, api.ErrBlockHash},
+		"genesis":       {func(b *api.Block) { b.Genesis[0]++ }, api.ErrBlockHash},
+		"version":       {func(b *api.Block) { b.ChainVersion = "2" }, api.ErrBlockHash},
+		"state root":    {func(b *api.Block) { b.StateRoot[0]++ }, api.ErrBlockHash},
+		"events height": {func(b *api.Block) { b.EventsHeight-- }, api.ErrBlockHash},
+		"events hash":   {func(b *api.Block) { b.EventsHash[0]++ }, api.ErrBlockHash},
+		"proposer":      {func(b *api.Block) { b.Proposer = "node2" }, api.ErrBlockHash},
+		"term":          {func(b *api.Block) { b.Term++ }, api.ErrBlockHash},
+		"payload":       {func(b *api.Block) { b.Transactions[0].Payload += " " }, api.ErrBlockHash},
+		"tx hash":       {func(b *api.Block) { b.Transactions[0].Hash[0]++ }, api.ErrBlockHash},
+		"tx signature":  {func(b *api.Block) { b.Transactions[0].Signature[0]++ }, api.ErrBlockHash},
+		"tx dropped":    {func(b *api.Block) { b.Transactions = b.Transactions[1:] }, api.ErrBlockHash},
 		"tx order": {func(b *api.Block) {
 			b.Transactions[0], b.Transactions[1] = b.Transactions[1], b.Transactions[0]
 		}, api.ErrBlockHash},
@@ -85,8 +88,28 @@ func TestVerify(t *testing.T) {
 		}
 	}
 	// The changes above cover every field of the JSON.
-	if fields := reflect.TypeFor[api.Block]().NumField(); fields != 13 {
+	const embedded = 1 // HeaderFields itself
+	if fields := len(reflect.VisibleFields(reflect.TypeFor[api.Block]())) - embedded; fields != 15 {
 		t.Errorf("a block has %d fields now: does its hash cover the new one?", fields)
+	}
+}
+
+// The hash of block 0 does not cover the events fields, so they must be zero.
+func TestGenesisHasNoEvents(t *testing.T) {
+	zero := block.Final{Block: block.New(block.Header{ChainID: "test"}, nil)}
+	for name, c := range map[string]struct {
+		change func(*api.Block)
+		want   error
+	}{
+		"unchanged":     {func(*api.Block) {}, nil},
+		"events height": {func(b *api.Block) { b.EventsHeight = 1 }, api.ErrBadBlock},
+		"events hash":   {func(b *api.Block) { b.EventsHash[0] = 1 }, api.ErrBadBlock},
+	} {
+		b := api.NewBlock(zero, signers(1))
+		c.change(b)
+		if _, err := b.Recompute(); !errors.Is(err, c.want) {
+			t.Errorf("%s: got %v, want %v", name, err, c.want)
+		}
 	}
 }
 

@@ -280,6 +280,8 @@ func TestApplyRefusesBadBlocks(t *testing.T) {
 			block.New(good.Header, with(9, ws[9].transfer(1, ws[0].pub, "1"))), errInvalidBlock,
 			"transaction 9: bad_nonce",
 		},
+		"events hash":   {header(func(h *block.Header) { h.EventsHash[0] ^= 1 }), errInvalidBlock, "the latest events"},
+		"events height": {header(func(h *block.Header) { h.EventsHeight = 0 }), errInvalidBlock, "the latest events"},
 		"overspend": {
 			block.New(good.Header, with(9, ws[9].transfer(0, ws[0].pub, "2000"))), errInvalidBlock,
 			"transaction 9: rejected",

@@ -59,10 +59,10 @@
 // hash from a node unless it is set in [Options.Chain].
 //
 // The client trusts the nodes' responses, with two exceptions. It checks that a receipt matches the transaction that it
-// sent. And [Client.VerifyBlock], [Client.VerifyEvents], [Client.ProvenAccount] and [Client.State] verify that a block
-// was signed by the key that is valid at its height. These methods start from Options.Signers, and ask all nodes about
-// key rotations. Because a block signature covers the genesis hash, they also reject responses from another chain that
-// uses the same key.
+// sent. And [Client.VerifyBlock], [Client.VerifyReceipt], [Client.VerifyEvents], [Client.ProvenAccount] and
+// [Client.State] verify that a block was signed by the key that is valid at its height. These methods start from
+// Options.Signers, and ask all nodes about key rotations. Because a block signature covers the genesis hash, they also
+// reject responses from another chain that uses the same key.
 //
 // # Concurrency
 //

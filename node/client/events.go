@@ -21,8 +21,9 @@ import (
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
-// maxEventLine is the maximum length of a line in the event stream, in bytes.
-const maxEventLine = 16 << 20
+// maxEventLine is the maximum length of a line in the event stream, in bytes. One line contains all events of a block,
+// which take about 35 MiB as JSON if the block is full of tiny events.
+const maxEventLine = 64 << 20
 
 // Events returns an iterator over the cluster's events, which runs until ctx ends or the caller breaks out of the loop.
 // Block events start at height from, or at the next block if from is 0. They are delivered in order, exactly once and

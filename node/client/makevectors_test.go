@@ -197,10 +197,15 @@ func (v *vectors) addBlocks(first block.Signers, zero, one *block.Block) {
 		change(&b)
 		return b
 	}
+	zeroWithEvents := *api.NewBlock(block.Final{Block: zero}, first)
+	zeroWithEvents.EventsHash = good.EventsHash
 	v.Blocks = []blockVector{
 		{"three transactions", true, good},
 		{"another key", false, *api.NewBlock(signedBy("thief", one), first)},
 		{"another parent", false, changed(func(b *api.Block) { b.ParentHash = zero.Header.StateRoot })},
+		{"another events height", false, changed(func(b *api.Block) { b.EventsHeight = 0 })},
+		{"another events hash", false, changed(func(b *api.Block) { b.EventsHash[0]++ })},
+		{"events in block 0", false, zeroWithEvents},
 		{"a missing transaction", false, changed(func(b *api.Block) { b.Transactions = b.Transactions[1:] })},
 		{"another payload", false, changed(func(b *api.Block) { b.Transactions[0].Payload += " " })},
 		{"another hash of a transaction", false, changed(func(b *api.Block) { b.Transactions[0].Hash[0]++ })},

@@ -259,7 +259,7 @@ func (c *catchUp) start(ctx context.Context) (cost, error) {
 	})
 }
 
-// awaitHistory waits until the node can vote again and has fetched the given number of blocks, with their events.
+// awaitHistory waits until the node can vote again and has fetched the given number of blocks.
 // It waits for fewer blocks if new blocks have moved the oldest of them out of the retention period.
 func (c *catchUp) awaitHistory(ctx context.Context, blocks int) (cost, error) {
 	if c.stateBytes == 0 {
@@ -273,17 +273,13 @@ func (c *catchUp) awaitHistory(ctx context.Context, blocks int) (cost, error) {
 			Members []struct {
 				ID          string
 				Base        uint64
-				RetainsFrom uint64            `json:"retains_from"`
-				EventGaps   []api.HeightRange `json:"event_gaps"`
-				Backfilling bool              // reported instead of Base by older binaries (--before)
+				RetainsFrom uint64 `json:"retains_from"`
+				Backfilling bool   // reported instead of Base by older binaries (--before)
 			}
 		}
 		err := c.node.GetJSON(ctx, requestTimeout, "/v1/cluster", &cluster)
 		for _, n := range cluster.Members {
 			if n.ID == c.node.ID {
-				for _, gap := range n.EventGaps {
-					n.Base = max(n.Base, uint64(gap.To)+1)
-				}
 				lowest := max(uint64(own.Height)+1-uint64(blocks), n.RetainsFrom)
 				return max(n.Base, uint64(own.Base)) <= lowest && !n.Backfilling, err
 			}

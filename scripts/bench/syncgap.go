@@ -62,16 +62,15 @@ func (b *syncBench) gap(ctx context.Context, s *system) error {
 		return err
 	}
 	_ = launch.Sleep(ctx, 2*time.Second) // until then, the node may still report its history from before the snapshot
-	if _, err := c.await(ctx, "have all blocks and events", func(api.Status) (bool, error) {
+	if _, err := c.await(ctx, "have all blocks", func(api.Status) (bool, error) {
 		type member struct {
-			ID        string
-			Base      uint64
-			EventGaps []api.HeightRange `json:"event_gaps"` // older binaries (--before) include them in Base
+			ID   string
+			Base uint64
 		}
 		var cluster struct{ Members []member }
 		err := c.node.GetJSON(ctx, requestTimeout, "/v1/cluster", &cluster)
 		return slices.ContainsFunc(cluster.Members, func(m member) bool {
-			return m.ID == c.node.ID && m.Base <= 1 && len(m.EventGaps) == 0
+			return m.ID == c.node.ID && m.Base <= 1
 		}), err
 	}); err != nil {
 		return err

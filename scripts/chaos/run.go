@@ -447,15 +447,15 @@ func (t *testbed) checkProcesses() *checker.Verdict {
 	return v.Describe("%d starts of %d nodes, %d exits because of disk faults", starts, len(t.cl.Nodes), allowed)
 }
 
-// checkBackfills waits until every node stores all blocks and events. A node with a gap forwards lookups to its peers,
-// so the later checks would not notice what it has lost.
+// checkBackfills waits until every node stores all blocks. A node with a gap forwards lookups to its peers, so the
+// later checks would not notice what it has lost.
 func (t *testbed) checkBackfills(ctx context.Context) *checker.Verdict {
 	v := checker.NewVerdict("every node stores the chain from its first block", "I22")
 	limit := t.s.timeout(recoveryLimit, backfillPerBlock)
 	for i, n := range t.cl.Nodes {
 		complete := func() bool { return t.watch.Status(i).Base <= 1 && n.FullHistoryHolders(ctx)[n.ID] }
 		if err := t.watch.Await(ctx, limit, "the end of the backfill", complete); err != nil {
-			v.Fail("I22: %s lacks old blocks or events (its blocks start at %d): %v", n.ID, t.watch.Status(i).Base, err)
+			v.Fail("I22: %s lacks old blocks (its blocks start at %d): %v", n.ID, t.watch.Status(i).Base, err)
 		}
 	}
 	return v.Describe("%d nodes", len(t.cl.Nodes))

@@ -29,6 +29,7 @@ var free = regexp.MustCompile(`^(` + strings.Join([]string{
 	`node/apptest\.Cluster\.Machine`,
 	`node/chain\.(Amount\.AppendShort|Genesis\.RecordBlockZero|SignerSet\.(Keys|Problem|Sorted))`,
 	`blockstore/block\.(\w+\.(Encode|Sign|(Append|Decode)Signatures)|Signers\.(Accept|Append|CheckGrant|Merge))`,
+	`blockstore/block\.Header\.CheckEvents`,
 }, "|") + `)$`)
 
 // isFree reports whether a name, such as node/chain.Context.Call, may change in any release.

@@ -58,7 +58,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "No member of {{ $labels.job }} stores some blocks or events within the retention period"
+          summary: "No member of {{ $labels.job }} stores some blocks within the retention period"
           description: "Run `baton status` to see which blocks are missing, and import them from a backup."
           runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonhistorymissing"
 

@@ -147,6 +147,14 @@ export const scenarios = {
     assert.deepEqual(await call(liars), [nodes[0].url]);
   },
 
+  async 'all nodes change the events of a receipt'({ nodes, call }) {
+    const paid = await call(pay, bob);
+    const lookUp = ({ client }, hash) => client.receipt(hash);
+    assert.deepEqual(await call(lookUp, paid.hash), paid);
+    for (const node of nodes) node.edit('/v1/transactions', (r) => void (r.events[0].fields.amount = '500'));
+    await assert.rejects(call(lookUp, paid.hash), /events differ/);
+  },
+
   async 'all nodes name a block that does not have the transaction'({ nodes, call }) {
     for (const node of nodes) node.edit('/v1/transactions', (r) => void r.index++);
     await assert.rejects(call(pay, bob), /outcome of the transaction is unknown/);

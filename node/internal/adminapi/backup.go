@@ -27,7 +27,7 @@ type BackupRecord struct {
 	// StateTime is when that snapshot was taken, in Unix milliseconds, or 0 if there is none.
 	StateTime int64 `json:"state_time,omitempty"`
 	// Saved lists the ranges of backed-up blocks in ascending order. Adjacent ranges are merged.
-	Saved []api.HeightRange `json:"saved,omitempty"`
+	Saved []block.HeightRange `json:"saved,omitempty"`
 	// StateExportMs is how long the node took to send the last snapshot that it saved, in milliseconds.
 	StateExportMs int64 `json:"state_export_ms"`
 	// Error is the reason why the last backup run failed, or "" if it succeeded.
@@ -49,8 +49,8 @@ type BackupStatus struct {
 	// Ready is true if the node is fit to save a scheduled snapshot: it is in contact with a leader, is caught up, is
 	// not recovering, and its clock is close to the cluster's time.
 	Ready bool `json:"ready"`
-	// Blocks is the range of final blocks that the node stores together with their events.
-	Blocks api.HeightRange `json:"blocks"`
+	// Blocks is the range of final blocks that the node stores.
+	Blocks block.HeightRange `json:"blocks"`
 	// Rotations lists the processor key rotations in the node's final chain.
 	Rotations []block.Rotation `json:"rotations"`
 	// VersionFrom is the first height that the chain's current application version executes.

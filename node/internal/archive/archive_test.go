@@ -107,7 +107,7 @@ func source(tb testing.TB, n int) *blockstore.Store {
 			tb.Fatal(b, err)
 		}
 		st = next
-		batch := blockstore.Batch{Append: []*block.Block{b}}
+		batch := blockstore.Batch{Append: []*block.Block{b}, Results: []block.Result{st.Result()}}
 		if i < n-1 {
 			batch.Commit = &blockstore.Commit{Height: b.Header.Height, Hash: b.Hash(), CTerm: 1, From: b.Header.Height}
 		}

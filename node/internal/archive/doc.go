@@ -6,7 +6,7 @@
 //
 // # File format
 //
-//	file    = "baton/archive/1\n" frame...
+//	file    = "baton/archive/2\n" frame...
 //	frame   = u8 kind, u32 sequence number (from 0), u32 length, u32 compressed length, zstd data,
 //	          first 8 bytes of the SHA-256 of the preceding fields
 //	kinds   1 header   u16 length || chain id || genesis hash || u64 first height || u64 last height ||
@@ -16,7 +16,9 @@
 //	        4 end      u64 number of blocks || u64 number of state nodes
 //
 // The first frame is the header, and the last is the end frame. If the archive includes a state, the first blocks
-// frame contains a single block. It is followed by the state after that block, and then by the remaining blocks.
+// frame contains a single block, and ends with that block's encoded events, if any. It is followed by the state after
+// that block, and then by the remaining blocks.
+//
 // Integers are big-endian. A frame holds about 1 MiB, and both the writer and the reader keep only a few frames in
 // memory.
 //
@@ -38,8 +40,9 @@
 //
 // A history is a second file format, which contains old blocks and their events in descending order of height. These
 // blocks are never executed. A node that started from a state snapshot uses them to backfill its store, and accepts
-// them only as far as their hashes link to its lowest stored block.
+// them only as far as their hashes link to its lowest stored block. A file whose events do not match their block's
+// header is corrupt.
 //
-//	history = "baton/history/1\n" zstd(entry... u32 0)
+//	history = "baton/history/2\n" zstd(entry... u32 0)
 //	entry   = u32 length || encoded block || signature || u32 length || encoded events (package block), if any
 package archive

@@ -1,11 +1,13 @@
 package archive
 
 import (
+	"bufio"
 	"bytes"
 	"errors"
 	"io"
 	"reflect"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -15,49 +17,93 @@ import (
 	"github.com/baton-ha/baton/node/internal/storetest"
 )
 
-func readAll(history []byte) (all []OldBlock, err error) {
-	err = ReadHistory(bytes.NewReader(history), func(b OldBlock) error {
-		all = append(all, b)
+var historySigners = block.Signers{First: block.KeyOf(storetest.Processor)}
+
+// finalsWithEvents returns the blocks 0 to n of a chain in which each block with an even height emits two events.
+func finalsWithEvents(n int) []block.Final {
+	blocks := storetest.Chain(n)
+	finals := []block.Final{{Block: blocks[0]}}
+	for _, b := range blocks[1:] {
+		head, parent := b.Header, finals[len(finals)-1].Block
+		head.Parent, head.EventsHeight, head.EventsHash = parent.Hash(), parent.Header.EventsHeight, parent.Header.EventsHash
+		var events *block.Events
+		if head.Height%2 == 0 {
+			list := []block.Event{{Type: "sold", Fields: []byte(`{}`)}, {Type: "paid", Fields: []byte(`{}`)}}
+			events = &block.Events{Height: head.Height, Previous: head.EventsHash, List: list}
+			head.EventsHeight, head.EventsHash = head.Height, events.Hash()
+		}
+		b = block.New(head, b.Txs)
+		finals = append(finals, block.Final{Block: b, Signature: block.Sign(storetest.Processor, b.Hash()), Events: events})
+	}
+	return finals
+}
+
+// storeFinals opens a new store in fs, and writes a chain that starts with block 0.
+func storeFinals(tb testing.TB, fs vfs.FS, finals []block.Final) *blockstore.Store {
+	tb.Helper()
+	tip := finals[len(finals)-1].Block
+	batch := blockstore.Batch{
+		Append: []*block.Block{finals[0].Block},
+		Commit: &blockstore.Commit{Height: tip.Header.Height, Hash: tip.Hash(), CTerm: 1, From: 1},
+	}
+	for _, f := range finals[1:] {
+		h := f.Block.Header.Height
+		batch.Append = append(batch.Append, f.Block)
+		batch.Results = append(batch.Results, block.Result{Height: h, Events: f.Events})
+		batch.Signed = append(batch.Signed, blockstore.Signed{Height: h, Hash: f.Block.Hash(), Signature: f.Signature})
+	}
+	s := storetest.Open(tb, fs)
+	storetest.Write(tb, s, batch)
+	return s
+}
+
+func readAll(history []byte) (all []block.Final, err error) {
+	err = ReadHistory(bytes.NewReader(history), func(f block.Final) error {
+		all = append(all, f)
 		return nil
 	})
 	return all, err
 }
 
-// someHistory returns a history export of blocks 9 down to 3. Block 9 contains events.
-func someHistory(tb testing.TB) ([]OldBlock, []byte) {
+// writeAll returns a history file with the given entries, which it does not verify.
+func writeAll(tb testing.TB, entries ...block.Final) []byte {
 	tb.Helper()
-	var exported, written bytes.Buffer
-	if err := ExportHistory(tb.Context(), &exported, source(tb, 14), signers, 3, 9); err != nil {
+	var history bytes.Buffer
+	w, err := NewHistoryWriter(&history)
+	if err != nil {
 		tb.Fatal(err)
 	}
-	all, errRead := readAll(exported.Bytes())
-	w, errWrite := NewHistoryWriter(&written)
-	if err := errors.Join(errRead, errWrite); err != nil || len(all) != 7 {
-		tb.Fatal(len(all), err)
+	for _, f := range entries {
+		err = errors.Join(err, w.Write(f))
 	}
-	all[0].Events = &block.Events{Height: 9, List: []block.Event{{Type: "paid", Fields: []byte("{}")}}}
-	for _, b := range all {
-		errWrite = errors.Join(errWrite, w.Write(b))
-	}
-	if err := errors.Join(errWrite, w.Close()); err != nil {
+	if err := errors.Join(err, w.Close()); err != nil {
 		tb.Fatal(err)
 	}
-	return all, written.Bytes()
+	return history.Bytes()
 }
 
 func TestHistory(t *testing.T) {
-	want, history := someHistory(t)
+	finals := finalsWithEvents(12)
+	store := storeFinals(t, vfs.NewMem(), finals)
+	var exported bytes.Buffer
+	if err := ExportHistory(t.Context(), &exported, store, historySigners, 3, 9); err != nil {
+		t.Fatal(err)
+	}
+	history := exported.Bytes()
 	got, err := readAll(history)
-	if err != nil || len(got) != len(want) || !reflect.DeepEqual(got[0].Events, want[0].Events) ||
-		got[0].Height() != 9 {
+	if err != nil || len(got) != 7 {
 		t.Fatal(got, err)
 	}
-	for i := 1; i < len(got); i++ {
-		if !got[i].Precedes(got[i-1].Block, signers) || got[i].Precedes(got[i].Block, signers) {
-			t.Errorf("block %d is not the parent of only the next one", got[i].Height())
+	for i, f := range got {
+		h := 9 - i
+		if !reflect.DeepEqual(f.Events, finals[h].Events) {
+			t.Errorf("block %d has the events %+v", h, f.Events)
+		}
+		if !IsSignedParent(f, finals[h+1].Block, historySigners) || IsSignedParent(f, f.Block, historySigners) {
+			t.Errorf("block %d is not the parent of only the next one", h)
 		}
 	}
-	if got[1].Signature[0] ^= 1; got[1].Precedes(got[0].Block, signers) {
+	if got[1].Signature[0] ^= 1; IsSignedParent(got[1], got[0].Block, historySigners) {
 		t.Error("a block with a wrong signature counts")
 	}
 	for n := range history {
@@ -65,20 +111,65 @@ func TestHistory(t *testing.T) {
 			t.Fatalf("the first %d of %d bytes: %v", n, len(history), err)
 		}
 	}
-	err = ExportHistory(t.Context(), &bytes.Buffer{}, source(t, 14), block.Signers{First: block.KeyOf(user)}, 3, 9)
+	err = ExportHistory(t.Context(), io.Discard, store, block.Signers{First: block.KeyOf(user)}, 3, 9)
 	if !blockstore.IsCorruption(err) {
 		t.Errorf("blocks of another signer: %v", err)
 	}
 }
 
+func TestHistoryInOldFormat(t *testing.T) {
+	r := bufio.NewReader(strings.NewReader("baton/history/1\n"))
+	if !IsHistory(r) {
+		t.Error("the file is not recognized as a history file")
+	}
+	if err := ReadHistory(r, nil); !errors.Is(err, ErrOldFormat) {
+		t.Errorf("got %v, want %v", err, ErrOldFormat)
+	}
+}
+
+func TestHistoryWithForgedEvents(t *testing.T) {
+	check := func(name string, h block.Height, forged *block.Events) {
+		finals := finalsWithEvents(4)
+		finals[h].Events = forged
+		got, err := readAll(writeAll(t, finals[h+1], finals[h], finals[h-1]))
+		if len(got) != 1 || !errors.Is(err, errFormat) || !errors.Is(err, block.ErrMalformed) {
+			t.Errorf("%s: read %d blocks, %v; want only the block before the forgery", name, len(got), err)
+		}
+	}
+	genuine := finalsWithEvents(2)[2].Events
+	for name, forged := range storetest.ForgedEvents(genuine) {
+		check(name, 2, forged)
+	}
+	// Block 3 emits no events, so its header still contains the hash of the events of block 2.
+	check("events of the previous block", 3, genuine)
+}
+
+func TestHistoryWithLargestBlock(t *testing.T) {
+	head := storetest.Chain(1)[1].Header
+	var txs []*block.Tx
+	withTx := func(payloadBytes int) []*block.Tx {
+		return append(slices.Clip(txs), block.SignTx(user, make([]byte, payloadBytes)))
+	}
+	for range block.MaxBlockBytes/block.MaxPayloadBytes - 1 {
+		txs = withTx(block.MaxPayloadBytes)
+	}
+	txs = withTx(1 + block.MaxBlockBytes - block.New(head, withTx(1)).Size())
+
+	for size, fits := range map[int]bool{block.MaxEventsBytes: true, block.MaxEventsBytes + 1: false} {
+		events := &block.Events{Height: 1, List: []block.Event{{Type: "noted", Fields: []byte(`{"text":""}`)}}}
+		events.List[0].Fields = []byte(`{"text":"` + strings.Repeat("x", size-events.Size()) + `"}`)
+		head.EventsHeight, head.EventsHash = 1, events.Hash()
+		if _, err := readAll(writeAll(t, block.Final{Block: block.New(head, txs), Events: events})); (err == nil) != fits {
+			t.Errorf("%d bytes of events: %v", size, err)
+		}
+	}
+}
+
 // A range whose gap can never be filled must still be exportable, in both formats.
 func TestExportDetachedRange(t *testing.T) {
-	fs, blocks := vfs.NewMem(), storetest.Chain(9)
-	s := storetest.Open(t, fs)
-	storetest.WriteChain(t, s, blocks[:4])
-	sold := &block.Events{Height: 2, List: []block.Event{{Type: "sold", Fields: []byte(`{}`)}}}
-	storetest.Write(t, s, blockstore.Batch{Results: []block.Result{{Height: sold.Height, Events: sold}}})
-	storetest.Install(t, s, blocks[9])
+	fs, finals := vfs.NewMem(), finalsWithEvents(9)
+	s := storeFinals(t, fs, finals[:4])
+	storetest.Install(t, s, finals[9].Block)
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -87,7 +178,7 @@ func TestExportDetachedRange(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer dir.Close() //nolint:errcheck // only read from
-	keys := block.Signers{First: block.KeyOf(storetest.Processor)}
+	keys := historySigners
 
 	if _, err := Export(t.Context(), io.Discard, dir, keys, Range{}); !errors.Is(err, blockstore.ErrPruned) {
 		t.Errorf("export across the gap: %v", err)
@@ -106,10 +197,11 @@ func TestExportDetachedRange(t *testing.T) {
 		t.Fatal(err)
 	}
 	var heights []block.Height
-	err = ReadHistory(&file, func(b OldBlock) error {
-		heights = append(heights, b.Height())
-		if (b.Events != nil) != (b.Height() == sold.Height) {
-			t.Errorf("block %d has events %+v", b.Height(), b.Events)
+	err = ReadHistory(&file, func(f block.Final) error {
+		h := f.Block.Header.Height
+		heights = append(heights, h)
+		if !reflect.DeepEqual(f.Events, finals[h].Events) {
+			t.Errorf("block %d has events %+v", h, f.Events)
 		}
 		return nil
 	})
@@ -119,10 +211,10 @@ func TestExportDetachedRange(t *testing.T) {
 }
 
 func FuzzHistory(f *testing.F) {
-	_, history := someHistory(f)
-	f.Add(history)
+	finals := finalsWithEvents(3)
+	f.Add(writeAll(f, finals[3], finals[2], finals[1]))
 	f.Fuzz(func(t *testing.T, data []byte) {
-		if _, err := readAll(data); err != nil && !errors.Is(err, errFormat) {
+		if _, err := readAll(data); err != nil && !errors.Is(err, errFormat) && !errors.Is(err, ErrOldFormat) {
 			t.Fatal(err)
 		}
 	})

@@ -12,7 +12,6 @@ import (
 	"filippo.io/age"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/archive"
 	"github.com/baton-ha/baton/node/internal/progress"
 )
@@ -84,7 +83,7 @@ type blockPass struct {
 	limit   time.Duration
 	shared  bool                  // blocks may be left to another run
 	listed  map[block.Height]bool // the groups that this pass has listed
-	known   rangeSet              // the blocks that were known to be saved when the pass started
+	known   block.HeightSet       // the blocks that were known to be saved when the pass started
 	written map[string]bool       // the names of the segments that this pass has saved
 }
 
@@ -111,10 +110,11 @@ func (p *blockPass) save(ctx context.Context) error {
 func (p *blockPass) saveUpwards(ctx context.Context, from block.Height) error {
 	r := p.run
 	for width := block.Height(groupSize); time.Since(p.started) < p.limit; {
-		gap, found := r.saved.lowestGap(api.HeightRange{From: from, To: p.top})
-		if !found {
+		gaps := r.saved.Gaps(block.HeightRange{From: from, To: p.top})
+		if len(gaps) == 0 {
 			break
 		}
+		gap := gaps[0]
 		group := groupStartHeight(gap.From)
 		if !p.listed[group] {
 			if err := p.readGroup(ctx, group); err != nil {
@@ -152,10 +152,11 @@ func (r *run) recentlySavedByPeer(h block.Height) bool {
 func (p *blockPass) saveDownwards(ctx context.Context, to block.Height) error {
 	r := p.run
 	for time.Since(p.started) < p.limit {
-		gap, found := r.saved.highestGap(api.HeightRange{From: 1, To: to})
-		if !found {
+		gaps := r.saved.Gaps(block.HeightRange{From: 1, To: to})
+		if len(gaps) == 0 {
 			break
 		}
+		gap := gaps[len(gaps)-1]
 		group := groupStartHeight(gap.To)
 		if !p.listed[group] {
 			if err := p.readGroup(ctx, group); err != nil {
@@ -185,9 +186,9 @@ func (p *blockPass) saveDownwards(ctx context.Context, to block.Height) error {
 // the gap since this node last looked. Otherwise, every node would save its own copy of an old chain. If the other run
 // makes no further progress, this node's next run takes over. If several runs have saved that block, the run with the
 // lowest file name continues.
-func (p *blockPass) shouldYieldBacklog(ctx context.Context, gap api.HeightRange) (bool, error) {
+func (p *blockPass) shouldYieldBacklog(ctx context.Context, gap block.HeightRange) (bool, error) {
 	h := gap.To + 1
-	if !p.shared || h-gap.From < groupSize || p.known.rangeStart(h) != 0 {
+	if !p.shared || h-gap.From < groupSize || p.known.Contains(h) {
 		return false, nil
 	}
 	if p.run.latest.name == "" && p.run.status.Exporting == 0 {
@@ -212,14 +213,14 @@ func (p *blockPass) readGroup(ctx context.Context, group block.Height) error {
 	if err != nil {
 		return err
 	}
-	var found []api.HeightRange
+	var found []block.HeightRange
 	for _, s := range segments {
 		if s.To <= max(p.top, r.status.Blocks.To) {
 			found = append(found, s.HeightRange)
 			r.recordSegment(s)
 		}
 	}
-	r.saved = r.saved.subtract(api.HeightRange{From: group, To: group + groupSize - 1}).union(found...)
+	r.saved = r.saved.Subtract(block.HeightRange{From: group, To: group + groupSize - 1}).Union(found...)
 	p.listed[group] = true
 	return nil
 }
@@ -232,14 +233,14 @@ func (r *run) recordSegment(s segment) {
 
 // exportSegment reads the highest blocks of a range from the node. The node limits the size of its response, so the
 // segment may not cover the whole range.
-func (r *run) exportSegment(ctx context.Context, blocks api.HeightRange) (segment, *bytes.Buffer, error) {
+func (r *run) exportSegment(ctx context.Context, blocks block.HeightRange) (segment, *bytes.Buffer, error) {
 	progress.Reportf(ctx, "saving blocks %d to %d", blocks.From, blocks.To)
 	var history bytes.Buffer
 	var blockTime time.Time
 	err := r.Node.ExportHistory(ctx, &history, blocks)
 	if err == nil {
-		err = archive.ReadHistory(bytes.NewReader(history.Bytes()), func(b archive.OldBlock) error {
-			if blocks.From = b.Height(); blocks.From == blocks.To {
+		err = archive.ReadHistory(bytes.NewReader(history.Bytes()), func(b block.Final) error {
+			if blocks.From = b.Block.Header.Height; blocks.From == blocks.To {
 				blockTime = time.UnixMilli(b.Block.Header.TimeMs)
 			}
 			return nil
@@ -265,7 +266,7 @@ func (p *blockPass) putSegment(ctx context.Context, s segment, history *bytes.Bu
 	}
 	p.written[s.name] = true
 	r.recordSegment(s)
-	r.saved = r.saved.union(s.HeightRange)
+	r.saved = r.saved.Union(s.HeightRange)
 	r.result.Blocks += uint64(s.To-s.From) + 1
 	r.result.Bytes += size
 	return nil

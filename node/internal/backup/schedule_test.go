@@ -54,14 +54,14 @@ func (n *growingNode) timeOf(h block.Height) time.Time {
 }
 
 // ExportHistory writes only the first and the last block.
-func (n *growingNode) ExportHistory(_ context.Context, w io.Writer, blocks api.HeightRange) error {
+func (n *growingNode) ExportHistory(_ context.Context, w io.Writer, blocks block.HeightRange) error {
 	out, err := archive.NewHistoryWriter(w)
 	if err != nil {
 		return err
 	}
 	for _, h := range []block.Height{blocks.To, blocks.From} {
 		header := block.Header{ChainID: "c", Height: h, ChainVersion: "v", Proposer: "p", TimeMs: n.timeOf(h).UnixMilli()}
-		err = errors.Join(err, out.Write(archive.OldBlock{Final: block.Final{Block: block.New(header, nil)}}))
+		err = errors.Join(err, out.Write(block.Final{Block: block.New(header, nil)}))
 	}
 	return errors.Join(err, out.Close())
 }
@@ -71,7 +71,7 @@ func TestNodesShareTheBlocks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const duration, failEvery = 50 * time.Minute, 10 * time.Minute
 		rng, store, genesis := rand.New(rand.NewPCG(1, 2)), newNamesOnly(), time.Now()
-		job, first, prefix := scheduled(t, store, api.HeightRange{From: 1, To: 1})
+		job, first, prefix := scheduled(t, store, block.HeightRange{From: 1, To: 1})
 		type timer struct {
 			node *growingNode
 			next time.Time
@@ -119,7 +119,7 @@ type slowHistoryNode struct {
 	mu *sync.Mutex
 }
 
-func (n slowHistoryNode) ExportHistory(ctx context.Context, w io.Writer, blocks api.HeightRange) error {
+func (n slowHistoryNode) ExportHistory(ctx context.Context, w io.Writer, blocks block.HeightRange) error {
 	n.mu.Unlock()
 	<-time.After(3 * time.Second)
 	n.mu.Lock()
@@ -131,7 +131,7 @@ func TestNodesShareABacklog(t *testing.T) {
 	for _, stagger := range []time.Duration{0, 2 * time.Second, 12 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
 			const height = 1_000_000 // one node needs 20 runs
-			template, first, _ := scheduled(t, newNamesOnly(), api.HeightRange{From: 1, To: height})
+			template, first, _ := scheduled(t, newNamesOnly(), block.HeightRange{From: 1, To: height})
 			var mu sync.Mutex
 			var nodes sync.WaitGroup
 			var saved uint64
@@ -164,10 +164,10 @@ func TestNodesShareABacklog(t *testing.T) {
 
 func TestBacklogIsSavedWithoutAState(t *testing.T) {
 	store := newNamesOnly()
-	job, n, prefix := scheduled(t, store, api.HeightRange{From: 1, To: 25_000})
+	job, n, prefix := scheduled(t, store, block.HeightRange{From: 1, To: 25_000})
 	n.status.Ready = false
 	clear(store.dirs)
-	store.add(segmentName(prefix, api.HeightRange{From: 20_001, To: 25_000}, time.Now(), n.status.ID))
+	store.add(segmentName(prefix, block.HeightRange{From: 20_001, To: 25_000}, time.Now(), n.status.ID))
 	if res := mustRun(t, job); res.Blocks != 20_000 {
 		t.Errorf("saved %d blocks, want 20000", res.Blocks)
 	}
@@ -188,7 +188,7 @@ func (s interruptedStore) Put(ctx context.Context, name string, r io.Reader) err
 func TestConcurrentRunsKeepEachOthersSegments(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := newNamesOnly()
-		first, _, prefix := scheduled(t, store, api.HeightRange{From: 1, To: 9})
+		first, _, prefix := scheduled(t, store, block.HeightRange{From: 1, To: 9})
 		second := *first
 		var errSecond error
 		first.Store = interruptedStore{store, func() {
@@ -205,7 +205,7 @@ func TestConcurrentRunsKeepEachOthersSegments(t *testing.T) {
 
 func TestNoNodeReliesOnALaggingNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		job, first, _ := scheduled(t, newNamesOnly(), api.HeightRange{From: 1, To: 1})
+		job, first, _ := scheduled(t, newNamesOnly(), block.HeightRange{From: 1, To: 1})
 		current := &growingNode{genesis: time.Now().Add(-time.Hour), status: first.status}
 		lagging := &growingNode{genesis: current.genesis, status: first.status, lag: 100 * time.Second}
 		lagging.status.ID, lagging.status.Ready = "node2", false
@@ -220,7 +220,7 @@ func TestNoNodeReliesOnALaggingNode(t *testing.T) {
 
 func TestBlocksAreSavedUntilAStalledExportFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		job, first, _ := scheduled(t, newNamesOnly(), api.HeightRange{From: 1, To: 1})
+		job, first, _ := scheduled(t, newNamesOnly(), block.HeightRange{From: 1, To: 1})
 		n := &growingNode{genesis: time.Now(), status: first.status}
 		n.status.Record.StateExportMs = 0
 		job.Node, job.Interval = n, 0
@@ -273,7 +273,7 @@ func (s tricklingStore) Open(ctx context.Context, name string) (io.ReadCloser, e
 func TestOnlyARunWithoutProgressTimesOut(t *testing.T) {
 	for pause, want := range map[time.Duration]error{stallTimeout / 2: nil, 2 * stallTimeout: errStalled} {
 		synctest.Test(t, func(t *testing.T) {
-			job, first, _ := scheduled(t, newNamesOnly(), api.HeightRange{From: 1, To: 1})
+			job, first, _ := scheduled(t, newNamesOnly(), block.HeightRange{From: 1, To: 1})
 			job.Node = &growingNode{genesis: time.Now(), status: first.status}
 			job.Store = tricklingStore{job.Store, pause}
 			if _, err := job.Run(t.Context()); !errors.Is(err, want) {
@@ -300,7 +300,7 @@ func (s *fullStore) Put(ctx context.Context, name string, r io.Reader) error {
 func TestInterruptedRunsLeaveNoGap(t *testing.T) {
 	const state, tip = 9_000, 25_000
 	store := newNamesOnly()
-	job, n, _ := scheduled(t, store, api.HeightRange{From: 1, To: state})
+	job, n, _ := scheduled(t, store, block.HeightRange{From: 1, To: state})
 	n.status.Blocks.To = tip
 	for complete := false; !complete; {
 		job.Store = &fullStore{store, 1}
@@ -334,7 +334,7 @@ func TestChangesMakeAStateDue(t *testing.T) {
 		"an export includes the rotation":   {rotation: tip, exporting: tip},
 		"an export started before rotation": {rotation: tip, exporting: tip - 1, due: true},
 	} {
-		job, n, _ := scheduled(t, newNamesOnly(), api.HeightRange{From: 1, To: state})
+		job, n, _ := scheduled(t, newNamesOnly(), block.HeightRange{From: 1, To: state})
 		n.status.Blocks.To, n.status.VersionFrom, n.status.Exporting = tip, c.version, c.exporting
 		n.status.Rotations = []block.Rotation{{From: c.rotation}}
 		if c.restarted {

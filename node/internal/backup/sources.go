@@ -8,7 +8,6 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/internal/archive"
 )
 
 // This file traces a cluster's chain back through the prefixes of earlier clusters and earlier backup keys.
@@ -173,10 +172,11 @@ func (r *Restore) scanRotations(ctx context.Context, prefix string, from block.H
 	found func(segment string, b *block.Block, signers block.Signers),
 ) error {
 	seen := map[block.Signature]bool{}
-	follow := func(segment string, b archive.OldBlock) {
+	follow := func(segment string, b block.Final) {
+		h := b.Block.Header.Height
 		for _, signers := range known {
-			next := chain.ApplyRotation(signersBelow(signers, b.Height()), b.Block)
-			if rotation := next.Latest(); rotation.From == b.Height() && !seen[rotation.Acceptance] {
+			next := chain.ApplyRotation(signersBelow(signers, h), b.Block)
+			if rotation := next.Latest(); rotation.From == h && !seen[rotation.Acceptance] {
 				seen[rotation.Acceptance] = true
 				known = append(slices.Clip(known), next)
 				found(segment, b.Block, next)

@@ -32,6 +32,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/cluster"
 	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/internal/health"
+	"github.com/baton-ha/baton/node/internal/lookup"
 	"github.com/baton-ha/baton/node/internal/pubsub"
 	"github.com/baton-ha/baton/node/internal/reads"
 	"github.com/baton-ha/baton/node/internal/server"
@@ -59,7 +60,7 @@ type Base struct {
 
 	// These fields are set by Connect.
 	Final     *execution.FinalChain
-	History   *repair.History
+	History   *lookup.History
 	Scrubber  *repair.Scrubber
 	Installer *catchup.Installer
 	Backfill  *catchup.Backfill
@@ -105,7 +106,7 @@ type Role struct {
 	Backups  execution.Backups
 	// Remote reaches the other members on a processor, or the upstream processors on a replica.
 	Remote interface {
-		repair.Remote
+		lookup.Remote
 		catchup.Archive
 		reads.Leader
 	}
@@ -218,7 +219,10 @@ func (b *Base) Connect(final *execution.FinalChain, head Role) (err error) {
 	b.Final = final
 	b.role = head
 	b.Repairer.Connect(final, head.Blocks)
-	b.History = repair.NewHistory(head.Remote, b.Repairer)
+	b.History = lookup.NewHistory(lookup.Config{
+		Store: b.Store, Chain: final, Repairer: b.Repairer, Remote: head.Remote, Blocks: head.Blocks,
+		Logger: b.Logger("lookup"),
+	})
 	b.Scrubber = repair.NewScrubber(cfg.Scrub, b.Repairer, genesis)
 	b.Installer = catchup.NewInstaller(cfg.Sync, b.CatchupDeps())
 	b.Backfill = catchup.NewBackfill(b.CatchupDeps())

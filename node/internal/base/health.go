@@ -145,7 +145,7 @@ func (b *Base) collectHealth(s Samples) {
 		"How many more voters can fail without losing the majority. Negative if the majority is already lost.",
 		float64(voters.FaultTolerance()))
 	s.Gauge("backfill_remaining_blocks",
-		"Old blocks that this node has yet to fetch from the members, including blocks that lack only their events.",
+		"Old blocks that this node has yet to fetch from the members.",
 		float64(health.BackfillRemaining(&c, b.StoredHistory())))
 	s.Gauge("paused", "1 while an operator has paused automatic membership changes.", BoolToFloat(c.PausedUntil > 0))
 	if valid, ok := b.server.CertificateValidity(); ok {

@@ -75,10 +75,10 @@ func TestBackfillOfUnsavedBlocks(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			blocks := storetest.Chain(100)
 			s := installedStore(t, blocks, 90)
-			members := oldEvents{Archive: oldBlocks{blocks: blocks}, retainFrom: 80}
+			final, archive := fakeChain{retainFrom: 80}, oldBlocks{blocks: blocks}
 			monitor := health.NewMonitor(zerolog.Nop(), prometheus.NewRegistry())
 			b := NewBackfill(Deps{
-				Store: s, Chain: members, Archive: members, Monitor: monitor,
+				Store: s, Chain: final, Archive: archive, Monitor: monitor,
 				Backups: unsavedFrom(40),
 			})
 			ctx, cancel := context.WithTimeout(t.Context(), 10*backfillCheckInterval) // in virtual time
@@ -95,10 +95,10 @@ func TestBackfillOfUnsavedBlocks(t *testing.T) {
 func TestBackfillOfUnindexedBlocks(t *testing.T) {
 	blocks := storetest.Chain(100)
 	s := installedStore(t, blocks, 90)
-	members := oldEvents{Archive: oldBlocks{blocks: blocks}, retainFrom: 80, indexed: 40}
-	_, err := NewBackfill(Deps{Store: s, Chain: members, Archive: members}).fetchNextBlocks(t.Context())
-	if err != nil || s.Base() != members.indexed {
-		t.Errorf("backfilled down to block %d, %v; want %d", s.Base(), err, members.indexed)
+	final, archive := fakeChain{retainFrom: 80, indexed: 40}, oldBlocks{blocks: blocks}
+	_, err := NewBackfill(Deps{Store: s, Chain: final, Archive: archive}).fetchNextBlocks(t.Context())
+	if err != nil || s.Base() != final.indexed {
+		t.Errorf("backfilled down to block %d, %v; want %d", s.Base(), err, final.indexed)
 	}
 }
 
@@ -121,3 +121,58 @@ func TestBackfill(t *testing.T) {
 		}
 	}
 }
+
+// The events count towards the size of a batch, because they can be much larger than their block.
+func TestBatchCountsEvents(t *testing.T) {
+	large := &block.Events{List: []block.Event{{Fields: make([]byte, batchBytes/2)}}}
+	b := NewBackfill(Deps{Archive: withEvents{oldBlocks{blocks: storetest.Chain(2)}, large}})
+	if _, bytes, err := b.fetchBlocks(t.Context(), 1, 1); err != nil || bytes < large.Size() {
+		t.Errorf("one block counts as %d bytes, %v", bytes, err)
+	}
+	if _, _, err := b.fetchBlocks(t.Context(), 1, 2); !errors.Is(err, errTooLarge) {
+		t.Errorf("two blocks: %v", err)
+	}
+}
+
+// withEvents replaces the events of every block of an Archive.
+type withEvents struct {
+	Archive
+	events *block.Events
+}
+
+func (a withEvents) OldBlocks(ctx context.Context, from, to block.Height) iter.Seq2[block.Final, error] {
+	return func(yield func(block.Final, error) bool) {
+		for f, err := range a.Archive.OldBlocks(ctx, from, to) {
+			if f.Events = a.events; !yield(f, err) {
+				return
+			}
+		}
+	}
+}
+
+// installedStore returns a store with the blocks from base to 100, as if a snapshot had been installed at 100.
+func installedStore(t *testing.T, blocks []*block.Block, base block.Height) *blockstore.Store {
+	t.Helper()
+	s := storetest.Open(t, vfs.NewMem())
+	storetest.WriteChain(t, s, blocks[:1])
+	storetest.Install(t, s, blocks[100])
+	var finals []block.Final
+	for _, b := range blocks[base:100] {
+		finals = append(finals, storetest.Final(b))
+	}
+	if err := s.PrependBlocks(finals); err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+// fakeChain is a Chain that only reports which blocks the node must keep.
+type fakeChain struct {
+	Chain
+	indexed    block.Height
+	retainFrom block.Height
+}
+
+func (c fakeChain) KeptAbove() (block.Height, bool) { return c.indexed, c.indexed > 0 }
+
+func (c fakeChain) RetainFrom() (block.Height, error) { return max(c.retainFrom, 1), nil }

@@ -23,13 +23,11 @@ import (
 
 // signedChain is a fake Chain whose state names the processor key.
 type signedChain struct {
-	oldEvents
+	fakeChain
 	state *chain.State
 }
 
 func (c signedChain) State() *chain.State { return c.state }
-
-func (c signedChain) LatestEvents() (block.Height, block.Hash, error) { return c.state.LatestEvents() }
 
 // TestImportStopsAtRetentionPeriod verifies that a node that has pruned blocks can import them again, as far back as
 // its retention period reaches.
@@ -72,7 +70,7 @@ func importBlocks(t *testing.T, s *blockstore.Store, blocks []*block.Block, reta
 		t.Fatal(err)
 	}
 	return Import(t.Context(), Deps{
-		Store: s, Chain: signedChain{oldEvents{retainFrom: retainFrom}, st},
+		Store: s, Chain: signedChain{fakeChain{retainFrom: retainFrom}, st},
 		Monitor: health.NewMonitor(zerolog.Nop(), prometheus.NewRegistry()),
 	}, encodeHistory(t, blocks))
 }
@@ -85,7 +83,7 @@ func encodeHistory(t *testing.T, blocks []*block.Block) *bytes.Buffer {
 		t.Fatal(err)
 	}
 	for _, b := range slices.Backward(blocks) {
-		err = errors.Join(err, w.Write(archive.OldBlock{Final: storetest.Final(b)}))
+		err = errors.Join(err, w.Write(storetest.Final(b)))
 	}
 	if err := errors.Join(err, w.Close()); err != nil {
 		t.Fatal(err)

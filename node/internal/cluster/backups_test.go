@@ -8,7 +8,6 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/health"
 	"github.com/baton-ha/baton/node/internal/storetest"
@@ -23,7 +22,7 @@ func TestBackupsAwaitDetachedBlocks(t *testing.T) {
 	monitor := health.NewMonitor(zerolog.Nop(), prometheus.NewRegistry())
 	b := NewBackupTracker(BackupTrackerConfig{Disk: vfs.NewMem(), Store: store, Monitor: monitor})
 	b.SetExpected(true)
-	if err := b.SetRecord(adminapi.BackupRecord{Saved: []api.HeightRange{{From: 1, To: 10}, {From: 31, To: 40}}}); err != nil {
+	if err := b.SetRecord(adminapi.BackupRecord{Saved: []block.HeightRange{{From: 1, To: 10}, {From: 30, To: 40}}}); err != nil {
 		t.Fatal(err)
 	}
 	for peerBase, want := range map[block.Height]block.Height{15: 11, 30: 41} {

@@ -27,6 +27,7 @@ func TestEngineStandalone(t *testing.T) {
 	}
 	e := New(cfg, restored)
 	r.propose = func(b *block.Block, proposed func(error)) {
+		w.events[b.Hash()] = e.Result(b.Hash()).Events
 		w.commit(b)
 		proposed(nil)
 		ref := replication.Ref{Height: b.Header.Height, Hash: b.Hash()}

@@ -8,6 +8,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
+	"github.com/baton-ha/baton/node/internal/storetest"
 )
 
 // eventApp emits an event for each payment.
@@ -17,8 +18,7 @@ func (a eventApp) Execute(ctx *chain.Context, m chain.Message) error {
 	return errors.Join(a.Ledger.Execute(ctx, m), ctx.Emit("paid", nil))
 }
 
-// TestEventsOfFinalBlocks verifies that the events of final blocks can be read from memory, from the store, and after a
-// restart that has to recreate them.
+// TestEventsOfFinalBlocks verifies that the events of final blocks can be read from memory and from the store.
 func TestEventsOfFinalBlocks(t *testing.T) {
 	w := newChainFixture(t)
 	w.ex = w.executor(w.genesis, eventApp{})
@@ -45,46 +45,53 @@ func TestEventsOfFinalBlocks(t *testing.T) {
 	}
 	check("in memory", e.final)
 
-	// The events are in the store too. To simulate a crash that lost them, a second store then gets the same blocks
-	// without their events.
 	cfg := w.config(newRecorder())
 	if _, err := w.restart(&cfg); err != nil {
 		t.Fatal(err)
 	}
 	check("stored", NewFinalChain(w.store, blocks[0], states[3]))
-	lost := newChainFixture(t)
-	lost.ex = w.ex
-	lost.storeGenesis()
-	lost.commit(blocks[1:]...)
-	lost.sign(blocks[3])
-	if got, err := lost.store.Events(2); got != nil || err != nil {
-		t.Fatalf("before the restart: %+v %v", got, err)
-	}
-	cfg = lost.config(newRecorder())
-	if _, err := lost.restart(&cfg); err != nil {
-		t.Fatal(err)
-	}
-	check("executed again", NewFinalChain(lost.store, blocks[0], states[3]))
 }
 
-// TestEventsOfAnInstalledBlock verifies that the block of an installed snapshot does not count as executed locally, so
-// its events are unknown.
-func TestEventsOfAnInstalledBlock(t *testing.T) {
+// A recovery appends the blocks above the latest final block without their results. The next start must store their
+// events, because the store refuses to make a block final without them.
+func TestRestartStoresEventsOfAdoptedBlocks(t *testing.T) {
+	w := newChainFixture(t)
+	states, blocks := w.chained(2)
+	w.storeGenesis()
+	storetest.Write(t, w.store, blockstore.Batch{Append: blocks[1:]})
+	if got, err := w.store.Events(2); !blockstore.IsCorruption(err) {
+		t.Fatalf("before the restart: %+v, %v", got, err)
+	}
+	cfg := w.config(newRecorder())
+	if _, err := Restore(cfg); err != nil {
+		t.Fatal(err)
+	}
+	storetest.Write(t, w.store, blockstore.Batch{Commit: &blockstore.Commit{Height: 2, Hash: blocks[2].Hash()}})
+	for h := block.Height(1); h <= 2; h++ {
+		w.sign(blocks[h])
+		if f, err := w.store.Final(h); err != nil || f.Events.Hash() != states[h].Events().Hash() {
+			t.Errorf("block %d: %+v, %v", h, f.Events, err)
+		}
+	}
+}
+
+// TestCacheCountsEvents verifies that the cache of final blocks serves the events of an installed block, and counts
+// events towards its size limit.
+func TestCacheCountsEvents(t *testing.T) {
 	w := newChainFixture(t)
 	w.ex = w.executor(w.genesis, eventApp{})
 	states, blocks := w.chained(2)
-	w.storeGenesis()
-	w.commit(blocks[1])
 	f := NewFinalChain(w.store, blocks[0], states[0])
-	f.install(block.Final{Block: blocks[1]}, states[1])
+	f.install(block.Final{Block: blocks[1], Events: states[1].Events()}, states[1])
 	f.add(block.Final{Block: blocks[2]}, states[2])
-	if _, err := f.Events(1); err != nil && !errors.Is(err, blockstore.ErrNoEvents) {
-		t.Errorf("the installed block: %v", err)
+	want := 0
+	for h := block.Height(1); h <= 2; h++ {
+		if e, err := f.Events(h); err != nil || e == nil || e != states[h].Events() {
+			t.Errorf("block %d: %+v %v", h, e, err)
+		}
+		want += blocks[h].Size() + states[h].Events().Size()
 	}
-	if f.executed != 2 {
-		t.Errorf("blocks count as executed from %d on", f.executed)
-	}
-	if e, err := f.Events(2); err != nil || e == nil {
-		t.Errorf("the next block: %+v %v", e, err)
+	if f.bytes != want {
+		t.Errorf("the cache counts %d bytes, want %d", f.bytes, want)
 	}
 }

@@ -39,6 +39,7 @@ type chainFixture struct {
 	ex      *chain.Executor
 	fs      vfs.FS
 	store   *blockstore.Store
+	events  map[block.Hash]*block.Events // the events of the blocks that the fixture has built
 }
 
 func public(k ed25519.PrivateKey) (p chain.PublicKey) {
@@ -48,7 +49,7 @@ func public(k ed25519.PrivateKey) (p chain.PublicKey) {
 
 func newChainFixture(t *testing.T) *chainFixture {
 	t.Helper()
-	w := &chainFixture{t: t, key: storetest.Key(200), fs: vfs.NewMem()}
+	w := &chainFixture{t: t, key: storetest.Key(200), fs: vfs.NewMem(), events: map[block.Hash]*block.Events{}}
 	w.genesis = &chain.Genesis{
 		ChainID: "test", ChainVersion: chain.LedgerVersion, Created: time.Unix(1_700_000_000, 0).UTC(),
 		Processor: chain.Processor{PublicKey: public(w.key)}, Balances: map[chain.PublicKey]map[string]chain.Amount{},
@@ -100,6 +101,7 @@ func (w *chainFixture) build(on *chain.State, tx *chain.Tx) (*block.Block, *chai
 	if err != nil || b == nil {
 		w.t.Fatal(b, err)
 	}
+	w.events[b.Hash()] = next.Events()
 	return b, next
 }
 
@@ -133,7 +135,11 @@ func (w *chainFixture) storeGenesis() {
 func (w *chainFixture) commit(blocks ...*block.Block) {
 	w.t.Helper()
 	last := blocks[len(blocks)-1]
-	storetest.Write(w.t, w.store, blockstore.Batch{Append: blocks, Commit: &blockstore.Commit{
+	var results []block.Result // without write sets, so that a restart executes the blocks
+	for _, b := range blocks {
+		results = append(results, block.Result{Height: b.Header.Height, Events: w.events[b.Hash()]})
+	}
+	storetest.Write(w.t, w.store, blockstore.Batch{Append: blocks, Results: results, Commit: &blockstore.Commit{
 		Height: last.Header.Height, Hash: last.Hash(), CTerm: 1, From: blocks[0].Header.Height,
 	}})
 }

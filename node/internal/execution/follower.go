@@ -102,7 +102,7 @@ func (f *Follower) Add(ctx context.Context, b block.Final) error {
 		}
 		written <- err
 	})
-	if f.unwritten += b.Block.Size() + blockOverhead; f.unwritten > maxUnwritten {
+	if f.unwritten += b.Block.Size() + st.Events().Size() + blockOverhead; f.unwritten > maxUnwritten {
 		f.unwritten = 0
 		if err := <-written; err != nil {
 			return fmt.Errorf("store block %d: %w", h, err)

@@ -38,7 +38,7 @@ func (w *chainFixture) transfer(b *block.Block, st *chain.State) *blockstore.Sna
 	if _, err := part.Commit(); err != nil {
 		w.t.Fatal(err)
 	}
-	install, err := tr.Finish(block.Final{Block: b, Signature: block.Sign(w.key, b.Hash()), CTerm: 1})
+	install, err := tr.Finish(block.Final{Block: b, Signature: block.Sign(w.key, b.Hash()), Events: w.events[b.Hash()], CTerm: 1})
 	if err != nil {
 		w.t.Fatal(err)
 	}

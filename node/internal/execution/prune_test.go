@@ -47,6 +47,7 @@ func (f pruneFixture) growTo(height block.Height) {
 		if err != nil {
 			f.t.Fatal(err)
 		}
+		f.events[b.Hash()] = next.Events()
 		f.commit(b)
 		f.sign(b)
 		f.final.add(block.Final{Block: b}, next)

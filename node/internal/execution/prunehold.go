@@ -84,7 +84,7 @@ func (c *checkpointer) findPruningHold(retainFrom block.Height) api.PruningHold 
 func (c *checkpointer) oldestHeight() block.Height {
 	stored := c.cfg.Store.Inventory()
 	if len(stored.Detached) > 0 {
-		return stored.Detached[0].First
+		return stored.Detached[0].From
 	}
 	return max(stored.Base, 1)
 }

@@ -68,6 +68,7 @@ func TestRestoreExecutesNothing(t *testing.T) {
 	for h := block.Height(1); h <= blocks; h++ {
 		var b *block.Block
 		b, st = w.build(st, w.tx(0, uint64(h)-1))
+		clear(w.events) // the test stores the results itself
 		w.commit(b)
 		result, want := st.Result(), int64(1)
 		switch h {
@@ -149,13 +150,16 @@ func TestRestoreMergesResults(t *testing.T) {
 			for h := block.Height(1); h <= blocks; h++ {
 				var b *block.Block
 				b, st = w.build(st, w.tx(0, uint64(h)-1))
+				clear(w.events) // the test stores the results itself
 				w.commit(b)
 				result := st.Result()
 				if h == test.at {
 					test.damage(&result)
 				}
 				storetest.Write(t, w.store, blockstore.Batch{Results: []block.Result{result}})
-				w.sign(b)
+				if result.Events != nil { // the store refuses to sign a block without its events
+					w.sign(b)
+				}
 			}
 			if got := w.ex.RestoreMerged(genesis, lastMerged, w.store).Height(); got != test.merged {
 				t.Errorf("merged up to block %d, want %d", got, test.merged)

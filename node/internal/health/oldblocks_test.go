@@ -17,7 +17,9 @@ const dayMs = 24 * 60 * 60 * 1000
 type histories = []api.StoredHistory
 
 // span returns a list that contains one range.
-func span(from, to block.Height) []api.HeightRange { return []api.HeightRange{{From: from, To: to}} }
+func span(from, to block.Height) []block.HeightRange {
+	return []block.HeightRange{{From: from, To: to}}
+}
 
 // pruned returns the history of a node that retains blocks for a day, which currently means from base.
 func pruned(base block.Height) api.StoredHistory {
@@ -75,10 +77,6 @@ func TestUniqueHistory(t *testing.T) {
 		"a detached range":           {histories{{Base: 90, Detached: span(1, 20)}, {Base: 50}}, "blocks 1 to 20"},
 		"detached on both":           {histories{{Base: 90, Detached: span(1, 20)}, {Base: 50, Detached: span(1, 30)}}, ""},
 		"the other copy is detached": {histories{{Base: 1}, {Base: 50, Detached: span(1, 49)}}, "blocks 1 to 49"},
-		"events":                     {histories{{Base: 1, OldestEvents: 5}, {Base: 1, EventGaps: span(20, 30)}}, "the events of blocks 20 to 30"},
-		"detached events":            {histories{{Base: 90, Detached: span(1, 25), OldestEvents: 5}, {Base: 1, EventGaps: span(20, 30)}}, "the events of blocks 20 to 25"},
-		"events that nobody has":     {histories{{Base: 1, OldestEvents: 5, EventGaps: span(20, 30)}, {Base: 1, EventGaps: span(20, 30)}}, ""},
-		"blocks without events":      {histories{{Base: 10, OldestEvents: 31}, {Base: 10, EventGaps: span(1, 30)}}, ""},
 	} {
 		c := storing(x.stored)
 		if got := UniqueHistory(c, "n1", x.stored[0], c.Height); got != x.want {
@@ -99,13 +97,12 @@ func TestCheckHistoryRedundantWithoutReport(t *testing.T) {
 	}{
 		"the other has everything": {api.StoredHistory{Base: 1}, 0, false},
 		"the other lacks blocks":   {api.StoredHistory{Base: 50}, 0, true},
-		"the other lacks events":   {api.StoredHistory{Base: 1, EventGaps: span(1, 9)}, 0, true},
 		"the other prunes":         {pruned(50), 0, true},
 		"the loss was accepted":    {api.StoredHistory{Base: 50}, 50, true},
 	} {
 		c := storing(histories{{}, x.other})
 		c.Members[0].Alive, c.Members[0].ReportAgeMs = false, -1
-		c.AcceptedLoss.BlocksBelow = x.accepted
+		c.BlocksLostBelow = x.accepted
 		if err := CheckHistoryRedundant(c, "n1"); (err != nil) != x.refused {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -123,14 +120,13 @@ func TestMissingHistory(t *testing.T) {
 		"gaps that can be filled":  {histories{{Base: 30, Detached: span(1, 10)}, {Base: 60, Detached: span(1, 40)}}, ""},
 		"a common gap":             {histories{{Base: 30, Detached: span(1, 10)}, {Base: 60, Detached: span(1, 20)}}, "blocks 21 to 29"},
 		"an archive that was late": {histories{pruned(50), {Base: 40}}, "blocks 1 to 39"},
-		"events":                   {histories{{Base: 1, EventGaps: span(5, 20)}, {Base: 1, EventGaps: span(10, 30)}}, "the events of blocks 10 to 20"},
 	} {
 		c := storing(x.stored)
 		if p, _ := detectMissingHistory(c); strings.TrimPrefix(p.Text, "no responding member stores ") != x.want {
 			t.Errorf("%s: got %q, want %q", name, p.Text, x.want)
 		}
 		var err error
-		if c.AcceptedLoss, err = PermanentLoss(c); (err == nil) != (x.want != "") {
+		if c.BlocksLostBelow, err = PermanentLoss(c); (err == nil) != (x.want != "") {
 			t.Errorf("%s: accept the loss: %v", name, err)
 		}
 		if p, missing := detectMissingHistory(c); missing {
@@ -141,15 +137,15 @@ func TestMissingHistory(t *testing.T) {
 
 func TestNewLossIsReported(t *testing.T) {
 	// The first case loses part of the history again after it was imported.
-	for _, stored := range (histories{{Base: 20}, {Base: 51}, {Base: 50, EventGaps: span(60, 70)}}) {
+	for _, stored := range (histories{{Base: 20}, {Base: 51}, {Base: 71, Detached: span(50, 59)}}) {
 		c := storing(histories{stored, {Base: 1}})
 		kill(c, 1)
-		c.AcceptedLoss.BlocksBelow = 50
+		c.BlocksLostBelow = 50
 		if _, missing := detectMissingHistory(c); !missing {
 			t.Errorf("no warning for %+v", stored)
 		}
-		if loss, err := PermanentLoss(c); err == nil {
-			t.Errorf("%+v is considered permanent while a member is down", loss)
+		if below, err := PermanentLoss(c); err == nil {
+			t.Errorf("the loss below block %d is considered permanent while a member is down", below)
 		}
 	}
 }
@@ -179,13 +175,12 @@ func TestMissingHistoryBlocksNothing(t *testing.T) {
 }
 
 func TestBackfillNotes(t *testing.T) {
-	complete := api.StoredHistory{Base: 1, OldestEvents: 1}
+	complete := api.StoredHistory{Base: 1}
 	for name, x := range map[string]struct {
 		local, other api.StoredHistory
 		want         string
 	}{
-		"only the gap":       {api.StoredHistory{Base: 51, Detached: span(1, 40), EventGaps: span(41, 50)}, complete, "remaining: 10"},
-		"only events":        {api.StoredHistory{Base: 1, EventGaps: span(41, 45)}, complete, "remaining: 5"},
+		"only the gap":       {api.StoredHistory{Base: 51, Detached: span(1, 40)}, complete, "remaining: 10"},
 		"only the retention": {api.StoredHistory{Base: 50, RetainsFrom: 1, RetentionMs: dayMs}, api.StoredHistory{Base: 1, RetainsFrom: 30, RetentionMs: dayMs}, "remaining: 20"},
 		"only what exists":   {api.StoredHistory{Base: 50}, pruned(43), "remaining: 7"},
 		"a permanent gap":    {api.StoredHistory{Base: 50, Detached: span(1, 40)}, pruned(50), "lacks blocks 41 to 49"},
@@ -203,24 +198,22 @@ func TestBackfillNotes(t *testing.T) {
 	}
 }
 
-func TestMayBackfillEvents(t *testing.T) {
-	eventsFrom := func(h block.Height) api.StoredHistory {
-		return api.StoredHistory{Base: 1, OldestEvents: h, EventGaps: []api.HeightRange{{From: 1, To: h - 1}}}
-	}
-	for name, test := range map[string]struct {
-		member      api.StoredHistory
-		alive, want bool
+func TestMayBackfill(t *testing.T) {
+	local := api.StoredHistory{Base: 50, Detached: span(1, 10)}
+	for name, x := range map[string]struct {
+		other      api.StoredHistory
+		down, want bool
 	}{
-		"the member lacks the same events":  {eventsFrom(50), true, false},
-		"the member is down":                {eventsFrom(50), false, true},
-		"the member stores older events":    {eventsFrom(20), true, true},
-		"the chain emitted no older events": {api.StoredHistory{Base: 1, OldestEvents: 50}, true, true},
+		"the other lacks the same blocks": {other: api.StoredHistory{Base: 50}},
+		"the other is down":               {other: api.StoredHistory{Base: 50}, down: true, want: true},
+		"the other has part of the gap":   {other: api.StoredHistory{Base: 20}, want: true},
+		"the other's blocks cannot link":  {other: api.StoredHistory{Base: 50, Detached: span(1, 48)}},
 	} {
-		c := api.Cluster{Members: []api.ClusterMember{
-			{ID: "node1", Alive: true, NodeReport: api.NodeReport{Height: 99, StoredHistory: eventsFrom(50)}},
-			{ID: "node2", Alive: test.alive, NodeReport: api.NodeReport{Height: 99, StoredHistory: test.member}},
-		}}
-		if got := MayBackfillEvents(&c, eventsFrom(50)); got != test.want {
+		c := storing(histories{local, x.other})
+		if x.down {
+			kill(c, 1)
+		}
+		if got := MayBackfill(c, local); got != x.want {
 			t.Errorf("%s: got %t", name, got)
 		}
 	}

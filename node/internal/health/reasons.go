@@ -291,8 +291,8 @@ var reasonInfos = []reasonInfo{
 	},
 	{
 		reason: api.ReasonHistoryMissing,
-		cause: "For 10 s, no responding member has stored some of the blocks or events within the retention period, " +
-			"so clients cannot look up their receipts. This does not change the verdict.",
+		cause: "For 10 s, no responding member has stored some of the blocks within the retention period, so " +
+			"clients cannot look up their receipts. This does not change the verdict.",
 		advice: "Start any member that is down, or import the missing blocks with `baton block import`. If no copy " +
 			"survives, run `baton block accept-loss`.",
 		guide: "TROUBLESHOOTING.md#missing-history",

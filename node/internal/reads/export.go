@@ -9,7 +9,6 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/merkle"
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/internal/archive"
 	"github.com/baton-ha/baton/raftify/pkg/wait"
@@ -64,7 +63,7 @@ func (s *throttledStore) Node(id merkle.NodeID) ([]byte, error) {
 }
 
 // ExportHistory writes the final blocks of a range with their events, see [archive.ExportHistory].
-func (r *Reader) ExportHistory(ctx context.Context, w io.Writer, blocks api.HeightRange) error {
+func (r *Reader) ExportHistory(ctx context.Context, w io.Writer, blocks block.HeightRange) error {
 	defer r.cfg.Final.HoldBlocks()()
 	err := archive.ExportHistory(ctx, w, r.cfg.Store, r.Signers(), blocks.From, blocks.To)
 	r.cfg.Repairer.Report(err) // start repairing any corruption, so that the next export succeeds

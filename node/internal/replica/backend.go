@@ -291,14 +291,6 @@ func (r *Replica) Receipt(ctx context.Context, hash block.Hash) (api.Receipt, bo
 	return r.Backend.Receipt(ctx, hash)
 }
 
-// Events implements server.EventSource. A replica on a dead fork serves no events.
-func (r *Replica) Events(ctx context.Context, h block.Height) (*block.Events, error) {
-	if err := r.CheckFork(); err != nil {
-		return nil, err
-	}
-	return r.Backend.Events(ctx, h)
-}
-
 // UpgradeStatus fetches the upgrade status from a processor.
 func (r *Replica) UpgradeStatus(ctx context.Context) (api.Upgrade, error) {
 	u, err := r.upstream.txs.Upgrade(ctx) // the timeout of upstream.reads is too short for this request

@@ -39,6 +39,5 @@
 //
 // Freshness depends on the processors that respond: a processor that lies about the latest height can keep a replica
 // behind, but cannot make it serve an incorrect block. A receipt that only the processors store is served if its block
-// can be verified. After a snapshot install, the events of older blocks take some time to arrive, and requests for
-// them get 503 until then.
+// can be verified.
 package replica

@@ -3,13 +3,11 @@ package replica_test
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"net/http"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/api"
@@ -49,12 +47,6 @@ func TestUpstreamWithGap(t *testing.T) {
 		if a, err := p.Receipt(ctx, url, peerapi.ReceiptQuery{Tx: block.Hash{1}}); err != nil || a.Base != base || !a.QueriedPeers {
 			t.Errorf("unknown receipt: %+v, %v", a, err)
 		}
-		if _, err := p.Events(ctx, url, lost); !errors.Is(err, blockstore.ErrNoEvents) {
-			t.Errorf("lost events: %v", err)
-		}
-		if _, err := p.Events(ctx, url, base); err == nil || errors.Is(err, blockstore.ErrNoEvents) {
-			t.Errorf("events that the replica has not backfilled: %v", err)
-		}
 		if e, err := p.Extent(ctx, url, lost); err != nil || e.Base != base {
 			t.Errorf("lost block: %+v, %v", e, err)
 		}
@@ -64,8 +56,9 @@ func TestUpstreamWithGap(t *testing.T) {
 	})
 }
 
-// TestExpiredEvents verifies that a replica does not wait for events that it has pruned, even if a processor is down.
-func TestExpiredEvents(t *testing.T) {
+// TestEventsOfPrunedBlock verifies that a replica with a short retention period serves the events of an old receipt,
+// which it fetches with the block. Without a processor, it reports that they are unavailable rather than gone.
+func TestEventsOfPrunedBlock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newCluster(t, 1)
 		cfg := w.config("replica1")
@@ -82,7 +75,6 @@ func TestExpiredEvents(t *testing.T) {
 			w.pay()
 		}
 		w.until("the block is pruned", func() bool { return r.Base().Store.Base() > want.Height })
-		want.Events = ""
 		if got, _, err := r.Receipt(t.Context(), tx.Hash()); err != nil || got != want {
 			t.Errorf("lookup: %+v, %v", got, err)
 		}
@@ -90,8 +82,8 @@ func TestExpiredEvents(t *testing.T) {
 			t.Errorf("resend: %+v, %v", got, err)
 		}
 		w.Stop(0)
-		if _, err := r.Events(t.Context(), want.Height); !client.IsCode(err, api.CodeNotFound) {
-			t.Errorf("events: %v", err)
+		if _, err := r.Final(t.Context(), want.Height); !client.IsCode(err, api.CodeUnavailable) {
+			t.Errorf("without a processor: %v", err)
 		}
 	})
 }

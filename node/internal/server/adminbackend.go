@@ -69,7 +69,7 @@ type Exporter interface {
 
 // Importer imports old blocks.
 type Importer interface {
-	// ImportHistory reads a history file (see [Backups.ExportHistory]), and adds the blocks and events that precede the
+	// ImportHistory reads a history file (see [Backups.ExportHistory]), and adds the blocks that precede the
 	// oldest block that the node serves.
 	ImportHistory(ctx context.Context, r io.Reader) (adminapi.ImportedHistory, error)
 }

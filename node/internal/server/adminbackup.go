@@ -7,7 +7,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/internal/adminapi"
 )
 
@@ -20,7 +20,7 @@ type Backups interface {
 	ExportState(ctx context.Context, w io.Writer) error
 	// ExportHistory writes a range of final blocks in the history format of package archive. If the range is larger
 	// than 32 MiB, it writes only the most recent 32 MiB.
-	ExportHistory(ctx context.Context, w io.Writer, blocks api.HeightRange) error
+	ExportHistory(ctx context.Context, w io.Writer, blocks block.HeightRange) error
 }
 
 // getBackup handles GET /backup.
@@ -64,7 +64,7 @@ func (a *Admin) getHistory(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	return a.stream(w, func(out io.Writer) error {
-		return o.ExportHistory(r.Context(), out, api.HeightRange{From: from, To: to})
+		return o.ExportHistory(r.Context(), out, block.HeightRange{From: from, To: to})
 	})
 }
 

@@ -6,7 +6,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/apierror"
 )
@@ -25,7 +25,8 @@ type Operator interface {
 	Disable(ctx context.Context, req adminapi.DisableRequest) (adminapi.Disabled, error)
 	// AcceptLoss records that the history that no member currently stores is permanently lost, which clears the
 	// warning about it. Like Pause, it may be called on any node, and returns once a majority has stored the change.
-	AcceptLoss(ctx context.Context) (api.HistoryLoss, error)
+	// It returns the height that follows the latest missing block.
+	AcceptLoss(ctx context.Context) (block.Height, error)
 	// Bootstrap allows a new chain to start for the first time. It may be called on any node. If the request is
 	// rejected, an [*api.Error] gives the reason.
 	Bootstrap(ctx context.Context) error
@@ -92,8 +93,8 @@ func (a *Admin) postAcceptLoss(w http.ResponseWriter, r *http.Request) error {
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), adminTransferTimeout)
 	defer cancel()
-	loss, err := o.AcceptLoss(ctx)
-	return a.router.reply(w, loss, err)
+	below, err := o.AcceptLoss(ctx)
+	return a.router.reply(w, below, err)
 }
 
 // postBootstrap handles POST /bootstrap.

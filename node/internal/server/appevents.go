@@ -3,7 +3,6 @@ package server
 import (
 	"bytes"
 	"cmp"
-	"context"
 	"encoding/json"
 	"fmt"
 	"net/url"
@@ -97,17 +96,17 @@ func senderOf(tx *block.Tx) string {
 	return strings.ToLower(cmp.Or(payload.Account, payload.PublicKey))
 }
 
-// appEvents returns the application events of final block b that pass the filter, or nil if there are none.
-func (s *Server) appEvents(ctx context.Context, b *block.Block, f *eventFilter) (out *api.BlockEvents, err error) {
-	h := b.Header.Height
-	all, err := s.backend.Events(ctx, h)
-	if err != nil || all == nil {
-		return nil, err
+// appEvents returns the application events of a final block that pass the filter, or nil if there are none.
+func (s *Server) appEvents(final block.Final, f *eventFilter) (out *api.BlockEvents, err error) {
+	b, all := final.Block, final.Events
+	if all == nil {
+		return nil, nil
 	}
+	h := b.Header.Height
 	by := s.sendersOf(b)
 	for i := range all.List {
 		e := &all.List[i]
-		// The events may have come from another member, so do not trust the transaction index.
+		// This node may not have executed the block, so do not trust the transaction index.
 		if int(e.Tx) >= len(b.Txs) {
 			return nil, fmt.Errorf("event refers to transaction %d, but block %d has only %d transactions",
 				e.Tx, h, len(b.Txs))

@@ -80,20 +80,6 @@ func TestAppEvents(t *testing.T) {
 	wantError(t, "account", a, 400, api.CodeMalformed)
 }
 
-// TestAppEventsAreMissing verifies that a request for events that no member has returns 404. After a restore, for
-// example, the block of the restored state exists without its events.
-func TestAppEventsAreMissing(t *testing.T) {
-	b, _ := newShop()
-	b.eventsBase = 3
-	url := serve(t, b, nil) + "/v1/events?"
-	for _, query := range []string{"app=1&from=2", "type=sold&after=" + idOf(b.chain[1])} {
-		wantError(t, query, do(t, "GET", url+query, ""), 404, api.CodeNotFound)
-	}
-	for _, query := range []string{"from=2", "after=" + idOf(b.chain[1]), "app=1&after=" + idOf(b.chain[2])} {
-		openEvents(t, url+query, "")
-	}
-}
-
 // TestSearchForRareEventsShowsItsPosition verifies that a stream reports its position while it scans for rare events.
 // Otherwise the subscriber would time out and restart the scan forever.
 func TestSearchForRareEventsShowsItsPosition(t *testing.T) {

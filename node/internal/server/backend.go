@@ -77,8 +77,8 @@ type Submitter interface {
 type BlockReader interface {
 	// Receipt returns the receipt of a final transaction, or false if this node has none.
 	Receipt(ctx context.Context, hash block.Hash) (api.Receipt, bool, error)
-	// Final returns the final block at height h. Height 0 is the genesis block, which is unsigned. It returns
-	// [apierror.ErrNotFound] if the block has been pruned or h is above the latest final height.
+	// Final returns the final block at height h, with its events. Height 0 is the genesis block, which is unsigned. It
+	// returns [apierror.ErrNotFound] if the block has been pruned or h is above the latest final height.
 	Final(ctx context.Context, h block.Height) (block.Final, error)
 	// Signers returns the processor keys that have signed the chain's final blocks.
 	Signers() block.Signers
@@ -133,11 +133,8 @@ type MapReader interface {
 	MapEntry(ctx context.Context, name, key string, proof bool, at api.ReadAt) (api.MapEntry, error)
 }
 
-// EventSource provides past and future events.
+// EventSource notifies the server of new blocks and of changes in the cluster.
 type EventSource interface {
-	// Events returns the events that the application emitted in a final block, or nil if there are none. It returns
-	// [apierror.NotFound] if no member still stores them.
-	Events(ctx context.Context, h block.Height) (*block.Events, error)
 	// Subscribe returns a channel of future events. The node never blocks on the subscriber: it closes the channel if
 	// the subscriber falls behind, and also when ctx is done or the node stops. By the time a block event is sent,
 	// [BlockReader.Latest] returns at least that block's height.

@@ -45,8 +45,7 @@ type backend struct {
 	final       func(context.Context, block.Height) (block.Final, error)
 	query       func(ctx context.Context, path string, args url.Values, local bool) ([]byte, error)
 	events      map[block.Height]*block.Events // not changed during a test
-	slowFrom    block.Height                   // Events hangs from this height on; 0 disables
-	eventsBase  block.Height                   // no member has the events below this height
+	slowFrom    block.Height                   // Final hangs from this height on; 0 disables
 	bridges     api.Bridges
 	withdrawals []api.Withdrawal
 	ready       error
@@ -169,6 +168,16 @@ func (b *backend) Receipt(_ context.Context, hash block.Hash) (api.Receipt, bool
 }
 
 func (b *backend) Final(ctx context.Context, h block.Height) (block.Final, error) {
+	if b.slowFrom > 0 && h >= b.slowFrom {
+		<-ctx.Done()
+		return block.Final{}, ctx.Err()
+	}
+	f, err := b.finalWithoutEvents(ctx, h)
+	f.Events = b.events[h]
+	return f, err
+}
+
+func (b *backend) finalWithoutEvents(ctx context.Context, h block.Height) (block.Final, error) {
 	if b.final != nil {
 		return b.final(ctx, h)
 	}
@@ -222,17 +231,6 @@ func (b *backend) StateEntry(ctx context.Context, key []byte, local, proof bool)
 		return b.state(ctx, key, local, proof)
 	}
 	return api.StateEntry{Key: key}, nil
-}
-
-func (b *backend) Events(ctx context.Context, h block.Height) (*block.Events, error) {
-	if b.slowFrom > 0 && h >= b.slowFrom {
-		<-ctx.Done()
-		return nil, ctx.Err()
-	}
-	if h < b.eventsBase {
-		return nil, apierror.NotFound("the events are pruned")
-	}
-	return b.events[h], nil
 }
 
 func (b *backend) Bridges(context.Context, bool) (api.Bridges, error) { return b.bridges, nil }

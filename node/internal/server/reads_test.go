@@ -55,10 +55,12 @@ func TestBlock(t *testing.T) {
 	f := b.chain[1]
 	tx := f.Block.Txs[0]
 	signer := processorPub()
-	want := fmt.Sprintf(`{"height":1,"hash":"%s","parent_hash":"%s","time":1001,"chain_id":"test","genesis":"%[2]s",`+
-		`"chain_version":"1","state_root":"%s","proposer":"node1","term":3,"transactions":[{"hash":"%s",`+
-		`"payload":"{\"n\":1,\"html\":\"<&>\"}","signature":"%s"}],"signature":"%s","signer":"%x"}`+"\n",
-		f.Block.Hash(), b.chain[0].Block.Hash(), block.Hash{}, tx.Hash(), tx.Signature, f.Signature, signer[:])
+	want := fmt.Sprintf(`{"height":1,"parent_hash":"%s","time":1001,"chain_id":"test","genesis":"%[1]s",`+
+		`"chain_version":"1","state_root":"%s","events_height":%d,"events_hash":"%s","proposer":"node1","term":3,`+
+		`"hash":"%s","transactions":[{"hash":"%s","payload":"{\"n\":1,\"html\":\"<&>\"}","signature":"%s"}],`+
+		`"signature":"%s","signer":"%x"}`+"\n",
+		b.chain[0].Block.Hash(), block.Hash{}, f.Block.Header.EventsHeight, f.Block.Header.EventsHash, f.Block.Hash(),
+		tx.Hash(), tx.Signature, f.Signature, signer[:])
 	if a := do(t, "GET", base+"/v1/blocks/1", ""); a.body != want {
 		t.Errorf("got  %s\nwant %s", a.body, want)
 	}

@@ -16,9 +16,7 @@ import (
 // startPosition returns the last block that a subscriber already has, after which the stream starts. This is the block
 // given in Last-Event-ID or ?after, otherwise the block before ?from, otherwise the latest final block. The hash is
 // zero if ?from is a future height, or if the subscriber watches the cluster on a node that is on an abandoned fork.
-func (s *Server) startPosition(
-	r *http.Request, query url.Values, filtered, watched bool,
-) (p api.StreamPosition, err error) {
+func (s *Server) startPosition(r *http.Request, query url.Values, watched bool) (p api.StreamPosition, err error) {
 	ctx := r.Context()
 	if query.Has("after") && query.Has("from") {
 		return p, apierror.Malformed("the after and from parameters cannot be combined")
@@ -28,10 +26,7 @@ func (s *Server) startPosition(
 		if err := p.UnmarshalText([]byte(text)); err != nil {
 			return p, apierror.Malformed(quote(text) + " is " + err.Error())
 		}
-		if err := s.checkPosition(ctx, p); err != nil || !filtered {
-			return p, err
-		}
-		return p, s.checkNextEvents(ctx, p)
+		return p, s.checkPosition(ctx, p)
 	}
 	if !query.Has("from") {
 		status := s.backend.Status() // does not read a block, so the status page also works on a halted node
@@ -52,23 +47,7 @@ func (s *Server) startPosition(
 	if from == 0 {
 		return p, apierror.Malformed("from: must be at least 1, because block 0 has no events")
 	}
-	if p, err = s.positionAt(ctx, from-1); err != nil || !filtered {
-		return p, err
-	}
-	return p, s.checkNextEvents(ctx, p)
-}
-
-// checkNextEvents returns an error if the events of the block after p cannot be read. We check up front because, once
-// the stream has started, the server can only close it, and the subscriber would reconnect forever. Checking one block
-// is enough, because only the oldest events can be missing.
-func (s *Server) checkNextEvents(ctx context.Context, p api.StreamPosition) error {
-	if p.Height >= s.backend.Latest(ctx) {
-		return nil
-	}
-	return s.withBlockSlot(ctx, func(ctx context.Context) error {
-		_, err := s.backend.Events(ctx, p.Height+1)
-		return err
-	})
+	return s.positionAt(ctx, from-1)
 }
 
 // checkPosition returns [apierror.ChainReplaced] if p is not on the chain. On a mismatch, the node first catches up and

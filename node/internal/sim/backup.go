@@ -16,8 +16,8 @@ import (
 
 	"filippo.io/age"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node"
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/backup"
@@ -131,7 +131,7 @@ func (n backedUpNode) ExportState(ctx context.Context, w io.Writer) error {
 	return n.export(w, func(all io.Writer) error { return n.node.ExportState(ctx, all) })
 }
 
-func (n backedUpNode) ExportHistory(ctx context.Context, w io.Writer, blocks api.HeightRange) error {
+func (n backedUpNode) ExportHistory(ctx context.Context, w io.Writer, blocks block.HeightRange) error {
 	return n.export(w, func(all io.Writer) error { return n.node.ExportHistory(ctx, all, blocks) })
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/health"
@@ -20,7 +21,7 @@ func (p *testCluster) restoreWithoutHistory(a, b, c *machine) []byte {
 	p.pay(a, 45)
 	file := p.export(a, true)
 	var history bytes.Buffer
-	all := api.HeightRange{From: 1, To: a.node().Status().Height}
+	all := block.HeightRange{From: 1, To: a.node().Status().Height}
 	if err := a.node().ExportHistory(p.t.Context(), &history, all); err != nil {
 		p.t.Fatal(err)
 	}

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"time"
@@ -27,7 +28,7 @@ type blockChecker struct {
 	// last is the previous sample. durable lists the blocks that an fsync is known to have covered. A crash may undo
 	// the later writes, because signatures, backfilled blocks and a replica's blocks are written without an fsync.
 	last    storeSample
-	durable []blockstore.Range
+	durable []block.HeightRange
 	// times contains the times of the sampled final blocks that are still within the retention period, oldest first.
 	times    []blockTime
 	restores int // the disk's Restores when the latest process started
@@ -40,14 +41,14 @@ type blockTime struct {
 
 // storeSample describes a store at one instant.
 type storeSample struct {
-	signed          []blockstore.Range // in ascending order
+	signed          []block.HeightRange // in ascending order
 	tip, checkpoint block.Height
 }
 
 func sampleStore(s *blockstore.Store) storeSample {
-	read := func() []blockstore.Range {
+	read := func() []block.HeightRange {
 		last, _ := s.SignerRecord()
-		return append(s.DetachedRanges(), blockstore.Range{First: max(s.Base(), 1), Last: last})
+		return append(s.DetachedRanges(), block.HeightRange{From: max(s.Base(), 1), To: last})
 	}
 	for {
 		signed := read()
@@ -61,6 +62,7 @@ func sampleStore(s *blockstore.Store) storeSample {
 
 // attach starts checking process p, which has just opened its data directory.
 func (b *blockChecker) attach(p *process, final *execution.FinalChain, period time.Duration) {
+	p.m.checkEvents(final.Store())
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if p.isDead() {
@@ -117,8 +119,8 @@ func (b *blockChecker) checkLocked() {
 	m := b.p.m
 	m.c.highest.Store(max(m.c.highest.Load(), uint64(b.final.Height())))
 	now := sampleStore(b.final.Store())
-	expired := blockstore.Range{Last: b.retainFrom() - 1}
-	if lost := subtract(subtract(b.last.signed, expired), now.signed...); len(lost) > 0 {
+	expired := block.HeightRange{To: b.retainFrom() - 1}
+	if lost := block.NewHeightSet(b.last.signed...).Subtract(expired).Subtract(now.signed...); len(lost) > 0 {
 		m.c.reportProblem("I22: %s lost the final blocks %v, and now stores %v", m.id, lost, now.signed)
 	}
 	// The writes of a killed process no longer reach the machine's disk.
@@ -129,7 +131,22 @@ func (b *blockChecker) checkLocked() {
 		}
 		b.last = now
 	}
-	b.durable = subtract(b.durable, expired)
+	b.durable = block.NewHeightSet(b.durable...).Subtract(expired)
+}
+
+// checkEvents checks that every final block that the machine serves is stored with the events that its header commits
+// to (I22). It runs when a process starts and at the end of a run, because the store must stay open meanwhile.
+func (m *machine) checkEvents(store *blockstore.Store) {
+	last, _ := store.SignerRecord()
+	for h := max(store.Base(), 1); h <= last; h++ {
+		// Other errors are caused by pruning, a snapshot install or an injected disk fault.
+		_, err := store.Events(h)
+		if c, ok := errors.AsType[*blockstore.CorruptionError](err); ok && c.Op == blockstore.OpReadEvents &&
+			errors.Is(err, block.ErrMalformed) {
+			m.c.reportProblem("I22: %s stores final block %d without its events: %v", m.id, h, err)
+			return
+		}
+	}
 }
 
 // retainFrom returns a height from which all blocks are within the retention period. It does not ask the node, so that
@@ -146,23 +163,4 @@ func (b *blockChecker) retainFrom() block.Height {
 		b.times = b.times[1:]
 	}
 	return max(b.times[0].height, 1)
-}
-
-// subtract returns the parts of ranges that lie outside all of the removed ranges, which must be in ascending order.
-func subtract(ranges []blockstore.Range, removed ...blockstore.Range) (rest []blockstore.Range) {
-	for _, r := range ranges {
-		for _, cut := range removed {
-			if max(r.First, cut.First) > min(r.Last, cut.Last) {
-				continue
-			}
-			if r.First < cut.First {
-				rest = append(rest, blockstore.Range{First: r.First, Last: cut.First - 1})
-			}
-			r.First = cut.Last + 1
-		}
-		if r.First <= r.Last {
-			rest = append(rest, r)
-		}
-	}
-	return rest
 }

@@ -1,15 +1,15 @@
 package sim
 
 import (
-	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/baton-ha/baton/blockstore"
-	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/cockroachdb/pebble/v2"
+
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/health"
+	"github.com/baton-ha/baton/node/internal/storetest"
 )
 
 // rollingReboot takes each node down for so long that it installs a snapshot. The operator continues as soon as
@@ -77,26 +77,25 @@ func TestLossBetweenProcessesIsFound(t *testing.T) {
 	}
 }
 
-func TestSubtract(t *testing.T) {
-	const heights = 6
-	// ranges converts a bit set of heights.
-	ranges := func(set int) (all []blockstore.Range) {
-		for h := range block.Height(heights) {
-			switch n := len(all); {
-			case set>>h&1 == 0:
-			case n > 0 && all[n-1].Last == h-1:
-				all[n-1].Last = h
-			default:
-				all = append(all, blockstore.Range{First: h, Last: h})
-			}
-		}
-		return all
-	}
-	for a := range 1 << heights {
-		for b := range 1 << heights {
-			if got, want := subtract(ranges(a), ranges(b)...), ranges(a&^b); !slices.Equal(got, want) {
-				t.Fatalf("%v without %v is %v, want %v", ranges(a), ranges(b), got, want)
-			}
-		}
+// The checker reports a final block that is stored without its events.
+func TestLostEventsAreFound(t *testing.T) {
+	problems := problemsOf(t, func(p *testCluster, a, b, _ *machine) {
+		p.pay(a, 1)
+		p.await("all nodes have the blocks", p.settled())
+		final := b.node().FinalChain()
+		final.RequestCheckpoint()
+		p.await("a checkpoint covers the blocks", func() bool {
+			cp, _ := final.Store().Checkpoint()
+			return cp.Height > 0
+		})
+		p.shutDown(b)
+		// A start executes the blocks above the checkpoint again, so only an older block stays without events.
+		storetest.Edit(p.t, b.disk, dataDir, func(db *pebble.DB) error {
+			return db.DeleteRange([]byte("e"), []byte("f"), pebble.Sync)
+		})
+		p.answering(b)
+	})
+	if !strings.Contains(problems, "without its events") {
+		t.Errorf("want a violation of I22, got %q", problems)
 	}
 }

@@ -124,7 +124,12 @@ func Run(o Options) (*Report, error) {
 			c.heights())
 	}
 	if c.plan.SlowBackfill && c.plan.Retention == 0 && !c.waitUntil(recoveryLimit, c.backfilled) {
-		recovered.Fail("I22: a node still lacks old blocks or events %v after the last fault", recoveryLimit)
+		recovered.Fail("I22: a node still lacks old blocks %v after the last fault", recoveryLimit)
+	}
+	for _, m := range c.all() {
+		if s := m.server(); s != nil {
+			m.checkEvents(s.FinalChain().Store())
+		}
 	}
 	c.calendar.freeze()
 	streams := c.checkSubscribers(ctx, subscribers)

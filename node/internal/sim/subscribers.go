@@ -194,13 +194,12 @@ func (c *cluster) survivingChain(ctx context.Context) (chain []survivingBlock, e
 	st := n.State()
 	var previous block.Hash // hash of the most recent event list
 	for h := range st.Height() {
-		f, errBlock := n.Final(ctx, h+1)
-		events, errEvents := n.Events(ctx, h+1)
-		if err := errors.Join(errBlock, errEvents); err != nil {
+		f, err := n.Final(ctx, h+1)
+		if err != nil {
 			return nil, err
 		}
 		b := survivingBlock{position: api.NewBlockEvent(f.Block).Position()}
-		if events != nil {
+		if events := f.Events; events != nil {
 			if events.Previous != previous {
 				return nil, fmt.Errorf("events are missing below block %d", h+1)
 			}

@@ -10,9 +10,9 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/apierror"
-	"github.com/baton-ha/baton/node/internal/catchup/repair"
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/execution"
+	"github.com/baton-ha/baton/node/internal/lookup"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 	"github.com/baton-ha/baton/raftify/core"
 )
@@ -278,7 +278,7 @@ func TestReceiptOfAnOldVersion(t *testing.T) {
 		t.Errorf("with the receipt on another member: %+v, %v", r, err)
 	}
 	for cause, want := range map[error]*api.Error{
-		repair.ErrReceiptGone: apierror.ReceiptGone(), repair.ErrHistoryUnavailable: apierror.UnknownOutcome(),
+		lookup.ErrReceiptGone: apierror.ReceiptGone(), lookup.ErrHistoryUnavailable: apierror.UnknownOutcome(),
 		nil: apierror.BadNonce(1),
 	} {
 		b.receipts = func(block.Hash) (api.Receipt, bool, error) { return api.Receipt{}, false, cause }

@@ -68,7 +68,7 @@ type Chain interface {
 	HashAt(h block.Height) (block.Hash, error)
 }
 
-// History looks up the receipts of final transactions; see [repair.History]. LookupLocal is local, whereas
+// History looks up the receipts of final transactions; see [lookup.History]. LookupLocal is local, whereas
 // ReceiptOfUsedNonce also queries other members.
 type History interface {
 	LookupLocal(tx block.Hash) (r api.Receipt, found bool, base block.Height, err error)

@@ -38,9 +38,10 @@ func TestBridgeStatus(t *testing.T) {
 func TestUnknownOutcomeAdvice(t *testing.T) {
 	d := deployBridge(t, "--delay", "0s")
 	b := ledger.Bridges(d.g)[0]
-	hash, err := (&api.Header{ChainID: d.g.ChainID, ChainVersion: d.g.ChainVersion, TxRoot: block.TxRoot(nil)}).Hash()
+	fields := api.HeaderFields{ChainID: d.g.ChainID, ChainVersion: d.g.ChainVersion}
+	hash, err := (&api.Header{HeaderFields: fields, TxRoot: block.TxRoot(nil)}).Hash()
 	noError(t, err)
-	genesis := api.Block{ChainID: d.g.ChainID, ChainVersion: d.g.ChainVersion, Hash: hash}
+	genesis := api.Block{HeaderFields: fields, Hash: hash}
 	url := clitest.Serve(t, func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case "/v1/bridges":

@@ -226,7 +226,9 @@ func (t *testChain) build(txs []*chain.Tx, answered func(error)) (*chain.State, 
 	}
 	h := b.Header.Height
 	hash := b.Hash()
-	t.store.Enqueue(blockstore.Batch{Append: []*block.Block{b}}, nil)
+	t.store.Enqueue(blockstore.Batch{
+		Append: []*block.Block{b}, Results: []block.Result{{Height: h, Events: next.Events()}},
+	}, nil)
 	t.store.Enqueue(blockstore.Batch{
 		Commit: &blockstore.Commit{Height: h, Hash: hash, CTerm: 1, From: h},
 		Signed: []blockstore.Signed{{Height: h, Hash: hash, Signature: block.Sign(t.proc, hash)}}, NoSync: true,

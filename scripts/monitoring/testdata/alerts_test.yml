@@ -97,7 +97,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: baton, severity: warning}
             exp_annotations:
-              summary: "No member of baton stores some blocks or events within the retention period"
+              summary: "No member of baton stores some blocks within the retention period"
               description: "Run `baton status` to see which blocks are missing, and import them from a backup."
               runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonhistorymissing"
       - {alertname: BatonHistoryMissing, eval_time: 11m}

@@ -1,7 +1,7 @@
 import { accountOf } from './accounts.js';
 import { getReceipt } from './batch.js';
 import { digest, utf8 } from './bytes.js';
-import { UnavailableError, check, hasCode } from './errors.js';
+import { UnavailableError, check, hasCode, verifying } from './errors.js';
 import { type EventOptions, EventStream } from './events.js';
 import { pause, readText, withTimeout } from './http.js';
 import { parse, stringify } from './json.js';
@@ -133,7 +133,8 @@ export class Client<A extends Application = Untyped> {
   /**
    * Sends a signed transaction to the nodes until the witnesses agree on a receipt or a refusal, and verifies that the
    * signed block contains the transaction. It is safe to call again at any time, because the chain executes a
-   * transaction at most once. Concurrent calls share requests, but each has its own outcome, signal and timeout.
+   * transaction at most once. Concurrent calls share requests, but each has its own outcome, signal and timeout. The
+   * receipt's events rely on the witnesses; use `receipt` to verify them against the block.
    *
    * On timeout it throws an UnknownOutcomeError, or an UnavailableError if the transaction was not sent to any node.
    */
@@ -151,15 +152,23 @@ export class Client<A extends Application = Untyped> {
   }
 
   /**
-   * Returns a receipt after verifying that the signed block contains the transaction. The error code not_found does not
-   * prove that the transaction has failed: its block may have been pruned.
+   * Returns a receipt after verifying that the signed block contains the transaction, and that the transaction emitted
+   * exactly the receipt's events. The error code not_found does not prove that the transaction has failed: its block
+   * may have been pruned.
    */
   receipt(hash: string, options?: CallOptions): Promise<Receipt<A>> {
     return this.#call(options, async (signal) => {
       check(/^[0-9a-f]{64}$/i.test(hash), 'a hash must be 64 hex digits');
       const receipt = await this.#agreeOnReceipt(hash.toLowerCase(), signal);
-      await checkInBlock(receipt, await this.#verifier.block(receipt.height, signal), this.#nodes);
-      return receipt;
+      const [witness] = this.#nodes.order;
+      const block = await this.#verifier.block(receipt.height, signal);
+      await checkInBlock(receipt, block, this.#nodes);
+      const events = await this.#verifier.transactionEvents(block, receipt.index, signal);
+      await verifying(witness, () => {
+        const shown = receipt.events.map(({ type, fields }) => ({ type, fields }));
+        check(receiptKey(shown) === receiptKey(events), "the receipt's events differ from the block's events");
+      });
+      return { ...receipt, events: events as EventOf<A>[] };
     });
   }
 

@@ -1,14 +1,14 @@
 // The event stream. Events form a hash chain: the hash of each block's events covers the hash of the preceding events,
-// and the state contains the latest hash. A single state proof therefore verifies all events since the previous proof,
-// and shows that none is missing.
+// and both the state and the block header contain the latest hash. A single state proof therefore verifies all events
+// since the previous proof, and shows that none is missing.
 import { accountOf } from './accounts.js';
 import { zeroHash } from './bytes.js';
-import { check, hasCode, outcomeOf, UnavailableError, VerificationError, verifying } from './errors.js';
+import { ApiError, check, hasCode, outcomeOf, UnavailableError, VerificationError, verifying } from './errors.js';
 import { type Frame, badCertificate, childSignal, pause, withTimeout } from './http.js';
 import { parseKeepingSource, sourceOf } from './json.js';
 import { type Nodes, backoffMs } from './nodes.js';
 import { ChainReplacedError, PositionHistory, heightOf, isPosition } from './position.js';
-import { type BlockEvents, eventsHash } from './proofs.js';
+import { type BlockEvents, eventsHash, hasEvents } from './proofs.js';
 import type { EventLocation } from './types.js';
 import type { LatestEvents, Verifier } from './verifier.js';
 
@@ -192,32 +192,44 @@ export class EventStream {
     const certificateFailure = new Promise<never>((_, reject) => {
       this.nodes.request(`${node}/healthz`, signal).catch((e) => badCertificate(e) && reject(e));
     });
-    return Promise.race([this.#provenStart(height, after, signal), certificateFailure]);
+    return Promise.race([this.#provenStart(node, height, after, signal), certificateFailure]);
   }
 
   /**
    * Returns the starting cursor with the hash of the events up to `height`, or up to the latest block if `height` is
    * undefined. Without that hash, a node could omit the first events unnoticed.
    */
-  async #provenStart(height: number | undefined, id: string | undefined, signal: AbortSignal): Promise<Cursor> {
+  async #provenStart(
+    first: string,
+    height: number | undefined,
+    id: string | undefined,
+    signal: AbortSignal,
+  ): Promise<Cursor> {
     const latest = await this.verifier.latestEvents(signal);
     if (height === undefined || (!id && height >= latest.height)) return cursorAt(latest);
-    const [hash] = await this.nodes.agree<string>(
-      {
-        send: async (node, signal) => {
-          // No timeout, because agree() hedges.
-          const frames = this.nodes.frames(eventsAfter(node, { height, id }), signal, () => Infinity);
-          if (height < latest.height) return (await blocksOf(node, frames).next()).value!.previous_hash;
-          await frames.next(); // throws unless the node accepts the position
-          return latest.hash;
-        },
-        history: true,
-        key: JSON.stringify,
-        refuted: () => true,
-      },
-      signal,
-    );
+    if (height >= latest.height) {
+      // The proof supplies the hash, so the witnesses only need to accept the position. No timeout: agree() hedges.
+      const send = (node: string, signal: AbortSignal) =>
+        this.nodes.frames(eventsAfter(node, { height, id }), signal, () => Infinity).next();
+      await this.nodes.agree({ history: true, send }, signal);
+      return { height, hash: latest.hash, id };
+    }
+    // A block that a recovery has discarded is still validly signed. The stream then fails to reach the proof and
+    // starts again, so each attempt must ask a different node first.
+    const send = (node: string, signal: AbortSignal) => this.#provenHashAt(node, height, id, signal);
+    const [hash] = await this.nodes.agree({ single: true, history: true, first, send }, signal);
     return { height, hash, id };
+  }
+
+  /**
+   * Returns the hash of the events up to `height`, according to a signed header from one node. It uses the header of
+   * the next block, because a stream can start at the oldest block that has not been pruned.
+   */
+  async #provenHashAt(node: string, height: number, id: string | undefined, signal: AbortSignal): Promise<string> {
+    const next = await this.verifier.blockFrom(node, height + 1, signal);
+    if (id && id !== `${height}-${next.parent_hash}`)
+      throw new ApiError(410, 'chain_replaced', `block ${id} is not on the chain`);
+    return hasEvents(next) ? (await this.verifier.eventsFrom(node, next, signal)).previous_hash : next.events_hash;
   }
 
   /**

@@ -3,6 +3,8 @@
 import { ApiError, check } from './errors.js';
 
 export const maxResponseChars = 16 << 20;
+/** One line of a stream contains all events of a block, which take about 35 MiB if the block is full of tiny events. */
+const maxEventChars = 64 << 20;
 
 /** Calls `run` with a signal that is aborted when `parent` is aborted, after `ms`, or when `run` finishes. */
 export async function withTimeout<T>(
@@ -137,7 +139,7 @@ export async function* frames(
     const lines = chunk.value.split('\n');
     lines[0] = rest + lines[0];
     rest = lines.pop()!;
-    check(rest.length <= maxResponseChars, 'an event is too large');
+    check(rest.length <= maxEventChars, 'an event is too large');
     for (const line of lines) {
       const field = /^(id|event|data): ?/.exec(line);
       if (field) frame[field[1] as keyof Frame] = line.slice(field[0].length); // nodes never split data across lines

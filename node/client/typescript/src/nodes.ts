@@ -49,6 +49,8 @@ export interface NodeRequest<T> {
   key?(value: T): string;
   /** Accept a single successful reply. A refusal still requires the usual number of witnesses. */
   single?: boolean;
+  /** The node to ask first, instead of the most recent witness. */
+  first?: string;
   /** Give up once every node has been asked and they disagree, instead of asking them again. */
   once?: boolean;
   /**
@@ -187,7 +189,8 @@ export class Nodes {
   /** Returns what `agree` would return or throw for each request. Only undecided requests are sent again. */
   async agreeOnEach<T>(req: NodeRequestBatch<T>, parent: AbortSignal): Promise<PromiseSettledResult<T[]>[]> {
     const { signal, end } = childSignal(parent);
-    const targets: Target[] = this.order.map((node) => ({ node, tries: 0, sentAt: 0, elapsedMs: 0, readyAt: 0 }));
+    const order = req.first ? [...new Set([req.first, ...this.order])] : this.order;
+    const targets: Target[] = order.map((node) => ({ node, tries: 0, sentAt: 0, elapsedMs: 0, readyAt: 0 }));
     const tallies = req.transactions.map(
       (transaction, index): Tally<T> => ({ index, transaction, replies: new Map(), attempted: false, unrefused: 0 }),
     );

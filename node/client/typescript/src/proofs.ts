@@ -1,6 +1,6 @@
 // Verifies blocks, state proofs and events, as described in node/docs/PROOFS.md. These functions send no requests. On
 // failure they throw an Error that describes the problem.
-import { Reader, digest, hex, join, sized, uint, unhex } from './bytes.js';
+import { Reader, digest, hex, join, sized, uint, unhex, zeroHash } from './bytes.js';
 import { check } from './errors.js';
 import { sourceOf } from './json.js';
 import { verify } from './keys.js';
@@ -26,7 +26,13 @@ export interface BlockEvents {
 }
 
 function headerHash(h: FullHeader): string {
-  const layout = h.height === 0 ? [uint(1, 1)] : [uint(1, 2), unhex(h.genesis, 32)];
+  // The hash of block 0 does not cover these fields, so a node could put anything into them.
+  const zeros = h.genesis === zeroHash && h.events_height === 0 && h.events_hash === zeroHash;
+  check(h.height !== 0 || zeros, 'block 0 contains values that its hash does not cover');
+  const layout =
+    h.height === 0
+      ? [uint(1, 1)]
+      : [uint(1, 2), unhex(h.genesis, 32), uint(8, h.events_height), unhex(h.events_hash, 32)];
   check(Number.isSafeInteger(h.time), 'the block time is not an integer');
   return digest([
     'baton/header/v1\n',
@@ -56,6 +62,8 @@ export async function verifyHeader(header: FullHeader, signature: string, signer
   check(signed, `block ${header.height} is not signed by the processor`);
   return hash;
 }
+
+export const hasEvents = (header: Header): boolean => header.height > 0 && header.events_height === header.height;
 
 export async function verifyBlock(block: Block, signers: Signers): Promise<void> {
   const parts = block.transactions.flatMap((tx) => {

@@ -152,6 +152,12 @@ export interface Header {
   time: number;
   chain_version: string;
   state_root: string;
+  /**
+   * The height of the latest block, up to and including this block, that emitted events, and the hash of those events.
+   * Both are zero until the chain's first event.
+   */
+  events_height: number;
+  events_hash: string;
   proposer: string;
   term: number;
 }

@@ -2,12 +2,22 @@
 // that the chain is known to have reached.
 import { Reader, hex, utf8, zeroHash } from './bytes.js';
 import { check, verifying } from './errors.js';
-import { stringify } from './json.js';
+import { parseKeepingSource, stringify } from './json.js';
 import { verifyMapEntry } from './maps.js';
 import type { Nodes } from './nodes.js';
-import { accountKey, checkAccount, decodeAccount, verifyBlock, verifyProof } from './proofs.js';
+import { heightOf, isPosition } from './position.js';
+import {
+  type BlockEvents,
+  accountKey,
+  checkAccount,
+  decodeAccount,
+  eventsHash,
+  hasEvents,
+  verifyBlock,
+  verifyProof,
+} from './proofs.js';
 import { type Rotation, Signers } from './signers.js';
-import type { Account, Block, MapEntry, MapKey, StateEntry, Trust } from './types.js';
+import type { Account, Block, MapEntry, MapKey, Receipt, StateEntry, Trust } from './types.js';
 
 /** If the key list is older than this, it is refreshed before a block is verified. */
 const keyRefreshMs = 60_000;
@@ -151,24 +161,49 @@ export class Verifier {
 
   async block(height: number, signal: AbortSignal): Promise<Block> {
     if (performance.now() - this.#keysReadAt > keyRefreshMs) await this.latestEvents(signal);
-    const [block] = await this.#nodes.agree(
-      {
-        single: true,
-        history: true,
-        send: async (node, signal) => {
-          const shown: Block = await this.#nodes.getJSON(`${node}/v1/blocks/${height}`, signal, maxBlockChars);
-          // The key may have been rotated, so refresh the key list.
-          if (height > 0 && shown?.signer !== this.#signers!.at(height)) await this.latestEvents(signal);
-          await verifying(node, () => {
-            check(shown.height === height, `the node returned block ${shown.height} instead of block ${height}`);
-            return verifyBlock(shown, this.#signers!);
-          });
-          return shown;
-        },
-      },
-      signal,
-    );
+    const send = (node: string, signal: AbortSignal) => this.blockFrom(node, height, signal);
+    const [block] = await this.#nodes.agree({ single: true, history: true, send }, signal);
     if (height > this.#height && block.signer === this.#signers!.at(height)) this.#height = height;
     return block;
+  }
+
+  /** Fetches a block from one node and verifies it. The caller must have fetched a proof recently, for its key list. */
+  async blockFrom(node: string, height: number, signal: AbortSignal): Promise<Block> {
+    const shown: Block = await this.#nodes.getJSON(`${node}/v1/blocks/${height}`, signal, maxBlockChars);
+    // The key may have been rotated, so refresh the key list.
+    if (height > 0 && shown?.signer !== this.#signers!.at(height)) await this.latestEvents(signal);
+    await verifying(node, () => {
+      check(shown.height === height, `the node returned block ${shown.height} instead of block ${height}`);
+      return verifyBlock(shown, this.#signers!);
+    });
+    return shown;
+  }
+
+  /** Returns the events that the transaction at `index` of a verified block emitted. */
+  async transactionEvents(block: Block, index: number, signal: AbortSignal): Promise<Receipt['events']> {
+    if (!hasEvents(block)) return [];
+    const send = (node: string, signal: AbortSignal) => this.eventsFrom(node, block, signal);
+    const [{ events }] = await this.#nodes.agree({ single: true, history: true, send }, signal);
+    return events.filter((e) => e.index === index).map(({ type, fields }) => ({ type, fields: { ...fields } }));
+  }
+
+  /**
+   * Fetches the events of a verified block from one node, and checks them against the block's header. The block must
+   * have events. `time` and `tx` in the result are not verified. The caller must abort `signal` to close the request.
+   */
+  async eventsFrom(node: string, block: Block, signal: AbortSignal): Promise<BlockEvents> {
+    // No timeout, because agree() hedges.
+    const frames = this.#nodes.frames(`${node}/v1/events?app=1&from=${block.height}`, signal, () => Infinity);
+    for (;;) {
+      const { id, event, data } = (await frames.next()).value;
+      // Skip heartbeats, unless their position shows that the node has passed the block.
+      if (event !== 'app' && !(isPosition(id) && heightOf(id) >= block.height)) continue;
+      return verifying(node, () => {
+        check(event === 'app', `the node omitted the events of block ${block.height}`);
+        const shown: BlockEvents = parseKeepingSource(data!);
+        check(eventsHash(shown) === block.events_hash, `the events do not match block ${block.height}`);
+        return shown;
+      });
+    }
   }
 }

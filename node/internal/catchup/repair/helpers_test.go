@@ -12,7 +12,6 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/storetest"
 )
 
@@ -60,12 +59,11 @@ func until(t *testing.T, what string, ok func() bool) {
 	}
 }
 
-// fakeNode provides a Repairer with the local chain and the peers. Tests can replace fetch and events.
+// fakeNode provides a Repairer with the local chain and the peers. Tests can replace fetch.
 type fakeNode struct {
 	*blockstore.Store
 	blocks []*block.Block
 	fetch  func(context.Context, block.Height) (block.Final, error)
-	events func() (*block.Events, error)
 }
 
 // newFakeNode returns a fakeNode whose peer serves all blocks.
@@ -81,19 +79,9 @@ func (w *fakeNode) repairer() *Repairer {
 	return r
 }
 
-func (w *fakeNode) MakeGenesis() (*block.Block, error)         { return w.blocks[0], nil }
-func (w *fakeNode) Height() block.Height                       { return block.Height(len(w.blocks) - 1) }
-func (w *fakeNode) StoredHeight() block.Height                 { return w.Height() }
-func (w *fakeNode) Events(block.Height) (*block.Events, error) { return w.events() }
-
-func (w *fakeNode) Receipt(tx block.Hash) (api.Receipt, bool, error) {
-	height, index, ok, err := w.Lookup(tx)
-	return api.Receipt{Hash: tx, Height: height, Index: index}, ok, err
-}
-
-func (w *fakeNode) Block(ctx context.Context, h block.Height) (block.Final, error) {
-	return w.fetch(ctx, h)
-}
+func (w *fakeNode) MakeGenesis() (*block.Block, error) { return w.blocks[0], nil }
+func (w *fakeNode) Height() block.Height               { return block.Height(len(w.blocks) - 1) }
+func (w *fakeNode) StoredHeight() block.Height         { return w.Height() }
 
 func (w *fakeNode) FetchBlockHedged(ctx context.Context, h block.Height) (block.Final, error) {
 	return w.fetch(ctx, h)

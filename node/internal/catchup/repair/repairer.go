@@ -1,13 +1,12 @@
-// Package repair detects and repairs corruption in a node's stored chain, and looks up old blocks and receipts that
-// only other nodes still store.
+// Package repair detects and repairs corruption in a node's stored chain.
 //
 //	Repairer   repairs corrupt blocks in the committed chain (PROTOCOL R25)
 //	Scrubber   slowly reads all stored data, to find corruption before the data is needed
-//	History    looks up blocks and receipts, first locally and then on the other members
 //
 // A corrupt block is rewritten from its remaining intact records or from a peer's copy. A replacement is accepted only
-// if its hash matches the parent hash recorded in the block above it. A corrupt signature is fetched from another
-// member, and if every member has lost it, the leader signs the block again.
+// if its hash matches the parent hash recorded in the block above it. Corrupt events are replaced from a peer's copy of
+// the block. A corrupt signature is fetched from another member, and if every member has lost it, the leader signs the
+// block again.
 //
 // This package does not repair corrupt state. Instead, the node stops and rebuilds the state by re-executing its
 // blocks on the next start.
@@ -27,7 +26,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/internal/archive"
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
@@ -59,14 +58,10 @@ type Chain interface {
 	StoredHeight() block.Height
 	Signers() block.Signers
 	Final(h block.Height) (block.Final, error)
-	Receipt(tx block.Hash) (api.Receipt, bool, error)
-	Events(h block.Height) (*block.Events, error)
 }
 
 // BlockFetcher fetches final blocks from peers and verifies their signatures. See statesync.Client.
 type BlockFetcher interface {
-	// Block fetches a block subject to the peers' sync rate limits, because any client can trigger such a request.
-	Block(ctx context.Context, h block.Height) (block.Final, error)
 	// FetchBlockHedged fetches a block as quickly as possible, for callers that cannot proceed without it.
 	FetchBlockHedged(ctx context.Context, h block.Height) (block.Final, error)
 }
@@ -82,8 +77,22 @@ type Members interface {
 	Signature(ctx context.Context, h block.Height, hash block.Hash, signers block.Signers) (block.Signature, error)
 }
 
-// errUnsigned is returned when a repair leaves a final block intact but its signature is still missing.
-var errUnsigned = errors.New("block signature is missing")
+var (
+	// errUnsigned is returned when a repair leaves a final block intact but its signature is still missing.
+	errUnsigned = errors.New("block signature is missing")
+	// errEventsLost is returned when a repair leaves a block intact but its events are still corrupt.
+	errEventsLost = errors.New("no peer supplied the block's events")
+)
+
+// isIncomplete reports whether a repair obtained the block itself, but not its signature or its events.
+func isIncomplete(err error) bool {
+	return errors.Is(err, errUnsigned) || errors.Is(err, errEventsLost)
+}
+
+func isEventsCorruption(err error) bool {
+	corruption, ok := errors.AsType[*blockstore.CorruptionError](err)
+	return ok && corruption.Op == blockstore.OpReadEvents
+}
 
 // Repairer repairs corrupt blocks in the committed chain. Uncommitted blocks are left to the replication protocol.
 // Create a Repairer with New. Its methods are safe for concurrent use.
@@ -261,7 +270,7 @@ func (r *Repairer) repair(ctx context.Context, h block.Height) error {
 		want, err = store.TrustedHash(top)
 	}
 	for ; err == nil; top-- {
-		if err = r.checkAndRepair(ctx, top, want); err != nil && !errors.Is(err, errUnsigned) || top == h {
+		if err = r.checkAndRepair(ctx, top, want); err != nil && !isIncomplete(err) || top == h {
 			break
 		}
 		want, err = store.TrustedHash(top - 1)
@@ -292,8 +301,10 @@ func (r *Repairer) checkAndRepair(ctx context.Context, h block.Height, want bloc
 	}
 	r.corruptions.Add(1)
 	f, from, err := r.findIntactCopy(ctx, h, want, b)
-	// Write the block even if no signature could be obtained, unless the signature was the only thing missing.
-	if err == nil || errors.Is(err, errUnsigned) && !errors.Is(corruption, errUnsigned) {
+	// Write an incomplete copy too, unless it lacks the very part that was found to be corrupt.
+	useless := errors.Is(err, errUnsigned) && errors.Is(corruption, errUnsigned) ||
+		errors.Is(err, errEventsLost) && isEventsCorruption(corruption)
+	if err == nil || isIncomplete(err) && !useless {
 		written, writeErr := r.storeRepairedBlock(f, want)
 		if writeErr != nil || !written {
 			return writeErr
@@ -355,8 +366,8 @@ func (r *Repairer) signers(h block.Height) *block.Signers {
 }
 
 // findIntactCopy returns an uncorrupted copy of the block, and a description of its source for the log. It uses the
-// local block b if that was readable, and otherwise the genesis file or a peer. If the error is errUnsigned, the
-// returned block is valid but lacks a verified signature.
+// local block b if that was readable, and otherwise the genesis file or a peer. If the error satisfies
+// [isIncomplete], the returned block is valid but lacks a verified signature or its events.
 func (r *Repairer) findIntactCopy(ctx context.Context, h block.Height, want block.Hash, b *block.Block) (f block.Final,
 	from string, err error,
 ) {
@@ -369,7 +380,7 @@ func (r *Repairer) findIntactCopy(ctx context.Context, h block.Height, want bloc
 		}
 		return block.Final{Block: b}, "the genesis file", nil
 	case b != nil:
-		if f, from, err = r.addSignature(ctx, b); err == nil {
+		if f, from, err = r.complete(ctx, b); err == nil {
 			return f, from, nil
 		}
 	}
@@ -388,8 +399,21 @@ func (r *Repairer) findIntactCopy(ctx context.Context, h block.Height, want bloc
 	if b == nil {
 		return f, "", fmt.Errorf("no peer supplied a copy: %w", fetchErr)
 	}
-	f, _, err = r.addSignature(ctx, b)
+	f, _, err = r.complete(ctx, b)
 	return f, "a peer", err
+}
+
+// complete adds the signature and the locally stored events to b.
+func (r *Repairer) complete(ctx context.Context, b *block.Block) (f block.Final, from string, err error) {
+	f, from, err = r.addSignature(ctx, b)
+	var eventsErr error
+	if f.Events, eventsErr = r.cfg.Store.EventsOf(&b.Header); eventsErr != nil {
+		if err != nil {
+			return f, "", fmt.Errorf("%w, and %w", err, errEventsLost)
+		}
+		return f, "", errEventsLost
+	}
+	return f, from, err
 }
 
 // addSignature pairs b with its stored signature if that is valid, and otherwise with a signature obtained from the
@@ -442,7 +466,7 @@ func (r *Repairer) RepairNow(ctx context.Context, err error) bool {
 		switch left := r.repair(ctx, corruption.Height); {
 		case left == nil:
 			return true
-		case errors.Is(left, errUnsigned): // the caller needs only the block; Run repairs the signature later
+		case isIncomplete(left): // the caller needs only the block; Run repairs the signature and the events later
 			return r.Report(err)
 		case !wait.Sleep(ctx, repairRetryDelay):
 			return false
@@ -466,24 +490,16 @@ func (r *Repairer) Final(ctx context.Context, h block.Height) (block.Final, erro
 	return block.Final{}, corruptDataError()
 }
 
-// ClientError converts corruption errors and ErrHistoryUnavailable into a 503 error for the client, and returns other
-// errors unchanged. For a corruption error it also schedules the repair.
+// ClientError converts a corruption error into a 503 error for the client, and schedules the repair. It returns other
+// errors unchanged.
 func (r *Repairer) ClientError(err error) error {
-	switch {
-	case r.Report(err):
+	if r.Report(err) {
 		return corruptDataError()
-	case errors.Is(err, ErrHistoryUnavailable):
-		return unavailableError(
-			"the requested history is unavailable, because the nodes that may store it are not responding or are " +
-				"still backfilling; try again later")
 	}
 	return err
 }
 
 func corruptDataError() error {
-	return unavailableError("the requested data is corrupt on this node and is being repaired; retry on another node")
-}
-
-func unavailableError(message string) error {
-	return &api.Error{Status: 503, Code: api.CodeUnavailable, RetryAfter: time.Second, Message: message}
+	return apierror.Unavailable(
+		"the requested data is corrupt on this node and is being repaired; retry on another node")
 }

@@ -141,3 +141,43 @@ func TestStateLost(t *testing.T) {
 		t.Error("the node is told twice")
 	}
 }
+
+// blockOnlyMembers supplies blocks and signatures, but no events, like members that have not stored the signature yet.
+type blockOnlyMembers []*block.Block
+
+func (m blockOnlyMembers) Block(_ context.Context, h block.Height, _ block.Hash) *block.Block {
+	return m[h]
+}
+
+func (m blockOnlyMembers) Signature(_ context.Context, h block.Height, _ block.Hash, _ block.Signers) (block.Signature, error) {
+	return storetest.Final(m[h]).Signature, nil
+}
+
+// TestBlockIsRepairedWithoutItsEvents verifies that lost events do not hold up a caller that needs only the block, and
+// that intact events survive the repair of their block.
+func TestBlockIsRepairedWithoutItsEvents(t *testing.T) {
+	const withEvents, withoutEvents = 2, 4
+	blocks := storetest.Chain(5)
+	s := corrupt(t, blocks, func(db *pebble.DB) error {
+		return errors.Join(overwrite(db, record('b', withEvents)), overwrite(db, record('b', withoutEvents)),
+			overwrite(db, record('e', withoutEvents)))
+	})
+	w := newFakeNode(s, blocks)
+	w.fetch = func(context.Context, block.Height) (block.Final, error) { return block.Final{}, errNoPeer }
+	r := w.repairer()
+	r.SetMembers(blockOnlyMembers(blocks))
+	for _, h := range []block.Height{withEvents, withoutEvents} {
+		if _, err := s.Block(h); !r.RepairNow(t.Context(), err) {
+			t.Errorf("block %d was not repaired: %v", h, r.Failure())
+		}
+		if _, err := s.Block(h); err != nil {
+			t.Error(err)
+		}
+		if _, err := s.Final(h); blockstore.IsCorruption(err) != (h == withoutEvents) {
+			t.Errorf("block %d with its events: %v", h, err)
+		}
+	}
+	if r.RepairCount() != 1 || !errors.Is(r.Failure(), errEventsLost) {
+		t.Errorf("%d blocks count as repaired, and the failure is %v", r.RepairCount(), r.Failure())
+	}
+}

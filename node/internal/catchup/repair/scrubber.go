@@ -158,7 +158,7 @@ func (s *Scrubber) awaitNextBlock(ctx context.Context) bool {
 		if h >= base {
 			return true
 		}
-		if detached := s.store.DetachedRanges(); base == previous || len(detached) == 0 || h < detached[0].First {
+		if detached := s.store.DetachedRanges(); base == previous || len(detached) == 0 || h < detached[0].From {
 			return h >= s.store.Base() // the backfill may have just finished
 		}
 		previous = base
@@ -200,7 +200,8 @@ func (s *Scrubber) scrubBlock(ctx context.Context, h block.Height, want block.Ha
 	s.reportError(err) // queue the block, so that the Repairer retries long before the next pass
 	size := blockCost
 	if b, err := s.store.Block(h); err == nil && b.Hash() == want {
-		parent, size = b.Header.Parent, size+b.Size()
+		events, _ := s.store.EventsOf(&b.Header) // corrupt events were reported above
+		parent, size = b.Header.Parent, size+b.Size()+events.Size()
 	}
 	s.throttle(ctx, size)
 	return parent, err

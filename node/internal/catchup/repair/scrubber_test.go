@@ -265,3 +265,33 @@ func TestScrubAcrossInstall(t *testing.T) {
 		})
 	}
 }
+
+// TestScrubRepairsEvents changes the events of one block and deletes those of another. Both the full check and the
+// sequential scan of old blocks must notice, and a repair must not claim success until a peer supplies the events.
+func TestScrubRepairsEvents(t *testing.T) {
+	const changed, deleted = 4, 10
+	blocks := storetest.Chain(20)
+	for name, recent := range map[string]block.Height{"full check": recentBlocks, "scan": 1} {
+		t.Run(name, func(t *testing.T) {
+			s := corrupt(t, blocks, func(db *pebble.DB) error {
+				forged := storetest.Events(blocks[changed])
+				forged.List[0].Type = "forged"
+				return errors.Join(db.Set(record('e', changed), forged.Encode(), pebble.Sync),
+					db.Delete(record('e', deleted), pebble.Sync))
+			})
+			w := newFakeNode(s, blocks)
+			fromPeer, r := w.fetch, w.repairer()
+			scrubber := NewScrubber(settings.Scrub{BytesPerSecond: 1 << 30}, r, blocks[0].Hash())
+			scrubber.recent = recent
+
+			w.fetch = func(context.Context, block.Height) (block.Final, error) { return block.Final{}, errNoPeer }
+			if err := scrubber.RunPass(t.Context()); !errors.Is(err, errEventsLost) || r.RepairCount() != 0 {
+				t.Errorf("without a peer: %d blocks repaired, %v", r.RepairCount(), err)
+			}
+			w.fetch = fromPeer
+			if err := scrubber.RunPass(t.Context()); err != nil || r.RepairCount() != 2 || !intact(s, blocks) {
+				t.Errorf("with a peer: %d blocks repaired, %v", r.RepairCount(), err)
+			}
+		})
+	}
+}

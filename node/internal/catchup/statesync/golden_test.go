@@ -16,8 +16,6 @@ var update = flag.Bool("update", false, "rewrite the recorded messages in testda
 // (PROTOCOL U11).
 func TestGoldenMessages(t *testing.T) {
 	tip := someHeader(9)
-	b := block.New(someHeader(3).Header, []*block.Tx{block.SignTx(processor, []byte("hello"))})
-	events := &block.Events{Height: 3, List: []block.Event{{Tx: 1, Type: "sold", Fields: []byte(`{"a":1}`)}}}
 	header := tip.Header
 	state, err := merkle.Empty(nil).Update([]merkle.Change{
 		{Key: []byte("a/1"), Value: []byte("one")},
@@ -37,7 +35,7 @@ func TestGoldenMessages(t *testing.T) {
 	root := state.Root()
 	golden.Check(t, "testdata/messages.golden", *update, []golden.Entry{
 		{Name: "paths", Bytes: []byte(strings.Join([]string{
-			ALPN, pathStates, pathState, pathNodes, pathBlocks, pathHeaders, pathEvents, pathRepair, headerNext,
+			ALPN, pathStates, pathState, pathNodes, pathBlocks, pathHeaders, pathRepair, headerNext,
 			headerCluster,
 		}, " "))},
 		{Name: "states", Bytes: (&stateList{
@@ -45,9 +43,8 @@ func TestGoldenMessages(t *testing.T) {
 			list: []signedHeader{someHeader(8), someHeader(7)},
 		}).encode()},
 		{Name: "no-states", Bytes: (&stateList{chainID: "test", genesis: block.Hash{1}}).encode()},
-		{Name: "block", Bytes: appendFinalBlock(nil, block.Final{Block: b, Signature: block.Signature{7}, CTerm: 5})},
+		{Name: "block", Bytes: appendFinalBlock(nil, someFinal())},
 		{Name: "header", Bytes: appendFrame(nil, header.Encode())},
-		{Name: "events", Bytes: appendEvents(nil, events)},
 		{Name: "state-nodes", Bytes: nodes},
 		{Name: "state-root", Bytes: root[:]},
 		{Name: "position", Bytes: []byte(position{0, 9, 15}.String())},

@@ -28,10 +28,12 @@ func public(k ed25519.PrivateKey) ed25519.PublicKey { return k.Public().(ed25519
 
 // chainFixture is a test chain, together with the stores of the nodes that hold it.
 type chainFixture struct {
-	tb     testing.TB
-	chain  string
-	blocks []*block.Block
-	nodes  []*nodeStore
+	tb       testing.TB
+	chain    string
+	blocks   []*block.Block
+	emit     []block.Event // the events of each block that add appends
+	extraTxs []*block.Tx   // added to each block that add appends
+	nodes    []*nodeStore
 }
 
 type nodeStore struct {
@@ -77,7 +79,13 @@ func (w *chainFixture) add(changes []merkle.Change, save ...int) *block.Block {
 		n.m = m.Freeze()
 		head.StateRoot = n.m.Root()
 	}
-	b := block.New(head, []*block.Tx{block.SignTx(otherKey, binary.BigEndian.AppendUint64(nil, uint64(head.Height)))})
+	var events *block.Events
+	if w.emit != nil {
+		events = &block.Events{Height: head.Height, Previous: head.EventsHash, List: w.emit}
+		head.EventsHeight, head.EventsHash = head.Height, events.Hash()
+	}
+	txs := []*block.Tx{block.SignTx(otherKey, binary.BigEndian.AppendUint64(nil, uint64(head.Height)))}
+	b := block.New(head, append(txs, w.extraTxs...))
 	w.blocks = append(w.blocks, b)
 	for _, n := range w.nodes {
 		storetest.Write(w.tb, n.store, blockstore.Batch{
@@ -85,6 +93,7 @@ func (w *chainFixture) add(changes []merkle.Change, save ...int) *block.Block {
 				Height: head.Height, Hash: b.Hash(), CTerm: 3,
 				From: head.Height,
 			},
+			Results: []block.Result{{Height: head.Height, Events: events}},
 			Signed: []blockstore.Signed{{
 				Height: head.Height, Hash: b.Hash(),
 				Signature: block.Sign(processor, b.Hash()),
@@ -228,20 +237,26 @@ func rewritten(
 	t *testing.T, w *chainFixture, at block.Height, change func(b *block.Block, sig *block.Signature) *block.Block,
 ) http.Handler {
 	t.Helper()
-	return tampered(w.server(0), pathBlocks, func(rw http.ResponseWriter, _ *http.Request, status int, body []byte) {
+	return rewrittenFinal(t, w, at, func(f *block.Final) { f.Block = change(f.Block, &f.Signature) })
+}
+
+// rewrittenFinal is like rewritten, but can also change the block's events.
+func rewrittenFinal(t *testing.T, w *chainFixture, at block.Height, change func(*block.Final)) http.Handler {
+	t.Helper()
+	return tampered(w.server(0), pathBlocks, func(rw http.ResponseWriter, r *http.Request, status int, body []byte) {
 		var out []byte
 		for f := newFrameReader(bytes.NewReader(body)); status == http.StatusOK; {
 			frame, err := f.next(block.MaxBlockBytes)
 			if err != nil {
 				break
 			}
-			final, err := decodeFinalBlock(frame)
+			final, err := decodeFinalBlock(frame, r.URL.Query().Has("events"))
 			if err != nil {
 				t.Error(err)
 				return
 			}
 			if final.Block.Header.Height == at {
-				final.Block = change(final.Block, &final.Signature)
+				change(&final)
 			}
 			out = appendFinalBlock(out, final)
 		}

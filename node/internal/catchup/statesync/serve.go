@@ -246,6 +246,7 @@ func (s *Server) serveBlocks(r *http.Request, _ http.Header, buf []byte) (reply,
 	if err != nil {
 		return reply{}, err
 	}
+	omitEvents := r.URL.Query().Get("events") == "0"
 	for h := from; h <= to && r.Context().Err() == nil; h++ {
 		f, err := s.cfg.Chain.Final(h)
 		if errors.Is(err, blockstore.ErrNotFinal) || errors.Is(err, blockstore.ErrPruned) {
@@ -254,7 +255,10 @@ func (s *Server) serveBlocks(r *http.Request, _ http.Header, buf []byte) (reply,
 		if err != nil {
 			return reply{}, err
 		}
-		if len(buf) > 0 && len(buf)+f.Block.Size()+finalTrailerBytes > chunkBytes {
+		if omitEvents {
+			f.Events = nil
+		}
+		if len(buf) > 0 && len(buf)+4+finalFrameBytes(f) > chunkBytes {
 			break
 		}
 		buf = appendFinalBlock(buf, f)
@@ -303,7 +307,7 @@ func (s *Server) serveHeaders(r *http.Request, _ http.Header, buf []byte) (reply
 		to = min(to, tip.Height)
 	}
 	read := 0
-	for h := from; h <= to && r.Context().Err() == nil && len(buf) < chunkBytes-maxHeaderBytes &&
+	for h := from; h <= to && r.Context().Err() == nil && len(buf) < chunkBytes-block.MaxHeaderBytes &&
 		read < maxHeaderScanBytes; h++ {
 		b, err := s.cfg.Store.Block(h)
 		if errors.Is(err, blockstore.ErrPruned) {

@@ -51,12 +51,21 @@ func FuzzStates(f *testing.F) {
 	})
 }
 
+// someFinal returns a final block with one transaction and one event.
+func someFinal() block.Final {
+	header, events := someHeader(3).Header, &block.Events{Height: 3, List: sold}
+	header.Genesis, header.EventsHeight, header.EventsHash = block.Hash{1}, 3, events.Hash()
+	b := block.New(header, []*block.Tx{block.SignTx(processor, []byte("hello"))})
+	return block.Final{Block: b, Signature: block.Signature{7}, Events: events, CTerm: 5}
+}
+
 func FuzzFinal(f *testing.F) {
-	b := block.New(someHeader(3).Header, []*block.Tx{block.SignTx(processor, []byte("hello"))})
-	frame := appendFinalBlock(nil, block.Final{Block: b, Signature: block.Signature{7}, CTerm: 5})
-	f.Add(frame[4:])
-	f.Fuzz(func(t *testing.T, data []byte) {
-		final, err := decodeFinalBlock(data)
+	seed := someFinal()
+	f.Add(appendFinalBlock(nil, seed)[4:], false)
+	seed.Events = nil
+	f.Add(appendFinalBlock(nil, seed)[4:], true)
+	f.Fuzz(func(t *testing.T, data []byte, omitEvents bool) {
+		final, err := decodeFinalBlock(data, omitEvents)
 		if err != nil {
 			if !errors.Is(err, errMalformed) {
 				t.Fatal(err)

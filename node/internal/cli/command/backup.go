@@ -16,7 +16,6 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/config/settings"
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/admin"
 	"github.com/baton-ha/baton/node/internal/adminapi"
@@ -193,7 +192,7 @@ func (n *backupNode) ExportState(ctx context.Context, w io.Writer) error {
 	return n.download(ctx, w, "/backup/state")
 }
 
-func (n *backupNode) ExportHistory(ctx context.Context, w io.Writer, blocks api.HeightRange) error {
+func (n *backupNode) ExportHistory(ctx context.Context, w io.Writer, blocks block.HeightRange) error {
 	return n.download(ctx, w, fmt.Sprintf("/history?from=%d&to=%d", blocks.From, blocks.To))
 }
 

@@ -25,8 +25,7 @@ func newBlockExportCmd(p *Program) *cobra.Command {
 			"stderr.\n\n" +
 			"A node that has not finished its backfill stores old blocks below a gap. To export them, stop the\n" +
 			"node and give their first height with --from. With --history, the file contains all final blocks\n" +
-			"of a stopped node and their events, so that you can import them into a running node that\n" +
-			"lacks them.",
+			"of a stopped node, so that you can import them into a running node that lacks them.",
 		Example: "  baton block export --config /etc/baton/config.json --out chain.export",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			dir, err := directory.open()
@@ -55,7 +54,7 @@ func newBlockExportCmd(p *Program) *cobra.Command {
 		"first height (default: the oldest stored block, or with --state the latest stored state)")
 	cmd.Flags().Uint64Var((*uint64)(&r.To), "to", 0, "last height (default: the latest final block)")
 	cmd.Flags().BoolVar(&r.State, "state", false, "start the export from a stored state")
-	cmd.Flags().BoolVar(&history, "history", false, "export blocks and events for import into a running node")
+	cmd.Flags().BoolVar(&history, "history", false, "export blocks for import into a running node")
 	cmd.MarkFlagsMutuallyExclusive("state", "history")
 	flagset.AddJSON(cmd, &asJSON)
 	return withProgress(cmd)

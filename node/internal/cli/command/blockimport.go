@@ -35,7 +35,7 @@ func newBlockImportCmd(p *Program) *cobra.Command {
 			"the chain's first application version, the file must start from a stored state. If there is no\n" +
 			"cluster left to join, use `baton recover start --from` instead.\n\n" +
 			"Given the output of `baton backup blocks` or `baton block export --history`, import adds older\n" +
-			"blocks and events to a running node, as far back as their hashes link to its oldest block.\n" +
+			"blocks to a running node, as far back as their hashes link to its oldest block.\n" +
 			"If that node is a processor, the other nodes then fetch them from it.\n\n" +
 			"If an import is interrupted, run it again to resume.",
 		Example: "  baton block import --config /etc/baton/config.json --in chain.export",

@@ -396,10 +396,11 @@ func TestBlockVerify(t *testing.T) {
 	term := uint64(1)
 	done := make(chan error, 1)
 	store.Enqueue(blockstore.Batch{
-		Append: []*block.Block{genesis, first.Block},
-		Synced: &term,
-		Commit: &blockstore.Commit{Height: 1, Hash: first.Block.Hash(), CTerm: 1, From: 1},
-		Signed: []blockstore.Signed{{Height: 1, Hash: first.Block.Hash(), Signature: first.Signature}},
+		Append:  []*block.Block{genesis, first.Block},
+		Results: []block.Result{{Height: 1, Events: first.Events}},
+		Synced:  &term,
+		Commit:  &blockstore.Commit{Height: 1, Hash: first.Block.Hash(), CTerm: 1, From: 1},
+		Signed:  []blockstore.Signed{{Height: 1, Hash: first.Block.Hash(), Signature: first.Signature}},
 	}, func(err error) { done <- err })
 	if err := <-done; err != nil {
 		t.Fatal(err)

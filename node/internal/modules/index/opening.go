@@ -10,6 +10,7 @@ import (
 	"math/big"
 	"slices"
 
+	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/apierror"
@@ -107,7 +108,7 @@ func (j *blockJob) tryInitialize(ctx context.Context) error {
 	j.waitingFor.Store(&waitingFor)
 	if waitingFor == "" {
 		err := j.initialize(ctx, first)
-		if !isEventsMissing(err) { // otherwise a snapshot has left a gap, which the node has yet to backfill
+		if !errors.Is(err, blockstore.ErrPruned) { // otherwise a snapshot has left a gap, which is yet to be backfilled
 			return err
 		}
 	}

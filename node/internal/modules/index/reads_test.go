@@ -114,7 +114,8 @@ func TestReads(t *testing.T) {
 		blocks, err := x.api.Blocks(ctx, 0, 10)
 		w.must(err)
 		for _, b := range blocks {
-			last := slices.IndexFunc(append(blocks, &client.Block{Time: b.Time + 1}), func(later *client.Block) bool {
+			end := &client.Block{HeaderFields: api.HeaderFields{Time: b.Time + 1}}
+			last := slices.IndexFunc(append(blocks, end), func(later *client.Block) bool {
 				return later.Time > b.Time
 			}) - 1
 			if got, err := x.api.BalancesAt(ctx, key("bob"), api.PointInTime{Time: &b.Time}); err != nil ||

@@ -24,7 +24,7 @@ func history(t *testing.T, payments int) (blocks []*client.Block, j journal) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		b := &client.Block{Height: block.Height(i + 1), Hash: block.Hash{1, byte(i)}}
+		b := &client.Block{HeaderFields: api.HeaderFields{Height: block.Height(i + 1)}, Hash: block.Hash{1, byte(i)}}
 		b.Transactions = []api.Tx{{Hash: tx.Hash(), Payload: string(tx.Payload)}}
 		blocks = append(blocks, b)
 		j = append(j, entry{Time: time.Unix(int64(i), 0), Payment: p, Receipt: receipt{tx.Hash(), b.Hash, b.Height, 0}})

@@ -3,7 +3,6 @@ package peerapi
 import (
 	"fmt"
 
-	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
@@ -23,7 +22,7 @@ type Extent struct {
 	// Base and Height are the first and last blocks that the node serves.
 	Base, Height block.Height
 	// Detached lists the ranges that the node can serve once it has backfilled the gaps above them.
-	Detached []blockstore.Range
+	Detached []block.HeightRange
 }
 
 // ReceiptResponse is the response to a ReceiptQuery. If Found is false, the transaction is not in any block from Base
@@ -78,7 +77,7 @@ func encodeReceipt(a ReceiptResponse) []byte {
 		uint64(r.Height), uint64(r.Index), r.BlockHash[:],
 	}
 	for _, detached := range a.Detached {
-		values = append(values, uint64(detached.First), uint64(detached.Last))
+		values = append(values, uint64(detached.From), uint64(detached.To))
 	}
 	return encode(values...)
 }
@@ -91,7 +90,7 @@ func decodeReceipt(b []byte, tx block.Hash) (a ReceiptResponse, err error) {
 	a.Receipt = api.Receipt{Hash: tx, Height: block.Height(d.Uint()), Index: uint32(min(d.Uint(), 1<<32-1))}
 	d.Fixed(a.Receipt.BlockHash[:])
 	for i := receiptFields; i < fields && d.Err() == nil; i += 2 {
-		a.Detached = append(a.Detached, blockstore.Range{First: block.Height(d.Uint()), Last: block.Height(d.Uint())})
+		a.Detached = append(a.Detached, block.HeightRange{From: block.Height(d.Uint()), To: block.Height(d.Uint())})
 	}
 	if err := d.End(); err != nil {
 		return ReceiptResponse{}, err

@@ -26,14 +26,14 @@ type Node struct {
 	c *Cluster
 }
 
-// FullHistoryHolders returns the set of member IDs that store all blocks and all events, according to the node's
-// cluster status. The set is empty if the node does not respond.
+// FullHistoryHolders returns the set of member IDs that store all blocks, according to the node's cluster status.
+// The set is empty if the node does not respond.
 func (n *Node) FullHistoryHolders(ctx context.Context) map[string]bool {
 	var c api.Cluster
 	_ = n.GetJSON(ctx, 5*time.Second, "/v1/cluster", &c) // on error, c lists no members
 	holders := map[string]bool{}
 	for _, m := range c.Members {
-		if m.Base == 1 && len(m.EventGaps) == 0 {
+		if m.Base == 1 {
 			holders[m.ID] = true
 		}
 	}

@@ -80,7 +80,7 @@ func (w *World) awaitDiskExit(ctx context.Context, n *cluster.Node) {
 // postponed, so that other faults can interrupt a long backfill.
 const historyTimeout = 30 * time.Second
 
-// waitForHistory waits until a majority of the cluster, not counting the victim, stores all old blocks and events.
+// waitForHistory waits until a majority of the cluster, not counting the victim, stores all old blocks.
 // Operators must do the same before replacing a disk. A new node installs a snapshot first and fetches older blocks
 // later, so replacing several disks in a row could otherwise destroy the last copy of a block.
 func (w *World) waitForHistory(ctx context.Context, victim int) error {

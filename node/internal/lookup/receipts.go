@@ -1,4 +1,4 @@
-package repair
+package lookup
 
 import (
 	"context"
@@ -42,7 +42,7 @@ func (h *History) ReceiptOfUsedNonce(
 	}
 	local, err := h.search(tx)
 	if err != nil {
-		h.repairer.Report(err)
+		h.cfg.Repairer.Report(err)
 		return api.Receipt{}, false, fmt.Errorf("%w: %w", ErrHistoryUnavailable, err)
 	}
 	if local.Found || h.searchedAllAbove(extents{local.Extent}, unusedAt) {
@@ -76,13 +76,13 @@ func (h *History) ServeReceipt(ctx context.Context, q peerapi.ReceiptQuery) (pee
 	if err == nil && !a.Found && a.Base > 1 && q.Nonce != nil {
 		a.Conflict, err = h.findConflict(ctx, q, a.Extent)
 	}
-	return a, h.repairer.ClientError(err)
+	return a, h.cfg.Repairer.ClientError(err)
 }
 
 // mayBeForked reports whether this processor stores blocks but has never adopted a leader's chain. The blocks may have
 // been imported from a dead fork, so they prove nothing.
 func (h *History) mayBeForked() bool {
-	return h.repairer.chain.Height() > 0 && h.repairer.cfg.Store.SyncedTerm() == 0
+	return h.cfg.Chain.Height() > 0 && h.cfg.Store.SyncedTerm() == 0
 }
 
 // search looks up a transaction in this node's final blocks, and reports which blocks it has searched.
@@ -90,14 +90,14 @@ func (h *History) search(tx block.Hash) (peerapi.ReceiptResponse, error) {
 	for {
 		// Read the extent first, because the lookup may miss blocks that are added while it runs.
 		local := h.extent()
-		rec, found, err := h.repairer.chain.Receipt(tx)
+		rec, found, err := h.cfg.Chain.Receipt(tx)
 		switch {
 		case err != nil:
 			return peerapi.ReceiptResponse{}, err
 		case found:
 			local.Height = max(local.Height, rec.Height)
 			return peerapi.ReceiptResponse{Extent: local, Receipt: rec, Found: true}, nil
-		case h.repairer.cfg.Store.Base() <= local.Base && rec.Height < local.Base:
+		case h.cfg.Store.Base() <= local.Base && rec.Height < local.Base:
 			return peerapi.ReceiptResponse{Extent: local}, nil
 		}
 		// Pruning or a snapshot install raised the base during the lookup. If a backfill has already lowered it again,
@@ -121,7 +121,7 @@ func (h *History) findConflict(ctx context.Context, q peerapi.ReceiptQuery, loca
 	use, found, err := h.nonces.find(ctx, *q.Nonce, local.Base, local.Height)
 	switch {
 	case !found:
-		h.repairer.Report(err)
+		h.cfg.Repairer.Report(err)
 		return false, err
 	case use.tx != hashPrefix(q.Tx[:]):
 		return true, nil
@@ -148,11 +148,11 @@ func (h *History) queryPeers(ctx context.Context, q peerapi.ReceiptQuery, local 
 		peerapi.ReceiptResponse
 		err error
 	}
-	others := h.remote.IDs()
+	others := h.cfg.Remote.IDs()
 	results := make(chan result, len(others))
 	for _, id := range others {
 		wg.Go(func() {
-			a, err := h.remote.Receipt(ctx, id, q)
+			a, err := h.cfg.Remote.Receipt(ctx, id, q)
 			results <- result{a, err}
 		})
 	}
@@ -160,7 +160,7 @@ func (h *History) queryPeers(ctx context.Context, q peerapi.ReceiptQuery, local 
 	for range others {
 		a := <-results
 		if a.err != nil {
-			h.repairer.cfg.Logger.Debug().Err(a.err).Stringer("tx", q.Tx).Msg("failed to fetch receipt from member")
+			h.cfg.Logger.Debug().Err(a.err).Stringer("tx", q.Tx).Msg("failed to fetch receipt from member")
 			silent = true
 			continue
 		}

@@ -1,15 +1,18 @@
-package repair
+package lookup
 
 import (
 	"context"
 	"errors"
+	"reflect"
 	"testing"
 
+	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/catchup/repair"
 	"github.com/baton-ha/baton/node/internal/storetest"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 )
@@ -49,8 +52,7 @@ func TestRemoteReceipt(t *testing.T) {
 		"one is behind a gap": {responses{"node2": cut, "node3": searched(1, 2)}, false, ErrReceiptGone},
 		"nobody replies":      {nil, false, ErrHistoryUnavailable},
 	} {
-		h := NewHistory(&members{ids: []string{"node2", "node3"}, receipts: test.responses},
-			newFakeNode(s, blocks).repairer())
+		h := newFakeNode(s, blocks).history(twoMembers(test.responses))
 		rec, ok, err := h.Receipt(t.Context(), tx)
 		if ok != test.want || !errors.Is(err, test.err) || ok && rec != found.Receipt {
 			t.Errorf("%s: %+v, %v, %v", name, rec, ok, err)
@@ -74,7 +76,7 @@ func TestRemoteBlock(t *testing.T) {
 		return storetest.Final(blocks[h]), fetchErr
 	}
 	others := &members{ids: []string{"node2"}}
-	h := NewHistory(others, w.repairer())
+	h := w.history(others)
 	for height := block.Height(1); height <= 8; height++ {
 		if f, err := h.Final(t.Context(), height); err != nil || f.Block.Hash() != blocks[height].Hash() {
 			t.Errorf("block %d: %v", height, err)
@@ -82,7 +84,7 @@ func TestRemoteBlock(t *testing.T) {
 	}
 	fetchErr = errNoPeer
 	if _, err := h.Final(t.Context(), 2); !errors.Is(err, ErrHistoryUnavailable) ||
-		!isUnavailable(w.repairer().ClientError(err)) {
+		!isUnavailable(h.ClientError(err)) {
 		t.Errorf("no peer has it: %v", err)
 	}
 	others.ids = nil
@@ -91,65 +93,113 @@ func TestRemoteBlock(t *testing.T) {
 	}
 }
 
-// TestRemoteEvents verifies that events that are missing locally are fetched from any member that has them. They are
-// reported as gone only if every member says that it lacks them.
-func TestRemoteEvents(t *testing.T) {
-	blocks := storetest.Chain(2)
-	s := storetest.Open(t, vfs.NewMem())
-	some := &block.Events{Height: 1}
+// TestEvents verifies that events are read locally if possible, and otherwise from a peer's copy of the block.
+func TestEvents(t *testing.T) {
+	blocks := storetest.Chain(10)
+	s := pruned(t, blocks[:9], 5)
 	for name, test := range map[string]struct {
-		local     error
-		responses map[string]error // nil means that the member returns some
-		want      *block.Events
-		err       error
+		height   block.Height
+		fetchErr error
+		want     error
 	}{
-		"here":         {want: some},
-		"damaged here": {local: errNoPeer, err: errNoPeer},
-		"the second has it": {
-			local: blockstore.ErrNoEvents, responses: map[string]error{"node2": errNoPeer, "node3": nil},
-			want: some,
-		},
-		"pruned here":        {local: blockstore.ErrPruned, responses: map[string]error{"node2": nil}, want: some},
-		"not final here yet": {local: blockstore.ErrNotFinal, responses: map[string]error{"node2": nil}, want: some},
-		"gone everywhere": {
-			local:     blockstore.ErrPruned,
-			responses: map[string]error{"node2": blockstore.ErrNoEvents, "node3": blockstore.ErrNoEvents},
-			err:       ErrEventsGone,
-		},
-		"not imported yet": {
-			local:     blockstore.ErrNoEvents,
-			responses: map[string]error{"node2": blockstore.ErrNoEvents, "node3": blockstore.ErrNoEvents},
-			err:       ErrEventsGone,
-		},
-		"one does not reply": {
-			local:     blockstore.ErrPruned,
-			responses: map[string]error{"node2": errNoPeer, "node3": blockstore.ErrNoEvents}, err: ErrHistoryUnavailable,
-		},
+		"stored here":                 {6, errNoPeer, nil},
+		"stored here, without events": {7, errNoPeer, nil},
+		"pruned here":                 {2, nil, nil},
+		"pruned here, without events": {3, nil, nil},
+		"not final here yet":          {10, nil, nil},
+		"not final on any peer":       {10, blockstore.ErrNotFound, ErrHistoryUnavailable},
+		"pruned everywhere":           {2, blockstore.ErrNotFound, blockstore.ErrPruned},
+		"no peer responds":            {2, errNoPeer, ErrHistoryUnavailable},
 	} {
-		resp := func(err error) (*block.Events, error) {
-			if err != nil {
-				return nil, err
-			}
-			return some, nil
+		n := newFakeNode(s, blocks[:9])
+		n.fetch = func(_ context.Context, h block.Height) (block.Final, error) {
+			return storetest.Final(blocks[h]), test.fetchErr
 		}
-		w := newFakeNode(s, blocks)
-		w.events = func() (*block.Events, error) { return resp(test.local) }
-		h := NewHistory(&members{
-			ids:      []string{"node2", "node3"},
-			receipts: responses{"node2": searched(1, 2), "node3": searched(1, 2)},
-			events:   func(id string) (*block.Events, error) { return resp(test.responses[id]) },
-		}, w.repairer())
-		if got, err := h.Events(t.Context(), 1); got != test.want || !errors.Is(err, test.err) {
-			t.Errorf("%s: %+v %v", name, got, err)
+		h := n.history(twoMembers(responses{"node2": searched(5, 8), "node3": searched(5, 8)}))
+		got, err := h.Events(t.Context(), test.height)
+		if !errors.Is(err, test.want) || err == nil && !reflect.DeepEqual(got, storetest.Events(blocks[test.height])) {
+			t.Errorf("%s: got %+v, %v, want error %v", name, got, err, test.want)
 		}
 	}
+}
+
+// TestCorruptEventsComeFromAPeer verifies that a lost record is never mistaken for a block without events.
+func TestCorruptEventsComeFromAPeer(t *testing.T) {
+	blocks, fs := storetest.Chain(3), vfs.NewMem()
+	s := storetest.Open(t, fs)
+	storetest.WriteChain(t, s, blocks)
+	if err := s.Close(); err != nil {
+		t.Fatal(err)
+	}
+	storetest.Edit(t, fs, storetest.Dir, func(db *pebble.DB) error {
+		return db.DeleteRange([]byte("e"), []byte("f"), pebble.Sync) // all events
+	})
+	n := newFakeNode(storetest.Open(t, fs), blocks)
+	h := n.history(twoMembers(nil))
+	if got, err := h.Events(t.Context(), 2); err != nil || !reflect.DeepEqual(got, storetest.Events(blocks[2])) {
+		t.Errorf("with a peer: %+v, %v", got, err)
+	}
+	n.fetch = func(context.Context, block.Height) (block.Final, error) { return block.Final{}, errNoPeer }
+	if got, err := h.Events(t.Context(), 2); !isUnavailable(err) {
+		t.Errorf("without a peer: %+v, %v", got, err)
+	}
+}
+
+var errNoPeer = errors.New("no peer is connected")
+
+func isUnavailable(err error) bool {
+	e, ok := errors.AsType[*api.Error](err)
+	return ok && e.Code == api.CodeUnavailable
+}
+
+// fakeNode provides a History with the local chain, and with peers that serve all blocks. Tests can replace fetch.
+type fakeNode struct {
+	*blockstore.Store
+	height block.Height
+	fetch  func(context.Context, block.Height) (block.Final, error)
+}
+
+func newFakeNode(s *blockstore.Store, blocks []*block.Block) *fakeNode {
+	return &fakeNode{
+		Store: s, height: block.Height(len(blocks) - 1),
+		fetch: func(_ context.Context, h block.Height) (block.Final, error) { return storetest.Final(blocks[h]), nil },
+	}
+}
+
+func (n *fakeNode) history(others Remote) *History {
+	r := repair.New(repair.Config{Store: n.Store})
+	r.Connect(n, n)
+	return NewHistory(Config{Store: n.Store, Chain: n, Repairer: r, Remote: others, Blocks: n})
+}
+
+func (n *fakeNode) Height() block.Height       { return n.height }
+func (n *fakeNode) StoredHeight() block.Height { return n.height }
+func (*fakeNode) Signers() block.Signers       { return block.Signers{} }
+
+func (n *fakeNode) Events(h block.Height) (*block.Events, error) {
+	if h > n.height {
+		return nil, blockstore.ErrNotFinal
+	}
+	return n.Store.Events(h)
+}
+
+func (n *fakeNode) Receipt(tx block.Hash) (api.Receipt, bool, error) {
+	height, index, ok, err := n.Lookup(tx)
+	return api.Receipt{Hash: tx, Height: height, Index: index}, ok, err
+}
+
+func (n *fakeNode) Block(ctx context.Context, h block.Height) (block.Final, error) {
+	return n.fetch(ctx, h)
+}
+
+func (n *fakeNode) FetchBlockHedged(ctx context.Context, h block.Height) (block.Final, error) {
+	return n.fetch(ctx, h)
 }
 
 // members simulates the other members. A member without an entry in receipts does not respond.
 type members struct {
 	ids      []string
 	receipts responses
-	events   func(id string) (*block.Events, error)
 }
 
 func (m *members) IDs() []string { return m.ids }
@@ -159,10 +209,6 @@ func (m *members) Receipt(_ context.Context, id string, _ peerapi.ReceiptQuery) 
 		return a, nil
 	}
 	return peerapi.ReceiptResponse{}, errNoPeer
-}
-
-func (m *members) Events(_ context.Context, id string, _ block.Height) (*block.Events, error) {
-	return m.events(id)
 }
 
 func (m *members) Extent(ctx context.Context, id string, _ block.Height) (peerapi.Extent, error) {

@@ -1,4 +1,4 @@
-package repair
+package lookup
 
 import (
 	"context"
@@ -12,6 +12,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/catchup/repair"
 	"github.com/baton-ha/baton/node/internal/storetest"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 )
@@ -19,21 +20,16 @@ import (
 type responses = map[string]peerapi.ReceiptResponse
 
 // searched returns the response of a member that has not found a transaction in the blocks from base to height.
-func searched(base, height block.Height, detached ...blockstore.Range) peerapi.ReceiptResponse {
+func searched(base, height block.Height, detached ...block.HeightRange) peerapi.ReceiptResponse {
 	return peerapi.ReceiptResponse{Extent: peerapi.Extent{Base: base, Height: height, Detached: detached}}
 }
 
-func heights(first, last block.Height) blockstore.Range {
-	return blockstore.Range{First: first, Last: last}
+func heights(first, last block.Height) block.HeightRange {
+	return block.HeightRange{From: first, To: last}
 }
 
-// twoMembers returns members that give the listed responses, and serve no events.
-func twoMembers(a responses) *members {
-	return &members{
-		ids: []string{"node2", "node3"}, receipts: a,
-		events: func(string) (*block.Events, error) { return nil, blockstore.ErrNoEvents },
-	}
-}
+// twoMembers returns members that give the listed responses.
+func twoMembers(a responses) *members { return &members{ids: []string{"node2", "node3"}, receipts: a} }
 
 // nonceAt returns the nonce that block h of a nonceChain consumes.
 func nonceAt(h block.Height) chain.AccountNonce {
@@ -79,8 +75,7 @@ func TestLookupsAcrossGaps(t *testing.T) {
 	} {
 		w := newFakeNode(test.store, blocks)
 		w.fetch = func(context.Context, block.Height) (block.Final, error) { return block.Final{}, blockstore.ErrNotFound }
-		w.events = func() (*block.Events, error) { return test.store.Events(2) }
-		h := NewHistory(twoMembers(test.responses), w.repairer())
+		h := w.history(twoMembers(test.responses))
 		check := func(what string, err, want error) {
 			if test.retry {
 				want = ErrHistoryUnavailable
@@ -94,14 +89,14 @@ func TestLookupsAcrossGaps(t *testing.T) {
 		_, err = h.Final(t.Context(), 2)
 		check("block", err, blockstore.ErrPruned)
 		_, err = h.Events(t.Context(), 2)
-		check("events", err, ErrEventsGone)
+		check("events", err, blockstore.ErrPruned)
 	}
 
 	// A replica accepts the verdict of a single processor, unless it holds a range that the processors do not know.
 	upstream := searched(4, 9)
 	upstream.QueriedPeers = true
 	for s, want := range map[*blockstore.Store]error{withoutDetached: ErrReceiptGone, withDetached: ErrHistoryUnavailable} {
-		h := NewHistory(twoMembers(responses{"node2": upstream}), newFakeNode(s, blocks).repairer())
+		h := newFakeNode(s, blocks).history(twoMembers(responses{"node2": upstream}))
 		if _, _, err := h.Receipt(t.Context(), blocks[2].Txs[0].Hash()); !errors.Is(err, want) {
 			t.Errorf("replica with detached ranges %v: got %v, want %v", s.DetachedRanges(), err, want)
 		}
@@ -129,14 +124,14 @@ func TestUsedNonceNeedsProof(t *testing.T) {
 		"a block in between is missing": {5, 2, responses{"node2": searched(1, 4), "node3": same}, ErrReceiptGone},
 		"detached blocks do not count":  {3, 0, responses{"node2": searched(9, 9, heights(1, 5)), "node3": same}, ErrHistoryUnavailable},
 	} {
-		h := NewHistory(twoMembers(test.responses), newFakeNode(s, blocks).repairer())
+		h := newFakeNode(s, blocks).history(twoMembers(test.responses))
 		_, found, err := h.ReceiptOfUsedNonce(t.Context(), block.Hash{1}, nonceAt(test.usedAt), test.unusedAt)
 		if found || !errors.Is(err, test.want) {
 			t.Errorf("%s: got %v, %v, want %v", name, found, err, test.want)
 		}
 	}
 
-	member := NewHistory(&members{}, newFakeNode(s, blocks).repairer())
+	member := newFakeNode(s, blocks).history(&members{})
 	for usedAt, want := range map[block.Height]bool{5: false, 6: true} {
 		a, err := member.ServeReceipt(t.Context(), peerapi.ReceiptQuery{Tx: block.Hash{1}, Nonce: new(nonceAt(usedAt))})
 		if err != nil || a.Conflict != want {
@@ -146,7 +141,7 @@ func TestUsedNonceNeedsProof(t *testing.T) {
 
 	// In the middle of an install, the store's base is above the final height 4, so the members must search up to it.
 	for height, want := range map[block.Height]error{3: ErrHistoryUnavailable, 4: nil} {
-		h := NewHistory(twoMembers(responses{"node2": searched(1, height)}), newFakeNode(s, blocks[:5]).repairer())
+		h := newFakeNode(s, blocks[:5]).history(twoMembers(responses{"node2": searched(1, height)}))
 		if _, found, err := h.ReceiptOfUsedNonce(t.Context(), block.Hash{1}, nonceAt(4), 0); found || !errors.Is(err, want) {
 			t.Errorf("searched up to block %d: got %v, %v, want %v", height, found, err, want)
 		}
@@ -157,7 +152,7 @@ func TestUsedNonceNeedsProof(t *testing.T) {
 func TestImportedChainProvesNothing(t *testing.T) {
 	blocks, s := nonceChain(3), storetest.Open(t, vfs.NewMem())
 	storetest.WriteChain(t, s, blocks)
-	h := NewHistory(&members{}, newFakeNode(s, blocks).repairer())
+	h := newFakeNode(s, blocks).history(&members{})
 	if a, err := h.ServeReceipt(t.Context(), peerapi.ReceiptQuery{Tx: block.Hash{1}}); !errors.Is(err, errNotJoined) {
 		t.Errorf("a member receives %+v, %v", a, err)
 	}
@@ -194,9 +189,7 @@ func (c *faultyChain) Receipt(tx block.Hash) (api.Receipt, bool, error) {
 func TestExecutedTransactionIsNeverDenied(t *testing.T) {
 	blocks := nonceChain(9)
 	c := &faultyChain{fakeNode: newFakeNode(pruned(t, blocks, 4), blocks)}
-	r := c.repairer()
-	r.Connect(c, c)
-	h := NewHistory(&members{}, r)
+	h := NewHistory(Config{Store: c.Store, Chain: c, Repairer: repair.New(repair.Config{Store: c.Store}), Remote: &members{}})
 	resend := func(fault string, unusedAt block.Height, want error) {
 		t.Helper()
 		_, found, err := h.ReceiptOfUsedNonce(t.Context(), blocks[6].Txs[0].Hash(), nonceAt(6), unusedAt)

@@ -1,4 +1,4 @@
-package repair
+package lookup
 
 import (
 	"context"
@@ -34,9 +34,9 @@ type nonceUse struct {
 // hashPrefix is the start of a transaction's hash, which is enough to prove that two transactions differ.
 type hashPrefix [8]byte
 
-// span is a range of blocks and their total size. It is empty if First is Last+1.
+// span is a range of blocks and their total size. It is empty if From is To+1.
 type span struct {
-	blockstore.Range
+	block.HeightRange
 	bytes int
 }
 
@@ -61,7 +61,7 @@ func (c *nonceCache) find(ctx context.Context, nonce chain.AccountNonce, base, t
 			return use, true, nil
 		}
 		latest := c.ensureTipSpan(tip)
-		if latest.First <= base || latest.bytes >= c.windowBytes {
+		if latest.From <= base || latest.bytes >= c.windowBytes {
 			return nonceUse{}, false, nil
 		}
 		// Start over once most of the cache is outside the window. On average, each block is then read at most twice.
@@ -82,11 +82,11 @@ func (c *nonceCache) find(ctx context.Context, nonce chain.AccountNonce, base, t
 // ensureTipSpan returns the span that ends at or above tip. It creates the span if necessary, and merges adjacent spans
 // into it.
 func (c *nonceCache) ensureTipSpan(tip block.Height) *span {
-	if len(c.spans) == 0 || c.spans[len(c.spans)-1].Last < tip {
-		c.spans = append(c.spans, span{Range: blockstore.Range{First: tip + 1, Last: tip}})
+	if len(c.spans) == 0 || c.spans[len(c.spans)-1].To < tip {
+		c.spans = append(c.spans, span{HeightRange: block.HeightRange{From: tip + 1, To: tip}})
 	}
-	for i := len(c.spans) - 1; i > 0 && c.spans[i-1].Last+1 == c.spans[i].First; i-- {
-		c.spans[i-1].Last = c.spans[i].Last
+	for i := len(c.spans) - 1; i > 0 && c.spans[i-1].To+1 == c.spans[i].From; i-- {
+		c.spans[i-1].To = c.spans[i].To
 		c.spans[i-1].bytes += c.spans[i].bytes
 		c.spans = c.spans[:i]
 	}
@@ -95,17 +95,17 @@ func (c *nonceCache) ensureTipSpan(tip block.Height) *span {
 
 // extend reads the block below s into the cache.
 func (c *nonceCache) extend(s *span) error {
-	f, err := c.chain.Final(s.First - 1)
+	f, err := c.chain.Final(s.From - 1)
 	if err != nil {
 		return err
 	}
-	s.First--
+	s.From--
 	s.bytes += f.Block.Size()
 	c.bytes += f.Block.Size()
 	for _, tx := range f.Block.Txs {
 		if nonce, ok := chain.ConsumedNonce(tx); ok {
 			hash := tx.Hash()
-			c.uses[nonce] = nonceUse{height: s.First, tx: hashPrefix(hash[:])}
+			c.uses[nonce] = nonceUse{height: s.From, tx: hashPrefix(hash[:])}
 		}
 	}
 	return nil
