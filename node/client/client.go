@@ -68,11 +68,11 @@ type Options struct {
 	HTTP *http.Client
 	// Token is the bearer token for nodes that have api.auth enabled. It is sent to every node.
 	Token string
-	// Chain is the chain's identity, taken from a trusted source such as the genesis file. By default the client trusts
+	// Chain is the chain's identity, taken from a trusted source such as your own node. By default the client trusts
 	// what the nodes report. See [Client.Chain].
 	Chain Chain
-	// Signers contains the keys that sign blocks. Set it to chain.Genesis.Signers, or to an earlier result of
-	// [Client.Signers]. It is required only by the methods that verify blocks or proofs.
+	// Signers contains the keys that sign blocks. Set it to the result of [chain.Genesis.Signers], or to an earlier
+	// result of [Client.Signers]. It is required only by the methods that verify blocks or proofs.
 	Signers block.Signers
 	// Hedge is how long the client waits for a response before it also sends the request to a second node. Further
 	// nodes follow after at most 250 ms each. By default it adapts to the observed latency, between 40 ms and 3 s, and

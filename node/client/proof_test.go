@@ -182,6 +182,12 @@ func TestVerifyReceipt(t *testing.T) {
 	sale, silent, quiet := node.receipt(busyHeight, 0), node.receipt(busyHeight, 2), node.receipt(quietHeight, 0)
 	otherTx, otherBlock, outside := sale, sale, sale
 	otherTx.Hash, otherBlock.BlockHash, outside.Index = silent.Hash, quiet.BlockHash, 3
+	reencoded := func(old, replacement string) client.Receipt {
+		if !strings.Contains(string(sale.Events), old) {
+			t.Fatalf("%s does not contain %s", sale.Events, old)
+		}
+		return withEvents(sale, api.TxEvents(strings.Replace(string(sale.Events), old, replacement, 1)))
+	}
 	bad := api.ErrBadProof
 	for name, test := range map[string]struct {
 		receipt           client.Receipt
@@ -192,6 +198,10 @@ func TestVerifyReceipt(t *testing.T) {
 		"block without events":       {quiet, nil, nil},
 		"all events omitted":         {withEvents(sale, ""), bad, nil},
 		"one event omitted":          {withEvents(sale, `[{"type":"sold","fields":{"item":0}}]`), bad, bad},
+		"encoded differently":        {reencoded(`{"type":"sold","fields":{"item":0}}`, `{"fields":{"\u0069tem":0},"type":"sold"}`), nil, nil},
+		"changed field":              {reencoded(`{"item":0}`, `{"item":9}`), bad, bad},
+		"duplicate key":              {reencoded(`{"item":0}`, `{"item":9,"item":0}`), bad, bad},
+		"key in another case":        {reencoded(`{"item":0}`, `{"item":0,"Item":9}`), bad, bad},
 		"moved events":               {withEvents(silent, sale.Events), bad, bad},
 		"events in a quiet block":    {withEvents(quiet, sale.Events), bad, bad},
 		"another transaction":        {withEvents(otherTx, ""), bad, bad},
