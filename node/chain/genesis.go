@@ -211,7 +211,8 @@ func ParseGenesis(data []byte, modules ...Module) (*Genesis, error) {
 func readModules(file *Fields, modules []Module) (used []Module, err error) {
 	if file.Has(bridgeModule) && !hasBridgeModule(modules) && len(file.Objects(bridgeModule)) > 0 {
 		return nil, errors.New(bridgeModule + ": this binary was built without the bridge module; add this line to " +
-			`its main.go and rebuild it: import _ "github.com/baton-ha/baton/node/modules/bridge"`)
+			"its main.go, run `go mod tidy` and rebuild it: " +
+			`import _ "github.com/baton-ha/baton/node/modules/bridge"`)
 	}
 	for _, m := range modules {
 		if !file.Has(m.Name()) {

@@ -27,8 +27,8 @@ type Binary struct {
 // MissingModuleError returns the error for a config key, command, flag or URL that requires a module that is not
 // linked into this binary.
 func MissingModuleError(what, module string) error {
-	return fmt.Errorf("%s: this binary was built without the %s module; add this line to its main.go and rebuild it: "+
-		`import _ "github.com/baton-ha/baton/node/modules/%s"`, what, module, module)
+	return fmt.Errorf("%s: this binary was built without the %s module; add this line to its main.go, run `go mod "+
+		"tidy` and rebuild it: "+`import _ "github.com/baton-ha/baton/node/modules/%s"`, what, module, module)
 }
 
 // RequireModule returns an error if the config key or flag what is used, but the module that it requires is not linked
