@@ -71,12 +71,16 @@ type Config struct {
 type History struct {
 	cfg    Config
 	nonces *nonceCache
+	blocks *blockCache
 	slots  chan struct{}
 }
 
 // NewHistory returns a History.
 func NewHistory(cfg Config) *History {
-	return &History{cfg: cfg, nonces: newNonceCache(cfg.Chain), slots: make(chan struct{}, maxRemoteLookups)}
+	return &History{
+		cfg: cfg, nonces: newNonceCache(cfg.Chain), blocks: newBlockCache(cfg.Blocks),
+		slots: make(chan struct{}, maxRemoteLookups),
+	}
 }
 
 // Final returns the final block at the given height, or [blockstore.ErrNotFinal] if the height is above this node's
@@ -119,7 +123,7 @@ func (h *History) fetch(ctx context.Context, height block.Height) (block.Final, 
 		return block.Final{}, err
 	}
 	defer release()
-	f, err := h.cfg.Blocks.Block(ctx, height)
+	f, err := h.blocks.get(ctx, height, height <= h.cfg.Chain.Height())
 	if errors.Is(err, blockstore.ErrNotFound) {
 		if stored, ok := h.collectExtents(ctx, height); ok && height < stored.lowestReachableHeight() {
 			return block.Final{}, blockstore.ErrPruned

@@ -83,6 +83,7 @@ func TestRemoteBlock(t *testing.T) {
 		}
 	}
 	fetchErr = errNoPeer
+	h = w.history(others) // with an empty cache
 	if _, err := h.Final(t.Context(), 2); !errors.Is(err, ErrHistoryUnavailable) ||
 		!isUnavailable(h.ClientError(err)) {
 		t.Errorf("no peer has it: %v", err)
