@@ -6,8 +6,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/internal/storetest"
 )
@@ -77,4 +79,24 @@ func TestOldArchiveIsRefused(t *testing.T) {
 	if _, err := importAll(t, vfs.NewMem(), old); !errors.Is(err, ErrOldFormat) {
 		t.Error(err)
 	}
+}
+
+// An export and an import regenerate lost events, which a node without peers has no other way to repair.
+func TestExportSkipsLostEvents(t *testing.T) {
+	src, damaged, repaired := source(t, 14), vfs.NewMem(), vfs.NewMem()
+	if _, err := importAll(t, damaged, export(t, src, Range{})); err != nil {
+		t.Fatal(err)
+	}
+	storetest.Edit(t, damaged, storetest.Dir, func(db *pebble.DB) error {
+		return db.DeleteRange([]byte("e"), []byte("f"), pebble.Sync) // all events
+	})
+	dir, err := blockstore.OpenReader(damaged, storetest.Dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer dir.Close() //nolint:errcheck // only read from
+	if _, err := importAll(t, repaired, export(t, dir, Range{})); err != nil {
+		t.Fatal(err)
+	}
+	verified(t, repaired, src, 12)
 }

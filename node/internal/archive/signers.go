@@ -48,7 +48,7 @@ func StoredSigners(src Source, first block.Signers, upTo block.Height) (block.Si
 // their latest rotations, because a recovery often replaces the processor key.
 func OpenRange(dir *blockstore.Reader, h block.Height, signers block.Signers) (*blockstore.Reader, block.Signers) {
 	view := dir.RangeAt(h)
-	last, err := view.Final(view.SignedHeight())
+	last, err := view.FinalWithoutEvents(view.SignedHeight())
 	if view == dir || err != nil {
 		return view, signers
 	}

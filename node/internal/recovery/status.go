@@ -166,7 +166,7 @@ func (s *NodeStatus) readChain(f directory) {
 	}
 	var last *block.Block
 	for h := f.Committed().Height; h >= max(s.Base, 1) && last == nil; h-- {
-		if final, err := f.Final(h); err == nil {
+		if final, err := f.FinalWithoutEvents(h); err == nil {
 			last = final.Block
 			s.Final = Ref{h, last.Hash()}
 		}

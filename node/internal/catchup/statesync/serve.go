@@ -76,11 +76,14 @@ func (s *Server) storeState(r *http.Request, _ http.Header, buf []byte) (reply, 
 	return reply{body: buf}, nil
 }
 
-// addState adds a checkpoint to the list if its block is final, and reports whether it did.
+// addState adds a checkpoint to the list if its block is final and intact, and reports whether it did.
 func (s *Server) addState(out *stateList, cp blockstore.Checkpoint) (bool, error) {
 	f, err := s.cfg.Store.Final(cp.Height)
 	if errors.Is(err, blockstore.ErrNotFinal) || errors.Is(err, blockstore.ErrPruned) {
 		return false, nil
+	}
+	if s.cfg.Repairer != nil && s.cfg.Repairer.Report(err) {
+		return false, nil // the other checkpoints are still useful, and no peer may be left to repair this block
 	}
 	if err != nil {
 		return false, err
@@ -95,7 +98,7 @@ func (s *Server) addState(out *stateList, cp blockstore.Checkpoint) (bool, error
 // tip returns the header of the latest final block, or nil if there is none.
 func (s *Server) tip() (*signedHeader, error) {
 	h, _ := s.cfg.Store.SignerRecord()
-	f, err := s.cfg.Store.Final(h)
+	f, err := s.cfg.Store.FinalWithoutEvents(h)
 	if errors.Is(err, blockstore.ErrNotFinal) || errors.Is(err, blockstore.ErrPruned) {
 		return nil, nil
 	}
