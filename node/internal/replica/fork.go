@@ -5,6 +5,8 @@ import (
 	"encoding/json"
 	"io"
 	"net/http"
+	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -12,6 +14,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
@@ -22,6 +25,8 @@ const (
 	compareInterval = time.Second
 	// maxKeysBytes limits the size of a processor's list of keys, as JSON.
 	maxKeysBytes = 4 * block.MaxRotations * block.MaxRotationBytes
+	// maxHeaderBytes limits the size of the fields that precede a block's transactions, as JSON.
+	maxHeaderBytes = 64 << 10
 )
 
 // agreement says whether a replica's latest block is on the processors' chain. If the processors disagree with each
@@ -33,19 +38,20 @@ const (
 	agreementUnknown agreement = iota
 	// agreementForked means that the block is not on the chain.
 	agreementForked
-	// agreementLikely means that the processors have pruned the block, but know the key that signed it.
+	// agreementLikely means that the processor cannot supply the block, but knows the key that signed it.
 	agreementLikely
 	// agreementConfirmed means that the block is on the chain, and so are all earlier blocks.
 	agreementConfirmed
 )
 
-// watchForFork compares the chains whenever this replica is stuck at a block other than the processors' latest, until
-// ctx is canceled. A replica that keeps advancing needs no comparison, because every new block links to its chain.
+// watchForFork compares the chains whenever this replica is stuck at a block other than the processors' latest, or
+// behind a replica that reports a fork, until ctx is canceled. A replica that keeps advancing needs no comparison,
+// because every new block links to its chain.
 func (r *Replica) watchForFork(ctx context.Context) {
 	var previous block.Hash
 	for wait.Sleep(ctx, compareInterval) {
 		v, tip := r.upstream.view(), r.State().BlockHash()
-		stuck := tip == previous && tip != v.TipHash
+		stuck := tip == previous && (tip != v.TipHash || reportsFork(v.Problems))
 		if time.Since(v.at) <= maxViewAge && (stuck || r.forked.Load()) {
 			r.compareChains(ctx)
 		}
@@ -66,9 +72,13 @@ func (r *Replica) compareChains(ctx context.Context) agreement {
 	defer cancel()
 	results := make(chan agreement, len(r.cfg.Upstream))
 	for _, url := range r.cfg.Upstream {
-		requests.Go(func() { results <- r.upstream.compare(ctx, url, local) })
+		requests.Go(func() { results <- r.compare(ctx, url, local) })
 	}
 	best := agreementUnknown
+	// The stream of views keeps flowing even if the processor refuses new requests.
+	if v := r.upstream.view(); time.Since(v.at) <= maxViewAge && r.conflictsWith(v.Height, v.TipHash) {
+		best = agreementForked
+	}
 	for i := 0; i < len(r.cfg.Upstream) && best != agreementConfirmed; i++ {
 		best = max(best, <-results)
 	}
@@ -78,35 +88,65 @@ func (r *Replica) compareChains(ctx context.Context) agreement {
 	return best
 }
 
-// compare asks the processor at url whether the latest block of local is on its chain.
-//
-// It uses the check that the event stream applies to a subscriber's position. That check does not depend on what the
-// blocks contain, and a lagging processor catches up with its leader before it rejects a position.
-func (u *upstream) compare(ctx context.Context, url string, local *chain.State) agreement {
-	tip := api.StreamPosition{Height: local.Height(), Hash: local.BlockHash()}
-	var result agreement
-	switch u.request(ctx, http.MethodHead, url, "/v1/events?after="+tip.String(), nil) {
-	case http.StatusOK:
-		result = agreementConfirmed
-	case http.StatusGone:
-		result = agreementForked
-	case http.StatusNotFound:
-		result = u.compareKeys(ctx, url, local)
-	default:
+// compare asks the processor at url whether the latest block of local is on its chain. It uses only ordinary reads,
+// starting with the cheapest, and never takes an HTTP status for a confirmation.
+func (r *Replica) compare(ctx context.Context, url string, local *chain.State) agreement {
+	c := r.upstream.clients[url]
+	status, err := c.StatusOf(ctx, url)
+	switch {
+	case err != nil:
 		return agreementUnknown
+	case reportsFork(status.Problems): // the upstream node is a replica whose latest block has been undone
+		if hash, err := r.base.Final.HashAt(status.Height); err == nil && hash == status.TipHash {
+			return agreementForked
+		}
+		return agreementUnknown
+	case r.conflictsWith(status.Height, status.TipHash):
+		return agreementForked
 	}
 	// A machine of the old cluster still stores the blocks that a recovery has undone, but it has no leader.
-	if _, err := u.clients[url].ReadIndex(ctx); err != nil {
+	switch latest, err := c.ReadIndex(ctx); {
+	case err != nil:
 		return agreementUnknown
+	case latest < local.Height():
+		return agreementForked
+	case status.TipHash == local.BlockHash():
+		return agreementConfirmed
 	}
-	return result
+	// The keys come first, because the lookup of a pruned block can use up the timeout while a member is down.
+	result := agreementUnknown
+	if status.Height >= local.Height() { // a lagging processor may not know the latest rotation
+		if result = r.upstream.compareKeys(ctx, url, local); result == agreementForked {
+			return result
+		}
+	}
+	switch hash, ok := r.upstream.fetchBlockHash(ctx, url, local.Height()); {
+	case !ok:
+		return result
+	case hash != local.BlockHash():
+		return agreementForked
+	}
+	return agreementConfirmed
 }
 
-// compareKeys replaces the comparison of a block that the processors have pruned. A recovered cluster starts with a key
+// conflictsWith reports whether this replica stores a block at height h whose hash differs from hash.
+func (r *Replica) conflictsWith(h block.Height, hash block.Hash) bool {
+	local, err := r.base.Final.HashAt(h)
+	return err == nil && h > 0 && local != hash
+}
+
+// reportsFork reports whether problems are those of a replica on a dead fork.
+func reportsFork(problems []api.Problem) bool {
+	return slices.ContainsFunc(problems, func(p api.Problem) bool {
+		return p.Reason == api.ReasonChainMismatch && strings.Contains(p.Text, execution.ErrForked.Error())
+	})
+}
+
+// compareKeys detects a recovery even if the processors have pruned the block. A recovered cluster starts with a key
 // rotation (PROTOCOL K5), so its key at the height of an undone block is not the key that signed that block.
 func (u *upstream) compareKeys(ctx context.Context, url string, local *chain.State) agreement {
 	var keys api.Keys
-	if u.request(ctx, http.MethodGet, url, "/v1/keys", &keys) != http.StatusOK {
+	if !u.get(ctx, url, "/v1/keys", maxKeysBytes, func(d *json.Decoder) error { return d.Decode(&keys) }) {
 		return agreementUnknown
 	}
 	ours := local.Signers()
@@ -117,20 +157,36 @@ func (u *upstream) compareKeys(ctx context.Context, url string, local *chain.Sta
 	return agreementLikely
 }
 
-// request sends one request to the processor at url, and decodes the response into keys unless that is nil. It returns
-// the HTTP status, or 0 if there is no valid response.
-func (u *upstream) request(ctx context.Context, method, url, path string, keys *api.Keys) (status int) {
-	req, err := http.NewRequestWithContext(ctx, method, strings.TrimRight(url, "/")+path, nil)
+// fetchBlockHash returns the hash of block h according to the processor at url. It stops reading at the hash, which
+// precedes up to 8 MiB of transactions.
+func (u *upstream) fetchBlockHash(ctx context.Context, url string, h block.Height) (hash block.Hash, ok bool) {
+	ok = u.get(ctx, url, "/v1/blocks/"+strconv.FormatUint(uint64(h), 10), maxHeaderBytes, func(d *json.Decoder) error {
+		_, err := d.Token() // the opening brace
+		for err == nil {
+			var name json.Token
+			if name, err = d.Token(); name == "hash" {
+				return d.Decode(&hash)
+			}
+			if err == nil {
+				err = d.Decode(new(json.RawMessage))
+			}
+		}
+		return err
+	})
+	return hash, ok
+}
+
+// get sends one GET request to the processor at url, and passes the first maxBytes of the response to decode. It
+// reports whether the status was 200 and decode succeeded.
+func (u *upstream) get(ctx context.Context, url, path string, maxBytes int64, decode func(*json.Decoder) error) bool {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, strings.TrimRight(url, "/")+path, nil)
 	if err != nil {
-		return 0
+		return false
 	}
 	resp, err := u.http.Do(req)
 	if err != nil {
-		return 0
+		return false
 	}
 	defer resp.Body.Close() //nolint:errcheck // only read from
-	if keys != nil && json.NewDecoder(io.LimitReader(resp.Body, maxKeysBytes)).Decode(keys) != nil {
-		return 0
-	}
-	return resp.StatusCode
+	return resp.StatusCode == http.StatusOK && decode(json.NewDecoder(io.LimitReader(resp.Body, maxBytes))) == nil
 }

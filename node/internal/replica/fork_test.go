@@ -87,6 +87,9 @@ func (w *testCluster) configFollowing(current *atomic.Pointer[testCluster]) repl
 	cfg.Sync.Listen = strings.Replace(cfg.API.Listen, ":7002", ":7003", 1)
 	cfg.Upstream = []string{w.serve(func(rw http.ResponseWriter, r *http.Request) {
 		c := current.Load()
+		if r.Method == http.MethodHead { // like a proxy that responds to HEAD itself
+			return
+		}
 		c.proxyTo(c.urls[0]).ServeHTTP(rw, r)
 	})}
 	cfg.Sync.Sources = []string{w.serve(func(rw http.ResponseWriter, r *http.Request) {
@@ -220,9 +223,9 @@ func TestFalseForkReport(t *testing.T) {
 		var denials atomic.Int32
 		liar := w.serve(func(rw http.ResponseWriter, r *http.Request) {
 			switch {
-			case r.Method == http.MethodHead:
+			case r.URL.Path == "/v1/status":
 				denials.Add(1)
-				rw.WriteHeader(http.StatusGone)
+				_ = json.NewEncoder(rw).Encode(api.Status{Leader: "node1", Height: 1, TipHash: block.Hash{1}})
 			case r.URL.Path == "/v1/events":
 				rw.Header().Set("Content-Type", "text/event-stream")
 				data, _ := json.Marshal(api.Cluster{Leader: "node1", Height: 1, TipHash: block.Hash{1}})
@@ -289,19 +292,90 @@ func TestOldMachineCannotConfirm(t *testing.T) {
 	})
 }
 
+// TestForkWithFailingReads verifies that a replica detects a fork even if the processor fails some of its requests.
+func TestForkWithFailingReads(t *testing.T) {
+	for _, test := range []struct {
+		name      string
+		rotate    bool   // whether the new chain starts with a key rotation
+		newBlocks int    // the replica has two blocks
+		failing   string // the prefix of the paths that time out, besides new event streams
+	}{
+		{"the block is pruned and a member is down", true, 3, "/v1/blocks/"},
+		{"only the block differs", false, 3, "/v1/events"},
+		{"no read index", false, 1, "/v1/height"},
+		{"only views", false, 2, "/v1/"},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				recovered, w := newCluster(t, 1), newCluster(t, 1)
+				defer recovered.Kill(0)
+				cfg := w.config("replica1")
+				r := w.start(cfg)
+				for nonce := range uint64(2) {
+					if _, err := r.Submit(t.Context(), w.transfer("sender0", nonce)); err != nil {
+						t.Fatal(err)
+					}
+				}
+				r.stop()
+				w.Stop(0) // without a source of blocks, only the comparison can reveal the fork
+				if test.rotate {
+					recovered.rotateKey()
+				}
+				for range test.newBlocks {
+					recovered.pay()
+				}
+				cfg.Upstream = []string{w.serve(func(rw http.ResponseWriter, r *http.Request) {
+					fails := strings.HasPrefix(r.URL.Path, test.failing) || r.URL.Path == "/v1/events"
+					if fails && !r.URL.Query().Has("cluster") {
+						<-r.Context().Done()
+						return
+					}
+					recovered.proxyTo(recovered.URL(0)).ServeHTTP(rw, r)
+				})}
+				r = w.start(cfg)
+				w.until("it reports a fork", func() bool { return r.CheckFork() != nil })
+			})
+		})
+	}
+}
+
+// TestForkBehindReplica verifies that a replica learns of a fork from the replica that it follows.
+func TestForkBehindReplica(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		recovered, w := newCluster(t, 1), newCluster(t, 1)
+		defer recovered.Kill(0)
+		var current atomic.Pointer[testCluster]
+		current.Store(w)
+		first := w.start(w.configFollowing(&current))
+		cfg := w.config("replica2")
+		cfg.Upstream = []string{first.url}
+		second := w.start(cfg)
+		w.pay()
+		w.until("both have the block", func() bool { return first.State().Height()+second.State().Height() == 2 })
+		current.Store(recovered)
+		w.Stop(0)
+		w.until("the second replica reports a fork", func() bool { return second.CheckFork() != nil })
+	})
+}
+
 // TestResendOfPrunedPayment verifies that a replica responds to a resend with its own receipt if the processors have
 // pruned theirs, but only while they confirm its chain.
 func TestResendOfPrunedPayment(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newCluster(t, 1, pruning)
-		var compareStatus atomic.Int32 // replaces the processor's response to a comparison, unless it is 0
+		var noLeader, rolledBack, memberDown atomic.Bool
 		cfg := w.config("replica1")
 		cfg.Upstream = []string{w.serve(func(rw http.ResponseWriter, r *http.Request) {
-			if status := compareStatus.Load(); status != 0 && r.Method == http.MethodHead {
-				rw.WriteHeader(int(status))
-				return
+			switch {
+			case r.URL.Path == "/v1/height" && rolledBack.Load():
+				_ = json.NewEncoder(rw).Encode(api.Height{})
+			case r.URL.Path == "/v1/height" && noLeader.Load():
+				rw.WriteHeader(http.StatusServiceUnavailable)
+			case r.Method == http.MethodPost && memberDown.Load():
+				rw.WriteHeader(http.StatusGatewayTimeout)
+			default:
+				w.proxyTo(w.URL(0)).ServeHTTP(rw, r)
 			}
-			w.proxyTo(w.URL(0)).ServeHTTP(rw, r)
 		})}
 		r := w.start(cfg)
 		txs := []*block.Tx{w.transfer("sender0", 0), w.transfer("sender0", 1)}
@@ -327,11 +401,20 @@ func TestResendOfPrunedPayment(t *testing.T) {
 			t.Errorf("resend of a batch: %+v", got)
 		}
 
-		compareStatus.Store(http.StatusServiceUnavailable)
+		memberDown.Store(true)
+		<-time.After(time.Second) // of virtual time, in which the replica learns what the processor has pruned
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		defer cancel()
+		if got, err := r.Submit(ctx, txs[0]); err != nil || got != want[0].Receipt {
+			t.Errorf("resend while the processor waits for a member: %+v, %v", got, err)
+		}
+		memberDown.Store(false)
+
+		noLeader.Store(true)
 		if _, err := r.Submit(t.Context(), txs[0]); !client.IsCode(err, api.CodeUnknownOutcome) {
 			t.Errorf("resend without a confirmation: %v", err)
 		}
-		compareStatus.Store(http.StatusGone)
+		rolledBack.Store(true)
 		if _, err := r.Submit(t.Context(), txs[0]); !client.IsCode(err, api.CodeReceiptGone) {
 			t.Errorf("resend on a fork: %v", err)
 		}

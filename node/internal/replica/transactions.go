@@ -54,6 +54,13 @@ func (r *Replica) SubmitParsed(ctx context.Context, txs []chain.ParseResult, wai
 			submit.LogRejection(&r.log, p.Raw, out[i].Err)
 			continue
 		}
+		// While a member is down, the processors would wait for it in case it has the receipt.
+		if r.storesPrunedReceipt(p.Raw) {
+			if receipt, err := r.confirmedReceipt(ctx, p.Raw, compare); err == nil {
+				out[i].Receipt = receipt
+				continue
+			}
+		}
 		valid = append(valid, p.Raw)
 		places = append(places, &out[i])
 	}
@@ -78,6 +85,16 @@ func (r *Replica) SubmitParsed(ctx context.Context, txs []chain.ParseResult, wai
 		}
 	}
 	return out
+}
+
+// storesPrunedReceipt reports whether this replica stores a receipt for tx that a processor has pruned.
+func (r *Replica) storesPrunedReceipt(tx *block.Tx) bool {
+	prunedBelow := r.upstream.view().prunedBelow
+	if prunedBelow <= max(r.base.Store.Base(), 1) {
+		return false
+	}
+	receipt, stored, err := r.base.Final.Receipt(tx.Hash())
+	return err == nil && stored && receipt.Height < prunedBelow
 }
 
 // confirmedReceipt returns the receipt that this replica stores for tx, if compare confirms that the replica is on the

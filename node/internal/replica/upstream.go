@@ -35,6 +35,8 @@ type clusterView struct {
 	api.Cluster
 	at      time.Time    // when the report was received
 	highest block.Height // the highest final height of any member
+	// prunedBelow is the highest base of any member. All members store the blocks from this height on.
+	prunedBelow block.Height
 }
 
 // upstream holds this replica's view of the cluster, and its API clients for the processors. It is safe for concurrent
@@ -177,6 +179,7 @@ func (r *Replica) handleEvent(e api.Event) {
 		for i := range v.Members {
 			m := &v.Members[i]
 			v.highest = max(v.highest, m.Height)
+			v.prunedBelow = max(v.prunedBelow, m.Base)
 			if newLeader && m.ID == v.Leader {
 				r.upstream.reads.Prefer(m.API)
 			}
