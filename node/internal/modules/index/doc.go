@@ -20,7 +20,7 @@
 //     frozen process could hold on to.
 //   - X3. An index is only ever extended with the chain that it already contains: its genesis hash and the block hash
 //     at the cursor must match the node's. Reads and webhooks check this too, and stop if the node itself is on a dead
-//     fork.
+//     fork, or lacks the blocks that it needs for the comparison.
 //   - X4. A node never prunes blocks above the cursor.
 //   - X5. A webhook's cursor advances only past blocks whose events the receiver has acknowledged.
 //   - X6. A new index waits until its node has all the history that the cluster can supply within the node's retention

@@ -2,6 +2,7 @@ package index
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"strings"
@@ -12,6 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
 
+	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
@@ -209,7 +211,8 @@ func (x *index) CheckHealth(now time.Time) (problems []api.Problem) {
 	switch {
 	case x.seen.cursors != nil && !x.seen.complete(): // without cursors, no job has read the database yet
 		p := health.NewProblem(api.ReasonIndexBehind, "%s", x.describeIncomplete(x.seen))
-		p.Next = "Wait for the index, and start any member that is down. See INDEXER.md."
+		p.Next = "Wait for the index. If it is stuck, start any member that is down, and remove the URLs of former " +
+			"members from upstream and sync.sources. See INDEXER.md."
 		problems = append(problems, p)
 	case now.Sub(x.lags[cursorBlocks].caughtUp) > behindAfter:
 		problems = append(problems, health.NewProblem(api.ReasonIndexBehind,
@@ -273,7 +276,8 @@ func (x *index) Collect(ch chan<- prometheus.Metric) {
 }
 
 // checkHistory returns an error if the index contains a block that is not in the chain (X3). This happens after a
-// disaster recovery that lost blocks. A node that still holds those blocks itself cannot vouch for the index.
+// disaster recovery that lost blocks. A node that still holds those blocks itself cannot vouch for the index, and
+// neither can a node that has skipped or pruned the blocks at which the index ends.
 func (x *index) checkHistory(ctx context.Context, p *position) error {
 	if err := x.node.CheckFork(); err != nil {
 		return err
@@ -285,10 +289,37 @@ func (x *index) checkHistory(ctx context.Context, p *position) error {
 		if latest, err := x.node.ReadIndex(ctx); err == nil && h > latest {
 			return forkError(latest + 1)
 		}
-	} else if hash, err := x.chain.HashAt(h); err == nil && h > 0 && hash.String() != p.hash {
+		return nil
+	}
+	if h == 0 {
+		return nil
+	}
+	hash, err := x.hashAt(ctx, h)
+	if err == nil && hash.String() != p.hash {
 		return forkError(h)
 	}
-	return nil
+	return err
+}
+
+// hashAt returns the hash of block h. The node may have pruned that block, because the index needs only later blocks.
+func (x *index) hashAt(ctx context.Context, h block.Height) (block.Hash, error) {
+	hash, err := x.chain.HashAt(h)
+	if !errors.Is(err, blockstore.ErrPruned) {
+		return hash, err
+	}
+	if h+1 < x.node.Status().Base {
+		return hash, missingBlockError(h + 1)
+	}
+	next, err := x.node.Final(ctx, h+1)
+	if err != nil {
+		return hash, fmt.Errorf("read block %d: %w", h+1, err)
+	}
+	return next.Block.Header.Parent, nil
+}
+
+func missingBlockError(h block.Height) error {
+	return fmt.Errorf("the index needs block %d, which this node does not store (see \"Error messages\" in "+
+		"TROUBLESHOOTING.md)", h)
 }
 
 func forkError(h block.Height) error {

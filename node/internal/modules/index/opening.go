@@ -25,9 +25,9 @@ const openingRows = 10_000
 // index's first block.
 const kindOpening = "opening"
 
-// findStart returns the height at which a new index starts. While the node may still obtain history that the index
-// should contain, it returns a description of what the index is waiting for instead (X6).
-func (j *blockJob) findStart(ctx context.Context) (first block.Height, waitingFor string) {
+// findStart returns the height at which a new index starts, and the cluster's latest height. While the node may still
+// obtain history that the index should contain, it returns a description of what the index is waiting for instead (X6).
+func (j *blockJob) findStart(ctx context.Context) (first, latest block.Height, waitingFor string) {
 	// A node that is behind may have to install a snapshot, which determines its oldest block. Its next step shows
 	// whether it can execute blocks instead.
 	latest, err := j.node.ReadIndex(ctx)
@@ -38,29 +38,30 @@ func (j *blockJob) findStart(ctx context.Context) (first block.Height, waitingFo
 	}
 	// An observer keeps installing snapshots instead of executing blocks (PROTOCOL U4).
 	if s := j.node.Status(); !slices.Contains(s.CodeVersions, s.ChainVersion) {
-		return 0, "the chain to run a version that this binary contains"
+		return 0, 0, "the chain to run a version that this binary contains"
 	}
 	if err != nil {
-		return 0, "this node to catch up with the leader"
+		return 0, 0, "this node to catch up with the leader"
 	}
 	first = j.lowestStartHeight()
 	if retained, _ := j.chain.RetainFrom(); first <= retained { // after an error, retained is 1
-		return first, ""
+		return first, latest, ""
 	}
 	// A lookup asks the other nodes for a block that this node lacks, and distinguishes a block that is gone from a
 	// block that is out of reach.
 	switch _, err := j.node.Final(ctx, first-1); {
 	case errors.Is(err, apierror.ErrNotFound):
-		return first, ""
+		return first, latest, ""
 	case err == nil:
-		return 0, fmt.Sprintf("this node to backfill the blocks below %d", first)
+		return 0, 0, fmt.Sprintf("this node to backfill the blocks below %d", first)
 	}
-	return 0, fmt.Sprintf("the blocks below %d, which may be on a member that is down or backfilling", first)
+	return 0, 0, fmt.Sprintf("the blocks below %d, which may be on a member that is down or backfilling", first)
 }
 
 // initialize initializes a new index by writing the opening balances at height first. It computes those balances by
-// undoing events backwards from the latest state, so it needs neither old states nor old code versions.
-func (j *blockJob) initialize(ctx context.Context, first block.Height) error {
+// undoing events backwards from the latest state, so it needs neither old states nor old code versions. The index is
+// complete once it has reached latest, which this node may still be replaying towards.
+func (j *blockJob) initialize(ctx context.Context, first, latest block.Height) error {
 	defer j.chain.HoldStates()()
 	st := j.chain.State()
 	if st.Height() < first { // an install raises the store's base before the chain's height, so try again
@@ -90,7 +91,7 @@ func (j *blockJob) initialize(ctx context.Context, first block.Height) error {
 			return err
 		}
 		if _, err := tx.ExecContext(ctx, `UPDATE index_info SET first_height = $1, built_height = $2`,
-			int64(first), int64(st.Height())); err != nil {
+			int64(first), int64(max(st.Height(), latest))); err != nil {
 			return err
 		}
 		return tx.addCursor(ctx, cursorBlocks, first)
@@ -104,10 +105,10 @@ func (j *blockJob) initialize(ctx context.Context, first block.Height) error {
 
 // tryInitialize initializes a new index if the node is ready for that, and otherwise waits briefly.
 func (j *blockJob) tryInitialize(ctx context.Context) error {
-	first, waitingFor := j.findStart(ctx)
+	first, latest, waitingFor := j.findStart(ctx)
 	j.waitingFor.Store(&waitingFor)
 	if waitingFor == "" {
-		err := j.initialize(ctx, first)
+		err := j.initialize(ctx, first, latest)
 		if !errors.Is(err, blockstore.ErrPruned) { // otherwise a snapshot has left a gap, which is yet to be backfilled
 			return err
 		}

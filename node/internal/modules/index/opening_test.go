@@ -9,6 +9,7 @@ import (
 	"net/url"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -90,7 +91,10 @@ func TestNewIndexOnPrunedCluster(t *testing.T) {
 		x.index.Webhooks = []Webhook{{Name: "all", URL: receiver.URL, Secret: []byte("secret")}}
 	})
 	const waiting = "may be on a member that is down"
-	w.awaitProblem(x, api.ReasonIndexBehind, waiting)
+	advice := w.awaitProblem(x, api.ReasonIndexBehind, waiting).Next
+	if !strings.Contains(advice, "upstream and sync.sources") {
+		t.Errorf("the advice is %q", advice)
+	}
 	account := x.url + "/v1/accounts/" + AccountNamed("ann").String()
 	if got := w.get(account + "/transactions?consistency=local"); !strings.HasPrefix(got, "503") ||
 		!strings.Contains(got, "not complete") {
@@ -206,4 +210,62 @@ func TestIncompleteIndex(t *testing.T) {
 	if got := w.get(x.url + "/v1/assets?consistency=local"); !strings.Contains(got, progress) {
 		t.Errorf("assets: %s", got)
 	}
+}
+
+// A new index is incomplete while its node is still replaying the chain (X6).
+func TestNewIndexDuringReplay(t *testing.T) {
+	long(t)
+	t.Parallel()
+	w := newEnv(t, nil)
+	x := w.start("replica", func(x *indexer) { x.index.Database = "" })
+	ix := &index{
+		cfg: Config{Writer: "indexer"}, node: replayingNode{x.Replica}, chain: x.FinalChain(),
+		genesis: x.FinalChain().Genesis(), failures: map[string]error{}, seen: &position{},
+		lags: map[string]*lagTracker{cursorBlocks: {}}, http: client.DefaultHTTP(),
+	}
+	var err error
+	ix.db, err = openDatabase(nil, w.db, "test", true)
+	w.must(err)
+	ctx, cancel := context.WithCancel(t.Context())
+	var running sync.WaitGroup
+	running.Go(func() { ix.Run(ctx) })
+	defer func() {
+		cancel()
+		running.Wait()
+		w.must(ix.Close())
+	}()
+	w.until("the opening balances", func() bool {
+		w.payOften(1)
+		return w.rows(`SELECT count(*) FROM cursors`) == "1"
+	})
+	w.caughtUp()
+	if _, err := ix.Assets(t.Context(), "", 1, true); err == nil || !strings.Contains(err.Error(), "not complete") {
+		t.Errorf("assets: %v", err)
+	}
+}
+
+// replayingNode is a node that is far behind the cluster.
+type replayingNode struct{ Node }
+
+func (replayingNode) ReadIndex(context.Context) (block.Height, error) { return 1 << 30, nil }
+
+// An index is not served while its node cannot compare it with the chain, because a snapshot has skipped the blocks at
+// which the index ends (X3).
+func TestIndexBelowSnapshot(t *testing.T) {
+	long(t)
+	t.Parallel()
+	w := newEnv(t, nil)
+	x := w.start("indexer")
+	w.payOften(3)
+	w.caughtUp()
+	x.stop()
+	w.payOften(35)
+	gate := w.newHistoryGate(10)
+	x = w.start("indexer", gate.joinBySnapshot)
+	w.awaitProblem(x, api.ReasonIndex, "the index needs block 4")
+	if got := w.get(x.url + "/v1/assets?consistency=local"); !strings.HasPrefix(got, "503") {
+		t.Errorf("assets: %s", got)
+	}
+	gate.below.Store(0)
+	w.audit()
 }

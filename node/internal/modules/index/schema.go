@@ -154,7 +154,7 @@ type cursor struct {
 type position struct {
 	chainID, genesis  string
 	first             block.Height // height of the opening balances
-	built             block.Height // the chain's height when the index was initialized
+	built             block.Height // the cluster's height when the index was initialized
 	schema, appSchema int
 	cursors           map[string]cursor
 	hash              string // hash of the latest indexed block
