@@ -144,7 +144,7 @@ func chainMismatchProblem(err error) api.Problem {
 	p.Next = "Keep the data directory of this replica: it may be the last copy of its blocks. See RECOVERY.md."
 	if errors.Is(err, execution.ErrForked) {
 		p.Next = "Stop this replica, run `baton reinit`, and start it again. Keep the old data directory, which " +
-			"reinit moves aside."
+			"reinit moves aside. An index in that directory is rebuilt; any other index needs an empty database."
 	}
 	return p
 }
