@@ -117,7 +117,15 @@ func newAccountHistoryCmd(p *Program) *cobra.Command {
 				return nil, "", err
 			}
 			page, err := c.AccountHistory(ctx, account, q)
-			return page, formatTransactions(&page, q.After != nil), err
+			shown := page
+			// At the start of an index that omits older history, the next page is an error. Do not suggest it.
+			if err == nil && q.After == nil && page.First > 0 && page.Next != nil {
+				_, err := c.AccountHistory(ctx, account, api.HistoryQuery{Before: page.Next, Limit: 1})
+				if client.IsCode(err, api.CodeGone) {
+					shown.Next = nil
+				}
+			}
+			return page, formatTransactions(&shown, q.After != nil), err
 		})
 	cmd.Flags().StringVar(&before, "before", "", "list only transactions before this position, such as 17.0")
 	cmd.Flags().StringVar(&after, "after", "", "list only transactions after this position; 0.0 is the beginning")
