@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
 )
@@ -14,13 +15,16 @@ const (
 	maxBlockFetches = 4
 	// maxCachedBlocks is the number of fetched blocks that a blockCache keeps.
 	maxCachedBlocks = 8
+	// blockLifetime is how long it keeps them. It is short, because some callers use a lookup to learn whether a peer
+	// still stores a block.
+	blockLifetime = 2 * time.Second
 )
 
 // blockCache fetches blocks from peers, and keeps the latest few. Each receipt needs its whole block, and clients often
 // look up or resend many transactions of the same block. It is safe for concurrent use.
 type blockCache struct {
 	peers BlockFetcher
-	// lanes serializes the fetches. All lookups of a height share a lane, so only the first has to fetch the block.
+	// lanes serializes the fetches. All lookups of a height share a lane, so one successful fetch serves them all.
 	lanes [maxBlockFetches]chan struct{}
 
 	mu     sync.Mutex
@@ -35,9 +39,8 @@ func newBlockCache(peers BlockFetcher) *blockCache {
 	return c
 }
 
-// get returns block h from the cache or from a peer. It caches the block only if keep is set, which the caller must not
-// do for a block above its own chain, because a recovery could replace that block without this node noticing.
-func (c *blockCache) get(ctx context.Context, h block.Height, keep bool) (block.Final, error) {
+// get returns block h from the cache or from a peer.
+func (c *blockCache) get(ctx context.Context, h block.Height) (block.Final, error) {
 	if f, ok := c.find(h); ok {
 		return f, nil
 	}
@@ -52,7 +55,7 @@ func (c *blockCache) get(ctx context.Context, h block.Height, keep bool) (block.
 		return f, nil
 	}
 	f, err := c.peers.Block(ctx, h)
-	if err == nil && keep {
+	if err == nil {
 		c.add(f)
 	}
 	return f, err
@@ -73,4 +76,10 @@ func (c *blockCache) add(f block.Final) {
 	if c.recent = append(c.recent, f); len(c.recent) > maxCachedBlocks {
 		c.recent = slices.Delete(c.recent, 0, 1)
 	}
+	hash := f.Block.Hash() // the timer must not keep an evicted block in memory
+	time.AfterFunc(blockLifetime, func() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.recent = slices.DeleteFunc(c.recent, func(cached block.Final) bool { return cached.Block.Hash() == hash })
+	})
 }

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/internal/storetest"
@@ -22,8 +23,8 @@ func TestBlockCacheMergesFetches(t *testing.T) {
 			<-respond
 			return storetest.Final(blocks[h]), nil
 		}})
-		get := func(h block.Height, keep bool) {
-			if f, err := c.get(t.Context(), h, keep); err != nil || f.Block != blocks[h] {
+		get := func(h block.Height) {
+			if f, err := c.get(t.Context(), h); err != nil || f.Block != blocks[h] {
 				t.Errorf("block %d: %+v, %v", h, f, err)
 			}
 		}
@@ -35,7 +36,7 @@ func TestBlockCacheMergesFetches(t *testing.T) {
 		}
 		var lookups sync.WaitGroup
 		for i := range block.Height(lookupsPerBlock * maxCachedBlocks) {
-			lookups.Go(func() { get(1+i%maxCachedBlocks, true) })
+			lookups.Go(func() { get(1 + i%maxCachedBlocks) })
 		}
 		synctest.Wait()
 		check("before the first response", maxBlockFetches)
@@ -43,11 +44,13 @@ func TestBlockCacheMergesFetches(t *testing.T) {
 		lookups.Wait()
 		check("after all lookups", maxCachedBlocks)
 
-		get(maxCachedBlocks+1, false)
-		get(maxCachedBlocks+1, true)
-		check("after a block that was not kept", maxCachedBlocks+2)
+		get(maxCachedBlocks + 1)
 		if len(c.recent) != maxCachedBlocks {
 			t.Errorf("the cache contains %d blocks", len(c.recent))
 		}
+		<-time.After(blockLifetime) // in virtual time
+		synctest.Wait()
+		get(maxCachedBlocks + 1)
+		check("after the blocks have expired", maxCachedBlocks+2)
 	})
 }

@@ -123,7 +123,7 @@ func (h *History) fetch(ctx context.Context, height block.Height) (block.Final, 
 		return block.Final{}, err
 	}
 	defer release()
-	f, err := h.blocks.get(ctx, height, height <= h.cfg.Chain.Height())
+	f, err := h.blocks.get(ctx, height)
 	if errors.Is(err, blockstore.ErrNotFound) {
 		if stored, ok := h.collectExtents(ctx, height); ok && height < stored.lowestReachableHeight() {
 			return block.Final{}, blockstore.ErrPruned

@@ -82,6 +82,7 @@ func TestEventsOfPrunedBlock(t *testing.T) {
 			t.Errorf("resend: %+v, %v", got, err)
 		}
 		w.Stop(0)
+		<-time.After(time.Minute) // of virtual time, after which the replica no longer caches the block
 		if _, err := r.Final(t.Context(), want.Height); !client.IsCode(err, api.CodeUnavailable) {
 			t.Errorf("without a processor: %v", err)
 		}
