@@ -13,7 +13,7 @@
 //   - If the processors have pruned the receipt of a resent transaction, the replica returns its own, once a processor
 //     has confirmed that the replica's latest block is on the chain.
 //   - A replica that reaches a processor learns whether it is on a dead fork, and then serves no blocks, receipts or
-//     events. A processor that has a leader and confirms the replica's latest block overrules the others.
+//     events. The processor must have a leader, and no other processor may confirm the replica's latest block.
 //
 // # Components
 //

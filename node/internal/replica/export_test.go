@@ -1,6 +1,8 @@
 package replica
 
 import (
+	"context"
+
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/internal/base"
 )
@@ -14,3 +16,5 @@ type Processors = processorClient
 func (r *Replica) Base() *base.Base       { return r.base }
 func (r *Replica) Processors() Processors { return processorClient{r} }
 func (r *Replica) Want(h block.Height)    { r.follower.raiseTargetHeight(h) }
+
+func (r *Replica) CompareChains(ctx context.Context) { r.compareChains(ctx) }

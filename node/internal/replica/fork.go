@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
@@ -38,7 +39,7 @@ const (
 	agreementUnknown agreement = iota
 	// agreementForked means that the block is not on the chain.
 	agreementForked
-	// agreementLikely means that the processor cannot supply the block, but knows the key that signed it.
+	// agreementLikely means that the processor has pruned the block, but knows the key that signed it.
 	agreementLikely
 	// agreementConfirmed means that the block is on the chain, and so are all earlier blocks.
 	agreementConfirmed
@@ -76,7 +77,8 @@ func (r *Replica) compareChains(ctx context.Context) agreement {
 	}
 	best := agreementUnknown
 	// The stream of views keeps flowing even if the processor refuses new requests.
-	if v := r.upstream.view(); time.Since(v.at) <= maxViewAge && r.conflictsWith(v.Height, v.TipHash) {
+	if v := r.upstream.view(); time.Since(v.at) <= maxViewAge && v.Leader != "" &&
+		r.conflictsWith(v.Height, v.TipHash) {
 		best = agreementForked
 	}
 	for i := 0; i < len(r.cfg.Upstream) && best != agreementConfirmed; i++ {
@@ -101,10 +103,12 @@ func (r *Replica) compare(ctx context.Context, url string, local *chain.State) a
 			return agreementForked
 		}
 		return agreementUnknown
+	case status.Leader == "":
+		// A machine of the old cluster still stores the blocks that a recovery has undone, but it has no leader.
+		return agreementUnknown
 	case r.conflictsWith(status.Height, status.TipHash):
 		return agreementForked
 	}
-	// A machine of the old cluster still stores the blocks that a recovery has undone, but it has no leader.
 	switch latest, err := c.ReadIndex(ctx); {
 	case err != nil:
 		return agreementUnknown
@@ -121,8 +125,10 @@ func (r *Replica) compare(ctx context.Context, url string, local *chain.State) a
 		}
 	}
 	switch hash, ok := r.upstream.fetchBlockHash(ctx, url, local.Height()); {
-	case !ok:
+	case !ok && local.Height() < status.Base:
 		return result
+	case !ok:
+		return agreementUnknown // a failed read must not overrule another processor's denial
 	case hash != local.BlockHash():
 		return agreementForked
 	}
@@ -135,10 +141,12 @@ func (r *Replica) conflictsWith(h block.Height, hash block.Hash) bool {
 	return err == nil && h > 0 && local != hash
 }
 
-// reportsFork reports whether problems are those of a replica on a dead fork.
+// reportsFork reports whether problems are those of a replica whose latest block is on a dead fork. That excludes a
+// replica whose backfill has found a fork, because only its blocks from before a snapshot are affected.
 func reportsFork(problems []api.Problem) bool {
 	return slices.ContainsFunc(problems, func(p api.Problem) bool {
-		return p.Reason == api.ReasonChainMismatch && strings.Contains(p.Text, execution.ErrForked.Error())
+		return p.Reason == api.ReasonChainMismatch && strings.Contains(p.Text, execution.ErrForked.Error()) &&
+			!strings.Contains(p.Text, blockstore.ErrForked.Error())
 	})
 }
 

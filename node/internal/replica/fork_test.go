@@ -431,3 +431,30 @@ func (w *testCluster) statusOf(url string) int {
 	_ = resp.Body.Close()
 	return resp.StatusCode
 }
+
+// TestOldMachineReportsNoFork verifies that a machine without a leader, such as a survivor of the cluster that a
+// recovery has replaced, cannot take a healthy replica out of service while the real processors are down.
+func TestOldMachineReportsNoFork(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newCluster(t, 1)
+		var comparisons atomic.Int64
+		cfg := w.config("replica1")
+		cfg.Upstream = append(cfg.Upstream, w.serve(func(rw http.ResponseWriter, r *http.Request) {
+			if r.URL.Path != "/v1/status" {
+				rw.WriteHeader(http.StatusServiceUnavailable)
+				return
+			}
+			comparisons.Add(1)
+			_ = json.NewEncoder(rw).Encode(api.Status{Height: 1, TipHash: block.Hash{1}})
+		}))
+		r := w.start(cfg)
+		w.pay()
+		w.until("the replica has the block", func() bool { return r.State().Height() == 1 })
+		w.Stop(0)
+		before := comparisons.Load()
+		r.CompareChains(t.Context())
+		if err := r.CheckFork(); err != nil || comparisons.Load() == before {
+			t.Errorf("after %d requests to the old machine: %v", comparisons.Load()-before, err)
+		}
+	})
+}
