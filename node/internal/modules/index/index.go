@@ -317,9 +317,11 @@ func (x *index) hashAt(ctx context.Context, h block.Height) (block.Hash, error) 
 	return next.Block.Header.Parent, nil
 }
 
+// errBlockMissing is wrapped by the result of [missingBlockError].
+var errBlockMissing = errors.New(`this node does not store (see "Error messages" in TROUBLESHOOTING.md)`)
+
 func missingBlockError(h block.Height) error {
-	return fmt.Errorf("the index needs block %d, which this node does not store (see \"Error messages\" in "+
-		"TROUBLESHOOTING.md)", h)
+	return fmt.Errorf("the index needs block %d, which %w", h, errBlockMissing)
 }
 
 func forkError(h block.Height) error {

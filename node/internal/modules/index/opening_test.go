@@ -261,7 +261,10 @@ func TestIndexBelowSnapshot(t *testing.T) {
 	x.stop()
 	w.payOften(35)
 	gate := w.newHistoryGate(10)
-	x = w.start("indexer", gate.joinBySnapshot)
+	// The blocks have expired, so the backfill fetches them only because the index needs them.
+	x = w.start("indexer", gate.joinBySnapshot, func(x *indexer) {
+		x.node.Retention = settings.UnsafeRetention(time.Millisecond)
+	})
 	w.awaitProblem(x, api.ReasonIndex, "the index needs block 4")
 	if got := w.get(x.url + "/v1/assets?consistency=local"); !strings.HasPrefix(got, "503") {
 		t.Errorf("assets: %s", got)
