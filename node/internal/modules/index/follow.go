@@ -1,7 +1,6 @@
 package index
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -104,8 +103,7 @@ func (r *jobRunner) step(ctx context.Context) error {
 	r.recordPosition(p)
 	if err := r.checkHistory(reading, p); err != nil {
 		if j, ok := r.job.(*blockJob); ok && r.isWriter() && errors.Is(err, errBlockMissing) {
-			done, _ := j.progress(p)
-			j.chain.KeepBlocksAbove(cmp.Or(done, p.height())) // makes the backfill fetch the missing blocks
+			j.keepUnindexedBlocks(p)
 		}
 		return err
 	}
