@@ -76,9 +76,11 @@ func (r *Replica) compareChains(ctx context.Context) agreement {
 		requests.Go(func() { results <- r.compare(ctx, url, local) })
 	}
 	best := agreementUnknown
-	// The stream of views keeps flowing even if the processor refuses new requests.
-	if v := r.upstream.view(); time.Since(v.at) <= maxViewAge && v.Leader != "" &&
-		r.conflictsWith(v.Height, v.TipHash) {
+	// The stream of views keeps flowing even if the processor refuses new requests. The tip in the view of a forked
+	// replica is not the cluster's, so it proves nothing.
+	v := r.upstream.view()
+	trusted := time.Since(v.at) <= maxViewAge && v.Leader != "" && !reportsFork(v.Problems)
+	if trusted && r.conflictsWith(v.Height, v.TipHash) {
 		best = agreementForked
 	}
 	for i := 0; i < len(r.cfg.Upstream) && best != agreementConfirmed; i++ {

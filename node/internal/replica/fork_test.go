@@ -222,18 +222,18 @@ func TestFalseForkReport(t *testing.T) {
 		w.pay()
 		var denials atomic.Int32
 		liar := w.serve(func(rw http.ResponseWriter, r *http.Request) {
-			switch {
-			case r.URL.Path == "/v1/status":
+			switch r.URL.Path {
+			case "/v1/status":
 				denials.Add(1)
 				_ = json.NewEncoder(rw).Encode(api.Status{Leader: "node1", Height: 1, TipHash: block.Hash{1}})
-			case r.URL.Path == "/v1/events":
+			case "/v1/events":
 				rw.Header().Set("Content-Type", "text/event-stream")
 				data, _ := json.Marshal(api.Cluster{Leader: "node1", Height: 1, TipHash: block.Hash{1}})
 				for wait.Sleep(r.Context(), 100*time.Millisecond) {
 					_, _ = fmt.Fprintf(rw, "event: cluster\ndata: %s\n\n", data)
 					_ = http.NewResponseController(rw).Flush()
 				}
-			case r.URL.Path == "/v1/height":
+			case "/v1/height":
 				_ = json.NewEncoder(rw).Encode(api.Height{Height: 1})
 			default:
 				w.proxyTo(w.URL(0)).ServeHTTP(rw, r)
