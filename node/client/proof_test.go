@@ -237,7 +237,7 @@ func (c countingConn) Read(p []byte) (int, error) {
 // Verifying an old receipt does not download the events of later blocks.
 func TestReceiptCostIsIndependentOfChainLength(t *testing.T) {
 	if testing.Short() {
-		t.Skip("runs a node for 100 blocks")
+		t.Skip("too long for -short")
 	}
 	const (
 		laterBlocks = 99 // as many as the account can pay for; their events take about 50 kB
