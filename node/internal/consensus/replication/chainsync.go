@@ -430,7 +430,7 @@ func (c *Chain) setCommit(r CommitRecord) {
 		at: c.now,
 	})
 	c.out.Writes = append(c.out.Writes, Write{Seq: c.seq, Commit: &rec, NoSync: true})
-	c.emitEvent(Event{Kind: EventCommitted, Ref: r.Ref, CTerm: r.CTerm})
+	c.emitEvent(Event{Kind: EventCommitted, Ref: r.Ref, CTerm: r.CTerm, Peer: c.lastAcker})
 	c.queueCommand(core.CmdCommitted, c.status.Term)
 	c.forgetUpTo(r.Ref.Height)
 	if len(c.executed)+len(c.notReproducible) > 4*maxBodies {

@@ -170,6 +170,7 @@ func (c *Chain) stepAck(m Message) {
 		p.resentFor = 0
 	}
 	p.next = max(p.next, p.match.Height+1)
+	c.lastAcker = m.From
 	c.maybeCommit()
 	if m.Resend {
 		c.resend(m.From, p)

@@ -154,6 +154,7 @@ func (c *Chain) Durable(now core.Instant, seq uint64) {
 	}
 	c.maybeFinishTakeover()
 	if c.leading {
+		c.lastAcker = c.opt.ID
 		c.maybeCommit()
 	}
 	c.maybeSendAck()

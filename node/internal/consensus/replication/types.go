@@ -187,6 +187,8 @@ type EventKind uint8
 // The kinds of events that a [Chain] reports to its driver.
 const (
 	// EventCommitted means that the leader of [Event.CTerm] has committed block [Event.Ref] and all blocks before it.
+	// On that leader, [Event.Peer] is the member whose acknowledgement completed the majority. It is the leader itself
+	// if its own write was the last to become durable.
 	EventCommitted EventKind = iota + 1
 	// EventAppended means that block [Event.Ref] was appended to the local chain. It is not durable yet.
 	EventAppended
