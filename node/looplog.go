@@ -9,6 +9,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
+	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/internal/health"
 	"github.com/baton-ha/baton/raftify/core"
 )
@@ -94,4 +95,43 @@ func (l *syncLog) onAppended() {
 func (l *syncLog) logProgress(text string) {
 	l.log.Info().Stringer("block", l.last).Uint64("term", uint64(l.term)).Int("records", l.count).Msg(text)
 	l.count = 0
+}
+
+const (
+	// slowBlockThreshold is how long a block must take, from the arrival of its oldest transaction to its commit, to be
+	// reported. It leaves room for a round trip between continents.
+	slowBlockThreshold = 500 * time.Millisecond
+	// slowBlockLogInterval is the minimum interval between warnings about similarly slow blocks.
+	slowBlockLogInterval = 10 * time.Second
+)
+
+// slowBlockLog warns of the blocks that this leader was slow to commit. One stall delays all the blocks that are in
+// flight or queued behind it, so the warnings are rate-limited. Only the owner loop may use it.
+type slowBlockLog struct {
+	log        zerolog.Logger
+	loggedAt   time.Time     // when the last warning was logged
+	loggedTook time.Duration // how long its block took
+	suppressed int           // slow blocks since then
+}
+
+// onCommitted logs a warning if block b was slow. waitedFor is the member whose acknowledgement completed the majority.
+// A block that took twice as long as the last logged block bypasses the rate limit, so that a brief delay cannot hide a
+// long stall that follows it.
+func (l *slowBlockLog) onCommitted(b execution.ProposedBlock, waitedFor core.NodeID, now time.Time) {
+	replicating := now.Sub(b.Proposed)
+	took := b.Queued + b.Executing + replicating
+	if took < slowBlockThreshold {
+		return
+	}
+	if now.Sub(l.loggedAt) < slowBlockLogInterval && took < 2*l.loggedTook {
+		l.suppressed++
+		return
+	}
+	l.log.Warn().Uint64("height", uint64(b.Height)).Int("txs", b.Txs).
+		Stringer("took", took.Round(time.Millisecond)).
+		Stringer("queued", b.Queued.Round(time.Millisecond)).
+		Stringer("executing", b.Executing.Round(time.Millisecond)).
+		Stringer("replicating", replicating.Round(time.Millisecond)).
+		Str("waited_for", string(waitedFor)).Int("suppressed", l.suppressed).Msg("slow block")
+	l.loggedAt, l.loggedTook, l.suppressed = now, took, 0
 }

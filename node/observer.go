@@ -81,8 +81,10 @@ func (o loopObserver) Event(e replication.Event) {
 	}
 	switch e.Kind {
 	case replication.EventCommitted:
-		for _, at := range o.node.engine.Committed(e.Ref.Height) {
-			o.node.metrics.commit.Observe(time.Since(at).Seconds())
+		for _, b := range o.node.engine.Committed(e.Ref.Height) {
+			now := time.Now()
+			o.node.metrics.commit.Observe(now.Sub(b.Proposed).Seconds())
+			o.node.slowBlockLog.onCommitted(b, e.Peer, now)
 		}
 	case replication.EventTip:
 	case replication.EventAppended:

@@ -12,14 +12,20 @@ import (
 	"github.com/baton-ha/baton/node/internal/sim/simulated"
 )
 
-// observedCluster starts three nodes with separate disks and logs. The leader is node1.
-func observedCluster(t *testing.T) (c *testCluster, disks [3]*simulated.Disk, logs *[3]sharedText) {
+// observedCluster starts three nodes with separate disks and logs. The leader is node1. Each tune function may change
+// the config of node i.
+func observedCluster(
+	t *testing.T, tune ...func(i int, cfg *Config),
+) (c *testCluster, disks [3]*simulated.Disk, logs *[3]sharedText) {
 	t.Helper()
 	c, logs = newCluster(t, 3, nil), new([3]sharedText)
 	for i := range c.cfgs {
 		disks[i] = simulated.NewDisk(rand.New(rand.NewPCG(1, uint64(i))))
 		c.cfgs[i].Machine.Disk = disks[i]
 		c.cfgs[i].Logger = zerolog.New(&logs[i]).Level(zerolog.InfoLevel)
+		for _, change := range tune {
+			change(i, &c.cfgs[i])
+		}
 		if err := c.cfgs[i].PermitBootstrap(); err != nil {
 			t.Fatal(err)
 		}

@@ -48,6 +48,7 @@ func (n *Node) initComponents() (err error) {
 	n.ex = b.Executor
 	n.metrics = newMetrics(b.Metrics)
 	n.syncLog.log = n.log
+	n.slowBlockLog.log = n.log
 	n.view.Store(&replication.View{})
 	n.growth.Set(n.start, cfg.Limits.GrowthRate, cfg.Limits.GrowthBurst)
 	if n.agent, err = recovery.NewAgent(cfg.recoveryConfig(n.ex, n.keys), n.store, n); err != nil {

@@ -7,6 +7,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
+
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
@@ -47,12 +50,23 @@ func (e *Engine) TryExecuteInline(b *block.Block) bool {
 	return e.states.put(st, generation) != nil
 }
 
+// newExecutionHistogram registers and returns the metric for the execution time of blocks.
+func newExecutionHistogram(reg prometheus.Registerer) prometheus.Histogram {
+	return promauto.With(reg).NewHistogram(prometheus.HistogramOpts{
+		Namespace: "baton", Name: "block_execution_seconds",
+		Help:    "Time that this node took to execute a block, or to build it as the leader.",
+		Buckets: prometheus.ExponentialBuckets(0.000125, 2, 18),
+	})
+}
+
 // apply executes a block proposed by another node, and records the execution time.
 func (e *Engine) apply(parent *chain.State, b *block.Block) (*chain.State, error) {
 	started := time.Now()
 	st, err := e.poison.applySupervised(&e.cfg, parent, b)
 	if err == nil {
-		e.recordExecution(b, time.Since(started))
+		took := time.Since(started)
+		e.executionTime.Observe(took.Seconds())
+		e.recordExecution(b, took)
 	}
 	return st, err
 }

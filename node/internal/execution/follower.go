@@ -5,6 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
@@ -25,6 +28,8 @@ type Follower struct {
 	checkpointer *checkpointer
 	poison       *poisonSet
 	unwritten    int // bytes of blocks queued since Add last waited for the store
+
+	executionTime prometheus.Histogram
 }
 
 const (
@@ -53,6 +58,7 @@ func NewFollower(cfg Config) (*Follower, error) {
 	}
 	f := &Follower{cfg: cfg, final: cfg.newFinalChain(genesis, st), poison: loadPoisonSet(&cfg)}
 	f.checkpointer = newCheckpointer(&f.cfg, f.final)
+	f.executionTime = newExecutionHistogram(cfg.Metrics)
 	return f, nil
 }
 
@@ -80,6 +86,7 @@ func (f *Follower) Add(ctx context.Context, b block.Final) error {
 	if own := f.final.State(); h == own.Height()+1 && b.Block.Header.Parent != own.BlockHash() {
 		return fmt.Errorf("block %d: %w", h-1, ErrForked)
 	}
+	started := time.Now()
 	st, err := f.poison.applySupervised(&f.cfg, f.final.State(), b.Block)
 	if errors.Is(err, chain.ErrNoCode) {
 		return binaryTooOldError(f.cfg.Executor, h, b.Block.Header.ChainVersion)
@@ -90,6 +97,7 @@ func (f *Follower) Add(ctx context.Context, b block.Final) error {
 	if err != nil {
 		return fmt.Errorf("execute block %d: %w", h, err)
 	}
+	f.executionTime.Observe(time.Since(started).Seconds())
 	batch := blockstore.Batch{
 		Append: []*block.Block{b.Block}, Commit: &blockstore.Commit{Height: h, Hash: hash},
 		Signed:  []blockstore.Signed{{Height: h, Hash: hash, Signature: b.Signature}},

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/storetest"
@@ -21,6 +23,8 @@ func TestFollower(t *testing.T) {
 	w, r := newChainFixture(t), newRecorder()
 	cfg := w.config(r)
 	cfg.Keys = nil
+	registry := prometheus.NewRegistry()
+	cfg.Metrics = registry
 	f, err := NewFollower(cfg)
 	if err != nil {
 		t.Fatal(err)
@@ -45,12 +49,17 @@ func TestFollower(t *testing.T) {
 	if !slices.Equal(r.finalized, []block.Height{1, 2, 3}) {
 		t.Errorf("published: %v", r.finalized)
 	}
+	families, err := registry.Gather()
+	if err != nil || len(families) != 1 || families[0].GetMetric()[0].GetHistogram().GetSampleCount() != 3 {
+		t.Errorf("want the execution times of 3 blocks, got %v, %v", families, err)
+	}
 
 	if err := w.store.Close(); err != nil {
 		t.Fatal(err)
 	}
 	w.store = storetest.Open(t, w.fs)
 	cfg.Store = w.store
+	cfg.Metrics = prometheus.NewRegistry()
 	if f, err = NewFollower(cfg); err != nil || f.Final().Height() != 3 {
 		t.Fatalf("after a restart: %v", err)
 	}

@@ -37,9 +37,9 @@ func TestBuildDelay(t *testing.T) {
 	want("at first", 0, untilSignal)
 	want("at first", 1, 0)
 
-	f.add(blockOf(1, 1), now)
+	f.add(proposal{block: blockOf(1, 1)}, now)
 	want("few clients, one in flight", 1, 0)
-	f.add(blockOf(2, 2), now)
+	f.add(proposal{block: blockOf(2, 2)}, now)
 	want("few clients, three in flight", 2, untilSignal)
 	want("few clients, three in flight", 3, 0)
 	now = now.Add(8 * time.Millisecond)
@@ -48,7 +48,7 @@ func TestBuildDelay(t *testing.T) {
 	commit(2, 1)
 	want("few clients, nothing in flight", 1, 0)
 
-	f.add(blockOf(3, 9), now)
+	f.add(proposal{block: blockOf(3, 9)}, now)
 	commit(3, 3)
 	want("twelve expected", 9, 0)
 	want("twelve expected", 8, f.roundTrip/4)
@@ -56,10 +56,10 @@ func TestBuildDelay(t *testing.T) {
 	want("twelve expected, a little later", 8, f.roundTrip/8)
 	now = now.Add(f.roundTrip / 8)
 	want("twelve expected, the time is over", 1, 0)
-	f.add(blockOf(4, 3), now)
+	f.add(proposal{block: blockOf(4, 3)}, now)
 	want("twelve expected, three in flight", batchThreshold, untilSignal)
 	want("twelve expected, three in flight", batchThreshold+1, 0)
-	f.add(blockOf(5, 7), now)
+	f.add(proposal{block: blockOf(5, 7)}, now)
 	want("twelve expected, ten in flight", 19, untilSignal)
 	want("twelve expected, ten in flight", 20, 0)
 	want("a full block", 100, 0)
@@ -76,7 +76,7 @@ func TestBuildDelay(t *testing.T) {
 	if f.release(5, 50, now); f.expected != 27 {
 		t.Errorf("a repeated commit changes what is expected: %+v", f)
 	}
-	f.add(blockOf(6, 1), now)
+	f.add(proposal{block: blockOf(6, 1)}, now)
 	commit(6, 0)
 	want("the others stayed away", 1, 0)
 }

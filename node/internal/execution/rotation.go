@@ -3,6 +3,7 @@ package execution
 import (
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
@@ -30,6 +31,7 @@ func (e *Engine) buildRotation(t buildTarget, parent *chain.State, nowMs int64) 
 		return due, nil
 	}
 	generation := e.states.currentGeneration()
+	started := time.Now()
 	tx, err := e.cfg.Executor.SignRotation(parent, *g, e.foundedTerm, e.cfg.Keys.Key(g.PublicKey))
 	if errors.Is(err, block.ErrBadRotation) { // a duplicate request, or another rotation took effect first
 		return due, nil
@@ -48,6 +50,6 @@ func (e *Engine) buildRotation(t buildTarget, parent *chain.State, nowMs int64) 
 	}
 	e.cfg.Logger.Info().Stringer("key", g.PublicKey).Uint64("height", uint64(b.Header.Height)).
 		Msg("rotating processor key")
-	e.propose(proposal{on: t, block: b}, next, generation)
+	e.propose(proposal{on: t, block: b, started: started, executing: time.Since(started)}, next, generation)
 	return true, nil
 }

@@ -45,7 +45,7 @@ func TestTimerDelay(t *testing.T) {
 		cfg.Disk = fullDisk(c.full)
 		e := w.engineWith(cfg, st, st)
 		if c.inFlight {
-			e.inflight.add(genesis, time.Now())
+			e.inflight.add(proposal{block: genesis}, time.Now())
 		}
 		if got := e.timerDelay(on, c.nowMs); got != c.want {
 			t.Errorf("%s: %v, want %v", name, got, c.want)

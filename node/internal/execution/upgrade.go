@@ -152,6 +152,7 @@ func (e *Engine) buildInitiation(
 ) error {
 	m := chain.UpgradeMessage{Type: chain.InitiateUpgrade, Version: parent.Proposal().Version}
 	generation := e.states.currentGeneration()
+	started := time.Now()
 	r := e.buildUpgradeBlock(t, parent, key, m, chain.BuildSpec{NowMs: nowMs})
 	if r.err != nil {
 		return e.systemBlockError(t, parent, m.Type, r.err)
@@ -167,7 +168,7 @@ func (e *Engine) buildInitiation(
 		e.cfg.Logger.Warn().Err(err).Str("version", m.Version).Stringer("retry_after", backoff).
 			Msg("cannot upgrade to the proposed version; the current version keeps running")
 	} else {
-		e.proposeSystemBlock(t, m, r, generation)
+		e.proposeSystemBlock(t, m, r, generation, started)
 	}
 	return nil
 }
@@ -184,6 +185,7 @@ func (e *Engine) buildActivation(
 	generation := e.states.currentGeneration()
 	watch := &chain.BuildMonitor{Context: ctx, OnExecute: func(*chain.RunningTx) {}}
 	done := make(chan buildResult, 1)
+	started := time.Now()
 	go func() {
 		defer Supervise(e.cfg.Supervisor, trialHash(m.Version), "the migration to "+m.Version, rankNew)()
 		// Repeat the parent's timestamp, so that every leader gets the result of the final trial (PROTOCOL U14).
@@ -200,7 +202,7 @@ func (e *Engine) buildActivation(
 				"binary with the same version")
 		return e.recordMigrationFailure(parent, errors.New(fault.Message), 0), nil
 	default:
-		e.proposeSystemBlock(t, m, r, generation)
+		e.proposeSystemBlock(t, m, r, generation, started)
 	}
 	return 0, nil
 }
@@ -258,9 +260,12 @@ func (e *Engine) systemBlockError(t buildTarget, parent *chain.State, message st
 	return fmt.Errorf("build the %s block on parent %v: %w", message, t.tip, err)
 }
 
-func (e *Engine) proposeSystemBlock(t buildTarget, m chain.UpgradeMessage, r buildResult, generation uint64) {
+// proposeSystemBlock proposes an upgrade block. started is when the work on it began, including any trial migration.
+func (e *Engine) proposeSystemBlock(
+	t buildTarget, m chain.UpgradeMessage, r buildResult, generation uint64, started time.Time,
+) {
 	e.migrationFailure.Store(nil)
 	e.cfg.Logger.Info().Str("version", m.Version).Uint64("height", uint64(t.tip.Height+1)).Str("message", m.Type).
 		Msg("upgrading application version")
-	e.propose(proposal{on: t, block: r.block}, r.next, generation)
+	e.propose(proposal{on: t, block: r.block, started: started, executing: time.Since(started)}, r.next, generation)
 }

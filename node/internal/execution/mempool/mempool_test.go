@@ -408,3 +408,23 @@ func TestDropDependents(t *testing.T) {
 	check(t, p)
 	wantTxs(t, "left", p.Take(10, 1<<20), lower, otherAccount)
 }
+
+// TestFirstArrival verifies that only the transactions in the block count, and not an older one that was left out.
+func TestFirstArrival(t *testing.T) {
+	b, p := newBlockMaker(t, 3), New(settings.Default().Limits, nil)
+	add(t, p, 1*time.Second, b.pay(0, 5)) // its nonce is too high
+	add(t, p, 2*time.Second, b.pay(1, 0))
+	add(t, p, 3*time.Second, b.pay(2, 0))
+	txs := p.Take(1<<20, 1<<30)
+	_, _, results, err := b.exec.Build(b.state, chain.BuildSpec{}, txs)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := p.FirstArrival(txs, results, time.Minute); got != 2*time.Second {
+		t.Errorf("the first arrival is %v, want 2s", got)
+	}
+	p.Clear()
+	if got := p.FirstArrival(txs, results, time.Minute); got != time.Minute {
+		t.Errorf("the first arrival in an empty pool is %v, want the limit", got)
+	}
+}
