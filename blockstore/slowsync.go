@@ -18,12 +18,17 @@ const (
 // syncMonitor times the writer's durable writes, and logs the slow ones.
 type syncMonitor struct {
 	started atomic.Pointer[time.Time] // nil unless the writer is waiting for the disk
-	slowEnd atomic.Pointer[time.Time] // when the last slow write completed
+	slow    atomic.Pointer[slowWrite] // the last slow write that has completed
 
 	// Only the writer uses these fields. They describe the last warning.
 	loggedAt   time.Time
 	loggedWait time.Duration
 	suppressed int // slow writes since then
+}
+
+type slowWrite struct {
+	ended time.Time
+	took  time.Duration
 }
 
 func (m *syncMonitor) begin(now time.Time) { m.started.Store(&now) }
@@ -36,7 +41,7 @@ func (m *syncMonitor) end(now time.Time, log *zerolog.Logger) time.Duration {
 	if wait < slowSyncThreshold {
 		return wait
 	}
-	m.slowEnd.Store(new(now))
+	m.slow.Store(&slowWrite{now, wait})
 	if now.Sub(m.loggedAt) < slowSyncLogInterval && wait < 2*m.loggedWait {
 		m.suppressed++
 		return wait
@@ -47,11 +52,14 @@ func (m *syncMonitor) end(now time.Time, log *zerolog.Logger) time.Duration {
 	return wait
 }
 
-// StalledWithin reports whether a slow write is in progress, or completed less than d ago. It never blocks.
-func (s *Store) StalledWithin(d time.Duration) bool {
+// RecentStall returns the duration of a slow write that is in progress, or that completed less than d ago. It returns
+// the longer of the two, or 0 if there is neither. It never blocks.
+func (s *Store) RecentStall(d time.Duration) (stall time.Duration) {
 	if started := s.syncMonitor.started.Load(); started != nil && time.Since(*started) >= slowSyncThreshold {
-		return true
+		stall = time.Since(*started)
 	}
-	ended := s.syncMonitor.slowEnd.Load()
-	return ended != nil && time.Since(*ended) < d
+	if last := s.syncMonitor.slow.Load(); last != nil && time.Since(last.ended) < d {
+		stall = max(stall, last.took)
+	}
+	return stall
 }

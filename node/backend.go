@@ -148,6 +148,9 @@ func (n *Node) MemberChange(ctx context.Context, req adminapi.MemberRequest) err
 // Cluster returns the status of all members, based on the latest reports that this node has received.
 func (n *Node) Cluster() api.Cluster { return n.peerStatus.Cluster() }
 
+// PollCluster is like [Node.Cluster], but first asks every member for a new report. It takes up to three seconds.
+func (n *Node) PollCluster(ctx context.Context) api.Cluster { return n.peerStatus.Collect(ctx) }
+
 // WatchCluster returns a channel that delivers the result of [Node.Cluster] several times per second.
 func (n *Node) WatchCluster(ctx context.Context) <-chan *api.Cluster { return n.peerStatus.Watch(ctx) }
 
@@ -162,6 +165,12 @@ func (n *Node) localReport() api.NodeReport {
 		CodeVersions: s.CodeVersions, ClockMs: n.clocks.LocalMs(), Version: n.cfg.Version, Problems: s.Problems,
 		Empty: s.ConfigVersion == 0, Starting: n.raft.Status().CheckingDir, Stopping: n.stopping.Load(),
 		StoredHistory: n.base.StoredHistory(), Fingerprints: n.base.Fingerprints,
+	}
+	connected := n.link.Connected()
+	for _, m := range s.Members {
+		if m.ID != s.ID && (!m.Alive || !slices.Contains(connected, m.ID) || n.prober.LargePacketsLost(m.ID)) {
+			r.Unlinked = append(r.Unlinked, m.ID)
+		}
 	}
 	r.Backup = n.backups.Latest()
 	r.Exporting = n.backups.Exporting()

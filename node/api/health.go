@@ -29,6 +29,7 @@ const (
 	ReasonDiskFull        Reason = "disk_full"
 	ReasonDiskLow         Reason = "disk_low"
 	ReasonDiskFailing     Reason = "disk_failing"
+	ReasonDiskSlow        Reason = "disk_slow"
 	ReasonCorrupt         Reason = "corrupt"
 	ReasonSlow            Reason = "slow"
 	ReasonClock           Reason = "clock"

@@ -64,7 +64,7 @@ groups:
 
       # A node needs an operator's attention.
       - alert: BatonNodeFault
-        expr: baton_health{reason=~"crashed|unresponsive|removed|replaced|no_majority|recovering|isolated|large_packets|sync_stalled|peer_link|chain_mismatch|cluster_mismatch|migration|code_missing|processor_key|disk_full|disk_failing|corrupt|index"} == 1
+        expr: baton_health{reason=~"crashed|unresponsive|removed|replaced|no_majority|recovering|isolated|large_packets|sync_stalled|peer_link|chain_mismatch|cluster_mismatch|migration|code_missing|processor_key|disk_full|disk_failing|disk_slow|corrupt|index"} == 1
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -108,7 +108,7 @@ groups:
           description: "Prometheus cannot scrape the node. Run `systemctl status baton` on that machine."
           runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonnodedown"
 
-      # The next failure may stop the chain. The first two rules use the leader's view if the leader can be scraped,
+      # The next failure may stop the chain. The first three rules use the leader's view if the leader can be scraped,
       # and otherwise the followers' view.
       - alert: BatonVoterSilent
         expr: >-
@@ -131,6 +131,16 @@ groups:
           summary: "{{ $labels.job }} cannot tolerate another voter failure"
           description: "Start the unresponsive machines, or replace them with `baton member replace`."
           runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonnosparevoter"
+      - alert: BatonTooFewCopies
+        expr: >-
+          (max by (job) (baton_failures_tolerated - baton_disk_failures_tolerated and baton_leading == 1)
+          or min by (job) (baton_failures_tolerated - baton_disk_failures_tolerated and baton_has_leader == 1)) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "Some old blocks of {{ $labels.job }} have too few copies"
+          description: "Run `baton status` to see which members store them, and do not wipe those members."
+          runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batontoofewcopies"
       - alert: BatonLeaderFlapping
         expr: sum by (job) (increase(baton_unplanned_elections_won_total[10m])) > 6
         labels: {severity: warning}

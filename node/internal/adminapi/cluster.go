@@ -52,6 +52,8 @@ type MemberRequest struct {
 	PeerAddr string `json:"peer_addr,omitempty"`
 	// Force overrides the checks against changes that are usually mistakes, such as leaving only one voter.
 	Force bool `json:"force,omitempty"`
+	// AllowFewerCopies permits a removal that leaves some old blocks with fewer copies than a quorum.
+	AllowFewerCopies bool `json:"allow_fewer_copies,omitempty"`
 }
 
 // TransferRequest is the body of POST /leader/transfer on the admin socket.

@@ -132,18 +132,21 @@ func (b *Base) registerMetrics() {
 
 func (b *Base) collectHealth(s Samples) {
 	c := b.role.Node.Cluster()
-	voters := health.CountVoters(&c)
+	resilience := health.Assess(&c)
 	s.Gauge("verdict", "Verdict of `baton status` on this node: 0 is OK, 1 a warning, 2 critical.",
 		float64(c.Verdict.Level.ExitStatus()))
 	_, frozen := health.FindProblem(c.Problems, api.ReasonUnresponsive) // a frozen node's view is out of date
 	s.Gauge("has_leader", "1 while this node is the leader or is in contact with a leader.",
 		BoolToFloat(c.Leader != "" && !frozen))
 	s.Gauge("voters",
-		"Number of voters in the cluster, or 0 if this node has not joined a cluster yet.", float64(voters.All))
-	s.Gauge("voters_alive", "Voters that respond to this node, including itself.", float64(voters.Alive()))
+		"Number of voters in the cluster, or 0 if this node has not joined a cluster yet.", float64(resilience.Voters))
+	s.Gauge("voters_alive", "Voters that respond to this node, including itself.", float64(resilience.Alive))
 	s.Gauge("failures_tolerated",
-		"How many more voters can fail without losing the majority. Negative if the majority is already lost.",
-		float64(voters.FaultTolerance()))
+		"How many more voters can stop without halting the chain. Negative if the majority is already lost.",
+		float64(resilience.StopsTolerated()))
+	s.Gauge("disk_failures_tolerated",
+		"How many more disks can be lost without halting the chain or losing retained blocks.",
+		float64(resilience.DiskLossesTolerated()))
 	s.Gauge("backfill_remaining_blocks",
 		"Old blocks that this node has yet to fetch from the members.",
 		float64(health.BackfillRemaining(&c, b.StoredHistory())))

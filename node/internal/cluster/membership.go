@@ -40,9 +40,14 @@ type MembershipConfig struct {
 	Election Election
 	Client   *peerapi.Client
 	Peers    *PeerList
-	View     *pubsub.Value[replication.View]    // published by the owner loop
-	Reports  interface{ Cluster() api.Cluster } // *StatusPoller
+	View     *pubsub.Value[replication.View] // published by the owner loop
+	Reports  Collector
 	Events   Publisher
+}
+
+// Collector polls the members for their current status. [StatusPoller] implements it.
+type Collector interface {
+	Collect(ctx context.Context) api.Cluster
 }
 
 // Publisher publishes events to the subscribers of the API.
@@ -109,7 +114,10 @@ func (m *Membership) changeAsLeader(ctx context.Context, req adminapi.MemberRequ
 	case adminapi.MemberAdd, adminapi.MemberReplace:
 		return m.add(ctx, req)
 	case adminapi.MemberRemove, adminapi.MemberLeave:
-		reports := m.cfg.Reports.Cluster()
+		var reports api.Cluster
+		if req.Op == adminapi.MemberRemove && !req.Force {
+			reports = m.cfg.Reports.Collect(ctx)
+		}
 		// The election runs this check just before it applies the change, because other members may have been removed
 		// while the request was queued (PROTOCOL R14).
 		check := func(cfg core.Configuration) error {
@@ -126,6 +134,7 @@ func (m *Membership) changeAsLeader(ctx context.Context, req adminapi.MemberRequ
 }
 
 // checkHistoryKept refuses the unforced removal of a member that may store history that the other members of cfg lack.
+// Unless the member is down, they can still copy its blocks, so a quorum of them must have done so.
 func checkHistoryKept(cfg core.Configuration, reports api.Cluster, req adminapi.MemberRequest) error {
 	if req.Op != adminapi.MemberRemove || req.Force {
 		return nil
@@ -134,8 +143,17 @@ func checkHistoryKept(cfg core.Configuration, reports api.Cluster, req adminapi.
 		_, isMember := cfg.Member(core.NodeID(m.ID))
 		return !isMember
 	})
+	for i, m := range reports.Members {
+		reports.Members[i].Voter = cfg.IsVoter(core.NodeID(m.ID))
+	}
 	if err := health.CheckHistoryRedundant(&reports, req.ID); err != nil {
 		return apierror.Rejected(err.Error() + " (--force accepts the loss)")
+	}
+	if m, _ := health.FindMember(&reports, req.ID); health.IsDown(m) || req.AllowFewerCopies {
+		return nil
+	}
+	if err := health.CheckCopiesAfterRemoval(&reports, req.ID); err != nil {
+		return apierror.Rejected(err.Error() + " (--allow-fewer-copies accepts the risk)")
 	}
 	return nil
 }

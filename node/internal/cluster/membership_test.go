@@ -112,6 +112,8 @@ func (b bases) Cluster() (c api.Cluster) {
 	return c
 }
 
+func (b bases) Collect(context.Context) api.Cluster { return b.Cluster() }
+
 // newMembership returns the Membership of node1, which leads a cluster of n voters.
 func newMembership(n int) (*Membership, *fakeElection, *replication.View, *testLink) {
 	election, view, link := &fakeElection{cfg: testConfiguration(n)}, &replication.View{Leader: "node1", Leading: true},
@@ -228,6 +230,26 @@ func TestOldBlocksAreNotRemoved(t *testing.T) {
 	req.Force = true
 	if err := m.Change(t.Context(), req); err != nil || len(election.calls) != 1 {
 		t.Errorf("forced: %v, %v", election.calls, err)
+	}
+}
+
+// A responding member may be removed only once a quorum of the remaining voters stores its blocks. The override does not
+// permit discarding the last copy.
+func TestRemovalKeepsAQuorumOfCopies(t *testing.T) {
+	m, election, _, _ := newMembership(4)
+	req := adminapi.MemberRequest{Op: adminapi.MemberRemove, ID: "node2"}
+	m.cfg.Reports = bases{1, 1, 80, 90}
+	wantStatus(t, m.Change(t.Context(), req), 422, "blocks 1 to 79 have 1 of 2 copies (only node1)")
+	req.AllowFewerCopies = true
+	if err := m.Change(t.Context(), req); err != nil || len(election.calls) != 1 {
+		t.Errorf("with the override: %v, %v", election.calls, err)
+	}
+	m.cfg.Reports = bases{80, 1, 80, 90}
+	wantStatus(t, m.Change(t.Context(), req), 422, "only node2 stores blocks 1 to 79")
+	req.AllowFewerCopies = false
+	m.cfg.Reports = bases{1, 1, 1, 90}
+	if err := m.Change(t.Context(), req); err != nil {
+		t.Errorf("with two of three copies left: %v", err)
 	}
 }
 

@@ -12,11 +12,16 @@ import (
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
-// networkProbeInterval is the delay between two network tests while a problem is suspected.
-const networkProbeInterval = 5 * time.Second
+const (
+	// networkProbeInterval is the delay between two network tests while a problem is suspected.
+	networkProbeInterval = 5 * time.Second
+	// routineProbeInterval is the additional delay otherwise. A link that drops only large packets appears to work
+	// until the first large block depends on it.
+	routineProbeInterval = 30 * time.Second
+)
 
-// Prober tests the network paths to the other members, either at an operator's request or automatically when the chain
-// stops making progress. It is safe for concurrent use.
+// Prober tests the network paths to the other members, at an operator's request, periodically, and when the chain stops
+// making progress. It is safe for concurrent use.
 type Prober struct {
 	election *driver.Node
 	client   *peerapi.Client
@@ -74,13 +79,14 @@ func (p *Prober) LargePacketsLost(id string) bool {
 	return p.largeLost[id] >= 2
 }
 
-// Run tests the network after each call to [Prober.TriggerProbe], and repeats the test for as long as large packets are
-// being lost. It returns when ctx is canceled.
+// Run tests the network periodically and after each call to [Prober.TriggerProbe], and repeats the test for as long as
+// large packets are being lost. It returns when ctx is canceled.
 func (p *Prober) Run(ctx context.Context) {
 	lost := map[string]int{}
 	for {
 		select {
 		case <-p.wake:
+		case <-time.After(routineProbeInterval):
 		case <-ctx.Done():
 			return
 		}

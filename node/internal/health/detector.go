@@ -36,6 +36,8 @@ type Snapshot struct {
 	Sync *api.SyncStatus
 	// Syncing is true while the processor is far behind the leader.
 	Syncing bool
+	// WriteStall is the duration of a slow write to the store that is in progress or has just ended, or 0.
+	WriteStall time.Duration
 	// Replaced is true if the cluster has since admitted a different data directory under this processor's ID.
 	Replaced bool
 	// NoCode is true while the binary lacks the application version needed to execute the next block. That condition
@@ -104,6 +106,7 @@ type Detector struct {
 	stepDowns uint64               // Snapshot.StepDowns when the height last changed
 	stepDown  time.Time            // when Snapshot.StepDowns last increased
 	counted   uint64               // Snapshot.StepDowns at that time
+	longWrite time.Time            // when Snapshot.WriteStall last exceeded the election timeout
 	since     map[string]time.Time // when each currently true condition became true; see trackCondition
 }
 
@@ -148,6 +151,9 @@ func (det *Detector) Detect(f *Snapshot, now time.Time) []api.Problem {
 	if f.Postponed.Count > 0 && f.Cluster.Leader == f.Cluster.Node {
 		problems = append(problems, postponedTimersProblem(f.Postponed))
 	}
+	if p, stalling := det.detectStallingDisk(f, now); stalling {
+		problems = append(problems, p)
+	}
 	if f.AwaitedVoters > 0 {
 		problems = append(problems, recoveringProblem(f.Cluster, f.AwaitedVoters))
 	}
@@ -159,6 +165,21 @@ func (det *Detector) Detect(f *Snapshot, now time.Time) []api.Problem {
 		problems = append(problems, p)
 	}
 	return append(problems, det.detectStalls(f, now)...)
+}
+
+// detectStallingDisk returns a problem if the store's writes hang, or keep taking longer than the election timeout. A
+// follower executes blocks without waiting for its disk, so it appears to keep up. But its acknowledgements and votes
+// come too late for a majority that depends on it. A single long write is not reported.
+func (det *Detector) detectStallingDisk(f *Snapshot, now time.Time) (api.Problem, bool) {
+	if f.WriteStall > det.ElectionTimeout {
+		det.longWrite = now
+	}
+	recent := now.Sub(det.longWrite) < det.stallThreshold()
+	if !det.trackCondition("disk", recent, 2*det.stallThreshold(), now) {
+		return api.Problem{}, false
+	}
+	return NewProblem(api.ReasonDiskSlow, "writes to the data directory keep taking more than %s",
+		FormatDuration(det.ElectionTimeout)), true
 }
 
 // postponedTimersProblem returns the problem to report when scheduled messages have been postponed and are waiting for
@@ -263,8 +284,7 @@ func BinaryMismatch(c *api.Cluster, local map[string]string) []api.Problem {
 func recoveringProblem(c *api.Cluster, wanted int) api.Problem {
 	learners := filterPeers(c, func(m api.ClusterMember) bool { return !m.Voter })
 	p := NewProblem(api.ReasonRecovering, "clients are not served until %d voters hold the chain; voters so far: %d",
-		wanted,
-		CountVoters(c).All)
+		wanted, Assess(c).Voters)
 	var steps []string
 	if len(learners) > 0 {
 		p.Text += ". Catching up: " + formatMembers(learners)
@@ -439,7 +459,7 @@ func (det *Detector) detectStalls(f *Snapshot, now time.Time) (problems []api.Pr
 			"the leader has later blocks, but this node is stuck at height %d", c.Height))
 	}
 	// Expect progress only if a majority is available. Otherwise the missing majority is reported, not a stall.
-	expected := still && !behind && c.ConfigVersion > 0 && CountVoters(c).FaultTolerance() >= 0
+	expected := still && !behind && c.ConfigVersion > 0 && Assess(c).Alive >= c.Quorum
 	blocks := det.trackCondition("blocks", expected && f.Tip > c.Height, det.stallThreshold(), now)
 	clients := det.trackCondition("clients", expected, det.stallThreshold(), now) &&
 		f.OldestWait >= det.stallThreshold() && c.Leader != ""

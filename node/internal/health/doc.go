@@ -3,7 +3,9 @@
 //
 //	Snapshot ──▶ Detector ──▶ problems ──▶ Monitor ──▶ log, alarms, metrics, the report to the other members
 //	                                                                                 │
-//	                 Evaluate (the verdict), CheckStop, CheckRemove ◀── api.Cluster ◀┘
+//	      Evaluate (the verdict), CheckStop, CheckRemove ◀── Assess ◀── api.Cluster ◀┘
+//
+// [Assess] alone decides which failures a cluster can survive, by counting both votes and copies of old blocks.
 //
 // A node is judged by whether pending work completes, so an idle chain that produces no blocks is healthy.
 package health

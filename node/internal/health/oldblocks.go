@@ -30,11 +30,9 @@ type blockHolders []api.ClusterMember
 // members do not count, because they may never return.
 func holdersOf(c *api.Cluster, without string) blockHolders {
 	return slices.DeleteFunc(slices.Clone(c.Members), func(m api.ClusterMember) bool {
-		return m.ID == without || !isResponding(m) || m.Empty || m.Base == 0
+		return m.ID == without || !IsResponding(m) || m.Empty || m.Base == 0
 	})
 }
-
-func isResponding(m api.ClusterMember) bool { return m.Alive && HasFreshReport(m) }
 
 // servedRanges returns the ranges of blocks that the holders serve. The highest range is left open, because the reports
 // differ in age, and the latest blocks are protected by replication.
@@ -133,7 +131,7 @@ func PermanentLoss(c *api.Cluster) (below block.Height, _ error) {
 	if len(missing) == 0 {
 		return 0, errors.New("no history within the retention period is missing")
 	}
-	if silent := slices.DeleteFunc(slices.Clone(c.Members), isResponding); len(silent) > 0 {
+	if silent := slices.DeleteFunc(slices.Clone(c.Members), IsResponding); len(silent) > 0 {
 		return 0, fmt.Errorf("an unresponsive member may store %s: first start, replace or remove %s",
 			formatBlockRanges(missing), formatMembers(silent))
 	}
@@ -159,7 +157,7 @@ func BackfillRemaining(c *api.Cluster, local api.StoredHistory) (blocks block.He
 // MayBackfill reports whether a node may still obtain, from the members of c, blocks that it lacks within its retention
 // period. It returns false once all members respond and have nothing left to supply.
 func MayBackfill(c *api.Cluster, local api.StoredHistory) bool {
-	silent := slices.ContainsFunc(c.Members, func(m api.ClusterMember) bool { return !isResponding(m) })
+	silent := slices.ContainsFunc(c.Members, func(m api.ClusterMember) bool { return !IsResponding(m) })
 	return len(holdersOf(c, "")) == 0 || silent || BackfillRemaining(c, local) > 0
 }
 
@@ -185,11 +183,10 @@ func backfillNotes(c *api.Cluster, nodes []api.ClusterMember) (notes []string) {
 // (see [UniqueHistory]). If node c.Node has received no report since it started, CheckHistoryRedundant assumes that the
 // member retains the whole chain.
 func CheckHistoryRedundant(c *api.Cluster, id string) error {
-	i := slices.IndexFunc(c.Members, func(m api.ClusterMember) bool { return m.ID == id })
-	if i < 0 {
+	m, found := FindMember(c, id)
+	if !found {
 		return nil
 	}
-	m := c.Members[i]
 	if m.ReportAgeMs < 0 {
 		if unique := UniqueHistory(c, id, WorstCaseHistory(), c.Height); unique != "" {
 			return fmt.Errorf("%s has not reported since %s started, and may be the only member that stores %s: "+

@@ -189,7 +189,7 @@ func TestBackfillNotes(t *testing.T) {
 		replica.Node, replica.History = "replica1", x.local
 		for _, c := range []*api.Cluster{storing(histories{x.other, x.local}), replica} {
 			v := Evaluate(c)
-			if v.Level != api.LevelOK || !slices.ContainsFunc(v.Notes, func(note string) bool {
+			if !IsHealthyExceptForCopies(c) || !slices.ContainsFunc(v.Notes, func(note string) bool {
 				return strings.HasPrefix(note, c.Node) && strings.HasSuffix(note, x.want)
 			}) {
 				t.Errorf("%s on %s: got %+v, want %q", name, c.Node, v, x.want)

@@ -73,7 +73,7 @@ var reasonInfos = []reasonInfo{
 	{
 		reason: api.ReasonLargePackets, alarm: true,
 		cause: "Only small packets get through, because a switch or a tunnel has a smaller MTU. Nodes test for " +
-			"this during a stall.",
+			"this about twice a minute, and during a stall.",
 		advice: "Lower the machines' MTU to match the network between them, or allow ICMP.",
 	},
 	{
@@ -124,6 +124,13 @@ var reasonInfos = []reasonInfo{
 		cause: "A test write fails or takes more than 2 s, stored data is unreadable, or `meta_dir` is not " +
 			"writable.",
 		advice: "Check that disk. If its contents are lost, stop the node and run `baton reinit`.",
+	},
+	{
+		reason: api.ReasonDiskSlow, alarm: true,
+		cause: "For 10 s, the store's writes have hung, or have repeatedly taken longer than the election timeout. " +
+			"The node does not count as a spare voter, because its acknowledgements and votes come too late.",
+		advice: "Check that disk and its load. If the disks are simply slow, raise raftify.performance on all nodes, " +
+			"as `baton doctor` recommends.",
 	},
 	{
 		reason: api.ReasonNoLeader,

@@ -2,6 +2,7 @@ package health
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -38,16 +39,8 @@ func addProblem(c *api.Cluster, i int, reason api.Reason) {
 	c.Members[i].Problems = append(c.Members[i].Problems, NewProblem(reason, "%s!", reason))
 }
 
-// unlink gives member i the problems of a node whose peer link to another member has been down for a minute.
-func unlink(c *api.Cluster, i int, to string) {
-	f := &Snapshot{Cluster: c, Links: map[string]Link{}}
-	for _, m := range c.Members {
-		f.Links[m.ID] = Link{Connected: m.ID != to}
-	}
-	var e Detector
-	e.Detect(f, time.Unix(1, 0))
-	c.Members[i].Problems = e.Detect(f, time.Unix(61, 0))
-}
+// unlink makes member i report that it has no link to the given members.
+func unlink(c *api.Cluster, i int, to ...string) { c.Members[i].Unlinked = to }
 
 func TestEvaluate(t *testing.T) {
 	for _, test := range []struct {
@@ -64,6 +57,17 @@ func TestEvaluate(t *testing.T) {
 			2, "3 of 5 machines, 1 of 3 voters responding, 2 needed", "recover",
 		},
 		{func(c *api.Cluster) { c.Members[4] = api.ClusterMember{ID: "n5", Held: true} }, 0, "OK: 4 of 4", ""},
+		{func(c *api.Cluster) { c.Members[2].ReportAgeMs = 6000 }, 1, "4 of 5 voters, 1 more may fail. Not responding", "log"},
+		{func(c *api.Cluster) { c.Members[2].Unreachable = true }, 1, "4 of 5 voters, 1 more may fail. Not responding", "log"},
+		{func(c *api.Cluster) { c.Members[2].Ready = false }, 1, "4 of 5 voters, 1 more may fail. Not counted: n3", "log"},
+		{func(c *api.Cluster) { c.Members[2].Ready, c.Settling = false, true }, 0, "OK: 5 of 5", ""},
+		{func(c *api.Cluster) { c.Members[2].Syncing, c.Settling = true, true }, 1, "Not counted: n3", "log"},
+		{func(c *api.Cluster) { unlink(c, 0, "n4") }, 1, "4 of 5 voters, 1 more may fail. Not counted: n4", "doctor"},
+		{func(c *api.Cluster) { unlink(c, 1, "n3", "n4", "n5") }, 1, "4 of 5 voters, 1 more may fail. Not counted: n2", ""},
+		{
+			func(c *api.Cluster) { unlink(c, 1, "n3", "n4", "n5"); unlink(c, 2, "n4", "n5"); unlink(c, 3, "n5") },
+			1, "5 voters, but fewer than a majority are healthy", "", // the followers reach only the leader
+		},
 		{func(c *api.Cluster) { c.Members[2].Empty = true }, 1, "With an empty data directory: n3 (h3)", ""},
 		{func(c *api.Cluster) { addProblem(c, 2, api.ReasonDiskFull) }, 1, "WARNING: 4 of 5", "Free space"},
 		{func(c *api.Cluster) { addProblem(c, 2, api.ReasonReplaced) }, 1, "1 more may fail. Not counted: n3 (h3)", "reinit"},
@@ -118,7 +122,7 @@ func TestCheckStop(t *testing.T) {
 		{func(c *api.Cluster) { kill(c, 4); c.Members[3].Starting = true }, "n3", "just started", "just started"},
 		{func(c *api.Cluster) { kill(c, 4); addProblem(c, 3, api.ReasonDiskFull) }, "n3", "disk_full!", "disk_full!"},
 		{func(c *api.Cluster) { c.Members = c.Members[:4]; kill(c, 3) }, "n3", "need 3", ""},
-		{func(c *api.Cluster) { kill(c, 4); unlink(c, 1, "n4") }, "n1", "n4 (h4) has no peer link from n2", "n4"},
+		{func(c *api.Cluster) { kill(c, 4); unlink(c, 1, "n4") }, "n1", "n4 (h4) has no working link with n2", "n4"},
 		{func(c *api.Cluster) { kill(c, 4); unlink(c, 1, "n4") }, "n2", "", ""},
 		{func(c *api.Cluster) { kill(c, 4); unlink(c, 1, "n4") }, "n4", "", ""},
 		{func(c *api.Cluster) { c.Leader = "" }, "n3", "no leader", "no leader"},
@@ -170,6 +174,7 @@ func TestProgress(t *testing.T) {
 		api.ReasonCommitStalled: func(f *Snapshot) { f.OldestWait += time.Second },
 		api.ReasonSyncStalled:   func(f *Snapshot) { f.LeaderHeight = 3 },
 		api.ReasonUnresponsive:  func(f *Snapshot) { f.LoopAge += time.Second },
+		api.ReasonDiskSlow:      func(f *Snapshot) { f.WriteStall += time.Second },
 		api.ReasonPeerLink:      func(f *Snapshot) { f.Links["n3"] = Link{} },
 		api.ReasonBehind:        func(f *Snapshot) { f.Sync = &api.SyncStatus{} },
 		api.ReasonNoLeader:      func(f *Snapshot) { f.Cluster.Leader = ""; f.Cluster.LeaderlessMs += 1000 },
@@ -191,6 +196,30 @@ func TestProgress(t *testing.T) {
 	}
 }
 
+func TestStallingDisk(t *testing.T) {
+	for name, x := range map[string]struct {
+		longWrites []int // the seconds at which a write has been waiting for a second
+		want       bool
+	}{
+		"one stall":        {[]int{3, 4, 5}, false},
+		"rare stalls":      {[]int{0, 7, 14}, false},
+		"recurring stalls": {[]int{0, 4, 8}, true},
+	} {
+		e, reported := Detector{ElectionTimeout: 300 * time.Millisecond}, false
+		for second := range 30 {
+			var f Snapshot
+			if slices.Contains(x.longWrites, second) {
+				f.WriteStall = time.Second
+			}
+			_, stalling := e.detectStallingDisk(&f, time.Unix(int64(second), 0))
+			reported = reported || stalling
+		}
+		if reported != x.want {
+			t.Errorf("%s: reported = %t", name, reported)
+		}
+	}
+}
+
 // A node that repeatedly steps down reports a stall, even while there is no leader.
 func TestStepDownsAreAStall(t *testing.T) {
 	f := &Snapshot{Cluster: fiveNodeCluster(), Tip: 1}
@@ -206,7 +235,9 @@ func TestStepDownsAreAStall(t *testing.T) {
 // Nodes that share a problem may be restarted one at a time. None of them may discard its data, and no other node may
 // stop.
 func TestMayStopWithASharedProblem(t *testing.T) {
-	for _, reason := range []api.Reason{api.ReasonDiskFull, api.ReasonProcessorKey, api.ReasonCodeMissing} {
+	for _, reason := range []api.Reason{
+		api.ReasonDiskFull, api.ReasonDiskSlow, api.ReasonProcessorKey, api.ReasonCodeMissing,
+	} {
 		c := fiveNodeCluster()
 		for i := range 4 {
 			addProblem(c, i, reason)

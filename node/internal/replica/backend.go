@@ -246,6 +246,10 @@ func (r *Replica) Cluster() api.Cluster {
 	return out
 }
 
+// PollCluster implements server.ClusterReporter. A replica cannot poll the members, but the processor that it watches
+// polls them ten times per second.
+func (r *Replica) PollCluster(context.Context) api.Cluster { return r.Cluster() }
+
 // WatchCluster returns a channel that receives the result of Cluster several times per second.
 func (r *Replica) WatchCluster(ctx context.Context) <-chan *api.Cluster {
 	ch := r.watchers.Subscribe(ctx, 1)

@@ -145,6 +145,8 @@ type EventSource interface {
 type ClusterReporter interface {
 	// Cluster returns the node's view of all members. It is cheap and never waits for other nodes.
 	Cluster() api.Cluster
+	// PollCluster is like Cluster, but first asks the members for new reports. It may take a few seconds.
+	PollCluster(ctx context.Context) api.Cluster
 	// WatchCluster sends the node's view of all members several times a second. A slow receiver gets only the latest
 	// view. The channel is closed when ctx is done or the node stops.
 	WatchCluster(ctx context.Context) <-chan *api.Cluster

@@ -281,6 +281,8 @@ func (b *backend) Status() api.Status {
 func (b *backend) Cluster() api.Cluster { return b.cluster }
 func (b *backend) Leaders() api.Leaders { return b.leaders }
 
+func (b *backend) PollCluster(context.Context) api.Cluster { return b.cluster }
+
 func (b *backend) WatchCluster(context.Context) <-chan *api.Cluster {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -223,6 +223,7 @@ func (s *Server) routes(scrape http.Handler) []route {
 		method: get, path: "/v1/cluster", handle: s.getCluster, scopes: settings.ScopeMonitor,
 		needs: []any{b.ClusterReporter},
 		name:  "getCluster", summary: "Returns this node's view of all members.", response: api.Cluster{},
+		params: []param{{name: "fresh", value: valueBool, doc: "Polls the members first, for up to three seconds."}},
 	}, {
 		method: get, path: "/v1/leaders", handle: s.getLeaders, scopes: settings.ScopeMonitor,
 		needs: []any{b.ClusterReporter},

@@ -254,6 +254,15 @@ func machineCases() []adviceCase {
 			},
 			each(func(_ *testCluster, m *machine) { _ = m.disk.MkdirAll(metaDir, 0) }),
 		},
+		{
+			api.ReasonDiskSlow, "Check that disk",
+			[]extent{oneNode},
+			func(p *testCluster, on []*machine) {
+				disks(simulated.DiskFault{Hang: true})(p, on)
+				p.pay(p.leader(), 1)
+			},
+			repaired,
+		},
 		{api.ReasonReplica, "on that machine", []extent{oneReplica}, disks(simulated.DiskFault{Full: true}), repaired},
 		{api.ReasonClock, "`timedatectl`", both, clocks(time.Minute), clocks(-time.Minute)},
 	}

@@ -270,7 +270,7 @@ func (r *Recorder) onLeaderLost(e core.Event) {
 	// A healthy leader steps down when its followers cannot store its blocks. To a follower that looks like a failed
 	// leader, so a follower with a stalled disk must not blame the leader. The disk may have recovered during the
 	// election timeout that has just expired.
-	if r.cfg.Store.StalledWithin(3 * r.cfg.Timing.MinElection) {
+	if r.cfg.Store.RecentStall(3*r.cfg.Timing.MinElection) > 0 {
 		r.cause = fmt.Sprintf("%s stopped leading while the disk of %s was stalled: %s", r.leader, r.cfg.ID, e.Detail)
 		line = r.cause
 	}
@@ -299,27 +299,19 @@ func (r *Recorder) Run(ctx context.Context) {
 
 func (r *Recorder) pollMembers() {
 	members := r.cfg.Election.Members()
-	voters := health.Voters{Quorum: r.cfg.Election.Status().Cfg.Majority()}
-	for _, m := range members {
-		if m.Voter {
-			voters.All++
-		}
-		if m.Voter && !m.Alive {
-			voters.Silent = append(voters.Silent, api.ClusterMember{})
-		}
-	}
+	joined := slices.ContainsFunc(members, func(m driver.Member) bool { return m.Voter })
 	alive := make(map[core.NodeID]bool, len(members))
 	for _, m := range members {
 		id, name := string(m.ID), health.FormatMember(string(m.ID), m.Addr)
 		alive[m.ID] = m.Alive
 		switch {
-		case voters.All == 0 || m.Self || m.Alive == r.alive[m.ID]:
+		case !joined || m.Self || m.Alive == r.alive[m.ID]:
 		case !m.Alive && m.Heard:
 			e := adminapi.HistoryEntry{Time: time.Now().Add(-m.LastHeard).UnixMilli(), Kind: kindSilent, Member: id}
-			r.record(zerolog.WarnLevel, e, "%s stops responding: %v", name, voters)
+			r.record(zerolog.WarnLevel, e, "%s stops responding: %v", name, health.Assess(new(r.cfg.Peers.Cluster())))
 		case m.Alive && r.cfg.Journal.lastKind(id, kindSilent, kindReturned) == kindSilent:
-			r.record(zerolog.InfoLevel, adminapi.HistoryEntry{Kind: kindReturned, Member: id},
-				"%s responds again: %v", name, voters)
+			e := adminapi.HistoryEntry{Kind: kindReturned, Member: id}
+			r.record(zerolog.InfoLevel, e, "%s responds again", name)
 		}
 	}
 	r.alive = alive

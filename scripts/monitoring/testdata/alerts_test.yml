@@ -172,6 +172,22 @@ tests:
               runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batonnosparevoter"
   - interval: 1m
     input_series:
+      - {series: 'baton_leading{job="baton", instance="a"}', values: '1x60'}
+      - {series: 'baton_failures_tolerated{job="baton", instance="a"}', values: '1x60'}
+      - {series: 'baton_disk_failures_tolerated{job="baton", instance="a"}', values: '1x9 0x39 1x10'}
+    alert_rule_test:
+      - {alertname: BatonTooFewCopies, eval_time: 35m}
+      - alertname: BatonTooFewCopies
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {job: baton, severity: warning}
+            exp_annotations:
+              summary: "Some old blocks of baton have too few copies"
+              description: "Run `baton status` to see which members store them, and do not wipe those members."
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#batontoofewcopies"
+      - {alertname: BatonTooFewCopies, eval_time: 55m}
+  - interval: 1m
+    input_series:
       - {series: 'baton_unplanned_elections_won_total{job="baton", instance="a"}', values: '0 1x9 2+1x20'}
     alert_rule_test:
       - {alertname: BatonLeaderFlapping, eval_time: 9m}

@@ -13,42 +13,53 @@ import (
 	"github.com/baton-ha/baton/node/internal/health"
 )
 
-// nodeCheck implements the `check` command. Exactly one of stop and voter is set to a node ID.
+// nodeCheck implements the `check` command. Exactly one of stop, wipe and voter is set to a node ID.
 type nodeCheck struct {
-	admin       adminFlags
-	stop, voter string
-	wait        time.Duration
+	admin             adminFlags
+	stop, wipe, voter string
+	wait              time.Duration
 }
 
 func newCheckCmd(p *Program) *cobra.Command {
 	var c nodeCheck
 	cmd := &cobra.Command{
-		Use: "check (--stop ID | --voter ID)", Short: "Check whether a node is safe to stop, or is a healthy voter",
-		Args: cobra.NoArgs,
+		Use:   "check (--stop ID | --wipe ID | --voter ID)",
+		Short: "Check whether a node is safe to stop or to wipe, or is a healthy voter",
+		Args:  cobra.NoArgs,
 		Long: "check --stop ID queries all members, and succeeds if the chain would keep running without that\n" +
 			"node: there is a leader, and the other voters that respond, have caught up and can store blocks\n" +
-			"still form a majority. A full disk or a missing application version does not count against the\n" +
-			"other voters if ID has the same problem. check reserves nothing, so two operators who check at the\n" +
-			"same time may both succeed. Check and stop one machine at a time (in Ansible, use serial: 1).\n\n" +
+			"still form a majority. A full or slow disk, or a missing application version, does not count\n" +
+			"against the other voters if ID has the same problem. check reserves nothing, so two operators who\n" +
+			"check at the same time may both succeed. Check and stop one machine at a time (in Ansible, use\n" +
+			"serial: 1).\n\n" +
 			"check --stop also fails if the node might not start again, because its data disk has less than\n" +
 			"48 MiB free or a disk is failing. On the node's own machine, it also validates the config, the\n" +
 			"keys and the listen addresses.\n\n" +
+			"check --wipe ID succeeds if the cluster can do without that node's data directory: the other\n" +
+			"voters form a working majority, and a quorum of the other members stores its old blocks. Use it\n" +
+			"before you stop a node to reinitialize, replace or remove it, because the other members may still\n" +
+			"be backfilling from it. On a long chain, that can take hours.\n\n" +
 			"check --voter ID succeeds if there is a leader, and ID is a voter that has caught up and can store\n" +
 			"blocks. Use it after starting a node. Unlike `baton status --wait`, it ignores the other nodes, as\n" +
 			"well as warnings that do not affect voting, such as a failed backup or an expiring certificate.",
-		Example: "  baton check --stop node2 --wait 5m\n  baton check --voter node2 --wait 5m",
+		Example: "  baton check --stop node2 --wait 5m\n  baton check --wipe node2 --wait 24h\n" +
+			"  baton check --voter node2 --wait 5m",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			switch {
-			case (c.stop == "") == (c.voter == ""):
-				return errors.New("specify exactly one of --stop and --voter")
-			case c.stop != "":
+			switch c.stop + c.wipe + c.voter {
+			case "":
+			case c.stop:
 				return c.checkStop(cmd)
+			case c.wipe:
+				return c.checkWipe(cmd)
+			case c.voter:
+				return c.checkVoter(cmd)
 			}
-			return c.checkVoter(cmd)
+			return errors.New("specify exactly one of --stop, --wipe and --voter")
 		},
 	}
 	c.admin.add(cmd, p)
 	cmd.Flags().StringVar(&c.stop, "stop", "", "id of the node that you want to stop")
+	cmd.Flags().StringVar(&c.wipe, "wipe", "", "id of the node whose data directory you want to discard")
 	cmd.Flags().StringVar(&c.voter, "voter", "", "id of the node that should be a healthy voter")
 	cmd.Flags().DurationVar(&c.wait, "wait", 0, "how long to wait for the check to succeed")
 	return withProgress(cmd)
@@ -82,12 +93,25 @@ func (c *nodeCheck) checkStop(cmd *cobra.Command) error {
 	if c.admin.asJSON {
 		return nil
 	}
-	m, _ := operator.FindMember(view, c.stop)
-	left := health.CountVoters(view)
-	if m.Voter && m.Alive && !m.Empty {
-		left.Silent = append(left.Silent, m)
+	return printSafeAction(cmd, view, "stop", c.stop)
+}
+
+func (c *nodeCheck) checkWipe(cmd *cobra.Command) error {
+	view, err := c.await(cmd, c.wipe, "may_wipe", operator.CheckWipe)
+	if err != nil {
+		return fmt.Errorf("do not wipe %s now: %w", c.wipe, err)
 	}
-	return output.Text(cmd, "%s is safe to stop; that leaves %v\n", health.FormatMember(m.ID, m.Addr), left)
+	if c.admin.asJSON {
+		return nil
+	}
+	return printSafeAction(cmd, view, "wipe", c.wipe)
+}
+
+// printSafeAction reports that it is safe to stop or wipe node id, and what the cluster can survive without that node.
+func printSafeAction(cmd *cobra.Command, view *api.Cluster, verb, id string) error {
+	m, _ := health.FindMember(view, id) // an invited node has no address
+	return output.Text(cmd, "%s is safe to %s; that leaves %v\n", health.FormatMember(id, m.Addr), verb,
+		health.Assess(health.Without(view, id)))
 }
 
 func (c *nodeCheck) checkVoter(cmd *cobra.Command) error {
@@ -98,5 +122,5 @@ func (c *nodeCheck) checkVoter(cmd *cobra.Command) error {
 	if c.admin.asJSON {
 		return nil
 	}
-	return output.Text(cmd, "%s is a healthy voter: %v\n", c.voter, health.CountVoters(view))
+	return output.Text(cmd, "%s is a healthy voter: %v\n", c.voter, health.Assess(view))
 }

@@ -2,6 +2,7 @@ package command
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"net/http"
@@ -108,42 +109,40 @@ func (c *memberChange) run(cmd *cobra.Command) error {
 		return output.Result(cmd, c.admin.asJSON, map[string][]string{"removed": {c.req.ID}},
 			"%s is removed: stop this node, and disable its unit\n", c.req.ID)
 	}
-	return output.Result(cmd, c.admin.asJSON, done.Members, "%s\n", c.formatOutcome(done.Members))
+	if c.admin.asJSON {
+		return output.JSON(cmd, done.Members)
+	}
+	return output.Text(cmd, "%s\n", c.formatOutcome(cmd.Context(), done.Members))
 }
 
 // formatOutcome returns the line that reports the result of the change, given the new membership m.
-func (c *memberChange) formatOutcome(m adminapi.Members) string {
+func (c *memberChange) formatOutcome(ctx context.Context, m adminapi.Members) string {
 	id := c.req.ID
 	switch {
 	case c.req.Op == adminapi.MemberLeave:
 		return fmt.Sprintf("this node is no longer a voter: %s; %s member promote makes it a voter again",
-			formatFaultTolerance(m), c.admin.program.Program)
+			c.describeResilience(ctx), c.admin.program.Program)
 	case c.req.Op == adminapi.MemberRemove:
-		return id + " is removed: " + formatFaultTolerance(m)
+		return id + " is removed: " + c.describeResilience(ctx)
 	case c.req.Op == adminapi.MemberAdd && operator.IsUnresponsive(m, id) && c.req.Key == "":
 		return id + " is a member, but is not responding. Its key has not changed"
 	case c.req.Op == adminapi.MemberAdd && operator.IsUnresponsive(m, id):
 		return id + " is a member with this key, but is not responding: check that the node is running"
 	case c.req.Op == adminapi.MemberPromote, operator.IsVoter(m, id):
-		return id + " is a voter: " + formatFaultTolerance(m)
+		return id + " is a voter: " + c.describeResilience(ctx)
 	case slices.Contains(m.Invited, id):
 		return id + " may join: start it now; it joins as a learner, and becomes a voter once it has caught up"
 	}
 	return id + " is a learner, and becomes a voter when it has caught up"
 }
 
-// formatFaultTolerance describes the cluster's fault tolerance, for example "3 voters, 1 may fail".
-func formatFaultTolerance(m adminapi.Members) string {
-	voters := 0
-	for _, x := range m.Members {
-		if x.Voter {
-			voters++
-		}
+// describeResilience describes what the cluster can survive now, for example "3 of 3 voters, 1 more may fail".
+func (c *memberChange) describeResilience(ctx context.Context) string {
+	r, err := c.admin.AssessAfterChange(ctx)
+	if err != nil { // the change itself has succeeded
+		return "the cluster's health is unknown"
 	}
-	if voters == m.Quorum {
-		return output.Count(voters, "voter", "voters") + ", none may fail"
-	}
-	return fmt.Sprintf("%d voters, %d may fail", voters, voters-m.Quorum)
+	return r.String()
 }
 
 func newMemberPromoteCmd(p *Program) *cobra.Command {
@@ -175,11 +174,13 @@ func newMemberRemoveCmd(p *Program) *cobra.Command {
 		"remove immediately removes a voter or learner, or withdraws an invitation. If the node is the\n"+
 			"leader, it transfers leadership first. A removed node cannot rejoin, even with an empty data\n"+
 			"directory, until you add its key again with `baton member add`. The command fails if the remaining\n"+
-			"live voters would not form a majority.")
+			"live voters would not form a majority. If the node responds, it also fails until a quorum of the\n"+
+			"remaining members stores the node's old blocks.")
 	cmd.Example = "  baton member remove --id node4"
 	flagset.RequireString(cmd, &c.req.ID, "id", "id of the member")
 	cmd.Flags().BoolVar(&c.req.Force, "force", false,
 		"proceed even if only one voter would remain, the others have not caught up, or old blocks may be lost")
+	addAllowFewerCopies(cmd, &c.req.AllowFewerCopies)
 	return cmd
 }
 

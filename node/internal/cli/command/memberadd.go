@@ -13,6 +13,7 @@ import (
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/cli/flagset"
+	"github.com/baton-ha/baton/node/internal/cli/operator"
 	"github.com/baton-ha/baton/node/internal/cli/output"
 )
 
@@ -152,7 +153,7 @@ func newMemberReplaceCmd(p *Program) *cobra.Command {
 	var (
 		admin adminFlags
 		next  config.NodeSpec
-		force bool
+		opts  operator.ReplaceOptions
 	)
 	cmd := &cobra.Command{
 		Use: "replace --id ID [--host HOST] --out DIR", Short: "Replace the machine or the node key of a member",
@@ -167,7 +168,7 @@ func newMemberReplaceCmd(p *Program) *cobra.Command {
 		Example: "  baton member replace --id node3 --host 10.0.0.5 --out node3\n" +
 			"  baton member replace --id node3 --out node3",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			res, err := admin.ReplaceMember(cmd.Context(), next, force)
+			res, err := admin.ReplaceMember(cmd.Context(), next, opts)
 			if err != nil {
 				return err
 			}
@@ -191,8 +192,9 @@ func newMemberReplaceCmd(p *Program) *cobra.Command {
 	cmd.Flags().StringVar(&next.Host, "host", "",
 		"address or host name of the new machine; HOST:PORT also sets its base port"+natHelp)
 	flagset.RequireString(cmd, &next.Out, "out", "directory to write, which must be empty or new (required)")
-	cmd.Flags().BoolVar(&force, "force", false,
+	cmd.Flags().BoolVar(&opts.Force, "force", false,
 		"proceed even if the member is healthy, membership changes are paused, or old blocks may be lost;\n"+
 			"without --host, even if the chain would stall until the member restarts")
+	addAllowFewerCopies(cmd, &opts.AllowFewerCopies)
 	return cmd
 }

@@ -466,7 +466,7 @@ func TestMistakeDeletedFiles(t *testing.T) {
 				return regexp.MustCompile(n.ID + ` \(\S+\): data files`).Match(body), err
 			})
 		}
-		c.command(n, "check", "--stop", n.ID)
+		c.command(n, "check", "--wipe", n.ID)
 		_, err := n.Terminate(t.Context(), waitTimeout)
 		c.ok(err)
 		c.command(n, "reinit")

@@ -18,9 +18,10 @@ func newReinitCmd(p *Program) *cobra.Command {
 		Use: "reinit", Short: "Reset a stopped node to an empty data directory",
 		Args: cobra.NoArgs,
 		Long: "Use reinit if a node's data directory is corrupt or a stale copy. It checks that the other members\n" +
-			"have a leader, a working majority and all blocks without this node, and then moves the data\n" +
-			"directory aside. On its next start, the node fetches the chain from its peers and regains its\n" +
-			"vote.\n\n" +
+			"have a leader and a working majority without this node, and that a quorum of them stores its\n" +
+			"blocks. It then moves the data directory aside. On its next start, the node fetches the chain from\n" +
+			"its peers and regains its vote. If the node still runs, wait for `baton check --wipe` before you\n" +
+			"stop it.\n\n" +
 			"On a replica, or a node that a recovery has invited, reinit proceeds even if the members lack some\n" +
 			"of its blocks. It then tells you to keep the old directory, and refuses --delete.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -43,7 +44,14 @@ func newReinitCmd(p *Program) *cobra.Command {
 	admin.add(cmd, p)
 	cmd.Flags().BoolVar(&opts.Force, "force", false,
 		"do not check that the other members can do without this node's data")
+	addAllowFewerCopies(cmd, &opts.AllowFewerCopies)
 	cmd.Flags().BoolVar(&opts.Delete, "delete", false,
 		"delete the contents instead of moving the directory, for a mount point or a full disk")
 	return cmd
+}
+
+// addAllowFewerCopies adds the flag --allow-fewer-copies to a command that discards a member's blocks.
+func addAllowFewerCopies(cmd *cobra.Command, allow *bool) {
+	cmd.Flags().BoolVar(allow, "allow-fewer-copies", false,
+		"proceed even if some old blocks would have fewer copies than a quorum; all other checks still apply")
 }

@@ -37,7 +37,9 @@ func newStatusCmd(p *Program) *cobra.Command {
 			"verdict.\n\n" +
 			"The exit status is 0 if all is well, 1 if the chain works but something needs attention, and 2 if\n" +
 			"transactions cannot become final or no node responds. As with all commands, an invalid flag or\n" +
-			"config also gives exit status 1, but no verdict.",
+			"config also gives exit status 1, but no verdict.\n\n" +
+			"With --wait, a warning that old blocks have too few copies is printed, but the exit status is 0,\n" +
+			"because a backfill can take days. Use `baton check --wipe` before you discard a node's data.",
 		Example: "  baton status --wait 2m\n  baton status --api http://127.0.0.1:7002",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			_, c, done, err := flags.Open(cmd.Context())
@@ -52,6 +54,9 @@ func newStatusCmd(p *Program) *cobra.Command {
 				}
 				if err := p.printStatus(cmd, &r, asJSON, watch); err != nil {
 					return err
+				}
+				if limit > 0 && r.Healthy {
+					return nil
 				}
 				if !watch {
 					return exitErrorFor(r.Verdict.Level)
@@ -143,7 +148,7 @@ func memberRow(c *api.Cluster, m api.ClusterMember) []string {
 	state := formatReasons(m.Problems)
 	if m.ID == c.Node {
 		heard, rtt = "self", "-"
-	} else if !health.HasFreshReport(m) || !m.Alive && !m.Empty {
+	} else if !health.HasFreshReport(m) || m.Unreachable || !m.Alive && !m.Empty {
 		lag = fmt.Sprint(max(c.Height, m.Height) - m.Height)
 		rtt, since = "-", "-"
 		state = unheard
@@ -158,7 +163,7 @@ func memberRow(c *api.Cluster, m api.ClusterMember) []string {
 func replicaRow(r *operator.Report) []string {
 	c := &r.Cluster
 	lag := "-"
-	if leader, ok := operator.FindMember(c, c.Leader); ok {
+	if leader, ok := health.FindMember(c, c.Leader); ok {
 		lag = fmt.Sprint(max(leader.Height, c.Height) - c.Height)
 	}
 	return []string{

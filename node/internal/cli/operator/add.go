@@ -16,6 +16,7 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/consensus/keyring"
+	"github.com/baton-ha/baton/node/internal/health"
 )
 
 // AddResult is the result of [Node.AddMembers] for one node.
@@ -51,7 +52,7 @@ func (n *Node) AddMembers(ctx context.Context, nodes []config.NodeSpec) ([]AddRe
 	var missing []config.NodeSpec
 	for i, x := range nodes {
 		results[i].ID = x.ID
-		switch m, member := FindMember(c, x.ID); {
+		switch m, member := health.FindMember(c, x.ID); {
 		case member && !hasHost(m.Addr, x):
 			return nil, fmt.Errorf("%s is already a member at %s: choose another id, or use `%s member replace`",
 				x.ID, m.Addr, n.Binary.Program)

@@ -3,6 +3,7 @@ package operator
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -56,7 +57,7 @@ func (n *Node) ChangeMembers(ctx context.Context, req adminapi.MemberRequest, aw
 // separately checks that they are responsive.
 func (n *Node) checkLoss(ctx context.Context, id string) error {
 	_, err := n.AwaitSafe(ctx, settleTime, func(view *api.Cluster) error {
-		if _, member := FindMember(view, id); !member || health.CountVoters(view).All <= 2 {
+		if _, member := health.FindMember(view, id); !member || health.Assess(view).Voters <= 2 {
 			return nil // leave these cases to the leader, which gives a more specific error
 		}
 		if err := health.CheckRemove(view, id); err != nil {
@@ -65,6 +66,21 @@ func (n *Node) checkLoss(ctx context.Context, id string) error {
 		return nil
 	})
 	return err
+}
+
+// AssessAfterChange returns what the cluster can survive after a membership change. It gives the voters a moment to
+// receive the new configuration. The error is non-nil only if no member responds.
+func (n *Node) AssessAfterChange(ctx context.Context) (health.Resilience, error) {
+	view, err := n.AwaitSafe(ctx, time.Second, func(view *api.Cluster) error {
+		if r := health.Assess(view); r.Available() < r.Alive {
+			return errors.New(r.String())
+		}
+		return nil
+	})
+	if view == nil {
+		return health.Resilience{}, err
+	}
+	return health.Assess(view), nil
 }
 
 // lockoutTime is how long a removed node may take to notice its removal.

@@ -51,8 +51,8 @@ func (n *Node) announceMove(ctx context.Context, move *config.Move, force bool) 
 	}
 	// Skip the membership change if there is no leader, if this node is the only live voter, or if it has left (adding
 	// it again would give it back its vote). The node then announces its address when it starts.
-	m, _ := FindMember(c, move.ID)
-	if m.Held || c.Leader == "" || c.Leader == m.ID && health.CountVoters(c).Alive() == 1 {
+	m, _ := health.FindMember(c, move.ID)
+	if m.Held || c.Leader == "" || c.Leader == m.ID && health.Assess(c).Alive == 1 {
 		return nil
 	}
 	if err := n.transferLeadershipFrom(ctx, c, move.ID); err != nil {

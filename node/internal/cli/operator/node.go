@@ -10,7 +10,6 @@ import (
 	"net/http"
 	"net/url"
 	"os"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -154,15 +153,6 @@ func describeCatchUp(c *api.Cluster) string {
 		}
 	}
 	return text.String()
-}
-
-// FindMember looks up the member with the given ID in c.
-func FindMember(c *api.Cluster, id string) (api.ClusterMember, bool) {
-	i := slices.IndexFunc(c.Members, func(m api.ClusterMember) bool { return m.ID == id })
-	if i < 0 {
-		return api.ClusterMember{}, false
-	}
-	return c.Members[i], true
 }
 
 // maxProfileBytes is the maximum size of a profile that WriteProfile saves.

@@ -6,7 +6,9 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/health"
 )
 
 func TestResetDirTwiceInOneSecond(t *testing.T) {
@@ -18,6 +20,36 @@ func TestResetDirTwiceInOneSecond(t *testing.T) {
 		if _, err := moveAsideAndRecreate(dir, false); err != nil {
 			t.Fatal(err)
 		}
+	}
+}
+
+// The override skips the count of the copies, but neither the check of the last copy nor the check of the majority.
+func TestReinitKeepsAQuorumOfCopies(t *testing.T) {
+	member := func(id string, base block.Height) api.ClusterMember {
+		report := api.NodeReport{Ready: true, Height: 100, StoredHistory: api.StoredHistory{Base: base}}
+		return api.ClusterMember{ID: id, Alive: true, Voter: true, NodeReport: report}
+	}
+	c := &api.Cluster{
+		Leader: "a", ConfigVersion: 1, Quorum: 2, Height: 100,
+		Members: []api.ClusterMember{member("a", 1), member("b", 50), {ID: "c", Voter: true, ReportAgeMs: -1}},
+	}
+	local := localHistory{id: "c", stored: api.StoredHistory{Base: 1}, height: 90}
+	if _, err := local.checkReinit(c, false); !errors.Is(err, health.ErrTooFewCopies) {
+		t.Errorf("got %v, want %v", err, health.ErrTooFewCopies)
+	}
+	if _, err := local.checkReinit(c, true); err != nil {
+		t.Errorf("with the override: %v", err)
+	}
+	if _, err := (localHistory{id: "c"}).checkReinit(c, false); err != nil {
+		t.Errorf("with an empty directory: %v", err)
+	}
+	c.Members[0].Base = 20
+	if _, err := local.checkReinit(c, true); !errors.Is(err, errLastCopy) {
+		t.Errorf("with the last copy: got %v, want %v", err, errLastCopy)
+	}
+	c.Members[0].Base, c.Members[1].Alive = 1, false
+	if _, err := local.checkReinit(c, true); err == nil {
+		t.Error("the override skips the check of the majority")
 	}
 }
 
@@ -43,7 +75,7 @@ func TestCheckReinit(t *testing.T) {
 		"unreadable archive": {localHistory{id: "member", unreadable: true}, "blocks 1 to 49", errLastCopy},
 		"invited archive":    {localHistory{id: "invited", stored: archive, height: 90}, "blocks 10 to 49", nil},
 	} {
-		if unique, err := x.local.checkReinit(c); unique != x.unique || !errors.Is(err, x.err) {
+		if unique, err := x.local.checkReinit(c, false); unique != x.unique || !errors.Is(err, x.err) {
 			t.Errorf("%s: got %q, %v; want %q, %v", name, unique, err, x.unique, x.err)
 		}
 	}

@@ -13,6 +13,15 @@ import (
 	"github.com/baton-ha/baton/node/internal/health"
 )
 
+// ReplaceOptions are the options of [Node.ReplaceMember].
+type ReplaceOptions struct {
+	// Force allows a new machine even if the old machine is healthy, membership changes are paused, or old blocks may
+	// be lost. If the member keeps its machine, Force allows replacing a key that the majority depends on.
+	Force bool
+	// AllowFewerCopies skips only the check that a quorum of the other members stores the old machine's blocks.
+	AllowFewerCopies bool
+}
+
 // ReplaceResult is the result of [Node.ReplaceMember].
 type ReplaceResult struct {
 	config.JoinResult
@@ -25,11 +34,9 @@ type ReplaceResult struct {
 // ReplaceMember gives a member a new node key. It checks that the cluster works without the member, writes the member's
 // new files to next.Out, and revokes the old key. The member must not be n itself.
 //
-// If next.Host is set, the files are for a new machine. force then allows the replacement even if the old machine is
-// healthy, membership changes are paused, or old blocks may be lost. If next.Host is empty, the member keeps its
-// machine and its data directory, and therefore its vote. force then also allows replacing the key of a member that
-// the majority depends on.
-func (n *Node) ReplaceMember(ctx context.Context, next config.NodeSpec, force bool) (*ReplaceResult, error) {
+// If next.Host is set, the files are for a new machine. Otherwise the member keeps its machine and its data directory,
+// and therefore its vote.
+func (n *Node) ReplaceMember(ctx context.Context, next config.NodeSpec, opts ReplaceOptions) (*ReplaceResult, error) {
 	var local api.Status
 	if err := n.Call(ctx, http.MethodGet, "/status", nil, &local); err != nil {
 		return nil, err
@@ -37,7 +44,7 @@ func (n *Node) ReplaceMember(ctx context.Context, next config.NodeSpec, force bo
 	if local.ID == next.ID {
 		return nil, fmt.Errorf("%s is the local node: run the command on another member", next.ID)
 	}
-	c, err := n.AwaitSafe(ctx, settleTime, func(c *api.Cluster) error { return checkCanReplace(c, next, force) })
+	c, err := n.AwaitSafe(ctx, settleTime, func(c *api.Cluster) error { return checkCanReplace(c, next, opts) })
 	if err == nil {
 		err = n.transferLeadershipFrom(ctx, c, next.ID)
 	}
@@ -48,7 +55,7 @@ func (n *Node) ReplaceMember(ctx context.Context, next config.NodeSpec, force bo
 	if err != nil {
 		return nil, fmt.Errorf("%s was not replaced: %w", next.ID, err)
 	}
-	m, _ := FindMember(c, next.ID) // an invited node yields the zero member, which is not a voter
+	m, _ := health.FindMember(c, next.ID) // an invited node yields the zero member, which is not a voter
 	res := &ReplaceResult{JoinResult: written[0], Stalls: m.Voter && health.CheckWipe(c, next.ID) != nil}
 	if res.Stalls {
 		return res, n.replaceCriticalVoterKey(ctx, res.JoinResult)
@@ -59,19 +66,19 @@ func (n *Node) ReplaceMember(ctx context.Context, next config.NodeSpec, force bo
 	return res, nil
 }
 
-// checkCanReplace returns nil if it is safe to revoke the key of member next.ID. Without force, it refuses to move a
+// checkCanReplace returns nil if it is safe to revoke the key of member next.ID. Unless forced, it refuses to move a
 // healthy member to a new machine, because the operator has probably mistyped the ID.
-func checkCanReplace(c *api.Cluster, next config.NodeSpec, force bool) error {
-	m, known := FindMember(c, next.ID)
+func checkCanReplace(c *api.Cluster, next config.NodeSpec, opts ReplaceOptions) error {
+	m, known := health.FindMember(c, next.ID)
 	needed := health.CheckWipe(c, next.ID)
-	if known && force && needed == nil {
-		return nil
+	if known && opts.Force && needed == nil {
+		return checkCopiesKept(c, next, opts)
 	}
 	// A vote is tied to the data directory, not to the key, so a member that keeps its machine votes again after it
 	// restarts.
-	keepsVote := next.Host == "" && m.Alive && !m.Empty && c.Leader != ""
+	keepsVote := next.Host == "" && health.IsResponding(m) && !m.Empty && c.Leader != ""
 	if keepsVote {
-		if needed == nil || force {
+		if needed == nil || opts.Force {
 			return nil
 		}
 		return fmt.Errorf("%w; use --force to accept that the chain stalls until %s runs with its new files",
@@ -79,16 +86,28 @@ func checkCanReplace(c *api.Cluster, next config.NodeSpec, force bool) error {
 	}
 	// Every member reports missing history, so it says nothing about this machine.
 	faulty := slices.ContainsFunc(m.Problems, func(p api.Problem) bool { return p.Reason != api.ReasonHistoryMissing })
-	healthy := m.Alive && health.HasFreshReport(m) && m.Ready && !m.Stopping && !faulty
-	if healthy && next.Host != "" && !force {
-		return fmt.Errorf("%s is running and healthy: stop that node before you replace its machine (--force locks "+
-			"the node out immediately)", health.FormatMember(m.ID, m.Addr))
+	healthy := health.IsResponding(m) && m.Ready && !m.Stopping && !faulty
+	if healthy && next.Host != "" && !opts.Force {
+		return fmt.Errorf("%s is running and healthy: wait for `check --wipe %s`, and stop that node before you "+
+			"replace its machine (--force locks the node out immediately)", health.FormatMember(m.ID, m.Addr), m.ID)
 	}
 	if err := checkCanRejoin(c, next.ID); err != nil || next.Host == "" {
 		return err // a member that keeps its machine also keeps its blocks
 	}
 	if err := health.CheckHistoryRedundant(c, next.ID); err != nil {
 		return fmt.Errorf("%w (--force accepts the loss)", err)
+	}
+	return checkCopiesKept(c, next, opts)
+}
+
+// checkCopiesKept refuses to lock out a running machine while the other members still need to copy its blocks. The
+// option Force does not skip this check, because it is required to replace any healthy machine.
+func checkCopiesKept(c *api.Cluster, next config.NodeSpec, opts ReplaceOptions) error {
+	if m, _ := health.FindMember(c, next.ID); next.Host == "" || health.IsDown(m) || opts.AllowFewerCopies {
+		return nil
+	}
+	if err := health.CheckCopiesAfterWipe(c, next.ID); err != nil {
+		return fmt.Errorf("%w (--allow-fewer-copies accepts the risk)", err)
 	}
 	return nil
 }

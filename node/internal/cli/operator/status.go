@@ -34,20 +34,23 @@ type Report struct {
 	Nodes   []api.ClusterMember `json:"nodes"`
 	// Cluster is the node's complete view, from which Verdict and Nodes are copied.
 	Cluster api.Cluster `json:"-"`
+	// Healthy is true if the verdict is OK, or warns only that some old blocks have too few copies.
+	Healthy bool `json:"-"`
 }
 
-// AwaitStatus polls the nodes of c until the verdict is OK and all learners have been promoted, or until limit has
-// passed. It always polls at least once, and returns the last report. timeout applies to each node's response.
+// AwaitStatus polls the nodes of c until the report is [Report.Healthy] and all learners have been promoted, or until
+// limit has passed. It always polls at least once, and returns the last report. timeout applies to each node's
+// response.
 func AwaitStatus(ctx context.Context, c *client.Client, timeout, limit time.Duration) Report {
 	end := time.Now().Add(limit)
 	promoted := time.Now().Add(promotionTime)
 	for {
 		r := readStatus(ctx, c, timeout)
 		learners := limit > 0 && r.checkLearners()
-		if r.Verdict.Level != api.LevelOK {
+		if !r.Healthy {
 			promoted = time.Now().Add(promotionTime)
 		}
-		waits := r.Verdict.Level != api.LevelOK || learners && time.Now().Before(promoted)
+		waits := !r.Healthy || learners && time.Now().Before(promoted)
 		if !waits || !time.Now().Before(end) || !wait.Sleep(ctx, pollInterval) {
 			return r
 		}
@@ -55,7 +58,7 @@ func AwaitStatus(ctx context.Context, c *client.Client, timeout, limit time.Dura
 	}
 }
 
-// checkLearners downgrades an OK verdict to a warning if a learner has not caught up, and reports whether there are
+// checkLearners downgrades a healthy report to a warning if a learner has not caught up, and reports whether there are
 // any learners. It ignores members that gave up their vote with `member leave`.
 func (r *Report) checkLearners() (found bool) {
 	for _, m := range r.Nodes {
@@ -63,10 +66,11 @@ func (r *Report) checkLearners() (found bool) {
 			continue
 		}
 		found = true
-		if r.Verdict.Level == api.LevelOK && (!health.HasFreshReport(m) || m.Empty || m.Syncing || !m.Ready) {
+		if r.Healthy && (!health.IsResponding(m) || m.Empty || m.Syncing || !m.Ready) {
+			r.Healthy = false
 			r.Verdict.Level = api.LevelWarning
 			r.Verdict.Text = fmt.Sprintf("WARNING: %v. The learner %s has not caught up",
-				health.CountVoters(&r.Cluster), health.FormatMember(m.ID, m.Addr))
+				health.Assess(&r.Cluster), health.FormatMember(m.ID, m.Addr))
 		}
 	}
 	return found
@@ -117,7 +121,10 @@ func queryNode(ctx context.Context, c *client.Client, url string, timeout time.D
 		return nodeResponse{url: url, err: err}
 	}
 	view, err := c.ClusterOf(ctx, url)
-	return nodeResponse{url, Report{Status: &status, Verdict: view.Verdict, Nodes: view.Members, Cluster: view}, err}
+	return nodeResponse{url, Report{
+		Status: &status, Verdict: view.Verdict, Nodes: view.Members, Cluster: view,
+		Healthy: health.IsHealthyExceptForCopies(&view),
+	}, err}
 }
 
 // readStatus returns the report of the first node that knows a leader or, failing that, of the first node that

@@ -23,8 +23,12 @@
           set -eo pipefail
           dir=$(mktemp -d -p /run)
           trap 'rm -rf "$dir"' EXIT
-          baton member {{ baton_join }} --id {{ baton_machine.id | quote }} \
-            --host {{ baton_machine.host | quote }} --out "$dir" >&2
+          # If the old machine still works, the other members may be backfilling from it.
+          id={{ baton_machine.id | quote }}
+          if [[ {{ baton_join | quote }} == replace* ]] && baton check --voter "$id" >/dev/null 2>&1; then
+            baton check --wipe "$id" --wait {{ baton_wait | quote }} >&2
+          fi
+          baton member {{ baton_join }} --id "$id" --host {{ baton_machine.host | quote }} --out "$dir" >&2
           test -e "$dir/config.json"
           # The new node inherits the settings of this member, so it also needs their original values.
           test ! -e /etc/baton/ansible-originals.json || cp -p /etc/baton/ansible-originals.json "$dir"
