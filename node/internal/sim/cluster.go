@@ -59,11 +59,14 @@ type cluster struct {
 	index     Indexer        // the first replica's indexer, or nil
 	external  *externalChain // nil without a bridge
 	active    atomic.Int64   // number of faults still in progress
+	// verdictsTested counts the verdicts on which the operator has stopped a node or destroyed a disk.
+	verdictsTested int
 	// clocksRightAt is the virtual time after which no node takes into account a clock that was set years ahead.
 	clocksRightAt time.Duration
 	// lateClient is set while the client started by payLate is waiting for a response.
 	lateClient atomic.Bool
-	// slowBackfill is set from the start of a plan with SlowBackfill until its last fault has been injected.
+	// slowBackfill is set from the start of a plan with SlowBackfill until its last fault has been injected, and
+	// while trustVerdict replaces data directories.
 	slowBackfill atomic.Bool
 	// highest is approximately the highest final height on any machine. The blockCheckers update it.
 	highest atomic.Uint64

@@ -28,7 +28,7 @@ func (c *coverage) missing(operator bool) []string {
 	events := []string{"leaders", "installs", "restores", "deposits", "withdrawals"}
 	kinds := slices.Concat(faultKinds, bridgeKinds)
 	if operator {
-		events = append([]string{"recoveries", "restores"}, operatorKinds...)
+		events = append([]string{"recoveries", "restores", "trusted"}, operatorKinds...)
 		kinds = slices.Concat(recoveryKinds, keyKinds)
 	}
 	for _, k := range kinds {

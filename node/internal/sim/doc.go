@@ -30,7 +30,9 @@
 // With -operator, each seed is a short scenario of manual operations ([RandomOperatorPlan]).
 // Unlike ordinary runs, these include disaster recovery: from any combination of survivors, stale copies, archives and
 // replicas, and even while the old cluster is still running. They also restore two machines from snapshots at the same
-// time, and re-add a removed member that has kept its data directory.
+// time, and re-add a removed member that has kept its data directory. Half of them end by testing the verdict of
+// `baton status`: after replacing data directories and injecting faults that last, the operator stops as many nodes, or
+// destroys as many disks, as the verdict allows. The chain must continue, and no final block may be lost.
 //
 // With -attacker, each seed is a sequence of operator actions in the presence of an attacker ([RandomAttackerPlan]):
 // replacing node keys, removing and adding members, rotating the processor key, restoring old config files and backups,

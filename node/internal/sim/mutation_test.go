@@ -4,8 +4,10 @@ package sim
 
 import (
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
+	"time"
 )
 
 // TestMutationSimulation checks that with a protocol rule disabled, random faults violate the corresponding invariant
@@ -64,6 +66,45 @@ func TestMutationAttacker(t *testing.T) {
 				t.Errorf("want %q, got %s", rule.broken, text)
 			}
 		})
+	}
+}
+
+// TestMutationVerdict checks that the operator simulator catches each rule that once made the verdict false. It injects
+// only the last fault of each seed, which acts on the verdict.
+func TestMutationVerdict(t *testing.T) {
+	const rounds = 5
+	for rule, seeds := range map[string][]uint64{
+		"verdict-votes-only": {20, 80},
+		"verdict-no-report":  {9, 98},
+		"verdict-cached":     {4, 9},
+		"wipe-one-copy":      {11, 24},
+	} {
+		t.Run(rule, func(t *testing.T) {
+			for _, seed := range slices.Repeat(seeds, rounds) {
+				last := strconv.Itoa(len(RandomOperatorPlan(seed).Faults))
+				text, _ := run{seed: seed, rules: rule, operator: true, only: last}.output(t.Context())
+				if strings.Contains(text, "false verdict: ") {
+					return
+				}
+			}
+			t.Error("no seed has made the verdict false")
+		})
+	}
+}
+
+// Few seeds both separate the followers and stop the leader, so this mutation has its own scenario.
+func TestMutationVerdictWithoutLinks(t *testing.T) {
+	problems := problemsOf(t, func(p *testCluster, a, b, _ *machine) {
+		defer p.separateFollowers(b, nil)()
+		<-time.After(detectionTime)
+		p.wantVerdict(a, "OK: 3 of 3 voters, 1 more may fail")
+		a.kill(true)
+		if !p.waitUntil(recoveryLimit, func() bool { return p.leader() != nil }) {
+			p.reportProblem("the chain has halted")
+		}
+	}, "verdict-no-links")
+	if !strings.Contains(problems, "the chain has halted") {
+		t.Errorf("want a halted chain, got %q", problems)
 	}
 }
 

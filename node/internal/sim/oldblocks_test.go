@@ -36,6 +36,7 @@ func (p *testCluster) restoreWithoutHistory(a, b, c *machine) []byte {
 // TestBackfillIsVisible uses low disk space to hold up the backfill of a member and of a replica.
 func TestBackfillIsVisible(t *testing.T) {
 	problems := problemsWith(t, &Plan{Nodes: 3, Replicas: 1}, func(p *testCluster, a, _, c *machine) {
+		const remaining = "baton_backfill_remaining_blocks"
 		lagging := []*machine{c, p.replicas[0]}
 		lose(lagging...)
 		p.pay(a, 100)
@@ -49,9 +50,9 @@ func TestBackfillIsVisible(t *testing.T) {
 			}
 			m.disk.SetFault(simulated.DiskFault{Low: true})
 			m.start()
-			p.await("the backfill is visible", func() bool { return noted() && m.backfillRemaining() > 0 })
+			p.await("the backfill is visible", func() bool { return noted() && m.gauge(remaining) > 0 })
 			m.disk.SetFault(simulated.DiskFault{})
-			p.await("the backfill has finished", func() bool { return !noted() && m.backfillRemaining() == 0 })
+			p.await("the backfill has finished", func() bool { return !noted() && m.gauge(remaining) == 0 })
 		}
 	})
 	if problems != "" {
@@ -59,11 +60,11 @@ func TestBackfillIsVisible(t *testing.T) {
 	}
 }
 
-// backfillRemaining returns the value of baton_backfill_remaining_blocks, or -1 if the metric is unavailable.
-func (m *machine) backfillRemaining() float64 {
+// gauge returns the value of a metric without labels, or -1 if the metric is unavailable.
+func (m *machine) gauge(name string) float64 {
 	families, _ := m.server().(interface{ Gatherer() prometheus.Gatherer }).Gatherer().Gather()
 	for _, f := range families {
-		if f.GetName() == "baton_backfill_remaining_blocks" {
+		if f.GetName() == name {
 			return f.GetMetric()[0].GetGauge().GetValue()
 		}
 	}

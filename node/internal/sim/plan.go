@@ -88,7 +88,8 @@ func RandomPlan(seed uint64, d time.Duration, without ...string) *Plan {
 }
 
 // RandomOperatorPlan generates a short plan of manual operations: one or two recoveries or other operator actions, each
-// right after an ordinary fault, and up to two processor key rotations at random times.
+// right after an ordinary fault, and up to two processor key rotations at random times. Half of the plans end with an
+// operator who does what the verdict allows.
 func RandomOperatorPlan(seed uint64) *Plan {
 	rng := rand.New(rand.NewPCG(seed, 4))
 	p := &Plan{
@@ -115,6 +116,9 @@ func RandomOperatorPlan(seed uint64) *Plan {
 	}
 	slices.SortStableFunc(p.Faults, func(a, b Fault) int { return cmp.Compare(a.At, b.At) })
 	p.For += 2 * time.Second
+	if rng.IntN(2) == 0 {
+		p.add(rng, &verdictKind, p.For)
+	}
 	return p
 }
 

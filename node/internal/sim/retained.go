@@ -107,6 +107,14 @@ func (b *blockChecker) reset() {
 	b.durable, b.times = nil, nil
 }
 
+// stored returns the signed blocks that the machine stores, or stored when its latest process ended.
+func (b *blockChecker) stored() block.HeightSet {
+	b.check()
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return block.NewHeightSet(b.last.signed...)
+}
+
 func (b *blockChecker) check() {
 	b.mu.Lock()
 	defer b.mu.Unlock()

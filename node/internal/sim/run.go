@@ -52,6 +52,7 @@ type Report struct {
 	Restores    int // times that a node's data was replaced by a stale copy
 	Recoveries  int // clusters formed by disaster recovery
 	Thefts      int // copies of a machine's files that the attacker made
+	Trusted     int // verdicts on which the operator stopped a node or destroyed a disk
 	Deposits    int // deposits credited by the bridge
 	Withdrawals int // withdrawals paid by the bridge
 	Time        time.Duration
@@ -112,7 +113,7 @@ func Run(o Options) (*Report, error) {
 		// leader.
 		<-time.After(settings.Default().API.SubmitTimeout)
 	}
-	r := &Report{Recoveries: len(c.histories) - 1, Thefts: c.intruder.copies, Time: c.now()}
+	r := &Report{Recoveries: len(c.histories) - 1, Thefts: c.intruder.copies, Trusted: c.verdictsTested, Time: c.now()}
 	c.checkIntruder()
 	for len(c.intruder.stolen) > 0 {
 		c.intruder.forget(c.intruder.stolen[0])

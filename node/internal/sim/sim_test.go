@@ -253,9 +253,9 @@ func runSeed(t *testing.T, seed uint64) {
 		}
 		text := fmt.Sprintf(
 			"seed %d: height %d, %d payments, %d starts, %v in %v of CPU, digest %s, leaders=%d installs=%d "+
-				"restores=%d recoveries=%d thefts=%d deposits=%d withdrawals=%d\n  %v", seed, r.Height, r.Acks,
+				"restores=%d recoveries=%d thefts=%d trusted=%d deposits=%d withdrawals=%d\n  %v", seed, r.Height, r.Acks,
 			r.Starts, r.Time.Round(time.Second), cpuTime().Round(100*time.Millisecond), r.Digest, r.Leaders, r.Installs,
-			r.Restores, r.Recoveries, r.Thefts, r.Deposits, r.Withdrawals, plan)
+			r.Restores, r.Recoveries, r.Thefts, r.Trusted, r.Deposits, r.Withdrawals, plan)
 		bad := r.Violations()
 		if err != nil {
 			bad = append(bad, err.Error())
