@@ -102,24 +102,11 @@ func TestBridgeRules(t *testing.T) {
 	checkAlerts(t, "bridge-alerts")
 }
 
-// Every baton-validator alert must have a test, and every query in its dashboard must be valid. The tests in
-// cmd/validator check the metric names against a running signer.
+// Every baton-validator alert must have a test. The tests in cmd/validator check the metric names against a running
+// signer.
 func TestValidatorRules(t *testing.T) {
 	t.Chdir(rulesDir)
-	var board struct {
-		Panels []struct{ Targets []struct{ Expr string } }
-	}
-	must(t, json.Unmarshal([]byte(strings.ReplaceAll(read(t, "validator-grafana.json"), "$__rate_interval", "1m")),
-		&board))
-	var queries strings.Builder
-	queries.WriteString("groups:\n- name: board\n  rules:\n")
-	for i, panel := range board.Panels {
-		fmt.Fprintf(&queries, "  - {record: panel%d, expr: %q}\n", i, panel.Targets[0].Expr)
-	}
-	file := filepath.Join(t.TempDir(), "board.yml")
-	must(t, os.WriteFile(file, []byte(queries.String()), 0o600))
 	checkAlerts(t, "validator-alerts")
-	promtool(t, "", "check", "rules", file)
 }
 
 // checkAlerts requires a test in testdata/NAME_test.yml for each alert in NAME.yml. Then it checks the rules and runs
@@ -192,37 +179,87 @@ func TestAlertsFireBeforeReasonsExpire(t *testing.T) {
 // prometheus is the address of a running server.
 type prometheus string
 
-// query returns the number of series in the result of expr, or an error if the query fails.
-func (p prometheus) query(expr string) (int, error) {
+// sample is one series in the result of a query.
+type sample struct {
+	labels map[string]string
+	value  float64
+}
+
+// query evaluates expr at the given time.
+func (p prometheus) query(expr string, at time.Time) ([]sample, error) {
+	params := url.Values{"query": {expr}, "time": {at.Format(time.RFC3339Nano)}}
 	//nolint:noctx // a test's own server
-	resp, err := http.Get("http://" + string(p) + "/api/v1/query?query=" + url.QueryEscape(expr))
+	resp, err := http.Get("http://" + string(p) + "/api/v1/query?" + params.Encode())
 	if err != nil {
-		return 0, err
+		return nil, err
 	}
 	defer resp.Body.Close() //nolint:errcheck // only read from
 	var answer struct {
 		Error string
-		Data  struct{ Result []json.RawMessage }
+		Data  struct {
+			Result []struct {
+				Metric map[string]string
+				Value  [2]any // the time, and the value as a string
+			}
+		}
 	}
-	if err = json.NewDecoder(resp.Body).Decode(&answer); err == nil && answer.Error != "" {
-		err = fmt.Errorf("%s: %s", expr, answer.Error)
+	if err := json.NewDecoder(resp.Body).Decode(&answer); err != nil {
+		return nil, err
 	}
-	return len(answer.Data.Result), err
+	if answer.Error != "" {
+		return nil, fmt.Errorf("%s: %s", expr, answer.Error)
+	}
+	var samples []sample
+	for _, r := range answer.Data.Result {
+		value, err := strconv.ParseFloat(fmt.Sprint(r.Value[1]), 64)
+		if err != nil {
+			return nil, err
+		}
+		samples = append(samples, sample{r.Metric, value})
+	}
+	return samples, nil
+}
+
+// eventually waits until check succeeds.
+func eventually(t *testing.T, check func() error) {
+	t.Helper()
+	tick := time.NewTicker(100 * time.Millisecond)
+	defer tick.Stop()
+	for begun := time.Now(); ; <-tick.C {
+		err := check()
+		if err == nil {
+			return
+		}
+		if time.Since(begun) > 3*time.Minute {
+			t.Fatal(err)
+		}
+	}
 }
 
 // await waits until an expression has a result.
 func (p prometheus) await(t *testing.T, expr string) {
 	t.Helper()
-	tick := time.NewTicker(100 * time.Millisecond)
-	defer tick.Stop()
-	for begun := time.Now(); ; <-tick.C {
-		n, err := p.query(expr)
-		if n > 0 {
-			return
+	eventually(t, func() error {
+		samples, err := p.query(expr, time.Now())
+		if err == nil && len(samples) == 0 {
+			return fmt.Errorf("%s has no result", expr)
 		}
-		if time.Since(begun) > 3*time.Minute {
-			t.Fatalf("%s has no result: %v", expr, err)
-		}
+		return err
+	})
+}
+
+// awaitPanels waits until each of the given panels shows what it should for the job "baton".
+func (p prometheus) awaitPanels(t *testing.T, want panels) {
+	t.Helper()
+	board := readDashboard(t, "grafana.json")
+	for title, text := range want {
+		eventually(t, func() error {
+			got, err := board.panel(t, title).render(p, "baton", time.Now())
+			if err == nil && got != text {
+				return fmt.Errorf("%s shows %q, want %q", title, got, text)
+			}
+			return err
+		})
 	}
 }
 
@@ -245,24 +282,32 @@ func scrapeJobs(urls []string) string {
 // the promtool tests cover those delays.
 func startPrometheus(t *testing.T, port int, urls []string) prometheus {
 	t.Helper()
-	dir, p := t.TempDir(), prometheus(fmt.Sprintf("127.0.0.1:%d", port))
+	dir := t.TempDir()
 	rules := regexp.MustCompile(`(?m)^ +for: .*\n`).ReplaceAllString(read(t, "alerts.yml"), "")
 	settings := "global: {scrape_interval: 1s, evaluation_interval: 1s}\nrule_files: [alerts.yml]\n" +
 		"scrape_configs:\n" + scrapeJobs(urls)
 	must(t, os.WriteFile(filepath.Join(dir, "alerts.yml"), []byte(rules), 0o600))
+	return runPrometheus(t, dir, port, settings)
+}
+
+// runPrometheus starts a server with the given settings and additional flags. Its database is in dir/data.
+func runPrometheus(t *testing.T, dir string, port int, settings string, flags ...string) prometheus {
+	t.Helper()
+	p := prometheus(fmt.Sprintf("127.0.0.1:%d", port))
 	must(t, os.WriteFile(filepath.Join(dir, "prometheus.yml"), []byte(settings), 0o600))
 	l := launch.New()
 	t.Cleanup(l.Close)
-	server, err := l.StartLogged(exec.CommandContext(t.Context(), "prometheus", "--web.listen-address", string(p),
-		"--config.file", filepath.Join(dir, "prometheus.yml"), "--storage.tsdb.path", filepath.Join(dir, "data")),
-		filepath.Join(dir, "log"), nil)
+	flags = append(flags, "--web.listen-address", string(p), "--config.file", filepath.Join(dir, "prometheus.yml"),
+		"--storage.tsdb.path", filepath.Join(dir, "data"))
+	cmd := exec.CommandContext(t.Context(), "prometheus", flags...)
+	server, err := l.StartLogged(cmd, filepath.Join(dir, "log"), nil)
 	must(t, err)
 	t.Cleanup(server.Kill)
 	return p
 }
 
 // The rules and the dashboard may use only metrics that nodes export, and failures in a real cluster must trigger the
-// right alerts.
+// right alerts and tiles.
 func TestRealPrometheus(t *testing.T) {
 	t.Chdir(rulesDir)
 	if testing.Short() {
@@ -297,6 +342,11 @@ func TestRealPrometheus(t *testing.T) {
 	promtool(t, string(metrics), "check", "metrics")
 	checkListed(t, string(metrics))
 	checkQueries(t, p)
+	p.awaitPanels(t, panels{
+		"Verdict": "WARNING (orange)", "Voters alive": "3", "Failures tolerated": "0 (orange)",
+		"Problems": "node3 disk_full: reported (orange)", "Backup age": "not configured (orange)",
+		"Certificate expires in": "node1: no TLS, node2: no TLS, node3: no TLS",
+	})
 
 	// The supervisor restarts a worker that the kernel has killed.
 	var status api.Status
@@ -313,6 +363,12 @@ func TestRealPrometheus(t *testing.T) {
 	c.Nodes[1].Kill()
 	p.await(t, firing(`"BatonNoLeader"`))
 	p.await(t, firing(`"BatonNodeFault",reason="no_majority"`))
+	p.awaitPanels(t, panels{
+		"Verdict": "CRITICAL (red)", "Leader": "nobody (red)", "Failures tolerated": "no majority (red)",
+	})
+	c.Nodes[0].Kill()
+	p.awaitPanels(t, panels{"Node availability": "node1: DOWN (red), node2: DOWN (red), node3: DOWN (red)"})
+	p.awaitPanels(t, panels{"Verdict": "CRITICAL (red)", "Failures tolerated": "unknown (red)"})
 }
 
 // checkQueries requires that the nodes export the metrics that the rules and the dashboard use, and that Prometheus
@@ -320,22 +376,17 @@ func TestRealPrometheus(t *testing.T) {
 func checkQueries(t *testing.T, p prometheus) {
 	t.Helper()
 	board, declared := read(t, "grafana.json"), declaredMetrics(t)
+	// These nodes are not halted, do not use TLS, and have received no transactions.
+	conditional := []string{"baton_halted", "baton_certificate_expiry_timestamp_seconds", "baton_messages_total"}
 	for _, name := range regexp.MustCompile(`\b(baton|process)_\w+`).FindAllString(board+read(t, "alerts.yml"), -1) {
-		if name != "baton_halted" && name != "baton_certificate_expiry_timestamp_seconds" {
+		if !slices.Contains(conditional, name) {
 			p.await(t, name)
-		} else if _, ok := declared[name]; !ok { // these nodes are not halted, and do not use TLS
+		} else if _, ok := declared[name]; !ok {
 			t.Errorf("there is no metric %s", name)
 		}
 	}
-	var parsed struct {
-		Panels []struct{ Targets []struct{ Expr string } }
-	}
-	must(t, json.Unmarshal([]byte(strings.NewReplacer("$job", "baton", "$__rate_interval", "1m").Replace(board)),
-		&parsed))
-	for _, panel := range parsed.Panels {
-		for _, target := range panel.Targets {
-			_, err := p.query(target.Expr)
-			must(t, err)
-		}
+	for _, panel := range readDashboard(t, "grafana.json").Panels {
+		_, err := panel.render(p, "baton", time.Now())
+		must(t, err)
 	}
 }
