@@ -117,11 +117,27 @@ func (c *Chain) runRepeatedly(fn func() error) {
 // [chain.EncodeMessage].
 func (c *Chain) Send(from string, messages ...any) api.Receipt {
 	c.t.Helper()
-	r, refused := c.execute(from, messages)
+	r, refused := c.execute(from, "", messages)
 	if refused != nil {
 		c.t.Fatalf("%s sent %+v, which was rejected: %v", from, messages, refused)
 	}
 	return r
+}
+
+// SendWithKey is like [Chain.Send], but gives the transaction an idempotency key, and returns a rejection instead of
+// failing the test. The error is a [*chain.TxError]. If the account has already used the key, its Kind is
+// [chain.KeyUsed], and its Record identifies the earlier transaction. Unlike [client.Sender.SendOnce], SendWithKey does
+// not cancel the key after a rejection.
+func (c *Chain) SendWithKey(from, key string, messages ...any) (api.Receipt, error) {
+	c.t.Helper()
+	if err := chain.CheckIdempotencyKey(key); err != nil {
+		c.t.Fatal(err)
+	}
+	r, refused := c.execute(from, key, messages)
+	if refused != nil {
+		return api.Receipt{}, refused
+	}
+	return r, nil
 }
 
 // Refused is like [Chain.Send], but expects the transaction to be rejected and returns the reason. The test fails if
@@ -134,14 +150,14 @@ func (c *Chain) Refused(from string, messages ...any) string {
 // Rejection is like [Chain.Refused], but returns the full rejection, including the code passed to [chain.Reject].
 func (c *Chain) Rejection(from string, messages ...any) chain.Rejection {
 	c.t.Helper()
-	_, refused := c.execute(from, messages)
+	_, refused := c.execute(from, "", messages)
 	if refused == nil {
 		c.t.Fatalf("%s sent %+v, which was accepted; want a rejection", from, messages)
 	}
 	return chain.Rejection{Code: refused.AppCode, Message: refused.Message, Retryable: refused.Retryable}
 }
 
-func (c *Chain) execute(from string, messages []any) (api.Receipt, *chain.TxError) {
+func (c *Chain) execute(from, key string, messages []any) (api.Receipt, *chain.TxError) {
 	c.t.Helper()
 	account, err := c.state.Account(Account(from))
 	if err != nil {
@@ -151,7 +167,8 @@ func (c *Chain) execute(from string, messages []any) (api.Receipt, *chain.TxErro
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	raw, err := client.Build(client.Chain{ID: chainID}, Key(from), account.Nonce, 0, texts...)
+	draft := client.Draft{Chain: client.Chain{ID: chainID}, Nonce: account.Nonce, IdempotencyKey: key, Messages: texts}
+	raw, err := draft.Sign(Key(from))
 	if err != nil {
 		c.t.Fatal(err)
 	}

@@ -5,12 +5,13 @@ import "testing"
 func TestClassifyKey(t *testing.T) {
 	t.Parallel()
 	for key, want := range map[string][2]string{
-		keyChainVersion:              {"", "chain_version"},
-		accountPrefix + "\x01\xab":   {"accounts", "01ab"},
-		supplyPrefix + "gold":        {"assets", "gold"},
-		appPrefix + "cards\x00owner": {"cards", `"owner"`},
-		"b/eth":                      {"bridges", `"eth"`},
-		keyEvents:                    {"events", ""},
+		keyChainVersion:                          {"", "chain_version"},
+		accountPrefix + "\x01\xab":               {"accounts", "01ab"},
+		supplyPrefix + "gold":                    {"assets", "gold"},
+		appPrefix + "cards\x00owner":             {"cards", `"owner"`},
+		"b/eth":                                  {"bridges", `"eth"`},
+		string(KeyRecordKey(PublicKey{}, "a/1")): {"idempotency keys", PublicKey{}.String() + ` "a/1"`},
+		keyEvents:                                {"events", ""},
 	} {
 		if part, name := classifyKey([]byte(key)); part != want[0] || name != want[1] {
 			t.Errorf("classifyKey(%q) = %q, %q, want %q", key, part, name, want)

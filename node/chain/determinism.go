@@ -21,10 +21,12 @@ type Recording struct {
 }
 
 type recordedTx struct {
-	hash    block.Hash
-	types   string // the transaction's message types, see Tx.Types
-	fault   string // why the transaction was rejected, or "" if it succeeded
-	changes map[string][]byte
+	hash     block.Hash
+	poisonID block.Hash
+	keyed    bool   // the transaction has an idempotency key
+	types    string // the transaction's message types, see Tx.Types
+	fault    string // why the transaction was rejected, or "" if it succeeded
+	changes  map[string][]byte
 }
 
 // Record executes a block like [Executor.Replay], and records each transaction's changes. It does not check the state
@@ -42,6 +44,8 @@ func (e *Executor) Record(parent *State, b *block.Block) (*Recording, error) {
 		var call string
 		before := r.overlay.accesses + r.due.accesses
 		if fault == nil {
+			recorded.poisonID = tx.PoisonID(parent.ChainVersion())
+			recorded.keyed = tx.idempotencyKey != ""
 			recorded.types = tx.Types()
 			call = r.callName(tx)
 			if fault, err = r.runIsolated(func() (*TxError, error) { return r.checkAndExecute(tx) }); err != nil {
@@ -135,15 +139,23 @@ func (r *Recording) Compare(other *Recording) *NondeterminismError {
 	return nil
 }
 
-// DifferingTxs returns the transactions whose results differ between two recordings of the same block. It considers
-// only scheduled messages and transactions with the message types typ, because other transactions may differ merely as
-// a side effect.
-func (r *Recording) DifferingTxs(other *Recording, typ string) (txs []block.Hash) {
+// DifferingTx is a transaction whose results differ between two recordings of the same block.
+type DifferingTx struct {
+	// PoisonID is the transaction's [Tx.PoisonID].
+	PoisonID block.Hash
+	// Keyed is true if the transaction has an idempotency key.
+	Keyed bool
+}
+
+// DifferingTxs returns the transactions whose results differ between two recordings of the same block, in block order.
+// It considers only scheduled messages and transactions with the message types typ, because other transactions may
+// differ merely as a side effect.
+func (r *Recording) DifferingTxs(other *Recording, typ string) (txs []DifferingTx) {
 	for i := range min(len(r.txs), len(other.txs)) {
 		a, b := &r.txs[i], &other.txs[i]
 		if (a.types == RunTimer || a.types == typ) &&
 			(a.fault != b.fault || !maps.EqualFunc(a.changes, b.changes, sameValue)) {
-			txs = append(txs, a.hash)
+			txs = append(txs, DifferingTx{PoisonID: a.poisonID, Keyed: a.keyed})
 		}
 	}
 	return txs
@@ -267,6 +279,9 @@ func describeKey(key string) string {
 		return "the account " + PublicKey([]byte(key[len(accountPrefix):])).String()
 	case strings.HasPrefix(key, supplyPrefix):
 		return "the supply of " + key[len(supplyPrefix):]
+	case strings.HasPrefix(key, idempotencyPrefix):
+		_, name := classifyKey([]byte(key))
+		return "the record of the idempotency key " + name
 	case strings.HasPrefix(key, keyEvents):
 		return "event " + key[len(keyEvents):]
 	case strings.HasPrefix(key, timePrefix) && key != keyLastTimer:

@@ -44,9 +44,6 @@ func (e *Executor) DryRun(
 	if tx.LeaderOnly() {
 		return nil, tx.leaderOnlyError()
 	}
-	if fault := tx.checkEnabled(disabled); fault != nil {
-		return nil, fault
-	}
 	ex, err := e.newExecution(s, max(nowMs, s.timeMs))
 	if err != nil {
 		return nil, err
@@ -56,7 +53,15 @@ func (e *Executor) DryRun(
 	}
 	ex.overlay.ctx = ctx
 	ex.due.done = true
-	fault, err := ex.runIsolated(func() (*TxError, error) { return ex.checkAndExecute(tx) })
+	fault, err := ex.runIsolated(func() (*TxError, error) { // in the same order as [Executor.Build]
+		if _, fault, err := ex.checkTx(tx); fault != nil || err != nil {
+			return fault, err
+		}
+		if fault := tx.checkEnabled(disabled); fault != nil {
+			return fault, nil
+		}
+		return ex.execute(tx)
+	})
 	switch {
 	case ctx.Err() != nil:
 		return nil, fmt.Errorf("dry run: %w", ctx.Err())

@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"strconv"
+	"strings"
 	"unicode/utf16"
 	"unicode/utf8"
 
@@ -28,8 +29,8 @@ type Indexer interface {
 	Index(ctx context.Context, tx *sql.Tx, b *FinalBlock) error
 }
 
-// FinalBlock is a final block, decoded for indexing without using the App's code. In message and event fields, U+0000
-// and invalid Unicode are replaced with U+FFFD, because SQL databases may reject them.
+// FinalBlock is a final block, decoded for indexing without using the App's code. In idempotency keys and in
+// message and event fields, U+0000 and invalid Unicode are replaced with U+FFFD, because SQL databases may reject them.
 type FinalBlock struct {
 	Header       block.Header
 	Hash         block.Hash
@@ -38,11 +39,12 @@ type FinalBlock struct {
 
 // FinalTx is a transaction of a [FinalBlock].
 type FinalTx struct {
-	Hash     block.Hash
-	Sender   PublicKey // the account ID, regardless of which keys signed; see [Context.Sender]
-	Nonce    uint64
-	Messages []RawMessage
-	Events   []block.Event
+	Hash           block.Hash
+	Sender         PublicKey // the account ID, regardless of which keys signed; see [Context.Sender]
+	Nonce          uint64
+	IdempotencyKey string // empty if the transaction has none
+	Messages       []RawMessage
+	Events         []block.Event
 }
 
 // RawMessage is a message as it was signed, except that characters are replaced as described for [FinalBlock].
@@ -73,15 +75,19 @@ func NewFinalBlock(b *block.Block, events *block.Events) (*FinalBlock, error) {
 
 func (t *FinalTx) decode(tx *block.Tx) error {
 	var payload struct {
-		Key      PublicKey         `json:"public_key"` // need not be a signer if "account" is set
-		Account  *PublicKey        `json:"account"`
-		Nonce    uint64            `json:"nonce"`
-		Messages []json.RawMessage `json:"messages"`
+		Key            PublicKey         `json:"public_key"` // need not be a signer if "account" is set
+		Account        *PublicKey        `json:"account"`
+		Nonce          uint64            `json:"nonce"`
+		IdempotencyKey string            `json:"idempotency_key"`
+		Messages       []json.RawMessage `json:"messages"`
 	}
 	if err := json.Unmarshal(tx.Payload, &payload); err != nil {
 		return err
 	}
-	*t = FinalTx{Hash: tx.Hash(), Sender: *cmp.Or(payload.Account, &payload.Key), Nonce: payload.Nonce}
+	*t = FinalTx{
+		Hash: tx.Hash(), Sender: *cmp.Or(payload.Account, &payload.Key), Nonce: payload.Nonce,
+		IdempotencyKey: strings.ReplaceAll(payload.IdempotencyKey, "\x00", "\ufffd"),
+	}
 	for _, text := range payload.Messages {
 		text = sanitizeJSON(text)
 		m := RawMessage{Fields: text}

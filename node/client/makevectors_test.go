@@ -63,6 +63,8 @@ func makeVectors(t *testing.T) *vectors {
 	v.addBlocks(g.Signers(), zero, one)
 	v.addRotations(g.Signers())
 	v.addEvents(one, after.Events())
+	v.addDigests()
+	v.addKeyLookups(t, e, before, g.Signers())
 	return v
 }
 
@@ -85,6 +87,10 @@ func (v *vectors) addTransactions(t *testing.T) {
 		{Name: "escapes and large numbers", Keys: []keyVector{ann}, Messages: []string{odd}},
 		{Name: "an Ethereum wallet", Keys: []keyVector{wallet}, Messages: []string{pay, odd}},
 		{Name: "a salt", Keys: []keyVector{ann}, MaxHeight: 9, Salt: "7f3a9c51e02b48d6", Messages: []string{pay}},
+		{
+			Name: "an idempotency key", Keys: []keyVector{ann}, Salt: "7f3a9c51e02b48d6", IdempotencyKey: "shop/<é> 17",
+			Messages: []string{pay},
+		},
 	}
 	for i := range v.Transactions {
 		one := &v.Transactions[i]
@@ -103,6 +109,7 @@ func (v *vectors) addResponses() {
 		{400, "wrong_chain", "final"},
 		{401, "bad_signature", "final"},
 		{409, "bad_nonce", "final"},
+		{409, "key_used", "final"},
 		{410, "receipt_gone", "final"},
 		{413, "too_large", "final"},
 		{422, "rejected", "final"},
@@ -256,5 +263,103 @@ func (v *vectors) addEvents(one *block.Block, first *block.Events) {
 		enc.SetEscapeHTML(false)
 		_ = enc.Encode(shown)
 		v.Events = append(v.Events, eventsVector{string(bytes.TrimSpace(text.Bytes())), events.Hash()})
+	}
+}
+
+// addDigests adds the vectors for the canonical form of messages. Each canonical form is written by hand.
+func (v *vectors) addDigests() {
+	v.Digests = []digestVector{
+		{Name: "a cancellation", Messages: `[{"type":"noop"}]`, Canonical: `[{"type":"noop"}]`},
+		{
+			Name:      "whitespace and the order of fields",
+			Messages:  "[ {\"type\": \"transfer\",\n\t\"to\": \"C0ffee\", \"asset\": \"native\", \"amount\": \"5\"} ]",
+			Canonical: `[{"amount":"5","asset":"native","to":"C0ffee","type":"transfer"}]`,
+		},
+		{
+			Name:      "nested values and two messages",
+			Messages:  `[{"type":"b","list":[3,1,{"z":null,"y":false}],"empty":{}},{"type":"a","none":[],"on":true}]`,
+			Canonical: `[{"empty":{},"list":[3,1,{"y":false,"z":null}],"type":"b"},{"none":[],"on":true,"type":"a"}]`,
+		},
+		{
+			Name:      "numbers stay as written",
+			Messages:  `[{"type":"a","n":[1.50,1E+2,1e2,-0,18446744073709551615]}]`,
+			Canonical: `[{"n":[1.50,1E+2,1e2,-0,18446744073709551615],"type":"a"}]`,
+		},
+		{
+			Name:      "necessary escapes",
+			Messages:  `[{"type":"a","text":"\"\u0022\\\b\f\n\r\t\u0000\u001F"}]`,
+			Canonical: `[{"text":"\"\"\\\u0008\u000c\u000a\u000d\u0009\u0000\u001f","type":"a"}]`,
+		},
+		{
+			Name:      "unnecessary escapes",
+			Messages:  `[{"\u0074ype":"a","text":"\/\u003c\u00e9\u007f\u2028\ud83d\ude00"}]`,
+			Canonical: "[{\"text\":\"/<\u00e9\u007f\u2028\U0001f600\",\"type\":\"a\"}]",
+		},
+		{
+			Name:      "names sort by their UTF-8 bytes, not as numbers or UTF-16",
+			Messages:  `[{"type":"a","\ud83d\ude00":1,"\uff21":2,"9":3,"10":4,"Z":5,"":6,"\n":7,"__proto__":8}]`,
+			Canonical: "[{\"\":6,\"\\u000a\":7,\"10\":4,\"9\":3,\"Z\":5,\"__proto__\":8,\"type\":\"a\",\"\uff21\":2,\"\U0001f600\":1}]",
+		},
+	}
+	for i := range v.Digests {
+		v.Digests[i].Digest = sha256.Sum256([]byte(v.Digests[i].Canonical))
+	}
+}
+
+// addKeyLookups builds a block on genesis in which one idempotency key is executed and another is canceled, and adds
+// the vectors for looking them up.
+func (v *vectors) addKeyLookups(t *testing.T, e *chain.Executor, genesis *chain.State, signers block.Signers) {
+	t.Helper()
+	payment := v.Transactions[len(v.Transactions)-1]
+	cancellation := payment
+	cancellation.Nonce, cancellation.IdempotencyKey, cancellation.Messages = 1, "18", []string{`{"type":"noop"}`}
+	txs := []*chain.Tx{must(e.Parse(payment.Request.Tx())), must(e.Parse(cancellation.build(t, v.Trust)))}
+	b, st, _, err := e.Build(genesis, chain.BuildSpec{Proposer: "node1", Term: 3, NowMs: 1.8e12}, txs)
+	if err != nil || len(b.Txs) != len(txs) {
+		t.Fatal(err)
+	}
+	lookUp := func(name, key, signer string) api.KeyLookup {
+		stateKey := chain.KeyRecordKey(vectorAccount(name), key)
+		value, present, _ := st.Map().Get(stateKey)
+		l := api.KeyLookup{
+			Account: block.Key(vectorAccount(name)), IdempotencyKey: key, Height: st.Height(),
+			Proof: api.NewStateProof(signedBy(signer, b), signers, stateKey, value, present,
+				must(st.Map().Prove(stateKey))),
+		}
+		if present {
+			l.Record = new(must(api.DecodeKeyRecord(value)))
+		}
+		return l
+	}
+	paid := payment.IdempotencyKey
+	executed, unused := lookUp("ann", paid, "processor"), lookUp("ann", "19", "processor")
+	changed := func(l api.KeyLookup, change func(l *api.KeyLookup)) api.KeyLookup {
+		l = cloned(l)
+		change(&l)
+		return l
+	}
+	ann, bob := executed.Account, block.Key(vectorAccount("bob"))
+	v.KeyLookups = []keyLookupVector{
+		{"executed", true, ann, paid, executed},
+		{"canceled", true, ann, "18", lookUp("ann", "18", "processor")},
+		{"unused", true, ann, "19", unused},
+		{"used only by another account", true, bob, paid, lookUp("bob", paid, "processor")},
+		{"another signer", false, ann, paid, lookUp("ann", paid, "thief")},
+		{"no proof", false, ann, paid, changed(executed, func(l *api.KeyLookup) { l.Proof = nil })},
+		{"the response for another key", false, ann, "19", executed},
+		{"the response for another account", false, bob, paid, executed},
+		{"the proof of another key", false, ann, "19", changed(executed, func(l *api.KeyLookup) {
+			l.IdempotencyKey = "19"
+		})},
+		{"the proof of another account", false, bob, paid, changed(executed, func(l *api.KeyLookup) { l.Account = bob })},
+		{"an invented record", false, ann, "19", changed(unused, func(l *api.KeyLookup) { l.Record = executed.Record })},
+		{"an omitted record", false, ann, paid, changed(executed, func(l *api.KeyLookup) { l.Record = nil })},
+		{"another outcome", false, ann, paid, changed(executed, func(l *api.KeyLookup) { l.Record.Canceled = true })},
+		{"another digest", false, ann, paid, changed(executed, func(l *api.KeyLookup) { l.Record.Digest[0]++ })},
+		{"another transaction", false, ann, paid, changed(executed, func(l *api.KeyLookup) { l.Record.Hash[0]++ })},
+		{"another value", false, ann, paid, changed(executed, func(l *api.KeyLookup) {
+			l.Record.Canceled = true
+			l.Proof.Value = l.Record.Encode()
+		})},
 	}
 }

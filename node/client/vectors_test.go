@@ -15,6 +15,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/schema"
 )
@@ -25,13 +26,15 @@ var writeVectors = flag.Bool("vectors", false, "write "+vectorsFile+" again")
 const vectorsFile = "testdata/vectors.json"
 
 type vectors struct {
-	Trust        schema.Trust     `json:"trust"`
-	Transactions []txVector       `json:"transactions"`
-	Responses    []responseVector `json:"responses"`
-	Accounts     []accountVector  `json:"accounts"`
-	Blocks       []blockVector    `json:"blocks"`
-	Rotations    []rotationVector `json:"rotations"`
-	Events       []eventsVector   `json:"events"`
+	Trust        schema.Trust      `json:"trust"`
+	Transactions []txVector        `json:"transactions"`
+	Responses    []responseVector  `json:"responses"`
+	Accounts     []accountVector   `json:"accounts"`
+	Blocks       []blockVector     `json:"blocks"`
+	Rotations    []rotationVector  `json:"rotations"`
+	Events       []eventsVector    `json:"events"`
+	Digests      []digestVector    `json:"digests"`
+	KeyLookups   []keyLookupVector `json:"key_lookups"`
 }
 
 type keyVector struct {
@@ -41,15 +44,16 @@ type keyVector struct {
 }
 
 type txVector struct {
-	Name      string        `json:"name"`
-	Keys      []keyVector   `json:"keys"`
-	Account   api.Hex       `json:"account"`
-	Nonce     uint64        `json:"nonce"`
-	MaxHeight block.Height  `json:"max_height,omitempty"`
-	Salt      string        `json:"salt,omitempty"`
-	Messages  []string      `json:"messages"`
-	Request   api.TxRequest `json:"request"`
-	Hash      block.Hash    `json:"hash"`
+	Name           string        `json:"name"`
+	Keys           []keyVector   `json:"keys"`
+	Account        api.Hex       `json:"account"`
+	Nonce          uint64        `json:"nonce"`
+	MaxHeight      block.Height  `json:"max_height,omitempty"`
+	Salt           string        `json:"salt,omitempty"`
+	IdempotencyKey string        `json:"idempotency_key,omitempty"`
+	Messages       []string      `json:"messages"`
+	Request        api.TxRequest `json:"request"`
+	Hash           block.Hash    `json:"hash"`
 }
 
 type responseVector struct {
@@ -82,6 +86,22 @@ type eventsVector struct {
 	Hash block.Hash `json:"hash"`
 }
 
+type digestVector struct {
+	Name      string     `json:"name"`
+	Messages  string     `json:"messages"`
+	Canonical string     `json:"canonical"`
+	Digest    block.Hash `json:"digest"`
+}
+
+// keyLookupVector is a response to a request for the record of Account's IdempotencyKey.
+type keyLookupVector struct {
+	Name           string        `json:"name"`
+	Valid          bool          `json:"valid"`
+	Account        block.Key     `json:"account"`
+	IdempotencyKey string        `json:"idempotency_key"`
+	Response       api.KeyLookup `json:"response"`
+}
+
 func (v *txVector) build(t *testing.T, trust schema.Trust) *block.Tx {
 	t.Helper()
 	keys := client.AccountKeys{Account: ed25519.PublicKey(v.Account)}
@@ -100,7 +120,10 @@ func (v *txVector) build(t *testing.T, trust schema.Trust) *block.Tx {
 		messages = append(messages, json.RawMessage(m))
 	}
 	chain := client.Chain{ID: trust.ChainID, Genesis: trust.Genesis}
-	draft := client.Draft{Chain: chain, Nonce: v.Nonce, MaxHeight: v.MaxHeight, Salt: v.Salt, Messages: messages}
+	draft := client.Draft{
+		Chain: chain, Nonce: v.Nonce, MaxHeight: v.MaxHeight, Salt: v.Salt, IdempotencyKey: v.IdempotencyKey,
+		Messages: messages,
+	}
 	return must(draft.Sign(keys))
 }
 
@@ -149,6 +172,11 @@ func TestVectors(t *testing.T) {
 		got := merged.Latest().PublicKey.String()
 		if (err != nil) != (v.Latest == "") || err == nil && got != v.Latest {
 			t.Errorf("rotations, %s: %s, %v", v.Name, got, err)
+		}
+	}
+	for _, v := range all.Digests {
+		if got, err := chain.MessagesDigest([]byte(v.Messages)); err != nil || got != v.Digest {
+			t.Errorf("digest, %s: %s, %v", v.Name, got, err)
 		}
 	}
 	for _, v := range all.Events {

@@ -202,7 +202,8 @@ func (e *Engine) fetchOracle(
 			place = nil
 			go func() {
 				defer func() { <-e.fetches }()
-				defer Supervise(e.cfg.Supervisor, tx.Hash(), "an oracle fetch for message type "+tx.Types(), rankNew)()
+				name := "an oracle fetch for message type " + tx.Types()
+				defer Supervise(e.cfg.Supervisor, tx.PoisonID(version), name, rankNew)()
 				a, err := e.cfg.Executor.Fetch(ctx, version, e.cfg.AppSection, request)
 				done <- result{a, err}
 			}()

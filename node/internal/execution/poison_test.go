@@ -2,17 +2,21 @@ package execution
 
 import (
 	"bytes"
+	"encoding/json"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/consensus"
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
 )
@@ -122,11 +126,116 @@ func TestSuspectIsIsolatedBeforePoisoning(t *testing.T) {
 	both, other := []*chain.Tx{w.tx(0, 0), w.tx(1, 0)}, []*chain.Tx{w.tx(2, 0)}
 	var s poisonSet
 	for i, txs := range [][]*chain.Tx{both, both, other} {
-		if s.markSuspects(txs) {
+		if s.markSuspects(txs, chain.LedgerVersion) {
 			t.Errorf("block %d: a transaction is convicted with others, or by its first block", i)
 		}
 	}
-	if n := s.batchLimit(both); n != 1 || !s.markSuspects(both[:n]) {
+	if n := s.batchLimit(both, chain.LedgerVersion); n != 1 || !s.markSuspects(both[:n], chain.LedgerVersion) {
 		t.Errorf("%d suspects are built together, or the first one is not convicted alone", n)
 	}
+}
+
+// keyedTx returns a transaction with the idempotency key "order". Different salts give it different hashes.
+func (w *chainFixture) keyedTx(user int, salt, message string) *chain.Tx {
+	w.t.Helper()
+	raw, err := client.Draft{
+		Chain: client.Chain{ID: "test"}, Salt: salt, IdempotencyKey: "order", Messages: []json.RawMessage{[]byte(message)},
+	}.Sign(w.users[user])
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	tx, err := w.ex.Parse(raw)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	return tx
+}
+
+func (w *chainFixture) paymentJSON() string {
+	return fmt.Sprintf(`{"type":"transfer","to":"%s","asset":"native","amount":"1"}`, public(w.users[7]))
+}
+
+// TestCrashPoisonsEveryRetryOfAKey verifies that a leader refuses a keyed transaction that crashed its predecessor,
+// even if it has been signed again, and that the sender can still cancel the key.
+func TestCrashPoisonsEveryRetryOfAKey(t *testing.T) {
+	w := newChainFixture(t)
+	states, _ := w.chained(0)
+	st := states[0]
+	cfg := w.config(newRecorder())
+	crashed := &supervisor{}
+	cfg.Supervisor = crashed
+	first := []*chain.Tx{w.keyedTx(0, "first", w.paymentJSON())}
+	if _, _, _, err := w.engineWith(cfg, st, st).build(t.Context(), st, chain.BuildSpec{}, first); err != nil {
+		t.Fatal(err)
+	}
+
+	cfg.Supervisor = &supervisor{poison: map[[32]byte]string{crashed.started[0]: "a message of type transfer"}}
+	spec := chain.BuildSpec{Veto: loadPoisonSet(&cfg).refuseFunc()}
+	retry, cancellation := w.keyedTx(0, "retry", w.paymentJSON()), w.keyedTx(0, "", `{"type":"noop"}`)
+	_, _, results, err := w.ex.Build(st, spec, []*chain.Tx{retry, cancellation})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if fault := results[0].Err; fault == nil || fault.Message != poisonReason || fault.Retryable {
+		t.Errorf("the retry got %+v", fault)
+	}
+	if results[1].Outcome != chain.OutcomeIncluded {
+		t.Errorf("the cancellation got %+v", results[1].Err)
+	}
+}
+
+// TestRetryOfAKeyIsStillASuspect verifies that signing a keyed transaction again does not clear the suspicion.
+func TestRetryOfAKeyIsStillASuspect(t *testing.T) {
+	w := newChainFixture(t)
+	var s poisonSet
+	s.markSuspects([]*chain.Tx{w.keyedTx(0, "first", w.paymentJSON()), w.tx(1, 0)}, chain.LedgerVersion)
+	batch := []*chain.Tx{w.keyedTx(0, "retry", w.paymentJSON()), w.tx(2, 0)}
+	if n := s.batchLimit(batch, chain.LedgerVersion); n != 1 || !s.markSuspects(batch[:n], chain.LedgerVersion) {
+		t.Errorf("the retry shares a block of %d transactions, or is not blamed when it is alone", n)
+	}
+}
+
+// TestKeyedBystanderIsNotCanceled verifies that only the first nondeterministic transaction of a block gets a rejection
+// that cancels its key. A later keyed transaction may merely have read its result, and is refused only for a while.
+func TestKeyedBystanderIsNotCanceled(t *testing.T) {
+	w := newChainFixture(t)
+	executions := 0
+	w.ex = w.executor(w.genesis, flakyApp{value: func() string { executions++; return fmt.Sprint(executions) }})
+	w.storeGenesis()
+	_, st, err := w.ex.Genesis(nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	signAll := func(salt string) []*chain.Tx {
+		return []*chain.Tx{w.keyedTx(0, salt, w.paymentJSON()), w.keyedTx(1, salt, w.paymentJSON()), w.tx(2, 0)}
+	}
+	b, _, _, err := w.ex.Build(st, chain.BuildSpec{}, signAll("first"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	e := w.engineWith(w.config(newRecorder()), st, st)
+	synctest.Test(t, func(t *testing.T) {
+		wantOutcomes := func(want ...string) {
+			t.Helper()
+			_, _, results, err := w.ex.Build(st, chain.BuildSpec{Veto: e.poison.refuseFunc()}, signAll("retry"))
+			var got []string
+			for _, r := range results {
+				switch {
+				case r.Err == nil:
+					got = append(got, "included")
+				case r.Err.Retryable:
+					got = append(got, "retryable")
+				default:
+					got = append(got, "rejected")
+				}
+			}
+			if err != nil || !slices.Equal(got, want) {
+				t.Errorf("got %q, %v, want %q", got, err, want)
+			}
+		}
+		e.diagnose(&mismatchedBlock{parent: st, block: b})
+		wantOutcomes("rejected", "retryable", "rejected")
+		<-time.After(bystanderDelay + time.Second)
+		wantOutcomes("rejected", "included", "rejected")
+	})
 }

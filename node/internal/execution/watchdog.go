@@ -63,7 +63,7 @@ func (w *watchdog) onExecute(work *chain.RunningTx) {
 		w.supervisor.End(w.slot)
 	}
 	if work != nil {
-		w.slot = w.supervisor.Begin(work.Tx, describeRunningTx(work), rankNew)
+		w.slot = w.supervisor.Begin(work.PoisonID, describeRunningTx(work), rankNew)
 	}
 }
 
@@ -150,14 +150,14 @@ func (e *Engine) build(
 // restartAfter unless the build has finished by then.
 func (e *Engine) abandonHungBuild(work *chain.RunningTx, done <-chan buildResult) {
 	name := describeRunningTx(work)
-	e.poison.add(work.Tx, "the application hung while executing "+name)
+	e.poison.add(work.PoisonID, "the application hung while executing "+name)
 	e.cfg.Monitor.Note(name, health.NewProblem(api.ReasonHandler, "the application hung while executing %s", name),
 		ProblemTTL)
 	e.cfg.Logger.Error().Stringer("tx", work.Tx).Str("stack", handlerStacks()).
 		Msgf("the application hung while executing %s; skipping the message and restarting this node", name)
 	time.AfterFunc(restartAfter, func() {
 		if len(done) == 0 {
-			e.cfg.Supervisor.Restart(work.Tx, name)
+			e.cfg.Supervisor.Restart(work.PoisonID, name)
 		}
 	})
 }

@@ -68,13 +68,16 @@ type payload struct {
 	Nonce     uint64          `json:"nonce" help:"The account's sequence number: 0 for its first transaction."`
 	MaxHeight uint64          `json:"max_height,omitzero" help:"The last height at which the transaction may execute."`
 	Salt      string          `json:"salt,omitzero" help:"Random, up to 128 bytes. Keeps identical payments distinct."`
+
+	IdempotencyKey string `json:"idempotency_key,omitzero" help:"1 to 64 bytes. An account can use it only once."`
 }
 
 const introduction = "Every node serves the whole API. To submit a transaction, encode a Payload as JSON. Use " +
 	"Ed25519 to sign the concatenation of baton/tx/v1, a line feed and that JSON. Then send the JSON as a string, " +
-	"together with the signature. If the outcome is unknown, resend the same bytes to any node. Never sign the " +
-	"transaction again with another nonce, because it could execute twice. The Event schema lists the events that " +
-	"transactions emit, and StreamEvent describes the data in the event stream."
+	"together with the signature. To make a payment exactly once, give it an idempotency_key, and sign it with the " +
+	"next nonce until you get a receipt or the error key_used. If the outcome of a transaction without a key is " +
+	"unknown, resend the same bytes to any node: with another nonce, it could execute twice. The Event schema lists " +
+	"the events that transactions emit, and StreamEvent describes the data in the event stream."
 
 func (d *openAPIBuilder) build(routes []route, app chain.Description, status api.Status) (object, error) {
 	// Register the API's types before the application's, so that they win any name conflict and have the same schema

@@ -145,6 +145,15 @@ func (s *Server) routes(scrape http.Handler) []route {
 		},
 		response: oneOf{api.Account{}, api.Balances{}},
 	}, {
+		method: get, path: "/v1/accounts/{pubkey}/idempotency-keys/{key...}", pool: s.reads,
+		handle: s.getIdempotencyKey, needs: []any{b.StateReader},
+		name: "getIdempotencyKey", summary: "Returns the record of an idempotency key, or reports that it is unused.",
+		params: []param{
+			paramPubkey, {name: "key", value: valueString, doc: "The idempotency key, percent-encoded."},
+			paramConsistency, paramProof,
+		},
+		response: api.KeyLookup{},
+	}, {
 		method: get, path: "/v1/state/{key}", pool: s.reads, handle: s.getState, needs: []any{b.StateReader},
 		name: "getState", summary: "Returns a state entry, or reports that it is absent.", response: api.StateEntry{},
 		params: []param{
