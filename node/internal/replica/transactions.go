@@ -47,6 +47,7 @@ func (r *Replica) SubmitParsed(ctx context.Context, txs []chain.ParseResult, wai
 		return out
 	}
 	var valid []*block.Tx
+	var parsed []*chain.Tx
 	var places []*api.Outcome
 	for i, p := range txs {
 		if p.Tx == nil { // invalid messages are forwarded, because the nonce is checked first (PROTOCOL T4)
@@ -62,6 +63,7 @@ func (r *Replica) SubmitParsed(ctx context.Context, txs []chain.ParseResult, wai
 			}
 		}
 		valid = append(valid, p.Raw)
+		parsed = append(parsed, p.Tx)
 		places = append(places, &out[i])
 	}
 	if wait == api.WaitAccepted && len(valid) > 0 && !r.upstream.awaitLeader(ctx) {
@@ -72,6 +74,10 @@ func (r *Replica) SubmitParsed(ctx context.Context, txs []chain.ParseResult, wai
 	}
 	for i, got := range r.upstream.txs.SubmitAll(ctx, valid, wait) {
 		switch o := places[i]; {
+		case client.IsCode(got.Err, api.CodeKeyUsed):
+			resp, _ := errors.AsType[*client.APIError](got.Err)
+			o.Err = r.verifyKeyUsed(ctx, parsed[i], resp.Record)
+			submit.LogRejection(&r.log, valid[i], o.Err)
 		case got.Err != nil:
 			o.Err = submitError(got.Err)
 			if client.IsCode(o.Err, api.CodeReceiptGone) { // this replica may keep blocks for longer
@@ -131,6 +137,31 @@ func (r *Replica) verifyReceipt(ctx context.Context, got api.Receipt) (api.Recei
 		return api.Receipt{}, apierror.UnknownOutcome()
 	}
 	return local, nil
+}
+
+// verifyKeyUsed verifies a processor's key_used response to tx, which reports a payment just as a receipt does. It
+// waits until this node has the record's block, and returns key_used if its own state contains the same record.
+// Otherwise it returns [apierror.UnknownOutcome] (PROTOCOL T8).
+//
+// Unlike other rejections, a verified key_used holds even if another processor still has a copy of tx, because that
+// copy cannot execute either.
+func (r *Replica) verifyKeyUsed(ctx context.Context, tx *chain.Tx, got *api.KeyRecord) error {
+	if got == nil || tx.IdempotencyKey() == "" || got.Hash == tx.Hash() {
+		r.log.Warn().Stringer("tx", tx.Hash()).Msg("processor returned a key_used error that cannot be true")
+		return apierror.UnknownOutcome()
+	}
+	r.follower.raiseTargetHeight(got.Height)
+	st, err := r.base.Final.AwaitExecuted(ctx, r.base.Executor, got.Height)
+	if err != nil || r.CheckFork() != nil {
+		return apierror.UnknownOutcome()
+	}
+	local, err := st.CheckKey(tx)
+	if err != nil || local == nil || *local.Record != *got {
+		r.log.Warn().Err(err).Stringer("tx", tx.Hash()).Uint64("height", uint64(got.Height)).
+			Bool("found", local != nil).Msg("failed to verify idempotency key record from processor")
+		return apierror.UnknownOutcome()
+	}
+	return submit.ClientError(local)
 }
 
 // submitError converts an error from the processors into the API error for the client. A rejection is passed on only
