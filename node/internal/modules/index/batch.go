@@ -50,7 +50,7 @@ func newBatch() *batch {
 	const withdrawal = "bridge, id, account, asset, amount, receiver, "
 	return &batch{
 		blocks:       rowBuffer{table: "blocks", columns: header},
-		transactions: rowBuffer{table: "transactions", columns: "height, tx_index, hash, sender, nonce"},
+		transactions: rowBuffer{table: "transactions", columns: "height, tx_index, hash, sender, nonce, idempotency_key"},
 		messages:     rowBuffer{table: "messages", columns: "height, tx_index, message_index, type, fields"},
 		events:       rowBuffer{table: "events", columns: "height, tx_index, event_index, type, fields"},
 		accounts:     rowBuffer{table: "account_transactions", columns: "account, height, tx_index"},
@@ -78,7 +78,11 @@ func (b *batch) addBlock(f *chain.FinalBlock) error {
 	for i := range f.Transactions {
 		tx, index := &f.Transactions[i], int64(i)
 		sender := tx.Sender.String()
-		b.transactions.add(height, index, tx.Hash.String(), sender, int64(tx.Nonce))
+		var key any // NULL if the transaction has no idempotency key
+		if tx.IdempotencyKey != "" {
+			key = tx.IdempotencyKey
+		}
+		b.transactions.add(height, index, tx.Hash.String(), sender, int64(tx.Nonce), key)
 		for k, m := range tx.Messages {
 			b.messages.add(height, index, int64(k), sanitizeText(m.Type), sanitizeJSON(m.Fields))
 		}

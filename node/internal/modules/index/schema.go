@@ -31,14 +31,16 @@ CREATE TABLE blocks (
 CREATE INDEX blocks_by_hash ON blocks (hash);
 CREATE INDEX blocks_by_time ON blocks (time_ms, height);
 CREATE TABLE transactions (
-	height   BIGINT NOT NULL,
-	tx_index INTEGER NOT NULL,
-	hash     {name} NOT NULL,
-	sender   {name} NOT NULL,
-	nonce    BIGINT NOT NULL,
+	height          BIGINT NOT NULL,
+	tx_index        INTEGER NOT NULL,
+	hash            {name} NOT NULL,
+	sender          {name} NOT NULL,
+	nonce           BIGINT NOT NULL,
+	idempotency_key {name},
 	PRIMARY KEY (height, tx_index)
 ) {clustered};
 CREATE INDEX transactions_by_hash ON transactions (hash);
+CREATE INDEX transactions_by_key ON transactions (sender, idempotency_key) WHERE idempotency_key IS NOT NULL;
 CREATE TABLE messages (
 	height        BIGINT NOT NULL,
 	tx_index      INTEGER NOT NULL,
@@ -100,7 +102,7 @@ CREATE TABLE withdrawals (
 CREATE INDEX withdrawals_by_account ON withdrawals (account);
 
 CREATE VIEW message_log AS
-SELECT m.height, b.time, t.hash AS tx_hash, t.sender, m.type, m.fields
+SELECT m.height, b.time, t.hash AS tx_hash, t.sender, t.idempotency_key, m.type, m.fields
 FROM messages m JOIN transactions t USING (height, tx_index) JOIN blocks b USING (height);
 
 CREATE VIEW event_log AS

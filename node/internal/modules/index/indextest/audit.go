@@ -122,13 +122,15 @@ func (a *auditor) readBlocks(ctx context.Context) error {
 					Sender   string `json:"public_key"`
 					Account  string
 					Nonce    uint64
+					Key      string `json:"idempotency_key"`
 					Messages []json.RawMessage
 				}
 				if err := json.Unmarshal([]byte(b.Transactions[i].Payload), &payload); err != nil {
 					return err
 				}
 				sender := strings.ToLower(cmp.Or(payload.Account, payload.Sender))
-				a.expectRow("transactions", b.Height, i, b.Transactions[i].Hash, sender, payload.Nonce)
+				key := canonicalJSON(strings.ReplaceAll(cmp.Or(payload.Key, "NULL"), "\x00", "\ufffd"))
+				a.expectRow("transactions", b.Height, i, b.Transactions[i].Hash, sender, payload.Nonce, key)
 				a.expectRow("account_transactions", sender, b.Height, i)
 				for k, m := range payload.Messages {
 					var fields map[string]any
