@@ -13,6 +13,7 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/internal/submit"
 )
 
 // Chain runs an application without a cluster, building one block per transaction. Its methods fail the test on any
@@ -125,9 +126,9 @@ func (c *Chain) Send(from string, messages ...any) api.Receipt {
 }
 
 // SendWithKey is like [Chain.Send], but gives the transaction an idempotency key, and returns a rejection instead of
-// failing the test. The error is a [*chain.TxError]. If the account has already used the key, its Kind is
-// [chain.KeyUsed], and its Record identifies the earlier transaction. Unlike [client.Sender.SendOnce], SendWithKey does
-// not cancel the key after a rejection.
+// failing the test. The error is the [*api.Error] that a node would return. If the account has already used the key,
+// its code is [api.CodeKeyUsed], and its Record identifies the earlier transaction. Unlike [client.Sender.SendOnce],
+// SendWithKey does not cancel the key after a rejection.
 func (c *Chain) SendWithKey(from, key string, messages ...any) (api.Receipt, error) {
 	c.t.Helper()
 	if err := chain.CheckIdempotencyKey(key); err != nil {
@@ -135,7 +136,7 @@ func (c *Chain) SendWithKey(from, key string, messages ...any) (api.Receipt, err
 	}
 	r, refused := c.execute(from, key, messages)
 	if refused != nil {
-		return api.Receipt{}, refused
+		return api.Receipt{}, submit.ClientError(refused)
 	}
 	return r, nil
 }

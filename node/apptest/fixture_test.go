@@ -24,7 +24,7 @@ import (
 var makeFixture = flag.Bool("fixture", false, "add a directory of this program's format to testdata")
 
 // fixture returns the options of the chain that is stored in testdata. That chain contains payments under both
-// application versions, and checkpoints.
+// application versions, an executed and a canceled idempotency key, and checkpoints.
 func fixture(prepare func(cfg *node.Config)) Options {
 	start := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	return Options{Start: start, Balances: Balances{"ann": {"native": 100}}, Node: func(cfg *node.Config) {
@@ -51,6 +51,11 @@ func writeFixture(t *testing.T) {
 	c := NewCluster(t, 1, newTally("tally-1", 1), fixture(func(cfg *node.Config) { dir = cfg.MetaDir }))
 	for range 4 {
 		c.Send("ann", payment{Amount: chain.NewAmount(1)})
+	}
+	_, errPaid := c.Sender("ann").SendOnce(t.Context(), "paid", payOne)
+	_, errCanceled := c.Sender("ann").Cancel(t.Context(), "canceled")
+	if err := errors.Join(errPaid, errCanceled); err != nil {
+		t.Fatal(err)
 	}
 	c.Propose("tally-2")
 	c.AwaitVersion("tally-2")
@@ -151,6 +156,12 @@ func TestOldDirs(t *testing.T) {
 				t.Errorf("the directory ends with %s, not %s", got, want)
 			}
 			replay(t, n.Node, cfg.Genesis, cfg.Apps, st)
+			for key, canceled := range map[string]bool{"paid": false, "canceled": true} {
+				s, err := c.Sender("ann").SendOnce(t.Context(), key, payOne)
+				if err != nil || s.Canceled != canceled || s.Height > st.Height() {
+					t.Errorf("the retry of the key %q got %+v, %v", key, s, err)
+				}
+			}
 			c.Send("ann", payment{Amount: chain.NewAmount(1)})
 			genesis, err := n.Final(t.Context(), 0)
 			if err != nil {
