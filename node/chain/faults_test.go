@@ -176,3 +176,36 @@ func TestUpgradesBypassAdmit_Mutation(t *testing.T) {
 		t.Error("without the rule a broken Admit must prevent the upgrade")
 	}
 }
+
+// Each check holds normally, and fails when its part of rule T8 is disabled.
+func TestMutationIdempotencyKeys(t *testing.T) {
+	ws := newWallets(2)
+	payAll := transferJSON(ws[1].pub, NativeAsset, "1000")
+	refusesReuse := func(e *Executor, _ *State) bool { return !acceptsReusedKey(t, e, ws, true) }
+	for rule, holds := range map[Fault]func(e *Executor, s *State) bool{
+		FaultKeyReuse:    refusesReuse,
+		FaultNoKeyRecord: refusesReuse,
+		FaultKeyCheckedLast: func(e *Executor, s *State) bool { // the retry of a payment is not called an overdraft
+			_, _, results := mustBuild(t, e, s, mustParse(t, e, ws[0].keyed(0, "k", payAll), ws[0].keyed(1, "k", payAll))...)
+			return results[1].Err.Kind == KeyUsed
+		},
+		FaultCancelLooksExecuted: func(e *Executor, s *State) bool {
+			_, s, _ = mustBuild(t, e, s, mustParse(t, e, ws[0].keyed(0, "k", cancelJSON))...)
+			return storedRecord(t, s, ws[0].pub, "k").Canceled
+		},
+		FaultPrivilegedKey: func(e *Executor, _ *State) bool {
+			_, err := e.Parse(keyedProposal())
+			return err != nil
+		},
+	} {
+		for _, off := range []bool{false, true} {
+			e, s := newChain(t, testGenesis(ws))
+			if off {
+				e.Break(rule)
+			}
+			if holds(e, s) == off {
+				t.Errorf("%s off: %t, but the check holds: %t", rule, off, off)
+			}
+		}
+	}
+}

@@ -2,6 +2,9 @@ package replica_test
 
 import (
 	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -11,7 +14,9 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/apptest"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 )
@@ -49,6 +54,82 @@ func TestLyingProcessor(t *testing.T) {
 		}
 		if resp, err := r.Processors().Receipt(t.Context(), liar, peerapi.ReceiptQuery{Tx: tx.Hash()}); err == nil && resp.Found {
 			t.Errorf("the receipt was believed: %+v", resp)
+		}
+	})
+}
+
+// TestForgedKeyUsed verifies that a replica passes on key_used only if its own state contains the same record.
+func TestForgedKeyUsed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newCluster(t, 1)
+		payment := func(from string, nonce uint64, idempotencyKey string) *block.Tx {
+			message := fmt.Appendf(nil, `{"type":"transfer","to":"%x","asset":"native","amount":"1"}`, key("bob"))
+			tx, err := client.Draft{
+				Chain: client.Chain{ID: w.genesis.ChainID}, Nonce: nonce, IdempotencyKey: idempotencyKey,
+				Messages: []json.RawMessage{message},
+			}.Sign(apptest.Key(from))
+			if err != nil {
+				t.Fatal(err)
+			}
+			return tx
+		}
+		behind, err := url.Parse(w.URL(0))
+		if err != nil {
+			t.Fatal(err)
+		}
+		honest := httputil.NewSingleHostReverseProxy(behind)
+		honest.Transport = w.HTTP().Transport
+		var lie atomic.Pointer[api.Error]
+		cfg := w.config("replica1")
+		cfg.Upstream = []string{w.serve(func(rw http.ResponseWriter, r *http.Request) {
+			if e := lie.Load(); e != nil && r.Method == http.MethodPost {
+				rw.WriteHeader(http.StatusConflict)
+				_ = json.NewEncoder(rw).Encode(e.Body())
+				return
+			}
+			honest.ServeHTTP(rw, r)
+		})}
+		r := w.start(cfg)
+		w.ready(r)
+
+		// The replica has to fetch the payment's block before it can confirm the honest response.
+		original, retry := payment("ann", 0, "paid"), payment("ann", 1, "paid")
+		if _, err := w.Client().Submit(t.Context(), original); err != nil {
+			t.Fatal(err)
+		}
+		_, err = r.api.Submit(t.Context(), retry)
+		used, _ := errors.AsType[*api.Error](err)
+		if used == nil || used.Code != api.CodeKeyUsed || used.Record == nil || used.Record.Hash != original.Hash() {
+			t.Fatalf("the honest response became %v", err)
+		}
+
+		changed := func(change func(*api.KeyRecord)) *api.KeyRecord {
+			record := *used.Record
+			change(&record)
+			return &record
+		}
+		for name, c := range map[string]struct {
+			tx     *block.Tx
+			record *api.KeyRecord
+		}{
+			"an unused key":       {payment("ann", 1, "unpaid"), used.Record},
+			"another account":     {payment("sender0", 0, "paid"), used.Record},
+			"no key":              {payment("ann", 1, ""), used.Record},
+			"its own record":      {original, used.Record},
+			"no record":           {retry, nil},
+			"another outcome":     {retry, changed(func(r *api.KeyRecord) { r.Canceled = true })},
+			"another digest":      {retry, changed(func(r *api.KeyRecord) { r.Digest[0]++ })},
+			"another transaction": {retry, changed(func(r *api.KeyRecord) { r.Hash[0]++ })},
+			"a future block":      {retry, changed(func(r *api.KeyRecord) { r.Height++ })},
+		} {
+			lie.Store(&api.Error{Code: api.CodeKeyUsed, Record: c.record})
+			for _, wait := range []api.Wait{api.WaitFinal, api.WaitAccepted} {
+				ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
+				if err := r.SubmitAll(ctx, []*block.Tx{c.tx}, wait)[0].Err; !client.IsCode(err, api.CodeUnknownOutcome) {
+					t.Errorf("%s, wait=%s: got %v, want an unknown outcome", name, wait, err)
+				}
+				cancel()
+			}
 		}
 	})
 }

@@ -299,3 +299,26 @@ func TestSenderIsTheAccount(t *testing.T) {
 		}
 	}
 }
+
+// A service can find its transactions by their idempotency keys, whichever characters those contain.
+func TestFindByIdempotencyKey(t *testing.T) {
+	onBoth(t, func(w *testEnv) {
+		w.start("indexer")
+		send := func(from, key string) block.Hash {
+			s, err := w.Client().NewSender(KeyNamed(from)).SendOnce(w.t.Context(), key, json.RawMessage(`{"type":"note","text":"{}"}`))
+			w.must(err)
+			return s.Hash
+		}
+		paid := send("ann", "order-17")
+		send("bob", "order-17")
+		for _, odd := range []string{"a\x00", "a\ufffd", `\N`, "é\t'\n"} {
+			send("ann", odd)
+		}
+		w.Send("ann", note{`{}`})
+		w.audit()
+		where := fmt.Sprintf(`WHERE sender = '%s' AND idempotency_key = 'order-17'`, AccountNamed("ann"))
+		w.wantRows(`SELECT hash FROM transactions `+where, paid.String())
+		w.wantRows(`SELECT tx_hash, type FROM message_log `+where, paid.String()+" note")
+		w.wantRows(`SELECT count(*) FROM transactions WHERE idempotency_key IS NULL`, "1")
+	})
+}
