@@ -201,7 +201,8 @@ validator-test: ## test baton-validator under faults on a real CometBFT testnet 
 bench-failover: ## measure the longest client wait during a fault under load, compared with etcd
 bench-sync: ## measure catch-up after a restart, from an empty disk and after an outage, and block backfill
 bench-backup: ## measure the cost of backup and restore at two chain lengths
-bench-failover bench-sync bench-backup: bench-build
+bench-keys: ## compare transfers with increasing, random and no idempotency keys
+bench-failover bench-sync bench-backup bench-keys: bench-build
 	bin/bench $(@:bench-%=%) --baton bin/baton $(BENCHFLAGS)
 
 bench-shop: bench-build ## compare purchases in the example shop with transfers

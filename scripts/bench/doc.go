@@ -31,6 +31,9 @@
 // `bench shop` compares purchases in the example shop with transfers in the built-in ledger. Each purchase takes one
 // unit from the first of 4,096 indexed offers, pays the seller and a fee, and emits an event.
 //
+// `bench keys` compares transfers without idempotency keys, with increasing keys and with random keys, each on a new
+// cluster. The records accumulate, so more rounds or longer measurements show the cost with a larger state.
+//
 // `bench aged` compares a copy of a three-node cluster from node/internal/sim/aged/agechain with a fresh cluster. The
 // fresh cluster receives the default load, whereas each transfer in the aged cluster pays a random old account.
 //

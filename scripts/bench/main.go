@@ -40,6 +40,8 @@ func run(ctx context.Context, bed *testbed, args []string) error {
 			return runBackup(ctx, bed, args[1:])
 		case "shop":
 			return runShop(ctx, bed, args[1:])
+		case "keys":
+			return runKeys(ctx, bed, args[1:])
 		case "aged":
 			return runAged(ctx, bed, args[1:])
 		case peerPostgres, peerPostgresBatch:

@@ -22,10 +22,14 @@ func transferMessage(to []byte, amount uint64) []byte {
 	return fmt.Appendf(nil, `{"type":"transfer","to":"%x","asset":"native","amount":"%d"}`, to, amount)
 }
 
-// signTx returns the JSON of a signed transaction.
-func signTx(chainID string, key ed25519.PrivateKey, nonce uint64, messages ...[]byte) []byte {
-	payload := fmt.Appendf(nil, `{"chain_id":%q,"public_key":"%x","nonce":%d,"messages":[%s]}`,
-		chainID, public(key), nonce, bytes.Join(messages, []byte(",")))
+// signTx returns the JSON of a signed transaction. idempotencyKey may be empty.
+func signTx(chainID string, key ed25519.PrivateKey, nonce uint64, idempotencyKey string, messages ...[]byte) []byte {
+	var optional string
+	if idempotencyKey != "" {
+		optional = fmt.Sprintf(`,"idempotency_key":%q`, idempotencyKey)
+	}
+	payload := fmt.Appendf(nil, `{"chain_id":%q,"public_key":"%x","nonce":%d,"messages":[%s]%s}`,
+		chainID, public(key), nonce, bytes.Join(messages, []byte(",")), optional)
 	tx := block.SignTx(key, payload)
 	return fmt.Appendf(nil, `{"payload":%q,"signature":"%s"}`, payload, hex.EncodeToString(tx.Signature[:]))
 }

@@ -261,7 +261,7 @@ func (c *client) request(ahead uint64) []byte {
 		for k := range messages {
 			messages[k] = c.w.message(c.keys, account, k)
 		}
-		txs[i] = signTx(c.w.ChainID, c.keys[account], nonce+ahead, messages...)
+		txs[i] = signTx(c.w.ChainID, c.keys[account], nonce+ahead, c.w.Keys.key(nonce+ahead), messages...)
 	}
 	return request(txs...)
 }

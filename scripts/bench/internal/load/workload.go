@@ -3,6 +3,8 @@ package load
 import (
 	"context"
 	"crypto/ed25519"
+	"crypto/sha256"
+	"encoding/binary"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -18,6 +20,34 @@ type Workload struct {
 	AgedAccounts int `json:"aged_accounts"`
 	// Shop replaces each transfer with the purchase of one unit from the cheapest offer. See [StockShop].
 	Shop bool `json:"shop"`
+	// Keys selects the idempotency keys of the transactions.
+	Keys Keys `json:"keys"`
+}
+
+// Keys is a way of choosing idempotency keys. The zero value is [NoKeys].
+type Keys string
+
+// The ways of choosing idempotency keys.
+const (
+	// NoKeys sends transactions without idempotency keys.
+	NoKeys Keys = ""
+	// OrderedKeys gives each account increasing keys, such as order numbers.
+	OrderedKeys Keys = "ordered"
+	// RandomKeys uses random keys of the same length, such as UUIDs.
+	RandomKeys Keys = "random"
+)
+
+// key returns the idempotency key for an account's transaction with the given nonce, or "" for none.
+func (k Keys) key(nonce uint64) string {
+	switch k {
+	case OrderedKeys:
+		return fmt.Sprintf("%032d", nonce)
+	case RandomKeys:
+		// A transaction that is signed again must stay the same, so derive the key from the nonce.
+		return fmt.Sprintf("%.16x", sha256.Sum256(binary.BigEndian.AppendUint64(nil, nonce)))
+	case NoKeys:
+	}
+	return ""
 }
 
 const (
