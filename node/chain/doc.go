@@ -67,7 +67,7 @@
 //     [MapKeyField] and [PostponedSummary].
 //   - Upgrades: [UpgradeMessage], [Proposal], [VersionRange], [MigrationProgress], [MigrationTrial], [Rehearsal],
 //     [RejectedTx], [Difference] and [MapOrder].
-//   - Diagnostics: [Recording], [NondeterminismError], [QueryPanicError] and [Usage].
+//   - Diagnostics: [Recording], [DifferingTx], [NondeterminismError], [QueryPanicError] and [Usage].
 //   - Modules and built-in messages: [Module], [ModuleMessage], [ModuleMessageType], [Host], [CoreParams],
 //     [KeyMessage] and [OracleResponse].
 //

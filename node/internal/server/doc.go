@@ -60,7 +60,8 @@
 // GET /v1/state/{key} reads one state entry. {key} is the hex-encoded key; node/chain/FORMAT.md lists the keys. An
 // account's key is 612f ("a/") followed by its public key. GET /v1/accounts/{pubkey} returns the same entry in decoded
 // form. With ?proof=1, both responses include a proof that can be verified offline: the tree nodes from the root to
-// the key, and the block's signed header.
+// the key, and the block's signed header. GET /v1/accounts/{pubkey}/idempotency-keys/{key} reads and proves the record
+// of an idempotency key in the same way.
 //
 // GET /v1/height returns a height that covers every block that was final on any node before the request. Replicas use
 // it for linearizable reads (see package replica).
