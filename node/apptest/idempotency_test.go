@@ -87,3 +87,18 @@ func TestRehearsalIgnoresKeyRecords(t *testing.T) {
 		}
 	})
 }
+
+// Simulate fails if the application accepts no transactions, so it must reach a handler that requires a key.
+func TestSimulateSendsKeys(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	app := newTally("tally-1", 1)
+	app.Handlers = chain.Handlers{chain.On("order", func(ctx *chain.Context, _ struct{}) error {
+		if ctx.IdempotencyKey() == "" {
+			return chain.Reject("key_required", "give each order an idempotency key")
+		}
+		return nil
+	})}
+	Simulate(t, app, func(chain.Reader) error { return nil })
+}

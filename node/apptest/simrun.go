@@ -102,6 +102,7 @@ func (s *step) String() string {
 type sentTx struct {
 	from    string
 	message json.RawMessage
+	key     string // the idempotency key, or "" for none
 	outcome string
 	hash    block.Hash
 	final   bool
@@ -276,6 +277,13 @@ func (r *simRun) beginSend(ctx context.Context, s *step) {
 	if s.Force < duplicateRate {
 		s.txs = append(s.txs, new(*s.txs[0]))
 	}
+	// Half of the steps use idempotency keys, which a handler may read or require. The choice depends only on the step,
+	// so that it stays the same when other steps are removed. A duplicate has a key of its own and reaches the handler.
+	if id := int(s.Force * (1 << 30)); id%2 == 0 {
+		for i, tx := range s.txs {
+			tx.key = fmt.Sprintf("%x-%d", id, i)
+		}
+	}
 	r.sent = append(r.sent, s.txs...)
 	before, done := r.turns[from], make(chan struct{})
 	r.turns[from] = done
@@ -299,7 +307,10 @@ func (r *simRun) send(run context.Context, s *sentTx, repeat bool) {
 	account, err := r.client.Account(ctx, key[:])
 	var tx *block.Tx
 	if err == nil {
-		tx, err = client.Build(client.Chain{ID: r.latestState().ChainID()}, Key(s.from), account.Nonce, 0, s.message)
+		tx, err = client.Draft{
+			Chain: client.Chain{ID: r.latestState().ChainID()}, Nonce: account.Nonce, IdempotencyKey: s.key,
+			Messages: []json.RawMessage{s.message},
+		}.Sign(Key(s.from))
 	}
 	if err == nil {
 		s.receipt, err = r.client.Submit(ctx, tx)

@@ -55,7 +55,8 @@ const (
 
 // Simulate runs an application on three complete nodes in virtual time, while it sends random messages and injects
 // faults: killed leaders, full disks, restores from stale copies, time jumps, upgrades, and clients that resend a
-// transaction or sign the same message twice. Pass at most one [Simulation] to configure it.
+// transaction or sign the same message twice. About half of the transactions have an idempotency key. Pass at most one
+// [Simulation] to configure it.
 //
 // After each block, Simulate calls check with the resulting state. check should verify the application's invariants,
 // such as "each ticket is sold at most once", and return an error if one is violated. It must not retain r or use t.
