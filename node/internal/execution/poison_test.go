@@ -239,3 +239,17 @@ func TestKeyedBystanderIsNotCanceled(t *testing.T) {
 		wantOutcomes("rejected", "included", "rejected")
 	})
 }
+
+// TestOracleFetchIsBlamedByPoisonID verifies that a crash in Fetch is blamed on the ID that the next leader vetoes.
+func TestOracleFetchIsBlamedByPoisonID(t *testing.T) {
+	w := newChainFixture(t)
+	states, _ := w.chained(0)
+	cfg, s := w.config(newRecorder()), &supervisor{}
+	cfg.Supervisor = s
+	tx := w.keyedTx(0, "", w.paymentJSON())
+	// The ledger has no oracle, so the fetch fails, but only after it has been reported to the supervisor.
+	_, _ = w.engineWith(cfg, states[0], states[0]).fetchOracle(t.Context(), chain.LedgerVersion, tx, "price")
+	if want := []block.Hash{tx.PoisonID(chain.LedgerVersion)}; !slices.Equal(s.started, want) {
+		t.Errorf("the supervisor saw %v, want %v", s.started, want)
+	}
+}

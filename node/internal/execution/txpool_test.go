@@ -2,6 +2,7 @@ package execution
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"testing"
 
@@ -159,6 +160,42 @@ func TestRejectionOfASizeNeedsTheTip(t *testing.T) {
 	rejectUnpooled(e, w.tx(0, 0), 2, chain.GrowthLimit)
 	if len(r.rejected) != 2 || r.rejected[1].Err.Kind != chain.BadNonce || r.rejected[1].Err.ExpectedNonce != 1 {
 		t.Errorf("a transaction that is in the chain: %+v", r.rejected)
+	}
+}
+
+// TestDroppedTransactionWithUsedKey verifies that a dropped transaction gets the record of its key, unless its nonce is
+// used or its signer may not act for the account.
+func TestDroppedTransactionWithUsedKey(t *testing.T) {
+	w, r := newChainFixture(t), newRecorder()
+	states, _ := w.chained(0)
+	original := w.keyedTx(0, "original", w.paymentJSON())
+	b, st := w.build(states[0], original)
+	e := w.engine(r, states[0], states[0], st)
+	tip := replication.Ref{Height: 1, Hash: b.Hash()}
+	r.view.Store(&replication.View{Term: 2, Leading: true, Tip: tip})
+	retry := func(signer int, nonce uint64) *chain.Tx {
+		tx, err := w.ex.Parse(block.SignTx(w.users[signer], fmt.Appendf(nil,
+			`{"chain_id":"test","public_key":"%s","account":"%s","nonce":%d,"idempotency_key":"order","messages":[%s]}`,
+			public(w.users[signer]), public(w.users[0]), nonce, w.paymentJSON())))
+		if err != nil {
+			t.Fatal(err)
+		}
+		return tx
+	}
+	for name, c := range map[string]struct {
+		tx           *chain.Tx
+		reason, want chain.ErrorKind
+	}{
+		"behind a gap":     {retry(0, 5), chain.BadNonce, chain.KeyUsed},
+		"displaced":        {retry(0, 1), chain.Displaced, chain.KeyUsed},
+		"the original":     {original, chain.Displaced, chain.BadNonce},
+		"a foreign signer": {retry(1, 5), chain.BadNonce, chain.BadNonce},
+	} {
+		r.rejected = nil
+		rejectUnpooled(e, c.tx, 2, c.reason)
+		if len(r.rejected) != 1 || r.rejected[0].Err.Kind != c.want || r.rejected[0].DecidedOn != tip {
+			t.Errorf("%s: got %+v, want %s", name, r.rejected, c.want)
+		}
 	}
 }
 

@@ -58,27 +58,25 @@ func TestLyingProcessor(t *testing.T) {
 	})
 }
 
+// keyedPayment returns a payment of one coin to bob, with an idempotency key unless that is empty.
+func (w *testCluster) keyedPayment(from string, nonce uint64, idempotencyKey string) *block.Tx {
+	w.t.Helper()
+	message := fmt.Appendf(nil, `{"type":"transfer","to":"%x","asset":"native","amount":"1"}`, key("bob"))
+	tx, err := client.Draft{
+		Chain: client.Chain{ID: w.genesis.ChainID}, Nonce: nonce, IdempotencyKey: idempotencyKey,
+		Messages: []json.RawMessage{message},
+	}.Sign(apptest.Key(from))
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	return tx
+}
+
 // TestForgedKeyUsed verifies that a replica passes on key_used only if its own state contains the same record.
 func TestForgedKeyUsed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newCluster(t, 1)
-		payment := func(from string, nonce uint64, idempotencyKey string) *block.Tx {
-			message := fmt.Appendf(nil, `{"type":"transfer","to":"%x","asset":"native","amount":"1"}`, key("bob"))
-			tx, err := client.Draft{
-				Chain: client.Chain{ID: w.genesis.ChainID}, Nonce: nonce, IdempotencyKey: idempotencyKey,
-				Messages: []json.RawMessage{message},
-			}.Sign(apptest.Key(from))
-			if err != nil {
-				t.Fatal(err)
-			}
-			return tx
-		}
-		behind, err := url.Parse(w.URL(0))
-		if err != nil {
-			t.Fatal(err)
-		}
-		honest := httputil.NewSingleHostReverseProxy(behind)
-		honest.Transport = w.HTTP().Transport
+		honest := w.proxyTo(w.URL(0))
 		var lie atomic.Pointer[api.Error]
 		cfg := w.config("replica1")
 		cfg.Upstream = []string{w.serve(func(rw http.ResponseWriter, r *http.Request) {
@@ -93,11 +91,11 @@ func TestForgedKeyUsed(t *testing.T) {
 		w.ready(r)
 
 		// The replica has to fetch the payment's block before it can confirm the honest response.
-		original, retry := payment("ann", 0, "paid"), payment("ann", 1, "paid")
+		original, retry := w.keyedPayment("ann", 0, "paid"), w.keyedPayment("ann", 1, "paid")
 		if _, err := w.Client().Submit(t.Context(), original); err != nil {
 			t.Fatal(err)
 		}
-		_, err = r.api.Submit(t.Context(), retry)
+		_, err := r.api.Submit(t.Context(), retry)
 		used, _ := errors.AsType[*api.Error](err)
 		if used == nil || used.Code != api.CodeKeyUsed || used.Record == nil || used.Record.Hash != original.Hash() {
 			t.Fatalf("the honest response became %v", err)
@@ -112,9 +110,9 @@ func TestForgedKeyUsed(t *testing.T) {
 			tx     *block.Tx
 			record *api.KeyRecord
 		}{
-			"an unused key":       {payment("ann", 1, "unpaid"), used.Record},
-			"another account":     {payment("sender0", 0, "paid"), used.Record},
-			"no key":              {payment("ann", 1, ""), used.Record},
+			"an unused key":       {w.keyedPayment("ann", 1, "unpaid"), used.Record},
+			"another account":     {w.keyedPayment("sender0", 0, "paid"), used.Record},
+			"no key":              {w.keyedPayment("ann", 1, ""), used.Record},
 			"its own record":      {original, used.Record},
 			"no record":           {retry, nil},
 			"another outcome":     {retry, changed(func(r *api.KeyRecord) { r.Canceled = true })},
@@ -130,6 +128,43 @@ func TestForgedKeyUsed(t *testing.T) {
 				}
 				cancel()
 			}
+		}
+	})
+}
+
+// TestUndoneKeyRecord verifies that a replica on a dead fork does not confirm a record that a recovery has undone,
+// although its own state still contains it.
+func TestUndoneKeyRecord(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		recovered, w := newCluster(t, 1), newCluster(t, 1)
+		defer recovered.Kill(0)
+		cfg := w.config("replica1")
+		r := w.start(cfg)
+		retry := w.keyedPayment("sender0", 1, "order")
+		if _, err := r.Submit(t.Context(), w.keyedPayment("sender0", 0, "order")); err != nil {
+			t.Fatal(err)
+		}
+		_, err := r.Submit(t.Context(), retry)
+		undone, _ := errors.AsType[*api.Error](err)
+		if undone == nil || undone.Code != api.CodeKeyUsed {
+			t.Fatalf("before the recovery, the retry got %v", err)
+		}
+		r.stop()
+		w.Stop(0)
+
+		recovered.pay()
+		cfg.Upstream = []string{w.serve(func(rw http.ResponseWriter, r *http.Request) {
+			if r.Method == http.MethodPost {
+				rw.WriteHeader(undone.Status)
+				_ = json.NewEncoder(rw).Encode(undone.Body())
+				return
+			}
+			recovered.proxyTo(recovered.URL(0)).ServeHTTP(rw, r)
+		})}
+		r = w.start(cfg)
+		w.until("it reports a fork", func() bool { return r.CheckFork() != nil })
+		if _, err := r.Submit(t.Context(), retry); !client.IsCode(err, api.CodeUnknownOutcome) {
+			t.Errorf("the retry got %v, want an unknown outcome", err)
 		}
 	})
 }
