@@ -4,6 +4,7 @@ import { mkdir, writeFile } from 'node:fs/promises';
 import path from 'node:path';
 import { Validator } from '@seriousme/openapi-schema-validator';
 import Ajv from 'ajv/dist/2020.js';
+import { Client, signTransaction } from '../../node/client/typescript/dist/index.js';
 import { run, top, typeCheck } from './market-page.mjs';
 
 // closed returns a copy of the document whose objects reject additional properties, so that an undocumented field is an
@@ -15,8 +16,10 @@ const closed = (document) =>
       : value,
   );
 
-// checkOpenAPI requires a sender whose account holds both money and gold.
-export async function checkOpenAPI(node, sender) {
+// checkOpenAPI requires the key of an account that holds both money and gold.
+export async function checkOpenAPI(node, key) {
+  const client = new Client({ nodes: [node] });
+  const sender = client.sender(key);
   const document = await (await fetch(`${node}/v1/openapi.json`)).json();
   const validator = new Validator();
   assert.deepEqual(await validator.validate(structuredClone(document)), { valid: true });
@@ -73,13 +76,16 @@ export async function checkOpenAPI(node, sender) {
     { type: 'offer', asset: 'gold', count: 2, price: 1 },
     { type: 'buy', asset: 'gold', count: 1, limit: 1 },
   ];
-  // A hook that throws keeps the sender from sending the signed transaction.
-  const tx = await sender.send(messages, { hook: (_, next) => Promise.reject(next) }).catch((next) => next);
+  const { chain_id, genesis } = await client.trust();
+  const { nonce } = await client.account(sender.account);
+  const sign = (nonce) => signTransaction({ chain_id, genesis, nonce, messages, idempotency_key: 'openapi' }, key);
+  const tx = await sign(nonce);
   expect(named('Payload'), JSON.parse(tx.payload));
   await ask(submit, `${submit}?dry_run=1`, 200, tx);
   await ask(submit, `${submit}?wait=accepted`, 202, tx);
   await ask(submit, submit, 200, [tx, { payload: '{}' }]);
   const receipt = await ask(submit, submit, 200, tx);
+  assert.equal((await ask(submit, submit, 409, await sign(nonce + 1))).error.record.hash, receipt.hash);
   assert.ok(receipt.events.some((e) => e.type === 'sold'));
   for (const event of receipt.events) expect(named('Event'), event);
 
@@ -108,6 +114,8 @@ export async function checkOpenAPI(node, sender) {
     await ask(path, url, mayRefuse.test(path) ? undefined : 200);
   }
   await ask('/v1/accounts/{pubkey}', `/v1/accounts/${sender.account}?height=1`, 200);
+  const lookup = '/v1/accounts/{pubkey}/idempotency-keys/{key}';
+  assert.ok((await ask(lookup, `/v1/accounts/${sender.account}/idempotency-keys/openapi?proof=1`, 200)).record);
   for (const rest of ['lots?limit=1', 'lots?key=none&proof=1', 'ids?key=[]&proof=1'])
     await ask('/v1/maps/{name}', `/v1/maps/${rest}`, 200);
   assert.ok(asked.has('get /v1/app/offers') && asked.has('get /v1/search'));

@@ -14,6 +14,11 @@ const silence = () => new Promise(() => {});
 const down = () => Promise.reject(new Error('down'));
 
 const pay = ({ me }, to) => me.tx.transfer({ to, asset: 'native', amount: '1' });
+const payOnce = ({ me }, { order, to, amount }) =>
+  me.sendOnce(order, [{ type: 'transfer', to, asset: 'native', amount }]).then(
+    ({ canceled }) => (canceled ? 'canceled' : 'paid'),
+    (e) => e.name,
+  );
 const account = ({ client, me }) => client.account(me.account);
 const liars = ({ lies }) => [...new Set(lies.map((lie) => lie.node))];
 
@@ -77,17 +82,15 @@ export const scenarios = {
   },
 
   async 'a node hides a map entry behind the proof for another key'({ nodes, call, cluster }) {
-    const { hash } = await call(({ me }) =>
-      me.send([
-        { type: 'offer', asset: 'gold', count: 1, price: 1 },
-        { type: 'buy', asset: 'gold', count: 1, limit: 1, order: 'a&b' },
-      ]),
-    );
-    const other = await (await fetch(`${cluster.nodes[0].url}/v1/maps/orders?proof=1&key=["${bob}","x"]`)).json();
-    const order = async ({ client, me }, id) => (await client.mapEntry('orders', [me.account, id])).value;
-    assert.equal(await call(order, 'missing'), undefined);
+    const { id, seller } = await call(async ({ client, me }) => {
+      await me.tx.offer({ asset: 'gold', count: 1, price: 1 });
+      return (await client.query.offers({ asset: 'gold' })).find((offer) => offer.seller === me.account);
+    });
+    const other = await (await fetch(`${cluster.nodes[0].url}/v1/maps/lots?proof=1&key=x`)).json();
+    const lot = async ({ client }, id) => (await client.mapEntry('lots', id)).value;
+    assert.equal(await call(lot, 'a&b'), undefined);
     nodes[0].edit('/v1/maps/', () => other);
-    assert.equal(await call(order, 'a&b'), hash);
+    assert.equal((await call(lot, id)).seller, seller);
     assert.deepEqual(await call(liars), [nodes[0].url]);
   },
 
@@ -169,10 +172,8 @@ export const scenarios = {
     assert.equal((await call(account)).balances.native, '999');
   },
 
-  async 'a node keeps a stored payment that was rejected, and submits it later'({ nodes, call, cluster, fund }) {
-    const payMuch = ({ me }, to) =>
-      me.tx.transfer({ to, asset: 'native', amount: '1001' }, { hook() {} }).catch((e) => e.name);
-    assert.equal(await call(payMuch, bob), 'RejectedError');
+  async 'a node keeps an order that was rejected, and submits it later'({ nodes, call, cluster, fund }) {
+    assert.equal(await call(payOnce, { order: 'order', to: bob, amount: '1001' }), 'canceled');
     await fund((await call(account)).public_key);
     const { body } = nodes[0].requests.find(isSubmit);
     const late = await (await fetch(`${cluster.nodes[0].url}/v1/transactions`, { method: 'POST', body })).json();
@@ -235,7 +236,7 @@ export const scenarios = {
     );
     assert.equal(failure.name, 'UnknownOutcomeError');
     for (const node of nodes) node.answer = (_, forward) => forward();
-    await call(({ me }, transaction) => me.resume(transaction), failure.transaction);
+    await call(({ client }, transaction) => client.submit(transaction), failure.transaction);
     await call(pay, bob);
     assert.equal((await call(account)).balances.native, '998');
     assert.equal(
@@ -289,58 +290,75 @@ export const scenarios = {
     assert.deepEqual([new Set(hashes).size, (await call(account)).balances.native], [10, '950']);
   },
 
-  async '200 equal orders are stored, paid, and resumed after a restart'({ call }) {
-    const { paid, resumed } = await call(async ({ client, me, key }, to) => {
-      const stored = [];
-      const storeAt = (i) => (_, tx) => void (stored[i] = JSON.stringify(tx));
-      const order = (_, i) => me.tx.transfer({ to, asset: 'native', amount: '1' }, { hook: storeAt(i) });
-      const hashes = async (calls) => (await Promise.all(calls)).map((r) => r.hash);
-      const paid = await hashes(Array.from({ length: 200 }, order));
-      const restarted = client.sender(key);
-      return { paid, resumed: await hashes(stored.map((tx) => restarted.resume(JSON.parse(tx)))) };
+  async '200 equal orders are paid, and repeated after a restart'({ call }) {
+    const { paid, repeated } = await call(async ({ client, me, key }, to) => {
+      const messages = [{ type: 'transfer', to, asset: 'native', amount: '1' }];
+      const payAll = (sender) => Promise.all(Array.from({ length: 200 }, (_, i) => sender.sendOnce(`${i}`, messages)));
+      return { paid: await payAll(me), repeated: await payAll(client.sender(key)) };
     }, bob);
-    assert.deepEqual([new Set(paid).size, (await call(account)).balances.native], [200, '800']);
-    assert.deepEqual(resumed, paid);
+    const { nonce, balances } = await call(account);
+    assert.deepEqual([new Set(paid.map((s) => s.hash)).size, nonce, balances.native], [200, 200, '800']);
+    assert.deepEqual(repeated, paid);
   },
 
-  async 'after an outage, each caller of a shared sender gets its own outcome'({ nodes, call }) {
-    const amounts = ['1', '2', '5000', '4'];
+  async 'after an outage, each order gets its own outcome'({ nodes, call }) {
+    const payAll = (own, to) => {
+      own.stop = new AbortController();
+      const pay = (amount) => own.me.sendOnce(amount, [{ type: 'transfer', to, asset: 'native', amount }], own.stop);
+      const outcome = (amount) => pay(amount).then((s) => (s.canceled ? s.reason.code : 'paid'), (e) => e.name);
+      return Promise.all(['1', '2', '5000', '12.50', '4'].map(outcome));
+    };
     for (const node of nodes)
       node.answer = (request, forward) => (isSubmit(request) ? call((own) => own.stop.abort()).then(down) : forward());
-    const open = await call(
-      (own, { to, amounts }) => {
-        own.stop = new AbortController();
-        const send = (amount) => own.me.tx.transfer({ to, asset: 'native', amount }, own.stop);
-        return Promise.all(amounts.map((amount) => send(amount).catch((e) => e.transaction)));
-      },
-      { to: bob, amounts },
-    );
+    assert.deepEqual(await call(payAll, bob), Array(5).fill('UnknownOutcomeError'));
     for (const node of nodes) node.answer = (_, forward) => forward();
-    const resumeAll = ({ me }, open) =>
-      Promise.all(open.map((tx) => me.resume(tx).then((r) => r.events[0].fields.amount, (e) => e.name)));
-    assert.deepEqual(await call(resumeAll, open), ['1', '2', 'RejectedError', '4']);
-    assert.equal((await call(account)).balances.native, '993');
+    assert.deepEqual(await call(payAll, bob), ['paid', 'paid', 'rejected', 'malformed', 'paid']);
+    const { nonce, balances } = await call(account);
+    assert.deepEqual([nonce, balances.native], [5, '993']);
   },
 
-  async 'a dead transaction is signed again only with a hook, and a stuck hook does not stop the sender'({ call }) {
-    const outcomes = await call(async ({ me }, to) => {
-      const transfer = { to, asset: 'native', amount: '1' };
-      const stop = new AbortController();
-      let stored;
-      const hang = (_, next) => new Promise(() => ((stored = next), stop.abort()));
-      const outcome = (sent) => sent.then(() => 'paid', (e) => [e.name, e.code].join(' ').trim());
-      return [
-        await outcome(me.tx.transfer(transfer, { hook: hang, signal: stop.signal })),
-        await outcome(me.tx.transfer(transfer)), // takes the nonce of the stored transaction
-        await outcome(me.resume(stored)),
-        await outcome(me.resume(stored, { hook: (_, next) => void (stored = next) })),
-        await outcome(me.resume(stored)),
-        // A corrupt copy of an executed transaction must not count as rejected.
-        await outcome(me.resume({ ...stored, payload: `${stored.payload} ` })),
-      ];
-    }, bob);
-    assert.deepEqual(outcomes, ['Error', 'paid', 'RejectedError bad_nonce', 'paid', 'paid', 'UnknownOutcomeError']);
-    assert.equal((await call(account)).balances.native, '998');
+  async 'unusual keys are paid, canceled and looked up'({ call }) {
+    const lookUp = ({ client, me }, order) => client.keyRecord(me.account, order);
+    const cancel = ({ me }, order) => me.cancel(order);
+    for (const order of ['..', 'a/b?c#d%', '"\\\n\0', '😀'.repeat(16)]) {
+      assert.equal(await call(lookUp, order), undefined);
+      assert.equal(await call(payOnce, { order, to: bob, amount: '1' }), 'paid');
+      assert.equal(await call(payOnce, { order, to: bob, amount: '1' }), 'paid');
+      assert.equal(await call(payOnce, { order, to: bob, amount: '2' }), 'KeyConflictError');
+      const record = await call(lookUp, order);
+      assert.deepEqual([record.canceled, await call(cancel, order)], [false, record]);
+    }
+    assert.deepEqual(await call(cancel, 'unused'), await call(lookUp, 'unused'));
+    assert.equal(await call(payOnce, { order: 'unused', to: bob, amount: '1' }), 'canceled');
+    assert.equal((await call(account)).balances.native, '996');
+  },
+
+  async 'all nodes forge key_used'({ nodes, call }) {
+    await call(payOnce, { order: 'paid', to: bob, amount: '1' });
+    const record = await call(({ client, me }) => client.keyRecord(me.account, 'paid'));
+    const forge = (record) => {
+      const text = JSON.stringify({ error: { code: 'key_used', message: 'a lie', record } });
+      for (const node of nodes) node.answer = (request, real) => (isSubmit(request) ? { status: 409, text } : real());
+    };
+    forge(record);
+    assert.equal(await call(payOnce, { order: 'unpaid', to: bob, amount: '1' }), 'UnknownOutcomeError');
+    forge({ ...record, canceled: true });
+    assert.equal(await call(payOnce, { order: 'paid', to: bob, amount: '1' }), 'paid');
+  },
+
+  async 'a node backs a forged key_used with the proof for another key'({ nodes, call, cluster }) {
+    await call(payOnce, { order: 'paid', to: bob, amount: '1' });
+    const { public_key: id } = await call(account);
+    const stateKey = Buffer.concat([Buffer.from('k/'), Buffer.from(id, 'hex'), Buffer.from('paid')]).toString('hex');
+    const text = await (await fetch(`${cluster.nodes[0].url}/v1/state/${stateKey}?proof=1`)).text();
+    for (const node of nodes) {
+      node.answer = (request, forward) => {
+        if (isSubmit(request)) return refusal(409, 'key_used');
+        return node === nodes[0] && request.url.startsWith('/v1/state/') ? { status: 200, text } : forward();
+      };
+    }
+    assert.equal(await call(payOnce, { order: 'unpaid', to: bob, amount: '1' }), 'UnknownOutcomeError');
+    assert.deepEqual(await call(liars), [nodes[0].url]);
   },
 
   async '200 concurrent calls, of which the eleventh is an overdraft'({ nodes, call, note }) {

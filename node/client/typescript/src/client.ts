@@ -18,6 +18,7 @@ import type {
   DryRun,
   EventOf,
   EventLocation,
+  KeyRecord,
   MapEntry,
   MapKey,
   Receipt,
@@ -93,6 +94,14 @@ export class Client<A extends Application = Untyped> {
   }
 
   /**
+   * Returns the record of an account's idempotency key after verifying its proof. `undefined` means that the key is
+   * unused so far, but a transaction that was already signed can still use it. To rule that out, call `Sender.cancel`.
+   */
+  keyRecord(account: string, key: string, options?: CallOptions): Promise<KeyRecord | undefined> {
+    return this.#call(options, async (signal) => this.#verifier.keyRecord(accountOf(account), key, signal));
+  }
+
+  /**
    * Returns an entry of one of the application's maps, or its absence, after verifying its proof. While the map is
    * being migrated, a key that is absent or has not moved yet causes an ApiError with `retryable` set.
    */
@@ -134,7 +143,8 @@ export class Client<A extends Application = Untyped> {
    * Sends a signed transaction to the nodes until the witnesses agree on a receipt or a refusal, and verifies that the
    * signed block contains the transaction. It is safe to call again at any time, because the chain executes a
    * transaction at most once. Concurrent calls share requests, but each has its own outcome, signal and timeout. The
-   * receipt's events rely on the witnesses; use `receipt` to verify them against the block.
+   * receipt's events rely on the witnesses; use `receipt` to verify them against the block. If another transaction has
+   * used the idempotency key, it throws an ApiError with the code key_used and the key's verified `record`.
    *
    * On timeout it throws an UnknownOutcomeError, or an UnavailableError if the transaction was not sent to any node.
    */

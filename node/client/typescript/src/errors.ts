@@ -1,4 +1,4 @@
-import type { Transaction } from './types.js';
+import type { KeyRecord, Transaction } from './types.js';
 
 /** An error response from the nodes. Branch on `code`, such as "rejected", because the message may change. */
 export class ApiError extends Error {
@@ -13,6 +13,8 @@ export class ApiError extends Error {
    * transaction has used that nonce. If it is lower, the nonces in between are missing.
    */
   expectedNonce: number | undefined;
+  /** For the code key_used, the record of the idempotency key. The client has verified it with a state proof. */
+  record: KeyRecord | undefined;
 
   /**
    * `code` is empty if the response came from something other than a node, such as a proxy. `retryAfterMs` is 0 if
@@ -32,9 +34,8 @@ export class ApiError extends Error {
 }
 
 /**
- * A sender's final rejection: the transaction was not executed, and no node will execute it. This is the only error
- * after which a service may close an order as failed. A recovery or a restore that loses blocks can make the
- * transaction valid again; see `Sender`.
+ * The final rejection of `Sender.send`: the transaction was not executed, and no node will execute it. A recovery or a
+ * restore that loses blocks can make the transaction valid again.
  */
 export class RejectedError extends ApiError {
   override name = 'RejectedError';
@@ -44,28 +45,39 @@ export class RejectedError extends ApiError {
   }
 }
 
+/** Different messages have been executed under the idempotency key. `record` identifies their transaction. */
+export class KeyConflictError extends Error {
+  override name = 'KeyConflictError';
+
+  constructor(readonly record: KeyRecord) {
+    super(`the idempotency key was used for different messages, by transaction ${record.hash}`);
+  }
+}
+
 /** The call timed out or was aborted before enough nodes returned the same valid response. No transaction was sent. */
 export class UnavailableError extends Error {
   override name = 'UnavailableError';
 }
 
 /**
- * The transaction may have been executed, or may still be. Pass it to `Sender.resume` or `Client.submit`. Do not send
- * its messages again, because both transactions could be executed. `cause` says why the call stopped.
+ * The transaction may have been executed, or may still be. `cause` says why the call stopped.
+ *
+ * After `Sender.sendOnce` or `Sender.cancel`, `transaction` is undefined: repeat the call with the same key. Otherwise
+ * pass `transaction` to `Client.submit`. Do not send its messages again, because both transactions could be executed.
  */
 export class UnknownOutcomeError extends Error {
   override name = 'UnknownOutcomeError';
 
   constructor(
-    readonly transaction: Transaction,
+    readonly transaction: Transaction | undefined,
     cause: unknown,
   ) {
     super(`the outcome of the transaction is unknown: ${messageOf(cause)}`, { cause });
   }
 }
 
-/** The witnesses agree on a receipt, but the signed block does not confirm it. */
-export class UnconfirmedReceiptError extends UnknownOutcomeError {}
+/** The witnesses agree on a receipt or on key_used, but the signed block or the state proof does not confirm it. */
+export class UnconfirmedOutcomeError extends UnknownOutcomeError {}
 
 /** A response from `node` is false or stale. The client reports it to `onInvalidResponse` and tries another node. */
 export class VerificationError extends Error {
@@ -112,7 +124,7 @@ export const rejectsCopy = (e: unknown): boolean =>
  * host name. Such a refusal says nothing about the outcome of an earlier attempt.
  */
 export const refusesRequest = (e: unknown): boolean =>
-  e instanceof ApiError && !rejectsCopy(e) && !hasCode(e, 'receipt_gone');
+  e instanceof ApiError && !rejectsCopy(e) && !hasCode(e, 'receipt_gone', 'key_used');
 
 /** Classifies the failure of one attempt. "final" means a definitive response about the request itself. */
 export function outcomeOf(e: unknown): 'final' | 'no_effect' | 'unknown' {

@@ -4,38 +4,34 @@ import type { Outcome } from './batch.js';
 import {
   ApiError,
   RejectedError,
-  UnconfirmedReceiptError,
+  UnconfirmedOutcomeError,
   UnknownOutcomeError,
   hasCode,
   messageOf,
   rejectsCopy,
 } from './errors.js';
 import type { Draft } from './transaction.js';
-import type { Hook, Receipt, Transaction } from './types.js';
+import type { Transaction } from './types.js';
 
-/** One call of `send` or `resume`. Only its first result counts. */
-export class Call {
-  readonly result: Promise<Receipt<any>>;
+/** The part of a draft that the caller determines. */
+export type Content = Pick<Draft, 'messages' | 'max_height' | 'idempotency_key'>;
+
+export const noopMessages = [{ type: 'noop' }];
+
+/** One call of `send`, `sendOnce` or `cancel`. Only its first result counts. */
+export class Call<Result = unknown> {
+  readonly result: Promise<Result>;
   ended = false;
-  /** The call's latest transaction, and the draft that it was signed from. */
-  signed: { tx: Transaction; draft: Draft } | undefined;
-  /** The transaction exists outside this call, because a hook has stored it or it was resumed. */
-  stored = false;
-  /** Set while the hook runs. It controls the signal that is passed to the hook. */
-  storing: AbortController | undefined;
-  /** The transaction was signed by the sender's own keys. */
-  genuine = true;
-  /** Whether to sign the messages again if another transaction takes the nonce. */
-  replaceable = true;
-  /** When the call times out, by the queue's clock. */
-  deadline = Infinity;
+  /** The call's latest transaction. */
+  tx: Transaction | undefined;
 
-  #resolve!: (receipt: Receipt<any>) => void;
+  #resolve!: (result: any) => void;
   #reject!: (error: unknown) => void;
 
+  /** `deadline` is when the call times out, by the queue's clock. */
   constructor(
-    readonly content: Pick<Draft, 'messages' | 'max_height'>,
-    readonly hook: Hook | undefined,
+    readonly content: Content,
+    readonly deadline: number,
   ) {
     this.result = new Promise((resolve, reject) => {
       this.#resolve = resolve;
@@ -43,9 +39,9 @@ export class Call {
     });
   }
 
-  succeed(receipt: Receipt<any>): void {
+  succeed(result: Result): void {
     this.ended = true;
-    this.#resolve(receipt);
+    this.#resolve(result);
   }
 
   /** Ends the call with an error, without reporting an unknown outcome. */
@@ -56,7 +52,7 @@ export class Call {
 
   /** Ends the call without settling its transaction, if it has signed one. */
   giveUp(reason: unknown): void {
-    this.fail(this.signed ? new UnknownOutcomeError(this.signed.tx, reason) : reason);
+    this.fail(this.tx ? new UnknownOutcomeError(this.tx, reason) : reason);
   }
 }
 
@@ -67,20 +63,33 @@ type Verdict =
   | 'nonceTaken' // a different transaction has used its nonce, so it is dead
   | 'nonceTooHigh' // a lower nonce is missing
   | 'receiptGone' // its nonce is used, but the nodes no longer know by which transaction
+  | 'keyUsed' // a different transaction has used its idempotency key
   | 'rejected' // this copy was refused; another copy may still be executed
   | 'requestRefused'; // the nodes did not examine it, for example because of a bad token
 
-function verdictOf(outcome: Outcome | undefined, nonce: number): Verdict {
+export function verdictOf(outcome: Outcome | undefined, nonce: number): Verdict {
   if (outcome?.status === 'fulfilled') return 'executed';
   const e = outcome?.reason;
   if (!(e instanceof ApiError)) return 'undecided';
   if (e.code === 'bad_nonce' && e.expectedNonce !== undefined && e.expectedNonce !== nonce)
     return e.expectedNonce > nonce ? 'nonceTaken' : 'nonceTooHigh';
   if (hasCode(e, 'receipt_gone')) return 'receiptGone';
+  if (hasCode(e, 'key_used')) return 'keyUsed';
   return rejectsCopy(e) ? 'rejected' : 'requestRefused';
 }
 
-const errorIn = (outcome: Outcome | undefined) => (outcome?.status === 'rejected' ? outcome.reason : undefined);
+export const errorIn = (outcome: Outcome | undefined) => (outcome?.status === 'rejected' ? outcome.reason : undefined);
+
+/** An open flight must be submitted again, and the call of a dead flight must sign again. */
+export type FlightState = 'open' | 'dead' | 'ended';
+
+/** What a round has shown about the nonces below a flight. */
+export interface LowerNonces {
+  /** Why a no-op with a lower nonce was refused. */
+  blocked: Error | undefined;
+  /** The flight with the preceding nonce is still open. */
+  pending: boolean;
+}
 
 /**
  * Tracks one nonce of the current batch. It holds either a call's transaction, possibly with a no-op that cancels it,
@@ -96,10 +105,10 @@ export class Flight {
   outcome: Outcome | undefined;
   noopOutcome: Outcome | undefined;
 
-  /** A copy of the transaction may exist elsewhere, because it was stored or an attempt got no response. */
-  #exposed: boolean;
   /** The first rejection of the transaction. The call reports it once a different transaction has used the nonce. */
-  #rejection: ApiError | undefined;
+  protected rejection: ApiError | undefined;
+  /** A copy of the transaction may exist elsewhere, because an attempt got no response. */
+  #exposed = false;
   /** A transaction other than the no-op has used the nonce. */
   #noopLost = false;
 
@@ -109,12 +118,17 @@ export class Flight {
     readonly call?: Call,
   ) {
     this.nonce = Number(draft.nonce);
-    this.tx = call?.signed!.tx;
-    this.#exposed = !!call?.stored;
+    this.tx = call?.tx;
+  }
+
+  /** The draft of the no-op. It has the call's idempotency key, if there is one, but never the call's max_height. */
+  get noopDraft(): Draft {
+    const { chain_id, genesis, nonce } = this.draft;
+    return { chain_id, genesis, nonce, messages: noopMessages, idempotency_key: this.call?.content.idempotency_key };
   }
 
   get needsNoop(): boolean {
-    return (!this.call || !!this.#rejection) && !this.noop && !this.signingError;
+    return (!this.call || !!this.rejection) && !this.noop && !this.signingError;
   }
 
   /** Why the no-op cannot consume the nonce, for example an unpaid fee. */
@@ -129,11 +143,8 @@ export class Flight {
     return errorIn(tooHigh)?.expectedNonce;
   }
 
-  /**
-   * Applies the outcomes of a round to the flight's call. `blocked` is the refusal of a no-op with a lower nonce. An
-   * open flight must be submitted again, and the call of a dead flight must sign again.
-   */
-  settle(blocked: Error | undefined): 'open' | 'dead' | 'ended' {
+  /** Applies the outcomes of a round to the flight's call. */
+  settle({ blocked }: LowerNonces): FlightState {
     const call = this.call!;
     const error = errorIn(this.outcome);
     const tx = verdictOf(this.outcome, this.nonce);
@@ -142,11 +153,11 @@ export class Flight {
 
     if (this.outcome?.status === 'fulfilled') {
       call.succeed(this.outcome.value); // even after a rejection: the account may have been funded before the no-op
-    } else if (error instanceof UnconfirmedReceiptError) {
+    } else if (error instanceof UnconfirmedOutcomeError) {
       call.giveUp(error.cause); // the same witnesses would give the same receipt again
     } else if (tx === 'nonceTaken' || noop === 'executed') {
-      if (!this.#rejection && call.replaceable) return 'dead';
-      call.fail(new RejectedError(this.#rejection ?? error));
+      if (!this.rejection) return 'dead';
+      call.fail(new RejectedError(this.rejection));
     } else if (tx === 'receiptGone' && this.noop && noop === 'undecided') {
       return 'open'; // the no-op may have a receipt
     } else if (tx === 'receiptGone' || (tx === 'requestRefused' && this.#exposed)) {
@@ -155,16 +166,16 @@ export class Flight {
       call.fail(error);
     } else if (tx === 'rejected' && !this.#exposed) {
       call.fail(new RejectedError(error));
-    } else if (tx === 'rejected' && !this.#rejection) {
-      this.#rejection = error;
+    } else if (tx === 'rejected' && !this.rejection) {
+      this.rejection = error;
       return 'open';
     } else if (this.noopRefusal) {
-      const context = `${this.#rejection!.message}; the no-op that would cancel the transaction was refused`;
+      const context = `${this.rejection!.message}; the no-op that would cancel the transaction was refused`;
       call.giveUp(wrapError(context, this.noopRefusal));
     } else if (tx === 'rejected' && (noop === 'nonceTaken' || noop === 'receiptGone')) {
       // The nonce has been used, perhaps by this very transaction. If that happened just after the rejection, one more
       // round reveals it. Otherwise the nodes refuse the transaction before they check its nonce, for example because
-      // its stored signature is corrupt, and we will never find out.
+      // of its size, and we will never find out.
       if (!this.#noopLost) {
         this.#noopLost = true;
         return 'open';
@@ -172,9 +183,6 @@ export class Flight {
       call.giveUp(error);
     } else if (tx !== 'nonceTooHigh' && noop !== 'nonceTooHigh') {
       return 'open';
-    } else if (!call.genuine) {
-      // A forged transaction must not make the sender pay for an unlimited number of no-ops.
-      call.giveUp(new Error("cannot fill a lower nonce: the sender's keys have not signed this transaction"));
     } else if (blocked && this.#exposed) {
       call.giveUp(wrapError('the no-op that would fill a lower nonce was refused', blocked));
     } else if (blocked) {

@@ -11,9 +11,12 @@ export const sourceOf = (value: object): string | undefined => sources.get(value
 export const parse = (text: string): any =>
   /(^|[:,[])\s*-?\d{16}/.test(text) ? parseKeepingSource(text) : JSON.parse(text);
 
+/** Returns a new pattern that matches the tokens of valid JSON one after another, except for commas and colons. */
+export const tokenPattern = (): RegExp => /"[^"\\]*(?:\\.[^"\\]*)*"|[[\]{}]|[^\s,:[\]{}]+/g;
+
 export function parseKeepingSource(text: string): any {
   JSON.parse(text); // validate first, so that the tokenizer can skip commas and colons
-  const tokens = /"[^"\\]*(?:\\.[^"\\]*)*"|[[\]{}]|[^\s,:[\]{}]+/g;
+  const tokens = tokenPattern();
   const next = () => tokens.exec(text)![0];
   function read(token: string): unknown {
     if (token === '[') {

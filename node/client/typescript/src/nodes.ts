@@ -359,12 +359,12 @@ function groupsOf<T>(tally: Tally<T>): Reply<T>[][] {
 /**
  * Returns the part of a refusal on which the witnesses must agree, which is everything that a caller acts on. A sender
  * signs again if the nonce is used, and pays for a no-op for each missing nonce, so it must not trust a single node
- * about either. For a used nonce the expected nonces need not match exactly, because a busy account's next nonce
- * changes between any two responses.
+ * about either. It also cancels an idempotency key unless the rejection is retryable. For a used nonce the expected
+ * nonces need not match exactly, because a busy account's next nonce changes between any two responses.
  */
-function refusalKey({ code, appCode, expectedNonce }: ApiError, { transaction }: Tally<unknown>): string {
+function refusalKey({ code, appCode, retryable, expectedNonce }: ApiError, { transaction }: Tally<unknown>): string {
   const used = transaction && expectedNonce !== undefined && expectedNonce > nonceOf(transaction);
-  return JSON.stringify([code, appCode, used ? 'used' : expectedNonce]);
+  return JSON.stringify([code, appCode, retryable, used ? 'used' : expectedNonce]);
 }
 
 /**

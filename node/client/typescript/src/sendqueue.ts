@@ -1,26 +1,32 @@
 // Processes the calls of a sender, one batch at a time. It assigns consecutive nonces to the waiting calls, and then
 // submits the batch in rounds until every transaction is settled.
 //
-// Its safety rests on one rule (T7 in raftify/PROTOCOL.md). A transaction is dead once a different transaction has used
-// its nonce. Messages are signed again only if their transaction is dead. Likewise, if a copy of a transaction may
-// exist elsewhere, it is reported as rejected only once it is dead.
+// Without an idempotency key, its safety rests on one rule (T7 in raftify/PROTOCOL.md). A transaction is dead once a
+// different transaction has used its nonce. Messages are signed again only if their transaction is dead. Likewise, if a
+// copy of a transaction may exist elsewhere, it is reported as rejected only once it is dead. With a key, the chain
+// itself prevents a second execution.
 import { encode, maxBatchBytes, maxBatchLength } from './batch.js';
-import { ApiError, RejectedError, UnavailableError, check, messageOf } from './errors.js';
-import { Call, Flight, wrapError } from './flight.js';
+import {
+  ApiError,
+  KeyConflictError,
+  RejectedError,
+  UnavailableError,
+  UnknownOutcomeError,
+  check,
+  messageOf,
+} from './errors.js';
+import { Call, type Content, Flight, noopMessages, wrapError } from './flight.js';
 import { childSignal, pause } from './http.js';
+import { checkKey, messagesDigest } from './idempotency.js';
 import { RawJSON, stringify } from './json.js';
+import { KeyedFlight, type Settlement } from './keyedflight.js';
 import type { Signer } from './keys.js';
 import { attemptMs, backoffMs } from './nodes.js';
 import type { Submitter } from './submitter.js';
-import { type Draft, draftOf, salted, signTransaction } from './transaction.js';
-import type { CallOptions, Hook, Int, Receipt, Transaction } from './types.js';
+import { type Draft, salted, signTransaction } from './transaction.js';
+import type { CallOptions, Int, Receipt, Transaction } from './types.js';
 
-export interface ResumeOptions extends CallOptions {
-  /** Stores each transaction that this call signs, before it is sent. It must commit before it returns. */
-  hook?: Hook;
-}
-
-export interface SendOptions extends ResumeOptions {
+export interface SendOptions extends CallOptions {
   /** The last height at which the transaction may be executed. */
   maxHeight?: Int;
 }
@@ -28,25 +34,27 @@ export interface SendOptions extends ResumeOptions {
 /** Limits the calls in a batch, so that their transactions and a no-op for each fit into one request. */
 const maxCalls = maxBatchLength / 2;
 /**
- * Limits the time spent in hooks for one batch. Without it, the first calls of a large batch could time out before
- * anything is sent.
- */
-const maxHookMs = 100;
-/**
  * Calls with less than this much time left go to the back of the queue. Under overload, the oldest calls would
  * otherwise take every turn and then time out, and no call would succeed.
  */
-const minTimeLeftMs = 3 * maxHookMs;
+const minTimeLeftMs = 300;
 /** Settling a rejection takes two rounds in which no call ends, so backoff starts only after that many idle rounds. */
 const roundsWithoutBackoff = 2;
 /** The shortest interval at which a call checks its deadline while the clock is stopped. */
 const deadlinePollMs = 20;
 
-/** Rejects a call before it is stored. No node would read its nonce, so its transaction could never be proven dead. */
-const unsendable = (reason: string) => new RejectedError(new ApiError(400, 'malformed', reason));
+/** Rejects a call before it is sent. No node would read its nonce, so its transaction could never be proven dead. */
+class UnsendableError extends RejectedError {
+  constructor(reason: string) {
+    super(new ApiError(400, 'malformed', reason));
+  }
+}
 
-/** Encodes the arguments of `send`. Any failure is a rejection, because a retry would fail in the same way. */
-function contentOf(messages: object[], maxHeight: Draft['max_height']): Call['content'] {
+/**
+ * Encodes a call's arguments, so that the caller may change the objects while the call waits. Any failure is a
+ * rejection, because a retry would fail in the same way.
+ */
+function contentOf(messages: object[], maxHeight: Draft['max_height']): Content {
   try {
     check(messages.length > 0, 'a transaction needs a message');
     if (maxHeight && !(/^\d+$/.test(stringify(maxHeight)) && maxHeight < 2 ** 64))
@@ -55,7 +63,7 @@ function contentOf(messages: object[], maxHeight: Draft['max_height']): Call['co
     for (const [i, { text }] of encoded.entries()) check(text.startsWith('{'), `message ${i} is not an object`);
     return { messages: encoded, max_height: maxHeight };
   } catch (e) {
-    throw unsendable(messageOf(e));
+    throw new UnsendableError(messageOf(e));
   }
 }
 
@@ -87,9 +95,6 @@ export class SendQueue {
   #running = false;
   /** The calls that need a nonce. */
   #unsigned: Call[] = [];
-  #resumed: Call[] = [];
-  /** Settles once the signatures of all transactions resumed so far have been checked. */
-  #verified: Promise<unknown> | undefined;
 
   /** The unsettled flights of the current batch. */
   #batch: Flight[] = [];
@@ -112,43 +117,60 @@ export class SendQueue {
     this.#timeoutMs = timeoutMs;
   }
 
-  async send(messages: object[], { maxHeight, hook, signal }: SendOptions): Promise<Receipt<any>> {
-    // Encode them now, because the caller may change the objects while the call waits.
-    const call = new Call(contentOf(messages, maxHeight), hook);
+  async send(messages: object[], { maxHeight, signal }: SendOptions): Promise<Receipt<any>> {
+    return this.#enqueue(contentOf(messages, maxHeight), signal, this.#deadline());
+  }
+
+  async sendOnce(key: string, messages: object[], { maxHeight, signal }: SendOptions): Promise<Settlement> {
+    checkKey(key);
+    const deadline = this.#deadline();
+    let digest: string | undefined;
+    let settlement: Settlement;
+    try {
+      const content = contentOf(messages, maxHeight);
+      digest = messagesDigest(content.messages);
+      settlement = await this.#settleKey({ ...content, idempotency_key: key }, signal, deadline);
+    } catch (e) {
+      if (!(e instanceof UnsendableError)) throw e;
+      // The messages can never be sent, so cancel the key as if the nodes had rejected them.
+      settlement = await this.#settleKey({ messages: noopMessages, idempotency_key: key }, signal, deadline);
+      if (settlement.canceled) settlement.reason = e;
+    }
+    if (!settlement.canceled && settlement.digest !== digest) throw new KeyConflictError(settlement);
+    return settlement;
+  }
+
+  async cancel(key: string, { signal }: CallOptions): Promise<Settlement> {
+    checkKey(key);
+    return this.#settleKey({ messages: noopMessages, idempotency_key: key }, signal, this.#deadline());
+  }
+
+  /** Returns the outcome of a key. Throws an UnknownOutcomeError, or an UnsendableError for oversized content. */
+  async #settleKey(content: Content, signal: AbortSignal | undefined, deadline: number): Promise<Settlement> {
+    try {
+      return await this.#enqueue(content, signal, deadline);
+    } catch (e) {
+      if (e instanceof UnsendableError) throw e;
+      // Even if this call has sent nothing, an earlier call may have used the key.
+      throw new UnknownOutcomeError(undefined, e instanceof UnknownOutcomeError ? e.cause : e);
+    }
+  }
+
+  #deadline(): number {
+    return this.#clock.now() + this.#timeoutMs;
+  }
+
+  /** Queues a call and waits for its result. Ends the call if its signal is aborted or it times out. */
+  async #enqueue<Result>(content: Content, signal: AbortSignal | undefined, deadline: number): Promise<Result> {
+    const call = new Call<Result>(content, deadline);
     this.#unsigned.push(call);
-    return this.#wait(call, signal);
-  }
-
-  async resume(tx: Transaction, { hook, signal }: ResumeOptions): Promise<Receipt<any>> {
-    const verifying = draftOf(tx, this.account, this.keys);
-    this.#verified = Promise.allSettled([this.#verified, verifying]).then(() => {});
-    const { draft, genuine } = await verifying;
-    const call = new Call({ messages: draft.messages, max_height: draft.max_height }, hook);
-    call.signed = { tx, draft };
-    call.stored = true;
-    call.genuine = genuine;
-    call.replaceable = genuine && !!hook; // without a hook, nothing would record the replacement
-    this.#resumed.push(call);
-    return this.#wait(call, signal);
-  }
-
-  /** Waits for the result of a queued call. Ends the call if its signal is aborted or it times out. */
-  async #wait(call: Call, signal: AbortSignal | undefined): Promise<Receipt<any>> {
-    const deadline = (call.deadline = this.#clock.now() + this.#timeoutMs);
     if (!this.#running) void this.#run();
     while (!signal?.aborted && this.#clock.now() < deadline) {
       if (await pause(signal, Math.max(deadline - this.#clock.now(), deadlinePollMs), call.result)) return call.result;
     }
     this.#abortReason = signal?.reason ?? new DOMException(`no result within ${this.#timeoutMs} ms`, 'TimeoutError');
-    if (call.storing) {
-      // The write may still be committed, or another instance of the service may own the order. Only the database knows
-      // which transaction may be resumed, so the error does not include a transaction.
-      call.fail(wrapError('the hook did not finish, so read the order again', this.#abortReason));
-      call.storing.abort(this.#abortReason);
-    } else {
-      const cause = this.#submitter.lastFailure ?? this.#abortReason;
-      call.giveUp(call.signed ? cause : new UnavailableError(`nothing was sent: ${messageOf(cause)}`, { cause }));
-    }
+    const cause = this.#submitter.lastFailure ?? this.#abortReason;
+    call.giveUp(call.tx ? cause : new UnavailableError(`nothing was sent: ${messageOf(cause)}`, { cause }));
     return call.result;
   }
 
@@ -156,19 +178,13 @@ export class SendQueue {
   async #run(): Promise<void> {
     this.#running = true;
     for (let idleRounds = 0; ; ) {
-      await this.#verified; // calls that start together share a batch
+      await Promise.resolve(); // calls that start together share a batch
       this.#batch = this.#batch.filter((flight) => !flight.call!.ended);
+      // Unsigned calls wait for an empty batch, because only then is the account's next nonce free.
       if (this.#batch.length === 0) {
         this.#gap = undefined;
         this.#fillers.clear();
         idleRounds = 0;
-      }
-      // Resumed calls join at any time, since they may hold the nonces that the batch is waiting for. Unsigned calls
-      // wait for an empty batch, because only then is the account's next nonce free.
-      for (const call of this.#resumed.splice(0)) {
-        if (!call.ended) this.#batch.push(new Flight(call.signed!.draft, call));
-      }
-      if (this.#batch.length === 0) {
         const unsigned = this.#takeUnsigned();
         if (unsigned.length === 0) break;
         await this.#signBatch(unsigned);
@@ -210,21 +226,17 @@ export class SendQueue {
     return this.#onBehalfOf(calls, async (signal) => {
       // The nonce is not cached, because other processes may share the account.
       const next = await this.#submitter.next(this.account, signal);
-      let hookMs = 0;
-      for (const [i, call] of calls.entries()) {
-        if (hookMs >= maxHookMs) {
-          this.#unsigned.unshift(...calls.slice(i));
-          break;
-        }
+      for (const call of calls) {
         if (call.ended) continue;
         const draft = { ...next, ...call.content };
         const tx = await this.#sign(draft, call.result).catch((e) => call.fail(e));
         if (!tx || call.ended) continue;
-        const start = this.#clock.now();
-        await Promise.race([this.#store(call, tx, draft), call.result.catch(() => {})]); // a hook may never settle
-        if (call.hook) hookMs += this.#clock.now() - start;
-        if (call.ended) continue;
-        this.#batch.push(new Flight(draft, call));
+        if (encode(tx).bytes > maxBatchBytes) {
+          call.fail(new UnsendableError(`the transaction exceeds ${maxBatchBytes} bytes`));
+          continue;
+        }
+        call.tx = tx;
+        this.#batch.push(draft.idempotency_key ? new KeyedFlight(draft, call) : new Flight(draft, call));
         next.nonce++;
       }
     });
@@ -240,27 +252,9 @@ export class SendQueue {
     );
   }
 
-  /** Makes `tx` the call's transaction if the hook accepts it, and ends the call otherwise. */
-  async #store(call: Call, tx: Transaction, draft: Draft): Promise<void> {
-    const { hook } = call;
-    try {
-      if (encode(tx).bytes > maxBatchBytes) throw unsendable(`the transaction exceeds ${maxBatchBytes} bytes`);
-      if (hook) {
-        call.storing = new AbortController();
-        await hook(call.signed?.tx, tx, call.storing.signal);
-      }
-      call.signed = { tx, draft };
-      call.stored = !!hook;
-    } catch (e) {
-      call.fail(e);
-    } finally {
-      call.storing = undefined;
-    }
-  }
-
   /** Submits the batch once, and keeps the flights that are still unsettled. */
   async #round(signal: AbortSignal): Promise<void> {
-    const flights = this.#withFillers(this.#batch.sort((a, b) => a.nonce - b.nonce));
+    const flights = this.#withFillers(this.#batch);
     await this.#signNoops(flights);
 
     // Each no-op goes ahead of the transaction that it cancels.
@@ -274,30 +268,31 @@ export class SendQueue {
     for (const flight of flights) {
       flight.noopOutcome = flight.noop && outcomes.shift();
       flight.outcome = flight.tx && outcomes.shift();
-      const state = flight.call && flight.settle(blocked);
+      const pending = this.#batch.at(-1)?.nonce === flight.nonce - 1;
+      const state = flight.call && flight.settle({ blocked, pending });
       if (state === 'dead') dead.push(flight.call!);
       if (state === 'open') {
         this.#batch.push(flight);
-        this.#gap ??= flight.missingNonce;
+        // A call with a key does not pay for fillers, because it can sign again instead.
+        if (!(flight instanceof KeyedFlight)) this.#gap ??= flight.missingNonce;
       }
       blocked ??= flight.noopRefusal;
     }
     this.#unsigned.unshift(...dead);
   }
 
-  /** Returns the sorted batch, with a no-op flight for each missing nonce below a genuine transaction. */
+  /** Returns the batch, which is in nonce order, with a no-op flight for each missing nonce. */
   #withFillers(batch: Flight[]): Flight[] {
     const flights: Flight[] = [];
     let next = this.#gap ?? Infinity;
     let room = maxCalls;
     for (const flight of batch) {
-      const { genuine } = flight.call!;
-      for (; genuine && next < flight.nonce && room > 0; next++, room--) {
+      for (; next < flight.nonce && room > 0; next++, room--) {
         if (!this.#fillers.has(next)) this.#fillers.set(next, new Flight({ ...flight.draft, nonce: next }));
         flights.push(this.#fillers.get(next)!);
       }
       flights.push(flight);
-      if (genuine || flight.nonce === next) next = Math.max(next, flight.nonce + 1);
+      next = Math.max(next, flight.nonce + 1);
     }
     return flights;
   }
@@ -308,9 +303,8 @@ export class SendQueue {
     let refusal: Error | undefined;
     for (const flight of flights) {
       if (flight.needsNoop && !refusal) {
-        const { chain_id, genesis, nonce } = flight.draft;
         try {
-          flight.noop = await this.#sign({ chain_id, genesis, nonce, messages: [{ type: 'noop' }] }, abandoned);
+          flight.noop = await this.#sign(flight.noopDraft, abandoned);
           if (!flight.noop) return; // all calls have ended
         } catch (e) {
           flight.signingError = wrapError('the no-op was not signed', e);

@@ -1,14 +1,17 @@
-// Sends signed transactions in batches, and verifies their receipts.
+// Sends signed transactions in batches, and verifies their receipts and the records of their idempotency keys.
 import { type Encoded, type Outcome, batchesOf, encode, post } from './batch.js';
-import { UnconfirmedReceiptError, check, hasCode, outcomeOf, verifying } from './errors.js';
+import { type ApiError, UnconfirmedOutcomeError, check, hasCode, outcomeOf, verifying } from './errors.js';
 import { Batcher } from './batcher.js';
 import { withTimeout } from './http.js';
 import { parse } from './json.js';
 import { type Nodes, failed } from './nodes.js';
 import { Shared } from './shared.js';
 import { accountIn } from './transaction.js';
-import type { Account, Application, Block, Receipt, Transaction } from './types.js';
+import type { Account, Application, Block, KeyRecord, Receipt, Transaction } from './types.js';
 import type { Verifier } from './verifier.js';
+
+/** Limits how many of a batch's outcomes are verified concurrently. A key's record takes a request to each witness. */
+const maxConfirmations = 8;
 
 export class Submitter {
   readonly #nodes: Nodes;
@@ -61,10 +64,13 @@ export class Submitter {
       const blocks = new Map<number, Promise<Block>>();
       const block = (receipt: Receipt<A>) => cached(blocks, receipt.height, () => this.#blockOf(receipt, signal));
       const account = memoize((id: string) => this.#verifier.account(id, signal));
-      for (const [i, result] of agreed.entries()) {
-        outcomes.push(
-          result.status === 'rejected' ? result : await this.#confirm(batch[i].tx, result.value[0], block, account),
-        );
+      const confirm = (result: PromiseSettledResult<Receipt<A>[]>, { tx }: Encoded) => {
+        if (result.status === 'fulfilled') return this.#confirm(tx, result.value[0], block, account, signal);
+        return hasCode(result.reason, 'key_used') ? this.#confirmKeyUsed(tx, result.reason, signal) : result;
+      };
+      for (let start = 0; start < batch.length; start += maxConfirmations) {
+        const results = agreed.slice(start, start + maxConfirmations);
+        outcomes.push(...(await Promise.all(results.map((result, i) => confirm(result, batch[start + i])))));
       }
     }
     return outcomes;
@@ -76,21 +82,46 @@ export class Submitter {
     receipt: Receipt<A>,
     block: (receipt: Receipt<A>) => Promise<Block>,
     account: (id: string) => Promise<Account>,
+    signal: AbortSignal,
   ): Promise<Outcome<A>> {
     try {
       await block(receipt).then(
         (signed) => checkInBlock(receipt, signed, this.#nodes),
         async (e) => {
           if (!hasCode(e, 'not_found') || this.#nodes.witnesses === 1) throw e;
-          // The block may have been pruned since the receipt was issued. The state still proves that the nonce is used.
+          // The block may have been pruned since the receipt was issued. The state still proves which transaction has
+          // used an idempotency key, or at least that the nonce is used.
           const payload = parse(tx.payload);
-          if ((await account(accountIn(payload))).nonce <= payload.nonce) throw e;
+          if (payload.idempotency_key !== undefined) {
+            const { hash, height, index } = await this.#recordOf(tx, signal);
+            if (hash !== receipt.hash || height !== receipt.height || index !== receipt.index) throw e;
+          } else if ((await account(accountIn(payload))).nonce <= payload.nonce) {
+            throw e;
+          }
         },
       );
       return { status: 'fulfilled', value: receipt };
     } catch (cause) {
-      return failed(new UnconfirmedReceiptError(tx, cause));
+      return failed(new UnconfirmedOutcomeError(tx, cause));
     }
+  }
+
+  /** Adds the proven record to a key_used refusal. It reports a payment, so the record in the response is not used. */
+  async #confirmKeyUsed(tx: Transaction, refusal: ApiError, signal: AbortSignal): Promise<PromiseRejectedResult> {
+    try {
+      refusal.record = await this.#recordOf(tx, signal);
+      return failed(refusal);
+    } catch (cause) {
+      return failed(new UnconfirmedOutcomeError(tx, cause));
+    }
+  }
+
+  /** Returns the proven record of a transaction's idempotency key, and throws if there is none. */
+  async #recordOf(tx: Transaction, signal: AbortSignal): Promise<KeyRecord> {
+    const payload = parse(tx.payload);
+    const record = await this.#verifier.keyRecord(accountIn(payload), payload.idempotency_key, signal);
+    check(record, 'the nodes report that the idempotency key is used, but its proof shows that it is not');
+    return record;
   }
 
   /** Returns the verified block at a receipt's height. Concurrent calls with receipts from one block share the read. */

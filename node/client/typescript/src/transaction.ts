@@ -1,9 +1,8 @@
 import { digest, hex, join } from './bytes.js';
 import { check } from './errors.js';
-import { RawJSON, parse, parseKeepingSource, sourceOf, stringify } from './json.js';
-import { type Signer, verify } from './keys.js';
-import type { Int, KeySignature, Transaction } from './types.js';
-import { isWalletKey, verifyWallet } from './wallet.js';
+import { parse, stringify } from './json.js';
+import type { Signer } from './keys.js';
+import type { Int, Transaction } from './types.js';
 
 const domain = 'baton/tx/v1\n';
 
@@ -22,6 +21,8 @@ export interface Draft {
    * payments with the same nonce are one transaction, and both callers get its receipt.
    */
   salt?: string;
+  /** The chain executes at most one of the account's transactions with this key. See `Sender.sendOnce`. */
+  idempotency_key?: string;
 }
 
 export function payloadOf(draft: Draft, publicKey: string): string {
@@ -35,6 +36,7 @@ export function payloadOf(draft: Draft, publicKey: string): string {
     messages: draft.messages,
     max_height: draft.max_height || undefined,
     salt: draft.salt || undefined,
+    idempotency_key: draft.idempotency_key,
   });
 }
 
@@ -51,38 +53,6 @@ export async function signTransaction(draft: Draft, key: Signer, ...cosigners: S
 
 /** Returns a draft with a new random salt. */
 export const salted = (draft: Draft): Draft => ({ ...draft, salt: hex(crypto.getRandomValues(new Uint8Array(16))) });
-
-/**
- * Recovers the draft from a transaction, and throws unless the transaction belongs to `account`. `genuine` reports
- * whether all `keys` have signed it. Only then may the draft be signed again. Otherwise anyone who can write to a
- * service's database could spend its funds.
- */
-export async function draftOf(
-  tx: Transaction,
-  account: string,
-  keys: Signer[],
-): Promise<{ draft: Draft; genuine: boolean }> {
-  const payload = parseKeepingSource(tx.payload);
-  check(accountIn(payload) === account, 'the transaction belongs to another account');
-  const { chain_id, genesis, nonce, max_height } = payload;
-  check(Number.isSafeInteger(nonce) && nonce >= 0, 'the transaction has no valid nonce');
-  const signatures = [{ public_key: payload.public_key, signature: tx.signature }, ...(tx.signatures ?? [])];
-  let genuine = true;
-  for (const { publicKey } of keys) genuine &&= await isSignedBy(publicKey, tx.payload, signatures);
-  // Keep the original JSON, because re-encoding could change a number such as 1.0 or a decimal with many digits.
-  const messages = payload.messages.map((m: object) => new RawJSON(sourceOf(m)!));
-  return { draft: { chain_id, genesis, account, nonce, messages, max_height }, genuine };
-}
-
-async function isSignedBy(publicKey: string, payload: string, signatures: KeySignature[]): Promise<boolean> {
-  try {
-    const own = signatures.find((s) => s.public_key.toLowerCase() === publicKey);
-    const verifier = isWalletKey(publicKey) ? verifyWallet : verify;
-    return !!own && (await verifier(publicKey, join([domain, payload]), own.signature));
-  } catch {
-    return false; // the signature is malformed
-  }
-}
 
 /** Returns the account of a parsed payload. */
 export const accountIn = (payload: { account?: string; public_key: string }): string =>

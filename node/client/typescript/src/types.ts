@@ -66,29 +66,6 @@ export interface Transaction {
   signatures?: KeySignature[];
 }
 
-/**
- * Stores a call's next transaction before the sender sends it. `previous` is undefined for the first transaction of
- * `send`. Otherwise `next` replaces `previous`, whose nonce was used by a different transaction.
- *
- * The hook must be a durable compare-and-swap on your record of the payment, called the order here. It must store
- * `next` only if the order is still open and still holds `previous`, and throw otherwise. This prevents two instances
- * of a service from both signing the same order. Record a rejection under the same condition, that is, only if the
- * order still holds the last transaction of your call, and do so before you report the rejection to anyone. Until then,
- * another instance may replace the transaction and pay the order.
- *
- * If the hook throws, `next` is not sent and the call throws the same error. That error says nothing about the order,
- * because the write may have been committed, or another instance may have taken over. Read the order again and resume
- * it.
- *
- * If the call times out or is cancelled while the hook is running, `signal` is aborted and the sender stops waiting for
- * the hook. The call throws a plain Error without a transaction. The write may still be committed, so read the order
- * again.
- *
- * Apart from that case, a sender runs one hook at a time, so a hook that takes 5 ms limits the sender to fewer than 200
- * calls per second. Never await the sender inside a hook.
- */
-export type Hook = (previous: Transaction | undefined, next: Transaction, signal: AbortSignal) => void | Promise<void>;
-
 /** The position of a final transaction in the chain, and its events. */
 export interface Receipt<A extends Application = Untyped> {
   hash: string;
@@ -96,6 +73,17 @@ export interface Receipt<A extends Application = Untyped> {
   index: number;
   block_hash: string;
   events: EventOf<A>[];
+}
+
+/** Identifies the transaction that has used an idempotency key. The chain keeps the record forever. */
+export interface KeyRecord {
+  hash: string;
+  height: number;
+  index: number;
+  /** The SHA-256 hash of the transaction's messages in canonical form. */
+  digest: string;
+  /** True if the transaction's only message was a no-op, so that nothing was paid under the key. */
+  canceled: boolean;
 }
 
 /** What a transaction would do if it were the only transaction in the next block. */

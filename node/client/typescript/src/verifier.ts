@@ -2,6 +2,7 @@
 // that the chain is known to have reached.
 import { Reader, hex, utf8, zeroHash } from './bytes.js';
 import { check, verifying } from './errors.js';
+import { decodeRecord, recordKey } from './idempotency.js';
 import { parseKeepingSource, stringify } from './json.js';
 import { verifyMapEntry } from './maps.js';
 import type { Nodes } from './nodes.js';
@@ -17,7 +18,7 @@ import {
   verifyProof,
 } from './proofs.js';
 import { type Rotation, Signers } from './signers.js';
-import type { Account, Block, MapEntry, MapKey, Receipt, StateEntry, Trust } from './types.js';
+import type { Account, Block, KeyRecord, MapEntry, MapKey, Receipt, StateEntry, Trust } from './types.js';
 
 /** If the key list is older than this, it is refreshed before a block is verified. */
 const keyRefreshMs = 60_000;
@@ -68,6 +69,12 @@ export class Verifier {
     const matches = (shown: { present: boolean; value: string }, { value }: StateEntry) =>
       check(shown.present ? value && shown.value === hex(value) : !value, 'the entry differs from its proof');
     return this.#proveKey(`/v1/state/${hex(key)}`, key, matches, signal);
+  }
+
+  /** Reads the state entry instead of the key's own endpoint, because `fetch` cannot put a key like ".." in a path. */
+  async keyRecord(account: string, key: string, signal: AbortSignal): Promise<KeyRecord | undefined> {
+    const { value } = await this.state(recordKey(account, key), signal);
+    return value && decodeRecord(value);
   }
 
   async mapEntry<V>(map: string, key: MapKey, signal: AbortSignal): Promise<MapEntry<V>> {

@@ -6,7 +6,9 @@ import { describe, test } from 'node:test';
 import { secp256k1 } from '@noble/curves/secp256k1.js';
 import { keccak_256 } from '@noble/hashes/sha3.js';
 import { Client, keyFromFile, signTransaction, transactionHash, walletSigner } from '../dist/index.js';
-import { parse, parseKeepingSource, sourceOf, stringify } from '../dist/json.js';
+import { hex } from '../dist/bytes.js';
+import { decodeRecord, messagesDigest, recordKey } from '../dist/idempotency.js';
+import { RawJSON, parse, parseKeepingSource, sourceOf, stringify } from '../dist/json.js';
 import { accountKey, checkAccount, decodeAccount, eventsHash, verifyBlock, verifyProof } from '../dist/proofs.js';
 import { Signers } from '../dist/signers.js';
 
@@ -66,6 +68,17 @@ for (const webCrypto of [true, false]) {
       }
     });
 
+    // The client reads only the proof, so an invalid response must fail or prove something other than it claims.
+    run('key lookups', async () => {
+      for (const { name, valid, account, idempotency_key, response } of vectors.key_lookups) {
+        const verify = async ({ proof, record }) => {
+          const { value } = await verifyProof(recordKey(account, idempotency_key), proof, new Signers(trust));
+          assert.deepEqual([value && decodeRecord(value), hex(value ?? new Uint8Array())], [record, proof.value]);
+        };
+        assert.equal(await succeeds(verify(response)), valid, name);
+      }
+    });
+
     run('blocks', async () => {
       for (const { name, valid, response } of vectors.blocks) {
         assert.equal(await succeeds(verifyBlock(response, new Signers(trust))), valid, name);
@@ -92,6 +105,11 @@ test('events', () => {
   for (const { data, hash } of vectors.events) assert.equal(eventsHash(parseKeepingSource(data)), hash);
 });
 
+test('digests', () => {
+  for (const { name, messages, digest } of vectors.digests)
+    assert.equal(messagesDigest([new RawJSON(messages.trim().slice(1, -1))]), digest, name);
+});
+
 test('responses', async (t) => {
   const server = createServer((request, response) => {
     const [, status, code] = request.url.split('/');
@@ -101,6 +119,7 @@ test('responses', async (t) => {
   t.after(() => server.close());
   const node = (status, code) => `http://127.0.0.1:${server.address().port}/${status}/-${code}`;
   for (const { status, code, outcome } of vectors.responses) {
+    if (code === 'key_used') continue; // it is final only with a proof, as sendonce.test.mjs shows
     const client = new Client({ nodes: [node(status, code), node(499, 'rejected')], witnesses: 1, hedgeMs: 60_000 });
     const e = await client.submit(vectors.transactions[0].request).catch((e) => e);
     assert.equal(
