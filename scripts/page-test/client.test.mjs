@@ -190,7 +190,7 @@ test('a page sends its token', { timeout }, async (t) => {
 
 test('OpenAPI', { timeout }, async () => {
   await until('the index answers', async () => (await fetch(`${urls()[0]}/v1/assets`)).ok);
-  await checkOpenAPI(urls()[0], bank);
+  await checkOpenAPI(urls()[0], await baton.keyFromFile(await readFile(cluster.key.file, 'utf8')));
   const tab = await browser.newPage();
   const errors = [];
   tab.on('pageerror', (e) => errors.push(e));
@@ -240,6 +240,9 @@ test('the packed package with the generated types', { timeout }, async (t) => {
       me.dryRun.cancel({ id: 1 });
       // @ts-expect-error: there is no such message
       me.send([{ type: 'steal' }]);
+      (await me.sendOnce('order', [{ type: 'buy', asset: 'gold', count: 1, limit: 2 }])).reason?.appCode;
+      // @ts-expect-error: a field is missing
+      me.sendOnce('order', [{ type: 'buy', asset: 'gold' }]);
       // @ts-expect-error: the query needs its parameter
       shop.query.offers();
       // @ts-expect-error: only a sale has a buyer
@@ -255,19 +258,33 @@ test('the packed package with the generated types', { timeout }, async (t) => {
   assert.ok(size < 40_000 && packed.size < 58_000);
 });
 
-test('Python pays, and its first node loses the answer', { timeout }, async (t) => {
+const python = async (keyFile, ...args) =>
+  (await run(process.env.PYTHON, [path.join(top, 'node/client/python/pay.py'), keyFile, ...args])).trim();
+const balancesOf = async (id) => (await new baton.Client({ nodes: urls() }).account(id)).balances;
+
+test('Python pays each order once, although its first node loses the responses', { timeout }, async (t) => {
   const lossy = await Proxy.start(urls()[0]);
   t.after(() => lossy.close());
   lossy.answer = async ({ body }, forward) => {
     const real = await forward();
     return body ? Promise.reject(new Error('lost')) : real;
   };
-  lossy.frame = () => null;
   const to = (await baton.generateKey()).publicKey;
-  const program = path.join(top, 'node/client/python/pay.py');
-  const printed = await run(process.env.PYTHON, [program, cluster.key.file, to, '5', lossy.url, ...urls().slice(1)]);
-  assert.match(printed, /^final in block \d+\nthe receiver has got 5 native\n$/);
-  assert.deepEqual((await new baton.Client({ nodes: urls() }).account(to)).balances, { native: '5' });
+  const pay = (order, amount) => python(cluster.key.file, order, to, amount, lossy.url, ...urls().slice(1));
+  assert.deepEqual(await Promise.all(['a', 'b', 'a', 'b'].map((order) => pay(order, '5'))), Array(4).fill('paid'));
+  assert.deepEqual([await pay('a', '5'), await pay('a', '6')], ['paid', 'conflict']);
+  assert.deepEqual([await pay('overdraft', '9'.repeat(30)), await pay('typo', '12.50')], ['canceled', 'canceled']);
+  assert.equal(await pay('overdraft', '5'), 'canceled');
+  assert.deepEqual(await balancesOf(to), { native: '10' });
+});
+
+test('Python reports no outcome if it can neither pay nor cancel', { timeout }, async () => {
+  const file = path.join(cluster.dir, 'empty.json');
+  const id = (await run(shopProgram, ['key', 'new', '--out', file])).trim();
+  const pay = () => python(file, 'order', bank.account, '5', ...urls());
+  await assert.rejects(pay(), /the outcome is unknown/);
+  await fund(id);
+  assert.equal(await pay(), 'paid');
 });
 
 test('Python passes a silent node, and leaves its requests open', { timeout }, async (t) => {
@@ -285,12 +302,8 @@ test('Python passes a silent node, and leaves its requests open', { timeout }, a
   };
   silent.answer = () => new Promise(() => {});
   const to = (await baton.generateKey()).publicKey;
-  const program = path.join(top, 'node/client/python/pay.py');
-  const pay = (amount, ...nodes) => run(process.env.PYTHON, [program, cluster.key.file, to, amount, ...nodes]);
-  assert.match(await pay('5', slow.url, silent.url), /^final in block \d+\nthe receiver has got 5 native\n$/);
-  assert.equal(abandoned, 0);
-  await assert.rejects(pay('9'.repeat(30), slow.url, silent.url), /"rejected".*may still be executed/s);
-  assert.deepEqual((await new baton.Client({ nodes: urls() }).account(to)).balances, { native: '5' });
+  assert.equal(await python(cluster.key.file, 'silent', to, '5', slow.url, silent.url), 'paid');
+  assert.deepEqual([abandoned, await balancesOf(to)], [0, { native: '5' }]);
 });
 
 test('the time to verify a proof in Chromium', { timeout }, async (t) => {

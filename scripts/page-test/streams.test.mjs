@@ -1,11 +1,14 @@
 // Tests the TypeScript event stream against real nodes whose chain or certificate changes. It needs no browser.
 import assert from 'node:assert/strict';
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
 import { readFile } from 'node:fs/promises';
 import path from 'node:path';
+import { createInterface } from 'node:readline';
 import { test } from 'node:test';
 import { ChainReplacedError, Client, keyFromFile } from '../../node/client/typescript/dist/index.js';
 import { Cluster, until } from './cluster.mjs';
-import { run, shopProgram, top } from './market-page.mjs';
+import { shopProgram, top } from './market-page.mjs';
 import { Proxy } from './proxy.mjs';
 
 const timeout = 300_000;
@@ -105,8 +108,11 @@ test('one node, behind a proxy that cuts streams and then with an untrusted cert
     }
   });
 
-  await t.test('pay.py exits with the certificate error', async () => {
-    const args = [path.join(top, 'node/client/python/pay.py'), cluster.key.file, shop, '1', node.url];
-    await assert.rejects(run(process.env.PYTHON, args, { timeout: 30_000 }), /CERTIFICATE_VERIFY_FAILED/);
+  await t.test('pay.py reports the certificate error', { timeout: 60_000 }, async (t) => {
+    const args = [path.join(top, 'node/client/python/pay.py'), cluster.key.file, 'order', shop, '1', node.url];
+    const python = spawn(process.env.PYTHON, args);
+    t.after(() => python.kill());
+    const [line] = await once(createInterface({ input: python.stderr }), 'line');
+    assert.match(line, /CERTIFICATE_VERIFY_FAILED/);
   });
 });

@@ -1,75 +1,59 @@
-"""Pays and follows the payment, as node/docs/API.md describes it: pay.py KEYFILE RECEIVER AMOUNT URL..."""
-import collections, contextlib, hashlib, http.client, json, os, queue, secrets, ssl, sys, threading, time, urllib.parse
+"""Pays an order exactly once, as node/docs/API.md describes: pay.py KEYFILE ORDER RECEIVER AMOUNT URL...
+It prints "paid", "canceled" or "conflict". If it prints none of them, run it again with the same arguments."""
+import collections, contextlib, hashlib, http.client, json, os, queue, sys, threading, time, urllib.parse
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-key_file, receiver, amount, *nodes = sys.argv[1:]
+key_file, order, receiver, amount, *nodes = sys.argv[1:]
 headers = {"Authorization": "Bearer " + os.environ["BATON_TOKEN"]} if "BATON_TOKEN" in os.environ else {}
-untrusted = set()  # the nodes whose certificate failed verification on the last connection
 
 
-def request(node, path, body, read):
-    """Sends one request. Returns the result or a final refusal, or else the seconds to wait before using this node."""
-    url = urllib.parse.urlsplit(node)
-    connect = http.client.HTTPSConnection if url.scheme == "https" else http.client.HTTPConnection
-    try:
-        with contextlib.closing(connect(url.netloc, timeout=2)) as connection:  # 2 s for each address of the name
-            connection.connect()
-            untrusted.discard(node)
-            connection.sock.settimeout(40)
-            connection.request("POST" if body else "GET", url.path.rstrip("/") + path, body, headers)
-            response = connection.getresponse()
-            if response.status == 200:
-                return "result", read(response)
-            if response.status < 500 and response.status not in (408, 429):
-                return "refusal", json.load(response)["error"]
-            return "retry", int(response.headers.get("Retry-After", 0))
-    except ssl.SSLCertVerificationError as error:
-        untrusted.add(node)
-        return ("refusal", str(error)) if untrusted == set(nodes) else ("retry", 0)
-    except (OSError, ValueError, KeyError, StopIteration, http.client.HTTPException):
-        return "retry", 0  # the outcome is unknown
-
-
-def ask(path, body=None, read=json.load):
-    """Sends the same request to the next node after 100 ms or after a failure, and returns the first final outcome."""
-    idle, outcomes, sent = collections.deque(nodes), queue.SimpleQueue(), 0
+def ask(path, body=None):
+    """Sends the request to another node every 100 ms, and returns the first final response. Gives up after a minute."""
+    idle, responses, deadline = collections.deque(nodes), queue.SimpleQueue(), time.monotonic() + 60
 
     def attempt(node):
-        kind, value = request(node, path, body, read)
-        outcomes.put((kind, value))
-        if kind == "retry":
-            time.sleep(max(value, 0.1))
-            idle.append(node)
+        url, delay = urllib.parse.urlsplit(node), 1
+        connect = http.client.HTTPSConnection if url.scheme == "https" else http.client.HTTPConnection
+        try:
+            with contextlib.closing(connect(url.netloc, timeout=40)) as connection:
+                connection.request("POST" if body else "GET", url.path.rstrip("/") + path, body, headers)
+                response = connection.getresponse()
+                delay, result = int(response.headers.get("Retry-After", delay)), json.load(response)
+                if response.status < 500 and response.status not in (408, 429):
+                    return responses.put(result if response.status == 200 else {"error": result["error"]})
+        except (OSError, ValueError, KeyError, http.client.HTTPException) as error:
+            print(node, error, file=sys.stderr)
+        time.sleep(delay)
+        idle.append(node)
 
-    while True:
+    while time.monotonic() < deadline:
         if idle:  # earlier requests stay open
             threading.Thread(target=attempt, args=[idle.popleft()], daemon=True).start()
-            sent += 1
         with contextlib.suppress(queue.Empty):
-            kind, value = outcomes.get(timeout=0.1)
-            if kind == "result":
-                return value
-            if kind == "refusal":
-                warning = "\nAnother attempt may still be executed, until the nonce is used."
-                sys.exit(json.dumps(value) + (warning if body and sent > 1 else ""))
-
-
-def own_event(stream):
-    blocks = (json.loads(line[5:]) for line in stream if line.startswith(b"data:"))
-    return next(event for block in blocks for event in block["events"] if event["tx"] == tx_hash)
+            return responses.get(timeout=0.1)
+    sys.exit("the outcome is unknown: no node has responded")
 
 
 key = json.load(open(key_file))
-status, account = ask("/v1/status"), ask("/v1/accounts/" + key["public_key"])
-payload = json.dumps({
-    "chain_id": status["chain_id"], "genesis": status["genesis"], "public_key": key["public_key"],
-    "nonce": account["nonce"], "messages": [{"type": "transfer", "to": receiver, "asset": "native", "amount": amount}],
-    "salt": secrets.token_hex(16),  # keeps this payment distinct from an equal one with the same nonce
-})
-signed = b"baton/tx/v1\n" + payload.encode()
-tx_hash = hashlib.sha256(signed).hexdigest()
-signature = Ed25519PrivateKey.from_private_bytes(bytes.fromhex(key["private_key"])).sign(signed)
-receipt = ask("/v1/transactions", json.dumps({"payload": payload, "signature": signature.hex()}).encode())
-print("final in block", receipt["height"])
-event = ask(f"/v1/events?type=transfer&account={receiver}&from={receipt['height']}", read=own_event)
-print("the receiver has got", event["fields"]["amount"], event["fields"]["asset"])
+sign = Ed25519PrivateKey.from_private_bytes(bytes.fromhex(key["private_key"])).sign
+payment, cancellation = [{"type": "transfer", "to": receiver, "asset": "native", "amount": amount}], [{"type": "noop"}]
+messages, status = payment, ask("/v1/status")
+while True:
+    account = ask("/v1/accounts/" + key["public_key"])
+    if error := status.get("error") or account.get("error"):
+        sys.exit(f"the outcome is unknown: {error}")
+    payload = json.dumps({"chain_id": status["chain_id"], "genesis": status["genesis"], "public_key": key["public_key"],
+                          "nonce": account["nonce"], "idempotency_key": order, "messages": messages})
+    request = {"payload": payload, "signature": sign(b"baton/tx/v1\n" + payload.encode()).hex()}
+    error = ask("/v1/transactions", json.dumps(request).encode()).get("error")
+    if not error or error["code"] == "key_used":
+        break
+    if error["code"] in ("rejected", "malformed", "too_large") and not error.get("retryable") and messages is payment:
+        messages = cancellation
+    elif error["code"] not in ("bad_nonce", "receipt_gone"):  # after these two, sign again with the next nonce
+        sys.exit(f"the outcome is unknown: {error}")
+
+# This is the canonical form of messages that contain only printable ASCII and integers. See node/chain/FORMAT.md.
+digest = hashlib.sha256(json.dumps(payment, sort_keys=True, separators=(",", ":")).encode()).hexdigest()
+record = error["record"] if error else {"canceled": messages is cancellation, "digest": digest}
+print("canceled" if record["canceled"] else "paid" if record["digest"] == digest else "conflict")
