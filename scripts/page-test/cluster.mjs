@@ -126,8 +126,14 @@ export class Cluster {
     node.process = null;
   }
 
-  // recover forms a new cluster from one node after the others have lost their data. The new cluster's terms have ten
-  // digits.
+  // run runs a command of the binary with a node's config, on that node's host, and returns its output.
+  async run(node, ...command) {
+    const [program, ...args] = [...(node.prefix ?? []), this.binary, ...command, '--config', node.config];
+    return (await run(program, args)).stdout;
+  }
+
+  // recover forms a new cluster from one node after the others have lost their data, and returns the output of `recover
+  // start`. The new cluster's terms have ten digits.
   async recover(first) {
     await Promise.all(this.nodes.filter((node) => node.process).map((node) => this.kill(node)));
     for (const node of this.nodes.filter((n) => n !== first)) {
@@ -135,8 +141,9 @@ export class Cluster {
       await this.start(node);
       await until(`${node.id} answers`, () => this.status(node));
     }
-    await run(this.binary, ['recover', 'start', '--config', first.config, '--chain-id', 'conference']);
+    const report = await this.run(first, 'recover', 'start', '--chain-id', 'conference');
     await this.start(first);
+    return report;
   }
 
   async status(node) {

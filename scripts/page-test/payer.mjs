@@ -1,39 +1,32 @@
 // The service of cmd/example/payer, written with the TypeScript client: node payer.mjs DATABASE KEYFILE URL...
 import { readFile } from 'node:fs/promises';
 import { setTimeout } from 'node:timers/promises';
-import { Client, RejectedError, keyFromFile, transactionHash } from '../../node/client/typescript/dist/index.js';
-import { Database, quote } from './sqlite.mjs';
+import { Client, KeyConflictError, keyFromFile } from '../../node/client/typescript/dist/index.js';
+import { Database } from './sqlite.mjs';
 
 const [file, keyFile, ...nodes] = process.argv.slice(2);
 const db = new Database(file);
 const sender = new Client({ nodes }).sender(await keyFromFile(await readFile(keyFile, 'utf8')));
 
-// swap updates an order only if it is still open and still holds previous.
-async function swap(id, previous, next, state) {
-  const changed = await db.run(`
-    UPDATE orders SET state = '${state}', tx = ${quote(JSON.stringify(next))}, tx_hash = '${transactionHash(next)}'
-    WHERE id = ${id} AND state = 'open' AND tx_hash = '${previous ? transactionHash(previous) : ''}'`);
-  if (changed !== 1) throw new Error('another payer process has taken over');
-}
-
-// pay sends or resumes an order's payment, and records the outcome. After an error, read the order again.
-async function pay({ id, receiver, amount, tx }) {
-  let latest = tx ? JSON.parse(tx) : undefined; // the transaction that this call is responsible for
-  const hook = (previous, next) => swap(id, previous, (latest = next), 'open');
-  let state = 'paid';
+// pay pays or cancels an order, and records the outcome. After an error the order stays as it is.
+async function pay(order) {
+  const key = `order-${order.id}`;
+  const transfer = { type: 'transfer', to: order.receiver, asset: 'native', amount: order.amount };
+  let state, record;
   try {
-    if (latest) await sender.resume(latest, { hook });
-    else await sender.send([{ type: 'transfer', to: receiver, asset: 'native', amount }], { hook });
+    record = await (order.state === 'canceling' ? sender.cancel(key) : sender.sendOnce(key, [transfer]));
+    state = record.canceled ? 'canceled' : 'paid';
   } catch (e) {
-    if (!(e instanceof RejectedError)) throw e;
-    state = 'rejected';
+    if (!(e instanceof KeyConflictError)) throw e;
+    [state, record] = ['conflict', e.record];
   }
-  await swap(id, latest, latest, state);
+  await db.run(`UPDATE orders SET state = '${state}', height = ${record.height}
+    WHERE id = ${order.id} AND state = '${order.state}'`);
   return state;
 }
 
 for (;;) {
-  const open = await db.select(['id', 'receiver', 'amount', 'tx'], "orders WHERE state = 'open'");
+  const open = await db.select(['id', 'receiver', 'amount', 'state'], "orders WHERE state IN ('open', 'canceling')");
   await Promise.all(
     open.map((order) =>
       pay(order).then(

@@ -2,8 +2,6 @@
 import { spawn } from 'node:child_process';
 import { createInterface } from 'node:readline';
 
-export const quote = (text) => `'${text.replaceAll("'", "''")}'`;
-
 export class Database {
   #shell;
   #lines;
