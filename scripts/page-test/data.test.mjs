@@ -3,6 +3,7 @@ import assert from 'node:assert/strict';
 import { readFile } from 'node:fs/promises';
 import path from 'node:path';
 import { test } from 'node:test';
+import { isDeepStrictEqual } from 'node:util';
 import axe from 'axe-core';
 import { chromium } from 'playwright-core';
 import { Client, keyFromFile } from '../../node/client/typescript/dist/index.js';
@@ -40,7 +41,7 @@ test('the data view', { timeout: 180_000 }, async (t) => {
     await page.goto(node.url);
     await page.getByRole('link', { name: 'Data' }).click();
     await status('No entries.');
-    assert.deepEqual(await panel.locator('option').allTextContents(), ['settings', 'ids', 'lots', 'orders']);
+    assert.deepEqual(await panel.locator('option').allTextContents(), ['settings', 'ids', 'lots']);
     await me.send(Array(21).fill({ type: 'offer', asset: 'gold', count: 1, price: 18446744073709551615n }));
     await status('Page 1');
     assert.match((await column(2))[0], /"price":18446744073709551615}$/);
@@ -68,21 +69,22 @@ test('the data view', { timeout: 180_000 }, async (t) => {
   });
 
   await t.test('shows keys and values as text', async () => {
-    await me.tx.offer({ asset: 'gold', count: 1, price: 1 });
-    await me.tx.buy({ asset: 'gold', count: 1, limit: 1, order: hostile });
-    await panel.getByLabel('Map').selectOption('orders');
-    await until('the order is shown', async () => (await column(1)).length === 1);
-    const [shown] = await column(1);
-    assert.deepEqual(JSON.parse(shown), [me.account, hostile]);
-    assert.ok(!shown.includes('\u202e'));
-    await lookUp(shown, 'Clear the key');
-
-    // The example stores no free text in its values.
-    const value = { key: [hostile.repeat(20)] };
-    await page.route('**/v1/maps/ids*', (route) => route.fulfill({ json: { entries: [{ key: [], value }], height: 1 } }));
+    // The example stores no free text, so the response is made up.
+    const [key, value] = [[me.account, hostile], { key: [hostile.repeat(20)] }];
+    await page.route('**/v1/maps/ids*', (route) => {
+      const wanted = new URL(route.request().url()).searchParams.get('key');
+      const present = wanted !== null && isDeepStrictEqual(JSON.parse(wanted), key);
+      const response = wanted === null ? { entries: [{ key, value }] } : { key, present, value };
+      return route.fulfill({ json: { ...response, height: 1 } });
+    });
     await panel.getByLabel('Map').selectOption('ids');
+    await until('the entry is shown', async () => (await column(1)).length === 1);
+    const [shown] = await column(1);
+    assert.deepEqual(JSON.parse(shown), key);
+    assert.ok(!shown.includes('\u202e'));
     await click('Show all');
     assert.deepEqual(JSON.parse((await column(2))[0]), value);
+    await lookUp(shown, 'Clear the key');
     assert.equal(await panel.locator('img').count(), 0);
     assert.equal(await page.evaluate(() => window.hacked), undefined);
   });
