@@ -50,8 +50,8 @@ type Retention struct {
 	// Period is how long the node keeps each block, together with its receipts and events. "0s" or "off" keeps them
 	// forever, and the minimum on a processor is "24h". Age is measured from the time of the latest final block or from
 	// the node's retention clock, whichever is earlier, so a brief clock error deletes nothing. Resending a transaction
-	// whose block every member has pruned fails with receipt_gone, and its outcome stays unknown, so set a period only
-	// if the application uses order IDs to reject duplicate payments.
+	// whose block every member has pruned fails with receipt_gone, and its outcome stays unknown unless it has an
+	// idempotency key.
 	Period Duration `json:"period"`
 	// UnsafeNoMinimum lets a processor use a period of less than a day. See [UnsafeRetention].
 	UnsafeNoMinimum bool `json:"-"`
