@@ -60,8 +60,8 @@ func (r *Rehearsal) Compare(ctx context.Context, actual *State, fn func(Differen
 
 // isIncidental reports whether a difference under key says nothing new about the App's behavior. The chain parameters
 // contain the version, and the timer queues only repeat the scheduled messages. A migration adds its scheduled step,
-// and changes the events hash, which covers the positions of transactions. The records of idempotency keys contain those
-// positions too, and otherwise differ only for the transactions in [Rehearsal.Rejected].
+// and changes the events hash, which covers the positions of transactions. The records of idempotency keys contain
+// those positions too, and otherwise differ only for the transactions in [Rehearsal.Rejected].
 func (r *Rehearsal) isIncidental(key string) bool {
 	switch {
 	case strings.HasPrefix(key, keyScheduledPrefix):

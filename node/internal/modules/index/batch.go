@@ -47,10 +47,11 @@ type assetRow struct {
 
 func newBatch() *batch {
 	const header = "height, hash, time_ms, chain_version, proposer, state_root, transactions"
+	const transaction = "height, tx_index, hash, sender, nonce, idempotency_key"
 	const withdrawal = "bridge, id, account, asset, amount, receiver, "
 	return &batch{
 		blocks:       rowBuffer{table: "blocks", columns: header},
-		transactions: rowBuffer{table: "transactions", columns: "height, tx_index, hash, sender, nonce, idempotency_key"},
+		transactions: rowBuffer{table: "transactions", columns: transaction},
 		messages:     rowBuffer{table: "messages", columns: "height, tx_index, message_index, type, fields"},
 		events:       rowBuffer{table: "events", columns: "height, tx_index, event_index, type, fields"},
 		accounts:     rowBuffer{table: "account_transactions", columns: "account, height, tx_index"},
