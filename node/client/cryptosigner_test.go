@@ -38,7 +38,15 @@ func (d *device) Sign(random io.Reader, message []byte, opts crypto.SignerOpts) 
 	return key(1).Sign(random, message, opts)
 }
 
-func unplugged(int, []byte) ([]byte, error) { return nil, errDevice }
+// unpluggedAfter returns a device that fails after it has made the given number of signatures.
+func unpluggedAfter(signatures int) *device {
+	return &device{fault: func(call int, message []byte) ([]byte, error) {
+		if call > signatures {
+			return nil, errDevice
+		}
+		return message, nil
+	}}
+}
 
 func TestFailedSignatureUsesNoNonce(t *testing.T) {
 	const calls, failing, hashing = 10, 3, 6
@@ -67,32 +75,47 @@ func TestFailedSignatureUsesNoNonce(t *testing.T) {
 	})
 }
 
-func TestResumeWithAnUnpluggedDevice(t *testing.T) {
+// Calls arrive faster than the device can sign them. The sender must keep paying at nearly the device's rate, and the
+// other calls must fail before anything is signed.
+func TestSlowDeviceUnderOverload(t *testing.T) {
+	const calls, interval, signingTime = 1000, 5 * time.Millisecond, 11 * time.Millisecond
 	synctest.Test(t, func(t *testing.T) {
-		l, d := newLedger(t, 1000), &device{}
-		first, third := signedPayment(t, d, 0, 0, 5), signedPayment(t, d, 2, 0, 5)
-		tooMuch := signedPayment(t, d, 3, 0, overdraft)
-		s := l.newClient(t).NewSender(d)
-		d.calls, d.fault = 0, unplugged
-		if _, err := s.Resume(t.Context(), first); err != nil || d.calls != 0 {
-			t.Fatalf("Resume used the device %d times; error: %v", d.calls, err)
+		s := newLedger(t, calls).newClient(t).NewSender(&device{fault: func(_ int, message []byte) ([]byte, error) {
+			<-time.After(signingTime)
+			return message, nil
+		}})
+		start := time.Now()
+		paid, unknown := 0, 0
+		for _, o := range concurrently(calls, func(i int) (client.Receipt, error) {
+			<-time.After(time.Duration(i) * interval)
+			return s.Transfer(within(t, 2*time.Second), pay(1))
+		}) {
+			if o.Err == nil {
+				paid++
+			} else if errors.Is(o.Err, client.ErrUnknownOutcome) {
+				unknown++
+			}
 		}
+		if possible := int(time.Since(start) / signingTime); paid < possible*3/4 || unknown > calls/50 {
+			t.Errorf("%d payments and %d unknown outcomes, while the device could sign %d", paid, unknown, possible)
+		}
+	})
+}
 
-		// Filling a lower nonce and cancelling a rejected transaction both require a signed no-op.
-		_, err := s.Resume(t.Context(), third)
-		if unknown := wantUnknown(t, err); !errors.Is(unknown.Reason, errDevice) {
-			t.Errorf("got %v, want the device's error", err)
+// A call that ends while the device is signing reports that nothing was sent, so the signature must be discarded.
+func TestCallEndsWhileSigning(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLedger(t, 1000)
+		s := l.newClient(t).NewSender(&device{fault: func(_ int, message []byte) ([]byte, error) {
+			<-time.After(2 * time.Second)
+			return message, nil
+		}})
+		if _, err := s.Transfer(within(t, time.Second), pay(5)); !errors.Is(err, client.ErrUnavailable) {
+			t.Errorf("got %v, want ErrUnavailable", err)
 		}
-		d.fault = nil
-		if _, err := s.Resume(t.Context(), third); err != nil {
-			t.Fatal(err)
+		if _, err := s.Transfer(t.Context(), pay(5)); err != nil || len(l.received) != 1 {
+			t.Errorf("the next call got %v, and %d transactions were sent", err, len(l.received))
 		}
-		d.fault = unplugged
-		_, err = s.Resume(t.Context(), tooMuch)
-		if unknown := wantUnknown(t, err); !errors.Is(unknown.Reason, errDevice) {
-			t.Errorf("got %v, want the device's error", err)
-		}
-		l.want(t, 2, 1)
 	})
 }
 
@@ -113,7 +136,10 @@ func TestSlowDevice(t *testing.T) {
 
 func TestCosignWithADevice(t *testing.T) {
 	d := &device{}
-	tx, err := client.Cosign(signedPayment(t, key(2), 0, 0, 5), d)
+	tx, err := client.BuildTransfer(ledgerChain, key(2), 0, pay(5))
+	if err == nil {
+		tx, err = client.Cosign(tx, d)
+	}
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -45,13 +45,13 @@
 //
 // # Payments
 //
-// Most programs should use a [Sender] instead of Submit. It assigns the nonces of one account, sends concurrent calls
-// as a batch, and gives each call one of three results: a receipt, a final rejection ([ErrRejected]), or an
-// [*UnknownOutcomeError] that [Sender.Resume] can settle later. With a [Hook], a service stores each transaction before
-// it is sent, and so pays exactly once even if it crashes or runs as several instances. The section "Make a payment
-// exactly once" in node/docs/API.md shows a complete service.
+// Most programs should use a [Sender] instead of Submit. It assigns the nonces of one account, and sends concurrent
+// calls as a batch.
 //
-// These guarantees hold as long as the chain loses no blocks. See [Sender] for the effect of a recovery or a restore.
+// To pay exactly once, give each payment an idempotency key, and call [Sender.SendOnce] until it returns an outcome.
+// The chain executes at most one transaction for each account and key, so a service can crash, run as several
+// instances, and keep running through a recovery or a restore. The section "Make a payment exactly once" in
+// node/docs/API.md shows a complete service.
 //
 // # Trust
 //
@@ -59,10 +59,10 @@
 // hash from a node unless it is set in [Options.Chain].
 //
 // The client trusts the nodes' responses, with two exceptions. It checks that a receipt matches the transaction that it
-// sent. And [Client.VerifyBlock], [Client.VerifyReceipt], [Client.VerifyEvents], [Client.ProvenAccount] and
-// [Client.State] verify that a block was signed by the key that is valid at its height. These methods start from
-// Options.Signers, and ask all nodes about key rotations. Because a block signature covers the genesis hash, they also
-// reject responses from another chain that uses the same key.
+// sent. And [Client.VerifyBlock], [Client.VerifyReceipt], [Client.VerifyEvents], [Client.ProvenAccount],
+// [Client.ProvenKeyRecord] and [Client.State] verify that a block was signed by the key that is valid at its height.
+// These methods start from Options.Signers, and ask all nodes about key rotations. Because a block signature covers the
+// genesis hash, they also reject responses from another chain that uses the same key.
 //
 // # Concurrency
 //

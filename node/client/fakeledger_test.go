@@ -12,6 +12,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/apierror"
 )
@@ -21,10 +22,12 @@ type ledgerTx struct {
 	raw       *block.Tx
 	Nonce     uint64
 	MaxHeight uint64 `json:"max_height"`
+	Key       string `json:"idempotency_key"`
 	Messages  []struct {
 		Type   string
 		Amount int `json:",string"`
 	}
+	digest block.Hash
 }
 
 func (tx ledgerTx) isNoop() bool { return tx.Messages[0].Type == "noop" }
@@ -134,6 +137,13 @@ func readTxs(body io.Reader) (txs []ledgerTx, isBatch bool, err error) {
 		if err := json.Unmarshal(tx.raw.Payload, &tx); err != nil {
 			return nil, false, err
 		}
+		var raw struct{ Messages json.RawMessage }
+		if err := json.Unmarshal(tx.raw.Payload, &raw); err != nil {
+			return nil, false, err
+		}
+		if tx.digest, err = chain.MessagesDigest(raw.Messages); err != nil {
+			return nil, false, err
+		}
 		txs = append(txs, tx)
 	}
 	return txs, isBatch, nil
@@ -150,6 +160,8 @@ func (l *fakeLedger) execute(tx ledgerTx) *api.Error {
 	case tx.Nonce < next && l.executed[tx.Nonce].raw.Hash() == tx.raw.Hash():
 	case tx.Nonce >= next && tx.MaxHeight != 0 && next >= tx.MaxHeight:
 		return apierror.Rejected("max_height has passed")
+	case tx.Nonce >= next && l.record(tx.Key) != nil:
+		return &api.Error{Status: http.StatusConflict, Code: api.CodeKeyUsed, Record: l.record(tx.Key)}
 	case tx.Nonce != next:
 		return apierror.BadNonce(next)
 	case cost > l.balance:
@@ -157,6 +169,18 @@ func (l *fakeLedger) execute(tx ledgerTx) *api.Error {
 	default:
 		l.balance -= cost
 		l.executed = append(l.executed, tx)
+	}
+	return nil
+}
+
+// record returns the record of an idempotency key, or nil.
+func (l *fakeLedger) record(key string) *api.KeyRecord {
+	for _, tx := range l.executed {
+		if key != "" && tx.Key == key {
+			return &api.KeyRecord{
+				Hash: tx.raw.Hash(), Height: block.Height(tx.Nonce + 1), Digest: tx.digest, Canceled: tx.isNoop(),
+			}
+		}
 	}
 	return nil
 }

@@ -24,6 +24,11 @@ func pay(amount int) client.Transfer {
 	return client.Transfer{To: pub(2), Amount: strconv.Itoa(amount)}
 }
 
+// oversizedMessage returns a message whose payload fits the size limit, but not once a request has escaped it again.
+func oversizedMessage() json.RawMessage {
+	return []byte(`{"type":"` + strings.Repeat(`\"`, block.MaxPayloadBytes/3) + `"}`)
+}
+
 // concurrently starts the calls in order, without waiting for their results in between.
 func concurrently(n int, call func(i int) (client.Receipt, error)) []client.Outcome {
 	outcomes := make([]client.Outcome, n)
@@ -66,39 +71,6 @@ func wantUnknown(t *testing.T, err error) *client.UnknownOutcomeError {
 		t.Fatalf("got %v, want only an unknown outcome", err)
 	}
 	return unknown
-}
-
-// order is a row in a service's database.
-type order struct {
-	mu sync.Mutex
-	tx *block.Tx
-}
-
-var errOrderChanged = errors.New("the order holds another transaction")
-
-func (o *order) swap(_ context.Context, previous, next *block.Tx) error {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if o.tx != previous {
-		return errOrderChanged
-	}
-	o.tx = next
-	return nil
-}
-
-func signedPayment(t *testing.T, signer client.PrivateKey, nonce uint64, maxHeight block.Height, amount int) *block.Tx {
-	t.Helper()
-	message, err := pay(amount).Message()
-	if err != nil {
-		t.Fatal(err)
-	}
-	tx, err := client.Draft{
-		Chain: ledgerChain, Nonce: nonce, MaxHeight: maxHeight, Salt: "stored", Messages: []json.RawMessage{message},
-	}.Sign(signer)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return tx
 }
 
 // Two instances of a service read the same nonce and pay the same amount to the same shop. Each payment must get its
@@ -160,81 +132,74 @@ func TestLoneRejectionCostsNothing(t *testing.T) {
 	})
 }
 
-// complications are the situations in which a copy of a rejected transaction may exist elsewhere.
-var complications = map[string]func(t *testing.T, l *fakeLedger) (client.Receipt, error){
-	"unanswered": func(t *testing.T, l *fakeLedger) (client.Receipt, error) {
-		t.Helper()
-		l.dropRequests = 1
-		return l.newSender(t).Transfer(t.Context(), pay(overdraft))
-	},
-	"stored": func(t *testing.T, l *fakeLedger) (client.Receipt, error) {
-		t.Helper()
-		return l.newSender(t).WithHook(new(order).swap).Transfer(t.Context(), pay(overdraft))
-	},
-	"resumed": func(t *testing.T, l *fakeLedger) (client.Receipt, error) {
-		t.Helper()
-		return l.newSender(t).Resume(t.Context(), signedPayment(t, key(1), 0, 0, overdraft))
-	},
-}
-
+// The first attempt gets no response, so a copy of the rejected transaction may exist elsewhere.
 func TestRejectionIsFinal(t *testing.T) {
-	for name, payTooMuch := range complications {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				l := newLedger(t, 1000)
-				_, err := payTooMuch(t, l)
-				wantRejected(t, err, api.CodeRejected)
-				l.fundAndReplay()
-				l.want(t, 0, 1)
-			})
-		})
-		t.Run(name+", and the original wins", func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				l := newLedger(t, 1000)
-				l.override = func(tx ledgerTx) *api.Error {
-					if tx.isNoop() { // the account is funded and a delayed copy arrives just before the no-op
-						l.balance = overdraft
-						return l.execute(l.received[0])
-					}
-					return nil
-				}
-				receipt, err := payTooMuch(t, l)
-				if err != nil || receipt.Hash != l.received[0].raw.Hash() {
-					t.Errorf("got %+v, %v, want the receipt of the payment", receipt, err)
-				}
-				l.want(t, 1, 0)
-			})
-		})
-		t.Run(name+", and the no-op is refused", func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				l := newLedger(t, 1000)
-				l.fee = 1001
-				_, err := payTooMuch(t, l)
-				if unknown := wantUnknown(t, err); !client.IsCode(unknown.Reason, api.CodeRejected) {
-					t.Errorf("the reason is %v", unknown.Reason)
-				}
-			})
-		})
-	}
+	onLedger(t, "the no-op wins", func(t *testing.T, l *fakeLedger) {
+		l.dropRequests = 1
+		_, err := l.newSender(t).Transfer(t.Context(), pay(overdraft))
+		wantRejected(t, err, api.CodeRejected)
+		l.fundAndReplay()
+		l.want(t, 0, 1)
+	})
+	onLedger(t, "the original wins", func(t *testing.T, l *fakeLedger) {
+		l.dropRequests = 1
+		l.override = func(tx ledgerTx) *api.Error {
+			if tx.isNoop() { // the account is funded and a delayed copy arrives just before the no-op
+				l.balance = overdraft
+				return l.execute(l.received[0])
+			}
+			return nil
+		}
+		receipt, err := l.newSender(t).Transfer(t.Context(), pay(overdraft))
+		if err != nil || receipt.Hash != l.received[0].raw.Hash() {
+			t.Errorf("got %+v, %v, want the receipt of the payment", receipt, err)
+		}
+		l.want(t, 1, 0)
+	})
+	onLedger(t, "the no-op is refused", func(t *testing.T, l *fakeLedger) {
+		l.dropRequests = 1
+		l.fee = 1001
+		_, err := l.newSender(t).Transfer(t.Context(), pay(overdraft))
+		if unknown := wantUnknown(t, err); !client.IsCode(unknown.Reason, api.CodeRejected) {
+			t.Errorf("the reason is %v", unknown.Reason)
+		}
+	})
+	onLedger(t, "the no-op cannot be signed", func(t *testing.T, l *fakeLedger) {
+		l.dropRequests = 1
+		_, err := l.newClient(t).NewSender(unpluggedAfter(1)).Transfer(t.Context(), pay(overdraft))
+		if unknown := wantUnknown(t, err); !errors.Is(unknown.Reason, errDevice) {
+			t.Errorf("got %v, want the device's error", err)
+		}
+	})
 }
 
 // An account that cannot pay for a no-op cannot fill a gap. The calls behind the gap must not wait forever.
 func TestRefusedNoopEndsTheBatch(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		l := newLedger(t, 15)
-		l.fee = 10
-		s := l.newSender(t)
-		senders := []*client.Sender{s, s, s, s.WithHook(new(order).swap)}
-		outcomes := concurrently(4, func(i int) (client.Receipt, error) {
-			return senders[i].Transfer(t.Context(), pay(5))
+	for _, unanswered := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			l := newLedger(t, 15)
+			l.fee = 10
+			l.override = func(tx ledgerTx) *api.Error {
+				if unanswered && tx.Nonce == 1 && l.posts == 2 { // the first attempt of the second batch
+					l.dropResponses = 1
+				}
+				return nil
+			}
+			s := l.newSender(t)
+			outcomes := concurrently(3, func(int) (client.Receipt, error) { return s.Transfer(t.Context(), pay(5)) })
+			wantSeparateReceipts(t, outcomes[:1])
+			if !unanswered {
+				wantRejected(t, outcomes[1].Err, api.CodeRejected)
+				wantRejected(t, outcomes[2].Err, api.CodeBadNonce)
+				return
+			}
+			for _, o := range outcomes[1:] {
+				if unknown := wantUnknown(t, o.Err); !client.IsCode(unknown.Reason, api.CodeRejected) {
+					t.Errorf("the reason is %v", unknown.Reason)
+				}
+			}
 		})
-		wantSeparateReceipts(t, outcomes[:1])
-		wantRejected(t, outcomes[1].Err, api.CodeRejected)
-		wantRejected(t, outcomes[2].Err, api.CodeBadNonce) // no copy of it exists
-		if stored := wantUnknown(t, outcomes[3].Err); !client.IsCode(stored.Reason, api.CodeRejected) {
-			t.Errorf("the reason is %v", stored.Reason)
-		}
-	})
+	}
 }
 
 // The transaction was executed, but the response was lost and the nodes can no longer confirm it. None of these
@@ -258,15 +223,13 @@ func TestNothingElseProvesDeath(t *testing.T) {
 					}
 					return nil
 				}
-				s := l.newSender(t)
-				_, err := s.Transfer(within(t, time.Minute), pay(5))
-				_, err = s.Resume(t.Context(), wantUnknown(t, err).Tx)
+				_, err := l.newSender(t).Transfer(within(t, time.Minute), pay(5))
 				unknown := wantUnknown(t, err)
 				if !client.IsCode(unknown.Reason, refusal.Code) {
 					t.Errorf("the reason is %v", unknown.Reason)
 				}
 				l.set(func() { l.override = nil })
-				if receipt, err := s.Resume(t.Context(), unknown.Tx); err != nil || receipt.Height != 1 {
+				if receipt, err := l.newClient(t).Submit(t.Context(), unknown.Tx); err != nil || receipt.Height != 1 {
 					t.Errorf("got %+v, %v, want the receipt of the first attempt", receipt, err)
 				}
 				l.want(t, 1, 0)
@@ -275,58 +238,44 @@ func TestNothingElseProvesDeath(t *testing.T) {
 	}
 }
 
-// Messages that no node would read are rejected for good, before the hook stores them.
+// Messages that no node would read are rejected for good, without being sent.
 func TestUnsendableMessagesAreRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l, stored := newLedger(t, 1000), &order{}
-		s := l.newSender(t).WithHook(stored.swap)
+		l := newLedger(t, 1000)
+		s := l.newSender(t)
 		_, mistyped := s.Transfer(t.Context(), client.Transfer{To: pub(2), Amount: "12.50"})
 		_, notJSON := s.Send(t.Context(), []byte("{"))
-		// The payload fits the limit, but the request escapes it a second time.
-		_, oversized := s.Send(within(t, time.Second), []byte(`{"type":"`+strings.Repeat(`\"`, block.MaxPayloadBytes/3)+`"}`))
+		_, oversized := s.Send(within(t, time.Second), oversizedMessage())
 		for _, err := range []error{mistyped, notJSON, oversized} {
-			if !errors.Is(err, client.ErrRejected) || !errors.Is(err, client.ErrBadMessage) || stored.tx != nil {
-				t.Errorf("got %v, stored: %t", err, stored.tx != nil)
+			if !errors.Is(err, client.ErrRejected) || !errors.Is(err, client.ErrBadMessage) || l.posts > 0 {
+				t.Errorf("got %v after %d requests", err, l.posts)
 			}
 		}
 	})
 }
 
 // Several callers share a sender during an outage. Each learns the outcome of its own payment afterwards.
-func TestEachCallResumesItsOwnTransaction(t *testing.T) {
-	for _, executed := range []bool{false, true} {
-		synctest.Test(t, func(t *testing.T) {
-			l := newLedger(t, 1000)
-			if executed {
-				l.dropResponses = forever
-			} else {
-				l.dropRequests = forever
-			}
-			s := l.newSender(t)
-			amounts := []int{5, 5, overdraft, 5}
-			failed := concurrently(len(amounts), func(i int) (client.Receipt, error) {
-				return s.Transfer(within(t, time.Duration(1+min(i, 1))*time.Second), pay(amounts[i]))
-			})
-			l.set(func() { l.dropRequests, l.dropResponses = 0, 0 })
-			var paid []client.Outcome
-			for i, o := range failed {
-				if !errors.Is(o.Err, context.DeadlineExceeded) ||
-					!strings.Contains(o.Err.Error(), errConnectionLost.Error()) {
-					t.Errorf("call %d does not report the deadline and its cause: %v", i, o.Err)
-				}
-				stored := &order{tx: wantUnknown(t, o.Err).Tx}
-				receipt, err := l.newSender(t).WithHook(stored.swap).Resume(t.Context(), stored.tx)
-				if amounts[i] == overdraft {
-					wantRejected(t, err, api.CodeRejected)
-				} else {
-					paid = append(paid, client.Outcome{Receipt: receipt, Err: err})
-				}
-			}
-			wantSeparateReceipts(t, paid)
-			l.fundAndReplay()
-			l.want(t, 3, 1)
+func TestEachCallReturnsItsOwnTransaction(t *testing.T) {
+	const calls = 4
+	synctest.Test(t, func(t *testing.T) {
+		l := newLedger(t, 1000)
+		l.dropResponses = forever
+		s := l.newSender(t)
+		failed := concurrently(calls, func(i int) (client.Receipt, error) {
+			return s.Transfer(within(t, time.Duration(1+min(i, 1))*time.Second), pay(5))
 		})
-	}
+		l.set(func() { l.dropResponses = 0 })
+		paid := make([]client.Outcome, calls)
+		for i, o := range failed {
+			if !errors.Is(o.Err, context.DeadlineExceeded) ||
+				!strings.Contains(o.Err.Error(), errConnectionLost.Error()) {
+				t.Errorf("call %d does not report the deadline and its cause: %v", i, o.Err)
+			}
+			paid[i].Receipt, paid[i].Err = l.newClient(t).Submit(t.Context(), wantUnknown(t, o.Err).Tx)
+		}
+		wantSeparateReceipts(t, paid)
+		l.want(t, calls, 0)
+	})
 }
 
 // A call that ends in the queue has signed nothing, and does not disturb the others.
@@ -371,200 +320,17 @@ func TestStuckTransactionInABatch(t *testing.T) {
 	})
 }
 
-func TestResumeFillsMissingNonces(t *testing.T) {
-	for _, missing := range []int{3, api.MaxBatchSize} {
-		synctest.Test(t, func(t *testing.T) {
-			l := newLedger(t, 1000)
-			tx := signedPayment(t, key(1), uint64(missing), 0, 5)
-			if receipt, err := l.newSender(t).Resume(t.Context(), tx); err != nil || receipt.Hash != tx.Hash() {
-				t.Errorf("got %+v, %v", receipt, err)
-			}
-			l.want(t, 1, missing)
-		})
-	}
-}
-
-// After a crash, a service resumes its open orders in any order. They fill each other's gaps.
-func TestConcurrentResumesNeedNoNoops(t *testing.T) {
-	const orders = 5
+// max_height is preserved when a transaction is signed again.
+func TestReplacementKeepsMaxHeight(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLedger(t, 1000)
-		s := l.newSender(t)
-		wantSeparateReceipts(t, concurrently(orders, func(i int) (client.Receipt, error) {
-			return s.Resume(t.Context(), signedPayment(t, key(1), uint64(orders-1-i), 0, 5))
-		}))
-		l.want(t, orders, 0)
-	})
-}
-
-// max_height is preserved when a transaction is signed again, and a node reports that it has passed even if lower
-// nonces are missing.
-func TestResumeKeepsMaxHeight(t *testing.T) {
-	const maxHeight = 1
-	for nonce, noops := range map[uint64]int{0: 1, 3: 3} {
-		synctest.Test(t, func(t *testing.T) {
-			l := newLedger(t, 1000)
-			s := l.newSender(t)
-			if _, err := s.Transfer(t.Context(), pay(1)); err != nil {
-				t.Fatal(err)
-			}
-			o := &order{tx: signedPayment(t, key(1), nonce, maxHeight, 5)}
-			_, err := s.WithHook(o.swap).Resume(t.Context(), o.tx)
-			wantRejected(t, err, api.CodeRejected)
-			l.want(t, 1, noops)
+		senders := []*client.Sender{l.newSender(t), l.newSender(t).WithMaxHeight(1)}
+		outcomes := concurrently(len(senders), func(i int) (client.Receipt, error) {
+			<-time.After(time.Duration(i) * roundTrip / 2) // both read the same nonce, and the first sender gets it
+			return senders[i].Transfer(t.Context(), pay(5))
 		})
-	}
-}
-
-// An attacker who can write to a service's database must not be able to get a payment signed, or to waste fees on
-// no-ops.
-func TestResumeSignsOnlyItsOwnTransactionsAgain(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		l := newLedger(t, 1000)
-		s := l.newSender(t)
-		if _, err := s.Transfer(t.Context(), pay(1)); err != nil {
-			t.Fatal(err)
-		}
-		resume := func(s *client.Sender, tx *block.Tx) error {
-			_, err := s.WithHook((&order{tx: tx}).swap).Resume(t.Context(), tx)
-			return err
-		}
-		genuine := signedPayment(t, key(1), 0, 0, 5)
-		altered := &block.Tx{
-			Signature: genuine.Signature,
-			Payload:   []byte(strings.Replace(string(genuine.Payload), `"5"`, `"500"`, 1)),
-		}
-		otherKey := client.AccountKeys{Account: pub(1), Keys: []client.PrivateKey{key(3)}}
-		bothKeys := client.AccountKeys{Account: pub(1), Keys: []client.PrivateKey{key(1), key(3)}}
-		wantRejected(t, resume(s, altered), api.CodeBadNonce)
-		wantRejected(t, resume(s, signedPayment(t, otherKey, 0, 0, 5)), api.CodeBadNonce)
-		wantRejected(t, resume(l.newClient(t).NewSender(bothKeys), genuine), api.CodeBadNonce)
-		_ = wantUnknown(t, resume(s, signedPayment(t, otherKey, 1000, 0, 5)))
-
-		otherAccount := client.AccountKeys{Account: pub(3), Keys: []client.PrivateKey{key(1)}}
-		for _, tx := range []*block.Tx{nil, signedPayment(t, otherAccount, 0, 0, 5)} {
-			if err := resume(s, tx); !errors.Is(err, client.ErrBadMessage) {
-				t.Errorf("got %v, want ErrBadMessage", err)
-			}
-		}
+		wantRejected(t, outcomes[1].Err, api.CodeRejected)
 		l.want(t, 1, 0)
-	})
-}
-
-// The key that signed an open order has been removed from the account. The new key cancels the transaction.
-func TestResumeAfterKeyRotation(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		l := newLedger(t, 1000)
-		o := &order{tx: signedPayment(t, key(1), 0, 0, 5)}
-		l.override = func(tx ledgerTx) *api.Error {
-			if tx.raw.Verify(pub(1)) {
-				return &api.Error{Status: http.StatusUnauthorized, Code: api.CodeBadSignature}
-			}
-			return nil
-		}
-		rotated := l.newClient(t).NewSender(client.AccountKeys{Account: pub(1), Keys: []client.PrivateKey{key(3)}})
-		_, err := rotated.WithHook(o.swap).Resume(t.Context(), o.tx)
-		wantRejected(t, err, api.CodeBadSignature)
-		l.want(t, 0, 1)
-	})
-}
-
-// Without a hook, nothing would record a replacement, so a second Resume of the same transaction would pay again.
-func TestResumeWithoutHookNeverSignsAgain(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		l := newLedger(t, 1000)
-		s := l.newSender(t)
-		if _, err := s.Transfer(t.Context(), pay(1)); err != nil {
-			t.Fatal(err)
-		}
-		_, err := s.Resume(t.Context(), signedPayment(t, key(1), 0, 0, 5))
-		wantRejected(t, err, api.CodeBadNonce)
-		l.want(t, 1, 0)
-	})
-}
-
-// Calls arrive faster than the hooks can store them. The sender must keep paying at nearly the hooks' rate, and the
-// other calls must fail before anything is stored.
-func TestSlowHooksUnderOverload(t *testing.T) {
-	const calls, interval, hookTime = 1000, 5 * time.Millisecond, 11 * time.Millisecond
-	synctest.Test(t, func(t *testing.T) {
-		l := newLedger(t, calls)
-		s := l.newSender(t).WithHook(func(ctx context.Context, _, _ *block.Tx) error {
-			select {
-			case <-time.After(hookTime):
-				return nil
-			case <-ctx.Done():
-				return ctx.Err()
-			}
-		})
-		start := time.Now()
-		paid, unknown := 0, 0
-		for _, o := range concurrently(calls, func(i int) (client.Receipt, error) {
-			<-time.After(time.Duration(i) * interval)
-			return s.Transfer(within(t, 2*time.Second), pay(1))
-		}) {
-			if o.Err == nil {
-				paid++
-			} else if errors.Is(o.Err, client.ErrUnknownOutcome) {
-				unknown++
-			}
-		}
-		if possible := int(time.Since(start) / hookTime); paid < possible*3/4 || unknown > calls/50 {
-			t.Errorf("%d payments and %d unknown outcomes, while the hooks could store %d", paid, unknown, possible)
-		}
-	})
-}
-
-// Two instances of a service find the same dead transaction. The hook lets only one of them send a replacement.
-func TestHookAdmitsOneReplacement(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		l := newLedger(t, 1000)
-		dead := signedPayment(t, key(1), 0, 0, 5)
-		if _, err := l.newSender(t).Transfer(t.Context(), pay(1)); err != nil {
-			t.Fatal(err)
-		}
-		o := &order{tx: dead}
-		outcomes := concurrently(2, func(int) (client.Receipt, error) {
-			return l.newSender(t).WithHook(o.swap).Resume(t.Context(), dead)
-		})
-		winner, loser := outcomes[0], outcomes[1]
-		if winner.Err != nil {
-			winner, loser = loser, winner
-		}
-		if winner.Err != nil || winner.Receipt.Hash != o.tx.Hash() || !errors.Is(loser.Err, errOrderChanged) {
-			t.Errorf("outcomes %+v, stored %s", outcomes, o.tx.Hash())
-		}
-		l.fundAndReplay()
-		l.want(t, 2, 0)
-	})
-}
-
-// If a hook fails or panics, its transaction is not sent, and it leaves no nonce gap in the batch.
-func TestFailingHookUsesNoNonce(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		l := newLedger(t, 1000)
-		errDatabase := errors.New("the database is down")
-		hooks := []client.Hook{
-			nil,
-			func(context.Context, *block.Tx, *block.Tx) error { return errDatabase },
-			func(context.Context, *block.Tx, *block.Tx) error { panic(errDatabase) },
-			new(order).swap,
-		}
-		s := l.newSender(t)
-		outcomes := concurrently(len(hooks), func(i int) (_ client.Receipt, err error) {
-			defer func() {
-				if v := recover(); v != nil {
-					err = v.(error)
-				}
-			}()
-			return s.WithHook(hooks[i]).Transfer(t.Context(), pay(5))
-		})
-		if !errors.Is(outcomes[1].Err, errDatabase) || !errors.Is(outcomes[2].Err, errDatabase) {
-			t.Errorf("errors %v and %v", outcomes[1].Err, outcomes[2].Err)
-		}
-		wantSeparateReceipts(t, []client.Outcome{outcomes[0], outcomes[3]})
-		l.fundAndReplay()
-		l.want(t, 2, 0)
 	})
 }
 

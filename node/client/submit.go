@@ -17,8 +17,8 @@ import (
 const maxBatchBytes = block.MaxPayloadBytes
 
 // Submit sends tx, with retries and failover, until it is final or rejected. It returns the receipt, or an [*APIError]
-// with the code malformed, wrong_chain, bad_signature, bad_nonce, too_large or rejected. [ErrEarlierAttempt] may be
-// joined to a rejection. If the payload is not valid UTF-8, the error is [ErrBadMessage].
+// with the code malformed, wrong_chain, bad_signature, bad_nonce, key_used, too_large or rejected. [ErrEarlierAttempt]
+// may be joined to a rejection. If the payload is not valid UTF-8, the error is [ErrBadMessage].
 //
 // If ctx ends first, Submit returns [ErrUnavailable] or [ErrUnknownOutcome]. It also returns ErrUnknownOutcome if one
 // node did not respond and another refuses the request, for example with bad_token. Check for these two errors before

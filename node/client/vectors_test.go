@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"reflect"
 	"testing"
 
 	"github.com/baton-ha/baton/blockstore/block"
@@ -177,6 +178,22 @@ func TestVectors(t *testing.T) {
 	for _, v := range all.Digests {
 		if got, err := chain.MessagesDigest([]byte(v.Messages)); err != nil || got != v.Digest {
 			t.Errorf("digest, %s: %s, %v", v.Name, got, err)
+		}
+	}
+	for _, v := range all.KeyLookups {
+		node := newNode(t, func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path == "/v1/keys" {
+				respond(w, http.StatusOK, api.NewKeys(genesis, signers))
+			} else {
+				respond(w, http.StatusOK, v.Response)
+			}
+		})
+		c := must(client.New([]string{node.url},
+			client.Options{Chain: client.Chain{ID: all.Trust.ChainID, Genesis: genesis}, Signers: signers}))
+		t.Cleanup(c.Close)
+		got, err := c.ProvenKeyRecord(t.Context(), v.Account[:], v.IdempotencyKey)
+		if (err == nil) != v.Valid || v.Valid && !reflect.DeepEqual(got, v.Response.Record) || !v.Valid && got != nil {
+			t.Errorf("key lookup, %s: %+v, %v", v.Name, got, err)
 		}
 	}
 	for _, v := range all.Events {

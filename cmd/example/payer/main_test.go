@@ -1,9 +1,7 @@
 package main
 
 import (
-	"context"
 	"database/sql"
-	"errors"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -47,31 +45,21 @@ func withOrder(t *testing.T, amount string, test func(f fixture)) {
 // newSender returns a new sender, as a freshly started instance of the service would have.
 func (f fixture) newSender() *client.Sender { return f.Client().NewSender(apptest.Key("payer")) }
 
-func (f fixture) read() (o order, state string) {
+func (f fixture) read() (o order) {
 	f.t.Helper()
-	if err := f.db.QueryRowContext(f.t.Context(), `SELECT id, receiver, amount, tx, state FROM orders`).
-		Scan(&o.id, &o.receiver, &o.amount, &o.tx, &state); err != nil {
+	if err := f.db.QueryRowContext(f.t.Context(), `SELECT id, receiver, amount, state FROM orders`).
+		Scan(&o.id, &o.receiver, &o.amount, &o.state); err != nil {
 		f.t.Fatal(err)
 	}
-	return o, state
+	return o
 }
 
-// crashAfterStoring stores a new transaction for the order, and simulates a crash before the transaction is sent.
-func (f fixture) crashAfterStoring(previous *block.Tx) (stored *block.Tx) {
+// update changes the order, as an operator would.
+func (f fixture) update(assignments string) {
 	f.t.Helper()
-	o, _ := f.read()
-	receiver, errCrash := apptest.Account("receiver"), errors.New("crash")
-	_, err := f.newSender().WithHook(func(ctx context.Context, _, next *block.Tx) error {
-		stored = next
-		if err := swap(ctx, f.db, o.id, previous, next, "open", 0); err != nil {
-			return err
-		}
-		return errCrash
-	}).Transfer(f.t.Context(), client.Transfer{To: receiver[:], Amount: o.amount})
-	if !errors.Is(err, errCrash) {
+	if _, err := f.db.ExecContext(f.t.Context(), `UPDATE orders SET `+assignments); err != nil {
 		f.t.Fatal(err)
 	}
-	return stored
 }
 
 // finish runs the service once, and checks the order's state and the receiver's balance.
@@ -85,57 +73,50 @@ func (f fixture) finish(wantState, wantBalance string) {
 	if err != nil {
 		f.t.Fatal(err)
 	}
-	if _, state := f.read(); state != wantState || account.Balances["native"] != wantBalance {
+	if state := f.read().state; state != wantState || account.Balances["native"] != wantBalance {
 		f.t.Errorf("the order is %s and the receiver has %v, want %s and %q", state, account.Balances, wantState,
 			wantBalance)
 	}
 }
 
-func TestCrashBeforeSending(t *testing.T) {
+// An order is still open after a crash just before its outcome is recorded, or open again after a recovery.
+func TestRepeatedOrderIsPaidOnce(t *testing.T) {
 	withOrder(t, "5", func(f fixture) {
-		f.crashAfterStoring(nil)
+		f.finish("paid", "5")
+		f.update(`state = 'open'`)
+		f.finish("paid", "5")
+		f.update(`state = 'canceling'`)
 		f.finish("paid", "5")
 	})
 }
 
-func TestCrashBeforeRecordingTheReceipt(t *testing.T) {
-	withOrder(t, "5", func(f fixture) {
-		if _, err := f.Client().Submit(f.t.Context(), f.crashAfterStoring(nil)); err != nil {
-			f.t.Fatal(err)
-		}
-		f.finish("paid", "5")
-	})
-}
-
-func TestMistypedOrderIsRejected(t *testing.T) {
-	for _, amount := range []string{"12.50", strings.Repeat("1", block.MaxPayloadBytes)} {
-		withOrder(t, amount, func(f fixture) { f.finish("rejected", "") })
+func TestRejectedOrderIsCanceled(t *testing.T) {
+	for _, amount := range []string{"500", "12.50", strings.Repeat("1", block.MaxPayloadBytes)} {
+		withOrder(t, amount, func(f fixture) {
+			f.finish("canceled", "")
+			f.update(`state = 'open', amount = '5'`)
+			f.finish("canceled", "")
+		})
 	}
 }
 
-func TestTwoCopiesReadTheSameOrder(t *testing.T) {
+func TestChangedOrderIsAConflict(t *testing.T) {
 	withOrder(t, "5", func(f fixture) {
-		stale, _ := f.read()
-		f.crashAfterStoring(nil)
-		if _, err := pay(f.t.Context(), f.db, f.newSender(), stale); !errors.Is(err, errTakenOver) {
-			f.t.Errorf("the slower copy got %v", err)
-		}
 		f.finish("paid", "5")
+		f.update(`state = 'open', amount = '6'`)
+		f.finish("conflict", "5")
 	})
 }
 
-// The rejection of an earlier transaction must not close an order that has since been assigned a different transaction.
-func TestStaleRejectionIsNotRecorded(t *testing.T) {
-	withOrder(t, "500", func(f fixture) {
-		first := f.crashAfterStoring(nil)
-		stale, _ := f.read()
-		f.crashAfterStoring(first)
-		if _, err := pay(f.t.Context(), f.db, f.newSender(), stale); !errors.Is(err, errTakenOver) {
-			f.t.Errorf("the slower copy got %v", err)
+// A slow copy of the service has read the order while it was still open.
+func TestSlowCopyCannotPayACanceledOrder(t *testing.T) {
+	withOrder(t, "5", func(f fixture) {
+		stale := f.read()
+		f.update(`state = 'canceling'`)
+		f.finish("canceled", "")
+		if state, err := pay(f.t.Context(), f.db, f.newSender(), stale); err != nil || state != "canceled" {
+			f.t.Errorf("the slow copy got %q, %v", state, err)
 		}
-		if _, state := f.read(); state != "open" {
-			f.t.Errorf("the order is %s", state)
-		}
-		f.finish("rejected", "")
+		f.finish("canceled", "")
 	})
 }

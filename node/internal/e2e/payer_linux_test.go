@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"regexp"
 	"strconv"
-	"strings"
 	"testing"
 
 	_ "modernc.org/sqlite" // registers the "sqlite" driver
@@ -24,10 +23,6 @@ type payerService struct {
 	db     *sql.DB
 	log    string
 	orders int
-
-	launcher  *launch.Launcher
-	command   []string
-	processes []*launch.Process
 }
 
 func startPayers(s *site, binary string) *payerService {
@@ -37,37 +32,25 @@ func startPayers(s *site, binary string) *payerService {
 	s.must(err)
 	s.must(db.PingContext(s.t.Context()))
 	p := &payerService{site: s, db: db, log: filepath.Join(dir, "log")}
-	p.launcher = launch.New()
-	p.command = append([]string{binary, file, s.payerKey}, s.URLs()...)
+	launcher := launch.New()
+	var processes []*launch.Process
 	s.t.Cleanup(func() {
-		p.killPayers()
-		p.launcher.Close()
+		for _, process := range processes {
+			process.Kill()
+		}
+		launcher.Close()
 		if s.must(db.Close()); s.t.Failed() {
 			s.t.Log(launch.Tail(p.log, 20))
 		}
 	})
-	p.restartPayers()
-	return p
-}
-
-func (p *payerService) killPayers() {
-	for _, process := range p.processes {
-		process.Kill()
-	}
-	p.processes = nil
-}
-
-// restartPayers replaces both processes, as the recovery guide requires. Otherwise a process could still be retrying a
-// replaced transaction, which the loss of blocks revives.
-func (p *payerService) restartPayers() {
-	p.killPayers()
 	for range 2 {
-		cmd := exec.CommandContext(p.t.Context(), p.command[0], p.command[1:]...)
-		process, err := p.launcher.StartLogged(cmd, p.log, nil)
-		p.must(err)
-		p.processes = append(p.processes, process)
-		p.awaitOpen(0) // the table exists
+		cmd := exec.CommandContext(s.t.Context(), binary, append([]string{file, s.payerKey}, s.URLs()...)...)
+		process, err := launcher.StartLogged(cmd, p.log, nil)
+		s.must(err)
+		processes = append(processes, process)
+		p.awaitPaid() // the table exists
 	}
+	return p
 }
 
 func (p *payerService) place(orders int) {
@@ -79,20 +62,20 @@ func (p *payerService) place(orders int) {
 	}
 }
 
-// awaitOpen waits until all orders are paid, except for at most n.
-func (p *payerService) awaitOpen(n int) {
+// awaitPaid waits until all orders are paid.
+func (p *payerService) awaitPaid() {
 	p.t.Helper()
 	p.await("the orders to be paid", func() (bool, error) {
 		var open int
 		err := p.db.QueryRowContext(p.t.Context(), `SELECT count(*) FROM orders WHERE state != 'paid'`).Scan(&open)
-		return open <= n, err
+		return open == 0, err
 	})
 }
 
 func (p *payerService) pay(orders int) {
 	p.t.Helper()
 	p.place(orders)
-	p.awaitOpen(0)
+	p.awaitPaid()
 }
 
 func (p *payerService) wantEachPaidOnce() {
@@ -114,7 +97,7 @@ func (p *payerService) reopen(firstLost int) {
 // repair follows the guide after the new orders have taken some of the lost nonces. report names the first lost height.
 func (p *payerService) repair(report string) {
 	p.t.Helper()
-	p.awaitOpen(0)
+	p.awaitPaid()
 	match := regexp.MustCompile(`blocks from height (\d+)`).FindStringSubmatch(report)
 	if match == nil || p.received() == 1<<p.orders-1 {
 		p.t.Fatalf("no payment was lost: %s", report)
@@ -126,7 +109,7 @@ func (p *payerService) repair(report string) {
 	p.wantEachPaidOnce()
 }
 
-// The example payer is restarted during an outage in which the chain loses some of its payments. Reopening the orders
+// The example payer keeps running through an outage in which the chain loses some of its payments. Reopening the orders
 // repeats exactly those payments.
 func TestPayerReopensOrders(t *testing.T) {
 	if testing.Short() {
@@ -152,7 +135,6 @@ func TestPayerReopensOrders(t *testing.T) {
 		survivor.Kill()
 		p.pay(lost)
 		launch.Kill(p.Nodes...)
-		p.restartPayers()
 		p.place(duringOutage)
 		report := p.retry(survivor, "recover", "start", "--chain-id", p.Genesis.ChainID, "--lost", "node1,node2")
 		p.must(survivor.Start())
@@ -169,23 +151,12 @@ func TestPayerReopensOrders(t *testing.T) {
 		p.retry(p.Nodes[0], "backup")
 		p.pay(lost)
 		launch.Kill(p.Nodes...)
-		p.restartPayers()
 		p.place(duringOutage)
 		p.repair(p.restore())
 
-		// Before the import, no node knows which transactions used the oldest nonces. Those orders stay open, but they
-		// do not block the other orders.
+		// No node stores the oldest blocks after a restore, but the state contains the records of their keys.
 		p.reopen(1)
-		p.await("an order without proof", func() (bool, error) {
-			log, err := os.ReadFile(p.log)
-			return strings.Contains(string(log), "receipt_gone"), err
-		})
-		p.place(2)
-		p.awaitOpen(kept - 1)
-		p.wantEachPaidOnce()
-
-		p.importBlocks()
-		p.awaitOpen(0)
+		p.pay(2)
 		p.wantEachPaidOnce()
 	})
 }

@@ -6,7 +6,6 @@ import (
 	"context"
 	"crypto/ed25519"
 	"fmt"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"strconv"
@@ -150,13 +149,6 @@ func (s *site) restore() string {
 		time.Since(restored).Seconds())
 	s.must(s.Nodes[0].Start())
 	return out
-}
-
-// importBlocks imports the old blocks after a restore.
-func (s *site) importBlocks() {
-	file := filepath.Join(s.t.TempDir(), "blocks")
-	s.must(os.WriteFile(file, []byte(s.run("backup", "blocks", "--from", s.store, "--key", s.backupKey)), 0o600))
-	s.run("block", "import", "--config", s.Nodes[0].Config, "--in", file)
 }
 
 // received returns the shop's balance.

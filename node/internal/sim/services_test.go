@@ -14,35 +14,48 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 )
 
 type orderState string
 
 const (
-	orderOpen     orderState = "open"
-	orderPaid     orderState = "paid"
+	orderOpen      orderState = "open"
+	orderCanceling orderState = "canceling" // the service must cancel its key
+	orderPaid      orderState = "paid"
+	orderCanceled  orderState = "canceled"
+
+	// Only orders without a key end in these states.
 	orderRejected orderState = "rejected"
 	orderGone     orderState = "gone"      // the outcome is unknown because of receipt_gone
-	orderLost     orderState = "abandoned" // a service without a hook crashed and lost the transaction
+	orderLost     orderState = "abandoned" // the outcome is unknown for another reason, such as a crash
 )
 
-// order is a payment that must be made at most once. For services with a hook, it is a row in their shared database.
+// order is a payment that must be made at most once. An order with a key is a row in a database that several instances
+// of a service share.
 type order struct {
-	id         int
-	message    json.RawMessage
-	affordable bool // the account can always cover the amount
+	id      int
+	key     string // the idempotency key, or empty
+	service *service
+	message json.RawMessage
+	mustPay bool // the account can always cover the amount, and the customer does not withdraw the order
 
 	// senderRun.mu guards these fields.
-	state orderState
-	tx    *block.Tx // the latest transaction
+	state  orderState
+	tx     *block.Tx        // the latest transaction of an order without a key
+	record client.KeyRecord // the latest settlement of an order with a key
 }
+
+func (o *order) isClosed() bool { return o.state != orderOpen && o.state != orderCanceling }
 
 // service pays orders from one account with a [client.Sender].
 type service struct {
 	run     *senderRun
 	key     ed25519.PrivateKey
-	hooked  bool
+	keyed   bool        // it uses idempotency keys
+	twin    *service    // another instance with the same database, or nil
+	deaf    atomic.Bool // the responses to its submissions are lost
 	process atomic.Pointer[serviceProcess]
 }
 
@@ -50,6 +63,7 @@ type service struct {
 type serviceProcess struct {
 	ctx    context.Context
 	kill   context.CancelFunc
+	client *client.Client
 	sender *client.Sender
 }
 
@@ -57,134 +71,157 @@ func (s *service) start() {
 	c := s.run.c
 	urls := c.urls()
 	first := s.run.random.int64N(int64(len(urls)))
-	cl := s.run.newClient(append(urls[first:], urls[:first]...), &http.Client{Transport: s.run})
+	cl := s.run.newClient(append(urls[first:], urls[:first]...), &http.Client{Transport: s})
 	c.breakRules(cl)
 	ctx, kill := context.WithCancel(s.run.ctx)
-	s.process.Store(&serviceProcess{ctx: ctx, kill: kill, sender: cl.NewSender(s.key)})
+	s.process.Store(&serviceProcess{ctx: ctx, kill: kill, client: cl, sender: cl.NewSender(s.key)})
 }
 
-// work sends or resumes an order until it is no longer open. Two services with a hook may work on the same order.
+// maxCallTime is the longest timeout of a service's call while faults are injected.
+const maxCallTime = 10 * time.Second
+
+// work makes calls for an order until it is closed.
 func (s *service) work(o *order) {
 	r := s.run
 	for ; r.ctx.Err() == nil; <-time.After(r.upTo(400 * time.Millisecond)) {
 		r.mu.Lock()
-		state, tx := o.state, o.tx
+		row := *o
 		r.mu.Unlock()
-		if state != orderOpen {
+		if row.isClosed() {
 			return
 		}
-		if p := s.process.Load(); p.ctx.Err() == nil {
-			s.call(p, o, tx)
+		p := s.process.Load()
+		if p.ctx.Err() != nil {
+			continue
+		}
+		timeout := recoveryLimit
+		if !r.calm.Load() {
+			timeout = maxCallTime - r.upTo(maxCallTime-100*time.Millisecond)
+		}
+		ctx, cancel := context.WithTimeout(p.ctx, timeout)
+		switch {
+		case s.keyed:
+			r.settleKey(ctx, p, o, row.state)
+		case row.tx == nil:
+			r.send(ctx, p, o)
+		default:
+			r.resubmit(ctx, p, o, row.tx)
+		}
+		cancel()
+	}
+}
+
+// settleKey pays or cancels an order with a key, depending on the state that the service has read.
+func (r *senderRun) settleKey(ctx context.Context, p *serviceProcess, o *order, state orderState) {
+	var got client.Settlement
+	var err error
+	if state == orderCanceling {
+		got, err = p.sender.Cancel(ctx, o.key)
+	} else {
+		got, err = p.sender.SendOnce(ctx, o.key, o.message)
+	}
+	r.c.logf("order %d is %s: settlement %+v, error %v", o.id, state, got, err)
+	switch {
+	case errors.Is(err, client.ErrUnknownOutcome):
+		if strings.Contains(err.Error(), "could not be canceled") {
+			r.count("refused cancellations")
+		}
+		return
+	case err != nil:
+		r.c.reportProblem("I16: order %d got an unfounded error: %v", o.id, err)
+	case got.Canceled && o.mustPay:
+		r.c.reportProblem("I16: order %d was canceled without cause: %v", o.id, got.Reason)
+	case client.IsCode(got.Reason, api.CodeMalformed):
+		r.count("malformed")
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if o.record.Height != 0 && o.record != got.KeyRecord {
+		if !r.losesBlocks {
+			r.c.reportProblem("I16: order %d was settled as %+v, and then as %+v", o.id, o.record, got.KeyRecord)
+		}
+		r.counts["changed settlements"]++
+	}
+	o.record = got.KeyRecord
+	if p.ctx.Err() == nil && o.state == state { // a crash loses the outcome
+		if o.state = orderPaid; got.Canceled {
+			o.state = orderCanceled
 		}
 	}
 }
 
-var (
-	errOrderChanged = errors.New("the order has changed")
-	errDatabase     = errors.New("the connection to the database was lost")
-)
-
-// call makes one call of the sender, and records its result. tx is the transaction to resume, or nil.
-func (s *service) call(p *serviceProcess, o *order, tx *block.Tx) {
-	r, sender, resumed := s.run, p.sender, tx != nil
-	if s.hooked {
-		sender = sender.WithHook(func(_ context.Context, previous, next *block.Tx) error {
-			err := r.store(o, previous, next)
-			if err == nil {
-				tx = next
-			}
-			return err
-		})
-	}
-	timeout := recoveryLimit
-	if !r.calm.Load() {
-		timeout = 100*time.Millisecond + r.upTo(10*time.Second)
-	}
-	ctx, cancel := context.WithTimeout(p.ctx, timeout)
-	defer cancel()
-	var receipt client.Receipt
-	var err error
-	if !resumed {
-		receipt, err = sender.Send(ctx, o.message)
-	} else {
-		r.count("resumes")
-		receipt, err = sender.Resume(ctx, tx)
-	}
+// send pays an order without a key.
+func (r *senderRun) send(ctx context.Context, p *serviceProcess, o *order) {
+	receipt, err := p.sender.Send(ctx, o.message)
 	r.c.logf("order %d: receipt %+v, error %v", o.id, receipt, err)
-
-	state := orderOpen
 	unknown, _ := errors.AsType[*client.UnknownOutcomeError](err)
 	switch {
 	case err == nil:
-		state = orderPaid
-		if !s.hooked {
-			tx = r.sentTx(receipt.Hash.String())
-		}
-		r.gotReceipt(o, tx, receipt)
+		r.gotReceipt(o, r.sentTx(receipt.Hash.String()), receipt)
 	case errors.Is(err, client.ErrRejected):
-		state = orderRejected
-		if !s.hooked {
-			tx = r.sentTx(err.Error())
-		}
-		badNonce := !s.hooked && client.IsCode(err, api.CodeBadNonce)
-		if tx == nil || errors.Is(err, client.ErrEarlierAttempt) || o.affordable && (!badNonce || !resumed) {
+		tx := r.sentTx(err.Error())
+		if r.update(o, orderRejected, tx); tx == nil || errors.Is(err, client.ErrEarlierAttempt) || o.mustPay {
 			r.c.reportProblem("T7: order %d got an unfounded rejection: %v", o.id, err)
-			break
+		} else {
+			r.gotRejection(tx, client.IsCode(err, api.CodeBadNonce))
 		}
-		if client.IsCode(err, api.CodeMalformed) {
-			r.count("malformed")
-		}
-		r.gotRejection(tx, badNonce && !resumed)
-		if badNonce && resumed { // Without a hook, Resume leaves it to the caller to send the order again.
-			state, tx = orderOpen, nil
-		}
+	case unknown != nil && p.ctx.Err() != nil:
+		r.update(o, orderLost, unknown.Tx)
 	case unknown != nil:
-		tx = unknown.Tx
-		if client.IsCode(unknown.Reason, api.CodeReceiptGone) {
-			state = orderGone
-		} else if !s.hooked && p.ctx.Err() != nil {
-			state = orderLost
-		} else if strings.Contains(unknown.Reason.Error(), "was refused") {
-			r.count("refused no-ops")
-		}
-	case !errors.Is(err, client.ErrUnavailable) && !errors.Is(err, errOrderChanged) && !errors.Is(err, errDatabase):
+		r.update(o, orderOpen, unknown.Tx)
+	case !errors.Is(err, client.ErrUnavailable):
 		r.c.reportProblem("T7: order %d: unexpected error: %v", o.id, err)
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if !s.hooked || p.ctx.Err() == nil && o.holds(tx) {
-		o.state, o.tx = state, tx
 	}
 }
 
-// holds reports whether the order is still open, with tx as its latest transaction. Every database write is
-// conditional on this.
-func (o *order) holds(tx *block.Tx) bool { return o.state == orderOpen && o.tx == tx }
+// resubmit asks for the outcome of an order without a key, after its call has left that outcome unknown.
+func (r *senderRun) resubmit(ctx context.Context, p *serviceProcess, o *order, tx *block.Tx) {
+	r.count("resubmissions")
+	receipt, err := p.client.Submit(ctx, tx)
+	r.c.logf("order %d is resubmitted: receipt %+v, error %v", o.id, receipt, err)
+	refusal, _ := errors.AsType[*client.APIError](err)
+	switch {
+	case err == nil:
+		r.gotReceipt(o, tx, receipt)
+	case errors.Is(err, client.ErrUnknownOutcome), errors.Is(err, client.ErrUnavailable):
+	case client.IsCode(err, api.CodeBadNonce) && *refusal.ExpectedNonce > readPayload(tx).Nonce:
+		r.gotRejection(tx, false)
+		r.update(o, orderOpen, nil) // the transaction is dead, so the order can be sent again
+	case client.IsCode(err, api.CodeReceiptGone):
+		r.update(o, orderGone, tx)
+	default:
+		r.update(o, orderLost, tx)
+	}
+}
 
-// store implements the hook as a compare-and-swap on the order's row. It sometimes reports a failure even though the
-// write was committed.
-func (r *senderRun) store(o *order, previous, next *block.Tx) error {
-	<-time.After(r.upTo(5 * time.Millisecond))
+func (r *senderRun) update(o *order, state orderState, tx *block.Tx) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !o.holds(previous) {
-		return errOrderChanged
+	o.state, o.tx = state, tx
+}
+
+// sentPayload contains the fields of a service's transaction that the checks need.
+type sentPayload struct {
+	Nonce    uint64
+	Key      string `json:"idempotency_key"`
+	Messages json.RawMessage
+}
+
+func (p sentPayload) isNoop() bool { return string(p.Messages) == `[{"type":"`+chain.Noop+`"}]` }
+
+func readPayload(tx *block.Tx) (p sentPayload) {
+	if err := json.Unmarshal(tx.Payload, &p); err != nil {
+		panic(err)
 	}
-	o.tx = next
-	if previous != nil {
-		r.counts["re-signings"]++
-	}
-	if r.faultStrikes() {
-		return errDatabase
-	}
-	return nil
+	return p
 }
 
 var errConnectionLost = errors.New("the connection was lost")
 
-// RoundTrip implements the services' unreliable network. It records every transaction, drops some responses, and
+// RoundTrip implements the service's unreliable network. It records every transaction, drops some responses, and
 // delivers some requests only after the client has seen them fail.
-func (r *senderRun) RoundTrip(req *http.Request) (*http.Response, error) {
+func (s *service) RoundTrip(req *http.Request) (*http.Response, error) {
+	r := s.run
 	network := r.c.http.Transport
 	if req.Method != http.MethodPost {
 		return network.RoundTrip(req)
@@ -210,7 +247,7 @@ func (r *senderRun) RoundTrip(req *http.Request) (*http.Response, error) {
 				_ = resp.Body.Close()
 			}
 		})
-	case r.faultStrikes():
+	case s.deaf.Load(), r.faultStrikes():
 		if resp, err := deliver(req.Context()); err == nil {
 			_ = resp.Body.Close()
 			if r.c.plan.Retention > 0 { // give the nodes time to prune the receipt before the client asks again
@@ -240,7 +277,7 @@ func (r *senderRun) record(body []byte) error {
 	return err
 }
 
-// sentTx returns the transaction whose hash appears in text, or nil. Without a hook, a caller learns only that hash.
+// sentTx returns the transaction whose hash appears in text, or nil. A caller of Send learns only that hash.
 func (r *senderRun) sentTx(text string) *block.Tx {
 	r.mu.Lock()
 	defer r.mu.Unlock()

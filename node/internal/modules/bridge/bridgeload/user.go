@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/ethsig"
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/modules/bridge/evm"
@@ -104,7 +103,7 @@ func (u *User) withdraw(ctx context.Context, amount uint64) error {
 	if err != nil {
 		return fmt.Errorf("encode a withdrawal: %w", err)
 	}
-	if err := u.send(ctx, text); err != nil {
+	if err := u.send(ctx, fmt.Sprint("withdrawal-", u.Withdrawals), text); err != nil {
 		return fmt.Errorf("withdraw: %w", err)
 	}
 	u.balance -= amount
@@ -116,18 +115,16 @@ func (u *User) withdraw(ctx context.Context, amount uint64) error {
 	})
 }
 
-// send submits a message, and resends the transaction until its outcome is known.
-func (u *User) send(ctx context.Context, message json.RawMessage) error {
-	_, err := u.sender.Send(ctx, message)
+// send sends a message with an idempotency key, and repeats the call until its outcome is known.
+func (u *User) send(ctx context.Context, key string, message json.RawMessage) error {
 	for {
-		unknown, ok := errors.AsType[*client.UnknownOutcomeError](err)
-		if ok && client.IsCode(unknown.Reason, api.CodeReceiptGone) {
-			return nil // only this user holds the key, so our transaction must have used the nonce
+		settlement, err := u.sender.SendOnce(ctx, key, message)
+		if settlement.Canceled {
+			return errors.Join(fmt.Errorf("key %s was canceled", key), settlement.Reason)
 		}
-		if !ok || !wait.Sleep(ctx, u.cfg.Poll) {
+		if !errors.Is(err, client.ErrUnknownOutcome) || !wait.Sleep(ctx, u.cfg.Poll) {
 			return err
 		}
-		_, err = u.sender.Resume(ctx, unknown.Tx)
 	}
 }
 
