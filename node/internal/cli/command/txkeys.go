@@ -129,7 +129,8 @@ func (f *TxFlags) loadKeys() (keys client.AccountKeys, err error) {
 	return keys, nil
 }
 
-// errNotSent ends a command early after --save or --dry-run has done its work. It does not indicate a failure.
+// errNotSent ends a command early after it has printed its result, for example with --save or --dry-run. It does not
+// indicate a failure.
 var errNotSent = errors.New("the transaction was not sent")
 
 // saveTx writes tx to file in the format of an API request body. On success it returns errNotSent.
@@ -165,8 +166,8 @@ func (f *TxFlags) printDryRun(ctx context.Context, cmd *cobra.Command, c *client
 	return errNotSent
 }
 
-// IgnoreNotSent returns nil if err only signals that [TxFlags.Submit] stopped because of --save or --dry-run. It
-// returns any other error unchanged.
+// IgnoreNotSent returns nil if err only signals that [TxFlags.Submit] stopped early, for example because of --save or
+// --dry-run. It returns any other error unchanged.
 func IgnoreNotSent(err error) error {
 	if errors.Is(err, errNotSent) {
 		return nil

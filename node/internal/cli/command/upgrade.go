@@ -121,7 +121,7 @@ func newUpgradeConfirmCmd(p *Program) *cobra.Command {
 		Args:  cobra.NoArgs,
 		Long: "confirm signs the pending upgrade proposal with a listener's or approver's key. It fails unless\n" +
 			"the proposal is for the version given in --to.\n" +
-			TxHelp,
+			unkeyedTxHelp,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if !cmd.Flags().Changed("proposed-at") {
 				open, err := tx.pendingProposal(cmd.Context(), to)
@@ -137,7 +137,7 @@ func newUpgradeConfirmCmd(p *Program) *cobra.Command {
 			return tx.send(cmd, message)
 		},
 	}
-	tx.Add(cmd, p)
+	tx.addUnkeyed(cmd, p)
 	flagset.RequireString(cmd, &to, "to", "the proposed version (required)")
 	cmd.Flags().Uint64Var(&at, "proposed-at", 0,
 		"height of the block that contains the proposal (default: the pending proposal's)")
