@@ -14,7 +14,7 @@ type App struct {
 // New returns the application with its messages and queries.
 func New() App {
 	return App{chain.Handlers{
-		chain.Uses(settings, ids, lots, orders),
+		chain.Uses(settings, ids, lots),
 		chain.OnAdmit(admit),
 		chain.On("offer", offer),
 		chain.On("buy", buy),
@@ -72,5 +72,4 @@ var (
 	ids      = chain.NewCounter("ids")
 	byPrice  = chain.NewIndex("price", func(_ string, l Lot) rank { return rank{l.Asset, l.Price} })
 	lots     = chain.NewMap("lots", byPrice)
-	orders   = chain.NewMap[orderKey, string]("orders") // the hash of the transaction that executed each order
 )

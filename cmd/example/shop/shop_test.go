@@ -81,35 +81,6 @@ func TestBuyIsAllOrNothing(t *testing.T) {
 	c.Refused("ann", Offer{Asset: "gold", Count: 91, Price: 1})
 }
 
-func TestOrderIsExecutedOnce(t *testing.T) {
-	o := options()
-	o.Balances["eve"] = map[string]uint64{"native": 1000}
-	c := apptest.New(t, New(), o)
-	order := Buy{Asset: "gold", Count: 4, Limit: 20, Order: "A-17"}
-	c.Refused("bob", order) // nothing is offered yet, and a rejection does not use up the ID
-	c.Send("ann", Offer{Asset: "gold", Count: 10, Price: 20})
-	c.Send("eve", order) // neither does another account's order
-	first := c.Send("bob", order)
-
-	wantDuplicate := func(when string, m Buy) {
-		t.Helper()
-		if r := c.Rejection("bob", m); r.Code != "duplicate_order" || !strings.Contains(r.Message, first.Hash.String()) {
-			t.Errorf("%s: %+v", when, r)
-		}
-	}
-	wantDuplicate("with too few offers left", order)
-	order.Count = 1
-	wantDuplicate("with another count", order)
-	c.Upgrade(V2())
-	wantDuplicate("after the upgrade", order)
-
-	c.Refused("bob", Buy{Asset: "gold", Count: 1, Limit: 20, Order: strings.Repeat("x", maxOrderID+1)})
-	c.Send("bob", Buy{Asset: "gold", Count: 1, Limit: 20, Order: strings.Repeat("x", maxOrderID)})
-	if gold := c.Balance("bob", "gold"); gold != "5" {
-		t.Errorf("bob has %s gold, want 5", gold)
-	}
-}
-
 func TestEachTransactionPaysItsFee(t *testing.T) {
 	o := options()
 	o.App = Settings{TxFee: 3}

@@ -56,8 +56,6 @@ type Buy struct {
 	Asset string `json:"asset" help:"asset to buy"`
 	Count uint64 `json:"count" help:"number of units to buy"`
 	Limit uint64 `json:"limit" help:"maximum price per unit, in the native asset"`
-	// Order is an optional idempotency key: an account can buy only once with each order ID.
-	Order string `json:"order,omitempty" help:"your ID for this purchase; a second purchase with it is rejected"`
 }
 
 // Sold is the event emitted when a buyer purchases all or part of a lot.
@@ -70,10 +68,6 @@ func buy(ctx *chain.Context, m Buy) error {
 	if m.Count == 0 {
 		return errZeroCount
 	}
-	// This comes first, so that a repeated order is reported as a duplicate even if the offers are sold out by now.
-	if err := useOrderID(ctx, m.Order); err != nil {
-		return err
-	}
 	left := m.Count
 	err := byPrice.Range(ctx, chain.Prefix(m.Asset).To(m.Limit), func(id string, lot Lot) (bool, error) {
 		taken := min(left, lot.Count)
@@ -85,34 +79,6 @@ func buy(ctx *chain.Context, m Buy) error {
 			left, m.Count, m.Asset, m.Limit)
 	}
 	return err
-}
-
-// maxOrderID limits the length of an order ID in bytes, because the state keeps each ID forever.
-const maxOrderID = 64
-
-// orderKey includes the account, so that nobody can use up another buyer's order IDs.
-type orderKey struct {
-	Buyer chain.PublicKey
-	ID    string
-}
-
-// useOrderID records an order ID, or rejects it if the sender has used it before.
-func useOrderID(ctx *chain.Context, id string) error {
-	if id == "" {
-		return nil
-	}
-	if len(id) > maxOrderID {
-		return fmt.Errorf("the order ID is longer than %d bytes", maxOrderID)
-	}
-	key := orderKey{ctx.Sender(), id}
-	tx, used, err := orders.Get(ctx, key)
-	if err != nil {
-		return err
-	}
-	if used {
-		return chain.Reject("duplicate_order", "order %q was executed by transaction %s", id, tx)
-	}
-	return orders.Set(ctx, key, ctx.TxHash().String())
 }
 
 // take sells count units of a lot to the transaction's sender.

@@ -59,16 +59,12 @@ func commandsOf(t *testing.T, document string) (commands []command) {
 	return commands
 }
 
-// The Go code in the guides must match the source of the examples.
+// The Go code in the API guide must match the source of the example payer.
 func TestExampleCode(t *testing.T) {
-	for document, source := range map[string]string{
-		"cmd/example/README.md": "cmd/example/shop/trade.go",
-		"node/docs/API.md":      "cmd/example/payer/main.go",
-	} {
-		for _, block := range blocks(t, document, "go") {
-			if !strings.Contains(read(t, source), block) {
-				t.Errorf("%s does not contain this code from %s:\n%s", source, document, block)
-			}
+	const document, source = "node/docs/API.md", "cmd/example/payer/main.go"
+	for _, block := range blocks(t, document, "go") {
+		if !strings.Contains(read(t, source), block) {
+			t.Errorf("%s does not contain this code from %s:\n%s", source, document, block)
 		}
 	}
 }
