@@ -16,6 +16,7 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config"
@@ -297,6 +298,34 @@ func TestMistakeExit(t *testing.T) {
 	c.pays()
 	c.command(first, "message", "enable", "do")
 	c.await("the message do", func() (bool, error) { _, err := c.send(c.ann, mistake{"nothing"}); return true, err })
+}
+
+// Each retry of a keyed message is a new transaction, and here no call lasts long enough to see an election. Even so,
+// the nodes recognize the message that has crashed them, and its key ends up canceled.
+func TestMistakeExitWithIdempotencyKey(t *testing.T) {
+	c := newOopsCluster(t, 0, 0)
+	message, err := chain.EncodeMessage(newOops(""), mistake{"exit"})
+	c.ok(err)
+	var settlement client.Settlement
+	c.await("the settlement", func() (_ bool, err error) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		settlement, err = c.ann.SendOnce(ctx, "order-1", message)
+		return true, err
+	})
+	if !settlement.Canceled {
+		t.Errorf("the settlement is %+v", settlement)
+	}
+	c.allHave(c.pays())
+	// A node that is unsure what has crashed it refuses the message only after a second crash.
+	for _, n := range c.processors {
+		if deaths := c.logged("the worker died: ", n); deaths > 2 {
+			t.Errorf("the message has crashed %s %d times", n.ID, deaths)
+		}
+	}
+	if c.logged("the worker died: ", c.processors...) == 0 {
+		t.Error("the message has crashed no node")
+	}
 }
 
 // On every node, a goroutine panics after the handler that started it has returned. No transaction can be blamed, but
