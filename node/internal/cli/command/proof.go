@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/cli/flagset"
 	"github.com/baton-ha/baton/node/internal/cli/operator"
 	"github.com/baton-ha/baton/node/internal/cli/output"
@@ -26,10 +27,10 @@ func newProofVerifyCmd(p *Program) *cobra.Command {
 		Use:   "verify FILE|- [--genesis FILE | --config FILE | --processor-key HEX]",
 		Short: "Verify a state proof offline",
 		Long: "verify reads a proof from a file, or from stdin if FILE is -. To get a proof, run\n" +
-			"`baton query MAP KEY --proof`, or add proof=1 to a request for an account, a map entry or a state\n" +
-			"entry. verify checks that the key had the given value, or no value, after a block signed by the\n" +
-			"processor key. Check that the key in its output is the key that you asked for. It works offline,\n" +
-			"and trusts only the keys in the genesis file and the hash of block 0.\n\n" +
+			"`baton query MAP KEY --proof`, or add proof=1 to a request for an account, an idempotency key, a map\n" +
+			"entry or a state entry. verify checks that the key had the given value, or no value, after a block\n" +
+			"signed by the processor key. Check that the key in its output is the key that you asked for. It\n" +
+			"works offline, and trusts only the keys in the genesis file and the hash of block 0.\n\n" +
 			"A proof includes the key rotations that lead up to its signer. To detect that the signer has since\n" +
 			"been replaced, pass --keys.",
 		Args: flagset.WithUsage(cobra.ExactArgs(1)),
@@ -89,6 +90,8 @@ func readProofFile(cmd *cobra.Command, path string) ([]byte, error) {
 func formatProofResult(p *operator.ProofResult) string {
 	text := fmt.Sprintf("proven: after block %d (%s) of chain %s\n", p.Height, p.BlockHash, p.ChainID)
 	switch a, e := p.Account, p.Entry; {
+	case p.KeyLookup != nil:
+		return text + formatKeyLookup(p.KeyLookup)
 	case e != nil && p.Present:
 		return text + fmt.Sprintf("map %s had the key %s with the value %s\n", e.Map, e.Key, e.Value)
 	case e != nil:
@@ -101,6 +104,19 @@ func formatProofResult(p *operator.ProofResult) string {
 		return text + fmt.Sprintf("key %s had the value %s\n", p.Key, p.Value)
 	}
 	return text + fmt.Sprintf("key %s had no value\n", p.Key)
+}
+
+func formatKeyLookup(l *api.KeyLookup) string {
+	r := l.Record
+	if r == nil {
+		return fmt.Sprintf("account %s had not used the idempotency key %q\n", l.Account, l.IdempotencyKey)
+	}
+	verb := "used"
+	if r.Canceled {
+		verb = "canceled"
+	}
+	return fmt.Sprintf("account %s had %s the idempotency key %q with transaction %s in block %d\n", l.Account, verb,
+		l.IdempotencyKey, r.Hash, r.Height)
 }
 
 // unverifiedGenesisNote returns a warning if a signature was verified without knowing the hash of block 0, in which

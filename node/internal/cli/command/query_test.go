@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/apptest"
 	"github.com/baton-ha/baton/node/chain"
@@ -88,6 +89,44 @@ func verifyProofArgs(t *testing.T, proof []byte, processor, genesis string) []st
 		t.Fatal(err)
 	}
 	return []string{"proof", "verify", file, "--processor-key", processor, "--genesis-hash", genesis}
+}
+
+func TestProofVerifyKeyLookupVectors(t *testing.T) {
+	text, err := os.ReadFile("../../../client/testdata/vectors.json")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var vectors struct {
+		Trust      struct{ Processor, Genesis string }
+		KeyLookups []struct {
+			Name     string
+			Valid    bool
+			Account  block.Key
+			Key      string `json:"idempotency_key"`
+			Response api.KeyLookup
+		} `json:"key_lookups"`
+	}
+	clitest.ReadJSON(t, string(text), &vectors)
+	outputs := map[string]string{
+		"executed": "had used", "canceled": "had canceled", "unused": "had not used",
+		"used only by another account": "had not used",
+	}
+	for _, v := range vectors.KeyLookups {
+		t.Run(v.Name, func(t *testing.T) {
+			// Offline, the file itself says what was requested.
+			v.Response.Account, v.Response.IdempotencyKey = v.Account, v.Key
+			proof, err := json.Marshal(v.Response)
+			if err != nil {
+				t.Fatal(err)
+			}
+			args := verifyProofArgs(t, proof, vectors.Trust.Processor, vectors.Trust.Genesis)
+			if v.Valid {
+				clitest.MustContain(t, mustSucceed(t, args...), v.Account.String()+" "+outputs[v.Name], v.Key)
+			} else {
+				clitest.MustContain(t, mustFail(t, args...), "is not a valid proof")
+			}
+		})
+	}
 }
 
 func TestProofVerifyMapVectors(t *testing.T) {

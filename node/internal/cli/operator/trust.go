@@ -81,14 +81,22 @@ type ProofResult struct {
 	Account *api.Account `json:"account,omitempty"`
 	// Entry is set if the proof is for an entry of a map.
 	Entry *api.MapEntry `json:"entry,omitempty"`
+	// KeyLookup is set if the proof is for the record of an idempotency key.
+	KeyLookup *api.KeyLookup `json:"key_lookup,omitempty"`
 }
 
 // VerifyProof verifies the proof in an API response, and checks that the rest of the response agrees with it.
 // t.Signers must be set.
 func (t Trust) VerifyProof(data []byte, keys KeysFile) (*ProofResult, error) {
-	var kind struct{ Map string }
-	if json.Unmarshal(data, &kind) == nil && kind.Map != "" {
+	var kind struct {
+		Map            string
+		IdempotencyKey string `json:"idempotency_key"`
+	}
+	switch err := json.Unmarshal(data, &kind); {
+	case err == nil && kind.Map != "":
 		return t.verifyMapEntry(data, keys)
+	case err == nil && kind.IdempotencyKey != "":
+		return t.verifyKeyLookup(data, keys)
 	}
 	p, account, entry, err := api.ReadProof(data)
 	switch {
@@ -125,6 +133,23 @@ func (t Trust) verifyMapEntry(data []byte, keys KeysFile) (*ProofResult, error) 
 	}
 	e.Proof = nil
 	proven.Key, proven.Present, proven.Value, proven.Entry = nil, e.Present, api.Hex(e.Value), &e
+	return proven, nil
+}
+
+func (t Trust) verifyKeyLookup(data []byte, keys KeysFile) (*ProofResult, error) {
+	var l api.KeyLookup
+	if err := json.Unmarshal(data, &l); err != nil {
+		return nil, fmt.Errorf("read proof: %w: %w", api.ErrBadProof, err)
+	}
+	if err := client.CheckKeyLookup(&l); err != nil {
+		return nil, err
+	}
+	proven, err := t.verifyState(l.Proof, keys)
+	if err != nil {
+		return nil, err
+	}
+	l.Proof = nil
+	proven.KeyLookup = &l
 	return proven, nil
 }
 
