@@ -125,7 +125,8 @@ func newTxWithdrawCmd(p *command.Program) *cobra.Command {
 		Short: "Withdraw an amount to an external chain", Args: cobra.NoArgs,
 		Long: "Withdraw a bridged asset from the account of --key to an address on the external chain. If the\n" +
 			"receiver refuses the payment, the amount is refunded, minus the fee. With --wait, the command\n" +
-			"waits until the withdrawal has been paid or refunded.\n" +
+			"waits until the withdrawal has been paid or refunded. If you repeat it with --idempotency-key after\n" +
+			"the receipt has been pruned, it only reports that the withdrawal was made, and does not wait.\n" +
 			command.TxHelp,
 		Example: "  baton tx withdraw --api http://127.0.0.1:7002 --key me.json --bridge eth --to $ADDRESS " +
 			"--asset ETH --amount 5",

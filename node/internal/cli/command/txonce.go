@@ -166,7 +166,6 @@ func (f *TxFlags) sendOnceForReceipt(cmd *cobra.Command, message json.RawMessage
 	receipt, err := c.Receipt(ctx, record.Hash)
 	switch {
 	case client.IsCode(err, api.CodeNotFound):
-		cmd.PrintErrln("the nodes no longer have the receipt, so only the record of the idempotency key is shown")
 		if err = f.printRecord(cmd, record); err == nil {
 			err = errNotSent
 		}

@@ -1,17 +1,20 @@
 package command
 
 import (
+	"encoding/json"
 	"net/http"
 	"path/filepath"
 	"strings"
 	"testing"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/apptest"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/cli/clitest"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
 // The steps run in order, against a real node.
@@ -92,6 +95,43 @@ func TestUnsettledKeyExitsWithStatus3(t *testing.T) {
 		clitest.ReadJSON(t, stdout, &got)
 		if status != statusUnknownOutcome || got.Outcome != "unknown" || got.Error.Code != api.CodeBadToken {
 			t.Errorf("%s: got status %d, %s%s", command, status, stdout, stderr)
+		}
+	}
+}
+
+// A repeated withdrawal needs the original receipt for its ID. Once that is pruned, the command must still succeed.
+func TestRepeatedWithdrawal(t *testing.T) {
+	file, _ := newKeyFile(t)
+	original := api.Receipt{
+		Hash: block.Hash{7}, Height: 12, Events: `[{"type":"` + ledger.EventWithdrawal + `","fields":{"id":9}}]`,
+	}
+	node := &fakeNode{t: t, response: func(w http.ResponseWriter, tx *block.Tx) {
+		var payload struct{ Messages json.RawMessage }
+		clitest.ReadJSON(t, string(tx.Payload), &payload)
+		digest, err := chain.MessagesDigest(payload.Messages)
+		if err != nil {
+			t.Error(err)
+		}
+		record := &api.KeyRecord{Hash: original.Hash, Height: original.Height, Digest: digest}
+		clitest.Reply(t, w, http.StatusConflict, (&api.Error{Code: api.CodeKeyUsed, Record: record}).Body())
+	}}
+	for pruned, want := range map[bool]string{
+		false: "withdrawal 9 of bridge eth is open", true: "final: transaction " + original.Hash.String(),
+	} {
+		url := clitest.Serve(t, func(w http.ResponseWriter, r *http.Request) {
+			switch {
+			case r.URL.Path != "/v1/transactions/"+original.Hash.String():
+				node.serve(w, r)
+			case pruned:
+				clitest.Reply(t, w, http.StatusNotFound, (&api.Error{Code: api.CodeNotFound}).Body())
+			default:
+				clitest.Reply(t, w, http.StatusOK, original)
+			}
+		})
+		status, stdout, stderr := clitest.Run(t, batonProgram(), "tx", "withdraw", "--api", url, "--key", file,
+			"--bridge", "eth", "--asset", "ETH", "--amount", "5", "--to", "0x"+receiver[:40], "--idempotency-key", "k")
+		if status != 0 || !strings.Contains(stdout, want) {
+			t.Errorf("pruned = %t: got status %d, %s%s", pruned, status, stdout, stderr)
 		}
 	}
 }
