@@ -18,7 +18,7 @@ func TestSenders_Mutation(t *testing.T) {
 		{"T7-gone", `I16: payment \w+ was executed, but its order was signed again`},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
-			wantViolation(t, runSenders, rule.name, rule.broken)
+			wantViolation(t, runSenders, 2, rule.name, rule.broken) // even seeds prune receipts
 		})
 	}
 }
@@ -34,17 +34,19 @@ func TestSendersThroughRecoveries_Mutation(t *testing.T) {
 		{"T8-canceled", `I16: order \d+ got an unfounded error: the idempotency key was used for different messages`},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
-			wantViolation(t, runRecoveries, rule.name, rule.broken)
+			// Multiples of 3 have no rollback, whose import would refuse the blocks before the services see them.
+			wantViolation(t, runRecoveries, 3, rule.name, rule.broken)
 		})
 	}
 }
 
-// wantViolation runs a scenario with a rule disabled, until a seed reports a problem that matches pattern.
-func wantViolation(t *testing.T, scenario senderScenario, rule, pattern string) {
+// wantViolation runs a scenario with a rule disabled, until a seed reports a problem that matches pattern. The seeds
+// are the multiples of step.
+func wantViolation(t *testing.T, scenario senderScenario, step uint64, rule, pattern string) {
 	t.Helper()
-	const lastSeed = 20
+	const runs = 10
 	broken := regexp.MustCompile(pattern)
-	for seed := uint64(2); seed <= lastSeed; seed += 2 { // in TestSenders, even seeds prune receipts
+	for seed := step; seed <= runs*step; seed += step {
 		if problems, _ := scenario(t, seed, rule); broken.MatchString(problems) {
 			return
 		}

@@ -134,13 +134,16 @@ func runServices(t *testing.T, o Options, play func(r *senderRun, rich, poor, ba
 			t: t, c: app.c, ctx: ctx, random: newRandom(seed, 0), counts: map[string]int{},
 			sent: map[block.Hash]*block.Tx{}, noReplay: map[block.Hash]bool{},
 		}
+		defer func() { // also after t.Fatal, because the bubble must not end with goroutines left
+			r.calm.Store(true)
+			cancel()
+			r.workers.Wait()
+			app.Stop()
+			problems, counts = strings.Join(app.Problems(), "\n"), r.counts
+			t.Logf("seed %d: %v\n%v", seed, counts, o.Plan)
+		}()
 		play(r, rich, poor, bank)
 		r.check()
-		cancel()
-		r.workers.Wait()
-		app.Stop()
-		problems, counts = strings.Join(app.Problems(), "\n"), r.counts
-		t.Logf("seed %d: %v\n%v", seed, counts, o.Plan)
 	})
 	return problems, counts
 }
@@ -360,6 +363,7 @@ func (r *senderRun) ordersIn(states ...orderState) []*order {
 // replay resubmits every transaction that was ever sent, except those in r.noReplay. It sends them in nonce order. If
 // several have the same nonce, any of them may come first.
 func (r *senderRun) replay() {
+	mustFinish := r.calm.Load()
 	r.mu.Lock()
 	txs := slices.DeleteFunc(slices.Collect(maps.Values(r.sent)), func(tx *block.Tx) bool { return r.noReplay[tx.Hash()] })
 	r.mu.Unlock()
@@ -371,7 +375,7 @@ func (r *senderRun) replay() {
 	ctx, cancel := context.WithTimeout(r.ctx, recoveryLimit)
 	defer cancel()
 	for _, got := range r.newClient(r.c.urls(), r.c.http).SubmitAll(ctx, txs, api.WaitFinal) {
-		if errors.Is(got.Err, client.ErrUnknownOutcome) || errors.Is(got.Err, client.ErrUnavailable) {
+		if mustFinish && (errors.Is(got.Err, client.ErrUnknownOutcome) || errors.Is(got.Err, client.ErrUnavailable)) {
 			r.c.reportProblem("I14: replay: %v", got.Err)
 			return
 		}

@@ -100,7 +100,7 @@ func runRecoveries(t *testing.T, seed uint64, breaks ...string) (problems string
 		rich, poor, bank := r.newTwins(richKey), r.newTwins(poorKey), r.newService(bankKey, true)
 		r.startOrders(rich, poor, bank)
 		disasters := []func(*testCluster) block.Height{r.keepCutOffLeader, r.keepStaleFollower, r.rollBack}
-		for i := range uint64(len(disasters)) {
+		for i := range uint64(2) { // consecutive seeds cover every kind of disaster
 			p.await("all machines vote", p.allHealthyVoters)
 			<-time.After(time.Second + r.upTo(2*time.Second))
 			firstLost := disasters[(seed+i)%uint64(len(disasters))](p)
