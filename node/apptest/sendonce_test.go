@@ -18,12 +18,10 @@ import (
 	"github.com/baton-ha/baton/node/client"
 )
 
-// withAnn runs a test in virtual time, on three nodes where Ann has a balance of 1000.
-func withAnn(t *testing.T, test func(t *testing.T, c *Cluster)) {
+// newFundedCluster returns three nodes on which Ann has a balance of 1000. Call it in a synctest bubble.
+func newFundedCluster(t *testing.T) *Cluster {
 	t.Helper()
-	synctest.Test(t, func(t *testing.T) {
-		test(t, NewCluster(t, 3, chain.Ledger{}, Options{Virtual: true, Balances: Balances{"ann": {"native": 1000}}}))
-	})
+	return NewCluster(t, 3, chain.Ledger{}, Options{Virtual: true, Balances: Balances{"ann": {"native": 1000}}})
 }
 
 func bobTransfer(amount int) json.RawMessage {
@@ -44,7 +42,8 @@ func readAccount(t *testing.T, c *Cluster, name string) client.Account {
 // either, which takes 2 s.
 func TestSendOnceUsesOneNoncePerKey(t *testing.T) {
 	const cancel = 0 // as an amount
-	withAnn(t, func(t *testing.T, c *Cluster) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newFundedCluster(t)
 		for _, step := range []struct {
 			name, prefix            string
 			orders, amount, senders int
@@ -108,7 +107,8 @@ func describeSettlement(s client.Settlement, err error) string {
 
 // A client without a sender signs its own transactions. Every node must give it the same responses.
 func TestKeyUsedOnEveryNode(t *testing.T) {
-	withAnn(t, func(t *testing.T, c *Cluster) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newFundedCluster(t)
 		id, err := c.Client().Chain(t.Context())
 		if err != nil {
 			t.Fatal(err)
@@ -164,7 +164,8 @@ func TestKeyUsedOnEveryNode(t *testing.T) {
 
 // The lookups return the record in a settlement, even for keys that have a special meaning in a URL.
 func TestKeyRecordLookup(t *testing.T) {
-	withAnn(t, func(t *testing.T, c *Cluster) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newFundedCluster(t)
 		ann := Account("ann")
 		c.Send("ann", bobTransfer(1)) // a proof needs a signed block
 		wantRecord := func(key string, want *client.KeyRecord) {

@@ -35,6 +35,8 @@ func (tx ledgerTx) isNoop() bool { return tx.Messages[0].Type == "noop" }
 // fakeLedger is an HTTP transport that simulates a cluster with a single account. Each request takes one round trip in
 // virtual time.
 type fakeLedger struct {
+	t *testing.T
+
 	mu       sync.Mutex
 	balance  int
 	fee      int
@@ -58,7 +60,7 @@ const (
 func newLedger(t *testing.T, balance int) *fakeLedger {
 	t.Helper()
 	t.Cleanup(func() { <-time.After(time.Minute) }) // let abandoned requests finish
-	return &fakeLedger{balance: balance}
+	return &fakeLedger{t: t, balance: balance}
 }
 
 var ledgerChain = client.Chain{ID: "test", Genesis: block.Hash{1}}

@@ -134,14 +134,14 @@ func TestLoneRejectionCostsNothing(t *testing.T) {
 
 // The first attempt gets no response, so a copy of the rejected transaction may exist elsewhere.
 func TestRejectionIsFinal(t *testing.T) {
-	onLedger(t, "the no-op wins", func(t *testing.T, l *fakeLedger) {
+	onLedger(t, "the no-op wins", func(l *fakeLedger) {
 		l.dropRequests = 1
-		_, err := l.newSender(t).Transfer(t.Context(), pay(overdraft))
-		wantRejected(t, err, api.CodeRejected)
+		_, err := l.newSender(l.t).Transfer(l.t.Context(), pay(overdraft))
+		wantRejected(l.t, err, api.CodeRejected)
 		l.fundAndReplay()
-		l.want(t, 0, 1)
+		l.want(l.t, 0, 1)
 	})
-	onLedger(t, "the original wins", func(t *testing.T, l *fakeLedger) {
+	onLedger(t, "the original wins", func(l *fakeLedger) {
 		l.dropRequests = 1
 		l.override = func(tx ledgerTx) *api.Error {
 			if tx.isNoop() { // the account is funded and a delayed copy arrives just before the no-op
@@ -150,25 +150,25 @@ func TestRejectionIsFinal(t *testing.T) {
 			}
 			return nil
 		}
-		receipt, err := l.newSender(t).Transfer(t.Context(), pay(overdraft))
+		receipt, err := l.newSender(l.t).Transfer(l.t.Context(), pay(overdraft))
 		if err != nil || receipt.Hash != l.received[0].raw.Hash() {
-			t.Errorf("got %+v, %v, want the receipt of the payment", receipt, err)
+			l.t.Errorf("got %+v, %v, want the receipt of the payment", receipt, err)
 		}
-		l.want(t, 1, 0)
+		l.want(l.t, 1, 0)
 	})
-	onLedger(t, "the no-op is refused", func(t *testing.T, l *fakeLedger) {
+	onLedger(t, "the no-op is refused", func(l *fakeLedger) {
 		l.dropRequests = 1
 		l.fee = 1001
-		_, err := l.newSender(t).Transfer(t.Context(), pay(overdraft))
-		if unknown := wantUnknown(t, err); !client.IsCode(unknown.Reason, api.CodeRejected) {
-			t.Errorf("the reason is %v", unknown.Reason)
+		_, err := l.newSender(l.t).Transfer(l.t.Context(), pay(overdraft))
+		if unknown := wantUnknown(l.t, err); !client.IsCode(unknown.Reason, api.CodeRejected) {
+			l.t.Errorf("the reason is %v", unknown.Reason)
 		}
 	})
-	onLedger(t, "the no-op cannot be signed", func(t *testing.T, l *fakeLedger) {
+	onLedger(t, "the no-op cannot be signed", func(l *fakeLedger) {
 		l.dropRequests = 1
-		_, err := l.newClient(t).NewSender(unpluggedAfter(1)).Transfer(t.Context(), pay(overdraft))
-		if unknown := wantUnknown(t, err); !errors.Is(unknown.Reason, errDevice) {
-			t.Errorf("got %v, want the device's error", err)
+		_, err := l.newClient(l.t).NewSender(unpluggedAfter(1)).Transfer(l.t.Context(), pay(overdraft))
+		if unknown := wantUnknown(l.t, err); !errors.Is(unknown.Reason, errDevice) {
+			l.t.Errorf("got %v, want the device's error", err)
 		}
 	})
 }

@@ -24,50 +24,50 @@ func payMessage(amount int) json.RawMessage {
 }
 
 // onLedger runs a subtest in virtual time, on a ledger with a balance of 1000.
-func onLedger(t *testing.T, name string, test func(t *testing.T, l *fakeLedger)) {
+func onLedger(t *testing.T, name string, test func(l *fakeLedger)) {
 	t.Helper()
 	t.Run(name, func(t *testing.T) {
-		synctest.Test(t, func(t *testing.T) { test(t, newLedger(t, 1000)) })
+		synctest.Test(t, func(t *testing.T) { test(newLedger(t, 1000)) })
 	})
 }
 
 // wantSettled checks that a call for orderKey has returned the ledger's record, and whether the key is canceled.
-func (l *fakeLedger) wantSettled(t *testing.T, got client.Settlement, err error, canceled bool) {
-	t.Helper()
+func (l *fakeLedger) wantSettled(got client.Settlement, err error, canceled bool) {
+	l.t.Helper()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if want := l.record(orderKey); err != nil || want == nil || got.KeyRecord != *want || got.Canceled != canceled {
-		t.Fatalf("got %+v, %v, want the record %+v with canceled = %t", got, err, want, canceled)
+		l.t.Fatalf("got %+v, %v, want the record %+v with canceled = %t", got, err, want, canceled)
 	}
 }
 
 func TestSettledKeyKeepsItsOutcome(t *testing.T) {
-	onLedger(t, "paid", func(t *testing.T, l *fakeLedger) {
+	onLedger(t, "paid", func(l *fakeLedger) {
 		respelled := []byte(`{ "amount": "\u0035", "type": "transfer" }`)
 		for _, message := range []json.RawMessage{payMessage(5), payMessage(5), respelled} {
-			got, err := l.newSender(t).SendOnce(t.Context(), orderKey, message)
-			l.wantSettled(t, got, err, false)
+			got, err := l.newSender(l.t).SendOnce(l.t.Context(), orderKey, message)
+			l.wantSettled(got, err, false)
 		}
-		got, err := l.newSender(t).Cancel(t.Context(), orderKey)
-		l.wantSettled(t, got, err, false)
+		got, err := l.newSender(l.t).Cancel(l.t.Context(), orderKey)
+		l.wantSettled(got, err, false)
 		for _, other := range []json.RawMessage{payMessage(6), []byte("{")} {
-			conflict, err := l.newSender(t).SendOnce(t.Context(), orderKey, other)
+			conflict, err := l.newSender(l.t).SendOnce(l.t.Context(), orderKey, other)
 			if !errors.Is(err, client.ErrKeyConflict) || errors.Is(err, client.ErrUnknownOutcome) || conflict != got {
-				t.Errorf("%s: got %+v, %v, want a conflict with the payment", other, conflict, err)
+				l.t.Errorf("%s: got %+v, %v, want a conflict with the payment", other, conflict, err)
 			}
 		}
-		l.want(t, 1, 0)
+		l.want(l.t, 1, 0)
 	})
-	onLedger(t, "canceled", func(t *testing.T, l *fakeLedger) {
+	onLedger(t, "canceled", func(l *fakeLedger) {
 		for range 2 {
-			got, err := l.newSender(t).Cancel(t.Context(), orderKey)
-			l.wantSettled(t, got, err, true)
+			got, err := l.newSender(l.t).Cancel(l.t.Context(), orderKey)
+			l.wantSettled(got, err, true)
 		}
-		got, err := l.newSender(t).SendOnce(t.Context(), orderKey, payMessage(5))
-		if l.wantSettled(t, got, err, true); got.Reason != nil {
-			t.Errorf("the reason is %v, but this call has not canceled the key", got.Reason)
+		got, err := l.newSender(l.t).SendOnce(l.t.Context(), orderKey, payMessage(5))
+		if l.wantSettled(got, err, true); got.Reason != nil {
+			l.t.Errorf("the reason is %v, but this call has not canceled the key", got.Reason)
 		}
-		l.want(t, 0, 1)
+		l.want(l.t, 0, 1)
 	})
 }
 
@@ -87,38 +87,38 @@ func TestRejectionCancelsTheKey(t *testing.T) {
 		apierror.Malformed("unknown type"),
 		{Status: http.StatusRequestEntityTooLarge, Code: api.CodeTooLarge},
 	} {
-		onLedger(t, string(rejection.Code), func(t *testing.T, l *fakeLedger) {
+		onLedger(t, string(rejection.Code), func(l *fakeLedger) {
 			l.refusePayments(rejection)
-			got, err := l.newSender(t).SendOnce(t.Context(), orderKey, payMessage(5))
-			if l.wantSettled(t, got, err, true); !client.IsCode(got.Reason, rejection.Code) {
-				t.Errorf("the reason is %v", got.Reason)
+			got, err := l.newSender(l.t).SendOnce(l.t.Context(), orderKey, payMessage(5))
+			if l.wantSettled(got, err, true); !client.IsCode(got.Reason, rejection.Code) {
+				l.t.Errorf("the reason is %v", got.Reason)
 			}
 			l.fundAndReplay()
-			l.want(t, 0, 1)
+			l.want(l.t, 0, 1)
 		})
 	}
 	for name, messages := range map[string][]json.RawMessage{
 		"no messages": nil, "not JSON": {[]byte("{")}, "oversized": {oversizedMessage()},
 	} {
-		onLedger(t, name, func(t *testing.T, l *fakeLedger) {
-			got, err := l.newSender(t).SendOnce(t.Context(), orderKey, messages...)
-			if l.wantSettled(t, got, err, true); !errors.Is(got.Reason, client.ErrBadMessage) || len(l.received) != 1 {
-				t.Errorf("the reason is %v, and %d transactions were sent", got.Reason, len(l.received))
+		onLedger(t, name, func(l *fakeLedger) {
+			got, err := l.newSender(l.t).SendOnce(l.t.Context(), orderKey, messages...)
+			if l.wantSettled(got, err, true); !errors.Is(got.Reason, client.ErrBadMessage) || len(l.received) != 1 {
+				l.t.Errorf("the reason is %v, and %d transactions were sent", got.Reason, len(l.received))
 			}
 		})
 	}
-	onLedger(t, "expired", func(t *testing.T, l *fakeLedger) {
-		s := l.newSender(t).WithMaxHeight(1)
-		if _, err := s.Transfer(t.Context(), pay(1)); err != nil {
-			t.Fatal(err)
+	onLedger(t, "expired", func(l *fakeLedger) {
+		s := l.newSender(l.t).WithMaxHeight(1)
+		if _, err := s.Transfer(l.t.Context(), pay(1)); err != nil {
+			l.t.Fatal(err)
 		}
-		got, err := s.SendOnce(t.Context(), orderKey, payMessage(5))
-		l.wantSettled(t, got, err, true)
-		if got, err := s.Cancel(t.Context(), "another order"); err != nil || !got.Canceled {
-			t.Errorf("Cancel after max_height: got %+v, %v", got, err)
+		got, err := s.SendOnce(l.t.Context(), orderKey, payMessage(5))
+		l.wantSettled(got, err, true)
+		if got, err := s.Cancel(l.t.Context(), "another order"); err != nil || !got.Canceled {
+			l.t.Errorf("Cancel after max_height: got %+v, %v", got, err)
 		}
 	})
-	onLedger(t, "a delayed copy wins", func(t *testing.T, l *fakeLedger) {
+	onLedger(t, "a delayed copy wins", func(l *fakeLedger) {
 		l.override = func(tx ledgerTx) *api.Error {
 			if tx.isNoop() { // the account is funded and the copy arrives just before the cancellation
 				l.balance = overdraft
@@ -126,23 +126,24 @@ func TestRejectionCancelsTheKey(t *testing.T) {
 			}
 			return nil
 		}
-		got, err := l.newSender(t).SendOnce(t.Context(), orderKey, payMessage(overdraft))
-		if l.wantSettled(t, got, err, false); got.Reason != nil {
-			t.Errorf("the payment was made, but the reason is %v", got.Reason)
+		got, err := l.newSender(l.t).SendOnce(l.t.Context(), orderKey, payMessage(overdraft))
+		if l.wantSettled(got, err, false); got.Reason != nil {
+			l.t.Errorf("the payment was made, but the reason is %v", got.Reason)
 		}
-		l.want(t, 1, 0)
+		l.want(l.t, 1, 0)
 	})
 }
 
 // A cancellation is permanent, so these failures must leave the key unused, and a later call must pay.
 func TestOtherFailuresLeaveTheKeyOpen(t *testing.T) {
-	wantOpen := func(t *testing.T, l *fakeLedger, err error) (reason error) {
+	wantOpen := func(l *fakeLedger, err error) (reason error) {
+		t := l.t
 		t.Helper()
 		reason = wantUnknown(t, err).Reason
 		l.want(t, 0, 0)
 		l.set(func() { l.override, l.fee, l.dropRequests = nil, 0, 0 })
 		got, err := l.newSender(t).SendOnce(t.Context(), orderKey, payMessage(5))
-		l.wantSettled(t, got, err, false)
+		l.wantSettled(got, err, false)
 		return reason
 	}
 	for _, refusal := range []*api.Error{
@@ -153,36 +154,36 @@ func TestOtherFailuresLeaveTheKeyOpen(t *testing.T) {
 		{Status: http.StatusConflict, Code: api.CodeBadNonce}, // without expected_nonce
 		{Status: http.StatusConflict, Code: api.CodeKeyUsed},  // without a record
 	} {
-		onLedger(t, string(refusal.Code), func(t *testing.T, l *fakeLedger) {
+		onLedger(t, string(refusal.Code), func(l *fakeLedger) {
 			l.refusePayments(refusal)
-			_, err := l.newSender(t).SendOnce(t.Context(), orderKey, payMessage(5))
-			if reason := wantOpen(t, l, err); !client.IsCode(reason, refusal.Code) {
-				t.Errorf("the reason is %v", reason)
+			_, err := l.newSender(l.t).SendOnce(l.t.Context(), orderKey, payMessage(5))
+			if reason := wantOpen(l, err); !client.IsCode(reason, refusal.Code) {
+				l.t.Errorf("the reason is %v", reason)
 			}
 		})
 	}
-	onLedger(t, "unpaid fee", func(t *testing.T, l *fakeLedger) {
+	onLedger(t, "unpaid fee", func(l *fakeLedger) {
 		l.fee = 1001
-		_, err := l.newSender(t).SendOnce(t.Context(), orderKey, payMessage(5))
-		if reason := wantOpen(t, l, err); !strings.Contains(reason.Error(), "could not be canceled") {
-			t.Errorf("the reason is %v", reason)
+		_, err := l.newSender(l.t).SendOnce(l.t.Context(), orderKey, payMessage(5))
+		if reason := wantOpen(l, err); !strings.Contains(reason.Error(), "could not be canceled") {
+			l.t.Errorf("the reason is %v", reason)
 		}
 	})
 	for signatures := range 2 { // the device fails on the payment, or on its cancellation
-		onLedger(t, "unplugged device", func(t *testing.T, l *fakeLedger) {
-			s := l.newClient(t).NewSender(unpluggedAfter(signatures))
-			_, err := s.SendOnce(t.Context(), orderKey, payMessage(overdraft))
-			if reason := wantOpen(t, l, err); !errors.Is(reason, errDevice) {
-				t.Errorf("the reason is %v", reason)
+		onLedger(t, "unplugged device", func(l *fakeLedger) {
+			s := l.newClient(l.t).NewSender(unpluggedAfter(signatures))
+			_, err := s.SendOnce(l.t.Context(), orderKey, payMessage(overdraft))
+			if reason := wantOpen(l, err); !errors.Is(reason, errDevice) {
+				l.t.Errorf("the reason is %v", reason)
 			}
 		})
 	}
 	for _, timeout := range []time.Duration{0, time.Second} { // before and after the call has signed
-		onLedger(t, "timeout", func(t *testing.T, l *fakeLedger) {
+		onLedger(t, "timeout", func(l *fakeLedger) {
 			l.dropRequests = forever
-			_, err := l.newSender(t).SendOnce(within(t, timeout), orderKey, payMessage(5))
-			if _ = wantOpen(t, l, err); !errors.Is(err, context.DeadlineExceeded) {
-				t.Errorf("got %v, want the context's error", err)
+			_, err := l.newSender(l.t).SendOnce(within(l.t, timeout), orderKey, payMessage(5))
+			if _ = wantOpen(l, err); !errors.Is(err, context.DeadlineExceeded) {
+				l.t.Errorf("got %v, want the context's error", err)
 			}
 		})
 	}
@@ -193,7 +194,7 @@ func TestKeyOutlivesItsReceipt(t *testing.T) {
 	for _, response := range []*api.Error{
 		apierror.ReceiptGone(), {Status: http.StatusGatewayTimeout, Code: api.CodeUnknownOutcome},
 	} {
-		onLedger(t, string(response.Code), func(t *testing.T, l *fakeLedger) {
+		onLedger(t, string(response.Code), func(l *fakeLedger) {
 			l.dropResponses = 1
 			l.override = func(tx ledgerTx) *api.Error {
 				if tx.Nonce < uint64(len(l.executed)) {
@@ -201,9 +202,9 @@ func TestKeyOutlivesItsReceipt(t *testing.T) {
 				}
 				return nil
 			}
-			got, err := l.newSender(t).SendOnce(within(t, time.Hour), orderKey, payMessage(5))
-			l.wantSettled(t, got, err, false)
-			l.want(t, 1, 0)
+			got, err := l.newSender(l.t).SendOnce(within(l.t, time.Hour), orderKey, payMessage(5))
+			l.wantSettled(got, err, false)
+			l.want(l.t, 1, 0)
 		})
 	}
 }
@@ -227,7 +228,7 @@ func TestLostBlocksDoNotPayTwice(t *testing.T) {
 		l.executed, l.received = nil, l.received[1:]
 		l.fundAndReplay()
 		got, err := l.newSender(t).SendOnce(t.Context(), orderKey, payMessage(5))
-		l.wantSettled(t, got, err, false)
+		l.wantSettled(got, err, false)
 		l.want(t, 1, 0)
 	})
 }
