@@ -386,7 +386,10 @@ test('three services pay each order exactly once', async (t) => {
   assert.deepEqual((await eavesdropper.replay(replayed)).filter(({ error }) => error), []);
   await awaitEarlierCalls();
   const lastUndoneOrder = placed;
+  const restartGoServices = await killServices(services.slice(0, 2)); // or they would usually cancel every key first
   await db.run(`UPDATE orders SET state = 'canceling' WHERE id > ${lastKeptOrder} AND id % 2 = 0`);
+  await openAtMost(0);
+  restartGoServices();
   await repeatOrders(rollbackReport);
   eavesdropper.listening = true;
   await eavesdropper.replay();
