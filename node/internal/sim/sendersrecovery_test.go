@@ -98,6 +98,8 @@ func runRecoveries(t *testing.T, seed uint64, breaks ...string) (problems string
 		r.losesBlocks = true
 		p := &testCluster{cluster: r.c, t: r.t}
 		rich, poor, bank := r.newTwins(richKey), r.newTwins(poorKey), r.newService(bankKey, true)
+		r.fund(bank, rich[0], 1) // so that there is a block to recover
+		p.await("all machines have the block", p.settled())
 		r.startOrders(rich, poor, bank)
 		disasters := []func(*testCluster) block.Height{r.keepCutOffLeader, r.keepStaleFollower, r.rollBack}
 		for i := range uint64(2) { // consecutive seeds cover every kind of disaster
