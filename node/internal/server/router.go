@@ -83,6 +83,9 @@ func newRouter(log zerolog.Logger, m *metrics, writeTimeout time.Duration, route
 					return methodNotAllowed(r.Method, allow)
 				}
 				if err := found.checkQuery(r); err != nil {
+					if found.path == pathTransactions && method == http.MethodPost {
+						return requestFault(err)
+					}
 					return err
 				}
 				if found.pool != nil {

@@ -227,6 +227,48 @@ func TestSlowBody(t *testing.T) {
 	wantClosed(t, conn)
 }
 
+// A client cancels an idempotency key if its transaction is malformed, so a damaged request must get another response.
+func TestDamagedRequestIsNotARejection(t *testing.T) {
+	b := newBackend(0)
+	b.submit = func(context.Context, *block.Tx) (api.Receipt, error) {
+		return api.Receipt{}, apierror.Malformed("unknown message type")
+	}
+	base := serve(t, b, nil)
+	body := requestOf(t, block.SignTx(userKey, []byte("{}")))
+
+	conn := dial(t, base)
+	writeRaw(t, conn, "POST /v1/transactions HTTP/1.1\r\nHost: localhost\r\nContent-Length: 100\r\n\r\n{")
+	if err := conn.(*net.TCPConn).CloseWrite(); err != nil {
+		t.Fatal(err)
+	}
+	resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	wantError(t, "half-closed connection", read(t, resp), 408, "slow_request")
+
+	for _, test := range []struct {
+		name, query, body string
+		retryable         bool
+	}{
+		{"intact request", "", body, false},
+		{"empty body", "", "", true},
+		{"truncated body", "", body[:len(body)-10], true},
+		{"truncated batch", "", "[" + body, true},
+		{"unknown parameter", "?via=proxy", body, true},
+		{"invalid wait", "?wait=1", body, true},
+		{"invalid dry_run", "?dry_run=2", body, true},
+	} {
+		a := do(t, "POST", base+"/v1/transactions"+test.query, test.body)
+		if got := wantError(t, test.name, a, 400, "malformed"); got.Retryable != test.retryable {
+			t.Errorf("%s: got %s, want retryable = %t", test.name, a.body, test.retryable)
+		}
+	}
+	if a := do(t, "POST", base+"/v1/transactions", `[{}]`); !strings.Contains(a.body, `"retryable":true`) {
+		t.Errorf("damaged element of a batch: got %s", a.body)
+	}
+}
+
 func TestSubmitOverloaded(t *testing.T) {
 	b := newBackend(0)
 	entered, leave := b.gate()
