@@ -6,6 +6,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -92,6 +93,10 @@ func (l *fakeLedger) RoundTrip(r *http.Request) (*http.Response, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	w := httptest.NewRecorder()
+	if _, key, ok := strings.Cut(r.URL.Path, "/idempotency-keys/"); ok {
+		respond(w, http.StatusOK, api.KeyLookup{Record: l.record(key)})
+		return w.Result(), nil
+	}
 	if r.Method == http.MethodGet {
 		respond(w, http.StatusOK, api.Account{Nonce: uint64(len(l.executed))})
 		return w.Result(), nil

@@ -58,6 +58,21 @@ func TestSettledKeyKeepsItsOutcome(t *testing.T) {
 		}
 		l.want(l.t, 1, 0)
 	})
+	onLedger(t, "signing key removed", func(l *fakeLedger) {
+		s := l.newSender(l.t)
+		got, err := s.SendOnce(l.t.Context(), orderKey, payMessage(5))
+		l.wantSettled(got, err, false)
+		l.override = func(ledgerTx) *api.Error {
+			return &api.Error{Status: http.StatusUnauthorized, Code: api.CodeBadSignature}
+		}
+		got, err = s.SendOnce(l.t.Context(), orderKey, payMessage(5))
+		l.wantSettled(got, err, false)
+		got, err = s.Cancel(l.t.Context(), orderKey)
+		l.wantSettled(got, err, false)
+		if _, err := s.SendOnce(l.t.Context(), orderKey, payMessage(6)); !errors.Is(err, client.ErrKeyConflict) {
+			l.t.Errorf("got %v, want a conflict", err)
+		}
+	})
 	onLedger(t, "canceled", func(l *fakeLedger) {
 		for range 2 {
 			got, err := l.newSender(l.t).Cancel(l.t.Context(), orderKey)
@@ -85,7 +100,6 @@ func TestRejectionCancelsTheKey(t *testing.T) {
 	for _, rejection := range []*api.Error{
 		apierror.Rejected("insufficient funds"),
 		apierror.Malformed("unknown type"),
-		{Status: http.StatusRequestEntityTooLarge, Code: api.CodeTooLarge},
 	} {
 		onLedger(t, string(rejection.Code), func(l *fakeLedger) {
 			l.refusePayments(rejection)
@@ -98,7 +112,7 @@ func TestRejectionCancelsTheKey(t *testing.T) {
 		})
 	}
 	for name, messages := range map[string][]json.RawMessage{
-		"no messages": nil, "not JSON": {[]byte("{")}, "oversized": {oversizedMessage()},
+		"not JSON": {[]byte("{")}, "oversized": {oversizedMessage()},
 	} {
 		onLedger(t, name, func(l *fakeLedger) {
 			got, err := l.newSender(l.t).SendOnce(l.t.Context(), orderKey, messages...)
@@ -148,6 +162,8 @@ func TestOtherFailuresLeaveTheKeyOpen(t *testing.T) {
 	}
 	for _, refusal := range []*api.Error{
 		{Status: http.StatusUnprocessableEntity, Code: api.CodeRejected, Retryable: true},
+		{Status: http.StatusBadRequest, Code: api.CodeMalformed, Retryable: true}, // a damaged request
+		{Status: http.StatusRequestEntityTooLarge, Code: api.CodeTooLarge},
 		{Status: http.StatusUnauthorized, Code: api.CodeBadSignature},
 		{Status: http.StatusBadRequest, Code: api.CodeWrongChain},
 		{Status: http.StatusUnauthorized, Code: api.CodeBadToken},
@@ -162,6 +178,12 @@ func TestOtherFailuresLeaveTheKeyOpen(t *testing.T) {
 			}
 		})
 	}
+	onLedger(t, "no messages", func(l *fakeLedger) {
+		if _, err := l.newSender(l.t).SendOnce(l.t.Context(), orderKey); !errors.Is(err, client.ErrBadMessage) {
+			l.t.Errorf("got %v, want ErrBadMessage", err)
+		}
+		l.want(l.t, 0, 0)
+	})
 	onLedger(t, "unpaid fee", func(l *fakeLedger) {
 		l.fee = 1001
 		_, err := l.newSender(l.t).SendOnce(l.t.Context(), orderKey, payMessage(5))
