@@ -13,10 +13,11 @@ import {
   UnavailableError,
   UnknownOutcomeError,
   check,
+  hasCode,
   messageOf,
 } from './errors.js';
 import { Call, type Content, Flight, noopMessages, wrapError } from './flight.js';
-import { childSignal, pause } from './http.js';
+import { childSignal, pause, withTimeout } from './http.js';
 import { checkKey, messagesDigest } from './idempotency.js';
 import { RawJSON, stringify } from './json.js';
 import { KeyedFlight, type Settlement } from './keyedflight.js';
@@ -50,15 +51,24 @@ class UnsendableError extends RejectedError {
   }
 }
 
+/** Throws a TypeError if the arguments have the wrong shape, which is a bug in the calling program. */
+function checkArguments(messages: object[], maxHeight: Draft['max_height']): void {
+  if (!Array.isArray(messages) || messages.length === 0)
+    throw new TypeError('a transaction needs a message, in an array');
+  for (const [i, m] of messages.entries())
+    if (typeof m !== 'object' || m === null || Array.isArray(m)) throw new TypeError(`message ${i} is not an object`);
+  const isInteger = typeof maxHeight === 'bigint' || Number.isSafeInteger(maxHeight);
+  if (maxHeight && !(isInteger && maxHeight > 0 && maxHeight < 2 ** 64))
+    throw new TypeError(`maxHeight ${maxHeight} (a ${typeof maxHeight}) is not an unsigned 64-bit integer`);
+}
+
 /**
  * Encodes a call's arguments, so that the caller may change the objects while the call waits. Any failure is a
  * rejection, because a retry would fail in the same way.
  */
 function contentOf(messages: object[], maxHeight: Draft['max_height']): Content {
   try {
-    check(messages.length > 0, 'a transaction needs a message');
-    if (maxHeight && !(/^\d+$/.test(stringify(maxHeight)) && maxHeight < 2 ** 64))
-      throw new Error(`maxHeight ${stringify(maxHeight)} is not an unsigned 64-bit integer`);
+    checkArguments(messages, maxHeight);
     const encoded = Array.from(messages, (m) => new RawJSON(stringify(m)));
     for (const [i, { text }] of encoded.entries()) check(text.startsWith('{'), `message ${i} is not an object`);
     return { messages: encoded, max_height: maxHeight };
@@ -123,6 +133,7 @@ export class SendQueue {
 
   async sendOnce(key: string, messages: object[], { maxHeight, signal }: SendOptions): Promise<Settlement> {
     checkKey(key);
+    checkArguments(messages, maxHeight); // a bug in the caller must not cancel its orders
     const deadline = this.#deadline();
     let digest: string | undefined;
     let settlement: Settlement;
@@ -151,8 +162,16 @@ export class SendQueue {
       return await this.#enqueue(content, signal, deadline);
     } catch (e) {
       if (e instanceof UnsendableError) throw e;
+      const cause = e instanceof UnknownOutcomeError ? e.cause : e;
+      // The nodes check the signers before the key, so after a change of the account's keys they hide its record.
+      if (hasCode(cause, 'bad_signature')) {
+        const record = await withTimeout(signal, Math.max(deadline - this.#clock.now(), 0), (signal) =>
+          this.#submitter.keyRecord(this.account, content.idempotency_key!, signal),
+        ).catch(() => undefined); // bad_signature is the more useful cause
+        if (record) return { ...record };
+      }
       // Even if this call has sent nothing, an earlier call may have used the key.
-      throw new UnknownOutcomeError(undefined, e instanceof UnknownOutcomeError ? e.cause : e);
+      throw new UnknownOutcomeError(undefined, cause);
     }
   }
 
@@ -200,13 +219,19 @@ export class SendQueue {
     this.#running = false;
   }
 
-  /** Removes the calls for the next batch from the queue. */
+  /**
+   * Removes the calls for the next batch from the queue. Either all of them have an idempotency key, or none does. A
+   * key that is already settled leaves its nonce unused, and a call without a key would have to pay to fill that gap.
+   */
   #takeUnsigned(): Call[] {
     const waiting = this.#unsigned.filter((call) => !call.ended);
     const limit = this.#clock.now() + minTimeLeftMs;
     const late = (call: Call) => call.deadline < limit;
-    this.#unsigned = [...waiting.filter((call) => !late(call)), ...waiting.filter(late)];
-    return this.#unsigned.splice(0, maxCalls);
+    const calls = [...waiting.filter((call) => !late(call)), ...waiting.filter(late)];
+    const keyed = (call: Call) => call.content.idempotency_key !== undefined;
+    const batch = new Set(calls.filter((call) => keyed(call) === keyed(calls[0])).slice(0, maxCalls));
+    this.#unsigned = calls.filter((call) => !batch.has(call));
+    return [...batch];
   }
 
   /** Runs `work` with a signal that is aborted once all `calls` have ended. If the work throws, the calls give up. */

@@ -36,6 +36,11 @@ export class Submitter {
     return { chain_id, genesis, nonce: (await this.#verifier.account(account, signal)).nonce };
   }
 
+  /** Returns the proven record of an idempotency key, or undefined if the key is unused. */
+  keyRecord(account: string, key: string, signal: AbortSignal): Promise<KeyRecord | undefined> {
+    return this.#verifier.keyRecord(account, key, signal);
+  }
+
   /**
    * Returns the outcome of each transaction. `batchMs` limits the wait for the responses to one batch, so that the
    * receipts can still be verified if one transaction never gets a response.

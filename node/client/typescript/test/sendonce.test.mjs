@@ -45,15 +45,13 @@ test('each overdraft is canceled with its own nonce, and stays canceled once the
   assert.equal(model.balance, 10 * overdraft);
 });
 
-test('a no-op that fills a gap for a plain call has no key', async (t) => {
+test('a plain call does not pay for the gaps that settled keys leave', async (t) => {
   const model = new Model(t);
   const sender = model.sender();
-  await sender.sendOnce('old', pay(1));
-  const calls = [sender.sendOnce('old', pay(1)), sender.sendOnce('new', pay(2)), sender.send(pay(4))];
-  assert.equal((await Promise.all(calls))[1].canceled, false);
-  assert.equal(model.balance, funds - 7);
-  const fillers = model.requests.flat().filter(isNoop);
-  assert.deepEqual([...new Set(fillers.map((tx) => parse(tx.payload).idempotency_key))], [undefined]);
+  const payAll = () => orders(10).map((order) => sender.sendOnce(order, pay(1)));
+  await Promise.all(payAll());
+  await Promise.all([...payAll(), sender.send(pay(4)), sender.sendOnce('new', pay(2))]);
+  assert.deepEqual([model.balance, model.executed.length, model.noops], [funds - 16, 12, 0]);
 });
 
 test('cancel prevents a payment, or returns the payment if it comes too late', async (t) => {
@@ -89,10 +87,29 @@ test('a cancellation does not inherit max_height', async (t) => {
 test('messages that cannot be sent cancel their key', async (t) => {
   const model = new Model(t);
   const sender = model.sender();
-  for (const [i, messages] of [[], pay(NaN), [null], oversized].entries()) {
+  for (const [i, messages] of [pay(NaN), oversized].entries()) {
     const { canceled, reason } = await sender.sendOnce(`order-${i}`, messages);
     assert.deepEqual([canceled, reason.code, model.noops], [true, 'malformed', i + 1]);
   }
+});
+
+test('arguments of the wrong shape are refused before anything is signed', async (t) => {
+  const model = new Model(t);
+  const sender = model.sender();
+  for (const messages of [undefined, [], pay(1)[0], [pay(1)], [undefined], [null], 'transfer'])
+    await assert.rejects(sender.sendOnce('order', messages), TypeError);
+  for (const maxHeight of ['1000', -1, 1.5, 2n ** 64n])
+    await assert.rejects(sender.sendOnce('order', pay(1), { maxHeight }), TypeError);
+  assert.equal(model.signatures, 0);
+});
+
+test('a settled key keeps its outcome after the signing key is removed', async (t) => {
+  const model = new Model(t);
+  const sender = model.sender();
+  const paid = await sender.sendOnce('order', pay(1));
+  model.respond = () => refusal(401, 'bad_signature');
+  assert.deepEqual([await sender.sendOnce('order', pay(1)), await sender.cancel('order')], [paid, paid]);
+  await assert.rejects(sender.sendOnce('order', pay(2)), KeyConflictError);
 });
 
 test('an invalid key is refused before anything is signed', async (t) => {
@@ -108,6 +125,8 @@ test('an invalid key is refused before anything is signed', async (t) => {
 
 for (const [name, response] of Object.entries({
   'a retryable rejection': refusal(422, 'rejected', { retryable: true }),
+  'a damaged request': refusal(400, 'malformed', { retryable: true }),
+  too_large: refusal(413, 'too_large'),
   bad_token: refusal(401, 'bad_token'),
   bad_signature: refusal(401, 'bad_signature'),
   wrong_chain: refusal(400, 'wrong_chain'),
