@@ -1,10 +1,12 @@
 // Tests the clients against three real nodes of the example: TypeScript in Node.js and in Chromium, and Python.
 import assert from 'node:assert/strict';
+import { execFile } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import { mkdir, readFile, symlink, writeFile } from 'node:fs/promises';
 import { createServer } from 'node:http';
 import path from 'node:path';
 import { after, before, describe, test } from 'node:test';
+import { promisify } from 'node:util';
 import { gzipSync } from 'node:zlib';
 import { chromium } from 'playwright-core';
 import * as baton from '../../node/client/typescript/dist/index.js';
@@ -258,8 +260,14 @@ test('the packed package with the generated types', { timeout }, async (t) => {
   assert.ok(size < 40_000 && packed.size < 58_000);
 });
 
-const python = async (keyFile, ...args) =>
-  (await run(process.env.PYTHON, [path.join(top, 'node/client/python/pay.py'), keyFile, ...args])).trim();
+// python runs pay.py, checks that its exit status matches its outcome, and returns the outcome.
+async function python(...args) {
+  const script = path.join(top, 'node/client/python/pay.py');
+  const { code = 0, stdout, stderr } = await promisify(execFile)(process.env.PYTHON, [script, ...args]).catch((e) => e);
+  const outcome = stdout.trim() || 'unknown';
+  assert.equal(code, { paid: 0, canceled: 1, conflict: 1, unknown: 3 }[outcome], stderr);
+  return outcome;
+}
 const balancesOf = async (id) => (await new baton.Client({ nodes: urls() }).account(id)).balances;
 
 test('Python pays each order once, although its first node loses the responses', { timeout }, async (t) => {
@@ -282,7 +290,8 @@ test('Python reports no outcome if it can neither pay nor cancel', { timeout }, 
   const file = path.join(cluster.dir, 'empty.json');
   const id = (await run(shopProgram, ['key', 'new', '--out', file])).trim();
   const pay = () => python(file, 'order', bank.account, '5', ...urls());
-  await assert.rejects(pay(), /the outcome is unknown/);
+  assert.equal(await pay(), 'unknown');
+  assert.equal(await python(`${file}.missing`, 'order', bank.account, '5', ...urls()), 'unknown');
   await fund(id);
   assert.equal(await pay(), 'paid');
 });

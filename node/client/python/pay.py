@@ -1,8 +1,9 @@
 """Pays an order exactly once, as node/docs/API.md describes: pay.py KEYFILE ORDER RECEIVER AMOUNT URL...
-It prints "paid", "canceled" or "conflict". If it prints none of them, run it again with the same arguments."""
+It prints "paid" (exit status 0), "canceled" or "conflict" (1). Otherwise (3), run it again with the same arguments."""
 import collections, contextlib, hashlib, http.client, json, os, queue, sys, threading, time, urllib.parse
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
+sys.excepthook = lambda _, error, __: (print("the outcome is unknown:", error, file=sys.stderr), sys.exit(3))
 key_file, order, receiver, amount, *nodes = sys.argv[1:]
 headers = {"Authorization": "Bearer " + os.environ["BATON_TOKEN"]} if "BATON_TOKEN" in os.environ else {}
 
@@ -31,7 +32,7 @@ def ask(path, body=None):
             threading.Thread(target=attempt, args=[idle.popleft()], daemon=True).start()
         with contextlib.suppress(queue.Empty):
             return responses.get(timeout=0.1)
-    sys.exit("the outcome is unknown: no node has responded")
+    raise TimeoutError("no node has responded")
 
 
 key = json.load(open(key_file))
@@ -41,19 +42,21 @@ messages, status = payment, ask("/v1/status")
 while True:
     account = ask("/v1/accounts/" + key["public_key"])
     if error := status.get("error") or account.get("error"):
-        sys.exit(f"the outcome is unknown: {error}")
+        raise RuntimeError(error)
     payload = json.dumps({"chain_id": status["chain_id"], "genesis": status["genesis"], "public_key": key["public_key"],
                           "nonce": account["nonce"], "idempotency_key": order, "messages": messages})
     request = {"payload": payload, "signature": sign(b"baton/tx/v1\n" + payload.encode()).hex()}
     error = ask("/v1/transactions", json.dumps(request).encode()).get("error")
     if not error or error["code"] == "key_used":
         break
-    if error["code"] in ("rejected", "malformed", "too_large") and not error.get("retryable") and messages is payment:
+    if error["code"] in ("rejected", "malformed") and not error.get("retryable") and messages is payment:
         messages = cancellation
     elif error["code"] not in ("bad_nonce", "receipt_gone"):  # after these two, sign again with the next nonce
-        sys.exit(f"the outcome is unknown: {error}")
+        raise RuntimeError(error)
 
 # This is the canonical form of messages that contain only printable ASCII and integers. See node/chain/FORMAT.md.
 digest = hashlib.sha256(json.dumps(payment, sort_keys=True, separators=(",", ":")).encode()).hexdigest()
 record = error["record"] if error else {"canceled": messages is cancellation, "digest": digest}
-print("canceled" if record["canceled"] else "paid" if record["digest"] == digest else "conflict")
+outcome = "canceled" if record["canceled"] else "paid" if record["digest"] == digest else "conflict"
+print(outcome)
+sys.exit(0 if outcome == "paid" else 1)
