@@ -14,7 +14,9 @@ async function pay(order) {
   const transfer = { type: 'transfer', to: order.receiver, asset: 'native', amount: order.amount };
   let state, record;
   try {
-    record = await (order.state === 'canceling' ? sender.cancel(key) : sender.sendOnce(key, [transfer]));
+    if (order.state === 'canceling') record = await sender.cancel(key);
+    // If the cancellation came too late, sendOnce checks that the key has paid for this order.
+    if (!record?.canceled) record = await sender.sendOnce(key, [transfer]);
     state = record.canceled ? 'canceled' : 'paid';
   } catch (e) {
     if (!(e instanceof KeyConflictError)) throw e;

@@ -42,7 +42,8 @@ func pay(ctx context.Context, db *sql.DB, sender *client.Sender, o order) (state
 	var settlement client.Settlement
 	if o.state == "canceling" {
 		settlement, err = sender.Cancel(ctx, key)
-	} else {
+	}
+	if err == nil && !settlement.Canceled { // after a late Cancel, SendOnce checks what was paid
 		message, _ := json.Marshal(map[string]string{ // strings always encode
 			"type": "transfer", "to": o.receiver, "asset": client.NativeAsset, "amount": o.amount,
 		})

@@ -105,6 +105,8 @@ func TestChangedOrderIsAConflict(t *testing.T) {
 		f.finish("paid", "5")
 		f.update(`state = 'open', amount = '6'`)
 		f.finish("conflict", "5")
+		f.update(`state = 'canceling'`)
+		f.finish("conflict", "5")
 	})
 }
 
