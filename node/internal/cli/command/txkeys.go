@@ -51,7 +51,7 @@ func newTxKeyCmd(p *Program, typ, name, short, long string) *cobra.Command {
 				return fmt.Errorf("--threshold is %d: want at least 1", m.Threshold)
 			}
 			if !force && tx.Save == "" {
-				if err := tx.checkRemainingKeys(&m); err != nil {
+				if err := tx.checkRemainingKeys(cmd, &m); err != nil {
 					return err
 				}
 			}
@@ -81,10 +81,10 @@ func newTxKeyCmd(p *Program, typ, name, short, long string) *cobra.Command {
 
 // checkRemainingKeys guards against locking the user out. It rejects a key change unless enough of the keys that remain
 // afterwards are signing it, which proves that the user can still use them.
-func (f *TxFlags) checkRemainingKeys(m *chain.KeyMessage) error {
+func (f *TxFlags) checkRemainingKeys(cmd *cobra.Command, m *chain.KeyMessage) error {
 	keys, err := f.loadKeys()
 	if err != nil {
-		return err
+		return f.reportUnsettled(cmd, err)
 	}
 	remaining := 0
 	for _, key := range keys.Keys {

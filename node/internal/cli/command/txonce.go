@@ -113,11 +113,11 @@ func (f *TxFlags) settleKey(
 ) (client.Settlement, error) {
 	keys, err := f.prepare(cmd)
 	if err != nil {
-		return client.Settlement{}, err
+		return client.Settlement{}, f.reportUnsettled(cmd, err)
 	}
 	ctx, c, done, err := f.API.Open(cmd.Context())
 	if err != nil {
-		return client.Settlement{}, err
+		return client.Settlement{}, f.reportUnsettled(cmd, err)
 	}
 	defer done()
 	s, err := call(ctx, c.NewSender(keys), string(f.idempotencyKey))
@@ -127,8 +127,9 @@ func (f *TxFlags) settleKey(
 	return s, err
 }
 
-// reportUnsettled reports an error that depends on the nodes as an unknown outcome, if the command settles a key. Even
-// if this run has sent nothing, an earlier run may have used the key. For other commands it returns err unchanged.
+// reportUnsettled reports an error that depends on the nodes or on local files as an unknown outcome, if the command
+// settles a key. Even if this run has sent nothing, an earlier run may have used the key. For other commands it returns
+// err unchanged.
 func (f *TxFlags) reportUnsettled(cmd *cobra.Command, err error) error {
 	if !f.settlesKey(cmd) {
 		return err

@@ -99,6 +99,28 @@ func TestUnsettledKeyExitsWithStatus3(t *testing.T) {
 	}
 }
 
+func TestUnreadableFileLeavesKeyUnsettled(t *testing.T) {
+	file, _ := newKeyFile(t)
+	missing := filepath.Join(t.TempDir(), "missing")
+	url := clitest.Serve(t, (&fakeNode{t: t, response: final(t)}).serve)
+	for _, command := range []string{
+		"cancel-key", "transfer --amount 5 --to " + receiver, "set-threshold --threshold 1",
+	} {
+		for flag, value := range map[string]string{
+			"--key": missing, "--cosigner": missing, "--genesis": missing, "--token": "file:" + missing,
+		} {
+			args := append(strings.Fields("tx "+command), "--api", url, "--key", file, "--idempotency-key", "k",
+				"--json", flag, value)
+			status, stdout, stderr := clitest.Run(t, batonProgram(), args...)
+			var got keyOutcome
+			clitest.ReadJSON(t, stdout, &got)
+			if status != statusUnknownOutcome || got.Outcome != "unknown" {
+				t.Errorf("%s %s: got status %d, %s%s", command, flag, status, stdout, stderr)
+			}
+		}
+	}
+}
+
 // A repeated withdrawal needs the original receipt for its ID. Once that is pruned, the command must still succeed.
 func TestRepeatedWithdrawal(t *testing.T) {
 	file, _ := newKeyFile(t)
