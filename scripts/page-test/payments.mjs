@@ -292,7 +292,7 @@ test('three services pay each order exactly once', async (t) => {
     });
   }
 
-  // repeatOrders runs the statement of step 3, as the guide gives it. `report` names the first lost height.
+  // repeatOrders runs the statement of step 5, as the guide gives it. `report` names the first lost height.
   async function repeatOrders(report) {
     const [statement] = /UPDATE orders [^;]*/.exec(await readFile(path.join(top, 'node/docs/RECOVERY.md'), 'utf8'));
     const [, firstLost] = /blocks from height (\d+)/.exec(report);
