@@ -149,7 +149,8 @@ func (s *Server) routes(scrape http.Handler) []route {
 		handle: s.getIdempotencyKey, needs: []any{b.StateReader},
 		name: "getIdempotencyKey", summary: "Returns the record of an idempotency key, or reports that it is unused.",
 		params: []param{
-			paramPubkey, {name: "key", value: valueString, doc: "The idempotency key, percent-encoded."},
+			paramPubkey,
+			{name: "key", value: valueString, doc: "The idempotency key, percent-encoded."},
 			paramConsistency, paramProof,
 		},
 		response: api.KeyLookup{},
