@@ -44,10 +44,11 @@ type UnavailableVoter struct {
 	Reason string
 }
 
-// The verdict lists the voters with these reasons separately from the other unavailable voters.
+// The verdict explains these reasons in its text or in the members' problems, so they need no note of their own.
 const (
-	reasonSilent = "does not respond"
-	reasonEmpty  = "has an empty data directory"
+	reasonSilent   = "does not respond"
+	reasonEmpty    = "has an empty data directory"
+	reasonReported = "reports: " // followed by the text of a problem
 )
 
 // Assess decides which failures the cluster c can survive. The verdict, the metrics and every check that guards an
@@ -137,7 +138,7 @@ func unfitReason(c *api.Cluster, m api.ClusterMember) string {
 	if p, found := FindProblem(m.Problems, api.ReasonUnresponsive, api.ReasonRemoved, api.ReasonReplaced,
 		api.ReasonCodeMissing, api.ReasonDiskFull, api.ReasonDiskFailing, api.ReasonDiskSlow, api.ReasonSyncStalled,
 		api.ReasonCorrupt, api.ReasonProcessorKey); found {
-		return "reports: " + p.Text
+		return reasonReported + p.Text
 	}
 	_, leaderless := FindProblem(m.Problems, api.ReasonNoLeader, api.ReasonNoMajority)
 	switch {

@@ -133,7 +133,7 @@ func evaluate(c *api.Cluster, r Resilience) api.Verdict {
 // already say.
 func resilienceNotes(c *api.Cluster, r Resilience) (notes []string) {
 	for _, v := range r.Unavailable {
-		if v.Reason != reasonSilent && v.Reason != reasonEmpty && len(v.Problems) == 0 {
+		if v.Reason != reasonSilent && v.Reason != reasonEmpty && !strings.HasPrefix(v.Reason, reasonReported) {
 			notes = append(notes, FormatMember(v.ID, v.Addr)+" "+v.Reason)
 		}
 	}

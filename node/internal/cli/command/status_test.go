@@ -56,7 +56,7 @@ func TestStatus(t *testing.T) {
 		},
 	}
 	for i, h := range []block.Height{9, 10, 4} {
-		view.Members[i].NodeReport = api.NodeReport{Height: h, Term: 4, Version: "1.0", UptimeMs: 60_000}
+		view.Members[i].NodeReport = api.NodeReport{Height: h, Term: 4, Ready: true, Version: "1.0", UptimeMs: 60_000}
 	}
 	view.Members[1].Problems = []api.Problem{health.NewProblem(api.ReasonDiskLow, "little \x1b[2Jspace")}
 	view.Verdict = health.Evaluate(&view)
@@ -143,8 +143,8 @@ func TestStatusWaitsForLearner(t *testing.T) {
 		}
 		n := asked.Add(1)
 		view := api.Cluster{Node: "a", Leader: "a", ConfigVersion: 1, Quorum: 2, Members: []api.ClusterMember{
-			{ID: "a", Voter: true, Alive: true},
-			{ID: "b", Voter: true, Alive: true},
+			{ID: "a", Voter: true, Alive: true, NodeReport: api.NodeReport{Ready: true}},
+			{ID: "b", Voter: true, Alive: true, NodeReport: api.NodeReport{Ready: true}},
 			{ID: "c", Voter: n > 4, Alive: true, NodeReport: api.NodeReport{Ready: n > 3}},
 		}}
 		view.Verdict = health.Evaluate(&view)

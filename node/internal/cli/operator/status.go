@@ -123,7 +123,7 @@ func queryNode(ctx context.Context, c *client.Client, url string, timeout time.D
 	view, err := c.ClusterOf(ctx, url)
 	return nodeResponse{url, Report{
 		Status: &status, Verdict: view.Verdict, Nodes: view.Members, Cluster: view,
-		Healthy: health.IsHealthyExceptForCopies(&view),
+		Healthy: view.Verdict.Level == api.LevelOK || health.IsHealthyExceptForCopies(&view),
 	}, err}
 }
 
