@@ -66,8 +66,8 @@ func afterRemoval(c *api.Cluster, id string) *api.Cluster {
 	return after
 }
 
-// CheckVoter returns nil if the cluster has a leader, and the member id is a voter that has caught up and can store
-// the next block. It ignores the other members, and warnings that do not affect the vote, such as a failed backup.
+// CheckVoter returns nil if the cluster has a leader, and member id is a voter that counts towards its majority.
+// It ignores the health of the other members, and warnings that do not affect the vote, such as a failed backup.
 func CheckVoter(c *api.Cluster, id string) error {
 	m, found := FindMember(c, id)
 	switch {
@@ -85,6 +85,11 @@ func CheckVoter(c *api.Cluster, id string) error {
 	if !m.Voter {
 		return errors.New("the node is still a learner")
 	}
+	for _, v := range Assess(c).Unavailable {
+		if v.ID == id {
+			return errors.New("it " + v.Reason)
+		}
+	}
 	return nil
 }
 
@@ -92,11 +97,11 @@ func CheckVoter(c *api.Cluster, id string) error {
 // it start again. Otherwise the error lists the voters that are unavailable, or describes the disk's problem.
 //
 // Some problems on another voter are ignored if member id has them too. An unresponsive voter is never ignored. Neither
-// is a failing disk or network, because of two such nodes, one may still be acknowledging blocks while the other is
-// not.
+// is a failing or slow disk, or a faulty network, because of two such nodes, one may still be acknowledging blocks
+// while the other is not.
 func CheckStop(c *api.Cluster, id string) error {
 	after := Without(c, id, api.ReasonDiskFull, api.ReasonCodeMissing, api.ReasonProcessorKey, api.ReasonCorrupt,
-		api.ReasonSyncStalled, api.ReasonDiskSlow)
+		api.ReasonSyncStalled)
 	return cmp.Or(checkRestart(c, id), checkQuorum(c, after, id))
 }
 

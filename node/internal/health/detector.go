@@ -169,7 +169,7 @@ func (det *Detector) Detect(f *Snapshot, now time.Time) []api.Problem {
 
 // detectStallingDisk returns a problem if the store's writes hang, or keep taking longer than the election timeout. A
 // follower executes blocks without waiting for its disk, so it appears to keep up. But its acknowledgements and votes
-// come too late for a majority that depends on it. A single long write is not reported.
+// come too late for a majority that depends on it. A single stall of a few seconds is not reported.
 func (det *Detector) detectStallingDisk(f *Snapshot, now time.Time) (api.Problem, bool) {
 	if f.WriteStall > det.ElectionTimeout {
 		det.longWrite = now

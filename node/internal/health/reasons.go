@@ -129,8 +129,8 @@ var reasonInfos = []reasonInfo{
 		reason: api.ReasonDiskSlow, alarm: true,
 		cause: "For 10 s, the store's writes have hung, or have repeatedly taken longer than the election timeout. " +
 			"The node does not count as a spare voter, because its acknowledgements and votes come too late.",
-		advice: "Check that disk and its load. If the disks are simply slow, raise raftify.performance on all nodes, " +
-			"as `baton doctor` recommends.",
+		advice: "Check that disk and its load. If all disks are simply slow, raise raftify.performance as `baton " +
+			"doctor` recommends, and restart one node at a time, even though `baton check --stop` refuses.",
 	},
 	{
 		reason: api.ReasonNoLeader,

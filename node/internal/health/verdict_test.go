@@ -235,9 +235,7 @@ func TestStepDownsAreAStall(t *testing.T) {
 // Nodes that share a problem may be restarted one at a time. None of them may discard its data, and no other node may
 // stop.
 func TestMayStopWithASharedProblem(t *testing.T) {
-	for _, reason := range []api.Reason{
-		api.ReasonDiskFull, api.ReasonDiskSlow, api.ReasonProcessorKey, api.ReasonCodeMissing,
-	} {
+	for _, reason := range []api.Reason{api.ReasonDiskFull, api.ReasonProcessorKey, api.ReasonCodeMissing} {
 		c := fiveNodeCluster()
 		for i := range 4 {
 			addProblem(c, i, reason)
@@ -284,14 +282,16 @@ func TestMayStopWithoutDataDirectory(t *testing.T) {
 	}
 }
 
-// A node whose probe write fails may still be acknowledging blocks, so it is not safe to stop.
+// A node whose probe write fails, or whose writes are slow, may still be acknowledging blocks, so it is not safe to stop.
 func TestMayNotStopWithFailingDisks(t *testing.T) {
-	c := fiveNodeCluster()
-	for i := range 3 {
-		addProblem(c, i, api.ReasonDiskFailing)
-	}
-	if CheckStop(c, "n1") == nil {
-		t.Error("n1 may stop")
+	for _, reason := range []api.Reason{api.ReasonDiskFailing, api.ReasonDiskSlow} {
+		c := fiveNodeCluster()
+		for i := range 3 {
+			addProblem(c, i, reason)
+		}
+		if CheckStop(c, "n1") == nil {
+			t.Errorf("%s: n1 may stop", reason)
+		}
 	}
 }
 
@@ -344,6 +344,8 @@ func TestCheckVoter(t *testing.T) {
 		{func(c *api.Cluster) { addProblem(c, 2, api.ReasonBackup); addProblem(c, 2, api.ReasonCertificate) }, ""},
 		{func(c *api.Cluster) { addProblem(c, 2, api.ReasonDiskFailing) }, "disk_failing"},
 		{func(c *api.Cluster) { kill(c, 2) }, "does not respond"},
+		{func(c *api.Cluster) { unlink(c, 0, "n3") }, "has no working link with n1"},
+		{func(c *api.Cluster) { unlink(c, 4, "n2", "n3", "n4") }, ""},
 		{func(c *api.Cluster) { c.Members[2].Starting = true }, "has just started"},
 		{func(c *api.Cluster) { c.Members[2].Ready = false }, "has not caught up"},
 		{func(c *api.Cluster) { c.Members[2].Voter = false }, "learner"},

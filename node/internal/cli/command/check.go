@@ -28,10 +28,9 @@ func newCheckCmd(p *Program) *cobra.Command {
 		Args:  cobra.NoArgs,
 		Long: "check --stop ID queries all members, and succeeds if the chain would keep running without that\n" +
 			"node: there is a leader, and the other voters that respond, have caught up and can store blocks\n" +
-			"still form a majority. A full or slow disk, or a missing application version, does not count\n" +
-			"against the other voters if ID has the same problem. check reserves nothing, so two operators who\n" +
-			"check at the same time may both succeed. Check and stop one machine at a time (in Ansible, use\n" +
-			"serial: 1).\n\n" +
+			"still form a majority. A full disk or a missing application version does not count against the\n" +
+			"other voters if ID has the same problem. check reserves nothing, so two operators who check at the\n" +
+			"same time may both succeed. Check and stop one machine at a time (in Ansible, use serial: 1).\n\n" +
 			"check --stop also fails if the node might not start again, because its data disk has less than\n" +
 			"48 MiB free or a disk is failing. On the node's own machine, it also validates the config, the\n" +
 			"keys and the listen addresses.\n\n" +
