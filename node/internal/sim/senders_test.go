@@ -374,10 +374,16 @@ func (r *senderRun) replay() {
 	slices.SortFunc(txs, func(a, b *block.Tx) int { return cmp.Compare(nonces[a], nonces[b]) })
 	ctx, cancel := context.WithTimeout(r.ctx, recoveryLimit)
 	defer cancel()
-	for _, got := range r.newClient(r.c.urls(), r.c.http).SubmitAll(ctx, txs, api.WaitFinal) {
-		if mustFinish && (errors.Is(got.Err, client.ErrUnknownOutcome) || errors.Is(got.Err, client.ErrUnavailable)) {
-			r.c.reportProblem("I14: replay: %v", got.Err)
-			return
+	// A node looks up the pruned receipts of a batch one at a time, each with a round trip to its peers. A much larger
+	// batch would take longer than the client waits for one node.
+	const batchSize = 100
+	replayer := r.newClient(r.c.urls(), r.c.http)
+	for batch := range slices.Chunk(txs, batchSize) {
+		for _, got := range replayer.SubmitAll(ctx, batch, api.WaitFinal) {
+			if mustFinish && (errors.Is(got.Err, client.ErrUnknownOutcome) || errors.Is(got.Err, client.ErrUnavailable)) {
+				r.c.reportProblem("I14: replay: %v", got.Err)
+				return
+			}
 		}
 	}
 }
