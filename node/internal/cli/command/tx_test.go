@@ -173,12 +173,27 @@ func TestSendAnyMessage(t *testing.T) {
 
 // The command skips a dead node and a node without a leader, and sends the same transaction to the third node.
 func TestTransferTriesTheOtherNodes(t *testing.T) {
-	lost := &fakeNode{t: t, response: refusal(t, http.StatusServiceUnavailable, api.CodeNoLeader, "no leader")}
-	well := &fakeNode{t: t, response: final(t)}
+	// The client starts with the node that responded last, which depends on timing. Whichever node that is, it has no
+	// leader.
+	var leaderless atomic.Pointer[fakeNode]
+	noLeader := refusal(t, http.StatusServiceUnavailable, api.CodeNoLeader, "no leader")
+	a, b := &fakeNode{t: t}, &fakeNode{t: t}
+	for _, n := range []*fakeNode{a, b} {
+		n.response = func(w http.ResponseWriter, tx *block.Tx) {
+			if leaderless.CompareAndSwap(nil, n); leaderless.Load() == n {
+				noLeader(w, tx)
+			} else {
+				final(t)(w, tx)
+			}
+		}
+	}
 	file, _ := newKeyFile(t)
-	// The client starts with the node that responded last, which has no leader, and then tries the next node.
-	urls := strings.Join([]string{closedURL(), clitest.Serve(t, lost.serve), clitest.Serve(t, well.serve)}, ",")
+	urls := strings.Join([]string{closedURL(), clitest.Serve(t, a.serve), clitest.Serve(t, b.serve)}, ",")
 	mustSucceed(t, "tx", "transfer", "--api", urls, "--key", file, "--to", receiver, "--amount", "5")
+	lost, well := a, b
+	if leaderless.Load() == b {
+		lost, well = b, a
+	}
 	if len(lost.txs) == 0 || len(well.txs) != 1 || lost.txs[0].Hash() != well.txs[0].Hash() ||
 		lost.txs[0].Signature != well.txs[0].Signature {
 		t.Errorf("the first node got %d, the second %d", len(lost.txs), len(well.txs))
