@@ -3,26 +3,22 @@ package node
 import (
 	"bytes"
 	"context"
+	"fmt"
+	"io"
 	"net"
-	"net/netip"
 	"strings"
 	"testing"
 	"testing/synctest"
 
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/recovery"
 	"github.com/baton-ha/baton/raftify/driver"
 )
 
-// gossipTap is a network that fails the test if a node sends a datagram, or starts a connection to a gossip port, that
-// lacks the header of the encryption by node keys. TestNodeKeysProtectAllGossip in package driver also decrypts such
-// traffic.
+// gossipTap is a network that fails the test if a node opens a connection to another member without TLS.
 type gossipTap struct {
 	driver.Network
-	t *testing.T
-}
-
-type tappedSocket struct {
-	net.PacketConn
 	t *testing.T
 }
 
@@ -30,11 +26,6 @@ type tappedConn struct {
 	net.Conn
 	t       *testing.T
 	started bool
-}
-
-func (g gossipTap) ListenPacket(ctx context.Context, network, address string) (net.PacketConn, error) {
-	conn, err := g.Network.ListenPacket(ctx, network, address)
-	return tappedSocket{conn, g.t}, err
 }
 
 func (g gossipTap) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
@@ -45,19 +36,9 @@ func (g gossipTap) DialContext(ctx context.Context, network, address string) (ne
 	return &tappedConn{Conn: conn, t: g.t}, nil
 }
 
-func (s tappedSocket) ReadFromUDPAddrPort(b []byte) (int, netip.AddrPort, error) {
-	return s.PacketConn.(driver.DatagramConn).ReadFromUDPAddrPort(b)
-}
-
-func (s tappedSocket) WriteToUDPAddrPort(b []byte, to netip.AddrPort) (int, error) {
-	if !bytes.HasPrefix(b, []byte("baton/raft/v1\n")) || revealsAddress(b) {
-		s.t.Errorf("unprotected datagram to %v: %q", to, b)
-	}
-	return s.PacketConn.(driver.DatagramConn).WriteToUDPAddrPort(b, to)
-}
-
 func (c *tappedConn) Write(b []byte) (int, error) {
-	if !c.started && !bytes.HasPrefix(b, []byte("baton/call/v1\n")) || revealsAddress(b) {
+	const tlsHandshake = "\x16\x03"
+	if !c.started && !bytes.HasPrefix(b, []byte(tlsHandshake)) || revealsAddress(b) {
 		c.t.Errorf("unprotected stream to %v: %q", c.RemoteAddr(), b)
 	}
 	c.started = true
@@ -67,20 +48,11 @@ func (c *tappedConn) Write(b []byte) (int, error) {
 // revealsAddress reports whether b contains a node's address in plaintext. Nodes announce these addresses by gossip.
 func revealsAddress(b []byte) bool { return bytes.Contains(b, []byte("127.0.0.")) }
 
-// rejectsPlainGossip checks that node i rejects a memberlist ping, both as a datagram and on a stream.
+// rejectsPlainGossip checks that node i rejects a memberlist ping without TLS.
 func (c *testCluster) rejectsPlainGossip(outsider driver.Network, i int) {
 	c.t.Helper()
 	ping := []byte("\x00\x82\xa5SeqNo\x01\xa4Node\xa5" + c.cfgs[i].ID) // the message type, and a msgpack map
-	to, before := netip.MustParseAddrPort(address(i)+":7000"), c.nodes[i].raft.Stats().Malformed
-	socket, err := outsider.ListenPacket(c.t.Context(), "udp", "0.0.0.0:0")
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	defer func() { _ = socket.Close() }()
-	if _, err := socket.(driver.DatagramConn).WriteToUDPAddrPort(ping, to); err != nil {
-		c.t.Fatal(err)
-	}
-	conn, err := outsider.DialContext(c.t.Context(), "tcp", to.String())
+	conn, err := outsider.DialContext(c.t.Context(), "tcp", address(i)+":7000")
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -88,14 +60,13 @@ func (c *testCluster) rejectsPlainGossip(outsider driver.Network, i int) {
 	if _, err := conn.Write(ping); err != nil {
 		c.t.Fatal(err)
 	}
-	if n, _ := conn.Read(make([]byte, 1)); n > 0 {
-		c.t.Errorf("node%d responded to an unprotected stream", i+1)
+	if response, _ := io.ReadAll(conn); len(response) > 0 {
+		c.t.Errorf("node%d responded to an unprotected stream: %q", i+1, response)
 	}
-	c.until("both pings are rejected", func() bool { return c.nodes[i].raft.Stats().Malformed >= before+2 })
 }
 
 // A single node grows to a cluster of three without a restart, and does so again after a disaster recovery. Node keys
-// protect the gossip port throughout.
+// protect the gossip throughout.
 func TestGossipDuringGrowthAndRecovery(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, func(cfg *Config) {
@@ -140,5 +111,21 @@ func TestGossipDuringGrowthAndRecovery(t *testing.T) {
 
 		c.stop(0)
 		c.pay(c.leader(), 1) // the new nodes form a majority
+	})
+}
+
+// When a member's key is replaced, the machine with the old key can no longer use its open connections.
+func TestReplacedKeyEndsConnections(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, _ := running(t, 3, nil)
+		c.lead(0)
+		if err := c.nodes[0].MemberChange(within(t), adminapi.MemberRequest{
+			Op: adminapi.MemberAdd, ID: "node3", Key: fmt.Sprintf("%x", []byte(pubKey(testKey(77)))),
+			Addr: "127.0.0.9:7000", Force: true,
+		}); err != nil {
+			t.Fatal(err)
+		}
+		c.problem(2, api.ReasonRemoved, "this node's key is refused by node1")
+		c.verdict(0, "Not responding: node3")
 	})
 }

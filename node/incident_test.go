@@ -257,3 +257,12 @@ func TestPauseAndHistory(t *testing.T) {
 		}
 	})
 }
+
+// everywhere changes all routes between the nodes.
+func (c *testCluster) everywhere(change func(*simulated.Route)) {
+	for from := range c.cfgs {
+		for to := range c.cfgs {
+			c.route(from, to, change)
+		}
+	}
+}

@@ -145,9 +145,7 @@ func (n *Node) collectMetrics(ch base.Samples) {
 	counter("election_messages_sent_total", "Election messages sent.", g.Sent)
 	counter("election_messages_received_total", "Election messages received.", g.Received)
 	counter("election_heartbeats_repeated_total", "Heartbeats sent again because the owner loop was late.", g.Repeated)
-	counter("election_messages_malformed_total", "Malformed datagrams on the gossip port.", g.Malformed)
-	counter("election_messages_replayed_total",
-		"Datagrams on the gossip port that were replayed, or that started a session.", g.Replayed)
+	counter("election_messages_malformed_total", "Election messages that were malformed or not authentic.", g.Malformed)
 	counter("election_messages_dropped_total", "Election messages dropped because a queue was full.", g.Overflow)
 
 	d := n.store.Stats()

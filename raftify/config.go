@@ -29,14 +29,14 @@ type Config struct {
 	Peers map[string]string
 	// Encrypt is the cluster's shared secret key. It must be 16, 24 or 32 random bytes.
 	Encrypt []byte
-	// EncryptAlso lists additional keys that are accepted for incoming messages. Rotating the key takes three rolling
+	// EncryptAlso lists additional keys that are accepted from other nodes. Rotating the key takes three rolling
 	// restarts: add the new key here, swap it with Encrypt, and then remove the old key.
 	EncryptAlso [][]byte
 
 	// BindAddr is the host to listen on. It defaults to all interfaces, unless this node's address is a loopback
 	// address.
 	BindAddr string
-	// BindPort is the port to listen on, for both UDP and TCP. It defaults to the port in this node's address.
+	// BindPort is the TCP port to listen on. It defaults to the port in this node's address.
 	BindPort int
 	// AdvertiseAddr is the address at which other nodes reach this node, as host or host:port. It defaults to this
 	// node's entry in Peers.
@@ -66,7 +66,7 @@ type Config struct {
 //	  "peer_list": ["a@10.0.0.1:7000", "b@10.0.0.2:7000", "c@10.0.0.3:7000"] }
 //
 // encrypt is a hex-encoded key, or file:PATH for a file that contains the key, where PATH is relative to raftify.json.
-// It can also be an array of keys, in which case the first key is used for encryption. The optional settings are
+// It can also be an array of keys, in which case this node presents the first key. The optional settings are
 // bind_addr, bind_port, advertise_addr, expect, max_nodes, performance, log_level, and kick_after (for example "10m"
 // or "off"); see [Config] for their meaning. Unknown and duplicate settings are rejected.
 //

@@ -92,7 +92,7 @@
 //
 // # Limits
 //
-// A cluster has at most 64 instances. Each instance uses one port for both UDP and TCP. Messages are encrypted with a
-// shared key, and anyone who holds that key can impersonate any instance. Programs that replicate their own data or
-// remove members should use package driver.
+// A cluster has at most 64 instances. Each instance uses one TCP port. The instances authenticate each other's TLS
+// connections with a shared key, and anyone who holds that key can impersonate any instance. Programs that replicate
+// their own data or remove members should use package driver.
 package raftify

@@ -19,7 +19,6 @@ const (
 	ReasonSyncStalled     Reason = "sync_stalled"
 	ReasonBehind          Reason = "behind"
 	ReasonPeerLink        Reason = "peer_link"
-	ReasonUDPLost         Reason = "udp_lost"
 	ReasonChainMismatch   Reason = "chain_mismatch"
 	ReasonClusterMismatch Reason = "cluster_mismatch"
 	ReasonCodeMissing     Reason = "code_missing"

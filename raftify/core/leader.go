@@ -76,7 +76,7 @@ func (c *Core) broadcastHeartbeat(now Instant) {
 		}
 		hb := Message{Type: MsgHB, Seq: c.hbSeq, Attachment: att}
 		// Omit the configuration if the member has acknowledged this version and is still responding. A large
-		// configuration does not fit in a datagram, so each heartbeat would need a connection.
+		// configuration takes several packets, and losing any of them would delay the heartbeat.
 		if c.acks[m.ID].cfgKey != cfg.Version || !c.recentlyAcked(now, m.ID) {
 			hb.Cfg = &cfg
 		}

@@ -15,8 +15,8 @@ import (
 // starts with the latest decided value (R27).
 
 // MaxRegisterBytes is the maximum size of [Configuration.Register], and of a request to change that value. Keep values
-// to a few hundred bytes if you can: each change is sent to all members, and a message that does not fit in a datagram
-// needs a connection.
+// to a few hundred bytes if you can: each change is sent to all members, and a message that takes several packets is
+// more likely to be delayed.
 const MaxRegisterBytes = 4 << 10
 
 var (

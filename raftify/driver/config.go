@@ -37,21 +37,21 @@ const (
 type Config struct {
 	ID       core.NodeID
 	BindAddr string // address or host name to listen on
-	BindPort int    // port to listen on, for both UDP and TCP
+	BindPort int    // TCP port to listen on
 	// AdvertiseAddr is the address at which other nodes reach this node, as host or host:port. It defaults to this
 	// node's address in Peers or, failing that, to the bind address.
 	AdvertiseAddr string
 	// ServiceAddr is the optional host:port of the application's own service. It is announced through gossip, so that
 	// the other nodes can find the service after this node has moved. See [Node.ServiceAddr].
 	ServiceAddr string
-	// Peers lists the ids and gossip addresses of the nodes that the operator has configured, including this node. If
+	// Peers lists the ids and addresses of the nodes that the operator has configured, including this node. If
 	// it is empty, the node runs alone. If the cluster's configuration records a different address for a peer,
 	// messages are sent to both addresses. If it records a different address for this node, the leader updates it.
 	Peers    []core.Peer
 	MaxNodes int // learners are promoted automatically until there are this many voters
 	Expect   int // number of members that bootstrap the cluster; must be more than half of Peers
-	// Encrypt is the gossip key, which must be 16, 24 or 32 bytes long (AES-128, -192 or -256). It may be empty if
-	// there is only one peer. It is not used if [Options.NodeKey] is set.
+	// Encrypt is the gossip key, a shared secret of 16, 24 or 32 random bytes from which the nodes derive their TLS
+	// key. It may be empty if there is only one peer. It is not used if [Options.NodeKey] is set.
 	Encrypt []byte
 	// EncryptAlso lists additional keys that are accepted from other nodes during a key rotation. See
 	// [Node.InstallKey].
@@ -222,7 +222,7 @@ func (c *Config) maxVoters(stored core.Configuration) int {
 	return n
 }
 
-// isValidKeySize reports whether n bytes is a valid length for a gossip key (AES-128, -192 or -256).
+// isValidKeySize reports whether n bytes is a valid length for a gossip key.
 func isValidKeySize(n int) bool { return n == 16 || n == 24 || n == 32 }
 
 func (c *Config) validatePeers() []error {

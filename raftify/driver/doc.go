@@ -7,12 +7,13 @@
 //
 //	the program ──── Leadership, Round, Transfer ─────▶ Node ── Step, Tick ──▶ core.Core, the rules of PROTOCOL.md
 //	                                                    │  │
-//	         Store: the hard state, fsynced first ◀─────┘  └─────▶ Transport: messages, on one UDP and TCP port
+//	         Store: the hard state, fsynced first ◀─────┘  └─────▶ Transport: messages, over TLS on one TCP port
 //
 // The core is accessed by a single goroutine, the owner loop (loop.go), which never blocks on the disk or the network.
 //
-// Messages are sent as UDP datagrams. While datagrams between two nodes are being lost, the messages are also sent
-// over a TCP connection (fallback.go).
+// A node keeps four connections to each peer and uses them in turn, so that a lost packet, which stalls one connection,
+// does not delay the next heartbeats (link.go). A program can serve its own protocols on the same port; see
+// [Options.SharePort].
 //
 // # Durable state
 //
@@ -24,10 +25,10 @@
 //
 // # Authentication
 //
-// All traffic is encrypted and authenticated, except for exit notices, which are only signed. Replayed messages are
-// rejected (R3 in PROTOCOL.md). If [Options.NodeKey] is set, each node proves its identity with its own key.
-// Otherwise, as with a raftify.json file, the shared gossip key authenticates messages, and anyone who holds that key
-// can impersonate any node. Rotate a leaked key immediately; see [Node.InstallKey].
+// All traffic uses mutual TLS 1.3 (R3.2 in PROTOCOL.md), except that an exit notice is authenticated by its signature.
+// If [Options.NodeKey] is set, each node proves its identity with its own key. Otherwise, as with a raftify.json file,
+// all nodes derive the same TLS key from the shared gossip key, and anyone who holds that key can impersonate any node.
+// Rotate a leaked key immediately; see [Node.InstallKey].
 //
 // # Limits
 //

@@ -1,19 +1,16 @@
 package driver
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"slices"
-
-	"github.com/hashicorp/memberlist"
 )
 
 // errNoKeyring is returned when the node has no gossip key, or uses a node key instead.
 var errNoKeyring = errors.New("the node has no gossip key")
 
-// InstallKey adds a gossip key to a running node. The node accepts messages encrypted with any of its keys, but
-// continues to encrypt with the old key. Rotating a cluster's key without downtime takes three steps:
+// InstallKey adds a gossip key to a running node. The node accepts peers that authenticate with any of its keys, but
+// continues to use the old key itself. Rotating a cluster's key without downtime takes three steps:
 //
 //  1. InstallKey(new) on every node,
 //  2. UseKey(new) on every node,
@@ -23,57 +20,74 @@ var errNoKeyring = errors.New("the node has no gossip key")
 // [Config.EncryptAlso] at every step too, because a node reverts to those keys when it restarts. A key must be 16, 24
 // or 32 bytes long.
 func (n *Node) InstallKey(key []byte) error {
-	return n.withKeyring("install key", func(r *memberlist.Keyring) error { return r.AddKey(key) })
+	return n.changeKeys("install key", (*identity).installKey, key)
 }
 
-// UseKey makes a previously installed key the one that this node encrypts with. See [Node.InstallKey].
-func (n *Node) UseKey(key []byte) error {
-	return n.withKeyring("use key", func(r *memberlist.Keyring) error { return r.UseKey(key) })
-}
+// UseKey makes this node authenticate with a previously installed key. See [Node.InstallKey].
+func (n *Node) UseKey(key []byte) error { return n.changeKeys("use key", (*identity).useKey, key) }
 
-// RemoveKey removes a key, so that messages encrypted with it are rejected from now on. The key currently used for
-// encryption cannot be removed. See [Node.InstallKey].
+// RemoveKey removes a key, so that this node no longer exchanges messages with peers that use it. The key that this
+// node currently uses cannot be removed. See [Node.InstallKey].
 func (n *Node) RemoveKey(key []byte) error {
-	return n.withKeyring("remove key", func(r *memberlist.Keyring) error {
-		all := r.GetKeys()
-		if i := slices.IndexFunc(all, func(k []byte) bool { return bytes.Equal(k, key) }); i > 0 {
-			return retainKeys(r, slices.Delete(slices.Clone(all), i, i+1))
-		}
-		return r.RemoveKey(key)
-	})
+	return n.changeKeys("remove key", (*identity).removeKey, key)
 }
 
-// retainKeys removes every key except keys from the ring, and makes keys[0] the primary key. The ring must already
-// contain all of keys. Removing a key from the middle would shift the later keys in place while other goroutines are
-// using them to decrypt packets. So we first move the keys that stay to the front with [Node.UseKey], and then remove
-// the others from the end.
-func retainKeys(r *memberlist.Keyring, keys [][]byte) error {
-	all := r.GetKeys()
-	if same := slices.EqualFunc(all[:min(len(keys), len(all))], keys, bytes.Equal); !same {
-		for _, k := range slices.Backward(keys) {
-			if err := r.UseKey(k); err != nil {
-				return err
-			}
-		}
+func (n *Node) changeKeys(operation string, change func(*identity, []byte) error, key []byte) error {
+	err := errNoKeyring
+	if g, ok := n.liveness().(*gossip); ok && n.opt.NodeKey == nil {
+		err = change(g.identity, key)
 	}
-	for range len(all) - len(keys) {
-		all := r.GetKeys()
-		if err := r.RemoveKey(all[len(all)-1]); err != nil {
-			return err
-		}
+	if err != nil {
+		return fmt.Errorf("%s: %w", operation, err)
 	}
 	return nil
 }
 
-func (n *Node) withKeyring(what string, do func(*memberlist.Keyring) error) error {
-	err := errNoKeyring
-	if g, ok := n.liveness().(*gossip); ok && g.ring != nil {
-		g.ringMu.Lock()
-		err = do(g.ring)
-		g.ringMu.Unlock()
+func (i *identity) installKey(gossipKey []byte) error {
+	if !isValidKeySize(len(gossipKey)) {
+		return fmt.Errorf("the key has %d bytes: must be 16, 24 or 32", len(gossipKey))
 	}
+	pair, err := i.newKeyPair(deriveTLSKey(gossipKey))
 	if err != nil {
-		return fmt.Errorf("%s: %w", what, err)
+		return err
+	}
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if i.findKey(gossipKey) == nil {
+		i.installed = append(i.installed, pair)
+	}
+	return nil
+}
+
+func (i *identity) useKey(gossipKey []byte) error {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	pair := i.findKey(gossipKey)
+	if pair == nil {
+		return errors.New("the key is not installed")
+	}
+	i.current = pair
+	return nil
+}
+
+func (i *identity) removeKey(gossipKey []byte) error {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	pair := i.findKey(gossipKey)
+	if pair == i.current {
+		return errors.New("the key is in use")
+	}
+	i.installed = slices.DeleteFunc(i.installed, func(k *keyPair) bool { return k == pair })
+	return nil
+}
+
+// findKey returns the key pair for an installed gossip key, or nil. The caller must hold i.mu.
+func (i *identity) findKey(gossipKey []byte) *keyPair {
+	public := deriveTLSKey(gossipKey).Public()
+	for _, pair := range i.installed {
+		if pair.public.Equal(public) {
+			return pair
+		}
 	}
 	return nil
 }

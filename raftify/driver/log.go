@@ -36,7 +36,7 @@ func (l levelHandler) WithGroup(name string) slog.Handler {
 }
 
 // gossipLog converts memberlist's log lines ("[WARN] memberlist: text") to slog records. It rate-limits lines that
-// share a prefix, because anyone who can reach the port can trigger some of them.
+// share a prefix, because a faulty peer can trigger some of them with every packet.
 type gossipLog struct {
 	log   *slog.Logger
 	limit *logLimiter
@@ -44,9 +44,7 @@ type gossipLog struct {
 
 // unreachablePeerLogs lists substrings of memberlist's log lines about unresponsive peers. We log those lines at debug
 // level, because [Node.Members] reports the same information more usefully.
-var unreachablePeerLogs = []string{
-	"Failed fallback", "Push/Pull with", "UDP probes failed", "Refuting a", "Failed to send",
-}
+var unreachablePeerLogs = []string{"Push/Pull with", "Refuting a", "Failed to send"}
 
 // unencryptedWarning is the warning that memberlist logs on a public address if it has no keyring. We drop it, because
 // [gossipTransport] encrypts all of memberlist's traffic.

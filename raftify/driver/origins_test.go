@@ -15,12 +15,11 @@ func TestAlarmNamesTheMachine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var o originTracker
 		original, clone := core.Header{From: "b", Boot: 3, Session: 1}, core.Header{From: "b", Boot: 4, Session: 2}
-		o.record(clone, netip.MustParseAddrPort("10.0.0.9:7000"))
-		o.record(clone, netip.MustParseAddrPort("10.0.0.9:0"))
-		o.record(original, netip.MustParseAddrPort("10.0.0.2:7000"))
-		const machine = ". The process is running on the machine at 10.0.0.9:7000"
+		o.record(clone, netip.MustParseAddr("10.0.0.9"))
+		o.record(original, netip.MustParseAddr("10.0.0.2"))
+		const machine = ". The process is running on the machine at 10.0.0.9"
 		got := o.describe("b", 4)
-		if got != machine+". The machine at 10.0.0.2:7000 is also running as b, so one of the machines is a clone" {
+		if got != machine+". The machine at 10.0.0.2 is also running as b, so one of the machines is a clone" {
 			t.Error(got)
 		}
 		<-time.After(originTTL)

@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"sync"
 	"time"
+
+	"github.com/baton-ha/baton/raftify/pkg/netutil"
 )
 
 const (
@@ -23,7 +25,7 @@ type resolver struct {
 	log    *slog.Logger
 	failed *logLimiter // rate-limits warnings about failed lookups, per host
 	wg     sync.WaitGroup
-	lookup func(ctx context.Context, host string) ([]netip.Addr, error)
+	lookup func(ctx context.Context, host string) (netip.Addr, error)
 
 	mu    sync.Mutex
 	hosts map[string]*hostEntry
@@ -38,9 +40,7 @@ type hostEntry struct {
 func newResolver(ctx context.Context, log *slog.Logger) *resolver {
 	return &resolver{
 		ctx: ctx, log: log, failed: newLogLimiter(time.Minute), hosts: map[string]*hostEntry{},
-		lookup: func(ctx context.Context, host string) ([]netip.Addr, error) {
-			return net.DefaultResolver.LookupNetIP(ctx, "ip", host)
-		},
+		lookup: netutil.LookupIP,
 	}
 }
 
@@ -88,7 +88,9 @@ func (r *resolver) resolveHost(host string, age time.Duration) netip.Addr {
 }
 
 func (r *resolver) refresh(host string, e *hostEntry) {
-	ip, err := r.lookupOne(host)
+	// We deliberately set no timeout. The system resolver has its own, and needs 5 s to fail over from a dead name
+	// server.
+	ip, err := r.lookup(r.ctx, host)
 	if err != nil && r.ctx.Err() == nil && r.failed.allow(host) {
 		r.log.Warn("failed to resolve peer host name", "host", host, "error", err)
 	}
@@ -98,26 +100,4 @@ func (r *resolver) refresh(host string, e *hostEntry) {
 	if err == nil {
 		e.ip = ip
 	}
-}
-
-// lookupOne resolves host to a single IP address. It prefers IPv4, so that all nodes use the same address family.
-func (r *resolver) lookupOne(host string) (netip.Addr, error) {
-	if ip, err := netip.ParseAddr(host); err == nil {
-		return ip, nil
-	}
-	// We deliberately set no timeout. The system resolver has its own, and needs 5 s to fail over from a dead name
-	// server.
-	ips, err := r.lookup(r.ctx, host)
-	if err != nil {
-		return netip.Addr{}, err
-	}
-	for _, ip := range ips {
-		if ip.Unmap().Is4() {
-			return ip.Unmap(), nil
-		}
-	}
-	if len(ips) == 0 {
-		return netip.Addr{}, &net.DNSError{Err: "host name has no IP address", Name: host, IsNotFound: true}
-	}
-	return ips[0], nil
 }

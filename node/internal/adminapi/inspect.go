@@ -65,17 +65,12 @@ type Diagnostics struct {
 // Path describes the network connectivity from the node that ran a [Diagnostics] to another node.
 type Path struct {
 	To   string `json:"to"`
-	Addr string `json:"addr"` // the other node's gossip address, as host:port
-	// GossipError is set if a TCP connection to the gossip port failed. In that case RTTMicros is 0 and LargePacketsOK
-	// is false.
-	GossipError string `json:"gossip_error,omitempty"`
-	RTTMicros   int64  `json:"rtt_us"`
+	Addr string `json:"addr"` // the other node's address, as host:port
+	// Error is set if the other node could not be reached, or did not respond to a request.
+	Error     string `json:"error,omitempty"`
+	RTTMicros int64  `json:"rtt_us"`
 	// LargePacketsOK is true if full-size packets got through in both directions.
 	LargePacketsOK bool `json:"large_packets_ok"`
-	// InboundUDP is true if UDP datagrams from the other node arrived.
-	InboundUDP bool `json:"inbound_udp"`
-	// PeerError is set if a request to the peer port failed.
-	PeerError string `json:"peer_error,omitempty"`
 }
 
 // Settings contains the settings of a running node that must be consistent across the cluster. It does not contain

@@ -43,27 +43,28 @@ func (p *Prober) ProbePaths(ctx context.Context) []adminapi.Path {
 	out := make([]adminapi.Path, len(others))
 	var tests sync.WaitGroup
 	for i, m := range others {
-		path := &out[i]
-		*path = adminapi.Path{To: string(m.ID), Addr: m.Addr}
-		tests.Go(func() {
-			result := p.election.Probe(ctx, m.ID)
-			path.RTTMicros = result.RTT.Microseconds()
-			path.LargePacketsOK = result.Large
-			path.InboundUDP = result.Datagrams
-			if result.Err != nil {
-				path.GossipError = result.Err.Error()
-			}
-		})
-		tests.Go(func() {
-			ctx, cancel := context.WithTimeout(ctx, pollTimeout)
-			defer cancel()
-			if _, err := p.client.ChainIdentity(ctx, string(m.ID)); err != nil {
-				path.PeerError = err.Error()
-			}
-		})
+		tests.Go(func() { out[i] = p.probePath(ctx, m) })
 	}
 	tests.Wait()
 	return out
+}
+
+func (p *Prober) probePath(ctx context.Context, m driver.Member) adminapi.Path {
+	result := p.election.Probe(ctx, m.ID)
+	path := adminapi.Path{
+		To: string(m.ID), Addr: m.Addr, RTTMicros: result.RTT.Microseconds(), LargePacketsOK: result.Large,
+	}
+	err := result.Err
+	// Test the peer link too. It cannot work without large packets, and in that case its error would hide the cause.
+	if result.Large {
+		ctx, cancel := context.WithTimeout(ctx, pollTimeout)
+		defer cancel()
+		_, err = p.client.ChainIdentity(ctx, string(m.ID))
+	}
+	if err != nil {
+		path.Error = err.Error()
+	}
+	return path
 }
 
 // TriggerProbe makes Run test the network. Call it when the node is not making progress.
@@ -93,7 +94,7 @@ func (p *Prober) Run(ctx context.Context) {
 		before, pause := lost, networkProbeInterval
 		lost = map[string]int{}
 		for _, path := range p.ProbePaths(ctx) {
-			if path.GossipError == "" && !path.LargePacketsOK {
+			if path.Error == "" && !path.LargePacketsOK {
 				lost[path.To] = before[path.To] + 1
 				p.TriggerProbe()
 			}

@@ -91,9 +91,8 @@ type Link struct {
 	KeyMismatch bool
 	// NameUnresolved is set if Failure is a failure to resolve the member's host name.
 	NameUnresolved bool
-	// DatagramsLost is set if the member's messages arrive over TCP but not over UDP. LargeLost is set if only small
-	// packets get through.
-	DatagramsLost, LargeLost bool
+	// LargeLost is set if only small packets get through.
+	LargeLost bool
 }
 
 // Detector detects the problems that keep a processor from making progress: a missing leader or cluster, stalls and
@@ -388,10 +387,6 @@ func BootstrapBlocker(c *api.Cluster) string {
 // resolve.
 func (det *Detector) detectNetwork(f *Snapshot, now time.Time) (problems []api.Problem) {
 	c := f.Cluster
-	if lost := filterPeers(c, func(m api.ClusterMember) bool { return f.Links[m.ID].DatagramsLost }); len(lost) > 0 {
-		problems = append(problems, NewProblem(api.ReasonUDPLost,
-			"UDP packets from %s do not arrive; the election uses TCP instead", formatMembers(lost)))
-	}
 	if lost := filterPeers(c, func(m api.ClusterMember) bool { return f.Links[m.ID].LargeLost }); len(lost) > 0 {
 		problems = append(problems, NewProblem(api.ReasonLargePackets,
 			"small messages reach %s, but large messages do not: the MTU is misconfigured", formatMembers(lost)))

@@ -206,11 +206,6 @@ var reasonInfos = []reasonInfo{
 		advice: "Run `timedatectl` on every machine, and correct the wrong clocks.",
 	},
 	{
-		reason: api.ReasonUDPLost, alarm: true,
-		cause:  "UDP packets from a member are being lost. The election uses TCP in the meantime.",
-		advice: "Open the gossip port for UDP between these machines.",
-	},
-	{
 		reason: api.ReasonIndex, alarm: true,
 		cause:  "The index database fails or does not match the chain, or the application's `Index` fails or hangs.",
 		advice: "Fix the database or the indexer's code. The index then catches up.",

@@ -197,12 +197,6 @@ func networkCases() []adviceCase {
 			firewall(func(r *simulated.Route) { r.ClosedPort = 0 }),
 		},
 		{
-			api.ReasonUDPLost, "Open the gossip port for UDP",
-			[]extent{oneNode, allNodes},
-			firewall(func(r *simulated.Route) { r.NoDatagrams = true }),
-			firewall(func(r *simulated.Route) { r.NoDatagrams = false }),
-		},
-		{
 			api.ReasonSlow, `set "lead": "last"`,
 			[]extent{oneNode},
 			firewall(func(r *simulated.Route) { r.Delay = 60 * time.Millisecond }),

@@ -3,19 +3,27 @@ package sim
 import (
 	"bytes"
 	"context"
+	"crypto/ed25519"
+	cryptorand "crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
 	"fmt"
+	"math/big"
 	"math/rand/v2"
+	"net"
 	"net/netip"
 	"time"
 
+	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
 )
 
 // attackInterval is the interval between the hostile client's attacks.
 const attackInterval = 20 * time.Millisecond
 
-// attack starts a hostile host that sends malformed or abusive requests, frames and datagrams to every port of the
-// processors. It leaves some connections open and never reads some responses.
+// attack starts a hostile host that sends malformed or abusive requests, frames and exit notices to every port of
+// the processors. It leaves some connections open and never reads some responses.
 func (c *cluster) attack(f *Fault, _, _ *machine) {
 	h := c.net.NewHost("hostile", netip.MustParseAddr("10.0.2.1"))
 	rng := rand.New(rand.NewPCG(uint64(f.ID), uint64(f.For)))
@@ -25,17 +33,16 @@ func (c *cluster) attack(f *Fault, _, _ *machine) {
 		h.Kill(false)
 	})
 	go func() {
-		datagrams, err := h.ListenPacket(ctx, "udp", "10.0.2.1:0")
-		if err != nil {
-			c.reportProblem("the hostile client has no port: %v", err)
-			return
-		}
 		for ; ctx.Err() == nil; <-time.After(attackInterval) {
 			m := c.machines[rng.IntN(len(c.machines))]
 			gossip := netip.AddrPortFrom(m.addr, 7000)
 			if rng.IntN(4) == 0 {
-				// The write may fail once the hostile host has been killed.
-				_, _ = datagrams.(driver.DatagramConn).WriteToUDPAddrPort(randomNoise(rng, 1500), gossip)
+				victim, own := oneOf(rng, c.machines...), rand.New(rand.NewPCG(rng.Uint64(), 0))
+				go func() {
+					if conn, err := h.DialContext(ctx, "tcp", gossip.String()); err == nil {
+						c.impersonate(ctx, conn, victim.id, own)
+					}
+				}()
 				continue
 			}
 			text, to := hostileString(rng),
@@ -55,6 +62,38 @@ func (c *cluster) attack(f *Fault, _, _ *machine) {
 			}()
 		}
 	}()
+}
+
+// impersonate claims to be the node id in one of the election's protocols, without that node's key, and closes raw. It
+// ignores write errors, because the node may hang up at any point.
+func (c *cluster) impersonate(ctx context.Context, raw net.Conn, id string, rng *rand.Rand) {
+	_ = raw.SetDeadline(time.Now().Add(time.Second))
+	key, noise := newKey(rng.Uint64(), 0, 0), randomNoise(rng, 1500)
+	if rng.IntN(2) == 0 { // Exit notices need no client certificate, so these bytes reach the decoder.
+		forged := driver.SignExitNotice(key, core.ExitNotice{ID: core.NodeID(id)})
+		_ = driver.SendExitNotice(ctx, raw, oneOf(rng, forged, forged[:rng.IntN(len(forged))], noise))
+		return
+	}
+	protocol := oneOf(rng, "raftify/1", "raftify-gossip/1", "raftify-probe/1")
+	conn := tls.Client(raw, &tls.Config{
+		MinVersion: tls.VersionTLS13, NextProtos: []string{protocol}, CurvePreferences: []tls.CurveID{tls.X25519},
+		InsecureSkipVerify: true, Certificates: oneOf(rng, nil, []tls.Certificate{selfSigned(id, key)}),
+	})
+	_, _ = conn.Write(noise)
+	if n, _ := conn.Read(make([]byte, 1)); n > 0 {
+		c.reportProblem("R3: %v responds in %s to a stranger who claims to be %s", raw.RemoteAddr(), protocol, id)
+	}
+	_ = conn.Close()
+}
+
+// selfSigned returns a certificate like the one that the node id would present if key were its node key.
+func selfSigned(id string, key ed25519.PrivateKey) tls.Certificate {
+	template := &x509.Certificate{SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: id}}
+	der, err := x509.CreateCertificate(cryptorand.Reader, template, template, key.Public(), key)
+	if err != nil {
+		panic(err) // cannot happen: the template and the key are valid
+	}
+	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}
 }
 
 func randomNoise(rng *rand.Rand, most int) []byte {

@@ -76,9 +76,26 @@ func hostOf(addr string) string {
 	return addr
 }
 
+// LookupIP resolves host, which may also be an IP address, to a single address. It prefers IPv4, so that all nodes use
+// the same address family.
+func LookupIP(ctx context.Context, host string) (netip.Addr, error) {
+	if ip, err := netip.ParseAddr(host); err == nil {
+		return ip, nil
+	}
+	ips, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
+	if err != nil {
+		return netip.Addr{}, err
+	}
+	return sortIPv4First(ips)[0], nil // a lookup that finds no address returns an error
+}
+
 // lookup returns the addresses of host, with IPv4 addresses first. It returns nil if the lookup fails.
 func lookup(ctx context.Context, host string) []netip.Addr {
 	ips, _ := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
+	return sortIPv4First(ips)
+}
+
+func sortIPv4First(ips []netip.Addr) []netip.Addr {
 	for i := range ips {
 		ips[i] = ips[i].Unmap()
 	}

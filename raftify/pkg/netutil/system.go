@@ -27,12 +27,7 @@ func (s System) Listen(ctx context.Context, network, address string) (net.Listen
 	return (&net.ListenConfig{KeepAliveConfig: s.KeepAlive}).Listen(ctx, network, address)
 }
 
-// ListenPacket calls [net.ListenConfig.ListenPacket].
-func (System) ListenPacket(ctx context.Context, network, address string) (net.PacketConn, error) {
-	return new(net.ListenConfig).ListenPacket(ctx, network, address)
-}
-
-// DialContext opens a TCP or UDP connection from [System.Source].
+// DialContext opens a connection from [System.Source].
 func (s System) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
 	// Dialer.LocalAddr would make destinations of the other family unreachable. Control runs after the name lookup,
 	// once for each address, so it can decide for each of them.

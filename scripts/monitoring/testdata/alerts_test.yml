@@ -103,17 +103,17 @@ tests:
       - {alertname: BatonHistoryMissing, eval_time: 11m}
   - interval: 1m
     input_series:
-      - {series: 'baton_health{job="baton", instance="a", reason="udp_lost"}', values: '1x30'}
+      - {series: 'baton_health{job="baton", instance="a", reason="clock"}', values: '1x30'}
     alert_rule_test:
       - {alertname: BatonNodeProblem, eval_time: 4m}
       - alertname: BatonNodeProblem
         eval_time: 12m
         exp_alerts:
-          - exp_labels: {job: baton, instance: a, reason: udp_lost, severity: warning}
+          - exp_labels: {job: baton, instance: a, reason: clock, severity: warning}
             exp_annotations:
-              summary: "a reports udp_lost"
+              summary: "a reports clock"
               description: "Run `baton status` on that machine for details and the next step."
-              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#udp_lost"
+              runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#clock"
   - interval: 1m
     input_series:
       - {series: 'baton_alarms_total{job="baton", instance="a", kind="election"}', values: '0x9 1x20'}

@@ -220,27 +220,17 @@ func (d *Diagnosis) checkClock(id string, c *adminapi.Diagnostics) {
 }
 
 func (d *Diagnosis) checkNetworkPath(from string, p adminapi.Path) {
-	subject, found := from+" -> "+p.To, len(d.Findings)
+	subject := from + " -> " + p.To
 	d.rtt = max(d.rtt, fromMicros(p.RTTMicros))
-	if p.GossipError != "" && p.PeerError != "" && !p.InboundUDP {
-		d.addFinding(api.LevelCritical, subject, "unreachable: %s", p.GossipError)
-		return
-	}
-	if p.GossipError != "" {
-		d.addFinding(api.LevelCritical, subject, "TCP to the gossip port fails: %s", p.GossipError)
-	} else if !p.LargePacketsOK {
+	switch {
+	case p.Error != "":
+		d.addFinding(api.LevelCritical, subject, "unreachable: %s", p.Error)
+	case !p.LargePacketsOK:
 		d.addFinding(api.LevelCritical, subject,
 			"small packets reach %s, but large packets do not: check the MTU", p.Addr)
-	}
-	if p.PeerError != "" {
-		d.addFinding(api.LevelCritical, subject, "TCP to the peer port fails: %s", p.PeerError)
-	}
-	if len(d.Findings) == found {
-		d.addFinding(api.LevelOK, subject, "round trip %s; both TCP ports and large packets work",
+	default:
+		d.addFinding(api.LevelOK, subject, "round trip %s; small and large packets work",
 			health.FormatDuration(fromMicros(p.RTTMicros)))
-	}
-	if !p.InboundUDP {
-		d.addFinding(api.LevelCritical, p.To+" -> "+from, "UDP from %s to the gossip port does not arrive", p.Addr)
 	}
 }
 

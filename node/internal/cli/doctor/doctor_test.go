@@ -12,12 +12,11 @@ import (
 
 func TestFindings(t *testing.T) {
 	marks := map[api.Level]string{api.LevelOK: "ok", api.LevelWarning: "WARN", api.LevelCritical: "FAIL"}
-	good := adminapi.Path{To: "b", RTTMicros: 200, LargePacketsOK: true, InboundUDP: true}
+	good := adminapi.Path{To: "b", RTTMicros: 200, LargePacketsOK: true}
 	for want, change := range map[string]func(*adminapi.Path){
 		"ok a -> b round trip 0.2 ms":                          func(*adminapi.Path) {},
-		"FAIL b -> a UDP":                                      func(p *adminapi.Path) { p.InboundUDP = false },
 		"FAIL a -> b small packets":                            func(p *adminapi.Path) { p.LargePacketsOK = false },
-		"FAIL a -> b TCP to the peer port":                     func(p *adminapi.Path) { p.PeerError = "x" },
+		"FAIL a -> b unreachable: x":                           func(p *adminapi.Path) { p.Error = "x" },
 		"ok timing raftify.performance should be at least 1":   func(p *adminapi.Path) { p.RTTMicros = 31_000 },
 		"WARN timing raftify.performance should be at least 5": func(p *adminapi.Path) { p.RTTMicros = 150_000 },
 	} {

@@ -28,7 +28,7 @@ const (
 
 // Hello is the first message that a worker sends, once it has created its node.
 type Hello struct {
-	// Notice is the worker's signed exit notice. It fits in one UDP packet.
+	// Notice is the worker's signed exit notice.
 	Notice []byte `json:"notice"`
 	// Source is the address from which to send the notice. The zero value lets the kernel choose.
 	Source netip.Addr `json:"source,omitzero"`

@@ -3,7 +3,10 @@ package supervise
 import (
 	"bytes"
 	"context"
+	"crypto/ed25519"
+	"crypto/tls"
 	"errors"
+	"io"
 	"maps"
 	"net"
 	"os"
@@ -16,6 +19,8 @@ import (
 	"time"
 
 	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/raftify/pkg/mtls"
 )
 
 // These environment variables control the test workers. script lists the actions of each successive worker, separated
@@ -110,10 +115,10 @@ func fakeHash(letter string) (tx [32]byte) {
 	return tx
 }
 
-// testSupervisor is a supervisor under test, together with a socket that receives its exit notices.
+// testSupervisor is a supervisor under test, together with the exit notices that it has sent.
 type testSupervisor struct {
 	*testing.T
-	notices net.PacketConn
+	notices <-chan string
 	cancel  context.CancelFunc
 	ended   chan int
 	count   string
@@ -132,10 +137,7 @@ func (r *testSupervisor) Write(p []byte) (int, error) {
 
 func start(t *testing.T, acts ...string) *testSupervisor {
 	t.Helper()
-	notices, err := (&net.ListenConfig{}).ListenPacket(t.Context(), "udp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	addr, notices := listenForNotices(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	r := &testSupervisor{
 		T: t, notices: notices, cancel: cancel, ended: make(chan int, 1),
@@ -148,7 +150,7 @@ func start(t *testing.T, acts ...string) *testSupervisor {
 			Command: []string{os.Args[0]}, Stdout: os.Stderr, Stderr: os.Stderr,
 			Env: []string{
 				script + "=" + strings.Join(acts, ","), counter + "=" + r.count,
-				target + "=" + notices.LocalAddr().String(),
+				target + "=" + addr,
 			},
 			Logger: func(string, string) zerolog.Logger { return zerolog.New(r) },
 			Notify: func(state string) {
@@ -165,32 +167,51 @@ func start(t *testing.T, acts ...string) *testSupervisor {
 	t.Cleanup(func() {
 		cancel()
 		<-done
-		_ = notices.Close()
 	})
 	return r
 }
 
-// nextNotice returns the next exit notice, skipping any that are listed in but.
-func (r *testSupervisor) nextNotice(but ...string) string {
-	r.Helper()
-	if err := r.notices.SetReadDeadline(time.Now().Add(waitTimeout)); err != nil {
-		r.Fatal(err)
+// listenForNotices receives exit notices like a node, until the end of the test.
+func listenForNotices(t *testing.T) (addr string, notices <-chan string) {
+	t.Helper()
+	cert, err := mtls.NewCertificate("node2", ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)))
+	if err != nil {
+		t.Fatal(err)
 	}
-	for {
-		got, err := r.read()
-		if err != nil {
-			r.Fatalf("no notice but %q: %v", but, err)
-		}
-		if !slices.Contains(but, got) {
-			return got
-		}
+	config := &tls.Config{Certificates: []tls.Certificate{cert}, NextProtos: []string{"raftify-exit/1"}}
+	listener, err := tls.Listen("tcp", "127.0.0.1:0", config)
+	if err != nil {
+		t.Fatal(err)
 	}
+	t.Cleanup(func() { _ = listener.Close() })
+	received := make(chan string, 100)
+	go func() {
+		for {
+			conn, err := listener.Accept()
+			if err != nil {
+				return
+			}
+			if notice, err := io.ReadAll(conn); err == nil {
+				received <- string(notice)
+			}
+			_ = conn.Close()
+		}
+	}()
+	// Use a host name that may also have an IPv6 address, which the supervisor must not prefer.
+	_, port, _ := net.SplitHostPort(listener.Addr().String())
+	return "localhost:" + port, received
 }
 
-func (r *testSupervisor) read() (string, error) {
-	buf := make([]byte, 1500)
-	n, _, err := r.notices.ReadFrom(buf)
-	return string(buf[:n]), err
+// nextNotice returns the next exit notice.
+func (r *testSupervisor) nextNotice() string {
+	r.Helper()
+	select {
+	case notice := <-r.notices:
+		return notice
+	case <-time.After(waitTimeout):
+		r.Fatal("no exit notice arrived")
+		return ""
+	}
 }
 
 // workers returns the number of workers started so far.
@@ -222,10 +243,10 @@ func (r *testSupervisor) end(status, workers int) {
 // When a worker is killed, the supervisor publishes that worker's exit notice and starts a new worker.
 func TestWorkerRestart(t *testing.T) {
 	r := start(t, "hello:first+killed", "hello:second+panics", "status:migrating+hello:third+ready+stop")
-	if got := r.nextNotice(""); got != "first" {
+	if got := r.nextNotice(); got != "first" {
 		t.Errorf("heard %q", got)
 	}
-	if got := r.nextNotice("first"); got != "second" {
+	if got := r.nextNotice(); got != "second" {
 		t.Errorf("heard %q after the first", got)
 	}
 	r.until("the third serves", func() bool { return slices.Contains(r.states, "READY=1") })
@@ -234,7 +255,7 @@ func TestWorkerRestart(t *testing.T) {
 	if want := []string{"STATUS=migrating", "READY=1", "WATCHDOG=1", "STOPPING=1"}; !slices.Equal(r.states, want) {
 		t.Errorf("the service manager was told %q, want %q", r.states, want)
 	}
-	if got := r.nextNotice("first", "second"); got != "third" { // a clean exit is published too
+	if got := r.nextNotice(); got != "third" { // a clean exit is published too
 		t.Errorf("heard %q after the second", got)
 	}
 	if n := strings.Count(r.log.String(), "the worker died"); n != 2 {
@@ -249,19 +270,8 @@ func TestSchedule29OnlyOfThisVeryChild(t *testing.T) {
 	r.until("the last one runs", func() bool { return r.workers() == 5 })
 	r.cancel()
 	r.end(0, 5)
-	if err := r.notices.SetReadDeadline(time.Now().Add(waitTimeout)); err != nil {
-		t.Fatal(err)
-	}
-	told := map[string]int{}
-	for told["fourth"] == 0 {
-		got, err := r.read()
-		if err != nil {
-			t.Fatal(err)
-		}
-		told[got]++
-	}
-	if told["first"] == 0 || told["first"] > len(sendTimes) || len(told) != 2 {
-		t.Errorf("told %v, want the first %d times at most", told, len(sendTimes))
+	if got := []string{r.nextNotice(), r.nextNotice()}; !slices.Equal(got, []string{"first", "fourth"}) {
+		t.Errorf("heard %q, want the first and the fourth notice once each", got)
 	}
 }
 
@@ -305,7 +315,7 @@ func TestWorkerExitStatus(t *testing.T) {
 // A worker that sends invalid messages keeps running, and its exit notice is still published.
 func TestInvalidWorkerMessage(t *testing.T) {
 	r := start(t, "hello:first+nonsense+ready+killed", "stop")
-	if got := r.nextNotice(""); got != "first" {
+	if got := r.nextNotice(); got != "first" {
 		t.Errorf("heard %q", got)
 	}
 	r.until("it is back", func() bool { return r.workers() == 2 })

@@ -29,10 +29,8 @@ type direction struct{ from, to string }
 // Route describes the link from one host to another, in one direction.
 type Route struct {
 	Delay, Jitter time.Duration
-	Loss          float64 // fraction of datagrams and connection attempts that are lost
-	Repeat        float64 // fraction of datagrams that are delivered twice
+	Loss          float64 // fraction of connection attempts that are lost
 	Cut           bool
-	NoDatagrams   bool   // drop all datagrams, but let streams through
 	MTU           int    // if set, a stream hangs forever at its first larger write
 	ClosedPort    uint16 // if set, a firewall drops connection attempts to this port
 	// Retransmit is the fraction of stream writes that are lost and then retransmitted after a timeout, as in TCP.
@@ -99,7 +97,6 @@ type Host struct {
 	frozen    bool
 	port      uint16 // most recently assigned ephemeral port
 	listeners map[uint16]*listener
-	packets   map[uint16]*packetConn
 	conns     []*conn
 }
 
@@ -111,10 +108,7 @@ const firstPort = 30000
 func (n *Network) NewHost(name string, ip netip.Addr) *Host {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	h := &Host{
-		n: n, name: name, ip: ip, port: firstPort, listeners: map[uint16]*listener{},
-		packets: map[uint16]*packetConn{},
-	}
+	h := &Host{n: n, name: name, ip: ip, port: firstPort, listeners: map[uint16]*listener{}}
 	n.hosts[ip] = h
 	return h
 }
@@ -141,7 +135,6 @@ func (h *Host) Kill(powerLost bool) {
 	// Unregister the listeners without closing them, so that the killed process sees no error that would make it exit
 	// before it is canceled.
 	clear(h.listeners)
-	clear(h.packets)
 }
 
 // Freeze simulates SIGSTOP: after Freeze(true), the process receives nothing, and the data that it writes to streams
@@ -159,9 +152,6 @@ func (h *Host) Freeze(on bool) {
 	}
 	for _, port := range slices.Sorted(maps.Keys(h.listeners)) {
 		h.listeners[port].changed.Broadcast()
-	}
-	for _, port := range slices.Sorted(maps.Keys(h.packets)) {
-		h.packets[port].changed.Broadcast()
 	}
 }
 
@@ -313,100 +303,3 @@ func (h *Host) DialContext(ctx context.Context, _, address string) (net.Conn, er
 	}
 	return local, nil
 }
-
-// packetConn is a simulated UDP socket.
-type packetConn struct {
-	net.PacketConn // nil; the methods that we do not override are never called
-	h              *Host
-	at             netip.AddrPort
-	queue          []packet
-	closed         bool
-	changed        *sync.Cond
-}
-
-var _ driver.DatagramConn = (*packetConn)(nil)
-
-type packet struct {
-	b    []byte
-	from netip.AddrPort
-}
-
-// maxPackets is the capacity of a UDP socket's receive queue. Further datagrams are dropped.
-const maxPackets = 1 << 12
-
-func (h *Host) ListenPacket(_ context.Context, _, address string) (net.PacketConn, error) {
-	h.n.mu.Lock()
-	defer h.n.mu.Unlock()
-	at, err := h.bind(address)
-	if err != nil {
-		return nil, err
-	}
-	if h.packets[at.Port()] != nil {
-		return nil, &net.OpError{Op: "listen", Net: "udp", Err: syscall.EADDRINUSE}
-	}
-	p := &packetConn{h: h, at: at, changed: sync.NewCond(&h.n.mu)}
-	h.packets[at.Port()] = p
-	return p, nil
-}
-
-func (p *packetConn) ReadFromUDPAddrPort(b []byte) (int, netip.AddrPort, error) {
-	p.h.n.mu.Lock()
-	defer p.h.n.mu.Unlock()
-	for (len(p.queue) == 0 || p.h.frozen) && !p.closed {
-		p.changed.Wait()
-	}
-	if p.closed {
-		return 0, netip.AddrPort{}, net.ErrClosed
-	}
-	k := p.queue[0]
-	p.queue = p.queue[1:]
-	return copy(b, k.b), k.from, nil
-}
-
-func (p *packetConn) WriteToUDPAddrPort(b []byte, to netip.AddrPort) (int, error) {
-	n := p.h.n
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	target := n.hosts[to.Addr()]
-	if p.closed {
-		return 0, net.ErrClosed
-	}
-	if target == nil || p.h.dead || p.h.frozen {
-		return len(b), nil
-	}
-	way := n.route(direction{p.h.name, target.name})
-	if way.Cut || way.NoDatagrams || n.rng.Float64() < way.Loss {
-		return len(b), nil
-	}
-	k := packet{slices.Clone(b), p.at}
-	deliver := func() {
-		n.mu.Lock()
-		defer n.mu.Unlock()
-		if q := target.packets[to.Port()]; q != nil && !target.dead && len(q.queue) < maxPackets {
-			q.queue = append(q.queue, k)
-			q.changed.Signal()
-		}
-	}
-	time.AfterFunc(n.delay(way), deliver)
-	if way.Repeat > 0 && n.rng.Float64() < way.Repeat {
-		time.AfterFunc(n.delay(way)+way.Delay, deliver)
-	}
-	return len(b), nil
-}
-
-func (p *packetConn) close() {
-	p.closed = true
-	if p.h.packets[p.at.Port()] == p {
-		delete(p.h.packets, p.at.Port())
-	}
-	p.changed.Broadcast()
-}
-
-func (p *packetConn) Close() error {
-	p.h.n.mu.Lock()
-	defer p.h.n.mu.Unlock()
-	p.close()
-	return nil
-}
-
-func (p *packetConn) LocalAddr() net.Addr { return net.UDPAddrFromAddrPort(p.at) }

@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/baton-ha/baton/raftify/driver"
 	"github.com/baton-ha/baton/raftify/pkg/netutil"
 )
 
@@ -52,8 +53,8 @@ type Config struct {
 	QueueBytes    int // maximum bytes queued per connection; at least MaxFrameBytes plus frameCostBytes
 	QueueFrames   int // maximum frames queued per connection
 	MaxRequests   int // maximum concurrent requests per peer, in each direction
-	MaxConns      int // maximum incoming connections
-	MaxHandshakes int // maximum unauthenticated connections; see connLimiter
+	MaxConns      int // maximum incoming connections; the election limits its authenticated connections itself
+	MaxHandshakes int // maximum unauthenticated connections; see mtls.HandshakeLimiter
 
 	DialTimeout      time.Duration // timeout for the TCP connect, excluding DNS resolution
 	HandshakeTimeout time.Duration // timeout for the TLS handshake and the hello combined, on both sides
@@ -156,6 +157,8 @@ func (c Config) Validate() error {
 	}
 	for _, name := range slices.Sorted(maps.Keys(c.ALPN)) {
 		switch {
+		case driver.IsElectionProtocol(name):
+			bad("ALPN[%q]: is one of the election's protocols", name)
 		case name == Proto:
 			bad("ALPN[%q]: is this package's own protocol", name)
 		case name == "" || len(name) > 255:

@@ -57,7 +57,7 @@
 //   - For each peer, at most one HandleMessage call and MaxRequests HandleRequest calls run at a time.
 //   - While a handler blocks, the connection is not read. The sender's queue fills up, and its Send returns
 //     ErrQueueFull. Pings continue, so that a slow peer is not mistaken for a dead one.
-//   - MaxConns limits all incoming connections, and MaxHandshakes limits the unauthenticated connections. When
+//   - MaxConns limits the incoming connections, and MaxHandshakes limits the unauthenticated connections. When
 //     MaxHandshakes is reached, the oldest connection from the address with the most unauthenticated connections is
 //     closed.
 //
@@ -66,6 +66,9 @@
 // The listener multiplexes protocols by ALPN. Register additional protocols in Config.ALPN, and connect to them with
 // Link.Dial. They are available only to configured peers. The two sides of a [SharedProtocol] need not be configured
 // peers, so its connections count as unauthenticated.
+//
+// The [Election] shares the port too, but has its own connections, so that blocks never delay a heartbeat. It
+// authenticates and limits them itself.
 //
 // # Fault model
 //

@@ -2,13 +2,14 @@ package peer
 
 import (
 	"context"
-	"crypto/ed25519"
 	"crypto/tls"
 	"encoding/binary"
 	"io"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/baton-ha/baton/raftify/pkg/mtls"
 )
 
 func helloBytes(role role, from, to string) []byte {
@@ -21,7 +22,7 @@ func frameBytes(f frame) []byte { return slices.Concat(f.head[:f.headLen], f.pay
 // member connects with node2's key but sends no hello.
 func member(tb testing.TB, n *node) *tls.Conn {
 	tb.Helper()
-	cert, err := selfSignedCertificate(keyOf(2))
+	cert, err := mtls.NewCertificate("", keyOf(2))
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -150,12 +151,12 @@ func TestForbiddenResponsesEndTheConnection(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			checkLeaks(t)
-			cert, err := selfSignedCertificate(keyOf(2))
+			cert, err := mtls.NewCertificate("", keyOf(2))
 			if err != nil {
 				t.Fatal(err)
 			}
-			ln, err := tls.Listen("tcp", "127.0.0.1:0", serverTLS(cert, []string{Proto}, func(ed25519.PublicKey) bool {
-				return true
+			ln, err := tls.Listen("tcp", "127.0.0.1:0", mtls.Config(cert, []string{Proto}, func(mtls.Credential) error {
+				return nil
 			}))
 			if err != nil {
 				t.Fatal(err)

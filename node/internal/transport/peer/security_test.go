@@ -13,12 +13,14 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/baton-ha/baton/raftify/pkg/mtls"
 )
 
 // tlsClient returns a TLS client that the test controls.
 func tlsClient(tb testing.TB, n *node, tune func(*tls.Config)) (*tls.Conn, error) {
 	tb.Helper()
-	cert, err := selfSignedCertificate(keyOf(77))
+	cert, err := mtls.NewCertificate("", keyOf(77))
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -74,7 +76,7 @@ func ecdsaCertificate(tb testing.TB) tls.Certificate {
 }
 
 func TestUnknownClientsAreRejected(t *testing.T) {
-	member, err := selfSignedCertificate(keyOf(2))
+	member, err := mtls.NewCertificate("", keyOf(2))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -215,7 +217,7 @@ func TestIdleUnknownClientsAreDropped(t *testing.T) {
 	n.Start()
 	expectEnd(t, dialRaw(t, n)) // sends nothing
 
-	member, err := selfSignedCertificate(keyOf(2))
+	member, err := mtls.NewCertificate("", keyOf(2))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -8,8 +8,10 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"sync"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/raftify/pkg/mtls"
 )
 
 // maxSecrets is the maximum number of secrets that a [SharedProtocol] client offers in a handshake.
@@ -40,12 +42,13 @@ type SharedProtocol struct {
 	secrets Secrets
 	open    ed25519.PrivateKey // the well-known fallback secret
 	server  ConnServer
+	configs *sync.Map // caches the result of [SharedProtocol.tlsConfig] for each block.Key
 }
 
 // NewSharedProtocol returns a SharedProtocol. Both sides must use the same name and salt.
 func NewSharedProtocol(name string, salt []byte, secrets Secrets) *SharedProtocol {
 	open := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
-	return &SharedProtocol{name: name, salt: salt, secrets: secrets, open: open}
+	return &SharedProtocol{name: name, salt: salt, secrets: secrets, open: open, configs: new(sync.Map)}
 }
 
 // WithServer returns a copy of the protocol whose incoming connections are served by s, for use as Config.Shared.
@@ -80,34 +83,46 @@ func (p *SharedProtocol) secretForALPN(names ...string) (chosen ed25519.PrivateK
 	return chosen
 }
 
-func (p *SharedProtocol) tlsKey(secret ed25519.PrivateKey) ed25519.PrivateKey {
+// tlsConfig returns the settings for either side of a connection that uses the given secret. The caller must not modify
+// them.
+func (p *SharedProtocol) tlsConfig(secret ed25519.PrivateKey) (*tls.Config, error) {
+	if c, ok := p.configs.Load(block.KeyOf(secret)); ok {
+		return c.(*tls.Config), nil
+	}
 	seed := sha256.Sum256(slices.Concat([]byte(p.name), secret.Seed(), p.salt))
-	return ed25519.NewKeyFromSeed(seed[:])
+	key := ed25519.NewKeyFromSeed(seed[:])
+	cert, err := mtls.NewCertificate("", key)
+	if err != nil {
+		return nil, err
+	}
+	c := mtls.Config(cert, []string{p.alpn(secret)}, requireKey(publicKey(key)))
+	p.configs.Store(block.KeyOf(secret), c)
+	return c, nil
 }
 
 // Client wraps raw in the client side of the protocol. The TLS handshake runs on the first write.
 func (p *SharedProtocol) Client(raw net.Conn) *tls.Conn {
-	c := clientTLS(tls.Certificate{}, "", nil)
-	c.NextProtos = nil
+	c := mtls.Config(tls.Certificate{}, nil, nil) // the certificate and the check depend on the server's choice
 	secrets := p.secrets.Keys()
 	for _, secret := range secrets[:min(len(secrets), maxSecrets)] {
 		c.NextProtos = append(c.NextProtos, p.alpn(secret))
 	}
 	c.NextProtos = append(c.NextProtos, p.alpn(p.open))
-	// key is set by VerifyConnection and used by GetClientCertificate. This order is guaranteed, because a TLS 1.3
-	// client verifies the server before it sends its own certificate.
-	var key ed25519.PrivateKey
-	c.VerifyConnection = func(cs tls.ConnectionState) error {
+	// chosen is set by VerifyConnection and used by GetClientCertificate. This order is guaranteed, because a TLS
+	// 1.3 client verifies the server before it sends its own certificate.
+	var chosen *tls.Config
+	c.VerifyConnection = func(cs tls.ConnectionState) (err error) {
 		secret := p.secretForALPN(cs.NegotiatedProtocol)
 		if secret == nil {
 			return refusedError("the server does not support " + p.name)
 		}
-		key = p.tlsKey(secret)
-		return clientTLS(tls.Certificate{}, cs.NegotiatedProtocol, publicKey(key)).VerifyConnection(cs)
+		if chosen, err = p.tlsConfig(secret); err != nil {
+			return err
+		}
+		return chosen.VerifyConnection(cs)
 	}
 	c.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
-		cert, err := selfSignedCertificate(key)
-		return &cert, err
+		return &chosen.Certificates[0], nil
 	}
 	return tls.Client(raw, c)
 }
@@ -128,8 +143,5 @@ func (p *SharedProtocol) serverTLS(hello *tls.ClientHelloInfo) (*tls.Config, err
 	if secret == nil {
 		return nil, nil
 	}
-	own := p.tlsKey(secret)
-	cert, err := selfSignedCertificate(own)
-	same := func(key ed25519.PublicKey) bool { return key.Equal(publicKey(own)) }
-	return serverTLS(cert, []string{p.alpn(secret)}, same), err
+	return p.tlsConfig(secret)
 }

@@ -12,12 +12,12 @@ type Stats struct {
 	BytesIn, BytesOut   uint64 // frame bytes, including frame headers but excluding TLS overhead
 	FramesIn, FramesOut uint64 // includes pings and greetings
 	Connects            uint64 // successful outgoing connections
-	Accepts             uint64 // successful incoming connections of all protocols
+	Accepts             uint64 // successful incoming connections of all protocols but the election's
 	Drops               uint64 // frames rejected by a full queue, or queued in a connection that was lost
 	Refused             uint64 // failed handshakes and hellos in either direction, and connections over a limit
 	ProtocolErrors      uint64 // connections closed because of invalid data from the peer
 	QueuedBytes         uint64 // bytes in the queues of outgoing connections
-	Conns               uint64 // open incoming connections, authenticated or not
+	Conns               uint64 // open incoming connections that count towards Config.MaxConns
 }
 
 type counters struct {
@@ -33,7 +33,7 @@ func (l *Link) Stats() Stats {
 		Connects: l.count.connects.Load(), Accepts: l.count.accepts.Load(),
 		Drops: l.count.drops.Load(), Refused: l.count.refused.Load(),
 		ProtocolErrors: l.count.protocolError.Load(),
-		Conns:          uint64(l.limiter.size()),
+		Conns:          uint64(l.handshakes.Len()) + uint64(l.authenticated.Load()),
 	}
 	l.mu.RLock()
 	defer l.mu.RUnlock()

@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"bytes"
 	"context"
-	"crypto/ed25519"
 	"encoding/binary"
 	"errors"
 	"io"
@@ -15,6 +14,8 @@ import (
 	"testing"
 	"testing/iotest"
 	"time"
+
+	"github.com/baton-ha/baton/raftify/pkg/mtls"
 )
 
 func TestDefaultConfigIsValid(t *testing.T) {
@@ -254,7 +255,7 @@ func TestDeclaredLengthAllocatesLittle(t *testing.T) {
 }
 
 func TestCertificateNeverExpires(t *testing.T) {
-	cert, err := selfSignedCertificate(keyOf(1))
+	cert, err := mtls.NewCertificate("", keyOf(1))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -262,14 +263,12 @@ func TestCertificateNeverExpires(t *testing.T) {
 		t.Error("the certificate has another key")
 	}
 	for _, clock := range []time.Time{{}, time.Unix(0, 0), time.Date(9000, 1, 1, 0, 0, 0, 0, time.UTC)} {
-		server := serverTLS(cert, []string{Proto}, func(k ed25519.PublicKey) bool {
-			return k.Equal(publicKey(keyOf(2)))
-		})
-		other, err := selfSignedCertificate(keyOf(2))
+		server := mtls.Config(cert, []string{Proto}, requireKey(publicKey(keyOf(2))))
+		other, err := mtls.NewCertificate("", keyOf(2))
 		if err != nil {
 			t.Fatal(err)
 		}
-		client := clientTLS(other, Proto, publicKey(keyOf(1)))
+		client := mtls.Config(other, []string{Proto}, requireKey(publicKey(keyOf(1))))
 		now := func() time.Time { return clock }
 		server.Time, client.Time = now, now
 		if err := handshake(t, server, client); err != nil {
