@@ -1,6 +1,7 @@
 package driver
 
 import (
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -130,5 +131,23 @@ func TestHungLoopIsReplaced(t *testing.T) {
 	// The interval between two repeats limits their number.
 	if got, most := n.Stats().Repeated-before, uint64(n.repeater.maxLoopLag/n.repeater.after)+1; got > most {
 		t.Errorf("%d heartbeats were repeated, at most %d can be", got, most)
+	}
+}
+
+// A leader sends its heartbeats twice only after two of them have gone unanswered.
+func TestUnansweredHeartbeatsAreDoubled(t *testing.T) {
+	net := newTestNet()
+	n := &Node{timing: TimingOf(1), repeater: &heartbeatRepeater{late: time.NewTimer(time.Hour)}}
+	n.transport, _ = net.open("a")(nil)
+	var clock manualClock
+	n.status.Store(&core.Status{Lease: core.Lease{Valid: true, Start: clock.instant()}})
+	var total []int
+	for seq := range uint64(4) {
+		clock.add(n.timing.Heartbeat)
+		n.dispatch(clock.instant(), "b", heartbeat("a", "b", seq))
+		total = append(total, net.count("a", core.MsgHB))
+	}
+	if want := []int{1, 2, 4, 6}; !slices.Equal(total, want) {
+		t.Errorf("messages sent after each heartbeat: %v, want %v", total, want)
 	}
 }

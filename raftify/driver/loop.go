@@ -264,8 +264,19 @@ func (n *Node) send(now core.Instant, ms []core.Message) {
 func (n *Node) dispatch(now core.Instant, addr string, m core.Message) {
 	if m.Type == core.MsgHB {
 		n.repeater.record(now, m, addr)
+		if n.isLosingHeartbeats(now) {
+			n.transmit(addressedMessage{addr, m})
+		}
 	}
 	n.transmit(addressedMessage{addr, m})
+}
+
+// isLosingHeartbeats reports whether the last two heartbeats have not been acknowledged by a majority. The leader then
+// has only a few heartbeats left before it steps down (R18), so it sends each of them twice, and the copies travel on
+// different connections. Always sending two copies would be worse, because it would stall twice as many connections.
+func (n *Node) isLosingHeartbeats(now core.Instant) bool {
+	lease := n.status.Load().Lease // it starts when the latest acknowledged heartbeat was sent
+	return lease.Valid && now.SinceMin(lease.Start) > 5*n.timing.Heartbeat/2
 }
 
 // transmit passes a message to the transport. Any goroutine may call it.
