@@ -96,6 +96,7 @@ type latencySample struct {
 type latencyResult struct {
 	latency api.Latency
 	// unexplained is latency.Jitter minus the time that pings may have spent queued behind this node's own traffic.
+	// It is 0 if this node reaches only a bare majority.
 	unexplained int64
 	minRTT      map[string]time.Duration // by member
 	slow        string                   // why this node is slow, or "" if it is not
@@ -248,7 +249,11 @@ func (lm *LatencyMonitor) measure(cfg core.Configuration, link peer.Stats, now t
 	}
 	if others := cfg.Majority() - 1; others > 0 && len(shortest) >= others {
 		r.latency.MinRTT, r.latency.Jitter = nthSmallestMicros(shortest, others-1), nthSmallestMicros(jitters, others-1)
-		r.unexplained = nthSmallestMicros(unexplained, others-1)
+		// With a bare majority, every leader needs all of the remaining voters, so a handover cannot avoid a lossy
+		// machine. Two voters even measure the same link, and their jitter differs only by chance.
+		if len(shortest) > others {
+			r.unexplained = nthSmallestMicros(unexplained, others-1)
+		}
 	}
 	if lm.blocks = samplesSince(lm.blocks, now.Add(-blockWindow)); len(lm.blocks) >= minBlocks {
 		r.latency.Execution = nthSmallestMicros(sortedTimes(lm.blocks), len(lm.blocks)/2)
