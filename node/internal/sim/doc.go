@@ -76,6 +76,8 @@
 //     time stops while a goroutine waits for a mutex.
 //   - No run lasts as long as a real retention period. Nodes prune only in the restore scenario and in tests that set
 //     [Plan.Retention], with periods of a minute or less.
+//   - The network models TCP's retransmission timeouts and back-off, but neither fast retransmit nor lost
+//     acknowledgements.
 //   - A frozen process only pauses when it next reads a clock or receives something.
 //   - Kernels, real disks, signals and the admin socket are not covered here, but by scripts/chaos.
 package sim

@@ -38,7 +38,7 @@ var faultKinds = []faultKind{
 		func(c *cluster, f *Fault, m, other *machine) {
 			delay := time.Millisecond + f.scale(150*time.Millisecond)
 			c.net.Change(m.id, other.id, func(p *simulated.Route) {
-				p.Delay, p.Jitter, p.Loss, p.Retransmit = delay, delay/2, 0.1, 0.1
+				p.Delay, p.Jitter, p.Loss = delay, delay/2, 0.1
 			})
 			c.after(f.For, func() { c.net.Change(m.id, other.id, c.setRoute) })
 		},

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"math/rand/v2"
+	"os"
 	"path"
 	"slices"
 	"strings"
@@ -99,6 +100,9 @@ func inLabWith(t *testing.T, o Options, fund map[string]uint64, roundTrip time.D
 	}
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
+		if *verbose {
+			o.Log = os.Stderr
+		}
 		tune := o.Tune
 		o.Tune = func(cfg *node.Config) {
 			cfg.State = settings.Default().State

@@ -76,7 +76,7 @@ func slowdowns() map[string]func(*lab, *machine) {
 		"majority takes 220 ms":   func(l *lab, m *machine) { l.distance(m, 220*ms) },
 		"transaction takes 20 ms": func(l *lab, m *machine) { l.work[m].Store(int64(20 * ms)) },
 		"packet loss": func(l *lab, m *machine) {
-			l.links(m, func(r *simulated.Route) { r.Loss, r.Retransmit = 0.1, 0.25 })
+			l.links(m, func(r *simulated.Route) { r.Loss = 0.15 })
 		},
 	}
 }
@@ -168,7 +168,7 @@ func TestEqualMachinesKeepTheLeader(t *testing.T) {
 
 func (l *lab) heal(m *machine) {
 	l.work[m].Store(0)
-	l.links(m, func(r *simulated.Route) { r.Delay, r.Loss, r.Retransmit = ms/2, 0, 0 })
+	l.links(m, func(r *simulated.Route) { r.Delay, r.Loss = ms/2, 0 })
 }
 
 // TestSlownessMovesTheLeaderRarely checks that if each new leader becomes slow, leadership moves only once every ten

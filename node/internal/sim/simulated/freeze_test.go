@@ -2,7 +2,6 @@ package simulated
 
 import (
 	"math/rand/v2"
-	"net/netip"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -16,21 +15,8 @@ import (
 // meantime arrives once it resumes.
 func TestFreeze(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := NewNetwork(rand.New(rand.NewPCG(1, 1)))
-		a, b := n.NewHost("a", netip.MustParseAddr("10.0.0.1")), n.NewHost("b", netip.MustParseAddr("10.0.0.2"))
-		clock := NewClock(0)
-		l, err := b.Listen(t.Context(), "tcp", "10.0.0.2:1")
-		if err != nil {
-			t.Fatal(err)
-		}
-		out, err := a.DialContext(t.Context(), "tcp", "10.0.0.2:1")
-		if err != nil {
-			t.Fatal(err)
-		}
-		in, err := l.Accept()
-		if err != nil {
-			t.Fatal(err)
-		}
+		out, in := connect(t, newPair())
+		b, clock := in.h, NewClock(0)
 		b.Freeze(true)
 		clock.Freeze(true)
 		start := time.Now()

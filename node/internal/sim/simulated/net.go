@@ -15,8 +15,8 @@ import (
 	"github.com/baton-ha/baton/raftify/driver"
 )
 
-// Network is an in-memory network. Each pair of hosts has two routes, one in each direction. Like TCP, a stream
-// buffers its data while the route is cut, and delivers the data once the route is restored.
+// Network is an in-memory network. Each pair of hosts has two routes, one in each direction. Connections behave like
+// TCP: they never lose or reorder data, but they stall when a packet is lost.
 type Network struct {
 	mu     sync.Mutex // never held while time passes
 	rng    *rand.Rand
@@ -29,14 +29,14 @@ type direction struct{ from, to string }
 // Route describes the link from one host to another, in one direction.
 type Route struct {
 	Delay, Jitter time.Duration
-	Loss          float64 // fraction of connection attempts that are lost
-	Cut           bool
-	MTU           int    // if set, a stream hangs forever at its first larger write
-	ClosedPort    uint16 // if set, a firewall drops connection attempts to this port
-	// Retransmit is the fraction of stream writes that are lost and then retransmitted after a timeout, as in TCP.
-	Retransmit float64
+	// Loss is the fraction of packets that are lost. Each loss stalls its connection for a retransmission timeout.
+	Loss float64
+	// Cut loses all packets. After a cut, a stalled connection resumes only with its next retransmission.
+	Cut        bool
+	MTU        int    // if set, a stream hangs forever at its first larger write
+	ClosedPort uint16 // if set, a firewall drops connection attempts to this port
 	// Bandwidth limits the combined throughput of all streams on the route, in bytes per second. The streams share a
-	// single queue. 0 means unlimited.
+	// single queue, to which each adds at most [maxBurst] at a time. 0 means unlimited.
 	Bandwidth int
 	// Sent is the total number of bytes written to streams on this route.
 	Sent int
@@ -56,18 +56,7 @@ func NewNetwork(rng *rand.Rand) *Network {
 func (n *Network) Change(from, to string, f func(*Route)) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	p := n.route(direction{from, to})
-	wasCut := p.Cut
-	f(p)
-	if !wasCut || p.Cut {
-		return
-	}
-	for _, ip := range slices.SortedFunc(maps.Keys(n.hosts), netip.Addr.Compare) {
-		for _, c := range n.hosts[ip].conns {
-			c.out.resume()
-			c.in.resume()
-		}
-	}
+	f(n.route(direction{from, to}))
 }
 
 // route returns the route for a direction, creating it if necessary. The caller must hold mu.
@@ -86,6 +75,9 @@ func (n *Network) delay(p *Route) time.Duration {
 	}
 	return d
 }
+
+// drops decides whether the route loses a packet. The caller must hold mu.
+func (n *Network) drops(p *Route) bool { return p.Cut || p.Loss > 0 && n.rng.Float64() < p.Loss }
 
 // Host is one process's interface to the network. When a machine's process restarts, it gets a new Host with the same
 // address.
@@ -127,7 +119,7 @@ func (h *Host) Kill(powerLost bool) {
 	h.conns = nil
 	for _, c := range conns {
 		c.reset()
-		c.out.inFlight = nil
+		c.out.abandon()
 		if !powerLost {
 			c.peer.resetAfter(n.delay(n.route(direction{h.name, c.peer.h.name})))
 		}
@@ -237,7 +229,7 @@ func (n *Network) handshake(ctx context.Context, d direction) error {
 	for {
 		n.mu.Lock()
 		p := n.route(d)
-		lost, wait := p.Cut || n.rng.Float64() < p.Loss, n.delay(p)
+		lost, wait := n.drops(p), n.delay(p)
 		n.mu.Unlock()
 		if lost {
 			wait = connectRetry
