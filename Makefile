@@ -316,6 +316,8 @@ part-chaos:
 	@scripts/setup.sh race
 	@cd scripts/chaos && $(RACETEST) -count=1 ./...
 	$(MAKE) chaos CHAOS=scripts/chaos/run.sh DURATION=3m CHAOSFLAGS='--short --injected'
+	$(MAKE) chaos CHAOS=scripts/chaos/run.sh DURATION=3m \
+		CHAOSFLAGS='--only sustained-loss,power-off,connection-flood,kill-leader --out chaos-report/tolerated'
 
 # Run 300 seeds to get at least 200 traces. About a fifth of the seeds restore a stale data directory, which the
 # specification does not model, so they are not recorded.

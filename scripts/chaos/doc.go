@@ -19,6 +19,8 @@
 //   - A node that should retain all blocks no longer returns the oldest receipts.
 //   - The cluster does not recover from a fault.
 //   - A process exits unexpectedly.
+//   - Packet loss of 5 %, powered-off followers or a flood of connections repeatedly disturb the other nodes, for
+//     example by causing elections.
 //   - The leader never changes.
 //   - A kind of fault in the plan is never injected.
 //

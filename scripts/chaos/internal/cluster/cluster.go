@@ -24,6 +24,7 @@ import (
 // Ports of every node, as `baton init --hosts` assigns them.
 const (
 	basePort = 7000
+	peerPort = basePort
 	apiPort  = basePort + 2
 )
 
@@ -117,7 +118,7 @@ func (c *Cluster) addProcessors() error {
 	for i, h := range o.Hosts {
 		id := "node" + strconv.Itoa(i+1)
 		file := filepath.Join(o.Dir, "cluster", id, "config.json")
-		n := &Node{Trace: filepath.Join(o.Dir, id+".trace"), c: c}
+		n := &Node{Trace: filepath.Join(o.Dir, id+".trace"), PeerAddr: netip.AddrPortFrom(h.Addr, peerPort), c: c}
 		n.Node = c.Add(file, "http://"+netip.AddrPortFrom(h.Addr, apiPort).String(),
 			o.Binary, "run", "--config", file, o.versionsFlag(), "--trace", n.Trace)
 		n.Host = h

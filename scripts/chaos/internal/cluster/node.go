@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"fmt"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -17,6 +18,8 @@ import (
 type Node struct {
 	*launch.Node
 	Trace string
+	// PeerAddr is the address of the node's peer port.
+	PeerAddr netip.AddrPort
 
 	disk string // mount point of its disk
 	size int64  // size of the disk in bytes

@@ -7,7 +7,7 @@
 // rule can:
 //
 //   - drop all packets, like a broken cable;
-//   - reject all packets with a TCP reset or an ICMP "port unreachable", like a firewall;
+//   - reject all packets with a TCP reset, like a firewall;
 //   - lose, duplicate, delay and reorder packets;
 //   - lose only large packets, like a path with a small MTU.
 //

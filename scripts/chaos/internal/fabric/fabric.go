@@ -122,6 +122,9 @@ func (f *Fabric) Set(from, to int, r Rule) { f.rules[from*len(f.ports)+to].Store
 // Get returns the rule of a link.
 func (f *Fabric) Get(from, to int) Rule { return *f.rules[from*len(f.ports)+to].Load() }
 
+// Device returns the device with the given index in the arguments of [New].
+func (f *Fabric) Device(i int) *sandbox.Device { return f.ports[i].device }
+
 // Stats returns the packet counts since New.
 func (f *Fabric) Stats() Stats {
 	return Stats{
@@ -131,7 +134,7 @@ func (f *Fabric) Stats() Stats {
 }
 
 func (p *port) read() {
-	buf := make([]byte, sandbox.MTU+64)
+	buf := make([]byte, sandbox.MTU)
 	for {
 		n, err := p.device.Read(buf)
 		if err != nil {

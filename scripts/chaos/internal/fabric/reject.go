@@ -4,18 +4,12 @@ import "encoding/binary"
 
 // Sizes of headers without options, in bytes.
 const (
-	ipHeader   = 20
-	tcpHeader  = 20
-	icmpHeader = 8
-	udpHeader  = 8
+	ipHeader  = 20
+	tcpHeader = 20
 )
 
-// Protocol numbers of IPv4.
-const (
-	protoICMP = 1
-	protoTCP  = 6
-	protoUDP  = 17
-)
+// protoTCP is TCP's protocol number in the IPv4 header.
+const protoTCP = 6
 
 // TCP flags.
 const (
@@ -25,25 +19,17 @@ const (
 	tcpAck = 1 << 4
 )
 
-// rejectReply returns the packet that a firewall would send to reject p: a reset for TCP, or "port unreachable" for
-// UDP. It returns nil if no reply is due.
+// rejectReply returns the TCP reset that a firewall would send to reject p. It returns nil if no reply is due.
 func rejectReply(p []byte) []byte {
 	if len(p) < ipHeader || p[0]>>4 != 4 {
 		return nil
 	}
 	ihl := int(p[0]&0x0f) * 4
 	fragment := binary.BigEndian.Uint16(p[6:8]) & 0x1fff
-	if ihl < ipHeader || len(p) < ihl || fragment != 0 {
+	if ihl < ipHeader || len(p) < ihl || fragment != 0 || p[9] != protoTCP {
 		return nil
 	}
-	switch p[9] {
-	case protoTCP:
-		return tcpReset(p, p[ihl:])
-	case protoUDP:
-		return portUnreachable(p, ihl)
-	default:
-		return nil
-	}
+	return tcpReset(p, p[ihl:])
 }
 
 // tcpReset returns the RST segment that a closed port would send (RFC 9293, section 3.5.2). It uses valid sequence
@@ -57,7 +43,7 @@ func tcpReset(ip, seg []byte) []byte {
 	if flags&tcpRst != 0 || offset < tcpHeader || len(seg) < offset {
 		return nil
 	}
-	out := newReply(ip, protoTCP, tcpHeader)
+	out := newReply(ip)
 	t := out[ipHeader:]
 	copy(t[0:2], seg[2:4])
 	copy(t[2:4], seg[0:2])
@@ -84,24 +70,12 @@ func tcpReset(ip, seg []byte) []byte {
 	return out
 }
 
-// portUnreachable returns the ICMP message that a closed port would send, which quotes the packet's headers.
-func portUnreachable(ip []byte, ihl int) []byte {
-	quoted := ip[:min(len(ip), ihl+udpHeader)]
-	out := newReply(ip, protoICMP, icmpHeader+len(quoted))
-	c := out[ipHeader:]
-	c[0] = 3
-	c[1] = 3
-	copy(c[icmpHeader:], quoted)
-	binary.BigEndian.PutUint16(c[2:4], checksum(c))
-	return out
-}
-
-// newReply returns an IPv4 packet to the sender of ip, with size bytes after the header.
-func newReply(ip []byte, proto byte, size int) []byte {
-	out := make([]byte, ipHeader+size)
+// newReply returns an IPv4 packet to the sender of ip, with room for a TCP header.
+func newReply(ip []byte) []byte {
+	out := make([]byte, ipHeader+tcpHeader)
 	out[0] = 0x45
 	out[8] = 64
-	out[9] = proto
+	out[9] = protoTCP
 	binary.BigEndian.PutUint16(out[2:4], uint16(len(out)))
 	copy(out[12:16], ip[16:20])
 	copy(out[16:20], ip[12:16])

@@ -2,15 +2,16 @@ package fabric
 
 import (
 	"encoding/binary"
+	"slices"
 	"testing"
 )
 
 // packet returns an IPv4 packet from 10.0.0.1 to 10.0.0.2.
-func packet(proto byte, body []byte) []byte {
+func packet(body []byte) []byte {
 	p := make([]byte, ipHeader+len(body))
 	p[0] = 0x45
 	p[8] = 64
-	p[9] = proto
+	p[9] = protoTCP
 	binary.BigEndian.PutUint16(p[2:4], uint16(len(p)))
 	copy(p[12:16], []byte{10, 0, 0, 1})
 	copy(p[16:20], []byte{10, 0, 0, 2})
@@ -30,23 +31,19 @@ func segment(flags byte, seq, ack uint32, data int) []byte {
 }
 
 // checkReply checks the addresses and checksums of a reply and returns the bytes after the IP header.
-func checkReply(t *testing.T, p []byte, proto byte) []byte {
+func checkReply(t *testing.T, p []byte) []byte {
 	t.Helper()
 	if p == nil {
 		t.Fatal("no answer")
 	}
-	if p[9] != proto || [4]byte(p[12:16]) != [4]byte{10, 0, 0, 2} || [4]byte(p[16:20]) != [4]byte{10, 0, 0, 1} {
+	if p[9] != protoTCP || [4]byte(p[12:16]) != [4]byte{10, 0, 0, 2} || [4]byte(p[16:20]) != [4]byte{10, 0, 0, 1} {
 		t.Errorf("protocol %d from %v to %v", p[9], p[12:16], p[16:20])
 	}
 	if checksum(p[:ipHeader]) != 0 {
 		t.Error("bad checksum of the IP header")
 	}
 	body := p[ipHeader:]
-	check := body
-	if proto == protoTCP {
-		check = append(append([]byte{}, p[12:20]...), 0, protoTCP, 0, byte(len(body)))
-		check = append(check, body...)
-	}
+	check := slices.Concat(p[12:20], []byte{0, protoTCP, 0, byte(len(body))}, body)
 	if checksum(check) != 0 {
 		t.Error("bad checksum of the answer")
 	}
@@ -54,7 +51,7 @@ func checkReply(t *testing.T, p []byte, proto byte) []byte {
 }
 
 func TestResetOfASyn(t *testing.T) {
-	body := checkReply(t, rejectReply(packet(protoTCP, segment(tcpSyn, 41, 0, 0))), protoTCP)
+	body := checkReply(t, rejectReply(packet(segment(tcpSyn, 41, 0, 0))))
 	if body[13] != tcpRst|tcpAck || binary.BigEndian.Uint32(body[8:12]) != 42 ||
 		binary.BigEndian.Uint16(body[0:2]) != 7001 {
 		t.Errorf("answer is %v", body)
@@ -62,28 +59,20 @@ func TestResetOfASyn(t *testing.T) {
 }
 
 func TestResetInsideAConnection(t *testing.T) {
-	body := checkReply(t, rejectReply(packet(protoTCP, segment(tcpAck, 41, 977, 100))), protoTCP)
+	body := checkReply(t, rejectReply(packet(segment(tcpAck, 41, 977, 100))))
 	if body[13] != tcpRst || binary.BigEndian.Uint32(body[4:8]) != 977 {
 		t.Errorf("answer is %v", body)
 	}
 }
 
 func TestAResetIsNotAnswered(t *testing.T) {
-	if a := rejectReply(packet(protoTCP, segment(tcpRst, 1, 0, 0))); a != nil {
+	if a := rejectReply(packet(segment(tcpRst, 1, 0, 0))); a != nil {
 		t.Errorf("answer is %v", a)
 	}
 }
 
-func TestUnreachable(t *testing.T) {
-	sent := packet(protoUDP, []byte{4, 87, 27, 88, 0, 12, 0, 0, 'd', 'a', 't', 'a'})
-	body := checkReply(t, rejectReply(sent), protoICMP)
-	if body[0] != 3 || body[1] != 3 || string(body[icmpHeader:]) != string(sent[:ipHeader+udpHeader]) {
-		t.Errorf("answer is %v", body)
-	}
-}
-
 func TestShortPacketsAreNotAnswered(t *testing.T) {
-	full := packet(protoTCP, segment(tcpSyn, 1, 0, 0))
+	full := packet(segment(tcpSyn, 1, 0, 0))
 	for n := range full {
 		if a := rejectReply(full[:n]); a != nil {
 			t.Errorf("%d bytes are answered with %v", n, a)

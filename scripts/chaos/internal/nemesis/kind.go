@@ -63,7 +63,7 @@ type Kind struct {
 // Kinds returns all kinds of faults in a fixed order.
 func Kinds() []Kind {
 	return slices.Concat(networkKinds(), processKinds(), diskKinds(), faultyDiskKinds(), clockKinds(), memberKinds(),
-		keyKinds(), degradedKinds())
+		keyKinds(), degradedKinds(), toleratedKinds())
 }
 
 // Possible returns the kinds of faults that can be injected into this cluster. If short is set, it returns only the

@@ -4,7 +4,7 @@
 //
 // [Enter] re-executes this program as PID 1 in new PID, mount, network and IPC namespaces, and also in a new user
 // namespace if the user is not root. Inside the sandbox, [NewHost] creates hosts. A host is a network namespace with
-// one TUN device, whose packets this program forwards (see package fabric).
+// one TAP device, whose packets this program forwards (see package fabric).
 //
 // The sandbox creates no named namespaces, bridges, firewall rules or mounts on the machine. When its PID 1 exits, the
 // kernel kills all other processes in the PID namespace and removes the namespaces, devices and mounts. This happens

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"os"
 	"os/exec"
 	"runtime"
 	"syscall"
@@ -12,17 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Device is a TUN device of a host. Read returns one IPv4 packet that the host sent. Write delivers one packet to the
-// host.
-type Device struct {
-	*os.File
-	Addr netip.Addr
-}
-
-// MTU is the MTU of all devices in bytes, the same as Ethernet's.
-const MTU = 1500
-
-// Host is a network namespace with one TUN device. Start may be called from any goroutine.
+// Host is a network namespace with one TAP device. Start may be called from any goroutine.
 type Host struct {
 	Addr   netip.Addr
 	device *Device
@@ -62,7 +51,7 @@ func newHost(addr netip.Addr, unshare int) (*Host, error) {
 	return h, nil
 }
 
-// Device returns the TUN device of the host.
+// Device returns the TAP device of the host.
 func (h *Host) Device() *Device { return h.device }
 
 // Start starts cmd on the host, in its own process group and without capabilities. The process is killed when this
@@ -82,27 +71,6 @@ func (h *Host) Start(cmd *exec.Cmd) error {
 func (h *Host) Close() error {
 	close(h.work)
 	return h.device.Close()
-}
-
-// newDevice creates a device in the namespace of the calling thread.
-func newDevice(addr netip.Addr) (*Device, error) {
-	const name = "eth0"
-	fd, err := unix.Open("/dev/net/tun", unix.O_RDWR|unix.O_CLOEXEC|unix.O_NONBLOCK, 0)
-	if err != nil {
-		return nil, fmt.Errorf("%w: /dev/net/tun: %w", ErrUnavailable, err)
-	}
-	req, err := unix.NewIfreq(name)
-	if err == nil {
-		req.SetUint16(unix.IFF_TUN | unix.IFF_NO_PI)
-		err = unix.IoctlIfreq(fd, unix.TUNSETIFF, req)
-	}
-	if err == nil {
-		err = configure(name, addr)
-	}
-	if err != nil {
-		return nil, errors.Join(fmt.Errorf("%w: create a TUN device: %w", ErrUnavailable, err), unix.Close(fd))
-	}
-	return &Device{File: os.NewFile(uintptr(fd), "tun "+addr.String()), Addr: addr}, nil
 }
 
 func configure(name string, addr netip.Addr) error {
