@@ -14,13 +14,12 @@ import (
 // formatVersion is the version of the data directory format that this binary writes. It covers everything in the
 // directory: the keys and records in keys.go, Pebble's file format, the journal, and the hard state of the election
 // and replication layers. See migrate.go for how to change it.
-const formatVersion = 5
+const formatVersion = 6
 
-// firstFormat is the format of the first release. No binary can migrate an older directory, because the hashes of its
-// blocks do not cover their events.
-const firstFormat = 5
+// firstFormat is the format of the first release. No binary can migrate an older directory.
+const firstFormat = 6
 
-// formatName is the name of the file that contains the directory's format version, such as "5", or "5>6" during a
+// formatName is the name of the file that contains the directory's format version, such as "6", or "6>7" during a
 // migration. [Open] reads it before touching anything else, so that an older binary never modifies a newer directory.
 // A directory without this file has firstFormat.
 const formatName = "format"

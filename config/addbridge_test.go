@@ -192,7 +192,7 @@ func TestBridgeConfig(t *testing.T) {
 		`"sources":["http://10.0.0.1:7003"]},` +
 		`"keys":{"approver":"keys/a.json"},"bridges":[{"name":"eth",` +
 		`"rpc":["https://user:secret@rpc.example/v1?key=secret"]}]}`
-	c, err := baton.Parse([]byte(good), "/etc/baton", nil)
+	c, err := baton.Parse([]byte(good), "/etc/baton")
 	if err != nil || !c.IsReplica() || c.Bridges[0].Finality != "finalized" || c.Bridges[0].Poll != defaultPoll {
 		t.Fatalf("%+v %v", c, err)
 	}
@@ -213,14 +213,14 @@ func TestBridgeConfig(t *testing.T) {
 		{`https://user`, `ftp://user`, "bridges[0].rpc[0] is"},
 		{`"roles":["approver"]`, `"roles":["approver","listener"]`, "keys.listener is"},
 	} {
-		_, err := baton.Parse([]byte(strings.Replace(good, test.old, test.new, 1)), "/etc/baton", nil)
+		_, err := baton.Parse([]byte(strings.Replace(good, test.old, test.new, 1)), "/etc/baton")
 		if err == nil || !strings.Contains(err.Error(), test.want) || strings.Contains(err.Error(), "secret") {
 			t.Errorf("%s instead of %s: %v, want %q", test.new, test.old, err, test.want)
 		}
 	}
 	pinned := strings.Replace(good, `"mode":"block"`,
 		`"mode":"from:9","pin":{"height":9,"hash":"`+strings.Repeat("ab", 32)+`"}`, 1)
-	if _, err := baton.Parse([]byte(pinned), "/etc/baton", nil); err != nil {
+	if _, err := baton.Parse([]byte(pinned), "/etc/baton"); err != nil {
 		t.Errorf("a trusted state: %v", err)
 	}
 }

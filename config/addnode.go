@@ -17,7 +17,7 @@ import (
 // NodeSpec describes a node for which [Program.Join] should write files.
 type NodeSpec struct {
 	ID string
-	// Host is HOST or HOST:PORT, where PORT is the gossip port. If PORT is omitted, a node that replaces a peer keeps
+	// Host is HOST or HOST:PORT, where PORT is the peer port. If PORT is omitted, a node that replaces a peer keeps
 	// that peer's ports, and any other node uses the same ports as the [JoinOptions.Template] node. If Host is empty, a
 	// replacement also keeps the peer's host. For a machine behind NAT, append "=LOCAL", where LOCAL is the address on
 	// which the node listens.
@@ -37,19 +37,16 @@ type JoinOptions struct {
 	Replace bool
 	// ProcessorKey is the content of the processor key file. It defaults to the key file of the Template node.
 	ProcessorKey []byte
-	// Peers and PeerList are the nodes that the cluster currently admits, and their gossip addresses. If not nil, they
-	// replace peer.peers and raftify.peer_list from Template.
-	Peers    []Peer
-	PeerList []string
+	// Peers are the nodes that the cluster currently admits. If not nil, they replace the peers in Template.
+	Peers []Peer
 }
 
-// JoinResult describes a new node, including the key and addresses that the cluster needs in order to admit it.
+// JoinResult describes a new node, including the key and address that the cluster needs in order to admit it.
 type JoinResult struct {
 	Config    string `json:"config"`
 	ID        string `json:"id"`
 	PublicKey string `json:"public_key"`
-	Gossip    string `json:"gossip_addr"`
-	Peer      string `json:"peer_addr"`
+	Addr      string `json:"peer_addr"`
 	// Needs lists what the operator must still provide on the new machine: files and a passphrase that the config
 	// refers to but that are not in the new directory, and access for the service if only the owner can read the
 	// config.
@@ -73,7 +70,7 @@ func (p Program) Join(opts JoinOptions) ([]JoinResult, error) {
 		return nil, errors.New("a replica is not a cluster member: use the config of a processor")
 	}
 	if opts.Peers != nil {
-		base.Peer.Peers, base.Raftify.PeerList = slices.Clone(opts.Peers), slices.Clone(opts.PeerList)
+		base.Peers = slices.Clone(opts.Peers)
 	}
 	// Each config must list all the other new nodes, so add them all before writing the first config.
 	machines, err := base.addNewPeers(opts)
@@ -106,7 +103,7 @@ func RemoveFiles(nodes []JoinResult) (err error) {
 	return err
 }
 
-// addNewPeers generates a key and assigns addresses for each new node, and adds the node to the peer lists of c.
+// addNewPeers generates a key and assigns an address for each new node, and adds the node to the peers of c.
 func (c *Config) addNewPeers(opts JoinOptions) ([]machine, error) {
 	var machines []machine
 	for _, n := range opts.Nodes {
@@ -114,34 +111,31 @@ func (c *Config) addNewPeers(opts JoinOptions) ([]machine, error) {
 		if err != nil {
 			return nil, err
 		}
-		gossipPort, peerPort := c.Raftify.BindPort, portOf(c.Peer.Listen)
-		i := slices.IndexFunc(c.Peer.Peers, func(p Peer) bool { return p.ID == n.ID })
+		port := portOf(c.Listen)
+		i := slices.IndexFunc(c.Peers, func(p Peer) bool { return p.ID == n.ID })
 		switch {
 		case slices.ContainsFunc(machines, func(m machine) bool { return m.id == n.ID }):
 			return nil, &settings.FieldError{Field: "id", Value: n.ID, Want: "a unique id"}
 		case n.ID == c.ID, i >= 0 && !opts.Replace:
 			return nil, &settings.FieldError{Field: "id", Value: n.ID, Want: "an id that the cluster does not use yet"}
 		case i >= 0:
-			gossipPort, peerPort = portOf(c.Raftify.PeerList[i]), portOf(c.Peer.Peers[i].Addr)
-			host = cmp.Or(host, c.Raftify.PeerList[i])
-			c.Peer.Peers = slices.Delete(c.Peer.Peers, i, i+1)
-			c.Raftify.PeerList = slices.Delete(c.Raftify.PeerList, i, i+1)
+			port = portOf(c.Peers[i].Addr)
+			host = cmp.Or(host, c.Peers[i].Addr)
+			c.Peers = slices.Delete(c.Peers, i, i+1)
 		}
 		m := machine{id: n.ID, key: NewKey(), local: local}
-		if m.gossip, err = c.freeGossipAddr(host, gossipPort); err != nil {
+		if m.addr, err = c.freePeerAddr(host, port); err != nil {
 			return nil, err
 		}
-		m.peer = joinAddr(hostOf(m.gossip), peerPort+portOf(m.gossip)-gossipPort)
-		c.Peer.Peers = append(c.Peer.Peers, m.peerEntry())
-		c.Raftify.PeerList = append(c.Raftify.PeerList, m.gossip)
+		c.Peers = append(c.Peers, m.peerEntry())
 		machines = append(machines, m)
 	}
 	return machines, nil
 }
 
-// freeGossipAddr converts a [NodeSpec.Host] value into a gossip address. It returns an error if one of c's peers
+// freePeerAddr converts a [NodeSpec.Host] value into a peer address. It returns an error if one of c's peers
 // already uses that address.
-func (c *Config) freeGossipAddr(given string, defaultPort int) (string, error) {
+func (c *Config) freePeerAddr(given string, defaultPort int) (string, error) {
 	host, port, err := net.SplitHostPort(given)
 	if err != nil {
 		host, port = given, strconv.Itoa(defaultPort)
@@ -150,13 +144,12 @@ func (c *Config) freeGossipAddr(given string, defaultPort int) (string, error) {
 		return "", err
 	}
 	addr := net.JoinHostPort(host, port)
-	if err := checkAddr(addr, true); err != nil {
+	if err := settings.CheckAddr(addr, true); err != nil {
 		return "", &settings.FieldError{Field: "host", Value: given, Want: err.Error()}
 	}
-	for i, taken := range c.Raftify.PeerList {
-		if canonicalAddr(taken) == canonicalAddr(addr) {
-			return "", fmt.Errorf("%s already uses the address %s: choose a different HOST or HOST:PORT",
-				c.Peer.Peers[i].ID, addr)
+	for _, p := range c.Peers {
+		if settings.CanonicalAddr(p.Addr) == settings.CanonicalAddr(addr) {
+			return "", fmt.Errorf("%s already uses the address %s: choose a different HOST or HOST:PORT", p.ID, addr)
 		}
 	}
 	return addr, nil
@@ -167,30 +160,25 @@ func (c *Config) freeGossipAddr(given string, defaultPort int) (string, error) {
 // settings such as api.auth, which are taken from the effective config base, so that a new node is never more exposed
 // than the existing node.
 func (p Program) joinTemplate(base *Config, opts JoinOptions) (*template, error) {
-	c, err := p.read(opts.Template)
+	c, _, err := p.read(opts.Template)
 	if err != nil {
 		return nil, err
 	}
 	c.API.Listen = base.API.Listen
 	c.Sync.Listen = base.Sync.Listen
-	c.Raftify.BindAddr = base.Raftify.BindAddr
-	c.Raftify.BindPort = base.Raftify.BindPort
-	c.Raftify.AdvertiseAddr = base.Raftify.AdvertiseAddr
+	c.Listen = base.Listen
 	for i, f := range base.optionalFiles() {
 		if f.path() != "" {
 			*c.optionalFiles()[i].setting = *f.setting
 		}
 	}
-	n := len(base.Peer.Peers)
-	c.Peer.Peers = base.Peer.Peers
-	c.Raftify.PeerList = base.Raftify.PeerList
-	c.Raftify.MaxNodes = max(base.Raftify.MaxNodes, n)
-	c.Raftify.Expect = min(max(base.Raftify.Expect, n/2+1), n)
+	c.Peers = base.Peers
+	inheritSizes(&c.Election, base.Election, len(c.Peers))
 
 	shared := *base
 	shared.API.TLSCert = "" // the certificate covers only the existing machine's names
 	shared.API.TLSKey = ""
-	t := &template{config: c}
+	t := &template{config: c, ownHosts: base.ownHosts()}
 	if t.files, err = shared.readOptionalFiles(base.readSecret); err != nil {
 		return nil, err
 	}
@@ -210,12 +198,30 @@ func (p Program) joinTemplate(base *Config, opts JoinOptions) (*template, error)
 	return t, err
 }
 
+// inheritSizes sets MaxVoters and Expect for a new member whose config lists the given number of peers. It keeps the
+// effective values of an existing member as far as that number allows, and leaves a default value unset.
+func inheritSizes(e *Election, member Election, peers int) {
+	e.MaxVoters = member.MaxVoters
+	if e.MaxVoters < peers {
+		e.MaxVoters = initialMaxVoters(peers)
+	}
+	// The default of Expect grows with the list, but all nodes should name the same initial members (R26.1).
+	e.Expect = min(max(member.Expect, peers/2+1), peers)
+
+	defaults := Election{}.WithDefaults(peers)
+	if e.MaxVoters == defaults.MaxVoters {
+		e.MaxVoters = 0
+	}
+	if e.Expect == defaults.Expect {
+		e.Expect = 0
+	}
+}
+
 // writeNewMember writes the files of a new member. The result contains the config path even on failure, so that the
 // caller can clean up.
 func (t template) writeNewMember(n NodeSpec, m machine) (JoinResult, error) {
 	res := JoinResult{
-		Config: filepath.Join(n.Out, configName), ID: m.id, PublicKey: publicKeyHex(m.key), Gossip: m.gossip,
-		Peer: m.peer,
+		Config: filepath.Join(n.Out, configName), ID: m.id, PublicKey: publicKeyHex(m.key), Addr: m.addr,
 	}
 	base := *t.config
 	t.config = &base
@@ -256,6 +262,7 @@ func (c *Config) hostRequirements() (needs []string) {
 func replicaConfig(id string, processors []*Config, basePort int, roles ...string) *Config {
 	cfg := DefaultConfig()
 	cfg.ID, cfg.Roles = id, roles
+	cfg.GenesisFile = sharedGenesisFile
 	cfg.API.Listen = net.JoinHostPort("127.0.0.1", strconv.Itoa(basePort+portAPI))
 	for _, p := range processors {
 		cfg.Upstream = append(cfg.Upstream, "http://"+p.API.Listen)

@@ -39,7 +39,7 @@ func TestJoin(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if res.Gossip != "10.0.0.4:7000" || res.Peer != "10.0.0.4:7001" {
+	if res.Addr != "10.0.0.4:7000" {
 		t.Errorf("%+v", res)
 	}
 	t.Setenv("BATON_API_AUTH", "")
@@ -55,12 +55,12 @@ func TestJoin(t *testing.T) {
 	if n.Tokens[token.Hash] != token || c.API.Auth != "tokens" {
 		t.Errorf("the new node has the tokens %v in %q", n.Tokens, c.API.Auth)
 	}
-	if self, ok := c.Self(); !ok || c.ID != "node4" || self.PublicKey != res.PublicKey || len(c.Peer.Peers) != 4 ||
+	if self, ok := c.Self(); !ok || c.ID != "node4" || self.PublicKey != res.PublicKey || len(c.Peers) != 4 ||
 		c.API.Listen != "10.0.0.4:7002" {
 		t.Errorf("config %+v", c)
 	}
-	if c.Raftify.Expect != 3 || c.Raftify.MaxNodes != 4 || c.DataDir != "/var/lib/baton/data" {
-		t.Errorf("expect %d, max_nodes %d, data_dir %s", c.Raftify.Expect, c.Raftify.MaxNodes, c.DataDir)
+	if c.Election.Expect != 3 || c.Election.MaxVoters != 5 || c.DataDir != "/var/lib/baton/data" {
+		t.Errorf("expect %d, max_voters %d, data_dir %s", c.Election.Expect, c.Election.MaxVoters, c.DataDir)
 	}
 	if !n.ProcessorKey.Equal(old.ProcessorKey) || n.NodeKey.Equal(old.NodeKey) {
 		t.Error("other secrets")
@@ -98,11 +98,11 @@ func TestJoinPorts(t *testing.T) {
 	}
 	base := filepath.Join(dir, "node2", "config.json")
 	for _, tt := range []struct{ id, host, want string }{
-		{"node3", "127.0.0.1", "127.0.0.1:7020 127.0.0.1:7021 127.0.0.1:7022"},
-		{"node3", "", "127.0.0.1:7020 127.0.0.1:7021 127.0.0.1:7022"},
-		{"node1", "127.0.0.1:7050", "127.0.0.1:7050 127.0.0.1:7051 127.0.0.1:7052"},
-		{"node4", "127.0.0.1:7030", "127.0.0.1:7030 127.0.0.1:7031 127.0.0.1:7032"},
-		{"node4", "127.0.0.2", "127.0.0.2:7010 127.0.0.2:7011 127.0.0.2:7012"},
+		{"node3", "127.0.0.1", "127.0.0.1:7020 127.0.0.1:7022"},
+		{"node3", "", "127.0.0.1:7020 127.0.0.1:7022"},
+		{"node1", "127.0.0.1:7050", "127.0.0.1:7050 127.0.0.1:7052"},
+		{"node4", "127.0.0.1:7030", "127.0.0.1:7030 127.0.0.1:7032"},
+		{"node4", "127.0.0.2", "127.0.0.2:7010 127.0.0.2:7012"},
 		{"node4", "127.0.0.1", "node2 already uses the address 127.0.0.1:7010"},
 		{"node3", "127.0.0.1:7000", "node1 already uses the address 127.0.0.1:7000"},
 	} {
@@ -113,7 +113,7 @@ func TestJoinPorts(t *testing.T) {
 		}
 		got := fmt.Sprint(err)
 		if err == nil {
-			got = c.Raftify.GossipAddr() + " " + c.Peer.Listen + " " + c.API.Listen
+			got = c.Listen + " " + c.API.Listen
 		}
 		if !strings.HasPrefix(got, tt.want) {
 			t.Errorf("%s at %q: %s, want %s", tt.id, tt.host, got, tt.want)
@@ -143,12 +143,12 @@ func TestJoinSeveralNodes(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		peers := n.Config.Peer.Peers
+		peers := n.Config.Peers
 		if len(peers) != 6 {
 			t.Fatalf("%s has the peers %v", res.ID, peers)
 		}
 		for i, other := range written {
-			if peers[3+i] != (Peer{ID: other.ID, Addr: other.Peer, PublicKey: other.PublicKey}) {
+			if peers[3+i] != (Peer{ID: other.ID, Addr: other.Addr, PublicKey: other.PublicKey}) {
 				t.Errorf("%s has %v for %s", res.ID, peers[3+i], other.ID)
 			}
 		}

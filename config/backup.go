@@ -137,7 +137,11 @@ type RestoreResult struct {
 // Template parses the config stored in a bundle. The caller may modify the result before passing it to
 // [Program.Restore].
 func (p Program) Template(b *Bundle) (*Config, error) {
-	c, err := p.Parse(b.Config, "", nil)
+	if settings.CheckRemovedKeys(b.Config) != nil { // do not name the new keys, because nobody can edit a backup
+		return nil, errors.New("the config in the backup was written in an older format; use the binary that saved " +
+			"this backup")
+	}
+	c, err := p.Parse(b.Config, "")
 	if err != nil {
 		return nil, fmt.Errorf("parse the config in the backup: %w", err)
 	}
@@ -152,21 +156,25 @@ func (p Program) Template(b *Bundle) (*Config, error) {
 func (p Program) Restore(b *Bundle, base *Config, hosts []string, out string) (*RestoreResult, error) {
 	var machines []machine
 	for i, host := range hosts {
-		m, err := newMachine(nodeName(i), host, base.Raftify.BindPort, portOf(base.Peer.Listen))
+		m, err := newMachine(nodeName(i), host, portOf(base.listenAddr()))
 		if err != nil {
 			return nil, err
 		}
 		machines = append(machines, m)
 	}
 	c := *base
+	c.Listen = base.listenAddr()
 	c.setMembers(machines) // as in `init`, these machines are the entire cluster
-	t := template{config: &c, files: map[string][]byte{genesisName: b.Genesis, processorKeyFile: b.Processor}}
+	t := template{
+		config: &c, ownHosts: base.ownHosts(),
+		files: map[string][]byte{genesisName: b.Genesis, processorKeyFile: b.Processor},
+	}
 	for _, f := range c.optionalFiles() { // use only known names, so that an archive cannot write elsewhere
 		if data, has := b.Files[f.name]; has {
 			t.files[f.name] = data
 		}
 	}
-	res := &RestoreResult{Peers: c.Peer.Peers, Notes: append([]string{}, b.Notes...)}
+	res := &RestoreResult{Peers: c.Peers, Notes: append([]string{}, b.Notes...)}
 	if c.mayContainSecret() {
 		res.Notes = append(res.Notes, "each machine needs "+accessHint)
 	}

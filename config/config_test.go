@@ -84,15 +84,15 @@ func edited(t *testing.T, valid []byte, path string, value any) []byte {
 }
 
 func TestParseRoundTripsInitOutput(t *testing.T) {
-	cfg, err := baton.Parse(validJSON(t), "/etc/baton", nil)
+	cfg, err := baton.Parse(validJSON(t), "/etc/baton")
 	if err != nil {
 		t.Fatal(err)
 	}
-	if cfg.ID != "node1" || cfg.Raftify.ID != "node1" || cfg.Raftify.Expect != 3 || cfg.API.Listen != "127.0.0.1:7002" {
+	if cfg.ID != "node1" || cfg.Listen != "127.0.0.1:7000" || cfg.API.Listen != "127.0.0.1:7002" {
 		t.Errorf("unexpected config: %+v", cfg)
 	}
-	if got := cfg.Raftify.KickAfter.Std(); got != 10*time.Minute {
-		t.Errorf("kick_after = %v", got)
+	if got := cfg.Election.DemoteAfter.Std(); got != 10*time.Minute {
+		t.Errorf("demote_after = %v", got)
 	}
 	if cfg.Limits != DefaultConfig().Limits {
 		t.Errorf("limits = %+v", cfg.Limits)
@@ -112,15 +112,14 @@ func TestParseRoundTripsInitOutput(t *testing.T) {
 func TestParseRejectsInvalidValues(t *testing.T) {
 	valid := validJSON(t)
 	var tree struct {
-		Peer PeerLink `json:"peer"`
+		Peers []Peer `json:"peers"`
 	}
 	if err := json.Unmarshal(valid, &tree); err != nil {
 		t.Fatal(err)
 	}
 	peers := func(change func(p []Peer) []Peer) []Peer {
-		return change(append([]Peer(nil), tree.Peer.Peers...))
+		return change(append([]Peer(nil), tree.Peers...))
 	}
-	list := []any{"127.0.0.1:7000", "127.0.0.1:7010", "127.0.0.1:7020"}
 	tests := []struct {
 		path  string
 		value any
@@ -129,7 +128,7 @@ func TestParseRejectsInvalidValues(t *testing.T) {
 		{"id", "", "id is"},
 		{"id", "a b", "id is"},
 		{"id", strings.Repeat("x", 64), "id is"},
-		{"id", "node9", "id is \"node9\": want one of the ids in peer.peers"},
+		{"id", "node9", "id is \"node9\": want one of the ids in peers"},
 		{"id", 7, "id: want a string"},
 		{"roles", []any{}, "roles is"},
 		{"roles", []any{"king"}, "roles[0] is \"king\""},
@@ -144,62 +143,47 @@ func TestParseRejectsInvalidValues(t *testing.T) {
 		{"keys", []any{}, "keys: want an object, got an array"},
 		{"surprise", 1, "surprise: unknown key"},
 		{"ID", "node1", "ID: unknown key"},
-		{"raftify.bind_prot", 1, "raftify.bind_prot: unknown key"},
-		{"raftify.id", "node2", "raftify.id is"},
-		{"raftify.max_nodes", 0, "raftify.max_nodes is 0"},
-		{"raftify.max_nodes", 2, "raftify.max_nodes is 2: want at least the 3 nodes"},
-		{"raftify.max_nodes", 65, "raftify.max_nodes is 65: want 1 to 64"},
-		{"raftify.max_nodes", "3", "raftify.max_nodes: want a whole number"},
-		{"raftify.max_nodes", 3.5, "raftify.max_nodes: want a whole number"},
-		{"raftify.expect", 1, "raftify.expect is 1: want more than half"},
-		{"raftify.expect", 2, ""},
-		{"raftify.expect", 4, "raftify.expect is 4"},
-		{"raftify.expect", 0, "raftify.expect is 0"},
-		{"raftify.performance", 0, "raftify.performance is 0: want 1 to"},
-		{"raftify.performance", -1, "raftify.performance is -1"},
-		{"raftify.log_level", "LOUD", "raftify.log_level is"},
-		{"raftify.log_level", "debug", ""},
-		{"raftify.bind_addr", "", "raftify.bind_addr is"},
-		{"raftify.bind_addr", "127.0.0.1:7000", "raftify.bind_addr is"},
-		{"raftify.bind_addr", "0.0.0.0", "raftify.advertise_addr is"},
-		{"raftify.bind_port", 0, "raftify.bind_port is 0"},
-		{"raftify.bind_port", 65536, "raftify.bind_port is 65536"},
-		{"raftify.bind_port", 7099, "raftify.peer_list is"},
-		{"raftify.advertise_addr", "127.0.0.1:7000", ""},
-		{"raftify.advertise_addr", "127.0.0.1:7010", "both lists must be in the same order"},
-		{"raftify.advertise_addr", "1.2.3.4:0", "raftify.advertise_addr is"},
-		{"raftify.advertise_addr", "10.1.1.1", "raftify.peer_list is"},
-		{"raftify.peer_list", []any{}, "raftify.peer_list is"},
-		{"raftify.peer_list", []any{list[0], list[1], list[1]}, "raftify.peer_list[2] is"},
-		{"raftify.peer_list", []any{list[0], list[1], "127.0.0.1"}, "raftify.peer_list[2] is"},
-		{"raftify.peer_list", []any{list[0], list[1], "0.0.0.0:7020"}, "raftify.peer_list[2] is"},
-		{"raftify.peer_list", list[:2], "peer.peers is \"3 nodes\": want the same 2 nodes"},
-		{"raftify.peer_list", list[1:], "this node's gossip address 127.0.0.1:7000"},
-		{"raftify.peer_list", []any{list[1], list[0], list[2]}, "both lists must be in the same order"},
-		{"raftify.peer_list", []any{list[0], list[2], list[1]}, ""},
-		{"raftify.kick_after", 600, "raftify.kick_after: want a duration in quotes"},
-		{"raftify.kick_after", "600", "raftify.kick_after: \"600\" is not a duration"},
-		{"raftify.kick_after", "-1s", "raftify.kick_after is -1s"},
-		{"raftify.kick_after", "9000h", "raftify.kick_after is 9000h"},
-		{"peer.listen", "127.0.0.1", "peer.listen is"},
-		{"peer.listen", "127.0.0.1:0", "peer.listen is"},
-		{"peer.listen", ":7001", ""},
-		{"peer.listen", "127.0.0.1:7000", "peer.listen is \"127.0.0.1:7000\": want a port not used by"},
-		{"peer.advertise", "nowhere", "peer.advertise is"},
-		{"peer.peers", []any{}, "peer.peers is"},
-		{"peer.peers", peers(func(p []Peer) []Peer { p[1].ID = "node1"; return p }), "peer.peers[1].id is"},
-		{"peer.peers", peers(func(p []Peer) []Peer { p[1].ID = "../x"; return p }), "peer.peers[1].id is"},
-		{"peer.peers", peers(func(p []Peer) []Peer { p[1].Addr = p[0].Addr; return p }), "peer.peers[1].addr is"},
-		{"peer.peers", peers(func(p []Peer) []Peer { p[1].Addr = "x"; return p }), "peer.peers[1].addr is"},
-		{"peer.peers", peers(func(p []Peer) []Peer {
+		{"election.timeuot", 1, "election.timeuot: unknown key"},
+		{"election.max_voters", -1, "election.max_voters is -1"},
+		{"election.max_voters", 2, "election.max_voters is 2: want 3 (the number of peers) to 64"},
+		{"election.max_voters", 3, ""},
+		{"election.max_voters", 65, "election.max_voters is 65"},
+		{"election.max_voters", "3", "election.max_voters: want a whole number"},
+		{"election.max_voters", 3.5, "election.max_voters: want a whole number"},
+		{"election.expect", 1, "election.expect is 1: want more than half"},
+		{"election.expect", 2, ""},
+		{"election.expect", 4, "election.expect is 4"},
+		{"election.expect", -1, "election.expect is -1"},
+		{"election.timeout", "off", "election.timeout is 0s"},
+		{"election.timeout", "9ms", "election.timeout is 9ms: want 10ms to 30s"},
+		{"election.timeout", "90ms", ""},
+		{"election.timeout", "31s", "election.timeout is 31s"},
+		{"election.timeout", 300, "election.timeout: want a duration"},
+		{"election.demote_after", 600, "election.demote_after: want a duration in quotes"},
+		{"election.demote_after", "600", "election.demote_after: \"600\" is not a duration"},
+		{"election.demote_after", "-1s", "election.demote_after is -1s"},
+		{"election.demote_after", "9000h", "election.demote_after is 9000h"},
+		{"listen", "127.0.0.1", "listen is"},
+		{"listen", "127.0.0.1:0", "listen is"},
+		{"listen", ":7000", ""},
+		{"peers", nil, "peers is"},
+		{"peers", peers(func(p []Peer) []Peer { p[0], p[2] = p[2], p[0]; return p }), ""},
+		{"peers", tree.Peers[:1], "election.max_voters is 5: want 1 if this node is meant to run alone"},
+		{"peers", peers(func(p []Peer) []Peer { p[0].Addr = "0.0.0.0:7000"; return p }), "peers[0].addr is"},
+		{"peers", []any{}, "peers is"},
+		{"peers", peers(func(p []Peer) []Peer { p[1].ID = "node1"; return p }), "peers[1].id is"},
+		{"peers", peers(func(p []Peer) []Peer { p[1].ID = "../x"; return p }), "peers[1].id is"},
+		{"peers", peers(func(p []Peer) []Peer { p[1].Addr = p[0].Addr; return p }), "peers[1].addr is"},
+		{"peers", peers(func(p []Peer) []Peer { p[1].Addr = "x"; return p }), "peers[1].addr is"},
+		{"peers", peers(func(p []Peer) []Peer {
 			p[1].PublicKey = strings.ToUpper(p[0].PublicKey)
 			return p
-		}), "peer.peers[1].public_key is"},
-		{"peer.peers", peers(func(p []Peer) []Peer { p[2].PublicKey = "ab"; return p }), "peer.peers[2].public_key is"},
-		{"peer.peers", []any{map[string]any{"name": "node1"}}, "peer.peers[0].name: unknown key"},
+		}), "peers[1].public_key is"},
+		{"peers", peers(func(p []Peer) []Peer { p[2].PublicKey = "ab"; return p }), "peers[2].public_key is"},
+		{"peers", []any{map[string]any{"name": "node1"}}, "peers[0].name: unknown key"},
 		{"api.listen", "", "api.listen is"},
 		{"api.listen", "127.0.0.1:99999", "api.listen is"},
-		{"api.listen", "0.0.0.0:7001", "api.listen is \"0.0.0.0:7001\": want a port not used by peer.listen"},
+		{"api.listen", "0.0.0.0:7000", "api.listen is \"0.0.0.0:7000\": want a port not used by listen"},
 		{"api.listen", nil, ""},
 		{"log.level", "loud", "log.level is"},
 		{"log.format", "xml", "log.format is"},
@@ -236,8 +220,7 @@ func TestParseRejectsInvalidValues(t *testing.T) {
 		{"sync.listen", "127.0.0.1:7003", ""},
 		{"sync.listen", "127.0.0.1", "sync.listen is"},
 		{"sync.listen", "127.0.0.1:7002", "sync.listen is \"127.0.0.1:7002\": want a port not used by api.listen"},
-		{"sync.listen", ":7001", "want a port not used by peer.listen"},
-		{"sync.listen", ":7000", "want a port not used by raftify.bind_port"},
+		{"sync.listen", ":7000", "want a port not used by listen"},
 		{"sync.rate", 0, ""},
 		{"sync.rate", 1000, "sync.rate is 1000: want 65536"},
 		{"sync.rate", -1, "sync.rate is -1"},
@@ -248,17 +231,11 @@ func TestParseRejectsInvalidValues(t *testing.T) {
 		{"sync.sources", []any{"http://10.0.0.1?x=1"}, "sync.sources[0] is"},
 		{"upgrade.to", "shop-2", ""},
 		{"upgrade.to", "shop 2", `upgrade.to is "shop 2": want no value, or an application version`},
-		{"timing.heartbeat", "0.5ms", "timing.heartbeat is"},
-		{"timing.heartbeat", "20ms", ""},
-		{"timing.heartbeat", "199ms", "timing: election timeout is"},
-		{"timing.election_timeout", "2h", "timing.election_timeout is"},
-		{"timing", map[string]any{"heartbeat": "10ms", "election_timeout": "90ms"}, ""},
-		{"timing", map[string]any{"heartbeat": 10}, "timing.heartbeat: want a duration"},
 	}
 	for _, tt := range tests {
 		value, _ := json.Marshal(tt.value)
 		t.Run(tt.path+"="+string(value), func(t *testing.T) {
-			_, err := baton.Parse(edited(t, valid, tt.path, tt.value), "/x", nil)
+			_, err := baton.Parse(edited(t, valid, tt.path, tt.value), "/x")
 			switch {
 			case tt.want == "" && err != nil:
 				t.Errorf("refused: %v", err)
@@ -288,8 +265,8 @@ func TestParseRejectsMalformedInput(t *testing.T) {
 		},
 		{"duplicate below", strings.Replace(valid, `"listen": "127.0.0.1:7002"`,
 			`"listen": "127.0.0.1:7002", "listen": ""`, 1), "api.listen: duplicate key", strictjson.ErrDuplicateKey},
-		{"duplicate in list", strings.Replace(valid, `"addr": "127.0.0.1:7011"`, `"addr": "127.0.0.1:7011", "addr": ""`,
-			1), "peer.peers[1].addr: duplicate key", strictjson.ErrDuplicateKey},
+		{"duplicate in list", strings.Replace(valid, `"addr": "127.0.0.1:7010"`, `"addr": "127.0.0.1:7010", "addr": ""`,
+			1), "peers[1].addr: duplicate key", strictjson.ErrDuplicateKey},
 		{
 			"unknown twice", strings.Replace(valid, `"id": "node1"`, `"id": "node1", "a": 1, "b": {"c": [1]}`, 1),
 			"b: unknown key", strictjson.ErrUnknownKey,
@@ -298,7 +275,7 @@ func TestParseRejectsMalformedInput(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			_, err := baton.Parse([]byte(tt.text), "/x", nil)
+			_, err := baton.Parse([]byte(tt.text), "/x")
 			if err == nil || !strings.Contains(err.Error(), tt.want) {
 				t.Errorf("error %v, want it to have %q", err, tt.want)
 			}
@@ -313,8 +290,8 @@ func TestValidateJoinsAllProblems(t *testing.T) {
 	cfg := Config{}
 	err := cfg.Validate()
 	for _, field := range []string{
-		"id", "roles", "data_dir", "genesis_file", "keys.node", "raftify.expect",
-		"peer.listen", "api.listen", "log.level", "limits.connections",
+		"id", "roles", "data_dir", "genesis_file", "keys.node", "election.timeout",
+		"peers", "api.listen", "log.level", "limits.connections",
 	} {
 		if !strings.Contains(err.Error(), field+" is") {
 			t.Errorf("nothing about %s in %v", field, err)
@@ -326,36 +303,88 @@ func TestValidateJoinsAllProblems(t *testing.T) {
 	}
 }
 
+// loadWithEnv loads a config file with the given content while the variables in env are set.
+func loadWithEnv(t *testing.T, data []byte, env map[string]string) (*Config, error) {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), configName)
+	if err := os.WriteFile(path, data, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for name, value := range env {
+		t.Setenv(name, value)
+		defer t.Setenv(name, "")
+	}
+	return baton.Load(path)
+}
+
+// The file overrides the defaults, the systemd unit overrides the file, and the process's environment overrides both.
+func TestLayers(t *testing.T) {
+	data := edited(t, validJSON(t), "limits",
+		map[string]int{"connections": 1, "concurrent_reads": 1, "event_streams": 1})
+	file := DefaultConfig()
+	file.service.env = map[string]string{"BATON_LIMITS_CONCURRENT_READS": "2", "BATON_LIMITS_EVENT_STREAMS": "2"}
+	t.Setenv("BATON_LIMITS_EVENT_STREAMS", "3")
+	want := DefaultConfig().Limits
+	want.Connections, want.ConcurrentReads, want.EventStreams = 1, 2, 3
+	if cfg, err := file.effective(data); err != nil || cfg.Limits != want {
+		t.Errorf("limits = %+v, %v; want %+v", cfg.Limits, err, want)
+	}
+}
+
+func TestRemovedKeysNameTheirReplacements(t *testing.T) {
+	const value = "a secret"
+	valid, cfg := validJSON(t), DefaultConfig()
+	for key, advice := range settings.RemovedKeys {
+		_, errFile := baton.Parse(edited(t, valid, key, value), "/x")
+		_, errGet := cfg.Get(key)
+		errs := map[string]error{"file": errFile, "get": errGet, "set": cfg.Set(key, value)}
+		if strings.Contains(key, ".") {
+			_, errs["variable"] = loadWithEnv(t, valid, map[string]string{EnvName(key): value})
+		}
+		for where, err := range errs {
+			if !errors.Is(err, ErrUnknownKey) || !strings.HasSuffix(err.Error(), key+": unknown key: "+advice) ||
+				strings.Contains(err.Error(), value) {
+				t.Errorf("%s (%s): %v", key, where, err)
+			}
+		}
+	}
+}
+
+func TestBackupWithRemovedKeysIsRefused(t *testing.T) {
+	_, err := baton.Template(&Bundle{Config: edited(t, validJSON(t), "raftify.expect", 3)})
+	if err == nil || !strings.Contains(err.Error(), "older format") {
+		t.Errorf("got %v, want an error about the format", err)
+	}
+}
+
 func TestEnvironmentOverrides(t *testing.T) {
 	valid := validJSON(t)
 	env := map[string]string{
 		"BATON_ID":                      "node2",
-		"BATON_RAFTIFY_BIND_PORT":       "7010",
-		"BATON_PEER_LISTEN":             "127.0.0.1:7011",
 		"BATON_API_LISTEN":              ":8080",
 		"BATON_API_PAGE":                "false",
 		"BATON_DATA_DIR":                "/var/lib/baton",
 		"BATON_META_DIR":                "meta",
-		"BATON_RAFTIFY_KICK_AFTER":      "1h",
-		"BATON_RAFTIFY_PEER_LIST":       "127.0.0.1:7000, 127.0.0.1:7010",
-		"BATON_RAFTIFY_EXPECT":          "2",
+		"BATON_ELECTION_DEMOTE_AFTER":   "1h",
+		"BATON_API_HOSTS":               "a.example, b.example",
+		"BATON_ELECTION_MAX_VOTERS":     "2",
 		"BATON_LOG_LEVEL":               "",
 		"BATON_LIMITS_CONCURRENT_READS": "9",
-		"BATON_PEER_PEERS": `[{"id":"node1","addr":"127.0.0.1:7001","public_key":"` + strings.Repeat("01", 32) + `"},
-			{"id":"node2","addr":"127.0.0.1:7011","public_key":"` + strings.Repeat("02", 32) + `"}]`,
+		"BATON_PEERS": `[{"id":"node1","addr":"127.0.0.1:7000","public_key":"` + strings.Repeat("01", 32) + `"},
+			{"id":"node2","addr":"127.0.0.1:7010","public_key":"` + strings.Repeat("02", 32) + `"}]`,
 		"BATON_SERVICE_HOST": "made up by a container platform",
 	}
-	cfg, err := baton.Parse(valid, "/etc/baton", func(name string) string { return env[name] })
+	cfg, err := loadWithEnv(t, valid, env)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if cfg.ID != "node2" || cfg.Raftify.BindPort != 7010 || cfg.API.Listen != ":8080" || cfg.API.Page ||
+	if cfg.ID != "node2" || cfg.Listen != "127.0.0.1:7010" || cfg.API.Listen != ":8080" || cfg.API.Page ||
 		cfg.Log.Level != "info" ||
-		cfg.Raftify.KickAfter.Std() != time.Hour || cfg.Limits.ConcurrentReads != 9 || len(cfg.Peer.Peers) != 2 ||
-		!reflect.DeepEqual(cfg.Raftify.PeerList, []string{"127.0.0.1:7000", "127.0.0.1:7010"}) {
+		cfg.Election.DemoteAfter.Std() != time.Hour || cfg.Limits.ConcurrentReads != 9 || len(cfg.Peers) != 2 ||
+		!reflect.DeepEqual(cfg.API.Hosts, []string{"a.example", "b.example"}) || cfg.Election.MaxVoters != 2 {
 		t.Errorf("config = %+v", cfg)
 	}
-	if p := cfg.Paths(); p.DataDir != "/var/lib/baton" || p.MetaDir != "/etc/baton/meta" {
+	if p := cfg.Paths(); p.DataDir != "/var/lib/baton" || p.MetaDir != filepath.Join(cfg.dir, "meta") {
 		t.Errorf("paths = %+v", p)
 	}
 }
@@ -363,7 +392,7 @@ func TestEnvironmentOverrides(t *testing.T) {
 func TestUnsafeRetentionPeriod(t *testing.T) {
 	for name, allowed := range map[string]bool{"BATON_RETENTION_PERIOD": false, "BATON_UNSAFE_RETENTION_PERIOD": true} {
 		env := map[string]string{name: "5s"}
-		cfg, err := baton.Parse(validJSON(t), "/etc/baton", func(name string) string { return env[name] })
+		cfg, err := loadWithEnv(t, validJSON(t), env)
 		if (err == nil) != allowed {
 			t.Fatalf("%s=5s: %v", name, err)
 		}
@@ -381,7 +410,7 @@ func TestPageIsEnabledByDefault(t *testing.T) {
 	} {
 		valid := regexp.MustCompile(`"listen": "127.0.0.1:7002"(,\s*"page": true)?`).ReplaceAllString(
 			string(validJSON(t)), text)
-		cfg, err := baton.Parse([]byte(valid), "/x", nil)
+		cfg, err := baton.Parse([]byte(valid), "/x")
 		if err != nil || cfg.API.Page != want {
 			t.Errorf("%s: %v %v", text, cfg, err)
 		}
@@ -391,27 +420,17 @@ func TestPageIsEnabledByDefault(t *testing.T) {
 func TestEnvironmentErrorsNameTheVariable(t *testing.T) {
 	valid := validJSON(t)
 	for name, tt := range map[string]struct{ value, want string }{
-		"BATON_RAFTIFY_BIND_PORT":  {"many", "raftify.bind_port"},
-		"BATON_RAFTIFY_KICK_AFTER": {"10", "not a duration"},
-		"BATON_PEER_PEERS":         {`[{"nome":"x"}]`, "unknown key"},
-		"BATON_API_PAGE":           {"perhaps", "true or false"},
+		"BATON_ELECTION_EXPECT":       {"many", "(election.expect): want a whole number"},
+		"BATON_ELECTION_DEMOTE_AFTER": {"10", "not a duration"},
+		"BATON_PEERS":                 {`[{"nome":"x"}]`, "unknown key"},
+		"BATON_API_PAGE":              {"perhaps", "true or false"},
 	} {
-		_, err := baton.Parse(valid, "/x", func(n string) string {
-			if n == name {
-				return tt.value
-			}
-			return ""
-		})
+		_, err := loadWithEnv(t, valid, map[string]string{name: tt.value})
 		if err == nil || !strings.Contains(err.Error(), name) || !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%s=%s: %v", name, tt.value, err)
 		}
 	}
-	_, err := baton.Parse(valid, "/x", func(n string) string {
-		if n == "BATON_API_LISTEN" {
-			return "nowhere"
-		}
-		return ""
-	})
+	_, err := loadWithEnv(t, valid, map[string]string{"BATON_API_LISTEN": "nowhere"})
 	if err == nil || !strings.Contains(err.Error(), "api.listen") {
 		t.Errorf("BATON_API_LISTEN: %v", err)
 	}
@@ -461,10 +480,10 @@ func TestLoadNamesTheFile(t *testing.T) {
 	}
 }
 
-func TestKickAfterOff(t *testing.T) {
+func TestDemoteAfterOff(t *testing.T) {
 	for _, text := range []string{"0", "0s", "off"} {
-		cfg, err := baton.Parse(edited(t, validJSON(t), "raftify.kick_after", text), "/etc/baton", nil)
-		if err != nil || cfg.Raftify.KickAfter != 0 {
+		cfg, err := baton.Parse(edited(t, validJSON(t), "election.demote_after", text), "/etc/baton")
+		if err != nil || cfg.Election.DemoteAfter != 0 {
 			t.Errorf("%q: %v, %v", text, cfg, err)
 		}
 	}
@@ -486,25 +505,23 @@ func TestDurationText(t *testing.T) {
 // The keys of the application's section keep their case, which viper would change.
 func TestAppSection(t *testing.T) {
 	text := strings.Replace(string(validJSON(t)), "{", `{"app": {"feedURL": "https://x", "Pairs": ["A/b"]},`, 1)
-	cfg, err := baton.Parse([]byte(text), "/x", nil)
+	cfg, err := baton.Parse([]byte(text), "/x")
 	if err != nil || string(cfg.App) != `{"feedURL": "https://x", "Pairs": ["A/b"]}` {
 		t.Errorf("section %s, %v", cfg.App, err)
 	}
-	env := func(value string) func(string) string {
-		return func(name string) string { return map[string]string{"BATON_APP": value}[name] }
-	}
-	if cfg, err = baton.Parse([]byte(text), "/x", env(`{"feedURL":"y"}`)); err != nil ||
+	env := func(value string) map[string]string { return map[string]string{"BATON_APP": value} }
+	if cfg, err = loadWithEnv(t, []byte(text), env(`{"feedURL":"y"}`)); err != nil ||
 		string(cfg.App) != `{"feedURL":"y"}` {
 		t.Errorf("section %s, %v", cfg.App, err)
 	}
 	for _, value := range []string{"5", "{", `{"a":1,"a":2}`} {
-		if _, err := baton.Parse([]byte(text), "/x", env(value)); err == nil ||
+		if _, err := loadWithEnv(t, []byte(text), env(value)); err == nil ||
 			!strings.Contains(err.Error(), "BATON_APP") {
 			t.Errorf("%s: %v", value, err)
 		}
 	}
-	if _, err := baton.Parse([]byte(strings.Replace(text, `{"feedURL": "https://x", "Pairs": ["A/b"]}`, "[]", 1)), "/x",
-		nil); err == nil || !strings.Contains(err.Error(), "app") {
+	text = strings.Replace(text, `{"feedURL": "https://x", "Pairs": ["A/b"]}`, "[]", 1)
+	if _, err := baton.Parse([]byte(text), "/x"); err == nil || !strings.Contains(err.Error(), "app") {
 		t.Errorf("a list as the section: %v", err)
 	}
 }

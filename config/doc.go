@@ -1,8 +1,8 @@
 // Package config reads the files and environment variables that configure a node, and writes the files for new
 // clusters and nodes. It handles three kinds of file:
 //
-//   - config.json, one per node. [Program.Load] reads it with viper, applies environment overrides and validates the
-//     result.
+//   - config.json, one per node. [Program.Load] uses viper to layer the defaults, the file and the environment, and
+//     validates the result.
 //   - genesis.json, one per chain. See [Program.LoadGenesis].
 //   - Key files, each containing one Ed25519 key. See [Program.LoadKey] and [WriteKey].
 //
@@ -26,10 +26,10 @@
 // # Environment
 //
 // An environment variable can override any key. Its name is BATON and the full key in upper case, joined by
-// underscores: BATON_ID, BATON_API_LISTEN, BATON_RAFTIFY_BIND_PORT. Arrays of strings are comma-separated, and
-// peer.peers is JSON. A variable in the api or keys section that matches no key is an error. Other unknown variables
-// are ignored, as are empty variables; see [Program.EnvVars]. For a config file in /etc/baton, the variables of its
-// systemd unit also apply (see [Service]).
+// underscores: BATON_ID, BATON_API_LISTEN, BATON_ELECTION_TIMEOUT. Arrays of strings are comma-separated, and peers is
+// JSON. A variable for a removed key is an error, and so is a variable in the api or keys section that matches no key.
+// Other unknown variables are ignored, as are empty variables; see [Program.EnvVars]. For a config file in /etc/baton,
+// the variables of its systemd unit also apply (see [Service]).
 //
 // # Paths
 //

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -14,26 +13,45 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/config/shellquote"
 	"github.com/baton-ha/baton/raftify/pkg/strictjson"
 )
 
 // encode returns c as the content of a config.json. Every command that writes a config uses this format. It includes
-// the basic keys that a new operator needs to see, and any other key whose value differs from the default.
+// the keys whose values differ from the defaults, and api.listen, which is where clients look for the node.
 func (c *Config) encode() []byte {
-	always := []string{"id", "roles", "data_dir", "genesis_file", "api.listen", "log"}
-	if !c.IsReplica() {
-		always = append(always, "meta_dir", "keys.node", "keys.processor", "raftify", "peer")
+	var lines []string
+	for _, e := range changedEntries(reflect.ValueOf(*c), reflect.ValueOf(DefaultConfig()), "") {
+		value := singleLine(e.value)
+		if e.key == "peers" {
+			var peers []string
+			for _, p := range c.Peers {
+				peers = append(peers, singleLine(encodeValue(reflect.ValueOf(p))))
+			}
+			value = "[\n    " + strings.Join(peers, ",\n    ") + "\n  ]"
+		} else if len(value) > maxInlineBytes {
+			value = indentJSON(e.value, "  ")
+		}
+		lines = append(lines, fmt.Sprintf("  %q: %s", e.key, value))
 	}
-	short := *c
-	if short.Raftify.ID == c.ID {
-		short.Raftify.ID = ""
-	}
+	return []byte("{\n" + strings.Join(lines, ",\n") + "\n}\n")
+}
+
+// maxInlineBytes is the length up to which a section or an array is written on one line.
+const maxInlineBytes = 80
+
+// indentJSON formats the value of a top-level key with one element per line.
+func indentJSON(value, indent string) string {
 	var out bytes.Buffer
-	text := encodeSection(reflect.ValueOf(short), reflect.ValueOf(DefaultConfig()), "", always)
-	err := json.Indent(&out, []byte(text+"\n"), "", "  ")
+	err := json.Indent(&out, []byte(value), indent, indent)
 	invariant(err == nil, "encode a config: %v", err)
-	return out.Bytes()
+	return out.String()
+}
+
+// singleLine formats a JSON value on one line, with a space after each colon and comma.
+func singleLine(value string) string {
+	return strings.NewReplacer(",\n", ", ", "\n", "").Replace(indentJSON(value, ""))
 }
 
 // mayContainSecret reports whether a copy of c may contain a secret and must therefore be hidden from other users. We
@@ -101,29 +119,32 @@ func (c *Config) fileMode() os.FileMode {
 const accessHint = "read access for the service to config.json, which may contain a secret: run chgrp baton and " +
 	"chmod 640 on the file"
 
-// encodeSection encodes section as a JSON object, keeping only the keys that are listed in always or that differ from
-// their defaults.
-func encodeSection(section, defaults reflect.Value, prefix string, always []string) string {
-	var members []string
+// entry is a key of a section, with its value as JSON.
+type entry struct{ key, value string }
+
+// changedEntries returns the entries of section that [Config.encode] writes, in the order of their fields.
+func changedEntries(section, defaults reflect.Value, prefix string) (entries []entry) {
 	for f := range section.Type().Fields() {
 		if !strictjson.HasKey(f) {
 			continue
 		}
 		name := strictjson.KeyOf(f)
-		value := section.FieldByIndex(f.Index)
-		text := encodeValue(value)
-		switch usual := defaults.FieldByIndex(f.Index); {
-		case slices.Contains(always, prefix+name):
-		case f.Type.Kind() == reflect.Struct:
-			if text = encodeSection(value, usual, prefix+name+".", always); text == "{}" {
-				continue
+		value, usual := section.FieldByIndex(f.Index), defaults.FieldByIndex(f.Index)
+		if f.Type.Kind() != reflect.Struct {
+			if text := encodeValue(value); text != encodeValue(usual) || prefix+name == "api.listen" {
+				entries = append(entries, entry{name, text})
 			}
-		case text == encodeValue(usual):
 			continue
 		}
-		members = append(members, fmt.Sprintf("%q:%s", name, text))
+		var members []string
+		for _, e := range changedEntries(value, usual, prefix+name+".") {
+			members = append(members, fmt.Sprintf("%q:%s", e.key, e.value))
+		}
+		if len(members) > 0 {
+			entries = append(entries, entry{name, "{" + strings.Join(members, ",") + "}"})
+		}
 	}
-	return "{" + strings.Join(members, ",") + "}"
+	return entries
 }
 
 func encodeValue(v reflect.Value) string {
@@ -196,14 +217,14 @@ func Reloadable() []string {
 }
 
 // ErrUnknownKey is returned when the requested config key does not exist.
-var ErrUnknownKey = errors.New("unknown key")
+var ErrUnknownKey = settings.ErrUnknownKey
 
 // Get returns the JSON value of a full key such as "api.listen", or of a whole section. It returns [ErrUnknownKey] if
 // the key does not exist.
 func (c *Config) Get(key string) (json.RawMessage, error) {
 	v, ok := c.fields()[key]
 	if !ok {
-		return nil, fmt.Errorf("%s: %w", key, ErrUnknownKey)
+		return nil, settings.UnknownKeyError(key)
 	}
 	return json.RawMessage(encodeValue(v)), nil
 }
@@ -214,7 +235,7 @@ func (c *Config) Get(key string) (json.RawMessage, error) {
 func (c *Config) Set(key, text string) error {
 	v, ok := c.fields()[key]
 	if !ok {
-		return fmt.Errorf("%s: %w", key, ErrUnknownKey)
+		return settings.UnknownKeyError(key)
 	}
 	if err := setValue(v, text); err != nil {
 		return fmt.Errorf("%s: %w", key, err)
@@ -245,7 +266,7 @@ func (p Program) Edit(path string, change, check func(*Config) error) error {
 
 // renderEdit returns the content that [Program.Edit] would write, and the config that a node would load from it.
 func (p Program) renderEdit(path string, change func(*Config) error) ([]byte, *Config, error) {
-	c, err := p.read(path)
+	c, _, err := p.read(path)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -254,9 +275,6 @@ func (p Program) renderEdit(path string, change func(*Config) error) ([]byte, *C
 		return nil, nil, err
 	}
 	data := c.encode()
-	if _, err := decode(data); err != nil {
-		return nil, nil, err
-	}
-	exposed := c.checkNewSecrets(path, known) // before the environment overrides any values
-	return data, c, cmp.Or(p.complete(c, c.service.getenv), exposed)
+	next, err := c.effective(data)
+	return data, next, cmp.Or(err, c.checkNewSecrets(path, known))
 }

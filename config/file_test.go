@@ -42,9 +42,6 @@ func setKey(path, key, value string) error {
 func TestEncodeKeepsEveryKey(t *testing.T) {
 	defaults := DefaultConfig()
 	for key, old := range defaults.Values() {
-		if key == "raftify.encrypt" {
-			continue // see TestPastedGossipKeyIsIgnored
-		}
 		c := DefaultConfig()
 		texts := []string{"7", "7h", "true", "false", `{"Key":1}`, `[{"rpc":["x"]}]`, "[{}]"}
 		if !slices.ContainsFunc(texts, func(text string) bool {
@@ -52,8 +49,7 @@ func TestEncodeKeepsEveryKey(t *testing.T) {
 		}) {
 			t.Errorf("%s cannot be set", key)
 		}
-		c.Raftify.PeerList = append(c.Raftify.PeerList, "a:1")
-		c.Peer.Peers = append(c.Peer.Peers, Peer{})
+		c.Peers = append(c.Peers, Peer{})
 		if back, err := decode(c.encode()); err != nil || !maps.Equal(back.Values(), c.Values()) {
 			t.Errorf("%s: %v\n%s", key, err, c.encode())
 		}
@@ -65,7 +61,7 @@ func TestEdit(t *testing.T) {
 	first := contentOf(t, path)
 	t.Setenv("BATON_API_RATE_LIMIT", "7")
 	for _, bad := range [][2]string{
-		{"log.level", "loud"}, {"log.colour", "x"}, {"raftify.expect", "x"}, {"peer.peers", "[1]"}, {"id", "nobody"},
+		{"log.level", "loud"}, {"log.colour", "x"}, {"election.expect", "x"}, {"peers", "[1]"}, {"id", "nobody"},
 	} {
 		if err := setKey(path, bad[0], bad[1]); err == nil || !strings.Contains(err.Error(), bad[0]) {
 			t.Errorf("%v: %v", bad, err)
@@ -78,7 +74,7 @@ func TestEdit(t *testing.T) {
 		t.Errorf("the file has another form, or a value of the environment:\n%s", now)
 	}
 
-	if err := os.WriteFile(path, bytes.Replace(first, []byte(`"info"`), []byte(`"loud"`), 1), 0o600); err != nil {
+	if err := os.WriteFile(path, edited(t, first, "log.level", "loud"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if err := setKey(path, "log.level", "info"); err != nil {
@@ -115,13 +111,13 @@ func TestConcurrentEdits(t *testing.T) {
 	var edits sync.WaitGroup
 	for range 8 {
 		edits.Go(func() {
-			if err := baton.Edit(path, func(c *Config) error { c.Raftify.MaxNodes++; return nil }, nil); err != nil {
+			if err := baton.Edit(path, func(c *Config) error { c.API.RateLimit++; return nil }, nil); err != nil {
 				t.Error(err)
 			}
 		})
 	}
 	edits.Wait()
-	if c, err := baton.Load(path); err != nil || c.Raftify.MaxNodes != 3+8 {
+	if c, err := baton.Load(path); err != nil || c.API.RateLimit != 8 {
 		t.Errorf("%+v, %v", c, err)
 	}
 }
@@ -136,7 +132,8 @@ func TestJoinWritesTheShortForm(t *testing.T) {
 		t.Fatal(err)
 	}
 	lines := func(path string) int { return bytes.Count(contentOf(t, path), []byte("\n")) }
-	if info, err := os.Stat(res.Config); err != nil || info.Mode() != 0o644 || lines(res.Config) != lines(path) {
+	want := lines(path) - 1 // the new node has its own genesis.json, so it does not need genesis_file
+	if info, err := os.Stat(res.Config); err != nil || info.Mode() != 0o644 || lines(res.Config) != want {
 		t.Errorf("%v, %v\n%s", info, err, contentOf(t, res.Config))
 	}
 }
@@ -158,29 +155,6 @@ func TestServiceIgnoresLines(t *testing.T) {
 		got := readService([]string{dir}, "baton.service").ListValue("Environment")
 		if want := []string{"A=1", "B=2"}; !slices.Equal(got, want) {
 			t.Errorf("%s: got %q, want %q", name, got, want)
-		}
-	}
-}
-
-// The key in a pasted raftify.json has no effect. It may be the secret of another cluster, so it must not spread to the
-// configs of new members or to backups.
-func TestPastedGossipKeyIsIgnored(t *testing.T) {
-	path := configFile(t)
-	original, key := contentOf(t, path), strings.Repeat("ab", 32)
-	if bytes.Contains(original, []byte("encrypt")) {
-		t.Errorf("init wrote raftify.encrypt:\n%s", original)
-	}
-	t.Setenv("BATON_RAFTIFY_ENCRYPT", key)
-	for _, value := range []any{"", key, "file:missing.key", []string{key, "file:missing.key"}} {
-		if err := os.WriteFile(path, edited(t, original, "raftify.encrypt", value), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		n, err := baton.Open(path)
-		if err != nil {
-			t.Fatalf("%q: %v", value, err)
-		}
-		if got := n.Config.encode(); !bytes.Equal(got, original) {
-			t.Errorf("%q changed the config:\n%s", value, got)
 		}
 	}
 }

@@ -10,11 +10,12 @@ import (
 )
 
 func FuzzParse(f *testing.F) {
-	f.Add([]byte(`{"id":"node1","raftify":{"bind_port":7000,"kick_after":"1m"},"peer":{"peers":[{"id":"a"}]}}`))
+	f.Add([]byte(`{"id":"node1","election":{"expect":1,"demote_after":"1m"},"peers":[{"id":"a"}]}`))
+	f.Add([]byte(`{"raftify":{"bind_port":7000},"peer":[]}`))
 	f.Add([]byte(`{"id":"a","id":"b"}`))
 	f.Add([]byte(`[[[[`))
 	f.Fuzz(func(t *testing.T, data []byte) {
-		cfg, err := baton.Parse(data, "/x", nil)
+		cfg, err := baton.Parse(data, "/x")
 		if err != nil {
 			return
 		}
@@ -25,7 +26,7 @@ func FuzzParse(f *testing.F) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := baton.Parse(again, "/x", nil); err != nil {
+		if _, err := baton.Parse(again, "/x"); err != nil {
 			t.Errorf("its own JSON is refused: %v", err)
 		}
 	})

@@ -32,7 +32,7 @@ func TestIndexSection(t *testing.T) {
 		dir := filepath.Join(out, "indexer1")
 		for name, text := range map[string]string{
 			"secret": c.secret, "config.json": `{"id":"x","roles":["` + c.roles + `"],"upstream":["http://a:1"],` +
-				`"sync":{"sources":["http://a:2"]},"index":{` + c.index + `}}`,
+				`"genesis_file":"../genesis.json","sync":{"sources":["http://a:2"]},"index":{` + c.index + `}}`,
 		} {
 			if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
 				t.Fatal(err)

@@ -76,8 +76,9 @@ func ParseKofN(text string) (KofN, error) {
 	left, right, _ := strings.Cut(text, "/")
 	k, errK := strconv.Atoi(left)
 	n, errN := strconv.Atoi(right)
-	if errK != nil || errN != nil || k < 1 || k > n || n > maxNodes {
-		return KofN{}, fmt.Errorf("%q is not a quorum such as 2/3: want K/N with 1 <= K <= N <= %d", text, maxNodes)
+	if errK != nil || errN != nil || k < 1 || k > n || n > settings.MaxNodes {
+		return KofN{}, fmt.Errorf("%q is not a quorum such as 2/3: want K/N with 1 <= K <= N <= %d", text,
+			settings.MaxNodes)
 	}
 	return KofN{K: k, N: n}, nil
 }
@@ -125,7 +126,7 @@ func (o *InitOptions) defaultAndValidate(program Program) error {
 	}
 	var p settings.Problems
 	p.CheckNotEmpty("out", o.Out, "a directory to write into")
-	p.CheckRange("nodes", o.Nodes, 1, maxNodes)
+	p.CheckRange("nodes", o.Nodes, 1, settings.MaxNodes)
 	p.CheckID("chain-id", o.ChainID)
 	if len(o.Hosts) > 0 && len(o.Hosts) != o.Nodes {
 		p.Add("hosts", strings.Join(o.Hosts, ","), "one host for each of the %d nodes", o.Nodes)
@@ -142,18 +143,18 @@ func (o *InitOptions) defaultAndValidate(program Program) error {
 		}
 		if err != nil {
 			p = append(p, err)
-		} else if seen[canonicalAddr(net.JoinHostPort(host, "1"))] {
+		} else if seen[settings.CanonicalAddr(net.JoinHostPort(host, "1"))] {
 			p.Add("hosts", host, "a different host for each node")
 		}
-		seen[canonicalAddr(net.JoinHostPort(host, "1"))] = true
+		seen[settings.CanonicalAddr(net.JoinHostPort(host, "1"))] = true
 	}
 	if given := len(o.RootKeys); o.Root.N > block.MaxRootKeys || given > 0 && given != o.Root.N {
 		p.Add("root", fmt.Sprintf("%d/%d", o.Root.K, o.Root.N),
 			"at most %d keys, with N equal to the number of --root-key values, if any", block.MaxRootKeys)
 	}
-	p.CheckRange("replicas", o.Replicas, 0, maxNodes)
-	p.CheckRange("indexers", o.Indexers, 0, maxNodes)
-	p.CheckRange("submitters", o.Submitters, 0, maxNodes)
+	p.CheckRange("replicas", o.Replicas, 0, settings.MaxNodes)
+	p.CheckRange("indexers", o.Indexers, 0, settings.MaxNodes)
+	p.CheckRange("submitters", o.Submitters, 0, settings.MaxNodes)
 	if last := o.lastPort(); o.BasePort < 1 || last > 65535 {
 		p.Add("base-port", o.BasePort, "1 to %d, so that the last port is at most 65535", 65535-(last-o.BasePort))
 	}
@@ -185,10 +186,9 @@ func (o *InitOptions) lastPort() int {
 
 // Offsets of a node's ports from the start of its port range.
 const (
-	portGossip = iota
-	portPeer
-	portAPI
-	portSync
+	portPeer = 0
+	portAPI  = 2
+	portSync = 3
 )
 
 // port returns the port of node i (zero-based) for the service at offset, such as portAPI.

@@ -14,7 +14,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"reflect"
-	"slices"
 	"strings"
 	"testing"
 
@@ -34,18 +33,12 @@ func TestEveryKeyIsRead(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
-	// These keys exist only so that a raftify.json can be pasted into the config.
-	withoutEffect := []string{"raftify.id", "raftify.encrypt"}
-
 	program := typeCheck(t, modulePath+"cmd/baton")
 	read := program.fieldsRead()
 	for key, field := range program.keyFields("", reflect.TypeFor[Config]()) {
-		switch exempt := slices.Contains(withoutEffect, key); {
-		case !read[field] && !exempt:
+		if !read[field] {
 			t.Errorf("the key %s has no effect, because nothing reads it: pass it to the node in node.NewConfig, "+
 				"or use it in a command or a module", key)
-		case read[field] && exempt:
-			t.Errorf("the key %s is read: remove it from withoutEffect", key)
 		}
 	}
 }

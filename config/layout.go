@@ -16,7 +16,11 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 )
 
-const defaultDataDir = "data"
+const (
+	defaultDataDir = "data"
+	// sharedGenesisFile is the genesis_file of a node whose directory does not contain its own copy.
+	sharedGenesisFile = "../" + genesisName
+)
 
 // clusterLayout writes the files of a new cluster.
 type clusterLayout struct {
@@ -166,7 +170,7 @@ func recordBlockZero(g *chain.Genesis, apps []chain.App) error {
 func (l *clusterLayout) generateKeys() error {
 	l.processor = NewKey()
 	for i := range l.Nodes {
-		m, err := newMachine(nodeName(i), l.host(i), l.port(i, portGossip), l.port(i, portPeer))
+		m, err := newMachine(nodeName(i), l.host(i), l.port(i, portPeer))
 		if err != nil {
 			return err
 		}
@@ -189,7 +193,7 @@ func (l *clusterLayout) writeNodes(res *InitResult) error {
 		}
 		l.nodeConfigs = append(l.nodeConfigs, cfg)
 		res.Configs = append(res.Configs, filepath.Join(dir, configName))
-		res.APIURLs = append(res.APIURLs, "http://"+joinAddr(hostOf(m.gossip), l.port(i, portAPI)))
+		res.APIURLs = append(res.APIURLs, "http://"+joinAddr(hostOf(m.addr), l.port(i, portAPI)))
 	}
 	return nil
 }
@@ -197,12 +201,12 @@ func (l *clusterLayout) writeNodes(res *InitResult) error {
 // template returns the template shared by all processors. The genesis file must already have been written.
 func (l *clusterLayout) template() (_ *template, err error) {
 	cfg := DefaultConfig()
+	cfg.GenesisFile = sharedGenesisFile
 	cfg.setMembers(l.machines)
 	// Each node should serve clients on the same host address that it uses for its peers. own is a placeholder for
 	// that address, which writeNode replaces for each node.
 	const own = "host"
-	cfg.Raftify.BindAddr = own
-	cfg.Raftify.BindPort = l.BasePort
+	cfg.Listen = joinAddr(own, l.BasePort+portPeer)
 	cfg.API.Listen = joinAddr(own, l.BasePort+portAPI)
 	cfg.API.Indexers = l.indexerURLs()
 	if l.nonProcessorCount() > 0 {
@@ -214,7 +218,7 @@ func (l *clusterLayout) template() (_ *template, err error) {
 		cfg.DataDir = filepath.Join(cfg.MetaDir, defaultDataDir)
 		files[genesisName], err = os.ReadFile(filepath.Join(l.Out, genesisName))
 	}
-	return &template{config: &cfg, files: files}, err
+	return &template{config: &cfg, ownHosts: []string{own}, files: files}, err
 }
 
 // writeSignerKeys generates the keys of a K-of-N set and writes them to their own directory, for example as

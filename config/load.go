@@ -60,46 +60,48 @@ const maxConfigBytes = 1 << 20
 // Load reads the config.json at path, applies overrides from the environment of this process and of the file's
 // [Service], and validates the result. The error includes the path and reports all problems at once.
 func (p Program) Load(path string) (*Config, error) {
-	cfg, err := p.read(path)
+	file, data, err := p.read(path)
 	if err != nil {
 		return nil, err
 	}
-	if err := errors.Join(p.complete(cfg, cfg.service.getenv), p.checkEnvVars(cfg)); err != nil {
+	cfg, err := file.effective(data)
+	if err := errors.Join(err, p.checkEnvVars(cfg)); err != nil {
 		return nil, fmt.Errorf("config %s: %w", path, err)
 	}
 	return cfg, nil
 }
 
-// Parse is like [Program.Load], but takes the content of a config.json and the absolute path of its directory. getenv
-// looks up environment variables, and may be nil for an empty environment.
-func (p Program) Parse(data []byte, dir string, getenv func(string) string) (*Config, error) {
+// Parse is like [Program.Load], but takes the content of a config.json and the absolute path of its directory, and
+// ignores the environment.
+func (p Program) Parse(data []byte, dir string) (*Config, error) {
 	cfg, err := decode(data)
 	if err != nil {
 		return nil, err
 	}
 	cfg.dir = dir
-	if err := p.complete(cfg, getenv); err != nil {
+	if err := cfg.complete(); err != nil {
 		return nil, err
 	}
 	return cfg, nil
 }
 
-// read parses a config file without applying environment overrides or validating the values.
-func (p Program) read(path string) (*Config, error) {
+// read parses a config file without applying environment overrides or validating the values. It also returns the
+// content of the file.
+func (p Program) read(path string) (*Config, []byte, error) {
 	data, err := readFileLimited(path, maxConfigBytes)
 	if err != nil {
 		if errors.Is(err, os.ErrNotExist) {
-			return nil, fmt.Errorf("config %s: %w; create a config with `%s init`", path, os.ErrNotExist, p)
+			return nil, nil, fmt.Errorf("config %s: %w; create a config with `%s init`", path, os.ErrNotExist, p)
 		}
-		return nil, fmt.Errorf("config: %w", err)
+		return nil, nil, fmt.Errorf("config: %w", err)
 	}
 	abs, err := filepath.Abs(path)
 	if err != nil {
-		return nil, fmt.Errorf("config %s: %w", path, err)
+		return nil, nil, fmt.Errorf("config %s: %w", path, err)
 	}
 	cfg, err := decode(data)
 	if err != nil {
-		return nil, fmt.Errorf("config %s: %w", path, err)
+		return nil, nil, fmt.Errorf("config %s: %w", path, err)
 	}
 	cfg.dir = filepath.Dir(abs)
 	cfg.program = p.Name
@@ -107,84 +109,138 @@ func (p Program) read(path string) (*Config, error) {
 	if info, err := os.Stat(path); err == nil {
 		cfg.private = info.Mode()&0o004 == 0
 	}
-	return cfg, nil
+	return cfg, data, nil
 }
 
+// decode returns the defaults, overridden by the content of a config file.
 func decode(data []byte) (*Config, error) {
+	v, err := newViper(data)
+	if err != nil {
+		return nil, err
+	}
 	cfg := DefaultConfig()
-	if err := strictjson.Check(data, reflect.TypeFor[Config]()); err != nil {
+	return &cfg, v.Unmarshal(&cfg, decodeOptions)
+}
+
+// newViper checks the keys and types in the content of a config file, and layers that content over the defaults.
+func newViper(data []byte) (*viper.Viper, error) {
+	if err := cmp.Or(settings.CheckRemovedKeys(data), strictjson.Check(data, reflect.TypeFor[Config]())); err != nil {
 		return nil, err
 	}
-	v := viper.New()
-	v.SetConfigType("json")
-	if err := v.ReadConfig(bytes.NewReader(data)); err != nil {
-		return nil, err
-	}
+	var file map[string]any
 	var section struct {
 		App *Section `json:"app"`
+	}
+	if err := json.Unmarshal(data, &file); err != nil {
+		return nil, err
 	}
 	if err := json.Unmarshal(data, &section); err != nil {
 		return nil, fmt.Errorf("app: %w", err)
 	}
 	if section.App != nil {
-		v.Set("app", string(*section.App)) // pass it as a string, because viper would lower-case its keys
+		file["app"] = string(*section.App) // pass it as a string, because viper would lower-case its keys
 	}
-	v.Set("raftify.encrypt", "") // it is ignored, and may be an array
-	return &cfg, v.Unmarshal(&cfg, decodeOptions)
-}
-
-// complete applies the environment and the defaults that depend on other keys, and validates the result.
-func (p Program) complete(cfg *Config, getenv func(string) string) error {
-	if getenv != nil {
-		if err := p.applyEnv(cfg, getenv); err != nil {
-			return err
+	v := viper.New()
+	defaults := DefaultConfig()
+	for key, field := range defaults.fields() {
+		if field.Kind() != reflect.Struct {
+			v.SetDefault(key, field.Interface())
 		}
 	}
-	cfg.Raftify.ID = cmp.Or(cfg.Raftify.ID, cfg.ID)
-	for i := range cfg.Bridges {
-		cfg.Bridges[i] = cfg.Bridges[i].withDefaults()
+	return v, v.MergeConfigMap(file)
+}
+
+// effective returns the validated config that a node would use if the file from which c was read contained data. Each
+// layer overrides the previous one: the defaults, the file, the variables of the file's [Service], and the environment
+// of this process. The result is not nil even on failure, so that the caller can look for further problems.
+func (c Config) effective(data []byte) (*Config, error) {
+	v, err := newViper(data)
+	if err != nil {
+		return &c, err
 	}
-	return cfg.Validate()
+	var problems []error
+	fields := c.fields()
+	for _, key := range slices.Sorted(maps.Keys(c.Values())) {
+		name := EnvName(key)
+		v.MustBindEnv(key, name)
+		if text := c.service.getenv(name); text != os.Getenv(name) {
+			v.Set(key, text) // viper cannot see the unit's variables
+		}
+		// Decode each key separately, so that an error names its variable. The file has already been checked.
+		if err := v.UnmarshalKey(key, fields[key].Addr().Interface(), decodeOptions); err != nil {
+			if wrapped, ok := errors.AsType[*mapstructure.DecodeError](err); ok {
+				err = wrapped.Unwrap()
+			}
+			problems = append(problems, fmt.Errorf("environment variable %s (%s): %w", name, key, err))
+		}
+	}
+	if err := errors.Join(append(problems, c.applyUnsafeRetention())...); err != nil {
+		return &c, err
+	}
+	return &c, c.complete()
+}
+
+// complete applies the defaults that depend on other keys, and validates the result.
+func (c *Config) complete() error {
+	for i := range c.Bridges {
+		c.Bridges[i] = c.Bridges[i].withDefaults()
+	}
+	err := c.Validate() // before listen is filled in, so that an invalid address in peers is reported only once
+	if !c.IsReplica() {
+		c.Listen = c.listenAddr()
+		c.Election = c.Election.WithDefaults(len(c.Peers))
+	}
+	return err
 }
 
 func decodeOptions(dc *mapstructure.DecoderConfig) {
 	dc.TagName = "json"
 	dc.ZeroFields = true // a list in the file replaces the default list
 	dc.WeaklyTypedInput = false
-	dc.DecodeHook = mapstructure.TextUnmarshallerHookFunc()
+	dc.DecodeHook = parseString
+}
+
+// parseString is a decode hook that converts a string, such as a duration or the value of an environment variable, to
+// the type of its field.
+func parseString(_, to reflect.Type, data any) (any, error) {
+	text, isString := data.(string)
+	if !isString {
+		return data, nil
+	}
+	value := reflect.New(to).Elem()
+	err := setValue(value, text)
+	return value.Interface(), err
 }
 
 // unsafeRetention names the environment variable, such as BATON_UNSAFE_RETENTION_PERIOD, with which tests give a real
 // process a [settings.UnsafeRetention]. It is deliberately not a config key.
 const unsafeRetention = "unsafe.retention.period"
 
-// applyEnv applies environment variables to the matching keys of cfg.
-func (p Program) applyEnv(cfg *Config, getenv func(string) string) error {
-	var problems []error
-	fields := cfg.fields()
-	for _, key := range slices.Sorted(maps.Keys(fields)) {
-		if text := getenv(EnvName(key)); text != "" && fields[key].Kind() != reflect.Struct {
-			if err := setValue(fields[key], text); err != nil {
-				problems = append(problems, fmt.Errorf("environment variable %s (%s): %w", EnvName(key), key, err))
-			}
-		}
+func (c *Config) applyUnsafeRetention() error {
+	name := EnvName(unsafeRetention)
+	text := c.service.getenv(name)
+	if text == "" {
+		return nil
 	}
-	if name := EnvName(unsafeRetention); getenv(name) != "" {
-		period, err := time.ParseDuration(getenv(name))
-		if err != nil {
-			problems = append(problems, fmt.Errorf("environment variable %s: %w", name, err))
-		}
-		cfg.Retention = settings.UnsafeRetention(period)
+	period, err := time.ParseDuration(text)
+	if err != nil {
+		return fmt.Errorf("environment variable %s: %w", name, err)
 	}
-	return errors.Join(problems...)
+	c.Retention = settings.UnsafeRetention(period)
+	return nil
 }
 
 // checkEnvVars returns an error for each environment variable in the api or keys section that matches no key,
-// because a typo there could leave the API unprotected. Other unknown variables may belong to other programs, so they
-// only cause a warning.
+// because a typo there could leave the API unprotected. A variable for a removed key is an error too. Other unknown
+// variables may belong to other programs, so they only cause a warning.
 func (p Program) checkEnvVars(c *Config) error {
 	var problems []error
 	for _, v := range p.EnvVars(c) {
+		for key := range settings.RemovedKeys {
+			if v.Name == EnvName(key) && strings.Contains(key, ".") { // a variable never sets a whole section
+				problems = append(problems, fmt.Errorf("%s sets %w", v.origin(), settings.UnknownKeyError(key)))
+			}
+		}
 		guarded := strings.HasPrefix(v.Name, EnvName("api.")) || strings.HasPrefix(v.Name, EnvName("keys."))
 		if guarded && v.Key == "" {
 			problems = append(problems, fmt.Errorf("%s matches no config key: rename or unset the variable",
@@ -279,16 +335,6 @@ func setValue(v reflect.Value, text string) (err error) {
 	}
 	return nil
 }
-
-// ignoredValue is the type of a key that is accepted but has no effect. It is always empty, so a secret in such a key
-// is never printed, copied to another node or backed up.
-type ignoredValue string
-
-// UnmarshalJSON discards any value.
-func (*ignoredValue) UnmarshalJSON([]byte) error { return nil }
-
-// UnmarshalText discards any value.
-func (*ignoredValue) UnmarshalText([]byte) error { return nil }
 
 // Section is the raw JSON of a config section whose keys are defined by the application. The zero value is an empty
 // section.

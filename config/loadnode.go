@@ -45,7 +45,7 @@ type Node struct {
 
 // Open loads the config.json at path and the files that it refers to, and checks that they are consistent. The error
 // reports all problems at once, such as missing or malformed files, key files that other users can read, a node key
-// that does not match peer.peers, or a data_dir that is not a directory. Open does not write anything.
+// that does not match peers, or a data_dir that is not a directory. Open does not write anything.
 //
 // Open does not compare the processor key with the genesis file. See [Node.CheckProcessorKey].
 func (p Program) Open(path string) (*Node, error) {
@@ -102,7 +102,7 @@ func (n *Node) loadProcessor(secrets *secretReader, paths Paths) error {
 	if self, ok := n.Config.Self(); ok && errs[0] == nil {
 		want, err := ParsePublicKey(self.PublicKey)
 		if err == nil && !bytes.Equal(want, PublicKey(n.NodeKey)) {
-			errs[3] = fmt.Errorf("key file %s contains the public key %x, but peer.peers lists %s for %s",
+			errs[3] = fmt.Errorf("key file %s contains the public key %x, but peers lists %s for %s",
 				paths.NodeKey, []byte(PublicKey(n.NodeKey)), self.PublicKey, self.ID)
 		}
 	}

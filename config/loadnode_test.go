@@ -25,7 +25,7 @@ func TestOpenChecksTheFiles(t *testing.T) {
 		}, []string{"genesis.json", "no such file"}},
 		{"node key of another", func(dir string) error {
 			return os.Rename(filepath.Join(dir, "node2/keys/node.json"), filepath.Join(dir, "node1/keys/node.json"))
-		}, []string{"keys/node.json", "peer.peers", "node1"}},
+		}, []string{"keys/node.json", "peers", "node1"}},
 		{"data_dir a file", func(dir string) error {
 			data := filepath.Join(dir, "node1/data")
 			return errors.Join(os.RemoveAll(data), os.WriteFile(data, nil, 0o600))

@@ -9,7 +9,7 @@ import (
 
 // Move is a planned change of a node's address that has not yet been written to its config file.
 type Move struct {
-	JoinResult // the new addresses
+	JoinResult // contains the new address
 
 	program Program
 	changes map[string]string // old address to new address
@@ -30,16 +30,12 @@ func (p Program) PlanMove(path, host string) (*Move, error) {
 	if err := checkHost("host", host); err != nil {
 		return nil, err
 	}
-	gossipHost, gossipPort, _ := net.SplitHostPort(c.Raftify.GossipAddr()) // Load has validated both addresses
-	peerHost, peerPort, _ := net.SplitHostPort(self.Addr)
-	m := &Move{program: p, changes: map[string]string{gossipHost: host}, JoinResult: JoinResult{
-		Config: path, ID: c.ID, PublicKey: self.PublicKey,
-		Gossip: net.JoinHostPort(host, gossipPort), Peer: net.JoinHostPort(host, peerPort),
+	m := &Move{program: p, changes: map[string]string{}, JoinResult: JoinResult{
+		Config: path, ID: c.ID, PublicKey: self.PublicKey, Addr: joinAddr(host, portOf(self.Addr)),
 	}}
 	// Match on host and port together, because other nodes may run on the same host.
-	own := []string{c.Raftify.GossipAddr(), self.Addr, c.Peer.Listen, c.Peer.Advertise, c.API.Listen, c.Sync.Listen}
-	for _, addr := range own {
-		if old, port, err := net.SplitHostPort(addr); err == nil && (old == gossipHost || old == peerHost) {
+	for _, addr := range []string{self.Addr, c.Listen, c.API.Listen, c.Sync.Listen} {
+		if old, port, err := net.SplitHostPort(addr); err == nil && old == hostOf(self.Addr) {
 			m.changes[addr] = net.JoinHostPort(host, port)
 		}
 	}
@@ -47,7 +43,7 @@ func (p Program) PlanMove(path, host string) (*Move, error) {
 	if err != nil {
 		return nil, fmt.Errorf("change the host to %s: %w", host, err)
 	}
-	if moved, _ := next.Self(); next.Raftify.GossipAddr() != m.Gossip || moved.Addr != m.Peer {
+	if moved, _ := next.Self(); moved.Addr != m.Addr || next.Listen != cmp.Or(m.changes[c.Listen], c.Listen) {
 		return nil, fmt.Errorf("%s: editing this file would not change the addresses of %s: check whether "+
 			"environment variables override them", path, c.ID)
 	}
@@ -59,14 +55,9 @@ func (p Program) PlanMove(path, host string) (*Move, error) {
 }
 
 func (m *Move) apply(c *Config) error {
-	addrs := []*string{
-		&c.Raftify.BindAddr, &c.Raftify.AdvertiseAddr, &c.Peer.Listen, &c.Peer.Advertise, &c.API.Listen, &c.Sync.Listen,
-	}
-	for i := range c.Raftify.PeerList {
-		addrs = append(addrs, &c.Raftify.PeerList[i])
-	}
-	for i := range c.Peer.Peers {
-		addrs = append(addrs, &c.Peer.Peers[i].Addr)
+	addrs := []*string{&c.Listen, &c.API.Listen, &c.Sync.Listen}
+	for i := range c.Peers {
+		addrs = append(addrs, &c.Peers[i].Addr)
 	}
 	for _, addr := range addrs {
 		*addr = cmp.Or(m.changes[*addr], *addr)

@@ -113,14 +113,14 @@ func (c *Config) dropMachineSettings() (notes []string) {
 type machine struct {
 	id  string
 	key ed25519.PrivateKey
-	// gossip and peer are the addresses at which the other nodes reach this processor.
-	gossip, peer string
+	// addr is the address at which the other nodes reach this processor.
+	addr string
 	// local is the address to listen on if the machine is behind NAT, and "" otherwise.
 	local string
 }
 
 func (m *machine) peerEntry() Peer {
-	return Peer{ID: m.id, Addr: m.peer, PublicKey: publicKeyHex(m.key)}
+	return Peer{ID: m.id, Addr: m.addr, PublicKey: publicKeyHex(m.key)}
 }
 
 // splitNATHost splits the HOST=LOCAL notation for a machine behind NAT, where other nodes connect to HOST and the node
@@ -136,26 +136,32 @@ func splitNATHost(field, given string) (host, local string, err error) {
 }
 
 // newMachine returns a machine with a new key. given is HOST or HOST=LOCAL.
-func newMachine(id, given string, gossipPort, peerPort int) (machine, error) {
+func newMachine(id, given string, port int) (machine, error) {
 	host, local, err := splitNATHost("hosts", given)
 	if err == nil {
 		err = checkHost("hosts", host)
 	}
-	return machine{
-		id: id, key: NewKey(), gossip: joinAddr(host, gossipPort), peer: joinAddr(host, peerPort), local: local,
-	}, err
+	return machine{id: id, key: NewKey(), addr: joinAddr(host, port), local: local}, err
 }
 
-// setMembers replaces the peer lists of c with machines, making them the initial members of a new cluster.
+// setMembers replaces the peers of c with machines, making them the initial members of a new cluster.
 func (c *Config) setMembers(machines []machine) {
-	c.Peer.Peers = nil
-	c.Raftify.PeerList = nil
+	c.Peers = nil
 	for _, m := range machines {
-		c.Peer.Peers = append(c.Peer.Peers, m.peerEntry())
-		c.Raftify.PeerList = append(c.Raftify.PeerList, m.gossip)
+		c.Peers = append(c.Peers, m.peerEntry())
 	}
-	c.Raftify.Expect = len(machines)
-	c.Raftify.MaxNodes = len(machines)
+	c.Election.Expect = 0
+	c.Election.MaxVoters = initialMaxVoters(len(machines))
+}
+
+// initialMaxVoters returns the election.max_voters to write for a cluster of the given size, or 0 to use the default.
+// The default does not suit one or two nodes, which would wait for a third voter after a recovery or a restore
+// (PROTOCOL K5).
+func initialMaxVoters(nodes int) int {
+	if nodes <= 2 {
+		return nodes
+	}
+	return 0
 }
 
 // template holds the config and files shared by all the processors that one command creates.
@@ -163,6 +169,8 @@ type template struct {
 	// config includes all the new nodes among its peers. Its listen addresses are still those of the node that it was
 	// copied from; writeNode adapts them to each machine.
 	config *Config
+	// ownHosts are the hosts on which that node listens for members, and at which they reach it.
+	ownHosts []string
 	// files holds the contents of every file except the config and the node key, keyed by path within a node's
 	// directory.
 	files map[string][]byte
@@ -174,9 +182,9 @@ type template struct {
 // operator should check. Init, Join and Restore all create processors through this function.
 func (t *template) writeNode(dir string, m machine) (_ *Config, notes []string, err error) {
 	c := *t.config
-	notes = append(c.setFilePaths(t.files), c.assignMachine(m)...)
+	notes = append(c.setFilePaths(t.files), c.assignMachine(m, t.ownHosts)...)
 	text := c.encode()
-	if _, err := (Program{}).Parse(text, "", nil); err != nil {
+	if _, err := (Program{}).Parse(text, ""); err != nil {
 		return nil, nil, err
 	}
 	key := EncodeKey(m.key)
@@ -223,10 +231,9 @@ func (c *Config) setFilePaths(files map[string][]byte) (notes []string) {
 }
 
 // assignMachine sets the id and the addresses in c to those of machine m. It returns a note for each listen address
-// that cannot be mapped to an address on m.
-func (c *Config) assignMachine(m machine) (notes []string) {
-	host := hostOf(m.gossip)
-	bind := cmp.Or(m.local, host)
+// that cannot be mapped to an address on m. See [template.ownHosts].
+func (c *Config) assignMachine(m machine, ownHosts []string) (notes []string) {
+	bind := cmp.Or(m.local, hostOf(m.addr))
 	for _, l := range []struct {
 		key  string
 		addr *string
@@ -235,9 +242,9 @@ func (c *Config) assignMachine(m machine) (notes []string) {
 		if old == "" {
 			continue
 		}
-		next, known := c.listenerHost(hostOf(old), bind)
-		// Keep the port's offset from the gossip port, so that nodes sharing a machine do not collide.
-		*l.addr = joinAddr(next, portOf(old)+portOf(m.gossip)-c.Raftify.BindPort)
+		next, known := listenerHost(hostOf(old), bind, ownHosts)
+		// Keep the port's offset from the peer port, so that nodes sharing a machine do not collide.
+		*l.addr = joinAddr(next, portOf(old)+portOf(m.addr)-portOf(c.Listen))
 		if !known {
 			notes = append(notes, fmt.Sprintf("%s has %s %s on a separate network, so the new config uses %s: change "+
 				"this setting to the new machine's address on that network", c.ID, l.key, old, *l.addr))
@@ -245,29 +252,30 @@ func (c *Config) assignMachine(m machine) (notes []string) {
 	}
 	c.ID = m.id
 	c.Lead = LeadAny
-	c.Raftify.ID = ""
-	c.Raftify.BindAddr = bind
-	c.Raftify.BindPort = portOf(m.gossip)
-	c.Raftify.AdvertiseAddr = ""
+	c.Listen = ""
 	if m.local != "" {
-		c.Raftify.AdvertiseAddr = host
+		c.Listen = joinAddr(m.local, portOf(m.addr))
 	}
-	c.Peer.Listen = joinAddr(bind, portOf(m.peer))
-	c.Peer.Advertise = ""
 	return notes
 }
 
-// listenerHost chooses the host on which a new machine listens for clients. old is the corresponding host in c, and
-// bind is the host on which the new machine listens for members. The result never exposes the listener more widely
-// than old does. If old is on a separate network, where we do not know the new machine's address, listenerHost falls
-// back to loopback and returns known=false.
-func (c *Config) listenerHost(old, bind string) (host string, known bool) {
+// ownHosts returns the value of [template.ownHosts] for a template that is copied from c.
+func (c *Config) ownHosts() []string {
+	self, _ := c.Self()
+	return []string{hostOf(c.listenAddr()), hostOf(self.Addr)}
+}
+
+// listenerHost chooses the host on which a new machine listens for clients. old is the corresponding host in the
+// template, and bind is the host on which the new machine listens for members. The result never exposes the listener
+// more widely than old does. If old is on a separate network, where we do not know the new machine's address,
+// listenerHost falls back to loopback and returns known=false.
+func listenerHost(old, bind string, ownHosts []string) (host string, known bool) {
 	switch {
 	case isLoopback(bind): // the nodes share a machine, so each needs its own address
 		return bind, true
-	case isLoopback(old), isWildcard(old):
+	case isLoopback(old), settings.IsWildcard(old):
 		return old, true
-	case slices.Contains([]string{c.Raftify.BindAddr, hostOf(c.Raftify.GossipAddr())}, old):
+	case slices.Contains(ownHosts, old):
 		return bind, true
 	}
 	return "127.0.0.1", false

@@ -129,13 +129,12 @@ func TestMachineBehindNAT(t *testing.T) {
 		paths = append(paths, path)
 	}
 	for _, path := range paths {
-		checkValues(t, path, "raftify.bind_addr", "10.1.0.6", "raftify.advertise_addr", "203.0.113.6",
-			"peer.listen", "10.1.0.6:7001", "api.listen", "10.1.0.6:7002")
+		checkValues(t, path, "listen", "10.1.0.6:7000", "api.listen", "10.1.0.6:7002")
 		n, err := baton.Open(path)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if self, _ := n.Config.Self(); self.Addr != "203.0.113.6:7001" {
+		if self, _ := n.Config.Self(); self.Addr != "203.0.113.6:7000" {
 			t.Errorf("%s: the peers reach it at %s", path, self.Addr)
 		}
 	}

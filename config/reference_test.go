@@ -37,6 +37,9 @@ Durations are strings such as '"150ms"' or '"24h"'. Relative paths are resolved 
 that contains 'config.json'. An unknown key is an error, and so is a 'BATON_API_…' or 'BATON_KEYS_…'
 variable that does not match any key.
 
+A processor requires only 'id' and 'peers'. Commands that write the file omit default values, except
+for 'api.listen'.
+
 ## General
 `
 
@@ -112,10 +115,10 @@ func (r *reference) addField(prefix string, owner reflect.Value, f reflect.Struc
 }
 
 // takesEffect returns "reload" or "restart", depending on what a change to key requires. A reload treats a list as a
-// single value. Within peer.peers, it applies only the addresses.
+// single value. Within peers, it applies only the addresses.
 func takesEffect(key string) string {
-	if key == "peer.peers[].addr" {
-		key = "peer.peers"
+	if key == "peers[].addr" {
+		key = "peers"
 	}
 	if slices.Contains(Reloadable(), key) {
 		return "reload"

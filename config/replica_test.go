@@ -8,7 +8,7 @@ import (
 func TestReplicaConfig(t *testing.T) {
 	const good = `{"id":"r1","roles":["api"],"upstream":["http://10.0.0.1:7002"],` +
 		`"sync":{"sources":["http://10.0.0.1:7003"]}}`
-	c, err := baton.Parse([]byte(good), "/etc/baton", nil)
+	c, err := baton.Parse([]byte(good), "/etc/baton")
 	if err != nil || !c.IsReplica() {
 		t.Fatalf("%+v %v", c, err)
 	}
@@ -20,12 +20,12 @@ func TestReplicaConfig(t *testing.T) {
 		{`["api"]`, `["api","processor"]`, "roles is"},
 		{`["api"]`, `["archivist"]`, "roles[0] is"},
 	} {
-		_, err := baton.Parse([]byte(strings.Replace(good, test.old, test.new, 1)), "/etc/baton", nil)
+		_, err := baton.Parse([]byte(strings.Replace(good, test.old, test.new, 1)), "/etc/baton")
 		if err == nil || !strings.Contains(err.Error(), test.want) {
 			t.Errorf("%s instead of %s: %v, want %q", test.new, test.old, err, test.want)
 		}
 	}
-	_, err = baton.Parse(edited(t, validJSON(t), "upstream", []string{"http://10.0.0.1:7002"}), "/etc/baton", nil)
+	_, err = baton.Parse(edited(t, validJSON(t), "upstream", []string{"http://10.0.0.1:7002"}), "/etc/baton")
 	if err == nil || !strings.Contains(err.Error(), "upstream is") {
 		t.Errorf("a processor with upstream: %v", err)
 	}

@@ -130,7 +130,7 @@ func (n *Node) HoldsLease(ctx context.Context) bool {
 	if n.raft.Lease() >= time.Millisecond {
 		return true
 	}
-	ctx, cancel := context.WithTimeout(ctx, 2*n.cfg.Raftify.Timings().Heartbeat)
+	ctx, cancel := context.WithTimeout(ctx, 2*n.cfg.Election.Timing().Heartbeat)
 	defer cancel()
 	return n.raft.Round(ctx) == nil && n.raft.Leading()
 }
@@ -209,7 +209,7 @@ func (n *Node) apiURL() string {
 	}
 	if ip := net.ParseIP(host); ip != nil && ip.IsUnspecified() {
 		host = ""
-		for _, p := range n.cfg.Peer.Peers {
+		for _, p := range n.cfg.Peers {
 			if p.ID == n.cfg.ID {
 				host, _, _ = net.SplitHostPort(p.Addr)
 			}
@@ -264,27 +264,27 @@ func (e engineObserver) Rejected(term core.Term, rejections []execution.Rejectio
 	e.node.submit.Rejected(term, rejections)
 }
 
-// SetPeers updates the peers' addresses on a running node: links contains their peer link addresses, and gossip their
-// gossip addresses, as in driver.Config. If the peers' ids or keys, or this node's own address, have changed, it
-// returns driver.ErrPeersChanged and changes nothing. Existing connections stay open, and a new address takes effect on
-// the next dial. An address given with `member add` takes precedence. SetPeers is safe for concurrent use.
-func (n *Node) SetPeers(links []peer.Peer, gossip []core.Peer) error {
+// SetPeers updates the peers' addresses on a running node. If the peers' ids or keys, or this node's own address, have
+// changed, it returns driver.ErrPeersChanged and changes nothing. Existing connections stay open, and a new address
+// takes effect on the next dial. An address given with `member add` takes precedence. SetPeers is safe for concurrent
+// use.
+func (n *Node) SetPeers(peers []Peer) error {
 	n.reloadMu.Lock()
 	defer n.reloadMu.Unlock()
 	old := n.peers.Configured()
-	if len(old) != len(links) {
+	if len(old) != len(peers) {
 		return fmt.Errorf("set peers: %w", driver.ErrPeersChanged)
 	}
-	for _, p := range links {
+	for _, p := range peers {
 		i := slices.IndexFunc(old, func(q peer.Peer) bool { return q.ID == p.ID })
 		if i < 0 || !old[i].PublicKey.Equal(p.PublicKey) || p.ID == n.cfg.ID && p.Addr != old[i].Addr {
 			return fmt.Errorf("set peers: %s: %w", p.ID, driver.ErrPeersChanged)
 		}
 	}
-	if err := n.raft.SetPeers(gossip); err != nil {
+	if err := n.raft.SetPeers(electionPeers(peers)); err != nil {
 		return err
 	}
-	n.peers.SetConfigured(slices.Clone(links))
+	n.peers.SetConfigured(slices.Clone(peers))
 	n.raft.Post(func(core.Instant, *core.Core) { n.peers.Refresh() })
 	return nil
 }

@@ -38,14 +38,14 @@ var ErrChainExists = errors.New("the chain already exists")
 // initial configuration.
 func (c *Config) InitialMembers() []string {
 	var ids []string
-	for _, p := range c.Raftify.Peers {
-		ids = append(ids, string(p.ID))
+	for _, p := range c.Peers {
+		ids = append(ids, p.ID)
 	}
 	if len(ids) == 0 {
 		return []string{c.ID}
 	}
 	slices.Sort(ids)
-	return ids[:min(max(c.Raftify.Expect, 1), len(ids))]
+	return ids[:min(max(c.Election.WithDefaults(len(ids)).Expect, 1), len(ids))]
 }
 
 // PermitBootstrap allows this node's cluster to start a new chain at block 0. Until it is called, nodes with empty

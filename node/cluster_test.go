@@ -19,7 +19,6 @@ import (
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/sim/simulated"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
-	"github.com/baton-ha/baton/raftify/core"
 )
 
 // testCluster is a set of nodes that run in a testing/synctest bubble, with a simulated network, disk and clocks. Time
@@ -76,21 +75,17 @@ func newCluster(t *testing.T, size int, tune func(*Config)) *testCluster {
 		c.genesis.Balances[pub(k)] = map[string]chain.Amount{chain.NativeAsset: chain.NewAmount(1_000_000)}
 	}
 	var peers []peer.Peer
-	var gossip []core.Peer
 	for i := range size {
 		id, host := fmt.Sprintf("node%d", i+1), address(i)
-		peers = append(peers, peer.Peer{ID: id, Addr: host + ":7001", PublicKey: pubKey(testKey(byte(i + 1)))})
-		gossip = append(gossip, core.Peer{ID: core.NodeID(id), Addr: host + ":7000"})
+		peers = append(peers, peer.Peer{ID: id, Addr: host + ":7000", PublicKey: pubKey(testKey(byte(i + 1)))})
 	}
 	for i, p := range peers {
 		cfg := DefaultConfig()
 		cfg.ID, cfg.MetaDir, cfg.DataDir = p.ID, "/"+p.ID, "/"+p.ID+"/data"
 		cfg.Machine = c.machine(p.ID, address(i))
 		cfg.Genesis, cfg.ProcessorKey = c.genesis, c.proc
-		cfg.Peer.ID, cfg.Peer.Listen, cfg.Peer.Key, cfg.Peer.Peers = p.ID, p.Addr, testKey(byte(i+1)), peers
-		cfg.Raftify.ID, cfg.Raftify.BindAddr, cfg.Raftify.BindPort = core.NodeID(p.ID), address(i), 7000
-		cfg.Raftify.Peers = gossip
-		cfg.Raftify.MaxNodes, cfg.Raftify.Expect = size, size
+		cfg.Listen, cfg.NodeKey, cfg.Peers = p.Addr, testKey(byte(i+1)), peers
+		cfg.Election.MaxVoters, cfg.Election.Expect = size, size
 		cfg.API.Listen = address(i) + ":7002"
 		cfg.Logger = zerolog.Nop()
 		if os.Getenv("BATON_TEST_LOG") != "" {

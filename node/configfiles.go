@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 
 	"github.com/baton-ha/baton/config"
-	"github.com/baton-ha/baton/raftify/core"
 )
 
 // NewConfig converts a node's validated files into a [Config]. The caller must still set the logger and the
@@ -31,29 +30,12 @@ func NewConfig(files *config.Node) Config {
 	cfg.API.ValidTokens = files.Tokens
 	cfg.Token = files.Token
 
-	r := &cfg.Raftify
-	r.ID = core.NodeID(c.ID)
-	r.Peers = c.GossipPeers()
-	r.BindAddr = c.Raftify.BindAddr
-	r.BindPort = c.Raftify.BindPort
-	r.AdvertiseAddr = c.Raftify.AdvertiseAddr
-	r.MaxNodes, r.Expect = c.Raftify.MaxNodes, c.Raftify.Expect
-	r.Performance = c.Raftify.Performance
-	r.DemoteAfter = c.Raftify.KickAfter.Std()
-	r.LogLevel = c.Raftify.LogLevel
-	timing := c.RaftTiming()
-	r.Timing = &timing
-
-	cfg.Peer.ID = c.ID
-	cfg.Peer.Listen = c.Peer.Listen
-	cfg.Peer.Key = files.NodeKey
-	cfg.Peer.QueueFrames = c.Limits.PeerQueue
-	for _, p := range c.Peer.Peers {
+	cfg.NodeKey = files.NodeKey
+	cfg.Listen = c.Listen
+	cfg.Election = c.Election
+	for _, p := range c.Peers {
 		key, _ := config.ParsePublicKey(p.PublicKey)
-		if p.ID == c.ID && c.Peer.Advertise != "" {
-			p.Addr = c.Peer.Advertise
-		}
-		cfg.Peer.Peers = append(cfg.Peer.Peers, Peer{ID: p.ID, Addr: p.Addr, PublicKey: key})
+		cfg.Peers = append(cfg.Peers, Peer{ID: p.ID, Addr: p.Addr, PublicKey: key})
 	}
 	return cfg
 }

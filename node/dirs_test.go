@@ -144,9 +144,9 @@ func TestDuplicateNodeID(t *testing.T) {
 		inc := c.nodes[who].raft.Status().Inc
 		twin := c.cfgs[who]
 		twin.DataDir, twin.MetaDir, twin.Machine = "/twin/data", "/twin", c.machine("twin", address(3))
-		twin.Peer.Listen, twin.Raftify.BindAddr = address(3)+":7001", address(3)
-		twin.Peer.Peers, twin.Raftify.Peers = slices.Clone(twin.Peer.Peers), slices.Clone(twin.Raftify.Peers)
-		twin.Peer.Peers[who].Addr, twin.Raftify.Peers[who].Addr = twin.Peer.Listen, address(3)+":7000"
+		twin.Peers = slices.Clone(twin.Peers)
+		twin.Listen = address(3) + ":7000"
+		twin.Peers[who].Addr = twin.Listen
 		twin.API.Listen = address(3) + ":7002"
 		c.cfgs, c.nodes = append(c.cfgs, twin), append(c.nodes, nil)
 		c.start(3)

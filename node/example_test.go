@@ -12,7 +12,6 @@ import (
 	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
-	"github.com/baton-ha/baton/raftify/core"
 )
 
 // counter is a minimal application that keeps a running total for each sender.
@@ -66,8 +65,9 @@ func Example() {
 		ChainID: "count", ChainVersion: counter{}.CodeVersion(), Created: time.Unix(0, 0).UTC(),
 		Processor: chain.Processor{PublicKey: pub},
 	}
-	cfg.Raftify.ID = core.NodeID(cfg.ID)
-	cfg.Peer.ID, cfg.Peer.Listen, cfg.Peer.Key = cfg.ID, "127.0.0.1:0", processor
+	cfg.Election.MaxVoters = 1 // this node runs alone
+	cfg.Listen = "127.0.0.1:0"
+	cfg.NodeKey = processor
 	cfg.API.Listen = "127.0.0.1:0"
 
 	// Do this only before the first start. Without this permission, a node with an empty data directory waits instead

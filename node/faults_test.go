@@ -74,8 +74,9 @@ func TestFailureDuringInit(t *testing.T) {
 			fails(func() { n.base.Fail(full) }, func() {
 				var err error
 				if n.raft, err = driver.New(driver.Options{
-					Config: c.cfgs[0].Raftify, Store: consensus.ElectionStore{Store: store},
-					Net: c.cfgs[0].Machine.Net, Clock: c.cfgs[0].Machine.Clock,
+					Config: c.cfgs[0].Election.DriverConfig("node1", c.cfgs[0].Listen, electionPeers(c.cfgs[0].Peers)),
+					Store:  consensus.ElectionStore{Store: store},
+					Net:    c.cfgs[0].Machine.Net, Clock: c.cfgs[0].Machine.Clock,
 				}); err != nil {
 					t.Fatal(err)
 				}
@@ -270,7 +271,7 @@ func TestEmptyDirOfAMemberDoesNotBootstrap(t *testing.T) {
 		}
 		c.fresh(0)
 		c.start(0)
-		<-time.After(10 * c.cfgs[0].Raftify.Timings().MinElection)
+		<-time.After(10 * c.cfgs[0].Election.Timeout.Std())
 		if s := c.nodes[0].raft.Status(); s.Cfg.Version != (core.ConfigVersion{}) || c.nodes[0].Leading() {
 			t.Fatalf("a member with an empty directory formed a cluster: %+v", s.Cfg)
 		}

@@ -40,7 +40,7 @@ func TestClusterUnderFloods(t *testing.T) {
 				},
 				{n.APIAddr(), "GET /v1/events" + host + "\r\n"},
 				{n.APIAddr(), "GET /v1/blocks" + host},
-				{c.cfgs[i].Peer.Listen, ""},
+				{c.cfgs[i].Listen, ""},
 				{readers, ""},
 				{readers, "POST /sync/v1/nodes" + host + "Content-Length: 1000\r\n\r\n"},
 			} {

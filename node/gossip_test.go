@@ -72,8 +72,8 @@ func TestGossipDuringGrowthAndRecovery(t *testing.T) {
 		c := newCluster(t, 5, func(cfg *Config) {
 			cfg.Machine.Net = gossipTap{cfg.Machine.Net, t}
 			if cfg.ID == "node1" { // as written by `init --nodes 1`
-				cfg.Peer.Peers, cfg.Raftify.Peers = cfg.Peer.Peers[:1], cfg.Raftify.Peers[:1]
-				cfg.Raftify.MaxNodes, cfg.Raftify.Expect = 1, 1
+				cfg.Peers = cfg.Peers[:1]
+				cfg.Election.MaxVoters, cfg.Election.Expect = 1, 1
 			}
 		})
 		outsider := c.machine("outsider", "127.0.2.1").Net
@@ -92,7 +92,7 @@ func TestGossipDuringGrowthAndRecovery(t *testing.T) {
 				voters = append(voters, i)
 				c.untilVoters(voters...)
 				c.until("gossip announces the new node", func() bool {
-					return c.nodes[0].raft.ServiceAddr(c.cfgs[i].ID) == c.cfgs[i].Peer.Listen
+					return c.nodes[0].raft.AnnouncedAddr(c.cfgs[i].ID) == c.cfgs[i].Listen
 				})
 			}
 			c.pay(third, 1)

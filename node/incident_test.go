@@ -14,6 +14,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/health"
@@ -225,7 +226,7 @@ func TestPauseAndHistory(t *testing.T) {
 		t.Skip("too long for -short")
 	}
 	synctest.Test(t, func(t *testing.T) {
-		c, _ := running(t, 4, func(cfg *Config) { cfg.Raftify.DemoteAfter = 2 * time.Second })
+		c, _ := running(t, 4, func(cfg *Config) { cfg.Election.DemoteAfter = settings.Duration(2 * time.Second) })
 		c.lead(3)
 		c.pay(0, 1)
 		if _, err := c.nodes[1].Pause(within(t), 20*time.Second); err != nil {

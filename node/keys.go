@@ -14,7 +14,7 @@ func (c Config) KeyRing() keyring.Config {
 	c.applyMachine()
 	return keyring.Config{
 		Key: c.ProcessorKey, From: c.ProcessorKeyFrom, Disk: c.Machine.Disk, Dir: c.MetaDir, ID: c.ID,
-		NodeKey: c.Peer.Key,
+		NodeKey: c.NodeKey,
 	}
 }
 

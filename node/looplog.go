@@ -14,14 +14,11 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// onElectionEvent counts an election event and logs it, usually at debug level. The events that matter to operators are
-// logged elsewhere: leader and membership changes by the recorder, and alarms and refusals by raftify, which
-// rate-limits them.
+// onElectionEvent counts an election event. Most events are logged elsewhere: leader and membership changes by the
+// recorder, and the rest by raftify, which rate-limits alarms and refusals.
 func (n *Node) onElectionEvent(e core.Event) {
 	n.recorder.OnElectionEvent(e)
 	switch e.Kind {
-	case core.EventRound:
-		return
 	case core.EventAlarm:
 		n.base.Monitor.CountAlarm(health.AlarmElection)
 	case core.EventStale:
@@ -42,24 +39,42 @@ func (n *Node) onElectionEvent(e core.Event) {
 	case core.EventJoined:
 		n.log.Info().Uint64("term", uint64(e.Term)).Stringer("role", e.Role).Uint64("config", e.Cfg.Ver).
 			Msg("joined the cluster")
-		return
 	default:
 	}
-	n.log.Debug().Uint64("term", uint64(e.Term)).Stringer("role", e.Role).Str("peer", string(e.Peer)).
-		Uint64("config", e.Cfg.Ver).Str("detail", e.Detail).Msgf("election: %v", e.Kind)
 }
 
 // electionLogger returns the logger for the election, which uses slog.
 func electionLogger(log zerolog.Logger) *slog.Logger {
-	return slog.New(noTimestampHandler{zerolog.NewSlogHandler(log.With().Str("component", "raftify").Logger())})
+	return slog.New(electionLogHandler{zerolog.NewSlogHandler(log.With().Str("component", "raftify").Logger())})
 }
 
-// noTimestampHandler is a slog.Handler that strips the timestamp from records, because Config.Logger adds its own.
-type noTimestampHandler struct{ slog.Handler }
+// electionLogHandler adapts the election's log records to the node's log. It strips their timestamps, because
+// Config.Logger adds its own. It also lowers info records to debug level, because the node reports elections itself.
+type electionLogHandler struct{ next slog.Handler }
 
-func (h noTimestampHandler) Handle(ctx context.Context, r slog.Record) error {
+func lowerLevel(level slog.Level) slog.Level {
+	if level == slog.LevelInfo {
+		return slog.LevelDebug
+	}
+	return level
+}
+
+func (h electionLogHandler) Enabled(ctx context.Context, level slog.Level) bool {
+	return h.next.Enabled(ctx, lowerLevel(level))
+}
+
+func (h electionLogHandler) Handle(ctx context.Context, r slog.Record) error {
 	r.Time = time.Time{}
-	return h.Handler.Handle(ctx, r)
+	r.Level = lowerLevel(r.Level)
+	return h.next.Handle(ctx, r)
+}
+
+func (h electionLogHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return electionLogHandler{h.next.WithAttrs(attrs)}
+}
+
+func (h electionLogHandler) WithGroup(name string) slog.Handler {
+	return electionLogHandler{h.next.WithGroup(name)}
 }
 
 // syncLog rate-limits the log lines of a node that is syncing its chain with the leader. It logs one line when the

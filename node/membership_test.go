@@ -89,7 +89,7 @@ func TestMemberRemoveAndAdd(t *testing.T) {
 		c.stop(who)
 		c.fresh(who)
 		c.start(who)
-		<-time.After(10 * c.cfgs[0].Raftify.Timings().MinElection)
+		<-time.After(10 * c.cfgs[0].Election.Timeout.Std())
 		if v := c.voters(); slices.Contains(v, core.NodeID(id)) {
 			t.Fatalf("%s came back without being added: %v", id, v)
 		}
@@ -178,20 +178,20 @@ func TestTwoMembersRemovedAtOnce(t *testing.T) {
 func unknownFourthNode(t *testing.T) *testCluster {
 	t.Helper()
 	return newCluster(t, 4, func(cfg *Config) {
-		cfg.Raftify.Expect = 3
+		cfg.Election.Expect = 3
 		if cfg.ID == "node4" {
 			return
 		}
-		cfg.Peer.Peers, cfg.Raftify.Peers = cfg.Peer.Peers[:3], cfg.Raftify.Peers[:3]
-		cfg.Raftify.MaxNodes = 3
-		cfg.Raftify.Expect = 2
+		cfg.Peers = cfg.Peers[:3]
+		cfg.Election.MaxVoters = 3
+		cfg.Election.Expect = 2
 	})
 }
 
 func (c *testCluster) addRequest(i int) adminapi.MemberRequest {
 	return adminapi.MemberRequest{
-		Op: adminapi.MemberAdd, ID: c.cfgs[i].ID, Key: hex.EncodeToString(pubKey(c.cfgs[i].Peer.Key)),
-		Addr: address(i) + ":7000", PeerAddr: c.cfgs[i].Peer.Listen,
+		Op: adminapi.MemberAdd, ID: c.cfgs[i].ID, Key: hex.EncodeToString(pubKey(c.cfgs[i].NodeKey)),
+		Addr: c.cfgs[i].Listen,
 	}
 }
 
@@ -254,16 +254,13 @@ func TestMemberAddWhileAnAddedMemberLeads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, func(cfg *Config) {
 			var links []peer.Peer
-			var gossip []core.Peer
-			for i, p := range cfg.Peer.Peers {
+			for i, p := range cfg.Peers {
 				if i == 0 || p.ID == cfg.ID {
 					links = append(links, p)
-					gossip = append(gossip, cfg.Raftify.Peers[i])
 				}
 			}
-			cfg.Peer.Peers = links
-			cfg.Raftify.Peers = gossip
-			cfg.Raftify.MaxNodes, cfg.Raftify.Expect = len(gossip), len(gossip)
+			cfg.Peers = links
+			cfg.Election.MaxVoters, cfg.Election.Expect = len(links), len(links)
 		})
 		c.start(0)
 		c.leader()
@@ -300,7 +297,7 @@ func TestLeaveAndPromote(t *testing.T) {
 		c.pay(who, 1)
 		c.stop(who)
 		c.start(who)
-		<-time.After(10 * c.cfgs[0].Raftify.Timings().MinElection)
+		<-time.After(10 * c.cfgs[0].Election.Timeout.Std())
 		if slices.Contains(c.voters(), core.NodeID(id)) {
 			t.Fatalf("%s votes again: %v", id, c.voters())
 		}
@@ -364,7 +361,7 @@ func addedAgain(t *testing.T, restart bool, tune func(*Node)) bool {
 		c.startWith(3, tune)
 	}
 	change(c.addRequest(3))
-	<-time.After(30 * c.cfgs[0].Raftify.Timings().MinElection)
+	<-time.After(30 * c.cfgs[0].Election.Timeout.Std())
 	if m, _ := c.config().Member("node4"); !m.Voter || m.Inc != inc {
 		return false
 	}
@@ -391,11 +388,11 @@ func TestRemovedMemberReturnsWithItsDir(t *testing.T) {
 // initial member. Adding a peer to all config files later must not admit it.
 func TestPeerBeyondExpect(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 4, func(cfg *Config) { cfg.Raftify.Expect = 3 })
+		c := newCluster(t, 4, func(cfg *Config) { cfg.Election.Expect = 3 })
 		all := slices.Clone(c.cfgs)
 		for i := range 3 {
-			c.cfgs[i].Peer.Peers, c.cfgs[i].Raftify.Peers = all[i].Peer.Peers[:3], all[i].Raftify.Peers[:3]
-			c.cfgs[i].Raftify.Expect = 2
+			c.cfgs[i].Peers = all[i].Peers[:3]
+			c.cfgs[i].Election.Expect = 2
 		}
 		c.start(0, 1)
 		if s := c.nodes[c.leader()].Status(); !slices.Equal(s.InvitedKeys, []string{c.addRequest(2).Key}) ||

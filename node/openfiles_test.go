@@ -11,7 +11,7 @@ func TestFDBudget(t *testing.T) {
 	for _, nodes := range []int{1, 3, 64} {
 		for _, limit := range []int{256, 512, 1000, 1024, 4096, 20_000, 65_536, 1 << 20, math.MaxInt32} {
 			cfg := DefaultConfig()
-			cfg.Raftify.MaxNodes = nodes
+			cfg.Election.MaxVoters = nodes
 			f, err := budgetFDs(limit, &cfg)
 			if err != nil {
 				if limit >= 1024 || nodes == 3 {
@@ -26,8 +26,8 @@ func TestFDBudget(t *testing.T) {
 				f.Readers < 16 || f.clients < 16 {
 				t.Errorf("%d nodes, limit %d: %+v", nodes, limit, f)
 			}
-			if limit >= 65_536 && (f.clients != cfg.Limits.Connections || f.peers != cfg.Peer.MaxConns ||
-				f.unauthenticated != cfg.Peer.MaxHandshakes) {
+			if limit >= 65_536 && (f.clients != cfg.Limits.Connections || f.peers != cfg.PeerLink().MaxConns ||
+				f.unauthenticated != cfg.PeerLink().MaxHandshakes) {
 				t.Errorf("limit %d: %+v is less than configured", limit, f)
 			}
 		}

@@ -29,16 +29,11 @@ func (c Config) Recovery() (recovery.Config, error) {
 func (c *Config) recoveryConfig(ex *chain.Executor, keys *keyring.Ring) recovery.Config {
 	r := recovery.Config{
 		ID: c.ID, ChainID: c.Genesis.ChainID, DataDir: c.DataDir, MetaDir: c.MetaDir, Disk: c.Machine.Disk,
-		Executor: ex, Keys: keys, Signers: c.Genesis.Signers(), Sections: c.Sections, Peer: c.Peer,
-		MinElection: c.Raftify.Timings().MinElection, Logger: c.Logger,
+		Executor: ex, Keys: keys, Signers: c.Genesis.Signers(), Sections: c.Sections, Peer: c.PeerLink(),
+		MinElection: c.Election.Timeout.Std(), Logger: c.Logger,
 	}
 	if c.Machine.Net == nil {
 		r.SocketDir = c.DataDir
-	}
-	for _, p := range c.Raftify.Peers {
-		if string(p.ID) == c.ID {
-			r.GossipAddr = p.Addr
-		}
 	}
 	return r
 }

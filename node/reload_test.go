@@ -16,7 +16,6 @@ import (
 
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
-	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
 )
 
@@ -123,32 +122,27 @@ func (l *lockedLog) has(words ...string) bool {
 	return false
 }
 
-// TestPeersAreMoved changes a node's addresses. Once the other nodes' peer lists are updated, they must reach the node
+// TestPeersAreMoved changes a node's address. Once the other nodes' peer lists are updated, they must reach the node
 // again and replicate blocks to it. SetPeers must reject a list with different nodes or keys.
 func TestPeersAreMoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, _ := running(t, 3, nil)
 		before := c.cfgs[0]
-		stranger := slices.Clone(before.Peer.Peers)
+		stranger := slices.Clone(before.Peers)
 		stranger[2].PublicKey = pubKey(testKey(77))
-		for name, links := range map[string][]peer.Peer{"fewer": before.Peer.Peers[:2], "another key": stranger} {
-			if err := c.nodes[0].SetPeers(links, before.Raftify.Peers); !errors.Is(err,
-				driver.ErrPeersChanged) {
+		for name, links := range map[string][]peer.Peer{"fewer": before.Peers[:2], "another key": stranger} {
+			if err := c.nodes[0].SetPeers(links); !errors.Is(err, driver.ErrPeersChanged) {
 				t.Errorf("%s: %v", name, err)
 			}
 		}
 
 		c.stop(2)
-		links := slices.Clone(before.Peer.Peers)
-		gossip := slices.Clone(before.Raftify.Peers)
-		links[2].Addr = address(2) + ":7011"
-		gossip[2] = core.Peer{ID: "node3", Addr: address(2) + ":7010"}
+		links := slices.Clone(before.Peers)
+		links[2].Addr = address(2) + ":7010"
 		moved := &c.cfgs[2]
-		moved.Peer.Listen, moved.Peer.Peers = links[2].Addr, links
-		moved.Raftify.BindPort = 7010
-		moved.Raftify.Peers = gossip
+		moved.Listen, moved.Peers = links[2].Addr, links
 		for i := range 2 {
-			if err := c.nodes[i].SetPeers(links, gossip); err != nil {
+			if err := c.nodes[i].SetPeers(links); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -156,7 +156,7 @@ func TestSlowBlockNamesTheCause(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var f faults
 				c, disks, logs := observedCluster(t, func(i int, cfg *Config) {
-					cfg.Raftify.Performance = 10 // the leader must not step down during the delay
+					cfg.Election.Timeout *= 10 // the leader must not step down during the delay
 					cfg.Apps = []chain.App{delayedApp{delay: &f.handlers[i]}}
 				})
 				f.disks = disks

@@ -66,12 +66,12 @@ func (c storedCluster) ClusterID() core.ClusterID {
 // startRepairLink starts a temporary peer link that serves no requests. It connects to the members of the stored
 // configuration, using their current keys. The caller must close it.
 func (n *Node) startRepairLink() (*peer.Link, error) {
-	link, err := peer.New(n.cfg.Peer, peer.NoopHandler{}, n.base.Logger("peer"))
+	link, err := peer.New(n.cfg.PeerLink(), peer.NoopHandler{}, n.base.Logger("peer"))
 	if err != nil {
 		return nil, fmt.Errorf("peer link: %w", err)
 	}
 	hs, _ := driver.DecodeState(n.store.Election()) // on error, fall back to the node's initial contacts
-	if err := cluster.NewPeerList(n.cfg.Peer, n.storedPeers, link, n.log).Start(hs.Cfg); err != nil {
+	if err := cluster.NewPeerList(n.cfg.PeerLink(), n.storedPeers, link, n.log).Start(hs.Cfg); err != nil {
 		return nil, errors.Join(err, link.Close())
 	}
 	link.Start()

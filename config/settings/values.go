@@ -13,7 +13,7 @@ import (
 
 // FieldError describes one invalid field in a config or key file.
 type FieldError struct {
-	Field string // full key, such as "raftify.expect"
+	Field string // full key, such as "election.expect"
 	Value any    // invalid value
 	Want  string // description of valid values
 }

@@ -83,7 +83,7 @@ type SyncStatus struct {
 // Member is one node of the cluster, as another node sees it.
 type Member struct {
 	ID     string       `json:"id"`
-	Addr   string       `json:"addr,omitempty"` // gossip address, as host:port
+	Addr   string       `json:"addr,omitempty"` // peer address, as host:port
 	Voter  bool         `json:"voter"`
 	Alive  bool         `json:"alive"`
 	Height block.Height `json:"height"`

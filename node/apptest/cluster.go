@@ -28,7 +28,6 @@ import (
 	"github.com/baton-ha/baton/node/internal/base"
 	"github.com/baton-ha/baton/node/internal/sim/simulated"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
-	"github.com/baton-ha/baton/raftify/core"
 )
 
 // waitTimeout is the timeout for every wait. It is generous because the machine may be slow and the race detector may
@@ -154,11 +153,9 @@ func (c *Cluster) configure(g *chain.Genesis, change func(*node.Config)) {
 	c.t.Helper()
 	addrs := c.allocateAddresses()
 	var peers []peer.Peer
-	var gossip []core.Peer
 	for i, a := range addrs {
 		id := fmt.Sprintf("node%d", i+1)
 		peers = append(peers, peer.Peer{ID: id, Addr: a.peer.String(), PublicKey: Key(id).Public().(ed25519.PublicKey)})
-		gossip = append(gossip, core.Peer{ID: core.NodeID(id), Addr: a.gossip.String()})
 	}
 	dir := c.t.TempDir()
 	for i, p := range peers {
@@ -166,11 +163,9 @@ func (c *Cluster) configure(g *chain.Genesis, change func(*node.Config)) {
 		cfg.ID, cfg.MetaDir, cfg.DataDir = p.ID, filepath.Join(dir, p.ID), filepath.Join(dir, p.ID, "data")
 		cfg.Genesis, cfg.Apps, cfg.ProcessorKey = g, []chain.App{c.app}, Key(processor)
 		cfg.AppKey = Key(Worker)
-		cfg.Peer.ID, cfg.Peer.Listen, cfg.Peer.Key, cfg.Peer.Peers = p.ID, p.Addr, Key(p.ID), peers
-		cfg.Raftify.ID, cfg.Raftify.BindAddr, cfg.Raftify.BindPort = core.NodeID(p.ID), addrs[i].gossip.Addr().String(),
-			int(addrs[i].gossip.Port())
-		cfg.Raftify.Peers = gossip
-		cfg.Raftify.MaxNodes, cfg.Raftify.Expect = len(peers), len(peers)
+		cfg.NodeKey = Key(p.ID)
+		cfg.Peers = peers
+		cfg.Election.MaxVoters = len(peers)
 		cfg.API.Listen = addrs[i].api.String()
 		if c.net != nil {
 			cfg.Machine = c.Machine(addrs[i].api.Addr().String())
@@ -197,7 +192,7 @@ func (c *Cluster) Machine(ip string) node.Machine {
 func (c *Cluster) HTTP() *http.Client { return c.http }
 
 // addresses holds the listen addresses of one node.
-type addresses struct{ peer, gossip, api netip.AddrPort }
+type addresses struct{ peer, api netip.AddrPort }
 
 func (c *Cluster) allocateAddresses() []addresses {
 	c.t.Helper()
@@ -205,10 +200,7 @@ func (c *Cluster) allocateAddresses() []addresses {
 	if c.net != nil {
 		for i := range out {
 			host := netip.AddrFrom4([4]byte{127, 0, 0, byte(i + 1)})
-			out[i] = addresses{
-				netip.AddrPortFrom(host, 7001), netip.AddrPortFrom(host, 7000),
-				netip.AddrPortFrom(host, 7002),
-			}
+			out[i] = addresses{peer: netip.AddrPortFrom(host, 7000), api: netip.AddrPortFrom(host, 7002)}
 		}
 		return out
 	}
@@ -218,7 +210,7 @@ func (c *Cluster) allocateAddresses() []addresses {
 		host = fmt.Sprintf("127.%d.%d.%d", 10+rand.IntN(200), rand.IntN(250), 1+rand.IntN(250))
 	}
 	for i := range out {
-		for _, a := range []*netip.AddrPort{&out[i].peer, &out[i].gossip, &out[i].api} {
+		for _, a := range []*netip.AddrPort{&out[i].peer, &out[i].api} {
 			l, err := new(net.ListenConfig).Listen(c.t.Context(), "tcp", host+":0")
 			if err != nil {
 				c.t.Fatal(err)

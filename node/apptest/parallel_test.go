@@ -24,7 +24,7 @@ func (c *Cluster) add(i int) {
 	cfg := c.cfgs[i]
 	if err := c.nodes[c.Leader()].MemberChange(c.t.Context(), adminapi.MemberRequest{
 		Op: adminapi.MemberAdd, ID: cfg.ID, Key: hex.EncodeToString(Key(cfg.ID).Public().(ed25519.PublicKey)),
-		Addr: cfg.Raftify.Peers[i].Addr, PeerAddr: cfg.Peer.Listen,
+		Addr: cfg.Peers[i].Addr,
 	}); err != nil {
 		c.t.Fatal(err)
 	}
@@ -42,9 +42,8 @@ func TestParallelMachines(t *testing.T) {
 		const payers = 2
 		o := Options{Balances: Balances{}, unstartedNodes: 3, Virtual: true, Node: func(cfg *node.Config) {
 			if strings.Contains("node1 node2 node3", cfg.ID) {
-				cfg.Peer.Peers = cfg.Peer.Peers[:3]
-				cfg.Raftify.Peers = cfg.Raftify.Peers[:3]
-				cfg.Raftify.MaxNodes, cfg.Raftify.Expect = 3, 3
+				cfg.Peers = cfg.Peers[:3]
+				cfg.Election.MaxVoters, cfg.Election.Expect = 3, 3
 			}
 		}}
 		for i := range payers {

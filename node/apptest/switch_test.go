@@ -187,10 +187,9 @@ func TestSwitchToOtherMachines(t *testing.T) {
 		c := NewCluster(t, 6, one, Options{
 			Balances: Balances{"ann": funds, "bob": funds}, unstartedNodes: 3, Virtual: true, Node: func(cfg *node.Config) {
 				if cfg.ID <= "node3" {
-					cfg.Peer.Peers = cfg.Peer.Peers[:3]
-					cfg.Raftify.Peers = cfg.Raftify.Peers[:3]
-					cfg.Raftify.MaxNodes = 3
-					cfg.Raftify.Expect = 3
+					cfg.Peers = cfg.Peers[:3]
+					cfg.Election.MaxVoters = 3
+					cfg.Election.Expect = 3
 				}
 			},
 		})

@@ -8,7 +8,6 @@ import (
 
 	baton "github.com/baton-ha/baton/node" // the name node is taken by a test fixture
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/raftify/core"
 )
 
 // exampleApp is a minimal application, whose users can pay each other.
@@ -42,8 +41,9 @@ func startNode(owner ed25519.PublicKey) (url string, stop func()) {
 			chain.PublicKey(owner): {chain.NativeAsset: chain.NewAmount(100)},
 		},
 	}
-	cfg.Raftify.ID = core.NodeID(cfg.ID)
-	cfg.Peer.ID, cfg.Peer.Listen, cfg.Peer.Key = cfg.ID, "127.0.0.1:0", processor
+	cfg.Election.MaxVoters = 1 // this node runs alone
+	cfg.Listen = "127.0.0.1:0"
+	cfg.NodeKey = processor
 	cfg.API.Listen = "127.0.0.1:0"
 	check(cfg.PermitBootstrap())
 	n, err := baton.New(cfg)

@@ -44,12 +44,10 @@ type MemberRequest struct {
 	Op string `json:"op"`
 	// ID is the id of the member to change. It defaults to the node that receives the request.
 	ID string `json:"id"`
-	// Key, Addr and PeerAddr are the public key (in hex), gossip address and peer address of a node to add. PeerAddr
-	// defaults to the gossip address with the port incremented by one. If all three are empty, the leader takes them
-	// from its config file or from an earlier add operation.
-	Key      string `json:"key,omitempty"`
-	Addr     string `json:"addr,omitempty"`
-	PeerAddr string `json:"peer_addr,omitempty"`
+	// Key and Addr are the public key (in hex) and the peer address of a node to add. If both are empty, the leader
+	// takes them from the node's existing admission.
+	Key  string `json:"key,omitempty"`
+	Addr string `json:"addr,omitempty"`
 	// Force overrides the checks against changes that are usually mistakes, such as leaving only one voter.
 	Force bool `json:"force,omitempty"`
 	// AllowFewerCopies permits a removal that leaves some old blocks with fewer copies than a quorum.

@@ -77,9 +77,8 @@ type Path struct {
 // secrets.
 type Settings struct {
 	Genesis           block.Hash `json:"genesis"`
-	Performance       int        `json:"performance"`
 	ElectionTimeoutMs int64      `json:"election_timeout_ms"`
-	KickAfterMs       int64      `json:"kick_after_ms"`
+	DemoteAfterMs     int64      `json:"demote_after_ms"`
 	// AppSection is true if the node's config contains an app section.
 	AppSection bool `json:"app_section,omitempty"`
 	// Tokens is a fingerprint of the bearer tokens that the node has loaded, or empty if it does not require tokens.

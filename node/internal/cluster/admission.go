@@ -4,7 +4,6 @@ import (
 	"crypto/ed25519"
 	"fmt"
 	"net"
-	"slices"
 	"strconv"
 	"sync/atomic"
 
@@ -56,13 +55,10 @@ func NewPeerList(cfg peer.Config, stored StoredPeers, link PeerSetter, log zerol
 
 // InitialAdmissions encodes the keys and addresses from the config file as the value of driver.Options.PeerInfo, from
 // which the initial cluster configuration is built.
-func InitialAdmissions(links []peer.Peer, gossip []core.Peer) map[core.NodeID]string {
+func InitialAdmissions(peers []peer.Peer) map[core.NodeID]string {
 	infos := map[core.NodeID]string{}
-	for _, x := range links {
+	for _, x := range peers {
 		a := peerapi.Admission{Key: x.PublicKey, PeerAddr: x.Addr, Listed: true}
-		if i := slices.IndexFunc(gossip, func(g core.Peer) bool { return string(g.ID) == x.ID }); i >= 0 {
-			a.GossipAddr = gossip[i].Addr
-		}
 		infos[core.NodeID(x.ID)] = a.Encode()
 	}
 	return infos
@@ -155,14 +151,14 @@ func (p *PeerList) joinContacts() []peer.Peer {
 	return known
 }
 
-// parseAdmission parses the key and addresses in an operator's request to add a node, and validates them against the
+// parseAdmission parses the key and address in an operator's request to add a node, and validates them against the
 // nodes that cfg admits. For a node that is already admitted, the request may omit them, in which case the result is
 // empty.
 func (p *PeerList) parseAdmission(cfg core.Configuration, req adminapi.MemberRequest) (peerapi.Admission, error) {
 	var none peerapi.Admission
 	if req.Key == "" {
 		switch before, known := cfg.Admission(core.NodeID(req.ID)); {
-		case req.Addr != "" || req.PeerAddr != "":
+		case req.Addr != "":
 			return none, fmt.Errorf("an address was given for %s without its key: specify both", req.ID)
 		case !known || before.State == core.AdmissionRemoved:
 			return none, fmt.Errorf("the cluster has no admitted key for %q: specify --key and --addr, using the "+
@@ -174,7 +170,7 @@ func (p *PeerList) parseAdmission(cfg core.Configuration, req adminapi.MemberReq
 	if err != nil {
 		return none, fmt.Errorf("key %.80q is not a public key of %d hex digits", req.Key, 2*ed25519.PublicKeySize)
 	}
-	a := peerapi.Admission{Key: public[:], GossipAddr: req.Addr, PeerAddr: req.PeerAddr}
+	a := peerapi.Admission{Key: public[:], PeerAddr: req.Addr}
 	for _, x := range p.admittedBy(cfg) {
 		if x.PublicKey.Equal(a.Key) && x.ID != req.ID {
 			return none, fmt.Errorf("key %s already belongs to %s", req.Key, x.ID)
@@ -185,29 +181,15 @@ func (p *PeerList) parseAdmission(cfg core.Configuration, req adminapi.MemberReq
 			a.PeerAddr = x.Addr
 		}
 	}
-	if a.PeerAddr == "" {
-		if a.PeerAddr, err = peerAddrFromGossip(req.Addr); err != nil {
-			return none, fmt.Errorf("gossip address %.80q: %w", req.Addr, err)
-		}
-	}
-	for _, addr := range []string{a.PeerAddr, a.GossipAddr} {
-		if _, err := peerAddrFromGossip(addr); err != nil && addr != "" || len(addr) > peerapi.MaxAddrBytes {
-			return none, fmt.Errorf("address %.80q: want host:port", addr)
-		}
+	if !isValidAddr(a.PeerAddr) {
+		return none, fmt.Errorf("address %.80q: want host:port, with a port from 1 to 65535", a.PeerAddr)
 	}
 	return a, nil
 }
 
-// peerAddrFromGossip derives a node's peer address from its gossip address, assuming the port layout of `baton init`:
-// the peer port is the gossip port plus one.
-func peerAddrFromGossip(addr string) (string, error) {
-	host, text, err := net.SplitHostPort(addr)
-	if err != nil || host == "" {
-		return "", fmt.Errorf("want host:port")
-	}
-	port, err := strconv.ParseUint(text, 10, 16)
-	if err != nil || port == 0 || port == 65535 {
-		return "", fmt.Errorf("port must be a number from 1 to 65534, got %q", text)
-	}
-	return net.JoinHostPort(host, strconv.FormatUint(port+1, 10)), nil
+// isValidAddr reports whether addr is a host:port address that fits in an admission.
+func isValidAddr(addr string) bool {
+	host, text, errSplit := net.SplitHostPort(addr)
+	port, errPort := strconv.ParseUint(text, 10, 16)
+	return errSplit == nil && errPort == nil && host != "" && port != 0 && len(addr) <= peerapi.MaxAddrBytes
 }

@@ -18,8 +18,9 @@ import (
 
 // peerSetter records the IDs in the latest peer list. It rejects every list while err is set.
 type peerSetter struct {
-	ids []string
-	err error
+	ids    []string
+	err    error
+	dialed string // the result of LastDialedAddr
 }
 
 func (s *peerSetter) SetPeers(peers []peer.Peer) error {
@@ -33,12 +34,12 @@ func (s *peerSetter) SetPeers(peers []peer.Peer) error {
 	return nil
 }
 
-func (*peerSetter) LastDialedAddr(string) string { return "" }
+func (s *peerSetter) LastDialedAddr(string) string { return s.dialed }
 
 func admit(id string, state core.AdmissionState, seed byte) core.Admission {
 	a := core.Admission{ID: core.NodeID(id), State: state}
 	if seed > 0 {
-		a.Info = peerapi.Admission{Key: testKey(seed), PeerAddr: "10.0.0.9:7001"}.Encode()
+		a.Info = peerapi.Admission{Key: testKey(seed), PeerAddr: "10.0.0.9:7000"}.Encode()
 	}
 	return a
 }
@@ -136,7 +137,7 @@ func TestAddressesAreHints(t *testing.T) {
 	for _, x := range NewPeerList(peer.Config{ID: "node1", Peers: links}, StoredPeers{}, nil, zerolog.Nop()).admittedBy(cfg) {
 		got = append(got, x.Addr)
 	}
-	if want := []string{"10.0.0.1:7001", "proxy:2", "10.0.0.9:7001", "10.0.0.4:7001"}; !slices.Equal(got, want) {
+	if want := []string{"10.0.0.1:7000", "proxy:2", "10.0.0.9:7000", "10.0.0.4:7000"}; !slices.Equal(got, want) {
 		t.Errorf("addresses %v, want %v", got, want)
 	}
 }
@@ -171,19 +172,15 @@ func TestAdmissionRequest(t *testing.T) {
 		},
 		"no address": {adminapi.MemberRequest{ID: "node7", Key: key(7)}, "", "want host:port"},
 		"malformed peer address": {
-			adminapi.MemberRequest{ID: "node5", Key: key(5), PeerAddr: "10.0.0.5"},
+			adminapi.MemberRequest{ID: "node5", Key: key(5), Addr: "10.0.0.5"},
 			"",
 			"want host:port",
 		},
-		"peer address from the gossip's": {
+		"key and address": {
 			adminapi.MemberRequest{ID: "node5", Key: key(5), Addr: "10.0.0.5:7000"},
-			"10.0.0.5:7001", "",
+			"10.0.0.5:7000", "",
 		},
-		"both addresses": {adminapi.MemberRequest{
-			ID: "node5", Key: key(5), Addr: "a:7000",
-			PeerAddr: "b:9",
-		}, "b:9", ""},
-		"address of a configured peer": {adminapi.MemberRequest{ID: "node2", Key: key(2)}, "10.0.0.2:7001", ""},
+		"address of a configured peer": {adminapi.MemberRequest{ID: "node2", Key: key(2)}, "10.0.0.2:7000", ""},
 	} {
 		a, err := p.parseAdmission(cfg, x.req)
 		if (err == nil) != (x.err == "") || err != nil && !strings.Contains(err.Error(), x.err) {
@@ -192,5 +189,35 @@ func TestAdmissionRequest(t *testing.T) {
 		if a.PeerAddr != x.peer || (a.Key == nil) != (x.peer == "") {
 			t.Errorf("%s: %+v, want the peer address %q", name, a, x.peer)
 		}
+	}
+}
+
+func TestStoredAddressOfMovedMember(t *testing.T) {
+	for name, tt := range map[string]struct{ member, dialed, want string }{
+		"not reached":                       {"10.0.0.9:7000", "", "10.0.0.2:7000"},
+		"reached at the configured address": {"b.example:7000", "10.0.0.2:7000", "10.0.0.2:7000"},
+		"moved before the leader noticed":   {"10.0.0.2:7000", "10.0.0.9:7000", "10.0.0.9:7000"},
+		"moved to a host name":              {"b.example:7000", "10.0.0.9:7000", "b.example:7000"},
+	} {
+		cfg := testConfiguration(2)
+		cfg.Members[1].Addr = tt.member
+		p := newPeerList(2, StoredPeers{}, &peerSetter{dialed: tt.dialed})
+		if err := p.Start(cfg); err != nil {
+			t.Fatal(err)
+		}
+		if got := p.currentPeers(StoredPeers{}).Addrs()["node2"]; got != tt.want {
+			t.Errorf("%s: stored %s, want %s", name, got, tt.want)
+		}
+	}
+}
+
+func TestPeersFileWithTwoAddressesIsRefused(t *testing.T) {
+	f := PeersFile{Disk: blockstore.Disk(), Dir: t.TempDir(), ID: "node1"}
+	const old = `{"peers": [{"id": "node2", "peer_addr": "b:7001", "gossip_addr": "b:7000"}]}`
+	if err := blockstore.ReplaceFile(f.Disk, f.path(), old); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := f.Read(); err == nil || !strings.Contains(err.Error(), "delete it") {
+		t.Errorf("got %v, want advice to delete the file", err)
 	}
 }

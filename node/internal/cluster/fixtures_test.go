@@ -24,7 +24,7 @@ func testPeers(n int) []peer.Peer {
 	var out []peer.Peer
 	for i := 1; i <= n; i++ {
 		out = append(out, peer.Peer{
-			ID: fmt.Sprintf("node%d", i), Addr: fmt.Sprintf("10.0.0.%d:7001", i),
+			ID: fmt.Sprintf("node%d", i), Addr: fmt.Sprintf("10.0.0.%d:7000", i),
 			PublicKey: testKey(byte(i)),
 		})
 	}
@@ -39,7 +39,7 @@ func testConfiguration(n int) core.Configuration {
 			core.Member{ID: core.NodeID(p.ID), Inc: core.Inc{1}, Addr: p.Addr, Voter: true})
 		cfg.Admissions = append(cfg.Admissions, core.Admission{
 			ID: core.NodeID(p.ID), State: core.AdmissionMember,
-			Info: InitialAdmissions([]peer.Peer{p}, nil)[core.NodeID(p.ID)],
+			Info: InitialAdmissions([]peer.Peer{p})[core.NodeID(p.ID)],
 		})
 	}
 	return cfg

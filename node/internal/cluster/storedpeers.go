@@ -1,10 +1,12 @@
 package cluster
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -26,7 +28,7 @@ type StoredPeers struct {
 	Peers   []StoredPeer       `json:"peers"`
 }
 
-// StoredPeer is the stored admission of one node: its id, key and addresses.
+// StoredPeer is the stored admission of one node: its id, key and address.
 type StoredPeer struct {
 	ID string `json:"id"`
 	// Key is zero after `member remove`. A node that was left out of a disaster recovery is marked as Removed but
@@ -34,7 +36,6 @@ type StoredPeer struct {
 	Key     block.Key `json:"key,omitzero"`
 	Removed bool      `json:"removed,omitempty"`
 	Peer    string    `json:"peer_addr,omitempty"`
-	Gossip  string    `json:"gossip_addr,omitempty"`
 	// Admitted and Configured are the peer addresses that the admission and the config file contained when this entry
 	// was stored. If either changes later, the new address replaces Peer.
 	Admitted   string `json:"admitted_addr,omitempty"`
@@ -51,7 +52,6 @@ func PeersOf(cfg core.Configuration, configured []peer.Peer) StoredPeers {
 			x.Key = block.Key(info.Key)
 			x.Removed = a.State == core.AdmissionRemoved
 			x.Peer, x.Admitted = info.PeerAddr, info.PeerAddr
-			x.Gossip = info.GossipAddr
 			if info.Listed && x.Configured != "" {
 				x.Peer = x.Configured
 			}
@@ -83,7 +83,7 @@ func (s StoredPeers) withAddresses(earlier StoredPeers) StoredPeers {
 	for i, x := range s.Peers {
 		if old, _ := earlier.Find(x.ID); old.Key == x.Key && old.Admitted == x.Admitted &&
 			old.Configured == x.Configured {
-			s.Peers[i].Peer, s.Peers[i].Gossip = old.Peer, old.Gossip
+			s.Peers[i].Peer = old.Peer
 		}
 	}
 	return s
@@ -125,11 +125,11 @@ func (s StoredPeers) Contacts(cfg peer.Config) []peer.Peer {
 	return s.overlay(cfg.Peers, cfg.Self(), cfg.Peers)
 }
 
-// GossipAddrs returns the last known gossip addresses.
-func (s StoredPeers) GossipAddrs() map[core.NodeID]string {
+// Addrs returns the last known addresses.
+func (s StoredPeers) Addrs() map[core.NodeID]string {
 	addrs := map[core.NodeID]string{}
 	for _, x := range s.Peers {
-		addrs[core.NodeID(x.ID)] = x.Gossip
+		addrs[core.NodeID(x.ID)] = x.Peer
 	}
 	return addrs
 }
@@ -154,12 +154,20 @@ func (f PeersFile) Read() (s StoredPeers, err error) {
 		return s, nil
 	}
 	if err == nil {
-		err = json.Unmarshal(raw, &s)
+		err = decodeKnownFields(raw, &s)
 	}
 	if err != nil {
 		return s, fmt.Errorf("%s is unreadable; delete it so that the node recreates it: %w", f.path(), err)
 	}
 	return s, nil
+}
+
+// decodeKnownFields is like [json.Unmarshal], but rejects unknown fields. In a file with another format, the addresses
+// might refer to other ports.
+func decodeKnownFields(raw []byte, s *StoredPeers) error {
+	d := json.NewDecoder(bytes.NewReader(raw))
+	d.DisallowUnknownFields()
+	return d.Decode(s)
 }
 
 func (f PeersFile) write(s StoredPeers) error {
@@ -220,9 +228,16 @@ func (p *PeerList) currentPeers(before StoredPeers) StoredPeers {
 	s := PeersOf(*cfg, p.Configured()).withAddresses(before)
 	for i, x := range s.Peers {
 		member, isMember := cfg.Member(core.NodeID(x.ID))
-		if addr := p.link.LastDialedAddr(x.ID); addr != "" && isMember {
-			s.Peers[i].Peer, s.Peers[i].Gossip = addr, member.Addr
+		addr := p.link.LastDialedAddr(x.ID)
+		if addr == "" || !isMember {
+			continue
 		}
+		// memberlist announces only IP addresses. Prefer the member's host name, which outlives its IP address.
+		announced := addr != x.Admitted && addr != x.Configured
+		if _, err := netip.ParseAddrPort(member.Addr); announced && err != nil && member.Addr != "" {
+			addr = member.Addr
+		}
+		s.Peers[i].Peer = addr
 	}
 	return s
 }

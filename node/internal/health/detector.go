@@ -415,7 +415,7 @@ func (det *Detector) detectNetwork(f *Snapshot, now time.Time) (problems []api.P
 	}
 	if len(unlinked) > 0 {
 		problems = append(problems, NewProblem(api.ReasonPeerLink,
-			"the gossip port of %s responds, but the peer port does not (%s)", formatMembers(unlinked),
+			"messages from %s arrive, but connections to the peer port fail (%s)", formatMembers(unlinked),
 			f.Links[unlinked[0].ID].Failure))
 	}
 	return problems

@@ -129,7 +129,7 @@ var reasonInfos = []reasonInfo{
 		reason: api.ReasonDiskSlow, alarm: true,
 		cause: "For 10 s, the store's writes have hung, or have repeatedly taken longer than the election timeout. " +
 			"The node does not count as a spare voter, because its acknowledgements and votes come too late.",
-		advice: "Check that disk and its load. If all disks are simply slow, raise raftify.performance as `baton " +
+		advice: "Check that disk and its load. If all disks are simply slow, raise election.timeout as `baton " +
 			"doctor` recommends, and restart one node at a time, even though `baton check --stop` refuses.",
 	},
 	{
@@ -145,7 +145,7 @@ var reasonInfos = []reasonInfo{
 	},
 	{
 		reason: api.ReasonPeerLink, alarm: true,
-		cause: "A member responds on its gossip port but has not responded on its peer port for 5 s, or its host " +
+		cause: "A member's messages arrive but connections to its peer port have failed for 5 s, or its host " +
 			"name does not resolve.",
 		advice: "Open the peer port in the firewalls and routes of both machines, or fix DNS. `baton doctor` tests " +
 			"the connection.",

@@ -58,12 +58,12 @@ func reservePorts(ctx context.Context, base, n int) (err error) {
 	return nil
 }
 
-// CheckPorts returns an error if any port that n nodes would need is in use. It checks the gossip (TCP and UDP), peer,
-// API and replica sync ports.
+// CheckPorts returns an error if any port that n nodes would need is in use. It checks the peer, API and replica
+// sync ports.
 func CheckPorts(ctx context.Context, base, n int) error {
 	var lc net.ListenConfig
 	for i := range n {
-		for offset := range 4 {
+		for _, offset := range []int{0, 2, 3} {
 			port := base + PortStep*i + offset
 			addr := net.JoinHostPort(loopback, strconv.Itoa(port))
 			l, err := lc.Listen(ctx, "tcp", addr)
@@ -71,14 +71,6 @@ func CheckPorts(ctx context.Context, base, n int) error {
 				return fmt.Errorf("port %d is in use: %w", port, err)
 			}
 			_ = l.Close()
-			if offset > 0 {
-				continue
-			}
-			p, err := lc.ListenPacket(ctx, "udp", addr)
-			if err != nil {
-				return fmt.Errorf("port %d is in use: %w", port, err)
-			}
-			_ = p.Close()
 		}
 	}
 	return nil

@@ -112,7 +112,7 @@ func (c *Config) inviteMembers(
 		}
 		i := slices.IndexFunc(others, func(s *NodeStatus) bool { return s.ID == x.ID })
 		if i < 0 || c.isRevoked(others[i].Node, lists) {
-			f.Removed = append(f.Removed, Node{x.ID, x.Peer, x.Gossip, chain.PublicKey(x.Key)})
+			f.Removed = append(f.Removed, Node{x.ID, x.Peer, chain.PublicKey(x.Key)})
 			continue
 		}
 		f.Invited = append(f.Invited, others[i].Node)

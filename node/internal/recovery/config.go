@@ -27,7 +27,6 @@ type Config struct {
 	Executor    *chain.Executor
 	Signers     block.Signers // processor key and root keys from the genesis file
 	Keys        *keyring.Ring // nil for a replica, which may only call Show
-	GossipAddr  string        // gossip host:port that this node advertises to its peers
 	MinElection time.Duration // minimum election timeout
 	Peer        peer.Config
 	Logger      zerolog.Logger
@@ -39,10 +38,10 @@ func (c *Config) openStore() (*blockstore.Store, error) {
 	})
 }
 
-// self returns this node's ID, node key and advertised addresses.
+// self returns this node's ID, node key and advertised address.
 func (c *Config) self() Node {
 	self := c.Peer.Self()
-	n := Node{ID: c.ID, GossipAddr: c.GossipAddr, PeerAddr: self.Addr}
+	n := Node{ID: c.ID, PeerAddr: self.Addr}
 	copy(n.Key[:], self.PublicKey)
 	return n
 }

@@ -31,7 +31,7 @@
 // # Access to the processors
 //
 // A replica is an ordinary client of the processors: it uses their HTTP API, and their read-only listener for states
-// and blocks. It holds no key, and has no access to the peer port or the gossip port. A compromised replica can
+// and blocks. It holds no key, and has no access to the peer port. A compromised replica can
 // therefore do no more than any other client. Replicas can serve each other in the same way, so that a large number of
 // replicas does not overload the processors.
 //

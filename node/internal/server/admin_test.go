@@ -95,12 +95,12 @@ func TestAdmin(t *testing.T) {
 		t.Errorf("leave: %d %s", a.status, a.body)
 	}
 	whole := adminapi.MemberRequest{
-		Op: "add", ID: "node4", Key: "00", Addr: "10.0.0.4:7000", PeerAddr: "10.0.0.4:7001",
+		Op: "add", ID: "node4", Key: "00", Addr: "10.0.0.4:7000",
 		Force: true,
 	}
 	if a := callAdmin(t, dir, "POST", "/members",
 		`{"op":"add","id":"node4","key":"00","addr":"10.0.0.4:7000",`+
-			`"peer_addr":"10.0.0.4:7001","force":true}`); a.status != 200 {
+			`"force":true}`); a.status != 200 {
 		t.Errorf("add: %d %s", a.status, a.body)
 	}
 	want := []adminapi.MemberRequest{{Op: "remove", ID: "node3"}, {Op: "remove", ID: b.Status().ID}, whole}

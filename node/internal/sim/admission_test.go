@@ -38,9 +38,9 @@ func (p *testCluster) replaceNodeKey(m *machine) (old node.Config) {
 	old = *m.config
 	p.shutDown(m)
 	key, i := newKey(2, 3, 9), slices.Index(p.machines, m)
-	m.config.Peer.Key = key
-	m.config.Peer.Peers = slices.Clone(old.Peer.Peers)
-	m.config.Peer.Peers[i].PublicKey = publicKey(key)
+	m.config.NodeKey = key
+	m.config.Peers = slices.Clone(old.Peers)
+	m.config.Peers[i].PublicKey = publicKey(key)
 	ring, err := p.machines[(i+1)%len(p.machines)].ring()
 	if err != nil {
 		p.t.Fatal(err)
@@ -77,8 +77,8 @@ func (noCounter) Inc() {}
 func (p *testCluster) connect(files node.Config, at *machine, h peer.Handler) (_ *peer.Link, end func()) {
 	p.t.Helper()
 	host := p.net.NewHost(at.id, at.addr)
-	files.Peer.Net = host
-	link, err := peer.New(files.Peer, h, zerolog.Nop())
+	files.Machine.Net = host
+	link, err := peer.New(files.PeerLink(), h, zerolog.Nop())
 	if err != nil {
 		p.t.Fatal(err)
 	}
@@ -159,7 +159,7 @@ func attackerVouchesForItself(p *testCluster, a, b, c *machine) {
 	stolen := p.replaceNodeKey(c)
 	lose(b)
 	p.restoreFiles(c, stolen)
-	claim := membership.StoredPeers{Peers: []membership.StoredPeer{{ID: c.id, Key: block.KeyOf(stolen.Peer.Key)}}}
+	claim := membership.StoredPeers{Peers: []membership.StoredPeer{{ID: c.id, Key: block.KeyOf(stolen.NodeKey)}}}
 	claim.Version.CTerm, claim.Version.Ver = 999, 999
 	text, err := json.Marshal(claim)
 	if err := errors.Join(err, blockstore.ReplaceFile(c.disk, c.peersFile(), string(text))); err != nil {

@@ -177,7 +177,7 @@ func networkCases() []adviceCase {
 			}
 		})
 	}
-	const peerPort, syncPort = 7001, 7003
+	const peerPort, syncPort = 7000, 7003
 	closeSources := func(port uint16) func(*testCluster, *machine) {
 		return func(p *testCluster, replica *machine) {
 			for _, m := range p.machines {
@@ -185,15 +185,22 @@ func networkCases() []adviceCase {
 			}
 		}
 	}
+	closePeerPort := func(p *testCluster, on []*machine) {
+		firewall(func(r *simulated.Route) { r.ClosedPort = peerPort })(p, on)
+		// the firewall does not affect open connections
+		each(func(p *testCluster, m *machine) { p.restart(m) })(p, on)
+	}
 	return []adviceCase{
 		{
+			api.ReasonNoMajority, "fix the network",
+			[]extent{allNodes},
+			closePeerPort,
+			firewall(func(r *simulated.Route) { r.ClosedPort = 0 }),
+		},
+		{
 			api.ReasonPeerLink, "Open the peer port",
-			[]extent{oneNode, allNodes},
-			func(p *testCluster, on []*machine) {
-				firewall(func(r *simulated.Route) { r.ClosedPort = peerPort })(p, on)
-				// the firewall does not affect open connections
-				each(func(p *testCluster, m *machine) { p.restart(m) })(p, on)
-			},
+			[]extent{oneNode},
+			closePeerPort,
 			firewall(func(r *simulated.Route) { r.ClosedPort = 0 }),
 		},
 		{

@@ -145,23 +145,17 @@ func newCluster(o Options, fund map[string]uint64) (*cluster, error) {
 		return nil, err
 	}
 	var peers []peer.Peer
-	var gossip []core.Peer
 	for i := range o.Plan.Nodes {
 		m := c.newMachine(fmt.Sprintf("node%d", i+1), i)
 		c.machines = append(c.machines, m)
-		peers = append(peers, peer.Peer{
-			ID: m.id, Addr: m.addr.String() + ":7001",
-			PublicKey: publicKey(newKey(o.Seed, 3, i)),
-		})
-		gossip = append(gossip, core.Peer{ID: core.NodeID(m.id), Addr: m.addr.String() + ":7000"})
+		peers = append(peers, peer.Peer{ID: m.id, Addr: m.peerAddr(), PublicKey: publicKey(newKey(o.Seed, 3, i))})
 	}
 	for i, m := range c.machines {
 		cfg := node.DefaultConfig()
 		cfg.ID, cfg.DataDir, cfg.MetaDir, cfg.Genesis, cfg.ProcessorKey = m.id, dataDir, metaDir, c.genesis, processor
-		cfg.Peer.ID, cfg.Peer.Listen, cfg.Peer.Key, cfg.Peer.Peers = m.id, peers[i].Addr, newKey(o.Seed, 3, i), peers
-		cfg.Raftify.ID, cfg.Raftify.BindAddr, cfg.Raftify.BindPort = core.NodeID(m.id), m.addr.String(), 7000
-		cfg.Raftify.Peers = gossip
-		cfg.Raftify.MaxNodes, cfg.Raftify.Expect = o.Plan.Nodes, o.Plan.Nodes
+		cfg.NodeKey = newKey(o.Seed, 3, i)
+		cfg.Peers = peers
+		cfg.Election.MaxVoters = o.Plan.Nodes
 		cfg.API.Listen, cfg.API.Page, cfg.Sync.Listen = m.apiAddr(), false, m.readersAddr()
 		c.smallLimits(&cfg.Sections)
 		if o.Plan.Retention > 0 {

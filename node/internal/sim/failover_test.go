@@ -12,10 +12,10 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/sim/simulated"
-	"github.com/baton-ha/baton/raftify/driver"
 )
 
 var faultsOfEachKind = flag.Int("faults", 3, "number of times TestFailoverOfClients injects each kind of fault")
@@ -142,10 +142,7 @@ func (s *clientLab) injectUnderLoad(o outage) (users []*user, victim *machine) {
 }
 
 func fastTiming(cfg *node.Config) {
-	timing := driver.TimingOf(1)
-	timing.Heartbeat = 10 * ms
-	timing.MinElection = 100 * ms
-	cfg.Raftify.Timing = new(driver.ShortLease(timing))
+	cfg.Election.Timeout = settings.Duration(100 * ms)
 }
 
 // TestFailoverOfClients checks that the longest wait of any client stays within a bound in 99 out of 100 faults. `make
@@ -158,7 +155,7 @@ func TestFailoverOfClients(t *testing.T) {
 		bound   time.Duration
 	}{
 		{"default timing", nil, leaderOutages, 450 * ms},
-		{"timing 10 and 100 ms", fastTiming, leaderOutages, 200 * ms},
+		{"timeout 100 ms", fastTiming, leaderOutages, 200 * ms},
 		{"default timing", nil, followerOutages, 300 * ms},
 		{"default timing", nil, restarts, 50 * ms},
 	} {

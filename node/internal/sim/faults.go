@@ -298,7 +298,7 @@ func (c *cluster) removeAndAdd(f *Fault, m, _ *machine) {
 // addRequest returns the request that `member add` would send for this machine's key and address.
 func (m *machine) addRequest() adminapi.MemberRequest {
 	return adminapi.MemberRequest{
-		Op: adminapi.MemberAdd, ID: m.id, Key: block.KeyOf(m.config.Peer.Key).String(), Addr: m.addr.String() + ":7000",
+		Op: adminapi.MemberAdd, ID: m.id, Key: block.KeyOf(m.config.NodeKey).String(), Addr: m.peerAddr(),
 	}
 }
 

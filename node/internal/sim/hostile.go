@@ -35,18 +35,17 @@ func (c *cluster) attack(f *Fault, _, _ *machine) {
 	go func() {
 		for ; ctx.Err() == nil; <-time.After(attackInterval) {
 			m := c.machines[rng.IntN(len(c.machines))]
-			gossip := netip.AddrPortFrom(m.addr, 7000)
+			peerAddr := netip.AddrPortFrom(m.addr, 7000).String()
 			if rng.IntN(4) == 0 {
 				victim, own := oneOf(rng, c.machines...), rand.New(rand.NewPCG(rng.Uint64(), 0))
 				go func() {
-					if conn, err := h.DialContext(ctx, "tcp", gossip.String()); err == nil {
+					if conn, err := h.DialContext(ctx, "tcp", peerAddr); err == nil {
 						c.impersonate(ctx, conn, victim.id, own)
 					}
 				}()
 				continue
 			}
-			text, to := hostileString(rng),
-				oneOf(rng, m.apiAddr(), m.readersAddr(), m.addr.String()+":7001", gossip.String())
+			text, to := hostileString(rng), oneOf(rng, m.apiAddr(), m.readersAddr(), peerAddr)
 			keep := rng.IntN(4) == 0
 			go func() {
 				conn, err := h.DialContext(ctx, "tcp", to)

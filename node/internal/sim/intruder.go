@@ -46,7 +46,7 @@ type stolenFiles struct {
 	received []byte // everything received with this key, to be searched for secrets
 }
 
-func (l *stolenFiles) key() block.Key { return block.KeyOf(l.files.Peer.Key) }
+func (l *stolenFiles) key() block.Key { return block.KeyOf(l.files.NodeKey) }
 
 func (l *stolenFiles) receive(b []byte) {
 	l.mu.Lock()
@@ -119,7 +119,7 @@ func (c *cluster) onKeyRevoked(l *stolenFiles) {
 // called.
 func (c *cluster) dial(l *stolenFiles, addr netip.Addr) (_ *peer.Link, hangUp func()) {
 	host := c.net.NewHost("attacker", addr)
-	cfg := configWithPeers(l.files, addr, c.machines).Peer
+	cfg := configWithPeers(l.files, addr, c.machines).PeerLink()
 	cfg.Net = host
 	link, err := peer.New(cfg, l, zerolog.Nop())
 	if err != nil {
@@ -177,7 +177,7 @@ func (c *cluster) checkIntruder() {
 			}
 		}
 		// Cannot fail: the peer list is valid.
-		_ = l.link.SetPeers(configWithPeers(l.files, l.addr, c.machines).Peer.Peers)
+		_ = l.link.SetPeers(configWithPeers(l.files, l.addr, c.machines).Peers)
 	}
 	if l := c.leader(); l != nil {
 		c.intruder.want(l.node().Signers().Latest().PublicKey)

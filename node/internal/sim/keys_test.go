@@ -450,16 +450,16 @@ func TestOldNodeKeyIsRefused(t *testing.T) {
 			key, cfg := newKey(2, 3, i), m.config
 			err := p.leader().node().MemberChange(p.t.Context(), adminapi.MemberRequest{
 				Op: adminapi.MemberAdd, ID: m.id, Key: block.KeyOf(key).String(), Force: true,
-				Addr: cfg.Raftify.Peers[i].Addr, PeerAddr: cfg.Peer.Listen,
+				Addr: cfg.Peers[i].Addr,
 			})
 			p.restart(m)
 			if err != nil || p.waitUntil(5*time.Second, func() bool { return allReady([]*machine{m}) }) {
 				p.reportProblem("%s follows with its old key, or %v", m.id, err)
 			}
 			p.shutDown(m)
-			cfg.Peer.Key = key
-			cfg.Peer.Peers = slices.Clone(cfg.Peer.Peers)
-			cfg.Peer.Peers[i].PublicKey = publicKey(key)
+			cfg.NodeKey = key
+			cfg.Peers = slices.Clone(cfg.Peers)
+			cfg.Peers[i].PublicKey = publicKey(key)
 			m.start()
 			p.await("the node is back", p.settled())
 		}

@@ -298,4 +298,6 @@ func (m *machine) node() *node.Node {
 
 func (m *machine) apiAddr() string { return m.addr.String() + ":7002" }
 
+func (m *machine) peerAddr() string { return m.addr.String() + ":7000" }
+
 func (m *machine) readersAddr() string { return m.addr.String() + ":7003" }

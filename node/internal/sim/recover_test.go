@@ -307,7 +307,7 @@ func otherHasMoreBlocks(p *testCluster, a, b, c *machine) {
 	p.pay(a, 2)
 	want := a.node().Status().TipHash
 	lose(b)
-	if !p.refuses("I16", c, options([]*machine{b}), fmt.Sprintf("%q at %s has a better", a.id, a.config.Peer.Listen)) {
+	if !p.refuses("I16", c, options([]*machine{b}), fmt.Sprintf("%q at %s has a better", a.id, a.peerAddr())) {
 		return
 	}
 	p.shutDown(a)
@@ -529,12 +529,8 @@ func TestMovedNode(t *testing.T) {
 		i := slices.Index(p.machines, c)
 		c.addr = netip.MustParseAddr("10.0.0.99")
 		cfg := c.config
-		cfg.Peer.Peers = slices.Clone(cfg.Peer.Peers)
-		cfg.Raftify.Peers = slices.Clone(cfg.Raftify.Peers)
-		cfg.Raftify.BindAddr = "10.0.0.99"
-		cfg.Raftify.Peers[i].Addr = "10.0.0.99:7000"
-		cfg.Peer.Listen = "10.0.0.99:7001"
-		cfg.Peer.Peers[i].Addr = cfg.Peer.Listen
+		cfg.Peers = slices.Clone(cfg.Peers)
+		cfg.Peers[i].Addr = "10.0.0.99:7000"
 		cfg.API.Listen = c.apiAddr()
 		cfg.Sync.Listen = c.readersAddr()
 		c.start()

@@ -9,7 +9,6 @@ import (
 	"github.com/baton-ha/baton/node/internal/sim/checker"
 	"github.com/baton-ha/baton/node/internal/sim/simulated"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
-	"github.com/baton-ha/baton/raftify/core"
 )
 
 // Names of the fault kinds that restore machines from disk snapshots.
@@ -175,10 +174,6 @@ func (c *cluster) restartWith(m *machine, cfg node.Config) {
 }
 
 func withoutPeer(cfg node.Config, id string) node.Config {
-	cfg.Peer.Peers = slices.DeleteFunc(slices.Clone(cfg.Peer.Peers), func(p peer.Peer) bool { return p.ID == id })
-	cfg.Raftify.Peers = slices.DeleteFunc(slices.Clone(cfg.Raftify.Peers), func(p core.Peer) bool {
-		return string(p.ID) == id
-	})
-	cfg.Raftify.Expect = len(cfg.Raftify.Peers)
+	cfg.Peers = slices.DeleteFunc(slices.Clone(cfg.Peers), func(p peer.Peer) bool { return p.ID == id })
 	return cfg
 }

@@ -57,12 +57,12 @@ func restoreOntoOldDisk(p *testCluster, a, b, c *machine) {
 // nodes' addresses appear only in the backup and not in the new machine's config.
 func restoreBesideOldCluster(p *testCluster, a, _, c *machine) {
 	files := *c.config
-	self := files.Peer.Self()
-	self.Addr = c.addr.String() + ":7011" // no old node knows this port
-	files.Peer.Listen = self.Addr
-	files.Peer.Peers = []node.Peer{self}
+	link := files.PeerLink()
+	self := link.Self()
+	self.Addr = c.addr.String() + ":7010" // no old node knows this port
+	files.Peers = []node.Peer{self}
 	p.restoreFiles(c, files)
-	origin := recovery.Origin{Addresses: []string{a.config.Peer.Self().Addr}}
+	origin := recovery.Origin{Addresses: []string{a.peerAddr()}}
 	p.refuses("F6", c, recovery.Options{Origin: &origin}, "has a leader")
 }
 

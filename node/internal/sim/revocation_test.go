@@ -38,7 +38,7 @@ func laterCluster() map[string]any {
 func (p *testCluster) hold(m *machine) (conn net.Conn, ended <-chan struct{}) {
 	p.t.Helper()
 	host := p.net.NewHost("attacker", netip.MustParseAddr("10.9.9.9"))
-	raw, err := host.DialContext(p.t.Context(), "tcp", m.config.Peer.Listen)
+	raw, err := host.DialContext(p.t.Context(), "tcp", m.peerAddr())
 	if err != nil {
 		p.t.Fatal(err)
 	}
@@ -105,7 +105,7 @@ func (l lateResponder) ServeConn(_ context.Context, conn net.Conn, secret block.
 func TestLateResponseWithRevokedKey(t *testing.T) {
 	mustHaveNoProblems(t, func(p *testCluster, a, b, c *machine) {
 		attacker := lateResponder{make(chan struct{}, 1), make(chan struct{})}
-		cfg := c.config.Peer
+		cfg := c.config.PeerLink()
 		cfg.Key = newKey(0, 9, 0)
 		cfg.Peers = nil
 		cfg.Shared = stolenProtocol(c).WithServer(attacker)

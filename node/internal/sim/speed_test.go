@@ -6,10 +6,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/sim/simulated"
-	"github.com/baton-ha/baton/raftify/driver"
 )
 
 // TestDistance checks upper bounds on the 99th-percentile latency under load, for various round-trip times. With -v it
@@ -40,16 +40,14 @@ func TestDistance(t *testing.T) {
 
 // TestPowerLoss measures the failover time: the latency of a transaction that is sent just as the leader loses power.
 func TestPowerLoss(t *testing.T) {
-	for _, c := range []struct{ roundTrip, heartbeat, timeout, median, worst time.Duration }{
-		{ms, 50 * ms, 300 * ms, 300 * ms, 330 * ms},
-		{ms, 10 * ms, 100 * ms, 120 * ms, 130 * ms},
-		{90 * ms, 20 * ms, time.Second, 1600 * ms, 1700 * ms}, // a split vote would take longer
+	for _, c := range []struct{ roundTrip, timeout, median, worst time.Duration }{
+		{ms, 300 * ms, 300 * ms, 330 * ms},
+		{ms, 100 * ms, 120 * ms, 130 * ms},
+		{90 * ms, time.Second, 1600 * ms, 1700 * ms}, // a split vote would take longer
 	} {
 		t.Run(c.timeout.String(), func(t *testing.T) {
 			inLab(t, c.roundTrip, func(cfg *node.Config) {
-				timing := driver.TimingOf(1)
-				timing.Heartbeat, timing.MinElection = c.heartbeat, c.timeout
-				cfg.Raftify.Timing = new(driver.ShortLease(timing))
+				cfg.Election.Timeout = settings.Duration(c.timeout)
 			}, func(l *lab) {
 				var times latencies
 				for range 21 {
@@ -146,7 +144,7 @@ func TestIdleClusterPingsRarely(t *testing.T) {
 func TestEqualMachinesKeepTheLeader(t *testing.T) {
 	for words, slow := range slowdowns() {
 		t.Run(words, func(t *testing.T) {
-			inLab(t, ms, func(cfg *node.Config) { cfg.Raftify.Performance = 2 }, func(l *lab) {
+			inLab(t, ms, func(cfg *node.Config) { cfg.Election.Timeout *= 2 }, func(l *lab) {
 				leader, term := l.leader(), l.term()
 				for range 3 {
 					slow(l, leader)

@@ -41,7 +41,7 @@ func (p *testCluster) forge(
 	p.t.Helper()
 	source := to.recoveryConfig(to.run).Executor.GenesisSource()
 	raw, err := p.net.NewHost("attacker", netip.MustParseAddr("10.9.9.9")).DialContext(p.t.Context(), "tcp",
-		to.config.Peer.Listen)
+		to.peerAddr())
 	if err != nil {
 		p.t.Fatal(err)
 	}
@@ -238,7 +238,7 @@ func attackerKeepsOtherCluster(p *testCluster, a, b, c *machine) {
 	p.await("all halt", func() bool { return allHalted(p.machines) })
 
 	remote := c.recoveryConfig(c.run)
-	remote.Peer.Listen = a.config.Peer.Listen
+	remote.Peer.Listen = a.peerAddr()
 	if err := recovery.Keep(p.t.Context(), remote); err == nil || !strings.Contains(err.Error(), "own node key") {
 		p.reportProblem("F4: recover keep from another machine: %v", err)
 	}

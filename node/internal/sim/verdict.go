@@ -62,15 +62,15 @@ func lastingDiskFault(what simulated.DiskFault) lastingFault {
 	}
 }
 
-// closePeerPort restarts m behind a firewall that drops connections to its peer port. The node still takes part in
-// elections, and can connect to the others, but receives no blocks.
+// closePeerPort restarts m behind a firewall that drops connections to its peer port. The node can still connect to the
+// others, but receives neither election messages nor blocks.
 func (c *cluster) closePeerPort(m, _ *machine) (heal func()) {
 	setClosed := func(port uint16) {
 		for _, from := range c.processorsExcept(m) {
 			c.net.Change(from.id, m.id, func(p *simulated.Route) { p.ClosedPort = port })
 		}
 	}
-	setClosed(7001)
+	setClosed(7000)
 	m.kill(false)
 	m.start()
 	return func() { setClosed(0) }

@@ -43,7 +43,7 @@ func newConfigCheckCmd(p *Program) *cobra.Command {
 			}
 			file := admin.ConfigFile
 			text := fmt.Sprintf("%s is valid: node %s, cluster size %d, chain %s\n",
-				file, r.Config.ID, len(r.Config.Peer.Peers), r.ChainID)
+				file, r.Config.ID, len(r.Config.Peers), r.ChainID)
 			if r.Config.IsReplica() {
 				text = fmt.Sprintf("%s is valid: replica %s of chain %s\n", file, r.Config.ID, r.ChainID)
 			}

@@ -35,7 +35,7 @@ func newInitCmd(p *Program) *cobra.Command {
 			"DIR/nodeI/config.json and DIR/nodeI/keys. DIR must be empty or new. Move each node's directory and\n" +
 			"genesis.json to its host, store DIR/roots offline, and delete the rest.\n\n" +
 			"Without --hosts, all nodes run on 127.0.0.1, with their ports ten apart. With --hosts, each node\n" +
-			"uses base-port (gossip), base-port+1 (peers) and base-port+2 (API) on its own host.\n\n" +
+			"uses two TCP ports on its own host: base-port for the other nodes, and base-port+2 for the API.\n\n" +
 			"DIR/node1/data contains a one-time authorization to bootstrap the chain, which the first start\n" +
 			"consumes. A copy made before that start would bootstrap the chain again, so never use one as a\n" +
 			"backup. With --systemd, or if you change node1's data_dir, run `baton bootstrap` instead.",

@@ -139,7 +139,7 @@ func inNamespaces(t *testing.T, script string) string {
 // address, which could belong to the management network if the cluster's network comes up late.
 func TestDebianHostNames(t *testing.T) {
 	out := inNamespaces(t, "debianhosts.sh")
-	clitest.MustContain(t, out, "* node", "10.9.0.1:7000", "10.9.0.1:7001", "10.9.0.1:7002")
+	clitest.MustContain(t, out, "* node", "10.9.0.1:7000", "10.9.0.1:7002")
 	for _, addr := range []string{"0.0.0.0:700", "*:700", "10.8.0.1:700"} {
 		if strings.Contains(out, addr) {
 			t.Errorf("a node listens on %s:\n%s", addr, out)

@@ -151,7 +151,7 @@ func TestUsageErrorsAreOneLine(t *testing.T) {
 		{"leader transfer", "config"},
 		{"leader transfer --config " + conf, "no node is listening on the admin socket"},
 		{"member list --config " + conf, "no node is listening on the admin socket"},
-		{"member add --id node4 --addr 10.0.0.4:7000 --config " + conf, "require --key"},
+		{"member add --id node4 --addr 10.0.0.4:7000 --config " + conf, "requires --key"},
 		{"member add --id node4 --addr 10.0.0.4:7000 --key 12zz --config " + conf, "64 hex digits"},
 		{"member add --id node4 --key " + receiver + " --config " + conf, "--key requires --addr"},
 		{"member add --id node4,node5 --host a --out a,b --config " + conf, "one --host and one --out for each --id"},
@@ -249,29 +249,35 @@ func TestConfigCheckErrors(t *testing.T) {
 		want    []string
 	}{
 		"unknown key": {
-			func(_, conf string) error { return replace(conf, `"raftify": {`, `"raftify": {"bind_prot": 1,`) },
-			[]string{"raftify.bind_prot", "unknown key"},
+			func(_, conf string) error { return replace(conf, `"api": {`, `"api": {"lisen": 1,`) },
+			[]string{"api.lisen", "unknown key"},
+		},
+		"removed keys": {
+			func(_, conf string) error {
+				return replace(conf, `"api"`, `"raftify": {"max_nodes": 3, "expect": 3}, "api"`)
+			},
+			[]string{"raftify.max_nodes", "use election.max_voters", "use election.expect"},
 		},
 		"duplicate key": {
 			func(_, conf string) error { return replace(conf, `"id": "node1"`, `"id": "node1", "id": "node1"`) },
 			[]string{"id", "duplicate"},
 		},
 		"bad values": {
-			func(_, conf string) error { return replace(conf, `"expect": 3`, `"expect": 1`) },
-			[]string{"raftify.expect is 1"},
+			func(_, conf string) error { return replace(conf, `"api"`, `"election": {"expect": 1}, "api"`) },
+			[]string{"election.expect is 1"},
 		},
 		"two bad values": {func(_, conf string) error {
-			return replace(conf, `"level": "info"`, `"level": "loud"`, `"expect": 3`, `"expect": 9`)
-		}, []string{"raftify.expect is 9", "; log.level is \"loud\""}},
+			return replace(conf, `"api"`, `"log": {"level": "loud"}, "election": {"expect": 9}, "api"`)
+		}, []string{"election.expect is 9", "; log.level is \"loud\""}},
 		"open key": {
 			func(dir, _ string) error { return os.Chmod(filepath.Join(dir, "node1/keys/node.json"), 0o644) },
 			[]string{"node1/keys/node.json", "chmod 600"},
 		},
 		"not a peer": {
 			func(_, conf string) error {
-				return replace(conf, `"id": "node1",`+"\n  \"roles\"", `"id": "node9", "roles"`)
+				return replace(conf, `  "id": "node1"`, `  "id": "node9"`)
 			},
-			[]string{"id is \"node9\"", "peer.peers"},
+			[]string{"id is \"node9\"", "peers"},
 		},
 		"foreign processor key": {func(dir, _ string) error {
 			return os.Rename(filepath.Join(dir, "node2/keys/node.json"),
@@ -282,7 +288,7 @@ func TestConfigCheckErrors(t *testing.T) {
 			[]string{"genesis.json", "no such file"},
 		},
 		"not json": {
-			func(_, conf string) error { return replace(conf, `"log": {`, `"log" {`) },
+			func(_, conf string) error { return replace(conf, `"api": {`, `"api" {`) },
 			[]string{"config.json", "not JSON"},
 		},
 	} {

@@ -196,8 +196,8 @@ func newMemberMoveCmd(p *Program) *cobra.Command {
 			"node is safe to stop, announces the new address to all members, and updates the config file. You\n" +
 			"then stop the node and start it at the new address. The other nodes need no changes. If the API\n" +
 			"uses TLS, the node needs a certificate for the new address.\n\n" +
-			"If the node is not running, move only updates the config file. On startup the node announces just\n" +
-			"its gossip address, so run the same command again afterwards to announce its peer address.",
+			"If the node is not running, move only updates the config file. Run the same command again once the\n" +
+			"node has started, so that the cluster stores the new address with the node's key.",
 		Example: "  baton member move --host 10.0.1.2",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			move, running, err := admin.Move(cmd.Context(), host, force)
@@ -206,10 +206,10 @@ func newMemberMoveCmd(p *Program) *cobra.Command {
 			}
 			again := ""
 			if !running {
-				again = ", and run this command again: the members still have its old peer address"
+				again = ", and run this command again: the cluster still stores its old address"
 			}
 			return output.Result(cmd, admin.asJSON, move.JoinResult,
-				"%s now has the address %s: restart it there%s\n%s", move.ID, move.Gossip, again,
+				"%s now has the address %s: restart it there%s\n%s", move.ID, move.Addr, again,
 				output.Lines("Note: ", move.Notes))
 		},
 	}

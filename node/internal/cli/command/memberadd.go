@@ -52,9 +52,7 @@ func newMemberAddCmd(p *Program) *cobra.Command {
 		"write the files without inviting the node, for example for a second site")
 	flags.StringVar(&c.req.Key, "key", "",
 		"public key of a node that already has its files, 64 hex digits (see baton key show)")
-	flags.StringVar(&c.req.Addr, "addr", "", "with --key: host:port of its gossip address")
-	flags.StringVar(&c.req.PeerAddr, "peer-addr", "",
-		"with --key: host:port of its peer address (default: the gossip address with the next port)")
+	flags.StringVar(&c.req.Addr, "addr", "", "with --key: host:port of its peer address")
 	flags.BoolVar(&c.req.Force, "force", false,
 		"with --key: replace the key of a live member, which disconnects it immediately")
 	flags.DurationVar(&c.wait, "wait", 0, "without --out: how long to wait until the node is a voter")
@@ -70,16 +68,16 @@ func newMemberAddCmd(p *Program) *cobra.Command {
 	return withProgress(cmd)
 }
 
-// checkKey validates --key, --addr and --peer-addr, which describe a node whose files already exist.
+// checkKey validates --key and --addr, which describe a node whose files already exist.
 func (c *memberAdd) checkKey() error {
 	c.req.Key = strings.ToLower(c.req.Key)
 	switch {
-	case c.req.Key == "" && (c.req.Addr != "" || c.req.PeerAddr != ""):
-		return errors.New("--addr and --peer-addr require --key, which authenticates the node")
+	case c.req.Key == "" && c.req.Addr != "":
+		return errors.New("--addr requires --key, which authenticates the node")
 	case c.req.Key == "":
 		return nil
 	case c.req.Addr == "":
-		return errors.New("--key requires --addr, the node's gossip address")
+		return errors.New("--key requires --addr, the node's peer address")
 	}
 	if _, err := config.ParsePublicKey(c.req.Key); err != nil {
 		return fmt.Errorf("--key is %.80q: want a public key of 64 hex digits, see %s key show", c.req.Key,
@@ -90,7 +88,7 @@ func (c *memberAdd) checkKey() error {
 
 // addWithFiles writes the files for the new nodes and, unless --files-only is set, invites them to the cluster.
 func (c *memberAdd) addWithFiles(cmd *cobra.Command) error {
-	for _, name := range []string{"key", "addr", "peer-addr", "force", "wait"} {
+	for _, name := range []string{"key", "addr", "force", "wait"} {
 		if cmd.Flags().Changed(name) {
 			return fmt.Errorf("--%s applies only to a node that already has its files, and cannot be combined with "+
 				"--host and --out", name)
@@ -141,7 +139,7 @@ func (c *memberAdd) writeFilesOnly(cmd *cobra.Command, nodes []config.NodeSpec) 
 
 // formatCopyStep tells the operator where to copy a new node's files.
 func formatCopyStep(x *config.JoinResult) string {
-	host, _, _ := net.SplitHostPort(x.Gossip)
+	host, _, _ := net.SplitHostPort(x.Addr)
 	return fmt.Sprintf("Copy %s to %s on %s", filepath.Dir(x.Config), config.ServiceDir, host)
 }
 
@@ -164,7 +162,7 @@ func newMemberReplaceCmd(p *Program) *cobra.Command {
 			"here.\n\n" +
 			"With --host, the files are for a new machine, which fetches the chain and takes over the old\n" +
 			"machine's vote once it has caught up. Without --host, only the key changes: the member keeps its\n" +
-			"addresses, its data directory and its vote.",
+			"address, its data directory and its vote.",
 		Example: "  baton member replace --id node3 --host 10.0.0.5 --out node3\n" +
 			"  baton member replace --id node3 --out node3",
 		RunE: func(cmd *cobra.Command, _ []string) error {

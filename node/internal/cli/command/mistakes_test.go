@@ -57,7 +57,7 @@ func newOopsCluster(t *testing.T, replicas, indexers int) *oopsCluster {
 	t.Cleanup(c.Close)
 	t.Setenv(asBaton, "oops")
 	t.Setenv(dateFile, c.date)
-	t.Setenv("BATON_RAFTIFY_PERFORMANCE", "3")
+	t.Setenv("BATON_ELECTION_TIMEOUT", "900ms")
 	c.setDate("Monday")
 	base, err := launch.FindPorts(t.Context(), 3+replicas+indexers)
 	c.ok(err)

@@ -64,7 +64,7 @@ func TestOperatorCommands(t *testing.T) {
 	awaitOutput(t, on(1, "doctor"), "not running, and its ports are free", "node1 disk", "unreachable: ", "exit 2")
 	nodes[1], nodes[2] = start(t, confs[1]), start(t, confs[2])
 	well("OK: ", "exit 0")
-	awaitOutput(t, on(0, "doctor"), "node3 -> node2  round trip", "node2 clock", "raftify.performance should be at least")
+	awaitOutput(t, on(0, "doctor"), "node3 -> node2  round trip", "node2 clock", "election.timeout should be at least")
 
 	// A stopped node's config can be compared with the cluster's. reinit succeeds only if the cluster does not need the
 	// node's data.
@@ -75,10 +75,9 @@ func TestOperatorCommands(t *testing.T) {
 	awaitOutput(t, on(0, "check --voter node3"), "node3 is not a healthy voter", "does not respond", "exit 1")
 	awaitOutput(t, on(0, "check --stop node2"), "do not stop node2", "node3 ("+hosts[2]+":7000) does not respond", "exit 1")
 	awaitOutput(t, on(1, "member leave"), "no majority", "does not respond", "exit 1")
-	if err := replace(confs[2], `"performance": 1`, `"performance": 2`); err != nil {
-		t.Fatal(err)
-	}
-	awaitOutput(t, on(2, "config check"), "compared with node1, node2", "raftify.performance is 1, but 2 in the local config", "exit 0")
+	mustSucceed(t, on(2, "config set election.timeout 600ms")...)
+	awaitOutput(t, on(2, "config check"), "compared with node1, node2",
+		"election.timeout is 300 ms, but 600 ms in the local config", "exit 0")
 	awaitOutput(t, on(0, "pause --for 10m"), "paused until", "exit 0")
 	awaitOutput(t, on(2, "reinit"), "refusing to reset the data directory: no node", "run `resume` first", "exit 1")
 	awaitOutput(t, on(1, "resume"), "resumed", "exit 0")
@@ -130,7 +129,7 @@ func TestOperatorCommands(t *testing.T) {
 			t.Fatal(err)
 		}
 		key := strings.TrimSpace(mustSucceed(t, "key", "show", "--key", filepath.Join(confs[2], "../keys/node.json")))
-		clitest.MustContain(t, string(text), moved+":7000", moved+":7001", other+":7000", other+":7001", key)
+		clitest.MustContain(t, string(text), moved+":7000", other+":7000", key)
 		awaitOutput(t, on(1, "member list"), "key "+key)
 	}
 	writeFiles()
@@ -162,7 +161,7 @@ func TestReinitKeepsKeys(t *testing.T) {
 	data := filepath.Join(filepath.Dir(conf), "data")
 	key := filepath.Join(data, "processor.json")
 	if err := errors.Join(os.MkdirAll(data, 0o700), os.WriteFile(key, nil, 0o600),
-		replace(conf, "keys/processor.json", "data/processor.json")); err != nil {
+		replace(conf, `"api"`, `"keys": {"processor": "data/processor.json"}, "api"`)); err != nil {
 		t.Fatal(err)
 	}
 	clitest.MustContain(t, mustFail(t, "reinit", "--force", "--delete", "--config", conf), "also contains "+key)

@@ -40,7 +40,7 @@ func newResumeCmd(p *Program) *cobra.Command {
 	var admin adminFlags
 	cmd := &cobra.Command{
 		Use: "resume", Short: "Resume automatic membership changes", Args: cobra.NoArgs,
-		Long: "resume ends a pause early. A voter that has been unresponsive for longer than raftify.kick_after\n" +
+		Long: "resume ends a pause early. A voter that has been unresponsive for longer than election.demote_after\n" +
 			"may then lose its vote immediately.",
 		Example: "  baton resume",
 		RunE:    func(cmd *cobra.Command, _ []string) error { return admin.setPause(cmd, 0) },

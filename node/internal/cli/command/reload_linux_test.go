@@ -170,17 +170,35 @@ func TestReloadPeers(t *testing.T) {
 	node := start(t, conf)
 	awaitStatus(t, at(host), "it serves", func(api.Status) bool { return true })
 	edit(t, conf, func(file map[string]any) {
-		section(file, "peer")["peers"].([]any)[1].(map[string]any)["addr"] = "127.0.0.1:1"
-		section(file, "raftify")["peer_list"].([]any)[1] = "127.0.0.1:2"
+		file["peers"].([]any)[1].(map[string]any)["addr"] = "127.0.0.1:1"
 	})
-	clitest.MustContain(t, mustSucceed(t, "reload", "--config", conf), "changed: peer.peers, raftify.peer_list\n")
+	clitest.MustContain(t, mustSucceed(t, "reload", "--config", conf), "changed: peers\n")
 	edit(t, conf, func(file map[string]any) {
-		section(file, "peer")["peers"].([]any)[1].(map[string]any)["public_key"] = strings.Repeat("ab", 32)
+		file["peers"].([]any)[1].(map[string]any)["public_key"] = strings.Repeat("ab", 32)
 	})
-	clitest.MustContain(t, mustSucceed(t, "reload", "--config", conf), "nothing changed; needs a restart: peer.peers\n")
+	clitest.MustContain(t, mustSucceed(t, "reload", "--config", conf), "nothing changed; needs a restart: peers\n")
 	if code, log := node.wait(t); code != 0 {
 		t.Errorf("status %d, log:\n%s", code, log)
 	}
+}
+
+// The election logs its routine events at debug level, which a reload can enable.
+func TestReloadChangesTheElectionLog(t *testing.T) {
+	s := newSite(t, 2)
+	s.start()
+	s.pay()
+	s.set(0, "log.level", "debug")
+	s.mustSucceed(s.on(0, "reload")...)
+	for _, to := range []string{"node2", "node1"} {
+		awaitOutput(t, s.on(0, "leader transfer --to "+to), "exit 0")
+	}
+	_, log := s.nodes[0].wait(t)
+	s.nodes = s.nodes[1:]
+	if before, _, _ := strings.Cut(log, "config reloaded"); strings.Contains(before, "election: role") ||
+		strings.Contains(log, "INF election: ") {
+		t.Errorf("routine election events were logged at info level:\n%s", log)
+	}
+	clitest.MustContain(t, log, "DBG election: role", "DBG election: elected")
 }
 
 // A reload applies every config key that the reference page documents as reloadable.
@@ -208,8 +226,7 @@ func TestReloadAppliesAllReloadableKeys(t *testing.T) {
 		"object_store.access_key", "a", "object_store.ca_file", "new.crt", "object_store.endpoint", "localhost",
 		"object_store.region", "b", "object_store.secret_key", "file:a", "sync.rate", "0", "upgrade.to", "next")
 	edit(t, conf, func(file map[string]any) {
-		section(file, "peer")["peers"].([]any)[1].(map[string]any)["addr"] = "127.0.0.1:1"
-		section(file, "raftify")["peer_list"].([]any)[1] = "127.0.0.1:2"
+		file["peers"].([]any)[1].(map[string]any)["addr"] = "127.0.0.1:1"
 	})
 	var done adminapi.ReloadResult
 	clitest.ReadJSON(t, mustSucceed(t, "reload", "--config", conf, "--json"), &done)

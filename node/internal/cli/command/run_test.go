@@ -177,16 +177,16 @@ func TestRunServesUntilItIsStopped(t *testing.T) {
 func TestRunErrors(t *testing.T) {
 	dir, conf := cluster(t)
 	clitest.MustContain(t, mustFail(t, "run", "--config", filepath.Join(dir, "none.json")), "none.json", "baton init")
-	if err := replace(conf, `"performance": 1`, `"performance": "fast"`); err != nil {
+	if err := replace(conf, `"api"`, `"election": {"expect": "all"}, "api"`); err != nil {
 		t.Fatal(err)
 	}
-	clitest.MustContain(t, mustFail(t, "run", "--config", conf), "raftify.performance", "whole number")
+	clitest.MustContain(t, mustFail(t, "run", "--config", conf), "election.expect", "whole number")
 }
 
 func TestNodeConfigHasEverySetting(t *testing.T) {
 	dir, _ := cluster(t, "--hosts", "10.0.0.1,10.0.0.2,10.0.0.3")
-	t.Setenv("BATON_TIMING_HEARTBEAT", "10ms")
-	t.Setenv("BATON_PEER_ADVERTISE", "192.0.2.2:9999")
+	t.Setenv("BATON_ELECTION_TIMEOUT", "60ms")
+	t.Setenv("BATON_LISTEN", "192.0.2.2:9999")
 	t.Setenv("BATON_LIMITS_CONCURRENT_READS", "77")
 	t.Setenv("BATON_LIMITS_EVENT_STREAMS", "78")
 	t.Setenv("BATON_LIMITS_CONCURRENT_SUBMITS", "79")
@@ -202,7 +202,6 @@ func TestNodeConfigHasEverySetting(t *testing.T) {
 	t.Setenv("BATON_SYNC_RATE", "860000")
 	t.Setenv("BATON_SYNC_SOURCES", "http://10.0.0.9:87, http://10.0.0.9:88")
 	t.Setenv("BATON_APP", `{"url":"x"}`)
-	t.Setenv("BATON_RAFTIFY_ENCRYPT", strings.Repeat("ab", 32)) // must be ignored
 	files, err := batonProgram().Open(filepath.Join(dir, "node2", "config.json"))
 	if err != nil {
 		t.Fatal(err)
@@ -213,7 +212,7 @@ func TestNodeConfigHasEverySetting(t *testing.T) {
 		t.Errorf("section %s and key of the application", cfg.AppSection)
 	}
 	for what, err := range map[string]error{
-		"raftify": cfg.Raftify.Validate(), "peer": cfg.Peer.Validate(), "sections": cfg.Validate(),
+		"peer": cfg.PeerLink().Validate(), "sections": cfg.Validate(),
 	} {
 		if err != nil {
 			t.Errorf("%s: %v", what, err)
@@ -223,16 +222,14 @@ func TestNodeConfigHasEverySetting(t *testing.T) {
 		cfg.MetaDir != filepath.Join(dir, "node2") {
 		t.Errorf("id %s, data %s, meta %s", cfg.ID, cfg.DataDir, cfg.MetaDir)
 	}
-	r := cfg.Raftify
-	if r.ID != "node2" || r.BindAddr != "10.0.0.2" || r.BindPort != 7000 || r.Expect != 3 || r.MaxNodes != 3 ||
-		r.Peers[2].ID != "node3" || r.Peers[2].Addr != "10.0.0.3:7000" ||
-		r.Timings().Heartbeat != 10*time.Millisecond ||
-		r.DemoteAfter != 10*time.Minute || r.Encrypt != nil {
-		t.Errorf("raftify = %+v", r)
+	if e := cfg.Election; e.Expect != 3 || e.MaxVoters != 5 || e.Timing().Heartbeat != 10*time.Millisecond ||
+		e.DemoteAfter.Std() != 10*time.Minute {
+		t.Errorf("election = %+v", e)
 	}
-	if cfg.Peer.Listen != "10.0.0.2:7001" || cfg.Peer.Peers[0].Addr != "10.0.0.1:7001" ||
-		cfg.Peer.Peers[1].Addr != "192.0.2.2:9999" || cfg.Peer.QueueFrames != cfg.Limits.PeerQueue {
-		t.Errorf("peer = %+v", cfg.Peer)
+	if link := cfg.PeerLink(); link.ID != "node2" || link.Listen != "192.0.2.2:9999" ||
+		link.Self().Addr != "10.0.0.2:7000" || link.Peers[2].ID != "node3" || link.Peers[2].Addr != "10.0.0.3:7000" ||
+		link.QueueFrames != cfg.Limits.PeerQueue {
+		t.Errorf("peer link = %+v", link)
 	}
 	if cfg.API.Listen != "10.0.0.2:7002" || cfg.Limits.ConcurrentReads != 77 || cfg.Limits.EventStreams != 78 ||
 		cfg.Limits.ConcurrentSubmits != 79 {

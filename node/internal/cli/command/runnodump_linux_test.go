@@ -94,7 +94,7 @@ func TestConnectionsDoNotExhaustFDs(t *testing.T) {
 	}
 	strangers := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(uniqueHost())}, Timeout: 10 * time.Second}
 	for range 400 {
-		for _, port := range []string{"7001", "7002", "7003"} {
+		for _, port := range []string{"7000", "7002", "7003"} {
 			conn, err := strangers.DialContext(t.Context(), "tcp", host+":"+port)
 			if err != nil {
 				t.Fatal(err)

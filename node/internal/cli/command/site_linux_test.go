@@ -166,7 +166,7 @@ func (s *site) awaitOthers() {
 	s.t.Helper()
 	eventually(s.t, "the other nodes answer", func() bool {
 		return !slices.ContainsFunc(s.hosts[1:], func(host string) bool {
-			return !strings.Contains(s.mustSucceed(s.on(0, "recover show")...), host+":7001  node")
+			return !strings.Contains(s.mustSucceed(s.on(0, "recover show")...), host+":7000  node")
 		})
 	})
 }

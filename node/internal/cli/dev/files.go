@@ -51,7 +51,7 @@ func (s *session) prepare(ctx context.Context) error {
 			s.opts.Dir, flag)
 	}
 	for _, cfg := range configs {
-		if err := launch.CheckPorts(ctx, cfg.Raftify.BindPort, 1); err != nil {
+		if err := launch.CheckPorts(ctx, basePort(cfg), 1); err != nil {
 			return fmt.Errorf("%w; the chain in %s needs this port: stop the program that is listening there",
 				err, s.opts.Dir)
 		}
@@ -133,9 +133,8 @@ func (s *session) addNodes() ([]*config.Config, error) {
 func checkLoopback(cfg *config.Config) error {
 	for _, l := range []struct{ key, address string }{
 		{"api.listen", cfg.API.Listen},
-		{"peer.listen", cfg.Peer.Listen},
+		{"listen", cfg.Listen},
 		{"sync.listen", cfg.Sync.Listen},
-		{"raftify.bind_addr", net.JoinHostPort(cfg.Raftify.BindAddr, strconv.Itoa(cfg.Raftify.BindPort))},
 	} {
 		if host, _, _ := net.SplitHostPort(l.address); l.address != "" && !net.ParseIP(host).IsLoopback() {
 			return fmt.Errorf("%s of %s is %s: want a loopback address, because the keys of a development chain's "+
@@ -145,9 +144,16 @@ func checkLoopback(cfg *config.Config) error {
 	return nil
 }
 
+// basePort returns the first port of a node, which is its peer port.
+func basePort(cfg *config.Config) int {
+	_, text, _ := net.SplitHostPort(cfg.Listen) // Load has validated the address
+	port, _ := strconv.Atoi(text)
+	return port
+}
+
 // conflictingFlag returns the setting of an existing chain that the options contradict, or "".
 func (s *session) conflictingFlag(g *chain.Genesis, configs []*config.Config) string {
-	switch port := configs[0].Raftify.BindPort; {
+	switch port := basePort(configs[0]); {
 	case s.opts.Nodes != 0 && s.opts.Nodes != len(configs):
 		return fmt.Sprintf("--nodes %d", len(configs))
 	case s.opts.BasePort != 0 && s.opts.BasePort != port:

@@ -11,11 +11,11 @@ import (
 	"net"
 	"os"
 	"slices"
-	"strconv"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/config/shellquote"
 	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/api"
@@ -24,7 +24,6 @@ import (
 	"github.com/baton-ha/baton/node/internal/cli/host"
 	"github.com/baton-ha/baton/node/internal/cli/operator"
 	"github.com/baton-ha/baton/node/internal/health"
-	"github.com/baton-ha/baton/raftify/driver"
 )
 
 const (
@@ -50,8 +49,8 @@ type Finding struct {
 type Diagnosis struct {
 	Level    api.Level `json:"level"` // the worst level of any finding
 	Findings []Finding `json:"findings"`
-	// Performance is the recommended value of raftify.performance, or 0 if no round trip was measured.
-	Performance int `json:"performance"`
+	// ElectionTimeoutMs is the recommended value of election.timeout, or 0 if no round trip was measured.
+	ElectionTimeoutMs int64 `json:"election_timeout_ms"`
 
 	rtt, fsync time.Duration // the worst values measured on any node
 }
@@ -107,10 +106,9 @@ func (d *Diagnosis) checkLocalDisk(c *config.Config) {
 
 // checkLocalPorts checks that the local node, which is not running, would be able to listen on its ports.
 func (d *Diagnosis) checkLocalPorts(ctx context.Context, files *config.Node) {
-	c, hosts := files.Config, node.NewConfig(files).Peer.Hosts()
+	c, hosts := files.Config, node.NewConfig(files).PeerLink().Hosts()
 	var errs []error
-	gossip := net.JoinHostPort(c.Raftify.BindAddr, strconv.Itoa(c.Raftify.BindPort))
-	for _, addr := range []string{gossip, c.Peer.Listen, c.API.Listen} {
+	for _, addr := range []string{c.Listen, c.API.Listen} {
 		l, err := hosts.Listen(ctx, new(net.ListenConfig), addr)
 		if err == nil {
 			err = l.Close()
@@ -159,7 +157,7 @@ func (d *Diagnosis) checkCluster(ctx context.Context, n *operator.Node, files *c
 	if len(timeouts) > 1 {
 		d.addFinding(api.LevelWarning, "timing", "the nodes have different election timeouts: see `baton config check`")
 	}
-	d.recommendPerformance(files.Config.RaftTiming().MinElection, files.Config.Raftify.Performance)
+	d.recommendTimeout(files.Config.Election.Timeout.Std())
 }
 
 // checkBackups adds findings for the backup status that the running members report.
@@ -234,20 +232,22 @@ func (d *Diagnosis) checkNetworkPath(from string, p adminapi.Path) {
 	}
 }
 
-// recommendPerformance derives a value for raftify.performance from the measured round trip and fsync times, and warns
+// recommendTimeout derives a value for election.timeout from the measured round trip and fsync times, and warns
 // if the configured election timeout is too short.
-func (d *Diagnosis) recommendPerformance(timeout time.Duration, performance int) {
+func (d *Diagnosis) recommendTimeout(timeout time.Duration) {
 	if d.rtt == 0 {
 		return
 	}
 	needed := max(timeoutRoundTrips*d.rtt, timeoutFsyncs*d.fsync)
 	const margin = 0.9 // tolerate noise: a round trip of 31 ms should get the same advice as one of 30 ms
-	d.Performance = max(1, int(math.Ceil(margin*float64(needed)/float64(driver.TimingOf(1).MinElection))))
+	step := settings.DefaultElection().Timeout.Std()
+	recommended := step * time.Duration(max(1, math.Ceil(margin*float64(needed)/float64(step))))
+	d.ElectionTimeoutMs = recommended.Milliseconds()
 	level := api.LevelOK
-	if driver.TimingOf(d.Performance).MinElection > timeout {
+	if recommended > timeout {
 		level = api.LevelWarning
 	}
-	d.addFinding(level, "timing", "raftify.performance should be at least %d on all nodes, for a round trip of %s and "+
-		"an fsync of %s (currently %d)",
-		d.Performance, health.FormatDuration(d.rtt), health.FormatDuration(d.fsync), performance)
+	d.addFinding(level, "timing", "election.timeout should be at least %v on all nodes, for a round trip of %s and "+
+		"an fsync of %s (currently %v)",
+		recommended, health.FormatDuration(d.rtt), health.FormatDuration(d.fsync), timeout)
 }

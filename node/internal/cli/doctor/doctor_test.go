@@ -17,14 +17,14 @@ func TestFindings(t *testing.T) {
 		"ok a -> b round trip 0.2 ms":                          func(*adminapi.Path) {},
 		"FAIL a -> b small packets":                            func(p *adminapi.Path) { p.LargePacketsOK = false },
 		"FAIL a -> b unreachable: x":                           func(p *adminapi.Path) { p.Error = "x" },
-		"ok timing raftify.performance should be at least 1":   func(p *adminapi.Path) { p.RTTMicros = 31_000 },
-		"WARN timing raftify.performance should be at least 5": func(p *adminapi.Path) { p.RTTMicros = 150_000 },
+		"ok timing election.timeout should be at least 300ms":  func(p *adminapi.Path) { p.RTTMicros = 31_000 },
+		"WARN timing election.timeout should be at least 1.5s": func(p *adminapi.Path) { p.RTTMicros = 150_000 },
 	} {
 		var d Diagnosis
 		path := good
 		change(&path)
 		d.checkNetworkPath("a", path)
-		d.recommendPerformance(300*time.Millisecond, 1)
+		d.recommendTimeout(300 * time.Millisecond)
 		if !slices.ContainsFunc(d.Findings, func(f Finding) bool {
 			return strings.HasPrefix(marks[f.Level]+" "+f.Subject+" "+f.Text, want)
 		}) {

@@ -57,7 +57,7 @@ func listenAddrs(c *config.Config) []string {
 	if c.IsReplica() {
 		return addrs
 	}
-	return append(addrs, c.Peer.Listen, net.JoinHostPort(c.Raftify.BindAddr, strconv.Itoa(c.Raftify.BindPort)))
+	return append(addrs, c.Listen)
 }
 
 // checkAddresses returns an error if the node's own host name does not identify a reachable address, or if the node is
@@ -65,7 +65,7 @@ func listenAddrs(c *config.Config) []string {
 // unit, because they may be meant for another machine.
 func checkAddresses(ctx context.Context, c *config.Config) error {
 	cfg := node.NewConfig(&config.Node{Config: c})
-	hosts := cfg.Peer.Hosts()
+	hosts := cfg.PeerLink().Hosts()
 	for _, text := range c.Upstream {
 		if u, err := url.Parse(text); err == nil {
 			hosts.Others = append(hosts.Others, u.Host)
@@ -91,10 +91,9 @@ func checkAddresses(ctx context.Context, c *config.Config) error {
 		_ = l.Close()
 	}
 	// A node that listens on all addresses still needs its name, to advertise one of them.
-	if ip, _ := netip.ParseAddr(c.Raftify.BindAddr); ip.IsUnspecified() && !c.IsReplica() {
-		hosts.Self = cmp.Or(c.Raftify.AdvertiseAddr, hosts.Self)
+	bind, _, _ := net.SplitHostPort(c.Listen)
+	if ip, _ := netip.ParseAddr(bind); (bind == "" || ip.IsUnspecified()) && !c.IsReplica() {
 		host, _, _ := net.SplitHostPort(hosts.Self)
-		host = cmp.Or(host, hosts.Self)
 		_, err := hosts.ExternalIP(ctx, host)
 		if err == nil && c.Service().Unit != "" {
 			_, err = net.DefaultResolver.LookupHost(ctx, host)

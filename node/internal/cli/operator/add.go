@@ -73,7 +73,7 @@ func (n *Node) AddMembers(ctx context.Context, nodes []config.NodeSpec) ([]AddRe
 	return results, nil
 }
 
-// hasHost reports whether the gossip address addr matches x.Host, including the port if x.Host specifies one.
+// hasHost reports whether the peer address addr matches x.Host, including the port if x.Host specifies one.
 func hasHost(addr string, x config.NodeSpec) bool {
 	given, _, _ := strings.Cut(x.Host, "=")
 	host, _, _ := net.SplitHostPort(addr)
@@ -87,8 +87,7 @@ func (n *Node) hasInvitedFiles(status *api.Status, x config.NodeSpec) bool {
 		return false
 	}
 	self, _ := cfg.Self()
-	return self.ID == x.ID && slices.Contains(status.InvitedKeys, self.PublicKey) &&
-		hasHost(cfg.Raftify.GossipAddr(), x)
+	return self.ID == x.ID && slices.Contains(status.InvitedKeys, self.PublicKey) && hasHost(self.Addr, x)
 }
 
 // invite writes the files for nodes that are not yet members, and registers their keys with the cluster.
@@ -113,9 +112,9 @@ func (n *Node) WriteFiles(nodes []config.NodeSpec) ([]config.JoinResult, error) 
 	return n.writeFiles(config.JoinOptions{Nodes: nodes})
 }
 
-// admit sends the membership request op, which registers a node's key and addresses with the cluster.
+// admit sends the membership request op, which registers a node's key and address with the cluster.
 func (n *Node) admit(ctx context.Context, x config.JoinResult, op string, force bool) error {
-	req := adminapi.MemberRequest{Op: op, ID: x.ID, Key: x.PublicKey, Addr: x.Gossip, PeerAddr: x.Peer, Force: force}
+	req := adminapi.MemberRequest{Op: op, ID: x.ID, Key: x.PublicKey, Addr: x.Addr, Force: force}
 	return n.Call(ctx, http.MethodPost, "/members", req, new(adminapi.Members))
 }
 
@@ -135,17 +134,17 @@ func (n *Node) writeFiles(opts config.JoinOptions) ([]config.JoinResult, error) 
 		return nil, err
 	}
 	like := node.NewConfig(&config.Node{Config: cfg})
-	stored, err := like.PeersFile().Latest(like.DataDir, like.Peer.Peers)
+	stored, err := like.PeersFile().Latest(like.DataDir, like.Peers)
 	if err != nil {
 		return nil, err
 	}
 	for _, x := range stored.Peers {
 		if x.ID == cfg.ID {
-			x.Peer, x.Gossip = like.Peer.Self().Addr, cfg.Raftify.GossipAddr()
+			self, _ := cfg.Self()
+			x.Peer = self.Addr
 		}
-		if !x.Removed && x.Gossip != "" {
+		if !x.Removed && x.Peer != "" {
 			opts.Peers = append(opts.Peers, config.Peer{ID: x.ID, Addr: x.Peer, PublicKey: x.Key.String()})
-			opts.PeerList = append(opts.PeerList, x.Gossip)
 		}
 	}
 	// Open the key ring only if there is one, because that may require a passphrase.

@@ -180,7 +180,7 @@ func (b *Binary) ResolveGenesisHash(g *chain.Genesis, text string) (block.Hash, 
 func withStoredPeers(files *config.Node) node.Config {
 	cfg := node.NewConfig(files)
 	if stored, err := cfg.PeersFile().Read(); err == nil { // ignore errors: `run` reports an unreadable file
-		cfg.Peer.Peers = stored.Contacts(cfg.Peer)
+		cfg.Peers = stored.Contacts(cfg.PeerLink())
 	}
 	return cfg
 }

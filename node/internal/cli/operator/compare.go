@@ -78,26 +78,25 @@ func diffSettings(self string, local, other *adminapi.Settings, fatal map[string
 		}
 	}
 	add(!local.Genesis.IsZero() && local.Genesis != other.Genesis, true, "genesis.json is different")
-	add(local.Performance != other.Performance, false, "raftify.performance is %d, but %d in the local config",
-		other.Performance, local.Performance)
-	add(local.Performance == other.Performance && local.ElectionTimeoutMs != other.ElectionTimeoutMs, false,
-		"the election timeout is %d ms, but %d ms in the local config",
+	add(local.ElectionTimeoutMs != other.ElectionTimeoutMs, false,
+		"election.timeout is %d ms, but %d ms in the local config",
 		other.ElectionTimeoutMs, local.ElectionTimeoutMs)
-	add(local.KickAfterMs != other.KickAfterMs, false, "raftify.kick_after is %d s, but %d s in the local config",
-		other.KickAfterMs/1000, local.KickAfterMs/1000)
+	add(local.DemoteAfterMs != other.DemoteAfterMs, false,
+		"election.demote_after is %d s, but %d s in the local config",
+		other.DemoteAfterMs/1000, local.DemoteAfterMs/1000)
 	add(other.AppSection && !local.AppSection, false, "the config has an app section, but the local config does not")
 	add(local.Tokens != "" && other.Tokens == "", false, "the API does not require a token, but the local config does")
 	add(other.Tokens != "" && local.Tokens != other.Tokens, false, "the loaded tokens differ from those in the local "+
 		"api.auth")
 	for id, key := range other.Peers {
 		mine, known := local.Peers[id]
-		add(!known, false, "%s is a member, but is missing from the local peer.peers", id)
-		add(known && mine != key, id == self, "%s has the key %.16s, but the local peer.peers lists %.16s",
+		add(!known, false, "%s is a member, but is missing from the local list of peers", id)
+		add(known && mine != key, id == self, "%s has the key %.16s, but the local list of peers has %.16s",
 			id, key, mine)
 	}
 	for id := range local.Peers {
 		_, known := other.Peers[id]
-		add(!known, false, "%s is not a member, but is listed in the local peer.peers", id)
+		add(!known, false, "%s is not a member, but is in the local list of peers", id)
 	}
 	return texts
 }

@@ -15,10 +15,10 @@ func TestDiffSettings(t *testing.T) {
 	got := map[string]bool{}
 	diffSettings("a", &local, &other, got)
 	want := map[string]bool{
-		"a has the key 8, but the local peer.peers lists 1":        true,
-		"b has the key 9, but the local peer.peers lists 2":        false,
-		"c is not a member, but is listed in the local peer.peers": false,
-		"d is a member, but is missing from the local peer.peers":  false,
+		"a has the key 8, but the local list of peers has 1":         true,
+		"b has the key 9, but the local list of peers has 2":         false,
+		"c is not a member, but is in the local list of peers":       false,
+		"d is a member, but is missing from the local list of peers": false,
 	}
 	if !maps.Equal(got, want) || len(diffSettings("a", &local, &local, got)) > 0 {
 		t.Errorf("%v", got)

@@ -121,9 +121,9 @@ func (r *Reloader) Apply(n Node) (adminapi.ReloadResult, error) {
 // applyToProcessor applies the settings that only a processor can change.
 func (r *Reloader) applyToProcessor(n *node.Node, d *configDiff, next *config.Node) error {
 	cfg := node.NewConfig(next)
-	if d.unapplied["peer.peers"] || d.unapplied["raftify.peer_list"] {
-		if err := n.SetPeers(cfg.Peer.Peers, cfg.Raftify.Peers); err == nil {
-			d.markApplied("peer.peers", "raftify.peer_list")
+	if d.unapplied["peers"] {
+		if err := n.SetPeers(cfg.Peers); err == nil {
+			d.markApplied("peers")
 		} else if !errors.Is(err, driver.ErrPeersChanged) {
 			return err
 		}

@@ -24,7 +24,7 @@
 //
 //	worker -> supervisor   one JSON object per line, at most 64 KiB:
 //	  hello     sent once, when the node is created: its signed exit notice, address and log settings
-//	  targets   the gossip addresses of all other nodes, resent whenever they change
+//	  targets   the peer addresses of all other nodes, resent whenever they change
 //	  exiting   announces a deliberate exit
 //	  ready, stopping, turned, reloading     relayed to the service manager
 //	supervisor -> worker   "reload\n" or "stop\n"; EOF means that the supervisor is gone

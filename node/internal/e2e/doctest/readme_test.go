@@ -15,7 +15,7 @@ const readme = "README.md"
 func TestReadmeConfig(t *testing.T) {
 	const example = "config/examples/three-nodes/node1/config.json"
 	parse := func(text string) *config.Config {
-		cfg, err := config.Program{Name: "baton"}.Parse([]byte(text), "/etc/baton", nil)
+		cfg, err := config.Program{Name: "baton"}.Parse([]byte(text), "/etc/baton")
 		if err != nil {
 			t.Fatal(err)
 		}

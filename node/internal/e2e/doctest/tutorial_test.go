@@ -92,7 +92,7 @@ func TestTutorial(t *testing.T) {
 	const prepare = `go mod download
 go -C scripts/deb mod download
 export GOPROXY=off GOSUMDB=off GOWORK=off GOFLAGS="$(go env GOFLAGS) -vet=off"
-export BATON_TIMING_HEARTBEAT=100ms BATON_TIMING_ELECTION_TIMEOUT=2s
+export BATON_ELECTION_TIMEOUT=2s
 ln -s "$PWD" ~/baton
 cd ~
 exec 2>&1`

@@ -61,11 +61,11 @@ func (r *testCluster) restart(nodes ...*launch.Node) {
 	r.ok(launch.Start(nodes...))
 }
 
-// Two of five nodes fail. After kick_after, the other three continue and can tolerate one more failure. All nodes that
-// return become voters again, including one with an empty disk.
+// Two of five nodes fail. After demote_after, the other three continue and can tolerate one more failure. All nodes
+// that return become voters again, including one with an empty disk.
 func TestTwoOfFiveDie(t *testing.T) {
 	long(t)
-	t.Setenv("BATON_RAFTIFY_KICK_AFTER", "2s")
+	t.Setenv("BATON_ELECTION_DEMOTE_AFTER", "2s")
 	r := newTestClusterOf(t, 5, 4)
 	r.awaitAcks(20)
 	dead := r.killed(2, false)
@@ -84,7 +84,7 @@ func TestTwoOfFiveDie(t *testing.T) {
 // node returns.
 func TestThreeOfFiveDieAtOnce(t *testing.T) {
 	long(t)
-	t.Setenv("BATON_RAFTIFY_KICK_AFTER", "1s")
+	t.Setenv("BATON_ELECTION_DEMOTE_AFTER", "1s")
 	r := newTestClusterOf(t, 5, 4)
 	r.awaitAcks(20)
 	dead := r.killed(3, true)
@@ -106,7 +106,7 @@ func TestThreeOfFiveDieAtOnce(t *testing.T) {
 	}
 	count := r.load.Acks()
 	height := r.watcher.Height()
-	<-time.After(3 * time.Second) // three times kick_after
+	<-time.After(3 * time.Second) // three times demote_after
 	if n := r.load.Acks(); n != count {
 		t.Errorf("%d payments were acknowledged by two of five", n-count)
 	}

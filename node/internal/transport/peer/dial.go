@@ -70,7 +70,7 @@ func (l *Link) dialLoop(r *remotePeer, role role) {
 				r.mu.Unlock()
 			}
 			if l.directory != nil && role == roleStream {
-				r.alternateAddress(l.directory.ServiceAddr(r.id))
+				r.alternateAddress(l.directory.AnnouncedAddr(r.id))
 			}
 		}
 		select {

@@ -20,7 +20,7 @@ END
 }
 "$B" init --out "$D/c" --hosts n1.test,n2.test,n3.test --fund "$("$B" key new --out "$D/me.json")=10" >/dev/null
 for i in 1 2 3; do
-	"$B" config set --config "$D/c/node$i/config.json" raftify.performance 4 >/dev/null
+	"$B" config set --config "$D/c/node$i/config.json" election.timeout 1200ms >/dev/null
 	echo "10.66.0.$i n$i.test" >"$D/hosts$i" # each machine knows its own name
 	unshare --mount sh -c 'mount --bind "$0" /etc/hosts && exec "$@"' "$D/hosts$i" \
 		"$B" run --config "$D/c/node$i/config.json" >"$D/log$i" 2>&1 &

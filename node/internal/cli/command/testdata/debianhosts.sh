@@ -26,8 +26,8 @@ for i in 1 2; do
 done
 for command in run 'config check --local'; do
 	refuses 'alpha resolves only to the loopback address 127.0.1.1.*/etc/hosts' $command
-	BATON_RAFTIFY_BIND_ADDR=0.0.0.0 BATON_PEER_LISTEN=0.0.0.0:7001 BATON_API_LISTEN=0.0.0.0:7002 \
-		BATON_RAFTIFY_ADVERTISE_ADDR=alpha refuses 'advertise.*alpha resolves only to the loopback' $command
+	BATON_LISTEN=0.0.0.0:7000 BATON_API_LISTEN=0.0.0.0:7002 \
+		refuses 'advertise.*alpha resolves only to the loopback' $command
 done
 printf '10.8.0.1 alpha\n10.9.0.1 alpha\n10.9.0.2 beta\n' >"$D/hosts1"
 refuses 'alpha resolves to several addresses' run

@@ -8,7 +8,7 @@ done >"$D/hosts"
 mount --bind "$D/hosts" /etc/hosts
 "$B" init --out "$D/c" --hosts 10.9.0.1,10.9.0.2,10.9.0.3 --fund "$("$B" key new --out "$D/me.json")=10" >/dev/null
 for i in 1 2 3; do
-	"$B" config set --config "$D/c/node$i/config.json" raftify.performance 4 >/dev/null
+	"$B" config set --config "$D/c/node$i/config.json" election.timeout 1200ms >/dev/null
 	"$B" run --config "$D/c/node$i/config.json" >"$D/log$i" 2>&1 &
 	pids[i]=$!
 done
@@ -20,10 +20,8 @@ pay
 # Only the API port of the first node stays reachable. The rules must come before the one for local addresses.
 ip rule add pref 100 lookup local
 ip rule del pref 0
-for port in 7000 7001; do
-	ip rule add pref 10 to 10.9.0.1 dport $port blackhole
-	ip rule add pref 10 from 10.9.0.1 sport $port blackhole
-done
+ip rule add pref 10 to 10.9.0.1 dport 7000 blackhole
+ip rule add pref 10 from 10.9.0.1 sport 7000 blackhole
 ip rule add pref 10 from 10.9.0.1 to 10.9.0.2/31 blackhole
 pay
 

@@ -41,11 +41,11 @@ for i in 1 2 3; do
 				type filter hook input priority 0
 				iif lo accept
 				ip6 saddr { fd00::1, fd00::2, fd00::3 } accept
-				meta l4proto { tcp, udp } th dport { 7000, 7001 } counter name strangers drop
+				tcp dport 7000 counter name strangers drop
 			}
 		}
 	END
-	baton $i config set raftify.performance 4 >/dev/null
+	baton $i config set election.timeout 1200ms >/dev/null
 done
 on 3 ip addr add fd00::3/64 dev eth0 nodad preferred_lft 0
 on 3 nft -f - <<-'END'
@@ -74,7 +74,7 @@ pay
 kill "${pids[2]}"
 wait "${pids[2]}"
 eventually says 'node1 disk' 2 doctor
-eventually says ':7001  node3' 2 recover show
+eventually says ':7000  node3' 2 recover show
 
 for i in 1 2 3; do
 	if counted $i strangers; then

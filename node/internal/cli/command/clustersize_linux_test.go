@@ -1,0 +1,103 @@
+package command
+
+import (
+	"encoding/json"
+	"fmt"
+	"testing"
+
+	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/cli/clitest"
+)
+
+// addNode runs `member add` on node via for a new machine, and starts the new node.
+func (s *site) addNode(via int) {
+	s.t.Helper()
+	i := len(s.hosts)
+	s.hosts = append(s.hosts, uniqueHost())
+	add := fmt.Sprintf("member add --id node%d --host %s --out %s", i+1, s.hosts[i], s.file(i, ""))
+	awaitOutput(s.t, s.on(via, add), "exit 0")
+	s.startNode(i)
+}
+
+// A node that runs alone has election.max_voters 1. Its cluster still grows without a restart or a config change.
+func TestGrowFromOneNodeToFive(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	s := newSite(t, 1)
+	s.start()
+	s.pay()
+
+	s.addNode(0)
+	s.addNode(0)
+	awaitOutput(t, s.on(2, "status"), ": 3 of 3 voters")
+	s.pay()
+
+	s.addNode(1)
+	s.addNode(2)
+	awaitOutput(t, s.on(4, "status"), ": 5 of 5 voters")
+	s.pay()
+
+	// After a restart, node1 must not run alone again, although its config lists no other node.
+	s.stop()
+	s.startNode(0)
+	awaitOutput(t, s.on(0, "status"), "NO LEADER", "1 of 5 voters responding")
+	s.startNode(3)
+	s.startNode(4)
+	s.pay()
+	s.wantPaid(4)
+}
+
+// Deleting lost machines from peers must not reduce the number of voters that a recovered cluster waits for (K5).
+func TestRecoveryWithShortenedPeers(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	s := newSite(t, 3)
+	s.set(0, "backup.to", "", "backup.recipient", "")
+	s.start()
+	s.pay()
+	s.status("node1 has the block", func(st api.Status) bool { return st.Height == 1 })
+	s.stop()
+
+	var peers []config.Peer
+	clitest.ReadJSON(t, s.mustSucceed(s.on(0, "config get peers")...), &peers)
+	keepPeers := func(n int) []string {
+		text, err := json.Marshal(peers[:n])
+		s.must(err)
+		return append(s.on(0, "config set peers"), string(text))
+	}
+	clitest.MustContain(t, mustFail(t, keepPeers(1)...), "election.max_voters is 5", "run alone")
+	s.mustSucceed(keepPeers(2)...)
+
+	s.mustSucceed(s.on(0, "recover start --chain-id mine --lost node2,node3")...)
+	s.startNode(0)
+	awaitOutput(t, s.on(0, "status"), "RECOVERING", "voters so far: 1. New machines needed: 2")
+	s.addNode(0)
+	// The new node's config also lists only two peers, and either node may become the leader.
+	for _, i := range []int{0, 3} {
+		awaitOutput(t, s.on(i, "status"), "RECOVERING", "voters so far: 2. New machines needed: 1")
+	}
+	s.addNode(0)
+	s.pay()
+	s.wantPaid(2)
+}
+
+// A cluster that is restored to two machines must not wait for a third voter (K5).
+func TestRestoreToTwoNodes(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	old := newSite(t, 1)
+	old.start()
+	old.pay()
+	old.backUp(0)
+	old.stop()
+
+	s, restore := old.successor(2)
+	s.mustSucceed(restore...)
+	s.recoverAll()
+	s.pay()
+	s.wantPaid(2)
+}
