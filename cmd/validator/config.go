@@ -10,6 +10,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"reflect"
 	"strings"
 	"time"
 
@@ -17,6 +18,7 @@ import (
 	_ "github.com/cometbft/cometbft/crypto/encoding" // registers the types of keys for cmtjson
 	cmtjson "github.com/cometbft/cometbft/libs/json"
 
+	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/validator/internal/signstate"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
@@ -25,14 +27,18 @@ import (
 
 // config is the configuration file of one machine. Relative paths are resolved against the file's directory.
 type config struct {
-	// Raftify configures the election. It has the format of a raftify.json file, but encrypt is ignored.
-	Raftify json.RawMessage `json:"raftify"`
+	// ID is this machine's ID in Peers.
+	ID string `json:"id"`
+	// Peers lists all machines, including this machine. It is optional in a single-machine cluster.
+	Peers []settings.Peer `json:"peers,omitempty"`
+	// Listen is the host:port on which the signer accepts connections from the other machines. It defaults to this
+	// machine's address in Peers.
+	Listen   string         `json:"listen,omitempty"`
+	Election electionConfig `json:"election,omitzero"`
 	// NodeKey is the path of the key that identifies this machine, a hex-encoded Ed25519 seed. It is optional in a
 	// single-machine cluster.
 	NodeKey string `json:"node_key"`
-	// PeerKeys maps each machine's ID to its hex-encoded public key.
-	PeerKeys map[string]string `json:"peer_keys,omitempty"`
-	DataDir  string            `json:"data_dir"`
+	DataDir string `json:"data_dir"`
 	// Metrics is the host:port on which /metrics is served for Prometheus. If it is empty, metrics are not served.
 	Metrics string        `json:"metrics"`
 	Chains  []chainConfig `json:"chains"`
@@ -42,6 +48,26 @@ type config struct {
 	raftify  driver.Config
 	nodeKey  ed25519.PrivateKey
 	peerKeys map[core.NodeID]ed25519.PublicKey
+}
+
+// electionConfig is baton's election section. Its JSON encoding omits the keys that have their default values.
+type electionConfig settings.Election
+
+func defaultElection() electionConfig { return electionConfig(settings.DefaultElection()) }
+
+// IsZero reports whether the whole section can be omitted.
+func (e electionConfig) IsZero() bool { return e == defaultElection() }
+
+// MarshalJSON implements [json.Marshaler].
+func (e electionConfig) MarshalJSON() ([]byte, error) {
+	changed := map[string]any{}
+	defaults := reflect.ValueOf(defaultElection())
+	for field, value := range reflect.ValueOf(e).Fields() {
+		if !value.Equal(defaults.FieldByIndex(field.Index)) {
+			changed[strictjson.KeyOf(field)] = value.Interface()
+		}
+	}
+	return json.Marshal(changed)
 }
 
 type chainConfig struct {
@@ -66,7 +92,11 @@ type chainConfig struct {
 	maxSilence time.Duration
 }
 
-const defaultMaxSilence = 30 * time.Second
+const (
+	defaultMaxSilence = 30 * time.Second
+	// soloAddr is the address of a single machine whose config lists no peers.
+	soloAddr = "127.0.0.1:7000"
+)
 
 func loadConfig(path string) (*config, error) {
 	data, err := os.ReadFile(path)
@@ -78,25 +108,55 @@ func loadConfig(path string) (*config, error) {
 
 // parseConfig parses and validates data, the contents of the config file at path.
 func parseConfig(data []byte, path string) (*config, error) {
-	c := &config{path: path, text: data}
-	if err := strictjson.Decode(data, c); err != nil {
+	c, err := decodeConfig(data)
+	if err != nil {
 		return nil, fmt.Errorf("config %s: %w", path, err)
 	}
+	c.path = path
 	if err := c.complete(filepath.Dir(path)); err != nil {
 		return nil, fmt.Errorf("config %s: %w", path, err)
 	}
 	return c, nil
 }
 
+// decodeConfig decodes the contents of a config file, without validating its values or resolving its paths.
+func decodeConfig(data []byte) (*config, error) {
+	if err := checkRemovedKeys(data); err != nil {
+		return nil, err
+	}
+	c := &config{text: data, Election: defaultElection()}
+	return c, strictjson.Decode(data, c)
+}
+
+// checkRemovedKeys returns an error that names the replacement for each removed key in a config file.
+func checkRemovedKeys(data []byte) error {
+	var sections map[string]map[string]json.RawMessage
+	_ = json.Unmarshal(data, &sections) // a value that is not an object becomes an empty section
+	if _, ok := sections["raftify"]["log_level"]; ok {
+		// baton's replacement for this key does not exist here.
+		return errors.New("raftify.log_level: unknown key: delete it, because the signer has a fixed log level")
+	}
+	err := settings.CheckRemovedKeys(data)
+	if _, ok := sections["peer_keys"]; ok {
+		err = errors.Join(err, errors.New("peer_keys: unknown key: use each machine's public_key in peers"))
+	}
+	return err
+}
+
+// encode returns the contents of a config file for c.
+func (c *config) encode() ([]byte, error) {
+	text, err := json.MarshalIndent(c, "", "  ")
+	return append(text, '\n'), err
+}
+
 // complete validates the config, resolves its paths against dir and loads the keys. It reports all errors at once.
 func (c *config) complete(dir string) error {
 	var errs []error
 	add := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
-	var err error
-	if c.raftify, err = driver.ParseNodeKeyConfig(c.Raftify); err != nil {
-		add("raftify: %w", err)
-	} else if len(c.raftify.Peers) > 1 || c.NodeKey != "" {
-		errs = append(errs, c.loadNodeKeys(dir))
+	if err := c.completeCluster(); err != nil {
+		errs = append(errs, err)
+	} else if len(c.Peers) > 1 || c.NodeKey != "" {
+		errs = append(errs, c.loadNodeKey(dir))
 	}
 	if c.DataDir == "" {
 		add("data_dir is missing")
@@ -133,6 +193,41 @@ func (c *config) complete(dir string) error {
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// completeCluster validates the keys that the signer shares with baton, and derives the driver's settings from them.
+func (c *config) completeCluster() error {
+	election := settings.Election(c.Election)
+	var problems settings.Problems
+	problems.CheckID("id", c.ID)
+	if len(c.Peers) > 0 {
+		settings.CheckPeers(&problems, c.ID, c.Peers)
+	}
+	settings.CheckListen(&problems, c.Listen)
+	election.Check(&problems, max(len(c.Peers), 1))
+	if err := errors.Join(problems...); err != nil {
+		return err
+	}
+
+	var peers []core.Peer
+	addr := soloAddr
+	c.peerKeys = map[core.NodeID]ed25519.PublicKey{}
+	for _, p := range c.Peers {
+		id := core.NodeID(p.ID)
+		peers = append(peers, core.Peer{ID: id, Addr: p.Addr})
+		c.peerKeys[id], _ = hex.DecodeString(p.PublicKey) // validated above
+		if p.ID == c.ID {
+			addr = p.Addr
+		}
+	}
+	if len(peers) == 0 {
+		peers = []core.Peer{{ID: core.NodeID(c.ID), Addr: addr}}
+	}
+	c.raftify = election.DriverConfig(c.ID, cmp.Or(c.Listen, addr), peers)
+	c.raftify.ListedOnly = true
+	// The signer never calls [driver.Node.Suspect], so baton's short lease would not speed up a failover.
+	c.raftify.Timing.Lease = c.raftify.Timing.MinElection
+	return nil
 }
 
 // complete validates one chain's config, parses its addresses and loads its validator key.
@@ -179,9 +274,9 @@ func (c *config) files() []string {
 	return paths
 }
 
-// loadNodeKeys loads the keys with which the machines authenticate each other (R3). Its errors never contain private
-// key material.
-func (c *config) loadNodeKeys(dir string) error {
+// loadNodeKey loads the key with which this machine authenticates itself (R3). Its errors never contain private key
+// material.
+func (c *config) loadNodeKey(dir string) error {
 	if c.NodeKey == "" {
 		return errors.New("node_key is missing: use `baton-validator init` to generate keys and configs")
 	}
@@ -194,22 +289,12 @@ func (c *config) loadNodeKeys(dir string) error {
 		return fmt.Errorf("node_key: %s must contain 64 hex digits", c.NodeKey)
 	}
 	c.nodeKey = ed25519.NewKeyFromSeed(seed)
-	c.peerKeys = map[core.NodeID]ed25519.PublicKey{}
-	for id, text := range c.PeerKeys {
-		key, err := hex.DecodeString(text)
-		if err != nil || len(key) != ed25519.PublicKeySize {
-			return fmt.Errorf("peer_keys: the key for %q must be 64 hex digits", id)
-		}
-		c.peerKeys[core.NodeID(id)] = key
-	}
-	for _, p := range c.raftify.Peers {
-		if c.peerKey(p.ID) == nil {
-			return fmt.Errorf("peer_keys has no key for machine %q", p.ID)
-		}
-	}
-	if public := c.nodeKey.Public(); !c.peerKey(c.raftify.ID).Equal(public) {
-		return fmt.Errorf("node_key has the public key %x, which does not match the peer_keys entry for %q", public,
-			c.raftify.ID)
+	public := c.nodeKey.Public().(ed25519.PublicKey)
+	if len(c.Peers) == 0 {
+		c.peerKeys[c.raftify.ID] = public
+	} else if !c.peerKey(c.raftify.ID).Equal(public) {
+		return fmt.Errorf("node_key has the public key %x, which does not match the entry for %q in peers", public,
+			c.ID)
 	}
 	return nil
 }

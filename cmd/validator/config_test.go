@@ -15,6 +15,9 @@ import (
 	"github.com/cometbft/cometbft/crypto"
 	"github.com/cometbft/cometbft/crypto/ed25519"
 	cmtjson "github.com/cometbft/cometbft/libs/json"
+
+	"github.com/baton-ha/baton/config/settings"
+	"github.com/baton-ha/baton/raftify/driver"
 )
 
 //go:embed OPERATING.md
@@ -116,15 +119,62 @@ func TestInitWithSentries(t *testing.T) {
 	if err := errors.Join(errA, errB); err != nil {
 		t.Fatal(err)
 	}
-	if len(a.Chains[0].nodes) != 1 || len(b.Chains[0].nodes) != 2 || b.raftify.Performance != 8 ||
-		!b.Chains[0].key.Equals(key) {
+	if len(a.Chains[0].nodes) != 1 || len(b.Chains[0].nodes) != 2 ||
+		b.raftify.Timings() != driver.TimingOf(8) || !b.Chains[0].key.Equals(key) {
 		t.Errorf("%s\n%s", a.text, b.text)
+	}
+}
+
+// A machine that lists no other machine would always be the leader, so it must declare that it runs alone (R26.8).
+func TestRunningAloneIsExplicit(t *testing.T) {
+	must(t, initAsInGuide(t, ed25519.GenPrivKey()))
+	h := &host{t: t, dir: "machines/a"}
+	if c := h.load().raftify; c.MaxNodes != 5 || c.Expect != 3 || !c.ListedOnly {
+		t.Errorf("the defaults for three machines are %+v", c)
+	}
+	for _, peers := range []int{1, 0} {
+		h.edit(func(c *config) { c.Peers, c.Election.MaxVoters = c.Peers[:peers], 0 })
+		if _, err := loadConfig(h.config()); err == nil || !strings.Contains(err.Error(), "election.max_voters") {
+			t.Errorf("with %d peers: %v, want an error about election.max_voters", peers, err)
+		}
+		h.edit(func(c *config) { c.Election.MaxVoters = 1 })
+		must(t, h.load().raftify.Validate())
+	}
+}
+
+func TestNewMachineInheritsSettings(t *testing.T) {
+	must(t, initAsInGuide(t, ed25519.GenPrivKey(), "--round-trip=60ms"))
+	h, seed := &host{t: t, dir: "machines/a"}, randomKey()
+	m := newMember{peer: settings.Peer{ID: "d", Addr: "10.0.0.4:7100", PublicKey: publicKeyOf(seed)}}
+	for _, test := range []struct {
+		listen, wantListen       string
+		maxVoters, wantMaxVoters int
+	}{
+		{"", "", 7, 7},
+		{"192.168.0.1:7000", "", 3, 5},
+		{"0.0.0.0:7000", "0.0.0.0:7100", 0, 5},
+	} {
+		h.edit(func(c *config) {
+			c.Listen = test.listen
+			c.Election.MaxVoters = test.maxVoters
+			c.Election.Expect = 2
+			c.Election.DemoteAfter = 0
+		})
+		a := h.load()
+		files, err := m.generateFiles(a, seed, append(a.Peers, m.peer))
+		must(t, err)
+		d, err := writeMachine(t.TempDir(), files)
+		must(t, err)
+		if d.Listen != test.wantListen || d.raftify.MaxNodes != test.wantMaxVoters || d.raftify.Expect != 4 ||
+			d.raftify.DemoteAfter != 0 || d.Election.Timeout != a.Election.Timeout {
+			t.Errorf("%+v: the new config is %s", test, d.text)
+		}
 	}
 }
 
 func TestConfig(t *testing.T) {
 	key := ed25519.GenPrivKey()
-	if err := initAsInGuide(t, key); err != nil {
+	if err := initAsInGuide(t, key, "--round-trip=0"); err != nil { // so that there is no election section
 		t.Fatal(err)
 	}
 	const dir = "machines/a"
@@ -141,7 +191,13 @@ func TestConfig(t *testing.T) {
 	}
 	for _, test := range []struct{ old, new, want string }{
 		{`"metrics"`, `"metric"`, "unknown key"},
-		{`"expect": 3`, `"expect": 1`, "expect is 1"},
+		{`"metrics"`, `"election": {"expect": 1}, "metrics"`, "election.expect is 1"},
+		{`"metrics"`, `"election": {"max_voters": 2}, "metrics"`, "election.max_voters is 2"},
+		{`"metrics"`, `"election": {"heartbeat": "1s"}, "metrics"`, "election.heartbeat: unknown key"},
+		{`"metrics"`, `"listen": "7000", "metrics"`, `listen is "7000"`},
+		{`"metrics"`, `"raftify": {"performance": 2}, "metrics"`, "use election.timeout"},
+		{`"metrics"`, `"raftify": {"log_level": "INFO"}, "metrics"`, "delete it"},
+		{`"metrics"`, `"peer_keys": {}, "metrics"`, "public_key in peers"},
 		{`"data_dir": "/var/lib/baton-validator"`, `"data_dir": ""`, "data_dir is missing"},
 		{`tcp://127.0.0.1:26659`, `127.0.0.1:26659`, "priv_validator_laddr"},
 		{`tcp://127`, `tcp://` + nodeID + `@127`, "cannot be verified over tcp"},
@@ -151,9 +207,9 @@ func TestConfig(t *testing.T) {
 		{`"rpc"`, `"max_silence": "60", "rpc"`, "max_silence"},
 		{`"node.key"`, `""`, "node_key is missing"},
 		{`"node.key"`, `"empty.json"`, "64 hex digits"},
-		{`"node.key"`, `"../b/node.key"`, `does not match the peer_keys entry for "a"`},
-		{`"b": "`, `"x": "`, `no key for machine "b"`},
-		{`"b": "`, `"b": "00`, `the key for "b"`},
+		{`"node.key"`, `"../b/node.key"`, `does not match the entry for "a" in peers`},
+		{`"id": "a"`, `"id": "x"`, "one of the ids in peers"},
+		{`"public_key": "`, `"public_key": "00`, "peers[0].public_key"},
 		{`"cosmoshub-4"`, `""`, "chain_id"},
 		{`priv_validator_key.json`, `none.json`, "no such file"},
 		{`priv_validator_key.json`, `empty.json`, "empty.json is not a valid priv_validator_key.json"},

@@ -15,7 +15,7 @@ import (
 	cmted25519 "github.com/cometbft/cometbft/crypto/ed25519"
 	"github.com/spf13/cobra"
 
-	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/config/settings"
 )
 
 // Names of the files in a machine's config directory. baton-validator.service refers to the same names.
@@ -57,9 +57,9 @@ func initCommand() *cobra.Command {
 	f := cmd.Flags()
 	f.StringSliceVar(&s.hosts, "hosts", nil, "IP addresses of the three or five machines, which are named a, b, c "+
 		"and so on")
-	f.Uint16Var(&s.port, "port", 7000, "TCP and UDP port for traffic between the machines")
+	f.Uint16Var(&s.port, "port", 7000, "TCP port for traffic between the machines")
 	f.DurationVar(&s.roundTrip, "round-trip", 0, "longest ping time between any two machines, used to choose "+
-		"raftify.performance")
+		"election.timeout")
 	f.StringVar(&s.chainID, "chain-id", "", "ID of the chain to sign for")
 	f.StringArrayVar(&s.nodes, "node", nil, "privval address of a node as [MACHINE=]ADDRESS; applies to all machines "+
 		"if MACHINE is omitted; may be repeated (default "+defaultNode+")")
@@ -118,7 +118,7 @@ func writeMachine(dir string, files map[string][]byte) (*config, error) {
 // CometBFT nodes.
 func describeMachine(dir string, c *config) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "copy the files in %s to /etc/baton-validator on machine %s\n", dir, c.raftify.ID)
+	fmt.Fprintf(&b, "copy the files in %s to /etc/baton-validator on machine %s\n", dir, c.ID)
 	for _, chain := range c.Chains {
 		for _, n := range chain.nodes {
 			listen, _ := n.listenAddress(c.nodeKey) // loadConfig has already validated the key
@@ -139,19 +139,20 @@ func (o *initOptions) generateFiles() ([]map[string][]byte, error) {
 		return nil, fmt.Errorf("--key: %w", err)
 	}
 	c := config{
-		NodeKey: nodeKeyFile, PeerKeys: map[string]string{}, DataDir: "/var/lib/baton-validator",
+		NodeKey: nodeKeyFile, Election: defaultElection(), DataDir: "/var/lib/baton-validator",
 		Metrics: "127.0.0.1:9464",
 	}
-	var peers []core.Peer
+	c.Election.Timeout = settings.Duration(timeoutForRTT(o.roundTrip))
 	var machines []map[string][]byte
 	for i, host := range o.hosts {
 		ip, err := netip.ParseAddr(host)
 		if err != nil {
 			return nil, fmt.Errorf("--hosts: %q is not an IP address", host)
 		}
-		peers = append(peers, core.Peer{ID: core.NodeID(machineID(i)), Addr: netip.AddrPortFrom(ip, o.port).String()})
 		seed := randomKey()
-		c.PeerKeys[machineID(i)] = publicKeyOf(seed)
+		c.Peers = append(c.Peers, settings.Peer{
+			ID: machineID(i), Addr: netip.AddrPortFrom(ip, o.port).String(), PublicKey: publicKeyOf(seed),
+		})
 		machines = append(machines, map[string][]byte{nodeKeyFile: hexKeyLine(seed), validatorKeyFile: validatorKey})
 	}
 	nodes, err := o.nodesByMachine()
@@ -159,15 +160,11 @@ func (o *initOptions) generateFiles() ([]map[string][]byte, error) {
 		return nil, err
 	}
 	for i, files := range machines {
+		c.ID = machineID(i)
 		c.Chains = []chainConfig{
 			{ID: o.chainID, Node: nodes[i][0], Sentries: nodes[i][1:], RPC: o.rpc, Key: validatorKeyFile},
 		}
-		election := map[string]any{
-			"id": machineID(i), "bind_addr": o.hosts[i], "bind_port": o.port,
-			"performance": performanceForRTT(o.roundTrip),
-		}
-		setPeers(election, peers)
-		if files[configFile], err = encodeConfig(c, election); err != nil {
+		if files[configFile], err = c.encode(); err != nil {
 			return nil, err
 		}
 	}

@@ -3,11 +3,9 @@ package main
 import (
 	"crypto/ed25519"
 	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
-	"net/netip"
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -16,8 +14,8 @@ import (
 	"github.com/cometbft/cometbft/libs/tempfile"
 	"github.com/spf13/cobra"
 
+	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/config/shellquote"
-	"github.com/baton-ha/baton/raftify/core"
 )
 
 // minMachines is the smallest cluster that "member remove" may leave behind. With a single machine there would be only
@@ -40,34 +38,30 @@ func memberRemoveCommand() *cobra.Command {
 		Use: "remove ID", Short: "Remove a machine from the cluster (run on every other machine)",
 		Args: cobra.ExactArgs(1),
 		RunE: withConfig(func(cmd *cobra.Command, cfg *config) error {
-			name := cmd.Flags().Arg(0)
-			id := core.NodeID(name)
-			peers := slices.DeleteFunc(slices.Clone(cfg.raftify.Peers), func(p core.Peer) bool { return p.ID == id })
+			id := cmd.Flags().Arg(0)
+			peers := slices.DeleteFunc(slices.Clone(cfg.Peers), func(p settings.Peer) bool { return p.ID == id })
 			var s statusResponse
 			if err := callControl(cmd.Context(), cfg, "status", nil, &s); err != nil {
 				return err
 			}
-			member := slices.ContainsFunc(s.Machines, func(m machineStatus) bool { return m.ID == name })
+			member := slices.ContainsFunc(s.Machines, func(m machineStatus) bool { return m.ID == id })
 			switch {
-			case id == cfg.raftify.ID:
+			case id == cfg.ID:
 				return fmt.Errorf("machine %s cannot remove itself: run the command on the other machines", id)
-			case !member && len(peers) == len(cfg.raftify.Peers):
+			case !member && len(peers) == len(cfg.Peers):
 				return printLine(cmd, "nothing was changed: there is no machine %s", id)
 			case len(peers) < minMachines:
 				return fmt.Errorf("fewer than %d machines would remain: add a machine first", minMachines)
 			}
-			keys := maps.Clone(cfg.PeerKeys)
-			delete(keys, name)
-			return changeMembers(cmd, cfg, memberRequest{ID: name, Remove: true}, peers, keys)
+			return changeMembers(cmd, cfg, memberRequest{ID: id, Remove: true}, peers)
 		}),
 	}
 }
 
 // newMember holds the arguments of the "member add" command.
 type newMember struct {
-	peer      core.Peer
-	publicKey string
-	out       string
+	peer settings.Peer
+	out  string
 }
 
 func memberAddCommand() *cobra.Command {
@@ -79,7 +73,7 @@ func memberAddCommand() *cobra.Command {
 		RunE:  withConfig(m.add),
 	}
 	cmd.Flags().StringVar(&m.out, "out", "", "directory to create for the new machine's config and keys")
-	cmd.Flags().StringVar(&m.publicKey, "public-key", "", "public key of the new machine, as printed by --out")
+	cmd.Flags().StringVar(&m.peer.PublicKey, "public-key", "", "public key of the new machine, as printed by --out")
 	cmd.MarkFlagsOneRequired("out", "public-key")
 	cmd.MarkFlagsMutuallyExclusive("out", "public-key")
 	return cmd
@@ -90,28 +84,27 @@ func (m *newMember) add(cmd *cobra.Command, cfg *config) error {
 	if !ok {
 		return fmt.Errorf("%q must be ID@HOST:PORT, such as d@10.0.0.4:7000", cmd.Flags().Arg(0))
 	}
-	m.peer = core.Peer{ID: core.NodeID(id), Addr: addr}
-	if cfg.nodeKey == nil || len(cfg.raftify.Peers) < minMachines {
+	m.peer.ID, m.peer.Addr = id, addr
+	if cfg.nodeKey == nil || len(cfg.Peers) < minMachines {
 		return errors.New("cannot add a machine to a single-machine cluster: export its chains, and import them into " +
 			"a new cluster")
 	}
 	seed := randomKey()
 	if m.out != "" {
-		m.publicKey = publicKeyOf(seed)
+		m.peer.PublicKey = publicKeyOf(seed)
 	}
-	peers, keys := slices.Clone(cfg.raftify.Peers), maps.Clone(cfg.PeerKeys)
-	if !slices.Contains(peers, m.peer) || keys[id] != m.publicKey { // skip if an earlier run already added this machine
-		if _, taken := keys[id]; taken {
+	peers := slices.Clone(cfg.Peers)
+	if !slices.Contains(peers, m.peer) { // skip if an earlier run already added this machine
+		if slices.ContainsFunc(peers, func(p settings.Peer) bool { return p.ID == id }) {
 			return fmt.Errorf("machine %s already exists: run `baton-validator member remove` first", id)
 		}
 		peers = append(peers, m.peer)
-		keys[id] = m.publicKey
 	}
 	request := memberRequest{ID: id}
 	if m.out == "" {
-		return changeMembers(cmd, cfg, request, peers, keys)
+		return changeMembers(cmd, cfg, request, peers)
 	}
-	files, err := m.generateFiles(cfg, seed, peers, keys)
+	files, err := m.generateFiles(cfg, seed, peers)
 	if err != nil {
 		return err
 	}
@@ -120,33 +113,30 @@ func (m *newMember) add(cmd *cobra.Command, cfg *config) error {
 	}
 	written, err := writeMachine(m.out, files)
 	if err == nil {
-		err = changeMembers(cmd, cfg, request, peers, keys)
+		err = changeMembers(cmd, cfg, request, peers)
 	}
 	if err != nil {
 		return errors.Join(err, os.RemoveAll(m.out))
 	}
 	return printLine(cmd, "on the other machines run: baton-validator member add %s --public-key %s\n"+
 		"%sits node, sentries, rpc and metrics settings were copied from this machine: edit them if they should differ",
-		shellquote.Word(fmt.Sprintf("%s@%s", id, m.peer.Addr)), m.publicKey, describeMachine(m.out, written))
+		shellquote.Word(fmt.Sprintf("%s@%s", id, m.peer.Addr)), m.peer.PublicKey, describeMachine(m.out, written))
 }
 
 // generateFiles returns the config and key files for the new machine. Its config is derived from this machine's config.
-func (m *newMember) generateFiles(
-	cfg *config, seed []byte, peers []core.Peer, keys map[string]string,
-) (map[string][]byte, error) {
-	next, election, err := editConfig(cfg, peers, keys)
+func (m *newMember) generateFiles(cfg *config, seed []byte, peers []settings.Peer) (map[string][]byte, error) {
+	next, err := editConfig(cfg, peers)
 	if err != nil {
 		return nil, err
 	}
 	files := map[string][]byte{nodeKeyFile: hexKeyLine(seed)}
 	next.NodeKey = nodeKeyFile
-	election["id"] = m.peer.ID
-	_, bound := election["bind_addr"]
-	for _, own := range []string{"bind_addr", "bind_port", "advertise_addr"} {
-		delete(election, own)
-	}
-	if own, err := netip.ParseAddrPort(m.peer.Addr); err == nil && bound {
-		election["bind_addr"] = own.Addr()
+	next.ID = m.peer.ID
+	next.Listen = ""
+	// A wildcard, which machines behind NAT use, is the only listen address that also works on another machine.
+	if host, _, err := net.SplitHostPort(cfg.Listen); err == nil && (host == "" || net.ParseIP(host).IsUnspecified()) {
+		_, port, _ := net.SplitHostPort(m.peer.Addr) // [writeMachine] reports an invalid address
+		next.Listen = net.JoinHostPort(host, port)
 	}
 	for i, chain := range cfg.Chains {
 		data, err := encodeKey(chain.key)
@@ -160,18 +150,18 @@ func (m *newMember) generateFiles(
 		files[name] = data
 		next.Chains[i].Key = name
 	}
-	files[configFile], err = encodeConfig(next, election)
+	files[configFile], err = next.encode()
 	return files, err
 }
 
 // changeMembers applies a membership change to the cluster, if this machine is the leader, and then rewrites this
-// machine's config file with the new peers and keys.
-func changeMembers(cmd *cobra.Command, cfg *config, r memberRequest, peers []core.Peer, keys map[string]string) error {
-	next, election, err := editConfig(cfg, peers, keys)
+// machine's config file with the new peers.
+func changeMembers(cmd *cobra.Command, cfg *config, r memberRequest, peers []settings.Peer) error {
+	next, err := editConfig(cfg, peers)
 	if err != nil {
 		return err
 	}
-	text, err := encodeConfig(next, election)
+	text, err := next.encode()
 	if err != nil {
 		return err
 	}
@@ -193,38 +183,19 @@ func changeMembers(cmd *cobra.Command, cfg *config, r memberRequest, peers []cor
 		cfg.path, len(peers), pending)
 }
 
-// editConfig parses the original config file again and replaces its peers and peer keys. The raftify section is
-// returned separately as election, so that callers can modify it before they call encodeConfig.
-func editConfig(cfg *config, peers []core.Peer, keys map[string]string) (next config, election map[string]any,
-	err error,
-) {
-	if err := errors.Join(json.Unmarshal(cfg.text, &next), json.Unmarshal(cfg.Raftify, &election)); err != nil {
-		return next, nil, err
-	}
-	delete(election, "encrypt") // it is ignored, so do not copy a pasted key to other machines
-	next.PeerKeys = keys
-	setPeers(election, peers)
-	return next, election, nil
-}
-
-// setPeers stores the peer list in the raftify section of a config. It sets expect to the number of peers, so that a
-// new cluster forms only when all machines are present.
-func setPeers(election map[string]any, peers []core.Peer) {
-	var list []string
-	for _, p := range peers {
-		list = append(list, fmt.Sprintf("%s@%s", p.ID, p.Addr))
-	}
-	election["peer_list"] = list
-	election["max_nodes"] = len(peers)
-	election["expect"] = len(peers)
-}
-
-func encodeConfig(c config, election map[string]any) (text []byte, err error) {
-	if c.Raftify, err = json.Marshal(election); err != nil {
+// editConfig decodes the original config file again and replaces its peers. It resets election.expect, so that a new
+// cluster forms only when all machines are present, and resets election.max_voters if it has become too low.
+func editConfig(cfg *config, peers []settings.Peer) (*config, error) {
+	next, err := decodeConfig(cfg.text)
+	if err != nil {
 		return nil, err
 	}
-	text, err = json.MarshalIndent(c, "", "  ")
-	return append(text, '\n'), err
+	next.Peers = peers
+	next.Election.Expect = 0
+	if next.Election.MaxVoters < len(peers) {
+		next.Election.MaxVoters = 0
+	}
+	return next, nil
 }
 
 func publicKeyOf(seed []byte) string {

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"math"
 	"slices"
 	"sync"
 	"time"
@@ -16,8 +15,7 @@ import (
 
 const (
 	// timeoutRoundTrips is the minimum election timeout, expressed in network round trips. The target is ten, but nine
-	// leaves some tolerance, so that a 31 ms round trip does not require a higher performance level than a 30 ms round
-	// trip.
+	// leaves some tolerance, so that a 31 ms round trip does not require a longer timeout than a 30 ms round trip.
 	timeoutRoundTrips = 9
 	// measureInterval is the interval between round-trip measurements to each machine.
 	measureInterval = time.Minute
@@ -28,10 +26,16 @@ const (
 	maxRTTSamples = 5
 )
 
-// performanceForRTT returns the lowest raftify.performance level whose election timeout is long enough for the given
-// round-trip time between the machines.
-func performanceForRTT(roundTrip time.Duration) int {
-	return max(1, int(math.Ceil(timeoutRoundTrips*float64(roundTrip)/float64(driver.TimingOf(1).MinElection))))
+// timeoutForRTT returns the recommended election.timeout for the given round-trip time between the machines. It is a
+// multiple of the default, so that machines with slightly different measurements usually recommend the same value.
+func timeoutForRTT(roundTrip time.Duration) time.Duration {
+	step := defaultElection().Timeout.Std()
+	return step * max(1, (timeoutRoundTrips*roundTrip+step-1)/step)
+}
+
+// isTimeoutTooShort reports whether an election timeout is too short for the given round-trip time.
+func isTimeoutTooShort(timeout, roundTrip time.Duration) bool {
+	return timeout < timeoutRoundTrips*roundTrip
 }
 
 // peerRTTs stores recent round-trip times to the other machines. The minimum of the samples serves as the estimate,
@@ -64,9 +68,8 @@ func (d *peerRTTs) add(id core.NodeID, roundTrip time.Duration) bool {
 }
 
 // measure probes the other machines until ctx is canceled, and logs an error if a round trip is too long for the
-// configured performance level. It must work without a leader, because machines that are too far apart cannot elect
-// one.
-func (d *peerRTTs) measure(ctx context.Context, node *driver.Node, performance int, log zerolog.Logger) {
+// configured election timeout. It must work without a leader, because machines that are too far apart cannot elect one.
+func (d *peerRTTs) measure(ctx context.Context, node *driver.Node, timeout time.Duration, log zerolog.Logger) {
 	measured, logged := map[core.NodeID]time.Time{}, map[core.NodeID]bool{}
 	for ctx.Err() == nil {
 		for _, m := range node.Members() {
@@ -78,16 +81,18 @@ func (d *peerRTTs) measure(ctx context.Context, node *driver.Node, performance i
 				continue
 			}
 			sure := d.add(m.ID, p.RTT)
-			needed := performanceForRTT(d.get(m.ID))
-			if needed > performance && !sure {
+			roundTrip := d.get(m.ID)
+			tooShort := isTimeoutTooShort(timeout, roundTrip)
+			if tooShort && !sure {
 				continue
 			}
-			if needed > performance && !logged[m.ID] {
-				log.Error().Str("machine", string(m.ID)).Stringer("round_trip", d.get(m.ID)).Int("needed", needed).
-					Msg("raftify.performance is too low for the round-trip time to this machine; raise the setting " +
+			if tooShort && !logged[m.ID] {
+				log.Error().Str("machine", string(m.ID)).Stringer("round_trip", roundTrip).
+					Stringer("needed", timeoutForRTT(roundTrip)).
+					Msg("election.timeout is too short for the round-trip time to this machine; raise the setting " +
 						"on all machines")
 			}
-			logged[m.ID] = needed > performance
+			logged[m.ID] = tooShort
 			measured[m.ID] = time.Now()
 		}
 		wait.Sleep(ctx, measureRetryDelay)

@@ -86,7 +86,7 @@ func run(ctx context.Context, cfg *config, log zerolog.Logger, more ...prometheu
 		}
 	}
 	wg.Go(func() { c.watchNodes(serving, control.validators) })
-	wg.Go(func() { control.peerRTTs.measure(serving, c.node, cfg.raftify.Performance, log) })
+	wg.Go(func() { control.peerRTTs.measure(serving, c.node, cfg.Election.Timeout.Std(), log) })
 	wg.Go(func() { warnIfNoLeader(serving, c.node, log) })
 
 	select {
@@ -156,6 +156,6 @@ func noLeaderReason(node *driver.Node) string {
 		return responding + ", which is not a majority. " + guide
 	default:
 		return responding + ", but a machine that has lost its state cannot vote until there is a leader. If no " +
-			"state was lost, raftify.performance may be too low. " + guide
+			"state was lost, election.timeout may be too short. " + guide
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"encoding/base64"
-	"encoding/json"
 	"fmt"
 	"io"
 	"math"
@@ -103,7 +102,7 @@ func newHost(t *testing.T, key ed25519.PrivKey, chains ...chainConfig) *host {
 	t.Helper()
 	h := &host{t: t, dir: t.TempDir()}
 	write(t, filepath.Join(h.dir, "key.json"), keyJSON(t, key, key.PubKey()))
-	write(t, h.config(), `{"raftify": {"id": "a", "max_nodes": 1}}`)
+	write(t, h.config(), `{"id": "a", "election": {"max_voters": 1}}`)
 	h.edit(func(c *config) {
 		c.Metrics = freeAddress(t)
 		c.Chains = chains
@@ -117,13 +116,13 @@ func newHost(t *testing.T, key ed25519.PrivKey, chains ...chainConfig) *host {
 // edit applies change to the config file. It also points data_dir to a directory next to that file.
 func (h *host) edit(change func(*config)) {
 	h.t.Helper()
-	var c config
 	text, err := os.ReadFile(h.config())
 	must(h.t, err)
-	must(h.t, json.Unmarshal(text, &c))
+	c, err := decodeConfig(text)
+	must(h.t, err)
 	c.DataDir = "data"
-	change(&c)
-	text, err = json.Marshal(c)
+	change(c)
+	text, err = c.encode()
 	must(h.t, err)
 	write(h.t, h.config(), string(text))
 }

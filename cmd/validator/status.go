@@ -52,7 +52,7 @@ const (
 	reasonNoLeader    problemReason = "no_leader"
 	reasonNotImported problemReason = "not_imported"
 	reasonSilent      problemReason = "silent"
-	reasonPerformance problemReason = "performance"
+	reasonTimeout     problemReason = "election_timeout"
 	reasonMachineDown problemReason = "machine_down"
 	reasonMembers     problemReason = "members"
 	reasonKeyMismatch problemReason = "key_mismatch"
@@ -61,7 +61,7 @@ const (
 
 var verdicts = map[problemReason]verdict{
 	reasonUnreadable: verdictCritical, reasonNoLeader: verdictCritical, reasonNotImported: verdictCritical,
-	reasonSilent: verdictCritical, reasonPerformance: verdictWarning, reasonMachineDown: verdictWarning,
+	reasonSilent: verdictCritical, reasonTimeout: verdictWarning, reasonMachineDown: verdictWarning,
 	reasonMembers: verdictWarning, reasonKeyMismatch: verdictWarning, reasonNodeDown: verdictWarning,
 	reasonForeign: verdictCritical, reasonUnwatched: verdictWarning,
 }
@@ -175,9 +175,9 @@ func (c *controlServer) checkMachines(s *statusResponse, members core.Configurat
 				p.ID)
 		}
 	}
-	if needed, have := performanceForRTT(longest), c.cfg.raftify.Performance; needed > have {
-		s.addProblem(reasonPerformance, "the round-trip time between the machines is %v: set raftify.performance to "+
-			"%d on all machines (currently %d)", longest.Round(time.Millisecond), needed, have)
+	if timeout := c.cfg.Election.Timeout.Std(); isTimeoutTooShort(timeout, longest) {
+		s.addProblem(reasonTimeout, "the round-trip time between the machines is %v: set election.timeout to "+
+			"%v on all machines (currently %v)", longest.Round(time.Millisecond), timeoutForRTT(longest), timeout)
 	}
 }
 

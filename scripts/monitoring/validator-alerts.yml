@@ -40,7 +40,7 @@ groups:
           description: "Run `baton-validator status` on that machine for details."
           runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#validatorfault"
       - alert: ValidatorWarning
-        expr: baton_validator_problem{reason=~"performance|machine_down|members|key_mismatch|node_down|unwatched"} == 1
+        expr: baton_validator_problem{reason=~"election_timeout|machine_down|members|key_mismatch|node_down|unwatched"} == 1
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -63,7 +63,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Sign requests for {{ $labels.chain }} are timing out without a quorum"
-          description: "Check the network between the signers and the raftify.performance setting."
+          description: "Check the network between the signers and the election.timeout setting."
           runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#validatormissingvotes"
       - alert: ValidatorSlow
         expr: histogram_quantile(0.9, sum by (job, chain, le) (rate(baton_validator_decision_seconds_bucket[5m]))) > 0.5

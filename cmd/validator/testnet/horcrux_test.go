@@ -112,7 +112,7 @@ func TestHorcrux(t *testing.T) {
 	}
 
 	nodes = here.nodes(t)
-	m := here.startSigners(t, 1)[0]
+	m := here.startSigners(t, "300ms")[0]
 	until(t, "a leader is elected", func() bool { return m.status().Leader != "" })
 	t.Log(m.command(t, args...))
 	refuses(nodes, voteAt(cmtproto.PrecommitType, 7, 2), "different message was already signed")

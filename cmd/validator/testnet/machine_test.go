@@ -7,7 +7,6 @@ import (
 	"crypto/ed25519"
 	"encoding/json"
 	"fmt"
-	"maps"
 	"net"
 	"net/http"
 	"os"
@@ -30,26 +29,40 @@ func (m *machine) both(do func(*service)) {
 func (m *machine) config() string { return filepath.Join(m.dir, "config.json") }
 func (m *machine) data() string   { return filepath.Join(m.dir, "data") }
 
-// configure writes the signer's config and keys. election supplies the raftify settings for its own address and its
-// peers.
-func (m *machine) configure(t *testing.T, chain, node, keyFile string, election map[string]any) {
+func (m *machine) peerAddr() string { return fmt.Sprintf("%s:%d", m.ip, electionPort) }
+
+// listenBehindProxy moves the signer's listener away from [machine.peerAddr], and returns its new address.
+func (m *machine) listenBehindProxy(t *testing.T) string {
+	t.Helper()
+	addr := fmt.Sprintf("%s:%d", m.ip, signerPort)
+	m.edit(t, func(config, _ map[string]any) { config["listen"] = addr })
+	return addr
+}
+
+// setElection replaces the election section of the signer's config with a single key.
+func (m *machine) setElection(t *testing.T, key string, value any) {
+	t.Helper()
+	m.edit(t, func(config, _ map[string]any) { config["election"] = map[string]any{key: value} })
+}
+
+// configure writes the signer's config and keys, for a cluster that consists of the machines in all.
+func (m *machine) configure(t *testing.T, chain, node, keyFile string, all []*machine) {
 	t.Helper()
 	if err := os.MkdirAll(m.dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	maps.Copy(election, map[string]any{"id": m.id, "max_nodes": 3, "expect": 3})
 	seed := func(id string) []byte { return []byte(strings.Repeat(id, ed25519.SeedSize)) }
-	peerKeys := map[string]string{}
-	for _, id := range []string{"a", "b", "c"} {
-		peerKeys[id] = fmt.Sprintf("%x", ed25519.NewKeyFromSeed(seed(id)).Public())
+	var peers []map[string]string
+	for _, p := range all {
+		key := ed25519.NewKeyFromSeed(seed(p.id)).Public()
+		peers = append(peers, map[string]string{"id": p.id, "addr": p.peerAddr(), "public_key": fmt.Sprintf("%x", key)})
 	}
 	if err := os.WriteFile(filepath.Join(m.dir, "node.key"), fmt.Appendf(nil, "%x", seed(m.id)), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	copyFile(t, keyFile, filepath.Join(m.dir, validatorKey))
 	writeJSON(t, m.config(), map[string]any{
-		"node_key": "node.key", "peer_keys": peerKeys,
-		"raftify": election, "data_dir": "data", "metrics": m.ip + ":9464",
+		"id": m.id, "peers": peers, "node_key": "node.key", "data_dir": "data", "metrics": m.ip + ":9464",
 		"chains": []any{map[string]any{
 			"chain_id": chain, "node": node, "key": validatorKey, "rpc": []string{"http://" + m.ip + ":26657"},
 		}},

@@ -4,10 +4,12 @@ package testnet
 
 import (
 	"context"
+	"encoding/binary"
 	"fmt"
 	"io"
 	"net"
-	"net/netip"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -28,7 +30,7 @@ const (
 // partition a machine: no data gets through, but connections stay open, as if the cable had been pulled.
 type network struct {
 	delay      time.Duration // one-way latency
-	extraDelay atomic.Int64  // additional latency for TCP streams, in nanoseconds
+	extraDelay atomic.Int64  // additional latency, in nanoseconds
 
 	mu  sync.Mutex
 	cut map[string]chan struct{} // partitioned machines by IP; the channel is closed on reconnect
@@ -119,57 +121,77 @@ func (w *network) copy(to io.Writer, from io.ReadCloser) {
 // machines in ends is cut off.
 func (w *network) forward(t *testing.T, from, to string, ends ...string) {
 	t.Helper()
-	serve(t, from, func(ctx context.Context, in net.Conn) {
-		wait := func() error { return w.wait(ctx, ends...) }
-		if wait() != nil {
-			return
+	serve(t, from, func(ctx context.Context, in net.Conn) { w.relay(ctx, in, to, ends...) })
+}
+
+// relay proxies a single connection for [network.forward].
+func (w *network) relay(ctx context.Context, in net.Conn, to string, ends ...string) {
+	wait := func() error { return w.wait(ctx, ends...) }
+	if wait() != nil {
+		return
+	}
+	out, err := (&net.Dialer{}).DialContext(ctx, "tcp", to)
+	if err != nil {
+		return
+	}
+	defer context.AfterFunc(ctx, func() { _ = out.Close() })()
+	responded := make(chan struct{})
+	go func() {
+		defer close(responded)
+		w.copy(gate{in, wait}, out)
+		_ = in.Close()
+	}()
+	w.copy(gate{out, wait}, in)
+	_ = out.Close()
+	<-responded
+}
+
+// forwardElection proxies the other signers' connections to the signer of machine to. A connection is held back only
+// while one of its own two ends is cut off.
+//
+// All loopback connections come from 127.0.0.1, and TLS hides the client's certificate, so we identify the sender by
+// the process that owns its socket. If the sender has already closed the socket, the connection is dropped.
+func (w *network) forwardElection(t *testing.T, to *machine, all []*machine) {
+	t.Helper()
+	listen := to.listenBehindProxy(t)
+	serve(t, to.peerAddr(), func(ctx context.Context, in net.Conn) {
+		inode := clientSocketInode(in)
+		if i := slices.IndexFunc(all, func(m *machine) bool { return m.signer.ownsSocket(inode) }); i >= 0 {
+			w.relay(ctx, in, listen, all[i].ip, to.ip)
 		}
-		out, err := (&net.Dialer{}).DialContext(ctx, "tcp", to)
-		if err != nil {
-			return
-		}
-		defer context.AfterFunc(ctx, func() { _ = out.Close() })()
-		responded := make(chan struct{})
-		go func() {
-			defer close(responded)
-			w.copy(gate{in, wait}, out)
-			_ = in.Close()
-		}()
-		w.copy(gate{out, wait}, in)
-		_ = out.Close()
-		<-responded
 	})
 }
 
-// forwardElection proxies raftify traffic to a machine's signer. UDP datagrams are filtered by their source address.
-// The source of a TCP stream cannot be identified, but streams carry only liveness gossip, so all of them are blocked
-// while any machine is cut off.
-func (w *network) forwardElection(t *testing.T, ip string, machines []string) {
-	t.Helper()
-	public, signer := fmt.Sprintf("%s:%d", ip, electionPort), fmt.Sprintf("%s:%d", ip, signerPort)
-	w.forward(t, public, signer, machines...)
-	socket, err := (&net.ListenConfig{}).ListenPacket(t.Context(), "udp", public)
-	if err != nil {
-		t.Fatal(err)
+// clientSocketInode returns the inode of the socket at the other end of a local IPv4 connection, or "" if it is gone.
+func clientSocketInode(c net.Conn) string {
+	const localColumn, remoteColumn, inodeColumn = 1, 2, 9 // see proc_net(5)
+	format := func(addr net.Addr) string {
+		tcp := addr.(*net.TCPAddr)
+		return fmt.Sprintf("%08X:%04X", binary.NativeEndian.Uint32(tcp.IP.To4()), tcp.Port)
 	}
-	context.AfterFunc(t.Context(), func() { _ = socket.Close() })
-	udp, to := socket.(*net.UDPConn), netip.MustParseAddrPort(signer)
-	go func() {
-		b := make([]byte, 64<<10)
-		for {
-			n, from, err := udp.ReadFromUDPAddrPort(b)
-			if err != nil {
-				return
-			}
-			switch packet := slices.Clone(b[:n]); {
-			case from == to || w.partitioned(from.Addr().String(), ip) != nil:
-			case w.delay > 0:
-				time.AfterFunc(w.delay, func() { _, _ = udp.WriteToUDPAddrPort(packet, to) })
-			default:
-				_, _ = udp.WriteToUDPAddrPort(packet, to)
-			}
+	client, server := format(c.RemoteAddr()), format(c.LocalAddr())
+	table, _ := os.ReadFile("/proc/net/tcp")
+	for line := range strings.Lines(string(table)) {
+		if row := strings.Fields(line); row[localColumn] == client && row[remoteColumn] == server {
+			return row[inodeColumn]
 		}
-	}()
+	}
+	return ""
+}
+
+// ownsSocket reports whether the service's current process has a descriptor for the socket with the given inode.
+func (s *service) ownsSocket(inode string) bool {
+	s.mu.Lock()
+	cmd := s.cmd
+	s.mu.Unlock()
+	if cmd == nil || cmd.Process == nil {
+		return false
+	}
+	descriptors, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", cmd.Process.Pid))
+	return slices.ContainsFunc(descriptors, func(path string) bool {
+		target, _ := os.Readlink(path)
+		return target == "socket:["+inode+"]"
+	})
 }
 
 // connect sets up a proxy from the node at ip to each of the other nodes, and returns the persistent_peers value that

@@ -26,10 +26,9 @@ func newSoloChain(t *testing.T, dir string) soloChain {
 	l := soloChain{&machine{id: "a", ip: newPrefix() + ".1", dir: filepath.Join(dir, "a")}, filepath.Join(dir, "node")}
 	command(t, dir, build(t, cometbft), "init", "--home", l.home)
 	_, genesis := readGenesis(t, l.home)
-	l.configure(t, genesis["chain_id"].(string), "", filepath.Join(l.home, "config", validatorKey), map[string]any{})
-	l.edit(t, func(config, _ map[string]any) {
-		config["raftify"] = map[string]any{"id": "a", "max_nodes": 1, "bind_addr": l.ip}
-	})
+	keyFile := filepath.Join(l.home, "config", validatorKey)
+	l.configure(t, genesis["chain_id"].(string), "", keyFile, []*machine{l.machine})
+	l.setElection(t, "max_voters", 1)
 	l.signer = &service{args: []string{build(t, signer), "run", "--config", l.config()}, log: l.dir + ".log"}
 	l.node = &service{log: l.home + ".log", env: []string{"CMT_CONSENSUS_TIMEOUT_COMMIT=300ms"}}
 	t.Cleanup(func() {

@@ -7,7 +7,6 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"strconv"
 	"syscall"
 	"testing"
 	"time"
@@ -84,22 +83,18 @@ func (s *signerGroup) nodes(t *testing.T) *fakeNodes {
 }
 
 // startSigners starts baton-validator on each of the three machines.
-func (s *signerGroup) startSigners(t *testing.T, performance int, rpc ...string) (machines []*machine) {
+func (s *signerGroup) startSigners(t *testing.T, electionTimeout string, rpc ...string) (machines []*machine) {
 	t.Helper()
-	var peers []string
 	for i, ip := range s.ips {
 		id := string(rune('a' + i))
 		machines = append(machines, &machine{id: id, ip: ip, dir: filepath.Join(s.dir, id)})
-		peers = append(peers, fmt.Sprintf("%s@%s:%d", id, ip, electionPort))
 	}
 	for _, m := range machines {
-		election := map[string]any{"bind_addr": m.ip, "peer_list": peers, "performance": performance}
+		m.configure(t, speedChain, "tcp://"+m.ip+":26659", s.keyFile(), machines)
+		m.setElection(t, "timeout", electionTimeout)
 		if s.network.delay > 0 {
-			election["bind_port"] = signerPort
-			election["advertise_addr"] = fmt.Sprintf("%s:%d", m.ip, electionPort)
-			s.network.forwardElection(t, m.ip, s.ips)
+			s.network.forward(t, m.peerAddr(), m.listenBehindProxy(t))
 		}
-		m.configure(t, speedChain, "tcp://"+m.ip+":26659", s.keyFile(), election)
 		m.edit(t, func(_, chain map[string]any) { chain["rpc"] = append([]string{}, rpc...) })
 		m.signer = s.start(t, m.id, build(t, signer), "run", "--config", m.config())
 	}
@@ -115,22 +110,22 @@ func (m *machine) importGenesis(t *testing.T) {
 	m.command(t, "import", "--force", "--genesis", file)
 }
 
-// TestDistance checks that machines with a round-trip time of 250 ms report the raftify.performance level that they
-// need, and can sign once it is configured.
+// TestDistance checks that machines with a round-trip time of 250 ms report the election.timeout that they need,
+// and can sign once it is configured.
 func TestDistance(t *testing.T) {
 	t.Parallel()
 	s := newSignerGroup(t, t.TempDir(), 250*time.Millisecond)
-	nodes, machines := s.nodes(t), s.startSigners(t, 1)
-	advice := machines[0].reports(t, "performance", "(currently 1)")
+	nodes, machines := s.nodes(t), s.startSigners(t, "300ms")
+	advice := machines[0].reports(t, "election_timeout", "(currently 300ms)")
 	t.Log(advice)
-	machines[0].refuses(t, "set raftify.performance to", "status")
-	needed, err := strconv.Atoi(regexp.MustCompile(`performance to (\d+)`).FindStringSubmatch(advice)[1])
-	if err != nil || needed < 8 {
+	machines[0].refuses(t, "set election.timeout to", "status")
+	needed, err := time.ParseDuration(regexp.MustCompile(`timeout to (\S+)`).FindStringSubmatch(advice)[1])
+	if err != nil || needed < 2400*time.Millisecond {
 		t.Fatal(needed, err)
 	}
 	s.stop()
 	for _, m := range machines {
-		m.edit(t, func(config, _ map[string]any) { config["raftify"].(map[string]any)["performance"] = needed })
+		m.setElection(t, "timeout", needed.String())
 		m.signer.start(t)
 	}
 	machines[0].importGenesis(t)

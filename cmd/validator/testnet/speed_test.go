@@ -146,7 +146,7 @@ func (s *signerGroup) startOwn(t *testing.T, watch bool) signVote {
 	if watch {
 		rpc = append(rpc, nodes.rpc(t, s.key))
 	}
-	m := s.startSigners(t, 2, rpc...)[0]
+	m := s.startSigners(t, "600ms", rpc...)[0]
 	m.importGenesis(t)
 	t.Cleanup(func() {
 		if height := m.status().Chains[0].Watched; (height > 0) != watch {

@@ -194,17 +194,9 @@ func writeJSON(t *testing.T, path string, v any) {
 // through the witness, which records all signatures.
 func (n *testnet) join(t *testing.T, keyFile string) {
 	t.Helper()
-	var peers, ips []string
 	for _, m := range n.machines {
-		peers = append(peers, fmt.Sprintf("%s@%s:%d", m.id, m.ip, electionPort))
-		ips = append(ips, m.ip)
-	}
-	for _, m := range n.machines {
-		m.configure(t, n.witness.chain, "tcp://"+m.ip+":26658", keyFile, map[string]any{
-			"peer_list": peers, "bind_addr": m.ip, "bind_port": signerPort,
-			"advertise_addr": fmt.Sprintf("%s:%d", m.ip, electionPort),
-		})
-		n.network.forwardElection(t, m.ip, ips)
+		m.configure(t, n.witness.chain, "tcp://"+m.ip+":26658", keyFile, n.machines)
+		n.network.forwardElection(t, m, n.machines)
 		serve(t, m.ip+":26658", func(ctx context.Context, signer net.Conn) {
 			_ = n.witness.forward(ctx, m.id, signer, m.ip+":26659")
 		})

@@ -44,15 +44,15 @@ tests:
               runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#validatorfault"
   - interval: 1m
     input_series:
-      - {series: 'baton_validator_problem{job="validator", instance="a", reason="performance"}', values: '0x9 1x30'}
+      - {series: 'baton_validator_problem{job="validator", instance="a", reason="election_timeout"}', values: '0x9 1x30'}
     alert_rule_test:
       - {alertname: ValidatorWarning, eval_time: 8m}
       - alertname: ValidatorWarning
         eval_time: 30m
         exp_alerts:
-          - exp_labels: {job: validator, instance: a, reason: performance, severity: warning}
+          - exp_labels: {job: validator, instance: a, reason: election_timeout, severity: warning}
             exp_annotations:
-              summary: "a reports a problem: performance"
+              summary: "a reports a problem: election_timeout"
               description: "Run `baton-validator status` on that machine for details."
               runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#validatorwarning"
   - interval: 1m
@@ -79,7 +79,7 @@ tests:
           - exp_labels: {job: validator, chain: hub, severity: warning}
             exp_annotations:
               summary: "Sign requests for hub are timing out without a quorum"
-              description: "Check the network between the signers and the raftify.performance setting."
+              description: "Check the network between the signers and the election.timeout setting."
               runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#validatormissingvotes"
   - interval: 1m
     input_series:
