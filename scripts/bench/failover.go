@@ -14,6 +14,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/bench/internal/baseline"
 	"github.com/baton-ha/baton/node/internal/launch"
 )
@@ -55,7 +56,7 @@ func runFailover(ctx context.Context, bed *testbed, args []string) error {
 	how := fs.String("how", strings.Join(allFaults, ","), "comma-separated kinds of faults")
 	sizes := fs.String("nodes", "3,5", "comma-separated cluster sizes")
 	count := fs.Int("faults", 7, "number of faults of each kind in each cluster")
-	fs.Var(&bed.timing, "timing", "heartbeat and election timeout of both systems, such as 10ms/100ms")
+	fs.DurationVar(&bed.electionTimeout, "election-timeout", 0, "election timeout of both systems (default: baton's)")
 	deadlines := durations{25 * time.Millisecond, 50 * time.Millisecond, 100 * time.Millisecond, 300 * time.Millisecond}
 	fs.Var(&deadlines, "etcd-deadlines", "comma-separated deadlines after which etcd's clients repeat a write")
 	if err := fs.Parse(args); err != nil {
@@ -79,11 +80,13 @@ func runFailover(ctx context.Context, bed *testbed, args []string) error {
 	if err := bed.open(fs, args); err != nil {
 		return err
 	}
-	bed.etcdTiming = bed.timing
-	if bed.timing == (baseline.Timing{}) { // baton's defaults
-		bed.etcdTiming = baseline.Timing{Heartbeat: 50 * time.Millisecond, Election: 300 * time.Millisecond}
+	election := settings.DefaultElection()
+	if bed.electionTimeout > 0 {
+		election.Timeout = settings.Duration(bed.electionTimeout)
 	}
-	fmt.Printf("heartbeat/election timeout: %v\n", &bed.etcdTiming)
+	timing := election.Timing()
+	bed.etcdTiming = baseline.Timing{Heartbeat: timing.Heartbeat, Election: timing.MinElection}
+	fmt.Printf("heartbeat/election timeout: %v/%v\n", timing.Heartbeat, timing.MinElection)
 	for size := range strings.SplitSeq(*sizes, ",") {
 		if size != "3" && size != "5" {
 			return fmt.Errorf("--nodes contains %q; want 3 or 5", size)

@@ -35,9 +35,10 @@ type testbed struct {
 	basePort           int
 	size               int // the number of nodes in a cluster; 0 means three
 	countFsyncs        bool
-	env                []string        // extra environment for baton's nodes
-	slowFsync          time.Duration   // delay added to every fsync, in all systems
-	timing, etcdTiming baseline.Timing // the zero value selects baton's defaults
+	env                []string      // extra environment for baton's nodes
+	slowFsync          time.Duration // delay added to every fsync, in all systems
+	electionTimeout    time.Duration // 0 selects baton's default
+	etcdTiming         baseline.Timing
 
 	launcher  *launch.Launcher
 	network   *network // nil if the nodes use loopback
@@ -162,12 +163,9 @@ func (t *testbed) startBaton(ctx context.Context, name, binary string) error {
 	for _, n := range s.Nodes {
 		n.Env = t.env
 	}
-	if t.timing != (baseline.Timing{}) {
-		timing := map[string]string{
-			"heartbeat": t.timing.Heartbeat.String(), "election_timeout": t.timing.Election.String(),
-		}
+	if t.electionTimeout > 0 {
 		for _, n := range s.Nodes {
-			if err := n.Configure("", "timing", timing); err != nil {
+			if err := n.Configure("election", "timeout", t.electionTimeout.String()); err != nil {
 				return err
 			}
 		}

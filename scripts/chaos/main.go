@@ -36,27 +36,27 @@ const exitUnavailable = 77
 
 // settings holds the command-line flags.
 type settings struct {
-	binary      string
-	nodes       []int
-	duration    time.Duration
-	seed        uint64
-	rate        float64
-	short       bool
-	soak        bool
-	accounts    int
-	age         int
-	only        []string
-	out         string
-	summary     string
-	keep        bool
-	hold        time.Duration
-	overlap     float64
-	injected    bool
-	rule        string // protocol rule to disable in the binary under test
-	mutants     bool
-	rtt         time.Duration
-	performance int
-	command     string // command line that repeats the run
+	binary   string
+	nodes    []int
+	duration time.Duration
+	seed     uint64
+	rate     float64
+	short    bool
+	soak     bool
+	accounts int
+	age      int
+	only     []string
+	out      string
+	summary  string
+	keep     bool
+	hold     time.Duration
+	overlap  float64
+	injected bool
+	rule     string // protocol rule to disable in the binary under test
+	mutants  bool
+	rtt      time.Duration
+	election time.Duration
+	command  string // command line that repeats the run
 }
 
 func start(ctx context.Context) (int, error) {
@@ -131,7 +131,7 @@ func parse(args []string) (*settings, bool, error) {
 		"disable protocol rules one at a time and check that each run fails; requires a binary built with the "+
 			"faults tag")
 	f.DurationVar(&s.rtt, "rtt", 0, "round-trip time between any two nodes")
-	f.IntVar(&s.performance, "level", 0, "raftify.performance of all nodes (default: the value that baton init writes)")
+	f.DurationVar(&s.election, "election-timeout", 0, "election.timeout of all nodes (default: baton's default)")
 	list := f.Bool("list", false, "list the kinds of faults and exit")
 	f.Usage = func() {
 		fmt.Fprintln(f.Output(),
@@ -176,8 +176,8 @@ func parse(args []string) (*settings, bool, error) {
 	if s.age > 0 && s.soak {
 		return nil, false, errors.New("--age cannot be combined with --soak, which prunes old blocks")
 	}
-	if s.rtt < 0 || s.rtt > time.Second || s.performance < 0 {
-		return nil, false, errors.New("--rtt must be between 0 and 1s, and --level must not be negative")
+	if s.rtt < 0 || s.rtt > time.Second || s.election < 0 {
+		return nil, false, errors.New("--rtt must be between 0 and 1s, and --election-timeout must not be negative")
 	}
 	if s.duration <= 0 || s.rate <= 0 || s.hold < time.Second || s.overlap < 0 || s.overlap > 1 {
 		return nil, false,

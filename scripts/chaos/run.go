@@ -212,7 +212,7 @@ func (t *testbed) setUp(ctx context.Context, seed uint64, nodes, i int) error {
 	}
 	if t.cl, err = cluster.New(ctx, cluster.Options{
 		Binary: t.s.binary, Dir: t.dir, Hosts: t.hosts[:nodes], Fund: t.fund, DiskBytes: diskBytes,
-		Level: t.s.performance, Env: env,
+		ElectionTimeout: t.s.election, Env: env,
 		Versions: versions(), ReplicaHost: replicaHost,
 	}); err != nil {
 		return err

@@ -35,7 +35,7 @@ const isFree = (port) => new Promise((resolve) => {
 export async function findBasePort(nodes) {
   for (let i = 0; i < 200; i++) {
     const base = 12_000 + 100 * Math.floor(Math.random() * 190);
-    const ports = Array.from({ length: nodes }, (_, n) => [0, 1, 2, 3].map((p) => base + 10 * n + p)).flat();
+    const ports = Array.from({ length: nodes }, (_, n) => [0, 2, 3].map((p) => base + 10 * n + p)).flat();
     if ((await Promise.all(ports.map(isFree))).every(Boolean)) return base;
   }
   throw new Error('no free ports');

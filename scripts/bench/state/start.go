@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"path/filepath"
 	"time"
@@ -15,8 +14,6 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/internal/transport/peer"
-	"github.com/baton-ha/baton/raftify/core"
 )
 
 // start times node.New with a store that contains many blocks.
@@ -119,33 +116,9 @@ func (t *testChain) nodeConfig() node.Config {
 	cfg.ProcessorKey = t.proc
 	cfg.Sections = t.sections
 	cfg.Logger = zerolog.Nop()
-	key := seeded(3, 0)
-	gossip := freePort()
-	cfg.Peer.ID = "node1"
-	cfg.Peer.Listen = "127.0.0.1:0"
-	cfg.Peer.Key = key
-	pub := public(key)
-	cfg.Peer.Peers = []peer.Peer{{ID: "node1", Addr: "127.0.0.1:1", PublicKey: pub[:]}}
-	cfg.Raftify.ID = "node1"
-	cfg.Raftify.BindAddr = "127.0.0.1"
-	cfg.Raftify.BindPort = gossip
-	addr := fmt.Sprintf("127.0.0.1:%d", gossip)
-	cfg.Raftify.Peers = []core.Peer{{ID: "node1", Addr: addr}}
-	cfg.Raftify.MaxNodes = 1
-	cfg.Raftify.Expect = 1
+	cfg.NodeKey = seeded(3, 0)
+	cfg.Listen = "127.0.0.1:0"
+	cfg.Election.MaxVoters = 1
 	cfg.API.Listen = "127.0.0.1:0"
 	return cfg
-}
-
-// freePort returns a port that is currently free.
-func freePort() int {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		return 0
-	}
-	defer func() { _ = l.Close() }()
-	if a, ok := l.Addr().(*net.TCPAddr); ok {
-		return a.Port
-	}
-	return 0
 }

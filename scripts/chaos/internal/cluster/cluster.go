@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/chaos/internal/sandbox"
@@ -40,8 +41,8 @@ type Options struct {
 	Fund map[string]uint64
 	// DiskBytes is the size of each node's disk.
 	DiskBytes int64
-	// Level is raftify.performance of all nodes. 0 keeps the value that `baton init` writes.
-	Level int
+	// ElectionTimeout is election.timeout of all nodes. 0 keeps the default.
+	ElectionTimeout time.Duration
 	// Env is added to the environment of each node.
 	Env []string
 	// Versions lists the application version names that the nodes support, latest first. The genesis file uses the last
@@ -128,8 +129,8 @@ func (c *Cluster) addProcessors() error {
 		if err := n.mount(o.DiskBytes); err != nil {
 			return err
 		}
-		if o.Level > 0 {
-			if err := n.Configure("raftify", "performance", o.Level); err != nil {
+		if o.ElectionTimeout > 0 {
+			if err := n.Configure("election", "timeout", o.ElectionTimeout.String()); err != nil {
 				return err
 			}
 		}

@@ -168,8 +168,7 @@ func remove(ctx context.Context, w *World, rng *rand.Rand) (*Active, error) {
 			if rejected != nil && leader == i { // the removal had no effect, and a leader refuses to add itself
 				return nil
 			}
-			return w.admin(ctx, leader, "member", "add", "--id", n.ID, "--key", self.PublicKey,
-				"--addr", files.Raftify.GossipAddr())
+			return w.admin(ctx, leader, "member", "add", "--id", n.ID, "--key", self.PublicKey, "--addr", self.Addr)
 		}
 		if err := w.retry(ctx, add); err != nil {
 			w.reportViolation("I14: %s cannot be added again: %v", n.ID, err)
