@@ -11,14 +11,12 @@ import json
 import tempfile
 
 from ansible.module_utils.basic import AnsibleModule
-from ansible.module_utils.baton import CONFIG_DIR, read_config, run, write_files
+from ansible.module_utils.baton import CONFIG_DIR, is_replica, own_address, read_config, run, write_files
 
 RECORD = CONFIG_DIR / "ansible-originals.json"
-LISTENERS = ("api.listen", "sync.listen", "peer.listen")
+LISTENERS = ("api.listen", "sync.listen")
 # `baton member add` copies all other settings from an existing member.
-NOT_INHERITED = ("lead", "roles", "keys.listener", "keys.approver", "keys.submitter", "peer.listen", "peer.advertise",
-                 "raftify.id", "raftify.bind_addr", "raftify.bind_port", "raftify.advertise_addr", "raftify.expect",
-                 "raftify.max_nodes")
+NOT_INHERITED = ("lead", "roles", "keys.listener", "keys.approver", "keys.submitter", "listen", "election.expect")
 
 
 def flatten(section, prefix=""):
@@ -39,7 +37,7 @@ def read_defaults(module):
         json.dump({"id": "defaults", "roles": ["api"], "upstream": urls, "sync": {"sources": urls}}, file)
         file.flush()
         values = flatten(json.loads(run(module, "env", "-i", "baton", "config", "get", "--config", file.name)))
-    values.update({"roles": ["processor"], "upstream": [], "sync.sources": [], "raftify.id": "", "app": {}})
+    values.update({"roles": ["processor"], "upstream": [], "sync.sources": [], "app": {}})
     return {key: [] if value is None else value for key, value in values.items()}
 
 
@@ -49,8 +47,8 @@ def read_record(config):
     originals = record["originals"]
     if record["id"] != config["id"]:
         originals = {key: value for key, value in originals.items() if key not in NOT_INHERITED}
-    host = originals.get("raftify.bind_addr") or config.get("raftify.bind_addr", "")
-    host = f"[{host}]" if ":" in host else host
+    listen = "" if is_replica(config) else originals.get("listen", config.get("listen")) or own_address(config)
+    host = listen.rpartition(":")[0]
     for key in LISTENERS:
         old_host, _, port = (originals.get(key) or "").rpartition(":")
         if old_host and old_host == record["host"]:

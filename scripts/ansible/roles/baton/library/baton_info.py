@@ -7,7 +7,8 @@ import socket
 import ssl
 
 from ansible.module_utils.basic import AnsibleModule
-from ansible.module_utils.baton import CONFIG_DIR, UNVERIFIED, is_active, is_replica, read_config, read_status
+from ansible.module_utils.baton import (CONFIG_DIR, UNVERIFIED, is_active, is_replica, own_address, read_config,
+                                        read_status)
 
 
 def read(directory, name):
@@ -18,11 +19,11 @@ def read(directory, name):
 def identity(directory):
     """Returns the node's id and address, and the first processor's public key, which identifies the chain."""
     config = read_config()
-    genesis = json.loads(read(directory, config["genesis_file"]))
+    genesis = json.loads(read(directory, config.get("genesis_file", "genesis.json")))
     if is_replica(config):
         addr = config.get("api", {}).get("listen", "")
     else:
-        addr = next(peer["addr"] for peer in config["peer"]["peers"] if peer["id"] == config["id"])
+        addr = own_address(config)
     return {"id": config["id"], "address": addr.rpartition(":")[0].strip("[]"), "replica": is_replica(config),
             "chain": genesis["processor"]["public_key"]}
 

@@ -30,6 +30,11 @@ def is_replica(config):
     return "processor" not in config.get("roles", ["processor"])
 
 
+def own_address(config):
+    """Returns the host:port at which the other members reach this processor."""
+    return next(peer["addr"] for peer in config["peers"] if peer["id"] == config["id"])
+
+
 def is_active(module, unit="baton.service"):
     return module.run_command(["systemctl", "is-active", unit])[0] == 0
 

@@ -44,16 +44,15 @@
     quiet: true
   run_once: true
 
-- name: Check that nftables is installed and the node is healthy, and read its ports
+- name: Check that nftables is installed and the node is healthy, and read its peer port
   ansible.builtin.shell:
     cmd: |
       set -e
       nft --version >&2
       baton check --voter {{ baton_node.id }} --wait {{ baton_wait }} >&2
-      baton config get raftify.bind_port
-      peer=$(baton config get peer.listen)
-      echo "${peer##*:}"
-  register: baton_chaos_ports
+      addr=$(baton config get listen)
+      echo "${addr##*:}"
+  register: baton_chaos_port
   changed_when: false
   check_mode: false
 

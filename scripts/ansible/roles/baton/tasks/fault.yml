@@ -34,14 +34,14 @@
   changed_when: true
   when: inventory_hostname in baton_victims and baton_fault.cut | int == 0
 
-# The rules are in their own table, and match only the members' gossip and peer ports, so SSH, the API and the
-# operator's rules are unaffected. The table exists only while a transient unit runs, and systemd stops that unit after
-# the timeout, whatever happens to Ansible.
+# The rules are in their own table, and match only the members' peer ports, so SSH, the API and the operator's rules are
+# unaffected. The table exists only while a transient unit runs, and systemd stops that unit after the timeout, whatever
+# happens to Ansible.
 - name: Cut the machine off from the majority
   ansible.builtin.shell:
     cmd: |
       set -eo pipefail
-      ports='{{ baton_members | map('extract', hostvars, ['baton_chaos_ports', 'stdout_lines']) | flatten | unique | join(', ') }}'
+      ports='{{ baton_members | map('extract', hostvars, ['baton_chaos_port', 'stdout']) | unique | join(', ') }}'
       addresses=$(getent ahosts {{ baton_members | reject('in', baton_victims) | map('extract', baton_machines, 'address')
                                    | map('quote') | join(' ') }} | cut -d ' ' -f 1 | sort -u)
       chain() {
@@ -49,7 +49,7 @@
         for address in $addresses; do
           [[ $address == *:* ]] && family=ip6 || family=ip
           for port in sport dport; do
-            echo -n "$family $2 $address meta l4proto { tcp, udp } th $port { $ports } drop; "
+            echo -n "$family $2 $address tcp $port { $ports } drop; "
           done
         done
         echo -n '}; '

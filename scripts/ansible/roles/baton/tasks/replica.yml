@@ -6,7 +6,6 @@
       id: "{{ baton_machine.id }}"
       roles: [api]
       data_dir: /var/lib/baton/data
-      genesis_file: genesis.json
       api: {listen: "{{ baton_machine.bind }}:{{ baton_base_port | int + 2 }}"}
   baton_files:
     files: >-

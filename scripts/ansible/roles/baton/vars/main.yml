@@ -84,6 +84,6 @@ baton_tokens_text: |
 
 # The inventory must not undo what `baton member` commands and key rotations change. Nor may it change the directories,
 # because that would point all nodes at empty ones.
-baton_reserved_settings: [id, genesis_file, keys, keys.node, keys.processor, peer, peer.peers, raftify,
-                          raftify.peer_list, backup, backup.recipient, data_dir, meta_dir]
+baton_reserved_settings: [id, genesis_file, keys, keys.node, keys.processor, peers, backup, backup.recipient, data_dir,
+                          meta_dir]
 baton_reserved_key_files: [node.json, processor.json]
