@@ -104,9 +104,13 @@ func (s *signerGroup) startSigners(t *testing.T, electionTimeout string, rpc ...
 // importGenesis imports a new chain that starts at height 1, using --force so that no RPC endpoint is needed.
 func (m *machine) importGenesis(t *testing.T) {
 	t.Helper()
-	until(t, "a leader is elected", func() bool { return m.status().Leader != "" })
+	var s status
+	until(t, "a leader is elected", func() bool {
+		s = m.status()
+		return s.Leader != ""
+	})
 	file := filepath.Join(m.dir, "genesis.json")
-	writeJSON(t, file, map[string]any{"chain_id": m.status().Chains[0].Chain, "genesis_time": time.Now()})
+	writeJSON(t, file, map[string]any{"chain_id": s.Chains[0].Chain, "genesis_time": time.Now()})
 	m.command(t, "import", "--force", "--genesis", file)
 }
 
