@@ -41,9 +41,6 @@ type Config struct {
 	// AdvertiseAddr is the address at which other nodes reach this node, as host or host:port. It defaults to this
 	// node's address in Peers or, failing that, to the bind address.
 	AdvertiseAddr string
-	// ServiceAddr is the optional host:port of the application's own service. It is announced through gossip, so that
-	// the other nodes can find the service after this node has moved. See [Node.ServiceAddr].
-	ServiceAddr string
 	// Peers lists the ids and addresses of the nodes that the operator has configured, including this node. If
 	// it is empty, the node runs alone. If the cluster's configuration records a different address for a peer,
 	// messages are sent to both addresses. If it records a different address for this node, the leader updates it.
@@ -204,7 +201,7 @@ func (c *Config) checkMembers(stored core.Configuration) error {
 	if !c.ListedOnly || stored.Version.Ver == 0 || 2*known > len(c.peers()) {
 		return nil
 	}
-	return fmt.Errorf("%w: the stored membership contains only %d of the %d nodes in peer_list, so the other nodes "+
+	return fmt.Errorf("%w: the stored membership contains only %d of the %d configured peers, so the other nodes "+
 		"could elect a second leader: add fewer nodes at a time", ErrClusterMismatch, known, len(c.peers()))
 }
 

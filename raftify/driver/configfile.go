@@ -40,9 +40,14 @@ func LoadConfig(path string) (Config, error) {
 // ParseConfig parses the contents of a raftify.json file and calls [Config.Complete]. It rejects unknown and duplicate
 // settings. Key file paths are relative to dir. See [raftify.LoadConfig] for the file format.
 func ParseConfig(data []byte, dir string) (Config, error) {
-	c, f, err := decodeConfig(data)
-	if err != nil {
+	f := configFile{KickAfter: duration(DefaultConfig().DemoteAfter)}
+	if err := strictjson.Decode(data, &f); err != nil {
 		return Config{}, err
+	}
+	c := Config{
+		ID: core.NodeID(f.ID), MaxNodes: f.MaxNodes, Expect: f.Expect, Performance: f.Performance, LogLevel: f.LogLevel,
+		BindAddr: f.BindAddr, BindPort: f.BindPort, AdvertiseAddr: f.AdvertiseAddr,
+		DemoteAfter: time.Duration(f.KickAfter),
 	}
 	if err := errors.Join(c.setKeys(f.Encrypt, dir), c.setPeers(f.PeerList)); err != nil {
 		return Config{}, err
@@ -51,36 +56,6 @@ func ParseConfig(data []byte, dir string) (Config, error) {
 		return Config{}, err
 	}
 	return c, nil
-}
-
-// ParseNodeKeyConfig is like [ParseConfig], but for a program that sets [Options.NodeKey]. It ignores the encrypt
-// setting.
-func ParseNodeKeyConfig(data []byte) (Config, error) {
-	c, f, err := decodeConfig(data)
-	if err != nil {
-		return Config{}, err
-	}
-	if err := c.setPeers(f.PeerList); err != nil {
-		return Config{}, err
-	}
-	c.setDefaults()
-	if err := c.Validate(); err != nil {
-		return Config{}, err
-	}
-	return c, nil
-}
-
-// decodeConfig decodes a raftify.json file, and copies all settings except for the keys and the peers to a [Config].
-func decodeConfig(data []byte) (Config, configFile, error) {
-	f := configFile{KickAfter: duration(DefaultConfig().DemoteAfter)}
-	if err := strictjson.Decode(data, &f); err != nil {
-		return Config{}, f, err
-	}
-	return Config{
-		ID: core.NodeID(f.ID), MaxNodes: f.MaxNodes, Expect: f.Expect, Performance: f.Performance, LogLevel: f.LogLevel,
-		BindAddr: f.BindAddr, BindPort: f.BindPort, AdvertiseAddr: f.AdvertiseAddr,
-		DemoteAfter: time.Duration(f.KickAfter),
-	}, f, nil
 }
 
 // configFile is the JSON schema of raftify.json.

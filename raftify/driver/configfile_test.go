@@ -56,14 +56,8 @@ func TestLoadConfig(t *testing.T) {
 	}
 }
 
-// A program with node keys neither requires encrypt nor reads the file that it names.
-func TestParseNodeKeyConfig(t *testing.T) {
+func TestParseConfigRequiresKey(t *testing.T) {
 	withoutKey := strings.Replace(goodJSON, `"encrypt": "file:gossip.key",`, "", 1)
-	for _, text := range []string{goodJSON, withoutKey} {
-		if c, err := ParseNodeKeyConfig([]byte(text)); err != nil || c.Encrypt != nil || len(c.Peers) != 3 || !c.ListedOnly {
-			t.Errorf("%s: %+v, %v", text, c, err)
-		}
-	}
 	if _, err := ParseConfig([]byte(withoutKey), ""); !errors.Is(err, ErrNoKey) {
 		t.Errorf("without any key: %v, want ErrNoKey", err)
 	}
