@@ -21,9 +21,10 @@ type endpoint struct {
 
 // dialer opens authenticated connections to other nodes. It is safe for concurrent use.
 type dialer struct {
-	network  Network
-	identity *identity
-	timing   core.Timing
+	network    Network
+	identity   *identity
+	timing     core.Timing
+	handshakes *mtls.HandshakeLimiter // limits the node's own port; the dialer tells it where the members are
 }
 
 // clientConn is an outgoing connection, together with the keys that the two sides presented.
@@ -69,6 +70,7 @@ func (d *dialer) handshake(ctx context.Context, raw net.Conn, to endpoint, proto
 		_ = raw.Close()
 		return nil, fmt.Errorf("handshake with %s: %w", to.addr, err)
 	}
+	d.handshakes.AddMemberHost(raw.RemoteAddr())
 	return conn, nil
 }
 

@@ -56,3 +56,24 @@ func TestFloodDisplacesOnlyItself(t *testing.T) {
 		t.Errorf("%d connections and %d hosts remain", limiter.Len(), len(limiter.perHost))
 	}
 }
+
+// A flood with one connection per host does not displace the connections that a member opens at once. A member's host
+// cannot take more than that allowance.
+func TestFloodFromManyHostsSparesMembers(t *testing.T) {
+	const limit, excess = 16, 2
+	limiter := NewHandshakeLimiter(limit)
+	limiter.AddMemberHost(&net.TCPAddr{IP: net.IPv4(192, 0, 2, 1), Port: 7000})
+	member := make([]fakeConn, excess+memberAllowance)
+	for i := range member {
+		member[i].from = "192.0.2.1:5"
+		limiter.Add(&member[i])
+	}
+	for i := range byte(3 * limit) {
+		limiter.Add(&fakeConn{from: netip.AddrPortFrom(netip.AddrFrom4([4]byte{198, 51, 100, i}), 5).String()})
+	}
+	for i, c := range member {
+		if want := i < excess; c.closed != want {
+			t.Errorf("connection %d of the member: closed = %v, want %v", i, c.closed, want)
+		}
+	}
+}

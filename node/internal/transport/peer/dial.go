@@ -240,6 +240,7 @@ func (l *Link) dialTLS(ctx context.Context, r *remotePeer, proto string) (net.Co
 		l.count.refused.Add(1)
 		return nil, nil, fmt.Errorf("handshake with %s: %w", addr, err)
 	}
+	l.handshakes.AddMemberHost(raw.RemoteAddr())
 	r.mu.Lock()
 	r.reached = addr
 	r.mu.Unlock()

@@ -59,7 +59,7 @@
 //     ErrQueueFull. Pings continue, so that a slow peer is not mistaken for a dead one.
 //   - MaxConns limits the incoming connections, and MaxHandshakes limits the unauthenticated connections. When
 //     MaxHandshakes is reached, the oldest connection from the address with the most unauthenticated connections is
-//     closed.
+//     closed, sparing a few connections from each peer's address.
 //
 // # Other protocols
 //
