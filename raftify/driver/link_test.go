@@ -4,8 +4,8 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
-	"net"
 	"net/netip"
 	"slices"
 	"sync/atomic"
@@ -146,15 +146,23 @@ func TestPeerNameMoves(t *testing.T) {
 	g := newGossipCluster(t)
 	a := g.openTransport("a", withElectionTimeout(300*time.Millisecond))
 	var record atomic.Value
-	a.names.lookup = func(context.Context, string) (netip.Addr, error) { return netip.ParseAddr(record.Load().(string)) }
+	var lookups atomic.Int64
+	a.names.lookup = func(context.Context, string) (netip.Addr, error) {
+		lookups.Add(1)
+		return netip.ParseAddr(record.Load().(string))
+	}
+	name := fmt.Sprintf("b.test:%d", g.ports[1])
 	moved := netip.MustParseAddr(g.host).Next().String()
 	for _, step := range []struct{ host, record string }{{g.host, g.host}, {moved, moved}, {moved, "server failure"}} {
 		record.Store(step.record)
+		start, before := time.Now(), lookups.Load()
+		eventually(t, "a lookup has finished, and the next has started", func() bool {
+			a.Send("b", name, heartbeat("a", "b", 1))
+			return lookups.Load() >= before+2
+		})
 		b := g.openTransport("b", func(o *Options) { o.Config.BindAddr = step.host })
-		_, port, _ := net.SplitHostPort(b.addr)
-		start := time.Now()
 		eventually(t, "a message arrives at "+step.host, func() bool {
-			a.Send("b", "b.test:"+port, heartbeat("a", "b", 1))
+			a.Send("b", name, heartbeat("a", "b", 1))
 			return len(b.received) > 0
 		})
 		if time.Since(start) > refreshAfter-time.Second {
@@ -187,4 +195,18 @@ func TestUnreachableLinkIsRemoved(t *testing.T) {
 			t.Errorf("the link stopped after %v, and %d links remain", took, len(s.links))
 		}
 	})
+}
+
+// memberlist cannot use up the links that the election needs.
+func TestGossipLinksAreBounded(t *testing.T) {
+	g := newGossipCluster(t)
+	a, b := g.openTransport("a", nil), g.openTransport("b", nil)
+	for port := range uint16(maxLinks) {
+		a.sender.send(endpoint{"b", netip.AddrPortFrom(netip.MustParseAddr(g.host), 1+port)}, kindGossip, []byte{1})
+	}
+	if refused := a.count.sendErrors.Load(); refused != maxLinks-maxGossipLinks {
+		t.Errorf("%d of %d links were refused, want all but %d", refused, maxLinks, maxGossipLinks)
+	}
+	a.sendTo(b, 1)
+	b.receive()
 }

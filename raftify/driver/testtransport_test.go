@@ -162,7 +162,7 @@ func (tr *testTransport) receive() core.Message {
 // connectTo opens the link to another transport, and waits for all of its connections.
 func (tr *testTransport) connectTo(to *testTransport) *link {
 	tr.t.Helper()
-	l := tr.sender.useLink(endpoint{to.id, netip.MustParseAddrPort(to.addr)})
+	l := tr.sender.useLink(endpoint{to.id, netip.MustParseAddrPort(to.addr)}, kindMessage)
 	eventually(tr.t, "all connections are open", func() bool { return l.active.Load() == connsPerPeer })
 	return l
 }
