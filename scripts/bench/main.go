@@ -60,8 +60,12 @@ func run(ctx context.Context, bed *testbed, args []string) error {
 	fs.StringVar(&o.chart, "chart", "", "also write a chart of latency against throughput to this SVG file")
 	fs.BoolVar(&o.fsyncs, "fsyncs", true, "count fsyncs in an extra round, on new clusters")
 	fs.DurationVar(&bed.slowFsync, "slow-fsync", 0, "delay every fsync by this long, to simulate a slower disk")
+	fs.IntVar(&bed.size, "nodes", nodes, "cluster size: 3, or 5 with --no-peer")
 	if err := bed.open(fs, args); err != nil {
 		return err
+	}
+	if bed.size != nodes && (bed.size != 5 || !bed.noPeer) {
+		return fmt.Errorf("--nodes is %d; want 3, or 5 with --no-peer", bed.size)
 	}
 	peers := []string{peerRaft, peerComet}
 	if _, err := baseline.FindPostgres(); err == nil {
