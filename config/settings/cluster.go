@@ -50,9 +50,9 @@ type Election struct {
 	// automatic demotion.
 	DemoteAfter Duration `json:"demote_after"`
 	// MaxVoters is the number of voters at which learners are no longer promoted automatically. It does not limit
-	// `baton member add`. After a recovery, the cluster waits for three voters, or for this number if it is lower. It
-	// must be at least the number of peers, and a node that runs alone must set it to 1. 0 means 5, or the number of
-	// peers if that is larger.
+	// `baton member add`. After a recovery, the cluster waits for three voters, unless both this number and the old
+	// cluster were smaller. It must be at least the number of peers, and a node that runs alone must set it to 1. 0
+	// means 5, or the number of peers if that is larger.
 	MaxVoters int `json:"max_voters" unit:"nodes"`
 	// Expect is the number of nodes that bootstrap the cluster when it first starts. The peers with the smallest ids
 	// are chosen. It must be more than half of the peers. 0 means all peers.

@@ -101,3 +101,33 @@ func TestRestoreToTwoNodes(t *testing.T) {
 	s.pay()
 	s.wantPaid(2)
 }
+
+// newGrownSite returns a running cluster that has grown from one node to three. The config of node1 still declares that
+// it runs alone.
+func newGrownSite(t *testing.T) *site {
+	t.Helper()
+	s := newSite(t, 1)
+	s.set(0, "backup.to", "", "backup.recipient", "")
+	s.start()
+	s.pay()
+	s.addNode(0)
+	s.addNode(0)
+	for i := range 3 {
+		awaitOutput(t, s.on(i, "status"), ": 3 of 3 voters")
+	}
+	return s
+}
+
+// The first node's outdated election.max_voters must not let it serve from a single disk after a recovery (K5).
+func TestRecoveryOfGrownCluster(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	s := newGrownSite(t)
+	for range 2 { // repeating the recovery does not end the wait either
+		s.stop()
+		s.mustSucceed(s.on(0, "recover start --chain-id mine --lost node2,node3")...)
+		s.startNode(0)
+		awaitOutput(t, s.on(0, "status"), "RECOVERING", "voters so far: 1. New machines needed: 2")
+	}
+}
