@@ -131,6 +131,10 @@ func (n *Node) Bootstrap(ctx context.Context) error {
 	if reason := health.BootstrapBlocker(&view); reason != "" {
 		return apierror.Rejected(fmt.Sprintf("%v: %s", ErrChainExists, reason))
 	}
+	// The cluster may have grown beyond the nodes in this node's config.
+	if other := n.agent.UnlistedNode(); other != nil {
+		return apierror.Rejected(fmt.Sprintf("%v: %s is in a cluster", ErrChainExists, other.ID))
+	}
 	if err := n.checkGenesisState(); err != nil {
 		return apierror.Rejected(err.Error())
 	}

@@ -3,6 +3,7 @@ package command
 import (
 	"encoding/json"
 	"fmt"
+	"os"
 	"testing"
 
 	"github.com/baton-ha/baton/config"
@@ -130,4 +131,19 @@ func TestRecoveryOfGrownCluster(t *testing.T) {
 		s.startNode(0)
 		awaitOutput(t, s.on(0, "status"), "RECOVERING", "voters so far: 1. New machines needed: 2")
 	}
+}
+
+// A node that has lost everything but its config does not bootstrap next to members that this config omits (R26.7).
+func TestNoBootstrapBesideUnlistedMembers(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	s := newGrownSite(t)
+	s.stopNode(0)
+	for _, name := range []string{"data", "node1.member", "node1.peers.json"} {
+		s.must(os.RemoveAll(s.file(0, name)))
+	}
+	s.restartNode(0)
+	awaitOutput(t, s.on(0, "status"), "which is not in this node's config")
+	clitest.MustContain(t, s.fails(s.on(0, "bootstrap")...), "is in a cluster")
 }
