@@ -132,6 +132,11 @@ func TestRunningAloneIsExplicit(t *testing.T) {
 	if c := h.load().raftify; c.MaxNodes != 5 || c.Expect != 3 || !c.ListedOnly {
 		t.Errorf("the defaults for three machines are %+v", c)
 	}
+	h.edit(func(c *config) { c.Peers = c.Peers[:2] })
+	if _, err := loadConfig(h.config()); err == nil || !strings.Contains(err.Error(), "election.expect is 3") {
+		t.Errorf("with a shortened list: %v, want an error about election.expect", err)
+	}
+	h.edit(func(c *config) { c.Election.Expect = 0 })
 	for _, peers := range []int{1, 0} {
 		h.edit(func(c *config) { c.Peers, c.Election.MaxVoters = c.Peers[:peers], 0 })
 		if _, err := loadConfig(h.config()); err == nil || !strings.Contains(err.Error(), "election.max_voters") {
@@ -191,8 +196,8 @@ func TestConfig(t *testing.T) {
 	}
 	for _, test := range []struct{ old, new, want string }{
 		{`"metrics"`, `"metric"`, "unknown key"},
-		{`"metrics"`, `"election": {"expect": 1}, "metrics"`, "election.expect is 1"},
-		{`"metrics"`, `"election": {"max_voters": 2}, "metrics"`, "election.max_voters is 2"},
+		{`"expect": 3`, `"expect": 1`, "election.expect is 1"},
+		{`"expect": 3`, `"max_voters": 2`, "election.max_voters is 2"},
 		{`"metrics"`, `"election": {"heartbeat": "1s"}, "metrics"`, "election.heartbeat: unknown key"},
 		{`"metrics"`, `"listen": "7000", "metrics"`, `listen is "7000"`},
 		{`"metrics"`, `"raftify": {"performance": 2}, "metrics"`, "use election.timeout"},

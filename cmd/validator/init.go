@@ -143,6 +143,9 @@ func (o *initOptions) generateFiles() ([]map[string][]byte, error) {
 		Metrics: "127.0.0.1:9464",
 	}
 	c.Election.Timeout = settings.Duration(timeoutForRTT(o.roundTrip))
+	// Write expect although it equals the default. Signers bootstrap without a permission file, so two groups whose
+	// peers were shortened by hand could otherwise each form a cluster (R26).
+	c.Election.Expect = len(o.hosts)
 	var machines []map[string][]byte
 	for i, host := range o.hosts {
 		ip, err := netip.ParseAddr(host)

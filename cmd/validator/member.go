@@ -183,7 +183,7 @@ func changeMembers(cmd *cobra.Command, cfg *config, r memberRequest, peers []set
 		cfg.path, len(peers), pending)
 }
 
-// editConfig decodes the original config file again and replaces its peers. It resets election.expect, so that a new
+// editConfig decodes the original config file again and replaces its peers. It updates election.expect, so that a new
 // cluster forms only when all machines are present, and resets election.max_voters if it has become too low.
 func editConfig(cfg *config, peers []settings.Peer) (*config, error) {
 	next, err := decodeConfig(cfg.text)
@@ -191,7 +191,7 @@ func editConfig(cfg *config, peers []settings.Peer) (*config, error) {
 		return nil, err
 	}
 	next.Peers = peers
-	next.Election.Expect = 0
+	next.Election.Expect = len(peers)
 	if next.Election.MaxVoters < len(peers) {
 		next.Election.MaxVoters = 0
 	}
