@@ -20,7 +20,7 @@ var RemovedKeys = map[string]string{
 	"raftify":                 "use peers, listen and election",
 	"raftify.advertise_addr":  "use this node's addr in peers",
 	"raftify.bind_addr":       "use listen",
-	"raftify.bind_port":       "use listen",
+	"raftify.bind_port":       "use listen, with the same port as in peers",
 	"raftify.encrypt":         "delete it, because the node keys in peers secure the traffic",
 	"raftify.expect":          "use election.expect",
 	"raftify.id":              "use id",

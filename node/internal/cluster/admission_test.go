@@ -210,14 +210,3 @@ func TestStoredAddressOfMovedMember(t *testing.T) {
 		}
 	}
 }
-
-func TestPeersFileWithTwoAddressesIsRefused(t *testing.T) {
-	f := PeersFile{Disk: blockstore.Disk(), Dir: t.TempDir(), ID: "node1"}
-	const old = `{"peers": [{"id": "node2", "peer_addr": "b:7001", "gossip_addr": "b:7000"}]}`
-	if err := blockstore.ReplaceFile(f.Disk, f.path(), old); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := f.Read(); err == nil || !strings.Contains(err.Error(), "delete it") {
-		t.Errorf("got %v, want advice to delete the file", err)
-	}
-}

@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -154,20 +153,12 @@ func (f PeersFile) Read() (s StoredPeers, err error) {
 		return s, nil
 	}
 	if err == nil {
-		err = decodeKnownFields(raw, &s)
+		err = json.Unmarshal(raw, &s)
 	}
 	if err != nil {
 		return s, fmt.Errorf("%s is unreadable; delete it so that the node recreates it: %w", f.path(), err)
 	}
 	return s, nil
-}
-
-// decodeKnownFields is like [json.Unmarshal], but rejects unknown fields. In a file with another format, the addresses
-// might refer to other ports.
-func decodeKnownFields(raw []byte, s *StoredPeers) error {
-	d := json.NewDecoder(bytes.NewReader(raw))
-	d.DisallowUnknownFields()
-	return d.Decode(s)
 }
 
 func (f PeersFile) write(s StoredPeers) error {
