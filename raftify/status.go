@@ -218,8 +218,8 @@ func (n *Node) writeMetrics(w io.Writer) {
 	write("job_starts_total", "counter", "Number of times the job was started on this node.", n.jobStarts.Load())
 	write("job_failures_total", "counter", "Number of times the job failed while this node was the leader.",
 		n.jobFailures.Load())
-	write("refused_packets_total", "counter", "Number of packets rejected because of a wrong key or format.",
-		n.driver.Stats().Malformed)
+	write("refused_total", "counter",
+		"Number of connections and messages rejected because of a wrong key or format.", n.driver.Stats().Malformed)
 }
 
 func boolToInt(b bool) uint64 {
