@@ -209,6 +209,11 @@ func TestMigrationFailsAfterTheSwitch(t *testing.T) {
 						t.Errorf("cancel on node %d: %v", i, err)
 					}
 				}
+				if want == hang {
+					// Stop the second faulty node before a repaired node can send it a block. A follower cannot abandon a
+					// migration that hangs, and this test has no systemd to kill it.
+					c.Stop(1)
+				}
 				for i := range c.nodes {
 					c.Stop(i)
 					c.Install(i, payingBank("2"), one)
