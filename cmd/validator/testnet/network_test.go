@@ -14,6 +14,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 )
@@ -163,20 +164,43 @@ func (w *network) forwardElection(t *testing.T, to *machine, all []*machine) {
 }
 
 // clientSocketInode returns the inode of the socket at the other end of a local IPv4 connection, or "" if it is gone.
+// It asks the kernel for that one socket (see sock_diag(7)). Reading /proc/net/tcp for each connection would take
+// longer than a handshake may on a busy machine.
 func clientSocketInode(c net.Conn) string {
-	const localColumn, remoteColumn, inodeColumn = 1, 2, 9 // see proc_net(5)
-	format := func(addr net.Addr) string {
-		tcp := addr.(*net.TCPAddr)
-		return fmt.Sprintf("%08X:%04X", binary.NativeEndian.Uint32(tcp.IP.To4()), tcp.Port)
+	const sockDiagByFamily, inodeOffset = 20, syscall.SizeofNlMsghdr + 68 // idiag_inode in struct inet_diag_msg
+	var request struct {
+		Header syscall.NlMsghdr
+		// The remaining fields are struct inet_diag_req_v2.
+		Family, Protocol    uint8
+		_                   [6]byte
+		SourcePort, DstPort [2]byte
+		Source, Dst         [16]byte
+		_                   uint32
+		Cookie              int64
 	}
-	client, server := format(c.RemoteAddr()), format(c.LocalAddr())
-	table, _ := os.ReadFile("/proc/net/tcp")
-	for line := range strings.Lines(string(table)) {
-		if row := strings.Fields(line); row[localColumn] == client && row[remoteColumn] == server {
-			return row[inodeColumn]
-		}
+	request.Header = syscall.NlMsghdr{Len: uint32(binary.Size(request)), Type: sockDiagByFamily, Flags: syscall.NLM_F_REQUEST}
+	request.Family, request.Protocol = syscall.AF_INET, syscall.IPPROTO_TCP
+	request.Cookie = -1 // any
+	client, server := c.RemoteAddr().(*net.TCPAddr), c.LocalAddr().(*net.TCPAddr)
+	binary.BigEndian.PutUint16(request.SourcePort[:], uint16(client.Port))
+	binary.BigEndian.PutUint16(request.DstPort[:], uint16(server.Port))
+	copy(request.Source[:], client.IP.To4())
+	copy(request.Dst[:], server.IP.To4())
+
+	fd, err := syscall.Socket(syscall.AF_NETLINK, syscall.SOCK_DGRAM|syscall.SOCK_CLOEXEC, syscall.NETLINK_INET_DIAG)
+	if err != nil {
+		panic(err)
 	}
-	return ""
+	kernel := os.NewFile(uintptr(fd), "sock_diag")
+	defer func() { _ = kernel.Close() }()
+	if err := binary.Write(kernel, binary.NativeEndian, request); err != nil {
+		panic(err)
+	}
+	response := make([]byte, 1024)
+	if _, err := kernel.Read(response); err != nil || binary.NativeEndian.Uint16(response[4:]) != sockDiagByFamily {
+		return ""
+	}
+	return fmt.Sprint(binary.NativeEndian.Uint32(response[inodeOffset:]))
 }
 
 // ownsSocket reports whether the service's current process has a descriptor for the socket with the given inode.
