@@ -161,6 +161,7 @@ func TestKeyRecordOutlivesItsBlock(t *testing.T) {
 		c.pruneBelow(10, 0, 1, 2)
 		c.stopAll() // the restart clears the blocks in memory
 		c.startAll()
+		c.pruneBelow(10, 0, 1, 2) // a node may have backfilled them from another node's memory before it stopped
 		retryOn(lead)
 		_, err := finally(within(t), c.nodes[lead], c.keyedPayment(0, "order"))
 		wantAPIError(t, err, http.StatusGone, api.CodeReceiptGone)
