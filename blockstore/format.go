@@ -14,12 +14,12 @@ import (
 // formatVersion is the version of the data directory format that this binary writes. It covers everything in the
 // directory: the keys and records in keys.go, Pebble's file format, the journal, and the hard state of the election
 // and replication layers. See migrate.go for how to change it.
-const formatVersion = 6
+const formatVersion = 7
 
 // firstFormat is the format of the first release. No binary can migrate an older directory.
-const firstFormat = 6
+const firstFormat = 7
 
-// formatName is the name of the file that contains the directory's format version, such as "6", or "6>7" during a
+// formatName is the name of the file that contains the directory's format version, such as "7", or "7>8" during a
 // migration. [Open] reads it before touching anything else, so that an older binary never modifies a newer directory.
 // A directory without this file has firstFormat.
 const formatName = "format"

@@ -174,7 +174,7 @@ func TestMemoryIsBoundedWithAStateLargerThanTheCache(t *testing.T) {
 	store := newMemStore()
 	m := Empty(store, WithCacheBytes(cacheBytes), WithFreezeEvery(0, seal))
 	rng := rand.New(rand.NewPCG(6, 6))
-	const accounts = 12_000
+	const accounts = 15_000
 	key := func(i int) []byte { return fmt.Appendf(nil, "account %016x", uint64(i)*0x9e3779b97f4a7c15) }
 	stateBytes, held := 0, int64(0)
 	for i := 0; i < 2*accounts; {

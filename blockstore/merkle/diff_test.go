@@ -15,7 +15,7 @@ func TestDiff(t *testing.T) {
 		content := [2]map[string]string{{}, {}}
 		for range rng.IntN(40) {
 			key := fmt.Sprintf("%.*s", 1+rng.IntN(4), fmt.Sprintf("%04d", rng.IntN(3000)))
-			value := fmt.Sprint(rng.IntN(3))
+			value := string(randomValue(rng))
 			content[0][key] = value
 			switch rng.IntN(4) {
 			case 0:

@@ -28,13 +28,22 @@
 // that selects a child is not part of the child's path. A node has a value if a key ends at that node. A node without
 // a value has at least two children, so every set of entries has exactly one tree.
 //
-//	node = u8      1                                    layout version
+// A child is inline, which means that its encoding is part of its parent's, if and only if that encoding is at most 128
+// bytes long and contains no hashes. Any other child is referenced by its hash. Small entries such as accounts
+// therefore need no hash, id, cache entry or database record of their own. The rule depends only on the child's own
+// content, so the tree stays canonical, and an update never has to load a sibling to apply it.
+//
+//	node = u8      2                                    layout version
 //	       uvarint number of nibbles in the path        shortest form
 //	       bytes   the nibbles, two per byte, high half first; the last byte is padded with a zero nibble
-//	       u8      flags: bit 0 is set when there is a value; the other bits are zero
+//	       u8      flags: bit 0 is set when there is a value, and bit 1 when there are inline children
 //	       with a value: uvarint length (shortest form), bytes
-//	       u16     child bitmap, big-endian; bit i is set when there is a child for nibble i
+//	       u16     bitmap, big-endian; bit i is set when there is a hashed child for nibble i
 //	       32 bytes per set bit, lowest nibble first: the child's hash
+//	       with inline children:
+//	           u16  bitmap of the inline children
+//	           u8   per set bit: the length of the child's encoding
+//	           node per set bit
 //
 //	hash of a node        = SHA-256("baton/state/node/v1\n" || node)
 //	root of a map         = hash of its root node
@@ -43,8 +52,8 @@
 // # Stored nodes
 //
 // Nodes are stored under a numeric [NodeID] rather than under their hash. The stored form is the encoding above,
-// followed by one uvarint per child: the node's id minus the child's id. The ids are not hashed, but a wrong id is
-// still detected because it leads to a node with a different hash.
+// followed by one uvarint per hashed child: the node's id minus the child's id. The ids are not hashed, but a wrong id
+// is still detected because it leads to a node with a different hash.
 //
 // Each id is used at only one position in the tree, so an update knows exactly which stored nodes it retires, and
 // pruning needs neither reference counts nor a scan of the state. Storing nodes by hash would require one or the

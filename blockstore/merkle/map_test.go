@@ -78,6 +78,15 @@ func randomKey(rng *rand.Rand) []byte {
 	return key
 }
 
+// randomValue returns a value from a small set. Some of the values fit inline together, some only alone or under a
+// short path, and some never.
+func randomValue(rng *rand.Rand) []byte {
+	const leafBytes = 6 // the size of a leaf without a path and with an empty value
+	const largest = maxInlineBytes - leafBytes
+	sizes := []int{0, 1, 1, largest / 3, largest - 2, largest - 1, largest, largest + 1}
+	return bytes.Repeat([]byte{byte(rng.IntN(2))}, sizes[rng.IntN(len(sizes))])
+}
+
 func mustUpdate(tb testing.TB, m *Map, changes ...Change) *Map {
 	tb.Helper()
 	next, err := m.Update(changes)
@@ -142,6 +151,9 @@ func check(t *testing.T, rng *rand.Rand, m *Map, want map[string]string) {
 	if fresh := mustUpdate(t, Empty(nil), all...); fresh.Root() != m.Root() {
 		t.Fatalf("root %x, built afresh %x", m.Root(), fresh.Root())
 	}
+	if root := referenceRoot(want); root != m.Root() {
+		t.Fatalf("root %x, but the specification gives %x", m.Root(), root)
+	}
 }
 
 // After a long random sequence of updates, checkpoints and restarts, and with any cache size, a Map must match a Go
@@ -156,7 +168,7 @@ func TestAgainstNaiveMap(t *testing.T) {
 			batch := map[string]Change{}
 			for range 1 + rng.IntN(12) {
 				k := randomKey(rng)
-				c := Change{Key: k, Value: fmt.Appendf(nil, "%d", rng.IntN(3)), Delete: rng.IntN(3) == 0}
+				c := Change{Key: k, Value: randomValue(rng), Delete: rng.IntN(3) == 0}
 				batch[string(k)] = c
 			}
 			changes := slices.Collect(maps.Values(batch))
@@ -197,7 +209,7 @@ func TestDeleteRestoresRoot(t *testing.T) {
 	for i := range 300 {
 		key := fmt.Appendf(randomKey(rng), "%d", i)
 		roots, keys = append(roots, m.Root()), append(keys, key)
-		m = mustUpdate(t, m, Change{Key: key, Value: []byte("v")})
+		m = mustUpdate(t, m, Change{Key: key, Value: randomValue(rng)})
 	}
 	for i, key := range slices.Backward(keys) {
 		m = mustUpdate(t, m, Change{Key: key, Delete: true})
@@ -287,9 +299,9 @@ func TestGoldenRoots(t *testing.T) {
 		want string
 	}{
 		{"empty", Empty(nil).Root(), "a88398e91f2621fa363995e4ce7ac39255a8aea8a2471ea5ddfb5d5680efcadd"},
-		{"one", one.Root(), "99397745d24929844e48e88a664f946d19bc26071d0d765b773ebfabc81a96f2"},
-		{"small", small.Root(), "fa56f59248203277832869bd8c151533cabe6d8fecfc7e05e329a575b9ebaa50"},
-		{"large", large.Root(), "d894e13943d1a568311b420373c5aca9c632e1cb64b75f48fa04882897c250b8"},
+		{"one", one.Root(), "0cc48c807df4bd4d4dc47aed20c1852f5d5ef015f67f2d8d76759acc38cd5579"},
+		{"small", small.Root(), "da6f6c0b5387e63863513980ba27acae388651808b2facb617ba7a7976785b2b"},
+		{"large", large.Root(), "7dfc6c91309704a79b16e09d3e48ae6e17644065df92a49ecab4088ba2a6d1ab"},
 	} {
 		if got := fmt.Sprintf("%x", c.root); got != c.want {
 			t.Errorf("%s: got %s, want %s", c.name, got, c.want)
@@ -301,7 +313,7 @@ func TestCorruptionIsDetected(t *testing.T) {
 	store := newMemStore()
 	m := Empty(store, WithCacheBytes(0))
 	for i := range 100 {
-		m = mustUpdate(t, m, Change{Key: fmt.Appendf(nil, "k%d", i), Value: []byte("v")})
+		m = mustUpdate(t, m, Change{Key: fmt.Appendf(nil, "k%d", i), Value: make([]byte, 2*i)})
 	}
 	m = store.checkpoint(t, m)
 	root := m.Root()
@@ -389,7 +401,7 @@ func TestConcurrency(t *testing.T) {
 	})
 	rng := rand.New(rand.NewPCG(9, 9))
 	for i := range 200 {
-		m = mustUpdate(t, m, Change{Key: randomKey(rng), Value: fmt.Appendf(nil, "%d", i)},
+		m = mustUpdate(t, m, Change{Key: randomKey(rng), Value: randomValue(rng)},
 			Change{Key: fmt.Appendf(nil, "new%d", i), Value: []byte("x")})
 		if i%5 == 0 {
 			m = m.Freeze()

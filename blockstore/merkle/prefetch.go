@@ -42,13 +42,13 @@ func (p *prefetcher) visit(r ref, depth, level int) error {
 		return err
 	}
 	if level == p.level {
-		p.deeper = p.deeper || n.bitmap != 0
+		p.deeper = p.deeper || n.hashed != 0
 		if p.reads++; p.reads%readsPerPause == 0 {
 			return p.throttle()
 		}
 		return nil
 	}
-	for _, child := range n.children() {
+	for _, child := range n.hashedChildren() {
 		if p.cacheFull() {
 			break
 		}

@@ -29,7 +29,7 @@ func TestPrefetch(t *testing.T) {
 	for _, c := range []struct {
 		cacheBytes int64
 		most       int // maximum total number of reads to look up all keys
-	}{{8 << 20, 0}, {700 << 10, 2 * 5000}, {0, 1 << 30}} {
+	}{{8 << 20, 0}, {450 << 10, 2 * 5000}, {0, 1 << 30}} {
 		m, err := Load(store, root, id, WithCacheBytes(c.cacheBytes))
 		if err != nil {
 			t.Fatal(err)
@@ -46,7 +46,7 @@ func TestPrefetch(t *testing.T) {
 		if n := reads(m); n > c.most {
 			t.Errorf("cache of %d bytes: %d reads for %d keys", c.cacheBytes, n, len(keys))
 		}
-		if c.cacheBytes == 700<<10 && (full < c.cacheBytes*3/4 || once > len(store.nodes)*9/10) {
+		if c.cacheBytes == 450<<10 && (full < c.cacheBytes*3/4 || once > len(store.nodes)*9/10) {
 			t.Errorf("a cache of %d bytes does not test a full one: %d reads of %d", c.cacheBytes, once,
 				len(store.nodes))
 		}

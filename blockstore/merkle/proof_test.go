@@ -3,7 +3,6 @@ package merkle
 import (
 	"bytes"
 	"errors"
-	"fmt"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -16,7 +15,7 @@ func proofMap(tb testing.TB, n int) (*Map, *rand.Rand) {
 	store := newMemStore()
 	m := Empty(store, WithCacheBytes(0))
 	for i := range n {
-		m = mustUpdate(tb, m, Change{Key: randomKey(rng), Value: fmt.Appendf(nil, "%d", i)})
+		m = mustUpdate(tb, m, Change{Key: randomKey(rng), Value: randomValue(rng)})
 		if i == n/2 {
 			m = store.checkpoint(tb, m)
 		}
@@ -156,14 +155,14 @@ func reencode(r encodedNode) []byte {
 
 func FuzzDecodeNode(f *testing.F) {
 	m, _ := proofMap(f, 40)
-	if _, err := m.Freeze().Save(1, func(id NodeID, rec []byte) error {
+	if _, err := m.Freeze().Save(m.tree.store.(*memStore).next, func(id NodeID, rec []byte) error {
 		f.Add(rec, uint64(id))
 		return nil
 	}); err != nil {
 		f.Fatal(err)
 	}
-	f.Add([]byte{1, 0xff, 0xff, 0xff, 0xff, 0x0f}, uint64(1))
-	f.Add([]byte{1, 0x80, 0, 1, 0, 0, 0}, uint64(1))
+	f.Add([]byte{layoutVersion, 0xff, 0xff, 0xff, 0xff, 0x0f}, uint64(1))
+	f.Add([]byte{layoutVersion, 0x80, 0, 1, 0, 0, 0}, uint64(1))
 	f.Fuzz(func(t *testing.T, rec []byte, id uint64) {
 		if r, err := decodeNode(rec); err == nil {
 			if !bytes.Equal(reencode(r), rec) {

@@ -118,7 +118,7 @@ func randomStep(t *testing.T, rng *rand.Rand, m *Map, want map[string]string) (*
 	batch := map[string]Change{}
 	for range 1 + rng.IntN(8) {
 		k := randomKey(rng)
-		batch[string(k)] = Change{Key: k, Value: fmt.Appendf(nil, "%d", rng.IntN(3)), Delete: rng.IntN(2) == 0}
+		batch[string(k)] = Change{Key: k, Value: randomValue(rng), Delete: rng.IntN(2) == 0}
 	}
 	if rng.IntN(30) == 0 { // delete everything
 		for k := range want {

@@ -9,20 +9,21 @@ import (
 )
 
 // A node's position is the sequence of nibbles that leads to it from the root, one nibble per byte, excluding the
-// node's own path. The root's position is empty. Sorting positions bytewise yields the nodes in pre-order.
+// node's own path. The root's position is empty. Sorting positions bytewise yields the nodes in pre-order. An
+// inline node is stored and transferred as part of its parent, so it has no position.
 
-// Child is an encoded node's reference to one of its children.
+// Child is an encoded node's reference to one of its hashed children.
 type Child struct {
 	Nibble byte
 	Hash   Hash
 }
 
-// NodeHeader is the structural part of a node: its path and its children, without its value.
+// NodeHeader is the structural part of a node: its path and its references to other nodes.
 type NodeHeader struct {
-	// Path is the node's own path, one nibble per byte. It is only needed to locate the children, so it is nil for a
-	// leaf.
+	// Path is the node's own path, one nibble per byte. It is only needed to locate the children, so it is nil if
+	// there are none.
 	Path []byte
-	// Children are the node's children, lowest nibble first.
+	// Children are the node's children that are not inline, lowest nibble first.
 	Children []Child
 }
 
@@ -39,16 +40,16 @@ func ReadNode(enc []byte, depth int) (NodeHeader, error) {
 	rec, err := decodeNode(enc)
 	n := node{encodedNode: rec}
 	if err == nil {
-		err = n.checkDepth(depth)
+		err = n.validate(depth)
 	}
 	if err != nil {
 		return NodeHeader{}, fmt.Errorf("read state node: %w", err)
 	}
-	if n.bitmap == 0 {
+	if n.hashed == 0 {
 		return NodeHeader{}, nil
 	}
-	out := NodeHeader{Path: n.path().nibbles(), Children: make([]Child, 0, bits.OnesCount16(n.bitmap))}
-	for nibble, child := range n.children() {
+	out := NodeHeader{Path: n.path().nibbles(), Children: make([]Child, 0, bits.OnesCount16(n.hashed))}
+	for nibble, child := range n.hashedChildren() {
 		out.Children = append(out.Children, Child{Nibble: nibble, Hash: Hash(child.hash)})
 	}
 	return out, nil
@@ -116,7 +117,7 @@ func (t *tree) descend(p refAtDepth, pos []byte) (refAtDepth, error) {
 			break
 		}
 		child, ok := n.child(pos[end] & 0x0f)
-		if !ok {
+		if !ok || child.inline != nil {
 			break
 		}
 		p = refAtDepth{child, end + 1}
@@ -147,7 +148,7 @@ func (t *tree) walk(r ref, pos, from []byte, fn func(pos, enc []byte) bool) (boo
 	if !above && !fn(pos, n.encoded()) {
 		return false, nil
 	}
-	for nibble, child := range n.children() {
+	for nibble, child := range n.hashedChildren() {
 		more, err := t.walk(child, n.childPosition(pos, nibble), from, fn)
 		if !more || err != nil {
 			return false, err
@@ -192,7 +193,7 @@ func (t *tree) retiredBy(r ref, pos []byte, next *tree, other refAtDepth, fn fun
 	if err != nil {
 		return err
 	}
-	for nibble, child := range n.children() {
+	for nibble, child := range n.hashedChildren() {
 		if err := t.retiredBy(child, n.childPosition(pos, nibble), next, other, fn); err != nil {
 			return err
 		}

@@ -8,6 +8,9 @@ func TestTallyDetectsEveryFlippedBit(t *testing.T) {
 	for _, key := range []string{"a", "ab", "ac", "b", "c", "z"} {
 		changes = append(changes, Change{Key: []byte(key), Value: []byte("same")})
 	}
+	for _, key := range []string{"ad", "d", "e"} { // too large to be inline
+		changes = append(changes, Change{Key: []byte(key), Value: make([]byte, maxInlineBytes)})
+	}
 	m, err := Empty(nil).Update(changes)
 	if err != nil {
 		t.Fatal(err)

@@ -78,36 +78,65 @@ export async function verifyBlock(block: Block, signers: Signers): Promise<void>
   check(block.height === 0 || block.signer === signers.at(block.height), 'the block names the wrong signer');
 }
 
+interface TreeNode {
+  /** One hex digit for each nibble. */
+  path: string;
+  value?: Uint8Array;
+  /** By nibble: the hash of a child, or the child itself if it is inline. */
+  children: Map<number, string | TreeNode>;
+}
+
+const [flagValue, flagInline] = [1, 2];
+const maxInlineBytes = 128;
+
+const setBits = (bitmap: number): number[] => [...Array(16).keys()].filter((bit) => (bitmap >> bit) & 1);
+
+function decodeNode(encoded: Uint8Array, isInline = false): TreeNode {
+  const r = new Reader(encoded);
+  check(r.uint(1) === 2, 'the state has an unknown layout');
+  const nibbles = r.varint();
+  const path = hex(r.take(Math.ceil(nibbles / 2))).slice(0, nibbles);
+  const flags = r.uint(1);
+  check(flags <= (flagValue | flagInline), 'a tree node has unknown flags');
+  const value = flags & flagValue ? r.take(r.varint()) : undefined;
+  const children: TreeNode['children'] = new Map(setBits(r.uint(2)).map((nibble) => [nibble, hex(r.take(32))]));
+  check(!isInline || (children.size === 0 && encoded.length <= maxInlineBytes), 'a tree node cannot be inline');
+  const inline = flags & flagInline ? setBits(r.uint(2)).map((nibble) => ({ nibble, length: r.uint(1) })) : [];
+  for (const { nibble, length } of inline) {
+    check(!children.has(nibble), 'a tree node has two children for one nibble');
+    children.set(nibble, decodeNode(r.take(length), true));
+  }
+  check(r.done, 'a tree node has trailing bytes');
+  return { path, value, children };
+}
+
 /**
  * Walks a proof's tree nodes from the root to a key. `value` is undefined if the key is absent. `shared` is the length
  * in bytes of the longest prefix that the key shares with any key in the state.
  */
 export function walk(root: string, key: Uint8Array, nodes: string[]): { value?: Uint8Array; shared: number } {
-  let want = root;
+  let next: string | TreeNode = root;
   let rest = hex(key); // one digit for each nibble
-  for (const [i, digits] of nodes.entries()) {
-    const encoded = unhex(digits);
-    check(digest(['baton/state/node/v1\n', encoded]) === want, 'the proof does not lead to the state root');
-    const node = new Reader(encoded);
-    check(node.uint(1) === 1, 'the state has an unknown layout');
-    const nibbles = node.varint();
-    const path = hex(node.take(Math.ceil(nibbles / 2))).slice(0, nibbles);
-    const value = node.uint(1) === 1 ? node.take(node.varint()) : undefined;
-    const bitmap = node.uint(2);
-    const children = Array.from({ length: 16 }, (_, nibble) =>
-      (bitmap >> nibble) & 1 ? hex(node.take(32)) : undefined,
-    );
-    const child = rest.length > nibbles && rest.startsWith(path) ? children[parseInt(rest[nibbles], 16)] : undefined;
+  let used = 0;
+  for (;;) {
+    if (typeof next === 'string') {
+      check(used < nodes.length, 'the proof has too few nodes');
+      const encoded = unhex(nodes[used++]);
+      check(digest(['baton/state/node/v1\n', encoded]) === next, 'the proof does not lead to the state root');
+      next = decodeNode(encoded);
+    }
+    const { path, value, children }: TreeNode = next;
+    const continues = rest.length > path.length && rest.startsWith(path);
+    const child = continues ? children.get(parseInt(rest[path.length], 16)) : undefined;
     if (child === undefined) {
-      check(i === nodes.length - 1, 'the proof has too many nodes');
+      check(used === nodes.length, 'the proof has too many nodes');
       let matched = 0;
-      while (matched < nibbles && path[matched] === rest[matched]) matched++;
+      while (matched < path.length && path[matched] === rest[matched]) matched++;
       return { value: rest === path ? value : undefined, shared: key.length - Math.ceil((rest.length - matched) / 2) };
     }
-    want = child;
-    rest = rest.slice(nibbles + 1);
+    next = child;
+    rest = rest.slice(path.length + 1);
   }
-  throw new Error('the proof has too few nodes');
 }
 
 /** Verifies a proof and returns the entry for `key`. `signers` must already include the proof's key rotations. */
