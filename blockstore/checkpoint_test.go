@@ -120,6 +120,10 @@ func (l *ledger) run(ctx context.Context, s *Store, saved func()) error {
 			continue
 		}
 		m = m.Freeze()
+		s.nodeTableBytes = smallTableBytes
+		if h/every%3 == 2 { // every third checkpoint is too small for a table, and goes through the write queue
+			s.nodeTableBytes = nodeTableBytes
+		}
 		if _, err := s.SaveState(ctx, m, b.Header.Height, b.Hash()); err != nil {
 			return err
 		}

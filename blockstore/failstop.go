@@ -1,7 +1,9 @@
 package blockstore
 
 import (
+	"errors"
 	"strings"
+	"syscall"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -64,8 +66,13 @@ func (f *failStopFS) OpenDir(name string) (vfs.File, error) {
 	return &failStopFile{File: dir, fs: f}, nil
 }
 
+// Link returns vfs.ErrUnsupported on a file system without hard links, so that Pebble copies the file instead.
 func (f *failStopFS) Link(oldname, newname string) error {
-	f.haltOnError(f.FS.Link(oldname, newname))
+	err := f.FS.Link(oldname, newname)
+	if errors.Is(err, syscall.EPERM) || errors.Is(err, errors.ErrUnsupported) {
+		return vfs.ErrUnsupported
+	}
+	f.haltOnError(err)
 	return nil
 }
 

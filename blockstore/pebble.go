@@ -41,6 +41,9 @@ func pebbleOptions(fs vfs.FS, cache *pebble.Cache, log zerolog.Logger, fatal fun
 		// encountered the corruption returns an error.
 		EventListener: &pebble.EventListener{DataCorruption: func(pebble.DataCorruptionInfo) {}},
 	}
+	opts.Experimental.SpanPolicyFunc = isolateNodes
+	// Never record an ingested table only in the WAL, because the journal could not restore that record.
+	opts.Experimental.DisableIngestAsFlushable = func() bool { return true }
 	last := len(opts.Levels) - 1
 	for i := range last {
 		// A lookup visits every level but finds the key in at most one, so Bloom filters save most of the reads.

@@ -31,23 +31,11 @@ func (s *Store) ReclaimSpace() error {
 	}
 	err := s.writeBackground(w, false)
 	if err == nil {
-		err = s.flushMemTable()
+		err = s.runUnlessFailed(pebbleDB(s.db).Flush)
 	}
 	if err != nil {
 		return fmt.Errorf("reclaim the space of pruned blocks: %w", err)
 	}
 	s.reclaimed = lowest
 	return nil
-}
-
-// flushMemTable waits until Pebble has written its memtable to table files.
-func (s *Store) flushMemTable() error {
-	flushed := make(chan error, 1)
-	go func() { flushed <- pebbleDB(s.db).Flush() }() // a failed write blocks this goroutine forever
-	select {
-	case err := <-flushed:
-		return err
-	case <-s.failed:
-		return s.failure()
-	}
 }
