@@ -29,7 +29,8 @@ const (
 //
 // A node that an update replaces is removed from the index immediately, but its memory is freed only with its segment.
 // When a segment that consists mostly of such dead nodes is evicted from the main queue, all of its live nodes are
-// kept.
+// kept. A queue that consists mostly of dead nodes is compacted even if the cache has room, because updates to a small
+// state would otherwise fill a cache of any size.
 type cache struct{ shards [cacheShards]cacheShard }
 
 type cacheShard struct {
@@ -60,6 +61,7 @@ type queue struct {
 	first    uint32 // segment number of segments[0]
 	segments []*segment
 	bytes    int64
+	dead     int64 // total size of the removed entries
 }
 
 type segment struct {
@@ -104,6 +106,8 @@ func (c *cache) put(id NodeID, rec []byte, fresh bool) {
 	q := &s.probation
 	if fresh {
 		q = &s.main
+		s.maybeCompact(&s.probation)
+		s.maybeCompact(&s.main)
 	}
 	for !s.fits(q, need) {
 		if !s.evict() {
@@ -120,7 +124,9 @@ func (c *cache) remove(id NodeID) {
 	defer s.mu.Unlock()
 	if at := s.index.get(id); at != nil {
 		seg := s.segmentOf(at.location)
-		seg.dead += entryHeaderBytes + len(seg.entry(at.location.offset()))
+		size := entryHeaderBytes + len(seg.entry(at.location.offset()))
+		seg.dead += size
+		s.queueOf(at.location).dead += int64(size)
 		s.index.del(id)
 	}
 }
@@ -138,11 +144,15 @@ func (c *cache) bytes() (sum int64) {
 
 func (c *cache) limit() int64 { return cacheShards * c.shards[0].limit }
 
-func (s *cacheShard) segmentOf(p location) *segment {
-	q := &s.probation
+func (s *cacheShard) queueOf(p location) *queue {
 	if p.at&locationMain != 0 {
-		q = &s.main
+		return &s.main
 	}
+	return &s.probation
+}
+
+func (s *cacheShard) segmentOf(p location) *segment {
+	q := s.queueOf(p)
 	return q.segments[p.segment-q.first]
 }
 
@@ -207,23 +217,40 @@ func (s *cacheShard) evict() bool {
 	if len(q.segments) == 0 {
 		return false
 	}
+	oldest := q.segments[0]
+	s.dropOldest(q, isMain && oldest.dead >= len(oldest.content)/2)
+	return true
+}
+
+// maybeCompact frees the dead entries in the oldest segment of q, if more than half of q is dead. It handles only one
+// segment, so that readers do not wait long for the lock.
+func (s *cacheShard) maybeCompact(q *queue) {
+	if len(q.segments) > 1 && q.dead > q.bytes/2 {
+		s.dropOldest(q, true)
+	}
+}
+
+// dropOldest removes the oldest segment of q, and moves its used entries to the main queue. If keepUnused is true, the
+// other live entries move to the end of q.
+func (s *cacheShard) dropOldest(q *queue, keepUnused bool) {
 	seg, number := q.segments[0], q.first
 	q.segments[0] = nil
 	q.segments, q.first = q.segments[1:], q.first+1
 	q.bytes -= seg.cost()
-	stay := isMain && seg.dead >= len(seg.content)/2
+	q.dead -= int64(seg.dead)
 	for at := 0; at < len(seg.content); {
 		id, rec := NodeID(binary.BigEndian.Uint64(seg.content[at:])), seg.entry(at)
 		if have := s.index.get(id); have != nil {
 			p := have.location
-			if p.segment == number && p.offset() == at && (p.at&locationMain != 0) == isMain {
+			if p.segment == number && p.offset() == at && s.queueOf(p) == q {
 				s.index.del(id)
-				if stay || p.at&locationUsed != 0 {
+				if p.at&locationUsed != 0 {
 					s.add(&s.main, id, rec)
+				} else if keepUnused {
+					s.add(q, id, rec)
 				}
 			}
 		}
 		at += entryHeaderBytes + len(rec)
 	}
-	return true
 }

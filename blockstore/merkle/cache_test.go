@@ -238,3 +238,25 @@ func newNodes(l *link) int {
 	}
 	return sum
 }
+
+// The memory that a large cache uses depends on its live nodes, and not on how many nodes have passed through it.
+func TestCacheFreesReplacedNodes(t *testing.T) {
+	const cold, hot, last, nodeBytes = 4000, 4000, 100_000, 1000
+	c, rec := newCache(1<<30), make([]byte, nodeBytes)
+	for id := NodeID(1); id <= last; id++ {
+		rec[0] = byte(id)
+		c.put(id, rec, id%3 != 0)
+		if id > cold+hot {
+			c.remove(id - hot)
+		}
+	}
+	if got, live := c.bytes(), int64((cold+hot)*nodeBytes); got > 3*live {
+		t.Errorf("the cache uses %d bytes for %d bytes of live nodes", got, live)
+	}
+	for id := NodeID(1); id <= last; id++ {
+		live := id <= cold || id > last-hot
+		if got := c.get(id); (got != nil) != live || live && got[0] != byte(id) {
+			t.Fatalf("node %d (live: %t): got %.1x", id, live, got)
+		}
+	}
+}
