@@ -27,7 +27,7 @@ func TestImportsRunDownwards(t *testing.T) {
 		{"chain", "internal/consensus/keyring", "internal/consensus/trace"},
 		{"internal/consensus/replication", "internal/transport/fairshare", "internal/pubsub", "internal/codec"},
 		{"internal/adminapi", "internal/apierror"},
-		{"api", "internal/hedge", "internal/progress"},
+		{"api", "internal/gctune", "internal/hedge", "internal/progress"},
 	}
 	depth := map[string]int{}
 	for i, layer := range layers {

@@ -27,6 +27,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/cli/supervise"
 	"github.com/baton-ha/baton/node/internal/consensus/trace"
 	"github.com/baton-ha/baton/node/internal/execution"
+	"github.com/baton-ha/baton/node/internal/gctune"
 	"github.com/baton-ha/baton/node/internal/recovery"
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
@@ -166,7 +167,7 @@ func newServer(files *config.Node, cfg node.Config) (Node, error) {
 func (p *Program) runNode(cmd *cobra.Command, file string, files *config.Node, parent *supervise.Parent,
 	traceFile string, hangups <-chan os.Signal,
 ) error {
-	tuneGC()
+	gctune.Start()
 	logs := cmd.ErrOrStderr().(*logqueue.Queue)
 	held := &deferredWriter{to: logs}
 	log, gate := newFilteredLogger(held, files.Config.Log)

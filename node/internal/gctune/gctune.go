@@ -1,4 +1,5 @@
-package command
+// Package gctune adapts the garbage collector's pace to the size of the heap.
+package gctune
 
 import (
 	"os"
@@ -12,13 +13,23 @@ import (
 // several times per second.
 const gcHeadroomBytes = 64 << 20
 
-// tuneGC keeps adjusting the GC percentage so that the heap has gcHeadroomBytes to grow. It does nothing if the
-// operator has set GOGC.
-func tuneGC() {
+const (
+	// A heap may double between two collections, as it does by default, but only up to doublingLimitBytes. That is
+	// enough for a busy node with a small state.
+	defaultPercent     = 100
+	doublingLimitBytes = 576 << 20
+	// largeHeapPercent is how much a larger heap may grow. Such a heap consists mostly of caches without pointers,
+	// which add little to the cost of a collection.
+	largeHeapPercent = 40
+)
+
+// Start adjusts the process's GC percentage now and after every collection. It does nothing if the operator has set
+// GOGC.
+func Start() {
 	if os.Getenv("GOGC") != "" {
 		return
 	}
-	h := &gcTuner{percent: 100}
+	h := &gcTuner{percent: defaultPercent}
 	h.adjust()
 	runtime.SetFinalizer(&gcSentinel{h}, (*gcSentinel).finalize)
 }
@@ -42,14 +53,18 @@ func (t *gcTuner) adjust() {
 		return // not supported by this runtime
 	}
 	percent := gcPercent(sample[0].Value.Uint64())
-	// Skip small changes, because SetGCPercent briefly stops the world.
-	if d := percent - t.percent; d > t.percent/8 || d < -t.percent/8 {
+	// Skip small changes, because SetGCPercent briefly stops the world. Always apply the two percentages at which a
+	// heap may stay for a long time.
+	steady := percent == defaultPercent || percent == largeHeapPercent
+	if d := percent - t.percent; steady && d != 0 || d > t.percent/8 || d < -t.percent/8 {
 		debug.SetGCPercent(percent)
 		t.percent = percent
 	}
 }
 
-// gcPercent returns the GC percentage that lets a live heap of liveBytes grow by gcHeadroomBytes, but at least 100.
+// gcPercent returns the GC percentage for a live heap of liveBytes.
 func gcPercent(liveBytes uint64) int {
-	return int(max(100, gcHeadroomBytes*100/max(liveBytes, 4<<20)))
+	live := max(liveBytes, 4<<20)
+	goal := max(live+gcHeadroomBytes, min(2*live, doublingLimitBytes))
+	return int(max(largeHeapPercent, (goal-live)*100/live))
 }

@@ -1,16 +1,18 @@
-package command
+package gctune
 
 import (
 	"os"
 	"runtime"
 	"runtime/debug"
+	"runtime/metrics"
 	"testing"
 	"time"
 )
 
 func TestGCPercent(t *testing.T) {
 	for live, want := range map[uint64]int{
-		0: 1600, 1 << 20: 1600, 4 << 20: 1600, 16 << 20: 400, 64 << 20: 100, 65 << 20: 100, 1 << 40: 100,
+		0: 1600, 1 << 20: 1600, 4 << 20: 1600, 16 << 20: 400, 64 << 20: 100, 65 << 20: 100,
+		288 << 20: 100, 360 << 20: 60, 412 << 20: 40, 1 << 40: 40,
 	} {
 		if got := gcPercent(live); got != want {
 			t.Errorf("%d bytes alive: %d %%, want %d", live, got, want)
@@ -32,8 +34,9 @@ func TestHeadroomFollowsTheHeap(t *testing.T) {
 		t.Helper()
 		for deadline := time.Now().Add(time.Minute); ; {
 			runtime.GC()
-			percent := debug.SetGCPercent(100)
-			debug.SetGCPercent(percent)
+			sample := []metrics.Sample{{Name: "/gc/gogc:percent"}}
+			metrics.Read(sample)
+			percent := int(sample[0].Value.Uint64())
 			if ok(percent) {
 				return
 			}
@@ -43,10 +46,13 @@ func TestHeadroomFollowsTheHeap(t *testing.T) {
 			runtime.Gosched()
 		}
 	}
-	tuneGC()
+	Start()
 	reaches("small heap", func(p int) bool { return p > 150 })
-	large := make([]byte, 128<<20)
-	reaches("large heap", func(p int) bool { return p == 100 })
+	medium := make([]byte, 128<<20)
+	reaches("medium heap", func(p int) bool { return p == 100 })
+	large := make([]byte, 320<<20)
+	reaches("large heap", func(p int) bool { return p == 40 })
+	runtime.KeepAlive(medium)
 	runtime.KeepAlive(large)
 	reaches("small heap again", func(p int) bool { return p > 150 })
 }
