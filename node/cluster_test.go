@@ -15,6 +15,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/sim/simulated"
@@ -95,6 +96,7 @@ func newCluster(t *testing.T, size int, tune func(*Config)) *testCluster {
 			}).With().Timestamp().Str("node", cfg.ID).Logger()
 		}
 		cfg.State.CheckpointBlocks = 10
+		cfg.Limits.StateCacheBytes = settings.SmallStateCacheBytes
 		if tune != nil {
 			tune(&cfg)
 		}

@@ -3,6 +3,7 @@ package merkle
 import (
 	"encoding/binary"
 	"sync"
+	"sync/atomic"
 )
 
 // defaultCacheBytes is the default of [WithCacheBytes].
@@ -31,7 +32,10 @@ const (
 // When a segment that consists mostly of such dead nodes is evicted from the main queue, all of its live nodes are
 // kept. A queue that consists mostly of dead nodes is compacted even if the cache has room, because updates to a small
 // state would otherwise fill a cache of any size.
-type cache struct{ shards [cacheShards]cacheShard }
+type cache struct {
+	shards     [cacheShards]cacheShard
+	overflowed atomic.Bool // set once a shard has run out of room
+}
 
 type cacheShard struct {
 	mu          sync.Mutex
@@ -110,6 +114,7 @@ func (c *cache) put(id NodeID, rec []byte, fresh bool) {
 		s.maybeCompact(&s.main)
 	}
 	for !s.fits(q, need) {
+		c.overflowed.Store(true)
 		if !s.evict() {
 			return
 		}

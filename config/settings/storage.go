@@ -39,8 +39,9 @@ func (s *State) check(p *Problems) {
 
 // MapOptions returns the options for the Merkle map that holds the state: its cache size and checkpoint thresholds.
 func (s *Sections) MapOptions() []merkle.Option {
+	cacheBytes, _ := s.Limits.StateCache()
 	return []merkle.Option{
-		merkle.WithCacheBytes(int64(s.Limits.StateCacheBytes)),
+		merkle.WithCacheBytes(int64(cacheBytes)),
 		merkle.WithFreezeEvery(s.State.CheckpointBlocks, int64(s.State.CheckpointBytes)),
 	}
 }

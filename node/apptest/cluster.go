@@ -21,6 +21,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
@@ -166,6 +167,7 @@ func (c *Cluster) configure(g *chain.Genesis, change func(*node.Config)) {
 		cfg.NodeKey = Key(p.ID)
 		cfg.Peers = peers
 		cfg.Election.MaxVoters = len(peers)
+		cfg.Limits.StateCacheBytes = settings.SmallStateCacheBytes
 		cfg.API.Listen = addrs[i].api.String()
 		if c.net != nil {
 			cfg.Machine = c.Machine(addrs[i].api.Addr().String())

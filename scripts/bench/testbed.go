@@ -126,6 +126,7 @@ func (t *testbed) nodes() int { return cmp.Or(t.size, nodes) }
 // add registers a new system that has no nodes yet, and returns it with the first port that it may use.
 func (t *testbed) add(name string) (*system, int) {
 	s := &system{Cluster: launch.NewCluster(), name: name, chainID: chainID}
+	s.StateCacheBytes = 0 // measure baton's default
 	t.systems = append(t.systems, s)
 	return s, t.basePort + (len(t.systems)-1)*max(t.nodes(), validators)*launch.PortStep
 }

@@ -76,7 +76,7 @@ func newSoak(ctx context.Context, cl *cluster.Cluster, accounts int) (*soak, err
 	s.notes = []string{
 		fmt.Sprintf("config of all nodes but %s, which keeps all blocks: retention.period %v, "+
 			"state.checkpoint_blocks %d", s.archive.ID, soakRetention, soakCheckpointBlocks),
-		"all nodes use the default cache sizes",
+		fmt.Sprintf("config of all nodes: limits.state_cache_bytes %d", cl.StateCacheBytes),
 	}
 	return s, err
 }

@@ -105,6 +105,10 @@ make_disk() {
 	printf '127.0.0.1 localhost\n127.0.1.1 %s\n' "$1" >"$disk/etc/hosts"
 	printf '[Match]\nName=eth0\n[Network]\nAddress=10.0.0.%s/24\nLinkLocalAddressing=no\nIPv6AcceptRA=no\n' \
 		"$(number "$1")" >"$disk/etc/systemd/network/eth0.network"
+	# The machines share the host's memory. This limit gives each node a state cache of 192 MiB, and leaves its config
+	# as the guides and playbooks wrote it.
+	mkdir "$disk/etc/systemd/system.conf.d"
+	printf '[Manager]\nDefaultEnvironment=GOMEMLIMIT=1536MiB\n' >"$disk/etc/systemd/system.conf.d/memory.conf"
 	install -d -m 700 "$disk/root" "$disk/root/.ssh"
 	cp -R "$LAB/home/." "$disk/root"
 	cp "$LAB/ssh.pub" "$disk/root/.ssh/authorized_keys"

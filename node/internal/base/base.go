@@ -72,6 +72,7 @@ type Base struct {
 
 	pendingRestart atomic.Pointer[[]string]
 	historySample  atomic.Pointer[historySample]
+	cacheMisses    health.CacheMissDetector // used only by CheckHealth
 
 	cfg   *Config
 	files FDLimits
@@ -137,6 +138,7 @@ func Open(cfg *Config, files FDLimits) (_ *Base, err error) {
 	if err != nil {
 		return nil, b.WrapDirError(err)
 	}
+	b.sizeStateCache()
 	b.warnIfNoBlockZero()
 	if cfg.Retention.UnsafeNoMinimum {
 		cfg.Logger.Warn().Stringer("period", cfg.Retention.Period.Std()).
@@ -147,6 +149,15 @@ func Open(cfg *Config, files FDLimits) (_ *Base, err error) {
 	})
 	b.ctx, b.cancel = context.WithCancel(context.Background())
 	return b, nil
+}
+
+// sizeStateCache determines and logs the size of the state cache. It stores the size in the config, so that the cache
+// of a snapshot that is installed later has the same size.
+func (b *Base) sizeStateCache() {
+	bytes, source := b.cfg.Limits.StateCache()
+	b.cfg.Limits.StateCacheBytes = bytes
+	b.cacheMisses.CacheBytes = bytes
+	b.cfg.Logger.Info().Int("mib", bytes>>20).Str("source", source).Msg("state cache size")
 }
 
 // warnIfNoBlockZero logs a warning if the genesis file has no valid "block0" section. It suggests a value only if

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 )
@@ -25,6 +26,9 @@ type Cluster struct {
 	Genesis      *chain.Genesis
 	// HTTP is used for all requests to the cluster's nodes.
 	HTTP *http.Client
+	// StateCacheBytes overrides limits.state_cache_bytes on every node, unless it is 0 or the environment already does
+	// so. [NewCluster] sets a small size, because the default assumes that a node has the machine to itself.
+	StateCacheBytes int
 
 	launcher *Launcher
 	died     chan struct{} // closed on the first unexpected exit
@@ -39,6 +43,8 @@ func NewCluster() *Cluster {
 		HTTP:     &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 1024, IdleConnTimeout: time.Minute}},
 		launcher: New(),
 		died:     make(chan struct{}),
+
+		StateCacheBytes: settings.SmallStateCacheBytes,
 	}
 }
 

@@ -10,11 +10,14 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/baton-ha/baton/config"
 )
 
 // Host starts a command in a particular environment, such as a network namespace. It must put the command in its own
@@ -61,7 +64,10 @@ func (n *Node) Start() error {
 		return nil
 	}
 	cmd := exec.Command(n.Command[0], n.Command[1:]...) //nolint:noctx // the process outlives the call
-	cmd.Env = append(os.Environ(), n.Env...)
+	if size := n.cluster.StateCacheBytes; size != 0 {
+		cmd.Env = []string{fmt.Sprintf("%s=%d", config.EnvName("limits.state_cache_bytes"), size)}
+	}
+	cmd.Env = slices.Concat(cmd.Env, os.Environ(), n.Env)
 	host := cmp.Or[Host](n.Host, n.cluster.launcher.thread)
 	var p *Process
 	var err error

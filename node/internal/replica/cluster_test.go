@@ -20,6 +20,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/apptest"
@@ -137,6 +138,7 @@ func freeAddr(t *testing.T, host string) string {
 // config returns the config of a new replica with an empty directory.
 func (w *testCluster) config(id string) replica.Config {
 	cfg := replica.DefaultConfig()
+	cfg.Limits.StateCacheBytes = settings.SmallStateCacheBytes
 	cfg.ID, cfg.DataDir, cfg.Genesis = id, filepath.Join(w.t.TempDir(), "data"), w.genesis
 	machine, ip := w.machine()
 	cfg.Machine = machine

@@ -488,6 +488,8 @@ func TestEveryAdviceIsFollowed(t *testing.T) {
 		api.ReasonLargePackets, api.ReasonClusterMismatch, api.ReasonCorrupt, api.ReasonHandler, api.ReasonScheduled,
 		api.ReasonCrashed, api.ReasonKilled, api.ReasonQuery, api.ReasonIndex, api.ReasonWebhook, api.ReasonCertificate,
 		api.ReasonBackup,
+		// Reads take no time in this simulator, so TestCacheMissTime in package execution follows this advice.
+		api.ReasonCacheMisses,
 		// The upgrade tests in node/apptest follow this advice.
 		api.ReasonMigration, api.ReasonUpgrade,
 		// For these reasons, the advice is only to look somewhere, to wait, or to do what the service manager does

@@ -19,6 +19,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
@@ -199,6 +200,7 @@ type indexer struct {
 func (w *testEnv) start(id string, change ...func(*indexer)) *indexer {
 	w.t.Helper()
 	x := &indexer{node: replica.DefaultConfig(), index: Config{Database: w.db, Writer: id}}
+	x.node.Limits.StateCacheBytes = settings.SmallStateCacheBytes
 	cfg := &x.node
 	cfg.ID = id
 	cfg.DataDir = filepath.Join(w.t.TempDir(), "data")
