@@ -125,12 +125,20 @@ func TestRecoveryOfGrownCluster(t *testing.T) {
 		t.Skip("too long for -short")
 	}
 	s := newGrownSite(t)
-	for range 2 { // repeating the recovery does not end the wait either
-		s.stop()
-		s.mustSucceed(s.on(0, "recover start --chain-id mine --lost node2,node3")...)
+	recoverAndWait := func(flags ...string) {
+		t.Helper()
+		s.mustSucceed(append(s.on(0, "recover start --chain-id mine --lost node2,node3"), flags...)...)
 		s.startNode(0)
 		awaitOutput(t, s.on(0, "status"), "RECOVERING", "voters so far: 1. New machines needed: 2")
+		s.stop()
 	}
+	s.stop()
+	recoverAndWait()
+
+	// Repeating the recovery does not end the wait either, even in a new data directory.
+	recoverAndWait()
+	s.must(os.Rename(s.file(0, "data"), s.file(0, "old-data")))
+	recoverAndWait("--from", s.file(0, "old-data"))
 }
 
 // A node that has lost everything but its config does not bootstrap next to members that this config omits (R26.7).
