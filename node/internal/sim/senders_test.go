@@ -372,16 +372,22 @@ func (r *senderRun) replay() {
 		nonces[tx] = readPayload(tx).Nonce
 	}
 	slices.SortFunc(txs, func(a, b *block.Tx) int { return cmp.Compare(nonces[a], nonces[b]) })
-	ctx, cancel := context.WithTimeout(r.ctx, recoveryLimit)
-	defer cancel()
 	// A node looks up the pruned receipts of a batch one at a time, each with a round trip to its peers. A much larger
 	// batch would take longer than the client waits for one node.
 	const batchSize = 100
 	replayer := r.newClient(r.c.urls(), r.c.http)
 	for batch := range slices.Chunk(txs, batchSize) {
-		for _, got := range replayer.SubmitAll(ctx, batch, api.WaitFinal) {
-			if mustFinish && (errors.Is(got.Err, client.ErrUnknownOutcome) || errors.Is(got.Err, client.ErrUnavailable)) {
-				r.c.reportProblem("I14: replay: %v", got.Err)
+		// The time limit applies to each batch, because the total depends on the run. Transactions that were signed for
+		// a settled key, or for lost blocks, can have nonces that their account never reaches. A single one delays its
+		// batch by the 2 s for which the leader waits for missing nonces, and they may be spread over dozens of batches.
+		ctx, cancel := context.WithTimeout(r.ctx, recoveryLimit)
+		outcomes := replayer.SubmitAll(ctx, batch, api.WaitFinal)
+		cancel()
+		for _, got := range outcomes {
+			if errors.Is(got.Err, client.ErrUnknownOutcome) || errors.Is(got.Err, client.ErrUnavailable) {
+				if mustFinish {
+					r.c.reportProblem("I14: replay: %v", got.Err)
+				}
 				return
 			}
 		}
