@@ -220,6 +220,9 @@ $(AGED): | build
 	$(GO) run ./node/internal/sim/aged/agechain --key $@.tmp/key.json --blocks $(AGE) --accounts $(AGE) --out $@.tmp/cluster
 	mv $@.tmp $@
 
+bench-state: ## measure the CPU time, disk writes and memory of transfers with a large state (BEFORE=<commit> compares)
+	@GO="$(GO)" BEFORE='$(BEFORE)' node/internal/sim/statebench/run.sh $(BENCHFLAGS)
+
 bench-upgrade: build ## measure downtime during an application upgrade
 	bin/baton demo --upgrade=20 --clients 64 $(BENCHFLAGS)
 

@@ -1,0 +1,32 @@
+#!/usr/bin/env bash
+# Runs statebench for `make bench-state`, and passes its arguments on. If BEFORE names a commit, it also builds the
+# current benchmark against that commit, and runs both at the same time, so that the machine's noise affects both.
+set -euo pipefail
+cd "$(dirname "$0")/../../../.."
+go=${GO:-go}
+package=node/internal/sim/statebench
+
+"$go" build -o bin/statebench "./$package"
+[[ -n ${BEFORE:-} ]] || exec bin/statebench "$@"
+
+old=$(mktemp -d)
+trap 'rm -rf "$old"' EXIT
+git archive "$BEFORE" | tar -x -C "$old" --exclude "$package"
+cp -R "$package" "$old/$package"
+if [[ ! -d $old/node/internal/gctune ]]; then # such a commit has a fixed cache size, and lets a large heap double
+	cat >"$old/$package/defaults.go" <<-'EOF'
+		package main
+
+		import "github.com/baton-ha/baton/config/settings"
+
+		var useNodeDefaults = settings.Default
+	EOF
+fi
+"$go" -C "$old" build -o statebench "./$package"
+
+"$old/statebench" "$@" >"$old/result" &
+echo '== now'
+bin/statebench "$@"
+wait $!
+echo "== $BEFORE"
+cat "$old/result"
