@@ -6,6 +6,8 @@ import (
 	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
+
+	"github.com/baton-ha/baton/config/memlimit"
 )
 
 // gcHeadroomBytes is how much the heap may grow, at least, between two garbage collections. A node with a small state
@@ -29,7 +31,7 @@ func Start() {
 	if os.Getenv("GOGC") != "" {
 		return
 	}
-	h := &gcTuner{percent: defaultPercent}
+	h := &gcTuner{percent: defaultPercent, memoryBytes: uint64(memlimit.Detect().Bytes)}
 	h.adjust()
 	runtime.SetFinalizer(&gcSentinel{h}, (*gcSentinel).finalize)
 }
@@ -43,7 +45,10 @@ func (s *gcSentinel) finalize() {
 	runtime.SetFinalizer(s, (*gcSentinel).finalize)
 }
 
-type gcTuner struct{ percent int }
+type gcTuner struct {
+	percent     int
+	memoryBytes uint64
+}
 
 // adjust sets the GC percentage for the next collection, based on the live heap after the previous one.
 func (t *gcTuner) adjust() {
@@ -52,7 +57,7 @@ func (t *gcTuner) adjust() {
 	if sample[0].Value.Kind() != metrics.KindUint64 {
 		return // not supported by this runtime
 	}
-	percent := gcPercent(sample[0].Value.Uint64())
+	percent := gcPercent(sample[0].Value.Uint64(), t.memoryBytes)
 	// Skip small changes, because SetGCPercent briefly stops the world. Always apply the two percentages at which a
 	// heap may stay for a long time.
 	steady := percent == defaultPercent || percent == largeHeapPercent
@@ -62,9 +67,10 @@ func (t *gcTuner) adjust() {
 	}
 }
 
-// gcPercent returns the GC percentage for a live heap of liveBytes.
-func gcPercent(liveBytes uint64) int {
+// gcPercent returns the GC percentage for a live heap of liveBytes, in a process that may use memoryBytes. The heap
+// doubles only within a third of that memory, so that a small machine has room for a second process, such as a backup.
+func gcPercent(liveBytes, memoryBytes uint64) int {
 	live := max(liveBytes, 4<<20)
-	goal := max(live+gcHeadroomBytes, min(2*live, doublingLimitBytes))
+	goal := max(live+gcHeadroomBytes, min(2*live, doublingLimitBytes, memoryBytes/3))
 	return int(max(largeHeapPercent, (goal-live)*100/live))
 }
