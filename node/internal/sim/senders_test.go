@@ -379,7 +379,7 @@ func (r *senderRun) replay() {
 	for batch := range slices.Chunk(txs, batchSize) {
 		// The time limit applies to each batch, because the total depends on the run. Transactions that were signed for
 		// a settled key, or for lost blocks, can have nonces that their account never reaches. A single one delays its
-		// batch by the 2 s for which the leader waits for missing nonces, and they may be spread over dozens of batches.
+		// batch by the 2 s for which the leader waits for missing nonces, and dozens of batches may contain one.
 		ctx, cancel := context.WithTimeout(r.ctx, recoveryLimit)
 		outcomes := replayer.SubmitAll(ctx, batch, api.WaitFinal)
 		cancel()
