@@ -74,17 +74,26 @@ func slowdowns() map[string]func(*lab, *machine) {
 		"majority takes 220 ms":   func(l *lab, m *machine) { l.distance(m, 220*ms) },
 		"transaction takes 20 ms": func(l *lab, m *machine) { l.work[m].Store(int64(20 * ms)) },
 		"packet loss": func(l *lab, m *machine) {
-			l.links(m, func(r *simulated.Route) { r.Loss = 0.15 })
+			// Repeated losses of one packet stall a connection for seconds. If that happened to both followers, the
+			// leader would rightly step down because it cannot commit (R19), whether or not it counts as slow.
+			l.links(m, func(r *simulated.Route) { r.Loss, r.LoseOnce = 0.25, true })
 		},
 	}
 }
+
+// doubleTimeout makes the election timeout longer than a round trip that loses a packet in each direction.
+func doubleTimeout(cfg *node.Config) { cfg.Election.Timeout *= 2 }
 
 // TestSlowLeader checks that a slow leader hands over leadership exactly once, and that `status` and `history` explain
 // why. The handover must take at most 15 s, unless packets are being lost.
 func TestSlowLeader(t *testing.T) {
 	for words, slow := range slowdowns() {
 		t.Run(words, func(t *testing.T) {
-			inLab(t, ms, nil, func(l *lab) {
+			var tune func(*node.Config)
+			if words == "packet loss" {
+				tune = doubleTimeout
+			}
+			inLab(t, ms, tune, func(l *lab) {
 				first, term := l.leader(), l.term()
 				healthy := l.besides(first)[0]
 				// large writes, because traffic must not mask the delays
@@ -144,7 +153,7 @@ func TestIdleClusterPingsRarely(t *testing.T) {
 func TestEqualMachinesKeepTheLeader(t *testing.T) {
 	for words, slow := range slowdowns() {
 		t.Run(words, func(t *testing.T) {
-			inLab(t, ms, func(cfg *node.Config) { cfg.Election.Timeout *= 2 }, func(l *lab) {
+			inLab(t, ms, doubleTimeout, func(l *lab) {
 				leader, term := l.leader(), l.term()
 				for range 3 {
 					slow(l, leader)

@@ -31,6 +31,8 @@ type Route struct {
 	Delay, Jitter time.Duration
 	// Loss is the fraction of packets that are lost. Each loss stalls its connection for a retransmission timeout.
 	Loss float64
+	// LoseOnce exempts retransmitted data from Loss, so that a stall lasts for only one retransmission timeout.
+	LoseOnce bool
 	// Cut loses all packets. After a cut, a stalled connection resumes only with its next retransmission.
 	Cut        bool
 	MTU        int    // if set, a stream hangs forever at its first larger write

@@ -122,7 +122,8 @@ func (s *stream) arrive() {
 		return
 	}
 	route := s.n.route(s.way)
-	if poweredOff := s.n.hosts[s.reader.h.ip] == nil; poweredOff || s.n.drops(route) {
+	exempt := route.LoseOnce && s.timeout > 0 && !route.Cut
+	if poweredOff := s.n.hosts[s.reader.h.ip] == nil; poweredOff || !exempt && s.n.drops(route) {
 		s.stall()
 		return
 	}

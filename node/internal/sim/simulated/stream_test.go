@@ -112,6 +112,22 @@ func TestLossStallsStream(t *testing.T) {
 	})
 }
 
+func TestLoseOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newPair()
+		out, in := connect(t, p)
+		p.Change("a", "b", func(r *Route) { r.Loss, r.LoseOnce = 0.9, true })
+		var longest time.Duration
+		for range 10 {
+			writeBytes(t, out, 1)
+			longest = max(longest, timeRead(t, in, 1))
+		}
+		if longest != minRetransmitTimeout {
+			t.Errorf("the longest stall lasted %v, want %v", longest, minRetransmitTimeout)
+		}
+	})
+}
+
 func TestQueueIsSharedAndBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const bytesPerSecond, small = 1e6, 1000
