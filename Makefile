@@ -198,6 +198,10 @@ validator-test: ## test baton-validator under faults on a real CometBFT testnet 
 
 ##@ More benchmarks (pass flags in BENCHFLAGS)
 
+bench-realistic: bench-build ## repeat `make bench` with a million accounts, a slower disk and a network delay; needs root
+	bin/bench --baton bin/baton --accounts 1000000 --slow-fsync 1ms --rtt 500us --clients 48x1x64,512,1 \
+		--rounds 1 --warm 2s --measure 10s --fsyncs=false --profile 0 $(BENCHFLAGS)
+
 bench-failover: ## measure the longest client wait during a fault under load, compared with etcd
 bench-sync: ## measure catch-up after a restart, from an empty disk and after an outage, and block backfill
 bench-backup: ## measure the cost of backup and restore at two chain lengths
@@ -210,14 +214,16 @@ bench-shop: bench-build ## compare purchases in the example shop with transfers
 	bin/bench shop --baton bin/baton --shop bin/shop $(BENCHFLAGS)
 
 AGE ?= 1000000
-AGED = bin/aged-$(AGE)
+# With fewer blocks, such as AGED_BLOCKS=100000, the same accounts take less time to create.
+AGED_BLOCKS ?= $(AGE)
+AGED = bin/aged-$(AGE)-$(AGED_BLOCKS)
 bench-aged: bench-build $(AGED) ## compare a fresh cluster with one that has AGE=1000000 blocks and accounts (kept in bin/)
 	bin/bench aged --baton bin/baton --cluster $(AGED)/cluster --key $(AGED)/key.json --accounts $(AGE) $(BENCHFLAGS)
 
 $(AGED): | build
 	rm -rf $@.tmp && mkdir $@.tmp
 	bin/baton key new --out $@.tmp/key.json
-	$(GO) run ./node/internal/sim/aged/agechain --key $@.tmp/key.json --blocks $(AGE) --accounts $(AGE) --out $@.tmp/cluster
+	$(GO) run ./node/internal/sim/aged/agechain --key $@.tmp/key.json --blocks $(AGED_BLOCKS) --accounts $(AGE) --out $@.tmp/cluster
 	mv $@.tmp $@
 
 bench-state: ## measure the CPU time, disk writes and memory of transfers with a large state (BEFORE=<commit> compares)
@@ -304,7 +310,7 @@ part-evm:
 part-validator:
 	@scripts/setup.sh systemd postgres
 	@cd cmd/validator && $(GOTEST) -count=1 ./...
-	@cd scripts/bench && $(GOTEST) -count=1 .
+	@cd scripts/bench && $(GOTEST) -count=1 . ./internal/...
 
 part-browser: build market-build payer-build
 	scripts/page-test/run.sh

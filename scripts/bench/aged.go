@@ -15,7 +15,6 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/bench/internal/load"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/internal/sim/aged"
 )
 
 // agedChainID is the ID of every chain that agechain creates. We refuse other chains, because running a copy of a real
@@ -29,10 +28,9 @@ func runAged(ctx context.Context, bed *testbed, args []string) error {
 	source := flags.String("cluster", "", "stopped cluster that agechain created with --out; it is not modified")
 	keyFile := flags.String("key", "", "key file that was passed to agechain")
 	accounts := flags.Int("accounts", 1_000_000, "number of accounts that agechain created")
-	// Checkpoints and compactions are a large part of an aged cluster's work. Measurements must be long enough to
-	// include them, and the remainder must not slow down the fresh cluster.
-	o := options{cooldown: 2 * time.Minute}
-	o.addFlags(flags, "1,512,48x1x64", 20*time.Second)
+	var o options
+	o.addFlags(flags, "48x1x64,512,1", 15*time.Second)
+	o.addCheckpointsFlag(flags)
 	if err := bed.open(flags, args); err != nil {
 		return err
 	}
@@ -86,19 +84,15 @@ func (t *testbed) addAged(source string) (*system, error) {
 
 // prepareAged checks that the recipients already exist, and funds the clients' accounts from the account of key.
 func (s *system) prepareAged(ctx context.Context, key ed25519.PrivateKey, accounts int) error {
-	var last, funder api.Account
-	get := func(id chain.PublicKey, a *api.Account) error {
-		return s.Nodes[0].GetJSON(ctx, startTimeout, "/v1/accounts/"+id.String(), a)
-	}
-	err := errors.Join(get(aged.Account(accounts-1), &last), get(chain.PublicKey(config.PublicKey(key)), &funder))
-	if err != nil {
+	var funder api.Account
+	path := "/v1/accounts/" + chain.PublicKey(config.PublicKey(key)).String()
+	if err := s.Nodes[0].GetJSON(ctx, startTimeout, path, &funder); err != nil {
 		return err
 	}
-	if len(last.Balances) == 0 {
-		return fmt.Errorf("the aged cluster does not contain %d accounts: set --accounts", accounts)
+	if err := s.useRecipients(ctx, accounts); err != nil {
+		return err
 	}
-	fmt.Printf("the aged cluster has %d blocks, and its clients pay %d accounts at random\n", last.Height, accounts)
-	s.workload.AgedAccounts = accounts
+	fmt.Printf("the aged cluster has %d blocks, and its clients pay %d accounts at random\n", funder.Height, accounts)
 	return load.Fund(ctx, s.chainID, s.addrs()[0], key, funder.Nonce, startBalance)
 }
 

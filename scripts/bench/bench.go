@@ -30,7 +30,7 @@ type options struct {
 	warm, measure time.Duration
 	profile       time.Duration
 	fsyncs        bool
-	cooldown      time.Duration // the longest wait for a system's background work between measurements
+	checkpoints   int
 }
 
 const defaultMeasure = 2500 * time.Millisecond
@@ -48,6 +48,12 @@ func (o *options) addFlags(fs *flag.FlagSet, clients string, measure time.Durati
 		"duration of baton's CPU profile for each load of at least 512 transfers, in whole seconds; 0 disables it")
 }
 
+// addCheckpointsFlag adds the flag of the benchmarks that support a large state.
+func (o *options) addCheckpointsFlag(fs *flag.FlagSet) {
+	fs.IntVar(&o.checkpoints, "checkpoints", 3,
+		"with --accounts, extend each measurement of baton to at least this many whole checkpoint intervals")
+}
+
 // report contains all measurements of a run.
 type report struct {
 	Cores    int           `json:"cores"`
@@ -57,8 +63,10 @@ type report struct {
 	SignUs   float64       `json:"sign_us"`
 	FsyncMs  float64       `json:"fsync_ms"`
 	Systems  []string      `json:"systems"`
-	// SlowFsync is the delay that was added to each of the nodes' fsyncs. FsyncMs does not include it.
-	SlowFsync time.Duration `json:"slow_fsync_ns"`
+	// Delays are the requested delays. FsyncMs does not include them.
+	Delays delays `json:"delays"`
+	// Latencies contains the latencies of each idle system's disk and network. It is empty without Delays.
+	Latencies map[string]latencies `json:"latencies"`
 	// IdleCores is the number of cores that each system's nodes use when there are no requests.
 	IdleCores map[string]float64 `json:"idle_cores"`
 	// Runs contains the results, indexed by system, load shape and round.
@@ -95,8 +103,9 @@ func bench(ctx context.Context, bed *testbed, o options, start func() error) err
 	}
 	defer gen.close()
 	r := &report{
-		Cores: runtime.NumCPU(), Rounds: o.rounds, Measure: o.measure, SlowFsync: bed.slowFsync,
+		Cores: runtime.NumCPU(), Rounds: o.rounds, Measure: o.measure, Delays: bed.delays,
 		Runs: map[string]map[string][]*load.Result{}, IdleCores: map[string]float64{},
+		Latencies: map[string]latencies{},
 	}
 	for _, s := range systems {
 		r.Systems = append(r.Systems, s.name)
@@ -144,11 +153,19 @@ func bench(ctx context.Context, bed *testbed, o options, start func() error) err
 func (r *report) measure(ctx context.Context, o options, dir string, systems []*system, shapes []load.Shape,
 	gen *generator,
 ) error {
-	if err := r.idle(ctx, o, systems); err != nil {
+	if err := r.idle(ctx, systems); err != nil {
 		return err
 	}
-	if err := warmUp(ctx, o, systems, gen); err != nil {
+	if err := warmUp(ctx, systems, gen); err != nil {
 		return err
+	}
+	if r.Delays.enabled() {
+		for _, s := range systems {
+			var err error
+			if r.Latencies[s.name], err = r.Delays.probe(ctx, s); err != nil {
+				return err
+			}
+		}
 	}
 	order := slices.Clone(systems)
 	var verify, sign, fsync []float64
@@ -189,6 +206,7 @@ func (r *report) countFsyncs(ctx context.Context, o options, bed *testbed, shape
 ) error {
 	bed.stopSystems()
 	bed.countFsyncs = true
+	o.checkpoints = 0
 	if err := start(); err != nil {
 		return err
 	}
@@ -218,7 +236,7 @@ func (r *report) countFsyncs(ctx context.Context, o options, bed *testbed, shape
 
 // warmUp warms up each system in turn, until its heap has grown to a steady size. While a new process is still
 // requesting memory from the kernel, a single client's transactions take about 5% more CPU time.
-func warmUp(ctx context.Context, o options, systems []*system, gen *generator) error {
+func warmUp(ctx context.Context, systems []*system, gen *generator) error {
 	const clients = 64
 	const duration = 4 * time.Second
 	for _, s := range systems {
@@ -229,7 +247,7 @@ func warmUp(ctx context.Context, o options, systems []*system, gen *generator) e
 		}
 		if s.workload.AgedAccounts > 0 {
 			// The nodes have just started, whereas nodes that have run for a year have full caches.
-			w.Transfers, w.Measure = chain.MaxMessages, 3*o.measure
+			w.Transfers = chain.MaxMessages
 		}
 		st, err := s.state(ctx)
 		if err != nil {
@@ -238,7 +256,7 @@ func warmUp(ctx context.Context, o options, systems []*system, gen *generator) e
 		if _, err := gen.run(s, w); err != nil {
 			return err
 		}
-		if err := awaitIdle(st.pids, o.cooldown); err != nil {
+		if err := s.awaitIdle(st.pids); err != nil {
 			return err
 		}
 		s.signalComet(syscall.SIGSTOP)
@@ -247,7 +265,7 @@ func warmUp(ctx context.Context, o options, systems []*system, gen *generator) e
 }
 
 // idle measures the CPU use of all systems at once, while they receive no requests.
-func (r *report) idle(ctx context.Context, o options, systems []*system) error {
+func (r *report) idle(ctx context.Context, systems []*system) error {
 	var pids []int
 	for _, s := range systems {
 		st, err := s.state(ctx)
@@ -255,7 +273,7 @@ func (r *report) idle(ctx context.Context, o options, systems []*system) error {
 			return err
 		}
 		// A node that has just started is still prefetching its state.
-		if err := awaitIdle(st.pids, o.cooldown); err != nil {
+		if err := s.awaitIdle(st.pids); err != nil {
 			return err
 		}
 		pids = append(pids, st.pids...)
@@ -264,7 +282,7 @@ func (r *report) idle(ctx context.Context, o options, systems []*system) error {
 	if err != nil {
 		return err
 	}
-	time.Sleep(o.warm + o.measure)
+	time.Sleep(defaultMeasure)
 	after, err := proc.Read(pids)
 	if err != nil {
 		return err
@@ -295,11 +313,19 @@ func (r *report) window(ctx context.Context, o options, s *system, n load.Shape,
 		Shape: n, Spread: n.Clients == 1, Warm: o.warm, Measure: o.measure,
 		Addrs: slices.Concat(s.addrs()[k:], s.addrs()[:k]), PIDs: slices.Concat(first.pids[k:], first.pids[:k]),
 	}
+	if s.isBaton() && s.workload.AgedAccounts > 0 {
+		w.Checkpoints = o.checkpoints
+	}
 	had := sum(s.nonces)
-	res, err := gen.run(s, w)
+	var res *load.Result
+	added, err := r.Delays.measure(s, func() (err error) {
+		res, err = gen.run(s, w)
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}
+	res.FsyncDelay, res.RoundTripDelay = added.Fsync, added.RoundTrip
 	last, err := s.state(ctx)
 	if err != nil {
 		return nil, err
@@ -315,12 +341,16 @@ func (r *report) window(ctx context.Context, o options, s *system, n load.Shape,
 	if last.height > first.height {
 		res.PerBlock = float64(sum(res.Nonces)-had) * float64(n.Transfers) / float64(last.height-first.height)
 	}
-	return res, awaitIdle(last.pids, o.cooldown)
+	return res, s.awaitIdle(last.pids)
 }
 
-// awaitIdle waits until the processes are nearly idle, but no longer than limit.
-func awaitIdle(pids []int, limit time.Duration) error {
-	const idleCores = 0.2
+// awaitIdle waits until the processes of s are nearly idle, so that their background work does not slow down the next
+// system. CometBFT is never idle, and is paused instead.
+func (s *system) awaitIdle(pids []int) error {
+	const idleCores, limit = 0.2, 2 * time.Minute
+	if s.name == peerComet {
+		return nil
+	}
 	for deadline := time.Now().Add(limit); time.Now().Before(deadline); {
 		before, err := proc.Read(pids)
 		if err != nil {
@@ -332,9 +362,7 @@ func awaitIdle(pids []int, limit time.Duration) error {
 			return err
 		}
 	}
-	if limit > 0 {
-		fmt.Fprintf(os.Stderr, "\nwarning: the nodes are still busy after %v, which distorts the results\n", limit)
-	}
+	fmt.Fprintf(os.Stderr, "\nwarning: the nodes are still busy after %v, which distorts the results\n", limit)
 	return nil
 }
 
@@ -372,7 +400,7 @@ func startLoad(l *launch.Launcher) (*generator, error) {
 
 // run sends the workload of s for one window, and records the nonces and balances that s must have afterwards.
 func (g *generator) run(s *system, w load.Window) (*load.Result, error) {
-	w.System, w.ChainID, w.Workload = s.name, s.chainID, s.workload
+	w.System, w.ChainID, w.Workload, w.Nonces = s.name, s.chainID, s.workload, s.nonces
 	if err := json.NewEncoder(g.in).Encode(w); err != nil {
 		return nil, fmt.Errorf("load generator: %w", err)
 	}
@@ -380,11 +408,13 @@ func (g *generator) run(s *system, w load.Window) (*load.Result, error) {
 	if err := g.out.Decode(&r); err != nil {
 		return nil, fmt.Errorf("load generator: %w", err)
 	}
-	for account, txs := range r.Nonces {
+	for account, end := range r.Nonces {
+		var first uint64
 		if account < len(s.nonces) {
-			txs -= s.nonces[account]
+			first = s.nonces[account]
 		}
-		w.AddChanges(&s.balanceChanges, account, int64(txs))
+		w.AddChanges(&s.balanceChanges, account, int64(end-first))
+		w.AddCredits(s.recipients, account, first, end)
 	}
 	s.nonces = r.Nonces
 	return &r, nil

@@ -14,10 +14,10 @@ import (
 	"github.com/baton-ha/baton/node/internal/launch"
 )
 
-// TestMain lets the tests execute the test binary as a peer's node, or as a program that calls fsync five times.
+// TestMain lets the tests execute the test binary as a child of bench, or as a program that calls fsync five times.
 func TestMain(m *testing.M) {
 	switch os.Args[min(1, len(os.Args)-1)] {
-	case peerComet, peerPostgresBatch:
+	case peerComet, peerRaft, peerPostgresBatch, "load", "probe":
 		main()
 	case "fsyncs":
 		for range 2 {

@@ -17,14 +17,33 @@
 //
 // --clients selects the loads: single transactions, batches of transactions from different accounts, or transactions
 // with many transfers. --chart plots latency against throughput. --before adds a second baton binary to the same
-// rounds, which shows whether a change is an improvement. --slow-fsync simulates a slower disk.
+// rounds, which shows whether a change is an improvement.
 //
-// The report shows medians over the rounds. "Sleeps" are the nodes' voluntary context switches; with few clients,
-// waking threads costs more than the work itself. CPU profiles and fsync counts come from extra rounds, because
-// collecting them slows the nodes down.
+// The report shows medians over the rounds. "Busiest" is the CPU time per transfer of the node that used the most,
+// which limits a cluster on separate machines. A PostgreSQL node consists of the server's processes and its front end.
+// "Sleeps" are the nodes' voluntary context switches; with few clients, waking threads costs more than the work itself.
+// CPU profiles and fsync counts come from extra rounds, because collecting them slows the nodes down.
 //
 // Finally, bench checks on every node that each account's nonce and balance match the acknowledged transactions. It
 // exits with status 1 if a request failed, a transaction was lost or a node exited, but never for low performance.
+//
+// # The conditions of a real cluster
+//
+// `make bench-realistic` combines three flags. The delays require root, iproute2 and Linux 5.19.
+//
+//   - --slow-fsync suspends each fsync and fdatasync with a seccomp filter, and then lets the real call proceed.
+//   - --rtt gives each node its own network namespace, and delays every packet between nodes. That includes replication
+//     and forwarded requests, but neither the clients' packets nor those between a front end and its local database.
+//   - --accounts creates more accounts in every system, which the clients pay at random. The final check covers all
+//     senders and a sample of these recipients.
+//
+// bench applies both delays in its own process, so their CPU time counts as "other cores". So does the kernel's work to
+// receive a delayed packet. The report shows the delays that each system actually experienced.
+//
+// With a large state, checkpoints and the compactions after them are much of baton's work. A measurement of baton
+// therefore starts at a checkpoint, and ends at the first checkpoint that satisfies both --checkpoints and --measure.
+// PostgreSQL's checkpoints and hashicorp/raft's snapshots are normally minutes apart, so forcing one into a measurement
+// would overstate their cost. They are postponed beyond the run instead, which favours those systems.
 //
 // # Other measurements
 //
@@ -35,7 +54,8 @@
 // cluster. The records accumulate, so more rounds or longer measurements show the cost with a larger state.
 //
 // `bench aged` compares a copy of a three-node cluster from node/internal/sim/aged/agechain with a fresh cluster. The
-// fresh cluster receives the default load, whereas each transfer in the aged cluster pays a random old account.
+// fresh cluster receives the default load, whereas each transfer in the aged cluster pays a random old account. The
+// aged cluster is measured over whole checkpoint intervals, as described above.
 //
 // `bench failover` injects faults into clusters of baton and etcd that run at half of their peak load, and reports the
 // longest time that any client waited for a write. Both systems use the same timing and their own client library.

@@ -32,6 +32,8 @@ func run(ctx context.Context, bed *testbed, args []string) error {
 		switch args[0] {
 		case "load":
 			return load.Serve(ctx, os.Stdin, os.Stdout)
+		case "probe":
+			return runProbe(args[1:])
 		case "failover":
 			return runFailover(ctx, bed, args[1:])
 		case "sync":
@@ -59,20 +61,30 @@ func run(ctx context.Context, bed *testbed, args []string) error {
 	o.addFlags(fs, "1,8,64,512,24x64,48x1x64", defaultMeasure)
 	fs.StringVar(&o.chart, "chart", "", "also write a chart of latency against throughput to this SVG file")
 	fs.BoolVar(&o.fsyncs, "fsyncs", true, "count fsyncs in an extra round, on new clusters")
-	fs.DurationVar(&bed.slowFsync, "slow-fsync", 0, "delay every fsync by this long, to simulate a slower disk")
+	fs.DurationVar(&bed.delays.Fsync, "slow-fsync", 0, "delay every fsync by this long, to simulate a slower disk")
+	fs.DurationVar(&bed.delays.RoundTrip, "rtt", 0, "add this much to every round trip between two nodes")
+	fs.IntVar(&bed.recipients, "accounts", 0, "create this many more accounts in every system, and pay them at random")
+	o.addCheckpointsFlag(fs)
 	fs.IntVar(&bed.size, "nodes", nodes, "cluster size: 3, or 5 with --no-peer")
+	if err := fs.Parse(args); err != nil {
+		return err
+	}
+	if err := bed.startDelays(ctx); err != nil {
+		return err
+	}
 	if err := bed.open(fs, args); err != nil {
 		return err
 	}
 	if bed.size != nodes && (bed.size != 5 || !bed.noPeer) {
 		return fmt.Errorf("--nodes is %d; want 3, or 5 with --no-peer", bed.size)
 	}
-	peers := []string{peerRaft, peerComet}
+	peers := []string{peerRaft}
 	if _, err := baseline.FindPostgres(); err == nil {
 		peers = append(peers, peerPostgres, peerPostgresBatch)
 	} else if !bed.noPeer {
 		fmt.Fprintln(os.Stderr, "bench: measuring only the other systems, because", err)
 	}
+	peers = append(peers, peerComet) // last, because its idle validators would slow down the start of the others
 	return bench(ctx, bed, o, func() error { return bed.startAll(ctx, peers...) })
 }
 

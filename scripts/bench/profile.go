@@ -83,7 +83,7 @@ func (r *report) profileAll(ctx context.Context, o options, s *system, shapes []
 		for i, n := range s.Nodes {
 			wg.Go(func() { profiles[i], errs[i] = profileUnderLoad(ctx, n, st.height, o.profile) })
 		}
-		o.measure = o.profile
+		o.measure, o.checkpoints = o.profile, 0
 		res, err := r.window(ctx, o, s, shape, gen)
 		wg.Wait()
 		if err := errors.Join(err, errors.Join(errs...)); err != nil {

@@ -30,6 +30,9 @@ func atLeader(r *load.Result) float64    { return r.NodeP50[0] }
 func atFollowers(r *load.Result) float64 { return (r.NodeP50[1] + r.NodeP50[2]) / 2 }
 func leaderUs(r *load.Result) float64    { return r.PIDCores[0] / r.PerSecond * 1e6 }
 
+// busiestUs returns the busiest node's CPU time per transfer, which limits a cluster on separate machines.
+func busiestUs(r *load.Result) float64 { return slices.Max(r.PIDCores) / r.PerSecond * 1e6 }
+
 func followerUs(r *load.Result) float64 {
 	return (usPerTx(r) - leaderUs(r)) / float64(len(r.PIDCores)-1)
 }
@@ -38,26 +41,24 @@ func (r *report) print(out io.Writer, shapes []load.Shape) {
 	fmt.Fprintf(out,
 		"\n%d cores, %d rounds of %v; Ed25519 CPU time: verify %.1f us, sign %.1f us; append + fsync: %.2f ms\n",
 		r.Cores, r.Rounds, r.Measure, r.VerifyUs, r.SignUs, r.FsyncMs)
-	if r.SlowFsync > 0 {
-		fmt.Fprintf(out, "every fsync is delayed by %v\n", r.SlowFsync)
-	}
 	for _, s := range r.Systems {
 		fmt.Fprintf(out, "the idle nodes of %s use %.3f cores\n", s, r.IdleCores[s])
 	}
 	fmt.Fprintf(out, "medians over the rounds; noise is (max - min) / median; tx is a transfer or purchase\n\n")
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', tabwriter.AlignRight)
 	fmt.Fprintln(w,
-		"clients\tsystem\ttx/s\tnoise\tp50 ms\tp99 ms\tCPU us/tx\tleader\tfollower\tsleeps/tx\t"+
+		"clients\tsystem\ttx/s\tnoise\tp50 ms\tp99 ms\tCPU us/tx\tbusiest\tleader\tfollower\tsleeps/tx\t"+
 			"fsyncs/tx\tnode cores\tload cores\tother cores\ttx/block\tretries\telections\t")
 	for _, n := range shapes {
 		for _, s := range r.Systems {
 			x := r.runs(s, n)
 			m := func(f func(*load.Result) float64) float64 { return median(values(x, f)) }
 			fmt.Fprintf(w,
-				"%v\t%s\t%.0f\t%.0f%%\t%.2f\t%.2f\t%.0f\t%.0f\t%.0f\t%.1f\t%s\t%.2f\t%.2f\t%.2f\t%.1f\t%.0f\t%.0f\t\n",
+				"%v\t%s\t%.0f\t%.0f%%\t%.2f\t%.2f\t%.0f\t%.1f\t%.0f\t%.0f\t%.1f\t%s\t"+
+					"%.2f\t%.2f\t%.2f\t%.1f\t%.0f\t%.0f\t\n",
 				n, s, m(perSecond), 100*noise(values(x, perSecond)),
-				m(p50), m(func(r *load.Result) float64 { return r.P99 }), m(usPerTx), m(leaderUs), m(followerUs),
-				m(sleepsPerTx), r.fsyncs(s, n),
+				m(p50), m(func(r *load.Result) float64 { return r.P99 }), m(usPerTx), m(busiestUs), m(leaderUs),
+				m(followerUs), m(sleepsPerTx), r.fsyncs(s, n),
 				m(func(r *load.Result) float64 { return r.ServerCores }), m(func(r *load.Result) float64 {
 					return r.LoadCores
 				}),
@@ -68,6 +69,8 @@ func (r *report) print(out io.Writer, shapes []load.Shape) {
 		}
 	}
 	_ = w.Flush() // stdout
+	r.printCheckpoints(out, shapes)
+	r.printDelays(out, shapes)
 	for _, n := range shapes {
 		if n.Clients == 1 {
 			r.printOneClient(out, n)
@@ -92,6 +95,49 @@ func (r *report) print(out io.Writer, shapes []load.Shape) {
 	for _, problem := range r.Problems {
 		fmt.Fprintln(out, "ERROR:", problem)
 	}
+}
+
+// printCheckpoints prints the length of the measurements that waited for checkpoints, summed over the rounds.
+func (r *report) printCheckpoints(out io.Writer, shapes []load.Shape) {
+	for _, s := range r.Systems {
+		for _, n := range shapes {
+			var total load.Result
+			for _, x := range r.runs(s, n) {
+				total.Checkpoints += x.Checkpoints
+				total.Done += x.Done
+				total.Seconds += x.Seconds
+			}
+			if total.Checkpoints > 0 {
+				fmt.Fprintf(out, "%s, %v clients: measured %d checkpoint intervals, with %d tx in %.0f s\n",
+					s, n, total.Checkpoints, total.Done, total.Seconds)
+			}
+		}
+	}
+}
+
+// printDelays prints the delays that were achieved.
+func (r *report) printDelays(out io.Writer, shapes []load.Shape) {
+	if !r.Delays.enabled() {
+		return
+	}
+	fmt.Fprintf(out, "\nrequested delays: %v per fsync, %v per round trip; \"other cores\" includes their CPU time\n",
+		r.Delays.Fsync, r.Delays.RoundTrip)
+	fmt.Fprintln(out, "achieved, in ms: the total while idle, and the range of the mean added delay under load")
+	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', tabwriter.AlignRight)
+	fmt.Fprintln(w, "system\tappend + fsync\tadded\tround trip\tadded\t")
+	for _, s := range r.Systems {
+		var fsync, trip []float64
+		for _, n := range shapes {
+			for _, x := range r.runs(s, n) {
+				fsync = append(fsync, ms(x.FsyncDelay))
+				trip = append(trip, ms(x.RoundTripDelay))
+			}
+		}
+		fmt.Fprintf(w, "%s\t%.2f\t%.2f-%.2f\t%.2f\t%.2f-%.2f\t\n", s,
+			r.Latencies[s].FsyncMs, slices.Min(fsync), slices.Max(fsync),
+			r.Latencies[s].RoundTripMs, slices.Min(trip), slices.Max(trip))
+	}
+	_ = w.Flush() // stdout
 }
 
 // fsyncs formats the number of fsyncs per transfer, or returns "-" if they were not counted.

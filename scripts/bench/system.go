@@ -10,10 +10,12 @@ import (
 
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/bench/internal/baseline"
+	"github.com/baton-ha/baton/node/bench/internal/delay"
 	"github.com/baton-ha/baton/node/bench/internal/load"
 	"github.com/baton-ha/baton/node/bench/internal/proc"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/launch"
+	"github.com/baton-ha/baton/node/internal/sim/aged"
 )
 
 const (
@@ -21,26 +23,31 @@ const (
 	validators   = 4 // CometBFT needs four nodes to survive the loss of one
 	chainID      = "bench"
 	startBalance = 100_000_000
-	// startTimeout is how long a cluster may take to elect a leader.
-	startTimeout   = time.Minute
+	// startTimeout is how long a cluster may take to load its accounts and elect a leader.
+	startTimeout   = 3 * time.Minute
 	requestTimeout = 5 * time.Second
 )
 
 // system is a cluster under test. Nothing polls it in the background, because that would add to its CPU time.
 type system struct {
 	*launch.Cluster
-	name   string
-	hosts  []string    // the nodes' addresses; nil on loopback
-	nonces []uint64    // number of acknowledged transactions, by account
-	fsyncs proc.Fsyncs // used only with testbed.countFsyncs or slowFsync
+	name    string
+	hosts   []string    // the nodes' addresses; nil on loopback
+	nonces  []uint64    // number of acknowledged transactions, by account
+	fsyncs  proc.Fsyncs // used only with testbed.countFsyncs or slowDisk
+	packets delay.Meter // the delays of the packets between nodes
 
 	chainID  string
 	workload load.Workload
 	// balanceChanges is the effect of the load generator's acknowledged transactions on each account's native balance.
 	balanceChanges [load.Accounts]int64
+	// recipients contains the expected balances of a sample of the accounts that clients pay at random, by number.
+	recipients map[int]int64
 
 	members []baseline.Member // the addresses of a peer's nodes; nil for baton
 }
+
+func (s *system) isBaton() bool { return s.members == nil }
 
 // signalComet sends SIGSTOP or SIGCONT to the nodes if s is CometBFT, and does nothing otherwise. CometBFT's validators
 // poll their peers even when idle, which would take CPU time away from the system being measured.
@@ -154,18 +161,24 @@ func (s *system) check(ctx context.Context, nonces []uint64) error {
 	return s.Err()
 }
 
-// checkBalances verifies every funded account's balance on every node. Call it after check, which waits until the nodes
-// have executed all transactions.
+// checkBalances verifies the balances of all funded accounts and of the sampled recipients on every node. Call it after
+// check, which waits until the nodes have executed all transactions.
 func (s *system) checkBalances(ctx context.Context) error {
+	balances := map[chain.PublicKey]int64{}
 	for i, change := range s.balanceChanges {
-		path := "/v1/accounts/" + publicHex(i) + "?consistency=local"
+		balances[fundedAccount(i)] = startBalance + change
+	}
+	for i, held := range s.recipients {
+		balances[aged.Account(i)] = held
+	}
+	for id, want := range balances {
 		for _, n := range s.Nodes {
-			var acc api.Account
-			if err := n.GetJSON(ctx, requestTimeout, path, &acc); err != nil {
+			got, err := balance(ctx, n, id)
+			if err != nil {
 				return fmt.Errorf("%s, %s: %w", s.name, n.ID, err)
 			}
-			if got, want := acc.Balances[chain.NativeAsset], fmt.Sprint(startBalance+change); got != want {
-				return fmt.Errorf("%s, %s: account %d has balance %s, want %s", s.name, n.ID, i, got, want)
+			if got != want {
+				return fmt.Errorf("%s, %s: account %v has balance %d, want %d", s.name, n.ID, id, got, want)
 			}
 		}
 	}

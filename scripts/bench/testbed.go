@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"flag"
@@ -19,6 +18,7 @@ import (
 
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/bench/internal/baseline"
+	"github.com/baton-ha/baton/node/bench/internal/delay"
 	"github.com/baton-ha/baton/node/bench/internal/load"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/launch"
@@ -36,12 +36,14 @@ type testbed struct {
 	size               int // the number of nodes in a cluster; 0 means three
 	countFsyncs        bool
 	env                []string      // extra environment for baton's nodes
-	slowFsync          time.Duration // delay added to every fsync, in all systems
+	recipients         int           // the number of accounts that clients pay at random; 0 for the default load
 	electionTimeout    time.Duration // 0 selects baton's default
 	etcdTiming         baseline.Timing
+	delays             delays
 
 	launcher  *launch.Launcher
-	network   *network // nil if the nodes use loopback
+	network   *network    // nil if the nodes use loopback
+	slowDisk  *delay.Line // nil if fsyncs are not delayed
 	systems   []*system
 	temporary bool // we created dir, because --dir was not given
 }
@@ -119,7 +121,7 @@ func funds() map[string]map[string]string {
 	return fund
 }
 
-func publicHex(i int) string { return hex.EncodeToString(config.PublicKey(load.Key(i))) }
+func publicHex(i int) string { return fundedAccount(i).String() }
 
 func (t *testbed) nodes() int { return cmp.Or(t.size, nodes) }
 
@@ -175,16 +177,27 @@ func (t *testbed) startBaton(ctx context.Context, name, binary string) error {
 }
 
 func (t *testbed) start(ctx context.Context, s *system) error {
-	if t.countFsyncs || t.slowFsync > 0 {
-		s.fsyncs.Delay = t.slowFsync
+	if t.countFsyncs || t.slowDisk != nil {
+		s.fsyncs.Line = t.slowDisk
 		for _, n := range s.Nodes {
 			n.Host = &s.fsyncs
 		}
 	}
 	for i, host := range s.hosts {
-		s.Nodes[i].Command = append([]string{"nsenter", "--net=/run/netns/" + host}, s.Nodes[i].Command...)
+		if err := t.network.delayPackets(ctx, host, &s.packets); err != nil {
+			return err
+		}
+		s.Nodes[i].Command = onHost(host, s.Nodes[i].Command)
 	}
-	return s.start(ctx)
+	if err := s.start(ctx); err != nil || t.recipients == 0 {
+		return err
+	}
+	if s.isBaton() { // a peer loads its recipients when it starts
+		if err := s.createRecipients(ctx, t.recipients); err != nil {
+			return err
+		}
+	}
+	return s.useRecipients(ctx, t.recipients)
 }
 
 // startAll starts baton, and then the systems that it is compared with.
@@ -232,7 +245,7 @@ func (t *testbed) startPeer(ctx context.Context, name string) error {
 	for _, n := range s.Nodes {
 		text, err := json.Marshal(baseline.Config{
 			ID: n.ID, DataDir: n.Data, Genesis: genesis, Members: s.members, Timing: t.etcdTiming,
-			Password: password, Batch: name == peerPostgresBatch,
+			Password: password, Batch: name == peerPostgresBatch, Recipients: t.recipients,
 		})
 		err = errors.Join(err, os.MkdirAll(n.Dir, traversable), os.MkdirAll(n.Data, 0o700))
 		if err := errors.Join(err, os.WriteFile(n.Config, text, 0o600)); err != nil {

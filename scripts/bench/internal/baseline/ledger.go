@@ -14,6 +14,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/sim/aged"
 )
 
 var (
@@ -49,7 +50,7 @@ type ledger struct {
 
 var _ raft.BatchingFSM = (*ledger)(nil)
 
-func newLedger(g *chain.Genesis, ex *chain.Executor) (*ledger, error) {
+func newLedger(g *chain.Genesis, ex *chain.Executor, recipients int) (*ledger, error) {
 	l := &ledger{ex: ex, accounts: map[chain.PublicKey]account{}}
 	for key, held := range g.Balances {
 		n, err := strconv.ParseUint(held[chain.NativeAsset].String(), 10, 64)
@@ -57,6 +58,9 @@ func newLedger(g *chain.Genesis, ex *chain.Executor) (*ledger, error) {
 			return nil, fmt.Errorf("balance of %v: %w", key, err)
 		}
 		l.accounts[key] = account{Balance: n}
+	}
+	for i := range recipients {
+		l.accounts[aged.Account(i)] = account{Balance: 1}
 	}
 	return l, nil
 }

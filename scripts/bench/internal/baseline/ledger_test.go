@@ -33,7 +33,7 @@ func TestBatchRejectsOnlyTheForgedTransfer(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	l, err := newLedger(genesis, ex)
+	l, err := newLedger(genesis, ex, 0)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -19,13 +19,14 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/launch"
+	"github.com/baton-ha/baton/node/internal/sim/aged"
 )
 
 //go:embed postgres.sql
 var postgresSchema string
 
 // postgresTimeout limits each wait for the database servers.
-const postgresTimeout = time.Minute
+const postgresTimeout = 3 * time.Minute
 
 // Postgres is a stateless front end of the ledger on PostgreSQL. The first member's database server is the primary, and
 // the other members' servers are its standbys.
@@ -65,7 +66,7 @@ func RunPostgres(ctx context.Context, cfg Config) error {
 		p.queue = make(chan *request, maxBatch)
 		running.Go(func() { p.commitBatches(ctx) })
 	}
-	if err = p.prepare(ctx, genesis); err == nil {
+	if err = p.prepare(ctx, genesis, cfg.Recipients); err == nil {
 		err = serve(ctx, self.API, ledgerBackend(p), ex, zerolog.New(os.Stderr).Level(zerolog.InfoLevel), nil)
 	}
 	if cause := context.Cause(ctx); cause != nil && !errors.Is(cause, context.Canceled) {
@@ -104,7 +105,7 @@ func (p *Postgres) createServer(ctx context.Context, cfg Config) (*postgresServe
 }
 
 // prepare waits until the standbys have connected. On the primary, it then creates the tables and the accounts.
-func (p *Postgres) prepare(ctx context.Context, genesis *chain.Genesis) error {
+func (p *Postgres) prepare(ctx context.Context, genesis *chain.Genesis, recipients int) error {
 	err := launch.Await(ctx, postgresTimeout, "the standbys", func() (bool, error) {
 		return true, p.checkQuorum(ctx)
 	})
@@ -118,8 +119,15 @@ func (p *Postgres) prepare(ctx context.Context, genesis *chain.Genesis) error {
 	for key, held := range genesis.Balances {
 		rows = append(rows, []any{key[:], 0, held[chain.NativeAsset].Big().Int64()})
 	}
+	for i := range recipients {
+		key := aged.Account(i)
+		rows = append(rows, []any{key[:], 0, 1})
+	}
 	columns := []string{"id", "nonce", "balance"}
-	_, err = p.primary.CopyFrom(ctx, pgx.Identifier{"accounts"}, columns, pgx.CopyFromRows(rows))
+	if _, err := p.primary.CopyFrom(ctx, pgx.Identifier{"accounts"}, columns, pgx.CopyFromRows(rows)); err != nil {
+		return fmt.Errorf("create the accounts: %w", err)
+	}
+	_, err = p.primary.Exec(ctx, "VACUUM ANALYZE accounts") // otherwise autovacuum does this during a measurement
 	return err
 }
 

@@ -91,6 +91,10 @@ func (s *postgresServer) initPrimary(ctx context.Context) error {
 		"--auth=scram-sha-256", "--pwfile=password"); err != nil {
 		return err
 	}
+	const access = "host all,replication bench samenet scram-sha-256\n" // by default, only loopback may connect
+	if err := os.WriteFile(filepath.Join(s.dir, "db", "pg_hba.conf"), []byte(access), 0o600); err != nil {
+		return err
+	}
 	return os.WriteFile(filepath.Join(s.dir, "db", "postgresql.conf"), postgresSettings, 0o600)
 }
 
@@ -102,11 +106,11 @@ func (s *postgresServer) initStandby(ctx context.Context, primary Member) error 
 
 // serve runs the server until it exits or ctx is done.
 func (s *postgresServer) serve(ctx context.Context, self Member) error {
-	_, port, err := net.SplitHostPort(self.Raft)
+	host, port, err := net.SplitHostPort(self.Raft)
 	if err != nil {
 		return err
 	}
-	return s.run(ctx, "postgres", "-p", port)
+	return s.run(ctx, "postgres", "-h", host, "-p", port)
 }
 
 // postgresURL returns the URL of a member's database, without the password.

@@ -2,20 +2,19 @@ package load
 
 import (
 	"context"
-	"crypto/sha256"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"sync"
 	"sync/atomic"
 
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/sim/aged"
 )
 
 // FillSenders is the number of accounts from which Fill sends concurrently.
 const FillSenders = 64
 
-// Fill creates the filler accounts numbered first to end-1, whose private keys are unknown. Each transaction creates as
+// Fill creates the accounts of package aged numbered first to end-1, with a balance of 1. Each transaction creates as
 // many accounts as possible, and the transactions are spread over all nodes. nonces contains the next nonce of each of
 // the FillSenders accounts, and Fill updates it.
 func Fill(ctx context.Context, chainID string, addrs []string, nonces []uint64, first, end int) error {
@@ -46,7 +45,7 @@ func fill(ctx context.Context, chainID string, i int, addr string, nonce uint64,
 		}
 		var messages [][]byte
 		for k := first; k < min(end, n); k++ {
-			account := sha256.Sum256(binary.BigEndian.AppendUint64([]byte("baton bench filler "), uint64(k)))
+			account := aged.Account(k)
 			messages = append(messages, transferMessage(account[:], 1))
 		}
 		if _, err := p.send(ctx, messages...); err != nil {

@@ -28,6 +28,7 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/bench/internal/proc"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/launch"
 )
 
 // Key returns the private key of account i.
@@ -86,11 +87,12 @@ func (s Shape) String() string {
 
 // Window describes one measurement.
 type Window struct {
-	// System is the name of the measured system. Each system has its own nonces.
+	// System is the name of the measured system.
 	System  string   `json:"system"`
 	ChainID string   `json:"chain_id"`
 	Addrs   []string `json:"addrs"` // host:port of every node's API
 	PIDs    []int    `json:"pids"`
+	Nonces  []uint64 `json:"nonces"` // the next nonce of each account; missing nonces are 0
 	Shape
 	Workload
 	// Spread makes each client send to all nodes in turn. Otherwise each client uses one node.
@@ -98,6 +100,9 @@ type Window struct {
 	// Warm is the warm-up time before the measurement starts, and Measure is the duration of the measurement.
 	Warm    time.Duration `json:"warm"`
 	Measure time.Duration `json:"measure"`
+	// Checkpoints, if positive, extends the measurement of a baton cluster to at least this many whole checkpoint
+	// intervals. With a large state, a fixed duration would include an arbitrary share of the checkpoints' cost.
+	Checkpoints int `json:"checkpoints"`
 }
 
 // Result contains the measurements of a window, excluding the warm-up. Done, PerSecond, SleepsPerTx and PerBlock count
@@ -123,6 +128,10 @@ type Result struct {
 	PerBlock float64
 	// Elections is how much the term increased during the window. The caller sets it.
 	Elections int
+	// Checkpoints is the number of checkpoint intervals in the measurement. It is 0 without [Window.Checkpoints].
+	Checkpoints int
+	// FsyncDelay and RoundTripDelay are the mean delays that were added, warm-up included. The caller sets them.
+	FsyncDelay, RoundTripDelay time.Duration
 	// Nonces is the number of acknowledged transactions of each account in all windows so far.
 	Nonces []uint64
 }
@@ -131,14 +140,13 @@ type Result struct {
 const Accounts = 2048
 
 type generator struct {
-	keys   []ed25519.PrivateKey
-	nonces map[string][]uint64
-	rates  map[string]float64
+	keys  []ed25519.PrivateKey
+	rates map[string]float64
 }
 
 // Serve reads windows from in until EOF, runs each, and writes its result to out.
 func Serve(ctx context.Context, in io.Reader, out io.Writer) error {
-	g := &generator{nonces: map[string][]uint64{}, rates: map[string]float64{}}
+	g := &generator{rates: map[string]float64{}}
 	for i := range Accounts {
 		g.keys = append(g.keys, Key(i))
 	}
@@ -182,6 +190,10 @@ type client struct {
 	err        error
 }
 
+// longWindow is the duration above which a short trial first estimates the rate. Signing for [firstRate] instead could
+// take as long as the measurement itself.
+const longWindow = 5 * time.Second
+
 func (g *generator) run(ctx context.Context, w Window) (*Result, error) {
 	if err := w.check(); err != nil {
 		return nil, err
@@ -189,14 +201,22 @@ func (g *generator) run(ctx context.Context, w Window) (*Result, error) {
 	if len(w.Addrs) == 0 {
 		return nil, errors.New("a window without nodes")
 	}
-	nonces := g.nonces[w.System]
+	kind := fmt.Sprint(w.System, " ", w.Shape)
+	if g.rates[kind] == 0 && (w.Measure > longWindow || w.Checkpoints > 0) {
+		trial := w
+		trial.Warm, trial.Measure, trial.Checkpoints = time.Second/2, time.Second, 0
+		r, err := g.run(ctx, trial)
+		if err != nil || len(r.Errors) > 0 {
+			return r, err
+		}
+		w.Nonces = r.Nonces
+	}
+	nonces := w.Nonces
 	for len(nonces) < w.Clients*w.List {
 		nonces = append(nonces, 0)
 	}
-	g.nonces[w.System] = nonces
-	kind := fmt.Sprint(w.System, " ", w.Shape)
 	rate := cmp.Or(g.rates[kind], firstRate(w.Shape))
-	each := int(1.4*rate*(w.Warm+w.Measure).Seconds())/(w.Clients*w.PerRequest()) + 4
+	each := w.expectedTransfers(rate)/(w.Clients*w.PerRequest()) + 4
 	clients := make([]*client, w.Clients)
 	var signing sync.WaitGroup
 	for i := range clients {
@@ -219,12 +239,20 @@ func (g *generator) run(ctx context.Context, w Window) (*Result, error) {
 	for _, c := range clients {
 		running.Go(func() { c.loop(ctx, &stop) })
 	}
-	time.Sleep(w.Warm)
+	cluster := launch.NewCluster()
+	defer cluster.Close()
+	watched := cluster.Add("", "http://"+w.Addrs[len(w.Addrs)-1]) // a follower, so that polling spares the leader
+	if err := w.awaitWarmUp(ctx, watched); err != nil {
+		return nil, err
+	}
 	before, err := proc.Read(w.PIDs)
 	if err != nil {
 		return nil, err
 	}
-	time.Sleep(w.Measure)
+	checkpoints, err := w.awaitMeasurement(ctx, watched)
+	if err != nil {
+		return nil, err
+	}
 	after, err := proc.Read(w.PIDs)
 	if err != nil {
 		return nil, err
@@ -232,7 +260,7 @@ func (g *generator) run(ctx context.Context, w Window) (*Result, error) {
 	stop.Store(true)
 	running.Wait()
 	r := collect(clients, before, after)
-	r.Nonces = slices.Clone(nonces)
+	r.Nonces, r.Checkpoints = nonces, checkpoints
 	g.rates[kind] = r.PerSecond
 	return r, nil
 }
@@ -259,7 +287,7 @@ func (c *client) request(ahead uint64) []byte {
 		account := c.index*c.w.List + i
 		messages := make([][]byte, c.w.Transfers)
 		for k := range messages {
-			messages[k] = c.w.message(c.keys, account, k)
+			messages[k] = c.w.message(c.keys, account, nonce+ahead, k)
 		}
 		txs[i] = signTx(c.w.ChainID, c.keys[account], nonce+ahead, c.w.Keys.key(nonce+ahead), messages...)
 	}

@@ -64,18 +64,41 @@ const (
 )
 
 // message returns the k-th message in a transaction from the given account. keys are the keys of all funded accounts.
-func (w *Window) message(keys []ed25519.PrivateKey, account, k int) []byte {
+func (w *Window) message(keys []ed25519.PrivateKey, account int, nonce uint64, k int) []byte {
 	switch {
 	case w.Shop:
 		return fmt.Appendf(nil, `{"type":"buy","asset":%q,"count":1,"limit":%d}`, ShopAsset, unitPrice)
 	case w.AgedAccounts > 0:
-		to := aged.Account(rand.IntN(w.AgedAccounts))
+		to := aged.Account(w.agedRecipient(account, nonce, k))
 		return transferMessage(to[:], 1)
 	}
 	return transferMessage(public(keys[w.recipient(account, k)]), 1)
 }
 
 func (w *Window) recipient(account, k int) int { return (account*w.Transfers + k + 1) % Accounts }
+
+// agedRecipient returns the number of a pseudorandom account. The choice is repeatable, so that every system receives
+// the same transfers and the recipients' balances can be checked.
+func (w *Window) agedRecipient(account int, nonce uint64, k int) int {
+	seed := (nonce*Accounts+uint64(account))*chain.MaxMessages + uint64(k)
+	return int(rand.NewPCG(seed, seed).Uint64() % uint64(w.AgedAccounts))
+}
+
+// AddCredits applies an account's transactions with the nonces first to end-1 to the balances of some aged accounts,
+// which are indexed by number. It ignores the transfers to other accounts.
+func (w *Window) AddCredits(balances map[int]int64, account int, first, end uint64) {
+	if w.AgedAccounts == 0 {
+		return
+	}
+	for nonce := first; nonce < end; nonce++ {
+		for k := range w.Transfers {
+			to := w.agedRecipient(account, nonce, k)
+			if _, ok := balances[to]; ok {
+				balances[to]++
+			}
+		}
+	}
+}
 
 // AddChanges adds the effect of txs transactions from one account to the changes in the funded accounts' native
 // balances.

@@ -1,16 +1,16 @@
 package proc
 
 import (
-	"errors"
 	"fmt"
 	"os/exec"
 	"runtime"
 	"sync/atomic"
 	"syscall"
-	"time"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/baton-ha/baton/node/bench/internal/delay"
 )
 
 // Fsyncs starts processes, and counts the fsync and fdatasync calls that they and their children make. Writes to files
@@ -19,9 +19,10 @@ import (
 // A seccomp filter suspends each call until it has been counted, which slows the call down. This requires Linux 5.5,
 // but no privileges.
 type Fsyncs struct {
-	// Delay suspends each call for this much longer, to simulate a slower disk. Concurrent calls are delayed in
-	// parallel.
-	Delay time.Duration
+	// Line, if set, delays each call to simulate a slower disk. This requires Linux 5.19.
+	Line *delay.Line
+	// Meter records the delays of Line.
+	Meter delay.Meter
 
 	count atomic.Int64
 }
@@ -35,7 +36,10 @@ func (f *Fsyncs) Start(cmd *exec.Cmd) error {
 	started := make(chan error)
 	go func() {
 		runtime.LockOSThread() // never unlocked, because a thread cannot remove its filter
-		listener, err := filterThread()
+		listener, err := f.filterThread()
+		if err == nil && f.Line != nil {
+			err = f.Line.Watch(listener, f, &f.Meter)
+		}
 		if err == nil {
 			err = cmd.Start()
 		}
@@ -48,7 +52,7 @@ func (f *Fsyncs) Start(cmd *exec.Cmd) error {
 }
 
 // filterThread installs the filter on the calling thread, whose children inherit it.
-func filterThread() (listener uintptr, err error) {
+func (f *Fsyncs) filterThread() (int, error) {
 	filter := []unix.SockFilter{
 		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS}, // load the system call number
 		{Code: unix.BPF_JMP | unix.BPF_JEQ, K: unix.SYS_FSYNC, Jt: 2},
@@ -60,36 +64,44 @@ func filterThread() (listener uintptr, err error) {
 		return 0, fmt.Errorf("no new privileges: %w", err)
 	}
 	program := unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}
-	listener, _, errno := unix.Syscall(unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER,
-		unix.SECCOMP_FILTER_FLAG_NEW_LISTENER, uintptr(unsafe.Pointer(&program)))
+	flags := uintptr(unix.SECCOMP_FILTER_FLAG_NEW_LISTENER)
+	if f.Line != nil {
+		// Signals do not interrupt a real fsync. Without this flag, each signal would restart the delay.
+		flags |= unix.SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV
+	}
+	listener, _, errno := unix.Syscall(unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER, flags,
+		uintptr(unsafe.Pointer(&program)))
 	if errno != 0 {
 		return 0, fmt.Errorf("seccomp filter: %w", errno)
 	}
-	return listener, nil
+	return int(listener), nil
 }
 
-// serve handles the intercepted system calls. If it returns, its thread exits and the kernel kills the child.
-func (f *Fsyncs) serve(listener uintptr) {
+// serve handles the intercepted system calls, unless [Fsyncs.Line] does. It never returns, because the kernel would
+// kill the child when this thread exits.
+func (f *Fsyncs) serve(listener int) {
+	if f.Line != nil {
+		select {}
+	}
 	for {
-		var call [10]uint64 // struct seccomp_notif, which starts with the ID
-		_, _, errno := unix.Syscall(unix.SYS_IOCTL, listener, unix.SECCOMP_IOCTL_NOTIF_RECV,
-			uintptr(unsafe.Pointer(&call)))
-		switch {
-		case errno == unix.ENOENT, errno == unix.EINTR: // a signal interrupted the caller, which will retry
-		case errno != 0:
-			return
-		case f.Delay > 0:
-			go func() {
-				// Avoid time.Sleep, because the timers of an idle Go program fire up to a millisecond late.
-				left := unix.NsecToTimespec(f.Delay.Nanoseconds())
-				for errors.Is(unix.Nanosleep(&left, &left), unix.EINTR) {
-					continue
-				}
-				f.resume(listener, call[0])
-			}()
-		default:
-			f.resume(listener, call[0])
+		if resume := f.Receive(listener); resume != nil {
+			resume()
 		}
+	}
+}
+
+// Receive implements [delay.Source].
+func (f *Fsyncs) Receive(listener int) func() {
+	var call [10]uint64 // struct seccomp_notif, which starts with the ID
+	_, _, errno := unix.Syscall(unix.SYS_IOCTL, uintptr(listener), unix.SECCOMP_IOCTL_NOTIF_RECV,
+		uintptr(unsafe.Pointer(&call)))
+	switch errno {
+	case 0:
+		return func() { f.resume(uintptr(listener), call[0]) }
+	case unix.ENOENT, unix.EINTR: // a signal interrupted the caller, which will retry
+		return nil
+	default:
+		panic(fmt.Errorf("receive an intercepted fsync: %w", errno))
 	}
 }
 

@@ -3,9 +3,12 @@ package main
 import (
 	"context"
 	"fmt"
+	"net/netip"
 	"os"
 	"os/exec"
 	"syscall"
+
+	"github.com/baton-ha/baton/node/bench/internal/delay"
 )
 
 // insideEnv is the environment variable that tells the process that it already runs in its own namespaces.
@@ -13,15 +16,21 @@ const insideEnv = "BATON_BENCH_INSIDE"
 
 // network gives each node its own network namespace, and connects the namespaces through a bridge. Each namespace and
 // its bridge port are named after the node's address.
-type network struct{ hosts int }
+type network struct {
+	hosts int
+	// router, if set, carries the packets between nodes. The bridge then carries only the clients' packets.
+	router *delay.Router
+}
 
 // newNetwork creates the bridge. It first executes this process again in new network and mount namespaces, so that
 // nothing is left behind on the machine. It requires iproute2, and either root or user namespaces.
 func newNetwork(ctx context.Context) (*network, error) {
 	if os.Getenv(insideEnv) == "" {
-		args := append([]string{"env", insideEnv + "=1", "unshare", "--map-root-user", "--net", "--mount"},
-			os.Args...)
-		return nil, syscall.Exec("/usr/bin/env", args, os.Environ())
+		args := []string{"env", insideEnv + "=1", "unshare", "--net", "--mount"}
+		if os.Geteuid() != 0 { // a user namespace would keep root from running PostgreSQL as another user
+			args = append(args, "--map-root-user")
+		}
+		return nil, syscall.Exec("/usr/bin/env", append(args, os.Args...), os.Environ())
 	}
 	return &network{}, shell(ctx, `mount -t tmpfs none /run
 		ip link add switch up type bridge
@@ -46,6 +55,25 @@ func (n *network) addHosts(ctx context.Context, count int) (hosts []string, err 
 		}
 	}
 	return hosts, nil
+}
+
+// delayPackets sends a host's packets for other hosts through the router, if there is one. The route covers only the
+// lower half of the subnet, and so excludes the bridge's address, which the clients use.
+func (n *network) delayPackets(ctx context.Context, host string, meter *delay.Meter) error {
+	if n.router == nil {
+		return nil
+	}
+	if err := n.router.AddDevice("delayed", netip.MustParseAddr(host), meter); err != nil {
+		return err
+	}
+	return shell(ctx, `ip link set delayed netns $0
+		ip -n $0 address add $0/25 dev delayed
+		ip -n $0 link set delayed up`, host)
+}
+
+// onHost returns a command line that runs command in the namespace of host.
+func onHost(host string, command []string) []string {
+	return append([]string{"nsenter", "--net=/run/netns/" + host}, command...)
 }
 
 // cut drops all packets to and from a host, without taking its link down.
