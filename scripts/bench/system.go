@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -171,16 +172,25 @@ func (s *system) checkBalances(ctx context.Context) error {
 	for i, held := range s.recipients {
 		balances[aged.Account(i)] = held
 	}
+	// Thousands of sequential requests would take minutes on a busy machine.
+	const readers = 32
+	slots := make(chan struct{}, readers)
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	var wg sync.WaitGroup
 	for id, want := range balances {
 		for _, n := range s.Nodes {
-			got, err := balance(ctx, n, id)
-			if err != nil {
-				return fmt.Errorf("%s, %s: %w", s.name, n.ID, err)
-			}
-			if got != want {
-				return fmt.Errorf("%s, %s: account %v has balance %d, want %d", s.name, n.ID, id, got, want)
-			}
+			slots <- struct{}{}
+			wg.Go(func() {
+				defer func() { <-slots }()
+				if got, err := balance(ctx, n, id); err != nil {
+					fail(fmt.Errorf("%s, %s: %w", s.name, n.ID, err))
+				} else if got != want {
+					fail(fmt.Errorf("%s, %s: account %v has balance %d, want %d", s.name, n.ID, id, got, want))
+				}
+			})
 		}
 	}
-	return nil
+	wg.Wait()
+	return context.Cause(ctx)
 }
