@@ -223,6 +223,7 @@ func TestGuide(t *testing.T) {
 				return
 			}
 			home["payer"] = "testdata/payer.sh"
+			home["checkpoints.py"] = "testdata/checkpoints.py"
 			for _, fs := range []string{"ext4", "xfs"} {
 				t.Run(fs, func(t *testing.T) {
 					t.Setenv("FS", fs)

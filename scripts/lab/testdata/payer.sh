@@ -3,6 +3,7 @@
 #
 #	payer start         send payments in the background, and wait for the first receipts
 #	payer stop          stop sending payments
+#	payer grow          also create many accounts in the background, until the unit "grow" is stopped
 #	payer await         wait for five more receipts
 #	payer verify        fail unless node1 to node3 return every receipt unchanged
 #	payer survived      wait until the cluster accepts payments again, and all nodes have all receipts
@@ -30,6 +31,13 @@ start() {
 	touch receipts
 	systemd-run --quiet --collect --unit payer --working-directory /root bash payer pay
 	await
+}
+
+grow() {
+	[[ -e grow.json ]] || baton tx transfer --api https://10.0.0.3:7002 --key me.json \
+		--to "$(baton key new --out grow.json)" --amount 400000
+	systemd-run --quiet --collect --unit grow --working-directory /root -p Restart=always -p RestartSec=1 \
+		-p StartLimitIntervalSec=0 python3 checkpoints.py grow https://10.0.0.3:7002
 }
 
 stop() { systemctl stop payer; }
