@@ -64,6 +64,7 @@ func makeVectors(t *testing.T) *vectors {
 	v.addRotations(g.Signers())
 	v.addEvents(one, after.Events())
 	v.addDigests()
+	v.addTreeProofs(t)
 	v.addKeyLookups(t, e, before, g.Signers())
 	return v
 }
@@ -190,6 +191,11 @@ func (v *vectors) addAccounts(first block.Signers, zero, one *block.Block, after
 			a.Proof.Present = false
 			a.Proof.Value = nil
 			a.Proof.Nodes = a.Proof.Nodes[:len(a.Proof.Nodes)-1]
+		})},
+		{"a denied account", false, changed(func(a *api.Account) {
+			a.Balances = map[string]string{}
+			a.Proof.Present = false
+			a.Proof.Value = nil
 		})},
 		{"a node too many", false, changed(func(a *api.Account) {
 			a.Proof.Nodes = append(a.Proof.Nodes, a.Proof.Nodes[0])

@@ -36,6 +36,7 @@ type vectors struct {
 	Events       []eventsVector    `json:"events"`
 	Digests      []digestVector    `json:"digests"`
 	KeyLookups   []keyLookupVector `json:"key_lookups"`
+	TreeProofs   []treeProofVector `json:"tree_proofs"`
 }
 
 type keyVector struct {
@@ -195,6 +196,9 @@ func TestVectors(t *testing.T) {
 		if (err == nil) != v.Valid || v.Valid && !reflect.DeepEqual(got, v.Response.Record) || !v.Valid && got != nil {
 			t.Errorf("key lookup, %s: %+v, %v", v.Name, got, err)
 		}
+	}
+	for _, v := range all.TreeProofs {
+		v.check(t)
 	}
 	for _, v := range all.Events {
 		if got := must(api.ParseEvent(api.EventApp, []byte(v.Data))).App.Hash(); got != v.Hash {

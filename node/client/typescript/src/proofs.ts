@@ -125,7 +125,8 @@ export function walk(root: string, key: Uint8Array, nodes: string[]): { value?: 
       check(digest(['baton/state/node/v1\n', encoded]) === next, 'the proof does not lead to the state root');
       next = decodeNode(encoded);
     }
-    const { path, value, children }: TreeNode = next;
+    const node: TreeNode = next;
+    const { path, value, children } = node;
     const continues = rest.length > path.length && rest.startsWith(path);
     const child = continues ? children.get(parseInt(rest[path.length], 16)) : undefined;
     if (child === undefined) {

@@ -34,7 +34,7 @@ function makeChain(...items) {
     const events_height = item ? height : parent.events_height;
     const events_hash = item ? eventsHash(parseKeepingSource(JSON.stringify(app))) : parent.events_hash;
     const entry = join([uint(1, 1), uint(8, events_height), unhex(events_hash)]);
-    const leaf = join([uint(1, 1), uint(1, 4), 'e/', uint(1, 1), uint(1, entry.length), entry, uint(2, 0)]);
+    const leaf = join([uint(1, 2), uint(1, 4), 'e/', uint(1, 1), uint(1, entry.length), entry, uint(2, 0)]);
     const header = {
       ...{ chain_id: trust.chain_id, genesis: trust.genesis, chain_version: '1', proposer: 'a', term: 1 },
       ...{ height, parent_hash: parent.hash, time: height, events_height, events_hash },

@@ -6,10 +6,10 @@ import { describe, test } from 'node:test';
 import { secp256k1 } from '@noble/curves/secp256k1.js';
 import { keccak_256 } from '@noble/hashes/sha3.js';
 import { Client, keyFromFile, signTransaction, transactionHash, walletSigner } from '../dist/index.js';
-import { hex } from '../dist/bytes.js';
+import { hex, unhex } from '../dist/bytes.js';
 import { decodeRecord, messagesDigest, recordKey } from '../dist/idempotency.js';
 import { RawJSON, parse, parseKeepingSource, sourceOf, stringify } from '../dist/json.js';
-import { accountKey, checkAccount, decodeAccount, eventsHash, verifyBlock, verifyProof } from '../dist/proofs.js';
+import { accountKey, checkAccount, decodeAccount, eventsHash, verifyBlock, verifyProof, walk } from '../dist/proofs.js';
 import { Signers } from '../dist/signers.js';
 
 const vectors = JSON.parse(readFileSync(new URL('../../testdata/vectors.json', import.meta.url)));
@@ -100,6 +100,14 @@ for (const webCrypto of [true, false]) {
     });
   });
 }
+
+test('tree proofs', () => {
+  for (const { name, root, key, nodes, valid, present, value, shared } of vectors.tree_proofs) {
+    const verify = () => walk(root, unhex(key), nodes);
+    if (valid) assert.deepEqual(verify(), { value: present ? unhex(value) : undefined, shared }, name);
+    else assert.throws(verify, /the proof/, name);
+  }
+});
 
 test('events', () => {
   for (const { data, hash } of vectors.events) assert.equal(eventsHash(parseKeepingSource(data)), hash);
