@@ -64,7 +64,7 @@ func oldDir(t *testing.T) (disk *vfs.MemFS, want string, entries int) {
 		return errors.Join(err, it.Close(), b.Set([]byte(metaFormat), encodeUint64(formatVersion-1), nil),
 			b.Commit(pebble.Sync))
 	})
-	writeFile(t, disk, formatName, []byte("5\n"))
+	writeFile(t, disk, formatName, []byte("6\n"))
 	return disk, want, entries
 }
 
@@ -89,7 +89,7 @@ func TestMigration(t *testing.T) {
 		if n := int(changed.Load()); n != entries*(1-run) {
 			t.Errorf("run %d changed %d entries, the directory has %d", run, n, entries)
 		}
-		if got := string(readFile(t, disk, formatName)); got != "6\n" {
+		if got := string(readFile(t, disk, formatName)); got != "7\n" {
 			t.Errorf("run %d leaves format %q", run, got)
 		}
 	}
@@ -152,10 +152,10 @@ func TestCrashDuringMigration(t *testing.T) {
 func TestUnsupportedFormatIsNotTouched(t *testing.T) {
 	fs, _ := goodDir(t)
 	for text, want := range map[string]string{
-		"7\n":   "data directory has format 7, but this binary supports 6: install a newer binary",
-		"6>7\n": "data directory has format 6>7, but this binary supports 6: install a newer binary",
-		"5\n":   "data directory has format 5, which predates release 0.1 and cannot be migrated",
-		"x\n":   `file format contains "x\n", want a number such as 6`,
+		"8\n":   "data directory has format 8, but this binary supports 7: install a newer binary",
+		"7>8\n": "data directory has format 7>8, but this binary supports 7: install a newer binary",
+		"6\n":   "data directory has format 6, which predates release 0.1 and cannot be migrated",
+		"x\n":   `file format contains "x\n", want a number such as 7`,
 		"":      `file format contains ""`,
 	} {
 		writeFile(t, fs, formatName, []byte(text))
@@ -178,7 +178,7 @@ func TestUnsupportedFormatIsNotTouched(t *testing.T) {
 			t.Errorf("%q: %d operations that change the disk", text, changes)
 		}
 	}
-	writeFile(t, fs, formatName, []byte("6\n"))
+	writeFile(t, fs, formatName, []byte("7\n"))
 	mustOpen(t, fs)
 }
 
@@ -189,7 +189,7 @@ func TestLostFormatFile(t *testing.T) {
 		t.Fatal(err)
 	}
 	mustOpen(t, fs)
-	if got := string(readFile(t, fs, formatName)); got != "6\n" {
+	if got := string(readFile(t, fs, formatName)); got != "7\n" {
 		t.Errorf("format %q", got)
 	}
 }

@@ -179,8 +179,8 @@ func TestGenesisGolden(t *testing.T) {
 		t.Fatal(err)
 	}
 	const (
-		root = "5e03444a3f112af677766e3869516a552618de3a642567505d7e8ab698fa5754"
-		hash = "e6aaec02e68aee47602fda44e0c2220bee6d154eded045ca3c81047acda13e28"
+		root = "623905accb591787c8b557e18dc345d02538ffe53c80a4063f9a412b095b941b"
+		hash = "107ae935c8b68fe787582021d88562a8ac00d718d7db416e6e4a9f880955edcf"
 	)
 	if s.Root().String() != root || b.Hash().String() != hash {
 		t.Errorf("root %s, hash %s", s.Root(), b.Hash())
@@ -329,4 +329,13 @@ func FuzzParseGenesis(f *testing.F) {
 			t.Errorf("read back as another chain: %v", err)
 		}
 	})
+}
+
+func TestOldBlockZeroRecordIsRefused(t *testing.T) {
+	g := testGenesis(newWallets(1))
+	g.BlockZero = BlockZeroRecord{Source: newExecutor(t, g).hashGenesisSource(oldSourceDomain), StateRoot: [32]byte{1}}
+	_, _, err := newExecutor(t, g).Genesis(nil)
+	if !errors.Is(err, ErrBadGenesis) || !strings.Contains(err.Error(), "older format") {
+		t.Errorf("got %v", err)
+	}
 }

@@ -135,7 +135,7 @@ func TestFirstVersionIsUnchanged(t *testing.T) {
 	c.Send("bob", Buy{Asset: "gold", Count: 15, Limit: 30})
 	c.Wait(time.Minute)
 	c.Send("ann", Offer{Asset: "gold", Count: 1, Price: 50}, Cancel{ID: offersOf(t, c)[0].ID})
-	if root := c.Root(); root != "815a2ed01bcd96291d6278ec9595973ec7b38cbdd2a151bcd951818ed5d65f67" {
+	if root := c.Root(); root != "33ce467df184dd5497afea05d95cdae2d567e024faedb90dc0d63c5df600abc1" {
 		t.Errorf("the root is %s", root)
 	}
 }

@@ -6,7 +6,7 @@
 //
 // # File format
 //
-//	file    = "baton/archive/2\n" frame...
+//	file    = "baton/archive/3\n" frame...
 //	frame   = u8 kind, u32 sequence number (from 0), u32 length, u32 compressed length, zstd data,
 //	          first 8 bytes of the SHA-256 of the preceding fields
 //	kinds   1 header   u16 length || chain id || genesis hash || u64 first height || u64 last height ||
@@ -43,6 +43,6 @@
 // them only as far as their hashes link to its lowest stored block. A file whose events do not match their block's
 // header is corrupt.
 //
-//	history = "baton/history/2\n" zstd(entry... u32 0)
+//	history = "baton/history/3\n" zstd(entry... u32 0)
 //	entry   = u32 length || encoded block || signature || u32 length || encoded events (package block), if any
 package archive

@@ -75,9 +75,18 @@ func TestLargestBlockPrecedesState(t *testing.T) {
 }
 
 func TestOldArchiveIsRefused(t *testing.T) {
-	old := bytes.Replace(export(t, source(t, 3), Range{}), []byte(magic), []byte(oldMagic), 1)
-	if _, err := importAll(t, vfs.NewMem(), old); !errors.Is(err, ErrOldFormat) {
-		t.Error(err)
+	current := export(t, source(t, 3), Range{})
+	for start, want := range map[string]error{
+		"baton/archive/1\n": ErrOldFormat,
+		"baton/archive/2\n": ErrOldFormat,
+		"baton/archive/9\n": errFormat,
+		"baton/archive/10":  errFormat,
+		"baton/another/1\n": errFormat,
+	} {
+		file := bytes.Replace(current, []byte(magic), []byte(start), 1)
+		if _, err := importAll(t, vfs.NewMem(), file); !errors.Is(err, want) {
+			t.Errorf("%q: got %v, want %v", start, err, want)
+		}
 	}
 }
 

@@ -118,7 +118,7 @@ func TestHistory(t *testing.T) {
 }
 
 func TestHistoryInOldFormat(t *testing.T) {
-	r := bufio.NewReader(strings.NewReader("baton/history/1\n"))
+	r := bufio.NewReader(strings.NewReader("baton/history/2\n"))
 	if !IsHistory(r) {
 		t.Error("the file is not recognized as a history file")
 	}

@@ -19,7 +19,7 @@ func TestGoldenMessages(t *testing.T) {
 	header := tip.Header
 	state, err := merkle.Empty(nil).Update([]merkle.Change{
 		{Key: []byte("a/1"), Value: []byte("one")},
-		{Key: []byte("a/2"), Value: []byte("two")},
+		{Key: []byte("a/2"), Value: []byte(strings.Repeat("two", 50))}, // too large to be inline
 		{Key: []byte("b"), Value: []byte{}},
 	})
 	var nodes []byte
