@@ -200,7 +200,7 @@ func TestSnapshotSharesOldState(t *testing.T) {
 	for i := range 4000 {
 		changes = append(changes, merkle.Change{
 			Key:   []byte{byte(i * 7), byte(i >> 4), byte(i)},
-			Value: []byte("balance"),
+			Value: largeValue("balance"),
 		})
 	}
 	m, err := merkle.Empty(nil).Update(changes)
@@ -236,9 +236,9 @@ func TestSnapshotSharesOldState(t *testing.T) {
 	}
 	all := jump(m)
 	if m, err = m.Update([]merkle.Change{
-		{Key: changes[5].Key, Value: []byte("less")},
+		{Key: changes[5].Key, Value: largeValue("less")},
 		{Key: changes[900].Key, Delete: true},
-		{Key: []byte("new"), Value: []byte("x")},
+		{Key: []byte("new"), Value: largeValue("x")},
 	}); err != nil {
 		t.Fatal(err)
 	}

@@ -2,6 +2,7 @@ package blockstore
 
 import (
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 
@@ -18,14 +19,17 @@ func isStateProblem(err error) bool {
 	return errors.As(err, &corruption) && corruption.Op == "verify state"
 }
 
+// largeValue pads text, so that its entry is stored as a node of its own instead of inline.
+func largeValue(text string) []byte { return fmt.Appendf(nil, "%200s", text) }
+
 // goodDir writes a chain of 10 blocks with a real state. The first 8 blocks are committed, and the first 7 are signed.
 func goodDir(t *testing.T) (*vfs.MemFS, []*block.Block) {
 	t.Helper()
 	fs := vfs.NewMem()
 	s := mustOpen(t, fs)
 	m, err := merkle.Empty(s).Update([]merkle.Change{
-		{Key: []byte("a"), Value: []byte("1")},
-		{Key: []byte("b"), Value: []byte("2")},
+		{Key: []byte("a"), Value: largeValue("1")},
+		{Key: []byte("b"), Value: largeValue("2")},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -273,7 +277,7 @@ func TestVerifyOlderStates(t *testing.T) {
 	for i := range 3 {
 		var err error
 		if m, err = m.Update([]merkle.Change{
-			{Key: []byte{byte(i)}, Value: []byte("1")},
+			{Key: []byte{byte(i)}, Value: largeValue("1")},
 			{Key: []byte("same"), Value: []byte{byte(i)}},
 		}); err != nil {
 			t.Fatal(err)

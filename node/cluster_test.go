@@ -75,6 +75,12 @@ func newCluster(t *testing.T, size int, tune func(*Config)) *testCluster {
 		c.users = append(c.users, k)
 		c.genesis.Balances[pub(k)] = map[string]chain.Amount{chain.NativeAsset: chain.NewAmount(1_000_000)}
 	}
+	// The users' accounts fit into one tree node. These idle accounts add nodes that all checkpoints share, and that
+	// get the lowest ids.
+	for i := range byte(16) {
+		idle := chain.PublicKey{0, i / 4, i + 1}
+		c.genesis.Balances[idle] = map[string]chain.Amount{chain.NativeAsset: chain.NewAmount(1)}
+	}
 	var peers []peer.Peer
 	for i := range size {
 		id, host := fmt.Sprintf("node%d", i+1), address(i)

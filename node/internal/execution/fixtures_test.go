@@ -59,6 +59,12 @@ func newChainFixture(t *testing.T) *chainFixture {
 		w.users = append(w.users, k)
 		w.genesis.Balances[public(k)] = map[string]chain.Amount{chain.NativeAsset: chain.NewAmount(1_000_000)}
 	}
+	// The users' accounts fit into one tree node. These idle accounts add nodes that all checkpoints share, and that
+	// get the lowest ids.
+	for i := range byte(16) {
+		idle := chain.PublicKey{0, i / 4, i + 1}
+		w.genesis.Balances[idle] = map[string]chain.Amount{chain.NativeAsset: chain.NewAmount(1)}
+	}
 	w.ex = w.executor(w.genesis, chain.Ledger{})
 	w.store = storetest.Open(t, w.fs)
 	return w

@@ -181,7 +181,7 @@ func TestPrefetchEndsForASnapshot(t *testing.T) {
 	w := newChainFixture(t)
 	changes := make([]merkle.Change, 3000)
 	for i := range changes {
-		changes[i] = merkle.Change{Key: fmt.Appendf(nil, "\xff%d", i), Value: []byte("value")}
+		changes[i] = merkle.Change{Key: fmt.Appendf(nil, "\xff%d", i), Value: make([]byte, 200)} // not inline
 	}
 	cfg := w.config(newRecorder())
 	genesis, err := w.restart(&cfg)

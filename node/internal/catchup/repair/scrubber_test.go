@@ -1,6 +1,7 @@
 package repair
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -293,5 +294,42 @@ func TestScrubRepairsEvents(t *testing.T) {
 				t.Errorf("with a peer: %d blocks repaired, %v", r.RepairCount(), err)
 			}
 		})
+	}
+}
+
+// TestScrubLargestNode verifies that a scrub accepts the largest possible node, and finds a flipped bit in its last
+// inline child.
+func TestScrubLargestNode(t *testing.T) {
+	blocks, disk := storetest.Chain(1), vfs.NewMem()
+	s := storetest.Open(t, disk)
+	storetest.WriteChain(t, s, blocks)
+	m, err := merkle.Empty(s).Update(append(storetest.LargestNode(t, 'v'), merkle.Change{Key: []byte("sibling")}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	cp, err := s.SaveState(t.Context(), m.Freeze(), 1, blocks[1].Hash())
+	if err != nil {
+		t.Fatal(err)
+	}
+	scrub := func() (found uint64, err error) {
+		r := newFakeNode(s, blocks).repairer()
+		err = NewScrubber(settings.Scrub{BytesPerSecond: 1 << 30}, r, blocks[0].Hash()).RunPass(t.Context())
+		return r.CorruptionCount(), err
+	}
+	if found, err := scrub(); found != 0 || err != nil {
+		t.Fatalf("%d corruptions in an intact state: %v", found, err)
+	}
+	largest := cp.RootNode - 1
+	rec, err := s.Node(largest)
+	if err := errors.Join(err, scanLatestState(s), s.Close()); err != nil {
+		t.Fatal(err)
+	}
+	rec[bytes.LastIndexByte(rec, 'v')] ^= 1
+	storetest.Edit(t, disk, storetest.Dir, func(db *pebble.DB) error {
+		return db.Set(record('n', block.Height(largest)), rec, pebble.Sync)
+	})
+	s = storetest.Open(t, disk)
+	if found, err := scrub(); found != 1 {
+		t.Errorf("%d corruptions after a bit flip: %v", found, err)
 	}
 }

@@ -56,7 +56,7 @@ func TestTransferChoosesTheCheaperMethod(t *testing.T) {
 			subtrees.Store(0)
 			b := w.add(test.missed, 0)
 			w.mustSync(c, s)
-			if p := c.Progress(); (subtrees.Load() > 0) != test.whole || (p.Nodes > n) != test.whole {
+			if p := c.Progress(); (subtrees.Load() > 0) != test.whole || (p.Nodes >= w.stateNodes()) != test.whole {
 				t.Errorf("%d nodes, %d requests for whole subtrees", p.Nodes, subtrees.Load())
 			}
 			for more := true; more; { // prune, so that checkStore finds wrongly retired or leaked tree nodes

@@ -109,6 +109,19 @@ func (w *chainFixture) add(changes []merkle.Change, save ...int) *block.Block {
 	return b
 }
 
+// stateNodes returns the number of tree nodes in the latest state.
+func (w *chainFixture) stateNodes() (count uint64) {
+	w.tb.Helper()
+	err := w.nodes[0].m.Walk(nil, nil, func(_, _ []byte) bool {
+		count++
+		return true
+	})
+	if err != nil {
+		w.tb.Fatal(err)
+	}
+	return count
+}
+
 // fewer scales down the size of a large state: it returns n/3 with -short, and n otherwise.
 func fewer(n int) int {
 	if testing.Short() {

@@ -322,7 +322,7 @@ func TestCorruptionIsNotServed(t *testing.T) {
 		}
 		for more := it.First(); more && err == nil; more = it.Next() {
 			v := bytes.Clone(it.Value())
-			if v[len(v)-3] ^= 1; len(v) > 300 { // leave branches intact, so that leaves stay reachable
+			if v[len(v)-3] ^= 1; len(v) > 300 { // leave the upper levels intact, so that the rest stays reachable
 				continue
 			}
 			err = db.Set(bytes.Clone(it.Key()), v, pebble.Sync)

@@ -44,7 +44,7 @@ func TestTransfer(t *testing.T) {
 			f := w.mustSync(c, s)
 			p := c.Progress()
 			if f.Block.Hash() != b.Hash() || p.Running || p.Done < 0.999 || p.Linked > 0 || p.Bytes == 0 ||
-				int(p.Nodes) < n || p.Height != 2 {
+				p.Nodes < w.stateNodes() || p.Height != 2 {
 				t.Errorf("%+v", p)
 			}
 			if got := received.Load(); got <= int64(p.Bytes) || got > int64(p.Bytes)+2000 {
@@ -101,6 +101,35 @@ func TestTransferOddKeys(t *testing.T) {
 	s = w.newStore(fs)
 	w.mustSync(c, s)
 	w.checkStore(fs, s, b)
+}
+
+// TestTransferLargestNode verifies that a peer is not banned for sending the largest possible node, either as part of a
+// whole subtree or as part of a diff.
+func TestTransferLargestNode(t *testing.T) {
+	w := newChainFixture(t, 1)
+	w.add(accounts(100, 1, 0))
+	server := w.server(0)
+	var subtrees atomic.Int64
+	c := NewClient(w.config(w.peer("a", http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
+		if strings.HasPrefix(r.URL.Path, pathState) {
+			subtrees.Add(1)
+		}
+		server.ServeHTTP(rw, r)
+	}))))
+	// The disk has too little room for a second copy of the state, so the second transfer must fetch a diff.
+	fs := diskWithRoom{vfs.NewMem(), (freeSpaceFactor - 1) * merkle.MaxNodeBytes}
+	s := w.newStore(fs)
+	for round, wantSubtrees := range []bool{true, false} {
+		w.add(storetest.LargestNode(t, byte(round)), 0)
+		w.mustSync(c, s)
+		if n, p := subtrees.Swap(0), c.Progress(); (n > 0) != wantSubtrees || p.Bytes < merkle.MaxValueBytes {
+			t.Errorf("round %d: %d bytes, %d requests for whole subtrees", round, p.Bytes, n)
+		}
+		if slices.ContainsFunc(c.currentSources(), (*source).isBanned) {
+			t.Errorf("round %d: the peer was banned", round)
+		}
+	}
+	w.checkStore(fs, s, w.tip())
 }
 
 // TestTransferDifference verifies that if the store contains an older state, the amount of data transferred is
