@@ -3,7 +3,7 @@ package settings
 import (
 	"fmt"
 
-	"github.com/baton-ha/baton/config/memlimit"
+	"github.com/baton-ha/baton/config/internal/memlimit"
 )
 
 // SmallStateCacheBytes is a value for [Limits.StateCacheBytes] that suits development and tests, where several nodes

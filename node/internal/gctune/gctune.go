@@ -6,8 +6,6 @@ import (
 	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
-
-	"github.com/baton-ha/baton/config/memlimit"
 )
 
 // gcHeadroomBytes is how much the heap may grow, at least, between two garbage collections. A node with a small state
@@ -16,10 +14,10 @@ import (
 const gcHeadroomBytes = 64 << 20
 
 const (
-	// A heap may double between two collections, as it does by default, but only up to doublingLimitBytes. That is
-	// enough for a busy node with a small state.
-	defaultPercent     = 100
-	doublingLimitBytes = 576 << 20
+	// A heap may double between two collections, as it does by default, but only up to baseHeapBytes plus the size of
+	// the state cache. The collector can thus use the memory that a small state leaves unused in the cache.
+	defaultPercent = 100
+	baseHeapBytes  = 384 << 20
 	// largeHeapPercent is how much a larger heap may grow. Such a heap consists mostly of caches without pointers,
 	// which add little to the cost of a collection.
 	largeHeapPercent = 40
@@ -27,11 +25,11 @@ const (
 
 // Start adjusts the process's GC percentage now and after every collection. It does nothing if the operator has set
 // GOGC.
-func Start() {
+func Start(stateCacheBytes int) {
 	if os.Getenv("GOGC") != "" {
 		return
 	}
-	h := &gcTuner{percent: defaultPercent, memoryBytes: uint64(memlimit.Detect().Bytes)}
+	h := &gcTuner{percent: defaultPercent, stateCacheBytes: uint64(stateCacheBytes)}
 	h.adjust()
 	runtime.SetFinalizer(&gcSentinel{h}, (*gcSentinel).finalize)
 }
@@ -46,8 +44,8 @@ func (s *gcSentinel) finalize() {
 }
 
 type gcTuner struct {
-	percent     int
-	memoryBytes uint64
+	percent         int
+	stateCacheBytes uint64
 }
 
 // adjust sets the GC percentage for the next collection, based on the live heap after the previous one.
@@ -57,7 +55,7 @@ func (t *gcTuner) adjust() {
 	if sample[0].Value.Kind() != metrics.KindUint64 {
 		return // not supported by this runtime
 	}
-	percent := gcPercent(sample[0].Value.Uint64(), t.memoryBytes)
+	percent := gcPercent(sample[0].Value.Uint64(), t.stateCacheBytes)
 	// Skip small changes, because SetGCPercent briefly stops the world. Always apply the two percentages at which a
 	// heap may stay for a long time.
 	steady := percent == defaultPercent || percent == largeHeapPercent
@@ -67,10 +65,9 @@ func (t *gcTuner) adjust() {
 	}
 }
 
-// gcPercent returns the GC percentage for a live heap of liveBytes, in a process that may use memoryBytes. The heap
-// doubles only within a third of that memory, so that a small machine has room for a second process, such as a backup.
-func gcPercent(liveBytes, memoryBytes uint64) int {
+// gcPercent returns the GC percentage for a live heap of liveBytes.
+func gcPercent(liveBytes, stateCacheBytes uint64) int {
 	live := max(liveBytes, 4<<20)
-	goal := max(live+gcHeadroomBytes, min(2*live, doublingLimitBytes, memoryBytes/3))
+	goal := max(live+gcHeadroomBytes, min(2*live, baseHeapBytes+stateCacheBytes))
 	return int(max(largeHeapPercent, (goal-live)*100/live))
 }

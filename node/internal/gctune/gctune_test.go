@@ -14,12 +14,12 @@ func TestGCPercent(t *testing.T) {
 		0: 1600, 1 << 20: 1600, 4 << 20: 1600, 16 << 20: 400, 64 << 20: 100, 65 << 20: 100,
 		288 << 20: 100, 360 << 20: 60, 412 << 20: 40, 1 << 40: 40,
 	} {
-		if got := gcPercent(live, 2<<30); got != want {
+		if got := gcPercent(live, 192<<20); got != want {
 			t.Errorf("%d bytes alive: %d %%, want %d", live, got, want)
 		}
 	}
-	if got := gcPercent(288<<20, 1<<30); got != 40 {
-		t.Errorf("288 MiB alive on a machine with 1 GiB: %d %%, want 40", got)
+	if got := gcPercent(412<<20, 1<<30); got != 100 {
+		t.Errorf("412 MiB alive with a cache of 1 GiB: %d %%, want 100", got)
 	}
 }
 
@@ -49,7 +49,7 @@ func TestHeadroomFollowsTheHeap(t *testing.T) {
 			runtime.Gosched()
 		}
 	}
-	Start()
+	Start(192 << 20)
 	reaches("small heap", func(p int) bool { return p > 150 })
 	medium := make([]byte, 128<<20)
 	reaches("medium heap", func(p int) bool { return p == 100 })

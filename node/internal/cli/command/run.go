@@ -167,7 +167,8 @@ func newServer(files *config.Node, cfg node.Config) (Node, error) {
 func (p *Program) runNode(cmd *cobra.Command, file string, files *config.Node, parent *supervise.Parent,
 	traceFile string, hangups <-chan os.Signal,
 ) error {
-	gctune.Start()
+	stateCacheBytes, _ := files.Config.Limits.StateCache()
+	gctune.Start(stateCacheBytes)
 	logs := cmd.ErrOrStderr().(*logqueue.Queue)
 	held := &deferredWriter{to: logs}
 	log, gate := newFilteredLogger(held, files.Config.Log)

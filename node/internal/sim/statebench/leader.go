@@ -48,12 +48,13 @@ type leader struct {
 
 func newLeader(o options) (_ *leader, err error) {
 	l := &leader{
-		options: o, settings: useNodeDefaults(), workload: transfers{}, processor: newKey(senders),
+		options: o, settings: settings.Default(), workload: transfers{}, processor: newKey(senders),
 		random: rand.New(rand.NewPCG(1, 2)),
 	}
 	if o.cacheMiB > 0 {
 		l.settings.Limits.StateCacheBytes = o.cacheMiB << 20
 	}
+	tuneMemory(&l.settings.Limits)
 	if o.rowBytes > 0 {
 		l.workload = newRowUpdates(o.rowBytes)
 	}

@@ -14,13 +14,7 @@ trap 'rm -rf "$old"' EXIT
 git archive "$BEFORE" | tar -x -C "$old" --exclude "$package"
 cp -R "$package" "$old/$package"
 if [[ ! -d $old/node/internal/gctune ]]; then # such a commit has a fixed cache size, and lets a large heap double
-	cat >"$old/$package/defaults.go" <<-'EOF'
-		package main
-
-		import "github.com/baton-ha/baton/config/settings"
-
-		var useNodeDefaults = settings.Default
-	EOF
+	echo 'package main; func tuneMemory(any) {}' >"$old/$package/memory.go"
 fi
 "$go" -C "$old" build -o statebench "./$package"
 

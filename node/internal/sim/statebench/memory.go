@@ -1,0 +1,13 @@
+package main
+
+import (
+	"github.com/baton-ha/baton/config/settings"
+	"github.com/baton-ha/baton/node/internal/gctune"
+)
+
+// tuneMemory sizes the state cache and configures the garbage collector as `baton run` does. run.sh replaces this file
+// for commits that lack these functions.
+func tuneMemory(limits *settings.Limits) {
+	limits.StateCacheBytes, _ = limits.StateCache()
+	gctune.Start(limits.StateCacheBytes)
+}
