@@ -13,13 +13,15 @@ import (
 // A workload is an application, and the numbered state entries that its messages change. Genesis must create entry 0,
 // whose value is then copied to the other entries.
 type workload interface {
-	chain.App
+	app() chain.App
 	stateKey(entry uint64) []byte
 	appendMessage(buf []byte, entry uint64) []byte
 }
 
 // transfers pays accounts of the built-in ledger, whose keys are random.
-type transfers struct{ chain.Ledger }
+type transfers struct{}
+
+func (transfers) app() chain.App { return chain.Ledger{} }
 
 func account(entry uint64) (key chain.PublicKey) {
 	random := rand.NewPCG(entry, 7)
@@ -59,6 +61,8 @@ func newRowUpdates(rowBytes int) *rowUpdates {
 	w.Handlers = chain.Handlers{chain.Uses(w.rows), chain.On("update", w.update)}
 	return w
 }
+
+func (w *rowUpdates) app() chain.App { return w }
 
 func (*rowUpdates) Name() string        { return "bench" }
 func (*rowUpdates) CodeVersion() string { return "bench-1" }
