@@ -99,8 +99,10 @@ func (s *Store) ingestNodes(ctx context.Context, nodes []keyValue) (err error) {
 	}
 	// Spread the writeback over time, so that the journal's fsyncs do not wait behind a whole table.
 	file = vfs.NewSyncingFile(file, vfs.SyncingFileOptions{BytesPerSync: opts.BytesPerSync})
-	table := sstable.NewWriter(objstorageprovider.NewFileWritable(file),
-		opts.MakeWriterOptions(len(opts.Levels)-1, db.TableFormat()))
+	format := opts.MakeWriterOptions(len(opts.Levels)-1, db.TableFormat())
+	// Hashes do not compress, and most nodes are soon pruned. The compaction that drops them compresses the rest.
+	format.Compression = sstable.NoCompression
+	table := sstable.NewWriter(objstorageprovider.NewFileWritable(file), format)
 	for _, n := range nodes {
 		if err := table.Set(n.key, n.value); err != nil {
 			return errors.Join(err, table.Close())
