@@ -139,6 +139,11 @@ func TestRecoveryOfGrownCluster(t *testing.T) {
 	recoverAndWait()
 	s.must(os.Rename(s.file(0, "data"), s.file(0, "old-data")))
 	recoverAndWait("--from", s.file(0, "old-data"))
+
+	// An export contains no record of the earlier recoveries.
+	s.mustSucceed(append(s.on(0, "block export --out"), s.file(0, "export"))...)
+	s.must(os.RemoveAll(s.file(0, "data")))
+	recoverAndWait("--from", s.file(0, "export"))
 }
 
 // A node that has lost everything but its config does not bootstrap next to members that this config omits (R26.7).
