@@ -2,6 +2,7 @@ package blockstore
 
 import (
 	"errors"
+	"os"
 	"strings"
 	"syscall"
 
@@ -66,10 +67,10 @@ func (f *failStopFS) OpenDir(name string) (vfs.File, error) {
 	return &failStopFile{File: dir, fs: f}, nil
 }
 
-// Link returns vfs.ErrUnsupported on a file system without hard links, so that Pebble copies the file instead.
+// Link returns vfs.ErrUnsupported if hard links are unsupported or forbidden, so that Pebble copies the file instead.
 func (f *failStopFS) Link(oldname, newname string) error {
 	err := f.FS.Link(oldname, newname)
-	if errors.Is(err, syscall.EPERM) || errors.Is(err, errors.ErrUnsupported) {
+	if errors.Is(err, os.ErrPermission) || errors.Is(err, syscall.EXDEV) || errors.Is(err, errors.ErrUnsupported) {
 		return vfs.ErrUnsupported
 	}
 	f.haltOnError(err)

@@ -28,9 +28,9 @@ const (
 	nodeTableName = "nodes.tmp"
 	// nodeTableBytes is the total size of the state nodes in a full table.
 	nodeTableBytes = 8 << 20
-	// A checkpoint that would fill less than 1/minTableShare of a table goes through the write queue instead, because a
-	// long chain would otherwise create a huge number of tiny files.
-	minTableShare = 8
+	// A checkpoint that would fill less than 1/minTableShare of a table goes through the write queue instead. Small
+	// tables would add up to a huge number of files, and would keep short-lived nodes on disk for longer.
+	minTableShare = 2
 )
 
 // nodeTableWriter collects the state nodes of one checkpoint, and ingests each full table.
@@ -56,7 +56,8 @@ func (w *nodeTableWriter) add(ctx context.Context, id merkle.NodeID, rec []byte)
 // finish ingests the last table. If the checkpoint is too small for a table, it returns the nodes instead.
 //
 // The root is always in the last table, however small that is. If corruption at the end of Pebble's manifest drops any
-// of the tables, the checkpoint therefore fails as soon as it is loaded.
+// of the tables, this checkpoint therefore fails as soon as it is loaded. If a small checkpoint has followed it, the
+// loss is found like any other corrupt node, by a read or by the scrub.
 func (w *nodeTableWriter) finish(ctx context.Context) (unwritten []keyValue, err error) {
 	if !w.ingested && w.size < w.s.nodeTableBytes/minTableShare {
 		return w.nodes, nil

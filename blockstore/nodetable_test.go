@@ -133,12 +133,12 @@ func TestLeftoverLinkIsNotOverwritten(t *testing.T) {
 	o := testOptions(Disk())
 	o.Dir = t.TempDir()
 	s := openTableStore(t, o)
-	s.save(50, 50)
+	s.save(200, 200)
 	names, err := o.FS.List(o.Dir)
 	must(t, err)
 	table := names[slices.IndexFunc(names, func(name string) bool { return strings.HasSuffix(name, ".sst") })]
 	must(t, os.Link(path.Join(o.Dir, table), path.Join(o.Dir, nodeTableName)))
-	requireIntact(t, s.Store, s.save(25, 50))
+	requireIntact(t, s.Store, s.save(100, 200))
 }
 
 func TestTablesWithoutHardLinks(t *testing.T) {
@@ -165,7 +165,7 @@ func TestDiskUseLevelsOff(t *testing.T) {
 		o := testOptions(vfs.NewMem())
 		o.memTableBytes = 256 << 10
 		s := openTableStore(t, o)
-		s.nodeTableBytes = 1 << 20
+		s.nodeTableBytes = stateBytes / 4
 		var peak [2]uint64 // in each half of the run
 		for round := range rounds {
 			s.save(entries/4, entries)
