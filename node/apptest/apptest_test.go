@@ -21,7 +21,7 @@ import (
 // market is an application that sells items. The price comes from the genesis file until the price feed changes it.
 type market struct{ chain.Handlers }
 
-type settings struct {
+type marketSettings struct {
 	Price uint64 `json:"price"`
 }
 
@@ -49,7 +49,7 @@ func (market) Name() string        { return "market" }
 func (market) CodeVersion() string { return "market-1" }
 
 func (market) Genesis(ctx *chain.Context, g *chain.Genesis) error {
-	s, err := chain.ReadFields[settings](g.AppFields())
+	s, err := chain.ReadFields[marketSettings](g.AppFields())
 	if err != nil {
 		return err
 	}
@@ -124,7 +124,7 @@ func (market) Query(r chain.Reader, path string, _ url.Values) (any, error) {
 func (market) Work(
 	ctx context.Context, section json.RawMessage, send func(ctx context.Context, messages ...any) (api.Receipt, error),
 ) error {
-	var s settings
+	var s marketSettings
 	if len(section) == 0 {
 		return nil
 	}
@@ -137,7 +137,7 @@ func (market) Work(
 
 func options() Options {
 	return Options{
-		Virtual: true, App: settings{Price: 30},
+		Virtual: true, App: marketSettings{Price: 30},
 		Balances: Balances{"ann": {"native": 100}, "bob": {"native": 1000}},
 	}
 }

@@ -20,7 +20,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
-	nodesettings "github.com/baton-ha/baton/config/settings"
+	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
@@ -143,7 +143,7 @@ func TestDefaultGrowthAllows10000Transfers(t *testing.T) {
 	c.addSystemBlock(txs...)
 	b := c.blocks[0]
 	each := (b.Size() + c.state.ResultBytes()) / transfers
-	rate := nodesettings.DefaultGrowthRate / each
+	rate := settings.DefaultGrowthRate / each
 	t.Logf("a transfer counts %d bytes, so the default allows %d per second", each, rate)
 	if len(b.Txs) != transfers || rate < 10_000 {
 		t.Errorf("%d of %d transfers are in the block, and the rate must be 10,000", len(b.Txs), transfers)
@@ -204,7 +204,7 @@ func TestDefaultGrowthFillsNoDiskOvernight(t *testing.T) {
 		diskBytes      = 500e9
 		diskPerCounted = 1.03 // the worst case in BenchmarkDiskGrowth, rounded up
 	)
-	seconds := (diskBytes/diskPerCounted - nodesettings.DefaultGrowthBurst) / nodesettings.DefaultGrowthRate
+	seconds := (diskBytes/diskPerCounted - settings.DefaultGrowthBurst) / settings.DefaultGrowthRate
 	if hours := seconds / time.Hour.Seconds(); hours < 12 {
 		t.Errorf("the default limit fills 500 GB in %.1f hours, want at least 12", hours)
 	}
@@ -260,7 +260,7 @@ func BenchmarkDiskGrowth(b *testing.B) {
 			limit := o.Node
 			o.Node = func(cfg *node.Config) {
 				limit(cfg)
-				cfg.Limits.BlockBuildTime = nodesettings.Duration(250 * time.Millisecond) // full blocks on a busy machine
+				cfg.Limits.BlockBuildTime = settings.Duration(250 * time.Millisecond) // full blocks on a busy machine
 				cfg.State.CheckpointBlocks = growthCheckpointBlocks
 			}
 			c := NewCluster(b, 1, newWarehouse(), o)
@@ -363,7 +363,7 @@ func BenchmarkCatchUp(b *testing.B) {
 			for ; ; <-time.After(time.Millisecond) {
 				// Send what is due, so that a slow block does not reduce the average rate.
 				var txs []*block.Tx
-				due := uint64(time.Since(begun).Seconds() * nodesettings.DefaultGrowthRate / txBytes)
+				due := uint64(time.Since(begun).Seconds() * settings.DefaultGrowthRate / txBytes)
 				for ; sent < due && len(txs) < 8; sent++ {
 					txs = append(txs, signed(b, id, "ann", sent, message(sent)))
 				}
