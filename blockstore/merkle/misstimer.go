@@ -45,7 +45,7 @@ type timedStore struct {
 }
 
 func (s *timedStore) Node(id NodeID) ([]byte, error) {
-	started := time.Now()
+	started := time.Now() //nolint:forbidigo // measures the disk
 	encoded, err := s.tree.store.Node(id)
 	if s.tree.cache.overflowed.Load() {
 		s.waited.Add(int64(time.Since(started)))

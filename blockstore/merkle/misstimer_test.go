@@ -11,7 +11,7 @@ import (
 type delayedStore struct{ NodeStore }
 
 func (s delayedStore) Node(id NodeID) ([]byte, error) {
-	time.Sleep(time.Millisecond)
+	<-time.After(time.Millisecond)
 	return s.NodeStore.Node(id)
 }
 
