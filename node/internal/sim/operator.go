@@ -291,6 +291,13 @@ func (c *cluster) recoverFromBackups(f *Fault, m, _ *machine) {
 	for _, m := range outdated {
 		c.intruder.forget(c.intruder.find(block.KeyOf(m.config.NodeKey)))
 	}
+	// A machine that joins later still remembers the revocations. If it would refuse every member of the recovered
+	// cluster (K8), the operator sets it up again.
+	if len(outdated) == len(d.remaining()) {
+		for _, m := range d.withFate(joinsLater) {
+			m.wipe()
+		}
+	}
 	for _, m := range c.machines {
 		if _, restored := present[m]; restored || !known {
 			// The other machines may have new IDs and keys since the backup was taken.
