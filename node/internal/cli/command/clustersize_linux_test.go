@@ -141,7 +141,7 @@ func TestRecoveryOfGrownCluster(t *testing.T) {
 	recoverAndWait("--from", s.file(0, "old-data"))
 
 	// An export contains no record of the earlier recoveries.
-	s.mustSucceed(append(s.on(0, "block export --out"), s.file(0, "export"))...)
+	s.mustSucceed(append(s.on(0, "block export"), "--out", s.file(0, "export"))...)
 	s.must(os.RemoveAll(s.file(0, "data")))
 	recoverAndWait("--from", s.file(0, "export"))
 }
