@@ -42,8 +42,8 @@ func (c *Core) AnnouncedAddr(m Message) string {
 	return g.addr
 }
 
-// LearnedAddr returns the address of the node id that this node has learned from the responses to its join requests, or
-// "" if there is none.
+// LearnedAddr returns the address of the node id that this node has learned from the responses to its join requests or
+// from [Options.LastAddrs]. It returns "" if there is none.
 func (c *Core) LearnedAddr(id NodeID) string { return c.mem.learnedAddrs[id] }
 
 // hasMoved reports whether this node's address differs from the address that the configuration lists for it.

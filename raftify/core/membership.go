@@ -140,6 +140,9 @@ func (m *membershipState) init(c *Core) {
 	for _, p := range c.opt.Peers {
 		m.configured[p.ID] = len(c.opt.PeerInfo) == 0
 	}
+	if !c.hasConfig() {
+		m.learnedAddrs = maps.Clone(c.opt.LastAddrs)
+	}
 	m.heard = map[NodeID]peerContact{}
 	m.joinSent = c.opt.Now
 	m.pingSent = c.opt.Now

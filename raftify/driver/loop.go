@@ -244,7 +244,7 @@ func (n *Node) send(now core.Instant, ms []core.Message) {
 			member, _ := s.Cfg.Member(m.To)
 			other = member.Addr
 			if s.Cfg.Version.Ver == 0 {
-				other = cmp.Or(n.core.LearnedAddr(m.To), n.opt.LastAddrs[m.To])
+				other = n.core.LearnedAddr(m.To)
 			}
 		}
 		if addr == "" {

@@ -124,11 +124,13 @@ func (s StoredPeers) Contacts(cfg peer.Config) []peer.Peer {
 	return s.overlay(cfg.Peers, cfg.Self(), cfg.Peers)
 }
 
-// Addrs returns the last known addresses.
+// Addrs returns the last known addresses of the nodes that have not been removed.
 func (s StoredPeers) Addrs() map[core.NodeID]string {
 	addrs := map[core.NodeID]string{}
 	for _, x := range s.Peers {
-		addrs[core.NodeID(x.ID)] = x.Peer
+		if !x.Removed {
+			addrs[core.NodeID(x.ID)] = x.Peer
+		}
 	}
 	return addrs
 }

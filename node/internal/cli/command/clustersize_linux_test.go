@@ -146,6 +146,18 @@ func TestRecoveryOfGrownCluster(t *testing.T) {
 	recoverAndWait("--from", s.file(0, "export"))
 }
 
+// A node with an empty data directory finds the members through its meta_dir, even if its config lists none of them.
+func TestRejoinThroughUnlistedMembers(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	s := newGrownSite(t)
+	s.stopNode(0)
+	s.must(os.RemoveAll(s.file(0, "data")))
+	s.restartNode(0)
+	awaitOutput(t, s.on(0, "status"), ": 3 of 3 voters")
+}
+
 // A node that has lost everything but its config does not bootstrap next to members that this config omits (R26.7).
 func TestNoBootstrapBesideUnlistedMembers(t *testing.T) {
 	if testing.Short() {
