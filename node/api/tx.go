@@ -132,6 +132,6 @@ const HeaderHeight = "Baton-Height"
 type ReadAt struct {
 	// Local reads the latest state on this node, which may be stale.
 	Local bool
-	// Height, if not nil, selects the state after the block at this height. Nodes normally keep only recent states.
+	// Height, if not nil, selects the state after the block at this height. It must be held or very recent.
 	Height *block.Height
 }

@@ -99,7 +99,7 @@ func TestEndlessDryRunsBlockNoQuery(t *testing.T) {
 	})
 }
 
-// A node starts to retain older states only after a client has queried an older height.
+// The last few states are always readable. A node retains more of them once a client has queried a specific height.
 func TestQueryAtHeight(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newHeightsCluster(t)
@@ -121,13 +121,16 @@ func TestQueryAtHeight(t *testing.T) {
 		}
 		c.Send("ann", payBob(1))
 		ask("", 200, "1")
-		ask("?at_height=0", 410, "")
+		for range 8 {
+			c.Send("ann", payBob(1))
+		}
+		ask("", 200, "9")
+		ask("?at_height=8", 200, "8")
+		ask("?at_height=1", 410, "")
 		c.Send("ann", payBob(1))
-		c.Send("ann", payBob(1))
-		ask("?at_height=3", 200, "3")
-		ask("?at_height=1", 200, "1")
+		ask("?at_height=10", 200, "10")
 		ask("?at_height=2", 200, "2")
-		ask("?at_height=4", 503, "")
+		ask("?at_height=11", 503, "")
 		ask("?height=1", 400, "")
 	})
 }

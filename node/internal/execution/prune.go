@@ -45,11 +45,11 @@ func (f *FinalChain) RetainFrom() (block.Height, error) {
 // prune incrementally deletes old states, and the blocks that are older than the retention period. It returns early
 // when a state is queued for writing, and resumes after that checkpoint.
 func (c *checkpointer) prune(ctx context.Context) error {
-	// Cached states load their Merkle nodes from the store, so those nodes must not be pruned.
+	// Cached and held states load their Merkle nodes from the store, so those nodes must not be pruned.
 	readable := heightBelow(c.final.Height(), maxCachedStates)
 	for more := !c.cfg.State.Archive; more && c.mayPrune(ctx) && c.final.holds.Load() == 0; {
 		var err error
-		switch more, err = c.cfg.Store.PruneState(c.cfg.State.Keep, readable); {
+		switch more, err = c.cfg.Store.PruneState(c.cfg.State.Keep, c.final.held.lowest(readable)); {
 		case blockstore.IsTableCorrupt(err):
 			// Neither a restart nor a rebuild would help. The health check tells the operator what to do.
 			more = false

@@ -9,8 +9,8 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 )
 
-// ErrStateGone is returned by [FinalChain.StateAt] when the requested state is no longer in memory.
-var ErrStateGone = errors.New("the state at this height is no longer in memory")
+// ErrStateGone is returned by [FinalChain.StateAt] when the requested state is neither held nor in memory.
+var ErrStateGone = errors.New("the state at this height is no longer available")
 
 const (
 	// recentBlocks limits the number of old states retained, and recentBytes limits the memory that only they keep
@@ -18,35 +18,38 @@ const (
 	// entries.
 	recentBlocks = 256
 	recentBytes  = 32 << 20
-	// blocksAfterRequest is for how many blocks after a StateAt call old states continue to be retained.
+	// blocksAfterRequest is for how many blocks after a StateAt call up to recentBlocks states are retained.
 	blocksAfterRequest = 10_000
 )
 
 // recentStates retains the states just below the tip, so that clients can query several nodes at the same height and
-// compare the responses even on a busy chain. Old states keep replaced Merkle nodes in memory, so they are retained
-// only if a client has recently asked for a specific height.
+// compare the responses even on a busy chain. Old states keep replaced Merkle nodes in memory, so unless a client has
+// recently asked for a specific height, only the few states that the [stateCache] also keeps are retained.
 type recentStates struct {
-	until block.Height // retention stops when the chain passes this height
+	until block.Height // the longer retention stops when the chain passes this height
 	list  []*chain.State
 }
 
 // add retains parent, the state before the new tip, and evicts the oldest states that exceed the limits.
 func (r *recentStates) add(parent, tip *chain.State) {
-	if parent.Height() >= r.until {
-		*r = recentStates{}
-		return
+	limit := maxCachedStates - 1
+	if parent.Height() < r.until {
+		limit = recentBlocks
 	}
 	r.list = append(r.list, parent)
-	for len(r.list) > recentBlocks ||
+	for len(r.list) > limit ||
 		len(r.list) > 0 && tip.Map().ReplacedBytes()-r.list[0].Map().ReplacedBytes() > recentBytes {
 		r.list = slices.Delete(r.list, 0, 1)
 	}
 }
 
 // StateAt waits until block h is final and returns the state after it. The latest state is always available. An older
-// state is available only if it is recent and was retained because of an earlier call to StateAt. Otherwise StateAt
-// returns [ErrStateGone].
+// state is available if it is held (see [FinalChain.HoldHeight]) or very recent. Otherwise StateAt returns
+// [ErrStateGone]. It can also return the error of ctx, or an error of the store.
 func (f *FinalChain) StateAt(ctx context.Context, h block.Height) (*chain.State, error) {
+	if held, ok := f.held.use(h); ok {
+		return held.open(f.store)
+	}
 	f.mu.Lock()
 	f.states.until = f.tip.Height() + blocksAfterRequest
 	f.mu.Unlock()

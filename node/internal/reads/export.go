@@ -11,7 +11,6 @@ import (
 	"github.com/baton-ha/baton/blockstore/merkle"
 	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/internal/archive"
-	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
 // Export writes an archive of final blocks to w; see package archive. If state is set, the archive also contains the
@@ -19,7 +18,7 @@ import (
 // import has very few blocks to execute.
 func (r *Reader) Export(ctx context.Context, w io.Writer, from, to block.Height, state bool) error {
 	if state && from == 0 && to == 0 {
-		if err := r.awaitCheckpoint(ctx, r.cfg.Final.Height()); err != nil {
+		if err := r.cfg.Final.AwaitCheckpoint(ctx, r.cfg.Final.Height()); err != nil {
 			return err
 		}
 	}
@@ -38,7 +37,7 @@ func (r *Reader) ExportState(ctx context.Context, w io.Writer) error {
 	}
 	// Prevent this state from being pruned in favor of a later checkpoint, whose signature may not be stored yet.
 	defer r.cfg.Final.HoldStates()()
-	if err := r.awaitCheckpoint(ctx, st.Height()); err != nil {
+	if err := r.cfg.Final.AwaitCheckpoint(ctx, st.Height()); err != nil {
 		return err
 	}
 	return r.export(ctx, w, &throttledStore{r.cfg.Store, time.Now()}, archive.Range{State: true, Single: true})
@@ -68,23 +67,6 @@ func (r *Reader) ExportHistory(ctx context.Context, w io.Writer, blocks block.He
 	err := archive.ExportHistory(ctx, w, r.cfg.Store, r.Signers(), blocks.From, blocks.To)
 	r.cfg.Repairer.Report(err) // start repairing any corruption, so that the next export succeeds
 	return err
-}
-
-// awaitCheckpoint blocks until the store contains a checkpoint at height h or above, together with the signature of its
-// block. It requests a checkpoint if necessary.
-func (r *Reader) awaitCheckpoint(ctx context.Context, h block.Height) error {
-	for {
-		cp, _ := r.cfg.Store.Checkpoint()
-		if signed, _ := r.cfg.Store.SignerRecord(); cp.Height >= h && signed >= cp.Height {
-			return nil
-		}
-		if cp.Height < h {
-			r.cfg.Final.RequestCheckpoint()
-		}
-		if !wait.Sleep(ctx, readIndexRetryDelay) {
-			return ctx.Err()
-		}
-	}
 }
 
 func (r *Reader) export(ctx context.Context, w io.Writer, src archive.Source, of archive.Range) error {

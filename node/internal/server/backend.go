@@ -87,6 +87,9 @@ type BlockReader interface {
 	// ReadIndex returns a height that covers every block that was final on any node before the call. It returns
 	// [apierror.NoLeader] if it cannot obtain such a height.
 	ReadIndex(ctx context.Context) (block.Height, error)
+	// HoldHeight is like ReadIndex, but also keeps the state at the returned height readable on this node for some
+	// minutes. An [*api.Error] reports that the client should try again.
+	HoldHeight(ctx context.Context) (block.Height, error)
 	// ConsistentState waits until this node has every block that was final on any node before the call, and returns
 	// the state after those blocks. It returns [apierror.NoLeader] if the node cannot catch up in time.
 	ConsistentState(ctx context.Context) (*chain.State, error)

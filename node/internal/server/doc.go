@@ -93,7 +93,7 @@
 //
 // GET /v1/app/PATH passes PATH and the remaining parameters to the application (chain.Querier) and returns its result.
 // ?consistency=local works as it does for accounts. ?at_height=H reads the state at a recent height, so that a client
-// can compare the responses of several nodes.
+// can compare the responses of several nodes. For a longer read, GET /v1/height?hold=1 makes one node hold a height.
 //
 // GET /v1/maps lists the application's maps, and GET /v1/maps/NAME returns a page of entries or, with ?key, one entry.
 // Reading a map has the same limits and consistency levels as a query.

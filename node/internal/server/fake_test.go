@@ -197,6 +197,8 @@ func (b *backend) Latest(context.Context) block.Height {
 	return block.Height(len(b.chain) - 1)
 }
 
+func (b *backend) HoldHeight(ctx context.Context) (block.Height, error) { return b.ReadIndex(ctx) }
+
 func (b *backend) ReadIndex(ctx context.Context) (block.Height, error) { return b.Latest(ctx), b.ready }
 
 func (b *backend) ConsistentState(context.Context) (*chain.State, error) {

@@ -5,7 +5,6 @@ import (
 	"context"
 	"net/http"
 
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/apierror"
 )
@@ -15,9 +14,14 @@ const defaultMapPage = 100
 
 // getMaps handles GET /v1/maps.
 func (s *Server) getMaps(w http.ResponseWriter, r *http.Request) error {
-	return serveRead(s, w, r, func(ctx context.Context, local bool) (api.Maps, error) {
-		return s.backend.Maps(ctx, api.ReadAt{Local: local})
-	})
+	at, err := parseReadAt(r.URL.Query())
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), s.cfg.QueryTimeout)
+	defer cancel()
+	maps, err := s.backend.Maps(ctx, at)
+	return s.router.reply(w, maps, err)
 }
 
 // getMap handles GET /v1/maps/{name...}. It responds with a page or, for ?key, with one entry. The status is 200 even

@@ -86,7 +86,8 @@ var (
 		doc: "With local, the node reads its own state, which may be stale, and needs no leader.",
 	}
 	paramAtHeight = param{
-		name: "at_height", value: valueNumber, doc: "Reads the state as of this block, which must be recent.",
+		name: "at_height", value: valueNumber,
+		doc: "Reads the state as of this block, which this node must hold (see getHeight) unless it is very recent.",
 	}
 	paramProof  = param{name: "proof", value: valueBool, doc: "Includes a proof that can be verified offline."}
 	paramPubkey = param{name: "pubkey", value: valueAccount, doc: "The account ID: its first key, or a 0x address."}
@@ -135,6 +136,10 @@ func (s *Server) routes(scrape http.Handler) []route {
 		method: get, path: "/v1/height", pool: s.reads, handle: s.getHeight, response: api.Height{},
 		needs: []any{b.BlockReader},
 		name:  "getHeight", summary: "Returns a height that covers every block that was final before the request.",
+		params: []param{{
+			name: "hold", value: valueBool,
+			doc: "Keeps the state at this height readable with at_height for some minutes, on this node only.",
+		}},
 	}, {
 		method: get, path: "/v1/accounts/{pubkey}", pool: s.reads, handle: s.getAccount, needs: []any{b.AccountReader},
 		name: "getAccount", summary: "Returns the nonce, balances and keys of an account.",
@@ -164,7 +169,7 @@ func (s *Server) routes(scrape http.Handler) []route {
 	}, {
 		method: get, path: "/v1/maps", pool: s.reads, handle: s.getMaps, needs: []any{b.MapReader},
 		name: "getMaps", summary: "Lists the application's maps and queries.", response: api.Maps{},
-		params: []param{paramConsistency},
+		params: []param{paramConsistency, paramAtHeight},
 	}, {
 		method: get, path: "/v1/maps/{name...}", pool: s.reads, handle: s.getMap, needs: []any{b.MapReader},
 		name: "getMap", summary: "Returns a page of a map's entries, or the entry for one key.",

@@ -1,0 +1,123 @@
+package execution
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/merkle"
+)
+
+// hold holds a height that covers the latest final block, and checks that it is the wanted height.
+func (f pruneFixture) hold(want block.Height) {
+	f.t.Helper()
+	if h, err := f.final.HoldHeight(f.t.Context(), f.final.Height()); err != nil || h != want {
+		f.t.Fatalf("held height %d, want %d: %v", h, want, err)
+	}
+}
+
+// wantReadable prunes, and then reads the whole state at height h.
+func (f pruneFixture) wantReadable(h block.Height, root merkle.Hash) {
+	f.t.Helper()
+	f.wantOldestCheckpoint(h)
+	st, err := f.final.StateAt(f.t.Context(), h)
+	if err != nil {
+		f.t.Fatal(err)
+	}
+	if err := st.Map().Range(nil, nil, func(_, _ []byte) bool { return true }); err != nil || st.Map().Root() != root {
+		f.t.Fatalf("state %d has root %x, want %x: %v", h, st.Map().Root(), root, err)
+	}
+}
+
+// wantOldestCheckpoint prunes, and checks the height of the oldest checkpoint that remains.
+func (f pruneFixture) wantOldestCheckpoint(want block.Height) {
+	f.t.Helper()
+	if err := f.prune(f.t.Context()); err != nil {
+		f.t.Fatal(err)
+	}
+	if all, err := f.store.Checkpoints(); err != nil || all[0].Height != want {
+		f.t.Fatalf("checkpoints %v, want the oldest at height %d: %v", all, want, err)
+	}
+}
+
+// A held state outlives state.keep and its own block, until it is idle or reaches its lifetime.
+func TestHoldExpires(t *testing.T) {
+	for name, c := range map[string]struct{ readFor, idleFor time.Duration }{
+		"idle":     {readFor: 2 * HoldIdleTimeout, idleFor: HoldIdleTimeout + time.Second},
+		"lifetime": {readFor: HoldLifetime, idleFor: time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				f := newPruneFixture(t, time.Hour)
+				f.growTo(10)
+				root := f.final.State().Map().Root()
+				f.hold(10)
+				f.growTo(60)
+				f.wantBase(50)
+				for range c.readFor / time.Minute {
+					<-time.After(time.Minute)
+					f.wantReadable(10, root)
+				}
+
+				<-time.After(c.idleFor)
+				f.wantOldestCheckpoint(50)
+				if _, err := f.final.StateAt(t.Context(), 10); !errors.Is(err, ErrStateGone) {
+					t.Errorf("read after the hold: %v", err)
+				}
+			})
+		})
+	}
+}
+
+// Readers share a checkpoint while the chain is idle, and otherwise wait for their turn to cause the next one.
+func TestReaderCheckpointsAreRateLimited(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newPruneFixture(t, 0)
+		ctx, cancel := context.WithCancel(t.Context())
+		var running sync.WaitGroup
+		defer running.Wait()
+		defer cancel()
+		running.Go(func() { f.run(ctx) })
+
+		const blocks = 5
+		started := time.Now()
+		first, _ := f.store.Checkpoint()
+		for h := block.Height(1); h <= blocks; h++ {
+			f.growTo(h)
+			f.hold(h)
+			f.hold(h)
+		}
+		last, _ := f.store.Checkpoint()
+		if took := time.Since(started); last.Seq-first.Seq != blocks || took/minRequestInterval != blocks-1 {
+			t.Errorf("%d checkpoints in %v", last.Seq-first.Seq, took)
+		}
+	})
+}
+
+func TestHeldHeightsAreLimited(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newPruneFixture(t, 0)
+		checkpointAt := func(h block.Height) {
+			f.growTo(h)
+			if err := f.write(t.Context(), f.final.State()); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for h := block.Height(1); h <= MaxHeldHeights; h++ {
+			checkpointAt(h)
+			f.hold(h)
+		}
+		f.hold(MaxHeldHeights) // a height that is already held does not count again
+
+		checkpointAt(MaxHeldHeights + 1)
+		if _, err := f.final.HoldHeight(t.Context(), MaxHeldHeights+1); !errors.Is(err, ErrTooManyHolds) {
+			t.Fatalf("one hold too many: %v", err)
+		}
+		<-time.After(HoldIdleTimeout + time.Second)
+		f.hold(MaxHeldHeights + 1)
+	})
+}
