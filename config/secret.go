@@ -72,7 +72,7 @@ func (p Passphrase) Read() (string, error) {
 func (c *Config) readPassphrase() (string, error) {
 	p := c.Keys.Passphrase
 	if p == "" || !p.valid() {
-		return "", fmt.Errorf("passphrase from %q: want file:PATH, env:NAME or credential:NAME", string(p))
+		return "", errors.New("invalid passphrase source: want file:PATH, env:NAME or credential:NAME")
 	}
 	service := c.service
 	if service.Unit == "" && c.program != "" {

@@ -170,3 +170,15 @@ func TestReplaceSecretAfterInterruption(t *testing.T) {
 		t.Errorf("%v are left: %v", left, err)
 	}
 }
+
+// An operator may enter the passphrase itself instead of its source, and errors end up in logs.
+func TestErrorsHideAMisplacedPassphrase(t *testing.T) {
+	const phrase = "correct horse"
+	_, loadErr := loadWithEnv(t, validJSON(t), map[string]string{"BATON_KEYS_PASSPHRASE": phrase})
+	_, readErr := Passphrase(phrase).Read()
+	for _, err := range []error{loadErr, readErr} {
+		if err == nil || strings.Contains(err.Error(), phrase) {
+			t.Errorf("got %v, want an error without the passphrase", err)
+		}
+	}
+}
