@@ -116,12 +116,14 @@ stage_node() {
 			ln -s "$page" "$usr/share/man/man1/baton${page#"$name"}"
 		done
 	fi
-	for shell in bash zsh fish; do
-		"$program" completion $shell >"$stage/$shell"
+	for command in baton "$name"; do
+		for shell in bash zsh fish; do
+			(exec -a "$command" "$program" completion $shell) >"$stage/$shell"
+		done
+		put 644 "$stage/bash" "share/bash-completion/completions/$command"
+		put 644 "$stage/zsh" "share/zsh/vendor-completions/_$command"
+		put 644 "$stage/fish" "share/fish/vendor_completions.d/$command.fish"
 	done
-	put 644 "$stage/bash" "share/bash-completion/completions/$name"
-	put 644 "$stage/zsh" "share/zsh/vendor-completions/_$name"
-	put 644 "$stage/fish" "share/fish/vendor_completions.d/$name.fish"
 }
 
 build "$arch" "$usr/bin/$binary"

@@ -130,8 +130,14 @@ func TestPackageOfAnotherProgram(t *testing.T) {
 	}
 	mustHave(t, string(read(t, filepath.Join(dir, "DEBIAN/control"))), "Package: shop\n", "Maintainer: Ann & Bob <",
 		"Provides: baton-node\n", "Conflicts: baton-node\n")
-	for _, file := range []string{"man/man1/shop-tx-offer.1.gz", "man/man1/baton.1.gz", "bash-completion/completions/shop"} {
+	for _, file := range []string{"man/man1/shop-tx-offer.1.gz", "man/man1/baton.1.gz"} {
 		read(t, filepath.Join(dir, "usr/share", file))
+	}
+	for _, name := range []string{"baton", "shop"} {
+		share := filepath.Join(dir, "usr/share")
+		output(t, "bash", "-c", `. "$0/bash-completion/completions/$1" && complete -p "$1"`, share, name)
+		mustHave(t, string(read(t, share+"/zsh/vendor-completions/_"+name)), "#compdef "+name+"\n")
+		mustHave(t, string(read(t, share+"/fish/vendor_completions.d/"+name+".fish")), "complete -c "+name+" ")
 	}
 	mustHave(t, output(t, "gzip", "-dc", filepath.Join(dir, "usr/share/man/man5/baton-config.5.gz")),
 		".TH baton-config 5", "limits.min_free_bytes", "BATON_API_LISTEN")

@@ -2,6 +2,8 @@ package command
 
 import (
 	"cmp"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -49,6 +51,10 @@ func setUpHelp(root *cobra.Command) {
 	for _, cmd := range root.Commands() {
 		cmd.Example = cmp.Or(cmd.Example, strings.ReplaceAll(examples[cmd.Name()], "baton", root.Name()))
 		used = append(used, cmd.GroupID)
+		// An application's package installs the binary as baton too, and a completion script applies to only one name.
+		if cmd.Name() == "completion" && filepath.Base(os.Args[0]) == "baton" {
+			cmd.PersistentPreRun = func(*cobra.Command, []string) { root.Use = "baton" }
+		}
 	}
 	ours := []string{
 		GroupGettingStarted, GroupAdministration, GroupTroubleshooting, GroupDisasterRecovery, GroupApplications,
