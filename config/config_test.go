@@ -417,6 +417,34 @@ func TestPageIsEnabledByDefault(t *testing.T) {
 	}
 }
 
+func TestDaysAndYAMLWords(t *testing.T) {
+	for _, tt := range []struct{ key, text, want string }{
+		{"retention.period", "7d", `"168h"`},
+		{"retention.period", "false", `"0s"`},
+		{"scrub.interval", "1d12h", `"36h"`},
+		{"scrub.interval", "False", `"0s"`},
+		{"election.demote_after", "no", `"0s"`},
+		{"api.page", "off", "false"},
+		{"api.page", "No", "false"},
+		{"api.require_genesis", "on", "true"},
+		{"api.require_genesis", "yes", "true"},
+	} {
+		t.Run(tt.key+"="+tt.text, func(t *testing.T) {
+			set := DefaultConfig()
+			if err := set.Set(tt.key, tt.text); err != nil || set.Values()[tt.key] != tt.want {
+				t.Errorf("Set: got %s, %v; want %s", set.Values()[tt.key], err, tt.want)
+			}
+			loaded, err := loadWithEnv(t, validJSON(t), map[string]string{EnvName(tt.key): tt.text})
+			if err != nil {
+				t.Fatal(err)
+			}
+			if got := loaded.Values()[tt.key]; got != tt.want {
+				t.Errorf("environment: got %s, want %s", got, tt.want)
+			}
+		})
+	}
+}
+
 func TestEnvironmentErrorsNameTheVariable(t *testing.T) {
 	valid := validJSON(t)
 	for name, tt := range map[string]struct{ value, want string }{

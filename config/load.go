@@ -15,7 +15,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 	"unicode"
 
 	"github.com/go-viper/mapstructure/v2"
@@ -23,6 +22,7 @@ import (
 
 	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/raftify/pkg/duration"
 	"github.com/baton-ha/baton/raftify/pkg/strictjson"
 )
 
@@ -222,7 +222,7 @@ func (c *Config) applyUnsafeRetention() error {
 	if text == "" {
 		return nil
 	}
-	period, err := time.ParseDuration(text)
+	period, err := duration.Parse(text)
 	if err != nil {
 		return fmt.Errorf("environment variable %s: %w", name, err)
 	}
@@ -313,10 +313,8 @@ func setValue(v reflect.Value, text string) (err error) {
 		}
 		return nil
 	case *bool:
-		if *to, err = strconv.ParseBool(text); err != nil {
-			return fmt.Errorf("want true or false, got %q", text)
-		}
-		return nil
+		*to, err = parseBool(text)
+		return err
 	case *[]string:
 		if !strings.HasPrefix(text, "[") || !json.Valid([]byte(text)) { // an IPv6 address also starts with [
 			*to = strings.FieldsFunc(text, func(r rune) bool { return r == ',' || unicode.IsSpace(r) })
@@ -334,6 +332,21 @@ func setValue(v reflect.Value, text string) (err error) {
 		return fmt.Errorf("want JSON: %w", err)
 	}
 	return nil
+}
+
+// parseBool is like [strconv.ParseBool], but also accepts YAML's words for true and false.
+func parseBool(text string) (bool, error) {
+	switch strings.ToLower(text) {
+	case "on", "yes":
+		return true, nil
+	case "off", "no":
+		return false, nil
+	}
+	value, err := strconv.ParseBool(text)
+	if err != nil {
+		return false, fmt.Errorf("want true or false, got %q", text)
+	}
+	return value, nil
 }
 
 // Section is the raw JSON of a config section whose keys are defined by the application. The zero value is an empty

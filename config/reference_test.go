@@ -33,8 +33,8 @@ may contain a password or an API key, 'get' prints only its host, so copy such U
 Environment variables override the file. For example, 'BATON_API_LISTEN' overrides 'api.listen'. In
 both commands and variables, an array of objects is a single JSON value.
 
-Durations are strings such as '"150ms"' or '"24h"'. Relative paths are resolved against the directory
-that contains 'config.json'. An unknown key is an error, and so is a 'BATON_API_…' or 'BATON_KEYS_…'
+Durations are strings such as '"150ms"', '"24h"' or '"7d"'. Relative paths are resolved against the
+directory that contains 'config.json'. An unknown key is an error, and so is a 'BATON_API_…' or 'BATON_KEYS_…'
 variable that does not match any key.
 
 A processor requires only 'id' and 'peers'. Commands that write the file omit default values, except

@@ -22,6 +22,7 @@ import (
 	"github.com/baton-ha/baton/node/validator/internal/signstate"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
+	"github.com/baton-ha/baton/raftify/pkg/duration"
 	"github.com/baton-ha/baton/raftify/pkg/strictjson"
 )
 
@@ -251,7 +252,7 @@ func (c *chainConfig) complete(dir string) (errs []error) {
 		}
 	}
 	var err error
-	c.maxSilence, err = time.ParseDuration(cmp.Or(c.MaxSilence, defaultMaxSilence.String()))
+	c.maxSilence, err = duration.Parse(cmp.Or(c.MaxSilence, defaultMaxSilence.String()))
 	if err != nil || c.maxSilence <= 0 {
 		add(`invalid max_silence %q: must be a positive duration, such as "2m"`, c.MaxSilence)
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/baton-ha/baton/config/shellquote"
 	"github.com/baton-ha/baton/node/validator/internal/signstate"
+	"github.com/baton-ha/baton/raftify/pkg/duration"
 )
 
 // importer implements the import command and holds its flags.
@@ -49,7 +50,7 @@ func importCommand() *cobra.Command {
 	f.StringVar(&i.genesis, "genesis", "", "genesis file of a new chain")
 	f.StringArrayVar(&i.rpc, "rpc", nil, "RPC URL of a trusted node, used instead of the first rpc in the config; "+
 		"may be repeated")
-	f.DurationVar(&i.wait, "wait", time.Minute, "how long to wait for new blocks")
+	f.Var(duration.Flag(&i.wait, time.Minute), "wait", "how long to wait for new blocks")
 	f.BoolVar(&i.halted, "halted", false, "import even though the whole chain is stalled, once --wait has passed and "+
 		"there has been no block for 30s")
 	f.BoolVar(&i.force, "force", false, "trust a state file if the config has no usable rpc, or a genesis file whose "+

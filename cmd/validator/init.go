@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/baton-ha/baton/config/settings"
+	"github.com/baton-ha/baton/raftify/pkg/duration"
 )
 
 // Names of the files in a machine's config directory. baton-validator.service refers to the same names.
@@ -58,7 +59,7 @@ func initCommand() *cobra.Command {
 	f.StringSliceVar(&s.hosts, "hosts", nil, "IP addresses of the three or five machines, which are named a, b, c "+
 		"and so on")
 	f.Uint16Var(&s.port, "port", 7000, "TCP port for traffic between the machines")
-	f.DurationVar(&s.roundTrip, "round-trip", 0, "longest ping time between any two machines, used to choose "+
+	f.Var(duration.Flag(&s.roundTrip, 0), "round-trip", "longest ping time between any two machines, used to choose "+
 		"election.timeout")
 	f.StringVar(&s.chainID, "chain-id", "", "ID of the chain to sign for")
 	f.StringArrayVar(&s.nodes, "node", nil, "privval address of a node as [MACHINE=]ADDRESS; applies to all machines "+

@@ -17,6 +17,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/cli/terminal"
 	"github.com/baton-ha/baton/node/validator/internal/signstate"
 	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/pkg/duration"
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
@@ -331,7 +332,7 @@ func statusCommand() *cobra.Command {
 		},
 	}
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print the status as JSON")
-	cmd.Flags().DurationVar(&limit, "wait", 0, "wait up to this long for all problems to clear")
+	cmd.Flags().Var(duration.Flag(&limit, 0), "wait", "wait up to this long for all problems to clear")
 	return cmd
 }
 

@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/baton-ha/baton/raftify/pkg/duration"
 )
 
 // FieldError describes one invalid field in a config or key file.
@@ -157,15 +159,15 @@ func (d Duration) MarshalText() ([]byte, error) {
 // JSONTypeName implements [strictjson.TypeNamer].
 func (Duration) JSONTypeName() string { return `a duration in quotes, such as "150ms"` }
 
-// UnmarshalText accepts the format of [time.ParseDuration]. It parses "off" and the empty string as zero.
+// UnmarshalText accepts the format of [duration.ParseOptional]. It parses the empty string as zero.
 func (d *Duration) UnmarshalText(text []byte) error {
-	if len(text) == 0 || string(text) == "off" {
+	if len(text) == 0 {
 		*d = 0
 		return nil
 	}
-	v, err := time.ParseDuration(string(text))
+	v, err := duration.ParseOptional(string(text))
 	if err != nil {
-		return fmt.Errorf("%q is not a duration such as \"150ms\" or \"10m\"", text)
+		return err
 	}
 	*d = Duration(v)
 	return nil

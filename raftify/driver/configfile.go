@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/pkg/duration"
 	"github.com/baton-ha/baton/raftify/pkg/strictjson"
 )
 
@@ -40,7 +41,7 @@ func LoadConfig(path string) (Config, error) {
 // ParseConfig parses the contents of a raftify.json file and calls [Config.Complete]. It rejects unknown and duplicate
 // settings. Key file paths are relative to dir. See [raftify.LoadConfig] for the file format.
 func ParseConfig(data []byte, dir string) (Config, error) {
-	f := configFile{KickAfter: duration(DefaultConfig().DemoteAfter)}
+	f := configFile{KickAfter: period(DefaultConfig().DemoteAfter)}
 	if err := strictjson.Decode(data, &f); err != nil {
 		return Config{}, err
 	}
@@ -70,24 +71,20 @@ type configFile struct {
 	BindPort      int        `json:"bind_port"`
 	AdvertiseAddr string     `json:"advertise_addr"`
 	PeerList      []string   `json:"peer_list"`
-	KickAfter     duration   `json:"kick_after"`
+	KickAfter     period     `json:"kick_after"`
 }
 
-// duration is a [time.Duration] that is written in the format of [time.ParseDuration], or as "off" for 0.
-type duration time.Duration
+// period is a [time.Duration] that is written in the format of [duration.ParseOptional].
+type period time.Duration
 
-func (duration) JSONTypeName() string { return `a duration such as "10m"` }
+func (period) JSONTypeName() string { return `a duration such as "10m"` }
 
-func (d *duration) UnmarshalText(text []byte) error {
-	if string(text) == "off" {
-		*d = 0
-		return nil
-	}
-	v, err := time.ParseDuration(string(text))
+func (d *period) UnmarshalText(text []byte) error {
+	v, err := duration.ParseOptional(string(text))
 	if err != nil {
-		return fmt.Errorf(`%q is not a duration such as "10m"`, text)
+		return err
 	}
-	*d = duration(v)
+	*d = period(v)
 	return nil
 }
 

@@ -14,7 +14,7 @@ import (
 
 const goodJSON = `{
 	"id": "b", "max_nodes": 5, "expect": 2, "encrypt": "file:gossip.key", "performance": 2, "log_level": "INFO",
-	"bind_addr": "10.0.0.2", "bind_port": 7000, "kick_after": "5m",
+	"bind_addr": "10.0.0.2", "bind_port": 7000, "kick_after": "5d",
 	"peer_list": ["a@10.0.0.1:7000", "b@10.0.0.2:7000", "c@10.0.0.3:7000"]
 }`
 
@@ -34,7 +34,7 @@ func TestLoadConfig(t *testing.T) {
 		t.Fatal(err)
 	}
 	if c.ID != "b" || c.MaxNodes != 5 || c.Expect != 2 || c.Performance != 2 || c.LogLevel != "INFO" ||
-		c.DemoteAfter != 5*time.Minute ||
+		c.DemoteAfter != 5*24*time.Hour ||
 		c.BindAddr != "10.0.0.2" || c.BindPort != 7000 || !bytes.Equal(c.Encrypt, bytes.Repeat([]byte{0xab}, 32)) ||
 		len(c.Peers) != 3 || c.Peers[0] != (core.Peer{ID: "a", Addr: "10.0.0.1:7000"}) {
 		t.Errorf("%+v", c)
@@ -71,8 +71,8 @@ func TestParseConfigRefuses(t *testing.T) {
 		"a text":          {`"max_nodes": 5`, `"max_nodes": "5"`, "max_nodes: want a whole number"},
 		"half a node":     {`"max_nodes": 5`, `"max_nodes": 5.5`, "max_nodes: want a whole number"},
 		"null":            {`"id": "b"`, `"id": null`, "id: want a string"},
-		"bare duration":   {`"5m"`, `300`, "kick_after: want a duration"},
-		"bad duration":    {`"5m"`, `"5"`, `kick_after: "5" is not a duration`},
+		"bare duration":   {`"5d"`, `300`, "kick_after: want a duration"},
+		"bad duration":    {`"5d"`, `"5"`, `kick_after: "5" is not a duration`},
 		"key file":        {`file:gossip.key`, `file:none`, "encrypt: open"},
 		"key":             {`file:gossip.key`, `secret`, "encrypt: must be 32, 48 or 64 hex digits"},
 		"short key":       {`file:gossip.key`, `abcd`, "encrypt has 2 bytes"},

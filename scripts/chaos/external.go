@@ -15,6 +15,7 @@ import (
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/chaos/internal/external"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/raftify/pkg/duration"
 )
 
 const externalUsage = `usage: baton-chaos external --api URLS --key FILE --marks FILE [flags]
@@ -43,7 +44,7 @@ func startExternal(ctx context.Context, args []string) (int, error) {
 	f.StringVar(&e.caFile, "ca", "", "file with the CA certificate of the nodes (default: the system's CAs)")
 	f.StringVar(&cfg.Marks, "marks", "", "marks file to create")
 	f.Float64Var(&cfg.Rate, "rate", 50, "target payments per second, across all clients")
-	f.DurationVar(&cfg.Silence, "silence", 10*time.Minute, "give up if no line is appended for this long")
+	f.Var(duration.Flag(&cfg.Silence, 10*time.Minute), "silence", "give up if no line is appended for this long")
 	f.Usage = func() {
 		fmt.Fprint(f.Output(), externalUsage, "\n")
 		f.PrintDefaults()

@@ -18,6 +18,7 @@ import (
 	"github.com/baton-ha/baton/node/chaos/internal/nemesis"
 	"github.com/baton-ha/baton/node/chaos/internal/sandbox"
 	"github.com/baton-ha/baton/node/internal/sim/load"
+	"github.com/baton-ha/baton/raftify/pkg/duration"
 )
 
 func main() {
@@ -109,7 +110,7 @@ func parse(args []string) (*settings, bool, error) {
 	}
 	f.StringVar(&s.binary, "baton", filepath.Join(filepath.Dir(self), "baton"), "path of the baton binary to test")
 	nodes := f.String("nodes", "3,5", "comma-separated cluster sizes to test in turn")
-	f.DurationVar(&s.duration, "duration", 15*time.Minute,
+	f.Var(duration.Flag(&s.duration, 15*time.Minute), "duration",
 		"total fault injection time, split evenly between the clusters")
 	f.Uint64Var(&s.seed, "seed", 0, "seed for the choice of faults (default: a random seed, which is printed)")
 	f.Float64Var(&s.rate, "rate", 120, "target operations per second, across all clients")
@@ -123,15 +124,15 @@ func parse(args []string) (*settings, bool, error) {
 	f.StringVar(&s.summary, "summary", "", "also write a Markdown summary to this file")
 	f.BoolVar(&s.keep, "keep", false,
 		"keep logs, traces and data directories in the report's directory even if the run passes")
-	f.DurationVar(&s.hold, "hold", 6*time.Second, "maximum duration of each fault")
+	f.Var(duration.Flag(&s.hold, 6*time.Second), "hold", "maximum duration of each fault")
 	f.Float64Var(&s.overlap, "overlap", 0.3, "probability that a second fault is injected during a fault")
 	f.BoolVar(&s.injected, "injected", false,
 		"also inject clock and disk faults; requires a binary built with the faults tag")
 	f.BoolVar(&s.mutants, "mutants", false,
 		"disable protocol rules one at a time and check that each run fails; requires a binary built with the "+
 			"faults tag")
-	f.DurationVar(&s.rtt, "rtt", 0, "round-trip time between any two nodes")
-	f.DurationVar(&s.election, "election-timeout", 0, "election.timeout of all nodes (default: baton's default)")
+	f.Var(duration.Flag(&s.rtt, 0), "rtt", "round-trip time between any two nodes")
+	f.Var(duration.Flag(&s.election, 0), "election-timeout", "election.timeout of all nodes (default: baton's default)")
 	list := f.Bool("list", false, "list the kinds of faults and exit")
 	f.Usage = func() {
 		fmt.Fprintln(f.Output(),

@@ -16,6 +16,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/cli/flagset"
 	"github.com/baton-ha/baton/node/internal/cli/output"
 	"github.com/baton-ha/baton/node/internal/modules/bridge/evm"
+	"github.com/baton-ha/baton/raftify/pkg/duration"
 )
 
 func newBridgeCmd(p *command.Program) *cobra.Command {
@@ -47,7 +48,7 @@ func addRPCFlag(cmd *cobra.Command, rpc *[]string) {
 const externalTimeout = 5 * time.Minute
 
 func addTimeoutFlag(cmd *cobra.Command, timeout *time.Duration) {
-	cmd.Flags().DurationVar(timeout, "timeout", externalTimeout, "how long to wait for the external chain")
+	cmd.Flags().Var(duration.Flag(timeout, externalTimeout), "timeout", "how long to wait for the external chain")
 }
 
 var errNoBridges = errors.New("the chain has no bridges")

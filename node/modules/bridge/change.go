@@ -22,6 +22,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/cli/output"
 	"github.com/baton-ha/baton/node/internal/modules/bridge/evm"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
+	"github.com/baton-ha/baton/raftify/pkg/duration"
 )
 
 // none is the --limit or --fee value that disables the limit or fee for an asset.
@@ -48,7 +49,7 @@ func (f *bridgeFlags) add(cmd *cobra.Command) {
 		"NAME=AMOUNT: withdrawal fee that reimburses the gas, or "+none+" (required for a new asset)")
 	flags.StringToStringVar(&f.limits, "limit", nil,
 		"NAME=AMOUNT: total paid out immediately per --delay period, or "+none+" (required for a new asset)")
-	flags.DurationVar(&f.delay, "delay", 24*time.Hour,
+	flags.Var(duration.Flag(&f.delay, 24*time.Hour), "delay",
 		"waiting time for key changes and payments above --limit; also the period of --limit")
 	flags.Uint32Var(&f.payGas, "pay-gas", 300_000, "gas limit for a payment's receiver or token transfer")
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/modules/bridge"
 	"github.com/baton-ha/baton/node/internal/modules/bridge/evm"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
+	"github.com/baton-ha/baton/raftify/pkg/duration"
 )
 
 func newBridgeDeployCmd(p *command.Program) *cobra.Command {
@@ -105,7 +106,8 @@ func newBridgeDeployCmd(p *command.Program) *cobra.Command {
 	f.StringVar(&feeTo, "fee-account", "", "account that holds the fees of open withdrawals (default: the processors')")
 	f.StringVar(&opts.Link.Finality, "finality", "finalized",
 		"when external blocks are final: finalized, safe, latest, or a number of confirmations")
-	f.DurationVar((*time.Duration)(&opts.Link.Poll), "poll", 2*time.Second, "polling interval for contract events")
+	f.Var(duration.Flag((*time.Duration)(&opts.Link.Poll), 2*time.Second), "poll",
+		"polling interval for contract events")
 	addTimeoutFlag(cmd, &timeout)
 	flagset.AddJSON(cmd, &asJSON)
 	for _, name := range []string{"dir", "name", "asset", "min-withdraw"} {

@@ -20,6 +20,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/cli/flagset"
 	"github.com/baton-ha/baton/node/internal/cli/output"
 	"github.com/baton-ha/baton/node/internal/modules/demo"
+	"github.com/baton-ha/baton/raftify/pkg/duration"
 )
 
 func init() { command.Register(module{}) }
@@ -85,7 +86,7 @@ func newDemoCmd(p *command.Program) *cobra.Command {
 	f := cmd.Flags()
 	f.IntVar(&opts.Nodes, "nodes", opts.Nodes, "number of nodes, 3 or 5")
 	f.IntVar(&opts.Kills, "kills", opts.Kills, "number of times that the leader is killed")
-	f.DurationVar(&opts.Duration, "duration", opts.Duration, "minimum duration of the payments")
+	f.Var(duration.Flag(&opts.Duration, opts.Duration), "duration", "minimum duration of the payments")
 	f.IntVar(&opts.Clients, "clients", opts.Clients, "number of accounts, each with one payment at a time")
 	f.IntVar(&opts.BasePort, "base-port", 0, "first port (default: free ports)")
 	f.StringVar(&opts.Dir, "dir", "",

@@ -25,6 +25,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/cli/output"
 	"github.com/baton-ha/baton/node/internal/progress"
 	"github.com/baton-ha/baton/node/internal/recovery"
+	"github.com/baton-ha/baton/raftify/pkg/duration"
 )
 
 func newKeyBackupCmd(p *Program) *cobra.Command {
@@ -121,8 +122,8 @@ func newBackupCmd(p *Program) *cobra.Command {
 	node.add(cmd, p)
 	cmd.Flags().BoolVar(&job.Scheduled, "scheduled", false,
 		"save only what is due, and a state only if this node is caught up")
-	cmd.Flags().DurationVar(&job.Interval, "interval", backup.Interval, "time between states, for tests")
-	cmd.Flags().DurationVar(&job.BlockInterval, "block-interval", backup.BlockInterval,
+	cmd.Flags().Var(duration.Flag(&job.Interval, backup.Interval), "interval", "time between states, for tests")
+	cmd.Flags().Var(duration.Flag(&job.BlockInterval, backup.BlockInterval), "block-interval",
 		"interval of the backup timer, for tests")
 	cobra.CheckErr(cmd.Flags().MarkHidden("block-interval"))
 	cobra.CheckErr(cmd.Flags().MarkHidden("interval"))

@@ -11,6 +11,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/cli/operator"
 	"github.com/baton-ha/baton/node/internal/cli/output"
 	"github.com/baton-ha/baton/node/internal/health"
+	"github.com/baton-ha/baton/raftify/pkg/duration"
 )
 
 // nodeCheck implements the `check` command. Exactly one of stop, wipe and voter is set to a node ID.
@@ -60,7 +61,7 @@ func newCheckCmd(p *Program) *cobra.Command {
 	cmd.Flags().StringVar(&c.stop, "stop", "", "id of the node that you want to stop")
 	cmd.Flags().StringVar(&c.wipe, "wipe", "", "id of the node whose data directory you want to discard")
 	cmd.Flags().StringVar(&c.voter, "voter", "", "id of the node that should be a healthy voter")
-	cmd.Flags().DurationVar(&c.wait, "wait", 0, "how long to wait for the check to succeed")
+	cmd.Flags().Var(duration.Flag(&c.wait, 0), "wait", "how long to wait for the check to succeed")
 	return withProgress(cmd)
 }
 

@@ -121,7 +121,7 @@ func newConfigSetCmd(p *Program) *cobra.Command {
 			"Even with --force, set refuses to add a URL with a password to a world-readable file.\n\n" +
 			"set prints the keys that changed, and which of them require a restart. If the file already\n" +
 			"contains the values, set leaves it untouched and succeeds.",
-		Example: "  baton config set retention.period 168h log.level warn",
+		Example: "  baton config set retention.period 7d log.level warn",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 || len(args)%2 != 0 {
 				return errors.New("expected KEY VALUE pairs, such as `log.level debug`")

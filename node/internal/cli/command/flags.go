@@ -11,6 +11,7 @@ import (
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/internal/cli/flagset"
 	"github.com/baton-ha/baton/node/internal/cli/operator"
+	"github.com/baton-ha/baton/raftify/pkg/duration"
 )
 
 // defaultAnnotation is the annotation that marks a --config or --api flag as added by addConfigFlag or [APIFlags]. An
@@ -63,7 +64,7 @@ func (f *adminFlags) add(cmd *cobra.Command, p *Program) {
 	f.program = p
 	f.Binary = &p.Binary
 	addConfigFlag(cmd, &f.ConfigFile)
-	cmd.Flags().DurationVar(&f.Timeout, "timeout", 40*time.Second, "how long to wait for the node's response")
+	cmd.Flags().Var(duration.Flag(&f.Timeout, 40*time.Second), "timeout", "how long to wait for the node's response")
 	flagset.AddJSON(cmd, &f.asJSON)
 }
 

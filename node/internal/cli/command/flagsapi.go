@@ -14,6 +14,7 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/admin"
+	"github.com/baton-ha/baton/raftify/pkg/duration"
 )
 
 // APIFlags are the flags that select the nodes to which a command sends API requests.
@@ -34,7 +35,7 @@ func (f *APIFlags) Add(cmd *cobra.Command, p *Program, withConfig bool, timeout 
 	cmd.Flags().StringSliceVar(&f.urls, "api", nil,
 		"API addresses of one or more nodes: http://host:port[,...] (default: the chain of a running dev command)")
 	cobra.CheckErr(cmd.Flags().SetAnnotation("api", defaultAnnotation, []string{}))
-	cmd.Flags().DurationVar(&f.timeout, "timeout", timeout, "how long to retry")
+	cmd.Flags().Var(duration.Flag(&f.timeout, timeout), "timeout", "how long to retry")
 	f.token.Add(cmd, p)
 	if withConfig {
 		addConfigFlag(cmd, &f.config)

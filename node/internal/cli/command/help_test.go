@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/cli/clitest"
@@ -55,6 +56,30 @@ func TestHelpHasGroups(t *testing.T) {
 		for name, group := range tt.groups {
 			clitest.MustContain(t, sections[group], "\n  "+name+" ")
 		}
+	}
+}
+
+// pflag's own duration flags reject days, so commands must use duration.Flag.
+func TestDurationFlagsAcceptDays(t *testing.T) {
+	checked := 0
+	var walk func(cmd *cobra.Command)
+	walk = func(cmd *cobra.Command) {
+		cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
+			if f.Value.Type() != "duration" {
+				return
+			}
+			checked++
+			if err := f.Value.Set("2d"); err != nil || f.Value.String() != "48h0m0s" {
+				t.Errorf("%s --%s 2d: got %s, %v", cmd.CommandPath(), f.Name, f.Value, err)
+			}
+		})
+		for _, sub := range cmd.Commands() {
+			walk(sub)
+		}
+	}
+	walk(newRootCmd(batonProgram()))
+	if checked == 0 {
+		t.Error("found no duration flags")
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/cli/output"
+	"github.com/baton-ha/baton/raftify/pkg/duration"
 )
 
 func newHistoryCmd(p *Program) *cobra.Command {
@@ -33,7 +34,7 @@ func newHistoryCmd(p *Program) *cobra.Command {
 		},
 	}
 	admin.add(cmd, p)
-	cmd.Flags().DurationVar(&since, "since", 0, "show only events newer than this, such as 24h")
+	cmd.Flags().Var(duration.Flag(&since, 0), "since", "show only events newer than this, such as 24h")
 	return cmd
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/cli/flagset"
 	"github.com/baton-ha/baton/node/internal/cli/operator"
 	"github.com/baton-ha/baton/node/internal/cli/output"
+	"github.com/baton-ha/baton/raftify/pkg/duration"
 )
 
 // memberAdd implements `member add`. With --host it also writes the new node's files; otherwise it only changes the
@@ -55,7 +56,7 @@ func newMemberAddCmd(p *Program) *cobra.Command {
 	flags.StringVar(&c.req.Addr, "addr", "", "with --key: host:port of its peer address")
 	flags.BoolVar(&c.req.Force, "force", false,
 		"with --key: replace the key of a live member, which disconnects it immediately")
-	flags.DurationVar(&c.wait, "wait", 0, "without --out: how long to wait until the node is a voter")
+	flags.Var(duration.Flag(&c.wait, 0), "wait", "without --out: how long to wait until the node is a voter")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if len(c.hosts) > 0 || len(c.outs) > 0 || c.filesOnly {
 			return c.addWithFiles(cmd)

@@ -10,6 +10,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/cli/output"
 	"github.com/baton-ha/baton/node/internal/health"
+	"github.com/baton-ha/baton/raftify/pkg/duration"
 )
 
 func newPauseCmd(p *Program) *cobra.Command {
@@ -32,7 +33,7 @@ func newPauseCmd(p *Program) *cobra.Command {
 		},
 	}
 	admin.add(cmd, p)
-	cmd.Flags().DurationVar(&length, "for", time.Hour, "how long to pause")
+	cmd.Flags().Var(duration.Flag(&length, time.Hour), "for", "how long to pause")
 	return cmd
 }
 

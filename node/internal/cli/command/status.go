@@ -16,6 +16,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/cli/operator"
 	"github.com/baton-ha/baton/node/internal/cli/output"
 	"github.com/baton-ha/baton/node/internal/health"
+	"github.com/baton-ha/baton/raftify/pkg/duration"
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
@@ -71,7 +72,8 @@ func newStatusCmd(p *Program) *cobra.Command {
 	cmd.Flags().Lookup("timeout").Usage = "how long to wait for each node's response"
 	flagset.AddJSON(cmd, &asJSON)
 	cmd.Flags().BoolVar(&watch, "watch", false, "print the status every second, until interrupted")
-	cmd.Flags().DurationVar(&limit, "wait", 0, "how long to wait for an OK verdict, and for learners to catch up")
+	cmd.Flags().Var(duration.Flag(&limit, 0), "wait",
+		"how long to wait for an OK verdict, and for learners to catch up")
 	cmd.MarkFlagsMutuallyExclusive("watch", "wait")
 	return withProgress(cmd)
 }

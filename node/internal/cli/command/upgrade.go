@@ -21,6 +21,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/cli/operator"
 	"github.com/baton-ha/baton/node/internal/cli/output"
 	"github.com/baton-ha/baton/node/internal/progress"
+	"github.com/baton-ha/baton/raftify/pkg/duration"
 )
 
 func newUpgradeCmd(p *Program) *cobra.Command {
@@ -86,7 +87,7 @@ func newUpgradeProposeCmd(p *Program) *cobra.Command {
 	}
 	admin.add(cmd, p)
 	flagset.RequireString(cmd, &req.Version, "to", "the new version (required)")
-	cmd.Flags().DurationVar(&wait, "wait", 0,
+	cmd.Flags().Var(duration.Flag(&wait, 0), "wait",
 		"how long to wait until the chain runs the version (default: return when it is proposed)")
 	cmd.Flags().BoolVar(&req.Force, "force", false,
 		"switch as soon as a majority of the voters has the version; the others stall until they are updated")
