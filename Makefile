@@ -286,12 +286,12 @@ part-short-chaos:
 
 part-guides:
 	@scripts/setup.sh lab
-	@cd scripts/lab && $(GOTEST) -count=1 -timeout 120m -skip 'TestGuide/(ansible|year)' .
+	@cd scripts/lab && $(GOTEST) -count=1 -timeout 120m -skip 'TestAnsible|TestGuide/(ansible|year)' .
 
 part-ansible:
 	@scripts/setup.sh lab ansible
 	cd scripts/ansible && ansible-lint --offline --strict --project-dir . *.yml roles/* </dev/null
-	@cd scripts/lab && $(GOTEST) -count=1 -timeout 120m -run TestGuide/ansible .
+	@cd scripts/lab && $(GOTEST) -count=1 -timeout 120m -run 'TestAnsible|TestGuide/ansible' .
 
 part-year:
 	@scripts/setup.sh lab

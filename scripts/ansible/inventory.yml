@@ -1,7 +1,8 @@
 ---
-# The other playbooks import this check, because Ansible reports success if a play matches no hosts.
+# The other playbooks import these checks. The first is needed because Ansible reports success if a play matches no
+# hosts. It leaves out ungrouped hosts, because a stray token file in an inventory directory becomes such a host's name.
 - name: Check the inventory
-  hosts: all:localhost
+  hosts: all:localhost:!ungrouped
   gather_facts: false
   any_errors_fatal: true
   tasks:
@@ -11,3 +12,11 @@
         fail_msg: The inventory has no hosts in the group baton. The group has this name for every application.
         quiet: true
       run_once: true
+
+- name: Check the inventory's variables and files
+  hosts: baton
+  gather_facts: false
+  any_errors_fatal: true
+  tasks:
+    - name: Check
+      ansible.builtin.import_role: {name: baton, tasks_from: inventory}

@@ -98,9 +98,9 @@ type cluster struct {
 
 // connect creates the clients from the files that the playbooks have written.
 func connect() (*cluster, error) {
-	token, errToken := os.ReadFile("secrets/client.token")
-	data, errGenesis := os.ReadFile("genesis.json")
-	if err := errors.Join(errToken, errGenesis, os.Setenv("SSL_CERT_FILE", "ca.pem")); err != nil {
+	token, errToken := os.ReadFile(".secrets/client.token")
+	data, errGenesis := os.ReadFile(".baton/genesis.json")
+	if err := errors.Join(errToken, errGenesis, os.Setenv("SSL_CERT_FILE", ".baton/ca.pem")); err != nil {
 		return nil, err
 	}
 	genesis, err := chain.ParseGenesis(data)

@@ -4,23 +4,28 @@
 #   baton_backup_to  a directory on a volume that all machines mount, or s3://BUCKET/PATH
 #   baton_tokens     the valid API tokens, as a list of the lines that `baton token issue --out FILE` prints
 
+# The default paths are hidden, because Ansible parses the other files in an inventory directory, and runs executables.
+
 # The Debian package on the controller. A version older than the cluster's requires -e baton_allow_downgrade=true.
-baton_package: "{{ inventory_dir }}/baton.deb"
+baton_package: "{{ inventory_dir }}/.baton/baton.deb"
 baton_allow_downgrade: false
 
 # The absolute path of the controller's directory for private keys.
-baton_secrets_dir: "{{ inventory_dir }}/secrets"
+baton_secrets_dir: "{{ inventory_dir }}/.secrets"
 
 # The first run writes these two public files. They are part of the inventory, so commit them with it.
-baton_genesis_file: "{{ inventory_dir }}/genesis.json"
-baton_ca_file: "{{ inventory_dir }}/ca.pem"
+baton_genesis_file: "{{ inventory_dir }}/.baton/genesis.json"
+baton_ca_file: "{{ inventory_dir }}/.baton/ca.pem"
 
 # The Prometheus target file (file_sd) that is written on the controller.
-baton_targets_file: "{{ inventory_dir }}/baton-targets.json"
+baton_targets_file: "{{ inventory_dir }}/.baton/baton-targets.json"
 
-# Settings for `baton config set`, such as {retention.period: 168h}. Removing a key restores its original value.
+# Settings for `baton config set`, such as {retention.period: 7d}. Removing a key restores its original value.
 # Every user of a machine can read its config.json, so put passwords into baton_key_files and refer to file:keys/NAME.
 baton_settings: {}
+
+# Settings for one host or a child group, such as {lead: last}. They override baton_settings key by key.
+baton_host_settings: {}
 
 # Secret files to copy into /etc/baton/keys, such as the secret key of an object store. Each entry maps an absolute path
 # on the controller to the checksum that sha256sum prints for the file.
@@ -45,7 +50,7 @@ baton_init_args: [] # further arguments for `baton init`, such as [--root, 2/3]
 
 # These apply to chaos.yml, which runs only if the inventory sets baton_test_cluster to true.
 baton_test_cluster: false
-baton_chaos_program: "{{ inventory_dir }}/baton-chaos"
+baton_chaos_program: "{{ inventory_dir }}/.baton/baton-chaos"
 baton_chaos_key: "{{ baton_secrets_dir }}/me.json" # each run spends 60000 from this account
 baton_chaos_token_file: "{{ baton_secrets_dir }}/client.token" # with the scopes submit and read
 baton_chaos_rate: 50 # payments per second

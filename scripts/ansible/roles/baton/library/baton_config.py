@@ -3,15 +3,18 @@
 Before it first sets a key, the module records the key's original value, or null for the default. The record is on the
 node, so it is the same for every workstation. The node does not need to be running.
 
-`settings` is a JSON object of full keys and their values. The result lists the changed keys in `settings`, and those
-that require a restart in `restart`.
+`settings` is a JSON list of objects, each of which overrides the earlier objects key by key. An object may contain both
+full keys and nested sections. The result lists the changed keys in `settings`, and those that require a restart in
+`restart`.
 """
 
 import json
 import tempfile
+from functools import reduce
 
 from ansible.module_utils.basic import AnsibleModule
 from ansible.module_utils.baton import CONFIG_DIR, is_replica, own_address, read_config, run, write_files
+from ansible.module_utils.common.dict_transformations import dict_merge
 
 RECORD = CONFIG_DIR / "ansible-originals.json"
 LISTENERS = ("api.listen", "sync.listen")
@@ -61,7 +64,8 @@ def main():
         "settings": {"type": "json", "required": True, "no_log": True},
         "reserved": {"type": "list", "elements": "str", "required": True},
     }, supports_check_mode=True)
-    wanted, config = flatten(json.loads(module.params["settings"])), flatten(read_config())
+    wanted = reduce(dict_merge, map(flatten, json.loads(module.params["settings"])))
+    config = flatten(read_config())
     record = read_record(config)
     before = record["originals"]
 

@@ -1,7 +1,8 @@
 """Validates the inventory's tokens, and checks the controller's secret files against the hashes in the inventory.
 
-This keeps a workstation with outdated secrets from installing them. `tokens` is a JSON list of lines. Errors never
-quote a line, because it may contain a secret by mistake.
+This keeps a workstation with outdated secrets from installing them. `tokens` is a JSON list of lines, and
+`key_files` is a JSON object of paths and checksums. The output never contains a line or a checksum, because the
+inventory may contain the secret itself by mistake.
 """
 
 import hashlib
@@ -19,7 +20,7 @@ TOKEN_LINE = re.compile(rf"(?!.*baton_[A-Z2-7]{{26}}){NAME} +[0-9a-f]{{64}} +{SC
 def main():
     module = AnsibleModule({
         "tokens": {"type": "json", "required": True, "no_log": True},
-        "key_files": {"type": "dict", "required": True, "no_log": False},
+        "key_files": {"type": "json", "required": True, "no_log": True},
         "replica_token_file": {"type": "path", "no_log": False},
     }, supports_check_mode=True)
 
@@ -40,7 +41,7 @@ def main():
         hashes.add(digest)
         latest[name] = (digest, set(scopes.split(",")))  # during a rotation, two tokens share a name
 
-    for path, digest in module.params["key_files"].items():
+    for path, digest in json.loads(module.params["key_files"]).items():
         if hashlib.sha256(read(path)).hexdigest() != digest:
             module.fail_json(msg=f"{path} does not match its checksum in baton_key_files. Get the current file.")
 

@@ -35,7 +35,7 @@
 
 - name: Apply the settings
   baton_config:
-    settings: "{{ baton_role_settings | combine(baton_settings) | to_json }}"
+    settings: "{{ [baton_role_settings, baton_settings, baton_host_settings] | to_json }}"
     reserved: "{{ baton_reserved_settings }}"
   register: baton_set
 

@@ -1,13 +1,12 @@
 ---
 # Every decision is based on the current state of the machines, so an interrupted run can simply be repeated.
-- name: Check the types of the inventory's variables
+- name: Check that the inventory lists the tokens
   ansible.builtin.assert:
     that:
-      - baton_settings is mapping and baton_key_files is mapping
       - baton_tokens is defined and baton_tokens is sequence and baton_tokens is not string and baton_tokens is not mapping
     fail_msg: >-
-      baton_settings and baton_key_files must be dictionaries, and baton_tokens must list the lines that
-      `baton token issue` prints. An INI inventory can turn them into strings, so write them in group_vars/baton.yml.
+      baton_tokens must list the lines that `baton token issue` prints. An INI inventory can turn the list into a
+      string, so write it in group_vars/baton.yml.
     quiet: true
 
 - name: Check the inventory
@@ -22,7 +21,7 @@
 - name: Check that the inventory leaves the cluster's data and keys alone
   vars:
     baton_reserved: >-
-      {{ baton_settings.keys() | select('in', baton_reserved_settings) | list
+      {{ (baton_settings | list + baton_host_settings | list) | select('in', baton_reserved_settings) | list
          + baton_key_files | map('basename') | select('in', baton_reserved_key_files) | list }}
   ansible.builtin.assert:
     that: baton_reserved | length == 0
@@ -34,7 +33,7 @@
 - name: Check the tokens and the controller's secret files against the inventory
   baton_hashes:
     tokens: "{{ baton_tokens | to_json }}"
-    key_files: "{{ baton_key_files }}"
+    key_files: "{{ baton_key_files | to_json }}"
     replica_token_file: "{{ baton_replica_token_file if baton_machine.replica else omit }}"
   delegate_to: localhost
   become: false
@@ -142,6 +141,13 @@
   ansible.builtin.debug:
     msg: "WARNING: {{ inventory_hostname }} accepts its old tokens until it reloads: {{ baton_reload.stderr }}"
   when: baton_reload.rc | default(0) != 0
+
+- name: Create the directory of the Prometheus target file
+  ansible.builtin.file: {path: "{{ baton_targets_file | dirname }}", state: directory, mode: "0755"}
+  run_once: true
+  delegate_to: localhost
+  become: false
+  when: baton_targets_file is abs and baton_targets_file | dirname is not exists
 
 - name: Write the Prometheus target file
   ansible.builtin.copy:

@@ -14,17 +14,20 @@ baton_machines: >-
   {%-   set address = v.baton_address | default(v.ansible_host) | default(name) -%}
   {%-   set url_host = '[' ~ address ~ ']' if ':' in address else address -%}
   {%-   set bind = v.baton_listen_address | default(address) -%}
-  {%-   set settings = v.baton_settings | default({}) -%}
-  {%-   set api = settings.get('api.listen') or settings.get('api', {}).get('listen') or baton_base_port | int + 2 -%}
-  {%-   set sync = settings.get('sync.listen') or settings.get('sync', {}).get('listen') or baton_base_port | int + 3 -%}
+  {%-   set listen = {'api': baton_base_port | int + 2, 'sync': baton_base_port | int + 3} -%}
+  {%-   for settings in [v.baton_settings | default({}), v.baton_host_settings | default({})] -%}
+  {%-     for key in ['api', 'sync'] -%}
+  {%-       set _ = listen.update({key: settings.get(key ~ '.listen') or settings.get(key, {}).get('listen') or listen[key]}) -%}
+  {%-     endfor -%}
+  {%-   endfor -%}
   {%-   set _ = machines.update({name: {
           'id': v.baton_id | default(name),
           'address': address,
           'host': address ~ ('=' ~ v.baton_listen_address if v.baton_listen_address is defined else ''),
           'replica': v.baton_replica | default(false) | bool,
           'bind': '[' ~ bind ~ ']' if ':' in bind else bind,
-          'api': url_host ~ ':' ~ (api | string).split(':')[-1],
-          'sync': url_host ~ ':' ~ (sync | string).split(':')[-1]}}) -%}
+          'api': url_host ~ ':' ~ (listen.api | string).split(':')[-1],
+          'sync': url_host ~ ':' ~ (listen.sync | string).split(':')[-1]}}) -%}
   {%- endfor -%}
   {{ machines }}
 baton_machine: "{{ baton_machines[inventory_hostname] }}"
@@ -38,7 +41,7 @@ baton_sponsors: >-
 # The results of baton_info for the hosts of this run.
 baton_nodes: "{{ ansible_play_hosts | map('extract', hostvars, 'baton_node') | list }}"
 
-# The settings that the role derives from the inventory. baton_settings overrides them.
+# The settings that the role derives from the inventory. baton_settings and baton_host_settings override them.
 baton_role_settings: >-
   {%- set machines = baton_machines -%}
   {%- set members = machines.values() | rejectattr('replica') | sort(attribute='id') -%}
