@@ -26,9 +26,10 @@ type Chain struct {
 	nowMs int64
 	// section is the "app" section of the node config, which is passed to a [chain.Loader].
 	section json.RawMessage
-	// otherDate calls fn with the clock set to a different date. In a benchmark it does nothing.
+	// otherDate calls fn with the clock set to a different date. In a benchmark it uses the real clock.
 	otherDate func(fn func())
-	rounds    int
+	budget    roundBudget
+	maxRounds int // limits the rounds that budget grants to a block
 
 	genesis  *chain.Genesis
 	versions []chain.App // latest version first
@@ -47,7 +48,8 @@ func New(tb testing.TB, app chain.App, o Options) *Chain {
 		tb.Fatal(err)
 	}
 	c := &Chain{
-		t: tb, app: app, ex: ex, otherDate: func(func()) {}, rounds: rounds, genesis: g, versions: []chain.App{app},
+		t: tb, app: app, ex: ex, genesis: g, versions: []chain.App{app},
+		otherDate: func(fn func()) { fn() }, budget: roundBudget{}, maxRounds: fullRounds,
 	}
 	if o.Node != nil {
 		cfg := node.DefaultConfig()
@@ -65,12 +67,15 @@ func New(tb testing.TB, app chain.App, o Options) *Chain {
 	c.indexer = indexer{dir: tb.TempDir(), genesis: first, first: state}
 	tb.Cleanup(c.indexer.close)
 	tb.Cleanup(c.checkAtEnd)
-	c.runRepeatedly(func() error {
-		if b, _, err := ex.Genesis(nil); err != nil || b.Hash() != first.Hash() {
-			return fmt.Errorf(
-				"the application is not deterministic: running Genesis again produced a different state (%w)", err)
+	work := chain.Work{Call: "Genesis", Accesses: state.GenesisAccesses() + len(g.Balances)}
+	c.runRepeatedly(max(minRounds, c.budget.spend(work)), func() error {
+		// The executor always returns its first block 0, and reports a different result through a placeholder state.
+		_, again, err := ex.Genesis(nil)
+		if err == nil && again.IsPlaceholder() {
+			return errors.New("the application is not deterministic: running Genesis again failed or produced a " +
+				"different state")
 		}
-		return nil
+		return err
 	})
 	return c
 }
@@ -86,29 +91,6 @@ func (c *Chain) checkAtEnd() {
 		c.t.Fatalf("%s: %v", failNondeterminism, err)
 	}
 	if err := checkState(c.t.Context(), c.ex, c.state, c.state.AppVersion()); err != nil {
-		c.t.Fatal(err)
-	}
-}
-
-// rounds is how many times each transaction is re-executed to detect nondeterminism. It has to be high, because a Go
-// map with two entries is iterated in its less common order only one time in eight.
-const rounds = 100
-
-// runRepeatedly checks for nondeterminism by calling fn c.rounds times, and then on a different date. Under
-// [CheckTimeZones], it also calls fn in different time zones. If fn returns an error, the test fails.
-func (c *Chain) runRepeatedly(fn func() error) {
-	c.t.Helper()
-	var err error
-	for i := 0; i < c.rounds && err == nil; i++ {
-		err = fn()
-	}
-	if err == nil {
-		c.otherDate(func() { err = fn() })
-	}
-	if err == nil && inZoneSubprocess() {
-		err = inOtherZones(fn)
-	}
-	if err != nil {
 		c.t.Fatal(err)
 	}
 }
@@ -186,7 +168,10 @@ func (c *Chain) execute(from, key string, messages []any) (api.Receipt, *chain.T
 		if isSchemaError(refused.Message) {
 			c.t.Fatalf("%s sent %+v, which was rejected: %v", from, messages, refused)
 		}
-		c.runRepeatedly(func() error {
+		work := chain.Work{
+			Call: "rejected " + tx.Types(), Accesses: results[0].Accesses, PayloadBytes: len(raw.Payload),
+		}
+		c.runRepeatedly(max(minRounds, c.budget.spend(work)), func() error {
 			_, _, results, err := c.ex.Build(c.state, spec, []*chain.Tx{tx})
 			switch {
 			case err != nil:
@@ -233,7 +218,7 @@ func (c *Chain) checkDeterminism(b *block.Block) {
 		c.t.Fatal(err)
 	}
 	c.warnings.add(first.Usage())
-	c.runRepeatedly(func() error {
+	c.runRepeatedly(min(c.maxRounds, c.budget.spend(first.Work()...)), func() error {
 		second, err := c.ex.Record(c.state, b)
 		if err != nil {
 			return err

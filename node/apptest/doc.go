@@ -21,6 +21,11 @@
 // checked in the same way. When the test ends, the whole chain is replayed to detect state kept in Go variables, such
 // as a cache. Call [CheckTimeZones] to also detect a dependence on the local time zone.
 //
+// A transaction with up to about 250 state accesses is always executed over 100 times. Larger transactions are repeated
+// less often, down to five executions, and a large Genesis function runs four times. A test can therefore load a
+// fixture of 100,000 rows, in Genesis or in chunks of 500. A few executions can miss a dependence on Go map iteration
+// order, so test every handler with a small input too.
+//
 // The test also fails if a version of the application omits one of its maps from [chain.Uses] or cannot read one of
 // them, even in a transaction that the test expects to be rejected. A warning is logged for each call that uses more
 // than half of an execution limit.

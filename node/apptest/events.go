@@ -27,7 +27,8 @@ func checkEventTypes(app chain.App, events *block.Events) error {
 		typed := reflect.New(types[i].Fields).Interface()
 		err := json.Unmarshal(e.Fields, typed)
 		again, _ := json.Marshal(typed)
-		if err != nil || !reflect.DeepEqual(decodeUntyped(e.Fields), decodeUntyped(again)) {
+		same := bytes.Equal(e.Fields, again) || reflect.DeepEqual(decodeUntyped(e.Fields), decodeUntyped(again))
+		if err != nil || !same {
 			return fmt.Errorf("the application emitted event %q with fields %s, which do not match type %s", e.Type,
 				e.Fields, types[i].Fields)
 		}

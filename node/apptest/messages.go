@@ -28,7 +28,7 @@ func encodeMessages(apps []chain.App, messages []any) ([]json.RawMessage, error)
 			if texts[i], err = chain.EncodeMessage(app, m); err != nil {
 				return nil, err
 			}
-			if messageType(texts[i]) != "" {
+			if len(apps) == 1 || messageType(texts[i]) != "" {
 				break
 			}
 		}

@@ -34,7 +34,6 @@ var oversizedKey = regexp.MustCompile(`map savings-2: the key in index text has 
 func TestStalledMigrationFailsTheTest(t *testing.T) {
 	const entries, long = 500, 300 // entry 300 is migrated in the second step
 	text := failureOf(t, newBank("1"), Options{}, func(c *Chain) {
-		c.rounds = 1
 		c.Send("ann", open{0, entries})
 		c.Upgrade(searchableBank("2", long, oversized))
 	})
@@ -45,7 +44,6 @@ func TestStalledMigrationFailsTheTest(t *testing.T) {
 	// Now the entry passes the checks in Upgrade, and fails only when its migration step runs.
 	var size atomic.Int64
 	text = failureOf(t, newBank("1"), Options{}, func(c *Chain) {
-		c.rounds = 1
 		c.Send("ann", open{0, entries})
 		c.Upgrade(searchableBank("2", long, func() int { return int(size.Load()) }))
 		size.Store(int64(oversized()))

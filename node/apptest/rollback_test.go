@@ -156,7 +156,6 @@ func TestRollbackOnACluster(t *testing.T) {
 func TestRollbackDuringAMigration(t *testing.T) {
 	test := rollbacks()["migrated map"]
 	c := New(t, firstSavers("1"), Options{})
-	c.rounds = 1
 	c.Send("ann", visit{1})
 	c.Upgrade(test.second)
 	c.Wait(chain.StepPause)

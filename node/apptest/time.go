@@ -32,7 +32,7 @@ func (c *Chain) WaitUntil(t time.Time) (events []block.Event) {
 	if t.Before(c.Now()) {
 		c.t.Fatalf("cannot move the chain's clock back from %v to %v", c.Now(), t)
 	}
-	defer func() { c.rounds = rounds }()
+	defer func() { c.maxRounds = fullRounds }()
 	for blocks, unpaused := 0, 0; ; blocks++ {
 		dueMs, waits := c.state.NextDue()
 		if !waits || dueMs > t.UnixMilli() {
@@ -40,7 +40,7 @@ func (c *Chain) WaitUntil(t time.Time) (events []block.Event) {
 			return events
 		}
 		if blocks == fullyCheckedBlocks {
-			c.rounds = 1
+			c.maxRounds = 1
 		}
 		typ, err := c.state.Backlog()
 		if unpaused++; typ == "" {
@@ -60,7 +60,7 @@ func (c *Chain) WaitUntil(t time.Time) (events []block.Event) {
 const runawayBlocks = 500
 
 // fullyCheckedBlocks is how many blocks in one WaitUntil call get the full number of determinism rounds. Later blocks
-// get one round, because otherwise a year of hourly messages would take minutes.
+// get at most one round, because otherwise a year of hourly messages would take minutes.
 const fullyCheckedBlocks = 3
 
 // addSystemBlock adds a block that contains no client transactions, only due scheduled messages and the given system
@@ -108,6 +108,7 @@ func (c *Chain) Upgrade(next chain.App) {
 	}
 	c.ex = ex
 	c.app = next
+	clear(c.budget) // the new version's handlers have not been checked yet
 	for _, typ := range []string{chain.ProposeUpgrade, chain.InitiateUpgrade, chain.ActivateUpgrade} {
 		tx, err := ex.SignUpgrade(c.state, Key(processor), chain.UpgradeMessage{Type: typ, Version: next.CodeVersion()})
 		if err != nil {

@@ -203,7 +203,7 @@ func (e *Executor) executeGenesis(store merkle.NodeStore, opts ...merkle.Option)
 		return nil, nil, err
 	}
 	b := g.buildBlockZero(block.Hash(tree.Root()))
-	return b, &State{blockHash: b.Hash(), timeMs: timeMs, tree: tree, params: p}, nil
+	return b, &State{blockHash: b.Hash(), timeMs: timeMs, tree: tree, params: p, genesisAccesses: o.accesses}, nil
 }
 
 // buildBlockZero builds block 0 with the given state root.

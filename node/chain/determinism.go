@@ -18,6 +18,7 @@ type Recording struct {
 	height block.Height
 	txs    []recordedTx
 	usage  []Usage
+	work   []Work
 }
 
 type recordedTx struct {
@@ -53,10 +54,13 @@ func (e *Executor) Record(parent *State, b *block.Block) (*Recording, error) {
 			}
 		}
 		r.overlay.copyChangesTo(recorded.changes)
+		accesses := r.overlay.accesses + r.due.accesses - before
+		if fault == nil && consumesNonce(tx.messages[0].builtin) {
+			rec.work = append(rec.work, Work{cmp.Or(call, recorded.types), accesses, len(raw.Payload)})
+		}
 		if fault != nil {
 			recorded.fault = fault.Error()
 		} else if call != "" {
-			accesses := r.overlay.accesses + r.due.accesses - before
 			rec.usage = append(rec.usage, r.usage(call, accesses, recorded.changes)...)
 		}
 		rec.txs = append(rec.txs, recorded)
@@ -122,6 +126,9 @@ func (r *Recording) Compare(other *Recording) *NondeterminismError {
 		if a.fault != b.fault {
 			d.First, d.Second = outcomeText(a.fault), outcomeText(b.fault)
 			return d
+		}
+		if maps.EqualFunc(a.changes, b.changes, sameValue) {
+			continue
 		}
 		either := maps.Clone(a.changes)
 		maps.Copy(either, b.changes)

@@ -26,6 +26,22 @@ func (u Usage) String() string {
 // Usage returns how much of each limit the transactions have used.
 func (r *Recording) Usage() []Usage { return r.usage }
 
+// Work measures one execution of a transaction, in units that are the same on every machine.
+type Work struct {
+	// Call is the same for all transactions that run the same handlers.
+	Call string
+	// Accesses is the number of state accesses, and PayloadBytes is the size of the transaction's payload.
+	Accesses, PayloadBytes int
+}
+
+// Work returns the work of each successful transaction, including scheduled messages and migrations. It omits the
+// transactions that only carry oracle responses.
+func (r *Recording) Work() []Work { return r.work }
+
+// GenesisAccesses returns the number of state accesses that the App's Genesis function made to produce s. It returns 0
+// unless s is a result of [Executor.Genesis].
+func (s *State) GenesisAccesses() int { return s.genesisAccesses }
+
 // callName returns the Usage.Call description for a transaction that is about to be executed. It returns "" for
 // transactions that are exempt from the usual limits.
 func (ex *execution) callName(tx *Tx) string {
