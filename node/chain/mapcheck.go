@@ -40,7 +40,7 @@ type declaredMap interface {
 	// also checks that each entry can be stored and read again, and looks it up in the indexes.
 	checkEntries(r Reader, size int, written bool) error
 	// checkMove test-converts about size bytes of entries from each end of the old Map, if this is a MovedMap.
-	checkMove(r Reader, app string, size int) error
+	checkMove(r Reader, size int) error
 	checkSchema(r Reader) (bool, error)
 	rehearsedMap
 }
@@ -184,7 +184,7 @@ func (c *appCode) checkMapMigrations(ctx context.Context, s *State, size int) er
 			if m.replaced {
 				continue // the MovedMap that replaces this map also checks its migration
 			}
-			if err := m.checkMove(r, c.app.Name(), size); err != nil {
+			if err := m.checkMove(r, size); err != nil {
 				return err
 			}
 		}
@@ -286,11 +286,11 @@ func (m *Map[K, V]) checkEntries(r Reader, size int, written bool) error {
 	})
 }
 
-func (m *Map[K, V]) checkMove(r Reader, app string, size int) error {
+func (m *Map[K, V]) checkMove(r Reader, size int) error {
 	if m.old == nil {
 		return nil
 	}
-	return m.old.convertAll(r, app, size, func(Entry[K, V]) error { return nil })
+	return m.old.convertAll(r, size, func(Entry[K, V]) error { return nil })
 }
 
 // rangeFunc is [Reader.Range] or [Reader.RangeReverse].

@@ -70,12 +70,12 @@ type migrationSource[K, V any] interface {
 	// unsorted and may include entries outside b. It advances b past the returned entries. last is true if no entries
 	// remain.
 	nextBatch(r Reader, o *order[K, V], b *bounds) (entries []Entry[K, V], last bool, err error)
-	// convertAll converts about size bytes of entries from each end of the old Map, checks that the new Map of app
-	// could store them, and passes them to fn. It includes the entries that have yet to move into the old Map.
-	convertAll(r Reader, app string, size int, fn func(Entry[K, V]) error) error
+	// convertAll converts about size bytes of entries from each end of the old Map, checks that the new Map could
+	// store them, and passes them to fn. It includes the entries that have yet to move into the old Map.
+	convertAll(r Reader, size int, fn func(Entry[K, V]) error) error
 	// The next three methods serve rehearsals. See their implementations.
 	resolve(r Reader, stored, text []byte) (Entry[K, V], bool, error)
-	forEachConversion(r Reader, app string, fn func(before, after MapEntry)) error
+	forEachConversion(r Reader, fn func(before, after MapEntry)) error
 	isOrderUnavailable(r Reader, o *order[K, V]) (bool, error)
 	source() declaredMap
 	migration() *migration
@@ -266,16 +266,16 @@ func (m *mapMigration[OldK, OldV, K, V]) moveEntry(ctx *Context, stored, text []
 	return m.to.Set(ctx, e.Key, e.Value) // Set also removes the old entry
 }
 
-func (m *mapMigration[OldK, OldV, K, V]) convertAll(r Reader, app string, size int, fn func(Entry[K, V]) error) error {
-	return m.convertEach(r, app, size, func(_ Entry[OldK, OldV], e Entry[K, V]) error { return fn(e) })
+func (m *mapMigration[OldK, OldV, K, V]) convertAll(r Reader, size int, fn func(Entry[K, V]) error) error {
+	return m.convertEach(r, size, func(_ Entry[OldK, OldV], e Entry[K, V]) error { return fn(e) })
 }
 
 // convertEach is like convertAll, but passes both forms of each entry to fn.
 func (m *mapMigration[OldK, OldV, K, V]) convertEach(
-	r Reader, app string, size int, fn func(Entry[OldK, OldV], Entry[K, V]) error,
+	r Reader, size int, fn func(Entry[OldK, OldV], Entry[K, V]) error,
 ) error {
 	convert := func(old Entry[OldK, OldV]) error {
-		e, err := m.tryMove(app, old)
+		e, err := m.tryMove(old)
 		if err != nil {
 			return fmt.Errorf("migration %s cannot convert the entry %v of %s: %w", m.to.name, old.Key, m.from.name,
 				err)
@@ -283,7 +283,7 @@ func (m *mapMigration[OldK, OldV, K, V]) convertEach(
 		return fn(old, e)
 	}
 	if m.from.old != nil {
-		if err := m.from.old.convertAll(r, app, size, convert); err != nil {
+		if err := m.from.old.convertAll(r, size, convert); err != nil {
 			return err
 		}
 	}
@@ -297,7 +297,7 @@ func (m *mapMigration[OldK, OldV, K, V]) convertEach(
 }
 
 // tryMove returns the entry that moveEntry would store, or the error that it would return, without writing anything.
-func (m *mapMigration[OldK, OldV, K, V]) tryMove(app string, old Entry[OldK, OldV]) (Entry[K, V], error) {
+func (m *mapMigration[OldK, OldV, K, V]) tryMove(old Entry[OldK, OldV]) (Entry[K, V], error) {
 	e, err := m.convertEntry(old.Key, old.Value)
 	if err != nil {
 		return e, err
@@ -314,7 +314,7 @@ func (m *mapMigration[OldK, OldV, K, V]) tryMove(app string, old Entry[OldK, Old
 	if err != nil {
 		return e, err
 	}
-	return e, m.to.checkSize(app, stored, text, indexKeys)
+	return e, m.to.checkSize(stored, text, indexKeys)
 }
 
 // unmigratedEntry identifies an entry that is still in the old Map, and its position in the new Map's order.

@@ -73,6 +73,9 @@ type MapIndex[K, V any] interface {
 // NewIndex declares an Index, which must be passed to exactly one call of [NewMap] or [MovedMap]. keyOf must be a pure
 // function that returns the same result in all versions of the App. Changing it requires a MovedMap. NewIndex panics
 // if the name is invalid or I is not a supported key type.
+//
+// An index key may take at most 164 bytes, measured like the key of a [Map]. [Map.Set] refuses an entry with a longer
+// index key, and such an entry stalls a migration. If the App does not limit a string's length, truncate it in keyOf.
 func NewIndex[I, K, V any](name string, keyOf func(key K, value V) I) *Index[I, K, V] {
 	key, err := keyLayoutOf(reflect.TypeFor[I]())
 	mustDeclare(name, err)

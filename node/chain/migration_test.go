@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/internal/codec"
 )
 
 type fill struct {
@@ -263,20 +262,5 @@ func TestTimerFailureDuringMigrationIsPostponed(t *testing.T) {
 	l.wantNotes("counted")
 	if _, left := l.state.NextDue(); left {
 		t.Error("work is left")
-	}
-}
-
-// The maximum key length does not depend on the Map's name. Otherwise a client could stall a migration with a key that
-// fits in the old Map, but not in a new Map with a longer name.
-func TestLongestKeyFitsAMapOfAnyName(t *testing.T) {
-	old, ctx := NewMap[string, int]("a"), newContext()
-	key := strings.Repeat("k", 600)
-	for errors.Is(old.Set(ctx, key, 1), ErrEntrySize) {
-		key = key[1:]
-	}
-	renamed := MovedMap(strings.Repeat("b", codec.MaxNameBytes), old,
-		func(key string, n int) (string, int) { return key, n }, nil)
-	if err := renamed.Set(ctx, key, 2); err != nil || len(key) < 400 {
-		t.Errorf("a key of %d bytes: %v", len(key), err)
 	}
 }

@@ -17,7 +17,7 @@ type rehearsedMap interface {
 	// compareEntry identifies an entry by its raw key and value, in this Map or in one that it replaces, and reads it
 	// from both states. It returns false if the key belongs to another map.
 	compareEntry(actual, rehearsed Reader, stored, text []byte) (Difference, bool, error)
-	forEachConversion(r Reader, app string, fn func(before, after MapEntry)) error
+	forEachConversion(r Reader, fn func(before, after MapEntry)) error
 	unavailableOrders(r Reader) ([]MapOrder, error)
 }
 
@@ -63,15 +63,14 @@ func (m *mapMigration[OldK, OldV, K, V]) resolve(r Reader, stored, text []byte) 
 }
 
 // eachMovedMap calls fn for each MovedMap of the trial's version, in the order of their declarations.
-func (t *MigrationTrial) eachMovedMap(ctx context.Context, fn func(r Reader, app string, m *versionMap) error) error {
+func (t *MigrationTrial) eachMovedMap(ctx context.Context, fn func(r Reader, m *versionMap) error) error {
 	code := t.executor.codeFor(t.State.ChainVersion())
-	app := code.app.Name()
-	return t.State.view(app).read(ctx, math.MaxInt, func(r Reader) error {
+	return t.State.view(code.app.Name()).read(ctx, math.MaxInt, func(r Reader) error {
 		for _, m := range code.maps {
 			if m.old == nil {
 				continue
 			}
-			if err := fn(r, app, m); err != nil {
+			if err := fn(r, m); err != nil {
 				return err
 			}
 		}
@@ -82,20 +81,18 @@ func (t *MigrationTrial) eachMovedMap(ctx context.Context, fn func(r Reader, app
 // ForEachConversion calls fn with the old and the new form of each entry that remains to be migrated, one map at a
 // time. It can return the error from a conversion, a context error or a storage error.
 func (t *MigrationTrial) ForEachConversion(ctx context.Context, fn func(before, after MapEntry)) error {
-	return t.eachMovedMap(ctx, func(r Reader, app string, m *versionMap) error {
-		return m.forEachConversion(r, app, fn)
+	return t.eachMovedMap(ctx, func(r Reader, m *versionMap) error {
+		return m.forEachConversion(r, fn)
 	})
 }
 
-func (m *Map[K, V]) forEachConversion(r Reader, app string, fn func(before, after MapEntry)) error {
-	return m.old.forEachConversion(r, app, fn)
+func (m *Map[K, V]) forEachConversion(r Reader, fn func(before, after MapEntry)) error {
+	return m.old.forEachConversion(r, fn)
 }
 
 // forEachConversion calls fn with the old and the new form of each unmigrated entry.
-func (m *mapMigration[OldK, OldV, K, V]) forEachConversion(
-	r Reader, app string, fn func(before, after MapEntry),
-) error {
-	return m.convertEach(r, app, math.MaxInt, func(old Entry[OldK, OldV], e Entry[K, V]) error {
+func (m *mapMigration[OldK, OldV, K, V]) forEachConversion(r Reader, fn func(before, after MapEntry)) error {
+	return m.convertEach(r, math.MaxInt, func(old Entry[OldK, OldV], e Entry[K, V]) error {
 		// convert may have modified a slice or a Go map inside the old value, so read that value again.
 		value, _, err := m.from.get(r, old.Key)
 		before, errBefore := m.from.jsonEntry(Entry[OldK, OldV]{old.Key, value})
@@ -122,7 +119,7 @@ func (o MapOrder) String() string {
 // UnavailableOrders returns the orders in which a range can fail with [ErrMoving] in the trial's current state. It can
 // return a context error or a storage error.
 func (t *MigrationTrial) UnavailableOrders(ctx context.Context) (all []MapOrder, err error) {
-	err = t.eachMovedMap(ctx, func(r Reader, _ string, m *versionMap) error {
+	err = t.eachMovedMap(ctx, func(r Reader, m *versionMap) error {
 		orders, err := m.unavailableOrders(r)
 		all = append(all, orders...)
 		return err

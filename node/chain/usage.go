@@ -62,11 +62,21 @@ func (ex *execution) callName(tx *Tx) string {
 // usage returns the resource usage of the transaction that was just executed, given its state accesses and changes.
 func (ex *execution) usage(call string, accesses int, changes map[string][]byte) []Usage {
 	o := ex.overlay
-	var key, value, scheduled int // the largest size of each
+	var key, mapKey, indexKey, value, scheduled int // the largest size of each
 	for k, v := range changes {
 		switch {
 		case strings.HasPrefix(k, appPrefix):
-			key = max(key, len(k))
+			_, own, _ := strings.Cut(k, "\x00")
+			switch name, rest, _ := strings.Cut(own, "\x00"); {
+			case v == nil: // no limit applies to a deletion
+			case ex.code.findMap(name) == nil:
+				key = max(key, len(k))
+			case strings.HasPrefix(rest, "v"):
+				mapKey = max(mapKey, len(rest)-len("v"))
+			default: // an index entry, whose value repeats the map key at the end of its state key
+				_, bothKeys, _ := strings.Cut(rest, "\x00")
+				indexKey = max(indexKey, len(bothKeys)-len(v))
+			}
 			value = max(value, len(v))
 		case strings.HasPrefix(k, keyScheduledPrefix):
 			scheduled = max(scheduled, len(v)-scheduledHeaderBytes)
@@ -82,6 +92,8 @@ func (ex *execution) usage(call string, accesses int, changes map[string][]byte)
 		{call, "bytes of the application's events", o.appEventBytes, maxEventBytes},
 		{call, "bytes of all events", o.eventBytes - o.eventBytesBefore, maxAllEventBytes},
 		{call, "bytes of a key", key, merkle.MaxKeyBytes},
+		{call, "bytes of a map key", mapKey, maxMapKeyBytes},
+		{call, "bytes of an index key", indexKey, maxIndexKeyBytes},
 		{call, "bytes of a value", value, merkle.MaxValueBytes},
 		{call, "bytes of a scheduled message", scheduled, maxScheduledBytes},
 		{call, "loads", len(ex.loads.used), MaxLoads},
