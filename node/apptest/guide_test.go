@@ -24,9 +24,11 @@ import (
 func TestGuideHasThisCode(t *testing.T) {
 	guide, errGuide := os.ReadFile("../docs/STATE.md")
 	source, errSource := os.ReadFile("guide_test.go")
-	if err := errors.Join(errGuide, errSource); err != nil {
+	recipe, errRecipe := os.ReadFile("import_test.go")
+	if err := errors.Join(errGuide, errSource, errRecipe); err != nil {
 		t.Fatal(err)
 	}
+	checkSnippets(t, regexp.MustCompile(`(?s)\n## Loading existing data\n.*?\n## `).Find(guide), recipe)
 	checkSnippets(t, regexp.MustCompile(`(?s)\n## Testing\n.*?\n## `).Find(guide), source)
 	checkSnippets(t, regexp.MustCompile(`(?s)\n## External data.*?\n## `).Find(guide), source)
 }

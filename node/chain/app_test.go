@@ -144,7 +144,8 @@ func TestAppState(t *testing.T) {
 	if v := step(`{"type":"pay"}`); v.Outcome != OutcomeIncluded {
 		t.Errorf("a transfer of zero: %+v", v.Err)
 	}
-	if v := step(`{"type":"put","key":"","value":"1"}`); v.Err == nil || v.Err.Message != ErrEntrySize.Error() {
+	if v := step(`{"type":"put","key":"","value":"1"}`); v.Err == nil ||
+		!strings.HasPrefix(v.Err.Message, ErrEntrySize.Error()+": the key has 0 bytes") {
 		t.Errorf("%+v", v.Err)
 	}
 	long := strings.Repeat("k", merkle.MaxKeyBytes)

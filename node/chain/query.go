@@ -32,7 +32,8 @@ var (
 	// client.
 	ErrQuery = errors.New("the application rejected the query")
 	// ErrQueryTooLarge is returned by [Executor.Query] for a query that reads or returns too much.
-	ErrQueryTooLarge = errors.New("the query reads or returns too much data: request a smaller range")
+	ErrQueryTooLarge = fmt.Errorf("the query exceeds the limit of %d state accesses or %d MiB of results: "+
+		"request a smaller range", maxQueryReads, maxQueryResultBytes>>20)
 )
 
 // QueryPanicError is returned by [Executor.Query] when the App panics.

@@ -150,7 +150,11 @@ func (e *Engine) build(
 // restartAfter unless the build has finished by then.
 func (e *Engine) abandonHungBuild(work *chain.RunningTx, done <-chan buildResult) {
 	name := describeRunningTx(work)
-	e.poison.add(work.PoisonID, "the application hung while executing "+name)
+	reason := "the application hung while executing " + name
+	if work.Type != "" {
+		reason += " (the limit is " + hangTimeout.String() + " of CPU time)"
+	}
+	e.poison.add(work.PoisonID, reason)
 	e.cfg.Monitor.Note(name, health.NewProblem(api.ReasonHandler, "the application hung while executing %s", name),
 		ProblemTTL)
 	e.cfg.Logger.Error().Stringer("tx", work.Tx).Str("stack", handlerStacks()).

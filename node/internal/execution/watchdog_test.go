@@ -102,7 +102,7 @@ func TestWatchdog(t *testing.T) {
 		t.Fatal(err)
 	}
 	reason := e.poison.reasonFor(tx.Hash())
-	if !strings.Contains(reason, "hung while executing a message of type transfer") {
+	if !strings.Contains(reason, "hung while executing a message of type transfer (the limit is 2s of CPU time)") {
 		t.Errorf("the reason is %q", reason)
 	}
 	select {

@@ -32,6 +32,9 @@ func TestRateLimit(t *testing.T) {
 		last = do(t, "GET", base+"/v1/status", "")
 	}
 	wantError(t, "too often", last, 429, "overloaded")
+	if !strings.Contains(last.body, "api.rate_limit is 1 per second") {
+		t.Errorf("the error does not name the limit: %s", last.body)
+	}
 	if got := last.header.Get("Retry-After"); got != "1" {
 		t.Errorf("Retry-After is %q", got)
 	}

@@ -1,9 +1,12 @@
 package server
 
 import (
+	"fmt"
 	"sync"
 	"time"
 
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/internal/transport/fairshare"
 )
 
@@ -17,6 +20,7 @@ const maxTracked = 32 << 10
 // When the current generation is full, the previous one is dropped, which can only make the limiter more lenient.
 type rateLimiter struct {
 	mu       sync.Mutex
+	rate     int           // requests per second, as configured
 	cost     time.Duration // time to refill one request; 0 means no limit
 	burst    time.Duration // how far a client's timestamp may be ahead of now
 	max      int
@@ -36,7 +40,7 @@ func (l *rateLimiter) setRate(perSecond, burst int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.current, l.previous = map[fairshare.Client]time.Time{}, nil
-	l.cost, l.burst = 0, 0
+	l.rate, l.cost, l.burst = perSecond, 0, 0
 	if perSecond <= 0 {
 		return
 	}
@@ -71,6 +75,16 @@ func (l *rateLimiter) allow(now time.Time, client fairshare.Client) (wait time.D
 	}
 	l.current[client] = due
 	return 0, true
+}
+
+// tooManyRequests returns the 429 error for a client that has exceeded the limit.
+func (l *rateLimiter) tooManyRequests(wait time.Duration) *api.Error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	e := apierror.Overloaded(wait)
+	e.Message = fmt.Sprintf("too many requests from this client (api.rate_limit is %d per second), try again later",
+		l.rate)
+	return e
 }
 
 // isRefilling reports whether client's bucket is still refilling from earlier requests.

@@ -296,13 +296,6 @@ func batchTooLarge() *api.Error {
 	}
 }
 
-// tooManyRequests returns the 429 error for a client that has exceeded its rate limit.
-func tooManyRequests(wait time.Duration) *api.Error {
-	e := apierror.Overloaded(wait)
-	e.Message = "too many requests from this client, try again later"
-	return e
-}
-
 // internalError returns the generic 500 error. The actual cause is logged and never shown to the client.
 func internalError() *api.Error {
 	return &api.Error{
