@@ -1,6 +1,8 @@
 package apptest
 
 import (
+	"context"
+	"database/sql"
 	"fmt"
 	"runtime"
 	"slices"
@@ -17,6 +19,13 @@ type fixtureRow struct {
 	ID       uint64 `json:"id"`
 	Customer string `json:"customer"`
 	Total    uint64 `json:"total"`
+
+	Lines []fixtureLine `json:"lines,omitempty"`
+}
+
+type fixtureLine struct {
+	Item     string `json:"item"`
+	Quantity uint64 `json:"quantity"`
 }
 
 type fixtureChunk struct {
@@ -30,14 +39,24 @@ func (announcingBank) EventTypes() []chain.EventType {
 	return []chain.EventType{chain.Emits[fixtureRow]("loaded")}
 }
 
+// sqlBank is a chain.Indexer, so a Chain writes each block to the standard SQL tables.
+type sqlBank struct{ bank }
+
+func (sqlBank) IndexSchema() []string                                   { return nil }
+func (sqlBank) Index(context.Context, *sql.Tx, *chain.FinalBlock) error { return nil }
+
 // BenchmarkFixture loads 100,000 rows, and reports the CPU time of a whole test as a multiple of a single execution.
 // The test includes encoding, signing, and the checks at its end. The ratio should not exceed 8.
 //
-//	go test -run '^$' -bench Fixture -benchtime 3x ./node/apptest
+//	go test -run '^$' -bench Fixture -benchtime 1x ./node/apptest
 func BenchmarkFixture(b *testing.B) {
 	rows := make([]fixtureRow, fixtureRows)
 	for i := range rows {
 		rows[i] = fixtureRow{ID: uint64(i), Customer: fmt.Sprint("customer-", i%6000), Total: uint64(i % 997)}
+	}
+	wideRows, lines := slices.Clone(rows), slices.Repeat([]fixtureLine{{"a book about distributed systems", 3}}, 8)
+	for i := range wideRows {
+		wideRows[i].Lines = lines
 	}
 	var chunks, ranges []any
 	for part := range slices.Chunk(rows, chunkRows) {
@@ -55,9 +74,11 @@ func BenchmarkFixture(b *testing.B) {
 	}{
 		{"genesis/plain", newLoadingBank(plain, rows, false), nil},
 		{"genesis/indexed", newLoadingBank(indexed, rows, false), nil},
+		{"genesis/wide", newLoadingBank(plain, wideRows, false), nil},
 		{"chunks/plain", newLoadingBank(plain, nil, false), chunks},
 		{"chunks/indexed", newLoadingBank(indexed, nil, false), chunks},
 		{"chunks/events", announcingBank{newLoadingBank(plain, nil, true)}, chunks},
+		{"chunks/sql", sqlBank{newLoadingBank(plain, nil, false)}, chunks},
 		{"chunks/generated", newBank("1"), ranges},
 	} {
 		b.Run(test.name, func(b *testing.B) {

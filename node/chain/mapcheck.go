@@ -322,7 +322,7 @@ func (m *Map[K, V]) checkEntry(r Reader, stored, text []byte, written bool) erro
 		return err
 	}
 	// A field that the stored JSON lacks is decoded as its zero value, but the next Set writes that value out.
-	if _, err := m.roundTrip(e.Key, e.Value); errors.Is(err, ErrMapChanged) {
+	if _, err := m.roundTrip(e.Key, e.Value, text); errors.Is(err, ErrMapChanged) {
 		return err
 	} else if err != nil {
 		return fmt.Errorf("%w: the entry %v cannot be stored again: %w: %s", ErrMapChanged, e.Key, err, zeroValueHint)

@@ -98,7 +98,7 @@ func (m *mapMigration[OldK, OldV, K, V]) convertEntry(key OldK, value OldV) (e E
 			key)
 	}
 	e.Key = newKey
-	e.Value, err = m.to.roundTrip(newKey, newValue)
+	e.Value, err = m.to.roundTrip(newKey, newValue, nil)
 	return e, err
 }
 
