@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/baton-ha/baton/blockstore/block"
@@ -58,6 +59,22 @@ func (e TxEvents) List(types ...string) []AppEvent {
 		return nil // only a faulty server sends malformed events
 	}
 	return slices.DeleteFunc(list, func(x AppEvent) bool { return len(types) > 0 && !slices.Contains(types, x.Type) })
+}
+
+// ErrNoEvent is returned by [TxEvents.Decode] if the transaction emitted no event of the requested type.
+var ErrNoEvent = errors.New("no such event")
+
+// Decode decodes the fields of the first event of type typ into fields, which must be a pointer. It returns
+// [ErrNoEvent] if there is no such event. To read several events of one type, use [TxEvents.List].
+func (e TxEvents) Decode(typ string, fields any) error {
+	list := e.List(typ)
+	if len(list) == 0 {
+		return fmt.Errorf("decode event %q: %w", typ, ErrNoEvent)
+	}
+	if err := json.Unmarshal(list[0].Fields, fields); err != nil {
+		return fmt.Errorf("decode event %q: %w", typ, err)
+	}
+	return nil
 }
 
 // MarshalJSON encodes the events as a JSON array.

@@ -2,6 +2,7 @@ package api
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"math"
 	"reflect"
@@ -50,6 +51,23 @@ func TestReceiptJSON(t *testing.T) {
 		}
 		if got := string(r.AppendJSON(nil)) + "\n"; got != want.String() {
 			t.Errorf("got %s, want %s", got, want.String())
+		}
+	}
+}
+
+func TestDecodeEvent(t *testing.T) {
+	const events TxEvents = `[{"type":"held","fields":{"id":"x"}},{"type":"sold","fields":{"id":1}},` +
+		`{"type":"sold","fields":{"id":2}}]`
+	var got struct{ ID uint64 }
+	if err := events.Decode("sold", &got); err != nil || got.ID != 1 {
+		t.Errorf("got %+v, %v, want the first sale", got, err)
+	}
+	if err := events.Decode("held", &got); !errors.As(err, new(*json.UnmarshalTypeError)) {
+		t.Errorf("a field of the wrong type: got %v", err)
+	}
+	for _, e := range []TxEvents{events, ""} {
+		if err := e.Decode("refunded", &got); !errors.Is(err, ErrNoEvent) {
+			t.Errorf("%q: got %v, want ErrNoEvent", e, err)
 		}
 	}
 }

@@ -7,8 +7,8 @@ import (
 	"github.com/baton-ha/baton/node/api"
 )
 
-// This example decodes a transaction's receipt, and reads the events of one type from it. Package client does the
-// decoding for you, and returns the same types.
+// This example decodes a transaction's receipt, and reads one of its events. Package client decodes the receipt for
+// you, and returns the same types.
 func Example() {
 	// The body of a response from the HTTP API, without its hashes.
 	const body = `{"height": 7, "index": 0, "events": [
@@ -19,14 +19,12 @@ func Example() {
 	if err := json.Unmarshal([]byte(body), &receipt); err != nil {
 		panic(err)
 	}
-	for _, event := range receipt.Events.List("sold") {
-		var sold struct {
-			Item string `json:"item"`
-		}
-		if err := json.Unmarshal(event.Fields, &sold); err != nil {
-			panic(err)
-		}
-		fmt.Printf("%s sold in block %d\n", sold.Item, receipt.Height)
+	var sold struct {
+		Item string `json:"item"`
 	}
+	if err := receipt.Events.Decode("sold", &sold); err != nil {
+		panic(err)
+	}
+	fmt.Printf("%s sold in block %d\n", sold.Item, receipt.Height)
 	// Output: book sold in block 7
 }
