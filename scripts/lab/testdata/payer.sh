@@ -41,8 +41,8 @@ grow() {
 }
 
 stop() { systemctl stop payer; }
-has() { (($(wc -l <receipts) >= $1)); }
-await() { retry has $(($(wc -l <receipts) + 5)); }
+has() { (($(grep -c ^final: receipts) >= $1)); }
+await() { retry has $(($(grep -c ^final: receipts) + 5)); }
 
 # parse prints the transaction hash, height and block hash of each receipt on standard input, sorted.
 parse() { sed -En 's/^final: transaction (\w+) .* ([0-9]+) \((\w+)\)$/\1 \2 \3/p' | sort -u; }

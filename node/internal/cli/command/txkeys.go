@@ -154,9 +154,7 @@ func (f *TxFlags) printDryRun(ctx context.Context, cmd *cobra.Command, c *client
 	}
 	var text strings.Builder
 	fmt.Fprintf(&text, "not sent: transaction %s would succeed in block %d\n", result.Hash, result.Height)
-	for _, e := range result.Events.List() {
-		fmt.Fprintf(&text, "event    %s %s\n", e.Type, e.Fields)
-	}
+	text.WriteString(formatEvents(result.Events))
 	for _, b := range result.Balances {
 		fmt.Fprintf(&text, "balance  %s %s: %s -> %s\n", b.Account, b.Asset, b.Before, b.After)
 	}

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -66,7 +67,8 @@ func (f *TxFlags) settlesKey(cmd *cobra.Command) bool {
 type keyOutcome struct {
 	Outcome string `json:"outcome"` // final, canceled, conflict or unknown
 	*client.KeyRecord
-	Error *api.ErrorDetail `json:"error,omitempty"`
+	Events api.TxEvents     `json:"events,omitempty"`
+	Error  *api.ErrorDetail `json:"error,omitempty"`
 }
 
 // sendOnce executes message under the idempotency key. It returns an error unless the message was executed, now or
@@ -100,7 +102,7 @@ func (f *TxFlags) cancelKey(cmd *cobra.Command) error {
 	case err != nil:
 		return err
 	case s.Canceled:
-		return f.printRecord(cmd, s.KeyRecord)
+		return f.printRecord(cmd, s.KeyRecord, "")
 	}
 	return f.printFailure(cmd, keyOutcome{Outcome: "final", KeyRecord: &s.KeyRecord}, fmt.Errorf(
 		"too late to cancel idempotency key %q: transaction %s was executed in block %d", f.idempotencyKey, s.Hash,
@@ -139,14 +141,39 @@ func (f *TxFlags) reportUnsettled(cmd *cobra.Command, err error) error {
 	})
 }
 
-// printRecord prints the record of a key that has the requested outcome.
-func (f *TxFlags) printRecord(cmd *cobra.Command, record client.KeyRecord) error {
-	out := keyOutcome{Outcome: "final", KeyRecord: &record}
+// eventsTimeout limits how long a command delays a known outcome in order to print the transaction's events.
+const eventsTimeout = 5 * time.Second
+
+// fetchEvents returns the events of a final transaction, which a key's record does not contain. A failure only causes
+// a warning, because the transaction has succeeded even if its receipt is pruned or the nodes are unreachable.
+func (f *TxFlags) fetchEvents(cmd *cobra.Command, hash block.Hash) api.TxEvents {
+	ctx, cancel := context.WithTimeout(cmd.Context(), eventsTimeout)
+	defer cancel()
+	receipt, err := f.fetchReceipt(ctx, hash)
+	if err != nil {
+		cmd.PrintErrf("%s: warning: the transaction is final, but its events are unavailable: %s\n",
+			cmd.Root().Name(), oneLine(err))
+	}
+	return receipt.Events
+}
+
+func (f *TxFlags) fetchReceipt(ctx context.Context, hash block.Hash) (client.Receipt, error) {
+	ctx, c, done, err := f.API.Open(ctx)
+	if err != nil {
+		return client.Receipt{}, err
+	}
+	defer done()
+	return c.Receipt(ctx, hash)
+}
+
+// printRecord prints the record of a key that has the requested outcome, followed by events.
+func (f *TxFlags) printRecord(cmd *cobra.Command, record client.KeyRecord, events api.TxEvents) error {
+	out := keyOutcome{Outcome: "final", KeyRecord: &record, Events: events}
 	if record.Canceled {
 		out.Outcome = "canceled"
 	}
-	if err := output.Result(cmd, f.AsJSON, out, "%s: transaction %s has index %d in block %d\n",
-		out.Outcome, record.Hash, record.Index, record.Height); err != nil {
+	if err := output.Result(cmd, f.AsJSON, out, "%s: transaction %s has index %d in block %d\n%s",
+		out.Outcome, record.Hash, record.Index, record.Height, formatEvents(events)); err != nil {
 		return UnknownOutcomeError{fmt.Errorf("print the record of transaction %s: %w", record.Hash, err)}
 	}
 	return nil
@@ -159,15 +186,10 @@ func (f *TxFlags) sendOnceForReceipt(cmd *cobra.Command, message json.RawMessage
 	if err != nil {
 		return client.Receipt{}, err
 	}
-	ctx, c, done, err := f.API.Open(cmd.Context())
-	if err != nil {
-		return client.Receipt{}, f.reportUnsettled(cmd, err)
-	}
-	defer done()
-	receipt, err := c.Receipt(ctx, record.Hash)
+	receipt, err := f.fetchReceipt(cmd.Context(), record.Hash)
 	switch {
 	case client.IsCode(err, api.CodeNotFound):
-		if err = f.printRecord(cmd, record); err == nil {
+		if err = f.printRecord(cmd, record, ""); err == nil {
 			err = errNotSent
 		}
 	case err != nil:
