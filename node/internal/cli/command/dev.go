@@ -26,16 +26,20 @@ func newDevCmd(p *Program) *cobra.Command {
 	var opts dev.Options
 	var app string
 	cmd := &cobra.Command{
-		Use: "dev [--nodes N] [--dir DIR]", Short: "Run a local chain for development", Args: cobra.NoArgs,
-		Long: "dev starts a chain on 127.0.0.1 with two funded accounts, alice and bob. It prints each transaction\n" +
-			"and each rejection, and anything that the application prints. Ctrl-C stops the chain and deletes\n" +
-			"its data. With several nodes, dev also shows the leader's process ID. Kill that process to watch\n" +
-			"another node take over; it is restarted automatically.\n\n" +
+		Use: "dev [--nodes N] [--dir DIR] [--version VERSION]", Short: "Run a local chain for development",
+		Args: cobra.NoArgs,
+		Long: "dev starts a chain on 127.0.0.1 with two funded accounts, alice and bob. It prints transactions,\n" +
+			"their events and rejections to stdout, and everything else, including the application's own output,\n" +
+			"to stderr. Ctrl-C stops the chain and deletes its data. With several nodes, dev also shows the\n" +
+			"leader's process ID. Kill that process to watch another node take over; it is restarted\n" +
+			"automatically.\n\n" +
 			"While dev runs, commands such as tx, query and status need no --api, and accept alice and bob in\n" +
 			"place of a key file or an account. They find it through a file in ~/.local/state. If you run\n" +
 			"several chains, or the machine has an /etc/baton/config.json, --api is still required.\n\n" +
 			"With --dir, the data is kept and the next run continues the chain. You can edit your handlers in\n" +
 			"between, but dev refuses to start if the application can no longer read the stored data.\n\n" +
+			"To try a migration, start at the old version with --version, create some data, and run the upgrade\n" +
+			"command that dev prints.\n\n" +
 			"The keys of alice and bob are the same for everybody, so never use them on another chain.",
 		Example: "  baton dev\n  baton dev --nodes 3 --dir cluster",
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
@@ -45,22 +49,23 @@ func newDevCmd(p *Program) *cobra.Command {
 			if opts.App, err = flagset.ReadSection(app); err != nil {
 				return err
 			}
-			opts.Banner = func(c dev.Chain, version string) string {
-				return p.devBanner(cmd.Root(), c, version, opts.Dir)
+			opts.Banner = func(c dev.Chain, version string, isNew bool) string {
+				return p.devBanner(cmd.Root(), c, version, opts.Dir, isNew)
 			}
-			return dev.Run(cmd.Context(), &p.Binary, opts, cmd.OutOrStdout())
+			return dev.Run(cmd.Context(), &p.Binary, opts, cmd.OutOrStdout(), cmd.ErrOrStderr())
 		},
 	}
 	cmd.Flags().IntVar(&opts.Nodes, "nodes", 0, "number of nodes (default 1)")
 	cmd.Flags().StringVar(&opts.Dir, "dir", "", "directory in which to keep the chain (default: a temporary directory)")
 	cmd.Flags().IntVar(&opts.BasePort, "base-port", 0,
 		fmt.Sprintf("first port; the page and the API are at base-port+2 (default %d)", dev.DefaultBasePort))
+	cmd.Flags().StringVar(&opts.Version, "version", "", "application version of a new chain (default: the latest)")
 	flagset.AddApp(cmd, &app)
 	return cmd
 }
 
 // devBanner returns the text that `dev` prints when its chain is ready. keptDir is the value of --dir.
-func (p *Program) devBanner(root *cobra.Command, c dev.Chain, version, keptDir string) string {
+func (p *Program) devBanner(root *cobra.Command, c dev.Chain, version, keptDir string, isNew bool) string {
 	running := dev.RunningChains(p.Name)
 	registered := slices.ContainsFunc(running, func(other dev.Chain) bool { return other.Dir == c.Dir })
 	api, key, receiver := "", "alice", "bob"
@@ -93,6 +98,9 @@ func (p *Program) devBanner(root *cobra.Command, c dev.Chain, version, keptDir s
 		next := p.Apps[i-1].CodeVersion()
 		fmt.Fprintf(&b, "\nTo switch to version %s:\n\n  %s upgrade propose --config %s --to %s\n", next, self,
 			shellquote.Path(filepath.Join(c.Dir, "node1", "config.json")), shellquote.Word(next))
+	}
+	if isNew { // clients remember the genesis hash and their nonces
+		b.WriteString("\nThis is a new chain, so restart any clients that are still running.\n")
 	}
 	b.WriteString("\nPress Ctrl-C to stop.\n\n")
 	return b.String()

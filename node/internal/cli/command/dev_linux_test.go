@@ -14,6 +14,7 @@ import (
 
 	"github.com/baton-ha/baton/node/apptest"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/cli/clitest"
 	"github.com/baton-ha/baton/node/internal/cli/dev"
 	"github.com/baton-ha/baton/node/internal/launch"
@@ -96,6 +97,7 @@ func TestDev(t *testing.T) {
 
 	mustSucceed(t, strings.Fields(d.await(` (tx .*)\n`)[1])...) // the suggested command
 	d.await(`block 1 +alice: transfer amount="1" asset="native" to=bob\n`)
+	d.await(`event +transfer amount="1" asset="native" from=alice to=bob\n`)
 	clitest.MustContain(t, mustSucceed(t, "account", "show", "bob"), "1000001")
 
 	// The leader rejects the first transaction. The other two never reach it.
@@ -124,6 +126,7 @@ func TestDevRefuses(t *testing.T) {
 	t.Setenv("TMPDIR", d.temp)
 	clitest.MustContain(t, mustFail(t, "dev", "--dir", production), "did not create")
 	clitest.MustContain(t, mustFail(t, "dev", "--nodes", "0"), "--nodes")
+	clitest.MustContain(t, mustFail(t, "dev", "--version", "typo"), `"typo"`, chain.LedgerVersion)
 
 	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:"+apiPort)
 	d.must(err)
@@ -173,7 +176,11 @@ func TestDevWithEditedApplication(t *testing.T) {
 	for want, app := range map[string]chain.App{
 		"different schema": indexed, "needs version oops-1": newOops("oops-2"), "name or genesis.json": chain.Ledger{},
 	} {
-		clitest.MustContain(t, clitest.MustFail(t, New("baton", allModules, app), "dev", "--dir", dir), want, "delete")
+		status, stdout, stderr := clitest.Run(t, New("baton", allModules, app), "dev", "--dir", dir)
+		if status != 1 || stdout != "" {
+			t.Errorf("%s: got status %d and stdout %q", want, status, stdout)
+		}
+		clitest.MustContain(t, stderr, want, "delete")
 	}
 	clitest.MustContain(t, mustFail(t, "dev", "--dir", dir, "--nodes", "3"), "created with --nodes 1")
 	clitest.MustContain(t, mustFail(t, "dev", "--dir", dir, "--app", `{"fee":"1"}`), "different --app")
@@ -189,6 +196,51 @@ func TestDevWithEditedApplication(t *testing.T) {
 
 	d.start("oops, next", "--dir", dir)
 	d.await(`upgrade propose .* --to oops-2`)
+}
+
+func TestDevMigration(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	d, dir := newDevFixture(t), t.TempDir()
+	d.start("oops, next", "--dir", dir, "--version", "oops-1")
+	d.await(`\(version oops-1\)`)
+	// Blocks with and without events alternate, and each event must follow its own transaction.
+	for _, message := range []string{`{"type":"do","what":"date"}`, `{"type":"noop"}`, hostileMessage} {
+		mustSucceed(t, "tx", "send", "--key", "alice", "--message", message)
+	}
+	d.await(`block 1 .*\n.* event +dated\n.*block 2 .*\n.*block 3 .*\n.* event +` +
+		regexp.QuoteMeta(`said what="a\n\u001b[2J?2J?"`))
+	suggested := d.await(` (upgrade propose .*)\n`)[1]
+	clitest.MustContain(t, mustSucceed(t, strings.Fields(suggested+" --wait 2m")...), "oops-2 since")
+	d.interrupt()
+
+	clitest.MustContain(t, mustFail(t, "dev", "--dir", dir, "--version", "oops-3"), "created with --version oops-1")
+	d.start("oops, next", "--dir", dir, "--version", "oops-1")
+	startup := d.await(`(?s)opening the chain.*checking that.*starting the chain.*\(version oops-2\).*Ctrl-C`)[0]
+	if strings.Contains(startup, "restart any clients") {
+		t.Errorf("the chain is not new, but dev printed:\n%s", startup)
+	}
+}
+
+func TestDevTellsClientsToRestart(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	d := newDevFixture(t)
+	d.start("ledger")
+	c, err := client.New([]string{d.await(`API +(.*)\n`)[1]}, client.Options{})
+	d.must(err)
+	sender, noop := c.NewSender(apptest.Key("alice")), []byte(`{"type":"noop"}`)
+	_, err = sender.Send(t.Context(), noop)
+	d.must(err)
+	d.interrupt()
+
+	d.start("ledger")
+	d.await("restart any clients")
+	if _, err := sender.Send(t.Context(), noop); err == nil || !strings.Contains(err.Error(), "restart the client") {
+		t.Errorf("a client of the previous chain got %v", err)
+	}
 }
 
 func TestDevWorkerAndQuery(t *testing.T) {

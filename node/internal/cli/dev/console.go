@@ -13,55 +13,87 @@ import (
 	"sync"
 	"time"
 
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/cli/terminal"
 )
 
 const (
 	// maxDescription is how many characters of a transaction's messages are printed.
 	maxDescription = 200
+	// maxEventDescription is how many characters of an event are printed. It leaves room for several accounts.
+	maxEventDescription = 500
 	// maxTrackedRejections is how many rejections are remembered in order to recognize copies.
 	maxTrackedRejections = 10_000
 	// maxLine is the length, in bytes, at which a node's unfinished output line is printed anyway.
 	maxLine = 1 << 20
 )
 
-// console prints the activity of a chain. It is safe for concurrent use.
+// console prints the activity of a chain: transactions, events and rejections to stdout, and everything else to
+// stderr. It is safe for concurrent use, and the arguments of its print methods may be untrusted.
 type console struct {
-	mu         sync.Mutex
-	terminal   io.Writer
-	held       bytes.Buffer      // the lines from before the banner
-	out        io.Writer         // held, then terminal, then io.Discard
-	rejectedBy map[string]string // the node that first reported each rejection
+	mu             sync.Mutex
+	stdout, stderr io.Writer
+	opened, closed bool
+	held           []heldLine        // the lines from before the banner
+	rejectedBy     map[string]string // the node that first reported each rejection
 }
 
-func newConsole(out io.Writer) *console {
-	c := &console{terminal: out, rejectedBy: map[string]string{}}
-	c.out = &c.held
-	return c
+type heldLine struct {
+	out  io.Writer
+	text string
+}
+
+func newConsole(stdout, stderr io.Writer) *console {
+	return &console{stdout: stdout, stderr: stderr, rejectedBy: map[string]string{}}
 }
 
 // open prints the banner, followed by the lines that were held back.
 func (c *console) open(banner string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.out = c.terminal
-	_, _ = io.WriteString(c.out, banner+c.held.String())
-	c.held.Reset()
+	_, _ = io.WriteString(c.stderr, banner)
+	for _, line := range c.held {
+		_, _ = io.WriteString(line.out, line.text)
+	}
+	c.opened, c.held = true, nil
 }
 
 // close discards all further lines, such as the nodes' complaints about each other during the shutdown.
 func (c *console) close() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.out = io.Discard
+	c.closed = true
 }
 
-// printf prints one line with a timestamp. The arguments may be untrusted.
-func (c *console) printf(format string, args ...any) {
-	text := strings.ReplaceAll(terminal.Sanitize(fmt.Sprintf(format, args...)), "\n", " ")
+// resultf prints a line about a transaction to stdout.
+func (c *console) resultf(format string, args ...any) { c.write(c.stdout, formatLine(format, args...)) }
+
+// printf prints a remark to stderr.
+func (c *console) printf(format string, args ...any) { c.write(c.stderr, formatLine(format, args...)) }
+
+// progressf prints a step of the startup to stderr, without waiting for the banner.
+func (c *console) progressf(format string, args ...any) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	_, _ = fmt.Fprintf(c.out, "%s  %s\n", time.Now().Format(time.TimeOnly), text)
+	_, _ = io.WriteString(c.stderr, formatLine(format, args...))
+}
+
+func (c *console) write(out io.Writer, text string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	switch {
+	case c.closed:
+	case c.opened:
+		_, _ = io.WriteString(out, text)
+	default:
+		c.held = append(c.held, heldLine{out, text})
+	}
+}
+
+// formatLine returns a single line that starts with a timestamp and is safe to print on a terminal.
+func formatLine(format string, args ...any) string {
+	text := strings.ReplaceAll(terminal.Sanitize(fmt.Sprintf(format, args...)), "\n", " ")
+	return time.Now().Format(time.TimeOnly) + "  " + text + "\n"
 }
 
 // isDuplicate reports whether another node has already reported a rejection. Clients send a transaction to several
@@ -105,6 +137,13 @@ func describeTx(payload string) string {
 	const senderDigits = 8
 	return cmp.Or(accountName(sender), truncate(sender, senderDigits)) + ": " +
 		truncate(strings.Join(messages, "; "), maxDescription)
+}
+
+// describeEvent summarizes an event, as in `booked owner=alice seat="A1"`.
+func describeEvent(e api.AppEvent) string {
+	var fields map[string]json.RawMessage
+	_ = json.Unmarshal(e.Fields, &fields) // the chain accepts only objects
+	return truncate(e.Type+formatFields(fields), maxEventDescription)
 }
 
 // formatFields returns " name=value" for each field that is not omitted.
@@ -163,7 +202,7 @@ func (l *nodeLog) handleLine(line []byte) {
 		l.console.printf("%s | %s", l.id, line)
 	case message == "rejected transaction":
 		if !l.console.isDuplicate(l.id, get("tx")+get("reason")) {
-			l.console.printf("rejected  %s: %s (%s)", describeTx(get("payload")), get("reason"),
+			l.console.resultf("rejected  %s: %s (%s)", describeTx(get("payload")), get("reason"),
 				cmp.Or(get("app_code"), get("code")))
 		}
 	case level == "debug":

@@ -1,6 +1,7 @@
 package dev
 
 import (
+	"io"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -9,8 +10,8 @@ import (
 
 func TestNodeOutput(t *testing.T) {
 	const rejection = `{"level":"debug","tx":"01","code":"malformed","reason":"two\nlines","payload":"{","message":"rejected transaction"}` + "\n"
-	var out strings.Builder
-	c, path := newConsole(&out), filepath.Join(t.TempDir(), "log")
+	var out, stdout strings.Builder
+	c, path := newConsole(io.MultiWriter(&out, &stdout), &out), filepath.Join(t.TempDir(), "log")
 	write := func(id, text string) {
 		l := &nodeLog{id: id, path: path, console: c}
 		for i := range len(text) {
@@ -33,6 +34,9 @@ node1 | main.book()
 `
 	if got := regexp.MustCompile(`(?m)^[\d:]{8}  `).ReplaceAllString(out.String(), ""); got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
+	}
+	if got := stdout.String(); !regexp.MustCompile(`^(.*rejected.*\n){2}$`).MatchString(got) {
+		t.Errorf("stdout contains\n%s\nwant only the two rejections", got)
 	}
 	if write("node1", "\x1b[2J\n"); strings.Contains(out.String(), "\x1b") {
 		t.Error("a terminal escape sequence was printed")

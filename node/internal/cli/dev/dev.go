@@ -5,11 +5,13 @@
 package dev
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -37,12 +39,14 @@ const (
 type Options struct {
 	// Dir keeps the chain, and may contain the chain of an earlier run. If it is "", a temporary directory is used.
 	Dir string
-	// Nodes, BasePort and App configure a new chain, and default to 1, 7000 and no app section. For an existing chain,
-	// each must be zero or match the chain.
+	// Nodes, BasePort, Version and App configure a new chain, and default to 1, 7000, the binary's latest version and
+	// no app section. For an existing chain, each must be zero or match the value that the chain was created with.
 	Nodes, BasePort int
+	Version         string
 	App             json.RawMessage
-	// Banner returns the text to print once the chain is ready. version is the code version that the chain runs.
-	Banner func(c Chain, version string) string
+	// Banner returns the text to print once the chain is ready. version is the code version that the chain runs, and
+	// isNew is false if the chain is from an earlier run.
+	Banner func(c Chain, version string, isNew bool) string
 }
 
 // session is one run of a development chain.
@@ -54,12 +58,13 @@ type session struct {
 	cleaner *cleaner
 	console *console
 	height  block.Height // the last block of earlier runs
+	isNew   bool         // this run has created the chain
 }
 
-// Run starts a development chain, and reports its activity to out until ctx is canceled. It then stops the nodes and
+// Run starts a development chain, and reports its activity until ctx is canceled. It then stops the nodes and
 // returns nil. It returns an error if the chain cannot start, or if a node fails in a way that a restart cannot fix.
-func Run(ctx context.Context, binary *operator.Binary, opts Options, out io.Writer) (err error) {
-	s := &session{binary: binary, opts: opts, console: newConsole(out)}
+func Run(ctx context.Context, binary *operator.Binary, opts Options, stdout, stderr io.Writer) (err error) {
+	s := &session{binary: binary, opts: opts, console: newConsole(stdout, stderr)}
 	dir, temporary := opts.Dir, ""
 	if dir == "" {
 		if temporary, err = os.MkdirTemp("", binary.Name+"-dev-"); err != nil {
@@ -107,7 +112,7 @@ func (s *session) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	s.console.open(s.opts.Banner(chain, status.ChainVersion))
+	s.console.open(s.opts.Banner(chain, status.ChainVersion, s.isNew))
 
 	var following sync.WaitGroup
 	defer following.Wait()
@@ -155,8 +160,11 @@ func (s *session) exitError(n *launch.Node) error {
 	return fmt.Errorf("%s exited unexpectedly", n.ID)
 }
 
-// followBlocks prints the transactions of each new block.
+// followBlocks prints the transactions of each new block, and their events.
 func (s *session) followBlocks(ctx context.Context, c *client.Client) error {
+	// This stream has one element for each block that has events. It saves a request for each transaction's receipt.
+	nextEvents, stop := iter.Pull2(c.AppEvents(ctx, s.height+1, client.AppFilter{}))
+	defer stop()
 	for e, err := range c.Events(ctx, s.height+1) {
 		if err != nil {
 			return err
@@ -168,8 +176,19 @@ func (s *session) followBlocks(ctx context.Context, c *client.Client) error {
 		if err != nil {
 			return err
 		}
-		for _, tx := range b.Transactions {
-			s.console.printf("block %-3d %s", e.Block.Height, describeTx(tx.Payload))
+		var events []api.TxEvent
+		if b.EventsHeight == b.Height {
+			emitted, err, ok := nextEvents()
+			if err != nil || !ok {
+				return cmp.Or(err, ctx.Err())
+			}
+			events = emitted.Events
+		}
+		for i, tx := range b.Transactions {
+			s.console.resultf("block %-3d %s", e.Block.Height, describeTx(tx.Payload))
+			for ; len(events) > 0 && int(events[0].Index) == i; events = events[1:] {
+				s.console.resultf("  event   %s", describeEvent(events[0].AppEvent))
+			}
 		}
 	}
 	return ctx.Err()

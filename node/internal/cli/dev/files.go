@@ -12,7 +12,9 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
@@ -32,6 +34,7 @@ func (s *session) prepare(ctx context.Context) error {
 	genesisFile := filepath.Join(s.dir, "genesis.json")
 	_, err := os.Stat(genesisFile)
 	if errors.Is(err, fs.ErrNotExist) {
+		s.isNew = true
 		return s.createChain(ctx)
 	}
 	g, err := s.binary.LoadGenesis(genesisFile)
@@ -60,14 +63,23 @@ func (s *session) prepare(ctx context.Context) error {
 		return fmt.Errorf("this build cannot continue the chain in %s: %w; to start a new chain, delete the directory",
 			s.opts.Dir, err)
 	}
+	s.console.progressf("starting the chain at block %d", s.height)
 	return nil
 }
 
 // createChain writes the files of a new chain.
 func (s *session) createChain(ctx context.Context) error {
+	var versions []string // latest first
+	for _, app := range s.binary.Apps {
+		versions = append(versions, app.CodeVersion())
+	}
+	first := slices.Index(versions, cmp.Or(s.opts.Version, versions[0]))
+	if first < 0 {
+		return fmt.Errorf("--version is %q: the binary contains only %s", s.opts.Version, strings.Join(versions, ", "))
+	}
 	opts := config.InitOptions{
 		Out: s.dir, Nodes: cmp.Or(s.opts.Nodes, 1), BasePort: cmp.Or(s.opts.BasePort, DefaultBasePort),
-		ChainID: s.chainID(), ChainVersion: s.binary.Apps[0].CodeVersion(), App: s.opts.App, Apps: s.binary.Apps,
+		ChainID: s.chainID(), ChainVersion: versions[first], App: s.opts.App, Apps: s.binary.Apps,
 		Fund: map[string]map[string]string{},
 	}
 	// Check before writing anything, because a chain's ports cannot be changed later. Init reports invalid ports.
@@ -75,7 +87,11 @@ func (s *session) createChain(ctx context.Context) error {
 		return fmt.Errorf("%w; choose other ports, for example with --base-port %d", err, opts.BasePort+100)
 	}
 	names := AccountNames()
-	_, hasWorker := s.binary.Apps[0].(node.Worker)
+	// A worker also needs its account if it appears only after an upgrade.
+	hasWorker := slices.ContainsFunc(s.binary.Apps[:first+1], func(app chain.App) bool {
+		_, ok := app.(node.Worker)
+		return ok
+	})
 	if hasWorker {
 		names = append(names, workerName)
 	}
@@ -158,6 +174,8 @@ func (s *session) conflictingFlag(g *chain.Genesis, configs []*config.Config) st
 		return fmt.Sprintf("--nodes %d", len(configs))
 	case s.opts.BasePort != 0 && s.opts.BasePort != port:
 		return fmt.Sprintf("--base-port %d", port)
+	case s.opts.Version != "" && s.opts.Version != g.ChainVersion:
+		return "--version " + g.ChainVersion
 	case len(s.opts.App) > 0 && !reflect.DeepEqual(decodeSection(s.opts.App), decodeSection(g.App)):
 		return "a different --app"
 	}
@@ -183,6 +201,7 @@ func (s *session) checkData(ctx context.Context, g *chain.Genesis, cfg *config.C
 	if g.BlockZero.Source != executor.GenesisSource() {
 		return errors.New("the application's name or genesis.json has changed")
 	}
+	s.console.progressf("opening the chain in %s", s.opts.Dir)
 	r, err := blockstore.OpenReader(nil, cfg.Paths().DataDir)
 	if err != nil {
 		return err
@@ -199,6 +218,9 @@ func (s *session) checkData(ctx context.Context, g *chain.Genesis, cfg *config.C
 		return err
 	}
 	tip, _ := r.Tip()
+	if st.Height() < tip {
+		s.console.progressf("loading blocks %d to %d", st.Height()+1, tip)
+	}
 	for executor.CanExecute(st) && st.Height() < tip {
 		b, err := r.Block(st.Height() + 1)
 		if err != nil {
@@ -215,6 +237,7 @@ func (s *session) checkData(ctx context.Context, g *chain.Genesis, cfg *config.C
 	case st.IsPlaceholder():
 		return errors.New("the application's Genesis method has changed")
 	default:
+		s.console.progressf("checking that version %s can read every stored entry", version)
 		return executor.CheckState(ctx, st, version)
 	}
 }
