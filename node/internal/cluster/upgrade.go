@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -129,7 +130,7 @@ func formatUnreadyMembers(missing []api.UnreadyMember) string {
 // MemberReadiness returns the members that can execute blocks of the given version, and the voters that cannot. A
 // member is ready if it has the code and its trial migration produces the same state root as on the first member that
 // migrated the same state. That state is st or, on a node that only observes the chain, its latest snapshot. A learner
-// that is not ready is listed in missing only if it has the code.
+// that is not ready is listed in missing only if it has the code or its trial timed out.
 func (u *UpgradeCoordinator) MemberReadiness(ctx context.Context, st *chain.State, version string) (ready []string,
 	missing []api.UnreadyMember,
 ) {
@@ -140,13 +141,7 @@ func (u *UpgradeCoordinator) MemberReadiness(ctx context.Context, st *chain.Stat
 	trials, errs := make([]peerapi.TrialResult, len(members)), make([]error, len(members))
 	var wg sync.WaitGroup
 	for i, m := range members {
-		wg.Go(func() {
-			if string(m.ID) == u.cfg.ID {
-				trials[i], errs[i] = u.cfg.Engine.TryMigrate(ctx, on, version)
-			} else {
-				trials[i], errs[i] = u.cfg.Client.TryMigrate(ctx, string(m.ID), on, version)
-			}
-		})
+		wg.Go(func() { trials[i], errs[i] = u.runTrial(ctx, string(m.ID), on, version) })
 	}
 	wg.Wait()
 	first := map[replication.Ref]int{} // for each state, the index of the first member that migrated it
@@ -154,7 +149,7 @@ func (u *UpgradeCoordinator) MemberReadiness(ctx context.Context, st *chain.Stat
 		reason := ""
 		j, known := first[trials[i].On]
 		switch {
-		case errs[i] != nil && !m.Voter:
+		case errs[i] != nil && !m.Voter && !errors.Is(errs[i], errTrialTimeout):
 			continue
 		case errs[i] != nil:
 			// A peer's error starts with its ID, which UnreadyMember already contains.
@@ -175,6 +170,29 @@ func (u *UpgradeCoordinator) MemberReadiness(ctx context.Context, st *chain.Stat
 		}
 	}
 	return ready, missing
+}
+
+// errTrialTimeout means that a member's trial did not finish in time, which says nothing about the member's binary.
+var errTrialTimeout = fmt.Errorf("timed out after %v", readyTimeout)
+
+// runTrial runs the trial migration on one member. If it misses the deadline of ctx, the error starts with
+// [errTrialTimeout].
+func (u *UpgradeCoordinator) runTrial(
+	ctx context.Context, id string, on replication.Ref, version string,
+) (trial peerapi.TrialResult, err error) {
+	if id == u.cfg.ID {
+		trial, err = u.cfg.Engine.TryMigrate(ctx, on, version)
+	} else {
+		trial, err = u.cfg.Client.TryMigrate(ctx, id, on, version)
+	}
+	switch deadline, _ := ctx.Deadline(); {
+	case err == nil || time.Now().Before(deadline):
+		return trial, err
+	case errors.Is(err, context.DeadlineExceeded):
+		return trial, fmt.Errorf("%w in the trial migration", errTrialTimeout)
+	default: // the member knows more, for example that an earlier trial is still running
+		return trial, fmt.Errorf("%w: %w", errTrialTimeout, err)
+	}
 }
 
 // Status returns the chain's version history and the pending proposal, if any. It queries all members to find out
@@ -218,16 +236,24 @@ func (u *UpgradeCoordinator) Status(ctx context.Context) api.Upgrade {
 // because all nodes store a snapshot at the proposal's block, which the new node can then install.
 const noStateYet = "the node has the code, but no chain state yet"
 
-// CheckProposal returns an error if version should not be proposed because no node has its code.
+// CheckProposal returns an error if version should not be proposed because no node passes its trial migration.
 func (u *UpgradeCoordinator) CheckProposal(ctx context.Context, version string) error {
 	ready, missing := u.MemberReadiness(ctx, u.cfg.Chain.State(), version)
-	if len(ready) == 0 && !slices.ContainsFunc(missing, func(m api.UnreadyMember) bool {
-		return m.Reason == noStateYet
-	}) {
+	reported := func(reason string) bool {
+		return slices.ContainsFunc(missing, func(m api.UnreadyMember) bool {
+			return strings.HasPrefix(m.Reason, reason)
+		})
+	}
+	switch {
+	case len(ready) > 0 || reported(noStateYet):
+		return nil
+	case reported(errTrialTimeout.Error()):
+		return fmt.Errorf("%s was not proposed, because its trial timed out: try again when the nodes are less busy, "+
+			"or do less work in OnMigrate; %s", version, formatUnreadyMembers(missing))
+	default:
 		return fmt.Errorf("no node can run %s: install a binary with a working implementation of that "+
 			"version first; %s", version, formatUnreadyMembers(missing))
 	}
-	return nil
 }
 
 // upgradeStatusCache caches the latest result of CachedStatus. The result is reused for a while, because computing it

@@ -17,15 +17,18 @@ import (
 )
 
 // trials maps a node's ID to the result of its trial migration: an int that stands for a state root, a
-// peerapi.TrialResult, or a string that says why the node is not ready.
+// peerapi.TrialResult, a string that says why the node is not ready, or an error to return after the deadline.
 type trials map[string]any
 
-func (t trials) TryMigrate(_ context.Context, id string, on replication.Ref, _ string) (peerapi.TrialResult, error) {
+func (t trials) TryMigrate(ctx context.Context, id string, on replication.Ref, _ string) (peerapi.TrialResult, error) {
 	switch resp := t[id].(type) {
 	case int:
 		return peerapi.TrialResult{On: on, Root: block.Hash{byte(resp)}}, nil
 	case peerapi.TrialResult:
 		return resp, nil
+	case error:
+		<-ctx.Done()
+		return peerapi.TrialResult{}, resp
 	case string:
 		return peerapi.TrialResult{}, errors.New(resp)
 	}
@@ -70,6 +73,34 @@ func TestObserversAreReady(t *testing.T) {
 		if err := u.CheckProposal(t.Context(), "2"); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
+	}
+}
+
+// TestSlowTrialIsATimeout verifies that a proposal blames the binary only if every trial has finished.
+func TestSlowTrialIsATimeout(t *testing.T) {
+	st := plainState(t)
+	cfg := core.NewConfig(core.ConfigVersion{Ver: 1}, []core.Member{
+		{ID: "n1", Voter: true}, {ID: "n2", Voter: true}, {ID: "n3"},
+	})
+	const old = "the binary contains only 1"
+	slow := context.DeadlineExceeded
+	for name, c := range map[string]struct {
+		responses trials
+		want, not string
+	}{
+		"all voters":   {trials{"n1": slow, "n2": slow}, "its trial timed out", "deadline"},
+		"one voter":    {trials{"n1": old, "n2": slow}, "n1: " + old + "; n2: timed out after 2s", "install"},
+		"a learner":    {trials{"n1": old, "n2": old, "n3": slow}, "n3: timed out", "install"},
+		"with a cause": {trials{"n1": errors.New("hung")}, "n1: timed out after 2s: hung", "install"},
+		"no timeout":   {trials{"n1": old, "n2": old}, "install a binary", "timed out"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			n := &upgradeNode{st: st, responses: c.responses}
+			err := NewUpgradeCoordinator(n.config(cfg)).CheckProposal(t.Context(), "2")
+			if err == nil || !strings.Contains(err.Error(), c.want) || strings.Contains(err.Error(), c.not) {
+				t.Errorf("%s: got %v, want %q without %q", name, err, c.want, c.not)
+			}
+		})
 	}
 }
 
