@@ -108,7 +108,7 @@ export async function checkOpenAPI(node, key) {
   const mayRefuse = /bridges\/{name}|^\/leader$/;
   for (const [path, { get }] of Object.entries(document.paths)) {
     if (!get?.responses[200].content['application/json'] || path === '/v1/maps/{name}') continue;
-    const given = get.parameters.filter((p) => p.in === 'query' && (p.required || ['proof', 'q'].includes(p.name)));
+    const given = get.parameters.filter((p) => p.in === 'query' && (p.required || p.name === 'proof'));
     const query = new URLSearchParams(given.map((p) => [p.name, values[p.name] ?? '1']));
     const url = path.replace(/{(\w+)}/g, (_, name) => values[name] ?? '1') + (query.size ? `?${query}` : '');
     await ask(path, url, mayRefuse.test(path) ? undefined : 200);
@@ -147,8 +147,7 @@ export async function checkOpenAPITools(node, directory) {
     declare const result: Body<Submit[200] | Submit[202]>; // the type that a generated client returns
 
     stored.block_hash satisfies string;
-    result.block_hash satisfies string | undefined;
-    if (Array.isArray(result)) result[0].block_hash satisfies string | undefined;
+    if (Array.isArray(result)) for (const one of result) if ('index' in one) one.block_hash satisfies string;
     if ('index' in result) result.block_hash satisfies string;
     // @ts-expect-error: a dry run, a batch and an accepted transaction have no block
     result.block_hash satisfies string;`,

@@ -36,7 +36,6 @@ type Schema struct {
 	ContentMediaType string  `json:"contentMediaType,omitempty"`
 	ContentSchema    *Schema `json:"contentSchema,omitempty"`
 
-	AllOf      []*Schema  `json:"allOf,omitempty"`
 	AnyOf      []*Schema  `json:"anyOf,omitempty"`
 	Items      *Schema    `json:"items,omitempty"`
 	Properties Properties `json:"properties,omitempty"`

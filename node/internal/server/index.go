@@ -83,7 +83,10 @@ func (s *Server) indexRoutes() []route {
 		method: get, path: "/v1/search", pool: s.reads, handle: s.getSearch,
 		name: "search", summary: "Searches for assets, accounts, transactions and blocks. Requires an index.",
 		params: []param{
-			{name: "q", value: valueString, doc: "A block height, or a prefix of an asset name, key or hash."},
+			{
+				name: "q", value: valueString, required: true,
+				doc: "A block height, or a prefix of an asset name, key or hash.",
+			},
 			paramConsistency,
 		},
 		response: api.Search{},

@@ -187,6 +187,9 @@ func (d *openAPIBuilder) addOperation(r route, tag string) object {
 			one["in"] = "path"
 			one["required"] = true
 		}
+		if p.required {
+			one["required"] = true
+		}
 		if p.repeated {
 			one["schema"] = object{"type": "array", "items": p.value}
 		}
@@ -234,14 +237,8 @@ func (d *openAPIBuilder) schemaOf(body any) *schema.Schema {
 	switch body := body.(type) {
 	case *schema.Schema:
 		return body
-	case []submitResult:
+	case []oneOf:
 		return &schema.Schema{Type: "array", Items: d.schemaOf(body[0])}
-	case submitResult:
-		blockHash := d.schemaOf(block.Hash{})
-		blockHash.Description = "Present only in a receipt, that is, if the transaction is final."
-		common := &schema.Schema{} // has no "type", so that a batch (an array) also validates
-		common.Add("block_hash", blockHash, false)
-		return &schema.Schema{AllOf: []*schema.Schema{d.schemaOf(oneOf(body)), common}}
 	case oneOf:
 		out := &schema.Schema{}
 		for _, one := range body {

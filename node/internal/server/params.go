@@ -18,6 +18,7 @@ type param struct {
 	name, doc string
 	value     valueSchema
 	repeated  bool // may appear more than once in the query
+	required  bool // only documents a query parameter; the handler checks it
 }
 
 // valueSchema is the JSON Schema of a parameter's value.

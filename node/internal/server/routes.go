@@ -72,12 +72,9 @@ func (ro *route) requiredScopes(r *http.Request) scopeRequirement {
 	return scopeRequirement{cmp.Or(ro.scopes, settings.ScopeRead)}
 }
 
-// oneOf describes a body that may have any of the listed types.
+// oneOf describes a body that may have any of the listed types. A generated client picks the first type whose required
+// fields are present, so list the more specific types first.
 type oneOf []any
-
-// submitResult is a oneOf for a response to a transaction. Its schema declares block_hash as optional for all
-// alternatives, because generated TypeScript can only read the fields that every member of a union has.
-type submitResult []any
 
 // Parameters shared by several routes.
 var (
@@ -112,10 +109,10 @@ func (s *Server) routes(scrape http.Handler) []route {
 			{name: "dry_run", value: valueBool, doc: "Only simulates one transaction, which may be unsigned."},
 		},
 		request: oneOf{api.TxRequest{}, []api.TxRequest{}},
-		response: submitResult{
-			api.Receipt{}, api.DryRun{}, []submitResult{{api.Receipt{}, api.Accepted{}, api.ErrorBody{}}},
+		response: oneOf{
+			api.Receipt{}, api.DryRun{}, []oneOf{{api.Receipt{}, api.Accepted{}, api.ErrorBody{}}},
 		},
-		accepted: submitResult{api.Accepted{}},
+		accepted: api.Accepted{},
 	}, {
 		method: get, path: "/v1/transactions/{hash}", pool: s.reads, handle: s.getTransaction,
 		needs: []any{b.BlockReader},

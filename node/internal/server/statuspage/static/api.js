@@ -6,7 +6,6 @@ const nameOf = (schema) => schema.$ref.split('/').pop();
 // typeOf returns a readable description of a schema's type, as an array of strings and links.
 function typeOf(schema) {
   if (schema.$ref) return [el('a', { href: `#${nameOf(schema)}` }, nameOf(schema))];
-  if (schema.allOf) return typeOf(schema.allOf[0]); // the other entries only exist for client generators
   if (schema.anyOf) return schema.anyOf.flatMap((one, i) => [i ? ' or ' : '', ...typeOf(one)]);
   if (schema.contentSchema) return ['string containing a JSON ', ...typeOf(schema.contentSchema)];
   if (schema.const) return [JSON.stringify(schema.const)];
