@@ -237,7 +237,7 @@ async function main() {
       receipt = await cluster.transfer(here, receiver, 10);
       await until('the payload is shown', async () => (await rows(page, 'txs'))[0][1].startsWith('<img src=x'), timeoutMs);
       await until('the proposer is shown', async () => (await rows(page, 'blocks'))[0][3].startsWith('<img src=x'), timeoutMs);
-      assert.match((await rows(page, 'txs'))[0][1], /\\u202e$/, 'the character that reverses text is shown as its code');
+      assert.match((await rows(page, 'txs'))[0][1], /^[^\u202e]*\\u202e"$/, 'the character that reverses text is shown as its code');
       assert.match(await search(page, receipt.hash, 'Transaction'), /<script>hacked=1<\/script>/);
       assert.match(await search(page, String(receipt.height), `Block ${receipt.height}`), /<img src=x/);
       assert.equal(await page.locator('main img, main script, svg script').count(), 0);

@@ -1,9 +1,10 @@
 // Renders the latest blocks and transactions, and the transaction rate.
-import { byId, clean, clock, date, getJSON, number, put, short, table } from './dom.js';
+import { byId, clean, clock, date, getJSON, number, parseExact, put, short, table } from './dom.js';
 
 const rows = 8;
 const blockRows = 12;
 const rejectedRows = 3;
+const summaryChars = 300;
 const fetchEvery = 600; // minimum ms between requests for /v1/recent, however fast blocks arrive
 
 const showBlock = table(byId('blocks'), blockRows, [
@@ -35,21 +36,30 @@ const ownMessages = new Map(Object.entries({
   set_threshold: (m) => `an account now needs ${m.threshold} keys`,
 }));
 
+// describeMessage returns a description such as `book seat="A1"`.
+function describeMessage({ type = 'message', ...fields }) {
+  // Convert the values first: a template literal throws an exception for an object that has a field named toString.
+  const toText = (value) => (value !== null && typeof value === 'object' ? JSON.stringify(value) : value);
+  const m = Object.fromEntries(Object.entries(fields).map(([name, value]) => [name, toText(value)]));
+  if (type === 'transfer' && m.amount && m.to) return `${m.amount} ${m.asset ?? ''} → ${short(String(m.to))}`;
+  return ownMessages.get(type)?.(m) ??
+    [toText(type), ...Object.entries(fields).map(([name, value]) => `${name}=${JSON.stringify(value)}`)].join(' ');
+}
+
 // summary returns a short description of a payload, or the payload itself if its format is unknown.
 export function summary(payload) {
   let messages;
   try {
-    messages = JSON.parse(payload).messages;
+    messages = parseExact(payload).messages;
   } catch { // the node has truncated the payload
     const type = /"type":"([^"\\]+)"/.exec(payload)?.[1];
     if (type === 'oracle_responses' || type === 'rotate_processor') return ownMessages.get(type)();
     return type ?? payload;
   }
   if (!Array.isArray(messages) || messages.length === 0) return payload;
-  const first = messages[0] ?? {};
-  const more = messages.length > 1 ? ` +${messages.length - 1}` : '';
-  if (first.type === 'transfer') return `${first.amount} ${first.asset ?? ''} → ${short(String(first.to))}${more}`;
-  return `${ownMessages.get(first.type)?.(first) ?? String(first.type ?? 'message')}${more}`;
+  const text = messages.map((m) => describeMessage(m ?? {})).join('; ');
+  const shown = text.length > summaryChars ? `${text.slice(0, summaryChars)}…` : text;
+  return messages.length > 1 ? `${messages.length} messages: ${shown}` : shown;
 }
 
 function draw() {

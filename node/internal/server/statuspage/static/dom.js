@@ -144,6 +144,10 @@ export async function request(path, accept, signal) {
 
 export const getJSON = async (path) => (await request(path, 'application/json')).json();
 
+// parseExact is like JSON.parse, but keeps the digits of 64-bit integers for JSON.stringify, if the browser can.
+export const parseExact = (text) => JSON.parse(text, (_, value, context) =>
+  (typeof value === 'number' && !Number.isSafeInteger(value) && JSON.rawJSON ? JSON.rawJSON(context.source) : value));
+
 function askForToken(reason) {
   if (byId('token')) return;
   const input = el('input', { id: 'token', type: 'password', autocomplete: 'off', required: '', pattern: ' *[!-~]+ *' });

@@ -1,5 +1,6 @@
 // Search for blocks, transactions, accounts and assets. Each result has a URL fragment: #block/7, #tx/…, #asset/….
-import { byId, date, el, facts, getJSON, link, number, put, short } from './dom.js';
+import { summary } from './chain.js';
+import { byId, date, el, facts, getJSON, link, number, parseExact, put, request, short } from './dom.js';
 import { assetLink, available, showAsset, showHistory, showMatches } from './history.js';
 
 const most = 50; // maximum number of transactions listed for a block
@@ -27,7 +28,7 @@ const mono = (text) => el('code', {}, text);
 // pretty indents JSON and returns other text unchanged.
 function pretty(payload) {
   try {
-    return JSON.stringify(JSON.parse(payload), null, 2);
+    return JSON.stringify(parseExact(payload), null, 2);
   } catch {
     return payload;
   }
@@ -39,7 +40,7 @@ async function showBlock(height) {
   if (b.height > 0) near.append(link(`block/${b.height - 1}`, '← previous'), ' ');
   near.append(link(`block/${b.height + 1}`, 'next →'));
   const list = el('ol', { class: 'contents', start: 0 }, ...b.transactions.slice(0, most).map((tx) =>
-    el('li', {}, link(`tx/${tx.hash}`, short(tx.hash)), ' ', el('bdi', {}, tx.payload.slice(0, 200)))));
+    el('li', {}, link(`tx/${tx.hash}`, short(tx.hash)), ' ', el('bdi', {}, summary(tx.payload)))));
   const rest = b.transactions.length - most;
   return [`Block ${number(b.height)}`, near, facts([
     ['Time', date(b.time)], ['Proposer', b.proposer || '–'], ['Term', number(b.term)],
@@ -50,8 +51,16 @@ async function showBlock(height) {
   ]), list, ...(rest > 0 ? [el('p', { class: 'aside' }, `and ${number(rest)} more`)] : [])];
 }
 
+// showEvent renders an event. In an application's own event, 64 hex digits may be an account or a transaction.
+function showEvent({ type, fields }) {
+  const page = ['transfer', 'fee', 'mint', 'burn'].includes(type) ? 'account' : 'find';
+  const show = (value) => (typeof value === 'string' && /^[0-9a-f]{64}$/.test(value)
+    ? link(`${page}/${value}`, value) : mono(JSON.stringify(value)));
+  return el('li', {}, el('b', {}, type), facts(Object.entries(fields).map(([name, value]) => [name, show(value)])));
+}
+
 async function showTx(hash) {
-  const receipt = await getJSON(`/v1/transactions/${hash}`);
+  const receipt = parseExact(await (await request(`/v1/transactions/${hash}`, 'application/json')).text());
   const b = await getJSON(`/v1/blocks/${receipt.height}`);
   const tx = b.transactions[receipt.index];
   let from = '';
@@ -69,7 +78,9 @@ async function showTx(hash) {
     /^[0-9a-f]{64}$/.test(from) && ['From', link(`account/${from}`, from)],
     ...(/^0+$/.test(tx.signature) ? [] : [key !== from && ['Signed by', mono(key)], ['Signature', mono(tx.signature)]]),
     ...(tx.signatures ?? []).flatMap((s) => [['Signed by', mono(s.public_key)], ['Signature', mono(s.signature)]]),
-  ]), el('h3', {}, 'Payload'), el('pre', { tabindex: '0', 'aria-label': 'payload' }, pretty(tx.payload))];
+  ]), el('h3', {}, 'Events'),
+  receipt.events ? el('ol', { class: 'emitted' }, ...receipt.events.map(showEvent)) : el('p', {}, 'None.'),
+  el('h3', {}, 'Payload'), el('pre', { tabindex: '0', 'aria-label': 'payload' }, pretty(tx.payload))];
 }
 
 const local = '?consistency=local';
