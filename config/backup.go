@@ -32,6 +32,10 @@ func (b *Backup) validate(p *settings.Problems) {
 	if _, err := age.ParseX25519Recipient(b.Recipient); err != nil && b.Recipient != "" {
 		p.Add("backup.recipient", "(hidden)", "the public key that `key backup` prints: age1...")
 	}
+	// YAML's off must not become the name of a directory.
+	if enabled, err := parseBool(b.To); err == nil && !enabled {
+		p.Add("backup.to", b.To, `a directory, s3://BUCKET/PATH, or "" to turn backups off`)
+	}
 	p.CheckRange("backup.keep_days", b.KeepDays, 1, 100_000)
 }
 

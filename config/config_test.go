@@ -445,6 +445,15 @@ func TestDaysAndYAMLWords(t *testing.T) {
 	}
 }
 
+func TestOffIsNotABackupDirectory(t *testing.T) {
+	for _, text := range []string{"off", "false"} {
+		_, err := loadWithEnv(t, validJSON(t), map[string]string{EnvName("backup.to"): text})
+		if err == nil || !strings.Contains(err.Error(), "to turn backups off") {
+			t.Errorf("%s: %v", text, err)
+		}
+	}
+}
+
 func TestEnvironmentErrorsNameTheVariable(t *testing.T) {
 	valid := validJSON(t)
 	for name, tt := range map[string]struct{ value, want string }{
