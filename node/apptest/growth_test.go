@@ -164,7 +164,7 @@ func TestWritesCountTowardsTheGrowthLimit(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second) // the client retries after a 429
 			_, err := c.Sender("ann").Send(ctx, heavy)
 			cancel()
-			if strings.Contains(fmt.Sprint(err), "limits.growth_rate") {
+			if strings.Contains(fmt.Sprint(err), fmt.Sprint("per second, in bursts of ", burst)) {
 				break
 			}
 			if err != nil {

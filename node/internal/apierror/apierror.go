@@ -76,17 +76,6 @@ func Overloaded(after time.Duration) *api.Error {
 	}
 }
 
-// GrowthLimit returns the 429 error for a transaction that would exceed the chain's growth limit. The transaction is
-// not in any block, and no node will forward it to a leader later. after sets Retry-After, and defaults to one second
-// if it is 0.
-func GrowthLimit(after time.Duration) *api.Error {
-	return &api.Error{
-		Status: http.StatusTooManyRequests, Code: api.CodeOverloaded, RetryAfter: orDefault(after),
-		Message: "the chain has reached the growth rate allowed by limits.growth_rate, and large transactions are " +
-			"refused first: try again later",
-	}
-}
-
 // NoSpace returns the 507 error used while no node that could lead has disk space for new blocks. The transaction was
 // never proposed, and reads still work. after sets Retry-After, and defaults to one second if it is 0.
 func NoSpace(after time.Duration) *api.Error {

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/baton-ha/baton/blockstore/block"
@@ -130,6 +131,7 @@ func TestRejectionOfANonceNeedsTheTakeover(t *testing.T) {
 		}
 	}
 	if x := r.rejected[0]; x.Err.Kind != chain.BadNonce || x.DecidedOn != tip ||
+		!strings.Contains(x.Err.Message, "at most 64 transactions") ||
 		!slices.Equal(x.Copies, []Attempt{{Node: "a", Number: 1}}) {
 		t.Errorf("%+v", x)
 	}

@@ -1,6 +1,7 @@
 package mempool
 
 import (
+	"fmt"
 	"sync/atomic"
 	"time"
 
@@ -94,6 +95,15 @@ func (l *Limiter) Remaining(now time.Time) (bytes float64, limited bool) {
 		return -1, false
 	}
 	return b.TokensAt(now), true
+}
+
+// RefusalMessage returns the error message for the sender of a transaction that the limiter has refused.
+func (l *Limiter) RefusalMessage() string {
+	limit := "limits.growth_rate"
+	if b := l.bucket.Load(); b != nil { // a reload may have removed the limit since the refusal
+		limit += fmt.Sprintf(" (%.0f bytes per second, in bursts of %d)", b.Limit(), b.Burst())
+	}
+	return "the chain has reached " + limit + ", and large transactions are refused first: try again later"
 }
 
 // RefusedCount returns the number of refused transactions.
