@@ -174,9 +174,12 @@ func (h Handlers) typesOf(t reflect.Type) []string {
 // EncodeMessage encodes m as a JSON message for a transaction payload. If m is the struct of one of the App's
 // Handlers, the "type" field is added automatically. Any other value must itself encode as an object with a "type"
 // field. If several Handlers share one struct, the type is ambiguous and must be given explicitly, for example by
-// embedding the struct in another struct that has a "type" field.
+// embedding the struct in another struct that has a "type" field. A string that is not valid UTF-8 is an error.
 func EncodeMessage(app App, m any) (json.RawMessage, error) {
 	text, err := codec.CompactJSON(m)
+	if err == nil && isLossyEncoding(m, text) {
+		err = errNotUTF8
+	}
 	if err != nil {
 		return nil, fmt.Errorf("message %T: %w", m, err)
 	}

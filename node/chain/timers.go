@@ -294,9 +294,6 @@ func (c *appCode) encodeScheduled(message any) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrBadSchedule, err)
 	}
-	if isLossyEncoding(message, text) {
-		return nil, fmt.Errorf("%w: message %T: %w", ErrBadSchedule, message, errNotUTF8)
-	}
 	if len(text) > maxScheduledBytes {
 		return nil, fmt.Errorf("%w: message %T has %d bytes, the limit is %d", ErrBadSchedule, message, len(text),
 			maxScheduledBytes)

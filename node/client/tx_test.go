@@ -141,3 +141,33 @@ func TestChainIsFetchedOnce(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestSignRefusesInputThatEncodingWouldAlter(t *testing.T) {
+	for name, change := range map[string]func(*client.Draft){
+		"chain ID":        func(d *client.Draft) { d.Chain.ID = "\xff" },
+		"salt":            func(d *client.Draft) { d.Salt = "\xff" },
+		"idempotency key": func(d *client.Draft) { d.IdempotencyKey = "\xff" },
+		"message":         func(d *client.Draft) { d.Messages[0] = []byte("{\"type\":\"\xff\"}") },
+		"nil message":     func(d *client.Draft) { d.Messages[0] = nil },
+		"trailing data":   func(d *client.Draft) { d.Messages[0] = []byte(`{"type":"a"},{"type":"b"}`) },
+	} {
+		d := client.Draft{Chain: client.Chain{ID: "c"}, Messages: []json.RawMessage{[]byte(`{"type":"a"}`)}}
+		change(&d)
+		if _, err := d.Sign(key(1)); !errors.Is(err, client.ErrBadMessage) {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+	transfer := client.Transfer{To: pub(2), Asset: "\xff", Amount: "5"}
+	if _, err := transfer.Message(); !errors.Is(err, client.ErrBadMessage) {
+		t.Errorf("asset: %v", err)
+	}
+}
+
+// The client does not decode a message, so the nodes see its mistakes and reject it.
+func TestSignCopiesMessages(t *testing.T) {
+	const message = `{"type":"a","n":18446744073709551617,"n":1.10,"N":"\ud800"}`
+	tx, err := client.Build(client.Chain{ID: "c"}, key(1), 0, 0, []byte(message))
+	if err != nil || !strings.Contains(string(tx.Payload), message) {
+		t.Errorf("got %v, %v", tx, err)
+	}
+}

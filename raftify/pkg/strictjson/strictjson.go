@@ -1,5 +1,6 @@
 // Package strictjson decodes JSON into Go values, and rejects input that encoding/json would silently accept: unknown
-// and duplicate keys, keys that differ in case, null values, trailing data, invalid UTF-8 and deep nesting.
+// and duplicate keys, keys that differ in case, null values, trailing data, invalid UTF-8, unpaired surrogates and deep
+// nesting.
 //
 // The target type may be built from structs without embedded fields, maps, slices, strings, booleans, integers, and
 // types that implement UnmarshalJSON or UnmarshalText. A returned error lists every problem, each with the full path
@@ -13,6 +14,7 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"regexp"
 	"strconv"
 	"strings"
 	"unicode/utf8"
@@ -30,6 +32,9 @@ const (
 	maxProblems = 32
 )
 
+// escape matches a surrogate pair, an unpaired surrogate (as its only group), or the start of any other JSON escape.
+var escape = regexp.MustCompile(`(?i)\\ud[89ab]..\\ud[c-f]..|(\\ud[89a-f]..)|\\.`)
+
 // TypeNamer is implemented by types that supply their own description for error messages, such as "a duration".
 type TypeNamer interface{ JSONTypeName() string }
 
@@ -41,7 +46,8 @@ func Decode(data []byte, v any) error {
 	return json.Unmarshal(data, v)
 }
 
-// Check returns all problems that would prevent decoding data into a value of type typ, joined into one error.
+// Check returns all problems that would prevent decoding data into a value of type typ, joined into one error. If
+// typ is nil, the value may have any type.
 func Check(data []byte, typ reflect.Type) error {
 	if !utf8.Valid(data) {
 		return errors.New("not UTF-8 text")
@@ -52,6 +58,11 @@ func Check(data []byte, typ reflect.Type) error {
 			return fmt.Errorf("line %d: not JSON: %w", lineAt(data, syntax.Offset), err)
 		}
 		return errors.New("not JSON")
+	}
+	for _, match := range escape.FindAllSubmatchIndex(data, -1) {
+		if from, to := match[2], match[3]; from >= 0 { // encoding/json would decode it as U+FFFD
+			return fmt.Errorf("line %d: unpaired surrogate %s", lineAt(data, int64(from)), data[from:to])
+		}
 	}
 	c := checker{dec: json.NewDecoder(bytes.NewReader(data))}
 	c.dec.UseNumber()

@@ -80,3 +80,15 @@ func FuzzDecode(f *testing.F) {
 		}
 	})
 }
+
+func TestSurrogates(t *testing.T) {
+	for text, valid := range map[string]bool{
+		`"\ud83d\uDE00"`: true, `"\\ud800"`: true, `"\ud7ff\ue000\ufffd"`: true,
+		`"\ud800"`: false, `"\uDC00\ud800"`: false, `"\\\ud800"`: false, `"\ud800\u0041"`: false,
+		`{"\udfff":1}`: false,
+	} {
+		if err := Check([]byte(text), nil); valid != (err == nil) {
+			t.Errorf("%s: %v", text, err)
+		}
+	}
+}

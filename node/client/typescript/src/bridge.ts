@@ -5,6 +5,7 @@ import { accountOf, addressOf } from './accounts.js';
 import { hex, utf8 } from './bytes.js';
 import type { Client } from './client.js';
 import { check } from './errors.js';
+import { checkFields } from './json.js';
 import { pause } from './http.js';
 import { isSafeKey } from './keys.js';
 import type { Sender } from './sender.js';
@@ -101,6 +102,7 @@ export class Bridge<A extends Application = Untyped> {
    * amount.
    */
   async deposit(what: { asset: string; amount: string | bigint; to?: string }, options?: CallOptions): Promise<string> {
+    checkFields(what, ['asset', 'amount', 'to']);
     const { name, contract, chain_id, assets } = this.#config;
     const token = assets.find((a) => a.asset === what.asset)?.token;
     check(token !== undefined, `bridge ${name} has no such asset`);
@@ -127,6 +129,7 @@ export class Bridge<A extends Application = Untyped> {
     what: { asset: string; amount: string | bigint; to?: string; minReceived?: string | bigint },
     options?: SendOptions,
   ): Promise<Int> {
+    checkFields(what, ['asset', 'amount', 'to', 'minReceived']);
     const message = {
       type: 'withdraw',
       bridge: this.#config.name,
@@ -273,6 +276,7 @@ export class Bridge<A extends Application = Untyped> {
 }
 
 function amountOf(value: string | bigint): bigint {
+  check(typeof value !== 'number' || Number.isSafeInteger(value), `amount ${value} may be rounded: use a bigint`);
   check(/^[1-9]\d*$/.test(`${value}`) && BigInt(value) < 2n ** 256n, 'an amount must be a positive 256-bit integer');
   return BigInt(value);
 }

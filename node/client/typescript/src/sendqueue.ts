@@ -19,12 +19,12 @@ import {
 import { Call, type Content, Flight, noopMessages, wrapError } from './flight.js';
 import { childSignal, pause, withTimeout } from './http.js';
 import { checkKey, messagesDigest } from './idempotency.js';
-import { RawJSON, stringify } from './json.js';
+import { RawJSON, checkFields, stringify } from './json.js';
 import { KeyedFlight, type Settlement } from './keyedflight.js';
 import type { Signer } from './keys.js';
 import { attemptMs, backoffMs } from './nodes.js';
 import type { Submitter } from './submitter.js';
-import { type Draft, salted, signTransaction } from './transaction.js';
+import { type Draft, checkMaxHeight, salted, signTransaction } from './transaction.js';
 import type { CallOptions, Int, Receipt, Transaction } from './types.js';
 
 export interface SendOptions extends CallOptions {
@@ -52,28 +52,27 @@ class UnsendableError extends RejectedError {
 }
 
 /** Throws a TypeError if the arguments have the wrong shape, which is a bug in the calling program. */
-function checkArguments(messages: object[], maxHeight: Draft['max_height']): void {
+function checkArguments(messages: object[], options: SendOptions): void {
   if (!Array.isArray(messages) || messages.length === 0)
     throw new TypeError('a transaction needs a message, in an array');
   for (const [i, m] of messages.entries())
     if (typeof m !== 'object' || m === null || Array.isArray(m)) throw new TypeError(`message ${i} is not an object`);
-  const isInteger = typeof maxHeight === 'bigint' || Number.isSafeInteger(maxHeight);
-  if (maxHeight && !(isInteger && maxHeight > 0 && maxHeight < 2 ** 64))
-    throw new TypeError(`maxHeight ${maxHeight} (a ${typeof maxHeight}) is not an unsigned 64-bit integer`);
+  checkFields(options, ['maxHeight', 'signal']);
+  checkMaxHeight(options.maxHeight);
 }
 
 /**
  * Encodes a call's arguments, so that the caller may change the objects while the call waits. Any failure is a
  * rejection, because a retry would fail in the same way.
  */
-function contentOf(messages: object[], maxHeight: Draft['max_height']): Content {
+function contentOf(messages: object[], options: SendOptions): Content {
   try {
-    checkArguments(messages, maxHeight);
+    checkArguments(messages, options);
     const encoded = Array.from(messages, (m) => new RawJSON(stringify(m)));
     for (const [i, { text }] of encoded.entries()) check(text.startsWith('{'), `message ${i} is not an object`);
-    return { messages: encoded, max_height: maxHeight };
+    return { messages: encoded, max_height: options.maxHeight };
   } catch (e) {
-    throw new UnsendableError(messageOf(e));
+    throw Object.assign(new UnsendableError(messageOf(e)), { cause: e });
   }
 }
 
@@ -127,22 +126,24 @@ export class SendQueue {
     this.#timeoutMs = timeoutMs;
   }
 
-  async send(messages: object[], { maxHeight, signal }: SendOptions): Promise<Receipt<any>> {
-    return this.#enqueue(contentOf(messages, maxHeight), signal, this.#deadline());
+  async send(messages: object[], options: SendOptions): Promise<Receipt<any>> {
+    return this.#enqueue(contentOf(messages, options), options.signal, this.#deadline());
   }
 
-  async sendOnce(key: string, messages: object[], { maxHeight, signal }: SendOptions): Promise<Settlement> {
+  async sendOnce(key: string, messages: object[], options: SendOptions): Promise<Settlement> {
     checkKey(key);
-    checkArguments(messages, maxHeight); // a bug in the caller must not cancel its orders
+    checkArguments(messages, options); // a bug in the caller must not cancel its orders
+    const { signal } = options;
     const deadline = this.#deadline();
     let digest: string | undefined;
     let settlement: Settlement;
     try {
-      const content = contentOf(messages, maxHeight);
+      const content = contentOf(messages, options);
       digest = messagesDigest(content.messages);
       settlement = await this.#settleKey({ ...content, idempotency_key: key }, signal, deadline);
     } catch (e) {
       if (!(e instanceof UnsendableError)) throw e;
+      if (e.cause instanceof TypeError) throw e.cause; // also a bug in the caller
       // The messages can never be sent, so cancel the key as if the nodes had rejected them.
       settlement = await this.#settleKey({ messages: noopMessages, idempotency_key: key }, signal, deadline);
       if (settlement.canceled) settlement.reason = e;

@@ -1,6 +1,6 @@
 import { digest, hex, join } from './bytes.js';
 import { check } from './errors.js';
-import { parse, stringify } from './json.js';
+import { checkFields, parse, stringify } from './json.js';
 import type { Signer } from './keys.js';
 import type { Int, Transaction } from './types.js';
 
@@ -25,8 +25,21 @@ export interface Draft {
   idempotency_key?: string;
 }
 
+const draftFields = ['chain_id', 'genesis', 'account', 'nonce', 'messages', 'max_height', 'salt', 'idempotency_key'];
+/** The additional fields of a draft that is built as `{ ...trust, nonce, messages }`. */
+const trustFields = ['processor', 'root'];
+
+/** Throws a TypeError unless `height` is undefined or a valid height. Zero means no limit. */
+export function checkMaxHeight(height: Int | undefined): void {
+  const isInteger = typeof height === 'bigint' || Number.isSafeInteger(height);
+  if (height !== undefined && !(isInteger && height >= 0 && height < 2 ** 64))
+    throw new TypeError(`maxHeight ${height} (a ${typeof height}) is not an unsigned 64-bit integer`);
+}
+
 export function payloadOf(draft: Draft, publicKey: string): string {
   check(draft.messages.length > 0, 'a transaction needs a message');
+  checkFields(draft, [...draftFields, ...trustFields]);
+  checkMaxHeight(draft.max_height);
   return stringify({
     chain_id: draft.chain_id,
     genesis: draft.genesis,
@@ -35,7 +48,7 @@ export function payloadOf(draft: Draft, publicKey: string): string {
     nonce: draft.nonce,
     messages: draft.messages,
     max_height: draft.max_height || undefined,
-    salt: draft.salt || undefined,
+    salt: draft.salt === '' ? undefined : draft.salt,
     idempotency_key: draft.idempotency_key,
   });
 }

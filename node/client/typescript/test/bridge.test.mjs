@@ -76,3 +76,12 @@ test('a withdrawal is not paid because a node says so', async () => {
   const { bridge } = setUp({ eth_getLogs: [] }, { state: 'paid', external_block: 3 });
   await assert.rejects(bridge.withdrawalState(1), /does not confirm that the withdrawal is paid/);
 });
+
+test('a rounded amount or a misspelled field is refused before the wallet is asked', async () => {
+  const { bridge, sent } = setUp();
+  await assert.rejects(bridge.deposit({ asset: 'TOK', amount: 1e18 + 1 }), /may be rounded/);
+  await assert.rejects(bridge.withdraw({ asset: 'TOK', amount: 1e18 + 1 }), /may be rounded/);
+  await assert.rejects(bridge.deposit({ asset: 'TOK', amount: 1n, receiver: token }), /unknown field receiver/);
+  await assert.rejects(bridge.withdraw({ asset: 'TOK', amount: 2n, min_received: 1n }), /unknown field min_received/);
+  assert.deepEqual(sent, []);
+});

@@ -48,13 +48,13 @@ for (const webCrypto of [true, false]) {
       });
 
     run('transactions', async () => {
-      for (const v of vectors.transactions) {
+      for (const { name, keys: files, request, hash, ...draft } of vectors.transactions) {
         const keys = await Promise.all(
-          v.keys.map((k) => (k.type === 'ed25519' ? keyFromFile(k) : walletSigner(wallet(k)))),
+          files.map((k) => (k.type === 'ed25519' ? keyFromFile(k) : walletSigner(wallet(k)))),
         );
-        const tx = await signTransaction({ ...trust, ...v, messages: v.messages.map(parse) }, ...keys);
-        assert.deepEqual(tx, v.request, v.name);
-        assert.equal(transactionHash(tx), v.hash, v.name);
+        const tx = await signTransaction({ ...trust, ...draft, messages: draft.messages.map(parse) }, ...keys);
+        assert.deepEqual(tx, request, name);
+        assert.equal(transactionHash(tx), hash, name);
       }
     });
 
@@ -184,7 +184,7 @@ test('JSON keeps large integers', () => {
   assert.equal(stringify(value), text);
   assert.equal(sourceOf(value), text);
   for (const inexact of [2 ** 53, NaN]) assert.throws(() => stringify({ price: inexact }), RangeError);
-  assert.equal(stringify([1, , 2]), '[1,null,2]');
+  assert.throws(() => stringify([1, , 2]), TypeError);
 });
 
 test('a key file is checked, and no error has its secret', async () => {
