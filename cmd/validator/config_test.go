@@ -56,6 +56,7 @@ func initAsInGuide(t *testing.T, key crypto.PrivKey, more ...string) error {
 	write(t, validatorKeyFile, keyJSON(t, key, key.PubKey()))
 	cmd := rootCommand()
 	cmd.SetOut(io.Discard)
+	cmd.SetErr(io.Discard)
 	cmd.SetArgs(append(strings.Fields(line[1]+line[2]), more...))
 	return cmd.ExecuteContext(t.Context())
 }

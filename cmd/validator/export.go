@@ -11,6 +11,7 @@ import (
 	"github.com/cometbft/cometbft/libs/tempfile"
 	"github.com/spf13/cobra"
 
+	"github.com/baton-ha/baton/node/internal/cli/output"
 	"github.com/baton-ha/baton/node/validator/internal/signstate"
 )
 
@@ -77,9 +78,10 @@ func (e *exporter) run(cmd *cobra.Command, cfg *config) error {
 		rest = fmt.Sprintf("warning: the cluster still signs for %s with the same key. Export every chain that the "+
 			"next signer might ever run.", strings.Join(others, ", "))
 	}
-	return printLine(cmd, "stopped signing for %s; the next signer will resume above height/round/step %v\n"+
-		"state: %s\nkey: %s\n%s\n%s", chain.ID, exported.LatestHRS(), strings.Join(states, ", "), key,
-		format.installAdvice(), rest)
+	err = printLine(cmd, "stopped signing for %s; the next signer will resume above height/round/step %v\n"+
+		"state: %s\nkey: %s", chain.ID, exported.LatestHRS(), strings.Join(states, ", "), key)
+	output.Remark(cmd, "%s\n%s\n", format.installAdvice(), rest)
+	return err
 }
 
 // prepare validates the flags and returns the paths of the state files to write. It runs before the chain is closed,
@@ -162,10 +164,10 @@ func closeChain(
 		}
 	}
 	if !before.IsOpen() {
-		err = printLine(cmd, "warning: the chain was already exported or closed. If another signer has run since "+
-			"then, do not overwrite that signer's newer state with this export")
+		output.Remark(cmd, "warning: the chain was already exported or closed. If another signer has run since "+
+			"then, do not overwrite that signer's newer state with this export\n")
 	}
-	return after, others, err
+	return after, others, nil
 }
 
 // writeKey writes the validator key to the --out directory and returns its path for the command's output. If there is
@@ -214,9 +216,10 @@ func forgetCommand() *cobra.Command {
 				return printLine(cmd, "forgot chain %s; the cluster had signed nothing since importing "+
 					"height/round/step %v", id, chain.LatestHRS())
 			}
-			return printLine(cmd, "forgot chain %s; the last signed height/round/step was %v\n"+
-				"warning: someone may hold those votes. Signing at or below height %d under this chain ID again can "+
-				"get the validator slashed", id, signed, signed.Height)
+			err = printLine(cmd, "forgot chain %s; the last signed height/round/step was %v", id, signed)
+			output.Remark(cmd, "warning: someone may hold those votes. Signing at or below height %d under this "+
+				"chain ID again can get the validator slashed\n", signed.Height)
+			return err
 		}),
 	}
 	cmd.Flags().StringVar(&id, "chain-id", "", "ID of the chain to forget")

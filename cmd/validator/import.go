@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/baton-ha/baton/config/shellquote"
+	"github.com/baton-ha/baton/node/internal/cli/output"
 	"github.com/baton-ha/baton/node/validator/internal/signstate"
 	"github.com/baton-ha/baton/raftify/pkg/duration"
 )
@@ -105,10 +106,12 @@ func (i *importer) run(cmd *cobra.Command, cfg *config) error {
 	if got.LatestHRS().Compare(old.LatestHRS()) < 0 {
 		note = fmt.Sprintf("; this replaces %v, which the chain has not reached", old.LatestHRS())
 	}
+	err = printLine(cmd, "now signing for %s, above height/round/step %v%s", chain.ID, got.LatestHRS(), note)
 	if in.RequestedHeight > 0 && (in.Observation == nil || in.Observation.Fresh == 0) {
-		note += "\nA node does not retry a refused request, so restart it if the chain is waiting for this validator."
+		output.Remark(cmd,
+			"A node does not retry a refused request, so restart it if the chain is waiting for this validator.\n")
 	}
-	return printLine(cmd, "now signing for %s, above height/round/step %v%s", chain.ID, got.LatestHRS(), note)
+	return err
 }
 
 // selectChain returns the config of the chain to import. With --genesis, it also returns the chain's initial height and
@@ -141,12 +144,10 @@ func (i *importer) readLatestHRS(cmd *cobra.Command, chain chainConfig) (*signst
 	var latest signstate.HRS
 	for _, path := range i.files {
 		last, origin, err := readState(path, chain)
-		if err == nil {
-			err = printLine(cmd, "%s is %s; last signed height/round/step: %v", path, origin, last)
-		}
 		if err != nil {
 			return nil, err
 		}
+		output.Remark(cmd, "%s is %s; last signed height/round/step: %v\n", path, origin, last)
 		latest = signstate.MaxHRS(latest, last)
 	}
 	return &latest, nil
@@ -175,9 +176,10 @@ func (i *importer) watchVotes(
 			return nil, errors.New("cannot confirm that the chain is new, because its genesis_time has passed: " +
 				"specify a node with --rpc (--force is safe only if the key has never signed on this chain)")
 		case err == nil && !started && g.Time <= in.Time:
-			return nil, printLine(cmd, "warning: the genesis_time has passed, but no RPC endpoint has a block of this "+
+			output.Remark(cmd, "warning: the genesis_time has passed, but no RPC endpoint has a block of this "+
 				"chain. If the key has already voted on this chain, run `baton-validator export --chain-id %s --out "+
-				"DIR` now", shellquote.Word(chain.ID))
+				"DIR` now\n", shellquote.Word(chain.ID))
+			return nil, nil
 		case !started:
 			return nil, err
 		}
@@ -192,19 +194,18 @@ func (i *importer) watchVotes(
 		return nil, errors.New("importing the last signed height from the chain requires a trusted node: add --rpc " +
 			"with the URL of a node that someone else runs")
 	}
-	if err := printLine(cmd, "watching the chain for votes by validator %v", chain.key.PubKey().Address()); err != nil {
-		return nil, err
-	}
+	output.Remark(cmd, "watching the chain for votes by validator %v\n", chain.key.PubKey().Address())
 	observation, err := reader.watch(cmd.Context(), from, i.wait, i.halted)
 	switch {
 	case errors.Is(err, errNoRPC) && i.force && len(i.rpc) == 0:
-		return nil, printLine(cmd, "warning: no RPC endpoint is available, so a stale state file or a running signer "+
-			"cannot be detected. If the file does not match the chain's height, nothing will be signed")
+		output.Remark(cmd, "warning: no RPC endpoint is available, so a stale state file or a running signer "+
+			"cannot be detected. If the file does not match the chain's height, nothing will be signed\n")
+		return nil, nil
 	case errors.Is(err, errNoRPC):
 		return nil, fmt.Errorf("%w: specify a running node with --rpc", err)
 	case err == nil && observation.Fresh == 0:
-		err = printLine(cmd,
-			"warning: the chain is stalled, so another signer that is still running cannot be detected")
+		output.Remark(cmd,
+			"warning: the chain is stalled, so another signer that is still running cannot be detected\n")
 	}
 	return observation, err
 }

@@ -187,7 +187,7 @@ func TestCommandsIgnoreStrangers(t *testing.T) {
 	c.set(func() { c.voted = math.MaxInt64 }) // export must ignore even the first endpoint
 	out := t.TempDir()
 	h.prints("key: "+filepath.Join(out, validatorKeyFile), "export", "--out", out)
-	h.prints("warning: the chain was already exported", "export", "--out", out)
+	h.remarks("warning: the chain was already exported", "export", "--out", out)
 	c.set(func() { c.catchingUp = true })
 	h.fails("no usable RPC endpoint", "import", "--state", h.state(key, chain, 95))
 }
@@ -230,7 +230,7 @@ func TestTypoIsLowered(t *testing.T) {
 	key := ed25519.GenPrivKey()
 	h, c := hostWithChain(t, key)
 	c.set(func() { c.catchingUp = true })
-	h.prints("cannot be detected", "import", "--force", "--state", h.state(key, chain, 950))
+	h.remarks("cannot be detected", "import", "--force", "--state", h.state(key, chain, 950))
 	c.set(func() { c.catchingUp = false })
 	h.fails("older than the validator's last signature", "import", "--state", h.state(key, chain, 94))
 	h.prints("this replaces 950/0/3", "import", "--state", h.state(key, chain, 95))

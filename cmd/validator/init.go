@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/baton-ha/baton/config/settings"
+	"github.com/baton-ha/baton/node/internal/cli/output"
 	"github.com/baton-ha/baton/raftify/pkg/duration"
 )
 
@@ -48,11 +49,13 @@ func initCommand() *cobra.Command {
 		Short: "Generate the configs and keys for all machines of a new cluster",
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			text, err := s.write()
+			address, steps, err := s.write()
 			if err != nil {
 				return err
 			}
-			return printLine(cmd, "%sthen delete %s, because it contains the validator key", text, s.out)
+			err = printLine(cmd, "validator address: %s", address)
+			output.Remark(cmd, "%sthen delete %s, because it contains the validator key\n", steps, s.out)
+			return err
 		},
 	}
 	f := cmd.Flags()
@@ -76,29 +79,29 @@ func initCommand() *cobra.Command {
 
 func machineID(i int) string { return string(rune('a' + i)) }
 
-// write creates the output directory with one subdirectory per machine, and returns installation instructions for the
-// operator. If it fails, it removes everything that it created.
-func (o *initOptions) write() (string, error) {
+// write creates the output directory with one subdirectory per machine, and returns the validator's address and
+// installation instructions for the operator. If it fails, it removes everything that it created.
+func (o *initOptions) write() (address, steps string, err error) {
 	machines, err := o.generateFiles()
 	if err != nil {
-		return "", err
+		return "", "", err
 	}
 	if err := os.Mkdir(o.out, 0o700); err != nil {
-		return "", fmt.Errorf("--out must be a new directory: %w", err)
+		return "", "", fmt.Errorf("--out must be a new directory: %w", err)
 	}
 	var text strings.Builder
 	for i, files := range machines {
 		dir := filepath.Join(o.out, machineID(i))
 		written, err := writeMachine(dir, files)
 		if err != nil {
-			return "", errors.Join(err, os.RemoveAll(o.out))
+			return "", "", errors.Join(err, os.RemoveAll(o.out))
 		}
 		if i == 0 {
-			fmt.Fprintf(&text, "validator address: %v\n", written.Chains[0].key.PubKey().Address())
+			address = written.Chains[0].key.PubKey().Address().String()
 		}
 		text.WriteString(describeMachine(dir, written))
 	}
-	return text.String(), nil
+	return address, text.String(), nil
 }
 
 // writeMachine writes one machine's files to dir, and then validates them by loading the config as the signer would at

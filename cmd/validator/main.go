@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/baton-ha/baton/node/internal/cli/logqueue"
+	"github.com/baton-ha/baton/node/internal/cli/output"
 	"github.com/baton-ha/baton/node/internal/cli/terminal"
 )
 
@@ -103,6 +104,5 @@ func transferCommand() *cobra.Command {
 
 // printLine prints a line of command output to stdout, made safe for display in a terminal.
 func printLine(cmd *cobra.Command, format string, args ...any) error {
-	_, err := fmt.Fprintln(cmd.OutOrStdout(), terminal.Sanitize(fmt.Sprintf(format, args...)))
-	return err
+	return output.Text(cmd, format+"\n", args...)
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/config/shellquote"
+	"github.com/baton-ha/baton/node/internal/cli/output"
 )
 
 // minMachines is the smallest cluster that "member remove" may leave behind. With a single machine there would be only
@@ -118,9 +119,11 @@ func (m *newMember) add(cmd *cobra.Command, cfg *config) error {
 	if err != nil {
 		return errors.Join(err, os.RemoveAll(m.out))
 	}
-	return printLine(cmd, "on the other machines run: baton-validator member add %s --public-key %s\n"+
-		"%sits node, sentries, rpc and metrics settings were copied from this machine: edit them if they should differ",
+	err = printLine(cmd, "public key: %s", m.peer.PublicKey)
+	output.Remark(cmd, "on the other machines run: baton-validator member add %s --public-key %s\n%s"+
+		"its node, sentries, rpc and metrics settings were copied from this machine: edit them if they should differ\n",
 		shellquote.Word(fmt.Sprintf("%s@%s", id, m.peer.Addr)), m.peer.PublicKey, describeMachine(m.out, written))
+	return err
 }
 
 // generateFiles returns the config and key files for the new machine. Its config is derived from this machine's config.
@@ -179,8 +182,9 @@ func changeMembers(cmd *cobra.Command, cfg *config, r memberRequest, peers []set
 	if response.Pending != "" {
 		pending = fmt.Sprintf("; the change takes effect once you run the command on the leader, %s", response.Pending)
 	}
-	return printLine(cmd, "%s now lists %d machines%s\nonce all configs are updated, restart the signers one at a time",
-		cfg.path, len(peers), pending)
+	err = printLine(cmd, "%s now lists %d machines%s", cfg.path, len(peers), pending)
+	output.Remark(cmd, "once all configs are updated, restart the signers one at a time\n")
+	return err
 }
 
 // editConfig decodes the original config file again and replaces its peers. It updates election.expect, so that a new

@@ -4,7 +4,6 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -66,7 +65,7 @@ func initMachines(t *testing.T) (key ed25519.PrivKey, dir, port string) {
 	key, dir = ed25519.GenPrivKey(), t.TempDir()
 	_, port, _ = net.SplitHostPort(freeAddress(t))
 	write(t, filepath.Join(dir, "key.json"), keyJSON(t, key, key.PubKey()))
-	(&host{t: t}).prints("machine c", "init", "--hosts", "127.38.0.1,127.38.0.2,127.38.0.3", "--port", port,
+	(&host{t: t}).remarks("machine c", "init", "--hosts", "127.38.0.1,127.38.0.2,127.38.0.3", "--port", port,
 		"--chain-id", chain, "--key", filepath.Join(dir, "key.json"), "--out", filepath.Join(dir, "m"))
 	return key, dir, port
 }
@@ -162,8 +161,9 @@ func TestReplaceMachines(t *testing.T) {
 		onEach(stay, func(s statusResponse) bool { return len(s.Machines) == 2 }, "member", "remove", x.old)
 		a.fails("fewer than 2", "member", "remove", "b")
 		directory := filepath.Join(dir, x.new[:1])
-		printed := a.prints("configure its node with", "member", "add", x.new+port, "--out", directory)
-		add := strings.Fields(regexp.MustCompile(`member add .*`).FindString(printed))
+		printed := a.remarks("configure its node with", "member", "add", x.new+port, "--out", directory)
+		_, publicKey, _ := strings.Cut(printed, "public key: ")
+		add := []string{"member", "add", x.new + port, "--public-key", strings.TrimSpace(publicKey)}
 		b.prints("now lists 3 machines", add...)
 		a.start()
 		b.start()

@@ -214,8 +214,8 @@ func TestRPCSecretsAreRedacted(t *testing.T) {
 
 	var all strings.Builder
 	note := func(args ...string) {
-		out, err := h.do(args...)
-		fmt.Fprintln(&all, out, err)
+		stdout, stderr, err := h.execute(args...)
+		fmt.Fprintln(&all, stdout, stderr, err)
 	}
 	for status, text := range map[int32]string{
 		200: "no valid result", 302: "status 302", 429: "status 429", echo: "invalid HTTP response",

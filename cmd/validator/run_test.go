@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/base64"
 	"fmt"
-	"io"
 	"math"
 	"net"
 	"os"
@@ -169,14 +168,29 @@ func (h *host) until(what string, ok func(statusResponse) bool) {
 	}
 }
 
-func (h *host) do(args ...string) (string, error) {
+func (h *host) execute(args ...string) (stdout, stderr string, err error) {
 	cmd := rootCommand()
-	var out strings.Builder
+	var out, remarks strings.Builder
 	cmd.SetOut(&out)
-	cmd.SetErr(io.Discard)
+	cmd.SetErr(&remarks)
 	cmd.SetArgs(append(args, "--config", h.config()))
-	err := cmd.ExecuteContext(h.t.Context())
-	return out.String(), err
+	err = cmd.ExecuteContext(h.t.Context())
+	return out.String(), remarks.String(), err
+}
+
+func (h *host) do(args ...string) (string, error) {
+	stdout, _, err := h.execute(args...)
+	return stdout, err
+}
+
+// remarks runs a command that must succeed, and must print want to stderr but not to stdout. It returns stdout.
+func (h *host) remarks(want string, args ...string) string {
+	h.t.Helper()
+	stdout, stderr, err := h.execute(args...)
+	if err != nil || !strings.Contains(stderr, want) || strings.Contains(stdout, want) {
+		h.t.Fatalf("%v: %v, stdout %q, stderr %q; want the remark %q", args, err, stdout, stderr, want)
+	}
+	return stdout
 }
 
 // prints runs a command that must succeed with output that contains want, and returns the output.

@@ -260,7 +260,7 @@ func TestTestnetReset(t *testing.T) {
 	next := w.genesis(1, time.Now().Add(time.Hour)) // the watcher must work even before this genesis time
 	w.fails("start over only for a testnet", "import", "--genesis", next)
 	w.fails("export the chain first", "forget", "--chain-id", chain)
-	w.prints("still signs for main with the same key", "export", "--chain-id", chain, "--out", t.TempDir())
+	w.remarks("still signs for main with the same key", "export", "--chain-id", chain, "--out", t.TempDir())
 	w.fails("start over only for a testnet", "import", "--genesis", next)
 	w.prints("forgot chain", "forget", "--chain-id", chain)
 	w.fails("no usable RPC endpoint", "import", "--genesis", next, "--force", "--rpc", "http://127.0.0.1:1")

@@ -160,7 +160,8 @@ func TestOperator(t *testing.T) {
 	n.signs(t, "on one machine again")
 	voted := height(n.ip(0))
 	until(t, "the node that the import asks has that vote", func() bool { return height(m.ip) >= voted })
-	if out := m.command(t, "export", "--out", "again"); !strings.Contains(out, "already exported") {
+	again := []string{"sh", "-c", `"$0" --config "$1" export --out again 2>&1`, m.signer.args[0], m.config()}
+	if out := command(t, m.dir, again...); !strings.Contains(out, "already exported") {
 		t.Errorf("a repeated export has no warning: %s", out)
 	}
 	n.oldNode.end(syscall.SIGTERM)

@@ -1,4 +1,5 @@
-// Package output prints the results of commands, escaping terminal control characters.
+// Package output prints the results of commands to stdout and their remarks to stderr, escaping terminal control
+// characters.
 package output
 
 import (
@@ -68,6 +69,15 @@ func printJSON(cmd *cobra.Command, text string) error {
 func Text(cmd *cobra.Command, format string, args ...any) error {
 	_, err := io.WriteString(cmd.OutOrStdout(), terminal.Sanitize(fmt.Sprintf(format, args...)))
 	return err
+}
+
+// Remark prints formatted text to stderr, replacing control characters like [Text]. Use it for anything that is not
+// the command's result, such as a warning, a hint or the next step, so that a pipe receives only data. It ignores write
+// errors, because a lost remark does not mean that the command has failed.
+func Remark(cmd *cobra.Command, format string, args ...any) {
+	if text := fmt.Sprintf(format, args...); text != "" {
+		cmd.PrintErr(terminal.Sanitize(text))
+	}
 }
 
 // Count formats n with the singular or plural form of a noun, such as "1 block" or "2 blocks".
