@@ -20,10 +20,10 @@ import (
 )
 
 func newBridgeCmd(p *command.Program) *cobra.Command {
-	return flagset.Group("bridge", "Move assets to and from an Ethereum chain (experimental)",
+	return flagset.Signing(flagset.Group("bridge", "Move assets to and from an Ethereum chain (experimental)",
 		newBridgeDeployCmd(p), newBridgeStatusCmd(p), newBridgeAuditCmd(p), newBridgeDepositCmd(p),
 		newBridgeChangeCmd(p), newBridgeRotateCmd(p), newBridgeResolveCmd(p), newBridgeDirectCmd(p),
-		newBridgeWaitingCmd())
+		newBridgeWaitingCmd()))
 }
 
 // externalFlags holds the flags that select a node, a bridge and the RPC providers for its external chain.

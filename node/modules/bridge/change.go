@@ -140,8 +140,10 @@ func newBridgeChangeCmd(p *command.Program) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return output.Text(cmd, "wrote %s: review it, then sign it with `bridge rotate --sets %s`\n%s",
-				c.out, shellquote.Word(c.out), quorumWarning(&f.Keys.Approvers))
+			err = output.Text(cmd, "wrote %s\n", c.out)
+			output.Remark(cmd, "review it, then sign it with `bridge rotate --sets %s`\n%s", shellquote.Word(c.out),
+				quorumWarning(&f.Keys.Approvers))
+			return err
 		},
 	}
 	c.current.add(cmd)
@@ -211,6 +213,9 @@ func (c *changeFlags) checkCurrent(ctx context.Context, g *chain.Genesis, f *cha
 func (c *changeFlags) applySettings(ctx context.Context, cmd *cobra.Command, f *changeFile) error {
 	settings := []string{"asset", "min-withdraw", "fee", "limit", "delay", "pay-gas", "deposits"}
 	if !slices.ContainsFunc(settings, cmd.Flags().Changed) {
+		if c.name != "" {
+			return errors.New("--name requires a setting to change, such as --limit: --keys applies to all bridges")
+		}
 		return nil
 	}
 	i := f.bridgeIndex(c.name)

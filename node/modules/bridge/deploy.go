@@ -89,11 +89,12 @@ func newBridgeDeployCmd(p *command.Program) *cobra.Command {
 			for _, path := range res.Configs {
 				commands = append(commands, fmt.Sprintf("%s run --config %s", p.Program, shellquote.Word(path)))
 			}
-			return output.Result(cmd, asJSON, res,
-				"contract %s of bridge %s was deployed in block %d; start the role nodes with\n%s%s%s%s",
-				res.Contract, res.Name, res.Start, output.Lines("  ", commands),
+			err = output.Result(cmd, asJSON, res, "contract %s of bridge %s was deployed in block %d\n", res.Contract,
+				res.Name, res.Start)
+			output.Remark(cmd, "start the role nodes with\n%s%s%s%s", output.Lines("  ", commands),
 				deployAdvice(&added.Bridge, res.Submitters), quorumWarning(&g.Approvers),
 				output.Lines("on its own machine, a role node needs ", res.Needs))
+			return err
 		},
 	}
 	settings.add(cmd)

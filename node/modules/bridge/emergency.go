@@ -2,6 +2,7 @@ package bridge
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -63,6 +64,9 @@ func newBridgeDirectCmd(p *command.Program) *cobra.Command {
 }
 
 func (d *directFlags) run(cmd *cobra.Command, p *command.Program, action ledger.EmergencyAction) error {
+	if len(d.signatures) > 0 && d.payer == "" {
+		return errors.New("--signature requires --payer: without a payer, the call is not sent")
+	}
 	g, b, err := d.current.loadBridge(d.name)
 	if err != nil {
 		return err

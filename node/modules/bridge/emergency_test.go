@@ -34,11 +34,10 @@ func deployBridge(t *testing.T, flags ...string) *deployedBridge {
 		payer: fundedKey(t, 0),
 	}
 	mustSucceed(t, "init", "--out", dir, "--listeners", "1/1", "--approvers", "1/1", "--submitters", "1")
-	text := mustSucceed(t, append([]string{
+	clitest.MustRemark(t, batonProgram(), append([]string{
 		"bridge", "deploy", "--dir", dir, "--name", "eth", "--rpc", rpc, "--key", d.payer, "--asset", "ETH=native",
 		"--min-withdraw", "ETH=1", "--fee", "ETH=none", "--limit", "ETH=none",
-	}, flags...)...)
-	clitest.MustContain(t, text, "submitter 0x", "needs Ether", "ETH has no --limit")
+	}, flags...), "submitter 0x", "needs Ether", "ETH has no --limit")
 	d.g, err = loadGenesis(d.genesis)
 	noError(t, err)
 	return d
@@ -98,7 +97,11 @@ func TestBridgeDirect(t *testing.T) {
 		pause = append(pause, "--signature", strings.TrimSpace(mustSucceed(t, d.args("direct", "pause", "--key", key)...)))
 	}
 	clitest.MustContain(t, mustSucceed(t, pause...), "has accepted")
-	clitest.MustContain(t, mustFail(t, d.rotate(swapped)...), "NeedsAllGroups")
+	code, _, stderr := clitest.Run(t, batonProgram(), d.rotate(swapped)...)
+	if code != 1 {
+		t.Errorf("a change by two groups during a pause: status %d", code)
+	}
+	clitest.MustContain(t, stderr, "discarding the signatures for key version 2", "NeedsAllGroups")
 	clitest.MustContain(t, mustSucceed(t, append(d.rotate(swapped), "--key", processor)...), "eth: announced")
 	clitest.MustContain(t, mustSucceed(t, d.rotate(current)...), "ANOTHER CHANGE IS PENDING")
 	clitest.MustContain(t, mustSucceed(t, d.args("waiting")...), "signed by all three groups")
@@ -113,6 +116,7 @@ func TestBridgeChange(t *testing.T) {
 		clitest.MustContain(t, mustFail(t, append(d.args("change", "--out", out), flags...)...), want)
 	}
 	fails("needs a delay above 0", "--limit", "ETH=5")
+	fails("--name requires a setting", "--name", "eth")
 	fails("a new name and --payer", "--name", "eht", "--pay-gas", "5")
 	fails("--fee has no amount for T", "--asset", "T="+devchain.Token.String(), "--min-withdraw", "T=9")
 	file := d.change("--min-withdraw", "ETH=9", "--fee", "ETH=2", "--deposits", "closed")
@@ -141,9 +145,10 @@ func TestDeployWarnsOfAMinorityOfApprovers(t *testing.T) {
 	for approvers, warns := range map[string]bool{"1/2": true, "2/4": true, "2/3": false} {
 		dir := filepath.Join(t.TempDir(), "cluster")
 		mustSucceed(t, "init", "--out", dir, "--listeners", "1/1", "--approvers", approvers, "--submitters", "1")
-		text := mustSucceed(t, "bridge", "deploy", "--dir", dir, "--name", "eth", "--rpc", d.rpc, "--key", d.payer,
+		code, _, text := clitest.Run(t, batonProgram(), "bridge", "deploy", "--dir", dir, "--name", "eth",
+			"--rpc", d.rpc, "--key", d.payer,
 			"--asset", "ETH=native", "--min-withdraw", "ETH=1", "--fee", "ETH=none", "--limit", "ETH=none")
-		if strings.Contains(text, "is not a majority") != warns {
+		if code != 0 || strings.Contains(text, "is not a majority") != warns {
 			t.Errorf("%s: %s", approvers, text)
 		}
 	}

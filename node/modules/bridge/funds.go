@@ -37,6 +37,9 @@ func newBridgeDepositCmd(p *command.Program) *cobra.Command {
 			"The contract address comes from the node at --api. If the node is not your own, pass --genesis to\n" +
 			"verify the address, because a malicious node could otherwise redirect your deposit.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if files.lastChange != "" && files.genesis == "" {
+				return errors.New("--last-change requires --genesis: without it, the contract is not verified")
+			}
 			payer, err := p.LoadWalletKey(key)
 			if err != nil {
 				return err

@@ -128,7 +128,11 @@ func (x *rotation) signAndSend(i int) (installed bool, err error) {
 		if len(x.signers) == 0 {
 			return false, fmt.Errorf("--sets is not signed for key version %d: sign the file again", keys.Version+1)
 		}
-		*call = ledger.RotateCall{Version: keys.Version + 1} // discard signatures for another version
+		if len(call.Signatures) > 0 {
+			output.Remark(x.cmd, "warning: %s: discarding the signatures for key version %d, because the next "+
+				"version is %d\n", b.Name, call.Version, keys.Version+1)
+		}
+		*call = ledger.RotateCall{Version: keys.Version + 1}
 	}
 	if err := x.sign(ctx, external, i); err != nil {
 		return false, err
@@ -236,6 +240,7 @@ func (r *rotateFlags) sendToChain(cmd *cobra.Command, p *command.Program, f *cha
 	if err != nil {
 		return fmt.Errorf("send the change to the chain: %w", err)
 	}
-	return output.Text(cmd, "the chain applied the change in block %d: use --last-change %s from now on\n",
-		receipt.Height, shellquote.Word(r.sets))
+	err = output.Text(cmd, "the chain applied the change in block %d\n", receipt.Height)
+	output.Remark(cmd, "use --last-change %s from now on\n", shellquote.Word(r.sets))
+	return err
 }

@@ -21,7 +21,10 @@ type Program interface {
 // progressLine matches the lines that a command prints only if it is slow. Run omits them.
 var progressLine = regexp.MustCompile(`(?m)^progress: .*\n`)
 
-// Run runs a command of a binary named baton. It fails the test if a successful command writes to stderr, or if a
+// problemLine matches an error or a warning that starts with the program's name, but no other remark.
+var problemLine = regexp.MustCompile(`(?m)^baton: `)
+
+// Run runs a command of a binary named baton. It fails the test if a successful command reports a problem, or if a
 // failing one does not. A verdict from status or doctor counts as success, whatever the exit status.
 func Run(t *testing.T, p Program, args ...string) (code int, stdout, stderr string) {
 	t.Helper()
@@ -29,7 +32,7 @@ func Run(t *testing.T, p Program, args ...string) (code int, stdout, stderr stri
 	code = p.Execute(t.Context(), args, &out, &errs)
 	stderr = progressLine.ReplaceAllString(errs.String(), "")
 	verdict := len(args) > 0 && (args[0] == "status" || args[0] == "doctor") && out.Len() > 0
-	if (code == 0 || verdict) != (stripResendFlags(stderr) == "") {
+	if (code == 0 || verdict) == problemLine.MatchString(stderr) {
 		t.Errorf("baton %v: status %d with stderr %q", args, code, errs.String())
 	}
 	return code, out.String(), stderr
@@ -49,6 +52,23 @@ func MustSucceed(t *testing.T, p Program, args ...string) string {
 	code, stdout, stderr := Run(t, p, args...)
 	if code != 0 {
 		t.Fatalf("baton %v: status %d, %s", args, code, stderr)
+	}
+	return stdout
+}
+
+// MustRemark runs a command that must succeed, and must print each of remarks to stderr but not to stdout. It returns
+// stdout.
+func MustRemark(t *testing.T, p Program, args []string, remarks ...string) string {
+	t.Helper()
+	code, stdout, stderr := Run(t, p, args...)
+	if code != 0 {
+		t.Fatalf("baton %v: status %d, %s", args, code, stderr)
+	}
+	MustContain(t, stderr, remarks...)
+	for _, remark := range remarks {
+		if strings.Contains(stdout, remark) {
+			t.Errorf("baton %v: stdout contains the remark %q: %s", args, remark, stdout)
+		}
 	}
 	return stdout
 }

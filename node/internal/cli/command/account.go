@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -27,11 +28,18 @@ func newAccountCmd(p *Program) *cobra.Command {
 		newAccountHistoryCmd(p))
 }
 
+// accountReader holds the state of one invocation of an `account` subcommand.
+type accountReader struct {
+	cmd     *cobra.Command
+	client  *client.Client
+	timeout time.Duration // applies to each request, because a long history takes many requests
+	account []byte
+	asJSON  bool
+}
+
 // accountCmd builds an `account` subcommand. The command parses its ACCOUNT argument, connects to the nodes given by
-// --api, and prints what read returns.
-func accountCmd(p *Program, use, short, long string,
-	read func(ctx context.Context, c *client.Client, account []byte) (response any, text string, err error),
-) *cobra.Command {
+// --api, and calls run.
+func accountCmd(p *Program, use, short, long string, run func(r *accountReader) error) *cobra.Command {
 	var nodes APIFlags
 	var asJSON bool
 	cmd := &cobra.Command{
@@ -44,16 +52,12 @@ func accountCmd(p *Program, use, short, long string,
 				return fmt.Errorf("account %.80q: want the 64 hex digits that `%s key show` prints, or a 0x address",
 					args[0], p.Program)
 			}
-			ctx, c, done, err := nodes.Open(cmd.Context())
+			_, c, done, err := nodes.Open(cmd.Context())
 			if err != nil {
 				return err
 			}
 			defer done()
-			response, text, err := read(ctx, c, account[:])
-			if err != nil {
-				return err
-			}
-			return output.Result(cmd, asJSON, response, "%s", text)
+			return run(&accountReader{cmd: cmd, client: c, timeout: nodes.timeout, account: account[:], asJSON: asJSON})
 		},
 	}
 	nodes.Add(cmd, p, false, 15*time.Second)
@@ -66,19 +70,27 @@ func newAccountShowCmd(p *Program) *cobra.Command {
 	var at string
 	cmd := accountCmd(p, "show", "Show the balances of an account",
 		"show prints an account's current balances. --height and --time require an indexer.",
-		func(ctx context.Context, c *client.Client, account []byte) (any, string, error) {
+		func(r *accountReader) error {
+			ctx, cancel := context.WithTimeout(r.cmd.Context(), r.timeout)
+			defer cancel()
 			if height == -1 && at == "" {
-				a, err := c.Account(ctx, account)
-				return a, formatBalances(a.Height, a.Balances), err
+				a, err := r.client.Account(ctx, r.account)
+				if err != nil {
+					return err
+				}
+				return output.Result(r.cmd, r.asJSON, a, "%s", formatBalances(a.Height, a.Balances))
 			}
 			moment := api.PointInTime{Height: block.Height(height)}
 			if t, err := time.Parse(time.RFC3339, at); err == nil {
 				moment.Time = new(t.UnixMilli())
 			} else if at != "" || height < 0 {
-				return nil, "", errors.New("want --height 0 or more, or --time like 2026-12-31T23:59:59Z")
+				return errors.New("want --height 0 or more, or --time like 2026-12-31T23:59:59Z")
 			}
-			b, err := c.BalancesAt(ctx, account, moment)
-			return b, formatBalances(b.Height, b.Balances), err
+			b, err := r.client.BalancesAt(ctx, r.account, moment)
+			if err != nil {
+				return err
+			}
+			return output.Result(r.cmd, r.asJSON, b, "%s", formatBalances(b.Height, b.Balances))
 		})
 	cmd.Flags().Int64Var(&height, "height", -1, "show the balances as of this block; -1 means the latest")
 	cmd.Flags().StringVar(&at, "time", "", "show the balances at this time, such as 2026-12-31T23:59:59Z")
@@ -105,31 +117,24 @@ func newAccountHistoryCmd(p *Program) *cobra.Command {
 		"history lists the transactions that an account has signed, or whose events mention it, and their\n"+
 			"effect on its balances. The latest transaction comes first; with --after, the oldest comes first.\n"+
 			"--api must point to an indexer, or to a node that is configured to use one.",
-		func(ctx context.Context, c *client.Client, account []byte) (any, string, error) {
-			q := api.HistoryQuery{Limit: limit}
+		func(r *accountReader) error {
+			var q api.HistoryQuery
 			var errs [3]error
 			q.Before, errs[0] = parsePosition("--before", before)
 			q.After, errs[1] = parsePosition("--after", after)
-			if limit < 1 {
+			if !r.cmd.Flags().Changed("limit") {
+				limit = math.MaxInt
+			} else if limit < 1 {
 				errs[2] = fmt.Errorf("--limit is %d: want 1 or more", limit)
 			}
 			if err := errors.Join(errs[:]...); err != nil {
-				return nil, "", err
+				return err
 			}
-			page, err := c.AccountHistory(ctx, account, q)
-			shown := page
-			// At the start of an index that omits older history, the next page is an error. Do not suggest it.
-			if err == nil && q.After == nil && page.First > 0 && page.Next != nil {
-				_, err := c.AccountHistory(ctx, account, api.HistoryQuery{Before: page.Next, Limit: 1})
-				if client.IsCode(err, api.CodeGone) {
-					shown.Next = nil
-				}
-			}
-			return page, formatTransactions(&shown, q.After != nil), err
+			return r.printHistory(q, limit)
 		})
 	cmd.Flags().StringVar(&before, "before", "", "list only transactions before this position, such as 17.0")
 	cmd.Flags().StringVar(&after, "after", "", "list only transactions after this position; 0.0 is the beginning")
-	cmd.Flags().IntVar(&limit, "limit", 20, "maximum number of transactions to list, up to 500")
+	cmd.Flags().IntVar(&limit, "limit", 0, "maximum number of transactions to list (default: all)")
 	return cmd
 }
 
@@ -145,10 +150,77 @@ func parsePosition(flag, text string) (*api.Position, error) {
 	return position, nil
 }
 
-func formatTransactions(page *api.AccountHistory, forwards bool) string {
+// historyPageSize is the largest page that an indexer serves.
+const historyPageSize = 500
+
+// printHistory prints up to limit transactions, and says on stderr which transactions it has left out. It prints text
+// page by page, but collects all pages for --json, whose output is a single value.
+func (r *accountReader) printHistory(q api.HistoryQuery, limit int) error {
+	all := api.AccountHistory{Transactions: []api.HistoryTx{}}
 	rows := [][]string{{"POSITION", "TIME", "TRANSACTION", "SENDER", "MESSAGES", "CHANGES"}}
-	for i := range page.Transactions {
-		tx := &page.Transactions[i]
+	var gap string // describes the transactions that are not indexed
+	for first := true; first || all.Next != nil; first = false {
+		// Once the limit is reached, one more request checks that there is a next page to suggest.
+		q.Limit = min(max(limit, 1), historyPageSize)
+		page, err := r.fetchHistoryPage(q)
+		if q.After == nil && all.First > 0 && client.IsCode(err, api.CodeGone) {
+			// An index that omits older history ends with this error instead of a last page. After a failover, that
+			// index may start later than all.First.
+			all.Next, gap = nil, errorDetail(err).Message
+			break
+		}
+		if err != nil {
+			return err
+		}
+		if limit <= 0 {
+			break
+		}
+		if first {
+			all.Height = page.Height
+		}
+		// Stop at the height of the first page. Otherwise, the history of a busy account might never end.
+		isNewer := func(tx api.HistoryTx) bool { return tx.Height > all.Height }
+		if i := slices.IndexFunc(page.Transactions, isNewer); i >= 0 {
+			page.Transactions, page.Next = page.Transactions[:i], nil
+		}
+		all.First, all.Next = page.First, page.Next
+		if page.First > 0 {
+			gap = fmt.Sprintf("transactions up to block %d are not indexed", page.First)
+		}
+		if r.asJSON {
+			all.Transactions = append(all.Transactions, page.Transactions...)
+		} else if err := output.Text(r.cmd, "%s", formatTable(appendHistoryRows(rows, page.Transactions))); err != nil {
+			return err
+		}
+		rows = nil
+		limit -= len(page.Transactions)
+		if q.After != nil {
+			q.After = page.Next
+		} else {
+			q.Before = page.Next
+		}
+	}
+	switch {
+	case all.Next != nil && q.After != nil:
+		output.Remark(r.cmd, "for newer transactions, use --after %s\n", all.Next)
+	case all.Next != nil:
+		output.Remark(r.cmd, "for older transactions, use --before %s\n", all.Next)
+	}
+	if gap != "" {
+		output.Remark(r.cmd, "%s\n", gap)
+	}
+	return output.Result(r.cmd, r.asJSON, all, "")
+}
+
+func (r *accountReader) fetchHistoryPage(q api.HistoryQuery) (api.AccountHistory, error) {
+	ctx, cancel := context.WithTimeout(r.cmd.Context(), r.timeout)
+	defer cancel()
+	return r.client.AccountHistory(ctx, r.account, q)
+}
+
+func appendHistoryRows(rows [][]string, transactions []api.HistoryTx) [][]string {
+	for i := range transactions {
+		tx := &transactions[i]
 		var types, changes []string
 		for _, m := range tx.Messages {
 			var fields map[string]any
@@ -165,15 +237,5 @@ func formatTransactions(page *api.AccountHistory, forwards bool) string {
 			strings.Join(changes, ", "),
 		})
 	}
-	text := formatTable(rows)
-	switch {
-	case page.Next != nil && forwards:
-		text += "for newer transactions, use --after " + page.Next.String() + "\n"
-	case page.Next != nil:
-		text += "for older transactions, use --before " + page.Next.String() + "\n"
-	}
-	if page.First > 0 {
-		text += fmt.Sprintf("transactions up to block %d are not indexed\n", page.First)
-	}
-	return text
+	return rows
 }

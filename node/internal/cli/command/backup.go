@@ -145,7 +145,7 @@ func formatBackup(to string, res *backup.Result) string {
 
 // warn prints warnings to stderr.
 func (p *Program) warn(cmd *cobra.Command, warnings []string) {
-	cmd.PrintErr(output.Lines(fmt.Sprintf("%s: warning: ", p.Program), warnings))
+	output.Remark(cmd, "%s", output.Lines(fmt.Sprintf("%s: warning: ", p.Program), warnings))
 }
 
 // backupNode implements [backup.Node] for the running node that --config selects, using its admin socket.

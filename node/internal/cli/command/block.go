@@ -50,10 +50,10 @@ func (f *dirFlags) open() (dir datadir.Dir, err error) {
 // exports, or if its latest blocks may be missing.
 func (p *Program) warnNonFinalBlocks(cmd *cobra.Command, t datadir.Tail) {
 	if t.Unusable != nil {
-		cmd.PrintErrf("%s: warning: the latest blocks may be missing: %s\n", p.Program, oneLine(t.Unusable))
+		output.Remark(cmd, "%s: warning: the latest blocks may be missing: %s\n", p.Program, oneLine(t.Unusable))
 	}
 	if t.Durable > t.Final {
-		cmd.PrintErrf("%s: warning: blocks %d to %d are stored, but not known to be final; clients may have "+
+		output.Remark(cmd, "%s: warning: blocks %d to %d are stored, but not known to be final; clients may have "+
 			"receipts for them, so keep the data directory for a restart or `%[1]s recover start`\n",
 			p.Program, t.Final+1, t.Durable)
 	}

@@ -62,8 +62,8 @@ func newBlockShowCmd(p *Program) *cobra.Command {
 			if err := trust.CheckBlock(ctx, c, b); err != nil {
 				return err
 			}
-			return output.Result(cmd, asJSON, b, "%s%s", formatBlock(b, trust.Signers != nil && b.Height > 0),
-				unverifiedGenesisNote(trust, b.ChainGenesis()))
+			warnUnverifiedGenesis(cmd, trust, b.ChainGenesis())
+			return output.Result(cmd, asJSON, b, "%s", formatBlock(b, trust.Signers != nil && b.Height > 0))
 		},
 	}
 	flags.Add(cmd, p, true, 10*time.Second)

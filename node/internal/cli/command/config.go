@@ -50,8 +50,10 @@ func newConfigCheckCmd(p *Program) *cobra.Command {
 			if len(r.Compared) > 0 {
 				text += "compared with " + strings.Join(r.Compared, ", ") + "\n"
 			}
-			return output.Result(cmd, admin.asJSON, r, "%s",
-				p.substituteName(text+output.Lines("warning: ", slices.Concat(r.Differences, r.Warnings))))
+			err = output.Result(cmd, admin.asJSON, r, "%s", text)
+			warnings := output.Lines("warning: ", slices.Concat(r.Differences, r.Warnings))
+			output.Remark(cmd, "%s", p.substituteName(warnings))
+			return err
 		},
 	}
 	admin.add(cmd, p)
@@ -130,8 +132,12 @@ func newConfigSetCmd(p *Program) *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("%s was not changed: %w", file, p.withKeyHint(err))
 			}
-			return output.Result(cmd, asJSON, change, "%s %s\n%s", file, p.formatConfigChange(change, opts.DryRun),
-				output.Lines("warning: ", change.Warnings))
+			err = output.Result(cmd, asJSON, change, "%s %s\n", file, formatConfigChange(change, opts.DryRun))
+			if len(change.Changed) > 0 && !opts.DryRun {
+				output.Remark(cmd, "run `%s reload` to apply it to a running node\n", p.Name)
+			}
+			output.Remark(cmd, "%s", output.Lines("warning: ", change.Warnings))
+			return err
 		},
 	}
 	addConfigFlag(cmd, &file)
@@ -144,12 +150,12 @@ func newConfigSetCmd(p *Program) *cobra.Command {
 }
 
 // formatConfigChange describes the result of `config set`. It is printed after the name of the file.
-func (p *Program) formatConfigChange(change *operator.ConfigChange, dryRun bool) string {
+func formatConfigChange(change *operator.ConfigChange, dryRun bool) string {
 	if len(change.Changed) == 0 {
 		return "already contains these values"
 	}
 	keys := strings.Join(change.Changed, ", ")
-	text := fmt.Sprintf("updated: %s; run `%s reload` to apply it to a running node", keys, p.Name)
+	text := "updated: " + keys
 	if dryRun {
 		text = "would change: " + keys
 	}

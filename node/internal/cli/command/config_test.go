@@ -27,8 +27,8 @@ func TestConfigGetAndSet(t *testing.T) {
 
 	t.Setenv("BATON_LOG_LEVEL", "error")
 	t.Setenv("BATON_LOGLEVEL", "error")
-	clitest.MustContain(t, mustSucceed(t, config("set", "log.level", "warn")...), "BATON_LOG_LEVEL overrides log.level")
-	clitest.MustContain(t, mustSucceed(t, config("check", "--local")...), "BATON_LOG_LEVEL overrides log.level",
+	mustRemark(t, config("set", "log.level", "warn"), "BATON_LOG_LEVEL overrides log.level")
+	mustRemark(t, config("check", "--local"), "BATON_LOG_LEVEL overrides log.level",
 		"BATON_LOGLEVEL matches no config key")
 }
 

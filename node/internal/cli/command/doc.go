@@ -31,7 +31,8 @@
 //
 // A command exits with status 0 if it succeeds. Otherwise it exits with status 1 and prints one line to stderr that
 // describes the problem and how to fix it; multiple problems are separated by semicolons. Results go to stdout, as a
-// single JSON value if --json is set. `baton run` logs to stderr.
+// single JSON value if --json is set. Remarks, such as warnings, progress and next steps, go to stderr through
+// [output.Remark]. `baton run` logs to stderr.
 //
 // The tx commands also print resend flags to stderr, and exit with status 3 if a transaction's outcome is unknown.
 package command

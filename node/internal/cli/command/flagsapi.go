@@ -14,6 +14,7 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/admin"
+	"github.com/baton-ha/baton/node/internal/cli/flagset"
 	"github.com/baton-ha/baton/raftify/pkg/duration"
 )
 
@@ -91,6 +92,7 @@ func (f *tokenFlag) Add(cmd *cobra.Command, p *Program) {
 	f.program = p
 	cmd.Flags().StringVar(&f.text, "token", "",
 		"API token, or file:PATH to keep it out of the process list (default $"+config.EnvName("token")+")")
+	flagset.AllowEmpty(cmd, "token")
 }
 
 // secret returns the token from the flag or the environment, or "" if neither is set.

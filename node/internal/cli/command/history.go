@@ -29,8 +29,10 @@ func newHistoryCmd(p *Program) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return output.Result(cmd, admin.asJSON, map[string]any{"events": entries, "missing": missing}, "%s",
-				p.substituteName(formatHistory(entries, missing)))
+			err = output.Result(cmd, admin.asJSON, map[string]any{"events": entries, "missing": missing}, "%s",
+				p.substituteName(formatHistory(entries)))
+			output.Remark(cmd, "%s", p.substituteName(output.Lines("Events are missing from ", missing)))
+			return err
 		},
 	}
 	admin.add(cmd, p)
@@ -38,7 +40,7 @@ func newHistoryCmd(p *Program) *cobra.Command {
 	return cmd
 }
 
-func formatHistory(entries []adminapi.HistoryEntry, missing []string) string {
+func formatHistory(entries []adminapi.HistoryEntry) string {
 	rows := [][]string{{"TIME (UTC)", "KIND", "EVENT"}}
 	for _, e := range entries {
 		text := e.Text
@@ -48,5 +50,5 @@ func formatHistory(entries []adminapi.HistoryEntry, missing []string) string {
 		}
 		rows = append(rows, []string{time.UnixMilli(e.Time).UTC().Format("2006-01-02 15:04:05.000"), e.Kind, text})
 	}
-	return formatTable(rows) + output.Lines("Events are missing from ", missing)
+	return formatTable(rows)
 }

@@ -81,7 +81,10 @@ func newInitCmd(p *Program) *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("init: %w", err)
 			}
-			return output.Result(cmd, asJSON, res, "%s", formatInitResult(p.Program, opts, res))
+			err = output.Result(cmd, asJSON, res, "wrote %s for chain %s\n", filepath.Join(res.Dir, "genesis.json"),
+				res.ChainID)
+			output.Remark(cmd, "%s", formatStartSteps(p.Program, opts, res))
+			return err
 		},
 	}
 	f := cmd.Flags()
@@ -146,11 +149,10 @@ func parseQuorum(flag, text string) (config.KofN, error) {
 	return q, nil
 }
 
-// formatInitResult returns the output of `init`, which tells the operator how to start the new cluster.
-func formatInitResult(program config.Program, opts config.InitOptions, res *config.InitResult) string {
+// formatStartSteps tells the operator how to start the new cluster.
+func formatStartSteps(program config.Program, opts config.InitOptions, res *config.InitResult) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "wrote %s for chain %s; start the nodes with:\n",
-		filepath.Join(res.Dir, "genesis.json"), res.ChainID)
+	b.WriteString("start the nodes with:\n")
 	for i, path := range res.Configs {
 		fmt.Fprintf(&b, "  %s    # %s\n", startCommand(program, opts, i, path), res.APIURLs[i])
 	}

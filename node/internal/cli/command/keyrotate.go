@@ -47,9 +47,10 @@ func newKeyRotateCmd(p *Program) *cobra.Command {
 				return err
 			}
 			now := keys.Keys[len(keys.Keys)-1]
-			return output.Result(cmd, f.admin.asJSON, keys, "%s signs from block %d on, granted by the %s key\n"+
-				"Existing backups do not contain this key: run `%s backup` now.\n", now.PublicKey, now.From,
-				now.GrantedBy, p.Name)
+			err = output.Result(cmd, f.admin.asJSON, keys, "%s signs from block %d on, granted by the %s key\n",
+				now.PublicKey, now.From, now.GrantedBy)
+			output.Remark(cmd, "Existing backups do not contain this key: run `%s backup` now.\n", p.Name)
+			return err
 		},
 	}
 	f.admin.add(cmd, p)
@@ -59,7 +60,7 @@ func newKeyRotateCmd(p *Program) *cobra.Command {
 	cmd.Flags().BoolVar(&f.force, "force", false,
 		"switch once a majority of the voters has the key, instead of waiting for all")
 	cmd.MarkFlagsMutuallyExclusive("request", "grant")
-	return cmd
+	return flagset.Signing(cmd)
 }
 
 // prepareRequest reads the signed rotation request from the --grant file. Without that flag, it asks the node for a new
@@ -76,12 +77,13 @@ func (f *rotateFlags) writeRequest(cmd *cobra.Command, req adminapi.RotationRequ
 	if err := writeJSONFile(f.request, req); err != nil {
 		return err
 	}
-	return output.Result(cmd, f.admin.asJSON, req, "wrote %s, a request to authorize the key %s.\n"+
-		"Nothing has changed yet. Run\n"+
-		"  %[3]s key grant --key ROOT_KEY_FILE %[5]s    # on the machine with the root key\n"+
-		"  %[3]s key rotate-processor --config %[4]s --grant %[5]s\n",
-		f.request, req.Grant.PublicKey, f.admin.program.Program, shellquote.Word(f.admin.ConfigFile),
-		shellquote.Path(f.request))
+	err := output.Result(cmd, f.admin.asJSON, req, "wrote %s, a request to authorize the key %s.\n", f.request,
+		req.Grant.PublicKey)
+	output.Remark(cmd, "Nothing has changed yet. Run\n"+
+		"  %[1]s key grant --key ROOT_KEY_FILE %[3]s    # on the machine with the root key\n"+
+		"  %[1]s key rotate-processor --config %[2]s --grant %[3]s\n",
+		f.admin.program.Program, shellquote.Word(f.admin.ConfigFile), shellquote.Path(f.request))
+	return err
 }
 
 // grantFlags are the flags of `key grant`. Exactly one field is set.
@@ -129,7 +131,7 @@ func newKeyGrantCmd(p *Program) *cobra.Command {
 	cmd.Flags().StringVar(&f.signature, "signature", "", "file with a raw 64-byte Ed25519 signature of that message")
 	cmd.MarkFlagsOneRequired("key", "bytes", "signature")
 	cmd.MarkFlagsMutuallyExclusive("key", "bytes", "signature")
-	return cmd
+	return flagset.Signing(cmd)
 }
 
 // sign adds the signature from --signature or --key to a request.

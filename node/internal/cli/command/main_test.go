@@ -237,7 +237,7 @@ func TestInitPrintsStartCommands(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := filepath.Join(t.TempDir(), "new")
-			clitest.MustContain(t, mustSucceed(t, append([]string{"init", "--out", dir}, tt.args...)...),
+			mustRemark(t, append([]string{"init", "--out", dir}, tt.args...),
 				strings.ReplaceAll(tt.want, "DIR", dir)+"\n")
 		})
 	}

@@ -106,34 +106,42 @@ func (c *memberChange) run(cmd *cobra.Command) error {
 		return err
 	}
 	if done.RemovedSelf {
-		return output.Result(cmd, c.admin.asJSON, map[string][]string{"removed": {c.req.ID}},
-			"%s is removed: stop this node, and disable its unit\n", c.req.ID)
+		err = output.Result(cmd, c.admin.asJSON, map[string][]string{"removed": {c.req.ID}}, "%s is removed\n",
+			c.req.ID)
+		output.Remark(cmd, "stop this node, and disable its unit\n")
+		return err
 	}
 	if c.admin.asJSON {
 		return output.JSON(cmd, done.Members)
 	}
-	return output.Text(cmd, "%s\n", c.formatOutcome(cmd.Context(), done.Members))
+	outcome, hint := c.formatOutcome(cmd.Context(), done.Members)
+	err = output.Text(cmd, "%s\n", outcome)
+	if hint != "" {
+		output.Remark(cmd, "%s\n", hint)
+	}
+	return err
 }
 
-// formatOutcome returns the line that reports the result of the change, given the new membership m.
-func (c *memberChange) formatOutcome(ctx context.Context, m adminapi.Members) string {
+// formatOutcome returns the line that reports the result of the change, given the new membership m. hint is the
+// operator's next step, if there is one.
+func (c *memberChange) formatOutcome(ctx context.Context, m adminapi.Members) (outcome, hint string) {
 	id := c.req.ID
 	switch {
 	case c.req.Op == adminapi.MemberLeave:
-		return fmt.Sprintf("this node is no longer a voter: %s; %s member promote makes it a voter again",
-			c.describeResilience(ctx), c.admin.program.Program)
+		return "this node is no longer a voter: " + c.describeResilience(ctx),
+			fmt.Sprintf("%s member promote makes it a voter again", c.admin.program.Program)
 	case c.req.Op == adminapi.MemberRemove:
-		return id + " is removed: " + c.describeResilience(ctx)
+		return id + " is removed: " + c.describeResilience(ctx), ""
 	case c.req.Op == adminapi.MemberAdd && operator.IsUnresponsive(m, id) && c.req.Key == "":
-		return id + " is a member, but is not responding. Its key has not changed"
+		return id + " is a member, but is not responding. Its key has not changed", ""
 	case c.req.Op == adminapi.MemberAdd && operator.IsUnresponsive(m, id):
-		return id + " is a member with this key, but is not responding: check that the node is running"
+		return id + " is a member with this key, but is not responding", "check that the node is running"
 	case c.req.Op == adminapi.MemberPromote, operator.IsVoter(m, id):
-		return id + " is a voter: " + c.describeResilience(ctx)
+		return id + " is a voter: " + c.describeResilience(ctx), ""
 	case slices.Contains(m.Invited, id):
-		return id + " may join: start it now; it joins as a learner, and becomes a voter once it has caught up"
+		return id + " may join", "start it now; it joins as a learner, and becomes a voter once it has caught up"
 	}
-	return id + " is a learner, and becomes a voter when it has caught up"
+	return id + " is a learner, and becomes a voter when it has caught up", ""
 }
 
 // describeResilience describes what the cluster can survive now, for example "3 of 3 voters, 1 more may fail".
@@ -208,9 +216,9 @@ func newMemberMoveCmd(p *Program) *cobra.Command {
 			if !running {
 				again = ", and run this command again: the cluster still stores its old address"
 			}
-			return output.Result(cmd, admin.asJSON, move.JoinResult,
-				"%s now has the address %s: restart it there%s\n%s", move.ID, move.Addr, again,
-				output.Lines("Note: ", move.Notes))
+			err = output.Result(cmd, admin.asJSON, move.JoinResult, "%s now has the address %s\n", move.ID, move.Addr)
+			output.Remark(cmd, "restart it there%s\n%s", again, output.Lines("Note: ", move.Notes))
+			return err
 		},
 	}
 	admin.add(cmd, p)

@@ -110,19 +110,21 @@ func (c *memberAdd) addWithFiles(cmd *cobra.Command) error {
 	if err != nil {
 		return err
 	}
-	var text strings.Builder
+	var text, steps strings.Builder
 	var notes string
 	for _, x := range added {
 		if !x.Changed {
-			fmt.Fprintf(&text, "%s has already been added; nothing changed. If its files are lost, use `%s member "+
-				"replace`\n", x.ID, c.admin.program.Program)
+			fmt.Fprintf(&text, "%s has already been added; nothing changed\n", x.ID)
+			fmt.Fprintf(&steps, "If the files of %s are lost, use `%s member replace`\n", x.ID, c.admin.program.Program)
 			continue
 		}
-		fmt.Fprintf(&text, "%s may join. %s, and start the node there\n", x.ID,
-			formatCopyStep(&x.JoinResult))
+		fmt.Fprintf(&text, "%s may join\n", x.ID)
+		fmt.Fprintf(&steps, "%s, and start the node there\n", formatCopyStep(&x.JoinResult))
 		notes = cmp.Or(notes, formatRequirements(&x.JoinResult)+output.Lines("Note: ", x.Notes))
 	}
-	return output.Result(cmd, c.admin.asJSON, added, "%s%s", text.String(), notes)
+	err = output.Result(cmd, c.admin.asJSON, added, "%s", &text)
+	output.Remark(cmd, "%s%s", &steps, notes)
+	return err
 }
 
 func (c *memberAdd) writeFilesOnly(cmd *cobra.Command, nodes []config.NodeSpec) error {
@@ -134,8 +136,9 @@ func (c *memberAdd) writeFilesOnly(cmd *cobra.Command, nodes []config.NodeSpec) 
 	for _, x := range written {
 		fmt.Fprintf(&text, "wrote %s; %s has not been invited to the cluster\n", filepath.Dir(x.Config), x.ID)
 	}
-	return output.Result(cmd, c.admin.asJSON, written, "%s%s%s", text.String(), formatRequirements(&written[0]),
-		output.Lines("Note: ", written[0].Notes))
+	err = output.Result(cmd, c.admin.asJSON, written, "%s", &text)
+	output.Remark(cmd, "%s%s", formatRequirements(&written[0]), output.Lines("Note: ", written[0].Notes))
+	return err
 }
 
 // formatCopyStep tells the operator where to copy a new node's files.
@@ -171,19 +174,22 @@ func newMemberReplaceCmd(p *Program) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			text := fmt.Sprintf("the old machine of %s is locked out. %s, and start the node there\n%s",
-				res.ID, formatCopyStep(&res.JoinResult), formatRequirements(&res.JoinResult))
+			copyStep := formatCopyStep(&res.JoinResult)
+			text := "the old machine of " + res.ID + " is locked out"
+			steps := copyStep + ", and start the node there\n" + formatRequirements(&res.JoinResult)
 			if next.Host == "" {
-				text = fmt.Sprintf("the old key of %s is locked out. %s, and restart the node there\n",
-					res.ID, formatCopyStep(&res.JoinResult))
+				text = "the old key of " + res.ID + " is locked out"
+				steps = copyStep + ", and restart the node there\n"
 			}
 			if res.Stalls {
-				text = fmt.Sprintf("the old key of %s is locked out only once the node runs with its new key, "+
-					"because the cluster needs its vote to commit this change.\n"+
-					"Stop that node now. %s, and start it with its old data directory.\n"+
-					"The chain stalls until then\n", res.ID, formatCopyStep(&res.JoinResult))
+				text = "the old key of " + res.ID + " is locked out only once the node runs with its new key, " +
+					"because the cluster needs its vote to commit this change"
+				steps = "Stop that node now. " + copyStep + ", and start it with its old data directory.\n" +
+					"The chain stalls until then\n"
 			}
-			return output.Result(cmd, admin.asJSON, res, "%s%s", text, output.Lines("Note: ", res.Notes))
+			err = output.Result(cmd, admin.asJSON, res, "%s\n", text)
+			output.Remark(cmd, "%s%s", steps, output.Lines("Note: ", res.Notes))
+			return err
 		},
 	}
 	admin.add(cmd, p)

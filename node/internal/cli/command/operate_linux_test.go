@@ -101,7 +101,7 @@ func TestOperatorCommands(t *testing.T) {
 	well(moved + ":7000")
 	stop(1)
 	moved = uniqueHost() // this time the node is moved while it is stopped
-	clitest.MustContain(t, mustSucceed(t, on(1, "member move --host "+moved)...), "restart it there, and run this command again")
+	mustRemark(t, on(1, "member move --host "+moved), "restart it there, and run this command again")
 	nodes[1] = start(t, confs[1])
 	awaitOutput(t, on(1, "member move --host "+moved), "restart it there\n", "exit 0")
 	well(moved + ":7000")

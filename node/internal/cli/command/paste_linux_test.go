@@ -35,10 +35,12 @@ func paste(t *testing.T, output string) string {
 
 func TestPasteInitCommands(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), awkwardName)
-	clitest.MustContain(t, paste(t, mustSucceed(t, "init", "--out", dir)), "<run><--config><"+dir+"/node2/config.json>")
+	_, _, steps := baton(t, "init", "--out", dir)
+	clitest.MustContain(t, paste(t, steps), "<run><--config><"+dir+"/node2/config.json>")
 
 	dir = filepath.Join(t.TempDir(), awkwardName)
-	clitest.MustContain(t, paste(t, mustSucceed(t, "init", "--out", dir, "--systemd", "--hosts", "fd00::1,fd00::2,fd00::3")),
+	_, _, steps = baton(t, "init", "--out", dir, "--systemd", "--hosts", "fd00::1,fd00::2,fd00::3")
+	clitest.MustContain(t, paste(t, steps),
 		"<scp><-pr><"+dir+"/node2/.><root@[fd00::2]:/etc/baton/><ssh><root@fd00::2><systemctl>")
 }
 
@@ -47,7 +49,7 @@ func TestPasteRotationAndRestoreCommands(t *testing.T) {
 	s.start()
 	s.pay()
 	request := filepath.Join(t.TempDir(), awkwardName)
-	clitest.MustContain(t, paste(t, s.mustSucceed(append(s.on(0, "key rotate-processor"), "--request", request)...)),
+	clitest.MustContain(t, paste(t, s.warns(append(s.on(0, "key rotate-processor"), "--request", request)...)),
 		"<ROOT_KEY_FILE><"+request+">", "<--grant><"+request+">")
 
 	s.backUp(0)

@@ -24,6 +24,7 @@ type Program struct {
 	version string   // set by the linker, or ""
 	renamed []string // value of the hidden --versions flag, which exists only with the demo module
 
+	args     []string   // the current command line
 	devChain *dev.Chain // the development chain that the current command uses, or nil
 }
 

@@ -65,7 +65,8 @@ func TestProgramHasItsOwnName(t *testing.T) {
 	if code != 0 {
 		t.Fatal(stderr)
 	}
-	clitest.MustContain(t, stdout, "for chain my-shop-", ":/etc/baton/ && ", " systemctl enable --now baton ")
+	clitest.MustContain(t, stdout, "for chain my-shop-")
+	clitest.MustContain(t, stderr, ":/etc/baton/ && ", " systemctl enable --now baton ")
 	conf := filepath.Join(dir, "node1", "config.json")
 	files, err := p.Open(conf)
 	if err != nil || files.Genesis.ChainVersion != "shop-2" || files.Config.DataDir != "/var/lib/baton/data" {

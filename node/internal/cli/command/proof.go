@@ -53,7 +53,8 @@ func newProofVerifyCmd(p *Program) *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("%s is not a valid proof: %w", args[0], err)
 			}
-			return output.Result(cmd, asJSON, p, "%s%s", formatProofResult(p), unverifiedGenesisNote(trust, p.Genesis))
+			warnUnverifiedGenesis(cmd, trust, p.Genesis)
+			return output.Result(cmd, asJSON, p, "%s", formatProofResult(p))
 		},
 	}
 	cmd.Flags().StringVar(&genesis, "genesis", "", "genesis.json of the chain (default: from the config file)")
@@ -119,12 +120,11 @@ func formatKeyLookup(l *api.KeyLookup) string {
 		l.IdempotencyKey, r.Hash, r.Height)
 }
 
-// unverifiedGenesisNote returns a warning if a signature was verified without knowing the hash of block 0, in which
-// case the block could belong to another chain with the same processor key. Otherwise it returns "".
-func unverifiedGenesisNote(t operator.Trust, genesis block.Hash) string {
-	if t.Signers == nil || !t.Genesis.IsZero() {
-		return ""
+// warnUnverifiedGenesis prints a note if a signature was verified without knowing the hash of block 0, in which case
+// the block could belong to another chain with the same processor key.
+func warnUnverifiedGenesis(cmd *cobra.Command, t operator.Trust, genesis block.Hash) {
+	if t.Signers != nil && t.Genesis.IsZero() {
+		output.Remark(cmd, "note: one key can sign several chains. This chain's genesis hash is %s: use "+
+			"--genesis-hash to verify that it is yours\n", genesis)
 	}
-	return fmt.Sprintf("note: one key can sign several chains. This chain's genesis hash is %s: use --genesis-hash "+
-		"to verify that it is yours\n", genesis)
 }

@@ -87,7 +87,7 @@ func TestProofVerify(t *testing.T) {
 		t.Fatal(err)
 	}
 	key := files.Genesis.Processor.PublicKey.String()
-	clitest.MustContain(t, mustSucceed(t, "proof", "verify", account, "--processor-key", key), "use --genesis-hash")
+	mustRemark(t, []string{"proof", "verify", account, "--processor-key", key}, "use --genesis-hash")
 	var out operator.ProofResult
 	clitest.ReadJSON(t, mustSucceed(t, "proof", "verify", account, "--processor-key", key, "--json"), &out)
 	if !out.OK || out.Height != 1 || !out.Present || out.Account == nil || out.Account.Balances["native"] != "77" {

@@ -41,7 +41,7 @@ func TestSurvivorIsOlderThanTheBackup(t *testing.T) {
 
 	// An unreachable store does not block the recovery.
 	survivor.set(0, "backup.to", filepath.Join(t.TempDir(), "unmounted"))
-	clitest.MustContain(t, s.mustSucceed(survivor.on(0, "recover show")...), "could not be checked", "baton "+recoverStart)
+	clitest.MustContain(t, s.warns(survivor.on(0, "recover show")...), "could not be checked", "baton "+recoverStart)
 	clitest.MustContain(t, s.warns(survivor.on(0, recoverStart)...), "could not be checked", "was formed by node1")
 
 	// The restore also preserves the third payment if it is given an export that contains it, for example from a

@@ -26,19 +26,21 @@ func newReinitCmd(p *Program) *cobra.Command {
 			"of its blocks. It then tells you to keep the old directory, and refuses --delete.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			res, err := admin.Reinit(cmd.Context(), opts)
-			switch {
-			case err != nil:
+			if err != nil {
 				return err
-			case admin.asJSON:
-				return output.JSON(cmd, res)
-			case res.OldDir == "":
-				return output.Text(cmd, "%s is empty: start the node\n", res.DataDir)
-			case res.UniqueHistory != "" || opts.Force:
-				return output.Text(cmd, "%s is empty: start the node. Keep %s, which may contain the last copy of %s\n",
-					res.DataDir, res.OldDir, cmp.Or(res.UniqueHistory, "some blocks"))
 			}
-			return output.Text(cmd, "%s is empty: start the node. Once it has caught up and finished backfilling, "+
-				"delete %s, unless it contains blocks that were lost in a recovery\n", res.DataDir, res.OldDir)
+			err = output.Result(cmd, admin.asJSON, res, "%s is empty\n", res.DataDir)
+			switch {
+			case res.OldDir == "":
+				output.Remark(cmd, "Start the node\n")
+			case res.UniqueHistory != "" || opts.Force:
+				output.Remark(cmd, "Start the node. Keep %s, which may contain the last copy of %s\n", res.OldDir,
+					cmp.Or(res.UniqueHistory, "some blocks"))
+			default:
+				output.Remark(cmd, "Start the node. Once it has caught up and finished backfilling, delete %s, "+
+					"unless it contains blocks that were lost in a recovery\n", res.OldDir)
+			}
+			return err
 		},
 	}
 	admin.add(cmd, p)

@@ -55,7 +55,7 @@ func TestReinitKeepsReplicaHistory(t *testing.T) {
 	fill()
 	base.Store(5)
 	clitest.MustContain(t, mustFail(t, "reinit", "--delete", "--config", conf), "last copy of blocks 1 to 4")
-	clitest.MustContain(t, mustSucceed(t, "reinit", "--config", conf), "Keep ", "last copy of blocks 1 to 4")
+	mustRemark(t, []string{"reinit", "--config", conf}, "Keep ", "last copy of blocks 1 to 4")
 
 	fill()
 	base.Store(1)
@@ -71,7 +71,7 @@ func TestReinitKeepsReplicaHistory(t *testing.T) {
 		clitest.MustContain(t, mustFail(t, "reinit", "--config", conf), "also contains "+index)
 		tip.Store(other)
 		clitest.MustContain(t, mustFail(t, "reinit", "--delete", "--config", conf), "lost in a recovery")
-		clitest.MustContain(t, mustSucceed(t, "reinit", "--config", conf), "Keep ", "lost in a recovery")
+		mustRemark(t, []string{"reinit", "--config", conf}, "Keep ", "lost in a recovery")
 	}
 	if kept, _ := filepath.Glob(filepath.Join(dir, "indexer1", "data.old-*", "index.sqlite")); len(kept) != 2 {
 		t.Errorf("the old indexes are %q, want two", kept)

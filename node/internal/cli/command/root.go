@@ -41,6 +41,7 @@ func (p *Program) Execute(ctx context.Context, args []string, stdout, stderr io.
 		return 1
 	}
 	own := *p // work on a copy, because --versions modifies the Program
+	own.args = args
 	root := newRootCmd(&own)
 	root.SetArgs(args)
 	root.SetOut(stdout)
@@ -78,6 +79,9 @@ func newRootCmd(p *Program) *cobra.Command {
 		RunE:          func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 
 		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error {
+			if err := flagset.CheckSigning(cmd, p.args); err != nil {
+				return err
+			}
 			if len(p.renamed) > 0 {
 				p.Apps = chain.Renamed(p.Apps[0], p.renamed)
 			}

@@ -68,7 +68,7 @@ func TestTokens(t *testing.T) {
 	clitest.MustContain(t, mustFail(t, "reload", "--config", conf), "api.auth", "line 1")
 	mustSucceed(t, pay(at(host), "--token", shop)...)
 	install(lines["replica"])
-	clitest.MustContain(t, mustSucceed(t, "config", "check", "--config", conf), "api.auth file has changed")
+	mustRemark(t, []string{"config", "check", "--config", conf}, "api.auth file has changed")
 	clitest.MustContain(t, mustSucceed(t, "reload", "--config", conf), "changed: api.auth")
 	t.Setenv("BATON_TOKEN", shop)
 	clitest.MustContain(t, mustFail(t, pay(at(host))...), "unknown token: the token is not in the api.auth")
@@ -82,19 +82,19 @@ func TestTokens(t *testing.T) {
 
 func TestConfigCheckWarnsOfOpenListeners(t *testing.T) {
 	_, conf := cluster(t, "--nodes", "1")
-	if out := mustSucceed(t, "config", "check", "--local", "--config", conf); strings.Contains(out, "warning") {
+	check := []string{"config", "check", "--local", "--config", conf}
+	if code, _, out := baton(t, check...); code != 0 || strings.Contains(out, "warning") {
 		t.Errorf("on loopback: %s", out)
 	}
 	t.Setenv("BATON_SYNC_LISTEN", "0.0.0.0:7003")
-	clitest.MustContain(t, mustSucceed(t, "config", "check", "--local", "--config", conf),
-		"warning: anyone who reaches sync.listen", "set api.auth", "set api.tls_cert")
+	mustRemark(t, check, "warning: anyone who reaches sync.listen", "set api.auth", "set api.tls_cert")
 	tokens := filepath.Join(filepath.Dir(conf), "tokens")
 	t.Setenv("BATON_API_AUTH", "tokens")
 	clitest.MustContain(t, mustFail(t, "config", "check", "--local", "--config", conf), "api.auth")
 	if err := os.WriteFile(tokens, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if out := mustSucceed(t, "config", "check", "--local", "--config", conf); strings.Contains(out, "set api.auth") {
+	if code, _, out := baton(t, check...); code != 0 || strings.Contains(out, "set api.auth") {
 		t.Errorf("with tokens: %s", out)
 	}
 	secret := strings.Fields(mustSucceed(t, "token", "issue", "--name", "shop", "--scopes", "read"))[1]

@@ -18,6 +18,7 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/cli/flagset"
+	"github.com/baton-ha/baton/node/internal/cli/output"
 	"github.com/baton-ha/baton/raftify/pkg/duration"
 )
 
@@ -49,7 +50,7 @@ func newTxCosignCmd(p *Program) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			cmd.PrintErr(review.fields.String())
+			output.Remark(cmd, "%s", &review.fields)
 			if !yes && !tx.dryRun && !confirm(cmd, review.confirmPrompt(own)) {
 				return errors.New("nothing was signed: answer yes, or use --yes in a script")
 			}
@@ -87,7 +88,7 @@ func newTxCosignCmd(p *Program) *cobra.Command {
 
 // confirm prints question to stderr, and reports whether the user answers "y" or "yes" on stdin.
 func confirm(cmd *cobra.Command, question string) bool {
-	cmd.PrintErr(question + " [yes/no] ")
+	output.Remark(cmd, "%s [yes/no] ", question)
 	response := make(chan string, 1)
 	go func() { // read in a goroutine, because a signal does not interrupt a read from stdin
 		line, _ := bufio.NewReader(cmd.InOrStdin()).ReadString('\n')
@@ -99,7 +100,7 @@ func confirm(cmd *cobra.Command, question string) bool {
 	case <-cmd.Context().Done():
 	}
 	if !strings.HasSuffix(line, "\n") {
-		cmd.PrintErrln()
+		output.Remark(cmd, "\n")
 	}
 	return slices.Contains([]string{"y", "yes"}, strings.ToLower(strings.TrimSpace(line)))
 }

@@ -33,6 +33,7 @@ messages[1]."a\nb"       []
 messages[1].note         "\x1b[2J\u202e"
 `
 	const asked = shown + `Sign 1 x "set_threshold", 1 x "transfer" for the account "ab"? [yes/no] `
+	const hint = "use `tx cosign` to add a signature, with --api to send it\n"
 	key, _ := newKeyFile(t)
 	for _, c := range []struct {
 		flag, response, stderr string
@@ -41,8 +42,8 @@ messages[1].note         "\x1b[2J\u202e"
 		{"--yes=false", "", asked + "\n", false},
 		{"--yes=false", "\n", asked, false},
 		{"--yes=false", "no\n", asked, false},
-		{"--yes=false", "yes\n", asked, true},
-		{"--yes", "", shown, true},
+		{"--yes=false", "yes\n", asked + hint, true},
+		{"--yes", "", shown + hint, true},
 	} {
 		file := filepath.Join(t.TempDir(), "tx.json")
 		if err := writeJSONFile(file, api.TxRequest{Payload: payload}); err != nil {

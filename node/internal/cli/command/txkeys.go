@@ -86,20 +86,20 @@ func (f *TxFlags) checkRemainingKeys(cmd *cobra.Command, m *chain.KeyMessage) er
 	if err != nil {
 		return f.reportUnsettled(cmd, err)
 	}
-	remaining := 0
+	remaining := map[chain.PublicKey]bool{} // a key that is given twice signs only once
 	for _, key := range keys.Keys {
 		public, err := client.AccountOf(key)
 		if err != nil {
 			return err
 		}
 		if m.Type != chain.RemoveKey || chain.PublicKey(public) != m.PublicKey {
-			remaining++
+			remaining[chain.PublicKey(public)] = true
 		}
 	}
-	if needed := cmp.Or(m.Threshold, len(keys.Keys)); remaining < needed {
+	if needed := cmp.Or(m.Threshold, len(keys.Keys)); len(remaining) < needed {
 		return fmt.Errorf("this change could lock you out: the account would require %d keys, but only %d of its "+
 			"keys signed; add the others with --cosigner",
-			needed, remaining)
+			needed, len(remaining))
 	}
 	return nil
 }
@@ -139,10 +139,10 @@ func (f *TxFlags) saveTx(cmd *cobra.Command, file string, tx *block.Tx) error {
 		return err
 	}
 	if err := output.Result(cmd, f.AsJSON, map[string]any{"outcome": "saved", "hash": tx.Hash()},
-		"not sent: %s contains transaction %s; use `tx cosign` to add a signature, with --api to send it\n",
-		file, tx.Hash()); err != nil {
+		"not sent: %s contains transaction %s\n", file, tx.Hash()); err != nil {
 		return err
 	}
+	output.Remark(cmd, "use `tx cosign` to add a signature, with --api to send it\n")
 	return errNotSent
 }
 

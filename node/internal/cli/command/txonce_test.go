@@ -109,8 +109,10 @@ func TestUnreadableFileLeavesKeyUnsettled(t *testing.T) {
 		for flag, value := range map[string]string{
 			"--key": missing, "--cosigner": missing, "--genesis": missing, "--token": "file:" + missing,
 		} {
-			args := append(strings.Fields("tx "+command), "--api", url, "--key", file, "--idempotency-key", "k",
-				"--json", flag, value)
+			args := append(strings.Fields("tx "+command), "--api", url, "--idempotency-key", "k", "--json", flag, value)
+			if flag != "--key" {
+				args = append(args, "--key", file)
+			}
 			status, stdout, stderr := clitest.Run(t, batonProgram(), args...)
 			var got keyOutcome
 			clitest.ReadJSON(t, stdout, &got)

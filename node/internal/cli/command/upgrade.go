@@ -91,7 +91,7 @@ func newUpgradeProposeCmd(p *Program) *cobra.Command {
 		"how long to wait until the chain runs the version (default: return when it is proposed)")
 	cmd.Flags().BoolVar(&req.Force, "force", false,
 		"switch as soon as a majority of the voters has the version; the others stall until they are updated")
-	return withProgress(cmd)
+	return flagset.Signing(withProgress(cmd))
 }
 
 func newUpgradeCancelCmd(p *Program) *cobra.Command {
@@ -142,7 +142,7 @@ func newUpgradeConfirmCmd(p *Program) *cobra.Command {
 	flagset.RequireString(cmd, &to, "to", "the proposed version (required)")
 	cmd.Flags().Uint64Var(&at, "proposed-at", 0,
 		"height of the block that contains the proposal (default: the pending proposal's)")
-	return cmd
+	return flagset.Signing(cmd)
 }
 
 // fetchUpgradeStatus fetches the chain's upgrade status through the API or, with --config, through that node's admin

@@ -78,11 +78,14 @@ func newTestnetWithListeners(
 	r.api, err = cluster.Client(0)
 	r.check(err)
 	payer := writeKey(t, gas)
+	if !slices.ContainsFunc(flags, func(value string) bool { return strings.HasPrefix(value, "ETH=") }) {
+		flags = append(flags, "--min-withdraw", "ETH=1", "--fee", "ETH=none")
+	}
 	r.mining(100*time.Millisecond, func() {
 		r.run(append([]string{
 			"bridge", "deploy", "--dir", dir, "--name", "eth", "--rpc", r.node.URL, "--key", payer,
-			"--asset", "ETH=native", "--min-withdraw", "ETH=1", "--limit", "ETH=100", "--delay", "24h",
-			"--finality", "latest", "--poll", "100ms", "--fee", "ETH=none",
+			"--asset", "ETH=native", "--limit", "ETH=100", "--delay", "24h",
+			"--finality", "latest", "--poll", "100ms",
 		}, flags...)...)
 	})
 	g, err := config.Program{Modules: []chain.Module{ledger.Module{}}}.LoadGenesis(r.genesis)

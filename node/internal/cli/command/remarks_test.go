@@ -1,0 +1,42 @@
+package command
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/baton-ha/baton/node/internal/cli/clitest"
+	"github.com/baton-ha/baton/node/internal/recovery"
+)
+
+func mustRemark(t *testing.T, args []string, remarks ...string) string {
+	t.Helper()
+	return clitest.MustRemark(t, batonProgram(), args, remarks...)
+}
+
+func TestRemarksGoToStderr(t *testing.T) {
+	t.Chdir(t.TempDir())
+	const conf = " --config c/node1/config.json"
+	for _, tt := range []struct{ command, stdout, remark string }{
+		{
+			"init --out c --chain-id test --hosts " + uniqueHost(), "c/genesis.json for chain test\n",
+			"start the nodes with",
+		},
+		{"config set log.level warn" + conf, "updated: log.level\n", "run `baton reload`"},
+	} {
+		stdout := mustRemark(t, strings.Fields(tt.command), tt.remark)
+		if !strings.HasSuffix(stdout, tt.stdout) || strings.Count(stdout, "\n") != 1 {
+			t.Errorf("%s: stdout is %q", tt.command, stdout)
+		}
+	}
+	clitest.ReadJSON(t, mustRemark(t, strings.Fields("init --out d --json"), "safe place offline"), new(any))
+}
+
+func TestIncompleteBranchIsReported(t *testing.T) {
+	warnings := incompleteBranchWarnings([]recovery.Fork{{
+		Local: recovery.Branch{Node: "node1", Listed: 5, Tip: 5},
+		Other: recovery.Branch{Node: "node2", Listed: 7, Tip: 9},
+	}})
+	if len(warnings) != 1 || !strings.Contains(warnings[0], "blocks 8 to 9 of node2") {
+		t.Errorf("warnings: %q", warnings)
+	}
+}
