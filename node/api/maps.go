@@ -20,11 +20,20 @@ type MapInfo struct {
 	Name string `json:"name"`
 	// Key lists the fields of the key. It is empty for a single value or a counter, whose key is an empty array.
 	Key []MapKeyField `json:"key" null:"never"`
+	// Indexes lists the map's indexes.
+	Indexes []MapIndex `json:"indexes,omitempty"`
 	// Migrating is true while entries are being moved into this map.
 	Migrating bool `json:"migrating,omitempty"`
 }
 
-// MapKeyField describes one field of a map's key.
+// MapIndex describes one of a map's indexes.
+type MapIndex struct {
+	Name string `json:"name"`
+	// Key lists the fields of the index key.
+	Key []MapKeyField `json:"key" null:"never"`
+}
+
+// MapKeyField describes one field of a map key or an index key.
 type MapKeyField struct {
 	// Name is the name of the field, if the key is a struct.
 	Name string `json:"name,omitempty"`
@@ -42,7 +51,7 @@ type QueryInfo struct {
 	Optional []string `json:"optional,omitempty"`
 }
 
-// MapPage is the response to GET /v1/maps/{name}. It contains entries in key order.
+// MapPage is the response to GET /v1/maps/{name}. It contains entries in the requested order.
 type MapPage struct {
 	Entries []MapItem `json:"entries" null:"never"`
 	// Next is the cursor for the next page. It is omitted on the last page.

@@ -1,6 +1,7 @@
 package chain
 
 import (
+	"bytes"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
@@ -23,16 +24,42 @@ import (
 var ErrBadMapKey = errors.New("invalid key")
 
 // FormatMapKey returns the JSON form of a [Map] key, such as "A1" for a string or ["gold",7] for a struct with two
-// fields. It returns [ErrBadMapKey] if the type of key is not a supported key type.
+// fields. A []any lists the fields one by one. It returns [ErrBadMapKey] for a type that is not a supported key type.
 func FormatMapKey(key any) (json.RawMessage, error) {
-	if key == nil {
-		return nil, fmt.Errorf("%w: nil cannot be used in a key", ErrBadMapKey)
+	parts, ok := key.([]any)
+	if !ok {
+		parts = []any{key}
 	}
-	l, err := keyLayoutOf(reflect.TypeOf(key))
+	var layout keyLayout
+	var data []byte
+	for _, part := range parts {
+		if part == nil {
+			return nil, fmt.Errorf("%w: nil cannot be used in a key", ErrBadMapKey)
+		}
+		l, err := keyLayoutOf(reflect.TypeOf(part))
+		if err != nil {
+			return nil, fmt.Errorf("%w: %w", ErrBadMapKey, err)
+		}
+		layout = append(layout, l...)
+		data = l.encode(data, part)
+	}
+	return layout.format(data), nil
+}
+
+// MapKeyParser returns the inverse of [FormatMapKey] for the key type K. It returns [ErrBadMapKey] if K is not a
+// supported key type, and so does the parser for a key that does not fit K.
+func MapKeyParser[K any]() (func(json.RawMessage) (K, error), error) {
+	l, err := keyLayoutOf(reflect.TypeFor[K]())
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrBadMapKey, err)
 	}
-	return l.format(l.encode(nil, key)), nil
+	return func(text json.RawMessage) (key K, err error) {
+		data, err := l.parse(nil, string(text))
+		if err == nil && !l.decode(data, reflect.ValueOf(&key).Elem()) {
+			err = l.badKeyError(string(text), fmt.Sprintf("an integer is out of range for %T", key))
+		}
+		return key, err
+	}, nil
 }
 
 // format returns the JSON form of an encoded key without its prefix, or nil if data is malformed.
@@ -101,14 +128,14 @@ func splitKey(text string) ([]string, error) {
 	if strings.IndexAny(text, `"[{`) != 0 {
 		return []string{text}, nil
 	}
-	if !json.Valid([]byte(text)) {
+	data := []byte(text)
+	if !json.Valid(data) {
 		return nil, errors.New("not valid JSON")
 	}
-	elements := []json.RawMessage{json.RawMessage(text)}
+	data = bytes.TrimSpace(data)
+	elements := []json.RawMessage{data}
 	if text[0] == '[' {
-		if err := json.Unmarshal([]byte(text), &elements); err != nil {
-			return nil, err
-		}
+		elements = splitArray(data)
 	}
 	fields := make([]string, len(elements))
 	for i, element := range elements {
@@ -120,9 +147,37 @@ func splitKey(text string) ([]string, error) {
 	return fields, nil
 }
 
+// splitArray returns the elements of a valid JSON array. A client parses the key of every entry that it reads, and
+// json.Unmarshal would take much of its time.
+func splitArray(array []byte) (elements []json.RawMessage) {
+	start, depth, quoted := 1, 0, false
+	for i := start; i < len(array); i++ {
+		switch c := array[i]; {
+		case c == '\\':
+			i++
+		case c == '"':
+			quoted = !quoted
+		case quoted:
+		case depth == 0 && (c == ',' || c == ']'):
+			if element := bytes.TrimSpace(array[start:i]); len(element) > 0 {
+				elements = append(elements, element)
+			}
+			start = i + 1
+		case c == '[' || c == '{':
+			depth++
+		case c == ']' || c == '}':
+			depth--
+		}
+	}
+	return elements
+}
+
 func unquoteField(element json.RawMessage) (text string, ok bool) {
 	switch element[0] {
 	case '"':
+		if !slices.Contains(element, '\\') && utf8.Valid(element) { // most strings need no decoding
+			return string(element[1 : len(element)-1]), true
+		}
 		err := json.Unmarshal(element, &text)
 		return text, err == nil
 	case '{':
@@ -147,11 +202,37 @@ func (l keyLayout) parse(prefix []byte, text string) ([]byte, error) {
 	if len(fields) != len(l) {
 		return nil, l.badKeyError(text, fmt.Sprintf("want a JSON array of length %d", len(l)))
 	}
-	buf := slices.Clip(prefix)
+	buf, err := l.parseFields(prefix, fields)
+	if err != nil {
+		return nil, l.badKeyError(text, err.Error())
+	}
+	return buf, nil
+}
+
+// parseLeadingFields is like parse, but text may omit trailing fields, whose layout is returned as rest. An empty text
+// omits all fields.
+func (l keyLayout) parseLeadingFields(prefix []byte, text string) (buf []byte, rest keyLayout, err error) {
+	if text == "" {
+		return prefix, l, nil
+	}
+	fields, err := splitKey(text)
+	if err != nil {
+		return nil, nil, err
+	}
+	if len(fields) > len(l) {
+		return nil, nil, errors.New("too many fields (from and to apply to the fields after the prefix)")
+	}
+	buf, err = l.parseFields(prefix, fields)
+	return buf, l[len(fields):], err
+}
+
+// parseFields returns prefix followed by the encoding of the key's leading fields, each given as unquoted text.
+func (l keyLayout) parseFields(prefix []byte, fields []string) ([]byte, error) {
+	buf := newKeyBuffer(prefix)
 	for i, field := range fields {
 		v, want, ok := l[i].parse(field)
 		if !ok {
-			return nil, l.badKeyError(text, codec.Quote([]byte(field))+" is not "+want)
+			return nil, fmt.Errorf("%s is not %s", codec.Quote([]byte(field)), want)
 		}
 		buf = l[i].append(buf, reflect.ValueOf(v))
 	}

@@ -143,7 +143,11 @@ func (o *order[K, V]) each(r Reader, s Span, fn func(key K, value V) (bool, erro
 
 func (o *order[K, V]) page(r Reader, s Span, cursor string, limit int) (Page[K, V], error) {
 	entries := []Entry[K, V]{}
-	next, err := o.visitPage(r, s, cursor, limit, func(e Entry[K, V]) (bool, error) {
+	b, err := s.bounds(o.prefix, o.key)
+	if err != nil {
+		return Page[K, V]{Entries: entries}, err
+	}
+	next, err := o.visitPage(r, b, cursor, limit, func(e Entry[K, V]) (bool, error) {
 		entries = append(entries, e)
 		return true, nil
 	})
@@ -153,12 +157,8 @@ func (o *order[K, V]) page(r Reader, s Span, cursor string, limit int) (Page[K, 
 // visitPage calls add for each entry of a page, and returns the cursor for the next page. add can end the page early
 // by returning false.
 func (o *order[K, V]) visitPage(
-	r Reader, s Span, cursor string, limit int, add func(Entry[K, V]) (hasRoom bool, err error),
+	r Reader, b bounds, cursor string, limit int, add func(Entry[K, V]) (hasRoom bool, err error),
 ) (next string, err error) {
-	b, err := s.bounds(o.prefix, o.key)
-	if err != nil {
-		return "", err
-	}
 	if cursor != "" {
 		last, err := base64.RawURLEncoding.DecodeString(cursor)
 		if err != nil {

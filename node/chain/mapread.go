@@ -2,14 +2,18 @@ package chain
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"reflect"
 	"slices"
+	"strings"
 
 	"github.com/baton-ha/baton/blockstore/merkle"
+	"github.com/baton-ha/baton/node/internal/codec"
 )
 
 // ErrNoMap is returned for a map that the App does not list in [Uses], or that a [MovedMap] has replaced.
@@ -30,7 +34,14 @@ type MapEntry struct {
 type MapType struct {
 	Name string
 	// Key lists the fields of the key. It is empty for a Value or a Counter.
-	Key []MapKeyField
+	Key     []MapKeyField
+	Indexes []IndexType
+}
+
+// IndexType describes an [Index].
+type IndexType struct {
+	Name string
+	Key  []MapKeyField
 }
 
 // MapKeyField describes one field of a map's key.
@@ -42,11 +53,82 @@ type MapKeyField struct {
 	Descending bool
 }
 
+func (l keyLayout) describe() (fields []MapKeyField) {
+	for _, f := range l {
+		fields = append(fields, MapKeyField{Name: f.name, Type: f.typeName(), Descending: f.descending})
+	}
+	return fields
+}
+
+// PageRequest selects a page of a [Map], for callers that do not know its Go types.
+type PageRequest struct {
+	// Index is the name of the [Index] to read, or "" for key order.
+	Index string
+	// Prefix, From and To contain the fields of a [Span] in the form of [FormatMapKey], or "" for no fields.
+	Prefix, From, To string
+	Reverse          bool
+	// Cursor must come from a request that differed only in Cursor and Limit.
+	Cursor string
+	Limit  int
+}
+
+// bounds is like [Span.bounds].
+func (q *PageRequest) bounds(prefix []byte, l keyLayout) (bounds, error) {
+	invalid := func(name, text string, err error) (bounds, error) {
+		return bounds{}, fmt.Errorf("%w: %s %.80s does not match the key type %s: %w", ErrBadSpan, name, text, l, err)
+	}
+	prefix, rest, err := l.parseLeadingFields(prefix, q.Prefix)
+	if err != nil {
+		return invalid("prefix", q.Prefix, err)
+	}
+	from, _, err := rest.parseLeadingFields(prefix, q.From)
+	if err != nil {
+		return invalid("from", q.From, err)
+	}
+	to, _, err := rest.parseLeadingFields(prefix, q.To)
+	if err != nil {
+		return invalid("to", q.To, err)
+	}
+	return bounds{from: from, to: codec.PrefixEnd(to), reverse: q.Reverse}, nil
+}
+
+// cursorTag returns a checksum of the bounds, which include the names of the map and the index. A cursor is only a
+// position, so without this tag a cursor from another span would silently skip entries.
+func (b *bounds) cursorTag() string {
+	return fmt.Sprintf("%08x", crc32.ChecksumIEEE(fmt.Appendf(nil, "%x %x %t", b.from, b.to, b.reverse)))
+}
+
 // jsonMapReader reads a Map regardless of its type parameters.
 type jsonMapReader interface {
 	// jsonGet returns the entry with the raw key stored.
 	jsonGet(r Reader, stored []byte) (MapEntry, error)
-	jsonPage(r Reader, cursor string, limit int) (entries []MapEntry, next string, err error)
+	jsonPage(r Reader, q PageRequest) (entries []MapEntry, next string, err error)
+	indexTypes() []IndexType
+}
+
+func (m *Map[K, V]) indexTypes() (types []IndexType) {
+	for _, index := range m.indexes {
+		o := index.ordering()
+		types = append(types, IndexType{Name: o.name, Key: o.key.describe()})
+	}
+	return types
+}
+
+// orderBy returns the order of the named index, or the key order if name is empty.
+func (m *Map[K, V]) orderBy(name string) (*order[K, V], error) {
+	if name == "" {
+		return m.order(), nil
+	}
+	var names []string
+	for _, index := range m.indexes {
+		o := index.ordering()
+		if o.name == name {
+			return o, nil
+		}
+		names = append(names, o.name)
+	}
+	return nil, fmt.Errorf("%w: map %s has no index %.80q (available: %s)", ErrBadSpan, m.name, name,
+		cmp.Or(strings.Join(names, ", "), "none"))
 }
 
 func (m *Map[K, V]) jsonEntry(e Entry[K, V]) (MapEntry, error) {
@@ -67,14 +149,32 @@ func (m *Map[K, V]) jsonGet(r Reader, stored []byte) (MapEntry, error) {
 	return m.jsonEntry(Entry[K, V]{key, value})
 }
 
-func (m *Map[K, V]) jsonPage(r Reader, cursor string, limit int) (entries []MapEntry, next string, err error) {
+func (m *Map[K, V]) jsonPage(r Reader, q PageRequest) (entries []MapEntry, next string, err error) {
+	o, err := m.orderBy(q.Index)
+	if err != nil {
+		return nil, "", err
+	}
+	b, err := q.bounds(o.prefix, o.key)
+	if err != nil {
+		return nil, "", err
+	}
+	tag := b.cursorTag()
+	cursor, tagged := strings.CutPrefix(q.Cursor, tag)
+	if q.Cursor != "" && !tagged {
+		return nil, "", fmt.Errorf("%w: %s is not a valid cursor for this request: "+
+			"use the same map, index, prefix, range and direction for every page",
+			ErrBadSpan, codec.Quote([]byte(q.Cursor)))
+	}
 	size := 0
-	next, err = m.order().visitPage(r, All(), cursor, limit, func(e Entry[K, V]) (bool, error) {
+	next, err = o.visitPage(r, b, cursor, q.Limit, func(e Entry[K, V]) (bool, error) {
 		entry, err := m.jsonEntry(e)
 		entries = append(entries, entry)
 		size += len(entry.Key) + len(entry.Value)
 		return size < mapPageBytes, err
 	})
+	if next != "" {
+		next = tag + next
+	}
 	return entries, next, err
 }
 
@@ -105,11 +205,7 @@ func (e *Executor) Maps(s *State) (maps []MapType, err error) {
 		if m.replaced {
 			continue
 		}
-		t := MapType{Name: m.name}
-		for _, f := range m.key {
-			t.Key = append(t.Key, MapKeyField{Name: f.name, Type: f.typeName(), Descending: f.descending})
-		}
-		maps = append(maps, t)
+		maps = append(maps, MapType{Name: m.name, Key: m.key.describe(), Indexes: m.indexTypes()})
 	}
 	return maps, nil
 }
@@ -179,18 +275,18 @@ func (e *Executor) ReadMapEntry(ctx context.Context, s *State, name, key string)
 // tooLarge reports whether the App has converted a stored value to more than a query may return.
 func (e MapEntry) tooLarge() bool { return len(e.Value) > maxQueryResultBytes-2*mapPageBytes }
 
-// ReadMapPage is [Map.Page] over all entries of the named map, except that a page also ends after about 1 MiB. It can
-// return [ErrNoMap], [ErrBadSpan] for an invalid cursor, and the errors of [Executor.Query], which may wrap
+// ReadMapPage is [Map.Page] or [Index.Page] for the named map, except that a page also ends after about 1 MiB. It can
+// return [ErrNoMap], [ErrBadSpan] for an invalid request, and the errors of [Executor.Query], which may wrap
 // [ErrMoving].
 func (e *Executor) ReadMapPage(
-	ctx context.Context, s *State, name, cursor string, limit int,
+	ctx context.Context, s *State, name string, q PageRequest,
 ) (entries []MapEntry, next string, err error) {
 	m, app, err := e.readableMap(s, name)
 	if err != nil {
 		return nil, "", err
 	}
 	err = s.queryMap(ctx, app, func(r Reader) (err error) {
-		entries, next, err = m.jsonPage(r, cursor, limit)
+		entries, next, err = m.jsonPage(r, q)
 		return err
 	})
 	if slices.ContainsFunc(entries, MapEntry.tooLarge) {

@@ -1,6 +1,7 @@
 package chain
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"strings"
@@ -51,7 +52,7 @@ func TestReadMapDuringMigration(t *testing.T) {
 	l, _ := movingItems(t, entries)
 	seen := map[string]bool{}
 	for cursor, more := "", true; more; more = cursor != "" {
-		page, next, err := l.leader.ReadMapPage(t.Context(), l.state, "items", cursor, 150)
+		page, next, err := l.leader.ReadMapPage(t.Context(), l.state, "items", PageRequest{Cursor: cursor, Limit: 150})
 		must(t, err)
 		for _, e := range page {
 			got, err := l.leader.ReadMapEntry(t.Context(), l.state, "items", string(e.Key))
@@ -67,12 +68,84 @@ func TestReadMapDuringMigration(t *testing.T) {
 	if len(seen) != entries {
 		t.Errorf("listed %d of %d entries", len(seen), entries)
 	}
-	_, _, err := l.leader.ReadMapPage(t.Context(), l.state, "old", "", 1)
+	_, _, err := l.leader.ReadMapPage(t.Context(), l.state, "old", PageRequest{})
 	if !errors.Is(err, ErrNoMap) || !strings.Contains(err.Error(), `replaced by "items"`) {
 		t.Errorf("the old map: %v", err)
 	}
-	if maps, err := l.leader.Maps(l.state); err != nil || fmt.Sprint(maps) != "[{items [{Odd bool false} {Number int true}]}]" {
+	const want = "[{items [{Odd bool false} {Number int true}] [{rank [{Group string false} {Price uint true}]}]}]"
+	if maps, err := l.leader.Maps(l.state); err != nil || fmt.Sprint(maps) != want {
 		t.Errorf("got %v, %v", maps, err)
+	}
+}
+
+// A PageRequest selects the same entries as the equivalent Span, before, during and after a migration.
+func TestPageRequestMatchesSpan(t *testing.T) {
+	l, m := movingItems(t, stepEntries+20)
+	for step := range 3 {
+		for q, span := range map[PageRequest]Span{
+			{Prefix: "true"}:                                  Prefix(true),
+			{Prefix: "[false,4]"}:                             Prefix(false, 4),
+			{Prefix: "true", From: "261", To: "3"}:            Prefix(true).From(261).To(3),
+			{From: "[false,8]", To: "true", Reverse: true}:    All().From(false, 8).To(true).Reverse(),
+			{Index: "rank", Prefix: "a", From: "2", To: "1"}:  Prefix("a").From(2).To(1),
+			{Index: "rank", Prefix: `["a",1]`, Reverse: true}: Prefix("a", 1).Reverse(),
+		} {
+			each := m.items.Range
+			if q.Index != "" {
+				each = m.byRank.Range
+			}
+			var got, want string
+			must(t, l.state.Read(t.Context(), "diary", func(r Reader) error {
+				return each(r, span, func(k itemKey, _ item) (bool, error) {
+					want += fmt.Sprintf("[%t,%d]", k.Odd, k.Number)
+					return true, nil
+				})
+			}))
+			q.Limit = 100
+			for more := true; more; more = q.Cursor != "" {
+				page, next, err := l.leader.ReadMapPage(t.Context(), l.state, "items", q)
+				must(t, err)
+				for _, e := range page {
+					got += string(e.Key)
+				}
+				q.Cursor = next
+			}
+			if got != want || want == "" {
+				t.Errorf("%+v after %d steps: got %s, want %s", q, step, got, want)
+			}
+		}
+		if l.state.Migration() != nil {
+			l.after(StepPause)
+		}
+	}
+}
+
+func TestInvalidPageRequests(t *testing.T) {
+	l, _ := movingItems(t, 4)
+	_, cursor, err := l.leader.ReadMapPage(t.Context(), l.state, "items", PageRequest{Limit: 1})
+	must(t, err)
+	for q, want := range map[PageRequest]string{
+		{Index: "other"}:                   `no index "other" (available: rank)`,
+		{Prefix: "7"}:                      "prefix 7 does not match the key type (bool, int desc)",
+		{Prefix: "true", From: "[true,1]"}: "too many fields",
+		{To: "[true"}:                      "not valid JSON",
+		{Cursor: cursor, Index: "rank"}:    "not a valid cursor",
+		{Cursor: cursor, From: "true"}:     "not a valid cursor",
+		{Cursor: cursor, To: "false"}:      "not a valid cursor",
+		{Cursor: cursor, Reverse: true}:    "not a valid cursor",
+	} {
+		_, _, err := l.leader.ReadMapPage(t.Context(), l.state, "items", q)
+		if !errors.Is(err, ErrBadSpan) || !strings.Contains(err.Error(), want) {
+			t.Errorf("%+v: got %v, want %s", q, err, want)
+		}
+	}
+}
+
+func TestNewIndexWaitsForMigration(t *testing.T) {
+	l, _ := movingItems(t, maxUnmoved+1)
+	_, _, err := l.leader.ReadMapPage(t.Context(), l.state, "items", PageRequest{Index: "rank", Prefix: "a"})
+	if _, retryable := RejectionOf(err); !retryable {
+		t.Errorf("got %v, want a retryable rejection", err)
 	}
 }
 
@@ -81,9 +154,9 @@ func TestMapPageIsLimitedInBytes(t *testing.T) {
 	for n := range 3 {
 		must(t, m.Set(ctx, n, strings.Repeat("x", mapPageBytes/2)))
 	}
-	first, cursor, err := m.jsonPage(ctx, "", MaxPage)
+	first, cursor, err := m.jsonPage(ctx, PageRequest{})
 	must(t, err)
-	rest, cursor, err := m.jsonPage(ctx, cursor, MaxPage)
+	rest, cursor, err := m.jsonPage(ctx, PageRequest{Cursor: cursor})
 	if len(first) != 2 || len(rest) != 1 || cursor != "" || err != nil {
 		t.Errorf("pages of %d and %d entries, cursor %q, %v", len(first), len(rest), cursor, err)
 	}
@@ -160,8 +233,15 @@ func FuzzMapKey(f *testing.F) {
 	f.Add("key (string desc, int, bytes2)", `[{"hex":"ff00"},-1,"0aff"]`)
 	f.Add("key (amount, bool, uint), index a (int)", `["1",true,2]`)
 	f.Add("key (string)", "A1")
+	f.Add("key (string, string)", `[ "a,\"]" , "\\", [1,{"b":2,"c":3}] ] `)
 	f.Add("key ()", "[]")
 	f.Fuzz(func(t *testing.T, schema, key string) {
+		var want []json.RawMessage
+		if strings.HasPrefix(key, "[") && json.Unmarshal([]byte(key), &want) == nil {
+			if got := splitArray([]byte(key)); fmt.Sprintf("%q", got) != fmt.Sprintf("%q", want) {
+				t.Errorf("%s is split into %q, want %q", key, got, want)
+			}
+		}
 		l, ok := keyLayoutOfSchema(schema)
 		data, err := l.parse(nil, key)
 		if !ok || err != nil || strings.Contains(schema, "time") { // a time zone can move a year out of range

@@ -22,10 +22,10 @@ func (r *Reader) Maps(ctx context.Context, at api.ReadAt) (api.Maps, error) {
 	}
 	out := api.Maps{Maps: []api.MapInfo{}, Queries: []api.QueryInfo{}, Height: st.Height()}
 	for _, m := range maps {
-		info := api.MapInfo{Name: m.Name, Key: []api.MapKeyField{}}
+		info := api.MapInfo{Name: m.Name, Key: keyFields(m.Key)}
 		info.Migrating = st.Migration() != nil && slices.Contains(st.Migration().Names, m.Name)
-		for _, f := range m.Key {
-			info.Key = append(info.Key, api.MapKeyField(f))
+		for _, index := range m.Indexes {
+			info.Indexes = append(info.Indexes, api.MapIndex{Name: index.Name, Key: keyFields(index.Key)})
 		}
 		out.Maps = append(out.Maps, info)
 	}
@@ -43,6 +43,14 @@ func (r *Reader) Maps(ctx context.Context, at api.ReadAt) (api.Maps, error) {
 	return out, nil
 }
 
+func keyFields(key []chain.MapKeyField) []api.MapKeyField {
+	fields := make([]api.MapKeyField, len(key))
+	for i, f := range key {
+		fields[i] = api.MapKeyField(f)
+	}
+	return fields
+}
+
 // readMap calls read with a final state, under the same limits and supervision as a query, because reading a map runs
 // the application's unmarshalers and conversions.
 func readMap[T any](
@@ -57,10 +65,10 @@ func readMap[T any](
 	return result, r.queryError(st, name, err)
 }
 
-// MapPage returns up to limit entries of a map, starting after cursor.
-func (r *Reader) MapPage(ctx context.Context, name, cursor string, limit int, at api.ReadAt) (api.MapPage, error) {
+// MapPage returns the page of a map that q selects.
+func (r *Reader) MapPage(ctx context.Context, name string, q chain.PageRequest, at api.ReadAt) (api.MapPage, error) {
 	return readMap(ctx, r, name, at, func(ctx context.Context, st *chain.State) (api.MapPage, error) {
-		entries, next, err := r.cfg.Executor.ReadMapPage(ctx, st, name, cursor, limit)
+		entries, next, err := r.cfg.Executor.ReadMapPage(ctx, st, name, q)
 		page := api.MapPage{Entries: make([]api.MapItem, len(entries)), Next: next, Height: st.Height()}
 		for i, e := range entries {
 			page.Entries[i] = api.MapItem{Key: e.Key, Value: e.Value}

@@ -86,7 +86,8 @@ func TestMapsOnProcessorAndReplica(t *testing.T) {
 					t.Errorf("key %d: got %s, %v", key, e.Value, err)
 				}
 			}
-			page, err := c.MapPage(t.Context(), "math/squares", "", 5000)
+			var page api.MapPage
+			err := c.QueryMap(t.Context(), "math/squares", url.Values{"limit": {"5000"}}, &page)
 			if err != nil || len(page.Entries) != chain.MaxPage {
 				t.Errorf("got %d entries, %v", len(page.Entries), err)
 			}
@@ -95,9 +96,11 @@ func TestMapsOnProcessorAndReplica(t *testing.T) {
 				"math/squares?cursor=" + page.Next: `{"entries":[{"key":1000,"value":1000000}],"height":`,
 				"math/squares?key=5000":            `"key":5000,"present":false,"height":`,
 				"math/squares?key=x":               `"x" is not an unsigned 64-bit integer (malformed`,
-				"math/squares?cursor=!":            "not a valid cursor (malformed",
+				"math/squares?cursor=!":            "for every page (malformed",
 				"math/squares?proof=1":             "(malformed",
 				"math/squares?key=1&limit=1":       "(malformed",
+				"math/squares?to=1&reverse=1":      `[{"key":1,"value":1},{"key":0,"value":0}]`,
+				"math/squares?index=root":          "(available: none) (malformed",
 				"texts":                            "(not_found",
 			} {
 				expectMapResponse(t, c, request, want)

@@ -129,10 +129,10 @@ type Application interface {
 
 // MapReader reads the application's maps.
 type MapReader interface {
-	// Maps lists the application's maps and queries. MapPage returns up to limit entries of a map, and MapEntry returns
-	// the entry for a key in JSON form. An [*api.Error] reports an unknown map, or an invalid cursor or key.
+	// Maps lists the application's maps and queries. MapPage returns a page of a map's entries, and MapEntry returns
+	// the entry for a key in JSON form. An [*api.Error] reports an unknown map, or an invalid span, cursor or key.
 	Maps(ctx context.Context, at api.ReadAt) (api.Maps, error)
-	MapPage(ctx context.Context, name, cursor string, limit int, at api.ReadAt) (api.MapPage, error)
+	MapPage(ctx context.Context, name string, q chain.PageRequest, at api.ReadAt) (api.MapPage, error)
 	MapEntry(ctx context.Context, name, key string, proof bool, at api.ReadAt) (api.MapEntry, error)
 }
 

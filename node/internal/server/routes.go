@@ -170,13 +170,11 @@ func (s *Server) routes(scrape http.Handler) []route {
 	}, {
 		method: get, path: "/v1/maps/{name...}", pool: s.reads, handle: s.getMap, needs: []any{b.MapReader},
 		name: "getMap", summary: "Returns a page of a map's entries, or the entry for one key.",
-		params: []param{
+		params: append([]param{
 			{name: "name", value: valueString, doc: "The name of the map."},
 			{name: "key", value: valueString, doc: `Selects one entry. A key in JSON, such as "A1" or ["gold",7].`},
-			{name: "cursor", value: valueString, doc: "The value of next in the previous page."},
-			{name: "limit", value: valueNumber, doc: "Page size: 100 entries by default, at most 1000."},
 			paramConsistency, paramAtHeight, paramProof,
-		},
+		}, mapPageParams...),
 		response: oneOf{api.MapPage{}, api.MapEntry{}},
 	}, {
 		method: get, path: "/v1/app/{path...}", pool: s.reads, handle: s.getApp, needs: []any{b.Application},
