@@ -19,6 +19,9 @@
 // Reads fail over in the same way, and so does [Client.DryRun], which shows what a transaction would do. The client
 // keeps using a node for as long as it responds, so all of the client's nodes should retain the same history and index.
 //
+// [Entries] iterates over a map or a part of it. To read several maps at one height, use a [Snapshot], which stays on
+// one node.
+//
 // # Hedging delay
 //
 // The hedging delay is how long the client waits before it also tries the next node. It is twice the highest recent

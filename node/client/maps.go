@@ -7,23 +7,17 @@ import (
 	"fmt"
 	"net/url"
 	"reflect"
-	"strconv"
 	"strings"
 
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 )
 
-// Aliases for the JSON types of the HTTP API.
-type (
-	// MapPage is one page of the entries of an application's map.
-	MapPage = api.MapPage
-	// MapEntry is the JSON value of one key in an application's map, or its absence.
-	MapEntry = api.MapEntry
-)
+// MapEntry is the JSON value of one key in an application's map, or its absence.
+type MapEntry = api.MapEntry
 
 // QueryMap is like [Client.Query], but requests GET /v1/maps/NAME, or the list of maps if name is empty. Use it for
-// parameters that [Client.MapPage] and [Client.MapEntry] do not offer, such as consistency. It verifies nothing.
+// parameters that [Entries] and [Client.MapEntry] do not offer, such as consistency. It verifies nothing.
 func (c *Client) QueryMap(ctx context.Context, name string, args url.Values, response any) error {
 	path := "/v1/maps"
 	if name != "" {
@@ -32,63 +26,43 @@ func (c *Client) QueryMap(ctx context.Context, name string, args url.Values, res
 	if len(args) > 0 {
 		path += "?" + args.Encode()
 	}
-	text, err := get[json.RawMessage](ctx, c, path, maxStateResponse)
-	if err != nil {
-		return err
-	}
-	if err := json.Unmarshal(text, response); err != nil {
-		return fmt.Errorf("get %s: %w", path, err)
-	}
-	return nil
-}
-
-// MapPage returns up to limit entries of a map in key order: 100 if limit is 0, at most 1000, and fewer if they are
-// large. Pass an empty cursor for the first page, and then each page's Next until it is empty. Every page is a
-// separate linearizable read. An unknown map yields an [*APIError] with the code not_found.
-func (c *Client) MapPage(ctx context.Context, name, cursor string, limit int) (page MapPage, err error) {
-	if name == "" {
-		return page, errNoMapName
-	}
-	args := url.Values{}
-	if cursor != "" {
-		args.Set("cursor", cursor)
-	}
-	if limit != 0 {
-		args.Set("limit", strconv.Itoa(limit))
-	}
-	err = c.QueryMap(ctx, name, args, &page)
-	return page, err
+	return c.getInto(ctx, path, response)
 }
 
 var errNoMapName = fmt.Errorf("%w: the map name is empty", chain.ErrNoMap)
 
 // MapEntry returns one entry of a map with a linearizable read. It requests no proof, so the caller must trust the
 // node. key is a value of the map's key type, struct{}{} for a chain.Value or a chain.Counter, or a json.RawMessage
-// from a [MapPage]. The fields of a struct are matched by position.
+// from [Entries]. The fields of a struct are matched by position.
 //
 // A missing entry is not an error: check Present. An unknown map yields an [*APIError] with the code not_found, and a
 // key of the wrong type yields the code malformed.
 func (c *Client) MapEntry(ctx context.Context, name string, key any) (MapEntry, error) {
-	return c.mapEntry(ctx, name, key, url.Values{})
+	return mapEntry(ctx, c, name, key, url.Values{})
 }
 
 // mapEntry fetches an entry, and labels it with the requested map and key, whatever the response claims.
-func (c *Client) mapEntry(ctx context.Context, name string, key any, args url.Values) (e MapEntry, err error) {
+func mapEntry(ctx context.Context, r MapReader, name string, key any, args url.Values) (e MapEntry, err error) {
 	if name == "" {
 		return e, errNoMapName
 	}
-	text, isJSON := key.(json.RawMessage)
-	if !isJSON {
-		if text, err = chain.FormatMapKey(key); err != nil {
-			return e, err
-		}
+	text, err := formatKey(key)
+	if err != nil {
+		return e, err
 	}
 	args.Set("key", string(text))
-	if err := c.QueryMap(ctx, name, args, &e); err != nil {
+	if err := r.QueryMap(ctx, name, args, &e); err != nil {
 		return MapEntry{}, err
 	}
 	e.Map, e.Key = name, text
 	return e, nil
+}
+
+func formatKey(key any) (json.RawMessage, error) {
+	if text, ok := key.(json.RawMessage); ok {
+		return text, nil
+	}
+	return chain.FormatMapKey(key)
 }
 
 // ProvenMapEntry returns an entry like [Client.MapEntry], and verifies its value or its absence like [Client.State].
@@ -98,7 +72,7 @@ func (c *Client) mapEntry(ctx context.Context, name string, key any, args url.Va
 // error is an [*APIError] with Retryable set. If a node claims that such a key is absent, or makes any other claim that
 // its Merkle proofs do not support, the error matches [api.ErrBadProof].
 func (c *Client) ProvenMapEntry(ctx context.Context, name string, key any) (MapEntry, error) {
-	e, err := c.mapEntry(ctx, name, key, url.Values{"proof": {"1"}})
+	e, err := mapEntry(ctx, c, name, key, url.Values{"proof": {"1"}})
 	if err != nil {
 		return MapEntry{}, err
 	}

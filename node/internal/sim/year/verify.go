@@ -178,21 +178,14 @@ func (c *cluster) verifyAccount(ctx context.Context, next payment) error {
 // verifyInvoices checks that the state contains exactly the paid invoices, in their migrated form.
 func (c *cluster) verifyInvoices(ctx context.Context, paid map[string]bool) error {
 	count := 0
-	for cursor, more := "", true; more; {
-		page, err := c.members.MapPage(ctx, "invoices-2", cursor, 1000)
+	for e, err := range client.Entries[string, billing.Invoice](ctx, c.members, "invoices-2", client.Selection{}) {
 		if err != nil {
 			return err
 		}
-		for _, e := range page.Entries {
-			var id string
-			var invoice billing.Invoice
-			if json.Unmarshal(e.Key, &id) != nil || json.Unmarshal(e.Value, &invoice) != nil ||
-				!paid[id] || invoice.Reference != billing.Reference(id) {
-				return fmt.Errorf("the state contains the unexpected invoice %s: %s", e.Key, e.Value)
-			}
+		if !paid[e.Key] || e.Value.Reference != billing.Reference(e.Key) {
+			return fmt.Errorf("the state contains the unexpected invoice %s: %+v", e.Key, e.Value)
 		}
-		count += len(page.Entries)
-		cursor, more = page.Next, page.Next != ""
+		count++
 	}
 	if count != len(paid) {
 		return fmt.Errorf("the state contains %d invoices, not %d", count, len(paid))

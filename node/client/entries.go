@@ -1,0 +1,149 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"iter"
+	"math"
+	"net/url"
+	"strconv"
+
+	"github.com/baton-ha/baton/node/chain"
+)
+
+// MapReader is a [*Client] or a [*Snapshot].
+type MapReader interface {
+	QueryMap(ctx context.Context, name string, args url.Values, response any) error
+	// snapshot returns a new Snapshot, unless the reader already is a Snapshot.
+	snapshot(ctx context.Context) (*Snapshot, error)
+}
+
+func (c *Client) snapshot(ctx context.Context) (*Snapshot, error) { return c.Snapshot(ctx) }
+func (s *Snapshot) snapshot(context.Context) (*Snapshot, error)   { return s, nil }
+
+// Selection selects entries of a map, like a [chain.Span]. The zero value selects all entries in key order.
+type Selection struct {
+	// Index is the name of an index to sort by. Prefix, From and To then apply to the index key.
+	Index string
+	// Prefix selects the keys whose leading fields equal it. It is a single field such as "gold", or several fields as
+	// a struct or a []any.
+	Prefix any
+	// From and To are inclusive bounds in key order, for the fields after the prefix. They have the same form as
+	// Prefix.
+	From, To any
+	// Reverse returns the same entries in the opposite order.
+	Reverse bool
+	// Limit is the maximum number of entries, or 0 for all.
+	Limit int
+}
+
+func (s *Selection) args() (url.Values, error) {
+	args := url.Values{}
+	if s.Index != "" {
+		args.Set("index", s.Index)
+	}
+	if s.Reverse {
+		args.Set("reverse", "1")
+	}
+	for name, fields := range map[string]any{"prefix": s.Prefix, "from": s.From, "to": s.To} {
+		if fields == nil {
+			continue
+		}
+		text, err := formatKey(fields)
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", name, err)
+		}
+		args.Set(name, string(text))
+	}
+	return args, nil
+}
+
+// Entries iterates over the selected entries of a map, all at one height. K and V are the map's key and value types,
+// and either may be json.RawMessage. The fields of a struct key are matched by position. The entries have no proofs, so
+// the caller must trust the node.
+//
+//	gold := client.Selection{Index: "price", Prefix: "gold"}
+//	for e, err := range client.Entries[string, Lot](ctx, c, "lots", gold) {
+//		if err != nil {
+//			return err
+//		}
+//		fmt.Println(e.Key, e.Value.Price)
+//	}
+//
+// With a [Client], the read is linearizable. If the result exceeds one page (1,000 entries or about 1 MiB), Entries
+// takes a [Snapshot] first. A node holds only a few of those, so set [Selection.Limit] if you need only the first
+// entries.
+//
+// An error ends the iteration, and means that the result is incomplete. An unknown map yields an [*APIError] with the
+// code not_found, and an order that must wait for a migration yields an APIError with Retryable set.
+func Entries[K, V any](ctx context.Context, r MapReader, name string, s Selection) iter.Seq2[chain.Entry[K, V], error] {
+	return func(yield func(chain.Entry[K, V], error) bool) {
+		parseKey, err := keyParser[K]()
+		if err == nil {
+			err = visitEntries(ctx, r, name, s, func(text json.RawMessage, value V) (bool, error) {
+				key, err := parseKey(text)
+				return err == nil && yield(chain.Entry[K, V]{Key: key, Value: value}, nil), err
+			})
+		}
+		if err != nil {
+			yield(chain.Entry[K, V]{}, fmt.Errorf("read map %s: %w", name, err))
+		}
+	}
+}
+
+func keyParser[K any]() (func(json.RawMessage) (K, error), error) {
+	unchanged := func(text json.RawMessage) (json.RawMessage, error) { return text, nil }
+	if parse, ok := any(unchanged).(func(json.RawMessage) (K, error)); ok { // K is json.RawMessage
+		return parse, nil
+	}
+	return chain.MapKeyParser[K]()
+}
+
+// visitEntries calls visit for each selected entry, until visit returns false.
+func visitEntries[V any](
+	ctx context.Context, r MapReader, name string, s Selection, visit func(key json.RawMessage, value V) (bool, error),
+) error {
+	if name == "" {
+		return errNoMapName
+	}
+	args, err := s.args()
+	if err != nil {
+		return err
+	}
+	var held *Snapshot
+	for left := cmp.Or(s.Limit, math.MaxInt); ; {
+		var page struct {
+			chain.Page[json.RawMessage, V]
+			Height Height `json:"height"`
+		}
+		args.Set("limit", strconv.Itoa(min(left, chain.MaxPage)))
+		if err := r.QueryMap(ctx, name, args, &page); err != nil {
+			return err
+		}
+		if held != nil && page.Height != held.height {
+			return fmt.Errorf("the node returned a page at height %d instead of %d", page.Height, held.height)
+		}
+		last := page.Next == "" || len(page.Entries) >= left
+		if !last && held == nil {
+			if held, err = r.snapshot(ctx); err != nil {
+				return err
+			}
+			r = held
+			if page.Height != held.height {
+				continue // read the first page again
+			}
+		}
+		for _, e := range page.Entries {
+			if more, err := visit(e.Key, e.Value); !more {
+				return err
+			}
+		}
+		if last {
+			return nil
+		}
+		left -= len(page.Entries)
+		args.Set("cursor", page.Next)
+	}
+}
