@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"net/url"
 	"slices"
-	"strconv"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -25,31 +24,42 @@ import (
 type queryCommand struct {
 	program *Program
 	cmd     *cobra.Command
+	nodes   APIFlags
 	client  *client.Client
 
-	cursor                    string
-	limit                     int
-	app, local, proof, asJSON bool
+	limit                           int
+	app, local, proof, hold, asJSON bool
 }
 
+// mapFlags are the flags of `query` that it passes to GET /v1/maps/NAME under the same names.
+var mapFlags = []string{"index", "prefix", "from", "to", "reverse", "cursor", "limit", "proof"}
+
 func newQueryCmd(p *Program) *cobra.Command {
-	var nodes APIFlags
 	q := &queryCommand{program: p}
 	q.cmd = &cobra.Command{
 		Use:   "query [MAP [KEY] | QUERY [PARAMETER=VALUE...]]",
 		Short: "Read the application's maps and call its queries",
 		Long: "query without arguments lists the application's maps and queries. With the name of a map, it prints\n" +
-			"a page of entries, one per line. With a key, it prints that entry's value, and fails if there is\n" +
-			"none. --json and --proof report a missing entry as \"present\": false instead.\n\n" +
+			"all entries at one height, one per line, and fails if it cannot print them all. With a key, it\n" +
+			"prints that entry's value, and fails if there is none. --json and --proof report a missing entry as\n" +
+			"\"present\": false instead.\n\n" +
 			"Write a key as the listing shows it. A key with several fields is a JSON array, and a single field\n" +
-			"needs no quotes. Put -- before a negative number.",
+			"needs no quotes. Put -- before a negative number. --prefix, --from and --to take whole fields in\n" +
+			"the same form.\n\n" +
+			"To read several maps at one height, pass the output of --hold to --at-height. Only one node holds\n" +
+			"the height, so both flags use only the first address of --api. --local cannot hold a height, so it\n" +
+			"may fail to list a large map on a busy chain.",
 		Example: "  baton query bookings --api http://127.0.0.1:7002\n" +
 			"  baton query bookings A1 --api http://127.0.0.1:7002\n" +
+			"  baton query lots --index price --prefix gold --to 20 --api http://127.0.0.1:7002\n" +
 			"  baton query prices '[\"gold\",7]' --proof --api http://127.0.0.1:7002\n" +
 			"  baton query offers asset=gold --api http://127.0.0.1:7002",
 		Args: cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			ctx, c, done, err := nodes.Open(cmd.Context())
+			if (q.hold || cmd.Flags().Changed("at-height")) && len(q.nodes.urls) > 1 {
+				q.nodes.urls = q.nodes.urls[:1]
+			}
+			ctx, c, done, err := q.nodes.Open(cmd.Context())
 			if err != nil {
 				return err
 			}
@@ -59,18 +69,35 @@ func newQueryCmd(p *Program) *cobra.Command {
 		},
 	}
 	flags := q.cmd.Flags()
-	flags.IntVar(&q.limit, "limit", 100, "entries per page, at most 1000")
-	flags.StringVar(&q.cursor, "cursor", "", "continue after the page that printed this cursor")
+	flags.String("index", "", "sort by this index, and apply --prefix, --from and --to to its key")
+	flags.String("prefix", "", "print only the entries whose leading key fields equal these")
+	flags.String("from", "", "inclusive start in key order, for the fields after the prefix")
+	flags.String("to", "", "inclusive end in key order, for the fields after the prefix")
+	flags.Bool("reverse", false, "print the same entries in the opposite order")
+	flags.IntVar(&q.limit, "limit", 0, "print at most this many entries (default: all)")
+	flags.String("cursor", "", "continue where an earlier command reached its --limit")
+	flags.BoolVar(&q.hold, "hold", false, "make the node hold its current state for --at-height, and print the height")
+	flags.Uint64("at-height", 0, "read the state at this height, which --hold has printed")
 	flags.BoolVar(&q.proof, "proof", false, "print the entry as JSON with a proof, for the 'proof verify' command")
 	flags.BoolVar(&q.local, "local", false, "read the node's own state, which may be stale but needs no leader")
 	flags.BoolVar(&q.app, "app", false, "call the application's query even if a map has the same name")
-	nodes.Add(q.cmd, p, true, 15*time.Second)
+	q.cmd.MarkFlagsMutuallyExclusive("hold", "at-height", "local")
+	q.nodes.Add(q.cmd, p, true, 15*time.Second)
 	flagset.AddJSON(q.cmd, &q.asJSON)
 	return q.cmd
 }
 
 func (q *queryCommand) run(ctx context.Context, args []string) error {
+	if flag := q.firstMapFlag(); flag != "" && len(args) == 0 {
+		return fmt.Errorf("--%s requires the name of a map", flag)
+	}
+	if q.hold {
+		return q.holdHeight(ctx, args)
+	}
 	params := url.Values{}
+	if flag := q.cmd.Flag("at-height"); flag.Changed {
+		params.Set("at_height", flag.Value.String())
+	}
 	if q.local {
 		params.Set("consistency", "local")
 	}
@@ -85,10 +112,7 @@ func (q *queryCommand) run(ctx context.Context, args []string) error {
 	at := slices.IndexFunc(list.Maps, func(m api.MapInfo) bool { return m.Name == name })
 	isQuery := slices.ContainsFunc(list.Queries, func(i api.QueryInfo) bool { return i.Name == name })
 	if at >= 0 && !q.app {
-		if key := list.Maps[at].Key; len(args) == 1 && len(key) == 1 && key[0].Type == "bytes32" {
-			args[0] = q.program.resolveAccount(args[0])
-		}
-		return q.readMap(ctx, name, args, params)
+		return q.readMap(ctx, list.Maps[at], args, params)
 	}
 	// Try even an unlisted name, because an application can serve queries without declaring their types.
 	err := q.callQuery(ctx, name, args, params)
@@ -106,13 +130,30 @@ func (q *queryCommand) run(ctx context.Context, args []string) error {
 		cmp.Or(strings.Join(names, ", "), "none"))
 }
 
+// firstMapFlag returns the first of the [mapFlags] that is set, or "".
+func (q *queryCommand) firstMapFlag() string {
+	if i := slices.IndexFunc(mapFlags, q.cmd.Flags().Changed); i >= 0 {
+		return mapFlags[i]
+	}
+	return ""
+}
+
+func (q *queryCommand) holdHeight(ctx context.Context, args []string) error {
+	if len(args) > 0 {
+		return errors.New("--hold takes no arguments: pass the height that it prints to --at-height")
+	}
+	s, err := q.client.Snapshot(ctx)
+	if err != nil {
+		return err
+	}
+	return output.Result(q.cmd, q.asJSON, api.Height{Height: s.Height()}, "%d\n", s.Height())
+}
+
 var errQueryUsage = errors.New("a query takes only arguments of the form PARAMETER=VALUE")
 
 func (q *queryCommand) callQuery(ctx context.Context, name string, args []string, params url.Values) error {
-	for _, flag := range []string{"limit", "cursor", "proof"} {
-		if q.cmd.Flags().Changed(flag) {
-			return fmt.Errorf("--%s applies only to maps: %w", flag, errQueryUsage)
-		}
+	if flag := q.firstMapFlag(); flag != "" {
+		return fmt.Errorf("--%s applies only to maps: %w", flag, errQueryUsage)
 	}
 	for _, arg := range args {
 		param, value, ok := strings.Cut(arg, "=")
@@ -126,63 +167,6 @@ func (q *queryCommand) callQuery(ctx context.Context, name string, args []string
 		return err
 	}
 	return output.JSON(q.cmd, result)
-}
-
-// readMap prints a page or an entry. It leaves it to the node to reject flags that do not belong together.
-func (q *queryCommand) readMap(ctx context.Context, name string, args []string, params url.Values) error {
-	if q.cmd.Flags().Changed("limit") {
-		params.Set("limit", strconv.Itoa(q.limit))
-	}
-	if q.cursor != "" {
-		params.Set("cursor", q.cursor)
-	}
-	if q.proof {
-		params.Set("proof", "1")
-	}
-	switch len(args) {
-	case 0:
-		return q.printPage(ctx, name, params)
-	case 1:
-		params.Set("key", cmp.Or(args[0], `""`))
-		return q.printEntry(ctx, name, params)
-	}
-	return fmt.Errorf("map %s takes one key, but got %d arguments: write several fields as a JSON array", name,
-		len(args))
-}
-
-func (q *queryCommand) printPage(ctx context.Context, name string, params url.Values) error {
-	var page api.MapPage
-	if err := q.client.QueryMap(ctx, name, params, &page); err != nil {
-		return err
-	}
-	if q.asJSON {
-		return output.JSON(q.cmd, page)
-	}
-	for _, e := range page.Entries {
-		if err := output.JSONLine(q.cmd, e.Key, e.Value); err != nil {
-			return err
-		}
-	}
-	switch {
-	case page.Next != "":
-		return output.Text(q.cmd, "more entries follow: continue with --cursor=%s\n", page.Next)
-	case len(page.Entries) == 0:
-		return output.Text(q.cmd, "no entries\n")
-	}
-	return nil
-}
-
-func (q *queryCommand) printEntry(ctx context.Context, name string, params url.Values) error {
-	var e api.MapEntry
-	switch err := q.client.QueryMap(ctx, name, params, &e); {
-	case err != nil:
-		return err
-	case q.asJSON || q.proof:
-		return output.JSON(q.cmd, e)
-	case !e.Present:
-		return fmt.Errorf("map %s has no entry with the key %s", name, e.Key)
-	}
-	return output.JSONLine(q.cmd, e.Value)
 }
 
 func formatMapList(list api.Maps) string {
@@ -199,6 +183,9 @@ func formatMapList(list api.Maps) string {
 			kind += " (migrating)"
 		}
 		rows = append(rows, m.Name+"\t"+kind+"\t"+formatMapKey(m.Key))
+		for _, index := range m.Indexes {
+			rows = append(rows, m.Name+" --index "+index.Name+"\tindex\t"+formatMapKey(index.Key))
+		}
 	}
 	for _, q := range list.Queries {
 		var params []string
@@ -222,6 +209,9 @@ func formatMapKey(key []api.MapKeyField) string {
 	fields := make([]string, len(key))
 	for i, f := range key {
 		fields[i] = strings.TrimSpace(f.Name + " " + f.Type)
+		if f.Descending {
+			fields[i] += " desc"
+		}
 	}
 	text := strings.Join(fields, ", ")
 	if len(key) > 1 {

@@ -3,9 +3,14 @@ package command
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httputil"
+	"net/url"
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/baton-ha/baton/blockstore/block"
@@ -16,7 +21,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/cli/operator"
 )
 
-var notesMap = chain.NewMap[string, string]("notes")
+var notesMap = chain.NewMap("notes", chain.NewIndex("length", func(_, text string) int { return len(text) }))
 
 type notesApp struct {
 	chain.Handlers
@@ -43,28 +48,46 @@ func TestQueryCommand(t *testing.T) {
 	c.Leader()
 	query := func(args string) []string { return strings.Fields("query --api " + c.URL(0) + " " + args) }
 	for args, want := range map[string]string{
-		"":                   "notes  map    string\nids    value  -\necho   query  text=VALUE\n",
-		"notes --limit 1":    `""  "empty"` + "\nmore entries follow: continue with --cursor=AAE\n",
-		"notes --cursor=AAE": `"a=b"  "\u009b2J"` + "\n" + `"c"  "<d>"` + "\n",
+		"": "notes                 map    string\nnotes --index length  index  int\n" +
+			"ids                   value  -\necho                  query  text=VALUE\n",
 		"notes a=b --local":  `"\u009b2J"`,
 		`notes ""`:           `"empty"`,
 		"notes x --json":     `"present": false`,
-		"ids":                "no entries",
 		"echo text=a=b":      `"a=b"`,
 		"notes --app text=x": `"x"`,
 	} {
 		clitest.MustContain(t, mustSucceed(t, query(args)...), want)
 	}
+	const first, second, third = `""  "empty"` + "\n", `"a=b"  "\u009b2J"` + "\n", `"c"  "<d>"` + "\n"
+	_, _, remark := runQuery(t, c.URL(0), "notes --limit 1")
+	_, cursorFlag, _ := strings.Cut(remark, "continue with ")
 	for args, want := range map[string]string{
-		"notes x":       `no entry with the key "x"`,
-		"notes a b":     "JSON array",
-		"notes [1,2]":   "key type (string)",
-		"notes --proof": "requires the key parameter",
-		"note":          `no map or query "note" (available: notes, ids, echo`,
-		"note x":        `no map or query "note"`,
-		"echo":          `"text" is missing`,
-		"echo x":        "PARAMETER=VALUE",
-		"echo --proof":  "applies only to maps",
+		"notes --limit 1":             first,
+		"notes " + cursorFlag:         second + third,
+		`notes --prefix ""`:           first,
+		"notes --from a --reverse":    third + second,
+		"notes --index length --to 3": third,
+		"ids":                         "",
+	} {
+		if code, got, stderr := runQuery(t, c.URL(0), args); code != 0 || got != want {
+			t.Errorf("%s: got %q, status %d, %s, want %q", args, got, code, stderr, want)
+		}
+	}
+	for args, want := range map[string]string{
+		"notes c --reverse": "cannot be combined with reverse",
+		"notes --prefix=":   "is empty",
+		"notes --limit 0":   "at least 1",
+		"notes --hold":      "takes no arguments",
+		"--prefix a":        "requires the name of a map",
+		"notes x":           `no entry with the key "x"`,
+		"notes a b":         "JSON array",
+		"notes [1,2]":       "key type (string)",
+		"notes --proof":     "requires the key parameter",
+		"note":              `no map or query "note" (available: notes, ids, echo`,
+		"note x":            `no map or query "note"`,
+		"echo":              `"text" is missing`,
+		"echo x":            "PARAMETER=VALUE",
+		"echo --proof":      "applies only to maps",
 	} {
 		clitest.MustContain(t, mustFail(t, query(args)...), want)
 	}
@@ -79,6 +102,75 @@ func TestQueryCommand(t *testing.T) {
 	} {
 		proof := mustSucceed(t, query(args+" --proof")...)
 		clitest.MustContain(t, mustSucceed(t, verifyProofArgs(t, []byte(proof), processor, id.Genesis.String())...), want)
+	}
+}
+
+func runQuery(t *testing.T, urls, args string) (code int, stdout, stderr string) {
+	t.Helper()
+	var out, errs strings.Builder
+	p := New("baton", nil, chain.Ledger{})
+	code = p.Execute(t.Context(), strings.Fields("query --api "+urls+" "+args), &out, &errs)
+	return code, out.String(), errs.String()
+}
+
+func TestQueryPrintsAllEntriesAtOneHeight(t *testing.T) {
+	const entries = 2*chain.MaxPage + 1
+	type stamp struct{}
+	heights := chain.NewMap[int, block.Height]("heights")
+	onStamp := chain.On("stamp", func(ctx *chain.Context, _ stamp) (err error) {
+		for n := 0; n < entries && err == nil; n++ {
+			err = heights.Set(ctx, n, ctx.Height())
+		}
+		return err
+	})
+	app := notesApp{Handlers: chain.Handlers{chain.Uses(notesMap, heights), onStamp}}
+	c := apptest.NewCluster(t, 1, app, apptest.Options{})
+	var holds atomic.Int32
+	var expired atomic.Bool
+	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: strings.TrimPrefix(c.URL(0), "http://")})
+	busy := clitest.Serve(t, func(w http.ResponseWriter, r *http.Request) {
+		c.Send("ann", stamp{}) // every value changes before each request
+		if r.URL.Query().Has("hold") {
+			holds.Add(1)
+		}
+		if expired.Load() && r.URL.Query().Has("cursor") {
+			clitest.Reply(t, w, http.StatusGone, api.ErrorBody{Error: api.ErrorDetail{Code: api.CodeGone}})
+			return
+		}
+		proxy.ServeHTTP(w, r)
+	})
+	read := func(args string, wantEntries int, wantHolds int32) string {
+		t.Helper()
+		holds.Store(0)
+		code, stdout, stderr := runQuery(t, busy, "heights --json "+args)
+		var page api.MapPage
+		clitest.ReadJSON(t, stdout, &page)
+		if code != 0 || len(page.Entries) != wantEntries || holds.Load() != wantHolds {
+			t.Fatalf("%q: %d entries, %d holds, status %d, %s", args, len(page.Entries), holds.Load(), code, stderr)
+		}
+		for i, e := range page.Entries {
+			if string(e.Key) != fmt.Sprint(i) || string(e.Value) != fmt.Sprint(page.Height) {
+				t.Fatalf("%q: entry %d at height %d is %s", args, i, page.Height, e)
+			}
+		}
+		return fmt.Sprintln(page.Height)
+	}
+	read("", entries, 1)
+	read("--limit 1000", 1000, 0)
+	read("--limit 1001", 1001, 1)
+	read("--local", entries, 0)
+	_, held, _ := runQuery(t, busy, "--hold")
+	if got := read("--at-height "+held, entries, 0); got != held {
+		t.Errorf("read at height %q, want %q", got, held)
+	}
+	if _, stdout, stderr := runQuery(t, busy, "heights --at-height "+held); strings.Count(stdout, "\n") != entries {
+		t.Errorf("got %d lines, %s", strings.Count(stdout, "\n"), stderr)
+	}
+
+	expired.Store(true)
+	code, stdout, stderr := runQuery(t, busy, "heights --json --at-height "+held)
+	if code != 1 || json.Valid([]byte(stdout)) || !strings.Contains(stderr, "incomplete after 1000 entries") {
+		t.Errorf("an expired height: status %d, %s", code, stderr)
 	}
 }
 

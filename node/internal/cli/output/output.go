@@ -3,7 +3,6 @@
 package output
 
 import (
-	"bytes"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -32,25 +31,13 @@ func JSON(cmd *cobra.Command, v any) error {
 	if err := enc.Encode(v); err != nil {
 		return err
 	}
-	return printJSON(cmd, text.String())
+	return RawJSON(cmd, text.String())
 }
 
-// JSONLine prints JSON values on one line, separated by two spaces. It escapes them like [JSON].
-func JSONLine(cmd *cobra.Command, values ...json.RawMessage) error {
-	var line bytes.Buffer
-	for i, v := range values {
-		if i > 0 {
-			line.WriteString("  ")
-		}
-		if err := json.Compact(&line, v); err != nil {
-			return err
-		}
-	}
-	return printJSON(cmd, line.String()+"\n")
-}
-
-func printJSON(cmd *cobra.Command, text string) error {
+// RawJSON prints text that is already encoded as JSON. It escapes the text like [JSON].
+func RawJSON(cmd *cobra.Command, text string) error {
 	var escaped strings.Builder
+	escaped.Grow(len(text))
 	for _, r := range text {
 		if terminal.IsPrintable(r) {
 			escaped.WriteRune(r)
