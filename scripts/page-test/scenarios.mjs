@@ -94,6 +94,30 @@ export const scenarios = {
     assert.deepEqual(await call(liars), [nodes[0].url]);
   },
 
+  async 'a snapshot does not see later offers'({ call }) {
+    const got = await call(async ({ client, me }) => {
+      const offer = (price) => me.tx.offer({ asset: 'gold', count: 1, price });
+      const mine = (lot) => lot.seller === me.account;
+      const selection = { index: 'price', prefix: 'gold', from: 2, to: 3, reverse: true };
+      const ownLots = async (reader) => {
+        const lots = [];
+        for await (const lot of reader.entries('lots', selection)) if (mine(lot.value)) lots.push(lot);
+        return lots;
+      };
+      for (const price of [1, 2, 4]) await offer(price);
+      const snapshot = await client.snapshot();
+      await offer(3);
+      const current = await ownLots(client);
+      return {
+        current: current.map((lot) => lot.value.price),
+        held: (await ownLots(snapshot)).map((lot) => lot.value.price),
+        present: await Promise.all(current.map(async ({ key }) => !!(await snapshot.mapEntry('lots', key)).value)),
+        queried: (await snapshot.query.offers({ asset: 'gold' })).filter(mine).map((lot) => lot.price),
+      };
+    });
+    assert.deepEqual(got, { current: [3, 2], held: [2], present: [false, true], queried: [1, 2, 4] });
+  },
+
   async 'all nodes forge the same proof'({ nodes, call }) {
     const forge = (text) => text.replaceAll('6e61746976650203e8', '6e61746976650203e9').replace('"1000"', '"1001"');
     for (const node of nodes) node.edit('/v1/accounts/', (a) => JSON.parse(forge(JSON.stringify(a))));

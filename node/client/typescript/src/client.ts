@@ -4,11 +4,12 @@ import { digest, utf8 } from './bytes.js';
 import { UnavailableError, check, hasCode, verifying } from './errors.js';
 import { type EventOptions, EventStream } from './events.js';
 import { pause, readText, withTimeout } from './http.js';
-import { parse, stringify } from './json.js';
+import { parse } from './json.js';
 import type { Signer } from './keys.js';
 import { type NodeOptions, Nodes, type NodeRequest, backoffMs, unwrap } from './nodes.js';
 import { SendQueue } from './sendqueue.js';
-import { type Arguments, Sender, type SenderOptions, methods } from './sender.js';
+import { Sender, type SenderOptions, methods } from './sender.js';
+import { type Page, type QueryMethods, Snapshot, holdHeight, pagePath, searchParams } from './snapshot.js';
 import { Submitter, checkInBlock, receiptKey } from './submitter.js';
 import type {
   Account,
@@ -20,8 +21,10 @@ import type {
   EventLocation,
   KeyRecord,
   MapEntry,
+  MapItem,
   MapKey,
   Receipt,
+  Selection,
   StateEntry,
   Transaction,
   Trust,
@@ -41,12 +44,6 @@ export interface Options extends NodeOptions {
   timeoutMs?: number;
 }
 
-type QueryMethods<A extends Application> = {
-  [P in keyof A['queries']]: A['queries'][P] extends { args: infer Args; result: infer Result }
-    ? (...args: Arguments<Args, CallOptions>) => Promise<Result>
-    : never;
-};
-
 /**
  * A client for the nodes of one chain. It fails over to other nodes if a node is down, slow or dishonest. Every read
  * reflects everything that was final before the call.
@@ -63,6 +60,7 @@ export class Client<A extends Application = Untyped> {
     this.#call(options, (signal) => this.#query(path, args, signal)),
   );
 
+  readonly #options: NodeOptions;
   readonly #nodes: Nodes;
   readonly #verifier: Verifier;
   readonly #submitter: Submitter;
@@ -70,6 +68,7 @@ export class Client<A extends Application = Untyped> {
 
   /** Creates a client. It does not connect until the first call. */
   constructor(options: Options) {
+    this.#options = { ...options };
     this.#nodes = new Nodes(options);
     this.#verifier = new Verifier(this.#nodes, options.trust);
     this.#submitter = new Submitter(this.#nodes, this.#verifier);
@@ -107,6 +106,32 @@ export class Client<A extends Application = Untyped> {
    */
   mapEntry<V = unknown>(map: string, key: MapKey, options?: CallOptions): Promise<MapEntry<V>> {
     return this.#call(options, (signal) => this.#verifier.mapEntry<V>(map, key, signal));
+  }
+
+  /**
+   * Yields the selected entries of a map, all at one height. They come from a single node and are not verified. If they
+   * exceed one page (1,000 entries or about 1 MiB), it takes a snapshot first, so set `limit` if you need only a few.
+   */
+  async *entries<V = unknown, K = MapKey>(
+    map: string,
+    options: Selection & CallOptions = {},
+  ): AsyncGenerator<MapItem<V, K>, void> {
+    const { entries, next } = await this.unverified<Page<V, K>>(pagePath(map, options), options);
+    if (!next || entries.length === options.limit) yield* entries;
+    else yield* (await this.snapshot(options)).entries<V, K>(map, options);
+  }
+
+  /**
+   * Makes a node hold a state that includes everything that was final before the call, which can take a few seconds. If
+   * the client's nodes are load balancers, each must keep a client on the same node.
+   */
+  snapshot(options?: CallOptions): Promise<Snapshot<A>> {
+    return this.#call(options, async (signal) => {
+      // The request for a hold is not hedged, so first move a responsive node to the front with a request that is.
+      await this.unverified('/v1/height', { signal });
+      const { node, height } = await holdHeight({ ...this.#options, nodes: this.#nodes.order }, signal);
+      return new Snapshot<A>(node, height, this.#timeoutMs);
+    });
   }
 
   /**
@@ -225,11 +250,7 @@ export class Client<A extends Application = Untyped> {
   }
 
   async #query(path: string, args: object | undefined, signal: AbortSignal): Promise<unknown> {
-    const query = new URLSearchParams();
-    for (const [name, values] of Object.entries(args ?? {})) {
-      for (const value of [values ?? []].flat())
-        query.append(name, typeof value === 'string' ? value : stringify(value));
-    }
+    const query = searchParams(args);
     const compare = (round: number) =>
       this.#nodes.agree<{ text: string; height: string | null }>(
         {

@@ -15,6 +15,7 @@ export { ChainReplacedError } from './position.js';
 export { generateKey, keyFromFile, storedKey, type KeyFile, type Signer } from './keys.js';
 export type { Sender, SenderOptions } from './sender.js';
 export type { SendOptions } from './sendqueue.js';
+export type { Snapshot } from './snapshot.js';
 export { signTransaction, transactionHash, type Draft } from './transaction.js';
 export type * from './types.js';
 export { walletSigner, type EthereumProvider, type WalletSigner } from './wallet.js';

@@ -124,6 +124,27 @@ export type MapKeyField = string | boolean | Int | Date | { hex: string };
 /** The key of a map entry. A struct key is an array of its fields, and the key of a single value is `[]`. */
 export type MapKey = MapKeyField | MapKeyField[];
 
+/** Selects entries of a map. By default, it selects all entries in key order. */
+export interface Selection {
+  /** The name of an index to sort by. `prefix`, `from` and `to` then apply to the index key. */
+  index?: string;
+  /** Selects the keys whose leading fields equal these. */
+  prefix?: MapKey;
+  /** Inclusive bounds in key order, for the fields after the prefix. */
+  from?: MapKey;
+  to?: MapKey;
+  /** Returns the same entries in the opposite order. */
+  reverse?: boolean;
+  /** The maximum number of entries. */
+  limit?: number;
+}
+
+/** A key of a map and its value. */
+export interface MapItem<V = unknown, K = MapKey> {
+  key: K;
+  value: V;
+}
+
 /** An entry of an application's map as of the block at `height`. `value` is undefined if the key is absent. */
 export interface MapEntry<V = unknown> {
   value: V | undefined;

@@ -1,0 +1,63 @@
+// Tests reads at one height against simulated nodes, whose chain advances with every request.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { Client } from '../dist/index.js';
+
+const size = 2500;
+const refusal = (status, code) => Response.json({ error: { code } }, { status });
+
+// The keys of the simulated map count from 0, and every value is the height at which it was read.
+function setUp(t) {
+  const chain = { height: 0, holds: [], faults: [] };
+  t.mock.method(globalThis, 'fetch', async (text) => {
+    const url = new URL(text);
+    const { hold, at_height, cursor = 0, limit = 0 } = Object.fromEntries(url.searchParams);
+    const height = Number(at_height ?? ++chain.height);
+    if (hold) {
+      chain.holds.push(`${url.host} ${height}`);
+      await sleep(50); // longer than the hedging delay
+    }
+    if (at_height && !chain.holds.includes(`${url.host} ${height}`)) return refusal(410, 'gone');
+    if (cursor && chain.faults.length > 0) return chain.faults.shift()();
+    const end = Math.min(+cursor + +limit, size);
+    const entries = Array.from({ length: end - cursor }, (_, i) => ({ key: +cursor + i, value: height }));
+    return Response.json({ entries, height, next: end < size ? `${end}` : undefined });
+  });
+  return { chain, client: new Client({ nodes: ['http://a', 'http://b'], hedgeMs: 5 }) };
+}
+
+async function collect(entries) {
+  const list = [];
+  for await (const entry of entries) list.push(entry);
+  return list;
+}
+
+test('entries stay on one node and at one height through failures', async (t) => {
+  const { chain, client } = setUp(t);
+  chain.faults.push(
+    () => refusal(429, 'overloaded'),
+    () => refusal(503, 'unavailable'),
+    () => Promise.reject(new TypeError('connection reset')),
+  );
+  const got = await collect(client.entries('m'));
+  assert.deepEqual(
+    got,
+    Array.from({ length: size }, (_, key) => ({ key, value: chain.height })),
+  );
+  assert.deepEqual([chain.holds.length, chain.faults], [1, []]);
+});
+
+test('only a result of several pages holds a height', async (t) => {
+  const { chain, client } = setUp(t);
+  assert.deepEqual([(await collect(client.entries('m', { limit: 1000 }))).length, chain.holds.length], [1000, 0]);
+  assert.deepEqual([(await collect(client.entries('m', { limit: 1001 }))).length, chain.holds.length], [1001, 1]);
+});
+
+test('a lost height ends the iteration with an error', async (t) => {
+  const { chain, client } = setUp(t);
+  chain.faults.push(() => refusal(410, 'gone'));
+  await assert.rejects(collect(client.entries('m')), { code: 'gone' });
+  chain.faults.push(() => Response.json({ entries: [], height: 0 }));
+  await assert.rejects(collect(client.entries('m')), /at height 0 instead of/);
+});
