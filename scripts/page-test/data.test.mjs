@@ -41,7 +41,7 @@ test('the data view', { timeout: 180_000 }, async (t) => {
     await page.goto(node.url);
     await page.getByRole('link', { name: 'Data' }).click();
     await status('No entries.');
-    assert.deepEqual(await panel.locator('option').allTextContents(), ['settings', 'ids', 'lots']);
+    assert.deepEqual(await panel.getByLabel('Map').locator('option').allTextContents(), ['settings', 'ids', 'lots']);
     await me.send(Array(21).fill({ type: 'offer', asset: 'gold', count: 1, price: 18446744073709551615n }));
     await status('Page 1');
     assert.match((await column(2))[0], /"price":18446744073709551615}$/);
@@ -66,6 +66,26 @@ test('the data view', { timeout: 180_000 }, async (t) => {
     assert.deepEqual(await column(1), []);
     await panel.getByLabel('Key').fill('');
     await status('Page 1');
+  });
+
+  await t.test('filters by range and by index', async () => {
+    const expectLots = (...ids) =>
+      until(`the lots ${ids} are shown`, async () => `${(await column(1)).map((key) => +JSON.parse(key))}` === `${ids}`);
+    await me.send([7, 5, 6].map((price) => ({ type: 'offer', asset: 'gold', count: 1, price })));
+    await panel.getByLabel('From').fill('000000000022');
+    await click('Filter');
+    await expectLots(22, 23, 24);
+    await panel.getByLabel('Index').selectOption('price');
+    await panel.getByLabel('Prefix').fill('gold');
+    await panel.getByLabel('To').fill('7');
+    await click('Filter');
+    await expectLots(23, 24, 22);
+    await shot('data-filter');
+    await panel.getByLabel('To').fill('');
+    await panel.getByLabel('Reverse').check();
+    await until('the page is full', async () => (await column(1)).length === 20);
+    await click('Next');
+    await expectLots(1, 22, 24, 23);
   });
 
   await t.test('shows keys and values as text', async () => {

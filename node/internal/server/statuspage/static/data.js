@@ -1,5 +1,5 @@
-// Renders the data view, which pages through the application's maps and looks up keys. It reads the node's own state,
-// so that it also works without a leader.
+// Renders the data view, which pages through the application's maps, filters them and looks up keys. It reads the
+// node's own state, so that it also works without a leader.
 import { byId, el, getJSON, number, put, request } from './dom.js';
 
 const pageSize = 20;
@@ -7,7 +7,8 @@ const previewChars = 500; // a longer value is shown in full only on request
 const refreshMs = 1000; // pause between reloads, however fast blocks arrive
 
 // What the visitor has selected. cursors contains the cursor of each page after the first, up to the current page.
-let view = { map: '', key: '', cursors: [] };
+// filter contains the parameters that select a part of the map.
+let view = { map: '', key: '', filter: {}, cursors: [] };
 let next = ''; // cursor of the following page
 let shown = ''; // identifies the rows in the table
 let loads = 0;
@@ -36,32 +37,46 @@ function parseKeepingEntries(text) {
   return JSON.parse(quoted + text.slice(copied));
 }
 
-async function read({ map, key, cursors }) {
-  const query = new URLSearchParams(key ? { key } : { limit: pageSize });
+async function read({ map, key, filter, cursors }) {
+  const query = new URLSearchParams(key ? { key } : { ...filter, limit: pageSize });
   if (cursors.length > 0) query.set('cursor', cursors.at(-1));
   const response = await request(`/v1/maps/${encodeURIComponent(map)}?consistency=local&${query}`, 'application/json');
   const result = parseKeepingEntries(await response.text());
-  if (!key) return { ...result, status: result.entries.length > 0 ? `Page ${cursors.length + 1}` : 'No entries.' };
-  const status = result.present ? 'Clear the key to list all entries.' : `No entry has the key ${result.key}.`;
+  const empty = filter.prefix ? 'No entries. A prefix matches whole fields.' : 'No entries.';
+  if (!key) return { ...result, status: result.entries.length > 0 ? `Page ${cursors.length + 1}` : empty };
+  const status = result.present ? 'Clear the key to list the entries.' : `No entry has the key ${result.key}.`;
   return { entries: result.present ? [{ key: result.key, value: result.value }] : [], height: result.height, status };
+}
+
+// setOptions replaces the options only if they have changed, so that a refresh does not close the list.
+function setOptions(select, names) {
+  if (JSON.stringify(names) === JSON.stringify([...select.options].map((o) => o.value))) return;
+  select.replaceChildren(...names.map((name) => el('option', { value: name }, name || 'None')));
+}
+
+function describeKey(key) {
+  const fields = key.map((f) => `${f.name ? `${f.name}: ` : ''}${f.type}${f.descending ? ' desc' : ''}`);
+  return fields.length === 1 ? fields[0] : `[${fields.join(', ')}]`;
 }
 
 // showMaps updates the list of maps, which an upgrade can change, and returns the selected map.
 function showMaps(maps) {
   const select = byId('data-map');
-  if (maps.map((m) => m.name).join() !== [...select.options].map((o) => o.value).join()) {
-    select.replaceChildren(...maps.map((m) => el('option', {}, m.name)));
-  }
+  const names = (list) => list.map((item) => item.name);
+  setOptions(select, names(maps));
   const map = maps.find((m) => m.name === view.map) ?? maps.find((m) => m.key.length > 0) ?? maps[0];
   byId('data').hidden = byId('data-link').hidden = !map;
   if (!map) return undefined;
   if (map.name !== view.map) {
-    view = { map: map.name, key: '', cursors: [] };
+    view = { map: map.name, key: '', filter: {}, cursors: [] };
+    byId('data-filter').reset();
     byId('data-key').value = '';
   }
   if (select.value !== map.name) select.value = map.name;
-  const fields = map.key.map((f) => (f.name ? `${f.name}: ${f.type}` : f.type));
-  byId('data-key').placeholder = fields.length === 1 ? fields[0] : `[${fields.join(', ')}]`;
+  const indexes = map.indexes ?? [];
+  setOptions(byId('data-index'), ['', ...names(indexes)]);
+  byId('data-key').placeholder = describeKey(map.key);
+  byId('data-prefix').placeholder = describeKey((indexes.find((i) => i.name === view.filter.index) ?? map).key);
   return map;
 }
 
@@ -123,15 +138,31 @@ export async function refresh() {
 }
 
 function navigate(change) {
-  view = { map: view.map, key: '', cursors: [], ...change };
+  view = { ...view, key: '', cursors: [], ...change };
   next = '';
   byId('data-key').value = view.key;
   load();
 }
 
+function applyFilter() {
+  navigate({ filter: Object.fromEntries([...new FormData(byId('data-filter'))].filter(([, value]) => value)) });
+}
+
 export function setUp() {
   const on = (id, type, handler) => byId(id).addEventListener(type, handler);
-  on('data-map', 'change', (event) => navigate({ map: event.target.value }));
+  on('data-map', 'change', (event) => {
+    byId('data-filter').reset();
+    navigate({ map: event.target.value, filter: {} });
+  });
+  on('data-index', 'change', () => {
+    for (const id of ['data-prefix', 'data-from', 'data-to']) byId(id).value = ''; // they were for another key type
+    applyFilter();
+  });
+  on('data-reverse', 'change', applyFilter);
+  on('data-filter', 'submit', (event) => {
+    event.preventDefault();
+    applyFilter();
+  });
   on('data-form', 'submit', (event) => {
     event.preventDefault();
     navigate({ key: byId('data-key').value.trim() });
