@@ -59,12 +59,12 @@ func commandsOf(t *testing.T, document string) (commands []command) {
 	return commands
 }
 
-// The Go code in the API guide must match the source of the example payer.
+// The Go code in the API guide must match the source of the example payer or of a client test.
 func TestExampleCode(t *testing.T) {
-	const document, source = "node/docs/API.md", "cmd/example/payer/main.go"
+	const document, payer, reader = "node/docs/API.md", "cmd/example/payer/main.go", "node/client/entries_test.go"
 	for _, block := range blocks(t, document, "go") {
-		if !strings.Contains(read(t, source), block) {
-			t.Errorf("%s does not contain this code from %s:\n%s", source, document, block)
+		if !strings.Contains(read(t, payer)+read(t, reader), block) {
+			t.Errorf("neither %s nor %s contains this code from %s:\n%s", payer, reader, document, block)
 		}
 	}
 }
