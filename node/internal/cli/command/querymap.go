@@ -12,7 +12,6 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/cli/output"
-	"github.com/baton-ha/baton/node/internal/cli/terminal"
 )
 
 // readMap prints the selected entries, or one entry. It leaves it to the node to reject flags that do not belong
@@ -137,11 +136,12 @@ func (q *queryCommand) endListing(next string, printed int) error {
 	case q.asJSON:
 		return output.Text(q.cmd, "\n]}\n")
 	case next != "":
-		q.cmd.PrintErrln("more entries follow: continue with --cursor=" + terminal.Sanitize(next))
+		output.Remark(q.cmd, "more entries follow: continue with --cursor=%s\n", next)
 	case printed == 0 && q.cmd.Flags().Changed("prefix"):
-		q.cmd.PrintErrln("no entries (--prefix matches whole fields; to match part of a string, use --from and --to)")
+		output.Remark(q.cmd,
+			"no entries (--prefix matches whole fields; to match part of a string, use --from and --to)\n")
 	case printed == 0:
-		q.cmd.PrintErrln("no entries")
+		output.Remark(q.cmd, "no entries\n")
 	}
 	return nil
 }

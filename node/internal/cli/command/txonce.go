@@ -151,8 +151,7 @@ func (f *TxFlags) fetchEvents(cmd *cobra.Command, hash block.Hash) api.TxEvents 
 	defer cancel()
 	receipt, err := f.fetchReceipt(ctx, hash)
 	if err != nil {
-		cmd.PrintErrf("%s: warning: the transaction is final, but its events are unavailable: %s\n",
-			cmd.Root().Name(), oneLine(err))
+		output.Remark(cmd, "warning: the transaction is final, but its events are unavailable: %s\n", oneLine(err))
 	}
 	return receipt.Events
 }
