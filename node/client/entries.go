@@ -73,7 +73,7 @@ func (s *Selection) args() (url.Values, error) {
 //	}
 //
 // With a [Client], the read is linearizable. If the result exceeds one page (1,000 entries or about 1 MiB), Entries
-// takes a [Snapshot] first. A node holds only a few of those, so set [Selection.Limit] if you need only the first
+// takes a [Snapshot] first. That can take a few seconds, so set [Selection.Limit] if you need only the first
 // entries.
 //
 // An error ends the iteration, and means that the result is incomplete. An unknown map yields an [*APIError] with the

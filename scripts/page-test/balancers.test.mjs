@@ -62,8 +62,8 @@ after(async () => {
 async function startBalancer(t, file, [program, ...args], adapt = (text) => text) {
   const address = `127.0.0.1:${await findBasePort(1)}`;
   const text = (await readFile(path.join(top, 'scripts/balancers', file), 'utf8'))
-    .replace('10.0.0.11:7002', new URL(current.url).host)
-    .replace('10.0.0.12:7002', new URL(lagging.url).host)
+    .replaceAll('10.0.0.11:7002', new URL(current.url).host)
+    .replaceAll('10.0.0.12:7002', new URL(lagging.url).host)
     .replace(/(bind|listen) :?7002/, `$1 ${address}`);
   assert.doesNotMatch(text, /server .*10\.0\.0\./);
   const config = path.join(cluster.dir, file);

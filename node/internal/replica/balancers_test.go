@@ -99,6 +99,51 @@ func TestBalancers(t *testing.T) {
 	}
 }
 
+// Only one replica holds a snapshot's height, so the balancers must not spread its reads.
+func TestBalancersKeepASnapshotOnOneReplica(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	for name, test := range balancers {
+		t.Run(name, func(t *testing.T) {
+			app, _ := squaresVersions()
+			w := makeAppCluster(t, 1, false, app)
+			var replicas []*testReplica
+			for _, id := range []string{"replica1", "replica2"} {
+				cfg := w.config(id)
+				cfg.Apps = []chain.App{app}
+				replicas = append(replicas, w.start(cfg))
+			}
+			w.ready(replicas...)
+			addrs := [2]string{replicas[0].APIAddr(), replicas[1].APIAddr()}
+			// On a busy machine, a health check can time out, which moves the client to the other replica.
+			fill := func(text, dir string) string { return test.fill(strings.Replace(text, "fall 2", "fall 99", 1), dir) }
+			url := startBalancer(t, test.file, addrs, w.host, fill, test.command...)
+			w.until("the balancer serves", func() bool { return serves(url) })
+			c, err := client.New([]string{url}, client.Options{})
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer c.Close()
+
+			w.Send("ann", fillSquares{Count: 1})
+			s, err := c.Snapshot(t.Context())
+			if err != nil {
+				t.Fatal(err)
+			}
+			const laterBlocks = 20 // more than a replica keeps in memory
+			for range laterBlocks {
+				w.Send("ann", fillSquares{Count: laterBlocks})
+			}
+			for key := range laterBlocks {
+				if e, err := s.MapEntry(t.Context(), "math/squares", key); err != nil || e.Present != (key == 0) {
+					t.Fatalf("key %d: got %+v, %v", key, e, err)
+				}
+			}
+		})
+	}
+}
+
 func serves(url string) bool {
 	resp, err := http.Get(url + "/readyz") //nolint:noctx // polls this test's own server
 	if err != nil {
