@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -26,13 +27,77 @@ func (r *Restore) stateFiles() (files []stateFile) {
 	return files
 }
 
+// baseStates returns the state files on which a replay of the chain could start, lowest first.
+func (r *Restore) baseStates() (files []stateFile) {
+	for _, src := range r.sources {
+		for _, file := range r.survey.states[src.prefix] {
+			if file.height <= src.last {
+				files = append(files, file)
+			}
+		}
+	}
+	slices.SortStableFunc(files, func(a, b stateFile) int { return cmp.Compare(a.height, b.height) })
+	return files
+}
+
+// otherChains returns the latest prefix of each cluster, oldest cluster first, except for the selected prefix.
+func (r *Restore) otherChains() (prefixes []string) {
+	s, key := r.survey, r.opts.Key
+	for _, prefix := range s.prefixesFor(key) {
+		switch last := len(prefixes) - 1; {
+		case last < 0 || !sameCluster(prefix, prefixes[last]):
+			prefixes = append(prefixes, prefix)
+		case key.canDecrypt(prefixes[last]):
+		case key.canDecrypt(prefix), s.highestStateHeight(prefix) > s.highestStateHeight(prefixes[last]):
+			prefixes[last] = prefix
+		}
+	}
+	return slices.DeleteFunc(prefixes, func(prefix string) bool { return prefix == r.sources[0].prefix })
+}
+
+// openChain returns a Restore without a base state, for reading the whole chain of the prefix or state in from. It
+// accepts revoked keys, so it must never be run. Its faults and notes do not affect r.
+func (r *Restore) openChain(ctx context.Context, from string, to Target) (*Restore, error) {
+	survey := *r.survey
+	survey.Faults, survey.Warnings, survey.headers = nil, nil, slices.Clone(survey.headers)
+	other := &Restore{survey: &survey, opts: r.opts}
+	other.opts.From, other.opts.To, other.opts.AcceptRevoked = from, to, true
+	if pathPrefix(from) != r.sources[0].prefix {
+		other.opts.Rotations = nil // they would conflict with the rotations of another fork
+	}
+	if err := other.findSources(ctx, pathPrefix(from)); err != nil {
+		return nil, err
+	}
+	return other, other.findRevocations(ctx)
+}
+
+// lastSavedHeight returns the last saved height under a prefix. The list of groups grows with the age of the chain, so
+// a restore with a target looks only as far as the first empty group above the highest state. No replay could cross
+// that gap.
+func (r *Restore) lastSavedHeight(ctx context.Context, prefix string) (block.Height, error) {
+	last := r.survey.highestStateHeight(prefix)
+	if last == 0 || !r.opts.To.IsSet() {
+		return r.survey.lastSavedHeight(ctx, prefix)
+	}
+	for h := last + 1; ; h += groupSize {
+		segments, _, err := listSegments(ctx, r.survey.store, prefix, h)
+		if err != nil {
+			return 0, unreadableError(err)
+		}
+		if len(segments) == 0 {
+			return last, nil
+		}
+		last = max(last, segments[0].To)
+	}
+}
+
 // findSources sets r.sources, r.LastSaved, r.Latest and r.signers for the cluster that saved to prefix.
 func (r *Restore) findSources(ctx context.Context, prefix string) (err error) {
 	s := r.survey
 	if _, opens := r.keyFor(prefix); !opens {
 		return fmt.Errorf("%s is encrypted for another backup key", prefix)
 	}
-	if r.LastSaved, err = s.lastSavedHeight(ctx, prefix); err != nil {
+	if r.LastSaved, err = r.lastSavedHeight(ctx, prefix); err != nil {
 		return err
 	}
 	if r.LastSaved == 0 {
@@ -47,7 +112,7 @@ func (r *Restore) findSources(ctx context.Context, prefix string) (err error) {
 		case clusterTermFromPath(other) > clusterTermFromPath(prefix):
 			r.addNote("%s contains the backups of a later cluster, whose blocks and tokens are not restored", other)
 		case sameCluster(other, prefix):
-			last, err := s.lastSavedHeight(ctx, other)
+			last, err := r.lastSavedHeight(ctx, other)
 			if err != nil {
 				return err
 			}
@@ -97,7 +162,8 @@ func (r *Restore) findSourcesWithoutState(ctx context.Context, prefix string, ea
 	}
 	// The earlier clusters may also have rotated their keys after their last states.
 	for _, other := range slices.Backward(append([]string{prefix}, earlier...)) {
-		if err := r.scanRotations(ctx, other, r.survey.highestStateHeight(other)+1, known, found); err != nil {
+		sources := []restoreSource{{other, r.LastSaved}}
+		if err := r.scanRotations(ctx, sources, r.survey.highestStateHeight(other)+1, known, found); err != nil {
 			return err
 		}
 	}
@@ -142,11 +208,12 @@ func (r *Restore) findRevocations(ctx context.Context) error {
 		from = r.Latest.Block.Header.Height
 	}
 	record := func(segment string, b *block.Block, signers block.Signers) {
+		r.lateRotation = min(cmp.Or(r.lateRotation, b.Header.Height), b.Header.Height)
 		if signers.Latest().Serial > signersBelow(signers, b.Header.Height).Latest().Serial {
 			r.addHeader(segment, b.Header.Genesis, signers)
 		}
 	}
-	if err := r.scanRotations(ctx, prefix, from+1, []block.Signers{r.signers}, record); err != nil {
+	if err := r.scanRotations(ctx, r.sources, from+1, []block.Signers{r.signers}, record); err != nil {
 		return err
 	}
 	if err := s.checkSigner(r.Latest, r.opts.Rotations); errors.Is(err, ErrRevoked) && r.opts.AcceptRevoked {
@@ -166,9 +233,9 @@ func (r *Restore) findRevocations(ctx context.Context) error {
 	return nil
 }
 
-// scanRotations reads the segments of a prefix from the given height on. It calls found for each valid key
+// scanRotations reads the segments of the sources from the given height on. It calls found for each valid key
 // rotation that continues one of the known key lists, or a list that it has found before.
-func (r *Restore) scanRotations(ctx context.Context, prefix string, from block.Height, known []block.Signers,
+func (r *Restore) scanRotations(ctx context.Context, sources []restoreSource, from block.Height, known []block.Signers,
 	found func(segment string, b *block.Block, signers block.Signers),
 ) error {
 	seen := map[block.Signature]bool{}
@@ -183,11 +250,11 @@ func (r *Restore) scanRotations(ctx context.Context, prefix string, from block.H
 			}
 		}
 	}
-	segments, err := r.listSegments(ctx, []restoreSource{{prefix, r.LastSaved}}, from)
-	if err != nil {
-		return err
-	}
-	for _, segment := range segments {
+	for segments := r.newSegmentQueue(sources, from); ; {
+		segment, more, err := segments.pop(ctx, r.LastSaved)
+		if err != nil || !more {
+			return err
+		}
 		blocks, err := r.readAscending(ctx, segment)
 		if err != nil {
 			return err
@@ -196,7 +263,6 @@ func (r *Restore) scanRotations(ctx context.Context, prefix string, from block.H
 			follow(segment.name, b)
 		}
 	}
-	return nil
 }
 
 // signersBelow returns the key list without its rotations at or above height h.

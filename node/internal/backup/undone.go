@@ -46,7 +46,17 @@ func MarkUndone(ctx context.Context, store Store, rollback *recovery.Rollback) e
 // checkNotUndone returns the lowest height at which a later cluster has left the restored chain, or the maximum height
 // if none has. It returns ErrUndone if the restore has reached that height without the operator's consent.
 func (r *Restore) checkNotUndone(ctx context.Context) (block.Height, error) {
-	s, local := r.survey, r.state.Signers()
+	from, _, err := r.firstUndoneHeight(ctx, r.state.Signers())
+	if err != nil || r.state.Height() < from || r.opts.AcceptUndone {
+		return from, err
+	}
+	return 0, r.undoneError(ctx, r.state.Height(), r.state.Signers())
+}
+
+// firstUndoneHeight returns the lowest height at which a later cluster has left the chain with the given keys, and the
+// name of the file that shows this. It returns the maximum height if no cluster has.
+func (r *Restore) firstUndoneHeight(ctx context.Context, local block.Signers) (block.Height, string, error) {
+	s := r.survey
 	// Only what happened after the selected cluster counts, because that cluster may have brought undone blocks back.
 	// Its keys must confirm the term in its prefix, since anyone can copy files to a new prefix.
 	selected := max(local.Latest().FoundedTerm,
@@ -58,7 +68,7 @@ func (r *Restore) checkNotUndone(ctx context.Context) (block.Height, error) {
 		}
 		h, err := readUndoneHeight(ctx, s.store, prefix)
 		if err != nil {
-			return 0, unreadableError(err)
+			return 0, "", unreadableError(err)
 		}
 		if h != 0 && h < from {
 			from, evidence = h, undoMarkerName(prefix, h)
@@ -73,12 +83,7 @@ func (r *Restore) checkNotUndone(ctx context.Context) (block.Height, error) {
 			from, evidence = fork, h.state
 		}
 	}
-	if r.state.Height() < from || r.opts.AcceptUndone {
-		return from, nil
-	}
-	return 0, fmt.Errorf("blocks %d to %d: %w, as %s shows; restore the later cluster's prefix, or use `--to %d` if "+
-		"there is no such prefix (see \"Undone blocks\" in BACKUP.md)",
-		from, r.state.Height(), ErrUndone, evidence, from-1)
+	return from, evidence, nil
 }
 
 // forkHeight returns the height of the first rotation that only one of two key lists contains, or the maximum height
@@ -104,13 +109,13 @@ func (r *Restore) describeRollback(fork block.Height) *recovery.Rollback {
 	served := r.state.Signers().Latest().FoundedTerm
 	for _, prefix := range r.survey.prefixesFor(r.opts.Key) {
 		switch formed := clusterTermFromPath(prefix); {
-		case formed == served && r.opts.To.isSet():
+		case formed == served && r.opts.To.IsSet():
 			rollback.Markers = append(rollback.Markers, undoMarkerName(prefix, rollback.From))
-		case formed > served && (r.opts.To.isSet() || fork <= rollback.From):
+		case formed > served && (r.opts.To.IsSet() || fork <= rollback.From):
 			rollback.Markers = append(rollback.Markers, undoMarkerName(prefix, min(fork, rollback.From)))
 		}
 	}
-	if len(rollback.Markers) == 0 && !r.opts.To.isSet() {
+	if len(rollback.Markers) == 0 && !r.opts.To.IsSet() {
 		return nil
 	}
 	return rollback

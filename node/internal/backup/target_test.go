@@ -1,0 +1,239 @@
+package backup
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/chain"
+)
+
+func TestParseTarget(t *testing.T) {
+	for _, text := range []string{"12", "12-0123456789abcdef", "2027-03-01T14:30:00.120Z"} {
+		if to, err := ParseTarget(text); err != nil || to.String() != text {
+			t.Errorf("%q is parsed as %v, %v", text, to, err)
+		}
+	}
+	if to, err := ParseTarget("1970-01-01T02:00:01.5+02:00"); err != nil || !to.Time.Equal(time.UnixMilli(1500)) {
+		t.Errorf("a time: %+v, %v", to, err)
+	}
+	for _, text := range []string{
+		"", "0", "-1", "12-", "2027-03", "20270301-143000", "2027-03-01", "2027-03-01T14:30:00", "0001-01-01T00:00:00Z",
+	} {
+		if to, err := ParseTarget(text); err == nil {
+			t.Errorf("%q is accepted as %+v", text, to)
+		}
+	}
+}
+
+// successor returns a cluster that continues the chain from its current height, as many hours later as its term.
+func (c *testChain) successor(term uint64) *testChain {
+	next := c.fork(c.node)
+	next.delay = time.Duration(term) * time.Hour
+	return next.recovered(term)
+}
+
+// abandonedAfterFour returns a cluster with the blocks 1 to 10, and a later cluster that has kept only the blocks up to
+// 4, and built its own blocks 5 to 7. The first cluster rotates its key in block 6, after its only state.
+func abandonedAfterFour(t *testing.T) (first, second *testChain) {
+	t.Helper()
+	first = savedAtTwo(t)
+	first.saveBlocks(3, 4)
+	second = first.successor(1)
+	first.growTo(5)
+	first.rotate()
+	first.saveBlocks(5, 6)
+	first.saveBlocks(7, 10)
+	second.saveBlocks(5, 7)
+	second.saveState()
+	return first, second
+}
+
+func TestTargetInAbandonedBlocks(t *testing.T) {
+	first, second := abandonedAfterFour(t)
+	kept := first.blocks[4]
+	second.wantCandidates(toTime(first.timeOf(8)), ErrAmbiguous, kept, first.blocks[8])
+	second.wantCandidates(toTime(first.timeOf(10).Add(time.Minute)), ErrAmbiguous, kept, first.blocks[10])
+	second.wantCandidates(toHeight(7), ErrAmbiguous, second.blocks[7], first.blocks[7])
+	second.wantCandidates(toHeight(8), ErrOutOfRange, first.blocks[8])
+	second.wantCandidates(toTime(second.timeOf(7).Add(time.Minute)), ErrOutOfRange, second.blocks[7])
+	second.wantRefused(first.toBlock(7), "does not have the hash")
+
+	// The old prefix leads to the same blocks.
+	first.wantCandidates(toTime(first.timeOf(8)), ErrUndone, kept, first.blocks[8])
+	first.wantCandidates(toTime(second.timeOf(6)), ErrOutOfRange, second.blocks[6], first.blocks[10])
+
+	// Accepting undone blocks chooses a block only together with their prefix.
+	forced := RestoreOptions{To: Target{Time: first.timeOf(8)}, AcceptUndone: true}
+	second.wantRefused(forced, ErrAmbiguous.Error())
+	first.wantRestored(forced, 8)
+
+	// Only one chain existed at these points.
+	second.wantRestored(toHeight(4), 4)
+	second.wantRestored(toTime(first.timeOf(5).Add(-time.Millisecond)), 4)
+	second.wantRestored(toTime(second.timeOf(5)), 5)
+}
+
+// The third cluster brings the first cluster's blocks back, and abandons the second cluster.
+func TestTargetAfterRepeatedRollbacks(t *testing.T) {
+	first, second := abandonedAfterFour(t)
+	third := first.successor(2)
+	third.saveBlocks(11, 12)
+	third.saveState()
+	third.wantRestored(toTime(first.timeOf(8)), 8)
+	third.wantCandidates(toTime(second.timeOf(6)), ErrAmbiguous, first.blocks[10], second.blocks[6])
+	third.wantCandidates(toHeight(5), ErrAmbiguous, first.blocks[5], second.blocks[5])
+	second.wantCandidates(toTime(first.timeOf(8)), ErrAmbiguous, first.blocks[8], first.blocks[4])
+
+	// The second cluster's blocks count even if they cannot be restored.
+	must(t, os.RemoveAll(first.store.path(second.prefix()+"/blocks")))
+	third.wantRefused(toHeight(5), ErrAmbiguous.Error(), second.prefix())
+	third.wantRefused(toTime(second.timeOf(6)), ErrAmbiguous.Error(), second.prefix())
+	third.wantRestored(toHeight(4), 4)
+}
+
+func TestUnusableAbandonedBlocksAreStillAmbiguous(t *testing.T) {
+	first, second := abandonedAfterFour(t)
+	second.newBackupKey()
+	second.saveState()
+	o := toHeight(7)
+	second.wantRefused(o, first.prefix(), "--old-key")
+	second.wantCandidates(o, ErrAmbiguous, second.blocks[7])
+	o.OldKeys = []Key{first.key}
+	second.wantCandidates(o, ErrAmbiguous, second.blocks[7], first.blocks[7])
+
+	segments, _, err := listSegments(t.Context(), first.store, first.prefix(), 7)
+	must(t, err)
+	must(t, first.store.Put(t.Context(), segments[0].name, strings.NewReader("junk")))
+	o.To = Target{Time: first.timeOf(8)}
+	second.wantRefused(o, ErrAmbiguous.Error(), first.prefix(), "missing or corrupt")
+}
+
+// The recovered cluster has signed its own block 4 before its key rotation, but has not saved it.
+func TestMissingReplacementNeedsConfirmation(t *testing.T) {
+	first := savedAtTwo(t)
+	first.growTo(3)
+	survivor := first.fork("node2")
+	first.saveBlocks(3, 4)
+	survivor.growTo(4)
+	second := survivor.successor(1)
+	second.saveBlocks(5, 6)
+	second.saveState()
+	for _, o := range []RestoreOptions{toHeight(4), toTime(first.timeOf(4)), first.toBlock(4)} {
+		second.wantCandidates(o, ErrMaybeReplaced, first.blocks[4])
+	}
+	first.wantCandidates(toHeight(4), ErrMaybeReplaced, first.blocks[4])
+	second.wantCandidates(toHeight(3), ErrMaybeReplaced, first.blocks[3])
+
+	second.saveBlocks(4, 4)
+	second.wantRestored(toHeight(3), 3)
+	second.wantCandidates(toHeight(4), ErrAmbiguous, second.blocks[4], first.blocks[4])
+}
+
+func TestRollbackDoesNotResumeAnUpgrade(t *testing.T) {
+	c := savedAtTwo(t)
+	c.growTo(3)
+	c.upgradeSteps(chain.ProposeUpgrade, chain.ProposeUpgrade, chain.InitiateUpgrade)
+	c.saveBlocks(3, 6)
+	for h := block.Height(4); h <= 6; h++ {
+		c.wantCandidates(toHeight(h), ErrUpgrade, c.blocks[3], c.blocks[h])
+	}
+	c.wantRefused(toTime(c.timeOf(5)), "upgrade to v2 is pending", "the last block before the proposal is 3")
+	wantParts(t, c.wantRestored(toLast, 6).Notes, "upgrade to v2 is under way")
+
+	c.upgradeSteps(chain.ActivateUpgrade)
+	c.saveBlocks(7, 7)
+	c.wantRestored(toHeight(7), 7)
+}
+
+// The replay starts after the proposal, at a state in which a map is being migrated.
+func TestRollbackDoesNotResumeAMigration(t *testing.T) {
+	pages := chain.NewMap[uint64, string]("pages")
+	moved := chain.MovedMap("sheets", pages, func(k uint64, v string) (uint64, string) { return k, v }, nil)
+	write := chain.On("write", func(ctx *chain.Context, _ struct{}) error {
+		return pages.Set(ctx, uint64(ctx.Height()), "ink")
+	})
+	const proposal, activation = 3, 102
+	o := toHeight(activation)
+	o.Apps = []chain.App{
+		notebook{chain.Handlers{chain.Uses(moved), chain.Transfers()}, "v2"},
+		notebook{chain.Handlers{chain.Uses(pages), write}, "v1"},
+	}
+	c := newTestChainOf(t, o.Apps)
+	c.growTo(proposal - 1)
+	oldest := c.saveState()
+	c.upgradeSteps(chain.ProposeUpgrade)
+	c.growTo(activation - 2)
+	c.upgradeSteps(chain.InitiateUpgrade, chain.ActivateUpgrade)
+	c.saveBlocks(1, activation)
+	c.saveState()
+	c.wantCandidates(o, ErrUpgrade, c.blocks[proposal-1], c.blocks[activation])
+
+	// A block whose state has expired is not offered.
+	must(t, c.store.Delete(t.Context(), oldest))
+	c.wantCandidates(o, ErrUpgrade, c.blocks[activation])
+}
+
+// wantUndoneList checks that a restore lists exactly the transactions of the given blocks, and ends with a summary.
+func wantUndoneList(t *testing.T, r *Restore, blocks []block.Final, summaries ...UndoneRange) {
+	t.Helper()
+	var file bytes.Buffer
+	ranges, err := r.WriteUndone(t.Context(), &file)
+	must(t, err)
+	var got, want []string
+	var last UndoneRange
+	for line := range bytes.Lines(file.Bytes()) {
+		var tx undoneTx
+		last = UndoneRange{}
+		must(t, errors.Join(json.Unmarshal(line, &tx), json.Unmarshal(line, &last)))
+		if tx.Height != 0 {
+			got = append(got, fmt.Sprint(tx.Height, tx.Time, tx.Hash, tx.Payload, tx.Signature))
+		}
+	}
+	for _, b := range blocks {
+		header, tx := b.Block.Header, b.Block.Txs[0]
+		want = append(want, fmt.Sprint(header.Height, header.TimeMs, tx.Hash(), string(tx.Payload), tx.Signature))
+	}
+	if !slices.Equal(got, want) || !slices.Equal(ranges, summaries) || last != summaries[len(summaries)-1] {
+		t.Errorf("got %+v, want %+v; the file contains:\n%s", ranges, summaries, &file)
+	}
+}
+
+func (c *testChain) undoneRange(first, last block.Height) UndoneRange {
+	return UndoneRange{Prefix: c.prefix(), First: first, Last: last, Transactions: uint64(last + 1 - first)}
+}
+
+func TestUndoneTransactions(t *testing.T) {
+	first, second := abandonedAfterFour(t)
+	wantUndoneList(t, second.wantRestored(toHeight(3), 3), second.blocks[4:], second.undoneRange(4, 7))
+	wantUndoneList(t, second.wantRestored(second.toBlock(7), 7), nil, second.undoneRange(8, 7))
+
+	// Returning to the first cluster also undoes the later clusters' blocks, even those below the target.
+	third := second.successor(2)
+	third.saveBlocks(8, 9)
+	wantUndoneList(t, first.wantRestored(RestoreOptions{To: Target{Height: 8}, AcceptUndone: true}, 8),
+		slices.Concat(first.blocks[9:], third.blocks[5:]),
+		first.undoneRange(9, 10), second.undoneRange(5, 7), third.undoneRange(8, 9))
+}
+
+func TestUndoneTransactionsWithAGap(t *testing.T) {
+	c := savedAtTwo(t)
+	c.saveBlocks(3, 3)
+	c.saveBlocks(6, 7)
+	r := c.wantRestored(toHeight(3), 3)
+	wantUndoneList(t, r, c.blocks[6:], UndoneRange{Prefix: c.prefix(), First: 4, Last: 7, Transactions: 2, Missing: 2})
+
+	_, closed := io.Pipe()
+	must(t, closed.Close())
+	if _, err := r.WriteUndone(t.Context(), closed); !errors.Is(err, io.ErrClosedPipe) {
+		t.Errorf("a failed write returns %v", err)
+	}
+}
