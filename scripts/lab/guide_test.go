@@ -197,6 +197,7 @@ func TestGuide(t *testing.T) {
 			}
 			if name == "incidents" {
 				home["payer"] = "testdata/payer.sh"
+				home["faulty.deb"] = build(t, `MAIN=cmd/example/testdata/faultyledger scripts/deb/build.sh "$OUT"`)
 			}
 			if strings.HasPrefix(name, "ansible") {
 				home["play"] = "testdata/play.sh"
