@@ -8,15 +8,20 @@ import (
 	"testing"
 )
 
-// Every playbook refuses a misplaced file or a malformed variable before it connects to a machine, without printing a
-// secret.
-func TestAnsibleChecksTheInventory(t *testing.T) {
+func requireAnsible(t *testing.T) {
+	t.Helper()
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
 	if _, err := exec.LookPath("ansible-playbook"); err != nil {
 		t.Skip("needs ansible-core")
 	}
+}
+
+// Every playbook refuses a misplaced file or a malformed variable before it connects to a machine, without printing a
+// secret.
+func TestAnsibleChecksTheInventory(t *testing.T) {
+	requireAnsible(t)
 	const secret = "baton_AAAAAAAAAAAAAAAAAAAAAAAAAA"
 	for _, tt := range []struct{ name, playbook, file, vars, wantError string }{
 		{"hidden secrets", "inventory", ".secrets/client.token", "", ""},
@@ -55,5 +60,19 @@ func TestAnsibleChecksTheInventory(t *testing.T) {
 				t.Errorf("the playbook printed the secret or connected to a machine:\n%s", out)
 			}
 		})
+	}
+}
+
+// A setting without a value must not send the backups to a directory named null.
+func TestAnsibleRefusesASettingWithoutAValue(t *testing.T) {
+	requireAnsible(t)
+	const role = "../ansible/roles/baton"
+	cmd := exec.CommandContext(t.Context(), "ansible", "localhost", "--check", "-m", "baton_config", "-a",
+		`settings='[{"backup.to": "/mnt", "log": {"level": "warn"}}, {"backup.to": null}]' reserved=id`)
+	cmd.Env = append(cmd.Environ(), "LC_ALL=C.UTF-8", "ANSIBLE_HOME="+t.TempDir(),
+		"ANSIBLE_LIBRARY="+role+"/library", "ANSIBLE_MODULE_UTILS="+role+"/module_utils")
+	const want = "has no value for backup.to."
+	if out, err := cmd.CombinedOutput(); err == nil || !strings.Contains(string(out), want) {
+		t.Errorf("error %v, want %q in:\n%s", err, want, out)
 	}
 }

@@ -65,6 +65,11 @@ def main():
         "reserved": {"type": "list", "elements": "str", "required": True},
     }, supports_check_mode=True)
     wanted = reduce(dict_merge, map(flatten, json.loads(module.params["settings"])))
+    # YAML reads a key without a value as null, which `config set` would take for the name of a directory or a version.
+    empty = [key for key, value in wanted.items() if value is None]
+    if empty:
+        module.fail_json(msg=f'The inventory has no value for {", ".join(empty)}. Remove the key, or write "" for an '
+                         "empty value.")
     config = flatten(read_config())
     record = read_record(config)
     before = record["originals"]
