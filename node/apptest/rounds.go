@@ -19,11 +19,12 @@ const (
 	payloadBytesPerAccess = 100
 )
 
-// roundBudget decides how many rounds a call gets. It maps each [chain.Work.Call] to the total cost of its large
-// calls so far.
+// roundBudget decides how many rounds a call gets. It maps each [chain.Work.Call] to the number of keys that its large
+// calls have written so far.
 //
-// A small call always gets [fullRounds]. A large call gets [largeBudget] divided by that total, so chunks of 1,000
-// accesses get 10, 5, 3 and eventually 0 rounds. Loading a fixture thus takes no rounds away from other handlers.
+// A small call always gets [fullRounds]. A large call gets [largeBudget] divided by the sum of its cost and that
+// number. The chunks of a fixture therefore get 10, 6, 5 and eventually 0 rounds, whereas a handler that mostly reads
+// keeps its rounds. Loading a fixture takes no rounds away from other handlers.
 type roundBudget map[string]int
 
 // spend records calls that are executed together, and returns the highest number of rounds that any of them gets.
@@ -34,8 +35,8 @@ func (b roundBudget) spend(calls ...chain.Work) (rounds int) {
 			rounds = fullRounds
 			continue
 		}
-		b[w.Call] += cost
-		rounds = max(rounds, largeBudget/b[w.Call])
+		rounds = max(rounds, largeBudget/(cost+b[w.Call]))
+		b[w.Call] += w.Writes
 	}
 	return rounds
 }

@@ -98,9 +98,27 @@ func TestSmallCallsAreFullyCheckedAfterAFixture(t *testing.T) {
 		t.Fatal(text)
 	}
 	e.want(t, 4, 4, "genesis")
-	e.want(t, 5*chunks, 5*chunks+30, "chunks")
+	e.want(t, 5*chunks, 5*chunks+50, "chunks")
 	e.want(t, 25, 30, "medium")
 	e.want(t, 102, 105, "accepted", "rejected", "scheduled")
+}
+
+// A table test of a handler that reads many entries is not a fixture, so its last case is checked like its first.
+func TestRepeatedScansKeepTheirRounds(t *testing.T) {
+	e := executionCounts{}
+	c := New(t, newBank("1", chain.On("scan", func(ctx *chain.Context, m countedWrite) error {
+		for range smallCost {
+			if _, _, err := ctx.Get([]byte("any")); err != nil {
+				return err
+			}
+		}
+		return e.write(ctx, m)
+	})), Options{})
+	for range 40 {
+		c.Send("ann", countedWrite{Name: "earlier", Rows: 1})
+	}
+	c.Send("ann", countedWrite{Name: "last", Rows: 1})
+	e.want(t, 30, 45, "last")
 }
 
 func TestSmallGenesisIsFullyChecked(t *testing.T) {

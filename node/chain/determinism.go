@@ -56,7 +56,10 @@ func (e *Executor) Record(parent *State, b *block.Block) (*Recording, error) {
 		r.overlay.copyChangesTo(recorded.changes)
 		accesses := r.overlay.accesses + r.due.accesses - before
 		if fault == nil && consumesNonce(tx.messages[0].builtin) {
-			rec.work = append(rec.work, Work{cmp.Or(call, recorded.types), accesses, len(raw.Payload)})
+			rec.work = append(rec.work, Work{
+				Call: cmp.Or(call, recorded.types), Accesses: accesses, PayloadBytes: len(raw.Payload),
+				Writes: len(recorded.changes),
+			})
 		}
 		if fault != nil {
 			recorded.fault = fault.Error()

@@ -32,6 +32,8 @@ type Work struct {
 	Call string
 	// Accesses is the number of state accesses, and PayloadBytes is the size of the transaction's payload.
 	Accesses, PayloadBytes int
+	// Writes is the number of state keys that the transaction changed.
+	Writes int
 }
 
 // Work returns the work of each successful transaction, including scheduled messages and migrations. It omits the
