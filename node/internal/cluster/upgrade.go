@@ -248,8 +248,8 @@ func (u *UpgradeCoordinator) CheckProposal(ctx context.Context, version string) 
 	case len(ready) > 0 || reported(noStateYet):
 		return nil
 	case reported(errTrialTimeout.Error()):
-		return fmt.Errorf("%s was not proposed, because its trial timed out: try again when the nodes are less busy, "+
-			"or do less work in OnMigrate; %s", version, formatUnreadyMembers(missing))
+		return fmt.Errorf("%s was not proposed, because its trial timed out on some nodes and passed on none: "+
+			"try again when those nodes are less busy; %s", version, formatUnreadyMembers(missing))
 	default:
 		return fmt.Errorf("no node can run %s: install a binary with a working implementation of that "+
 			"version first; %s", version, formatUnreadyMembers(missing))
