@@ -106,6 +106,10 @@ func (q *queryCommand) run(ctx context.Context, args []string) error {
 		return err
 	}
 	if len(args) == 0 {
+		if len(list.Maps)+len(list.Queries) == 0 && !q.asJSON {
+			output.Remark(q.cmd, "the application declares no maps or queries\n")
+			return nil
+		}
 		return output.Result(q.cmd, q.asJSON, list, "%s", formatMapList(list))
 	}
 	name, args := args[0], args[1:]
@@ -170,9 +174,6 @@ func (q *queryCommand) callQuery(ctx context.Context, name string, args []string
 }
 
 func formatMapList(list api.Maps) string {
-	if len(list.Maps)+len(list.Queries) == 0 {
-		return "the application declares no maps or queries\n"
-	}
 	rows := []string{"NAME\tKIND\tARGUMENTS"}
 	for _, m := range list.Maps {
 		kind := "map"
