@@ -29,10 +29,10 @@ const draftFields = ['chain_id', 'genesis', 'account', 'nonce', 'messages', 'max
 /** The additional fields of a draft that is built as `{ ...trust, nonce, messages }`. */
 const trustFields = ['processor', 'root'];
 
-/** Throws a TypeError unless `height` is undefined or a valid height. Zero means no limit. */
+/** Throws a TypeError unless `height` is absent or a valid height. Zero means no limit. */
 export function checkMaxHeight(height: Int | undefined): void {
   const isInteger = typeof height === 'bigint' || Number.isSafeInteger(height);
-  if (height !== undefined && !(isInteger && height >= 0 && height < 2 ** 64))
+  if (height !== undefined && height !== null && !(isInteger && height >= 0 && height < 2 ** 64))
     throw new TypeError(`maxHeight ${height} (a ${typeof height}) is not an unsigned 64-bit integer`);
 }
 
@@ -48,7 +48,7 @@ export function payloadOf(draft: Draft, publicKey: string): string {
     nonce: draft.nonce,
     messages: draft.messages,
     max_height: draft.max_height || undefined,
-    salt: draft.salt === '' ? undefined : draft.salt,
+    salt: draft.salt === '' ? undefined : (draft.salt ?? undefined),
     idempotency_key: draft.idempotency_key,
   });
 }
