@@ -54,7 +54,7 @@ func (c *Config) writeReport(text string) error {
 	if c.MetaDir == "" {
 		return nil
 	}
-	err := c.Disk.MkdirAll(c.MetaDir, 0o700)
+	err := blockstore.MakeDir(c.Disk, c.MetaDir)
 	if err == nil {
 		err = blockstore.ReplaceFile(c.Disk, c.ReportFile(), time.Now().UTC().Format(time.RFC3339)+"\n"+text)
 	}

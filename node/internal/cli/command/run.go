@@ -198,7 +198,7 @@ func (p *Program) runNode(cmd *cobra.Command, file string, files *config.Node, p
 		cfg.Supervisor = parent
 	}
 	if !files.Config.IsReplica() {
-		if err := os.MkdirAll(cfg.MetaDir, 0o700); err != nil {
+		if err := blockstore.MakeDir(blockstore.Disk(), cfg.MetaDir); err != nil {
 			return fmt.Errorf("meta_dir: %w", err)
 		}
 		if err := files.RemoveUnusedBootstrapFile(); err != nil {
