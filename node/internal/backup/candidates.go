@@ -15,7 +15,7 @@ import (
 
 var (
 	// ErrAmbiguous is returned when a target selects different blocks on the chains of different clusters.
-	ErrAmbiguous = errors.New("--to is ambiguous, because a rollback or recovery has abandoned blocks at that point")
+	ErrAmbiguous = errors.New("--to is ambiguous, because a rollback or recovery has undone blocks at that point")
 	// ErrOutOfRange is returned when a target precedes the oldest state, or follows the last saved block.
 	ErrOutOfRange = errors.New("--to is outside the backup")
 	// ErrMaybeReplaced is returned when the store does not show whether a recovery has kept the target block.
@@ -77,12 +77,10 @@ func (r *Restore) resolveTarget(ctx context.Context) (err error) {
 		}
 	}
 	if !to.matchesHash(own.Block) {
-		cause := fmt.Errorf("block %d of %s does not have the hash in --to", to.Height, r.sources[0].prefix)
+		cause := fmt.Errorf("block %d of %s does not match the hash given in --to", to.Height, r.sources[0].prefix)
 		return newTargetError(cause, append(others, own)...)
 	}
-	// An operator who names an abandoned cluster and asks for that cluster's undone blocks has already chosen.
-	builtBy := own.signers.Latest().FoundedTerm
-	if chosen := to.Hash != "" || own.undone && builtBy == clusterTermFromPath(own.From); !chosen {
+	if to.Hash == "" {
 		if err := r.checkUnambiguous(ctx, others, unlocated); err != nil {
 			return err
 		}
@@ -97,10 +95,28 @@ func (r *Restore) resolveTarget(ctx context.Context) (err error) {
 	return nil
 }
 
+// offerOtherChains extends the error of a replay that a gap has kept from its target. The operator may have meant an
+// intact block on another chain.
+func (r *Restore) offerOtherChains(ctx context.Context, cause error) error {
+	_, incomplete := errors.AsType[*IncompleteError](cause)
+	if !incomplete || !r.opts.To.IsSet() || r.target != nil || errors.Is(cause, errFork) {
+		return cause
+	}
+	others, _, err := r.locateOnOtherChains(ctx)
+	if err != nil {
+		return err
+	}
+	return newTargetError(cause, slices.DeleteFunc(others, func(c *Candidate) bool { return c.endsEarly })...)
+}
+
 // locateOnOtherChains returns the blocks that the target selects on the other clusters' chains, and the prefixes in
 // which it selects no block that can be restored.
 func (r *Restore) locateOnOtherChains(ctx context.Context) (found []*Candidate, unlocated []string, _ error) {
-	for _, prefix := range r.otherChains() {
+	prefixes, err := r.otherChains(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	for _, prefix := range prefixes {
 		switch c, err := r.locate(ctx, prefix, r.opts.To); {
 		case err != nil:
 			return nil, nil, err
@@ -122,13 +138,7 @@ func (r *Restore) locateOnOtherChains(ctx context.Context) (found []*Candidate, 
 // checkUnambiguous returns ErrAmbiguous if the target also selects a block that restoring r.target would not keep. Its
 // arguments are the results of [Restore.locateOnOtherChains].
 func (r *Restore) checkUnambiguous(ctx context.Context, others []*Candidate, unlocated []string) error {
-	if len(others)+len(unlocated) == 0 {
-		return nil
-	}
-	selected, err := r.openChain(ctx, r.opts.From, r.opts.To)
-	if err != nil {
-		return err
-	}
+	selected := r.wholeChain()
 	var cause error
 	candidates := []*Candidate{r.target}
 	for _, c := range slices.DeleteFunc(others, r.target.isSameBlock) {
@@ -141,10 +151,10 @@ func (r *Restore) checkUnambiguous(ctx context.Context, others []*Candidate, unl
 		}
 	}
 	for _, prefix := range unlocated {
-		switch abandoned, err := r.listsAbandonedTarget(ctx, prefix); {
+		switch undone, err := r.listsUndoneTarget(ctx, prefix); {
 		case err != nil:
 			return err
-		case abandoned:
+		case undone:
 			cause = fmt.Errorf("%w (the blocks in %s cannot be restored: %s)", cmp.Or(cause, ErrAmbiguous), prefix,
 				r.whyUnusable(prefix))
 		}
@@ -157,14 +167,14 @@ func (r *Restore) checkUnambiguous(ctx context.Context, others []*Candidate, unl
 
 func (r *Restore) whyUnusable(prefix string) string {
 	if _, opens := r.keyFor(prefix); !opens {
-		return "their backup key was not passed to --old-key"
+		return "to read that prefix, pass its key to --old-key"
 	}
 	return "files are missing or corrupt"
 }
 
-// listsAbandonedTarget reports whether the file names under an earlier cluster's prefix suggest that the target lies
-// in blocks that the selected chain has abandoned. It needs no backup key.
-func (r *Restore) listsAbandonedTarget(ctx context.Context, prefix string) (bool, error) {
+// listsUndoneTarget reports whether the file names under an earlier cluster's prefix suggest that the target lies
+// in blocks that the selected chain has undone. It needs no backup key.
+func (r *Restore) listsUndoneTarget(ctx context.Context, prefix string) (bool, error) {
 	i := slices.IndexFunc(r.signers.Rotations, func(x block.Rotation) bool {
 		return x.FoundedTerm > clusterTermFromPath(prefix)
 	})
@@ -194,10 +204,7 @@ func (r *Restore) listsAbandonedTarget(ctx context.Context, prefix string) (bool
 // other chains.
 func (r *Restore) rangeError(ctx context.Context) error {
 	prefix := r.sources[0].prefix
-	selected, err := r.openChain(ctx, r.opts.From, r.opts.To)
-	if err != nil {
-		return err
-	}
+	selected := r.wholeChain()
 	oldest, err := r.firstValidState(ctx, selected.baseStates(), true)
 	if err != nil {
 		return err
@@ -208,10 +215,10 @@ func (r *Restore) rangeError(ctx context.Context) error {
 	} else if last != nil {
 		end = describeBlock(last.Block)
 	}
-	cause := fmt.Errorf("%w: %s can restore from %s to %s", ErrOutOfRange, prefix, describeBlock(oldest.Block), end)
+	cause := fmt.Errorf("%w: %s covers %s to %s", ErrOutOfRange, prefix, describeBlock(oldest.Block), end)
 	for _, other := range r.survey.Prefixes {
 		if _, opens := r.keyFor(other); !opens {
-			cause = fmt.Errorf("%w; %s requires its backup key in --old-key", cause, other)
+			cause = fmt.Errorf("%w; to read %s, pass its key to --old-key", cause, other)
 		}
 	}
 	others, _, err := r.locateOnOtherChains(ctx)
@@ -233,7 +240,7 @@ func (r *Restore) undoneError(ctx context.Context, reached block.Height, signers
 	if err := cmp.Or(errOwn, errOthers); err != nil {
 		return err
 	}
-	if !r.opts.To.IsSet() { // the end of an earlier cluster is no alternative to the end of this cluster
+	if !r.opts.To.IsSet() { // the end of an earlier cluster is not an alternative to the end of this cluster
 		others = slices.DeleteFunc(others, func(c *Candidate) bool {
 			return clusterTermFromPath(c.From) < clusterTermFromPath(r.opts.From)
 		})

@@ -126,6 +126,22 @@ func TestCostOfATargetIsIndependentOfAge(t *testing.T) {
 	}
 }
 
+// A restore has to search the blocks above the latest state for revocations, but only once.
+func TestLatestSegmentsAreReadOnce(t *testing.T) {
+	_, second := abandonedAfterFour(t)
+	opens := func() int64 {
+		store := &agedStore{Store: second.store}
+		_, err := second.restoreFrom(store, toHeight(3), io.Discard)
+		must(t, err)
+		return store.opens.Load()
+	}
+	before := opens()
+	second.saveMore(10)
+	if more := opens() - before; more != 10 {
+		t.Errorf("10 more segments cause %d more reads", more)
+	}
+}
+
 // openRecorder is a writer that records how many files had been opened when each line was written.
 type openRecorder struct {
 	store *agedStore
@@ -146,7 +162,7 @@ func TestUndoneTransactionsAreStreamed(t *testing.T) {
 	w := &openRecorder{store: &agedStore{Store: c.store}}
 	r, err := c.restoreFrom(w.store, toHeight(age), io.Discard)
 	must(t, err)
-	_, err = r.WriteUndone(t.Context(), w)
+	_, err = r.WriteUndone(t.Context(), w, t.TempDir())
 	must(t, err)
 	if len(w.opens) != undone+1 || len(slices.Compact(slices.Clone(w.opens))) != undone {
 		t.Errorf("want each transaction written before the next segment is opened, got %v", w.opens)

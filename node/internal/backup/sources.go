@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/baton-ha/baton/blockstore/block"
@@ -40,27 +41,62 @@ func (r *Restore) baseStates() (files []stateFile) {
 	return files
 }
 
-// otherChains returns the latest prefix of each cluster, oldest cluster first, except for the selected prefix.
-func (r *Restore) otherChains() (prefixes []string) {
-	s, key := r.survey, r.opts.Key
-	for _, prefix := range s.prefixesFor(key) {
-		switch last := len(prefixes) - 1; {
-		case last < 0 || !sameCluster(prefix, prefixes[last]):
-			prefixes = append(prefixes, prefix)
-		case key.canDecrypt(prefixes[last]):
-		case key.canDecrypt(prefix), s.highestStateHeight(prefix) > s.highestStateHeight(prefixes[last]):
-			prefixes[last] = prefix
+// otherChains returns the prefix with the highest block of each cluster, oldest cluster first, except for the selected
+// prefix. If no key decrypts that prefix, it is preceded by the cluster's highest prefix that can be decrypted.
+func (r *Restore) otherChains(ctx context.Context) (prefixes []string, _ error) {
+	s := r.survey
+	opens := func(prefix string) bool { _, ok := r.keyFor(prefix); return ok }
+	clusters := map[string][]string{}
+	for _, prefix := range slices.Concat(s.Prefixes, slices.Sorted(maps.Keys(s.stateless))) {
+		// A prefix without a state may belong to another chain, unless its key or its cluster is known.
+		if cluster, _ := splitPrefix(prefix); s.stateless[prefix] == 0 || opens(prefix) || clusters[cluster] != nil {
+			clusters[cluster] = append(clusters[cluster], prefix)
 		}
 	}
-	return slices.DeleteFunc(prefixes, func(prefix string) bool { return prefix == r.sources[0].prefix })
+	for _, cluster := range slices.SortedFunc(maps.Keys(clusters), comparePrefixes) {
+		var readable, unreadable restoreSource
+		for _, prefix := range clusters[cluster] {
+			last, err := r.lastSavedHeight(ctx, prefix)
+			if err := r.storeFailure(ctx, err); err != nil {
+				return nil, err
+			}
+			last = max(last, s.highestStateHeight(prefix))
+			best := &unreadable
+			if opens(prefix) {
+				best = &readable
+			}
+			if last > best.last || last == best.last && r.opts.Key.canDecrypt(prefix) {
+				*best = restoreSource{prefix, last}
+			}
+		}
+		if readable.prefix != "" && readable.prefix != r.sources[0].prefix {
+			prefixes = append(prefixes, readable.prefix)
+		}
+		if unreadable.last > readable.last {
+			prefixes = append(prefixes, unreadable.prefix)
+		}
+	}
+	return prefixes, nil
+}
+
+// wholeChain returns a copy of r that also reads the sources below the base state. Its faults do not affect r.
+func (r *Restore) wholeChain() *Restore {
+	whole := *r
+	whole.survey, whole.sources = r.survey.withoutFaults(), slices.Concat(r.sources, r.olderSources)
+	return &whole
+}
+
+// withoutFaults returns a copy of the survey that records its own faults, warnings and headers.
+func (s *Survey) withoutFaults() *Survey {
+	other := *s
+	other.Faults, other.Warnings, other.headers = nil, nil, slices.Clone(s.headers)
+	return &other
 }
 
 // openChain returns a Restore without a base state, for reading the whole chain of the prefix or state in from. It
 // accepts revoked keys, so it must never be run. Its faults and notes do not affect r.
 func (r *Restore) openChain(ctx context.Context, from string, to Target) (*Restore, error) {
-	survey := *r.survey
-	survey.Faults, survey.Warnings, survey.headers = nil, nil, slices.Clone(survey.headers)
-	other := &Restore{survey: &survey, opts: r.opts}
+	other := &Restore{survey: r.survey.withoutFaults(), opts: r.opts}
 	other.opts.From, other.opts.To, other.opts.AcceptRevoked = from, to, true
 	if pathPrefix(from) != r.sources[0].prefix {
 		other.opts.Rotations = nil // they would conflict with the rotations of another fork

@@ -80,7 +80,7 @@ type Candidate struct {
 	ResumesUpgrade bool
 
 	signers       block.Signers // the keys up to the block
-	undone        bool          // a later restore or recovery has abandoned the block
+	undone        bool          // a later restore or recovery has undone the block
 	maybeReplaced bool          // see [Restore.mayBeReplaced]
 	endsEarly     bool          // the block is the last of its chain, and precedes the target time
 }
@@ -95,7 +95,7 @@ func (c *Candidate) String() string {
 	case c.ResumesUpgrade:
 		return text + ", after which the upgrade resumes"
 	case c.undone:
-		return text + ", which a rollback or recovery has abandoned"
+		return text + ", which a rollback or recovery has undone"
 	case c.maybeReplaced:
 		return text + ", which a recovery may have replaced"
 	}
@@ -107,7 +107,7 @@ func (c *Candidate) String() string {
 func (r *Restore) locate(ctx context.Context, from string, to Target) (*Candidate, error) {
 	other, err := r.openChain(ctx, from, to)
 	if err == nil {
-		err = other.openBaseState(ctx)
+		err = other.openIntactBaseState(ctx)
 	}
 	if err != nil {
 		return nil, r.storeFailure(ctx, err)
@@ -115,6 +115,21 @@ func (r *Restore) locate(ctx context.Context, from string, to Target) (*Candidat
 	defer other.Close() //nolint:errcheck // only read from
 	c, err := other.locateTarget(ctx)
 	return c, r.storeFailure(ctx, err)
+}
+
+// openIntactBaseState is like [Restore.openBaseState], but falls back from a corrupt state to another state of the
+// selected prefix. It names that state in r.opts.From, as the operator must.
+func (r *Restore) openIntactBaseState(ctx context.Context) error {
+	err := r.openBaseState(ctx)
+	if e, ok := errors.AsType[*ChoiceError](err); ok {
+		for _, choice := range e.Choices {
+			if err != nil && isBadFile(err) && pathPrefix(choice.Name) == r.sources[0].prefix {
+				r.opts.From = choice.Name
+				err = r.openBaseState(ctx)
+			}
+		}
+	}
+	return err
 }
 
 // locateHeight is like [Restore.locate] for a height on the selected chain. It keeps the state that the operator has

@@ -1,18 +1,12 @@
 package backup
 
 import (
-	"bytes"
-	"encoding/json"
 	"errors"
-	"fmt"
-	"io"
 	"os"
-	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
 )
 
@@ -65,16 +59,17 @@ func TestTargetInAbandonedBlocks(t *testing.T) {
 	second.wantCandidates(toHeight(7), ErrAmbiguous, second.blocks[7], first.blocks[7])
 	second.wantCandidates(toHeight(8), ErrOutOfRange, first.blocks[8])
 	second.wantCandidates(toTime(second.timeOf(7).Add(time.Minute)), ErrOutOfRange, second.blocks[7])
-	second.wantRefused(first.toBlock(7), "does not have the hash")
+	second.wantRefused(first.toBlock(7), "does not match the hash")
 
 	// The old prefix leads to the same blocks.
 	first.wantCandidates(toTime(first.timeOf(8)), ErrUndone, kept, first.blocks[8])
 	first.wantCandidates(toTime(second.timeOf(6)), ErrOutOfRange, second.blocks[6], first.blocks[10])
 
-	// Accepting undone blocks chooses a block only together with their prefix.
+	// Accepting undone blocks does not choose between two blocks.
 	forced := RestoreOptions{To: Target{Time: first.timeOf(8)}, AcceptUndone: true}
 	second.wantRefused(forced, ErrAmbiguous.Error())
-	first.wantRestored(forced, 8)
+	first.wantRefused(RestoreOptions{To: Target{Height: 7}, AcceptUndone: true}, ErrAmbiguous.Error())
+	wantParts(t, first.wantRestored(forced, 8).Notes, "blocks 5 to 8 had been undone")
 
 	// Only one chain existed at these points.
 	second.wantRestored(toHeight(4), 4)
@@ -143,10 +138,10 @@ func TestRollbackDoesNotResumeAnUpgrade(t *testing.T) {
 	c.growTo(3)
 	c.upgradeSteps(chain.ProposeUpgrade, chain.ProposeUpgrade, chain.InitiateUpgrade)
 	c.saveBlocks(3, 6)
-	for h := block.Height(4); h <= 6; h++ {
-		c.wantCandidates(toHeight(h), ErrUpgrade, c.blocks[3], c.blocks[h])
-	}
-	c.wantRefused(toTime(c.timeOf(5)), "upgrade to v2 is pending", "the last block before the proposal is 3")
+	c.wantCandidates(toHeight(4), ErrUpgrade, c.blocks[3], c.blocks[4])
+	// The second proposal has replaced the first, so these refusals lead to the refusal above.
+	c.wantRefused(toTime(c.timeOf(5)), "upgrade to v2 is pending", "the last block before the proposal is 4")
+	c.wantRefused(toHeight(6), "upgrade to v2 is under way", "the last block before the proposal is 4")
 	wantParts(t, c.wantRestored(toLast, 6).Notes, "upgrade to v2 is under way")
 
 	c.upgradeSteps(chain.ActivateUpgrade)
@@ -182,58 +177,25 @@ func TestRollbackDoesNotResumeAMigration(t *testing.T) {
 	c.wantCandidates(o, ErrUpgrade, c.blocks[activation])
 }
 
-// wantUndoneList checks that a restore lists exactly the transactions of the given blocks, and ends with a summary.
-func wantUndoneList(t *testing.T, r *Restore, blocks []block.Final, summaries ...UndoneRange) {
-	t.Helper()
-	var file bytes.Buffer
-	ranges, err := r.WriteUndone(t.Context(), &file)
-	must(t, err)
-	var got, want []string
-	var last UndoneRange
-	for line := range bytes.Lines(file.Bytes()) {
-		var tx undoneTx
-		last = UndoneRange{}
-		must(t, errors.Join(json.Unmarshal(line, &tx), json.Unmarshal(line, &last)))
-		if tx.Height != 0 {
-			got = append(got, fmt.Sprint(tx.Height, tx.Time, tx.Hash, tx.Payload, tx.Signature))
-		}
-	}
-	for _, b := range blocks {
-		header, tx := b.Block.Header, b.Block.Txs[0]
-		want = append(want, fmt.Sprint(header.Height, header.TimeMs, tx.Hash(), string(tx.Payload), tx.Signature))
-	}
-	if !slices.Equal(got, want) || !slices.Equal(ranges, summaries) || last != summaries[len(summaries)-1] {
-		t.Errorf("got %+v, want %+v; the file contains:\n%s", ranges, summaries, &file)
-	}
+func TestCandidateBehindACorruptState(t *testing.T) {
+	first := savedAtTwo(t)
+	first.saveBlocks(3, 4)
+	second := first.successor(1)
+	second.saveBlocks(5, 5)
+	second.saveState()
+	first.saveBlocks(5, 6)
+	must(t, os.Truncate(first.store.path(first.saveState()), 300))
+	first.saveBlocks(7, 8)
+	second.wantCandidates(toTime(first.timeOf(7)), ErrAmbiguous, first.blocks[4], first.blocks[7])
 }
 
-func (c *testChain) undoneRange(first, last block.Height) UndoneRange {
-	return UndoneRange{Prefix: c.prefix(), First: first, Last: last, Transactions: uint64(last + 1 - first)}
-}
-
-func TestUndoneTransactions(t *testing.T) {
+func TestGapOffersOtherChains(t *testing.T) {
 	first, second := abandonedAfterFour(t)
-	wantUndoneList(t, second.wantRestored(toHeight(3), 3), second.blocks[4:], second.undoneRange(4, 7))
-	wantUndoneList(t, second.wantRestored(second.toBlock(7), 7), nil, second.undoneRange(8, 7))
-
-	// Returning to the first cluster also undoes the later clusters' blocks, even those below the target.
-	third := second.successor(2)
-	third.saveBlocks(8, 9)
-	wantUndoneList(t, first.wantRestored(RestoreOptions{To: Target{Height: 8}, AcceptUndone: true}, 8),
-		slices.Concat(first.blocks[9:], third.blocks[5:]),
-		first.undoneRange(9, 10), second.undoneRange(5, 7), third.undoneRange(8, 9))
-}
-
-func TestUndoneTransactionsWithAGap(t *testing.T) {
-	c := savedAtTwo(t)
-	c.saveBlocks(3, 3)
-	c.saveBlocks(6, 7)
-	r := c.wantRestored(toHeight(3), 3)
-	wantUndoneList(t, r, c.blocks[6:], UndoneRange{Prefix: c.prefix(), First: 4, Last: 7, Transactions: 2, Missing: 2})
-
-	_, closed := io.Pipe()
-	must(t, closed.Close())
-	if _, err := r.WriteUndone(t.Context(), closed); !errors.Is(err, io.ErrClosedPipe) {
-		t.Errorf("a failed write returns %v", err)
+	must(t, os.RemoveAll(first.store.path(second.prefix()+"/blocks")))
+	for _, o := range []RestoreOptions{toHeight(6), toTime(first.timeOf(6))} {
+		e, ok := errors.AsType[*TargetError](second.restoreError(o, "no valid copy of block 5"))
+		if !ok || len(e.Candidates) != 1 || e.Candidates[0].Block.Hash() != first.blocks[6].Block.Hash() {
+			t.Errorf("the intact block is not offered for %v", o.To)
+		}
 	}
 }

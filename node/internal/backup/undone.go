@@ -12,9 +12,9 @@ import (
 	"github.com/baton-ha/baton/node/internal/recovery"
 )
 
-// This file keeps a restore from bringing back the blocks that a later cluster has abandoned (PROTOCOL F10).
+// This file keeps a restore from bringing back the blocks that a later cluster has undone (PROTOCOL F10).
 
-// ErrUndone is returned when a restore would include blocks that a later restore or recovery has abandoned.
+// ErrUndone is returned when a restore would include blocks that a later restore or recovery has undone.
 var ErrUndone = errors.New("a later restore or recovery has undone these blocks")
 
 func undoMarkerName(prefix string, from block.Height) string {

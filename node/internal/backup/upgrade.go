@@ -14,7 +14,7 @@ import (
 // This file keeps a rollback from repeating the upgrade that it was meant to undo (PROTOCOL F13).
 
 // ErrUpgrade is returned when an upgrade is pending or under way at the target.
-var ErrUpgrade = errors.New("the restored cluster would resume it")
+var ErrUpgrade = errors.New("the restored cluster would resume an upgrade")
 
 // describeUpgrade describes the unfinished upgrade in a state, or returns "" if there is none.
 func describeUpgrade(st *chain.State) string {
@@ -25,18 +25,6 @@ func describeUpgrade(st *chain.State) string {
 		return fmt.Sprintf("the upgrade to %s is under way at block %d", st.ChainVersion(), st.Height())
 	}
 	return ""
-}
-
-// trackProposal updates r.proposedAt before the replay advances to the given state. It ignores a proposal that replaces
-// another, because an upgrade is pending in the block before it too.
-func (r *Restore) trackProposal(next *chain.State) {
-	switch {
-	case r.state != nil && r.state.Proposal() != nil:
-	case next.Proposal() != nil:
-		r.proposedAt = next.Proposal().Height
-	case next.OutgoingVersion() != "":
-		r.proposedAt = 0 // no replayed state contained this upgrade's proposal
-	}
 }
 
 // checkUpgrade returns ErrUpgrade if a rollback ends within an upgrade without the operator's consent.
@@ -64,22 +52,18 @@ func (r *Restore) checkUpgrade(ctx context.Context) error {
 		}
 	}
 	r.target.ResumesUpgrade = true
-	return newTargetError(fmt.Errorf("%s, and %w: %s", upgrade, ErrUpgrade, advice), before, r.target)
+	return newTargetError(fmt.Errorf("%w: %s, and %s", ErrUpgrade, upgrade, advice), before, r.target)
 }
 
 // findProposal returns the height at which the restored state's unfinished upgrade was proposed, or 0 if the proposal
 // is not among the saved blocks since the oldest state.
 func (r *Restore) findProposal(ctx context.Context) (block.Height, error) {
-	top := r.state.LastSwitch()
-	if r.state.Proposal() != nil || r.proposedAt != 0 && r.proposedAt <= top {
-		return r.proposedAt, nil
+	if proposal := r.state.Proposal(); proposal != nil {
+		return proposal.Height, nil
 	}
 	// The state forgets a proposal when the version changes, so search the blocks below that change.
-	selected, err := r.openChain(ctx, r.opts.From, r.opts.To)
-	if err != nil {
-		return 0, err
-	}
-	oldest := selected.baseStates()[0].height
+	selected := r.wholeChain()
+	top, oldest := r.state.LastSwitch(), selected.baseStates()[0].height
 	for span := block.Height(64); top > oldest; span *= 2 {
 		progress.Reportf(ctx, "looking for the upgrade's proposal below block %d", top)
 		above := top - min(span, top-oldest)

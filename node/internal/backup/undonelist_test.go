@@ -1,0 +1,180 @@
+package backup
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"reflect"
+	"slices"
+	"testing"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/chain"
+)
+
+// wantUndoneList checks that a restore lists exactly the transactions of the given blocks, and the given summaries. It
+// returns the statuses of the transactions.
+func wantUndoneList(t *testing.T, r *Restore, blocks []block.Final, summaries ...UndoneRange) (statuses []txStatus) {
+	t.Helper()
+	var file bytes.Buffer
+	dir := t.TempDir()
+	ranges, err := r.WriteUndone(t.Context(), &file, dir)
+	must(t, errors.Join(err, os.Remove(dir))) // the directory must be empty
+	var got, want []string
+	var written []UndoneRange
+	for line := range bytes.Lines(file.Bytes()) {
+		var tx undoneTx
+		var summary UndoneRange
+		must(t, errors.Join(json.Unmarshal(line, &tx), json.Unmarshal(line, &summary)))
+		if tx.Height == 0 {
+			written = append(written, summary)
+			continue
+		}
+		got = append(got, fmt.Sprint(tx.Height, tx.Time, tx.Hash, tx.Payload, tx.Signature))
+		statuses = append(statuses, tx.Status)
+	}
+	for _, b := range blocks {
+		header, tx := b.Block.Header, b.Block.Txs[0]
+		want = append(want, fmt.Sprint(header.Height, header.TimeMs, tx.Hash(), string(tx.Payload), tx.Signature))
+	}
+	if !slices.Equal(got, want) || !reflect.DeepEqual(ranges, summaries) || !reflect.DeepEqual(written, summaries) {
+		t.Errorf("got %+v, want %+v; the file contains:\n%s", ranges, summaries, &file)
+	}
+	return statuses
+}
+
+// undoneRange returns the summary of a part without gaps.
+func (c *testChain) undoneRange(first, last block.Height, system, repeated uint64) UndoneRange {
+	return UndoneRange{
+		Prefix: c.prefix(), First: first, Last: last, System: system, Repeated: repeated,
+		Transactions: uint64(last+1-first) - system - repeated,
+	}
+}
+
+// missingRange returns the summary of a part that cannot be read.
+func (c *testChain) missingRange(first, last block.Height) UndoneRange {
+	return UndoneRange{
+		Prefix: c.prefix(), First: first, Last: last, Missing: uint64(last + 1 - first), Gaps: heightRanges{{first, last}},
+	}
+}
+
+// sendKeyed appends a block with one message, which is sent under an idempotency key.
+func (c *testChain) sendKeyed(key, message string) {
+	payer := chain.PublicKey(block.KeyOf(payerKey))
+	nonce, err := c.state.Nonce(payer)
+	must(c.t, err)
+	const payload = `{"chain_id":"test","public_key":"%s","nonce":%d,"idempotency_key":%q,"messages":[{"type":%q}]}`
+	c.build(c.ex.Parse(block.SignTx(payerKey, fmt.Appendf(nil, payload, payer, nonce, key, message))))
+}
+
+func forceUndone(o RestoreOptions) RestoreOptions {
+	o.AcceptUndone = true
+	return o
+}
+
+func TestUndoneTransactions(t *testing.T) {
+	first, second := abandonedAfterFour(t)
+	wantUndoneList(t, second.wantRestored(toHeight(3), 3), second.blocks[4:], second.undoneRange(4, 7, 1, 0))
+	wantUndoneList(t, second.wantRestored(second.toBlock(7), 7), nil, second.undoneRange(8, 7, 0, 0))
+
+	// Returning to the first cluster also undoes the later clusters' blocks. Their payments repeat those of the first
+	// cluster's restored and undone blocks, except for the payment in block 12.
+	third := second.successor(2)
+	third.saveBlocks(8, 12)
+	statuses := wantUndoneList(t, first.wantRestored(forceUndone(first.toBlock(8)), 8),
+		[]block.Final{first.blocks[9], first.blocks[10], second.blocks[5], third.blocks[8], third.blocks[12]},
+		first.undoneRange(9, 10, 0, 0), second.undoneRange(5, 7, 1, 2), third.undoneRange(8, 12, 1, 3))
+	wantParts(t, statuses, "[undone undone system system undone]")
+}
+
+func TestUndonePaymentsThatWereSignedAgain(t *testing.T) {
+	first := savedAtTwo(t)
+	second := first.successor(1)
+	first.sendKeyed("kept", "write")
+	first.sendKeyed("canceled", chain.Noop)
+	restored := first.saveBlocks(3, 4)
+	first.saveState()
+	first.sendKeyed("undone twice", "write")
+	first.saveBlocks(5, 5)
+	for _, key := range []string{"new, with a nonce that the restored chain has used", "canceled", "kept", "undone twice"} {
+		second.sendKeyed(key, "write")
+	}
+	second.saveBlocks(3, 7)
+	second.saveState()
+	o := forceUndone(first.toBlock(4))
+	statuses := wantUndoneList(t, first.wantRestored(o, 4), slices.Concat(first.blocks[5:], second.blocks[3:6]),
+		first.undoneRange(5, 5, 0, 0), second.undoneRange(3, 7, 1, 2))
+	wantParts(t, statuses, "[undone system undone key_used]")
+
+	must(t, first.store.Delete(t.Context(), restored))
+	r := first.wantRestored(o, 4)
+	statuses = wantUndoneList(t, r, slices.Concat(first.blocks[5:], second.blocks[3:7]),
+		first.undoneRange(5, 5, 0, 0), second.undoneRange(3, 7, 1, 1))
+	wantParts(t, statuses, "[undone system maybe_kept key_used maybe_kept]")
+	wantParts(t, r.Notes, "the restored blocks 3 to 3 cannot be read")
+}
+
+func TestRollbackFromThePrefixOfAnOldBackupKey(t *testing.T) {
+	old := savedAtTwo(t)
+	old.saveBlocks(3, 4)
+	current := old.fork(old.node)
+	current.newBackupKey()
+	current.saveState()
+	current.saveBlocks(5, 7)
+	o, own := toHeight(3), old.undoneRange(4, 4, 0, 0)
+	wantUndoneList(t, old.wantRestored(o, 3), old.blocks[4:], own, current.missingRange(5, 7))
+	old.wantRefused(toHeight(6), "to read "+current.prefix())
+
+	o.OldKeys = []Key{current.key}
+	wantUndoneList(t, old.wantRestored(o, 3), current.blocks[4:], own, current.undoneRange(5, 7, 0, 0))
+	o.To.Height = 6
+	old.wantCandidates(o, ErrOutOfRange, current.blocks[6])
+}
+
+func TestUndoneClusterThatCannotBeRead(t *testing.T) {
+	first := savedAtTwo(t)
+	second := first.successor(1)
+	first.saveBlocks(3, 4)
+	second.newBackupKey()
+	second.saveBlocks(3, 5)
+	second.saveState()
+	r := first.wantRestored(forceUndone(toLast), 4)
+	wantUndoneList(t, r, nil, first.undoneRange(5, 4, 0, 0), second.missingRange(3, 5))
+	wantParts(t, r.Notes, "lacks blocks 3 to 5 of "+second.prefix(), "--old-key")
+}
+
+func TestUndoneTransactionsWithAGap(t *testing.T) {
+	c := savedAtTwo(t)
+	c.saveBlocks(3, 3)
+	corrupt := c.saveBlocks(4, 5)
+	must(t, os.Truncate(c.store.path(corrupt), 300))
+	c.saveBlocks(6, 7)
+	c.saveState()
+	r := c.wantRestored(toHeight(3), 3)
+	wantUndoneList(t, r, c.blocks[6:],
+		UndoneRange{Prefix: c.prefix(), First: 4, Last: 7, Transactions: 2, Missing: 2, Gaps: heightRanges{{4, 5}}})
+	wantParts(t, r.Notes, "lacks blocks 4 to 5")
+	wantParts(t, r.survey.Faults, corrupt)
+
+	_, closed := io.Pipe()
+	must(t, closed.Close())
+	if _, err := r.WriteUndone(t.Context(), closed, t.TempDir()); !errors.Is(err, io.ErrClosedPipe) {
+		t.Errorf("a failed write returns %v", err)
+	}
+}
+
+func TestHashSetOverflowsIntoLargerTables(t *testing.T) {
+	set, err := newHashSet(t.TempDir())
+	must(t, err)
+	const size = 5000
+	for i := range 2 * size {
+		if found, err := set.add(sha256.Sum256(fmt.Append(nil, i%size))); err != nil || found != (i >= size) {
+			t.Fatalf("insertion %d returns %v, %v", i, found, err)
+		}
+	}
+	must(t, set.Close())
+}
