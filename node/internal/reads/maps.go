@@ -18,7 +18,7 @@ func (r *Reader) Maps(ctx context.Context, at api.ReadAt) (api.Maps, error) {
 	}
 	maps, err := r.cfg.Executor.Maps(st)
 	if err != nil {
-		return api.Maps{}, r.queryError(st, "", err)
+		return api.Maps{}, r.queryError(st, at, "", err)
 	}
 	out := api.Maps{Maps: []api.MapInfo{}, Queries: []api.QueryInfo{}, Height: st.Height()}
 	for _, m := range maps {
@@ -62,7 +62,7 @@ func readMap[T any](
 	}
 	work := fmt.Sprintf("a read of the map %.64q", name)
 	result, err = runApp(ctx, r, r.querySlots, work, func(ctx context.Context) (T, error) { return read(ctx, st) })
-	return result, r.queryError(st, name, err)
+	return result, r.queryError(st, at, name, err)
 }
 
 // MapPage returns the page of a map that q selects.
