@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
@@ -85,7 +86,9 @@ func (d Dir) replayBlocks(ctx context.Context) (err error) {
 		if err != nil {
 			return err
 		}
-		if len(cps) == 0 || cps[0].Height < r.Base() {
+		// A checkpoint can outlive its block, for example because a reader holds it.
+		cps = slices.DeleteFunc(cps, func(cp blockstore.Checkpoint) bool { return cp.Height < r.Base() })
+		if len(cps) == 0 {
 			return fmt.Errorf("execute: no state is stored at or above block %d, the first stored block", r.Base())
 		}
 		cp := cps[0]
