@@ -180,7 +180,7 @@ func TestNewMachineInheritsSettings(t *testing.T) {
 
 func TestConfig(t *testing.T) {
 	key := ed25519.GenPrivKey()
-	if err := initAsInGuide(t, key, "--round-trip=0"); err != nil { // so that there is no election section
+	if err := initAsInGuide(t, key, "--round-trip=0"); err != nil { // so that election contains only expect
 		t.Fatal(err)
 	}
 	const dir = "machines/a"

@@ -177,7 +177,7 @@ func (m *Membership) add(ctx context.Context, req adminapi.MemberRequest) error 
 	return m.cfg.Election.InviteMember(ctx, core.NodeID(req.ID), info, check)
 }
 
-// checkAddable validates a request to add a node to cfg, and returns the node's key and addresses. Unless req.Force is
+// checkAddable validates a request to add a node to cfg, and returns the node's key and address. Unless req.Force is
 // set, it refuses to change the key of a responsive member, because that would lock the member out.
 func (m *Membership) checkAddable(cfg core.Configuration, req adminapi.MemberRequest) (peerapi.Admission, error) {
 	a, err := m.cfg.Peers.parseAdmission(cfg, req)

@@ -170,16 +170,13 @@ func (s *Slot) SetIdle(idle bool) {
 	heap.Fix(&p.order, s.owner.index)
 }
 
-// Release returns the slot's units to the pool. It does nothing and returns false if the slot has already been
-// released or evicted.
-func (s *Slot) Release() bool {
+// Release returns the slot's units to the pool. It does nothing if the slot has already been released or evicted.
+func (s *Slot) Release() {
 	s.pool.mu.Lock()
 	defer s.pool.mu.Unlock()
-	if s.element == nil {
-		return false
+	if s.element != nil {
+		s.remove()
 	}
-	s.remove()
-	return true
 }
 
 func (s *Slot) remove() {
