@@ -38,11 +38,10 @@
 //
 // # Schedules
 //
-// A schedule is a scripted scenario. Those schedules in PROTOCOL.md that concern the chain are text files in
-// testdata/schedules, written in the language of package raftifytest/schedule. Additional schedules cover restored
-// disks (36, 41), snapshots (37, 38), followers that can reach only other followers (39) and a follower that waits for
-// a snapshot (40). Each schedule has a mutation test, under the build tag "faults": with the relevant rule disabled,
-// the checker must report a violation of a numbered invariant. A crash, a timeout or some other panic does not count.
+// A schedule is a scripted scenario. The schedules that concern the chain are text files in testdata/schedules, written
+// in the language of package raftifytest/schedule. Each schedule has a mutation test, under the build tag "faults":
+// with the relevant rule disabled, the checker must report a violation of a numbered invariant. A crash, a timeout or
+// some other panic does not count.
 // Schedules that involve only the election are in raftifytest.
 //
 //	go test ./node/internal/sim/protocol -run TestSchedules/07 -v                   # one schedule, with its trace
