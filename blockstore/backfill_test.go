@@ -119,8 +119,8 @@ func TestPrependDownToGenesis(t *testing.T) {
 	}
 }
 
-// After a crash during a backfill, the chain must be intact from the store's base upward, any missing events must be
-// reported as missing, and the backfill must be able to resume.
+// After a crash during a backfill, the chain must be intact from the store's base upward, and the backfill must be
+// able to resume.
 func TestCrashInPrependBlocks(t *testing.T) {
 	l, step := newLedger(t, 25), crashStep(t)
 	for _, percent := range []int{0, 50, 100} {
