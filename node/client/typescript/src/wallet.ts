@@ -1,6 +1,4 @@
-import { keccak_256 } from '@noble/hashes/sha3.js';
-import { Point, recoverPublicKey } from '@noble/secp256k1';
-import { type Bytes, hex, join, unhex } from './bytes.js';
+import { hex, unhex } from './bytes.js';
 import { check } from './errors.js';
 import type { Signer } from './keys.js';
 
@@ -37,21 +35,4 @@ export async function walletSigner(provider: EthereumProvider, address?: string)
       return hex(signature.subarray(0, 64));
     },
   };
-}
-
-/** Reports whether a public key is the padded address of a wallet. */
-export const isWalletKey = (publicKey: string): boolean => publicKey.startsWith('0'.repeat(24));
-
-/** Reports whether `signature` is a valid wallet signature of `message`. It does not prompt the wallet. */
-export function verifyWallet(publicKey: string, message: Bytes, signature: string): boolean {
-  const compact = unhex(signature, 64);
-  const parity = compact[32] >> 7;
-  compact[32] &= 0x7f;
-  const hash = keccak_256(join([`\x19Ethereum Signed Message:\n${message.length}`, message])); // EIP-191
-  try {
-    const key = Point.fromBytes(recoverPublicKey(join([Uint8Array.of(parity), compact]), hash, { prehash: false }));
-    return hex(keccak_256(key.toBytes(false).subarray(1)).subarray(12)) === publicKey.slice(24);
-  } catch {
-    return false; // no public key can be recovered from this signature
-  }
 }
