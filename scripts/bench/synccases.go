@@ -274,14 +274,13 @@ func (c *catchUp) awaitHistory(ctx context.Context, blocks int) (cost, error) {
 				ID          string
 				Base        uint64
 				RetainsFrom uint64 `json:"retains_from"`
-				Backfilling bool   // reported instead of Base by older binaries (--before)
 			}
 		}
 		err := c.node.GetJSON(ctx, requestTimeout, "/v1/cluster", &cluster)
 		for _, n := range cluster.Members {
 			if n.ID == c.node.ID {
 				lowest := max(uint64(own.Height)+1-uint64(blocks), n.RetainsFrom)
-				return max(n.Base, uint64(own.Base)) <= lowest && !n.Backfilling, err
+				return max(n.Base, uint64(own.Base)) <= lowest, err
 			}
 		}
 		return false, err

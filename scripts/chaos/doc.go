@@ -33,7 +33,7 @@
 // of them with their events, and return a sample of their receipts unchanged. Generating and checking the blocks does
 // not count towards --duration. The nodes' disks are in memory, and each needs about 1 KB per block.
 //
-// With --soak, a single cluster runs for the whole duration with pruning enabled and the default cache sizes. Before
+// With --soak, a single cluster runs for the whole duration with pruning enabled and a small state cache. Before
 // the load starts, a warm-up creates 500,000 accounts (--accounts). A replica and an indexer also serve clients; both
 // run on the clients' host and share its network faults. A second replica retains all blocks, and serves as the
 // reference for checking the other nodes and the index.

@@ -86,8 +86,8 @@
 // account that signed its transaction, and every account whose key appears as a string in its fields. A transaction's
 // receipt also contains its events.
 //
-// The hash of the latest events is stored in the state under "e/" (652f), so a proof of that entry covers those events
-// and all earlier ones. See api.BlockEvents.Hash.
+// A block's header contains the hash of the latest events, so its signature covers those events and all earlier ones.
+// See [api.BlockEvents.Hash].
 //
 // # Application queries
 //
