@@ -66,7 +66,7 @@ type BackupStatus struct {
 type ImportedHistory struct {
 	// Blocks is the number of blocks that the node imported.
 	Blocks uint64 `json:"blocks"`
-	// From is the oldest height from which the node now stores every block and its events.
+	// From is the oldest height from which the node now stores every block.
 	From block.Height `json:"from"`
 	// RetainsFrom is the oldest height within the node's retention period. The import is complete if From is not
 	// above it.

@@ -45,7 +45,7 @@ var reasonInfos = []reasonInfo{
 		reason: api.ReasonNoCluster, quiet: gracePeriod,
 		cause: "The data directory is new. The node is waiting for a leader, or for `baton bootstrap`. A node " +
 			"whose cluster was not kept in a recovery must be [retired](RECOVERY.md#an-old-machine-returns).",
-		advice: "Start the missing nodes, and open the ports between the machines. If the chain has run before, " +
+		advice: "Start the missing nodes, and open the peer port between the machines. If the chain has run before, " +
 			"mount its data volumes or recover it. Run `baton bootstrap` only to start a new chain.",
 		guide: "RECOVERY.md",
 	},

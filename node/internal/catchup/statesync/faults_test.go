@@ -19,6 +19,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/merkle"
 )
 
 // tampered wraps h, and lets spoil rewrite the responses to requests under path.
@@ -78,7 +79,7 @@ var stateFaults = map[string]func(w http.ResponseWriter, r *http.Request, status
 		_, _ = w.Write(append([]byte{0xff, 0xff, 0xff, 0xff}, make([]byte, 1<<16)...))
 	},
 	"large length": func(w http.ResponseWriter, _ *http.Request, _ int, _ []byte) {
-		_, _ = w.Write(binary.BigEndian.AppendUint32(nil, maxNodeBytes))
+		_, _ = w.Write(binary.BigEndian.AppendUint32(nil, merkle.MaxNodeBytes))
 	},
 	"without end": func(w http.ResponseWriter, r *http.Request, _ int, _ []byte) {
 		for r.Context().Err() == nil {

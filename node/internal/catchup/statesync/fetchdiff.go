@@ -182,14 +182,14 @@ func (s *scheduler) fetchNodes(a *attempt, list []nodeRef, nodes nodeSet) error 
 		body.WriteByte('\n')
 	}
 	resp, err := a.src.request(a.ctx, pathNodes, url.Values{"root": {s.root.String()}}, body.String(),
-		chunkBytes+maxNodeBytes)
+		chunkBytes+merkle.MaxNodeBytes)
 	if err != nil {
 		return err
 	}
 	f, took := newFrameReader(resp), 0
 	defer func() { s.closeResponse(resp, took) }()
 	for _, w := range list {
-		enc, err := f.next(maxNodeBytes)
+		enc, err := f.next(merkle.MaxNodeBytes)
 		if errors.Is(err, io.EOF) && took > 0 {
 			return nil
 		}

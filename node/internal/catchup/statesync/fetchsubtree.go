@@ -28,7 +28,7 @@ func (s *scheduler) requestSubtree(a *attempt, pos, from position, hash merkle.H
 	if len(from) > 0 {
 		q.Set("from", from.String())
 	}
-	resp, err := a.src.request(a.ctx, pathState+block.Hash(hash).String(), q, "", chunkBytes+maxNodeBytes)
+	resp, err := a.src.request(a.ctx, pathState+block.Hash(hash).String(), q, "", chunkBytes+merkle.MaxNodeBytes)
 	if err != nil {
 		return nil, err
 	}
@@ -49,7 +49,7 @@ func (n *nodeStream) close() { n.scheduler.closeResponse(n.resp, n.nodes) }
 // peek returns the next node without consuming it, or io.EOF at the end of the response.
 func (n *nodeStream) peek() ([]byte, error) {
 	if n.node == nil {
-		enc, err := n.frames.next(maxNodeBytes)
+		enc, err := n.frames.next(merkle.MaxNodeBytes)
 		if err == io.EOF { //nolint:errorlint // the end of the answer
 			return nil, err
 		}
@@ -72,7 +72,7 @@ func (n *nodeStream) advance() {
 func (n *nodeStream) discard() error {
 	n.node = nil
 	for {
-		_, err := n.frames.next(maxNodeBytes)
+		_, err := n.frames.next(merkle.MaxNodeBytes)
 		if err == io.EOF { //nolint:errorlint // the end of the response
 			return nil
 		}

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/merkle"
 )
 
 func someHeader(h block.Height) signedHeader {
@@ -84,7 +85,7 @@ func FuzzFrames(f *testing.F) {
 	f.Add(appendFrame(appendFrame(nil, []byte("one")), nil), 10)
 	f.Add([]byte{0xff, 0xff, 0xff, 0xff, 1}, 1<<20)
 	f.Fuzz(func(t *testing.T, data []byte, limit int) {
-		limit = min(max(limit, 0), maxNodeBytes)
+		limit = min(max(limit, 0), merkle.MaxNodeBytes)
 		var again []byte
 		r := newFrameReader(bytes.NewReader(data))
 		for {

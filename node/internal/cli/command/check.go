@@ -40,8 +40,9 @@ func newCheckCmd(p *Program) *cobra.Command {
 			"before you stop a node to reinitialize, replace or remove it, because the other members may still\n" +
 			"be backfilling from it. On a long chain, that can take hours.\n\n" +
 			"check --voter ID succeeds if there is a leader, and ID is a voter that has caught up and can store\n" +
-			"blocks. Use it after starting a node. Unlike `baton status --wait`, it ignores the other nodes, as\n" +
-			"well as warnings that do not affect voting, such as a failed backup or an expiring certificate.",
+			"blocks. It must also be connected to the other healthy voters. Use it after starting a node. Unlike\n" +
+			"`baton status --wait`, it ignores the other nodes' problems, as well as warnings that do not affect\n" +
+			"voting, such as a failed backup or an expiring certificate.",
 		Example: "  baton check --stop node2 --wait 5m\n  baton check --wipe node2 --wait 24h\n" +
 			"  baton check --voter node2 --wait 5m",
 		RunE: func(cmd *cobra.Command, _ []string) error {

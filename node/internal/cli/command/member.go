@@ -182,7 +182,7 @@ func newMemberRemoveCmd(p *Program) *cobra.Command {
 		"remove immediately removes a voter or learner, or withdraws an invitation. If the node is the\n"+
 			"leader, it transfers leadership first. A removed node cannot rejoin, even with an empty data\n"+
 			"directory, until you add its key again with `baton member add`. The command fails if the remaining\n"+
-			"live voters would not form a majority. If the node responds, it also fails until a quorum of the\n"+
+			"live voters would not form a majority. Unless the node is down, it also fails until a quorum of the\n"+
 			"remaining members stores the node's old blocks.")
 	cmd.Example = "  baton member remove --id node4"
 	flagset.RequireString(cmd, &c.req.ID, "id", "id of the member")
