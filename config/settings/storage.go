@@ -19,7 +19,8 @@ type State struct {
 	// Keep is the number of state checkpoints that remain readable on disk. Older checkpoints are deleted. The
 	// blocks since the oldest of these checkpoints are never pruned.
 	Keep int `json:"keep" unit:"states"`
-	// Archive keeps every state checkpoint, regardless of state.keep.
+	// Archive keeps every state checkpoint, regardless of state.keep. That includes the checkpoints that API
+	// clients cause by holding a height, at most one every 2 seconds.
 	Archive bool `json:"archive"`
 	// CheckpointBlocks is the number of blocks after which the state is written to disk as a checkpoint. After a
 	// restart, the node reapplies the results of at most this many blocks, plus any blocks that arrived while the

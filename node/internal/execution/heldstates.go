@@ -101,6 +101,12 @@ func (s *heldStates) use(h block.Height) (heldState, bool) {
 	return held, ok
 }
 
+func (s *heldStates) releaseAll() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	clear(s.byHeight)
+}
+
 // lowest returns the lowest held height, or limit if that is lower or no height is held.
 func (s *heldStates) lowest(limit block.Height) block.Height {
 	s.mu.Lock()

@@ -73,6 +73,20 @@ func TestHoldExpires(t *testing.T) {
 	}
 }
 
+type diskWithoutSpace struct{ Disk }
+
+func (diskWithoutSpace) NoSpace() bool { return true }
+
+func TestFullDiskEndsHolds(t *testing.T) {
+	f := newPruneFixture(t, 0)
+	f.growTo(10)
+	f.hold(10)
+	f.growTo(60)
+	f.wantOldestCheckpoint(10)
+	f.cfg.Disk = diskWithoutSpace{}
+	f.wantOldestCheckpoint(50)
+}
+
 // Readers share a checkpoint while the chain is idle, and otherwise wait for their turn to cause the next one.
 func TestReaderCheckpointsAreRateLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

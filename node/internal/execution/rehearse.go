@@ -215,7 +215,7 @@ func (e *Engine) rehearsalStart(end *chain.State, blocks block.Height) (*chain.S
 		}
 	}
 	for _, cp := range all {
-		if cp.Height > last && cp.Height+blocks >= end.Height() && cp.Height+1 >= store.Base() &&
+		if cp.Height > last && cp.Height+blocks >= end.Height() && cp.Height >= store.Base() &&
 			cp.Height <= end.Height() {
 			b, err := store.Block(cp.Height)
 			if err != nil {

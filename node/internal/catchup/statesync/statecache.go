@@ -14,7 +14,8 @@ const (
 	maxOpenStates  = 4
 	stateCacheSize = 4 << 20
 	// fewStates is the number of checkpoints up to which the list is reread for every request. A longer list is
-	// cached, which is safe because only archive nodes have that many checkpoints, and they do not prune them.
+	// cached until the next checkpoint. Archive nodes never prune it. On a node whose readers have held many heights,
+	// it may list old states that are gone, for which a download fails as it does for a state that was just pruned.
 	fewStates = 64
 )
 
