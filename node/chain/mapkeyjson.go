@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -261,7 +262,7 @@ func (f *keyField) parse(text string) (v any, want string, ok bool) {
 		a, err := ParseAmount(text)
 		return a, "an amount in decimal digits", err == nil
 	case keyTime:
-		t, err := time.Parse(time.RFC3339Nano, text)
+		t, err := parseKeyTime(text)
 		return t, "a time such as 2026-01-02T15:04:05Z", err == nil
 	default:
 		return text, "a string", true
@@ -282,4 +283,18 @@ func keyLayoutOfSchema(schema string) (l keyLayout, ok bool) {
 		}
 	}
 	return l, strings.HasPrefix(schema, "key "+l.String()) // false if the loop has skipped an unknown type
+}
+
+var leadingYear = regexp.MustCompile(`^-?\d{4,12}`)
+
+// parseKeyTime parses an RFC 3339 time, but with any year, because an application can store any time in a key.
+func parseKeyTime(text string) (time.Time, error) {
+	digits := leadingYear.FindString(text)
+	year, err := strconv.Atoi(digits)
+	if err != nil {
+		return time.Time{}, err
+	}
+	equivalent := 2000 + year%400 // the calendar repeats every 400 years
+	t, err := time.Parse(time.RFC3339Nano, strconv.Itoa(equivalent)+text[len(digits):])
+	return t.UTC().AddDate(year-equivalent, 0, 0), err
 }

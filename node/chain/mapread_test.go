@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 )
 
 // movingItems returns a chain that has just switched from the map "old" to "items", which has different keys. Version
@@ -251,4 +252,22 @@ func FuzzMapKey(f *testing.F) {
 			t.Errorf("%x is formatted as %s and parsed as %x, %v", data, l.format(data), again, err)
 		}
 	})
+}
+
+// One key that cannot be parsed would stop every typed iteration over its map.
+func TestTimeKeysOfAnyYearAreParsed(t *testing.T) {
+	parse, err := MapKeyParser[time.Time]()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, year := range []int{-55_841, -4, 0, 1900, 2028, 9999, 10_000, 55_840} {
+		want := time.Date(year, time.February, 29, 23, 59, 59, 1, time.UTC)
+		text, err := FormatMapKey(want)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got, err := parse(text); err != nil || !got.Equal(want) {
+			t.Errorf("%s: got %v, %v", text, got, err)
+		}
+	}
 }
