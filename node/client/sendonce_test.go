@@ -182,6 +182,9 @@ func TestOtherFailuresLeaveTheKeyOpen(t *testing.T) {
 		if _, err := l.newSender(l.t).SendOnce(l.t.Context(), orderKey); !errors.Is(err, client.ErrBadMessage) {
 			l.t.Errorf("got %v, want ErrBadMessage", err)
 		}
+		if _, err := l.newSender(l.t).SendOnce(l.t.Context(), orderKey, nil); !errors.Is(err, client.ErrBadMessage) {
+			l.t.Errorf("a nil message: got %v, want ErrBadMessage", err)
+		}
 		l.want(l.t, 0, 0)
 	})
 	onLedger(t, "unpaid fee", func(l *fakeLedger) {
