@@ -88,9 +88,12 @@ func (x *Index[I, K, V]) ordering() *order[K, V] { return &x.order }
 
 func (x *Index[I, K, V]) attach(m *Map[K, V], others []MapIndex[K, V]) string {
 	name := x.order.name
-	twice := slices.ContainsFunc(others, func(o MapIndex[K, V]) bool { return o.ordering().name == name })
-	if x.order.m != nil || twice {
-		mustDeclare(m.name, fmt.Errorf("the index %s belongs to another Map, or its name appears twice", name))
+	if x.order.m != nil && x.order.m != m {
+		mustDeclare(m.name, fmt.Errorf("the index %s already belongs to another Map, %s: call NewIndex once for each "+
+			"Map, with the same name and function", name, x.order.m.name))
+	}
+	if slices.ContainsFunc(others, func(o MapIndex[K, V]) bool { return o.ordering().name == name }) {
+		mustDeclare(m.name, fmt.Errorf("the index name %s appears twice", name))
 	}
 	x.order.m = m
 	x.order.prefix = []byte(m.name + "\x00i" + name + "\x00")

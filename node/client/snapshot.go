@@ -11,7 +11,7 @@ import (
 	"github.com/baton-ha/baton/node/api"
 )
 
-// snapshotRetryTimeout limits the retries of one read. By then the node has released the unread height.
+// snapshotRetryTimeout limits the retries of one read. By then the hold has expired.
 const snapshotRetryTimeout = 2 * time.Minute
 
 // Snapshot reads the application's state at one height while the chain continues, like a read-only SQL transaction.

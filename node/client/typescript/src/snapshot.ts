@@ -40,7 +40,7 @@ export interface Page<V, K> {
   height: number;
 }
 
-/** Makes one of the nodes hold a height. That may cost it a checkpoint, so the next is tried only after a failure. */
+/** Makes one of the nodes hold a height. That may require a checkpoint, so the next is tried only after a failure. */
 export async function holdHeight(options: NodeOptions, signal: AbortSignal): Promise<{ node: Nodes; height: number }> {
   const nodes = new Nodes({ ...options, witnesses: 1, hedgeMs: attemptMs });
   const send = async (url: string, signal: AbortSignal) => {

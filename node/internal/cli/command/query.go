@@ -77,7 +77,7 @@ func newQueryCmd(p *Program) *cobra.Command {
 	flags.IntVar(&q.limit, "limit", 0, "print at most this many entries (default: all)")
 	flags.String("cursor", "", "continue where an earlier command reached its --limit")
 	flags.BoolVar(&q.hold, "hold", false, "make the node hold its current state for --at-height, and print the height")
-	flags.Uint64("at-height", 0, "read the state at this height, which --hold has printed")
+	flags.Uint64("at-height", 0, "read the state at this height, as printed by --hold")
 	flags.BoolVar(&q.proof, "proof", false, "print the entry as JSON with a proof, for the 'proof verify' command")
 	flags.BoolVar(&q.local, "local", false, "read the node's own state, which may be stale but needs no leader")
 	flags.BoolVar(&q.app, "app", false, "call the application's query even if a map has the same name")
@@ -103,7 +103,7 @@ func (q *queryCommand) run(ctx context.Context, args []string) error {
 	}
 	var list api.Maps
 	if err := q.client.QueryMap(ctx, "", params, &list); err != nil {
-		return err
+		return explainGone(err)
 	}
 	if len(args) == 0 {
 		if len(list.Maps)+len(list.Queries) == 0 && !q.asJSON {

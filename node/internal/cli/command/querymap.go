@@ -3,6 +3,7 @@ package command
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"net/url"
@@ -26,6 +27,9 @@ func (q *queryCommand) readMap(ctx context.Context, m api.MapInfo, args []string
 		return fmt.Errorf("map %s takes one key, but got %d arguments: write several fields as a JSON array", m.Name,
 			len(args))
 	}
+	if len(args) == 1 && params.Has("index") {
+		return errors.New("a key cannot be combined with --index: to look up an index key, pass it to --prefix")
+	}
 	if len(args) == 1 {
 		params.Set("key", q.resolveField(m.Key, cmp.Or(args[0], `""`)))
 		return q.printEntry(ctx, m.Name, params)
@@ -42,7 +46,7 @@ func (q *queryCommand) readMap(ctx context.Context, m api.MapInfo, args []string
 	if params.Has("prefix") {
 		params.Set("prefix", q.resolveField(key, params.Get("prefix")))
 	}
-	//nolint:contextcheck // a listing can take any time, so --timeout applies to each of its requests
+	// A listing can take any time, so --timeout applies to each of its requests.
 	return q.printEntries(q.cmd.Context(), m.Name, params)
 }
 
@@ -103,9 +107,19 @@ func (q *queryCommand) printEntries(ctx context.Context, name string, params url
 		}
 		params.Set("cursor", page.Next)
 		if page, err = readPage(); err != nil {
-			return fmt.Errorf("the output is incomplete after %s: %w", output.Count(printed, "entry", "entries"), err)
+			return fmt.Errorf("the output is incomplete after %s: %w", output.Count(printed, "entry", "entries"),
+				explainGone(err))
 		}
 	}
+}
+
+// explainGone replaces the node's advice for an expired height, which refers to the HTTP API.
+func explainGone(err error) error {
+	if !client.IsCode(err, api.CodeGone) {
+		return err
+	}
+	return errors.New("the state at this height is gone from the node, for example because it was not read for 2 " +
+		"minutes: start over (with a new --hold if you use one), and write to a file if your pipe is slow")
 }
 
 // printPage prints a page in one write. With --json, the pages form a single [api.MapPage] that only

@@ -151,7 +151,7 @@ func (f *TxFlags) fetchEvents(cmd *cobra.Command, hash block.Hash) api.TxEvents 
 	defer cancel()
 	receipt, err := f.fetchReceipt(ctx, hash)
 	if err != nil {
-		output.Remark(cmd, "warning: the transaction is final, but its events are unavailable: %s\n", oneLine(err))
+		f.API.program.warn(cmd, []string{"the transaction is final, but its events are unavailable: " + oneLine(err)})
 	}
 	return receipt.Events
 }
