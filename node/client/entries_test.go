@@ -131,7 +131,10 @@ func TestEntriesSelectPartOfAMap(t *testing.T) {
 		if err != nil || len(keys) != chain.MaxPage+1 {
 			t.Errorf("a limit above the page size: got %d entries, %v", len(keys), err)
 		}
-		for range client.Entries[seat, ticket](t.Context(), c, "tickets", client.Selection{Prefix: "A"}) {
+		for _, err := range client.Entries[seat, ticket](t.Context(), c, "tickets", client.Selection{Prefix: "A"}) {
+			if err != nil {
+				t.Error(err)
+			}
 			break // the runtime panics if the iterator continues
 		}
 	})
@@ -148,7 +151,7 @@ func TestEntriesAreAtOneHeight(t *testing.T) {
 			if r.URL.Query().Has("hold") {
 				holds.Add(1)
 				cluster.Send("ann", sell{"A", hallSeats, heldPrice})
-				time.Sleep(5 * time.Second) // longer than any hedging delay
+				<-time.After(5 * time.Second) // longer than any hedging delay
 			}
 			return nil
 		})
