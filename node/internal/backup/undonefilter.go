@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/json"
+	"fmt"
 	"slices"
 
 	"github.com/baton-ha/baton/blockstore/block"
@@ -19,11 +20,13 @@ import (
 type txStatus string
 
 const (
-	statusUndone    txStatus = "undone"     // the restored chain does not contain it
-	statusSystem    txStatus = "system"     // an upgrade step, key rotation, timer or oracle response
-	statusKeyUsed   txStatus = "key_used"   // the restored chain has canceled its key, or used it for other messages
-	statusMaybeKept txStatus = "maybe_kept" // it may be in a restored block that cannot be read
-	statusRepeated  txStatus = "repeated"   // the restored chain or the list already contains it, so it is omitted
+	statusUndone   txStatus = "undone"   // the restored chain does not contain it
+	statusSystem   txStatus = "system"   // an upgrade step, key rotation, timer or oracle response
+	statusKeyUsed  txStatus = "key_used" // the restored chain has canceled its key, or used it for other messages
+	statusRepeated txStatus = "repeated" // the restored chain or the list already contains it, so it is omitted
+	// statusMaybeRepeated marks a transaction that may repeat a restored or already listed payment: either they have the
+	// same account and messages and no idempotency keys to tell them apart, or some restored blocks cannot be read.
+	statusMaybeRepeated txStatus = "maybe_repeated"
 )
 
 // txIdentity identifies a transaction across the chains of several clusters.
@@ -32,9 +35,19 @@ type txIdentity struct {
 	// because the sender signs such a transaction again for every retry.
 	payment block.Hash
 	// key covers the account and the idempotency key. It is zero if there is no key.
-	key    block.Hash
-	system bool
+	key block.Hash
+	// content covers the account and the messages.
+	content block.Hash
+	system  bool
 }
+
+// contentIn returns the set element which says that a part of the list contains this transaction's content, with or
+// without an idempotency key. The restored blocks count as part 0, which continues their chain.
+func (id txIdentity) contentIn(part int, keyed bool) block.Hash {
+	return sha256.Sum256(fmt.Append(nil, id.content, part, keyed))
+}
+
+func (id txIdentity) isKeyed() bool { return id.key != block.Hash{} }
 
 // identifyTx returns the identity of a transaction of any application version. A forged block may contain a malformed
 // payload, which is identified by its hash.
@@ -52,10 +65,13 @@ func identifyTx(tx *block.Tx) txIdentity {
 		json.Unmarshal(first[0]["type"], &typ) != nil {
 		return id
 	}
+	digest, err := chain.MessagesDigest(payload.Messages)
+	account := cmp.Or(payload.Account, payload.PublicKey)
+	id.content = sha256.Sum256(slices.Concat(account[:], digest[:]))
 	if payload.IdempotencyKey == "" {
 		id.system = slices.Contains(systemTypes, typ)
-	} else if digest, err := chain.MessagesDigest(payload.Messages); err == nil {
-		id.key = sha256.Sum256(chain.KeyRecordKey(cmp.Or(payload.Account, payload.PublicKey), payload.IdempotencyKey))
+	} else if err == nil {
+		id.key = sha256.Sum256(chain.KeyRecordKey(account, payload.IdempotencyKey))
 		id.payment = sha256.Sum256(slices.Concat(id.key[:], digest[:]))
 	}
 	return id
@@ -68,11 +84,13 @@ var systemTypes = []string{
 
 // undoneFilter assigns a status to each transaction in the undone blocks.
 type undoneFilter struct {
-	// seen contains the restored and the listed payments, and the restored idempotency keys. It is nil if only one
-	// chain is listed, because a chain never repeats a payment.
+	// seen contains the restored and the listed payments with their content, and the restored idempotency keys. It is nil
+	// if only one chain is listed, because a chain never repeats a payment.
 	seen *hashSet
 	// unread is set if some restored blocks are missing from seen.
 	unread bool
+	// part is the index of the part that is being listed.
+	part int
 }
 
 // addRestored records the transactions in the given restored blocks, and returns the heights that it could not read.
@@ -82,8 +100,8 @@ func (f *undoneFilter) addRestored(ctx context.Context, selected *Restore, first
 		progress.Reportf(ctx, "reading the restored transactions: block %d of %d", b.Header.Height, last)
 		for _, tx := range b.Txs {
 			id := identifyTx(tx)
-			_, err := f.seen.add(id.payment)
-			if err == nil && id.key != (block.Hash{}) {
+			_, err := f.add(id)
+			if err == nil && id.isKeyed() {
 				_, err = f.seen.add(id.key)
 			}
 			if err != nil {
@@ -92,6 +110,14 @@ func (f *undoneFilter) addRestored(ctx context.Context, selected *Restore, first
 		}
 		return nil
 	})
+}
+
+// add records a payment, and reports whether it was already recorded.
+func (f *undoneFilter) add(id txIdentity) (bool, error) {
+	if _, err := f.seen.add(id.contentIn(f.part, id.isKeyed())); err != nil {
+		return false, err
+	}
+	return f.seen.add(id.payment)
 }
 
 // classify returns the status of the next transaction in the list.
@@ -103,16 +129,22 @@ func (f *undoneFilter) classify(tx *block.Tx) (txStatus, error) {
 	case f.seen == nil:
 		return statusUndone, nil
 	}
-	if repeated, err := f.seen.add(id.payment); err != nil || repeated {
+	if repeated, err := f.add(id); err != nil || repeated {
 		return statusRepeated, err
 	}
-	if id.key != (block.Hash{}) {
+	if id.isKeyed() {
 		if _, used, err := f.seen.find(id.key); err != nil || used {
 			return statusKeyUsed, err
 		}
 	}
-	if f.unread {
-		return statusMaybeKept, nil
+	for earlier := range f.part {
+		_, similar, err := f.seen.find(id.contentIn(earlier, false))
+		if err == nil && !similar && !id.isKeyed() { // two different keys are two payments
+			_, similar, err = f.seen.find(id.contentIn(earlier, true))
+		}
+		if err != nil || similar || f.unread {
+			return statusMaybeRepeated, err
+		}
 	}
 	return statusUndone, nil
 }

@@ -85,14 +85,14 @@ func (r *Restore) WriteUndone(ctx context.Context, w io.Writer, tempDir string) 
 			return nil, err
 		}
 	}
-	if len(unread) > 0 {
+	if filter.unread = len(unread) > 0; filter.unread {
 		r.addNote("the restored blocks %v cannot be read, and may contain the transactions that are listed as %s",
-			unread, statusMaybeKept)
+			unread, statusMaybeRepeated)
 	}
 	out := json.NewEncoder(w)
 	out.SetEscapeHTML(false)
 	for i, part := range parts {
-		filter.unread = i > 0 && len(unread) > 0 // the first part continues the restored chain
+		filter.part = i
 		if err := part.write(ctx, out, &filter); err != nil {
 			return nil, err
 		}

@@ -88,7 +88,7 @@ func TestUndoneTransactions(t *testing.T) {
 	statuses := wantUndoneList(t, first.wantRestored(forceUndone(first.toBlock(8)), 8),
 		[]block.Final{first.blocks[9], first.blocks[10], second.blocks[5], third.blocks[8], third.blocks[12]},
 		first.undoneRange(9, 10, 0, 0), second.undoneRange(5, 7, 1, 2), third.undoneRange(8, 12, 1, 3))
-	wantParts(t, statuses, "[undone undone system system undone]")
+	wantParts(t, statuses, "[undone undone system system maybe_repeated]")
 }
 
 func TestUndonePaymentsThatWereSignedAgain(t *testing.T) {
@@ -114,8 +114,36 @@ func TestUndonePaymentsThatWereSignedAgain(t *testing.T) {
 	r := first.wantRestored(o, 4)
 	statuses = wantUndoneList(t, r, slices.Concat(first.blocks[5:], second.blocks[3:7]),
 		first.undoneRange(5, 5, 0, 0), second.undoneRange(3, 7, 1, 1))
-	wantParts(t, statuses, "[undone system maybe_kept key_used maybe_kept]")
+	wantParts(t, statuses, "[undone system maybe_repeated key_used maybe_repeated]")
 	wantParts(t, r.Notes, "the restored blocks 3 to 3 cannot be read")
+}
+
+// Without idempotency keys on both, a payment with the same messages as another cluster's payment may be a repeat.
+func TestUndonePaymentsWithoutKeys(t *testing.T) {
+	const noKey = ""
+	for _, tt := range []struct{ restoredKey, restored, undoneKey, want string }{
+		{noKey, "write", noKey, "maybe_repeated"},
+		{noKey, "write", "b", "maybe_repeated"},
+		{"a", "write", noKey, "maybe_repeated"},
+		{"a", "write", "b", "undone"},
+		{noKey, chain.Noop, noKey, "undone"},
+	} {
+		newTx := func(nonce int, key, message string) *block.Tx {
+			const payload = `{"nonce":%d,"idempotency_key":%q,"messages":[{"type":%q}]}`
+			return &block.Tx{Payload: fmt.Appendf(nil, payload, nonce, key, message)}
+		}
+		seen, err := newHashSet(t.TempDir())
+		must(t, err)
+		filter := undoneFilter{seen: seen}
+		_, err = filter.add(identifyTx(newTx(1, tt.restoredKey, tt.restored)))
+		must(t, err)
+		filter.part = 1
+		status, err := filter.classify(newTx(2, tt.undoneKey, "write"))
+		must(t, errors.Join(err, seen.Close()))
+		if string(status) != tt.want {
+			t.Errorf("%+v: got %s", tt, status)
+		}
+	}
 }
 
 func TestRollbackFromThePrefixOfAnOldBackupKey(t *testing.T) {
