@@ -123,7 +123,7 @@ func (r *Restore) openIntactBaseState(ctx context.Context) error {
 	err := r.openBaseState(ctx)
 	if e, ok := errors.AsType[*ChoiceError](err); ok {
 		for _, choice := range e.Choices {
-			if err != nil && isBadFile(err) && pathPrefix(choice.Name) == r.sources[0].prefix {
+			if err != nil && isBadFile(err) {
 				r.opts.From = choice.Name
 				err = r.openBaseState(ctx)
 			}
