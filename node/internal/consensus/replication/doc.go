@@ -82,7 +82,7 @@
 //     above the commit, the node fetches them again (see [Options.PromisedPosition]), and neither campaigns nor
 //     acknowledges in the meantime (R25).
 //   - [Options.MaxInflight] limits the number of uncommitted blocks that a leader proposes. The cache of blocks outside
-//     the local chain is limited in both count and size.
+//     the local chain is limited in both count and size, unless a single atomic write needs more blocks.
 //   - The leader sends only blocks that it holds in memory. A follower that is further behind fetches the older blocks
 //     in batches, from any member.
 package replication

@@ -49,9 +49,15 @@ func (c *Chain) fetch(j *syncJob) {
 	c.fetching = c.fetchID
 	c.fetchPeer = c.pickPeer(from)
 	// Request everything above the commit rather than above the tip, because the uncommitted local blocks may differ
-	// from the target's chain.
+	// from the target's chain. If this peer's last response stopped short, continue where it ended instead.
+	after := c.fetchCursors[c.fetchPeer]
+	if after.Height <= c.commit.Height || after.Height >= j.target.Height {
+		delete(c.fetchCursors, c.fetchPeer)
+		after = c.commit
+	}
+	c.fetchTarget = j.target.Height
 	c.out.Fetches = append(c.out.Fetches, Fetch{
-		ID: c.fetchID, Peer: c.fetchPeer, From: c.commit.Height + 1, To: j.target,
+		ID: c.fetchID, Peer: c.fetchPeer, From: after.Height + 1, To: j.target,
 		Within: c.withBackoff(4 * c.opt.MinElection),
 	})
 }
@@ -82,7 +88,8 @@ func (c *Chain) Fetched(now core.Instant, id uint64, blocks []CertifiedBlock, er
 		return
 	}
 	c.fetching = 0
-	news := c.cacheFetchedBlocks(blocks)
+	last, news := c.cacheFetchedBlocks(blocks)
+	more := err == nil && c.advanceFetchCursor(last)
 	// The peer has pruned the next block that this node needs. Notify the driver, which may fetch a snapshot instead.
 	if gone := (*PrunedError)(nil); errors.As(err, &gone) && c.commit.Height+1 < gone.Base {
 		c.emitEvent(Event{Kind: EventPruned, Ref: Ref{Height: gone.Base}, Peer: c.fetchPeer})
@@ -90,13 +97,13 @@ func (c *Chain) Fetched(now core.Instant, id uint64, blocks []CertifiedBlock, er
 			c.abortTakeover(reasonPruned) // an election winner cannot install a snapshot, so let another node lead
 		}
 	}
-	if err != nil || !news {
+	if err != nil || !news && !more {
 		c.fetchFailures[c.fetchPeer] = now
 		c.fetchWait = true
 		c.fetchAt = now
 	} else {
 		delete(c.fetchFailures, c.fetchPeer)
-		if c.takeover != nil {
+		if c.takeover != nil && news {
 			// This node has won an election and is catching up. Restart its timeouts, because it may take any amount of
 			// time as long as blocks keep arriving (R6).
 			c.takeover.progressAt = now
@@ -106,15 +113,43 @@ func (c *Chain) Fetched(now core.Instant, id uint64, blocks []CertifiedBlock, er
 	c.scheduleSync()
 }
 
+// advanceFetchCursor decides where the next fetch from the same peer starts, given the last usable block of its
+// response, if any. It returns true if that fetch will continue after the block.
+//
+// A response that ends with a certified block advances the commit, and with it the start of the next fetch. But a
+// sequence of blocks without certificates may not fit in one response, and none of them can be adopted until the rest
+// have arrived. Starting at the commit again would fetch the same blocks forever.
+//
+// The cursor is only a hint. If the peer has switched to another branch, or earlier blocks have left the cache, a
+// response eventually fails to extend the cursor or reaches the target. The next fetch then starts at the commit.
+func (c *Chain) advanceFetchCursor(last CertifiedBlock) bool {
+	previous := c.fetchCursors[c.fetchPeer]
+	delete(c.fetchCursors, c.fetchPeer)
+	if last.Block == nil || last.CTerm != 0 {
+		return false
+	}
+	height := last.Block.Header.Height
+	if height <= previous.Height || height >= c.fetchTarget {
+		return false
+	}
+	c.fetchCursors[c.fetchPeer] = Ref{height, last.Block.Hash()}
+	return true
+}
+
 // cacheFetchedBlocks caches the blocks in a fetch response and queues the commits that it reports. It stops at the
-// first block that does not extend the previous block. It reports whether any block or commit was new.
-func (c *Chain) cacheFetchedBlocks(blocks []CertifiedBlock) bool {
-	news := false
+// first block that does not extend the previous block. It returns the last block above the commit that it accepted, and
+// whether any block or commit was new.
+func (c *Chain) cacheFetchedBlocks(blocks []CertifiedBlock) (last CertifiedBlock, news bool) {
 	// Combine consecutive blocks that were committed in the same term into one run with a single [CommitRecord], so
 	// that they can be adopted in one write. Also start a new run where the application version changes, so that a node
 	// whose binary lacks the new version can still commit the blocks before the change.
 	var runs []CommitRecord
 	parent, version := c.commit, ""
+	cursor := c.fetchCursors[c.fetchPeer]
+	continued := cursor.Height > c.commit.Height
+	if continued {
+		parent = cursor
+	}
 	for i, b := range blocks {
 		if i == 0 && b.Block.Header.Height != parent.Height+1 {
 			// The response does not start right above the commit, usually because the commit has advanced since the
@@ -133,9 +168,15 @@ func (c *Chain) cacheFetchedBlocks(blocks []CertifiedBlock) bool {
 		if parent.Height <= c.commit.Height {
 			continue
 		}
+		last = b
 		if !c.has(parent) && c.bodies[parent.Hash] == nil {
 			news = true
-			c.cacheBody(b.Block)
+			if continued {
+				// Exceed the cache's limits if necessary, because this block is useless without the earlier ones.
+				c.addBody(b.Block)
+			} else {
+				c.cacheBody(b.Block)
+			}
 		}
 		switch {
 		case b.CTerm == 0:
@@ -149,5 +190,5 @@ func (c *Chain) cacheFetchedBlocks(blocks []CertifiedBlock) bool {
 	for _, r := range runs {
 		news = c.addCertificate(r, c.fetchPeer) || news
 	}
-	return news
+	return last, news
 }

@@ -223,6 +223,11 @@ func (c *Chain) cacheBody(b *block.Block) {
 		clear(c.bodies)
 		c.bodyBytes = 0
 	}
+	c.addBody(b)
+}
+
+// addBody adds a block to the cache regardless of the cache's limits. The block must not be cached already.
+func (c *Chain) addBody(b *block.Block) {
 	c.bodies[b.Hash()] = b
 	c.bodyBytes += b.Size()
 }

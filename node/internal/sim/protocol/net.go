@@ -100,7 +100,7 @@ func (n *node) fetched(now core.Instant, id uint64, blocks []replication.Certifi
 }
 
 // serve responds to a Fetch with a batch of blocks. If possible, it extends the batch so that it ends with a certified
-// block.
+// block. Like a real response, the batch also has a hard limit, which is twice the usual size.
 func (n *node) serve(f replication.Fetch) ([]replication.CertifiedBlock, error) {
 	im := &n.disk
 	if base := im.base(); f.From < base {
@@ -110,6 +110,10 @@ func (n *node) serve(f replication.Fetch) ([]replication.CertifiedBlock, error) 
 	for h := max(f.From, 1); int(h) < len(im.blocks); h++ {
 		b := im.blocks[h]
 		if len(out) >= n.s.set.batch && out[len(out)-1].CTerm != 0 {
+			break
+		}
+		if len(out) >= 2*n.s.set.batch {
+			n.s.reached("batch cut")
 			break
 		}
 		out = append(out, replication.CertifiedBlock{Block: b.blk, CTerm: b.cterm})
