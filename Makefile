@@ -88,7 +88,7 @@ ROUNDS ?= 3
 flake: ## find flaky tests by running PKG in random order under CPU load (ROUNDS, SEED, TESTFLAGS)
 	@ROUNDS='$(ROUNDS)' SEED='$(SEED)' scripts/flake.sh $(GOTEST) -short $(TESTFLAGS) $(PKG)
 
-PART ?= guides ansible year deb s3 evm validator browser systems chaos replay
+PART ?= guides ansible year deb s3 evm validator browser systems arm64 chaos replay
 test-release: ## run the tests that .ci/run omits; needs root (PART=guides selects one; see .github/CONTRIBUTING.md)
 	@scripts/parts.sh $(addprefix part-,$(PART))
 
@@ -320,6 +320,10 @@ part-browser: build market-build payer-build
 PLATFORMS ?= linux/arm64 darwin/arm64 freebsd/amd64
 part-systems:
 	for p in $(PLATFORMS); do GOOS=$${p%/*} GOARCH=$${p#*/} $(GO) build ./cmd/baton ./raftify/example; done
+
+part-arm64:
+	@scripts/setup.sh qemu
+	@$(GOTEST) -count=1 -timeout 60m -run '^TestARM64$$' ./node/internal/e2e -arm64
 
 part-chaos:
 	@scripts/setup.sh race
