@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
@@ -22,6 +23,7 @@ type txStatus string
 const (
 	statusUndone   txStatus = "undone"   // the restored chain does not contain it
 	statusSystem   txStatus = "system"   // an upgrade step, key rotation, timer or oracle response
+	statusBridge   txStatus = "bridge"   // it affected a bridge, whose external payouts are never undone
 	statusKeyUsed  txStatus = "key_used" // the restored chain has canceled its key, or used it for other messages
 	statusRepeated txStatus = "repeated" // the restored chain or the list already contains it, so it is omitted
 	// statusMaybeRepeated marks a transaction that may repeat a restored or already listed payment: either they have the
@@ -82,6 +84,21 @@ var systemTypes = []string{
 	chain.RotateProcessor, chain.OracleResponses, chain.RunTimer,
 }
 
+// findBridgeTxs returns the indexes of a block's transactions that affected a bridge. Only the events show this,
+// because any handler can open a withdrawal. events may be nil.
+func findBridgeTxs(events *block.Events) map[int]bool {
+	if events == nil {
+		return nil
+	}
+	found := map[int]bool{}
+	for _, e := range events.List {
+		if strings.HasPrefix(e.Type, "bridge.") {
+			found[int(e.Tx)] = true
+		}
+	}
+	return found
+}
+
 // undoneFilter assigns a status to each transaction in the undone blocks.
 type undoneFilter struct {
 	// seen contains the restored and the listed payments with their content, and the restored idempotency keys. It is nil
@@ -96,9 +113,9 @@ type undoneFilter struct {
 // addRestored records the transactions in the given restored blocks, and returns the heights that it could not read.
 func (f *undoneFilter) addRestored(ctx context.Context, selected *Restore, first, last block.Height,
 ) (heightRanges, error) {
-	return selected.eachBlock(ctx, first, last, func(b *block.Block) error {
-		progress.Reportf(ctx, "reading the restored transactions: block %d of %d", b.Header.Height, last)
-		for _, tx := range b.Txs {
+	return selected.eachBlock(ctx, first, last, func(b block.Final) error {
+		progress.Reportf(ctx, "reading the restored transactions: block %d of %d", b.Block.Header.Height, last)
+		for _, tx := range b.Block.Txs {
 			id := identifyTx(tx)
 			_, err := f.add(id)
 			if err == nil && id.isKeyed() {

@@ -187,8 +187,8 @@ func (r *Restore) reportGaps(part *undonePart) {
 // write writes the part's transactions, and then their summary.
 func (p *undonePart) write(ctx context.Context, out *json.Encoder, filter *undoneFilter) (err error) {
 	if p.chain != nil {
-		p.Gaps, err = p.chain.eachBlock(ctx, p.First, p.Last, func(b *block.Block) error {
-			progress.Reportf(ctx, "listing the undone transactions: block %d of %d", b.Header.Height, p.Last)
+		p.Gaps, err = p.chain.eachBlock(ctx, p.First, p.Last, func(b block.Final) error {
+			progress.Reportf(ctx, "listing the undone transactions: block %d of %d", b.Block.Header.Height, p.Last)
 			return p.writeBlock(out, filter, b)
 		})
 	} else if p.First <= p.Last {
@@ -203,12 +203,16 @@ func (p *undonePart) write(ctx context.Context, out *json.Encoder, filter *undon
 	return out.Encode(p.UndoneRange)
 }
 
-func (p *undonePart) writeBlock(out *json.Encoder, filter *undoneFilter, b *block.Block) error {
+func (p *undonePart) writeBlock(out *json.Encoder, filter *undoneFilter, final block.Final) error {
+	b, bridged := final.Block, findBridgeTxs(final.Events)
 	for i, tx := range b.Txs {
 		status, err := filter.classify(tx)
 		switch {
 		case err != nil:
 			return err
+		case bridged[i]: // listed even if it is repeated, because each cluster may have paid it out
+			status = statusBridge
+			p.Transactions++
 		case status == statusRepeated:
 			p.Repeated++
 			continue
@@ -226,7 +230,7 @@ func (p *undonePart) writeBlock(out *json.Encoder, filter *undoneFilter, b *bloc
 }
 
 // eachBlock calls visit for the saved blocks from first to last. It returns the heights without a unique, valid block.
-func (r *Restore) eachBlock(ctx context.Context, first, last block.Height, visit func(*block.Block) error,
+func (r *Restore) eachBlock(ctx context.Context, first, last block.Height, visit func(block.Final) error,
 ) (gaps heightRanges, _ error) {
 	for blocks, next := r.newBlockReader(first-1), first; next <= last; {
 		b, err := blocks.next(ctx)
@@ -241,7 +245,7 @@ func (r *Restore) eachBlock(ctx context.Context, first, last block.Height, visit
 		if h > next {
 			gaps = append(gaps, [2]block.Height{next, h - 1})
 		}
-		if err := cmp.Or(err, visit(b.Block)); err != nil {
+		if err := cmp.Or(err, visit(b.Final)); err != nil {
 			return nil, err
 		}
 		next = h + 1

@@ -146,6 +146,22 @@ func TestUndonePaymentsWithoutKeys(t *testing.T) {
 	}
 }
 
+// The payout of an undone withdrawal stands, so the list must not invite the operator to repeat it.
+func TestUndoneWithdrawalIsMarked(t *testing.T) {
+	c := savedAtTwo(t)
+	c.saveBlocks(3, 4)
+	var file bytes.Buffer
+	var part undonePart
+	_, err := c.wantRestored(toLast, 4).eachBlock(t.Context(), 3, 4, func(b block.Final) error {
+		if b.Block.Header.Height == 4 {
+			b.Events.List[1].Type = "bridge.withdrawal"
+		}
+		return part.writeBlock(json.NewEncoder(&file), &undoneFilter{}, b)
+	})
+	must(t, err)
+	wantParts(t, &file, `{"status":"undone","height":3`, `{"status":"bridge","height":4`)
+}
+
 func TestRollbackFromThePrefixOfAnOldBackupKey(t *testing.T) {
 	old := savedAtTwo(t)
 	old.saveBlocks(3, 4)
