@@ -103,6 +103,10 @@ func (c *Chain) Fetched(now core.Instant, id uint64, blocks []CertifiedBlock, er
 		c.fetchAt = now
 	} else {
 		delete(c.fetchFailures, c.fetchPeer)
+		if more && (len(c.bodies) >= maxBodies/2 || c.bodyBytes >= maxBodyBytes/2) {
+			// Imported history has no certificates. Try another peer before all of that history ends up in memory.
+			c.fetchFailures[c.fetchPeer] = now
+		}
 		if c.takeover != nil && news {
 			// This node has won an election and is catching up. Restart its timeouts, because it may take any amount of
 			// time as long as blocks keep arriving (R6).

@@ -28,7 +28,7 @@ func TestFetchSpansResponses(t *testing.T) {
 		{name: "uncommitted prefix", own: good[:10], want: good, fetches: 4},
 		{name: "uncommitted branch", own: other[:10], want: good, fetches: 4},
 		{name: "cache is emptied", own: good[:1], want: good, cached: maxBodies - 2, fetches: 5},
-		{name: "more than the cache holds", own: good[:1], want: long, fetches: maxBodies/4 + 3},
+		{name: "more than the cache holds", own: good[:1], want: long, fetches: 2 * (maxBodies/4 + 3)},
 		{
 			name: "peer on a longer branch", own: good[:1], want: good, fetches: 12,
 			peer: func(id core.NodeID, _ int) []*block.Block { return chainIf(id == "3", other, good) },
@@ -81,6 +81,22 @@ func TestFetchSpansResponses(t *testing.T) {
 					t.Errorf("the tip is %v after %d fetches, want %v", c.Tip(), tt.fetches, refOf(target))
 				}
 			})
+		}
+	}
+}
+
+// A node prefers a peer with certificates to caching a long history that has none.
+func TestFetchLeavesPeerWithoutCertificates(t *testing.T) {
+	zero := block.New(block.Header{}, nil)
+	chain := slices.Insert(extend(zero, 1, 2*maxBodies), 0, zero)
+	c := follower(t, chain[:1], 0, 1, 3)
+	c.Committed(at(0), certificateOf(chain[len(chain)-1], 2))
+	first := c.Ready().Fetches[0]
+	for f := first; f.Peer == first.Peer; f = c.Ready().Fetches[0] {
+		blocks, err := serveFourBlocks(chain, f)
+		c.Fetched(c.now, f.ID, blocks, err)
+		if len(c.bodies) > maxBodies {
+			t.Fatalf("cached %d blocks without asking another peer", len(c.bodies))
 		}
 	}
 }
