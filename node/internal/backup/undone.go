@@ -105,7 +105,7 @@ func forkHeight(a, b block.Signers) block.Height {
 // describeRollback describes the blocks that this restore deliberately gives up, or returns nil if there are none. fork
 // is the result of checkNotUndone.
 func (r *Restore) describeRollback(fork block.Height) *recovery.Rollback {
-	rollback := &recovery.Rollback{From: r.state.Height() + 1}
+	rollback := &recovery.Rollback{From: r.state.Height() + 1, LostFrom: min(fork, r.state.Height()+1)}
 	served := r.state.Signers().Latest().FoundedTerm
 	for _, prefix := range r.survey.prefixesFor(r.opts.Key) {
 		switch formed := clusterTermFromPath(prefix); {
@@ -115,7 +115,7 @@ func (r *Restore) describeRollback(fork block.Height) *recovery.Rollback {
 			rollback.Markers = append(rollback.Markers, undoMarkerName(prefix, min(fork, rollback.From)))
 		}
 	}
-	if len(rollback.Markers) == 0 && !r.opts.To.IsSet() {
+	if len(rollback.Markers) == 0 && !r.opts.To.IsSet() && rollback.LostFrom == rollback.From {
 		return nil
 	}
 	return rollback

@@ -162,6 +162,18 @@ func TestUndoneWithdrawalIsMarked(t *testing.T) {
 	wantParts(t, &file, `{"status":"undone","height":3`, `{"status":"bridge","height":4`)
 }
 
+// The cluster after a rollback may have acknowledged payments before its first backup.
+func TestLostHeightOfAClusterWithoutABackup(t *testing.T) {
+	c := savedAtTwo(t)
+	c.saveBlocks(3, 6)
+	must(t, MarkUndone(t.Context(), c.store, c.wantRestored(toHeight(3), 3).Origin.Rollback))
+	for _, o := range []RestoreOptions{c.toBlock(6), toLast} {
+		if got := c.wantRestored(forceUndone(o), 6).Origin.Rollback; got == nil || got.LostFrom != 4 {
+			t.Errorf("--to %v: got the rollback %+v, want a loss from height 4", o.To, got)
+		}
+	}
+}
+
 func TestRollbackFromThePrefixOfAnOldBackupKey(t *testing.T) {
 	old := savedAtTwo(t)
 	old.saveBlocks(3, 4)
