@@ -45,7 +45,7 @@ func (f *FinalChain) RetainFrom() (block.Height, error) {
 // prune incrementally deletes old states, and the blocks that are older than the retention period. It returns early
 // when a state is queued for writing, and resumes after that checkpoint.
 func (c *checkpointer) prune(ctx context.Context) error {
-	if c.cfg.Disk != nil && c.cfg.Disk.NoSpace() {
+	if !c.cfg.State.Archive && c.cfg.Disk != nil && c.cfg.Disk.NoSpace() {
 		c.final.held.releaseAll() // new blocks take priority over readers
 	}
 	// Cached and held states load their Merkle nodes from the store, so those nodes must not be pruned.
