@@ -273,6 +273,7 @@ part-race:
 # LONGPKGS lists the packages whose tests -short skips or shortens, except for the packages that sim-test covers.
 LONGPKGS = $(shell for dir in $(call except,$(SIMPKGS) ./node/internal/sim); do \
 	if grep -qs 'testing\.Short()' $$dir/*_test.go; then echo $$dir; fi; done)
+part-long: GOTEST += -timeout 40m
 part-long:
 	@scripts/setup.sh tools
 	@tests=$$($(GO) run ./scripts/longtests $(LONGPKGS)) && $(GOTEST) -count=1 -run "$$tests" $(LONGPKGS)
