@@ -165,8 +165,12 @@ func (s *site) recoverAll(flags ...string) {
 func (s *site) awaitOthers() {
 	s.t.Helper()
 	eventually(s.t, "the other nodes answer", func() bool {
+		var stdout, stderr strings.Builder // stderr may warn of an empty backup store
+		if code := s.program.Execute(s.t.Context(), s.on(0, "recover show"), &stdout, &stderr); code != 0 {
+			s.t.Fatalf("recover show: status %d, %s", code, &stderr)
+		}
 		return !slices.ContainsFunc(s.hosts[1:], func(host string) bool {
-			return !strings.Contains(s.mustSucceed(s.on(0, "recover show")...), host+":7000  node")
+			return !strings.Contains(stdout.String(), host+":7000  node")
 		})
 	})
 }
