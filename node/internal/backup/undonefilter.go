@@ -26,8 +26,8 @@ const (
 	statusBridge   txStatus = "bridge"   // it affected a bridge, whose external payouts are never undone
 	statusKeyUsed  txStatus = "key_used" // the restored chain has canceled its key, or used it for other messages
 	statusRepeated txStatus = "repeated" // the restored chain or the list already contains it, so it is omitted
-	// statusMaybeRepeated marks a transaction that may repeat a restored or already listed payment: either they have the
-	// same account and messages and no idempotency keys to tell them apart, or some restored blocks cannot be read.
+	// statusMaybeRepeated marks a transaction that may repeat a restored or already listed payment: either they have
+	// the same account and messages and no idempotency keys to tell them apart, or some restored blocks cannot be read.
 	statusMaybeRepeated txStatus = "maybe_repeated"
 )
 
@@ -101,8 +101,8 @@ func findBridgeTxs(events *block.Events) map[int]bool {
 
 // undoneFilter assigns a status to each transaction in the undone blocks.
 type undoneFilter struct {
-	// seen contains the restored and the listed payments with their content, and the restored idempotency keys. It is nil
-	// if only one chain is listed, because a chain never repeats a payment.
+	// seen contains the restored and the listed payments with their content, and the restored idempotency keys. It is
+	// nil if only one chain is listed, because a chain never repeats a payment.
 	seen *hashSet
 	// unread is set if some restored blocks are missing from seen.
 	unread bool
