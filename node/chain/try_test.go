@@ -458,3 +458,22 @@ func TestTryDoesNotSwallowInGenesis(t *testing.T) {
 		t.Errorf("got %v, want %v", err, ErrBadEvent)
 	}
 }
+
+// A module's events are exempt from the App's limits, but must still fit into backups and peers' responses.
+func TestModuleEventsFitIntoABlock(t *testing.T) {
+	ws := newWallets(2)
+	oneMiB := map[string]string{"text": strings.Repeat("x", 1<<20)}
+	e, s := newChain(t, testGenesis(ws), newTryApp(func(ctx *Context, mib int64) error {
+		for range mib {
+			Host{ctx: ctx}.Emit("bridge.large", oneMiB)
+		}
+		return nil
+	}))
+	_, results := buildLoading(t, e, s, 0, scriptTx(ws[0], 0, 32), scriptTx(ws[1], 0, 3))
+	if err := results[0].Err; err == nil || !strings.Contains(err.Message, "bytes of events") {
+		t.Errorf("32 MiB of events: got %v, want a rejection", err)
+	}
+	if results[1].Outcome != OutcomeIncluded {
+		t.Errorf("3 MiB of events: %v", results[1].Err)
+	}
+}
