@@ -46,6 +46,9 @@ func (p SlowPayment) during(f nemesis.Injected) bool {
 	return p.Sent <= f.Recovered && p.Returned > f.Start
 }
 
+// isUnexplained reports whether no fault was active while the payment was in flight.
+func (r *Run) isUnexplained(p SlowPayment) bool { return !slices.ContainsFunc(r.Faults, p.during) }
+
 // slowPayments returns the slow payments for which keep returns true.
 func (r *Run) slowPayments(keep func(SlowPayment) bool) []SlowPayment {
 	return slices.DeleteFunc(slices.Clone(r.SlowPayments), func(p SlowPayment) bool { return !keep(p) })

@@ -7,7 +7,6 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"github.com/baton-ha/baton/node/internal/sim/checker"
@@ -78,7 +77,7 @@ func (r *Run) writeWaits(b *strings.Builder) {
 		fmt.Fprintln(b)
 		writeSlowest(b, r.slowPayments(func(p SlowPayment) bool { return p.during(f) }))
 	}
-	unexplained := r.slowPayments(func(p SlowPayment) bool { return !slices.ContainsFunc(r.Faults, p.during) })
+	unexplained := r.slowPayments(r.isUnexplained)
 	if len(unexplained) > 0 {
 		fmt.Fprintf(b, "\n  waits above %g s without a fault\n", longWait)
 		writeSlowest(b, unexplained)
@@ -108,7 +107,10 @@ func (r *Result) WriteSummary(path string) error {
 	errs := []error{r.WritePlot(plot)}
 	for _, c := range r.Clusters {
 		fmt.Fprintf(&b, "\n## %d nodes\n\n```text", c.Nodes)
-		errs = append(errs, c.WriteText(&b))
+		summary := *c
+		// Omit the attempts of payments that a fault delayed, which would take up half of the file.
+		summary.SlowPayments = c.slowPayments(c.isUnexplained)
+		errs = append(errs, summary.WriteText(&b))
 		b.WriteString("```\n")
 		if c.Usage != nil {
 			fmt.Fprintf(&b, "\n![Memory, goroutines and open files during the run](%s)\n", filepath.Base(plot))
