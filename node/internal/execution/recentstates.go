@@ -18,7 +18,7 @@ const (
 	// entries.
 	recentBlocks = 256
 	recentBytes  = 32 << 20
-	// blocksAfterRequest is for how many blocks after a StateAt call up to recentBlocks states are retained.
+	// blocksAfterRequest is the number of blocks for which a call of [FinalChain.StateAt] extends the retention.
 	blocksAfterRequest = 10_000
 )
 
