@@ -20,6 +20,7 @@ const (
 	ReasonBehind          Reason = "behind"
 	ReasonPeerLink        Reason = "peer_link"
 	ReasonChainMismatch   Reason = "chain_mismatch"
+	ReasonForked          Reason = "forked"
 	ReasonClusterMismatch Reason = "cluster_mismatch"
 	ReasonCodeMissing     Reason = "code_missing"
 	ReasonMigration       Reason = "migration"

@@ -64,7 +64,7 @@ groups:
 
       # A node needs an operator's attention.
       - alert: BatonNodeFault
-        expr: baton_health{reason=~"crashed|unresponsive|removed|replaced|no_majority|recovering|isolated|large_packets|sync_stalled|peer_link|chain_mismatch|cluster_mismatch|migration|code_missing|processor_key|disk_full|disk_failing|disk_slow|corrupt|index"} == 1
+        expr: baton_health{reason=~"crashed|unresponsive|removed|replaced|no_majority|recovering|isolated|large_packets|sync_stalled|peer_link|chain_mismatch|forked|cluster_mismatch|migration|code_missing|processor_key|disk_full|disk_failing|disk_slow|corrupt|index"} == 1
         for: 1m
         labels: {severity: critical}
         annotations:

@@ -78,11 +78,16 @@ var reasonInfos = []reasonInfo{
 	},
 	{
 		reason: api.ReasonChainMismatch, alarm: true,
-		cause: "A member has a different genesis file, or a replica holds blocks that were lost in a recovery. In " +
-			"the second case, the replica's old data directory is the record of what was lost, and may be the last " +
-			"copy.",
+		cause: "A member has a different genesis file, or a replica has received blocks that do not match its chain.",
 		advice: "Stop the node with the wrong genesis.json, install the correct file, run `baton reinit`, and start " +
 			"it again. On a replica, do the same with its current file, and keep the old data directory.",
+	},
+	{
+		reason: api.ReasonForked, alarm: true,
+		cause: "A replica's latest block was lost in a recovery or a restore. Its data directory may be the last " +
+			"copy of the lost blocks.",
+		advice: "Stop this replica, run `baton reinit`, and start it again. Keep the old data directory, which " +
+			"reinit moves aside. An index in that directory is rebuilt; any other index needs an empty database.",
 	},
 	{
 		reason: api.ReasonClusterMismatch, alarm: true,

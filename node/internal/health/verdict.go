@@ -194,8 +194,9 @@ func findOutage(c *api.Cluster, problems []api.Problem) (head string, p api.Prob
 // withCause takes p, which reports a stall or a missing leader, and replaces its advice with the advice for the
 // underlying cause, if one of the other problems explains it.
 func withCause(c *api.Cluster, p api.Problem, problems []api.Problem) api.Problem {
-	cause, found := FindProblem(problems, api.ReasonLargePackets, api.ReasonChainMismatch, api.ReasonMigration,
-		api.ReasonCodeMissing, api.ReasonProcessorKey, api.ReasonDiskFailing, api.ReasonDiskSlow, api.ReasonPeerLink)
+	cause, found := FindProblem(problems, api.ReasonLargePackets, api.ReasonChainMismatch, api.ReasonForked,
+		api.ReasonMigration, api.ReasonCodeMissing, api.ReasonProcessorKey, api.ReasonDiskFailing, api.ReasonDiskSlow,
+		api.ReasonPeerLink)
 	if found {
 		p.Next = cause.Next
 		return p

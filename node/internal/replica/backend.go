@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
@@ -139,12 +140,17 @@ func (s healthSource) CheckHealth(now time.Time) []api.Problem {
 	}
 }
 
+// chainMismatchProblem describes why this replica no longer follows the processors' chain.
 func chainMismatchProblem(err error) api.Problem {
-	p := health.NewProblem(api.ReasonChainMismatch, "%v", err)
-	p.Next = "Keep the data directory of this replica: it may be the last copy of its blocks. See RECOVERY.md."
-	if errors.Is(err, execution.ErrForked) {
-		p.Next = "Stop this replica, run `baton reinit`, and start it again. Keep the old data directory, which " +
-			"reinit moves aside. An index in that directory is rebuilt; any other index needs an empty database."
+	p := health.NewProblem(api.ReasonForked, "%v", err)
+	switch {
+	case errors.Is(err, blockstore.ErrForked):
+		// The remedy is the same, but only blocks from before a snapshot are affected. Replicas that follow this
+		// replica must not conclude that its latest block has been undone.
+		p.Reason = api.ReasonChainMismatch
+	case !errors.Is(err, execution.ErrForked):
+		p.Reason = api.ReasonChainMismatch
+		p.Next = "Keep the data directory of this replica: it may be the last copy of its blocks. See RECOVERY.md."
 	}
 	return p
 }

@@ -11,11 +11,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
@@ -143,13 +141,9 @@ func (r *Replica) conflictsWith(h block.Height, hash block.Hash) bool {
 	return err == nil && h > 0 && local != hash
 }
 
-// reportsFork reports whether problems are those of a replica whose latest block is on a dead fork. That excludes a
-// replica whose backfill has found a fork, because only its blocks from before a snapshot are affected.
+// reportsFork reports whether problems are those of a replica whose latest block is on a dead fork.
 func reportsFork(problems []api.Problem) bool {
-	return slices.ContainsFunc(problems, func(p api.Problem) bool {
-		return p.Reason == api.ReasonChainMismatch && strings.Contains(p.Text, execution.ErrForked.Error()) &&
-			!strings.Contains(p.Text, blockstore.ErrForked.Error())
-	})
+	return slices.ContainsFunc(problems, func(p api.Problem) bool { return p.Reason == api.ReasonForked })
 }
 
 // compareKeys detects a recovery even if the processors have pruned the block. A recovered cluster starts with a key

@@ -191,7 +191,7 @@ func TestDeadFork(t *testing.T) {
 					wantAll(http.StatusServiceUnavailable)
 				}
 				w.until("the replica says how to fix the fork", func() bool {
-					p, _ := health.FindProblem(r.Status().Problems, api.ReasonChainMismatch)
+					p, _ := health.FindProblem(r.Status().Problems, api.ReasonForked)
 					return strings.Contains(p.Next, "baton reinit")
 				})
 				<-time.After(3 * time.Second) // of virtual time, in which the replica must not install a snapshot

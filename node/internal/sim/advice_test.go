@@ -490,6 +490,8 @@ func TestEveryAdviceIsFollowed(t *testing.T) {
 		api.ReasonBackup,
 		// Reads take no time in this simulator, so TestCacheMissTime in package execution follows this advice.
 		api.ReasonCacheMisses,
+		// The lab scenario "replicas" follows this advice.
+		api.ReasonForked,
 		// The upgrade tests in node/apptest follow this advice.
 		api.ReasonMigration, api.ReasonUpgrade,
 		// For these reasons, the advice is only to look somewhere, to wait, or to do what the service manager does
