@@ -111,8 +111,13 @@ func (c *nodeCheck) checkWipe(cmd *cobra.Command) error {
 // printSafeAction reports that it is safe to stop or wipe node id, and what the cluster can survive without that node.
 func printSafeAction(cmd *cobra.Command, view *api.Cluster, verb, id string) error {
 	m, _ := health.FindMember(view, id) // an invited node has no address
-	return output.Text(cmd, "%s is safe to %s; that leaves %v\n", health.FormatMember(id, m.Addr), verb,
-		health.Assess(health.Without(view, id)))
+	name := health.FormatMember(id, m.Addr)
+	left := health.Assess(health.Without(view, id))
+	if left.Available() < left.Quorum { // the node is a learner, or has the same problem as the other voters
+		return output.Text(cmd, "%s is safe to %s, but the cluster already lacks a healthy majority; "+
+			"see `baton status`\n", name, verb)
+	}
+	return output.Text(cmd, "%s is safe to %s; that leaves %v\n", name, verb, left)
 }
 
 func (c *nodeCheck) checkVoter(cmd *cobra.Command) error {
