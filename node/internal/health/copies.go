@@ -127,5 +127,5 @@ func copiesAdvice(c *api.Cluster, r ReplicatedRange) string {
 	if missing := holdersOf(c, "").missingRanges(); heightAbove(missing) > r.From {
 		return "No member can backfill below the missing history. " + NewProblem(api.ReasonHistoryMissing, "").Next
 	}
-	return "Wait for the backfill, and do not wipe or remove a member until `baton check --wipe` allows it."
+	return "Wait for the backfill before you remove a member, and run `baton check --wipe` before you wipe a node."
 }
