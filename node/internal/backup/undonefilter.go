@@ -24,7 +24,7 @@ const (
 	statusUndone   txStatus = "undone"   // the restored chain does not contain it
 	statusSystem   txStatus = "system"   // an upgrade step, key rotation, timer or oracle response
 	statusBridge   txStatus = "bridge"   // it affected a bridge, whose external payouts are never undone
-	statusKeyUsed  txStatus = "key_used" // the restored chain has canceled its key, or used it for other messages
+	statusKeyUsed  txStatus = "key_used" // a cluster has canceled its key, or the restored chain has used the key
 	statusRepeated txStatus = "repeated" // the restored chain or the list already contains it, so it is omitted
 	// statusMaybeRepeated marks a transaction that may repeat a restored or already listed payment: either they have
 	// the same account and messages and no idempotency keys to tell them apart, or some restored blocks cannot be read.
@@ -41,7 +41,12 @@ type txIdentity struct {
 	// content covers the account and the messages.
 	content block.Hash
 	system  bool
+	// cancels is set if the transaction cancels its idempotency key.
+	cancels bool
 }
+
+// canceledKey returns the set element which says that an undone block cancels this transaction's idempotency key.
+func (id txIdentity) canceledKey() block.Hash { return sha256.Sum256(id.key[:]) }
 
 // contentIn returns the set element which says that a part of the list contains this transaction's content, with or
 // without an idempotency key. The restored blocks count as part 0, which continues their chain.
@@ -60,7 +65,7 @@ func identifyTx(tx *block.Tx) txIdentity {
 		IdempotencyKey string          `json:"idempotency_key"`
 		Messages       json.RawMessage `json:"messages"`
 	}
-	var first [1]map[string]json.RawMessage // a struct would also match an application's field "Type"
+	var first [2]map[string]json.RawMessage // a struct would also match an application's field "Type"
 	var typ string
 	id := txIdentity{payment: tx.Hash()}
 	if json.Unmarshal(tx.Payload, &payload) != nil || json.Unmarshal(payload.Messages, &first) != nil ||
@@ -75,6 +80,7 @@ func identifyTx(tx *block.Tx) txIdentity {
 	} else if err == nil {
 		id.key = sha256.Sum256(chain.KeyRecordKey(account, payload.IdempotencyKey))
 		id.payment = sha256.Sum256(slices.Concat(id.key[:], digest[:]))
+		id.cancels = typ == chain.Noop && first[1] == nil
 	}
 	return id
 }
@@ -101,8 +107,8 @@ func findBridgeTxs(events *block.Events) map[int]bool {
 
 // undoneFilter assigns a status to each transaction in the undone blocks.
 type undoneFilter struct {
-	// seen contains the restored and the listed payments with their content, and the restored idempotency keys. It is
-	// nil if only one chain is listed, because a chain never repeats a payment.
+	// seen contains the restored and the listed payments with their content, and the restored and the canceled
+	// idempotency keys. It is nil if only one chain is listed, because a chain never repeats a payment or a key.
 	seen *hashSet
 	// unread is set if some restored blocks are missing from seen.
 	unread bool
@@ -129,12 +135,47 @@ func (f *undoneFilter) addRestored(ctx context.Context, selected *Restore, first
 	})
 }
 
+// addCancellations records the idempotency keys that the undone blocks cancel. This requires a separate pass, because a
+// payment is listed before a later cluster's cancellation. Unreadable blocks are reported when their part is listed.
+func (f *undoneFilter) addCancellations(ctx context.Context, parts []*undonePart) error {
+	for _, p := range parts {
+		if p.chain == nil {
+			continue
+		}
+		_, err := p.chain.eachBlock(ctx, p.First, p.Last, func(b block.Final) error {
+			progress.Reportf(ctx, "looking for canceled payments: block %d of %d", b.Block.Header.Height, p.Last)
+			for _, tx := range b.Block.Txs {
+				if id := identifyTx(tx); id.cancels {
+					if _, err := f.seen.add(id.canceledKey()); err != nil {
+						return err
+					}
+				}
+			}
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // add records a payment, and reports whether it was already recorded.
 func (f *undoneFilter) add(id txIdentity) (bool, error) {
 	if _, err := f.seen.add(id.contentIn(f.part, id.isKeyed())); err != nil {
 		return false, err
 	}
 	return f.seen.add(id.payment)
+}
+
+// isKeyUsed reports whether the restored chain has used a transaction's idempotency key, or an undone block has
+// canceled its payment. The cancellation itself is safe to repeat.
+func (f *undoneFilter) isKeyUsed(id txIdentity) (bool, error) {
+	_, used, err := f.seen.find(id.key)
+	if err == nil && !used && !id.cancels {
+		_, used, err = f.seen.find(id.canceledKey())
+	}
+	return used, err
 }
 
 // classify returns the status of the next transaction in the list.
@@ -150,7 +191,7 @@ func (f *undoneFilter) classify(tx *block.Tx) (txStatus, error) {
 		return statusRepeated, err
 	}
 	if id.isKeyed() {
-		if _, used, err := f.seen.find(id.key); err != nil || used {
+		if used, err := f.isKeyUsed(id); err != nil || used {
 			return statusKeyUsed, err
 		}
 	}

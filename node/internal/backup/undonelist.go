@@ -84,6 +84,9 @@ func (r *Restore) WriteUndone(ctx context.Context, w io.Writer, tempDir string) 
 		if unread, err = filter.addRestored(ctx, parts[0].chain, fork, r.Block.Header.Height); err != nil {
 			return nil, err
 		}
+		if err := filter.addCancellations(ctx, parts); err != nil {
+			return nil, err
+		}
 	}
 	if filter.unread = len(unread) > 0; filter.unread {
 		r.addNote("the restored blocks %v cannot be read, and may contain the transactions that are listed as %s",

@@ -118,6 +118,30 @@ func TestUndonePaymentsThatWereSignedAgain(t *testing.T) {
 	wantParts(t, r.Notes, "the restored blocks 3 to 3 cannot be read")
 }
 
+// The restored chain has forgotten a key that was canceled in an undone block, so it would execute the payment.
+func TestUndonePaymentsThatWereCanceled(t *testing.T) {
+	first := savedAtTwo(t)
+	second := first.successor(1)
+	first.growTo(3)
+	first.sendKeyed("canceled later", "write")
+	first.sendKeyed("never canceled", "write")
+	first.sendKeyed("canceled earlier", chain.Noop)
+	first.saveBlocks(3, 6)
+	second.sendKeyed("canceled later", chain.Noop)
+	second.sendKeyed("canceled earlier", "write")
+	second.saveBlocks(3, 5)
+	second.saveState()
+	statuses := wantUndoneList(t, first.wantRestored(forceUndone(first.toBlock(3)), 3),
+		slices.Concat(first.blocks[4:], second.blocks[3:]),
+		first.undoneRange(4, 6, 0, 0), second.undoneRange(3, 5, 1, 0))
+	wantParts(t, statuses, "[key_used undone undone system undone key_used]")
+
+	const payment = `{"idempotency_key":"a","messages":[{"type":"noop"},{"type":"write"}]}`
+	if identifyTx(&block.Tx{Payload: []byte(payment)}).cancels {
+		t.Error("a payment that starts with a noop counts as a cancellation")
+	}
+}
+
 // Without idempotency keys on both, a payment with the same messages as another cluster's payment may be a repeat.
 func TestUndonePaymentsWithoutKeys(t *testing.T) {
 	const noKey = ""
