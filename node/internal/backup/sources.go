@@ -166,11 +166,20 @@ func (r *Restore) findSources(ctx context.Context, prefix string) (err error) {
 		return r.findSourcesWithoutState(ctx, prefix, earlier)
 	}
 	if err := r.selectLatestState(ctx, r.stateFiles()); err != nil {
+		if len(earlier) > 0 && isBadFile(err) && !errors.Is(err, ErrRevoked) {
+			return suggestEarlierCluster(err)
+		}
 		return err
 	}
 	r.signers = r.Latest.signers
 	r.addAncestors(earlier)
 	return nil
+}
+
+// suggestEarlierCluster adds advice to the error of a state file, for a recovered cluster that has no valid state.
+func suggestEarlierCluster(cause error) error {
+	return fmt.Errorf("%w; to use an earlier cluster's state, config and tokens, move this file out of the store",
+		cause)
 }
 
 // findSourcesWithoutState handles a cluster that was lost before it had saved its first state. The key rotation in its
