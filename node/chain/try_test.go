@@ -2,6 +2,7 @@ package chain
 
 import (
 	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -476,4 +477,33 @@ func TestModuleEventsFitIntoABlock(t *testing.T) {
 	if results[1].Outcome != OutcomeIncluded {
 		t.Errorf("3 MiB of events: %v", results[1].Err)
 	}
+}
+
+// A scheduled message with too many events is postponed, and its block remains valid.
+func TestScheduledMessageWithTooManyEvents(t *testing.T) {
+	ws := newWallets(1)
+	oneMiB := map[string]string{"text": strings.Repeat("x", 1<<20)}
+	e, s := newChain(t, testGenesis(ws), tryApp{oracleApp{Handlers{
+		On("run", func(ctx *Context, _ runScript) error {
+			_, err := ctx.Schedule(time.UnixMilli(ctx.timeMs+1000), json.RawMessage(`{"type":"large"}`))
+			return err
+		}),
+		OnTime("large", func(ctx *Context, _ struct{}) error {
+			Host{ctx: ctx}.Charge(maxTimerAccesses) // use up the block's budget for scheduled messages
+			for range 32 {
+				Host{ctx: ctx}.Emit("bridge.large", oneMiB)
+			}
+			return nil
+		}),
+	}}})
+	b, _ := buildLoading(t, e, s, 0, scriptTx(ws[0], 0, 0))
+	s, err := e.Apply(s, b)
+	must(t, err)
+	b, _, _, err = e.Build(s, BuildSpec{Key: processor.key, NowMs: s.timeMs + 5000}, nil)
+	must(t, err)
+	if payload := string(b.Txs[0].Payload); !strings.Contains(payload, "bytes of events") {
+		t.Errorf("the block does not record the failure: %s", payload)
+	}
+	_, err = e.Apply(s, b)
+	must(t, err)
 }
