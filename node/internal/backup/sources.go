@@ -10,6 +10,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/archive"
 )
 
 // This file traces a cluster's chain back through the prefixes of earlier clusters and earlier backup keys.
@@ -166,7 +167,7 @@ func (r *Restore) findSources(ctx context.Context, prefix string) (err error) {
 		return r.findSourcesWithoutState(ctx, prefix, earlier)
 	}
 	if err := r.selectLatestState(ctx, r.stateFiles()); err != nil {
-		if len(earlier) > 0 && isBadFile(err) && !errors.Is(err, ErrRevoked) {
+		if len(earlier) > 0 && isBadFile(err) && !errors.Is(err, ErrRevoked) && !errors.Is(err, archive.ErrOldFormat) {
 			return suggestEarlierCluster(err)
 		}
 		return err
