@@ -101,7 +101,7 @@ func (s *site) awaitLateExport(first string) (began time.Time) {
 }
 
 // All nodes of an aged cluster are lost under load, near the end of a state export. The restored chain must contain
-// every saved payment. node/docs/PERFORMANCE.md shows the result for a million accounts.
+// every saved payment.
 func TestRestoreDuringExport(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
