@@ -184,6 +184,32 @@ func TestFailedMigrationCanBeFixed(t *testing.T) {
 	}
 }
 
+// A migration step with too many events is postponed, and its block remains valid.
+func TestMigrationStepWithTooManyEvents(t *testing.T) {
+	m := newItemMaps()
+	oneMiB := map[string]string{"text": strings.Repeat("x", 1<<20)}
+	large := &migration{name: "large", prefix: m.old.prefix, change: func(ctx *Context, _, _ []byte) error {
+		Host{ctx: ctx}.Charge(maxTimerAccesses) // use up the block's budget for scheduled messages
+		for range 32 {
+			Host{ctx: ctx}.Emit("bridge.large", oneMiB)
+		}
+		return nil
+	}}
+	l := newTimedChain(t, newSchedulerApp("a", m.fills(), Uses(m.old)),
+		newSchedulerApp("b", Uses(&withMigration{NewMap[int, int](large.name), m.old, large})))
+	l.send(fill{0, 1})
+	if fault := l.upgrade("b"); fault != nil {
+		t.Fatal(fault)
+	}
+	l.after(StepPause)
+	if p := l.state.Migration(); p == nil || p.Entries != 0 || !strings.Contains(p.Problem, "bytes of events") {
+		t.Errorf("got the progress %+v, want a first step that exceeded the event limit", p)
+	}
+	if events := l.events(); len(events) != 1 || events[0].Type != EventTimerPostponed {
+		t.Errorf("got %d events, want only %s", len(events), EventTimerPostponed)
+	}
+}
+
 func TestMoveThatLosesEntriesFails(t *testing.T) {
 	m := newItemMaps()
 	halved := MovedMap("halved", m.old, func(n int, text string) (int, string) { return n / 2, text },
