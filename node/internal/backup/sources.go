@@ -10,7 +10,6 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/internal/archive"
 )
 
 // This file traces a cluster's chain back through the prefixes of earlier clusters and earlier backup keys.
@@ -167,20 +166,11 @@ func (r *Restore) findSources(ctx context.Context, prefix string) (err error) {
 		return r.findSourcesWithoutState(ctx, prefix, earlier)
 	}
 	if err := r.selectLatestState(ctx, r.stateFiles()); err != nil {
-		if len(earlier) > 0 && isBadFile(err) && !errors.Is(err, ErrRevoked) && !errors.Is(err, archive.ErrOldFormat) {
-			return suggestEarlierCluster(err)
-		}
 		return err
 	}
 	r.signers = r.Latest.signers
 	r.addAncestors(earlier)
 	return nil
-}
-
-// suggestEarlierCluster adds advice to the error of a state file, for a recovered cluster that has no valid state.
-func suggestEarlierCluster(cause error) error {
-	return fmt.Errorf("%w; to use an earlier cluster's state, config and tokens, move this file out of the store",
-		cause)
 }
 
 // findSourcesWithoutState handles a cluster that was lost before it had saved its first state. The key rotation in its
