@@ -72,8 +72,8 @@ func (c *checkpointer) findPruningHold(retainFrom block.Height) api.PruningHold 
 	}
 	// The age of a block that is stamped in the future is unknown, so report the clock once pruning has reached it.
 	if clockBehind {
-		next, err := c.final.Final(max(retainFrom+1, c.cfg.Store.Base()))
-		if err == nil && next.Block.Header.TimeMs > wallMs+slack.Milliseconds() {
+		next, err := c.final.BlockAt(max(retainFrom+1, c.cfg.Store.Base()))
+		if err == nil && next.Header.TimeMs > wallMs+slack.Milliseconds() {
 			return api.HoldClock
 		}
 	}

@@ -156,6 +156,16 @@ func TestPrunedSignatureStopsNothing(t *testing.T) {
 		if _, served := u.final.Final(1); err != nil || u.final.Height() != 1 || !blockstore.IsCorruption(served) {
 			t.Errorf("height %d, %v; the block is read with %v", u.final.Height(), err, served)
 		}
+		// Receipt lookups search the block for a nonce, also after a restart has emptied the cache.
+		restarted := NewFinalChain(u.final.Store(), u.final.Genesis(), u.final.State())
+		for _, final := range []*FinalChain{u.final, restarted} {
+			if b, err := final.BlockAt(1); err != nil || b.Hash() != final.Tip().Hash {
+				t.Errorf("BlockAt(1) = %v, %v", b, err)
+			}
+			if _, err := final.BlockAt(2); !errors.Is(err, blockstore.ErrNotFinal) {
+				t.Errorf("BlockAt(2): got %v, want %v", err, blockstore.ErrNotFinal)
+			}
+		}
 	})
 }
 

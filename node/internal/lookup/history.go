@@ -45,7 +45,7 @@ type Remote interface {
 // Chain provides access to this node's final blocks. It is implemented by *execution.FinalChain.
 type Chain interface {
 	Height() block.Height
-	Final(h block.Height) (block.Final, error)
+	BlockAt(h block.Height) (*block.Block, error)
 	Receipt(tx block.Hash) (api.Receipt, bool, error)
 	Events(h block.Height) (*block.Events, error)
 }

@@ -177,6 +177,8 @@ func (n *fakeNode) Height() block.Height       { return n.height }
 func (n *fakeNode) StoredHeight() block.Height { return n.height }
 func (*fakeNode) Signers() block.Signers       { return block.Signers{} }
 
+func (n *fakeNode) BlockAt(h block.Height) (*block.Block, error) { return n.Store.Block(h) }
+
 func (n *fakeNode) Events(h block.Height) (*block.Events, error) {
 	if h > n.height {
 		return nil, blockstore.ErrNotFinal

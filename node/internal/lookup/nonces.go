@@ -95,14 +95,14 @@ func (c *nonceCache) ensureTipSpan(tip block.Height) *span {
 
 // extend reads the block below s into the cache.
 func (c *nonceCache) extend(s *span) error {
-	f, err := c.chain.Final(s.From - 1)
+	b, err := c.chain.BlockAt(s.From - 1)
 	if err != nil {
 		return err
 	}
 	s.From--
-	s.bytes += f.Block.Size()
-	c.bytes += f.Block.Size()
-	for _, tx := range f.Block.Txs {
+	s.bytes += b.Size()
+	c.bytes += b.Size()
+	for _, tx := range b.Txs {
 		if nonce, ok := chain.ConsumedNonce(tx); ok {
 			hash := tx.Hash()
 			c.uses[nonce] = nonceUse{height: s.From, tx: hashPrefix(hash[:])}

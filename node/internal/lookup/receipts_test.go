@@ -169,12 +169,12 @@ type faultyChain struct {
 	nextReceipt func() (api.Receipt, bool, error) // replaces the next lookup
 }
 
-func (c *faultyChain) Final(h block.Height) (block.Final, error) {
+func (c *faultyChain) BlockAt(h block.Height) (*block.Block, error) {
 	c.reads++
 	if h == c.corrupt {
-		return block.Final{}, blockstore.MissingSignature(h)
+		return nil, &blockstore.CorruptionError{Op: "read block", Height: h, Err: errors.New("bad checksum")}
 	}
-	return c.fakeNode.Final(h)
+	return c.fakeNode.BlockAt(h)
 }
 
 func (c *faultyChain) Receipt(tx block.Hash) (api.Receipt, bool, error) {
