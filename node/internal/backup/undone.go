@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 
 	"github.com/baton-ha/baton/blockstore/block"
@@ -74,16 +75,47 @@ func (r *Restore) firstUndoneHeight(ctx context.Context, local block.Signers) (b
 			from, evidence = h, undoMarkerName(prefix, h)
 		}
 	}
-	for _, h := range s.headers {
-		other, err := h.signers(local)
-		if err != nil || other.Latest().FoundedTerm <= selected {
-			continue
-		}
+	err := r.eachLaterKeyList(ctx, local, selected, func(file string, other block.Signers) {
 		if fork := forkHeight(local, other); fork < from {
-			from, evidence = fork, h.state
+			from, evidence = fork, file
+		}
+	})
+	return from, evidence, err
+}
+
+// eachLaterKeyList calls visit with the key lists of the clusters that were founded after the given term, and with the
+// files that contain them. If a cluster has left no valid state header, its keys come from its saved blocks.
+func (r *Restore) eachLaterKeyList(ctx context.Context, local block.Signers, term uint64,
+	visit func(file string, signers block.Signers),
+) error {
+	known := []block.Signers{local}
+	found := func(file string, _ *block.Block, signers block.Signers) {
+		known = append(known, signers)
+		if signers.Latest().FoundedTerm > term {
+			visit(file, signers)
 		}
 	}
-	return from, evidence, nil
+	for _, h := range r.survey.headers {
+		if signers, err := h.signers(local); err == nil {
+			found(h.state, nil, signers)
+		}
+	}
+	later := &Restore{survey: r.survey.withoutFaults(), opts: r.opts}
+	for _, prefix := range r.survey.prefixesFor(r.opts.Key) {
+		founded := clusterTermFromPath(prefix)
+		isKnown := slices.ContainsFunc(known, func(s block.Signers) bool { return s.Latest().FoundedTerm == founded })
+		if _, opens := r.keyFor(prefix); founded <= term || isKnown || !opens {
+			continue
+		}
+		var err error
+		if later.LastSaved, err = later.survey.lastSavedHeight(ctx, prefix); err == nil {
+			err = later.scanRotations(ctx, []restoreSource{{prefix, later.LastSaved}}, 1, known, found)
+		}
+		if err := r.storeFailure(ctx, err); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // forkHeight returns the height of the first rotation that only one of two key lists contains, or the maximum height
