@@ -169,7 +169,8 @@ func TestQueryPrintsAllEntriesAtOneHeight(t *testing.T) {
 
 	expired.Store(true)
 	code, stdout, stderr := runQuery(t, busy, "heights --json --at-height "+held)
-	if code != 1 || json.Valid([]byte(stdout)) || !strings.Contains(stderr, "incomplete after 1000 entries") {
+	if code != 1 || json.Valid([]byte(stdout)) || !strings.Contains(stderr, "incomplete after 1000 entries") ||
+		!strings.Contains(stderr, "a new --hold") {
 		t.Errorf("an expired height: status %d, %s", code, stderr)
 	}
 }

@@ -119,8 +119,8 @@ func explainGone(err error) error {
 		return err
 	}
 	return errors.New("the state at this height is gone from the node, for example because it was not read for 2 " +
-		"minutes or was held for 15: start over (with a new --hold if you use one), and write to a file if your " +
-		"pipe is slow")
+		"minutes or was held for 15 minutes: start over (with a new --hold if you use one), and write to a file if " +
+		"your pipe is slow")
 }
 
 // printPage prints a page in one write. With --json, the pages form a single [api.MapPage] that only
