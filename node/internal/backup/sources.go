@@ -141,7 +141,7 @@ func (r *Restore) findSources(ctx context.Context, prefix string) (err error) {
 	}
 	r.sources = []restoreSource{{prefix, r.LastSaved}}
 	var earlier []string
-	for _, other := range slices.Backward(s.prefixesFor(r.opts.Key)) {
+	for _, other := range slices.Backward(s.prefixesFor(r.opts.Key, r.opts.OldKeys...)) {
 		_, opens := r.keyFor(other)
 		switch {
 		case other == prefix:

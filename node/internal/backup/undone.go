@@ -63,7 +63,7 @@ func (r *Restore) firstUndoneHeight(ctx context.Context, local block.Signers) (b
 	selected := max(local.Latest().FoundedTerm,
 		min(clusterTermFromPath(r.sources[0].prefix), r.signers.Latest().FoundedTerm))
 	from, evidence := block.Height(math.MaxUint64), ""
-	for _, prefix := range s.prefixesFor(r.opts.Key) {
+	for _, prefix := range s.prefixesFor(r.opts.Key, r.opts.OldKeys...) {
 		if clusterTermFromPath(prefix) != selected {
 			continue
 		}
@@ -101,7 +101,7 @@ func (r *Restore) eachLaterKeyList(ctx context.Context, local block.Signers, ter
 		}
 	}
 	later := &Restore{survey: r.survey.withoutFaults(), opts: r.opts}
-	for _, prefix := range r.survey.prefixesFor(r.opts.Key) {
+	for _, prefix := range r.survey.prefixesFor(r.opts.Key, r.opts.OldKeys...) {
 		founded := clusterTermFromPath(prefix)
 		isKnown := slices.ContainsFunc(known, func(s block.Signers) bool { return s.Latest().FoundedTerm == founded })
 		if _, opens := r.keyFor(prefix); founded <= term || isKnown || !opens {
@@ -113,6 +113,11 @@ func (r *Restore) eachLaterKeyList(ctx context.Context, local block.Signers, ter
 		}
 		if err := r.storeFailure(ctx, err); err != nil {
 			return err
+		}
+	}
+	for _, fault := range later.survey.Faults { // a corrupt segment may hide a recovery
+		if !slices.Contains(r.survey.Warnings, fault) {
+			r.survey.Warnings = append(r.survey.Warnings, fault)
 		}
 	}
 	return nil
@@ -139,7 +144,7 @@ func forkHeight(a, b block.Signers) block.Height {
 func (r *Restore) describeRollback(fork block.Height) *recovery.Rollback {
 	rollback := &recovery.Rollback{From: r.state.Height() + 1, LostFrom: min(fork, r.state.Height()+1)}
 	served := r.state.Signers().Latest().FoundedTerm
-	for _, prefix := range r.survey.prefixesFor(r.opts.Key) {
+	for _, prefix := range r.survey.prefixesFor(r.opts.Key, r.opts.OldKeys...) {
 		switch formed := clusterTermFromPath(prefix); {
 		case formed == served && r.opts.To.IsSet():
 			rollback.Markers = append(rollback.Markers, undoMarkerName(prefix, rollback.From))
