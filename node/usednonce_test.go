@@ -4,7 +4,11 @@ import (
 	"errors"
 	"testing"
 	"testing/synctest"
+	"time"
 
+	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
@@ -61,6 +65,37 @@ func (c *gapCluster) resendLost() (string, error) {
 		c.t.Fatal(err)
 	}
 	return account.Balances[chain.NativeAsset], outcome
+}
+
+// A follower cannot repair a signature that the other members have pruned. That must not keep any node from concluding
+// that an older receipt is gone.
+func TestNonceSearchNeedsNoSignature(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const unsigned = 6
+		c, _ := filled(t, 3, 25, nil)
+		old := c.finals(0, 1)[1].Block.Txs[0]
+		synctest.Wait() // let the checkpoints finish
+		c.stopAll()
+		for i, base := range []block.Height{unsigned + 1, unsigned + 1, unsigned - 1} {
+			c.start(i) // alone, so that it cannot backfill
+			c.pruneBelow(base, i)
+			c.stop(i)
+		}
+		c.corrupt(2, func(db *pebble.DB) error { return db.Delete(at('s', unsigned), pebble.Sync) })
+		c.start(0, 1)
+		c.lead(0)
+		c.start(2)
+		c.pay(2, 1)
+		time.Sleep(5 * time.Second) //nolint:forbidigo // lets all nodes connect, in virtual time
+		for i, n := range c.nodes {
+			if _, err := n.Submit(within(t), old); !client.IsCode(err, api.CodeReceiptGone) {
+				t.Errorf("node %d: got %v, want %s", i, err, api.CodeReceiptGone)
+			}
+		}
+		if _, err := c.nodes[2].store.Final(unsigned); !blockstore.IsCorruption(err) {
+			t.Errorf("the signature should still be missing, but the block is read with %v", err)
+		}
+	})
 }
 
 func TestPaymentInGapPaysOnce(t *testing.T) {
