@@ -15,8 +15,10 @@ func TestMutationOneConnection(t *testing.T) {
 	t.Cleanup(func() { driver.Break() })
 	t.Run("sustained loss", func(t *testing.T) {
 		inLab(t, ms, nil, func(l *lab) {
-			if l.countElections(sustainLoss) == 0 {
-				l.t.Error("no election, so the scenario cannot tell one connection from several")
+			n := l.countElections(sustainLoss)
+			l.t.Logf("%d elections", n)
+			if n <= maxLossElections {
+				l.t.Error("too few elections, so the scenario cannot tell one connection from several")
 			}
 		})
 	})

@@ -7,9 +7,9 @@ import (
 	"github.com/baton-ha/baton/node/internal/sim/simulated"
 )
 
-// lossScenarios lose packets in ways that must not cause an election, although each loss stalls a TCP connection for
-// several heartbeats.
-var lossScenarios = map[string]func(*lab){"sustained loss": sustainLoss, "short outages": interruptLinks}
+// maxLossElections is the number of elections that sustainLoss may cause. Random losses can stall all connections to a
+// peer at once, so a few runs in a hundred have an election. With a single connection, every run has dozens.
+const maxLossElections = 3
 
 // sustainLoss loses 5 % of all packets while a follower is down, so that the leader depends on a single peer.
 func sustainLoss(l *lab) {
@@ -38,12 +38,20 @@ func (l *lab) countElections(scenario func(*lab)) uint64 {
 	return l.leader().node().Status().Term - term
 }
 
+// TestPacketLossKeepsTheLeader loses packets in ways that the leader must survive, although each loss stalls a TCP
+// connection for several heartbeats.
 func TestPacketLossKeepsTheLeader(t *testing.T) {
-	for name, scenario := range lossScenarios {
+	for name, test := range map[string]struct {
+		scenario     func(*lab)
+		maxElections uint64
+	}{
+		"sustained loss": {sustainLoss, maxLossElections},
+		"short outages":  {interruptLinks, 0},
+	} {
 		t.Run(name, func(t *testing.T) {
 			inLab(t, ms, nil, func(l *lab) {
-				if n := l.countElections(scenario); n > 0 {
-					l.t.Errorf("%d elections", n)
+				if n := l.countElections(test.scenario); n > test.maxElections {
+					l.t.Errorf("%d elections, want at most %d", n, test.maxElections)
 				}
 			})
 		})
