@@ -89,7 +89,10 @@ func (r *Restore) eachLaterKeyList(ctx context.Context, local block.Signers, ter
 	visit func(file string, signers block.Signers),
 ) error {
 	known := []block.Signers{local}
-	found := func(file string, _ *block.Block, signers block.Signers) {
+	found := func(file string, b *block.Block, signers block.Signers) {
+		if b != nil && b.Header.Genesis != r.Latest.Zero.Hash() {
+			return // another chain may use the same store and keys
+		}
 		known = append(known, signers)
 		if signers.Latest().FoundedTerm > term {
 			visit(file, signers)
@@ -101,21 +104,32 @@ func (r *Restore) eachLaterKeyList(ctx context.Context, local block.Signers, ter
 		}
 	}
 	later := &Restore{survey: r.survey.withoutFaults(), opts: r.opts}
-	for _, prefix := range r.survey.prefixesFor(r.opts.Key, r.opts.OldKeys...) {
+	prefixes := slices.DeleteFunc(r.survey.prefixesFor(r.opts.Key, r.opts.OldKeys...), func(prefix string) bool {
+		_, opens := r.keyFor(prefix)
+		return !opens
+	})
+	for i, prefix := range prefixes {
 		founded := clusterTermFromPath(prefix)
 		isKnown := slices.ContainsFunc(known, func(s block.Signers) bool { return s.Latest().FoundedTerm == founded })
-		if _, opens := r.keyFor(prefix); founded <= term || isKnown || !opens {
+		if founded <= term || isKnown {
 			continue
 		}
 		var err error
-		if later.LastSaved, err = later.survey.lastSavedHeight(ctx, prefix); err == nil {
-			err = later.scanRotations(ctx, []restoreSource{{prefix, later.LastSaved}}, 1, known, found)
+		later.LastSaved, err = later.survey.lastSavedHeight(ctx, prefix)
+		// The cluster may continue from a key that an earlier cluster introduced after saving its last state.
+		for _, other := range prefixes[:i] {
+			sources, from := []restoreSource{{other, later.LastSaved}}, r.survey.highestStateHeight(other)+1
+			err = cmp.Or(err, later.scanRotations(ctx, sources, from, known, found))
 		}
+		err = cmp.Or(err, later.scanRotations(ctx, []restoreSource{{prefix, later.LastSaved}}, 1, known, found))
 		if err := r.storeFailure(ctx, err); err != nil {
 			return err
 		}
+		if err != nil { // the operator has accepted unreadable files
+			later.survey.addFault(prefix, err)
+		}
 	}
-	for _, fault := range later.survey.Faults { // a corrupt segment may hide a recovery
+	for _, fault := range later.survey.Faults { // a corrupt or unreadable segment may hide a recovery
 		if !slices.Contains(r.survey.Warnings, fault) {
 			r.survey.Warnings = append(r.survey.Warnings, fault)
 		}
