@@ -199,7 +199,7 @@ func (r *Restore) findSourcesWithoutState(ctx context.Context, prefix string, ea
 	// The earlier clusters may also have rotated their keys after their last states.
 	for _, other := range slices.Backward(append([]string{prefix}, earlier...)) {
 		sources := []restoreSource{{other, r.LastSaved}}
-		if err := r.scanRotations(ctx, sources, r.survey.highestStateHeight(other)+1, known, found); err != nil {
+		if err := r.scanRotations(ctx, sources, r.survey.highestHeaderHeight(other)+1, known, found); err != nil {
 			return err
 		}
 	}

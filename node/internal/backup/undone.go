@@ -118,7 +118,7 @@ func (r *Restore) eachLaterKeyList(ctx context.Context, local block.Signers, ter
 		later.LastSaved, err = later.survey.lastSavedHeight(ctx, prefix)
 		// The cluster may continue from a key that an earlier cluster introduced after saving its last state.
 		for _, other := range prefixes[:i] {
-			sources, from := []restoreSource{{other, later.LastSaved}}, r.survey.highestStateHeight(other)+1
+			sources, from := []restoreSource{{other, later.LastSaved}}, r.survey.highestHeaderHeight(other)+1
 			err = cmp.Or(err, later.scanRotations(ctx, sources, from, known, found))
 		}
 		err = cmp.Or(err, later.scanRotations(ctx, []restoreSource{{prefix, later.LastSaved}}, 1, known, found))
