@@ -198,9 +198,12 @@ func (r *Restore) findSourcesWithoutState(ctx context.Context, prefix string, ea
 	}
 	// The earlier clusters may also have rotated their keys after their last states.
 	for _, other := range slices.Backward(append([]string{prefix}, earlier...)) {
-		sources := []restoreSource{{other, r.LastSaved}}
-		if err := r.scanRotations(ctx, sources, r.survey.highestHeaderHeight(other)+1, known, found); err != nil {
-			return err
+		sources, from := []restoreSource{{other, r.LastSaved}}, r.survey.highestHeaderHeight(other, anchor.signers)+1
+		if err := r.scanRotations(ctx, sources, from, known, found); err != nil {
+			if other == prefix || r.storeFailure(ctx, err) != nil {
+				return err
+			}
+			r.survey.Warnings = append(r.survey.Warnings, errorText(err)) // the operator has accepted unreadable files
 		}
 	}
 	if r.signers.Rotations == nil {

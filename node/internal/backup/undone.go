@@ -89,6 +89,9 @@ func (r *Restore) eachLaterKeyList(ctx context.Context, local block.Signers, ter
 	visit func(file string, signers block.Signers),
 ) error {
 	known := []block.Signers{local}
+	for _, rotation := range local.Rotations { // a later cluster may continue from any of the earlier keys
+		known = append(known, signersBelow(local, rotation.From))
+	}
 	found := func(file string, b *block.Block, signers block.Signers) {
 		if b != nil && b.Header.Genesis != r.Latest.Zero.Hash() {
 			return // another chain may use the same store and keys
@@ -118,7 +121,7 @@ func (r *Restore) eachLaterKeyList(ctx context.Context, local block.Signers, ter
 		later.LastSaved, err = later.survey.lastSavedHeight(ctx, prefix)
 		// The cluster may continue from a key that an earlier cluster introduced after saving its last state.
 		for _, other := range prefixes[:i] {
-			sources, from := []restoreSource{{other, later.LastSaved}}, r.survey.highestHeaderHeight(other)+1
+			sources, from := []restoreSource{{other, later.LastSaved}}, r.survey.highestHeaderHeight(other, local)+1
 			err = cmp.Or(err, later.scanRotations(ctx, sources, from, known, found))
 		}
 		err = cmp.Or(err, later.scanRotations(ctx, []restoreSource{{prefix, later.LastSaved}}, 1, known, found))
