@@ -24,6 +24,7 @@
 //	                 The switch is X.broken(rule); X defaults to the receiver.
 //	true EXPR        Force the expression to true.
 //	false EXPR       Force the expression to false.
+//	nil EXPR         Replace an expression of type error, such as f.Sync(), with nil.
 //	skip STMT        Skip the statement.
 //	first CODE       Run the code at the start of the function.
 //	before STMT      Run the code in the following "do" lines before the statement.
@@ -35,11 +36,30 @@
 //
 // The Go code after the line "-- go --" becomes the package's mutants.go. If the table contains rules, this code must
 // declare the type Fault. The command then adds the constants and the type faults, a slice with a broken method.
+//
+// # Mutants for ordinary tests
+//
+// A rule needs a mutation test that calls Break, which lets it break individual nodes and name the invariant that
+// fails. To show only that an ordinary test notices a defect, declare a mutant, and list the tests that must fail:
+//
+//	mutant filestore-sync: the state file is not synced
+//		in     FileStore.Save
+//		nil    f.Sync()
+//		test   raftify/driver TestPowerFailure
+//
+// Setting BATON_MUTANT=filestore-sync enables this mutant in a process and its children. The flag -test runs the tests
+// of the mutants whose names match a regular expression. Each test must pass without its mutant, and fail with it:
+//
+//	go run ./scripts/mutants -test filestore bin/_mutants
+//
+// Write "slow" instead of "test" if the test takes more than a few seconds to pass or to fail. `make mutation-test`
+// omits such tests, and `make test-release PART=mutants` includes them.
 package main
 
 import (
 	"encoding/json"
 	"errors"
+	"flag"
 	"fmt"
 	"io/fs"
 	"maps"
@@ -51,13 +71,19 @@ import (
 const tablesDir = "scripts/mutants/tables"
 
 func main() {
-	if len(os.Args) < 2 {
-		fmt.Fprintln(os.Stderr, "usage: mutants DIR [OVERLAY...]")
+	pattern := flag.String("test", "", "run the tests of the mutants whose names match this `regexp`")
+	slow := flag.Bool("slow", false, "with -test, also run the slow tests")
+	flag.Parse()
+	if flag.NArg() == 0 {
+		fmt.Fprintln(os.Stderr, "usage: mutants [-test REGEXP [-slow]] DIR [OVERLAY...]")
 		os.Exit(2)
 	}
-	files, err := mutateAll(os.DirFS("."))
+	files, mutants, err := mutateAll(os.DirFS("."))
 	if err == nil {
-		err = write(files, os.Args[1], os.Args[2:])
+		err = write(files, flag.Arg(0), flag.Args()[1:])
+	}
+	if err == nil && *pattern != "" {
+		err = testMutants(os.Stdout, mutants, *pattern, *slow, flag.Arg(0))
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -65,9 +91,11 @@ func main() {
 	}
 }
 
-// mutateAll applies all tables in a repository. It returns the contents of the modified and new files, keyed by path.
-func mutateAll(repo fs.FS) (map[string]string, error) {
+// mutateAll applies all tables in a repository. It returns the contents of the modified and new files, keyed by path,
+// and the mutants that the tables declare.
+func mutateAll(repo fs.FS) (map[string]string, []mutant, error) {
 	files := map[string]string{}
+	var mutants []mutant
 	var problems []error
 	err := fs.WalkDir(repo, tablesDir, func(name string, _ fs.DirEntry, err error) error {
 		dir, isTable := strings.CutSuffix(strings.TrimPrefix(name, tablesDir+"/"), ".txt")
@@ -81,9 +109,10 @@ func mutateAll(repo fs.FS) (map[string]string, error) {
 		changed, err := mutate(repo, dir, t)
 		problems = append(problems, err)
 		maps.Copy(files, changed)
+		mutants = append(mutants, t.mutants...)
 		return nil
 	})
-	return files, errors.Join(append(problems, err)...)
+	return files, mutants, errors.Join(append(problems, err)...)
 }
 
 // write writes the files and overlay.json to dir. The overlay uses absolute paths, so that it works for every module.

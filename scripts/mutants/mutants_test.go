@@ -12,7 +12,7 @@ import (
 // Every code fragment that the tables quote must occur exactly once in the production code. If you change the code that
 // implements a rule, update its table too.
 func TestTablesMatchTheProduct(t *testing.T) {
-	files, err := mutateAll(os.DirFS("../.."))
+	files, mutants, err := mutateAll(os.DirFS("../.."))
 	if err != nil || len(files) == 0 {
 		t.Fatalf("%d files:\n%v", len(files), err)
 	}
@@ -20,6 +20,13 @@ func TestTablesMatchTheProduct(t *testing.T) {
 		if _, err := parser.ParseFile(token.NewFileSet(), name, text, 0); err != nil {
 			t.Error(err)
 		}
+	}
+	seen := map[string]bool{}
+	for _, m := range mutants {
+		if seen[m.name] {
+			t.Errorf("mutant %s is declared twice", m.name)
+		}
+		seen[m.name] = true
 	}
 }
 
@@ -39,7 +46,7 @@ func g(int) {}
 
 // mutateProduct applies lines to the sample source as the directives of a rule R, with T.f selected initially.
 func mutateProduct(lines string) (string, error) {
-	files, err := mutateAll(fstest.MapFS{
+	files, _, err := mutateAll(fstest.MapFS{
 		"p/p.go":             {Data: []byte(product)},
 		tablesDir + "/p.txt": {Data: []byte("rule R r: a rule\nin T.f\n" + lines)},
 	})
@@ -78,6 +85,8 @@ func TestBadTables(t *testing.T) {
 		{"field x int", "does not apply"},
 		{"do x()", "must follow"},
 		{"rule S", "want rule"},
+		{"mutant m", "want mutant"},
+		{"test p TestF", "below a mutant"},
 		{"flase t.a", "unknown word"},
 	} {
 		if _, err := mutateProduct(c.lines); err == nil || !strings.Contains(err.Error(), c.want) {

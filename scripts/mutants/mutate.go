@@ -40,7 +40,11 @@ func mutate(repo fs.FS, dir string, t *table) (map[string]string, error) {
 			problems = append(problems, fmt.Errorf("%s: in %s: %w", c.line, c.in, err))
 		}
 	}
-	files := map[string]string{path.Join(dir, "mutants.go"): t.declarations(sources[0].tree.Name.Name)}
+	pkg := sources[0].tree.Name.Name
+	files := map[string]string{path.Join(dir, "mutants.go"): t.declarations(pkg)}
+	if len(t.mutants) > 0 {
+		files[path.Join(dir, "mutantswitch.go")] = generated + "package " + pkg + "\n" + mutantSwitch
+	}
 	for _, s := range sources {
 		if len(s.insertions) > 0 {
 			files[s.name] = s.changed()
@@ -99,6 +103,9 @@ func (c change) apply(sources []*source) error {
 
 func (c change) applyToFunc(s *source, f *ast.FuncDecl) error {
 	off := "true"
+	if c.mutant != "" {
+		off = fmt.Sprintf("mutantEnabled(%q)", c.mutant)
+	}
 	if c.rule != "" {
 		if c.via == "" && f.Recv != nil && len(f.Recv.List[0].Names) > 0 {
 			c.via = f.Recv.List[0].Names[0].Name
@@ -112,7 +119,7 @@ func (c change) applyToFunc(s *source, f *ast.FuncDecl) error {
 		s.insert(f.Body.Lbrace+1, 0, "if "+off+" { "+c.text+" };")
 		return nil
 	}
-	found := s.find(f.Body, c.text, c.verb == "true" || c.verb == "false")
+	found := s.find(f.Body, c.text, c.verb == "true" || c.verb == "false" || c.verb == "nil")
 	if len(found) != 1 {
 		return fmt.Errorf("%s has this text %d times, not once: %s", s.name, len(found), c.text)
 	}
@@ -122,6 +129,8 @@ func (c change) applyToFunc(s *source, f *ast.FuncDecl) error {
 		s.enclose(n, "(", " || "+off+")")
 	case "false":
 		s.enclose(n, "((", ") && !"+off+")")
+	case "nil":
+		s.enclose(n, "func() error { if "+off+" { return nil }; return ", " }()")
 	case "skip":
 		s.enclose(n, "if !"+off+" { ", " }")
 	case "before":
