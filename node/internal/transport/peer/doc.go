@@ -30,7 +30,7 @@
 //	  | <-- welcome or refused{text}- |   after the welcome: PeerUp (stream)
 //	  | -- message... / request... -> |
 //	  | <-- response, failure ------- |   (rpc)
-//	  | <-------- ping -------------> |   when nothing was written for a third of IdleTimeout
+//	  | <-------- ping -------------> |   so that neither side is silent for more than 600 ms
 //
 // In TLS 1.3 the client finishes its handshake before the server has checked the client's key, so only the welcome
 // frame confirms that the server has accepted it.

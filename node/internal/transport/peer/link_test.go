@@ -157,10 +157,10 @@ func TestSlowReader(t *testing.T) {
 	if a.Stats().Drops == 0 {
 		t.Error("no drop was counted")
 	}
-	// Each of the eight connections sends three pings per idle timeout, so after five pings each, the timeout has
+	// Each of the eight connections sends four pings per idle timeout, so after seven pings each, the timeout has
 	// passed.
 	pings := a.Stats().FramesIn
-	eventually(t, "pings came", func() bool { return a.Stats().FramesIn >= pings+8*5 })
+	eventually(t, "pings came", func() bool { return a.Stats().FramesIn >= pings+8*7 })
 	if got := a.Connected(); !slices.Equal(got, []string{"node2", "node3"}) {
 		t.Fatalf("connected to %v", got)
 	}
@@ -260,16 +260,45 @@ func TestNewAddressEndsTheWait(t *testing.T) {
 	eventually(t, "the new address was dialled", func() bool { return b.Stats().Refused >= 2 })
 }
 
-func TestSilentNetworkIsNoticed(t *testing.T) {
+// startRelayed starts two nodes. The connections that a dials pass through the relay.
+func startRelayed(t *testing.T) (a, b *node, r *relay) {
+	t.Helper()
 	nodes := cluster(t, 2, func(_ int, cfg *Config) { cfg.IdleTimeout = unhurried })
-	a, b := nodes[0], nodes[1]
-	r := newRelay(t, b.Addr().String())
+	a, b = nodes[0], nodes[1]
+	r = newRelay(t, b.Addr().String())
 	viaRelay := b.asPeer()
 	viaRelay.Addr = r.ln.Addr().String()
 	if err := a.SetPeers([]Peer{viaRelay}); err != nil {
 		t.Fatal(err)
 	}
 	startAll(t, nodes)
+	return a, b, r
+}
+
+// A connection is alive for as long as bytes arrive, even if a single TLS record takes longer than the idle timeout.
+func TestSlowLinkStaysUpDuringALargeMessage(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	a, b, r := startRelayed(t)
+	deliver := func(size int) {
+		if err := a.Send("node2", 1, make([]byte, size)); err != nil {
+			t.Fatal(err)
+		}
+		if got := len(recv(t, b.messages).payload); got != size {
+			t.Fatalf("received %d bytes, want %d", got, size)
+		}
+	}
+	deliver(256 << 10) // TLS uses smaller records at the start of a connection
+	r.slow.Store(true)
+	deliver(17 << 10)
+	if len(a.down) != 0 {
+		t.Error("the slow connection was dropped")
+	}
+}
+
+func TestSilentNetworkIsNoticed(t *testing.T) {
+	a, b, r := startRelayed(t)
 	if got, err := a.Request(ctxFor(t), "node2", 1, []byte("x")); err != nil || string(got) != "node1:x" {
 		t.Fatalf("%q, %v", got, err)
 	}
@@ -284,14 +313,15 @@ func TestSilentNetworkIsNoticed(t *testing.T) {
 	}
 }
 
+// An idle link stays up, even if one side has a much longer idle timeout than the other.
 func TestIdleLinkStaysUp(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
-	nodes := cluster(t, 2, func(_ int, cfg *Config) { cfg.IdleTimeout = unhurried })
+	nodes := cluster(t, 2, func(i int, cfg *Config) { cfg.IdleTimeout = []time.Duration{unhurried, time.Hour}[i] })
 	startAll(t, nodes)
-	// Each of the four connections sends three pings per idle timeout.
-	eventually(t, "the idle timeout passed", func() bool { return nodes[0].Stats().FramesIn > 4*5 })
+	// Each of the four connections sends four pings per idle timeout.
+	eventually(t, "the idle timeout passed", func() bool { return nodes[0].Stats().FramesIn > 4*8 })
 	if s := nodes[0].Stats(); len(nodes[0].down)+len(nodes[1].down) != 0 || s.Connects != 2 {
 		t.Errorf("an idle connection was lost: %+v", s)
 	}

@@ -52,7 +52,7 @@ func connWith(tb testing.TB, n *node, f frame) *frameConn {
 	}
 	raw, other := net.Pipe()
 	_ = other.Close()
-	w := newFrameConn(&n.cfg, &n.count, raw, tls.Server(raw, n.server))
+	w := newFrameConn(&n.cfg, &n.count, raw, tls.Server(newIdleConn(raw), n.server))
 	w.in = newFrameReader(&sent, n.cfg.MaxFrameBytes)
 	return w
 }
