@@ -4,7 +4,7 @@
 #	scripts/parts.sh TARGET... [--idle TARGET...]
 #
 # Targets after --idle run in the background at the lowest priority, using spare CPU time, so they must not depend on
-# real time. Their output is printed last. The exit status is 1 unless all targets pass. With CI=true, a target fails if
+# real time. Their output is printed last. The exit status is 1 if any target fails. With CI=true, a target fails if
 # it skips a test, unless a flag such as -short requested the skip.
 set -uo pipefail
 cd "$(dirname "$0")/.."
@@ -18,6 +18,7 @@ run() {
 	local name=${1#part-} begun=$SECONDS result=passed skipped
 	echo "== $name"
 	make --no-print-directory "$1" 2>&1 | tee "$dir/$1.log" || result=FAILED
+	[[ $result == FAILED ]] || ! grep -qx '[^ ]*: inconclusive' "$dir/$1.log" || result=inconclusive
 	skipped=$(awk '/^=== SKIP: / {n++}
 		/^[^ ]+ [0-9]+ passed, [0-9]+ failed, [0-9]+ skipped/ {n += $6}
 		END {print n + 0}' "$dir/$1.log")
@@ -49,4 +50,5 @@ printf '\n%-14s %-28s %7s\n' part result minutes
 cat "$dir/table"
 skips=$(grep -q skipped "$dir/table" && echo ', with skips')
 row all "$passed of $all passed$skips" $SECONDS
-((passed == all))
+inconclusive=$(grep -c '^[^ ]* *inconclusive' "$dir/table") # only if the target itself tolerates that
+((passed + inconclusive == all))

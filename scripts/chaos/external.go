@@ -21,9 +21,25 @@ import (
 const externalUsage = `usage: baton-chaos external --api URLS --key FILE --marks FILE [flags]
 
 Sends payments to an existing cluster that runs the built-in ledger, while another program injects
-faults. Once payments are flowing, it creates the marks file. Append a line with a name before each
-fault, and the line "end" after the last one. It then prints the longest client wait for each fault,
-and checks every receipt on every node. scripts/ansible/chaos.yml does all of this for you.
+faults. Once payments are flowing, it creates the marks file. Append three lines for each fault:
+
+  NAME                just before you inject the fault
+  expect EXPECTATION  once it is in effect; then let it last for at least 10 s
+  heal                just before you heal it
+
+The expectations are:
+
+  serves              every client completes a new payment, and payments keep flowing
+  keeps-leader        as serves, and there is no election
+  replaces-leader     as serves, a new leader is elected, and healing causes no election; the old
+                      leader must step down, which is checked only if its API is reachable
+
+A needless election makes the test inconclusive, because a busy machine can cause it.
+
+Append "end" once the cluster has recovered from the last fault. baton-chaos then prints each fault's
+result and longest client wait, and checks every receipt on every node. It exits with status 0 if the
+test passed, 1 if it failed, and 3 if it was inconclusive. scripts/ansible/chaos.yml does all of this
+for you.
 `
 
 // externalFlags holds the command-line flags of `baton-chaos external`.
@@ -64,10 +80,8 @@ func startExternal(ctx context.Context, args []string) (int, error) {
 	if err := e.load(&cfg); err != nil {
 		return 2, err
 	}
-	if err := external.Run(ctx, cfg, os.Stdout); err != nil {
-		return 1, err
-	}
-	return 0, nil
+	result, err := external.Run(ctx, cfg, os.Stdout)
+	return exitStatus(result, err), err
 }
 
 // load reads the files that the flags name into cfg.

@@ -66,7 +66,7 @@ func (f *fixture) caught(t *testing.T, want ...string) {
 	t.Helper()
 	for name, v := range f.verdicts() {
 		failed := v.Result == checker.Fail
-		if failed != strings.Contains(strings.Join(want, " "), name) || v.Result == checker.Incomplete {
+		if failed != strings.Contains(strings.Join(want, " "), name) || v.Result == checker.Inconclusive {
 			t.Errorf("%s: %s %q", name, v.Result, v.Violations)
 		}
 	}

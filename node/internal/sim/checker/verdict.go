@@ -9,11 +9,23 @@ type Result string
 const (
 	Pass Result = "pass"
 	Fail Result = "fail"
-	// Incomplete means that the check hit its time limit without finding a violation.
-	Incomplete Result = "cut"
+	// Inconclusive means that the check found no violation, but could not rule one out, for example because it timed out.
+	Inconclusive Result = "inconclusive"
 	// Skip means that the check could not run.
 	Skip Result = "skip"
 )
+
+// Worst combines two results. A failure outweighs an inconclusive or skipped check, which outweighs a pass.
+func Worst(a, b Result) Result {
+	switch {
+	case a == Fail || b == Fail:
+		return Fail
+	case a == Pass && b == Pass:
+		return Pass
+	default:
+		return Inconclusive
+	}
+}
 
 // Verdict is the outcome of one check.
 type Verdict struct {

@@ -1,9 +1,9 @@
-// Package external sends payments to a cluster that runs elsewhere, while another program injects faults. It measures
-// the longest client wait for each fault, and then checks every receipt on every node.
+// Package external sends payments to a cluster that runs elsewhere, while another program injects faults. It checks
+// each fault's expectation, measures the longest client wait, and finally checks every receipt on every node.
 //
-// The two programs communicate through the marks file. [Run] creates it once payments are flowing. The other program
-// appends a line with a name just before each fault, and the line "end" after the cluster has recovered from the last
-// one. scripts/ansible/chaos.yml is such a program.
+// The two programs communicate through the marks file. [Run] creates it once payments are flowing, and the other
+// program appends a line for each of its steps, as `baton-chaos external --help` describes. scripts/ansible/chaos.yml
+// is such a program.
 package external
 
 import (
@@ -19,7 +19,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/baton-ha/baton/node/chaos/internal/report"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/internal/sim/checker"
 	"github.com/baton-ha/baton/node/internal/sim/load"
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
@@ -32,7 +34,10 @@ const (
 	// Cost is the amount of the native asset that a run takes from [Config.Payer].
 	Cost = accounts * balance
 
-	endMark      = "end"
+	expectMark = "expect "
+	healMark   = "heal"
+	endMark    = "end"
+
 	pollInterval = 20 * time.Millisecond
 	// clientTimeout is how long a healthy cluster may take to respond.
 	clientTimeout = 2 * time.Minute
@@ -51,16 +56,11 @@ type Config struct {
 	Silence time.Duration
 }
 
-// fault is a line of the marks file. Its period lasts until the next fault starts.
-type fault struct {
-	name  string
-	start time.Duration // since the start of the load
-}
-
-// Run sends payments until the marks file says "end", and writes a report to out. It returns an error if a check fails.
-func Run(ctx context.Context, cfg Config, out io.Writer) error {
+// Run sends payments until the marks file says "end", and writes a report to out. It returns an error only if it could
+// not run the test.
+func Run(ctx context.Context, cfg Config, out io.Writer) (checker.Result, error) {
 	if _, err := os.Stat(cfg.Marks); err == nil {
-		return fmt.Errorf("%s already exists", cfg.Marks)
+		return checker.Fail, fmt.Errorf("%s already exists", cfg.Marks)
 	}
 	traffic := load.New(load.Config{
 		Groups: 1, Members: accounts, Rate: cfg.Rate, DefaultTimeouts: true, Seed: rand.Uint64(), Balance: balance,
@@ -69,16 +69,16 @@ func Run(ctx context.Context, cfg Config, out io.Writer) error {
 	traffic.UseHTTP(cfg.HTTP)
 	chainID, err := cfg.fund(ctx, traffic.Accounts)
 	if err != nil {
-		return err
+		return checker.Fail, err
 	}
 	loading, stopLoading := context.WithCancel(ctx)
 	defer stopLoading()
 	if err := traffic.Start(loading, chainID, cfg.URLs); err != nil {
-		return err
+		return checker.Fail, err
 	}
 	faults, err := cfg.followMarks(ctx, traffic)
 	if err != nil {
-		return err
+		return checker.Fail, err
 	}
 	finishing, cancel := context.WithTimeout(ctx, clientTimeout)
 	defer cancel()
@@ -90,14 +90,25 @@ func Run(ctx context.Context, cfg Config, out io.Writer) error {
 	stopLoading()
 
 	paid := acknowledged(traffic.Ops())
-	table, stalled := waitTable(faults, paid)
-	problems = append(append(cfg.checkReceipts(ctx, paid), problems...), stalled...)
+	problems = append(cfg.checkReceipts(ctx, paid), problems...)
+	result := checker.Pass
 	if len(problems) > 0 {
-		_, err := fmt.Fprintf(out, "%sFAILED:\n  %s\n", table, strings.Join(problems, "\n  "))
-		return errors.Join(errors.New("the cluster failed the test"), err)
+		result = checker.Fail
+	} else if len(faults) == 0 {
+		result, problems = checker.Inconclusive, []string{"the marks file lists no fault"}
 	}
-	_, err = fmt.Fprintf(out, "%spassed: all %d nodes confirm all %d receipts\n", table, len(cfg.URLs), len(paid))
-	return err
+	for _, f := range faults {
+		if r, reason := f.judge(); r != checker.Pass {
+			result = checker.Worst(result, r)
+			problems = append(problems, f.name+": "+reason)
+		}
+	}
+	details := "\n  " + strings.Join(problems, "\n  ")
+	if result == checker.Pass {
+		details = fmt.Sprintf(" all %d nodes confirm all %d receipts", len(cfg.URLs), len(paid))
+	}
+	_, err = fmt.Fprintf(out, "%s%s:%s\n", faultTable(faults, paid), report.Word(result), details)
+	return result, err
 }
 
 func (c Config) client(urls ...string) (*client.Client, error) {
@@ -133,6 +144,13 @@ func (c Config) fund(ctx context.Context, to []load.Account) (chainID string, er
 
 // followMarks creates the marks file once every client has paid, and returns its faults when it says "end".
 func (c Config) followMarks(ctx context.Context, traffic *load.Load) ([]fault, error) {
+	cluster, err := c.client(c.URLs...)
+	if err != nil {
+		return nil, err
+	}
+	ctx, stopPolling := context.WithCancel(ctx)
+	defer stopPolling()
+	nodes := pollStatuses(ctx, cluster, c.URLs)
 	for flowing := false; !flowing; _, flowing = traffic.LongestWait(traffic.StartedAt) {
 		if !wait.Sleep(ctx, pollInterval) || time.Since(traffic.StartedAt) > clientTimeout {
 			return nil, errors.Join(fmt.Errorf("payments did not start: %q", traffic.Violations()), ctx.Err())
@@ -142,6 +160,8 @@ func (c Config) followMarks(ctx context.Context, traffic *load.Load) ([]fault, e
 		return nil, err
 	}
 	var faults []fault
+	var current fault
+	seen := 0
 	for last := time.Now(); time.Since(last) < c.Silence; {
 		if !wait.Sleep(ctx, pollInterval) {
 			return nil, ctx.Err()
@@ -151,12 +171,36 @@ func (c Config) followMarks(ctx context.Context, traffic *load.Load) ([]fault, e
 			return nil, err
 		}
 		lines := strings.Split(string(text), "\n") // the last element is empty or incomplete
-		for i := len(faults); i < len(lines)-1; i++ {
-			if lines[i] == endMark {
+		for ; seen < len(lines)-1; seen++ {
+			last = time.Now()
+			line := strings.TrimSpace(lines[seen])
+			if line == "" {
+				return nil, fmt.Errorf("%s: line %d is empty", c.Marks, seen+1)
+			}
+			if name, ok := strings.CutPrefix(line, expectMark); ok {
+				if current.expect, err = parseExpectation(name); err != nil {
+					return nil, fmt.Errorf("%s: %w", c.Marks, err)
+				}
+				current.activeFrom = last
+				continue
+			}
+			if line == healMark {
+				if current.name == "" || current.activeFrom.IsZero() {
+					return nil, fmt.Errorf("%s: %q must follow a fault's name and expectation", c.Marks, line)
+				}
+				current.held, current.during = last.Sub(current.activeFrom), nodes.latest()
+				_, everyClient := traffic.LongestWait(current.activeFrom)
+				current.served = everyClient && !traffic.FirstAck(last.Add(-finalPeriod)).IsZero()
+				continue
+			}
+			if current.name != "" {
+				current.after = nodes.latest()
+				faults = append(faults, current)
+			}
+			if line == endMark {
 				return faults, nil
 			}
-			last = time.Now()
-			faults = append(faults, fault{lines[i], last.Sub(traffic.StartedAt)})
+			current = fault{name: line, start: last.Sub(traffic.StartedAt), before: nodes.latest()}
 		}
 	}
 	return nil, fmt.Errorf("nothing was appended to %s for %v", c.Marks, c.Silence)
@@ -171,11 +215,10 @@ func acknowledged(ops []load.Op) (paid []load.Op) {
 	return paid
 }
 
-// waitTable returns the longest wait among the payments that were acknowledged in each fault's period. A period without
-// any payment is a problem.
-func waitTable(faults []fault, paid []load.Op) (table string, problems []string) {
+// faultTable returns each fault's result, and the longest wait among the payments that were acknowledged in its period.
+func faultTable(faults []fault, paid []load.Op) string {
 	periods := append([]fault{{name: "no fault"}}, faults...)
-	table = "longest wait  payments  fault\n"
+	table := "longest wait  payments  expected         result        fault\n"
 	for i, f := range periods {
 		var longest time.Duration
 		count := 0
@@ -185,10 +228,14 @@ func waitTable(faults []fault, paid []load.Op) (table string, problems []string)
 				count++
 			}
 		}
-		if count == 0 {
-			problems = append(problems, fmt.Sprintf("no payment was acknowledged during %q", f.name))
+		var expected string
+		var result checker.Result
+		if i > 0 {
+			expected = f.expect.String()
+			result, _ = f.judge()
 		}
-		table += fmt.Sprintf("%9d ms  %8d  %s\n", longest.Milliseconds(), count, f.name)
+		table += fmt.Sprintf("%9d ms  %8d  %-15s  %-12s  %s\n", longest.Milliseconds(), count, expected,
+			report.Word(result), f.name)
 	}
-	return table, problems
+	return table
 }

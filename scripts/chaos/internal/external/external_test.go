@@ -10,6 +10,8 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chaos/internal/nemesis"
+	"github.com/baton-ha/baton/node/internal/sim/checker"
 	"github.com/baton-ha/baton/node/internal/sim/load"
 )
 
@@ -58,21 +60,56 @@ func TestOneWrongReceiptOnOneNodeIsFound(t *testing.T) {
 	}
 }
 
-func TestWaitTable(t *testing.T) {
+func TestFaultTable(t *testing.T) {
 	const ms = time.Millisecond
-	table, problems := waitTable([]fault{{"kill", 100 * ms}, {"isolate", 500 * ms}, {"split", 600 * ms}}, []load.Op{
+	table := faultTable([]fault{
+		{name: "kill", start: 100 * ms, held: minHold, served: true},
+		{name: "isolate", start: 500 * ms, held: minHold, expect: nemesis.ReplacesLeader},
+		{name: "split", start: 600 * ms, expect: nemesis.KeepsLeader},
+	}, []load.Op{
 		{Call: 10 * ms, Return: 15 * ms},
 		{Call: 95 * ms, Return: 395 * ms}, // in flight when the fault starts
 		{Call: 400 * ms, Return: 410 * ms},
 		{Call: 20 * ms, Resent: 610 * ms, Return: 630 * ms},
 	})
-	const want = `longest wait  payments  fault
-        5 ms         1  no fault
-      300 ms         2  kill
-        0 ms         0  isolate
-       20 ms         1  split
+	const want = `longest wait  payments  expected         result        fault
+        5 ms         1                                 no fault
+      300 ms         2  serves           passed        kill
+        0 ms         0  replaces-leader  FAILED        isolate
+       20 ms         1  keeps-leader     inconclusive  split
 `
-	if table != want || len(problems) != 1 || !strings.Contains(problems[0], "isolate") {
-		t.Errorf("got the problems %q and the table\n%s", problems, table)
+	if table != want {
+		t.Errorf("got the table\n%s", table)
+	}
+}
+
+func TestJudge(t *testing.T) {
+	leader := func(term uint64) api.Status { return api.Status{State: api.StateLeader, Term: term} }
+	follower := func(term uint64) api.Status { return api.Status{State: api.StateFollower, Term: term} }
+	for name, c := range map[string]struct {
+		change func(*fault)
+		want   checker.Result
+	}{
+		"a clean failover":           {func(*fault) {}, checker.Pass},
+		"a client is not served":     {func(f *fault) { f.served = false }, checker.Fail},
+		"the fault was too short":    {func(f *fault) { f.held = time.Second }, checker.Inconclusive},
+		"a mark is missing":          {func(f *fault) { f.held = 0 }, checker.Inconclusive},
+		"the old leader still leads": {func(f *fault) { f.during[0] = leader(1) }, checker.Fail},
+		"there is no successor":      {func(f *fault) { f.during[1] = follower(1) }, checker.Fail},
+		"healing causes an election": {func(f *fault) { f.after[0] = leader(3) }, checker.Inconclusive},
+		"no status is available":     {func(f *fault) { clear(f.after) }, checker.Inconclusive},
+		"the leader had to stay":     {func(f *fault) { f.expect = nemesis.KeepsLeader }, checker.Inconclusive},
+		"the leader stayed":          {func(f *fault) { f.expect, f.before = nemesis.KeepsLeader, f.after }, checker.Pass},
+	} {
+		f := fault{
+			expect: nemesis.ReplacesLeader, held: minHold, served: true,
+			before: statuses{leader(1), follower(1)},
+			during: statuses{follower(1), leader(2)},
+			after:  statuses{follower(2), leader(2)},
+		}
+		c.change(&f)
+		if got, reason := f.judge(); got != c.want {
+			t.Errorf("%s: got %s (%s), want %s", name, got, reason, c.want)
+		}
 	}
 }

@@ -26,17 +26,16 @@ const (
 type flood struct {
 	cancel  context.CancelFunc
 	workers sync.WaitGroup
-	stalls  stallDetector
+	stalls  *stallDetector
 
 	idle       atomic.Int64 // idle connections opened
 	handshakes atomic.Int64 // handshakes started
 	responses  atomic.Int64 // handshakes in which the node presented its certificate
 }
 
-func startFlood(ctx context.Context, targets ...netip.AddrPort) *flood {
-	f := &flood{}
+func startFlood(ctx context.Context, stalls *stallDetector, targets ...netip.AddrPort) *flood {
+	f := &flood{stalls: stalls}
 	ctx, f.cancel = context.WithCancel(ctx)
-	f.workers.Go(func() { f.stalls.run(ctx) })
 	for _, target := range targets {
 		for i := range idleConnections {
 			f.workers.Go(func() {

@@ -22,7 +22,7 @@ func failed() *Result {
 		Faults: []nemesis.Injected{
 			{Kind: "kill-leader", Detail: "SIGKILL", Start: 1, End: 3, Recovered: 3.5, Majority: true},
 			{Kind: "chain", Detail: "a line", Start: 2, End: 3, Recovered: 3.5, Majority: true, Overlaps: true},
-			{Kind: "kill-leader", Start: 4, End: 7, Recovered: 7.5},
+			{Kind: "kill-leader", Start: 4, End: 7, Recovered: 7.5, Expected: "replaces-leader", Result: checker.Fail},
 		},
 	}
 	// One client waits through the first fault while another one is served.
@@ -44,12 +44,12 @@ func failed() *Result {
 		{Name: "blackout", Class: nemesis.Network},
 	})
 	r.Evaluate()
-	return &Result{Clusters: []*Run{r}}
+	return &Result{Result: r.Result, Clusters: []*Run{r}}
 }
 
 func TestMeasure(t *testing.T) {
 	r := failed().Clusters[0]
-	if r.OK || r.Acknowledged != 6 || r.Seconds[0].Acks != 2 || r.Seconds[1].Acks != 1 || r.P50 != 50 {
+	if r.Result != checker.Fail || r.Acknowledged != 6 || r.Seconds[0].Acks != 2 || r.Seconds[1].Acks != 1 || r.P50 != 50 {
 		t.Errorf("%+v", r)
 	}
 	var text strings.Builder
@@ -86,7 +86,7 @@ func TestSummary(t *testing.T) {
 	}
 	for _, want := range []string{
 		"`baton-chaos --seed 7`", "2 cores", "FAILED", "## 3 nodes", "kill-leader",
-		"I8: block 7", "- program: baton c0ffee\n",
+		"replaces-leader: FAILED (1)", "I8: block 7", "- program: baton c0ffee\n",
 	} {
 		if !strings.Contains(string(b), want) {
 			t.Errorf("%q is not in the summary:\n%s", want, b)
@@ -94,10 +94,26 @@ func TestSummary(t *testing.T) {
 	}
 }
 
-func TestAProblemIsAFailure(t *testing.T) {
-	r := &Run{Problems: []string{"the leader never changed"}}
-	if r.Evaluate(); r.OK {
-		t.Error("a run with a problem passed")
+func TestOnlyAFullyJudgedRunPasses(t *testing.T) {
+	check := func(r checker.Result) *checker.Verdict { return &checker.Verdict{Result: r} }
+	fault := func(r checker.Result) *checker.Verdict {
+		return nemesis.Outcome{Injected: []nemesis.Injected{{Result: r, Findings: []nemesis.Finding{{Result: r}}}}}.Verdict()
+	}
+	run := func(verdicts ...*checker.Verdict) Run { return Run{Verdicts: verdicts} }
+	for name, c := range map[string]struct {
+		run  Run
+		want string
+	}{
+		"a repeated fault":        {run(fault(nemesis.Repeated), check(checker.Pass)), "passed"},
+		"an unjudged fault":       {run(fault(checker.Inconclusive), check(checker.Pass)), "inconclusive"},
+		"a check that timed out":  {run(check(checker.Pass), check(checker.Inconclusive)), "inconclusive"},
+		"a skipped check":         {run(check(checker.Skip)), "inconclusive"},
+		"a failure and a timeout": {run(fault(checker.Fail), check(checker.Inconclusive)), "FAILED"},
+		"a problem":               {Run{Problems: []string{"the run was interrupted"}}, "FAILED"},
+	} {
+		if c.run.Evaluate(); Word(c.run.Result) != c.want {
+			t.Errorf("%s: got %s, want %s", name, Word(c.run.Result), c.want)
+		}
 	}
 }
 

@@ -113,9 +113,7 @@ func CheckLinearizable(ops []load.Op, groups, members int, c *checker.Chain, lim
 			v.Fail("I13: the history of group %d (%d operations) has no linearization", g, len(history))
 			done++
 		case porcupine.Unknown:
-			if v.Result == checker.Pass {
-				v.Result = checker.Incomplete
-			}
+			v.Result = checker.Worst(v.Result, checker.Inconclusive)
 		}
 	}
 	return v.Describe("%d operations in %d groups; %d groups checked completely within %v", count, groups, done, limit)

@@ -103,11 +103,12 @@
     - name: Inject each fault
       ansible.builtin.include_tasks: fault.yml
       loop:
-        - {name: kill the leader, cut: 0, leader: true}
-        - {name: isolate the leader, cut: 1, leader: true}
+        - {name: kill the leader, cut: 0, leader: true, expect: serves}
+        - {name: isolate the leader, cut: 1, leader: true, expect: replaces-leader}
         - name: split {{ baton_chaos_minority }}+{{ baton_members | length - baton_chaos_minority | int }}
           cut: "{{ baton_chaos_minority }}"
           leader: "{{ baton_chaos_minority | int > 1 }}"
+          expect: "{{ 'replaces-leader' if baton_chaos_minority | int > 1 else 'keeps-leader' }}"
       loop_control: {loop_var: baton_fault, label: "{{ baton_fault.name }}"}
 
     - name: Stop the payments
@@ -117,18 +118,20 @@
       delegate_to: localhost
       become: false
 
-    - name: Check every receipt on every node
+    - name: Check each fault's expectation, and every receipt on every node
       ansible.builtin.async_status: {jid: "{{ baton_chaos_job.ansible_job_id }}"}
       register: baton_chaos_result
       until: baton_chaos_result.finished
+      failed_when: baton_chaos_result.rc is not defined # the next task reports a failed or inconclusive test
       retries: 1800
       delay: 2
       run_once: true
       delegate_to: localhost
       become: false
 
-    - name: Print the longest client wait for each fault
-      ansible.builtin.debug: {msg: "{{ baton_chaos_result.stdout_lines }}"}
+    - name: Print each fault's result and longest client wait
+      ansible.builtin.debug: {msg: "{{ baton_chaos_result.stdout_lines + baton_chaos_result.stderr_lines }}"}
+      failed_when: baton_chaos_result.rc != 0
       run_once: true
 
   always:

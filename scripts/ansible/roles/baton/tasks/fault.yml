@@ -61,12 +61,18 @@
   changed_when: true
   when: inventory_hostname in baton_victims and baton_fault.cut | int > 0
 
-- name: Let the fault last
-  ansible.builtin.wait_for: {timeout: "{{ baton_chaos_hold }}"}
+- name: Mark that the fault is in effect
+  ansible.builtin.shell: echo expect {{ baton_fault.expect }} >>{{ baton_chaos_marks | quote }}
+  changed_when: true
   run_once: true
   delegate_to: localhost
   become: false
-  when: baton_fault.cut | int > 0
+
+- name: Let the fault last
+  ansible.builtin.wait_for: {timeout: "{{ baton_chaos_hold if baton_fault.cut | int > 0 else 10 }}"}
+  run_once: true
+  delegate_to: localhost
+  become: false
 
 # Without this check, a fault that missed its target would look like a perfect failover.
 - name: Check that the majority has noticed the fault and has a leader
@@ -85,6 +91,13 @@
     or baton_fault.leader | bool and baton_view.term <= (baton_before.stdout | from_json).term
     or baton_fault.cut | int > 0 and (baton_victim_ids is not subset(baton_silent) or baton_view.leader in baton_victim_ids)
   when: inventory_hostname == baton_members | reject('in', baton_victims) | first
+
+- name: Mark the end of the fault
+  ansible.builtin.shell: echo heal >>{{ baton_chaos_marks | quote }}
+  changed_when: true
+  run_once: true
+  delegate_to: localhost
+  become: false
 
 - name: Remove the firewall rules # noqa: command-instead-of-module (the module fails if the unit has expired)
   ansible.builtin.command: systemctl stop baton-chaos-firewall.service
