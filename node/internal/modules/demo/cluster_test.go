@@ -38,6 +38,21 @@ func TestNothingIsLostWhenAllNodesAreKilledAtOnce(t *testing.T) {
 	r.ok(r.verifyDirs(r.opts.App))
 }
 
+// All nodes are killed, and the leader loses its disk. The followers' disks contain every acknowledged payment.
+func TestNothingIsLostWithTheLeadersDisk(t *testing.T) {
+	long(t)
+	r := newTestCluster(t, 4)
+	r.awaitVoters(3)
+	r.awaitAcks(30)
+	r.ok(r.finishPayments(r.ctx))
+	leader := r.killed(3, true)[0]
+	r.ok(removeData(r.ctx, leader))
+	r.restart(r.Nodes...)
+	r.awaitAgreement(r.watcher.Status(leader.Index).Term)
+	r.ok(r.awaitReady(r.ctx, r.Nodes...))
+	r.settle()
+}
+
 // After SIGTERM the leader transfers leadership and exits with status 0. Clients notice only a pause.
 func TestTerminatedLeaderTransfers(t *testing.T) {
 	long(t)
