@@ -130,6 +130,28 @@ func TestPartitionOfFive(t *testing.T) {
 			t.Errorf("%s does not lead all nodes after the partition", next)
 		}
 	})
+	// A leader also gives up its role when its lease expires and stops its job. Without a job, only the quorum check
+	// can make it step down.
+	inCluster(t, "abcde", func(t *testing.T, c *cluster) {
+		c.start(nil, c.ids...)
+		for _, n := range c.nodes {
+			n.driver.SetFitness(core.Fit)
+		}
+		onlyLeader := func() string {
+			c.after(settle)
+			leaders := slices.DeleteFunc(slices.Clone(c.ids), func(id string) bool { return c.nodes[id].Status().State != "leader" })
+			if len(leaders) != 1 {
+				t.Fatalf("the leaders are %v, want exactly one", leaders)
+			}
+			return leaders[0]
+		}
+		old := onlyLeader()
+		majority := c.others(old)[1:]
+		c.cut([]string{old, c.others(old)[0]}, majority, true)
+		if next := onlyLeader(); !slices.Contains(majority, next) {
+			t.Errorf("%s leads, want one of %v", next, majority)
+		}
+	})
 }
 
 func TestFollowerHasLeaderAndRegister(t *testing.T) {
