@@ -282,7 +282,20 @@ func (r *recorder) BlockAt(h block.Height) (*block.Block, bool) {
 	return r.block, r.block != nil && r.block.Header.Height == h
 }
 
-func (r *recorder) MaySign(replication.Ref) bool    { return r.view.Load().Role == core.RoleLeader }
+// MaySign asks a real replication core, which has committed the block and has the role given in the view.
+func (r *recorder) MaySign(ref replication.Ref) bool {
+	c, err := replication.New(replication.Options{
+		Reader: r, Tip: ref, Commit: replication.CommitRecord{Ref: ref}, MinElection: time.Second, MaxInflight: 1,
+	})
+	if err != nil {
+		panic(err)
+	}
+	c.Observe(core.Instant{}, core.Status{Role: r.view.Load().Role})
+	return c.MaySign(ref)
+}
+
+func (*recorder) HashAt(block.Height) (block.Hash, bool) { return block.Hash{}, false }
+
 func (r *recorder) LacksBlock(replication.Ref) bool { return r.rolledBack }
 
 // errors returns everything that would have stopped the node.
