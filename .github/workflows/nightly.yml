@@ -13,7 +13,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        command: [make test-release, .ci/run long-race]
+        command: [make test-release, .ci/run long-race, make sim-failover]
     runs-on: ubuntu-24.04
     timeout-minutes: 300
     # Use a privileged Debian container, because the tests install Debian packages and create namespaces as root.

@@ -145,8 +145,9 @@ func fastTiming(cfg *node.Config) {
 	cfg.Election.Timeout = settings.Duration(100 * ms)
 }
 
-// TestFailoverOfClients checks that the longest wait of any client stays within a bound in 99 out of 100 faults. `make
-// sim-failover` runs it with 1,000 faults, and prints a table of the waits.
+// TestFailoverOfClients checks that the longest wait of any client stays within a bound in 99 out of 100 faults.
+// Measuring that takes 100 faults of each kind, which the nightly workflow injects with `make sim-failover`. The default
+// of three faults is only a smoke test, in which two of the three must meet the bound.
 func TestFailoverOfClients(t *testing.T) {
 	for _, c := range []struct {
 		name    string
@@ -172,9 +173,10 @@ func TestFailoverOfClients(t *testing.T) {
 					}
 					s.t.Logf("%d faults: median %v, worst %v", len(waits.all), waits.percentile(50),
 						waits.percentile(100))
-					// Round the index down, because even a short run may include the one fault in a hundred that is
+					// Round the rank down, because even a short run may include the one fault in a hundred that is
 					// allowed to take longer.
-					s.atMost("99th percentile", waits.all[max(len(waits.all)*99/100-1, 0)], c.bound)
+					rank := max(len(waits.all)*99/100, 1)
+					s.atMost(fmt.Sprintf("the fastest %d of %d failovers", rank, len(waits.all)), waits.all[rank-1], c.bound)
 					s.atMost("worst", waits.percentile(100), time.Second)
 				})
 			})
