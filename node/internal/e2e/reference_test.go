@@ -41,16 +41,15 @@ func git(t *testing.T, args ...string) (string, error) {
 }
 
 // referenceSource returns a directory that contains the source code of the reference commit. If the git history is
-// incomplete, it falls back to the oldest version that is available.
+// incomplete, it skips the test, because running the current binary against itself would prove nothing.
 func referenceSource(t *testing.T) string {
 	t.Helper()
 	commit, err := git(t, "log", "-1", "--format=%H", "--", referenceFile)
 	if err != nil || commit == "" {
-		t.Logf("LIMITED: git knows no commit of %s (%v), so the program runs only beside itself", referenceFile, err)
-		return repository
+		t.Skipf("needs the git history of %s (error: %v)", referenceFile, err)
 	}
 	if shallow, _ := git(t, "rev-parse", "--is-shallow-repository"); shallow == "true" {
-		t.Logf("LIMITED: this clone is shallow, so the reference is the oldest commit in it if the true one is older")
+		t.Skip("needs the full git history, but this clone is shallow")
 	}
 	if head, _ := git(t, "rev-parse", "HEAD"); head == commit {
 		t.Logf("the reference is the present commit: the program runs beside itself")
