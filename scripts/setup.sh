@@ -19,8 +19,8 @@ for group; do
 		cc=$("${GO:-go}" env CC)
 		command -v "${cc%% *}" >/dev/null || missing+=(gcc libc6-dev)
 		;;
-	tools) # for testing the load balancers, alerts, systemd units, index and documented commands
-		for program in curl haproxy jq openssl prometheus python3 sqlite3; do need $program; done
+	tools) # for testing the load balancers, alerts, systemd units, index, fsyncs and documented commands
+		for program in curl haproxy jq openssl prometheus python3 sqlite3 strace; do need $program; done
 		need ip iproute2
 		need nft nftables
 		need nginx nginx-light
