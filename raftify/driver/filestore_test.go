@@ -7,6 +7,8 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"github.com/baton-ha/baton/raftify/raftifytest/fsynctest"
 )
 
 func openStore(t *testing.T, dir string) *FileStore {
@@ -148,4 +150,23 @@ func TestTemporaryFileIsIgnored(t *testing.T) {
 	if err := saveWait(s, []byte("x")); err != nil {
 		t.Fatal(err)
 	}
+}
+
+// A vote must survive a power failure as soon as its write is acknowledged (R1).
+func TestFileStoreSyncs(t *testing.T) {
+	if testing.Short() {
+		t.Skip("needs strace")
+	}
+	fsynctest.Run(t, func(trace *fsynctest.Trace) {
+		root := t.TempDir()
+		dir := filepath.Join(root, "parent", "data")
+		var s *FileStore
+		trace.Expect(root, func() { s = openStore(t, dir) }, "mkdir parent", "fsync .", "mkdir parent/data", "fsync parent")
+		save := func() {
+			if err := saveWait(s, []byte("state")); err != nil {
+				t.Fatal(err)
+			}
+		}
+		trace.Expect(dir, save, "write vote.tmp", "fsync vote.tmp", "rename vote", "fsync .")
+	})
 }
