@@ -25,7 +25,7 @@ type soloCore struct {
 	applied int
 }
 
-func newSolo(t *testing.T, voters string, hook core.Hook) *soloCore {
+func newSolo(t *testing.T, voters string, hook core.Hook, changes ...func(*core.Options)) *soloCore {
 	t.Helper()
 	var ms []core.Member
 	for _, x := range voters {
@@ -36,12 +36,16 @@ func newSolo(t *testing.T, voters string, hook core.Hook) *soloCore {
 		s.applied++
 		return nil, errors.New("refused")
 	}
-	c, err := core.New(core.Options{
+	opt := core.Options{
 		State:   core.HardState{ID: "1", Inc: core.Inc{'1'}, Boot: 1, Cfg: s.cfg, ClusterID: s.cfg.Hash()},
 		Session: 1, Timing: core.DefaultTiming(1), Hook: hook, Rand: func(int64) int64 {
 			return 0
 		}, Now: s.now(), ChangeRegister: refuse,
-	})
+	}
+	for _, change := range changes {
+		change(&opt)
+	}
+	c, err := core.New(opt)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -73,11 +77,18 @@ func (s *soloCore) durable(seq uint64) {
 	s.take()
 }
 
-func (s *soloCore) step(from string, m core.Message) error {
-	m.From, m.To, m.Inc, m.ClusterID = core.NodeID(from), "1", core.Inc{from[0]}, s.cfg.Hash()
+func (s *soloCore) step(from string, m core.Message) error { return s.deliver(s.from(from, m)) }
+
+// from completes the header of a message from the peer id.
+func (s *soloCore) from(id string, m core.Message) core.Message {
+	m.From, m.To, m.Inc, m.ClusterID = core.NodeID(id), "1", core.Inc{id[0]}, s.c.Status().ClusterID
 	if m.Boot == 0 {
 		m.Boot, m.Session = 1, 7
 	}
+	return m
+}
+
+func (s *soloCore) deliver(m core.Message) error {
 	err := s.c.Step(s.now(), m)
 	s.take()
 	return err

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"time"
 
 	"github.com/baton-ha/baton/raftify/core"
 )
@@ -166,5 +167,23 @@ func TestAttachmentsOnVotes(t *testing.T) {
 		if string(r.Attachment) != "I am "+string(r.From) {
 			t.Errorf("%s attached %q", r.From, r.Attachment)
 		}
+	}
+}
+
+// The lease of a new term does not extend the leadership of an earlier term.
+func TestLeaseBelongsToItsTerm(t *testing.T) {
+	n := singleNode(t)
+	if err := n.Start(); err != nil {
+		t.Fatal(err)
+	}
+	var earlier time.Duration
+	eventually(t, "the node holds the lease", func() bool {
+		current := termLease{n, n.Term()}
+		held := current.Left() > 0
+		earlier = termLease{n, current.term - 1}.Left()
+		return held && current.Left() > 0
+	})
+	if earlier != 0 {
+		t.Errorf("the previous term's lease has %v left", earlier)
 	}
 }
