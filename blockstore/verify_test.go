@@ -89,6 +89,50 @@ func corruptStore(t *testing.T, fs vfs.FS, edit func(db *pebble.DB) error) {
 	}
 }
 
+// flip, drop, put and replaceBlock return edits for [corruptStore].
+func flip(key []byte) func(db *pebble.DB) error {
+	return func(db *pebble.DB) error {
+		v, err := get(db, "flip", key)
+		if err != nil {
+			return err
+		}
+		v[len(v)-1] ^= 1
+		return db.Set(key, v, pebble.Sync)
+	}
+}
+
+func drop(key []byte) func(db *pebble.DB) error {
+	return func(db *pebble.DB) error { return db.Delete(key, pebble.Sync) }
+}
+
+func put(key, value []byte) func(db *pebble.DB) error {
+	return func(db *pebble.DB) error { return db.Set(key, value, pebble.Sync) }
+}
+
+// replaceBlock stores b with a valid signature and consistent index entries.
+func replaceBlock(b *block.Block) func(db *pebble.DB) error {
+	return func(db *pebble.DB) (err error) {
+		var w backgroundWrite
+		w.setFinal(&block.Final{Block: b, Signature: block.Sign(testKey, b.Hash())})
+		for _, record := range w.set {
+			err = errors.Join(err, db.Set(record.key, record.value, pebble.Sync))
+		}
+		return err
+	}
+}
+
+// altered returns a copy of b with a modified header.
+func altered(b *block.Block, change func(*block.Header)) *block.Block {
+	h := b.Header
+	change(&h)
+	return block.New(h, b.Txs)
+}
+
+// sibling returns a block that differs from b only in its proposer.
+func sibling(b *block.Block) *block.Block {
+	return altered(b, func(h *block.Header) { h.Proposer = "sibling" })
+}
+
 // The possible outcomes of calling Open on a corrupt directory.
 const (
 	opens   = "opens"
@@ -100,23 +144,12 @@ const (
 // blocks that can be fetched from other nodes, and refuses a directory whose records contradict each other.
 func TestCorruption(t *testing.T) {
 	_, blocks := goodDir(t)
-	flip := func(key []byte) func(db *pebble.DB) error {
-		return func(db *pebble.DB) error {
-			v, err := get(db, "flip", key)
-			if err != nil {
-				return err
-			}
-			v[len(v)-1] ^= 1
-			return db.Set(key, v, pebble.Sync)
-		}
-	}
-	drop := func(key []byte) func(db *pebble.DB) error {
-		return func(db *pebble.DB) error { return db.Delete(key, pebble.Sync) }
-	}
-	put := func(key, value []byte) func(db *pebble.DB) error {
-		return func(db *pebble.DB) error { return db.Set(key, value, pebble.Sync) }
-	}
 	stranger := child(blocks[8], "stranger", 1)
+	root := blocks[0].Header.StateRoot
+	checkpoint := func(key []byte, h block.Height, hash, root block.Hash) func(db *pebble.DB) error {
+		return put(key, Checkpoint{Height: h, Hash: hash, Root: root}.encode())
+	}
+	latest, older := []byte(metaCheckpoint), seqKey(spaceCheckpoint, 0)
 	for name, c := range map[string]struct {
 		edit func(db *pebble.DB) error
 		then string
@@ -157,6 +190,23 @@ func TestCorruption(t *testing.T) {
 		"checkpoint unlisted": {drop(seqKey(spaceCheckpoint, 1)), opens, "the list of 0 checkpoints"},
 		"stale nodes":         {put(retiredKey(1, 0), []byte{0}), opens, "retired nodes"},
 		"signer record":       {put([]byte(metaSigner), ref{height: 7}.encode()), opens, "signer record"},
+
+		"height index":          {flip(hashKey(spaceHeight, blocks[3].Hash())), opens, "the height index maps"},
+		"signature lost":        {drop(heightKey(spaceSignature, 3)), opens, "signature is missing"},
+		"fork":                  {replaceBlock(sibling(blocks[3])), opens, "parent hash is"},
+		"fork above commit":     {replaceBlock(sibling(blocks[9])), refuses, "parent hash is"},
+		"fork at the tip":       {replaceBlock(sibling(blocks[10])), refuses, "the position record has hash"},
+		"checkpoint list":       {flip(seqKey(spaceCheckpoint, 1)), opens, "does not end with the latest"},
+		"checkpoint hash":       {checkpoint(latest, 8, block.Hash{1}, root), opens, "verify checkpoint"},
+		"checkpoint root":       {checkpoint(latest, 8, blocks[8].Hash(), block.Hash{1}), opens, "has state root"},
+		"older checkpoint hash": {checkpoint(older, 2, block.Hash{1}, root), opens, "verify state (height 2)"},
+		"older checkpoint root": {checkpoint(older, 2, blocks[2].Hash(), block.Hash{1}), opens, "verify state (height 2)"},
+		"other chain": {
+			replaceBlock(altered(blocks[3], func(h *block.Header) { h.ChainID = "other" })), opens, "chain id is",
+		},
+		"early certificate": {
+			replaceBlock(altered(blocks[3], func(h *block.Header) { h.Term++ })), opens, "commit term 1 is invalid",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			fs, _ := goodDir(t)

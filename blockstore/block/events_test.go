@@ -86,3 +86,22 @@ func FuzzDecodeEvents(f *testing.F) {
 		}
 	})
 }
+
+func TestEventsMustMatchHeader(t *testing.T) {
+	e := testEvents()
+	h := Header{Genesis: Hash{1}, Height: e.Height, EventsHeight: e.Height, EventsHash: e.Hash()}
+	if _, err := DecodeEventsOf(&h, e.Encode()); err != nil {
+		t.Fatal(err)
+	}
+	forged := testEvents()
+	forged.List[0].Tx++
+	for name, data := range map[string][]byte{"missing": nil, "forged": forged.Encode()} {
+		if _, err := DecodeEventsOf(&h, data); !errors.Is(err, ErrMalformed) {
+			t.Errorf("%s events: %v", name, err)
+		}
+	}
+	h.Height++ // a block without events repeats the hash of the latest events
+	if err := h.CheckEvents(e); !errors.Is(err, ErrMalformed) {
+		t.Errorf("an earlier block's events: %v", err)
+	}
+}

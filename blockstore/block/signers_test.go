@@ -9,6 +9,7 @@ import (
 	"math"
 	"reflect"
 	"slices"
+	"strings"
 	"testing"
 )
 
@@ -170,4 +171,42 @@ func FuzzDecodeRotations(f *testing.F) {
 		}
 		_, _ = firstSigners.Merge(someGenesis, list) // must not panic
 	})
+}
+
+func TestCheckGrant(t *testing.T) {
+	s := rotated(t, firstSigners, 2, 10, 5, 101, 102)
+	unsafe := Grant{Serial: 5}
+	unsafe.Sign(someGenesis, numbered(2))
+	forged := rotation(s, 3, 20, 5, 2).Grant
+	if err := s.CheckGrant(someGenesis, &forged); err != nil {
+		t.Fatal(err)
+	}
+	forged.PublicKey = KeyOf(numbered(66))
+	for name, c := range map[string]struct {
+		grant Grant
+		want  string
+	}{
+		"unsafe key":             {unsafe, "unsafe"},
+		"signed for another key": {forged, "invalid for this grant"},
+		"current key":            {rotation(s, 2, 20, 5, 2).Grant, "already used"},
+		"lower serial":           {rotation(s, 3, 20, 4, 101, 102).Grant, "outdated"},
+		"same serial":            {rotation(s, 3, 20, 5, 101, 102).Grant, "outdated"},
+	} {
+		if err := s.CheckGrant(someGenesis, &c.grant); !errors.Is(err, ErrBadRotation) || !strings.Contains(err.Error(), c.want) {
+			t.Errorf("%s: %v, want %q", name, err, c.want)
+		}
+	}
+}
+
+func TestAddSignature(t *testing.T) {
+	g, root := Grant{PublicKey: KeyOf(numbered(2)), Serial: 1}, numbered(101)
+	signature := ed25519.Sign(root, g.SignedBytes(someGenesis))
+	if g.AddSignature(Hash{8}, KeyOf(root), signature) || len(g.Signatures) != 0 {
+		t.Error("a signature for another chain was added")
+	}
+	for range 2 {
+		if !g.AddSignature(someGenesis, KeyOf(root), signature) || len(g.Signatures) != 1 {
+			t.Errorf("the grant has %d signatures after a valid signature was added, want 1", len(g.Signatures))
+		}
+	}
 }

@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"errors"
+	"math/big"
 	"os"
 	"strings"
 	"testing"
@@ -167,6 +168,37 @@ func BenchmarkRecover(b *testing.B) {
 	for b.Loop() {
 		if _, ok := Recover([32]byte{1}, sig); !ok {
 			b.Fatal("not recovered")
+		}
+	}
+}
+
+func TestVerifyTextChecksSigner(t *testing.T) {
+	key, text := testKey(t, 1), []byte("text")
+	if !VerifyText(key.Address(), text, key.SignText(text)) {
+		t.Error("a valid signature was rejected")
+	}
+	if VerifyText(testKey(t, 2).Address(), text, key.SignText(text)) {
+		t.Error("a signature verifies for another address")
+	}
+	if VerifyText(Address{}, text, [SignatureBytes]byte{}) { // a failed recovery returns the zero address
+		t.Error("an invalid signature verifies for the zero address")
+	}
+}
+
+// Any s yields some address, but only the lower half of the range is canonical (EIP-2).
+func TestUpperLimitOfS(t *testing.T) {
+	sig := testKey(t, 1).Sign([32]byte{1})
+	new(big.Int).Rsh(secp256k1.Params().N, 1).FillBytes(sig[32:])
+	if _, ok := Recover([32]byte{1}, sig); !ok {
+		t.Error("the highest canonical s was rejected")
+	}
+	sig[SignatureBytes-1]++
+	if _, ok := Recover([32]byte{1}, sig); ok {
+		t.Error("an s above half the order was accepted")
+	}
+	for top, want := range map[byte]bool{0x7f: true, 0x80: false} {
+		if _, ok := Compact([SignatureBytes + 1]byte{32: top}); ok != want {
+			t.Errorf("Compact of an s that starts with %#x: %t", top, ok)
 		}
 	}
 }
