@@ -40,3 +40,15 @@ func FuzzParseTokens(f *testing.F) {
 		}
 	})
 }
+
+func TestTokenFileMustNotContainSecret(t *testing.T) {
+	token, secret, err := NewToken("shop", ScopeRead)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for comment, valid := range map[string]bool{"harmless": true, secret: false} {
+		if _, err := ParseTokens(token.String() + " # " + comment); (err == nil) != valid {
+			t.Errorf("comment %q: %v", comment, err)
+		}
+	}
+}
