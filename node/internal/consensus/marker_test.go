@@ -159,3 +159,27 @@ func oneMember() core.Configuration {
 		Members: []core.Member{{ID: "node1", Inc: core.Inc{1}, Addr: "node1:7001", Voter: true}},
 	}
 }
+
+func TestMarkerSurvivesPowerFailure(t *testing.T) {
+	mark := core.HighWaterMark{ID: "node1", Inc: core.Inc{1}, Cfg: oneMember().Version}
+	open := func(disk vfs.FS) *Marker { return NewMarker(disk, "/", "node1", "test") }
+	update := func(what string, disk *vfs.MemFS) {
+		t.Helper()
+		mark.Boot++
+		if err := open(disk).Write(mark); err != nil {
+			t.Fatal(err)
+		}
+		if got, err := open(disk.CrashClone(vfs.CrashCloneCfg{})).HighWaterMark(); err != nil || got != mark {
+			t.Fatalf("%s: recorded %+v, want %+v: %v", what, got, mark, err)
+		}
+	}
+	disk := vfs.NewCrashableMem()
+	update("new file", disk)
+	update("existing file", disk)
+
+	interrupted, path := vfs.NewCrashableMem(), open(disk).path
+	if err := vfs.CopyAcrossFS(disk, path, interrupted, path); err != nil {
+		t.Fatal(err)
+	}
+	update("file whose directory was never synced", interrupted)
+}
