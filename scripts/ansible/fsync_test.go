@@ -1,0 +1,34 @@
+package ansible
+
+import (
+	"os"
+	"os/exec"
+	"testing"
+
+	"github.com/baton-ha/baton/raftify/raftifytest/fsynctest"
+)
+
+// The keys that the role creates and installs must survive a power failure directly after the task.
+func TestModulesSyncFiles(t *testing.T) {
+	if testing.Short() {
+		t.Skip("needs strace")
+	}
+	if _, err := exec.LookPath("python3"); err != nil && os.Getenv("CI") != "true" {
+		t.Skip("needs python3")
+	}
+	fsynctest.Run(t, func(trace *fsynctest.Trace) {
+		dir := t.TempDir()
+		run := func() {
+			cmd := exec.CommandContext(t.Context(), "python3", "-B", "testdata/new_chain.py", dir)
+			if out, err := cmd.CombinedOutput(); err != nil {
+				t.Fatalf("%v\n%s", err, out)
+			}
+		}
+		trace.Expect(dir, run,
+			// baton_secrets
+			"fsync secrets/*/pending/genesis.json", "rename secrets/pending", "fsync secrets", "fsync .",
+			// baton_bootstrapped
+			"mkdir public", "fsync .", "write public/*.new", "fsync public/*.new", "rename public/genesis.json",
+			"fsync public", "fsync secrets")
+	})
+}
