@@ -40,6 +40,7 @@ for group; do
 	ansible) need ansible-playbook ansible-core && need ansible-lint ;;
 	postgres) need_postgres ;;
 	qemu) need qemu-aarch64 qemu-user ;; # unlike qemu-user-static, it registers nothing in binfmt_misc
+	strace) need strace ;;
 	systemd) need systemd-analyze systemd ;;
 	npm)
 		need node nodejs
