@@ -9,6 +9,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"strings"
 	"testing"
 	"time"
 
@@ -113,4 +114,60 @@ func TestSharedProtocolCannotBlockPeers(t *testing.T) {
 	}
 	nodes[1].Start()
 	recv(t, nodes[1].up)
+}
+
+// The dialer recognizes a refused key by the TLS alert, so the handshake itself must fail.
+func TestRemovedKeyFailsTheHandshake(t *testing.T) {
+	nodes := cluster(t, 2, func(_ int, cfg *Config) { cfg.HandshakeTimeout = testTimeout })
+	n := nodes[0]
+	n.Start()
+	greeted(t, n, roleStream)
+	if err := n.SetPeers(nil); err != nil {
+		t.Fatal(err)
+	}
+	conn, err := tlsClient(t, n, func(c *tls.Config) { c.Certificates = []tls.Certificate{nodes[1].cert} })
+	if err == nil {
+		_, err = conn.Read(make([]byte, 1))
+	}
+	if err == nil || !strings.Contains(err.Error(), "bad certificate") {
+		t.Errorf("got %v, want a TLS alert", err)
+	}
+}
+
+func TestRemovalDuringTheHandshake(t *testing.T) {
+	nodes := cluster(t, 2, func(_ int, cfg *Config) { cfg.HandshakeTimeout = testTimeout })
+	n := nodes[0]
+	verify := n.server.VerifyConnection
+	n.server.VerifyConnection = func(cs tls.ConnectionState) error { return errors.Join(verify(cs), n.SetPeers(nil)) }
+	n.Start()
+	conn, err := tlsClient(t, n, func(c *tls.Config) { c.Certificates = []tls.Certificate{nodes[1].cert} })
+	if err != nil {
+		t.Fatal(err)
+	}
+	expectEnd(t, conn)
+	if n.logs.count(errWrongKey.Error()) == 0 {
+		t.Error("the key was not refused")
+	}
+}
+
+func TestRemovalClosesAcceptedConnections(t *testing.T) {
+	nodes := cluster(t, 2, func(_ int, cfg *Config) {
+		cfg.HandshakeTimeout, cfg.IdleTimeout = time.Hour, time.Hour
+		cfg.ALPN = map[string]func(net.Conn, string){"echo/1": func(conn net.Conn, _ string) { _, _ = io.Copy(conn, conn) }}
+	})
+	n := nodes[0]
+	n.Start()
+	echo, err := tlsClient(t, n, func(c *tls.Config) {
+		c.Certificates, c.NextProtos = []tls.Certificate{nodes[1].cert}, []string{"echo/1"}
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, "the connection was accepted", func() bool { return n.Stats().Accepts == 1 })
+	stream := greeted(t, n, roleStream)
+	if err := n.SetPeers(nil); err != nil {
+		t.Fatal(err)
+	}
+	expectEnd(t, echo)
+	expectEnd(t, stream)
 }

@@ -1,6 +1,7 @@
 package peerapi
 
 import (
+	"math"
 	"testing"
 
 	"github.com/baton-ha/baton/blockstore"
@@ -64,5 +65,15 @@ func TestServedCertificateBelongsToItsBlock(t *testing.T) {
 	}
 	if certified == 0 {
 		t.Error("no certificate was served at all")
+	}
+}
+
+func TestUncommittedBlockIsServedOnlyByHash(t *testing.T) {
+	b := block.New(block.Header{Height: 1}, nil)
+	for hash, want := range map[block.Hash]int{b.Hash(): 1, {1}: 0} {
+		q := replication.Fetch{From: 1, To: replication.Ref{Height: 1, Hash: hash}}
+		if got, err := ReadChain(&racingStore{old: b, at: math.MaxInt}, q, 1<<20); err != nil || len(got) != want {
+			t.Errorf("got %d blocks, want %d: %v", len(got), want, err)
+		}
 	}
 }
