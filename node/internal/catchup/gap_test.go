@@ -13,7 +13,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
 
+	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/internal/catchup/statesync"
 	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/internal/health"
 	"github.com/baton-ha/baton/node/internal/storetest"
@@ -76,4 +78,36 @@ func TestBackfillStopsOnFork(t *testing.T) {
 			t.Errorf("base %d, detached %v, failure %v", s.Base(), s.DetachedRanges(), node.err)
 		}
 	})
+}
+
+// untrustedArchive has a chain that contradicts the pinned block.
+type untrustedArchive struct{}
+
+func (untrustedArchive) OldBlocks(context.Context, block.Height, block.Height) iter.Seq2[block.Final, error] {
+	return func(yield func(block.Final, error) bool) { yield(block.Final{}, statesync.ErrUntrusted) }
+}
+
+func TestBackfillStopsOnUntrustedChain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		archive, node := &recordingArchive{Archive: untrustedArchive{}}, &failedNode{}
+		ctx, cancel := context.WithTimeout(t.Context(), backfillRetryDelay)
+		defer cancel()
+		NewBackfill(Deps{
+			Store: installedStore(t, storetest.Chain(100), 90), Chain: fakeChain{}, Archive: archive, Owner: node,
+			Monitor: health.NewMonitor(zerolog.Nop(), prometheus.NewRegistry()),
+		}).Run(ctx)
+		if !errors.Is(node.err, statesync.ErrUntrusted) || len(archive.requests) != 1 {
+			t.Errorf("requested %q, failure %v", archive.requests, node.err)
+		}
+	})
+}
+
+func TestBackfillReportsUnlinkedBlock(t *testing.T) {
+	blocks := storetest.Chain(100)
+	s := installedStore(t, blocks, 90)
+	blocks[89] = block.New(blocks[89].Header, nil)
+	b := NewBackfill(Deps{Store: s, Chain: fakeChain{}, Archive: oldBlocks{blocks: blocks}})
+	if _, err := b.fetchNextBlocks(t.Context()); !errors.Is(err, blockstore.ErrNotParent) {
+		t.Errorf("got %v, want %v", err, blockstore.ErrNotParent)
+	}
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
@@ -14,6 +15,7 @@ import (
 	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/internal/catchup/statesync"
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
+	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/internal/storetest"
 	"github.com/baton-ha/baton/raftify/core"
 )
@@ -249,5 +251,45 @@ func TestCheckStored(t *testing.T) {
 	storetest.Prune(t, s, 5)
 	if err := CheckTrustedBlock(s, statesync.TrustedBlock{Height: 3, Hash: other}); err != nil {
 		t.Errorf("pruned: %v", err)
+	}
+}
+
+func TestSkippingABlockRequiresAPin(t *testing.T) {
+	// The transfer reports a fork, so that error shows that the node went on to fetch a snapshot.
+	mismatch := errors.New("another state root")
+	for pin, want := range map[settings.Pin]error{{Height: 2}: mismatch, {Height: 3}: execution.ErrForked} {
+		synctest.Test(t, func(t *testing.T) {
+			o := &fakePeers{blocks: storetest.Chain(5), fetch: func(context.Context) error { return execution.ErrForked }}
+			i, _ := newInstaller(t, settings.Sync{Mode: settings.ModeFrom(1), Pin: pin}, o)
+			node := &failedNode{}
+			i.deps.Owner, i.refused = node, failedBlock{replication.Ref{Height: 3}, mismatch}
+			ctx, cancel := context.WithTimeout(t.Context(), maxRetryDelay)
+			defer cancel()
+			if i.Run(ctx); !errors.Is(node.err, want) {
+				t.Errorf("pin at %d: got %v, want %v", pin.Height, node.err, want)
+			}
+		})
+	}
+}
+
+type withoutCertificate struct{ Election }
+
+func (withoutCertificate) CommitTerm(context.Context, replication.Ref) (core.Term, error) {
+	return 0, nil
+}
+
+func TestInstallRequiresACertificate(t *testing.T) {
+	for term, want := range map[core.Term]bool{0: false, 2: true} {
+		synctest.Test(t, func(t *testing.T) {
+			o := &fakePeers{
+				blocks: storetest.Chain(5), terms: map[string]core.Term{"node2": term},
+				fetch: func(context.Context) error { return nil },
+			}
+			i, n := newInstaller(t, settings.Default().Sync, o)
+			i.deps.Election = withoutCertificate{n}
+			if err := i.Install(t.Context(), o.offer()); (err == nil) != want {
+				t.Errorf("commit term %d: %v", term, err)
+			}
+		})
 	}
 }

@@ -90,3 +90,13 @@ func encodeHistory(t *testing.T, blocks []*block.Block) *bytes.Buffer {
 	}
 	return &history
 }
+
+func TestImportSkipsBlocksOfAFork(t *testing.T) {
+	const base, forked = 90, 85
+	blocks := storetest.Chain(100)
+	s := installedStore(t, blocks, base)
+	blocks[forked] = block.New(blocks[forked].Header, nil)
+	if got, err := importBlocks(t, s, blocks[1:base], 1); got.From != forked+1 || err != nil {
+		t.Errorf("Import = %+v, %v; want the blocks above %d", got, err, forked)
+	}
+}
