@@ -7,13 +7,17 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/internal/adminapi"
+	"github.com/baton-ha/baton/node/internal/storetest"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/driver"
 )
 
 // peerSetter records the IDs in the latest peer list. It rejects every list while err is set.
@@ -207,6 +211,62 @@ func TestStoredAddressOfMovedMember(t *testing.T) {
 		}
 		if got := p.currentPeers(StoredPeers{}).Addrs()["node2"]; got != tt.want {
 			t.Errorf("%s: stored %s, want %s", name, got, tt.want)
+		}
+	}
+}
+
+func TestContactsHaveUniqueIdentities(t *testing.T) {
+	self := admit("node1", core.AdmissionMember, 1)
+	for name, tt := range map[string]struct {
+		stored []core.Admission
+		want   []string
+	}{
+		"stored by this node":     {[]core.Admission{self}, []string{"node1"}},
+		"stored with another key": {[]core.Admission{admit("node1", core.AdmissionMember, 9)}, []string{"node1", "node2"}},
+		"key of a renamed peer":   {[]core.Admission{admit("node5", core.AdmissionMember, 2)}, []string{"node1", "node5"}},
+		"local key, another ID":   {[]core.Admission{admit("node5", core.AdmissionMember, 1)}, []string{"node1", "node2"}},
+	} {
+		var link peerSetter
+		err := newPeerList(2, PeersOf(admitting(1, tt.stored...), nil), &link).Start(core.Configuration{})
+		if err != nil || !slices.Equal(link.ids, tt.want) {
+			t.Errorf("%s: contacts %v, want %v: %v", name, link.ids, tt.want, err)
+		}
+	}
+}
+
+func TestOlderOfferRestoresNoKey(t *testing.T) {
+	p := newPeerList(2, StoredPeers{}, &peerSetter{})
+	p.Offer(admitting(2, admit("node2", core.AdmissionMember, 7)))
+	p.Offer(admitting(1, admit("node2", core.AdmissionMember, 2)))
+	wantKeys(t, "after an older offer", p, map[string]byte{"node2": 7})
+}
+
+func TestLatestPeersCheckIdentities(t *testing.T) {
+	disk, cfg := vfs.NewMem(), testConfiguration(2)
+	state, err := driver.EncodeState(core.HardState{
+		ID: "node1", Inc: core.Inc{1}, Boot: 1, Vote: core.Vote{Kind: core.VoteNone}, Cfg: cfg,
+	})
+	s := storetest.Open(t, disk)
+	if err := errors.Join(err, s.Write(blockstore.Batch{Election: state}), s.Close()); err != nil {
+		t.Fatal(err)
+	}
+	const moved = "moved:7000"
+	for name, tt := range map[string]struct {
+		id        string
+		storedKey byte
+		want      string
+	}{
+		"same key":                 {"node1", 2, moved},
+		"replaced key":             {"node1", 9, cfg.Members[1].Addr},
+		"another node's directory": {"node3", 9, moved},
+	} {
+		file, stored := PeersFile{Disk: disk, Dir: "/", ID: tt.id}, PeersOf(cfg, nil)
+		stored.Peers[1].Key, stored.Peers[1].Peer = block.Key(testKey(tt.storedKey)), moved
+		if err := file.write(stored); err != nil {
+			t.Fatal(err)
+		}
+		if got, err := file.Latest(storetest.Dir, nil); err != nil || got.Addrs()["node2"] != tt.want {
+			t.Errorf("%s: addresses %v, want %s for node2: %v", name, got.Addrs(), tt.want, err)
 		}
 	}
 }

@@ -385,3 +385,22 @@ func TestObservePublishesDifferences(t *testing.T) {
 		t.Errorf("published %+v\nwant %+v", got, want)
 	}
 }
+
+func TestAddedKeyIsChecked(t *testing.T) {
+	m, election, _, _ := newMembership(3)
+	add := func(id, addr string) error {
+		return m.Change(t.Context(), adminapi.MemberRequest{
+			Op: adminapi.MemberAdd, ID: id, Key: hex.EncodeToString(testKey(9)), Addr: addr, Force: true,
+		})
+	}
+	const addr = "new:7000"
+	if err := add("node3", addr); err != nil {
+		t.Fatal(err)
+	}
+	wantStatus(t, add("node1", addr), 422, "is the leader")
+	wantStatus(t, add("node3", ""), 422, "want host:port") // The configured address belongs to the old key.
+	election.meanwhile = func() {
+		election.cfg.Admissions = append(election.cfg.Admissions, admit("node4", core.AdmissionInvited, 9))
+	}
+	wantStatus(t, add("node3", addr), 422, "already belongs to node4")
+}
