@@ -388,3 +388,24 @@ func TestRefusalsArriveBeforeTheirCause(t *testing.T) {
 	b.want(second, api.CodeBadNonce)
 	b.want(third, api.CodeBadNonce)
 }
+
+func TestNonceUsedOnALostBlock(t *testing.T) {
+	b := newTrackerFixture(t)
+	b.receipts = func(block.Hash) (api.Receipt, bool, error) { return api.Receipt{}, false, nil }
+	b.lead("node1", 1)
+	p := b.submit(0, 0)
+	b.finalize(b.raw(1, 0))
+	b.finalize(b.raw(1, 1))
+	b.base = 2
+	reject := func(decidedOn block.Hash) {
+		r := b.rejection(p)
+		r.Err, r.DecidedOn.Hash = chain.TxError{Kind: chain.BadNonce, ExpectedNonce: 1}, decidedOn
+		b.ReceiveRejection(r)
+		b.wg.Wait()
+	}
+	reject(block.Hash{1})
+	b.wantOpen(p)
+	b.sendQueued()
+	reject(b.State().BlockHash())
+	b.want(p, api.CodeBadNonce)
+}
