@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
 )
 
@@ -275,5 +277,44 @@ func TestCrashingMigrationIsNotRetried(t *testing.T) {
 	}
 	if *migrations != 1 {
 		t.Errorf("%d trials", *migrations)
+	}
+}
+
+var counters = chain.NewMap[uint64, uint64]("counters")
+
+// counterLedger starts with more counters than one block can migrate.
+type counterLedger struct{ nextLedger }
+
+func (counterLedger) CodeVersion() string { return chain.LedgerVersion }
+
+func (counterLedger) Genesis(ctx *chain.Context, _ *chain.Genesis) (err error) {
+	for key := range uint64(600) {
+		err = errors.Join(err, counters.Set(ctx, key, 0))
+	}
+	return err
+}
+
+func TestRehearsalComparesMigratedStates(t *testing.T) {
+	for drift, want := range map[uint64]bool{0: true, 1: false} {
+		var value atomic.Uint64
+		moved := chain.MovedMap("moved", counters, func(key, _ uint64) (uint64, uint64) { return key, value.Add(drift) }, nil)
+		ex, err := chain.New(newChainFixture(t).genesis,
+			nextLedger{chain.Handlers{chain.Transfers(), chain.Uses(moved)}},
+			counterLedger{nextLedger{chain.Handlers{chain.Transfers(), chain.Uses(counters)}}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, st, err := ex.Genesis(nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		trial, err := ex.TryMigrations(t.Context(), st, "next")
+		if err != nil {
+			t.Fatal(err)
+		}
+		out := adminapi.Rehearsal{Deterministic: true}
+		if err := rehearseMigrations(t.Context(), &out, *trial); err != nil || out.Deterministic != want {
+			t.Errorf("drift %d: deterministic %t, %v", drift, out.Deterministic, err)
+		}
 	}
 }
