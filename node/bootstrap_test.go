@@ -7,7 +7,10 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/raftify/core"
 )
 
 // loseDisks stops all nodes and deletes their directories, so that only their configs remain.
@@ -147,4 +150,72 @@ func TestStrayPermission(t *testing.T) {
 			t.Error("the chain begins again")
 		}
 	})
+}
+
+func TestNoPermissionForAnExistingChain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, _ := running(t, 1, nil)
+		c.stopAll()
+		cfg := c.cfgs[0]
+		cfg.MetaDir = "/empty"
+		if err := cfg.PermitBootstrap(); !errors.Is(err, ErrChainExists) {
+			t.Errorf("with a data directory, but no marker: %v", err)
+		}
+		cfg.DataDir, cfg.ProcessorKeyFrom = "/empty/data", 5
+		if err := cfg.PermitBootstrap(); !errors.Is(err, ErrChainExists) {
+			t.Errorf("with a rotated key: %v", err)
+		}
+		cfg.ProcessorKeyFrom = 0
+		if err := cfg.PermitBootstrap(); err != nil {
+			t.Errorf("on a new node: %v", err)
+		}
+	})
+}
+
+func TestOnlyTheFirstNodeBootstraps(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 2, nil)
+		if !c.cfgs[0].mayBootstrap() || c.cfgs[1].mayBootstrap() {
+			t.Error("the permission is not on node1 alone")
+		}
+		c.start(1)
+		wantAPIError(t, peerHandler{c.nodes[1].Node}.Bootstrap(within(t)), 422, api.CodeRejected)
+	})
+}
+
+func TestNoBootstrapWithAnotherGenesisState(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 2, nil)
+		ex, err := chain.New(c.genesis, chain.Ledger{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.genesis.BlockZero = chain.BlockZeroRecord{Source: ex.GenesisSource(), StateRoot: block.Hash{1}}
+		c.start(0)
+		synctest.Wait()
+		wantAPIError(t, c.nodes[0].Bootstrap(within(t)), 422, api.CodeRejected)
+		if c.start(1); c.formsCluster() {
+			t.Error("the nodes used the stored permission")
+		}
+	})
+}
+
+func TestPermissionDoesNotOverrideAnEarlierChain(t *testing.T) {
+	for _, imported := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			c, _ := running(t, 1, nil)
+			c.pay(0, 1)
+			file := c.export(0, false)
+			c.stop(0)
+			if c.fresh(0); imported {
+				c.importInto(0, file, true)
+			}
+			c.start(0)
+			// The node deletes a permission file that it finds, so grant the permission to the election directly.
+			c.nodes[0].raft.Post(func(_ core.Instant, election *core.Core) { election.PermitBootstrap(true) })
+			if c.formsCluster() {
+				t.Errorf("imported %t: the node formed a second cluster", imported)
+			}
+		})
+	}
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/internal/storetest"
 	"github.com/baton-ha/baton/raftify/core"
@@ -264,4 +265,28 @@ func corruptLatest(db *pebble.DB) error {
 	}
 	key := append([]byte{}, it.Key()...)
 	return errors.Join(it.Close(), db.Set(key, []byte("nonsense"), pebble.Sync))
+}
+
+func TestMembersIdentifyBlocksByHash(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, lead := running(t, 2, nil)
+		c.pay(lead, 1)
+		server, client := c.nodes[lead], c.nodes[1-lead].client
+		c.until("the block can be served", func() bool {
+			return server.store.Committed().Height == 1 && len(client.Connected()) == 1
+		})
+		for hash, want := range map[block.Hash]bool{server.finals.Tip().Hash: true, {1}: false} {
+			if b := (repairMembers{client: client}).Block(within(t), 1, hash); (b != nil) != want {
+				t.Errorf("block %v: got %v", hash, b)
+			}
+			term, err := client.CommitTerm(within(t), server.cfg.ID, replication.Ref{Height: 1, Hash: hash})
+			if (term > 0) != want {
+				t.Errorf("block %v: commit term %d, %v", hash, term, err)
+			}
+		}
+		_, err := client.CommitTerm(within(t), server.cfg.ID, replication.Ref{Height: 2})
+		if err == nil || !strings.Contains(err.Error(), "not committed") {
+			t.Errorf("uncommitted block: %v", err)
+		}
+	})
 }
