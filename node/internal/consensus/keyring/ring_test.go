@@ -134,6 +134,7 @@ func TestCheckConfigured(t *testing.T) {
 		{3, 30, 29, list(0), nil},
 		{3, 30, 30, list(0), ErrWrongKey},
 		{3, 30, 30, recovered, nil},
+		{3, 0, 30, recovered, ErrWrongKey},
 	} {
 		if err := open(t, Config{Key: key(c.key), From: c.from}).CheckConfiguredKey(c.chain, c.height); !errors.Is(err,
 			c.want) {
@@ -165,6 +166,28 @@ func TestFetchAcceptsOnlyTheWantedKey(t *testing.T) {
 		got, err := r.Fetch(t.Context(), public(2))
 		if !errors.Is(err, c.err) || err == nil && (!got.Equal(key(2)) || !got.Equal(r.Key(public(2)))) {
 			t.Errorf("%s: %v", name, err)
+		}
+	}
+}
+
+func TestRevokedKey(t *testing.T) {
+	done, cancel := context.WithCancel(t.Context())
+	cancel()
+	for serial, revoked := range map[uint64]bool{0: false, 7: true} {
+		r, signers := open(t, testConfig()), list(0, serial)
+		if err := errors.Join(r.Add(key(3)), r.ApplySigners(signers)); err != nil {
+			t.Fatal(err)
+		}
+		r.Connect(member{key(2)})
+		r.FetchEarlierKeys(t.Context(), signers)
+		if fetched := r.Key(public(2)) != nil; fetched == revoked {
+			t.Errorf("serial %d: fetched the earlier key: %t", serial, fetched)
+		}
+		if got := r.AwaitRevoked(done, public(2)); got != revoked {
+			t.Errorf("serial %d: AwaitRevoked = %t", serial, got)
+		}
+		if got := r.HasNewerGrant(list(0)); got != revoked {
+			t.Errorf("serial %d: HasNewerGrant = %t", serial, got)
 		}
 	}
 }

@@ -138,3 +138,17 @@ func FuzzDecodeCertified(f *testing.F) {
 		}
 	})
 }
+
+func TestProposalMustMatchItsReference(t *testing.T) {
+	for flip, want := range map[byte]error{0: nil, 1: ErrMalformed} {
+		m := sampleMessages()[0]
+		m.Ref.Hash[0] ^= flip
+		b, err := EncodeMessage(&m)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := DecodeMessage(b); !errors.Is(err, want) {
+			t.Errorf("got %v, want %v", err, want)
+		}
+	}
+}
