@@ -9,7 +9,7 @@ import (
 
 func TestFilesAreSynced(t *testing.T) {
 	if testing.Short() {
-		t.Skip("needs strace")
+		t.Skip("too long for -short")
 	}
 	fsynctest.Run(t, func(trace *fsynctest.Trace) {
 		dir := t.TempDir()

@@ -11,7 +11,7 @@ import (
 // The tool that copied the config and the key may not have synced them, so the signer syncs them before it votes.
 func TestRunSyncsFiles(t *testing.T) {
 	if testing.Short() {
-		t.Skip("needs strace")
+		t.Skip("too long for -short")
 	}
 	fsynctest.Run(t, func(trace *fsynctest.Trace) {
 		h := newHost(t, ed25519.GenPrivKey(),

@@ -155,7 +155,7 @@ func TestTemporaryFileIsIgnored(t *testing.T) {
 // A vote must survive a power failure as soon as its write is acknowledged (R1).
 func TestFileStoreSyncs(t *testing.T) {
 	if testing.Short() {
-		t.Skip("needs strace")
+		t.Skip("too long for -short")
 	}
 	fsynctest.Run(t, func(trace *fsynctest.Trace) {
 		root := t.TempDir()

@@ -11,7 +11,7 @@ import (
 // The keys that the role creates and installs must survive a power failure directly after the task.
 func TestModulesSyncFiles(t *testing.T) {
 	if testing.Short() {
-		t.Skip("needs strace")
+		t.Skip("too long for -short")
 	}
 	if _, err := exec.LookPath("python3"); err != nil && os.Getenv("CI") != "true" {
 		t.Skip("needs python3")

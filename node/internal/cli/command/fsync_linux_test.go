@@ -10,7 +10,7 @@ import (
 // The files that a command writes or relies on must survive a power failure directly after the command.
 func TestCommandsSyncFiles(t *testing.T) {
 	if testing.Short() {
-		t.Skip("needs strace")
+		t.Skip("too long for -short")
 	}
 	t.Setenv(asBaton, "") // the traced process must run this test, not baton
 	fsynctest.Run(t, func(trace *fsynctest.Trace) {
