@@ -3,6 +3,7 @@ package ansible
 import (
 	"os"
 	"os/exec"
+	"regexp"
 	"testing"
 
 	"github.com/baton-ha/baton/raftify/raftifytest/fsynctest"
@@ -31,4 +32,18 @@ func TestModulesSyncFiles(t *testing.T) {
 			"mkdir public", "fsync .", "write public/*.new", "fsync public/*.new", "rename public/genesis.json",
 			"fsync public", "fsync secrets")
 	})
+}
+
+// The role's shell scripts need a lab machine, so this test only checks that each sync directly follows its command.
+func TestScriptsContainTheirSyncs(t *testing.T) {
+	for file, pattern := range map[string]string{
+		"bootstrap.yml": `mkdir -p "\$dir" && sync --file-system "\$dir"`,
+		"create.yml":    `\n +sync -f \.\n +mv "\$dir/config.json" \.\n +sync \.\n`,
+		"package.yml":   `dpkg --install .*\n +sync --file-system /usr/bin /etc /var/lib/dpkg\n`,
+	} {
+		tasks, err := os.ReadFile("roles/baton/tasks/" + file)
+		if !regexp.MustCompile(pattern).Match(tasks) {
+			t.Errorf("%s does not match %s (error: %v)", file, pattern, err)
+		}
+	}
 }
