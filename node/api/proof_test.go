@@ -174,3 +174,21 @@ func FuzzStateProof(f *testing.F) {
 		}
 	})
 }
+
+// TestProofOfAbsence verifies that a missing key, an empty value and an incomplete proof are not confused.
+func TestProofOfAbsence(t *testing.T) {
+	for name, c := range map[string]struct {
+		edit func(p *StateProof)
+		want error
+	}{
+		"unchanged":   {func(*StateProof) {}, nil},
+		"empty value": {func(p *StateProof) { p.Present = true }, ErrBadProof},
+		"no nodes":    {func(p *StateProof) { p.Nodes = nil }, ErrBadProof},
+	} {
+		p := proofOf(t, "missing", 5)
+		c.edit(p)
+		if err := p.Verify(block.Hash{7}, signersOf(proofKey)); !errors.Is(err, c.want) {
+			t.Errorf("%s: %v, want %v", name, err, c.want)
+		}
+	}
+}

@@ -177,6 +177,15 @@ func makeMapVectors(t *testing.T) *mapVectors {
 	add("a changed value", false, sold, func(e *api.MapEntry) { e.Value = prove(before, "seats", 2).Value })
 	add("a changed height", false, sold, func(e *api.MapEntry) { e.Height++ })
 	add("a denied entry", false, sold, hide)
+	add("a denied entry with its value", false, sold, func(e *api.MapEntry) { e.Present = false })
+	add("a valid proof of another key instead of the schema", false, sold, hide, func(e *api.MapEntry) {
+		schema := &e.Proof.Schema
+		schema.Key, schema.Nodes = []byte("0"), schema.Nodes[:1] // the root has no child for this key
+		schema.Present, schema.Value = false, nil
+	})
+	add("an omitted replacement", false, prove(done, "seats", 1),
+		func(e *api.MapEntry) { e.Proof.Replacement = []api.Hex{} })
+	add("a zero byte in the map name", false, prove(before, "seats\x00v", 1))
 	add("an invented entry", false, free, func(e *api.MapEntry) { e.Present, e.Value = true, sold.Value })
 	add("the response for another key", false, sold, func(e *api.MapEntry) { *e = free })
 	add("the response for another map", false, sold, func(e *api.MapEntry) { *e = prove(before, "refunds", 1) })

@@ -85,3 +85,29 @@ test('a rounded amount or a misspelled field is refused before the wallet is ask
   await assert.rejects(bridge.withdraw({ asset: 'TOK', amount: 2n, min_received: 1n }), /unknown field min_received/);
   assert.deepEqual(sent, []);
 });
+
+test('a wallet on another chain confirms nothing', async () => {
+  const { bridge } = setUp({ eth_chainId: '0x1' }, { state: 'paid', external_block: 3 });
+  await assert.rejects(bridge.depositState('0x1'), /not on chain 7/);
+  await assert.rejects(bridge.withdrawalState(1), /not on chain 7/);
+});
+
+test('a wallet that changes its chain during a deposit sends nothing more', async () => {
+  const { bridge, sent } = setUp({ eth_chainId: { valueOf: () => (sent.length === 0 ? 7 : 1) } });
+  await assert.rejects(bridge.deposit({ asset: 'TOK', amount: 100n }), /not on chain 7/);
+  assert.equal(sent.length, 1);
+});
+
+test('the log of another event confirms nothing', async () => {
+  const log = { address: contract, topics: [`0x${word(0)}`, `0x${word(2)}`], data: `0x${word(0)}` };
+  const ofWallet = { eth_getLogs: [log], eth_getTransactionReceipt: { blockNumber: '0x14', logs: [log] } };
+  const { bridge } = setUp(ofWallet, { state: 'paid', external_block: 3 });
+  assert.deepEqual(await bridge.depositState('0x1'), { state: 'failed' });
+  await assert.rejects(bridge.withdrawalState(1), /does not confirm/);
+});
+
+test('an address with a wrong checksum is refused', async () => {
+  const deposit = (to) => setUp().bridge.deposit({ asset: 'TOK', amount: 1n, to });
+  await deposit('0x5aAeb6053F3E94C9b9A09f33669435E7Ef1BeAed');
+  await assert.rejects(deposit('0x5aAeb6053F3E94C9b9A09f33669435E7Ef1BeAee'), /invalid checksum/);
+});

@@ -186,3 +186,78 @@ test('a node that serves a discarded block cannot stop a stream from starting', 
     assert.deepEqual(await heightsUpTo(4, client.events(start)), [3, 4]);
   }
 });
+
+/** Calls `read` with a client for one node, and returns the first lie that the client detects, or else the result. */
+function firstLie(t, node, read) {
+  t.mock.method(globalThis, 'fetch', async (url) => node(new URL(url)));
+  const done = new AbortController();
+  return new Promise((resolve) => {
+    const onInvalidResponse = (e) => resolve(e.message);
+    const client = new Client({ nodes: ['http://a'], witnesses: 1, trust, timeoutMs: timeout, onInvalidResponse });
+    read(client, { signal: done.signal }).then(() => resolve('accepted'), onInvalidResponse);
+  }).finally(() => done.abort());
+}
+
+/** Returns an honest node, except that `fields` replace those in its responses for `resource`. */
+const altering = (resource, fields) => async (url) =>
+  url.pathname.includes(resource) ? Response.json({ ...(await honest(url).json()), ...fields }) : honest(url);
+
+const readReceipt = (client, options) => client.receipt(txAt(1, 0), options);
+const readStream = (client, options) => heightsUpTo(4, client.events({ from: 1, ...options }));
+const readAfterBlock = (client, options) => client.block(4, options).then(() => client.state('e/', options));
+const withState = (height) => altering('state', chain[height].state);
+
+for (const [name, node, read, want] of [
+  ['a state value', altering('state', { value: '00' }), readReceipt, /entry differs/],
+  ['the presence of a state value', altering('state', { present: false }), readReceipt, /entry differs/],
+  ['the latest state', withState(3), readAfterBlock, /has reached block 4/],
+  ['the height of a block', altering('blocks', chain[2].block), readReceipt, /instead of block 1/],
+  ['the signer of a block', altering('blocks', { signer: zeroHash }), readReceipt, /wrong signer/],
+  ['the hash in a receipt', altering('transactions', { hash: txAt(1, 1) }), readReceipt, /another transaction/],
+  ['the block in a receipt', altering('transactions', { block_hash: zeroHash }), readReceipt, /does not contain/],
+  ['the index in a receipt', altering('transactions', { index: 1 }), readReceipt, /does not contain/],
+  ['the presence of events', forging(1, (events) => events.splice(0)), readReceipt, /omitted the events/],
+  ['the latest events', forging(4, (events) => events.pop()), readStream, /do not match the chain/],
+]) {
+  test(`a node lies about ${name}`, { timeout }, async (t) => {
+    assert.equal(await firstLie(t, honest, read), 'accepted');
+    assert.match(await firstLie(t, node, read), want);
+  });
+}
+
+test('a node lies about an account', { timeout }, async (t) => {
+  const node = (nonce) => () => Response.json({ nonce, balances: {}, height: 4, proof: chain[4].state.proof });
+  const read = (client, options) => client.account(trust.processor, options);
+  assert.equal(await firstLie(t, node(0), read), 'accepted');
+  assert.match(await firstLie(t, node(1), read), /account differs/);
+});
+
+test('a node lies about events after the latest block', { timeout }, async (t) => {
+  assert.match(await firstLie(t, withState(3), readStream), /not on the chain/);
+});
+
+test('a stream does not take its positions from a discarded block', { timeout }, async (t) => {
+  let reads = 0;
+  const staleOnce = (url) => (url.pathname === '/v1/blocks/3' && reads++ === 0 ? serving(discarded) : honest)(url);
+  const { client } = connect(t, staleOnce, staleOnce);
+  for await (const { height, index, tx } of client.events({ from: 1 })) {
+    assert.equal(tx, txAt(height, index));
+    if (height === 4) break;
+  }
+});
+
+test('a stream does not continue from a proof that contradicts its events', { timeout }, async (t) => {
+  let node = serving(discarded);
+  const read = async (client, options) => {
+    const stream = client.events({ from: 3, silenceMs: 1, ...options });
+    while (!(await stream.next()).value.position);
+    node = (url) => ((node = honest), withState(3)(url));
+    await stream.next();
+  };
+  const staysOpen = async (url) => {
+    const response = await node(url);
+    if (!url.pathname.endsWith('events') || !response.ok) return response;
+    return new Response(response.body.pipeThrough(new TransformStream(), { preventClose: true }));
+  };
+  assert.match(await firstLie(t, staysOpen, read), /replaced/);
+});

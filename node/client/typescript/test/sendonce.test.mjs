@@ -223,6 +223,9 @@ test('key_used from all nodes counts only with a proof, and does not end a plain
   await assert.rejects(model.sender().sendOnce('order', pay(1)), unknown);
   await assert.rejects(model.sender().cancel('order'), unknown);
   await assert.rejects(model.sender().send(pay(1)), { name: unknown.name });
+  const keyed = await signed(0, pay(1), { idempotency_key: 'order' });
+  const [{ reason }] = await model.submitter().submitAll([keyed], t.signal);
+  assert.match(reason.cause.message, /its proof shows that it is not/);
 });
 
 test('if its block is pruned, a receipt counts only if the record matches it', async (t) => {
@@ -238,4 +241,30 @@ test('if its block is pruned, a receipt counts only if the record matches it', a
     return { hash: transactionHash(tx), height: 0, index: 0, block_hash: 'block 0' };
   };
   await assert.rejects(model.sender().sendOnce('order', pay(1)), unknown);
+});
+
+test('a receipt is not confirmed if one field differs from the block or the record', async (t) => {
+  for (const [pruned, change] of [
+    [false, (receipt) => (receipt.index += 1)],
+    [true, (receipt) => (receipt.index += 1)],
+    [true, (receipt) => (receipt.height += 1)],
+    [true, (_, model) => (model.records.get('order').hash = '00'.repeat(32))],
+  ]) {
+    const model = new Model(t);
+    model.pruned = pruned;
+    model.respond = (_node, _tx, execute) => {
+      const receipt = { ...execute() };
+      change(receipt, model);
+      return receipt;
+    };
+    await assert.rejects(model.sender().sendOnce('order', pay(1)), unknown);
+  }
+});
+
+test('a receipt is not confirmed if its block is pruned and its nonce is unused', async (t) => {
+  const model = new Model(t);
+  model.pruned = true;
+  model.respond = (_, tx) => ({ hash: transactionHash(tx), height: 0, index: 0, block_hash: 'block 0' });
+  const [outcome] = await model.submitter().submitAll([await signed(0, pay(1))], t.signal);
+  assert.equal(outcome.status, 'rejected');
 });

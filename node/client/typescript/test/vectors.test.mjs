@@ -192,3 +192,9 @@ test('a key file is checked, and no error has its secret', async () => {
   await assert.rejects(keyFromFile({ ...file, public_key: trust.processor }), /does not belong/);
   await assert.rejects(keyFromFile(`x${file.private_key}`), { message: 'not an unencrypted ed25519 key file' });
 });
+
+test('a chain without root keys accepts no unsigned rotation', async () => {
+  const { offered } = vectors.rotations.find((v) => v.name === 'no signatures');
+  const rootless = new Signers({ ...trust, root: { quorum: 0, public_keys: [] } });
+  await assert.rejects(rootless.merge(offered), /lacks signatures/);
+});
