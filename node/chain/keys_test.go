@@ -131,8 +131,10 @@ func TestMultipleSignatures(t *testing.T) {
 }
 
 func TestAccountsWithRolesKeepTheirKeys(t *testing.T) {
-	ws := []wallet{newWallet(1_000_000), newWallet(1_000_001)}
-	e, s := newChain(t, testGenesis(ws))
+	ws := []wallet{newWallet(1_000_000), newWallet(1_000_001), newWallet(2)}
+	g := testGenesis(ws)
+	g.Approvers = SignerSet{Quorum: 1, PublicKeys: []PublicKey{ws[2].pub}}
+	e, s := newChain(t, g)
 	for _, w := range ws {
 		_, refusal := try(t, e, s, w.messages(0, 0, keyJSON(AddKey, newWallet(1).pub, 0)))
 		if !strings.Contains(refusal, "has a role") {
@@ -187,5 +189,81 @@ func TestRotateProcessor(t *testing.T) {
 	g.Root.PublicKeys[0] = first.pub
 	if err := g.Validate(); !errors.Is(err, ErrBadGenesis) {
 		t.Errorf("the processor key as the root key: %v", err)
+	}
+}
+
+// TestForgedSignatureIsNeverCached parses each forgery twice, after the signature cache has seen the valid transaction.
+func TestForgedSignatureIsNeverCached(t *testing.T) {
+	ws := newWallets(2)
+	e, s := newChain(t, testGenesis(ws))
+	valid := ws[0].transfer(0, ws[1].pub, "1")
+	mustParse(t, e, valid)
+	// The identity point accepts this signature for every payload.
+	smallOrder := block.KeySignature{PublicKey: block.Key{1}, Signature: block.Signature{1}}
+	for name, forged := range map[string]*block.Tx{
+		"another key's signature":   {Signature: ws[1].cosign(valid).Signature},
+		"an invalid cosignature":    {Signatures: []block.KeySignature{{PublicKey: block.Key(ws[0].pub)}}},
+		"a cosigner of small order": {Signature: valid.Signature, Signatures: []block.KeySignature{smallOrder}},
+	} {
+		forged.Payload = valid.Payload
+		if p := e.ParseRequest([]*block.Tx{forged})[0]; p.Fault == nil || p.Fault.Kind != BadSignature {
+			t.Errorf("%s: %v", name, p.Fault)
+		}
+		_, err := e.DryRun(t.Context(), s, forged, 0)
+		wantFault(t, name, err, BadSignature)
+	}
+}
+
+func TestCheckSenderRequiresAnAccountKey(t *testing.T) {
+	ws := newWallets(2)
+	e, s := newChain(t, testGenesis(ws))
+	for i, by := range ws {
+		tx := mustParse(t, e, forAccount(ws[0].pub, 0, `{"type":"noop"}`, by))[0]
+		if _, fault, err := s.CheckSender(tx); err != nil || (fault == nil) != (i == 0) {
+			t.Errorf("signed by wallet %d: %v, %v", i, fault, err)
+		}
+	}
+}
+
+func TestRotationCannotBeMisused(t *testing.T) {
+	ws := newWallets(2)
+	next, stranger := ws[0], ws[1]
+	e, s := newChain(t, testGenesis(ws))
+	valid := rotationTo(t, e, s, next, processor, 0, 1)
+	b, _, _ := mustBuild(t, e, s, valid)
+	for tx, want := range map[*Tx]int{
+		valid: 1, rotationTo(t, e, s, next, stranger, 0, 1): 0, rotationTo(t, e, s, next, processor, 0, 2): 0,
+	} {
+		if got := ApplyRotation(s.Signers(), block.New(b.Header, []*block.Tx{tx.Raw()})); len(got.Rotations) != want {
+			t.Errorf("%s: %d rotations, want %d", tx.Raw().Payload, len(got.Rotations), want)
+		}
+	}
+	relayed, err := e.signBuiltin(s, stranger.key, valid.Messages()[0].Value)
+	must(t, err)
+	if _, refusal := try(t, e, s, relayed.Raw()); !strings.Contains(refusal, "sent by the new processor key") {
+		t.Errorf("sent by a stranger: %q", refusal)
+	}
+	if _, err := e.SignRotation(s, block.Grant{PublicKey: block.Key(next.pub)}, 0, next.key); err == nil {
+		t.Error("an unsigned grant was accepted")
+	}
+	if (ParseResult{Tx: valid}).FromClient().Fault == nil {
+		t.Error("a client may submit the rotation")
+	}
+	_, err = e.DryRun(t.Context(), s, valid.Raw(), 0)
+	wantFault(t, "dry run", err, Rejected)
+}
+
+func TestUnsafeKeyReceivesNoFeesOrMints(t *testing.T) {
+	g := testGenesis(nil)
+	_, s := newChain(t, g)
+	for to, safe := range map[PublicKey]bool{newWallet(0).pub: true, {1}: false} {
+		ctx := Context{overlay: newOverlay(s.tree)}
+		if err := ctx.Mint(to, NativeAsset, NewAmount(1)); (err == nil) != safe {
+			t.Errorf("mint to %s: %v", to, err)
+		}
+		g.App = fmt.Appendf(nil, `{"fee":"7","fee_to":"%s"}`, to)
+		if _, _, err := newExecutor(t, g).Genesis(nil); (err == nil) != safe {
+			t.Errorf("fees to %s: %v", to, err)
+		}
 	}
 }

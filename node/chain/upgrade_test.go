@@ -440,3 +440,21 @@ func TestProposalCodec(t *testing.T) {
 		t.Error("a byte more is accepted")
 	}
 }
+
+func TestConfirmationIsBoundToItsProposal(t *testing.T) {
+	e, s := newChain(t, upgradeGenesis(newWallets(1)), version("b"), version("a"))
+	_, s = step(t, e, s, processor, UpgradeMessage{Type: ProposeUpgrade, Version: "b"})
+	for _, m := range []UpgradeMessage{
+		{Type: ConfirmUpgrade, Version: "c", ProposedAt: 1},
+		{Type: ConfirmUpgrade, Version: "b", ProposedAt: 2},
+	} {
+		if got := refusal(t, e, s, listener[0], m); !strings.Contains(got, "does not match the current proposal") {
+			t.Errorf("%+v: %q", m, got)
+		}
+	}
+	_, s = step(t, e, s, listener[0], UpgradeMessage{Type: ConfirmUpgrade, Version: "b", ProposedAt: 1})
+	got := refusal(t, e, s, processor, UpgradeMessage{Type: InitiateUpgrade, Version: "c"})
+	if !strings.Contains(got, "cannot switch to version c") {
+		t.Errorf("initiating another version: %q", got)
+	}
+}
