@@ -3,6 +3,8 @@ package bridge
 import (
 	"encoding/json"
 	"errors"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -11,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/cli/clitest"
 	"github.com/baton-ha/baton/node/internal/modules/bridge/devchain"
@@ -151,5 +154,57 @@ func TestDeployWarnsOfAMinorityOfApprovers(t *testing.T) {
 		if code != 0 || strings.Contains(text, "is not a majority") != warns {
 			t.Errorf("%s: %s", approvers, text)
 		}
+	}
+}
+
+func TestWrongStartAndInvalidSignature(t *testing.T) {
+	d := deployBridge(t, "--delay", "0s")
+	file := d.change("--name", "next", "--payer", d.payer,
+		"--asset", "ETH2=native", "--min-withdraw", "ETH2=9", "--fee", "ETH2=1", "--limit", "ETH2=none")
+	sign := d.args("rotate", "--sets", file, "--key", d.key("listener"))
+	mustSucceed(t, sign...)
+	f, err := readChangeFile("--sets", file, d.g)
+	noError(t, err)
+	f.Bridges[1].Start++
+	noError(t, f.write(file))
+	clitest.MustContain(t, mustFail(t, sign...), "but the file says start is")
+	f.Bridges[0].Start++
+	noError(t, f.write(file))
+	clitest.MustContain(t, mustFail(t, sign...), "must keep")
+
+	pause := d.args("direct", "pause", "--payer", d.payer, "--key", d.key("listener"),
+		"--signature", strings.Repeat("00", 64))
+	clitest.MustContain(t, mustFail(t, pause...), "is not valid")
+}
+
+func TestResolveComparesHistories(t *testing.T) {
+	d := deployBridge(t)
+	own := ledger.Bridges(d.g)[0]
+	external, err := dialContract([]string{d.rpc}, d.g, &own, nil)
+	noError(t, err)
+	defer external.Close()
+	held, err := external.Holdings(t.Context(), nil)
+	noError(t, err)
+	for history, want := range map[[32]byte]string{held.History: "nothing to resolve", {1}: "vote: "} {
+		node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			var response any
+			switch {
+			case r.URL.Path == "/v1/bridges":
+				response = api.Bridges{Bridges: []api.Bridge{{
+					Name: own.Name, ChainID: own.ChainID, Contract: own.Contract.String(), Events: held.Events,
+				}}}
+			case strings.HasPrefix(r.URL.Path, "/v1/state/"):
+				// An encoded ledger.Progress: the layout, the history, two more hashes and seven counters.
+				response = api.StateEntry{Value: slices.Concat([]byte{1}, history[:], make([]byte, 2*32+7*8))}
+			default:
+				w.WriteHeader(http.StatusBadRequest)
+				response = (&api.Error{Code: api.CodeMalformed}).Body()
+			}
+			_ = json.NewEncoder(w).Encode(response)
+		}))
+		t.Cleanup(node.Close)
+		resolve := []string{"bridge", "resolve", "--api", node.URL, "--rpc", d.rpc, "--key", d.key("listener")}
+		clitest.MustContain(t, mustFail(t, resolve...), want)
+		clitest.MustContain(t, mustFail(t, append(resolve, "--prior-resolutions", "1")...), "resolution count is 0")
 	}
 }

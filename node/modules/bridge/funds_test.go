@@ -2,6 +2,8 @@ package bridge
 
 import (
 	"encoding/json"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"testing"
@@ -10,6 +12,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/cli/clitest"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
@@ -42,6 +45,7 @@ func TestConfirmContract(t *testing.T) {
 	for name, change := range map[string]func(b *api.Bridge, a *ledger.Asset){
 		"contract": func(b *api.Bridge, _ *ledger.Asset) { b.Contract = ethsig.Address{8}.String() },
 		"chain":    func(b *api.Bridge, _ *ledger.Asset) { b.ChainID++ },
+		"asset":    func(_ *api.Bridge, a *ledger.Asset) { a.Asset = "OTHER" },
 		"token":    func(_ *api.Bridge, a *ledger.Asset) { a.Token = ethsig.Address{8} },
 	} {
 		b, a := good, eth
@@ -49,4 +53,22 @@ func TestConfirmContract(t *testing.T) {
 			t.Errorf("another %s was accepted", name)
 		}
 	}
+}
+
+func TestDepositDistrustsTheNode(t *testing.T) {
+	d := deployBridge(t)
+	own := ledger.Bridges(d.g)[0]
+	deposit := func(contract, to ethsig.Address) []string {
+		node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			_ = json.NewEncoder(w).Encode(api.Bridges{Bridges: []api.Bridge{{
+				Name: own.Name, ChainID: own.ChainID, Contract: contract.String(),
+				Assets: []api.BridgeAsset{{Asset: "ETH", Token: ethsig.Address{}.String()}},
+			}}})
+		}))
+		t.Cleanup(node.Close)
+		return d.args("deposit", "--api", node.URL, "--key", d.payer, "--asset", "ETH", "--amount", "1",
+			"--to", to.String())
+	}
+	clitest.MustContain(t, mustFail(t, deposit(ethsig.Address{8}, ethsig.Address{9})...), "does not match --genesis")
+	clitest.MustContain(t, mustFail(t, deposit(own.Contract, own.Contract)...), "the bridge contract's address")
 }

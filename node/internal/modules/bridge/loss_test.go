@@ -1,12 +1,14 @@
 package bridge
 
 import (
+	"errors"
 	"fmt"
 	"strconv"
 	"strings"
 	"testing"
 
 	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/modules/bridge/devchain"
 	"github.com/baton-ha/baton/node/internal/modules/bridge/evm"
@@ -116,4 +118,38 @@ func TestWatcherNeedsNoBackupProvider(t *testing.T) {
 	w.changeLink = func(l *Link) { l.Providers = &evm.Config{URLs: []string{w.url, "http://127.0.0.1:1"}} }
 	w.steal(1, 5)
 	w.wantAlarm("with a dead backup", 5)
+}
+
+// TestAuditMatchesPayments verifies that an audit deducts a pending payment only if the chain has ordered exactly that
+// payment, and only if the contract's events extend the chain's history.
+func TestAuditMatchesPayments(t *testing.T) {
+	w := newLimitedEnv(t)
+	w.must(w.user, ethWithdrawal(w.user, 30))
+	w.submit()
+	b, err := toAPIBridge(w.st, w.bridge())
+	w.check(err)
+	open, err := w.st.Withdrawal(testBridge, 1)
+	w.check(err)
+	audit := func(change func(*api.Withdrawal)) (*Audit, error) {
+		return new(eventBacklog).audit(t.Context(), &b, w.client(nil), func(uint64) (api.Withdrawal, error) {
+			ordered := toAPIWithdrawal(open)
+			change(&ordered)
+			return ordered, nil
+		})
+	}
+	for name, change := range map[string]func(*api.Withdrawal){
+		"nothing":  func(*api.Withdrawal) {},
+		"asset":    func(x *api.Withdrawal) { x.Asset = "TOK" },
+		"receiver": func(x *api.Withdrawal) { x.To = b.Contract },
+		"amount":   func(x *api.Withdrawal) { x.Amount = "31" },
+		"block":    func(x *api.Withdrawal) { *x = api.Withdrawal{State: api.WithdrawalPaid, ExternalBlock: b.Start} },
+	} {
+		if a, err := audit(change); err != nil || a.Backed != (name == "nothing") {
+			t.Errorf("%s differs: %+v, %v", name, a, err)
+		}
+	}
+	b.History[0]++
+	if _, err := audit(func(*api.Withdrawal) {}); !errors.Is(err, errDiverged) {
+		t.Errorf("another history: %v", err)
+	}
 }

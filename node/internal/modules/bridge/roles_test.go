@@ -376,3 +376,34 @@ func TestApproverPersistsBeforeSigning(t *testing.T) {
 		t.Fatalf("with a working disk: %d approvals, error %v", approvals(), err)
 	}
 }
+
+func TestRoleRefusesAContractWithOtherSettings(t *testing.T) {
+	w := newEnv(t)
+	w.try(w.role("approver", w.approvers[0]))
+	sets := w.st.Sets(w.bridge())
+	sets.PayGas++
+	other := w.clientOf(w.deploy(sets).Contract, nil)
+	w.changeLink = func(l *Link) { l.External = other }
+	if err := w.step(w.role("approver", w.approvers[0])); err == nil || !strings.Contains(err.Error(), "differ") {
+		t.Errorf("got %v, want an error about the contract's settings", err)
+	}
+}
+
+// TestInflatedDepositDiverges has the listeners attest the right number of events, so that only the running hash
+// reveals a changed amount.
+func TestInflatedDepositDiverges(t *testing.T) {
+	for amount, want := range map[uint64]error{100: nil, 101: errDiverged} {
+		w := newEnv(t)
+		w.deposit(ethsig.Address{}, 100)
+		events, err := w.client(nil).Events(t.Context(), 0, w.bridge().Start, maxBatchSize)
+		w.check(err)
+		events[len(events)-1].Amount = chain.NewAmount(amount)
+		for _, k := range w.listeners[:quorum] {
+			w.must(k, ledger.AttestMessage{Bridge: testBridge, Events: events})
+		}
+		w.withdraw(ethsig.Address{1}, "ETH", amount)
+		if err := w.step(w.role("approver", w.approvers[0])); !errors.Is(err, want) {
+			t.Errorf("attested as %d: got %v, want %v", amount, err, want)
+		}
+	}
+}

@@ -169,3 +169,120 @@ func TestResolveRejections(t *testing.T) {
 		t.Errorf("%+v", got)
 	}
 }
+
+func TestChangeKeepsTheBridgeIdentity(t *testing.T) {
+	b := newBridgeTest(t, bridgeGenesis())
+	for name, edit := range map[string]func(*Config){
+		"name":        func(c *Config) { c.Name = "other" },
+		"chain":       func(c *Config) { c.ChainID++ },
+		"start":       func(c *Config) { c.Start++ },
+		"asset":       func(c *Config) { c.Assets[0].Asset = "OTHER" },
+		"fee account": func(c *Config) { c.FeeAccount = processor.pub },
+	} {
+		m := b.change(2)
+		edit(&m.Bridges[0])
+		b.wantRejection("another "+name, b.rotate(m, twoGroups()...), "must keep")
+	}
+	m := b.change(2)
+	m.Bridges = append(m.Bridges, secondBridge())
+	m.Calls = append(m.Calls, RotateCall{Version: 1})
+	m.Bridges[1].FeeAccount = chain.PublicKey{1}
+	if m.Check(Bridges(bridgeGenesis())) == nil {
+		t.Error("a fee account of small order was accepted")
+	}
+	m.Bridges[1].FeeAccount = feeAccount
+	b.wantRejection("a valid change", b.rotate(m, twoGroups()...), "")
+}
+
+// TestPaymentMustMatchItsWithdrawal verifies that a withdrawal is refunded, and earns the payer no fee, if the contract
+// has paid something else under its id.
+func TestPaymentMustMatchItsWithdrawal(t *testing.T) {
+	for name, c := range map[string]struct {
+		edit        func(*Event)
+		refund, fee string
+	}{
+		"the same payment": {func(*Event) {}, "0", "3"},
+		"another token":    {func(e *Event) { e.Token = testToken }, "47", "0"},
+		"another receiver": {func(e *Event) { e.To[0]++ }, "47", "0"},
+		"another amount":   {func(e *Event) { e.Amount = chain.NewAmount(1) }, "47", "0"},
+	} {
+		b, user := newBridgeTest(t, bridgeGenesis()), newEVMWallet(1)
+		b.attest(deposit(1, user.pub, ethsig.Address{}, 50))
+		b.must(user, withdrawal("eth", ethsig.Address{8}, "ETH", 50))
+		e := b.end(2, 1, true)
+		e.Payer = ethsig.Address{9}
+		c.edit(&e)
+		b.attest(e)
+		refund, fee := balance(t, b.s, user.pub, "ETH"), balance(t, b.s, chain.EVMAccount(e.Payer), "ETH")
+		if refund != c.refund || fee != c.fee {
+			t.Errorf("%s: refund %s and fee %s, want %s and %s", name, refund, fee, c.refund, c.fee)
+		}
+	}
+}
+
+func TestFormerSignersLoseTheirVotes(t *testing.T) {
+	b, user := newBridgeTest(t, bridgeGenesis()), newEVMWallet(1)
+	listeners, approvers := newEVMWallets(20, 3), newEVMWallets(30, 3)
+	b.attest(deposit(1, user.pub, ethsig.Address{}, 50))
+	b.must(user, withdrawal("eth", ethsig.Address{8}, "ETH", 50))
+	b.wantRejection("approvals", b.approve(approvers[0], 1)+b.approve(approvers[1], 1), "")
+	vote := AttestMessage{"eth", []Event{deposit(2, user.pub, ethsig.Address{}, 1)}}
+	b.must(listeners[0], vote)
+	m := b.rotation(2, newEVMWallet(10), signerSet(2, listeners[1:]...), signerSet(2, approvers[1:]...))
+	b.wantRejection("the rotation", b.rotate(m, twoGroups()...), "")
+
+	b.must(listeners[1], vote)
+	if votes, err := b.s.Votes("eth", listeners[0].pub); err != nil || len(votes) != 0 {
+		t.Errorf("votes of the former listener: %v, %v", votes, err)
+	}
+	sets := b.s.Sets(b.bridge())
+	if n := sets.CountApprovals(b.withdrawal(1)); n != 1 {
+		t.Errorf("%d approvals count, want 1", n)
+	}
+}
+
+// TestUnknownKeysDoNotResumeTheBridge verifies that a bridge stays stopped after a resolution, unless the contract has
+// the keys that voted for it.
+func TestUnknownKeysDoNotResumeTheBridge(t *testing.T) {
+	for _, known := range []bool{true, false} {
+		b := newBridgeTest(t, bridgeGenesis())
+		configured := Event{ID: 1, Kind: KindConfigured, Version: 1, Sets: [32]byte{9}}
+		if sets := b.s.Sets(b.bridge()); known {
+			configured.Sets = sets.Hash()
+		}
+		b.attest(configured)
+		for _, by := range allGroups() {
+			b.must(by, ResolveMessage{Bridge: "eth"})
+		}
+		if b.bridge().Stopped() == known {
+			t.Errorf("known keys %t: %+v", known, b.bridge().Progress)
+		}
+	}
+}
+
+func TestOnlyMatchingVotesAddUp(t *testing.T) {
+	b, listeners := newBridgeTest(t, bridgeGenesis()), newEVMWallets(20, 2)
+	vote := func(amount uint64) AttestMessage {
+		return AttestMessage{"eth", []Event{deposit(1, feeAccount, ethsig.Address{}, amount)}}
+	}
+	b.must(listeners[0], vote(1))
+	b.must(listeners[0], vote(2))
+	b.must(listeners[1], vote(1))
+	if b.bridge().Events != 0 {
+		t.Fatal("a vote that its listener had replaced was counted")
+	}
+	b.must(listeners[1], vote(2))
+
+	dissenter, resolution := allGroups()[0], ResolveMessage{Bridge: "eth", From: 1}
+	b.must(dissenter, ResolveMessage{Bridge: "eth"})
+	for _, by := range allGroups()[1:] {
+		b.must(by, resolution)
+	}
+	if b.bridge().Resolutions != 0 {
+		t.Fatal("a vote for another resolution was counted")
+	}
+	b.must(dissenter, resolution)
+	if b.bridge().Resolutions != 1 {
+		t.Error("the unanimous resolution did not pass")
+	}
+}

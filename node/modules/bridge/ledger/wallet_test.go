@@ -110,3 +110,19 @@ func TestVotersKeepTheirKeys(t *testing.T) {
 		}
 	}
 }
+
+// TestWalletDoesNotVouchForItsCosigner verifies that a valid wallet signature does not put a transaction with a forged
+// Ed25519 signature into the signature cache.
+func TestWalletDoesNotVouchForItsCosigner(t *testing.T) {
+	e := newExecutor(t, bridgeGenesis())
+	for _, by := range []wallet{processor, newWallet(1)} {
+		tx := newEVMWallet(1).send(t, 0, map[string]any{"type": "noop"})
+		signature := block.SignTx(by.key, tx.Payload).Signature
+		tx.Signatures = []block.KeySignature{{PublicKey: block.Key(processor.pub), Signature: signature}}
+		for attempt := range 2 {
+			if _, err := e.Parse(tx); (err == nil) != (by.pub == processor.pub) {
+				t.Errorf("cosigned by %s, attempt %d: %v", by.pub, attempt, err)
+			}
+		}
+	}
+}

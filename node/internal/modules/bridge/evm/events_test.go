@@ -16,6 +16,7 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/modules/bridge/devchain"
 	"github.com/baton-ha/baton/node/internal/modules/bridge/evm"
+	"github.com/baton-ha/baton/node/internal/modules/bridge/evm/contract"
 	"github.com/baton-ha/baton/node/internal/modules/bridge/evm/ethwire"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
@@ -311,5 +312,54 @@ func TestProviderReconnects(t *testing.T) {
 	_, before := c.Keys(t.Context())
 	if _, err := c.Keys(t.Context()); before == nil || err != nil {
 		t.Errorf("first %v, then %v", before, err)
+	}
+}
+
+// TestDeploymentIsVerified changes one detail at a time in a provider's responses about a valid deployment.
+func TestDeploymentIsVerified(t *testing.T) {
+	w := newEnv(t)
+	var d evm.Deployment
+	var err error
+	w.mining(func() { d, err = w.client(evm.Config{Key: devchain.Key(0)}).Deploy(t.Context(), sets()) })
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct{ old, replacement, want string }{
+		{"", "", "<nil>"},
+		{`"status":"0x1"`, `"status":"0x0"`, "did not create"},
+		{d.Contract.String(), w.contract.String(), "did not create"},
+		{`"input":"0x`, `"input":"0x00`, "different code"},
+		{`"id":`, `"id":9`, "does not match the request"},
+	} {
+		p := w.provider(func(out http.ResponseWriter, _ string, body []byte) bool {
+			honest := httptest.NewRecorder()
+			w.chain.ServeHTTP(honest, httptest.NewRequestWithContext(t.Context(), "POST", "/", bytes.NewReader(body)))
+			reply(out, strings.ReplaceAll(honest.Body.String(), c.old, c.replacement))
+			return true
+		})
+		_, err := w.client(evm.Config{URLs: []string{p.url}}).CheckDeployment(t.Context(), d.Contract, d.Tx, sets())
+		if !strings.Contains(fmt.Sprint(err), c.want) {
+			t.Errorf("with %s: got %v, want %s", c.replacement, err, c.want)
+		}
+	}
+}
+
+func TestMismatchesAreNamed(t *testing.T) {
+	w := newEnv(t)
+	w.deposit(4)
+	w.mine(3)
+	p := w.provider(w.changeLogs(func(logs []ethwire.Log) []ethwire.Log { logs[0].Topics[1][30]++; return logs }))
+	_, otherEvent := w.client(evm.Config{URLs: []string{p.url}}).Events(t.Context(), 0, w.start, 100)
+	call := contract.EncodeWithdraw(w.order(1, devchain.Token))
+	_, otherPayment := w.client(evm.Config{Key: devchain.Key(gasKey)}).Relay(t.Context(), 2, call)
+	w.contract[0]++
+	for want, err := range map[string]error{
+		"wrong contract, block or topic": otherEvent,
+		"not a payment of withdrawal 2":  otherPayment,
+		"there is no contract":           w.client(evm.Config{}).Check(t.Context(), &ledger.Bridge{}, sets()),
+	} {
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
 	}
 }
