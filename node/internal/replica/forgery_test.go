@@ -10,9 +10,11 @@ import (
 	"net/http"
 	"net/http/httputil"
 	"net/url"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
@@ -203,6 +205,52 @@ func TestForgedBlock(t *testing.T) {
 		if err != nil || b.Height != 1 || b.Verify(b.ParentHash, w.genesis.Signers()) != nil ||
 			forged.Load() == 0 {
 			t.Errorf("after %d forged answers it shows %+v %v", forged.Load(), b, err)
+		}
+	})
+}
+
+// TestAlteredReceipt changes one field at a time in the receipt of an executed transaction.
+func TestAlteredReceipt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newCluster(t, 1)
+		other, tx := w.pay(), w.transfer("sender0", 0)
+		valid, err := w.Client().Submit(t.Context(), tx)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var response atomic.Pointer[api.Receipt]
+		cfg := w.config("replica1")
+		cfg.Upstream = []string{w.serve(func(rw http.ResponseWriter, r *http.Request) {
+			if strings.HasPrefix(r.URL.Path, "/v1/transactions") {
+				_ = json.NewEncoder(rw).Encode(response.Load())
+				return
+			}
+			w.proxyTo(w.URL(0)).ServeHTTP(rw, r)
+		})}
+		r := w.start(cfg)
+		w.until("it has the blocks", func() bool { return r.State().Height() == valid.Height })
+		for _, receipt := range []api.Receipt{
+			valid,
+			{Hash: valid.Hash, Height: other.Height, BlockHash: valid.BlockHash},
+			{Hash: valid.Hash, Height: valid.Height, BlockHash: other.BlockHash},
+			{Hash: valid.Hash, Height: other.Height, BlockHash: other.BlockHash},
+			{Hash: valid.Hash, Height: valid.Height, BlockHash: valid.BlockHash, Index: 1},
+		} {
+			response.Store(&receipt)
+			if _, err := r.Submit(t.Context(), tx); (err == nil) != (receipt == valid) {
+				t.Errorf("submission with %+v: %v", receipt, err)
+			}
+			_, err := r.Processors().Receipt(t.Context(), cfg.Upstream[0], peerapi.ReceiptQuery{Tx: valid.Hash})
+			if (err == nil) != (receipt == valid) {
+				t.Errorf("lookup with %+v: %v", receipt, err)
+			}
+		}
+		unexecuted := w.transfer("sender1", 0)
+		response.Store(&api.Receipt{Hash: unexecuted.Hash()})
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		defer cancel()
+		if got, err := r.Submit(ctx, unexecuted); err == nil {
+			t.Errorf("an empty receipt was passed on as %+v", got)
 		}
 	})
 }

@@ -1,13 +1,18 @@
 package replica_test
 
 import (
+	"context"
 	"errors"
+	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/internal/catchup"
+	"github.com/baton-ha/baton/node/internal/catchup/statesync"
+	"github.com/baton-ha/baton/node/internal/replica"
 )
 
 // pinnedCluster returns a cluster with 25 blocks, and a pin for each block, indexed by height. The cluster offers no
@@ -72,6 +77,53 @@ func TestDirWithInstalledSnapshot(t *testing.T) {
 			if err := r.CheckExecuted(25); !errors.Is(err, step.want) {
 				t.Errorf("step %d with pin %d: %v, want %v", i, step.pin.Height, err, step.want)
 			}
+		}
+	})
+}
+
+func TestForeignDirectoryIsRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newCluster(t, 1)
+		cfg := w.config("replica")
+		cfg.Sync.Pin = settings.Pin{Height: 1, Hash: w.pay().BlockHash.String()}
+		r := w.start(cfg)
+		w.until("it has the block", func() bool { return r.Base().Store.Committed().Height == 1 })
+		r.stop()
+		open := func() error {
+			r, err := replica.New(cfg)
+			if err != nil {
+				return err
+			}
+			return r.Close()
+		}
+		cfg.Sync.Pin.Hash = block.Hash{1}.String()
+		if err := open(); !errors.Is(err, statesync.ErrUntrusted) {
+			t.Errorf("a directory without the trusted block: %v", err)
+		}
+		w.Stop(0)
+		cfg.Sync.Pin = settings.Pin{}
+		cfg.DataDir, cfg.Machine.Disk = w.node.DataDir, w.node.Machine.Disk
+		if err := open(); err == nil || !strings.Contains(err.Error(), "belongs to a processor") {
+			t.Errorf("a processor's directory: %v", err)
+		}
+	})
+}
+
+func TestUntrustedBlockStopsTheReplica(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newCluster(t, 1)
+		w.pay()
+		cfg := w.config("replica")
+		cfg.Sync.Mode = settings.ModeBlock
+		cfg.Sync.Pin = settings.Pin{Height: 1, Hash: block.Hash{1}.String()}
+		r, err := replica.New(cfg)
+		if err != nil {
+			t.Fatal(err)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		defer cancel()
+		if err := r.Run(ctx); !errors.Is(err, statesync.ErrUntrusted) {
+			t.Errorf("Run returned %v", err)
 		}
 	})
 }

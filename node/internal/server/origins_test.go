@@ -42,6 +42,8 @@ func TestOrigins(t *testing.T) {
 		{some, shop + ".evil.example", false},
 		{some, "http://shop.example", false},
 		{some, "http://localhost.evil.example:80", false},
+		{some, "http://localhost:80.evil.example", false},
+		{some, "5173", false},
 		{some, "null", false},
 	} {
 		for _, path := range []string{"/v1/status", "/nothing"} { // a page must be able to read errors too

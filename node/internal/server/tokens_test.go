@@ -228,6 +228,7 @@ func TestRevocationEndsSlowRequests(t *testing.T) {
 	mustAbort(httptest.NewRecorder(), httptest.NewRequestWithContext(t.Context(), "POST", "/v1/transactions", body))
 	w := revokingWriter{httptest.NewRecorder(), s}
 	mustAbort(w, httptest.NewRequestWithContext(t.Context(), "GET", "/v1/blocks/1", nil))
+	mustAbort(w, httptest.NewRequestWithContext(t.Context(), "GET", "/v1/status", nil))
 	if w.Body.Len() > 0 {
 		t.Errorf("the client has received %s", w.Body)
 	}
@@ -251,5 +252,18 @@ func TestPlaceholderNeedsTokens(t *testing.T) {
 		if a := do(t, "GET", "http://"+cfg.Listen+path, ""); a.status != want || strings.Contains(a.body, "node2") {
 			t.Errorf("%s: %d %s", path, a.status, a.body)
 		}
+	}
+	r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+cfg.Listen+"/metrics", nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	api.SetToken(r.Header, "read")
+	resp, err := http.DefaultClient.Do(r)
+	if err != nil {
+		t.Fatal(err)
+	}
+	_ = resp.Body.Close()
+	if resp.StatusCode != http.StatusForbidden {
+		t.Errorf("/metrics without the monitor scope: status %d", resp.StatusCode)
 	}
 }
