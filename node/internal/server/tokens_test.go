@@ -267,3 +267,37 @@ func TestPlaceholderNeedsTokens(t *testing.T) {
 		t.Errorf("/metrics without the monitor scope: status %d", resp.StatusCode)
 	}
 }
+
+// dryRunCounter is an application that counts its dry runs.
+type dryRunCounter struct {
+	server.Application
+	count int
+}
+
+func (c *dryRunCounter) DryRun(context.Context, *block.Tx) (api.DryRun, error) {
+	c.count++
+	return api.DryRun{}, nil
+}
+
+func TestRevocationPreventsDryRun(t *testing.T) {
+	backend, cfg := newBackend(2).api(), defaultConfig()
+	app := &dryRunCounter{Application: backend.Application}
+	backend.Application = app
+	cfg.Listen = "127.0.0.1:0"
+	s, err := server.New(cfg, backend, fakeParser{}, zerolog.Nop())
+	if err != nil {
+		t.Fatal(err)
+	}
+	post := func(body io.Reader) {
+		defer func() { _ = recover() }() // a revocation aborts the connection
+		r := httptest.NewRequestWithContext(t.Context(), "POST", "/v1/transactions?dry_run=1", body)
+		r.Header.Set("Content-Type", "application/json")
+		s.Handler().ServeHTTP(httptest.NewRecorder(), r)
+	}
+	request := requestOf(t, block.SignTx(userKey, []byte("{}")))
+	post(strings.NewReader(request))
+	post(revokingBody{strings.NewReader(request), s})
+	if app.count != 1 {
+		t.Errorf("%d dry runs, want only the one before the revocation", app.count)
+	}
+}
