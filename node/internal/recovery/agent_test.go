@@ -159,8 +159,17 @@ func TestAgentDetectsRival(t *testing.T) {
 			s := &NodeStatus{Cluster: block.Hash{9}}
 			s.Incarnations = Incarnations{Local: tt.incarnation, Voters: []core.Inc{voter}}
 			s.Position.Tip = Ref{1, f.genesis.withBlocks(tt.proposer).state.BlockHash()}
-			if got := f.stateAfter(f.startAgent(), block.KeyOf(firstKey), s).Disputes; (len(got) > 0) != tt.halts {
+			a := f.startAgent()
+			if got := f.stateAfter(a, block.KeyOf(firstKey), s).Disputes; (len(got) > 0) != tt.halts {
 				f.t.Errorf("got the disputes %v", got)
+			}
+			ctx, cancel := context.WithTimeout(f.t.Context(), watchInterval/2)
+			defer cancel()
+			if err := a.Watch(ctx); errors.Is(err, ErrHalted) != tt.halts || tt.halts && ctx.Err() != nil {
+				f.t.Errorf("Watch returns %v (context: %v)", err, ctx.Err())
+			}
+			if _, err := NewAgent(f.a, a.store, nil); errors.Is(err, ErrHalted) != tt.halts {
+				f.t.Errorf("after a restart: %v", err)
 			}
 		})
 	}
@@ -242,6 +251,20 @@ func TestRevocation(t *testing.T) {
 		origin, err := FetchOrigin(f.t.Context(), f.a)
 		if err != nil || len(origin.Keys) != 1 || !origin.Keys[0].Equal(secondKey) {
 			f.t.Errorf("got %d keys, %v; want only the second key", len(origin.Keys), err)
+		}
+	})
+}
+
+// A recovered cluster recognizes the blocks that it was formed from, even after pruning them, but no others.
+func TestFormationIdentifiesPrunedBlocks(t *testing.T) {
+	runFixture(t, "pruned", func(f *fixture) {
+		a, own := f.startAgent(), &NodeStatus{}
+		final, tip := Ref{100, block.Hash{1}}, Ref{101, block.Hash{2}}
+		own.Formation = &Formation{Final: final, Tip: tip}
+		for r, want := range map[Ref]bool{final: true, tip: true, {100, block.Hash{3}}: false, {101, block.Hash{3}}: false} {
+			if got := a.hasBlock(own, r); got != want {
+				f.t.Errorf("block %v: got %t, want %t", r, got, want)
+			}
 		}
 	})
 }

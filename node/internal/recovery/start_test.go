@@ -141,6 +141,7 @@ func TestStartDistrustsUnauthenticatedNodes(t *testing.T) {
 	}
 	runStartCases(t, map[string]startCase{
 		"leader":              {leader(false), "cannot inspect the chain"},
+		"leader with the key": {func(f *fixture, _ *Options) { f.peerStatus.Leader = "b" }, "has a leader"},
 		"lost leader":         {leader(false, "b"), removesPeer},
 		"leader with a grant": {leader(true, "b"), "has a leader"},
 		"caller":              {caller(attackerKey, false), invitesPeer},
