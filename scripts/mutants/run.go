@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -63,7 +64,7 @@ func testMutants(out io.Writer, mutants []mutant, pattern string, slow bool, dir
 		})
 	}
 	wg.Wait()
-	fmt.Fprintf(out, "mutants: %d passed, %d failed, %d skipped\n", r.passed, r.failed, r.skipped)
+	_, _ = fmt.Fprintf(out, "mutants: %d passed, %d failed, %d skipped\n", r.passed, r.failed, r.skipped)
 	if r.failed > 0 {
 		return errors.New("not every mutant was detected")
 	}
@@ -73,7 +74,7 @@ func testMutants(out io.Writer, mutants []mutant, pattern string, slow bool, dir
 // testPackage builds a package's tests, and runs each test once without a mutant and once with each of its mutants.
 func (r *runner) testPackage(pkg string, mutants map[string][]string) {
 	binary := filepath.Join(r.dir, strings.ReplaceAll(pkg, "/", "_")+".test")
-	defer os.Remove(binary)
+	defer func() { _ = os.Remove(binary) }()
 	if output, err := r.run(pkg, "", "go", "test", "-c", "-vet=off", "-ldflags=-s -w", "-o", binary); err != nil {
 		r.record(pkg, fmt.Errorf("build the tests: %w\n%s", err, output))
 		return
@@ -102,7 +103,7 @@ func (r *runner) testPackage(pkg string, mutants map[string][]string) {
 // run runs a program in a package's directory, and returns its output. It passes the overlay in GOFLAGS, so that any
 // binaries that a test builds contain the mutants too.
 func (r *runner) run(pkg, mutant, program string, args ...string) (string, error) {
-	cmd := exec.Command(program, args...)
+	cmd := exec.CommandContext(context.Background(), program, args...)
 	cmd.Dir = pkg
 	flags := fmt.Sprintf("GOFLAGS=%s '-overlay=%s'", os.Getenv("GOFLAGS"), filepath.Join(r.dir, "overlay.json"))
 	cmd.Env = append(cmd.Environ(), flags, mutantVariable+"="+mutant)
@@ -119,9 +120,9 @@ func (r *runner) record(subject string, err error) {
 		r.passed++
 	case errors.Is(err, errSkipped):
 		r.skipped++
-		fmt.Fprintf(r.out, "SKIP %s\n", subject)
+		_, _ = fmt.Fprintf(r.out, "SKIP %s\n", subject)
 	default:
 		r.failed++
-		fmt.Fprintf(r.out, "FAIL %s: %v\n", subject, err)
+		_, _ = fmt.Fprintf(r.out, "FAIL %s: %v\n", subject, err)
 	}
 }

@@ -9,7 +9,7 @@ type Result string
 const (
 	Pass Result = "pass"
 	Fail Result = "fail"
-	// Inconclusive means that the check found no violation, but could not rule one out, for example because it timed out.
+	// Inconclusive means that the check found no violation, but could not rule one out, for example after a timeout.
 	Inconclusive Result = "inconclusive"
 	// Skip means that the check could not run.
 	Skip Result = "skip"
