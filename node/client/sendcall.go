@@ -99,7 +99,7 @@ func (c *sendCall) interrupt(reason, last error) {
 }
 
 // sign signs a new transaction for the call, with a random salt. It returns nil if the call has ended, or ends because
-// signing fails. A keyed call whose messages are invalid signs its cancellation instead.
+// signing fails.
 func (c *sendCall) sign(key PrivateKey, chain Chain, nonce uint64) (signed *block.Tx) {
 	if c.isDone() {
 		return nil
@@ -111,11 +111,9 @@ func (c *sendCall) sign(key PrivateKey, chain Chain, nonce uint64) (signed *bloc
 	if err == nil {
 		err = checkRequestSize(tx)
 	}
-	switch invalid := errors.Is(err, ErrBadMessage); {
-	case invalid && !c.isKeyed():
+	switch {
+	case errors.Is(err, ErrBadMessage) && !c.isKeyed():
 		c.finish(Receipt{}, fmt.Errorf("%w: %w", ErrRejected, err))
-	case invalid && c.switchToCancel(err):
-		return c.sign(key, chain, nonce)
 	case err != nil:
 		c.giveUp(err)
 	default:

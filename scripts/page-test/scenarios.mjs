@@ -336,7 +336,8 @@ export const scenarios = {
       node.answer = (request, forward) => (isSubmit(request) ? call((own) => own.stop.abort()).then(down) : forward());
     assert.deepEqual(await call(payAll, bob), Array(5).fill('UnknownOutcomeError'));
     for (const node of nodes) node.answer = (_, forward) => forward();
-    assert.deepEqual(await call(payAll, bob), ['paid', 'paid', 'rejected', 'malformed', 'paid']);
+    assert.deepEqual(await call(payAll, bob), ['paid', 'paid', 'rejected', 'MalformedError', 'paid']);
+    assert.ok((await call(({ me }) => me.cancel('12.50'))).canceled);
     const { nonce, balances } = await call(account);
     assert.deepEqual([nonce, balances.native], [5, '993']);
   },

@@ -91,10 +91,18 @@ func TestRepeatedOrderIsPaidOnce(t *testing.T) {
 }
 
 func TestRejectedOrderIsCanceled(t *testing.T) {
-	for _, amount := range []string{"500", "12.50", strings.Repeat("1", block.MaxPayloadBytes)} {
+	withOrder(t, "500", func(f fixture) {
+		f.finish("canceled", "")
+		f.update(`state = 'open', amount = '5'`)
+		f.finish("canceled", "")
+	})
+}
+
+func TestMalformedOrderStaysOpenUntilItIsCanceled(t *testing.T) {
+	for _, amount := range []string{"12.50", strings.Repeat("1", block.MaxPayloadBytes)} {
 		withOrder(t, amount, func(f fixture) {
-			f.finish("canceled", "")
-			f.update(`state = 'open', amount = '5'`)
+			f.finish("open", "")
+			f.update(`state = 'canceling'`)
 			f.finish("canceled", "")
 		})
 	}

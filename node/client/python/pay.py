@@ -49,7 +49,13 @@ while True:
     error = ask("/v1/transactions", json.dumps(request).encode()).get("error")
     if not error or error["code"] == "key_used":
         break
-    if error["code"] in ("rejected", "malformed") and not error.get("retryable") and messages is payment:
+    if error["code"] in ("malformed", "bad_signature"):  # these can hide the record of a settled order
+        lookup = ask(f"/v1/accounts/{key['public_key']}/idempotency-keys/{urllib.parse.quote(order, safe='')}")
+        if not lookup.get("record"):
+            raise RuntimeError(f"{error}; the order is still open: repeat it with the same key, or cancel the key")
+        error = lookup
+        break
+    if error["code"] == "rejected" and not error.get("retryable") and messages is payment:
         messages = cancellation
     elif error["code"] not in ("bad_nonce", "receipt_gone"):  # after these two, sign again with the next nonce
         raise RuntimeError(error)

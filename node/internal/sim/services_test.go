@@ -121,6 +121,10 @@ func (r *senderRun) settleKey(ctx context.Context, p *serviceProcess, o *order, 
 		got, err = p.sender.SendOnce(ctx, o.key, o.message)
 	}
 	r.c.logf("order %d is %s: settlement %+v, error %v", o.id, state, got, err)
+	if errors.Is(err, client.ErrMalformed) { // no upgrade will make the order valid
+		r.count("malformed")
+		got, err = p.sender.Cancel(ctx, o.key)
+	}
 	switch {
 	case errors.Is(err, client.ErrUnknownOutcome):
 		if strings.Contains(err.Error(), "could not be canceled") {
@@ -132,7 +136,7 @@ func (r *senderRun) settleKey(ctx context.Context, p *serviceProcess, o *order, 
 	case got.Canceled && o.mustPay:
 		r.c.reportProblem("I16: order %d was canceled without cause: %v", o.id, got.Reason)
 	case client.IsCode(got.Reason, api.CodeMalformed):
-		r.count("malformed")
+		r.c.reportProblem("I16: order %d was canceled only because it is malformed", o.id)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -76,6 +76,19 @@ export class UnknownOutcomeError extends Error {
   }
 }
 
+/**
+ * The messages of `Sender.sendOnce` are malformed. This never means that the order has failed, because the same bytes
+ * may execute after an upgrade of the chain. Repeat the call with the same key, or call `Sender.cancel`.
+ */
+export class MalformedError extends UnknownOutcomeError {
+  override name = 'MalformedError';
+
+  constructor(cause: unknown) {
+    super(undefined, cause);
+    this.message = `${messageOf(cause)}; the order is still open: repeat it with the same key, or cancel the key`;
+  }
+}
+
 /** The witnesses agree on a receipt or on key_used, but the signed block or the state proof does not confirm it. */
 export class UnconfirmedOutcomeError extends UnknownOutcomeError {}
 

@@ -4,6 +4,7 @@ export { Client, type Options } from './client.js';
 export {
   ApiError,
   KeyConflictError,
+  MalformedError,
   RejectedError,
   UnavailableError,
   UnknownOutcomeError,

@@ -22,11 +22,8 @@ function recordOf({ hash, height, index }: Receipt<any>, messages: object[]): Ke
   return { hash, height, index, digest, canceled: digest === noopDigest };
 }
 
-/**
- * Reports whether the nodes have refused the messages for good. An error like bad_signature is not about them. Neither
- * is too_large, because the sender has already checked the protocol's size limit.
- */
-const refusesMessages = (e: unknown): boolean => hasCode(e, 'rejected', 'malformed') && !e.retryable;
+/** Reports whether `e` is a verdict on the order itself. A wrong version or setting must not cancel every order. */
+const refusesMessages = (e: unknown): boolean => hasCode(e, 'rejected') && !e.retryable;
 
 /** A flight whose no-op has the call's key, so that one fee both cancels the key and fills the nonce. */
 export class KeyedFlight extends Flight {

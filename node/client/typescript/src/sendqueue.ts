@@ -9,6 +9,7 @@ import { encode, maxBatchBytes, maxBatchLength } from './batch.js';
 import {
   ApiError,
   KeyConflictError,
+  MalformedError,
   RejectedError,
   UnavailableError,
   UnknownOutcomeError,
@@ -132,47 +133,40 @@ export class SendQueue {
 
   async sendOnce(key: string, messages: object[], options: SendOptions): Promise<Settlement> {
     checkKey(key);
-    checkArguments(messages, options); // a bug in the caller must not cancel its orders
-    const { signal } = options;
-    const deadline = this.#deadline();
+    checkArguments(messages, options);
     let digest: string | undefined;
-    let settlement: Settlement;
-    try {
+    const settlement = await this.#settleKey(key, options.signal, () => {
       const content = contentOf(messages, options);
       digest = messagesDigest(content.messages);
-      settlement = await this.#settleKey({ ...content, idempotency_key: key }, signal, deadline);
-    } catch (e) {
-      if (!(e instanceof UnsendableError)) throw e;
-      if (e.cause instanceof TypeError) throw e.cause; // also a bug in the caller
-      // The messages can never be sent, so cancel the key as if the nodes had rejected them.
-      settlement = await this.#settleKey({ messages: noopMessages, idempotency_key: key }, signal, deadline);
-      if (settlement.canceled) settlement.reason = e;
-    }
+      return content;
+    });
     if (!settlement.canceled && settlement.digest !== digest) throw new KeyConflictError(settlement);
     return settlement;
   }
 
   async cancel(key: string, { signal }: CallOptions): Promise<Settlement> {
     checkKey(key);
-    return this.#settleKey({ messages: noopMessages, idempotency_key: key }, signal, this.#deadline());
+    return this.#settleKey(key, signal, () => ({ messages: noopMessages }));
   }
 
-  /** Returns the outcome of a key. Throws an UnknownOutcomeError, or an UnsendableError for oversized content. */
-  async #settleKey(content: Content, signal: AbortSignal | undefined, deadline: number): Promise<Settlement> {
+  /** Returns the outcome of a key. Throws an UnknownOutcomeError, or a TypeError for a bug in the caller. */
+  async #settleKey(key: string, signal: AbortSignal | undefined, content: () => Content): Promise<Settlement> {
+    const deadline = this.#deadline();
     try {
-      return await this.#enqueue(content, signal, deadline);
+      return await this.#enqueue({ ...content(), idempotency_key: key }, signal, deadline);
     } catch (e) {
-      if (e instanceof UnsendableError) throw e;
+      if (e instanceof UnsendableError && e.cause instanceof TypeError) throw e.cause;
       const cause = e instanceof UnknownOutcomeError ? e.cause : e;
-      // The nodes check the signers before the key, so after a change of the account's keys they hide its record.
-      if (hasCode(cause, 'bad_signature')) {
+      const malformed = hasCode(cause, 'malformed') && !cause.retryable;
+      // The payload's format and its signers are checked before the key, so these errors can hide the key's record.
+      if (malformed || hasCode(cause, 'bad_signature')) {
         const record = await withTimeout(signal, Math.max(deadline - this.#clock.now(), 0), (signal) =>
-          this.#submitter.keyRecord(this.account, content.idempotency_key!, signal),
-        ).catch(() => undefined); // bad_signature is the more useful cause
+          this.#submitter.keyRecord(this.account, key, signal),
+        ).catch(() => undefined); // the refusal is the more useful cause
         if (record) return { ...record };
       }
       // Even if this call has sent nothing, an earlier call may have used the key.
-      throw new UnknownOutcomeError(undefined, cause);
+      throw malformed ? new MalformedError(cause) : new UnknownOutcomeError(undefined, cause);
     }
   }
 

@@ -84,13 +84,19 @@ test('a cancellation does not inherit max_height', async (t) => {
   assert.deepEqual([canceled, reason.appCode], [true, 'expired']);
 });
 
-test('messages that cannot be sent cancel their key', async (t) => {
+test('a malformed order stays open, and a settled order still reports its record', async (t) => {
   const model = new Model(t);
   const sender = model.sender();
-  for (const [i, messages] of [pay(NaN), oversized].entries()) {
-    const { canceled, reason } = await sender.sendOnce(`order-${i}`, messages);
-    assert.deepEqual([canceled, reason.code, model.noops], [true, 'malformed', i + 1]);
-  }
+  const newVersion = model.respond;
+  const oldVersion = (_, tx, execute) => (isNoop(tx) ? execute() : refusal(400, 'malformed'));
+  model.respond = oldVersion;
+  for (const messages of [pay(1), pay(NaN), oversized])
+    await assert.rejects(sender.sendOnce('order', messages), { name: 'MalformedError' });
+  assert.equal(model.noops, 0);
+  model.respond = newVersion;
+  const paid = await sender.sendOnce('order', pay(1));
+  model.respond = oldVersion;
+  assert.deepEqual([paid.canceled, await sender.sendOnce('order', pay(1))], [false, paid]);
 });
 
 test('arguments of the wrong shape are refused before anything is signed', async (t) => {

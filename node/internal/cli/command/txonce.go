@@ -136,9 +136,11 @@ func (f *TxFlags) reportUnsettled(cmd *cobra.Command, err error) error {
 	if !f.settlesKey(cmd) {
 		return err
 	}
-	return f.printFailure(cmd, keyOutcome{Outcome: "unknown", Error: new(errorDetail(err))}, UnknownOutcomeError{
-		fmt.Errorf("%w; the outcome of idempotency key %q is unknown: repeat the command", err, f.idempotencyKey),
-	})
+	out := keyOutcome{Outcome: "unknown", Error: new(errorDetail(err))}
+	if !errors.Is(err, client.ErrMalformed) { // ErrMalformed contains its own advice
+		err = fmt.Errorf("%w; the outcome of idempotency key %q is unknown: repeat the command", err, f.idempotencyKey)
+	}
+	return f.printFailure(cmd, out, UnknownOutcomeError{err})
 }
 
 // eventsTimeout limits how long a command delays a known outcome in order to print the transaction's events.

@@ -41,6 +41,7 @@ func TestIdempotencyKeyOutcomes(t *testing.T) {
 		{transfer + "5 --nonce 1", "paid", 1, "rejected", api.CodeKeyUsed},
 		{transfer + "5 --dry-run", "paid", 1, "rejected", api.CodeKeyUsed},
 
+		{`send --message {"type":"from_the_next_version"}`, "overdraft", 3, "unknown", api.CodeMalformed},
 		{transfer + "500", "overdraft", 1, "canceled", api.CodeRejected},
 		{transfer + "5", "overdraft", 1, "canceled", ""},
 		{transfer + "5 --max-height 1", "expired", 1, "canceled", api.CodeRejected},
@@ -65,7 +66,7 @@ func TestIdempotencyKeyOutcomes(t *testing.T) {
 		if status != step.status || got.Outcome != step.outcome || got.Error.Code != step.code {
 			t.Fatalf("%+v: got status %d, %s%s", step, status, stdout, stderr)
 		}
-		if got.Outcome == "rejected" || got.Outcome == "saved" {
+		if got.Outcome == "rejected" || got.Outcome == "saved" || got.Outcome == "unknown" {
 			continue
 		}
 		if earlier, ok := records[step.key]; got.Height == 0 || ok && earlier != got.KeyRecord {

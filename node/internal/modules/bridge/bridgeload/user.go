@@ -122,7 +122,8 @@ func (u *User) send(ctx context.Context, key string, message json.RawMessage) er
 		if settlement.Canceled {
 			return errors.Join(fmt.Errorf("key %s was canceled", key), settlement.Reason)
 		}
-		if !errors.Is(err, client.ErrUnknownOutcome) || !wait.Sleep(ctx, u.cfg.Poll) {
+		retry := errors.Is(err, client.ErrUnknownOutcome) && !errors.Is(err, client.ErrMalformed)
+		if !retry || !wait.Sleep(ctx, u.cfg.Poll) {
 			return err
 		}
 	}
