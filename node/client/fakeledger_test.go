@@ -182,8 +182,8 @@ func (l *fakeLedger) execute(tx ledgerTx) *api.Error {
 
 // record returns the record of an idempotency key, or nil.
 func (l *fakeLedger) record(key string) *api.KeyRecord {
-	for _, tx := range l.executed {
-		if key != "" && tx.Key == key {
+	for i := range l.executed {
+		if tx := &l.executed[i]; key != "" && tx.Key == key {
 			return &api.KeyRecord{
 				Hash: tx.raw.Hash(), Height: block.Height(tx.Nonce + 1), Digest: tx.digest, Canceled: tx.isNoop(),
 			}

@@ -17,7 +17,7 @@ import {
   hasCode,
   messageOf,
 } from './errors.js';
-import { Call, type Content, Flight, noopMessages, wrapError } from './flight.js';
+import { Call, type Content, Flight, noopMessages, verdictOf, wrapError } from './flight.js';
 import { childSignal, pause, withTimeout } from './http.js';
 import { checkKey, messagesDigest } from './idempotency.js';
 import { RawJSON, checkFields, stringify } from './json.js';
@@ -35,6 +35,13 @@ export interface SendOptions extends CallOptions {
 
 /** Limits the calls in a batch, so that their transactions and a no-op for each fit into one request. */
 const maxCalls = maxBatchLength / 2;
+/** The number of submissions that a sender allows itself per call. */
+const txsPerCall = 4;
+/**
+ * How far a sender may run ahead of `txsPerCall`. It exceeds `maxCalls`, so that an occasional rejection does not slow
+ * down the calls behind it, but adds less than one submission per call to a backlog of 500.
+ */
+const maxExcess = 480;
 /**
  * Calls with less than this much time left go to the back of the queue. Under overload, the oldest calls would
  * otherwise take every turn and then time out, and no call would succeed.
@@ -103,6 +110,8 @@ export class SendQueue {
   readonly #clock = new Clock();
 
   #running = false;
+  /** The submissions beyond `txsPerCall` for each call that has ended. */
+  #excess = 0;
   /** The calls that need a nonce. */
   #unsigned: Call[] = [];
 
@@ -209,9 +218,19 @@ export class SendQueue {
         if (idleRounds > roundsWithoutBackoff) await pause(signal, backoffMs(idleRounds - roundsWithoutBackoff));
         await this.#round(signal);
       });
+      this.#excess = Math.max(this.#excess - txsPerCall * calls.filter((call) => call.ended).length, 0);
       idleRounds = this.#batch.length < calls.length ? 0 : idleRounds + 1;
     }
     this.#running = false;
+  }
+
+  /**
+   * How many calls the next round may submit. A rejection leaves its nonce unused, which wastes the submissions behind
+   * it, so full batches would make a backlog of rejections take quadratic work. The window shrinks with each submission
+   * and grows with each call that ends, like a token bucket.
+   */
+  get #window(): number {
+    return Math.min(Math.max(maxExcess - this.#excess, 1), maxCalls);
   }
 
   /**
@@ -224,9 +243,12 @@ export class SendQueue {
     const late = (call: Call) => call.deadline < limit;
     const calls = [...waiting.filter((call) => !late(call)), ...waiting.filter(late)];
     const keyed = (call: Call) => call.content.idempotency_key !== undefined;
-    const batch = new Set(calls.filter((call) => keyed(call) === keyed(calls[0])).slice(0, maxCalls));
+    const batch = new Set(calls.filter((call) => keyed(call) === keyed(calls[0])).slice(0, this.#window));
     this.#unsigned = calls.filter((call) => !batch.has(call));
-    return [...batch];
+    // Calls that repeat an earlier call's key go last, where their unused nonces block nothing.
+    const seen = new Set<string | undefined>();
+    const originals = [...batch].filter(({ content: { idempotency_key: key } }) => !seen.has(key) && seen.add(key));
+    return [...new Set([...originals, ...batch])];
   }
 
   /** Runs `work` with a signal that is aborted once all `calls` have ended. If the work throws, the calls give up. */
@@ -274,7 +296,11 @@ export class SendQueue {
 
   /** Submits the batch once, and keeps the flights that are still unsettled. */
   async #round(signal: AbortSignal): Promise<void> {
-    const flights = this.#withFillers(this.#batch);
+    // Defer the flights beyond the window that are only waiting for a lower nonce.
+    let count = this.#batch.length;
+    while (count > this.#window && this.#batch[count - 1].missingNonce !== undefined) count--;
+    const deferred = this.#batch.slice(count);
+    const flights = this.#withFillers(this.#batch.slice(0, count));
     await this.#signNoops(flights);
 
     // Each no-op goes ahead of the transaction that it cancels.
@@ -288,6 +314,9 @@ export class SendQueue {
     for (const flight of flights) {
       flight.noopOutcome = flight.noop && outcomes.shift();
       flight.outcome = flight.tx && outcomes.shift();
+      // Submissions that an outage or another sender has wasted do not count against the window.
+      const verdicts = [flight.outcome, flight.noopOutcome].filter(Boolean).map((got) => verdictOf(got, flight.nonce));
+      if (verdicts.some((v) => v !== 'undecided' && v !== 'nonceTaken')) this.#excess += verdicts.length;
       const pending = this.#batch.at(-1)?.nonce === flight.nonce - 1;
       const state = flight.call && flight.settle({ blocked, pending });
       if (state === 'dead') dead.push(flight.call!);
@@ -297,6 +326,16 @@ export class SendQueue {
         if (!(flight instanceof KeyedFlight)) this.#gap ??= flight.missingNonce;
       }
       blocked ??= flight.noopRefusal;
+    }
+    const last = flights.at(-1)!;
+    for (const flight of deferred) {
+      if (flight instanceof KeyedFlight) {
+        dead.push(flight.call!); // with a key, signing again is always safe
+      } else if (!blocked || flight.settle({ blocked, pending: false }) === 'open') {
+        this.#batch.push(flight);
+        // No response reveals a gap at the end of the round, and a node would wait 2 s for the missing nonce.
+        this.#gap ??= verdictOf(last.outcome, last.nonce) === 'rejected' ? last.nonce : last.nonce + 1;
+      }
     }
     this.#unsigned.unshift(...dead);
   }

@@ -274,3 +274,34 @@ test('a receipt is not confirmed if its block is pruned and its nonce is unused'
   const [outcome] = await model.submitter().submitAll([await signed(0, pay(1))], t.signal);
   assert.equal(outcome.status, 'rejected');
 });
+
+// In a backlog, every nth call has the named property.
+for (const [name, backlog] of Object.entries({
+  duplicates: { duplicate: 10 },
+  overdrafts: { overdraft: 1 },
+  'unpaid fees': { overdraft: 1, refusesNoops: true },
+  'unkeyed overdrafts': { overdraft: 2, unkeyed: 1 },
+  everything: { duplicate: 2, overdraft: 7, expired: 5, unkeyed: 3 },
+})) {
+  for (const calls of [500, 5000]) {
+    test(`a backlog of ${calls} calls with ${name} takes linear work`, async (t) => {
+      const model = Object.assign(new Model(t), { balance: calls, refusesNoops: backlog.refusesNoops });
+      model.blocks.push({}, {}); // a maxHeight of 1 has passed
+      const signature = await key.sign(new Uint8Array()); // the model does not verify signatures
+      const sender = model.sender({ timeoutMs: 600_000, sign: async () => signature });
+      const has = (property, i) => (i + 1) % backlog[property] === 0;
+      async function send(_, i) {
+        if (has('duplicate', i)) i--;
+        const args = [pay(has('overdraft', i) ? calls + 1 : 1), has('expired', i) ? { maxHeight: 1 } : {}];
+        const call = has('unkeyed', i) ? sender.send(...args) : sender.sendOnce(`order-${i}`, ...args);
+        const paid = await call.then(({ canceled }) => !canceled).catch(() => false);
+        assert.equal(paid, !has('overdraft', i) && !has('expired', i), `order ${i}`);
+      }
+      await Promise.all(Array.from({ length: calls }, send));
+      const witnesses = 2;
+      const submissions = model.requests.flat().length / witnesses;
+      t.diagnostic(`${model.signatures} signatures, ${submissions} submissions`);
+      assert.ok(Math.max(model.signatures, submissions) <= 5 * calls);
+    });
+  }
+}
