@@ -12,7 +12,7 @@ const ms = time.Millisecond
 // respond waits for the duration after, and then records a response with the given latency.
 func (e *Estimator) respond(after, latency time.Duration) {
 	<-time.After(after)
-	e.Observe(time.Now().Add(-latency))
+	e.Observe(time.Now().Add(-latency), e.Delay(40*ms))
 }
 
 func TestDelay(t *testing.T) {
@@ -26,15 +26,32 @@ func TestDelay(t *testing.T) {
 			after, latency, want time.Duration
 		}{
 			{"a fast first response", 0, 5 * ms, 40 * ms},
-			{"one slow response", ms, 400 * ms, 800 * ms},
+			{"an outage", ms, time.Minute, 500 * ms},
+			{"another slow response", ms, 400 * ms, 800 * ms},
 			{"a faster response within a second", peakWindow, 30 * ms, 800 * ms},
 			{"a faster response after that", ms, 30 * ms, 60 * ms},
+			{"a first stall", ms, time.Minute, 500 * ms},
+			{"a second stall", ms, time.Minute, time.Second},
+			{"a third stall", ms, time.Minute, 2 * time.Second},
 			{"a server that stalls on purpose", ms, time.Minute, MaxDelay},
 			{"a fast response after a pause", time.Hour, 5 * ms, 40 * ms},
 		} {
 			e.respond(step.after, step.latency)
 			if got := e.Delay(40 * ms); got != step.want {
 				t.Errorf("%s: %v, want %v", step.name, got, step.want)
+			}
+		}
+	})
+}
+
+func TestSlowEstimateExpiresWhileIdle(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for latency, want := range map[time.Duration]time.Duration{time.Minute: InitialDelay, 30 * ms: 60 * ms} {
+			var e Estimator
+			e.respond(0, latency)
+			<-time.After(peakLifetime + ms)
+			if got := e.Delay(40 * ms); got != want {
+				t.Errorf("after a latency of %v: %v, want %v", latency, got, want)
 			}
 		}
 	})
