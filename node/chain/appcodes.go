@@ -65,10 +65,20 @@ func builtinCode(err error) string {
 	return ""
 }
 
+// isRetryableCode reports whether a built-in rejection is caused by the application's version, an operator's setting or
+// the sender's setup. Such a rejection is not a verdict on the messages, so it must not cancel their idempotency key.
+func isRetryableCode(code string) bool {
+	switch code {
+	case codeKeysChanged, codeMessageDisabled, codeOracleFailed, codeMapChanged, codeAccessLimit, codeAppFailed:
+		return true
+	}
+	return false
+}
+
 // rejectf returns a [Rejected] error with the given app_code.
 func rejectf(code, format string, args ...any) *TxError {
 	fault := txErrorf(Rejected, format, args...)
-	fault.AppCode = code
+	fault.AppCode, fault.Retryable = code, isRetryableCode(code)
 	return fault
 }
 

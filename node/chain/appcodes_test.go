@@ -28,6 +28,14 @@ func TestBuiltInRejectionsHaveCodes(t *testing.T) {
 	}
 }
 
+func TestRejectionsCausedBySettingsAreRetryable(t *testing.T) {
+	for _, code := range []string{"access_limit", "keys_changed", "message_disabled"} {
+		if !rejectf(code, "refused").Retryable {
+			t.Errorf("%s would cancel an idempotency key", code)
+		}
+	}
+}
+
 func TestBuiltInErrorsDoNotDropTimers(t *testing.T) {
 	for _, s := range sentinelCodes {
 		if isPermanent(s.err) {

@@ -120,10 +120,12 @@ func TestRejectionsAndSigners(t *testing.T) {
 		"odds_fell false bet: odds 2": func(*Context) error {
 			return fmt.Errorf("bet: %w", Reject("odds_fell", "odds %d", 2))
 		},
-		"too_poor false":                             func(*Context) error { return errors.Join(ErrInsufficientFunds, Reject("too_poor", "")) },
-		"closed true":                                func(*Context) error { return RejectRetryable("closed", "") },
-		"map_moving true the map's entries":          func(*Context) error { return ErrMoving },
-		"app_failed false the application panicked:": func(*Context) error { return Reject("no code", "") },
+		"too_poor false":                            func(*Context) error { return errors.Join(ErrInsufficientFunds, Reject("too_poor", "")) },
+		"closed true":                               func(*Context) error { return RejectRetryable("closed", "") },
+		"map_moving true the map's entries":         func(*Context) error { return ErrMoving },
+		"map_changed true":                          func(*Context) error { return ErrMapChanged },
+		"oracle_failed true":                        func(*Context) error { return ErrLoad },
+		"app_failed true the application panicked:": func(*Context) error { return Reject("no code", "") },
 		" false signed: true": func(ctx *Context) error {
 			return fmt.Errorf("signed: %v", slices.Equal(ctx.Signers(), []PublicKey{ctx.Sender()}))
 		},
