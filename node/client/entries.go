@@ -76,6 +76,9 @@ func (s *Selection) args() (url.Values, error) {
 // takes a [Snapshot] first. That can take a few seconds, so set [Selection.Limit] if you need only the first
 // entries.
 //
+// Entries keeps the snapshot alive until the loop ends, but a node holds it for at most 15 minutes. For a longer job,
+// collect the entries first and process them afterwards, so that starting over repeats no side effects.
+//
 // An error ends the iteration, and means that the result is incomplete. An unknown map yields an [*APIError] with the
 // code not_found, and an order that must wait for a migration yields an APIError with Retryable set.
 func Entries[K, V any](ctx context.Context, r MapReader, name string, s Selection) iter.Seq2[chain.Entry[K, V], error] {
@@ -112,7 +115,12 @@ func visitEntries[V any](
 	if err != nil {
 		return err
 	}
-	var held *Snapshot
+	ctx, stopRenewing := context.WithCancel(ctx)
+	defer stopRenewing()
+	held, _ := r.(*Snapshot)
+	if held != nil {
+		go held.keepAlive(ctx)
+	}
 	for left := cmp.Or(s.Limit, math.MaxInt); ; {
 		var page struct {
 			chain.Page[json.RawMessage, V]
@@ -131,6 +139,7 @@ func visitEntries[V any](
 				return err
 			}
 			r = held
+			go held.keepAlive(ctx)
 			if page.Height != held.height {
 				continue // read the first page again
 			}

@@ -1,12 +1,14 @@
 // Reads that span several requests at one height. Only one node holds that height, so no witness can confirm them.
-import { check } from './errors.js';
-import { withTimeout } from './http.js';
+import { check, hasCode } from './errors.js';
+import { childSignal, withTimeout } from './http.js';
 import { stringify } from './json.js';
 import { type NodeOptions, Nodes, attemptMs } from './nodes.js';
 import { type Arguments, methods } from './sender.js';
 import type { Application, CallOptions, MapItem, MapKey, Selection, Untyped } from './types.js';
 
 const maxPage = 1000;
+/** How often an iterator renews its hold, which expires after 2 minutes without a read. */
+const renewalMs = 30_000;
 
 export type QueryMethods<A extends Application> = {
   [P in keyof A['queries']]: A['queries'][P] extends { args: infer Args; result: infer Result }
@@ -82,20 +84,41 @@ export class Snapshot<A extends Application = Untyped> {
     return { value };
   }
 
-  /** Yields the selected entries of a map. */
+  /**
+   * Yields the selected entries of a map, and keeps the snapshot alive until the loop ends. For a job of more than 15
+   * minutes, collect the entries first and process them afterwards, so that starting over repeats no side effects.
+   */
   async *entries<V = unknown, K = MapKey>(
     map: string,
     options: Selection & CallOptions = {},
   ): AsyncGenerator<MapItem<V, K>, void> {
-    let count = 0;
-    let cursor: string | undefined;
-    do {
-      const page: Page<V, K> = await this.#get(pagePath(map, options, count, cursor), options);
-      check(page.height === this.height, `the node returned a page at height ${page.height} instead of ${this.height}`);
-      for (const entry of page.entries) yield entry;
-      count += page.entries.length;
-      cursor = page.next;
-    } while (cursor && count !== options.limit);
+    const { signal, end } = childSignal(options.signal);
+    let renewedAt = performance.now();
+    // Any read at the held height renews the hold. If the hold is lost, the next page reports the error.
+    const renew = async () => {
+      renewedAt = performance.now();
+      await this.#get('/v1/maps', { signal }).catch((e) => hasCode(e, 'gone') && end());
+    };
+    const timer: any = setInterval(renew, renewalMs);
+    timer.unref?.(); // an abandoned iterator must not keep Node.js running
+    signal.addEventListener('abort', () => clearInterval(timer));
+    try {
+      let count = 0;
+      let cursor: string | undefined;
+      do {
+        const { height, entries, next }: Page<V, K> = await this.#get(pagePath(map, options, count, cursor), options);
+        check(height === this.height, `the node returned a page at height ${height} instead of ${this.height}`);
+        for (const entry of entries) {
+          yield entry;
+          if (performance.now() - renewedAt > renewalMs) await renew(); // a synchronous loop body starves the timer
+        }
+        count += entries.length;
+        cursor = next;
+      } while (cursor && count !== options.limit);
+    } finally {
+      clearInterval(timer);
+      end();
+    }
   }
 
   async #get(path: string, options: CallOptions | undefined): Promise<any> {

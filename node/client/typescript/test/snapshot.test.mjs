@@ -61,3 +61,20 @@ test('a lost height ends the iteration with an error', async (t) => {
   chain.faults.push(() => Response.json({ entries: [], height: 0 }));
   await assert.rejects(collect(client.entries('m')), /at height 0 instead of/);
 });
+
+test('a slow loop renews its hold until it ends', async (t) => {
+  const { client } = setUp(t);
+  const renewals = () => fetch.mock.calls.filter((call) => call.arguments[0].includes('/v1/maps?at_height')).length;
+  const now = performance.now.bind(performance);
+  let blockedMs = 0;
+  t.mock.method(performance, 'now', () => now() + blockedMs);
+  t.mock.timers.enable({ apis: ['setInterval'] });
+  for await (const { key } of client.entries('m')) {
+    assert.equal(renewals(), key);
+    if (key === 0) t.mock.timers.tick(40_000); // the body waits for I/O
+    if (key === 1) blockedMs += 40_000; // the body blocks the event loop
+    if (key === 2) break;
+  }
+  t.mock.timers.tick(600_000);
+  assert.equal(renewals(), 2);
+});

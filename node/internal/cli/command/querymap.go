@@ -8,11 +8,13 @@ import (
 	"math"
 	"net/url"
 	"strconv"
+	"time"
 
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/cli/output"
+	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
 // readMap prints the selected entries, or one entry. It leaves it to the node to reject flags that do not belong
@@ -98,6 +100,9 @@ func (q *queryCommand) printEntries(ctx context.Context, name string, params url
 		}
 	}
 	params.Set("at_height", strconv.FormatUint(uint64(page.Height), 10))
+	renewing, stop := context.WithCancel(ctx)
+	defer stop()
+	go renewHold(renewing, source, params.Get("at_height"))
 	for {
 		if err := q.printPage(page, printed == 0); err != nil {
 			return err
@@ -113,14 +118,25 @@ func (q *queryCommand) printEntries(ctx context.Context, name string, params url
 	}
 }
 
+// renewHold reads at a height until ctx ends, so that the node keeps holding it while a slow pipe blocks the output.
+func renewHold(ctx context.Context, source client.MapReader, height string) {
+	const interval = 30 * time.Second // a hold expires after 2 minutes without a read
+	for wait.Sleep(ctx, interval) {
+		err := source.QueryMap(ctx, "", url.Values{"at_height": {height}}, new(api.Maps))
+		if client.IsCode(err, api.CodeGone) {
+			return // the next page reports the error
+		}
+	}
+}
+
 // explainGone replaces the node's advice for an expired height, which refers to the HTTP API.
 func explainGone(err error) error {
 	if !client.IsCode(err, api.CodeGone) {
 		return err
 	}
 	return errors.New("the state at this height is gone from the node, for example because it was not read for 2 " +
-		"minutes or was held for 15 minutes: start over (with a new --hold if you use one), and write to a file if " +
-		"your pipe is slow")
+		"minutes or was held for 15 minutes: write the output to a file (with a new --hold if you use one), and " +
+		"then process only the entries that your job has not handled yet")
 }
 
 // printPage prints a page in one write. With --json, the pages form a single [api.MapPage] that only
