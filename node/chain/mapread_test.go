@@ -271,3 +271,19 @@ func TestTimeKeysOfAnyYearAreParsed(t *testing.T) {
 		}
 	}
 }
+
+func TestSwappedBoundsAreRefused(t *testing.T) {
+	l, _ := movingItems(t, 4)
+	for q, want := range map[PageRequest]error{
+		{From: "true", To: "false", Reverse: true}: ErrBadSpan,
+		{Prefix: "true", From: "1", To: "3"}:       ErrBadSpan, // a descending field
+		{From: "[true,3]", To: "true"}:             nil,
+		{From: "true", To: "true"}:                 nil,
+		{From: "true"}:                             nil,
+	} {
+		q.Limit = 1
+		if _, _, err := l.leader.ReadMapPage(t.Context(), l.state, "items", q); !errors.Is(err, want) {
+			t.Errorf("%+v: got %v, want %v", q, err, want)
+		}
+	}
+}

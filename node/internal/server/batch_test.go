@@ -5,8 +5,10 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/baton-ha/baton/blockstore/block"
@@ -115,5 +117,41 @@ func TestNoMemoryForReceipts(t *testing.T) {
 	}) + "/v1/transactions"
 	for _, body := range []string{batchOf(t, 2), requestOf(t, block.SignTx(userKey, []byte("{}")))} {
 		wantError(t, body, do(t, "POST", url, body), 504, "unknown_outcome")
+	}
+}
+
+func TestIdempotencyKeyHeaderMustMatchEveryPayload(t *testing.T) {
+	b := newBackend(0)
+	var submitted atomic.Int32
+	b.submit = func(_ context.Context, tx *block.Tx) (api.Receipt, error) {
+		submitted.Add(1)
+		return api.Receipt{Hash: tx.Hash()}, nil
+	}
+	url := serve(t, b, nil) + "/v1/transactions"
+	keyed := requestOf(t, block.SignTx(userKey, []byte(`{"idempotency_key":"a"}`)))
+	plain := requestOf(t, block.SignTx(userKey, []byte(`{}`)))
+	for i, c := range []struct {
+		query, body string
+		header      []string
+		status      int
+	}{
+		{"", keyed, []string{"a"}, 200},
+		{"", "[" + keyed + "]", []string{"a"}, 200},
+		{"", keyed, []string{"b"}, 400},
+		{"", keyed, []string{"a", "b"}, 400},
+		{"", plain, []string{"a"}, 400},
+		{"", plain, []string{""}, 400},
+		{"", "[" + keyed + "," + plain + "]", []string{"a"}, 400},
+		{"?dry_run=1", plain, []string{"a"}, 400},
+	} {
+		req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, url+c.query, strings.NewReader(c.body))
+		if err != nil {
+			t.Fatal(err)
+		}
+		req.Header["Idempotency-Key"] = c.header
+		a := send(t, req)
+		if n := submitted.Swap(0); a.status != c.status || (n > 0) != (c.status == 200) {
+			t.Errorf("case %d: status %d with %d submissions: %s", i, a.status, n, a.body)
+		}
 	}
 }

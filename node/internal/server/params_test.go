@@ -62,3 +62,17 @@ func TestEmptyParametersAreRefused(t *testing.T) {
 		t.Errorf("the application's parameter: %d %s", a.status, a.body)
 	}
 }
+
+func TestContradictoryParametersAreRefused(t *testing.T) {
+	base := serve(t, newBackend(2), nil)
+	for _, path := range []string{
+		"/v1/events?app=0&type=sold",
+		"/v1/events?type=sold,offered",
+		"/v1/app/a?at_height=1&consistency=linearizable",
+		"/v1/accounts/" + strings.Repeat("ab", 32) + "/transactions?after=2.0&before=1.0",
+	} {
+		if a := do(t, "HEAD", base+path, ""); a.status != 400 {
+			t.Errorf("%s: status %d", path, a.status)
+		}
+	}
+}
