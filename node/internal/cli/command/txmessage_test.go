@@ -24,6 +24,9 @@ type (
 	oldNote struct {
 		Day uint64 `json:"day"`
 	}
+	giftOption struct {
+		Gift bool `json:"gift,omitempty"`
+	}
 	newNote struct {
 		Day  string `json:"day"`
 		Open bool   `json:"open"`
@@ -40,10 +43,12 @@ func diaryProgram(t *testing.T) (p *Program, conf, url string) {
 	one := diary{version: "diary-1", Handlers: chain.Handlers{
 		chain.On("note", func(ctx *chain.Context, m oldNote) error { return note(ctx, fmt.Sprint(m.Day)) }),
 		chain.On("early", nothing),
+		chain.On("buy", nothing),
 	}}
 	two := diary{version: "diary-2", Handlers: chain.Handlers{
 		chain.On("note", func(ctx *chain.Context, m newNote) error { return note(ctx, m.Day) }),
 		chain.On("late", nothing),
+		chain.On("buy", func(*chain.Context, giftOption) error { return nil }),
 	}}
 	dir := filepath.Join(t.TempDir(), "cluster")
 	older := New("diary", allModules, one)
@@ -81,7 +86,9 @@ func TestTxAcrossVersions(t *testing.T) {
 	p.expect(t, 1, "tx note --day monday"+to, "the chain runs version diary-1: --day: want a whole number")
 	p.expect(t, 1, "tx note --day 5 --open"+to, "does not accept --open")
 	p.expect(t, 1, "tx note"+to, "requires --day")
+	p.expect(t, 0, "tx buy --idempotency-key order-1"+to, "final")
 	p.expect(t, 0, "upgrade propose --to diary-2 --wait 2m --config "+conf, "diary-2 since")
+	p.expect(t, 0, "tx buy --idempotency-key order-1"+to, "final")
 	p.expect(t, 0, "tx late"+to, "final")
 	p.expect(t, 0, "tx note --day monday"+to, "final")
 	p.expect(t, 0, "tx note --day tuesday --open"+to, "final")
