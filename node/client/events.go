@@ -5,7 +5,6 @@ import (
 	"bytes"
 	"context"
 	"crypto/ed25519"
-	"crypto/tls"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -38,7 +37,7 @@ const maxEventLine = 64 << 20
 //   - Every node either refuses the stream or is down. The iterator first waits 3 s for the nodes that are down, or 30
 //     s if the others have pruned the blocks, which they report as [api.CodeNotFound].
 //   - Certificate verification fails on every node, or on most nodes while the others are down for 30 s. The error
-//     wraps a [*tls.CertificateVerificationError].
+//     wraps a [*crypto/tls.CertificateVerificationError]. URLs with the wrong scheme are treated the same way.
 func (c *Client) Events(ctx context.Context, from block.Height) iter.Seq2[Event, error] {
 	return c.events(ctx, streamStart{from: from}, nil)
 }
@@ -110,12 +109,6 @@ func (c *Client) events(ctx context.Context, start streamStart, query url.Values
 	}
 }
 
-// isCertificateError reports whether err means that a node's TLS certificate failed verification.
-func isCertificateError(err error) bool {
-	_, failed := errors.AsType[*tls.CertificateVerificationError](err)
-	return failed
-}
-
 // shouldGiveUp reports whether the iterator should end with refusal, which one node has kept returning for the duration
 // waited. refusing is the number of nodes that currently refuse the stream. The other nodes are down or busy.
 func shouldGiveUp(refusal error, waited time.Duration, refusing, nodes int) bool {
@@ -123,7 +116,7 @@ func shouldGiveUp(refusal error, waited time.Duration, refusing, nodes int) bool
 	switch {
 	case refusing == nodes:
 		return true
-	case isCertificateError(refusal):
+	case isTLSError(refusal):
 		// one expired certificate must not turn an outage of the other nodes into an error
 		return refusing > nodes/2 && waited > restartTime
 	case IsCode(refusal, api.CodeNotFound): // the only node that has not pruned the blocks may be restarting
@@ -162,7 +155,7 @@ func (r *eventReader) follow(ctx context.Context) {
 			r.yield(Event{}, r.chainReplacedError(ctx, urls[node], err))
 			return
 		}
-		if classifyError(err) != final && !isCertificateError(err) {
+		if classifyError(err) != final && !isTLSError(err) {
 			delete(refusedAt, node)
 		} else {
 			if _, again := refusedAt[node]; !again {

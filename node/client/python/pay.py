@@ -1,6 +1,6 @@
 """Pays an order exactly once, as node/docs/API.md describes: pay.py KEYFILE ORDER RECEIVER AMOUNT URL...
 It prints "paid" (exit status 0), "canceled" or "conflict" (1). Otherwise (3), run it again with the same arguments."""
-import collections, contextlib, hashlib, http.client, json, os, queue, sys, threading, time, urllib.parse
+import collections, contextlib, hashlib, http.client, json, os, queue, ssl, sys, threading, time, urllib.parse
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 sys.excepthook = lambda _, error, __: (print("the outcome is unknown:", error, file=sys.stderr), sys.exit(3))
@@ -11,23 +11,32 @@ headers = {"Authorization": "Bearer " + os.environ["BATON_TOKEN"]} if "BATON_TOK
 def ask(path, body=None):
     """Sends the request to another node every 100 ms, and returns the first final response. Gives up after a minute."""
     idle, responses, deadline = collections.deque(nodes), queue.SimpleQueue(), time.monotonic() + 60
+    tls_errors = {}  # by node: a wrong scheme or an untrusted certificate, which no retry can fix
 
     def attempt(node):
         url, delay = urllib.parse.urlsplit(node), 1
         connect = http.client.HTTPSConnection if url.scheme == "https" else http.client.HTTPConnection
+        tls_errors.pop(node, None)
         try:
             with contextlib.closing(connect(url.netloc, timeout=40)) as connection:
                 connection.request("POST" if body else "GET", url.path.rstrip("/") + path, body, headers)
                 response = connection.getresponse()
-                delay, result = int(response.headers.get("Retry-After", delay)), json.load(response)
+                delay, text = int(response.headers.get("Retry-After", delay)), response.read()
+                if response.status == 400 and b" HTTPS " in text and not text.startswith(b"{"):
+                    tls_errors[node] = "the server requires TLS: use https:// in its URL"
+                result = json.loads(text)
                 if response.status < 500 and response.status not in (408, 429):
                     return responses.put(result if response.status == 200 else {"error": result["error"]})
         except (OSError, ValueError, KeyError, http.client.HTTPException) as error:
-            print(node, error, file=sys.stderr)
+            if isinstance(error, ssl.SSLError) and error.errno == ssl.SSL_ERROR_SSL:
+                tls_errors[node] = str(error)
+            print(node, tls_errors.get(node, error), file=sys.stderr)
         time.sleep(delay)
         idle.append(node)
 
     while time.monotonic() < deadline:
+        if len(tls_errors) == len(set(nodes)):
+            raise ConnectionError(tls_errors)
         if idle:  # earlier requests stay open
             threading.Thread(target=attempt, args=[idle.popleft()], daemon=True).start()
         with contextlib.suppress(queue.Empty):

@@ -92,6 +92,9 @@ export class MalformedError extends UnknownOutcomeError {
 /** The witnesses agree on a receipt or on key_used, but the signed block or the state proof does not confirm it. */
 export class UnconfirmedOutcomeError extends UnknownOutcomeError {}
 
+/** The cause of a call that has ended early, because every node has a wrong URL scheme or an untrusted certificate. */
+export class TLSSetupError extends Error {}
+
 /** A response from `node` is false or stale. The client reports it to `onInvalidResponse` and tries another node. */
 export class VerificationError extends Error {
   override name = 'VerificationError';

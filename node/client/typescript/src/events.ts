@@ -4,7 +4,7 @@
 import { accountOf } from './accounts.js';
 import { zeroHash } from './bytes.js';
 import { ApiError, check, hasCode, outcomeOf, UnavailableError, VerificationError, verifying } from './errors.js';
-import { type Frame, badCertificate, childSignal, pause, withTimeout } from './http.js';
+import { type Frame, childSignal, pause, tlsProblem, withTimeout } from './http.js';
 import { parseKeepingSource, sourceOf } from './json.js';
 import { type Nodes, backoffMs } from './nodes.js';
 import { ChainReplacedError, PositionHistory, heightOf, isPosition } from './position.js';
@@ -64,7 +64,7 @@ const catchUpMs = 1000;
  * pruned blocks and bad certificates, because the only node that can serve the stream may be restarting.
  */
 const refusalGraceMs = (refusal: unknown) =>
-  hasCode(refusal, 'not_found') || badCertificate(refusal) ? 30_000 : 3000;
+  hasCode(refusal, 'not_found') || tlsProblem(refusal) ? 30_000 : 3000;
 /** A connection that lasts this long counts as a success, even if the chain had no events. */
 const stableStreamMs = 3000;
 /** The timeout for fetching one proof or one block. The stream retries after a timeout. */
@@ -163,7 +163,7 @@ export class EventStream {
         }
       }
       const now = performance.now();
-      const isRefusal = (outcomeOf(failure) === 'final' && !replaced) || badCertificate(failure);
+      const isRefusal = (outcomeOf(failure) === 'final' && !replaced) || tlsProblem(failure);
       // #silent is 0 if this connection opened a stream, in which case the earlier refusals no longer count.
       const streamHasBroken = this.#silent === 0 && !isRefusal;
       if (streamHasBroken && now - triedAt > stableStreamMs) this.#failures = 0;
@@ -173,7 +173,7 @@ export class EventStream {
         // At first, give up only if all nodes refuse. After a grace period the usual number of witnesses is enough, so
         // one dishonest node cannot end the stream. Bad certificates require a majority, so that one expired
         // certificate does not turn an outage of the other nodes into an error.
-        const enough = badCertificate(failure) ? Math.floor(urls.length / 2) + 1 : this.nodes.witnesses;
+        const enough = tlsProblem(failure) ? Math.floor(urls.length / 2) + 1 : this.nodes.witnesses;
         const needed = now - refusedAt.get(node)! > refusalGraceMs(failure) ? enough : urls.length;
         if (refusedAt.size >= needed) throw failure;
       } else {
@@ -190,7 +190,7 @@ export class EventStream {
     if (height !== undefined && (!verify || (height === 0 && !after))) return { height, hash: zeroHash, id: after };
     // The verifier retries for a long time and hides which node failed, so test this node's certificate separately.
     const certificateFailure = new Promise<never>((_, reject) => {
-      this.nodes.request(`${node}/healthz`, signal).catch((e) => badCertificate(e) && reject(e));
+      this.nodes.request(`${node}/healthz`, signal).catch((e) => tlsProblem(e) && reject(e));
     });
     return Promise.race([this.#provenStart(node, height, after, signal), certificateFailure]);
   }

@@ -11,13 +11,14 @@ import {
   KeyConflictError,
   MalformedError,
   RejectedError,
+  TLSSetupError,
   UnavailableError,
   UnknownOutcomeError,
   check,
   hasCode,
   messageOf,
 } from './errors.js';
-import { Call, type Content, Flight, noopMessages, verdictOf, wrapError } from './flight.js';
+import { Call, type Content, Flight, errorIn, noopMessages, verdictOf, wrapError } from './flight.js';
 import { childSignal, pause, withTimeout } from './http.js';
 import { checkKey, messagesDigest } from './idempotency.js';
 import { RawJSON, checkFields, stringify } from './json.js';
@@ -319,6 +320,8 @@ export class SendQueue {
       if (verdicts.some((v) => v !== 'undecided' && v !== 'nonceTaken')) this.#excess += verdicts.length;
       const pending = this.#batch.at(-1)?.nonce === flight.nonce - 1;
       const state = flight.call && flight.settle({ blocked, pending });
+      const cause = errorIn(flight.outcome)?.cause;
+      if (cause instanceof TLSSetupError) flight.call!.giveUp(cause);
       if (state === 'dead') dead.push(flight.call!);
       if (state === 'open') {
         this.#batch.push(flight);

@@ -305,3 +305,23 @@ for (const [name, backlog] of Object.entries({
     });
   }
 }
+
+const fetchError = (code) => () => Promise.reject(new TypeError('fetch failed', { cause: { code } }));
+
+for (const [cause, respond] of Object.entries({
+  'use https://': async () => new Response('Client sent an HTTP request to an HTTPS server.\n', { status: 400 }),
+  'does not use TLS': fetchError('ERR_SSL_WRONG_VERSION_NUMBER'),
+  'is not trusted': fetchError('DEPTH_ZERO_SELF_SIGNED_CERT'),
+})) {
+  test(`"${cause}" on every node is reported at once, and the outcome stays unknown`, async (t) => {
+    const sender = new Model(t).sender();
+    fetch.mock.mockImplementationOnce(respond);
+    await sender.sendOnce('only one node fails', pay(1));
+    fetch.mock.mockImplementation(respond);
+    for (const call of [() => sender.send(pay(1)), () => sender.sendOnce('order', pay(1))]) {
+      fetch.mock.resetCalls();
+      await assert.rejects(call(), { name: unknown.name, message: new RegExp(cause) });
+      assert.ok(fetch.mock.callCount() <= 2 * urls.length);
+    }
+  });
+}
