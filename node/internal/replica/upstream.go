@@ -49,6 +49,7 @@ type upstream struct {
 
 	latest  pubsub.Value[clusterView]
 	refusal atomic.Pointer[api.Error] // why this replica's token was refused; cleared by the next view
+	failure atomic.Pointer[error]     // why the latest connection to a processor failed; cleared by the next view
 
 	leaderSeenAt time.Time // when a view last showed a leader; only watchProcessors uses it
 }
@@ -61,9 +62,12 @@ func newUpstream(urls []string, chain client.Chain, http *http.Client) (*upstrea
 		BackoffMin: 10 * time.Millisecond,
 		BackoffMax: 200 * time.Millisecond, StreamIdleTimeout: viewTimeout,
 	}
+	watching := quick
+	watching.HTTP = new(*http)
+	watching.HTTP.Transport = failureRecorder{u}
 	var err error
 	for _, url := range urls {
-		if u.clients[url], err = client.New([]string{url}, quick); err != nil {
+		if u.clients[url], err = client.New([]string{url}, watching); err != nil {
 			return nil, fmt.Errorf("upstream: %w", err)
 		}
 	}
@@ -76,6 +80,21 @@ func newUpstream(urls []string, chain client.Chain, http *http.Client) (*upstrea
 	u.latest.Store(&clusterView{})
 	return u, nil
 }
+
+// failureRecorder is a transport that records connection errors, because an event stream retries most of them silently.
+type failureRecorder struct{ upstream *upstream }
+
+// RoundTrip implements [http.RoundTripper].
+func (f failureRecorder) RoundTrip(r *http.Request) (*http.Response, error) {
+	resp, err := f.upstream.http.Transport.RoundTrip(r)
+	if err != nil && r.Context().Err() == nil {
+		f.upstream.failure.Store(&err)
+	}
+	return resp, err
+}
+
+// CloseIdleConnections is called by [http.Client.CloseIdleConnections].
+func (f failureRecorder) CloseIdleConnections() { f.upstream.http.CloseIdleConnections() }
 
 func (u *upstream) close() {
 	u.reads.Close()
@@ -130,6 +149,7 @@ func (r *Replica) watchProcessor(ctx context.Context, url string) (useful bool) 
 			return false
 		}
 		if err != nil {
+			r.upstream.failure.Store(&err)
 			r.log.Warn().Err(err).Str("upstream", url).Msg("failed to stream events from processor")
 			return false
 		}
@@ -186,6 +206,7 @@ func (r *Replica) handleEvent(e api.Event) {
 		}
 		r.upstream.latest.Store(v)
 		r.upstream.refusal.Store(nil)
+		r.upstream.failure.Store(nil)
 		r.onViewChanged(v)
 		r.follower.raiseTargetHeight(v.highest)
 	case e.TxFailed != nil:

@@ -18,7 +18,7 @@ func newDoctorCmd(p *Program) *cobra.Command {
 		Long: "doctor checks the permissions of this node's files. It then asks every running node to measure its\n" +
 			"fsync latency and clock offset, and to test its connection to every other node: the peer port,\n" +
 			"the round-trip time, and full-size packets. This works even without a leader. Finally,\n" +
-			"doctor recommends a value for election.timeout.\n\n" +
+			"doctor recommends a value for election.timeout. On a replica, it checks the upstream connection.\n\n" +
 			"The exit status is 0 if all tests pass, 1 if there is a warning, and 2 if a test fails.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			d, err := doctor.Diagnose(cmd.Context(), &admin.Node, as)

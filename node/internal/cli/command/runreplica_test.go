@@ -2,6 +2,8 @@ package command
 
 import (
 	"encoding/json"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
@@ -72,5 +74,37 @@ func TestRunReplica(t *testing.T) {
 		if code, log := r.wait(t); code != 0 {
 			t.Errorf("%s: status %d, log:\n%s", name, code, log)
 		}
+	}
+}
+
+func TestReplicaNamesItsConnectionError(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	secure := httptest.NewTLSServer(http.NotFoundHandler())
+	defer secure.Close()
+	host := uniqueHost()
+	dir, _ := cluster(t, "--nodes", "1", "--hosts", host)
+	for cause, upstream := range map[string]string{
+		"connection refused": at(host),
+		"x509":               secure.URL,
+		"use https://":       strings.Replace(secure.URL, "https:", "http:", 1),
+	} {
+		t.Setenv("BATON_UPSTREAM", upstream)
+		conf := writeReplica(t, dir, host, uniqueHost())
+		replica := start(t, conf)
+		for _, command := range []string{"status", "doctor"} {
+			for limit := time.Now().Add(time.Minute); ; <-time.After(100 * time.Millisecond) {
+				status, stdout, stderr := clitest.Run(t, batonProgram(), command, "--config", conf)
+				_, lastError, _ := strings.Cut(words(stdout), "last error")
+				if status == 2 && strings.Contains(lastError, cause) {
+					break
+				}
+				if time.Now().After(limit) {
+					t.Fatalf("%s does not report %q: status %d, %s%s", command, cause, status, stdout, stderr)
+				}
+			}
+		}
+		replica.wait(t)
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"math"
 	"net"
+	"net/http"
 	"os"
 	"slices"
 	"time"
@@ -56,9 +57,9 @@ type Diagnosis struct {
 }
 
 // Diagnose tests the files of node n, and then the disks, clocks and connections of all running members. For a replica
-// it tests only the local machine. If user is not empty, file access is checked as that user instead of the user of
-// the node's systemd unit. Failed tests are reported as findings; an error is returned only if the node's files are
-// invalid.
+// it tests the local machine and its upstream connection. If user is not empty, file access is checked as that user
+// instead of the user of the node's systemd unit. Failed tests are reported as findings; an error is returned only if
+// the node's files are invalid.
 func Diagnose(ctx context.Context, n *operator.Node, user string) (*Diagnosis, error) {
 	files, err := n.Binary.OpenNode(n.ConfigFile)
 	if err != nil {
@@ -68,6 +69,7 @@ func Diagnose(ctx context.Context, n *operator.Node, user string) (*Diagnosis, e
 	d.checkFiles(ctx, n, files.Config, user)
 	if files.Config.IsReplica() {
 		d.checkLocalDisk(files.Config)
+		d.checkUpstream(ctx, n)
 	} else {
 		d.checkCluster(ctx, n, files)
 		d.checkBackups(ctx, n)
@@ -102,6 +104,25 @@ func (d *Diagnosis) checkLocalDisk(c *config.Config) {
 	var own adminapi.Diagnostics
 	health.MeasureFsync(blockstore.Disk(), host.NearestExistingDir(c.Paths().DataDir), &own)
 	d.checkDisk(c.ID, &own)
+}
+
+// checkUpstream reports whether a replica can reach the processors. It asks the running replica, whose environment may
+// specify a different proxy or CA than this process's environment.
+func (d *Diagnosis) checkUpstream(ctx context.Context, n *operator.Node) {
+	const subject = "upstream"
+	var c api.Cluster
+	if err := n.Call(ctx, http.MethodGet, "/v1/cluster", nil, &c); err != nil {
+		d.addFinding(api.LevelWarning, subject, "not tested: %s", admin.OneLine(err))
+		return
+	}
+	switch p, isolated := health.FindProblem(c.Problems, api.ReasonIsolated); {
+	case isolated:
+		d.addFinding(api.LevelCritical, subject, "%s", p.Text)
+	case c.Leader == "":
+		d.addFinding(api.LevelWarning, subject, "no processor reports a leader")
+	default:
+		d.addFinding(api.LevelOK, subject, "a processor responds, and %s is the leader", c.Leader)
+	}
 }
 
 // checkLocalPorts checks that the local node, which is not running, would be able to listen on its ports.
