@@ -29,8 +29,10 @@ async function pay(order) {
 
 for (;;) {
   const open = await db.select(['id', 'receiver', 'amount', 'state'], "orders WHERE state IN ('open', 'canceling')");
+  // Like a message queue, deliver some orders twice.
+  const deliveries = open.flatMap((order) => (order.id % 10 === 0 ? [order, order] : [order]));
   await Promise.all(
-    open.map((order) =>
+    deliveries.map((order) =>
       pay(order).then(
         (state) => console.error(`order ${order.id} is ${state}`),
         (e) => console.error(`order ${order.id}: ${e}`),
