@@ -92,7 +92,7 @@ func encodeHistory(t *testing.T, blocks []*block.Block) *bytes.Buffer {
 }
 
 func TestImportSkipsBlocksOfAFork(t *testing.T) {
-	const base, forked = 90, 85
+	const base, forked = 80, 75
 	blocks := storetest.Chain(100)
 	s := installedStore(t, blocks, base)
 	blocks[forked] = block.New(blocks[forked].Header, nil)
