@@ -69,7 +69,8 @@ func builtinCode(err error) string {
 // the sender's setup. Such a rejection is not a verdict on the messages, so it must not cancel their idempotency key.
 func isRetryableCode(code string) bool {
 	switch code {
-	case codeKeysChanged, codeMessageDisabled, codeOracleFailed, codeMapChanged, codeAccessLimit, codeAppFailed:
+	case codeKeysChanged, codeMessageDisabled, codeOracleFailed, codeMapChanged, codeAccessLimit, codeAppFailed,
+		codeUnknownAsset:
 		return true
 	}
 	return false

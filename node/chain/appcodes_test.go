@@ -22,8 +22,9 @@ func TestBuiltInRejectionsHaveCodes(t *testing.T) {
 	} {
 		_, _, results, err := e.Build(s, BuildSpec{}, mustParse(t, e, tx))
 		must(t, err)
-		if got := results[0].Err; got == nil || got.AppCode != want || got.Retryable {
-			t.Errorf("got %#v, want the code %s", got, want)
+		retryable := want == "unknown_asset" // an upgrade may create the asset
+		if got := results[0].Err; got == nil || got.AppCode != want || got.Retryable != retryable {
+			t.Errorf("got %#v, want the code %s and retryable = %t", got, want, retryable)
 		}
 	}
 }
