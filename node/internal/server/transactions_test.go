@@ -227,7 +227,7 @@ func TestSlowBody(t *testing.T) {
 	wantClosed(t, conn)
 }
 
-// A client cancels an idempotency key if its transaction is malformed, so a damaged request must get another response.
+// A client must be able to tell a damaged request from a malformed transaction.
 func TestDamagedRequestIsNotARejection(t *testing.T) {
 	b := newBackend(0)
 	b.submit = func(context.Context, *block.Tx) (api.Receipt, error) {
