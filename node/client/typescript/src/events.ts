@@ -175,7 +175,11 @@ export class EventStream {
         // certificate does not turn an outage of the other nodes into an error.
         const enough = tlsProblem(failure) ? Math.floor(urls.length / 2) + 1 : this.nodes.witnesses;
         const needed = now - refusedAt.get(node)! > refusalGraceMs(failure) ? enough : urls.length;
-        if (refusedAt.size >= needed) throw failure;
+        if (refusedAt.size >= needed) {
+          if (!(failure instanceof TypeError) || !tlsProblem(failure)) throw failure;
+          // The error's own message is only "fetch failed".
+          throw new TypeError(`${node}: ${tlsProblem(failure)}`, { cause: failure.cause });
+        }
       } else {
         refusedAt.delete(node);
       }

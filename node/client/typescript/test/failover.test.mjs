@@ -340,7 +340,7 @@ for (const [untrusted, outageMs, fails] of [
         return new Response(firstEvent);
       });
       const events = new EventStream(new Nodes({ nodes: urls }), undefined, { from: 1, verify: false }).run();
-      if (fails) await assert.rejects(events.next(), { cause: { code: 'CERT_HAS_EXPIRED' } });
+      if (fails) await assert.rejects(events.next(), { message: /not trusted/, cause: { code: 'CERT_HAS_EXPIRED' } });
       else assert.equal((await events.next()).value.height, 1);
       await events.return();
     }));
