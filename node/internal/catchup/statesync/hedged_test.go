@@ -54,7 +54,7 @@ func TestNobodyHasTheNextBlock(t *testing.T) {
 				StallTimeout: 5 * time.Second, Logger: zerolog.Nop(),
 			})
 			client.keysRequested.Store(true)
-			client.followLatencies.Observe(time.Now().Add(-ms)) // as if it had been following a nearby peer
+			client.followLatencies.Observe(time.Now().Add(-ms), 0) // as if it had been following a nearby peer
 			started := time.Now()
 			_, err := client.NextBlocks(t.Context(), 1, 1)
 			if took := time.Since(started); err == nil || took > c.longest || requests.Load() > c.requests {
