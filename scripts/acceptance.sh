@@ -92,7 +92,7 @@ requirement leader-quorum 'A leader that loses its majority steps down, even on 
 	BATON_BREAK=R18-quorum 'wait for the leader to step down' \
 	system_test TestIdleLeaderStepsDownWithoutQuorum
 requirement partition 'In a 2+3 partition, the three nodes serve every client, and the chain does not fork.' \
-	BATON_BREAK=R10-all 'fail: I14: no payment was acknowledged' \
+	BATON_MUTANT=all-acks 'fail: I14: no payment was acknowledged' \
 	chaos 5 leader-in-minority,leader-in-majority
 requirement signing 'Only the elected leader signs blocks.' \
 	BATON_MUTANT=requirement-leader-signs 'Elected:false|"elected": ?false' \
