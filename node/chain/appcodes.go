@@ -70,7 +70,7 @@ func builtinCode(err error) string {
 func isRetryableCode(code string) bool {
 	switch code {
 	case codeKeysChanged, codeMessageDisabled, codeOracleFailed, codeMapChanged, codeAccessLimit, codeAppFailed,
-		codeUnknownAsset:
+		codeUnknownAsset, codeBadSpan, codeBadEntrySize, codeBadEvent, codeBadSchedule, codeBadName:
 		return true
 	}
 	return false

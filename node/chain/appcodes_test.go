@@ -56,3 +56,12 @@ func TestBuiltInCodesAreDocumented(t *testing.T) {
 		}
 	}
 }
+
+// A bug in a handler hits every order, and the next version may fix it.
+func TestHandlerBugsAreRetryable(t *testing.T) {
+	for _, err := range []error{ErrBadSpan, ErrEntrySize, ErrBadEvent, ErrBadSchedule, ErrBadName} {
+		if code, retryable := RejectionOf(err); !retryable {
+			t.Errorf("%s would cancel an idempotency key", code)
+		}
+	}
+}

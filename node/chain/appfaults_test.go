@@ -129,7 +129,7 @@ func TestRejectionsAndSigners(t *testing.T) {
 		" false signed: true": func(ctx *Context) error {
 			return fmt.Errorf("signed: %v", slices.Equal(ctx.Signers(), []PublicKey{ctx.Sender()}))
 		},
-		"bad_schedule false invalid scheduled message: no handler is registered for type chain.Transfer": func(ctx *Context) error {
+		"bad_schedule true invalid scheduled message: no handler is registered for type chain.Transfer": func(ctx *Context) error {
 			_, err := ctx.Schedule(time.Time{}, Transfer{})
 			return err
 		},
