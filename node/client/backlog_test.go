@@ -54,17 +54,18 @@ func (b backlog) run(l *fakeLedger, calls int) {
 		if every(b.expired, i) {
 			s, valid = s.WithMaxHeight(1), false
 		}
+		var receipt client.Receipt
 		var got client.Settlement
 		var err error
 		if every(b.unkeyed, i) {
-			_, err = s.Send(t.Context(), message)
+			receipt, err = s.Send(t.Context(), message)
 		} else {
 			got, err = s.SendOnce(t.Context(), fmt.Sprint("order-", i), message)
 		}
 		if paid := err == nil && !got.Canceled; paid != valid {
 			t.Errorf("order %d: got %+v, %v, want paid = %t", i, got, err, valid)
 		}
-		return client.Receipt{}, err
+		return receipt, err
 	}
 	if b.settled > 0 {
 		concurrently(calls/b.settled, func(i int) (client.Receipt, error) { return send(i * b.settled) })
