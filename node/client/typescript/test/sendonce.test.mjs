@@ -151,11 +151,13 @@ test('if the cancellation is refused, the order stays open and can be paid later
   const model = new Model(t);
   model.refusesNoops = true;
   const sender = model.sender();
-  const failures = await Promise.all([overdraft, 1].map((n) => failureOf(sender.sendOnce(`order-${n}`, pay(n)))));
-  for (const e of failures) assert.deepEqual([e.name, e.cause.cause.appCode], [unknown.name, 'no_fee']);
+  const order = (amount) => sender.sendOnce(`order-${amount}`, pay(amount));
+  const [e, later] = await Promise.all([failureOf(order(overdraft)), order(1)]);
+  assert.deepEqual([e.name, e.cause.cause.appCode], [unknown.name, 'no_fee']);
+  assert.equal(later.canceled, false, 'the open order does not block the valid order behind it');
   await assert.rejects(sender.cancel('other'), unknown);
   model.balance = overdraft;
-  assert.equal((await sender.sendOnce(`order-${overdraft}`, pay(overdraft))).canceled, false);
+  assert.equal((await order(overdraft)).canceled, false);
 });
 
 test('a call that has sent nothing still has an unknown outcome', async (t) => {
