@@ -153,7 +153,7 @@ func TestUsedKeyIsCheckedBeforeTheMessages(t *testing.T) {
 	record := storedRecord(t, s, ws[0].pub, "k")
 	wantKeyUsed(t, "in the same block", results[1].Err, record)
 
-	veto := func(block.Hash) (string, bool) { return "poison", false }
+	veto := func(block.Hash) string { return "poison" }
 	for name, c := range map[string]struct {
 		messages string
 		spec     BuildSpec

@@ -369,7 +369,7 @@ func TestFailedTimerEmitsEvent(t *testing.T) {
 func TestVetoedTimerIsPostponed(t *testing.T) {
 	l := newTimedChain(t, newSchedulerApp("a"))
 	l.send(plan{In: 1, Text: "due"})
-	l.spec.Veto = func(block.Hash) (string, bool) { return "this node died", false }
+	l.spec.Veto = func(block.Hash) string { return "this node died" }
 	wait := time.Millisecond
 	for i := range 13 {
 		l.after(wait)

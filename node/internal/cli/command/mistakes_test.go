@@ -301,20 +301,25 @@ func TestMistakeExit(t *testing.T) {
 }
 
 // Each retry of a keyed message is a new transaction, and here no call lasts long enough to see an election. Even so,
-// the nodes recognize the message that has crashed them, and its key ends up canceled.
+// the nodes recognize the message that has crashed them. The order stays open until its sender cancels it.
 func TestMistakeExitWithIdempotencyKey(t *testing.T) {
 	c := newOopsCluster(t, 0, 0)
 	message, err := chain.EncodeMessage(newOops(""), mistake{"exit"})
 	c.ok(err)
-	var settlement client.Settlement
-	c.await("the settlement", func() (_ bool, err error) {
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-		defer cancel()
-		settlement, err = c.ann.SendOnce(ctx, "order-1", message)
-		return true, err
-	})
-	if !settlement.Canceled {
-		t.Errorf("the settlement is %+v", settlement)
+	for range 5 { // a service keeps repeating an open order
+		c.await("the rejection", func() (bool, error) {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			settlement, err := c.ann.SendOnce(ctx, "order-1", message)
+			unknown, open := errors.AsType[*client.UnknownOutcomeError](err)
+			if !open {
+				t.Fatalf("got %+v, %v, want an open order", settlement, err)
+			}
+			return client.IsCode(unknown.Reason, api.CodeRejected), nil
+		})
+	}
+	if settlement, err := c.ann.Cancel(t.Context(), "order-1"); err != nil || !settlement.Canceled {
+		t.Errorf("the cancellation returned %+v, %v", settlement, err)
 	}
 	c.allHave(c.pays())
 	// A node that is unsure what has crashed it refuses the message only after a second crash.
