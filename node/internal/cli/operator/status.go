@@ -149,6 +149,10 @@ func readStatus(ctx context.Context, c *client.Client, timeout time.Duration) Re
 		case errors.As(err, new(x509.UnknownAuthorityError)):
 			refusing = append(refusing, criticalStatus("NO ANSWER: "+admin.OneLine(err),
 				"The node's TLS certificate is not trusted. Set SSL_CERT_FILE to the CA certificate."))
+		case errors.Is(err, http.ErrSchemeMismatch),
+			refused && refusal.Status == http.StatusBadRequest && refusal.Code == "": // sent by the TLS listener
+			refusing = append(refusing, criticalStatus("NO ANSWER: "+admin.OneLine(err),
+				"Use https:// in the URL if the node sets api.tls_cert, and http:// otherwise."))
 		case errors.Is(err, os.ErrPermission):
 			refusing = append(refusing, criticalStatus("REFUSED: "+admin.OneLine(err),
 				"Run the command as root or as the user of the node, or use --api."))
