@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/baton-ha/baton/node/validator/internal/signstate"
@@ -98,41 +99,46 @@ func latestLocalHRS(s core.Status, chain string) signstate.HRS {
 	return signstate.HRS{}
 }
 
-// watchNodes marks this machine as unfit to lead, so that another machine takes over, in two cases:
-//
-//   - For some chain, none of its CometBFT nodes keeps up with consensus while other machines' nodes do. Every sign
-//     request would be delayed waiting for the leader's node.
-//   - It cannot parse the register. As leader it would reject the requests of all machines.
+// watchNodes marks this machine as unfit to lead while it cannot sign, so that another machine takes over. Otherwise
+// every sign request would be delayed waiting for the leader's node. The other machines learn from the fitness whether
+// this machine can sign.
 //
 // watchNodes also records when each chain last advanced. It runs until ctx is canceled.
 func (c *cluster) watchNodes(ctx context.Context, validators []*validator) {
-	behind := map[*validator]time.Time{} // when each chain's local nodes fell behind
 	seen := map[*validator]signstate.HRS{}
 	reported := core.Fit
 	for now := range wait.Ticks(ctx, maxBehind/10, nil) {
-		fitness := core.Fit
-		if _, err := signstate.Parse(c.node.Status().Cfg.Register); err != nil {
-			fitness = core.Unfit
-		}
+		election := c.node.Status()
 		for _, v := range validators {
-			hrs := latestLocalHRS(c.node.Status(), v.ID)
+			hrs := latestLocalHRS(election, v.ID)
 			if hrs != seen[v] {
 				seen[v] = hrs
 				v.advanced.Store(&now)
 			}
-			since, was := behind[v]
-			switch {
-			case hrs.Compare(v.latestHRS()) <= 0:
-				delete(behind, v)
-			case !was:
-				behind[v] = now
-			case now.Sub(since) > maxBehind:
-				fitness = core.Unfit
+			if hrs.Compare(v.latestHRS()) <= 0 {
+				v.behindSince.Store(nil)
+			} else {
+				v.behindSince.CompareAndSwap(nil, &now)
 			}
+		}
+		fitness := core.Fit
+		if !canSign(election.Cfg.Register, validators) {
+			fitness = core.Unfit
 		}
 		if fitness != reported {
 			c.node.SetFitness(fitness)
 			reported = fitness
 		}
 	}
+}
+
+// canSign reports whether this machine could sign for all of its open chains without the other machines' CometBFT
+// nodes. It must be able to parse the register, and each chain needs the cluster's validator key and a connected node
+// that keeps up with consensus.
+func canSign(register []byte, validators []*validator) bool {
+	state, err := signstate.Parse(register)
+	return err == nil && !slices.ContainsFunc(validators, func(v *validator) bool {
+		chain, _ := state.Find(v.ID)
+		return chain.IsOpen() && (chain.Key != keyID(v.key) || !v.isConnected() || v.isBehind(chain))
+	})
 }

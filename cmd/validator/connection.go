@@ -5,6 +5,7 @@ import (
 	"crypto/ed25519"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -185,6 +186,21 @@ type validator struct {
 	watchers    []*watcher
 	decisions   signstate.DecisionCache
 	advanced    atomic.Pointer[time.Time] // when this machine last saw a new HRS in the register
+	behindSince atomic.Pointer[time.Time] // when the nodes fell behind that HRS; nil if they have reached it
+}
+
+// isConnected reports whether at least one node is connected.
+func (v *validator) isConnected() bool {
+	return slices.ContainsFunc(v.connections, func(c *connection) bool {
+		down, _ := c.lastErrors()
+		return down == nil
+	})
+}
+
+// isBehind reports whether all nodes have lagged behind the latest entry of an open chain for more than [maxBehind].
+func (v *validator) isBehind(chain signstate.Chain) bool {
+	since := v.behindSince.Load()
+	return since != nil && time.Since(*since) > maxBehind && chain.Entries[0].Compare(v.latestHRS()) > 0
 }
 
 // latestHRS returns the highest height/round/step among the most recent sign requests of the connected nodes.

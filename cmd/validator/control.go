@@ -12,13 +12,13 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/baton-ha/baton/node/validator/internal/signstate"
 	"github.com/baton-ha/baton/raftify/core"
-	"github.com/baton-ha/baton/raftify/driver"
 	"github.com/baton-ha/baton/raftify/pkg/netutil"
 )
 
@@ -96,17 +96,31 @@ func (c *controlServer) handleRegister(ctx context.Context, request []byte) (reg
 	return out, nil
 }
 
+// handleTransfer transfers leadership to another machine that can sign, and returns the ID of the leader.
 func (c *controlServer) handleTransfer(ctx context.Context, r transferRequest) (string, error) {
-	node := c.cluster.node
-	err := node.Transfer(ctx, core.NodeID(r.To))
-	leader := string(node.Leader())
-	if errors.Is(err, driver.ErrNotLeader) && leader != "" {
-		if r.To == "" || r.To == leader {
-			return leader, nil // no transfer is needed
-		}
-		return "", fmt.Errorf("machine %s is the leader: run the command there", leader)
+	s := c.status()
+	switch {
+	case s.Leader == "":
+		return "", fmt.Errorf("there is no leader: %s", noLeaderReason(c.cluster.node))
+	case s.Leader == r.To, s.Leader != s.ID && r.To == "":
+		return s.Leader, nil // no transfer is needed
+	case s.Leader != s.ID:
+		return "", fmt.Errorf("machine %s is the leader: run the command there", s.Leader)
 	}
-	return leader, err
+	// Always name the target. Otherwise the election would pick the best machine even if it cannot sign.
+	i := slices.IndexFunc(s.Machines, func(m machineStatus) bool {
+		return m.CanSign && m.ID != s.ID && (r.To == "" || r.To == m.ID)
+	})
+	switch {
+	case i < 0 && r.To != "":
+		return "", fmt.Errorf("machine %s cannot sign, so %s remains the leader: run `baton-validator status` for "+
+			"details", r.To, s.ID)
+	case i < 0:
+		return "", fmt.Errorf("no other machine can sign, so %s remains the leader: run `baton-validator status` for "+
+			"details", s.ID)
+	}
+	err := c.cluster.node.Transfer(ctx, core.NodeID(s.Machines[i].ID))
+	return string(c.cluster.node.Leader()), err
 }
 
 // handleMemberChange removes a machine from the cluster, or allows a previously removed machine to rejoin. Only the

@@ -89,6 +89,8 @@ func transferCommand() *cobra.Command {
 	to := ""
 	cmd := &cobra.Command{
 		Use: "transfer", Short: "Transfer leadership to another machine, for example before maintenance",
+		Long: "Transfer hands leadership to another machine that can sign, and fails if there is none. On a machine\n" +
+			"that is not the leader, it only prints the leader.",
 		Args: cobra.NoArgs,
 		RunE: withConfig(func(cmd *cobra.Command, cfg *config) error {
 			var leader string

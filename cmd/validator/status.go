@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -58,13 +59,14 @@ const (
 	reasonMembers     problemReason = "members"
 	reasonKeyMismatch problemReason = "key_mismatch"
 	reasonNodeDown    problemReason = "node_down"
+	reasonCannotSign  problemReason = "cannot_sign"
 )
 
 var verdicts = map[problemReason]verdict{
 	reasonUnreadable: verdictCritical, reasonNoLeader: verdictCritical, reasonNotImported: verdictCritical,
 	reasonSilent: verdictCritical, reasonTimeout: verdictWarning, reasonMachineDown: verdictWarning,
 	reasonMembers: verdictWarning, reasonKeyMismatch: verdictWarning, reasonNodeDown: verdictWarning,
-	reasonForeign: verdictCritical, reasonUnwatched: verdictWarning,
+	reasonForeign: verdictCritical, reasonUnwatched: verdictWarning, reasonCannotSign: verdictWarning,
 }
 
 type (
@@ -76,6 +78,8 @@ type (
 		Leader   string          `json:"leader"`
 		Machines []machineStatus `json:"machines"`
 		Chains   []chainStatus   `json:"chains"`
+		// MayStop is how many more machines may stop, whichever they are, without interrupting the signing.
+		MayStop int `json:"may_stop"`
 		// Unlisted contains the IDs of chains that are in the cluster's sign state but not in this machine's config.
 		Unlisted []string `json:"unlisted_chains,omitempty"`
 	}
@@ -88,6 +92,8 @@ type (
 		Voter     bool    `json:"voter"`
 		Alive     bool    `json:"alive"`
 		RoundTrip float64 `json:"round_trip_seconds,omitempty"`
+		// CanSign is true if the machine is a live voter that could sign for all open chains with only its own nodes.
+		CanSign bool `json:"can_sign"`
 	}
 	chainStatus struct {
 		ID        string       `json:"chain"`
@@ -134,7 +140,9 @@ func (c *controlServer) status() statusResponse {
 		s.addProblem(reasonNoLeader, "this machine cannot sign because there is no leader: %s",
 			noLeaderReason(c.cluster.node))
 	}
-	c.checkMachines(&s, election.Cfg)
+	open := slices.ContainsFunc(state.Chains, func(chain signstate.Chain) bool { return chain.IsOpen() })
+	c.checkMachines(&s, election.Cfg, open)
+	s.MayStop = machinesThatMayStop(s.Machines)
 	for _, v := range c.validators {
 		// A machine that has not joined the cluster yet has no copy of the sign state.
 		s.checkChain(v, state, unreadable == nil && election.Cfg.Version.Ver > 0)
@@ -150,13 +158,21 @@ func (c *controlServer) status() statusResponse {
 	return s
 }
 
-func (c *controlServer) checkMachines(s *statusResponse, members core.Configuration) {
+// checkMachines adds the machines and their problems to the status. open is true if the cluster signs for any chain.
+func (c *controlServer) checkMachines(s *statusResponse, members core.Configuration, open bool) {
 	listed := c.cfg.raftify.Peers
 	var longest time.Duration
 	for _, m := range c.cluster.node.Members() {
 		roundTrip := c.peerRTTs.get(m.ID)
 		longest = max(longest, roundTrip)
-		s.Machines = append(s.Machines, machineStatus{string(m.ID), m.Voter, m.Alive, roundTrip.Seconds()})
+		fit := m.Heard && m.Fitness == core.Fit
+		if m.Self {
+			fit = canSign(members.Register, c.validators) // the fitness is updated only periodically
+		}
+		s.Machines = append(s.Machines, machineStatus{
+			ID: string(m.ID), Voter: m.Voter, Alive: m.Alive, RoundTrip: roundTrip.Seconds(),
+			CanSign: open && s.Leader != "" && m.Voter && m.Alive && fit,
+		})
 		switch {
 		case !m.Self && !slices.ContainsFunc(listed, func(p core.Peer) bool { return p.ID == m.ID }):
 			s.addProblem(reasonMembers, "machine %s is a cluster member but is not in this signer's config: restart "+
@@ -166,6 +182,8 @@ func (c *controlServer) checkMachines(s *statusResponse, members core.Configurat
 			s.addProblem(reasonMachineDown, "machine %s is not responding", m.ID)
 		case !m.Voter && s.Leader != "":
 			s.addProblem(reasonMembers, "machine %s is not a voter yet", m.ID)
+		case open && !fit && !m.Self: // [statusResponse.checkChain] gives the cause for this machine
+			s.addProblem(reasonCannotSign, "machine %s cannot sign: run `baton-validator status` there", m.ID)
 		}
 	}
 	for _, p := range listed {
@@ -180,6 +198,24 @@ func (c *controlServer) checkMachines(s *statusResponse, members core.Configurat
 		s.addProblem(reasonTimeout, "the round-trip time between the machines is %v: set election.timeout to "+
 			"%v on all machines (currently %v)", longest.Round(time.Millisecond), timeoutForRTT(longest), timeout)
 	}
+}
+
+// machinesThatMayStop returns how many machines may stop while leaving a majority of the voters, and at least one
+// machine that can sign.
+func machinesThatMayStop(machines []machineStatus) int {
+	voters := countMachines(machines, func(m machineStatus) bool { return m.Voter })
+	alive := countMachines(machines, func(m machineStatus) bool { return m.Voter && m.Alive })
+	signing := countMachines(machines, func(m machineStatus) bool { return m.CanSign })
+	return max(0, min(alive-(voters/2+1), signing-1))
+}
+
+func countMachines(machines []machineStatus, match func(machineStatus) bool) (n int) {
+	for _, m := range machines {
+		if match(m) {
+			n++
+		}
+	}
+	return n
 }
 
 // checkChain adds a chain and its problems to the status. known is false if this machine has no readable copy of the
@@ -237,6 +273,10 @@ func (s *statusResponse) checkChain(v *validator, state signstate.State, known b
 	if out.KeyMismatch {
 		s.addProblem(reasonKeyMismatch,
 			"chain %s: this machine cannot sign because its validator key differs from the cluster's", v.ID)
+	}
+	if out.Open && out.Connected && v.isBehind(chain) {
+		s.addProblem(reasonCannotSign, "chain %s: this machine cannot sign because its nodes have not reached "+
+			"height/round/step %v. Check that they have peers and are up to date", v.ID, chain.LatestHRS())
 	}
 }
 
@@ -308,7 +348,8 @@ func statusCommand() *cobra.Command {
 	var limit time.Duration
 	cmd := &cobra.Command{
 		Use: "status", Short: "Show whether the validator is signing and, if not, why", Args: cobra.NoArgs,
-		Long: "Status lists any problems, most severe first, followed by the machines and chains.\n\n" +
+		Long: "Status lists any problems, most severe first. It then shows how many machines can sign and how\n" +
+			"many may stop, followed by the machines and chains.\n\n" +
 			"The exit code is 0 if the validator is healthy, 1 if it is signing but needs attention, and 2 if\n" +
 			"a chain is not being signed or this machine's signer is not running.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -359,6 +400,12 @@ func (s *statusResponse) print(to io.Writer) error {
 	for _, p := range s.Problems {
 		fmt.Fprintf(&b, "%v: %s\n", verdicts[p.Reason], p.Text)
 	}
+	mayStop := "none"
+	if s.MayStop > 0 {
+		mayStop = strconv.Itoa(s.MayStop)
+	}
+	fmt.Fprintf(&b, "%d of %d machines can sign, %s may stop\n",
+		countMachines(s.Machines, func(m machineStatus) bool { return m.CanSign }), len(s.Machines), mayStop)
 	for _, m := range s.Machines {
 		notes := ""
 		if m.ID == s.Leader {

@@ -1,20 +1,27 @@
 package main
 
 import (
+	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/cometbft/cometbft/crypto/ed25519"
+	"github.com/cometbft/cometbft/libs/protoio"
+	"github.com/cometbft/cometbft/proto/tendermint/privval"
 	cmtproto "github.com/cometbft/cometbft/proto/tendermint/types"
 
 	"github.com/baton-ha/baton/node/validator/internal/signstate"
 	"github.com/baton-ha/baton/raftify/driver"
+	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
 func (h *host) metrics() string {
@@ -80,10 +87,119 @@ func TestStatusReasons(t *testing.T) {
 
 	other := ed25519.GenPrivKey()
 	write(t, h.load().Chains[0].Key, keyJSON(t, other, other.PubKey()))
+	node = newFakeNode(t)
+	h.edit(func(c *config) { c.Chains[0].Node = node.address() })
 	h.start()
+	node.prevote(t, signstate.ErrKeyMismatch.Error(), 9, 1)
+	if out, _ := h.do("status"); !strings.Contains(out, "0 of 1 machines can sign") {
+		t.Errorf("a machine with the wrong key is counted:\n%s", out)
+	}
 	h.reports(reasonKeyMismatch, verdictWarning, "validator key differs")
 	h.prints("key: MISSING", "export", "--out", t.TempDir())
 	h.reports(reasonNotImported, verdictCritical, "exported at 9/0/2")
+}
+
+// awaitSigners waits until the signer reports that exactly these machines can sign, and that mayStop machines may stop.
+func (h *host) awaitSigners(mayStop int, ids ...string) {
+	h.t.Helper()
+	h.until(fmt.Sprint(ids, " can sign"), func(s statusResponse) bool {
+		return s.MayStop == mayStop && !slices.ContainsFunc(s.Machines, func(m machineStatus) bool {
+			return m.CanSign != slices.Contains(ids, m.ID)
+		})
+	})
+}
+
+// retry repeats a command until its output or its error contains want. On a busy machine, the leader may change at
+// any time.
+func (h *host) retry(want string, args ...string) {
+	h.t.Helper()
+	h.until(fmt.Sprint(args, " prints ", want), func(statusResponse) bool {
+		out, err := h.do(args...)
+		return strings.Contains(fmt.Sprint(out, err), want)
+	})
+}
+
+// stayAt requests a prevote at height, and then pings the signer so that it does not close the connection as idle.
+func (n *fakeNode) stayAt(t *testing.T, height int64) (stop func()) {
+	t.Helper()
+	n.prevote(t, "", height, 1)
+	request := &privval.Message{Sum: &privval.Message_PingRequest{PingRequest: &privval.PingRequest{}}}
+	ctx, cancel := context.WithCancel(t.Context())
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		for range wait.Ticks(ctx, idleTimeout/10, nil) {
+			// If the connection fails, the signer reports the node as down.
+			_, _ = protoio.NewDelimitedWriter(n.link).WriteMsg(request)
+			_, _ = protoio.NewDelimitedReader(n.link, maxRequestBytes).ReadMsg(new(privval.Message))
+		}
+	})
+	return func() { cancel(); wg.Wait() }
+}
+
+// Every machine counts the machines that can sign, and transfer hands over only to one of them.
+func TestMachinesThatCanSign(t *testing.T) {
+	t.Parallel()
+	key, dir, _ := initMachines(t)
+	a, nodeA := startInstalled(t, filepath.Join(dir, "m/a"))
+	b, nodeB := startInstalled(t, filepath.Join(dir, "m/b"))
+	c, nodeC := startInstalled(t, filepath.Join(dir, "m/c"))
+	all := []*host{a, b, c}
+	allVote(all...)
+	a.prints("7/0/3", "import", "--force", "--state", a.state(key, chain, 7))
+	stopA, stopB, stopC := nodeA.stayAt(t, 8), nodeB.stayAt(t, 8), nodeC.stayAt(t, 8)
+	for _, h := range all {
+		h.awaitSigners(1, "a", "b", "c")
+	}
+	a.retry("3 of 3 machines can sign, 1 may stop", "status")
+
+	// The node of b stays connected, but falls behind.
+	stopA()
+	stopC()
+	defer nodeA.stayAt(t, 9)()
+	stopC = nodeC.stayAt(t, 9)
+	for _, h := range all {
+		h.awaitSigners(1, "a", "c")
+	}
+	b.retry("its nodes have not reached height/round/step 9/0/2", "status")
+	c.retry("machine a is the leader", "transfer", "--to", "a")
+	a.retry("machine c is the leader", "transfer")
+
+	// Now only a has a node.
+	stopB()
+	stopC()
+	must(t, errors.Join(nodeB.l.Close(), nodeB.link.Close(), nodeC.l.Close(), nodeC.link.Close()))
+	for _, h := range all {
+		h.awaitSigners(0, "a")
+	}
+	a.retry("WARNING: machine c cannot sign", "status")
+	a.retry("1 of 3 machines can sign, none may stop", "status")
+	a.retry("no other machine can sign, so a remains the leader", "transfer")
+	a.retry("machine b cannot sign, so a remains the leader", "transfer", "--to", "b")
+}
+
+func TestMachinesThatMayStop(t *testing.T) {
+	var (
+		signing = machineStatus{Voter: true, Alive: true, CanSign: true}
+		noNode  = machineStatus{Voter: true, Alive: true}
+		down    = machineStatus{Voter: true}
+		learner = machineStatus{Alive: true}
+	)
+	for _, tt := range []struct {
+		machines []machineStatus
+		want     int
+	}{
+		{[]machineStatus{signing}, 0},
+		{[]machineStatus{signing, signing, down}, 0},
+		{[]machineStatus{signing, signing, learner}, 0},
+		{[]machineStatus{noNode, noNode, noNode}, 0},
+		{[]machineStatus{signing, signing, signing, noNode, noNode}, 2},
+		{[]machineStatus{signing, signing, noNode, noNode, noNode}, 1},
+		{[]machineStatus{signing, signing, signing, signing, down}, 1},
+	} {
+		if got := machinesThatMayStop(tt.machines); got != tt.want {
+			t.Errorf("%+v: %d may stop, want %d", tt.machines, got, tt.want)
+		}
+	}
 }
 
 func TestStateOfNewerVersion(t *testing.T) {

@@ -40,7 +40,7 @@ groups:
           description: "Run `baton-validator status` on that machine for details."
           runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#validatorfault"
       - alert: ValidatorWarning
-        expr: baton_validator_problem{reason=~"election_timeout|machine_down|members|key_mismatch|node_down|unwatched"} == 1
+        expr: baton_validator_problem{reason=~"election_timeout|machine_down|members|key_mismatch|node_down|cannot_sign|unwatched"} == 1
         for: 5m
         labels: {severity: warning}
         annotations:

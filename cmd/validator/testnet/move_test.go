@@ -78,7 +78,10 @@ func (n *testnet) moveOut(t *testing.T) {
 	t.Helper()
 	n.allVote(t)
 	m, _ := n.roles(t)
-	m.command(t, "transfer")
+	until(t, "another machine can sign and takes over", func() bool {
+		_, err := m.try("transfer")
+		return err == nil
+	})
 	leader, _ := n.roles(t)
 	if leader == m {
 		t.Fatalf("%s still leads after the transfer", m.id)
