@@ -198,3 +198,31 @@ func TestService(t *testing.T) {
 		t.Errorf("%+v", got)
 	}
 }
+
+func TestEnvironmentFileValuesSpanLines(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "env")
+	text := `# A comment's quote starts no value.
+#HIDDEN='
+BATON_PEERS='[
+  {"id": "a=b"}
+]'
+DOUBLE = "one \"two\"
+INSIDE=three"
+CONTINUED=one,\
+two
+APOSTROPHE=it's
+EMPTY=
+LAST='x'`
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	s := Service{settings: map[string][]string{"EnvironmentFile": {path}}, env: map[string]string{}}
+	s.readEnvironment()
+	want := map[string]string{
+		"BATON_PEERS": "[\n  {\"id\": \"a=b\"}\n]", "DOUBLE": "one \"two\"\nINSIDE=three", "CONTINUED": "one,two",
+		"APOSTROPHE": "it's", "EMPTY": "", "LAST": "x",
+	}
+	if !reflect.DeepEqual(s.env, want) {
+		t.Errorf("got %q, want %q", s.env, want)
+	}
+}

@@ -115,9 +115,8 @@ func (s Service) readEnvironment() {
 	}
 	for _, path := range s.settings["EnvironmentFile"] {
 		text, _ := os.ReadFile(strings.TrimPrefix(path, "-")) // ignore errors: often only root can read it
-		for line := range strings.Lines(string(text)) {
-			name, value, _ := strings.Cut(line, "=")
-			name, value = strings.TrimSpace(name), strings.TrimSpace(value)
+		for _, match := range envAssignment.FindAllStringSubmatch(string(text), -1) {
+			name, value := match[1], strings.TrimSpace(strings.ReplaceAll(match[2], "\\\n", ""))
 			if strings.IndexAny(value, `"'`) == 0 {
 				value = unquote(value)
 			}
@@ -131,6 +130,10 @@ var (
 	unitQuote = regexp.MustCompile(`"(?:\\.|[^"\\])*"|'[^']*'`)
 	unitWord  = regexp.MustCompile(`(?:` + unitQuote.String() + `|\S)+`)
 )
+
+// envAssignment matches the name and the value of a variable in an EnvironmentFile. The value continues on the next
+// line inside quotes, or after a backslash. See systemd.exec(5).
+var envAssignment = regexp.MustCompile(`(?ms)^[ \t]*(\w+)[ \t]*=[ \t]*((?:` + unitQuote.String() + `)?(?:\\.|[^\n])*)`)
 
 func unquote(word string) string {
 	return unitQuote.ReplaceAllStringFunc(word, func(part string) string {
