@@ -127,6 +127,9 @@ func (c *Config) addNewPeers(opts JoinOptions) ([]machine, error) {
 		if m.addr, err = c.freePeerAddr(host, port); err != nil {
 			return nil, err
 		}
+		if err := CheckReachable(m.addr, c.Peers); err != nil && n.Host != "" {
+			return nil, err
+		}
 		c.Peers = append(c.Peers, m.peerEntry())
 		machines = append(machines, m)
 	}
@@ -178,7 +181,7 @@ func (p Program) joinTemplate(base *Config, opts JoinOptions) (*template, error)
 	shared := *base
 	shared.API.TLSCert = "" // the certificate covers only the existing machine's names
 	shared.API.TLSKey = ""
-	t := &template{config: c, ownHosts: base.ownHosts()}
+	t := &template{config: c, ownHosts: base.ownHosts(), envNotes: p.droppedEnvNotes(base, c)}
 	if t.files, err = shared.readOptionalFiles(base.readSecret); err != nil {
 		return nil, err
 	}
@@ -226,7 +229,7 @@ func (t template) writeNewMember(n NodeSpec, m machine) (JoinResult, error) {
 	base := *t.config
 	t.config = &base
 	if n.Host != "" {
-		res.Notes = base.dropMachineSettings()
+		res.Notes = append(base.dropMachineSettings(), t.envNotes...)
 	} else {
 		// The member stays on its machine and keeps its data directory, but we cannot know that path from here.
 		res.Notes = []string{fmt.Sprintf("the new config copies the settings of %s, including data_dir %s: before "+

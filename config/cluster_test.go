@@ -76,7 +76,7 @@ func TestSizesOfAddedMembers(t *testing.T) {
 			}
 			for i := range tt.added {
 				id := nodeName(tt.nodes + i)
-				opts.Nodes = append(opts.Nodes, NodeSpec{ID: id, Host: id, Out: t.TempDir()})
+				opts.Nodes = append(opts.Nodes, NodeSpec{ID: id, Host: id + ".localhost", Out: t.TempDir()})
 			}
 			written, err := baton.Join(opts)
 			if err != nil {

@@ -47,6 +47,10 @@ func (p Program) PlanMove(path, host string) (*Move, error) {
 		return nil, fmt.Errorf("%s: editing this file would not change the addresses of %s: check whether "+
 			"environment variables override them", path, c.ID)
 	}
+	if isLoopback(hostOf(c.API.Listen)) && !isLoopback(hostOf(next.API.Listen)) && c.API.Auth == "" {
+		m.Notes = append(m.Notes, fmt.Sprintf("api.listen moves from loopback to %s, where anyone who can reach it "+
+			"can read all accounts: see \"Protect the API\" in OPERATING.md", next.API.Listen))
+	}
 	if c.API.TLSCert != "" {
 		m.Notes = append(m.Notes, fmt.Sprintf("the node needs a new certificate, unless %s already covers the address "+
 			"that clients will use: see \"Issue a certificate\" in OPERATING.md", c.Paths().TLSCert))

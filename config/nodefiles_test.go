@@ -93,6 +93,9 @@ func TestNewMachinesExposeNoListeners(t *testing.T) {
 		"like one with NAT": {"203.0.113.1=10.1.0.1", "10.1.0.1", "10.0.0.6", "10.0.0.6", false},
 	} {
 		for writer, write := range writers {
+			if name == "leaving loopback" && writer == "member" {
+				continue // see TestJoinRefusesLoopbackMembers
+			}
 			t.Run(name+"/"+writer, func(t *testing.T) {
 				base := firstNode(t, tt.base, "api.listen", tt.listen+":7002", "sync.listen", tt.listen+":7003")
 				path, notes := write(t, base, tt.host)

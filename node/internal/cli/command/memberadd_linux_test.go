@@ -69,7 +69,7 @@ func TestFailedAddLeavesNoFiles(t *testing.T) {
 	s.start()
 	s.pay()
 	out := filepath.Join(t.TempDir(), "node2")
-	long := strings.Repeat("abcdefghi.", 25) + "org"
+	long := strings.Repeat("abcdefghi.", 24) + "abc.localhost"
 	clitest.MustContain(t, mustFail(t, s.on(0, "member add --id node2 --out "+out+" --host "+long)...), "you can repeat")
 	awaitOutput(t, s.on(0, "member add --id node2 --out "+out+" --host "+uniqueHost()), "node2 may join", "exit 0")
 }

@@ -35,6 +35,9 @@ func (n *Node) ChangeMembers(ctx context.Context, req adminapi.MemberRequest, aw
 	if err := n.Call(ctx, http.MethodGet, "/status", nil, &local); err != nil {
 		return MemberChange{}, err
 	}
+	if err := checkReachable(req, local.Members); err != nil {
+		return MemberChange{}, err
+	}
 	takesVote := req.Op == adminapi.MemberRemove || req.Op == adminapi.MemberLeave
 	if takesVote && !req.Force {
 		if err := n.checkLoss(ctx, cmp.Or(req.ID, local.ID)); err != nil {
