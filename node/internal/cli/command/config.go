@@ -133,8 +133,12 @@ func newConfigSetCmd(p *Program) *cobra.Command {
 				return fmt.Errorf("%s was not changed: %w", file, p.withKeyHint(err))
 			}
 			err = output.Result(cmd, asJSON, change, "%s %s\n", file, formatConfigChange(change, opts.DryRun))
-			if len(change.Changed) > 0 && !opts.DryRun {
-				output.Remark(cmd, "run `%s reload` to apply it to a running node\n", p.Name)
+			switch {
+			case opts.DryRun:
+			case len(change.Restart) > 0:
+				output.Remark(cmd, "restart the node to apply the change\n")
+			case len(change.Changed) > 0:
+				output.Remark(cmd, "run `%s reload` to apply the change to a running node\n", p.Name)
 			}
 			output.Remark(cmd, "%s", output.Lines("warning: ", change.Warnings))
 			return err

@@ -22,6 +22,7 @@ func TestRemarksGoToStderr(t *testing.T) {
 			"start the nodes with",
 		},
 		{"config set log.level warn" + conf, "updated: log.level\n", "run `baton reload`"},
+		{"config set election.timeout 2s" + conf, "needs a restart: election.timeout\n", "restart the node"},
 	} {
 		stdout := mustRemark(t, strings.Fields(tt.command), tt.remark)
 		if !strings.HasSuffix(stdout, tt.stdout) || strings.Count(stdout, "\n") != 1 {
