@@ -37,13 +37,13 @@ type accountReader struct {
 	asJSON  bool
 }
 
-// accountCmd builds an `account` subcommand. The command parses its ACCOUNT argument, connects to the nodes given by
-// --api, and calls run.
+// accountCmd builds an `account` subcommand. The command parses its ACCOUNT argument, connects to the selected nodes,
+// and calls run.
 func accountCmd(p *Program, use, short, long string, run func(r *accountReader) error) *cobra.Command {
 	var nodes APIFlags
 	var asJSON bool
 	cmd := &cobra.Command{
-		Use: use + " ACCOUNT --api URL", Short: short, Long: long,
+		Use: use + " ACCOUNT [--config FILE | --api URL]", Short: short, Long: long,
 		Args:    flagset.WithUsage(cobra.ExactArgs(1)),
 		Example: "  baton account " + use + " $(baton key show --key me.json) --api http://127.0.0.1:7002",
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -60,7 +60,7 @@ func accountCmd(p *Program, use, short, long string, run func(r *accountReader) 
 			return run(&accountReader{cmd: cmd, client: c, timeout: nodes.timeout, account: account[:], asJSON: asJSON})
 		},
 	}
-	nodes.Add(cmd, p, false, 15*time.Second)
+	nodes.Add(cmd, p, true, 15*time.Second)
 	flagset.AddJSON(cmd, &asJSON)
 	return cmd
 }
@@ -116,7 +116,7 @@ func newAccountHistoryCmd(p *Program) *cobra.Command {
 	cmd := accountCmd(p, "history", "List an account's transactions (requires an indexer)",
 		"history lists the transactions that an account has signed, or whose events mention it, and their\n"+
 			"effect on its balances. The latest transaction comes first; with --after, the oldest comes first.\n"+
-			"--api must point to an indexer, or to a node that is configured to use one.",
+			"The node must be an indexer, or be configured to use one.",
 		func(r *accountReader) error {
 			var q api.HistoryQuery
 			var errs [3]error

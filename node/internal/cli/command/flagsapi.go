@@ -29,8 +29,8 @@ type APIFlags struct {
 	signers block.Signers // set by commands that verify block signatures
 }
 
-// Add registers the flags on cmd. If withConfig is true, --config can be used instead of --api. Commands for account
-// holders pass false, because those users do not run a node.
+// Add registers the flags on cmd. If withConfig is true, --config can be used instead of --api. Commands that send
+// an account holder's transactions pass false, because those users do not run a node.
 func (f *APIFlags) Add(cmd *cobra.Command, p *Program, withConfig bool, timeout time.Duration) {
 	f.program = p
 	cmd.Flags().StringSliceVar(&f.urls, "api", nil,
