@@ -202,8 +202,8 @@ func newMemberMoveCmd(p *Program) *cobra.Command {
 		Use: "move --host HOST", Short: "Change this node's address", Args: cobra.NoArgs,
 		Long: "move changes the address of a node that keeps its data directory and its keys. It checks that the\n" +
 			"node is safe to stop, announces the new address to all members, and updates the config file. You\n" +
-			"then stop the node and start it at the new address. The other nodes need no changes. If the API\n" +
-			"uses TLS, the node needs a certificate for the new address.\n\n" +
+			"then stop the node and start it at the new address, following the checklist that move prints. If\n" +
+			"the API uses TLS, the node needs a certificate for the new address.\n\n" +
 			"If the node is not running, move only updates the config file. Run the same command again once the\n" +
 			"node has started, so that the cluster stores the new address with the node's key.",
 		Example: "  baton member move --host 10.0.1.2",
@@ -214,10 +214,12 @@ func newMemberMoveCmd(p *Program) *cobra.Command {
 			}
 			again := ""
 			if !running {
-				again = ", and run this command again: the cluster still stores its old address"
+				again = ", and run this command again: the cluster still stores its old address. If other members " +
+					"have moved too, first correct their addresses in peers"
 			}
 			err = output.Result(cmd, admin.asJSON, move.JoinResult, "%s now has the address %s\n", move.ID, move.Addr)
 			output.Remark(cmd, "restart it there%s\n%s", again, output.Lines("Note: ", move.Notes))
+			p.printChecklist(cmd, newAddressChecklist)
 			return err
 		},
 	}

@@ -64,7 +64,11 @@ func newMemberAddCmd(p *Program) *cobra.Command {
 		if err := c.checkKey(); err != nil {
 			return err
 		}
-		return c.run(cmd)
+		err := c.run(cmd)
+		if err == nil && c.req.Key != "" {
+			p.printChecklist(cmd, newMachineChecklist)
+		}
+		return err
 	}
 	return withProgress(cmd)
 }
@@ -124,6 +128,7 @@ func (c *memberAdd) addWithFiles(cmd *cobra.Command) error {
 	}
 	err = output.Result(cmd, c.admin.asJSON, added, "%s", &text)
 	output.Remark(cmd, "%s%s", &steps, notes)
+	c.admin.program.printChecklist(cmd, newMachineChecklist)
 	return err
 }
 
@@ -189,6 +194,11 @@ func newMemberReplaceCmd(p *Program) *cobra.Command {
 			}
 			err = output.Result(cmd, admin.asJSON, res, "%s\n", text)
 			output.Remark(cmd, "%s%s", steps, output.Lines("Note: ", res.Notes))
+			if next.Host == "" {
+				p.printChecklist(cmd, newKeyChecklist)
+			} else {
+				p.printChecklist(cmd, newMachineChecklist)
+			}
 			return err
 		},
 	}

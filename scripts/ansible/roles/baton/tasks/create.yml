@@ -46,6 +46,11 @@
         msg: "{{ baton_admission.stderr | default('The member did not run the command.') }}"
       when: not ansible_check_mode and baton_admission.rc | default(1) != 0
 
+    - name: List the remaining manual steps
+      ansible.builtin.debug:
+        msg: "{{ baton_admission.stderr_lines | select('match', 'Note: |  - (?!Other nodes)') | list }}"
+      when: not ansible_check_mode
+
 # config.json marks the machine as configured, so it is installed last.
 - name: Install the node's config and keys
   ansible.builtin.shell:
