@@ -103,6 +103,7 @@ func newCluster(t *testing.T, size int, tune func(*Config)) *testCluster {
 		}
 		cfg.State.CheckpointBlocks = 10
 		cfg.Limits.StateCacheBytes = settings.SmallStateCacheBytes
+		cfg.Limits.MinFreeBytes = settings.SmallMinFreeBytes
 		if tune != nil {
 			tune(&cfg)
 		}

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/config/settings"
 )
 
 // Host starts a command in a particular environment, such as a network namespace. It must put the command in its own
@@ -64,8 +65,10 @@ func (n *Node) Start() error {
 		return nil
 	}
 	cmd := exec.Command(n.Command[0], n.Command[1:]...) //nolint:noctx // the process outlives the call
+	// These clusters are disposable, and should also run on a machine with little free space.
+	cmd.Env = []string{fmt.Sprintf("%s=%d", config.EnvName("limits.min_free_bytes"), settings.SmallMinFreeBytes)}
 	if size := n.cluster.StateCacheBytes; size != 0 {
-		cmd.Env = []string{fmt.Sprintf("%s=%d", config.EnvName("limits.state_cache_bytes"), size)}
+		cmd.Env = append(cmd.Env, fmt.Sprintf("%s=%d", config.EnvName("limits.state_cache_bytes"), size))
 	}
 	cmd.Env = slices.Concat(cmd.Env, os.Environ(), n.Env)
 	host := cmp.Or[Host](n.Host, n.cluster.launcher.thread)

@@ -208,6 +208,7 @@ func (c *cluster) newMachine(id string, i int) *machine {
 func (c *cluster) smallLimits(s *settings.Sections) {
 	s.Limits.StoreCacheBytes = 4 << 20
 	s.Limits.StateCacheBytes = 1 << 20
+	s.Limits.MinFreeBytes = settings.SmallMinFreeBytes // a simulated disk that is low must stay above the reserve
 	s.State.CheckpointBlocks = 40
 	if c.plan.SlowBackfill {
 		s.State.CheckpointBlocks = slowCheckpointBlocks

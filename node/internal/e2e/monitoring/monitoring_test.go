@@ -320,7 +320,7 @@ func TestRealPrometheus(t *testing.T) {
 	dir, c := t.TempDir(), launch.NewCluster()
 	t.Cleanup(c.Close)
 	must(t, c.Init(config.Program{Name: "baton"}, os.Args[:1], config.InitOptions{Nodes: 3, Out: dir, BasePort: base}))
-	must(t, c.Nodes[2].Configure("limits", "min_free_bytes", 1<<50))
+	c.Nodes[2].Env = []string{fmt.Sprintf("%s=%d", config.EnvName("limits.min_free_bytes"), 1<<50)}
 	must(t, launch.Start(c.Nodes...))
 	p := startPrometheus(t, base+3*launch.PortStep, c.URLs())
 	firing := func(alert string) string { return `ALERTS{alertstate="firing",job="baton",alertname=` + alert + `}` }

@@ -201,6 +201,7 @@ func (w *testEnv) start(id string, change ...func(*indexer)) *indexer {
 	w.t.Helper()
 	x := &indexer{node: replica.DefaultConfig(), index: Config{Database: w.db, Writer: id}}
 	x.node.Limits.StateCacheBytes = settings.SmallStateCacheBytes
+	x.node.Limits.MinFreeBytes = settings.SmallMinFreeBytes
 	cfg := &x.node
 	cfg.ID = id
 	cfg.DataDir = filepath.Join(w.t.TempDir(), "data")
