@@ -229,6 +229,32 @@ func TestFreezePolicy(t *testing.T) {
 	}
 }
 
+// UnsavedBytes covers what Save writes, even if frozen maps were skipped or an unfrozen map was saved.
+func TestUnsavedBytes(t *testing.T) {
+	const valueBytes = 1000
+	store := newMemStore()
+	m, next := Empty(store, WithFreezeEvery(10, 0)), NodeID(1)
+	for i := 1; i <= 60; i++ {
+		m = mustUpdate(t, m, Change{Key: fmt.Append(nil, i), Value: make([]byte, valueBytes)})
+		if !slices.Contains([]int{25, 27, 30, 60}, i) {
+			continue
+		}
+		bound, written := m.UnsavedBytes(), 0
+		saved, err := m.Save(next, func(id NodeID, rec []byte) error {
+			written += len(rec)
+			store.nodes[id] = rec
+			return nil
+		})
+		if err != nil || int64(written) > bound || bound > 2*int64(written+10*valueBytes) {
+			t.Errorf("after update %d: wrote %d bytes with a bound of %d: %v", i, written, bound, err)
+		}
+		m.MarkStored()
+		if next = saved.Next; m.Frozen() && m.UnsavedBytes() != 0 {
+			t.Errorf("after update %d: %d bytes remain unsaved", i, m.UnsavedBytes())
+		}
+	}
+}
+
 // EachNode calls fn with the id of each stored node of the map.
 func (m *Map) EachNode(fn func(id NodeID) error) error {
 	if m.root == nil {
