@@ -39,6 +39,10 @@ type backgroundMonitor struct {
 	// log and manifest are the file names of Pebble's current WAL and manifest.
 	log      string
 	manifest string
+	// deletions lists the pruned state nodes whose deletions are in a memtable, for which Pebble keeps no statistics.
+	// The first flushable entries belong to earlier memtables than the current one.
+	deletions []nodeSpan
+	flushable int
 }
 
 // newBackgroundMonitor creates a background monitor and installs it in opts as compaction scheduler and event listener.
@@ -55,7 +59,10 @@ func newBackgroundMonitor(opts *pebble.Options) *backgroundMonitor {
 		b.withLock(func() { b.corrupted[i.Path] = true })
 	}
 	on.WALCreated = func(i pebble.WALCreateInfo) {
-		b.withLock(func() { b.log = filepath.Base(i.Path) })
+		b.withLock(func() { b.log, b.flushable = filepath.Base(i.Path), len(b.deletions) }) // one WAL per memtable
+	}
+	on.FlushBegin = func(pebble.FlushInfo) {
+		b.withLock(func() { b.deletions, b.flushable = b.deletions[b.flushable:], 0 })
 	}
 	on.ManifestCreated = func(i pebble.ManifestCreateInfo) {
 		b.withLock(func() { b.manifest = filepath.Base(i.Path) })
@@ -69,9 +76,21 @@ func (b *backgroundMonitor) withLock(f func()) {
 	f()
 }
 
+func (b *backgroundMonitor) recordDeletions(span nodeSpan) {
+	b.withLock(func() { b.deletions = append(b.deletions, span) })
+}
+
+func (b *backgroundMonitor) unflushedDeletions() (spans []nodeSpan) {
+	b.withLock(func() { spans = slices.Clone(b.deletions) })
+	return spans
+}
+
 // onError records a background read error ([failStopFS] handles write errors) and sleeps to delay Pebble's retry.
 // Pebble holds its lock while it reports a failed compaction, so in that case [backgroundMonitor.Done] sleeps instead.
 func (b *backgroundMonitor) onError(err error) {
+	if errors.Is(err, ErrNoRoom) {
+		return // [compactionGuardFS] has postponed a compaction, and nothing is wrong with the store
+	}
 	b.mu.Lock()
 	b.failure = err
 	b.failedAt = time.Now() //nolint:forbidigo // for operators

@@ -25,6 +25,8 @@ var (
 	// store never retries, because a repeated fsync can succeed even though the kernel has dropped the data
 	// (PROTOCOL.md R24).
 	ErrFailed = errors.New("store has failed")
+	// ErrNoRoom is returned for a write that can wait and may not fit on the disk; see [Store.CheckRoom].
+	ErrNoRoom = errors.New("not enough disk space")
 	// ErrClosed is returned for batches that are enqueued after Close.
 	ErrClosed = errors.New("store is closed")
 )
