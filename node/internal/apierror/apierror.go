@@ -86,6 +86,13 @@ func NoSpace(after time.Duration) *api.Error {
 	}
 }
 
+// NoRoom returns the 507 error for a read that needs a checkpoint which may not fit on this node's disk.
+func NoRoom(cause error) *api.Error {
+	e := NoSpace(0)
+	e.Message = "this node " + cause.Error() + "; free disk space on the node"
+	return e
+}
+
 // NoLeader returns the 503 error used when no leader is reachable. For a transaction, it guarantees that the
 // transaction was never proposed. after sets Retry-After, and defaults to one second if it is 0.
 func NoLeader(after time.Duration) *api.Error {

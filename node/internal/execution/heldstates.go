@@ -120,7 +120,8 @@ func (s *heldStates) lowest(limit block.Height) block.Height {
 
 // HoldHeight chooses a height at or above the final height atLeast, and keeps its state available to
 // [FinalChain.StateAt] until [HoldIdleTimeout] or [HoldLifetime] expires. The state is read from a checkpoint, so a
-// hold needs almost no memory. HoldHeight returns [ErrTooManyHolds], the error of ctx, or an error of the store.
+// hold needs almost no memory. HoldHeight returns [ErrTooManyHolds], an error of [FinalChain.AwaitCheckpoint], or an
+// error of the store.
 func (f *FinalChain) HoldHeight(ctx context.Context, atLeast block.Height) (block.Height, error) {
 	if err := f.AwaitCheckpoint(ctx, atLeast); err != nil {
 		return 0, err
@@ -129,7 +130,8 @@ func (f *FinalChain) HoldHeight(ctx context.Context, atLeast block.Height) (bloc
 }
 
 // AwaitCheckpoint blocks until the store contains a checkpoint at height h or above, together with the signature of its
-// block. It requests a checkpoint if necessary, which is subject to [minRequestInterval]. It fails only if ctx ends.
+// block. It requests a checkpoint if necessary, which is subject to [minRequestInterval]. It fails if ctx ends, or
+// with [blockstore.ErrNoRoom] if the checkpoint may not fit on the disk.
 func (f *FinalChain) AwaitCheckpoint(ctx context.Context, h block.Height) error {
 	for {
 		cp, _ := f.store.Checkpoint()
@@ -137,7 +139,9 @@ func (f *FinalChain) AwaitCheckpoint(ctx context.Context, h block.Height) error 
 			return nil
 		}
 		if cp.Height < h {
-			f.RequestCheckpoint()
+			if err := f.RequestCheckpoint(); err != nil {
+				return err
+			}
 		}
 		if !wait.Sleep(ctx, checkpointPollInterval) {
 			return ctx.Err()

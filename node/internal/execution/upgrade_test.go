@@ -243,7 +243,9 @@ func TestRequestedCheckpointWaitsForOlderOnes(t *testing.T) {
 			}
 			c := newCheckpointer(&cfg, NewFinalChain(w.store, nil, st))
 			c.queue <- states[0]
-			c.final.RequestCheckpoint()
+			if err := c.final.RequestCheckpoint(); err != nil {
+				t.Fatal(err)
+			}
 			go c.run(t.Context())
 			synctest.Wait()
 			stored, err := w.store.Checkpoints()

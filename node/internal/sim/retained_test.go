@@ -83,7 +83,7 @@ func TestLostEventsAreFound(t *testing.T) {
 		p.pay(a, 1)
 		p.await("all nodes have the blocks", p.settled())
 		final := b.node().FinalChain()
-		final.RequestCheckpoint()
+		_ = final.RequestCheckpoint() // the simulated disk has room
 		p.await("a checkpoint covers the blocks", func() bool {
 			cp, _ := final.Store().Checkpoint()
 			return cp.Height > 0

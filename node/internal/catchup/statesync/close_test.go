@@ -58,4 +58,4 @@ type finalFunc func(block.Height) (block.Final, error)
 func (f finalFunc) Final(h block.Height) (block.Final, error) { return f(h) }
 func (finalFunc) HoldStates() func()                          { return func() {} }
 
-func (finalFunc) RequestCheckpoint() {}
+func (finalFunc) RequestCheckpoint() error { return nil }

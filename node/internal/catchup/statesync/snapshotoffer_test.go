@@ -7,6 +7,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 )
 
@@ -139,6 +140,28 @@ func TestAtLeast(t *testing.T) {
 			x.want > 0 && (err != nil || o.Final.Block.Header.Height != x.want) {
 			t.Errorf("%+v: %+v, %v", x, o, err)
 		}
+	}
+}
+
+// fullChain is a chain whose disk has no room for a checkpoint.
+type fullChain struct{ Chain }
+
+func (fullChain) RequestCheckpoint() error { return blockstore.ErrNoRoom }
+
+// The caller learns why no snapshot is coming, unless another member is writing one.
+func TestMemberWithoutRoomRefusesACheckpoint(t *testing.T) {
+	w := newShortChain(t)
+	w.add(nil)
+	full, roomy := w.server(0), w.server(0)
+	full.cfg.Chain = fullChain{full.cfg.Chain}
+	a, b := w.peer("a", full.http.Handler), w.peer("b", roomy.http.Handler)
+	a.Member, b.Member = true, true
+	_, err := NewClient(w.config(a)).OfferAtLeast(t.Context(), 4, 0)
+	if !errors.Is(err, errPeerDiskFull) || !strings.Contains(err.Error(), blockstore.ErrNoRoom.Error()) {
+		t.Errorf("from a full member: %v", err)
+	}
+	if _, err := NewClient(w.config(a, b)).OfferAtLeast(t.Context(), 4, 0); !errors.Is(err, ErrNotStoredYet) {
+		t.Errorf("from both members: %v", err)
 	}
 }
 
