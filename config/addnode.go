@@ -37,6 +37,8 @@ type JoinOptions struct {
 	Replace bool
 	// ProcessorKey is the content of the processor key file. It defaults to the key file of the Template node.
 	ProcessorKey []byte
+	// ChainStarted adds the mark of [Config.MarkChainStarted] to the new nodes' processor key files.
+	ChainStarted bool
 	// Peers are the nodes that the cluster currently admits. If not nil, they replace the peers in Template.
 	Peers []Peer
 }
@@ -191,6 +193,11 @@ func (p Program) joinTemplate(base *Config, opts JoinOptions) (*template, error)
 	}
 	if t.files[processorKeyFile] = opts.ProcessorKey; opts.ProcessorKey == nil {
 		if t.files[processorKeyFile], err = base.readSecret(paths.ProcessorKey); err != nil {
+			return nil, err
+		}
+	}
+	if opts.ChainStarted {
+		if t.files[processorKeyFile], _, err = base.addStartedMark(t.files[processorKeyFile]); err != nil {
 			return nil, err
 		}
 	}

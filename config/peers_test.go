@@ -1,0 +1,53 @@
+package config
+
+import (
+	"bytes"
+	"path/filepath"
+	"slices"
+	"testing"
+)
+
+func TestSetPeers(t *testing.T) {
+	file := filepath.Join(testCluster(t, InitOptions{Nodes: 1, BasePort: 7000}), "node1", "config.json")
+	first, err := baton.Load(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	peers := first.Peers
+	for i := 1; i < 7; i++ {
+		peers = append(peers, Peer{ID: nodeName(i), Addr: joinAddr("127.0.0.1", 7000+10*i), PublicKey: publicKeyHex(NewKey())})
+	}
+	running := first.Election
+	for _, step := range []struct{ peers, expect, maxVoters int }{
+		{2, 2, 2}, {3, 2, 5}, {5, 3, 5}, {7, 4, 7}, {3, 3, 7}, {2, 2, 7},
+	} {
+		if err := baton.SetPeers(file, peers[:step.peers]); err != nil {
+			t.Fatal(err)
+		}
+		c, err := baton.Load(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if len(c.Peers) != step.peers || c.Election.Expect != step.expect || c.Election.MaxVoters != step.maxVoters {
+			t.Errorf("got %d peers and %+v, want %+v", len(c.Peers), c.Election, step)
+		}
+		if running = ResizeElection(running, step.peers); running != c.Election {
+			t.Errorf("ResizeElection returns %+v, but the file contains %+v", running, c.Election)
+		}
+	}
+
+	t.Setenv("BATON_ELECTION_MAX_VOTERS", "1") // makes a list of one valid
+	t.Setenv("BATON_ELECTION_EXPECT", "1")
+	before := contentOf(t, file)
+	if err := baton.SetPeers(file, peers[:1]); err == nil || !bytes.Equal(before, contentOf(t, file)) {
+		t.Errorf("a list of one was written: %v", err)
+	}
+}
+
+func TestChangedPeers(t *testing.T) {
+	c := Config{Peers: []Peer{{"same", "a:1", "AA"}, {"moved", "b:1", "bb"}, {"rekeyed", "c:1", "cc"}, {"removed", "d:1", "dd"}}}
+	members := []Peer{{"added", "e:1", "ee"}, {"rekeyed", "c:1", "ff"}, {"moved", "f:1", "bb"}, {"same", "a:1", "aa"}}
+	if got, want := c.ChangedPeers(members), []string{"added", "moved", "rekeyed", "removed"}; !slices.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}
