@@ -105,6 +105,21 @@ func (c *Config) bootstrapBlocker(imported blockstore.ImportState) string {
 		return c.ID + ".member in meta_dir records that it was a cluster member"
 	case c.ProcessorKeyFrom > 0:
 		return "its processor key is from a rotation or a backup"
+	case c.ChainStarted:
+		return "its processor key file records that the chain has started"
+	}
+	return ""
+}
+
+// evidenceOfChain returns what shows that the chain has already started, or "" if nothing does. view contains the
+// reports of this node and of the peers in its config. The cluster may have outgrown that list, so any other node that
+// holds the processor key counts too, provided that it belongs to a cluster.
+func (n *Node) evidenceOfChain(view *api.Cluster) string {
+	if reason := health.BootstrapBlocker(view); reason != "" {
+		return reason
+	}
+	if others := n.agent.ClusterNodes(); len(others) > 0 {
+		return others[0].ID + " is in a cluster"
 	}
 	return ""
 }
@@ -128,12 +143,8 @@ func (n *Node) checkGenesisState() error {
 // the request to the proposer.
 func (n *Node) Bootstrap(ctx context.Context) error {
 	view := n.peerStatus.Collect(ctx)
-	if reason := health.BootstrapBlocker(&view); reason != "" {
+	if reason := n.evidenceOfChain(&view); reason != "" {
 		return apierror.Rejected(fmt.Sprintf("%v: %s", ErrChainExists, reason))
-	}
-	// The cluster may have grown beyond the nodes in this node's config.
-	if other := n.agent.UnlistedNode(); other != nil {
-		return apierror.Rejected(fmt.Sprintf("%v: %s is in a cluster", ErrChainExists, other.ID))
 	}
 	if err := n.checkGenesisState(); err != nil {
 		return apierror.Rejected(err.Error())
@@ -161,17 +172,19 @@ func (p peerHandler) Bootstrap(ctx context.Context) error {
 
 // watchBootstrapPermission watches the bootstrap permission file and reports its presence to the election, until this
 // node has stored a cluster configuration or ctx is canceled. It deletes the file once the configuration is stored, or
-// as soon as another node reports that the chain already exists.
+// as soon as another node reports that the chain already exists. The election gets no permission during
+// [Config.BootstrapDelay].
 func (n *Node) watchBootstrapPermission(ctx context.Context) {
-	cannotStart := n.checkGenesisState()
+	started, cannotStart := time.Now(), n.checkGenesisState()
 	if cannotStart != nil && n.cfg.mayBootstrap() {
 		n.log.Error().Err(cannotStart).Msg("ignoring the permission to bootstrap")
 	}
-	for {
+	for granted := false; ; {
 		ended := ctx.Err() != nil
+		listened := time.Since(started) >= n.cfg.BootstrapDelay
 		s, view := n.raft.Status(), n.Cluster()
 		stored := s.DurableCfg.Version.Ver > 0
-		if stored || view.ConfigVersion == 0 && health.BootstrapBlocker(&view) != "" {
+		if stored || view.ConfigVersion == 0 && n.evidenceOfChain(&view) != "" {
 			// A crash before this point is harmless: the file is ignored once a configuration is stored, and the next
 			// run deletes it.
 			if err := n.cfg.disk().Remove(n.cfg.permissionFile()); err != nil && !errors.Is(err, os.ErrNotExist) {
@@ -180,7 +193,10 @@ func (n *Node) watchBootstrapPermission(ctx context.Context) {
 				ended = true
 			}
 		}
-		if now := !ended && cannotStart == nil && n.cfg.mayBootstrap(); n.bootstrapPermitted.Swap(now) != now {
+		permitted := !ended && cannotStart == nil && n.cfg.mayBootstrap()
+		n.bootstrapPermitted.Store(permitted)
+		if now := permitted && listened; now != granted {
+			granted = now
 			n.raft.Post(func(_ core.Instant, c *core.Core) { c.PermitBootstrap(now) })
 		}
 		if stored || ended {

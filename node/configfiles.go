@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 
 	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/internal/recovery"
 )
 
 // NewConfig converts a node's validated files into a [Config]. The caller must still set the logger and the
@@ -20,6 +21,10 @@ func NewConfig(files *config.Node) Config {
 	cfg.Genesis = files.Genesis
 	cfg.ProcessorKey = files.ProcessorKey
 	cfg.ProcessorKeyFrom = files.ProcessorKeyFrom
+	cfg.ChainStarted = files.ChainStarted
+	if !c.IsLocal() { // a development chain starts at once
+		cfg.BootstrapDelay = recovery.ContactTime
+	}
 	cfg.UpgradeTo = c.Upgrade.To
 	cfg.BackedUp = c.Backup.To != ""
 	cfg.BackupRecipient = c.Backup.Recipient

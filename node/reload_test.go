@@ -123,16 +123,24 @@ func (l *lockedLog) has(words ...string) bool {
 }
 
 // TestPeersAreMoved changes a node's address. Once the other nodes' peer lists are updated, they must reach the node
-// again and replicate blocks to it. SetPeers must reject a list with different nodes or keys.
+// again and replicate blocks to it. SetPeers must reject a change to the node's own entry, and must not admit or
+// lock out any node.
 func TestPeersAreMoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, _ := running(t, 3, nil)
 		before := c.cfgs[0]
 		stranger := slices.Clone(before.Peers)
 		stranger[2].PublicKey = pubKey(testKey(77))
+		c.untilVoters(0, 1, 2)
+		c.pay(0, 1)
 		for name, links := range map[string][]peer.Peer{"fewer": before.Peers[:2], "another key": stranger} {
-			if err := c.nodes[0].SetPeers(links); !errors.Is(err, driver.ErrPeersChanged) {
-				t.Errorf("%s: %v", name, err)
+			if err := c.nodes[2].SetPeers(links); !errors.Is(err, driver.ErrPeersChanged) {
+				t.Errorf("%s, on node3: %v", name, err)
+			}
+			err := c.nodes[0].SetPeers(links)
+			synctest.Wait()
+			if key := c.nodes[0].peers.Key("node3"); err != nil || !key.Equal(before.Peers[2].PublicKey) {
+				t.Errorf("%s: node1 admits the key %x for node3, %v", name, key, err)
 			}
 		}
 

@@ -76,12 +76,12 @@ func (s StoredPeers) Find(id string) (StoredPeer, bool) {
 }
 
 // withAddresses returns a copy of s that reuses the last known addresses from earlier, for each node whose key and
-// configured addresses have not changed.
+// configured addresses have not changed. A config file that has merely adopted the last known address is no change.
 func (s StoredPeers) withAddresses(earlier StoredPeers) StoredPeers {
 	s.Peers = slices.Clone(s.Peers)
 	for i, x := range s.Peers {
 		if old, _ := earlier.Find(x.ID); old.Key == x.Key && old.Admitted == x.Admitted &&
-			old.Configured == x.Configured {
+			(old.Configured == x.Configured || old.Peer == x.Configured) {
 			s.Peers[i].Peer = old.Peer
 		}
 	}
