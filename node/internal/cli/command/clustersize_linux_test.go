@@ -27,6 +27,7 @@ func TestGrowFromOneNodeToFive(t *testing.T) {
 		t.Skip("too long for -short")
 	}
 	s := newSite(t, 1)
+	restoreConfig := s.saveFile(0, "config.json")
 	s.start()
 	s.pay()
 
@@ -40,8 +41,9 @@ func TestGrowFromOneNodeToFive(t *testing.T) {
 	awaitOutput(t, s.on(4, "status"), ": 5 of 5 voters")
 	s.pay()
 
-	// After a restart, node1 must not run alone again, although its config lists no other node.
+	// After a restart, node1 must not run alone again, even if its config lists no other node.
 	s.stop()
+	restoreConfig()
 	s.startNode(0)
 	awaitOutput(t, s.on(0, "status"), "NO LEADER", "1 of 5 voters responding")
 	s.startNode(3)
@@ -103,12 +105,14 @@ func TestRestoreToTwoNodes(t *testing.T) {
 	s.wantPaid(2)
 }
 
-// newGrownSite returns a running cluster that has grown from one node to three. The config of node1 still declares that
-// it runs alone.
+// newGrownSite returns a running cluster that has grown from one node to three. node1 has its original files, as if
+// they were not writable: its config declares that it runs alone, and its key is not marked.
 func newGrownSite(t *testing.T) *site {
 	t.Helper()
 	s := newSite(t, 1)
 	s.set(0, "backup.to", "", "backup.recipient", "")
+	defer s.saveFile(0, "config.json")()
+	defer s.saveFile(0, processorKey)()
 	s.start()
 	s.pay()
 	s.addNode(0)
@@ -165,9 +169,7 @@ func TestNoBootstrapBesideUnlistedMembers(t *testing.T) {
 	}
 	s := newGrownSite(t)
 	s.stopNode(0)
-	for _, name := range []string{"data", "node1.member", "node1.peers.json"} {
-		s.must(os.RemoveAll(s.file(0, name)))
-	}
+	s.loseDisk(0)
 	s.restartNode(0)
 	awaitOutput(t, s.on(0, "status"), "which is not in this node's config")
 	clitest.MustContain(t, s.fails(s.on(0, "bootstrap")...), "is in a cluster")

@@ -34,7 +34,7 @@ func newConfigCheckCmd(p *Program) *cobra.Command {
 			"check also compares the members, keys and timings with those of the other running nodes, and fails\n" +
 			"if a difference would prevent this node from working. It warns about environment variables that\n" +
 			"override the file or match no config key, and about non-loopback listeners without tokens or\n" +
-			"without TLS.",
+			"without TLS. It also warns if peers differs from the members that the node has stored.",
 		Example: "  baton config check",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			r, err := admin.CheckConfig(cmd.Context(), as, local)

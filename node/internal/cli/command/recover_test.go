@@ -153,7 +153,9 @@ func TestBootstrap(t *testing.T) {
 			replace(other, `"/var/lib/baton"`, `"`+state+`"`)); err != nil {
 			t.Fatal(err)
 		}
-		permit := func() { clitest.MustContain(t, mustSucceed(t, "bootstrap", "--config", conf), "chain mine will start") }
+		permit := func() {
+			clitest.MustContain(t, mustSucceed(t, "bootstrap", "--json", "--config", conf), `"changed": true`)
+		}
 		if !running {
 			permit()
 		}

@@ -160,7 +160,7 @@ func TestReload(t *testing.T) {
 }
 
 // A node accepts new peer addresses even without a majority, because it may need them to reach the others.
-// Changing the list of peers requires a restart.
+// Until it has joined a cluster, changing their ids or keys requires a restart.
 func TestReloadPeers(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")

@@ -34,8 +34,8 @@ func newStatusCmd(p *Program) *cobra.Command {
 		Long: "status shows the cluster as one node sees it: a verdict on its health, the next step to take, and\n" +
 			"a line for each node. A star marks the leader. LAG is how many blocks a node is behind the leader,\n" +
 			"HEARD is the age of its last report, and RTT is that report's round-trip time. A note lists each\n" +
-			"node that needs a restart because its config file or binary has changed; this does not affect the\n" +
-			"verdict.\n\n" +
+			"node that needs a restart because its config file or binary has changed. With --config, another\n" +
+			"note appears if that file's list of peers is outdated. These notes do not affect the verdict.\n\n" +
 			"The exit status is 0 if all is well, 1 if the chain works but something needs attention, and 2 if\n" +
 			"transactions cannot become final or no node responds. As with all commands, an invalid flag or\n" +
 			"config also gives exit status 1, but no verdict.\n\n" +
@@ -52,6 +52,9 @@ func newStatusCmd(p *Program) *cobra.Command {
 				r := operator.AwaitStatus(cmd.Context(), c, flags.timeout, limit)
 				if watch && cmd.Context().Err() != nil {
 					return nil
+				}
+				if flags.config != "" {
+					r.Verdict.Notes = append(r.Verdict.Notes, p.OutdatedPeers(flags.config)...)
 				}
 				if err := p.printStatus(cmd, &r, asJSON, watch); err != nil {
 					return err

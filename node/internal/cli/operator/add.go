@@ -95,7 +95,7 @@ func (n *Node) invite(ctx context.Context, nodes []config.NodeSpec) ([]config.Jo
 	if len(nodes) == 0 {
 		return nil, nil
 	}
-	written, err := n.writeFiles(config.JoinOptions{Nodes: nodes, Replace: true})
+	written, err := n.writeFiles(config.JoinOptions{Nodes: nodes, Replace: true, ChainStarted: true})
 	if err != nil {
 		return nil, err
 	}
@@ -127,7 +127,7 @@ func discardFiles(written []config.JoinResult, cause error) error {
 }
 
 // writeFiles writes the files for opts.Nodes. It takes the member list and the processor key from what n has stored,
-// because n's config file is not updated when they change.
+// because n's own files may be outdated.
 func (n *Node) writeFiles(opts config.JoinOptions) ([]config.JoinResult, error) {
 	cfg, err := n.Binary.Load(n.ConfigFile)
 	if err != nil {
@@ -138,15 +138,8 @@ func (n *Node) writeFiles(opts config.JoinOptions) ([]config.JoinResult, error) 
 	if err != nil {
 		return nil, err
 	}
-	for _, x := range stored.Peers {
-		if x.ID == cfg.ID {
-			self, _ := cfg.Self()
-			x.Peer = self.Addr
-		}
-		if !x.Removed && x.Peer != "" {
-			opts.Peers = append(opts.Peers, config.Peer{ID: x.ID, Addr: x.Peer, PublicKey: x.Key.String()})
-		}
-	}
+	opts.Peers = admittedPeers(cfg, stored)
+	opts.ChainStarted = opts.ChainStarted || hasFormed(cfg, stored)
 	// Open the key ring only if there is one, because that may require a passphrase.
 	if keyring.Exists(blockstore.Disk(), like.MetaDir, cfg.ID) {
 		if opts.ProcessorKey, _, err = n.Binary.CurrentKeyFile(n.ConfigFile); err != nil {

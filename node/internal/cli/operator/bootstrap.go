@@ -16,7 +16,7 @@ import (
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
-// bootstrapWait is how long Bootstrap waits for nodes that are starting.
+// bootstrapWait is how long Bootstrap waits for nodes that are starting, and then for their cluster to form.
 const bootstrapWait = 10 * time.Second
 
 // BootstrapResult is the result of [Node.Bootstrap].
@@ -26,11 +26,18 @@ type BootstrapResult struct {
 	Nodes []string `json:"nodes"`
 	// Changed is false if the cluster already exists.
 	Changed bool `json:"changed"`
+	// Started is true if the command has seen the cluster form.
+	Started bool `json:"started"`
+	// Warnings is not empty if the processor key file could not be marked.
+	Warnings []string `json:"warnings,omitempty"`
 }
 
 // Bootstrap authorizes the first start of a chain. It does nothing if the cluster already exists. It fails if the
 // cluster once existed but no reachable node still has its data. veto is the caller's evidence that the chain has run
 // before, such as an existing backup, or nil if there is none.
+//
+// Bootstrap marks the processor key file once it has seen a formed cluster, and never before, so that an interrupted
+// first bootstrap can be repeated.
 func (n *Node) Bootstrap(ctx context.Context, veto error) (*BootstrapResult, error) {
 	files, err := n.Binary.Open(n.ConfigFile)
 	if err != nil {
@@ -49,7 +56,35 @@ func (n *Node) Bootstrap(ctx context.Context, veto error) (*BootstrapResult, err
 	if err != nil && !n.clusterExists(ctx, &cfg) {
 		return nil, fmt.Errorf("cannot bootstrap: %w", err)
 	}
-	return &BootstrapResult{ChainID: files.Genesis.ChainID, Nodes: cfg.InitialMembers(), Changed: err == nil}, nil
+	res := &BootstrapResult{ChainID: files.Genesis.ChainID, Nodes: cfg.InitialMembers(), Changed: err == nil}
+	if res.Started = n.awaitCluster(ctx, res.Changed); res.Started {
+		var marked SyncResult
+		n.markKey(files.Config, &marked)
+		res.Warnings = marked.Warnings
+	}
+	return res, nil
+}
+
+// awaitCluster reports whether the cluster has formed. If the node is running, it waits up to bootstrapWait for that.
+// permitted is true if this command has just permitted the bootstrap.
+func (n *Node) awaitCluster(ctx context.Context, permitted bool) bool {
+	if n.awaitStoredPeers(ctx, 0, 0) {
+		return true
+	}
+	limit := min(bootstrapWait, n.Timeout)
+	if n.Call(ctx, http.MethodGet, "/status", nil, new(api.Status)) != nil {
+		if permitted {
+			return false // the cluster cannot form without its proposer
+		}
+		limit = 0
+	}
+	_, err := n.AwaitSafe(ctx, limit, func(c *api.Cluster) error {
+		if c.Leader == "" {
+			return errors.New("the cluster has no leader")
+		}
+		return nil
+	})
+	return err == nil
 }
 
 // hasOtherChain reports whether the data directory is known to belong to a different genesis file than the config's.

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/client/keyfile"
 	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/consensus/keyring"
 )
@@ -69,7 +69,7 @@ func (n *Node) RotateProcessor(ctx context.Context, req adminapi.RotationRequest
 }
 
 // CurrentKeyFile returns the contents of a key file for the node's latest processor key, and the public key. The
-// contents are encrypted if the node's own key file is.
+// contents are encrypted if the node's own key file is, and marked if the chain has started.
 func (b *Binary) CurrentKeyFile(configFile string) ([]byte, block.Key, error) {
 	files, err := b.Open(configFile)
 	if err != nil {
@@ -84,6 +84,8 @@ func (b *Binary) CurrentKeyFile(configFile string) ([]byte, block.Key, error) {
 		return nil, block.Key{}, err
 	}
 	key, from := ring.Current()
-	data, err := files.Config.MatchEncryption(files.Config.Paths().ProcessorKey, config.EncodeProcessorKey(key, from))
+	stored, _ := readStoredPeers(files.Config) // a recovery may need the key even if this file is unreadable
+	f := keyfile.File{Key: key, From: from, Started: files.ChainStarted || hasFormed(files.Config, stored)}
+	data, err := files.Config.MatchEncryption(files.Config.Paths().ProcessorKey, f.Encode())
 	return data, block.KeyOf(key), err
 }

@@ -43,6 +43,7 @@ func (r *Reloader) ReportPendingRestart(n Node) {
 	if info, err := os.Stat(r.file); err == nil && !isFileUnchanged(p.config, info) {
 		p.config = info
 		if c, err := r.binary.Load(r.file); err == nil { // ignore an invalid file: a restart would not apply it either
+			r.followPeers(c)
 			p.values = c.Values()
 		}
 	}
@@ -57,6 +58,21 @@ func (r *Reloader) ReportPendingRestart(n Node) {
 	}
 	slices.Sort(changes)
 	n.SetPendingRestart(slices.Compact(changes))
+}
+
+// followPeers treats election.expect and election.max_voters in next as applied if they have merely followed the length
+// of peers, as they do after `member sync`. A member needs no restart for that: it never bootstraps again, and it
+// promotes the nodes that an operator has added regardless of its limit.
+func (r *Reloader) followPeers(next *config.Config) {
+	want := config.ResizeElection(r.election, len(next.Peers))
+	if next.Election.Expect != want.Expect || next.Election.MaxVoters != want.MaxVoters {
+		return
+	}
+	r.election = want
+	values := next.Values()
+	for _, key := range []string{"election.expect", "election.max_voters"} {
+		r.values[key] = values[key]
+	}
 }
 
 // isFileUnchanged reports whether a file has been neither replaced nor modified. before may be nil.

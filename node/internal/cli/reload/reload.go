@@ -43,6 +43,8 @@ type Reloader struct {
 	log    Log
 	values map[string]string // effective value of each key; keys that need a restart keep their old value
 	files  config.Node       // as loaded at startup, except that Tokens and TLS follow reloads
+	// election is the election section at startup, except that its sizes follow the list of peers.
+	election config.Election
 
 	pending restartTracker
 }
@@ -51,6 +53,7 @@ type Reloader struct {
 func New(b *operator.Binary, path string, files *config.Node, log Log) *Reloader {
 	return &Reloader{
 		binary: b, file: path, log: log, values: files.Config.Values(), files: *files, pending: newRestartTracker(),
+		election: files.Config.Election,
 	}
 }
 
@@ -76,6 +79,7 @@ func (r *Reloader) Apply(n Node) (adminapi.ReloadResult, error) {
 	}
 
 	// The files are valid. From here on, a setting that cannot be applied is reported as requiring a restart.
+	r.followPeers(next.Config)
 	d := r.diffConfig(next)
 	c := next.Config
 	if d.markApplied("log.level") {
