@@ -19,3 +19,6 @@
   baton_service:
     restart: "{{ baton_roll == 'restart' or (baton_copy if ansible_check_mode else baton_dpkg) is changed }}"
     wait: "{{ baton_wait }}"
+
+- name: Update the node's list of peers
+  ansible.builtin.import_tasks: sync.yml
