@@ -26,7 +26,7 @@ type BootstrapResult struct {
 	Nodes []string `json:"nodes"`
 	// Changed is false if the cluster already exists.
 	Changed bool `json:"changed"`
-	// Started is true if the command has seen the cluster form.
+	// Started is true if the cluster is known to have formed.
 	Started bool `json:"started"`
 	// Warnings is not empty if the processor key file could not be marked.
 	Warnings []string `json:"warnings,omitempty"`
@@ -47,6 +47,10 @@ func (n *Node) Bootstrap(ctx context.Context, veto error) (*BootstrapResult, err
 		return nil, errReplica
 	}
 	cfg := node.NewConfig(files)
+	if veto == nil && files.ChainStarted { // a running node may have read its key file before it was marked
+		veto = fmt.Errorf("%w: %s records that the chain has started", node.ErrChainExists,
+			files.Config.Paths().ProcessorKey)
+	}
 	if err = veto; err == nil {
 		err = n.permitBootstrap(ctx, &cfg)
 	}
@@ -57,7 +61,7 @@ func (n *Node) Bootstrap(ctx context.Context, veto error) (*BootstrapResult, err
 		return nil, fmt.Errorf("cannot bootstrap: %w", err)
 	}
 	res := &BootstrapResult{ChainID: files.Genesis.ChainID, Nodes: cfg.InitialMembers(), Changed: err == nil}
-	if res.Started = n.awaitCluster(ctx, res.Changed); res.Started {
+	if res.Started = files.ChainStarted || n.awaitCluster(ctx, res.Changed); res.Started {
 		var marked SyncResult
 		n.markKey(files.Config, &marked)
 		res.Warnings = marked.Warnings
