@@ -10,18 +10,28 @@ import (
 	"net/url"
 	"strconv"
 
+	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 )
 
 // MapReader is a [*Client] or a [*Snapshot].
 type MapReader interface {
 	QueryMap(ctx context.Context, name string, args url.Values, response any) error
-	// snapshot returns a new Snapshot, unless the reader already is a Snapshot.
-	snapshot(ctx context.Context) (*Snapshot, error)
+	// snapshot returns a new Snapshot, unless the reader already is a Snapshot. latest is the height of the latest
+	// read.
+	snapshot(ctx context.Context, latest Height) (*Snapshot, error)
 }
 
-func (c *Client) snapshot(ctx context.Context) (*Snapshot, error) { return c.Snapshot(ctx) }
-func (s *Snapshot) snapshot(context.Context) (*Snapshot, error)   { return s, nil }
+func (c *Client) snapshot(ctx context.Context, latest Height) (*Snapshot, error) {
+	s, err := c.Snapshot(ctx)
+	if IsCode(err, api.CodeNoSpace) {
+		// Full disks also stop the chain, and every node serves its latest height without a hold.
+		return &Snapshot{node: c, height: latest}, nil
+	}
+	return s, err
+}
+
+func (s *Snapshot) snapshot(context.Context, Height) (*Snapshot, error) { return s, nil }
 
 // Selection selects entries of a map, like a [chain.Span]. The zero value selects all entries in key order.
 type Selection struct {
@@ -74,7 +84,8 @@ func (s *Selection) args() (url.Values, error) {
 //
 // With a [Client], the read is linearizable. If the result exceeds one page (1,000 entries or about 1 MiB), Entries
 // takes a [Snapshot] first. That can take a few seconds, so set [Selection.Limit] if you need only the first
-// entries.
+// entries. If no node has disk space for a snapshot, Entries continues without one while the height is unchanged, and
+// otherwise yields an [*APIError] with the code gone.
 //
 // Entries keeps the snapshot alive until the loop ends, but a node holds it for at most 15 minutes. For a longer job,
 // collect the entries first and process them afterwards, so that starting over repeats no side effects.
@@ -135,7 +146,7 @@ func visitEntries[V any](
 		}
 		last := page.Next == "" || len(page.Entries) >= left
 		if !last && held == nil {
-			if held, err = r.snapshot(ctx); err != nil {
+			if held, err = r.snapshot(ctx, page.Height); err != nil {
 				return err
 			}
 			r = held

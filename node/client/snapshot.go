@@ -26,12 +26,15 @@ const holdRenewalInterval = 30 * time.Second
 // 15 minutes in total, or when it restarts. Reads then return an [*APIError] with the code gone. After either error,
 // discard what you have read, and start over with a new Snapshot.
 type Snapshot struct {
-	node   *Client // a client for only the node that holds the height
+	node   *Client // a client for only the node that holds the height, if any node does
 	height Height
 }
 
 // Snapshot makes a node hold a state that includes every transaction that was reported as final before the call. This
 // can take a few seconds. If the client's addresses are load balancers, each must keep a client on the same node.
+//
+// A hold may need a checkpoint. If no node has disk space for it, Snapshot returns an [*APIError] with the code
+// no_space.
 func (c *Client) Snapshot(ctx context.Context) (*Snapshot, error) {
 	// The request for a hold is not hedged, so first find a responsive node with a request that is.
 	if _, err := c.ReadIndex(ctx); err != nil {

@@ -111,19 +111,28 @@ export class Client<A extends Application = Untyped> {
   /**
    * Yields the selected entries of a map, all at one height. They come from a single node and are not verified. If they
    * exceed one page (1,000 entries or about 1 MiB), it takes a snapshot first, so set `limit` if you need only a few.
+   * If no node has disk space for a snapshot, it continues without one while the height is unchanged, and otherwise
+   * throws an ApiError with the code gone.
    */
   async *entries<V = unknown, K = MapKey>(
     map: string,
     options: Selection & CallOptions = {},
   ): AsyncGenerator<MapItem<V, K>, void> {
-    const { entries, next } = await this.unverified<Page<V, K>>(pagePath(map, options), options);
-    if (!next || entries.length === options.limit) yield* entries;
-    else yield* (await this.snapshot(options)).entries<V, K>(map, options);
+    const { entries, next, height } = await this.unverified<Page<V, K>>(pagePath(map, options), options);
+    if (!next || entries.length === options.limit) return yield* entries;
+    const snapshot = await this.snapshot(options).catch((e) => {
+      if (!hasCode(e, 'no_space')) throw e;
+      // Full disks also stop the chain, and every node serves its latest height without a hold.
+      const nodes = new Nodes({ ...this.#options, witnesses: 1, nodes: this.#nodes.order });
+      return new Snapshot<A>(nodes, height, this.#timeoutMs);
+    });
+    yield* snapshot.entries<V, K>(map, options);
   }
 
   /**
    * Makes a node hold a state that includes everything that was final before the call, which can take a few seconds. If
-   * the client's nodes are load balancers, each must keep a client on the same node.
+   * the client's nodes are load balancers, each must keep a client on the same node. If no node has disk space for the
+   * checkpoint that a hold may need, it throws an ApiError with the code no_space.
    */
   snapshot(options?: CallOptions): Promise<Snapshot<A>> {
     return this.#call(options, async (signal) => {

@@ -1,5 +1,5 @@
 // Reads that span several requests at one height. Only one node holds that height, so no witness can confirm them.
-import { check, hasCode } from './errors.js';
+import { type ApiError, check, hasCode } from './errors.js';
 import { childSignal, withTimeout } from './http.js';
 import { stringify } from './json.js';
 import { type NodeOptions, Nodes, attemptMs } from './nodes.js';
@@ -42,14 +42,29 @@ export interface Page<V, K> {
   height: number;
 }
 
+interface Hold {
+  node: Nodes;
+  height: number;
+}
+
 /** Makes one of the nodes hold a height. That may require a checkpoint, so the next is tried only after a failure. */
-export async function holdHeight(options: NodeOptions, signal: AbortSignal): Promise<{ node: Nodes; height: number }> {
+export async function holdHeight(options: NodeOptions, signal: AbortSignal): Promise<Hold> {
   const nodes = new Nodes({ ...options, witnesses: 1, hedgeMs: attemptMs });
-  const send = async (url: string, signal: AbortSignal) => {
-    const { height } = await nodes.getJSON(`${url}/v1/height?hold=1`, signal);
-    return { node: new Nodes({ ...options, witnesses: 1, nodes: [url] }), height };
+  const untried = new Set(nodes.order);
+  const send = async (url: string, signal: AbortSignal): Promise<Hold | { refusal: ApiError }> => {
+    untried.delete(url);
+    try {
+      const { height } = await nodes.getJSON(`${url}/v1/height?hold=1`, signal);
+      return { node: new Nodes({ ...options, witnesses: 1, nodes: [url] }), height };
+    } catch (e) {
+      // A full disk stays full for long, so give up once every node has been asked.
+      if (hasCode(e, 'no_space') && untried.size === 0) return { refusal: e };
+      throw e;
+    }
   };
-  return (await nodes.agree({ send }, signal))[0];
+  const [result] = await nodes.agree({ send }, signal);
+  if ('refusal' in result) throw result.refusal;
+  return result;
 }
 
 /**

@@ -9,16 +9,19 @@ const refusal = (status, code) => Response.json({ error: { code } }, { status })
 
 // The keys of the simulated map count from 0, and every value is the height at which it was read.
 function setUp(t) {
-  const chain = { height: 0, holds: [], faults: [] };
+  const chain = { height: 0, holds: [], faults: [], full: [], halted: false };
   t.mock.method(globalThis, 'fetch', async (text) => {
     const url = new URL(text);
     const { hold, at_height, cursor = 0, limit = 0 } = Object.fromEntries(url.searchParams);
-    const height = Number(at_height ?? ++chain.height);
+    if (!at_height && !chain.halted) chain.height++;
+    const height = Number(at_height ?? chain.height);
+    if (hold && chain.full.includes(url.host)) return refusal(507, 'no_space');
     if (hold) {
       chain.holds.push(`${url.host} ${height}`);
       await sleep(50); // longer than the hedging delay
     }
-    if (at_height && !chain.holds.includes(`${url.host} ${height}`)) return refusal(410, 'gone');
+    const unchanged = chain.halted && height === chain.height;
+    if (at_height && !unchanged && !chain.holds.includes(`${url.host} ${height}`)) return refusal(410, 'gone');
     if (cursor && chain.faults.length > 0) return chain.faults.shift()();
     const end = Math.min(+cursor + +limit, size);
     const entries = Array.from({ length: end - cursor }, (_, i) => ({ key: +cursor + i, value: height }));
@@ -77,4 +80,23 @@ test('a slow loop renews its hold until it ends', async (t) => {
   }
   t.mock.timers.tick(600_000);
   assert.equal(renewals(), 2);
+});
+
+test('a node without disk space leaves the hold to the next node', async (t) => {
+  const { chain, client } = setUp(t);
+  chain.full.push('a');
+  assert.equal((await collect(client.entries('m'))).length, size);
+  assert.match(chain.holds.join(), /^b \d+$/);
+});
+
+test('entries continue without a hold while the height is unchanged', async (t) => {
+  const { chain, client } = setUp(t);
+  Object.assign(chain, { height: 7, halted: true, full: ['a', 'b'] });
+  await assert.rejects(client.snapshot(), { code: 'no_space' });
+  assert.deepEqual(
+    await collect(client.entries('m')),
+    Array.from({ length: size }, (_, key) => ({ key, value: 7 })),
+  );
+  chain.halted = false;
+  await assert.rejects(collect(client.entries('m')), { code: 'gone' });
 });

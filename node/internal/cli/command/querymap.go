@@ -92,11 +92,16 @@ func (q *queryCommand) printEntries(ctx context.Context, name string, params url
 	if page.Next != "" && len(page.Entries) < limit && !params.Has("at_height") && !q.local {
 		holdCtx, cancel := context.WithTimeout(ctx, q.nodes.timeout)
 		defer cancel()
-		if source, err = q.client.Snapshot(holdCtx); err != nil {
+		switch held, err := q.client.Snapshot(holdCtx); {
+		case client.IsCode(err, api.CodeNoSpace):
+			// Full disks also stop the chain, and every node serves its latest height without a hold.
+		case err != nil:
 			return err
-		}
-		if page, err = readPage(); err != nil {
-			return err
+		default:
+			source = held
+			if page, err = readPage(); err != nil {
+				return err
+			}
 		}
 	}
 	params.Set("at_height", strconv.FormatUint(uint64(page.Height), 10))
@@ -135,8 +140,8 @@ func explainGone(err error) error {
 		return err
 	}
 	return errors.New("the state at this height is gone from the node, for example because it was not read for 2 " +
-		"minutes or was held for 15 minutes: write the output to a file (with a new --hold if you use one), and " +
-		"then process only the entries that your job has not handled yet")
+		"minutes, was held for 15 minutes, or the disk is full: write the output to a file (with a new --hold if " +
+		"you use one), and then process only the entries that your job has not handled yet")
 }
 
 // printPage prints a page in one write. With --json, the pages form a single [api.MapPage] that only
