@@ -26,6 +26,8 @@ func RunTests(m *testing.M, modules []Module) {
 	allModules = modules
 	switch os.Getenv(asBaton) {
 	case "":
+	case "rows":
+		Main("baton", modules, newRowsApp())
 	case "oops":
 		Main("baton", modules, newOops("oops-1"))
 	case "oops, changed":
