@@ -106,13 +106,18 @@ func TestLostDiskAfterNewNodeKeys(t *testing.T) {
 	s.start()
 	s.pay()
 	awaitOutput(t, s.on(0, "key rotate-processor"), "exit 0")
+	var restoreOutdatedConfig func()
 	for i := range s.hosts {
 		s.replaceKey((i+1)%3, i, "")
 		awaitOutput(t, s.on(i, "status"), "OK: 3 of 3 voters")
+		if i == 0 { // the last replacement runs on node1, and updates its config
+			restoreOutdatedConfig = s.saveFile(0, "config.json")
+		}
 	}
 	s.pay()
 
 	s.stopNode(0)
+	restoreOutdatedConfig()
 	s.must(errors.Join(os.RemoveAll(s.file(0, "data")), os.RemoveAll(s.file(0, "meta")),
 		os.Mkdir(s.file(0, "meta"), 0o700)))
 	s.restartNode(0)
