@@ -217,6 +217,22 @@ func TestSyncWithUnwritableFiles(t *testing.T) {
 	s.wantPaid(2)
 }
 
+// When all machines move at once, the operator corrects the other members' addresses by hand. Moving the stopped node
+// must not bring back the addresses that it has stored.
+func TestMoveKeepsCorrectedPeers(t *testing.T) {
+	s := newSite(t, 1)
+	s.start()
+	s.pay()
+	oldHost, newHost := uniqueHost(), uniqueHost()
+	s.mustSucceed(s.on(0, "member add --id node2 --host "+oldHost+" --out "+s.file(1, ""))...)
+	s.stop()
+
+	peers := func() string { return s.mustSucceed(s.on(0, "config get peers")...) }
+	s.set(0, "peers", strings.Replace(peers(), oldHost+":", newHost+":", 1))
+	s.mustSucceed(s.on(0, "member move --host "+uniqueHost())...)
+	clitest.MustContain(t, peers(), newHost+":")
+}
+
 // No command marks a key before the cluster has formed, so an interrupted first bootstrap can be repeated.
 func TestInterruptedBootstrapIsRepeatable(t *testing.T) {
 	s := newSite(t, 2)
