@@ -188,9 +188,13 @@ func (c *diskCluster) addBlocks(count int) {
 func (c *diskCluster) hold() {
 	c.t.Helper()
 	for _, n := range c.Nodes {
-		c.do(func(ctx context.Context) error {
-			_, err := c.client(n).Snapshot(ctx)
-			return err
+		// A checkpoint that is being written counts twice, so a node with little space may refuse at first.
+		cl := c.client(n)
+		c.await("a hold on "+n.ID, func() bool {
+			ctx, cancel := context.WithTimeout(c.t.Context(), diskTimeout)
+			defer cancel()
+			_, err := cl.Snapshot(ctx)
+			return err == nil
 		})
 	}
 }
