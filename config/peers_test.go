@@ -45,8 +45,18 @@ func TestSetPeers(t *testing.T) {
 }
 
 func TestChangedPeers(t *testing.T) {
-	c := Config{Peers: []Peer{{"same", "a:1", "AA"}, {"moved", "b:1", "bb"}, {"rekeyed", "c:1", "cc"}, {"removed", "d:1", "dd"}}}
-	members := []Peer{{"added", "e:1", "ee"}, {"rekeyed", "c:1", "ff"}, {"moved", "f:1", "bb"}, {"same", "a:1", "aa"}}
+	c := Config{Peers: []Peer{
+		{ID: "same", Addr: "a:1", PublicKey: "AA"},
+		{ID: "moved", Addr: "b:1", PublicKey: "bb"},
+		{ID: "rekeyed", Addr: "c:1", PublicKey: "cc"},
+		{ID: "removed", Addr: "d:1", PublicKey: "dd"},
+	}}
+	members := []Peer{
+		{ID: "added", Addr: "e:1", PublicKey: "ee"},
+		{ID: "rekeyed", Addr: "c:1", PublicKey: "ff"},
+		{ID: "moved", Addr: "f:1", PublicKey: "bb"},
+		{ID: "same", Addr: "a:1", PublicKey: "aa"},
+	}
 	if got, want := c.ChangedPeers(members), []string{"added", "moved", "rekeyed", "removed"}; !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}

@@ -27,7 +27,7 @@ func TestGrowFromOneNodeToFive(t *testing.T) {
 		t.Skip("too long for -short")
 	}
 	s := newSite(t, 1)
-	restoreConfig := s.saveFile(0, "config.json")
+	restoreConfig := s.saveFile("config.json")
 	s.start()
 	s.pay()
 
@@ -111,8 +111,8 @@ func newGrownSite(t *testing.T) *site {
 	t.Helper()
 	s := newSite(t, 1)
 	s.set(0, "backup.to", "", "backup.recipient", "")
-	defer s.saveFile(0, "config.json")()
-	defer s.saveFile(0, processorKey)()
+	defer s.saveFile("config.json")()
+	defer s.saveFile(processorKey)()
 	s.start()
 	s.pay()
 	s.addNode(0)

@@ -111,7 +111,7 @@ func TestLostDiskAfterNewNodeKeys(t *testing.T) {
 		s.replaceKey((i+1)%3, i, "")
 		awaitOutput(t, s.on(i, "status"), "OK: 3 of 3 voters")
 		if i == 0 { // the last replacement runs on node1, and updates its config
-			restoreOutdatedConfig = s.saveFile(0, "config.json")
+			restoreOutdatedConfig = s.saveFile("config.json")
 		}
 	}
 	s.pay()

@@ -17,12 +17,12 @@ const (
 	markedReason = "records that the chain has started"
 )
 
-// saveFile returns a function that gives a file of node i its current content back.
-func (s *site) saveFile(i int, name string) (restore func()) {
+// saveFile returns a function that restores the current content of a file of the first node.
+func (s *site) saveFile(name string) (restore func()) {
 	s.t.Helper()
-	data, err := os.ReadFile(s.file(i, name))
+	data, err := os.ReadFile(s.file(0, name))
 	s.must(err)
-	return func() { s.must(os.WriteFile(s.file(i, name), data, 0o600)) }
+	return func() { s.must(os.WriteFile(s.file(0, name), data, 0o600)) }
 }
 
 // loseDisk deletes data_dir and the files in meta_dir of the stopped node i.
@@ -68,7 +68,7 @@ func TestGrownClusterStartsOnce(t *testing.T) {
 	}
 	s := newSite(t, 1)
 	s.set(0, "backup.to", "", "backup.recipient", "")
-	restoreOldConfig := s.saveFile(0, "config.json")
+	restoreOldConfig := s.saveFile("config.json")
 	s.start()
 	s.pay()
 	s.wantMarked(s.file(0, processorKey), false) // the service never writes to its keys
@@ -79,7 +79,7 @@ func TestGrownClusterStartsOnce(t *testing.T) {
 		s.wantMarked(s.file(i, processorKey), true)
 	}
 	s.wantCurrentPeers(0)
-	restoreNewConfig := s.saveFile(0, "config.json")
+	restoreNewConfig := s.saveFile("config.json")
 	refusesBootstrap := func() {
 		t.Helper()
 		clitest.MustContain(t, s.fails(s.on(0, "bootstrap")...), markedReason)
