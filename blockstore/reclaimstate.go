@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"slices"
+	"sort"
 
 	"github.com/cockroachdb/pebble/v2"
 )
@@ -15,8 +16,6 @@ const minPrunedShare = 4
 
 // nodeSpan is a number of state nodes, or of their deletions, whose ids are between first and last inclusive.
 type nodeSpan struct{ first, last, count uint64 }
-
-func (a nodeSpan) overlaps(b nodeSpan) bool { return a.first <= b.last && b.first <= a.last }
 
 // nodeTable describes a table file that contains state nodes.
 type nodeTable struct {
@@ -71,21 +70,24 @@ func (s *Store) compactNodes(ctx context.Context, span nodeSpan) error {
 	})
 }
 
-// nodeTables lists the tables that contain state nodes. To estimate how many of their nodes are pruned, it assumes that
-// each span of deletions is spread evenly over the tables that it overlaps.
+// nodeTables lists the tables that contain state nodes, and estimates how many of their nodes are pruned.
 func (s *Store) nodeTables() ([]nodeTable, error) {
 	levels, err := pebbleDB(s.db).SSTables(pebble.WithKeyRangeFilter([]byte{spaceNode}, []byte{spaceNode + 1}))
 	if err != nil {
 		return nil, err
 	}
-	var tables []nodeTable
+	var runs [][]nodeTable
 	deletions := s.background.unflushedDeletions()
 	for level, infos := range levels {
-		for _, info := range infos {
+		for i, info := range infos {
+			if i == 0 || level == 0 { // only the tables of level 0 can overlap each other
+				runs = append(runs, nil)
+			}
 			first, last := nodeIDNear(info.Smallest.UserKey), nodeIDNear(info.Largest.UserKey)
 			stats := info.TableStats // zero until Pebble has loaded them in the background
 			if nodes := stats.NumEntries - stats.NumDeletions; nodes > 0 {
-				tables = append(tables, nodeTable{nodeSpan: nodeSpan{first, last, nodes}, bytes: info.Size})
+				run := &runs[len(runs)-1]
+				*run = append(*run, nodeTable{nodeSpan: nodeSpan{first, last, nodes}, bytes: info.Size})
 			}
 			// A deletion stays in the last level only while a snapshot needs the node. Pebble drops both afterwards.
 			if stats.NumDeletions > 0 && level < len(levels)-1 {
@@ -93,20 +95,34 @@ func (s *Store) nodeTables() ([]nodeTable, error) {
 			}
 		}
 	}
+	estimatePruned(runs, deletions)
+	return slices.Concat(runs...), nil
+}
+
+// estimatePruned sets the pruned share of each table, on the assumption that a span of deletions is spread evenly over
+// the tables that it overlaps. The tables in each run must be disjoint and in ascending order.
+func estimatePruned(runs [][]nodeTable, deletions []nodeSpan) {
 	for _, d := range deletions {
 		var nodes uint64
-		for _, t := range tables {
-			if t.overlaps(d) {
+		for _, run := range runs {
+			for _, t := range overlapping(run, d) {
 				nodes += t.count
 			}
 		}
-		for i, t := range tables {
-			if t.overlaps(d) {
+		for _, run := range runs {
+			tables := overlapping(run, d)
+			for i, t := range tables {
 				tables[i].pruned = min(1, t.pruned+float64(d.count)/float64(nodes))
 			}
 		}
 	}
-	return tables, nil
+}
+
+// overlapping returns the part of a run that overlaps span. It searches, because a terabyte of state has over 100,000
+// tables, and thousands of spans of deletions.
+func overlapping(run []nodeTable, span nodeSpan) []nodeTable {
+	run = run[sort.Search(len(run), func(i int) bool { return run[i].last >= span.first }):]
+	return run[:sort.Search(len(run), func(i int) bool { return run[i].first > span.last })]
 }
 
 // nodeIDNear returns the id in a state node's key. For any other key, such as the end of a range deletion, it returns
