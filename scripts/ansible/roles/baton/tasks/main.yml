@@ -130,10 +130,11 @@
   when: baton_has_files
 
 # A node with invalid files refuses to reload. configure.yml repairs its files and reloads again, or reports the error.
+# The reload also picks up the peers that `baton member sync` has written earlier, which is not a change by this run.
 - name: Reload the tokens
   ansible.builtin.command: baton reload --json
   register: baton_reload
-  changed_when: baton_reload.rc == 0 and (baton_reload.stdout | from_json).changed | length > 0
+  changed_when: baton_reload.rc == 0 and (baton_reload.stdout | from_json).changed not in [[], ['peers']]
   failed_when: false
   when: baton_node.responding and not ansible_check_mode
 
