@@ -13,7 +13,7 @@ await() {
 	done
 }
 [ ! -d "$D/c/node1/data" ] || mv "$D/c/node1/data" "$D/disk/"
-baton config set data_dir "$D/disk/data" limits.min_free_bytes 33554432 >/dev/null
+baton config set data_dir "$D/disk/data" limits.min_free_bytes 33554432 &>/dev/null
 baton run >"$D/log" 2>&1 &
 trap 'cat "$D/status" "$D/log" >&2' ERR
 pay
