@@ -47,7 +47,7 @@ func TestStreamsReportALostChain(t *testing.T) {
 				defer cl.Close() // cancels the dials to the lost machines
 				ended := make(chan error, 3)
 				go func() { ended <- streamError(cl.Events(ctx, 1)) }()
-				for _, eventType := range []string{"transfer", "never emitted"} {
+				for _, eventType := range []string{"transfer", "never_emitted"} {
 					filter := client.AppFilter{Types: []string{eventType}}
 					go func() { ended <- streamError(cl.AppEvents(ctx, 1, filter)) }()
 				}
