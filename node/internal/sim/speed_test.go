@@ -136,9 +136,11 @@ func TestIdleClusterPingsRarely(t *testing.T) {
 		<-time.After(time.Minute) // wait until the cluster counts as idle
 		before := first.counter(t, sent)
 		<-time.After(seconds * time.Second)
+		// The transport sends a keepalive every 600 ms on each of its four connections to each of the two peers.
+		const keepalives = 2 * 4 / 0.6
 		// At the full rate, pinging two peers and responding to their pings would take 21 frames per second.
-		if frames := (first.counter(t, sent) - before) / seconds; frames > 15 {
-			t.Errorf("%.1f frames a second", frames)
+		if frames := (first.counter(t, sent)-before)/seconds - keepalives; frames > 12 {
+			t.Errorf("%.1f frames a second besides the keepalives", frames)
 		}
 		l.distance(first, 40*ms)
 		l.await(20*time.Second, "another leader", func() bool {
