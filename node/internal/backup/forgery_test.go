@@ -15,7 +15,6 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/archive"
-	"github.com/baton-ha/baton/node/internal/storetest"
 )
 
 // editState rewrites the header and the manifest of a saved state.
@@ -96,11 +95,11 @@ func TestOtherChainIsRefused(t *testing.T) {
 	other.growTo(3)
 	refuse := func(file, want string) {
 		t.Helper()
-		c.wantRefused(toLast, want)
+		c.wantSkipped(toLast, 3, want)
 		must(t, c.store.Delete(t.Context(), file))
 	}
 	refuse(other.saveState(), "the state's genesis file")
-	refuse(other.saveBlocks(3, 3), "no valid copy of block 3")
+	refuse(other.saveBlocks(3, 3), "block 3 is not signed")
 	c.growTo(3)
 	refuse(c.saveStateOf(graftedSource{other.importBlocks(), c.blocks[0].Block}), "not written by a processor")
 	c.wantRestored(toLast, 2)
@@ -114,7 +113,7 @@ func TestOtherChainMayShareTheStore(t *testing.T) {
 	other.recovered(100).saveBlocks(1, 4)
 	survey, err := NewSurvey(t.Context(), c.store, c.key.Source)
 	must(t, err)
-	if prefix, err := survey.Prefix("", c.key); err != nil || prefix != c.prefix() {
+	if prefix, err := survey.Prefix("", c.key, Target{}); err != nil || prefix != c.prefix() {
 		t.Errorf("got the prefix %q, %v", prefix, err)
 	}
 	if got := ListStates(t.Context(), c.store, "store", c.key.Source).States; len(got) != 1 {
@@ -122,7 +121,10 @@ func TestOtherChainMayShareTheStore(t *testing.T) {
 	}
 	otherKey := other.prefix() + " is encrypted for another backup key"
 	wantParts(t, survey.WriteHistory(t.Context(), io.Discard, other.prefix(), c.key), otherKey)
-	c.wantRefused(RestoreOptions{From: other.prefix()}, otherKey)
+	c.wantRefused(RestoreOptions{From: other.prefix()}, "no backup of this chain")
+	old := c.prefix()
+	c.newBackupKey()
+	c.wantRefused(RestoreOptions{From: old}, old+" is encrypted for another backup key")
 }
 
 func TestRestoreChecksTrustedRotations(t *testing.T) {
@@ -134,10 +136,10 @@ func TestRestoreChecksTrustedRotations(t *testing.T) {
 	c.wantRefused(RestoreOptions{Trust: Trust{Rotations: make([]block.Rotation, 1)}}, block.ErrBadRotation.Error())
 	c.growTo(3)
 	c.saveState()
-	c.wantRefused(o, "block 3 must be signed by a different key")
+	c.wantSkipped(o, 3, "states/000000000003", ErrRevoked.Error())
 	c.rotate()
 	c.saveState()
-	c.wantRefused(o, "block 4 must be signed by a different key")
+	c.wantSkipped(o, 3, "states/000000000004", ErrRevoked.Error())
 
 	// The forged states do not supply the config either.
 	o.To.Height = 2
@@ -190,7 +192,7 @@ func TestConflictingBlocksAreNotListed(t *testing.T) {
 	c.wantRefused(toTime(c.timeOf(3).Add(time.Hour)), "the chain forks") // instead of offering either block
 }
 
-// A recovery can replace blocks below its key rotation, so only the hashes show where the clusters diverge.
+// A recovery can replace blocks below its key rotation, so the list must start at the survivor's final height.
 func TestUndoneListStartsAtTheFork(t *testing.T) {
 	first := savedAtTwo(t)
 	survivor := first.fork("node2")
@@ -199,7 +201,7 @@ func TestUndoneListStartsAtTheFork(t *testing.T) {
 	second := survivor.successor(1)
 	second.saveBlocks(3, 5)
 	second.saveState()
-	ranges, err := first.wantRestored(toHeight(2), 2).WriteUndone(t.Context(), io.Discard, t.TempDir())
+	ranges, err := first.wantRestored(forceUndone(toHeight(2)), 2).WriteUndone(t.Context(), io.Discard)
 	if err != nil || len(ranges) != 2 || ranges[1].First != 3 {
 		t.Errorf("got %+v, %v; want the second cluster's blocks from height 3", ranges, err)
 	}
@@ -265,6 +267,22 @@ func TestTargetIsReplacedDuringTheRestore(t *testing.T) {
 	r, err := c.wantRestored(o, 3).survey.PlanRestore(t.Context(), o)
 	must(t, errors.Join(err, c.store.Delete(t.Context(), genuine)))
 	attacker.saveBlocks(3, 3)
-	wantParts(t, r.Run(t.Context(), storetest.Open(t, vfs.NewMem()), io.Discard), "conflicting files for block 3")
-	must(t, r.Close())
+	scratch := &Scratch{Dir: "/scratch", FS: vfs.NewMem()}
+	wantParts(t, r.Run(t.Context(), scratch, io.Discard), "block 3 does not match the hash")
+	must(t, scratch.Close())
+}
+
+// The holder of a replaced key has saved a state above the rotation.
+func TestReplacedKeyRequiresForce(t *testing.T) {
+	c := savedAtTwo(t)
+	attacker := c.fork("attacker")
+	c.rotate()
+	c.saveBlocks(3, 3)
+	c.saveState()
+	attacker.growTo(4)
+	forged := attacker.saveState()
+	c.wantSkipped(toLast, 4, forged, ErrRevoked.Error())
+	if r := attacker.wantRestored(forceKey(toLast), 4); !r.Revoked {
+		t.Errorf("the operator is not told to replace the key: %q", r.Notes)
+	}
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/cluster"
 	"github.com/baton-ha/baton/node/internal/consensus"
 	"github.com/baton-ha/baton/node/internal/consensus/keyring"
@@ -87,7 +88,7 @@ func TestStartChecksForks(t *testing.T) {
 func TestStartKeepsBlocksUndone(t *testing.T) {
 	rollback := func(from block.Height, sources ...string) func(*fixture, *Options) {
 		return func(f *fixture, o *Options) {
-			o.Origin = &Origin{Rollback: &Rollback{From: from, LostFrom: from}}
+			o.Origin = &Origin{Lineage: adminapi.Lineage{Kept: from - 1, Rollback: true}, LostFrom: from}
 			for _, name := range sources {
 				o.Sources = append(o.Sources, f.chain.export(name))
 			}
@@ -98,6 +99,47 @@ func TestStartKeepsBlocksUndone(t *testing.T) {
 		"undone block":    {rollback(2, "restored"), "undoes the blocks from height 2"},
 		"second source":   {rollback(3, "restored", "other"), "undoes the blocks from height 3"},
 	})
+}
+
+// The store contains a cluster that was formed while the clocks were a year ahead.
+func TestStartOutranksTheStore(t *testing.T) {
+	for _, name := range []string{"recovery", "restore"} {
+		runFixture(t, name, func(f *fixture) {
+			latest := core.Term(time.Now().AddDate(1, 0, 0).Unix())
+			o := Options{Backups: Backups{LatestTerm: latest}}
+			if name == "restore" {
+				o = Options{Origin: &Origin{LatestTerm: latest}, Sources: []Source{f.chain.export("restored")}}
+			}
+			f.start()
+			formation, err := Start(f.t.Context(), f.a, o)
+			must(f.t, err)
+			if term := FoundedTerm(formation.Cluster); term <= latest {
+				f.t.Errorf("the cluster is formed in term %d, want a term above %d", term, latest)
+			}
+		})
+	}
+}
+
+func TestLineage(t *testing.T) {
+	const served, final, tip = 100, 10, 15
+	disk := diskOf("a", final, tip, served)
+	disk.Served = served
+	recovery := func(term core.Term, parent uint64, kept block.Height) []*Formation {
+		return []*Formation{{Term: term, Lineage: adminapi.Lineage{Parent: parent, Kept: kept}}}
+	}
+	for name, tt := range map[string]struct {
+		earlier []*Formation
+		kept    block.Height
+	}{
+		"uncommitted blocks":  {nil, final},
+		"finished recovery":   {recovery(served, 0, 4), final},
+		"unfinished recovery": {recovery(served+1, served, 7), 7},
+		"blocks not fetched":  {recovery(served+1, served, 12), final},
+	} {
+		if got := lineageOf(disk, tt.earlier); got != (adminapi.Lineage{Parent: served, Kept: tt.kept}) {
+			t.Errorf("%s: got %+v, want the blocks up to %d", name, got, tt.kept)
+		}
+	}
 }
 
 func TestStartChecksUnsignedBlocks(t *testing.T) {

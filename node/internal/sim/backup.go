@@ -56,6 +56,14 @@ func (s *storage) list() recovery.Backups {
 	return backup.ListStates(context.Background(), s, "store", s.key.Source)
 }
 
+// createPrefix records a new cluster, as `recover start` does. s may be nil.
+func (s *storage) createPrefix(f *recovery.Formation) {
+	if s != nil {
+		prefix := backup.PrefixName(s.key.Source, f.Cluster, f.Lineage, s.key.Identity.Recipient().String())
+		_ = backup.CreatePrefix(context.Background(), s, prefix) // the command only warns about a failure
+	}
+}
+
 func (s *storage) setFailures(every int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -89,6 +89,7 @@ func (d *disaster) form(members []*machine, first *machine) (*machine, *recovery
 		f, err := d.startInterrupted(first, members)
 		if err == nil {
 			d.history.Formation = f
+			d.store.createPrefix(f)
 			d.fates[first] = survives
 			first.history = d.history
 			first.start()
