@@ -1,7 +1,6 @@
 package blockstore
 
 import (
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -83,19 +82,15 @@ func TestMaintenanceIsDurable(t *testing.T) {
 	}
 }
 
-// Open creates, restores or migrates a directory. A power failure directly afterwards must not undo that work.
+// Open creates or restores a directory. A power failure directly afterwards must not undo that work.
 func TestOpenIsDurable(t *testing.T) {
-	old, _, _ := oldDir(t)
 	for name, mem := range map[string]*vfs.MemFS{
 		"create":  vfs.NewCrashableMem(),
 		"restore": dirWithoutLastWrite(t, Batch{Append: chain(1)}, Batch{Election: []byte("a vote")}),
-		"migrate": old,
 	} {
 		t.Run(name, func(t *testing.T) {
-			o := withoutBackgroundSync(mem)
-			o.formats = withOldFormat(new(atomic.Int64))
-			s := mustOpenWith(t, o)
-			crashed := mustOpen(t, mem.CrashClone(vfs.CrashCloneCfg{})) // cannot migrate
+			s := mustOpenWith(t, withoutBackgroundSync(mem))
+			crashed := mustOpen(t, mem.CrashClone(vfs.CrashCloneCfg{}))
 			if got, want := fingerprint(t, crashed), fingerprint(t, s); got != want {
 				t.Errorf("after a power failure:\n%swant\n%s", got, want)
 			}

@@ -56,7 +56,7 @@ func decodeOpaque(b []byte) ([]byte, error) { return b, nil }
 
 // checkFormat checks the format version stored inside the database. Unlike the format file, that version is updated
 // atomically with the data.
-func checkFormat(db database, known formatSupport) error {
+func checkFormat(db database) error {
 	format, err := read(db, "load format", []byte(metaFormat), decodeUint64)
 	if errors.Is(err, ErrNotFound) {
 		return corrupt("load format", 0, "not a block store: %w", err)
@@ -64,7 +64,7 @@ func checkFormat(db database, known formatSupport) error {
 	if err != nil {
 		return err
 	}
-	return known.check(dirFormat{format, format})
+	return checkFormatVersion(format)
 }
 
 // loadSummary builds a summary from the database's metadata records. The caller must have checked the format version.

@@ -132,7 +132,7 @@ func openAndRecover(db *pebble.DB, fs vfs.FS, dir string, found *journalScan, o 
 		}
 		return initDir(db, fs, dir, o)
 	}
-	if err := checkFormat(db, o.formats); err != nil {
+	if err := checkFormat(db); err != nil {
 		return nil, err
 	}
 	f, err := compareJournal(db, found)
@@ -164,7 +164,7 @@ func initDir(db *pebble.DB, fs vfs.FS, dir string, o *Options) (*journal, error)
 		return nil, err
 	}
 	b := db.NewBatch()
-	err = errors.Join(b.Set([]byte(metaFormat), encodeUint64(o.formats.latest), nil),
+	err = errors.Join(b.Set([]byte(metaFormat), encodeUint64(formatVersion), nil),
 		b.Set([]byte(metaDir), m.directory[:], nil))
 	if err == nil {
 		err = b.Commit(pebble.Sync)

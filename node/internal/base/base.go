@@ -133,7 +133,7 @@ func Open(cfg *Config, files FDLimits) (_ *Base, err error) {
 	b.Fingerprints = b.Executor.Fingerprints()
 	b.Store, err = blockstore.Open(blockstore.Options{
 		Dir: cfg.DataDir, FS: cfg.Machine.Disk, CacheBytes: int64(cfg.Limits.StoreCacheBytes), OpenFiles: files.Store,
-		Fatal: b.Fail, Status: cfg.Status, Logger: cfg.Logger,
+		Fatal: b.Fail, Logger: cfg.Logger,
 	})
 	if err != nil {
 		return nil, b.WrapDirError(err)

@@ -73,7 +73,7 @@ class Service:
         if RESTART_REQUIRED.exists():
             self.run("systemctl", "daemon-reload")
         since = f"--since=@{int(time.time())}"
-        # `start` does not interrupt a node that is still migrating its data.
+        # `start` does not interrupt a node that is still rebuilding its state.
         verb = "restart" if running or self.module.params["restart"] else "start"
         if not self.succeeds("systemctl", verb, "baton.service"):
             log = self.run("journalctl", "--unit=baton.service", since, "--lines=15", "--output=cat")
