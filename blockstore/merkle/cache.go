@@ -33,8 +33,8 @@ const (
 // kept. A queue that consists mostly of dead nodes is compacted even if the cache has room, because updates to a small
 // state would otherwise fill a cache of any size.
 type cache struct {
-	shards     [cacheShards]cacheShard
-	overflowed atomic.Bool // set once a shard has run out of room
+	shards [cacheShards]cacheShard
+	misses atomic.Uint64 // see [Map.CacheMisses]
 }
 
 type cacheShard struct {
@@ -114,7 +114,6 @@ func (c *cache) put(id NodeID, rec []byte, fresh bool) {
 		s.maybeCompact(&s.main)
 	}
 	for !s.fits(q, need) {
-		c.overflowed.Store(true)
 		if !s.evict() {
 			return
 		}

@@ -260,3 +260,45 @@ func TestCacheFreesReplacedNodes(t *testing.T) {
 		}
 	}
 }
+
+// Misses stop once a cache holds the whole state, and continue if the cache is too small. Prefetching is not a miss.
+func TestCacheMisses(t *testing.T) {
+	store := newMemStore()
+	var changes []Change
+	for i := range 2000 {
+		changes = append(changes, Change{Key: fmt.Append(nil, i), Value: make([]byte, 300)})
+	}
+	root := store.checkpoint(t, mustUpdate(t, Empty(store), changes...)).Root()
+	for _, tt := range []struct {
+		name                  string
+		cacheBytes            int64
+		prefetch              bool
+		wantFirst, wantSecond bool // whether each pass over the entries has misses
+	}{
+		{name: "large", cacheBytes: 8 << 20, wantFirst: true},
+		{name: "large and prefetched", cacheBytes: 8 << 20, prefetch: true},
+		{name: "small", cacheBytes: 128 << 10, wantFirst: true, wantSecond: true},
+	} {
+		m, err := Load(store, root, store.root, WithCacheBytes(tt.cacheBytes))
+		if err != nil {
+			t.Fatal(err)
+		}
+		before := m.CacheMisses()
+		if tt.prefetch {
+			if err := m.Prefetch(func() error { return nil }); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for pass, want := range []bool{tt.wantFirst, tt.wantSecond} {
+			for _, c := range changes {
+				if _, _, err := m.Get(c.Key); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if misses := m.CacheMisses() - before; (misses > 0) != want {
+				t.Errorf("%s cache, pass %d: %d misses", tt.name, pass+1, misses)
+			}
+			before = m.CacheMisses()
+		}
+	}
+}

@@ -49,7 +49,6 @@ const (
 	ReasonBackup          Reason = "backup"
 	ReasonCertificate     Reason = "certificate"
 	ReasonHistoryMissing  Reason = "history_missing"
-	ReasonCacheMisses     Reason = "cache_misses"
 )
 
 // Problem describes a fault on one node, or a condition that the node is waiting for.

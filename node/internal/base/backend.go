@@ -255,6 +255,9 @@ func (b *Base) collectMetrics(s Samples) {
 	s.Gauge("height", "Height of the latest final block on this node.", float64(b.Final.Height()))
 	s.Gauge("leader_height", "Latest final height that the leader is known to have.",
 		float64(b.role.Follower.View().LeaderHeight))
+	s.Counter("state_cache_misses_total",
+		"State tree nodes read from the store because they were not in the state cache.",
+		b.Final.State().Map().CacheMisses())
 	s.Gauge("base_height", "Lowest height from which all blocks are stored.", float64(b.Store.Base()))
 	if u, err := b.Store.DiskUsage(); err == nil {
 		s.Gauge("disk_store_bytes", "Size of the data directory in bytes.", float64(u.StoreBytes))

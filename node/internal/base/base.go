@@ -72,7 +72,6 @@ type Base struct {
 
 	pendingRestart atomic.Pointer[[]string]
 	historySample  atomic.Pointer[historySample]
-	cacheMisses    health.CacheMissDetector // used only by CheckHealth
 
 	cfg   *Config
 	files FDLimits
@@ -156,7 +155,6 @@ func Open(cfg *Config, files FDLimits) (_ *Base, err error) {
 func (b *Base) sizeStateCache() {
 	bytes, source := b.cfg.Limits.StateCache()
 	b.cfg.Limits.StateCacheBytes = bytes
-	b.cacheMisses.CacheBytes = bytes
 	b.cfg.Logger.Info().Int("mib", bytes>>20).Str("source", source).Msg("state cache size")
 }
 

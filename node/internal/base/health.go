@@ -25,7 +25,7 @@ import (
 func (b *Base) CheckHealth(now time.Time) []api.Problem {
 	c := b.role.Node.Cluster()
 	problems := slices.Concat(b.role.Health.CheckHealth(now), b.Backend.CheckHealth(now),
-		health.BinaryMismatch(&c, b.Fingerprints), b.cacheMisses.Detect(b.Final.CacheMissTime(), now))
+		health.BinaryMismatch(&c, b.Fingerprints))
 	if err := b.CheckAppVersion(); err != nil && !errors.Is(err, execution.ErrNoState) {
 		problems = append(problems, health.NewProblem(api.ReasonCodeMissing, "%v", err))
 	}
@@ -127,11 +127,7 @@ func (b *Base) registerMetrics() {
 		Name: "baton_start_time_seconds", Help: "Unix time at which this node started.",
 	})
 	started.SetToCurrentTime()
-	misses := prometheus.NewCounterFunc(prometheus.CounterOpts{
-		Name: "baton_state_cache_miss_seconds_total",
-		Help: "Time that block execution waited for the store because the state cache was full.",
-	}, func() float64 { return b.Final.CacheMissTime().Seconds() })
-	b.Metrics.MustRegister(build, started, misses, Collector(b.collectMetrics), Collector(b.collectHealth),
+	b.Metrics.MustRegister(build, started, Collector(b.collectMetrics), Collector(b.collectHealth),
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 }
 

@@ -310,13 +310,6 @@ var reasonInfos = []reasonInfo{
 			"kernel's OOM killer, and was restarted. This does not change the verdict.",
 		advice: "Unless an operator sent the signal, look for an out-of-memory kill in `journalctl -k`.",
 	},
-	{
-		reason: api.ReasonCacheMisses,
-		cause: "The state cache is full, and block execution has spent a tenth of a 30 s period waiting for cache " +
-			"misses (`baton_state_cache_miss_seconds_total`). This does not change the verdict.",
-		advice: "Raise limits.state_cache_bytes, adding memory if necessary, and restart the node.",
-		guide:  "OPERATING.md#memory",
-	},
 }
 
 func reasonRank(r api.Reason) int {
