@@ -50,8 +50,8 @@ type Config struct {
 	// Encrypt is the gossip key, a shared secret of 16, 24 or 32 random bytes from which the nodes derive their TLS
 	// key. It may be empty if there is only one peer. It is not used if [Options.NodeKey] is set.
 	Encrypt []byte
-	// EncryptAlso lists additional keys that are accepted from other nodes during a key rotation. See
-	// [Node.InstallKey].
+	// EncryptAlso lists additional keys that are accepted from other nodes during a key rotation. Rotating the key
+	// takes three rolling restarts: add the new key here, swap it with Encrypt, and then remove the old key.
 	EncryptAlso [][]byte
 	Performance int // performance level, 1 is the fastest; see [TimingOf]
 	// Timing, if not nil, overrides the timings derived from Performance. It should be the same on all nodes.

@@ -27,11 +27,10 @@ type dialer struct {
 	handshakes *mtls.HandshakeLimiter // limits the node's own port; the dialer tells it where the members are
 }
 
-// clientConn is an outgoing connection, together with the keys that the two sides presented.
+// clientConn is an outgoing connection, together with the credential that the peer presented.
 type clientConn struct {
 	*tls.Conn
-	local *keyPair
-	peer  mtls.Credential
+	peer mtls.Credential
 }
 
 // handshakeTimeout returns the time limit for a TLS handshake. It leaves room for several retransmissions.
@@ -58,8 +57,8 @@ func (d *dialer) connect(ctx context.Context, to endpoint, timeout time.Duration
 func (d *dialer) handshake(ctx context.Context, raw net.Conn, to endpoint, proto string) (*clientConn, error) {
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout(d.timing))
 	defer cancel()
-	conn := &clientConn{local: d.identity.currentKey()}
-	conn.Conn = tls.Client(raw, tlsConfig(conn.local.cert, proto, func(peer mtls.Credential) error {
+	conn := &clientConn{}
+	conn.Conn = tls.Client(raw, tlsConfig(d.identity.cert, proto, func(peer mtls.Credential) error {
 		if to.id != "" && peer.Name != string(to.id) {
 			return fmt.Errorf("this is the address of %.64q, not of %q", peer.Name, to.id)
 		}
@@ -74,7 +73,5 @@ func (d *dialer) handshake(ctx context.Context, raw net.Conn, to endpoint, proto
 	return conn, nil
 }
 
-// hasCurrentKeys reports whether the keys with which a connection was opened are still in force on this node.
-func (d *dialer) hasCurrentKeys(conn *clientConn) bool {
-	return conn.local == d.identity.currentKey() && d.identity.verify(conn.peer) == nil
-}
+// hasCurrentKey reports whether this node still accepts the key that the peer presented when a connection was opened.
+func (d *dialer) hasCurrentKey(conn *clientConn) bool { return d.identity.verify(conn.peer) == nil }

@@ -28,7 +28,7 @@
 // All traffic uses mutual TLS 1.3 (R3.2 in PROTOCOL.md), except that an exit notice is authenticated by its signature.
 // If [Options.NodeKey] is set, each node proves its identity with its own key. Otherwise, as with a raftify.json file,
 // all nodes derive the same TLS key from the shared gossip key, and anyone who holds that key can impersonate any node.
-// Rotate a leaked key immediately; see [Node.InstallKey].
+// Rotate a leaked key immediately; see [Config.EncryptAlso].
 //
 // # Limits
 //

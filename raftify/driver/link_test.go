@@ -1,9 +1,7 @@
 package driver
 
 import (
-	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"net/netip"
@@ -121,23 +119,6 @@ func TestCloseWritesQueuedMessages(t *testing.T) {
 	}
 	if len(b.received) != linkQueueSize {
 		t.Errorf("%d of %d messages arrived", len(b.received), linkQueueSize)
-	}
-}
-
-// No message is lost, even if the connections were idle while the gossip key was rotated.
-func TestKeyRotationLosesNoMessage(t *testing.T) {
-	g := newGossipCluster(t)
-	withGossipKey := func(o *Options) { o.NodeKey = nil }
-	a, b := g.openTransport("a", withGossipKey), g.openTransport("b", withGossipKey)
-	a.connectTo(b)
-	old, next := g.config("a").Encrypt, bytes.Repeat([]byte{9}, 32)
-	if err := errors.Join(a.identity.installKey(next), b.identity.installKey(next), a.identity.useKey(next),
-		b.identity.useKey(next), b.identity.removeKey(old)); err != nil {
-		t.Fatal(err)
-	}
-	for seq := range uint64(2 * connsPerPeer) {
-		a.sendTo(b, seq)
-		b.receive()
 	}
 }
 

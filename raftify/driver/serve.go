@@ -65,7 +65,7 @@ func (n *Node) ServeConn(conn *tls.Conn, authenticated func()) {
 }
 
 func (g *gossip) serverConfig(proto string) *tls.Config {
-	c := tlsConfig(g.identity.currentKey().cert, proto, g.identity.verify)
+	c := tlsConfig(g.identity.cert, proto, g.identity.verify)
 	if proto == protoExit {
 		c.ClientAuth, c.VerifyConnection = tls.NoClientCert, nil
 	}
