@@ -138,16 +138,9 @@ type RestoreResult struct {
 	Notes []string `json:"notes"`
 }
 
-// ErrOldBackup is returned by [Program.Template] for a config that contains keys that have since been removed.
-var ErrOldBackup = errors.New(
-	"the config in the backup was written in an older format; use the binary that saved this backup")
-
 // Template parses the config stored in a bundle. The caller may modify the result before passing it to
 // [Program.Restore].
 func (p Program) Template(b *Bundle) (*Config, error) {
-	if settings.CheckRemovedKeys(b.Config) != nil { // do not name the new keys, because nobody can edit a backup
-		return nil, ErrOldBackup
-	}
 	c, err := p.Parse(b.Config, "")
 	if err != nil {
 		return nil, fmt.Errorf("parse the config in the backup: %w", err)

@@ -27,9 +27,9 @@
 //
 // An environment variable can override any key. Its name is BATON and the full key in upper case, joined by
 // underscores: BATON_ID, BATON_API_LISTEN, BATON_ELECTION_TIMEOUT. Arrays of strings are comma-separated, and peers is
-// JSON. A variable for a removed key is an error, and so is a variable in the api or keys section that matches no key.
-// Other unknown variables are ignored, as are empty variables; see [Program.EnvVars]. For a config file in /etc/baton,
-// the variables of its systemd unit also apply (see [Service]).
+// JSON. A variable in the api or keys section that matches no key is an error. Other unknown variables are
+// ignored, as are empty variables; see [Program.EnvVars]. For a config file in /etc/baton, the variables of its systemd
+// unit also apply (see [Service]).
 //
 // # Paths
 //

@@ -124,7 +124,7 @@ func decode(data []byte) (*Config, error) {
 
 // newViper checks the keys and types in the content of a config file, and layers that content over the defaults.
 func newViper(data []byte) (*viper.Viper, error) {
-	if err := cmp.Or(settings.CheckRemovedKeys(data), strictjson.Check(data, reflect.TypeFor[Config]())); err != nil {
+	if err := cmp.Or(settings.CheckRaftifyKeys(data), strictjson.Check(data, reflect.TypeFor[Config]())); err != nil {
 		return nil, err
 	}
 	var file map[string]any
@@ -231,16 +231,11 @@ func (c *Config) applyUnsafeRetention() error {
 }
 
 // checkEnvVars returns an error for each environment variable in the api or keys section that matches no key,
-// because a typo there could leave the API unprotected. A variable for a removed key is an error too. Other unknown
-// variables may belong to other programs, so they only cause a warning.
+// because a typo there could leave the API unprotected. Other unknown variables may belong to other programs, so they
+// only cause a warning.
 func (p Program) checkEnvVars(c *Config) error {
 	var problems []error
 	for _, v := range p.EnvVars(c) {
-		for key := range settings.RemovedKeys {
-			if v.Name == EnvName(key) && strings.Contains(key, ".") { // a variable never sets a whole section
-				problems = append(problems, fmt.Errorf("%s sets %w", v.origin(), settings.UnknownKeyError(key)))
-			}
-		}
 		guarded := strings.HasPrefix(v.Name, EnvName("api.")) || strings.HasPrefix(v.Name, EnvName("keys."))
 		if guarded && v.Key == "" {
 			problems = append(problems, fmt.Errorf("%s matches no config key: rename or unset the variable",

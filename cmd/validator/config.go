@@ -122,26 +122,11 @@ func parseConfig(data []byte, path string) (*config, error) {
 
 // decodeConfig decodes the contents of a config file, without validating its values or resolving its paths.
 func decodeConfig(data []byte) (*config, error) {
-	if err := checkRemovedKeys(data); err != nil {
+	if err := settings.CheckRaftifyKeys(data); err != nil {
 		return nil, err
 	}
 	c := &config{text: data, Election: defaultElection()}
 	return c, strictjson.Decode(data, c)
-}
-
-// checkRemovedKeys returns an error that names the replacement for each removed key in a config file.
-func checkRemovedKeys(data []byte) error {
-	var sections map[string]map[string]json.RawMessage
-	_ = json.Unmarshal(data, &sections) // a value that is not an object becomes an empty section
-	if _, ok := sections["raftify"]["log_level"]; ok {
-		// baton's replacement for this key does not exist here.
-		return errors.New("raftify.log_level: unknown key: delete it, because the signer has a fixed log level")
-	}
-	err := settings.CheckRemovedKeys(data)
-	if _, ok := sections["peer_keys"]; ok {
-		err = errors.Join(err, errors.New("peer_keys: unknown key: use each machine's public_key in peers"))
-	}
-	return err
 }
 
 // encode returns the contents of a config file for c.

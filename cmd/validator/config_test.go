@@ -203,7 +203,7 @@ func TestConfig(t *testing.T) {
 		{`"metrics"`, `"listen": "7000", "metrics"`, `listen is "7000"`},
 		{`"metrics"`, `"raftify": {"performance": 2}, "metrics"`, "use election.timeout"},
 		{`"metrics"`, `"raftify": {"log_level": "INFO"}, "metrics"`, "delete it"},
-		{`"metrics"`, `"peer_keys": {}, "metrics"`, "public_key in peers"},
+		{`"metrics"`, `"peer_keys": {}, "metrics"`, "peer_keys: unknown key"},
 		{`"data_dir": "/var/lib/baton-validator"`, `"data_dir": ""`, "data_dir is missing"},
 		{`tcp://127.0.0.1:26659`, `127.0.0.1:26659`, "priv_validator_laddr"},
 		{`tcp://127`, `tcp://` + nodeID + `@127`, "cannot be verified over tcp"},

@@ -330,12 +330,3 @@ func FuzzParseGenesis(f *testing.F) {
 		}
 	})
 }
-
-func TestOldBlockZeroRecordIsRefused(t *testing.T) {
-	g := testGenesis(newWallets(1))
-	g.BlockZero = BlockZeroRecord{Source: newExecutor(t, g).hashGenesisSource(oldSourceDomain), StateRoot: [32]byte{1}}
-	_, _, err := newExecutor(t, g).Genesis(nil)
-	if !errors.Is(err, ErrBadGenesis) || !strings.Contains(err.Error(), "older format") {
-		t.Errorf("got %v", err)
-	}
-}

@@ -254,7 +254,7 @@ func TestConfigCheckErrors(t *testing.T) {
 			func(_, conf string) error { return replace(conf, `"api": {`, `"api": {"lisen": 1,`) },
 			[]string{"api.lisen", "unknown key"},
 		},
-		"removed keys": {
+		"keys of Raftify": {
 			func(_, conf string) error {
 				return replace(conf, `"api"`, `"raftify": {"max_nodes": 3, "expect": 3}, "api"`)
 			},
