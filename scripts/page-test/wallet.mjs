@@ -1,7 +1,7 @@
 // A stand-in for an Ethereum wallet such as MetaMask. It approves every request, and signs with a single key.
 import { createRequire } from 'node:module';
 import path from 'node:path';
-import { clientDir } from './market-page.mjs';
+import { clientDir } from './tools.mjs';
 
 const resolve = createRequire(path.join(clientDir, 'package.json')).resolve;
 const { secp256k1 } = await import(resolve('@noble/curves/secp256k1.js'));
