@@ -62,7 +62,7 @@ const manifestMarker = "marker.manifest"
 // neededFiles returns the names of the files that are required to reopen the store.
 func (s *Store) neededFiles() map[string]bool {
 	names := map[string]bool{journalName: true, formatName: true, manifestMarker: true}
-	levels, _ := pebbleDB(s.db).SSTables() // cannot fail when called without options
+	levels, _ := s.db.SSTables() // cannot fail when called without options
 	for _, table := range slices.Concat(levels...) {
 		names[tableName(table)] = true
 	}

@@ -22,9 +22,9 @@ func TestCacheHolds(t *testing.T) {
 	o.memTableBytes, o.CacheBytes = 1<<20, 2<<20
 	s := mustOpenWith(t, o)
 	for i := range uint64(5000) {
-		must(t, pebbleDB(s.db).Set(seqKey(spaceNode, i), make([]byte, 1000), pebble.NoSync))
+		must(t, s.db.Set(seqKey(spaceNode, i), make([]byte, 1000), pebble.NoSync))
 	}
-	must(t, pebbleDB(s.db).Compact(t.Context(), nil, []byte{0xff}, false))
+	must(t, s.db.Compact(t.Context(), nil, []byte{0xff}, false))
 	before := s.Stats()
 	for range 1000 {
 		_, err := s.Node(7)
@@ -48,11 +48,11 @@ func TestCorruptTableIsReported(t *testing.T) {
 				s := mustOpen(t, fs)
 				fill := func() {
 					for i := range uint64(2000) {
-						must(t, pebbleDB(s.db).Set(seqKey(spaceNode, i), []byte(strings.Repeat("v", 100)), pebble.NoSync))
+						must(t, s.db.Set(seqKey(spaceNode, i), []byte(strings.Repeat("v", 100)), pebble.NoSync))
 					}
-					must(t, pebbleDB(s.db).Flush())
+					must(t, s.db.Flush())
 				}
-				must(t, pebbleDB(s.db).Flush()) // keeps the records that Open needs in a separate file
+				must(t, s.db.Flush()) // keeps the records that Open needs in a separate file
 				fill()
 				must(t, errors.Join(s.Check(), s.Close()))
 				table := ""
@@ -71,7 +71,7 @@ func TestCorruptTableIsReported(t *testing.T) {
 				if err := s.Check(); !IsCorruption(err) || !strings.Contains(err.Error(), filepath.Base(table)) {
 					t.Errorf("check: %v", err)
 				}
-				if tries := pebbleDB(s.db).Metrics().Compact.FailedCount; tries == 0 || tries > 21 {
+				if tries := s.db.Metrics().Compact.FailedCount; tries == 0 || tries > 21 {
 					t.Errorf("%d compactions have failed", tries)
 				}
 				must(t, s.Close())
@@ -96,12 +96,12 @@ func TestDeletedFilesAreReported(t *testing.T) {
 		o.Dir, o.memTableBytes = filepath.Join(t.TempDir(), "data"), 256<<10
 		s := mustOpenWith(t, o)
 		for i := range uint64(3000) {
-			must(t, pebbleDB(s.db).Set(seqKey(spaceNode, i%500), make([]byte, 1000), pebble.NoSync))
+			must(t, s.db.Set(seqKey(spaceNode, i%500), make([]byte, 1000), pebble.NoSync))
 			if i%50 == 0 {
 				must(t, s.Check())
 			}
 		}
-		must(t, errors.Join(pebbleDB(s.db).Compact(t.Context(), nil, []byte{0xff}, false), s.Close()))
+		must(t, errors.Join(s.db.Compact(t.Context(), nil, []byte{0xff}, false), s.Close()))
 		s = mustOpenWith(t, o)
 		must(t, s.Check())
 		if pattern == "" { // replace the whole directory with a copy

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/cockroachdb/pebble/v2"
+
 	"github.com/baton-ha/baton/blockstore/block"
 )
 
@@ -37,7 +39,7 @@ type blockReader interface {
 	Block(h block.Height) (*block.Block, error)
 }
 
-func genesisFrom(db database, blocks blockReader, source [32]byte) (*block.Block, error) {
+func genesisFrom(db pebble.Reader, blocks blockReader, source [32]byte) (*block.Block, error) {
 	noted, ok, err := readOptional(db, "load recorded genesis", metaGenesis, decodeGenesisRecord)
 	if err != nil || !ok || noted.source != source {
 		return nil, err

@@ -297,7 +297,7 @@ func TestSnapshotResumes(t *testing.T) {
 			}
 			l.checkInstalledAt(t, s, 45, 8)
 		case "rot":
-			it, err := pebbleDB(s.db).NewIter(nil)
+			it, err := s.db.NewIter(nil)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -305,7 +305,7 @@ func TestSnapshotResumes(t *testing.T) {
 			for more := it.SeekGE([]byte{spaceNode}); more && it.Key()[0] == spaceNode; more = it.Next() {
 				v := bytes.Clone(it.Value())
 				v[len(v)/2] ^= 1
-				if err := pebbleDB(s.db).Set(bytes.Clone(it.Key()), v, nil); err != nil {
+				if err := s.db.Set(bytes.Clone(it.Key()), v, nil); err != nil {
 					t.Fatal(err)
 				}
 				corrupted++

@@ -30,8 +30,8 @@ func (s *Store) load() error {
 	return nil
 }
 
-func isEmpty(db database) (bool, error) {
-	it, err := newIter(db, nil)
+func isEmpty(db pebble.Reader) (bool, error) {
+	it, err := db.NewIter(nil)
 	if err != nil {
 		return false, fmt.Errorf("scan: %w", err)
 	}
@@ -43,7 +43,7 @@ func isEmpty(db database) (bool, error) {
 }
 
 // readOptional reads a record that may be absent.
-func readOptional[T any](db database, op, key string, decode func([]byte) (T, error)) (v T, ok bool, err error) {
+func readOptional[T any](db pebble.Reader, op, key string, decode func([]byte) (T, error)) (v T, ok bool, err error) {
 	v, err = read(db, op, []byte(key), decode)
 	if errors.Is(err, ErrNotFound) {
 		return v, false, nil
@@ -56,7 +56,7 @@ func decodeOpaque(b []byte) ([]byte, error) { return b, nil }
 
 // checkFormat checks the format version stored inside the database. Unlike the format file, that version is updated
 // atomically with the data.
-func checkFormat(db database) error {
+func checkFormat(db pebble.Reader) error {
 	format, err := read(db, "load format", []byte(metaFormat), decodeUint64)
 	if errors.Is(err, ErrNotFound) {
 		return corrupt("load format", 0, "not a block store: %w", err)
@@ -68,7 +68,7 @@ func checkFormat(db database) error {
 }
 
 // loadSummary builds a summary from the database's metadata records. The caller must have checked the format version.
-func loadSummary(db database) (*summary, error) {
+func loadSummary(db pebble.Reader) (*summary, error) {
 	var err error
 	st := &summary{}
 	if st.election, _, err = readOptional(db, "load election", metaElection, decodeOpaque); err != nil {
@@ -115,7 +115,7 @@ func loadSummary(db database) (*summary, error) {
 // checkTail checks that the chain ends at the stored position, and that each uncommitted block links to its parent. If
 // an uncommitted block is corrupt, checkTail moves the tip in st to just below that block and sets st.missingTail. It
 // returns the readable blocks from the commit height to the tip.
-func checkTail(db database, st *summary) ([]*block.Block, error) {
+func checkTail(db pebble.Reader, st *summary) ([]*block.Block, error) {
 	m := st.position
 	switch {
 	case !st.hasGenesis && m.tip.IsZero():
@@ -169,7 +169,7 @@ func checkTail(db database, st *summary) ([]*block.Block, error) {
 }
 
 // checkNoBlocks returns a corruption error if any block is stored. It is called when no chain position is recorded.
-func checkNoBlocks(db database) error {
+func checkNoBlocks(db pebble.Reader) error {
 	n, err := countKeys(db, []byte{spaceHash}, []byte{spaceHash + 1})
 	if err == nil && n > 0 {
 		err = corrupt("check tail", 0, "%d blocks are stored without a position record", n)
@@ -178,7 +178,7 @@ func checkNoBlocks(db database) error {
 }
 
 // checkNoneAboveTip checks that no block is stored above the tip. It ignores corrupt data in that key range.
-func checkNoneAboveTip(db database, tip block.Height) error {
+func checkNoneAboveTip(db pebble.Reader, tip block.Height) error {
 	n, err := countKeys(db, heightKey(spaceHash, tip+1), []byte{spaceHash + 1})
 	if pebble.IsCorruptionError(err) {
 		return nil
@@ -190,7 +190,7 @@ func checkNoneAboveTip(db database, tip block.Height) error {
 }
 
 // loadIndexedBlock reads a block and verifies its entries in the height-to-hash and hash-to-height indexes.
-func loadIndexedBlock(db database, h block.Height) (*block.Block, error) {
+func loadIndexedBlock(db pebble.Reader, h block.Height) (*block.Block, error) {
 	b, err := readBlock(db, "check tail", h)
 	if err != nil {
 		return nil, missingAsCorruption(h, err)
@@ -213,7 +213,7 @@ func loadIndexedBlock(db database, h block.Height) (*block.Block, error) {
 }
 
 // checkTxIndex checks that the transaction index maps tx to the given block height and index.
-func checkTxIndex(db database, op string, tx block.Hash, h block.Height, index int) error {
+func checkTxIndex(db pebble.Reader, op string, tx block.Hash, h block.Height, index int) error {
 	r, err := read(db, op, hashKey(spaceTx, tx), decodeTxRef)
 	if err != nil {
 		return missingAsCorruption(h, err)

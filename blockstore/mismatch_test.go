@@ -180,7 +180,7 @@ func TestScanStateDetectsMissingNode(t *testing.T) {
 	s := mustOpen(t, fs)
 	scan := func() error { return s.ScanState(mustCheckpoint(t, s), func(int) error { return nil }) }
 	must(t, scan())
-	must(t, drop(seqKey(spaceNode, 1))(pebbleDB(s.db)))
+	must(t, drop(seqKey(spaceNode, 1))(s.db))
 	if err := scan(); !errors.Is(err, errUnbalanced) {
 		t.Error(err)
 	}

@@ -46,7 +46,7 @@ func (st *summary) truncateUnreadable(height block.Height, tip block.Hash, reaso
 }
 
 // readAboveTip reads the index entries and the blocks above the tip.
-func (t *missingTail) readAboveTip(db database, tip block.Height) error {
+func (t *missingTail) readAboveTip(db pebble.Reader, tip block.Height) error {
 	hashes := map[block.Height]block.Hash{}
 	for _, space := range []byte{spaceHash, spaceBlock} { // scan blocks last, because their hashes override the index
 		err := scan(db, heightKey(space, tip+1), []byte{space + 1}, func(key, value []byte) {
@@ -76,8 +76,8 @@ func (t *missingTail) readAboveTip(db database, tip block.Height) error {
 	return nil
 }
 
-func scan(db database, from, to []byte, each func(key, value []byte)) error {
-	it, err := newIter(db, &pebble.IterOptions{LowerBound: from, UpperBound: to})
+func scan(db pebble.Reader, from, to []byte, each func(key, value []byte)) error {
+	it, err := db.NewIter(&pebble.IterOptions{LowerBound: from, UpperBound: to})
 	if err != nil {
 		return err
 	}

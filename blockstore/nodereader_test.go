@@ -138,12 +138,12 @@ func TestNodeReaderLeavesTheCache(t *testing.T) {
 		if _, err := n.Node(merkle.NodeID(id)); err != nil {
 			t.Fatal(err)
 		}
-		if err := pebbleDB(s.db).Flush(); err != nil {
+		if err := s.db.Flush(); err != nil {
 			t.Fatal(err)
 		}
 	}
 	// Pebble keeps one memtable for reuse, and its background work may hold a few more.
-	if held := pebbleDB(s.db).Metrics().MemTable.ZombieCount; held >= readers {
+	if held := s.db.Metrics().MemTable.ZombieCount; held >= readers {
 		t.Errorf("%d flushed memory tables are still held", held)
 	}
 }

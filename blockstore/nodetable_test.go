@@ -75,7 +75,7 @@ func latestFile(t *testing.T, fs vfs.FS, pattern string) string {
 
 func TestOnlyLargeCheckpointsAreIngested(t *testing.T) {
 	s := openTableStore(t, testOptions(vfs.NewMem()))
-	db := pebbleDB(s.db)
+	db := s.db
 	s.save(1, 1)
 	if n := db.Metrics().Ingest.Count; n != 0 {
 		t.Errorf("a checkpoint of one entry wrote %d tables", n)
@@ -171,7 +171,7 @@ func TestDiskUseLevelsOff(t *testing.T) {
 			s.save(entries/4, entries)
 			must(t, pruneAll(s.Store, 0))
 			synctest.Wait() // for the compactions
-			size, err := pebbleDB(s.db).EstimateDiskUsage([]byte{spaceNode}, []byte{spaceNode + 1})
+			size, err := s.db.EstimateDiskUsage([]byte{spaceNode}, []byte{spaceNode + 1})
 			must(t, err)
 			peak[2*round/rounds] = max(peak[2*round/rounds], size)
 		}

@@ -22,7 +22,7 @@ func (s *Store) ReclaimSpace() error {
 	for _, space := range blockSpaces {
 		// Always delete from height 1, to cover the files that straddled the end of the previous range.
 		w.clear = append(w.clear, [2][]byte{heightKey(space, 1), heightKey(space, lowest)})
-		bytes, err := pebbleDB(s.db).EstimateDiskUsage(heightKey(space, s.reclaimed), heightKey(space, lowest-1))
+		bytes, err := s.db.EstimateDiskUsage(heightKey(space, s.reclaimed), heightKey(space, lowest-1))
 		size += bytes
 		due = due || err != nil || size >= s.opts.memTableBytes/2 // an unreadable file is worth deleting too
 	}
@@ -31,7 +31,7 @@ func (s *Store) ReclaimSpace() error {
 	}
 	err := s.writeBackground(w, false)
 	if err == nil {
-		err = s.runUnlessFailed(pebbleDB(s.db).Flush)
+		err = s.runUnlessFailed(s.db.Flush)
 	}
 	if err != nil {
 		return fmt.Errorf("reclaim the space of pruned blocks: %w", err)

@@ -66,13 +66,13 @@ func (s *Store) compactNodes(ctx context.Context, span nodeSpan) error {
 		return err
 	}
 	return s.runUnlessFailed(func() error {
-		return pebbleDB(s.db).Compact(ctx, seqKey(spaceNode, span.first), seqKey(spaceNode, span.last+1), false)
+		return s.db.Compact(ctx, seqKey(spaceNode, span.first), seqKey(spaceNode, span.last+1), false)
 	})
 }
 
 // nodeTables lists the tables that contain state nodes, and estimates how many of their nodes are pruned.
 func (s *Store) nodeTables() ([]nodeTable, error) {
-	levels, err := pebbleDB(s.db).SSTables(pebble.WithKeyRangeFilter([]byte{spaceNode}, []byte{spaceNode + 1}))
+	levels, err := s.db.SSTables(pebble.WithKeyRangeFilter([]byte{spaceNode}, []byte{spaceNode + 1}))
 	if err != nil {
 		return nil, err
 	}

@@ -43,7 +43,7 @@ type recoveryPlan struct {
 }
 
 // compareJournal compares the database with its journal and returns the recovery plan.
-func compareJournal(db database, found *journalScan) (recoveryPlan, error) {
+func compareJournal(db pebble.Reader, found *journalScan) (recoveryPlan, error) {
 	directory, err := read(db, "load directory id", []byte(metaDir), decodeDirID)
 	if errors.Is(err, ErrNotFound) {
 		return recoveryPlan{}, corrupt("load directory id", 0, "%w", err)
@@ -226,7 +226,7 @@ func (f *recoveryPlan) restore(db *pebble.DB, log zerolog.Logger) error {
 // An intact WAL does not prove that older data is intact. Pebble treats the first corrupt record in its manifest as
 // the end of the manifest, and so silently loses the tables listed in later records, whose data is no longer in any
 // WAL.
-func (f *recoveryPlan) checkHardState(db database) error {
+func (f *recoveryPlan) checkHardState(db pebble.Reader) error {
 	pos, _, err := readOptional(db, "load position", metaPosition, decodeGroupRecord)
 	if err != nil || pos.seq != f.latest.seq {
 		return err
@@ -269,7 +269,7 @@ func (f *recoveryPlan) restoreHardState(b *pebble.Batch) error {
 
 // writeFreshRecord writes a fresh journal record that reflects the current database, which must be fully durable. This
 // makes all older records obsolete.
-func (j *journal) writeFreshRecord(db database) error {
+func (j *journal) writeFreshRecord(db pebble.Reader) error {
 	st, err := loadSummary(db)
 	if err != nil {
 		return err

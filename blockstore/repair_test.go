@@ -178,7 +178,7 @@ func TestRepairSurvivesCrashes(t *testing.T) {
 	crashable := vfs.NewCrashableMem()
 	s := mustOpen(t, crashable)
 	write(t, s, Batch{Append: blocks, Commit: commitTo(blocks[8], 1, 1), Signed: signed(blocks[1:8]...)})
-	if err := pebbleDB(s.db).DeleteRange(heightKey(spaceBlock, 2), heightKey(spaceBlock, 6), pebble.Sync); err != nil {
+	if err := s.db.DeleteRange(heightKey(spaceBlock, 2), heightKey(spaceBlock, 6), pebble.Sync); err != nil {
 		t.Fatal(err)
 	}
 	for h := block.Height(5); h >= 2; h-- {

@@ -30,7 +30,7 @@ var errUnbalanced = errors.New("the stored state nodes do not match the referenc
 // returns an error. It reads from a database snapshot, so checkpoints and pruning may continue, but deleted data stays
 // on disk until it returns. Its memory use does not depend on the size of the state.
 func (s *Store) ScanState(c Checkpoint, pause func(size int) error) (err error) {
-	sc := stateScan{snapshot: pebbleDB(s.db).NewSnapshot(), tally: merkle.NewTally(c.Root, c.RootNode), pause: pause}
+	sc := stateScan{snapshot: s.db.NewSnapshot(), tally: merkle.NewTally(c.Root, c.RootNode), pause: pause}
 	defer func() { err = errors.Join(err, sc.snapshot.Close()) }()
 	if err := sc.each(seqKey(spaceNode, 0), seqKey(spaceNode, uint64(c.NextNode)), sc.addNode); err != nil {
 		return err
@@ -47,7 +47,7 @@ func (s *Store) ScanState(c Checkpoint, pause func(size int) error) (err error) 
 
 // stateScan holds the state of one [Store.ScanState] call.
 type stateScan struct {
-	snapshot database
+	snapshot *pebble.Snapshot
 	tally    *merkle.Tally
 	pause    func(size int) error
 	nodes    uint64 // number of nodes added
@@ -71,7 +71,7 @@ func (sc *stateScan) each(from, to []byte, visit func(key, rec []byte) error) (e
 // step visits about [scanStepBytes] of records, and returns the next key, or nil at the end of the range. Each step
 // uses a new iterator, because an open iterator pins memtables and table files.
 func (sc *stateScan) step(from, to []byte, visit func(key, rec []byte) error) (next []byte, err error) {
-	it, err := newIter(sc.snapshot, &pebble.IterOptions{LowerBound: from, UpperBound: to})
+	it, err := sc.snapshot.NewIter(&pebble.IterOptions{LowerBound: from, UpperBound: to})
 	if err != nil {
 		return nil, err
 	}

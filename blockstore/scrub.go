@@ -46,7 +46,7 @@ func (s *Store) SaveScrubPosition(p ScrubPosition) {
 func (s *Store) ScanBlocks(first, last block.Height, want block.Hash) (parent block.Hash, size int, ok bool) {
 	// scan passes the records of one key space to valid, and returns their number, or -1 if any is bad.
 	scan := func(space byte, valid func(i int, rec []byte) bool) (n int) {
-		it, err := newIter(s.db, &pebble.IterOptions{
+		it, err := s.db.NewIter(&pebble.IterOptions{
 			LowerBound: heightKey(space, first), UpperBound: heightKey(space, last+1),
 		})
 		if err != nil {

@@ -31,13 +31,13 @@ func TestStartDoesNotReadTheChain(t *testing.T) {
 			}
 			write(t, s, b)
 			if from%500 == 0 { // creates tables on the disk
-				if err := pebbleDB(s.db).Flush(); err != nil {
+				if err := s.db.Flush(); err != nil {
 					t.Fatal(err)
 				}
 			}
 		}
 		// Compact now, so that the reads of a background compaction are not counted later.
-		if err := pebbleDB(s.db).Compact(t.Context(), []byte{0}, []byte{0xff}, false); err != nil {
+		if err := s.db.Compact(t.Context(), []byte{0}, []byte{0xff}, false); err != nil {
 			t.Fatal(err)
 		}
 		if err := s.Close(); err != nil {
@@ -106,7 +106,7 @@ func TestOpenWithTruncatedOrMissingFiles(t *testing.T) {
 		o.Dir = t.TempDir()
 		s := mustOpenWith(t, o)
 		write(t, s, script()...)
-		err := errors.Join(pebbleDB(s.db).Flush(), s.Close())
+		err := errors.Join(s.db.Flush(), s.Close())
 		files, _ := filepath.Glob(filepath.Join(o.Dir, test.files))
 		for _, file := range files {
 			err = errors.Join(err, test.corrupt(file))

@@ -72,7 +72,7 @@ func (s *Store) Stats() Stats {
 	copy(out.SyncBuckets, s.stats.counts.SyncBuckets)
 	s.stats.mu.Unlock()
 	out.LogSyncs = s.wal.syncCount()
-	cache := pebbleDB(s.db).Metrics().BlockCache
+	cache := s.db.Metrics().BlockCache
 	out.CacheHits = uint64(cache.Hits)
 	out.CacheMisses = uint64(cache.Misses)
 	s.mu.Lock()

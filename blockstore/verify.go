@@ -103,7 +103,7 @@ func VerifyDir(
 // checkTables verifies the checksums of all Pebble table files. Lookups alone would miss corruption in old values that
 // a repair has since overwritten.
 func (r *Reader) checkTables(dir string, rep *Report) error {
-	levels, err := pebbleDB(r.files).SSTables()
+	levels, err := r.files.SSTables()
 	if err != nil {
 		return err
 	}
@@ -136,7 +136,7 @@ func checkTable(opts *pebble.Options, path string) error {
 
 // verifier holds the state of one VerifyDir call.
 type verifier struct {
-	db      database
+	db      pebble.Reader
 	signers *block.Signers
 	genesis block.Hash
 	onBlock func(h, tip block.Height) error
@@ -355,7 +355,7 @@ func (v *verifier) reportIfCorrupt(op string, err error) error {
 	return nil
 }
 
-func countKeys(db database, from, to []byte) (n uint64, err error) {
+func countKeys(db pebble.Reader, from, to []byte) (n uint64, err error) {
 	return countUpTo(db, from, to, math.MaxUint64)
 }
 
@@ -454,7 +454,7 @@ func (s idSet) add(id merkle.NodeID) bool {
 // checkRetiredNodes checks that the number of stored state nodes equals the number in the latest checkpoint plus the
 // number listed as retired.
 func (v *verifier) checkRetiredNodes(c Checkpoint) (err error) {
-	it, err := newIter(v.db, &pebble.IterOptions{
+	it, err := v.db.NewIter(&pebble.IterOptions{
 		LowerBound: []byte{spaceRetired},
 		UpperBound: seqKey(spaceRetired, c.Seq+1),
 	})
@@ -482,7 +482,7 @@ func (v *verifier) checkRetiredNodes(c Checkpoint) (err error) {
 }
 
 // dbNodes reads state nodes from a database without a Store.
-type dbNodes struct{ db database }
+type dbNodes struct{ db pebble.Reader }
 
 func (n dbNodes) Node(id merkle.NodeID) ([]byte, error) {
 	return get(n.db, opReadNode, seqKey(spaceNode, uint64(id)))

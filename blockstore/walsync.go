@@ -19,7 +19,7 @@ const (
 // walSyncer syncs Pebble's WAL in the background. Acknowledged writes are already durable in the journal, and syncing
 // the WAL allows their journal space to be reused. It is safe for concurrent use.
 type walSyncer struct {
-	db     database
+	db     *pebble.DB
 	delay  time.Duration
 	fail   func(error)
 	failed <-chan struct{}
@@ -38,7 +38,7 @@ type walSyncer struct {
 }
 
 // newWALSyncer returns a syncer for a database whose groups up to synced are durable.
-func newWALSyncer(db database, lag time.Duration, synced uint64, fail func(error),
+func newWALSyncer(db *pebble.DB, lag time.Duration, synced uint64, fail func(error),
 	failed <-chan struct{},
 ) *walSyncer {
 	return &walSyncer{
@@ -148,7 +148,7 @@ func (w *walSyncer) sync() {
 // flush syncs the WAL, converting a Pebble panic into an error.
 func (w *walSyncer) flush() (err error) {
 	defer recoverAsError(&err, "sync log")
-	if err := pebbleDB(w.db).LogData(nil, pebble.Sync); err != nil {
+	if err := w.db.LogData(nil, pebble.Sync); err != nil {
 		return fmt.Errorf("sync log: %w", err)
 	}
 	return nil

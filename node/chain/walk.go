@@ -165,26 +165,19 @@ func (x *shadowIndex) extend(adjacent keyRun, key string) keyRun {
 	return run
 }
 
-// keySet is a sorted set of state keys. It is an interface because every package that uses a [Context] would otherwise
-// compile the generic B-tree again.
-type keySet interface {
-	add(key string)
-	remove(key string)
-	// first returns the first key in r, in the direction of r.
-	first(r keyRange) (key string, found bool)
-}
-
-type keyTree struct{ tree *btree.BTreeG[string] }
+// keySet is a sorted set of state keys.
+type keySet struct{ tree *btree.BTreeG[string] }
 
 func newKeySet() keySet {
 	const degree = 32
-	return keyTree{btree.NewOrderedG[string](degree)}
+	return keySet{btree.NewOrderedG[string](degree)}
 }
 
-func (t keyTree) add(key string)    { t.tree.ReplaceOrInsert(key) }
-func (t keyTree) remove(key string) { t.tree.Delete(key) }
+func (t keySet) add(key string)    { t.tree.ReplaceOrInsert(key) }
+func (t keySet) remove(key string) { t.tree.Delete(key) }
 
-func (t keyTree) first(r keyRange) (key string, found bool) {
+// first returns the first key in r, in the direction of r.
+func (t keySet) first(r keyRange) (key string, found bool) {
 	if r.reverse {
 		t.tree.DescendLessOrEqual(r.to, func(k string) bool {
 			key, found = k, k != r.to && k >= r.from

@@ -152,22 +152,3 @@ func TestBinariesContainNoTestCode(t *testing.T) {
 		}
 	}
 }
-
-// The compiler instantiates every generic type that it can reach from an imported type. If a store exposes Pebble's
-// types, even in an unexported field or method, dozens of packages take several times as long to compile.
-func TestPebbleIsNotRecompiled(t *testing.T) {
-	if testing.Short() {
-		t.Skip("too long for -short")
-	}
-	file, err := exec.CommandContext(t.Context(), "go", "list", "-export", "-f", "{{.Export}}", "../internal/cli/command").Output()
-	if err != nil {
-		t.Fatal(err)
-	}
-	compiled, err := os.ReadFile(strings.TrimSpace(string(file)))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if strings.Contains(string(compiled), "/internal/manifest.(*node[") {
-		t.Error("package command contains a copy of Pebble's B-tree; see the type database in package blockstore")
-	}
-}
