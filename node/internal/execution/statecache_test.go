@@ -72,17 +72,19 @@ func TestGenerationsDoNotMix(t *testing.T) {
 	e := w.engine(r, states[0], states[0], states[1])
 	before := e.states.currentGeneration()
 	e.states.reset(states[2])
-	if e.states.put(states[1], before) != nil || e.HasState(blocks[1].Hash()) || !e.HasState(blocks[2].Hash()) {
+	if e.states.put(states[1], before) != nil || e.states.get(blocks[1].Hash()) != nil ||
+		e.states.get(blocks[2].Hash()) == nil {
 		t.Error("a state of the earlier generation is kept")
 	}
-	if ok, err := e.reproduce(t.Context(), blocks[3], before); ok || err == nil || e.HasState(blocks[3].Hash()) {
+	if ok, err := e.reproduce(t.Context(), blocks[3], before); ok || err == nil ||
+		e.states.get(blocks[3].Hash()) != nil {
 		t.Errorf("a request of the earlier generation: %v, %v", ok, err)
 	}
 	if ok, err := e.reproduce(t.Context(), blocks[3], e.states.currentGeneration()); !ok || err != nil {
 		t.Errorf("a block on the new state: %v, %v", ok, err)
 	}
 	e.states.evictBelow(blocks[3].Header.Height+maxCachedStates, 0)
-	if e.HasState(blocks[3].Hash()) {
+	if e.states.get(blocks[3].Hash()) != nil {
 		t.Error("old states are never evicted")
 	}
 }
