@@ -153,7 +153,7 @@ func TestInitErrors(t *testing.T) {
 func TestInitCleansUpAfterFailure(t *testing.T) {
 	out := t.TempDir()
 	// Block 0 is executed after the listeners' keys have been written, so this failure has files to clean up.
-	opts := InitOptions{Out: out, Listeners: KofN{2, 3}, ChainVersion: "other", Apps: []chain.App{chain.Ledger{}}}
+	opts := InitOptions{Out: out, Listeners: KofN{2, 3}, ChainVersion: "other", Apps: []chain.App{chain.Ledger()}}
 	if _, err := baton.Init(opts); !errors.Is(err, chain.ErrNoCode) {
 		t.Fatalf("got %v, want the error from executing block 0", err)
 	}

@@ -186,7 +186,7 @@ func TestOnlyTheFirstNodeBootstraps(t *testing.T) {
 func TestNoBootstrapWithAnotherGenesisState(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 2, nil)
-		ex, err := chain.New(c.genesis, chain.Ledger{})
+		ex, err := chain.New(c.genesis, chain.Ledger())
 		if err != nil {
 			t.Fatal(err)
 		}

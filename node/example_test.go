@@ -14,26 +14,22 @@ import (
 	"github.com/baton-ha/baton/node/client"
 )
 
-// counter is a minimal application that keeps a running total for each sender.
-type counter struct{}
-
-func (counter) Name() string                                 { return "counter" }
-func (counter) CodeVersion() string                          { return "counter-1" }
-func (counter) MessageTypes() []string                       { return []string{"add"} }
-func (counter) Genesis(*chain.Context, *chain.Genesis) error { return nil }
-
-func (counter) Decode(_ string, f *chain.Fields) (any, error) {
-	by := f.Uint64("by")
-	return by, f.Err()
+// counter returns a minimal application that keeps a running total for each sender.
+func counter() chain.App {
+	return chain.App{Name: "counter", Version: "counter-1", Handlers: chain.Handlers{chain.On("add", add)}}
 }
 
-func (counter) Execute(ctx *chain.Context, m chain.Message) error {
+type addMessage struct {
+	By uint64 `json:"by"`
+}
+
+func add(ctx *chain.Context, m addMessage) error {
 	sender := ctx.Sender()
 	old, _, err := ctx.Get(sender[:])
 	if err != nil {
 		return err
 	}
-	sum := total(old) + m.Value.(uint64)
+	sum := total(old) + m.By
 	return ctx.Set(sender[:], binary.BigEndian.AppendUint64(nil, sum))
 }
 
@@ -59,10 +55,10 @@ func Example() {
 
 	cfg := node.DefaultConfig()
 	cfg.ID, cfg.DataDir, cfg.MetaDir = "only", dir, dir
-	cfg.Apps = []chain.App{counter{}}
+	cfg.Apps = []chain.App{counter()}
 	cfg.ProcessorKey = processor
 	cfg.Genesis = &chain.Genesis{
-		ChainID: "count", ChainVersion: counter{}.CodeVersion(), Created: time.Unix(0, 0).UTC(),
+		ChainID: "count", ChainVersion: counter().Version, Created: time.Unix(0, 0).UTC(),
 		Processor: chain.Processor{PublicKey: pub},
 	}
 	cfg.Election.MaxVoters = 1 // this node runs alone

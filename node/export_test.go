@@ -27,7 +27,7 @@ func (c *testCluster) importInto(i int, data []byte, finish bool) (base block.He
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	ex, err := chain.New(c.genesis, chain.Ledger{})
+	ex, err := chain.New(c.genesis, chain.Ledger())
 	if err != nil {
 		c.t.Fatal(err)
 	}

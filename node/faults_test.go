@@ -278,14 +278,26 @@ func TestEmptyDirOfAMemberDoesNotBootstrap(t *testing.T) {
 	})
 }
 
-// divergingApp is the ledger with a bug that changes the state. Tests install it on only one node.
-type divergingApp struct{ chain.Ledger }
+// ledgerWith returns the ledger with a different handler for transfers.
+func ledgerWith(transfer func(*chain.Context, chain.Transfer) error) chain.App {
+	app := chain.Ledger()
+	app.Handlers = chain.Handlers{chain.On("transfer", transfer)}
+	return app
+}
 
-func (d divergingApp) Execute(ctx *chain.Context, m chain.Message) error {
-	if err := d.Ledger.Execute(ctx, m); err != nil {
-		return err
-	}
-	return ctx.Set([]byte("bug"), []byte{1})
+// executeTransfer is the ledger's own handler for transfers.
+func executeTransfer(ctx *chain.Context, t chain.Transfer) error {
+	return ctx.Transfer(ctx.Sender(), t.To, t.Asset, t.Amount)
+}
+
+// divergingApp returns the ledger with a bug that changes the state. Tests install it on only one node.
+func divergingApp() chain.App {
+	return ledgerWith(func(ctx *chain.Context, t chain.Transfer) error {
+		if err := executeTransfer(ctx, t); err != nil {
+			return err
+		}
+		return ctx.Set([]byte("bug"), []byte{1})
+	})
 }
 
 // TestProcessorWithAnotherStateIsOverruled verifies that a node that computes a different state raises an alarm,
@@ -294,7 +306,7 @@ func TestProcessorWithAnotherStateIsOverruled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, func(cfg *Config) {
 			if cfg.ID == "node3" {
-				cfg.Apps = []chain.App{divergingApp{}}
+				cfg.Apps = []chain.App{divergingApp()}
 			}
 		})
 		c.startAll()

@@ -3,7 +3,6 @@ package node
 import (
 	"context"
 	"encoding/json"
-	"net/url"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -12,9 +11,8 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 )
 
-// hangingApp is an App whose worker and queries ignore cancellation.
+// hangingApp has a worker and a query that ignore cancellation.
 type hangingApp struct {
-	chain.Ledger
 	started, release, ended chan struct{}
 	read                    *atomic.Bool
 }
@@ -25,7 +23,7 @@ func (a hangingApp) Work(context.Context, json.RawMessage, func(context.Context,
 	return nil
 }
 
-func (a hangingApp) Query(r chain.Reader, _ string, _ url.Values) (any, error) {
+func (a hangingApp) query(r chain.Reader, _ struct{}) (any, error) {
 	defer close(a.ended)
 	a.started <- struct{}{}
 	<-a.release
@@ -42,12 +40,14 @@ func TestNodeStopsWithoutTheApplication(t *testing.T) {
 			started: make(chan struct{}), release: make(chan struct{}), ended: make(chan struct{}),
 			read: new(atomic.Bool),
 		}
-		c := newCluster(t, 1, func(cfg *Config) { cfg.Apps = []chain.App{app} })
+		ledger := chain.Ledger()
+		ledger.OffChain, ledger.Queries = app, chain.Queries{chain.OnQuery("hang", app.query)}
+		c := newCluster(t, 1, func(cfg *Config) { cfg.Apps = []chain.App{ledger} })
 		c.startAll()
 		n := c.nodes[c.leader()]
 		asked := make(chan error, 1)
 		go func() {
-			_, _, err := n.QueryAt(context.WithoutCancel(t.Context()), "", nil, api.ReadAt{Local: true})
+			_, _, err := n.QueryAt(context.WithoutCancel(t.Context()), "hang", nil, api.ReadAt{Local: true})
 			asked <- err
 		}()
 		<-app.started

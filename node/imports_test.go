@@ -20,7 +20,7 @@ func TestImportsRunDownwards(t *testing.T) {
 		{"client", "internal/admin", "internal/schema", "internal/server/statuspage"},
 		{"internal/submit", "internal/reads", "internal/catchup", "internal/cluster"},
 		{"internal/lookup"},
-		{"internal/catchup/repair", "client/keyfile"},
+		{"internal/catchup/repair", "client/keyfile", "internal/offchain"},
 		{"internal/execution", "internal/archive"},
 		{"internal/health", "internal/transport/peerapi", "internal/catchup/statesync"},
 		{"internal/execution/mempool", "internal/transport/peer", "internal/transport/httpserver", "internal/consensus"},

@@ -88,7 +88,7 @@ func TestStateIsProvenAndPruned(t *testing.T) {
 // genesisHash returns the hash of block 0.
 func (c *testCluster) genesisHash() block.Hash {
 	c.t.Helper()
-	ex, err := chain.New(c.genesis, chain.Ledger{})
+	ex, err := chain.New(c.genesis, chain.Ledger())
 	if err != nil {
 		c.t.Fatal(err)
 	}

@@ -22,7 +22,7 @@ func (c *testCluster) directory() (*blockstore.Store, *chain.Executor) {
 		c.t.Fatal(err)
 	}
 	c.t.Cleanup(func() { _ = store.Close() })
-	ex, err := chain.New(c.genesis, chain.Ledger{})
+	ex, err := chain.New(c.genesis, chain.Ledger())
 	if err != nil {
 		c.t.Fatal(err)
 	}

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"net/url"
 	"runtime"
 	"strings"
 	"sync"
@@ -18,25 +17,19 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 )
 
-// queryApp is an App whose queries can hang, panic or fail.
-type queryApp struct {
-	chain.Ledger
-	release chan struct{}
-}
-
-func (a queryApp) Query(r chain.Reader, path string, _ url.Values) (any, error) {
-	switch path {
-	case "height":
-		return r.Height(), nil
-	case "hang":
-		<-a.release
-		return "late", nil
-	case "panic":
-		panic("as asked")
-	case "refuse":
-		return nil, errors.New("no such pair")
+// queryApp returns an App whose queries can panic, fail, or hang until release is closed.
+func queryApp(release chan struct{}) chain.App {
+	app := chain.Ledger()
+	app.Queries = chain.Queries{
+		chain.OnQuery("height", func(r chain.Reader, _ struct{}) (any, error) { return r.Height(), nil }),
+		chain.OnQuery("hang", func(chain.Reader, struct{}) (any, error) {
+			<-release
+			return "late", nil
+		}),
+		chain.OnQuery("panic", func(chain.Reader, struct{}) (any, error) { panic("as asked") }),
+		chain.OnQuery("refuse", func(chain.Reader, struct{}) (any, error) { return nil, errors.New("no such pair") }),
 	}
-	return nil, chain.ErrNoQuery
+	return app
 }
 
 type lockedBuffer struct {
@@ -61,7 +54,8 @@ func (b *lockedBuffer) String() string {
 func TestQueriesDoNotHurtTheNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log lockedBuffer
-		app := queryApp{release: make(chan struct{})}
+		release := make(chan struct{})
+		app := queryApp(release)
 		c := newCluster(t, 1, func(cfg *Config) {
 			cfg.Apps, cfg.Logger = []chain.App{app}, zerolog.New(&log)
 		})
@@ -90,7 +84,7 @@ func TestQueriesDoNotHurtTheNode(t *testing.T) {
 		if r, err := n.Submit(t.Context(), c.transfer(0, 0, pub(c.users[1]), "1")); err != nil || r.Height != 1 {
 			t.Errorf("a transaction while queries hang: %+v %v", r, err)
 		}
-		close(app.release)
+		close(release)
 		if text, _, err := n.QueryAt(t.Context(), "height", nil, api.ReadAt{}); err != nil || string(text) != "1" {
 			t.Errorf("after the hanging queries: %s %v", text, err)
 		}

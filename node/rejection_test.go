@@ -185,20 +185,20 @@ func TestRejected409StaysOutOverADistance(t *testing.T) {
 	})
 }
 
-// panickingApp is the ledger with a bug: a payment of 13 panics.
-type panickingApp struct{ chain.Ledger }
-
-func (f panickingApp) Execute(ctx *chain.Context, m chain.Message) error {
-	if t, ok := m.Value.(chain.Transfer); ok && t.Amount == chain.NewAmount(13) {
-		panic("no thirteens")
-	}
-	return f.Ledger.Execute(ctx, m)
+// panickingApp returns the ledger with a bug: a payment of 13 panics.
+func panickingApp() chain.App {
+	return ledgerWith(func(ctx *chain.Context, t chain.Transfer) error {
+		if t.Amount == chain.NewAmount(13) {
+			panic("no thirteens")
+		}
+		return executeTransfer(ctx, t)
+	})
 }
 
 // A transaction that makes the application panic is rejected, and the cluster continues.
 func TestAppPanicDoesNotStopNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, lead := running(t, 3, func(cfg *Config) { cfg.Apps = []chain.App{panickingApp{}} })
+		c, lead := running(t, 3, func(cfg *Config) { cfg.Apps = []chain.App{panickingApp()} })
 		for nonce := range uint64(2) {
 			for i := range c.nodes {
 				_, err := finally(within(t), c.nodes[i], c.transfer(0, nonce, pub(c.users[1]), "13"))

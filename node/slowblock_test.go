@@ -40,17 +40,14 @@ func slowBlockWarnings(t *testing.T, log *sharedText) (warnings []slowBlockWarni
 	return warnings
 }
 
-// delayedApp is a ledger whose next message takes the time stored in delay.
-type delayedApp struct {
-	chain.Ledger
-	delay *atomic.Int64
-}
-
-func (a delayedApp) Execute(ctx *chain.Context, m chain.Message) error {
-	if delay := a.delay.Swap(0); delay > 0 {
-		<-time.After(time.Duration(delay))
-	}
-	return a.Ledger.Execute(ctx, m)
+// delayedApp returns a ledger whose next message takes the time stored in delay.
+func delayedApp(delay *atomic.Int64) chain.App {
+	return ledgerWith(func(ctx *chain.Context, t chain.Transfer) error {
+		if d := delay.Swap(0); d > 0 {
+			<-time.After(time.Duration(d))
+		}
+		return executeTransfer(ctx, t)
+	})
 }
 
 // executionTime returns the count and the sum of node i's execution time histogram.
@@ -157,7 +154,7 @@ func TestSlowBlockNamesTheCause(t *testing.T) {
 				var f faults
 				c, disks, logs := observedCluster(t, func(i int, cfg *Config) {
 					cfg.Election.Timeout *= 10 // the leader must not step down during the delay
-					cfg.Apps = []chain.App{delayedApp{delay: &f.handlers[i]}}
+					cfg.Apps = []chain.App{delayedApp(&f.handlers[i])}
 				})
 				f.disks = disks
 				test.pay(c, &f)

@@ -37,14 +37,20 @@ func (c *testCluster) post(i int, tx *block.Tx) (int, *api.Error) {
 	return resp.StatusCode, &api.Error{Code: body.Error.Code, Message: body.Error.Message}
 }
 
-// noteApp is the ledger with an optional note in each transfer, which lets tests create large transactions.
-type noteApp struct{ chain.Ledger }
-
-func (n noteApp) Decode(typ string, fields *chain.Fields) (any, error) {
-	if fields.Has("note") {
-		_ = fields.String("note")
+// noteApp returns the ledger with an optional note in each transfer, so that tests can choose the size of a
+// transaction.
+func noteApp() chain.App {
+	type transfer struct {
+		To     chain.PublicKey `json:"to"`
+		Asset  string          `json:"asset"`
+		Amount chain.Amount    `json:"amount"`
+		Note   string          `json:"note,omitempty"`
 	}
-	return n.Ledger.Decode(typ, fields)
+	app := chain.Ledger()
+	app.Handlers = chain.Handlers{chain.On("transfer", func(ctx *chain.Context, t transfer) error {
+		return ctx.Transfer(ctx.Sender(), t.To, t.Asset, t.Amount)
+	})}
+	return app
 }
 
 // selfTransfer signs a transfer from a user to the same user, with a note and trailing white space.
@@ -68,7 +74,7 @@ func TestFloodOfSelfTransfers(t *testing.T) {
 		// transaction therefore leaves three times its own size for other clients.
 		const burst, largest, least = 8 << 20, 100_000, 10_000
 		c, _ := running(t, 3, func(cfg *Config) {
-			cfg.Apps = []chain.App{noteApp{}}
+			cfg.Apps = []chain.App{noteApp()}
 		})
 		for _, n := range c.nodes {
 			n.SetGrowthLimit(1, burst) // the budget is not refilled during the test

@@ -23,14 +23,14 @@ import (
 	"github.com/baton-ha/baton/node/client"
 )
 
-// slowApp is the ledger, except that a transfer of the asset "slow" takes 10 ms and then fails.
-type slowApp struct{ chain.Ledger }
-
-func (l slowApp) Execute(ctx *chain.Context, m chain.Message) error {
-	if m.Value.(chain.Transfer).Asset == "slow" {
-		<-time.After(10 * time.Millisecond)
-	}
-	return l.Ledger.Execute(ctx, m)
+// slowApp returns the ledger, except that a transfer of the asset "slow" takes 10 ms and then fails.
+func slowApp() chain.App {
+	return ledgerWith(func(ctx *chain.Context, t chain.Transfer) error {
+		if t.Asset == "slow" {
+			<-time.After(10 * time.Millisecond)
+		}
+		return executeTransfer(ctx, t)
+	})
 }
 
 // untrustedTx returns a transaction signed by an unfunded key that is derived from n.
@@ -62,7 +62,7 @@ func TestUntrustedClientsCauseNoDelay(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c, leader := running(t, 3, func(cfg *Config) {
-					cfg.Apps = []chain.App{slowApp{}}
+					cfg.Apps = []chain.App{slowApp()}
 					cfg.Limits.MempoolTxs = 200
 					cfg.Limits.PendingTxs = attack.pending
 				})

@@ -21,12 +21,12 @@ func TestOldBinaryDoesNotRejectAsMalformed(t *testing.T) {
 		ChainID: "test", ChainVersion: "1", Created: time.Unix(1, 0),
 		Processor: chain.Processor{PublicKey: pub(testKey(1))},
 	}
-	both, err := chain.New(g, workerApp{version: "2"}, workerApp{version: "1"})
+	both, err := chain.New(g, workerApp("2", nil, nil), workerApp("1", nil, nil))
 	if err != nil {
 		t.Fatal(err)
 	}
 	n := &Node{}
-	if n.ex, err = chain.New(g, workerApp{version: "1"}); err != nil {
+	if n.ex, err = chain.New(g, workerApp("1", nil, nil)); err != nil {
 		t.Fatal(err)
 	}
 	genesis, st, err := both.Genesis(nil)

@@ -14,21 +14,39 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 )
 
-// workerApp is an App with a background worker. Each time the worker starts, it sends its version to calls.
-type workerApp struct {
-	chain.Ledger
+// recordingWorker is a background worker. Each time it starts, it sends its version to calls.
+type recordingWorker struct {
 	version string
 	calls   chan string
 	do      func(ctx context.Context, section json.RawMessage) error
 }
 
-func (f workerApp) CodeVersion() string { return f.version }
+// workerApp returns a version of the ledger that runs a recordingWorker.
+func workerApp(version string, calls chan string, do func(context.Context, json.RawMessage) error) chain.App {
+	app := chain.Ledger()
+	app.Version, app.OffChain = version, recordingWorker{version, calls, do}
+	return app
+}
 
-func (f workerApp) Work(ctx context.Context, section json.RawMessage,
+func (f recordingWorker) Work(ctx context.Context, section json.RawMessage,
 	_ func(context.Context, ...any) (api.Receipt, error),
 ) error {
 	f.calls <- f.version
 	return f.do(ctx, section)
+}
+
+// Package offchain checks its own copy of the interface Worker, so this test also fails if the two differ.
+func TestOffChainIsChecked(t *testing.T) {
+	cfg := newCluster(t, 1, func(*Config) {}).cfgs[0]
+	app := workerApp(chain.LedgerVersion, nil, nil)
+	var valid Worker = recordingWorker{}
+	for offChain, want := range map[any]error{&struct{ Worker }{valid}: nil, struct{}{}: chain.ErrBadApp} {
+		app.OffChain = offChain
+		cfg.Apps = []chain.App{app}
+		if _, err := cfg.NewExecutor(); !errors.Is(err, want) {
+			t.Errorf("%T: got %v, want %v", offChain, err, want)
+		}
+	}
 }
 
 // TestWorkerRunsWithTheLease verifies that the worker for the chain's code version runs once per lease, is restarted
@@ -41,8 +59,8 @@ func TestWorkerRunsWithTheLease(t *testing.T) {
 	ctx, stop := context.WithCancel(t.Context())
 	w := &worker{
 		apps: []chain.App{
-			workerApp{version: "2", calls: calls, do: func(context.Context, json.RawMessage) error { return nil }},
-			workerApp{version: "1", calls: calls, do: func(ctx context.Context, _ json.RawMessage) error {
+			workerApp("2", calls, func(context.Context, json.RawMessage) error { return nil }),
+			workerApp("1", calls, func(ctx context.Context, _ json.RawMessage) error {
 				switch attempts++; attempts {
 				case 1:
 					panic("as asked")
@@ -53,7 +71,7 @@ func TestWorkerRunsWithTheLease(t *testing.T) {
 				}
 				<-ctx.Done()
 				return ctx.Err()
-			}},
+			}),
 		},
 		log: zerolog.Nop(), poll: time.Hour, node: n,
 	}
@@ -90,8 +108,8 @@ func TestWorkerFollowsTheVersion(t *testing.T) {
 	n.version.Store("1")
 	w := &worker{
 		apps: []chain.App{
-			workerApp{version: "2", calls: calls, do: work},
-			workerApp{version: "1", calls: calls, do: work},
+			workerApp("2", calls, work),
+			workerApp("1", calls, work),
 		},
 		log: zerolog.Nop(), poll: time.Millisecond, node: n,
 	}

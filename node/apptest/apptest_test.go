@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"net/url"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -18,8 +17,8 @@ import (
 	"github.com/baton-ha/baton/node/client"
 )
 
-// market is an application that sells items. The price comes from the genesis file until the price feed changes it.
-type market struct{ chain.Handlers }
+// priceFeed is the worker of the market.
+type priceFeed struct{}
 
 type marketSettings struct {
 	Price uint64 `json:"price"`
@@ -38,17 +37,19 @@ type faulty struct {
 	How string `json:"how"`
 }
 
-func newMarket() market {
-	return market{chain.Handlers{
-		chain.On("buy", executeBuy), chain.On("price", executePrice),
-		chain.On("faulty", executeFaulty),
-	}}
+// newMarket returns an application that sells items. The price comes from the genesis file until the price feed changes
+// it.
+func newMarket() chain.App {
+	return chain.App{
+		Name: "market", Version: "market-1", Genesis: marketGenesis, OffChain: priceFeed{},
+		Handlers: chain.Handlers{
+			chain.On("buy", executeBuy), chain.On("price", executePrice), chain.On("faulty", executeFaulty),
+		},
+		Queries: chain.Queries{chain.OnQuery("items", soldItems)},
+	}
 }
 
-func (market) Name() string        { return "market" }
-func (market) CodeVersion() string { return "market-1" }
-
-func (market) Genesis(ctx *chain.Context, g *chain.Genesis) error {
+func marketGenesis(ctx *chain.Context, g *chain.Genesis) error {
 	s, err := chain.ReadFields[marketSettings](g.AppFields())
 	if err != nil {
 		return err
@@ -108,10 +109,7 @@ func executeFaulty(ctx *chain.Context, m faulty) error {
 	return nil
 }
 
-func (market) Query(r chain.Reader, path string, _ url.Values) (any, error) {
-	if path != "items" {
-		return nil, chain.ErrNoQuery
-	}
+func soldItems(r chain.Reader, _ struct{}) ([]string, error) {
 	items := []string{}
 	err := r.Range([]byte("owner/"), []byte("owner0"), func(key, _ []byte) bool {
 		items = append(items, strings.TrimPrefix(string(key), "owner/"))
@@ -121,7 +119,7 @@ func (market) Query(r chain.Reader, path string, _ url.Values) (any, error) {
 }
 
 // Work sets the price from this node's app config section, once each time the node becomes the leader.
-func (market) Work(
+func (priceFeed) Work(
 	ctx context.Context, section json.RawMessage, send func(ctx context.Context, messages ...any) (api.Receipt, error),
 ) error {
 	var s marketSettings

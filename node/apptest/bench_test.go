@@ -32,18 +32,22 @@ type fixtureChunk struct {
 	Rows []fixtureRow `json:"rows"`
 }
 
-// announcingBank declares its events, so a Chain checks each event against its type.
-type announcingBank struct{ bank }
-
-func (announcingBank) EventTypes() []chain.EventType {
-	return []chain.EventType{chain.Emits[fixtureRow]("loaded")}
+// withEvents declares the events of a loading bank, so that a Chain checks each event against its type.
+func withEvents(app chain.App) chain.App {
+	app.Events = []chain.EventType{chain.Emits[fixtureRow]("loaded")}
+	return app
 }
 
-// sqlBank is a chain.Indexer, so a Chain writes each block to the standard SQL tables.
-type sqlBank struct{ bank }
+// withIndexer adds an Indexer, so that a Chain writes each block to the standard SQL tables.
+func withIndexer(app chain.App) chain.App {
+	app.Indexer = noTables{}
+	return app
+}
 
-func (sqlBank) IndexSchema() []string                                   { return nil }
-func (sqlBank) Index(context.Context, *sql.Tx, *chain.FinalBlock) error { return nil }
+type noTables struct{}
+
+func (noTables) IndexSchema() []string                                   { return nil }
+func (noTables) Index(context.Context, *sql.Tx, *chain.FinalBlock) error { return nil }
 
 // BenchmarkFixture loads 100,000 rows, and reports the CPU time of a whole test as a multiple of a single execution.
 // The test includes encoding, signing, and the checks at its end. The ratio should not exceed 8.
@@ -77,8 +81,8 @@ func BenchmarkFixture(b *testing.B) {
 		{"genesis/wide", newLoadingBank(plain, wideRows, false), nil},
 		{"chunks/plain", newLoadingBank(plain, nil, false), chunks},
 		{"chunks/indexed", newLoadingBank(indexed, nil, false), chunks},
-		{"chunks/events", announcingBank{newLoadingBank(plain, nil, true)}, chunks},
-		{"chunks/sql", sqlBank{newLoadingBank(plain, nil, false)}, chunks},
+		{"chunks/events", withEvents(newLoadingBank(plain, nil, true)), chunks},
+		{"chunks/sql", withIndexer(newLoadingBank(plain, nil, false)), chunks},
 		{"chunks/generated", newBank("1"), ranges},
 	} {
 		b.Run(test.name, func(b *testing.B) {
@@ -97,7 +101,7 @@ func BenchmarkFixture(b *testing.B) {
 
 // newLoadingBank returns an application that stores genesisRows and every fixtureChunk in table. If emit is true, it
 // emits an event for each row.
-func newLoadingBank(table *chain.Map[uint64, fixtureRow], genesisRows []fixtureRow, emit bool) bank {
+func newLoadingBank(table *chain.Map[uint64, fixtureRow], genesisRows []fixtureRow, emit bool) chain.App {
 	load := func(ctx *chain.Context, m fixtureChunk) error {
 		for _, r := range m.Rows {
 			err := table.Set(ctx, r.ID, r)
@@ -111,7 +115,9 @@ func newLoadingBank(table *chain.Map[uint64, fixtureRow], genesisRows []fixtureR
 		return nil
 	}
 	app := newBank("1", chain.Uses(table), chain.On("load", load))
-	app.genesis = func(ctx *chain.Context) error { return load(ctx, fixtureChunk{genesisRows}) }
+	app.Genesis = func(ctx *chain.Context, _ *chain.Genesis) error {
+		return load(ctx, fixtureChunk{genesisRows})
+	}
 	return app
 }
 

@@ -18,18 +18,12 @@ import (
 	"github.com/baton-ha/baton/node/client"
 )
 
-type heights struct {
-	chain.Handlers
-	chain.Queries
-}
-
-func (heights) Name() string                                 { return "heights" }
-func (heights) CodeVersion() string                          { return "1" }
-func (heights) Genesis(*chain.Context, *chain.Genesis) error { return nil }
-
-func newHeights() heights {
+func newHeights() chain.App {
 	height := func(r chain.Reader, _ struct{}) (block.Height, error) { return r.Height(), nil }
-	return heights{chain.Handlers{chain.Transfers()}, chain.Queries{chain.OnQuery("height", height)}}
+	return chain.App{
+		Name: "heights", Version: "1",
+		Handlers: chain.Handlers{chain.Transfers()}, Queries: chain.Queries{chain.OnQuery("height", height)},
+	}
 }
 
 func newHeightsCluster(t *testing.T) *Cluster {
@@ -45,7 +39,7 @@ func TestDryRunOnNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newHeightsCluster(t)
 		try := func(amount uint64) (client.DryRun, error) {
-			m, _ := chain.EncodeMessage(heights{Handlers: chain.Handlers{chain.Transfers()}}, payBob(amount))
+			m, _ := chain.EncodeMessage(newHeights(), payBob(amount))
 			return c.Sender("ann").DryRun(t.Context(), m)
 		}
 		tried, err := try(10)
@@ -63,23 +57,16 @@ func TestDryRunOnNodes(t *testing.T) {
 	})
 }
 
-// blockingApp is like heights, but every message blocks until release is closed.
-type blockingApp struct {
-	heights
-	release chan struct{}
-}
-
-func (a blockingApp) Execute(*chain.Context, chain.Message) error {
-	<-a.release
-	return nil
-}
-
 // Dry runs that never finish must not use up the slots for queries.
 func TestEndlessDryRunsBlockNoQuery(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		app := blockingApp{newHeights(), make(chan struct{})}
+		app, release := newHeights(), make(chan struct{})
+		app.Handlers = chain.Handlers{chain.On("transfer", func(*chain.Context, chain.Transfer) error {
+			<-release
+			return nil
+		})}
 		c := NewCluster(t, 1, app, Options{Virtual: true})
-		defer close(app.release)
+		defer close(release)
 		m, _ := chain.EncodeMessage(app, payBob(1))
 		for range runtime.GOMAXPROCS(0) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)

@@ -7,10 +7,10 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 )
 
-type emitter struct{ chain.Ledger }
-
-func (emitter) EventTypes() []chain.EventType {
-	return []chain.EventType{chain.Emits[struct{ A, B int }]("sold")}
+func emitter() chain.App {
+	app := chain.Ledger()
+	app.Events = []chain.EventType{chain.Emits[struct{ A, B int }]("sold")}
+	return app
 }
 
 func TestEventsMustMatchDeclaredTypes(t *testing.T) {
@@ -25,7 +25,7 @@ func TestEventsMustMatchDeclaredTypes(t *testing.T) {
 		{"other", `{}`, false},
 	} {
 		events := &block.Events{List: []block.Event{{Type: c.typ, Fields: []byte(c.fields)}}}
-		if err := checkEventTypes(emitter{}, events); (err == nil) != c.fits {
+		if err := checkEventTypes(emitter(), events); (err == nil) != c.fits {
 			t.Errorf("%s %s: %v", c.typ, c.fields, err)
 		}
 	}

@@ -7,14 +7,10 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 )
 
-// shop is an application that sells items for 30 units of the native asset each.
-type shop struct{ chain.Handlers }
-
-func newShop() shop { return shop{chain.Handlers{chain.On("order", executeOrder)}} }
-
-func (shop) Name() string                                 { return "shop" }
-func (shop) CodeVersion() string                          { return "shop-1" }
-func (shop) Genesis(*chain.Context, *chain.Genesis) error { return nil }
+// newShop returns an application that sells items for 30 units of the native asset each.
+func newShop() chain.App {
+	return chain.App{Name: "shop", Version: "shop-1", Handlers: chain.Handlers{chain.On("order", executeOrder)}}
+}
 
 type order struct {
 	Item string `json:"item"`

@@ -27,11 +27,11 @@ func TestSwitchIsQuick_Mutation(t *testing.T) {
 // Mutation test: without rule L3, an unresponsive data source blocks all clients.
 func TestLoadInCluster_Mutation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		app := newOracle(t)
-		c := NewCluster(t, 1, app, Options{Virtual: true, Balances: Balances{"bob": {"native": 9}}})
+		source := newOracle(t)
+		c := NewCluster(t, 1, quotesApp(source), Options{Virtual: true, Balances: Balances{"bob": {"native": 9}}})
 		synctest.Wait()
 		c.nodes[0].Break(string(execution.FaultAwaitFetch))
-		if waited := payDuringFetch(c, app, "hang"); waited <= chain.FetchTimeout/4 {
+		if waited := payDuringFetch(c, source, "hang"); waited <= chain.FetchTimeout/4 {
 			t.Errorf("another account has waited only %v", waited)
 		}
 	})

@@ -20,7 +20,7 @@ import (
 )
 
 // payingBank returns a version that accepts the payments of Cluster.watch, and does nothing with them.
-func payingBank(version string, more ...chain.Handler) bank {
+func payingBank(version string, more ...chain.Handler) chain.App {
 	return newBank(version, append(more, chain.On("pay", func(*chain.Context, payment) error { return nil }))...)
 }
 

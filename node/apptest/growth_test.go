@@ -39,8 +39,8 @@ type store struct {
 	Padding string `json:"padding,omitempty"`
 }
 
-func newWarehouse() bank {
-	return bank{version: "1", Handlers: chain.Handlers{
+func newWarehouse() chain.App {
+	return bank("1", chain.Handlers{
 		chain.Transfers(),
 		chain.On("store", func(ctx *chain.Context, m store) (err error) {
 			noise := rand.NewChaCha8(ctx.TxHash())
@@ -59,7 +59,7 @@ func newWarehouse() bank {
 			}
 			return err
 		}),
-	}}
+	})
 }
 
 // limitLeft returns how many bytes the chain can still grow right now before it reaches its growth limit.

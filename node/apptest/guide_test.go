@@ -49,14 +49,14 @@ func checkSnippets(t *testing.T, guide, source []byte) {
 	}
 }
 
-// App stores the newest price.
-type App struct{ chain.Handlers }
-
-func New() App { return App{chain.Handlers{chain.On("settle", settle)}} }
-
-func (App) Name() string                                 { return "prices" }
-func (App) CodeVersion() string                          { return "prices-1" }
-func (App) Genesis(*chain.Context, *chain.Genesis) error { return nil }
+// New returns an application that stores the newest price.
+func New() chain.App {
+	return chain.App{
+		Name: "prices", Version: "prices-1",
+		Handlers: chain.Handlers{chain.On("settle", settle)},
+		Loader:   priceSource{},
+	}
+}
 
 type Settle struct {
 	Asset string `json:"asset"`
@@ -70,8 +70,10 @@ func settle(ctx *chain.Context, m Settle) error {
 	return ctx.Set([]byte("price"), answer)
 }
 
-// Fetch runs only on the leader. section is the section "app" of its config.json.
-func (App) Fetch(ctx context.Context, section json.RawMessage, request string) ([]byte, error) {
+// priceSource is a Loader. Fetch runs only on the leader, and section is the "app" section of its config.json.
+type priceSource struct{}
+
+func (priceSource) Fetch(ctx context.Context, section json.RawMessage, request string) ([]byte, error) {
 	var settings struct {
 		Source string `json:"source"`
 	}
@@ -91,7 +93,7 @@ func (App) Fetch(ctx context.Context, section json.RawMessage, request string) (
 }
 
 // CheckResponse runs on every node, and must be deterministic.
-func (App) CheckResponse(r chain.Reader, request string, answer []byte) error {
+func (priceSource) CheckResponse(r chain.Reader, request string, answer []byte) error {
 	if _, err := strconv.ParseUint(string(answer), 10, 64); err != nil {
 		return fmt.Errorf("%s is no number in block %d", request, r.Height())
 	}
@@ -122,7 +124,9 @@ func TestSimulation(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
-	apptest.Simulate(t, offline{New()}, func(r chain.Reader) error {
+	app := New()
+	app.Loader = offline{}
+	apptest.Simulate(t, app, func(r chain.Reader) error {
 		price, found, err := r.Get([]byte("price"))
 		if found && string(price) != "20" {
 			return fmt.Errorf("the price is %q", price)
@@ -132,7 +136,7 @@ func TestSimulation(t *testing.T) {
 }
 
 // Only an application with Fetch or Work needs this: a real connection stops the virtual time.
-type offline struct{ App }
+type offline struct{ priceSource }
 
 func (offline) Fetch(context.Context, json.RawMessage, string) ([]byte, error) {
 	return []byte("20"), nil

@@ -28,11 +28,6 @@ var (
 	orders     = chain.NewMap("orders", byCustomer)
 )
 
-type Store struct{ chain.Handlers }
-
-func (Store) Name() string        { return "store" }
-func (Store) CodeVersion() string { return "store-1" }
-
 type Progress struct {
 	Importer chain.PublicKey `json:"importer"`
 	Rows     int             `json:"rows"`
@@ -47,11 +42,14 @@ type Import struct {
 
 var progress = chain.NewValue[Progress]("import")
 
-func NewStore() Store {
-	return Store{chain.Handlers{chain.Uses(orders, progress), chain.On("import", importOrders)}}
+func NewStore() chain.App {
+	return chain.App{
+		Name: "store", Version: "store-1", Genesis: setImporter,
+		Handlers: chain.Handlers{chain.Uses(orders, progress), chain.On("import", importOrders)},
+	}
 }
 
-func (Store) Genesis(ctx *chain.Context, g *chain.Genesis) error {
+func setImporter(ctx *chain.Context, g *chain.Genesis) error {
 	return progress.Set(ctx, Progress{Importer: g.AppFields().PublicKey("importer")})
 }
 

@@ -15,10 +15,6 @@ const longestMapKey, longestIndexKey = 148, 162
 
 func longestName(letter string) string { return strings.Repeat(letter, codec.MaxNameBytes) }
 
-type longNamedBank struct{ bank }
-
-func (longNamedBank) Name() string { return longestName("a") }
-
 type reserve struct {
 	Seat  string `json:"seat"`
 	Guest string `json:"guest"`
@@ -26,13 +22,15 @@ type reserve struct {
 
 type reserveLater reserve
 
-func newReservations(version string, guests *chain.Map[string, string]) longNamedBank {
-	return longNamedBank{newBank(version, chain.Uses(guests),
+func newReservations(version string, guests *chain.Map[string, string]) chain.App {
+	app := newBank(version, chain.Uses(guests),
 		chain.On("reserve", func(ctx *chain.Context, m reserve) error { return guests.Set(ctx, m.Seat, m.Guest) }),
 		chain.On("reserve_later", func(ctx *chain.Context, m reserveLater) error {
 			_, err := ctx.Schedule(ctx.Time().Add(time.Minute), reserve(m))
 			return err
-		}))}
+		}))
+	app.Name = longestName("a")
+	return app
 }
 
 // No key that a map accepts can stall a migration to the longest names and the longest index key.

@@ -21,7 +21,7 @@ func TestMessagesWithInvalidUTF8AreRefused(t *testing.T) {
 			textLabel{text},
 			[]*textLabel{nil, {text}},
 		} {
-			_, err := encodeMessages([]chain.App{chain.Ledger{}}, []any{map[string]any{"type": "note", "value": value}})
+			_, err := encodeMessages([]chain.App{chain.Ledger()}, []any{map[string]any{"type": "note", "value": value}})
 			if valid != (err == nil) || err != nil && !strings.Contains(err.Error(), "not valid UTF-8") {
 				t.Errorf("%#v: %v", value, err)
 			}

@@ -16,7 +16,7 @@ import (
 
 // searchableBank returns a version that indexes the savings by a string. For the given entry, that string is size()
 // bytes long.
-func searchableBank(version string, entry uint64, size func() int) bank {
+func searchableBank(version string, entry uint64, size func() int) chain.App {
 	byText := chain.NewIndex("text", func(n, _ uint64) string {
 		if n != entry {
 			return ""
@@ -97,7 +97,7 @@ func TestRehearsalReportsOnlyRealDifferences(t *testing.T) {
 		type mark struct{}
 		type remind struct{}
 		marks := chain.NewValue[string]("savings-marks") // shares a name prefix with the moved map
-		version := func(name, text string, more ...chain.Handler) bank {
+		version := func(name, text string, more ...chain.Handler) chain.App {
 			return newBank(name, append(more, chain.Uses(marks),
 				chain.OnTime("remind", func(*chain.Context, remind) error { return nil }),
 				chain.On("mark", func(ctx *chain.Context, _ mark) error {
@@ -108,7 +108,7 @@ func TestRehearsalReportsOnlyRealDifferences(t *testing.T) {
 				}))...)
 		}
 		one := version("1", "a")
-		one.genesis = func(ctx *chain.Context) (err error) {
+		one.Genesis = func(ctx *chain.Context, _ *chain.Genesis) (err error) {
 			for n := uint64(0); n < 600 && err == nil; n++ { // three steps
 				err = savings.Set(ctx, n, 100)
 			}

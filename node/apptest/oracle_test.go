@@ -22,10 +22,9 @@ import (
 	"github.com/baton-ha/baton/node/client"
 )
 
-// oracle is an application that stores external quotes. A request is either the duration that the fetch takes, such as
-// "1s", or the name of a fault. Every fetch returns a different quote.
+// oracle is a Loader of external quotes. A request is either the duration that the fetch takes, such as "1s", or the
+// name of a fault. Every fetch returns a different quote.
 type oracle struct {
-	chain.Handlers
 	fetches *atomic.Int64
 	end     <-chan struct{}
 }
@@ -36,7 +35,12 @@ type quote struct {
 
 func newOracle(t *testing.T) oracle {
 	t.Helper()
-	return oracle{fetches: new(atomic.Int64), end: t.Context().Done(), Handlers: chain.Handlers{
+	return oracle{fetches: new(atomic.Int64), end: t.Context().Done()}
+}
+
+// quotesApp returns an application that stores the quotes of loader.
+func quotesApp(loader chain.Loader) chain.App {
+	return chain.App{Name: "oracle", Version: "oracle-1", Loader: loader, Handlers: chain.Handlers{
 		chain.Transfers(),
 		chain.On("quote", func(ctx *chain.Context, m quote) error {
 			answer, err := ctx.Load(m.Of)
@@ -47,10 +51,6 @@ func newOracle(t *testing.T) oracle {
 		}),
 	}}
 }
-
-func (oracle) Name() string                                 { return "oracle" }
-func (oracle) CodeVersion() string                          { return "oracle-1" }
-func (oracle) Genesis(*chain.Context, *chain.Genesis) error { return nil }
 
 func (o oracle) Fetch(ctx context.Context, section json.RawMessage, request string) ([]byte, error) {
 	n := o.fetches.Add(1)
@@ -82,11 +82,11 @@ func sectionIsID(cfg *node.Config) { cfg.AppSection = json.RawMessage(cfg.ID) }
 
 // When the determinism check re-executes a transaction, it reuses the response from the first fetch.
 func TestLoadAlone(t *testing.T) {
-	app := newOracle(t)
-	c := New(t, app, Options{Node: func(cfg *node.Config) { cfg.AppSection = json.RawMessage("me") }})
+	source := newOracle(t)
+	c := New(t, quotesApp(source), Options{Node: func(cfg *node.Config) { cfg.AppSection = json.RawMessage("me") }})
 	c.Send("ann", quote{"1ns"})
-	if got, _, err := c.Reader().Get([]byte("quote")); string(got) != "quote 1 by me" || app.fetches.Load() != 1 {
-		t.Errorf("%q after %d fetches: %v", got, app.fetches.Load(), err)
+	if got, _, err := c.Reader().Get([]byte("quote")); string(got) != "quote 1 by me" || source.fetches.Load() != 1 {
+		t.Errorf("%q after %d fetches: %v", got, source.fetches.Load(), err)
 	}
 	if reason := c.Refused("ann", quote{"lie"}); !strings.Contains(reason, "it is no quote") {
 		t.Error(reason)
@@ -115,7 +115,7 @@ func TestCheckResponseMustBeDeterministic(t *testing.T) {
 	f := &recordingTB{T: t}
 	func() {
 		defer func() { _ = recover() }()
-		New(f, flakyOracle{newOracle(t), new(atomic.Int64)}, Options{}).Send("ann", quote{"1ns"})
+		New(f, quotesApp(flakyOracle{newOracle(t), new(atomic.Int64)}), Options{}).Send("ann", quote{"1ns"})
 	}()
 	if !strings.Contains(f.text, "not deterministic") || !strings.Contains(f.text, "not today") {
 		t.Errorf("the test fails with %q", f.text)
@@ -123,8 +123,8 @@ func TestCheckResponseMustBeDeterministic(t *testing.T) {
 }
 
 // payDuringFetch returns how long a payment from bob takes while a failing fetch for ann is in progress.
-func payDuringFetch(c *Cluster, app oracle, request string) time.Duration {
-	before := app.fetches.Load()
+func payDuringFetch(c *Cluster, source oracle, request string) time.Duration {
+	before := source.fetches.Load()
 	var asking sync.WaitGroup
 	defer asking.Wait()
 	asking.Go(func() {
@@ -134,7 +134,7 @@ func payDuringFetch(c *Cluster, app oracle, request string) time.Duration {
 			c.t.Errorf("%s: %v", request, err)
 		}
 	})
-	c.waitFor("the fetch has begun", func() bool { return app.fetches.Load() > before })
+	c.waitFor("the fetch has begun", func() bool { return source.fetches.Load() > before })
 	startedAt := time.Now()
 	c.Send("bob", json.RawMessage(`{"type":"transfer","asset":"native","amount":"1","to":"`+
 		Account("ann").String()+`"}`))
@@ -143,21 +143,22 @@ func payDuringFetch(c *Cluster, app oracle, request string) time.Duration {
 
 func TestLoadInCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		app := newOracle(t)
-		c := NewCluster(t, 3, app, Options{Virtual: true, Node: sectionIsID, Balances: Balances{"bob": {"native": 9}}})
+		source := newOracle(t)
+		c := NewCluster(t, 3, quotesApp(source),
+			Options{Virtual: true, Node: sectionIsID, Balances: Balances{"bob": {"native": 9}}})
 		stored := func() string {
 			c.RequireConverged()
 			got, _, _ := c.nodes[c.Leader()].State().View("oracle").Get([]byte("quote"))
 			return string(got)
 		}
 		c.Send("ann", quote{"10ms"})
-		if got, want := stored(), "quote 1 by "+c.cfgs[c.Leader()].ID; got != want || app.fetches.Load() != 1 {
-			t.Errorf("%q after %d fetches, want %q", got, app.fetches.Load(), want)
+		if got, want := stored(), "quote 1 by "+c.cfgs[c.Leader()].ID; got != want || source.fetches.Load() != 1 {
+			t.Errorf("%q after %d fetches, want %q", got, source.fetches.Load(), want)
 		}
 
 		// A fetch must not delay other accounts, and a failed fetch rejects only its own transaction.
 		for _, request := range []string{"hang", "error", "panic", "lie"} {
-			if waited := payDuringFetch(c, app, request); waited > chain.FetchTimeout/4 {
+			if waited := payDuringFetch(c, source, request); waited > chain.FetchTimeout/4 {
 				t.Errorf("%s: another account has waited %v", request, waited)
 			}
 		}
@@ -181,10 +182,10 @@ func TestLoadInCluster(t *testing.T) {
 			}
 		}
 		c.Kill(first)
-		fetches := app.fetches.Load()
+		fetches := source.fetches.Load()
 		c.Start(first)
-		if got := stored(); !strings.HasSuffix(got, c.cfgs[c.Leader()].ID) || app.fetches.Load() != fetches {
-			t.Errorf("%q, and a node that catches up has fetched %d times", got, app.fetches.Load()-fetches)
+		if got := stored(); !strings.HasSuffix(got, c.cfgs[c.Leader()].ID) || source.fetches.Load() != fetches {
+			t.Errorf("%q, and a node that catches up has fetched %d times", got, source.fetches.Load()-fetches)
 		}
 	})
 }
@@ -194,8 +195,8 @@ func TestLoadInCluster(t *testing.T) {
 func TestLoadsLeaveRoomForOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const places = 8
-		app := newOracle(t)
-		c := NewCluster(t, 1, app, Options{Virtual: true, Node: func(cfg *node.Config) {
+		source := newOracle(t)
+		c := NewCluster(t, 1, quotesApp(source), Options{Virtual: true, Node: func(cfg *node.Config) {
 			cfg.Limits.MempoolTxs = places
 		}})
 		build := func(from string, nonce uint64, request string) *block.Tx {
@@ -223,8 +224,14 @@ func TestLoadsLeaveRoomForOthers(t *testing.T) {
 
 // topUp is a worker that sends payments until the tally reaches three. It ignores errors from send.
 type topUp struct {
-	tally
 	done chan error
+}
+
+// app returns a tally that runs w.
+func (w topUp) app() chain.App {
+	app := newTally("tally-1", 1)
+	app.OffChain = w
+	return app
 }
 
 func (w topUp) Work(ctx context.Context, _ json.RawMessage,
@@ -245,9 +252,9 @@ func (w topUp) Work(ctx context.Context, _ json.RawMessage,
 
 func TestWorkerReadsTheState(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		app := topUp{newTally("tally-1", 1), make(chan error, 9)}
-		c := NewCluster(t, 1, app, Options{Virtual: true, Balances: Balances{Worker: {"native": 100}}})
-		if err := <-app.done; err != nil {
+		worker := topUp{make(chan error, 9)}
+		c := NewCluster(t, 1, worker.app(), Options{Virtual: true, Balances: Balances{Worker: {"native": 100}}})
+		if err := <-worker.done; err != nil {
 			t.Fatal(err)
 		}
 		if n, err := count(c.nodes[0].State().View("tally"), "n"); n != 3 || err != nil {
@@ -261,13 +268,13 @@ func TestWorkerReadsTheState(t *testing.T) {
 
 func TestWorkerWithoutKeyIsLogged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		app := topUp{newTally("tally-1", 1), make(chan error, 9)}
+		worker := topUp{make(chan error, 9)}
 		var log bytes.Buffer
-		c := NewCluster(t, 1, app, Options{Virtual: true, Node: func(cfg *node.Config) {
+		c := NewCluster(t, 1, worker.app(), Options{Virtual: true, Node: func(cfg *node.Config) {
 			cfg.AppKey = nil
 			cfg.Logger = zerolog.New(zerolog.SyncWriter(&log))
 		}})
-		t.Log("the work has ended with", <-app.done)
+		t.Log("the work has ended with", <-worker.done)
 		c.Kill(0)
 		synctest.Wait()
 		for _, want := range []string{"set keys.app to a key file", "cannot send a transaction"} {

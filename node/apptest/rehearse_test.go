@@ -12,7 +12,7 @@ import (
 )
 
 // closed returns a version of tally that rejects every payment whose amount is not 1.
-func closed(version string) tally {
+func closed(version string) chain.App {
 	t := newTally(version, 1)
 	t.Handlers = chain.Handlers{chain.On("pay", func(_ *chain.Context, m payment) error {
 		if m.Amount.String() != "1" {

@@ -41,7 +41,7 @@ func TestRehearsalComparesMaps(t *testing.T) {
 	}
 	const entries, rare = 600, 333
 	cards := chain.NewMap[uint64, card]("cards")
-	club := func(version string, cards *chain.Map[uint64, card], points uint64, more ...chain.Handler) bank {
+	club := func(version string, cards *chain.Map[uint64, card], points uint64, more ...chain.Handler) chain.App {
 		return newBank(version, append(more, chain.Uses(cards), chain.On("earn", func(ctx *chain.Context, m earn) error {
 			c, _, err := cards.Get(ctx, m.ID)
 			c.Points += points
@@ -58,7 +58,7 @@ func TestRehearsalComparesMaps(t *testing.T) {
 	}
 	indexed := moved(func(uint64) bool { return false })
 	one := club("1", cards, 10)
-	one.genesis = func(ctx *chain.Context) (err error) {
+	one.Genesis = func(ctx *chain.Context, _ *chain.Genesis) (err error) {
 		for id := uint64(0); id < entries && err == nil; id++ {
 			err = cards.Set(ctx, id, card{Account("ann"), 100})
 		}
@@ -138,8 +138,8 @@ func TestAddIndexUnderLiveTraffic(t *testing.T) {
 	}
 	movingIndex, finalIndex := newIndex(), newIndex()
 	moving := chain.MovedMap("savings-2", savings, func(n, v uint64) (uint64, uint64) { return n, v }, nil, movingIndex)
-	version := func(name string, m *chain.Map[uint64, uint64], lookup *chain.Index[uint64, uint64, uint64]) bank {
-		return bank{version: name, Handlers: chain.Handlers{
+	version := func(name string, m *chain.Map[uint64, uint64], lookup *chain.Index[uint64, uint64, uint64]) chain.App {
+		return bank(name, chain.Handlers{
 			chain.Uses(m),
 			chain.On("open", func(ctx *chain.Context, o open) (err error) {
 				for n := o.From; n < o.To && err == nil; n++ {
@@ -155,7 +155,7 @@ func TestAddIndexUnderLiveTraffic(t *testing.T) {
 				}
 				return m.Set(ctx, uint64(ctx.Height())%*mapEntries, 1)
 			}),
-		}}
+		})
 	}
 	synctest.Test(t, func(t *testing.T) {
 		c := clusterWith(t, 3, version("1", savings, nil), version("at-once", moving, movingIndex), version("2", moving, nil),
@@ -207,7 +207,7 @@ func TestRehearsalFindsCrowdedIndexKeys(t *testing.T) {
 	moved := chain.MovedMap("lots-2", old, func(n, v uint64) (uint64, uint64) { return ^n, v },
 		func(n uint64) (uint64, bool) { return ^n, true }, indexes()...)
 	one := newBank("1", chain.Uses(old))
-	one.genesis = func(ctx *chain.Context) (err error) {
+	one.Genesis = func(ctx *chain.Context, _ *chain.Genesis) (err error) {
 		for n := uint64(0); n < 2001 && err == nil; n++ { // one more than a range can sort
 			err = old.Set(ctx, n, n)
 		}

@@ -40,8 +40,8 @@ var escrowIDs = chain.NewCounter("ids")
 func escrowAccount() chain.PublicKey { return chain.ModuleAccount("bank", "escrow") }
 
 // newEscrow returns a version whose handlers access the map used, but which declares listed in chain.Uses.
-func newEscrow[V held | renamedHeld](version string, used *chain.Map[uint64, V], listed chain.Collection) bank {
-	return bank{version: version, Handlers: chain.Handlers{
+func newEscrow[V held | renamedHeld](version string, used *chain.Map[uint64, V], listed chain.Collection) chain.App {
+	return bank(version, chain.Handlers{
 		chain.Uses(escrowIDs, listed),
 		chain.On("deposit", func(ctx *chain.Context, m deposit) error {
 			id, err := escrowIDs.Next(ctx)
@@ -62,23 +62,23 @@ func newEscrow[V held | renamedHeld](version string, used *chain.Map[uint64, V],
 			return errors.Join(ctx.Transfer(escrowAccount(), h.Owner, "native", chain.NewAmount(h.Amount)),
 				used.Delete(ctx, m.ID))
 		}),
-	}}
+	})
 }
 
 func byAmount[V held | renamedHeld](mask uint64) *chain.Index[uint64, uint64, V] {
 	return chain.NewIndex("amount", func(_ uint64, v V) uint64 { return held(v).Amount ^ mask })
 }
 
-func escrowOf[V held | renamedHeld](version string, m *chain.Map[uint64, V]) bank {
+func escrowOf[V held | renamedHeld](version string, m *chain.Map[uint64, V]) chain.App {
 	return newEscrow(version, m, m)
 }
 
-func firstEscrow() bank { return escrowOf("1", chain.NewMap("locks", byAmount[held](0))) }
+func firstEscrow() chain.App { return escrowOf("1", chain.NewMap("locks", byAmount[held](0))) }
 
 // changedEscrows returns several second versions, each of which changes the map without a migration.
-func changedEscrows() map[string]bank {
+func changedEscrows() map[string]chain.App {
 	byOwner := chain.NewIndex("owner", func(_ uint64, h held) chain.PublicKey { return h.Owner })
-	return map[string]bank{
+	return map[string]chain.App{
 		"index owner": escrowOf("2", chain.NewMap("locks", byAmount[held](0), byOwner)),
 		`"amount"`:    escrowOf("2", chain.NewMap("locks", byAmount[renamedHeld](0))),
 		"function":    escrowOf("2", chain.NewMap("locks", byAmount[held](1<<63))),
@@ -258,13 +258,13 @@ func TestSimulateFindsAnOverflow(t *testing.T) {
 		Price uint64 `json:"price"`
 		Count uint64 `json:"count"`
 	}
-	app := bank{version: "1", Handlers: chain.Handlers{chain.On("order", func(ctx *chain.Context, m order) error {
+	app := bank("1", chain.Handlers{chain.On("order", func(ctx *chain.Context, m order) error {
 		if m.Price == 0 {
 			return errors.New("no price")
 		}
 		return errors.Join(ctx.Transfer(ctx.Sender(), escrowAccount(), "native", chain.NewAmount(m.Price*m.Count)),
 			ctx.Mint(ctx.Sender(), "gold", chain.NewAmount(m.Count)))
-	})}}
+	})})
 	s := newSimulator(t, app, func(r chain.Reader) error {
 		gold, _, err1 := r.Supply("gold")
 		paid, err2 := r.Balance(escrowAccount(), "native")

@@ -56,10 +56,10 @@ func oldVisit(_ *chain.Context, _ uint64, s *saver) error {
 	return nil
 }
 
-func firstSavers(version string) bank {
-	return bank{
-		version: version, Handlers: chain.Handlers{chain.Uses(savers), onVisit(savers, oldVisit)},
-		genesis: func(ctx *chain.Context) (err error) {
+func firstSavers(version string) chain.App {
+	return chain.App{
+		Name: "bank", Version: version, Handlers: chain.Handlers{chain.Uses(savers), onVisit(savers, oldVisit)},
+		Genesis: func(ctx *chain.Context, _ *chain.Genesis) (err error) {
 			for id := uint64(0); id < saverCount && err == nil; id++ {
 				err = savers.Set(ctx, id, saver{})
 			}
@@ -71,12 +71,12 @@ func firstSavers(version string) bank {
 // rollback consists of a faulty version 2 and the version that replaces it. want is the expected saver after one visit
 // under each of the three versions.
 type rollback struct {
-	second, third bank
+	second, third chain.App
 	want          string
 }
 
 func rollbacks() map[string]rollback {
-	version := func(name string, h ...chain.Handler) bank { return bank{version: name, Handlers: h} }
+	version := func(name string, h ...chain.Handler) chain.App { return bank(name, h) }
 	counting := func(m *chain.Map[uint64, countedSaver]) rollback {
 		return rollback{
 			version("2", chain.Uses(m), onVisit(m, func(_ *chain.Context, _ uint64, s *countedSaver) error {

@@ -40,14 +40,14 @@ func (e executionCounts) write(ctx *chain.Context, m countedWrite) error {
 	return nil
 }
 
-func (e executionCounts) app(genesisRows uint64) bank {
+func (e executionCounts) app(genesisRows uint64) chain.App {
 	app := newBank("1", chain.On("write", e.write),
 		chain.On("other", func(ctx *chain.Context, m otherWrite) error { return e.write(ctx, countedWrite(m)) }),
 		chain.On("delayed", func(ctx *chain.Context, m delayedWrite) error {
 			_, err := ctx.Schedule(ctx.Time().Add(time.Minute), countedWrite(m))
 			return err
 		}))
-	app.genesis = func(ctx *chain.Context) error {
+	app.Genesis = func(ctx *chain.Context, _ *chain.Genesis) error {
 		return e.write(ctx, countedWrite{Name: "genesis", Rows: genesisRows})
 	}
 	return app
@@ -130,7 +130,7 @@ func TestSmallGenesisIsFullyChecked(t *testing.T) {
 func TestNondeterministicGenesisIsReported(t *testing.T) {
 	for how, rows := range map[string]uint64{"map": 0, "chance": largeBudget} {
 		app := newBank("1")
-		app.genesis = func(ctx *chain.Context) error {
+		app.Genesis = func(ctx *chain.Context, _ *chain.Genesis) error {
 			return errors.Join(executionCounts{}.write(ctx, countedWrite{Rows: rows}), executeFaulty(ctx, faulty{how}))
 		}
 		if text := failureOf(t, app, Options{}, func(*Chain) {}); !strings.Contains(text, "running Genesis again") {

@@ -21,7 +21,7 @@ import (
 // newFundedCluster returns three nodes on which Ann has a balance of 1000. Call it in a synctest bubble.
 func newFundedCluster(t *testing.T) *Cluster {
 	t.Helper()
-	return NewCluster(t, 3, chain.Ledger{}, Options{Virtual: true, Balances: Balances{"ann": {"native": 1000}}})
+	return NewCluster(t, 3, chain.Ledger(), Options{Virtual: true, Balances: Balances{"ann": {"native": 1000}}})
 }
 
 func bobTransfer(amount int) json.RawMessage {

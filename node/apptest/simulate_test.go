@@ -19,18 +19,13 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 )
 
-// tickets is an application that sells seats and counts how often each was sold. flaw selects a deliberate bug.
-type tickets struct {
-	chain.Handlers
-	version, flaw string
-}
-
 type seat struct {
 	Seat string `json:"seat"`
 }
 
-func newTickets(version, flaw string) tickets {
-	t := tickets{version: version, flaw: flaw, Handlers: chain.Handlers{
+// newTickets returns an application that sells seats and counts how often each was sold. flaw selects a deliberate bug.
+func newTickets(version, flaw string) chain.App {
+	t := chain.App{Name: "tickets", Version: version, Handlers: chain.Handlers{
 		chain.Transfers(),
 		chain.On("book", func(ctx *chain.Context, m seat) error {
 			n, err := count(ctx, m.Seat)
@@ -50,17 +45,15 @@ func newTickets(version, flaw string) tickets {
 		}),
 	}}
 	if version != "1" {
-		t.Handlers = append(t.Handlers, chain.OnMigrate("1", t.migrate))
+		t.Handlers = append(t.Handlers, chain.OnMigrate("1", func(ctx *chain.Context) error {
+			return migrateTickets(ctx, flaw)
+		}))
 	}
 	return t
 }
 
-func (tickets) Name() string                                 { return "tickets" }
-func (t tickets) CodeVersion() string                        { return t.version }
-func (tickets) Genesis(*chain.Context, *chain.Genesis) error { return nil }
-
-func (t tickets) migrate(ctx *chain.Context) error {
-	if n, err := count(ctx, "a"); err != nil || n == 0 || t.flaw != "migrates badly" {
+func migrateTickets(ctx *chain.Context, flaw string) error {
+	if n, err := count(ctx, "a"); err != nil || n == 0 || flaw != "migrates badly" {
 		return err
 	}
 	return ctx.Set([]byte("a"), []byte("2"))
@@ -75,8 +68,13 @@ func soldOnce(r chain.Reader) error {
 	return nil
 }
 
-// bookings adds an index to tickets. Indexing fails if the same message occurs twice.
-type bookings struct{ tickets }
+// bookings is an index for tickets. Indexing fails if the same message occurs twice.
+type bookings struct{}
+
+func withBookings(app chain.App) chain.App {
+	app.Indexer = bookings{}
+	return app
+}
 
 func (bookings) IndexSchema() []string { return []string{`CREATE TABLE bookings (fields TEXT UNIQUE)`} }
 
@@ -102,7 +100,7 @@ func TestChainIndex(t *testing.T) {
 	var rows int
 	text := failureOf(t, newTickets("1", ""), Options{}, func(c *Chain) {
 		c.Send("ann", seat{"a\x00"})
-		c.Upgrade(bookings{newTickets("2", "sells twice")})
+		c.Upgrade(withBookings(newTickets("2", "sells twice")))
 		c.Send("ann", seat{"b"})
 		const query = `SELECT count(*) FROM bookings WHERE fields LIKE '%ufffd%' OR fields LIKE '%"b"%'`
 		if err := c.Index().QueryRowContext(t.Context(), query).Scan(&rows); err != nil {
@@ -121,7 +119,7 @@ func TestSimulateWithLoads(t *testing.T) {
 		t.Skip("too long for -short")
 	}
 	quotes := false
-	Simulate(t, newOracle(t), func(r chain.Reader) error {
+	Simulate(t, quotesApp(newOracle(t)), func(r chain.Reader) error {
 		got, found, err := r.Get([]byte("quote"))
 		if quotes = quotes || found; found && string(got) == "lie" {
 			return errors.New("a refused answer is in the state")
@@ -135,10 +133,15 @@ func TestSimulateWithLoads(t *testing.T) {
 	}
 }
 
-// workerApp books a seat whenever its node becomes the leader, without checking whether an earlier leader already has.
-type workerApp struct{ tickets }
+// booker books a seat whenever its node becomes the leader, without checking whether an earlier leader already has.
+type booker struct{}
 
-func (workerApp) Work(ctx context.Context, _ json.RawMessage, send func(context.Context, ...any) (api.Receipt, error),
+func withBooker(app chain.App) chain.App {
+	app.OffChain = booker{}
+	return app
+}
+
+func (booker) Work(ctx context.Context, _ json.RawMessage, send func(context.Context, ...any) (api.Receipt, error),
 ) error {
 	_, err := send(ctx, seat{"a"})
 	return err
@@ -190,7 +193,7 @@ func TestSimulateShrinks(t *testing.T) {
 		"panic": {newTickets("1", "panics"), Simulation{}, 2, []string{failPanic, "taken"}},
 		"dice":  {newTickets("1", "throws dice"), Simulation{}, 1, []string{failNondeterminism}},
 		"date":  {newTickets("1", "reads the date"), Simulation{}, 1, []string{failNondeterminism, "different date"}},
-		"index": {bookings{newTickets("1", "")}, Simulation{Next: pays}, 2, []string{failIndex, "UNIQUE"}},
+		"index": {withBookings(newTickets("1", "")), Simulation{Next: pays}, 2, []string{failIndex, "UNIQUE"}},
 		"migration": {
 			newTickets("1", ""),
 			Simulation{Next: booksA, Upgrades: []chain.App{newTickets("2", "migrates badly")}},
@@ -198,7 +201,7 @@ func TestSimulateShrinks(t *testing.T) {
 			[]string{failInvariant, "ann sends", "the next version"},
 		},
 		"worker": {
-			workerApp{newTickets("1", "sells twice")},
+			withBooker(newTickets("1", "sells twice")),
 			Simulation{Next: pays},
 			1,
 			[]string{failInvariant, "the worker of node"},

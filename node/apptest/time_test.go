@@ -14,21 +14,9 @@ import (
 	"github.com/baton-ha/baton/node/internal/adminapi"
 )
 
-// bank is an application with savings accounts. Tests can add further handlers.
-type bank struct {
-	chain.Handlers
-	version string
-	genesis func(ctx *chain.Context) error // may be nil
-}
-
-func (bank) Name() string          { return "bank" }
-func (b bank) CodeVersion() string { return b.version }
-
-func (b bank) Genesis(ctx *chain.Context, _ *chain.Genesis) error {
-	if b.genesis == nil {
-		return nil
-	}
-	return b.genesis(ctx)
+// bank returns an application with the given handlers.
+func bank(version string, h chain.Handlers) chain.App {
+	return chain.App{Name: "bank", Version: version, Handlers: h}
 }
 
 // open is a message that opens the savings accounts numbered From to To-1.
@@ -42,8 +30,9 @@ type later faulty
 
 var savings = chain.NewMap[uint64, uint64]("savings")
 
-func newBank(version string, more ...chain.Handler) bank {
-	return bank{version: version, Handlers: append(chain.Handlers{
+// newBank returns an application with savings accounts. Tests can add further handlers.
+func newBank(version string, more ...chain.Handler) chain.App {
+	return bank(version, append(chain.Handlers{
 		chain.Uses(savings),
 		chain.On("open", func(ctx *chain.Context, m open) error {
 			for n := m.From; n < m.To; n++ {
@@ -62,7 +51,7 @@ func newBank(version string, more ...chain.Handler) bank {
 			return err
 		}),
 		chain.OnTime("faulty", executeFaulty),
-	}, more...)}
+	}, more...))
 }
 
 // interest is a recurring message. Time is the time for which it was scheduled.
@@ -72,7 +61,7 @@ type interest struct {
 
 // bankWithInterest returns a bank that pays interest once per period, using a recurring message as described in
 // node/docs/STATE.md.
-func bankWithInterest(period time.Duration) bank {
+func bankWithInterest(period time.Duration) chain.App {
 	scheduleAfter := func(ctx *chain.Context, last time.Time) error {
 		next := last.Add(period)
 		_, err := ctx.Schedule(next, interest{next})
@@ -84,7 +73,9 @@ func bankWithInterest(period time.Duration) bank {
 		}
 		return scheduleAfter(ctx, m.Time)
 	}))
-	b.genesis = func(ctx *chain.Context) error { return scheduleAfter(ctx, ctx.Time().Truncate(period)) }
+	b.Genesis = func(ctx *chain.Context, _ *chain.Genesis) error {
+		return scheduleAfter(ctx, ctx.Time().Truncate(period))
+	}
 	return b
 }
 
@@ -241,7 +232,7 @@ func TestNondeterministicTimerIsPostponed(t *testing.T) {
 					return ctx.Set([]byte("machine"), []byte(id))
 				}
 				app := newBank("1", chain.OnTime("local", local))
-				app.genesis = func(ctx *chain.Context) error {
+				app.Genesis = func(ctx *chain.Context, _ *chain.Genesis) error {
 					for hour := range time.Duration(100) {
 						if _, err := ctx.Schedule(ctx.Time().Add(hour*time.Hour), struct{}{}); err != nil {
 							return err

@@ -21,19 +21,15 @@ import (
 	"github.com/baton-ha/baton/node/internal/recovery"
 )
 
-// tally is an application that counts payments. Version 2 counts each payment twice, and its migration records the
-// count at the time of the upgrade.
-type tally struct {
-	chain.Handlers
-	version string
-}
-
 type payment struct {
 	Amount chain.Amount `json:"amount"`
 }
 
-func newTally(version string, weight int) tally {
-	t := tally{version: version, Handlers: chain.Handlers{chain.On("pay", func(ctx *chain.Context, m payment) error {
+// newTally returns an application that counts payments. Version 2 counts each payment twice, and its migration records
+// the count at the time of the upgrade.
+func newTally(version string, weight int) chain.App {
+	t := chain.App{Name: "tally", Version: version}
+	t.Handlers = chain.Handlers{chain.On("pay", func(ctx *chain.Context, m payment) error {
 		if err := ctx.Transfer(ctx.Sender(), chain.ModuleAccount("tally", "till"), "native", m.Amount); err != nil {
 			return err
 		}
@@ -42,7 +38,7 @@ func newTally(version string, weight int) tally {
 			return err
 		}
 		return ctx.Set([]byte("n"), strconv.AppendInt(nil, int64(n+weight), 10))
-	})}}
+	})}
 	if version != "tally-1" {
 		t.Handlers = append(t.Handlers, chain.OnMigrate("tally-1", noteCount))
 	}
@@ -50,7 +46,7 @@ func newTally(version string, weight int) tally {
 }
 
 // beforeMigration returns a copy of a later version that calls f at the start of each migration and each trial.
-func (t tally) beforeMigration(f func()) tally {
+func beforeMigration(t chain.App, f func()) chain.App {
 	t.Handlers = chain.Handlers{t.Handlers[0], chain.OnMigrate("tally-1", func(ctx *chain.Context) error {
 		f()
 		return noteCount(ctx)
@@ -65,10 +61,6 @@ func count(r chain.Reader, key string) (int, error) {
 	}
 	return strconv.Atoi(string(v))
 }
-
-func (tally) Name() string                                 { return "tally" }
-func (t tally) CodeVersion() string                        { return t.version }
-func (tally) Genesis(*chain.Context, *chain.Genesis) error { return nil }
 
 func noteCount(ctx *chain.Context) error {
 	n, err := count(ctx, "n")
@@ -153,7 +145,7 @@ func TestRollingUpgrade(t *testing.T) {
 			}
 			c.Stop(i)
 			own := two
-			own = own.beforeMigration(func() { moment.migrate(i) })
+			own = beforeMigration(own, func() { moment.migrate(i) })
 			c.Install(i, own, one)
 			c.Start(i)
 			moment.know(i, c.nodes[i].Node)

@@ -46,7 +46,7 @@ func TestSpamProtectionIsExplicit(t *testing.T) {
 
 func TestKeysNeedABalance(t *testing.T) {
 	ws, stranger := newWallets(1), newWallet(7)
-	for _, app := range []App{Ledger{}, struct{ App }{Ledger{}}} { // the second App has no Admit hook
+	for _, app := range []App{Ledger(), newHookedApp(LedgerVersion)} { // the second App has no Admit hook
 		e, s := newChain(t, testGenesis(ws), app)
 		add := fmt.Sprintf(`{"type":"add_key","public_key":"%s"}`, ws[0].pub)
 		_, _, results := mustBuild(t, e, s, mustParse(t, e,
@@ -60,7 +60,7 @@ func TestKeysNeedABalance(t *testing.T) {
 func TestNoop(t *testing.T) {
 	const noop = `{"type":"noop"}`
 	ws, stranger := newWallets(2), newWallet(7)
-	e, s := newChain(t, testGenesis(ws), Ledger{})
+	e, s := newChain(t, testGenesis(ws), Ledger())
 	_, _, results := mustBuild(t, e, s, mustParse(t, e,
 		stranger.messages(0, 0, noop),
 		ws[0].messages(0, 0, noop), ws[0].transfer(0, stranger.pub, "1"),
@@ -71,7 +71,7 @@ func TestNoop(t *testing.T) {
 
 	g := testGenesis(ws)
 	g.App = fmt.Appendf(nil, `{"fee":"600","fee_to":"%s"}`, ws[1].pub)
-	e, s = newChain(t, g, Ledger{})
+	e, s = newChain(t, g, Ledger())
 	_, next, results := mustBuild(t, e, s, mustParse(t, e, ws[0].messages(0, 0, noop), ws[0].messages(1, 0, noop))...)
 	wantOutcomes(t, results, "", "fee: insufficient funds")
 	if got := balance(t, next, ws[0].pub, NativeAsset); got != "400" {
@@ -84,7 +84,7 @@ func TestNoop(t *testing.T) {
 
 func TestSalt(t *testing.T) {
 	ws := newWallets(1)
-	e, _ := newChain(t, testGenesis(ws), Ledger{})
+	e, _ := newChain(t, testGenesis(ws), Ledger())
 	for salt, valid := range map[string]bool{
 		`""`: true, `"` + strings.Repeat("s", maxSaltBytes) + `"`: true,
 		`"` + strings.Repeat("s", maxSaltBytes+1) + `"`: false, `7`: false,
@@ -147,7 +147,7 @@ func TestLedgerFee(t *testing.T) {
 	ws := newWallets(3)
 	g := testGenesis(ws)
 	g.App = fmt.Appendf(nil, `{"fee":"7","fee_to":"%s"}`, ws[2].pub)
-	for _, app := range []App{Ledger{}, Renamed(Ledger{}, []string{LedgerVersion})[0]} {
+	for _, app := range []App{Ledger(), Renamed(Ledger(), []string{LedgerVersion})[0]} {
 		e, s := newChain(t, g, app)
 		large := ws[1].messages(0, 0, strings.Repeat(setThresholdJSON+",", 63)+setThresholdJSON)
 		if len(large.Payload)/feeBytes != 2 {

@@ -1,6 +1,7 @@
 package chain
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -10,66 +11,57 @@ import (
 	"github.com/baton-ha/baton/blockstore/merkle"
 )
 
-// counter is an App whose state is a number. The "add" message increments it, "fail" increments it and then returns an
-// error, "put" and "drop" set and delete keys, and "time" stores the Context's time.
-type counter struct{ version string }
+// counter returns an App whose state is a number. The "add" message increments it, "fail" increments it and then
+// returns an error, "put" and "drop" set and delete keys, and "time" stores the Context's time.
+func counter(version string) App { return counterWith(version, storeTime) }
 
-type counterValue struct {
-	key, value string
+// counterWith returns a counter with the given handler for the "time" message.
+func counterWith(version string, onTime func(*Context, struct{}) error) App {
+	type entry struct {
+		Key   string `json:"key"`
+		Value string `json:"value"`
+	}
+	return App{
+		Name: "counter", Version: version,
+		Genesis: func(ctx *Context, g *Genesis) error {
+			return ctx.Set([]byte("n"), binary.BigEndian.AppendUint64(nil, uint64(len(g.Balances))))
+		},
+		Handlers: Handlers{
+			On("add", increment),
+			On("fail", func(ctx *Context, m struct{}) error {
+				return cmp.Or(increment(ctx, m), errors.New("as asked"))
+			}),
+			On("put", func(ctx *Context, m entry) error { return ctx.Set([]byte(m.Key), []byte(m.Value)) }),
+			On("drop", func(ctx *Context, m keyMessage) error { return ctx.Delete([]byte(m.Key)) }),
+			On("time", onTime),
+			On("pay", payAll),
+		},
+	}
 }
 
-func (counter) Name() string           { return "counter" }
-func (c counter) CodeVersion() string  { return c.version }
-func (counter) MessageTypes() []string { return []string{"add", "fail", "put", "drop", "time", "pay"} }
-
-func (counter) Decode(typ string, f *Fields) (any, error) {
-	var v counterValue
-	if typ == "put" || typ == "drop" {
-		v.key = f.String("key")
+func increment(ctx *Context, _ struct{}) error {
+	data, ok, err := ctx.Get([]byte("n"))
+	if err != nil {
+		return err
 	}
-	if typ == "put" {
-		v.value = f.String("value")
+	if !ok {
+		return errors.New("no counter")
 	}
-	return v, f.Err()
+	err = ctx.Set([]byte("n"), binary.BigEndian.AppendUint64(nil, binary.BigEndian.Uint64(data)+1))
+	data[0] = 0xff // must not affect the state
+	return err
 }
 
-func (counter) Genesis(ctx *Context, g *Genesis) error {
-	return ctx.Set([]byte("n"), binary.BigEndian.AppendUint64(nil, uint64(len(g.Balances))))
+func storeTime(ctx *Context, _ struct{}) error {
+	return ctx.Set([]byte("time"), fmt.Appendf(nil, "%d %d %s", ctx.Height(), ctx.TimeMs(), ctx.Sender()))
 }
 
-func (counter) Execute(ctx *Context, m Message) error {
-	v := m.Value.(counterValue)
-	switch m.Type {
-	case "add", "fail":
-		data, ok, err := ctx.Get([]byte("n"))
-		if err != nil {
-			return err
-		}
-		if !ok {
-			return errors.New("no counter")
-		}
-		if err := ctx.Set([]byte("n"), binary.BigEndian.AppendUint64(nil,
-			binary.BigEndian.Uint64(data)+1)); err != nil {
-			return err
-		}
-		data[0] = 0xff // must not affect the state
-		if m.Type == "fail" {
-			return errors.New("as asked")
-		}
-	case "put":
-		return ctx.Set([]byte(v.key), []byte(v.value))
-	case "drop":
-		return ctx.Delete([]byte(v.key))
-	case "time":
-		return ctx.Set([]byte("time"), fmt.Appendf(nil, "%d %d %s", ctx.Height(), ctx.TimeMs(), ctx.Sender()))
-	case "pay":
-		held, err := ctx.Balance(ctx.Sender(), NativeAsset)
-		if err != nil {
-			return err
-		}
-		return ctx.Transfer(ctx.Sender(), PublicKey{2}, NativeAsset, held)
+func payAll(ctx *Context, _ struct{}) error {
+	held, err := ctx.Balance(ctx.Sender(), NativeAsset)
+	if err != nil {
+		return err
 	}
-	return nil
+	return ctx.Transfer(ctx.Sender(), PublicKey{2}, NativeAsset, held)
 }
 
 func counterGenesis(ws []wallet) *Genesis {
@@ -92,14 +84,14 @@ func appValue(t *testing.T, s *State, key string) string {
 
 func TestAppState(t *testing.T) {
 	ws := newWallets(2)
-	e, s := newChain(t, counterGenesis(ws), counter{"c1"})
+	e, s := newChain(t, counterGenesis(ws), counter("c1"))
 	nonce := uint64(0)
 	step := func(messages string) TxResult {
 		t.Helper()
 		txs := mustParse(t, e, ws[0].messages(nonce, 0, messages))
 		b, next, results := mustBuild(t, e, s, txs...)
 		if b != nil {
-			applied, err := newExecutor(t, counterGenesis(ws), counter{"c1"}).Apply(s, b)
+			applied, err := newExecutor(t, counterGenesis(ws), counter("c1")).Apply(s, b)
 			if err != nil || applied.Root() != next.Root() {
 				t.Fatalf("Apply differs: %v", err)
 			}
@@ -166,7 +158,7 @@ func TestAppState(t *testing.T) {
 // A rejected transaction does not affect later ones in the same block.
 func TestRefusedAppWritesAreUndone(t *testing.T) {
 	ws := newWallets(3)
-	e, s := newChain(t, counterGenesis(ws), counter{"c1"})
+	e, s := newChain(t, counterGenesis(ws), counter("c1"))
 	good := mustParse(t, e,
 		ws[0].messages(0, 0, `{"type":"put","key":"x","value":"1"}`),
 		ws[0].messages(1, 0, `{"type":"add"}`),
@@ -189,7 +181,7 @@ func TestRefusedAppWritesAreUndone(t *testing.T) {
 func TestChainVersionSelectsApp(t *testing.T) {
 	ws := newWallets(2)
 	g := testGenesis(ws)
-	e, s := newChain(t, g, counter{"c1"}, renamed{version: "9"}, Ledger{})
+	e, s := newChain(t, g, counter("c1"), renamed("9"), Ledger())
 	if got := strings.Join(e.CodeVersions(), " "); got != "c1 9 1" {
 		t.Errorf("versions %s", got)
 	}

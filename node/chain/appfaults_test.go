@@ -62,12 +62,11 @@ func TestSignedIntegersAndNull(t *testing.T) {
 	}
 }
 
-// handlerApp is an App made of arbitrary Handlers.
-type handlerApp struct{ Handlers }
+// ignore is a handler that does nothing.
+func ignore[M any](*Context, M) error { return nil }
 
-func (handlerApp) Name() string                     { return "handled" }
-func (handlerApp) CodeVersion() string              { return LedgerVersion }
-func (handlerApp) Genesis(*Context, *Genesis) error { return nil }
+// handlerApp returns an App made of arbitrary Handlers.
+func handlerApp(h Handlers) App { return App{Name: "handled", Version: LedgerVersion, Handlers: h} }
 
 func TestFingerprints(t *testing.T) {
 	type (
@@ -85,16 +84,17 @@ func TestFingerprints(t *testing.T) {
 		}
 	)
 	of := func(h ...Handler) string {
-		e, err := New(testGenesis(nil), handlerApp{append(h, Transfers())})
+		e, err := New(testGenesis(nil), handlerApp(append(h, Transfers())))
 		must(t, err)
 		return e.Fingerprints()[LedgerVersion]
 	}
-	first := of(On[bet]("bet", nil))
-	if of(On[inGo]("bet", nil)) != first {
+	first := of(On("bet", ignore[bet]))
+	if of(On("bet", ignore[inGo])) != first {
 		t.Error("Go's names or the order of the fields change the fingerprint")
 	}
 	all := []string{
-		first, of(), of(On[bet]("wager", nil)), of(On[signed]("bet", nil)), of(OnTime[bet]("bet", nil)),
+		first, of(), of(On("wager", ignore[bet])),
+		of(On("bet", ignore[signed])), of(OnTime("bet", ignore[bet])),
 	}
 	if len(slices.Compact(slices.Sorted(slices.Values(all)))) != len(all) {
 		t.Errorf("different messages have the same fingerprint: %v", all)
@@ -105,9 +105,9 @@ func TestFingerprints(t *testing.T) {
 func do(t *testing.T, handler func(ctx *Context) error) (*Executor, *State, *block.Block, *State, TxResult) {
 	t.Helper()
 	ws := newWallets(1)
-	e, s := newChain(t, testGenesis(ws), handlerApp{Handlers{
+	e, s := newChain(t, testGenesis(ws), handlerApp(Handlers{
 		On("do", func(ctx *Context, _ struct{}) error { return handler(ctx) }),
-	}})
+	}))
 	tx, err := e.Parse(ws[0].messages(0, 0, `{"type":"do"}`))
 	must(t, err)
 	b, next, results, err := e.Build(s, BuildSpec{}, []*Tx{tx})

@@ -7,14 +7,8 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 )
 
-// bookingApp is the first version of the tutorial's application.
-type bookingApp struct{ Handlers }
-
-func (bookingApp) Name() string                     { return "tickets" }
-func (bookingApp) CodeVersion() string              { return LedgerVersion }
-func (bookingApp) Genesis(*Context, *Genesis) error { return nil }
-
-func newBookingApp() bookingApp {
+// newBookingApp returns the first version of the tutorial's application.
+func newBookingApp() App {
 	type booking struct {
 		Owner PublicKey `json:"owner"`
 	}
@@ -22,7 +16,7 @@ func newBookingApp() bookingApp {
 		Seat string `json:"seat"`
 	}
 	bookings := NewMap[string, booking]("bookings")
-	return bookingApp{Handlers{Uses(bookings), On("book", func(ctx *Context, m book) error {
+	handlers := Handlers{Uses(bookings), On("book", func(ctx *Context, m book) error {
 		_, taken, err := bookings.Get(ctx, m.Seat)
 		if err != nil {
 			return err
@@ -34,7 +28,8 @@ func newBookingApp() bookingApp {
 			return err
 		}
 		return ctx.Transfer(ctx.Sender(), ModuleAccount("tickets", "till"), NativeAsset, NewAmount(30))
-	})}}
+	})}
+	return App{Name: "tickets", Version: LedgerVersion, Handlers: handlers}
 }
 
 // Each iteration executes a block of the tutorial's book messages, without verifying their signatures.

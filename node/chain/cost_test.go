@@ -213,7 +213,7 @@ func BenchmarkWorstTransaction(b *testing.B) {
 				return err
 			})
 			e, s := newChain(b, testGenesis(ws), app)
-			s.tree = tt.prepare.commit(b, &Context{overlay: newOverlay(s.tree), app: app.Name()}, tt.entries)
+			s.tree = tt.prepare.commit(b, &Context{overlay: newOverlay(s.tree), app: app.Name}, tt.entries)
 			for b.Loop() {
 				_, _, results := mustBuild(b, e, s, mustParse(b, e, scriptTx(ws[0], 0, 0))...)
 				if reason := fmt.Sprint(results[0].Err); !strings.Contains(reason, "state accesses") &&

@@ -2,17 +2,13 @@
 // can ignore the types that are listed under "Types for the node" below.
 //
 // An application is a deterministic state machine. Clients sign transactions that contain messages, and every node
-// executes those messages in the same order. You implement [App], usually by registering one handler function per
+// executes those messages in the same order. You fill in an [App], which has one handler function per
 // message type. A handler reads and writes the state through a [Context]. If it returns an error, the whole
 // transaction is rejected and has no effect. This is a complete application:
 //
-//	type App struct{ chain.Handlers }
-//
-//	func New() App { return App{chain.Handlers{chain.On("buy", buy)}} }
-//
-//	func (App) Name() string                                 { return "shop" }
-//	func (App) CodeVersion() string                          { return "shop-1" }
-//	func (App) Genesis(*chain.Context, *chain.Genesis) error { return nil }
+//	func New() chain.App {
+//		return chain.App{Name: "shop", Version: "shop-1", Handlers: chain.Handlers{chain.On("buy", buy)}}
+//	}
 //
 //	type Buy struct {
 //		Item  string       `json:"item"`
@@ -43,12 +39,12 @@
 //   - To run a message at a later time, schedule it with [Context.Schedule] and handle it with [OnTime].
 //   - To migrate the state during an upgrade, use [OnMigrate], or [MovedMap] if there are many entries.
 //   - To tell clients what happened, use [Context.Emit]. Events appear in receipts and in GET /v1/events.
-//   - To read settings from the genesis file, pass [Genesis.AppFields] to [ReadFields].
-//   - To serve queries under GET /v1/app/, embed [Queries] or implement [Querier].
-//   - To generate types for clients in other languages, declare them with [Handlers], [Queries] and [Emitter].
-//   - To use external data such as a price, implement [Loader] and call [Context.Load].
+//   - To read settings from the genesis file, set [App.Genesis] and pass [Genesis.AppFields] to [ReadFields].
+//   - To serve queries under GET /v1/app/, add [OnQuery] to [App.Queries].
+//   - To generate types for clients in other languages, also declare your events in [App.Events].
+//   - To use external data such as a price, set [App.Loader] and call [Context.Load].
 //   - To withdraw assets to Ethereum, use package node/modules/bridge/ledger.
-//   - To run background work outside of block execution, implement node.Worker.
+//   - To run background work outside of block execution, set [App.OffChain] to a node.Worker.
 //
 // # Determinism
 //

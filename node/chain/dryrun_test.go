@@ -59,7 +59,7 @@ func TestDryRunRefusals(t *testing.T) {
 			_, _, _ = ctx.Get([]byte("k"))
 		}
 	}), On("panic", func(*Context, struct{}) error { panic("as asked") }))
-	g.ChainVersion = app.CodeVersion()
+	g.ChainVersion = app.Version
 	e, s := newChain(t, g, app)
 	const put = `{"type":"put","key":"k"}`
 	forged := ws[0].messages(0, 0, put)

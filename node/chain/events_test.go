@@ -56,12 +56,8 @@ func checkMovements(tb testing.TB, before, after *State) {
 	}
 }
 
-// scriptedApp is an App whose only message runs a function.
-type scriptedApp struct{ Handlers }
-
-func (scriptedApp) Name() string                     { return "scripted" }
-func (scriptedApp) CodeVersion() string              { return LedgerVersion }
-func (scriptedApp) Genesis(*Context, *Genesis) error { return nil }
+// scriptedApp returns an App whose only message runs a function.
+func scriptedApp(h Handlers) App { return App{Name: "scripted", Version: LedgerVersion, Handlers: h} }
 
 func TestBalanceEvents(t *testing.T) {
 	ws := newWallets(2)
@@ -98,7 +94,7 @@ func TestBalanceEvents(t *testing.T) {
 		"too many payments": {run: payOften(20_000), refusal: "so many asset transfers"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			app := scriptedApp{Handlers{On("run", func(ctx *Context, _ struct{}) error { return c.run(ctx) })}}
+			app := scriptedApp(Handlers{On("run", func(ctx *Context, _ struct{}) error { return c.run(ctx) })})
 			e, s := newChain(t, testGenesis(ws), app)
 			_, next, results := mustBuild(t, e, s, mustParse(t, e, ws[0].messages(0, 0, `{"type":"run"}`))...)
 			if fault := results[0].Err; (fault != nil) != (c.refusal != "") ||

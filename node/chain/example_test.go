@@ -9,16 +9,13 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 )
 
-// registry is an application that gives each name to the first account that claims it.
-type registry struct{ chain.Handlers }
-
-func newRegistry() registry {
-	return registry{chain.Handlers{chain.Uses(owners), chain.On("claim", claim)}}
+// newRegistry returns an application that gives each name to the first account that claims it.
+func newRegistry() chain.App {
+	return chain.App{
+		Name: "registry", Version: "registry-1",
+		Handlers: chain.Handlers{chain.Uses(owners), chain.On("claim", claim)},
+	}
 }
-
-func (registry) Name() string                                 { return "registry" }
-func (registry) CodeVersion() string                          { return "registry-1" }
-func (registry) Genesis(*chain.Context, *chain.Genesis) error { return nil }
 
 // owners is the application's state. It maps each name to the account that has claimed it.
 var owners = chain.NewMap[string, chain.PublicKey]("owners")
@@ -51,7 +48,7 @@ func Example() {
 	app := newRegistry()
 	executor, err := chain.New(&chain.Genesis{
 		ChainID:      "example",
-		ChainVersion: app.CodeVersion(),
+		ChainVersion: app.Version,
 		Created:      time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC),
 		Processor:    chain.Processor{PublicKey: ann},
 	}, app)
@@ -86,7 +83,7 @@ func Example() {
 	}
 
 	// Read the state after the block.
-	owner, _, err := owners.Get(state.View(app.Name()), "gopher")
+	owner, _, err := owners.Get(state.View(app.Name), "gopher")
 	if err != nil {
 		panic(err)
 	}

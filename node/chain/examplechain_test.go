@@ -10,16 +10,6 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 )
 
-// exampleApp is an application that consists only of a version and its handlers.
-type exampleApp struct {
-	version string
-	chain.Handlers
-}
-
-func (exampleApp) Name() string                                 { return "example" }
-func (a exampleApp) CodeVersion() string                        { return a.version }
-func (exampleApp) Genesis(*chain.Context, *chain.Genesis) error { return nil }
-
 // exampleChain stands in for an apptest.Chain, so that the tests of this package do not compile a whole node. It
 // panics where a test would fail.
 type exampleChain struct {
@@ -46,7 +36,7 @@ func exampleKey(name string) (ed25519.PrivateKey, chain.PublicKey) {
 func startChain(app chain.App) *exampleChain {
 	key, processor := exampleKey("processor")
 	genesis := &chain.Genesis{
-		ChainID: "example", ChainVersion: app.CodeVersion(), Created: time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC),
+		ChainID: "example", ChainVersion: app.Version, Created: time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC),
 		Processor: chain.Processor{PublicKey: processor},
 	}
 	executor, err := chain.New(genesis, app)
@@ -56,7 +46,7 @@ func startChain(app chain.App) *exampleChain {
 	return &exampleChain{key: key, genesis: genesis, app: app, executor: executor, state: state, nowMs: state.TimeMs()}
 }
 
-func (c *exampleChain) Reader() chain.Reader { return c.state.View(c.app.Name()) }
+func (c *exampleChain) Reader() chain.Reader { return c.state.View(c.app.Name) }
 func (c *exampleChain) Migrating() bool      { return c.state.Migration() != nil }
 
 func (c *exampleChain) Send(from string, message any) {
@@ -85,7 +75,7 @@ func (c *exampleChain) Upgrade(next chain.App) {
 	check(err)
 	c.executor, c.app = executor, next
 	for _, typ := range []string{chain.ProposeUpgrade, chain.InitiateUpgrade, chain.ActivateUpgrade} {
-		tx, err := executor.SignUpgrade(c.state, c.key, chain.UpgradeMessage{Type: typ, Version: next.CodeVersion()})
+		tx, err := executor.SignUpgrade(c.state, c.key, chain.UpgradeMessage{Type: typ, Version: next.Version})
 		check(err)
 		c.addBlock(tx)
 	}

@@ -20,7 +20,7 @@ func ExampleIndex() {
 	}
 	byCustomer := chain.NewIndex("customer", func(_ uint64, o Order) rank { return rank{o.Customer, o.Total} })
 	orders := chain.NewMap("orders", byCustomer)
-	app := exampleApp{"shop-1", chain.Handlers{
+	app := chain.App{Name: "example", Version: "shop-1", Handlers: chain.Handlers{
 		chain.Uses(orders),
 		chain.On("order", func(ctx *chain.Context, o Order) error {
 			return orders.Set(ctx, o.ID, o) // also updates the index
@@ -52,7 +52,7 @@ func ExampleContext_Schedule() {
 	type Confirm Hold
 	type Release Hold
 	seats := chain.NewMap[string, chain.Timer]("seats")
-	app := exampleApp{"tickets-1", chain.Handlers{
+	app := chain.App{Name: "example", Version: "tickets-1", Handlers: chain.Handlers{
 		chain.Uses(seats),
 		chain.On("hold", func(ctx *chain.Context, m Hold) error {
 			if _, taken, err := seats.Get(ctx, m.Seat); err != nil {
@@ -108,7 +108,7 @@ func ExampleMovedMap() {
 		Euros uint64 `json:"euros"`
 	}
 	items := chain.NewMap[string, Item]("items")
-	v1 := exampleApp{"shop-1", chain.Handlers{
+	v1 := chain.App{Name: "example", Version: "shop-1", Handlers: chain.Handlers{
 		chain.Uses(items),
 		chain.On("offer", func(ctx *chain.Context, m Item) error { return items.Set(ctx, m.Name, m) }),
 	}}
@@ -120,7 +120,7 @@ func ExampleMovedMap() {
 	items2 := chain.MovedMap("items-2", items, func(name string, old Item) (string, Item2) {
 		return name, Item2{Name: old.Name, Cents: 100 * old.Euros}
 	}, nil) // nil, because the keys do not change
-	v2 := exampleApp{"shop-2", chain.Handlers{
+	v2 := chain.App{Name: "example", Version: "shop-2", Handlers: chain.Handlers{
 		chain.Uses(items2),
 		chain.On("offer", func(ctx *chain.Context, m Item2) error { return items2.Set(ctx, m.Name, m) }),
 	}}
@@ -144,10 +144,10 @@ func ExampleMovedMap() {
 // This example initializes a setting that version 2 introduces, in that version's first block.
 func ExampleOnMigrate() {
 	ping := chain.On("ping", func(*chain.Context, struct{}) error { return nil })
-	v1 := exampleApp{"shop-1", chain.Handlers{ping}}
+	v1 := chain.App{Name: "example", Version: "shop-1", Handlers: chain.Handlers{ping}}
 
 	fee := chain.NewValue[uint64]("fee")
-	v2 := exampleApp{"shop-2", chain.Handlers{
+	v2 := chain.App{Name: "example", Version: "shop-2", Handlers: chain.Handlers{
 		ping,
 		chain.Uses(fee),
 		chain.OnMigrate("shop-1", func(ctx *chain.Context) error { return fee.Set(ctx, 5) }),

@@ -120,9 +120,9 @@ func TestGenesisHashCoversTheFile(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		apps := []App{Ledger{}}
+		apps := []App{Ledger()}
 		if g.ChainVersion != LedgerVersion {
-			apps = append(apps, renamed{version: g.ChainVersion})
+			apps = append(apps, renamed(g.ChainVersion))
 		}
 		e := newExecutor(t, g, apps...)
 		b, s, err := e.Genesis(nil)
@@ -192,23 +192,27 @@ func TestNewErrors(t *testing.T) {
 	if _, err := New(g); !errors.Is(err, ErrBadApp) {
 		t.Errorf("no app: %v", err)
 	}
-	if _, err := New(g, Ledger{}, Ledger{}); !errors.Is(err, ErrBadApp) {
+	if _, err := New(g, Ledger(), Ledger()); !errors.Is(err, ErrBadApp) {
 		t.Errorf("twice: %v", err)
 	}
-	if _, err := New(g, Ledger{}, renamed{version: "a b"}); !errors.Is(err, ErrBadApp) {
+	if _, err := New(g, Ledger(), renamed("a b")); !errors.Is(err, ErrBadApp) {
 		t.Errorf("bad version: %v", err)
 	}
 	g.Created = time.Time{}
-	if _, err := New(g, Ledger{}); !errors.Is(err, ErrBadGenesis) {
+	if _, err := New(g, Ledger()); !errors.Is(err, ErrBadGenesis) {
 		t.Errorf("bad genesis: %v", err)
 	}
 }
 
-// changedGenesis is the Ledger with a modified Genesis method.
-type changedGenesis struct{ Ledger }
+// ledgerWithGenesis returns the Ledger with a different Genesis function.
+func ledgerWithGenesis(genesis func(*Context, *Genesis) error) App {
+	app := Ledger()
+	app.Genesis = genesis
+	return app
+}
 
-func (changedGenesis) Genesis(ctx *Context, _ *Genesis) error {
-	return ctx.Set([]byte("new"), []byte("entry"))
+func changedGenesis() App {
+	return ledgerWithGenesis(func(ctx *Context, _ *Genesis) error { return ctx.Set([]byte("new"), []byte("entry")) })
 }
 
 // fakeDataDir is a fake data directory that remembers its block 0 and the genesis file that it was created from.
@@ -233,7 +237,7 @@ func TestSourcesOfBlockZero(t *testing.T) {
 		t.Fatal(err)
 	}
 	recorded := handWritten.clone()
-	if err := recorded.RecordBlockZero(Ledger{}); err != nil {
+	if err := recorded.RecordBlockZero(Ledger()); err != nil {
 		t.Fatal(err)
 	}
 	file, err := json.Marshal(recorded)
@@ -245,7 +249,7 @@ func TestSourcesOfBlockZero(t *testing.T) {
 	}
 	edited := recorded.clone()
 	edited.TxAccesses = 1000
-	dir, later := fakeDataDir{source: first.GenesisSource(), zero: zero}, renamed{version: "later"}
+	dir, later := fakeDataDir{source: first.GenesisSource(), zero: zero}, renamed("later")
 
 	for name, tt := range map[string]struct {
 		genesis               *Genesis
@@ -254,14 +258,14 @@ func TestSourcesOfBlockZero(t *testing.T) {
 		sameBlock, canExecute bool
 		err                   error
 	}{
-		"record":                        {recorded, Ledger{}, nil, true, true, nil},
-		"record, changed function":      {recorded, changedGenesis{}, nil, true, false, nil},
+		"record":                        {recorded, Ledger(), nil, true, true, nil},
+		"record, changed function":      {recorded, changedGenesis(), nil, true, false, nil},
 		"record, no first version":      {recorded, later, nil, true, false, nil},
-		"directory":                     {handWritten, Ledger{}, dir, true, true, nil},
-		"directory, changed function":   {handWritten, changedGenesis{}, dir, true, false, nil},
+		"directory":                     {handWritten, Ledger(), dir, true, true, nil},
+		"directory, changed function":   {handWritten, changedGenesis(), dir, true, false, nil},
 		"directory, no first version":   {handWritten, later, dir, true, false, nil},
 		"no source":                     {handWritten, later, nil, false, false, ErrNoCode},
-		"edited file":                   {edited, Ledger{}, dir, false, true, nil},
+		"edited file":                   {edited, Ledger(), dir, false, true, nil},
 		"edited file, no first version": {edited, later, dir, false, false, ErrNoCode},
 	} {
 		e := newExecutor(t, tt.genesis, tt.app)
@@ -293,13 +297,8 @@ func TestExecutorCopiesGenesis(t *testing.T) {
 	}
 }
 
-// renamed is the Ledger with a different code version.
-type renamed struct {
-	Ledger
-	version string
-}
-
-func (r renamed) CodeVersion() string { return r.version }
+// renamed returns the Ledger with a different code version.
+func renamed(version string) App { return Renamed(Ledger(), []string{version})[0] }
 
 // FuzzParseGenesis checks that every accepted genesis file survives an encoding round trip and can start a chain.
 func FuzzParseGenesis(f *testing.F) {
@@ -320,11 +319,11 @@ func FuzzParseGenesis(f *testing.F) {
 		if err != nil {
 			t.Fatalf("%v in %s", err, text)
 		}
-		b, _, err := newExecutor(t, g, renamed{version: g.ChainVersion}).Genesis(nil)
+		b, _, err := newExecutor(t, g, renamed(g.ChainVersion)).Genesis(nil)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if other, _, err := newExecutor(t, back, renamed{version: g.ChainVersion}).Genesis(nil); err != nil ||
+		if other, _, err := newExecutor(t, back, renamed(g.ChainVersion)).Genesis(nil); err != nil ||
 			other.Hash() != b.Hash() {
 			t.Errorf("read back as another chain: %v", err)
 		}

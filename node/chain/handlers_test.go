@@ -90,8 +90,7 @@ func TestReadFieldsRoundTrip(t *testing.T) {
 }
 
 func TestMessagesAreDescribed(t *testing.T) {
-	var app App = newShop()
-	got := app.(Describer).Messages()[3]
+	got := newShop().Handlers.Messages()[3]
 	if got.Name != "mint" || len(got.Fields) != 3 {
 		t.Fatalf("%+v", got)
 	}
@@ -131,7 +130,7 @@ func TestHandlersRefuseTypes(t *testing.T) {
 			t.Errorf("%s: %v", problem, err)
 		}
 	}
-	if _, err := New(g, shop{}); !errors.Is(err, ErrBadApp) {
+	if _, err := New(g, App{Name: "shop", Version: "s1"}); !errors.Is(err, ErrBadApp) {
 		t.Errorf("no handlers: %v", err)
 	}
 }
@@ -150,7 +149,7 @@ func TestEncodeMessage(t *testing.T) {
 		!strings.Contains(err.Error(), `["mint" "burn" "pay"]`) {
 		t.Errorf("a struct of three types: %v", err)
 	}
-	if _, err := EncodeMessage(Ledger{}, 3); err == nil {
+	if _, err := EncodeMessage(Ledger(), 3); err == nil {
 		t.Error("a number is a message")
 	}
 }

@@ -68,7 +68,7 @@ func testGenesis(ws []wallet) *Genesis {
 func newExecutor(tb testing.TB, g *Genesis, apps ...App) *Executor {
 	tb.Helper()
 	if len(apps) == 0 {
-		apps = []App{Ledger{}}
+		apps = []App{Ledger()}
 	}
 	e, err := New(g, apps...)
 	if err != nil {

@@ -3,108 +3,30 @@ package chain
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 )
 
-// hookedApp is an App that supports transfers, plus the hooks that a test registers.
-type hookedApp struct {
-	Handlers
-	version string
+// newHookedApp returns an App that supports transfers, plus the given hooks.
+func newHookedApp(version string, hooks ...Handler) App {
+	return App{Name: "ledger", Version: version, Handlers: append(Handlers{Transfers()}, hooks...)}
 }
 
-func newHookedApp(version string, hooks ...Handler) hookedApp {
-	return hookedApp{append(Handlers{Transfers()}, hooks...), version}
-}
-
-func (hookedApp) Name() string                     { return "ledger" }
-func (h hookedApp) CodeVersion() string            { return h.version }
-func (hookedApp) Genesis(*Context, *Genesis) error { return nil }
-
-// Each of these types has one method that the chain would not call. Only the name and the receiver matter.
-type (
-	valueAdmit           struct{ hookedApp }
-	pointerAdmit         struct{ hookedApp }
-	valueMigrate         struct{ hookedApp }
-	pointerMigrate       struct{ hookedApp }
-	pointerQuery         struct{ hookedApp }
-	pointerQueryTypes    struct{ hookedApp }
-	pointerFetch         struct{ hookedApp }
-	pointerCheckResponse struct{ hookedApp }
-	pointerIndex         struct{ hookedApp }
-	pointerIndexSchema   struct{ hookedApp }
-	pointerMessages      struct{ hookedApp }
-	pointerEventTypes    struct{ hookedApp }
-	pointerWork          struct{ hookedApp }
-	pointerCommands      struct{ hookedApp }
-)
-
-func (valueAdmit) Admit(*Context, TxInfo) error        { return nil }
-func (*pointerAdmit) Admit(*Context, TxInfo) error     { return nil }
-func (valueMigrate) Migrate(*Context) error            { return nil }
-func (*pointerMigrate) Migrate(*Context, string) error { return nil }
-func (*pointerQuery) Query()                           {}
-func (*pointerQueryTypes) QueryTypes()                 {}
-func (*pointerFetch) Fetch()                           {}
-func (*pointerCheckResponse) CheckResponse()           {}
-func (*pointerIndex) Index()                           {}
-func (*pointerIndexSchema) IndexSchema()               {}
-func (*pointerMessages) Messages()                     {}
-func (*pointerEventTypes) EventTypes() []EventType     { return nil }
-func (*pointerWork) Work()                             {}
-func (*pointerCommands) Commands()                     {}
-
-// wrapper forwards only the methods of App, so it hides the Handlers of the App inside.
-type wrapper struct{ App }
-
-// delegatingApp keeps its Handlers in a named field.
-type delegatingApp struct {
-	Ledger
-	inner Handlers
-}
-
-func TestHiddenHookIsRejected(t *testing.T) {
-	admit, migrate := OnAdmit(admitAll), OnMigrate("0", func(*Context) error { return nil })
-	for name, app := range map[string]App{
-		"OnAdmit":      wrapper{newHookedApp("1", admit)},
-		"OnMigrate":    wrapper{newHookedApp("1", migrate)},
-		"two wrappers": &wrapper{wrapper{new(newHookedApp("1", admit))}},
-		"renamed":      Renamed(wrapper{newHookedApp("1", admit)}, []string{"2"})[0],
-		"named field":  delegatingApp{inner: Handlers{admit}},
-	} {
-		_, err := New(testGenesis(nil), app)
-		if !errors.Is(err, ErrBadApp) || !strings.Contains(err.Error(), "does not embed its Handlers") {
-			t.Errorf("%s: got %v", name, err)
-		}
-	}
-	if _, err := New(testGenesis(nil), wrapper{newHookedApp("1")}); err != nil {
-		t.Errorf("a wrapper that hides no hook: %v", err)
-	}
+// hookedLedger returns the Ledger with a different version and additional hooks.
+func hookedLedger(version string, hooks ...Handler) App {
+	app := renamed(version)
+	app.Handlers = append(app.Handlers, hooks...)
+	return app
 }
 
 func TestLostHookIsRejected(t *testing.T) {
-	h := newHookedApp("1")
 	admit, migrate := OnAdmit(admitAll), OnMigrate("0", func(*Context) error { return nil })
 	for _, test := range []struct {
 		app  App
 		want string
 	}{
-		{valueAdmit{h}, "chain.OnAdmit"},
-		{pointerAdmit{h}, "chain.OnAdmit"},
-		{&pointerAdmit{h}, "chain.OnAdmit"},
-		{Renamed(pointerAdmit{h}, []string{"2"})[0], "chain.OnAdmit"},
-		{valueMigrate{h}, "chain.OnMigrate"},
-		{pointerMigrate{h}, "chain.OnMigrate"},
-		{pointerQuery{h}, "method Query is"},
-		{pointerQueryTypes{h}, "method QueryTypes is"},
-		{pointerFetch{h}, "method Fetch is"},
-		{pointerCheckResponse{h}, "method CheckResponse is"},
-		{pointerIndex{h}, "method Index is"},
-		{pointerIndexSchema{h}, "method IndexSchema is"},
-		{pointerMessages{h}, "method Messages is"},
-		{pointerEventTypes{h}, "method EventTypes is"},
-		{pointerWork{h}, "method Work is"},
-		{pointerCommands{h}, "method Commands is"},
+		{hookedLedger("1", admit, admit), "OnAdmit is registered twice"},
 		{newHookedApp("1", admit, admit), "OnAdmit is registered twice"},
 		{newHookedApp("1", migrate, migrate), "OnMigrate is registered twice"},
 		{newHookedApp("0", migrate), "pass the previous version"},
@@ -114,11 +36,144 @@ func TestLostHookIsRejected(t *testing.T) {
 	} {
 		_, err := New(testGenesis(nil), test.app)
 		if !errors.Is(err, ErrBadApp) || !strings.Contains(err.Error(), test.want) {
-			t.Errorf("%T: got %v, want %q", test.app, err, test.want)
+			t.Errorf("got %v, want %q", err, test.want)
 		}
 	}
-	if _, err := New(testGenesis(nil), &pointerEventTypes{h}); err != nil {
-		t.Errorf("a pointer receiver is valid if the application is a pointer: %v", err)
+}
+
+type nilIndexer struct{ Indexer }
+
+func TestInvalidDeclarationIsRejected(t *testing.T) {
+	add := func(h Handler) func(*App) { return func(a *App) { a.Handlers = append(a.Handlers, h) } }
+	events := func(e ...EventType) func(*App) { return func(a *App) { a.Events = e } }
+	sold := Emits[struct{}]("sold")
+	for _, test := range []struct {
+		change func(*App)
+		want   string
+	}{
+		{func(a *App) { a.Name = "" }, `Name is ""`},
+		{func(a *App) { a.Version = "" }, `Version of ledger is ""`},
+		{func(a *App) { a.Handlers = nil }, "has no message types"},
+		{func(a *App) { a.Loader = (*echoLoader)(nil) }, "Loader is a nil"},
+		{func(a *App) { a.Indexer = (*nilIndexer)(nil) }, "Indexer is a nil"},
+		{add(On[struct{}]("buy", nil)), `"buy": the function is nil`},
+		{add(OnTime[struct{}]("expire", nil)), `"expire": the function is nil`},
+		{add(On("", ignore[struct{}])), "is empty or appears twice"},
+		{add(Transfers()), "is empty or appears twice"},
+		{add(OnTime(transferType, ignore[struct{}])), "is empty or appears twice"},
+		{add(Uses(nil)), "argument 1 of Uses"},
+		{add(Uses(NewCounter("ids"), (*Map[string, string])(nil))), "argument 2 of Uses"},
+		{add(Uses(Counter{})), "argument 1 of Uses"},
+		{events(sold, sold), "declared twice"},
+		{events(Emits[struct{}]("")), "not a valid name"},
+		{events(Emits[struct{}](EventFee)), "reserved"},
+		{events(EventType{Name: "sold"}), "chain.Emits"},
+	} {
+		app := Ledger()
+		test.change(&app)
+		_, err := New(testGenesis(nil), app)
+		if !errors.Is(err, ErrBadApp) || !strings.Contains(err.Error(), test.want) {
+			t.Errorf("got %v, want %q", err, test.want)
+		}
+	}
+}
+
+// Without a Genesis function, nothing would read the settings in the genesis file.
+func TestAppSectionRequiresGenesis(t *testing.T) {
+	g := testGenesis(nil)
+	g.App = []byte(`{"fee":"5"}`)
+	if _, _, err := newExecutor(t, g, newHookedApp(LedgerVersion)).Genesis(nil); !errors.Is(err, ErrBadField) {
+		t.Errorf("got %v, want ErrBadField", err)
+	}
+}
+
+func TestVersionsThatShareASliceAreRejected(t *testing.T) {
+	buy, sell := On("buy", ignore[struct{}]), On("sell", ignore[struct{}])
+	query := func(path string) QueryHandler { return OnQuery(path, emptyQuery[struct{}]) }
+	for name, test := range map[string]struct {
+		derive func(a, b *App) // b starts as a copy of a
+		shared string
+	}{
+		"appended to a full slice": {func(_, b *App) { b.Handlers = append(b.Handlers, buy) }, ""},
+		"cloned":                   {func(_, b *App) { b.Handlers = slices.Clone(b.Handlers) }, ""},
+		"replaced in place":        {func(_, b *App) { b.Handlers[0] = buy }, "Handlers"},
+		"both appended a handler": {func(a, b *App) {
+			base := append(make(Handlers, 0, 2), Transfers())
+			a.Handlers, b.Handlers = append(base, buy), append(base, sell)
+		}, "Handlers"},
+		"both appended a query": {func(a, b *App) {
+			b.Handlers = slices.Clone(b.Handlers)
+			base := slices.Grow(a.Queries, 2)
+			a.Queries, b.Queries = append(base, query("a")), append(base, query("b"))
+		}, "Queries"},
+		"both appended an event": {func(a, b *App) {
+			b.Handlers = slices.Clone(b.Handlers)
+			base := slices.Grow(a.Events, 2)
+			a.Events, b.Events = append(base, Emits[struct{}]("a")), append(base, Emits[struct{}]("b"))
+		}, "Events"},
+	} {
+		a := App{
+			Name: "shop", Version: "a", Handlers: Handlers{Transfers()},
+			Queries: Queries{query("all")}, Events: []EventType{Emits[struct{}]("sold")},
+		}
+		b := a
+		b.Version = "b"
+		test.derive(&a, &b)
+		_, err := New(testGenesis(nil), b, a)
+		refused := errors.Is(err, ErrBadApp) && strings.Contains(err.Error(), "share the slice "+test.shared)
+		if test.shared == "" && err != nil || test.shared != "" && !refused {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}
+
+// A copy keeps every declaration, and changing the original afterwards affects neither the copy nor an executor.
+func TestCopiesKeepDeclarations(t *testing.T) {
+	app := newHookedApp(LedgerVersion, Uses(NewMap[string, string]("posts")), OnTime("expire", ignore[struct{}]))
+	app.Queries = Queries{OnQuery("count", emptyQuery[struct{}])}
+	copied := Renamed(app, []string{LedgerVersion})[0]
+	first, s := newChain(t, testGenesis(nil), app)
+	clear(app.Handlers)
+	clear(app.Queries)
+	for _, e := range []*Executor{first, newExecutor(t, testGenesis(nil), copied)} {
+		maps, err := e.Maps(s)
+		must(t, err)
+		_, err = e.Query(t.Context(), s, "count", nil)
+		must(t, err)
+		if types := e.MessageTypes(LedgerVersion); len(maps) != 1 || len(types) != 2 ||
+			e.Describe(s).Messages[0].Name != transferType {
+			t.Errorf("got maps %v and message types %v", maps, types)
+		}
+	}
+}
+
+func TestOnAdmitReplacesLedgerFee(t *testing.T) {
+	ws := newWallets(2)
+	g := testGenesis(ws)
+	g.App = []byte(`{"fee":"7"}`)
+	calls := 0
+	admit := OnAdmit(func(*Context, TxInfo) error {
+		calls++
+		return nil
+	})
+	prepended := Ledger()
+	prepended.Handlers = append(Handlers{admit}, prepended.Handlers...)
+	for name, test := range map[string]struct {
+		app   App
+		fees  string
+		calls int
+	}{
+		"another handler": {hookedLedger(LedgerVersion, On("buy", ignore[struct{}])), "7", 0},
+		"appended":        {hookedLedger(LedgerVersion, admit), "0", 1},
+		"prepended":       {prepended, "0", 1},
+	} {
+		calls = 0
+		e, s := newChain(t, g, test.app)
+		_, next, _ := mustBuild(t, e, s, mustParse(t, e, ws[0].transfer(0, ws[1].pub, "5"))...)
+		fees := balance(t, next, ModuleAccount("ledger", "fees"), NativeAsset)
+		if fees != test.fees || calls != test.calls || balance(t, next, ws[1].pub, NativeAsset) != "1005" {
+			t.Errorf("%s: collected %s in fees, and called admit %d times", name, fees, calls)
+		}
 	}
 }
 
@@ -151,32 +206,8 @@ func TestMigrationIsNotInherited(t *testing.T) {
 	}
 }
 
-// customDecoder decodes its own messages, and embeds Handlers only to register a hook.
-type customDecoder struct{ hookedApp }
-
-func (customDecoder) MessageTypes() []string { return []string{"raw"} }
-
-func TestHooksDoNotHideOpaqueMessages(t *testing.T) {
-	d := Describe(customDecoder{hookedApp{Handlers{OnAdmit(admitAll)}, "1"}})
-	if len(d.Opaque) != 1 || d.Opaque[0] != "raw" {
-		t.Errorf("the opaque message types are %q", d.Opaque)
-	}
-}
-
-// hookedLedger extends the Ledger, so it charges the Ledger's fee unless it registers OnAdmit.
-type hookedLedger struct {
-	Ledger
-	hookList
-}
-
-// hookList embeds Handlers one level deeper than the Ledger, whose methods therefore take precedence.
-type hookList struct{ Handlers }
-
 func TestUpgradeWarnings(t *testing.T) {
 	admit := OnAdmit(admitAll)
-	ledger := func(version string, hooks ...Handler) App {
-		return Renamed(hookedLedger{hookList: hookList{hooks}}, []string{version})[0]
-	}
 	_, s := newChain(t, upgradeGenesis(nil), newHookedApp("a"))
 	for name, test := range map[string]struct {
 		apps []App
@@ -186,8 +217,8 @@ func TestUpgradeWarnings(t *testing.T) {
 		"added":           {[]App{newHookedApp("a"), newHookedApp("b", admit)}, "[]"},
 		"never had":       {[]App{newHookedApp("a"), newHookedApp("b")}, "[]"},
 		"dropped":         {[]App{newHookedApp("a", admit), newHookedApp("b")}, "[version b drops"},
-		"fee kept":        {[]App{ledger("a"), ledger("b")}, "[]"},
-		"only fee left":   {[]App{ledger("a", admit), ledger("b")}, "[version b drops"},
+		"fee kept":        {[]App{hookedLedger("a"), hookedLedger("b")}, "[]"},
+		"only fee left":   {[]App{hookedLedger("a", admit), hookedLedger("b")}, "[version b drops"},
 		"only old":        {[]App{newHookedApp("a", admit)}, "[cannot check"},
 		"only new":        {[]App{newHookedApp("b")}, "[cannot check"},
 		"only new, admit": {[]App{newHookedApp("b", admit)}, "[]"},

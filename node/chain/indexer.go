@@ -15,9 +15,9 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 )
 
-// Indexer is implemented by an [App] that maintains its own tables in the indexer's SQL database. Indexing does not
-// affect the chain, so it need not be deterministic. If a binary contains several App versions, the latest version
-// that implements Indexer receives the blocks of all versions.
+// Indexer maintains the tables of an [App] in the indexer's SQL database. Indexing does not affect the chain, so it
+// need not be deterministic. If a binary contains several App versions, the Indexer of the latest version that has one
+// receives the blocks of all versions.
 type Indexer interface {
 	// IndexSchema returns the SQL statements that create the App's tables. Each statement runs once, in order, so a
 	// later release may append statements but must not change existing ones.

@@ -154,7 +154,7 @@ func TestCheckStateReadsEveryEntry(t *testing.T) {
 func TestErrMapChangedCannotBeIgnored(t *testing.T) {
 	unlisted := NewMap[uint64, lock]("locks")
 	l := lockChain(t, 1, func(old *Map[uint64, lock]) Handler { return Uses(old) })
-	careless := schedulerApp{version: "b", Handlers: Handlers{
+	careless := schedulerApp("b", Handlers{
 		On("stop", func(ctx *Context, _ stop) error {
 			_, _, _ = unlisted.Get(ctx, 0)
 			return nil
@@ -163,7 +163,7 @@ func TestErrMapChangedCannotBeIgnored(t *testing.T) {
 			_, found, _ := unlisted.Get(ctx, 0)
 			return Reject("gone", "found: %t", found)
 		}),
-	}}
+	})
 	l.send(plan{In: 1})
 	l.leader = newExecutor(t, l.leader.genesis, l.leader.apps[0].app, careless)
 	l.follower = l.leader

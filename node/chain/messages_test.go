@@ -19,7 +19,7 @@ func TestChangedMessageIsDecodedAgain(t *testing.T) {
 	}))
 	ws := newWallets(1)
 	g := testGenesis(ws)
-	g.ChainVersion = app.CodeVersion()
+	g.ChainVersion = app.Version
 	e, s := newChain(t, g, app)
 	txs := mustParse(t, e, ws[0].messages(0, 0, `{"type":"sum","parts":[1,2,3]}`))
 	for range 3 {
@@ -66,7 +66,7 @@ func TestMessageDoesNotAliasPayload(t *testing.T) {
 	}))
 	ws := newWallets(1)
 	g := testGenesis(ws)
-	g.ChainVersion = app.CodeVersion()
+	g.ChainVersion = app.Version
 	e, s := newChain(t, g, app)
 	raw := ws[0].messages(0, 0, `{"type":"keep","Text":"text"}`)
 	before := bytes.Clone(raw.Payload)

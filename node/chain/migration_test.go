@@ -235,7 +235,7 @@ func TestMoveThatChangesAKeptIndexFails(t *testing.T) {
 }
 
 func TestRehearsalRunsTimers(t *testing.T) {
-	forgetful := schedulerApp{Handlers{On("plan", func(*Context, plan) error { return nil })}, "b"}
+	forgetful := schedulerApp("b", Handlers{On("plan", func(*Context, plan) error { return nil })})
 	l := newTimedChain(t, newSchedulerApp("a"), forgetful, newSchedulerApp("same"))
 	l.send(plan{In: 1, Text: "a"}, plan{In: 1, Text: "b"})
 	start := l.state
@@ -253,7 +253,7 @@ func TestRehearsalRunsTimers(t *testing.T) {
 	if fault := l.upgrade("b"); fault != nil { // skips the trial migration
 		t.Fatal(fault)
 	}
-	forgetful.version = "c"
+	forgetful.Version = "c"
 	next := newExecutor(t, l.leader.genesis, l.leader.codeFor("b").app, forgetful)
 	_, err = next.TryMigrate(t.Context(), l.state, "c")
 	must(t, err)
@@ -271,7 +271,7 @@ func TestTimerFailureDuringMigrationIsPostponed(t *testing.T) {
 		return err
 	})
 	l := newTimedChain(t, newSchedulerApp("a", m.fills()),
-		schedulerApp{Handlers{m.fills(), census, Uses(m.items)}, "b"})
+		schedulerApp("b", Handlers{m.fills(), census, Uses(m.items)}))
 	l.send(fill{0, maxUnmoved + 1}, plan{In: 1, Text: "counted"}, plan{In: 1, Text: "bad rejection"})
 	if fault := l.upgrade("b"); fault != nil {
 		t.Fatal(fault)

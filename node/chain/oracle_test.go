@@ -12,15 +12,18 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 )
 
-// oracleApp is an App that stores the oracle response to each request in a message, and ignores all errors.
-type oracleApp struct{ Handlers }
+// oracleApp returns an App whose Loader is an echoLoader.
+func oracleApp(h Handlers) App {
+	return App{Name: "loading", Version: LedgerVersion, Handlers: h, Loader: echoLoader{}}
+}
 
 type ask struct {
 	For string `json:"for"` // requests, separated by spaces
 }
 
-func newOracleApp() oracleApp {
-	return oracleApp{Handlers{On("ask", func(ctx *Context, m ask) error {
+// newOracleApp returns an App that stores the oracle response to each request in a message, and ignores all errors.
+func newOracleApp() App {
+	return oracleApp(Handlers{On("ask", func(ctx *Context, m ask) error {
 		for request := range strings.FieldsSeq(m.For) {
 			answer, _ := ctx.Load(request)
 			if err := ctx.Set([]byte(request), answer); err != nil {
@@ -28,14 +31,13 @@ func newOracleApp() oracleApp {
 			}
 		}
 		return ctx.Emit("asked", nil)
-	})}}
+	})})
 }
 
-func (oracleApp) Name() string                     { return "loading" }
-func (oracleApp) CodeVersion() string              { return LedgerVersion }
-func (oracleApp) Genesis(*Context, *Genesis) error { return nil }
+// echoLoader responds to most requests with the request itself.
+type echoLoader struct{}
 
-func (oracleApp) Fetch(_ context.Context, _ json.RawMessage, request string) ([]byte, error) {
+func (echoLoader) Fetch(_ context.Context, _ json.RawMessage, request string) ([]byte, error) {
 	switch request {
 	case "empty":
 		return nil, nil
@@ -48,17 +50,17 @@ func (oracleApp) Fetch(_ context.Context, _ json.RawMessage, request string) ([]
 	return []byte(request), nil
 }
 
-func (oracleApp) CheckResponse(_ Reader, _ string, answer []byte) error {
+func (echoLoader) CheckResponse(_ Reader, _ string, answer []byte) error {
 	if string(answer) == "bad" {
 		return errors.New("it is bad")
 	}
 	return nil
 }
 
-// uncheckedOracleApp is a loading App that accepts every oracle response.
-type uncheckedOracleApp struct{ oracleApp }
+// uncheckedLoader accepts every oracle response.
+type uncheckedLoader struct{ echoLoader }
 
-func (uncheckedOracleApp) CheckResponse(Reader, string, []byte) error { return nil }
+func (uncheckedLoader) CheckResponse(Reader, string, []byte) error { return nil }
 
 func oracleRequestJSON(w wallet, requests string) *block.Tx {
 	return w.messages(0, 0, fmt.Sprintf(`{"type":"ask","for":%q}`, requests))
@@ -149,12 +151,12 @@ func TestUnusualOracleRequests(t *testing.T) {
 	}
 	ws := newWallets(1)
 	for _, odd := range []string{"\x00", "\x1b", "\x7f", "\"", "\\", "<", "\u2028", "\ufffd", "\uffff", "\U0010ffff"} {
-		app := oracleApp{Handlers{On("ask", func(ctx *Context, _ ask) (err error) {
+		app := oracleApp(Handlers{On("ask", func(ctx *Context, _ ask) (err error) {
 			for i := range MaxLoads {
 				_, err = ctx.Load(fmt.Sprint("full", i, strings.Repeat(odd, (MaxRequestBytes-5)/len(odd))))
 			}
 			return err
-		})}}
+		})})
 		e, s := newChain(t, testGenesis(ws), app)
 		b, results := buildLoading(t, e, s, 0, oracleRequestJSON(ws[0], ""))
 		if b == nil {
@@ -179,7 +181,9 @@ func TestOracleResponsesExceedBlock(t *testing.T) {
 // forgedLoads returns blocks at height 1 that only a faulty leader would build. Their state roots are correct.
 func forgedLoads(t *testing.T, ws []wallet) map[string]*block.Block {
 	t.Helper()
-	e, s := newChain(t, testGenesis(ws), uncheckedOracleApp{newOracleApp()})
+	unchecked := newOracleApp()
+	unchecked.Loader = uncheckedLoader{}
+	e, s := newChain(t, testGenesis(ws), unchecked)
 	bad, _ := buildLoading(t, e, s, 0, oracleRequestJSON(ws[0], "bad"))
 	good, _ := buildLoading(t, e, s, 0, oracleRequestJSON(ws[0], "empty"))
 	tx, answers := good.Txs[0], good.Txs[1]

@@ -10,32 +10,39 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 )
 
-// faultyApp is an App whose messages fail in every way that Go allows. Each message writes to the state before it
+// faultyApp returns an App whose messages fail in every way that Go allows. Each message writes to the state before it
 // fails.
-type faultyApp struct{ Ledger }
+func faultyApp() App {
+	return App{Name: "ledger", Version: LedgerVersion, Handlers: Handlers{On("fault", executeFault)}}
+}
+
+type faultMessage struct {
+	How faultKind `json:"how"`
+}
+
+// faultKind names a way to fail. Two of them fail while the message is decoded.
+type faultKind string
 
 type pointerError struct{ p *int }
 
-func (faultyApp) MessageTypes() []string { return []string{"fault"} }
-
-func (faultyApp) Decode(_ string, f *Fields) (any, error) {
-	how := f.String("how")
-	switch how {
+func (k *faultKind) UnmarshalText(text []byte) error {
+	*k = faultKind(text)
+	switch *k {
 	case "decode":
 		panic("cannot read this")
 	case "exit while decoding":
 		runtime.Goexit()
 	}
-	return how, f.Err()
+	return nil
 }
 
-func (faultyApp) Execute(ctx *Context, m Message) error {
+func executeFault(ctx *Context, m faultMessage) error {
 	if err := ctx.Set([]byte("written"), []byte{1}); err != nil {
 		return err
 	}
 	var none *pointerError
 	var numbers []int
-	switch how := m.Value.(string); how {
+	switch how := m.How; how {
 	case "index":
 		numbers[len(how)]++
 	case "nil":
@@ -67,7 +74,7 @@ func (p *pointerError) Error() string { return fmt.Sprint(*p.p) }
 // contains such a transaction is invalid.
 func TestAppPanicRejectsTransaction(t *testing.T) {
 	ws := newWallets(8)
-	e, s := newChain(t, testGenesis(ws), faultyApp{})
+	e, s := newChain(t, testGenesis(ws), faultyApp())
 	fault := func(w int, how string) *block.Tx {
 		return ws[w].messages(0, 0, fmt.Sprintf(`{"type":"fault","how":"%s"}`, how))
 	}
@@ -109,19 +116,19 @@ func TestAppPanicRejectsTransaction(t *testing.T) {
 	}
 	if _, err := e.Parse(fault(0, "decode")); kindOf(err) != Malformed ||
 		!strings.Contains(err.Error(), "cannot read this") {
-		t.Errorf("a panic in Decode: %v", err)
+		t.Errorf("a panic in UnmarshalText: %v", err)
 	}
 	if _, err := e.Parse(fault(0, "exit while decoding")); kindOf(err) != Malformed ||
 		!strings.Contains(err.Error(), "called runtime.Goexit") {
-		t.Errorf("Decode called runtime.Goexit: %v", err)
+		t.Errorf("UnmarshalText called runtime.Goexit: %v", err)
 	}
 }
 
 // A panic in this package is fatal, even if the App tries to recover from it.
 func TestExecutorPanicIsFatal(t *testing.T) {
 	ws := newWallets(1)
-	e, s := newChain(t, testGenesis(ws), faultyApp{})
-	for _, how := range []string{"store", "swallowed"} {
+	e, s := newChain(t, testGenesis(ws), faultyApp())
+	for _, how := range []faultKind{"store", "swallowed"} {
 		r, err := e.newExecution(s, s.TimeMs())
 		if err != nil {
 			t.Fatal(err)
@@ -135,7 +142,8 @@ func TestExecutorPanicIsFatal(t *testing.T) {
 					t.Errorf("%s: taken for the end of the goroutine", how)
 				}
 			}()
-			_ = r.executeMessage(&Context{overlay: r.overlay, app: "ledger"}, Message{Type: "fault", Value: how})
+			m := Message{Type: "fault", Value: faultMessage{how}}
+			_ = r.executeMessage(&Context{overlay: r.overlay, app: "ledger"}, m)
 		}()
 	}
 }

@@ -6,9 +6,11 @@ import (
 	"fmt"
 	"maps"
 	"net/url"
+	"path"
 	"reflect"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/baton-ha/baton/node/internal/codec"
 )
@@ -17,7 +19,7 @@ import (
 type QueryHandler struct {
 	typ    QueryType
 	runner queryRunner
-	err    error // set if the parameter struct is invalid; reported by New
+	err    error // set if the declaration is invalid; reported by New
 }
 
 // OnQuery returns a QueryHandler that serves GET /v1/app/PATH by calling handle. The URL's query parameters are
@@ -28,6 +30,10 @@ type QueryHandler struct {
 //
 // The fields of A may be strings, integers, bools, types that implement UnmarshalText, or slices of these, which
 // accept a repeated parameter. [New] returns [ErrBadApp] if A contains any other type.
+//
+// handle is called concurrently, each time with its own Reader. If it returns an error, the client receives the error
+// message. A query may make 1,000,000 state accesses and return 8 MiB. If it exceeds either limit, the client receives
+// status 422. It times out after 10 s with status 503. Use [Map.Page] to paginate long results.
 func OnQuery[A, R any](path string, handle func(r Reader, args A) (R, error)) QueryHandler {
 	h := QueryHandler{typ: QueryType{Path: path, Result: reflect.TypeFor[R]()}, runner: queryFunc[A, R](handle)}
 	var layout []fieldLayout
@@ -44,6 +50,9 @@ func OnQuery[A, R any](path string, handle func(r Reader, args A) (R, error)) Qu
 		case isList(t) || t.Kind() == reflect.Struct && !isText(t):
 			h.err = fmt.Errorf("the parameter %q is a %s, which cannot be passed in a URL", f.Name, f.Type)
 		}
+	}
+	if handle == nil {
+		h.err = errNilFunc
 	}
 	return h
 }
@@ -67,18 +76,12 @@ func (f queryFunc[A, R]) run(r Reader, fields []MessageField, args url.Values) (
 	return handle, err
 }
 
-// Queries implements [Querier] by dispatching to typed functions. Their types also appear in the OpenAPI document and
-// the TypeScript client. Embed it in your App:
-//
-//	type App struct {
-//		chain.Handlers
-//		chain.Queries
-//	}
+// Queries lists the queries of an [App]. Their types appear in the OpenAPI document and the TypeScript client.
 type Queries []QueryHandler
 
-// Query calls the function registered for path. It returns [ErrNoQuery] for an unknown path, and [ErrQueryArgs] for
+// query calls the function registered for path. It returns [ErrNoQuery] for an unknown path, and [ErrQueryArgs] for
 // invalid parameters.
-func (q Queries) Query(r Reader, path string, args url.Values) (any, error) {
+func (q Queries) query(r Reader, path string, args url.Values) (any, error) {
 	i := slices.IndexFunc(q, func(h QueryHandler) bool { return h.typ.Path == path })
 	if i < 0 {
 		return nil, ErrNoQuery
@@ -86,8 +89,8 @@ func (q Queries) Query(r Reader, path string, args url.Values) (any, error) {
 	return q[i].runner.run(r, q[i].typ.Args, args)
 }
 
-// QueryTypes describes all queries.
-func (q Queries) QueryTypes() []QueryType {
+// queryTypes describes all queries.
+func (q Queries) queryTypes() []QueryType {
 	types := make([]QueryType, len(q))
 	for i := range q {
 		types[i] = q[i].typ
@@ -102,6 +105,8 @@ func (q Queries) validateQueries() error {
 		switch {
 		case !codec.ValidName(h.typ.Path):
 			h.err = ErrBadName
+		case path.Clean("/"+h.typ.Path) != "/"+strings.TrimSuffix(h.typ.Path, "/"): // no request could reach it
+			h.err = errors.New(`the path must not start with "/", or contain an empty, "." or ".." segment`)
 		case slices.ContainsFunc(q[:i], func(other QueryHandler) bool { return other.typ.Path == h.typ.Path }):
 			h.err = errors.New("the path is registered twice")
 		}

@@ -16,18 +16,19 @@ type searchQuery struct {
 	Tags  []string `json:"tag"`
 }
 
-type typedShop struct {
-	Ledger
-	Queries
+func ledgerWithQueries(q Queries) App {
+	app := Ledger()
+	app.Queries = q
+	return app
 }
 
 func emptyQuery[A any](Reader, A) ([]int, error) { return nil, nil }
 
 func TestTypedQueries(t *testing.T) {
-	e, s := newChain(t, testGenesis(newWallets(1)), typedShop{Queries: Queries{
+	e, s := newChain(t, testGenesis(newWallets(1)), ledgerWithQueries(Queries{
 		OnQuery("search", func(_ Reader, q searchQuery) (string, error) { return fmt.Sprint(q), nil }),
 		OnQuery("none", emptyQuery[struct{}]),
-	}})
+	}))
 	for query, want := range map[string]string{
 		"search?type=a&limit=7&open=true&above=12&tag=x&tag=y": `"{a 7 true 12 [x y]}"`,
 		"search?type=":            `"{ 0 false 0 []}"`,
@@ -55,13 +56,17 @@ func TestUnusableQueries(t *testing.T) {
 		A string `json:"consistency"`
 	}
 	for name, q := range map[string]Queries{
-		"not a struct": {OnQuery("a", emptyQuery[int])},
-		"nested":       {OnQuery("a", emptyQuery[struct{ A []searchQuery }])},
-		"reserved":     {OnQuery("a", emptyQuery[reserved])},
-		"bad path":     {OnQuery("a?b", emptyQuery[struct{}])},
-		"twice":        {OnQuery("a", emptyQuery[struct{}]), OnQuery("a", emptyQuery[struct{}])},
+		"not a struct":  {OnQuery("a", emptyQuery[int])},
+		"nested":        {OnQuery("a", emptyQuery[struct{ A []searchQuery }])},
+		"reserved":      {OnQuery("a", emptyQuery[reserved])},
+		"bad path":      {OnQuery("a?b", emptyQuery[struct{}])},
+		"leading slash": {OnQuery("/a", emptyQuery[struct{}])},
+		"dot segment":   {OnQuery("a/../b", emptyQuery[struct{}])},
+		"nil function":  {OnQuery[struct{}, int]("a", nil)},
+		"zero value":    {{}},
+		"twice":         {OnQuery("a", emptyQuery[struct{}]), OnQuery("a", emptyQuery[struct{}])},
 	} {
-		if _, err := New(testGenesis(newWallets(1)), typedShop{Queries: q}); !errors.Is(err, ErrBadApp) {
+		if _, err := New(testGenesis(newWallets(1)), ledgerWithQueries(q)); !errors.Is(err, ErrBadApp) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

@@ -13,11 +13,9 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 )
 
-// shop is an App built from Handlers. Together, its messages exercise every Context method.
-type shop struct{ Handlers }
-
-func newShop(more ...Handler) shop {
-	return shop{append(Handlers{
+// newShop returns an App whose messages together exercise every Context method.
+func newShop(more ...Handler) App {
+	return App{Name: "shop", Version: "s1", Queries: shopQueries(), Handlers: append(Handlers{
 		On("put", func(ctx *Context, m putMessage) error {
 			if err := ctx.Emit("put", map[string]string{"key": m.Key, "by": ctx.Sender().String()}); err != nil {
 				return err
@@ -51,33 +49,29 @@ type moneyMessage struct {
 	Amount Amount    `json:"amount,omitzero"`
 }
 
-func (shop) Name() string                     { return "shop" }
-func (shop) CodeVersion() string              { return "s1" }
-func (shop) Genesis(*Context, *Genesis) error { return nil }
-
-func (shop) Query(r Reader, path string, args url.Values) (any, error) {
-	switch path {
-	case "keys":
-		keys := []string{}
-		err := r.Range(nil, nil, func(key, _ []byte) bool {
-			keys = append(keys, string(key))
-			return true
-		})
-		return keys, err
-	case "endless":
-		for {
-			if _, _, err := r.Get([]byte("x")); err != nil {
-				return nil, err
-			}
-		}
-	case "panic":
-		panic("as asked")
-	case "echo":
-		return args.Get("text"), nil
-	case "refuse":
-		return nil, errors.New("as asked")
+func shopQueries() Queries {
+	type args struct {
+		Text string `json:"text,omitempty"`
 	}
-	return nil, ErrNoQuery
+	return Queries{
+		OnQuery("keys", func(r Reader, _ args) (keys []string, err error) {
+			err = r.Range(nil, nil, func(key, _ []byte) bool {
+				keys = append(keys, string(key))
+				return true
+			})
+			return keys, err
+		}),
+		OnQuery("endless", func(r Reader, _ args) (any, error) {
+			for {
+				if _, _, err := r.Get([]byte("x")); err != nil {
+					return nil, err
+				}
+			}
+		}),
+		OnQuery("panic", func(Reader, args) (any, error) { panic("as asked") }),
+		OnQuery("echo", func(_ Reader, a args) (string, error) { return a.Text, nil }),
+		OnQuery("refuse", func(Reader, args) (any, error) { return nil, errors.New("as asked") }),
+	}
 }
 
 func shopGenesis(ws []wallet) *Genesis {
@@ -251,10 +245,11 @@ func TestGenesisAppSection(t *testing.T) {
 		Fee    uint64    `json:"fee,omitempty"`
 	}
 	var read settings
-	app := sectionApp{newShop(), func(g *Genesis) (err error) {
+	app := newShop()
+	app.Genesis = func(_ *Context, g *Genesis) (err error) {
 		read, err = ReadFields[settings](g.AppFields())
 		return err
-	}}
+	}
 	ws := newWallets(1)
 	genesis := func(section string) (*Executor, error) {
 		g := shopGenesis(ws)
@@ -315,14 +310,6 @@ func TestGenesisAppSection(t *testing.T) {
 		t.Errorf("a section that is a list: %v", err)
 	}
 }
-
-// sectionApp is a shop that reads its section of the genesis file.
-type sectionApp struct {
-	shop
-	read func(g *Genesis) error
-}
-
-func (a sectionApp) Genesis(_ *Context, g *Genesis) error { return a.read(g) }
 
 func TestBlockEvents(t *testing.T) {
 	c := newShopChain(t)

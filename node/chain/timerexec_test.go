@@ -12,15 +12,9 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 )
 
-// schedulerApp is an App that records the scheduled messages that it executes.
-type schedulerApp struct {
-	Handlers
-	version string
+func schedulerApp(version string, h Handlers) App {
+	return App{Name: "diary", Version: version, Handlers: h}
 }
-
-func (schedulerApp) Name() string                     { return "diary" }
-func (d schedulerApp) CodeVersion() string            { return d.version }
-func (schedulerApp) Genesis(*Context, *Genesis) error { return nil }
 
 // plan is a message that schedules Count note messages, to run In milliseconds after its block.
 type plan struct {
@@ -39,10 +33,11 @@ type stop struct {
 	Timer Timer `json:"timer"`
 }
 
-func newSchedulerApp(version string, more ...Handler) schedulerApp {
-	return schedulerApp{version: version, Handlers: append(Handlers{
+// newSchedulerApp returns an App that records the scheduled messages that it executes.
+func newSchedulerApp(version string, more ...Handler) App {
+	return schedulerApp(version, append(Handlers{
 		On("plan", executePlan), On("stop", executeStop), OnTime("note", executeNote), Transfers(),
-	}, more...)}
+	}, more...))
 }
 
 func executePlan(ctx *Context, m plan) error {
@@ -130,7 +125,7 @@ func newTimedChain(t *testing.T, apps ...App) *timedChain {
 	t.Helper()
 	ws := newWallets(1)
 	g := testGenesis(ws)
-	g.ChainVersion = apps[0].CodeVersion()
+	g.ChainVersion = apps[0].Version
 	g.Listeners = SignerSet{}
 	e, s := newChain(t, g, apps...)
 	return &timedChain{t: t, leader: e, follower: newExecutor(t, g, apps...), state: s, nowMs: s.TimeMs(), user: ws[0]}
@@ -392,7 +387,7 @@ func TestUpgradeRetriesPostponedTimers(t *testing.T) {
 	}
 	const many = 3 * maxScheduled
 	user := newWallet(0).pub
-	fixed := schedulerApp{version: "b", Handlers: Handlers{
+	fixed := schedulerApp("b", Handlers{
 		On("plan", executePlan),
 		OnTime("note", func(ctx *Context, m note) error {
 			if m.Text == "bad silence" {
@@ -400,7 +395,7 @@ func TestUpgradeRetriesPostponedTimers(t *testing.T) {
 			}
 			return executeNote(ctx, m)
 		}),
-	}}
+	})
 	l := newTimedChain(t, newSchedulerApp("a"), fixed)
 	l.send(plan{In: 1, Text: "bad silence", Count: many}, plan{In: 1, Text: "bad for now"})
 	for range 3 {
@@ -457,7 +452,7 @@ func TestClientsCannotSendScheduled(t *testing.T) {
 	if _, err := l.leader.Parse(l.user.messages(0, 0, `{"type":"note","text":"a"}`)); err == nil {
 		t.Error("a message of OnTime is accepted")
 	}
-	if types := newSchedulerApp("a").Messages(); len(types) != 3 {
+	if types := newSchedulerApp("a").Handlers.Messages(); len(types) != 3 {
 		t.Errorf("described are %+v", types)
 	}
 	l.send(plan{In: 1, Text: "a"})
@@ -527,7 +522,7 @@ func TestUndecodableTimerWaitsForUpgrade(t *testing.T) {
 		Text   string `json:"text"`
 		Author string `json:"author"`
 	}
-	strict := schedulerApp{Handlers{Transfers(), OnTime("note", func(*Context, signedNote) error { return nil })}, "b"}
+	strict := schedulerApp("b", Handlers{Transfers(), OnTime("note", func(*Context, signedNote) error { return nil })})
 	l := newTimedChain(t, newSchedulerApp("a"), strict, newSchedulerApp("c"))
 	l.send(plan{In: 1, Text: "kept"})
 	for _, version := range []string{"b", "c"} {

@@ -18,18 +18,16 @@ import (
 
 var errGiveUp = errors.New("give up")
 
-// tryApp is an App whose "run" message calls a function supplied by the test. It supports Load.
-type tryApp struct{ oracleApp }
-
 type runScript struct {
 	N int64 `json:"n"`
 }
 
-func newTryApp(script func(ctx *Context, n int64) error) tryApp {
-	return tryApp{oracleApp{Handlers{
+// newTryApp returns an App whose "run" message calls a function supplied by the test. It supports Load.
+func newTryApp(script func(ctx *Context, n int64) error) App {
+	return oracleApp(Handlers{
 		On("run", func(ctx *Context, m runScript) error { return script(ctx, m.N) }),
 		OnTime("later", func(*Context, struct{}) error { return nil }),
-	}}}
+	})
 }
 
 func scriptTx(w wallet, nonce uint64, n int) *block.Tx {
@@ -444,17 +442,15 @@ func TestTryRollsBackIfHandlerRecovers(t *testing.T) {
 	}
 }
 
-// overflowingGenesis ignores that its Genesis exceeds the event limit inside Try.
-type overflowingGenesis struct{ Ledger }
-
-func (overflowingGenesis) Genesis(ctx *Context, _ *Genesis) error {
+// overflowingGenesis is a Genesis function that ignores that it exceeds the event limit inside Try.
+func overflowingGenesis(ctx *Context, _ *Genesis) error {
 	fields := map[string]string{"text": strings.Repeat("x", maxEventBytes)}
 	_ = ctx.Try(func() error { return ctx.Emit("large", fields) })
 	return nil
 }
 
 func TestTryDoesNotSwallowInGenesis(t *testing.T) {
-	_, _, err := newExecutor(t, testGenesis(nil), overflowingGenesis{}).Genesis(nil)
+	_, _, err := newExecutor(t, testGenesis(nil), ledgerWithGenesis(overflowingGenesis)).Genesis(nil)
 	if !errors.Is(err, ErrBadEvent) {
 		t.Errorf("got %v, want %v", err, ErrBadEvent)
 	}
@@ -483,7 +479,7 @@ func TestModuleEventsFitIntoABlock(t *testing.T) {
 func TestScheduledMessageWithTooManyEvents(t *testing.T) {
 	ws := newWallets(1)
 	oneMiB := map[string]string{"text": strings.Repeat("x", 1<<20)}
-	e, s := newChain(t, testGenesis(ws), tryApp{oracleApp{Handlers{
+	e, s := newChain(t, testGenesis(ws), oracleApp(Handlers{
 		On("run", func(ctx *Context, _ runScript) error {
 			_, err := ctx.Schedule(time.UnixMilli(ctx.timeMs+1000), json.RawMessage(`{"type":"large"}`))
 			return err
@@ -495,7 +491,7 @@ func TestScheduledMessageWithTooManyEvents(t *testing.T) {
 			}
 			return nil
 		}),
-	}}})
+	}))
 	b, _ := buildLoading(t, e, s, 0, scriptTx(ws[0], 0, 0))
 	s, err := e.Apply(s, b)
 	must(t, err)

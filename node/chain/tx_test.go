@@ -147,7 +147,7 @@ func TestParseSignature(t *testing.T) {
 
 func TestParseTooLarge(t *testing.T) {
 	ws := newWallets(2)
-	e := newExecutor(t, counterGenesis(ws), counter{"c1"})
+	e := newExecutor(t, counterGenesis(ws), counter("c1"))
 	put := func(value string) *block.Tx {
 		return ws[0].messages(0, 0, `{"type":"put","key":"k","value":"`+value+`"}`)
 	}

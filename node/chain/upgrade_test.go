@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"net/url"
 	"runtime"
 	"strings"
 	"testing"
@@ -15,37 +14,22 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 )
 
-// versionedApp is a counter whose increment depends on its version. Its migration records the previous version in the
-// state.
-type versionedApp struct {
-	counter
-	migrate func(ctx *Context, from string) error
+// version returns version a, b or c of a counter whose "time" message stores the version. Its migration records the
+// previous version in the state.
+func version(v string) App {
+	return versionWith(v, func(ctx *Context, from string) error { return ctx.Set([]byte("from"), []byte(from)) })
 }
 
-func (v versionedApp) Execute(ctx *Context, m Message) error {
-	if m.Type == "time" {
-		return ctx.Set([]byte("by"), []byte(v.version))
-	}
-	return v.counter.Execute(ctx, m)
-}
-
-// handlers registers the migration from each earlier version. The versions are a, b and c.
-func (v versionedApp) handlers() (h Handlers) {
+// versionWith is like version, but registers migrate as the migration from each earlier version.
+func versionWith(v string, migrate func(ctx *Context, from string) error) App {
+	app := counterWith(v, func(ctx *Context, _ struct{}) error { return ctx.Set([]byte("by"), []byte(v)) })
 	for _, from := range []string{"a", "b"} {
-		if from >= v.version {
-			break
+		if from < v {
+			app.Handlers = append(app.Handlers, OnMigrate(from, func(ctx *Context) error { return migrate(ctx, from) }))
 		}
-		h = append(h, OnMigrate(from, func(ctx *Context) error {
-			if v.migrate != nil {
-				return v.migrate(ctx, from)
-			}
-			return ctx.Set([]byte("from"), []byte(from))
-		}))
 	}
-	return h
+	return app
 }
-
-func version(v string) versionedApp { return versionedApp{counter: counter{v}} }
 
 // processor and listener are the keys of the processor and of the two listeners in testGenesis. One listener must
 // confirm an upgrade.
@@ -275,23 +259,20 @@ func TestMalformedUpgradeMessages(t *testing.T) {
 			t.Errorf("%s: %v", messages, err)
 		}
 	}
-	if _, err := New(upgradeGenesis(ws), version("a"), reservedTypeApp{counter{"b"}}); !errors.Is(err, ErrBadApp) {
+	reserved := counter("b")
+	reserved.Handlers = append(reserved.Handlers, On(CancelUpgrade, ignore[struct{}]))
+	if _, err := New(upgradeGenesis(ws), version("a"), reserved); !errors.Is(err, ErrBadApp) {
 		t.Errorf("an App with a message type of upgrades: %v", err)
 	}
 }
 
-// reservedTypeApp is an App that declares a message type reserved for upgrades.
-type reservedTypeApp struct{ counter }
-
-func (reservedTypeApp) MessageTypes() []string { return []string{"add", CancelUpgrade} }
-
 // Until the migration has run, the old version serves queries, because only it understands the state.
 func TestQueryBeforeTheMigration(t *testing.T) {
-	e, s := newChain(t, upgradeGenesis(newWallets(1)), queryApp{version("b")}, queryApp{version("a")})
-	old := newExecutor(t, upgradeGenesis(newWallets(1)), queryApp{version("a")})
+	e, s := newChain(t, upgradeGenesis(newWallets(1)), queryApp("b"), queryApp("a"))
+	old := newExecutor(t, upgradeGenesis(newWallets(1)), queryApp("a"))
 	ask := func(e *Executor, want string) {
 		t.Helper()
-		if got, err := e.Query(t.Context(), s, "", nil); err != nil || string(got) != want {
+		if got, err := e.Query(t.Context(), s, "version", nil); err != nil || string(got) != want {
 			t.Errorf("block %d: %s, %v, want %s", s.Height(), got, err, want)
 		}
 	}
@@ -304,10 +285,12 @@ func TestQueryBeforeTheMigration(t *testing.T) {
 	ask(e, `"b"`)
 }
 
-// queryApp is an App that responds to every query with its version.
-type queryApp struct{ versionedApp }
-
-func (a queryApp) Query(Reader, string, url.Values) (any, error) { return a.version, nil }
+// queryApp returns version v with a query that responds with v.
+func queryApp(v string) App {
+	app := version(v)
+	app.Queries = Queries{OnQuery("version", func(Reader, struct{}) (string, error) { return v, nil })}
+	return app
+}
 
 // If a migration fails, panics or exits its goroutine, no block is produced. A fixed binary can then continue with the
 // same version.
@@ -339,7 +322,7 @@ func TestMigrationFails(t *testing.T) {
 			return nil
 		},
 	} {
-		bad := newExecutor(t, g, version("a"), versionedApp{counter{"b"}, migrate})
+		bad := newExecutor(t, g, version("a"), versionWith("b", migrate))
 		if got := refusal(t, bad, s, processor,
 			UpgradeMessage{Type: ActivateUpgrade, Version: "b"}); !strings.Contains(got, want) {
 			t.Errorf("%q, want %q", got, want)
@@ -350,13 +333,13 @@ func TestMigrationFails(t *testing.T) {
 
 // The trial of a migration that reads the state in an endless loop stops when its context is done.
 func TestTrialHonorsCancellation(t *testing.T) {
-	endless := versionedApp{counter{"b"}, func(ctx *Context, _ string) error {
+	endless := versionWith("b", func(ctx *Context, _ string) error {
 		for {
 			if _, _, err := ctx.Get([]byte("n")); err != nil {
 				return err
 			}
 		}
-	}}
+	})
 	e, s := newChain(t, upgradeGenesis(newWallets(1)), endless, version("a"))
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 	defer cancel()

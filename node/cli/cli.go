@@ -4,9 +4,8 @@
 //	func main() { cli.Main("shop", shop.New()) }
 //
 // The binary then calls itself shop in all help texts and errors. Its service, directories and environment variables
-// are called baton, as in the guides. shop.New() returns a [chain.App]. If the application has a Messages
-// method, which [chain.Handlers] provides, each message type gets a tx subcommand. To add other commands, implement
-// [Commander].
+// are called baton, as in the guides. shop.New() returns a [chain.App]. Each of its message types gets a tx
+// subcommand. To add other commands, set its field OffChain to a [Commander].
 //
 // The binary contains only the s3 module. To add the SQL index or the bridge, import its module in the main package:
 //
@@ -22,8 +21,8 @@ import (
 	_ "github.com/baton-ha/baton/node/modules/s3" // every binary can back up to an object store
 )
 
-// Commander is implemented by applications that add their own commands. A command with the same name as a built-in
-// command replaces it.
+// Commander adds an application's own commands. Assign it to [chain.App.OffChain]. A command with the same name as a
+// built-in command replaces it. If several versions have a Commander, the binary uses the latest.
 type Commander interface{ Commands() []*cobra.Command }
 
 // Main runs the command given in os.Args and exits the process. name is the name of the binary, and versions lists the

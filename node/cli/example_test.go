@@ -11,17 +11,15 @@ import (
 	"github.com/baton-ha/baton/node/internal/cli/command"
 )
 
-// shop is a minimal application, whose users can pay each other.
-type shop struct{ chain.Handlers }
+// newShop returns a minimal application, whose users can pay each other.
+func newShop() chain.App {
+	return chain.App{Name: "shop", Version: "shop-1", Handlers: chain.Handlers{chain.Transfers()}, OffChain: commands{}}
+}
 
-func newShop() shop { return shop{chain.Handlers{chain.Transfers()}} }
-
-func (shop) Name() string                                 { return "shop" }
-func (shop) CodeVersion() string                          { return "shop-1" }
-func (shop) Genesis(*chain.Context, *chain.Genesis) error { return nil }
+type commands struct{}
 
 // Commands implements cli.Commander. It adds the command "shop catalog" to the built-in commands.
-func (shop) Commands() []*cobra.Command {
+func (commands) Commands() []*cobra.Command {
 	return []*cobra.Command{{
 		Use: "catalog", Short: "List the items for sale",
 		Run: func(cmd *cobra.Command, _ []string) { cmd.Println("book, pen") },

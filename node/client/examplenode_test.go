@@ -10,13 +10,6 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 )
 
-// exampleApp is a minimal application, whose users can pay each other.
-type exampleApp struct{ chain.Handlers }
-
-func (exampleApp) Name() string                                 { return "example" }
-func (exampleApp) CodeVersion() string                          { return "example-1" }
-func (exampleApp) Genesis(*chain.Context, *chain.Genesis) error { return nil }
-
 // startNode starts a single-node chain on loopback for an example, and gives owner 100 units of the native asset. It
 // returns the URL of the node's API, and a function that stops the node and removes its data.
 func startNode(owner ed25519.PublicKey) (url string, stop func()) {
@@ -29,13 +22,13 @@ func startNode(owner ed25519.PublicKey) (url string, stop func()) {
 	check(err)
 	pub, processor, err := ed25519.GenerateKey(nil)
 	check(err)
-	app := exampleApp{chain.Handlers{chain.Transfers()}}
+	app := chain.App{Name: "example", Version: "example-1", Handlers: chain.Handlers{chain.Transfers()}}
 
 	cfg := baton.DefaultConfig()
 	cfg.ID, cfg.DataDir, cfg.MetaDir = "only", dir, dir
 	cfg.Apps, cfg.ProcessorKey = []chain.App{app}, processor
 	cfg.Genesis = &chain.Genesis{
-		ChainID: "example", ChainVersion: app.CodeVersion(), Created: time.Unix(0, 0).UTC(),
+		ChainID: "example", ChainVersion: app.Version, Created: time.Unix(0, 0).UTC(),
 		Processor: chain.Processor{PublicKey: chain.PublicKey(pub)},
 		Balances: map[chain.PublicKey]map[string]chain.Amount{
 			chain.PublicKey(owner): {chain.NativeAsset: chain.NewAmount(100)},

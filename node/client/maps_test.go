@@ -94,15 +94,12 @@ var (
 	moved = chain.MovedMap("seats-2", seats, func(s seat, t ticket) (seat, ticket) { return s, t }, nil)
 )
 
-type theater struct {
-	chain.Handlers
-	version string
+// theater returns an application that starts with one row of sold seats.
+func theater(version string, h chain.Handlers) chain.App {
+	return chain.App{Name: "theater", Version: version, Handlers: h, Genesis: sellSeats}
 }
 
-func (theater) Name() string          { return "theater" }
-func (a theater) CodeVersion() string { return a.version }
-
-func (theater) Genesis(ctx *chain.Context, _ *chain.Genesis) (err error) {
+func sellSeats(ctx *chain.Context, _ *chain.Genesis) (err error) {
 	for n := uint64(0); n <= lastSeat && err == nil; n++ {
 		err = seats.Set(ctx, seat{"A", n}, ticket{"<ann>", math.MaxUint64 - n})
 	}
@@ -136,10 +133,10 @@ func makeMapVectors(t *testing.T) *mapVectors {
 		ChainID: "vectors", ChainVersion: chain.LedgerVersion, Created: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC),
 		Processor: chain.Processor{PublicKey: vectorAccount("processor")},
 	}
-	e := must(chain.New(g, theater{chain.Handlers{chain.Transfers(), chain.Uses(seats)}, g.ChainVersion},
-		theater{chain.Handlers{chain.Transfers(), chain.Uses(moved)}, "next"}))
+	e := must(chain.New(g, theater(g.ChainVersion, chain.Handlers{chain.Transfers(), chain.Uses(seats)}),
+		theater("next", chain.Handlers{chain.Transfers(), chain.Uses(moved)})))
 	zero, before, err := e.Genesis(nil)
-	_, empty, emptyErr := must(chain.New(g, chain.Ledger{})).Genesis(nil)
+	_, empty, emptyErr := must(chain.New(g, chain.Ledger())).Genesis(nil)
 	if err := errors.Join(err, emptyErr); err != nil {
 		t.Fatal(err)
 	}

@@ -28,12 +28,6 @@ type posting struct {
 	Count  uint64 `json:"count"`
 }
 
-type bookkeeper struct{ chain.Handlers }
-
-func (bookkeeper) Name() string                                 { return "bookkeeper" }
-func (bookkeeper) CodeVersion() string                          { return "1" }
-func (bookkeeper) Genesis(*chain.Context, *chain.Genesis) error { return nil }
-
 func onPosting(ctx *chain.Context, m posting) error {
 	for i := range m.Count {
 		debit, _, err := debits.Get(ctx, m.Debit+i)
@@ -63,7 +57,10 @@ type busyBooks struct {
 
 func newBusyBooks(tb testing.TB, accounts uint64, senders int, o apptest.Options) *busyBooks {
 	tb.Helper()
-	app := bookkeeper{chain.Handlers{chain.Uses(debits, credits), chain.On("posting", onPosting)}}
+	app := chain.App{
+		Name: "bookkeeper", Version: "1",
+		Handlers: chain.Handlers{chain.Uses(debits, credits), chain.On("posting", onPosting)},
+	}
 	b := &busyBooks{Cluster: apptest.NewCluster(tb, 3, app, o), accounts: accounts}
 	const chunk = 1000
 	for first := uint64(0); first < accounts; first += chunk {

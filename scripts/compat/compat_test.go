@@ -94,7 +94,7 @@ func keys(prefix string, section reflect.Type) (facts []string) {
 // The server generates its OpenAPI document from its routes and their types, so the document reflects the real API.
 // TestAPIIsComplete separately checks the error codes in API.md against the code.
 func TestHTTPAPIIsKept(t *testing.T) {
-	c := apptest.NewCluster(t, 1, chain.Ledger{}, apptest.Options{})
+	c := apptest.NewCluster(t, 1, chain.Ledger(), apptest.Options{})
 	request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, c.URL(c.Leader())+"/v1/openapi.json", nil)
 	must(t, err)
 	response, err := c.HTTP().Do(request)

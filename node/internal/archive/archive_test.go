@@ -42,7 +42,7 @@ func genesis() *chain.Genesis {
 
 func executor(tb testing.TB, g *chain.Genesis) *chain.Executor {
 	tb.Helper()
-	ex, err := chain.New(g, chain.Ledger{})
+	ex, err := chain.New(g, chain.Ledger())
 	if err != nil {
 		tb.Fatal(err)
 	}

@@ -13,21 +13,19 @@ import (
 	"github.com/baton-ha/baton/node/internal/storetest"
 )
 
-// shop is an application with several versions.
-type shop struct {
-	chain.Ledger
-	version string
+// shop returns one version of an application that works like the ledger.
+func shop(version string) chain.App {
+	app := chain.Ledger()
+	app.Name, app.Version = "shop", version
+	return app
 }
-
-func (shop) Name() string          { return "shop" }
-func (s shop) CodeVersion() string { return s.version }
 
 // switched returns the store of a node whose chain switched from version a to version b at block 3. The state after the
 // switch is stored.
 func switched(t *testing.T, g *chain.Genesis) *blockstore.Store {
 	t.Helper()
 	s := storetest.Open(t, vfs.NewMem())
-	ex, err := chain.New(g, shop{version: "b"}, shop{version: "a"})
+	ex, err := chain.New(g, shop("b"), shop("a"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -70,14 +68,14 @@ func TestImportWithoutTheFirstVersion(t *testing.T) {
 		t.Fatal(err)
 	}
 	whole, latest := export(t, src, Range{}), export(t, src, Range{State: true})
-	if err := g.RecordBlockZero(shop{version: "a"}); err != nil {
+	if err := g.RecordBlockZero(shop("a")); err != nil {
 		t.Fatal(err)
 	}
 	recorded := g.BlockZero
 	otherRoot := chain.BlockZeroRecord{Source: recorded.Source, StateRoot: block.Hash{1}}
 	run := func(fs vfs.FS, record chain.BlockZeroRecord, read func(*Importer) error) error {
 		g.BlockZero = record
-		ex, err := chain.New(g, shop{version: "b"})
+		ex, err := chain.New(g, shop("b"))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -61,7 +61,7 @@ func importBlocks(t *testing.T, s *blockstore.Store, blocks []*block.Block, reta
 	ex, err := chain.New(&chain.Genesis{
 		ChainID: "test", ChainVersion: chain.LedgerVersion, Created: time.Unix(1_700_000_000, 0).UTC(),
 		Processor: chain.Processor{PublicKey: chain.PublicKey(storetest.Processor.Public().(ed25519.PublicKey))},
-	}, chain.Ledger{})
+	}, chain.Ledger())
 	if err != nil {
 		t.Fatal(err)
 	}

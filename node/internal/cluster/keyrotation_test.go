@@ -73,7 +73,7 @@ func newKeyRotation(t *testing.T, leader *keyPeer) *KeyRotation {
 	ex, err := chain.New(&chain.Genesis{
 		ChainID: "test", ChainVersion: chain.LedgerVersion, Created: time.Unix(1, 0),
 		Processor: chain.Processor{PublicKey: chain.PublicKey(block.KeyOf(storetest.Processor))},
-	}, chain.Ledger{})
+	}, chain.Ledger())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -136,7 +136,7 @@ func newState(t *testing.T) (*chain.Executor, *chain.State) {
 	e, err := chain.New(&chain.Genesis{
 		ChainID: "test", ChainVersion: chain.LedgerVersion, Created: time.Unix(1_700_000_000, 0).UTC(),
 		Processor: chain.Processor{PublicKey: chain.PublicKey(key.Public().(ed25519.PublicKey))},
-	}, chain.Ledger{})
+	}, chain.Ledger())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -44,7 +44,7 @@ func (s *site) age() {
 	s.create()
 	key, err := s.program.LoadKey(s.payerKey)
 	s.must(err)
-	s.must(agedcluster.Age(s.t.Context(), s.Cluster, s.program, []chain.App{chain.Ledger{}}, aged.Options{
+	s.must(agedcluster.Age(s.t.Context(), s.Cluster, s.program, []chain.App{chain.Ledger()}, aged.Options{
 		Blocks: *agedBlocks, Messages: aged.Transfers(*agedBlocks, *agedAccounts), Sender: key, Until: time.Now(),
 	}))
 }

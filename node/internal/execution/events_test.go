@@ -11,17 +11,29 @@ import (
 	"github.com/baton-ha/baton/node/internal/storetest"
 )
 
-// eventApp emits an event for each payment.
-type eventApp struct{ chain.Ledger }
+// ledgerWith returns the ledger with a different handler for transfers.
+func ledgerWith(transfer func(*chain.Context, chain.Transfer) error) chain.App {
+	app := chain.Ledger()
+	app.Handlers = chain.Handlers{chain.On("transfer", transfer)}
+	return app
+}
 
-func (a eventApp) Execute(ctx *chain.Context, m chain.Message) error {
-	return errors.Join(a.Ledger.Execute(ctx, m), ctx.Emit("paid", nil))
+// executeTransfer is the ledger's own handler for transfers.
+func executeTransfer(ctx *chain.Context, t chain.Transfer) error {
+	return ctx.Transfer(ctx.Sender(), t.To, t.Asset, t.Amount)
+}
+
+// eventApp returns a ledger that emits an event for each payment.
+func eventApp() chain.App {
+	return ledgerWith(func(ctx *chain.Context, t chain.Transfer) error {
+		return errors.Join(executeTransfer(ctx, t), ctx.Emit("paid", nil))
+	})
 }
 
 // TestEventsOfFinalBlocks verifies that the events of final blocks can be read from memory and from the store.
 func TestEventsOfFinalBlocks(t *testing.T) {
 	w := newChainFixture(t)
-	w.ex = w.executor(w.genesis, eventApp{})
+	w.ex = w.executor(w.genesis, eventApp())
 	states, blocks := w.chained(3)
 	w.storeGenesis()
 	w.commit(blocks[1:]...)
@@ -79,7 +91,7 @@ func TestRestartStoresEventsOfAdoptedBlocks(t *testing.T) {
 // events towards its size limit.
 func TestCacheCountsEvents(t *testing.T) {
 	w := newChainFixture(t)
-	w.ex = w.executor(w.genesis, eventApp{})
+	w.ex = w.executor(w.genesis, eventApp())
 	states, blocks := w.chained(2)
 	f := NewFinalChain(w.store, blocks[0], states[0])
 	f.install(block.Final{Block: blocks[1], Events: states[1].Events()}, states[1])

@@ -63,18 +63,18 @@ func TestTxIndexIsBounded(t *testing.T) {
 	want(8, 12)
 }
 
-// rewriter is the ledger, but each message replaces an entry of 1 MiB.
-type rewriter struct{ chain.Ledger }
-
-func (rewriter) Execute(ctx *chain.Context, _ chain.Message) error {
-	return ctx.Set([]byte("large"), bytes.Repeat([]byte{byte(ctx.Height())}, 1<<20))
+// rewriter returns the ledger, except that each message replaces an entry of 1 MiB.
+func rewriter() chain.App {
+	return ledgerWith(func(ctx *chain.Context, _ chain.Transfer) error {
+		return ctx.Set([]byte("large"), bytes.Repeat([]byte{byte(ctx.Height())}, 1<<20))
+	})
 }
 
 // TestOldStatesInMemoryAreBounded verifies that the memory used to serve reads of old states is bounded, even if small
 // blocks overwrite large entries.
 func TestOldStatesInMemoryAreBounded(t *testing.T) {
 	w := newChainFixture(t)
-	w.ex = w.executor(w.genesis, rewriter{})
+	w.ex = w.executor(w.genesis, rewriter())
 	const all = 2 * recentBytes >> 20
 	states, blocks := w.chained(all)
 	f := NewFinalChain(nil, nil, states[0])

@@ -65,7 +65,7 @@ func newChainFixture(t *testing.T) *chainFixture {
 		idle := chain.PublicKey{0, i / 4, i + 1}
 		w.genesis.Balances[idle] = map[string]chain.Amount{chain.NativeAsset: chain.NewAmount(1)}
 	}
-	w.ex = w.executor(w.genesis, chain.Ledger{})
+	w.ex = w.executor(w.genesis, chain.Ledger())
 	w.store = storetest.Open(t, w.fs)
 	return w
 }

@@ -9,13 +9,15 @@ import (
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
 )
 
-// alarmApp is the ledger with a scheduled message that is due one minute after genesis.
-type alarmApp struct{ chain.Ledger }
-
-func (alarmApp) Genesis(ctx *chain.Context, g *chain.Genesis) error {
-	_, err := ctx.Schedule(ctx.Time().Add(time.Minute),
-		map[string]any{"type": "transfer", "to": g.Processor.PublicKey, "asset": "native", "amount": "1"})
-	return err
+// alarmApp returns the ledger with a scheduled message that is due one minute after genesis.
+func alarmApp() chain.App {
+	app := chain.Ledger()
+	app.Genesis = func(ctx *chain.Context, g *chain.Genesis) error {
+		_, err := ctx.Schedule(ctx.Time().Add(time.Minute),
+			map[string]any{"type": "transfer", "to": g.Processor.PublicKey, "asset": "native", "amount": "1"})
+		return err
+	}
+	return app
 }
 
 type fullDisk bool
@@ -24,7 +26,7 @@ func (d fullDisk) NoSpace() bool { return bool(d) }
 
 func TestTimerDelay(t *testing.T) {
 	w := newChainFixture(t)
-	w.ex = w.executor(w.genesis, alarmApp{})
+	w.ex = w.executor(w.genesis, alarmApp())
 	genesis, st, err := w.ex.Genesis(nil)
 	if err != nil {
 		t.Fatal(err)

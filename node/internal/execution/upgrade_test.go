@@ -17,20 +17,18 @@ import (
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
 )
 
-// nextLedger is a version of the ledger with a migration.
-type nextLedger struct{ chain.Handlers }
+// nextLedger returns a later version of the ledger with the given handlers.
+func nextLedger(h chain.Handlers) chain.App {
+	return chain.App{Name: "ledger", Version: "next", Handlers: h}
+}
 
-func (nextLedger) Name() string                                 { return chain.Ledger{}.Name() }
-func (nextLedger) CodeVersion() string                          { return "next" }
-func (nextLedger) Genesis(*chain.Context, *chain.Genesis) error { return nil }
-
-func migratingLedger(migrate func(*chain.Context) error) nextLedger {
-	return nextLedger{chain.Handlers{chain.Transfers(), chain.OnMigrate(chain.LedgerVersion, migrate)}}
+func migratingLedger(migrate func(*chain.Context) error) chain.App {
+	return nextLedger(chain.Handlers{chain.Transfers(), chain.OnMigrate(chain.LedgerVersion, migrate)})
 }
 
 // failingLedger returns a version whose migration counts its calls and always fails. If hold is not nil, the migration
 // first waits until hold is closed.
-func failingLedger(migrations *int, hold chan struct{}) nextLedger {
+func failingLedger(migrations *int, hold chan struct{}) chain.App {
 	return migratingLedger(func(*chain.Context) error {
 		*migrations++
 		if hold != nil {
@@ -57,7 +55,7 @@ func upgradeFixture(t *testing.T) (w *chainFixture, proposed *chain.State, migra
 	t.Helper()
 	w, migrations = newChainFixture(t), new(int)
 	var err error
-	if w.ex, err = chain.New(w.genesis, failingLedger(migrations, nil), chain.Ledger{}); err != nil {
+	if w.ex, err = chain.New(w.genesis, failingLedger(migrations, nil), chain.Ledger()); err != nil {
 		t.Fatal(err)
 	}
 	_, st, err := w.ex.Genesis(nil)
@@ -96,7 +94,7 @@ func TestFailedMigrationWaits(t *testing.T) {
 func TestInitiateEndsWithLeadership(t *testing.T) {
 	w, st, _ := upgradeFixture(t)
 	var err error
-	w.ex, err = chain.New(w.genesis, migratingLedger(func(*chain.Context) error { return nil }), chain.Ledger{})
+	w.ex, err = chain.New(w.genesis, migratingLedger(func(*chain.Context) error { return nil }), chain.Ledger())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -119,7 +117,7 @@ func TestHungTrial(t *testing.T) {
 	w, hold := newChainFixture(t), make(chan struct{})
 	migrations := 0
 	var err error
-	if w.ex, err = chain.New(w.genesis, failingLedger(&migrations, hold), chain.Ledger{}); err != nil {
+	if w.ex, err = chain.New(w.genesis, failingLedger(&migrations, hold), chain.Ledger()); err != nil {
 		t.Fatal(err)
 	}
 	_, st, err := w.ex.Genesis(nil)
@@ -147,7 +145,7 @@ func TestHungTrial(t *testing.T) {
 func TestTrialIsDeterministic(t *testing.T) {
 	w, migrations := newChainFixture(t), 0
 	var err error
-	if w.ex, err = chain.New(w.genesis, unstableLedger(&migrations), chain.Ledger{}); err != nil {
+	if w.ex, err = chain.New(w.genesis, unstableLedger(&migrations), chain.Ledger()); err != nil {
 		t.Fatal(err)
 	}
 	_, st, err := w.ex.Genesis(nil)
@@ -170,7 +168,7 @@ func TestTrialIsDeterministic(t *testing.T) {
 }
 
 // unstableLedger returns a version whose migration produces a different result on its first run than on later runs.
-func unstableLedger(migrations *int) nextLedger {
+func unstableLedger(migrations *int) chain.App {
 	return migratingLedger(func(ctx *chain.Context) error {
 		*migrations++
 		return ctx.Set([]byte("n"), []byte{byte(min(*migrations, 2))})
@@ -284,16 +282,17 @@ func TestCrashingMigrationIsNotRetried(t *testing.T) {
 
 var counters = chain.NewMap[uint64, uint64]("counters")
 
-// counterLedger starts with more counters than one block can migrate.
-type counterLedger struct{ nextLedger }
-
-func (counterLedger) CodeVersion() string { return chain.LedgerVersion }
-
-func (counterLedger) Genesis(ctx *chain.Context, _ *chain.Genesis) (err error) {
-	for key := range uint64(600) {
-		err = errors.Join(err, counters.Set(ctx, key, 0))
+// counterLedger returns a first version that starts with more counters than one block can migrate.
+func counterLedger() chain.App {
+	app := chain.Ledger()
+	app.Handlers = chain.Handlers{chain.Transfers(), chain.Uses(counters)}
+	app.Genesis = func(ctx *chain.Context, _ *chain.Genesis) (err error) {
+		for key := range uint64(600) {
+			err = errors.Join(err, counters.Set(ctx, key, 0))
+		}
+		return err
 	}
-	return err
+	return app
 }
 
 func TestRehearsalComparesMigratedStates(t *testing.T) {
@@ -301,8 +300,8 @@ func TestRehearsalComparesMigratedStates(t *testing.T) {
 		var value atomic.Uint64
 		moved := chain.MovedMap("moved", counters, func(key, _ uint64) (uint64, uint64) { return key, value.Add(drift) }, nil)
 		ex, err := chain.New(newChainFixture(t).genesis,
-			nextLedger{chain.Handlers{chain.Transfers(), chain.Uses(moved)}},
-			counterLedger{nextLedger{chain.Handlers{chain.Transfers(), chain.Uses(counters)}}})
+			nextLedger(chain.Handlers{chain.Transfers(), chain.Uses(moved)}),
+			counterLedger())
 		if err != nil {
 			t.Fatal(err)
 		}

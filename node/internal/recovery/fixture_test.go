@@ -68,7 +68,7 @@ func newTestChain(t *testing.T, id string) testChain {
 		Balances: map[chain.PublicKey]map[string]chain.Amount{
 			publicKey(payerKey): {chain.NativeAsset: chain.NewAmount(1)},
 		},
-	}, chain.Ledger{})
+	}, chain.Ledger())
 	must(t, err)
 	zero, state, err := ex.Genesis(nil)
 	must(t, err)

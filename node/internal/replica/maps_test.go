@@ -14,14 +14,10 @@ import (
 	"github.com/baton-ha/baton/node/client"
 )
 
-type squaresApp struct {
-	chain.Handlers
-	version string
+// squaresApp returns one version of an application with the given handlers.
+func squaresApp(version string, h chain.Handlers) chain.App {
+	return chain.App{Name: "squares", Version: version, Handlers: h}
 }
-
-func (squaresApp) Name() string                                 { return "squares" }
-func (a squaresApp) CodeVersion() string                        { return a.version }
-func (squaresApp) Genesis(*chain.Context, *chain.Genesis) error { return nil }
 
 type fillSquares struct {
 	Count uint64 `json:"count"`
@@ -43,8 +39,8 @@ func squaresVersions() (first, second chain.App) {
 		}
 		return n, fmt.Sprint(square)
 	}, nil)
-	return squaresApp{chain.Handlers{chain.Uses(squares), fill}, "1"},
-		squaresApp{chain.Handlers{chain.Uses(texts), chain.Transfers()}, "2"}
+	return squaresApp("1", chain.Handlers{chain.Uses(squares), fill}),
+		squaresApp("2", chain.Handlers{chain.Uses(texts), chain.Transfers()})
 }
 
 // expectMapResponse checks that the response or the error for a request below /v1/maps contains want.

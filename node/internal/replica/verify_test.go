@@ -12,7 +12,7 @@ import (
 
 // A held checkpoint can outlive its block. Verification must then re-execute from a later checkpoint.
 func TestVerifyWithCheckpointBelowBase(t *testing.T) {
-	w := makeAppCluster(t, 1, false, chain.Ledger{})
+	w := makeAppCluster(t, 1, false, chain.Ledger())
 	cfg := w.config("replica1")
 	cfg.Retention.Period, cfg.State.Keep = settings.Duration(time.Second), 2
 	r := w.start(cfg)
@@ -28,7 +28,7 @@ func TestVerifyWithCheckpointBelowBase(t *testing.T) {
 	})
 	r.stop()
 
-	binary := &operator.Binary{Apps: []chain.App{chain.Ledger{}}}
+	binary := &operator.Binary{Apps: []chain.App{chain.Ledger()}}
 	dir := datadir.Dir{Binary: binary, Path: cfg.DataDir, Genesis: w.genesis}
 	if report, err := dir.Verify(t.Context(), "", true); err != nil || !report.OK() {
 		t.Errorf("got %+v, %v", report, err)

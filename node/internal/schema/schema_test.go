@@ -72,16 +72,16 @@ func TestTypeScript(t *testing.T) {
 		Count uint64            `json:"count,omitempty"`
 	}
 	text, err := TypeScript(chain.Description{
-		Messages: chain.Handlers{chain.On[pay]("pay.all", nil)}.Messages(), Opaque: []string{"raw"},
-		Queries: []chain.QueryType{{Path: "tree", Result: reflect.TypeFor[*Tree]()}},
-		Events:  []chain.EventType{chain.Emits[Record]("noted")},
+		Messages: chain.Handlers{chain.On[pay]("pay.all", nil)}.Messages(),
+		Queries:  []chain.QueryType{{Path: "tree", Result: reflect.TypeFor[*Tree]()}},
+		Events:   []chain.EventType{chain.Emits[Record]("noted")},
 	}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	text = strings.Join(strings.Fields(text), " ")
 	for _, want := range []string{
-		`"pay.all": { /** the receivers */ to: PublicKey[]; count?: baton.Int; }; raw: { [key: string]: unknown };`,
+		`"pay.all": { /** the receivers */ to: PublicKey[]; count?: baton.Int; };`,
 		`tree: { args: Record<never, never>; result: Tree | null; };`,
 		`noted: Record2;`, `export type Record2 = { N: number; };`,
 		`export type PageTree = { items: (Tree | null)[] | null; };`,

@@ -91,7 +91,7 @@
 //
 // # Application queries
 //
-// GET /v1/app/PATH passes PATH and the remaining parameters to the application (chain.Querier) and returns its result.
+// GET /v1/app/PATH passes PATH and the remaining parameters to the application (chain.OnQuery) and returns its result.
 // ?consistency=local works as it does for accounts. ?at_height=H reads the state at a recent height, so that a client
 // can compare the responses of several nodes. For a longer read, GET /v1/height?hold=1 makes one node hold a height.
 //

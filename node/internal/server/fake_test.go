@@ -272,7 +272,7 @@ func (b *backend) DryRun(_ context.Context, tx *block.Tx) (api.DryRun, error) {
 	return api.DryRun{DryRun: true, Hash: tx.Hash()}, nil
 }
 
-func (b *backend) Describe() chain.Description { return chain.Describe(chain.Ledger{}) }
+func (b *backend) Describe() chain.Description { return chain.Describe(chain.Ledger()) }
 
 func (b *backend) Status() api.Status {
 	b.mu.Lock()

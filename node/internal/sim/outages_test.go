@@ -74,7 +74,7 @@ func TestLeaderWithoutCodeYieldsToLowDisks(t *testing.T) {
 		if p.leader() != a {
 			p.t.Fatalf("%s does not lead any more", a.id)
 		}
-		p.propose(p.version(1).CodeVersion(), true)
+		p.propose(p.version(1).Version, true)
 		p.await("the chain has switched", func() bool { return b.node().State().LastSwitch() > 0 })
 		p.pay(b, 1)
 	})

@@ -178,7 +178,7 @@ func ledgerWithFee(o Options, balances map[chain.PublicKey]uint64) *Application 
 	for i := range o.Plan.Faults {
 		versions = append(versions, fmt.Sprintf("sim-%d", i+2))
 	}
-	return &Application{Genesis: g, Processor: processor, Versions: chain.Renamed(chain.Ledger{}, versions)}
+	return &Application{Genesis: g, Processor: processor, Versions: chain.Renamed(chain.Ledger(), versions)}
 }
 
 // shop returns the account that the orders pay.

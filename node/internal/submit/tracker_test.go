@@ -72,7 +72,7 @@ func newTrackerFixture(t *testing.T) *trackerFixture {
 		g.Balances[b.pub(i)] = map[string]chain.Amount{chain.NativeAsset: chain.NewAmount(1000)}
 	}
 	var err error
-	if b.exec, err = chain.New(g, chain.Ledger{}); err != nil {
+	if b.exec, err = chain.New(g, chain.Ledger()); err != nil {
 		t.Fatal(err)
 	}
 	zero, st, err := b.exec.Genesis(nil)

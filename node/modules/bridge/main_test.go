@@ -16,7 +16,7 @@ import (
 func TestMain(m *testing.M) {
 	const asBaton = "TEST_AS_BATON"
 	if os.Getenv(asBaton) != "" {
-		command.Main("baton", command.Registered(), chain.Ledger{})
+		command.Main("baton", command.Registered(), chain.Ledger())
 	}
 	if err := os.Setenv(asBaton, "1"); err != nil {
 		panic(err)
@@ -25,7 +25,7 @@ func TestMain(m *testing.M) {
 }
 
 func batonProgram() *command.Program {
-	return command.New("baton", command.Registered(), chain.Ledger{})
+	return command.New("baton", command.Registered(), chain.Ledger())
 }
 
 func mustSucceed(t *testing.T, args ...string) string {

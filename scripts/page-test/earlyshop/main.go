@@ -9,12 +9,9 @@ import (
 	"github.com/baton-ha/baton/node/cli"
 )
 
-type withoutTransfers struct{ shop.App }
-
-func (withoutTransfers) CodeVersion() string { return "shop-0" }
-
 func main() {
-	first := withoutTransfers{shop.New()}
+	first := shop.New()
+	first.Version = "shop-0"
 	first.Handlers = first.Handlers[:len(first.Handlers)-1] // the shop registers transfers last
 	if len(os.Args) > 1 && os.Args[1] == "init" {
 		cli.Main("shop", first)

@@ -4,7 +4,6 @@ package main
 
 import (
 	"errors"
-	"net/url"
 	"time"
 
 	"github.com/baton-ha/baton/node/chain"
@@ -52,31 +51,30 @@ var (
 		func(key newest) (uint64, bool) { return key.ID, true }, byPrice)
 )
 
-// house is one version of the application. K is the type of that version's auction keys.
+// house implements one version of the application. K is the type of that version's auction keys.
 type house[K any] struct {
-	chain.Handlers
-	version  string
 	auctions *chain.Map[K, Auction]
 	key      func(id uint64) K
 }
 
-func newHouse[K any](version string, auctions *chain.Map[K, Auction], key func(uint64) K) house[K] {
-	h := house[K]{version: version, auctions: auctions, key: key}
-	h.Handlers = chain.Handlers{
-		chain.Uses(ids, auctions), chain.On("open", h.open), chain.On("bid", h.bid), chain.OnTime("close", h.close),
+func newApp[K any](version string, auctions *chain.Map[K, Auction], key func(uint64) K) chain.App {
+	h := house[K]{auctions: auctions, key: key}
+	return chain.App{
+		Name: "auction", Version: version,
+		Handlers: chain.Handlers{
+			chain.Uses(ids, auctions), chain.On("open", h.open), chain.On("bid", h.bid), chain.OnTime("close", h.close),
+		},
+		Queries: chain.Queries{chain.OnQuery("all", h.all)},
 	}
-	return h
 }
 
-func v1() chain.App { return newHouse("auction-1", first, func(id uint64) uint64 { return id }) }
+func v1() chain.App { return newApp("auction-1", first, func(id uint64) uint64 { return id }) }
 
 func v2() chain.App {
-	return newHouse("auction-2", second, func(id uint64) newest { return newest{id} })
+	app := newApp("auction-2", second, func(id uint64) newest { return newest{id} })
+	app.Queries = append(app.Queries, chain.OnQuery("dearest", byHighestPrice))
+	return app
 }
-
-func (house[K]) Name() string                                 { return "auction" }
-func (h house[K]) CodeVersion() string                        { return h.version }
-func (house[K]) Genesis(*chain.Context, *chain.Genesis) error { return nil }
 
 func (h house[K]) open(ctx *chain.Context, m Open) error {
 	id, err := ids.Next(ctx)
@@ -115,12 +113,18 @@ func (h house[K]) close(ctx *chain.Context, m Close) error {
 		ctx.Transfer(escrow, a.Bidder, a.Asset, a.Count), h.auctions.Set(ctx, h.key(m.ID), a))
 }
 
-// Query returns a page of all auctions. In version 2, the path "dearest" sorts them by price, highest first.
-func (h house[K]) Query(r chain.Reader, path string, args url.Values) (any, error) {
-	if path == "dearest" {
-		return byPrice.Page(r, chain.All().Reverse(), args.Get("after"), 100)
-	}
-	return h.auctions.Page(r, chain.All(), args.Get("after"), 100)
+type pageQuery struct {
+	After string `json:"after,omitempty"`
+}
+
+// all returns a page of all auctions.
+func (h house[K]) all(r chain.Reader, q pageQuery) (chain.Page[K, Auction], error) {
+	return h.auctions.Page(r, chain.All(), q.After, 100)
+}
+
+// byHighestPrice returns a page of all auctions, sorted by price, highest first. It requires version 2.
+func byHighestPrice(r chain.Reader, q pageQuery) (chain.Page[newest, Auction], error) {
+	return byPrice.Page(r, chain.All().Reverse(), q.After, 100)
 }
 
 func main() { cli.Main("auction", v2(), v1()) }

@@ -4,19 +4,19 @@ package main
 
 import (
 	"encoding/binary"
-	"net/url"
 
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/cli"
 )
 
-type app struct{ chain.Handlers }
-
-func newApp() app { return app{chain.Handlers{chain.On("add", add)}} }
-
-func (app) Name() string                                 { return "counter" }
-func (app) CodeVersion() string                          { return "counter-1" }
-func (app) Genesis(*chain.Context, *chain.Genesis) error { return nil }
+func newApp() chain.App {
+	sum := func(r chain.Reader, _ struct{}) (uint64, error) { return total(r) }
+	return chain.App{
+		Name: "counter", Version: "counter-1",
+		Handlers: chain.Handlers{chain.On("add", add)},
+		Queries:  chain.Queries{chain.OnQuery("sum", sum)},
+	}
+}
 
 type addMessage struct {
 	Number uint32 `json:"number"`
@@ -37,7 +37,5 @@ func total(r chain.Reader) (uint64, error) {
 	}
 	return binary.BigEndian.Uint64(value), nil
 }
-
-func (app) Query(r chain.Reader, _ string, _ url.Values) (any, error) { return total(r) }
 
 func main() { cli.Main("counter", newApp()) }

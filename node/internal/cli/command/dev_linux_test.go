@@ -174,7 +174,7 @@ func TestDevWithEditedApplication(t *testing.T) {
 	indexed := newOops("oops-1")
 	indexed.Handlers[3] = chain.Uses(chain.NewMap("notes", chain.NewIndex("text", func(_, text string) string { return text })))
 	for want, app := range map[string]chain.App{
-		"different schema": indexed, "needs version oops-1": newOops("oops-2"), "name or genesis.json": chain.Ledger{},
+		"different schema": indexed, "needs version oops-1": newOops("oops-2"), "name or genesis.json": chain.Ledger(),
 	} {
 		status, stdout, stderr := clitest.Run(t, New("baton", allModules, app), "dev", "--dir", dir)
 		if status != 1 || stdout != "" {

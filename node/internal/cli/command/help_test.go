@@ -13,10 +13,16 @@ import (
 	"github.com/baton-ha/baton/node/internal/cli/clitest"
 )
 
-// withCommands is an application that adds its own commands.
-type withCommands struct{ chain.Ledger }
+// withCommands returns an application that adds its own commands.
+func withCommands() chain.App {
+	app := chain.Ledger()
+	app.OffChain = shopCommands{}
+	return app
+}
 
-func (withCommands) Commands() []*cobra.Command {
+type shopCommands struct{}
+
+func (shopCommands) Commands() []*cobra.Command {
 	run := func(*cobra.Command, []string) {}
 	return []*cobra.Command{
 		{Use: "prices", Run: run},
@@ -37,8 +43,8 @@ func TestHelpHasGroups(t *testing.T) {
 		{batonProgram(), common + "Modules, Flags", map[string]string{
 			"demo": GroupGettingStarted, "bridge": GroupModules,
 		}},
-		{New("bare", nil, chain.Ledger{}), common + "Flags", map[string]string{"recover": GroupDisasterRecovery}},
-		{New("shop", allModules, withCommands{}), common + "Modules, Accounting, Flags", map[string]string{
+		{New("bare", nil, chain.Ledger()), common + "Flags", map[string]string{"recover": GroupDisasterRecovery}},
+		{New("shop", allModules, withCommands()), common + "Modules, Accounting, Flags", map[string]string{
 			"prices": GroupApplications, "status": GroupAdministration, "refund": GroupTroubleshooting,
 			"invoice": "Accounting",
 		}},
@@ -86,7 +92,7 @@ func TestDurationFlagsAcceptDays(t *testing.T) {
 // Every command in the "Getting started" and "Administration" groups has an example, and every example is a valid
 // invocation of its command.
 func TestExamples(t *testing.T) {
-	for _, p := range []*Program{batonProgram(), New("shop", nil, chain.Ledger{})} {
+	for _, p := range []*Program{batonProgram(), New("shop", nil, chain.Ledger())} {
 		var walk func(cmd *cobra.Command, needed bool)
 		walk = func(cmd *cobra.Command, needed bool) {
 			needed = needed || cmd.GroupID == GroupGettingStarted || cmd.GroupID == GroupAdministration

@@ -33,15 +33,18 @@ func RunTests(m *testing.M, modules []Module) {
 	case "oops, changed":
 		Main("baton", modules, changedOops())
 	case "oops, seeded":
-		Main("baton", modules, seededOops{newOops("oops-1")})
+		app := newOops("oops-1")
+		app.Genesis = seedOops
+		Main("baton", modules, app)
 	case "oops, working":
 		app := newOops("oops-1")
 		app.Handlers[3] = chain.Uses(chain.NewMap[chain.PublicKey, uint64]("scores"))
-		Main("baton", modules, workingOops{app})
+		app.OffChain = oopsWorker{}
+		Main("baton", modules, app)
 	case "oops, next":
 		Main("baton", modules, newOops("oops-2"), newOops("oops-1"))
 	default:
-		Main("baton", modules, chain.Ledger{})
+		Main("baton", modules, chain.Ledger())
 	}
 	if err := os.Setenv(asBaton, "1"); err != nil {
 		panic(err)
@@ -54,7 +57,7 @@ func RunTests(m *testing.M, modules []Module) {
 }
 
 // batonProgram returns the program with the built-in ledger.
-func batonProgram() *Program { return New("baton", allModules, chain.Ledger{}) }
+func batonProgram() *Program { return New("baton", allModules, chain.Ledger()) }
 
 func baton(t *testing.T, args ...string) (code int, stdout, stderr string) {
 	t.Helper()

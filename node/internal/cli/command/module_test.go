@@ -17,7 +17,7 @@ func importLine(module string) string {
 
 // A binary that lacks a module rejects the commands, files and URLs that require it, and prints the missing line.
 func TestMissingModules(t *testing.T) {
-	bare := New("baton", nil, chain.Ledger{})
+	bare := New("baton", nil, chain.Ledger())
 	dir, conf := cluster(t, "--indexers", "1")
 	clitest.MustSucceed(t, bare, "config", "check", "--config", conf)
 	clitest.MustContain(t, clitest.MustFail(t, bare, "demo"), "unknown command")
@@ -56,7 +56,7 @@ func TestMissingModules(t *testing.T) {
 // Listeners and approvers also confirm upgrades, which needs no module. As long as the chain has no bridge, binaries
 // with and without the bridge module must agree on it.
 func TestListenersDoNotRequireBridgeModule(t *testing.T) {
-	bare := New("baton", nil, chain.Ledger{})
+	bare := New("baton", nil, chain.Ledger())
 	dir := filepath.Join(t.TempDir(), "cluster")
 	clitest.MustSucceed(t, bare, "init", "--out", dir, "--listeners", "2/3", "--approvers", "1/1")
 	var hashes []block.Hash

@@ -16,12 +16,8 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 )
 
-// oops is an application that exhibits the faults described in node/docs/APPLICATION-FAULTS.md.
-type oops struct {
-	chain.Handlers
-	chain.Queries
-	version string
-}
+// oops is the Loader and the Indexer of the application that newOops returns.
+type oops struct{}
 
 // dateFile is the environment variable that names a file whose content stands in for the wall clock.
 const dateFile = "TEST_DATE_FILE"
@@ -36,21 +32,22 @@ type (
 
 var oopsNotes = chain.NewMap[string, string]("notes")
 
-func newOops(version string) oops {
+// newOops returns an application that exhibits the faults described in node/docs/APPLICATION-FAULTS.md.
+func newOops(version string) chain.App {
 	later := func(ctx *chain.Context, m laterMistake) error { return makeMistake(ctx, mistake(m)) }
 	ask := func(_ chain.Reader, q mistake) (string, error) { return "fine", makeMistake(nil, q) }
-	return oops{
-		chain.Handlers{
+	return chain.App{
+		Name: "oops", Version: version, Loader: oops{}, Indexer: oops{},
+		Handlers: chain.Handlers{
 			chain.Transfers(), chain.On("do", makeMistake), chain.OnTime("later", later), chain.Uses(oopsNotes),
 		},
-		chain.Queries{chain.OnQuery("ask", ask), chain.OnQuery("other", ask)},
-		version,
+		Queries: chain.Queries{chain.OnQuery("ask", ask), chain.OnQuery("other", ask)},
 	}
 }
 
 // changedOops returns a variant of oops with the same version name, but with different messages and a renamed field in
 // its stored data.
-func changedOops() oops {
+func changedOops() chain.App {
 	type user struct {
 		Credits uint64 `json:"balance"`
 	}
@@ -66,21 +63,17 @@ func changedOops() oops {
 	return a
 }
 
-func (oops) Name() string                                 { return "oops" }
-func (a oops) CodeVersion() string                        { return a.version }
-func (oops) Genesis(*chain.Context, *chain.Genesis) error { return nil }
-
-// seededOops is oops with a different initial state.
-type seededOops struct{ oops }
-
-func (seededOops) Genesis(ctx *chain.Context, _ *chain.Genesis) error {
+// seedOops gives oops a different initial state.
+func seedOops(ctx *chain.Context, _ *chain.Genesis) error {
 	return oopsNotes.Set(ctx, "a", "b")
 }
 
-// workingOops is oops with a worker that sends one message.
-type workingOops struct{ oops }
+// oopsWorker sends one message.
+type oopsWorker struct{}
 
-func (workingOops) Work(ctx context.Context, _ json.RawMessage, send func(context.Context, ...any) (api.Receipt, error)) error {
+func (oopsWorker) Work(
+	ctx context.Context, _ json.RawMessage, send func(context.Context, ...any) (api.Receipt, error),
+) error {
 	_, err := send(ctx, mistake{"nothing"})
 	return err
 }

@@ -9,11 +9,11 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/cli/dev"
 	"github.com/baton-ha/baton/node/internal/cli/operator"
+	"github.com/baton-ha/baton/node/internal/offchain"
 )
 
-// Commander is implemented by applications that add their own commands. A command with the same name as a built-in
-// command replaces it. The help lists other commands under [GroupApplications], or under their GroupID if they set
-// one.
+// Commander adds an application's own commands. A command with the same name as a built-in command replaces it. The
+// help lists other commands under [GroupApplications], or under their GroupID if they set one.
 type Commander interface{ Commands() []*cobra.Command }
 
 // Program describes the binary that the commands run in: its name, application versions and modules. Create one with
@@ -49,7 +49,7 @@ func (p *Program) validate() error {
 	if len(p.Apps) == 0 {
 		return fmt.Errorf("this binary has no application: call cli.Main(%q, APP)", p.Program)
 	}
-	return nil
+	return offchain.Check(p.Apps...)
 }
 
 // substituteName replaces "baton" with this binary's name in the backquoted commands that text mentions.

@@ -17,14 +17,12 @@ import (
 	"github.com/baton-ha/baton/node/internal/cli/output"
 )
 
-// shop is an application with two code versions.
-type shop struct {
-	chain.Ledger
-	version string
+// shop returns one version of an application that works like the ledger.
+func shop(version string) chain.App {
+	app := chain.Ledger()
+	app.Name, app.Version = "shop", version
+	return app
 }
-
-func (s shop) Name() string        { return "shop" }
-func (s shop) CodeVersion() string { return s.version }
 
 // run executes one command line with p.
 func (p *Program) run(t *testing.T, args ...string) (code int, stdout, stderr string) {
@@ -40,7 +38,7 @@ func TestProgramHasItsOwnName(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
-	p := New("my-shop", allModules, shop{version: "shop-2"}, shop{version: "shop-1"})
+	p := New("my-shop", allModules, shop("shop-2"), shop("shop-1"))
 	misnamed := regexp.MustCompile(`[^/]baton [a-z]|/my-shop|my-shop-[a-z]|MY_SHOP`)
 	seen := 0
 	var walk func(cmd *cobra.Command)
@@ -83,11 +81,11 @@ func TestProgramHasItsOwnName(t *testing.T) {
 // `config check` fails if the binary does not contain the code for the chain's version.
 func TestConfigCheckNeedsTheCode(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "cluster")
-	newer := New("shop", allModules, shop{version: "shop-2"}, shop{version: "shop-1"})
+	newer := New("shop", allModules, shop("shop-2"), shop("shop-1"))
 	if code, _, stderr := newer.run(t, "init", "--out", dir); code != 0 {
 		t.Fatal(stderr)
 	}
-	older := New("shop", allModules, shop{version: "shop-1"})
+	older := New("shop", allModules, shop("shop-1"))
 	conf := filepath.Join(dir, "node1", "config.json")
 	code, _, stderr := older.run(t, "config", "check", "--config", conf)
 	if code != 1 {
@@ -101,7 +99,7 @@ func TestConfigCheckNeedsTheCode(t *testing.T) {
 
 func TestProgramIsValid(t *testing.T) {
 	for want, p := range map[string]*Program{
-		`"My Shop"`:      New("My Shop", allModules, chain.Ledger{}),
+		`"My Shop"`:      New("My Shop", allModules, chain.Ledger()),
 		"no application": New("shop", allModules),
 	} {
 		code, _, stderr := p.run(t, "version")
@@ -141,20 +139,18 @@ type order struct {
 	Post  bool            `json:"post_only"`
 }
 
-// market is an application that describes its messages and adds its own command.
-type market struct{ chain.Handlers }
-
-func newMarket() market {
-	return market{chain.Handlers{
+// newMarket returns an application with several messages and its own command.
+func newMarket() chain.App {
+	app := chain.App{Name: "market", Version: "market-1", Genesis: marketGenesis, OffChain: marketCommands{}}
+	app.Handlers = chain.Handlers{
 		chain.On("order", func(*chain.Context, order) error { return nil }),
 		chain.On("send", func(*chain.Context, struct{}) error { return nil }),
 		chain.On("cancel_all", func(*chain.Context, struct{}) error { return nil }),
-	}}
+	}
+	return app
 }
 
-func (market) Name() string        { return "market" }
-func (market) CodeVersion() string { return "market-1" }
-func (market) Genesis(_ *chain.Context, g *chain.Genesis) error {
+func marketGenesis(_ *chain.Context, g *chain.Genesis) error {
 	f := g.AppFields()
 	if f.Has("fee") {
 		f.Uint64("fee")
@@ -162,7 +158,9 @@ func (market) Genesis(_ *chain.Context, g *chain.Genesis) error {
 	return f.Err()
 }
 
-func (market) Commands() []*cobra.Command {
+type marketCommands struct{}
+
+func (marketCommands) Commands() []*cobra.Command {
 	return []*cobra.Command{{
 		Use: "demo", Short: "The market's own demo",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -235,9 +233,22 @@ func TestMessageCommands(t *testing.T) {
 }
 
 func TestCommander(t *testing.T) {
-	p := New("market", allModules, newMarket())
-	if code, stdout, stderr := p.run(t, "demo"); code != 0 || stdout != "sold\n" {
-		t.Errorf("status %d, %q, %q", code, stdout, stderr)
+	for _, p := range []*Program{
+		New("market", allModules, newMarket()),
+		New("market", allModules, shop("market-2"), newMarket()), // the latest version has no commands
+	} {
+		if code, stdout, stderr := p.run(t, "demo"); code != 0 || stdout != "sold\n" {
+			t.Errorf("status %d, %q, %q", code, stdout, stderr)
+		}
+	}
+}
+
+func TestUnusableOffChainIsReported(t *testing.T) {
+	app := newMarket()
+	app.OffChain = "commands"
+	code, _, stderr := New("market", allModules, app).run(t, "version")
+	if code == 0 || !strings.Contains(stderr, "OffChain") {
+		t.Errorf("status %d, %q", code, stderr)
 	}
 }
 

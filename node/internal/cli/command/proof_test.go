@@ -26,7 +26,7 @@ func provenFiles(t *testing.T) (dir, genesis, account, absent, zero string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ex, err := chain.New(files.Genesis, chain.Ledger{})
+	ex, err := chain.New(files.Genesis, chain.Ledger())
 	if err != nil {
 		t.Fatal(err)
 	}

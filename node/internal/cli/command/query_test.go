@@ -23,15 +23,11 @@ import (
 
 var notesMap = chain.NewMap("notes", chain.NewIndex("length", func(_, text string) int { return len(text) }))
 
-type notesApp struct {
-	chain.Handlers
-	chain.Queries
+func notesApp(h chain.Handlers, q chain.Queries) chain.App {
+	return chain.App{Name: "notes", Version: "1", Genesis: notesGenesis, Handlers: h, Queries: q}
 }
 
-func (notesApp) Name() string        { return "notes" }
-func (notesApp) CodeVersion() string { return "1" }
-
-func (notesApp) Genesis(ctx *chain.Context, _ *chain.Genesis) error {
+func notesGenesis(ctx *chain.Context, _ *chain.Genesis) error {
 	return errors.Join(notesMap.Set(ctx, "", "empty"), notesMap.Set(ctx, "a=b", "\u009b2J"), notesMap.Set(ctx, "c", "<d>"))
 }
 
@@ -41,10 +37,10 @@ func TestQueryCommand(t *testing.T) {
 	}
 	echo := func(_ chain.Reader, q echoArgs) (string, error) { return q.Text, nil }
 	var processor string
-	c := apptest.NewCluster(t, 1, notesApp{
+	c := apptest.NewCluster(t, 1, notesApp(
 		chain.Handlers{chain.Transfers(), chain.Uses(notesMap, chain.NewCounter("ids"))},
 		chain.Queries{chain.OnQuery("echo", echo), chain.OnQuery("notes", echo)},
-	}, apptest.Options{Genesis: func(g *chain.Genesis) { processor = g.Processor.PublicKey.String() }})
+	), apptest.Options{Genesis: func(g *chain.Genesis) { processor = g.Processor.PublicKey.String() }})
 	c.Leader()
 	query := func(args string) []string { return strings.Fields("query --api " + c.URL(0) + " " + args) }
 	for args, want := range map[string]string{
@@ -108,7 +104,7 @@ func TestQueryCommand(t *testing.T) {
 func runQuery(t *testing.T, urls, args string) (code int, stdout, stderr string) {
 	t.Helper()
 	var out, errs strings.Builder
-	p := New("baton", nil, chain.Ledger{})
+	p := New("baton", nil, chain.Ledger())
 	code = p.Execute(t.Context(), strings.Fields("query --api "+urls+" "+args), &out, &errs)
 	return code, out.String(), errs.String()
 }
@@ -123,7 +119,7 @@ func TestQueryPrintsAllEntriesAtOneHeight(t *testing.T) {
 		}
 		return err
 	})
-	app := notesApp{Handlers: chain.Handlers{chain.Uses(notesMap, heights), onStamp}}
+	app := notesApp(chain.Handlers{chain.Uses(notesMap, heights), onStamp}, nil)
 	c := apptest.NewCluster(t, 1, app, apptest.Options{})
 	var holds atomic.Int32
 	var expired atomic.Bool

@@ -34,7 +34,7 @@ func TestQueryKeepsItsHoldForASlowPipe(t *testing.T) {
 		return nil
 	}
 	synctest.Test(t, func(t *testing.T) {
-		app := diary{version: "diary-1", Handlers: chain.Handlers{chain.Uses(days), chain.On("note", fill)}}
+		app := diary("diary-1", chain.Handlers{chain.Uses(days), chain.On("note", fill)})
 		c := apptest.NewCluster(t, 1, app, apptest.Options{Virtual: true})
 		c.Send("ann", oldNote{Day: chain.MaxPage + 1})
 		q := queryCommand{cmd: &cobra.Command{}, nodes: APIFlags{timeout: time.Minute}, client: c.Client()}

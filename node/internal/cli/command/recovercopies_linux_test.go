@@ -147,10 +147,9 @@ func TestRestoreRefusesALaterStateOfAFork(t *testing.T) {
 	}
 }
 
-// hangupApp sends SIGHUP to the process from its Genesis function, which `backup verify` calls to install the state.
-type hangupApp struct{ chain.App }
-
-func (a hangupApp) Genesis(ctx *chain.Context, g *chain.Genesis) error {
+// hangupGenesis sends SIGHUP to the process from the Genesis function of a logbook, which `backup verify` calls to
+// install the state.
+func hangupGenesis(ctx *chain.Context, g *chain.Genesis) error {
 	delivered := make(chan os.Signal, 1)
 	signal.Notify(delivered, syscall.SIGHUP)
 	defer signal.Stop(delivered)
@@ -160,7 +159,7 @@ func (a hangupApp) Genesis(ctx *chain.Context, g *chain.Genesis) error {
 	<-delivered
 	//nolint:forbidigo // an App cannot observe the command, which handles the signal in another goroutine
 	time.Sleep(time.Second)
-	return a.App.Genesis(ctx, g)
+	return logbookGenesis(ctx, g)
 }
 
 // SIGHUP cancels `backup verify`, so that the command can delete its temporary files.
@@ -177,7 +176,7 @@ func TestBackupVerifyStopsOnHangup(t *testing.T) {
 	s.backUp(0)
 	s.stop()
 	s.mustSucceed(s.verify()...)
-	s.program = New("baton", allModules, hangupApp{newLogbook(false).Apps[0]})
+	s.program = logbookWithGenesis(hangupGenesis)
 	tmp := t.TempDir()
 	t.Setenv("TMPDIR", tmp)
 	s.fails(s.verify()...)

@@ -7,9 +7,6 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 )
 
-// rowsApp is an application whose state grows and shrinks by many bytes per transaction.
-type rowsApp struct{ chain.Handlers }
-
 // fillRows gives Count rows, starting with First, new random values of Bytes bytes. If Bytes is 0, it deletes them.
 type fillRows struct {
 	First uint64 `json:"first"`
@@ -17,7 +14,8 @@ type fillRows struct {
 	Bytes uint64 `json:"bytes"`
 }
 
-func newRowsApp() rowsApp {
+// newRowsApp returns an application whose state grows and shrinks by many bytes per transaction.
+func newRowsApp() chain.App {
 	rows := chain.NewMap[uint64, string]("rows")
 	fill := func(ctx *chain.Context, m fillRows) (err error) {
 		random, value := rand.NewChaCha8(ctx.TxHash()), make([]byte, m.Bytes*3/4)
@@ -31,9 +29,5 @@ func newRowsApp() rowsApp {
 		}
 		return err
 	}
-	return rowsApp{chain.Handlers{chain.Uses(rows), chain.On("fill", fill)}}
+	return chain.App{Name: "rows", Version: "rows-1", Handlers: chain.Handlers{chain.Uses(rows), chain.On("fill", fill)}}
 }
-
-func (rowsApp) Name() string                                 { return "rows" }
-func (rowsApp) CodeVersion() string                          { return "rows-1" }
-func (rowsApp) Genesis(*chain.Context, *chain.Genesis) error { return nil }

@@ -129,7 +129,7 @@ func TestRunServesUntilItIsStopped(t *testing.T) {
 	}
 
 	// A binary that contains only a later version of the application can still export and verify the directory.
-	later := New("baton", allModules, chain.Renamed(chain.Ledger{}, []string{"later"})...)
+	later := New("baton", allModules, chain.Renamed(chain.Ledger(), []string{"later"})...)
 	fill := []string{"import", "--in", still, "--data-dir", filepath.Join(t.TempDir(), "data")}
 	for want, args := range map[string][]string{
 		"blocks 1 to 1":             {"export", "--out", still + "2"},

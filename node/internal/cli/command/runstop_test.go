@@ -61,7 +61,7 @@ func TestStopDuringStartup(t *testing.T) {
 			leaveStaleSocket(t, conf)
 			ctx, stop := context.WithCancel(t.Context())
 			defer stop()
-			p := New("baton", append([]Module{stopOnAttach(stop)}, allModules...), chain.Ledger{})
+			p := New("baton", append([]Module{stopOnAttach(stop)}, allModules...), chain.Ledger())
 			var stderr bytes.Buffer
 			code := p.Execute(ctx, []string{"run", "--config", conf, "--no-supervise"}, io.Discard, &stderr)
 			if code != 0 {

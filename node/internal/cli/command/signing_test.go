@@ -27,9 +27,9 @@ func newOfflineSigner(t *testing.T) offlineSigner {
 		Notes []newNote `json:"notes,omitempty"`
 		Open  bool      `json:"open"`
 	}
-	app := diary{version: "diary-1", Handlers: chain.Handlers{
+	app := diary("diary-1", chain.Handlers{
 		chain.Transfers(), chain.On("entry", func(*chain.Context, entry) error { return nil }),
-	}}
+	})
 	key, _ := newKeyFile(t)
 	return offlineSigner{New("baton", allModules, app), key, filepath.Join(t.TempDir(), "tx.json")}
 }

@@ -10,15 +10,10 @@ import (
 	"github.com/baton-ha/baton/node/internal/cli/clitest"
 )
 
-// diary is an application that stores notes. Its versions accept different messages.
-type diary struct {
-	chain.Handlers
-	version string
+// diary returns an application that stores notes. Its versions accept different messages.
+func diary(version string, h chain.Handlers) chain.App {
+	return chain.App{Name: "diary", Version: version, Handlers: h}
 }
-
-func (diary) Name() string                                 { return "diary" }
-func (d diary) CodeVersion() string                        { return d.version }
-func (diary) Genesis(*chain.Context, *chain.Genesis) error { return nil }
 
 type (
 	oldNote struct {
@@ -40,16 +35,16 @@ func note(ctx *chain.Context, day string) error { return ctx.Set([]byte(day), []
 func diaryProgram(t *testing.T) (p *Program, conf, url string) {
 	t.Helper()
 	nothing := func(*chain.Context, struct{}) error { return nil }
-	one := diary{version: "diary-1", Handlers: chain.Handlers{
+	one := diary("diary-1", chain.Handlers{
 		chain.On("note", func(ctx *chain.Context, m oldNote) error { return note(ctx, fmt.Sprint(m.Day)) }),
 		chain.On("early", nothing),
 		chain.On("buy", nothing),
-	}}
-	two := diary{version: "diary-2", Handlers: chain.Handlers{
+	})
+	two := diary("diary-2", chain.Handlers{
 		chain.On("note", func(ctx *chain.Context, m newNote) error { return note(ctx, m.Day) }),
 		chain.On("late", nothing),
 		chain.On("buy", func(*chain.Context, giftOption) error { return nil }),
-	}}
+	})
 	dir := filepath.Join(t.TempDir(), "cluster")
 	older := New("diary", allModules, one)
 	if code, _, stderr := older.run(t, "init", "--out", dir, "--nodes", "1", "--hosts", uniqueHost()); code != 0 {

@@ -19,7 +19,7 @@ import (
 
 // The steps run in order, against a real node.
 func TestIdempotencyKeyOutcomes(t *testing.T) {
-	c := apptest.NewCluster(t, 1, chain.Ledger{}, apptest.Options{Balances: apptest.Balances{"ann": {"native": 100}}})
+	c := apptest.NewCluster(t, 1, chain.Ledger(), apptest.Options{Balances: apptest.Balances{"ann": {"native": 100}}})
 	dir := t.TempDir()
 	file, saved := filepath.Join(dir, "ann.json"), filepath.Join(dir, "saved.json")
 	if err := config.WriteKey(file, apptest.Key("ann")); err != nil {

@@ -23,8 +23,8 @@ type upgradeable struct {
 func newUpgradeable(t *testing.T, initArgs ...string) *upgradeable {
 	t.Helper()
 	u := &upgradeable{
-		older: New("shop", allModules, shop{version: "shop-1"}),
-		newer: New("shop", allModules, shop{version: "shop-2"}, shop{version: "shop-1"}),
+		older: New("shop", allModules, shop("shop-1")),
+		newer: New("shop", allModules, shop("shop-2"), shop("shop-1")),
 		dir:   filepath.Join(t.TempDir(), "cluster"),
 	}
 	args := append([]string{"init", "--out", u.dir, "--nodes", "1", "--hosts", uniqueHost()}, initArgs...)
@@ -87,25 +87,17 @@ func TestVerifyWithOlderBinary(t *testing.T) {
 	}
 }
 
-// openShop is a second version of the shop without an admission check.
-type openShop struct{ chain.Handlers }
-
-func (openShop) Name() string                                 { return "shop" }
-func (openShop) CodeVersion() string                          { return "shop-2" }
-func (openShop) Genesis(*chain.Context, *chain.Genesis) error { return nil }
-
-// pointerAdmitShop has an admission check that the chain would never call.
-type pointerAdmitShop struct{ openShop }
-
-func (*pointerAdmitShop) Admit(*chain.Context, chain.TxInfo) error { return nil }
-
 func TestLostAdmitIsReported(t *testing.T) {
 	u := newUpgradeable(t)
-	first, second := shop{version: "shop-1"}, openShop{chain.Handlers{chain.Transfers()}}
-	mistaken := New("shop", allModules, pointerAdmitShop{second}, first)
+	// The second version has no admission check.
+	first, second := shop("shop-1"), chain.App{Name: "shop", Version: "shop-2"}
+	second.Handlers = chain.Handlers{chain.Transfers()}
+	withNilAdmit := second
+	withNilAdmit.Handlers = chain.Handlers{chain.Transfers(), chain.OnAdmit(nil)}
+	mistaken := New("shop", allModules, withNilAdmit, first)
 	for _, command := range [][]string{{"config", "check"}, {"run", "--no-supervise"}} {
 		code, stdout, stderr := mistaken.run(t, append(command, "--config", u.conf)...)
-		if code == 0 || !strings.Contains(stdout+stderr, "chain.OnAdmit") {
+		if code == 0 || !strings.Contains(stdout+stderr, "OnAdmit: the function is nil") {
 			t.Fatalf("%v: status %d, %s%s", command, code, stdout, stderr)
 		}
 	}
@@ -132,7 +124,7 @@ func TestNewReplicaWithoutTheFirstVersion(t *testing.T) {
 	defer u.start(t, u.newer)()
 	u.await(t, "version shop-2 since block 3", "upgrade", "propose", "--to", "shop-2", "--wait", "1m")
 
-	latest := New("shop", allModules, shop{version: "shop-2"})
+	latest := New("shop", allModules, shop("shop-2"))
 	replica := &upgradeable{older: latest, newer: latest, conf: writeReplica(t, u.dir, host, uniqueHost())}
 	if code, _, stderr := latest.run(t, "config", "check", "--config", replica.conf); code != 0 {
 		t.Fatal(stderr)
@@ -220,7 +212,7 @@ func TestUpgradeMistakes(t *testing.T) {
 			"requires version shop-2, but this binary contains only shop-1: install the newer binary") {
 		t.Errorf("an old program: status %d, %s", code, stderr)
 	}
-	onlyNew := New("shop", allModules, shop{version: "shop-3"})
+	onlyNew := New("shop", allModules, shop("shop-3"))
 	code, _, stderr = onlyNew.run(t, "run", "--no-supervise", "--config", u.conf)
 	if code != 1 || strings.Count(stderr, "\n") != 1 || !strings.Contains(stderr, "shop-3") {
 		t.Errorf("a program without the chain's versions: status %d, %s", code, stderr)

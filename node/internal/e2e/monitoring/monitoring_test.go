@@ -33,7 +33,7 @@ const rulesDir = "../../../../scripts/monitoring"
 
 func TestMain(m *testing.M) {
 	if os.Getenv(asBaton) != "" {
-		cli.Main("baton", chain.Ledger{})
+		cli.Main("baton", chain.Ledger())
 	}
 	m.Run()
 }

@@ -21,12 +21,20 @@ type blockMaker struct {
 	keys  []ed25519.PrivateKey
 }
 
-// noteApp is a ledger with a note in every transfer, so that tests can choose the size of a transaction.
-type noteApp struct{ chain.Ledger }
-
-func (n noteApp) Decode(typ string, fields *chain.Fields) (any, error) {
-	fields.String("note")
-	return n.Ledger.Decode(typ, fields)
+// noteApp returns the ledger with an optional note in each transfer, so that tests can choose the size of a
+// transaction.
+func noteApp() chain.App {
+	type transfer struct {
+		To     chain.PublicKey `json:"to"`
+		Asset  string          `json:"asset"`
+		Amount chain.Amount    `json:"amount"`
+		Note   string          `json:"note,omitempty"`
+	}
+	app := chain.Ledger()
+	app.Handlers = chain.Handlers{chain.On("transfer", func(ctx *chain.Context, t transfer) error {
+		return ctx.Transfer(ctx.Sender(), t.To, t.Asset, t.Amount)
+	})}
+	return app
 }
 
 func newBlockMaker(tb testing.TB, accounts int) *blockMaker {
@@ -43,7 +51,7 @@ func newBlockMaker(tb testing.TB, accounts int) *blockMaker {
 		g.Balances[b.pub(i)] = map[string]chain.Amount{chain.NativeAsset: chain.NewAmount(1_000_000)}
 	}
 	var err error
-	if b.exec, err = chain.New(g, noteApp{}); err != nil {
+	if b.exec, err = chain.New(g, noteApp()); err != nil {
 		tb.Fatal(err)
 	}
 	if _, b.state, err = b.exec.Genesis(nil); err != nil {

@@ -115,7 +115,7 @@ func newEnvWith(t *testing.T, change func(*chain.Genesis)) *testEnv {
 	b.Contract = d.Contract
 	b.Start = d.Block
 	w.genesis = g
-	if w.ex, err = chain.New(g, chain.Ledger{}); err != nil {
+	if w.ex, err = chain.New(g, chain.Ledger()); err != nil {
 		t.Fatal(err)
 	}
 	_, first, err := w.ex.Genesis(nil)

@@ -100,15 +100,18 @@ func TestAuditFinds(t *testing.T) {
 	find(`I17: on bad.*"money_conserved":false,"nonces_match":true`, func(e *evidence) { e.extraDigit = "0" })
 }
 
-type silentApp struct{ chain.Ledger }
-
-func (silentApp) MessageTypes() []string { return []string{"note"} }
+// silentApp returns an application without transfers.
+func silentApp() chain.App {
+	app := chain.Ledger()
+	app.Handlers = chain.Handlers{chain.On("note", func(*chain.Context, struct{}) error { return nil })}
+	return app
+}
 
 func TestOptions(t *testing.T) {
-	if err := DefaultOptions(config.Program{Name: "baton"}, chain.Ledger{}).Validate(); err != nil {
+	if err := DefaultOptions(config.Program{Name: "baton"}, chain.Ledger()).Validate(); err != nil {
 		t.Error(err)
 	}
-	if err := DefaultOptions(config.Program{Name: "silent"}, silentApp{}).Validate(); err == nil ||
+	if err := DefaultOptions(config.Program{Name: "silent"}, silentApp()).Validate(); err == nil ||
 		!strings.Contains(err.Error(), "no message type transfer") {
 		t.Errorf("an application without payments: %v", err)
 	}
@@ -119,7 +122,7 @@ func TestOptions(t *testing.T) {
 		"--clients is 1":    {Nodes: 3, Duration: time.Second, Clients: 1},
 		"--base-port is 80": {Nodes: 3, Duration: time.Second, Clients: 2, BasePort: 80},
 	} {
-		opts.App = chain.Ledger{}
+		opts.App = chain.Ledger()
 		if err := opts.Validate(); err == nil || !strings.Contains(err.Error(), want) ||
 			strings.Contains(err.Error(), "\n") {
 			t.Errorf("error is %v, want %s alone", err, want)

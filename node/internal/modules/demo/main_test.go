@@ -44,7 +44,7 @@ func newTestClusterOf(t *testing.T, nodes, users int) *testCluster {
 	ctx := t.Context()
 	r := &run{
 		opts: Options{
-			Program: config.Program{Name: "baton"}, Binary: binary, App: chain.Ledger{}, Nodes: nodes,
+			Program: config.Program{Name: "baton"}, Binary: binary, App: chain.Ledger(), Nodes: nodes,
 			Clients: users,
 		},
 		screen: &Screen{Out: t.Output()}, report: &Report{}, dir: t.TempDir(),

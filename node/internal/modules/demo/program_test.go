@@ -17,7 +17,7 @@ const asBaton = "TEST_AS_BATON"
 // TestMain lets the test binary run as baton. The tests start it as the nodes and as the demo.
 func TestMain(m *testing.M) {
 	if os.Getenv(asBaton) != "" {
-		cli.Main("baton", chain.Ledger{})
+		cli.Main("baton", chain.Ledger())
 	}
 	if err := os.Setenv(asBaton, "1"); err != nil {
 		panic(err)

@@ -32,9 +32,6 @@ import (
 // waitTimeout is the timeout for every wait. It allows for a slow machine with the race detector enabled.
 const waitTimeout = 2 * time.Minute
 
-// bank is an application that can produce every kind of balance movement, and events with arbitrary content.
-type bank struct{ chain.Handlers }
-
 type (
 	issue struct {
 		Asset  string       `json:"asset"`
@@ -47,8 +44,9 @@ type (
 	}
 )
 
-func newBank() bank {
-	return bank{chain.Handlers{
+// newBank returns an application that can produce every kind of balance movement, and events with arbitrary content.
+func newBank() chain.App {
+	return chain.App{Name: "bank", Version: "1", Handlers: chain.Handlers{
 		chain.Transfers(),
 		chain.On("issue", func(ctx *chain.Context, m issue) error { return ctx.Mint(ctx.Sender(), m.Asset, m.Amount) }),
 		chain.On("destroy", func(ctx *chain.Context, m destroy) error {
@@ -62,19 +60,14 @@ func newBank() bank {
 	}}
 }
 
-func (bank) Name() string                                 { return "bank" }
-func (bank) CodeVersion() string                          { return "1" }
-func (bank) Genesis(*chain.Context, *chain.Genesis) error { return nil }
-
-// counting is a bank that maintains its own table in the index. Indexing panics while broken is set.
+// counting is an Indexer that maintains its own table. Indexing panics while broken is set.
 type counting struct {
-	bank
 	schema []string
 	broken *atomic.Bool
 }
 
 func newCounting() counting {
-	return counting{newBank(), []string{`CREATE TABLE counts (height BIGINT, txs INTEGER)`}, new(atomic.Bool)}
+	return counting{[]string{`CREATE TABLE counts (height BIGINT, txs INTEGER)`}, new(atomic.Bool)}
 }
 
 func (c counting) IndexSchema() []string { return c.schema }

@@ -149,7 +149,7 @@ func TestNewIndexOnObserver(t *testing.T) {
 	w := newEnv(t, nil)
 	w.payOften(25)
 	gate := w.newHistoryGate(10)
-	x := w.start("indexer", gate.joinBySnapshot, func(x *indexer) { x.node.Apps = []chain.App{nextBank{newBank()}} })
+	x := w.start("indexer", gate.joinBySnapshot, func(x *indexer) { x.node.Apps = []chain.App{nextBank()} })
 	w.awaitProblem(x, api.ReasonIndexBehind, "a version that this binary contains")
 	w.until("the snapshot", func() bool { return x.State().Height() > 0 })
 	x.stop()
@@ -160,10 +160,12 @@ func TestNewIndexOnObserver(t *testing.T) {
 	w.wantRows(`SELECT first_height, (SELECT count(*) FROM transactions) FROM index_info`, "0 25")
 }
 
-// nextBank is a later version of bank.
-type nextBank struct{ bank }
-
-func (nextBank) CodeVersion() string { return "2" }
+// nextBank returns a later version of the bank.
+func nextBank() chain.App {
+	app := newBank()
+	app.Version = "2"
+	return app
+}
 
 // A new index does not wait for blocks that are older than its node's retention period. If the node obtains them later,
 // it asks for a rebuild.

@@ -30,7 +30,7 @@ func TestGrow(t *testing.T) {
 		Balances: map[chain.PublicKey]map[string]chain.Amount{
 			chain.PublicKey(block.KeyOf(sender)): {chain.NativeAsset: chain.NewAmount(2 * accounts)},
 		},
-	}, chain.Ledger{})
+	}, chain.Ledger())
 	must(err)
 	var stores []*blockstore.Store
 	for range 3 {

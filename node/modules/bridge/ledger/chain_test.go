@@ -56,7 +56,7 @@ func plainGenesis() *chain.Genesis {
 func newExecutor(tb testing.TB, g *chain.Genesis, apps ...chain.App) *chain.Executor {
 	tb.Helper()
 	if len(apps) == 0 {
-		apps = []chain.App{chain.Ledger{}}
+		apps = []chain.App{chain.Ledger()}
 	}
 	e, err := chain.New(g, apps...)
 	if err != nil {

@@ -109,7 +109,7 @@ func (r *transcript) changes() {
 // state root, which covers the events.
 func TestGoldenBlocks(t *testing.T) {
 	g := bridgeGenesis()
-	app := newMinter().(minter)
+	app := newMinter()
 	app.Handlers = append(app.Handlers, chain.Transfers())
 	r := &transcript{
 		types: map[string]bool{}, bridgeTest: newBridgeTest(t, g, app), user: newEVMWallet(1),

@@ -71,9 +71,9 @@ func TestTryRollsBackWithdrawals(t *testing.T) {
 	const seeds, transactions, deposited = 5, 12, 300
 	user, message := newEVMWallet(1), json.RawMessage(`{"type":"run"}`)
 	start := func(steps *[]withdrawalStep) *bridgeTest {
-		app := minter{chain.Handlers{
+		app := minter(chain.Handlers{
 			chain.On("run", func(ctx *chain.Context, _ struct{}) error { return runWithdrawals(ctx, *steps) }),
-		}}
+		})
 		b := newBridgeTest(t, bridgeGenesis(), app)
 		b.attest(deposit(1, user.pub, ethsig.Address{}, deposited))
 		return b

@@ -58,7 +58,7 @@ func newCompromisedChain(t *testing.T) *compromisedChain {
 	ledger.Bridges(g)[0].Contract = h.domain.Contract
 	h.deposit(ether, 1000)
 	var err error
-	h.ex, err = chain.New(g, chain.Ledger{})
+	h.ex, err = chain.New(g, chain.Ledger())
 	h.check(err)
 	_, first, err := h.ex.Genesis(nil)
 	h.setState(first, err)

@@ -10,13 +10,16 @@ import (
 	_ "github.com/baton-ha/baton/node/modules/bridge"
 )
 
-type ledger struct{ chain.Ledger }
-
-func (l ledger) Execute(ctx *chain.Context, m chain.Message) error {
-	if t, ok := m.Value.(chain.Transfer); ok && t.To == ctx.Sender() {
-		return ctx.Transfer(chain.EVMAccount(devchain.Key(1).Address()), t.To, t.Asset, t.Amount)
+func transfer(ctx *chain.Context, t chain.Transfer) error {
+	from := ctx.Sender()
+	if t.To == from {
+		from = chain.EVMAccount(devchain.Key(1).Address())
 	}
-	return l.Ledger.Execute(ctx, m)
+	return ctx.Transfer(from, t.To, t.Asset, t.Amount)
 }
 
-func main() { cli.Main("baton", ledger{}) }
+func main() {
+	app := chain.Ledger()
+	app.Handlers = chain.Handlers{chain.On("transfer", transfer)}
+	cli.Main("baton", app)
+}
