@@ -90,7 +90,7 @@ func (p Program) AddBridge(opts BridgeOptions) (*BridgeResult, error) {
 		path := b.configPath(cfg.ID)
 		res.Configs = append(res.Configs, path)
 		mode := cfg.fileMode()
-		if old, err := os.Stat(path); err == nil && cfg.private {
+		if old, err := os.Stat(path); err == nil && cfg.IsPrivate() {
 			mode = old.Mode().Perm()
 		}
 		if cfg.mayContainSecret() {

@@ -104,7 +104,7 @@ func (n *Node) Bundle() (b Bundle, err error) {
 	if b.Genesis, err = readFileLimited(c.Paths().Genesis, maxGenesisBytes); err != nil {
 		return b, err
 	}
-	if b.Files, err = c.readOptionalFiles(c.newSecretReader().read); err != nil {
+	if b.Files, err = c.readOptionalFiles(c.SecretDecrypter()); err != nil {
 		return b, err
 	}
 	b.Notes = c.dropMachineSettings()
@@ -119,15 +119,14 @@ func (n *Node) Bundle() (b Bundle, err error) {
 	}
 	// A restored config may be world-readable, so do not copy in secrets that the operator deliberately kept out of
 	// the file by using environment variables.
-	defaults := DefaultConfig()
-	for _, v := range (Program{Name: c.program}).EnvVars(n.Config) {
+	for _, v := range (Program{Name: c.ProgramName()}).EnvVars(n.Config) {
 		if slices.Contains([]string{"app", "index.database", "bridges"}, v.Key) {
-			c.fields()[v.Key].Set(defaults.fields()[v.Key])
+			c.Reset(v.Key)
 			b.Notes = append(b.Notes, c.ID+" used the environment variable "+v.Name+", which is not backed up")
 		}
 	}
 	b.Config = c.encode()
-	b.Private = c.private
+	b.Private = c.IsPrivate()
 	return b, nil
 }
 
@@ -145,7 +144,7 @@ func (p Program) Template(b *Bundle) (*Config, error) {
 	if err != nil {
 		return nil, fmt.Errorf("parse the config in the backup: %w", err)
 	}
-	c.private = b.Private
+	c.SetPrivate(b.Private)
 	return c, nil
 }
 

@@ -44,6 +44,7 @@ const (
 	defaultResendAfter = settings.Duration(time.Minute)
 	defaultMaxFeeGwei  = 200
 
+	// bridgeKeyFile is the default for keys.bridge.
 	bridgeKeyFile = "keys/bridge.json"
 )
 

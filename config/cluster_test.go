@@ -36,7 +36,7 @@ func checkSizes(t *testing.T, path string, written, effective sizes) {
 // A restored cluster gets the same sizes as a new cluster, whatever the size of the cluster that was backed up.
 func TestSizesOfNewClusters(t *testing.T) {
 	hosts := []string{"a", "b", "c", "d", "e", "f", "g"}
-	old, err := baton.Open(configFile(t))
+	old, err := baton.Open(initConfig(t))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -46,16 +46,6 @@ func (c *counter) Read(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// validJSON returns the config of node1 in a new three-node cluster.
-func validJSON(t *testing.T) []byte {
-	t.Helper()
-	data, err := os.ReadFile(filepath.Join(testCluster(t, InitOptions{Nodes: 3}), "node1", "config.json"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	return data
-}
-
 // edited returns a copy of valid in which the key at the dotted path is set to value. A nil value removes the key.
 func edited(t *testing.T, valid []byte, path string, value any) []byte {
 	t.Helper()
@@ -84,7 +74,8 @@ func edited(t *testing.T, valid []byte, path string, value any) []byte {
 }
 
 func TestParseRoundTripsInitOutput(t *testing.T) {
-	cfg, err := baton.Parse(validJSON(t), "/etc/baton")
+	path := filepath.Join(testCluster(t, InitOptions{Nodes: 3}), "node1", configName)
+	cfg, err := baton.Parse(contentOf(t, path), "/etc/baton")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -306,7 +297,7 @@ func TestValidateJoinsAllProblems(t *testing.T) {
 // loadWithEnv loads a config file with the given content while the variables in env are set.
 func loadWithEnv(t *testing.T, data []byte, env map[string]string) (*Config, error) {
 	t.Helper()
-	path := filepath.Join(t.TempDir(), configName)
+	path := filepath.Join(t.TempDir(), "config.json")
 	if err := os.WriteFile(path, data, 0o600); err != nil {
 		t.Fatal(err)
 	}

@@ -15,8 +15,8 @@ import (
 	"testing"
 )
 
-// configFile initializes a cluster and returns the path of its first node's config file.
-func configFile(t *testing.T) string {
+// initConfig initializes a cluster and returns the path of its first node's config file.
+func initConfig(t *testing.T) string {
 	t.Helper()
 	res, err := baton.Init(InitOptions{Out: t.TempDir(), Hosts: []string{"a", "b", "c"}})
 	if err != nil {
@@ -124,7 +124,7 @@ func TestConcurrentEdits(t *testing.T) {
 
 // The config of a new node is written in the short form, regardless of the command's umask and environment.
 func TestJoinWritesTheShortForm(t *testing.T) {
-	path := configFile(t)
+	path := initConfig(t)
 	defer syscall.Umask(syscall.Umask(0o077))
 	t.Setenv("BATON_KEYS_PASSPHRASE", "file:/root/passphrase")
 	res, err := joinOne(path, NodeSpec{ID: "node3", Host: "d", Out: t.TempDir()}, true)

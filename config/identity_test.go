@@ -18,7 +18,7 @@ func TestCertificateMustMatchKey(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.API.TLSCert, c.API.TLSKey = tlsCertFile, tlsKeyFile
+	c.API.TLSCert, c.API.TLSKey = "cert.pem", "keys/key.pem"
 	own := NewKey()
 	for _, key := range []ed25519.PrivateKey{own, NewKey()} {
 		cert, certErr := mtls.NewCertificate("api", own)
@@ -49,7 +49,7 @@ func TestBackupKeyMustNameGenesis(t *testing.T) {
 }
 
 func TestJoinRefusesUsedIDs(t *testing.T) {
-	template := configFile(t)
+	template := initConfig(t)
 	for _, c := range []struct {
 		ids            []string
 		replace, valid bool

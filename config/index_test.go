@@ -25,11 +25,7 @@ func TestIndexSection(t *testing.T) {
 		{"indexer", strings.Replace(hook, "https", "ftp", 1), "", "error: index.webhooks[0].url"},
 		{"indexer", strings.Replace(hook, `"name"`, `"account":"ann","name"`, 1), "", "error: webhooks[0].account"},
 	} {
-		out := t.TempDir()
-		if _, err := baton.Init(InitOptions{Out: out, Nodes: 1, Indexers: 1}); err != nil {
-			t.Fatal(err)
-		}
-		dir := filepath.Join(out, "indexer1")
+		dir := filepath.Join(writeCluster(t, 1), "node1")
 		for name, text := range map[string]string{
 			"secret": c.secret, "config.json": `{"id":"x","roles":["` + c.roles + `"],"upstream":["http://a:1"],` +
 				`"genesis_file":"../genesis.json","sync":{"sources":["http://a:2"]},"index":{` + c.index + `}}`,

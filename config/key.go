@@ -129,5 +129,9 @@ func (s Service) readPrivateFile(path string, limit int64) ([]byte, error) {
 	return readAll(f, path, limit)
 }
 
+// SecretDecrypter returns a function that is like [Config.readSecret], but decrypts the file if it is encrypted. The
+// function reads the passphrase at most once.
+func (c *Config) SecretDecrypter() func(path string) ([]byte, error) { return c.newSecretReader().read }
+
 // newSecretReader returns a reader for the secret files that c refers to.
 func (c *Config) newSecretReader() *secretReader { return &secretReader{config: c} }

@@ -39,7 +39,7 @@ func TestOpenChecksTheFiles(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			dir := testCluster(t, InitOptions{Nodes: 3})
+			dir := writeCluster(t, 3)
 			if err := tt.corrupt(dir); err != nil {
 				t.Fatal(err)
 			}
@@ -54,7 +54,7 @@ func TestOpenChecksTheFiles(t *testing.T) {
 }
 
 func TestCheckProcessorKey(t *testing.T) {
-	dir := testCluster(t, InitOptions{Nodes: 1})
+	dir := writeCluster(t, 1)
 	path := filepath.Join(dir, "node1/keys/processor.json")
 	if err := os.Remove(path); err != nil {
 		t.Fatal(err)

@@ -169,7 +169,7 @@ func TestRestoredCertificateUsesDocumentedNames(t *testing.T) {
 }
 
 func TestMisspeltVariables(t *testing.T) {
-	path := firstNode(t, "10.0.0.1")
+	path := configFile(t)
 	for name, refused := range map[string]bool{
 		"BATON_API_AUHT": true, "BATON_KEYS_PASPHRASE": true,
 		"BATON_API_AUTH": false, "BATON_API": false, "BATON_LOG_LEVLE": false,

@@ -8,14 +8,14 @@ import (
 )
 
 func TestSetPeers(t *testing.T) {
-	file := filepath.Join(testCluster(t, InitOptions{Nodes: 1, BasePort: 7000}), "node1", "config.json")
+	file := filepath.Join(writeCluster(t, 1), "node1", "config.json")
 	first, err := baton.Load(file)
 	if err != nil {
 		t.Fatal(err)
 	}
 	peers := first.Peers
 	for i := 1; i < 7; i++ {
-		peers = append(peers, Peer{ID: nodeName(i), Addr: joinAddr("127.0.0.1", 7000+10*i), PublicKey: publicKeyHex(NewKey())})
+		peers = append(peers, testPeer(i, NewKey()))
 	}
 	running := first.Election
 	for _, step := range []struct{ peers, expect, maxVoters int }{

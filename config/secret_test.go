@@ -34,10 +34,7 @@ func encrypted(t *testing.T, plain []byte) string {
 // A node with encrypted keys can be opened with a passphrase from any of the three sources. Otherwise Open returns one
 // clear error. No error contains a key or the passphrase.
 func TestEncryptedKeys(t *testing.T) {
-	dir := t.TempDir()
-	if _, err := baton.Init(InitOptions{Out: dir, Nodes: 3, BasePort: 7000}); err != nil {
-		t.Fatal(err)
-	}
+	dir := writeCluster(t, 3)
 	config := filepath.Join(dir, "node1", "config.json")
 	before, err := baton.Open(config)
 	if err != nil {

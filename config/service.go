@@ -24,7 +24,7 @@ const (
 	ServiceDir = "/etc/baton"
 	// ServiceConfig is the node's config file.
 	ServiceConfig = ServiceDir + "/config.json"
-
+	// serviceStateDir is the only directory that the service can write to.
 	serviceStateDir = "/var/lib/baton"
 )
 

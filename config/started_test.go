@@ -11,7 +11,7 @@ import (
 func TestMarkChainStarted(t *testing.T) {
 	const otherUser = 12345
 	for _, encrypt := range []bool{false, true} {
-		file := filepath.Join(testCluster(t, InitOptions{Nodes: 1, BasePort: 7000}), "node1", "config.json")
+		file := filepath.Join(writeCluster(t, 1), "node1", "config.json")
 		t.Setenv("SOME_PHRASE", phrase)
 		t.Setenv("BATON_KEYS_PASSPHRASE", "env:SOME_PHRASE")
 		before, err := baton.Open(file)
