@@ -44,12 +44,12 @@ const (
 	defaultResendAfter = settings.Duration(time.Minute)
 	defaultMaxFeeGwei  = 200
 
-	// bridgeKeyFile is the default for keys.bridge.
-	bridgeKeyFile = "keys/bridge.json"
+	// BridgeKeyFile is the default for keys.bridge.
+	BridgeKeyFile = "keys/bridge.json"
 )
 
-// withDefaults returns b with the defaults in place of empty fields.
-func (b Bridge) withDefaults() Bridge {
+// WithDefaults returns b with the defaults in place of empty fields.
+func (b Bridge) WithDefaults() Bridge {
 	b.Finality = cmp.Or(b.Finality, defaultFinality)
 	b.Poll = cmp.Or(b.Poll, defaultPoll)
 	b.ResendAfter = cmp.Or(b.ResendAfter, defaultResendAfter)

@@ -1,104 +1,22 @@
 package config
 
 import (
-	"crypto/rand"
 	"encoding/json"
 	"errors"
-	"io"
 	"os"
 	"path/filepath"
 	"reflect"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/baton-ha/baton/config/settings"
-	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/modules/bridge/ledger"
+	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/driver"
 	"github.com/baton-ha/baton/raftify/pkg/strictjson"
 )
-
-// baton is the Program that the tests use.
-var baton = Program{Name: "baton", Modules: []chain.Module{ledger.Module{}}}
-
-// testCluster initializes a cluster with deterministic keys and returns its directory.
-func testCluster(t *testing.T, opts InitOptions) string {
-	t.Helper()
-	opts.Out = filepath.Join(t.TempDir(), "cluster")
-	defer func(system io.Reader) { rand.Reader = system }(rand.Reader)
-	rand.Reader = &counter{}
-	opts.Now = time.Date(2026, 1, 2, 3, 4, 5, 678, time.FixedZone("east", 3600))
-	if _, err := baton.Init(opts); err != nil {
-		t.Fatal(err)
-	}
-	return opts.Out
-}
-
-// counter is a deterministic source of pseudorandom bytes.
-type counter struct{ n uint32 }
-
-func (c *counter) Read(p []byte) (int, error) {
-	for i := range p {
-		c.n = c.n*1664525 + 1013904223
-		p[i] = byte(c.n >> 24)
-	}
-	return len(p), nil
-}
-
-// edited returns a copy of valid in which the key at the dotted path is set to value. A nil value removes the key.
-func edited(t *testing.T, valid []byte, path string, value any) []byte {
-	t.Helper()
-	var tree map[string]any
-	if err := json.Unmarshal(valid, &tree); err != nil {
-		t.Fatal(err)
-	}
-	at := tree
-	keys := strings.Split(path, ".")
-	for _, key := range keys[:len(keys)-1] {
-		next, ok := at[key].(map[string]any)
-		if !ok {
-			next = map[string]any{}
-			at[key] = next
-		}
-		at = next
-	}
-	if at[keys[len(keys)-1]] = value; value == nil {
-		delete(at, keys[len(keys)-1])
-	}
-	data, err := json.Marshal(tree)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return data
-}
-
-func TestParseRoundTripsInitOutput(t *testing.T) {
-	path := filepath.Join(testCluster(t, InitOptions{Nodes: 3}), "node1", configName)
-	cfg, err := baton.Parse(contentOf(t, path), "/etc/baton")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if cfg.ID != "node1" || cfg.Listen != "127.0.0.1:7000" || cfg.API.Listen != "127.0.0.1:7002" {
-		t.Errorf("unexpected config: %+v", cfg)
-	}
-	if got := cfg.Election.DemoteAfter.Std(); got != 10*time.Minute {
-		t.Errorf("demote_after = %v", got)
-	}
-	if cfg.Limits != DefaultConfig().Limits {
-		t.Errorf("limits = %+v", cfg.Limits)
-	}
-	if cfg.State != DefaultConfig().State || cfg.Retention != (settings.Retention{}) {
-		t.Errorf("state = %+v, retention = %+v", cfg.State, cfg.Retention)
-	}
-	want := Paths{
-		DataDir: "/etc/baton/data", MetaDir: "/etc/baton", Genesis: "/etc/genesis.json",
-		NodeKey: "/etc/baton/keys/node.json", ProcessorKey: "/etc/baton/keys/processor.json",
-	}
-	if got := cfg.Paths(); got != want {
-		t.Errorf("paths = %+v, want %+v", got, want)
-	}
-}
 
 func TestParseRejectsInvalidValues(t *testing.T) {
 	valid := validJSON(t)
@@ -543,5 +461,42 @@ func TestAppSection(t *testing.T) {
 	text = strings.Replace(text, `{"feedURL": "https://x", "Pairs": ["A/b"]}`, "[]", 1)
 	if _, err := baton.Parse([]byte(text), "/x"); err == nil || !strings.Contains(err.Error(), "app") {
 		t.Errorf("a list as the section: %v", err)
+	}
+}
+
+func TestMisspeltVariables(t *testing.T) {
+	path := configFile(t)
+	for name, refused := range map[string]bool{
+		"BATON_API_AUHT": true, "BATON_KEYS_PASPHRASE": true,
+		"BATON_API_AUTH": false, "BATON_API": false, "BATON_LOG_LEVLE": false,
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Setenv(name, "tokens")
+			_, err := baton.Load(path)
+			if refused != (err != nil) || refused && !strings.Contains(err.Error(), name) {
+				t.Errorf("error %v", err)
+			}
+		})
+	}
+}
+
+// The driver must accept every valid section, because its own errors name the keys of a raftify.json.
+func TestDriverConfig(t *testing.T) {
+	peers := []core.Peer{{ID: "a", Addr: "a:7000"}, {ID: "b", Addr: "b:7000"}}
+	for _, timeout := range []time.Duration{10 * time.Millisecond, 100 * time.Millisecond, 30 * time.Second} {
+		e := Election{Timeout: settings.Duration(timeout), DemoteAfter: settings.Duration(time.Hour)}
+		got := e.DriverConfig("b", ":8000", peers)
+		if err := got.Validate(); err != nil {
+			t.Errorf("timeout %v: %v", timeout, err)
+		}
+		if got.ID != "b" || got.BindAddr != "0.0.0.0" || got.BindPort != 8000 || !slices.Equal(got.Peers, peers) ||
+			got.MaxNodes != 5 || got.Expect != 2 || got.DemoteAfter != time.Hour ||
+			got.Timings().MinElection != timeout {
+			t.Errorf("timeout %v: %+v", timeout, got)
+		}
+	}
+	got := Election{Timeout: settings.Duration(900 * time.Millisecond)}.Timing()
+	if want := driver.ShortLease(driver.TimingOf(3)); got != want {
+		t.Errorf("900ms gives %+v, want the timings of performance level 3, %+v", got, want)
 	}
 }

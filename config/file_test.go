@@ -11,32 +11,8 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 )
-
-// initConfig initializes a cluster and returns the path of its first node's config file.
-func initConfig(t *testing.T) string {
-	t.Helper()
-	res, err := baton.Init(InitOptions{Out: t.TempDir(), Hosts: []string{"a", "b", "c"}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return res.Configs[0]
-}
-
-func contentOf(t *testing.T, path string) []byte {
-	t.Helper()
-	data, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return data
-}
-
-func setKey(path, key, value string) error {
-	return baton.Edit(path, func(c *Config) error { return c.Set(key, value) }, nil)
-}
 
 // Every key can be set, and no value is lost when the config is encoded in the short form, which omits defaults.
 func TestEncodeKeepsEveryKey(t *testing.T) {
@@ -50,8 +26,8 @@ func TestEncodeKeepsEveryKey(t *testing.T) {
 			t.Errorf("%s cannot be set", key)
 		}
 		c.Peers = append(c.Peers, Peer{})
-		if back, err := decode(c.encode()); err != nil || !maps.Equal(back.Values(), c.Values()) {
-			t.Errorf("%s: %v\n%s", key, err, c.encode())
+		if back, err := decode(c.Encode()); err != nil || !maps.Equal(back.Values(), c.Values()) {
+			t.Errorf("%s: %v\n%s", key, err, c.Encode())
 		}
 	}
 }
@@ -122,22 +98,6 @@ func TestConcurrentEdits(t *testing.T) {
 	}
 }
 
-// The config of a new node is written in the short form, regardless of the command's umask and environment.
-func TestJoinWritesTheShortForm(t *testing.T) {
-	path := initConfig(t)
-	defer syscall.Umask(syscall.Umask(0o077))
-	t.Setenv("BATON_KEYS_PASSPHRASE", "file:/root/passphrase")
-	res, err := joinOne(path, NodeSpec{ID: "node3", Host: "d", Out: t.TempDir()}, true)
-	if err != nil {
-		t.Fatal(err)
-	}
-	lines := func(path string) int { return bytes.Count(contentOf(t, path), []byte("\n")) }
-	want := lines(path) - 1 // the new node has its own genesis.json, so it does not need genesis_file
-	if info, err := os.Stat(res.Config); err != nil || info.Mode() != 0o644 || lines(res.Config) != want {
-		t.Errorf("%v, %v\n%s", info, err, contentOf(t, res.Config))
-	}
-}
-
 // Commands must ignore the same lines of a unit file as systemd, and still read the settings that follow.
 func TestServiceIgnoresLines(t *testing.T) {
 	for name, text := range map[string]string{
@@ -185,7 +145,7 @@ func TestService(t *testing.T) {
 	}
 	c := Config{service: s}
 	for _, c.Keys.Passphrase = range []Passphrase{"credential:p", "env:BATON_PHRASE"} {
-		if got, err := c.readPassphrase(); got != "two words" {
+		if got, err := c.ReadPassphrase(); got != "two words" {
 			t.Errorf("%s: %q, %v", c.Keys.Passphrase, got, err)
 		}
 	}

@@ -5,14 +5,20 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"errors"
+	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
+
+// baton is the Program that the tests use.
+var baton = Program{Name: "baton", Modules: []chain.Module{ledger.Module{}}}
 
 // testPeer returns the peer entry of node number i, which listens on loopback.
 func testPeer(i int, key ed25519.PrivateKey) Peer {
@@ -30,11 +36,11 @@ func writeCluster(t *testing.T, nodes int) string {
 		ChainID: "test", ChainVersion: chain.LedgerVersion, Created: time.Unix(1e9, 0),
 		Processor: chain.Processor{PublicKey: chain.PublicKey(PublicKey(processor))},
 	})
-	err = errors.Join(err, writeNewFile(filepath.Join(dir, genesisName), genesis, 0o644))
+	err = errors.Join(err, WriteNewFile(filepath.Join(dir, GenesisName), genesis, 0o644))
 
 	c := DefaultConfig()
-	c.GenesisFile = "../" + genesisName
-	c.Election.MaxVoters = initialMaxVoters(nodes)
+	c.GenesisFile = "../" + GenesisName
+	c.Election.MaxVoters = InitialMaxVoters(nodes)
 	keys := make([]ed25519.PrivateKey, nodes)
 	for i := range keys {
 		keys[i] = NewKey()
@@ -47,7 +53,7 @@ func writeCluster(t *testing.T, nodes int) string {
 			os.MkdirAll(filepath.Join(own, "keys"), 0o700),
 			WriteKey(filepath.Join(own, c.Keys.Node), keys[i]),
 			WriteKey(filepath.Join(own, c.Keys.Processor), processor),
-			writeNewFile(filepath.Join(own, "config.json"), c.encode(), 0o644),
+			WriteNewFile(filepath.Join(own, "config.json"), c.Encode(), 0o644),
 		)
 	}
 	if err != nil {
@@ -66,4 +72,65 @@ func configFile(t *testing.T) string {
 func validJSON(t *testing.T) []byte {
 	t.Helper()
 	return contentOf(t, configFile(t))
+}
+
+func contentOf(t *testing.T, path string) []byte {
+	t.Helper()
+	data, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return data
+}
+
+func setKey(path, key, value string) error {
+	return baton.Edit(path, func(c *Config) error { return c.Set(key, value) }, nil)
+}
+
+// edited returns a copy of valid in which the key at the dotted path is set to value. A nil value removes the key.
+func edited(t *testing.T, valid []byte, path string, value any) []byte {
+	t.Helper()
+	var tree map[string]any
+	if err := json.Unmarshal(valid, &tree); err != nil {
+		t.Fatal(err)
+	}
+	at := tree
+	keys := strings.Split(path, ".")
+	for _, key := range keys[:len(keys)-1] {
+		next, ok := at[key].(map[string]any)
+		if !ok {
+			next = map[string]any{}
+			at[key] = next
+		}
+		at = next
+	}
+	if at[keys[len(keys)-1]] = value; value == nil {
+		delete(at, keys[len(keys)-1])
+	}
+	data, err := json.Marshal(tree)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return data
+}
+
+var update = flag.Bool("update", false, "rewrite testdata")
+
+func golden(t *testing.T, path, got string) {
+	t.Helper()
+	if *update {
+		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(path, []byte(got), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	want, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got != string(want) {
+		t.Errorf("differs from %s, which `go test ./config -update` regenerates; got:\n%s", path, got)
+	}
 }

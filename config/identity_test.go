@@ -47,24 +47,3 @@ func TestBackupKeyMustNameGenesis(t *testing.T) {
 		t.Error("a key without the genesis hash was accepted")
 	}
 }
-
-func TestJoinRefusesUsedIDs(t *testing.T) {
-	template := initConfig(t)
-	for _, c := range []struct {
-		ids            []string
-		replace, valid bool
-	}{
-		{[]string{"node2", "node4"}, true, true},
-		{[]string{"node4", "node4"}, true, false},
-		{[]string{"node1"}, true, false},
-		{[]string{"node2"}, false, false},
-	} {
-		opts := JoinOptions{Template: template, Replace: c.replace}
-		for _, id := range c.ids {
-			opts.Nodes = append(opts.Nodes, NodeSpec{ID: id, Host: id, Out: t.TempDir()})
-		}
-		if _, err := baton.Join(opts); (err == nil) != c.valid {
-			t.Errorf("%+v: %v", c, err)
-		}
-	}
-}

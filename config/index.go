@@ -83,12 +83,12 @@ func (c *Config) validateIndex(p *settings.Problems) {
 	}
 }
 
-func isFileRef(text string) bool { return strings.HasPrefix(text, filePrefix) && text != filePrefix }
+func isFileRef(text string) bool { return strings.HasPrefix(text, FilePrefix) && text != FilePrefix }
 
 // readFirstLine reads the secret file that a "file:PATH" value refers to, and returns its first line without
 // surrounding white space.
 func (c *Config) readFirstLine(s *secretReader, file string) (string, error) {
-	path := c.Resolve(strings.TrimPrefix(file, filePrefix))
+	path := c.Resolve(strings.TrimPrefix(file, FilePrefix))
 	data, err := s.read(path)
 	if err != nil {
 		return "", err

@@ -2,6 +2,7 @@ package config
 
 import (
 	"crypto/ed25519"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"os"
@@ -88,7 +89,7 @@ func (p Program) LoadWalletKey(path string) (*ethsig.PrivateKey, error) {
 // WriteKey writes key to a new file with mode 0600 and syncs it. If path already exists, it leaves the file alone and
 // returns an error that matches [os.ErrExist].
 func WriteKey(path string, key ed25519.PrivateKey) error {
-	return writeNewFile(path, EncodeKey(key), 0o600)
+	return WriteNewFile(path, EncodeKey(key), 0o600)
 }
 
 // isPrivate reports whether only the node can read a file. Mode 0440 is allowed in two cases. Secret managers use it to
@@ -104,8 +105,8 @@ func (s Service) isPrivate(path string, info os.FileInfo) bool {
 	return ok && s.hasGroup(int(owner.Gid))
 }
 
-// readSecret reads a small file that only the node may read, without decrypting it.
-func (c *Config) readSecret(path string) ([]byte, error) {
+// ReadSecret reads a small file that only the node may read, without decrypting it.
+func (c *Config) ReadSecret(path string) ([]byte, error) {
 	return c.service.readPrivateFile(path, maxKeyBytes)
 }
 
@@ -129,9 +130,16 @@ func (s Service) readPrivateFile(path string, limit int64) ([]byte, error) {
 	return readAll(f, path, limit)
 }
 
-// SecretDecrypter returns a function that is like [Config.readSecret], but decrypts the file if it is encrypted. The
+// SecretDecrypter returns a function that is like [Config.ReadSecret], but decrypts the file if it is encrypted. The
 // function reads the passphrase at most once.
 func (c *Config) SecretDecrypter() func(path string) ([]byte, error) { return c.newSecretReader().read }
 
 // newSecretReader returns a reader for the secret files that c refers to.
 func (c *Config) newSecretReader() *secretReader { return &secretReader{config: c} }
+
+// NewKey generates an Ed25519 key using crypto/rand.
+func NewKey() ed25519.PrivateKey {
+	seed := make([]byte, ed25519.SeedSize)
+	_, _ = rand.Read(seed) // rand.Read crashes the process instead of returning an error
+	return ed25519.NewKeyFromSeed(seed)
+}

@@ -139,7 +139,7 @@ func TestClientLoadsKeys(t *testing.T) {
 		"large":        {append(EncodeKey(key), bytes.Repeat([]byte(" "), maxKeyBytes)...), 0o600, nil, "too large"},
 	} {
 		path := filepath.Join(t.TempDir(), "key.json")
-		if err := writeNewFile(path, c.data, c.mode); err != nil {
+		if err := WriteNewFile(path, c.data, c.mode); err != nil {
 			t.Fatal(err)
 		}
 		got, err := client.LoadKey(path)

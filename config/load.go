@@ -60,7 +60,7 @@ const maxConfigBytes = 1 << 20
 // Load reads the config.json at path, applies overrides from the environment of this process and of the file's
 // [Service], and validates the result. The error includes the path and reports all problems at once.
 func (p Program) Load(path string) (*Config, error) {
-	file, data, err := p.read(path)
+	file, data, err := p.ReadFile(path)
 	if err != nil {
 		return nil, err
 	}
@@ -85,10 +85,10 @@ func (p Program) Parse(data []byte, dir string) (*Config, error) {
 	return cfg, nil
 }
 
-// read parses a config file without applying environment overrides or validating the values. It also returns the
+// ReadFile parses a config file without applying environment overrides or validating the values. It also returns the
 // content of the file.
-func (p Program) read(path string) (*Config, []byte, error) {
-	data, err := readFileLimited(path, maxConfigBytes)
+func (p Program) ReadFile(path string) (*Config, []byte, error) {
+	data, err := ReadFileLimited(path, maxConfigBytes)
 	if err != nil {
 		if errors.Is(err, os.ErrNotExist) {
 			return nil, nil, fmt.Errorf("config %s: %w; create a config with `%s init`", path, os.ErrNotExist, p)
@@ -183,11 +183,11 @@ func (c Config) effective(data []byte) (*Config, error) {
 // complete applies the defaults that depend on other keys, and validates the result.
 func (c *Config) complete() error {
 	for i := range c.Bridges {
-		c.Bridges[i] = c.Bridges[i].withDefaults()
+		c.Bridges[i] = c.Bridges[i].WithDefaults()
 	}
 	err := c.Validate() // before listen is filled in, so that an invalid address in peers is reported only once
 	if !c.IsReplica() {
-		c.Listen = c.listenAddr()
+		c.Listen = c.ListenAddr()
 		c.Election = c.Election.WithDefaults(len(c.Peers))
 	}
 	return err
@@ -239,7 +239,7 @@ func (p Program) checkEnvVars(c *Config) error {
 		guarded := strings.HasPrefix(v.Name, EnvName("api.")) || strings.HasPrefix(v.Name, EnvName("keys."))
 		if guarded && v.Key == "" {
 			problems = append(problems, fmt.Errorf("%s matches no config key: rename or unset the variable",
-				v.origin()))
+				v.Origin()))
 		}
 	}
 	return errors.Join(problems...)
@@ -257,13 +257,13 @@ type EnvVar struct {
 // String describes the effect of the variable, without its value.
 func (v EnvVar) String() string {
 	if v.Key == "" {
-		return v.origin() + " matches no config key and is ignored"
+		return v.Origin() + " matches no config key and is ignored"
 	}
-	return v.origin() + " overrides " + v.Key
+	return v.Origin() + " overrides " + v.Key
 }
 
-// origin describes the variable for use in messages, including the systemd unit that sets it, if any.
-func (v EnvVar) origin() string {
+// Origin describes the variable for use in messages, including the systemd unit that sets it, if any.
+func (v EnvVar) Origin() string {
 	if v.Unit != "" {
 		return "the environment variable " + v.Name + " of " + v.Unit
 	}

@@ -78,7 +78,7 @@ type reference struct {
 func sectionOf(v reflect.Value) (reflect.Value, bool) {
 	switch {
 	case v.Type() == reflect.TypeFor[[]Bridge]():
-		return reflect.ValueOf(Bridge{}.withDefaults()), true
+		return reflect.ValueOf(Bridge{}.WithDefaults()), true
 	case v.Kind() == reflect.Slice && v.Type().Elem().Kind() == reflect.Struct:
 		return reflect.Zero(v.Type().Elem()), true
 	}

@@ -54,7 +54,7 @@ type Passphrase string
 
 // valid reports whether p is empty or a valid source.
 func (p Passphrase) valid() bool {
-	for _, prefix := range []string{filePrefix, envPrefixRef, credentialPrefixRef} {
+	for _, prefix := range []string{FilePrefix, envPrefixRef, credentialPrefixRef} {
 		if rest, ok := strings.CutPrefix(string(p), prefix); ok {
 			return rest != "" && (prefix != credentialPrefixRef || !strings.ContainsRune(rest, '/') && rest != "..")
 		}
@@ -65,11 +65,11 @@ func (p Passphrase) valid() bool {
 // Read returns the passphrase. A relative path is relative to the working directory. The error never contains the
 // passphrase.
 func (p Passphrase) Read() (string, error) {
-	return (&Config{Keys: Keys{Passphrase: p}}).readPassphrase()
+	return (&Config{Keys: Keys{Passphrase: p}}).ReadPassphrase()
 }
 
-// readPassphrase reads the passphrase from the source configured in keys.passphrase.
-func (c *Config) readPassphrase() (string, error) {
+// ReadPassphrase reads the passphrase from the source configured in keys.passphrase.
+func (c *Config) ReadPassphrase() (string, error) {
 	p := c.Keys.Passphrase
 	if p == "" || !p.valid() {
 		return "", errors.New("invalid passphrase source: want file:PATH, env:NAME or credential:NAME")
@@ -89,7 +89,7 @@ func (c *Config) readPassphrase() (string, error) {
 				EnvName("keys.passphrase"))
 		}
 	default:
-		data, err = c.readSecret(c.Resolve(name))
+		data, err = c.ReadSecret(c.Resolve(name))
 	}
 	if err != nil {
 		return "", fmt.Errorf("passphrase from %s: %w", p, err)
@@ -129,14 +129,14 @@ func (p Program) newSecretReader(path string) *secretReader {
 // configured.
 func (p Program) PassphraseFor(path string) (string, error) {
 	if c := p.newSecretReader(path).config; c.Keys.Passphrase != "" {
-		return c.readPassphrase()
+		return c.ReadPassphrase()
 	}
 	return "", nil
 }
 
 // read returns the decrypted content of a file.
 func (s *secretReader) read(path string) ([]byte, error) {
-	data, err := s.config.readSecret(path)
+	data, err := s.config.ReadSecret(path)
 	if err != nil || !IsEncrypted(data) {
 		return data, err
 	}
@@ -144,7 +144,7 @@ func (s *secretReader) read(path string) ([]byte, error) {
 		return nil, fmt.Errorf("%w (%s)", errEncrypted, path)
 	}
 	if s.phrase == "" {
-		if s.phrase, err = s.config.readPassphrase(); err != nil {
+		if s.phrase, err = s.config.ReadPassphrase(); err != nil {
 			return nil, err
 		}
 	}
@@ -259,16 +259,16 @@ func CheckSecret(plain []byte) error {
 }
 
 // WriteSecretFile writes data to a new file with mode 0600 and syncs it. It fails if the file already exists.
-func WriteSecretFile(path string, data []byte) error { return writeNewFile(path, data, 0o600) }
+func WriteSecretFile(path string, data []byte) error { return WriteNewFile(path, data, 0o600) }
 
 // MatchEncryption gives plain the same protection as the file at path. If that file is encrypted, it returns plain
 // encrypted with the node's passphrase. Otherwise it returns plain unchanged.
 func (c *Config) MatchEncryption(path string, plain []byte) ([]byte, error) {
-	model, err := c.readSecret(path)
+	model, err := c.ReadSecret(path)
 	if err != nil || !IsEncrypted(model) {
 		return plain, err
 	}
-	phrase, err := c.readPassphrase()
+	phrase, err := c.ReadPassphrase()
 	if err != nil {
 		return nil, err
 	}
@@ -282,8 +282,8 @@ func ReplaceSecretFile(path string, data []byte) error { return rewriteFile(path
 // errTooLarge is returned when a file exceeds the size limit for its type.
 var errTooLarge = errors.New("file is too large")
 
-// readFileLimited reads a file of at most limit bytes.
-func readFileLimited(path string, limit int64) ([]byte, error) {
+// ReadFileLimited reads a file of at most limit bytes.
+func ReadFileLimited(path string, limit int64) ([]byte, error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return nil, err
@@ -303,9 +303,9 @@ func readAll(r io.Reader, name string, limit int64) ([]byte, error) {
 	return data, nil
 }
 
-// writeNewFile writes data to a new file at path, and syncs the file and its directory. It fails if the file already
+// WriteNewFile writes data to a new file at path, and syncs the file and its directory. It fails if the file already
 // exists. If writing fails, it removes the incomplete file.
-func writeNewFile(path string, data []byte, mode fs.FileMode) (err error) {
+func WriteNewFile(path string, data []byte, mode fs.FileMode) (err error) {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode)
 	if err != nil {
 		return err
@@ -323,14 +323,14 @@ func writeNewFile(path string, data []byte, mode fs.FileMode) (err error) {
 	return blockstore.SyncDir(blockstore.Disk(), filepath.Dir(path))
 }
 
-// replaceFile atomically replaces the file at path, following symlinks. The file keeps its owner.
-func replaceFile(path string, data []byte, mode fs.FileMode) error {
+// ReplaceFile atomically replaces the file at path, following symlinks. The file keeps its owner.
+func ReplaceFile(path string, data []byte, mode fs.FileMode) error {
 	if target, err := filepath.EvalSymlinks(path); err == nil {
 		path = target
 	}
 	next := path + ".baton-part" // a suffix that will not clash with the operator's files
 	_ = os.Remove(next)          // may be left over from an interrupted call
-	if err := writeNewFile(next, data, mode); err != nil {
+	if err := WriteNewFile(next, data, mode); err != nil {
 		return err
 	}
 	if old, err := os.Stat(path); err == nil {
@@ -344,13 +344,13 @@ func replaceFile(path string, data []byte, mode fs.FileMode) error {
 	return blockstore.SyncDir(blockstore.Disk(), filepath.Dir(path))
 }
 
-// rewriteFile is like replaceFile, but keeps the mode of the existing file. A new file gets mode 0600.
+// rewriteFile is like [ReplaceFile], but keeps the mode of the existing file. A new file gets mode 0600.
 func rewriteFile(path string, data []byte) error {
 	mode := fs.FileMode(0o600)
 	if info, err := os.Stat(path); err == nil {
 		mode = info.Mode().Perm()
 	}
-	return replaceFile(path, data, mode)
+	return ReplaceFile(path, data, mode)
 }
 
 // PreserveOwner sets the owner and group of path to those of old, the file that it replaces. It does nothing unless the

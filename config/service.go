@@ -24,8 +24,8 @@ const (
 	ServiceDir = "/etc/baton"
 	// ServiceConfig is the node's config file.
 	ServiceConfig = ServiceDir + "/config.json"
-	// serviceStateDir is the only directory that the service can write to.
-	serviceStateDir = "/var/lib/baton"
+	// ServiceStateDir is the only directory that the service can write to.
+	ServiceStateDir = "/var/lib/baton"
 )
 
 // Service describes the systemd unit, including its drop-ins, that runs a node with a given config file. CLI commands
@@ -189,7 +189,7 @@ func (s Service) credential(name string) ([]byte, error) {
 		missing = err
 	}
 	if path, ok := s.credentialSource("LoadCredential", name); ok {
-		return readFileLimited(resolvePath("/etc/credstore", path), maxKeyBytes)
+		return ReadFileLimited(resolvePath("/etc/credstore", path), maxKeyBytes)
 	}
 	path, ok := s.credentialSource("LoadCredentialEncrypted", name)
 	if !ok {

@@ -25,11 +25,11 @@ func (c *Config) MarkChainStarted() (changed bool, err error) {
 		return false, err
 	}
 	defer dir.Close() //nolint:errcheck // only a lock
-	data, err := c.readSecret(c.Paths().ProcessorKey)
+	data, err := c.ReadSecret(c.Paths().ProcessorKey)
 	if err != nil {
 		return false, err
 	}
-	if data, changed, err = c.addStartedMark(data); err != nil || !changed {
+	if data, changed, err = c.AddStartedMark(data); err != nil || !changed {
 		return false, err
 	}
 	if err := checkOwnerKept(path); err != nil {
@@ -39,12 +39,12 @@ func (c *Config) MarkChainStarted() (changed bool, err error) {
 	return err == nil, err
 }
 
-// addStartedMark returns the content of a processor key file with [keyfile.File.Started] set, and whether it differs
+// AddStartedMark returns the content of a processor key file with [keyfile.File.Started] set, and whether it differs
 // from data. The result is encrypted if data is.
-func (c *Config) addStartedMark(data []byte) (marked []byte, changed bool, err error) {
+func (c *Config) AddStartedMark(data []byte) (marked []byte, changed bool, err error) {
 	plain, phrase := data, ""
 	if IsEncrypted(data) {
-		if phrase, err = c.readPassphrase(); err == nil {
+		if phrase, err = c.ReadPassphrase(); err == nil {
 			plain, err = DecryptSecret(data, phrase)
 		}
 		if err != nil {

@@ -21,7 +21,7 @@ func TestImportsRunDownwards(t *testing.T) {
 		{"internal/submit", "internal/reads", "internal/catchup", "internal/cluster"},
 		{"internal/lookup"},
 		{"internal/catchup/repair", "client/keyfile", "internal/offchain"},
-		{"internal/execution", "internal/archive"},
+		{"internal/execution", "internal/archive", "internal/provision"},
 		{"internal/health", "internal/transport/peerapi", "internal/catchup/statesync"},
 		{"internal/execution/mempool", "internal/transport/peer", "internal/transport/httpserver", "internal/consensus"},
 		{"chain", "internal/consensus/keyring", "internal/consensus/trace"},

@@ -14,10 +14,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/bench/internal/load"
 	"github.com/baton-ha/baton/node/bench/internal/proc"
 	"github.com/baton-ha/baton/node/internal/launch"
+	"github.com/baton-ha/baton/node/internal/provision"
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
@@ -42,7 +42,9 @@ func runBackup(ctx context.Context, bed *testbed, args []string) error {
 	if err := bed.open(fs, args); err != nil {
 		return err
 	}
-	s, err := bed.addBaton("baton", bed.baton, config.InitOptions{Out: filepath.Join(bed.dir, "baton"), Fund: funds()})
+	s, err := bed.addBaton("baton", bed.baton, provision.InitOptions{
+		Out: filepath.Join(bed.dir, "baton"), Fund: funds(),
+	})
 	if err != nil {
 		return err
 	}

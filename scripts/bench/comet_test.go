@@ -8,10 +8,10 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/bench/internal/load"
 	"github.com/baton-ha/baton/node/bench/internal/proc"
 	"github.com/baton-ha/baton/node/internal/launch"
+	"github.com/baton-ha/baton/node/internal/provision"
 )
 
 // TestMain lets the tests execute the test binary as a child of bench, or as a program that calls fsync five times.
@@ -51,7 +51,8 @@ func TestCometExecutesTransfers(t *testing.T) {
 	}
 	bed := &testbed{dir: t.TempDir(), basePort: port, countFsyncs: true}
 	defer bed.stopSystems()
-	_, err = bed.addBaton("baton", "unused", config.InitOptions{Out: bed.path("baton"), Fund: funds()}) // the genesis
+	// the genesis
+	_, err = bed.addBaton("baton", "unused", provision.InitOptions{Out: bed.path("baton"), Fund: funds()})
 	if err := errors.Join(err, bed.startPeer(ctx, peerComet)); err != nil {
 		t.Fatal(err)
 	}

@@ -8,11 +8,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/bench/internal/baseline"
 	"github.com/baton-ha/baton/node/bench/internal/delay"
 	"github.com/baton-ha/baton/node/bench/internal/load"
 	"github.com/baton-ha/baton/node/bench/internal/proc"
+	"github.com/baton-ha/baton/node/internal/provision"
 )
 
 // TestSignalsDoNotRestartAnFsyncDelay matters because systems differ in how many signals they use.
@@ -64,7 +64,8 @@ func TestDelaysAndRecipients(t *testing.T) {
 	must(bed.startDelays(ctx))
 	must(bed.open(bed.flags("test", 7000), nil))
 	defer func() { must(bed.close(false)) }()
-	_, err := bed.addBaton("baton", "unused", config.InitOptions{Out: bed.path("baton"), Fund: funds()}) // the genesis
+	// the genesis
+	_, err := bed.addBaton("baton", "unused", provision.InitOptions{Out: bed.path("baton"), Fund: funds()})
 	must(err)
 	must(bed.startPeer(ctx, peerRaft))
 	must(bed.startPeer(ctx, peerPostgresBatch))

@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"context"
 
-	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/bench/internal/load"
+	"github.com/baton-ha/baton/node/internal/provision"
 )
 
 // runKeys compares transfers without idempotency keys, with increasing keys and with random keys. Each kind has its own
@@ -31,7 +31,7 @@ func runKeys(ctx context.Context, bed *testbed, args []string) error {
 // startKeyed starts a cluster of the built-in ledger whose clients use the given idempotency keys.
 func (t *testbed) startKeyed(ctx context.Context, keys load.Keys) error {
 	name := cmp.Or(string(keys), "no") + "-keys"
-	s, err := t.addBaton(name, t.baton, config.InitOptions{Out: t.path(name), Fund: funds()})
+	s, err := t.addBaton(name, t.baton, provision.InitOptions{Out: t.path(name), Fund: funds()})
 	if err != nil {
 		return err
 	}

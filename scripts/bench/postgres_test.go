@@ -13,10 +13,10 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/bench/internal/baseline"
 	"github.com/baton-ha/baton/node/bench/internal/load"
 	"github.com/baton-ha/baton/node/internal/launch"
+	"github.com/baton-ha/baton/node/internal/provision"
 )
 
 // TestPostgresLedger verifies that the comparison is fair: the ledger rejects invalid transfers, executes a repeated
@@ -99,7 +99,8 @@ func startPostgres(t *testing.T) *system {
 			t.Error(err)
 		}
 	})
-	_, err = bed.addBaton("baton", "unused", config.InitOptions{Out: bed.path("baton"), Fund: funds()}) // the genesis
+	// the genesis
+	_, err = bed.addBaton("baton", "unused", provision.InitOptions{Out: bed.path("baton"), Fund: funds()})
 	if err := errors.Join(err, bed.startPeer(t.Context(), peerPostgresBatch)); err != nil {
 		t.Fatal(err)
 	}

@@ -22,6 +22,7 @@ import (
 	"github.com/baton-ha/baton/node/bench/internal/load"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/launch"
+	"github.com/baton-ha/baton/node/internal/provision"
 )
 
 // traversable is the mode of the directories above a peer's data. If we run as root, PostgreSQL runs as another user,
@@ -135,7 +136,7 @@ func (t *testbed) add(name string) (*system, int) {
 
 // addBaton writes the configuration of a baton cluster, without starting it. binary may be a whole command, such as
 // "nice -n 5 baton".
-func (t *testbed) addBaton(name, binary string, files config.InitOptions) (s *system, err error) {
+func (t *testbed) addBaton(name, binary string, files provision.InitOptions) (s *system, err error) {
 	s, files.BasePort = t.add(name)
 	s.hosts = files.Hosts
 	files.Nodes = t.nodes()
@@ -159,7 +160,7 @@ func (t *testbed) startBaton(ctx context.Context, name, binary string) error {
 	if err != nil {
 		return err
 	}
-	s, err := t.addBaton(name, binary, config.InitOptions{Out: t.path(name), Fund: funds(), Hosts: hosts})
+	s, err := t.addBaton(name, binary, provision.InitOptions{Out: t.path(name), Fund: funds(), Hosts: hosts})
 	if err != nil {
 		return err
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/launch"
 	"github.com/baton-ha/baton/node/internal/modules/index/indextest"
+	"github.com/baton-ha/baton/node/internal/provision"
 	"github.com/baton-ha/baton/node/internal/sim/load"
 )
 
@@ -55,7 +56,7 @@ func killAll(t *testing.T, program, database string, server *indextest.Postgres)
 		}
 	}
 	traffic := load.New(load.Config{Groups: 4, Members: 4, Rate: 400, Seed: seed})
-	opts := config.InitOptions{Out: t.TempDir(), Nodes: 3, Indexers: 2, Fund: map[string]map[string]string{}}
+	opts := provision.InitOptions{Out: t.TempDir(), Nodes: 3, Indexers: 2, Fund: map[string]map[string]string{}}
 	for account, amount := range traffic.Fund() {
 		opts.Fund[account] = map[string]string{"native": fmt.Sprint(amount)}
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/launch"
+	"github.com/baton-ha/baton/node/internal/provision"
 )
 
 // site is a cluster of three processes with a backup store, on which a test follows the guides for disasters.
@@ -100,7 +101,7 @@ func (s *site) create() {
 	port, err := launch.FindPorts(s.t.Context(), 3)
 	s.must(err)
 	dir := s.t.TempDir()
-	s.must(s.Init(s.program, []string{s.binary}, config.InitOptions{
+	s.must(s.Init(s.program, []string{s.binary}, provision.InitOptions{
 		Out: dir, BasePort: port, Now: time.Now().AddDate(-1, 0, 0),
 		Fund: map[string]map[string]string{payer: {client.NativeAsset: "1000000000000000000"}},
 	}))

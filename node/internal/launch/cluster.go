@@ -16,6 +16,7 @@ import (
 	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/internal/provision"
 )
 
 // Cluster is a set of nodes, each running as a separate process. Add all nodes before other goroutines use the
@@ -50,8 +51,8 @@ func NewCluster() *Cluster {
 
 // Init writes the files for a new chain and adds its nodes to the cluster, without starting them. binary is the
 // command line that invokes the baton binary.
-func (c *Cluster) Init(program config.Program, binary []string, opts config.InitOptions) error {
-	files, err := program.Init(opts)
+func (c *Cluster) Init(program config.Program, binary []string, opts provision.InitOptions) error {
+	files, err := provision.Init(program, opts)
 	if err != nil {
 		return fmt.Errorf("write the cluster's files: %w", err)
 	}

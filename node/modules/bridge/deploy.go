@@ -18,13 +18,14 @@ import (
 	"github.com/baton-ha/baton/node/internal/cli/output"
 	"github.com/baton-ha/baton/node/internal/modules/bridge"
 	"github.com/baton-ha/baton/node/internal/modules/bridge/evm"
+	"github.com/baton-ha/baton/node/internal/provision"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 	"github.com/baton-ha/baton/raftify/pkg/duration"
 )
 
 func newBridgeDeployCmd(p *command.Program) *cobra.Command {
 	var (
-		opts      config.BridgeOptions
+		opts      provision.BridgeOptions
 		added     bridge.Deployment
 		providers providerFlags
 		key       string
@@ -81,7 +82,7 @@ func newBridgeDeployCmd(p *command.Program) *cobra.Command {
 			}
 			opts.Bridge = added
 			opts.Apps = p.Apps
-			res, err := p.AddBridge(opts)
+			res, err := provision.AddBridge(p.Program, opts)
 			if err != nil {
 				return err
 			}

@@ -21,6 +21,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/launch"
 	"github.com/baton-ha/baton/node/internal/launch/bridgecluster"
 	"github.com/baton-ha/baton/node/internal/modules/bridge/devchain"
+	"github.com/baton-ha/baton/node/internal/provision"
 )
 
 func noError(t *testing.T, err error) {
@@ -71,8 +72,9 @@ func startBridged(t *testing.T) *bridgedCluster {
 	t.Cleanup(b.Close)
 	port, err := launch.FindPorts(t.Context(), 5)
 	noError(t, err)
-	noError(t, b.Init(config.Program{Name: "baton"}, os.Args[:1], config.InitOptions{
-		Out: dir, Nodes: 1, BasePort: port, Listeners: config.KofN{K: 1, N: 1}, Approvers: config.KofN{K: 2, N: 3},
+	noError(t, b.Init(config.Program{Name: "baton"}, os.Args[:1], provision.InitOptions{
+		Out: dir, Nodes: 1, BasePort: port, Listeners: provision.KofN{K: 1, N: 1},
+		Approvers: provision.KofN{K: 2, N: 3},
 	}))
 	link := config.Bridge{RPC: []string{rpc}, Poll: settings.Duration(50 * time.Millisecond)}
 	contract, _, err := bridgecluster.Add(t.Context(), b.Cluster, config.Program{Name: "baton"}, os.Args[:1], link, devchain.Key(0))

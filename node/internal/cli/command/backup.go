@@ -24,6 +24,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/cli/operator"
 	"github.com/baton-ha/baton/node/internal/cli/output"
 	"github.com/baton-ha/baton/node/internal/progress"
+	"github.com/baton-ha/baton/node/internal/provision"
 	"github.com/baton-ha/baton/node/internal/recovery"
 	"github.com/baton-ha/baton/raftify/pkg/duration"
 )
@@ -213,7 +214,7 @@ func (n *backupNode) Manifest(ctx context.Context) (*backup.Manifest, error) {
 		return nil, err
 	}
 	origin, errOrigin := recovery.FetchOrigin(ctx, cfg)
-	bundle, errBundle := files.Bundle()
+	bundle, errBundle := provision.NewBundle(files)
 	if err := errors.Join(errOrigin, errBundle); err != nil {
 		return nil, err
 	}

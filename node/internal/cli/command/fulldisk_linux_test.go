@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/apptest"
@@ -23,6 +22,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/cli/clitest"
 	"github.com/baton-ha/baton/node/internal/health"
 	"github.com/baton-ha/baton/node/internal/launch"
+	"github.com/baton-ha/baton/node/internal/provision"
 )
 
 const (
@@ -79,7 +79,7 @@ func newDiskCluster(t *testing.T, nodes, replicas int, env ...string) *diskClust
 	c := &diskCluster{Cluster: launch.NewCluster(), t: t, program: New("baton", allModules, newRowsApp()), dir: t.TempDir()}
 	base, err := launch.FindPorts(t.Context(), nodes+replicas)
 	c.must(err)
-	c.must(c.Init(c.program.Program, os.Args[:1], config.InitOptions{
+	c.must(c.Init(c.program.Program, os.Args[:1], provision.InitOptions{
 		Out: c.dir, Nodes: nodes, Replicas: replicas, BasePort: base, ChainVersion: "rows-1", Apps: c.program.Apps,
 		Fund: map[string]map[string]string{apptest.Account("ann").String(): {"native": "1000"}},
 	}))

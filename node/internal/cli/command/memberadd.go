@@ -15,6 +15,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/cli/flagset"
 	"github.com/baton-ha/baton/node/internal/cli/operator"
 	"github.com/baton-ha/baton/node/internal/cli/output"
+	"github.com/baton-ha/baton/node/internal/provision"
 	"github.com/baton-ha/baton/raftify/pkg/duration"
 )
 
@@ -103,9 +104,9 @@ func (c *memberAdd) addWithFiles(cmd *cobra.Command) error {
 	if len(c.hosts) != len(ids) || len(c.outs) != len(ids) {
 		return errors.New("specify one --host and one --out for each --id")
 	}
-	var nodes []config.NodeSpec
+	var nodes []provision.NodeSpec
 	for i, id := range ids {
-		nodes = append(nodes, config.NodeSpec{ID: id, Host: c.hosts[i], Out: c.outs[i]})
+		nodes = append(nodes, provision.NodeSpec{ID: id, Host: c.hosts[i], Out: c.outs[i]})
 	}
 	if c.filesOnly {
 		return c.writeFilesOnly(cmd, nodes)
@@ -132,7 +133,7 @@ func (c *memberAdd) addWithFiles(cmd *cobra.Command) error {
 	return err
 }
 
-func (c *memberAdd) writeFilesOnly(cmd *cobra.Command, nodes []config.NodeSpec) error {
+func (c *memberAdd) writeFilesOnly(cmd *cobra.Command, nodes []provision.NodeSpec) error {
 	written, err := c.admin.WriteFiles(nodes)
 	if err != nil {
 		return err
@@ -147,19 +148,19 @@ func (c *memberAdd) writeFilesOnly(cmd *cobra.Command, nodes []config.NodeSpec) 
 }
 
 // formatCopyStep tells the operator where to copy a new node's files.
-func formatCopyStep(x *config.JoinResult) string {
+func formatCopyStep(x *provision.JoinResult) string {
 	host, _, _ := net.SplitHostPort(x.Addr)
 	return fmt.Sprintf("Copy %s to %s on %s", filepath.Dir(x.Config), config.ServiceDir, host)
 }
 
-func formatRequirements(res *config.JoinResult) string {
+func formatRequirements(res *provision.JoinResult) string {
 	return output.Lines("the new machine also needs ", res.Needs)
 }
 
 func newMemberReplaceCmd(p *Program) *cobra.Command {
 	var (
 		admin adminFlags
-		next  config.NodeSpec
+		next  provision.NodeSpec
 		opts  operator.ReplaceOptions
 	)
 	cmd := &cobra.Command{

@@ -19,7 +19,6 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/apptest"
 	"github.com/baton-ha/baton/node/chain"
@@ -27,6 +26,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/cli/clitest"
 	"github.com/baton-ha/baton/node/internal/launch"
 	"github.com/baton-ha/baton/node/internal/modules/index/indextest"
+	"github.com/baton-ha/baton/node/internal/provision"
 )
 
 // oopsCluster is a cluster of three supervised processors that run the oops application, plus replicas that are not
@@ -67,7 +67,7 @@ func newOopsCluster(t *testing.T, replicas, indexers int) *oopsCluster {
 	for _, name := range append([]string{"ann", "bob"}, carelessUsers...) {
 		fund[apptest.Account(name).String()] = map[string]string{"native": "1000"}
 	}
-	c.ok(c.Init(c.program.Program, []string{os.Args[0]}, config.InitOptions{
+	c.ok(c.Init(c.program.Program, []string{os.Args[0]}, provision.InitOptions{
 		Out: dir, Nodes: 3, BasePort: base, Replicas: replicas, Indexers: indexers,
 		ChainVersion: "oops-1", Apps: c.program.Apps, Fund: fund,
 	}))

@@ -23,6 +23,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/cli/clitest"
 	"github.com/baton-ha/baton/node/internal/cli/operator"
+	"github.com/baton-ha/baton/node/internal/provision"
 	"github.com/baton-ha/baton/node/internal/storetest"
 )
 
@@ -250,7 +251,9 @@ func TestRepeatedAddChecksIdentity(t *testing.T) {
 			"/status": api.Status{InvitedKeys: []string{tt.invitedKey}},
 			"/inspect/" + string(adminapi.TopicCluster): c.inspection(api.Cluster{Leader: "node2"}),
 		})
-		_, err := n.AddMembers(t.Context(), []config.NodeSpec{{ID: tt.id, Host: self.Addr, Out: filepath.Dir(c.conf)}})
+		_, err := n.AddMembers(t.Context(), []provision.NodeSpec{
+			{ID: tt.id, Host: self.Addr, Out: filepath.Dir(c.conf)},
+		})
 		stop()
 		if (err == nil) != tt.done {
 			t.Errorf("%+v: %v", tt, err)
@@ -269,7 +272,7 @@ func TestUnconfirmedReplacementFails(t *testing.T) {
 		"/inspect/" + string(adminapi.TopicCluster): c.inspection(view),
 	})()
 	n := operator.Node{Binary: &operator.Binary{}, ConfigFile: c.conf, Timeout: time.Minute}
-	next := config.NodeSpec{ID: "node2", Out: t.TempDir()}
+	next := provision.NodeSpec{ID: "node2", Out: t.TempDir()}
 	_, err := n.ReplaceMember(t.Context(), next, operator.ReplaceOptions{Force: true})
 	clitest.MustContain(t, fmt.Sprint(err), "may have been replaced anyway")
 }

@@ -17,11 +17,12 @@ import (
 	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/consensus/keyring"
 	"github.com/baton-ha/baton/node/internal/health"
+	"github.com/baton-ha/baton/node/internal/provision"
 )
 
 // AddResult is the result of [Node.AddMembers] for one node.
 type AddResult struct {
-	config.JoinResult
+	provision.JoinResult
 	// Changed is false if the node had already been added, in which case no files were written.
 	Changed bool `json:"changed"`
 }
@@ -30,7 +31,7 @@ type AddResult struct {
 // a removed node. AddMembers is idempotent: it skips a node that is already a member at the given address, and an
 // invited node whose files are still in its output directory. Any other invited node gets a new key. If AddMembers
 // fails, it removes the files that it wrote.
-func (n *Node) AddMembers(ctx context.Context, nodes []config.NodeSpec) ([]AddResult, error) {
+func (n *Node) AddMembers(ctx context.Context, nodes []provision.NodeSpec) ([]AddResult, error) {
 	if err := n.Call(ctx, http.MethodGet, "/status", nil, new(api.Status)); err != nil {
 		return nil, err
 	}
@@ -49,7 +50,7 @@ func (n *Node) AddMembers(ctx context.Context, nodes []config.NodeSpec) ([]AddRe
 		return nil, err
 	}
 	results := make([]AddResult, len(nodes))
-	var missing []config.NodeSpec
+	var missing []provision.NodeSpec
 	for i, x := range nodes {
 		results[i].ID = x.ID
 		switch m, member := health.FindMember(c, x.ID); {
@@ -74,14 +75,14 @@ func (n *Node) AddMembers(ctx context.Context, nodes []config.NodeSpec) ([]AddRe
 }
 
 // hasHost reports whether the peer address addr matches x.Host, including the port if x.Host specifies one.
-func hasHost(addr string, x config.NodeSpec) bool {
+func hasHost(addr string, x provision.NodeSpec) bool {
 	given, _, _ := strings.Cut(x.Host, "=")
 	host, _, _ := net.SplitHostPort(addr)
 	return given == addr || given == host
 }
 
 // hasInvitedFiles reports whether x.Out already contains files for x with a key that the cluster has invited.
-func (n *Node) hasInvitedFiles(status *api.Status, x config.NodeSpec) bool {
+func (n *Node) hasInvitedFiles(status *api.Status, x provision.NodeSpec) bool {
 	cfg, err := n.Binary.Load(filepath.Join(x.Out, "config.json"))
 	if err != nil {
 		return false
@@ -91,11 +92,11 @@ func (n *Node) hasInvitedFiles(status *api.Status, x config.NodeSpec) bool {
 }
 
 // invite writes the files for nodes that are not yet members, and registers their keys with the cluster.
-func (n *Node) invite(ctx context.Context, nodes []config.NodeSpec) ([]config.JoinResult, error) {
+func (n *Node) invite(ctx context.Context, nodes []provision.NodeSpec) ([]provision.JoinResult, error) {
 	if len(nodes) == 0 {
 		return nil, nil
 	}
-	written, err := n.writeFiles(config.JoinOptions{Nodes: nodes, Replace: true, ChainStarted: true})
+	written, err := n.writeFiles(provision.JoinOptions{Nodes: nodes, Replace: true, ChainStarted: true})
 	if err != nil {
 		return nil, err
 	}
@@ -108,12 +109,12 @@ func (n *Node) invite(ctx context.Context, nodes []config.NodeSpec) ([]config.Jo
 }
 
 // WriteFiles writes the files for new nodes without changing the cluster. It works whether or not n is running.
-func (n *Node) WriteFiles(nodes []config.NodeSpec) ([]config.JoinResult, error) {
-	return n.writeFiles(config.JoinOptions{Nodes: nodes})
+func (n *Node) WriteFiles(nodes []provision.NodeSpec) ([]provision.JoinResult, error) {
+	return n.writeFiles(provision.JoinOptions{Nodes: nodes})
 }
 
 // admit sends the membership request op, which registers a node's key and address with the cluster.
-func (n *Node) admit(ctx context.Context, x config.JoinResult, op string, force bool) error {
+func (n *Node) admit(ctx context.Context, x provision.JoinResult, op string, force bool) error {
 	req := adminapi.MemberRequest{Op: op, ID: x.ID, Key: x.PublicKey, Addr: x.Addr, Force: force}
 	return n.Call(ctx, http.MethodPost, "/members", req, new(adminapi.Members))
 }
@@ -121,14 +122,14 @@ func (n *Node) admit(ctx context.Context, x config.JoinResult, op string, force 
 // discardFiles removes newly written files after a failed membership change, so that the operator can repeat the same
 // command. This is safe even if the change did take effect: nobody holds the registered key, and the next attempt
 // replaces it.
-func discardFiles(written []config.JoinResult, cause error) error {
+func discardFiles(written []provision.JoinResult, cause error) error {
 	return errors.Join(fmt.Errorf("%w; no files were written, so you can repeat the command", cause),
-		config.RemoveFiles(written))
+		provision.RemoveFiles(written))
 }
 
 // writeFiles writes the files for opts.Nodes. It takes the member list and the processor key from what n has stored,
 // because n's own files may be outdated.
-func (n *Node) writeFiles(opts config.JoinOptions) ([]config.JoinResult, error) {
+func (n *Node) writeFiles(opts provision.JoinOptions) ([]provision.JoinResult, error) {
 	cfg, err := n.Binary.Load(n.ConfigFile)
 	if err != nil {
 		return nil, err
@@ -147,5 +148,5 @@ func (n *Node) writeFiles(opts config.JoinOptions) ([]config.JoinResult, error) 
 		}
 	}
 	opts.Template = n.ConfigFile
-	return n.Binary.Join(opts)
+	return provision.Join(n.Binary.Program, opts)
 }

@@ -7,19 +7,19 @@ import (
 	"net"
 	"net/http"
 
-	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/admin"
 	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/health"
+	"github.com/baton-ha/baton/node/internal/provision"
 )
 
 // Move changes the node's host, first in the cluster's configuration and then in the node's config file. The operator
 // must then restart the node at the new address. If the node is not running, only the file changes and running is
 // false; Move must be repeated once the node has started. If force is true, the chain is allowed to stall during the
 // restart, and the host name does not have to resolve yet.
-func (n *Node) Move(ctx context.Context, host string, force bool) (move *config.Move, running bool, err error) {
-	if move, err = n.Binary.PlanMove(n.ConfigFile, host); err != nil {
+func (n *Node) Move(ctx context.Context, host string, force bool) (move *provision.Move, running bool, err error) {
+	if move, err = provision.PlanMove(n.Binary.Program, n.ConfigFile, host); err != nil {
 		return nil, false, err
 	}
 	if !force {
@@ -39,7 +39,7 @@ func (n *Node) Move(ctx context.Context, host string, force bool) (move *config.
 }
 
 // announceMove checks that the node can be stopped safely, and registers its new addresses with the cluster.
-func (n *Node) announceMove(ctx context.Context, move *config.Move, force bool) error {
+func (n *Node) announceMove(ctx context.Context, move *provision.Move, force bool) error {
 	c, err := n.AwaitSafe(ctx, settleTime, func(c *api.Cluster) error {
 		if err := health.CheckStop(c, move.ID); err != nil && !force {
 			return fmt.Errorf("%w; use --force to accept that the chain stalls during the move", err)

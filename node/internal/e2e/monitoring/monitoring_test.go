@@ -23,6 +23,7 @@ import (
 	"github.com/baton-ha/baton/node/cli"
 	"github.com/baton-ha/baton/node/internal/health"
 	"github.com/baton-ha/baton/node/internal/launch"
+	"github.com/baton-ha/baton/node/internal/provision"
 )
 
 // asBaton is the environment variable that makes the test binary run as baton.
@@ -319,7 +320,8 @@ func TestRealPrometheus(t *testing.T) {
 	must(t, err)
 	dir, c := t.TempDir(), launch.NewCluster()
 	t.Cleanup(c.Close)
-	must(t, c.Init(config.Program{Name: "baton"}, os.Args[:1], config.InitOptions{Nodes: 3, Out: dir, BasePort: base}))
+	must(t, c.Init(config.Program{Name: "baton"}, os.Args[:1],
+		provision.InitOptions{Nodes: 3, Out: dir, BasePort: base}))
 	c.Nodes[2].Env = []string{fmt.Sprintf("%s=%d", config.EnvName("limits.min_free_bytes"), 1<<50)}
 	must(t, launch.Start(c.Nodes...))
 	p := startPrometheus(t, base+3*launch.PortStep, c.URLs())

@@ -14,6 +14,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/launch"
 	"github.com/baton-ha/baton/node/internal/modules/bridge"
 	"github.com/baton-ha/baton/node/internal/modules/bridge/evm"
+	"github.com/baton-ha/baton/node/internal/provision"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
@@ -40,7 +41,7 @@ func Add(ctx context.Context, c *launch.Cluster,
 	}
 	defer deployer.Close()
 	dir := filepath.Dir(c.Nodes[0].Dir)
-	added, err := program.AddBridge(config.BridgeOptions{
+	added, err := provision.AddBridge(program, provision.BridgeOptions{
 		Dir:  dir,
 		Link: link,
 		Bridge: bridge.Deployment{

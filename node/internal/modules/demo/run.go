@@ -16,6 +16,7 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/launch"
+	"github.com/baton-ha/baton/node/internal/provision"
 	"github.com/baton-ha/baton/node/internal/sim/load"
 )
 
@@ -57,7 +58,7 @@ func (r *run) execute(ctx context.Context) error {
 // the chosen ports, it tries other ports.
 func (r *run) startCluster(ctx context.Context) (err error) {
 	r.load = load.New(load.Config{Groups: 1, Members: r.opts.Clients, Seed: rand.Uint64(), Balance: startBalance})
-	files := config.InitOptions{Out: r.dir, Nodes: r.opts.Nodes, Fund: map[string]map[string]string{}}
+	files := provision.InitOptions{Out: r.dir, Nodes: r.opts.Nodes, Fund: map[string]map[string]string{}}
 	for key, amount := range r.load.Fund() {
 		files.Fund[key] = map[string]string{chain.NativeAsset: fmt.Sprint(amount)}
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/provision"
 )
 
 // TestBatchRejectsOnlyTheForgedTransfer verifies that batch verification still checks every signature. The comparison
@@ -25,8 +26,8 @@ func TestBatchRejectsOnlyTheForgedTransfer(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "cluster")
 	fund := map[string]map[string]string{sender: {chain.NativeAsset: "100"}}
 	program := config.Program{Name: "baton"}
-	files := config.InitOptions{Out: dir, Nodes: 1, BasePort: 7000, ChainID: "bench", Fund: fund}
-	if _, err := program.Init(files); err != nil {
+	files := provision.InitOptions{Out: dir, Nodes: 1, BasePort: 7000, ChainID: "bench", Fund: fund}
+	if _, err := provision.Init(program, files); err != nil {
 		t.Fatal(err)
 	}
 	ex, genesis, err := loadGenesis(filepath.Join(dir, "genesis.json"))

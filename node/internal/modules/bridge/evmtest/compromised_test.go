@@ -23,6 +23,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/launch"
 	"github.com/baton-ha/baton/node/internal/modules/bridge/devchain"
 	"github.com/baton-ha/baton/node/internal/modules/bridge/evm/contract"
+	"github.com/baton-ha/baton/node/internal/provision"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
@@ -49,12 +50,12 @@ var thefts = []uint64{90, 900}
 // newTestnet deploys the bridge, with flags overriding the default flags. It does not start any nodes.
 func newTestnet(t *testing.T, external *Node, processors int, flags ...string) *testnet {
 	t.Helper()
-	return newTestnetWithListeners(t, external, processors, config.KofN{K: 1, N: 1}, flags...)
+	return newTestnetWithListeners(t, external, processors, provision.KofN{K: 1, N: 1}, flags...)
 }
 
 // newTestnetWithListeners is like newTestnet, but with a configurable listener set.
 func newTestnetWithListeners(
-	t *testing.T, external *Node, processors int, listeners config.KofN, flags ...string,
+	t *testing.T, external *Node, processors int, listeners provision.KofN, flags ...string,
 ) *testnet {
 	t.Helper()
 	if testing.Short() {
@@ -69,9 +70,9 @@ func newTestnetWithListeners(
 	t.Cleanup(cluster.Close)
 	port, err := launch.FindPorts(t.Context(), processors+listeners.N+4)
 	r.check(err)
-	r.check(cluster.Init(config.Program{Name: "baton"}, []string{r.honest}, config.InitOptions{
+	r.check(cluster.Init(config.Program{Name: "baton"}, []string{r.honest}, provision.InitOptions{
 		Out: dir, ChainID: batonChain, Nodes: processors, BasePort: port,
-		Listeners: listeners, Approvers: config.KofN{K: 2, N: 3}, Submitters: 1,
+		Listeners: listeners, Approvers: provision.KofN{K: 2, N: 3}, Submitters: 1,
 	}))
 	r.cluster = cluster
 	r.processors = slices.Clone(cluster.Nodes)

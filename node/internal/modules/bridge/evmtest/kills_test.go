@@ -17,6 +17,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/modules/bridge"
 	"github.com/baton-ha/baton/node/internal/modules/bridge/bridgeload"
 	"github.com/baton-ha/baton/node/internal/modules/bridge/evm"
+	"github.com/baton-ha/baton/node/internal/provision"
 )
 
 const (
@@ -59,8 +60,8 @@ type bridgedCluster struct {
 // meantime.
 func startBridgedCluster(l *lab, binary string) *bridgedCluster {
 	ctx, program := l.Context(), config.Program{Name: "baton"}
-	set := config.KofN{K: 2, N: 3}
-	files := config.InitOptions{Out: l.TempDir(), Nodes: 3, Listeners: set, Approvers: set, Submitters: 2}
+	set := provision.KofN{K: 2, N: 3}
+	files := provision.InitOptions{Out: l.TempDir(), Nodes: 3, Listeners: set, Approvers: set, Submitters: 2}
 	var err error
 	files.BasePort, err = launch.FindPorts(ctx, files.Nodes+2*set.N+files.Submitters)
 	l.check(err)

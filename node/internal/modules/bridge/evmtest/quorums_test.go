@@ -7,10 +7,10 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/launch"
+	"github.com/baton-ha/baton/node/internal/provision"
 )
 
 // twin returns a copy of node n that uses the same key. Node n must not have been started yet.
@@ -28,7 +28,7 @@ func (r *testnet) twin(n *launch.Node, id string) *launch.Node {
 // With five listeners and a quorum of three, three votes credit a deposit, but two do not. Two processes with the same
 // key count as one voter (B3, B9, B11).
 func TestQuorumsAndTwins(t *testing.T) {
-	r := newTestnetWithListeners(t, startNode(t, Current), 1, config.KofN{K: 3, N: 5})
+	r := newTestnetWithListeners(t, startNode(t, Current), 1, provision.KofN{K: 3, N: 5})
 	third := r.role("listener3")
 	originals := []*launch.Node{third, r.approvers[0], r.submitter}
 	twins := []*launch.Node{

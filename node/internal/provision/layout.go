@@ -1,4 +1,4 @@
-package config
+package provision
 
 import (
 	"crypto/ed25519"
@@ -13,24 +13,21 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/chain"
 )
 
-const (
-	// defaultDataDir is the default for data_dir.
-	defaultDataDir = "data"
-	// sharedGenesisFile is the genesis_file of a node whose directory does not contain its own copy.
-	sharedGenesisFile = "../" + genesisName
-)
+// sharedGenesisFile is the genesis_file of a node whose directory does not contain its own copy.
+const sharedGenesisFile = "../" + config.GenesisName
 
 // clusterLayout writes the files of a new cluster.
 type clusterLayout struct {
 	InitOptions
-	program   Program
+	program   config.Program
 	processor ed25519.PrivateKey
 	machines  []machine
 
-	nodeConfigs []*Config // configs of the processors written so far
+	nodeConfigs []*config.Config // configs of the processors written so far
 }
 
 func (l *clusterLayout) write() (*InitResult, error) {
@@ -41,7 +38,7 @@ func (l *clusterLayout) write() (*InitResult, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := writeJSON(filepath.Join(l.Out, genesisName), genesis); err != nil {
+	if err := writeJSON(filepath.Join(l.Out, config.GenesisName), genesis); err != nil {
 		return nil, err
 	}
 	res := &InitResult{Dir: l.Out, ChainID: l.ChainID}
@@ -58,12 +55,13 @@ func (l *clusterLayout) write() (*InitResult, error) {
 		return nil, err
 	}
 	for i := range l.Replicas + l.Indexers {
-		cfg := replicaConfig(numberedName("replica", i), l.nodeConfigs, l.BasePort+portsPerNode*(l.Nodes+i), RoleAPI)
+		cfg := replicaConfig(numberedName("replica", i), l.nodeConfigs, l.BasePort+portsPerNode*(l.Nodes+i),
+			config.RoleAPI)
 		if i < l.Replicas {
 			cfg.API.Indexers = l.indexerURLs()
 		} else {
-			cfg.ID = numberedName(RoleIndexer, i-l.Replicas)
-			cfg.Roles = []string{RoleIndexer}
+			cfg.ID = numberedName(config.RoleIndexer, i-l.Replicas)
+			cfg.Roles = []string{config.RoleIndexer}
 		}
 		path, err := writeReplica(l.Out, cfg)
 		if err != nil {
@@ -85,14 +83,14 @@ func (l *clusterLayout) permitBootstrap() error {
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return err
 	}
-	return writeNewFile(filepath.Join(dir, blockstore.PermissionFile), []byte(blockstore.PermissionText), 0o600)
+	return config.WriteNewFile(filepath.Join(dir, blockstore.PermissionFile), []byte(blockstore.PermissionText), 0o600)
 }
 
 // RemoveUnusedBootstrapFile removes the bootstrap permission that Init wrote to the default data directory if the node
 // uses a different directory, for example because BATON_DATA_DIR is set. Otherwise a later start without that setting
 // would bootstrap the chain a second time.
-func (n *Node) RemoveUnusedBootstrapFile() error {
-	dir := n.Config.Resolve(defaultDataDir)
+func RemoveUnusedBootstrapFile(n *config.Node) error {
+	dir := n.Config.Resolve(config.DefaultDataDir)
 	file := filepath.Join(dir, blockstore.PermissionFile)
 	if _, err := os.Stat(file); err != nil {
 		return nil //nolint:nilerr // the node could not use it either
@@ -123,7 +121,7 @@ func (l *clusterLayout) generateGenesis() (*chain.Genesis, error) {
 		ChainID:      l.ChainID,
 		ChainVersion: l.ChainVersion,
 		Created:      l.Now.UTC().Truncate(time.Second),
-		Processor:    chain.Processor{PublicKey: chain.PublicKey(PublicKey(l.processor))},
+		Processor:    chain.Processor{PublicKey: chain.PublicKey(config.PublicKey(l.processor))},
 		Balances:     map[chain.PublicKey]map[string]chain.Amount{},
 		App:          l.App,
 	}
@@ -169,7 +167,7 @@ func recordBlockZero(g *chain.Genesis, apps []chain.App) error {
 
 // generateKeys generates the processor key and a node key for each processor.
 func (l *clusterLayout) generateKeys() error {
-	l.processor = NewKey()
+	l.processor = config.NewKey()
 	for i := range l.Nodes {
 		m, err := newMachine(nodeName(i), l.host(i), l.port(i, portPeer))
 		if err != nil {
@@ -194,16 +192,16 @@ func (l *clusterLayout) writeNodes(res *InitResult) error {
 		}
 		l.nodeConfigs = append(l.nodeConfigs, cfg)
 		res.Configs = append(res.Configs, filepath.Join(dir, configName))
-		res.APIURLs = append(res.APIURLs, "http://"+joinAddr(hostOf(m.addr), l.port(i, portAPI)))
+		res.APIURLs = append(res.APIURLs, "http://"+joinAddr(config.HostOf(m.addr), l.port(i, portAPI)))
 	}
 	return nil
 }
 
 // template returns the template shared by all processors. The genesis file must already have been written.
 func (l *clusterLayout) template() (_ *template, err error) {
-	cfg := DefaultConfig()
+	cfg := config.DefaultConfig()
 	cfg.GenesisFile = sharedGenesisFile
-	cfg.setMembers(l.machines)
+	setMembers(&cfg, l.machines)
 	// Each node should serve clients on the same host address that it uses for its peers. own is a placeholder for
 	// that address, which writeNode replaces for each node.
 	const own = "host"
@@ -213,11 +211,11 @@ func (l *clusterLayout) template() (_ *template, err error) {
 	if l.nonProcessorCount() > 0 {
 		cfg.Sync.Listen = joinAddr(own, l.BasePort+portSync) // replicas fetch blocks here
 	}
-	files := map[string][]byte{processorKeyFile: EncodeKey(l.processor)}
+	files := map[string][]byte{processorKeyFile: config.EncodeKey(l.processor)}
 	if l.Systemd {
-		cfg.MetaDir = serviceStateDir
-		cfg.DataDir = filepath.Join(cfg.MetaDir, defaultDataDir)
-		files[genesisName], err = os.ReadFile(filepath.Join(l.Out, genesisName))
+		cfg.MetaDir = config.ServiceStateDir
+		cfg.DataDir = filepath.Join(cfg.MetaDir, config.DefaultDataDir)
+		files[config.GenesisName], err = os.ReadFile(filepath.Join(l.Out, config.GenesisName))
 	}
 	return &template{config: &cfg, ownHosts: []string{own}, files: files}, err
 }
@@ -234,20 +232,13 @@ func (l *clusterLayout) writeSignerKeys(name string, q KofN) (chain.SignerSet, e
 		return set, err
 	}
 	for i := range q.N {
-		key := NewKey()
-		if err := WriteKey(filepath.Join(dir, numberedName(name, i)+".json"), key); err != nil {
+		key := config.NewKey()
+		if err := config.WriteKey(filepath.Join(dir, numberedName(name, i)+".json"), key); err != nil {
 			return set, err
 		}
-		set.PublicKeys = append(set.PublicKeys, chain.PublicKey(PublicKey(key)))
+		set.PublicKeys = append(set.PublicKeys, chain.PublicKey(config.PublicKey(key)))
 	}
 	return set, nil
-}
-
-// NewKey generates an Ed25519 key using crypto/rand.
-func NewKey() ed25519.PrivateKey {
-	seed := make([]byte, ed25519.SeedSize)
-	_, _ = rand.Read(seed) // rand.Read crashes the process instead of returning an error
-	return ed25519.NewKeyFromSeed(seed)
 }
 
 func randomBytes(n int) []byte {
@@ -262,14 +253,14 @@ func nodeName(i int) string { return numberedName("node", i) }
 // "node1".
 func numberedName(name string, i int) string { return name + strconv.Itoa(i+1) }
 
-func publicKeyHex(key ed25519.PrivateKey) string { return hex.EncodeToString(PublicKey(key)) }
+func publicKeyHex(key ed25519.PrivateKey) string { return hex.EncodeToString(config.PublicKey(key)) }
 
 func writeJSON(path string, v any) error {
 	data, err := json.MarshalIndent(v, "", "  ")
 	if err != nil {
 		return err
 	}
-	return writeNewFile(path, append(data, '\n'), 0o644)
+	return config.WriteNewFile(path, append(data, '\n'), 0o644)
 }
 
 // prepareOutputDir creates dir, or checks that it is empty.

@@ -1,4 +1,4 @@
-package config
+package provision
 
 import (
 	"cmp"
@@ -11,10 +11,11 @@ import (
 	"strconv"
 
 	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/config/settings"
 )
 
-// NodeSpec describes a node for which [Program.Join] should write files.
+// NodeSpec describes a node for which [Join] should write files.
 type NodeSpec struct {
 	ID string
 	// Host is HOST or HOST:PORT, where PORT is the peer port. If PORT is omitted, a node that replaces a peer keeps
@@ -26,7 +27,7 @@ type NodeSpec struct {
 	Out string
 }
 
-// JoinOptions are the options of [Program.Join].
+// JoinOptions are the options of [Join].
 type JoinOptions struct {
 	// Template is the path of an existing member's config.json, which serves as the template for the new nodes. The
 	// process must be able to read that member's files.
@@ -37,10 +38,10 @@ type JoinOptions struct {
 	Replace bool
 	// ProcessorKey is the content of the processor key file. It defaults to the key file of the Template node.
 	ProcessorKey []byte
-	// ChainStarted adds the mark of [Config.MarkChainStarted] to the new nodes' processor key files.
+	// ChainStarted adds the mark of [config.Config.MarkChainStarted] to the new nodes' processor key files.
 	ChainStarted bool
 	// Peers are the nodes that the cluster currently admits. If not nil, they replace the peers in Template.
-	Peers []Peer
+	Peers []config.Peer
 }
 
 // JoinResult describes a new node, including the key and address that the cluster needs in order to admit it.
@@ -63,7 +64,7 @@ type JoinResult struct {
 // additional roles.
 //
 // Join returns an error if an output directory is not empty. On failure it removes everything that it wrote.
-func (p Program) Join(opts JoinOptions) ([]JoinResult, error) {
+func Join(p config.Program, opts JoinOptions) ([]JoinResult, error) {
 	base, err := p.Load(opts.Template)
 	if err != nil {
 		return nil, err
@@ -75,11 +76,11 @@ func (p Program) Join(opts JoinOptions) ([]JoinResult, error) {
 		base.Peers = slices.Clone(opts.Peers)
 	}
 	// Each config must list all the other new nodes, so add them all before writing the first config.
-	machines, err := base.addNewPeers(opts)
+	machines, err := addNewPeers(base, opts)
 	if err != nil {
 		return nil, err
 	}
-	t, err := p.joinTemplate(base, opts)
+	t, err := joinTemplate(p, base, opts)
 	if err != nil {
 		return nil, err
 	}
@@ -96,7 +97,7 @@ func (p Program) Join(opts JoinOptions) ([]JoinResult, error) {
 	return written, nil
 }
 
-// RemoveFiles removes the files that [Program.Join] wrote for nodes, so that Join can be retried with the same
+// RemoveFiles removes the files that [Join] wrote for nodes, so that Join can be retried with the same
 // directories.
 func RemoveFiles(nodes []JoinResult) (err error) {
 	for _, n := range nodes {
@@ -106,7 +107,7 @@ func RemoveFiles(nodes []JoinResult) (err error) {
 }
 
 // addNewPeers generates a key and assigns an address for each new node, and adds the node to the peers of c.
-func (c *Config) addNewPeers(opts JoinOptions) ([]machine, error) {
+func addNewPeers(c *config.Config, opts JoinOptions) ([]machine, error) {
 	var machines []machine
 	for _, n := range opts.Nodes {
 		host, local, err := splitNATHost("host", n.Host)
@@ -114,7 +115,7 @@ func (c *Config) addNewPeers(opts JoinOptions) ([]machine, error) {
 			return nil, err
 		}
 		port := portOf(c.Listen)
-		i := slices.IndexFunc(c.Peers, func(p Peer) bool { return p.ID == n.ID })
+		i := slices.IndexFunc(c.Peers, func(p config.Peer) bool { return p.ID == n.ID })
 		switch {
 		case slices.ContainsFunc(machines, func(m machine) bool { return m.id == n.ID }):
 			return nil, &settings.FieldError{Field: "id", Value: n.ID, Want: "a unique id"}
@@ -125,11 +126,11 @@ func (c *Config) addNewPeers(opts JoinOptions) ([]machine, error) {
 			host = cmp.Or(host, c.Peers[i].Addr)
 			c.Peers = slices.Delete(c.Peers, i, i+1)
 		}
-		m := machine{id: n.ID, key: NewKey(), local: local}
-		if m.addr, err = c.freePeerAddr(host, port); err != nil {
+		m := machine{id: n.ID, key: config.NewKey(), local: local}
+		if m.addr, err = freePeerAddr(c, host, port); err != nil {
 			return nil, err
 		}
-		if err := CheckReachable(m.addr, c.Peers); err != nil && n.Host != "" {
+		if err := config.CheckReachable(m.addr, c.Peers); err != nil && n.Host != "" {
 			return nil, err
 		}
 		c.Peers = append(c.Peers, m.peerEntry())
@@ -140,12 +141,12 @@ func (c *Config) addNewPeers(opts JoinOptions) ([]machine, error) {
 
 // freePeerAddr converts a [NodeSpec.Host] value into a peer address. It returns an error if one of c's peers
 // already uses that address.
-func (c *Config) freePeerAddr(given string, defaultPort int) (string, error) {
+func freePeerAddr(c *config.Config, given string, defaultPort int) (string, error) {
 	host, port, err := net.SplitHostPort(given)
 	if err != nil {
 		host, port = given, strconv.Itoa(defaultPort)
 	}
-	if err := checkHost("host", host); err != nil {
+	if err := config.CheckHost("host", host); err != nil {
 		return "", err
 	}
 	addr := net.JoinHostPort(host, port)
@@ -164,67 +165,48 @@ func (c *Config) freePeerAddr(given string, defaultPort int) (string, error) {
 // overrides, because those are specific to this machine or this command. The exceptions are listen addresses and file
 // settings such as api.auth, which are taken from the effective config base, so that a new node is never more exposed
 // than the existing node.
-func (p Program) joinTemplate(base *Config, opts JoinOptions) (*template, error) {
-	c, _, err := p.read(opts.Template)
+func joinTemplate(p config.Program, base *config.Config, opts JoinOptions) (*template, error) {
+	c, _, err := p.ReadFile(opts.Template)
 	if err != nil {
 		return nil, err
 	}
 	c.API.Listen = base.API.Listen
 	c.Sync.Listen = base.Sync.Listen
 	c.Listen = base.Listen
-	for i, f := range base.optionalFiles() {
+	for i, f := range optionalFiles(base) {
 		if f.path() != "" {
-			*c.optionalFiles()[i].setting = *f.setting
+			*optionalFiles(c)[i].setting = *f.setting
 		}
 	}
 	c.Peers = base.Peers
-	inheritSizes(&c.Election, base.Election, len(c.Peers))
+	config.InheritSizes(&c.Election, base.Election, len(c.Peers))
 
 	shared := *base
 	shared.API.TLSCert = "" // the certificate covers only the existing machine's names
 	shared.API.TLSKey = ""
-	t := &template{config: c, ownHosts: base.ownHosts(), envNotes: p.droppedEnvNotes(base, c)}
-	if t.files, err = shared.readOptionalFiles(base.readSecret); err != nil {
+	t := &template{config: c, ownHosts: ownHosts(base), envNotes: droppedEnvNotes(p, base, c)}
+	if t.files, err = readOptionalFiles(&shared, base.ReadSecret); err != nil {
 		return nil, err
 	}
 	paths := base.Paths()
-	if t.files[genesisName], err = readFileLimited(paths.Genesis, maxGenesisBytes); err != nil {
+	if t.files[config.GenesisName], err = config.ReadFileLimited(paths.Genesis, config.MaxGenesisBytes); err != nil {
 		return nil, err
 	}
 	if t.files[processorKeyFile] = opts.ProcessorKey; opts.ProcessorKey == nil {
-		if t.files[processorKeyFile], err = base.readSecret(paths.ProcessorKey); err != nil {
+		if t.files[processorKeyFile], err = base.ReadSecret(paths.ProcessorKey); err != nil {
 			return nil, err
 		}
 	}
 	if opts.ChainStarted {
-		if t.files[processorKeyFile], _, err = base.addStartedMark(t.files[processorKeyFile]); err != nil {
+		if t.files[processorKeyFile], _, err = base.AddStartedMark(t.files[processorKeyFile]); err != nil {
 			return nil, err
 		}
 	}
-	ownKey, err := base.readSecret(paths.NodeKey)
-	if err == nil && IsEncrypted(ownKey) {
-		t.passphrase, err = base.readPassphrase()
+	ownKey, err := base.ReadSecret(paths.NodeKey)
+	if err == nil && config.IsEncrypted(ownKey) {
+		t.passphrase, err = base.ReadPassphrase()
 	}
 	return t, err
-}
-
-// inheritSizes sets MaxVoters and Expect for a new member whose config lists the given number of peers. It keeps the
-// effective values of an existing member as far as that number allows, and leaves a default value unset.
-func inheritSizes(e *Election, member Election, peers int) {
-	e.MaxVoters = member.MaxVoters
-	if e.MaxVoters < peers {
-		e.MaxVoters = initialMaxVoters(peers)
-	}
-	// The default of Expect grows with the list, but all nodes should name the same initial members (R26.1).
-	e.Expect = min(max(member.Expect, peers/2+1), peers)
-
-	defaults := Election{}.WithDefaults(peers)
-	if e.MaxVoters == defaults.MaxVoters {
-		e.MaxVoters = 0
-	}
-	if e.Expect == defaults.Expect {
-		e.Expect = 0
-	}
 }
 
 // writeNewMember writes the files of a new member. The result contains the config path even on failure, so that the
@@ -236,7 +218,7 @@ func (t template) writeNewMember(n NodeSpec, m machine) (JoinResult, error) {
 	base := *t.config
 	t.config = &base
 	if n.Host != "" {
-		res.Notes = append(base.dropMachineSettings(), t.envNotes...)
+		res.Notes = append(dropMachineSettings(&base), t.envNotes...)
 	} else {
 		// The member stays on its machine and keeps its data directory, but we cannot know that path from here.
 		res.Notes = []string{fmt.Sprintf("the new config copies the settings of %s, including data_dir %s: before "+
@@ -249,28 +231,28 @@ func (t template) writeNewMember(n NodeSpec, m machine) (JoinResult, error) {
 		return res, err
 	}
 	res.Notes = append(res.Notes, notes...)
-	res.Needs = c.hostRequirements()
+	res.Needs = hostRequirements(c)
 	return res, nil
 }
 
 // hostRequirements lists what the operator must provide on a new machine in addition to the node's directory, such as
 // the passphrase or a TLS certificate.
-func (c *Config) hostRequirements() (needs []string) {
+func hostRequirements(c *config.Config) (needs []string) {
 	values := c.Values()
 	for _, key := range []string{"keys.passphrase", "api.tls_cert", "api.tls_key"} {
 		if values[key] != `""` {
 			needs = append(needs, key+" "+values[key])
 		}
 	}
-	if c.mayContainSecret() {
+	if c.MayContainSecret() {
 		needs = append(needs, accessHint)
 	}
 	return needs
 }
 
 // replicaConfig returns the config of a replica that listens on loopback, with ports starting at basePort.
-func replicaConfig(id string, processors []*Config, basePort int, roles ...string) *Config {
-	cfg := DefaultConfig()
+func replicaConfig(id string, processors []*config.Config, basePort int, roles ...string) *config.Config {
+	cfg := config.DefaultConfig()
 	cfg.ID, cfg.Roles = id, roles
 	cfg.GenesisFile = sharedGenesisFile
 	cfg.API.Listen = net.JoinHostPort("127.0.0.1", strconv.Itoa(basePort+portAPI))
@@ -283,7 +265,7 @@ func replicaConfig(id string, processors []*Config, basePort int, roles ...strin
 
 // writeReplica creates a replica's directory in out, writes its config.json and returns the path of that file. It does
 // not write any keys.
-func writeReplica(out string, cfg *Config) (string, error) {
+func writeReplica(out string, cfg *config.Config) (string, error) {
 	if err := cfg.Validate(); err != nil {
 		return "", err
 	}
@@ -292,7 +274,7 @@ func writeReplica(out string, cfg *Config) (string, error) {
 		return "", err
 	}
 	path := filepath.Join(dir, "config.json")
-	return path, writeNewFile(path, cfg.encode(), 0o644)
+	return path, config.WriteNewFile(path, cfg.Encode(), 0o644)
 }
 
 // writeSubmitters generates the submitter keys ahead of any bridge, so that operators can fund their addresses with
@@ -303,7 +285,7 @@ func (l *clusterLayout) writeSubmitters() error {
 		if err != nil {
 			return err
 		}
-		if err := writeRoleKey(l.Out, numberedName(RoleSubmitter, i), RoleSubmitter, key); err != nil {
+		if err := writeRoleKey(l.Out, numberedName(config.RoleSubmitter, i), config.RoleSubmitter, key); err != nil {
 			return err
 		}
 	}
@@ -315,6 +297,21 @@ func writeRoleKey(out, id, role string, key *ethsig.PrivateKey) error {
 	keys := filepath.Join(out, id, "keys")
 	return errors.Join(
 		os.MkdirAll(filepath.Dir(keys), 0o755), os.MkdirAll(keys, 0o700),
-		writeNewFile(filepath.Join(keys, role+".json"), EncodeWalletKey(key), 0o600),
+		config.WriteNewFile(filepath.Join(keys, role+".json"), config.EncodeWalletKey(key), 0o600),
 	)
+}
+
+// droppedEnvNotes returns a note for each environment variable of an existing member whose value is missing from
+// copied, the template for new members. The notes omit the values, which may be secret.
+func droppedEnvNotes(p config.Program, member, copied *config.Config) (notes []string) {
+	// Join generates these values for each new node.
+	generated := []string{"id", "genesis_file", "keys.node", "keys.processor", "election.expect", "election.max_voters"}
+	effective, kept := member.Values(), copied.Values()
+	for _, v := range p.EnvVars(member) {
+		if effective[v.Key] != kept[v.Key] && !slices.Contains(generated, v.Key) {
+			notes = append(notes, fmt.Sprintf("%s sets %s on %s, and was not copied: set it on the new machine if it "+
+				"applies there too", v.Origin(), v.Key, member.ID))
+		}
+	}
+	return notes
 }

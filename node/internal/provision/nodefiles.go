@@ -1,4 +1,4 @@
-package config
+package provision
 
 import (
 	"cmp"
@@ -6,13 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
 
+	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/config/settings"
 )
 
@@ -25,9 +25,6 @@ const (
 	tlsKeyFile       = "keys/key.pem"
 )
 
-// genesisName is the default for genesis_file.
-const genesisName = "genesis.json"
-
 // optionalFile describes a setting that may refer to an additional file, which must then be copied to a new processor.
 type optionalFile struct {
 	key     string
@@ -36,17 +33,17 @@ type optionalFile struct {
 	name    string // path in the new directory, matching the guides
 }
 
-func (c *Config) optionalFiles() []optionalFile {
+func optionalFiles(c *config.Config) []optionalFile {
 	return []optionalFile{
-		{"keys.bridge", &c.Keys.Bridge, "", bridgeKeyFile},
+		{"keys.bridge", &c.Keys.Bridge, "", config.BridgeKeyFile},
 		{"keys.app", &c.Keys.App, "", "keys/app.json"},
 		{"keys.token", &c.Keys.Token, "", "keys/token"},
 		{"api.auth", &c.API.Auth, "", "tokens"},
 		{"api.tls_cert", &c.API.TLSCert, "", tlsCertFile},
 		{"api.tls_key", &c.API.TLSKey, "", tlsKeyFile},
 		{"object_store.ca_file", &c.ObjectStore.CAFile, "", "object-store-ca.crt"},
-		{"object_store.secret_key", &c.ObjectStore.SecretKey, filePrefix, "keys/s3"},
-		{"index.database", &c.Index.Database, filePrefix, "keys/database"},
+		{"object_store.secret_key", &c.ObjectStore.SecretKey, config.FilePrefix, "keys/s3"},
+		{"index.database", &c.Index.Database, config.FilePrefix, "keys/database"},
 	}
 }
 
@@ -62,9 +59,9 @@ func isSecretName(name string) bool { return filepath.Dir(name) == "keys" }
 
 // readOptionalFiles reads the optional files that c refers to, and returns their contents keyed by their paths in a
 // new directory. Files that contain secrets are read with readSecret.
-func (c *Config) readOptionalFiles(readSecret func(path string) ([]byte, error)) (map[string][]byte, error) {
+func readOptionalFiles(c *config.Config, readSecret func(path string) ([]byte, error)) (map[string][]byte, error) {
 	files := map[string][]byte{}
-	for _, f := range c.optionalFiles() {
+	for _, f := range optionalFiles(c) {
 		if f.path() == "" {
 			continue
 		}
@@ -73,9 +70,9 @@ func (c *Config) readOptionalFiles(readSecret func(path string) ([]byte, error))
 		if isSecretName(f.name) {
 			data, err = readSecret(c.Resolve(f.path()))
 		} else {
-			data, err = readFileLimited(c.Resolve(f.path()), maxTokensBytes)
+			data, err = config.ReadFileLimited(c.Resolve(f.path()), config.MaxTokensBytes)
 		}
-		if f.name == bridgeKeyFile && errors.Is(err, os.ErrNotExist) {
+		if f.name == config.BridgeKeyFile && errors.Is(err, os.ErrNotExist) {
 			continue // keys.bridge has a default even on chains without bridges
 		}
 		if err != nil {
@@ -88,12 +85,12 @@ func (c *Config) readOptionalFiles(readSecret func(path string) ([]byte, error))
 
 // dropMachineSettings resets the settings that are specific to this node's machine, so that c can serve as a template
 // for other machines. It returns a note for each setting that the operator may need to configure again.
-func (c *Config) dropMachineSettings() (notes []string) {
-	dataDir, metaDir := defaultDataDir, ""
-	inStateDir := func(dir string) bool { return strings.HasPrefix(dir+"/", serviceStateDir+"/") }
-	if c.Dir() == ServiceDir || inStateDir(c.MetaDir) || inStateDir(c.DataDir) {
-		metaDir = serviceStateDir // the only directory that the packaged unit can write to
-		dataDir = filepath.Join(metaDir, defaultDataDir)
+func dropMachineSettings(c *config.Config) (notes []string) {
+	dataDir, metaDir := config.DefaultDataDir, ""
+	inStateDir := func(dir string) bool { return strings.HasPrefix(dir+"/", config.ServiceStateDir+"/") }
+	if c.Dir() == config.ServiceDir || inStateDir(c.MetaDir) || inStateDir(c.DataDir) {
+		metaDir = config.ServiceStateDir // the only directory that the packaged unit can write to
+		dataDir = filepath.Join(metaDir, config.DefaultDataDir)
 	}
 	if filepath.Clean(c.DataDir) != dataDir {
 		notes = append(notes, fmt.Sprintf("%s uses data_dir %s, but the new config uses %s: to use a different "+
@@ -101,12 +98,12 @@ func (c *Config) dropMachineSettings() (notes []string) {
 	}
 	c.DataDir = dataDir
 	c.MetaDir = metaDir
-	for _, role := range []string{RoleListener, RoleApprover, RoleSubmitter} {
+	for _, role := range []string{config.RoleListener, config.RoleApprover, config.RoleSubmitter} {
 		if c.HasRole(role) {
 			notes = append(notes, fmt.Sprintf("%s has the role %s, whose key was not copied", c.ID, role))
 		}
 	}
-	c.Roles = []string{RoleProcessor}
+	c.Roles = []string{config.RoleProcessor}
 	c.Keys.Listener = ""
 	c.Keys.Approver = ""
 	c.Keys.Submitter = ""
@@ -123,8 +120,8 @@ type machine struct {
 	local string
 }
 
-func (m *machine) peerEntry() Peer {
-	return Peer{ID: m.id, Addr: m.addr, PublicKey: publicKeyHex(m.key)}
+func (m *machine) peerEntry() config.Peer {
+	return config.Peer{ID: m.id, Addr: m.addr, PublicKey: publicKeyHex(m.key)}
 }
 
 // splitNATHost splits the HOST=LOCAL notation for a machine behind NAT, where other nodes connect to HOST and the node
@@ -143,36 +140,26 @@ func splitNATHost(field, given string) (host, local string, err error) {
 func newMachine(id, given string, port int) (machine, error) {
 	host, local, err := splitNATHost("hosts", given)
 	if err == nil {
-		err = checkHost("hosts", host)
+		err = config.CheckHost("hosts", host)
 	}
-	return machine{id: id, key: NewKey(), addr: joinAddr(host, port), local: local}, err
+	return machine{id: id, key: config.NewKey(), addr: joinAddr(host, port), local: local}, err
 }
 
 // setMembers replaces the peers of c with machines, making them the initial members of a new cluster.
-func (c *Config) setMembers(machines []machine) {
+func setMembers(c *config.Config, machines []machine) {
 	c.Peers = nil
 	for _, m := range machines {
 		c.Peers = append(c.Peers, m.peerEntry())
 	}
 	c.Election.Expect = 0
-	c.Election.MaxVoters = initialMaxVoters(len(machines))
-}
-
-// initialMaxVoters returns the election.max_voters to write for a cluster of the given size, or 0 to use the default.
-// The default does not suit one or two nodes, which would wait for a third voter after a recovery or a restore
-// (PROTOCOL K5).
-func initialMaxVoters(nodes int) int {
-	if nodes <= 2 {
-		return nodes
-	}
-	return 0
+	c.Election.MaxVoters = config.InitialMaxVoters(len(machines))
 }
 
 // template holds the config and files shared by all the processors that one command creates.
 type template struct {
 	// config includes all the new nodes among its peers. Its listen addresses are still those of the node that it was
 	// copied from; writeNode adapts them to each machine.
-	config *Config
+	config *config.Config
 	// ownHosts are the hosts on which that node listens for members, and at which they reach it.
 	ownHosts []string
 	// files holds the contents of every file except the config and the node key, keyed by path within a node's
@@ -186,16 +173,16 @@ type template struct {
 
 // writeNode writes the directory of a new processor and returns its config, along with notes about settings that the
 // operator should check. Init, Join and Restore all create processors through this function.
-func (t *template) writeNode(dir string, m machine) (_ *Config, notes []string, err error) {
+func (t *template) writeNode(dir string, m machine) (_ *config.Config, notes []string, err error) {
 	c := *t.config
-	notes = append(c.setFilePaths(t.files), c.assignMachine(m, t.ownHosts)...)
-	text := c.encode()
-	if _, err := (Program{}).Parse(text, ""); err != nil {
+	notes = append(setFilePaths(&c, t.files), assignMachine(&c, m, t.ownHosts)...)
+	text := c.Encode()
+	if _, err := (config.Program{}).Parse(text, ""); err != nil {
 		return nil, nil, err
 	}
-	key := EncodeKey(m.key)
+	key := config.EncodeKey(m.key)
 	if t.passphrase != "" {
-		if key, err = EncryptSecret(key, t.passphrase); err != nil {
+		if key, err = config.EncryptSecret(key, t.passphrase); err != nil {
 			return nil, nil, err
 		}
 	}
@@ -203,28 +190,28 @@ func (t *template) writeNode(dir string, m machine) (_ *Config, notes []string, 
 	if err := errors.Join(os.MkdirAll(filepath.Join(dir, "keys"), 0o700), os.Chmod(dir, 0o755)); err != nil {
 		return nil, nil, err
 	}
-	errs := []error{writeNewFile(filepath.Join(dir, nodeKeyFile), key, 0o600)}
+	errs := []error{config.WriteNewFile(filepath.Join(dir, nodeKeyFile), key, 0o600)}
 	for name, data := range t.files {
 		mode := os.FileMode(0o644)
 		if isSecretName(name) {
 			mode = 0o600
 		}
-		errs = append(errs, writeNewFile(filepath.Join(dir, name), data, mode))
+		errs = append(errs, config.WriteNewFile(filepath.Join(dir, name), data, mode))
 	}
-	errs = append(errs, writeNewFile(filepath.Join(dir, configName), text, c.fileMode()))
+	errs = append(errs, config.WriteNewFile(filepath.Join(dir, configName), text, c.FileMode()))
 	return &c, notes, errors.Join(errs...)
 }
 
 // setFilePaths points the file settings of c at the standard paths in a new directory. It returns a note for each
 // optional file whose path changes, because a job that renews the file, such as a certificate, would keep writing to
 // the old path.
-func (c *Config) setFilePaths(files map[string][]byte) (notes []string) {
+func setFilePaths(c *config.Config, files map[string][]byte) (notes []string) {
 	c.Keys.Node = nodeKeyFile
 	c.Keys.Processor = processorKeyFile
-	if _, has := files[genesisName]; has {
-		c.GenesisFile = genesisName
+	if _, has := files[config.GenesisName]; has {
+		c.GenesisFile = config.GenesisName
 	}
-	for _, f := range c.optionalFiles() {
+	for _, f := range optionalFiles(c) {
 		if _, has := files[f.name]; !has {
 			continue
 		}
@@ -238,8 +225,8 @@ func (c *Config) setFilePaths(files map[string][]byte) (notes []string) {
 
 // assignMachine sets the id and the addresses in c to those of machine m. It returns a note for each listen address
 // that cannot be mapped to an address on m. See [template.ownHosts].
-func (c *Config) assignMachine(m machine, ownHosts []string) (notes []string) {
-	bind := cmp.Or(m.local, hostOf(m.addr))
+func assignMachine(c *config.Config, m machine, ownHosts []string) (notes []string) {
+	bind := cmp.Or(m.local, config.HostOf(m.addr))
 	for _, l := range []struct {
 		key  string
 		addr *string
@@ -248,7 +235,7 @@ func (c *Config) assignMachine(m machine, ownHosts []string) (notes []string) {
 		if old == "" {
 			continue
 		}
-		next, known := listenerHost(hostOf(old), bind, ownHosts)
+		next, known := listenerHost(config.HostOf(old), bind, ownHosts)
 		// Keep the port's offset from the peer port, so that nodes sharing a machine do not collide.
 		*l.addr = joinAddr(next, portOf(old)+portOf(m.addr)-portOf(c.Listen))
 		if !known {
@@ -257,7 +244,7 @@ func (c *Config) assignMachine(m machine, ownHosts []string) (notes []string) {
 		}
 	}
 	c.ID = m.id
-	c.Lead = LeadAny
+	c.Lead = config.LeadAny
 	c.Listen = ""
 	if m.local != "" {
 		c.Listen = joinAddr(m.local, portOf(m.addr))
@@ -266,9 +253,9 @@ func (c *Config) assignMachine(m machine, ownHosts []string) (notes []string) {
 }
 
 // ownHosts returns the value of [template.ownHosts] for a template that is copied from c.
-func (c *Config) ownHosts() []string {
+func ownHosts(c *config.Config) []string {
 	self, _ := c.Self()
-	return []string{hostOf(c.listenAddr()), hostOf(self.Addr)}
+	return []string{config.HostOf(c.ListenAddr()), config.HostOf(self.Addr)}
 }
 
 // listenerHost chooses the host on which a new machine listens for clients. old is the corresponding host in the
@@ -277,9 +264,9 @@ func (c *Config) ownHosts() []string {
 // listenerHost falls back to loopback and returns known=false.
 func listenerHost(old, bind string, ownHosts []string) (host string, known bool) {
 	switch {
-	case isLoopback(bind): // the nodes share a machine, so each needs its own address
+	case config.IsLoopback(bind): // the nodes share a machine, so each needs its own address
 		return bind, true
-	case isLoopback(old), settings.IsWildcard(old):
+	case config.IsLoopback(old), settings.IsWildcard(old):
 		return old, true
 	case slices.Contains(ownHosts, old):
 		return bind, true
@@ -287,19 +274,7 @@ func listenerHost(old, bind string, ownHosts []string) (host string, known bool)
 	return "127.0.0.1", false
 }
 
-// isLoopback reports whether host is a loopback address, or a name that always resolves to one.
-func isLoopback(host string) bool {
-	ip, _ := netip.ParseAddr(host) // on error, ip is zero and IsLoopback is false
-	return host == "localhost" || strings.HasSuffix(host, ".localhost") || ip.Unmap().IsLoopback()
-}
-
 func joinAddr(host string, port int) string { return net.JoinHostPort(host, strconv.Itoa(port)) }
-
-// hostOf returns the host of a valid address.
-func hostOf(addr string) string {
-	host, _, _ := net.SplitHostPort(addr)
-	return host
-}
 
 // portOf returns the port of a valid address.
 func portOf(addr string) int {
@@ -307,3 +282,7 @@ func portOf(addr string) int {
 	port, _ := strconv.Atoi(text)
 	return port
 }
+
+// accessHint tells the operator how to give the systemd service access to a config that is not world-readable.
+const accessHint = "read access for the service to config.json, which may contain a secret: run chgrp baton and " +
+	"chmod 640 on the file"

@@ -1,18 +1,23 @@
-package config
+package provision
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
+	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/config/settings"
 )
 
 func joinOne(base string, n NodeSpec, replace bool) (JoinResult, error) {
-	written, err := baton.Join(JoinOptions{Template: base, Nodes: []NodeSpec{n}, Replace: replace})
+	written, err := Join(baton, JoinOptions{Template: base, Nodes: []NodeSpec{n}, Replace: replace})
 	if err != nil {
 		return JoinResult{}, err
 	}
@@ -22,7 +27,7 @@ func joinOne(base string, n NodeSpec, replace bool) (JoinResult, error) {
 // Open accepts the files of a joining node. They contain the cluster's secrets, a new node key and all peers.
 func TestJoin(t *testing.T) {
 	dir := t.TempDir()
-	if _, err := baton.Init(InitOptions{
+	if _, err := Init(baton, InitOptions{
 		Out:   filepath.Join(dir, "cluster"),
 		Hosts: []string{"10.0.0.1", "10.0.0.2", "10.0.0.3"}, Systemd: true,
 	}); err != nil {
@@ -93,7 +98,7 @@ func TestJoin(t *testing.T) {
 // Nodes on the same machine differ only in their ports.
 func TestJoinPorts(t *testing.T) {
 	dir := t.TempDir()
-	if _, err := baton.Init(InitOptions{Out: dir, Nodes: 3}); err != nil {
+	if _, err := Init(baton, InitOptions{Out: dir, Nodes: 3}); err != nil {
 		t.Fatal(err)
 	}
 	base := filepath.Join(dir, "node2", "config.json")
@@ -106,7 +111,7 @@ func TestJoinPorts(t *testing.T) {
 		{"node4", "127.0.0.1", "node2 already uses the address 127.0.0.1:7010"},
 		{"node3", "127.0.0.1:7000", "node1 already uses the address 127.0.0.1:7000"},
 	} {
-		var c *Config
+		var c *config.Config
 		res, err := joinOne(base, NodeSpec{ID: tt.id, Host: tt.host, Out: t.TempDir()}, true)
 		if err == nil {
 			c, err = baton.Load(res.Config)
@@ -124,17 +129,17 @@ func TestJoinPorts(t *testing.T) {
 // Each machine at a second site must know the other two, because any of them may form the new cluster.
 func TestJoinSeveralNodes(t *testing.T) {
 	dir := t.TempDir()
-	if _, err := baton.Init(InitOptions{Out: dir, Hosts: []string{"a", "b", "c"}}); err != nil {
+	if _, err := Init(baton, InitOptions{Out: dir, Hosts: []string{"a", "b", "c"}}); err != nil {
 		t.Fatal(err)
 	}
 	opts := JoinOptions{Template: filepath.Join(dir, "node1", "config.json"), Nodes: []NodeSpec{
 		{"node4", "d", t.TempDir()}, {"node5", "e", t.TempDir()}, {"node6", "f", dir},
 	}}
-	if _, err := baton.Join(opts); !errors.Is(err, ErrNotEmpty) {
+	if _, err := Join(baton, opts); !errors.Is(err, ErrNotEmpty) {
 		t.Fatalf("with a directory that is not empty: %v", err)
 	}
 	opts.Nodes[2].Out = t.TempDir() // the failed call must have left the other two empty
-	written, err := baton.Join(opts)
+	written, err := Join(baton, opts)
 	if err != nil || len(written) != 3 {
 		t.Fatal(written, err)
 	}
@@ -148,7 +153,7 @@ func TestJoinSeveralNodes(t *testing.T) {
 			t.Fatalf("%s has the peers %v", res.ID, peers)
 		}
 		for i, other := range written {
-			if peers[3+i] != (Peer{ID: other.ID, Addr: other.Addr, PublicKey: other.PublicKey}) {
+			if peers[3+i] != (config.Peer{ID: other.ID, Addr: other.Addr, PublicKey: other.PublicKey}) {
 				t.Errorf("%s has %v for %s", res.ID, peers[3+i], other.ID)
 			}
 		}
@@ -181,11 +186,11 @@ func TestCopiesOfAConfigKeepItsSecrets(t *testing.T) {
 				}
 			}
 			dir := t.TempDir()
-			_, err := baton.Init(InitOptions{Out: dir, Hosts: []string{"10.0.0.1"}})
+			_, err := Init(baton, InitOptions{Out: dir, Hosts: []string{"10.0.0.1"}})
 			must(err)
 			base := filepath.Join(dir, "node1", "config.json")
 			must(os.Chmod(base, 0o600))
-			must(baton.Edit(base, func(c *Config) error { return c.Set(tt.key, tt.value) }, nil))
+			must(baton.Edit(base, func(c *config.Config) error { return c.Set(tt.key, tt.value) }, nil))
 			must(os.Chmod(base, tt.original))
 
 			joined, err := joinOne(base, NodeSpec{ID: "node2", Host: "10.0.0.2", Out: t.TempDir()}, false)
@@ -194,13 +199,113 @@ func TestCopiesOfAConfigKeepItsSecrets(t *testing.T) {
 
 			n, err := baton.Open(base)
 			must(err)
-			bundle, err := n.Bundle()
+			bundle, err := NewBundle(n)
 			must(err)
-			template, err := baton.Template(&bundle)
+			template, err := ParseTemplate(baton, &bundle)
 			must(err)
-			restored, err := baton.Restore(&bundle, template, []string{"10.0.0.3"}, filepath.Join(dir, "restored"))
+			restored, err := Restore(baton, &bundle, template, []string{"10.0.0.3"}, filepath.Join(dir, "restored"))
 			must(err)
 			check(filepath.Join(dir, "restored", "node1", "config.json"), tt.restored, restored.Notes)
 		})
+	}
+}
+
+// A pilot on a loopback address can gain a second machine only after it has moved.
+func TestJoinRefusesLoopbackMembers(t *testing.T) {
+	for _, loopback := range []string{"127.0.0.1", "::1", "localhost"} {
+		base := firstNode(t, loopback)
+		remote := NodeSpec{ID: "node2", Host: "192.0.2.2", Out: t.TempDir()}
+		if _, err := joinOne(base, remote, true); !strings.Contains(fmt.Sprint(err), "member move") {
+			t.Errorf("%s: got %v, want a refusal", loopback, err)
+		}
+		if left, _ := os.ReadDir(remote.Out); len(left) > 0 {
+			t.Errorf("%s: the refusal leaves %v", loopback, left)
+		}
+		move, err := PlanMove(baton, base, "192.0.2.1")
+		if err != nil {
+			t.Fatal(err)
+		}
+		if !strings.Contains(strings.Join(move.Notes, ""), "api.listen") {
+			t.Errorf("%s: no note says that the API leaves loopback: %q", loopback, move.Notes)
+		}
+		if err = move.Write(); err == nil {
+			_, err = joinOne(base, remote, true)
+		}
+		if err != nil {
+			t.Errorf("%s: after the move: %v", loopback, err)
+		}
+	}
+}
+
+// Each variable whose value the new machine lacks gets a note, and no other variable does.
+func TestJoinNotesDroppedEnvironment(t *testing.T) {
+	dir := testCluster(t, InitOptions{Hosts: []string{"10.0.0.1", "10.0.0.2", "10.0.0.3"}})
+	base := filepath.Join(dir, "node1", configName)
+	for _, v := range baton.EnvVars(&config.Config{}) {
+		t.Setenv(v.Name, "") // clear any that the developer has set
+	}
+	const secret = "hunter2"
+	for name, value := range map[string]string{
+		"BATON_API_RATE_LIMIT":   "500",
+		"BATON_APP":              `{"password":"` + secret + `"}`,
+		"BATON_RETENTION_PERIOD": "30d",
+
+		"BATON_API_LISTEN": "0.0.0.0:7002", // copied
+		"BATON_ID":         "node1",        // generated
+		"BATON_LEAD":       config.LeadAny, // equal to the file's value
+		"BATON_UNKNOWN":    "x",
+	} {
+		t.Setenv(name, value)
+	}
+	for host, want := range map[string][]string{
+		"10.0.0.4": {"BATON_API_RATE_LIMIT", "BATON_APP", "BATON_RETENTION_PERIOD"},
+		"":         nil, // the member keeps its machine, and therefore its environment
+	} {
+		res, err := joinOne(base, NodeSpec{ID: "node3", Host: host, Out: t.TempDir()}, true)
+		if err != nil {
+			t.Fatal(err)
+		}
+		notes := strings.Join(res.Notes, "\n")
+		if got := regexp.MustCompile(`BATON_\w+`).FindAllString(notes, -1); !slices.Equal(got, want) ||
+			strings.Contains(notes, secret) {
+			t.Errorf("host %q: want notes for %v, without values:\n%s", host, want, notes)
+		}
+	}
+}
+
+// The config of a new node is written in the short form, regardless of the command's umask and environment.
+func TestJoinWritesTheShortForm(t *testing.T) {
+	path := initConfig(t)
+	defer syscall.Umask(syscall.Umask(0o077))
+	t.Setenv("BATON_KEYS_PASSPHRASE", "file:/root/passphrase")
+	res, err := joinOne(path, NodeSpec{ID: "node3", Host: "d", Out: t.TempDir()}, true)
+	if err != nil {
+		t.Fatal(err)
+	}
+	lines := func(path string) int { return bytes.Count(contentOf(t, path), []byte("\n")) }
+	want := lines(path) - 1 // the new node has its own genesis.json, so it does not need genesis_file
+	if info, err := os.Stat(res.Config); err != nil || info.Mode() != 0o644 || lines(res.Config) != want {
+		t.Errorf("%v, %v\n%s", info, err, contentOf(t, res.Config))
+	}
+}
+
+func TestJoinRefusesUsedIDs(t *testing.T) {
+	template := initConfig(t)
+	for _, c := range []struct {
+		ids            []string
+		replace, valid bool
+	}{
+		{[]string{"node2", "node4"}, true, true},
+		{[]string{"node4", "node4"}, true, false},
+		{[]string{"node1"}, true, false},
+		{[]string{"node2"}, false, false},
+	} {
+		opts := JoinOptions{Template: template, Replace: c.replace}
+		for _, id := range c.ids {
+			opts.Nodes = append(opts.Nodes, NodeSpec{ID: id, Host: id, Out: t.TempDir()})
+		}
+		if _, err := Join(baton, opts); (err == nil) != c.valid {
+			t.Errorf("%+v: %v", c, err)
+		}
 	}
 }

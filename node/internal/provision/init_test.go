@@ -1,19 +1,21 @@
-package config
+package provision
 
 import (
+	"crypto/sha256"
 	"errors"
-	"flag"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/chain"
 )
-
-var update = flag.Bool("update", false, "rewrite testdata")
 
 func TestInitLayout(t *testing.T) {
 	for name, opts := range map[string]InitOptions{
@@ -34,7 +36,8 @@ func dump(t *testing.T, dir string) string {
 	t.Helper()
 	var out strings.Builder
 	out.WriteString(
-		"What baton init writes, with keys from a fixed source: `go test ./config -update` rewrites this file.\n")
+		"What baton init writes, with keys from a fixed source: " +
+			"`go test ./node/internal/provision -update` rewrites this file.\n")
 	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil || path == dir {
 			return err
@@ -58,25 +61,6 @@ func dump(t *testing.T, dir string) string {
 	return out.String()
 }
 
-func golden(t *testing.T, path, got string) {
-	t.Helper()
-	if *update {
-		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(path, []byte(got), 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
-	want, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if got != string(want) {
-		t.Errorf("differs from %s, which `go test ./config -update` regenerates; got:\n%s", path, got)
-	}
-}
-
 func TestOpenAcceptsInitOutput(t *testing.T) {
 	for name, opts := range map[string]InitOptions{
 		"one":   {Nodes: 1},
@@ -87,7 +71,7 @@ func TestOpenAcceptsInitOutput(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			opts.Out = t.TempDir() // an existing, empty directory
-			res, err := baton.Init(opts)
+			res, err := Init(baton, opts)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -112,7 +96,7 @@ func TestInitErrors(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(full, "x"), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := baton.Init(InitOptions{Out: full, Nodes: 1}); !errors.Is(err, ErrNotEmpty) ||
+	if _, err := Init(baton, InitOptions{Out: full, Nodes: 1}); !errors.Is(err, ErrNotEmpty) ||
 		!strings.Contains(err.Error(), full) {
 		t.Errorf("directory that is not empty: %v", err)
 	}
@@ -140,7 +124,7 @@ func TestInitErrors(t *testing.T) {
 		},
 		"out is no path": {InitOptions{Out: filepath.Join(full, "x", "y")}, "not a directory"},
 	} {
-		_, err := baton.Init(tt.opts)
+		_, err := Init(baton, tt.opts)
 		if err == nil || !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%s: %v, want %q", name, err, tt.want)
 		}
@@ -154,7 +138,7 @@ func TestInitCleansUpAfterFailure(t *testing.T) {
 	out := t.TempDir()
 	// Block 0 is executed after the listeners' keys have been written, so this failure has files to clean up.
 	opts := InitOptions{Out: out, Listeners: KofN{2, 3}, ChainVersion: "other", Apps: []chain.App{chain.Ledger()}}
-	if _, err := baton.Init(opts); !errors.Is(err, chain.ErrNoCode) {
+	if _, err := Init(baton, opts); !errors.Is(err, chain.ErrNoCode) {
 		t.Fatalf("got %v, want the error from executing block 0", err)
 	}
 	if entries, err := os.ReadDir(out); err != nil || len(entries) > 0 {
@@ -182,11 +166,11 @@ func TestInitSystemd(t *testing.T) {
 	for _, shared := range []InitOptions{{}, {Hosts: hosts, Replicas: 1}, {Hosts: hosts, Indexers: 1}} {
 		shared.Out = out
 		shared.Systemd = true
-		if _, err := baton.Init(shared); err == nil || !strings.Contains(err.Error(), "one node per machine") {
+		if _, err := Init(baton, shared); err == nil || !strings.Contains(err.Error(), "one node per machine") {
 			t.Errorf("%+v: %v", shared, err)
 		}
 	}
-	res, err := baton.Init(InitOptions{Out: out, Hosts: hosts, Systemd: true})
+	res, err := Init(baton, InitOptions{Out: out, Hosts: hosts, Systemd: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -214,7 +198,7 @@ func TestInitSystemd(t *testing.T) {
 
 func TestPermissionOutsideDataDir(t *testing.T) {
 	out := t.TempDir()
-	if _, err := baton.Init(InitOptions{Out: out, Nodes: 3, ChainID: "demo", BasePort: 7000}); err != nil {
+	if _, err := Init(baton, InitOptions{Out: out, Nodes: 3, ChainID: "demo", BasePort: 7000}); err != nil {
 		t.Fatal(err)
 	}
 	dir := filepath.Join(out, "node1")
@@ -226,11 +210,83 @@ func TestPermissionOutsideDataDir(t *testing.T) {
 		t.Setenv("BATON_DATA_DIR", dataDir)
 		n, err := baton.Open(filepath.Join(dir, "config.json"))
 		if err == nil {
-			err = n.RemoveUnusedBootstrapFile()
+			err = RemoveUnusedBootstrapFile(n)
 		}
 		_, gone := os.Stat(filepath.Join(dir, "data", "bootstrap"))
 		if same := dataDir == "data" || dataDir == link; err != nil || (gone == nil) != same {
 			t.Errorf("data_dir %s: %v, the permission: %v", dataDir, err, gone)
+		}
+	}
+}
+
+func TestParseRoundTripsInitOutput(t *testing.T) {
+	path := filepath.Join(testCluster(t, InitOptions{Nodes: 3}), "node1", configName)
+	cfg, err := baton.Parse(contentOf(t, path), "/etc/baton")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if cfg.ID != "node1" || cfg.Listen != "127.0.0.1:7000" || cfg.API.Listen != "127.0.0.1:7002" {
+		t.Errorf("unexpected config: %+v", cfg)
+	}
+	if got := cfg.Election.DemoteAfter.Std(); got != 10*time.Minute {
+		t.Errorf("demote_after = %v", got)
+	}
+	if cfg.Limits != config.DefaultConfig().Limits {
+		t.Errorf("limits = %+v", cfg.Limits)
+	}
+	if cfg.State != config.DefaultConfig().State || cfg.Retention != (settings.Retention{}) {
+		t.Errorf("state = %+v, retention = %+v", cfg.State, cfg.Retention)
+	}
+	want := config.Paths{
+		DataDir: "/etc/baton/data", MetaDir: "/etc/baton", Genesis: "/etc/genesis.json",
+		NodeKey: "/etc/baton/keys/node.json", ProcessorKey: "/etc/baton/keys/processor.json",
+	}
+	if got := cfg.Paths(); got != want {
+		t.Errorf("paths = %+v, want %+v", got, want)
+	}
+}
+
+// The example configs are valid and match the output of `init --systemd`, with fixed values in place of the random keys
+// and the creation time. With -update, the test regenerates them.
+func TestExamples(t *testing.T) {
+	publicKey, created := regexp.MustCompile(`[0-9a-f]{64}`), regexp.MustCompile(`"created": ".*"`)
+	for name, size := range map[string]int{"three-nodes": 3, "five-nodes": 5} {
+		// A hash stands in for each generated public key, so nobody knows a private key for the examples.
+		placeholders := map[string]string{keyA: keyA}
+		placeholder := func(key string) string {
+			if placeholders[key] == "" {
+				placeholders[key] = fmt.Sprintf("%x", sha256.Sum256(fmt.Append(nil, name, len(placeholders))))
+			}
+			return placeholders[key]
+		}
+		opts := InitOptions{
+			Out: filepath.Join(t.TempDir(), name), ChainID: "mychain", Systemd: true,
+			Fund: map[string]map[string]string{keyA: {"native": "1000000"}},
+		}
+		files := []string{"genesis.json"}
+		for i := range size {
+			opts.Hosts = append(opts.Hosts, fmt.Sprint("10.0.0.", i+1))
+			files = append(files, fmt.Sprintf("node%d/config.json", i+1))
+		}
+		if _, err := Init(baton, opts); err != nil {
+			t.Fatal(err)
+		}
+		for i, file := range files {
+			example := filepath.Join("../../../config/examples", name, file)
+			fresh, err := os.ReadFile(filepath.Join(opts.Out, file))
+			if err != nil {
+				t.Fatal(err)
+			}
+			text := publicKey.ReplaceAllStringFunc(string(fresh), placeholder)
+			golden(t, example, created.ReplaceAllString(text, `"created": "2026-12-27T20:46:40Z"`))
+			if i == 0 {
+				_, err = baton.LoadGenesis(example)
+			} else {
+				_, err = baton.Load(example)
+			}
+			if err != nil {
+				t.Error(err)
+			}
 		}
 	}
 }

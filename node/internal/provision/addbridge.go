@@ -1,4 +1,4 @@
-package config
+package provision
 
 import (
 	"bytes"
@@ -12,24 +12,25 @@ import (
 	"strconv"
 
 	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/chain"
 )
 
-// BridgeOptions are the options of [Program.AddBridge].
+// BridgeOptions are the options of [AddBridge].
 type BridgeOptions struct {
-	// Dir is the directory that [Program.Init] wrote. None of its nodes may have been started yet.
+	// Dir is the directory that [Init] wrote. None of its nodes may have been started yet.
 	Dir    string
 	Bridge NewBridge
 	// Apps has the same meaning as [InitOptions.Apps].
 	Apps []chain.App
 	// Link describes how to reach the external chain. It is copied into the config of each bridge node.
-	Link Bridge
+	Link config.Bridge
 	// RPC overrides the RPC URLs of Link for individual roles. Listeners and approvers need one URL per node, in node
 	// order: the first for listener1, the second for listener2, and so on.
 	RPC map[string][]string
 }
 
-// NewBridge provides the steps of [Program.AddBridge] that depend on the bridge module. bridge.Deployment implements
+// NewBridge provides the steps of [AddBridge] that depend on the bridge module. bridge.Deployment implements
 // it.
 type NewBridge interface {
 	Name() string
@@ -56,7 +57,7 @@ type BridgeResult struct {
 // AddBridge adds a bridge to the files of a cluster that has not been started yet. When the first bridge is added, the
 // listener and approver keys are replaced with keys that the contract can verify, and each listener, approver and
 // submitter gets its own directory, such as listener1.
-func (p Program) AddBridge(opts BridgeOptions) (*BridgeResult, error) {
+func AddBridge(p config.Program, opts BridgeOptions) (*BridgeResult, error) {
 	b := &bridgeLayout{BridgeOptions: opts, program: p}
 	if err := b.load(); err != nil {
 		return nil, err
@@ -89,14 +90,14 @@ func (p Program) AddBridge(opts BridgeOptions) (*BridgeResult, error) {
 	for _, cfg := range configs {
 		path := b.configPath(cfg.ID)
 		res.Configs = append(res.Configs, path)
-		mode := cfg.fileMode()
+		mode := cfg.FileMode()
 		if old, err := os.Stat(path); err == nil && cfg.IsPrivate() {
 			mode = old.Mode().Perm()
 		}
-		if cfg.mayContainSecret() {
+		if cfg.MayContainSecret() {
 			res.Needs = []string{accessHint}
 		}
-		err = errors.Join(err, replaceFile(path, cfg.encode(), mode))
+		err = errors.Join(err, config.ReplaceFile(path, cfg.Encode(), mode))
 	}
 	if err := errors.Join(err, recordBlockZero(g, opts.Apps), b.writeGenesis()); err != nil {
 		return nil, fmt.Errorf("deployed contract %s, but failed to write the cluster's files: %w", res.Contract, err)
@@ -104,12 +105,12 @@ func (p Program) AddBridge(opts BridgeOptions) (*BridgeResult, error) {
 	return res, nil
 }
 
-// bridgeLayout holds the state of one [Program.AddBridge] call while it updates the cluster's files.
+// bridgeLayout holds the state of one [AddBridge] call while it updates the cluster's files.
 type bridgeLayout struct {
 	BridgeOptions
-	program     Program
+	program     config.Program
 	genesis     *chain.Genesis
-	processors  []*Config
+	processors  []*config.Config
 	roles       []roleNode
 	lastAPIPort int // highest API port of the existing nodes
 
@@ -124,7 +125,7 @@ type roleNode struct {
 
 // load reads the genesis file and the node configs, and checks that no node has been started yet.
 func (b *bridgeLayout) load() (err error) {
-	if b.genesis, err = b.program.LoadGenesis(filepath.Join(b.Dir, genesisName)); err != nil {
+	if b.genesis, err = b.program.LoadGenesis(filepath.Join(b.Dir, config.GenesisName)); err != nil {
 		return err
 	}
 	if b.genesis.Listeners.Quorum == 0 || b.genesis.Approvers.Quorum == 0 {
@@ -156,13 +157,16 @@ func (b *bridgeLayout) load() (err error) {
 	if len(b.processors) == 0 {
 		return fmt.Errorf("%s has no processors", b.Dir)
 	}
-	submitters, err := filepath.Glob(filepath.Join(b.Dir, RoleSubmitter+"*", "keys", RoleSubmitter+".json"))
+	submitters, err := filepath.Glob(filepath.Join(b.Dir, config.RoleSubmitter+"*", "keys",
+		config.RoleSubmitter+".json"))
 	for _, path := range submitters {
-		b.roles = append(b.roles, roleNode{role: RoleSubmitter, id: filepath.Base(filepath.Dir(filepath.Dir(path)))})
+		b.roles = append(b.roles, roleNode{
+			role: config.RoleSubmitter, id: filepath.Base(filepath.Dir(filepath.Dir(path))),
+		})
 	}
 	for role, set := range map[string]*chain.SignerSet{
-		RoleListener: &b.genesis.Listeners,
-		RoleApprover: &b.genesis.Approvers,
+		config.RoleListener: &b.genesis.Listeners,
+		config.RoleApprover: &b.genesis.Approvers,
 	} {
 		for i := range set.PublicKeys {
 			b.roles = append(b.roles, roleNode{role: role, id: numberedName(role, i)})
@@ -176,10 +180,10 @@ func (b *bridgeLayout) load() (err error) {
 func (b *bridgeLayout) submitterAddrs() ([]string, error) {
 	addresses := []string{}
 	for _, r := range b.roles {
-		if r.role != RoleSubmitter {
+		if r.role != config.RoleSubmitter {
 			continue
 		}
-		key, err := b.program.LoadWalletKey(filepath.Join(b.Dir, r.id, "keys", RoleSubmitter+".json"))
+		key, err := b.program.LoadWalletKey(filepath.Join(b.Dir, r.id, "keys", config.RoleSubmitter+".json"))
 		if err != nil {
 			return nil, err
 		}
@@ -196,7 +200,7 @@ func (b *bridgeLayout) generateKeys() (err error) {
 	}
 	g := b.genesis
 	g.Processor.Bridge = chain.EVMAccount(b.payments.Address())
-	sets := map[string]*chain.SignerSet{RoleListener: &g.Listeners, RoleApprover: &g.Approvers}
+	sets := map[string]*chain.SignerSet{config.RoleListener: &g.Listeners, config.RoleApprover: &g.Approvers}
 	g.Listeners.PublicKeys, g.Approvers.PublicKeys = []chain.PublicKey{}, []chain.PublicKey{}
 	for i := range b.roles {
 		r := &b.roles[i]
@@ -230,7 +234,8 @@ func (b *bridgeLayout) writeKeys() error {
 		return nil
 	}
 	for _, cfg := range b.processors {
-		if err := writeNewFile(cfg.Resolve(cfg.Keys.Bridge), EncodeWalletKey(b.payments), 0o600); err != nil {
+		if err := config.WriteNewFile(cfg.Resolve(cfg.Keys.Bridge), config.EncodeWalletKey(b.payments),
+			0o600); err != nil {
 			return errors.Join(err, b.removeKeys())
 		}
 	}
@@ -259,8 +264,8 @@ func (b *bridgeLayout) configPath(id string) string { return filepath.Join(b.Dir
 
 // buildConfigs returns the config of each listener, approver and submitter, with the bridge added. It loads the node's
 // existing config, or creates a config if there is none.
-func (b *bridgeLayout) buildConfigs() ([]*Config, error) {
-	var list []*Config
+func (b *bridgeLayout) buildConfigs() ([]*config.Config, error) {
+	var list []*config.Config
 	port := b.lastAPIPort - portAPI + portsPerNode // first port range after the existing nodes
 	for _, r := range b.roles {
 		cfg, err := b.program.Load(b.configPath(r.id))
@@ -273,30 +278,30 @@ func (b *bridgeLayout) buildConfigs() ([]*Config, error) {
 		}
 		file := "keys/" + r.role + ".json"
 		switch r.role {
-		case RoleListener:
+		case config.RoleListener:
 			cfg.Keys.Listener = file
-		case RoleApprover:
+		case config.RoleApprover:
 			cfg.Keys.Approver, cfg.Sync.Mode = file, "block" // never trust another node's state
-		case RoleSubmitter:
+		case config.RoleSubmitter:
 			cfg.Keys.Submitter = file
 		}
-		link := b.Link.withDefaults()
+		link := b.Link.WithDefaults()
 		link.Name = b.Bridge.Name()
 		number, _ := strconv.Atoi(r.id[len(r.role):])
 		switch urls := b.RPC[r.role]; {
 		case len(urls) == 0:
-		case r.role == RoleSubmitter:
+		case r.role == config.RoleSubmitter:
 			link.RPC = urls
 		case number > len(urls):
 			return nil, fmt.Errorf("no RPC provider was given for %s", r.id)
 		default:
 			link.RPC = urls[number-1 : number]
 		}
-		if r.role == RoleSubmitter {
+		if r.role == config.RoleSubmitter {
 			link.Rank = number - 1
 		}
 		// Drop any entry for this bridge that an interrupted run left behind.
-		cfg.Bridges = slices.DeleteFunc(cfg.Bridges, func(o Bridge) bool { return o.Name == link.Name })
+		cfg.Bridges = slices.DeleteFunc(cfg.Bridges, func(o config.Bridge) bool { return o.Name == link.Name })
 		cfg.Bridges = append(cfg.Bridges, link)
 		if err := cfg.Validate(); err != nil {
 			return nil, err
@@ -309,11 +314,11 @@ func (b *bridgeLayout) buildConfigs() ([]*Config, error) {
 // writeGenesis replaces every copy of the genesis file. If generateKeys replaced the listener and approver keys, it
 // also deletes the old key files.
 func (b *bridgeLayout) writeGenesis() error {
-	copies, err := filepath.Glob(filepath.Join(b.Dir, "*", genesisName))
+	copies, err := filepath.Glob(filepath.Join(b.Dir, "*", config.GenesisName))
 	if err != nil {
 		return err
 	}
-	for _, path := range append(copies, filepath.Join(b.Dir, genesisName)) {
+	for _, path := range append(copies, filepath.Join(b.Dir, config.GenesisName)) {
 		if err := replaceJSONFile(path, b.genesis); err != nil {
 			return err
 		}
@@ -330,5 +335,5 @@ func replaceJSONFile(path string, v any) error {
 	if err != nil {
 		return err
 	}
-	return replaceFile(path, append(data, '\n'), 0o644)
+	return config.ReplaceFile(path, append(data, '\n'), 0o644)
 }

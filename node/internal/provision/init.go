@@ -1,4 +1,4 @@
-package config
+package provision
 
 import (
 	"cmp"
@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/chain"
 )
@@ -24,7 +25,7 @@ var ErrNotEmpty = errors.New("directory is not empty")
 // portsPerNode is the size of the port range reserved for each node when several nodes share an address.
 const portsPerNode = 10
 
-// InitOptions are the options of [Program.Init].
+// InitOptions are the options of [Init].
 type InitOptions struct {
 	// Out is the output directory. It is created if necessary and must be empty.
 	Out string
@@ -38,7 +39,7 @@ type InitOptions struct {
 	// NAT, use HOST=LOCAL: the other nodes connect to HOST, and the node listens on LOCAL.
 	Hosts []string
 	// Systemd lays out the directories for the packaged systemd unit. Each nodeI directory is meant to be copied to
-	// [ServiceDir] on its host. It contains its own genesis.json, and the node stores all data under
+	// [config.ServiceDir] on its host. It contains its own genesis.json, and the node stores all data under
 	// /var/lib/baton. The unit runs one node per machine, so Systemd requires Hosts and cannot be combined with
 	// Replicas or Indexers, which Init puts on loopback.
 	Systemd bool
@@ -52,7 +53,7 @@ type InitOptions struct {
 	// genesis.json. If Apps is empty, block 0 is recorded only if ChainVersion is the built-in ledger's version.
 	Apps []chain.App
 	// Listeners and Approvers are the sizes of the K-of-N key sets written to Out/listeners and Out/approvers.
-	// [Program.AddBridge] later replaces these keys with keys that a bridge contract can verify.
+	// [AddBridge] later replaces these keys with keys that a bridge contract can verify.
 	Listeners, Approvers KofN
 	// Root is the size of the K-of-N root key set written to Out/roots. The default is 1/1. If RootKeys is set, those
 	// externally generated public keys are used instead of generating keys, and Root.N must equal their number.
@@ -94,11 +95,11 @@ type InitResult struct {
 }
 
 // Init writes the files for a new cluster: genesis.json, and nodeI/config.json and nodeI/keys for each node I. The
-// files can be loaded with [Program.Open]. Unless opts.Systemd is set, node1/data contains the permission to bootstrap
-// the chain. Key files are created with mode 0600, in directories with mode 0700.
+// files can be loaded with [config.Program.Open]. Unless opts.Systemd is set, node1/data contains the permission to
+// bootstrap the chain. Key files are created with mode 0600, in directories with mode 0700.
 //
 // Init returns an error if the output directory is not empty. On failure it removes everything that it wrote.
-func (p Program) Init(opts InitOptions) (*InitResult, error) {
+func Init(p config.Program, opts InitOptions) (*InitResult, error) {
 	if err := opts.defaultAndValidate(p); err != nil {
 		return nil, err
 	}
@@ -113,7 +114,7 @@ func (p Program) Init(opts InitOptions) (*InitResult, error) {
 }
 
 // defaultAndValidate sets the defaults and validates the options.
-func (o *InitOptions) defaultAndValidate(program Program) error {
+func (o *InitOptions) defaultAndValidate(program config.Program) error {
 	o.Nodes = cmp.Or(o.Nodes, len(o.Hosts), 3)
 	o.Root = cmp.Or(o.Root, KofN{K: 1, N: max(len(o.RootKeys), 1)})
 	o.BasePort = cmp.Or(o.BasePort, 7000)
@@ -139,7 +140,7 @@ func (o *InitOptions) defaultAndValidate(program Program) error {
 	for _, given := range o.Hosts {
 		host, _, err := splitNATHost("hosts", given)
 		if err == nil {
-			err = checkHost("hosts", host)
+			err = config.CheckHost("hosts", host)
 		}
 		if err != nil {
 			p = append(p, err)
@@ -159,7 +160,7 @@ func (o *InitOptions) defaultAndValidate(program Program) error {
 		p.Add("base-port", o.BasePort, "1 to %d, so that the last port is at most 65535", 65535-(last-o.BasePort))
 	}
 	for _, key := range slices.Sorted(maps.Keys(o.Fund)) {
-		if _, err := ParsePublicKey(key); err != nil {
+		if _, err := config.ParsePublicKey(key); err != nil {
 			p.Add("fund", key, "a public key of 64 hex digits before the =")
 		}
 		for _, asset := range slices.Sorted(maps.Keys(o.Fund[key])) {

@@ -1,20 +1,23 @@
-package config
+package provision
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/baton-ha/baton/config"
 )
 
 // firstNode initializes a cluster for systemd, applies settings to its first node, and returns that node's config file.
 func firstNode(t *testing.T, host string, settings ...string) string {
 	t.Helper()
-	res, err := baton.Init(InitOptions{Out: t.TempDir(), Hosts: []string{host, "10.0.0.2"}, Systemd: true})
+	res, err := Init(baton, InitOptions{Out: t.TempDir(), Hosts: []string{host, "10.0.0.2"}, Systemd: true})
 	if err != nil {
 		t.Fatal(err)
 	}
-	err = baton.Edit(res.Configs[0], func(c *Config) (err error) {
+	err = baton.Edit(res.Configs[0], func(c *config.Config) (err error) {
 		for i := 0; i < len(settings) && err == nil; i += 2 {
 			err = c.Set(settings[i], settings[i+1])
 		}
@@ -46,17 +49,17 @@ func restoreOne(t *testing.T, base, host string) (string, []string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	bundle, err := (&Node{Config: c}).Bundle()
+	bundle, err := NewBundle((&config.Node{Config: c}))
 	if err != nil {
 		t.Fatal(err)
 	}
-	bundle.Processor = EncodeProcessorKey(NewKey(), 1)
-	template, err := baton.Template(&bundle)
+	bundle.Processor = config.EncodeProcessorKey(config.NewKey(), 1)
+	template, err := ParseTemplate(baton, &bundle)
 	if err != nil {
 		t.Fatal(err)
 	}
 	out := t.TempDir()
-	res, err := baton.Restore(&bundle, template, []string{host}, out)
+	res, err := Restore(baton, &bundle, template, []string{host}, out)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -109,11 +112,11 @@ func TestNewMachinesExposeNoListeners(t *testing.T) {
 }
 
 func TestMachineSettingsAreNotInherited(t *testing.T) {
-	base := firstNode(t, "10.0.0.1", "lead", LeadLast, "data_dir", "/srv/baton/data", "log.level", "warn")
+	base := firstNode(t, "10.0.0.1", "lead", config.LeadLast, "data_dir", "/srv/baton/data", "log.level", "warn")
 	for writer, write := range writers {
 		t.Run(writer, func(t *testing.T) {
 			path, notes := write(t, base, "10.0.0.6")
-			checkValues(t, path, "lead", LeadAny, "data_dir", "/var/lib/baton/data", "log.level", "warn")
+			checkValues(t, path, "lead", config.LeadAny, "data_dir", "/var/lib/baton/data", "log.level", "warn")
 			if !strings.Contains(strings.Join(notes, ""), "/srv/baton/data") {
 				t.Errorf("no note names the old data_dir: %q", notes)
 			}
@@ -121,7 +124,7 @@ func TestMachineSettingsAreNotInherited(t *testing.T) {
 	}
 	// Without a new host, data_dir is kept, because a member that only gets a new key must find its data again.
 	path, _ := writers["member"](t, base, "")
-	checkValues(t, path, "lead", LeadAny, "data_dir", "/srv/baton/data")
+	checkValues(t, path, "lead", config.LeadAny, "data_dir", "/srv/baton/data")
 }
 
 func TestMachineBehindNAT(t *testing.T) {
@@ -142,7 +145,7 @@ func TestMachineBehindNAT(t *testing.T) {
 		}
 	}
 	for _, bad := range []string{"a=", "=b", "a=b:7000", "0.0.0.0=b"} {
-		if _, err := baton.Init(InitOptions{Out: t.TempDir(), Hosts: []string{bad}}); err == nil {
+		if _, err := Init(baton, InitOptions{Out: t.TempDir(), Hosts: []string{bad}}); err == nil {
 			t.Errorf("the host %q is accepted", bad)
 		}
 	}
@@ -168,18 +171,77 @@ func TestRestoredCertificateUsesDocumentedNames(t *testing.T) {
 	}
 }
 
-func TestMisspeltVariables(t *testing.T) {
-	path := configFile(t)
-	for name, refused := range map[string]bool{
-		"BATON_API_AUHT": true, "BATON_KEYS_PASPHRASE": true,
-		"BATON_API_AUTH": false, "BATON_API": false, "BATON_LOG_LEVLE": false,
+// sizes holds election.max_voters and election.expect.
+type sizes struct{ maxVoters, expect int }
+
+// checkSizes checks the values in a config file, where 0 means that the key is absent, and the values that apply.
+func checkSizes(t *testing.T, path string, written, effective sizes) {
+	t.Helper()
+	file, _, err := baton.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	loaded, err := baton.Load(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for c, want := range map[*config.Config]sizes{file: written, loaded: effective} {
+		if got := (sizes{c.Election.MaxVoters, c.Election.Expect}); got != want {
+			t.Errorf("got %+v, want %+v from:\n%s", got, want, contentOf(t, path))
+		}
+	}
+}
+
+// A restored cluster gets the same sizes as a new cluster, whatever the size of the cluster that was backed up.
+func TestSizesOfNewClusters(t *testing.T) {
+	hosts := []string{"a", "b", "c", "d", "e", "f", "g"}
+	old, err := baton.Open(initConfig(t))
+	if err != nil {
+		t.Fatal(err)
+	}
+	bundle, err := NewBundle(old)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for nodes, want := range map[int]struct{ written, effective int }{1: {1, 1}, 2: {2, 2}, 3: {0, 5}, 7: {0, 7}} {
+		restored := t.TempDir()
+		if _, err := Restore(baton, &bundle, old.Config, hosts[:nodes], restored); err != nil {
+			t.Fatal(err)
+		}
+		for _, dir := range []string{restored, testCluster(t, InitOptions{Nodes: nodes})} {
+			checkSizes(t, filepath.Join(dir, "node1", configName), sizes{want.written, 0}, sizes{want.effective, nodes})
+		}
+	}
+}
+
+func TestSizesOfAddedMembers(t *testing.T) {
+	for _, tt := range []struct {
+		name                    string
+		nodes, maxVoters, added int
+		written, effective      sizes
+	}{
+		{"one to two", 1, 1, 1, sizes{2, 0}, sizes{2, 2}},
+		{"one to three", 1, 1, 2, sizes{0, 2}, sizes{5, 2}},
+		{"three to five", 3, 0, 2, sizes{0, 3}, sizes{5, 3}},
+		{"five to seven", 5, 0, 2, sizes{0, 5}, sizes{7, 5}},
+		{"a lower limit is kept", 3, 4, 1, sizes{4, 3}, sizes{4, 3}},
+		{"a higher limit is kept", 3, 9, 1, sizes{9, 3}, sizes{9, 3}},
 	} {
-		t.Run(name, func(t *testing.T) {
-			t.Setenv(name, "tokens")
-			_, err := baton.Load(path)
-			if refused != (err != nil) || refused && !strings.Contains(err.Error(), name) {
-				t.Errorf("error %v", err)
+		t.Run(tt.name, func(t *testing.T) {
+			dir := testCluster(t, InitOptions{Nodes: tt.nodes})
+			opts := JoinOptions{Template: filepath.Join(dir, "node1", configName)}
+			if err := setKey(opts.Template, "election.max_voters", fmt.Sprint(tt.maxVoters)); err != nil {
+				t.Fatal(err)
 			}
+			for i := range tt.added {
+				id := nodeName(tt.nodes + i)
+				opts.Nodes = append(opts.Nodes, NodeSpec{ID: id, Host: id + ".localhost", Out: t.TempDir()})
+			}
+			written, err := Join(baton, opts)
+			if err != nil {
+				t.Fatal(err)
+			}
+			checkSizes(t, written[0].Config, tt.written, tt.effective)
 		})
 	}
 }

@@ -1,4 +1,4 @@
-package config
+package provision
 
 import (
 	"errors"
@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/client/keyfile"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
@@ -17,7 +17,7 @@ import (
 func bridgeOptions(dir string) BridgeOptions {
 	return BridgeOptions{
 		Dir:  dir,
-		Link: Bridge{RPC: []string{"http://127.0.0.1:8545"}},
+		Link: config.Bridge{RPC: []string{"http://127.0.0.1:8545"}},
 		Bridge: &fakeBridge{
 			Bridge: ledger.Config{
 				Name: "eth", ChainID: 7, PayGas: 300_000,
@@ -50,7 +50,7 @@ func TestAddBridge(t *testing.T) {
 		contract[0]++
 		return fakeContract{Contract: contract, Block: 12}, nil
 	}
-	res, err := baton.AddBridge(opts)
+	res, err := AddBridge(baton, opts)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -75,8 +75,9 @@ func TestAddBridge(t *testing.T) {
 		}
 		ports[n.Config.API.Listen] = path
 		has := map[string]bool{
-			RoleProcessor: n.BridgeKey != nil, RoleListener: n.ListenerKey != nil, RoleApprover: n.ApproverKey != nil,
-			RoleSubmitter: n.SubmitterKey != nil,
+			config.RoleProcessor: n.BridgeKey != nil, config.RoleListener: n.ListenerKey != nil,
+			config.RoleApprover:  n.ApproverKey != nil,
+			config.RoleSubmitter: n.SubmitterKey != nil,
 		}
 		for role, key := range has {
 			if key != n.Config.HasRole(role) {
@@ -95,7 +96,7 @@ func TestAddBridge(t *testing.T) {
 	deployment(&opts).Bridge.Name = "base"
 	deployment(&opts).Bridge.Assets = []ledger.Asset{{Asset: "BASE", MinWithdraw: chain.NewAmount(1)}}
 	before := sets
-	if _, err := baton.AddBridge(opts); err != nil {
+	if _, err := AddBridge(baton, opts); err != nil {
 		t.Fatal(err)
 	}
 	before.Terms = sets.Terms // the terms contain the name and the assets, so they differ
@@ -112,17 +113,17 @@ func TestAddBridge(t *testing.T) {
 // would deploy its contract for nothing.
 func TestAddBridgeAfterInterruption(t *testing.T) {
 	dir := bridgeCluster(t)
-	files, err := filepath.Glob(filepath.Join(dir, "*", genesisName))
+	files, err := filepath.Glob(filepath.Join(dir, "*", config.GenesisName))
 	if err != nil {
 		t.Fatal(err)
 	}
 	before := map[string][]byte{}
-	for _, path := range append(files, filepath.Join(dir, genesisName)) {
+	for _, path := range append(files, filepath.Join(dir, config.GenesisName)) {
 		if before[path], err = os.ReadFile(path); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if _, err := baton.AddBridge(bridgeOptions(dir)); err != nil {
+	if _, err := AddBridge(baton, bridgeOptions(dir)); err != nil {
 		t.Fatal(err)
 	}
 	for path, data := range before {
@@ -130,7 +131,7 @@ func TestAddBridgeAfterInterruption(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	res, err := baton.AddBridge(bridgeOptions(dir))
+	res, err := AddBridge(baton, bridgeOptions(dir))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -161,7 +162,7 @@ func TestAddBridgeErrors(t *testing.T) {
 			return fakeContract{}, nil
 		}
 		c.change(&opts)
-		if _, err := baton.AddBridge(opts); err == nil || !strings.Contains(err.Error(), c.want) {
+		if _, err := AddBridge(baton, opts); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: %v, want %q", name, err, c.want)
 		}
 	}
@@ -169,7 +170,7 @@ func TestAddBridgeErrors(t *testing.T) {
 	deployment(&opts).Create = func(ledger.Sets) (fakeContract, error) {
 		return fakeContract{}, errors.New("no gas")
 	}
-	if _, err := baton.AddBridge(opts); err == nil || !strings.Contains(err.Error(), "no gas") {
+	if _, err := AddBridge(baton, opts); err == nil || !strings.Contains(err.Error(), "no gas") {
 		t.Errorf("without gas: %v", err)
 	}
 	if after := dump(t, dir); after != before {
@@ -178,73 +179,13 @@ func TestAddBridgeErrors(t *testing.T) {
 	if err := os.MkdirAll(filepath.Join(dir, "node2", "data", "blocks"), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := baton.AddBridge(bridgeOptions(dir)); err == nil || !strings.Contains(err.Error(), "node2 has already been started") {
+	if _, err := AddBridge(baton, bridgeOptions(dir)); err == nil ||
+		!strings.Contains(err.Error(), "node2 has already been started") {
 		t.Errorf("a chain that has begun: %v", err)
 	}
 	plain := testCluster(t, InitOptions{Nodes: 1})
-	if _, err := baton.AddBridge(bridgeOptions(plain)); err == nil || !strings.Contains(err.Error(), "--listeners") {
+	if _, err := AddBridge(baton, bridgeOptions(plain)); err == nil || !strings.Contains(err.Error(), "--listeners") {
 		t.Errorf("a cluster without listeners: %v", err)
-	}
-}
-
-func TestBridgeConfig(t *testing.T) {
-	const good = `{"id":"r1","roles":["approver"],"upstream":["http://10.0.0.1:7002"],"sync":{"mode":"block",` +
-		`"sources":["http://10.0.0.1:7003"]},` +
-		`"keys":{"approver":"keys/a.json"},"bridges":[{"name":"eth",` +
-		`"rpc":["https://user:secret@rpc.example/v1?key=secret"]}]}`
-	c, err := baton.Parse([]byte(good), "/etc/baton")
-	if err != nil || !c.IsReplica() || c.Bridges[0].Finality != "finalized" || c.Bridges[0].Poll != defaultPoll {
-		t.Fatalf("%+v %v", c, err)
-	}
-	for _, test := range []struct{ old, new, want string }{
-		{`"mode":"block"`, `"mode":"state"`, "sync.mode is"},
-		{`"mode":"block"`, `"mode":"from:9"`, "sync.mode is"},
-		{
-			`"mode":"block"`, `"mode":"from:9","pin":{"height":8,"hash":"` + strings.Repeat("ab", 32) + `"}`,
-			"sync.mode is",
-		},
-		{`"approver":"keys/a.json"`, ``, "keys.approver is"},
-		{`{"name":"eth","rpc":["https://user:secret@rpc.example/v1?key=secret"]}`, ``, "bridges is"},
-		{`"name":"eth"`, `"name":"eth","finality":"soon"`, "bridges[0].finality is"},
-		{`"name":"eth"`, `"name":"eth","finality":"0"`, "bridges[0].finality is"},
-		{`"name":"eth"`, `"name":"eth","poll":"1ms"`, "bridges[0].poll is"},
-		{`"name":"eth"`, `"name":"eth","rank":-1`, "bridges[0].rank is"},
-		{`"rpc":[`, `"rpc":["https://backup.example",`, "one URL for a listener or an approver"},
-		{`https://user`, `ftp://user`, "bridges[0].rpc[0] is"},
-		{`"roles":["approver"]`, `"roles":["approver","listener"]`, "keys.listener is"},
-	} {
-		_, err := baton.Parse([]byte(strings.Replace(good, test.old, test.new, 1)), "/etc/baton")
-		if err == nil || !strings.Contains(err.Error(), test.want) || strings.Contains(err.Error(), "secret") {
-			t.Errorf("%s instead of %s: %v, want %q", test.new, test.old, err, test.want)
-		}
-	}
-	pinned := strings.Replace(good, `"mode":"block"`,
-		`"mode":"from:9","pin":{"height":9,"hash":"`+strings.Repeat("ab", 32)+`"}`, 1)
-	if _, err := baton.Parse([]byte(pinned), "/etc/baton"); err != nil {
-		t.Errorf("a trusted state: %v", err)
-	}
-}
-
-func TestWalletKeyFile(t *testing.T) {
-	key, err := ethsig.GenerateKey()
-	if err != nil {
-		t.Fatal(err)
-	}
-	data := EncodeWalletKey(key)
-	got, err := decodeWalletKey(data)
-	if err != nil || got.Address() != key.Address() || CheckSecret(data) != nil {
-		t.Fatalf("%v", err)
-	}
-	if _, err := decodeKey(data); err == nil || !strings.Contains(err.Error(), "type is") {
-		t.Errorf("as an Ed25519 key: %v", err)
-	}
-	other, err := ethsig.GenerateKey()
-	if err != nil {
-		t.Fatal(err)
-	}
-	mixed := strings.Replace(string(data), chain.EVMAccount(key.Address()).String(), chain.EVMAccount(other.Address()).String(), 1)
-	if _, err := decodeWalletKey([]byte(mixed)); !errors.Is(err, keyfile.ErrMismatch) {
-		t.Errorf("with another public key: %v", err)
 	}
 }
 
@@ -259,7 +200,7 @@ func TestAddBridgeHidesProviderKeys(t *testing.T) {
 			dir := bridgeCluster(t)
 			opts := bridgeOptions(dir)
 			if second {
-				if _, err := baton.AddBridge(bridgeOptions(dir)); err != nil {
+				if _, err := AddBridge(baton, bridgeOptions(dir)); err != nil {
 					t.Fatal(err)
 				}
 				added := &deployment(&opts).Bridge
@@ -268,7 +209,7 @@ func TestAddBridgeHidesProviderKeys(t *testing.T) {
 				added.Assets[0].Asset = "OTHER"
 			}
 			opts.Link.RPC = []string{url}
-			res, err := baton.AddBridge(opts)
+			res, err := AddBridge(baton, opts)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -281,4 +222,31 @@ func TestAddBridgeHidesProviderKeys(t *testing.T) {
 			}
 		}
 	}
+}
+
+// fakeBridge is a [NewBridge] that calls Create instead of deploying a contract.
+type fakeBridge struct {
+	Bridge ledger.Config
+	Create func(ledger.Sets) (fakeContract, error)
+}
+
+type fakeContract struct {
+	Contract ethsig.Address
+	Block    uint64
+}
+
+func (f fakeBridge) Name() string { return f.Bridge.Name }
+
+func (f fakeBridge) AddTo(g *chain.Genesis) {
+	b := f.Bridge
+	b.FeeAccount, b.Contract, b.Start = g.Processor.PublicKey, ethsig.Address{1}, 1
+	ledger.SetBridges(g, append(ledger.Bridges(g), b)...)
+}
+
+func (f fakeBridge) Deploy(g *chain.Genesis) (ethsig.Address, uint64, error) {
+	sets, _ := ledger.GenesisSets(g, f.Name())
+	created, err := f.Create(sets)
+	b := ledger.Bridges(g).Bridge(f.Name())
+	b.Contract, b.Start = created.Contract, created.Block
+	return b.Contract, b.Start, err
 }

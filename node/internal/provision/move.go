@@ -1,24 +1,26 @@
-package config
+package provision
 
 import (
 	"cmp"
 	"errors"
 	"fmt"
 	"net"
+
+	"github.com/baton-ha/baton/config"
 )
 
 // Move is a planned change of a node's address that has not yet been written to its config file.
 type Move struct {
 	JoinResult // contains the new address
 
-	program Program
+	program config.Program
 	changes map[string]string // old address to new address
 }
 
 // PlanMove prepares an edit of the config file at path that replaces the node's own host with host in all of its
 // addresses. Ports are kept, as are listeners bound to other addresses. It returns an error if the resulting config is
 // invalid or would not use the new host. Call [Move.Write] to apply the edit.
-func (p Program) PlanMove(path, host string) (*Move, error) {
+func PlanMove(p config.Program, path, host string) (*Move, error) {
 	c, err := p.Load(path)
 	if err != nil {
 		return nil, err
@@ -27,7 +29,7 @@ func (p Program) PlanMove(path, host string) (*Move, error) {
 	if c.IsReplica() || !member {
 		return nil, errors.New("a replica is not a cluster member: change api.listen to move a replica")
 	}
-	if err := checkHost("host", host); err != nil {
+	if err := config.CheckHost("host", host); err != nil {
 		return nil, err
 	}
 	m := &Move{program: p, changes: map[string]string{}, JoinResult: JoinResult{
@@ -35,11 +37,11 @@ func (p Program) PlanMove(path, host string) (*Move, error) {
 	}}
 	// Match on host and port together, because other nodes may run on the same host.
 	for _, addr := range []string{self.Addr, c.Listen, c.API.Listen, c.Sync.Listen} {
-		if old, port, err := net.SplitHostPort(addr); err == nil && old == hostOf(self.Addr) {
+		if old, port, err := net.SplitHostPort(addr); err == nil && old == config.HostOf(self.Addr) {
 			m.changes[addr] = net.JoinHostPort(host, port)
 		}
 	}
-	_, next, err := p.renderEdit(path, m.apply)
+	_, next, err := p.RenderEdit(path, m.apply)
 	if err != nil {
 		return nil, fmt.Errorf("change the host to %s: %w", host, err)
 	}
@@ -47,7 +49,8 @@ func (p Program) PlanMove(path, host string) (*Move, error) {
 		return nil, fmt.Errorf("%s: editing this file would not change the addresses of %s: check whether "+
 			"environment variables override them", path, c.ID)
 	}
-	if isLoopback(hostOf(c.API.Listen)) && !isLoopback(hostOf(next.API.Listen)) && c.API.Auth == "" {
+	if config.IsLoopback(config.HostOf(c.API.Listen)) && !config.IsLoopback(config.HostOf(next.API.Listen)) &&
+		c.API.Auth == "" {
 		m.Notes = append(m.Notes, fmt.Sprintf("api.listen moves from loopback to %s, where anyone who can reach it "+
 			"can read all accounts: see \"Protect the API\" in OPERATING.md", next.API.Listen))
 	}
@@ -58,7 +61,7 @@ func (p Program) PlanMove(path, host string) (*Move, error) {
 	return m, nil
 }
 
-func (m *Move) apply(c *Config) error {
+func (m *Move) apply(c *config.Config) error {
 	addrs := []*string{&c.Listen, &c.API.Listen, &c.Sync.Listen}
 	for i := range c.Peers {
 		addrs = append(addrs, &c.Peers[i].Addr)

@@ -1,0 +1,72 @@
+package config
+
+import (
+	"errors"
+	"strings"
+	"testing"
+
+	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/client/keyfile"
+)
+
+func TestBridgeConfig(t *testing.T) {
+	const good = `{"id":"r1","roles":["approver"],"upstream":["http://10.0.0.1:7002"],"sync":{"mode":"block",` +
+		`"sources":["http://10.0.0.1:7003"]},` +
+		`"keys":{"approver":"keys/a.json"},"bridges":[{"name":"eth",` +
+		`"rpc":["https://user:secret@rpc.example/v1?key=secret"]}]}`
+	c, err := baton.Parse([]byte(good), "/etc/baton")
+	if err != nil || !c.IsReplica() || c.Bridges[0].Finality != "finalized" || c.Bridges[0].Poll != defaultPoll {
+		t.Fatalf("%+v %v", c, err)
+	}
+	for _, test := range []struct{ old, new, want string }{
+		{`"mode":"block"`, `"mode":"state"`, "sync.mode is"},
+		{`"mode":"block"`, `"mode":"from:9"`, "sync.mode is"},
+		{
+			`"mode":"block"`, `"mode":"from:9","pin":{"height":8,"hash":"` + strings.Repeat("ab", 32) + `"}`,
+			"sync.mode is",
+		},
+		{`"approver":"keys/a.json"`, ``, "keys.approver is"},
+		{`{"name":"eth","rpc":["https://user:secret@rpc.example/v1?key=secret"]}`, ``, "bridges is"},
+		{`"name":"eth"`, `"name":"eth","finality":"soon"`, "bridges[0].finality is"},
+		{`"name":"eth"`, `"name":"eth","finality":"0"`, "bridges[0].finality is"},
+		{`"name":"eth"`, `"name":"eth","poll":"1ms"`, "bridges[0].poll is"},
+		{`"name":"eth"`, `"name":"eth","rank":-1`, "bridges[0].rank is"},
+		{`"rpc":[`, `"rpc":["https://backup.example",`, "one URL for a listener or an approver"},
+		{`https://user`, `ftp://user`, "bridges[0].rpc[0] is"},
+		{`"roles":["approver"]`, `"roles":["approver","listener"]`, "keys.listener is"},
+	} {
+		_, err := baton.Parse([]byte(strings.Replace(good, test.old, test.new, 1)), "/etc/baton")
+		if err == nil || !strings.Contains(err.Error(), test.want) || strings.Contains(err.Error(), "secret") {
+			t.Errorf("%s instead of %s: %v, want %q", test.new, test.old, err, test.want)
+		}
+	}
+	pinned := strings.Replace(good, `"mode":"block"`,
+		`"mode":"from:9","pin":{"height":9,"hash":"`+strings.Repeat("ab", 32)+`"}`, 1)
+	if _, err := baton.Parse([]byte(pinned), "/etc/baton"); err != nil {
+		t.Errorf("a trusted state: %v", err)
+	}
+}
+
+func TestWalletKeyFile(t *testing.T) {
+	key, err := ethsig.GenerateKey()
+	if err != nil {
+		t.Fatal(err)
+	}
+	data := EncodeWalletKey(key)
+	got, err := decodeWalletKey(data)
+	if err != nil || got.Address() != key.Address() || CheckSecret(data) != nil {
+		t.Fatalf("%v", err)
+	}
+	if _, err := decodeKey(data); err == nil || !strings.Contains(err.Error(), "type is") {
+		t.Errorf("as an Ed25519 key: %v", err)
+	}
+	other, err := ethsig.GenerateKey()
+	if err != nil {
+		t.Fatal(err)
+	}
+	mixed := strings.Replace(string(data), chain.EVMAccount(key.Address()).String(), chain.EVMAccount(other.Address()).String(), 1)
+	if _, err := decodeWalletKey([]byte(mixed)); !errors.Is(err, keyfile.ErrMismatch) {
+		t.Errorf("with another public key: %v", err)
+	}
+}
