@@ -23,7 +23,7 @@ type Account struct {
 const (
 	accountVersion  = 1
 	accountWithKeys = 2
-	// maxAssets is the maximum number of distinct assets in a genesis file. The limit per account is maxHoldings.
+	// maxAssets is the maximum number of distinct assets in a genesis file. The limit per account is [maxHoldings].
 	maxAssets = 65535
 )
 

@@ -29,8 +29,11 @@ type KeyMessage struct {
 	Threshold int `json:"threshold,omitempty"`
 }
 
-func decodeKeyMessage(typ string, f *Fields) (*KeyMessage, error) {
-	m := &KeyMessage{Type: typ}
+// accountKeyMessage is a [KeyMessage] that the executor can apply.
+type accountKeyMessage KeyMessage
+
+func decodeKeyMessage(typ string, f *Fields) (*accountKeyMessage, error) {
+	m := &accountKeyMessage{Type: typ}
 	if typ != SetThreshold {
 		m.PublicKey = f.PublicKey("public_key")
 	}
@@ -52,7 +55,7 @@ func (a *account) keysOf(id PublicKey) SignerSet {
 	return a.keys.clone()
 }
 
-func (m *KeyMessage) execute(r *execution, ctx *Context) error {
+func (m *accountKeyMessage) execute(r *execution, ctx *callContext) error {
 	id := ctx.tx.sender
 	now, err := r.params()
 	if err != nil {
@@ -89,7 +92,7 @@ func (m *KeyMessage) execute(r *execution, ctx *Context) error {
 
 // apply applies the message to a sorted key set. wallets is true if Ethereum wallets can sign on this chain (PROTOCOL
 // B12).
-func (m *KeyMessage) apply(keys *SignerSet, wallets bool) error {
+func (m *accountKeyMessage) apply(keys *SignerSet, wallets bool) error {
 	i, has := slices.BinarySearchFunc(keys.PublicKeys, m.PublicKey, PublicKey.Compare)
 	_, wallet := m.PublicKey.EVMAddress()
 	switch {

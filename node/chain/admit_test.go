@@ -150,7 +150,7 @@ func TestLedgerFee(t *testing.T) {
 	for _, app := range []App{Ledger(), Renamed(Ledger(), []string{LedgerVersion})[0]} {
 		e, s := newChain(t, g, app)
 		large := ws[1].messages(0, 0, strings.Repeat(setThresholdJSON+",", 63)+setThresholdJSON)
-		if len(large.Payload)/feeBytes != 2 {
+		if len(large.Payload)>>10 != 2 {
 			t.Fatalf("%d bytes", len(large.Payload))
 		}
 		_, next, results := mustBuild(t, e, s, mustParse(t, e, ws[0].transfer(0, ws[1].pub, "994"),

@@ -21,8 +21,8 @@ var (
 type costStep func(ctx *Context, i uint64) error
 
 func newCostContext(base *merkle.Map) *Context {
-	ctx := &Context{overlay: newOverlay(base), app: "app"}
-	ctx.overlay.begin()
+	ctx := (&callContext{overlay: newOverlay(base), app: "app"}).public()
+	callOf(ctx).overlay.begin()
 	return ctx
 }
 
@@ -39,7 +39,7 @@ func (step costStep) repeat(tb testing.TB, ctx *Context, n uint64) {
 func (step costStep) commit(tb testing.TB, ctx *Context, n uint64) *merkle.Map {
 	tb.Helper()
 	step.repeat(tb, ctx, n)
-	tree, _, err := ctx.overlay.commit()
+	tree, _, err := callOf(ctx).overlay.commit()
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -107,12 +107,12 @@ func BenchmarkQueue(b *testing.B) {
 
 // inflateAccount gives account i the maximum number of holdings, less one.
 func inflateAccount(ctx *Context, i uint64) error {
-	cell, err := ctx.overlay.account(inflatedAccount(i))
+	cell, err := callOf(ctx).overlay.account(inflatedAccount(i))
 	if err != nil {
 		return err
 	}
 	for asset := range maxHoldings - 1 {
-		ctx.overlay.mutableAccount(cell).setBalance(fmt.Sprintf("z%05d", asset), NewAmount(1))
+		callOf(ctx).overlay.mutableAccount(cell).setBalance(fmt.Sprintf("z%05d", asset), NewAmount(1))
 	}
 	return nil
 }
@@ -153,12 +153,12 @@ func TestReadsAreChargedBySize(t *testing.T) {
 	} {
 		ctx := newCostContext(base)
 		for _, cache := range []string{"cold", "warm"} {
-			before := ctx.overlay.accesses
+			before := callOf(ctx).overlay.accesses
 			tt.step.repeat(t, ctx, tt.steps)
-			if got := ctx.overlay.accesses - before; got != tt.want {
+			if got := callOf(ctx).overlay.accesses - before; got != tt.want {
 				t.Errorf("%s, %s cache: %d accesses, want %d", name, cache, got, tt.want)
 			}
-			ctx.overlay.rollback()
+			callOf(ctx).overlay.rollback()
 		}
 	}
 }
@@ -213,7 +213,8 @@ func BenchmarkWorstTransaction(b *testing.B) {
 				return err
 			})
 			e, s := newChain(b, testGenesis(ws), app)
-			s.tree = tt.prepare.commit(b, &Context{overlay: newOverlay(s.tree), app: app.Name}, tt.entries)
+			s.tree = tt.prepare.commit(b, (&callContext{overlay: newOverlay(s.tree), app: app.Name}).public(),
+				tt.entries)
 			for b.Loop() {
 				_, _, results := mustBuild(b, e, s, mustParse(b, e, scriptTx(ws[0], 0, 0))...)
 				if reason := fmt.Sprint(results[0].Err); !strings.Contains(reason, "state accesses") &&

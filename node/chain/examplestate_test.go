@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/baton-ha/baton/node/apptest"
 	"github.com/baton-ha/baton/node/chain"
 )
 
@@ -27,7 +28,7 @@ func ExampleIndex() {
 		}),
 	}}
 
-	c := startChain(app) // in your own tests, use apptest.New
+	c := apptest.New(t, app, apptest.Options{})
 	c.Send("clerk", Order{ID: 1, Customer: "ann", Total: 30})
 	c.Send("clerk", Order{ID: 2, Customer: "bob", Total: 50})
 	c.Send("clerk", Order{ID: 3, Customer: "ann", Total: 70})
@@ -81,7 +82,7 @@ func ExampleContext_Schedule() {
 		chain.OnTime("release", func(ctx *chain.Context, m Release) error { return seats.Delete(ctx, m.Seat) }),
 	}}
 
-	c := startChain(app) // in your own tests, use apptest.New
+	c := apptest.New(t, app, apptest.Options{})
 	c.Send("ann", Hold{"A1"})
 	c.Send("bob", Hold{"A2"})
 	c.Wait(10 * time.Minute)
@@ -125,7 +126,7 @@ func ExampleMovedMap() {
 		chain.On("offer", func(ctx *chain.Context, m Item2) error { return items2.Set(ctx, m.Name, m) }),
 	}}
 
-	c := startChain(v1) // in your own tests, use apptest.New
+	c := apptest.New(t, v1, apptest.Options{})
 	c.Send("ann", Item{Name: "book", Euros: 12})
 	c.Upgrade(v2)
 	for range 2 {
@@ -153,7 +154,7 @@ func ExampleOnMigrate() {
 		chain.OnMigrate("shop-1", func(ctx *chain.Context) error { return fee.Set(ctx, 5) }),
 	}}
 
-	c := startChain(v1) // in your own tests, use apptest.New
+	c := apptest.New(t, v1, apptest.Options{})
 	c.Upgrade(v2)
 	amount, err := fee.Get(c.Reader())
 	if err != nil {

@@ -161,7 +161,7 @@ func TestMutationMigration(t *testing.T) {
 
 func TestMutationIndex(t *testing.T) {
 	m, ctx := newItemMaps(), newContext()
-	ctx.overlay.code = &appCode{faults: []Fault{FaultStaleIndex}}
+	callOf(ctx).overlay.code = &appCode{faults: []Fault{FaultStaleIndex}}
 	must(t, m.items.Set(ctx, itemKey{}, item{"a", 1}))
 	must(t, m.items.Set(ctx, itemKey{}, item{"b", 1}))
 	if p, err := m.byRank.Page(ctx, All(), "", 0); err != nil || len(p.Entries) != 2 {

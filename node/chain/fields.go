@@ -155,25 +155,6 @@ func parseSafeKey(text []byte) (k PublicKey, problem string) {
 	return k, ""
 }
 
-// hash returns a string field of 64 hex digits.
-func (f *Fields) hash(name string) *block.Hash {
-	v, _ := f.take(name, kindString)
-	h, err := block.ParseHash(string(v.text))
-	if err != nil {
-		f.Fail(name, "is not a hash of 64 hex digits")
-	}
-	return &h
-}
-
-func (f *Fields) anyKey(name string) PublicKey {
-	v, _ := f.take(name, kindString)
-	k, err := parsePublicKey(v.text)
-	if err != nil {
-		f.Fail(name, "is "+err.Error())
-	}
-	return k
-}
-
 // Amount returns a string field that holds a plain decimal integer, 0 < amount < 2^256.
 func (f *Fields) Amount(name string) Amount {
 	v, _ := f.take(name, kindString)

@@ -47,7 +47,7 @@ type Genesis struct {
 	TxAccesses uint64 `json:"tx_accesses,omitempty"`
 	// App holds the application's own settings as a JSON object. Read it with [Genesis.AppFields].
 	App json.RawMessage `json:"app,omitempty"`
-	// BlockZero is set by [Genesis.RecordBlockZero]. It is not part of the state.
+	// BlockZero is set by the command that writes the file, such as `init`. It is not part of the state.
 	BlockZero BlockZeroRecord `json:"block0,omitzero"`
 	// Modules holds the sections of the file that belong to modules, such as "bridges".
 	Modules []Module `json:"-"`
@@ -210,9 +210,9 @@ func ParseGenesis(data []byte, modules ...Module) (*Genesis, error) {
 // empty.
 func readModules(file *Fields, modules []Module) (used []Module, err error) {
 	if file.Has(bridgeModule) && !hasBridgeModule(modules) && len(file.Objects(bridgeModule)) > 0 {
-		return nil, errors.New(bridgeModule + ": this binary was built without the bridge module; add this line to " +
-			"its main.go, run `go mod tidy` and rebuild it: " +
-			`import _ "github.com/baton-ha/baton/node/modules/bridge"`)
+		return nil, fmt.Errorf("%s: this binary was built without the bridge module; add this line to its main.go, "+
+			"run `go mod tidy` and rebuild it: import _ \"github.com/baton-ha/baton/node/modules/bridge\"",
+			bridgeModule)
 	}
 	for _, m := range modules {
 		if !file.Has(m.Name()) {

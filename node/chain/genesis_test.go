@@ -236,7 +236,7 @@ func TestSourcesOfBlockZero(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	recorded := handWritten.clone()
+	recorded := internals.CloneGenesis(handWritten)
 	if err := recorded.RecordBlockZero(Ledger()); err != nil {
 		t.Fatal(err)
 	}
@@ -247,7 +247,7 @@ func TestSourcesOfBlockZero(t *testing.T) {
 	if recorded, err = ParseGenesis(file); err != nil {
 		t.Fatal(err)
 	}
-	edited := recorded.clone()
+	edited := internals.CloneGenesis(recorded)
 	edited.TxAccesses = 1000
 	dir, later := fakeDataDir{source: first.GenesisSource(), zero: zero}, renamed("later")
 

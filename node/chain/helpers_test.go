@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"testing"
 	"time"
+	"unsafe"
 
 	"github.com/baton-ha/baton/blockstore/block"
 )
@@ -123,4 +124,9 @@ func balance(tb testing.TB, s *State, pub PublicKey, asset string) string {
 		return v
 	}
 	return "0"
+}
+
+// callOf returns the executor's side of a Context, which [callContext.public] has returned.
+func callOf(ctx *Context) *callContext {
+	return (*callContext)(unsafe.Add(unsafe.Pointer(ctx), -int(unsafe.Offsetof(callContext{}.forApp))))
 }

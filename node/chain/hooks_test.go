@@ -32,7 +32,7 @@ func TestLostHookIsRejected(t *testing.T) {
 		{newHookedApp("0", migrate), "pass the previous version"},
 		{newHookedApp("1", OnAdmit(nil)), "OnAdmit: the function is nil"},
 		{newHookedApp("1", OnMigrate("0", nil)), "OnMigrate: the function is nil"},
-		{newHookedApp("1", OnMigrate("", migrate.migrate)), "OnMigrate: version"},
+		{newHookedApp("1", OnMigrate("", func(*Context) error { return nil })), "OnMigrate: version"},
 	} {
 		_, err := New(testGenesis(nil), test.app)
 		if !errors.Is(err, ErrBadApp) || !strings.Contains(err.Error(), test.want) {
@@ -60,7 +60,7 @@ func TestInvalidDeclarationIsRejected(t *testing.T) {
 		{add(OnTime[struct{}]("expire", nil)), `"expire": the function is nil`},
 		{add(On("", ignore[struct{}])), "is empty or appears twice"},
 		{add(Transfers()), "is empty or appears twice"},
-		{add(OnTime(transferType, ignore[struct{}])), "is empty or appears twice"},
+		{add(OnTime("transfer", ignore[struct{}])), "is empty or appears twice"},
 		{add(Uses(nil)), "argument 1 of Uses"},
 		{add(Uses(NewCounter("ids"), (*Map[string, string])(nil))), "argument 2 of Uses"},
 		{add(Uses(Counter{})), "argument 1 of Uses"},
@@ -141,7 +141,7 @@ func TestCopiesKeepDeclarations(t *testing.T) {
 		_, err = e.Query(t.Context(), s, "count", nil)
 		must(t, err)
 		if types := e.MessageTypes(LedgerVersion); len(maps) != 1 || len(types) != 2 ||
-			e.Describe(s).Messages[0].Name != transferType {
+			e.Describe(s).Messages[0].Name != "transfer" {
 			t.Errorf("got maps %v and message types %v", maps, types)
 		}
 	}

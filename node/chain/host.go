@@ -13,7 +13,7 @@ import (
 //
 // A storage error aborts the execution of the block, even if the module ignores it.
 type Host struct {
-	ctx       *Context
+	ctx       *callContext
 	execution *execution // nil if the module was called by the App
 	module    int        // index into overlay.modules
 }
@@ -37,24 +37,24 @@ func (h Host) Fail(err error) error { return h.ctx.overlay.fail(err) }
 // Err returns the first storage error, or error passed to Fail, in this block.
 func (h Host) Err() error { return h.ctx.overlay.err }
 
-// ParentParams returns the result of [Module.Params] as of the previous block.
+// ParentParams returns the result of [Rules.Params] as of the previous block.
 func (h Host) ParentParams() any { return h.ctx.overlay.modules[h.module].params }
 
-// Params returns the result of [Module.Params], including changes made in the current block. Only a [ModuleMessage]
+// Params returns the result of [Rules.Params], including changes made in the current block. Only a [ModuleMessage]
 // may call it.
 func (h Host) Params() (any, error) {
 	p, err := h.execution.params()
 	if err != nil {
 		return nil, err
 	}
-	decoded, err := p.module(h.ctx.overlay.modules[h.module].Module, h.Get)
+	decoded, err := p.module(h.ctx.overlay.modules[h.module].Rules, h.Get)
 	if err != nil {
 		return nil, h.Fail(err)
 	}
 	return decoded, nil
 }
 
-// SetParam is like Set, for keys that [Module.Params] reads. It invalidates the cached parameters. Only a
+// SetParam is like Set, for keys that [Rules.Params] reads. It invalidates the cached parameters. Only a
 // [ModuleMessage] may call it.
 func (h Host) SetParam(key string, value []byte) error { return h.execution.setParam(key, value) }
 
@@ -75,12 +75,12 @@ func (h Host) Transfer(event string, from, to PublicKey, asset string, amount Am
 	return h.ctx.transfer(event, from, to, asset, amount)
 }
 
-// Mint is like [Context.Mint], but skips [Module.CheckSupply], so it can mint any asset.
+// Mint is like [Context.Mint], but skips [Rules.CheckSupply], so it can mint any asset.
 func (h Host) Mint(to PublicKey, asset string, amount Amount) error {
 	return h.ctx.mint(to, asset, amount)
 }
 
-// Burn is like [Context.Burn], but skips [Module.CheckSupply], so it can burn any asset.
+// Burn is like [Context.Burn], but skips [Rules.CheckSupply], so it can burn any asset.
 func (h Host) Burn(from PublicKey, asset string, amount Amount) error {
 	return h.ctx.burn(from, asset, amount)
 }

@@ -238,7 +238,7 @@ func TestRotationCannotBeMisused(t *testing.T) {
 			t.Errorf("%s: %d rotations, want %d", tx.Raw().Payload, len(got.Rotations), want)
 		}
 	}
-	relayed, err := e.signBuiltin(s, stranger.key, valid.Messages()[0].Value)
+	relayed, err := e.signBuiltin(s, stranger.key, valid.messages[0].Value)
 	must(t, err)
 	if _, refusal := try(t, e, s, relayed.Raw()); !strings.Contains(refusal, "sent by the new processor key") {
 		t.Errorf("sent by a stranger: %q", refusal)
@@ -257,7 +257,7 @@ func TestUnsafeKeyReceivesNoFeesOrMints(t *testing.T) {
 	g := testGenesis(nil)
 	_, s := newChain(t, g)
 	for to, safe := range map[PublicKey]bool{newWallet(0).pub: true, {1}: false} {
-		ctx := Context{overlay: newOverlay(s.tree)}
+		ctx := callContext{overlay: newOverlay(s.tree)}
 		if err := ctx.Mint(to, NativeAsset, NewAmount(1)); (err == nil) != safe {
 			t.Errorf("mint to %s: %v", to, err)
 		}

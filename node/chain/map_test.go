@@ -18,16 +18,37 @@ import (
 	"github.com/baton-ha/baton/blockstore/merkle"
 )
 
-func newContext() *Context { return &Context{overlay: newOverlay(merkle.Empty(nil)), app: "app"} }
+func newContext() *Context {
+	return (&callContext{overlay: newOverlay(merkle.Empty(nil)), app: "app"}).public()
+}
 
 // nextBlock simulates the end of a block by committing the Context's pending changes to its base state.
 func nextBlock(t *testing.T, ctx *Context) {
 	t.Helper()
-	tree, _, err := ctx.overlay.commit()
+	tree, _, err := callOf(ctx).overlay.commit()
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx.overlay = newOverlay(tree)
+	callOf(ctx).overlay = newOverlay(tree)
+}
+
+// anyMap returns a map as the executor sees it.
+func anyMap(t *testing.T, m Collection) AnyMap[Reader, *Context] {
+	t.Helper()
+	d, err := internals.Declarations(App{Handlers: Handlers{Uses(m)}})
+	must(t, err)
+	return d.Maps[0]
+}
+
+// rawKey returns the raw key under which m stores the entry with the given key.
+func rawKey(t *testing.T, m Collection, key any) []byte {
+	t.Helper()
+	text, err := FormatMapKey(key)
+	must(t, err)
+	info := anyMap(t, m).Describe()
+	stored, err := info.key.RawKey("diary", info.name, string(text))
+	must(t, err)
+	return stored
 }
 
 func must(t *testing.T, err error) {
@@ -286,9 +307,9 @@ func TestKeptOrdersAreKnownAtAnySize(t *testing.T) {
 		"kept keys":           {itemQuery{list: converted.items}, second, nil},
 		"kept keys and index": {itemQuery{list: converted.byRank}, second, nil},
 	} {
-		before := c.ctx.overlay.accesses
+		before := callOf(c.ctx).overlay.accesses
 		p, err := c.query.list.Page(c.ctx, All(), "", 20)
-		if accesses := c.ctx.overlay.accesses - before; !errors.Is(err, c.want) ||
+		if accesses := callOf(c.ctx).overlay.accesses - before; !errors.Is(err, c.want) ||
 			err == nil && (len(p.Entries) != 20 || accesses > 300) {
 			t.Errorf("%s: %d entries with %d accesses, %v", name, len(p.Entries), accesses, err)
 		}
@@ -300,7 +321,8 @@ func TestKeptOrdersAreKnownAtAnySize(t *testing.T) {
 func TestValuesKeepTheirMeaning(t *testing.T) {
 	type user struct{ Name, Note string }
 	ctx, users := newContext(), NewMap[uint8, user]("users")
-	if err := users.Set(ctx, 1, user{Name: "Müller"[:2]}); !errors.Is(err, errNotUTF8) {
+	if err := users.Set(ctx, 1, user{Name: "Müller"[:2]}); err == nil ||
+		!strings.Contains(err.Error(), "not valid UTF-8") {
 		t.Errorf("a cut string: %v", err)
 	}
 	must(t, NewMap[uint8, json.RawMessage]("raw").Set(ctx, 1, json.RawMessage(`"\ufffd"`)))

@@ -29,7 +29,9 @@ func (c *textCounter) UnmarshalText(text []byte) error {
 	return nil
 }
 
-func emptyContext() *Context { return &Context{overlay: newOverlay(merkle.Empty(nil)), app: "test"} }
+func emptyContext() *Context {
+	return (&callContext{overlay: newOverlay(merkle.Empty(nil)), app: "test"}).public()
+}
 
 func TestIsCacheable(t *testing.T) {
 	type payment struct {
@@ -73,30 +75,41 @@ func TestDecodedValuesShareNoMemory(t *testing.T) {
 	}
 }
 
+// uncachedString is a string that a Map does not cache, because it has its own unmarshaler.
+type uncachedString string
+
+func (s *uncachedString) UnmarshalText(text []byte) error {
+	*s = uncachedString(text)
+	return nil
+}
+
+// traceValue writes, reads and rolls back a Value, and returns the results and access counts of the reads.
+func traceValue[S ~string](t *testing.T) (log []string) {
+	t.Helper()
+	const tooLargeToCache = 8 << 10
+	v := NewValue[S]("v")
+	ctx := emptyContext()
+	read := func() {
+		got, err := v.Get(ctx)
+		log = append(log, fmt.Sprint(got, err, callOf(ctx).overlay.accesses))
+	}
+	for i, size := range []int{1, 2, 2 * readBytesPerAccess, tooLargeToCache, 1} {
+		callOf(ctx).overlay.begin()
+		if err := v.Set(ctx, S(strings.Repeat("x", size))); err != nil {
+			t.Fatal(err)
+		}
+		read()
+		if i%2 == 1 {
+			callOf(ctx).overlay.rollback()
+		}
+		read()
+	}
+	return log
+}
+
 // A Map must return the same values and charge the same accesses with and without its cache, even after a rollback.
 func TestValueCacheChangesNoResult(t *testing.T) {
-	run := func(v Value[string]) (log []string) {
-		ctx := emptyContext()
-		read := func() {
-			got, err := v.Get(ctx)
-			log = append(log, fmt.Sprint(got, err, ctx.overlay.accesses))
-		}
-		for i, size := range []int{1, 2, 2 * readBytesPerAccess, maxCachedValueBytes, 1} {
-			ctx.overlay.begin()
-			if err := v.Set(ctx, strings.Repeat("x", size)); err != nil {
-				t.Fatal(err)
-			}
-			read()
-			if i%2 == 1 {
-				ctx.overlay.rollback()
-			}
-			read()
-		}
-		return log
-	}
-	uncached := NewValue[string]("v")
-	uncached.m.decoded = nil
-	if got, want := run(NewValue[string]("v")), run(uncached); !reflect.DeepEqual(got, want) {
+	if got, want := traceValue[string](t), traceValue[uncachedString](t); !reflect.DeepEqual(got, want) {
 		t.Errorf("with the cache: %q\nwithout: %q", got, want)
 	}
 }

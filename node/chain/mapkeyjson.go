@@ -44,7 +44,7 @@ func FormatMapKey(key any) (json.RawMessage, error) {
 		layout = append(layout, l...)
 		data = l.encode(data, part)
 	}
-	return layout.format(data), nil
+	return layout.ToJSON(data), nil
 }
 
 // MapKeyParser returns the inverse of [FormatMapKey] for the key type K. It returns [ErrBadMapKey] if K is not a
@@ -63,8 +63,8 @@ func MapKeyParser[K any]() (func(json.RawMessage) (K, error), error) {
 	}, nil
 }
 
-// format returns the JSON form of an encoded key without its prefix, or nil if data is malformed.
-func (l keyLayout) format(data []byte) json.RawMessage {
+// ToJSON returns the JSON form of an encoded key without its prefix, or nil if data is malformed.
+func (l keyLayout) ToJSON(data []byte) json.RawMessage {
 	fields := make([]any, len(l))
 	for i := range l {
 		own, rest, ok := l[i].cut(data)

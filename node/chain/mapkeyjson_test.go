@@ -22,8 +22,8 @@ func TestMapKeyVectors(t *testing.T) {
 		l, ok := keyLayoutOfSchema("key " + row[1] + ", index a (int)")
 		data, err := l.parse(nil, key)
 		if !ok || errors.Is(err, ErrBadMapKey) != (want == "invalid") ||
-			err == nil && (hex.EncodeToString(data) != want || string(l.format(data)) != key) {
-			t.Errorf("%s: encoded as %x and formatted as %s, %v", row[0], data, l.format(data), err)
+			err == nil && (hex.EncodeToString(data) != want || string(l.ToJSON(data)) != key) {
+			t.Errorf("%s: encoded as %x and formatted as %s, %v", row[0], data, l.ToJSON(data), err)
 		}
 	}
 	if l, ok := keyLayoutOfSchema("key (string, float)"); ok {

@@ -77,8 +77,8 @@ type migrationSource[K, V any] interface {
 	resolve(r Reader, stored, text []byte) (Entry[K, V], bool, error)
 	forEachConversion(r Reader, fn func(before, after MapEntry)) error
 	isOrderUnavailable(r Reader, o *order[K, V]) (bool, error)
-	source() declaredMap
-	migration() *migration
+	source() AnyMap[Reader, *Context]
+	migration() *Migration[*Context]
 }
 
 type mapMigration[OldK, OldV, K, V any] struct {
@@ -245,10 +245,12 @@ func (m *mapMigration[OldK, OldV, K, V]) unmigratedEntries(r Reader) (entries []
 	return entries, err
 }
 
-func (m *mapMigration[OldK, OldV, K, V]) source() declaredMap { return m.from }
+func (m *mapMigration[OldK, OldV, K, V]) source() AnyMap[Reader, *Context] {
+	return m.from.declaration()
+}
 
-func (m *mapMigration[OldK, OldV, K, V]) migration() *migration {
-	return &migration{name: m.to.name, prefix: m.from.prefix, change: m.moveEntry}
+func (m *mapMigration[OldK, OldV, K, V]) migration() *Migration[*Context] {
+	return &Migration[*Context]{name: m.to.name, prefix: m.from.prefix, change: m.moveEntry}
 }
 
 func (m *mapMigration[OldK, OldV, K, V]) moveEntry(ctx *Context, stored, text []byte) error {
@@ -340,7 +342,7 @@ func (o *order[K, V]) sortedEntries(entries []Entry[K, V], b bounds) (list []unm
 // visitMerged iterates over a MovedMap, merging its migrated and unmigrated entries into a single order. fn may modify
 // any entry, so each entry is read only after fn has returned for the previous entry.
 func (o *order[K, V]) visitMerged(r Reader, b bounds, fn visitor[K, V]) error {
-	if ctx, ok := r.(*Context); ok && ctx.overlay.probe.refuses(MapOrder{o.m.name, o.name}) {
+	if ctx, ok := r.(*Context); ok && ctx.env.RefusesOrder(MapOrder{Map: o.m.name, Index: o.name}) {
 		return fmt.Errorf("%s: %w", o.m.name, ErrMoving)
 	}
 	var waiting []unmigratedEntry[K]

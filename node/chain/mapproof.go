@@ -42,7 +42,7 @@ func (e *Executor) ProveMapEntry(ctx context.Context, s *State, name, key string
 	if err != nil {
 		return MapEntry{}, nil, err
 	}
-	stored, err := m.key.rawKey(app, name, key)
+	stored, err := m.key.RawKey(app, name, key)
 	if err != nil {
 		return MapEntry{}, nil, err
 	}
@@ -120,15 +120,15 @@ func (p *MapProof) verifyRawKey(root merkle.Hash, name, key string) (MapEntry, e
 	if !written {
 		return entry, nil // the schema is stored with the first entry, and never deleted
 	}
-	l, ok := keyLayoutOfSchema(string(schema))
+	l, ok := internals.ParseKeyLayout(string(schema))
 	if !ok {
 		return entry, fmt.Errorf("unsupported schema %.80q", schema)
 	}
-	stored, err := l.rawKey(p.App, name, key)
+	stored, err := l.RawKey(p.App, name, key)
 	if err != nil {
 		return entry, err
 	}
-	entry.Key = l.format(stored[len(valuePrefix(name)):])
+	entry.Key = l.ToJSON(stored[len(valuePrefix(name)):])
 	if entry.Value, _, err = merkle.VerifyProof(root, appKey(p.App, stored), p.Entry); err != nil {
 		return entry, fmt.Errorf("proof of the entry: %w", err)
 	}
@@ -140,7 +140,7 @@ func (p *MapProof) verifyRawKey(root merkle.Hash, name, key string) (MapEntry, e
 func (o *overlay) markReplacedMaps() error {
 	for _, m := range o.code.maps {
 		if m.old != nil {
-			if err := o.set([]byte(keyReplacedPrefix+m.old.describe().name), []byte(m.name)); err != nil {
+			if err := o.set([]byte(keyReplacedPrefix+m.old.Describe().name), []byte(m.name)); err != nil {
 				return err
 			}
 		}

@@ -1,6 +1,7 @@
 package chain
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -25,7 +26,7 @@ func movingItems(t *testing.T, entries uint64) (*timedChain, itemMaps) {
 
 func TestDecodeEntry(t *testing.T) {
 	l, m := movingItems(t, 1)
-	old, moved := m.old.key.encode(m.old.prefix, -7), m.items.key.encode(m.items.prefix, keyOfItem(7))
+	old, moved := rawKey(t, m.old, -7), rawKey(t, m.items, keyOfItem(7))
 	for _, c := range []struct {
 		version string
 		key     []byte
@@ -37,8 +38,8 @@ func TestDecodeEntry(t *testing.T) {
 		{"a", moved, ""},
 		{"missing", old, ""},
 		{"b", moved[:len(moved)-1], ""},
-		{"b", m.items.schemaKey, ""},
-		{"b", m.byRank.position(keyOfItem(7), item{}), ""},
+		{"b", []byte(schemaPrefix + "items"), ""},
+		{"b", bytes.Replace(moved, []byte("\x00v"), []byte("\x00i"), 1), ""},
 	} {
 		e, ok := l.leader.decodeEntry(c.version, appKey("diary", c.key), []byte("1"))
 		if ok != (c.want != "") || ok && fmt.Sprintf("%s", e) != c.want {
@@ -155,9 +156,9 @@ func TestMapPageIsLimitedInBytes(t *testing.T) {
 	for n := range 3 {
 		must(t, m.Set(ctx, n, strings.Repeat("x", mapPageBytes/2)))
 	}
-	first, cursor, err := m.jsonPage(ctx, PageRequest{})
+	first, cursor, err := anyMap(t, m).JSONPage(ctx, PageRequest{})
 	must(t, err)
-	rest, cursor, err := m.jsonPage(ctx, PageRequest{Cursor: cursor})
+	rest, cursor, err := anyMap(t, m).JSONPage(ctx, PageRequest{Cursor: cursor})
 	if len(first) != 2 || len(rest) != 1 || cursor != "" || err != nil {
 		t.Errorf("pages of %d and %d entries, cursor %q, %v", len(first), len(rest), cursor, err)
 	}
@@ -180,7 +181,7 @@ func TestMapProofsThroughMigration(t *testing.T) {
 		if strings.Join(got, " ") != want {
 			t.Errorf("the first, the last and a missing entry: got %v, want %s", got, want)
 		}
-		p, err := l.state.proveMapKey("diary", "old", m.old.key.encode(m.old.prefix, 0))
+		p, err := l.state.proveMapKey("diary", "old", rawKey(t, m.old, 0))
 		must(t, err)
 		if e, err := p.Verify(l.state.Root(), "old", "0"); err == nil {
 			t.Errorf("proved %s in the replaced map", e)
@@ -221,9 +222,10 @@ func TestMigrationRunsAgainAfterRollback(t *testing.T) {
 		if l.state.Migration() != nil {
 			l.after(StepPause)
 		}
-		p, err := l.state.proveMapKey("diary", m.name, m.key.encode(m.prefix, 0))
+		name := anyMap(t, m).Describe().name
+		p, err := l.state.proveMapKey("diary", name, rawKey(t, m, 0))
 		must(t, err)
-		if e, err := p.Verify(l.state.Root(), m.name, "0"); err != nil || e.Value == nil {
+		if e, err := p.Verify(l.state.Root(), name, "0"); err != nil || e.Value == nil {
 			t.Errorf("version %s: proved %s, %v, want the stored entry", version, e, err)
 		}
 	}
@@ -248,8 +250,8 @@ func FuzzMapKey(f *testing.F) {
 		if !ok || err != nil || strings.Contains(schema, "time") { // a time zone can move a year out of range
 			return
 		}
-		if again, err := l.parse(nil, string(l.format(data))); err != nil || string(again) != string(data) {
-			t.Errorf("%x is formatted as %s and parsed as %x, %v", data, l.format(data), again, err)
+		if again, err := l.parse(nil, string(l.ToJSON(data))); err != nil || string(again) != string(data) {
+			t.Errorf("%x is formatted as %s and parsed as %x, %v", data, l.ToJSON(data), again, err)
 		}
 	})
 }

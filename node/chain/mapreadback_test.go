@@ -71,7 +71,7 @@ func TestVersionMustReadBackWhatItWrites(t *testing.T) {
 	locks := NewMap("locks", byAmount(func(l fixed) uint32 { return l.Amount }))
 	l := lockChain(t, 3, func(*Map[uint64, lock]) Handler { return Uses(locks) })
 	must(t, l.leader.CheckState(t.Context(), l.state, "b"))
-	ctx := &Context{overlay: newOverlay(l.state.tree), app: "diary"}
+	ctx := (&callContext{overlay: newOverlay(l.state.tree), app: "diary"}).public()
 	for range 2 {
 		v, _, err := locks.Get(ctx, 1)
 		must(t, err)

@@ -1,6 +1,7 @@
 package chain
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"slices"
@@ -97,30 +98,58 @@ func TestMigrationOverManyBlocks(t *testing.T) {
 }
 
 // payOut returns a migration that mints gold for each entry without moving it, and panics at the entry failAt.
-func payOut(m itemMaps, name string, failAt int) Handler {
-	pay := func(ctx *Context, key, _ []byte) error {
-		if n, _ := m.old.decodeKey(key); n == failAt {
+func payOut(t *testing.T, m itemMaps, name string, failAt int) withMigration {
+	t.Helper()
+	failKey := rawKey(t, m.old, failAt)
+	return newMigration(t, m, name, func(ctx *Context, key, _ []byte) error {
+		if bytes.Equal(key, failKey) {
 			panic("a surprise")
 		}
 		return errors.Join(ctx.Mint(newWallet(0).pub, "gold", NewAmount(1)), ctx.Emit("paid", nil))
-	}
-	return Uses(&withMigration{NewMap[int, int](name), m.old, &migration{name, m.old.prefix, pay}})
+	})
 }
 
-// withMigration is a Map with an arbitrary migration attached.
+// withMigration is a map with an arbitrary migration attached, which an App cannot declare.
 type withMigration struct {
-	*Map[int, int]
-	old       declaredMap
-	migration *migration
+	AnyMap[Reader, *Context]
+	old       AnyMap[Reader, *Context]
+	migration *Migration[*Context]
 }
 
-func (w *withMigration) declaration() declaredMap { return w }
+// newMigration returns a map whose migration calls change for each entry of m.old.
+func newMigration(
+	t *testing.T, m itemMaps, name string, change func(ctx *Context, key, value []byte) error,
+) withMigration {
+	t.Helper()
+	return withMigration{
+		AnyMap: anyMap(t, NewMap[int, int](name)), old: anyMap(t, m.old),
+		migration: &Migration[*Context]{name: name, prefix: valuePrefix("old"), change: change},
+	}
+}
 
-func (w *withMigration) describe() mapDescription {
-	d := w.Map.describe()
+func (w withMigration) Describe() MapInfo[Reader, *Context] {
+	d := w.AnyMap.Describe()
 	d.old = w.old
 	d.migration = w.migration
 	return d
+}
+
+// newMigratingChain is like [newTimedChain], but adds migrations to the apps, by version.
+func newMigratingChain(t *testing.T, migrations map[string][]withMigration, apps ...App) *timedChain {
+	t.Helper()
+	l := newTimedChain(t, apps...)
+	for _, e := range []**Executor{&l.leader, &l.follower} {
+		*e = newExecutor(t, (*e).genesis, apps...) // the migrations change block 0
+		for version, list := range migrations {
+			for _, m := range list {
+				must(t, (*e).codeFor(version).addMap(m, false))
+			}
+		}
+	}
+	var err error
+	_, l.state, err = l.leader.Genesis(nil)
+	must(t, err)
+	return l
 }
 
 // stuckMigration returns a chain at version b, whose migration has failed at entry 600 of 1000. Version c omits the
@@ -128,11 +157,14 @@ func (w *withMigration) describe() mapDescription {
 func stuckMigration(t *testing.T) *timedChain {
 	t.Helper()
 	m := newItemMaps()
-	l := newTimedChain(t, newSchedulerApp("a", m.fills(), payOut(m, "never", -1)),
-		newSchedulerApp("b", payOut(m, "pay", 600)),
-		newSchedulerApp("c", Uses(m.old)),
-		newSchedulerApp("d", payOut(m, "second", -1), payOut(m, "pay", -1), payOut(m, "never", -1)),
-		newSchedulerApp("e", payOut(m, "pay", -1)), newSchedulerApp("early", payOut(m, "pay", 0)))
+	l := newMigratingChain(t, map[string][]withMigration{
+		"a":     {payOut(t, m, "never", -1)},
+		"b":     {payOut(t, m, "pay", 600)},
+		"d":     {payOut(t, m, "second", -1), payOut(t, m, "pay", -1), payOut(t, m, "never", -1)},
+		"e":     {payOut(t, m, "pay", -1)},
+		"early": {payOut(t, m, "pay", 0)},
+	}, newSchedulerApp("a", m.fills()), newSchedulerApp("b"), newSchedulerApp("c", Uses(m.old)),
+		newSchedulerApp("d"), newSchedulerApp("e"), newSchedulerApp("early"))
 	l.send(fill{0, 1000})
 	if _, err := l.leader.TryMigrate(t.Context(), l.state, "early"); err == nil ||
 		!strings.Contains(err.Error(), "a surprise") {
@@ -188,15 +220,15 @@ func TestFailedMigrationCanBeFixed(t *testing.T) {
 func TestMigrationStepWithTooManyEvents(t *testing.T) {
 	m := newItemMaps()
 	oneMiB := map[string]string{"text": strings.Repeat("x", 1<<20)}
-	large := &migration{name: "large", prefix: m.old.prefix, change: func(ctx *Context, _, _ []byte) error {
-		Host{ctx: ctx}.Charge(maxTimerAccesses) // use up the block's budget for scheduled messages
+	large := newMigration(t, m, "large", func(ctx *Context, _, _ []byte) error {
+		Host{ctx: callOf(ctx)}.Charge(maxTimerAccesses) // use up the block's budget for scheduled messages
 		for range 32 {
-			Host{ctx: ctx}.Emit("bridge.large", oneMiB)
+			Host{ctx: callOf(ctx)}.Emit("bridge.large", oneMiB)
 		}
 		return nil
-	}}
-	l := newTimedChain(t, newSchedulerApp("a", m.fills(), Uses(m.old)),
-		newSchedulerApp("b", Uses(&withMigration{NewMap[int, int](large.name), m.old, large})))
+	})
+	l := newMigratingChain(t, map[string][]withMigration{"b": {large}},
+		newSchedulerApp("a", m.fills(), Uses(m.old)), newSchedulerApp("b"))
 	l.send(fill{0, 1})
 	if fault := l.upgrade("b"); fault != nil {
 		t.Fatal(fault)

@@ -7,12 +7,10 @@ import (
 
 // Module adds messages and state to a chain, independently of the App's version. A Module value also holds the
 // contents of the module's section in the genesis file, and marshals to that section's JSON. The zero value represents
-// just the module's code, as passed to [ParseGenesis]. Only Validate and Genesis may depend on the section's contents.
-// All other logic must read the state.
+// just the module's code, as passed to [ParseGenesis].
 //
-// The bridge (node/modules/bridge/ledger) is the only module so far, and this interface may change when a second one
-// is added. The bridge's state keys start with "b/" or "c/", and its event types with "bridge.". Apps cannot use these
-// prefixes.
+// Only baton itself can implement a module, because the executor requires additional methods. The bridge
+// (node/modules/bridge/ledger) is the only module so far, and this interface may change when a second one is added.
 type Module interface {
 	// Name returns the name of the module's section in the genesis file.
 	Name() string
@@ -25,13 +23,21 @@ type Module interface {
 	Validate(g *Genesis, report func(format string, args ...any))
 	// Genesis calls put for each of the module's initial state entries. It returns the assets that the module creates.
 	Genesis(g *Genesis, put func(key, value []byte)) (assets []string)
+	// Wallets reports whether Ethereum wallets own accounts on a chain with this module, see [EVMAccount].
+	Wallets() bool
+}
+
+// Rules is the part of a [Module] that the executor calls. Every module must implement it. These methods must read the
+// state, and must not depend on the module's section of the genesis file.
+//
+// The bridge's state keys start with "b/" or "c/", and its event types with "bridge.". Apps cannot use these prefixes.
+type Rules interface {
+	Module
 
 	// Messages returns the module's message types. Apps on the same chain cannot use these type names.
 	Messages() []ModuleMessageType
 	// Describe returns the module's messages that any account may send, and all of its event types.
 	Describe() ([]MessageType, []EventType)
-	// Wallets reports whether Ethereum wallets own accounts on a chain with this module, see [EVMAccount].
-	Wallets() bool
 	// Params decodes the module's parameters from the state, which it reads through get. It returns nil if the chain
 	// does not use the module. The result is cached until the next [Host.SetParam], and must not be modified.
 	Params(get func(key []byte) ([]byte, bool, error), core CoreParams) (any, error)
@@ -68,10 +74,8 @@ type CoreParams struct {
 	Listeners, Approvers SignerSet
 }
 
-// Call passes a request to the named module and returns its response. Apps normally call it indirectly, through a
-// module's own functions such as ledger.Withdraw. It returns [ErrNoModule] if the chain lacks the module, and
-// otherwise any error from the module.
-func (c *Context) Call(module string, request any) (answer any, err error) {
+// Call implements [Context.Call].
+func (c *callContext) Call(module string, request any) (answer any, err error) {
 	c.overlay.beginContextCall()
 	err = ErrNoModule
 	if i := slices.IndexFunc(c.overlay.modules, func(m activeModule) bool { return m.Name() == module }); i >= 0 {
@@ -81,8 +85,8 @@ func (c *Context) Call(module string, request any) (answer any, err error) {
 	return answer, err
 }
 
-// checkSupply calls [Module.CheckSupply] on each module, and returns the first error.
-func (c *Context) checkSupply(asset string) error {
+// checkSupply calls [Rules.CheckSupply] on each module, and returns the first error.
+func (c *callContext) checkSupply(asset string) error {
 	for i, m := range c.overlay.modules {
 		if err := m.CheckSupply(Host{ctx: c, module: i}, asset); err != nil {
 			return err
@@ -93,31 +97,47 @@ func (c *Context) checkSupply(asset string) error {
 
 // activeModule is a module with its parameters at the beginning of a block.
 type activeModule struct {
-	Module
+	Rules
 	params any
 }
 
-// bridgeModule is the name of the bridge module, and keyBridges is a parameter that exists only on chains with
-// bridges. This package needs both so that it can refuse to run such a chain without the module, which would let an
-// App mint bridged assets.
-const (
-	bridgeModule = "bridges"
-	keyBridges   = paramPrefix + bridgeModule
-)
+// bridgeModule is the name of the bridge module. A binary without that module must recognize a chain with bridges and
+// refuse to run it, because an App could otherwise mint bridged assets.
+const bridgeModule = "bridges"
+
+// keyBridges is a parameter that exists only on chains with bridges. See [bridgeModule].
+const keyBridges = paramPrefix + bridgeModule
 
 func hasBridgeModule(modules []Module) bool {
 	return slices.ContainsFunc(modules, func(m Module) bool { return m.Name() == bridgeModule })
 }
 
+// rulesOf returns the Rules of each module. It returns [ErrBadGenesis] for a module that does not implement them.
+func rulesOf(modules []Module) ([]Rules, error) {
+	all := make([]Rules, len(modules))
+	for i, m := range modules {
+		var ok bool
+		if all[i], ok = m.(Rules); !ok {
+			return nil, fmt.Errorf("%w: module %s (%T) has no rules for executing its messages",
+				ErrBadGenesis, m.Name(), m)
+		}
+	}
+	return all, nil
+}
+
+// allowsWallets reports whether Ethereum wallets own accounts on the chain (PROTOCOL B12).
+func (e *Executor) allowsWallets() bool { return slices.ContainsFunc(e.modules, Rules.Wallets) }
+
 // activeModules returns the chain's modules, with their parameters as of s. It returns an error if the state and the
 // genesis file disagree about which modules exist.
 func (e *Executor) activeModules(s *State) ([]activeModule, error) {
-	if s.params.hasBridges && !hasBridgeModule(e.genesis.Modules) {
+	isBridge := func(m Rules) bool { return m.Name() == bridgeModule }
+	if s.params.hasBridges && !slices.ContainsFunc(e.modules, isBridge) {
 		return nil, fmt.Errorf("%w: the state contains bridges, but either the genesis file declares no bridges or "+
 			"this binary lacks the bridge module (node/modules/bridge)", ErrBadGenesis)
 	}
 	var active []activeModule
-	for _, m := range e.genesis.Modules {
+	for _, m := range e.modules {
 		p, err := s.ModuleParams(m)
 		if err != nil {
 			return nil, err
@@ -130,11 +150,11 @@ func (e *Executor) activeModules(s *State) ([]activeModule, error) {
 	return active, nil
 }
 
-// ModuleParams returns the result of [Module.Params] for this state. The result is decoded on first use, so that
+// ModuleParams returns the result of [Rules.Params] for this state. The result is decoded on first use, so that
 // [LoadState] does not need to know the modules, and is shared by all states with the same parameters.
-func (s *State) ModuleParams(m Module) (any, error) { return s.params.module(m, s.tree.Get) }
+func (s *State) ModuleParams(m Rules) (any, error) { return s.params.module(m, s.tree.Get) }
 
-func (p *params) module(m Module, get func(key []byte) ([]byte, bool, error)) (any, error) {
+func (p *params) module(m Rules, get func(key []byte) ([]byte, bool, error)) (any, error) {
 	if decoded, ok := p.modules.Load(m.Name()); ok {
 		return decoded, nil
 	}
@@ -152,7 +172,7 @@ type moduleMessage struct {
 	module int
 }
 
-func (m moduleMessage) execute(ex *execution, ctx *Context) error {
+func (m moduleMessage) execute(ex *execution, ctx *callContext) error {
 	return m.Execute(Host{ctx: ctx, execution: ex, module: m.module})
 }
 
@@ -162,7 +182,7 @@ type moduleType struct {
 	module int
 }
 
-func moduleTypes(modules []Module) (types []moduleType) {
+func moduleTypes(modules []Rules) (types []moduleType) {
 	for i, m := range modules {
 		for _, t := range m.Messages() {
 			types = append(types, moduleType{t, i})
@@ -171,16 +191,16 @@ func moduleTypes(modules []Module) (types []moduleType) {
 	return types
 }
 
-func (t *moduleType) decode(f *Fields, alone bool) (Message, error) {
+func (t *moduleType) decode(f *Fields, alone bool) (txMessage, error) {
 	if t.Privileged && !alone {
-		return Message{}, soleMessageError(t.Name)
+		return txMessage{}, soleMessageError(t.Name)
 	}
 	m, err := t.Decode(f)
 	if err == nil {
 		err = f.Err()
 	}
 	if err != nil {
-		return Message{}, err
+		return txMessage{}, err
 	}
-	return Message{Type: t.Name, Value: m, builtin: moduleMessage{m, t.module}, privileged: t.Privileged}, nil
+	return txMessage{Type: t.Name, Value: m, builtin: moduleMessage{m, t.module}, privileged: t.Privileged}, nil
 }

@@ -58,11 +58,11 @@ func executeFault(ctx *Context, m faultMessage) error {
 	case "exit":
 		runtime.Goexit()
 	case "store": // make this package panic inside a Context method
-		ctx.overlay.accounts = nil
+		callOf(ctx).overlay.accounts = nil
 		_, _ = ctx.Balance(PublicKey{7}, NativeAsset)
 	case "swallowed":
 		defer func() { _ = recover() }()
-		ctx.overlay.accounts = nil
+		callOf(ctx).overlay.accounts = nil
 		_, _ = ctx.Balance(PublicKey{7}, NativeAsset)
 	}
 	return nil
@@ -142,8 +142,8 @@ func TestExecutorPanicIsFatal(t *testing.T) {
 					t.Errorf("%s: taken for the end of the goroutine", how)
 				}
 			}()
-			m := Message{Type: "fault", Value: faultMessage{how}}
-			_ = r.executeMessage(&Context{overlay: r.overlay, app: "ledger"}, m)
+			m := txMessage{Type: "fault", Value: faultMessage{how}}
+			_ = r.executeMessage(&callContext{overlay: r.overlay, app: "ledger"}, m)
 		}()
 	}
 }

@@ -131,7 +131,9 @@ func TestRandomTransfers(t *testing.T) {
 						if held := model.account(w.pub).Balances[asset]; held != "" && r.IntN(5) == 0 {
 							amount, _ = ParseAmount(held) // the whole balance
 						}
-						p.transfers = append(p.transfers, Transfer{ws[r.IntN(len(ws))].pub, asset, amount})
+						p.transfers = append(p.transfers, Transfer{
+							To: ws[r.IntN(len(ws))].pub, Asset: asset, Amount: amount,
+						})
 					}
 					next, included := model.run(p)
 					model = next
@@ -199,7 +201,7 @@ func checkAgainst(t *testing.T, g *Genesis, ws []wallet, s *State, model *refere
 			sums[asset] = sum
 		}
 	}
-	supply, _, _ := g.sumBalances()
+	supply, _ := internals.SumBalances(g)
 	if !reflect.DeepEqual(sums, supply) {
 		t.Fatalf("sums %v, issued %v", sums, supply)
 	}

@@ -19,7 +19,7 @@ import (
 type QueryHandler struct {
 	typ    QueryType
 	runner queryRunner
-	err    error // set if the declaration is invalid; reported by New
+	err    error // set if the declaration is invalid; reported at startup
 }
 
 // OnQuery returns a QueryHandler that serves GET /v1/app/PATH by calling handle. The URL's query parameters are
@@ -29,7 +29,7 @@ type QueryHandler struct {
 //	chain.OnQuery("offers", func(r chain.Reader, q OffersQuery) ([]Listing, error) { … })
 //
 // The fields of A may be strings, integers, bools, types that implement UnmarshalText, or slices of these, which
-// accept a repeated parameter. [New] returns [ErrBadApp] if A contains any other type.
+// accept a repeated parameter. A node refuses to start if A contains any other type.
 //
 // handle is called concurrently, each time with its own Reader. If it returns an error, the client receives the error
 // message. A query may make 1,000,000 state accesses and return 8 MiB. If it exceeds either limit, the client receives

@@ -39,7 +39,7 @@ func TestRangeAgainstNaiveMap(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		ctx := &Context{overlay: newOverlay(base), app: "app"}
+		ctx := (&callContext{overlay: newOverlay(base), app: "app"}).public()
 		change := func(k string) {
 			t.Helper()
 			if rng.IntN(3) == 0 {
@@ -55,7 +55,7 @@ func TestRangeAgainstNaiveMap(t *testing.T) {
 			}
 		}
 		for range 20 {
-			ctx.overlay.begin()
+			callOf(ctx).overlay.begin()
 			before := maps.Clone(want)
 			for range rng.IntN(6) {
 				change(key())
@@ -112,7 +112,7 @@ func TestRangeAgainstNaiveMap(t *testing.T) {
 				t.Fatalf("seed %d: Range(%q, %q) ends before %q", seed, from, to, left)
 			}
 			if rng.IntN(3) == 0 {
-				ctx.overlay.rollback()
+				callOf(ctx).overlay.rollback()
 				want = before
 			}
 		}

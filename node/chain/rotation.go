@@ -34,7 +34,7 @@ func decodeRotateProcessor(f *Fields) (*rotationMessage, error) {
 	return m, f.Err()
 }
 
-func (m *rotationMessage) execute(r *execution, ctx *Context) error {
+func (m *rotationMessage) execute(r *execution, ctx *callContext) error {
 	if r.included > 0 || m.From != r.height || block.Key(ctx.tx.sender) != m.PublicKey {
 		return fmt.Errorf("a key rotation must be the first transaction of block %d, "+
 			"and must be sent by the new processor key", m.From)
@@ -84,7 +84,7 @@ func (p *params) readSigners(first PublicKey, get func(key []byte) ([]byte, bool
 			return fmt.Errorf("%w: %s", ErrBadState, keyRoot)
 		}
 	}
-	p.signers = block.Signers{First: block.Key(first), Root: root.root()}
+	p.signers = (&Genesis{Processor: Processor{PublicKey: first}, Root: root}).Signers()
 	for i := 0; ; i++ {
 		data, ok, err := get(rotationKey(i))
 		if err != nil {

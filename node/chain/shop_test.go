@@ -195,8 +195,7 @@ func TestMintAndBurn(t *testing.T) {
 func TestAccountHoldsOnlyWhatFitsItsEntry(t *testing.T) {
 	a := account{holdings: make([]holding, maxHoldings)}
 	a.keys = &SignerSet{PublicKeys: make([]PublicKey, MaxAccountKeys)}
-	longest := Amount{}
-	longest.n.SetAllOne()
+	longest := AmountFromBytes32([AmountBytes]byte{0: 0xff})
 	for i := range a.holdings {
 		a.holdings[i] = holding{fmt.Sprintf("%064d", i), longest}
 	}
@@ -231,6 +230,9 @@ func TestModuleAccountHasNoKey(t *testing.T) {
 	if isKeyless(newWallet(1).pub) {
 		t.Error("a wallet counts as keyless")
 	}
+}
+
+func TestModuleAccountReceivesPayments(t *testing.T) {
 	c := newShopChain(t)
 	fees := ModuleAccount("shop", "fees")
 	c.must(0, typed("pay", map[string]any{"of": fees, "asset": NativeAsset, "amount": "5"}))

@@ -9,7 +9,7 @@ import (
 	"unicode/utf8"
 )
 
-var fuzzLimits = scanLimits{depth: maxPayloadDepth, values: maxPayloadValues}
+var fuzzLimits = scanLimits{depth: 16, values: 16384}
 
 func TestScanAccepts(t *testing.T) {
 	for _, text := range []string{

@@ -468,7 +468,7 @@ func TestScheduleErrors(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx := &Context{overlay: ex.overlay, app: "diary", timeMs: l.nowMs}
+	ctx := (&callContext{overlay: ex.overlay, app: "diary", timeMs: l.nowMs}).public()
 	for _, m := range []any{
 		struct{}{},
 		5,

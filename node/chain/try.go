@@ -2,21 +2,8 @@ package chain
 
 import "cmp"
 
-// Try calls fn and returns its error. If fn fails, Try first rolls back everything that fn has changed on the chain:
-// state, balances, events, scheduled messages and bridge withdrawals. The handler can then continue, for example with
-// the next payment of a batch. It is modeled on CacheContext in the Cosmos SDK.
-//
-// Calls can nest. The changes of a successful call are still rolled back if an enclosing call or the transaction
-// fails. Try does not restore Go variables, and an ID that a failed call has obtained, such as a [Timer], is issued
-// again.
-//
-// Each call counts as one state access, and work that is rolled back still counts towards the transaction's limits.
-//
-// Some failures reject the whole transaction even if fn or the handler ignores them: a storage error, [ErrMapChanged],
-// a failed or pending [Context.Load], and exceeding the transaction's event limits inside fn. Try returns that error,
-// and so does every later call, without calling its fn. Try does not recover from a panic, and does not return if the
-// transaction exceeds its access limit.
-func (c *Context) Try(fn func() error) error {
+// Try implements [Context.Try].
+func (c *callContext) Try(fn func() error) error {
 	c.overlay.chargeAccess()
 	if err := c.fatalError(); err != nil {
 		return err
@@ -30,7 +17,7 @@ func (c *Context) Try(fn func() error) error {
 }
 
 // fatalError returns the error that will fail the transaction whatever the App returns, or nil if there is none.
-func (c *Context) fatalError() error {
+func (c *callContext) fatalError() error {
 	var load error
 	if c.loads != nil {
 		load = c.loads.err

@@ -234,7 +234,7 @@ func (h *tryHandler) describe(ctx *Context) string {
 		}
 	}
 	var timers []Timer
-	failed = errors.Join(failed, Host{ctx: ctx}.Walk([]byte(keyQueuePrefix), func(key string, _ []byte) bool {
+	failed = errors.Join(failed, Host{ctx: callOf(ctx)}.Walk([]byte(keyQueuePrefix), func(key string, _ []byte) bool {
 		timers = append(timers, timerOfKey(key))
 		return true
 	}))
@@ -242,7 +242,7 @@ func (h *tryHandler) describe(ctx *Context) string {
 		return failed.Error()
 	}
 	var events []string
-	for _, e := range ctx.overlay.events {
+	for _, e := range callOf(ctx).overlay.events {
 		events = append(events, e.Type)
 	}
 	return fmt.Sprintln(out, timers, events)
@@ -337,7 +337,7 @@ func TestTryDoesNotSwallow(t *testing.T) {
 			return repeat(ctx, 3, func() error { return ctx.Set([]byte("k"), make([]byte, merkle.MaxValueBytes)) })
 		}, "state accesses"},
 		"rolled-back work of a module": {func(ctx *Context) error {
-			Host{ctx: ctx}.Charge(accessLimit)
+			Host{ctx: callOf(ctx)}.Charge(accessLimit)
 			return errGiveUp
 		}, "state accesses"},
 		"rolled-back events": {func(ctx *Context) error {
@@ -393,7 +393,7 @@ func TestTryDoesNotSwallowStoreError(t *testing.T) {
 	var returned error
 	e, s := newChain(t, testGenesis(ws), newTryApp(func(ctx *Context, _ int64) error {
 		returned = ctx.Try(func() error {
-			_ = Host{ctx: ctx}.Fail(errDisk)
+			_ = Host{ctx: callOf(ctx)}.Fail(errDisk)
 			return errGiveUp
 		})
 		return nil
@@ -462,7 +462,7 @@ func TestModuleEventsFitIntoABlock(t *testing.T) {
 	oneMiB := map[string]string{"text": strings.Repeat("x", 1<<20)}
 	e, s := newChain(t, testGenesis(ws), newTryApp(func(ctx *Context, mib int64) error {
 		for range mib {
-			Host{ctx: ctx}.Emit("bridge.large", oneMiB)
+			Host{ctx: callOf(ctx)}.Emit("bridge.large", oneMiB)
 		}
 		return nil
 	}))
@@ -481,13 +481,13 @@ func TestScheduledMessageWithTooManyEvents(t *testing.T) {
 	oneMiB := map[string]string{"text": strings.Repeat("x", 1<<20)}
 	e, s := newChain(t, testGenesis(ws), oracleApp(Handlers{
 		On("run", func(ctx *Context, _ runScript) error {
-			_, err := ctx.Schedule(time.UnixMilli(ctx.timeMs+1000), json.RawMessage(`{"type":"large"}`))
+			_, err := ctx.Schedule(time.UnixMilli(callOf(ctx).timeMs+1000), json.RawMessage(`{"type":"large"}`))
 			return err
 		}),
 		OnTime("large", func(ctx *Context, _ struct{}) error {
-			Host{ctx: ctx}.Charge(maxTimerAccesses) // use up the block's budget for scheduled messages
+			Host{ctx: callOf(ctx)}.Charge(maxTimerAccesses) // use up the block's budget for scheduled messages
 			for range 32 {
-				Host{ctx: ctx}.Emit("bridge.large", oneMiB)
+				Host{ctx: callOf(ctx)}.Emit("bridge.large", oneMiB)
 			}
 			return nil
 		}),

@@ -32,9 +32,12 @@ func TestParse(t *testing.T) {
 		tx.MaxHeight() != 77 || tx.Size() != raw.Size() {
 		t.Errorf("%+v", tx)
 	}
-	want := []Transfer{{ws[1].pub, "gold", NewAmount(12)}, {ws[0].pub, NativeAsset, NewAmount(3)}}
-	if len(tx.Messages()) != 2 {
-		t.Fatalf("messages %+v", tx.Messages())
+	want := []Transfer{
+		{To: ws[1].pub, Asset: "gold", Amount: NewAmount(12)},
+		{To: ws[0].pub, Asset: NativeAsset, Amount: NewAmount(3)},
+	}
+	if len(tx.messages) != 2 {
+		t.Fatalf("messages %+v", tx.messages)
 	}
 	for i, m := range tx.Messages() {
 		if m.Type != "transfer" || m.Value != any(want[i]) {
@@ -226,17 +229,17 @@ func TestUnsafeKeysAreRefused(t *testing.T) {
 			t.Errorf("receiver %s: %v", k, err)
 		}
 		_, s := newChain(t, g)
-		ctx := Context{overlay: newOverlay(s.tree)}
+		ctx := callContext{overlay: newOverlay(s.tree)}
 		if err := ctx.Transfer(ws[0].pub, k, NativeAsset, NewAmount(1)); !errors.Is(err, ErrUnsafeKey) {
 			t.Errorf("an App pays %s: %v", k, err)
 		}
 		for name, change := range map[string]func(*Genesis){
 			"balances":   func(g *Genesis) { g.Balances[k] = map[string]Amount{NativeAsset: NewAmount(1)} },
 			"processor":  func(g *Genesis) { g.Processor.PublicKey = k },
-			"listeners":  func(g *Genesis) { g.Listeners = SignerSet{1, []PublicKey{k}} },
-			"approvers:": func(g *Genesis) { g.Approvers = SignerSet{1, []PublicKey{k}} },
+			"listeners":  func(g *Genesis) { g.Listeners = SignerSet{Quorum: 1, PublicKeys: []PublicKey{k}} },
+			"approvers:": func(g *Genesis) { g.Approvers = SignerSet{Quorum: 1, PublicKeys: []PublicKey{k}} },
 		} {
-			bad := g.clone()
+			bad := internals.CloneGenesis(g)
 			change(bad)
 			if err := bad.Validate(); !errors.Is(err, ErrBadGenesis) || !strings.Contains(err.Error(), name) {
 				t.Errorf("%s in a genesis as %s: %v", k, name, err)

@@ -17,15 +17,15 @@ func randomTransaction(t *testing.T, ctx *Context, seed uint64) string {
 	t.Helper()
 	rng := rand.New(rand.NewPCG(seed, 0))
 	key := func() []byte { // some keys are direct successors of others, and some have the maximum length
-		padding := []int{0, 1, merkle.MaxKeyBytes - len(appKey(ctx.app, nil)) - 1}[rng.IntN(3)]
+		padding := []int{0, 1, merkle.MaxKeyBytes - len(appKey(callOf(ctx).app, nil)) - 1}[rng.IntN(3)]
 		return append([]byte{byte(rng.IntN(12))}, make([]byte, padding)...)
 	}
 	var trace strings.Builder
-	ctx.overlay.begin()
-	start := ctx.overlay.accesses
+	callOf(ctx).overlay.begin()
+	start := callOf(ctx).overlay.accesses
 	var step costStep
 	step = func(ctx *Context, _ uint64) error {
-		fmt.Fprintln(&trace, ctx.overlay.accesses-start)
+		fmt.Fprintln(&trace, callOf(ctx).overlay.accesses-start)
 		visit := func(k, v []byte) bool {
 			fmt.Fprintln(&trace, k[0], len(k), len(v))
 			step.repeat(t, ctx, rng.Uint64N(2))
@@ -56,7 +56,7 @@ func TestRejectedTransactionsDoNotAffectRanges(t *testing.T) {
 		for i := range uint64(4) {
 			seed := 4*height + i
 			randomTransaction(t, leader, ^seed)
-			leader.overlay.rollback()
+			callOf(leader).overlay.rollback()
 			if got, want := randomTransaction(t, leader, seed), randomTransaction(t, follower, seed); got != want {
 				t.Fatalf("seed %d: the leader saw\n%s\nbut the follower saw\n%s", seed, got, want)
 			}

@@ -15,6 +15,8 @@ const section = "bridges"
 // [chain.ParseGenesis] to enable the section.
 type Module []Config
 
+var _ chain.Rules = Module{}
+
 // ErrBridgedAsset is returned when an App tries to mint or burn an asset that is backed by a bridge contract.
 var ErrBridgedAsset = errors.New("only deposits and withdrawals change the total of a bridge's asset")
 
@@ -25,7 +27,7 @@ func (Module) Name() string { return section }
 // users have Ethereum keys (PROTOCOL B12).
 func (Module) Wallets() bool { return true }
 
-// Messages implements [chain.Module].
+// Messages implements [chain.Rules].
 func (Module) Messages() []chain.ModuleMessageType {
 	return []chain.ModuleMessageType{
 		{Name: withdrawType, Decode: decodeWithdraw},
@@ -36,7 +38,7 @@ func (Module) Messages() []chain.ModuleMessageType {
 	}
 }
 
-// Describe implements [chain.Module].
+// Describe implements [chain.Rules].
 func (Module) Describe() ([]chain.MessageType, []chain.EventType) {
 	movement := chain.Emits[BridgeEventFields]
 	return chain.Handlers{chain.On[WithdrawMessage](withdrawType, nil)}.Messages(), []chain.EventType{
@@ -46,7 +48,7 @@ func (Module) Describe() ([]chain.MessageType, []chain.EventType) {
 	}
 }
 
-// CheckSupply implements [chain.Module]. It returns [ErrBridgedAsset] for any bridged asset, including one that was
+// CheckSupply implements [chain.Rules]. It returns [ErrBridgedAsset] for any bridged asset, including one that was
 // added earlier in the current block.
 func (Module) CheckSupply(h chain.Host, asset string) error {
 	ex := &execution{Host: h}
@@ -57,12 +59,12 @@ func (Module) CheckSupply(h chain.Host, asset string) error {
 	return nil
 }
 
-// HasRole implements [chain.Module]. It reports whether account belongs to the processor's bridge key.
+// HasRole implements [chain.Rules]. It reports whether account belongs to the processor's bridge key.
 func (Module) HasRole(h chain.Host, account chain.PublicKey) bool {
 	return account == (&execution{Host: h}).parentParams().bridgeProcessor
 }
 
-// Call implements [chain.Module]. It handles the requests that an App makes through [Withdraw].
+// Call implements [chain.Rules]. It handles the requests that an App makes through [Withdraw].
 func (Module) Call(h chain.Host, request any) (any, error) {
 	r, ok := request.(withdrawRequest)
 	if !ok {
@@ -84,7 +86,7 @@ type params struct {
 // sets returns the current keys and settings of bridge b, in the form that its contract stores.
 func (p *params) sets(b *Config) Sets { return b.sets(p.bridgeProcessor, &p.listeners, &p.approvers) }
 
-// Params implements [chain.Module].
+// Params implements [chain.Rules].
 func (Module) Params(get func(key []byte) ([]byte, bool, error), core chain.CoreParams) (any, error) {
 	data, ok, err := get([]byte(keyBridges))
 	if err != nil {
