@@ -17,6 +17,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/internal/consensus"
 	"github.com/baton-ha/baton/node/internal/health"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
 	"github.com/baton-ha/baton/raftify/pkg/wait"
@@ -132,7 +133,7 @@ func (n *Node) checkGenesisState() error {
 		return nil
 	case !n.ex.HasCode(st.ChainVersion()):
 		return fmt.Errorf("%w: %q; this binary contains only %s, so it can only join a chain that has already started",
-			chain.ErrNoCode, st.ChainVersion(), strings.Join(n.ex.CodeVersions(), ", "))
+			statemachine.ErrNoCode, st.ChainVersion(), strings.Join(n.ex.CodeVersions(), ", "))
 	}
 	return fmt.Errorf(`%w: the application's Genesis function no longer produces the state that the "block0" section `+
 		"records; see \"Block 0 has changed\" in TROUBLESHOOTING.md",

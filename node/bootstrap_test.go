@@ -10,6 +10,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/raftify/core"
 )
 
@@ -186,7 +187,7 @@ func TestOnlyTheFirstNodeBootstraps(t *testing.T) {
 func TestNoBootstrapWithAnotherGenesisState(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 2, nil)
-		ex, err := chain.New(c.genesis, chain.Ledger())
+		ex, err := statemachine.New(c.genesis, chain.Ledger())
 		if err != nil {
 			t.Fatal(err)
 		}

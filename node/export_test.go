@@ -15,6 +15,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/archive"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/raftify/core"
 )
 
@@ -27,7 +28,7 @@ func (c *testCluster) importInto(i int, data []byte, finish bool) (base block.He
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	ex, err := chain.New(c.genesis, chain.Ledger())
+	ex, err := statemachine.New(c.genesis, chain.Ledger())
 	if err != nil {
 		c.t.Fatal(err)
 	}

@@ -13,8 +13,8 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // payer is the user who sends the keyed payments in these tests.
@@ -187,12 +187,12 @@ func TestKeyLookup(t *testing.T) {
 		wantProof := func(l api.KeyLookup, key string, value []byte) {
 			t.Helper()
 			if err := l.Proof.Verify(c.genesisHash(), c.genesis.Signers()); err != nil ||
-				string(l.Proof.Key) != string(chain.KeyRecordKey(account, key)) ||
+				string(l.Proof.Key) != string(statemachine.KeyRecordKey(account, key)) ||
 				string(l.Proof.Value) != string(value) || l.Proof.Header.Height != l.Height {
 				t.Errorf("%q: the proof is %+v: %v", key, l.Proof, err)
 			}
 		}
-		longest := strings.Repeat("k", chain.MaxIdempotencyKeyBytes)
+		longest := strings.Repeat("k", statemachine.MaxIdempotencyKeyBytes)
 		for nonce, key := range []string{"order-17", "shop/17", "/", "a//b/", "..", "é ?#%+\x00", longest} {
 			paid := c.payWithKey(lead, uint64(nonce), key)
 			status, l := c.lookUpKey(lead, strings.ReplaceAll(url.PathEscape(key), ".", "%2E")+"?proof=1")

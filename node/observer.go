@@ -7,10 +7,10 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/internal/health"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/raftify/core"
 )
 
@@ -111,7 +111,7 @@ func (o loopObserver) Event(e replication.Event) {
 		o.node.base.Installer.OnPruned(e.Ref.Height, string(e.Peer))
 	case replication.EventNotReproduced:
 		o.node.base.Installer.OnNotReproduced(e.Ref,
-			fmt.Errorf("block %d cannot be reproduced; %w", e.Ref.Height, chain.ErrNondeterministic))
+			fmt.Errorf("block %d cannot be reproduced; %w", e.Ref.Height, statemachine.ErrNondeterministic))
 	case replication.EventRepaired:
 		withEvent(o.node.log.Warn()).Uint64("term", uint64(e.CTerm)).
 			Msg("corrupt local blocks were restored, or replaced by a later leader's blocks")

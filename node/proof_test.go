@@ -10,6 +10,7 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // TestStateIsProvenAndPruned verifies that a node keeps the configured number of states and serves proofs, even after a
@@ -88,7 +89,7 @@ func TestStateIsProvenAndPruned(t *testing.T) {
 // genesisHash returns the hash of block 0.
 func (c *testCluster) genesisHash() block.Hash {
 	c.t.Helper()
-	ex, err := chain.New(c.genesis, chain.Ledger())
+	ex, err := statemachine.New(c.genesis, chain.Ledger())
 	if err != nil {
 		c.t.Fatal(err)
 	}

@@ -12,17 +12,18 @@ import (
 	"github.com/baton-ha/baton/node/internal/catchup/repair"
 	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/internal/reads"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // directory opens the data directory of the first node without starting the node. It is closed when the test ends.
-func (c *testCluster) directory() (*blockstore.Store, *chain.Executor) {
+func (c *testCluster) directory() (*blockstore.Store, *statemachine.Executor) {
 	c.t.Helper()
 	store, err := blockstore.Open(blockstore.Options{Dir: c.cfgs[0].DataDir, FS: c.disk})
 	if err != nil {
 		c.t.Fatal(err)
 	}
 	c.t.Cleanup(func() { _ = store.Close() })
-	ex, err := chain.New(c.genesis, chain.Ledger())
+	ex, err := statemachine.New(c.genesis, chain.Ledger())
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -58,7 +59,8 @@ func TestReadPrunedState(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if _, st, _, err = ex.Build(st, chain.BuildSpec{Proposer: "node1", Term: 1}, []*chain.Tx{tx}); err != nil {
+			if _, st, _, err = ex.Build(st, statemachine.BuildSpec{Proposer: "node1", Term: 1},
+				[]*statemachine.Tx{tx}); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -5,10 +5,10 @@ import (
 	"fmt"
 
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/internal/consensus/keyring"
 	"github.com/baton-ha/baton/node/internal/recovery"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // Recovery returns the configuration for package recovery. It fails if the genesis is invalid or the stored processor
@@ -26,7 +26,7 @@ func (c Config) Recovery() (recovery.Config, error) {
 	return c.recoveryConfig(ex, keys), err
 }
 
-func (c *Config) recoveryConfig(ex *chain.Executor, keys *keyring.Ring) recovery.Config {
+func (c *Config) recoveryConfig(ex *statemachine.Executor, keys *keyring.Ring) recovery.Config {
 	r := recovery.Config{
 		ID: c.ID, ChainID: c.Genesis.ChainID, DataDir: c.DataDir, MetaDir: c.MetaDir, Disk: c.Machine.Disk,
 		Executor: ex, Keys: keys, Signers: c.Genesis.Signers(), Sections: c.Sections, Peer: c.PeerLink(),

@@ -10,6 +10,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/internal/health"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // UpgradeStatus implements server.ClusterReporter.
@@ -68,7 +69,9 @@ func (n *Node) ProposeUpgrade(ctx context.Context, version string, force bool) e
 	for _, warning := range n.UpgradeWarnings(version) {
 		n.log.Warn().Str("version", version).Str("warning", warning).Msg("proposing a version despite a warning")
 	}
-	return n.submitUpgrade(ctx, chain.UpgradeMessage{Type: chain.ProposeUpgrade, Version: version, Force: force})
+	return n.submitUpgrade(ctx, statemachine.UpgradeMessage{
+		Type: statemachine.ProposeUpgrade, Version: version, Force: force,
+	})
 }
 
 // UpgradeWarnings implements server.Upgrader.
@@ -100,11 +103,11 @@ func (n *Node) CancelUpgrade(ctx context.Context) error {
 			"upgrade.to is set to version %s, so the leader would propose it again: first change upgrade.to on all "+
 				"nodes and reload them", p.Version))
 	}
-	return n.submitUpgrade(ctx, chain.UpgradeMessage{Type: chain.CancelUpgrade})
+	return n.submitUpgrade(ctx, statemachine.UpgradeMessage{Type: statemachine.CancelUpgrade})
 }
 
 // submitUpgrade signs an upgrade message with the processor key, submits it and waits until it is final.
-func (n *Node) submitUpgrade(ctx context.Context, m chain.UpgradeMessage) error {
+func (n *Node) submitUpgrade(ctx context.Context, m statemachine.UpgradeMessage) error {
 	st := n.finals.State()
 	// A node that only observes the chain cannot do a linearizable read. Its latest snapshot is sufficient, because a
 	// snapshot is stored after every upgrade message.
@@ -129,13 +132,13 @@ func (n *Node) submitUpgrade(ctx context.Context, m chain.UpgradeMessage) error 
 // upgradeWatcher derives upgrade events by comparing each final state with the previous state. Only the goroutine that
 // finalizes blocks may use it.
 type upgradeWatcher struct {
-	last *chain.State
+	last *statemachine.State
 	at   time.Time // when last became final
 }
 
 // advance returns the upgrade events caused by the block that produced st. If that block is the first of a new version,
 // pause is the time since the previous block. Otherwise pause is 0.
-func (w *upgradeWatcher) advance(st *chain.State) (events []api.UpgradeEvent, pause time.Duration) {
+func (w *upgradeWatcher) advance(st *statemachine.State) (events []api.UpgradeEvent, pause time.Duration) {
 	last := w.last
 	at := w.at
 	now := time.Now()

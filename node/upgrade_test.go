@@ -11,6 +11,7 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/execution"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/node/internal/submit"
 )
 
@@ -21,12 +22,12 @@ func TestOldBinaryDoesNotRejectAsMalformed(t *testing.T) {
 		ChainID: "test", ChainVersion: "1", Created: time.Unix(1, 0),
 		Processor: chain.Processor{PublicKey: pub(testKey(1))},
 	}
-	both, err := chain.New(g, workerApp("2", nil, nil), workerApp("1", nil, nil))
+	both, err := statemachine.New(g, workerApp("2", nil, nil), workerApp("1", nil, nil))
 	if err != nil {
 		t.Fatal(err)
 	}
 	n := &Node{}
-	if n.ex, err = chain.New(g, workerApp("1", nil, nil)); err != nil {
+	if n.ex, err = statemachine.New(g, workerApp("1", nil, nil)); err != nil {
 		t.Fatal(err)
 	}
 	genesis, st, err := both.Genesis(nil)
@@ -42,15 +43,16 @@ func TestOldBinaryDoesNotRejectAsMalformed(t *testing.T) {
 		n.finals = execution.NewFinalChain(nil, genesis, st)
 		return submit.InvalidTxError(n.ex, n.finals, n.ex.ParseAll([]*block.Tx{raw})[0].Fault)
 	}
-	for _, typ := range []string{chain.ProposeUpgrade, chain.InitiateUpgrade} {
-		if fault, ok := errors.AsType[*chain.TxError](parse(unknown)); !ok || fault.Kind != chain.Malformed {
+	for _, typ := range []string{statemachine.ProposeUpgrade, statemachine.InitiateUpgrade} {
+		if fault, ok := errors.AsType[*statemachine.TxError](parse(unknown)); !ok ||
+			fault.Kind != statemachine.Malformed {
 			t.Errorf("block %d: %v", st.Height(), fault)
 		}
-		tx, err := both.SignUpgrade(st, testKey(1), chain.UpgradeMessage{Type: typ, Version: "2"})
+		tx, err := both.SignUpgrade(st, testKey(1), statemachine.UpgradeMessage{Type: typ, Version: "2"})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, st, _, err = both.Build(st, chain.BuildSpec{}, []*chain.Tx{tx}); err != nil {
+		if _, st, _, err = both.Build(st, statemachine.BuildSpec{}, []*statemachine.Tx{tx}); err != nil {
 			t.Fatal(err)
 		}
 	}

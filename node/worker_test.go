@@ -12,6 +12,7 @@ import (
 
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // recordingWorker is a background worker. Each time it starts, it sends its version to calls.
@@ -40,7 +41,7 @@ func TestOffChainIsChecked(t *testing.T) {
 	cfg := newCluster(t, 1, func(*Config) {}).cfgs[0]
 	app := workerApp(chain.LedgerVersion, nil, nil)
 	var valid Worker = recordingWorker{}
-	for offChain, want := range map[any]error{&struct{ Worker }{valid}: nil, struct{}{}: chain.ErrBadApp} {
+	for offChain, want := range map[any]error{&struct{ Worker }{valid}: nil, struct{}{}: statemachine.ErrBadApp} {
 		app.OffChain = offChain
 		cfg.Apps = []chain.App{app}
 		if _, err := cfg.NewExecutor(); !errors.Is(err, want) {

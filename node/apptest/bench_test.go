@@ -13,6 +13,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 type fixtureRow struct {
@@ -140,7 +141,7 @@ func signMessages(b *testing.B, app chain.App, messages []any) []*block.Tx {
 // executeOnce runs Genesis, and builds one block for each transaction.
 func executeOnce(b *testing.B, app chain.App, txs []*block.Tx) {
 	b.Helper()
-	ex, err := chain.New(new(Options).genesis(b, app), app)
+	ex, err := statemachine.New(new(Options).genesis(b, app), app)
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -153,7 +154,7 @@ func executeOnce(b *testing.B, app chain.App, txs []*block.Tx) {
 		if err != nil {
 			b.Fatal(err)
 		}
-		built, next, results, err := ex.Build(state, chain.BuildSpec{}, []*chain.Tx{tx})
+		built, next, results, err := ex.Build(state, statemachine.BuildSpec{}, []*statemachine.Tx{tx})
 		if built == nil {
 			b.Fatal(results, err)
 		}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // This file contains the checks shared by Chain, Cluster and Simulate.
@@ -16,7 +17,7 @@ import (
 // replayChain replays blocks, starting from state st, and returns an error if any block produces a different result.
 // This detects state kept in Go variables, such as a cache, which by now holds later values than the block originally
 // saw.
-func replayChain(ex *chain.Executor, st *chain.State, blocks []*block.Block) error {
+func replayChain(ex *statemachine.Executor, st *statemachine.State, blocks []*block.Block) error {
 	for _, b := range blocks {
 		next, err := ex.Replay(st, b)
 		if err != nil {
@@ -31,7 +32,7 @@ func replayChain(ex *chain.Executor, st *chain.State, blocks []*block.Block) err
 
 // checkState checks that the given application version can use state st. The version must declare all maps in the
 // state, decode every entry and every scheduled message, and convert every entry that is still waiting to be migrated.
-func checkState(ctx context.Context, ex *chain.Executor, st *chain.State, version string) error {
+func checkState(ctx context.Context, ex *statemachine.Executor, st *statemachine.State, version string) error {
 	// The test's context is canceled before its cleanup functions run, so ignore cancellation.
 	if err := ex.CheckState(context.WithoutCancel(ctx), st, version); err != nil {
 		return fmt.Errorf("version %s cannot use the state after block %d: %w", version, st.Height(), err)
@@ -56,7 +57,7 @@ func checkPostponedTimers(events *block.Events) error {
 }
 
 // checkMigration returns an error if a migration is in progress and its most recent step failed.
-func checkMigration(st *chain.State) error {
+func checkMigration(st *statemachine.State) error {
 	if m := st.Migration(); m != nil && m.Problem != "" {
 		return fmt.Errorf("the migration stalled after %d entries: %s", m.Entries, m.Problem)
 	}
@@ -67,10 +68,10 @@ func checkMigration(st *chain.State) error {
 // concurrent use.
 type limitWarnings struct {
 	mu      sync.Mutex
-	highest []chain.Usage // peak usage for each combination of call and limit
+	highest []statemachine.Usage // peak usage for each combination of call and limit
 }
 
-func (w *limitWarnings) add(usage []chain.Usage) {
+func (w *limitWarnings) add(usage []statemachine.Usage) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, u := range usage {
@@ -80,7 +81,7 @@ func (w *limitWarnings) add(usage []chain.Usage) {
 	}
 }
 
-func (w *limitWarnings) record(u chain.Usage) {
+func (w *limitWarnings) record(u statemachine.Usage) {
 	for i, known := range w.highest {
 		if known.Call == u.Call && known.Unit == u.Unit {
 			w.highest[i].Used = max(known.Used, u.Used)

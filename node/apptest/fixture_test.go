@@ -19,6 +19,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 var makeFixture = flag.Bool("fixture", false, "add a directory of this program's format to testdata")
@@ -181,9 +182,9 @@ func TestOldDirs(t *testing.T) {
 }
 
 // replay re-executes all of a node's blocks, and checks that the result is the state last.
-func replay(t *testing.T, n *node.Node, g *chain.Genesis, apps []chain.App, last *chain.State) {
+func replay(t *testing.T, n *node.Node, g *chain.Genesis, apps []chain.App, last *statemachine.State) {
 	t.Helper()
-	ex, err := chain.New(g, apps...)
+	ex, err := statemachine.New(g, apps...)
 	if err != nil {
 		t.Fatal(err)
 	}

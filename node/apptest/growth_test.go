@@ -25,6 +25,7 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/node/internal/storetest"
 )
 
@@ -131,7 +132,7 @@ func TestDefaultGrowthAllows10000Transfers(t *testing.T) {
 		o.Balances[fmt.Sprint(i)] = map[string]uint64{"native": 1 << 50}
 	}
 	c := New(t, newWarehouse(), o)
-	var txs []*chain.Tx
+	var txs []*statemachine.Tx
 	for i := range uint64(transfers) {
 		id := client.Chain{ID: chainID, Genesis: c.state.BlockHash()}
 		tx, err := c.ex.Parse(signed(t, id, fmt.Sprint(i), 0, toNewAccount(i)))

@@ -1,6 +1,6 @@
 package apptest
 
-import "github.com/baton-ha/baton/node/chain"
+import "github.com/baton-ha/baton/node/internal/statemachine"
 
 // A round is one more execution of a call into the application, whose result is compared with the first execution.
 const (
@@ -19,8 +19,8 @@ const (
 	payloadBytesPerAccess = 100
 )
 
-// roundBudget decides how many rounds a call gets. It maps each [chain.Work.Call] to the number of keys that its large
-// calls have written so far.
+// roundBudget decides how many rounds a call gets. It maps each [statemachine.Work.Call] to the number of keys that its
+// large calls have written so far.
 //
 // A small call always gets [fullRounds]. A large call gets [largeBudget] divided by the sum of its cost and that
 // number. The chunks of a fixture therefore get 10, 6, 5 and eventually 0 rounds, whereas a handler that mostly reads
@@ -28,7 +28,7 @@ const (
 type roundBudget map[string]int
 
 // spend records calls that are executed together, and returns the highest number of rounds that any of them gets.
-func (b roundBudget) spend(calls ...chain.Work) (rounds int) {
+func (b roundBudget) spend(calls ...statemachine.Work) (rounds int) {
 	for _, w := range calls {
 		cost := w.Accesses + w.PayloadBytes/payloadBytesPerAccess
 		if cost <= smallCost {

@@ -19,6 +19,7 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/recovery"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 type payment struct {
@@ -234,7 +235,7 @@ func TestOldBinaryAfterUpgrade(t *testing.T) {
 		height := c.nodes[0].State().Height()
 		c.Stop(0)
 		c.Install(0, one)
-		if n, err := node.New(c.cfgs[0]); !errors.Is(err, chain.ErrNoCode) ||
+		if n, err := node.New(c.cfgs[0]); !errors.Is(err, statemachine.ErrNoCode) ||
 			!strings.Contains(err.Error(), "install the newer binary") {
 			t.Errorf("the old program: %v, %v", n, err)
 		}

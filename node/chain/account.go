@@ -1,185 +1,175 @@
 package chain
 
 import (
-	"encoding/binary"
+	"bytes"
+	"crypto/ed25519"
+	"crypto/sha256"
+	"encoding/hex"
 	"fmt"
-	"slices"
+	"hash/maphash"
 	"strings"
+	"sync/atomic"
 
-	"github.com/baton-ha/baton/node/internal/codec"
+	"filippo.io/edwards25519"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/ethsig"
 )
 
-// Account is the nonce, balances and keys of an account. An account that has never been used is the zero Account.
-type Account struct {
-	// Nonce is the nonce of the account's next transaction.
-	Nonce uint64
-	// Balances maps asset names to decimal amounts. Zero balances are omitted.
-	Balances map[string]string
-	// Keys lists the keys that control the account, and how many of them must sign. It is empty if the account ID is
-	// the account's only key.
-	Keys SignerSet
+// PublicKey is an Ed25519 public key. It also serves as the ID of an account.
+type PublicKey [ed25519.PublicKeySize]byte
+
+// ParsePublicKey decodes 64 hex digits of either case. It returns an error for anything else.
+func ParsePublicKey(s string) (PublicKey, error) { return parsePublicKey([]byte(s)) }
+
+func parsePublicKey(s []byte) (PublicKey, error) {
+	var k PublicKey
+	if len(s) != hex.EncodedLen(len(k)) {
+		return PublicKey{}, errBadPublicKey
+	}
+	if _, err := hex.Decode(k[:], s); err != nil {
+		return PublicKey{}, errBadPublicKey
+	}
+	return k, nil
 }
 
-const (
-	accountVersion  = 1
-	accountWithKeys = 2
-	// maxAssets is the maximum number of distinct assets in a genesis file. The limit per account is [maxHoldings].
-	maxAssets = 65535
-)
+// Compare orders keys by their bytes. It returns -1, 0 or 1.
+func (k PublicKey) Compare(other PublicKey) int { return bytes.Compare(k[:], other[:]) }
 
-// holding is an account's nonzero balance of one asset.
-type holding struct {
-	asset  string
-	amount Amount
-}
+// String returns the key as 64 lowercase hex digits.
+func (k PublicKey) String() string { return hex.EncodeToString(k[:]) }
 
-// account is the decoded value of an account. Its holdings are sorted by asset.
-type account struct {
-	nonce    uint64
-	holdings []holding
-	keys     *SignerSet // nil if the account ID is the only key; never modified in place
-}
+// MarshalText encodes the key as 64 lowercase hex digits.
+func (k PublicKey) MarshalText() ([]byte, error) { return hex.AppendEncode(nil, k[:]), nil }
 
-func (a *account) find(asset string) (int, bool) {
-	return slices.BinarySearchFunc(a.holdings, asset, func(h holding, asset string) int {
-		return strings.Compare(h.asset, asset)
-	})
-}
-
-// balance returns the balance of an asset.
-func (a *account) balance(asset string) Amount {
-	if i, ok := a.find(asset); ok {
-		return a.holdings[i].amount
-	}
-	return Amount{}
-}
-
-// setBalance sets the balance of an asset, in place.
-func (a *account) setBalance(asset string, amount Amount) {
-	i, ok := a.find(asset)
-	switch {
-	case ok && amount.IsZero():
-		a.holdings = slices.Delete(a.holdings, i, i+1)
-	case ok:
-		a.holdings[i].amount = amount
-	case !amount.IsZero():
-		a.holdings = slices.Insert(a.holdings, i, holding{asset, amount})
-	}
-}
-
-// encode returns the account in the encoding used in the state, which FORMAT.md specifies.
-func (a *account) encode() []byte {
-	size := 1 + 8 + 2
-	for _, h := range a.holdings {
-		size += 1 + len(h.asset) + 1 + AmountBytes
-	}
-	return a.append(make([]byte, 0, size))
-}
-
-// append appends the stored form of an account to buf.
-func (a *account) append(buf []byte) []byte {
-	start := len(buf)
-	buf = append(buf, accountVersion)
-	buf = binary.BigEndian.AppendUint64(buf, a.nonce)
-	buf = binary.BigEndian.AppendUint16(buf, uint16(len(a.holdings)))
-	for _, h := range a.holdings {
-		buf = append(buf, byte(len(h.asset)))
-		buf = append(buf, h.asset...)
-		buf = h.amount.AppendShort(buf)
-	}
-	if a.keys != nil {
-		buf[start] = accountWithKeys
-		buf = append(buf, a.keys.encode()...)
-	}
-	return buf
-}
-
-// holdingBytes returns the size of the encoded holdings.
-func (a *account) holdingBytes() (size int) {
-	var buf [1 + AmountBytes]byte
-	for _, h := range a.holdings {
-		size += 1 + len(h.asset) + len(h.amount.AppendShort(buf[:0]))
-	}
-	return size
-}
-
-// decodeAccount decodes the output of encode. It returns [ErrBadState] for anything else.
-func decodeAccount(data []byte) (account, error) { return decodeAccountParts(data, true) }
-
-// decodeAccountParts implements decodeAccount. If withHoldings is false, it decodes only the nonce and the keys, which
-// stays cheap even for an account that holds many assets.
-func decodeAccountParts(data []byte, withHoldings bool) (account, error) {
-	bad := func(problem string) (account, error) {
-		return account{}, fmt.Errorf("%w: account: %s", ErrBadState, problem)
-	}
-	if len(data) < 11 || data[0] != accountVersion && data[0] != accountWithKeys {
-		return bad("too short or unknown layout version")
-	}
-	withKeys := data[0] == accountWithKeys
-	a := account{nonce: binary.BigEndian.Uint64(data[1:])}
-	count := int(binary.BigEndian.Uint16(data[9:]))
-	data = data[11:]
-	const smallest = 1 + 1 + 1 + 1
-	if count > len(data)/smallest {
-		return bad("number of holdings exceeds the encoded size")
-	}
-	if !withHoldings && !withKeys {
-		return a, nil
-	}
-	if withHoldings && count > 0 {
-		a.holdings = make([]holding, count)
-	}
-	for i := range count {
-		asset, rest, ok := codec.CutShortBytes(data, codec.MaxNameBytes)
-		if !ok || len(asset) == 0 {
-			return bad("asset name truncated or of invalid length")
-		}
-		number, rest, ok := codec.CutShortBytes(rest, AmountBytes)
-		if !ok {
-			return bad("amount truncated or too long")
-		}
-		if data = rest; !withHoldings {
-			continue
-		}
-		amount, ok := AmountFromBytes(number)
-		if !ok || amount.IsZero() {
-			return bad("amount is zero or has leading zeros")
-		}
-		a.holdings[i] = holding{string(asset), amount}
-		if i > 0 && a.holdings[i-1].asset >= a.holdings[i].asset {
-			return bad("assets out of order")
-		}
-	}
-	if withKeys {
-		keys, ok := decodeSignerSet(data)
-		if !ok || keys.Quorum == 0 {
-			return bad("invalid keys")
-		}
-		a.keys = &keys
-	} else if len(data) != 0 {
-		return bad("trailing bytes")
-	}
-	return a, nil
-}
-
-// DecodeAccount decodes the value stored under an [AccountKey], for example a value taken from a Merkle proof. It
-// returns [ErrBadState] if value is not a valid account.
-func DecodeAccount(value []byte) (Account, error) {
-	a, err := decodeAccount(value)
+// UnmarshalText parses a hex-encoded key, as [ParsePublicKey] does.
+func (k *PublicKey) UnmarshalText(text []byte) error {
+	parsed, err := parsePublicKey(text)
 	if err != nil {
-		return Account{}, err
+		return err
 	}
-	return a.export(), nil
+	*k = parsed
+	return nil
 }
 
-func (a *account) export() Account {
-	balances := make(map[string]string, len(a.holdings))
-	for _, h := range a.holdings {
-		balances[h.asset] = h.amount.String()
+// ParseAccount parses an account ID entered by a user: either 64 hex digits, or the 0x-prefixed address of an Ethereum
+// wallet. A mixed-case address must have a valid checksum. Signed payloads accept only the 64-digit form.
+func ParseAccount(text string) (PublicKey, error) {
+	if !strings.HasPrefix(text, "0x") {
+		return ParsePublicKey(text)
 	}
-	out := Account{Nonce: a.nonce, Balances: balances}
-	if a.keys != nil {
-		out.Keys = a.keys.clone()
+	address, err := ethsig.ParseAddress(text)
+	if err != nil {
+		return PublicKey{}, err
 	}
-	return out
+	return EVMAccount(address), nil
 }
+
+// CheckOwner returns [ErrNoOwner] unless k is a usable Ed25519 key or the account of an Ethereum wallet. Use it to
+// validate a recipient: it catches about half of all mistyped keys. It also fails for a [ModuleAccount], which has no
+// owner.
+func (k PublicKey) CheckOwner() error {
+	_, wallet := k.EVMAddress()
+	switch padding := make([]byte, len(k)-ethsig.AddressBytes); {
+	case !block.IsSafeKey(k):
+		return fmt.Errorf("%w: anybody can sign for this key", ErrNoOwner)
+	case wallet:
+		return nil
+	case bytes.HasSuffix(k[:], padding):
+		return fmt.Errorf("%w: an Ethereum address must start with 0x, or be padded with 24 zeros in front", ErrNoOwner)
+	case !block.IsOnCurve(k):
+		return fmt.Errorf("%w: the account ID is not a valid Ed25519 key", ErrNoOwner)
+	}
+	return nil
+}
+
+// EVMAccount returns the account that an Ethereum address controls on a chain with a bridge. The account ID is 12 zero
+// bytes followed by the address.
+func EVMAccount(a ethsig.Address) PublicKey {
+	var k PublicKey
+	copy(k[len(k)-len(a):], a[:])
+	return k
+}
+
+// EVMAddress is the inverse of [EVMAccount]. It returns false if k is not the account of an Ethereum address.
+func (k PublicKey) EVMAddress() (ethsig.Address, bool) {
+	a := ethsig.Address(k[len(k)-ethsig.AddressBytes:])
+	return a, k == EVMAccount(a)
+}
+
+// ModuleAccount derives an account that is controlled by the App, for use as an escrow, a fee account or a treasury.
+// Anyone can pay into it, but only the App can spend from it: its key is not a point on the Ed25519 curve, so nobody
+// can sign for it. The same app and name always yield the same account, and different names yield different accounts.
+// Recent results are cached, so a handler can call ModuleAccount every time it runs. It is safe for concurrent use.
+func ModuleAccount(app, name string) PublicKey {
+	hash := maphash.Comparable(moduleAccountSeed, [2]string{app, name})
+	slot := &moduleAccounts[hash%uint64(len(moduleAccounts))]
+	if c := slot.Load(); c != nil && c.app == app && c.name == name {
+		return c.key
+	}
+	key := deriveModuleAccount(app, name)
+	if len(app)+len(name) <= maxCachedNameBytes {
+		// Copy the names, which may be substrings of much larger strings.
+		slot.Store(&derivedAccount{strings.Clone(app), strings.Clone(name), key})
+	}
+	return key
+}
+
+// moduleAccounts caches the results of [ModuleAccount], because testing whether a key is on the curve takes longer than
+// a transfer. Each name hashes to one slot and evicts the previous entry, so the cache stays below 400 KiB.
+var (
+	moduleAccounts    [1024]atomic.Pointer[derivedAccount]
+	moduleAccountSeed = maphash.MakeSeed()
+)
+
+// maxCachedNameBytes limits the total length of the two names in a derivedAccount.
+const maxCachedNameBytes = 256
+
+// derivedAccount is an immutable entry of moduleAccounts.
+type derivedAccount struct {
+	app, name string
+	key       PublicKey
+}
+
+func deriveModuleAccount(app, name string) PublicKey {
+	const domain = "baton/purse/v1\n"
+	text := append([]byte(domain), app...)
+	text = append(text, 0) // an unambiguous separator, since App names contain no zero byte
+	k := PublicKey(sha256.Sum256(append(text, name...)))
+	for !isKeyless(k) { // about half of all hashes are valid curve points
+		k = sha256.Sum256(k[:])
+	}
+	return k
+}
+
+// isKeyless reports whether k can receive assets but can never produce a valid signature.
+func isKeyless(k PublicKey) bool {
+	_, err := new(edwards25519.Point).SetBytes(k[:])
+	return err != nil && block.IsSafeKey(k)
+}
+
+// Built-in message types that change the keys of the sender's account. An App cannot use these type names.
+const (
+	// AddKey adds a key to the account, and optionally sets the signature threshold.
+	AddKey = "add_key"
+	// RemoveKey removes a key from the account, and optionally sets the signature threshold.
+	RemoveKey = "remove_key"
+	// SetThreshold sets how many keys must sign a transaction.
+	SetThreshold = "set_threshold"
+)
+
+// MaxAccountKeys is the maximum number of keys per account.
+const MaxAccountKeys = block.MaxTxSignatures
+
+// KeyMessage is the content of a message that changes the keys of an account.
+type KeyMessage struct {
+	Type      string    `json:"type"`
+	PublicKey PublicKey `json:"public_key,omitzero"`
+	// Threshold is the number of keys that must sign future transactions. Zero leaves the threshold unchanged.
+	Threshold int `json:"threshold,omitempty"`
+}
+
+// Noop is the type of a message without fields that does nothing. A sender uses it to consume a nonce, which cancels
+// every other transaction with that nonce and unblocks the transactions with higher nonces. It goes through
+// [OnAdmit] like any other message, so it pays the application's fee.
+const Noop = "noop"

@@ -1,97 +1,83 @@
 package chain
 
 import (
-	"bytes"
-	"encoding/hex"
 	"errors"
-	"math/rand/v2"
-	"slices"
+	"fmt"
+	"strconv"
+	"strings"
+	"sync"
 	"testing"
+
+	"github.com/baton-ha/baton/blockstore/block"
 )
 
-// Every state root depends on these bytes, so they must never change.
-func TestAccountBytes(t *testing.T) {
-	for _, c := range []struct {
-		name string
-		a    account
-		want string
-	}{
-		{"nothing", account{}, "0100000000000000000000"},
-		{"nonce", account{nonce: 258}, "0100000000000001020000"},
-		{
-			"holdings",
-			account{nonce: 1, holdings: []holding{{"gold", NewAmount(1)}, {"native", NewAmount(0x1234)}}},
-			"0100000000000000010002" + "04676f6c64" + "0101" + "066e6174697665" + "021234",
-		},
+func TestParseAccount(t *testing.T) {
+	const (
+		address = "5aaeb6053f3e94c9b9a09f33669435e7ef1beaed"
+		key     = "d75a980182b10ab7d54bfed3c964073a0ee172f3daa62325af021a68f707511a"
+	)
+	zeros := strings.Repeat("0", 24)
+	for text, want := range map[string]string{
+		key: key, "0x" + address: zeros + address, "0x5aAeb6053F3E94C9b9A09f33669435E7Ef1BeAed": zeros + address,
+		"0x5aAeb6053F3E94C9b9A09f33669435E7Ef1BeAee": "", address: "", "0x" + key: "", "0x": "",
 	} {
-		if got := hex.EncodeToString(c.a.encode()); got != c.want {
-			t.Errorf("%s: %s, want %s", c.name, got, c.want)
+		got, err := ParseAccount(text)
+		if want == "" && err == nil || want != "" && (err != nil || got.String() != want || got.CheckOwner() != nil) {
+			t.Errorf("%s: %s, %v", text, got, err)
 		}
 	}
-}
-
-func TestDecodeAccountErrors(t *testing.T) {
-	for name, text := range map[string]string{
-		"empty":           "",
-		"short":           "01000000000000000000",
-		"version":         "0200000000000000000000",
-		"trailing":        "010000000000000000000000",
-		"count":           "010000000000000001ffff04676f6c640101",
-		"cut":             "010000000000000001000104676f6c64",
-		"no name":         "0100000000000000010001000101",
-		"zero amount":     "010000000000000001000104676f6c6400",
-		"leading zero":    "010000000000000001000104676f6c64020001",
-		"out of order":    "01000000000000000100020162010101610101",
-		"twice":           "01000000000000000100020161010101610101",
-		"amount too long": "010000000000000001000101612101" + hex.EncodeToString(make([]byte, 32)),
+	for _, text := range []string{
+		"0x" + strings.Repeat("0", 40), "01" + strings.Repeat("0", 62), address + zeros, strings.Repeat("ab", 32),
+		ModuleAccount("shop", "escrow").String(),
 	} {
-		data, err := hex.DecodeString(text)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if a, err := decodeAccount(data); !errors.Is(err, ErrBadState) {
-			t.Errorf("%s: %+v, %v", name, a, err)
+		if got, err := ParseAccount(text); err != nil || !errors.Is(got.CheckOwner(), ErrNoOwner) {
+			t.Errorf("%s has an owner: %v", text, err)
 		}
 	}
 }
 
-func TestAccountSet(t *testing.T) {
-	r := rand.New(rand.NewPCG(3, 4))
-	var a account
-	model := map[string]Amount{}
-	for range 2000 {
-		asset, amount := string(rune('a'+r.IntN(8))), NewAmount(r.Uint64N(3))
-		a.setBalance(asset, amount)
-		model[asset] = amount
-		for asset, want := range model {
-			if a.balance(asset) != want {
-				t.Fatalf("%s: %s, want %s", asset, a.balance(asset), want)
+// The goroutines use more names than the cache has slots, so they evict each other's entries.
+func TestModuleAccountCache(t *testing.T) {
+	var wg sync.WaitGroup
+	for _, app := range []string{"a", "a1", strings.Repeat("a", maxCachedNameBytes)} {
+		wg.Go(func() {
+			for i := range len(moduleAccounts) {
+				name := strconv.Itoa(i)
+				want := deriveModuleAccount(app, name)
+				for range 2 {
+					if got := ModuleAccount(app, name); got != want {
+						t.Errorf("ModuleAccount(%q, %q) = %s, want %s", app, name, got, want)
+					}
+				}
 			}
-		}
-		back, err := decodeAccount(a.encode())
-		if err != nil || !slices.Equal(back.holdings, a.holdings) {
-			t.Fatalf("%+v read back as %+v, %v", a, back, err)
+		})
+	}
+	wg.Wait()
+	for i := range moduleAccounts {
+		if c := moduleAccounts[i].Load(); c != nil && len(c.app)+len(c.name) > maxCachedNameBytes {
+			t.Fatalf("the cache retains the long name %q, %q", c.app, c.name)
 		}
 	}
 }
 
-func FuzzDecodeAccount(f *testing.F) {
-	f.Add((&account{}).encode())
-	f.Add((&account{nonce: 7, holdings: []holding{{"gold", NewAmount(1)}, {"native", NewAmount(1 << 40)}}}).encode())
-	f.Add([]byte{1, 0, 0, 0, 0, 0, 0, 0, 1, 0xff, 0xff, 1, 'a', 1, 1})
-	f.Fuzz(func(t *testing.T, data []byte) {
-		a, err := decodeAccount(data)
-		if err != nil {
-			if !errors.Is(err, ErrBadState) {
-				t.Errorf("%v", err)
-			}
-			return
+func TestModuleAccountHasNoKey(t *testing.T) {
+	seen := map[PublicKey]bool{}
+	for i := range 200 {
+		k := ModuleAccount("shop", fmt.Sprint(i))
+		if seen[k] || ModuleAccount("shop", fmt.Sprint(i)) != k || ModuleAccount("sho", "p"+fmt.Sprint(i)) == k {
+			t.Fatalf("module account %d is not its own account", i)
 		}
-		if !bytes.Equal(a.encode(), data) {
-			t.Errorf("%x is a second form of %x", data, a.encode())
+		seen[k] = true
+		if !isKeyless(k) || !block.IsSafeKey(k) {
+			t.Fatalf("%s can sign", k)
 		}
-		if len(a.holdings) > len(data) {
-			t.Errorf("%d holdings out of %d bytes", len(a.holdings), len(data))
+		// The pair of the identity point and 0 is the signature that can be forged for keys of small order.
+		forged := &block.Tx{Payload: []byte("x"), Signature: block.Signature{0: 1}}
+		if forged.Verify(k[:]) {
+			t.Fatalf("%s has a signature", k)
 		}
-	})
+	}
+	if isKeyless(newWallet(1).pub) {
+		t.Error("a wallet counts as keyless")
+	}
 }

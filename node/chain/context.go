@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/internal/statemachine/appdef"
 )
 
 // Reader provides read-only access to an App's state. It is not safe for concurrent use.
@@ -33,7 +34,7 @@ type Reader interface {
 // Besides the errors that they document, its methods can return storage errors, which mean that this node failed to
 // read its state. The App must return those errors unchanged.
 type Context struct {
-	env Environment[PublicKey, Amount, Timer]
+	env appdef.Environment[PublicKey, Amount, Timer]
 }
 
 var _ Reader = (*Context)(nil)
@@ -231,3 +232,6 @@ func readShared(r Reader, key []byte) ([]byte, bool, error) {
 	}
 	return r.Get(key)
 }
+
+// Timer identifies a message scheduled with [Context.Schedule]. Timers are never reused, and zero is not a valid Timer.
+type Timer uint64

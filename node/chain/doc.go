@@ -1,5 +1,4 @@
-// Package chain is the API for writing baton applications. Start with [App], [Handlers], [Context] and [Map]. You
-// can ignore the types that are listed under "Types for the node" below.
+// Package chain is the API for writing baton applications. Start with [App], [Handlers], [Context] and [Map].
 //
 // An application is a deterministic state machine. Clients sign transactions that contain messages, and every node
 // executes those messages in the same order. You fill in an [App], which has one handler function per
@@ -51,30 +50,12 @@
 // Every node must compute the same result from the same block, so an [App] must be deterministic. See
 // "Determinism" in node/docs/STATE.md for common mistakes.
 //
-// # Types for the node
-//
-// The package also contains the executor, through which a node calls the App. The following types, and the functions
-// that take or return them, are exported only for the node, its modules and its tools:
-//
-//   - Execution: [Executor], [State], [GenesisStore], [Tx], [ParseResult], [TxError], [ErrorKind] and [AccountNonce].
-//   - Block building: [BuildSpec], [TxResult], [TxOutcome], [Meter], [GrowthLimiter], [BuildMonitor], [RunningTx] and
-//     [ScheduledResult].
-//   - Serving the API: [Account], [DryRun], [BalanceChange], [Description], [MapEntry], [MapProof], [MapType],
-//     [MapKeyField] and [PostponedSummary].
-//   - Upgrades: [UpgradeMessage], [Proposal], [VersionRange], [MigrationProgress], [MigrationTrial], [Rehearsal],
-//     [RejectedTx], [Difference] and [MapOrder].
-//   - Diagnostics: [Recording], [DifferingTx], [NondeterminismError], [QueryPanicError] and [Usage].
-//   - Modules and built-in messages: [Module], [ModuleMessage], [ModuleMessageType], [Host], [CoreParams],
-//     [KeyMessage] and [OracleResponse].
-//
-// Like an App, the Executor is deterministic: it reads no clock, holds no chain state, and performs no I/O except
-// reading nodes of the state tree.
+// # Specifications
 //
 // FORMAT.md specifies transaction payloads, the built-in messages and the encoding of the state. PROTOCOL.md specifies
 // the numbered rules that comments cite, such as "PROTOCOL U5".
 //
 // # Compatibility
 //
-// 0.1.x keeps the names that node/docs/COMPATIBILITY.md lists. All others, including the types for the node and
-// [Genesis.RecordBlockZero], may change in any release.
+// 0.1.x keeps the names that node/docs/COMPATIBILITY.md lists. All others may change in any release.
 package chain

@@ -7,6 +7,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/internal/codec"
+	"github.com/baton-ha/baton/node/internal/statemachine/jsonscan"
 )
 
 // maxFields is the maximum number of fields in a JSON object.
@@ -16,25 +17,25 @@ const maxFields = 64
 // zero value. A decoder can therefore read all fields and check [Fields.Err] once at the end. Err also reports any
 // field that was not read. A Fields is not safe for concurrent use.
 type Fields struct {
-	list []field
+	list []jsonscan.Field
 	used uint64 // bit i is set when list[i] was read
 	err  error
 }
 
-func newFields(v value, what string) (*Fields, error) {
-	if v.kind != kindObject {
-		return nil, fmt.Errorf("%w: %s is %s, expected an object", ErrBadField, what, v.kind)
+func newFields(v jsonscan.Value, what string) (*Fields, error) {
+	if v.Kind != jsonscan.KindObject {
+		return nil, fmt.Errorf("%w: %s is %s, expected an object", ErrBadField, what, v.Kind)
 	}
-	if len(v.list) > maxFields {
-		return nil, fmt.Errorf("%w: %s has %d fields, the limit is %d", ErrBadField, what, len(v.list), maxFields)
+	if len(v.List) > maxFields {
+		return nil, fmt.Errorf("%w: %s has %d fields, the limit is %d", ErrBadField, what, len(v.List), maxFields)
 	}
-	return &Fields{list: v.list}, nil
+	return &Fields{list: v.List}, nil
 }
 
 // ParseFields parses a JSON object with the same strict rules that apply to messages. what describes the object in
 // error messages.
 func ParseFields(data []byte, what string) (*Fields, error) {
-	v, err := scanJSON(data, appLimits())
+	v, err := jsonscan.Scan(data, appLimits())
 	if err != nil {
 		return nil, err
 	}
@@ -49,7 +50,7 @@ func (f *Fields) Err() error {
 	}
 	for i := range f.list {
 		if f.used&(1<<i) == 0 {
-			return fmt.Errorf("%w: unknown field %s", ErrBadField, codec.Quote(f.list[i].name))
+			return fmt.Errorf("%w: unknown field %s", ErrBadField, codec.Quote(f.list[i].Name))
 		}
 	}
 	return nil
@@ -58,7 +59,7 @@ func (f *Fields) Err() error {
 // Has reports whether the object contains the named field. It does not mark the field as read.
 func (f *Fields) Has(name string) bool {
 	for i := range f.list {
-		if string(f.list[i].name) == name {
+		if string(f.list[i].Name) == name {
 			return true
 		}
 	}
@@ -67,30 +68,24 @@ func (f *Fields) Has(name string) bool {
 
 // take marks the named field as read and returns its value. If the field is missing or of the wrong kind, take records
 // an error and returns an empty value. Callers may ignore the failure, because only the first error is kept.
-func (f *Fields) take(name string, kind valueKind) (value, bool) {
+func (f *Fields) take(name string, kind jsonscan.Kind) (jsonscan.Value, bool) {
 	if f.err != nil {
-		return value{}, false
+		return jsonscan.Value{}, false
 	}
 	for i := range f.list {
-		if string(f.list[i].name) != name {
+		if string(f.list[i].Name) != name {
 			continue
 		}
 		f.used |= 1 << i
-		v := f.list[i].value
-		if !v.hasKind(kind) {
-			f.Fail(name, fmt.Sprintf("is %s, expected %s", v.kind, kind))
-			return value{}, false
+		v := f.list[i].Value
+		if !v.HasKind(kind) {
+			f.Fail(name, fmt.Sprintf("is %s, expected %s", v.Kind, kind))
+			return jsonscan.Value{}, false
 		}
 		return v, true
 	}
 	f.Fail(name, "is missing")
-	return value{}, false
-}
-
-// hasKind reports whether v is of the given kind. null counts as an empty array, because encoding/json encodes a nil
-// slice as null.
-func (v *value) hasKind(kind valueKind) bool {
-	return v.kind == kind || v.kind == kindNull && kind == kindArray
+	return jsonscan.Value{}, false
 }
 
 // Fail records a validation error for the named field, unless an earlier error has been recorded. problem completes a
@@ -103,14 +98,14 @@ func (f *Fields) Fail(name, problem string) {
 
 // String returns a string field.
 func (f *Fields) String(name string) string {
-	v, _ := f.take(name, kindString)
-	return string(v.text)
+	v, _ := f.take(name, jsonscan.KindString)
+	return string(v.Text)
 }
 
 // Uint64 returns a number field, which must be a plain integer from 0 to 2^64-1.
 func (f *Fields) Uint64(name string) uint64 {
-	v, _ := f.take(name, kindNumber)
-	n, ok := parsePlainUint64(v.text)
+	v, _ := f.take(name, jsonscan.KindNumber)
+	n, ok := parsePlainUint64(v.Text)
 	if !ok {
 		f.Fail(name, "is not a plain integer from 0 to 2^64-1")
 	}
@@ -134,8 +129,8 @@ func parsePlainUint64(text []byte) (uint64, bool) {
 // PublicKey returns a string field that holds a public key as 64 hex digits. It rejects unsafe keys (see
 // [block.IsSafeKey]).
 func (f *Fields) PublicKey(name string) PublicKey {
-	v, _ := f.take(name, kindString)
-	k, problem := parseSafeKey(v.text)
+	v, _ := f.take(name, jsonscan.KindString)
+	k, problem := parseSafeKey(v.Text)
 	if problem != "" {
 		f.Fail(name, problem)
 	}
@@ -157,8 +152,8 @@ func parseSafeKey(text []byte) (k PublicKey, problem string) {
 
 // Amount returns a string field that holds a plain decimal integer, 0 < amount < 2^256.
 func (f *Fields) Amount(name string) Amount {
-	v, _ := f.take(name, kindString)
-	a, problem := parseAmountValue(v.text, false)
+	v, _ := f.take(name, jsonscan.KindString)
+	a, problem := parseAmountValue(v.Text, false)
 	if problem != "" {
 		f.Fail(name, problem)
 	}
@@ -180,19 +175,19 @@ func parseAmountValue(text []byte, zero bool) (a Amount, problem string) {
 
 // Bool returns a field that is true or false.
 func (f *Fields) Bool(name string) bool {
-	v, _ := f.take(name, kindBool)
-	return string(v.text) == "true"
+	v, _ := f.take(name, jsonscan.KindBool)
+	return string(v.Text) == "true"
 }
 
 // Objects returns a field that holds a list of objects.
 func (f *Fields) Objects(name string) []*Fields {
-	v, ok := f.take(name, kindArray)
+	v, ok := f.take(name, jsonscan.KindArray)
 	if !ok {
 		return nil
 	}
-	objects := make([]*Fields, len(v.list))
-	for i := range v.list {
-		o, err := newFields(v.list[i].value, "an element of "+name)
+	objects := make([]*Fields, len(v.List))
+	for i := range v.List {
+		o, err := newFields(v.List[i].Value, "an element of "+name)
 		if err != nil {
 			f.err = err
 			return nil
@@ -204,7 +199,7 @@ func (f *Fields) Objects(name string) []*Fields {
 
 // Object returns a field that holds an object.
 func (f *Fields) Object(name string) *Fields {
-	v, ok := f.take(name, kindObject)
+	v, ok := f.take(name, jsonscan.KindObject)
 	if !ok {
 		return &Fields{err: f.err}
 	}
@@ -218,11 +213,11 @@ func (f *Fields) Object(name string) *Fields {
 
 // Text decodes a string field by passing it to into.UnmarshalText.
 func (f *Fields) Text(name string, into encoding.TextUnmarshaler) {
-	v, ok := f.take(name, kindString)
+	v, ok := f.take(name, jsonscan.KindString)
 	if !ok {
 		return
 	}
-	if err := into.UnmarshalText(v.text); err != nil {
+	if err := into.UnmarshalText(v.Text); err != nil {
 		f.Fail(name, "is "+err.Error())
 	}
 }

@@ -7,13 +7,17 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/merkle"
 	"github.com/baton-ha/baton/node/internal/codec"
+	"github.com/baton-ha/baton/node/internal/statemachine/appdef"
+	"github.com/baton-ha/baton/node/internal/statemachine/jsonscan"
 )
+
+// maxAssets is the maximum number of distinct assets in a genesis file. The limit per account is [appdef.MaxHoldings].
+const maxAssets = 65535
 
 // NativeAsset is the asset that exists on every chain, even if no account holds any of it.
 const NativeAsset = "native"
@@ -84,19 +88,21 @@ func (g *Genesis) AppFields() *Fields {
 	return f
 }
 
-func appLimits() scanLimits { return scanLimits{depth: maxPayloadDepth, values: 1 << 20} }
+func appLimits() jsonscan.Limits {
+	return jsonscan.Limits{Depth: appdef.MaxPayloadDepth, Values: 1 << 20}
+}
 
 // canonicalApp returns the "app" section as canonical JSON, the form in which it is stored in the state. Sections with
 // equal content produce identical bytes.
 func (g *Genesis) canonicalApp() ([]byte, error) {
-	v, err := scanJSON(g.App, appLimits())
+	v, err := jsonscan.Scan(g.App, appLimits())
 	if err != nil {
 		return nil, err
 	}
 	if _, err := newFields(v, "the section"); err != nil {
 		return nil, err
 	}
-	text := v.appendCanonical(nil)
+	text := v.AppendCanonical(nil)
 	if len(text) > merkle.MaxValueBytes {
 		return nil, fmt.Errorf("the section has %d bytes, the limit is %d", len(text), merkle.MaxValueBytes)
 	}
@@ -144,7 +150,7 @@ func (g Genesis) MarshalJSON() ([]byte, error) {
 // ParseGenesis parses and validates a genesis file. It rejects unknown, missing and duplicate fields, and sections
 // that belong to a module that is not in modules. Errors match [ErrBadGenesis].
 func ParseGenesis(data []byte, modules ...Module) (*Genesis, error) {
-	v, err := scanJSON(data, scanLimits{depth: 1 + maxPayloadDepth, values: 1 << 24})
+	v, err := jsonscan.Scan(data, jsonscan.Limits{Depth: 1 + appdef.MaxPayloadDepth, Values: 1 << 24})
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrBadGenesis, err)
 	}
@@ -157,13 +163,13 @@ func ParseGenesis(data []byte, modules ...Module) (*Genesis, error) {
 	processor := f.Object("processor")
 	listeners := f.Object("listeners")
 	approvers := f.Object("approvers")
-	balances, _ := f.take("balances", kindObject)
+	balances, _ := f.take("balances", jsonscan.KindObject)
 	if f.Has("tx_accesses") {
 		g.TxAccesses = f.Uint64("tx_accesses")
 	}
 	if f.Has("app") {
-		app, _ := f.take("app", kindObject)
-		g.App = app.appendCanonical(nil)
+		app, _ := f.take("app", jsonscan.KindObject)
+		g.App = app.AppendCanonical(nil)
 	}
 	if f.Has("root") {
 		if g.Root, err = ReadSignerSet(f.Object("root")); err != nil {
@@ -209,10 +215,10 @@ func ParseGenesis(data []byte, modules ...Module) (*Genesis, error) {
 // readModules reads each module's section of a genesis file, and returns the modules whose section is present and not
 // empty.
 func readModules(file *Fields, modules []Module) (used []Module, err error) {
-	if file.Has(bridgeModule) && !hasBridgeModule(modules) && len(file.Objects(bridgeModule)) > 0 {
+	if file.Has(appdef.BridgeModule) && !hasBridgeModule(modules) && len(file.Objects(appdef.BridgeModule)) > 0 {
 		return nil, fmt.Errorf("%s: this binary was built without the bridge module; add this line to its main.go, "+
 			"run `go mod tidy` and rebuild it: import _ \"github.com/baton-ha/baton/node/modules/bridge\"",
-			bridgeModule)
+			appdef.BridgeModule)
 	}
 	for _, m := range modules {
 		if !file.Has(m.Name()) {
@@ -234,17 +240,17 @@ func (g *Genesis) allowsWallets() bool { return slices.ContainsFunc(g.Modules, M
 // ReadSignerSet reads an object with the fields quorum and public_keys. It does not check [SignerSet.Problem].
 func ReadSignerSet(f *Fields) (SignerSet, error) {
 	quorum := f.Uint64("quorum")
-	list, _ := f.take("public_keys", kindArray)
+	list, _ := f.take("public_keys", jsonscan.KindArray)
 	if err := f.Err(); err != nil {
 		return SignerSet{}, err
 	}
 	if quorum > maxSigners {
 		return SignerSet{}, fmt.Errorf("quorum %d exceeds the limit of %d", quorum, maxSigners)
 	}
-	s := SignerSet{Quorum: int(quorum), PublicKeys: make([]PublicKey, len(list.list))}
-	for i := range list.list {
-		k, err := parsePublicKey(list.list[i].value.text)
-		if err != nil || list.list[i].value.kind != kindString {
+	s := SignerSet{Quorum: int(quorum), PublicKeys: make([]PublicKey, len(list.List))}
+	for i := range list.List {
+		k, err := parsePublicKey(list.List[i].Value.Text)
+		if err != nil || list.List[i].Value.Kind != jsonscan.KindString {
 			return SignerSet{}, fmt.Errorf("public_keys[%d]: %w", i, errBadPublicKey)
 		}
 		s.PublicKeys[i] = k
@@ -252,10 +258,10 @@ func ReadSignerSet(f *Fields) (SignerSet, error) {
 	return s, nil
 }
 
-func readBalances(v value) (map[PublicKey]map[string]Amount, error) {
-	balances := make(map[PublicKey]map[string]Amount, len(v.list))
-	for i := range v.list {
-		name, holdings := v.list[i].name, v.list[i].value
+func readBalances(v jsonscan.Value) (map[PublicKey]map[string]Amount, error) {
+	balances := make(map[PublicKey]map[string]Amount, len(v.List))
+	for i := range v.List {
+		name, holdings := v.List[i].Name, v.List[i].Value
 		k, err := parsePublicKey(name)
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", codec.Quote(name), err)
@@ -263,14 +269,14 @@ func readBalances(v value) (map[PublicKey]map[string]Amount, error) {
 		if _, twice := balances[k]; twice {
 			return nil, fmt.Errorf("%s appears twice", k)
 		}
-		if holdings.kind != kindObject {
-			return nil, fmt.Errorf("%s is %s, expected an object", k, holdings.kind)
+		if holdings.Kind != jsonscan.KindObject {
+			return nil, fmt.Errorf("%s is %s, expected an object", k, holdings.Kind)
 		}
-		byAsset := make(map[string]Amount, len(holdings.list))
-		for j := range holdings.list {
-			asset, number := holdings.list[j].name, holdings.list[j].value
-			a, err := ParseAmount(string(number.text))
-			if err != nil || number.kind != kindString {
+		byAsset := make(map[string]Amount, len(holdings.List))
+		for j := range holdings.List {
+			asset, number := holdings.List[j].Name, holdings.List[j].Value
+			a, err := ParseAmount(string(number.Text))
+			if err != nil || number.Kind != jsonscan.KindString {
 				return nil, fmt.Errorf("%s: the amount of %s must be a string containing a plain decimal integer "+
 					"below 2^256", k,
 					codec.Quote(asset))
@@ -339,7 +345,7 @@ func (g *Genesis) validateBalances(report func(format string, args ...any)) {
 		full = full && codec.ValidName(asset)
 	}
 	for k, byAsset := range g.Balances {
-		full = full && block.IsSafeKey(k) && len(byAsset) <= maxHoldings
+		full = full && block.IsSafeKey(k) && len(byAsset) <= appdef.MaxHoldings
 	}
 	if !full {
 		g.reportInvalidBalances(report)
@@ -362,8 +368,8 @@ func (g *Genesis) reportInvalidBalances(report func(format string, args ...any))
 		if len(byAsset) == 0 {
 			report("balances.%s is empty", k)
 		}
-		if len(byAsset) > maxHoldings { // the account could outgrow its state entry as its balances increase
-			report("balances.%s: %d assets, the limit is %d", k, len(byAsset), maxHoldings)
+		if len(byAsset) > appdef.MaxHoldings { // the account could outgrow its state entry as its balances increase
+			report("balances.%s: %d assets, the limit is %d", k, len(byAsset), appdef.MaxHoldings)
 		}
 		for _, asset := range slices.Sorted(maps.Keys(byAsset)) {
 			if !codec.ValidName(asset) {
@@ -427,17 +433,6 @@ func (g *Genesis) sumBalances() (total map[string]Amount, fits, full bool) {
 	return total, fits, full
 }
 
-// account returns the initial value of an account.
-func (g *Genesis) account(k PublicKey) (a account) {
-	byAsset := g.Balances[k]
-	a.holdings = make([]holding, 0, len(byAsset))
-	for asset, amount := range byAsset {
-		a.holdings = append(a.holdings, holding{asset, amount})
-	}
-	slices.SortFunc(a.holdings, func(x, y holding) int { return strings.Compare(x.asset, y.asset) })
-	return a
-}
-
 // clone returns a deep copy of g.
 func (g *Genesis) clone() *Genesis {
 	c := *g
@@ -454,4 +449,76 @@ func (g *Genesis) clone() *Genesis {
 		c.Balances[k] = maps.Clone(byAsset)
 	}
 	return &c
+}
+
+// Signers returns the list of processor keys before any rotation.
+func (g *Genesis) Signers() block.Signers {
+	return block.Signers{First: block.Key(g.Processor.PublicKey), Root: g.Root.root()}
+}
+
+func (s *SignerSet) root() block.Root {
+	return block.Root{Quorum: s.Quorum, PublicKeys: append([]block.Key{}, s.Keys()...)}
+}
+
+// Keys returns the keys of the set, sorted, and nil for the empty set.
+func (s *SignerSet) Keys() (keys []block.Key) {
+	for _, k := range s.Sorted() {
+		keys = append(keys, block.Key(k))
+	}
+	return keys
+}
+
+// BlockZeroRecord is the "block0" section of a genesis file. It records the result of the App's Genesis function, so
+// that a later binary can build block 0 even if that function has changed or has been removed.
+type BlockZeroRecord struct {
+	// Source is a hash of the rest of the file and the App's name. If the file has been edited since, the hash no
+	// longer matches and the record is ignored.
+	Source block.Hash `json:"source"`
+	// StateRoot is the state root of block 0.
+	StateRoot block.Hash `json:"state_root"`
+}
+
+// String returns the section as it appears in a genesis file.
+func (r BlockZeroRecord) String() string {
+	return fmt.Sprintf(`{"source":"%v","state_root":"%v"}`, r.Source, r.StateRoot)
+}
+
+func readBlockZeroRecord(f *Fields) (r BlockZeroRecord, err error) {
+	source, root := f.String("source"), f.String("state_root")
+	if err := f.Err(); err != nil {
+		return r, err
+	}
+	if r.Source, err = block.ParseHash(source); err != nil {
+		return r, fmt.Errorf("source: %w", err)
+	}
+	if r.StateRoot, err = block.ParseHash(root); err != nil {
+		return r, fmt.Errorf("state_root: %w", err)
+	}
+	return r, nil
+}
+
+// Module adds messages and state to a chain, independently of the App's version. A Module value also holds the
+// contents of the module's section in the genesis file, and marshals to that section's JSON. The zero value represents
+// just the module's code, as passed to [ParseGenesis].
+//
+// Only baton itself can implement a module, because the executor requires additional methods. The bridge
+// (node/modules/bridge/ledger) is the only module so far, and this interface may change when a second one is added.
+type Module interface {
+	// Name returns the name of the module's section in the genesis file.
+	Name() string
+	// Read parses the module's section from the top-level fields of a genesis file, and returns a Module that holds
+	// its contents. It returns nil if the section is empty.
+	Read(file *Fields) (Module, error)
+	// Clone returns a deep copy.
+	Clone() Module
+	// Validate calls report for each problem in the module's section.
+	Validate(g *Genesis, report func(format string, args ...any))
+	// Genesis calls put for each of the module's initial state entries. It returns the assets that the module creates.
+	Genesis(g *Genesis, put func(key, value []byte)) (assets []string)
+	// Wallets reports whether Ethereum wallets own accounts on a chain with this module, see [EVMAccount].
+	Wallets() bool
+}
+
+func hasBridgeModule(modules []Module) bool {
+	return slices.ContainsFunc(modules, func(m Module) bool { return m.Name() == appdef.BridgeModule })
 }

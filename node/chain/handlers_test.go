@@ -9,6 +9,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/internal/codec"
+	"github.com/baton-ha/baton/node/internal/statemachine/jsonscan"
 )
 
 type side string
@@ -39,7 +40,7 @@ type everything struct {
 
 func decodeEverything(t *testing.T, text string) (everything, error) {
 	t.Helper()
-	v, err := scanJSON([]byte(text), appLimits())
+	v, err := jsonscan.Scan([]byte(text), appLimits())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -89,67 +90,19 @@ func TestReadFieldsRoundTrip(t *testing.T) {
 	}
 }
 
-func TestMessagesAreDescribed(t *testing.T) {
-	got := newShop().Handlers.Messages()[3]
-	if got.Name != "mint" || len(got.Fields) != 3 {
-		t.Fatalf("%+v", got)
+func TestSignedIntegersAndNull(t *testing.T) {
+	type message struct {
+		N    int8       `json:"n"`
+		List [][]string `json:"list"`
 	}
-	of, amount := got.Fields[0], got.Fields[2]
-	if of.Name != "of" || of.GoName != "Of" || of.Type != reflect.TypeFor[PublicKey]() || of.Optional ||
-		of.Help != "the account" ||
-		!amount.Optional {
-		t.Errorf("%+v", got.Fields)
-	}
-}
-
-func TestHandlersRefuseTypes(t *testing.T) {
-	type recursive struct{ Children []recursive }
-	g := shopGenesis(newWallets(1))
-	for problem, h := range map[string]Handler{
-		"float64 is not supported": On("x", func(*Context, struct{ Price float64 }) error { return nil }),
-		"is not supported":         On("x", func(*Context, struct{ Data []byte }) error { return nil }),
-		"not a struct":             On("x", func(*Context, string) error { return nil }),
-		"contains itself":          On("x", func(*Context, recursive) error { return nil }),
-		`the field name "type"`: On("x", func(*Context, struct {
-			T string `json:"type"`
-		},
-		) error {
-			return nil
-		}),
-		"two fields": On("x", func(*Context, struct {
-			A string `json:"B"`
-			B string
-		},
-		) error {
-			return nil
-		}),
-		"create handlers with chain.On": {},
-		"appears twice":                 On("put", func(*Context, putMessage) error { return nil }),
+	for text, want := range map[string]string{
+		`{"n":-128,"list":null}`: "{-128 []}", `{"n":127,"list":[null,["a"]]}`: "{127 [[] [a]]}",
+		`{"n":128,"list":[]}`: "", `{"n":-0,"list":[]}`: "", `{"n":1.0,"list":[]}`: "", `{"n":null,"list":[]}`: "",
 	} {
-		if _, err := New(g, newShop(h)); !errors.Is(err, ErrBadApp) || !strings.Contains(err.Error(), problem) {
-			t.Errorf("%s: %v", problem, err)
+		f, err := ParseFields([]byte(text), "it")
+		must(t, err)
+		if m, err := ReadFields[message](f); (err == nil) != (want != "") || err == nil && fmt.Sprint(m) != want {
+			t.Errorf("%s: %v, %v", text, m, err)
 		}
-	}
-	if _, err := New(g, App{Name: "shop", Version: "s1"}); !errors.Is(err, ErrBadApp) {
-		t.Errorf("no handlers: %v", err)
-	}
-}
-
-func TestEncodeMessage(t *testing.T) {
-	app := newShop()
-	for want, m := range map[string]any{
-		`{"type":"put","key":"a<"}`: putMessage{Key: "a<"},
-		`{"type":"x"}`:              map[string]string{"type": "x"},
-	} {
-		if got, err := EncodeMessage(app, m); string(got) != want || err != nil {
-			t.Errorf("%s %v, want %s", got, err, want)
-		}
-	}
-	if _, err := EncodeMessage(app, moneyMessage{}); err == nil ||
-		!strings.Contains(err.Error(), `["mint" "burn" "pay"]`) {
-		t.Errorf("a struct of three types: %v", err)
-	}
-	if _, err := EncodeMessage(Ledger(), 3); err == nil {
-		t.Error("a number is a message")
 	}
 }

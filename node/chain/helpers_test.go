@@ -6,9 +6,6 @@ import (
 	"fmt"
 	"testing"
 	"time"
-	"unsafe"
-
-	"github.com/baton-ha/baton/blockstore/block"
 )
 
 // wallet is a test account whose key is derived from a number.
@@ -31,22 +28,6 @@ func newWallets(n int) []wallet {
 	return ws
 }
 
-func (w wallet) sign(payload string) *block.Tx { return block.SignTx(w.key, []byte(payload)) }
-
-// transfer returns a signed transaction with a single transfer of the native asset.
-func (w wallet) transfer(nonce uint64, to PublicKey, amount string) *block.Tx {
-	return w.messages(nonce, 0, transferJSON(to, NativeAsset, amount))
-}
-
-func (w wallet) messages(nonce, maxHeight uint64, messages string) *block.Tx {
-	return w.sign(fmt.Sprintf(`{"chain_id":"test","public_key":"%s","nonce":%d,"messages":[%s],"max_height":%d}`,
-		w.pub, nonce, messages, maxHeight))
-}
-
-func transferJSON(to PublicKey, asset, amount string) string {
-	return fmt.Sprintf(`{"type":"transfer","to":"%s","asset":"%s","amount":"%s"}`, to, asset, amount)
-}
-
 var testCreated = time.Date(2026, 1, 2, 3, 4, 5, 678_900_000, time.UTC)
 
 // testGenesis returns a genesis that gives every wallet 1000 of the native asset, and the first wallet 50 gold as well.
@@ -66,67 +47,9 @@ func testGenesis(ws []wallet) *Genesis {
 	return g
 }
 
-func newExecutor(tb testing.TB, g *Genesis, apps ...App) *Executor {
-	tb.Helper()
-	if len(apps) == 0 {
-		apps = []App{Ledger()}
-	}
-	e, err := New(g, apps...)
+func must(t *testing.T, err error) {
+	t.Helper()
 	if err != nil {
-		tb.Fatal(err)
+		t.Fatal(err)
 	}
-	return e
-}
-
-// newChain returns an executor and its genesis state.
-func newChain(tb testing.TB, g *Genesis, apps ...App) (*Executor, *State) {
-	tb.Helper()
-	e := newExecutor(tb, g, apps...)
-	_, s, err := e.Genesis(nil)
-	if err != nil {
-		tb.Fatal(err)
-	}
-	return e, s
-}
-
-func mustParse(tb testing.TB, e *Executor, raw ...*block.Tx) []*Tx {
-	tb.Helper()
-	txs := make([]*Tx, len(raw))
-	for i := range raw {
-		tx, err := e.Parse(raw[i])
-		if err != nil {
-			tb.Fatalf("parse %s: %v", raw[i].Payload, err)
-		}
-		txs[i] = tx
-	}
-	return txs
-}
-
-func mustBuild(tb testing.TB, e *Executor, s *State, txs ...*Tx) (*block.Block, *State, []TxResult) {
-	tb.Helper()
-	b, next, results, err := e.Build(s, BuildSpec{Proposer: "node1", Term: 3, NowMs: s.TimeMs() + 10}, txs)
-	if err != nil {
-		tb.Fatal(err)
-	}
-	if _, test := tb.(*testing.T); test && b != nil {
-		checkMovements(tb, s, next)
-	}
-	return b, next, results
-}
-
-func balance(tb testing.TB, s *State, pub PublicKey, asset string) string {
-	tb.Helper()
-	a, err := s.Account(pub)
-	if err != nil {
-		tb.Fatal(err)
-	}
-	if v, ok := a.Balances[asset]; ok {
-		return v
-	}
-	return "0"
-}
-
-// callOf returns the executor's side of a Context, which [callContext.public] has returned.
-func callOf(ctx *Context) *callContext {
-	return (*callContext)(unsafe.Add(unsafe.Pointer(ctx), -int(unsafe.Offsetof(callContext{}.forApp))))
 }

@@ -1,12 +1,19 @@
 package chain
 
-import "net/url"
+import (
+	"net/url"
+
+	"github.com/baton-ha/baton/node/internal/statemachine/appdef"
+	"github.com/baton-ha/baton/node/internal/statemachine/jsonscan"
+)
 
 // internal gives the executor access to the private parts of this package, without adding them to its API. The methods
 // are documented on the functions that they call.
 type internal struct{}
 
-func (internal) Declarations(a App) (Declarations[Reader, *Context, TxInfo], error) {
+func init() { appdef.ChainInternals = internal{} }
+
+func (internal) Declarations(a App) (appdef.Declarations[Reader, *Context, TxInfo], error) {
 	return a.declarations()
 }
 
@@ -23,19 +30,19 @@ func (internal) Query(q Queries, r Reader, path string, args url.Values) (any, e
 	return q.query(r, path, args)
 }
 
-func (internal) NewContext(env Environment[PublicKey, Amount, Timer]) Context {
+func (internal) NewContext(env appdef.Environment[PublicKey, Amount, Timer]) Context {
 	return Context{env}
 }
 
 func (internal) ReadOnly(c *Context) Reader { return readOnly{c} }
 
-func (internal) NewFields(v value, what string) (*Fields, error) { return newFields(v, what) }
+func (internal) NewFields(v jsonscan.Value, what string) (*Fields, error) { return newFields(v, what) }
 
-func (internal) Take(f *Fields, name string, kind valueKind) (value, bool) {
+func (internal) Take(f *Fields, name string, kind jsonscan.Kind) (jsonscan.Value, bool) {
 	return f.take(name, kind)
 }
 
-func (internal) ParseKeyLayout(schema string) (KeyLayout, bool) {
+func (internal) ParseKeyLayout(schema string) (appdef.KeyLayout, bool) {
 	return keyLayoutOfSchema(schema)
 }
 
@@ -45,30 +52,4 @@ func (internal) CanonicalApp(g *Genesis) ([]byte, error) { return g.canonicalApp
 func (internal) SumBalances(g *Genesis) (total map[string]Amount, fits bool) {
 	total, fits, _ = g.sumBalances()
 	return total, fits
-}
-
-// internals gives the executor access to the private parts of package chain, whose internal.go has the implementation.
-var internals chainInternals = internal{}
-
-type chainInternals interface {
-	Declarations(a App) (Declarations[Reader, *Context, TxInfo], error)
-	CloneApp(a App) App
-	CheckSeparate(a, b App) error
-	MessageTypes(h Handlers) []string
-	QueryTypes(q Queries) []QueryType
-	IsBuiltinEvent(typ string) bool
-
-	Decode(h Handlers, typ string, f *Fields) (any, error)
-	Execute(h Handlers, ctx *Context, m Message) error
-	Query(q Queries, r Reader, path string, args url.Values) (any, error)
-	NewContext(env Environment[PublicKey, Amount, Timer]) Context
-	ReadOnly(c *Context) Reader
-
-	NewFields(v value, what string) (*Fields, error)
-	Take(f *Fields, name string, kind valueKind) (value, bool)
-	ParseKeyLayout(schema string) (KeyLayout, bool)
-
-	CloneGenesis(g *Genesis) *Genesis
-	CanonicalApp(g *Genesis) ([]byte, error)
-	SumBalances(g *Genesis) (total map[string]Amount, fits bool)
 }

@@ -5,13 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/baton-ha/baton/node/internal/codec"
+	"github.com/baton-ha/baton/node/internal/statemachine/appdef"
 )
 
-// maxUnmoved is the maximum number of unmigrated entries that a Range over a MovedMap converts and sorts in memory at
-// a time.
-const maxUnmoved = 2000
+// StepPause is the minimum block time between two steps of a [MovedMap] migration.
+const StepPause = 10 * time.Millisecond
 
 // MovedMap declares a [Map] that replaces a Map of the previous App version, with different keys, values or indexes.
 // It needs a new name. List it in the new version's [Uses], and the entries are migrated in the background while the
@@ -75,10 +76,10 @@ type migrationSource[K, V any] interface {
 	convertAll(r Reader, size int, fn func(Entry[K, V]) error) error
 	// The next three methods serve rehearsals. See their implementations.
 	resolve(r Reader, stored, text []byte) (Entry[K, V], bool, error)
-	forEachConversion(r Reader, fn func(before, after MapEntry)) error
+	forEachConversion(r Reader, fn func(before, after appdef.MapEntry)) error
 	isOrderUnavailable(r Reader, o *order[K, V]) (bool, error)
-	source() AnyMap[Reader, *Context]
-	migration() *Migration[*Context]
+	source() appdef.AnyMap[Reader, *Context]
+	migration() *appdef.Migration[*Context]
 }
 
 type mapMigration[OldK, OldV, K, V any] struct {
@@ -175,7 +176,7 @@ func (m *mapMigration[OldK, OldV, K, V]) nextBatch(r Reader, o *order[K, V], b *
 			if last = first == nil || bytes.Equal(own, first); !last {
 				return false, nil
 			}
-			if len(entries) == maxUnmoved {
+			if len(entries) == appdef.MaxUnmoved {
 				return false, fmt.Errorf("%s: %w", m.to.name, ErrMoving)
 			}
 			first = own
@@ -230,11 +231,11 @@ func (m *mapMigration[OldK, OldV, K, V]) unmigratedEntries(r Reader) (entries []
 	left := 0
 	if err := r.Range(m.from.prefix, codec.PrefixEnd(m.from.prefix), func(_, _ []byte) bool {
 		left++
-		return left <= maxUnmoved
+		return left <= appdef.MaxUnmoved
 	}); err != nil {
 		return nil, err
 	}
-	if left > maxUnmoved {
+	if left > appdef.MaxUnmoved {
 		return nil, fmt.Errorf("%s: %w", m.to.name, ErrMoving)
 	}
 	err = m.from.Range(r, All(), func(key OldK, value OldV) (bool, error) {
@@ -245,12 +246,12 @@ func (m *mapMigration[OldK, OldV, K, V]) unmigratedEntries(r Reader) (entries []
 	return entries, err
 }
 
-func (m *mapMigration[OldK, OldV, K, V]) source() AnyMap[Reader, *Context] {
+func (m *mapMigration[OldK, OldV, K, V]) source() appdef.AnyMap[Reader, *Context] {
 	return m.from.declaration()
 }
 
-func (m *mapMigration[OldK, OldV, K, V]) migration() *Migration[*Context] {
-	return &Migration[*Context]{name: m.to.name, prefix: m.from.prefix, change: m.moveEntry}
+func (m *mapMigration[OldK, OldV, K, V]) migration() *appdef.Migration[*Context] {
+	return &appdef.Migration[*Context]{Name: m.to.name, Prefix: m.from.prefix, Change: m.moveEntry}
 }
 
 func (m *mapMigration[OldK, OldV, K, V]) moveEntry(ctx *Context, stored, text []byte) error {
@@ -289,7 +290,7 @@ func (m *mapMigration[OldK, OldV, K, V]) convertEach(
 			return err
 		}
 	}
-	return checkSample(r.Range, r.RangeReverse, m.from.prefix, size, func(stored, text []byte) error {
+	return appdef.CheckSample(r.Range, r.RangeReverse, m.from.prefix, size, func(stored, text []byte) error {
 		old, err := m.from.order().decodeEntry(r, stored, text)
 		if err != nil {
 			return err
@@ -342,7 +343,7 @@ func (o *order[K, V]) sortedEntries(entries []Entry[K, V], b bounds) (list []unm
 // visitMerged iterates over a MovedMap, merging its migrated and unmigrated entries into a single order. fn may modify
 // any entry, so each entry is read only after fn has returned for the previous entry.
 func (o *order[K, V]) visitMerged(r Reader, b bounds, fn visitor[K, V]) error {
-	if ctx, ok := r.(*Context); ok && ctx.env.RefusesOrder(MapOrder{Map: o.m.name, Index: o.name}) {
+	if ctx, ok := r.(*Context); ok && ctx.env.RefusesOrder(appdef.MapOrder{Map: o.m.name, Index: o.name}) {
 		return fmt.Errorf("%s: %w", o.m.name, ErrMoving)
 	}
 	var waiting []unmigratedEntry[K]

@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/baton-ha/baton/node/internal/codec"
+	"github.com/baton-ha/baton/node/internal/statemachine/jsonscan"
 )
 
 // QueryHandler serves the queries for one path. Create one with [OnQuery].
@@ -158,7 +159,7 @@ func readArgs(fields []MessageField, args url.Values, into reflect.Value) error 
 func readArg(text string, into reflect.Value) (problem string) {
 	switch {
 	case isText(into.Type()):
-		return readText(value{text: []byte(text)}, into)
+		return readText(jsonscan.Value{Text: []byte(text)}, into)
 	case into.Kind() == reflect.String:
 		into.SetString(text)
 	case into.Kind() == reflect.Bool:
@@ -168,9 +169,19 @@ func readArg(text string, into reflect.Value) (problem string) {
 		}
 		into.SetBool(on)
 	case into.CanInt():
-		return readInt(value{text: []byte(text)}, into)
+		return readInt(jsonscan.Value{Text: []byte(text)}, into)
 	default:
-		return readUint(value{text: []byte(text)}, into)
+		return readUint(jsonscan.Value{Text: []byte(text)}, into)
 	}
 	return ""
 }
+
+// QueryType describes a query: its path, its parameters and the Go type of its response.
+type QueryType struct {
+	Path   string
+	Args   []MessageField
+	Result reflect.Type
+}
+
+// ErrNoQuery is the error for a query whose path is not among the App's [Queries].
+var ErrNoQuery = errors.New("the application has no query at this path")

@@ -10,6 +10,9 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/baton-ha/baton/node/internal/statemachine/appdef"
+	"github.com/baton-ha/baton/node/internal/statemachine/jsonscan"
 )
 
 // ReadFields decodes all fields of a JSON object into the struct type M, with the same strict rules as the methods of
@@ -43,8 +46,8 @@ type fieldLayout struct {
 // decoder decodes JSON values of one kind into a Go type. read returns a description of why the value is invalid, or
 // "" if it is valid.
 type decoder struct {
-	kind valueKind
-	read func(v value, into reflect.Value) (problem string)
+	kind jsonscan.Kind
+	read func(v jsonscan.Value, into reflect.Value) (problem string)
 }
 
 func readStruct(f *Fields, layout []fieldLayout, into reflect.Value) {
@@ -71,7 +74,7 @@ func layoutAt(t reflect.Type, depth int) ([]fieldLayout, error) {
 	if t.Kind() != reflect.Struct {
 		return nil, fmt.Errorf("%s is not a struct", t)
 	}
-	if depth > maxPayloadDepth {
+	if depth > appdef.MaxPayloadDepth {
 		return nil, fmt.Errorf("%s contains itself", t)
 	}
 	var layout []fieldLayout
@@ -121,38 +124,38 @@ var errUnsupported = errors.New(
 func decoderOf(t reflect.Type, zero bool, depth int) (decoder, error) {
 	switch {
 	case t == reflect.TypeFor[PublicKey]():
-		return decoder{kindString, func(v value, into reflect.Value) string {
-			k, problem := parseSafeKey(v.text)
+		return decoder{jsonscan.KindString, func(v jsonscan.Value, into reflect.Value) string {
+			k, problem := parseSafeKey(v.Text)
 			into.Set(reflect.ValueOf(k))
 			return problem
 		}}, nil
 	case t == reflect.TypeFor[Amount]():
-		return decoder{kindString, func(v value, into reflect.Value) string {
-			a, problem := parseAmountValue(v.text, zero)
+		return decoder{jsonscan.KindString, func(v jsonscan.Value, into reflect.Value) string {
+			a, problem := parseAmountValue(v.Text, zero)
 			into.Set(reflect.ValueOf(a))
 			return problem
 		}}, nil
 	case isText(t):
-		return decoder{kindString, readText}, nil
+		return decoder{jsonscan.KindString, readText}, nil
 	}
 	switch t.Kind() { //nolint:exhaustive // all others are not supported
 	case reflect.String:
-		return decoder{kindString, func(v value, into reflect.Value) string {
-			into.SetString(string(v.text))
+		return decoder{jsonscan.KindString, func(v jsonscan.Value, into reflect.Value) string {
+			into.SetString(string(v.Text))
 			return ""
 		}}, nil
 	case reflect.Bool:
-		return decoder{kindBool, func(v value, into reflect.Value) string {
-			into.SetBool(string(v.text) == "true")
+		return decoder{jsonscan.KindBool, func(v jsonscan.Value, into reflect.Value) string {
+			into.SetBool(string(v.Text) == "true")
 			return ""
 		}}, nil
 	case reflect.Uint, reflect.Uint8, reflect.Uint16, reflect.Uint32, reflect.Uint64:
-		return decoder{kindNumber, readUint}, nil
+		return decoder{jsonscan.KindNumber, readUint}, nil
 	case reflect.Int, reflect.Int8, reflect.Int16, reflect.Int32, reflect.Int64:
-		return decoder{kindNumber, readInt}, nil
+		return decoder{jsonscan.KindNumber, readInt}, nil
 	case reflect.Struct:
 		layout, err := layoutAt(t, depth+1)
-		return decoder{kindObject, func(v value, into reflect.Value) string {
+		return decoder{jsonscan.KindObject, func(v jsonscan.Value, into reflect.Value) string {
 			f, err := newFields(v, "the value")
 			if err == nil {
 				readStruct(f, layout, into)
@@ -168,15 +171,17 @@ func decoderOf(t reflect.Type, zero bool, depth int) (decoder, error) {
 		if err == nil && t.Elem().Kind() == reflect.Uint8 {
 			err = errUnsupported // encoding/json would encode a []byte as a base64 string
 		}
-		return decoder{kindArray, func(v value, into reflect.Value) string { return readSlice(v, into, element) }}, err
+		return decoder{jsonscan.KindArray, func(v jsonscan.Value, into reflect.Value) string {
+			return readSlice(v, into, element)
+		}}, err
 	}
 	return decoder{}, fmt.Errorf("%s %w", t, errUnsupported)
 }
 
-func readText(v value, into reflect.Value) string {
+func readText(v jsonscan.Value, into reflect.Value) string {
 	u, _ := reflect.TypeAssert[encoding.TextUnmarshaler](into.Addr())
 	// Pass a copy, so that a type that retains the bytes cannot modify the signed payload.
-	if err := u.UnmarshalText(bytes.Clone(v.text)); err != nil {
+	if err := u.UnmarshalText(bytes.Clone(v.Text)); err != nil {
 		return "is invalid: " + err.Error()
 	}
 	if t, ok := u.(*time.Time); ok {
@@ -185,8 +190,8 @@ func readText(v value, into reflect.Value) string {
 	return ""
 }
 
-func readUint(v value, into reflect.Value) string {
-	n, ok := parsePlainUint64(v.text)
+func readUint(v jsonscan.Value, into reflect.Value) string {
+	n, ok := parsePlainUint64(v.Text)
 	if !ok || into.OverflowUint(n) {
 		return fmt.Sprintf("is not a plain integer from 0 to 2^%d-1", into.Type().Bits())
 	}
@@ -194,21 +199,21 @@ func readUint(v value, into reflect.Value) string {
 	return ""
 }
 
-func readInt(v value, into reflect.Value) string {
-	n, err := strconv.ParseInt(string(v.text), 10, into.Type().Bits())
-	if err != nil || strconv.FormatInt(n, 10) != string(v.text) {
+func readInt(v jsonscan.Value, into reflect.Value) string {
+	n, err := strconv.ParseInt(string(v.Text), 10, into.Type().Bits())
+	if err != nil || strconv.FormatInt(n, 10) != string(v.Text) {
 		return fmt.Sprintf("is not a plain integer from -2^%d to 2^%[1]d-1", into.Type().Bits()-1)
 	}
 	into.SetInt(n)
 	return ""
 }
 
-func readSlice(v value, into reflect.Value, element decoder) string {
-	into.Set(reflect.MakeSlice(into.Type(), len(v.list), len(v.list)))
-	for i := range v.list {
-		e := v.list[i].value
-		if !e.hasKind(element.kind) {
-			return fmt.Sprintf("has %s at index %d, expected %s", e.kind, i, element.kind)
+func readSlice(v jsonscan.Value, into reflect.Value, element decoder) string {
+	into.Set(reflect.MakeSlice(into.Type(), len(v.List), len(v.List)))
+	for i := range v.List {
+		e := v.List[i].Value
+		if !e.HasKind(element.kind) {
+			return fmt.Sprintf("has %s at index %d, expected %s", e.Kind, i, element.kind)
 		}
 		if problem := element.read(e, into.Index(i)); problem != "" {
 			return fmt.Sprintf("has an element at index %d that %s", i, problem)

@@ -13,9 +13,9 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/apierror"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // ledgerTx is a transaction as the fake ledger sees it.
@@ -148,7 +148,7 @@ func readTxs(body io.Reader) (txs []ledgerTx, isBatch bool, err error) {
 		if err := json.Unmarshal(tx.raw.Payload, &raw); err != nil {
 			return nil, false, err
 		}
-		if tx.digest, err = chain.MessagesDigest(raw.Messages); err != nil {
+		if tx.digest, err = statemachine.MessagesDigest(raw.Messages); err != nil {
 			return nil, false, err
 		}
 		txs = append(txs, tx)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // KeyRecord identifies the transaction that has used an idempotency key.
@@ -62,7 +63,7 @@ func CheckKeyLookup(l *api.KeyLookup) error {
 	switch {
 	case l.Proof == nil:
 		return bad("the response contains no proof")
-	case !bytes.Equal(l.Proof.Key, chain.KeyRecordKey(chain.PublicKey(l.Account), l.IdempotencyKey)):
+	case !bytes.Equal(l.Proof.Key, statemachine.KeyRecordKey(chain.PublicKey(l.Account), l.IdempotencyKey)):
 		return bad("the proof is for another key")
 	case l.Proof.Header.Height != l.Height:
 		return bad("the proof is for another height")

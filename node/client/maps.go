@@ -11,6 +11,7 @@ import (
 
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // MapEntry is the JSON value of one key in an application's map, or its absence.
@@ -96,7 +97,7 @@ func CheckMapEntry(e MapEntry) (MapEntry, error) {
 	if p == nil {
 		return bad("the response contains no proof")
 	}
-	proof := chain.MapProof{
+	proof := statemachine.MapProof{
 		App: p.App, Schema: rawNodes(p.Schema.Nodes), Entry: rawNodes(p.Entry), Migration: rawNodes(p.Migration),
 		Replacement: rawNodes(p.Replacement),
 	}

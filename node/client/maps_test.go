@@ -16,6 +16,7 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/schema"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // mapVectorsFile contains responses of honest and lying nodes. The TypeScript client and `proof verify` share it, and
@@ -107,7 +108,7 @@ func sellSeats(ctx *chain.Context, _ *chain.Genesis) (err error) {
 }
 
 // rawProof returns what the state contains under a seat's raw key, even where an honest node would refuse.
-func rawProof(zero *block.Block, st *chain.State, app, name string, number uint64) api.MapEntry {
+func rawProof(zero *block.Block, st *statemachine.State, app, name string, number uint64) api.MapEntry {
 	header := zero.Header
 	header.Height, header.Genesis, header.StateRoot = 1, zero.Hash(), st.Root()
 	prove := func(key string) *api.StateProof {
@@ -133,15 +134,15 @@ func makeMapVectors(t *testing.T) *mapVectors {
 		ChainID: "vectors", ChainVersion: chain.LedgerVersion, Created: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC),
 		Processor: chain.Processor{PublicKey: vectorAccount("processor")},
 	}
-	e := must(chain.New(g, theater(g.ChainVersion, chain.Handlers{chain.Transfers(), chain.Uses(seats)}),
+	e := must(statemachine.New(g, theater(g.ChainVersion, chain.Handlers{chain.Transfers(), chain.Uses(seats)}),
 		theater("next", chain.Handlers{chain.Transfers(), chain.Uses(moved)})))
 	zero, before, err := e.Genesis(nil)
-	_, empty, emptyErr := must(chain.New(g, chain.Ledger())).Genesis(nil)
+	_, empty, emptyErr := must(statemachine.New(g, chain.Ledger())).Genesis(nil)
 	if err := errors.Join(err, emptyErr); err != nil {
 		t.Fatal(err)
 	}
 	trial := must(e.TryMigrations(t.Context(), before, "next"))
-	afterSteps := func(n int) *chain.State {
+	afterSteps := func(n int) *statemachine.State {
 		if err := trial.Run(t.Context(), n); err != nil {
 			t.Fatal(err)
 		}
@@ -150,7 +151,7 @@ func makeMapVectors(t *testing.T) *mapVectors {
 	started, moving, done := afterSteps(0), afterSteps(1), afterSteps(2)
 
 	v := &mapVectors{Trust: *schema.NewTrust(g, zero.Hash())}
-	prove := func(st *chain.State, name string, n uint64) api.MapEntry {
+	prove := func(st *statemachine.State, name string, n uint64) api.MapEntry {
 		return rawProof(zero, st, "theater", name, n)
 	}
 	add := func(name string, valid bool, response api.MapEntry, changes ...func(*api.MapEntry)) {

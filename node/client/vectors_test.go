@@ -16,9 +16,9 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/schema"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 var writeVectors = flag.Bool("vectors", false, "write "+vectorsFile+" again")
@@ -177,7 +177,7 @@ func TestVectors(t *testing.T) {
 		}
 	}
 	for _, v := range all.Digests {
-		if got, err := chain.MessagesDigest([]byte(v.Messages)); err != nil || got != v.Digest {
+		if got, err := statemachine.MessagesDigest([]byte(v.Messages)); err != nil || got != v.Digest {
 			t.Errorf("digest, %s: %s, %v", v.Name, got, err)
 		}
 	}

@@ -41,7 +41,7 @@ var cpuCategories = []activity{
 	{"Pebble: reads", []string{".(*DB).Get", "pebble/v2.(*Iterator)"}},
 	{"Pebble: other", []string{"cockroachdb/pebble", "baton/blockstore."}},
 	{"hashing and the state tree", []string{"sha256", "merkle."}},
-	{"decoding and execution", []string{"node/chain."}},
+	{"decoding and execution", []string{"node/chain.", "node/internal/statemachine"}},
 	{"pool and waiting clients", []string{
 		"node/internal/submit.", "node/internal/execution/mempool.",
 		"execution.(*txPool)",

@@ -18,6 +18,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/node/internal/storetest"
 )
 
@@ -40,9 +41,9 @@ func genesis() *chain.Genesis {
 	}
 }
 
-func executor(tb testing.TB, g *chain.Genesis) *chain.Executor {
+func executor(tb testing.TB, g *chain.Genesis) *statemachine.Executor {
 	tb.Helper()
-	ex, err := chain.New(g, chain.Ledger())
+	ex, err := statemachine.New(g, chain.Ledger())
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -99,10 +100,10 @@ func source(tb testing.TB, n int) *blockstore.Store {
 		if err != nil {
 			tb.Fatal(err)
 		}
-		b, next, _, err := ex.Build(st, chain.BuildSpec{
+		b, next, _, err := ex.Build(st, statemachine.BuildSpec{
 			Proposer: "node1", Term: 1, NowMs: int64(i), MaxBytes: 1 << 20,
 			MaxTxs: 10,
-		}, []*chain.Tx{tx})
+		}, []*statemachine.Tx{tx})
 		if err != nil || b == nil {
 			tb.Fatal(b, err)
 		}

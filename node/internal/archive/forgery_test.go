@@ -14,6 +14,7 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/node/internal/storetest"
 )
 
@@ -177,8 +178,8 @@ func TestImportChecksRotations(t *testing.T) {
 			grant.Sign(im.genesis.Hash(), root)
 			tx, err := im.ex.SignRotation(im.State(), grant, 0, key)
 			must(t, err)
-			spec := chain.BuildSpec{Proposer: "node1", Term: 1, MaxBytes: 1 << 20, MaxTxs: 1}
-			b, _, _, err := im.ex.Build(im.State(), spec, []*chain.Tx{tx})
+			spec := statemachine.BuildSpec{Proposer: "node1", Term: 1, MaxBytes: 1 << 20, MaxTxs: 1}
+			b, _, _, err := im.ex.Build(im.State(), spec, []*statemachine.Tx{tx})
 			must(t, err)
 			must(t, im.Add(t.Context(), block.Final{Block: b, Signature: block.Sign(key, b.Hash())}))
 		}

@@ -7,7 +7,7 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/merkle"
-	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // StoredSigners returns the processor keys of a stored chain, including at least all rotations up to the committed
@@ -35,7 +35,7 @@ func StoredSigners(src Source, first block.Signers, upTo block.Height) (block.Si
 	for h := from; h <= min(upTo, src.Committed().Height); h++ {
 		b, err := src.Block(h)
 		if err == nil {
-			signers = chain.ApplyRotation(signers, b)
+			signers = statemachine.ApplyRotation(signers, b)
 		} else if corruption == nil {
 			corruption = fmt.Errorf("read the processor keys: %w", err)
 		}
@@ -66,7 +66,7 @@ func OpenRange(dir *blockstore.Reader, h block.Height, signers block.Signers) (*
 func stateSigners(
 	store merkle.NodeStore, cp blockstore.Checkpoint, known block.Signers, genesis block.Hash,
 ) (block.Signers, error) {
-	st, err := chain.LoadState(store, cp.Root, cp.RootNode, cp.Height, cp.Hash, 0, merkle.WithCacheBytes(0))
+	st, err := statemachine.LoadState(store, cp.Root, cp.RootNode, cp.Height, cp.Hash, 0, merkle.WithCacheBytes(0))
 	if err != nil {
 		return known, err
 	}
@@ -76,7 +76,7 @@ func stateSigners(
 // verifyNext reports whether b is signed by the processor key that is valid at its height. If so, and b contains a key
 // rotation, it adds that rotation to signers.
 func verifyNext(signers *block.Signers, b *block.Block, signature block.Signature) bool {
-	next := chain.ApplyRotation(*signers, b)
+	next := statemachine.ApplyRotation(*signers, b)
 	if !next.Verify(b.Header.Height, b.Hash(), signature) {
 		return false
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/node/internal/storetest"
 )
 
@@ -25,7 +26,7 @@ func shop(version string) chain.App {
 func switched(t *testing.T, g *chain.Genesis) *blockstore.Store {
 	t.Helper()
 	s := storetest.Open(t, vfs.NewMem())
-	ex, err := chain.New(g, shop("b"), shop("a"))
+	ex, err := statemachine.New(g, shop("b"), shop("a"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -34,14 +35,18 @@ func switched(t *testing.T, g *chain.Genesis) *blockstore.Store {
 		t.Fatal(err)
 	}
 	storetest.Write(t, s, blockstore.Batch{Append: []*block.Block{b}})
-	for _, m := range []string{chain.ProposeUpgrade, chain.InitiateUpgrade, chain.ActivateUpgrade} {
-		tx, err := ex.SignUpgrade(st, processor, chain.UpgradeMessage{Type: m, Version: "b"})
+	for _, m := range []string{
+		statemachine.ProposeUpgrade, statemachine.InitiateUpgrade, statemachine.ActivateUpgrade,
+	} {
+		tx, err := ex.SignUpgrade(st, processor, statemachine.UpgradeMessage{Type: m, Version: "b"})
 		if err != nil {
 			t.Fatal(err)
 		}
-		var results []chain.TxResult
-		b, st, results, err = ex.Build(st, chain.BuildSpec{Proposer: "node1", Term: 1, MaxBytes: 1 << 20, MaxTxs: 10},
-			[]*chain.Tx{tx})
+		var results []statemachine.TxResult
+		b, st, results, err = ex.Build(st, statemachine.BuildSpec{
+			Proposer: "node1", Term: 1, MaxBytes: 1 << 20, MaxTxs: 10,
+		},
+			[]*statemachine.Tx{tx})
 		if err != nil || b == nil {
 			t.Fatal(results, err)
 		}
@@ -68,14 +73,14 @@ func TestImportWithoutTheFirstVersion(t *testing.T) {
 		t.Fatal(err)
 	}
 	whole, latest := export(t, src, Range{}), export(t, src, Range{State: true})
-	if err := g.RecordBlockZero(shop("a")); err != nil {
+	if err := statemachine.RecordBlockZero(g, shop("a")); err != nil {
 		t.Fatal(err)
 	}
 	recorded := g.BlockZero
 	otherRoot := chain.BlockZeroRecord{Source: recorded.Source, StateRoot: block.Hash{1}}
 	run := func(fs vfs.FS, record chain.BlockZeroRecord, read func(*Importer) error) error {
 		g.BlockZero = record
-		ex, err := chain.New(g, shop("b"))
+		ex, err := statemachine.New(g, shop("b"))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -106,9 +111,9 @@ func TestImportWithoutTheFirstVersion(t *testing.T) {
 		"state twice": {recorded, func(im *Importer) error {
 			return errors.Join(file(latest)(im), file(latest)(im))
 		}, nil},
-		"no record":    {chain.BlockZeroRecord{}, file(latest), chain.ErrNoCode},
+		"no record":    {chain.BlockZeroRecord{}, file(latest), statemachine.ErrNoCode},
 		"another root": {otherRoot, file(latest), ErrRefused},
-		"first blocks": {recorded, file(whole), chain.ErrNoCode},
+		"first blocks": {recorded, file(whole), statemachine.ErrNoCode},
 	} {
 		if err := run(vfs.NewMem(), tt.record, tt.read); !errors.Is(err, tt.want) {
 			t.Errorf("%s: %v, want %v", name, err, tt.want)
@@ -117,7 +122,7 @@ func TestImportWithoutTheFirstVersion(t *testing.T) {
 
 	// A failed import leaves block 0 in the directory, so the next import no longer needs the block 0 record.
 	fs := vfs.NewMem()
-	if err := run(fs, recorded, file(whole)); !errors.Is(err, chain.ErrNoCode) {
+	if err := run(fs, recorded, file(whole)); !errors.Is(err, statemachine.ErrNoCode) {
 		t.Fatal(err)
 	}
 	if err := run(fs, chain.BlockZeroRecord{}, file(latest)); err != nil {

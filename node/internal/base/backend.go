@@ -15,7 +15,6 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/internal/catchup"
@@ -24,6 +23,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/health"
 	"github.com/baton-ha/baton/node/internal/reads"
 	"github.com/baton-ha/baton/node/internal/server"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/node/internal/submit"
 )
 
@@ -189,7 +189,7 @@ func (b *Backend) PersistChain() error {
 }
 
 // Status returns the fields of api.Status that describe the local chain. st must be a final state.
-func (b *Base) Status(st *chain.State) api.Status {
+func (b *Base) Status(st *statemachine.State) api.Status {
 	problems := b.Monitor.Problems()
 	versions := b.Executor.CodeVersions()
 	out := api.Status{

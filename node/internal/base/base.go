@@ -36,6 +36,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/pubsub"
 	"github.com/baton-ha/baton/node/internal/reads"
 	"github.com/baton-ha/baton/node/internal/server"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
 )
@@ -49,7 +50,7 @@ type Base struct {
 	// These fields are set by Open.
 	Backend  *Backend
 	Store    *blockstore.Store
-	Executor *chain.Executor
+	Executor *statemachine.Executor
 	Repairer *repair.Repairer
 	Events   pubsub.Topic[api.Event] // events for API subscribers
 	Leaders  *cluster.LeaderHistory

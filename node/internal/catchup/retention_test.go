@@ -18,16 +18,17 @@ import (
 	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/archive"
 	"github.com/baton-ha/baton/node/internal/health"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/node/internal/storetest"
 )
 
 // signedChain is a fake Chain whose state names the processor key.
 type signedChain struct {
 	fakeChain
-	state *chain.State
+	state *statemachine.State
 }
 
-func (c signedChain) State() *chain.State { return c.state }
+func (c signedChain) State() *statemachine.State { return c.state }
 
 // TestImportStopsAtRetentionPeriod verifies that a node that has pruned blocks can import them again, as far back as
 // its retention period reaches.
@@ -58,7 +59,7 @@ func TestImportCountsOnlyMissingBlocks(t *testing.T) {
 
 func importBlocks(t *testing.T, s *blockstore.Store, blocks []*block.Block, retainFrom block.Height) (adminapi.ImportedHistory, error) {
 	t.Helper()
-	ex, err := chain.New(&chain.Genesis{
+	ex, err := statemachine.New(&chain.Genesis{
 		ChainID: "test", ChainVersion: chain.LedgerVersion, Created: time.Unix(1_700_000_000, 0).UTC(),
 		Processor: chain.Processor{PublicKey: chain.PublicKey(storetest.Processor.Public().(ed25519.PublicKey))},
 	}, chain.Ledger())

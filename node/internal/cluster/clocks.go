@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/health"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
 )
@@ -26,7 +26,7 @@ type ClockMonitorConfig struct {
 	ID       string
 	Clock    driver.Clock
 	Election interface{ Status() core.Status }
-	Chain    interface{ State() *chain.State } // returns the latest final state
+	Chain    interface{ State() *statemachine.State } // returns the latest final state
 }
 
 // ClockMonitor compares this machine's wall clock with the voters' clocks (PROTOCOL T5). The cluster time is the latest
@@ -154,7 +154,7 @@ func checkClockOffset(offset time.Duration) error {
 }
 
 // checkChainTime returns an error if the timestamp of st is more than clockTolerance ahead of the cluster time.
-func checkChainTime(st *chain.State, agreed time.Time) error {
+func checkChainTime(st *statemachine.State, agreed time.Time) error {
 	switch at := time.UnixMilli(st.TimeMs()).UTC(); {
 	case at.Sub(agreed) <= clockTolerance:
 		return nil

@@ -7,9 +7,9 @@ import (
 	"sync"
 
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/pubsub"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 	"github.com/baton-ha/baton/raftify/core"
@@ -112,7 +112,7 @@ func viewOf(v *replication.View) *pubsub.Value[replication.View] {
 
 // upgradeNode is a fake node, n1, that provides the dependencies of an UpgradeCoordinator or an UpgradeProposer.
 type upgradeNode struct {
-	st        *chain.State
+	st        *statemachine.State
 	view      replication.View
 	responses trials
 	onTrial   func()
@@ -128,7 +128,7 @@ func (u *upgradeNode) config(members core.Configuration) UpgradeConfig {
 	}
 }
 
-func (u *upgradeNode) State() *chain.State { return u.st }
+func (u *upgradeNode) State() *statemachine.State { return u.st }
 
 func (u *upgradeNode) TryMigrate(ctx context.Context, on replication.Ref, v string) (peerapi.TrialResult, error) {
 	if u.onTrial != nil {
@@ -137,7 +137,7 @@ func (u *upgradeNode) TryMigrate(ctx context.Context, on replication.Ref, v stri
 	return u.responses.TryMigrate(ctx, "n1", on, v)
 }
 
-func (u *upgradeNode) InitiateUpgrade(p *chain.Proposal) {
+func (u *upgradeNode) InitiateUpgrade(p *statemachine.Proposal) {
 	if p.Version == "2" {
 		u.switched++
 	}

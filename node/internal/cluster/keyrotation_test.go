@@ -18,6 +18,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/consensus/keyring"
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/execution"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/node/internal/storetest"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 )
@@ -70,7 +71,7 @@ func (neverRecovered) FoundedTerm() uint64 { return 0 }
 // newKeyRotation sets up node1 with configuration version 1, as a follower of node2.
 func newKeyRotation(t *testing.T, leader *keyPeer) *KeyRotation {
 	t.Helper()
-	ex, err := chain.New(&chain.Genesis{
+	ex, err := statemachine.New(&chain.Genesis{
 		ChainID: "test", ChainVersion: chain.LedgerVersion, Created: time.Unix(1, 0),
 		Processor: chain.Processor{PublicKey: chain.PublicKey(block.KeyOf(storetest.Processor))},
 	}, chain.Ledger())

@@ -13,9 +13,9 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/pubsub"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/pkg/wait"
@@ -37,9 +37,9 @@ const (
 // UpgradeConfig contains the settings and dependencies of UpgradeCoordinator and UpgradeProposer.
 type UpgradeConfig struct {
 	ID       string
-	Election interface{ Status() core.Status } // *driver.Node
-	View     *pubsub.Value[replication.View]   // published by the owner loop
-	Chain    interface{ State() *chain.State } // *execution.FinalChain
+	Election interface{ Status() core.Status }        // *driver.Node
+	View     *pubsub.Value[replication.View]          // published by the owner loop
+	Chain    interface{ State() *statemachine.State } // *execution.FinalChain
 	Engine   Engine
 	Client   MigrationTester
 	Proposer Proposer
@@ -49,7 +49,7 @@ type UpgradeConfig struct {
 // Engine is the part of execution.Engine that an UpgradeCoordinator needs.
 type Engine interface {
 	TryMigrate(ctx context.Context, on replication.Ref, version string) (peerapi.TrialResult, error)
-	InitiateUpgrade(p *chain.Proposal)
+	InitiateUpgrade(p *statemachine.Proposal)
 }
 
 // MigrationTester is the part of peerapi.Client that an UpgradeCoordinator needs.
@@ -86,7 +86,7 @@ func (u *UpgradeCoordinator) Run(ctx context.Context) {
 	}
 }
 
-func (u *UpgradeCoordinator) switchIfReady(ctx context.Context, st *chain.State, p *chain.Proposal) {
+func (u *UpgradeCoordinator) switchIfReady(ctx context.Context, st *statemachine.State, p *statemachine.Proposal) {
 	ready, missing := u.MemberReadiness(ctx, st, p.Version)
 	if !u.cfg.View.Load().Leading {
 		return // the next leader will repeat the check
@@ -131,7 +131,9 @@ func formatUnreadyMembers(missing []api.UnreadyMember) string {
 // member is ready if it has the code and its trial migration produces the same state root as on the first member that
 // migrated the same state. That state is st or, on a node that only observes the chain, its latest snapshot. A learner
 // that is not ready is listed in missing only if it has the code or its trial timed out.
-func (u *UpgradeCoordinator) MemberReadiness(ctx context.Context, st *chain.State, version string) (ready []string,
+func (u *UpgradeCoordinator) MemberReadiness(
+	ctx context.Context, st *statemachine.State, version string,
+) (ready []string,
 	missing []api.UnreadyMember,
 ) {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
@@ -272,7 +274,7 @@ type upgradeState struct {
 	confirmed           int
 }
 
-func upgradeStateOf(st *chain.State) upgradeState {
+func upgradeStateOf(st *statemachine.State) upgradeState {
 	s := upgradeState{version: st.ChainVersion(), switchFrom: st.OutgoingVersion()}
 	if p := st.Proposal(); p != nil {
 		s.proposed, s.confirmed = p.Height, len(p.Confirmed)

@@ -12,6 +12,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 	"github.com/baton-ha/baton/raftify/core"
 )
@@ -124,16 +125,16 @@ func TestNodeThatHasLeftIsNotReady(t *testing.T) {
 }
 
 // plainState returns the state of a new chain.
-func plainState(t *testing.T) *chain.State {
+func plainState(t *testing.T) *statemachine.State {
 	t.Helper()
 	_, st := newState(t)
 	return st
 }
 
-func newState(t *testing.T) (*chain.Executor, *chain.State) {
+func newState(t *testing.T) (*statemachine.Executor, *statemachine.State) {
 	t.Helper()
 	key := processorKey()
-	e, err := chain.New(&chain.Genesis{
+	e, err := statemachine.New(&chain.Genesis{
 		ChainID: "test", ChainVersion: chain.LedgerVersion, Created: time.Unix(1_700_000_000, 0).UTC(),
 		Processor: chain.Processor{PublicKey: chain.PublicKey(key.Public().(ed25519.PublicKey))},
 	}, chain.Ledger())
@@ -150,20 +151,21 @@ func newState(t *testing.T) (*chain.Executor, *chain.State) {
 func processorKey() ed25519.PrivateKey { return ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)) }
 
 // proposedState returns a state with a proposal of version 2 that needs no confirmation.
-func proposedState(t *testing.T) *chain.State {
+func proposedState(t *testing.T) *statemachine.State {
 	t.Helper()
 	return stateWithProposal(t, false)
 }
 
-func stateWithProposal(t *testing.T, force bool) *chain.State {
+func stateWithProposal(t *testing.T, force bool) *statemachine.State {
 	t.Helper()
 	e, st := newState(t)
 	tx, err := e.SignUpgrade(st, processorKey(),
-		chain.UpgradeMessage{Type: chain.ProposeUpgrade, Version: "2", Force: force})
+		statemachine.UpgradeMessage{Type: statemachine.ProposeUpgrade, Version: "2", Force: force})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, st, _, err = e.Build(st, chain.BuildSpec{}, []*chain.Tx{tx}); err != nil || st.Proposal() == nil {
+	if _, st, _, err = e.Build(st, statemachine.BuildSpec{}, []*statemachine.Tx{tx}); err != nil ||
+		st.Proposal() == nil {
 		t.Fatal(err, "nothing is proposed")
 	}
 	return st

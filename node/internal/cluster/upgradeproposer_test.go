@@ -12,6 +12,7 @@ import (
 
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/raftify/core"
 )
 
@@ -22,7 +23,7 @@ func TestUpgradeProposer(t *testing.T) {
 	for name, c := range map[string]struct {
 		to       string
 		leads    bool
-		st       *chain.State
+		st       *statemachine.State
 		err      error
 		proposed int
 		log      string

@@ -10,8 +10,8 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/health"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 const (
@@ -59,13 +59,13 @@ func resultLabel(ok bool) string {
 }
 
 // recordResults updates the per-type counters of included and rejected messages after a block was built from txs.
-func (r *appReporter) recordResults(txs []*chain.Tx, results []chain.TxResult) {
+func (r *appReporter) recordResults(txs []*statemachine.Tx, results []statemachine.TxResult) {
 	counts := map[[2]string]int{}
 	for i, result := range results {
 		label := "included"
-		if result.Outcome == chain.OutcomeRejected {
+		if result.Outcome == statemachine.OutcomeRejected {
 			label = "rejected"
-		} else if result.Outcome != chain.OutcomeIncluded {
+		} else if result.Outcome != statemachine.OutcomeIncluded {
 			continue
 		}
 		for _, m := range txs[i].Messages() {
@@ -78,8 +78,8 @@ func (r *appReporter) recordResults(txs []*chain.Tx, results []chain.TxResult) {
 }
 
 // recordScheduled counts an executed scheduled message, and logs it if it failed. It implements
-// [chain.BuildSpec.OnScheduled].
-func (r *appReporter) recordScheduled(s chain.ScheduledResult) {
+// [statemachine.BuildSpec.OnScheduled].
+func (r *appReporter) recordScheduled(s statemachine.ScheduledResult) {
 	typ := cmp.Or(s.Type, "migration")
 	r.scheduledTotal.WithLabelValues(typ, resultLabel(s.Fault == nil)).Inc()
 	if s.Fault == nil {

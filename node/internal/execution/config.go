@@ -12,7 +12,6 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config/settings"
-	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/catchup/statesync"
 	"github.com/baton-ha/baton/node/internal/consensus"
 	"github.com/baton-ha/baton/node/internal/consensus/keyring"
@@ -21,6 +20,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/execution/mempool"
 	"github.com/baton-ha/baton/node/internal/health"
 	"github.com/baton-ha/baton/node/internal/pubsub"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
 )
@@ -34,7 +34,7 @@ type Config struct {
 	// Keys holds the processor keys that sign blocks while this node is the leader.
 	Keys     *keyring.Ring
 	Store    *blockstore.Store
-	Executor *chain.Executor
+	Executor *statemachine.Executor
 	Logger   zerolog.Logger
 
 	// Status, if not nil, receives progress messages during a slow startup. Closing Interrupt aborts the startup.
@@ -167,7 +167,7 @@ type Observer interface {
 	Finalized(b *block.Block)
 	// Installed is called once an installed snapshot is durable and its block b is the tip of the FinalChain. This
 	// node does not have the blocks between the previous final block and b. Installed must not wait for later blocks.
-	Installed(b *block.Block, st *chain.State)
+	Installed(b *block.Block, st *statemachine.State)
 	// Rejected is called with the transactions that this node has rejected as the leader of term.
 	Rejected(term core.Term, rejections []Rejection)
 }

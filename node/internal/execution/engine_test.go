@@ -9,8 +9,8 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/node/internal/storetest"
 	"github.com/baton-ha/baton/raftify/driver"
 )
@@ -99,7 +99,7 @@ func TestEngineStandalone(t *testing.T) {
 // of the parent block sets the parent as the tip again, and a second transaction arrives. buildAcrossCommit returns the
 // heights of the proposed blocks, and the rejections.
 func buildAcrossCommit(
-	t *testing.T, second func(*chainFixture) *chain.Tx, change func(*Engine),
+	t *testing.T, second func(*chainFixture) *statemachine.Tx, change func(*Engine),
 ) ([]block.Height, []Rejection) {
 	t.Helper()
 	w, r := newChainFixture(t), newRecorder()
@@ -114,7 +114,7 @@ func buildAcrossCommit(
 		latest = b
 		result = proposed
 	}
-	run := func(txs ...*chain.Tx) {
+	run := func(txs ...*statemachine.Tx) {
 		for _, tx := range txs {
 			if err := e.Add(tx, Attempt{Node: "a", Number: 1}, 0); err != nil {
 				t.Fatal(err)
@@ -138,13 +138,13 @@ func buildAcrossCommit(
 }
 
 // spendAll returns a transaction that is valid only after its sender has received a payment from [chainFixture.tx].
-func spendAll(w *chainFixture) *chain.Tx { return w.payment(7, 0, 0, "1000001") }
+func spendAll(w *chainFixture) *statemachine.Tx { return w.payment(7, 0, 0, "1000001") }
 
 // TestNoBuildBelowOwnBlock verifies that once a leader has proposed a block, it no longer evaluates transactions
 // against that block's parent (PROTOCOL T3).
 func TestNoBuildBelowOwnBlock(t *testing.T) {
-	for name, second := range map[string]func(*chainFixture) *chain.Tx{
-		"the next nonce":      func(w *chainFixture) *chain.Tx { return w.tx(0, 1) },
+	for name, second := range map[string]func(*chainFixture) *statemachine.Tx{
+		"the next nonce":      func(w *chainFixture) *statemachine.Tx { return w.tx(0, 1) },
 		"the received amount": spendAll,
 	} {
 		heights, rejected := buildAcrossCommit(t, second, func(*Engine) {})

@@ -9,9 +9,9 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/consensus"
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
@@ -113,7 +113,7 @@ func (f *finalizer) publish(ctx context.Context, t finalTask) error {
 	st := f.states.get(t.ref.Hash)
 	if st == nil {
 		return fmt.Errorf("the block could not be reproduced at startup; %w; %s",
-			chain.ErrNondeterministic, blockstore.ReinitHint)
+			statemachine.ErrNondeterministic, blockstore.ReinitHint)
 	}
 	if err := f.cfg.Trusted.Check(t.ref.Height, t.ref.Hash); err != nil {
 		return err

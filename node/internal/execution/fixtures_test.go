@@ -23,6 +23,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/execution/mempool"
 	"github.com/baton-ha/baton/node/internal/health"
 	"github.com/baton-ha/baton/node/internal/pubsub"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/node/internal/storetest"
 	"github.com/baton-ha/baton/raftify/core"
 )
@@ -36,7 +37,7 @@ type chainFixture struct {
 	genesis *chain.Genesis
 	key     ed25519.PrivateKey
 	users   []ed25519.PrivateKey
-	ex      *chain.Executor
+	ex      *statemachine.Executor
 	fs      vfs.FS
 	store   *blockstore.Store
 	events  map[block.Hash]*block.Events // the events of the blocks that the fixture has built
@@ -70,9 +71,9 @@ func newChainFixture(t *testing.T) *chainFixture {
 	return w
 }
 
-func (w *chainFixture) executor(g *chain.Genesis, app chain.App) *chain.Executor {
+func (w *chainFixture) executor(g *chain.Genesis, app chain.App) *statemachine.Executor {
 	w.t.Helper()
-	ex, err := chain.New(g, app)
+	ex, err := statemachine.New(g, app)
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -80,12 +81,12 @@ func (w *chainFixture) executor(g *chain.Genesis, app chain.App) *chain.Executor
 }
 
 // tx returns a payment of 1 from the given user to user 7.
-func (w *chainFixture) tx(user int, nonce uint64) *chain.Tx {
+func (w *chainFixture) tx(user int, nonce uint64) *statemachine.Tx {
 	w.t.Helper()
 	return w.payment(user, 7, nonce, "1")
 }
 
-func (w *chainFixture) payment(user, payee int, nonce uint64, amount string) *chain.Tx {
+func (w *chainFixture) payment(user, payee int, nonce uint64, amount string) *statemachine.Tx {
 	w.t.Helper()
 	to := public(w.users[payee])
 	raw, err := client.BuildTransfer(client.Chain{ID: "test"}, w.users[user], nonce,
@@ -101,9 +102,9 @@ func (w *chainFixture) payment(user, payee int, nonce uint64, amount string) *ch
 }
 
 // build builds a block that contains tx on top of a state, and returns the block and the resulting state.
-func (w *chainFixture) build(on *chain.State, tx *chain.Tx) (*block.Block, *chain.State) {
+func (w *chainFixture) build(on *statemachine.State, tx *statemachine.Tx) (*block.Block, *statemachine.State) {
 	w.t.Helper()
-	b, next, _, err := w.ex.Build(on, chain.BuildSpec{Proposer: "other", Term: 1}, []*chain.Tx{tx})
+	b, next, _, err := w.ex.Build(on, statemachine.BuildSpec{Proposer: "other", Term: 1}, []*statemachine.Tx{tx})
 	if err != nil || b == nil {
 		w.t.Fatal(b, err)
 	}
@@ -113,13 +114,13 @@ func (w *chainFixture) build(on *chain.State, tx *chain.Tx) (*block.Block, *chai
 
 // chained builds a chain of n blocks on top of genesis, without storing it. It returns the states and the blocks, both
 // indexed by height.
-func (w *chainFixture) chained(n uint64) ([]*chain.State, []*block.Block) {
+func (w *chainFixture) chained(n uint64) ([]*statemachine.State, []*block.Block) {
 	w.t.Helper()
 	genesis, st, err := w.ex.Genesis(nil)
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	states, blocks := []*chain.State{st}, []*block.Block{genesis}
+	states, blocks := []*statemachine.State{st}, []*block.Block{genesis}
 	for nonce := range n {
 		b, next := w.build(st, w.tx(0, nonce))
 		states, blocks, st = append(states, next), append(blocks, b), next
@@ -171,12 +172,12 @@ func (*recorder) BlockTimeMs() (int64, bool) { return time.Now().UnixMilli(), tr
 
 // engine returns an Engine that has not been started. Its final chain ends at the state final, and its state cache
 // contains cached.
-func (w *chainFixture) engine(r *recorder, final *chain.State, cached ...*chain.State) *Engine {
+func (w *chainFixture) engine(r *recorder, final *statemachine.State, cached ...*statemachine.State) *Engine {
 	w.t.Helper()
 	return w.engineWith(w.config(r), final, cached...)
 }
 
-func (w *chainFixture) engineWith(cfg Config, final *chain.State, cached ...*chain.State) *Engine {
+func (w *chainFixture) engineWith(cfg Config, final *statemachine.State, cached ...*statemachine.State) *Engine {
 	w.t.Helper()
 	genesis, _, err := w.ex.Genesis(nil)
 	if err != nil {
@@ -229,7 +230,7 @@ func (r *recorder) Finalized(b *block.Block) {
 	r.finalized = append(r.finalized, b.Header.Height)
 }
 
-func (r *recorder) Installed(b *block.Block, _ *chain.State) {
+func (r *recorder) Installed(b *block.Block, _ *statemachine.State) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.installed = append(r.installed, b.Header.Height)

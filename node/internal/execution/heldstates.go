@@ -11,7 +11,7 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/merkle"
-	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
@@ -51,9 +51,9 @@ type heldState struct {
 	lastRead   time.Time
 }
 
-func (h heldState) open(store *blockstore.Store) (*chain.State, error) {
+func (h heldState) open(store *blockstore.Store) (*statemachine.State, error) {
 	cp := h.checkpoint
-	return chain.LoadState(store, cp.Root, cp.RootNode, cp.Height, cp.Hash, h.timeMs,
+	return statemachine.LoadState(store, cp.Root, cp.RootNode, cp.Height, cp.Hash, h.timeMs,
 		merkle.WithCacheBytes(heldCacheBytes))
 }
 

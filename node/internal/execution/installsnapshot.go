@@ -7,8 +7,8 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // Snapshot is a committed block whose state has been transferred to this node. Installing it takes these steps:
@@ -18,7 +18,7 @@ import (
 type Snapshot struct {
 	engine  *Engine
 	install *blockstore.SnapshotInstall
-	state   *chain.State
+	state   *statemachine.State
 	queued  chan struct{} // closed once the install is in the store's write queue
 	written chan struct{} // closed once the install is durable
 
@@ -67,7 +67,7 @@ func (s *Snapshot) MarkDurable() { close(s.written) }
 // configured processor key does not allow this node to continue from that state.
 func (e *Engine) OpenSnapshot(install *blockstore.SnapshotInstall) (*Snapshot, error) {
 	cp, b := install.Checkpoint(), install.Final.Block
-	st, err := chain.LoadState(e.cfg.Store, cp.Root, cp.RootNode, cp.Height, cp.Hash, b.Header.TimeMs,
+	st, err := statemachine.LoadState(e.cfg.Store, cp.Root, cp.RootNode, cp.Height, cp.Hash, b.Header.TimeMs,
 		e.cfg.MapOptions()...)
 	if err != nil {
 		return nil, err

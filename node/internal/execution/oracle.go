@@ -13,6 +13,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/execution/mempool"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/node/internal/transport/fairshare"
 	"github.com/baton-ha/baton/raftify/core"
 )
@@ -31,17 +32,17 @@ type oracleFetch struct {
 	client  fairshare.Client
 	// txs contains the transaction that needs the response, followed by later transactions from the same account. If
 	// those stayed in the mempool, they would expire while waiting for the first transaction's nonce.
-	txs []*chain.Tx
+	txs []*statemachine.Tx
 }
 
 // responsesFor returns the oracle responses fetched so far for txs, keyed by transaction hash.
-func (p *txPool) responsesFor(txs []*chain.Tx) map[block.Hash][]chain.OracleResponse {
+func (p *txPool) responsesFor(txs []*statemachine.Tx) map[block.Hash][]statemachine.OracleResponse {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if len(p.responses) == 0 {
 		return nil
 	}
-	found := map[block.Hash][]chain.OracleResponse{}
+	found := map[block.Hash][]statemachine.OracleResponse{}
 	for _, tx := range txs {
 		if responses := p.responses[tx.Hash()]; responses != nil {
 			found[tx.Hash()] = slices.Clone(responses)
@@ -62,9 +63,9 @@ func (p *txPool) park(from *proposal) (begin []oracleFetch) {
 	for i, tx := range from.txs {
 		r := from.results[i]
 		switch l := p.loading[tx.Sender()]; {
-		case l != nil && (r.Outcome == chain.OutcomeLoading || r.Outcome == chain.OutcomeNonceTooHigh):
+		case l != nil && (r.Outcome == statemachine.OutcomeLoading || r.Outcome == statemachine.OutcomeNonceTooHigh):
 			p.parkTx(l, tx)
-		case r.Outcome == chain.OutcomeLoading:
+		case r.Outcome == statemachine.OutcomeLoading:
 			l = &oracleFetch{request: r.Request}
 			if attempts := p.copies[tx.Hash()]; len(attempts) > 0 {
 				l.client = attempts[0].Client
@@ -90,7 +91,7 @@ func (p *txPool) park(from *proposal) (begin []oracleFetch) {
 // Parked transactions cannot be evicted, and may occupy the pool for a long time: each response releases all of them,
 // but the next one may need a fetch too. They are therefore limited to half of the pool per client, and three quarters
 // in total.
-func (p *txPool) parkTx(l *oracleFetch, tx *chain.Tx) bool {
+func (p *txPool) parkTx(l *oracleFetch, tx *statemachine.Tx) bool {
 	weight, room := p.weight(tx), p.limits.MempoolBytes
 	if len(l.txs) > 0 && tx.Nonce() == l.txs[0].Nonce() || len(l.txs) > p.limits.BlockTxs ||
 		p.totalParked > 0 && (p.parked[l.client]+weight > room/2 || p.totalParked+weight > room/4*3) {
@@ -105,12 +106,12 @@ func (p *txPool) parkTx(l *oracleFetch, tx *chain.Tx) bool {
 }
 
 // weight returns the number of bytes that tx counts for against the pool's capacity; see [fairshare.NewBacklog].
-func (p *txPool) weight(tx *chain.Tx) int {
+func (p *txPool) weight(tx *statemachine.Tx) int {
 	return max(tx.Size(), p.limits.MempoolBytes/p.limits.MempoolTxs)
 }
 
 // responsesSize estimates how many bytes the oracle responses take up in a block.
-func responsesSize(responses ...chain.OracleResponse) (bytes int) {
+func responsesSize(responses ...statemachine.OracleResponse) (bytes int) {
 	for _, a := range responses {
 		bytes += len(a.Request) + base64.StdEncoding.EncodedLen(len(a.Data))
 	}
@@ -123,7 +124,7 @@ func responsesSize(responses ...chain.OracleResponse) (bytes int) {
 // A response can be a thousand times larger than its transaction, so it counts against the pool's size limit and the
 // chain's growth limit. If it does not fit, the fetch is recorded as failed, and onOracleResponse returns
 // [mempool.ErrFull] or [mempool.ErrGrowthLimit].
-func (p *txPool) onOracleResponse(term core.Term, tx *chain.Tx, a chain.OracleResponse) (err error) {
+func (p *txPool) onOracleResponse(term core.Term, tx *statemachine.Tx, a statemachine.OracleResponse) (err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	l := p.loading[tx.Sender()]
@@ -139,7 +140,7 @@ func (p *txPool) onOracleResponse(term core.Term, tx *chain.Tx, a chain.OracleRe
 		err = mempool.ErrGrowthLimit
 	}
 	if err != nil {
-		a = chain.OracleResponse{Request: a.Request, Failed: true}
+		a = statemachine.OracleResponse{Request: a.Request, Failed: true}
 	}
 	p.responses[tx.Hash()] = append(earlier, a)
 	p.responseBytes += responsesSize(a)
@@ -170,7 +171,7 @@ func (e *Engine) runOracleFetch(ctx context.Context, term core.Term, version str
 	}
 	e.report.recordFetch(err)
 	if err != nil {
-		a = chain.OracleResponse{Request: l.request, Failed: true}
+		a = statemachine.OracleResponse{Request: l.request, Failed: true}
 	}
 	if err = errors.Join(err, e.pool.onOracleResponse(term, tx, a)); err != nil {
 		e.fetchLog.Warn().Err(err).Stringer("tx", tx.Hash()).Str("request", l.request).
@@ -181,18 +182,18 @@ func (e *Engine) runOracleFetch(ctx context.Context, term core.Term, version str
 // fetchOracle calls the application's Fetch, and gives up after [chain.FetchTimeout]. A Fetch call that hangs continues
 // to occupy one of the maxFetches slots.
 func (e *Engine) fetchOracle(
-	ctx context.Context, version string, tx *chain.Tx, request string,
-) (chain.OracleResponse, error) {
+	ctx context.Context, version string, tx *statemachine.Tx, request string,
+) (statemachine.OracleResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, chain.FetchTimeout)
 	defer cancel()
 	leave, err := e.fetchGate.Enter(ctx, 1)
 	if err != nil {
-		return chain.OracleResponse{}, fmt.Errorf(
+		return statemachine.OracleResponse{}, fmt.Errorf(
 			"oracle fetch timed out after %v: the client has too many active fetches", chain.FetchTimeout)
 	}
 	defer leave()
 	type result struct {
-		response chain.OracleResponse
+		response statemachine.OracleResponse
 		err      error
 	}
 	done := make(chan result, 1)
@@ -210,8 +211,9 @@ func (e *Engine) fetchOracle(
 		case r := <-done:
 			return r.response, r.err
 		case <-ctx.Done():
-			return chain.OracleResponse{}, fmt.Errorf("oracle fetch timed out after %v (fetches in progress: %d)",
-				chain.FetchTimeout, len(e.fetches))
+			return statemachine.OracleResponse{},
+				fmt.Errorf("oracle fetch timed out after %v (fetches in progress: %d)",
+					chain.FetchTimeout, len(e.fetches))
 		}
 	}
 }

@@ -11,12 +11,13 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/execution/mempool"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/node/internal/transport/fairshare"
 )
 
 // beginLoad adds transactions from one account to the pool in term 1, and sets them aside to wait for an oracle
 // response. Those with the first transaction's nonce need the response, and the rest are queued behind them.
-func beginLoad(t *testing.T, p *txPool, txs ...*chain.Tx) {
+func beginLoad(t *testing.T, p *txPool, txs ...*statemachine.Tx) {
 	t.Helper()
 	for _, tx := range txs {
 		if err := p.add(tx, Attempt{Node: "a", Number: 1}, 0); err != nil {
@@ -25,9 +26,9 @@ func beginLoad(t *testing.T, p *txPool, txs ...*chain.Tx) {
 	}
 	built := proposal{on: buildTarget{term: 1}, txs: p.txs.Take(len(txs), 1<<20)}
 	for _, tx := range built.txs {
-		r := chain.TxResult{Outcome: chain.OutcomeNonceTooHigh}
+		r := statemachine.TxResult{Outcome: statemachine.OutcomeNonceTooHigh}
 		if tx.Nonce() == txs[0].Nonce() {
-			r = chain.TxResult{Outcome: chain.OutcomeLoading, Request: "r"}
+			r = statemachine.TxResult{Outcome: statemachine.OutcomeLoading, Request: "r"}
 		}
 		built.results = append(built.results, r)
 	}
@@ -46,21 +47,21 @@ func TestLoadsDoNotFillThePool(t *testing.T) {
 	p := newTxPool(limits, nil)
 	p.resetForTerm(1)
 	for range 2 { // the second round shows that the responses freed all slots
-		var first []*chain.Tx
+		var first []*statemachine.Tx
 		for user, want := range []int{1 + limits.BlockTxs, limits.MempoolTxs/2 - (1 + limits.BlockTxs)} {
-			var txs []*chain.Tx
+			var txs []*statemachine.Tx
 			for nonce := range uint64(7) {
 				txs = append(txs, w.tx(user, nonce))
 			}
 			beginLoad(t, p, txs...)
 			first = append(first, txs[0])
-			held := slices.IndexFunc(txs, func(tx *chain.Tx) bool { return !p.holds("a", 1, tx.Hash()) })
+			held := slices.IndexFunc(txs, func(tx *statemachine.Tx) bool { return !p.holds("a", 1, tx.Hash()) })
 			if held != want {
 				t.Fatalf("account %d: the first transaction that was dropped is %d, want %d", user, held, want)
 			}
 		}
 		for _, tx := range first {
-			if err := p.onOracleResponse(1, tx, chain.OracleResponse{Request: "r"}); err != nil {
+			if err := p.onOracleResponse(1, tx, statemachine.OracleResponse{Request: "r"}); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -71,7 +72,8 @@ func TestLoadsDoNotFillThePool(t *testing.T) {
 // includeAll empties the pool as if a block had included every transaction.
 func includeAll(p *txPool) {
 	txs := p.txs.Take(p.txs.Len(), 1<<20)
-	p.resolve(1, txs, slices.Repeat([]chain.TxResult{{Outcome: chain.OutcomeIncluded}}, len(txs)), replication.Ref{})
+	p.resolve(1, txs, slices.Repeat([]statemachine.TxResult{{Outcome: statemachine.OutcomeIncluded}}, len(txs)),
+		replication.Ref{})
 }
 
 // TestLoadKeepsNoRival verifies that the pool drops a transaction with the same nonce as a transaction that is waiting
@@ -95,7 +97,7 @@ func TestLoadKeepsNoRival(t *testing.T) {
 // pool's size limit or the chain's growth limit.
 func TestOracleResponsesAreBounded(t *testing.T) {
 	w := newChainFixture(t)
-	large := chain.OracleResponse{Request: "r", Data: make([]byte, chain.MaxResponseBytes)}
+	large := statemachine.OracleResponse{Request: "r", Data: make([]byte, chain.MaxResponseBytes)}
 	room := responsesSize(large) * 3 / 2
 	for _, want := range []error{mempool.ErrFull, mempool.ErrGrowthLimit} {
 		limits := settings.Default().Limits
@@ -140,7 +142,7 @@ func TestLoadsOfOneClientLeaveRoom(t *testing.T) {
 			t.Fatal(err)
 		}
 		started += len(p.park(&proposal{
-			on: buildTarget{term: 1}, txs: p.txs.Take(1, 1<<20), results: []chain.TxResult{{Outcome: chain.OutcomeLoading}},
+			on: buildTarget{term: 1}, txs: p.txs.Take(1, 1<<20), results: []statemachine.TxResult{{Outcome: statemachine.OutcomeLoading}},
 		}))
 		if p.holds("a", 1, tx.Hash()) != (user != 2) {
 			t.Errorf("the load of user %d: %v", user, p.parked)

@@ -7,7 +7,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // pruneFixture is a chain with one block per hour and a checkpoint every ten blocks.
@@ -42,8 +42,8 @@ func (f pruneFixture) growTo(height block.Height) {
 	f.t.Helper()
 	for st := f.final.State(); st.Height() < height; st = f.final.State() {
 		f.machine.advance(time.Hour)
-		spec := chain.BuildSpec{Proposer: "other", Term: 1, NowMs: f.machine.wall.UnixMilli()}
-		b, next, _, err := f.ex.Build(st, spec, []*chain.Tx{f.tx(0, uint64(st.Height()))})
+		spec := statemachine.BuildSpec{Proposer: "other", Term: 1, NowMs: f.machine.wall.UnixMilli()}
+		b, next, _, err := f.ex.Build(st, spec, []*statemachine.Tx{f.tx(0, uint64(st.Height()))})
 		if err != nil {
 			f.t.Fatal(err)
 		}

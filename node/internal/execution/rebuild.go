@@ -11,7 +11,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // ErrStateCorrupt is returned when the stored state is no longer readable (PROTOCOL R25). The next Restore or
@@ -121,10 +121,10 @@ func checkRebuild(cfg *Config, from *blockstore.Checkpoint) error {
 }
 
 // missingVersionError returns the error for a binary that no longer contains the application version of block h.
-func missingVersionError(ex *chain.Executor, h block.Height, version string) error {
+func missingVersionError(ex *statemachine.Executor, h block.Height, version string) error {
 	return fmt.Errorf(
 		"%w: block %d requires version %s, but this binary contains only %s: install a binary that also contains %s",
-		chain.ErrNoCode, h, version, strings.Join(ex.CodeVersions(), ", "), version)
+		statemachine.ErrNoCode, h, version, strings.Join(ex.CodeVersions(), ", "), version)
 }
 
 const (

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // ErrStateGone is returned by [FinalChain.StateAt] when the requested state is neither held nor in memory.
@@ -27,11 +27,11 @@ const (
 // recently asked for a specific height, only the few states that the [stateCache] also keeps are retained.
 type recentStates struct {
 	until block.Height // the longer retention stops when the chain passes this height
-	list  []*chain.State
+	list  []*statemachine.State
 }
 
 // add retains parent, the state before the new tip, and evicts the oldest states that exceed the limits.
-func (r *recentStates) add(parent, tip *chain.State) {
+func (r *recentStates) add(parent, tip *statemachine.State) {
 	limit := maxCachedStates - 1
 	if parent.Height() < r.until {
 		limit = recentBlocks
@@ -46,7 +46,7 @@ func (r *recentStates) add(parent, tip *chain.State) {
 // StateAt waits until block h is final and returns the state after it. The latest state is always available. An older
 // state is available if it is held (see [FinalChain.HoldHeight]) or very recent. Otherwise StateAt returns
 // [ErrStateGone]. It can also return the error of ctx, or an error of the store.
-func (f *FinalChain) StateAt(ctx context.Context, h block.Height) (*chain.State, error) {
+func (f *FinalChain) StateAt(ctx context.Context, h block.Height) (*statemachine.State, error) {
 	if held, ok := f.held.use(h); ok {
 		return held.open(f.store)
 	}
@@ -58,7 +58,7 @@ func (f *FinalChain) StateAt(ctx context.Context, h block.Height) (*chain.State,
 	}
 	f.mu.RLock()
 	defer f.mu.RUnlock()
-	if i := slices.IndexFunc(f.states.list, func(st *chain.State) bool { return st.Height() == h }); i >= 0 {
+	if i := slices.IndexFunc(f.states.list, func(st *statemachine.State) bool { return st.Height() == h }); i >= 0 {
 		return f.states.list[i], nil
 	}
 	return nil, ErrStateGone

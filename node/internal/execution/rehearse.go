@@ -12,6 +12,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/merkle"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/adminapi"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 const (
@@ -103,7 +104,7 @@ func (e *Engine) Rehearse(ctx context.Context, version string, blocks block.Heig
 }
 
 // replayTo executes the stored blocks after st, up to height to, with the current version.
-func (e *Engine) replayTo(ctx context.Context, st *chain.State, to block.Height) (*chain.State, error) {
+func (e *Engine) replayTo(ctx context.Context, st *statemachine.State, to block.Height) (*statemachine.State, error) {
 	for st.Height() < to {
 		b, err := e.cfg.Store.Block(st.Height() + 1)
 		if err == nil {
@@ -120,8 +121,8 @@ func (e *Engine) replayTo(ctx context.Context, st *chain.State, to block.Height)
 // only on the latest state: a repair may well fail on a state from before the damage. Each failure skips half of the
 // remaining blocks, and is noted in out.
 func (e *Engine) skipToUpgradable(
-	ctx context.Context, out *adminapi.Rehearsal, st, end *chain.State,
-) (*chain.State, error) {
+	ctx context.Context, out *adminapi.Rehearsal, st, end *statemachine.State,
+) (*statemachine.State, error) {
 	for st.Height() < end.Height() {
 		var err error
 		if st.Migration() != nil && end.Migration() == nil {
@@ -140,7 +141,7 @@ func (e *Engine) skipToUpgradable(
 // warnOfRejections adds a warning for each order that the new version iterates, but that is unavailable during the
 // migration of the latest state.
 func (e *Engine) warnOfRejections(
-	ctx context.Context, out *adminapi.Rehearsal, start *chain.State, trial *chain.MigrationTrial,
+	ctx context.Context, out *adminapi.Rehearsal, start *statemachine.State, trial *statemachine.MigrationTrial,
 ) error {
 	orders, err := trial.UnavailableOrders(ctx)
 	if err != nil || len(orders) == 0 {
@@ -172,7 +173,7 @@ func (e *Engine) warnOfRejections(
 
 // rehearseMigrations runs the first steps of the new version's migrations on the latest state, and extrapolates the
 // duration of the full migration. It runs the steps twice to check that they are deterministic.
-func rehearseMigrations(ctx context.Context, out *adminapi.Rehearsal, trial chain.MigrationTrial) error {
+func rehearseMigrations(ctx context.Context, out *adminapi.Rehearsal, trial statemachine.MigrationTrial) error {
 	second := trial
 	estimate := adminapi.MigrationEstimate{Names: trial.State.Migration().Names}
 	began := time.Now()
@@ -200,7 +201,7 @@ func rehearseMigrations(ctx context.Context, out *adminapi.Rehearsal, trial chai
 
 // rehearsalStart returns the oldest stored state that was written by the current application version and is at most
 // blocks behind end.
-func (e *Engine) rehearsalStart(end *chain.State, blocks block.Height) (*chain.State, error) {
+func (e *Engine) rehearsalStart(end *statemachine.State, blocks block.Height) (*statemachine.State, error) {
 	store, last := e.cfg.Store, end.LastSwitch()
 	all, err := store.Checkpoints()
 	if err != nil {
@@ -221,7 +222,7 @@ func (e *Engine) rehearsalStart(end *chain.State, blocks block.Height) (*chain.S
 			if err != nil {
 				return nil, fmt.Errorf("failed to read checkpoint block %d: %w", cp.Height, err)
 			}
-			return chain.LoadState(store, cp.Root, cp.RootNode, cp.Height, cp.Hash, b.Header.TimeMs,
+			return statemachine.LoadState(store, cp.Root, cp.RootNode, cp.Height, cp.Hash, b.Header.TimeMs,
 				merkle.WithCacheBytes(rehearsalCache))
 		}
 	}

@@ -10,8 +10,9 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/adminapi"
+	"github.com/baton-ha/baton/node/internal/statemachine"
+	"github.com/baton-ha/baton/node/internal/statemachine/appdef"
 )
 
 const (
@@ -30,10 +31,11 @@ const (
 // compareStates records in out the state entries that would differ with the rehearsed version: those that it has
 // written differently in the replayed blocks, and those that the conversions of trial change.
 func compareStates(
-	ctx context.Context, out *adminapi.Rehearsal, actual *chain.State, r *chain.Rehearsal, trial *chain.MigrationTrial,
+	ctx context.Context, out *adminapi.Rehearsal, actual *statemachine.State, r *statemachine.Rehearsal,
+	trial *statemachine.MigrationTrial,
 ) error {
 	counted := map[[2]string]bool{}
-	if err := r.Compare(ctx, actual, func(d chain.Difference) bool {
+	if err := r.Compare(ctx, actual, func(d appdef.Difference) bool {
 		counted[[2]string{d.Group, d.Key}] = true
 		out.DifferenceCount++
 		out.Prefixes[d.Group]++
@@ -47,7 +49,7 @@ func compareStates(
 	}); err != nil {
 		return fmt.Errorf("compare the states: %w", err)
 	}
-	return trial.ForEachConversion(ctx, func(before, after chain.MapEntry) {
+	return trial.ForEachConversion(ctx, func(before, after appdef.MapEntry) {
 		if n := len(out.Conversions); n == 0 || out.Conversions[n-1].To != after.Map {
 			out.Conversions = append(out.Conversions, adminapi.Conversion{From: before.Map, To: after.Map})
 		}
@@ -61,7 +63,7 @@ func compareStates(
 
 // addConversion counts a converted entry in c, and reports whether an existing field has changed. It keeps the entry as
 // an example if no earlier example shows the same kind of change, so that a rare loss of data is visible too.
-func addConversion(c *adminapi.Conversion, before, after chain.MapEntry) (changed bool) {
+func addConversion(c *adminapi.Conversion, before, after appdef.MapEntry) (changed bool) {
 	diffs := diffJSON("", before.Value, after.Value)
 	fields := firstFields(slices.DeleteFunc(diffs, func(f adminapi.FieldDifference) bool {
 		return f.Current == ""

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // Rotate asks this leader to make g's key the processor key in its next block. The key must be in the key ring, and
@@ -20,7 +20,7 @@ func (e *Engine) Rotate(g block.Grant) {
 // buildRotation builds the block for a requested key rotation, if there is one. done means that no other block may be
 // built now. It is also true while a cluster formed by disaster recovery is waiting for its first rotation, which must
 // precede all other blocks (PROTOCOL K5).
-func (e *Engine) buildRotation(t buildTarget, parent *chain.State, nowMs int64) (done bool, err error) {
+func (e *Engine) buildRotation(t buildTarget, parent *statemachine.State, nowMs int64) (done bool, err error) {
 	if e.foundedCachedAt != t.term && e.cfg.Cluster != nil {
 		e.foundedTerm = e.cfg.Cluster.FoundedTerm()
 		e.foundedCachedAt = t.term
@@ -37,16 +37,17 @@ func (e *Engine) buildRotation(t buildTarget, parent *chain.State, nowMs int64) 
 		return due, nil
 	}
 	var b *block.Block
-	var next *chain.State
-	var results []chain.TxResult
+	var next *statemachine.State
+	var results []statemachine.TxResult
 	if err == nil {
-		b, next, results, err = e.buildSystemBlock(t, parent, tx, chain.BuildSpec{NowMs: nowMs})
+		b, next, results, err = e.buildSystemBlock(t, parent, tx, statemachine.BuildSpec{NowMs: nowMs})
 	}
 	if err != nil {
-		return true, e.systemBlockError(t, parent, chain.RotateProcessor, err)
+		return true, e.systemBlockError(t, parent, statemachine.RotateProcessor, err)
 	}
 	if b == nil {
-		return true, fmt.Errorf("build the %s block on parent %v: %w", chain.RotateProcessor, t.tip, results[0].Err)
+		return true, fmt.Errorf("build the %s block on parent %v: %w",
+			statemachine.RotateProcessor, t.tip, results[0].Err)
 	}
 	e.cfg.Logger.Info().Stringer("key", g.PublicKey).Uint64("height", uint64(b.Header.Height)).
 		Msg("rotating processor key")

@@ -4,14 +4,14 @@ import (
 	"sync"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // stateCache holds the state after each block that may still be built on: the uncommitted blocks on every branch, and
 // the most recent committed blocks. It is safe for concurrent use.
 type stateCache struct {
 	mu       sync.RWMutex
-	byHash   map[block.Hash]*chain.State
+	byHash   map[block.Hash]*statemachine.State
 	byHeight map[block.Height][]block.Hash
 	lowest   block.Height         // height of the lowest cached state; only a lower bound if the cache is empty
 	sizes    [maxCachedStates]int // sizes of the latest committed blocks, indexed by height modulo maxCachedStates
@@ -28,10 +28,10 @@ const (
 )
 
 func newStateCache() *stateCache {
-	return &stateCache{byHash: map[block.Hash]*chain.State{}, byHeight: map[block.Height][]block.Hash{}}
+	return &stateCache{byHash: map[block.Hash]*statemachine.State{}, byHeight: map[block.Height][]block.Hash{}}
 }
 
-func (s *stateCache) get(h block.Hash) *chain.State {
+func (s *stateCache) get(h block.Hash) *statemachine.State {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return s.byHash[h]
@@ -64,19 +64,19 @@ func (s *stateCache) ifCurrent(generation uint64, fn func()) bool {
 
 // reset starts a new generation with st as its only state. It does both atomically, so that no goroutine finds a state
 // missing while its generation is still current.
-func (s *stateCache) reset(st *chain.State) {
+func (s *stateCache) reset(st *statemachine.State) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	h, hash := st.Height(), st.BlockHash()
 	s.generation++
-	s.byHash, s.byHeight = map[block.Hash]*chain.State{hash: st}, map[block.Height][]block.Hash{h: {hash}}
+	s.byHash, s.byHeight = map[block.Hash]*statemachine.State{hash: st}, map[block.Height][]block.Hash{h: {hash}}
 	s.lowest = h
 }
 
 // put caches the state after a block, and returns the instance that the caller must use. If the block was already
 // executed, that is the existing instance, because derived states and stored states must share their Merkle nodes (see
 // package merkle). If the generation has ended, put caches nothing and returns nil.
-func (s *stateCache) put(st *chain.State, generation uint64) *chain.State {
+func (s *stateCache) put(st *statemachine.State, generation uint64) *statemachine.State {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if generation != s.generation {

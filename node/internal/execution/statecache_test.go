@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // TestStatesAreEvicted verifies that states, on any fork, stay cached until they are maxCachedStates blocks below the
@@ -15,7 +15,7 @@ func TestStatesAreEvicted(t *testing.T) {
 	_, fork := w.build(states[1], w.tx(1, 0))
 	all := newStateCache()
 	// Insert the states out of order, and one of them twice.
-	for _, st := range []*chain.State{states[2], states[3], states[4], fork, states[0], fork, states[1]} {
+	for _, st := range []*statemachine.State{states[2], states[3], states[4], fork, states[0], fork, states[1]} {
 		all.put(st, 0)
 	}
 	again, _ := w.chained(1)

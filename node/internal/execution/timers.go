@@ -3,7 +3,7 @@ package execution
 import (
 	"time"
 
-	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // maxTimerWait is the longest that the leader sleeps while waiting for a scheduled message. It then rechecks the
@@ -48,7 +48,7 @@ func minDelay(a, b time.Duration) time.Duration {
 }
 
 // hasScheduledMessage reports whether st contains a pending scheduled message. st may be nil.
-func hasScheduledMessage(st *chain.State) bool {
+func hasScheduledMessage(st *statemachine.State) bool {
 	if st == nil {
 		return false
 	}

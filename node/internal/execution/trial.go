@@ -10,9 +10,9 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/health"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 )
 
@@ -130,7 +130,7 @@ func (e *Engine) tryMigrate(ctx context.Context, on replication.Ref, version str
 // lacks the new version, because the cluster could otherwise not be upgraded onto new machines (PROTOCOL U4).
 //
 // It has its own semaphore, so that transactions never wait for a readiness check or a rehearsal.
-func (e *Engine) runFinalTrial(ctx context.Context, st *chain.State) error {
+func (e *Engine) runFinalTrial(ctx context.Context, st *statemachine.State) error {
 	version := st.ChainVersion()
 	if !e.cfg.Executor.HasCode(version) {
 		e.cfg.Logger.Warn().Str("version", version).
@@ -157,7 +157,7 @@ type migrationFailure struct {
 
 // upgradeStageHeight returns the height of the block that proposed or initiated the upgrade that is pending in st, or 0
 // if no upgrade is pending.
-func upgradeStageHeight(st *chain.State) block.Height {
+func upgradeStageHeight(st *statemachine.State) block.Height {
 	if p := st.Proposal(); p != nil {
 		return p.Height
 	}
@@ -168,7 +168,7 @@ func upgradeStageHeight(st *chain.State) block.Height {
 }
 
 // lastUpgradeFailure returns the latest failure of the upgrade that is pending in st, or nil if there is none.
-func (e *Engine) lastUpgradeFailure(st *chain.State) *migrationFailure {
+func (e *Engine) lastUpgradeFailure(st *statemachine.State) *migrationFailure {
 	if f := e.migrationFailure.Load(); f != nil && f.stage == upgradeStageHeight(st) {
 		return f
 	}
@@ -177,7 +177,7 @@ func (e *Engine) lastUpgradeFailure(st *chain.State) *migrationFailure {
 
 // recordMigrationFailure records that the upgrade that is pending in st failed after it had delayed transactions by
 // pause. It returns the backoff.
-func (e *Engine) recordMigrationFailure(st *chain.State, err error, pause time.Duration) time.Duration {
+func (e *Engine) recordMigrationFailure(st *statemachine.State, err error, pause time.Duration) time.Duration {
 	backoff := minMigrationBackoff
 	if last := e.lastUpgradeFailure(st); last != nil {
 		backoff = min(2*last.backoff, maxMigrationBackoff)
@@ -191,7 +191,7 @@ func (e *Engine) recordMigrationFailure(st *chain.State, err error, pause time.D
 }
 
 // migrationBackoff returns how long the leader must still wait before it retries the upgrade that is pending in st.
-func (e *Engine) migrationBackoff(st *chain.State) time.Duration {
+func (e *Engine) migrationBackoff(st *statemachine.State) time.Duration {
 	if f := e.lastUpgradeFailure(st); f != nil {
 		return max(0, f.backoff-time.Since(f.at))
 	}

@@ -9,8 +9,8 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config/settings"
-	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/raftify/core"
 )
 
@@ -38,7 +38,9 @@ func TestRejectionListsRemovedAttempts(t *testing.T) {
 			t.Errorf("a copy of %s for term %d is held: %v", tt.node, tt.term, got)
 		}
 	}
-	no := []chain.TxResult{{Outcome: chain.OutcomeRejected, Err: &chain.TxError{Kind: chain.Rejected, Message: "no"}}}
+	no := []statemachine.TxResult{
+		{Outcome: statemachine.OutcomeRejected, Err: &statemachine.TxError{Kind: statemachine.Rejected, Message: "no"}},
+	}
 	at := replication.Ref{Height: 7}
 	taken := p.txs.Take(1, 1<<20)
 	if out := p.resolve(2, taken, no, at); len(out) > 0 || !p.holds("a", 3, taken[0].Hash()) &&
@@ -91,7 +93,9 @@ func TestExpiredTransactionsLeaveWithTheirAttempts(t *testing.T) {
 	if err := p.add(tx, Attempt{Node: "a", Number: 1}, 0); err != nil {
 		t.Fatal(err)
 	}
-	ahead := []chain.TxResult{{Outcome: chain.OutcomeNonceTooHigh, Err: &chain.TxError{Kind: chain.BadNonce}}}
+	ahead := []statemachine.TxResult{
+		{Outcome: statemachine.OutcomeNonceTooHigh, Err: &statemachine.TxError{Kind: statemachine.BadNonce}},
+	}
 	if out := p.resolve(1, p.txs.Take(1, 1<<20), ahead, replication.Ref{}); len(out) > 0 || !p.holds("a", 1,
 		tx.Hash()) {
 		t.Errorf("a transaction with a nonce that is too high does not wait: %+v", out)
@@ -125,12 +129,12 @@ func TestRejectionOfANonceNeedsTheTakeover(t *testing.T) {
 		{replication.View{Term: 2, Leading: true, Tip: tip}, 1},
 	} {
 		r.view.Store(&step.v)
-		rejectUnpooled(e, w.tx(0, 7), 2, chain.BadNonce)
+		rejectUnpooled(e, w.tx(0, 7), 2, statemachine.BadNonce)
 		if got := len(r.rejected); got != step.want {
 			t.Errorf("%+v: %d rejections, want %d", step.v, got, step.want)
 		}
 	}
-	if x := r.rejected[0]; x.Err.Kind != chain.BadNonce || x.DecidedOn != tip ||
+	if x := r.rejected[0]; x.Err.Kind != statemachine.BadNonce || x.DecidedOn != tip ||
 		!strings.Contains(x.Err.Message, "at most 64 transactions") ||
 		!slices.Equal(x.Copies, []Attempt{{Node: "a", Number: 1}}) {
 		t.Errorf("%+v", x)
@@ -148,19 +152,20 @@ func TestRejectionOfASizeNeedsTheTip(t *testing.T) {
 	r.view.Store(&replication.View{Term: 2, Leading: true, Tip: tip})
 	unpublished := replication.Ref{Height: 1, Hash: blocks[1].Hash()}
 	e.resolved.Store(&buildTarget{unpublished, 2})
-	rejectUnpooled(e, w.tx(0, 0), 2, chain.GrowthLimit)
-	if len(r.rejected) != 1 || r.rejected[0].Err.Kind != chain.BadNonce || r.rejected[0].DecidedOn != unpublished {
+	rejectUnpooled(e, w.tx(0, 0), 2, statemachine.GrowthLimit)
+	if len(r.rejected) != 1 || r.rejected[0].Err.Kind != statemachine.BadNonce ||
+		r.rejected[0].DecidedOn != unpublished {
 		t.Fatalf("not decided on this leader's latest block, which contains the transaction: %+v", r.rejected)
 	}
 	r.rejected = nil
 	e.resolved.Store(&buildTarget{replication.Ref{Height: 1}, 1})
-	rejectUnpooled(e, w.tx(0, 0), 2, chain.GrowthLimit)
-	if len(r.rejected) != 1 || r.rejected[0].Err.Kind != chain.GrowthLimit || r.rejected[0].DecidedOn != tip {
+	rejectUnpooled(e, w.tx(0, 0), 2, statemachine.GrowthLimit)
+	if len(r.rejected) != 1 || r.rejected[0].Err.Kind != statemachine.GrowthLimit || r.rejected[0].DecidedOn != tip {
 		t.Fatalf("%d rejections: %+v", len(r.rejected), r.rejected)
 	}
 	r.view.Store(&replication.View{Term: 2, Leading: true, Tip: replication.Ref{Height: 1, Hash: blocks[1].Hash()}})
-	rejectUnpooled(e, w.tx(0, 0), 2, chain.GrowthLimit)
-	if len(r.rejected) != 2 || r.rejected[1].Err.Kind != chain.BadNonce || r.rejected[1].Err.ExpectedNonce != 1 {
+	rejectUnpooled(e, w.tx(0, 0), 2, statemachine.GrowthLimit)
+	if len(r.rejected) != 2 || r.rejected[1].Err.Kind != statemachine.BadNonce || r.rejected[1].Err.ExpectedNonce != 1 {
 		t.Errorf("a transaction that is in the chain: %+v", r.rejected)
 	}
 }
@@ -175,7 +180,7 @@ func TestDroppedTransactionWithUsedKey(t *testing.T) {
 	e := w.engine(r, states[0], states[0], st)
 	tip := replication.Ref{Height: 1, Hash: b.Hash()}
 	r.view.Store(&replication.View{Term: 2, Leading: true, Tip: tip})
-	retry := func(signer int, nonce uint64) *chain.Tx {
+	retry := func(signer int, nonce uint64) *statemachine.Tx {
 		tx, err := w.ex.Parse(block.SignTx(w.users[signer], fmt.Appendf(nil,
 			`{"chain_id":"test","public_key":"%s","account":"%s","nonce":%d,"idempotency_key":"order","messages":[%s]}`,
 			public(w.users[signer]), public(w.users[0]), nonce, w.paymentJSON())))
@@ -185,13 +190,13 @@ func TestDroppedTransactionWithUsedKey(t *testing.T) {
 		return tx
 	}
 	for name, c := range map[string]struct {
-		tx           *chain.Tx
-		reason, want chain.ErrorKind
+		tx           *statemachine.Tx
+		reason, want statemachine.ErrorKind
 	}{
-		"behind a gap":     {retry(0, 5), chain.BadNonce, chain.KeyUsed},
-		"displaced":        {retry(0, 1), chain.Displaced, chain.KeyUsed},
-		"the original":     {original, chain.Displaced, chain.BadNonce},
-		"a foreign signer": {retry(1, 5), chain.BadNonce, chain.BadNonce},
+		"behind a gap":     {retry(0, 5), statemachine.BadNonce, statemachine.KeyUsed},
+		"displaced":        {retry(0, 1), statemachine.Displaced, statemachine.KeyUsed},
+		"the original":     {original, statemachine.Displaced, statemachine.BadNonce},
+		"a foreign signer": {retry(1, 5), statemachine.BadNonce, statemachine.BadNonce},
 	} {
 		r.rejected = nil
 		rejectUnpooled(e, c.tx, 2, c.reason)
@@ -208,19 +213,22 @@ func TestRejectionsHaveNoStacks(t *testing.T) {
 	states, _ := w.chained(0)
 	e := w.engine(r, states[0], states[0])
 	e.Lead(1)
-	e.resolveProposal(proposal{on: buildTarget{term: 1}, txs: []*chain.Tx{w.tx(0, 0)}, results: []chain.TxResult{
-		{
-			Outcome: chain.OutcomeRejected,
-			Err:     &chain.TxError{Kind: chain.Rejected, Message: "no", Stack: make([]byte, 1<<20)},
+	e.resolveProposal(proposal{
+		on: buildTarget{term: 1}, txs: []*statemachine.Tx{w.tx(0, 0)},
+		results: []statemachine.TxResult{
+			{
+				Outcome: statemachine.OutcomeRejected,
+				Err:     &statemachine.TxError{Kind: statemachine.Rejected, Message: "no", Stack: make([]byte, 1<<20)},
+			},
 		},
-	}})
+	})
 	if len(r.rejected) != 1 || r.rejected[0].Err.Message != "no" || r.rejected[0].Err.Stack != nil {
 		t.Errorf("%d rejections: %+v", len(r.rejected), r.rejected)
 	}
 }
 
 // rejectUnpooled makes the engine reject a transaction that is not in the pool, as attempt 1 from node "a".
-func rejectUnpooled(e *Engine, tx *chain.Tx, term core.Term, reason chain.ErrorKind) {
+func rejectUnpooled(e *Engine, tx *statemachine.Tx, term core.Term, reason statemachine.ErrorKind) {
 	e.pool.removed = append(e.pool.removed, removedTx{tx, term, []Attempt{{Node: "a", Number: 1}}, reason})
 	e.RejectRemoved()
 }
@@ -246,7 +254,7 @@ func TestDisplacedTransactionIsRejected(t *testing.T) {
 	if len(r.rejected) != 1 {
 		t.Fatalf("rejected: %+v", r.rejected)
 	}
-	if x := r.rejected[0]; x.Tx != latest.Hash() || x.Err.Kind != chain.Displaced || x.DecidedOn != tip ||
+	if x := r.rejected[0]; x.Tx != latest.Hash() || x.Err.Kind != statemachine.Displaced || x.DecidedOn != tip ||
 		!slices.Equal(x.Copies, attempts) || e.Holds("a", 2, x.Tx) || e.Holds("b", 2, x.Tx) {
 		t.Errorf("%+v", x)
 	}

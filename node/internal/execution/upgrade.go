@@ -10,9 +10,9 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // upgradePollInterval is how often, during an upgrade, the leader checks whether the old version's last block is final.
@@ -21,7 +21,7 @@ const upgradePollInterval = time.Millisecond
 // InitiateUpgrade asks this leader to start the upgrade to the proposed version in its next block. The caller must have
 // checked that enough voters have that version (PROTOCOL U7). InitiateUpgrade has no effect if the proposal changes or
 // this node loses leadership first, if the final trial fails, or during the backoff after such a failure (U14).
-func (e *Engine) InitiateUpgrade(p *chain.Proposal) {
+func (e *Engine) InitiateUpgrade(p *statemachine.Proposal) {
 	e.initiate.Store(p)
 	e.signal()
 }
@@ -32,7 +32,7 @@ var ErrNoState = errors.New("this node has not fetched a state snapshot yet: if 
 
 // CheckNextVersion returns an error that explains why this node cannot execute the block that follows st, or nil if it
 // can.
-func CheckNextVersion(ex *chain.Executor, st *chain.State) error {
+func CheckNextVersion(ex *statemachine.Executor, st *statemachine.State) error {
 	if ex.CanExecute(st) {
 		return nil
 	}
@@ -50,7 +50,7 @@ func CheckNextVersion(ex *chain.Executor, st *chain.State) error {
 
 // CheckCanExecute returns a 503 API error that tells the client to use another node, if this node cannot execute the
 // block that follows st. Otherwise it returns nil.
-func CheckCanExecute(ex *chain.Executor, st *chain.State) error {
+func CheckCanExecute(ex *statemachine.Executor, st *statemachine.State) error {
 	reason := CheckNextVersion(ex, st)
 	if reason == nil {
 		return nil
@@ -66,7 +66,9 @@ func CheckCanExecute(ex *chain.Executor, st *chain.State) error {
 
 // AwaitExecuted is like [FinalChain.Wait], but for client requests: it fails immediately instead of waiting for blocks
 // that this binary cannot execute (PROTOCOL U12). All its errors are 503 API errors.
-func (f *FinalChain) AwaitExecuted(ctx context.Context, ex *chain.Executor, h block.Height) (*chain.State, error) {
+func (f *FinalChain) AwaitExecuted(
+	ctx context.Context, ex *statemachine.Executor, h block.Height,
+) (*statemachine.State, error) {
 	st := f.State()
 	for st.Height() < h {
 		err := CheckCanExecute(ex, st)
@@ -148,12 +150,12 @@ const keyRetry = 50 * time.Millisecond
 // buildInitiation builds the last block of the old version. That block makes the upgrade irrevocable, so it is proposed
 // only if the migration succeeds on its resulting state (PROTOCOL U14).
 func (e *Engine) buildInitiation(
-	ctx context.Context, t buildTarget, parent *chain.State, key ed25519.PrivateKey, nowMs int64,
+	ctx context.Context, t buildTarget, parent *statemachine.State, key ed25519.PrivateKey, nowMs int64,
 ) error {
-	m := chain.UpgradeMessage{Type: chain.InitiateUpgrade, Version: parent.Proposal().Version}
+	m := statemachine.UpgradeMessage{Type: statemachine.InitiateUpgrade, Version: parent.Proposal().Version}
 	generation := e.states.currentGeneration()
 	started := time.Now()
-	r := e.buildUpgradeBlock(t, parent, key, m, chain.BuildSpec{NowMs: nowMs})
+	r := e.buildUpgradeBlock(t, parent, key, m, statemachine.BuildSpec{NowMs: nowMs})
 	if r.err != nil {
 		return e.systemBlockError(t, parent, m.Type, r.err)
 	}
@@ -176,20 +178,20 @@ func (e *Engine) buildInitiation(
 // buildActivation builds and proposes the first block of the new version. If the migration fails, it returns the delay
 // before the next attempt. The migration has no time limit, because the chain cannot continue without it.
 func (e *Engine) buildActivation(
-	ctx context.Context, t buildTarget, parent *chain.State, key ed25519.PrivateKey,
+	ctx context.Context, t buildTarget, parent *statemachine.State, key ed25519.PrivateKey,
 ) (time.Duration, error) {
 	if delay := e.migrationBackoff(parent); delay > 0 {
 		return delay, nil // client transactions also wake the engine, so enforce the delay here
 	}
-	m := chain.UpgradeMessage{Type: chain.ActivateUpgrade, Version: parent.ChainVersion()}
+	m := statemachine.UpgradeMessage{Type: statemachine.ActivateUpgrade, Version: parent.ChainVersion()}
 	generation := e.states.currentGeneration()
-	watch := &chain.BuildMonitor{Context: ctx, OnExecute: func(*chain.RunningTx) {}}
+	watch := &statemachine.BuildMonitor{Context: ctx, OnExecute: func(*statemachine.RunningTx) {}}
 	done := make(chan buildResult, 1)
 	started := time.Now()
 	go func() {
 		defer Supervise(e.cfg.Supervisor, trialHash(m.Version), "the migration to "+m.Version, rankNew)()
 		// Repeat the parent's timestamp, so that every leader gets the result of the final trial (PROTOCOL U14).
-		done <- e.buildUpgradeBlock(t, parent, key, m, chain.BuildSpec{NowMs: parent.TimeMs(), Watch: watch})
+		done <- e.buildUpgradeBlock(t, parent, key, m, statemachine.BuildSpec{NowMs: parent.TimeMs(), Watch: watch})
 	}()
 	switch r, ok := e.awaitActivation(parent, watch, done); {
 	case !ok:
@@ -210,7 +212,7 @@ func (e *Engine) buildActivation(
 // awaitActivation waits for the block that follows parent, and reports a migration that appears to be hung. It returns
 // false if the node is stopping, which must remain possible so that the operator can install a fixed binary.
 func (e *Engine) awaitActivation(
-	parent *chain.State, watch *chain.BuildMonitor, done <-chan buildResult,
+	parent *statemachine.State, watch *statemachine.BuildMonitor, done <-chan buildResult,
 ) (buildResult, bool) {
 	const hungAfter = trialTimeout + trialStopTimeout
 	hung := time.After(hungAfter)
@@ -232,7 +234,8 @@ func (e *Engine) awaitActivation(
 
 // buildUpgradeBlock builds a block that contains only the upgrade message m, signed with key.
 func (e *Engine) buildUpgradeBlock(
-	t buildTarget, parent *chain.State, key ed25519.PrivateKey, m chain.UpgradeMessage, spec chain.BuildSpec,
+	t buildTarget, parent *statemachine.State, key ed25519.PrivateKey, m statemachine.UpgradeMessage,
+	spec statemachine.BuildSpec,
 ) (r buildResult) {
 	tx, err := e.cfg.Executor.SignUpgrade(parent, key, m)
 	if err != nil {
@@ -244,15 +247,15 @@ func (e *Engine) buildUpgradeBlock(
 
 // buildSystemBlock builds a block that contains only tx, a transaction created by this leader.
 func (e *Engine) buildSystemBlock(
-	t buildTarget, parent *chain.State, tx *chain.Tx, spec chain.BuildSpec,
-) (*block.Block, *chain.State, []chain.TxResult, error) {
+	t buildTarget, parent *statemachine.State, tx *statemachine.Tx, spec statemachine.BuildSpec,
+) (*block.Block, *statemachine.State, []statemachine.TxResult, error) {
 	spec.Proposer, spec.Term = e.cfg.ID, uint64(t.term)
-	return e.cfg.Executor.Build(parent, spec, []*chain.Tx{tx})
+	return e.cfg.Executor.Build(parent, spec, []*statemachine.Tx{tx})
 }
 
 // systemBlockError wraps an error from building an upgrade or rotation block. It returns nil if the parent state was
 // pruned because another leader has advanced the chain in the meantime.
-func (e *Engine) systemBlockError(t buildTarget, parent *chain.State, message string, err error) error {
+func (e *Engine) systemBlockError(t buildTarget, parent *statemachine.State, message string, err error) error {
 	if e.final.WasPruned(parent, err) {
 		e.clearTarget(t)
 		return nil
@@ -262,7 +265,7 @@ func (e *Engine) systemBlockError(t buildTarget, parent *chain.State, message st
 
 // proposeSystemBlock proposes an upgrade block. started is when the work on it began, including any trial migration.
 func (e *Engine) proposeSystemBlock(
-	t buildTarget, m chain.UpgradeMessage, r buildResult, generation uint64, started time.Time,
+	t buildTarget, m statemachine.UpgradeMessage, r buildResult, generation uint64, started time.Time,
 ) {
 	e.migrationFailure.Store(nil)
 	e.cfg.Logger.Info().Str("version", m.Version).Uint64("height", uint64(t.tip.Height+1)).Str("message", m.Type).

@@ -15,6 +15,7 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // nextLedger returns a later version of the ledger with the given handlers.
@@ -39,9 +40,9 @@ func failingLedger(migrations *int, hold chan struct{}) chain.App {
 }
 
 // upgradeBlock returns the state after a block with one upgrade message.
-func (w *chainFixture) upgradeBlock(on *chain.State, typ string) *chain.State {
+func (w *chainFixture) upgradeBlock(on *statemachine.State, typ string) *statemachine.State {
 	w.t.Helper()
-	tx, err := w.ex.SignUpgrade(on, w.key, chain.UpgradeMessage{Type: typ, Version: "next"})
+	tx, err := w.ex.SignUpgrade(on, w.key, statemachine.UpgradeMessage{Type: typ, Version: "next"})
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -51,18 +52,18 @@ func (w *chainFixture) upgradeBlock(on *chain.State, typ string) *chain.State {
 
 // upgradeFixture returns a chain with two versions, the state in which the second version has been proposed, and a
 // counter for the second version's migration, which always fails.
-func upgradeFixture(t *testing.T) (w *chainFixture, proposed *chain.State, migrations *int) {
+func upgradeFixture(t *testing.T) (w *chainFixture, proposed *statemachine.State, migrations *int) {
 	t.Helper()
 	w, migrations = newChainFixture(t), new(int)
 	var err error
-	if w.ex, err = chain.New(w.genesis, failingLedger(migrations, nil), chain.Ledger()); err != nil {
+	if w.ex, err = statemachine.New(w.genesis, failingLedger(migrations, nil), chain.Ledger()); err != nil {
 		t.Fatal(err)
 	}
 	_, st, err := w.ex.Genesis(nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return w, w.upgradeBlock(st, chain.ProposeUpgrade), migrations
+	return w, w.upgradeBlock(st, statemachine.ProposeUpgrade), migrations
 }
 
 // TestFailedMigrationWaits verifies that a failed migration is retried only after a delay, however often clients wake
@@ -70,7 +71,7 @@ func upgradeFixture(t *testing.T) (w *chainFixture, proposed *chain.State, migra
 func TestFailedMigrationWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, st, migrations := upgradeFixture(t)
-		st = w.upgradeBlock(st, chain.InitiateUpgrade)
+		st = w.upgradeBlock(st, statemachine.InitiateUpgrade)
 		r := newRecorder()
 		e := w.engine(r, st, st)
 		e.BuildOn(replication.Ref{Height: st.Height(), Hash: st.BlockHash()}, 1)
@@ -94,7 +95,7 @@ func TestFailedMigrationWaits(t *testing.T) {
 func TestInitiateEndsWithLeadership(t *testing.T) {
 	w, st, _ := upgradeFixture(t)
 	var err error
-	w.ex, err = chain.New(w.genesis, migratingLedger(func(*chain.Context) error { return nil }), chain.Ledger())
+	w.ex, err = statemachine.New(w.genesis, migratingLedger(func(*chain.Context) error { return nil }), chain.Ledger())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -117,7 +118,7 @@ func TestHungTrial(t *testing.T) {
 	w, hold := newChainFixture(t), make(chan struct{})
 	migrations := 0
 	var err error
-	if w.ex, err = chain.New(w.genesis, failingLedger(&migrations, hold), chain.Ledger()); err != nil {
+	if w.ex, err = statemachine.New(w.genesis, failingLedger(&migrations, hold), chain.Ledger()); err != nil {
 		t.Fatal(err)
 	}
 	_, st, err := w.ex.Genesis(nil)
@@ -145,7 +146,7 @@ func TestHungTrial(t *testing.T) {
 func TestTrialIsDeterministic(t *testing.T) {
 	w, migrations := newChainFixture(t), 0
 	var err error
-	if w.ex, err = chain.New(w.genesis, unstableLedger(&migrations), chain.Ledger()); err != nil {
+	if w.ex, err = statemachine.New(w.genesis, unstableLedger(&migrations), chain.Ledger()); err != nil {
 		t.Fatal(err)
 	}
 	_, st, err := w.ex.Genesis(nil)
@@ -185,9 +186,9 @@ func TestUpgradeStateIsStored(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var states []*chain.State
-	for _, typ := range []string{chain.ProposeUpgrade, chain.InitiateUpgrade} {
-		tx, err := w.ex.SignUpgrade(st, w.key, chain.UpgradeMessage{Type: typ, Version: "next"})
+	var states []*statemachine.State
+	for _, typ := range []string{statemachine.ProposeUpgrade, statemachine.InitiateUpgrade} {
+		tx, err := w.ex.SignUpgrade(st, w.key, statemachine.UpgradeMessage{Type: typ, Version: "next"})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -232,7 +233,7 @@ func TestRequestedCheckpointWaitsForOlderOnes(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			var states []*chain.State
+			var states []*statemachine.State
 			for nonce := range uint64(2) {
 				var b *block.Block
 				b, st = w.build(st, w.tx(0, nonce))
@@ -299,7 +300,7 @@ func TestRehearsalComparesMigratedStates(t *testing.T) {
 	for drift, want := range map[uint64]bool{0: true, 1: false} {
 		var value atomic.Uint64
 		moved := chain.MovedMap("moved", counters, func(key, _ uint64) (uint64, uint64) { return key, value.Add(drift) }, nil)
-		ex, err := chain.New(newChainFixture(t).genesis,
+		ex, err := statemachine.New(newChainFixture(t).genesis,
 			nextLedger(chain.Handlers{chain.Transfers(), chain.Uses(moved)}),
 			counterLedger())
 		if err != nil {

@@ -12,8 +12,8 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/health"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 const (
@@ -33,23 +33,23 @@ const (
 // transaction.
 var errHandlerHung = errors.New("application handler hung")
 
-// buildResult is the result of [chain.Executor.Build].
+// buildResult is the result of [statemachine.Executor.Build].
 type buildResult struct {
 	block   *block.Block
-	next    *chain.State
-	results []chain.TxResult
+	next    *statemachine.State
+	results []statemachine.TxResult
 	err     error
 }
 
 // watchdog monitors the building of one block to detect application handlers that hang.
 type watchdog struct {
-	chain.BuildMonitor
+	statemachine.BuildMonitor
 	supervisor Supervisor
 	slot       int // supervisor slot of the current work; used only by the building goroutine
-	current    atomic.Pointer[chain.RunningTx]
+	current    atomic.Pointer[statemachine.RunningTx]
 }
 
-func describeRunningTx(w *chain.RunningTx) string {
+func describeRunningTx(w *statemachine.RunningTx) string {
 	if w.Type == "" {
 		return "a step of the migration"
 	}
@@ -57,8 +57,8 @@ func describeRunningTx(w *chain.RunningTx) string {
 }
 
 // onExecute records which work the application is running, and informs the supervisor. It implements
-// [chain.BuildMonitor.OnExecute].
-func (w *watchdog) onExecute(work *chain.RunningTx) {
+// [statemachine.BuildMonitor.OnExecute].
+func (w *watchdog) onExecute(work *statemachine.RunningTx) {
 	if w.current.Swap(work) != nil {
 		w.supervisor.End(w.slot)
 	}
@@ -73,7 +73,7 @@ func (w *watchdog) onExecute(work *chain.RunningTx) {
 // handler that sleeps or blocks. Instead, this goroutine spins in competition with the handler: once it has used
 // hangTimeout of CPU time, the handler could have used as much. Time that the handler spends accessing the state is not
 // counted, because it may be waiting for the disk.
-func (w *watchdog) isHung(work *chain.RunningTx) bool {
+func (w *watchdog) isHung(work *statemachine.RunningTx) bool {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	var used time.Duration
@@ -96,11 +96,11 @@ func threadCPUTime() time.Duration {
 	return time.Duration(t.Nano())
 }
 
-// build runs [chain.Executor.Build], with a watchdog if the node has a supervisor. It returns errHandlerHung if a
-// handler hangs or ctx is canceled (PROTOCOL A3).
+// build runs [statemachine.Executor.Build], with a watchdog if the node has a supervisor. It returns errHandlerHung if
+// a handler hangs or ctx is canceled (PROTOCOL A3).
 func (e *Engine) build(
-	ctx context.Context, parent *chain.State, spec chain.BuildSpec, txs []*chain.Tx,
-) (*block.Block, *chain.State, []chain.TxResult, error) {
+	ctx context.Context, parent *statemachine.State, spec statemachine.BuildSpec, txs []*statemachine.Tx,
+) (*block.Block, *statemachine.State, []statemachine.TxResult, error) {
 	if e.cfg.Supervisor == nil {
 		return e.cfg.Executor.Build(parent, spec, txs)
 	}
@@ -119,7 +119,7 @@ func (e *Engine) build(
 	}()
 	tick := time.NewTicker(watchdogInterval)
 	defer tick.Stop()
-	var last *chain.RunningTx
+	var last *statemachine.RunningTx
 	for ticks := 0; ; {
 		select {
 		case r := <-done:
@@ -148,7 +148,7 @@ func (e *Engine) build(
 
 // abandonHungBuild marks hung work as poison. Go cannot kill the goroutine that runs it, so the node restarts after
 // restartAfter unless the build has finished by then.
-func (e *Engine) abandonHungBuild(work *chain.RunningTx, done <-chan buildResult) {
+func (e *Engine) abandonHungBuild(work *statemachine.RunningTx, done <-chan buildResult) {
 	name := describeRunningTx(work)
 	reason := "the application hung while executing " + name
 	if work.Type != "" {

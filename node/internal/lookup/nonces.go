@@ -6,7 +6,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // nonceWindowBytes is the total size of the latest blocks that are searched for the transaction that used a nonce.
@@ -20,7 +20,7 @@ type nonceCache struct {
 	windowBytes int
 
 	lock  chan struct{} // guards the fields below; a channel, so that a waiting request can time out
-	uses  map[chain.AccountNonce]nonceUse
+	uses  map[statemachine.AccountNonce]nonceUse
 	spans []span // the blocks that have been read into uses, in ascending order
 	bytes int    // total size of those blocks
 }
@@ -42,13 +42,14 @@ type span struct {
 
 func newNonceCache(c Chain) *nonceCache {
 	return &nonceCache{
-		chain: c, windowBytes: nonceWindowBytes, lock: make(chan struct{}, 1), uses: map[chain.AccountNonce]nonceUse{},
+		chain: c, windowBytes: nonceWindowBytes, lock: make(chan struct{}, 1),
+		uses: map[statemachine.AccountNonce]nonceUse{},
 	}
 }
 
 // find reads the blocks from tip downwards until it finds the nonce, or reaches base or the end of the window. If ctx
 // is canceled first, the next call continues the search.
-func (c *nonceCache) find(ctx context.Context, nonce chain.AccountNonce, base, tip block.Height,
+func (c *nonceCache) find(ctx context.Context, nonce statemachine.AccountNonce, base, tip block.Height,
 ) (use nonceUse, found bool, err error) {
 	select {
 	case c.lock <- struct{}{}:
@@ -103,7 +104,7 @@ func (c *nonceCache) extend(s *span) error {
 	s.bytes += b.Size()
 	c.bytes += b.Size()
 	for _, tx := range b.Txs {
-		if nonce, ok := chain.ConsumedNonce(tx); ok {
+		if nonce, ok := statemachine.ConsumedNonce(tx); ok {
 			hash := tx.Hash()
 			c.uses[nonce] = nonceUse{height: s.From, tx: hashPrefix(hash[:])}
 		}

@@ -8,7 +8,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 )
 
@@ -35,7 +35,7 @@ func (h *History) Receipt(ctx context.Context, tx block.Hash) (api.Receipt, bool
 // A result of false makes the client sign its payment again, so it requires proof: either a different final transaction
 // with the same nonce, or a search of every block above unusedAt (PROTOCOL T4).
 func (h *History) ReceiptOfUsedNonce(
-	ctx context.Context, tx block.Hash, nonce chain.AccountNonce, unusedAt block.Height,
+	ctx context.Context, tx block.Hash, nonce statemachine.AccountNonce, unusedAt block.Height,
 ) (api.Receipt, bool, error) {
 	if h.mayBeForked() {
 		return api.Receipt{}, false, ErrHistoryUnavailable

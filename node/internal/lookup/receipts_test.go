@@ -13,6 +13,7 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/catchup/repair"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/node/internal/storetest"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 )
@@ -32,8 +33,8 @@ func heights(first, last block.Height) block.HeightRange {
 func twoMembers(a responses) *members { return &members{ids: []string{"node2", "node3"}, receipts: a} }
 
 // nonceAt returns the nonce that block h of a nonceChain consumes.
-func nonceAt(h block.Height) chain.AccountNonce {
-	return chain.AccountNonce{Account: chain.PublicKey{2}, Nonce: 100 + uint64(h)}
+func nonceAt(h block.Height) statemachine.AccountNonce {
+	return statemachine.AccountNonce{Account: chain.PublicKey{2}, Nonce: 100 + uint64(h)}
 }
 
 // nonceChain is like storetest.Chain, but its transactions have nonces. All blocks have the same size.

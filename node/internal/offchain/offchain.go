@@ -11,6 +11,7 @@ import (
 
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // worker is identical to node.Worker, which this package cannot import.
@@ -28,12 +29,13 @@ func isCommander(t reflect.Type) bool {
 	return m.IsValid() && m.Type().String() == "func() []*cobra.Command"
 }
 
-// Check returns an error that matches [chain.ErrBadApp] if an application's OffChain is set but implements neither
-// node.Worker nor cli.Commander, or if it has a method Work or Commands that would never be called.
+// Check returns an error that matches [statemachine.ErrBadApp] if an application's OffChain is set but implements
+// neither node.Worker nor cli.Commander, or if it has a method Work or Commands that would never be called.
 func Check(apps ...chain.App) error {
 	for _, app := range apps {
 		if err := check(app.OffChain); err != nil {
-			return fmt.Errorf("%w: %s %s: OffChain (%T) %w", chain.ErrBadApp, app.Name, app.Version, app.OffChain, err)
+			return fmt.Errorf("%w: %s %s: OffChain (%T) %w",
+				statemachine.ErrBadApp, app.Name, app.Version, app.OffChain, err)
 		}
 	}
 	return nil

@@ -11,6 +11,7 @@ import (
 
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 type sendFunc = func(context.Context, ...any) (api.Receipt, error)
@@ -72,7 +73,7 @@ func TestCheck(t *testing.T) {
 		{withPointerCommands{}, "Commands has a pointer receiver"},
 	} {
 		err := Check(chain.Ledger(), chain.App{Name: "shop", Version: "shop-1", OffChain: test.offChain})
-		refused := errors.Is(err, chain.ErrBadApp) && strings.Contains(err.Error(), test.want)
+		refused := errors.Is(err, statemachine.ErrBadApp) && strings.Contains(err.Error(), test.want)
 		if test.want == "" && err != nil || test.want != "" && !refused {
 			t.Errorf("%T: got %v, want %q", test.offChain, err, test.want)
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 func TestInitLayout(t *testing.T) {
@@ -138,7 +139,7 @@ func TestInitCleansUpAfterFailure(t *testing.T) {
 	out := t.TempDir()
 	// Block 0 is executed after the listeners' keys have been written, so this failure has files to clean up.
 	opts := InitOptions{Out: out, Listeners: KofN{2, 3}, ChainVersion: "other", Apps: []chain.App{chain.Ledger()}}
-	if _, err := Init(baton, opts); !errors.Is(err, chain.ErrNoCode) {
+	if _, err := Init(baton, opts); !errors.Is(err, statemachine.ErrNoCode) {
 		t.Fatalf("got %v, want the error from executing block 0", err)
 	}
 	if entries, err := os.ReadDir(out); err != nil || len(entries) > 0 {

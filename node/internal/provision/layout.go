@@ -15,6 +15,7 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // sharedGenesisFile is the genesis_file of a node whose directory does not contain its own copy.
@@ -158,9 +159,9 @@ func recordBlockZero(g *chain.Genesis, apps []chain.App) error {
 	g.BlockZero = chain.BlockZeroRecord{}
 	switch {
 	case len(apps) > 0:
-		return g.RecordBlockZero(apps...)
+		return statemachine.RecordBlockZero(g, apps...)
 	case g.ChainVersion == chain.LedgerVersion:
-		return g.RecordBlockZero(chain.Ledger())
+		return statemachine.RecordBlockZero(g, chain.Ledger())
 	}
 	return g.Validate()
 }

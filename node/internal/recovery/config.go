@@ -10,8 +10,8 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config/settings"
-	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/consensus/keyring"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
 )
 
@@ -24,7 +24,7 @@ type Config struct {
 	MetaDir     string // holds the high-water-mark file and the recovery report; "" disables both
 	SocketDir   string // directory of the admin socket; "" disables the socket
 	Disk        blockstore.FS
-	Executor    *chain.Executor
+	Executor    *statemachine.Executor
 	Signers     block.Signers // processor key and root keys from the genesis file
 	Keys        *keyring.Ring // nil for a replica, which may only call Show
 	MinElection time.Duration // minimum election timeout

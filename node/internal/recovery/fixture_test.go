@@ -25,6 +25,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/archive"
 	"github.com/baton-ha/baton/node/internal/consensus/keyring"
 	"github.com/baton-ha/baton/node/internal/sim/simulated"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/node/internal/storetest"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
 	"github.com/baton-ha/baton/raftify/driver"
@@ -53,15 +54,15 @@ func testNode(id string) Node {
 // testChain is an immutable chain of signed blocks. Extending the same value twice creates a fork.
 type testChain struct {
 	t      *testing.T
-	ex     *chain.Executor
-	state  *chain.State
+	ex     *statemachine.Executor
+	state  *statemachine.State
 	key    ed25519.PrivateKey
 	blocks []block.Final // indexed by height
 }
 
 func newTestChain(t *testing.T, id string) testChain {
 	t.Helper()
-	ex, err := chain.New(&chain.Genesis{
+	ex, err := statemachine.New(&chain.Genesis{
 		ChainID: id, ChainVersion: chain.LedgerVersion, Created: time.Unix(1_700_000_000, 0).UTC(),
 		Processor: chain.Processor{PublicKey: publicKey(firstKey)},
 		Root:      chain.SignerSet{Quorum: 1, PublicKeys: []chain.PublicKey{publicKey(rootKey)}},
@@ -75,9 +76,9 @@ func newTestChain(t *testing.T, id string) testChain {
 	return testChain{t, ex, state, firstKey, []block.Final{{Block: zero}}}
 }
 
-func (c testChain) withTx(proposer string, tx *chain.Tx) testChain {
-	spec := chain.BuildSpec{Proposer: proposer, Term: 1, MaxBytes: 1 << 20, MaxTxs: 1}
-	b, next, results, err := c.ex.Build(c.state, spec, []*chain.Tx{tx})
+func (c testChain) withTx(proposer string, tx *statemachine.Tx) testChain {
+	spec := statemachine.BuildSpec{Proposer: proposer, Term: 1, MaxBytes: 1 << 20, MaxTxs: 1}
+	b, next, results, err := c.ex.Build(c.state, spec, []*statemachine.Tx{tx})
 	if err != nil || b == nil {
 		c.t.Fatal(results, err)
 	}

@@ -13,11 +13,11 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/base"
 	"github.com/baton-ha/baton/node/internal/catchup/statesync"
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/execution"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
@@ -147,7 +147,7 @@ func (f *follower) applyBlock(ctx context.Context, b block.Final) (more bool, er
 	if errors.Is(err, execution.ErrForked) {
 		f.forked = err
 	}
-	if errors.Is(err, chain.ErrNondeterministic) {
+	if errors.Is(err, statemachine.ErrNondeterministic) {
 		f.mu.Lock()
 		f.refused = b.Block.Header.Height
 		f.mu.Unlock()
@@ -210,7 +210,7 @@ func (f *follower) Finalized(b *block.Block) {
 }
 
 // Installed implements execution.Observer.
-func (f *follower) Installed(b *block.Block, _ *chain.State) { f.Finalized(b) }
+func (f *follower) Installed(b *block.Block, _ *statemachine.State) { f.Finalized(b) }
 
 // Rejected implements execution.Observer. It does nothing, because only leaders reject transactions.
 func (*follower) Rejected(core.Term, []execution.Rejection) {}

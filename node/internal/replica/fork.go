@@ -13,7 +13,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
@@ -92,7 +92,7 @@ func (r *Replica) compareChains(ctx context.Context) agreement {
 
 // compare asks the processor at url whether the latest block of local is on its chain. It uses only ordinary reads,
 // starting with the cheapest, and never takes an HTTP status for a confirmation.
-func (r *Replica) compare(ctx context.Context, url string, local *chain.State) agreement {
+func (r *Replica) compare(ctx context.Context, url string, local *statemachine.State) agreement {
 	c := r.upstream.clients[url]
 	status, err := c.StatusOf(ctx, url)
 	switch {
@@ -148,7 +148,7 @@ func reportsFork(problems []api.Problem) bool {
 
 // compareKeys detects a recovery even if the processors have pruned the block. A recovered cluster starts with a key
 // rotation (PROTOCOL K5), so its key at the height of an undone block is not the key that signed that block.
-func (u *upstream) compareKeys(ctx context.Context, url string, local *chain.State) agreement {
+func (u *upstream) compareKeys(ctx context.Context, url string, local *statemachine.State) agreement {
 	var keys api.Keys
 	if !u.get(ctx, url, "/v1/keys", maxKeysBytes, func(d *json.Decoder) error { return d.Decode(&keys) }) {
 		return agreementUnknown

@@ -7,10 +7,10 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/internal/execution"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/node/internal/submit"
 )
 
@@ -32,7 +32,7 @@ func (r *Replica) SubmitAll(ctx context.Context, txs []*block.Tx, wait api.Wait)
 //
 // Transactions from different clients are never batched into one request, because a gap in one client's nonces would
 // delay them all.
-func (r *Replica) SubmitParsed(ctx context.Context, txs []chain.ParseResult, wait api.Wait) []api.Outcome {
+func (r *Replica) SubmitParsed(ctx context.Context, txs []statemachine.ParseResult, wait api.Wait) []api.Outcome {
 	out := make([]api.Outcome, len(txs))
 	compare := sync.OnceValue(func() agreement { return r.compareChains(ctx) })
 	// This binary cannot execute new blocks, so return existing receipts and send the client to another node for the
@@ -47,7 +47,7 @@ func (r *Replica) SubmitParsed(ctx context.Context, txs []chain.ParseResult, wai
 		return out
 	}
 	var valid []*block.Tx
-	var parsed []*chain.Tx
+	var parsed []*statemachine.Tx
 	var places []*api.Outcome
 	for i, p := range txs {
 		if p.Tx == nil { // invalid messages are forwarded, because the nonce is checked first (PROTOCOL T4)
@@ -145,7 +145,7 @@ func (r *Replica) verifyReceipt(ctx context.Context, got api.Receipt) (api.Recei
 //
 // Unlike other rejections, a verified key_used holds even if another processor still has a copy of tx, because that
 // copy cannot execute either.
-func (r *Replica) verifyKeyUsed(ctx context.Context, tx *chain.Tx, got *api.KeyRecord) error {
+func (r *Replica) verifyKeyUsed(ctx context.Context, tx *statemachine.Tx, got *api.KeyRecord) error {
 	if got == nil || tx.IdempotencyKey() == "" || got.Hash == tx.Hash() {
 		r.log.Warn().Stringer("tx", tx.Hash()).Msg("processor returned a key_used error that cannot be true")
 		return apierror.UnknownOutcome()

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 type Inner struct {
@@ -71,7 +72,7 @@ func TestTypeScript(t *testing.T) {
 		To    []chain.PublicKey `json:"to" help:"the receivers"`
 		Count uint64            `json:"count,omitempty"`
 	}
-	text, err := TypeScript(chain.Description{
+	text, err := TypeScript(statemachine.Description{
 		Messages: chain.Handlers{chain.On[pay]("pay.all", nil)}.Messages(),
 		Queries:  []chain.QueryType{{Path: "tree", Result: reflect.TypeFor[*Tree]()}},
 		Events:   []chain.EventType{chain.Emits[Record]("noted")},

@@ -8,7 +8,8 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/statemachine"
+	"github.com/baton-ha/baton/node/internal/statemachine/appdef"
 )
 
 // Backend is what the API serves, with one interface for each area. Only StatusReporter is required. A request that
@@ -70,7 +71,7 @@ type Submitter interface {
 	//
 	// An [*api.Error] with [api.CodeNoLeader] or [api.CodeOverloaded] means that the transaction was never proposed.
 	// Any error that is not an [*api.Error] means that the outcome is unknown.
-	SubmitParsed(ctx context.Context, txs []chain.ParseResult, wait api.Wait) []api.Outcome
+	SubmitParsed(ctx context.Context, txs []statemachine.ParseResult, wait api.Wait) []api.Outcome
 }
 
 // BlockReader reads the final chain.
@@ -92,7 +93,7 @@ type BlockReader interface {
 	HoldHeight(ctx context.Context) (block.Height, error)
 	// ConsistentState waits until this node has every block that was final on any node before the call, and returns
 	// the state after those blocks. It returns [apierror.NoLeader] if the node cannot catch up in time.
-	ConsistentState(ctx context.Context) (*chain.State, error)
+	ConsistentState(ctx context.Context) (*statemachine.State, error)
 	// CheckFork returns the error that Final and Receipt return while this node knows that its blocks may not be on the
 	// cluster's chain, and nil otherwise.
 	CheckFork() error
@@ -124,7 +125,7 @@ type Application interface {
 	// the changes. If the request is rejected, an [*api.Error] gives the reason.
 	DryRun(ctx context.Context, tx *block.Tx) (api.DryRun, error)
 	// Describe returns the application's message, event and query types for the chain's current code version.
-	Describe() chain.Description
+	Describe() statemachine.Description
 }
 
 // MapReader reads the application's maps.
@@ -132,7 +133,7 @@ type MapReader interface {
 	// Maps lists the application's maps and queries. MapPage returns a page of a map's entries, and MapEntry returns
 	// the entry for a key in JSON form. An [*api.Error] reports an unknown map, or an invalid span, cursor or key.
 	Maps(ctx context.Context, at api.ReadAt) (api.Maps, error)
-	MapPage(ctx context.Context, name string, q chain.PageRequest, at api.ReadAt) (api.MapPage, error)
+	MapPage(ctx context.Context, name string, q appdef.PageRequest, at api.ReadAt) (api.MapPage, error)
 	MapEntry(ctx context.Context, name, key string, proof bool, at api.ReadAt) (api.MapEntry, error)
 }
 

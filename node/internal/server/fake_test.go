@@ -26,6 +26,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/internal/server"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 var (
@@ -135,7 +136,7 @@ func (b *backend) publish(e api.Event) {
 	}
 }
 
-func (b *backend) SubmitParsed(ctx context.Context, txs []chain.ParseResult, wait api.Wait) []api.Outcome {
+func (b *backend) SubmitParsed(ctx context.Context, txs []statemachine.ParseResult, wait api.Wait) []api.Outcome {
 	out := make([]api.Outcome, len(txs))
 	for i, p := range txs {
 		tx := p.Raw
@@ -201,7 +202,7 @@ func (b *backend) HoldHeight(ctx context.Context) (block.Height, error) { return
 
 func (b *backend) ReadIndex(ctx context.Context) (block.Height, error) { return b.Latest(ctx), b.ready }
 
-func (b *backend) ConsistentState(context.Context) (*chain.State, error) {
+func (b *backend) ConsistentState(context.Context) (*statemachine.State, error) {
 	if b.catchUp != nil {
 		return nil, b.catchUp()
 	}
@@ -272,7 +273,7 @@ func (b *backend) DryRun(_ context.Context, tx *block.Tx) (api.DryRun, error) {
 	return api.DryRun{DryRun: true, Hash: tx.Hash()}, nil
 }
 
-func (b *backend) Describe() chain.Description { return chain.Describe(chain.Ledger()) }
+func (b *backend) Describe() statemachine.Description { return statemachine.Describe(chain.Ledger()) }
 
 func (b *backend) Status() api.Status {
 	b.mu.Lock()

@@ -7,6 +7,7 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/apierror"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // getIdempotencyKey handles GET /v1/accounts/{pubkey}/idempotency-keys/{key...}. It responds with 200 even if the key
@@ -17,7 +18,7 @@ func (s *Server) getIdempotencyKey(w http.ResponseWriter, r *http.Request) error
 		return err
 	}
 	key := r.PathValue("key")
-	if err := chain.CheckIdempotencyKey(key); err != nil {
+	if err := statemachine.CheckIdempotencyKey(key); err != nil {
 		return apierror.Malformed(err.Error())
 	}
 	proof, err := parseBool(r.URL.Query(), "proof")
@@ -25,7 +26,7 @@ func (s *Server) getIdempotencyKey(w http.ResponseWriter, r *http.Request) error
 		return err
 	}
 	return serveRead(s, w, r, func(ctx context.Context, local bool) (api.KeyLookup, error) {
-		entry, err := s.backend.StateEntry(ctx, chain.KeyRecordKey(chain.PublicKey(account), key), local, proof)
+		entry, err := s.backend.StateEntry(ctx, statemachine.KeyRecordKey(chain.PublicKey(account), key), local, proof)
 		lookup := api.KeyLookup{Account: account, IdempotencyKey: key, Height: entry.Height, Proof: entry.Proof}
 		if err != nil || !entry.Present {
 			return lookup, err

@@ -9,6 +9,7 @@ import (
 
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/apierror"
+	"github.com/baton-ha/baton/node/internal/statemachine/appdef"
 )
 
 // defaultMapPage is the number of map entries returned if the query does not set ?limit.
@@ -26,10 +27,10 @@ var mapPageParams = []param{
 }
 
 // parsePageRequest parses the [mapPageParams].
-func parsePageRequest(query url.Values) (chain.PageRequest, error) {
+func parsePageRequest(query url.Values) (appdef.PageRequest, error) {
 	reverse, badReverse := parseBool(query, "reverse")
 	limit, badLimit := limitParam(query, defaultMapPage, chain.MaxPage)
-	return chain.PageRequest{
+	return appdef.PageRequest{
 		Index: query.Get("index"), Prefix: query.Get("prefix"), From: query.Get("from"), To: query.Get("to"),
 		Reverse: reverse, Cursor: query.Get("cursor"), Limit: limit,
 	}, cmp.Or(badReverse, badLimit)

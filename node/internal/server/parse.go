@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/node/internal/transport/fairshare"
 )
 
@@ -19,13 +19,13 @@ const (
 	forgerPenalty = 10 * time.Second
 )
 
-// Parser performs the stateless checks on transactions, including signature verification. [*chain.Executor] implements
-// it.
+// Parser performs the stateless checks on transactions, including signature verification. [*statemachine.Executor]
+// implements it.
 type Parser interface {
 	// ParseRequest parses raw, and verifies its signatures in a batch shared with concurrent requests.
-	ParseRequest(raw []*block.Tx) []chain.ParseResult
+	ParseRequest(raw []*block.Tx) []statemachine.ParseResult
 	// ParseAll parses raw, and verifies its signatures in batches that are not shared with other requests.
-	ParseAll(raw []*block.Tx) []chain.ParseResult
+	ParseAll(raw []*block.Tx) []statemachine.ParseResult
 }
 
 // newBadSignatureLimiter returns the limiter that tracks which clients have recently sent an invalid signature.
@@ -38,14 +38,16 @@ func newBadSignatureLimiter() *rateLimiter {
 // parseTxs parses the transactions of one request. Their signatures are batch-verified together with other requests'
 // signatures, unless the client has sent an invalid signature in the last 10 to 20 seconds. An invalid signature makes
 // its batch three times slower, and only its sender should pay that cost.
-func (s *Server) parseTxs(client fairshare.Client, raw []*block.Tx) []chain.ParseResult {
-	var parsed []chain.ParseResult
+func (s *Server) parseTxs(client fairshare.Client, raw []*block.Tx) []statemachine.ParseResult {
+	var parsed []statemachine.ParseResult
 	if s.forgers.isRefilling(time.Now(), client) {
 		parsed = s.parser.ParseAll(raw)
 	} else {
 		parsed = s.parser.ParseRequest(raw)
 	}
-	forged := func(p chain.ParseResult) bool { return p.Fault != nil && p.Fault.Kind == chain.BadSignature }
+	forged := func(p statemachine.ParseResult) bool {
+		return p.Fault != nil && p.Fault.Kind == statemachine.BadSignature
+	}
 	if slices.ContainsFunc(parsed, forged) {
 		s.forgers.allow(time.Now(), client)
 	}

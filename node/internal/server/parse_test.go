@@ -15,25 +15,29 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/server"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // fakeParser reports a fault for the payloads "forged" and "malformed". It calls observe, if set, for each request.
 type fakeParser struct{ observe func(sharedBatch bool) }
 
-func (p fakeParser) ParseRequest(raw []*block.Tx) []chain.ParseResult { return p.parse(raw, true) }
+func (p fakeParser) ParseRequest(raw []*block.Tx) []statemachine.ParseResult {
+	return p.parse(raw, true)
+}
 
-func (p fakeParser) ParseAll(raw []*block.Tx) []chain.ParseResult { return p.parse(raw, false) }
+func (p fakeParser) ParseAll(raw []*block.Tx) []statemachine.ParseResult { return p.parse(raw, false) }
 
-func (p fakeParser) parse(raw []*block.Tx, sharedBatch bool) []chain.ParseResult {
+func (p fakeParser) parse(raw []*block.Tx, sharedBatch bool) []statemachine.ParseResult {
 	if p.observe != nil {
 		p.observe(sharedBatch)
 	}
-	faults := map[string]*chain.TxError{"forged": {Kind: chain.BadSignature}, "malformed": {Kind: chain.Malformed}}
-	parsed := make([]chain.ParseResult, len(raw))
+	faults := map[string]*statemachine.TxError{
+		"forged": {Kind: statemachine.BadSignature}, "malformed": {Kind: statemachine.Malformed},
+	}
+	parsed := make([]statemachine.ParseResult, len(raw))
 	for i, tx := range raw {
-		parsed[i] = chain.ParseResult{Raw: tx, Fault: faults[string(tx.Payload)]}
+		parsed[i] = statemachine.ParseResult{Raw: tx, Fault: faults[string(tx.Payload)]}
 	}
 	return parsed
 }

@@ -18,10 +18,10 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node"
-	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/backup"
 	"github.com/baton-ha/baton/node/internal/recovery"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // This file simulates running `baton backup` on the machines.
@@ -41,7 +41,7 @@ type storage struct {
 
 func (c *cluster) newStorage() *storage {
 	identity, errKey := age.GenerateX25519Identity()
-	executor, errChain := chain.New(c.genesis, c.apps()...)
+	executor, errChain := statemachine.New(c.genesis, c.apps()...)
 	if err := errors.Join(errKey, errChain); err != nil {
 		panic(err) // cannot happen: the nodes already run with this genesis
 	}

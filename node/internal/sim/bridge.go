@@ -24,6 +24,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/replica"
 	"github.com/baton-ha/baton/node/internal/sim/checker"
 	"github.com/baton-ha/baton/node/internal/sim/simulated"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
@@ -280,7 +281,9 @@ func (c *cluster) confirmUpgrade(version string, at block.Height) {
 	if c.external == nil {
 		return
 	}
-	text, err := json.Marshal(chain.UpgradeMessage{Type: chain.ConfirmUpgrade, Version: version, ProposedAt: at})
+	text, err := json.Marshal(statemachine.UpgradeMessage{
+		Type: statemachine.ConfirmUpgrade, Version: version, ProposedAt: at,
+	})
 	if err != nil {
 		panic(err)
 	}

@@ -26,6 +26,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/replica"
 	"github.com/baton-ha/baton/node/internal/sim/checker"
 	"github.com/baton-ha/baton/node/internal/sim/simulated"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
 	"github.com/baton-ha/baton/raftify/core"
 )
@@ -141,7 +142,7 @@ func newCluster(o Options, fund map[string]uint64) (*cluster, error) {
 			return nil, err
 		}
 	}
-	if err := c.genesis.RecordBlockZero(c.version(0)); err != nil {
+	if err := statemachine.RecordBlockZero(c.genesis, c.version(0)); err != nil {
 		return nil, err
 	}
 	var peers []peer.Peer

@@ -18,6 +18,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/recovery"
 	"github.com/baton-ha/baton/node/internal/sim/checker"
 	"github.com/baton-ha/baton/node/internal/sim/simulated"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
 )
@@ -58,8 +59,8 @@ type server interface {
 	APIAddr() string
 	Ready() error
 	Latest(ctx context.Context) block.Height
-	State() *chain.State
-	ConsistentState(ctx context.Context) (*chain.State, error)
+	State() *statemachine.State
+	ConsistentState(ctx context.Context) (*statemachine.State, error)
 	Status() api.Status
 	FinalChain() *execution.FinalChain
 }

@@ -8,8 +8,8 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/execution"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 	"github.com/baton-ha/baton/raftify/core"
 )
@@ -17,10 +17,10 @@ import (
 // capturingPool keeps the transactions that reach the leader's pool.
 type capturingPool struct {
 	Pool
-	txs []*chain.Tx
+	txs []*statemachine.Tx
 }
 
-func (p *capturingPool) Add(tx *chain.Tx, _ execution.Attempt, _ time.Duration) error {
+func (p *capturingPool) Add(tx *statemachine.Tx, _ execution.Attempt, _ time.Duration) error {
 	p.txs = append(p.txs, tx)
 	return nil
 }
@@ -30,7 +30,8 @@ func TestClientsCannotSendLeaderMessages(t *testing.T) {
 	captured := &capturingPool{Pool: b.cfg.Pool}
 	b.cfg.Pool = captured
 	b.lead("node1", 1)
-	tx, err := b.exec.SignUpgrade(b.State(), b.keys[0], chain.UpgradeMessage{Type: chain.InitiateUpgrade, Version: "2"})
+	tx, err := b.exec.SignUpgrade(b.State(), b.keys[0],
+		statemachine.UpgradeMessage{Type: statemachine.InitiateUpgrade, Version: "2"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -40,7 +41,7 @@ func TestClientsCannotSendLeaderMessages(t *testing.T) {
 	}
 	stamp := peerapi.ForwardStamp{Inc: core.Inc{2}, Term: 1, Number: 1}
 	b.Forward(t.Context(), "node2", stamp, []peerapi.ForwardedTx{{Tx: tx.Raw()}})
-	_, _, results, err := b.exec.Build(b.State(), chain.BuildSpec{Proposer: "node1", Term: 1}, captured.txs)
+	_, _, results, err := b.exec.Build(b.State(), statemachine.BuildSpec{Proposer: "node1", Term: 1}, captured.txs)
 	if err != nil || len(results) != 1 || !strings.Contains(fmt.Sprint(results[0].Err), want) {
 		t.Errorf("forwarded: %+v, %v", results, err)
 	}

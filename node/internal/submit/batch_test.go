@@ -10,16 +10,16 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/node/internal/transport/fairshare"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 	"github.com/baton-ha/baton/raftify/core"
 )
 
 // parsed returns the transactions as the server passes them to Submit.
-func (b *trackerFixture) parsed(raw ...*block.Tx) []chain.ParseResult {
+func (b *trackerFixture) parsed(raw ...*block.Tx) []statemachine.ParseResult {
 	return b.exec.ParseRequest(raw)
 }
 

@@ -8,7 +8,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 )
 
@@ -108,7 +108,7 @@ func (t *Tracker) applyRejection(r *peerapi.Rejection, swept bool) {
 
 // nonceWasUsed reports whether r rejects p because its nonce is too low.
 func (p *pendingTx) nonceWasUsed(r *peerapi.Rejection) bool {
-	return r.Err.Kind == chain.BadNonce && p.tx.Nonce() < r.Err.ExpectedNonce
+	return r.Err.Kind == statemachine.BadNonce && p.tx.Nonce() < r.Err.ExpectedNonce
 }
 
 // arrivedOutOfOrder reports whether r rejects a transaction only because it reached the leader ahead of the account's
@@ -119,7 +119,7 @@ func (t *Tracker) arrivedOutOfOrder(r *peerapi.Rejection) bool {
 	t.mu.Lock()
 	p := t.pending[r.Hash]
 	t.mu.Unlock()
-	if p == nil || r.Err.Kind != chain.BadNonce || p.tx.Nonce() <= r.Err.ExpectedNonce {
+	if p == nil || r.Err.Kind != statemachine.BadNonce || p.tx.Nonce() <= r.Err.ExpectedNonce {
 		return false
 	}
 	sender, nonce := p.tx.Sender(), p.tx.Nonce()
@@ -130,8 +130,8 @@ func (t *Tracker) arrivedOutOfOrder(r *peerapi.Rejection) bool {
 			return true // resend, and let the leader decide again
 		}
 		t.mu.Lock()
-		coming := t.nonces[chain.AccountNonce{Account: sender, Nonce: next}] > 0 &&
-			t.nonces[chain.AccountNonce{Account: sender, Nonce: nonce - 1}] > 0
+		coming := t.nonces[statemachine.AccountNonce{Account: sender, Nonce: next}] > 0 &&
+			t.nonces[statemachine.AccountNonce{Account: sender, Nonce: nonce - 1}] > 0
 		t.mu.Unlock()
 		// Retry if the state has changed, because a new block may have removed the missing nonces from the pending
 		// set.

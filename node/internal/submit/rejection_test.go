@@ -8,11 +8,11 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/internal/lookup"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 	"github.com/baton-ha/baton/raftify/core"
 )
@@ -114,8 +114,9 @@ func TestRejectionWaitsForTheTakeover(t *testing.T) {
 	p := b.submit(0, 0)
 	b.Lead(1) // no majority yet
 	x := execution.Rejection{
-		Tx: p.tx.Hash(), Err: chain.TxError{Kind: chain.Rejected, Message: "no"}, DecidedOn: b.rejection(p).DecidedOn,
-		Copies: []execution.Attempt{{Node: "node1", Number: p.number}, {Node: "node2", Number: 5}},
+		Tx: p.tx.Hash(), Err: statemachine.TxError{Kind: statemachine.Rejected, Message: "no"},
+		DecidedOn: b.rejection(p).DecidedOn,
+		Copies:    []execution.Attempt{{Node: "node1", Number: p.number}, {Node: "node2", Number: 5}},
 	}
 	b.Rejected(1, []execution.Rejection{x})
 	b.wantOpen(p)
@@ -195,7 +196,7 @@ func TestPeersAreQueriedOnce(t *testing.T) {
 	b.finalize(b.raw(1, 0))
 	b.finalize(b.raw(1, 1))
 	r := b.rejection(p)
-	r.Err = chain.TxError{Kind: chain.BadNonce, ExpectedNonce: 40}
+	r.Err = statemachine.TxError{Kind: statemachine.BadNonce, ExpectedNonce: 40}
 	b.base = 2
 	b.ReceiveRejection(r)
 	<-asked
@@ -227,7 +228,7 @@ func TestRejectedNonceWithoutOldReceipts(t *testing.T) {
 			b.finalize(b.raw(1, 1))
 			b.finalize(b.raw(1, 2))
 			r := b.rejection(p)
-			r.Err = chain.TxError{Kind: chain.BadNonce, ExpectedNonce: test.expected}
+			r.Err = statemachine.TxError{Kind: statemachine.BadNonce, ExpectedNonce: test.expected}
 			b.base = test.base
 			b.ReceiveRejection(r)
 			b.want(p, test.want)
@@ -248,7 +249,7 @@ func TestTooHighNonceNeedsNoOldReceipts(t *testing.T) {
 	b.finalize(b.raw(1, 0))
 	b.finalize(b.raw(1, 1))
 	r := b.rejection(p)
-	r.Err = chain.TxError{Kind: chain.BadNonce, ExpectedNonce: 4}
+	r.Err = statemachine.TxError{Kind: statemachine.BadNonce, ExpectedNonce: 4}
 	b.base = 2
 	b.ReceiveRejection(r)
 	b.want(p, api.CodeBadNonce)
@@ -312,7 +313,7 @@ func TestOutOfOrderAttemptRejection(t *testing.T) {
 			}
 			p := b.submit(0, 3)
 			r := b.rejection(p)
-			r.Err = chain.TxError{Kind: chain.BadNonce}
+			r.Err = statemachine.TxError{Kind: statemachine.BadNonce}
 			for nonce := range c.final {
 				b.finalize(b.raw(0, nonce))
 			}
@@ -347,7 +348,7 @@ func TestOutOfOrderResendsAreBounded(t *testing.T) {
 	for range resendWindow/sweepInterval + 1 {
 		b.wantOpen(p)
 		r := b.rejection(p)
-		r.Err = chain.TxError{Kind: chain.BadNonce}
+		r.Err = statemachine.TxError{Kind: statemachine.BadNonce}
 		b.ReceiveRejection(r)
 		b.pass(sweepInterval)
 	}
@@ -378,7 +379,7 @@ func TestRefusalsArriveBeforeTheirCause(t *testing.T) {
 	overdraft, second, third := b.submit(0, 0), b.submit(0, 1), b.submit(0, 2)
 	for _, p := range []*pendingTx{third, second} {
 		r := b.rejection(p)
-		r.Err = chain.TxError{Kind: chain.BadNonce}
+		r.Err = statemachine.TxError{Kind: statemachine.BadNonce}
 		b.ReceiveRejection(r)
 		b.wantOpen(p)
 	}
@@ -399,7 +400,7 @@ func TestNonceUsedOnALostBlock(t *testing.T) {
 	b.base = 2
 	reject := func(decidedOn block.Hash) {
 		r := b.rejection(p)
-		r.Err, r.DecidedOn.Hash = chain.TxError{Kind: chain.BadNonce, ExpectedNonce: 1}, decidedOn
+		r.Err, r.DecidedOn.Hash = statemachine.TxError{Kind: statemachine.BadNonce, ExpectedNonce: 1}, decidedOn
 		b.ReceiveRejection(r)
 		b.wg.Wait()
 	}

@@ -9,11 +9,11 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/internal/pubsub"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/node/internal/transport/fairshare"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 	"github.com/baton-ha/baton/raftify/core"
@@ -41,7 +41,7 @@ type Config struct {
 
 	View     *pubsub.Value[replication.View] // replication status published by the owner loop
 	Events   *pubsub.Topic[api.Event]        // receives an event for each failed transaction
-	Executor *chain.Executor
+	Executor *statemachine.Executor
 	Election interface{ Status() core.Status } // implemented by *driver.Node
 	Health   interface{ NoSpace() bool }       // implemented by *cluster.Health
 	// Network is implemented by *cluster.LatencyMonitor. If it is nil, forwarding is not paced.
@@ -57,14 +57,14 @@ type Config struct {
 type Pool interface {
 	Uptime() time.Duration
 	Lead(term core.Term)
-	Add(tx *chain.Tx, c execution.Attempt, now time.Duration) error
+	Add(tx *statemachine.Tx, c execution.Attempt, now time.Duration) error
 	Holds(node string, term core.Term, tx block.Hash) bool
 	RejectRemoved()
 }
 
 // Chain provides read access to the final chain. See [execution.FinalChain].
 type Chain interface {
-	State() *chain.State
+	State() *statemachine.State
 	HashAt(h block.Height) (block.Hash, error)
 }
 
@@ -72,14 +72,14 @@ type Chain interface {
 // ReceiptOfUsedNonce also queries other members.
 type History interface {
 	LookupLocal(tx block.Hash) (r api.Receipt, found bool, base block.Height, err error)
-	ReceiptOfUsedNonce(ctx context.Context, tx block.Hash, nonce chain.AccountNonce, unusedAt block.Height,
+	ReceiptOfUsedNonce(ctx context.Context, tx block.Hash, nonce statemachine.AccountNonce, unusedAt block.Height,
 	) (r api.Receipt, found bool, err error)
 }
 
 // Reader performs linearizable reads of the state, and converts read errors into API errors. See reads.Reader.
 type Reader interface {
-	ConsistentState(ctx context.Context) (*chain.State, error)
-	ClientError(st *chain.State, err error) error
+	ConsistentState(ctx context.Context) (*statemachine.State, error)
+	ClientError(st *statemachine.State, err error) error
 }
 
 // Peers sends requests to other members. *peerapi.Client implements it.
@@ -104,13 +104,13 @@ type Tracker struct {
 
 	mu       sync.Mutex
 	pending  map[block.Hash]*pendingTx
-	nonces   map[chain.AccountNonce]int // the number of pending transactions with each nonce
-	bytes    int64                      // total size of the pending transactions
-	rejected map[block.Hash]*pendingTx  // transactions rejected on a block that is not final yet
-	queue    []*pendingTx               // transactions waiting to be forwarded to the leader
-	unsorted bool                       // set if queue needs to be sorted by compareTags
-	serial   uint64                     // serial number of the most recent pending record
-	stopped  bool                       // set by Stop; no further transactions are accepted
+	nonces   map[statemachine.AccountNonce]int // the number of pending transactions with each nonce
+	bytes    int64                             // total size of the pending transactions
+	rejected map[block.Hash]*pendingTx         // transactions rejected on a block that is not final yet
+	queue    []*pendingTx                      // transactions waiting to be forwarded to the leader
+	unsorted bool                              // set if queue needs to be sorted by compareTags
+	serial   uint64                            // serial number of the most recent pending record
+	stopped  bool                              // set by Stop; no further transactions are accepted
 
 	backlog   *fairshare.Backlog
 	displaced []*pendingTx                      // transactions evicted by the running add call
@@ -164,7 +164,7 @@ func New(cfg Config) *Tracker {
 	t := &Tracker{
 		cfg: cfg, wake: make(chan struct{}, 1), sequencer: NewSequencer(cfg.Inc, cfg.Boot), retry: retryAfter,
 		pending: map[block.Hash]*pendingTx{}, rejected: map[block.Hash]*pendingTx{}, windows: map[string]*DedupWindow{},
-		nonces: map[chain.AccountNonce]int{}, backlog: fairshare.NewBacklog(cfg.MaxPending, cfg.MaxPendingBytes),
+		nonces: map[statemachine.AccountNonce]int{}, backlog: fairshare.NewBacklog(cfg.MaxPending, cfg.MaxPendingBytes),
 		clients: map[fairshare.Client]*clientShare{}, paced: time.NewTimer(time.Hour),
 	}
 	t.paced.Stop()
@@ -307,7 +307,7 @@ func (t *Tracker) LeaderChanged(v *replication.View) {
 // transaction whose nonce is used in st is either in a skipped block or can never be included, so we ask other members
 // which is the case. All other transactions stay pending. Those that were rejected on a skipped block are resent, so
 // that the leader decides again.
-func (t *Tracker) SnapshotInstalled(st *chain.State) {
+func (t *Tracker) SnapshotInstalled(st *statemachine.State) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if len(t.pending) == 0 {

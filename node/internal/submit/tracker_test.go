@@ -20,6 +20,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/internal/pubsub"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/node/internal/transport/fairshare"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
@@ -31,13 +32,13 @@ import (
 type trackerFixture struct {
 	*Tracker
 	t    *testing.T
-	exec *chain.Executor
+	exec *statemachine.Executor
 	keys []ed25519.PrivateKey
 
 	mu     sync.Mutex
 	now    time.Duration
 	view   pubsub.Value[replication.View]
-	states []*chain.State // the state after each final block
+	states []*statemachine.State // the state after each final block
 	final  []*block.Block
 	base   block.Height // the lowest block stored locally
 
@@ -72,14 +73,14 @@ func newTrackerFixture(t *testing.T) *trackerFixture {
 		g.Balances[b.pub(i)] = map[string]chain.Amount{chain.NativeAsset: chain.NewAmount(1000)}
 	}
 	var err error
-	if b.exec, err = chain.New(g, chain.Ledger()); err != nil {
+	if b.exec, err = statemachine.New(g, chain.Ledger()); err != nil {
 		t.Fatal(err)
 	}
 	zero, st, err := b.exec.Genesis(nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	b.states, b.final = []*chain.State{st}, []*block.Block{zero}
+	b.states, b.final = []*statemachine.State{st}, []*block.Block{zero}
 	b.view.Store(&replication.View{})
 	b.Tracker = New(Config{
 		ID: "node1", Inc: core.Inc{1}, Boot: 1, MaxPending: 10_000, MaxPendingBytes: 1 << 20,
@@ -167,7 +168,7 @@ func (b *trackerFixture) rejection(p *pendingTx) peerapi.Rejection {
 	b.Tracker.mu.Lock()
 	defer b.Tracker.mu.Unlock()
 	return peerapi.Rejection{
-		Hash: p.tx.Hash(), Number: p.number, Err: chain.TxError{Kind: chain.Rejected, Message: "no"},
+		Hash: p.tx.Hash(), Number: p.number, Err: statemachine.TxError{Kind: statemachine.Rejected, Message: "no"},
 		DecidedOn: replication.Ref{Height: top.Header.Height, Hash: top.Hash()},
 	}
 }
@@ -175,7 +176,7 @@ func (b *trackerFixture) rejection(p *pendingTx) peerapi.Rejection {
 // finalize builds a block from txs and makes it final.
 func (b *trackerFixture) finalize(txs ...*block.Tx) {
 	b.t.Helper()
-	var parsed []*chain.Tx
+	var parsed []*statemachine.Tx
 	for _, raw := range txs {
 		tx, err := b.exec.Parse(raw)
 		if err != nil {
@@ -183,7 +184,8 @@ func (b *trackerFixture) finalize(txs ...*block.Tx) {
 		}
 		parsed = append(parsed, tx)
 	}
-	blk, next, _, err := b.exec.Build(b.states[len(b.states)-1], chain.BuildSpec{Proposer: "node2", Term: 1}, parsed)
+	blk, next, _, err := b.exec.Build(b.states[len(b.states)-1], statemachine.BuildSpec{Proposer: "node2", Term: 1},
+		parsed)
 	if err != nil || len(blk.Txs) != len(txs) {
 		b.t.Fatalf("block %+v: %v", blk, err)
 	}
@@ -258,8 +260,8 @@ func (*trackerFixture) Status() core.Status {
 	return core.Status{Cfg: core.Configuration{Members: members}}
 }
 
-func (*trackerFixture) NoSpace() bool                               { return false }
-func (*trackerFixture) ClientError(_ *chain.State, err error) error { return err }
+func (*trackerFixture) NoSpace() bool                                      { return false }
+func (*trackerFixture) ClientError(_ *statemachine.State, err error) error { return err }
 
 // pool adapts the fixture to the Pool interface. It is a separate type because the embedded Tracker also has a Lead
 // method.
@@ -276,7 +278,7 @@ func (b *trackerFixture) poolLead(term core.Term) {
 	clear(b.pool)
 }
 
-func (b *trackerFixture) Add(tx *chain.Tx, c execution.Attempt, _ time.Duration) error {
+func (b *trackerFixture) Add(tx *statemachine.Tx, c execution.Attempt, _ time.Duration) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.pool[tx.Hash()] = append(b.pool[tx.Hash()], c)
@@ -290,11 +292,11 @@ func (b *trackerFixture) Holds(node string, term core.Term, tx block.Hash) bool 
 		func(c execution.Attempt) bool { return c.Node == node })
 }
 
-func (b *trackerFixture) ConsistentState(context.Context) (*chain.State, error) {
+func (b *trackerFixture) ConsistentState(context.Context) (*statemachine.State, error) {
 	return b.State(), nil
 }
 
-func (b *trackerFixture) State() *chain.State {
+func (b *trackerFixture) State() *statemachine.State {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.states[len(b.states)-1]
@@ -323,7 +325,7 @@ func (b *trackerFixture) LookupLocal(hash block.Hash) (api.Receipt, bool, block.
 	return api.Receipt{}, false, b.base, nil
 }
 
-func (b *trackerFixture) ReceiptOfUsedNonce(_ context.Context, hash block.Hash, _ chain.AccountNonce, unusedAt block.Height,
+func (b *trackerFixture) ReceiptOfUsedNonce(_ context.Context, hash block.Hash, _ statemachine.AccountNonce, unusedAt block.Height,
 ) (api.Receipt, bool, error) {
 	r, found, base, err := b.LookupLocal(hash)
 	if found || base <= unusedAt+1 {
@@ -521,8 +523,8 @@ func TestSnapshotInstalled(t *testing.T) {
 	b.receipts = func(tx block.Hash) (api.Receipt, bool, error) { return want, tx == want.Hash, nil }
 	rival := block.SignTx(b.keys[1], fmt.Appendf(nil, `{"chain_id":"test","public_key":"%s","nonce":0,"messages":[`+
 		`{"type":"transfer","to":"%s","asset":"native","amount":"2"}]}`, b.pub(1), b.pub(0)))
-	blk, next, _, err := b.exec.Build(b.states[0], chain.BuildSpec{Proposer: "node2"},
-		[]*chain.Tx{included.tx, b.parse(rival)})
+	blk, next, _, err := b.exec.Build(b.states[0], statemachine.BuildSpec{Proposer: "node2"},
+		[]*statemachine.Tx{included.tx, b.parse(rival)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -542,7 +544,7 @@ func TestSnapshotInstalled(t *testing.T) {
 	b.wantOpen(open)
 }
 
-func (b *trackerFixture) parse(raw *block.Tx) *chain.Tx {
+func (b *trackerFixture) parse(raw *block.Tx) *statemachine.Tx {
 	b.t.Helper()
 	tx, err := b.exec.Parse(raw)
 	if err != nil {

@@ -26,6 +26,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/progress"
 	"github.com/baton-ha/baton/node/internal/provision"
 	"github.com/baton-ha/baton/node/internal/recovery"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/raftify/pkg/duration"
 )
 
@@ -61,7 +62,7 @@ func newKeyBackupCmd(p *Program) *cobra.Command {
 
 // genesisFileHash returns the hash of the genesis file, which identifies the chain that a backup belongs to.
 func (p *Program) genesisFileHash(g *chain.Genesis) (block.Hash, error) {
-	executor, err := chain.New(g, p.Apps...)
+	executor, err := statemachine.New(g, p.Apps...)
 	if err != nil {
 		return block.Hash{}, err
 	}

@@ -9,11 +9,11 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/cli/datadir"
 	"github.com/baton-ha/baton/node/internal/cli/flagset"
 	"github.com/baton-ha/baton/node/internal/cli/operator"
 	"github.com/baton-ha/baton/node/internal/cli/output"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // verifyResult is the JSON output of `block verify`.
@@ -92,7 +92,7 @@ func printReport(cmd *cobra.Command, dir string, r *blockstore.Report, asJSON, e
 	if err := output.Result(cmd, asJSON, v, ""); err != nil {
 		return err
 	}
-	if errors.Is(r.Problems[0], chain.ErrNondeterministic) {
+	if errors.Is(r.Problems[0], statemachine.ErrNondeterministic) {
 		return fmt.Errorf("%w; the data directory %s is intact and must be kept: fix the application in a new "+
 			"version (see APPLICATION-FAULTS.md)", r.Problems[0], dir)
 	}

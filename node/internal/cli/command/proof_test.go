@@ -14,6 +14,7 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/cli/clitest"
 	"github.com/baton-ha/baton/node/internal/cli/operator"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // provenFiles initializes a cluster and writes proof files, both for its genesis state and for the same state under a
@@ -26,7 +27,7 @@ func provenFiles(t *testing.T) (dir, genesis, account, absent, zero string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ex, err := chain.New(files.Genesis, chain.Ledger())
+	ex, err := statemachine.New(files.Genesis, chain.Ledger())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -67,7 +68,7 @@ func provenFiles(t *testing.T) (dir, genesis, account, absent, zero string) {
 	}
 	account = write("account.json", api.Account{
 		PublicKey: user, Balances: map[string]string{"native": "77"}, Height: 1,
-		Proof: prove(signed, chain.AccountKey(pub)),
+		Proof: prove(signed, statemachine.AccountKey(pub)),
 	})
 	p := prove(signed, []byte("nothing"))
 	absent = write("absent.json", api.StateEntry{Key: p.Key, Height: 1, Proof: p})

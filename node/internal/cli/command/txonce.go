@@ -14,6 +14,7 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/cli/output"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // idempotencyKeyFlag is a [pflag.Value] that accepts only valid keys. In particular, an unset shell variable must not
@@ -23,7 +24,7 @@ type idempotencyKeyFlag string
 // Set implements [pflag.Value].
 func (k *idempotencyKeyFlag) Set(text string) error {
 	*k = idempotencyKeyFlag(text)
-	return chain.CheckIdempotencyKey(text)
+	return statemachine.CheckIdempotencyKey(text)
 }
 
 // String implements [pflag.Value].

@@ -14,6 +14,7 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/cli/clitest"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
@@ -133,7 +134,7 @@ func TestRepeatedWithdrawal(t *testing.T) {
 	node := &fakeNode{t: t, response: func(w http.ResponseWriter, tx *block.Tx) {
 		var payload struct{ Messages json.RawMessage }
 		clitest.ReadJSON(t, string(tx.Payload), &payload)
-		digest, err := chain.MessagesDigest(payload.Messages)
+		digest, err := statemachine.MessagesDigest(payload.Messages)
 		if err != nil {
 			t.Error(err)
 		}
@@ -165,7 +166,7 @@ func TestInvalidIdempotencyKeyFlag(t *testing.T) {
 	file, _ := newKeyFile(t)
 	node := &fakeNode{t: t, response: final(t)}
 	url := clitest.Serve(t, node.serve)
-	for _, key := range []string{"", strings.Repeat("k", chain.MaxIdempotencyKeyBytes+1)} {
+	for _, key := range []string{"", strings.Repeat("k", statemachine.MaxIdempotencyKeyBytes+1)} {
 		clitest.MustContain(t, mustFail(t, "tx", "transfer", "--api", url, "--key", file, "--to", receiver,
 			"--amount", "5", "--idempotency-key", key), "1 to 64 bytes")
 	}

@@ -21,6 +21,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/cli/operator"
 	"github.com/baton-ha/baton/node/internal/cli/output"
 	"github.com/baton-ha/baton/node/internal/progress"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/raftify/pkg/duration"
 )
 
@@ -131,7 +132,9 @@ func newUpgradeConfirmCmd(p *Program) *cobra.Command {
 				}
 				at = uint64(open.ProposedAt)
 			}
-			message, err := json.Marshal(map[string]any{"type": chain.ConfirmUpgrade, "version": to, "proposed_at": at})
+			message, err := json.Marshal(map[string]any{
+				"type": statemachine.ConfirmUpgrade, "version": to, "proposed_at": at,
+			})
 			if err != nil {
 				return err
 			}

@@ -9,15 +9,15 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/config"
-	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/archive"
 	"github.com/baton-ha/baton/node/internal/cli/host"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // Import fills an empty data directory, or resumes an interrupted import. The read callback feeds the data to the
 // importer, which verifies all of it.
 func (d Dir) Import(ctx context.Context, read func(*archive.Importer) error) (s archive.Summary, err error) {
-	executor, err := chain.New(d.Genesis, d.Binary.Apps...)
+	executor, err := statemachine.New(d.Genesis, d.Binary.Apps...)
 	if err != nil {
 		return s, err
 	}
@@ -31,7 +31,7 @@ func (d Dir) Import(ctx context.Context, read func(*archive.Importer) error) (s 
 	if err != nil {
 		return s, err
 	}
-	if err := read(im); errors.Is(err, chain.ErrNondeterministic) {
+	if err := read(im); errors.Is(err, statemachine.ErrNondeterministic) {
 		return s, fmt.Errorf("%w: create an export with `block export --state` on a running node", err)
 	} else if err != nil {
 		if im.Height() > 0 {

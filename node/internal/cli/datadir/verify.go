@@ -8,9 +8,9 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/cli/operator"
 	"github.com/baton-ha/baton/node/internal/progress"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // Verify checks the whole data directory of a stopped node without modifying it; see [blockstore.VerifyDir]. If
@@ -18,7 +18,8 @@ import (
 // means that the verification itself could not be carried out.
 func (d Dir) Verify(ctx context.Context, keys operator.KeysFile, execute bool) (*blockstore.Report, error) {
 	hash, err := d.Binary.GenesisHash(d.Genesis, operator.StoppedDir(d.Path))
-	if err != nil && !errors.Is(err, chain.ErrNoCode) { // With ErrNoCode, continue without knowing the hash of block 0.
+	// With ErrNoCode, continue without knowing the hash of block 0.
+	if err != nil && !errors.Is(err, statemachine.ErrNoCode) {
 		return nil, err
 	}
 	signers, err := d.mergedSigners(keys)
@@ -41,7 +42,7 @@ func (d Dir) Verify(ctx context.Context, keys operator.KeysFile, execute bool) (
 	}
 	if execute && report.OK() {
 		err := d.replayBlocks(ctx)
-		if errors.Is(err, chain.ErrNoCode) || errors.Is(err, context.Canceled) {
+		if errors.Is(err, statemachine.ErrNoCode) || errors.Is(err, context.Canceled) {
 			return nil, err // an old binary or an interruption says nothing about the directory
 		}
 		if err != nil {
@@ -96,7 +97,7 @@ func (d Dir) replayBlocks(ctx context.Context) (err error) {
 		if err != nil {
 			return err
 		}
-		if st, err = chain.LoadState(r, cp.Root, cp.RootNode, cp.Height, cp.Hash, b.Header.TimeMs); err != nil {
+		if st, err = statemachine.LoadState(r, cp.Root, cp.RootNode, cp.Height, cp.Hash, b.Header.TimeMs); err != nil {
 			return err
 		}
 	}
@@ -110,7 +111,7 @@ func (d Dir) replayBlocks(ctx context.Context) (err error) {
 			return err
 		}
 		next, err := executor.Apply(st, b)
-		if chain.IsInvalidBlock(err) {
+		if statemachine.IsInvalidBlock(err) {
 			stored, _ := r.Result(h) // optional: the stored result only adds detail to the diagnosis
 			return executor.Diagnose(st, b, stored)
 		}

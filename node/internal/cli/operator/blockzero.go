@@ -12,13 +12,14 @@ import (
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/admin"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // checkBlockZero returns the hash of the block 0 that the node would start with, or zero if that is unknown. It returns
 // an error if the node could not obtain that block, and warnings about the "block0" section of the genesis file.
 func (b *Binary) checkBlockZero(ctx context.Context, files *config.Node) (_ block.Hash, warnings []string, _ error) {
 	paths := files.Config.Paths()
-	executor, err := chain.New(files.Genesis, b.Apps...)
+	executor, err := statemachine.New(files.Genesis, b.Apps...)
 	if _, statErr := os.Stat(filepath.Join(paths.DataDir, blockstore.PermissionFile)); statErr == nil {
 		executor, err = b.Executor(files.Genesis) // bootstrapping a chain requires the code of its first version
 	}
@@ -39,7 +40,7 @@ func (b *Binary) checkBlockZero(ctx context.Context, files *config.Node) (_ bloc
 		}
 		return zero.Hash(), b.checkGenesisFunction(files), nil
 	}
-	if err != nil && !stored.running && !errors.Is(err, chain.ErrNoCode) {
+	if err != nil && !stored.running && !errors.Is(err, statemachine.ErrNoCode) {
 		return block.Hash{}, nil, err // the node would fail in the same way
 	}
 	edited := paths.Genesis + " was written or edited by hand"
@@ -68,8 +69,8 @@ func (b *Binary) checkBlockZero(ctx context.Context, files *config.Node) (_ bloc
 // function does not produce the state recorded in the genesis file.
 func (b *Binary) checkGenesisFunction(files *config.Node) []string {
 	g := *files.Genesis
-	err := g.RecordBlockZero(b.Apps...)
-	if errors.Is(err, chain.ErrNoCode) || err == nil && g.BlockZero == files.Genesis.BlockZero {
+	err := statemachine.RecordBlockZero(&g, b.Apps...)
+	if errors.Is(err, statemachine.ErrNoCode) || err == nil && g.BlockZero == files.Genesis.BlockZero {
 		return nil
 	}
 	return []string{fmt.Sprintf(`the application's Genesis function does not produce the state that the "block0" `+

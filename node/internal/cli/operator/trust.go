@@ -9,8 +9,8 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // Trust contains the trusted values that blocks and proofs are verified against. Unknown values are zero.
@@ -34,7 +34,7 @@ func (b *Binary) OpenTrust(genesis, configFile, hash string) (t Trust, err error
 	case g != nil && hash != "":
 		t.Genesis, err = b.ResolveGenesisHash(g, hash)
 	case g != nil:
-		if t.Genesis, err = b.GenesisHash(g, nil); errors.Is(err, chain.ErrNoCode) {
+		if t.Genesis, err = b.GenesisHash(g, nil); errors.Is(err, statemachine.ErrNoCode) {
 			err = nil // the hash stays unknown
 		}
 	case hash != "":

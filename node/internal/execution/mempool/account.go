@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // account holds one sender's ready and waiting transactions. Both lists are sorted by nonce, then by arrival. No nonce
@@ -99,8 +100,8 @@ func (p *Pool) moveToWaiting(e *entry) {
 
 // dropExcess enforces AheadTxs for one account. It deletes and returns the excess waiting transactions, highest nonces
 // first.
-func (p *Pool) dropExcess(sender chain.PublicKey) []*chain.Tx {
-	var over []*chain.Tx
+func (p *Pool) dropExcess(sender chain.PublicKey) []*statemachine.Tx {
+	var over []*statemachine.Tx
 	a := p.accounts[sender]
 	for a != nil && len(a.waiting) > p.limits.AheadTxs {
 		e := a.waiting[len(a.waiting)-1]

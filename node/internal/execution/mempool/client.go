@@ -6,7 +6,7 @@ import (
 	"maps"
 	"time"
 
-	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/node/internal/transport/fairshare"
 )
 
@@ -30,7 +30,7 @@ type client struct {
 // roughly to the default block work limit.
 const byteWork = 5 * time.Nanosecond
 
-func costFromSize(tx *chain.Tx) time.Duration { return time.Duration(tx.Size()) * byteWork }
+func costFromSize(tx *statemachine.Tx) time.Duration { return time.Duration(tx.Size()) * byteWork }
 
 // minIdleClients is the minimum number of idle clients whose accounting is retained.
 const minIdleClients = 1024
@@ -97,7 +97,7 @@ func (p *Pool) reorder(c *client) {
 
 // Charge bills clients for the time spent executing their transactions, which must still be taken. work[i] is the
 // execution time of txs[i]. It covers every transaction that the block builder tried, whether or not it was included.
-func (p *Pool) Charge(txs []*chain.Tx, work []time.Duration) {
+func (p *Pool) Charge(txs []*statemachine.Tx, work []time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	type total struct{ txs, work time.Duration }

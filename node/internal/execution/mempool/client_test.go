@@ -7,11 +7,11 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/config/settings"
-	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/node/internal/transport/fairshare"
 )
 
-func addFrom(t *testing.T, p *Pool, from fairshare.Client, txs ...*chain.Tx) (displaced []*chain.Tx) {
+func addFrom(t *testing.T, p *Pool, from fairshare.Client, txs ...*statemachine.Tx) (displaced []*statemachine.Tx) {
 	t.Helper()
 	for _, tx := range txs {
 		more, err := p.Add(tx, from, 0)

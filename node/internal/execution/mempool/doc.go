@@ -45,5 +45,6 @@
 //
 // MempoolTxs and MempoolBytes count transactions in all three states. When the pool is full, transactions are evicted
 // from the client that occupies the most space. An account can have at most AheadTxs waiting transactions (the lowest
-// nonces are kept), and each waits for at most AheadWait. [chain.GrowthLimiter] enforces the chain's growth limit.
+// nonces are kept), and each waits for at most AheadWait. [statemachine.GrowthLimiter] enforces the chain's growth
+// limit.
 package mempool

@@ -11,13 +11,14 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // blockMaker creates real transactions and builds real blocks from them.
 type blockMaker struct {
 	tb    testing.TB
-	exec  *chain.Executor
-	state *chain.State
+	exec  *statemachine.Executor
+	state *statemachine.State
 	keys  []ed25519.PrivateKey
 }
 
@@ -51,7 +52,7 @@ func newBlockMaker(tb testing.TB, accounts int) *blockMaker {
 		g.Balances[b.pub(i)] = map[string]chain.Amount{chain.NativeAsset: chain.NewAmount(1_000_000)}
 	}
 	var err error
-	if b.exec, err = chain.New(g, noteApp()); err != nil {
+	if b.exec, err = statemachine.New(g, noteApp()); err != nil {
 		tb.Fatal(err)
 	}
 	if _, b.state, err = b.exec.Genesis(nil); err != nil {
@@ -65,7 +66,7 @@ func (b *blockMaker) pub(account int) chain.PublicKey {
 }
 
 // tx returns a payment. Vary amount to get different transactions with the same nonce, and pad to increase the size.
-func (b *blockMaker) tx(account int, nonce, amount uint64, pad int) *chain.Tx {
+func (b *blockMaker) tx(account int, nonce, amount uint64, pad int) *statemachine.Tx {
 	b.tb.Helper()
 	payload := fmt.Sprintf(`{"chain_id":"test","public_key":"%s","nonce":%d,"messages":[`+
 		`{"type":"transfer","to":"%s","asset":"native","amount":"%d","note":"%s"}]}`,
@@ -77,16 +78,18 @@ func (b *blockMaker) tx(account int, nonce, amount uint64, pad int) *chain.Tx {
 	return tx
 }
 
-func (b *blockMaker) pay(account int, nonce uint64) *chain.Tx {
+func (b *blockMaker) pay(account int, nonce uint64) *statemachine.Tx {
 	b.tb.Helper()
 	return b.tx(account, nonce, 1, 0)
 }
 
 // build takes transactions from the pool, builds a block from them and resolves them, as a leader does.
-func (b *blockMaker) build(p *Pool, maxTxs int) (taken []*chain.Tx, results []chain.TxResult, over []*chain.Tx) {
+func (b *blockMaker) build(
+	p *Pool, maxTxs int,
+) (taken []*statemachine.Tx, results []statemachine.TxResult, over []*statemachine.Tx) {
 	b.tb.Helper()
 	taken = p.Take(1<<20, 1<<30)
-	_, next, results, err := b.exec.Build(b.state, chain.BuildSpec{MaxTxs: maxTxs}, taken)
+	_, next, results, err := b.exec.Build(b.state, statemachine.BuildSpec{MaxTxs: maxTxs}, taken)
 	if err != nil {
 		b.tb.Fatal(err)
 	}
@@ -97,7 +100,7 @@ func (b *blockMaker) build(p *Pool, maxTxs int) (taken []*chain.Tx, results []ch
 	return taken, results, over
 }
 
-func add(tb testing.TB, p *Pool, now time.Duration, txs ...*chain.Tx) {
+func add(tb testing.TB, p *Pool, now time.Duration, txs ...*statemachine.Tx) {
 	tb.Helper()
 	for _, tx := range txs {
 		if _, err := p.Add(tx, "", now); err != nil {
@@ -108,14 +111,14 @@ func add(tb testing.TB, p *Pool, now time.Duration, txs ...*chain.Tx) {
 	checkSignalled(tb, p)
 }
 
-func wantTxs(tb testing.TB, what string, got []*chain.Tx, want ...*chain.Tx) {
+func wantTxs(tb testing.TB, what string, got []*statemachine.Tx, want ...*statemachine.Tx) {
 	tb.Helper()
 	if !slices.Equal(got, want) {
 		tb.Fatalf("%s: %s, want %s", what, describe(got), describe(want))
 	}
 }
 
-func describe(txs []*chain.Tx) string {
+func describe(txs []*statemachine.Tx) string {
 	var s []string
 	for _, tx := range txs {
 		s = append(s, fmt.Sprintf("%.4s/%d", tx.Sender().String(), tx.Nonce()))

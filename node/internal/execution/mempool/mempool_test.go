@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/config/settings"
-	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 func TestTakeIsFairAndInNonceOrder(t *testing.T) {
@@ -42,7 +42,7 @@ func TestAddErrors(t *testing.T) {
 	limits := settings.Default().Limits
 	limits.MempoolTxs = 3
 	p := New(limits, nil)
-	txs := []*chain.Tx{b.pay(0, 0), b.pay(0, 1), b.pay(0, 2), b.pay(1, 0)}
+	txs := []*statemachine.Tx{b.pay(0, 0), b.pay(0, 1), b.pay(0, 2), b.pay(1, 0)}
 	add(t, p, 0, txs[:3]...)
 	if _, err := p.Add(txs[1], "", 0); !errors.Is(err, ErrDuplicate) {
 		t.Errorf("again: %v", err)
@@ -74,7 +74,7 @@ func TestAddErrors(t *testing.T) {
 func TestFutureNonceWaitsForGap(t *testing.T) {
 	b := newBlockMaker(t, 2)
 	p := New(settings.Default().Limits, nil)
-	n := make([]*chain.Tx, 8)
+	n := make([]*statemachine.Tx, 8)
 	for i := range n {
 		n[i] = b.pay(0, uint64(i))
 	}
@@ -84,7 +84,7 @@ func TestFutureNonceWaitsForGap(t *testing.T) {
 		t.Fatalf("taken %s, over %s", describe(taken), describe(over))
 	}
 	for _, v := range results {
-		if v.Outcome != chain.OutcomeNonceTooHigh {
+		if v.Outcome != statemachine.OutcomeNonceTooHigh {
 			t.Fatalf("%+v", results)
 		}
 	}
@@ -101,7 +101,7 @@ func TestFutureNonceWaitsForGap(t *testing.T) {
 	taken, results, _ = b.build(p, 0)
 	wantTxs(t, "the run behind the gap goes along", taken, n[1], n[2], n[3])
 	for i, v := range results {
-		if v.Outcome != chain.OutcomeIncluded || v.Index != i {
+		if v.Outcome != statemachine.OutcomeIncluded || v.Index != i {
 			t.Errorf("%+v", results)
 		}
 	}
@@ -123,19 +123,19 @@ func TestIncludedNonceReleasesWaiting(t *testing.T) {
 	wantTxs(t, "first", first, n0)
 	p.Return(first)
 	wantTxs(t, "both", p.Take(9, 1<<20), n0, n1)
-	p.Return([]*chain.Tx{n0, n1})
+	p.Return([]*statemachine.Tx{n0, n1})
 
 	// Nonce 1 is found to be too high, and then nonce 0 is taken on its own.
 	p = New(settings.Default().Limits, nil)
 	add(t, p, 0, n1)
 	early := p.Take(9, 1<<20)
 	add(t, p, 0, n2)
-	p.Resolve(early, []chain.TxResult{{Outcome: chain.OutcomeNonceTooHigh}})
+	p.Resolve(early, []statemachine.TxResult{{Outcome: statemachine.OutcomeNonceTooHigh}})
 	check(t, p)
 	wantTxs(t, "2 waits behind 1", p.Take(9, 1<<20))
 	add(t, p, 0, n0)
 	wantTxs(t, "only the first", p.Take(1, 1<<20), n0)
-	p.Resolve([]*chain.Tx{n0}, []chain.TxResult{{Outcome: chain.OutcomeIncluded}})
+	p.Resolve([]*statemachine.Tx{n0}, []statemachine.TxResult{{Outcome: statemachine.OutcomeIncluded}})
 	check(t, p)
 	wantTxs(t, "the rest", p.Take(9, 1<<20), n1, n2)
 }
@@ -148,7 +148,7 @@ func TestGapFilledBetweenTakeAndResolve(t *testing.T) {
 	n0, n1, n2 := b.pay(0, 0), b.pay(0, 1), b.pay(0, 2)
 	add(t, p, 0, n1, n2)
 	taken := p.Take(9, 1<<20)
-	_, _, results, err := b.exec.Build(b.state, chain.BuildSpec{}, taken)
+	_, _, results, err := b.exec.Build(b.state, statemachine.BuildSpec{}, taken)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -158,7 +158,7 @@ func TestGapFilledBetweenTakeAndResolve(t *testing.T) {
 	again, results, _ := b.build(p, 0)
 	wantTxs(t, "all", again, n0, n1, n2)
 	for _, v := range results {
-		if v.Outcome != chain.OutcomeIncluded {
+		if v.Outcome != statemachine.OutcomeIncluded {
 			t.Errorf("%+v", v)
 		}
 	}
@@ -171,10 +171,10 @@ func TestOverlappingTakes(t *testing.T) {
 	n0, n1, n2 := b.pay(0, 0), b.pay(0, 1), b.pay(0, 2)
 	add(t, p, 0, n0, n1)
 	first, second := p.Take(1, 1<<20), p.Take(1, 1<<20)
-	p.Resolve(second, []chain.TxResult{{Outcome: chain.OutcomeNonceTooHigh}})
+	p.Resolve(second, []statemachine.TxResult{{Outcome: statemachine.OutcomeNonceTooHigh}})
 	add(t, p, 0, n2)
 	wantTxs(t, "1 waits for 0, and 2 behind it", p.Take(9, 1<<20))
-	p.Resolve(first, []chain.TxResult{{Outcome: chain.OutcomeIncluded}})
+	p.Resolve(first, []statemachine.TxResult{{Outcome: statemachine.OutcomeIncluded}})
 	check(t, p)
 	wantTxs(t, "0 is included", p.Take(9, 1<<20), n1, n2)
 }
@@ -187,7 +187,7 @@ func TestBlockFullComesFirstNextTime(t *testing.T) {
 	taken := p.Take(9, 1<<20)
 	wantTxs(t, "taken", taken, a0, b0, c0, a1)
 	add(t, p, 0, d0)
-	_, _, results, err := b.exec.Build(b.state, chain.BuildSpec{MaxTxs: 1}, taken)
+	_, _, results, err := b.exec.Build(b.state, statemachine.BuildSpec{MaxTxs: 1}, taken)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -221,7 +221,7 @@ func TestTooManyAhead(t *testing.T) {
 	limits := settings.Default().Limits
 	limits.AheadTxs = 3
 	p := New(limits, nil)
-	n := make([]*chain.Tx, 12)
+	n := make([]*statemachine.Tx, 12)
 	for i := range n {
 		n[i] = b.pay(0, uint64(i))
 	}
@@ -299,12 +299,12 @@ func TestConflictingNonces(t *testing.T) {
 	if len(taken) != 4 || taken[1] != first || taken[2] != second {
 		t.Fatalf("taken %s", describe(taken))
 	}
-	var kinds []chain.TxOutcome
+	var kinds []statemachine.TxOutcome
 	for _, v := range results {
 		kinds = append(kinds, v.Outcome)
 	}
-	in := chain.OutcomeIncluded
-	if !slices.Equal(kinds, []chain.TxOutcome{in, in, chain.OutcomeNonceTooLow, in}) || p.Len() != 0 {
+	in := statemachine.OutcomeIncluded
+	if !slices.Equal(kinds, []statemachine.TxOutcome{in, in, statemachine.OutcomeNonceTooLow, in}) || p.Len() != 0 {
 		t.Errorf("results %v, %d left", kinds, p.Len())
 	}
 }
@@ -326,7 +326,8 @@ func TestClear(t *testing.T) {
 		t.Error("something still waits")
 	}
 	p.Return(taken)
-	wantTxs(t, "not kept", p.Resolve(taken, []chain.TxResult{{Outcome: chain.OutcomeBlockFull}}), taken...)
+	wantTxs(t, "not kept", p.Resolve(taken, []statemachine.TxResult{{Outcome: statemachine.OutcomeBlockFull}}),
+		taken...)
 	check(t, p)
 	add(t, p, 0, a0, ahead) // as when the node becomes the leader again
 	wantTxs(t, "after", p.Take(9, 1<<20), a0, ahead)
@@ -336,12 +337,14 @@ func TestClear(t *testing.T) {
 // happens when a block from an earlier term is refused while a newer block includes the same transactions.
 func TestResolveDeletesReturned(t *testing.T) {
 	b := newBlockMaker(t, 1)
-	for _, kind := range []chain.TxOutcome{chain.OutcomeIncluded, chain.OutcomeRejected, chain.OutcomeNonceTooLow} {
+	for _, kind := range []statemachine.TxOutcome{
+		statemachine.OutcomeIncluded, statemachine.OutcomeRejected, statemachine.OutcomeNonceTooLow,
+	} {
 		p := New(settings.Default().Limits, nil)
 		add(t, p, 0, b.pay(0, 0))
 		taken := p.Take(1, 1<<20)
 		p.Return(taken)
-		p.Resolve(taken, []chain.TxResult{{Outcome: kind}})
+		p.Resolve(taken, []statemachine.TxResult{{Outcome: kind}})
 		check(t, p)
 		if again := p.Take(1, 1<<20); len(again) > 0 {
 			t.Errorf("result %d: the transaction is tried again", kind)
@@ -373,7 +376,7 @@ func TestReadyLen(t *testing.T) {
 		}
 	}
 	want(0)
-	for _, tx := range []*chain.Tx{b.pay(0, 0), b.pay(0, 1), b.pay(1, 5)} {
+	for _, tx := range []*statemachine.Tx{b.pay(0, 0), b.pay(0, 1), b.pay(1, 5)} {
 		if _, err := p.Add(tx, "", 0); err != nil {
 			t.Fatal(err)
 		}
@@ -416,7 +419,7 @@ func TestFirstArrival(t *testing.T) {
 	add(t, p, 2*time.Second, b.pay(1, 0))
 	add(t, p, 3*time.Second, b.pay(2, 0))
 	txs := p.Take(1<<20, 1<<30)
-	_, _, results, err := b.exec.Build(b.state, chain.BuildSpec{}, txs)
+	_, _, results, err := b.exec.Build(b.state, statemachine.BuildSpec{}, txs)
 	if err != nil {
 		t.Fatal(err)
 	}

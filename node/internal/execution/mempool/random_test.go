@@ -10,6 +10,7 @@ import (
 
 	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/node/internal/transport/fairshare"
 )
 
@@ -26,7 +27,7 @@ func TestRandom(t *testing.T) {
 				BlockBuildTime: settings.Duration(time.Millisecond),
 			}
 			p := New(limits, nil)
-			var todo []*chain.Tx
+			var todo []*statemachine.Tx
 			for a := range accounts {
 				for n := range uint64(nonces) {
 					todo = append(todo, b.pay(a, n))
@@ -39,8 +40,8 @@ func TestRandom(t *testing.T) {
 				j := min(len(todo)-1, i+r.IntN(12))
 				todo[i], todo[j] = todo[j], todo[i]
 			}
-			in, out := map[*chain.Tx]bool{}, map[*chain.Tx]string{}
-			gone := func(how string, txs ...*chain.Tx) {
+			in, out := map[*statemachine.Tx]bool{}, map[*statemachine.Tx]string{}
+			gone := func(how string, txs ...*statemachine.Tx) {
 				for _, tx := range txs {
 					if !in[tx] || out[tx] != "" {
 						t.Fatalf("%s: nonce %d, in %v, out %q", how, tx.Nonce(), in[tx], out[tx])
@@ -78,22 +79,22 @@ func TestRandom(t *testing.T) {
 					check(t, p)
 					continue
 				}
-				_, next, results, err := b.exec.Build(b.state, chain.BuildSpec{MaxTxs: 1 + r.IntN(10)}, taken)
+				_, next, results, err := b.exec.Build(b.state, statemachine.BuildSpec{MaxTxs: 1 + r.IntN(10)}, taken)
 				if err != nil {
 					t.Fatal(err)
 				}
 				b.state = next
 				for i, v := range results {
 					switch v.Outcome {
-					case chain.OutcomeIncluded:
+					case statemachine.OutcomeIncluded:
 						if taken[i].Nonce() != included[taken[i].Sender()] {
 							t.Fatal("out of order")
 						}
 						included[taken[i].Sender()]++
 						gone("included", taken[i])
-					case chain.OutcomeNonceTooLow, chain.OutcomeRejected:
+					case statemachine.OutcomeNonceTooLow, statemachine.OutcomeRejected:
 						gone("refused", taken[i])
-					case chain.OutcomeNonceTooHigh, chain.OutcomeBlockFull, chain.OutcomeLoading:
+					case statemachine.OutcomeNonceTooHigh, statemachine.OutcomeBlockFull, statemachine.OutcomeLoading:
 					}
 				}
 				work := make([]time.Duration, r.IntN(len(taken)+1))
@@ -159,7 +160,7 @@ func TestConcurrentSenders(t *testing.T) {
 	p := New(settings.Default().Limits, nil)
 	var senders, observer sync.WaitGroup
 	for a := range accounts {
-		var txs []*chain.Tx
+		var txs []*statemachine.Tx
 		for n := range uint64(nonces) {
 			txs = append(txs, b.pay(a, n))
 		}
@@ -197,13 +198,13 @@ func TestConcurrentSenders(t *testing.T) {
 			t.Fatalf("only %d included, %d held", included, p.Len())
 		}
 		taken := p.Take(16, 1<<20)
-		_, next, results, err := b.exec.Build(b.state, chain.BuildSpec{MaxTxs: 7}, taken)
+		_, next, results, err := b.exec.Build(b.state, statemachine.BuildSpec{MaxTxs: 7}, taken)
 		if err != nil {
 			t.Fatal(err)
 		}
 		b.state = next
 		for _, v := range results {
-			if v.Outcome == chain.OutcomeIncluded {
+			if v.Outcome == statemachine.OutcomeIncluded {
 				included++
 			}
 		}
@@ -222,15 +223,15 @@ func TestConcurrentSenders(t *testing.T) {
 func BenchmarkAddTakeSettle(b *testing.B) {
 	const accounts, each = 64, 8
 	bench := newBlockMaker(b, accounts)
-	var txs []*chain.Tx
+	var txs []*statemachine.Tx
 	for n := range uint64(each) {
 		for a := range accounts {
 			txs = append(txs, bench.pay(a, n))
 		}
 	}
-	results := make([]chain.TxResult, len(txs))
+	results := make([]statemachine.TxResult, len(txs))
 	for i := range results {
-		results[i].Outcome = chain.OutcomeIncluded
+		results[i].Outcome = statemachine.OutcomeIncluded
 	}
 	p := New(settings.Default().Limits, nil)
 	b.ReportAllocs()

@@ -14,6 +14,7 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/launch"
 	"github.com/baton-ha/baton/node/internal/sim/aged"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // timeout limits how long a node may take to become ready, or to stop.
@@ -60,7 +61,7 @@ func Grow(ctx context.Context, program config.Program, apps []chain.App, o aged.
 	if first.ProcessorKey == nil {
 		return fmt.Errorf("%s is not the config of a processor", configs[0])
 	}
-	ex, err := chain.New(first.Genesis, apps...)
+	ex, err := statemachine.New(first.Genesis, apps...)
 	if err != nil {
 		return err
 	}

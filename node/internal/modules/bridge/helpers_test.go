@@ -22,6 +22,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/modules/bridge/devchain"
 	"github.com/baton-ha/baton/node/internal/modules/bridge/evm"
 	"github.com/baton-ha/baton/node/internal/modules/bridge/evm/contract"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
@@ -37,7 +38,7 @@ const (
 // the external chain, blocks are produced by calling mine.
 type testEnv struct {
 	*testing.T
-	ex        *chain.Executor
+	ex        *statemachine.Executor
 	st        *ledger.State
 	external  *devchain.Chain
 	url       string
@@ -115,7 +116,7 @@ func newEnvWith(t *testing.T, change func(*chain.Genesis)) *testEnv {
 	b.Contract = d.Contract
 	b.Start = d.Block
 	w.genesis = g
-	if w.ex, err = chain.New(g, chain.Ledger()); err != nil {
+	if w.ex, err = statemachine.New(g, chain.Ledger()); err != nil {
 		t.Fatal(err)
 	}
 	_, first, err := w.ex.Genesis(nil)
@@ -131,7 +132,7 @@ func (w *testEnv) deploy(sets ledger.Sets) (d evm.Deployment) {
 	return d
 }
 
-func (w *testEnv) setState(st *chain.State, err error) {
+func (w *testEnv) setState(st *statemachine.State, err error) {
 	w.Helper()
 	w.check(err)
 	w.st, err = ledger.Open(st)
@@ -139,7 +140,7 @@ func (w *testEnv) setState(st *chain.State, err error) {
 }
 
 // ClientError implements [StateSource].
-func (*testEnv) ClientError(_ *chain.State, err error) error { return err }
+func (*testEnv) ClientError(_ *statemachine.State, err error) error { return err }
 
 // mining mines external blocks in the background while f runs.
 func (w *testEnv) mining(f func()) {
@@ -183,9 +184,9 @@ func (w *testEnv) clientOf(contract ethsig.Address, payer *ethsig.PrivateKey) *e
 }
 
 // State, WaitHeight, ConsistentState, Ready, CheckExecuted, PersistChain and Withdrawals implement [Chain].
-func (w *testEnv) State() *chain.State { return w.st.State }
+func (w *testEnv) State() *statemachine.State { return w.st.State }
 
-func (w *testEnv) WaitHeight(ctx context.Context, h block.Height) (*chain.State, error) {
+func (w *testEnv) WaitHeight(ctx context.Context, h block.Height) (*statemachine.State, error) {
 	if w.st.Height() >= h {
 		return w.st.State, nil
 	}
@@ -193,7 +194,9 @@ func (w *testEnv) WaitHeight(ctx context.Context, h block.Height) (*chain.State,
 	return nil, ctx.Err()
 }
 
-func (w *testEnv) ConsistentState(context.Context) (*chain.State, error) { return w.st.State, nil }
+func (w *testEnv) ConsistentState(context.Context) (*statemachine.State, error) {
+	return w.st.State, nil
+}
 
 func (w *testEnv) CheckExecuted(block.Height) error { return w.unexecuted }
 
@@ -242,7 +245,8 @@ func (a account) Send(_ context.Context, messages ...json.RawMessage) (api.Recei
 	if err != nil {
 		return api.Receipt{}, err
 	}
-	b, next, results, err := a.w.ex.Build(a.w.st.State, chain.BuildSpec{Proposer: "a", Term: 1}, []*chain.Tx{tx})
+	b, next, results, err := a.w.ex.Build(a.w.st.State, statemachine.BuildSpec{Proposer: "a", Term: 1},
+		[]*statemachine.Tx{tx})
 	switch {
 	case err != nil:
 		return api.Receipt{}, err

@@ -9,18 +9,19 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/apierror"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
 // StateSource provides access to a node's final chain state.
 type StateSource interface {
 	// State returns the state after the node's latest final block.
-	State() *chain.State
+	State() *statemachine.State
 	// ConsistentState returns a state that includes everything that was final on any node before the call.
-	ConsistentState(ctx context.Context) (*chain.State, error)
+	ConsistentState(ctx context.Context) (*statemachine.State, error)
 	// ClientError converts an error from reading st into the error to return to an API client. It returns nil if err
 	// is nil.
-	ClientError(st *chain.State, err error) error
+	ClientError(st *statemachine.State, err error) error
 }
 
 // reader serves client queries about bridges. It is safe for concurrent use.

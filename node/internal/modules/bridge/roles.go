@@ -18,6 +18,7 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/health"
 	"github.com/baton-ha/baton/node/internal/modules/bridge/evm"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
@@ -27,14 +28,14 @@ type Chain interface {
 	// Ready returns nil if the node has caught up and is in contact with a leader.
 	Ready() error
 	// State returns the state after the node's latest final block.
-	State() *chain.State
+	State() *statemachine.State
 	// CheckExecuted returns nil if the node computed its state at height h by executing the blocks itself, starting
 	// from genesis or from a block that its operator trusts.
 	CheckExecuted(h block.Height) error
 	// PersistChain returns once all blocks that are final on the node are durable on its disk.
 	PersistChain() error
 	// WaitHeight blocks until the node has a final block at height h or above, and returns the resulting state.
-	WaitHeight(ctx context.Context, h block.Height) (*chain.State, error)
+	WaitHeight(ctx context.Context, h block.Height) (*statemachine.State, error)
 }
 
 // WithdrawalReader is the subset of reader that a submitter uses.
@@ -238,7 +239,7 @@ func (l *roleLoop) shouldIdle() bool { return !isWatcher(l.step) && l.chain.Read
 // error.
 const stepTimeout = time.Minute
 
-func (l *roleLoop) runOnce(ctx context.Context, state *chain.State) (waitCondition, error) {
+func (l *roleLoop) runOnce(ctx context.Context, state *statemachine.State) (waitCondition, error) {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
 	st, err := ledger.Open(state)

@@ -16,6 +16,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/modules/bridge/devchain"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
@@ -293,7 +294,7 @@ type growingChain struct {
 	heights chan block.Height
 }
 
-func (g growingChain) WaitHeight(ctx context.Context, h block.Height) (*chain.State, error) {
+func (g growingChain) WaitHeight(ctx context.Context, h block.Height) (*statemachine.State, error) {
 	for {
 		select {
 		case got := <-g.heights:

@@ -13,6 +13,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/merkle"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/modules/bridge/devchain"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/node/internal/storetest"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
@@ -20,11 +21,11 @@ import (
 // forge installs a state snapshot in which the attacker has a copy of the user's account.
 func (w *testEnv) forge(user, attacker *ethsig.PrivateKey) {
 	w.Helper()
-	funds, _, err := w.st.Map().Get(chain.AccountKey(chain.EVMAccount(user.Address())))
+	funds, _, err := w.st.Map().Get(statemachine.AccountKey(chain.EVMAccount(user.Address())))
 	if err != nil {
 		w.Fatal(err)
 	}
-	key := chain.AccountKey(chain.EVMAccount(attacker.Address()))
+	key := statemachine.AccountKey(chain.EVMAccount(attacker.Address()))
 	entries := []merkle.Change{{Key: key, Value: funds}} // for a new map, since a map is tied to one store
 	w.check(w.st.Map().Range(nil, nil, func(k, v []byte) bool {
 		if !slices.Equal(k, key) {
@@ -43,7 +44,7 @@ func (w *testEnv) forge(user, attacker *ethsig.PrivateKey) {
 	if err != nil {
 		w.Fatal(err)
 	}
-	w.setState(chain.LoadState(store, cp.Root, cp.RootNode, w.st.Height(), cp.Hash, w.st.TimeMs()))
+	w.setState(statemachine.LoadState(store, cp.Root, cp.RootNode, w.st.Height(), cp.Hash, w.st.TimeMs()))
 	w.unexecuted = errors.New("the state is from a snapshot")
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // BenchmarkSQLite indexes payments between 2,048 accounts. It uses two batch sizes: a small one, as when the index
@@ -26,7 +27,7 @@ func BenchmarkSQLite(b *testing.B) {
 				b.StartTimer()
 				var final *chain.FinalBlock
 				rows := newBatch()
-				if final, err = chain.NewFinalBlock(next, events); err == nil {
+				if final, err = statemachine.NewFinalBlock(next, events); err == nil {
 					err = rows.addBlock(final)
 				}
 				if err == nil {

@@ -14,6 +14,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/apierror"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
@@ -161,7 +162,7 @@ func (j *blockJob) rewind(ctx context.Context, h, first block.Height) (balanceDe
 
 // writeOpeningBalances writes b together with the opening balances at height first. Each opening balance is the balance
 // in st minus its net change in since, and is recorded like a mint at that height.
-func writeOpeningBalances(ctx context.Context, tx *writeTx, b *batch, st *chain.State, first block.Height,
+func writeOpeningBalances(ctx context.Context, tx *writeTx, b *batch, st *statemachine.State, first block.Height,
 	since balanceDeltas,
 ) error {
 	supplies, err := st.Supplies()
@@ -213,7 +214,7 @@ func writeOpeningBalances(ctx context.Context, tx *writeTx, b *batch, st *chain.
 }
 
 // addOpenWithdrawals adds the withdrawals that are open in state and were created at or below height upTo.
-func (b *batch) addOpenWithdrawals(state *chain.State, upTo block.Height) error {
+func (b *batch) addOpenWithdrawals(state *statemachine.State, upTo block.Height) error {
 	st, err := ledger.Open(state)
 	if err != nil {
 		return err

@@ -8,6 +8,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // Scratch is a standalone SQLite index for testing applications without a node. It is not safe for concurrent use.
@@ -15,7 +16,7 @@ type Scratch struct{ job blockJob }
 
 // NewScratch creates an index in a new file, starting from the genesis block and its state st. The caller must close
 // it.
-func NewScratch(ctx context.Context, file string, genesis *block.Block, st *chain.State) (*Scratch, error) {
+func NewScratch(ctx context.Context, file string, genesis *block.Block, st *statemachine.State) (*Scratch, error) {
 	db, err := openSQLite(file, true)
 	if err != nil {
 		return nil, err
@@ -44,7 +45,7 @@ func (s *Scratch) Add(ctx context.Context, app chain.Indexer, b *block.Block, ev
 			return err
 		}
 	}
-	final, err := chain.NewFinalBlock(b, events)
+	final, err := statemachine.NewFinalBlock(b, events)
 	if err != nil {
 		return err
 	}

@@ -26,6 +26,7 @@ import (
 	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // Options describe the blocks to append. The same options, applied to the same chain, produce the same blocks.
@@ -63,7 +64,8 @@ func Transfers(blocks, accounts int) func(int) []json.RawMessage {
 // Grow appends the same final blocks to each store, and signs them with the processor key. The stores must belong to a
 // cluster that has elected a leader before, and must all end with the same final block, or with block 0. Grow every
 // voter's store before any node starts again. After an error, discard the stores.
-func Grow(ctx context.Context, ex *chain.Executor, key ed25519.PrivateKey, o Options, stores ...*blockstore.Store,
+func Grow(ctx context.Context, ex *statemachine.Executor, key ed25519.PrivateKey, o Options,
+	stores ...*blockstore.Store,
 ) error {
 	g, err := newGenerator(ex, key, o, stores)
 	if err != nil {
@@ -91,10 +93,10 @@ func Grow(ctx context.Context, ex *chain.Executor, key ed25519.PrivateKey, o Opt
 // generator executes the blocks on the first store's state. The other stores only apply the results.
 type generator struct {
 	Options
-	ex     *chain.Executor
+	ex     *statemachine.Executor
 	key    ed25519.PrivateKey
 	stores []*blockstore.Store
-	states []*chain.State // one per store, because a state reads its Merkle nodes from a particular store
+	states []*statemachine.State // one per store, because a state reads its Merkle nodes from a particular store
 	oldTip block.Header
 
 	nonce uint64
@@ -102,7 +104,7 @@ type generator struct {
 	batch blockstore.Batch // the blocks since the last checkpoint
 }
 
-func newGenerator(ex *chain.Executor, key ed25519.PrivateKey, o Options, stores []*blockstore.Store,
+func newGenerator(ex *statemachine.Executor, key ed25519.PrivateKey, o Options, stores []*blockstore.Store,
 ) (*generator, error) {
 	g := &generator{Options: o, ex: ex, key: key, stores: stores}
 	sections := settings.Default()
@@ -134,7 +136,7 @@ func newGenerator(ex *chain.Executor, key ed25519.PrivateKey, o Options, stores 
 }
 
 // load returns the state at the store's tip.
-func (g *generator) load(store *blockstore.Store, opts []merkle.Option) (*chain.State, error) {
+func (g *generator) load(store *blockstore.Store, opts []merkle.Option) (*statemachine.State, error) {
 	cp, ok := store.Checkpoint()
 	if !ok {
 		return nil, errors.New("no state is stored: start the cluster once")
@@ -143,7 +145,7 @@ func (g *generator) load(store *blockstore.Store, opts []merkle.Option) (*chain.
 	if err != nil {
 		return nil, err
 	}
-	st, err := chain.LoadState(store, cp.Root, cp.RootNode, cp.Height, cp.Hash, b.Header.TimeMs, opts...)
+	st, err := statemachine.LoadState(store, cp.Root, cp.RootNode, cp.Height, cp.Hash, b.Header.TimeMs, opts...)
 	if err != nil {
 		return nil, err
 	}
@@ -151,7 +153,7 @@ func (g *generator) load(store *blockstore.Store, opts []merkle.Option) (*chain.
 }
 
 // advance applies the stored results of all blocks after st.
-func (g *generator) advance(st *chain.State, store *blockstore.Store) (*chain.State, error) {
+func (g *generator) advance(st *statemachine.State, store *blockstore.Store) (*statemachine.State, error) {
 	tip, _ := store.Tip()
 	for st = g.ex.RestoreMerged(st, tip, store); st.Height() < tip; {
 		b, err := store.Block(st.Height() + 1)
@@ -167,11 +169,11 @@ func (g *generator) advance(st *chain.State, store *blockstore.Store) (*chain.St
 
 // nextTransactions returns the transactions of the next few blocks. Parsing them together is cheaper, because their
 // signatures are verified in batches.
-func (g *generator) nextTransactions() ([][]*chain.Tx, error) {
+func (g *generator) nextTransactions() ([][]*statemachine.Tx, error) {
 	const batchTxs = 512
 	var raw []*block.Tx
 	var blockOf []int
-	var blocks [][]*chain.Tx
+	var blocks [][]*statemachine.Tx
 	for ; g.built+len(blocks) < g.Blocks && len(raw) < batchTxs; blocks = append(blocks, nil) {
 		for messages := range slices.Chunk(g.Messages(g.built+len(blocks)), chain.MaxMessages) {
 			tx, err := client.Build(client.Chain{ID: g.oldTip.ChainID}, g.Sender, g.nonce, 0, messages...)
@@ -192,9 +194,9 @@ func (g *generator) nextTransactions() ([][]*chain.Tx, error) {
 }
 
 // build adds a block to the batch, as if the leader that built the old tip had continued.
-func (g *generator) build(txs []*chain.Tx) error {
+func (g *generator) build(txs []*statemachine.Tx) error {
 	span := float64(g.Until.UnixMilli() - g.oldTip.TimeMs)
-	b, st, results, err := g.ex.Build(g.states[0], chain.BuildSpec{
+	b, st, results, err := g.ex.Build(g.states[0], statemachine.BuildSpec{
 		Proposer: cmp.Or(g.oldTip.Proposer, "node1"), Term: max(g.oldTip.Term, 1), Key: g.key,
 		NowMs: g.oldTip.TimeMs + int64(float64(g.built+1)/float64(g.Blocks)*span),
 	}, txs)
@@ -205,7 +207,7 @@ func (g *generator) build(txs []*chain.Tx) error {
 		if r.Err != nil {
 			return fmt.Errorf("new block %d: %w", g.built, r.Err)
 		}
-		if r.Outcome != chain.OutcomeIncluded {
+		if r.Outcome != statemachine.OutcomeIncluded {
 			return fmt.Errorf("new block %d is too large, or requires an oracle response", g.built)
 		}
 	}
@@ -233,7 +235,9 @@ func (g *generator) flush(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-func (g *generator) write(ctx context.Context, store *blockstore.Store, st *chain.State) (*chain.State, error) {
+func (g *generator) write(
+	ctx context.Context, store *blockstore.Store, st *statemachine.State,
+) (*statemachine.State, error) {
 	batch := g.batch
 	last := batch.Append[len(batch.Append)-1]
 	batch.NoSync = true // the checkpoint makes it durable

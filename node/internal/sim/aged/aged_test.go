@@ -10,6 +10,7 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/node/internal/storetest"
 )
 
@@ -24,7 +25,7 @@ func TestGrow(t *testing.T) {
 		}
 	}
 	key, sender, created := storetest.Processor, storetest.Key(2), time.Unix(1_700_000_000, 0).UTC()
-	ex, err := chain.New(&chain.Genesis{
+	ex, err := statemachine.New(&chain.Genesis{
 		ChainID: "test", ChainVersion: chain.LedgerVersion, Created: created,
 		Processor: chain.Processor{PublicKey: chain.PublicKey(block.KeyOf(key))},
 		Balances: map[chain.PublicKey]map[string]chain.Amount{
@@ -64,7 +65,7 @@ func TestGrow(t *testing.T) {
 			must(err)
 		}
 	}
-	_, paid, err := st.Map().Get(chain.AccountKey(Account(accounts - 1)))
+	_, paid, err := st.Map().Get(statemachine.AccountKey(Account(accounts - 1)))
 	if must(err); !paid || st.TimeMs() != o.Until.UnixMilli() {
 		t.Errorf("last account paid: %t, last block time: %v", paid, time.UnixMilli(st.TimeMs()))
 	}

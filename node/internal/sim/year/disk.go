@@ -13,9 +13,9 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/config"
-	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/sim/aged"
 	"github.com/baton-ha/baton/node/internal/sim/year/billing"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // age appends the history payer's payments to the stores in dirs, and signs the blocks with this node's processor key.
@@ -25,7 +25,7 @@ func age(ctx context.Context, blocks int, dirs []string) (err error) {
 	if err != nil {
 		return err
 	}
-	ex, err := chain.New(node.Genesis, billing.V1())
+	ex, err := statemachine.New(node.Genesis, billing.V1())
 	if err != nil {
 		return err
 	}

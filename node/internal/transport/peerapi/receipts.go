@@ -5,7 +5,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/raftify/core"
 )
 
@@ -14,7 +14,7 @@ import (
 type ReceiptQuery struct {
 	Tx block.Hash
 	// Nonce is the nonce of Tx. If it is not nil, the member also looks for a conflicting transaction.
-	Nonce *chain.AccountNonce
+	Nonce *statemachine.AccountNonce
 }
 
 // Extent describes which final blocks a node stores.
@@ -60,7 +60,7 @@ func decodeReceiptQuery(b []byte) (q ReceiptQuery, cluster core.ClusterID, err e
 	d.Fixed(q.Tx[:])
 	d.Fixed(cluster[:])
 	if fields > receiptQueryFields {
-		q.Nonce = &chain.AccountNonce{}
+		q.Nonce = &statemachine.AccountNonce{}
 		d.Fixed(q.Nonce.Account[:])
 		q.Nonce.Nonce = d.Uint()
 	}

@@ -6,11 +6,12 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // Execute records the sender's votes for events that have not been executed yet, and then executes those that have
 // reached a quorum (PROTOCOL B3).
-func (m *AttestMessage) Execute(h chain.Host) error {
+func (m *AttestMessage) Execute(h statemachine.Host) error {
 	ex := &execution{Host: h}
 	now, b, err := ex.bridge(m.Bridge)
 	if err != nil {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // wallet is an Ed25519 account whose key is derived from a number.
@@ -53,12 +54,12 @@ func plainGenesis() *chain.Genesis {
 	}
 }
 
-func newExecutor(tb testing.TB, g *chain.Genesis, apps ...chain.App) *chain.Executor {
+func newExecutor(tb testing.TB, g *chain.Genesis, apps ...chain.App) *statemachine.Executor {
 	tb.Helper()
 	if len(apps) == 0 {
 		apps = []chain.App{chain.Ledger()}
 	}
-	e, err := chain.New(g, apps...)
+	e, err := statemachine.New(g, apps...)
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -66,14 +67,14 @@ func newExecutor(tb testing.TB, g *chain.Genesis, apps ...chain.App) *chain.Exec
 }
 
 // newChain returns an executor and its genesis state.
-func newChain(tb testing.TB, g *chain.Genesis, apps ...chain.App) (*chain.Executor, *State) {
+func newChain(tb testing.TB, g *chain.Genesis, apps ...chain.App) (*statemachine.Executor, *State) {
 	tb.Helper()
 	e := newExecutor(tb, g, apps...)
 	_, s, err := e.Genesis(nil)
 	return e, mustOpen(tb, s, err)
 }
 
-func mustOpen(tb testing.TB, s *chain.State, err error) *State {
+func mustOpen(tb testing.TB, s *statemachine.State, err error) *State {
 	tb.Helper()
 	if err != nil {
 		tb.Fatal(err)
@@ -86,9 +87,13 @@ func mustOpen(tb testing.TB, s *chain.State, err error) *State {
 }
 
 // mustBuild builds the next block. If no block is produced, it returns s unchanged.
-func mustBuild(tb testing.TB, e *chain.Executor, s *State, txs ...*chain.Tx) (*block.Block, *State, []chain.TxResult) {
+func mustBuild(
+	tb testing.TB, e *statemachine.Executor, s *State, txs ...*statemachine.Tx,
+) (*block.Block, *State, []statemachine.TxResult) {
 	tb.Helper()
-	b, built, results, err := e.Build(s.State, chain.BuildSpec{Proposer: "node1", Term: 3, NowMs: s.TimeMs() + 10}, txs)
+	b, built, results, err := e.Build(s.State, statemachine.BuildSpec{
+		Proposer: "node1", Term: 3, NowMs: s.TimeMs() + 10,
+	}, txs)
 	if b == nil && err == nil {
 		return nil, s, results
 	}

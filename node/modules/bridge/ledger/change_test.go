@@ -8,6 +8,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 var gold = Asset{Asset: "GOLD", Token: ethsig.Address{0x60}, MinWithdraw: chain.NewAmount(1)}
@@ -25,7 +26,7 @@ func mintGold(b *bridgeTest) *block.Tx {
 
 // mintBehindGold adds an asset and tries to mint it in the same block. It returns the error that rejected the mint, or
 // nil if it succeeded.
-func mintBehindGold(b *bridgeTest) *chain.TxError {
+func mintBehindGold(b *bridgeTest) *statemachine.TxError {
 	b.Helper()
 	first, err := b.e.Parse(b.byProcessor(addGold(b)))
 	second, failed := b.e.Parse(mintGold(b))

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // With any one of these rules disabled, the randomized bridge test fails and names the rule.
@@ -18,7 +18,7 @@ func TestMutationBridge(t *testing.T) {
 	} {
 		var err error
 		for seed := uint64(0); seed < 5 && err == nil; seed++ {
-			w := newBridgeModel(t, seed, func(e *chain.Executor) { e.Break(rule) })
+			w := newBridgeModel(t, seed, func(e *statemachine.Executor) { e.Break(rule) })
 			err = w.run(250)
 		}
 		if err == nil || !strings.HasPrefix(err.Error(), want) {
@@ -29,11 +29,11 @@ func TestMutationBridge(t *testing.T) {
 	e := newExecutor(t, plainGenesis())
 	raw := newEVMWallet(1).send(t, 0, json.RawMessage(transferJSON(feeAccount, "1")))
 	if _, err := e.Parse(raw); err == nil {
-		t.Errorf("%s: a wallet's signature is valid without a bridge", chain.FaultWallets)
+		t.Errorf("%s: a wallet's signature is valid without a bridge", statemachine.FaultWallets)
 	}
-	e.Break(chain.FaultWallets)
+	e.Break(statemachine.FaultWallets)
 	if _, err := e.Parse(raw); err != nil {
-		t.Errorf("%s: refused without the rule: %v", chain.FaultWallets, err)
+		t.Errorf("%s: refused without the rule: %v", statemachine.FaultWallets, err)
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // FuzzBridgeEntries checks that every state entry that a decoder accepts has exactly one encoding.
@@ -75,7 +76,7 @@ func FuzzBridgeMessage(f *testing.F) {
 		}
 		tx, err := b.e.Parse(listener.send(t, account.Nonce, json.RawMessage(slices.Clone(message))))
 		if err != nil {
-			if _, ok := errors.AsType[*chain.TxError](err); !ok {
+			if _, ok := errors.AsType[*statemachine.TxError](err); !ok {
 				t.Errorf("not a TxError: %v", err)
 			}
 			return

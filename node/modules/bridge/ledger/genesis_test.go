@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 func TestGenesisWithBridges(t *testing.T) {
@@ -163,8 +164,8 @@ func TestStateWithBridgesNeedsTheModule(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	spec := chain.BuildSpec{Proposer: "a", Term: 1, NowMs: b.s.TimeMs()}
-	if _, _, _, err := stale.Build(b.s.State, spec, []*chain.Tx{tx}); !errors.Is(err, chain.ErrBadGenesis) {
+	spec := statemachine.BuildSpec{Proposer: "a", Term: 1, NowMs: b.s.TimeMs()}
+	if _, _, _, err := stale.Build(b.s.State, spec, []*statemachine.Tx{tx}); !errors.Is(err, chain.ErrBadGenesis) {
 		t.Errorf("with a stale genesis file: %v", err)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // evmWallet is an Ethereum wallet whose key is derived from a number.
@@ -81,7 +82,7 @@ func bridgeGenesis() *chain.Genesis {
 // bridgeTest executes transactions from Ethereum wallets, each in its own block.
 type bridgeTest struct {
 	testing.TB
-	e *chain.Executor
+	e *statemachine.Executor
 	s *State
 }
 

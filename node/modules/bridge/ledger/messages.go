@@ -7,6 +7,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // The message types of the bridge module. On a chain with bridges, the App must not define types with these names.
@@ -80,12 +81,12 @@ func (m ApproveMessage) MarshalJSON() ([]byte, error) {
 	return marshalMessage(approveType, fields(m))
 }
 
-func decodeWithdraw(f *chain.Fields) (chain.ModuleMessage, error) {
+func decodeWithdraw(f *chain.Fields) (statemachine.ModuleMessage, error) {
 	m, err := chain.ReadFields[WithdrawMessage](f)
 	return &m, err
 }
 
-func decodeApprove(f *chain.Fields) (chain.ModuleMessage, error) {
+func decodeApprove(f *chain.Fields) (statemachine.ModuleMessage, error) {
 	m, err := chain.ReadFields[ApproveMessage](f)
 	if n := len(m.Withdrawals); err == nil && (n < 1 || n > maxBridgeItems) {
 		err = fmt.Errorf("got %d withdrawals, want 1 to %d", n, maxBridgeItems)
@@ -93,7 +94,7 @@ func decodeApprove(f *chain.Fields) (chain.ModuleMessage, error) {
 	return &m, err
 }
 
-func decodeAttest(f *chain.Fields) (chain.ModuleMessage, error) {
+func decodeAttest(f *chain.Fields) (statemachine.ModuleMessage, error) {
 	m := &AttestMessage{Bridge: f.String("bridge")}
 	events := f.Objects("events")
 	if err := f.Err(); err != nil {

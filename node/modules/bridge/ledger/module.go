@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // section is the name of the module, and of its section of the genesis file.
@@ -15,7 +16,7 @@ const section = "bridges"
 // [chain.ParseGenesis] to enable the section.
 type Module []Config
 
-var _ chain.Rules = Module{}
+var _ statemachine.Rules = Module{}
 
 // ErrBridgedAsset is returned when an App tries to mint or burn an asset that is backed by a bridge contract.
 var ErrBridgedAsset = errors.New("only deposits and withdrawals change the total of a bridge's asset")
@@ -27,9 +28,9 @@ func (Module) Name() string { return section }
 // users have Ethereum keys (PROTOCOL B12).
 func (Module) Wallets() bool { return true }
 
-// Messages implements [chain.Rules].
-func (Module) Messages() []chain.ModuleMessageType {
-	return []chain.ModuleMessageType{
+// Messages implements [statemachine.Rules].
+func (Module) Messages() []statemachine.ModuleMessageType {
+	return []statemachine.ModuleMessageType{
 		{Name: withdrawType, Decode: decodeWithdraw},
 		{Name: attestType, Privileged: true, Decode: decodeAttest},
 		{Name: approveType, Privileged: true, Decode: decodeApprove},
@@ -38,7 +39,7 @@ func (Module) Messages() []chain.ModuleMessageType {
 	}
 }
 
-// Describe implements [chain.Rules].
+// Describe implements [statemachine.Rules].
 func (Module) Describe() ([]chain.MessageType, []chain.EventType) {
 	movement := chain.Emits[BridgeEventFields]
 	return chain.Handlers{chain.On[WithdrawMessage](withdrawType, nil)}.Messages(), []chain.EventType{
@@ -48,9 +49,9 @@ func (Module) Describe() ([]chain.MessageType, []chain.EventType) {
 	}
 }
 
-// CheckSupply implements [chain.Rules]. It returns [ErrBridgedAsset] for any bridged asset, including one that was
-// added earlier in the current block.
-func (Module) CheckSupply(h chain.Host, asset string) error {
+// CheckSupply implements [statemachine.Rules]. It returns [ErrBridgedAsset] for any bridged asset, including one that
+// was added earlier in the current block.
+func (Module) CheckSupply(h statemachine.Host, asset string) error {
 	ex := &execution{Host: h}
 	lists := func(b Config) bool { return b.assetByName(asset) != nil }
 	if slices.ContainsFunc(ex.parentParams().bridges, lists) || ex.isAddedAsset(asset) {
@@ -59,13 +60,13 @@ func (Module) CheckSupply(h chain.Host, asset string) error {
 	return nil
 }
 
-// HasRole implements [chain.Rules]. It reports whether account belongs to the processor's bridge key.
-func (Module) HasRole(h chain.Host, account chain.PublicKey) bool {
+// HasRole implements [statemachine.Rules]. It reports whether account belongs to the processor's bridge key.
+func (Module) HasRole(h statemachine.Host, account chain.PublicKey) bool {
 	return account == (&execution{Host: h}).parentParams().bridgeProcessor
 }
 
-// Call implements [chain.Rules]. It handles the requests that an App makes through [Withdraw].
-func (Module) Call(h chain.Host, request any) (any, error) {
+// Call implements [statemachine.Rules]. It handles the requests that an App makes through [Withdraw].
+func (Module) Call(h statemachine.Host, request any) (any, error) {
 	r, ok := request.(withdrawRequest)
 	if !ok {
 		return nil, fmt.Errorf("unsupported bridge request type %T", request)
@@ -86,8 +87,8 @@ type params struct {
 // sets returns the current keys and settings of bridge b, in the form that its contract stores.
 func (p *params) sets(b *Config) Sets { return b.sets(p.bridgeProcessor, &p.listeners, &p.approvers) }
 
-// Params implements [chain.Rules].
-func (Module) Params(get func(key []byte) ([]byte, bool, error), core chain.CoreParams) (any, error) {
+// Params implements [statemachine.Rules].
+func (Module) Params(get func(key []byte) ([]byte, bool, error), core statemachine.CoreParams) (any, error) {
 	data, ok, err := get([]byte(keyBridges))
 	if err != nil {
 		return nil, fmt.Errorf("read %s: %w", keyBridges, err)
@@ -101,14 +102,14 @@ func (Module) Params(get func(key []byte) ([]byte, bool, error), core chain.Core
 		p.bridges, err = readBridges(file)
 	}
 	if err != nil || len(p.bridges) == 0 {
-		return nil, errors.Join(fmt.Errorf("%w: %s", chain.ErrBadState, keyBridges), err)
+		return nil, errors.Join(fmt.Errorf("%w: %s", statemachine.ErrBadState, keyBridges), err)
 	}
 	keys, _, err := get([]byte(keyBridgeProcessor))
 	if err != nil {
 		return nil, fmt.Errorf("read %s: %w", keyBridgeProcessor, err)
 	}
 	if len(keys) != 1+len(p.bridgeProcessor) || keys[0] != bridgeLayout {
-		return nil, fmt.Errorf("%w: %s", chain.ErrBadState, keyBridgeProcessor)
+		return nil, fmt.Errorf("%w: %s", statemachine.ErrBadState, keyBridgeProcessor)
 	}
 	p.bridgeProcessor = chain.PublicKey(keys[1:])
 	return p, nil
@@ -116,12 +117,13 @@ func (Module) Params(get func(key []byte) ([]byte, bool, error), core chain.Core
 
 // State wraps a chain state with methods that read its bridges. It is immutable and safe for concurrent use.
 type State struct {
-	*chain.State
+	*statemachine.State
 	params *params
 }
 
-// Open returns a view of the bridges in s, which may have none. It fails with a storage error or [chain.ErrBadState].
-func Open(s *chain.State) (*State, error) {
+// Open returns a view of the bridges in s, which may have none. It fails with a storage error or
+// [statemachine.ErrBadState].
+func Open(s *statemachine.State) (*State, error) {
 	decoded, err := s.ModuleParams(Module{})
 	if err != nil {
 		return nil, err
@@ -134,7 +136,7 @@ func Open(s *chain.State) (*State, error) {
 }
 
 // execution is the context for executing one bridge message, or one call from the App.
-type execution struct{ chain.Host }
+type execution struct{ statemachine.Host }
 
 // parentParams returns the parameters as of the previous block. Withdrawals use these, so that a configuration change
 // affects users only from the next block.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // Progress is the mutable state of a bridge, which changes with contract events, withdrawals and votes.
@@ -97,7 +98,8 @@ func (p *Progress) intFields() []*uint64 {
 	}
 }
 
-// DecodeProgress decodes a value stored under [ProgressKey]. It returns [chain.ErrBadState] if the value is malformed.
+// DecodeProgress decodes a value stored under [ProgressKey]. It returns [statemachine.ErrBadState] if the value is
+// malformed.
 func DecodeProgress(value []byte) (*Progress, error) {
 	r := stateReader{data: value}
 	layout := r.take(1)[0]
@@ -109,7 +111,7 @@ func DecodeProgress(value []byte) (*Progress, error) {
 		p.Funds = append(p.Funds, Funds{Held: r.amount(), Open: r.amount(), Returned: r.u64()})
 	}
 	if r.bad || layout != bridgeLayout {
-		return nil, fmt.Errorf("%w: progress of a bridge", chain.ErrBadState)
+		return nil, fmt.Errorf("%w: progress of a bridge", statemachine.ErrBadState)
 	}
 	return p, nil
 }

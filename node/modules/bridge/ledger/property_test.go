@@ -11,6 +11,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // naiveContract is a simple model of the bridge contract. events lists every event that it has emitted, and held
@@ -105,7 +106,7 @@ type bridgeModel struct {
 
 const liars = 2 // listeners 20 and 21 are malicious; the quorum is always 3 of 5
 
-func newBridgeModel(tb testing.TB, seed uint64, prepare func(e *chain.Executor)) *bridgeModel {
+func newBridgeModel(tb testing.TB, seed uint64, prepare func(e *statemachine.Executor)) *bridgeModel {
 	tb.Helper()
 	g := bridgeGenesis()
 	g.Listeners, g.Approvers = signerSet(3, newEVMWallets(20, 5)...), signerSet(2, newEVMWallets(30, 3)...)

@@ -6,6 +6,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // Key infixes of informational records for users and operators. No rule of the chain depends on these entries.
@@ -85,7 +86,7 @@ func (s *State) LastAttestedID(b *Bridge, listener chain.PublicKey) (uint64, err
 func readFixedEntry(get func(key []byte) ([]byte, bool, error), key []byte, size int) ([]byte, error) {
 	value, ok, err := get(key)
 	if err == nil && ok && (len(value) != 1+size || value[0] != bridgeLayout) {
-		err = chain.ErrBadState
+		err = statemachine.ErrBadState
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read %q: %w", key, err)

@@ -14,6 +14,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/codec"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // ResolveMessage is a vote to repair a bridge by rolling back its event history, burning amounts to cover a shortfall,
@@ -51,7 +52,7 @@ func (m ResolveMessage) MarshalJSON() ([]byte, error) {
 	return marshalMessage(resolveType, fields(m))
 }
 
-func decodeResolve(f *chain.Fields) (chain.ModuleMessage, error) {
+func decodeResolve(f *chain.Fields) (statemachine.ModuleMessage, error) {
 	m, err := chain.ReadFields[ResolveMessage](f)
 	if err != nil {
 		return nil, err
@@ -68,7 +69,7 @@ func decodeResolve(f *chain.Fields) (chain.ModuleMessage, error) {
 }
 
 // Execute records the sender's vote, and applies the resolution once all three groups agree.
-func (m *ResolveMessage) Execute(h chain.Host) error {
+func (m *ResolveMessage) Execute(h statemachine.Host) error {
 	ex := &execution{Host: h}
 	now, b, err := ex.bridge(m.Bridge)
 	if err != nil {
@@ -174,7 +175,7 @@ func (ex *execution) reopenWithdrawal(b *Config, p *Progress, event uint64) erro
 	id := r.u64()
 	w, ok := b.decodeWithdrawal(id, r.data)
 	if !ok {
-		return ex.Fail(fmt.Errorf("%w: withdrawal of event %d", chain.ErrBadState, event))
+		return ex.Fail(fmt.Errorf("%w: withdrawal of event %d", statemachine.ErrBadState, event))
 	}
 	funds := p.funds(b, w.Token)
 	funds.Open = saturatingAdd(funds.Open, w.Amount)

@@ -11,6 +11,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/codec"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // RotateMessage updates the chain to the keys and settings that the contracts have installed. It takes effect
@@ -40,7 +41,7 @@ func (m RotateMessage) MarshalJSON() ([]byte, error) {
 	return marshalMessage(rotateType, fields(m))
 }
 
-func decodeRotate(f *chain.Fields) (chain.ModuleMessage, error) {
+func decodeRotate(f *chain.Fields) (statemachine.ModuleMessage, error) {
 	m := &RotateMessage{}
 	f.Text("processor", &m.Processor)
 	listeners := f.Object("listeners")
@@ -120,7 +121,7 @@ type rotatedFields struct {
 // listeners who would attest to that may be the group that is being replaced. The message must therefore be sent by
 // the block-signing key, whose holder checks the contracts first. Otherwise an attacker with the keys of two groups
 // could take over the chain without any delay.
-func (m *RotateMessage) Execute(h chain.Host) error {
+func (m *RotateMessage) Execute(h statemachine.Host) error {
 	ex := &execution{Host: h}
 	old, err := ex.params()
 	if err != nil {

@@ -10,6 +10,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/codec"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // State keys and key prefixes. FORMAT.md describes the values.
@@ -221,7 +222,7 @@ func (s *State) Bridges() ([]Bridge, error) {
 			return nil, err
 		}
 		if len(p.Funds) != len(c.Assets) {
-			return nil, fmt.Errorf("%w: assets of bridge %s", chain.ErrBadState, c.Name)
+			return nil, fmt.Errorf("%w: assets of bridge %s", statemachine.ErrBadState, c.Name)
 		}
 		b := &bridges[i]
 		*b = Bridge{Config: *c, Progress: *p}
@@ -263,7 +264,7 @@ func (s *State) bridgeConfig(name string) (*Config, error) {
 func (s *State) Sets(b *Bridge) Sets { return s.params.sets(&b.Config) }
 
 // forEachItem calls fn, in id order, for each state entry of the given kind whose id is greater than after. It stops
-// when fn returns more == false, and fails with [chain.ErrBadState] if fn returns ok == false.
+// when fn returns more == false, and fails with [statemachine.ErrBadState] if fn returns ok == false.
 func (s *State) forEachItem(name, kind string, after uint64, fn func(id uint64, value []byte) (more, ok bool)) error {
 	if after+1 == 0 {
 		return nil
@@ -278,7 +279,7 @@ func (s *State) forEachItem(name, kind string, after uint64, fn func(id uint64, 
 			return more && valid
 		})
 	if err == nil && !valid {
-		err = chain.ErrBadState
+		err = statemachine.ErrBadState
 	}
 	if err != nil {
 		return fmt.Errorf("read bridge %s: %w", name, err)
@@ -325,7 +326,7 @@ func (b *Config) loadWithdrawal(get func(key []byte) ([]byte, bool, error), id u
 	}
 	w, ok := b.decodeWithdrawal(id, data)
 	if !ok {
-		return nil, fmt.Errorf("%w: withdrawal %d", chain.ErrBadState, id)
+		return nil, fmt.Errorf("%w: withdrawal %d", statemachine.ErrBadState, id)
 	}
 	return w, nil
 }

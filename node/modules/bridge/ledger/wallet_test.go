@@ -9,6 +9,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // BenchmarkSignatures compares the cost for a leader of parsing a transaction from an Ethereum wallet with that of an
@@ -83,11 +84,11 @@ func TestWalletSignature(t *testing.T) {
 // On a chain with bridges, listeners and approvers confirm upgrades with their Ethereum wallets.
 func TestWalletConfirmsAnUpgrade(t *testing.T) {
 	b := newBridgeTest(t, bridgeGenesis())
-	propose, err := json.Marshal(chain.UpgradeMessage{Type: chain.ProposeUpgrade, Version: "next"})
+	propose, err := json.Marshal(statemachine.UpgradeMessage{Type: statemachine.ProposeUpgrade, Version: "next"})
 	if refused := b.execute(processor.send(0, string(propose))); err != nil || refused != "" {
 		t.Fatal(err, refused)
 	}
-	confirm := chain.UpgradeMessage{Type: chain.ConfirmUpgrade, Version: "next", ProposedAt: b.s.Height()}
+	confirm := statemachine.UpgradeMessage{Type: statemachine.ConfirmUpgrade, Version: "next", ProposedAt: b.s.Height()}
 	b.must(newEVMWallet(20), confirm)
 	if got, want := b.s.ProposalProblem(), "confirmed by 1 of 2 listeners and 0 of 2 approvers"; got != want {
 		t.Errorf("%q, want %q", got, want)

@@ -5,9 +5,9 @@ import (
 	"sync"
 
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/internal/server"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // ledgerNode is a [Node], a [Comet] or a [Postgres].
@@ -24,12 +24,12 @@ func ledgerBackend(n ledgerNode) server.Backend {
 
 // submitter is a [Node] or a [Comet]. The server has already verified the transactions that it receives.
 type submitter interface {
-	submit(ctx context.Context, tx *chain.Tx) (api.Receipt, error)
+	submit(ctx context.Context, tx *statemachine.Tx) (api.Receipt, error)
 }
 
 // submitEach submits all transactions concurrently. It does not preserve their order, so they must come from different
 // accounts.
-func submitEach(ctx context.Context, s submitter, txs []chain.ParseResult, wait api.Wait) []api.Outcome {
+func submitEach(ctx context.Context, s submitter, txs []statemachine.ParseResult, wait api.Wait) []api.Outcome {
 	out := make([]api.Outcome, len(txs))
 	var wg sync.WaitGroup
 	for i, p := range txs {

@@ -14,6 +14,7 @@ import (
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/provision"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // TestBatchRejectsOnlyTheForgedTransfer verifies that batch verification still checks every signature. The comparison
@@ -49,8 +50,8 @@ func TestBatchRejectsOnlyTheForgedTransfer(t *testing.T) {
 	}
 	for nonce, result := range l.ApplyBatch(entries)[1:] {
 		o := result.(outcome)
-		fault, _ := errors.AsType[*chain.TxError](o.err)
-		if nonce == forged && (fault == nil || fault.Kind != chain.BadSignature) {
+		fault, _ := errors.AsType[*statemachine.TxError](o.err)
+		if nonce == forged && (fault == nil || fault.Kind != statemachine.BadSignature) {
 			t.Errorf("the forged transfer: %+v, want a bad signature", o)
 		} else if nonce != forged && (o.err != nil || o.wrong) {
 			t.Errorf("transfer %d: %+v", nonce, o)

@@ -14,6 +14,7 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/apierror"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // maxBatch is the number of transactions at which a front end stops adding requests to a database transaction.
@@ -27,12 +28,12 @@ const (
 
 // request is an HTTP request that waits for the next batch.
 type request struct {
-	txs  []chain.ParseResult
+	txs  []statemachine.ParseResult
 	done chan []api.Outcome
 }
 
 // SubmitParsed implements server.Submitter. It always waits for the commit.
-func (p *Postgres) SubmitParsed(ctx context.Context, txs []chain.ParseResult, _ api.Wait) []api.Outcome {
+func (p *Postgres) SubmitParsed(ctx context.Context, txs []statemachine.ParseResult, _ api.Wait) []api.Outcome {
 	if p.queue == nil {
 		return p.commit(ctx, txs)
 	}
@@ -53,7 +54,7 @@ func (p *Postgres) SubmitParsed(ctx context.Context, txs []chain.ParseResult, _ 
 func (p *Postgres) commitBatches(ctx context.Context) {
 	for {
 		var requests []*request
-		var txs []chain.ParseResult
+		var txs []statemachine.ParseResult
 		for len(requests) == 0 || (len(p.queue) > 0 && len(txs) < maxBatch) {
 			select {
 			case r := <-p.queue:
@@ -73,7 +74,7 @@ func (p *Postgres) commitBatches(ctx context.Context) {
 
 // commit executes txs in one database transaction. If that fails, it executes them one at a time, so that an invalid
 // transaction does not affect the others.
-func (p *Postgres) commit(ctx context.Context, txs []chain.ParseResult) []api.Outcome {
+func (p *Postgres) commit(ctx context.Context, txs []statemachine.ParseResult) []api.Outcome {
 	height, err := p.pay(ctx, txs)
 	outcomes := make([]api.Outcome, len(txs))
 	for i, tx := range txs {
@@ -91,7 +92,7 @@ func (p *Postgres) commit(ctx context.Context, txs []chain.ParseResult) []api.Ou
 
 // pay calls the SQL function of the same name, which takes one round trip including the commit. For a single
 // transaction that was executed before, it returns the original height.
-func (p *Postgres) pay(ctx context.Context, txs []chain.ParseResult) (height block.Height, err error) {
+func (p *Postgres) pay(ctx context.Context, txs []statemachine.ParseResult) (height block.Height, err error) {
 	changes := accountChanges{}
 	var hashes, bodies, ids [][]byte
 	for _, tx := range txs {
@@ -143,7 +144,7 @@ func (c accountChanges) get(id chain.PublicKey) *accountChange {
 }
 
 // add adds a transaction. Each account may send only one. After an error, c must be discarded.
-func (c accountChanges) add(tx *chain.Tx) error {
+func (c accountChanges) add(tx *statemachine.Tx) error {
 	from := c.get(tx.Sender())
 	if from.nonce >= 0 {
 		return errors.New("the batch contains two transactions from one account")

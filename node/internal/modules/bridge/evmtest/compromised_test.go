@@ -24,6 +24,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/modules/bridge/devchain"
 	"github.com/baton-ha/baton/node/internal/modules/bridge/evm/contract"
 	"github.com/baton-ha/baton/node/internal/provision"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
@@ -264,7 +265,7 @@ func TestHackedProcessors(t *testing.T) {
 		t.Log("the processors have all blocks")
 		r.restore(second, settings.ModeBlock, settings.Pin{})
 		r.restore(third, settings.ModeBlock, settings.Pin{})
-		r.wantRefusal(chain.ErrNondeterministic.Error(), running, second, third)
+		r.wantRefusal(statemachine.ErrNondeterministic.Error(), running, second, third)
 
 		t.Log("the processors offer only a snapshot")
 		r.deleteBlocks()

@@ -22,6 +22,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/modules/bridge/devchain"
 	"github.com/baton-ha/baton/node/internal/modules/bridge/evm"
 	"github.com/baton-ha/baton/node/internal/modules/bridge/evm/contract"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
@@ -29,7 +30,7 @@ import (
 // the attacker uses the key stranger.
 type compromisedChain struct {
 	*lab
-	ex     *chain.Executor
+	ex     *statemachine.Executor
 	st     *ledger.State
 	latest *block.Block
 }
@@ -58,7 +59,7 @@ func newCompromisedChain(t *testing.T) *compromisedChain {
 	ledger.Bridges(g)[0].Contract = h.domain.Contract
 	h.deposit(ether, 1000)
 	var err error
-	h.ex, err = chain.New(g, chain.Ledger())
+	h.ex, err = statemachine.New(g, chain.Ledger())
 	h.check(err)
 	_, first, err := h.ex.Genesis(nil)
 	h.setState(first, err)
@@ -79,7 +80,8 @@ func (h *compromisedChain) execute(key *ethsig.PrivateKey, message any) {
 	h.check(err)
 	tx, err := h.ex.Parse(raw)
 	h.check(err)
-	b, next, results, err := h.ex.Build(h.st.State, chain.BuildSpec{Proposer: "a", Term: 1}, []*chain.Tx{tx})
+	b, next, results, err := h.ex.Build(h.st.State, statemachine.BuildSpec{Proposer: "a", Term: 1},
+		[]*statemachine.Tx{tx})
 	if err != nil || b == nil {
 		h.Fatalf("%s: %+v, %v", text, results, err)
 	}
@@ -102,10 +104,10 @@ func (h *compromisedChain) bridge() *ledger.Bridge {
 // inventBalance does what the compromised processors' binary would do: it gives the attacker a copy of the user's
 // account.
 func (h *compromisedChain) inventBalance() {
-	funds, _, err := h.st.Map().Get(chain.AccountKey(account))
+	funds, _, err := h.st.Map().Get(statemachine.AccountKey(account))
 	h.check(err)
 	forged, err := h.st.Map().Update([]merkle.Change{
-		{Key: chain.AccountKey(chain.EVMAccount(stranger.Address())), Value: funds},
+		{Key: statemachine.AccountKey(chain.EVMAccount(stranger.Address())), Value: funds},
 	})
 	h.check(err)
 	store, err := blockstore.Open(blockstore.Options{Dir: h.TempDir(), Logger: zerolog.Nop()})
@@ -115,10 +117,10 @@ func (h *compromisedChain) inventBalance() {
 	h.check(store.Write(blockstore.Batch{Append: []*block.Block{zero}}))
 	saved, err := store.SaveState(h.Context(), forged.Freeze(), 0, zero.Hash())
 	h.check(err)
-	h.setState(chain.LoadState(store, saved.Root, saved.RootNode, h.st.Height(), h.latest.Hash(), h.st.TimeMs()))
+	h.setState(statemachine.LoadState(store, saved.Root, saved.RootNode, h.st.Height(), h.latest.Hash(), h.st.TimeMs()))
 }
 
-func (h *compromisedChain) setState(st *chain.State, err error) {
+func (h *compromisedChain) setState(st *statemachine.State, err error) {
 	h.check(err)
 	h.st, err = ledger.Open(st)
 	h.check(err)
@@ -135,11 +137,11 @@ type approverNode struct {
 }
 
 func (n *approverNode) Ready() error                     { return nil }
-func (n *approverNode) State() *chain.State              { return n.st.State }
+func (n *approverNode) State() *statemachine.State       { return n.st.State }
 func (n *approverNode) CheckExecuted(block.Height) error { return n.unexecuted }
 func (n *approverNode) PersistChain() error              { return nil }
 
-func (n *approverNode) WaitHeight(ctx context.Context, _ block.Height) (*chain.State, error) {
+func (n *approverNode) WaitHeight(ctx context.Context, _ block.Height) (*statemachine.State, error) {
 	<-ctx.Done()
 	return nil, ctx.Err()
 }

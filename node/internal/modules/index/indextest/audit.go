@@ -15,8 +15,8 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // Audit checks every row of the index database at location against the blocks and events fetched through c, and checks
@@ -149,11 +149,11 @@ func (a *auditor) readBlocks(ctx context.Context) error {
 var keyPattern = regexp.MustCompile(`"([0-9a-f]{64})"`)
 
 func (a *auditor) readEvents(ctx context.Context) error {
-	entry, err := a.client.State(ctx, chain.EventsKey())
+	entry, err := a.client.State(ctx, statemachine.EventsKey())
 	if err != nil || !entry.Present {
 		return err
 	}
-	newest, _, err := chain.DecodeEventsEntry(entry.Value)
+	newest, _, err := statemachine.DecodeEventsEntry(entry.Value)
 	if err != nil || newest <= a.first {
 		return err
 	}
