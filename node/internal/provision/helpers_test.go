@@ -17,8 +17,8 @@ import (
 // baton is the Program that the tests use.
 var baton = config.Program{Name: "baton", Modules: []chain.Module{ledger.Module{}}}
 
-const keyA, keyB = "a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1",
-	"b2b2b2b2b2b2b2b2b2b2b2b2b2b2b2b2b2b2b2b2b2b2b2b2b2b2b2b2b2b2b2b2"
+// keyA is the public key of a funded account.
+const keyA = "a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1"
 
 // testCluster initializes a cluster with deterministic keys and returns its directory.
 func testCluster(t *testing.T, opts InitOptions) string {

@@ -209,7 +209,7 @@ func newItemQuery(rng *rand.Rand, m itemMaps) itemQuery {
 // after returns the selected entries that follow last, or all of them if last is nil.
 func (q itemQuery) after(last *itemEntry, all map[itemKey]item) (list []itemEntry) {
 	for k, v := range all {
-		if e := (itemEntry{k, v}); q.selects(e) && (last == nil || q.compare(*last, e) < 0) {
+		if e := (itemEntry{Key: k, Value: v}); q.selects(e) && (last == nil || q.compare(*last, e) < 0) {
 			list = append(list, e)
 		}
 	}
@@ -240,10 +240,10 @@ func (q itemQuery) checkRange(t *testing.T, r chain.Reader, all map[itemKey]item
 	t.Helper()
 	var last *itemEntry
 	must(t, q.list.Range(r, q.span, func(k itemKey, v item) (bool, error) {
-		if want := q.after(last, all); len(want) == 0 || want[0] != (itemEntry{k, v}) {
+		if want := q.after(last, all); len(want) == 0 || want[0] != (itemEntry{Key: k, Value: v}) {
 			return false, fmt.Errorf("%+v: %v %v after %v, want %v", q.span, k, v, last, want)
 		}
-		last = &itemEntry{k, v}
+		last = &itemEntry{Key: k, Value: v}
 		change()
 		return true, nil
 	}))
