@@ -77,9 +77,3 @@ func (n *Node) startRepairLink() (*peer.Link, error) {
 	link.Start()
 	return link, nil
 }
-
-// wasVoter reports whether the node was a voter when it stopped.
-func wasVoter(store *blockstore.Store) bool {
-	hs, err := driver.DecodeState(store.Election())
-	return err == nil && hs.Cfg.IsVoter(hs.ID)
-}
