@@ -13,7 +13,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/internal/catchup/statesync"
+	"github.com/baton-ha/baton/node/internal/catchup/fastsync"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 )
 
@@ -196,7 +196,7 @@ func TestPin(t *testing.T) {
 		}
 		c.stop(0)
 		c.cfgs[0].Sync.Pin = settings.Pin{Height: 2, Hash: block.Hash{2}.String()}
-		if _, err := New(c.cfgs[0]); !errors.Is(err, statesync.ErrUntrusted) {
+		if _, err := New(c.cfgs[0]); !errors.Is(err, fastsync.ErrUntrusted) {
 			t.Errorf("a stored block: %v", err)
 		}
 		c.cfgs[0].Sync.Pin = settings.Pin{Height: 2, Hash: good.Block.Hash().String()}
@@ -213,7 +213,7 @@ func TestPin(t *testing.T) {
 		_, _ = n.Submit(ctx, c.transfer(0, 4, pub(c.users[1]), "1"))
 		select {
 		case err := <-n.done:
-			if !errors.Is(err, statesync.ErrUntrusted) {
+			if !errors.Is(err, fastsync.ErrUntrusted) {
 				t.Errorf("a new block: %v", err)
 			}
 		case <-time.After(waitTimeout):

@@ -22,7 +22,7 @@ func TestImportsRunDownwards(t *testing.T) {
 		{"internal/lookup"},
 		{"internal/catchup/repair", "client/keyfile", "internal/offchain"},
 		{"internal/execution", "internal/archive", "internal/provision"},
-		{"internal/health", "internal/transport/peerapi", "internal/catchup/statesync"},
+		{"internal/health", "internal/transport/peerapi", "internal/catchup/fastsync"},
 		{"internal/execution/mempool", "internal/transport/peer", "internal/transport/httpserver", "internal/consensus"},
 		{"internal/statemachine", "internal/consensus/keyring", "internal/consensus/trace"},
 		{"chain"},

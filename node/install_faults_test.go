@@ -8,7 +8,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config/settings"
-	"github.com/baton-ha/baton/node/internal/catchup/statesync"
+	"github.com/baton-ha/baton/node/internal/catchup/fastsync"
 )
 
 // TestMutationLeaderContinuesTransfer shows that, with the rule disabled, a node that is elected while it is
@@ -21,7 +21,7 @@ func TestMutationLeaderContinuesTransfer(t *testing.T) {
 			n.Break(syncWhileLeading)
 			go func() {
 				ended <- n.hangingInstaller().Install(n.base.Context(),
-					statesync.Offer{Final: block.Final{Block: n.finals.Genesis()}})
+					fastsync.Offer{Final: block.Final{Block: n.finals.Genesis()}})
 			}()
 		})
 		c.leader()

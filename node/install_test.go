@@ -10,7 +10,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/internal/catchup"
-	"github.com/baton-ha/baton/node/internal/catchup/statesync"
+	"github.com/baton-ha/baton/node/internal/catchup/fastsync"
 	"github.com/baton-ha/baton/node/internal/storetest"
 	"github.com/baton-ha/baton/raftify/core"
 )
@@ -19,10 +19,10 @@ import (
 type transfer struct {
 	catchup.SnapshotSource
 	fn func(ctx context.Context, states catchup.SnapshotSource, into *blockstore.Store,
-		o statesync.Offer) (*blockstore.SnapshotWriter, *blockstore.SnapshotInstall, error)
+		o fastsync.Offer) (*blockstore.SnapshotWriter, *blockstore.SnapshotInstall, error)
 }
 
-func (t transfer) Transfer(ctx context.Context, into *blockstore.Store, o statesync.Offer) (*blockstore.SnapshotWriter,
+func (t transfer) Transfer(ctx context.Context, into *blockstore.Store, o fastsync.Offer) (*blockstore.SnapshotWriter,
 	*blockstore.SnapshotInstall, error,
 ) {
 	return t.fn(ctx, t.SnapshotSource, into, o)
@@ -33,7 +33,7 @@ func (t transfer) Transfer(ctx context.Context, into *blockstore.Store, o states
 func (n *Node) hangingInstaller() *catchup.Installer {
 	deps := n.base.CatchupDeps()
 	deps.Snapshots = transfer{deps.Snapshots, func(ctx context.Context, _ catchup.SnapshotSource, into *blockstore.Store,
-		_ statesync.Offer,
+		_ fastsync.Offer,
 	) (*blockstore.SnapshotWriter, *blockstore.SnapshotInstall, error) {
 		w, err := into.NewSnapshotWriter(ctx)
 		if err != nil {
@@ -70,7 +70,7 @@ func TestElectedDuringTransfer(t *testing.T) {
 		ended := make(chan error, 1)
 		go func() {
 			ended <- n.hangingInstaller().Install(n.base.Context(),
-				statesync.Offer{Final: block.Final{Block: n.finals.Genesis()}})
+				fastsync.Offer{Final: block.Final{Block: n.finals.Genesis()}})
 		}()
 		c.until("the follower waits for a state", func() bool { _, awaits := n.awaiting(); return awaits })
 		c.lead(i)
@@ -118,7 +118,7 @@ func TestInstallOnSlowDisk(t *testing.T) {
 			deps.Snapshots = transfer{
 				deps.Snapshots,
 				func(ctx context.Context, states catchup.SnapshotSource, into *blockstore.Store,
-					o statesync.Offer,
+					o fastsync.Offer,
 				) (*blockstore.SnapshotWriter, *blockstore.SnapshotInstall, error) {
 					w, s, err := states.Transfer(ctx, into, o)
 					if err == nil {

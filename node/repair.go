@@ -6,7 +6,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/internal/catchup/statesync"
+	"github.com/baton-ha/baton/node/internal/catchup/fastsync"
 	"github.com/baton-ha/baton/node/internal/cluster"
 	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
@@ -44,7 +44,7 @@ func (n *Node) repairBeforeStart(corruption *blockstore.CorruptionError) error {
 	if hashErr != nil {
 		genesis = block.Hash{} // block 0 is corrupt too; the missing block can be verified by its own hash
 	}
-	members := statesync.NewMembers(link)
+	members := fastsync.NewMembers(link)
 	n.base.Repairer.Connect(nil, n.base.NewSyncClient(genesis, connectedPeers{link, members, n.cfg.Sync.Sources}))
 	client := peerapi.NewClient(link, storedCluster{n.store}, n.metrics.malformed)
 	n.base.Repairer.SetMembers(repairMembers{client: client})

@@ -18,7 +18,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/internal/catchup"
-	"github.com/baton-ha/baton/node/internal/catchup/statesync"
+	"github.com/baton-ha/baton/node/internal/catchup/fastsync"
 	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/internal/health"
 	"github.com/baton-ha/baton/node/internal/reads"
@@ -179,7 +179,7 @@ func (b *Backend) SetCertificate(cert tls.Certificate) error {
 // CheckExecuted returns nil if this node computed the final state at height h by executing the blocks itself (see
 // catchup.CheckExecuted).
 func (b *Backend) CheckExecuted(h block.Height) error {
-	return catchup.CheckExecuted(b.base.Store, statesync.TrustedBlockFromPin(b.base.cfg.Sync.Pin), h)
+	return catchup.CheckExecuted(b.base.Store, fastsync.TrustedBlockFromPin(b.base.cfg.Sync.Pin), h)
 }
 
 // PersistChain returns once all blocks that are final on this node are durable on its disk. A replica otherwise syncs

@@ -27,8 +27,8 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/catchup"
+	"github.com/baton-ha/baton/node/internal/catchup/fastsync"
 	"github.com/baton-ha/baton/node/internal/catchup/repair"
-	"github.com/baton-ha/baton/node/internal/catchup/statesync"
 	"github.com/baton-ha/baton/node/internal/cluster"
 	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/internal/health"
@@ -65,7 +65,7 @@ type Base struct {
 	Scrubber  *repair.Scrubber
 	Installer *catchup.Installer
 	Backfill  *catchup.Backfill
-	Sync      *statesync.Server
+	Sync      *fastsync.Server
 	role      Role
 	server    *server.Server
 	admin     *server.Admin
@@ -112,7 +112,7 @@ type Role struct {
 		reads.Leader
 	}
 	// Blocks fetches individual blocks, and Snapshots fetches snapshots. Create both with NewSyncClient.
-	Blocks, Snapshots *statesync.Client
+	Blocks, Snapshots *fastsync.Client
 }
 
 // Open opens the data directory. cfg must be valid, and the returned Base keeps a reference to it.
@@ -197,7 +197,7 @@ func (b *Base) MakeGenesis() (*block.Block, error) { return b.Executor.BlockZero
 // settings to the result.
 func (b *Base) ExecutionConfig(o execution.Observer) execution.Config {
 	return execution.Config{
-		ID: b.cfg.ID, Sections: b.cfg.Sections, Trusted: statesync.TrustedBlockFromPin(b.cfg.Sync.Pin),
+		ID: b.cfg.ID, Sections: b.cfg.Sections, Trusted: fastsync.TrustedBlockFromPin(b.cfg.Sync.Pin),
 		MayObserve: true, Store: b.Store, Executor: b.Executor, Repairer: b.Repairer, Owner: b, Observer: o,
 		Supervisor: b.cfg.Supervisor, Monitor: b.Monitor, Metrics: b.Metrics, Stopping: b.ctx.Done(),
 		Logger: b.cfg.Logger, Status: b.cfg.Status, Interrupt: b.cfg.Interrupt, MachineClock: b.cfg.Machine.Clock,
@@ -206,10 +206,10 @@ func (b *Base) ExecutionConfig(o execution.Observer) execution.Config {
 
 // NewSyncClient returns a client that fetches and verifies blocks and snapshots from peers. genesis is the hash of
 // block 0.
-func (b *Base) NewSyncClient(genesis block.Hash, peers statesync.PeerList) *statesync.Client {
-	return statesync.NewClient(statesync.ClientConfig{
+func (b *Base) NewSyncClient(genesis block.Hash, peers fastsync.PeerList) *fastsync.Client {
+	return fastsync.NewClient(fastsync.ClientConfig{
 		ChainID: b.cfg.Genesis.ChainID, Genesis: genesis, Signers: b,
-		Trusted: statesync.TrustedBlockFromPin(b.cfg.Sync.Pin),
+		Trusted: fastsync.TrustedBlockFromPin(b.cfg.Sync.Pin),
 		Cluster: b, Peers: peers, Net: b.cfg.Machine.Net, Token: b.cfg.Token, Logger: b.Logger("sync"),
 	})
 }
@@ -240,7 +240,7 @@ func (b *Base) Connect(final *execution.FinalChain, head Role) (err error) {
 		Store: b.Store, Final: final, History: b.History, Executor: b.Executor, Repairer: b.Repairer,
 		Leader: head.Remote, Node: head.Node, Supervisor: cfg.Supervisor, Logger: cfg.Logger,
 	})
-	b.Sync = statesync.NewServer(statesync.ServerConfig{
+	b.Sync = fastsync.NewServer(fastsync.ServerConfig{
 		Store: b.Store, Chain: final, Signers: final, Cluster: b, Repairer: b.Repairer,
 		ChainID: cfg.Genesis.ChainID, Genesis: genesis, Rate: int64(cfg.Sync.Rate), Logger: b.Logger("sync"),
 	})
@@ -401,7 +401,7 @@ func (b *Base) serveReaders(ctx context.Context) error {
 	mux := http.NewServeMux()
 	mux.Handle("/", b.server.Protect(settings.ScopeRead, http.HandlerFunc(b.handleSync)))
 	mux.Handle("POST "+ReportPath, b.server.Protect(settings.ScopeMonitor, http.HandlerFunc(b.handleReport)))
-	readers := statesync.ReadOnlyServer{
+	readers := fastsync.ReadOnlyServer{
 		Handler: mux, MaxConns: b.files.Readers,
 		TLS: b.server.TLSConfig(), Logger: b.cfg.Logger,
 	}

@@ -15,7 +15,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/internal/catchup/statesync"
+	"github.com/baton-ha/baton/node/internal/catchup/fastsync"
 	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/internal/health"
 	"github.com/baton-ha/baton/node/internal/storetest"
@@ -84,7 +84,7 @@ func TestBackfillStopsOnFork(t *testing.T) {
 type untrustedArchive struct{}
 
 func (untrustedArchive) OldBlocks(context.Context, block.Height, block.Height) iter.Seq2[block.Final, error] {
-	return func(yield func(block.Final, error) bool) { yield(block.Final{}, statesync.ErrUntrusted) }
+	return func(yield func(block.Final, error) bool) { yield(block.Final{}, fastsync.ErrUntrusted) }
 }
 
 func TestBackfillStopsOnUntrustedChain(t *testing.T) {
@@ -96,7 +96,7 @@ func TestBackfillStopsOnUntrustedChain(t *testing.T) {
 			Store: installedStore(t, storetest.Chain(100), 90), Chain: fakeChain{}, Archive: archive, Owner: node,
 			Monitor: health.NewMonitor(zerolog.Nop(), prometheus.NewRegistry()),
 		}).Run(ctx)
-		if !errors.Is(node.err, statesync.ErrUntrusted) || len(archive.requests) != 1 {
+		if !errors.Is(node.err, fastsync.ErrUntrusted) || len(archive.requests) != 1 {
 			t.Errorf("requested %q, failure %v", archive.requests, node.err)
 		}
 	})

@@ -12,7 +12,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/internal/catchup/statesync"
+	"github.com/baton-ha/baton/node/internal/catchup/fastsync"
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/internal/health"
@@ -83,7 +83,7 @@ func NewInstaller(cfg settings.Sync, deps Deps) *Installer {
 
 // Progress returns the progress of the current or most recent snapshot transfer, and whether an install is in
 // progress.
-func (i *Installer) Progress() (p statesync.Progress, busy bool) {
+func (i *Installer) Progress() (p fastsync.Progress, busy bool) {
 	i.mu.Lock()
 	busy = i.busy
 	i.mu.Unlock()
@@ -198,12 +198,12 @@ func (i *Installer) Run(ctx context.Context) {
 				retry = minRetryDelay
 			case ctx.Err() != nil:
 				return
-			case errors.Is(err, statesync.ErrUntrusted), errors.Is(err, blockstore.ErrFailed),
+			case errors.Is(err, fastsync.ErrUntrusted), errors.Is(err, blockstore.ErrFailed),
 				errors.Is(err, execution.ErrForked):
 				i.deps.Owner.Fail(err)
 				return
 			// The members have been asked to store a newer snapshot, so retry soon without backing off.
-			case errors.Is(err, statesync.ErrNotStoredYet) && i.deps.Members != nil:
+			case errors.Is(err, fastsync.ErrNotStoredYet) && i.deps.Members != nil:
 			case errors.Is(err, ErrElected):
 				i.deps.Logger.Info().Err(err).Msg("aborted snapshot download")
 			default:
@@ -275,7 +275,7 @@ func (i *Installer) tryInstall(ctx context.Context) error {
 	return i.Install(ctx, offer)
 }
 
-func (i *Installer) findSnapshotOffer(ctx context.Context) (statesync.Offer, error) {
+func (i *Installer) findSnapshotOffer(ctx context.Context) (fastsync.Offer, error) {
 	switch r, from := i.unreproducibleBlock(), i.cfg.Mode.From(); {
 	case r.cause != nil && from > 0:
 		return i.deps.Snapshots.OfferAtLeast(ctx, r.Height, max(from, block.Height(i.cfg.Pin.Height)))
@@ -310,7 +310,7 @@ func (i *Installer) checkWorthInstalling(h block.Height) error {
 // If this node is elected leader, Install aborts and returns ErrElected, because no checkpoints are written during a
 // transfer, and a leader that cannot write checkpoints soon stops producing blocks. The next transfer reuses the part
 // of the state that has already been verified.
-func (i *Installer) Install(ctx context.Context, offer statesync.Offer) (err error) {
+func (i *Installer) Install(ctx context.Context, offer fastsync.Offer) (err error) {
 	i.setBusy(true)
 	defer i.setBusy(false)
 	var wg sync.WaitGroup

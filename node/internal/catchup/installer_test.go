@@ -13,7 +13,7 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config/settings"
-	"github.com/baton-ha/baton/node/internal/catchup/statesync"
+	"github.com/baton-ha/baton/node/internal/catchup/fastsync"
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/internal/storetest"
@@ -28,25 +28,25 @@ type fakePeers struct {
 	least, at block.Height                    // arguments of the last OfferAtLeast call
 }
 
-func (o *fakePeers) offer() statesync.Offer {
-	return statesync.Offer{Final: storetest.Final(o.blocks[len(o.blocks)-1])}
+func (o *fakePeers) offer() fastsync.Offer {
+	return fastsync.Offer{Final: storetest.Final(o.blocks[len(o.blocks)-1])}
 }
 
-func (o *fakePeers) LatestOffer(context.Context) (statesync.Offer, error) { return o.offer(), nil }
+func (o *fakePeers) LatestOffer(context.Context) (fastsync.Offer, error) { return o.offer(), nil }
 
-func (o *fakePeers) OfferAt(context.Context, block.Height) (statesync.Offer, error) {
+func (o *fakePeers) OfferAt(context.Context, block.Height) (fastsync.Offer, error) {
 	return o.offer(), nil
 }
 
-func (o *fakePeers) OfferAtLeast(_ context.Context, least, at block.Height) (statesync.Offer, error) {
+func (o *fakePeers) OfferAtLeast(_ context.Context, least, at block.Height) (fastsync.Offer, error) {
 	o.least, o.at = least, at
 	return o.offer(), nil
 }
 
-func (o *fakePeers) Progress() statesync.Progress { return statesync.Progress{} }
+func (o *fakePeers) Progress() fastsync.Progress { return fastsync.Progress{} }
 
 func (o *fakePeers) Transfer(ctx context.Context, into *blockstore.Store,
-	offer statesync.Offer,
+	offer fastsync.Offer,
 ) (*blockstore.SnapshotWriter, *blockstore.SnapshotInstall, error) {
 	w, err := into.NewSnapshotWriter(ctx)
 	if err != nil {
@@ -223,11 +223,11 @@ func TestTransferEndsWithElection(t *testing.T) {
 
 // TestRunFails verifies that a snapshot that contradicts the trusted block stops the node.
 func TestRunFails(t *testing.T) {
-	o := &fakePeers{blocks: storetest.Chain(20), fetch: func(context.Context) error { return statesync.ErrUntrusted }}
+	o := &fakePeers{blocks: storetest.Chain(20), fetch: func(context.Context) error { return fastsync.ErrUntrusted }}
 	i, n := newInstaller(t, settings.Default().Sync, o)
 	i.OnPruned(5, "node2") // makes Run check immediately
 	i.Run(t.Context())
-	if err := <-n.failed; !errors.Is(err, statesync.ErrUntrusted) {
+	if err := <-n.failed; !errors.Is(err, fastsync.ErrUntrusted) {
 		t.Error(err)
 	}
 	if want := []bool{true, true, false, false}; !slices.Equal(n.paused, want) {
@@ -240,8 +240,8 @@ func TestCheckStored(t *testing.T) {
 	s := storetest.Open(t, vfs.NewMem())
 	storetest.WriteChain(t, s, blocks)
 	other := block.Hash{7}
-	for trusted, want := range map[statesync.TrustedBlock]error{
-		{}: nil, {Height: 3, Hash: blocks[3].Hash()}: nil, {Height: 3, Hash: other}: statesync.ErrUntrusted,
+	for trusted, want := range map[fastsync.TrustedBlock]error{
+		{}: nil, {Height: 3, Hash: blocks[3].Hash()}: nil, {Height: 3, Hash: other}: fastsync.ErrUntrusted,
 		{Height: 9, Hash: other}: nil,
 	} {
 		if err := CheckTrustedBlock(s, trusted); !errors.Is(err, want) {
@@ -249,7 +249,7 @@ func TestCheckStored(t *testing.T) {
 		}
 	}
 	storetest.Prune(t, s, 5)
-	if err := CheckTrustedBlock(s, statesync.TrustedBlock{Height: 3, Hash: other}); err != nil {
+	if err := CheckTrustedBlock(s, fastsync.TrustedBlock{Height: 3, Hash: other}); err != nil {
 		t.Errorf("pruned: %v", err)
 	}
 }

@@ -6,12 +6,12 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/internal/catchup/statesync"
+	"github.com/baton-ha/baton/node/internal/catchup/fastsync"
 )
 
-// CheckTrustedBlock returns statesync.ErrUntrusted if the stored chain contains a different block at the trusted
+// CheckTrustedBlock returns fastsync.ErrUntrusted if the stored chain contains a different block at the trusted
 // block's height. The check is skipped if that height has not been committed yet or has been pruned.
-func CheckTrustedBlock(store *blockstore.Store, trusted statesync.TrustedBlock) error {
+func CheckTrustedBlock(store *blockstore.Store, trusted fastsync.TrustedBlock) error {
 	if trusted.Height == 0 || trusted.Height > store.Committed().Height {
 		return nil
 	}
@@ -30,10 +30,10 @@ func CheckTrustedBlock(store *blockstore.Store, trusted statesync.TrustedBlock) 
 var ErrNotExecuted = errors.New("the state of this node is not verified")
 
 // CheckExecuted verifies that this node computed its final state at height h itself, starting from genesis or from the
-// trusted block (PROTOCOL B13). Otherwise it returns ErrNotExecuted or statesync.ErrUntrusted. Checking the configured
+// trusted block (PROTOCOL B13). Otherwise it returns ErrNotExecuted or fastsync.ErrUntrusted. Checking the configured
 // sync mode would not be enough, because the data directory may have been populated by an import, by a run in another
 // mode, or by an observer.
-func CheckExecuted(store *blockstore.Store, trusted statesync.TrustedBlock, h block.Height) error {
+func CheckExecuted(store *blockstore.Store, trusted fastsync.TrustedBlock, h block.Height) error {
 	if min(h, store.Committed().Height) < trusted.Height {
 		return fmt.Errorf("%w: the node has not reached block %d, which sync.pin specifies",
 			ErrNotExecuted, trusted.Height)

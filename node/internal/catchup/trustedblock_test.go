@@ -7,7 +7,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/internal/catchup/statesync"
+	"github.com/baton-ha/baton/node/internal/catchup/fastsync"
 	"github.com/baton-ha/baton/node/internal/storetest"
 )
 
@@ -17,13 +17,13 @@ func TestCheckExecuted(t *testing.T) {
 	storetest.WriteChain(t, s, blocks[:1])
 	storetest.Install(t, s, blocks[installed])
 	for _, tt := range []struct {
-		pin  statesync.TrustedBlock
+		pin  fastsync.TrustedBlock
 		want error
 	}{
-		{statesync.TrustedBlock{}, ErrNotExecuted},
-		{statesync.TrustedBlock{Height: installed + 1, Hash: blocks[installed+1].Hash()}, ErrNotExecuted},
-		{statesync.TrustedBlock{Height: installed, Hash: block.Hash{1}}, statesync.ErrUntrusted},
-		{statesync.TrustedBlock{Height: installed, Hash: blocks[installed].Hash()}, nil},
+		{fastsync.TrustedBlock{}, ErrNotExecuted},
+		{fastsync.TrustedBlock{Height: installed + 1, Hash: blocks[installed+1].Hash()}, ErrNotExecuted},
+		{fastsync.TrustedBlock{Height: installed, Hash: block.Hash{1}}, fastsync.ErrUntrusted},
+		{fastsync.TrustedBlock{Height: installed, Hash: blocks[installed].Hash()}, nil},
 	} {
 		if err := CheckExecuted(s, tt.pin, installed); !errors.Is(err, tt.want) {
 			t.Errorf("pin %v: got %v, want %v", tt.pin, err, tt.want)

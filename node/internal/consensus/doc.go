@@ -36,7 +36,7 @@
 //   - internal/execution passes committed blocks to the signer in order, each with the key for its height
 //     ([execution.Engine.Finalize]). At startup it rejects a chain that is missing its latest signed block
 //     (restore.go).
-//   - internal/catchup/statesync verifies snapshots. The core treats a snapshot as committed and replaces the chain
+//   - internal/catchup/fastsync verifies snapshots. The core treats a snapshot as committed and replaces the chain
 //     with it (R11).
 //   - internal/transport/peer authenticates members, and internal/cluster/admission.go decides which node keys are
 //     accepted. The core trusts every message from a member (K8, K9).

@@ -12,7 +12,7 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config/settings"
-	"github.com/baton-ha/baton/node/internal/catchup/statesync"
+	"github.com/baton-ha/baton/node/internal/catchup/fastsync"
 	"github.com/baton-ha/baton/node/internal/consensus"
 	"github.com/baton-ha/baton/node/internal/consensus/keyring"
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
@@ -66,7 +66,7 @@ type Config struct {
 	// View is the latest replication status published by the owner loop.
 	View *pubsub.Value[replication.View]
 	// Trusted pins a block that the chain must contain.
-	Trusted statesync.TrustedBlock
+	Trusted fastsync.TrustedBlock
 	// Stopping is closed when the node stops.
 	Stopping <-chan struct{}
 

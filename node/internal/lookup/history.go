@@ -51,7 +51,7 @@ type Chain interface {
 }
 
 // BlockFetcher fetches a final block from a peer, and verifies its signature and its events. It is subject to the
-// peers' sync rate limits, because any client can trigger a request. It is implemented by *statesync.Client.
+// peers' sync rate limits, because any client can trigger a request. It is implemented by *fastsync.Client.
 type BlockFetcher interface {
 	Block(ctx context.Context, h block.Height) (block.Final, error)
 }

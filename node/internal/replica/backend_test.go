@@ -6,7 +6,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/internal/catchup/statesync"
+	"github.com/baton-ha/baton/node/internal/catchup/fastsync"
 	"github.com/baton-ha/baton/node/internal/execution"
 )
 
@@ -15,7 +15,7 @@ func TestOnlyAnUndoneTipIsReportedAsAFork(t *testing.T) {
 	for err, want := range map[error]bool{
 		fmt.Errorf("block 7: %w", execution.ErrForked):                  true,
 		fmt.Errorf("%w: %w", blockstore.ErrForked, execution.ErrForked): false,
-		statesync.ErrUntrusted:                                          false,
+		fastsync.ErrUntrusted: false,
 	} {
 		p := chainMismatchProblem(err)
 		p.Text = "another release may word this differently"

@@ -14,7 +14,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/base"
-	"github.com/baton-ha/baton/node/internal/catchup/statesync"
+	"github.com/baton-ha/baton/node/internal/catchup/fastsync"
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/internal/statemachine"
@@ -35,7 +35,7 @@ const (
 type follower struct {
 	chain    *execution.Follower
 	base     *base.Base
-	source   *statesync.Client // downloads blocks and states
+	source   *fastsync.Client // downloads blocks and states
 	upstream *upstream
 	disputed *atomic.Bool // set while the processors say that this node's latest block is not on their chain
 	log      zerolog.Logger
@@ -99,7 +99,7 @@ func (f *follower) run(ctx context.Context) {
 				continue
 			case ctx.Err() != nil:
 				return
-			case errors.Is(err, statesync.ErrUntrusted), errors.Is(err, execution.ErrForked),
+			case errors.Is(err, fastsync.ErrUntrusted), errors.Is(err, execution.ErrForked),
 				errors.Is(err, blockstore.ErrFailed), blockstore.IsStateUnusable(err):
 				f.base.Fail(err)
 				return

@@ -11,7 +11,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/internal/catchup"
-	"github.com/baton-ha/baton/node/internal/catchup/statesync"
+	"github.com/baton-ha/baton/node/internal/catchup/fastsync"
 	"github.com/baton-ha/baton/node/internal/replica"
 )
 
@@ -97,7 +97,7 @@ func TestForeignDirectoryIsRefused(t *testing.T) {
 			return r.Close()
 		}
 		cfg.Sync.Pin.Hash = block.Hash{1}.String()
-		if err := open(); !errors.Is(err, statesync.ErrUntrusted) {
+		if err := open(); !errors.Is(err, fastsync.ErrUntrusted) {
 			t.Errorf("a directory without the trusted block: %v", err)
 		}
 		w.Stop(0)
@@ -122,7 +122,7 @@ func TestUntrustedBlockStopsTheReplica(t *testing.T) {
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
-		if err := r.Run(ctx); !errors.Is(err, statesync.ErrUntrusted) {
+		if err := r.Run(ctx); !errors.Is(err, fastsync.ErrUntrusted) {
 			t.Errorf("Run returned %v", err)
 		}
 	})

@@ -60,7 +60,7 @@ type Chain interface {
 	Final(h block.Height) (block.Final, error)
 }
 
-// BlockFetcher fetches final blocks from peers and verifies their signatures. See statesync.Client.
+// BlockFetcher fetches final blocks from peers and verifies their signatures. See fastsync.Client.
 type BlockFetcher interface {
 	// FetchBlockHedged fetches a block as quickly as possible, for callers that cannot proceed without it.
 	FetchBlockHedged(ctx context.Context, h block.Height) (block.Final, error)
