@@ -70,9 +70,9 @@ func (c *testCluster) follows(i int, h block.Height) {
 	})
 }
 
-// TestStateSync verifies that a node with an empty directory catches up even though the leader has pruned blocks that
+// TestFastSync verifies that a node with an empty directory catches up even though the leader has pruned blocks that
 // it needs. The node installs a snapshot, returns the original receipts, and becomes a voter.
-func TestStateSync(t *testing.T) {
+func TestFastSync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, lead := running(t, 3, nil)
 		away, other := (lead+1)%3, (lead+2)%3
@@ -226,9 +226,9 @@ func TestPin(t *testing.T) {
 	})
 }
 
-// TestStateSyncOfOldDir verifies that a node that returns with its old directory after a long absence installs a
+// TestFastSyncOfOldDir verifies that a node that returns with its old directory after a long absence installs a
 // snapshot, and does not lose the transactions that clients submit to it in the meantime.
-func TestStateSyncOfOldDir(t *testing.T) {
+func TestFastSyncOfOldDir(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}

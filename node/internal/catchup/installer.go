@@ -345,7 +345,7 @@ func (i *Installer) Install(ctx context.Context, offer fastsync.Offer) (err erro
 	p := i.deps.Snapshots.Progress()
 	log.Info().Uint64("height", uint64(snapshot.Final.Block.Header.Height)).Uint64("bytes", p.Bytes).
 		Uint64("nodes", p.Nodes).Dur("took", time.Since(started)).
-		Msg("finished snapshot sync; resuming block replication")
+		Msg("finished fast sync; resuming block replication")
 	return nil
 }
 

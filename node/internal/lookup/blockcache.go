@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// maxBlockFetches limits the concurrent requests for blocks. A peer serves only a few sync requests at a time, and
-	// rejects the others, so further lookups wait here.
+	// maxBlockFetches limits the concurrent requests for blocks. A peer serves only a few fast sync requests at a time,
+	// and rejects the others, so further lookups wait here.
 	maxBlockFetches = 4
 	// maxCachedBlocks is the number of fetched blocks that a blockCache keeps.
 	maxCachedBlocks = 8

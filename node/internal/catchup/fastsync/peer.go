@@ -99,7 +99,7 @@ func (s *source) onFailure(err error, now time.Time) {
 	case errors.Is(err, errProtocolViolation):
 		if !s.banned {
 			s.log.Warn().Err(err).Str("peer", s.Name).Dur("for", banDuration).
-				Msg("temporarily banned sync peer for sending invalid data")
+				Msg("temporarily banned fast sync peer for sending invalid data")
 		}
 		s.banned, s.backoffUntil = true, now.Add(banDuration)
 	case errors.Is(err, errNotFound):
@@ -114,7 +114,7 @@ func (s *source) onFailure(err error, now time.Time) {
 		s.client.CloseIdleConnections() // a load balancer may route a new connection to a healthy server
 		s.backoffUntil = now.Add(wait)
 		s.log.Warn().Err(err).Str("peer", s.Name).Dur("pause", wait).
-			Msg("sync request to peer failed; backing off")
+			Msg("fast sync request to peer failed; backing off")
 	}
 }
 

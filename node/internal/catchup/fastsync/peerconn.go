@@ -10,7 +10,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/transport/peer"
 )
 
-// ALPN is the TLS protocol name for state sync on the peer port. [Server.ServeConn] is registered under this name, and
+// ALPN is the TLS protocol name for fast sync on the peer port. [Server.ServeConn] is registered under this name, and
 // clients negotiate it.
 const ALPN = "h2"
 

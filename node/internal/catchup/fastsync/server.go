@@ -161,7 +161,7 @@ func NewServer(cfg ServerConfig) *Server {
 
 func (s *Server) serveMembers() {
 	if err := s.http.Serve(s.conns); !errors.Is(err, http.ErrServerClosed) && !errors.Is(err, net.ErrClosed) {
-		s.cfg.Logger.Error().Err(err).Msg("sync server on the peer port stopped unexpectedly")
+		s.cfg.Logger.Error().Err(err).Msg("fast sync server on the peer port stopped unexpectedly")
 	}
 }
 
@@ -220,7 +220,7 @@ func (s *Server) Close() error {
 	s.reading.Unlock()
 	s.pruneLock.close()
 	if err != nil {
-		return fmt.Errorf("close sync server: %w", err)
+		return fmt.Errorf("close fast sync server: %w", err)
 	}
 	return nil
 }
@@ -311,7 +311,7 @@ func (s *Server) writeError(w http.ResponseWriter, r *http.Request, err error) {
 	case (blockCorruption || stateCorruption) && s.cfg.Repairer != nil:
 		s.cfg.Repairer.Report(err)
 	default:
-		s.cfg.Logger.Error().Err(err).Str("path", r.URL.Path).Msg("failed to serve sync request")
+		s.cfg.Logger.Error().Err(err).Str("path", r.URL.Path).Msg("failed to serve fast sync request")
 	}
 	http.Error(w, "internal error", http.StatusInternalServerError)
 }
