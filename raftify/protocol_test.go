@@ -72,7 +72,7 @@ func TestProtocolNamesExist(t *testing.T) {
 	var text []byte
 	for _, directory := range []string{
 		"raftify", "node/chain", "node/internal/modules/bridge", "node/internal/recovery",
-		"node/internal/consensus/keyring",
+		"node/internal/consensus/keyring", "node/internal/submit",
 	} {
 		document, err := os.ReadFile(filepath.Join(repository, directory, "PROTOCOL.md"))
 		if err != nil {
