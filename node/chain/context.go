@@ -62,7 +62,7 @@ func (c *Context) Height() block.Height { return c.env.Height() }
 // TimeMs returns the timestamp of the block being executed, in Unix milliseconds. Block time never decreases, but
 // consecutive blocks may have the same timestamp. A minority of nodes with wrong clocks cannot push it more than 5 s
 // ahead of real time. It can lag behind real time, and it advances only when there are transactions or scheduled
-// messages. Rule T5 in raftify/PROTOCOL.md states what this guarantees for deadlines.
+// messages. Rule T5 in node/internal/submit/PROTOCOL.md states what this guarantees for deadlines.
 func (c *Context) TimeMs() int64 { return c.env.TimeMs() }
 
 // Time returns [Context.TimeMs] as a time.Time in UTC. Use it instead of time.UnixMilli, whose result depends on the

@@ -17,8 +17,8 @@
 // every later leader has that block. The signer signs only committed blocks.
 //
 // Comments give the reason for a rule, followed by the rule's number, such as (R10). The letter identifies the document
-// that defines the rule: R, T and I (invariants) are in raftify/PROTOCOL.md, K is in keyring/PROTOCOL.md, U and A are
-// in node/chain/PROTOCOL.md, and F is in node/internal/recovery/PROTOCOL.md.
+// that defines the rule: R and I (invariants) are in raftify/PROTOCOL.md, T is in node/internal/submit/PROTOCOL.md, K
+// is in keyring/PROTOCOL.md, U and A are in node/chain/PROTOCOL.md, and F is in node/internal/recovery/PROTOCOL.md.
 //
 // The package imports only raftify, blockstore and its own subpackages, which [TestCoreImports] enforces.
 // [TestOneSigner] checks that no other code signs blocks. The rest of the node is hidden behind the [Executor], [Peers]
