@@ -30,7 +30,8 @@ go_test() {
 	[[ $status == 0 && $output == *"--- PASS: $3 "* ]]
 }
 
-system_test() { go_test node/internal/modules/demo "system$suffix.test" "$1"; }
+system_test() { go_test node/internal/e2e "system$suffix.test" "$1"; }
+demo_test() { go_test node/internal/modules/demo "demo$suffix.test" "$1"; }
 
 # chaos NODES KINDS injects network faults. The long election timeout keeps the result conclusive on a busy machine.
 chaos() {
@@ -96,7 +97,7 @@ requirement partition 'In a 2+3 partition, the three nodes serve every client, a
 	chaos 5 leader-in-minority,leader-in-majority
 requirement signing 'Only the elected leader signs blocks.' \
 	BATON_MUTANT=requirement-leader-signs 'Elected:false|"elected": ?false' \
-	system_test TestDemo
+	demo_test TestDemo
 requirement replication "Followers store the blocks, so no payment is lost with the leader's disk." \
 	BATON_MUTANT=requirement-followers-store 'the clients have [0-9]+ receipts' \
 	system_test TestNothingIsLostWithTheLeadersDisk

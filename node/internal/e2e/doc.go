@@ -1,2 +1,8 @@
-// Package e2e contains end-to-end tests, which build the baton binary and run clusters of real processes.
+// Package e2e contains the system tests, which run clusters of real baton processes.
+//
+// Most of them send payments while they kill nodes, delete or corrupt their disks, or transfer leadership. They then
+// audit every node's chain against the clients' receipts; see testCluster. The others follow the guides for backups
+// and disasters, or mix releases and architectures in one cluster.
+//
+// The subpackages check the guides (doctest) and the metrics, alerts and dashboards (monitoring).
 package e2e

@@ -5,12 +5,11 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
-	"time"
 
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/client"
 )
 
 // binary is the path of this test binary, which runs as baton in other processes.
@@ -35,12 +34,7 @@ func long(t *testing.T) {
 // checked.
 func newTestCluster(t *testing.T, users int) *testCluster {
 	t.Helper()
-	return newTestClusterOf(t, 3, users)
-}
-
-// newTestClusterOf is like newTestCluster, but with the given number of nodes.
-func newTestClusterOf(t *testing.T, nodes, users int) *testCluster {
-	t.Helper()
+	const nodes = 3
 	ctx := t.Context()
 	r := &run{
 		opts: Options{
@@ -101,20 +95,6 @@ func (r *testCluster) awaitAcks(n int64) {
 	}))
 }
 
-// awaitHigher waits until a node reports a height above h.
-func (r *testCluster) awaitHigher(h client.Height) {
-	r.Helper()
-	r.ok(r.await(r.ctx, fmt.Sprintf("a height above %d", h), func() bool { return r.watcher.Height() > h }))
-}
-
-// awaitFirst waits until a payment sent later than after is acknowledged, and returns the time elapsed since after.
-func (r *testCluster) awaitFirst(after time.Time) time.Duration {
-	r.Helper()
-	at, err := r.awaitAck(r.ctx, after)
-	r.ok(err)
-	return at.Sub(after)
-}
-
 // settle stops the traffic, waits until all nodes have the same tip, and audits them. Any finding fails the test.
 func (r *testCluster) settle() *Report {
 	r.Helper()
@@ -136,4 +116,13 @@ func (r *testCluster) settle() *Report {
 		r.Errorf("%q", both)
 	}
 	return got
+}
+
+func assertCleanLog(t *testing.T, path, text string) {
+	t.Helper()
+	for _, bad := range []string{"DATA RACE", "panic:", "fatal error:", "invariant"} {
+		if i := strings.Index(text, bad); i >= 0 {
+			t.Errorf("%s: %.3000s", path, text[i:])
+		}
+	}
 }

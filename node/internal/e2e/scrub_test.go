@@ -1,4 +1,4 @@
-package demo
+package e2e
 
 import (
 	be "encoding/binary"
@@ -9,15 +9,6 @@ import (
 
 	"github.com/baton-ha/baton/node/internal/launch"
 )
-
-// awaitMetric waits until ok returns true for a metric of a node.
-func (r *testCluster) awaitMetric(n *launch.Node, name string, ok func(int) bool) {
-	r.Helper()
-	r.ok(launch.Await(r.ctx, waitTimeout, name+" of "+n.ID, func() (bool, error) {
-		value, err := n.Metric(r.ctx, name)
-		return ok(value), err
-	}))
-}
 
 // The test corrupts the database of a stopped node. After a restart, the node detects the corruption during normal
 // operation and repairs it from the other nodes. At the end, all data directories are intact.
@@ -30,7 +21,7 @@ func TestCorruptDiskIsRepairedUnderLoad(t *testing.T) {
 	n := r.killed(1, false)[0]
 	key := func(space byte, h uint64) []byte { return be.BigEndian.AppendUint64([]byte{space}, h) }
 	var db *pebble.DB
-	r.ok(launch.Await(r.ctx, waitTimeout, "the worker to release its directory", func() (_ bool, err error) {
+	r.ok(launch.Await(r.ctx, patience, "the worker to release its directory", func() (_ bool, err error) {
 		db, err = pebble.Open(n.Data, &pebble.Options{FormatMajorVersion: pebble.FormatWALSyncChunks})
 		return true, err
 	}))
@@ -42,6 +33,5 @@ func TestCorruptDiskIsRepairedUnderLoad(t *testing.T) {
 	r.awaitMetric(n, "baton_repaired_blocks_total", func(count int) bool { return count >= 6 })
 	r.awaitAcks(20)
 	r.settle()
-	r.ok(r.stopAll(r.ctx))
-	r.ok(r.verifyDirs(r.opts.App))
+	r.stopAndVerify()
 }

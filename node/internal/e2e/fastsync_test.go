@@ -1,4 +1,4 @@
-package demo
+package e2e
 
 import (
 	"math/rand/v2"
@@ -12,7 +12,7 @@ import (
 func (r *testCluster) wipeFollower() *launch.Node {
 	r.Helper()
 	n := r.killed(1, false)[0]
-	r.ok(removeData(r.ctx, n))
+	r.removeData(n)
 	return n
 }
 
@@ -50,8 +50,7 @@ func TestEmptiedNodeInstallsSnapshot(t *testing.T) {
 	})
 	r.settle()
 	r.awaitMetric(n, "baton_base_height", whole)
-	r.ok(r.stopAll(r.ctx))
-	r.ok(r.verifyDirs(r.opts.App))
+	r.stopAndVerify()
 }
 
 // whole reports whether a chain whose lowest stored height is base is complete.
@@ -88,8 +87,7 @@ func TestKilledDuringSync(t *testing.T) {
 	})
 	r.settle()
 	r.awaitMetric(n, "baton_base_height", whole)
-	r.ok(r.stopAll(r.ctx))
-	r.ok(r.verifyDirs(r.opts.App))
+	r.stopAndVerify()
 }
 
 // A node with an empty directory joins a cluster that has pruned most blocks, and follows the chain without them.
@@ -112,8 +110,7 @@ func TestNewNodeAmongPrunedNodes(t *testing.T) {
 		t.Errorf("%s installed no snapshot", n.ID)
 	}
 	r.awaitAcks(30)
-	r.ok(r.finishPayments(r.ctx))
-	r.ok(r.watcher.AwaitSameHeight(r.ctx, waitTimeout))
-	r.ok(r.stopAll(r.ctx))
-	r.ok(r.verifyDirs(r.opts.App))
+	r.finishPayments()
+	r.ok(r.watcher.AwaitSameHeight(r.ctx, patience))
+	r.stopAndVerify()
 }

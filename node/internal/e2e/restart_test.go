@@ -1,7 +1,7 @@
-package demo
+package e2e
 
 import (
-	"strings"
+	"fmt"
 	"testing"
 	"time"
 
@@ -9,15 +9,6 @@ import (
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/launch"
 )
-
-func assertCleanLog(t *testing.T, path, text string) {
-	t.Helper()
-	for _, bad := range []string{"DATA RACE", "panic:", "fatal error:", "invariant"} {
-		if i := strings.Index(text, bad); i >= 0 {
-			t.Errorf("%s: %.3000s", path, text[i:])
-		}
-	}
-}
 
 // All processes of the cluster are killed repeatedly while payments are running. No acknowledged payment may be lost,
 // because a majority has written it to disk.
@@ -34,8 +25,7 @@ func TestNothingIsLostWhenAllNodesAreKilledAtOnce(t *testing.T) {
 		r.awaitHigher(before)
 	}
 	r.settle()
-	r.ok(r.stopAll(r.ctx))
-	r.ok(r.verifyDirs(r.opts.App))
+	r.stopAndVerify()
 }
 
 // All nodes are killed, and the leader loses its disk. The followers' disks contain every acknowledged payment.
@@ -44,12 +34,12 @@ func TestNothingIsLostWithTheLeadersDisk(t *testing.T) {
 	r := newTestCluster(t, 4)
 	r.awaitVoters(3)
 	r.awaitAcks(30)
-	r.ok(r.finishPayments(r.ctx))
+	r.finishPayments()
 	leader := r.killed(3, true)[0]
-	r.ok(removeData(r.ctx, leader))
+	r.removeData(leader)
 	r.restart(r.Nodes...)
 	r.awaitAgreement(r.watcher.Status(leader.Index).Term)
-	r.ok(r.awaitReady(r.ctx, r.Nodes...))
+	r.awaitReady()
 	r.settle()
 }
 
@@ -60,16 +50,14 @@ func TestTerminatedLeaderTransfers(t *testing.T) {
 	var height client.Height
 	for range 2 {
 		r.awaitAcks(20)
-		n, term, err := r.awaitLeader(r.ctx, 0)
-		r.ok(err)
+		n, term := r.awaitLeader(0)
 		asked := time.Now()
-		took, err := n.Terminate(r.ctx, waitTimeout)
+		took, err := n.Terminate(r.ctx, patience)
 		if err != nil {
 			t.Error(err)
 		}
 		gap := r.awaitFirst(asked)
-		next, _, err := r.awaitLeader(r.ctx, term)
-		r.ok(err)
+		next, _ := r.awaitLeader(term)
 		t.Logf("%s ended after %v, %s leads, first new payment acknowledged after %v, longest pause %v",
 			n.ID, took, next.ID, gap, r.load.LongestPause(asked, asked.Add(gap)))
 		if next == n {
@@ -78,7 +66,10 @@ func TestTerminatedLeaderTransfers(t *testing.T) {
 		height = r.watcher.Height()
 		started := time.Now()
 		r.ok(n.Start())
-		r.ok(r.awaitHeight(r.ctx, n, height, started))
+		r.await(fmt.Sprintf("%s to reach height %d", n.ID, height), func() bool {
+			s := r.watcher.Status(n.Index)
+			return s.Up && s.At.After(started) && s.Height >= height && s.Leader != ""
+		})
 	}
 	r.settle()
 }
@@ -88,19 +79,16 @@ func TestRestartContinuesFromTheLastBlock(t *testing.T) {
 	long(t)
 	r := newTestCluster(t, 4)
 	r.awaitAcks(30)
-	before := r.settle().Chains[0]
-	r.ok(r.stopAll(r.ctx))
-	r.ok(r.verifyDirs(r.opts.App))
+	before := r.settle()
+	r.stopAndVerify()
 
 	r.ok(launch.Start(r.Nodes...))
-	r.ok(r.watcher.AwaitSameHeight(r.ctx, waitTimeout))
-	if _, _, err := r.awaitLeader(r.ctx, 0); err != nil {
-		t.Fatal(err)
-	}
+	r.ok(r.watcher.AwaitSameHeight(r.ctx, patience))
+	r.awaitLeader(0)
 	if h := r.watcher.Height(); h != before.Height {
 		t.Errorf("height was %d before the restart and is %d after it", before.Height, h)
 	}
-	if got := r.settle().Chains[0]; *got != *before {
+	if got := r.settle(); *got != *before {
 		t.Errorf("the chain was %+v before the restart and is %+v after it", before, got)
 	}
 	c, err := r.Client(0)
@@ -113,6 +101,5 @@ func TestRestartContinuesFromTheLastBlock(t *testing.T) {
 	if next.ParentHash != before.TipHash {
 		t.Errorf("block %d does not continue the chain of height %d", next.Height, before.Height)
 	}
-	r.ok(r.stopAll(r.ctx))
-	r.ok(r.verifyDirs(r.opts.App))
+	r.stopAndVerify()
 }

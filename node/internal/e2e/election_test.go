@@ -1,4 +1,4 @@
-package demo
+package e2e
 
 import (
 	"fmt"
@@ -13,14 +13,14 @@ import (
 // awaitAgreement waits until all running nodes follow the same leader, in a term above after. It returns that term.
 func (r *testCluster) awaitAgreement(after uint64) (term uint64) {
 	r.Helper()
-	r.ok(r.await(r.ctx, "a leader that all running nodes follow", func() bool {
+	r.await("a leader that all running nodes follow", func() bool {
 		var leader *launch.Node
 		leader, term = r.watcher.LeaderAfter(after)
 		return leader != nil && leader.Running() && !slices.ContainsFunc(r.survivors(), func(n *launch.Node) bool {
 			s := r.watcher.Status(n.Index)
 			return s.Term != term || s.Leader != leader.ID
 		})
-	}))
+	})
 	return term
 }
 
@@ -51,10 +51,10 @@ func TestIdleLeaderStepsDownWithoutQuorum(t *testing.T) {
 	r.settle()
 	dead := r.killed(2, false)
 	leader := r.survivors()[0]
-	r.ok(r.await(r.ctx, "the leader to step down", func() bool {
+	r.await("the leader to step down", func() bool {
 		s := r.watcher.Status(leader.Index)
 		return s.Up && s.State != api.StateLeader
-	}))
+	})
 	r.restart(dead...)
 	r.awaitAgreement(0)
 }

@@ -1,65 +1,12 @@
-package demo
+package e2e
 
 import (
-	"fmt"
 	"os"
 	"os/exec"
 	"slices"
 	"testing"
 	"time"
-
-	"github.com/baton-ha/baton/node/internal/launch"
 )
-
-// survivors returns the running nodes.
-func (r *testCluster) survivors() (out []*launch.Node) {
-	for _, n := range r.Nodes {
-		if n.Running() {
-			out = append(out, n)
-		}
-	}
-	return out
-}
-
-// awaitVoters waits until all running nodes report n voters.
-func (r *testCluster) awaitVoters(n int) {
-	r.Helper()
-	asked := time.Now()
-	running := r.survivors()
-	r.ok(r.await(r.ctx, fmt.Sprintf("%d voters", n), func() bool {
-		for _, node := range running {
-			v := r.watcher.Status(node.Index)
-			voters := 0
-			for _, m := range v.Members {
-				if m.Voter {
-					voters++
-				}
-			}
-			if !v.Up || !v.At.After(asked) || voters != n {
-				return false
-			}
-		}
-		return true
-	}))
-}
-
-// killed kills k nodes at the same time and returns them. If leader is true, the leader is among them.
-func (r *testCluster) killed(k int, leader bool) []*launch.Node {
-	r.Helper()
-	first, _, err := r.awaitLeader(r.ctx, 0)
-	r.ok(err)
-	victims := slices.DeleteFunc(r.survivors(), func(n *launch.Node) bool { return n == first })
-	if leader {
-		victims = slices.Insert(victims, 0, first)
-	}
-	launch.Kill(victims[:k]...)
-	return victims[:k]
-}
-
-func (r *testCluster) restart(nodes ...*launch.Node) {
-	r.Helper()
-	r.ok(launch.Start(nodes...))
-}
 
 // Two of five nodes fail. After demote_after, the other three continue and can tolerate one more failure. All nodes
 // that return become voters again, including one with an empty disk.
@@ -92,14 +39,14 @@ func TestThreeOfFiveDieAtOnce(t *testing.T) {
 	if len(left) != 2 {
 		t.Fatalf("%d nodes are left", len(left))
 	}
-	r.ok(r.await(r.ctx, "nobody to lead", func() bool {
+	r.await("nobody to lead", func() bool {
 		for _, n := range left {
 			if v := r.watcher.Status(n.Index); !v.Up || v.Leader != "" || v.State == "leader" {
 				return false
 			}
 		}
 		return true
-	}))
+	})
 	for count := int64(-1); count != r.load.Acks(); { // wait for responses that are still in flight
 		count = r.load.Acks()
 		<-time.After(time.Second)
@@ -126,11 +73,11 @@ func TestTransferUnderLoad(t *testing.T) {
 	var gaps []time.Duration
 	refused := 0
 	for len(gaps) < 10 {
-		n, term, err := r.awaitLeader(r.ctx, 0)
-		r.ok(err)
+		n, term := r.awaitLeader(0)
 		asked := time.Now()
-		out, err := exec.CommandContext(r.ctx, binary, "leader", "transfer", "--config",
-			n.Config).CombinedOutput()
+		transfer := exec.CommandContext(r.ctx, os.Args[0], "leader", "transfer", "--config", n.Config)
+		transfer.Env = append(os.Environ(), batonEnv()...)
+		out, err := transfer.CombinedOutput()
 		if err != nil { // on an overloaded machine, the target may not take over in time
 			if refused++; refused > 20 {
 				t.Fatalf("leader transfer, %d times: %v: %s", refused, err, out)
@@ -140,8 +87,7 @@ func TestTransferUnderLoad(t *testing.T) {
 			continue
 		}
 		done := time.Now()
-		next, _, err := r.awaitLeader(r.ctx, term)
-		r.ok(err)
+		next, _ := r.awaitLeader(term)
 		first := r.awaitFirst(asked)
 		r.awaitAcks(50)
 		gap := r.load.LongestPause(asked, done.Add(100*time.Millisecond))
