@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"os"
 	"strings"
 
 	"filippo.io/age"
@@ -15,79 +14,15 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config"
-	"github.com/baton-ha/baton/config/settings"
-	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/admin"
 	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/backup"
-	"github.com/baton-ha/baton/node/internal/cli/flagset"
-	"github.com/baton-ha/baton/node/internal/cli/operator"
 	"github.com/baton-ha/baton/node/internal/cli/output"
 	"github.com/baton-ha/baton/node/internal/progress"
 	"github.com/baton-ha/baton/node/internal/provision"
 	"github.com/baton-ha/baton/node/internal/recovery"
-	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/raftify/pkg/duration"
 )
-
-func newKeyBackupCmd(p *Program) *cobra.Command {
-	var genesis, out string
-	cmd := &cobra.Command{
-		Use: "backup --genesis FILE --out FILE", Short: "Generate the key that decrypts backups", Args: cobra.NoArgs,
-		Long: "backup generates a backup key, writes it to an age identity file, and prints the public key to use\n" +
-			"as backup.recipient. The file also records a hash of the genesis file, which restore uses to tell\n" +
-			"this chain's backups from forged ones.\n\n" +
-			"Keep the file offline. No node needs it, but no backup can be restored without it.",
-		Example: "  baton key backup --genesis cluster/genesis.json --out backup.key",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			g, err := p.LoadGenesis(genesis)
-			if err != nil {
-				return err
-			}
-			source, err := p.genesisFileHash(g)
-			if err != nil {
-				return err
-			}
-			data, recipient := config.NewBackupKey(source)
-			if err := createSecretFile(out, data); err != nil {
-				return err
-			}
-			return output.Text(cmd, "%s\n", recipient)
-		},
-	}
-	flagset.RequireString(cmd, &genesis, "genesis", "genesis.json of the chain (required)")
-	flagset.RequireString(cmd, &out, "out", "file to write (required)")
-	return cmd
-}
-
-// genesisFileHash returns the hash of the genesis file, which identifies the chain that a backup belongs to.
-func (p *Program) genesisFileHash(g *chain.Genesis) (block.Hash, error) {
-	executor, err := statemachine.New(g, p.Apps...)
-	if err != nil {
-		return block.Hash{}, err
-	}
-	return executor.GenesisSource(), nil
-}
-
-// openStore opens the backup store at a directory path or an s3:// URL. If location comes from backup.to, c is the
-// config that contains it; otherwise c is nil.
-func (p *Program) openStore(location string, c *config.Config) (backup.Store, error) {
-	if !settings.IsBucketURL(location) {
-		if c != nil {
-			location = c.Resolve(location)
-		}
-		return backup.Dir(location), nil
-	}
-	stores := modulesImplementing[ObjectStore](p)
-	if len(stores) == 0 {
-		return nil, operator.MissingModuleError(location, "s3")
-	}
-	options, err := config.ObjectStoreOptions(c, os.Getenv)
-	if err != nil {
-		return nil, err
-	}
-	return stores[0].OpenBucket(location, options)
-}
 
 func newBackupCmd(p *Program) *cobra.Command {
 	var node backupNode
@@ -143,11 +78,6 @@ func formatBackup(to string, res *backup.Result) string {
 		return fmt.Sprintf("backed up to %s/%s: %s\n", to, res.Prefix, output.Count(res.Blocks, "block", "blocks"))
 	}
 	return "no backup is due on this node\n"
-}
-
-// warn prints warnings to stderr.
-func (p *Program) warn(cmd *cobra.Command, warnings []string) {
-	output.Remark(cmd, "%s", output.Lines(fmt.Sprintf("%s: warning: ", p.Program), warnings))
 }
 
 // backupNode implements [backup.Node] for the running node that --config selects, using its admin socket.

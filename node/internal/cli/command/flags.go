@@ -91,3 +91,6 @@ func addKeysFlag(cmd *cobra.Command, file *operator.KeysFile) {
 	cmd.Flags().StringVar((*string)(file), "keys", "",
 		"saved response of /v1/keys, used to reject anything signed by a processor key after it was replaced")
 }
+
+// natHelp is appended to the help of every flag that takes the host of a new node.
+const natHelp = ";\nbehind NAT, use HOST=LOCAL: other nodes connect to HOST, and the node listens on LOCAL"

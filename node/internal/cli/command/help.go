@@ -2,10 +2,6 @@ package command
 
 import (
 	"cmp"
-	"os"
-	"path/filepath"
-	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
 )
@@ -33,36 +29,5 @@ func addToGroup(root *cobra.Command, group string, cmds ...*cobra.Command) {
 		}
 		cmd.GroupID = cmp.Or(cmd.GroupID, group)
 		root.AddCommand(cmd)
-	}
-}
-
-// setUpHelp adds cobra's help and completion commands, and a heading for each non-empty group. Call it after
-// setting root's output.
-func setUpHelp(root *cobra.Command) {
-	root.SetHelpCommandGroupID(GroupGettingStarted)
-	root.SetCompletionCommandGroupID(GroupGettingStarted)
-	root.InitDefaultHelpCmd()
-	root.InitDefaultCompletionCmd()
-	examples := map[string]string{
-		"help":       "  baton help member add",
-		"completion": "  baton completion bash > baton.bash",
-	}
-	var used []string
-	for _, cmd := range root.Commands() {
-		cmd.Example = cmp.Or(cmd.Example, strings.ReplaceAll(examples[cmd.Name()], "baton", root.Name()))
-		used = append(used, cmd.GroupID)
-		// An application's package installs the binary as baton too, and a completion script applies to only one name.
-		if cmd.Name() == "completion" && filepath.Base(os.Args[0]) == "baton" {
-			cmd.PersistentPreRun = func(*cobra.Command, []string) { root.Use = "baton" }
-		}
-	}
-	ours := []string{
-		GroupGettingStarted, GroupAdministration, GroupTroubleshooting, GroupDisasterRecovery, GroupApplications,
-		GroupModules,
-	}
-	for _, id := range slices.Concat(ours, used) {
-		if id != "" && slices.Contains(used, id) && !root.ContainsGroup(id) {
-			root.AddGroup(&cobra.Group{ID: id, Title: id + ":"})
-		}
 	}
 }

@@ -273,3 +273,33 @@ func newKeyExportCmd(p *Program) *cobra.Command {
 	flagset.RequireString(cmd, &out, "out", "file to write (required)")
 	return cmd
 }
+
+func newKeyBackupCmd(p *Program) *cobra.Command {
+	var genesis, out string
+	cmd := &cobra.Command{
+		Use: "backup --genesis FILE --out FILE", Short: "Generate the key that decrypts backups", Args: cobra.NoArgs,
+		Long: "backup generates a backup key, writes it to an age identity file, and prints the public key to use\n" +
+			"as backup.recipient. The file also records a hash of the genesis file, which restore uses to tell\n" +
+			"this chain's backups from forged ones.\n\n" +
+			"Keep the file offline. No node needs it, but no backup can be restored without it.",
+		Example: "  baton key backup --genesis cluster/genesis.json --out backup.key",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			g, err := p.LoadGenesis(genesis)
+			if err != nil {
+				return err
+			}
+			source, err := p.genesisFileHash(g)
+			if err != nil {
+				return err
+			}
+			data, recipient := config.NewBackupKey(source)
+			if err := createSecretFile(out, data); err != nil {
+				return err
+			}
+			return output.Text(cmd, "%s\n", recipient)
+		},
+	}
+	flagset.RequireString(cmd, &genesis, "genesis", "genesis.json of the chain (required)")
+	flagset.RequireString(cmd, &out, "out", "file to write (required)")
+	return cmd
+}

@@ -2,6 +2,7 @@ package command
 
 import (
 	"context"
+	"os"
 	"slices"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -72,15 +73,6 @@ func Register(m Module) { registered = append(registered, m) }
 // Registered returns the modules that are linked into this binary.
 func Registered() []Module { return slices.Clone(registered) }
 
-// missingModuleCmd returns a hidden stand-in for the top-level command of a module, which has the module's name. It
-// explains how to add the module. If the binary contains the module, the real command replaces the stand-in.
-func missingModuleCmd(module string) *cobra.Command {
-	return &cobra.Command{
-		Use: module, Hidden: true, DisableFlagParsing: true,
-		RunE: func(*cobra.Command, []string) error { return operator.MissingModuleError("command "+module, module) },
-	}
-}
-
 // modulesImplementing returns the modules of p that implement the interface T.
 func modulesImplementing[T any](p *Program) (found []T) {
 	for _, m := range p.modules {
@@ -89,4 +81,24 @@ func modulesImplementing[T any](p *Program) (found []T) {
 		}
 	}
 	return found
+}
+
+// openStore opens the backup store at a directory path or an s3:// URL. If location comes from backup.to, c is the
+// config that contains it; otherwise c is nil.
+func (p *Program) openStore(location string, c *config.Config) (backup.Store, error) {
+	if !settings.IsBucketURL(location) {
+		if c != nil {
+			location = c.Resolve(location)
+		}
+		return backup.Dir(location), nil
+	}
+	stores := modulesImplementing[ObjectStore](p)
+	if len(stores) == 0 {
+		return nil, operator.MissingModuleError(location, "s3")
+	}
+	options, err := config.ObjectStoreOptions(c, os.Getenv)
+	if err != nil {
+		return nil, err
+	}
+	return stores[0].OpenBucket(location, options)
 }

@@ -6,10 +6,12 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/cli/dev"
 	"github.com/baton-ha/baton/node/internal/cli/operator"
 	"github.com/baton-ha/baton/node/internal/offchain"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // Commander adds an application's own commands. A command with the same name as a built-in command replaces it. The
@@ -55,4 +57,13 @@ func (p *Program) validate() error {
 // substituteName replaces "baton" with this binary's name in the backquoted commands that text mentions.
 func (p *Program) substituteName(text string) string {
 	return strings.ReplaceAll(text, "`baton ", "`"+p.Name+" ")
+}
+
+// genesisFileHash returns the hash of the genesis file, which identifies the chain that a backup belongs to.
+func (p *Program) genesisFileHash(g *chain.Genesis) (block.Hash, error) {
+	executor, err := statemachine.New(g, p.Apps...)
+	if err != nil {
+		return block.Hash{}, err
+	}
+	return executor.GenesisSource(), nil
 }

@@ -119,12 +119,3 @@ func formatKeyLookup(l *api.KeyLookup) string {
 	return fmt.Sprintf("account %s had %s the idempotency key %q with transaction %s in block %d\n", l.Account, verb,
 		l.IdempotencyKey, r.Hash, r.Height)
 }
-
-// warnUnverifiedGenesis prints a note if a signature was verified without knowing the hash of block 0, in which case
-// the block could belong to another chain with the same processor key.
-func warnUnverifiedGenesis(cmd *cobra.Command, t operator.Trust, genesis block.Hash) {
-	if t.Signers != nil && t.Genesis.IsZero() {
-		output.Remark(cmd, "note: one key can sign several chains. This chain's genesis hash is %s: use "+
-			"--genesis-hash to verify that it is yours\n", genesis)
-	}
-}

@@ -2,7 +2,6 @@ package command
 
 import (
 	"net/http"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -36,18 +35,4 @@ func newReloadCmd(p *Program) *cobra.Command {
 	}
 	admin.add(cmd, p)
 	return cmd
-}
-
-func formatReloadResult(r adminapi.ReloadResult) string {
-	text := "nothing changed"
-	if len(r.Changed) > 0 {
-		text = "changed: " + strings.Join(r.Changed, ", ")
-	}
-	if len(r.Restart) > 0 {
-		text += "; needs a restart: " + strings.Join(r.Restart, ", ")
-	}
-	if len(r.Overridden) > 0 {
-		text += "; the node's environment overrides the file: " + strings.Join(r.Overridden, ", ")
-	}
-	return text
 }

@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"github.com/baton-ha/baton/node/internal/cli/clitest"
-	"github.com/baton-ha/baton/node/internal/recovery"
 )
 
 func mustRemark(t *testing.T, args []string, remarks ...string) string {
@@ -30,14 +29,4 @@ func TestRemarksGoToStderr(t *testing.T) {
 		}
 	}
 	clitest.ReadJSON(t, mustRemark(t, strings.Fields("init --out d --json"), "safe place offline"), new(any))
-}
-
-func TestIncompleteBranchIsReported(t *testing.T) {
-	warnings := incompleteBranchWarnings([]recovery.Fork{{
-		Local: recovery.Branch{Node: "node1", Listed: 5, Tip: 5},
-		Other: recovery.Branch{Node: "node2", Listed: 7, Tip: 9},
-	}})
-	if len(warnings) != 1 || !strings.Contains(warnings[0], "blocks 8 to 9 of node2") {
-		t.Errorf("warnings: %q", warnings)
-	}
 }

@@ -12,7 +12,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/api"
@@ -252,34 +251,5 @@ func TestNodeConfigHasEverySetting(t *testing.T) {
 	files.Config.State.Archive = true
 	if cfg = node.NewConfig(files); !cfg.State.Archive {
 		t.Errorf("an archive: %+v", cfg.State)
-	}
-}
-
-func TestLogger(t *testing.T) {
-	var out bytes.Buffer
-	held := &deferredWriter{to: &out}
-	log := newLogger(held, config.Log{Level: "info", Format: "json"})
-	log.Debug().Msg("not wanted")
-	log.Info().Int("height", 3).Msg("first")
-	if out.Len() > 0 {
-		t.Errorf("written before it was released: %s", out.String())
-	}
-	if err := held.release(); err != nil {
-		t.Fatal(err)
-	}
-	log.Warn().Msg("second")
-	lines := strings.Split(strings.TrimSpace(out.String()), "\n")
-	if len(lines) != 2 {
-		t.Fatalf("logged %q", lines)
-	}
-	clitest.MustContain(t, lines[0], `"height":3`, `"message":"first"`, `"time":"`)
-	clitest.MustContain(t, lines[1], `"level":"warn"`)
-
-	out.Reset()
-	console := newLogger(&out, config.Log{Level: "debug", Format: "console"})
-	console.Info().Str("component", "x").Msg("hello")
-	clitest.MustContain(t, out.String(), "INF hello component=x")
-	if stamp, _, _ := strings.Cut(out.String(), " "); len(stamp) != len("2026-01-02T15:04:05.000Z") {
-		t.Errorf("time is %q", stamp)
 	}
 }

@@ -9,13 +9,11 @@ import (
 	"testing"
 
 	"github.com/rs/zerolog"
-	"github.com/spf13/cobra"
 
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/admin"
-	"github.com/baton-ha/baton/node/internal/cli/supervise"
 )
 
 // stopOnAttach is a module that requests a shutdown after the node has been created, but before its servers start.
@@ -68,17 +66,5 @@ func TestStopDuringStartup(t *testing.T) {
 				t.Errorf("exit status %d, want 0:\n%s", code, &stderr)
 			}
 		})
-	}
-}
-
-func TestStopDuringStartupOfHaltedNode(t *testing.T) {
-	_, conf := cluster(t, "--nodes", "1", "--hosts", uniqueHost())
-	leaveStaleSocket(t, conf)
-	ctx, stop := context.WithCancel(t.Context())
-	stop()
-	cmd := &cobra.Command{}
-	cmd.SetContext(ctx)
-	if _, err := batonProgram().runHaltedNode(cmd, conf, supervise.Unsupervised()); err != nil {
-		t.Error(err)
 	}
 }

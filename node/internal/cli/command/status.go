@@ -6,7 +6,6 @@ import (
 	"os"
 	"slices"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -115,17 +114,6 @@ func (p *Program) printStatus(cmd *cobra.Command, r *operator.Report, asJSON, wa
 	return output.Text(cmd, "%s", p.substituteName(text))
 }
 
-// formatTable formats rows as aligned columns.
-func formatTable(rows [][]string) string {
-	var text strings.Builder
-	w := tabwriter.NewWriter(&text, 0, 0, 2, ' ', 0)
-	for _, row := range rows {
-		fmt.Fprintln(w, strings.Join(row, "\t")) //nolint:errcheck // into memory
-	}
-	_ = w.Flush() // writing to a strings.Builder cannot fail
-	return text.String()
-}
-
 func memberRow(c *api.Cluster, m api.ClusterMember) []string {
 	mark, role := "  ", "follower"
 	switch {
@@ -184,4 +172,10 @@ func formatReasons(problems []api.Problem) string {
 	return cmp.Or(strings.Join(slices.Compact(words), ","), "ok")
 }
 
-func fromMicros(n int64) time.Duration { return time.Duration(n) * time.Microsecond }
+// exitErrorFor converts a health level into a command's return value: nil for OK, and otherwise an exitError.
+func exitErrorFor(level api.Level) error {
+	if level == api.LevelOK {
+		return nil
+	}
+	return exitError(level.ExitStatus())
+}

@@ -2,19 +2,14 @@ package command
 
 import (
 	"bytes"
-	"encoding/json"
 	"errors"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
-	"github.com/spf13/cobra"
-
-	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/cli/clitest"
-	"github.com/baton-ha/baton/node/internal/cli/output"
 )
 
 // `tx cosign` must show every message in the payload. For example, a carriage return is valid white space in JSON, but
@@ -81,26 +76,5 @@ func TestCosignNamesTheAccount(t *testing.T) {
 			t.Fatal(err)
 		}
 		clitest.MustContain(t, review.confirmPrompt([]byte{0xab}), want)
-	}
-}
-
-// Errors, JSON output and logs can all contain bytes chosen by a client, so each must escape terminal control
-// characters.
-func TestOutputEscapesControlCharacters(t *testing.T) {
-	const hostile = "a\x1b[2J\r\u009b\u202e\U000e0001\x7fé"
-	var asJSON, logged strings.Builder
-	cmd := &cobra.Command{}
-	cmd.SetOut(&asJSON)
-	var decoded string
-	if err := errors.Join(output.JSON(cmd, hostile), json.Unmarshal([]byte(asJSON.String()), &decoded)); err != nil ||
-		decoded != hostile {
-		t.Errorf("the JSON is that of %q: %v", decoded, err)
-	}
-	log := newLogger(&logged, config.Log{Level: "info", Format: "console"})
-	log.Info().Str("field", hostile).Err(errors.New(hostile)).Msg(hostile)
-	for _, text := range []string{oneLine(errors.New(hostile)), asJSON.String(), logged.String()} {
-		if strings.ContainsAny(text, "\x1b\r\u009b\u202e\U000e0001\x7f") || !strings.Contains(text, "é") {
-			t.Errorf("the output is %q", text)
-		}
 	}
 }

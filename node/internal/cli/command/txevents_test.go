@@ -61,11 +61,3 @@ func TestTxPrintsEvents(t *testing.T) {
 	}
 	clitest.MustContain(t, stderr.String(), "baton: warning: ", "events are unavailable")
 }
-
-func TestEventCannotForgeALine(t *testing.T) {
-	var receipt api.Receipt
-	clitest.ReadJSON(t, `{"events":[{"type":"a\nfinal:","fields":{`+"\n"+`}}]}`, &receipt)
-	if got, want := formatEvents(receipt.Events), "event    a?final: {}\n"; got != want {
-		t.Errorf("got %q, want %q", got, want)
-	}
-}

@@ -355,3 +355,5 @@ func formatFieldDiffs(fields []adminapi.FieldDifference, more int) string {
 	}
 	return cmp.Or(strings.Join(parts, ", "), "only the encoding differs")
 }
+
+func fromMicros(n int64) time.Duration { return time.Duration(n) * time.Microsecond }
