@@ -24,7 +24,7 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-func batonProgram() *command.Program {
+func batonProgram() *command.CLI {
 	return command.New("baton", command.Registered(), chain.Ledger())
 }
 

@@ -5,15 +5,21 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"fmt"
 	"io"
+	"math/rand/v2"
+	"net"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/baton-ha/baton/node/internal/admin"
 )
 
-// Program is the part of *command.Program that tests need.
+// Program is the part of *command.CLI that tests need.
 type Program interface {
 	Execute(ctx context.Context, args []string, stdout, stderr io.Writer) int
 }
@@ -121,4 +127,28 @@ func Reply(t *testing.T, w http.ResponseWriter, status int, v any) {
 	if err := json.NewEncoder(w).Encode(v); err != nil {
 		t.Errorf("answer: %v", err)
 	}
+}
+
+// LeaveStaleSocket creates the admin socket that a crashed node leaves in its data directory. It changes the working
+// directory, because the socket's absolute path may be too long for a socket address.
+func LeaveStaleSocket(t *testing.T, dir string) {
+	t.Helper()
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	t.Chdir(dir)
+	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: admin.SocketName})
+	if err != nil {
+		t.Fatal(err)
+	}
+	l.SetUnlinkOnClose(false)
+	if err := l.Close(); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// UniqueHost returns a random loopback address for this test alone. On 127.0.0.1, another process could be using a
+// port, or could take it while a node restarts.
+func UniqueHost() string {
+	return fmt.Sprintf("127.%d.%d.%d", 10+rand.IntN(200), rand.IntN(250), 1+rand.IntN(250))
 }

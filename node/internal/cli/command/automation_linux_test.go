@@ -52,16 +52,16 @@ func TestRepeatedBootstrapAndAdd(t *testing.T) {
 	s.backUp(0) // a backup prevents a first bootstrap, but repeating the command must still succeed
 	clitest.MustContain(t, s.mustSucceed(s.on(0, "bootstrap --json")...), `"changed": false`)
 
-	host, out := uniqueHost(), s.file(1, "")
+	host, out := clitest.UniqueHost(), s.file(1, "")
 	add := s.on(0, "member add --json --id node2 --host "+host+" --out "+out)
 	awaitOutput(t, add, `"changed": true`, "exit 0")
 	key := s.mustSucceed("key", "show", "--key", s.file(1, "keys/node.json"))
 	awaitOutput(t, add, `"changed": false`, "exit 0")
 	clitest.MustContain(t, s.mustSucceed(s.on(0, "member list")...), "invited, not joined yet  key "+key)
-	awaitOutput(t, s.on(0, "member add --id node2 --host "+uniqueHost()+" --out "+out), "not empty", "exit 1")
+	awaitOutput(t, s.on(0, "member add --id node2 --host "+clitest.UniqueHost()+" --out "+out), "not empty", "exit 1")
 
 	s.startNode(1)
 	awaitOutput(t, s.on(0, "member add --id node2 --host "+host+" --out "+out), "already been added", "exit 0")
-	awaitOutput(t, s.on(0, "member add --id node2 --host "+uniqueHost()+" --out "+out), "is already a member at", "exit 1")
+	awaitOutput(t, s.on(0, "member add --id node2 --host "+clitest.UniqueHost()+" --out "+out), "is already a member at", "exit 1")
 	awaitOutput(t, s.on(0, "member add --id node2 --host "+host+" --out "+t.TempDir()), "already been added", "exit 0")
 }

@@ -25,7 +25,7 @@ import (
 )
 
 func newBackupCmd(p *Program) *cobra.Command {
-	var node backupNode
+	var node BackupNode
 	var job backup.Job
 	cmd := &cobra.Command{
 		Use: "backup", Short: "Back up the state and new blocks", Args: cobra.NoArgs,
@@ -42,7 +42,7 @@ func newBackupCmd(p *Program) *cobra.Command {
 			"use at most a tenth of a CPU core. A run fails if it makes no progress for 30 minutes.",
 		Example: "  baton backup",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := node.prepare(&job); err != nil {
+			if err := node.Prepare(&job); err != nil {
 				return backup.RecordFailure(cmd.Context(), &node, err)
 			}
 			to := strings.TrimSuffix(node.config.Backup.To, "/")
@@ -80,14 +80,14 @@ func formatBackup(to string, res *backup.Result) string {
 	return "no backup is due on this node\n"
 }
 
-// backupNode implements [backup.Node] for the running node that --config selects, using its admin socket.
-type backupNode struct {
+// BackupNode implements [backup.Node] for the running node that --config selects, using its admin socket.
+type BackupNode struct {
 	adminFlags
 	config *config.Config
 }
 
-// prepare loads the node's config and fills in the job's store, recipient, retention and chain.
-func (n *backupNode) prepare(job *backup.Job) (err error) {
+// Prepare loads the node's config and fills in the job's store, recipient, retention and chain.
+func (n *BackupNode) Prepare(job *backup.Job) (err error) {
 	p := n.program
 	if n.config, err = p.Load(n.ConfigFile); err != nil {
 		return err
@@ -112,24 +112,28 @@ func (n *backupNode) prepare(job *backup.Job) (err error) {
 	return err
 }
 
-func (n *backupNode) BackupStatus(ctx context.Context) (s adminapi.BackupStatus, err error) {
+// BackupStatus implements [backup.Node].
+func (n *BackupNode) BackupStatus(ctx context.Context) (s adminapi.BackupStatus, err error) {
 	err = n.Call(ctx, http.MethodGet, "/backup", nil, &s)
 	return s, err
 }
 
-func (n *backupNode) RecordBackup(ctx context.Context, r adminapi.BackupRecord) error {
+// RecordBackup implements [backup.Node].
+func (n *BackupNode) RecordBackup(ctx context.Context, r adminapi.BackupRecord) error {
 	return n.Call(ctx, http.MethodPost, "/backup", r, &struct{}{})
 }
 
-func (n *backupNode) ExportState(ctx context.Context, w io.Writer) error {
+// ExportState implements [backup.Node].
+func (n *BackupNode) ExportState(ctx context.Context, w io.Writer) error {
 	return n.download(ctx, w, "/backup/state")
 }
 
-func (n *backupNode) ExportHistory(ctx context.Context, w io.Writer, blocks block.HeightRange) error {
+// ExportHistory implements [backup.Node].
+func (n *BackupNode) ExportHistory(ctx context.Context, w io.Writer, blocks block.HeightRange) error {
 	return n.download(ctx, w, fmt.Sprintf("/history?from=%d&to=%d", blocks.From, blocks.To))
 }
 
-func (n *backupNode) download(ctx context.Context, w io.Writer, path string) error {
+func (n *BackupNode) download(ctx context.Context, w io.Writer, path string) error {
 	dataDir := n.config.Paths().DataDir
 	return admin.CallRaw(ctx, n.config.ID, dataDir, http.MethodGet, path, nil, func(r io.Reader) error {
 		_, err := io.Copy(w, r)
@@ -139,7 +143,7 @@ func (n *backupNode) download(ctx context.Context, w io.Writer, path string) err
 
 // Manifest implements [backup.Node]. It rereads the node's files, because the processor key may have been rotated
 // since the backup started.
-func (n *backupNode) Manifest(ctx context.Context) (*backup.Manifest, error) {
+func (n *BackupNode) Manifest(ctx context.Context) (*backup.Manifest, error) {
 	files, cfg, err := n.program.openRecovery(n.ConfigFile)
 	if err != nil {
 		return nil, err

@@ -116,9 +116,9 @@ func TestCertificateRenewal(t *testing.T) {
 
 func TestMoveMentionsTheCertificate(t *testing.T) {
 	s := newSite(t, 1)
-	if out := s.warns(s.on(0, "member move --host "+uniqueHost())...); strings.Contains(out, "new certificate") {
+	if out := s.warns(s.on(0, "member move --host "+clitest.UniqueHost())...); strings.Contains(out, "new certificate") {
 		t.Errorf("a node without TLS needs no certificate:\n%s", out)
 	}
 	s.useTLS(0, freshLeaf, freshIssuer)
-	mustRemark(t, s.on(0, "member move --host "+uniqueHost()), "new certificate", s.file(0, "cert.pem"))
+	mustRemark(t, s.on(0, "member move --host "+clitest.UniqueHost()), "new certificate", s.file(0, "cert.pem"))
 }

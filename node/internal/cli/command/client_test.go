@@ -30,7 +30,11 @@ func TestClientTypeScript(t *testing.T) {
 }
 
 func TestDryRunSendsNoSignature(t *testing.T) {
-	for _, cmd := range newTxCmd(batonProgram()).Commands() {
+	tx, _, err := newRootCmd(batonProgram().Program).Find([]string{"tx"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, cmd := range tx.Commands() {
 		if cmd.Flags().Lookup("dry-run") == nil {
 			t.Errorf("tx %s has no --dry-run", cmd.Name())
 		}

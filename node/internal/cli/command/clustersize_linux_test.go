@@ -15,7 +15,7 @@ import (
 func (s *site) addNode(via int) {
 	s.t.Helper()
 	i := len(s.hosts)
-	s.hosts = append(s.hosts, uniqueHost())
+	s.hosts = append(s.hosts, clitest.UniqueHost())
 	add := fmt.Sprintf("member add --id node%d --host %s --out %s", i+1, s.hosts[i], s.file(i, ""))
 	awaitOutput(s.t, s.on(via, add), "exit 0")
 	s.startNode(i)

@@ -264,7 +264,7 @@ func TestDevSuggestsAValidMessage(t *testing.T) {
 	app := newOops("1")
 	app.Handlers = chain.Handlers{chain.On("send", func(*chain.Context, order) error { return nil })}
 	p := New("baton", nil, app)
-	got := p.sampleTx(newRootCmd(p), "1", "alice", "bob")
+	got := p.Program.sampleTx(newRootCmd(p.Program), "1", "alice", "bob")
 	if want := "message-send --key alice --message-key test --count 1 --seller bob --max-price 1"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}

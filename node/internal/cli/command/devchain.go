@@ -52,6 +52,7 @@ func (p *Program) useDevChain(cmd *cobra.Command) error {
 	return nil
 }
 
+// isDevAccount reports whether text is the name of a development account, such as alice.
 func isDevAccount(text string) bool { return slices.Contains(dev.AccountNames(), text) }
 
 // resolveAccount replaces the name of a funded account with its ID, but only on a development chain: anybody could

@@ -19,7 +19,7 @@ func newDocsManCmd(p *Program) *cobra.Command {
 		Long: "man writes one page for each command. SOURCE_DATE_EPOCH sets their date.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			head := &doc.GenManHeader{
-				Section: "1", Source: p.Name + " " + p.version,
+				Section: "1", Source: p.Name + " " + version,
 				Manual: p.Name,
 			}
 			if text := os.Getenv("SOURCE_DATE_EPOCH"); text != "" {

@@ -60,6 +60,7 @@ type adminFlags struct {
 	asJSON  bool
 }
 
+// add registers the flags on cmd.
 func (f *adminFlags) add(cmd *cobra.Command, p *Program) {
 	f.program = p
 	f.Binary = &p.Binary
@@ -76,11 +77,13 @@ func addPassphraseFlag(cmd *cobra.Command, from *string) {
 			"or the source configured for the key's node)")
 }
 
+// addUserFlag adds the --user flag, which names the user that runs the node.
 func addUserFlag(cmd *cobra.Command, name *string) {
 	cmd.Flags().StringVar(name, "user", "",
 		"user that runs the node (default: the user of its systemd unit, or the current user)")
 }
 
+// addGenesisHashFlag adds the --genesis-hash flag, which identifies the chain that a command trusts.
 func addGenesisHashFlag(cmd *cobra.Command, hash *string) {
 	cmd.Flags().StringVar(hash, "genesis-hash", "",
 		"hash of the chain's block 0 (default: derived from the genesis file, if possible)")

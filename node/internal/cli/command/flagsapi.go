@@ -46,6 +46,14 @@ func (f *APIFlags) Add(cmd *cobra.Command, p *Program, withConfig bool, timeout 
 	}
 }
 
+// AddOptional registers the flags for a command that works offline unless --api is set.
+func (f *APIFlags) AddOptional(cmd *cobra.Command, p *Program, timeout time.Duration) {
+	f.program = p
+	cmd.Flags().StringSliceVar(&f.urls, "api", nil, "API addresses of one or more nodes: http://host:port[,...]")
+	cmd.Flags().Var(duration.Flag(&f.timeout, timeout), "timeout", "how long to retry")
+	f.token.Add(cmd, p)
+}
+
 // Open returns a client for the selected nodes, and a context that expires after --timeout. The caller must call done.
 func (f *APIFlags) Open(parent context.Context) (ctx context.Context, c *client.Client, done func(), err error) {
 	if f.timeout <= 0 {

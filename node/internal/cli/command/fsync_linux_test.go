@@ -37,6 +37,6 @@ func TestCommandsSyncFiles(t *testing.T) {
 
 		next, restore := s.successor(1)
 		trace.Expect(next.dir, func() { next.mustSucceed(append(restore, "--to", "1")...) },
-			"write "+undoneFile, "fsync "+undoneFile, "fsync node1/config.json")
+			"write undone.jsonl", "fsync undone.jsonl", "fsync node1/config.json")
 	})
 }

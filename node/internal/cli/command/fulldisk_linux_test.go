@@ -67,7 +67,7 @@ func withPrivateMounts(t *testing.T, test func()) {
 type diskCluster struct {
 	*launch.Cluster
 	t          *testing.T
-	program    *Program
+	program    *CLI
 	dir        string
 	processors []*launch.Node
 	sender     *client.Sender
@@ -79,7 +79,7 @@ func newDiskCluster(t *testing.T, nodes, replicas int, env ...string) *diskClust
 	c := &diskCluster{Cluster: launch.NewCluster(), t: t, program: New("baton", allModules, newRowsApp()), dir: t.TempDir()}
 	base, err := launch.FindPorts(t.Context(), nodes+replicas)
 	c.must(err)
-	c.must(c.Init(c.program.Program, os.Args[:1], provision.InitOptions{
+	c.must(c.Init(c.program.Binary.Program, os.Args[:1], provision.InitOptions{
 		Out: c.dir, Nodes: nodes, Replicas: replicas, BasePort: base, ChainVersion: "rows-1", Apps: c.program.Apps,
 		Fund: map[string]map[string]string{apptest.Account("ann").String(): {"native": "1000"}},
 	}))
@@ -268,7 +268,7 @@ func TestFullDisksStayReadable(t *testing.T) {
 		} {
 			clitest.MustContain(t, clitest.MustFail(t, c.program, args...), "not enough disk space")
 		}
-		backups := backupNode{}
+		backups := BackupNode{}
 		backups.Binary, backups.ConfigFile, backups.Timeout = &c.program.Binary, node.Config, diskTimeout
 		status, err := backups.BackupStatus(t.Context())
 		if c.must(err); !slices.Equal(status.Record.Saved, []block.HeightRange{status.Blocks}) {

@@ -36,7 +36,7 @@ func (shopCommands) Commands() []*cobra.Command {
 func TestHelpHasGroups(t *testing.T) {
 	const common = "Usage, Getting started, Administration, Troubleshooting, Disaster recovery, Applications, "
 	for _, tt := range []struct {
-		program  *Program
+		program  *CLI
 		headings string
 		groups   map[string]string
 	}{
@@ -83,7 +83,7 @@ func TestDurationFlagsAcceptDays(t *testing.T) {
 			walk(sub)
 		}
 	}
-	walk(newRootCmd(batonProgram()))
+	walk(newRootCmd(batonProgram().Program))
 	if checked == 0 {
 		t.Error("found no duration flags")
 	}
@@ -92,7 +92,7 @@ func TestDurationFlagsAcceptDays(t *testing.T) {
 // Every command in the "Getting started" and "Administration" groups has an example, and every example is a valid
 // invocation of its command.
 func TestExamples(t *testing.T) {
-	for _, p := range []*Program{batonProgram(), New("shop", nil, chain.Ledger())} {
+	for _, p := range []*CLI{batonProgram(), New("shop", nil, chain.Ledger())} {
 		var walk func(cmd *cobra.Command, needed bool)
 		walk = func(cmd *cobra.Command, needed bool) {
 			needed = needed || cmd.GroupID == GroupGettingStarted || cmd.GroupID == GroupAdministration
@@ -110,14 +110,14 @@ func TestExamples(t *testing.T) {
 				walk(sub, needed && cmd.Name() != "completion") // cobra provides the help for each shell
 			}
 		}
-		root := newRootCmd(p)
+		root := newRootCmd(p.Program)
 		setUpHelp(root)
 		walk(root, false)
 	}
 }
 
 // parseExample validates the flags and arguments of a shell command line, including its $(...) substitutions.
-func parseExample(p *Program, line string) error {
+func parseExample(p *CLI, line string) error {
 	inner := regexp.MustCompile(`\$\((.*?)\)`)
 	for _, m := range inner.FindAllStringSubmatch(line, -1) {
 		if err := parseExample(p, m[1]); err != nil {
@@ -125,7 +125,7 @@ func parseExample(p *Program, line string) error {
 		}
 	}
 	line, _, _ = strings.Cut(inner.ReplaceAllString(line, receiver), " >")
-	root := newRootCmd(p) // use a new root, because parsed flags keep their values
+	root := newRootCmd(p.Program) // use a new root, because parsed flags keep their values
 	setUpHelp(root)
 	cmd, args, err := root.Find(strings.Fields(line)[1:])
 	if err != nil {

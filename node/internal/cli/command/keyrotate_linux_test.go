@@ -29,7 +29,7 @@ func TestGrantWithExternalSignature(t *testing.T) {
 	}
 	openssl("genpkey", "-algorithm", "ed25519", "-out", "root.pem")
 	der := openssl("pkey", "-in", "root.pem", "-pubout", "-outform", "DER")
-	mustSucceed(t, "init", "--nodes", "1", "--hosts", uniqueHost(), "--out", file("c"),
+	mustSucceed(t, "init", "--nodes", "1", "--hosts", clitest.UniqueHost(), "--out", file("c"),
 		"--root-key", hex.EncodeToString(der[len(der)-ed25519.PublicKeySize:]))
 	conf, request := file("c/node1/config.json"), file("request.json")
 	defer start(t, conf).wait(t)

@@ -71,7 +71,7 @@ func TestLogWithoutReader(t *testing.T) {
 		t.Skip("too long for -short")
 	}
 	me := filepath.Join(t.TempDir(), "me.json")
-	host := uniqueHost()
+	host := clitest.UniqueHost()
 	_, conf := cluster(t, "--nodes", "1", "--hosts", host, "--fund",
 		strings.TrimSpace(mustSucceed(t, "key", "new", "--out", me))+"=100")
 	log, reader := fullPipe(t)

@@ -2,6 +2,7 @@ package command
 
 import (
 	"bytes"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -57,7 +58,7 @@ func RunTests(m *testing.M, modules []Module) {
 }
 
 // batonProgram returns the program with the built-in ledger.
-func batonProgram() *Program { return New("baton", allModules, chain.Ledger()) }
+func batonProgram() *CLI { return New("baton", allModules, chain.Ledger()) }
 
 func baton(t *testing.T, args ...string) (code int, stdout, stderr string) {
 	t.Helper()
@@ -90,7 +91,7 @@ func closedURL() string {
 }
 
 func TestEveryCommandHasHelp(t *testing.T) {
-	root := newRootCmd(batonProgram())
+	root := newRootCmd(batonProgram().Program)
 	var walk func(path []string)
 	seen := 0
 	walk = func(path []string) {
@@ -335,9 +336,9 @@ func TestKeys(t *testing.T) {
 	if shown := strings.TrimSpace(mustSucceed(t, "key", "show", "--key", path)); shown != pub {
 		t.Errorf("shown %q, made %q", shown, pub)
 	}
-	var shown publicKeyInfo
+	var shown map[string]string
 	clitest.ReadJSON(t, mustSucceed(t, "key", "show", "--json", "--key", path), &shown)
-	if shown != (publicKeyInfo{Type: "ed25519", PublicKey: pub, File: path}) {
+	if !maps.Equal(shown, map[string]string{"type": "ed25519", "public_key": pub, "file": path}) {
 		t.Errorf("shown %+v", shown)
 	}
 	before, _ := os.ReadFile(path)

@@ -38,7 +38,7 @@ func TestAddReplacesRemovedNodes(t *testing.T) {
 	add := func(i int, host string) []string {
 		return s.on(0, fmt.Sprintf("member add --id node%d --host %s --out %s", i+1, host, s.file(i, "")))
 	}
-	awaitOutput(t, add(1, uniqueHost()), "node2 is already a member", "member replace", "exit 1")
+	awaitOutput(t, add(1, clitest.UniqueHost()), "node2 is already a member", "member replace", "exit 1")
 	awaitOutput(t, add(3, s.hosts[1]), "node2 already uses the address", "HOST:PORT", "exit 1")
 	for i := 2; i > 0; i-- {
 		id := fmt.Sprint("node", i+1)
@@ -71,7 +71,7 @@ func TestFailedAddLeavesNoFiles(t *testing.T) {
 	out := filepath.Join(t.TempDir(), "node2")
 	long := strings.Repeat("abcdefghi.", 24) + "abc.localhost"
 	clitest.MustContain(t, mustFail(t, s.on(0, "member add --id node2 --out "+out+" --host "+long)...), "you can repeat")
-	awaitOutput(t, s.on(0, "member add --id node2 --out "+out+" --host "+uniqueHost()), "node2 may join", "exit 0")
+	awaitOutput(t, s.on(0, "member add --id node2 --out "+out+" --host "+clitest.UniqueHost()), "node2 may join", "exit 0")
 }
 
 // replaceKey gives node i a new node key. It runs `member replace` without --host on the node with index at, copies the
@@ -146,7 +146,7 @@ func TestNewNodeKeysWithAVoterDown(t *testing.T) {
 	awaitOutput(t, s.on(0, "status"), "WARNING: 2 of 3 voters")
 	replace := "member replace --id node2 --out " + t.TempDir()
 	awaitOutput(t, s.on(0, replace), "use --force to accept that the chain stalls", "exit 1")
-	awaitOutput(t, s.on(0, replace+" --force --host "+uniqueHost()), "too few healthy voters would remain (1,", "exit 1")
+	awaitOutput(t, s.on(0, replace+" --force --host "+clitest.UniqueHost()), "too few healthy voters would remain (1,", "exit 1")
 	for i := range 2 {
 		s.replaceKey(1-i, i, "--force", "The chain stalls")
 		s.pay()

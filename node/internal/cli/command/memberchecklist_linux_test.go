@@ -9,8 +9,9 @@ import (
 	"github.com/baton-ha/baton/node/internal/cli/clitest"
 )
 
-// mustPrintChecklist repeats a command until it succeeds, and checks that it then prints exactly the wanted steps.
-func mustPrintChecklist(t *testing.T, args []string, want checklist) {
+// mustPrintChecklist repeats a command until it succeeds, and checks that it then prints exactly the steps with the
+// wanted labels.
+func mustPrintChecklist(t *testing.T, args []string, want ...string) {
 	t.Helper()
 	var stderr string
 	eventually(t, strings.Join(args, " "), func() (ok bool) {
@@ -19,7 +20,7 @@ func mustPrintChecklist(t *testing.T, args []string, want checklist) {
 		return code == 0
 	})
 	for _, step := range want {
-		clitest.MustContain(t, stderr, string(step))
+		clitest.MustContain(t, stderr, "\n  - "+step+": ")
 	}
 	if got := strings.Count(stderr, "\n  - "); got != len(want) {
 		t.Errorf("%v prints %d steps, want %d:\n%s", args, got, len(want), stderr)
@@ -39,11 +40,12 @@ func TestMembershipChecklist(t *testing.T) {
 		clitest.MustContain(t, mustFail(t, s.on(0, "member add --id node2 "+remote)...), "loopback", "member move")
 	}
 
-	mustPrintChecklist(t, s.on(0, "member add --id node2 --host "+uniqueHost()+out()), newMachineChecklist)
-	mustPrintChecklist(t, s.on(0, "member add --id node3 --addr "+uniqueHost()+":7000 --key "+key), newMachineChecklist)
-	mustPrintChecklist(t, s.on(0, "member replace --id node2 --host "+uniqueHost()+out()), newMachineChecklist)
-	mustPrintChecklist(t, s.on(0, "member replace --id node2"+out()), newKeyChecklist)
-	mustPrintChecklist(t, s.on(0, "member move --force --host "+uniqueHost()), newAddressChecklist)
+	newMachine := []string{"Firewalls", "Environment", "Other nodes", "Clients"}
+	mustPrintChecklist(t, s.on(0, "member add --id node2 --host "+clitest.UniqueHost()+out()), newMachine...)
+	mustPrintChecklist(t, s.on(0, "member add --id node3 --addr "+clitest.UniqueHost()+":7000 --key "+key), newMachine...)
+	mustPrintChecklist(t, s.on(0, "member replace --id node2 --host "+clitest.UniqueHost()+out()), newMachine...)
+	mustPrintChecklist(t, s.on(0, "member replace --id node2"+out()), "Other nodes")
+	mustPrintChecklist(t, s.on(0, "member move --force --host "+clitest.UniqueHost()), "Firewalls", "Other nodes", "Clients")
 }
 
 // All machines move to another subnet at once. Each node then reaches nobody, and the advice of status must help.

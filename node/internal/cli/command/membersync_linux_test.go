@@ -145,7 +145,7 @@ func TestSyncedNodeRejoins(t *testing.T) {
 	s.wantCurrentPeers(0)
 	s.stopNode(2)
 	s.must(os.RemoveAll(s.file(2, "")))
-	s.hosts[2] = uniqueHost()
+	s.hosts[2] = clitest.UniqueHost()
 	awaitOutput(t, s.on(1, "member replace --id node3 --host "+s.hosts[2]+" --out "+s.file(2, "")), "exit 0")
 	s.wantCurrentPeers(1)
 	s.wantMarked(s.file(2, processorKey), true)
@@ -180,7 +180,7 @@ func TestSyncWithUnwritableFiles(t *testing.T) {
 	s.start()
 	s.pay()
 	add := func(id string) []string {
-		return s.on(0, "member add --id "+id+" --host "+uniqueHost()+" --out "+filepath.Join(s.dir, id))
+		return s.on(0, "member add --id "+id+" --host "+clitest.UniqueHost()+" --out "+filepath.Join(s.dir, id))
 	}
 	unblockKey, unblockConfig := s.blockRewrite(0, processorKey), s.blockRewrite(0, "config.json")
 	clitest.MustRemark(t, s.program, add("node2"), "warning: cannot record in", "warning: cannot update peers", `"id":"node2"`)
@@ -223,13 +223,13 @@ func TestMoveKeepsCorrectedPeers(t *testing.T) {
 	s := newSite(t, 1)
 	s.start()
 	s.pay()
-	oldHost, newHost := uniqueHost(), uniqueHost()
+	oldHost, newHost := clitest.UniqueHost(), clitest.UniqueHost()
 	s.mustSucceed(s.on(0, "member add --id node2 --host "+oldHost+" --out "+s.file(1, ""))...)
 	s.stop()
 
 	peers := func() string { return s.mustSucceed(s.on(0, "config get peers")...) }
 	s.set(0, "peers", strings.Replace(peers(), oldHost+":", newHost+":", 1))
-	s.mustSucceed(s.on(0, "member move --host "+uniqueHost())...)
+	s.mustSucceed(s.on(0, "member move --host "+clitest.UniqueHost())...)
 	clitest.MustContain(t, peers(), newHost+":")
 }
 

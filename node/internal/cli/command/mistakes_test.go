@@ -34,7 +34,7 @@ import (
 type oopsCluster struct {
 	*testing.T
 	*launch.Cluster
-	program    *Program
+	program    *CLI
 	processors []*launch.Node
 	client     *client.Client
 	ann, bob   *client.Sender
@@ -67,7 +67,7 @@ func newOopsCluster(t *testing.T, replicas, indexers int) *oopsCluster {
 	for _, name := range append([]string{"ann", "bob"}, carelessUsers...) {
 		fund[apptest.Account(name).String()] = map[string]string{"native": "1000"}
 	}
-	c.ok(c.Init(c.program.Program, []string{os.Args[0]}, provision.InitOptions{
+	c.ok(c.Init(c.program.Binary.Program, []string{os.Args[0]}, provision.InitOptions{
 		Out: dir, Nodes: 3, BasePort: base, Replicas: replicas, Indexers: indexers,
 		ChainVersion: "oops-1", Apps: c.program.Apps, Fund: fund,
 	}))
@@ -384,7 +384,7 @@ func TestMistakeQuery(t *testing.T) {
 	request := func(method, path, body string, status int, text string) {
 		t.Helper()
 		c.await(fmt.Sprint(status, " for ", path), func() (bool, error) {
-			ctx, cancel := context.WithTimeout(t.Context(), reportInterval)
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
 			req, _ := http.NewRequestWithContext(ctx, method, n.URL+path, strings.NewReader(body))
 			resp, err := c.HTTP.Do(req)

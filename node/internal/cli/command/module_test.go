@@ -60,7 +60,7 @@ func TestListenersDoNotRequireBridgeModule(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "cluster")
 	clitest.MustSucceed(t, bare, "init", "--out", dir, "--listeners", "2/3", "--approvers", "1/1")
 	var hashes []block.Hash
-	for _, p := range []*Program{bare, batonProgram()} {
+	for _, p := range []*CLI{bare, batonProgram()} {
 		genesis, err := p.LoadGenesis(filepath.Join(dir, "genesis.json"))
 		if err != nil {
 			t.Fatal(err)

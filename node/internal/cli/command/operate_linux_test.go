@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/rs/zerolog"
+
 	"github.com/baton-ha/baton/node/internal/cli/clitest"
 )
 
@@ -27,7 +29,7 @@ func awaitOutput(t *testing.T, args []string, parts ...string) {
 	}()
 	eventually(t, fmt.Sprintf("%v prints %q", args, parts), func() bool {
 		out.Reset()
-		both := &lockedWriter{w: &out}
+		both := zerolog.SyncWriter(&out)
 		fmt.Fprintf(&out, "\nexit %d", batonProgram().Execute(t.Context(), args, both, both))
 		return !slices.ContainsFunc(parts, func(part string) bool { return !strings.Contains(out.String(), part) })
 	})
@@ -40,7 +42,7 @@ func TestOperatorCommands(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
-	hosts := []string{uniqueHost(), uniqueHost(), uniqueHost()}
+	hosts := []string{clitest.UniqueHost(), clitest.UniqueHost(), clitest.UniqueHost()}
 	dir, _ := cluster(t, "--hosts", strings.Join(hosts, ","))
 	confs := make([]string, 3)
 	nodes := make([]*running, 3)
@@ -94,19 +96,19 @@ func TestOperatorCommands(t *testing.T) {
 	well()
 
 	clitest.MustContain(t, mustFail(t, on(1, "member move --host nosuch.invalid")...), "was not moved", "nosuch.invalid")
-	moved := uniqueHost()
+	moved := clitest.UniqueHost()
 	awaitOutput(t, on(1, "member move --host "+moved), "restart it there", "exit 0")
 	stop(1)
 	nodes[1] = start(t, confs[1])
 	well(moved + ":7000")
 	stop(1)
-	moved = uniqueHost() // this time the node is moved while it is stopped
+	moved = clitest.UniqueHost() // this time the node is moved while it is stopped
 	mustRemark(t, on(1, "member move --host "+moved), "restart it there, and run this command again")
 	nodes[1] = start(t, confs[1])
 	awaitOutput(t, on(1, "member move --host "+moved), "restart it there\n", "exit 0")
 	well(moved + ":7000")
 
-	other, out := uniqueHost(), filepath.Join(t.TempDir(), "new")
+	other, out := clitest.UniqueHost(), filepath.Join(t.TempDir(), "new")
 	well("OK: ")
 	clitest.MustContain(t, mustFail(t, on(0, "member replace --id node3 --host "+other+" --out "+out)...), "and healthy")
 	awaitOutput(t, on(0, "member replace --force --id node3 --host "+other+" --out "+out), "exit 0")

@@ -19,6 +19,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/cli/terminal"
 )
 
+// statusUnknownOutcome is the exit status after an [UnknownOutcomeError].
 const statusUnknownOutcome = 3
 
 // UnknownOutcomeError makes a command exit with status 3, which tells a script that its transaction may have been
@@ -77,6 +78,7 @@ func formatTable(rows [][]string) string {
 	return text.String()
 }
 
+// formatReloadResult summarizes which settings a reload has changed, and which require a restart.
 func formatReloadResult(r adminapi.ReloadResult) string {
 	text := "nothing changed"
 	if len(r.Changed) > 0 {

@@ -2,6 +2,7 @@ package command
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -9,6 +10,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/cli/dev"
+	"github.com/baton-ha/baton/node/internal/cli/flagset"
 	"github.com/baton-ha/baton/node/internal/cli/operator"
 	"github.com/baton-ha/baton/node/internal/offchain"
 	"github.com/baton-ha/baton/node/internal/statemachine"
@@ -19,20 +21,24 @@ import (
 type Commander interface{ Commands() []*cobra.Command }
 
 // Program describes the binary that the commands run in: its name, application versions and modules. Create one with
-// [New].
+// [NewProgram].
 type Program struct {
 	operator.Binary
-	modules []Module
-	version string   // set by the linker, or ""
-	renamed []string // value of the hidden --versions flag, which exists only with the demo module
+	// Release is the version of the binary, as `baton version` prints it.
+	Release string
+	// Args is the current command line.
+	Args []string
+	// Renamed is the value of the hidden --versions flag, which exists only with the demo module.
+	Renamed []string
 
-	args     []string   // the current command line
+	modules  []Module
 	devChain *dev.Chain // the development chain that the current command uses, or nil
 }
 
-// New returns a Program. It takes the same arguments as [Main].
-func New(name string, modules []Module, versions ...chain.App) *Program {
-	p := &Program{modules: modules, version: version}
+// NewProgram returns the Program of a binary with the given name and modules. versions lists the code versions of the
+// application, latest first.
+func NewProgram(name string, modules []Module, versions ...chain.App) *Program {
+	p := &Program{modules: modules}
 	p.Name = name
 	p.Apps = versions
 	for _, m := range modules {
@@ -44,6 +50,7 @@ func New(name string, modules []Module, versions ...chain.App) *Program {
 	return p
 }
 
+// validate returns an error if the binary cannot run any command, for example because it has no application.
 func (p *Program) validate() error {
 	if err := p.Validate(); err != nil {
 		return err
@@ -66,4 +73,27 @@ func (p *Program) genesisFileHash(g *chain.Genesis) (block.Hash, error) {
 		return block.Hash{}, err
 	}
 	return executor.GenesisSource(), nil
+}
+
+// InitRoot adds the global flags to the root command, and the steps that precede every command. Those steps check the
+// command line, and select a default node or chain.
+func (p *Program) InitRoot(root *cobra.Command) {
+	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
+		if err := flagset.CheckSigning(cmd, p.Args); err != nil {
+			return err
+		}
+		if len(p.Renamed) > 0 {
+			p.Apps = chain.Renamed(p.Apps[0], p.Renamed)
+		}
+		if err := p.useDevChain(cmd); err != nil {
+			return err
+		}
+		return p.useDefaultConfig(cmd)
+	}
+	// `demo --upgrade` and the chaos tool use --versions to upgrade a chain without building a second binary.
+	if slices.Contains(p.ModuleNames, "demo") {
+		root.PersistentFlags().StringSliceVar(&p.Renamed, "versions", nil,
+			"for demos: register the application under these version names, latest first")
+		cobra.CheckErr(root.PersistentFlags().MarkHidden("versions"))
+	}
 }

@@ -25,7 +25,7 @@ func shop(version string) chain.App {
 }
 
 // run executes one command line with p.
-func (p *Program) run(t *testing.T, args ...string) (code int, stdout, stderr string) {
+func (p *CLI) run(t *testing.T, args ...string) (code int, stdout, stderr string) {
 	t.Helper()
 	var out, errs bytes.Buffer
 	code = p.Execute(t.Context(), args, &out, &errs)
@@ -53,7 +53,7 @@ func TestProgramHasItsOwnName(t *testing.T) {
 			walk(sub)
 		}
 	}
-	walk(newRootCmd(p))
+	walk(newRootCmd(p.Program))
 	if seen < 30 {
 		t.Errorf("only %d commands", seen)
 	}
@@ -98,7 +98,7 @@ func TestConfigCheckNeedsTheCode(t *testing.T) {
 }
 
 func TestProgramIsValid(t *testing.T) {
-	for want, p := range map[string]*Program{
+	for want, p := range map[string]*CLI{
 		`"My Shop"`:      New("My Shop", allModules, chain.Ledger()),
 		"no application": New("shop", allModules),
 	} {
@@ -233,7 +233,7 @@ func TestMessageCommands(t *testing.T) {
 }
 
 func TestCommander(t *testing.T) {
-	for _, p := range []*Program{
+	for _, p := range []*CLI{
 		New("market", allModules, newMarket()),
 		New("market", allModules, shop("market-2"), newMarket()), // the latest version has no commands
 	} {

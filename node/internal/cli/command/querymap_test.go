@@ -12,12 +12,17 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 )
 
+// fillDays is a message that sets the first Count entries of a map.
+type fillDays struct {
+	Count uint64 `json:"count"`
+}
+
 // slowPipe blocks each write for longer than an unused hold lasts, while the chain continues.
 type slowPipe struct{ cluster *apptest.Cluster }
 
 func (p slowPipe) Write(text []byte) (int, error) {
 	for range 130 {
-		p.cluster.Send("ann", oldNote{Day: 1})
+		p.cluster.Send("ann", fillDays{Count: 1})
 		<-time.After(time.Second)
 	}
 	return len(text), nil
@@ -25,8 +30,8 @@ func (p slowPipe) Write(text []byte) (int, error) {
 
 func TestQueryKeepsItsHoldForASlowPipe(t *testing.T) {
 	days := chain.NewMap[uint64, bool]("days")
-	fill := func(ctx *chain.Context, m oldNote) error {
-		for day := range m.Day {
+	fill := func(ctx *chain.Context, m fillDays) error {
+		for day := range m.Count {
 			if err := days.Set(ctx, day, true); err != nil {
 				return err
 			}
@@ -34,9 +39,9 @@ func TestQueryKeepsItsHoldForASlowPipe(t *testing.T) {
 		return nil
 	}
 	synctest.Test(t, func(t *testing.T) {
-		app := diary("diary-1", chain.Handlers{chain.Uses(days), chain.On("note", fill)})
+		app := chain.App{Name: "diary", Version: "diary-1", Handlers: chain.Handlers{chain.Uses(days), chain.On("fill", fill)}}
 		c := apptest.NewCluster(t, 1, app, apptest.Options{Virtual: true})
-		c.Send("ann", oldNote{Day: chain.MaxPage + 1})
+		c.Send("ann", fillDays{Count: chain.MaxPage + 1})
 		q := queryCommand{cmd: &cobra.Command{}, nodes: APIFlags{timeout: time.Minute}, client: c.Client()}
 		q.cmd.SetOut(slowPipe{c})
 		if err := q.printEntries(t.Context(), "days", url.Values{}); err != nil {

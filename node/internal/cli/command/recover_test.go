@@ -61,7 +61,7 @@ func TestRecoverFromCrashedDir(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
-	host := uniqueHost()
+	host := clitest.UniqueHost()
 	conf, data, crashed := crashedDir(t, host)
 	for _, command := range [][]string{{"block", "verify"}, {"block", "export", "--out", crashed + ".baton"}} {
 		code, _, stderr := batonProgram().run(t, append(command, "--config", conf, "--data-dir", crashed)...)
@@ -108,7 +108,7 @@ func TestRecoverKeepsTheOwner(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
-	conf, data, crashed := crashedDir(t, uniqueHost())
+	conf, data, crashed := crashedDir(t, clitest.UniqueHost())
 	if err := os.RemoveAll(data); err != nil {
 		t.Fatal(err)
 	}
@@ -140,7 +140,7 @@ func TestBootstrap(t *testing.T) {
 		t.Skip("too long for -short")
 	}
 	for _, running := range []bool{false, true} {
-		host := uniqueHost()
+		host := clitest.UniqueHost()
 		_, conf := cluster(t, "--systemd", "--hosts", host, "--chain-id", "mine")
 		state := t.TempDir()
 		if err := errors.Join(replace(conf, "/var/lib/baton/data", state+"/data"),

@@ -59,7 +59,7 @@ func section(file map[string]any, name string) map[string]any {
 // The supervisor forwards SIGHUP to the worker and notifies the service manager. An invalid config file changes nothing
 // and is logged in one line. `baton reload` prints the result.
 func TestReload(t *testing.T) {
-	host := uniqueHost()
+	host := clitest.UniqueHost()
 	_, conf := cluster(t, "--nodes", "1", "--hosts", host)
 	url := at(host)
 	manager := fakeServiceManager(t)
@@ -165,8 +165,8 @@ func TestReloadPeers(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
-	host := uniqueHost()
-	_, conf := cluster(t, "--nodes", "3", "--hosts", host+","+uniqueHost()+","+uniqueHost())
+	host := clitest.UniqueHost()
+	_, conf := cluster(t, "--nodes", "3", "--hosts", host+","+clitest.UniqueHost()+","+clitest.UniqueHost())
 	node := start(t, conf)
 	awaitStatus(t, at(host), "it serves", func(api.Status) bool { return true })
 	edit(t, conf, func(file map[string]any) {
@@ -206,7 +206,7 @@ func TestReloadAppliesAllReloadableKeys(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
-	_, conf := cluster(t, "--nodes", "3", "--hosts", uniqueHost()+","+uniqueHost()+","+uniqueHost())
+	_, conf := cluster(t, "--nodes", "3", "--hosts", clitest.UniqueHost()+","+clitest.UniqueHost()+","+clitest.UniqueHost())
 	dir := filepath.Dir(conf)
 	writeCertificate(t, dir, "old")
 	mustSucceed(t, "config", "set", "--config", conf, "api.tls_cert", "old.crt", "api.tls_key", "old.key")
@@ -287,7 +287,7 @@ func TestEncryptedKeys(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
-	host := uniqueHost()
+	host := clitest.UniqueHost()
 	dir, conf := cluster(t, "--nodes", "1", "--hosts", host)
 	phrase := filepath.Join(dir, "phrase")
 	if err := os.WriteFile(phrase, []byte("a long passphrase\n"), 0o600); err != nil {

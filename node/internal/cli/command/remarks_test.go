@@ -17,7 +17,7 @@ func TestRemarksGoToStderr(t *testing.T) {
 	const conf = " --config c/node1/config.json"
 	for _, tt := range []struct{ command, stdout, remark string }{
 		{
-			"init --out c --chain-id test --hosts " + uniqueHost(), "c/genesis.json for chain test\n",
+			"init --out c --chain-id test --hosts " + clitest.UniqueHost(), "c/genesis.json for chain test\n",
 			"start the nodes with",
 		},
 		{"config set log.level warn" + conf, "updated: log.level\n", "run `baton reload`"},

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"strings"
@@ -18,12 +17,6 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/cli/clitest"
 )
-
-// uniqueHost returns a random loopback address for this test alone. On 127.0.0.1, another process could be using a
-// port, or could take it while a node restarts.
-func uniqueHost() string {
-	return fmt.Sprintf("127.%d.%d.%d", 10+rand.IntN(200), rand.IntN(250), 1+rand.IntN(250))
-}
 
 // at returns the API URL of the node on host.
 func at(host string) string { return fmt.Sprintf("http://%s:7002", host) }
@@ -43,7 +36,7 @@ func start(t *testing.T, configFile string, flags ...string) *running {
 	return startProgram(t, batonProgram(), configFile, flags...)
 }
 
-func startProgram(t *testing.T, p *Program, configFile string, flags ...string) *running {
+func startProgram(t *testing.T, p *CLI, configFile string, flags ...string) *running {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	r := &running{stop: cancel, code: make(chan int, 1)}
@@ -70,7 +63,7 @@ func (r *running) wait(t *testing.T) (code int, stderr string) {
 func TestRunServesUntilItIsStopped(t *testing.T) {
 	me := filepath.Join(t.TempDir(), "me.json")
 	pub := strings.TrimSpace(mustSucceed(t, "key", "new", "--out", me))
-	host := uniqueHost()
+	host := clitest.UniqueHost()
 	dir, conf := cluster(t, "--nodes", "1", "--hosts", host, "--fund", pub+"=100")
 	url := at(host)
 

@@ -38,7 +38,7 @@ func TestKeysAreNotReadable(t *testing.T) {
 		want  int
 	}{{[]string{"--no-supervise", "--allow-debugger"}, 1}, {[]string{"--no-supervise"}, 0}} {
 		allow()
-		host := uniqueHost()
+		host := clitest.UniqueHost()
 		_, conf := cluster(t, "--nodes", "1", "--hosts", host)
 		node := start(t, conf, c.flags...)
 		awaitStatus(t, at(host), "it leads", leads)
@@ -63,7 +63,7 @@ func TestConnectionsDoNotExhaustFDs(t *testing.T) {
 	}
 	me := filepath.Join(t.TempDir(), "me.json")
 	pub := strings.TrimSpace(mustSucceed(t, "key", "new", "--out", me))
-	host := uniqueHost()
+	host := clitest.UniqueHost()
 	_, conf := cluster(t, "--nodes", "1", "--hosts", host, "--fund", pub+"=100")
 	cmd := exec.CommandContext(t.Context(), "sh", "-c", `ulimit -n 320 && exec "$0" run --config "$1"`, os.Args[0],
 		conf)
@@ -92,7 +92,7 @@ func TestConnectionsDoNotExhaustFDs(t *testing.T) {
 			t.Errorf("the limits lack %q:\n%s", want, limits)
 		}
 	}
-	strangers := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(uniqueHost())}, Timeout: 10 * time.Second}
+	strangers := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(clitest.UniqueHost())}, Timeout: 10 * time.Second}
 	for range 400 {
 		for _, port := range []string{"7000", "7002", "7003"} {
 			conn, err := strangers.DialContext(t.Context(), "tcp", host+":"+port)

@@ -39,7 +39,7 @@ func TestRunReplica(t *testing.T) {
 	}
 	me := filepath.Join(t.TempDir(), "me.json")
 	pub := strings.TrimSpace(mustSucceed(t, "key", "new", "--out", me))
-	host, own := uniqueHost(), uniqueHost()
+	host, own := clitest.UniqueHost(), clitest.UniqueHost()
 	dir, conf := cluster(t, "--nodes", "1", "--hosts", host, "--fund", pub+"=100")
 	t.Setenv("BATON_SYNC_LISTEN", host+":7003")
 	processor := start(t, conf)
@@ -83,7 +83,7 @@ func TestReplicaNamesItsConnectionError(t *testing.T) {
 	}
 	secure := httptest.NewTLSServer(http.NotFoundHandler())
 	defer secure.Close()
-	host := uniqueHost()
+	host := clitest.UniqueHost()
 	dir, _ := cluster(t, "--nodes", "1", "--hosts", host)
 	for cause, upstream := range map[string]string{
 		"connection refused": at(host),
@@ -91,7 +91,7 @@ func TestReplicaNamesItsConnectionError(t *testing.T) {
 		"use https://":       strings.Replace(secure.URL, "https:", "http:", 1),
 	} {
 		t.Setenv("BATON_UPSTREAM", upstream)
-		conf := writeReplica(t, dir, host, uniqueHost())
+		conf := writeReplica(t, dir, host, clitest.UniqueHost())
 		replica := start(t, conf)
 		for _, command := range []string{"status", "doctor"} {
 			for limit := time.Now().Add(time.Minute); ; <-time.After(100 * time.Millisecond) {

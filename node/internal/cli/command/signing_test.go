@@ -15,7 +15,7 @@ import (
 
 // offlineSigner runs tx commands that save their transaction without contacting a node.
 type offlineSigner struct {
-	program   *Program
+	program   *CLI
 	key, file string
 }
 

@@ -16,7 +16,7 @@ import (
 // site is a test cluster whose nodes share one backup store.
 type site struct {
 	t                     *testing.T
-	program               *Program
+	program               *CLI
 	dir                   string
 	hosts                 []string
 	nodes                 []*running
@@ -26,7 +26,7 @@ type site struct {
 
 func uniqueHosts(n int) (hosts []string) {
 	for range n {
-		hosts = append(hosts, uniqueHost())
+		hosts = append(hosts, clitest.UniqueHost())
 	}
 	return hosts
 }
@@ -40,7 +40,7 @@ func newSite(t *testing.T, nodes int) *site {
 	return newSiteOf(t, batonProgram(), nodes)
 }
 
-func newSiteOf(t *testing.T, p *Program, nodes int) *site {
+func newSiteOf(t *testing.T, p *CLI, nodes int) *site {
 	t.Helper()
 	tmp := t.TempDir()
 	s := &site{t: t, program: p, hosts: uniqueHosts(nodes), dir: tmp + "/cluster", payer: tmp + "/me.json"}
@@ -147,7 +147,7 @@ func (s *site) successor(nodes int) (*site, []string) {
 }
 
 func (s *site) recoverCommand(i int) []string {
-	return s.on(i, "recover start --chain-id mine --restored "+filepath.Join(s.dir, restoredDir))
+	return s.on(i, "recover start --chain-id mine --restored "+filepath.Join(s.dir, "restored"))
 }
 
 // recoverAll starts every node except the first, runs `recover start` on the first node, and then starts it too.

@@ -54,7 +54,7 @@ func TestProxyInTheEnvironment(t *testing.T) {
 		return cmd
 	}
 	dir, _ := cluster(t, "--nodes", "1")
-	conf := writeReplica(t, dir, far, uniqueHost())
+	conf := writeReplica(t, dir, far, clitest.UniqueHost())
 	replica := command("run", "--no-supervise", "--config", conf)
 	if err := replica.Start(); err != nil {
 		t.Fatal(err)

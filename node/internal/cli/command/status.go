@@ -136,7 +136,7 @@ func memberRow(c *api.Cluster, m api.ClusterMember) []string {
 		return []string{mark + m.ID, m.Addr, role, "-", "-", "-", unheard, "never", "-", "-", "-"}
 	}
 	age := time.Duration(m.ReportAgeMs) * time.Millisecond
-	heard, rtt := health.FormatDuration(age)+" ago", health.FormatDuration(fromMicros(m.RTTMicros))
+	heard, rtt := health.FormatDuration(age)+" ago", health.FormatDuration(time.Duration(m.RTTMicros)*time.Microsecond)
 	lag, since := fmt.Sprint(m.Lag), health.FormatTime(c.Time-m.ReportAgeMs-m.UptimeMs)
 	state := formatReasons(m.Problems)
 	if m.ID == c.Node {

@@ -102,7 +102,7 @@ func TestSupervisedRun(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
-	host := uniqueHost()
+	host := clitest.UniqueHost()
 	dir, conf := cluster(t, "--nodes", "1", "--hosts", host)
 	url := at(host)
 	manager := fakeServiceManager(t)
@@ -138,7 +138,7 @@ func TestSupervisedRun(t *testing.T) {
 
 // The worker exits when its supervisor is killed, and the node can be restarted immediately.
 func TestWorkerExitsWithSupervisor(t *testing.T) {
-	host := uniqueHost()
+	host := clitest.UniqueHost()
 	_, conf := cluster(t, "--nodes", "1", "--hosts", host)
 	url := at(host)
 	before := 0
@@ -166,7 +166,7 @@ func TestWorkerExitsWithSupervisor(t *testing.T) {
 }
 
 func TestRunWithoutSupervisor(t *testing.T) {
-	host := uniqueHost()
+	host := clitest.UniqueHost()
 	_, conf := cluster(t, "--nodes", "1", "--hosts", host)
 	node := start(t, conf, "--no-supervise")
 	st := awaitStatus(t, at(host), "it leads", func(st api.Status) bool { return st.State == api.StateLeader })

@@ -19,7 +19,7 @@ func TestTokens(t *testing.T) {
 	home := t.TempDir()
 	me, tokens := filepath.Join(home, "me.json"), filepath.Join(home, "tokens")
 	pub := strings.TrimSpace(mustSucceed(t, "key", "new", "--out", me))
-	host, own := uniqueHost(), uniqueHost()
+	host, own := clitest.UniqueHost(), clitest.UniqueHost()
 	dir, conf := cluster(t, "--nodes", "1", "--hosts", host, "--fund", pub+"=100")
 	edit(t, conf, func(file map[string]any) {
 		section(file, "sync")["listen"] = host + ":7003"

@@ -19,6 +19,9 @@ import (
 	"github.com/baton-ha/baton/node/internal/cli/clitest"
 )
 
+// exitUnknownOutcome is the documented exit status if the outcome of a transaction is unknown.
+const exitUnknownOutcome = 3
+
 const receiver = "c3c3c3c3c3c3c3c3c3c3c3c3c3c3c3c3c3c3c3c3c3c3c3c3c3c3c3c3c3c3c3c3"
 
 // block0 is the genesis block of fakeNode's chain.
@@ -236,7 +239,10 @@ func TestTransferOutcomes(t *testing.T) {
 			status, stdout, stderr := clitest.Run(t, batonProgram(),
 				args(clitest.Serve(t, node.serve), strings.Fields("--json "+tt.flags)...)...)
 			clitest.MustContain(t, stderr, append(tt.want, "resend with --nonce 7")...)
-			var got txFailure
+			var got struct {
+				Outcome string     `json:"outcome"`
+				Hash    block.Hash `json:"hash"`
+			}
 			clitest.ReadJSON(t, stdout, &got)
 			node.mu.Lock()
 			defer node.mu.Unlock()
@@ -258,7 +264,7 @@ func TestRefusedCosignHasUnknownOutcome(t *testing.T) {
 	clitest.Run(t, batonProgram(), "tx", "transfer", "--api", url, "--key", key, "--to", receiver, "--amount", "5",
 		"--save", saved)
 	status, _, stderr := clitest.Run(t, batonProgram(), "tx", "cosign", saved, "--api", url, "--key", key, "--yes")
-	if status != statusUnknownOutcome {
+	if status != exitUnknownOutcome {
 		t.Errorf("status %d: %s", status, stderr)
 	}
 	clitest.MustContain(t, stderr, "bad_token", "the same file")

@@ -19,7 +19,6 @@ import (
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/cli/flagset"
 	"github.com/baton-ha/baton/node/internal/cli/output"
-	"github.com/baton-ha/baton/raftify/pkg/duration"
 )
 
 func newTxCosignCmd(p *Program) *cobra.Command {
@@ -77,9 +76,7 @@ func newTxCosignCmd(p *Program) *cobra.Command {
 		},
 	}
 	flagset.AddKey(cmd, &tx.Key)
-	cmd.Flags().StringSliceVar(&tx.API.urls, "api", nil, "API addresses of one or more nodes: http://host:port[,...]")
-	tx.API.token.Add(cmd, p)
-	cmd.Flags().Var(duration.Flag(&tx.API.timeout, time.Minute), "timeout", "how long to retry")
+	tx.API.AddOptional(cmd, p, time.Minute)
 	cmd.Flags().BoolVar(&yes, "yes", false, "sign without asking")
 	tx.addDryRun(cmd)
 	flagset.AddJSON(cmd, &tx.AsJSON)

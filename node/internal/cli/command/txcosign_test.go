@@ -46,7 +46,7 @@ messages[1].note         "\x1b[2J\u202e"
 		}
 		before, errBefore := os.ReadFile(file)
 		var stdout, stderr strings.Builder
-		root := newRootCmd(batonProgram())
+		root := newRootCmd(batonProgram().Program)
 		root.SetArgs([]string{"tx", "cosign", file, "--key", key, c.flag})
 		root.SetIn(strings.NewReader(c.response))
 		root.SetOut(&stdout)

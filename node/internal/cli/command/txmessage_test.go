@@ -32,7 +32,7 @@ type (
 func note(ctx *chain.Context, day string) error { return ctx.Set([]byte(day), []byte("rain")) }
 
 // diaryProgram returns a program with two versions, and the config file and URL of a node that runs the first version.
-func diaryProgram(t *testing.T) (p *Program, conf, url string) {
+func diaryProgram(t *testing.T) (p *CLI, conf, url string) {
 	t.Helper()
 	nothing := func(*chain.Context, struct{}) error { return nil }
 	one := diary("diary-1", chain.Handlers{
@@ -47,7 +47,7 @@ func diaryProgram(t *testing.T) (p *Program, conf, url string) {
 	})
 	dir := filepath.Join(t.TempDir(), "cluster")
 	older := New("diary", allModules, one)
-	if code, _, stderr := older.run(t, "init", "--out", dir, "--nodes", "1", "--hosts", uniqueHost()); code != 0 {
+	if code, _, stderr := older.run(t, "init", "--out", dir, "--nodes", "1", "--hosts", clitest.UniqueHost()); code != 0 {
 		t.Fatal(stderr)
 	}
 	u := &upgradeable{
@@ -60,7 +60,7 @@ func diaryProgram(t *testing.T) (p *Program, conf, url string) {
 }
 
 // expect runs a command that must exit with status and print all of wants.
-func (p *Program) expect(t *testing.T, status int, args string, wants ...string) string {
+func (p *CLI) expect(t *testing.T, status int, args string, wants ...string) string {
 	t.Helper()
 	code, stdout, stderr := p.run(t, strings.Fields(args)...)
 	if code != status {

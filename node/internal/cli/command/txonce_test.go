@@ -18,6 +18,12 @@ import (
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
+// printedOutcome is the JSON output of a tx command whose idempotency key is not settled.
+type printedOutcome struct {
+	Outcome string          `json:"outcome"`
+	Error   api.ErrorDetail `json:"error"`
+}
+
 // The steps run in order, against a real node.
 func TestIdempotencyKeyOutcomes(t *testing.T) {
 	c := apptest.NewCluster(t, 1, chain.Ledger(), apptest.Options{Balances: apptest.Balances{"ann": {"native": 100}}})
@@ -93,9 +99,9 @@ func TestUnsettledKeyExitsWithStatus3(t *testing.T) {
 	} {
 		args := append(strings.Fields("tx "+command), "--api", url, "--key", file, "--idempotency-key", "k", "--json")
 		status, stdout, stderr := clitest.Run(t, batonProgram(), args...)
-		var got keyOutcome
+		var got printedOutcome
 		clitest.ReadJSON(t, stdout, &got)
-		if status != statusUnknownOutcome || got.Outcome != "unknown" || got.Error.Code != api.CodeBadToken {
+		if status != exitUnknownOutcome || got.Outcome != "unknown" || got.Error.Code != api.CodeBadToken {
 			t.Errorf("%s: got status %d, %s%s", command, status, stdout, stderr)
 		}
 	}
@@ -116,9 +122,9 @@ func TestUnreadableFileLeavesKeyUnsettled(t *testing.T) {
 				args = append(args, "--key", file)
 			}
 			status, stdout, stderr := clitest.Run(t, batonProgram(), args...)
-			var got keyOutcome
+			var got printedOutcome
 			clitest.ReadJSON(t, stdout, &got)
-			if status != statusUnknownOutcome || got.Outcome != "unknown" {
+			if status != exitUnknownOutcome || got.Outcome != "unknown" {
 				t.Errorf("%s %s: got status %d, %s%s", command, flag, status, stdout, stderr)
 			}
 		}

@@ -12,11 +12,12 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/cli/clitest"
 )
 
 // upgradeable is a single-node chain that started with version shop-1. The newer program also contains shop-2.
 type upgradeable struct {
-	older, newer *Program
+	older, newer *CLI
 	dir, conf    string
 }
 
@@ -27,7 +28,7 @@ func newUpgradeable(t *testing.T, initArgs ...string) *upgradeable {
 		newer: New("shop", allModules, shop("shop-2"), shop("shop-1")),
 		dir:   filepath.Join(t.TempDir(), "cluster"),
 	}
-	args := append([]string{"init", "--out", u.dir, "--nodes", "1", "--hosts", uniqueHost()}, initArgs...)
+	args := append([]string{"init", "--out", u.dir, "--nodes", "1", "--hosts", clitest.UniqueHost()}, initArgs...)
 	if code, _, stderr := u.older.run(t, args...); code != 0 {
 		t.Fatal(stderr)
 	}
@@ -36,7 +37,7 @@ func newUpgradeable(t *testing.T, initArgs ...string) *upgradeable {
 }
 
 // start runs the node with program p until stop is called.
-func (u *upgradeable) start(t *testing.T, p *Program) (stop func()) {
+func (u *upgradeable) start(t *testing.T, p *CLI) (stop func()) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	t.Cleanup(cancel)
@@ -125,7 +126,7 @@ func TestNewReplicaWithoutTheFirstVersion(t *testing.T) {
 	u.await(t, "version shop-2 since block 3", "upgrade", "propose", "--to", "shop-2", "--wait", "1m")
 
 	latest := New("shop", allModules, shop("shop-2"))
-	replica := &upgradeable{older: latest, newer: latest, conf: writeReplica(t, u.dir, host, uniqueHost())}
+	replica := &upgradeable{older: latest, newer: latest, conf: writeReplica(t, u.dir, host, clitest.UniqueHost())}
 	if code, _, stderr := latest.run(t, "config", "check", "--config", replica.conf); code != 0 {
 		t.Fatal(stderr)
 	}

@@ -13,10 +13,10 @@ import (
 // version is set by the linker: -X github.com/baton-ha/baton/node/internal/cli/command.version=...
 var version string
 
-// codeVersion returns the version that the linker set, or else the version of the main module.
-func codeVersion(linked string) string {
-	if linked != "" {
-		return linked
+// release returns the version that the linker set, or else the version of the main module.
+func release() string {
+	if version != "" {
+		return version
 	}
 	if info, ok := debug.ReadBuildInfo(); ok && info.Main.Version != "" && info.Main.Version != "(devel)" {
 		return info.Main.Version
@@ -30,11 +30,10 @@ func newVersionCmd(p *Program) *cobra.Command {
 		Use: "version", Short: "Print the version of this binary", Args: cobra.NoArgs,
 		Example: "  baton version --json",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			version := codeVersion(p.version)
 			result := map[string]string{
-				"version": version, "go": runtime.Version(), "os": runtime.GOOS, "arch": runtime.GOARCH,
+				"version": p.Release, "go": runtime.Version(), "os": runtime.GOOS, "arch": runtime.GOARCH,
 			}
-			return output.Result(cmd, asJSON, result, "%s %s (%s %s/%s)\n", p.Program, version, runtime.Version(),
+			return output.Result(cmd, asJSON, result, "%s %s (%s %s/%s)\n", p.Program, p.Release, runtime.Version(),
 				runtime.GOOS, runtime.GOARCH)
 		},
 	}
