@@ -18,6 +18,7 @@ import (
 
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/cli/command"
+	"github.com/baton-ha/baton/node/internal/cli/command/cmdutil"
 	_ "github.com/baton-ha/baton/node/modules/s3" // every binary can back up to an object store
 )
 
@@ -27,4 +28,4 @@ type Commander interface{ Commands() []*cobra.Command }
 
 // Main runs the command given in os.Args and exits the process. name is the name of the binary, and versions lists the
 // code versions of the application, latest first.
-func Main(name string, versions ...chain.App) { command.Main(name, command.Registered(), versions...) }
+func Main(name string, versions ...chain.App) { command.Main(name, cmdutil.Registered(), versions...) }

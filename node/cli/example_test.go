@@ -9,6 +9,7 @@ import (
 
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/cli/command"
+	"github.com/baton-ha/baton/node/internal/cli/command/cmdutil"
 )
 
 // newShop returns a minimal application, whose users can pay each other.
@@ -33,7 +34,7 @@ func Example() {
 	//	cli.Main("shop", newShop())
 	//
 	// Main reads os.Args and exits the process, so the example calls the code behind it instead.
-	binary := command.New("shop", command.Registered(), newShop())
+	binary := command.New("shop", cmdutil.Registered(), newShop())
 	status := binary.Execute(context.Background(), []string{"catalog"}, os.Stdout, os.Stderr)
 	fmt.Println("exit status", status)
 	// Output:

@@ -6,13 +6,13 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/baton-ha/baton/node/internal/cli/command"
+	"github.com/baton-ha/baton/node/internal/cli/command/cmdutil"
 	"github.com/baton-ha/baton/node/internal/cli/flagset"
 	"github.com/baton-ha/baton/node/internal/cli/output"
 	"github.com/baton-ha/baton/node/internal/modules/bridge"
 )
 
-func newBridgeAuditCmd(p *command.Program) *cobra.Command {
+func newBridgeAuditCmd(p *cmdutil.Program) *cobra.Command {
 	var (
 		to     externalFlags
 		asJSON bool

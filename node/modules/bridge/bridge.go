@@ -12,14 +12,14 @@ import (
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client"
-	"github.com/baton-ha/baton/node/internal/cli/command"
+	"github.com/baton-ha/baton/node/internal/cli/command/cmdutil"
 	"github.com/baton-ha/baton/node/internal/cli/flagset"
 	"github.com/baton-ha/baton/node/internal/cli/output"
 	"github.com/baton-ha/baton/node/internal/modules/bridge/evm"
 	"github.com/baton-ha/baton/raftify/pkg/duration"
 )
 
-func newBridgeCmd(p *command.Program) *cobra.Command {
+func newBridgeCmd(p *cmdutil.Program) *cobra.Command {
 	return flagset.Signing(flagset.Group("bridge", "Move assets to and from an Ethereum chain (experimental)",
 		newBridgeDeployCmd(p), newBridgeStatusCmd(p), newBridgeAuditCmd(p), newBridgeDepositCmd(p),
 		newBridgeChangeCmd(p), newBridgeRotateCmd(p), newBridgeResolveCmd(p), newBridgeDirectCmd(p),
@@ -28,12 +28,12 @@ func newBridgeCmd(p *command.Program) *cobra.Command {
 
 // externalFlags holds the flags that select a node, a bridge and the RPC providers for its external chain.
 type externalFlags struct {
-	api  command.APIFlags
+	api  cmdutil.APIFlags
 	name string
 	rpc  []string
 }
 
-func (f *externalFlags) add(cmd *cobra.Command, p *command.Program) {
+func (f *externalFlags) add(cmd *cobra.Command, p *cmdutil.Program) {
 	f.api.Add(cmd, p, true, 2*time.Minute)
 	cmd.Flags().StringVar(&f.name, "name", "", "name of the bridge (default: the only one)")
 	addRPCFlag(cmd, &f.rpc)
@@ -117,9 +117,9 @@ func (c *chainClients) readBridge(
 	return b, contract, err
 }
 
-func newBridgeStatusCmd(p *command.Program) *cobra.Command {
+func newBridgeStatusCmd(p *cmdutil.Program) *cobra.Command {
 	var (
-		api    command.APIFlags
+		api    cmdutil.APIFlags
 		asJSON bool
 	)
 	cmd := &cobra.Command{

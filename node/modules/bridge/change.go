@@ -17,7 +17,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/config/shellquote"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/internal/cli/command"
+	"github.com/baton-ha/baton/node/internal/cli/command/cmdutil"
 	"github.com/baton-ha/baton/node/internal/cli/flagset"
 	"github.com/baton-ha/baton/node/internal/cli/output"
 	"github.com/baton-ha/baton/node/internal/modules/bridge/evm"
@@ -117,7 +117,7 @@ type changeFlags struct {
 	timeout                          time.Duration
 }
 
-func newBridgeChangeCmd(p *command.Program) *cobra.Command {
+func newBridgeChangeCmd(p *cmdutil.Program) *cobra.Command {
 	var c changeFlags
 	cmd := &cobra.Command{
 		Use:   "change --genesis FILE [--last-change FILE] --rpc URL --out FILE [--keys FILE] [--name NAME] [SETTINGS]",
@@ -163,7 +163,7 @@ func newBridgeChangeCmd(p *command.Program) *cobra.Command {
 }
 
 // prepare builds the change file. If the change adds a bridge, prepare also deploys its contract.
-func (c *changeFlags) prepare(cmd *cobra.Command, p *command.Program) (*changeFile, error) {
+func (c *changeFlags) prepare(cmd *cobra.Command, p *cmdutil.Program) (*changeFile, error) {
 	ctx, cancel := context.WithTimeout(cmd.Context(), c.timeout)
 	defer cancel()
 	g, old, err := c.current.read()
@@ -242,7 +242,7 @@ func (c *changeFlags) applySettings(ctx context.Context, cmd *cobra.Command, f *
 }
 
 // deploy deploys the contract for the last bridge in f, and records the deployment in f.
-func (c *changeFlags) deploy(ctx context.Context, p *command.Program, g *chain.Genesis, f *changeFile) error {
+func (c *changeFlags) deploy(ctx context.Context, p *cmdutil.Program, g *chain.Genesis, f *changeFile) error {
 	payer, err := p.LoadWalletKey(c.payer)
 	if err != nil {
 		return err

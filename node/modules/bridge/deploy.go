@@ -13,7 +13,7 @@ import (
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/config/shellquote"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/internal/cli/command"
+	"github.com/baton-ha/baton/node/internal/cli/command/cmdutil"
 	"github.com/baton-ha/baton/node/internal/cli/flagset"
 	"github.com/baton-ha/baton/node/internal/cli/output"
 	"github.com/baton-ha/baton/node/internal/modules/bridge"
@@ -23,7 +23,7 @@ import (
 	"github.com/baton-ha/baton/raftify/pkg/duration"
 )
 
-func newBridgeDeployCmd(p *command.Program) *cobra.Command {
+func newBridgeDeployCmd(p *cmdutil.Program) *cobra.Command {
 	var (
 		opts      provision.BridgeOptions
 		added     bridge.Deployment

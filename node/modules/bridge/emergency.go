@@ -12,7 +12,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
-	"github.com/baton-ha/baton/node/internal/cli/command"
+	"github.com/baton-ha/baton/node/internal/cli/command/cmdutil"
 	"github.com/baton-ha/baton/node/internal/cli/flagset"
 	"github.com/baton-ha/baton/node/internal/cli/output"
 	"github.com/baton-ha/baton/node/internal/modules/bridge/evm/contract"
@@ -30,7 +30,7 @@ type directFlags struct {
 	timeout          time.Duration
 }
 
-func newBridgeDirectCmd(p *command.Program) *cobra.Command {
+func newBridgeDirectCmd(p *cmdutil.Program) *cobra.Command {
 	var d directFlags
 	cmd := &cobra.Command{
 		Use:       "direct pause|stop --genesis FILE --rpc URL --key FILE [--signature HEX] [--payer FILE]",
@@ -63,7 +63,7 @@ func newBridgeDirectCmd(p *command.Program) *cobra.Command {
 	return cmd
 }
 
-func (d *directFlags) run(cmd *cobra.Command, p *command.Program, action ledger.EmergencyAction) error {
+func (d *directFlags) run(cmd *cobra.Command, p *cmdutil.Program, action ledger.EmergencyAction) error {
 	if len(d.signatures) > 0 && d.payer == "" {
 		return errors.New("--signature requires --payer: without a payer, the call is not sent")
 	}

@@ -14,13 +14,14 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
-	"github.com/baton-ha/baton/node/internal/cli/command"
+	"github.com/baton-ha/baton/node/internal/cli/command/clientcmd"
+	"github.com/baton-ha/baton/node/internal/cli/command/cmdutil"
 	"github.com/baton-ha/baton/node/internal/cli/flagset"
 	"github.com/baton-ha/baton/node/internal/cli/output"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
-func newBridgeDepositCmd(p *command.Program) *cobra.Command {
+func newBridgeDepositCmd(p *cmdutil.Program) *cobra.Command {
 	var (
 		to             externalFlags
 		key            string
@@ -46,7 +47,7 @@ func newBridgeDepositCmd(p *command.Program) *cobra.Command {
 			}
 			receiver := chain.EVMAccount(payer.Address())
 			if account != "" {
-				if receiver, err = command.ParseReceiver(account); err != nil {
+				if receiver, err = clientcmd.ParseReceiver(account); err != nil {
 					return err
 				}
 			}
@@ -116,9 +117,9 @@ func tokenAddress(b *api.Bridge, asset string) (ethsig.Address, error) {
 	return ethsig.Address{}, fmt.Errorf("--asset is %q: bridge %s has no such asset", asset, b.Name)
 }
 
-func newTxWithdrawCmd(p *command.Program) *cobra.Command {
+func newTxWithdrawCmd(p *cmdutil.Program) *cobra.Command {
 	var (
-		tx             command.TxFlags
+		tx             clientcmd.TxFlags
 		m              ledger.WithdrawMessage
 		to, sum, least string
 		follow         bool
@@ -130,7 +131,7 @@ func newTxWithdrawCmd(p *command.Program) *cobra.Command {
 			"receiver refuses the payment, the amount is refunded, minus the fee. With --wait, the command\n" +
 			"waits until the withdrawal has been paid or refunded. If you repeat it with --idempotency-key after\n" +
 			"the receipt has been pruned, it only reports that the withdrawal was made, and does not wait.\n" +
-			command.TxHelp,
+			clientcmd.TxHelp,
 		Example: "  baton tx withdraw --api http://127.0.0.1:7002 --key me.json --bridge eth --to $ADDRESS " +
 			"--asset ETH --amount 5",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -154,11 +155,11 @@ func newTxWithdrawCmd(p *command.Program) *cobra.Command {
 				return errNoBridges
 			}
 			if err != nil {
-				return command.IgnoreNotSent(err)
+				return clientcmd.IgnoreNotSent(err)
 			}
 			out := withdrawResult{Outcome: "final", Receipt: receipt, Result: "open"}
 			if out.ID, err = openedWithdrawalID(receipt); err != nil {
-				return command.UnknownOutcomeError{Err: err}
+				return cmdutil.UnknownOutcomeError{Err: err}
 			}
 			if follow {
 				if out.Result, err = awaitWithdrawalClosed(cmd.Context(), &tx, receipt, m.Bridge, out.ID); err != nil {
@@ -167,7 +168,7 @@ func newTxWithdrawCmd(p *command.Program) *cobra.Command {
 			}
 			if err := errors.Join(err, output.Result(cmd, tx.AsJSON, out, "withdrawal %d of bridge %s is %s\n", out.ID,
 				m.Bridge, out.Result)); err != nil {
-				return command.UnknownOutcomeError{Err: err} // status 1 would invite a second withdrawal
+				return cmdutil.UnknownOutcomeError{Err: err} // status 1 would invite a second withdrawal
 			}
 			return nil
 		},
@@ -206,7 +207,7 @@ func openedWithdrawalID(r client.Receipt) (uint64, error) {
 // awaitWithdrawalClosed waits until withdrawal id is closed, and returns "paid" or "returned". opened is the receipt of
 // the transaction that opened it.
 func awaitWithdrawalClosed(
-	parent context.Context, f *command.TxFlags, opened client.Receipt, bridge string, id uint64,
+	parent context.Context, f *clientcmd.TxFlags, opened client.Receipt, bridge string, id uint64,
 ) (string, error) {
 	ctx, c, done, err := f.API.Open(parent)
 	if err != nil {

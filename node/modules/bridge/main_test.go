@@ -9,6 +9,7 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/cli/clitest"
 	"github.com/baton-ha/baton/node/internal/cli/command"
+	"github.com/baton-ha/baton/node/internal/cli/command/cmdutil"
 	"github.com/baton-ha/baton/node/internal/modules/bridge/devchain"
 )
 
@@ -16,7 +17,7 @@ import (
 func TestMain(m *testing.M) {
 	const asBaton = "TEST_AS_BATON"
 	if os.Getenv(asBaton) != "" {
-		command.Main("baton", command.Registered(), chain.Ledger())
+		command.Main("baton", cmdutil.Registered(), chain.Ledger())
 	}
 	if err := os.Setenv(asBaton, "1"); err != nil {
 		panic(err)
@@ -25,7 +26,7 @@ func TestMain(m *testing.M) {
 }
 
 func batonProgram() *command.CLI {
-	return command.New("baton", command.Registered(), chain.Ledger())
+	return command.New("baton", cmdutil.Registered(), chain.Ledger())
 }
 
 func mustSucceed(t *testing.T, args ...string) string {

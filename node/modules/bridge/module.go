@@ -14,45 +14,45 @@ import (
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/internal/cli/command"
+	"github.com/baton-ha/baton/node/internal/cli/command/cmdutil"
 	"github.com/baton-ha/baton/node/internal/modules/bridge"
 	"github.com/baton-ha/baton/node/internal/modules/bridge/evm"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
-func init() { command.Register(module{}) }
+func init() { cmdutil.Register(module{}) }
 
 // module is the bridge module.
 type module struct{}
 
 var (
 	_ interface {
-		command.Commands
-		command.TxCommands
-		command.ChainModule
-		command.NodeModule
+		cmdutil.Commands
+		cmdutil.TxCommands
+		cmdutil.ChainModule
+		cmdutil.NodeModule
 	} = module{}
 	_, _ bridge.Node = (*node.Node)(nil), (*node.Replica)(nil)
 )
 
-// Name implements [command.Module].
+// Name implements [cmdutil.Module].
 func (module) Name() string { return "bridge" }
 
-// Chain implements [command.ChainModule].
+// Chain implements [cmdutil.ChainModule].
 func (module) Chain() chain.Module { return ledger.Module{} }
 
-// Commands implements [command.Commands].
-func (module) Commands(p *command.Program) []*cobra.Command {
+// Commands implements [cmdutil.Commands].
+func (module) Commands(p *cmdutil.Program) []*cobra.Command {
 	return []*cobra.Command{newBridgeCmd(p)}
 }
 
-// TxCommands implements [command.TxCommands].
-func (module) TxCommands(p *command.Program) []*cobra.Command {
+// TxCommands implements [cmdutil.TxCommands].
+func (module) TxCommands(p *cmdutil.Program) []*cobra.Command {
 	return []*cobra.Command{newTxWithdrawCmd(p)}
 }
 
 // Attach adds the bridge API to a node, along with the roles for which the node has keys.
-func (module) Attach(_ *command.Program, files *config.Node, n command.Node, log zerolog.Logger) error {
+func (module) Attach(_ *cmdutil.Program, files *config.Node, n cmdutil.Node, log zerolog.Logger) error {
 	cfg := bridge.ServiceConfig{
 		Logger: log, Processor: files.BridgeKey, Listener: files.ListenerKey, Approver: files.ApproverKey,
 	}

@@ -10,7 +10,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/client"
-	"github.com/baton-ha/baton/node/internal/cli/command"
+	"github.com/baton-ha/baton/node/internal/cli/command/cmdutil"
 	"github.com/baton-ha/baton/node/internal/cli/flagset"
 	"github.com/baton-ha/baton/node/internal/cli/output"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
@@ -23,7 +23,7 @@ type resolveFlags struct {
 	priorResolutions uint64
 }
 
-func newBridgeResolveCmd(p *command.Program) *cobra.Command {
+func newBridgeResolveCmd(p *cmdutil.Program) *cobra.Command {
 	var r resolveFlags
 	cmd := &cobra.Command{
 		Use:   "resolve --api URL --rpc URL --key FILE [--burn FILE] [--prior-resolutions N]",
@@ -54,7 +54,7 @@ type burnFile struct {
 	Burn []ledger.Burn `json:"burn"`
 }
 
-func (r *resolveFlags) vote(cmd *cobra.Command, p *command.Program) error {
+func (r *resolveFlags) vote(cmd *cobra.Command, p *cmdutil.Program) error {
 	voter, err := p.LoadWalletKey(r.key)
 	if err != nil {
 		return err

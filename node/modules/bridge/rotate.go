@@ -15,7 +15,7 @@ import (
 	"github.com/baton-ha/baton/config/shellquote"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
-	"github.com/baton-ha/baton/node/internal/cli/command"
+	"github.com/baton-ha/baton/node/internal/cli/command/cmdutil"
 	"github.com/baton-ha/baton/node/internal/cli/flagset"
 	"github.com/baton-ha/baton/node/internal/cli/output"
 	"github.com/baton-ha/baton/node/internal/modules/bridge/evm"
@@ -26,12 +26,12 @@ import (
 
 // rotateFlags holds the flags of `bridge rotate`.
 type rotateFlags struct {
-	api                          command.APIFlags
+	api                          cmdutil.APIFlags
 	genesis, sets, payer, sender string
 	keys, rpc                    []string
 }
 
-func newBridgeRotateCmd(p *command.Program) *cobra.Command {
+func newBridgeRotateCmd(p *cmdutil.Program) *cobra.Command {
 	var r rotateFlags
 	cmd := &cobra.Command{
 		Use:   "rotate --genesis FILE --rpc URL --sets FILE [--key FILE] [--payer FILE] [--api URL --sender FILE]",
@@ -67,7 +67,7 @@ type rotation struct {
 	payer   *ethsig.PrivateKey // nil without --payer
 }
 
-func (r *rotateFlags) run(cmd *cobra.Command, p *command.Program) (err error) {
+func (r *rotateFlags) run(cmd *cobra.Command, p *cmdutil.Program) (err error) {
 	x := rotation{cmd: cmd, rpc: r.rpc}
 	if x.genesis, err = loadGenesis(r.genesis); err != nil {
 		return fmt.Errorf("--genesis: %w", err)
@@ -217,7 +217,7 @@ func (x *rotation) printStatus(ctx context.Context, external *evm.Client, i int)
 	return installed, output.Text(x.cmd, "%s: %s\n", x.file.Bridges[i].Name, text)
 }
 
-func (r *rotateFlags) sendToChain(cmd *cobra.Command, p *command.Program, f *changeFile) error {
+func (r *rotateFlags) sendToChain(cmd *cobra.Command, p *cmdutil.Program, f *changeFile) error {
 	key, err := p.LoadAccountKey(r.sender)
 	if err != nil {
 		return err

@@ -11,7 +11,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/internal/cli/command"
+	"github.com/baton-ha/baton/node/internal/cli/command/cmdutil"
 	"github.com/baton-ha/baton/node/internal/cli/flagset"
 	"github.com/baton-ha/baton/node/internal/modules/bridge/evm"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
@@ -150,7 +150,7 @@ func dialContract(rpc []string, g *chain.Genesis, b *ledger.Config, payer *ethsi
 }
 
 // loadPayer loads the --payer key file, or returns nil if path is empty.
-func loadPayer(p *command.Program, path string) (*ethsig.PrivateKey, error) {
+func loadPayer(p *cmdutil.Program, path string) (*ethsig.PrivateKey, error) {
 	if path == "" {
 		return nil, nil
 	}

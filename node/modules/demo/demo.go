@@ -16,27 +16,27 @@ import (
 	"github.com/mattn/go-isatty"
 	"github.com/spf13/cobra"
 
-	"github.com/baton-ha/baton/node/internal/cli/command"
+	"github.com/baton-ha/baton/node/internal/cli/command/cmdutil"
 	"github.com/baton-ha/baton/node/internal/cli/flagset"
 	"github.com/baton-ha/baton/node/internal/cli/output"
 	"github.com/baton-ha/baton/node/internal/modules/demo"
 	"github.com/baton-ha/baton/raftify/pkg/duration"
 )
 
-func init() { command.Register(module{}) }
+func init() { cmdutil.Register(module{}) }
 
 // module is the demo module.
 type module struct{}
 
-var _ command.Commands = module{}
+var _ cmdutil.Commands = module{}
 
-// Name implements [command.Module].
+// Name implements [cmdutil.Module].
 func (module) Name() string { return "demo" }
 
-// Commands implements [command.Commands].
-func (module) Commands(p *command.Program) []*cobra.Command { return []*cobra.Command{newDemoCmd(p)} }
+// Commands implements [cmdutil.Commands].
+func (module) Commands(p *cmdutil.Program) []*cobra.Command { return []*cobra.Command{newDemoCmd(p)} }
 
-func newDemoCmd(p *command.Program) *cobra.Command {
+func newDemoCmd(p *cmdutil.Program) *cobra.Command {
 	opts := demo.DefaultOptions(p.Program, p.Apps[0])
 	var (
 		app    string
@@ -52,7 +52,7 @@ func newDemoCmd(p *command.Program) *cobra.Command {
 			"With --upgrade, no node is killed. Instead, the nodes are restarted one at a time with a binary\n" +
 			"that also contains the next version of the application. The chain then switches to that version\n" +
 			"while the payments continue.",
-		GroupID: command.GroupGettingStarted,
+		GroupID: cmdutil.GroupGettingStarted,
 		Example: "  baton demo\n  baton demo --nodes 5 --kills 10 --duration 1m --keep",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var err error

@@ -12,23 +12,23 @@ import (
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/internal/cli/command"
+	"github.com/baton-ha/baton/node/internal/cli/command/cmdutil"
 	"github.com/baton-ha/baton/node/internal/modules/index"
 	"github.com/baton-ha/baton/node/internal/modules/index/postgres"
 )
 
-func init() { command.Register(module{}) }
+func init() { cmdutil.Register(module{}) }
 
 // module is the index module.
 type module struct{}
 
-var _ command.NodeModule = module{}
+var _ cmdutil.NodeModule = module{}
 
-// Name implements [command.Module].
+// Name implements [cmdutil.Module].
 func (module) Name() string { return "index" }
 
 // Attach attaches an index to the node if the config has a database.
-func (module) Attach(p *command.Program, files *config.Node, n command.Node, log zerolog.Logger) error {
+func (module) Attach(p *cmdutil.Program, files *config.Node, n cmdutil.Node, log zerolog.Logger) error {
 	c := files.Config
 	if files.Database == "" {
 		return nil

@@ -5,21 +5,21 @@ package s3
 import (
 	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/internal/backup"
-	"github.com/baton-ha/baton/node/internal/cli/command"
+	"github.com/baton-ha/baton/node/internal/cli/command/cmdutil"
 	"github.com/baton-ha/baton/node/internal/modules/s3"
 )
 
-func init() { command.Register(module{}) }
+func init() { cmdutil.Register(module{}) }
 
 // module is the s3 module.
 type module struct{}
 
-var _ command.ObjectStore = module{}
+var _ cmdutil.ObjectStore = module{}
 
-// Name implements [command.Module].
+// Name implements [cmdutil.Module].
 func (module) Name() string { return "s3" }
 
-// OpenBucket implements [command.ObjectStore].
+// OpenBucket implements [cmdutil.ObjectStore].
 func (module) OpenBucket(url string, store settings.ObjectStore) (backup.Store, error) {
 	bucket, err := s3.Open(url, s3.Options(store))
 	if err != nil {

@@ -16,6 +16,7 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/cli/clitest"
+	"github.com/baton-ha/baton/node/internal/cli/command/clientcmd"
 	"github.com/baton-ha/baton/node/internal/cli/dev"
 	"github.com/baton-ha/baton/node/internal/launch"
 )
@@ -264,7 +265,7 @@ func TestDevSuggestsAValidMessage(t *testing.T) {
 	app := newOops("1")
 	app.Handlers = chain.Handlers{chain.On("send", func(*chain.Context, order) error { return nil })}
 	p := New("baton", nil, app)
-	got := p.Program.sampleTx(newRootCmd(p.Program), "1", "alice", "bob")
+	got := clientcmd.SampleTx(p.Program, newRootCmd(p.Program), "1", "alice", "bob")
 	if want := "message-send --key alice --message-key test --count 1 --seller bob --max-price 1"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}

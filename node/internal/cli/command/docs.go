@@ -9,10 +9,11 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/cobra/doc"
 
+	"github.com/baton-ha/baton/node/internal/cli/command/cmdutil"
 	"github.com/baton-ha/baton/node/internal/cli/flagset"
 )
 
-func newDocsManCmd(p *Program) *cobra.Command {
+func newDocsManCmd(p *cmdutil.Program) *cobra.Command {
 	var out string
 	cmd := &cobra.Command{
 		Use: "man --out DIR", Short: "Generate the manual pages", Args: cobra.NoArgs,

@@ -20,6 +20,7 @@ import (
 	"github.com/baton-ha/baton/node/apptest"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/cli/clitest"
+	"github.com/baton-ha/baton/node/internal/cli/command/datacmd"
 	"github.com/baton-ha/baton/node/internal/health"
 	"github.com/baton-ha/baton/node/internal/launch"
 	"github.com/baton-ha/baton/node/internal/provision"
@@ -268,7 +269,7 @@ func TestFullDisksStayReadable(t *testing.T) {
 		} {
 			clitest.MustContain(t, clitest.MustFail(t, c.program, args...), "not enough disk space")
 		}
-		backups := BackupNode{}
+		backups := datacmd.BackupNode{}
 		backups.Binary, backups.ConfigFile, backups.Timeout = &c.program.Binary, node.Config, diskTimeout
 		status, err := backups.BackupStatus(t.Context())
 		if c.must(err); !slices.Equal(status.Record.Saved, []block.HeightRange{status.Blocks}) {

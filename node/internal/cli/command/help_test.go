@@ -11,6 +11,7 @@ import (
 
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/cli/clitest"
+	"github.com/baton-ha/baton/node/internal/cli/command/cmdutil"
 )
 
 // withCommands returns an application that adds its own commands.
@@ -27,7 +28,7 @@ func (shopCommands) Commands() []*cobra.Command {
 	return []*cobra.Command{
 		{Use: "prices", Run: run},
 		{Use: "status", Run: run},
-		{Use: "refund", Run: run, GroupID: GroupTroubleshooting},
+		{Use: "refund", Run: run, GroupID: cmdutil.GroupTroubleshooting},
 		{Use: "invoice", Run: run, GroupID: "Accounting"},
 	}
 }
@@ -41,11 +42,11 @@ func TestHelpHasGroups(t *testing.T) {
 		groups   map[string]string
 	}{
 		{batonProgram(), common + "Modules, Flags", map[string]string{
-			"demo": GroupGettingStarted, "bridge": GroupModules,
+			"demo": cmdutil.GroupGettingStarted, "bridge": cmdutil.GroupModules,
 		}},
-		{New("bare", nil, chain.Ledger()), common + "Flags", map[string]string{"recover": GroupDisasterRecovery}},
+		{New("bare", nil, chain.Ledger()), common + "Flags", map[string]string{"recover": cmdutil.GroupDisasterRecovery}},
 		{New("shop", allModules, withCommands()), common + "Modules, Accounting, Flags", map[string]string{
-			"prices": GroupApplications, "status": GroupAdministration, "refund": GroupTroubleshooting,
+			"prices": cmdutil.GroupApplications, "status": cmdutil.GroupAdministration, "refund": cmdutil.GroupTroubleshooting,
 			"invoice": "Accounting",
 		}},
 	} {
@@ -95,7 +96,7 @@ func TestExamples(t *testing.T) {
 	for _, p := range []*CLI{batonProgram(), New("shop", nil, chain.Ledger())} {
 		var walk func(cmd *cobra.Command, needed bool)
 		walk = func(cmd *cobra.Command, needed bool) {
-			needed = needed || cmd.GroupID == GroupGettingStarted || cmd.GroupID == GroupAdministration
+			needed = needed || cmd.GroupID == cmdutil.GroupGettingStarted || cmd.GroupID == cmdutil.GroupAdministration
 			if needed && cmd.Example == "" {
 				t.Errorf("%s has no example", cmd.CommandPath())
 			}

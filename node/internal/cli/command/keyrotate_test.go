@@ -11,6 +11,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/cli/clitest"
+	"github.com/baton-ha/baton/node/internal/cli/command/cmdutil"
 )
 
 // `key grant` refuses a wrong key and a request that is dated in the future, and leaves the request file usable.
@@ -21,7 +22,7 @@ func TestGrant(t *testing.T) {
 	req := adminapi.RotationRequest{ChainID: "c", Roots: []block.Key{block.KeyOf(key)}}
 	write := func(at time.Time) {
 		req.Grant = block.Grant{Serial: uint64(at.Unix()), Signatures: []block.KeySignature{}}
-		if err := writeJSONFile(file, req); err != nil {
+		if err := cmdutil.WriteJSONFile(file, req); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/cli/clitest"
+	"github.com/baton-ha/baton/node/internal/cli/command/cmdutil"
 )
 
 // asBaton is set in the environment of processes that must run as baton.
@@ -20,10 +21,10 @@ const asBaton = "TEST_AS_BATON"
 
 // allModules lists the modules of the baton binary. They import this package, so TestMain has to be in the external
 // test package and passes them in through RunTests.
-var allModules []Module
+var allModules []cmdutil.Module
 
 // RunTests runs the tests. It also lets the test binary act as baton, for commands that re-execute their own binary.
-func RunTests(m *testing.M, modules []Module) {
+func RunTests(m *testing.M, modules []cmdutil.Module) {
 	allModules = modules
 	switch os.Getenv(asBaton) {
 	case "":

@@ -12,6 +12,7 @@ import (
 	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/cli/clitest"
+	"github.com/baton-ha/baton/node/internal/cli/command/cmdutil"
 )
 
 // stopOnAttach is a module that requests a shutdown after the node has been created, but before its servers start.
@@ -19,7 +20,7 @@ type stopOnAttach context.CancelFunc
 
 func (stopOnAttach) Name() string { return "stop" }
 
-func (stop stopOnAttach) Attach(*Program, *config.Node, Node, zerolog.Logger) error {
+func (stop stopOnAttach) Attach(*cmdutil.Program, *config.Node, cmdutil.Node, zerolog.Logger) error {
 	stop()
 	return nil
 }
@@ -38,7 +39,7 @@ func TestStopDuringStartup(t *testing.T) {
 			clitest.LeaveStaleSocket(t, node.NewConfig(files).DataDir)
 			ctx, stop := context.WithCancel(t.Context())
 			defer stop()
-			p := New("baton", append([]Module{stopOnAttach(stop)}, allModules...), chain.Ledger())
+			p := New("baton", append([]cmdutil.Module{stopOnAttach(stop)}, allModules...), chain.Ledger())
 			var stderr bytes.Buffer
 			code := p.Execute(ctx, []string{"run", "--config", conf, "--no-supervise"}, io.Discard, &stderr)
 			if code != 0 {

@@ -11,6 +11,7 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/cli/clitest"
+	"github.com/baton-ha/baton/node/internal/cli/command/cmdutil"
 )
 
 // offlineSigner runs tx commands that save their transaction without contacting a node.
@@ -91,7 +92,7 @@ func TestTxSignsItsInputExactly(t *testing.T) {
 	} {
 		clitest.MustRemark(t, s.program, s.args(command), "use `tx cosign`")
 		var req api.TxRequest
-		if err := readJSONFile(s.file, &req); err != nil {
+		if err := cmdutil.ReadJSONFile(s.file, &req); err != nil {
 			t.Fatal(err)
 		}
 		clitest.MustContain(t, req.Payload, want)

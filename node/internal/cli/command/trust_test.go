@@ -22,6 +22,8 @@ import (
 	"github.com/baton-ha/baton/node/internal/admin"
 	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/cli/clitest"
+	"github.com/baton-ha/baton/node/internal/cli/command/clientcmd"
+	"github.com/baton-ha/baton/node/internal/cli/command/cmdutil"
 	"github.com/baton-ha/baton/node/internal/cli/operator"
 	"github.com/baton-ha/baton/node/internal/provision"
 	"github.com/baton-ha/baton/node/internal/storetest"
@@ -99,7 +101,7 @@ func (c *storedCluster) inspection(value any) []adminapi.Inspection {
 func tempJSONFile(t *testing.T, value any) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "file.json")
-	if err := writeJSONFile(path, value); err != nil {
+	if err := cmdutil.WriteJSONFile(path, value); err != nil {
 		t.Fatal(err)
 	}
 	return path
@@ -183,7 +185,7 @@ func TestCommandsRefuseAnotherChain(t *testing.T) {
 
 func TestReceiverNeedsAnOwner(t *testing.T) {
 	for account, want := range map[string]error{receiver: nil, strings.Repeat("0", 64): chain.ErrNoOwner} {
-		if _, err := ParseReceiver(account); !errors.Is(err, want) {
+		if _, err := clientcmd.ParseReceiver(account); !errors.Is(err, want) {
 			t.Errorf("%s: got %v, want %v", account, err, want)
 		}
 	}

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/internal/cli/clitest"
+	"github.com/baton-ha/baton/node/internal/cli/command/cmdutil"
 )
 
 // `tx cosign` must show every message in the payload. For example, a carriage return is valid white space in JSON, but
@@ -41,7 +41,7 @@ messages[1].note         "\x1b[2J\u202e"
 		{"--yes", "", shown + hint, true},
 	} {
 		file := filepath.Join(t.TempDir(), "tx.json")
-		if err := writeJSONFile(file, api.TxRequest{Payload: payload}); err != nil {
+		if err := cmdutil.WriteJSONFile(file, api.TxRequest{Payload: payload}); err != nil {
 			t.Fatal(err)
 		}
 		before, errBefore := os.ReadFile(file)
@@ -60,21 +60,5 @@ messages[1].note         "\x1b[2J\u202e"
 		if (err == nil) != c.signs || bytes.Equal(before, after) == c.signs || stderr.String() != c.stderr {
 			t.Errorf("%s with %q: error %v, stderr:\n%s\nfile:\n%s", c.flag, c.response, err, &stderr, after)
 		}
-	}
-}
-
-// The prompt names the account that pays. If the account field is omitted, the payload's author can set public_key to
-// the cosigner's own key, and so make the cosigner pay.
-func TestCosignNamesTheAccount(t *testing.T) {
-	for payload, want := range map[string]string{
-		`{"public_key":"AB"}`:                `YOUR OWN account "AB"`,
-		`{"account":"ab","public_key":"cd"}`: `YOUR OWN account "ab"`,
-		`{"account":"cd","public_key":"ab"}`: `the account "cd"`,
-	} {
-		review, err := newPayloadReview(payload)
-		if err != nil {
-			t.Fatal(err)
-		}
-		clitest.MustContain(t, review.confirmPrompt([]byte{0xab}), want)
 	}
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/baton-ha/baton/node/internal/cli/command/cmdutil"
 	"github.com/baton-ha/baton/node/internal/cli/flagset"
 	"github.com/baton-ha/baton/node/internal/cli/output"
 )
@@ -24,7 +25,7 @@ func release() string {
 	return "dev"
 }
 
-func newVersionCmd(p *Program) *cobra.Command {
+func newVersionCmd(p *cmdutil.Program) *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
 		Use: "version", Short: "Print the version of this binary", Args: cobra.NoArgs,

@@ -1,0 +1,18 @@
+package clientcmd
+
+import (
+	"github.com/spf13/cobra"
+
+	"github.com/baton-ha/baton/node/internal/cli/command/cmdutil"
+	"github.com/baton-ha/baton/node/internal/cli/flagset"
+)
+
+// AddCommands adds this package's commands to root.
+func AddCommands(root *cobra.Command, p *cmdutil.Program) {
+	cmdutil.AddToGroup(root, cmdutil.GroupGettingStarted, newTxCmd(p), newAccountCmd(p), newQueryCmd(p))
+	cmdutil.AddToGroup(root, cmdutil.GroupApplications,
+		newUpgradeCmd(p),
+		flagset.Group("client", "Generate clients for the application", newClientTypeScriptCmd(p)),
+		flagset.Group("proof", "Verify state proofs", newProofVerifyCmd(p)),
+	)
+}

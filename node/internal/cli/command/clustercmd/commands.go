@@ -1,0 +1,26 @@
+package clustercmd
+
+import (
+	"github.com/spf13/cobra"
+
+	"github.com/baton-ha/baton/node/internal/cli/command/cmdutil"
+	"github.com/baton-ha/baton/node/internal/cli/flagset"
+)
+
+// AddCommands adds this package's commands to root.
+func AddCommands(root *cobra.Command, p *cmdutil.Program) {
+	cmdutil.AddToGroup(root, cmdutil.GroupAdministration,
+		newStatusCmd(p), newHistoryCmd(p), newCheckCmd(p), newPauseCmd(p), newResumeCmd(p), newReloadCmd(p),
+		flagset.Group("leader", "Transfer leadership", newLeaderTransferCmd(p)),
+		flagset.Group("member", "List or change the members of the cluster",
+			newMemberListCmd(p), withSync(p, newMemberAddCmd(p)), withSync(p, newMemberReplaceCmd(p)),
+			withSync(p, newMemberMoveCmd(p)), withSync(p, newMemberRemoveCmd(p)),
+			withSync(p, newMemberPromoteCmd(p)), withSync(p, newMemberLeaveCmd(p)), newMemberSyncCmd(p)),
+	)
+	cmdutil.AddToGroup(root, cmdutil.GroupTroubleshooting,
+		newDoctorCmd(p), newReinitCmd(p),
+		flagset.Group("message", "Disable or re-enable message types",
+			newMessageDisableCmd(p), newMessageEnableCmd(p)),
+		flagset.Group("debug", "Debug a running node", newDebugPprofCmd(p)),
+	)
+}

@@ -1,0 +1,20 @@
+package datacmd
+
+import (
+	"github.com/spf13/cobra"
+
+	"github.com/baton-ha/baton/node/internal/cli/command/cmdutil"
+	"github.com/baton-ha/baton/node/internal/cli/flagset"
+)
+
+// AddCommands adds this package's commands to root.
+func AddCommands(root *cobra.Command, p *cmdutil.Program) {
+	cmdutil.AddToGroup(root, cmdutil.GroupGettingStarted, newBootstrapCmd(p))
+	cmdutil.AddToGroup(root, cmdutil.GroupAdministration,
+		newBackupCmd(p),
+		flagset.Group("block", "Show, verify, export and import blocks",
+			newBlockShowCmd(p), newBlockVerifyCmd(p), newBlockExportCmd(p), newBlockImportCmd(p),
+			newBlockAcceptLossCmd(p)),
+	)
+	cmdutil.AddToGroup(root, cmdutil.GroupDisasterRecovery, newRecoverCmd(p), newRestoreCmd(p))
+}

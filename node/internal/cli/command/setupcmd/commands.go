@@ -1,0 +1,23 @@
+package setupcmd
+
+import (
+	"github.com/spf13/cobra"
+
+	"github.com/baton-ha/baton/node/internal/cli/command/cmdutil"
+	"github.com/baton-ha/baton/node/internal/cli/flagset"
+)
+
+// AddCommands adds this package's commands to root.
+func AddCommands(root *cobra.Command, p *cmdutil.Program) {
+	cmdutil.AddToGroup(root, cmdutil.GroupGettingStarted,
+		newInitCmd(p), newDevCmd(p),
+		flagset.Group("key", "Generate, encrypt and rotate keys",
+			newKeyNewCmd(p), newKeyShowCmd(p), newKeyEncryptCmd(p), newKeyDecryptCmd(p), newKeyRotateCmd(p),
+			newKeyGrantCmd(p), newKeyExportCmd(p), newKeyBackupCmd(p)),
+	)
+	cmdutil.AddToGroup(root, cmdutil.GroupAdministration,
+		flagset.Group("config", "Check, read and change a config file",
+			newConfigCheckCmd(p), newConfigGetCmd(p), newConfigSetCmd(p)),
+		flagset.Group("token", "Create tokens for the API", newTokenIssueCmd()),
+	)
+}
