@@ -1,16 +1,26 @@
-// Package command implements the commands that every baton binary has; see package cli for an overview. [Main] runs
-// them with a given list of modules, which may be empty. Applications call it through cli.Main.
+// Package command builds the tree of commands that every baton binary has; see package cli for an overview. [Main] runs
+// it with a given list of modules, which may be empty. Applications call it through cli.Main.
 //
-// The other exported names exist for the packages in node/modules. Help texts in this package call the binary "baton",
-// and newRootCmd substitutes the real name.
+// Help texts call the binary "baton", and newRootCmd substitutes the real name. The tests that run whole commands are
+// in this package, because most of them need commands from several groups.
 //
 // # Commands
 //
-// Each command has one constructor, in a file named after the command: newStatusCmd is in status.go. Subcommands share
-// their parent's file unless they are large: `block export` is in blockexport.go. A few live next to a command that
-// they share code with, such as resume in pause.go and `backup blocks` in backupread.go. root.go builds the command
-// tree. flags.go and flagsapi.go define shared flags, and files.go contains helpers for reading and writing small
-// files.
+// The commands are grouped by audience. Each group is a subpackage, whose function AddCommands adds them to the tree:
+//
+//	setupcmd    init, dev, key, config, token
+//	runcmd      run, which is the node process
+//	clientcmd   tx, account, query, proof, client, upgrade
+//	clustercmd  status, check, history, doctor, debug, member, leader, pause, resume, message, reload, reinit
+//	datacmd     bootstrap, block, backup, restore, recover
+//
+// All groups import cmdutil, which defines [cmdutil.Program], the shared flags and the interfaces for modules. There
+// are only two other imports between them: run opens a recovery (datacmd), and dev prints a sample transaction
+// (clientcmd).
+//
+// Each command has one constructor, in a file named after the command: newStatusCmd is in clustercmd/status.go.
+// Subcommands share their parent's file unless they are large: `block export` is in datacmd/blockexport.go. A few live
+// next to a command that they share code with, such as resume in clustercmd/pause.go.
 //
 // A command parses its flags, calls a procedure or sends one request, and prints the result. The procedures are in
 // these packages, which never print:
@@ -23,9 +33,7 @@
 //	config                      the files of new clusters and nodes, and key files
 //	node/client                 transactions and reads through the API
 //
-// There are two exceptions. Some steps of restore and recover are implemented in this package. And `baton run`
-// (run*.go) is the node process itself: it sets up logging, signal handling and the garbage collector, and reports to
-// the supervisor (node/internal/cli/supervise).
+// There are two exceptions: runcmd sets up the node process, and datacmd implements some steps of restore and recover.
 //
 // # Output
 //

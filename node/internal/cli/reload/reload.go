@@ -29,7 +29,7 @@ type Node interface {
 	SetPendingRestart(changes []string)
 }
 
-// Log controls the log level of the node process. It is implemented by processLog in node/internal/cli/command.
+// Log controls the log level of the node process. It is implemented by processLog in node/internal/cli/command/runcmd.
 type Log interface {
 	// SetLevel applies a valid value of log.level.
 	SetLevel(level string)

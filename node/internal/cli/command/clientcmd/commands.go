@@ -1,3 +1,8 @@
+// Package clientcmd implements the commands for the users and developers of an application: tx, account, query, proof,
+// client and upgrade. The subcommands of tx and their flags are derived from the application's message types.
+//
+// A module that adds a tx subcommand uses [TxFlags], so that its command signs, resends and reports a transaction in
+// the same way as the built-in commands.
 package clientcmd
 
 import (

@@ -1,3 +1,8 @@
+// Package clustercmd implements the commands that inspect and operate a running cluster: status, check, history,
+// doctor, debug, member, leader, pause, resume, message, reload and reinit.
+//
+// Their procedures are in node/internal/cli/operator and node/internal/cli/doctor. Commands that change the cluster use
+// the admin socket of a local node, so they must run on one of the cluster's machines.
 package clustercmd
 
 import (

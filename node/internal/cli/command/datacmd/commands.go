@@ -1,3 +1,8 @@
+// Package datacmd implements the commands that initialize, inspect, save and restore a chain's data: bootstrap, block,
+// backup, restore and recover.
+//
+// Most of their procedures are in node/internal/cli/datadir, node/internal/backup and node/internal/recovery. This
+// package implements the steps of restore and recover that combine those procedures with a node's files.
 package datacmd
 
 import (

@@ -1,3 +1,9 @@
+// Package runcmd implements `baton run`, the node process.
+//
+// Unlike the other commands, run does more than call a procedure and print its result. It starts the supervisor (see
+// node/internal/cli/supervise), which runs the same command again as its worker. The worker sets up logging, signal
+// handling and the garbage collector, starts the node and its modules, and reports to the supervisor until the node
+// stops.
 package runcmd
 
 import (
