@@ -30,7 +30,8 @@
 //	node/internal/cli/doctor    checks of the machines and the network
 //	node/internal/cli/host      users, file ownership, and the sandbox of the systemd unit
 //	node/internal/cli/reload    applying a changed config to a running node
-//	config                      the files of new clusters and nodes, and key files
+//	node/internal/provision     the files of new clusters and members
+//	config                      config files and key files
 //	node/client                 transactions and reads through the API
 //
 // There are two exceptions: runcmd sets up the node process, and datacmd implements some steps of restore and recover.
