@@ -11,6 +11,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/internal/adminapi"
+	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // forgedName returns the name of a directory for the chain and its backup key, with any term and lineage.
@@ -109,6 +110,38 @@ func TestCopiedFilesBringNothingBack(t *testing.T) {
 	first.wantRefused(forged, "contains no valid state")
 	first.wantRefused(toLast, ErrUndone.Error())
 	second.wantRestored(forceUndone(toLast), 7)
+}
+
+// Until its first key rotation, a new cluster has the same processor key as the blocks that it has undone.
+func TestCopiedBlocksAreNotReplayed(t *testing.T) {
+	const foreign = "did not build blocks 3 to 5"
+	t.Run("state before the rotation", func(t *testing.T) {
+		first := savedAtTwo(t)
+		second := first.fork(first.node)
+		second.form(1)
+		second.saveState()
+		first.saveBlocks(3, 5)
+		second.saveSegment(first.blocks[3:])
+		second.wantRefused(toLast, foreign)
+		second.wantRestored(second.toBlock(2), 2)
+	})
+	t.Run("rotation in an unsigned block", func(t *testing.T) {
+		first := savedAtTwo(t)
+		second := first.successor(1)
+		second.saveSegment([]block.Final{{Block: second.blocks[3].Block, Events: second.blocks[3].Events}})
+		first.saveBlocks(3, 5)
+		second.saveSegment(first.blocks[3:])
+		second.wantRefused(toLast, foreign)
+	})
+	t.Run("upgrade before the rotation", func(t *testing.T) {
+		c := savedAtTwo(t)
+		c.upgradeSteps(statemachine.ProposeUpgrade, statemachine.InitiateUpgrade)
+		c.form(1)
+		c.saveState()
+		c.upgradeSteps(statemachine.ActivateUpgrade)
+		c.saveBlocks(3, 5)
+		c.wantRestored(toLast, 5)
+	})
 }
 
 func TestRefusalListsEveryLaterCluster(t *testing.T) {
