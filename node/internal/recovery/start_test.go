@@ -101,14 +101,32 @@ func TestStartKeepsBlocksUndone(t *testing.T) {
 	})
 }
 
+// Using restored files a second time must not drop the blocks of the cluster that they formed the first time.
+func TestStartRefusesOutdatedRestore(t *testing.T) {
+	restore := func(seen core.Term, force bool) func(*fixture, *Options) {
+		return func(f *fixture, o *Options) {
+			o.Origin, o.Sources = &Origin{LatestTerm: seen}, []Source{f.chain.export("restored")}
+			o.Backups.States, o.Force.Undone = []SavedState{{Prefix: "later", Formed: 7, LastBlock: 9}}, force
+		}
+	}
+	runStartCases(t, map[string]startCase{
+		"seen":   {restore(7, false), invitesPeer},
+		"unseen": {restore(6, false), "later has blocks up to 9 from a cluster that `restore` did not see"},
+		"forced": {restore(6, true), invitesPeer},
+	})
+}
+
 // The store contains a cluster that was formed while the clocks were a year ahead.
 func TestStartOutranksTheStore(t *testing.T) {
-	for _, name := range []string{"recovery", "restore"} {
+	for _, name := range []string{"recovery", "restore", "reused files"} {
 		runFixture(t, name, func(f *fixture) {
 			latest := core.Term(time.Now().AddDate(1, 0, 0).Unix())
 			o := Options{Backups: Backups{LatestTerm: latest}}
-			if name == "restore" {
+			switch name {
+			case "restore":
 				o = Options{Origin: &Origin{LatestTerm: latest}, Sources: []Source{f.chain.export("restored")}}
+			case "reused files":
+				o.Origin, o.Sources = &Origin{LatestTerm: latest - 1}, []Source{f.chain.export("restored")}
 			}
 			f.start()
 			formation, err := Start(f.t.Context(), f.a, o)
