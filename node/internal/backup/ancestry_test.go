@@ -38,6 +38,8 @@ func TestLaterClusterIsNotDropped(t *testing.T) {
 	first.wantRestored(toLast, 2)
 	second.saveBlocks(3, 5)
 	first.wantCandidates(toLast, ErrUndone, second.blocks[5], first.blocks[2])
+	// With a target, neither choice keeps those payments.
+	wantParts(t, choicesOf(first.restoreError(toHeight(2)))[0].Text, "a rollback of the later cluster")
 }
 
 func TestRestoreOutranksAFastClock(t *testing.T) {
