@@ -24,6 +24,21 @@
 // Pass the App to cli.Main (package node/cli) to build a node binary, and test it with package node/apptest.
 // cmd/example contains a larger application.
 //
+// # Versions
+//
+// A running chain changes its code through an upgrade. Keep the function that builds the current version, and derive
+// the next version from it. The copy inherits every handler, map and query that you do not change:
+//
+//	func NewV2() chain.App {
+//		app := New()
+//		app.Version = "shop-2"
+//		app.Handlers = append(app.Handlers, chain.On("refund", refund))
+//		return app
+//	}
+//
+// Pass both versions to cli.Main. Each block is executed by the version that the chain had at that height, so never
+// change the behavior of a version that has run. node/docs/TUTORIAL.md builds and upgrades an application step by step.
+//
 // # Common tasks
 //
 //   - To store typed data with indexes and pagination, use [Map], [Index], [Value] and [Counter], and register them

@@ -64,7 +64,7 @@ func withPrivateMounts(t *testing.T, test func()) {
 	}
 }
 
-// diskCluster is a cluster that runs [rowsApp] with the default reserve. Each node has its own small file system.
+// diskCluster is a cluster that runs [newRowsApp] with the default reserve. Each node has its own small file system.
 type diskCluster struct {
 	*launch.Cluster
 	t          *testing.T
