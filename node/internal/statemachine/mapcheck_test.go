@@ -182,7 +182,8 @@ func TestErrMapChangedCannotBeIgnored(t *testing.T) {
 		t.Fatal(fault)
 	}
 	_, results := l.after(time.Second, l.tx(stop{}))
-	if !strings.Contains(fmt.Sprint(results[0].Err), chain.ErrMapChanged.Error()) || l.events()[0].Type != chain.EventTimerPostponed {
+	if !strings.Contains(fmt.Sprint(results[0].Err), chain.ErrMapChanged.Error()) ||
+		l.events()[0].Type != chain.EventTimerPostponed {
 		t.Errorf("%+v, events %s", results[0], l.events())
 	}
 }

@@ -21,7 +21,10 @@ type referenceLedger struct {
 }
 
 func newReferenceLedger(g *chain.Genesis) *referenceLedger {
-	n := &referenceLedger{map[chain.PublicKey]uint64{}, map[chain.PublicKey]map[string]*big.Int{}, map[string]bool{chain.NativeAsset: true}}
+	n := &referenceLedger{
+		map[chain.PublicKey]uint64{}, map[chain.PublicKey]map[string]*big.Int{},
+		map[string]bool{chain.NativeAsset: true},
+	}
 	for k, byAsset := range g.Balances {
 		n.balances[k] = map[string]*big.Int{}
 		for asset, a := range byAsset {

@@ -371,7 +371,8 @@ func TestVetoedTimerIsPostponed(t *testing.T) {
 	for i := range 13 {
 		l.after(wait)
 		wait = time.Minute << min(i, 10)
-		if due, _ := l.state.NextDue(); due != l.nowMs+wait.Milliseconds() || l.events()[0].Type != chain.EventTimerPostponed {
+		if due, _ := l.state.NextDue(); due != l.nowMs+wait.Milliseconds() ||
+			l.events()[0].Type != chain.EventTimerPostponed {
 			t.Fatalf("postponement %d by %d ms, events %s", i, due-l.nowMs, l.events())
 		}
 	}
