@@ -99,9 +99,21 @@ func TestVersionsThatShareASliceAreRejected(t *testing.T) {
 		derive func(a, b *chain.App) // b starts as a copy of a
 		shared string
 	}{
-		"appended to a full slice": {func(_, b *chain.App) { b.Handlers = append(b.Handlers, buy) }, ""},
-		"cloned":                   {func(_, b *chain.App) { b.Handlers = slices.Clone(b.Handlers) }, ""},
-		"replaced in place":        {func(_, b *chain.App) { b.Handlers[0] = buy }, "Handlers"},
+		"appended to a full slice": {func(_, b *chain.App) {
+			b.Handlers, b.Queries, b.Events = append(b.Handlers, buy), nil, nil
+		}, ""},
+		"cloned": {func(_, b *chain.App) {
+			b.Handlers, b.Queries, b.Events = slices.Clone(b.Handlers), slices.Clone(b.Queries), slices.Clone(b.Events)
+		}, ""},
+		"replaced a handler in place": {func(_, b *chain.App) { b.Handlers[0] = buy }, "Handlers"},
+		"replaced a query in place": {func(_, b *chain.App) {
+			b.Handlers, b.Events = slices.Clone(b.Handlers), nil
+			b.Queries[0] = query("b")
+		}, "Queries"},
+		"replaced an event in place": {func(_, b *chain.App) {
+			b.Handlers, b.Queries = slices.Clone(b.Handlers), nil
+			b.Events[0] = chain.Emits[struct{}]("b")
+		}, "Events"},
 		"both appended a handler": {func(a, b *chain.App) {
 			base := append(make(chain.Handlers, 0, 2), chain.Transfers())
 			a.Handlers, b.Handlers = append(base, buy), append(base, sell)
@@ -112,7 +124,7 @@ func TestVersionsThatShareASliceAreRejected(t *testing.T) {
 			a.Queries, b.Queries = append(base, query("a")), append(base, query("b"))
 		}, "Queries"},
 		"both appended an event": {func(a, b *chain.App) {
-			b.Handlers = slices.Clone(b.Handlers)
+			b.Handlers, b.Queries = slices.Clone(b.Handlers), nil
 			base := slices.Grow(a.Events, 2)
 			a.Events, b.Events = append(base, chain.Emits[struct{}]("a")), append(base, chain.Emits[struct{}]("b"))
 		}, "Events"},
