@@ -19,6 +19,7 @@ func (internal) Declarations(a App) (appdef.Declarations[Reader, *Context, TxInf
 
 func (internal) CloneApp(a App) App               { return a.clone() }
 func (internal) CheckSeparate(a, b App) error     { return a.checkSeparate(b) }
+func (internal) IsLedger(h Handlers) bool         { return h.isLedger() }
 func (internal) MessageTypes(h Handlers) []string { return h.messageTypes() }
 func (internal) QueryTypes(q Queries) []QueryType { return q.queryTypes() }
 func (internal) IsBuiltinEvent(typ string) bool   { return isBuiltinEvent(typ) }
