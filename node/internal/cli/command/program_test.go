@@ -243,6 +243,21 @@ func TestCommander(t *testing.T) {
 	}
 }
 
+type repeatedCommands struct{}
+
+func (repeatedCommands) Commands() []*cobra.Command {
+	return []*cobra.Command{{Use: "report DAY"}, {Use: "report MONTH"}}
+}
+
+func TestCommandsWithOneNameAreReported(t *testing.T) {
+	app := newMarket()
+	app.OffChain = repeatedCommands{}
+	code, _, stderr := New("market", allModules, app).run(t, "version")
+	if code == 0 || !strings.Contains(stderr, `two commands named "report"`) {
+		t.Errorf("status %d, %q", code, stderr)
+	}
+}
+
 func TestUnusableOffChainIsReported(t *testing.T) {
 	app := newMarket()
 	app.OffChain = "commands"
