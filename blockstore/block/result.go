@@ -5,7 +5,7 @@ package block
 type Result struct {
 	// Height is the height of the block.
 	Height Height
-	// WriteSet contains the block's state changes, encoded by package chain. It is nil if they are not known.
+	// WriteSet contains the block's state changes, encoded by package statemachine. It is nil if they are not known.
 	WriteSet []byte
 	// Events contains the events that the block emitted, or is nil if it emitted none.
 	Events *Events

@@ -1,5 +1,5 @@
 // Package ledger implements the on-chain part of the bridge: its messages, its state and its section of the genesis
-// file. It is a [chain.Module], and is deterministic like package chain. Like the rest of the bridge, it is
+// file. It is a [chain.Module], and is deterministic like the executor. Like the rest of the bridge, it is
 // experimental and may change in any release.
 //
 //	attest    listeners vote for the contract's events, which are executed once a quorum agrees
