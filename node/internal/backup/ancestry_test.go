@@ -135,6 +135,20 @@ func TestCopiedBlocksAreNotReplayed(t *testing.T) {
 		second.saveSegment(first.blocks[3:])
 		second.wantRefused(toLast, foreign)
 	})
+	t.Run("state from a member that was catching up", func(t *testing.T) {
+		c := savedAtTwo(t)
+		behind := c.fork(c.node)
+		c.growTo(4)
+		c.final = 3 // block 4 is uncommitted
+		c.form(1)
+		behind.formed, behind.lineage = c.formed, c.lineage
+		behind.saveState()
+		c.saveBlocks(3, 3)
+		c.wantRestored(toLast, 3)
+		c.rotate()
+		c.saveBlocks(4, 6)
+		c.wantRestored(toHeight(4), 4)
+	})
 	t.Run("upgrade before the rotation", func(t *testing.T) {
 		c := savedAtTwo(t)
 		c.upgradeSteps(statemachine.ProposeUpgrade, statemachine.InitiateUpgrade)
