@@ -94,7 +94,17 @@ func TestStartKeepsBlocksUndone(t *testing.T) {
 			}
 		}
 	}
+	forced := func(atRestore, atStart bool) func(*fixture, *Options) {
+		return func(f *fixture, o *Options) {
+			rollback(3, "restored")(f, o)
+			o.Sources = append(o.Sources, f.chain.withBlocks("b").export("replica"))
+			o.Origin.UndoneMayReturn, o.Force.Undone = atRestore, atStart
+		}
+	}
 	runStartCases(t, map[string]startCase{
+		"forced twice":    {forced(true, true), "the final blocks up to 3"},
+		"forced restore":  {forced(true, false), "replica could bring them back"},
+		"forced start":    {forced(false, true), "replica could bring them back"},
 		"no undone block": {rollback(3, "restored"), invitesPeer},
 		"undone block":    {rollback(2, "restored"), "undoes the blocks from height 2"},
 		"second source":   {rollback(3, "restored", "other"), "undoes the blocks from height 3"},

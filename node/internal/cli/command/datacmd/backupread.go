@@ -114,7 +114,8 @@ const targetHelp = "--to stops early: at a height, or at the last block at or be
 	"such as 2027-03-01T14:30:00Z. If that point is ambiguous or lies within an upgrade, the command\n" +
 	"prints one command for each choice. HEIGHT-HASH confirms a block. If the replay cannot reach its\n" +
 	"target, it reports what would be lost, and continues only if you pass the height that it can reach\n" +
-	"to --to. Overruling a cluster that was formed after the selected one requires --force undone.\n\n"
+	"to --to. Overruling a cluster that was formed after the selected one requires --force undone. So\n" +
+	"does adding a replica's blocks after --to, both here and in `recover start`.\n\n"
 
 func (f *replayFlags) add(cmd *cobra.Command, p *cmdutil.Program) {
 	f.storeFlags.add(cmd, p)
