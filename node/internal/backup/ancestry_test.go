@@ -42,6 +42,19 @@ func TestLaterClusterIsNotDropped(t *testing.T) {
 	wantParts(t, choicesOf(first.restoreError(toHeight(2)))[0].Text, "a rollback of the later cluster")
 }
 
+// The store lacks the blocks that a rollback has undone, but a replica may still have them.
+func TestRestoreAtARollbackPointIsARollback(t *testing.T) {
+	c := savedAtTwo(t)
+	c.complete(c.wantRestored(toLast, 2), 1)
+	if c.wantRestored(toLast, 2).Origin.Lineage.Rollback {
+		t.Error("repeating an ordinary restore counts as a rollback")
+	}
+	c.complete(c.wantRestored(toHeight(2), 2), 2)
+	if !c.wantRestored(toLast, 2).Origin.Lineage.Rollback {
+		t.Error("the recovery would accept a source with the undone blocks")
+	}
+}
+
 func TestRestoreOutranksAFastClock(t *testing.T) {
 	first := savedAtTwo(t)
 	fast := first.recovered(uint64(time.Now().AddDate(1, 0, 0).Unix()))
