@@ -55,6 +55,18 @@ func TestRestoreAtARollbackPointIsARollback(t *testing.T) {
 	}
 }
 
+// `recover start --restored` must judge a cluster without a backup as `restore` does.
+func TestListClusterWithoutABackup(t *testing.T) {
+	first := savedAtTwo(t)
+	second := first.successor(1)
+	first.saveBlocks(3, 4)
+	second.saveBlocks(1, 2)
+	saved := ListStates(t.Context(), first.store, "store", first.key.Source).States
+	if len(saved) != 2 || !saved[0].OnlyKept || saved[1].OnlyKept || saved[1].ReplacedFrom != 3 {
+		t.Errorf("a recovery sees %+v", saved)
+	}
+}
+
 func TestRestoreOutranksAFastClock(t *testing.T) {
 	first := savedAtTwo(t)
 	fast := first.recovered(uint64(time.Now().AddDate(1, 0, 0).Unix()))

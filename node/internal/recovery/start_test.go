@@ -113,16 +113,20 @@ func TestStartKeepsBlocksUndone(t *testing.T) {
 
 // Using restored files a second time must not drop the blocks of the cluster that they formed the first time.
 func TestStartRefusesOutdatedRestore(t *testing.T) {
-	restore := func(seen core.Term, force bool) func(*fixture, *Options) {
+	const seen, unseen = 6, 7
+	restore := func(saved SavedState) func(*fixture, *Options) {
 		return func(f *fixture, o *Options) {
-			o.Origin, o.Sources = &Origin{LatestTerm: seen}, []Source{f.chain.export("restored")}
-			o.Backups.States, o.Force.Undone = []SavedState{{Prefix: "later", Formed: 7, LastBlock: 9}}, force
+			o.Origin = &Origin{Lineage: adminapi.Lineage{Kept: 2}, LostFrom: 3, LatestTerm: seen}
+			o.Sources = []Source{f.chain.export("restored"), f.chain.withBlocks("b").export("replica")}
+			o.Backups.States, o.Force.Undone = []SavedState{saved}, true
 		}
 	}
 	runStartCases(t, map[string]startCase{
-		"seen":   {restore(7, false), invitesPeer},
-		"unseen": {restore(6, false), "later has blocks up to 9 from a cluster that `restore` did not see"},
-		"forced": {restore(6, true), invitesPeer},
+		"seen":                     {restore(SavedState{Formed: seen}), invitesPeer},
+		"unseen":                   {restore(SavedState{Formed: unseen}), "a cluster that `restore` did not see"},
+		"unseen without a backup":  {restore(SavedState{Formed: unseen, OnlyKept: true}), invitesPeer},
+		"restored block replaced":  {restore(SavedState{ReplacedFrom: 2}), "a cluster that `restore` did not see"},
+		"replica's block replaced": {restore(SavedState{ReplacedFrom: 3}), "Possibly lost: blocks from height 3 on"},
 	})
 }
 

@@ -308,7 +308,7 @@ func newRecoverStartCmd(p *cmdutil.Program) *cobra.Command {
 			"report as ID.recovery.txt in meta_dir.\n\n" +
 			"--restored reads the chain and the old cluster's addresses from the directory written by `baton\n" +
 			"restore`. start then refuses if this node, or any node that responds, still has the directories of\n" +
-			"an old cluster, or if backup.to contains a backup from a cluster that restore did not see.\n\n" +
+			"an old cluster, or if backup.to shows that it would overrule a cluster that restore did not see.\n\n" +
 			"--from adds the blocks from another source: the data directory of a stopped node or replica, or a\n" +
 			"file written by `baton block export`. To keep the outage short, start may skip a directory's old\n" +
 			"blocks. Keep that directory, and import them afterwards if `baton status` reports them as missing.",
