@@ -5,20 +5,25 @@
 // message type. A handler reads and writes the state through a [Context]. If it returns an error, the whole
 // transaction is rejected and has no effect. This is a complete application:
 //
-//	func New() chain.App {
-//		return chain.App{Name: "shop", Version: "shop-1", Handlers: chain.Handlers{chain.On("buy", buy)}}
+//	// owners stores the account that has booked each seat.
+//	var owners = chain.NewMap[string, chain.PublicKey]("owners")
+//
+//	type Book struct {
+//		Seat string `json:"seat"`
 //	}
 //
-//	type Buy struct {
-//		Item  string       `json:"item"`
-//		Price chain.Amount `json:"price"`
-//	}
-//
-//	func buy(ctx *chain.Context, m Buy) error {
-//		if err := ctx.Transfer(ctx.Sender(), chain.ModuleAccount("shop", "till"), "native", m.Price); err != nil {
+//	func book(ctx *chain.Context, m Book) error {
+//		if _, taken, err := owners.Get(ctx, m.Seat); err != nil {
 //			return err
+//		} else if taken {
+//			return chain.Reject("seat_taken", "seat %s is already booked", m.Seat)
 //		}
-//		return ctx.Set([]byte("owner/"+m.Item), []byte(ctx.Sender().String()))
+//		return owners.Set(ctx, m.Seat, ctx.Sender())
+//	}
+//
+//	func New() chain.App {
+//		handlers := chain.Handlers{chain.Uses(owners), chain.On("book", book)}
+//		return chain.App{Name: "seats", Version: "seats-1", Handlers: handlers}
 //	}
 //
 // Pass the App to cli.Main (package node/cli) to build a node binary, and test it with package node/apptest.
@@ -26,18 +31,9 @@
 //
 // # Versions
 //
-// A running chain changes its code through an upgrade. Keep the function that builds the current version, and derive
-// the next version from it. The copy inherits every handler, map and query that you do not change:
-//
-//	func NewV2() chain.App {
-//		app := New()
-//		app.Version = "shop-2"
-//		app.Handlers = append(app.Handlers, chain.On("refund", refund))
-//		return app
-//	}
-//
-// Pass both versions to cli.Main. Each block is executed by the version that the chain had at that height, so never
-// change the behavior of a version that has run. node/docs/TUTORIAL.md builds and upgrades an application step by step.
+// A running chain changes its code through an upgrade. Each block is executed by the version that the chain had at that
+// height, so never edit a version that has run. Instead, copy its package, give the copy a new [App.Version], and pass
+// both versions to cli.Main. node/docs/TUTORIAL.md builds and upgrades an application step by step.
 //
 // # Common tasks
 //
@@ -49,7 +45,7 @@
 //     can hold funds in escrow, and [Transfers] lets users pay each other.
 //   - To reject a transaction with a machine-readable error code, return [Reject] or [RejectRetryable].
 //   - To roll back part of a handler's work and continue, use [Context.Try].
-//   - To charge a fee, enforce an allowlist or pause the chain, use [OnAdmit].
+//   - To enforce an allowlist, pause the chain, or charge a fee with [Context.PayFee], use [OnAdmit].
 //   - To run a message at a later time, schedule it with [Context.Schedule] and handle it with [OnTime].
 //   - To migrate the state during an upgrade, use [OnMigrate], or [MovedMap] if there are many entries.
 //   - To tell clients what happened, use [Context.Emit]. Events appear in receipts and in GET /v1/events.
@@ -67,8 +63,8 @@
 //
 // # Specifications
 //
-// FORMAT.md specifies transaction payloads, the built-in messages and the encoding of the state. PROTOCOL.md specifies
-// the numbered rules that comments cite, such as "PROTOCOL U5".
+// You need neither specification to write an application. FORMAT.md specifies transaction payloads, the built-in
+// messages and the encoding of the state. PROTOCOL.md specifies the numbered rules that comments cite, such as U5.
 //
 // # Compatibility
 //
