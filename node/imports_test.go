@@ -68,7 +68,7 @@ func goTool(t *testing.T, args ...string) string {
 // TestNodeImportsNoModule verifies that no package under node depends on an optional module, except the modules
 // themselves, cli and the test support.
 func TestNodeImportsNoModule(t *testing.T) {
-	exempt := regexp.MustCompile(`/node/(cli$|(internal/)?modules|internal/(sim|launch)|apptest)\b`)
+	exempt := regexp.MustCompile(`/node/(cli$|(internal/)?modules|internal/(sim|launch|e2e)|apptest)\b`)
 	for line := range strings.Lines(goTool(t, "list", "-f", `{{.ImportPath}} {{.Deps}}`, "./...", "../config")) {
 		pkg, deps, _ := strings.Cut(line, " ")
 		if !exempt.MatchString(pkg) && strings.Contains(deps, "/modules/") {

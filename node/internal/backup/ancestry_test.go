@@ -21,9 +21,9 @@ func (c *testChain) forgedName(term, parent uint64, kept block.Height) string {
 	return forged.prefix()
 }
 
-// forgeDir creates an empty directory with the name that forgedName returns.
-func (c *testChain) forgeDir(term, parent uint64, kept block.Height) (prefix string) {
-	prefix = c.forgedName(term, parent, kept)
+// forgeDir creates an empty directory whose name claims that it continues the first cluster.
+func (c *testChain) forgeDir(term uint64, kept block.Height) (prefix string) {
+	prefix = c.forgedName(term, 0, kept)
 	must(c.t, CreatePrefix(c.t.Context(), c.store, prefix))
 	return prefix
 }
@@ -89,7 +89,7 @@ func TestRestoreOutranksAFastClock(t *testing.T) {
 func TestForgedTerm(t *testing.T) {
 	const hugeTerm = 999_999_999_999_999_999
 	c := savedAtTwo(t)
-	forged := c.forgeDir(hugeTerm, 0, 2)
+	forged := c.forgeDir(hugeTerm, 2)
 	c.wantRefused(forceUndone(toLast), forged, "forged")
 	if term := ListStates(t.Context(), c.store, "store", c.key.Source).LatestTerm; term != 0 {
 		t.Errorf("a recovery would exceed term %d", term)
@@ -99,7 +99,7 @@ func TestForgedTerm(t *testing.T) {
 	// The greatest term that is accepted still leaves room for a cluster that can be restored.
 	const margin = 60
 	high := uint64(time.Now().Unix() + maxTermLead - margin)
-	c.forgeDir(high, 0, 1)
+	c.forgeDir(high, 1)
 	r := c.wantRestored(forceUndone(toLast), 2)
 	restored := c.complete(r, uint64(r.Origin.LatestTerm)+1)
 	restored.rotate()
@@ -189,7 +189,7 @@ func TestRefusalListsEveryLaterCluster(t *testing.T) {
 	first, second := abandonedAfterFour(t)
 	third := first.successor(2)
 	third.saveBlocks(11, 12)
-	empty := first.forgeDir(3, 0, 7) // only the replay shows that a time is above block 7
+	empty := first.forgeDir(3, 7) // only the replay shows that a time is above block 7
 	for _, o := range []RestoreOptions{toLast, toHeight(9), toTime(first.timeOf(9))} {
 		const undone = "%s, which has undone this chain's blocks from height %d on"
 		first.wantRefused(o, fmt.Sprintf(undone, second.prefix(), 5), fmt.Sprintf(undone, third.prefix(), 11),
@@ -202,7 +202,7 @@ func TestConflictingLineagesAreRefused(t *testing.T) {
 	first, second := abandonedAfterFour(t)
 	third := second.successor(2)
 	third.saveBlocks(8, 9)
-	forged := first.forgeDir(second.formed, 0, 10)
+	forged := first.forgeDir(second.formed, 10)
 	third.wantRefused(toHeight(6), forged, second.prefix(), "disagree")
 	first.wantRefused(forceUndone(toLast), forged, second.prefix(), "disagree")
 	first.removeDir(forged)

@@ -203,7 +203,7 @@ func TestCopiesOfAConfigKeepItsSecrets(t *testing.T) {
 			must(err)
 			template, err := ParseTemplate(baton, &bundle)
 			must(err)
-			restored, err := Restore(baton, &bundle, template, []string{"10.0.0.3"}, filepath.Join(dir, "restored"))
+			restored, err := Restore(&bundle, template, []string{"10.0.0.3"}, filepath.Join(dir, "restored"))
 			must(err)
 			check(filepath.Join(dir, "restored", "node1", "config.json"), tt.restored, restored.Notes)
 		})

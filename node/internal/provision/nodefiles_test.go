@@ -59,7 +59,7 @@ func restoreOne(t *testing.T, base, host string) (string, []string) {
 		t.Fatal(err)
 	}
 	out := t.TempDir()
-	res, err := Restore(baton, &bundle, template, []string{host}, out)
+	res, err := Restore(&bundle, template, []string{host}, out)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -205,7 +205,7 @@ func TestSizesOfNewClusters(t *testing.T) {
 	}
 	for nodes, want := range map[int]struct{ written, effective int }{1: {1, 1}, 2: {2, 2}, 3: {0, 5}, 7: {0, 7}} {
 		restored := t.TempDir()
-		if _, err := Restore(baton, &bundle, old.Config, hosts[:nodes], restored); err != nil {
+		if _, err := Restore(&bundle, old.Config, hosts[:nodes], restored); err != nil {
 			t.Fatal(err)
 		}
 		for _, dir := range []string{restored, testCluster(t, InitOptions{Nodes: nodes})} {

@@ -79,7 +79,7 @@ func ParseTemplate(p config.Program, b *Bundle) (*config.Config, error) {
 // Each host is HOST, or HOST=LOCAL for a machine behind NAT. The nodes get their files from the bundle, and their
 // ports and settings from base, which must come from [ParseTemplate]. They do not get permission to bootstrap a new
 // chain.
-func Restore(p config.Program, b *Bundle, base *config.Config, hosts []string, out string) (*RestoreResult, error) {
+func Restore(b *Bundle, base *config.Config, hosts []string, out string) (*RestoreResult, error) {
 	var machines []machine
 	for i, host := range hosts {
 		m, err := newMachine(nodeName(i), host, portOf(base.ListenAddr()))

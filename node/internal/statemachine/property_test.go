@@ -22,7 +22,8 @@ type referenceLedger struct {
 
 func newReferenceLedger(g *chain.Genesis) *referenceLedger {
 	n := &referenceLedger{
-		map[chain.PublicKey]uint64{}, map[chain.PublicKey]map[string]*big.Int{},
+		map[chain.PublicKey]uint64{},
+		map[chain.PublicKey]map[string]*big.Int{},
 		map[string]bool{chain.NativeAsset: true},
 	}
 	for k, byAsset := range g.Balances {

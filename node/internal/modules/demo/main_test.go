@@ -22,14 +22,6 @@ type testCluster struct {
 	ctx context.Context
 }
 
-// long skips a test under -short.
-func long(t *testing.T) {
-	t.Helper()
-	if testing.Short() {
-		t.Skip("too long for -short")
-	}
-}
-
 // newTestCluster starts a three-node cluster. When the test ends, the cluster is stopped and the nodes' logs are
 // checked.
 func newTestCluster(t *testing.T, users int) *testCluster {

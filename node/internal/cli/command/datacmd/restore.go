@@ -233,7 +233,7 @@ func (f *restoreFlags) writeNodes(v *verifiedState) (*provision.RestoreResult, e
 		c.Sync.Mode = settings.ModeState
 	}
 	c.Sync.Pin = settings.Pin{}
-	return provision.Restore(f.program.Program, &bundle, c, f.hosts, f.out)
+	return provision.Restore(&bundle, c, f.hosts, f.out)
 }
 
 // formatUndone summarizes one part of the list of undone transactions, or returns "" if it covers no blocks.
