@@ -66,6 +66,8 @@ type Bridge struct {
 	Resolutions uint64 `json:"resolutions,omitempty"`
 	// Unconfirmed is true after a resolution, until the keys that decided it are installed in the contract.
 	Unconfirmed bool `json:"unconfirmed,omitempty"`
+	// Unmatched lists the payout ids of up to 256 payments that neither a withdrawal nor a resolution accounts for.
+	Unmatched []block.Hash `json:"unmatched,omitempty"`
 }
 
 // BridgeAsset describes an asset that a bridge carries. Amounts are decimal strings.
@@ -118,12 +120,21 @@ const (
 	WithdrawalApproved WithdrawalState = "approved" // anyone may submit the order to the contract
 	WithdrawalPaid     WithdrawalState = "paid"     // the recipient has been paid
 	WithdrawalReturned WithdrawalState = "returned" // not paid; the account has been refunded
+	// WithdrawalConflict means that the contract made a different payment under the payout id. The account has been
+	// refunded.
+	WithdrawalConflict WithdrawalState = "conflict"
+	// WithdrawalUnmatched means that the contract has paid, but the chain has no withdrawal with the payout id.
+	WithdrawalUnmatched WithdrawalState = "unmatched"
 )
 
-// Withdrawal is a withdrawal to the external chain. Once it has been paid or returned, only its id, state and external
-// block are set.
+// Withdrawal is a withdrawal to the external chain. Once it is closed, only its id, payout id, state, external block
+// and, if the contract has paid, that payment's asset, amount and receiver are set.
 type Withdrawal struct {
-	ID        uint64          `json:"id"`
+	// ID is the withdrawal's sequence number, which a rollback may assign again. It is 0 if only the contract knows the
+	// payout id.
+	ID uint64 `json:"id"`
+	// Payout is the id under which the contract pays the withdrawal. A rollback does not change it.
+	Payout    block.Hash      `json:"payout"`
 	State     WithdrawalState `json:"state"`
 	Account   string          `json:"account,omitempty"`
 	Asset     string          `json:"asset,omitempty"`

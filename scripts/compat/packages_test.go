@@ -23,7 +23,7 @@ var free = regexp.MustCompile(`^(` + strings.Join([]string{
 	// The bridge.
 	`node/api\.ReasonBridge`,
 	`node/chain\.(Context\.Call|Genesis\.Modules|Processor\.Bridge|PublicKey\.EVMAddress)`,
-	`node/client\.Client\.(Bridges|Withdrawals?)`,
+	`node/client\.Client\.(Bridges|Payout|Withdrawals?)`,
 	// Members that only baton itself uses.
 	`node/api\.(Error\.(Body|BatchBody|RetrySeconds)|Receipt\.AppendJSON|BlockEvents\.Stored|Block\.Raw)`,
 	`node/apptest\.Cluster\.Machine`,

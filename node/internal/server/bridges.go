@@ -24,6 +24,8 @@ type Bridges interface {
 	// Withdrawals lists a bridge's open withdrawals. Withdrawal returns a single withdrawal, whether open or closed.
 	Withdrawals(ctx context.Context, bridge string, q api.WithdrawalQuery, local bool) (api.Withdrawals, error)
 	Withdrawal(ctx context.Context, bridge string, id uint64, local bool) (api.Withdrawal, error)
+	// Payout is like Withdrawal, but takes a payout id. It also reports a payout that matches no withdrawal.
+	Payout(ctx context.Context, bridge string, id block.Hash, local bool) (api.Withdrawal, error)
 }
 
 // SetBridges connects the server to the node's bridge module. Call it before Start.
@@ -87,5 +89,16 @@ func (s *Server) getWithdrawal(w http.ResponseWriter, r *http.Request) error {
 	}
 	return serveRead(s, w, r, func(ctx context.Context, local bool) (api.Withdrawal, error) {
 		return s.bridges.Withdrawal(ctx, r.PathValue("name"), id, local)
+	})
+}
+
+// getPayout handles GET /v1/bridges/{name}/payouts/{id}.
+func (s *Server) getPayout(w http.ResponseWriter, r *http.Request) error {
+	id, err := block.ParseHash(r.PathValue("id"))
+	if err != nil {
+		return apierror.Malformed("id: " + quote(r.PathValue("id")) + " is not a valid payout ID")
+	}
+	return serveRead(s, w, r, func(ctx context.Context, local bool) (api.Withdrawal, error) {
+		return s.bridges.Payout(ctx, r.PathValue("name"), id, local)
 	})
 }

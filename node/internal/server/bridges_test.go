@@ -24,7 +24,8 @@ func TestBridges(t *testing.T) {
 			`"version":0,"keys_version":0,"events":7,` +
 			`"history":"` + (block.Hash{}).String() +
 			`","at":0,"pay_gas":0,"open":0,"assets":null,"listeners":null,"approvers":null}]}`,
-		"/v1/bridges/eth/withdrawals/2": `{"id":2,"state":"approved","tx":"01` + (block.Hash{}).String()[2:] +
+		"/v1/bridges/eth/withdrawals/2": `{"id":2,"payout":"` + (block.Hash{}).String() +
+			`","state":"approved","tx":"01` + (block.Hash{}).String()[2:] +
 			`","approvals":0,"order":{"to":"0x01","data":"0xab"}}`,
 	} {
 		if a := do(t, http.MethodGet, url+path, ""); a.status != http.StatusOK || a.body != want+"\n" {

@@ -253,6 +253,10 @@ func (b *backend) Withdrawals(_ context.Context, bridge string, q api.Withdrawal
 	return out, nil
 }
 
+func (b *backend) Payout(ctx context.Context, name string, id block.Hash, local bool) (api.Withdrawal, error) {
+	return b.Withdrawal(ctx, name, uint64(id[0]), local)
+}
+
 func (b *backend) Withdrawal(_ context.Context, _ string, id uint64, _ bool) (api.Withdrawal, error) {
 	for _, w := range b.withdrawals {
 		if w.ID == id {

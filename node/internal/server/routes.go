@@ -217,6 +217,11 @@ func (s *Server) routes(scrape http.Handler) []route {
 			paramBridge, {name: "id", value: valueNumber, doc: "The id of the withdrawal."}, paramConsistency,
 		},
 	}, {
+		method: get, path: "/v1/bridges/{name}/payouts/{id}", pool: s.reads, handle: s.withBridges(s.getPayout),
+		name: "getPayout", summary: "Returns the withdrawal or the unmatched payout with a payout ID.",
+		response: api.Withdrawal{},
+		params:   []param{paramBridge, {name: "id", value: valueHex32, doc: "The payout ID."}, paramConsistency},
+	}, {
 		method: get, path: "/v1/keys", pool: s.reads, handle: s.getKeys, needs: []any{b.BlockReader},
 		name: "getKeys", summary: "Returns the keys that sign blocks, with their grants.", response: api.Keys{},
 	}, {

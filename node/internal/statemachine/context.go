@@ -33,6 +33,8 @@ type callContext struct {
 	height  block.Height
 	timeMs  int64
 	dueMs   int64 // scheduled time of the running message, see ScheduledTime
+
+	moduleMessages int // the number of module messages that the transaction has executed
 }
 
 // public returns the Context that the App receives. It is part of c, which saves an allocation per transaction.

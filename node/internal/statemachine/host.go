@@ -17,6 +17,7 @@ type Host struct {
 	ctx       *callContext
 	execution *execution // nil if the module was called by the App
 	module    int        // index into overlay.modules
+	position  int
 }
 
 // Get returns the value stored under key, or false if the key does not exist. Keys are not restricted to a namespace.
@@ -70,6 +71,9 @@ func (h Host) Height() block.Height { return h.ctx.height }
 
 // Tx returns the transaction. It is nil in block 0.
 func (h Host) Tx() *Tx { return h.ctx.tx }
+
+// Position returns the number of module messages that precede the current [ModuleMessage] in its transaction.
+func (h Host) Position() int { return h.position }
 
 // Transfer is like [chain.Context.Transfer], but exempt from the limits that apply to an App. event is
 // [chain.EventTransfer] or [chain.EventFee].

@@ -48,6 +48,14 @@ type ModuleMessage interface {
 	Execute(h Host) error
 }
 
+// ExternalMessage is a [ModuleMessage] whose effect outside the chain survives the loss of its block.
+type ExternalMessage interface {
+	ModuleMessage
+	// HasExternalEffect reports whether the message has already had that effect. Every rejection of its transaction is
+	// then retryable, because a client would otherwise cancel the idempotency key and report the order as not executed.
+	HasExternalEffect(h Host) bool
+}
+
 // CoreParams holds the chain parameters that are available to a [chain.Module]. The signer sets are sorted by key.
 type CoreParams struct {
 	ChainID              string
@@ -146,7 +154,26 @@ type moduleMessage struct {
 }
 
 func (m moduleMessage) execute(ex *execution, ctx *callContext) error {
-	return m.Execute(Host{ctx: ctx, execution: ex, module: m.module})
+	h := Host{ctx: ctx, execution: ex, module: m.module, position: ctx.moduleMessages}
+	ctx.moduleMessages++
+	return m.Execute(h)
+}
+
+// hasExternalEffect reports whether any of a transaction's messages has already had an effect outside the chain.
+func (ex *execution) hasExternalEffect(ctx *callContext, messages []txMessage) bool {
+	position := 0
+	for i := range messages {
+		m, ok := messages[i].builtin.(moduleMessage)
+		if !ok {
+			continue
+		}
+		h := Host{ctx: ctx, execution: ex, module: m.module, position: position}
+		if external, ok := m.ModuleMessage.(ExternalMessage); ok && external.HasExternalEffect(h) {
+			return true
+		}
+		position++
+	}
+	return false
 }
 
 // moduleType is a ModuleMessageType together with the index of its module in [chain.Genesis.Modules].

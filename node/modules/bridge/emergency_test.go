@@ -195,7 +195,7 @@ func TestResolveComparesHistories(t *testing.T) {
 				}}}
 			case strings.HasPrefix(r.URL.Path, "/v1/state/"):
 				// An encoded ledger.Progress: the layout, the history, two more hashes and seven counters.
-				response = api.StateEntry{Value: slices.Concat([]byte{1}, history[:], make([]byte, 2*32+7*8))}
+				response = api.StateEntry{Value: slices.Concat([]byte{2}, history[:], make([]byte, 2*32+7*8))}
 			default:
 				w.WriteHeader(http.StatusBadRequest)
 				response = (&api.Error{Code: api.CodeMalformed}).Body()

@@ -5,11 +5,12 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
+	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
@@ -19,6 +20,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/cli/flagset"
 	"github.com/baton-ha/baton/node/internal/cli/output"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
+	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
 func newBridgeDepositCmd(p *cmdutil.Program) *cobra.Command {
@@ -129,8 +131,9 @@ func newTxWithdrawCmd(p *cmdutil.Program) *cobra.Command {
 		Short: "Withdraw an amount to an external chain", Args: cobra.NoArgs,
 		Long: "Withdraw a bridged asset from the account of --key to an address on the external chain. If the\n" +
 			"receiver refuses the payment, the amount is refunded, minus the fee. With --wait, the command\n" +
-			"waits until the withdrawal has been paid or refunded. If you repeat it with --idempotency-key after\n" +
-			"the receipt has been pruned, it only reports that the withdrawal was made, and does not wait.\n" +
+			"waits until the withdrawal is closed, and exits with status 0 only if it was paid. A refunded\n" +
+			"withdrawal has status 1 and the outcome \"returned\", or \"conflict\" if the contract has made a\n" +
+			"different payment under its payout ID. Without --wait, status 0 can also mean that it is still open.\n" +
 			clientcmd.TxHelp,
 		Example: "  baton tx withdraw --api http://127.0.0.1:7002 --key me.json --bridge eth --to $ADDRESS " +
 			"--asset ETH --amount 5",
@@ -157,23 +160,11 @@ func newTxWithdrawCmd(p *cmdutil.Program) *cobra.Command {
 			if err != nil {
 				return clientcmd.IgnoreNotSent(err)
 			}
-			out := withdrawResult{Outcome: "final", Receipt: receipt, Result: "open"}
-			if out.ID, err = openedWithdrawalID(receipt); err != nil {
-				return cmdutil.UnknownOutcomeError{Err: err}
-			}
-			if follow {
-				if out.Result, err = awaitWithdrawalClosed(cmd.Context(), &tx, receipt, m.Bridge, out.ID); err != nil {
-					out.Result, err = "open", fmt.Errorf("withdrawal %d is still open: %w", out.ID, err)
-				}
-			}
-			if err := errors.Join(err, output.Result(cmd, tx.AsJSON, out, "withdrawal %d of bridge %s is %s\n", out.ID,
-				m.Bridge, out.Result)); err != nil {
-				return cmdutil.UnknownOutcomeError{Err: err} // status 1 would invite a second withdrawal
-			}
-			return nil
+			return reportWithdrawal(cmd, &tx, m.Bridge, receipt, follow)
 		},
 	}
 	tx.Add(cmd, p)
+	tx.ConflictCode = ledger.CodePayoutConflict
 	f := cmd.Flags()
 	flagset.RequireString(cmd, &m.Bridge, "bridge", "name of the bridge (required)")
 	flagset.RequireString(cmd, &to, "to", "receiver on the external chain (required)")
@@ -187,49 +178,100 @@ func newTxWithdrawCmd(p *cmdutil.Program) *cobra.Command {
 // withdrawResult is the JSON output of `tx withdraw`.
 type withdrawResult struct {
 	client.Receipt
-	Outcome string `json:"outcome"` // of the transaction; always final
-	ID      uint64 `json:"withdrawal"`
-	Result  string `json:"result"` // open, paid or returned
+	Outcome string              `json:"outcome"` // final, returned, conflict or unknown
+	ID      uint64              `json:"withdrawal"`
+	Payout  block.Hash          `json:"payout"`
+	Result  api.WithdrawalState `json:"result"` // open, paid, returned or conflict
 }
 
-// openedWithdrawalID returns the id of the withdrawal that a transaction has opened.
-func openedWithdrawalID(r client.Receipt) (uint64, error) {
-	for _, e := range r.Events.List() {
-		if e.Type == ledger.EventWithdrawal {
-			var fields ledger.BridgeEventFields
-			err := json.Unmarshal(e.Fields, &fields)
-			return fields.ID, err
-		}
+// reportWithdrawal prints the state of the withdrawal that a final transaction has opened. It returns an error if the
+// withdrawal was refunded, or if follow is set and the withdrawal is not known to be paid.
+func reportWithdrawal(
+	cmd *cobra.Command, tx *clientcmd.TxFlags, bridge string, receipt client.Receipt, follow bool,
+) error {
+	out := withdrawResult{Receipt: receipt, Outcome: "final", Result: api.WithdrawalOpen}
+	err := out.update(cmd, tx, bridge, follow)
+	switch {
+	case err != nil: // status 1 would invite a second withdrawal
+		out.Outcome = "unknown"
+		err = cmdutil.UnknownOutcomeError{Err: fmt.Errorf("the withdrawal may still be open: %w", err)}
+	case out.Result == api.WithdrawalReturned:
+		out.Outcome, err = string(out.Result), errors.New("the withdrawal was not paid, and has been refunded")
+	case out.Result == api.WithdrawalConflict:
+		out.Outcome, err = string(out.Result), fmt.Errorf(
+			"the contract has made a different payment under payout ID %s; this withdrawal has been refunded",
+			out.Payout)
 	}
-	return 0, errors.New("the receipt contains no withdrawal event")
+	if failed := output.Result(cmd, tx.AsJSON, out, "withdrawal %d of bridge %s is %s\npayout ID %s\n", out.ID, bridge,
+		out.Result, out.Payout); failed != nil {
+		return cmdutil.UnknownOutcomeError{Err: errors.Join(err, failed)}
+	}
+	return err
 }
 
-// awaitWithdrawalClosed waits until withdrawal id is closed, and returns "paid" or "returned". opened is the receipt of
-// the transaction that opened it.
-func awaitWithdrawalClosed(
-	parent context.Context, f *clientcmd.TxFlags, opened client.Receipt, bridge string, id uint64,
-) (string, error) {
-	ctx, c, done, err := f.API.Open(parent)
+// withdrawalPoll is the interval at which `tx withdraw --wait` reads the state of the withdrawal.
+const withdrawalPoll = 250 * time.Millisecond
+
+// update reads the withdrawal's current state, and waits until it is closed if follow is set. It identifies the
+// withdrawal by its payout id, because a rollback can give its sequence number to another withdrawal.
+func (r *withdrawResult) update(cmd *cobra.Command, tx *clientcmd.TxFlags, bridge string, follow bool) error {
+	ctx, c, done, err := tx.API.Open(cmd.Context())
 	if err != nil {
-		return "", err
+		return err
 	}
 	defer done()
-	results := map[string]string{ledger.EventPaid: "paid", ledger.EventReturned: "returned"}
-	filter := client.AppFilter{Types: slices.Collect(maps.Keys(results))}
-	// Identify the starting block by hash as well as height. If disaster recovery loses that block, a different
-	// withdrawal may reuse the id.
-	after := client.StreamPosition{Height: opened.Height, Hash: opened.BlockHash}
-	for events, err := range c.AppEventsAfter(ctx, after, filter) {
-		if err != nil {
-			return "", err
-		}
-		for i := range events.Events {
-			e := &events.Events[i]
-			var closed ledger.BridgeEventFields
-			if json.Unmarshal(e.Fields, &closed) == nil && closed.Bridge == bridge && closed.ID == id {
-				return results[e.Type], nil
-			}
+	if !r.readReceipt() {
+		if r.Payout, err = derivePayoutID(ctx, c, cmd, tx); err != nil {
+			return err
 		}
 	}
-	return "", ctx.Err()
+	for {
+		w, err := c.Payout(ctx, bridge, r.Payout)
+		if err != nil {
+			return err
+		}
+		if w.ID == 0 {
+			return errors.New("the chain has lost its block")
+		}
+		r.ID = w.ID
+		if w.State != api.WithdrawalOpen && w.State != api.WithdrawalApproved {
+			r.Result = w.State
+			return nil
+		}
+		if !follow {
+			return nil
+		}
+		if !wait.Sleep(ctx, withdrawalPoll) {
+			return ctx.Err()
+		}
+	}
+}
+
+// readReceipt takes the withdrawal's ids from the receipt. It returns false if the receipt has been pruned.
+func (r *withdrawResult) readReceipt() (found bool) {
+	for _, e := range r.Events.List() {
+		var opened ledger.BridgeEventFields
+		// The last event belongs to the message, because an App may make its own withdrawal when it admits it.
+		if e.Type == ledger.EventWithdrawal && json.Unmarshal(e.Fields, &opened) == nil {
+			r.ID, r.Payout, found = opened.ID, opened.Payout, true
+		}
+	}
+	return found
+}
+
+// derivePayoutID returns the payout id of the command's idempotency key.
+func derivePayoutID(
+	ctx context.Context, c *client.Client, cmd *cobra.Command, tx *clientcmd.TxFlags,
+) (block.Hash, error) {
+	account, key, errKey := tx.AccountAndKey(cmd)
+	status, errStatus := c.Status(ctx)
+	all, err := c.Bridges(ctx)
+	if err := errors.Join(errKey, errStatus, err); err != nil {
+		return block.Hash{}, err
+	}
+	if len(all.Bridges) == 0 {
+		return block.Hash{}, errNoBridges
+	}
+	contract, err := ethsig.ParseAddress(all.Bridges[0].Contract)
+	return ledger.PayoutDomain{ChainID: status.ChainID, Contract: contract}.KeyedID(account, key, 0), err
 }

@@ -34,7 +34,10 @@ func newBridgeResolveCmd(p *cmdutil.Program) *cobra.Command {
 			"shortfall is burned. --burn lists the amounts to burn. The chain burns them in order, and never\n" +
 			"more than the shortfall:\n\n" +
 			`  {"burn":[{"account":"<64 hex>","asset":"ETH","amount":"5"},` + "\n" +
-			`           {"withdrawal":7,"asset":"ETH","amount":"9"}]}` +
+			`           {"withdrawal":7,"asset":"ETH","amount":"9"}],` + "\n" +
+			`   "settle":["<payout ID>"]}` +
+			"\n\n\"settle\" names the unmatched payouts that the burn covers; `bridge status --json` lists them. If\n" +
+			"their orders are repeated later, they are reported as paid without a debit." +
 			"\n\nAll three groups must cast the same vote, and each member should use its own node and provider.\n" +
 			"A vote also accepts all earlier resolutions, so take their number (--prior-resolutions) from your own\n" +
 			"records. Compromised processors and one other group could have replaced the third group on the\n" +
@@ -51,7 +54,8 @@ func newBridgeResolveCmd(p *cmdutil.Program) *cobra.Command {
 
 // burnFile is the JSON format of the --burn file.
 type burnFile struct {
-	Burn []ledger.Burn `json:"burn"`
+	Burn   []ledger.Burn `json:"burn"`
+	Settle []block.Hash  `json:"settle"`
 }
 
 func (r *resolveFlags) vote(cmd *cobra.Command, p *cmdutil.Program) error {
@@ -76,11 +80,18 @@ func (r *resolveFlags) vote(cmd *cobra.Command, p *cmdutil.Program) error {
 			"you recognize every resolution, because a vote accepts them all",
 			r.priorResolutions, n)
 	}
-	m := ledger.ResolveMessage{Bridge: c.bridge.Name, Resolutions: r.priorResolutions, Burn: list.Burn}
+	if len(list.Burn) > 0 && list.Settle == nil && len(c.bridge.Unmatched) > 0 {
+		return fmt.Errorf(`the bridge has unmatched payouts, such as %s: list those that the burn covers under `+
+			`"settle" in the --burn file, or their senders may be debited again ("settle":[] covers none)`,
+			c.bridge.Unmatched[0])
+	}
+	m := ledger.ResolveMessage{
+		Bridge: c.bridge.Name, Resolutions: r.priorResolutions, Burn: list.Burn, Settle: list.Settle,
+	}
 	if m.From, m.History, err = c.firstDivergentEvent(ctx); err != nil {
 		return err
 	}
-	if m.From == 0 && !c.bridge.Stopped {
+	if m.From == 0 && len(m.Settle) == 0 && !c.bridge.Stopped {
 		return errors.New("nothing to resolve: the bridge is not stopped, and its events match the contract's")
 	}
 	text, err := json.Marshal(m)

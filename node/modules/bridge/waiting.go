@@ -29,7 +29,7 @@ func newBridgeWaitingCmd() *cobra.Command {
 		Short: "Show the contract's pause, held payments and pending key changes", Args: cobra.NoArgs,
 		Long: "Show whether the contract is paused, and list the payments and key changes that are waiting for\n" +
 			"its delay. The command queries only the RPC provider, so it also shows calls that bypassed the\n" +
-			"chain. To verify a payment, compare it with GET /v1/bridges/NAME/withdrawals/NUMBER. The contract\n" +
+			"chain. To verify a payment, compare it with GET /v1/bridges/NAME/payouts/ID. The contract\n" +
 			"reports only a hash of new keys, so pass the change file that you expect with --sets to verify them.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			g, b, err := current.loadBridge(name)
@@ -86,7 +86,7 @@ func formatPendingCalls(w *contract.PendingCalls, b *ledger.Config, expected [32
 		if i := slices.IndexFunc(b.Assets, func(a ledger.Asset) bool { return a.Token == h.Token }); i >= 0 {
 			asset = b.Assets[i].Asset
 		}
-		fmt.Fprintf(&out, "withdrawal %d: %s %s to %s, due at %s, sent by %s\n", h.Withdrawal, h.Amount, asset, h.To,
+		fmt.Fprintf(&out, "payout %s: %s %s to %s, due at %s, sent by %s\n", h.Payout, h.Amount, asset, h.To,
 			formatTime(h.Until), h.Tx)
 	}
 	for _, a := range w.Sets {

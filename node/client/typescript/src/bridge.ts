@@ -42,8 +42,13 @@ export interface DepositState {
 }
 
 export interface WithdrawalState {
-  id: Int;
-  state: 'open' | 'approved' | 'paid' | 'returned';
+  /** The payout ID, as 64 hex digits. */
+  payout: string;
+  /**
+   * "conflict" means that the contract made a different payment under the payout ID, and that the account has been
+   * refunded. "unmatched" means that the contract has paid, but that a rollback has undone the withdrawal.
+   */
+  state: 'open' | 'approved' | 'paid' | 'returned' | 'conflict' | 'unmatched';
   /** The block and the transaction on the external chain that completed the withdrawal. */
   external_block?: number;
   external_tx?: string;
@@ -69,7 +74,7 @@ interface Log {
 const hashOf = (signature: string) => `0x${hex(keccak_256(utf8(signature)))}`;
 const call = (signature: string, ...args: (Int | string)[]) => hashOf(signature).slice(0, 10) + args.map(word).join('');
 const depositEvent = 'Deposit(uint64,bytes32,address,uint256,bytes32)';
-const doneEvent = 'Done(uint64,uint64,address,bool,address,address,uint256,bytes32)';
+const doneEvent = 'Done(uint64,bytes32,address,bool,address,address,uint256,uint256,bytes32)';
 
 const quantity = (n: Int) => `0x${n.toString(16)}`;
 const word = (n: Int | string) => BigInt(n).toString(16).padStart(64, '0');
@@ -122,13 +127,13 @@ export class Bridge<A extends Application = Untyped> {
   }
 
   /**
-   * Opens a withdrawal and returns its ID. `to` is the external address to pay, and defaults to the wallet's address.
-   * The chain rejects the withdrawal if the amount after the fee is less than `minReceived`.
+   * Opens a withdrawal and returns its payout ID. `to` is the external address to pay, and defaults to the wallet's
+   * address. The chain rejects the withdrawal if the amount after the fee is less than `minReceived`.
    */
   async withdraw(
     what: { asset: string; amount: string | bigint; to?: string; minReceived?: string | bigint },
     options?: SendOptions,
-  ): Promise<Int> {
+  ): Promise<string> {
     checkFields(what, ['asset', 'amount', 'to', 'minReceived']);
     const message = {
       type: 'withdraw',
@@ -139,7 +144,8 @@ export class Bridge<A extends Application = Untyped> {
       ...(what.minReceived === undefined ? {} : { min_received: `${amountOf(what.minReceived)}` }),
     };
     const { events } = await this.sender.send([message as any], options);
-    return (events as { type: string; fields: any }[]).find((e) => e.type === 'bridge.withdrawal')!.fields.id;
+    const all = events as { type: string; fields: any }[];
+    return all.findLast((e) => e.type === 'bridge.withdrawal')!.fields.payout;
   }
 
   /** Returns the state of a deposit, given the hash of its transaction on the external chain. */
@@ -167,22 +173,22 @@ export class Bridge<A extends Application = Untyped> {
   }
 
   /**
-   * Returns the state of a withdrawal. Throws if the node reports it as paid or returned but the contract's events do
-   * not confirm that.
+   * Returns the state of a withdrawal, given its payout ID. Throws if the node reports it as completed but the
+   * contract's events do not confirm that.
    */
-  async withdrawalState(id: Int, options?: CallOptions): Promise<WithdrawalState> {
-    const path = `/v1/bridges/${this.#config.name}/withdrawals/${id}`;
+  async withdrawalState(payout: string, options?: CallOptions): Promise<WithdrawalState> {
+    check(/^[0-9a-f]{64}$/.test(payout), 'a payout ID must be 64 hex digits');
+    const path = `/v1/bridges/${this.#config.name}/payouts/${payout}`;
     const { state, external_block } = await this.#client.unverified<WithdrawalState>(path, options);
-    if (state !== 'paid' && state !== 'returned') return { id, state };
+    if (state === 'open' || state === 'approved') return { payout, state };
     await this.#checkChain();
     const at = quantity(external_block!);
-    const topics = [[hashOf(doneEvent)], null, [`0x${word(id)}`]];
+    const topics = [[hashOf(doneEvent)], null, [`0x${payout}`]];
     const filter = { address: this.#config.contract, fromBlock: at, toBlock: at, topics };
     const [done] = await this.#rpc<Log[]>('eth_getLogs', filter);
-    // A withdrawal is also returned if the contract has paid someone else under its ID.
-    const shown = done !== undefined && (state === 'returned' || done.data.startsWith(`0x${word(1)}`));
+    const shown = done?.data.startsWith(`0x${word(state === 'returned' ? 0 : 1)}`) ?? false;
     check(shown, `the contract does not confirm that the withdrawal is ${state}`);
-    return { id, state, external_block, external_tx: done.transactionHash };
+    return { payout, state, external_block, external_tx: done.transactionHash };
   }
 
   /** Yields each new state of a deposit, until it is credited, failed or disputed. */
@@ -190,9 +196,10 @@ export class Bridge<A extends Application = Untyped> {
     return this.#follow(() => this.depositState(tx, options), ['credited', 'failed', 'disputed'], options);
   }
 
-  /** Yields each new state of a withdrawal, until it is paid or returned. */
-  followWithdrawal(id: Int, options?: CallOptions): AsyncGenerator<WithdrawalState, void> {
-    return this.#follow(() => this.withdrawalState(id, options), ['paid', 'returned'], options);
+  /** Yields each new state of a withdrawal, until the contract has completed it. */
+  followWithdrawal(payout: string, options?: CallOptions): AsyncGenerator<WithdrawalState, void> {
+    const ends = ['paid', 'returned', 'conflict', 'unmatched'];
+    return this.#follow(() => this.withdrawalState(payout, options), ends, options);
   }
 
   /**

@@ -72,9 +72,18 @@ test('a deposit is credited only if the chain has the history of the contract', 
   }
 });
 
+const payout = 'ab'.repeat(32);
+
+test('a withdrawal that the contract has paid is not returned because a node says so', async () => {
+  const logs = { eth_getLogs: [{ data: `0x${'1'.padStart(64, '0')}`, transactionHash: '0x5' }] };
+  const stateOf = (state) => setUp(logs, { state, external_block: 3 }).bridge.withdrawalState(payout);
+  await assert.rejects(stateOf('returned'), /does not confirm that the withdrawal is returned/);
+  assert.deepEqual(await stateOf('paid'), { payout, state: 'paid', external_block: 3, external_tx: '0x5' });
+});
+
 test('a withdrawal is not paid because a node says so', async () => {
   const { bridge } = setUp({ eth_getLogs: [] }, { state: 'paid', external_block: 3 });
-  await assert.rejects(bridge.withdrawalState(1), /does not confirm that the withdrawal is paid/);
+  await assert.rejects(bridge.withdrawalState(payout), /does not confirm that the withdrawal is paid/);
 });
 
 test('a rounded amount or a misspelled field is refused before the wallet is asked', async () => {
@@ -89,7 +98,7 @@ test('a rounded amount or a misspelled field is refused before the wallet is ask
 test('a wallet on another chain confirms nothing', async () => {
   const { bridge } = setUp({ eth_chainId: '0x1' }, { state: 'paid', external_block: 3 });
   await assert.rejects(bridge.depositState('0x1'), /not on chain 7/);
-  await assert.rejects(bridge.withdrawalState(1), /not on chain 7/);
+  await assert.rejects(bridge.withdrawalState(payout), /not on chain 7/);
 });
 
 test('a wallet that changes its chain during a deposit sends nothing more', async () => {
@@ -103,7 +112,7 @@ test('the log of another event confirms nothing', async () => {
   const ofWallet = { eth_getLogs: [log], eth_getTransactionReceipt: { blockNumber: '0x14', logs: [log] } };
   const { bridge } = setUp(ofWallet, { state: 'paid', external_block: 3 });
   assert.deepEqual(await bridge.depositState('0x1'), { state: 'failed' });
-  await assert.rejects(bridge.withdrawalState(1), /does not confirm/);
+  await assert.rejects(bridge.withdrawalState(payout), /does not confirm/);
 });
 
 test('an address with a wrong checksum is refused', async () => {

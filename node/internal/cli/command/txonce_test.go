@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"net/http"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -147,23 +148,42 @@ func TestRepeatedWithdrawal(t *testing.T) {
 		record := &api.KeyRecord{Hash: original.Hash, Height: original.Height, Digest: digest}
 		clitest.Reply(t, w, http.StatusConflict, (&api.Error{Code: api.CodeKeyUsed, Record: record}).Body())
 	}}
-	for pruned, want := range map[bool]string{
-		false: "withdrawal 9 of bridge eth is open", true: "final: transaction " + original.Hash.String(),
+	for _, c := range []struct {
+		pruned  bool
+		state   api.WithdrawalState
+		status  int
+		outcome string
+	}{
+		{false, api.WithdrawalOpen, 0, "final"},
+		{false, api.WithdrawalPaid, 0, "final"},
+		{false, api.WithdrawalReturned, 1, "returned"},
+		{false, api.WithdrawalConflict, 1, "conflict"},
+		{true, api.WithdrawalPaid, 0, "final"},
+		{true, api.WithdrawalReturned, 1, "returned"},
 	} {
 		url := clitest.Serve(t, func(w http.ResponseWriter, r *http.Request) {
 			switch {
+			case r.URL.Path == "/v1/status":
+				clitest.Reply(t, w, http.StatusOK, api.Status{ChainID: "test"})
+			case r.URL.Path == "/v1/bridges":
+				clitest.Reply(t, w, http.StatusOK, api.Bridges{Bridges: []api.Bridge{{Contract: "0x" + receiver[:40]}}})
+			case strings.HasPrefix(r.URL.Path, "/v1/bridges/eth/payouts/"):
+				clitest.Reply(t, w, http.StatusOK, api.Withdrawal{ID: 9, State: c.state})
 			case r.URL.Path != "/v1/transactions/"+original.Hash.String():
 				node.serve(w, r)
-			case pruned:
+			case c.pruned:
 				clitest.Reply(t, w, http.StatusNotFound, (&api.Error{Code: api.CodeNotFound}).Body())
 			default:
 				clitest.Reply(t, w, http.StatusOK, original)
 			}
 		})
 		status, stdout, stderr := clitest.Run(t, batonProgram(), "tx", "withdraw", "--api", url, "--key", file,
-			"--bridge", "eth", "--asset", "ETH", "--amount", "5", "--to", "0x"+receiver[:40], "--idempotency-key", "k")
-		if status != 0 || !strings.Contains(stdout, want) {
-			t.Errorf("pruned = %t: got status %d, %s%s", pruned, status, stdout, stderr)
+			"--bridge", "eth", "--asset", "ETH", "--amount", "5", "--to", "0x"+receiver[:40], "--idempotency-key", "k",
+			"--json", "--wait="+strconv.FormatBool(c.state != api.WithdrawalOpen))
+		var got struct{ Outcome, Result string }
+		clitest.ReadJSON(t, stdout, &got)
+		if status != c.status || got.Outcome != c.outcome || got.Result != string(c.state) {
+			t.Errorf("%+v: got status %d, %s%s", c, status, stdout, stderr)
 		}
 	}
 }

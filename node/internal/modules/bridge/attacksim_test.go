@@ -278,10 +278,10 @@ func (s *attackSim) lieAsQuorum(attacker *ethsig.PrivateKey, amount uint64) {
 	if amount%4 == 1 {
 		e = ledger.Event{Kind: ledger.KindConfigured, Version: b.Version}
 	} else if amount%3 == 0 {
-		e = ledger.Event{Kind: ledger.KindDone, Withdrawal: b.NextWithdrawal - 1, Paid: amount%2 == 0}
-		if w, _ := s.st.Withdrawal(testBridge, e.Withdrawal); w != nil {
+		e = ledger.Event{Kind: ledger.KindDone, Payout: s.payout(b.NextWithdrawal - 1), Paid: amount%2 == 0}
+		if w, _ := s.st.Withdrawal(testBridge, b.NextWithdrawal-1); w != nil {
 			e.To = w.To
-			e.Amount = w.Amount
+			e.Amount, e.Gross = w.Amount, w.Gross
 		}
 	}
 	e.ID = b.Events + 1
@@ -361,8 +361,10 @@ func (s *attackSim) loseBlocks(user *ethsig.PrivateKey) {
 	end, err := s.st.WithdrawalResult(testBridge, id)
 	s.check(err)
 	s.st = backup
+	// Use up the nonce. These transactions have no salt, so a later withdrawal of 2 would replay the lost one.
+	s.must(user, map[string]string{"type": chain.Noop})
 	clear(s.running)
-	if end != nil && end.Paid {
+	if end != nil && end.Outcome == ledger.OutcomePaid {
 		s.wantLoss(sawLostPayment, 2)
 	}
 }

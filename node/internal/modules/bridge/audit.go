@@ -7,6 +7,7 @@ import (
 	"math/big"
 	"slices"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
@@ -42,7 +43,7 @@ type AuditedAsset struct {
 // AuditedNode provides the chain's side of an audit. [client.Client] implements it.
 type AuditedNode interface {
 	Bridges(ctx context.Context) (api.Bridges, error)
-	Withdrawal(ctx context.Context, bridge string, id uint64) (api.Withdrawal, error)
+	Payout(ctx context.Context, bridge string, id block.Hash) (api.Withdrawal, error)
 }
 
 // auditAttempts is the number of attempts that [NewAudit] makes before it reports a divergence. Either chain may
@@ -61,8 +62,8 @@ func NewAudit(ctx context.Context, node AuditedNode, name string, contract Contr
 		if i < 0 {
 			return nil, fmt.Errorf("%w: %s", ledger.ErrNoBridge, name)
 		}
-		a, err := new(eventBacklog).audit(ctx, &all.Bridges[i], contract, func(id uint64) (api.Withdrawal, error) {
-			w, err := node.Withdrawal(ctx, name, id)
+		a, err := new(eventBacklog).audit(ctx, &all.Bridges[i], contract, func(id block.Hash) (api.Withdrawal, error) {
+			w, err := node.Payout(ctx, name, id)
 			if client.IsCode(err, api.CodeNotFound) {
 				err = nil
 			}
@@ -80,9 +81,9 @@ func NewAudit(ctx context.Context, node AuditedNode, name string, contract Contr
 type eventBacklog []ledger.Event
 
 // audit updates the backlog and compares the contract's holdings with what it owes. The withdrawal callback must
-// return the zero value for an unknown id.
+// return the zero value for an unknown payout id.
 func (l *eventBacklog) audit(ctx context.Context, b *api.Bridge, contract ContractClient,
-	withdrawal func(id uint64) (api.Withdrawal, error),
+	withdrawal func(id block.Hash) (api.Withdrawal, error),
 ) (*Audit, error) {
 	tokens := make([]ethsig.Address, len(b.Assets))
 	owed := make([]*big.Int, len(b.Assets))
@@ -106,7 +107,7 @@ func (l *eventBacklog) audit(ctx context.Context, b *api.Bridge, contract Contra
 		case i >= 0 && e.Kind == ledger.KindDeposit:
 			owed[i].Add(owed[i], e.Amount.Big())
 		case i >= 0 && e.Paid:
-			w, err := withdrawal(e.Withdrawal)
+			w, err := withdrawal(e.Payout)
 			if err != nil {
 				return nil, err
 			}
@@ -131,7 +132,8 @@ func isOrderedPayment(w *api.Withdrawal, asset string, e *ledger.Event) bool {
 	if w.State == api.WithdrawalPaid { // the chain executed the event after the audit started
 		return w.ExternalBlock == e.At
 	}
-	return w.Asset == asset && w.To == e.To.String() && w.Amount == e.Amount.String()
+	open := w.State == api.WithdrawalOpen || w.State == api.WithdrawalApproved
+	return open && w.Asset == asset && w.To == e.To.String() && w.Amount == e.Amount.String()
 }
 
 // refresh drops executed events from the backlog and fetches new ones. It returns errDiverged unless applying the

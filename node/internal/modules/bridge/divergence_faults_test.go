@@ -54,18 +54,6 @@ func TestListBurnsOnlyTheShortfall_Mutation(t *testing.T) {
 	w.wantBalances(map[*ethsig.PrivateKey]string{w.user: ""})
 }
 
-// If the chain does not skip withdrawal IDs that the contract has already used, a withdrawal with such an ID is never
-// paid.
-func TestUnorderedPayment_Mutation(t *testing.T) {
-	w := newLimitedEnv(t)
-	w.ex.Break(ledger.FaultUsedNumber)
-	w.burnAllForALoss()
-	w.must(w.user, ethWithdrawal(w.user, 10))
-	if w.submit(); w.held(ethsig.Address{}, w.user.Address()) != "0" {
-		t.Error("the withdrawal is paid without the rule")
-	}
-}
-
 // If any one of these three rules is disabled, the processor and the listeners can immediately steal a user's funds.
 func TestResolveNeedsTheApprovers_Mutation(t *testing.T) {
 	w := newLimitedEnv(t)

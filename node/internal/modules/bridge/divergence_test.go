@@ -11,6 +11,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
@@ -37,8 +38,8 @@ func (a audited) Bridges(ctx context.Context) (api.Bridges, error) {
 	return a.reader.Bridges(ctx, true)
 }
 
-func (a audited) Withdrawal(ctx context.Context, name string, id uint64) (api.Withdrawal, error) {
-	return a.reader.Withdrawal(ctx, name, id, true)
+func (a audited) Payout(ctx context.Context, name string, id block.Hash) (api.Withdrawal, error) {
+	return a.reader.Payout(ctx, name, id, true)
 }
 
 func (w *testEnv) audit() *Audit {
@@ -269,7 +270,8 @@ func (w *testEnv) swapAWithdrawal(attacker *ethsig.PrivateKey) string {
 	w.settle()
 	w.must(w.user, ethWithdrawal(w.user, 30))
 	w.lie(ledger.Event{
-		Kind: ledger.KindDone, Withdrawal: 1, Paid: true, To: w.user.Address(), Amount: chain.NewAmount(30),
+		Kind: ledger.KindDone, Payout: w.payout(1), Paid: true, To: w.user.Address(), Amount: chain.NewAmount(30),
+		Gross: chain.NewAmount(30),
 	})
 	w.inventFor(attacker, 30)
 	w.resolve(ethOf(attacker, 30))

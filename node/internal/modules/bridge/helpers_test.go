@@ -213,7 +213,8 @@ func (w *testEnv) Withdrawals(_ context.Context, name string, q api.WithdrawalQu
 	var out api.Withdrawals
 	for i := range open {
 		x := api.Withdrawal{
-			ID: open[i].ID, Account: open[i].Account.String(), Asset: open[i].Asset, Amount: open[i].Amount.String(),
+			ID: open[i].ID, Payout: open[i].Payout, Account: open[i].Account.String(), Asset: open[i].Asset,
+			Amount: open[i].Amount.String(),
 		}
 		if order, ok := w.st.PaymentCall(b, &open[i], w.processor); ok {
 			x.Order = &api.Order{Data: contract.EncodeWithdraw(order)}
@@ -387,4 +388,15 @@ func (w *testEnv) try(l *roleLoop) {
 	if err := w.step(l); err != nil && !errors.Is(err, evm.ErrEarlierRun) {
 		w.Fatalf("%s: %v", l.role, err)
 	}
+}
+
+// payout returns the payout ID of an open withdrawal, or an ID that no order has if the withdrawal is not open.
+func (w *testEnv) payout(id uint64) block.Hash {
+	w.Helper()
+	open, err := w.st.Withdrawal(testBridge, id)
+	w.check(err)
+	if open == nil {
+		return block.Hash(contract.Uint(id))
+	}
+	return open.Payout
 }

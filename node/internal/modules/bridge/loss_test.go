@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
@@ -23,7 +24,7 @@ var theftAddress = ethsig.Address{0xba, 0xd}
 func (w *testEnv) steal(id, amount uint64) {
 	w.Helper()
 	o := ledger.SignedPaymentCall{
-		Withdrawal: ledger.Withdrawal{ID: id, To: theftAddress, Amount: chain.NewAmount(amount)},
+		Withdrawal: ledger.Withdrawal{Payout: w.payout(id), To: theftAddress, Amount: chain.NewAmount(amount)},
 	}
 	digest := w.st.WithdrawalDigest(w.bridge(), &o.Withdrawal)
 	o.Signatures = append(sign(digest, w.processor), sign(digest, w.approvers[:quorum]...)...)
@@ -42,8 +43,8 @@ func (w *testEnv) wantAlarm(when string, missing int) {
 	}
 }
 
-// An attacker with stolen keys makes payments under the ID of an open withdrawal and under the next two IDs. The loss
-// is reported, the withdrawal is returned, and the bridge resumes once the shortfall is covered.
+// An attacker with stolen keys makes payments under the ID of an open withdrawal and under two unused IDs. The loss
+// is reported, the withdrawal is refunded, and the bridge resumes once the shortfall is covered.
 func TestUnorderedPayment(t *testing.T) {
 	w := newLimitedEnv(t)
 	fund := testKey(t, 72)
@@ -55,7 +56,8 @@ func TestUnorderedPayment(t *testing.T) {
 	w.settle(w.approvers...)
 	w.wantAlarm("afterwards", 70)
 	w.wantBalances(map[*ethsig.PrivateKey]string{w.user: "1000"})
-	if end, err := w.st.WithdrawalResult(testBridge, 1); err != nil || end.Paid || !w.bridge().Stopped() {
+	if end, err := w.st.WithdrawalResult(testBridge, 1); err != nil || end.Outcome != ledger.OutcomeConflict ||
+		!w.bridge().Stopped() {
 		t.Errorf("%+v, %v, %+v", end, err, w.bridge().Progress)
 	}
 
@@ -131,7 +133,7 @@ func TestAuditMatchesPayments(t *testing.T) {
 	open, err := w.st.Withdrawal(testBridge, 1)
 	w.check(err)
 	audit := func(change func(*api.Withdrawal)) (*Audit, error) {
-		return new(eventBacklog).audit(t.Context(), &b, w.client(nil), func(uint64) (api.Withdrawal, error) {
+		return new(eventBacklog).audit(t.Context(), &b, w.client(nil), func(block.Hash) (api.Withdrawal, error) {
 			ordered := toAPIWithdrawal(open)
 			change(&ordered)
 			return ordered, nil

@@ -1,11 +1,13 @@
 package bridge
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
 	"github.com/rs/zerolog"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/apierror"
@@ -91,6 +93,9 @@ func toAPIBridge(st *ledger.State, b *ledger.Bridge) (api.Bridge, error) {
 	if err != nil {
 		return out, err
 	}
+	if out.Unmatched, err = st.UnmatchedPayouts(b.Name); err != nil {
+		return out, err
+	}
 	for i, a := range b.Assets {
 		supply, err := st.Supply(a.Asset)
 		if err != nil {
@@ -173,12 +178,38 @@ func (r *reader) Withdrawal(ctx context.Context, bridge string, id uint64, local
 	if id == 0 || id >= b.NextWithdrawal {
 		return api.Withdrawal{}, apierror.NotFound("no withdrawal with this id exists yet")
 	}
-	w, err := st.Withdrawal(bridge, id)
+	return r.withdrawal(ctx, st, b, id)
+}
+
+// Payout is like Withdrawal, but takes a payout id. If no withdrawal has that id, it describes the contract's event.
+func (r *reader) Payout(ctx context.Context, bridge string, id block.Hash, local bool) (api.Withdrawal, error) {
+	st, b, err := r.bridge(ctx, bridge, local)
+	if err != nil {
+		return api.Withdrawal{}, err
+	}
+	record, err := st.Payout(bridge, id)
+	switch {
+	case err != nil:
+		return api.Withdrawal{}, r.node.ClientError(st.State, err)
+	case record.Withdrawal != 0:
+		return r.withdrawal(ctx, st, b, record.Withdrawal)
+	case record.Event == nil:
+		return api.Withdrawal{}, apierror.NotFound("no withdrawal or executed contract event has this payout id")
+	case record.Event.Paid:
+		return completedPayout(b, record.Event, api.WithdrawalUnmatched), nil
+	}
+	return completedPayout(b, record.Event, api.WithdrawalReturned), nil
+}
+
+func (r *reader) withdrawal(
+	ctx context.Context, st *ledger.State, b *ledger.Bridge, id uint64,
+) (api.Withdrawal, error) {
+	w, err := st.Withdrawal(b.Name, id)
 	if err != nil {
 		return api.Withdrawal{}, r.node.ClientError(st.State, err)
 	}
 	if w == nil {
-		out, err := closedWithdrawal(st, bridge, id)
+		out, err := closedWithdrawal(st, b, id)
 		return out, r.node.ClientError(st.State, err)
 	}
 	out, err := r.toAPIWithdrawals(ctx, st, b, []ledger.Withdrawal{*w})
@@ -192,24 +223,41 @@ func (r *reader) Withdrawal(ctx context.Context, bridge string, id uint64, local
 func toAPIWithdrawal(w *ledger.Withdrawal) api.Withdrawal {
 	return api.Withdrawal{
 		ID: w.ID, State: api.WithdrawalOpen, Account: w.Account.String(), Asset: w.Asset, Amount: w.Amount.String(),
-		To: w.To.String(), Tx: &w.Tx,
+		To: w.To.String(), Tx: &w.Tx, Payout: w.Payout,
 	}
 }
 
-// closedWithdrawal returns the API form of a withdrawal that has been paid or returned.
-func closedWithdrawal(st *ledger.State, bridge string, id uint64) (api.Withdrawal, error) {
-	end, err := st.WithdrawalResult(bridge, id)
+// closedWithdrawal returns the API form of a withdrawal that is no longer open.
+func closedWithdrawal(st *ledger.State, b *ledger.Bridge, id uint64) (api.Withdrawal, error) {
+	end, err := st.WithdrawalResult(b.Name, id)
 	if err != nil {
 		return api.Withdrawal{}, err
 	}
 	if end == nil {
 		return api.Withdrawal{}, apierror.NotFound("no result is recorded for this withdrawal id")
 	}
-	out := api.Withdrawal{ID: id, State: api.WithdrawalReturned, ExternalBlock: end.At}
-	if end.Paid {
-		out.State = api.WithdrawalPaid
+	record, err := st.Payout(b.Name, end.Payout)
+	if err != nil || record.Event == nil {
+		return api.Withdrawal{}, cmp.Or(err, statemachine.ErrBadState)
 	}
+	out := completedPayout(b, record.Event, map[ledger.Outcome]api.WithdrawalState{
+		ledger.OutcomePaid: api.WithdrawalPaid, ledger.OutcomeReturned: api.WithdrawalReturned,
+		ledger.OutcomeConflict: api.WithdrawalConflict,
+	}[end.Outcome])
+	out.ID = id
 	return out, nil
+}
+
+// completedPayout returns the API form of the event with which the contract completed a payout id.
+func completedPayout(b *ledger.Bridge, e *ledger.Event, state api.WithdrawalState) api.Withdrawal {
+	out := api.Withdrawal{Payout: e.Payout, State: state, ExternalBlock: e.At}
+	if e.Paid {
+		out.To, out.Amount = e.To.String(), e.Amount.String()
+		if i := slices.IndexFunc(b.Assets, func(a ledger.Asset) bool { return a.Token == e.Token }); i >= 0 {
+			out.Asset = b.Assets[i].Asset
+		}
+	}
+	return out
 }
 
 // bridge returns a final state and the named bridge in that state.

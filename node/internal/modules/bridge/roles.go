@@ -55,8 +55,8 @@ type ContractClient interface {
 	EventsUntil(ctx context.Context, after, start, end uint64, limit int) ([]ledger.Event, error)
 	History(ctx context.Context, id, start uint64) (evm.History, error)
 	Holdings(ctx context.Context, tokens []ethsig.Address) (*evm.Holdings, error)
-	ArePaid(ctx context.Context, ids []uint64) (map[uint64]bool, error)
-	Relay(ctx context.Context, id uint64, call []byte) (tx string, err error)
+	ArePaid(ctx context.Context, payouts []block.Hash) (map[block.Hash]bool, error)
+	Relay(ctx context.Context, payout block.Hash, call []byte) (tx string, err error)
 	GuardState(ctx context.Context) (evm.GuardState, error)
 	Check(ctx context.Context, b *ledger.Bridge, sets ledger.Sets) error
 	Balance(ctx context.Context, token, owner ethsig.Address) (chain.Amount, error)

@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
@@ -108,19 +109,20 @@ func (s *submitter) refreshApproved(b *ledger.Bridge, st *ledger.State) ([]ledge
 func (s *submitter) duePayments(
 	ctx context.Context, b *ledger.Bridge, ready []ledger.Withdrawal,
 ) ([]api.Withdrawal, error) {
-	ids := make([]uint64, len(ready))
+	payouts := make([]block.Hash, len(ready))
 	for i := range ready {
-		ids[i] = ready[i].ID
+		payouts[i] = ready[i].Payout
 	}
-	paid, err := s.link.External.ArePaid(ctx, ids)
+	paid, err := s.link.External.ArePaid(ctx, payouts)
 	if err != nil {
 		return nil, fmt.Errorf("check which withdrawals are already paid: %w", err)
 	}
 	var chosen, waiting []uint64
 	now := time.Now()
-	for _, id := range ids {
+	for i := range ready {
+		id := ready[i].ID
 		switch p := s.payments[id]; {
-		case paid[id] || now.Before(p.notBefore):
+		case paid[ready[i].Payout] || now.Before(p.notBefore):
 		case p.inFlight:
 			chosen = append(chosen, id)
 		default:
@@ -158,7 +160,7 @@ func (s *submitter) pay(ctx context.Context, due []api.Withdrawal) error {
 		places <- struct{}{}
 		wg.Go(func() {
 			defer func() { <-places }()
-			_, err := s.link.External.Relay(ctx, due[i].ID, due[i].Order.Data)
+			_, err := s.link.External.Relay(ctx, due[i].Payout, due[i].Order.Data)
 			p := s.payments[due[i].ID]
 			// The contract refused the payment, for example because it is held above a limit. Back off before
 			// retrying.

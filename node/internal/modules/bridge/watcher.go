@@ -10,6 +10,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/modules/bridge/evm"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
@@ -72,8 +73,12 @@ func (w *watcher) maybeAudit(ctx context.Context, b *ledger.Bridge, st *ledger.S
 		if err != nil {
 			return err
 		}
-		a, err := w.backlog.audit(ctx, &described, w.link.External, func(id uint64) (api.Withdrawal, error) {
-			open, err := st.Withdrawal(b.Name, id)
+		a, err := w.backlog.audit(ctx, &described, w.link.External, func(id block.Hash) (api.Withdrawal, error) {
+			record, err := st.Payout(b.Name, id)
+			if err != nil {
+				return api.Withdrawal{}, err
+			}
+			open, err := st.Withdrawal(b.Name, record.Withdrawal)
 			if open == nil {
 				return api.Withdrawal{}, err
 			}

@@ -129,6 +129,8 @@ func (b *batch) addEvent(e block.Event, height, index int64) error {
 		return b.updateWithdrawal(e, height, "paid")
 	case ledger.EventReturned:
 		return b.updateWithdrawal(e, height, "returned")
+	case ledger.EventConflict:
+		return b.updateWithdrawal(e, height, "conflict")
 	case ledger.EventReopened, ledger.EventReduced:
 		return b.updateWithdrawal(e, nil, "open")
 	}

@@ -1,7 +1,9 @@
 package ledger
 
 import (
+	"cmp"
 	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/baton-ha/baton/blockstore/ethsig"
@@ -153,7 +155,7 @@ func (ex *execution) executeBridgeEvent(b *Config, p *Progress, e *Event) error 
 	case KindDeposit:
 		return ex.applyDeposit(b, p, e)
 	case KindDone:
-		return ex.closeWithdrawal(b, p, e)
+		return ex.applyDone(b, p, e)
 	case KindConfigured:
 		p.Version = e.Version
 		p.Sets = e.Sets
@@ -184,39 +186,75 @@ func (ex *execution) applyDeposit(b *Config, p *Progress, e *Event) error {
 	return ex.credit(b, EventDeposit, fields, e.Token)
 }
 
-// closeWithdrawal applies a [KindDone] event. The contract accepts each withdrawal id only once, so the open withdrawal
-// with that id is closed even if the contract executed a different payment under it. In that case the amount returns
-// to the account (PROTOCOL B4, B22).
-func (ex *execution) closeWithdrawal(b *Config, p *Progress, e *Event) error {
+// applyDone applies a [KindDone] event. If no withdrawal has its payout id, the event stays in the payout's record for
+// an order that is repeated later (PROTOCOL B22, B25).
+func (ex *execution) applyDone(b *Config, p *Progress, e *Event) error {
 	if funds := p.funds(b, e.Token); funds != nil && e.Paid {
 		funds.Held = saturatingSub(funds.Held, e.Amount)
 	}
-	w, err := b.loadWithdrawal(ex.Get, e.Withdrawal)
-	if err != nil {
-		return ex.Fail(err)
+	r, err := ex.payout(b, e.Payout)
+	if err != nil || r.Event != nil { // only malicious listeners report a second event
+		return err
 	}
-	if w == nil { // mark the id as used, so that future withdrawals skip it
-		return ex.Set(bridgeItemKey(b.Name, bridgeUsed, e.Withdrawal), []byte{bridgeLayout})
+	r.Event, r.resolutions = e, p.Resolutions
+	if r.Withdrawal == 0 {
+		return errors.Join(ex.setPayout(b, e.Payout, r), ex.saveDone(b, e, nil))
 	}
-	if w.matchesPayment(e) {
-		ex.forwardFee(b, w, e.Payer)
+	w, err := b.loadWithdrawal(ex.Get, r.Withdrawal)
+	if err != nil || w == nil {
+		return ex.Fail(cmp.Or(err, fmt.Errorf("%w: payout %s", statemachine.ErrBadState, e.Payout)))
 	}
-	paid := e.Paid && w.matchesPayment(e)
-	if err := errors.Join(ex.Err(), ex.Set(withdrawalKey(b.Name, w.ID), nil), ex.recordResult(b, e, paid)); err != nil {
+	return ex.closeWithdrawal(b, p, w, r)
+}
+
+// closeWithdrawal closes w with the event in r. The contract accepts each payout id only once, so w is closed even if
+// the contract made a different payment under it. In that case the amount is refunded (PROTOCOL B4, B22).
+func (ex *execution) closeWithdrawal(b *Config, p *Progress, w *Withdrawal, r *Payout) error {
+	e, outcome := r.Event, OutcomeReturned
+	matches := w.matchesPayment(e)
+	if e.Paid && matches {
+		outcome = OutcomePaid
+	} else if e.Paid {
+		outcome = OutcomeConflict
+	}
+	r.claimed = outcome == OutcomePaid
+	if err := errors.Join(ex.Set(withdrawalKey(b.Name, w.ID), nil), ex.recordResult(b, w.ID, e, outcome),
+		ex.setPayout(b, w.Payout, r), ex.saveDone(b, e, w)); err != nil {
 		return err
 	}
 	funds := p.funds(b, w.Token)
 	funds.Open = saturatingSub(funds.Open, w.Amount)
-	if err := ex.saveClosedWithdrawal(b, e, *w); err != nil {
-		return err
+	if outcome == OutcomePaid {
+		ex.adjustToPayment(b, w, e.Amount)
 	}
-	if paid {
+	if matches {
+		ex.forwardFee(b, w, e.Payer)
+	}
+	switch outcome {
+	case OutcomePaid:
 		funds.Returned = 0
 		ex.Emit(EventPaid, w.eventFields(b))
-		return nil
+		return ex.Err()
+	case OutcomeConflict:
+		return ex.credit(b, EventConflict, w.eventFields(b), w.Token)
+	default:
+		funds.Returned++
+		return ex.credit(b, EventReturned, w.eventFields(b), w.Token)
 	}
-	funds.Returned++
-	return ex.credit(b, EventReturned, w.eventFields(b), w.Token)
+}
+
+// adjustToPayment accounts for a payment that was signed with another fee than w has. If the contract has paid less,
+// the account gets the difference. If it has paid more, the difference comes out of the fee. An event must never block
+// later events, so whatever cannot be minted or burned remains as a surplus or a shortfall.
+func (ex *execution) adjustToPayment(b *Config, w *Withdrawal, paid chain.Amount) {
+	if less := saturatingSub(w.Amount, paid); !less.IsZero() {
+		_ = ex.Mint(w.Account, w.Asset, less)
+	}
+	fee := saturatingSub(w.Fee, saturatingSub(paid, w.Amount))
+	if fee != w.Fee {
+		_ = ex.Burn(b.FeeAccount, w.Asset, saturatingSub(w.Fee, fee))
+	}
+	w.Amount, w.Fee = paid, fee
 }
 
 // forwardFee transfers the fee of a closed withdrawal from the fee account to the account of the address that paid the

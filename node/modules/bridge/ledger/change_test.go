@@ -202,10 +202,11 @@ func TestPaymentMustMatchItsWithdrawal(t *testing.T) {
 		edit        func(*Event)
 		refund, fee string
 	}{
-		"the same payment": {func(*Event) {}, "0", "3"},
-		"another token":    {func(e *Event) { e.Token = testToken }, "47", "0"},
-		"another receiver": {func(e *Event) { e.To[0]++ }, "47", "0"},
-		"another amount":   {func(e *Event) { e.Amount = chain.NewAmount(1) }, "47", "0"},
+		"the same payment":  {func(*Event) {}, "0", "3"},
+		"another token":     {func(e *Event) { e.Token = testToken }, "47", "0"},
+		"another receiver":  {func(e *Event) { e.To[0]++ }, "47", "0"},
+		"another amount":    {func(e *Event) { e.Gross = chain.NewAmount(49) }, "47", "0"},
+		"more than ordered": {func(e *Event) { e.Amount = chain.NewAmount(51) }, "47", "0"},
 	} {
 		b, user := newBridgeTest(t, bridgeGenesis()), newEVMWallet(1)
 		b.attest(deposit(1, user.pub, ethsig.Address{}, 50))

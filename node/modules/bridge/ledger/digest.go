@@ -32,9 +32,9 @@ func (d *Domain) digest(structType string, words ...[32]byte) [32]byte {
 }
 
 // WithdrawDigest returns the digest that the processor and the approvers sign to authorize a payment.
-func (d *Domain) WithdrawDigest(id uint64, token, to ethsig.Address, amount chain.Amount) [32]byte {
-	return d.digest("Withdraw(uint64 id,address token,address to,uint256 amount)",
-		abiUint(id), abiAddress(token), abiAddress(to), amount.Bytes32())
+func (d *Domain) WithdrawDigest(w *Withdrawal) [32]byte {
+	return d.digest("Withdraw(bytes32 id,address token,address to,uint256 amount,uint256 gross)",
+		w.Payout, abiAddress(w.Token), abiAddress(w.To), w.Amount.Bytes32(), w.Gross.Bytes32())
 }
 
 // ConfigureDigest returns the digest that at least two of the three groups sign to authorize new keys and settings.
@@ -63,7 +63,7 @@ func (d *Domain) GuardDigest(action EmergencyAction, round uint64) [32]byte {
 }
 
 func (b *Config) withdrawalDigest(chainID string, w *Withdrawal) [32]byte {
-	return b.Domain(chainID).WithdrawDigest(w.ID, w.Token, w.To, w.Amount)
+	return b.Domain(chainID).WithdrawDigest(w)
 }
 
 // WithdrawalDigest returns the EIP-712 digest that approvers and the processor sign.

@@ -27,6 +27,7 @@ func FuzzBridgeEntries(f *testing.F) {
 		[]ethsig.Address{a, b},
 	}}))
 	f.Add((&Withdrawal{Asset: "ETH", Amount: chain.NewAmount(5), Approvals: []Approval{{Approver: a}}}).encode())
+	f.Add((&Payout{Withdrawal: 1, Event: new(done(1, 2, true)), settled: true}).encode())
 	f.Fuzz(func(t *testing.T, data []byte) {
 		again := func(kind string, ok bool, encode func() []byte) {
 			if ok && !bytes.Equal(encode(), data) {
@@ -35,6 +36,8 @@ func FuzzBridgeEntries(f *testing.F) {
 		}
 		p, err := DecodeProgress(data)
 		again("progress", err == nil, p.encode)
+		r, ok := decodePayout(data)
+		again("payout", ok, r.encode)
 		v, ok := decodeVariants(1, data)
 		again("votes", ok, func() []byte { return encodeVariants(v) })
 		w, ok := Bridges(g)[0].decodeWithdrawal(1, data)

@@ -78,7 +78,7 @@ func (r *transcript) divergence() {
 	r.send(withdrawal("eth", ethsig.Address{7}, "ETH", 200), attacker)
 	pay := map[string]any{"type": "transfer", "to": r.user.pub, "asset": "ETH", "amount": "100"}
 	r.send(pay, attacker)
-	r.events(Event{ID: 7, Kind: KindDone, Withdrawal: 9, Paid: true, Amount: chain.NewAmount(8)})
+	r.events(Event{ID: 7, Kind: KindDone, Payout: [32]byte{9}, Paid: true, Amount: chain.NewAmount(8)})
 	kept, err := r.s.ProgressAfter("eth", 2)
 	if err != nil {
 		r.Fatal(err)

@@ -231,17 +231,20 @@ func deposit(id uint64, account chain.PublicKey, token ethsig.Address, amount ui
 	}
 }
 
-func done(id, withdrawal uint64, paid bool) Event {
-	return Event{ID: id, At: 100 + id, Kind: KindDone, Withdrawal: withdrawal, Paid: paid}
+// done returns an event for a payout that no order has.
+func done(id uint64, payout byte, paid bool) Event {
+	return Event{ID: id, At: 100 + id, Kind: KindDone, Payout: block.Hash{payout}, Paid: paid}
 }
 
 // end returns the event that the contract emits when it completes an open withdrawal.
 func (t *bridgeTest) end(id, withdrawal uint64, paid bool) Event {
-	e := done(id, withdrawal, paid)
+	e := done(id, 0, paid)
 	w := t.withdrawal(withdrawal)
+	e.Payout = w.Payout
 	e.Token = w.Token
 	e.To = w.To
 	e.Amount = w.Amount
+	e.Gross = w.Gross
 	return e
 }
 

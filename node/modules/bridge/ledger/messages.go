@@ -127,11 +127,13 @@ func readBridgeEvent(f *chain.Fields) (Event, error) {
 		f.Text("token", &e.Token)
 		f.Text("amount", &e.Amount)
 	case KindDone:
-		e.Withdrawal, e.Paid = f.Uint64("withdrawal"), f.Bool("paid")
+		f.Text("payout", &e.Payout)
+		e.Paid = f.Bool("paid")
 		f.Text("payer", &e.Payer)
 		f.Text("token", &e.Token)
 		f.Text("to", &e.To)
 		f.Text("amount", &e.Amount)
+		f.Text("gross", &e.Gross)
 	case KindConfigured:
 		e.Version = f.Uint64("version")
 		f.Text("sets", (*block.Hash)(&e.Sets))

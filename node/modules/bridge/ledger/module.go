@@ -44,7 +44,8 @@ func (Module) Describe() ([]chain.MessageType, []chain.EventType) {
 	movement := chain.Emits[BridgeEventFields]
 	return chain.Handlers{chain.On[WithdrawMessage](withdrawType, nil)}.Messages(), []chain.EventType{
 		movement(EventDeposit), movement(EventWithdrawal), movement(EventPaid),
-		movement(EventReturned), movement(EventSurplus), movement(EventReopened), movement(EventReduced),
+		movement(EventReturned), movement(EventConflict), movement(EventSurplus),
+		movement(EventReopened), movement(EventReduced),
 		chain.Emits[rotatedFields](EventRotated), chain.Emits[resolvedFields](EventResolved),
 	}
 }
@@ -71,7 +72,7 @@ func (Module) Call(h statemachine.Host, request any) (any, error) {
 	if !ok {
 		return nil, fmt.Errorf("unsupported bridge request type %T", request)
 	}
-	return (&execution{Host: h}).withdraw(r.from, r.message)
+	return (&execution{Host: h}).withdrawForApp(r)
 }
 
 // params holds the bridge module's keys and settings, decoded from the state.
@@ -107,6 +108,10 @@ func (Module) Params(get func(key []byte) ([]byte, bool, error), core statemachi
 	keys, _, err := get([]byte(keyBridgeProcessor))
 	if err != nil {
 		return nil, fmt.Errorf("read %s: %w", keyBridgeProcessor, err)
+	}
+	if len(keys) > 0 && keys[0] < bridgeLayout {
+		return nil, fmt.Errorf("%w: the bridge was created by a development version without payout IDs: "+
+			"withdraw its funds with that version, and start a new chain", statemachine.ErrBadState)
 	}
 	if len(keys) != 1+len(p.bridgeProcessor) || keys[0] != bridgeLayout {
 		return nil, fmt.Errorf("%w: %s", statemachine.ErrBadState, keyBridgeProcessor)

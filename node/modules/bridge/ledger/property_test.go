@@ -9,6 +9,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/statemachine"
@@ -20,13 +21,13 @@ type naiveContract struct {
 	events  []Event
 	history [][32]byte
 	held    []map[ethsig.Address]uint64
-	paid    map[uint64]bool // by withdrawal ID; false if the receiver rejected the payment
+	paid    map[block.Hash]bool // by payout ID; false if the receiver rejected the payment
 	sets    Sets
 	version uint64
 }
 
 func newNaiveContract(sets Sets) *naiveContract {
-	c := &naiveContract{history: [][32]byte{{}}, held: []map[ethsig.Address]uint64{{}}, paid: map[uint64]bool{}}
+	c := &naiveContract{history: [][32]byte{{}}, held: []map[ethsig.Address]uint64{{}}, paid: map[block.Hash]bool{}}
 	c.configure(sets)
 	return c
 }
@@ -68,7 +69,7 @@ func ascends(list, set []ethsig.Address) bool {
 
 func (c *naiveContract) pay(digest [32]byte, o *SignedPaymentCall, refuse bool) string {
 	by := signers(digest, o.Signatures)
-	_, again := c.paid[o.ID]
+	_, again := c.paid[o.Payout]
 	switch {
 	case again:
 		return "paid again"
@@ -81,9 +82,10 @@ func (c *naiveContract) pay(digest [32]byte, o *SignedPaymentCall, refuse bool) 
 	if refuse {
 		change = 0
 	}
-	c.paid[o.ID] = !refuse
-	c.emit(Event{Kind: KindDone, Withdrawal: o.ID, Paid: !refuse, Token: o.Token, To: o.To, Amount: o.Amount},
-		o.Token, change)
+	c.paid[o.Payout] = !refuse
+	c.emit(Event{
+		Kind: KindDone, Payout: o.Payout, Paid: !refuse, Token: o.Token, To: o.To, Amount: o.Amount, Gross: o.Gross,
+	}, o.Token, change)
 	return ""
 }
 
@@ -240,7 +242,7 @@ func (w *bridgeModel) withdraw(user evmWallet, asset string, token ethsig.Addres
 		w.balance[user.pub][asset] -= amount
 		w.balance[feeAccount][asset] += fee
 		w.open[id] = Withdrawal{
-			ID: id, Account: user.pub, Asset: asset, Token: token,
+			ID: id, Payout: w.withdrawal(id).Payout, Account: user.pub, Asset: asset, Token: token,
 			Amount: chain.NewAmount(amount - fee),
 		}
 	}, withdrawal("eth", ethsig.Address{0xaa}, asset, amount))
@@ -312,7 +314,12 @@ func (w *bridgeModel) executed(id uint64) error {
 		}
 		w.balance[account][asset] += e.Amount.Big().Uint64()
 	case KindDone:
-		o := w.open[e.Withdrawal]
+		var o Withdrawal
+		for _, open := range w.open {
+			if open.Payout == e.Payout {
+				o = open
+			}
+		}
 		if !e.Paid {
 			w.balance[o.Account][o.Asset] += o.Amount.Big().Uint64()
 		}
@@ -351,7 +358,7 @@ func (w *bridgeModel) pay() error {
 	processor := w.keys[w.s.params.bridgeProcessor]
 	for i := range list {
 		order, ready := w.s.PaymentCall(w.bridge(), &list[i], processor.key)
-		if _, sent := w.contract.paid[list[i].ID]; !ready || sent {
+		if _, sent := w.contract.paid[list[i].Payout]; !ready || sent {
 			continue
 		}
 		if refused := w.contract.pay(w.s.WithdrawalDigest(w.bridge(), &list[i]), order,

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/statemachine"
@@ -15,27 +16,37 @@ const (
 	bridgeOutvoted = "/outvoted/"
 )
 
+// Outcome is how a withdrawal was closed.
+type Outcome byte
+
+// The outcomes of a withdrawal. Unless it was paid, its amount is refunded to the account.
+const (
+	OutcomeReturned Outcome = iota // the contract did not pay
+	OutcomePaid                    // the contract paid the order
+	OutcomeConflict                // the contract paid something else under the payout id
+)
+
 // WithdrawalResult is the result of a closed withdrawal.
 type WithdrawalResult struct {
-	// Paid is false if the amount was returned to the sender's account.
-	Paid bool
+	Outcome Outcome
 	// At is the external block in which the contract completed the withdrawal.
-	At uint64
+	At     uint64
+	Payout block.Hash
 }
 
 // recordResult stores the result of the withdrawal that the event end closes.
-func (ex *execution) recordResult(b *Config, end *Event, paid bool) error {
-	value := binary.BigEndian.AppendUint64([]byte{bridgeLayout, boolByte(paid)}, end.At)
-	return ex.Set(bridgeItemKey(b.Name, bridgeEnds, end.Withdrawal), value)
+func (ex *execution) recordResult(b *Config, id uint64, end *Event, outcome Outcome) error {
+	value := binary.BigEndian.AppendUint64([]byte{bridgeLayout, byte(outcome)}, end.At)
+	return ex.Set(bridgeItemKey(b.Name, bridgeEnds, id), append(value, end.Payout[:]...))
 }
 
 // WithdrawalResult returns the result of a withdrawal, or nil if none is recorded.
 func (s *State) WithdrawalResult(bridge string, id uint64) (*WithdrawalResult, error) {
-	value, err := readFixedEntry(s.Map().Get, bridgeItemKey(bridge, bridgeEnds, id), 1+8)
+	value, err := readFixedEntry(s.Map().Get, bridgeItemKey(bridge, bridgeEnds, id), 1+8+32)
 	if value == nil {
 		return nil, err
 	}
-	return &WithdrawalResult{Paid: value[0] == 1, At: binary.BigEndian.Uint64(value[1:])}, nil
+	return &WithdrawalResult{Outcome(value[0]), binary.BigEndian.Uint64(value[1:]), block.Hash(value[1+8:])}, nil
 }
 
 func outvotedKey(bridge string, listener ethsig.Address) []byte {

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"crypto/sha256"
-	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -30,6 +29,9 @@ type ResolveMessage struct {
 	History block.Hash `json:"history,omitzero"`
 	// Burn lists at most 256 amounts, which are burned in order until the shortfall is covered.
 	Burn []Burn `json:"burn,omitempty"`
+	// Settle lists at most 256 unmatched payouts whose cost this resolution assigns. If one of their orders is repeated
+	// later, it is closed as paid without a debit (PROTOCOL B26).
+	Settle []block.Hash `json:"settle,omitempty"`
 }
 
 // Burn is an amount to burn from either an account or an open withdrawal.
@@ -59,6 +61,9 @@ func decodeResolve(f *chain.Fields) (statemachine.ModuleMessage, error) {
 	}
 	if len(m.Burn) > maxBridgeItems {
 		return nil, fmt.Errorf("burn has %d entries, exceeding the maximum of %d", len(m.Burn), maxBridgeItems)
+	}
+	if len(m.Settle) > maxBridgeItems {
+		return nil, fmt.Errorf("settle has %d entries, exceeding the maximum of %d", len(m.Settle), maxBridgeItems)
 	}
 	for i, x := range m.Burn {
 		if (x.Account == chain.PublicKey{}) == (x.Withdrawal == 0) {
@@ -98,8 +103,13 @@ func (m *ResolveMessage) Execute(h statemachine.Host) error {
 	}
 	ex.Emit(EventResolved, resolvedFields{m.Bridge, m.From})
 	for event := p.Events + 1; event <= latest; event++ {
-		if err := ex.reopenWithdrawal(b, p, event); err != nil {
+		if err := ex.dropDone(b, p, event); err != nil {
 			return err
+		}
+	}
+	for i, id := range m.Settle {
+		if err := ex.settlePayout(b, id); err != nil {
+			return fmt.Errorf("settle[%d]: %w", i, err)
 		}
 	}
 	for i, x := range m.Burn {
@@ -153,35 +163,55 @@ func (ex *execution) rollBackEvents(m *ResolveMessage, p *Progress) error {
 	return nil
 }
 
-// saveClosedWithdrawal saves a paid or returned withdrawal under the id of the event that closed it, so that
-// [execution.reopenWithdrawal] can restore it if a resolution drops the event.
-func (ex *execution) saveClosedWithdrawal(b *Config, e *Event, w Withdrawal) error {
-	w.Approvals = nil
-	w.Fee = chain.Amount{} // a reopened withdrawal must not pay out its fee again
-	value := append(binary.BigEndian.AppendUint64(nil, w.ID), w.encode()...)
+// saveDone saves the payout id of e and the withdrawal that e has closed, if any, so that [execution.dropDone] can undo
+// the event.
+func (ex *execution) saveDone(b *Config, e *Event, closed *Withdrawal) error {
+	value := slices.Clone(e.Payout[:])
+	if closed != nil {
+		w := *closed
+		w.Approvals = nil
+		w.Fee = chain.Amount{} // a reopened withdrawal must not pay out its fee again
+		value = append(value, w.encode()...)
+	}
 	return ex.Set(bridgeItemKey(b.Name, bridgeEnded, e.ID), value)
 }
 
-// reopenWithdrawal restores the withdrawal that a dropped event closed, if any. Without this, malicious listeners could
-// report a user's withdrawal as paid and fabricate a deposit of the same amount, without causing a shortfall. They
-// could also report their own withdrawal as returned, and still have the contract pay it.
-func (ex *execution) reopenWithdrawal(b *Config, p *Progress, event uint64) error {
+// dropDone removes a dropped event from the record of its payout id, if it is a [KindDone] event, and reopens the
+// withdrawal that it closed. A settled payout stays settled, because the burn is not undone either.
+func (ex *execution) dropDone(b *Config, p *Progress, event uint64) error {
 	key := bridgeItemKey(b.Name, bridgeEnded, event)
-	value, ended, err := ex.Get(key)
-	if !ended {
+	value, done, err := ex.Get(key)
+	if !done {
 		return err
 	}
-	r := stateReader{data: value}
-	id := r.u64()
-	w, ok := b.decodeWithdrawal(id, r.data)
+	in := stateReader{data: value}
+	id := block.Hash(in.take(32))
+	r, err := ex.payout(b, id)
+	if err != nil {
+		return err
+	}
+	r.Event, r.claimed = nil, false
+	err = errors.Join(ex.Set(key, nil), ex.Set(bridgeItemKey(b.Name, bridgeUnmatched, event), nil),
+		ex.setPayout(b, id, r))
+	if err != nil || r.Withdrawal == 0 {
+		return err
+	}
+	return ex.reopenWithdrawal(b, p, r.Withdrawal, in.data)
+}
+
+// reopenWithdrawal restores the withdrawal that a dropped event closed. Without this, malicious listeners could
+// report a user's withdrawal as paid and fabricate a deposit of the same amount, without causing a shortfall. They
+// could also report their own withdrawal as returned, and still have the contract pay it.
+func (ex *execution) reopenWithdrawal(b *Config, p *Progress, id uint64, saved []byte) error {
+	w, ok := b.decodeWithdrawal(id, saved)
 	if !ok {
-		return ex.Fail(fmt.Errorf("%w: withdrawal of event %d", statemachine.ErrBadState, event))
+		return ex.Fail(fmt.Errorf("%w: closed withdrawal %d", statemachine.ErrBadState, id))
 	}
 	funds := p.funds(b, w.Token)
 	funds.Open = saturatingAdd(funds.Open, w.Amount)
 	funds.Returned = 0 // a genuine return will be attested and counted again
 	ex.Emit(EventReopened, w.eventFields(b))
-	return errors.Join(ex.Set(key, nil), ex.Set(bridgeItemKey(b.Name, bridgeEnds, id), nil), ex.setWithdrawal(b, w))
+	return errors.Join(ex.Set(bridgeItemKey(b.Name, bridgeEnds, id), nil), ex.setWithdrawal(b, w))
 }
 
 // voteToResolve stores the sender's vote, and returns the current members, including the sender, that have voted for

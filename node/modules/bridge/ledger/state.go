@@ -26,9 +26,10 @@ const (
 	bridgeEvents       = "/e/" // pending events
 	bridgeWithdrawals  = "/w/" // open withdrawals
 	bridgeHistory      = "/h/" // the progress after each event
-	bridgeEnded        = "/p/" // paid or returned withdrawals, by the event that closed them
+	bridgeEnded        = "/p/" // the payout id of each "done" event, and the withdrawal that it closed
 	bridgeResolveVotes = "/r/"
-	bridgeUsed         = "/u/" // ids that the contract used without a matching open withdrawal
+	bridgePayouts      = "/k/" // the record of each payout id
+	bridgeUnmatched    = "/u/" // the ids of unmatched payouts, by event
 )
 
 func bridgeKey(name string) []byte { return []byte(bridgePrefix + name) }
@@ -38,8 +39,8 @@ func bridgeItemKey(name, kind string, id uint64) []byte {
 }
 
 const (
-	bridgeLayout    = 1                    // layout version of the bridge's state values
-	withdrawalBytes = 1 + 32 + 20 + 32 + 8 // size of a withdrawal's fixed-length header
+	bridgeLayout    = 2                           // layout version of the bridge's state values
+	withdrawalBytes = 1 + 32 + 20 + 32 + 8 + 3*32 // size of a withdrawal's fixed-length header
 	approvalBytes   = ethsig.AddressBytes + ethsig.SignatureBytes
 )
 
@@ -58,22 +59,53 @@ const (
 	codeConfigured
 )
 
+// appendEvent appends the stored form of e, which omits its id.
+func appendEvent(buf []byte, e *Event) []byte {
+	buf = binary.BigEndian.AppendUint64(buf, e.At)
+	amount, gross := e.Amount.Bytes32(), e.Gross.Bytes32()
+	switch e.Kind {
+	case KindDeposit:
+		buf = slices.Concat(buf, []byte{codeDeposit}, e.Account[:], e.Token[:], amount[:])
+	case KindDone:
+		buf = slices.Concat(buf, []byte{codeDone}, e.Payout[:], []byte{boolByte(e.Paid)}, e.Payer[:], e.Token[:],
+			e.To[:], amount[:], gross[:])
+	case KindConfigured:
+		buf = binary.BigEndian.AppendUint64(append(buf, codeConfigured), e.Version)
+		buf = append(buf, e.Sets[:]...)
+	}
+	return buf
+}
+
+// event reads the output of [appendEvent].
+func (r *stateReader) event(id uint64) Event {
+	e := Event{ID: id, At: r.u64()}
+	switch r.take(1)[0] {
+	case codeDeposit:
+		e.Kind = KindDeposit
+		e.Account = chain.PublicKey(r.take(32))
+		e.Token = ethsig.Address(r.take(ethsig.AddressBytes))
+		e.Amount = r.word()
+	case codeDone:
+		e.Kind, e.Payout = KindDone, block.Hash(r.take(32))
+		e.Paid = r.flag()
+		e.Payer = ethsig.Address(r.take(ethsig.AddressBytes))
+		e.Token = ethsig.Address(r.take(ethsig.AddressBytes))
+		e.To = ethsig.Address(r.take(ethsig.AddressBytes))
+		e.Amount, e.Gross = r.word(), r.word()
+	case codeConfigured:
+		e.Kind = KindConfigured
+		e.Version = r.u64()
+		e.Sets = [32]byte(r.take(32))
+	default:
+		r.bad = true
+	}
+	return e
+}
+
 func encodeVariants(variants []eventVariant) []byte {
 	buf := []byte{bridgeLayout}
 	for i := range variants {
-		e := &variants[i].event
-		buf = binary.BigEndian.AppendUint64(buf, e.At)
-		amount := e.Amount.Bytes32()
-		switch e.Kind {
-		case KindDeposit:
-			buf = slices.Concat(buf, []byte{codeDeposit}, e.Account[:], e.Token[:], amount[:])
-		case KindDone:
-			buf = binary.BigEndian.AppendUint64(append(buf, codeDone), e.Withdrawal)
-			buf = slices.Concat(buf, []byte{boolByte(e.Paid)}, e.Payer[:], e.Token[:], e.To[:], amount[:])
-		case KindConfigured:
-			buf = binary.BigEndian.AppendUint64(append(buf, codeConfigured), e.Version)
-			buf = append(buf, e.Sets[:]...)
-		}
+		buf = appendEvent(buf, &variants[i].event)
 		buf = binary.BigEndian.AppendUint16(buf, uint16(len(variants[i].voters)))
 		for _, a := range variants[i].voters {
 			buf = append(buf, a[:]...)
@@ -97,28 +129,7 @@ func decodeVariants(id uint64, data []byte) ([]eventVariant, bool) {
 	r := stateReader{data: data[1:]}
 	var variants []eventVariant
 	for len(r.data) > 0 {
-		e := Event{ID: id, At: r.u64()}
-		switch r.take(1)[0] {
-		case codeDeposit:
-			e.Kind = KindDeposit
-			e.Account = chain.PublicKey(r.take(32))
-			e.Token = ethsig.Address(r.take(20))
-			e.Amount = chain.AmountFromBytes32([32]byte(r.take(32)))
-		case codeDone:
-			e.Kind, e.Withdrawal = KindDone, r.u64()
-			paid := r.take(1)[0]
-			e.Paid, r.bad = paid == 1, r.bad || paid > 1
-			e.Payer = ethsig.Address(r.take(ethsig.AddressBytes))
-			e.Token = ethsig.Address(r.take(ethsig.AddressBytes))
-			e.To = ethsig.Address(r.take(ethsig.AddressBytes))
-			e.Amount = chain.AmountFromBytes32([32]byte(r.take(32)))
-		case codeConfigured:
-			e.Kind = KindConfigured
-			e.Version = r.u64()
-			e.Sets = [32]byte(r.take(32))
-		default:
-			return nil, false
-		}
+		e := r.event(id)
 		n := int(binary.BigEndian.Uint16(r.take(2)))
 		if n == 0 || r.bad || n*ethsig.AddressBytes > len(r.data) {
 			return nil, false
@@ -150,6 +161,15 @@ func (r *stateReader) take(n int) []byte {
 
 func (r *stateReader) u64() uint64 { return binary.BigEndian.Uint64(r.take(8)) }
 
+func (r *stateReader) flag() bool {
+	b := r.take(1)[0]
+	r.bad = r.bad || b > 1
+	return b == 1
+}
+
+// word reads the output of [chain.Amount.Bytes32].
+func (r *stateReader) word() chain.Amount { return chain.AmountFromBytes32([32]byte(r.take(32))) }
+
 // amount reads the output of [chain.Amount.AppendShort].
 func (r *stateReader) amount() chain.Amount {
 	a, ok := chain.AmountFromBytes(r.take(int(r.take(1)[0])))
@@ -166,6 +186,8 @@ func (w *Withdrawal) encode() []byte {
 	buf = append(buf, w.To[:]...)
 	buf = append(buf, w.Tx[:]...)
 	buf = binary.BigEndian.AppendUint64(buf, uint64(w.Height))
+	gross, least := w.Gross.Bytes32(), w.MinReceived.Bytes32()
+	buf = append(append(append(buf, w.Payout[:]...), gross[:]...), least[:]...)
 	buf = append(append(buf, byte(len(w.Asset))), w.Asset...)
 	buf = w.Amount.AppendShort(buf)
 	fee := w.Fee.Bytes32()
@@ -186,7 +208,7 @@ func (b *Config) decodeWithdrawal(id uint64, data []byte) (*Withdrawal, bool) {
 	r := stateReader{data: data[1:]}
 	w := &Withdrawal{
 		ID: id, Account: chain.PublicKey(r.take(32)), To: ethsig.Address(r.take(20)), Tx: block.Hash(r.take(32)),
-		Height: block.Height(r.u64()),
+		Height: block.Height(r.u64()), Payout: block.Hash(r.take(32)), Gross: r.word(), MinReceived: r.word(),
 	}
 	name, rest, ok := codec.CutShortBytes(r.data, codec.MaxNameBytes)
 	if !ok {
@@ -305,9 +327,8 @@ func (s *State) Withdrawals(bridge string, after uint64, limit int) ([]Withdrawa
 	return list, err
 }
 
-// Withdrawal returns the open withdrawal with the given id. It returns nil if the withdrawal is closed or the id was
-// never assigned, either because it is at least [Bridge.NextWithdrawal] or because the contract had already used it.
-// It returns [ErrNoBridge] if the bridge does not exist.
+// Withdrawal returns the open withdrawal with the given id. It returns nil if the withdrawal is closed or the id has
+// not been assigned yet. It returns [ErrNoBridge] if the bridge does not exist.
 func (s *State) Withdrawal(bridge string, id uint64) (*Withdrawal, error) {
 	b, err := s.bridgeConfig(bridge)
 	if err != nil {

@@ -3,6 +3,7 @@ package ledger
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -14,6 +15,7 @@ import (
 // withdrawalStep withdraws an amount of ETH or, if it has a body, runs the body inside Try and ignores the result.
 type withdrawalStep struct {
 	amount uint64
+	key    string
 	body   []withdrawalStep
 }
 
@@ -28,6 +30,7 @@ func randomWithdrawals(r *rand.Rand, depth int) []withdrawalStep {
 			steps[i].body = randomWithdrawals(r, depth-1)
 		} else {
 			steps[i].amount = 5 + r.Uint64N(20)
+			steps[i].key = fmt.Sprint(r.Uint64())
 		}
 	}
 	return steps
@@ -39,7 +42,7 @@ func runWithdrawals(ctx *chain.Context, steps []withdrawalStep) error {
 		if s.body != nil {
 			_ = ctx.Try(func() error { return runWithdrawals(ctx, s.body) })
 		} else {
-			_, err = Withdraw(ctx, ctx.Sender(), "eth", ethsig.Address{9}, "ETH", chain.NewAmount(s.amount))
+			_, err = Withdraw(ctx, ctx.Sender(), s.key, "eth", ethsig.Address{9}, "ETH", chain.NewAmount(s.amount))
 		}
 		if err != nil {
 			return err

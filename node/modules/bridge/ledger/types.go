@@ -91,13 +91,14 @@ type Event struct {
 	Token   ethsig.Address
 	Amount  chain.Amount
 
-	// Withdrawal is the id of the completed withdrawal. Paid is false if the receiver refused the payment or a group
-	// stopped it. Payer is the address that called the contract and paid the gas. Token, To and Amount are the
-	// arguments of that call.
-	Withdrawal uint64
-	Paid       bool
-	Payer      ethsig.Address
-	To         ethsig.Address
+	// Payout is the payout id of the completed withdrawal. Paid is false if the receiver refused the payment or a
+	// group stopped it. Payer is the address that called the contract and paid the gas. Token, To, Amount and Gross
+	// are the arguments of that call.
+	Payout block.Hash
+	Paid   bool
+	Payer  ethsig.Address
+	To     ethsig.Address
+	Gross  chain.Amount
 
 	// Version and Sets are the version and the [Sets.Hash] of the newly installed keys and settings.
 	Version uint64
@@ -123,13 +124,14 @@ func (e Event) MarshalJSON() ([]byte, error) {
 	case KindDone:
 		return json.Marshal(struct {
 			head
-			Withdrawal uint64         `json:"withdrawal"`
-			Paid       bool           `json:"paid"`
-			Payer      ethsig.Address `json:"payer"`
-			Token      ethsig.Address `json:"token"`
-			To         ethsig.Address `json:"to"`
-			Amount     chain.Amount   `json:"amount"`
-		}{h, e.Withdrawal, e.Paid, e.Payer, e.Token, e.To, e.Amount})
+			Payout block.Hash     `json:"payout"`
+			Paid   bool           `json:"paid"`
+			Payer  ethsig.Address `json:"payer"`
+			Token  ethsig.Address `json:"token"`
+			To     ethsig.Address `json:"to"`
+			Amount chain.Amount   `json:"amount"`
+			Gross  chain.Amount   `json:"gross"`
+		}{h, e.Payout, e.Paid, e.Payer, e.Token, e.To, e.Amount, e.Gross})
 	case KindConfigured:
 		return json.Marshal(struct {
 			head
@@ -147,8 +149,8 @@ func (e *Event) ExtendHash(history [32]byte) [32]byte {
 	case KindDeposit:
 		words = abiWords(abiUint(1), e.Account, abiAddress(e.Token), e.Amount.Bytes32())
 	case KindDone:
-		words = abiWords(abiUint(2), abiUint(e.Withdrawal), abiUint(uint64(boolByte(e.Paid))), abiAddress(e.Payer),
-			abiAddress(e.Token), abiAddress(e.To), e.Amount.Bytes32())
+		words = abiWords(abiUint(2), e.Payout, abiUint(uint64(boolByte(e.Paid))), abiAddress(e.Payer),
+			abiAddress(e.Token), abiAddress(e.To), e.Amount.Bytes32(), e.Gross.Bytes32())
 	case KindConfigured:
 		words = abiWords(abiUint(3), abiUint(e.Version), e.Sets)
 	}
@@ -231,7 +233,10 @@ func (s *Sets) Hash() [32]byte {
 // Withdrawal is an open withdrawal: the chain has debited the account, but has not yet learned whether the contract
 // has paid.
 type Withdrawal struct {
+	// ID is the withdrawal's sequence number, which a rollback may assign again. Payout is the id under which the
+	// contract pays it, which depends only on the order (PROTOCOL B24).
 	ID      uint64
+	Payout  block.Hash
 	Account chain.PublicKey
 	// Asset and Token identify the asset that is paid to the address To. Amount is the payment after the fee has been
 	// deducted.
@@ -241,6 +246,8 @@ type Withdrawal struct {
 	Amount chain.Amount
 	// Fee goes to whoever pays the gas for the payment.
 	Fee chain.Amount
+	// Gross and MinReceived are the amount and the minimum in the order. Neither a fee nor a resolution changes them.
+	Gross, MinReceived chain.Amount
 	// Tx and Height are the transaction and the block that opened the withdrawal.
 	Tx     block.Hash
 	Height block.Height
@@ -248,10 +255,11 @@ type Withdrawal struct {
 	Approvals []Approval
 }
 
-// matchesPayment reports whether e, an event with the withdrawal's id, is the payment that w ordered: the token,
-// receiver and amount must match. It returns false if w is nil.
+// matchesPayment reports whether e, an event with w's payout id, is the payment that w ordered. The amount may differ
+// within the order's bounds, because a call that was signed in a lost block may have had another fee.
 func (w *Withdrawal) matchesPayment(e *Event) bool {
-	return w != nil && w.Token == e.Token && w.To == e.To && w.Amount == e.Amount
+	inBounds := e.Amount.Cmp(w.MinReceived) >= 0 && e.Amount.Cmp(w.Gross) <= 0
+	return w.Token == e.Token && w.To == e.To && w.Gross == e.Gross && (inBounds || e.Amount == w.Amount)
 }
 
 // Approval is an approver's signature of a withdrawal.

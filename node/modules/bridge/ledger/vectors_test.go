@@ -41,14 +41,16 @@ func TestBridgeVectors(t *testing.T) {
 	events[3].Amount = chain.NewAmount(500_000)
 	events[4].To = ethsig.Address{0: 0xee, 19: 1} // refuses Ether
 	events[4].Amount = chain.NewAmount(1)
+	b.attest(events[:3]...)
+	b.must(user, withdrawal("eth", ethsig.Address{0xaa, 0xbb}, "ETH", 500_003))
+	events[3].Payout = b.withdrawal(1).Payout
+	events[3].Gross = b.withdrawal(1).Gross
 	var history [32]byte
 	var histories []hexBytes
 	for i := range events {
 		history = events[i].ExtendHash(history)
 		histories = append(histories, bytes.Clone(history[:]))
 	}
-	b.attest(events[:3]...)
-	b.must(user, withdrawal("eth", ethsig.Address{0xaa, 0xbb}, "ETH", 500_003))
 	for _, a := range newEVMWallets(30, 2) {
 		if refused := b.approve(a, 1); refused != "" {
 			t.Fatal(refused)
@@ -75,7 +77,7 @@ func TestBridgeVectors(t *testing.T) {
 		"events":  events,
 		"history": histories,
 		"payment": map[string]any{
-			"id": order.ID, "token": order.Token, "to": order.To, "amount": order.Amount,
+			"id": order.Payout, "token": order.Token, "to": order.To, "amount": order.Amount, "gross": order.Gross,
 			"digest": hexBytes(payment[:]), "signatures": hexBytes(order.Signatures),
 		},
 		"configure": map[string]any{

@@ -206,6 +206,8 @@ type TxFlags struct {
 	maxHeight      uint64
 	dryRun         bool
 	AsJSON         bool
+	// ConflictCode is the app_code of a retryable rejection that has the outcome "conflict" instead of "unknown".
+	ConflictCode string
 }
 
 // Add registers the flags on cmd.

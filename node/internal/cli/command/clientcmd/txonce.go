@@ -139,6 +139,10 @@ func (f *TxFlags) reportUnsettled(cmd *cobra.Command, err error) error {
 		return err
 	}
 	out := keyOutcome{Outcome: "unknown", Error: new(errorDetail(err))}
+	if f.ConflictCode != "" && out.Error.AppCode == f.ConflictCode {
+		out.Outcome = "conflict"
+		return f.printFailure(cmd, out, err)
+	}
 	if !errors.Is(err, client.ErrMalformed) { // ErrMalformed contains its own advice
 		err = fmt.Errorf("%w; the outcome of idempotency key %q is unknown: repeat the command", err, f.idempotencyKey)
 	}
@@ -185,7 +189,7 @@ func (f *TxFlags) printRecord(cmd *cobra.Command, record client.KeyRecord, event
 }
 
 // sendOnceForReceipt is like [TxFlags.sendOnce], but returns the transaction's receipt. If the nodes have pruned the
-// receipt, it prints the key's record instead and returns errNotSent, because an earlier run has done the work.
+// receipt, the result contains only the transaction's hash and position.
 func (f *TxFlags) sendOnceForReceipt(cmd *cobra.Command, message json.RawMessage) (client.Receipt, error) {
 	record, err := f.sendOnce(cmd, message)
 	if err != nil {
@@ -194,11 +198,22 @@ func (f *TxFlags) sendOnceForReceipt(cmd *cobra.Command, message json.RawMessage
 	receipt, err := f.fetchReceipt(cmd.Context(), record.Hash)
 	switch {
 	case client.IsCode(err, api.CodeNotFound):
-		if err = f.printRecord(cmd, record, ""); err == nil {
-			err = errNotSent
-		}
+		return client.Receipt{Hash: record.Hash, Height: record.Height, Index: record.Index}, nil
 	case err != nil:
 		err = f.reportUnsettled(cmd, err)
 	}
 	return receipt, err
+}
+
+// AccountAndKey returns the sending account and the idempotency key, which is empty if the command has none.
+func (f *TxFlags) AccountAndKey(cmd *cobra.Command) (chain.PublicKey, string, error) {
+	keys, err := f.prepare(cmd)
+	if err != nil {
+		return chain.PublicKey{}, "", err
+	}
+	account, err := client.AccountOf(keys)
+	if err != nil {
+		return chain.PublicKey{}, "", err
+	}
+	return chain.PublicKey(account), string(f.idempotencyKey), nil
 }

@@ -203,8 +203,18 @@ func (res restoreResult) lossNotes() (notes []string) {
 		notes = append(notes, "changes to account keys are undone too, so a removed key works again until its account "+
 			"removes it again")
 	}
+	if hasBridge(res.Backup.bundle.Genesis) {
+		notes = append(notes, "this chain has a bridge, and its payouts are never undone: keep services that send "+
+			`withdrawals stopped, and follow "Withdrawals in lost blocks" in BRIDGE.md`)
+	}
 	return append(notes, "if the processor key was rotated in a lost block, clients reject the new cluster until you "+
 		"rotate its processor key using the root key (KEYS.md)")
+}
+
+// hasBridge reports whether a genesis file declares a bridge. A chain cannot add its first bridge later.
+func hasBridge(genesis []byte) bool {
+	var file struct{ Bridges []json.RawMessage }
+	return json.Unmarshal(genesis, &file) == nil && len(file.Bridges) > 0
 }
 
 // check refuses to restore while a node of the old cluster is still listening.

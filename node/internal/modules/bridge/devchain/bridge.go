@@ -2,7 +2,6 @@ package devchain
 
 import (
 	"bytes"
-	"math/big"
 	"slices"
 
 	"github.com/baton-ha/baton/blockstore/ethsig"
@@ -29,7 +28,7 @@ type bridge struct {
 	roles     map[ethsig.Address]role
 	version   uint64
 	histories [][32]byte // running hash after each event, indexed by event id
-	paid      map[uint64]bool
+	paid      map[ledger.PayoutID]bool
 	// checked caches recovered signers, so that signatures already verified during gas estimation do not slow down
 	// mining.
 	checked map[signed]ethsig.Address
@@ -49,10 +48,11 @@ func deploy(address ethsig.Address, data []byte) (*bridge, func() ethwire.Log, e
 	a := callArgs{Words: contract.Words{Data: encoded}}
 	b := &bridge{
 		histories: make([][32]byte, 1),
-		address:   address, chainHash: a.Word(0), paid: make(map[uint64]bool),
+		address:   address, chainHash: a.Word(0), paid: make(map[ledger.PayoutID]bool),
 		checked: make(map[signed]ethsig.Address),
 		guardState: guardState{
-			quotas: make(map[ethsig.Address]quota), waits: make(map[[32]byte]delayedCall), held: make(map[uint64]bool),
+			quotas: make(map[ethsig.Address]quota), waits: make(map[[32]byte]delayedCall),
+			held: make(map[ledger.PayoutID]bool),
 		},
 	}
 	apply, err := b.configureTo(a.sets(a.offset(1)), a.Failed)
@@ -68,9 +68,10 @@ func (b *bridge) call(l *worldState, sender ethsig.Address, value chain.Amount, 
 		apply, err = b.deposit(l, sender, value, chain.PublicKey(a.Word(0)), a.Address(1), a.Amount(2))
 	case !value.IsZero():
 		return nil, errReverted
-	case a.hasSelector("withdraw(uint64,address,address,uint256,bytes)"):
-		apply, err = b.withdraw(l, sender,
-			&ledger.Withdrawal{ID: a.Uint(0), Token: a.Address(1), To: a.Address(2), Amount: a.Amount(3)}, a.bytes(4))
+	case a.hasSelector("withdraw(bytes32,address,address,uint256,uint256,bytes)"):
+		apply, err = b.withdraw(l, sender, &ledger.Withdrawal{
+			Payout: a.Word(0), Token: a.Address(1), To: a.Address(2), Amount: a.Amount(3), Gross: a.Amount(4),
+		}, a.bytes(5))
 	case a.hasSelector(contract.ConfigureSignature):
 		apply, err = b.configure(l, a.sets(a.offset(0)), a.bytes(1), a.Failed)
 	case a.hasSelector("guard(uint8,bytes)") && a.Uint(0) < 256:
@@ -132,13 +133,13 @@ func (b *bridge) deposit(l *worldState, sender ethsig.Address, value chain.Amoun
 func (b *bridge) withdraw(l *worldState, sender ethsig.Address, w *ledger.Withdrawal,
 	signatures []byte,
 ) (func() ethwire.Log, error) {
-	if b.paid[w.ID] {
+	if b.paid[w.Payout] {
 		return nil, revertError("AlreadyDone")
 	}
 	if l.now < b.pausedUntil {
 		return nil, revertError("Paused")
 	}
-	digest := b.domain().WithdrawDigest(w.ID, w.Token, w.To, w.Amount)
+	digest := b.domain().WithdrawDigest(w)
 	by, ok := b.recoverSigners(digest, signatures)
 	if !ok || len(by) != 1+b.sets.ApproverQuorum || by[0] != b.sets.Processor || !isAscending(by[1:]) {
 		return nil, revertError("BadSignatures")
@@ -154,10 +155,10 @@ func (b *bridge) withdraw(l *worldState, sender ethsig.Address, w *ledger.Withdr
 	switch {
 	case !held && !fits:
 		return func() ethwire.Log {
-			b.held[w.ID] = true
+			b.held[w.Payout] = true
 			b.heldUntil = b.startDelay(l, digest, b.stops)
 			held := contract.HeldPayment{
-				Withdrawal: w.ID, Token: w.Token, To: w.To, Amount: w.Amount, Until: b.heldUntil,
+				Payout: w.Payout, Token: w.Token, To: w.To, Amount: w.Amount, Until: b.heldUntil,
 			}
 			return held.Log(b.address)
 		}, nil
@@ -168,19 +169,19 @@ func (b *bridge) withdraw(l *worldState, sender ethsig.Address, w *ledger.Withdr
 	paid := !stopped && err == nil && w.To != b.address &&
 		(w.Token.IsZero() || w.Token == Token && !w.Amount.IsZero())
 	return func() ethwire.Log {
-		b.paid[w.ID] = true
+		b.paid[w.Payout] = true
 		if paid {
 			pay()
 		}
-		if delete(b.held, w.ID); len(b.held) == 0 {
+		if delete(b.held, w.Payout); len(b.held) == 0 {
 			b.heldUntil = 0
 		}
 		if paid && !held {
 			b.quotas[w.Token] = after
 		}
 		return b.recordEvent(ledger.Event{
-			Kind: ledger.KindDone, Withdrawal: w.ID, Paid: paid, Payer: sender,
-			Token: w.Token, To: w.To, Amount: w.Amount,
+			Kind: ledger.KindDone, Payout: w.Payout, Paid: paid, Payer: sender,
+			Token: w.Token, To: w.To, Amount: w.Amount, Gross: w.Gross,
 		})
 	}, nil
 }
@@ -293,14 +294,18 @@ func (b *bridge) view(now uint64, data []byte) ([]byte, error) {
 		return b.chainHash[:], nil
 	case a.hasSelector("sets()"):
 		return b.setsHash[:], nil
-	case a.hasSelector("paid(uint256)"):
-		bits, first := new(big.Int), a.Uint(0)*256
-		for i := range 256 {
-			if b.paid[first+uint64(i)] {
-				bits.SetBit(bits, i, 1)
+	case a.hasSelector("arePaid(bytes32[])"):
+		at := a.offset(0)
+		n := a.length(at)
+		out := slices.Concat(contract.Uint(32), contract.Uint(uint64(n)), make([]byte, 32*n))
+		for i := range n {
+			if b.paid[a.Word(at+1+i)] {
+				out[32*(3+i)-1] = 1
 			}
 		}
-		return bits.FillBytes(make([]byte, 32)), nil
+		if !a.Failed {
+			return out, nil
+		}
 	}
 	return nil, errReverted
 }

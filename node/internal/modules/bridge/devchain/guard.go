@@ -14,8 +14,8 @@ import (
 type guardState struct {
 	pausedUntil, heldUntil, keysAt uint64
 	pauses, stops                  uint64
-	held                           map[uint64]bool // by withdrawal id
-	waitingSince                   uint64          // block number
+	held                           map[ledger.PayoutID]bool // by payout id
+	waitingSince                   uint64                   // block number
 	unanimous                      bool
 	nextPause                      [3]uint64
 	quotas                         map[ethsig.Address]quota

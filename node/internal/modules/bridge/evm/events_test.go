@@ -351,11 +351,11 @@ func TestMismatchesAreNamed(t *testing.T) {
 	p := w.provider(w.changeLogs(func(logs []ethwire.Log) []ethwire.Log { logs[0].Topics[1][30]++; return logs }))
 	_, otherEvent := w.client(evm.Config{URLs: []string{p.url}}).Events(t.Context(), 0, w.start, 100)
 	call := contract.EncodeWithdraw(w.order(1, devchain.Token))
-	_, otherPayment := w.client(evm.Config{Key: devchain.Key(gasKey)}).Relay(t.Context(), 2, call)
+	_, otherPayment := w.client(evm.Config{Key: devchain.Key(gasKey)}).Relay(t.Context(), payoutID(2), call)
 	w.contract[0]++
 	for want, err := range map[string]error{
 		"wrong contract, block or topic": otherEvent,
-		"not a payment of withdrawal 2":  otherPayment,
+		"not a payment with payout ID":   otherPayment,
 		"there is no contract":           w.client(evm.Config{}).Check(t.Context(), &ledger.Bridge{}, sets()),
 	} {
 		if err == nil || !strings.Contains(err.Error(), want) {

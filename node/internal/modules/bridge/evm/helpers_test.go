@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/modules/bridge/devchain"
@@ -127,8 +128,10 @@ func (w *testEnv) deposit(n int) {
 // order returns a signed payment of 1 wei.
 func (w *testEnv) order(id uint64, to ethsig.Address) *ledger.SignedPaymentCall {
 	d := ledger.Domain{ChainID: devchain.ChainID, Contract: w.contract, ChainHash: contract.ChainHash("demo")}
-	o := &ledger.SignedPaymentCall{Withdrawal: ledger.Withdrawal{ID: id, To: to, Amount: chain.NewAmount(1)}}
-	digest := d.WithdrawDigest(o.ID, o.Token, o.To, o.Amount)
+	o := &ledger.SignedPaymentCall{Withdrawal: ledger.Withdrawal{
+		Payout: payoutID(id), To: to, Amount: chain.NewAmount(1),
+	}}
+	digest := d.WithdrawDigest(&o.Withdrawal)
 	signers := []*ethsig.PrivateKey{devchain.Key(approver1Key), devchain.Key(approver2Key)}
 	slices.SortFunc(signers, func(a, b *ethsig.PrivateKey) int {
 		x, y := a.Address(), b.Address()
@@ -203,4 +206,14 @@ func (p *provider) transactions() []*ethwire.Tx {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return slices.Clone(p.sent)
+}
+
+// payoutID returns a payout id that is derived from a number.
+func payoutID(n uint64) block.Hash { return block.Hash(contract.Uint(n)) }
+
+func payoutIDs(numbers ...uint64) (ids []block.Hash) {
+	for _, n := range numbers {
+		ids = append(ids, payoutID(n))
+	}
+	return ids
 }

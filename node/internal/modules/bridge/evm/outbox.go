@@ -13,6 +13,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/internal/modules/bridge/evm/ethwire"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
 var (
@@ -42,8 +43,8 @@ var (
 
 // txPurpose identifies the purpose of a transaction, so that a repeated call does not send it twice.
 type txPurpose struct {
-	kind string
-	id   uint64
+	payout ledger.PayoutID // for a payment
+	call   uint64          // for any other transaction, counted from 1
 }
 
 // transaction is an outgoing transaction that, as far as the client knows, has not been mined yet.

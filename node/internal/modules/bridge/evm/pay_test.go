@@ -34,7 +34,7 @@ func payAll(w *testEnv, c *evm.Client, first, last uint64) (left int, failed []e
 	for id := first; id <= last; id++ {
 		ids = append(ids, id)
 	}
-	paid, err := c.ArePaid(w.Context(), ids)
+	paid, err := c.ArePaid(w.Context(), payoutIDs(ids...))
 	if err != nil {
 		w.Fatal(err)
 	}
@@ -42,7 +42,7 @@ func payAll(w *testEnv, c *evm.Client, first, last uint64) (left int, failed []e
 	var mu sync.Mutex
 	free := make(chan struct{}, 16)
 	for _, id := range ids {
-		if paid[id] {
+		if paid[payoutID(id)] {
 			continue
 		}
 		left++
@@ -146,8 +146,8 @@ func TestReplaceEarlierRun(t *testing.T) {
 	}
 	w.mine(1)
 	w.checkPaid(5)
-	if paid, err := c.ArePaid(t.Context(), []uint64{1, 2, 3, 4, 5, 6, 7, 8, 9, 10}); err != nil || paid[1] ||
-		!paid[6] || !paid[10] {
+	if paid, err := c.ArePaid(t.Context(), payoutIDs(1, 2, 3, 4, 5, 6, 7, 8, 9, 10)); err != nil ||
+		paid[payoutID(1)] || !paid[payoutID(6)] || !paid[payoutID(10)] {
 		t.Errorf("paid: %v, %v", paid, err)
 	}
 }
@@ -218,7 +218,7 @@ func (w *testEnv) payWithin(limit time.Duration, c *evm.Client) {
 	for {
 		_, err := relay(ctx, c, w.order(1, receiver))
 		w.mine(1)
-		if paid, _ := c.ArePaid(ctx, []uint64{1}); paid[1] {
+		if paid, _ := c.ArePaid(ctx, payoutIDs(1)); paid[payoutID(1)] {
 			return
 		}
 		select {
@@ -311,10 +311,10 @@ func TestRefusedPayment(t *testing.T) {
 	}
 	w.mine(1)
 	pay(w.order(1, receiver), "AlreadyDone")
-	if _, err := c.Relay(t.Context(), 3, contract.EncodeWithdraw(w.order(2, receiver))); err == nil {
+	if _, err := c.Relay(t.Context(), payoutID(3), contract.EncodeWithdraw(w.order(2, receiver))); err == nil {
 		t.Error("the payment of another withdrawal was accepted")
 	}
-	if _, err := c.Relay(t.Context(), 2,
+	if _, err := c.Relay(t.Context(), payoutID(2),
 		append(contract.EncodeWithdraw(w.order(2, receiver)), make([]byte, 1000)...)); err == nil {
 		t.Error("a payment with further bytes, which cost gas, was accepted")
 	}
@@ -381,5 +381,5 @@ func TestConfig(t *testing.T) {
 }
 
 func relay(ctx context.Context, c *evm.Client, o *ledger.SignedPaymentCall) (string, error) {
-	return c.Relay(ctx, o.ID, contract.EncodeWithdraw(o))
+	return c.Relay(ctx, o.Payout, contract.EncodeWithdraw(o))
 }

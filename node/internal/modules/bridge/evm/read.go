@@ -1,11 +1,13 @@
 package evm
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"math"
 	"math/big"
+	"slices"
 
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
@@ -58,30 +60,26 @@ func (p *provider) viewUint(ctx context.Context, to ethsig.Address, name string)
 	return v, checkDecoded(w, err)
 }
 
-// ArePaid reports for each withdrawal id whether the contract has completed it, even if the receiver refused the
-// payment. It reads the latest block, final or not, with one request per range of 256 ids.
-func (c *Client) ArePaid(ctx context.Context, ids []uint64) (map[uint64]bool, error) {
-	paid := make(map[uint64]bool, len(ids))
-	err := c.tryProviders(ctx, func(p *provider) error {
-		words := make(map[uint64]*big.Int)
-		for _, id := range ids {
-			bits := words[id/256]
-			if bits == nil {
-				w, err := p.callView(ctx, c.config.Contract, contract.EncodePaid(id/256), latest, 1)
-				if err != nil {
-					return err
-				}
-				bits = w.Amount(0).Big()
-				words[id/256] = bits
+// payoutsPerCall is the number of payout ids that [Client.ArePaid] checks in one request, which takes about 700,000
+// gas.
+const payoutsPerCall = 256
+
+// ArePaid reports for each payout id whether the contract has completed it, even if the receiver refused the payment.
+// It reads the latest block, final or not.
+func (c *Client) ArePaid(ctx context.Context, payouts []ledger.PayoutID) (map[ledger.PayoutID]bool, error) {
+	return query(ctx, c, func(p *provider) (map[ledger.PayoutID]bool, error) {
+		paid := make(map[ledger.PayoutID]bool, len(payouts))
+		for part := range slices.Chunk(payouts, payoutsPerCall) {
+			w, err := p.callView(ctx, c.config.Contract, contract.EncodeArePaid(part), latest, 2+len(part))
+			if err != nil {
+				return nil, err
 			}
-			paid[id] = bits.Bit(int(id%256)) == 1
+			for i, payout := range part {
+				paid[payout] = !w.Amount(2 + i).IsZero()
+			}
 		}
-		return nil
+		return paid, nil
 	})
-	if err != nil {
-		return nil, err
-	}
-	return paid, nil
 }
 
 // Check returns an error if the contract does not match bridge b, because it belongs to a different baton chain or has
@@ -107,6 +105,10 @@ func (c *Client) Check(ctx context.Context, b *ledger.Bridge, sets ledger.Sets) 
 		if owner != contract.ChainHash(c.config.Chain) {
 			return fmt.Errorf("the contract at %s belongs to another baton chain, not %q",
 				c.config.Contract, c.config.Chain)
+		}
+		if bytes.Contains(code, contract.Selector("withdraw(uint64,address,address,uint256,bytes)")) {
+			return fmt.Errorf("the contract at %s is from a development version without payout IDs: deploy a new one",
+				c.config.Contract)
 		}
 		if got < b.KeysVersion {
 			return fmt.Errorf("the contract's key version %d is older than the baton chain's key version %d",

@@ -12,21 +12,22 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/modules/bridge/evm/contract"
 	"github.com/baton-ha/baton/node/internal/modules/bridge/evm/ethwire"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
-// Relay submits the signed contract call that pays withdrawal id, and returns the transaction hash. It does not wait
+// Relay submits the signed contract call with the given payout id, and returns the transaction hash. It does not wait
 // for the transaction to be mined, so many payments can be in flight. It may be called concurrently.
 //
 // The caller should keep calling Relay until the withdrawal is closed. A repeated call does nothing while the
 // transaction may still be mined, and otherwise replaces it. Relay returns [ErrEarlierRun] or [ErrFeeTooHigh] if the
 // payment has to wait, and a [RevertError] if the contract would reject it, for example because it has already been
 // paid.
-func (c *Client) Relay(ctx context.Context, id uint64, call []byte) (tx string, err error) {
-	if !contract.IsWithdraw(call, id) {
-		return "", fmt.Errorf("call data is not a payment of withdrawal %d", id)
+func (c *Client) Relay(ctx context.Context, payout ledger.PayoutID, call []byte) (tx string, err error) {
+	if !contract.IsWithdraw(call, payout) {
+		return "", fmt.Errorf("call data is not a payment with payout ID %s", payout)
 	}
-	hash, err := c.sendOrResend(ctx, txPurpose{"pay", id}, &c.config.Contract, nil, call)
+	hash, err := c.sendOrResend(ctx, txPurpose{payout: payout}, &c.config.Contract, nil, call)
 	if err != nil {
 		return "", err
 	}
@@ -75,7 +76,7 @@ const receiptTimeout = 3 * time.Second
 
 // sendAndWait sends a transaction and waits until it is mined.
 func (c *Client) sendAndWait(ctx context.Context, to *ethsig.Address, value *big.Int, data []byte) (*receipt, error) {
-	t := txPurpose{"call", c.calls.Add(1)}
+	t := txPurpose{call: c.calls.Add(1)}
 	var hashes []ethwire.Hash // each fee increase changes the hash
 	var used time.Time        // when the first send failed with ErrNonceUsed
 	for {

@@ -45,18 +45,18 @@ func (l *lab) payAll(c *evm.Client, first, last uint64) (left int, err error) {
 	for id := first; id <= last; id++ {
 		ids = append(ids, id)
 	}
-	paid, err := c.ArePaid(l.Context(), ids)
+	paid, err := c.ArePaid(l.Context(), payoutIDs(ids...))
 	if err != nil {
 		l.Fatal(err)
 	}
-	ids = slices.DeleteFunc(ids, func(id uint64) bool { return paid[id] })
+	ids = slices.DeleteFunc(ids, func(id uint64) bool { return paid[payoutID(id)] })
 	var wg sync.WaitGroup
 	errs := make([]error, len(ids))
 	free := make(chan struct{}, 16)
 	for i, id := range ids {
 		free <- struct{}{}
 		wg.Go(func() {
-			_, errs[i] = c.Relay(l.Context(), id, l.good(id, ether, fresh, 1))
+			_, errs[i] = c.Relay(l.Context(), payoutID(id), l.good(id, ether, fresh, 1))
 			<-free
 		})
 	}
@@ -144,8 +144,9 @@ func testClient(t *testing.T, rules Rules) {
 		}
 	}
 	l.node.Mine()
-	paid, err := c.ArePaid(t.Context(), []uint64{501, 502, 503, 504, 505, 506})
-	if err != nil || paid[501] || paid[502] || paid[503] || !paid[504] || !paid[505] || !paid[506] {
+	paid, err := c.ArePaid(t.Context(), payoutIDs(501, 502, 503, 504, 505, 506))
+	if err != nil || paid[payoutID(501)] || paid[payoutID(502)] || paid[payoutID(503)] ||
+		!paid[payoutID(504)] || !paid[payoutID(505)] || !paid[payoutID(506)] {
 		t.Errorf("paid: %v, %v", paid, err)
 	}
 

@@ -105,10 +105,11 @@ func signatures(l *lab) {
 		f(&o)
 		l.refuses(name, "BadSignatures", 0, contract.EncodeWithdraw(&o))
 	}
-	change("other id", func(o *ledger.SignedPaymentCall) { o.ID++ })
+	change("other id", func(o *ledger.SignedPaymentCall) { o.Payout[0]++ })
 	change("other token", func(o *ledger.SignedPaymentCall) { o.Token = l.tokens[0] })
 	change("other receiver", func(o *ledger.SignedPaymentCall) { o.To[3]++ })
 	change("other amount", func(o *ledger.SignedPaymentCall) { o.Amount = chain.NewAmount(6) })
+	change("other gross amount", func(o *ledger.SignedPaymentCall) { o.Gross = chain.NewAmount(6) })
 	change("zeros", func(o *ledger.SignedPaymentCall) { clear(o.Signatures) })
 	change("cut off", func(o *ledger.SignedPaymentCall) { o.Signatures = o.Signatures[:64] })
 	change("by descending address", func(o *ledger.SignedPaymentCall) {
@@ -134,7 +135,7 @@ func replay(l *lab) {
 	l.refuses("sent again", "AlreadyDone", 0, pay)
 	l.refuses("the same id again", "AlreadyDone", 0, l.good(200, ether, fresh, 6))
 
-	w := ledger.Withdrawal{ID: 201, To: fresh, Amount: chain.NewAmount(5)}
+	w := ledger.Withdrawal{Payout: payoutID(201), To: fresh, Amount: chain.NewAmount(5)}
 	for name, change := range map[string]func(*ledger.Domain){
 		"external chain": func(d *ledger.Domain) { d.ChainID = 1 },
 		"contract":       func(d *ledger.Domain) { d.Contract[0]++ },

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/modules/bridge/devchain"
@@ -176,8 +177,8 @@ func TestDevchain(t *testing.T) {
 				amount = 1 << 50
 			}
 			w := ledger.Withdrawal{
-				ID: uint64(r.IntN(600)), Token: token, To: receivers[r.IntN(len(receivers))],
-				Amount: chain.NewAmount(amount),
+				Payout: payoutID(uint64(r.IntN(600))), Token: token, To: receivers[r.IntN(len(receivers))],
+				Amount: chain.NewAmount(amount), Gross: chain.NewAmount(amount + 3),
 			}
 			again := len(held) > 0 && pick(3)
 			if again {
@@ -185,7 +186,8 @@ func TestDevchain(t *testing.T) {
 			}
 			ok := both("withdraw", gas, &d.Contract, 0, contract.EncodeWithdraw(signOrder(&d, w, signers()...)))
 			count("withdraw", ok)
-			if paid, err := client.ArePaid(t.Context(), []uint64{w.ID}); err == nil && !paid[w.ID] && (ok || again) {
+			paid, err := client.ArePaid(t.Context(), []block.Hash{w.Payout})
+			if err == nil && !paid[w.Payout] && (ok || again) {
 				held = append(held, w)
 			}
 			if again {
@@ -255,9 +257,11 @@ func TestDevchain(t *testing.T) {
 		for _, name := range []string{"sets", "version", "guardState"} {
 			call(d.Contract, contract.EncodeView(name))
 		}
-		for word := range uint64(3) {
-			call(d.Contract, contract.EncodePaid(word))
+		var all []block.Hash
+		for n := range uint64(600) {
+			all = append(all, payoutID(n))
 		}
+		call(d.Contract, contract.EncodeArePaid(all))
 	}
 	if len(logs[0]) < 100 || !reflect.DeepEqual(logs[0], logs[1]) {
 		t.Errorf("logs differ, or there are too few: %d on go-ethereum, %d on the devchain", len(logs[0]), len(logs[1]))

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/modules/bridge/evm"
@@ -257,11 +258,11 @@ func waitingOrders(l *lab) {
 	expect := func(when string, payments []uint64, sets int) contract.PendingCalls {
 		l.Helper()
 		w, err := l.client(nil).PendingCalls(l.Context())
-		var ids []uint64
+		var ids []block.Hash
 		for _, h := range w.Payments {
-			ids = append(ids, h.Withdrawal)
+			ids = append(ids, h.Payout)
 		}
-		if err != nil || !slices.Equal(ids, payments) || len(w.Sets) != sets {
+		if err != nil || !slices.Equal(ids, payoutIDs(payments...)) || len(w.Sets) != sets {
 			l.Fatalf("%s: %+v, %v", when, w, err)
 		}
 		return w

@@ -14,6 +14,7 @@ import (
 	"github.com/ethereum/go-ethereum/eth/ethconfig"
 	"github.com/ethereum/go-ethereum/rpc"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/modules/bridge/devchain"
@@ -236,12 +237,12 @@ func (l *lab) event(r *types.Receipt) *ledger.Event {
 func (l *lab) order(id uint64, token, to ethsig.Address, amount uint64,
 	keys ...*ethsig.PrivateKey,
 ) *ledger.SignedPaymentCall {
-	return signOrder(&l.domain, ledger.Withdrawal{ID: id, Token: token, To: to, Amount: chain.NewAmount(amount)},
-		keys...)
+	w := ledger.Withdrawal{Payout: payoutID(id), Token: token, To: to, Amount: chain.NewAmount(amount)}
+	return signOrder(&l.domain, w, keys...)
 }
 
 func signOrder(d *ledger.Domain, w ledger.Withdrawal, keys ...*ethsig.PrivateKey) *ledger.SignedPaymentCall {
-	digest := d.WithdrawDigest(w.ID, w.Token, w.To, w.Amount)
+	digest := d.WithdrawDigest(&w)
 	return &ledger.SignedPaymentCall{
 		Withdrawal: w,
 		Signatures: slices.Concat(sign(digest, keys[0]), sign(digest, sorted(keys[1:]...)...)),
@@ -272,7 +273,7 @@ func (l *lab) pay(id uint64, token, to ethsig.Address, amount uint64) bool {
 	l.Helper()
 	r := l.send(gas, &l.domain.Contract, 0, 2_000_000, l.good(id, token, to, amount))
 	e := l.event(r)
-	if e == nil || e.Kind != ledger.KindDone || e.Withdrawal != id || e.Token != token || e.To != to ||
+	if e == nil || e.Kind != ledger.KindDone || e.Payout != payoutID(id) || e.Token != token || e.To != to ||
 		e.Amount != chain.NewAmount(amount) {
 		l.Fatalf("payment %d made the event %+v", id, e)
 	}
@@ -286,4 +287,14 @@ func (l *lab) balance(token, owner ethsig.Address) string {
 		l.Fatal(err)
 	}
 	return a.String()
+}
+
+// payoutID returns a payout id that is derived from a number.
+func payoutID(n uint64) block.Hash { return block.Hash(contract.Uint(n)) }
+
+func payoutIDs(numbers ...uint64) (ids []block.Hash) {
+	for _, n := range numbers {
+		ids = append(ids, payoutID(n))
+	}
+	return ids
 }

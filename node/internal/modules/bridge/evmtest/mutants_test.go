@@ -28,10 +28,14 @@ var mutants = []struct {
 		"if (roles[version][a] != APPROVER)", "signatures",
 	},
 	{
-		"the amount is not signed", "abi.encode(WITHDRAW, id, token, to, amount)",
-		"abi.encode(WITHDRAW, id, token, to, uint256(5))", "signatures",
+		"the amount is not signed", "abi.encode(WITHDRAW, id, token, to, amount, gross)",
+		"abi.encode(WITHDRAW, id, token, to, uint256(5), gross)", "signatures",
 	},
-	{"a withdrawal is paid again", "if (paid[id >> 8] & (1 << (id & 255)) != 0) revert AlreadyDone();", "", "replay"},
+	{
+		"the gross amount is not signed", "abi.encode(WITHDRAW, id, token, to, amount, gross)",
+		"abi.encode(WITHDRAW, id, token, to, amount, uint256(0))", "signatures",
+	},
+	{"a withdrawal is paid again", "if (isPaid[id]) revert AlreadyDone();", "", "replay"},
 	{
 		"signatures are valid for other chains", "block.chainid, address(this)", "uint256(1), address(this)",
 		"signatures",

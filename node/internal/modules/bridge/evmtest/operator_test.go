@@ -16,6 +16,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/api"
@@ -113,14 +114,23 @@ func (r *testnet) payers() []*launch.Node {
 	return []*launch.Node{r.processors[0], r.approvers[0], r.approvers[1]}
 }
 
-// steal uses stolen keys to make a payment to the address fresh.
+// payout returns the payout ID of a withdrawal, or an unused one if the withdrawal does not exist.
+func (r *testnet) payout(id uint64) block.Hash {
+	if w, err := r.api.Withdrawal(r.Context(), "eth", id); err == nil {
+		return w.Payout
+	}
+	return payoutID(id)
+}
+
+// steal uses stolen keys to make a payment to the address fresh, under the payout ID of withdrawal id.
 func (r *testnet) steal(id, amount uint64) {
 	r.Helper()
 	var keys []*ethsig.PrivateKey
 	for _, n := range r.payers() {
 		keys = append(keys, r.key(n))
 	}
-	_, err := r.client(stranger).Call(r.Context(), contract.EncodeWithdraw(r.order(id, ether, fresh, amount, keys...)))
+	w := ledger.Withdrawal{Payout: r.payout(id), To: fresh, Amount: chain.NewAmount(amount)}
+	_, err := r.client(stranger).Call(r.Context(), contract.EncodeWithdraw(signOrder(&r.domain, w, keys...)))
 	r.check(err)
 }
 
@@ -158,7 +168,7 @@ func (r *testnet) members() []*launch.Node { return append(r.payers(), r.listene
 // resolve makes all groups vote for a resolution with the given burn list.
 func (r *testnet) resolve(earlier int, burn ...string) {
 	r.Helper()
-	list := r.file([]byte(`{"burn":[` + strings.Join(burn, ",") + `]}`))
+	list := r.file([]byte(`{"settle":[],"burn":[` + strings.Join(burn, ",") + `]}`))
 	for _, n := range r.members() {
 		r.run(r.command("resolve", "--burn", list, "--key", keyFile(n), "--prior-resolutions", strconv.Itoa(earlier))...)
 	}

@@ -71,7 +71,7 @@ func TestStopATheft(t *testing.T) {
 		x := r.newAttacker()
 		r.steal(1, 70) // the ID of the open withdrawal
 		r.steal(3, 800)
-		r.await(1, api.WithdrawalReturned)
+		r.await(1, api.WithdrawalConflict)
 		r.awaitMetric(r.listener, "surplus", "-70")
 		r.awaitMetric(r.listener, "held_seconds", `[1-9]\d*`)
 		r.fails("70 missing", r.command("audit")...)
@@ -99,7 +99,7 @@ func TestStopATheft(t *testing.T) {
 		r.start(r.honest, r.submitter)
 		r.credit(gas, 70)
 		r.resolve(0, inAccount(gas, 70))
-		for _, id := range []int{2, 3} { // withdrawal 3 has the ID of the stopped payment
+		for _, id := range []int{2, 3} {
 			r.withdraw(user, user.Address(), 10)
 			r.await(id, api.WithdrawalPaid)
 		}
@@ -144,8 +144,8 @@ func TestInventedReturn(t *testing.T) {
 		r.listener.Kill()
 		b := r.bridge()
 		lie, err := json.Marshal(ledger.AttestMessage{Bridge: "eth", Events: []ledger.Event{{
-			ID: b.Events + 1, At: b.At, Kind: ledger.KindDone, Withdrawal: 1, To: fresh, Amount: chain.NewAmount(100),
-			Payer: fresh,
+			ID: b.Events + 1, At: b.At, Kind: ledger.KindDone, Payout: r.payout(1), To: fresh,
+			Amount: chain.NewAmount(100), Gross: chain.NewAmount(100), Payer: fresh,
 		}}})
 		r.check(err)
 		_, err = r.api.NewSender(r.key(r.listener)).Send(t.Context(), lie)
@@ -204,9 +204,13 @@ var payee = ethsig.Address{0xaa, 2}
 // leave withdraws 50 from the user's account, and waits until the withdrawal has the status want.
 func (r *testnet) leave(bridge, asset, want string) {
 	r.Helper()
-	out := r.run("tx", "withdraw", "--api", r.processors[0].URL, "--key", r.file(config.EncodeWalletKey(user)),
-		"--bridge", bridge, "--asset", asset, "--amount", "50", "--to", payee.String(), "--wait", "--timeout", "3m")
-	if !strings.Contains(string(out), "is "+want) {
+	args := []string{
+		"tx", "withdraw", "--api", r.processors[0].URL, "--key", r.file(config.EncodeWalletKey(user)),
+		"--bridge", bridge, "--asset", asset, "--amount", "50", "--to", payee.String(), "--wait", "--timeout", "3m",
+	}
+	if want != "paid" {
+		r.fails("is "+want, args...)
+	} else if out := r.run(args...); !strings.Contains(string(out), "is paid") {
 		r.Fatalf("%s: %s", asset, out)
 	}
 }

@@ -40,16 +40,16 @@ func TestVectors(t *testing.T) {
 			// Deposits only.
 			Account chain.PublicKey
 			// Payments only.
-			Withdrawal uint64
-			Paid       bool
+			Payout block.Hash
+			Paid   bool
 		}
 		History []block.Hash
 		Payment struct {
-			ID         uint64
-			Token, To  ethsig.Address
-			Amount     chain.Amount
-			Digest     block.Hash
-			Signatures hexBytes
+			ID            block.Hash
+			Token, To     ethsig.Address
+			Amount, Gross chain.Amount
+			Digest        block.Hash
+			Signatures    hexBytes
 		}
 		Configure struct {
 			Version    uint64
@@ -101,20 +101,21 @@ func TestVectors(t *testing.T) {
 			}
 			check(i+1, l.send(user, &v.Contract, wei, 600_000, contract.EncodeDeposit(e.Account, e.Token, e.Amount)))
 		case e.Paid:
-			if e.Withdrawal != v.Payment.ID {
-				t.Fatalf("no payment for withdrawal %d", e.Withdrawal)
+			if e.Payout != v.Payment.ID {
+				t.Fatalf("no payment for payout %s", e.Payout)
 			}
 			p := v.Payment
 			o := &ledger.SignedPaymentCall{
-				Withdrawal: ledger.Withdrawal{ID: p.ID, Token: p.Token, To: p.To, Amount: p.Amount},
+				Withdrawal: ledger.Withdrawal{Payout: p.ID, Token: p.Token, To: p.To, Amount: p.Amount, Gross: p.Gross},
 				Signatures: p.Signatures,
 			}
-			if got := l.domain.WithdrawDigest(o.ID, o.Token, o.To, o.Amount); got != p.Digest {
+			if got := l.domain.WithdrawDigest(&o.Withdrawal); got != p.Digest {
 				t.Errorf("digest of the payment: %x, want %s", got, p.Digest)
 			}
 			check(i+1, l.send(deployer, &v.Contract, 0, 2_000_000, contract.EncodeWithdraw(o)))
 		default: // the vectors contain no signed call for this event
-			o := l.order(e.Withdrawal, ether, devchain.Refuser, 1, vectorKey(t, 10), vectorKey(t, 30), vectorKey(t, 31))
+			w := ledger.Withdrawal{Payout: e.Payout, To: devchain.Refuser, Amount: e.Amount}
+			o := signOrder(&l.domain, w, vectorKey(t, 10), vectorKey(t, 30), vectorKey(t, 31))
 			check(i+1, l.send(deployer, &v.Contract, 0, 2_000_000, contract.EncodeWithdraw(o)))
 		}
 	}

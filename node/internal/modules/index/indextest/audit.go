@@ -179,7 +179,7 @@ func (a *auditor) readEvents(ctx context.Context) error {
 							a.adjustBalance(account, f.Asset, amount))
 					}
 				}
-			case "bridge.withdrawal", "bridge.paid", "bridge.returned", "bridge.reopened":
+			case "bridge.withdrawal", "bridge.paid", "bridge.returned", "bridge.conflict", "bridge.reopened":
 				id := f.Bridge + " " + strconv.FormatUint(f.ID, 10)
 				state := strings.NewReplacer("withdrawal", "open", "reopened", "open", "bridge.", "").Replace(e.Type)
 				// Update only the state, because the event of a returned withdrawal may contain a different account.

@@ -48,7 +48,7 @@ contract Bridge {
     uint256 private constant ALL_GROUPS = 7; // see _groups
     bytes32 private constant DOMAIN =
         keccak256("EIP712Domain(string name,string version,uint256 chainId,address verifyingContract,bytes32 salt)");
-    bytes32 private constant WITHDRAW = keccak256("Withdraw(uint64 id,address token,address to,uint256 amount)");
+    bytes32 private constant WITHDRAW = keccak256("Withdraw(bytes32 id,address token,address to,uint256 amount,uint256 gross)");
     bytes32 private constant CONFIGURE = keccak256("Configure(uint64 version,bytes32 sets)");
     bytes32 private constant GUARD = keccak256("Guard(uint8 action,uint64 round)");
 
@@ -74,21 +74,21 @@ contract Bridge {
     bool private transient busy;
     // The lowest byte is the role. A token has its limit above that, in the same slot: the largest sets must fit into a transaction.
     mapping(uint64 version => mapping(address => uint256)) private roles;
-    mapping(uint256 => uint256) public paid; // one bit for each withdrawal, 256 in a word
+    mapping(bytes32 payout => bool) public isPaid; // the withdrawal has ended, even if its receiver refused the payment
     mapping(address token => Allowance) private allowances;
     mapping(bytes32 digest => Wait) public waits;
-    mapping(uint64 withdrawal => uint64) private heldIn; // stops + 1 when it was last held
+    mapping(bytes32 payout => uint64) private heldIn; // stops + 1 when it was last held
     mapping(uint64 id => bytes32) private histories; // SHA-256 over the events up to this one, see _record
 
     event Deposit(uint64 indexed id, bytes32 indexed account, address indexed token, uint256 amount, bytes32 history);
     event Done(
-        uint64 indexed id, uint64 indexed withdrawal, address indexed payer, bool paid, address token, address to, uint256 amount,
-        bytes32 history
+        uint64 indexed id, bytes32 indexed payout, address indexed payer, bool paid, address token, address to, uint256 amount,
+        uint256 gross, bytes32 history
     );
     event Configured(uint64 indexed id, uint64 indexed version, bytes32 sets, bytes32 history);
 
     // These are not part of the history.
-    event Held(uint64 indexed withdrawal, address token, address to, uint256 amount, uint64 until);
+    event Held(bytes32 indexed payout, address token, address to, uint256 amount, uint64 until);
     event Announced(uint64 indexed version, bytes32 sets, uint64 until, bool unanimous);
     event Guarded(uint8 indexed action, uint64 round);
 
@@ -138,22 +138,25 @@ contract Bridge {
     /// Pays a withdrawal once. Anybody may call it. `signatures` are those of the processor and of exactly `approverQuorum` approvers,
     /// by ascending address, 64 bytes each (EIP-2098). If the receiver refuses, the withdrawal ends unpaid: the baton chain returns it.
     ///
+    /// `id` is the payout id. The baton chain derives it from the order, so an order that is repeated after a rollback is not paid again.
+    /// `gross` is the ordered amount before the fee. It is only reported, so that the chain recognizes the order even if the fee has changed.
+    ///
     /// For a payment above the limit, the first call only begins the delay. A call after the delay pays, with signatures of the keys
     /// of that time. After a stop, the call ends the withdrawal unpaid.
-    function withdraw(uint64 id, address token, address to, uint256 amount, bytes calldata signatures) external alone {
-        if (paid[id >> 8] & (1 << (id & 255)) != 0) revert AlreadyDone();
+    function withdraw(bytes32 id, address token, address to, uint256 amount, uint256 gross, bytes calldata signatures) external alone {
+        if (isPaid[id]) revert AlreadyDone();
         if (pausedUntil > block.timestamp) revert Paused();
-        bytes32 digest = _digest(keccak256(abi.encode(WITHDRAW, id, token, to, amount)));
+        bytes32 digest = _digest(keccak256(abi.encode(WITHDRAW, id, token, to, amount, gross)));
         _checkPayment(digest, signatures);
         Wait memory wait = waits[digest];
         if (wait.until == 0 && !_fits(token, amount)) {
-            if (heldIn[id] != stops + 1) holds++; // several signed calls can have one number
+            if (heldIn[id] != stops + 1) holds++; // several signed calls can have the same id
             heldIn[id] = stops + 1;
             heldUntil = _beginWait(digest, stops);
             emit Held(id, token, to, amount, heldUntil);
             return;
         }
-        paid[id >> 8] |= 1 << (id & 255);
+        isPaid[id] = true;
         if (heldIn[id] == stops + 1 && --holds == 0) heldUntil = 0;
         bool ok;
         if (wait.until == 0) {
@@ -163,7 +166,7 @@ contract Bridge {
             if (block.timestamp < wait.until) revert TooEarly();
             ok = _pay(token, to, amount);
         }
-        _end(id, ok, token, to, amount);
+        _end(id, ok, token, to, amount, gross);
     }
 
     /// Replaces all sets. `signatures` are of two of the three groups, by ascending address. A group is the processor, or a quorum of
@@ -209,9 +212,10 @@ contract Bridge {
         return (block.timestamp, pausedUntil, heldUntil, keysAt, pauses, stops);
     }
 
-    /// Reports whether the withdrawal has ended, also if its receiver refused the payment.
-    function isPaid(uint64 id) external view returns (bool) {
-        return paid[id >> 8] & (1 << (id & 255)) != 0;
+    /// Returns `isPaid` for each of the payout ids.
+    function arePaid(bytes32[] calldata ids) external view returns (bool[] memory ended) {
+        ended = new bool[](ids.length);
+        for (uint256 i = 0; i < ids.length; i++) ended[i] = isPaid[ids[i]];
     }
 
     /// Returns the time, the newest event that is not after `id`, and the history up to that event. Unlike a list of logs, this answer
@@ -291,9 +295,9 @@ contract Bridge {
         }
     }
 
-    function _end(uint64 id, bool ok, address token, address to, uint256 amount) private {
-        (uint64 n, bytes32 h) = _record(abi.encode(uint256(2), id, ok, msg.sender, token, to, amount));
-        emit Done(n, id, msg.sender, ok, token, to, amount, h);
+    function _end(bytes32 id, bool ok, address token, address to, uint256 amount, uint256 gross) private {
+        (uint64 n, bytes32 h) = _record(abi.encode(uint256(2), id, ok, msg.sender, token, to, amount, gross));
+        emit Done(n, id, msg.sender, ok, token, to, amount, gross, h);
     }
 
     /// Returns a bit for each group that has signed: 1 the processor, 2 the listeners, 4 the approvers.

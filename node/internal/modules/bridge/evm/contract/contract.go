@@ -15,6 +15,7 @@ import (
 	"math/big"
 	"sync"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
@@ -46,7 +47,7 @@ var load = sync.OnceValue(func() compilerArtifact {
 // Selectors of the contract's state-changing functions.
 var (
 	deposit   = Selector("deposit(bytes32,address,uint256)")
-	withdraw  = Selector("withdraw(uint64,address,address,uint256,bytes)")
+	withdraw  = Selector("withdraw(bytes32,address,address,uint256,uint256,bytes)")
 	configure = Selector(ConfigureSignature)
 	guard     = Selector("guard(uint8,bytes)")
 )
@@ -88,16 +89,16 @@ func EncodeDeposit(account chain.PublicKey, token ethsig.Address, amount chain.A
 
 // EncodeWithdraw returns the call data that executes a signed payment.
 func EncodeWithdraw(o *ledger.SignedPaymentCall) []byte {
-	return join(withdraw, Uint(o.ID), Address(o.Token), Address(o.To), Amount(o.Amount), Uint(5*32),
-		Uint(uint64(len(o.Signatures))), o.Signatures)
+	return join(withdraw, o.Payout[:], Address(o.Token), Address(o.To), Amount(o.Amount), Amount(o.Gross),
+		Uint(6*32), Uint(uint64(len(o.Signatures))), o.Signatures)
 }
 
-// IsWithdraw reports whether data is the output of [EncodeWithdraw] for the given withdrawal id. It rejects trailing
+// IsWithdraw reports whether data is the output of [EncodeWithdraw] for the given payout id. It rejects trailing
 // bytes, which the contract would ignore but which cost gas.
-func IsWithdraw(data []byte, id uint64) bool {
-	const head = 4 + 6*32 // selector and arguments, through the signatures' length word
-	return len(data) >= head && bytes.HasPrefix(data, join(withdraw, Uint(id))) &&
-		bytes.Equal(data[head-2*32:head], join(Uint(5*32), Uint(uint64(len(data)-head))))
+func IsWithdraw(data []byte, payout block.Hash) bool {
+	const head = 4 + 7*32 // selector and arguments, through the signatures' length word
+	return len(data) >= head && bytes.HasPrefix(data, join(withdraw, payout[:])) &&
+		bytes.Equal(data[head-2*32:head], join(Uint(6*32), Uint(uint64(len(data)-head))))
 }
 
 // ConfigureSignature is the ABI signature of the contract function that replaces the keys and settings.
@@ -119,9 +120,15 @@ func EncodeGuard(action ledger.EmergencyAction, signatures []byte) []byte {
 // EncodeView returns the call data for the named function, which must take no arguments.
 func EncodeView(name string) []byte { return Selector(name + "()") }
 
-// EncodePaid returns the call data that reads one word of the contract's bitmap of completed withdrawals. The word
-// covers the 256 ids starting at 256·word.
-func EncodePaid(word uint64) []byte { return join(Selector("paid(uint256)"), Uint(word)) }
+// EncodeArePaid returns the call data that asks which of the payouts the contract has completed. The result is an
+// offset word and a length word, followed by one word per payout.
+func EncodeArePaid(payouts []block.Hash) []byte {
+	data := join(Selector("arePaid(bytes32[])"), Uint(32), Uint(uint64(len(payouts))))
+	for i := range payouts {
+		data = append(data, payouts[i][:]...)
+	}
+	return data
+}
 
 // EncodeHistoryUpTo returns the call data that reads the running hash of the events up to id.
 func EncodeHistoryUpTo(id uint64) []byte { return join(Selector("historyUpTo(uint64)"), Uint(id)) }

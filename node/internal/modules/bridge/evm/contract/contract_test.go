@@ -36,7 +36,7 @@ func events() []ledger.Event {
 			ID: 2, At: 10, Kind: ledger.KindDeposit, Account: chain.PublicKey{1}, Token: ethsig.Address{2},
 			Amount: chain.NewAmount(300),
 		},
-		{ID: 3, At: 1 << 40, Kind: ledger.KindDone, Withdrawal: 1 << 50, Paid: true},
+		{ID: 3, At: 1 << 40, Kind: ledger.KindDone, Payout: [32]byte{0: 1, 31: 2}, Paid: true},
 		{ID: 4, Kind: ledger.KindDone, Token: ethsig.Address{3}, To: ethsig.Address{4}, Amount: chain.NewAmount(5)},
 	}
 }
@@ -93,7 +93,9 @@ func TestUint(t *testing.T) {
 // A notice survives an encoding round trip. It is rejected if it has an extra topic, a missing word or an out-of-range
 // number.
 func TestNotices(t *testing.T) {
-	held := HeldPayment{Withdrawal: 1, Token: ethsig.Address{2}, To: ethsig.Address{3}, Amount: chain.NewAmount(4), Until: 5}
+	held := HeldPayment{
+		Payout: [32]byte{1}, Token: ethsig.Address{2}, To: ethsig.Address{3}, Amount: chain.NewAmount(4), Until: 5,
+	}
 	announced := AnnouncedChange{Version: 6, Sets: ethwire.Hash{7}, Until: 9, Unanimous: true}
 	var got PendingCalls
 	for _, l := range []ethwire.Log{
@@ -106,7 +108,7 @@ func TestNotices(t *testing.T) {
 		for _, bad := range []ethwire.Log{
 			{Topics: append(l.Topics[:2:2], ethwire.Hash{}), Data: l.Data},
 			{Topics: l.Topics, Data: l.Data[32:]},
-			{Topics: []ethwire.Hash{l.Topics[0], {1}}, Data: l.Data},
+			{Topics: []ethwire.Hash{l.Topics[0], {1}}, Data: append([]byte{1}, l.Data[1:]...)},
 		} {
 			if err := new(PendingCalls).Apply(&bad); !errors.Is(err, errBadLog) {
 				t.Errorf("%+v: %v", bad, err)

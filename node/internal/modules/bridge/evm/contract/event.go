@@ -17,7 +17,7 @@ var errBadLog = errors.New("not a valid bridge contract log")
 var (
 	topicDeposit = ethwire.Hash(ethsig.Keccak256([]byte("Deposit(uint64,bytes32,address,uint256,bytes32)")))
 	topicDone    = ethwire.Hash(ethsig.Keccak256(
-		[]byte("Done(uint64,uint64,address,bool,address,address,uint256,bytes32)")))
+		[]byte("Done(uint64,bytes32,address,bool,address,address,uint256,uint256,bytes32)")))
 	topicConfigured = ethwire.Hash(ethsig.Keccak256([]byte("Configured(uint64,uint64,bytes32,bytes32)")))
 )
 
@@ -59,8 +59,8 @@ func EncodeLog(address ethsig.Address, e *ledger.Event, history [32]byte) ethwir
 		l.Topics = []ethwire.Hash{topicDeposit, id, ethwire.Hash(e.Account), ethwire.Hash(Address(e.Token))}
 		l.Data = join(Amount(e.Amount), history[:])
 	case ledger.KindDone:
-		l.Topics = []ethwire.Hash{topicDone, id, ethwire.Hash(Uint(e.Withdrawal)), ethwire.Hash(Address(e.Payer))}
-		l.Data = join(boolWord(e.Paid), Address(e.Token), Address(e.To), Amount(e.Amount), history[:])
+		l.Topics = []ethwire.Hash{topicDone, id, ethwire.Hash(e.Payout), ethwire.Hash(Address(e.Payer))}
+		l.Data = join(boolWord(e.Paid), Address(e.Token), Address(e.To), Amount(e.Amount), Amount(e.Gross), history[:])
 	case ledger.KindConfigured:
 		l.Topics = []ethwire.Hash{topicConfigured, id, ethwire.Hash(Uint(e.Version))}
 		l.Data = join(e.Sets[:], history[:])
@@ -79,11 +79,11 @@ func DecodeLog(l *ethwire.Log) (e ledger.Event, history [32]byte, err error) {
 	case topicDeposit:
 		e = ledger.Event{Kind: ledger.KindDeposit, Account: w.Word(2), Token: w.Address(3), Amount: w.Amount(4)}
 	case topicDone:
-		w = logWords(l, 4, 5)
+		w = logWords(l, 4, 6)
 		paid := w.Uint(4)
 		e = ledger.Event{
-			Kind: ledger.KindDone, Withdrawal: w.Uint(2), Payer: w.Address(3), Paid: paid == 1,
-			Token: w.Address(5), To: w.Address(6), Amount: w.Amount(7),
+			Kind: ledger.KindDone, Payout: w.Word(2), Payer: w.Address(3), Paid: paid == 1,
+			Token: w.Address(5), To: w.Address(6), Amount: w.Amount(7), Gross: w.Amount(8),
 		}
 		w.Failed = w.Failed || paid > 1
 	case topicConfigured:

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/modules/bridge/evm/ethwire"
@@ -12,7 +13,7 @@ import (
 
 // Topics of notices: logs that are not part of the contract's event history.
 var (
-	topicHeld      = ethwire.Hash(ethsig.Keccak256([]byte("Held(uint64,address,address,uint256,uint64)")))
+	topicHeld      = ethwire.Hash(ethsig.Keccak256([]byte("Held(bytes32,address,address,uint256,uint64)")))
 	topicAnnounced = ethwire.Hash(ethsig.Keccak256([]byte("Announced(uint64,bytes32,uint64,bool)")))
 	topicGuarded   = ethwire.Hash(ethsig.Keccak256([]byte("Guarded(uint8,uint64)")))
 )
@@ -26,10 +27,10 @@ func IsNotice(l *ethwire.Log) bool {
 
 // HeldPayment is a payment that the contract is delaying because it exceeds a limit.
 type HeldPayment struct {
-	Withdrawal uint64         `json:"withdrawal"`
-	Token      ethsig.Address `json:"token"`
-	To         ethsig.Address `json:"to"`
-	Amount     chain.Amount   `json:"amount"`
+	Payout block.Hash     `json:"payout"`
+	Token  ethsig.Address `json:"token"`
+	To     ethsig.Address `json:"to"`
+	Amount chain.Amount   `json:"amount"`
 	// Until is when the delay ends, in Unix seconds. Tx is the external transaction that started the delay.
 	Until uint64       `json:"until"`
 	Tx    ethwire.Hash `json:"tx"`
@@ -37,7 +38,7 @@ type HeldPayment struct {
 
 // Log returns the log that the contract emits when it holds the payment. The transaction hash is left unset.
 func (h *HeldPayment) Log(contract ethsig.Address) ethwire.Log {
-	return noticeLog(contract, topicHeld, h.Withdrawal, Address(h.Token), Address(h.To), Amount(h.Amount),
+	return noticeLog(contract, topicHeld, h.Payout[:], Address(h.Token), Address(h.To), Amount(h.Amount),
 		Uint(h.Until))
 }
 
@@ -55,16 +56,16 @@ type AnnouncedChange struct {
 
 // Log returns the log that the contract emits for the announcement. The transaction hash is left unset.
 func (a *AnnouncedChange) Log(contract ethsig.Address) ethwire.Log {
-	return noticeLog(contract, topicAnnounced, a.Version, a.Sets[:], Uint(a.Until), boolWord(a.Unanimous))
+	return noticeLog(contract, topicAnnounced, Uint(a.Version), a.Sets[:], Uint(a.Until), boolWord(a.Unanimous))
 }
 
 // GuardedLog returns the log that the contract emits for a pause or a stop.
 func GuardedLog(contract ethsig.Address, action ledger.EmergencyAction, round uint64) ethwire.Log {
-	return noticeLog(contract, topicGuarded, uint64(action), Uint(round))
+	return noticeLog(contract, topicGuarded, Uint(uint64(action)), Uint(round))
 }
 
-func noticeLog(contract ethsig.Address, topic ethwire.Hash, subject uint64, words ...[]byte) ethwire.Log {
-	topics := []ethwire.Hash{topic, ethwire.Hash(Uint(subject))}
+func noticeLog(contract ethsig.Address, topic ethwire.Hash, subject []byte, words ...[]byte) ethwire.Log {
+	topics := []ethwire.Hash{topic, ethwire.Hash(subject)}
 	return ethwire.Log{Address: contract, Topics: topics, Data: join(words...)}
 }
 
@@ -85,7 +86,7 @@ func (w *PendingCalls) Apply(l *ethwire.Log) error {
 		e, _, err := DecodeLog(l)
 		switch e.Kind {
 		case ledger.KindDone:
-			w.Payments = slices.DeleteFunc(w.Payments, func(h HeldPayment) bool { return h.Withdrawal == e.Withdrawal })
+			w.Payments = slices.DeleteFunc(w.Payments, func(h HeldPayment) bool { return h.Payout == e.Payout })
 		case ledger.KindConfigured:
 			w.Sets = nil
 		}
@@ -96,7 +97,7 @@ func (w *PendingCalls) Apply(l *ethwire.Log) error {
 	case topicHeld:
 		in = logWords(l, 2, 4)
 		w.Payments = append(w.Payments,
-			HeldPayment{in.Uint(1), in.Address(2), in.Address(3), in.Amount(4), in.Uint(5), tx})
+			HeldPayment{in.Word(1), in.Address(2), in.Address(3), in.Amount(4), in.Uint(5), tx})
 	case topicAnnounced:
 		in = logWords(l, 2, 3)
 		w.Sets = append(w.Sets, AnnouncedChange{in.Uint(1), in.Word(2), in.Uint(3), tx, in.Uint(4) == 1})
