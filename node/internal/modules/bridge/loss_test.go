@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
@@ -154,4 +155,36 @@ func TestAuditMatchesPayments(t *testing.T) {
 	if _, err := audit(func(*api.Withdrawal) {}); !errors.Is(err, errDiverged) {
 		t.Errorf("another history: %v", err)
 	}
+}
+
+// A payment from a lost block is still held when its transaction is replayed. The contract pays it once, and the chain
+// reports it under the same payout ID before and after the rollback.
+func TestHeldPaymentFromALostBlock(t *testing.T) {
+	w, to := newLimitedEnv(t), ethsig.Address{1}
+	backup := w.st
+	w.withdraw(to, "ETH", 500)
+	payout := w.payout(1)
+	w.submit()
+	w.st = backup
+	w.withdraw(to, "ETH", 500)
+	w.submit()
+	w.external.AdvanceTime(time.Hour)
+	w.settle(w.approvers...)
+	wantPayout := func(state api.WithdrawalState) {
+		t.Helper()
+		got, err := (&reader{node: w}).Payout(t.Context(), testBridge, payout, true)
+		if err != nil || got.State != state || got.Amount != "500" || w.held(ethsig.Address{}, to) != "500" {
+			t.Errorf("got %+v, %v, want one payment that is %s", got, err, state)
+		}
+	}
+	wantPayout(api.WithdrawalPaid)
+
+	w.st = backup
+	w.settle()
+	wantPayout(api.WithdrawalUnmatched)
+	w.wantAlarm("after a second rollback", 500)
+	w.withdraw(to, "ETH", 500)
+	wantPayout(api.WithdrawalPaid)
+	w.wantBalances(map[*ethsig.PrivateKey]string{w.user: "500"})
+	w.wantExact()
 }

@@ -352,8 +352,19 @@ func TestMismatchesAreNamed(t *testing.T) {
 	_, otherEvent := w.client(evm.Config{URLs: []string{p.url}}).Events(t.Context(), 0, w.start, 100)
 	call := contract.EncodeWithdraw(w.order(1, devchain.Token))
 	_, otherPayment := w.client(evm.Config{Key: devchain.Key(gasKey)}).Relay(t.Context(), payoutID(2), call)
+	old := w.provider(func(out http.ResponseWriter, method string, body []byte) bool {
+		var q struct{ ID json.RawMessage }
+		if method != "eth_getCode" || json.Unmarshal(body, &q) != nil {
+			return false
+		}
+		code := contract.Selector("withdraw(uint64,address,address,uint256,bytes)")
+		reply(out, fmt.Sprintf(`{"jsonrpc":"2.0","id":%s,"result":"0x%x"}`, q.ID, code))
+		return true
+	})
+	oldContract := w.client(evm.Config{URLs: []string{old.url}}).Check(t.Context(), &ledger.Bridge{}, sets())
 	w.contract[0]++
 	for want, err := range map[string]error{
+		"without payout IDs":             oldContract,
 		"wrong contract, block or topic": otherEvent,
 		"not a payment with payout ID":   otherPayment,
 		"there is no contract":           w.client(evm.Config{}).Check(t.Context(), &ledger.Bridge{}, sets()),
