@@ -20,9 +20,10 @@ var testDomain = PayoutDomain{ChainID: "test", Contract: testContract}
 // a withdrawal of 400 with the key "order". The contract has completed that order, but the chain does not know yet.
 type rolledBack struct {
 	*bridgeTest
-	user  evmWallet
-	order WithdrawMessage
-	done  Event
+	user      evmWallet
+	order     WithdrawMessage
+	done      Event
+	maxHeight block.Height
 }
 
 // newRolledBack returns a chain that charged lostFee for the lost order, and now charges fee.
@@ -33,7 +34,7 @@ func newRolledBack(t *testing.T, lostFee, fee uint64) *rolledBack {
 	SetBridges(g, Bridges(g)[0], secondBridge())
 	app.Handlers = append(app.Handlers, chain.Transfers())
 	r := &rolledBack{
-		bridgeTest: newBridgeTest(t, g, app), user: newEVMWallet(1),
+		bridgeTest: newBridgeTest(t, g, app), user: newEVMWallet(1), maxHeight: 1000,
 		order: withdrawal("eth", ethsig.Address{9}, "ETH", 400),
 	}
 	r.done = Event{
@@ -51,8 +52,8 @@ func (r *rolledBack) send(messages ...any) string {
 	a, errAccount := r.s.Account(r.user.pub)
 	text, errText := json.Marshal(messages)
 	payload := fmt.Appendf(nil,
-		`{"chain_id":"test","public_key":"%s","nonce":%d,"idempotency_key":"order","messages":%s}`,
-		r.user.pub, a.Nonce, text)
+		`{"chain_id":"test","public_key":"%s","nonce":%d,"max_height":%d,"idempotency_key":"order","messages":%s}`,
+		r.user.pub, a.Nonce, r.maxHeight, text)
 	tx, err := r.e.Parse(&block.Tx{Payload: payload, Signature: r.user.key.SignText(block.TxSignedBytes(payload))})
 	if err := errors.Join(errAccount, errText, err); err != nil {
 		r.Fatal(err)
@@ -98,6 +99,8 @@ func (r *rolledBack) step(name string) string {
 		return ""
 	case "repeat":
 		return r.send(r.order)
+	case "late-repeat":
+		r.maxHeight = 1
 	case "repeat-with-minimum":
 		other.MinReceived = chain.NewAmount(398)
 	case "other-amount":
@@ -203,6 +206,7 @@ func TestRepeatedOrder(t *testing.T) {
 		{steps: "other-amount event", want: "1000/0/600/400 conflict payer=0 unmatched=1"},
 		{steps: "repeat-with-minimum underpayment", want: "1000/0/999/1 conflict payer=0 unmatched=1"},
 		{steps: "event overdraft-and-repeat:insufficient_funds", want: unmatched},
+		{steps: "late-repeat:expired! event late-repeat:expired", want: unmatched},
 		{steps: "overdraft-and-repeat:insufficient_funds! event", want: unmatched},
 		{
 			steps: "spend-600 spend-300 event repeat:payout_unfunded deposit repeat",
