@@ -207,6 +207,7 @@ func TestRepeatedOrder(t *testing.T) {
 		{steps: "repeat-with-minimum underpayment", want: "1000/0/999/1 conflict payer=0 unmatched=1"},
 		{steps: "event overdraft-and-repeat:insufficient_funds", want: unmatched},
 		{steps: "late-repeat:expired! event late-repeat:expired", want: unmatched},
+		{steps: "repeat event late-repeat:expired!", want: paid}, // the attempt to cancel returns the key's record
 		{steps: "overdraft-and-repeat:insufficient_funds! event", want: unmatched},
 		{
 			steps: "spend-600 spend-300 event repeat:payout_unfunded deposit repeat",
