@@ -23,6 +23,7 @@ type rolledBack struct {
 	user      evmWallet
 	order     WithdrawMessage
 	done      Event
+	key       string
 	maxHeight block.Height
 }
 
@@ -34,7 +35,7 @@ func newRolledBack(t *testing.T, lostFee, fee uint64) *rolledBack {
 	SetBridges(g, Bridges(g)[0], secondBridge())
 	app.Handlers = append(app.Handlers, chain.Transfers())
 	r := &rolledBack{
-		bridgeTest: newBridgeTest(t, g, app), user: newEVMWallet(1), maxHeight: 1000,
+		bridgeTest: newBridgeTest(t, g, app), user: newEVMWallet(1), key: "order", maxHeight: 1000,
 		order: withdrawal("eth", ethsig.Address{9}, "ETH", 400),
 	}
 	r.done = Event{
@@ -45,15 +46,15 @@ func newRolledBack(t *testing.T, lostFee, fee uint64) *rolledBack {
 	return r
 }
 
-// send executes messages under the key "order". It returns "" on success, or the rejection's code, followed by "!" if
+// send executes messages under the key r.key. It returns "" on success, or the rejection's code, followed by "!" if
 // a client would cancel the key.
 func (r *rolledBack) send(messages ...any) string {
 	r.Helper()
 	a, errAccount := r.s.Account(r.user.pub)
 	text, errText := json.Marshal(messages)
 	payload := fmt.Appendf(nil,
-		`{"chain_id":"test","public_key":"%s","nonce":%d,"max_height":%d,"idempotency_key":"order","messages":%s}`,
-		r.user.pub, a.Nonce, r.maxHeight, text)
+		`{"chain_id":"test","public_key":"%s","nonce":%d,"max_height":%d,"idempotency_key":%q,"messages":%s}`,
+		r.user.pub, a.Nonce, r.maxHeight, r.key, text)
 	tx, err := r.e.Parse(&block.Tx{Payload: payload, Signature: r.user.key.SignText(block.TxSignedBytes(payload))})
 	if err := errors.Join(errAccount, errText, err); err != nil {
 		r.Fatal(err)
