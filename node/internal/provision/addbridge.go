@@ -5,14 +5,17 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/chain"
 )
 
@@ -52,11 +55,16 @@ type BridgeResult struct {
 	// Needs lists the steps that the operator must take on the bridge nodes' machines. It is set only if a config must
 	// be hidden from other users, because the service then needs to be granted access.
 	Needs []string `json:"needs,omitempty"`
+	// Systemd is true if the bridge nodes' directories are laid out like those of [InitOptions.Systemd].
+	Systemd bool `json:"-"`
 }
 
 // AddBridge adds a bridge to the files of a cluster that has not been started yet. When the first bridge is added, the
 // listener and approver keys are replaced with keys that the contract can verify, and each listener, approver and
 // submitter gets its own directory, such as listener1.
+//
+// A new bridge node follows the processors' configs: it uses their directory layout, connects with TLS if they serve
+// it, and both sends and requires a token if they require one. Its API listens only on loopback.
 func AddBridge(p config.Program, opts BridgeOptions) (*BridgeResult, error) {
 	b := &bridgeLayout{BridgeOptions: opts, program: p}
 	if err := b.load(); err != nil {
@@ -86,8 +94,14 @@ func AddBridge(p config.Program, opts BridgeOptions) (*BridgeResult, error) {
 	}
 	res := &BridgeResult{
 		Name: opts.Bridge.Name(), Contract: contract.String(), Start: start, Submitters: submitters,
+		Systemd: b.usesSystemd(),
 	}
+	// The tokens come first, because a later run issues none for a node that already has a config.
+	err = b.writeTokens()
 	for _, cfg := range configs {
+		if err != nil {
+			break
+		}
 		path := b.configPath(cfg.ID)
 		res.Configs = append(res.Configs, path)
 		mode := cfg.FileMode()
@@ -97,9 +111,9 @@ func AddBridge(p config.Program, opts BridgeOptions) (*BridgeResult, error) {
 		if cfg.MayContainSecret() {
 			res.Needs = []string{accessHint}
 		}
-		err = errors.Join(err, config.ReplaceFile(path, cfg.Encode(), mode))
+		err = config.ReplaceFile(path, cfg.Encode(), mode)
 	}
-	if err := errors.Join(err, recordBlockZero(g, opts.Apps), b.writeGenesis()); err != nil {
+	if err := errors.Join(err, recordBlockZero(g, opts.Apps), b.writeGenesis(configs)); err != nil {
 		return nil, fmt.Errorf("deployed contract %s, but failed to write the cluster's files: %w", res.Contract, err)
 	}
 	return res, nil
@@ -113,6 +127,9 @@ type bridgeLayout struct {
 	processors  []*config.Config
 	roles       []roleNode
 	lastAPIPort int // highest API port of the existing nodes
+
+	authFiles map[string]string // contents of the processors' api.auth files, by path
+	newTokens []string          // ids of the nodes that need a token
 
 	payments *ethsig.PrivateKey // the processors' bridge key; nil if they already have one
 }
@@ -156,6 +173,9 @@ func (b *bridgeLayout) load() (err error) {
 	}
 	if len(b.processors) == 0 {
 		return fmt.Errorf("%s has no processors", b.Dir)
+	}
+	if err := b.readAuthFiles(); err != nil {
+		return err
 	}
 	submitters, err := filepath.Glob(filepath.Join(b.Dir, config.RoleSubmitter+"*", "keys",
 		config.RoleSubmitter+".json"))
@@ -262,6 +282,74 @@ func (b *bridgeLayout) removeKeys() error {
 
 func (b *bridgeLayout) configPath(id string) string { return filepath.Join(b.Dir, id, "config.json") }
 
+// usesSystemd reports whether the processors' directories were written with [InitOptions.Systemd].
+func (b *bridgeLayout) usesSystemd() bool { return b.processors[0].MetaDir == config.ServiceStateDir }
+
+// newConfig returns the initial config of a bridge node. If the nodes share a machine, its ports start at basePort.
+func (b *bridgeLayout) newConfig(r roleNode, basePort int) *config.Config {
+	cfg := replicaConfig(r.id, b.processors, basePort, r.role)
+	if b.usesSystemd() {
+		cfg.GenesisFile = config.GenesisName
+		cfg.MetaDir = config.ServiceStateDir
+		cfg.DataDir = filepath.Join(cfg.MetaDir, config.DefaultDataDir)
+		cfg.API.Listen = joinAddr("127.0.0.1", portOf(b.processors[0].API.Listen))
+	}
+	if len(b.authFiles) > 0 {
+		// The node forwards requests with its own token, so it must check its clients' tokens too.
+		cfg.Keys.Token, cfg.API.Auth = tokenFile, authFile
+		b.newTokens = append(b.newTokens, r.id)
+	}
+	return cfg
+}
+
+// readAuthFiles reads the token files of the processors that require tokens.
+func (b *bridgeLayout) readAuthFiles() error {
+	b.authFiles = map[string]string{}
+	for _, p := range b.processors {
+		if p.API.Auth == "" {
+			continue
+		}
+		path := p.Resolve(p.API.Auth)
+		data, err := config.ReadFileLimited(path, config.MaxTokensBytes)
+		if err != nil {
+			return fmt.Errorf("api.auth of %s: %w", p.ID, err)
+		}
+		b.authFiles[path] = string(data)
+	}
+	return nil
+}
+
+// writeTokens issues a token to each new bridge node, and adds its hash to the processors' token files. The new nodes
+// get a copy of the first of these files.
+func (b *bridgeLayout) writeTokens() error {
+	if len(b.newTokens) == 0 {
+		return nil
+	}
+	var added string
+	for _, id := range b.newTokens {
+		token, secret, err := settings.NewToken(id, settings.ScopeSubmit|settings.ScopeRead|settings.ScopeMonitor)
+		if err == nil {
+			err = config.ReplaceFile(filepath.Join(b.Dir, id, tokenFile), []byte(secret+"\n"), 0o600)
+		}
+		if err != nil {
+			return err
+		}
+		added += token.String() + "\n"
+	}
+	var errs []error
+	write := func(path, old string) {
+		errs = append(errs, config.ReplaceFile(path, []byte(strings.TrimRight(old, "\n")+"\n"+added), 0o644))
+	}
+	paths := slices.Sorted(maps.Keys(b.authFiles))
+	for _, path := range paths {
+		write(path, b.authFiles[path])
+	}
+	for _, id := range b.newTokens {
+		write(filepath.Join(b.Dir, id, authFile), b.authFiles[paths[0]])
+	}
+	return errors.Join(errs...)
+}
+
 // buildConfigs returns the config of each listener, approver and submitter, with the bridge added. It loads the node's
 // existing config, or creates a config if there is none.
 func (b *bridgeLayout) buildConfigs() ([]*config.Config, error) {
@@ -270,7 +358,7 @@ func (b *bridgeLayout) buildConfigs() ([]*config.Config, error) {
 	for _, r := range b.roles {
 		cfg, err := b.program.Load(b.configPath(r.id))
 		if errors.Is(err, os.ErrNotExist) {
-			cfg, err = replicaConfig(r.id, b.processors, port, r.role), nil
+			cfg, err = b.newConfig(r, port), nil
 			port += portsPerNode
 		}
 		if err != nil {
@@ -311,12 +399,17 @@ func (b *bridgeLayout) buildConfigs() ([]*config.Config, error) {
 	return list, nil
 }
 
-// writeGenesis replaces every copy of the genesis file. If generateKeys replaced the listener and approver keys, it
-// also deletes the old key files.
-func (b *bridgeLayout) writeGenesis() error {
+// writeGenesis replaces every copy of the genesis file, and creates the copies that the bridge nodes' configs refer to.
+// If generateKeys replaced the listener and approver keys, it also deletes the old key files.
+func (b *bridgeLayout) writeGenesis(configs []*config.Config) error {
 	copies, err := filepath.Glob(filepath.Join(b.Dir, "*", config.GenesisName))
 	if err != nil {
 		return err
+	}
+	for _, cfg := range configs {
+		if cfg.GenesisFile == config.GenesisName {
+			copies = append(copies, filepath.Join(b.Dir, cfg.ID, config.GenesisName))
+		}
 	}
 	for _, path := range append(copies, filepath.Join(b.Dir, config.GenesisName)) {
 		if err := replaceJSONFile(path, b.genesis); err != nil {

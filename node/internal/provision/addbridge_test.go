@@ -2,6 +2,7 @@ package provision
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
@@ -219,6 +221,71 @@ func TestAddBridgeHidesProviderKeys(t *testing.T) {
 			}
 			if info.Mode() != want || (res.Needs != nil) != (want == 0o600) {
 				t.Errorf("%s, second %t: mode %v, want %v; needs %q", url, second, info.Mode(), want, res.Needs)
+			}
+		}
+	}
+}
+
+// On a cluster with TLS and tokens, each bridge node can reach the processors, and is as protected as they are.
+func TestAddBridgeToProtectedCluster(t *testing.T) {
+	dir := testCluster(t, InitOptions{
+		Hosts: []string{"10.0.0.1", "10.0.0.2=192.168.0.2"}, Systemd: true,
+		Listeners: KofN{1, 1}, Approvers: KofN{1, 1}, Submitters: 1,
+	})
+	shop, _, err := settings.NewToken("shop", settings.ScopeRead)
+	if err != nil {
+		t.Fatal(err)
+	}
+	processors := []string{"node1", "node2"}
+	for _, id := range processors {
+		path := filepath.Join(dir, id, configName)
+		cfg, err := baton.Load(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		cfg.API.TLSCert, cfg.API.TLSKey, cfg.API.Auth = tlsCertFile, tlsKeyFile, "clients"
+		err = errors.Join(os.WriteFile(path, cfg.Encode(), 0o644),
+			os.WriteFile(filepath.Join(dir, id, "clients"), []byte(shop.String()), 0o644)) // no final newline
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	opts := bridgeOptions(dir)
+	if _, err := AddBridge(baton, opts); err != nil {
+		t.Fatal(err)
+	}
+	// A second bridge keeps the tokens, and updates each node's copy of the genesis file.
+	deployment(&opts).Bridge.Name = "base"
+	deployment(&opts).Bridge.ChainID++
+	deployment(&opts).Bridge.Assets = []ledger.Asset{{Asset: "BASE", MinWithdraw: chain.NewAmount(1)}}
+	res, err := AddBridge(baton, opts)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, path := range res.Configs {
+		moved := filepath.Join(t.TempDir(), "baton") // the directory must be complete by itself
+		if err := os.Rename(filepath.Dir(path), moved); err != nil {
+			t.Fatal(err)
+		}
+		n, err := baton.Open(filepath.Join(moved, configName))
+		if err != nil {
+			t.Fatal(err)
+		}
+		c := n.Config
+		got := fmt.Sprint(c.Upstream, c.Sync.Sources, c.API.Listen, " ", c.DataDir, " ", c.MetaDir)
+		want := "[https://10.0.0.1:7002 https://10.0.0.2:7002] [https://10.0.0.1:7003 https://10.0.0.2:7003]" +
+			"127.0.0.1:7002 /var/lib/baton/data /var/lib/baton"
+		if got != want || len(ledger.Bridges(n.Genesis)) != 2 {
+			t.Errorf("%s: got %s with %d bridges, want %s with 2", c.ID, got, len(ledger.Bridges(n.Genesis)), want)
+		}
+		if n.Tokens[shop.Hash] != shop || len(n.Tokens) != 1+len(res.Configs) || n.AccessWarnings() != nil {
+			t.Errorf("%s accepts %v, with the warnings %q", c.ID, n.Tokens, n.AccessWarnings())
+		}
+		for _, id := range processors {
+			accepted, err := settings.ParseTokens(string(contentOf(t, filepath.Join(dir, id, "clients"))))
+			token := accepted[settings.HashToken(n.Token)]
+			if err != nil || token.Name != c.ID || len(token.Scope.Names()) != 3 || accepted[shop.Hash] != shop {
+				t.Errorf("%s knows the token of %s as %q among %v: %v", id, c.ID, token, accepted, err)
 			}
 		}
 	}

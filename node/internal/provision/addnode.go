@@ -257,10 +257,23 @@ func replicaConfig(id string, processors []*config.Config, basePort int, roles .
 	cfg.GenesisFile = sharedGenesisFile
 	cfg.API.Listen = net.JoinHostPort("127.0.0.1", strconv.Itoa(basePort+portAPI))
 	for _, p := range processors {
-		cfg.Upstream = append(cfg.Upstream, "http://"+p.API.Listen)
-		cfg.Sync.Sources = append(cfg.Sync.Sources, "http://"+p.Sync.Listen)
+		cfg.Upstream = append(cfg.Upstream, processorURL(p, p.API.Listen))
+		cfg.Sync.Sources = append(cfg.Sync.Sources, processorURL(p, p.Sync.Listen))
 	}
 	return &cfg
+}
+
+// processorURL returns the URL at which other machines reach listen, the API or sync address of processor p. A wildcard
+// or the local address behind a NAT is replaced with the host that p's peers connect to.
+func processorURL(p *config.Config, listen string) string {
+	if host := config.HostOf(listen); settings.IsWildcard(host) || host == config.HostOf(p.ListenAddr()) {
+		self, _ := p.Self()
+		listen = joinAddr(config.HostOf(self.Addr), portOf(listen))
+	}
+	if p.API.TLSCert != "" {
+		return "https://" + listen
+	}
+	return "http://" + listen
 }
 
 // writeReplica creates a replica's directory in out, writes its config.json and returns the path of that file. It does

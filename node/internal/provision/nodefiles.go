@@ -23,6 +23,8 @@ const (
 	processorKeyFile = "keys/processor.json"
 	tlsCertFile      = "cert.pem"
 	tlsKeyFile       = "keys/key.pem"
+	tokenFile        = "keys/token"
+	authFile         = "tokens"
 )
 
 // optionalFile describes a setting that may refer to an additional file, which must then be copied to a new processor.
@@ -37,8 +39,8 @@ func optionalFiles(c *config.Config) []optionalFile {
 	return []optionalFile{
 		{"keys.bridge", &c.Keys.Bridge, "", config.BridgeKeyFile},
 		{"keys.app", &c.Keys.App, "", "keys/app.json"},
-		{"keys.token", &c.Keys.Token, "", "keys/token"},
-		{"api.auth", &c.API.Auth, "", "tokens"},
+		{"keys.token", &c.Keys.Token, "", tokenFile},
+		{"api.auth", &c.API.Auth, "", authFile},
 		{"api.tls_cert", &c.API.TLSCert, "", tlsCertFile},
 		{"api.tls_key", &c.API.TLSKey, "", tlsKeyFile},
 		{"object_store.ca_file", &c.ObjectStore.CAFile, "", "object-store-ca.crt"},

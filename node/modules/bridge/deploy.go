@@ -41,6 +41,8 @@ func newBridgeDeployCmd(p *cmdutil.Program) *cobra.Command {
 			"`baton init --listeners K/N --approvers K/N --submitters N` wrote to DIR. Run this before you\n" +
 			"start any node. Each listener, approver and submitter gets a directory with a config and a key,\n" +
 			"which you then move to its own host.\n\n" +
+			"Enable TLS and tokens on the processors first. The role nodes then connect with TLS, get their own\n" +
+			"tokens, and require tokens from their clients. Their APIs listen only on loopback.\n\n" +
 			"--key is a secp256k1 key file whose address pays for the deployment. Each submitter also needs\n" +
 			"Ether for gas.",
 		Example: "  baton bridge deploy --dir cluster --name eth --rpc http://127.0.0.1:8545 --key gas.json --asset " +
@@ -86,13 +88,9 @@ func newBridgeDeployCmd(p *cmdutil.Program) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			var commands []string
-			for _, path := range res.Configs {
-				commands = append(commands, fmt.Sprintf("%s run --config %s", p.Program, shellquote.Word(path)))
-			}
 			err = output.Result(cmd, asJSON, res, "contract %s of bridge %s was deployed in block %d\n", res.Contract,
 				res.Name, res.Start)
-			output.Remark(cmd, "start the role nodes with\n%s%s%s%s", output.Lines("  ", commands),
+			output.Remark(cmd, "%s%s%s%s", startAdvice(p.Program, res),
 				deployAdvice(&added.Bridge, res.Submitters), quorumWarning(&g.Approvers),
 				output.Lines("on its own machine, a role node needs ", res.Needs))
 			return err
@@ -116,6 +114,18 @@ func newBridgeDeployCmd(p *cmdutil.Program) *cobra.Command {
 		cobra.CheckErr(cmd.MarkFlagRequired(name))
 	}
 	return cmd
+}
+
+// startAdvice returns the instructions for starting the role nodes.
+func startAdvice(p config.Program, res *provision.BridgeResult) string {
+	if res.Systemd {
+		return "to install the role nodes, continue with \"Set up a bridge on several machines\" in BRIDGE.md\n"
+	}
+	var commands []string
+	for _, path := range res.Configs {
+		commands = append(commands, fmt.Sprintf("%s run --config %s", p, shellquote.Word(path)))
+	}
+	return "start the role nodes with\n" + output.Lines("  ", commands)
 }
 
 // deployAdvice returns the reminders to print after a deployment: submitters that need Ether, and assets without a
