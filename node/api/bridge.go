@@ -68,6 +68,24 @@ type Bridge struct {
 	Unconfirmed bool `json:"unconfirmed,omitempty"`
 	// Unmatched lists the payout ids of up to 256 payments that neither a withdrawal nor a resolution accounts for.
 	Unmatched []block.Hash `json:"unmatched,omitempty"`
+	// Waiting lists the votes that the oldest unapproved withdrawal and the next contract event are waiting for. The
+	// chain learns of a deposit only when a listener votes for it.
+	Waiting []BridgeVote `json:"waiting,omitempty"`
+	// Approved is the number of open withdrawals that a quorum of approvers has signed.
+	Approved int `json:"approved,omitempty"`
+}
+
+// BridgeVote is a group's vote that has not reached its quorum.
+type BridgeVote struct {
+	// Group is "approvers", "listeners", or "processors" if the event is a key change that the chain has not installed.
+	Group string `json:"group"`
+	// ID is the number of the withdrawal for the approvers, and of the contract event for the other groups.
+	ID uint64 `json:"id"`
+	// Votes is the largest number of members that agree with each other.
+	Votes  int `json:"votes"`
+	Quorum int `json:"quorum"`
+	// Missing lists the public keys of the members that have not voted.
+	Missing []string `json:"missing,omitempty"`
 }
 
 // BridgeAsset describes an asset that a bridge carries. Amounts are decimal strings.
@@ -89,10 +107,12 @@ type BridgeAsset struct {
 	Limit string `json:"limit,omitempty"`
 }
 
-// BridgeListener describes a listener and the latest contract event that it has attested.
+// BridgeListener describes a listener and its votes.
 type BridgeListener struct {
 	PublicKey string `json:"public_key"`
-	Attested  uint64 `json:"attested"`
+	// Attested is the latest pending contract event that this listener has voted for, or 0 if there is none. The chain
+	// discards the votes for an event when it executes the event.
+	Attested uint64 `json:"attested"`
 	// Outvoted is the latest contract event on which the other listeners outvoted this listener.
 	Outvoted uint64 `json:"outvoted,omitempty"`
 }

@@ -177,10 +177,30 @@ func describeBridges(all *api.Bridges) string {
 				b.KeysVersion, b.Version)
 		}
 		for _, l := range b.Listeners {
-			line("  listener %s has attested event %d", l.PublicKey, l.Attested)
-			if l.Outvoted > 0 {
-				line("    this listener was outvoted on event %d", l.Outvoted)
+			if l.Attested > 0 {
+				line("  listener %s has attested pending event %d", l.PublicKey, l.Attested)
 			}
+			if l.Outvoted > 0 {
+				line("  listener %s was outvoted on event %d", l.PublicKey, l.Outvoted)
+			}
+		}
+		for _, v := range b.Waiting {
+			switch v.Group {
+			case "approvers":
+				line("  withdrawal %d is waiting for the approvers: it has %d of %d required votes", v.ID, v.Votes,
+					v.Quorum)
+			case "listeners":
+				line("  event %d is waiting for the listeners: it has %d of %d required votes", v.ID, v.Votes, v.Quorum)
+			case "processors":
+				line("  event %d is waiting for the processors to install its key change with `bridge rotate`", v.ID)
+			}
+			for _, key := range v.Missing {
+				line("    no vote from %s", key)
+			}
+		}
+		if b.Approved > 0 && !b.Stopped {
+			line("  approved withdrawals: %d, waiting for a submitter to send them and then for the listeners "+
+				"(`bridge waiting` shows delays and pauses)", b.Approved)
 		}
 	}
 	return out.String()

@@ -18,7 +18,8 @@ import (
 func TestBridgeStatus(t *testing.T) {
 	all := api.Bridges{Height: 9, Bridges: []api.Bridge{{
 		Name: "eth", Contract: "0x01", ChainID: 7, Version: 2, KeysVersion: 2, Events: 4, Open: 1,
-		Assets: []api.BridgeAsset{{Asset: "ETH", Supply: "980", Open: "20", Limit: "0", Shortfall: "0"}},
+		Assets:    []api.BridgeAsset{{Asset: "ETH", Supply: "980", Open: "20", Limit: "0", Shortfall: "0"}},
+		Listeners: []api.BridgeListener{{PublicKey: "aa"}},
 	}}}
 	url := clitest.Serve(t, func(w http.ResponseWriter, _ *http.Request) { clitest.Reply(t, w, http.StatusOK, all) })
 	want :=
@@ -30,6 +31,16 @@ func TestBridgeStatus(t *testing.T) {
 	all.Bridges[0].Version = 1 // after a rotation
 	clitest.MustContain(t, mustSucceed(t, "bridge", "status", "--api", url),
 		"the chain is at key version 2, but the contract was at version 1 as of the last executed event\n")
+	all.Bridges[0].Approved = 1
+	all.Bridges[0].Waiting = []api.BridgeVote{
+		{Group: "approvers", ID: 3, Quorum: 2, Missing: []string{"bb", "cc"}},
+		{Group: "listeners", ID: 5, Votes: 1, Quorum: 2, Missing: []string{"aa"}},
+		{Group: "processors", ID: 6, Quorum: 1},
+	}
+	clitest.MustContain(t, mustSucceed(t, "bridge", "status", "--api", url),
+		"withdrawal 3 is waiting for the approvers: it has 0 of 2 required votes\n    no vote from bb\n    no vote from cc\n",
+		"event 5 is waiting for the listeners: it has 1 of 2 required votes\n    no vote from aa\n",
+		"event 6 is waiting for the processors", "approved withdrawals: 1, waiting for a submitter")
 	all.Bridges = nil
 	clitest.MustContain(t, mustSucceed(t, "bridge", "status", "--api", url), "the chain has no bridges\n")
 }

@@ -120,7 +120,7 @@ func collectVotes(ch chan<- prometheus.Metric, st *ledger.State, b *ledger.Bridg
 		}
 		if id, err := st.LastAttestedID(b, key); err == nil {
 			gauge("bridge_listener_ahead", "How many events ahead of the last executed one a listener has voted.",
-				id-b.Events)
+				max(id, b.Events)-b.Events)
 		}
 	}
 }

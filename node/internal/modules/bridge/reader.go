@@ -86,8 +86,15 @@ func toAPIBridge(st *ledger.State, b *ledger.Bridge) (api.Bridge, error) {
 		Stopped: b.Stopped(), Resolutions: b.Resolutions, Unconfirmed: b.Unconfirmed != [32]byte{},
 		Assets: []api.BridgeAsset{}, Listeners: []api.BridgeListener{}, Approvers: []string{},
 	}
-	err := forEachWithdrawal(st, b.Name, 0, func(*ledger.Withdrawal) bool {
+	sets := st.Sets(b)
+	var unapproved *ledger.Withdrawal // the oldest
+	err := forEachWithdrawal(st, b.Name, 0, func(w *ledger.Withdrawal) bool {
 		out.Open++
+		if isApproved(w, &sets) {
+			out.Approved++
+		} else if unapproved == nil {
+			unapproved = w
+		}
 		return true
 	})
 	if err != nil {
@@ -120,7 +127,54 @@ func toAPIBridge(st *ledger.State, b *ledger.Bridge) (api.Bridge, error) {
 	for _, k := range st.Approvers().PublicKeys {
 		out.Approvers = append(out.Approvers, k.String())
 	}
-	return out, nil
+	if unapproved != nil && !out.Stopped { // approvers do not sign while the bridge is stopped
+		out.Waiting = append(out.Waiting, approverVote(st, &sets, unapproved))
+	}
+	vote, err := nextEventVote(st, b)
+	if vote != nil {
+		out.Waiting = append(out.Waiting, *vote)
+	}
+	return out, err
+}
+
+// approverVote returns the state of the approvers' vote on an open withdrawal.
+func approverVote(st *ledger.State, sets *ledger.Sets, w *ledger.Withdrawal) api.BridgeVote {
+	vote := api.BridgeVote{Group: "approvers", ID: w.ID, Votes: sets.CountApprovals(w), Quorum: sets.ApproverQuorum}
+	for _, k := range st.Approvers().PublicKeys {
+		signed := func(a ledger.Approval) bool { return chain.EVMAccount(a.Approver) == k }
+		if !slices.ContainsFunc(w.Approvals, signed) {
+			vote.Missing = append(vote.Missing, k.String())
+		}
+	}
+	return vote
+}
+
+// nextEventVote returns the vote that the next contract event is waiting for, or nil if the chain has no evidence that
+// the event exists.
+func nextEventVote(st *ledger.State, b *ledger.Bridge) (*api.BridgeVote, error) {
+	listeners := st.Listeners()
+	vote := &api.BridgeVote{Group: "listeners", ID: b.Events + 1, Quorum: listeners.Quorum}
+	agreeing := map[ledger.Event]int{}
+	for _, k := range listeners.PublicKeys {
+		votes, err := st.Votes(b.Name, k)
+		if err != nil {
+			return nil, err
+		}
+		if e, voted := votes[vote.ID]; voted {
+			agreeing[e]++
+			vote.Votes = max(vote.Votes, agreeing[e])
+		} else {
+			vote.Missing = append(vote.Missing, k.String())
+		}
+	}
+	// Even without a vote, we know that the contract emitted an event when it was deployed or installed new keys.
+	if vote.Votes == 0 && b.Version >= b.KeysVersion {
+		return nil, nil
+	}
+	if vote.Votes >= vote.Quorum { // only a key change stays pending with a quorum (PROTOCOL B21)
+		return &api.BridgeVote{Group: "processors", ID: vote.ID, Quorum: 1}, nil
+	}
+	return vote, nil
 }
 
 // withdrawalsPageSize is the number of withdrawals that forEachWithdrawal loads into memory at a time.

@@ -81,11 +81,10 @@ func (s *State) LastOutvotedID(bridge string, listener chain.PublicKey) (uint64,
 	return binary.BigEndian.Uint64(value), nil
 }
 
-// LastAttestedID returns the highest event id that the listener has voted for, or the id of the latest executed event
-// if that is higher.
+// LastAttestedID returns the id of the latest pending event that the listener has voted for, or 0 if there is none.
 func (s *State) LastAttestedID(b *Bridge, listener chain.PublicKey) (uint64, error) {
 	votes, err := s.Votes(b.Name, listener)
-	latest := b.Events
+	var latest uint64
 	for id := range votes {
 		latest = max(latest, id)
 	}
