@@ -192,7 +192,7 @@ func TestGuide(t *testing.T) {
 		name := strings.TrimSuffix(filepath.Base(file), ".txt")
 		t.Run(name, func(t *testing.T) {
 			home := map[string]string{"baton.deb": deb}
-			if name == "bridge" {
+			if strings.HasPrefix(name, "bridge") {
 				home["evmnode"] = build(t, `CGO_ENABLED=0 go -C node/internal/modules/bridge/evmtest build -o "$OUT" ./evmnode`)
 			}
 			if name == "incidents" {
