@@ -362,7 +362,7 @@ func (s *attackSim) loseBlocks(user *ethsig.PrivateKey) {
 	s.check(err)
 	s.st = backup
 	// Use up the nonce. These transactions have no salt, so a later withdrawal of 2 would replay the lost one.
-	s.must(user, map[string]string{"type": chain.Noop})
+	s.attempt(user, map[string]string{"type": chain.Noop})
 	clear(s.running)
 	if end != nil && end.Outcome == ledger.OutcomePaid {
 		s.wantLoss(sawLostPayment, 2)
