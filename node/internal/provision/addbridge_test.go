@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/baton-ha/baton/blockstore/ethsig"
@@ -286,6 +287,41 @@ func TestAddBridgeToProtectedCluster(t *testing.T) {
 			token := accepted[settings.HashToken(n.Token)]
 			if err != nil || token.Name != c.ID || len(token.Scope.Names()) != 3 || accepted[shop.Hash] != shop {
 				t.Errorf("%s knows the token of %s as %q among %v: %v", id, c.ID, token, accepted, err)
+			}
+		}
+	}
+}
+
+// The service can read a bridge node's public files whatever the umask is, and only the owner can read its secrets.
+func TestAddBridgeFileModes(t *testing.T) {
+	defer syscall.Umask(syscall.Umask(0o077))
+	dir := testCluster(t, InitOptions{
+		Hosts: []string{"10.0.0.1"}, Systemd: true, Listeners: KofN{1, 1}, Approvers: KofN{1, 1}, Submitters: 1,
+	})
+	path := filepath.Join(dir, "node1", configName)
+	cfg, err := baton.Load(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	cfg.API.Auth = authFile
+	err = errors.Join(os.WriteFile(path, cfg.Encode(), 0o644), os.WriteFile(cfg.Resolve(authFile), nil, 0o644))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := AddBridge(baton, bridgeOptions(dir)); err != nil {
+		t.Fatal(err)
+	}
+	for _, role := range []string{config.RoleListener, config.RoleApprover, config.RoleSubmitter} {
+		for name, want := range map[string]os.FileMode{
+			".": 0o755, config.GenesisName: 0o644, authFile: 0o644,
+			"keys": 0o700, tokenFile: 0o600, "keys/" + role + ".json": 0o600,
+		} {
+			info, err := os.Stat(filepath.Join(dir, numberedName(role, 0), name))
+			if err != nil {
+				t.Fatal(err)
+			}
+			if got := info.Mode().Perm(); got != want {
+				t.Errorf("%s: %s has mode %o, want %o", role, name, got, want)
 			}
 		}
 	}

@@ -310,6 +310,7 @@ func writeRoleKey(out, id, role string, key *ethsig.PrivateKey) error {
 	keys := filepath.Join(out, id, "keys")
 	return errors.Join(
 		os.MkdirAll(filepath.Dir(keys), 0o755), os.MkdirAll(keys, 0o700),
+		os.Chmod(filepath.Dir(keys), 0o755), // the service must be able to read the public files, whatever the umask is
 		config.WriteNewFile(filepath.Join(keys, role+".json"), config.EncodeWalletKey(key), 0o600),
 	)
 }
