@@ -6,9 +6,12 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
@@ -71,4 +74,49 @@ func TestDepositDistrustsTheNode(t *testing.T) {
 	}
 	clitest.MustContain(t, mustFail(t, deposit(ethsig.Address{8}, ethsig.Address{9})...), "does not match --genesis")
 	clitest.MustContain(t, mustFail(t, deposit(own.Contract, own.Contract)...), "the bridge contract's address")
+}
+
+// Repeating the command cannot fix a conflict, so its outcome is not "unknown". Neither rejection cancels the key.
+func TestWithdrawRejectedAfterPayout(t *testing.T) {
+	genesis := block.New(block.Header{ChainID: "test", TimeMs: 1, ChainVersion: "1"}, nil)
+	for _, c := range []struct {
+		appCode, outcome string
+		status           int
+	}{
+		{ledger.CodePayoutConflict, "conflict", 1},
+		{ledger.CodePayoutUnfunded, "unknown", 3},
+	} {
+		var canceled atomic.Bool
+		url := clitest.Serve(t, func(w http.ResponseWriter, r *http.Request) {
+			switch account, isAccount := strings.CutPrefix(r.URL.Path, "/v1/accounts/"); {
+			case isAccount:
+				clitest.Reply(t, w, http.StatusOK, api.Account{PublicKey: account})
+			case r.URL.Path == "/v1/blocks/0":
+				clitest.Reply(t, w, http.StatusOK, api.NewBlock(block.Final{Block: genesis}, block.Signers{}))
+			case r.URL.Path == "/v1/transactions":
+				var req api.TxRequest
+				if err := json.NewDecoder(r.Body).Decode(&req); err != nil {
+					t.Error(err)
+				}
+				if !strings.Contains(req.Payload, `"type":"withdraw"`) {
+					canceled.Store(true)
+				}
+				rejection := api.Error{Code: api.CodeRejected, Message: "paid", AppCode: c.appCode, Retryable: true}
+				clitest.Reply(t, w, http.StatusUnprocessableEntity, rejection.Body())
+			default:
+				http.NotFound(w, r)
+			}
+		})
+		status, stdout, stderr := clitest.Run(t, batonProgram(), "tx", "withdraw", "--api", url,
+			"--key", fundedKey(t, 0), "--bridge", "eth", "--to", ethsig.Address{9}.String(), "--asset", "ETH",
+			"--amount", "400", "--idempotency-key", "order", "--wait", "--json")
+		var out struct {
+			Outcome string          `json:"outcome"`
+			Error   api.ErrorDetail `json:"error"`
+		}
+		clitest.ReadJSON(t, stdout, &out)
+		if status != c.status || out.Outcome != c.outcome || out.Error.AppCode != c.appCode || canceled.Load() {
+			t.Errorf("%s: status %d, canceled %t: %s%s", c.appCode, status, canceled.Load(), stdout, stderr)
+		}
+	}
 }
