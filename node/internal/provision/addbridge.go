@@ -113,7 +113,10 @@ func AddBridge(p config.Program, opts BridgeOptions) (*BridgeResult, error) {
 		}
 		err = config.ReplaceFile(path, cfg.Encode(), mode)
 	}
-	if err := errors.Join(err, recordBlockZero(g, opts.Apps), b.writeGenesis(configs)); err != nil {
+	if err == nil { // the genesis file comes last, because a later run refuses a bridge that it already contains
+		err = errors.Join(recordBlockZero(g, opts.Apps), b.writeGenesis(configs))
+	}
+	if err != nil {
 		return nil, fmt.Errorf("deployed contract %s, but failed to write the cluster's files: %w", res.Contract, err)
 	}
 	return res, nil

@@ -292,9 +292,9 @@ func TestAddBridgeToProtectedCluster(t *testing.T) {
 	}
 }
 
-// The service can read a bridge node's public files whatever the umask is, and only the owner can read its secrets.
-func TestAddBridgeFileModes(t *testing.T) {
-	defer syscall.Umask(syscall.Umask(0o077))
+// clusterWithTokens returns the directory of a systemd cluster whose processor requires tokens.
+func clusterWithTokens(t *testing.T) string {
+	t.Helper()
 	dir := testCluster(t, InitOptions{
 		Hosts: []string{"10.0.0.1"}, Systemd: true, Listeners: KofN{1, 1}, Approvers: KofN{1, 1}, Submitters: 1,
 	})
@@ -308,6 +308,45 @@ func TestAddBridgeFileModes(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	return dir
+}
+
+// A run that fails to write a node's files leaves the bridge out of the genesis file, so that it can be repeated.
+func TestAddBridgeAfterFailedWrite(t *testing.T) {
+	dir := clusterWithTokens(t)
+	obstacle := filepath.Join(dir, "submitter1", authFile)
+	if err := os.Mkdir(obstacle, 0o755); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := AddBridge(baton, bridgeOptions(dir)); err == nil {
+		t.Fatal("the first run replaced a directory with a file")
+	}
+	if err := os.Remove(obstacle); err != nil {
+		t.Fatal(err)
+	}
+	res, err := AddBridge(baton, bridgeOptions(dir))
+	if err != nil {
+		t.Fatal(err)
+	}
+	accepted, err := settings.ParseTokens(string(contentOf(t, filepath.Join(dir, "node1", authFile))))
+	if err != nil || len(res.Configs) != 3 {
+		t.Fatal(res.Configs, err)
+	}
+	for _, path := range res.Configs {
+		n, err := baton.Open(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if accepted[settings.HashToken(n.Token)].Name != n.Config.ID {
+			t.Errorf("the processor does not accept the token of %s", n.Config.ID)
+		}
+	}
+}
+
+// The service can read a bridge node's public files whatever the umask is, and only the owner can read its secrets.
+func TestAddBridgeFileModes(t *testing.T) {
+	defer syscall.Umask(syscall.Umask(0o077))
+	dir := clusterWithTokens(t)
 	if _, err := AddBridge(baton, bridgeOptions(dir)); err != nil {
 		t.Fatal(err)
 	}
