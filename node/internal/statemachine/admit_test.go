@@ -193,6 +193,10 @@ type meter struct {
 
 func (*meter) Begin() {}
 
+func (*meter) Preload(_ int, read func()) { read() }
+
+func (*meter) EndPreload() {}
+
 func (m *meter) End(candidate int) bool {
 	m.ended = append(m.ended, candidate)
 	return len(m.ended) >= m.left

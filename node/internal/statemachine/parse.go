@@ -1,15 +1,11 @@
 package statemachine
 
 import (
-	"fmt"
-	"runtime"
-	"runtime/debug"
 	"slices"
-	"sync"
-	"sync/atomic"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/blockstore/parallel"
 	"github.com/baton-ha/baton/node/chain"
 )
 
@@ -45,7 +41,7 @@ func (e *Executor) Parse(raw *block.Tx) (*Tx, error) {
 }
 
 // ParseAll returns the result of Parse for each transaction, in the same order. It verifies the signatures in batches,
-// on up to GOMAXPROCS goroutines.
+// spread over the [Executor.Workers].
 func (e *Executor) ParseAll(raw []*block.Tx) []ParseResult { return e.parseAll(raw, verifyNow) }
 
 // ParseRequest is like ParseAll, for the transactions in one client request. If there are only a few signatures, they
@@ -61,20 +57,15 @@ const (
 	verifyNone
 )
 
-// minPartBytes is the smallest amount of payload that is worth splitting off a signature batch for another core. It
-// takes about 0.3 ms to parse.
-const minPartBytes = 16 << 10
-
 // parseAll splits the transactions into parts, and parses the parts in parallel.
 func (e *Executor) parseAll(raw []*block.Tx, how verifyMode) []ParseResult {
 	out := make([]ParseResult, len(raw))
-	if len(raw) <= block.MaxBatch && totalPayloadBytes(raw) < 2*minPartBytes {
+	if len(raw) <= block.MaxBatch && e.workers.For(max(len(raw), totalPayloadBytes(raw)>>10)) == 1 {
 		e.parsePart(raw, out, how)
 		return out
 	}
-	workers := runtime.GOMAXPROCS(0)
-	cuts := splitForParsing(raw, workers)
-	runParallel(len(cuts)-1, workers, func(i int) {
+	cuts := splitForParsing(raw, e.workers)
+	parallel.Run(len(cuts)-1, e.workers.Count, func(i int) {
 		from, to := cuts[i], cuts[i+1]
 		e.parsePart(raw[from:to], out[from:to], how)
 	})
@@ -82,17 +73,19 @@ func (e *Executor) parseAll(raw []*block.Tx, how verifyMode) []ParseResult {
 }
 
 // splitForParsing returns the boundaries of the parts, from 0 to len(raw). It divides the transactions into equal
-// signature batches, and splits a batch further if it contains a large share of the bytes.
-func splitForParsing(raw []*block.Tx, workers int) []int {
+// signature batches, which are smaller than [block.MaxBatch] if workers would otherwise be idle. It splits a batch
+// further if it contains a large share of the bytes.
+func splitForParsing(raw []*block.Tx, workers parallel.Workers) []int {
 	const partsPerWorker = 4 // lets the other workers take over if one starts late
-	partBytes := max(minPartBytes, totalPayloadBytes(raw)/(partsPerWorker*workers))
-	batches := (len(raw) + block.MaxBatch - 1) / block.MaxBatch
+	minPartBytes := workers.MinPart << 10
+	partBytes := max(minPartBytes, totalPayloadBytes(raw)/(partsPerWorker*max(1, workers.Count)))
+	batches := max((len(raw)+block.MaxBatch-1)/block.MaxBatch, workers.For(len(raw)))
 	cuts := []int{0}
 	for batch := range batches {
 		from, to := batch*len(raw)/batches, (batch+1)*len(raw)/batches
 		size, left := 0, totalPayloadBytes(raw[from:to])
 		for i := from; i < to; i++ {
-			if workers > 1 && size >= partBytes && left >= minPartBytes {
+			if workers.Count > 1 && size >= partBytes && left >= minPartBytes {
 				cuts = append(cuts, i)
 				size = 0
 			}
@@ -109,33 +102,6 @@ func totalPayloadBytes(raw []*block.Tx) (sum int) {
 		sum += len(tx.Payload)
 	}
 	return sum
-}
-
-// runParallel calls do(i) for i from 0 to n-1, on up to workers goroutines including the caller's. A panic is raised
-// again on the caller's goroutine, with its original stack trace, so that it fails a client's request instead of
-// crashing the node.
-func runParallel(n, workers int, do func(i int)) {
-	var next atomic.Int64
-	var panicked atomic.Value
-	work := func() {
-		defer func() {
-			if v := recover(); v != nil {
-				panicked.CompareAndSwap(nil, fmt.Sprintf("%v\n\n%s", v, debug.Stack()))
-			}
-		}()
-		for i := int(next.Add(1)) - 1; i < n; i = int(next.Add(1)) - 1 {
-			do(i)
-		}
-	}
-	var wg sync.WaitGroup
-	for range min(workers, n) - 1 {
-		wg.Go(work)
-	}
-	work()
-	wg.Wait()
-	if v := panicked.Load(); v != nil {
-		panic(v)
-	}
 }
 
 // parsePart sets out[i] to the result for raw[i].

@@ -2,14 +2,12 @@ package statemachine
 
 import (
 	"errors"
-	"fmt"
-	"runtime"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/parallel"
 	"github.com/baton-ha/baton/node/chain"
 )
 
@@ -55,6 +53,7 @@ func TestParseAllMatchesParse(t *testing.T) {
 }
 
 func TestSplitForParsing(t *testing.T) {
+	const minPart, minPartBytes = 16, 16 << 10
 	txs := func(n, bytes int) []*block.Tx { return slices.Repeat([]*block.Tx{{Payload: make([]byte, bytes)}}, n) }
 	for _, c := range []struct {
 		name    string
@@ -62,21 +61,23 @@ func TestSplitForParsing(t *testing.T) {
 		workers int
 		want    []int
 	}{
-		{"one batch", txs(64, 300), 8, []int{0, 64}},
-		{"equal batches", txs(150, 300), 8, []int{0, 50, 100, 150}},
+		{"one small batch", txs(31, 300), 8, []int{0, 31}},
+		{"smallest batches", txs(64, 300), 8, []int{0, 16, 32, 48, 64}},
+		{"one batch for each worker", txs(64, 300), 2, []int{0, 32, 64}},
+		{"equal batches", txs(150, 300), 2, []int{0, 50, 100, 150}},
 		{"large transactions", txs(7, minPartBytes/2), 2, []int{0, 2, 4, 7}},
 		{"one core", txs(7, minPartBytes), 1, []int{0, 7}},
 		{"one transaction", txs(1, 8*minPartBytes), 2, []int{0, 1}},
 		{"mixed sizes", append(txs(2, minPartBytes), txs(9, 300)...), 2, []int{0, 1, 11}},
 	} {
-		if got := splitForParsing(c.raw, c.workers); !slices.Equal(got, c.want) {
+		got := splitForParsing(c.raw, parallel.Workers{Count: c.workers, MinPart: minPart})
+		if !slices.Equal(got, c.want) {
 			t.Errorf("%s: %v, want %v", c.name, got, c.want)
 		}
 	}
 }
 
 func TestParseAllVerifiesEveryLargeTransaction(t *testing.T) {
-	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(4))
 	ws := newWallets(12)
 	messages := strings.Join(slices.Repeat([]string{transferJSON(ws[0].pub, chain.NativeAsset, "1")},
 		chain.MaxMessages), ",")
@@ -85,24 +86,11 @@ func TestParseAllVerifiesEveryLargeTransaction(t *testing.T) {
 		raw[i] = w.messages(0, 0, messages)
 		raw[i].Signature[40] ^= byte(i % 2)
 	}
-	for i, p := range newExecutor(t, testGenesis(ws)).ParseAll(raw) {
+	e := newExecutor(t, testGenesis(ws))
+	e.SetWorkers(parallel.Workers{Count: 4, MinPart: 16})
+	for i, p := range e.ParseAll(raw) {
 		if forged := i%2 == 1; p.Raw != raw[i] || (p.Fault != nil) != forged || (p.Tx == nil) != forged {
 			t.Errorf("transaction %d: %+v", i, p)
 		}
 	}
-}
-
-func TestRunParallelPanicsInCaller(t *testing.T) {
-	defer func() {
-		if got := fmt.Sprint(recover()); !strings.HasPrefix(got, "parser bug\n") || !strings.Contains(got, t.Name()) {
-			t.Errorf("recovered %q, want the message and its stack trace", got)
-		}
-	}()
-	var started sync.WaitGroup
-	started.Add(2)
-	runParallel(2, 2, func(int) {
-		started.Done()
-		started.Wait() // ensures that one call runs on another goroutine
-		panic("parser bug")
-	})
 }

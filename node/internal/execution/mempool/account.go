@@ -133,12 +133,14 @@ func (p *Pool) promote(a *account, next uint64) {
 
 func (p *Pool) putReady(a *account, e *entry) {
 	e.status = statusReady
+	p.readyBytes += e.tx.Size()
 	a.ready = insertEntry(a.ready, e)
 	p.schedule(a)
 }
 
 func (p *Pool) removeReady(a *account, e *entry) {
 	a.ready = removeEntry(a.ready, e)
+	p.readyBytes -= e.tx.Size()
 	e.status = 0
 	p.schedule(a)
 }

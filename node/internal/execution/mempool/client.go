@@ -117,6 +117,20 @@ func (p *Pool) Charge(txs []*statemachine.Tx, work []time.Duration) {
 	}
 }
 
+// ChargePreload bills clients for the time spent preloading the accounts of their taken transactions that the block
+// builder then did not try; work[i] belongs to txs[i]. Unlike [Pool.Charge], it leaves the clients' estimates alone,
+// because that time says nothing about how long the transactions take to execute.
+func (p *Pool) ChargePreload(txs []*statemachine.Tx, work []time.Duration) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for i, took := range work {
+		if e := p.takenEntry(txs[i]); e != nil {
+			e.client.work += took
+			p.reorder(e.client)
+		}
+	}
+}
+
 // clientHeap is a min-heap of clients ordered by work, so the client to serve next is on top.
 type clientHeap []*client
 

@@ -131,7 +131,7 @@ func check(tb testing.TB, p *Pool) {
 	tb.Helper()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	var size, taken, takenSize, placed, waiting, turns int
+	var size, taken, takenSize, readySize, placed, waiting, turns int
 	for hash, e := range p.entries {
 		if e.tx.Hash() != hash {
 			tb.Fatal("entry under another hash")
@@ -165,6 +165,7 @@ func check(tb testing.TB, p *Pool) {
 			if e.status != statusReady || p.entries[e.tx.Hash()] != e {
 				tb.Fatal("stray ready entry")
 			}
+			readySize += e.tx.Size()
 		}
 		for _, e := range a.waiting {
 			if e.status != statusWaiting || p.entries[e.tx.Hash()] != e || p.waiting[e.heapIndex] != e {
@@ -173,6 +174,9 @@ func check(tb testing.TB, p *Pool) {
 		}
 		placed += len(a.ready) + len(a.waiting)
 		waiting += len(a.waiting)
+	}
+	if readySize != p.readyBytes {
+		tb.Fatalf("%d bytes are ready, but the pool counts %d", readySize, p.readyBytes)
 	}
 	queued, entries := 0, 0
 	for i, c := range p.queue {

@@ -1,0 +1,220 @@
+package statemachine
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/merkle"
+	"github.com/baton-ha/baton/blockstore/parallel"
+	"github.com/baton-ha/baton/node/chain"
+)
+
+// savedNodes is a node store in memory. It must not be modified while it is read.
+type savedNodes map[merkle.NodeID][]byte
+
+func (s savedNodes) Node(id merkle.NodeID) ([]byte, error) {
+	if rec, ok := s[id]; ok {
+		return rec, nil
+	}
+	return nil, errors.New("input/output error")
+}
+
+// save adds the state's new nodes, and returns the id of its root.
+func (s savedNodes) save(t *testing.T, st *State) merkle.NodeID {
+	t.Helper()
+	saved, err := st.tree.Freeze().Save(merkle.NodeID(len(s)+1), func(id merkle.NodeID, rec []byte) error {
+		s[id] = rec
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return saved.Root
+}
+
+// open returns the saved state st with a cold cache.
+func (s savedNodes) open(st *State, root merkle.NodeID) (*State, error) {
+	return LoadState(s, st.Root(), root, st.height, st.blockHash, st.timeMs)
+}
+
+// addHoldings gives an account n more assets.
+func addHoldings(g *chain.Genesis, to chain.PublicKey, n int) {
+	for i := range n {
+		g.Balances[to][fmt.Sprint("token", i)] = chain.NewAmount(1)
+	}
+}
+
+// randomCandidates returns up to 60 transactions. Some have a wrong nonce, and some overdraw their account.
+func randomCandidates(t *testing.T, rng *rand.Rand, ws []wallet, s *State) []*block.Tx {
+	t.Helper()
+	var raw []*block.Tx
+	for range 1 + rng.IntN(60) {
+		w := ws[rng.IntN(len(ws))]
+		nonce, err := s.Nonce(w.pub)
+		if err != nil {
+			t.Fatal(err)
+		}
+		messages := make([]string, 1+rng.IntN(4))
+		for i := range messages {
+			messages[i] = transferJSON(ws[rng.IntN(len(ws))].pub, chain.NativeAsset, fmt.Sprint(1+rng.IntN(500)))
+		}
+		raw = append(raw, w.messages(nonce+rng.Uint64N(8)/7, 0, strings.Join(messages, ",")))
+	}
+	return raw
+}
+
+// describeBuild builds a block, and describes everything that the caller can observe.
+func describeBuild(t *testing.T, e *Executor, s *State, raw []*block.Tx) (string, *block.Block, *State) {
+	t.Helper()
+	b, next, results, err := e.Build(s, BuildSpec{}, mustParse(t, e, raw...))
+	if err != nil {
+		_, corrupt := errors.AsType[*merkle.CorruptionError](err)
+		return fmt.Sprintf("error %v, corrupt %t", err, corrupt), nil, nil
+	}
+	text := fmt.Sprintf("block %s, write set %x", next.blockHash, next.writeSet)
+	for _, r := range results {
+		text += fmt.Sprintf("\noutcome %d, %d accesses, %v", r.Outcome, r.Accesses, r.Err)
+	}
+	return text, b, next
+}
+
+// Blocks, results, access counts, stored nodes and errors do not depend on the number of workers. Every block starts
+// with a cold cache, and is built and applied once more on a store with unreadable and corrupt nodes.
+func TestWorkersDoNotAffectBlocks(t *testing.T) {
+	ws := newWallets(300)
+	g := testGenesis(ws[:250])
+	for _, w := range ws[:3] {
+		addHoldings(g, w.pub, 400)
+	}
+	run := func(seed uint64, workers parallel.Workers) (log []string, nodes savedNodes) {
+		rng := rand.New(rand.NewPCG(seed, 5))
+		e, s := newChain(t, g)
+		e.SetWorkers(workers)
+		nodes = savedNodes{}
+		for range 12 {
+			root := nodes.save(t, s)
+			parent, err := nodes.open(s, root)
+			if err != nil {
+				t.Fatal(err)
+			}
+			raw := randomCandidates(t, rng, ws, s)
+			text, b, next := describeBuild(t, e, parent, raw)
+			if next == nil {
+				t.Fatal(text)
+			}
+			log = append(log, text)
+
+			faulty := maps.Clone(nodes)
+			for range len(nodes) / 100 {
+				delete(faulty, merkle.NodeID(1+rng.IntN(len(nodes))))
+				faulty[merkle.NodeID(1+rng.IntN(len(nodes)))] = []byte("corrupt")
+			}
+			if broken, err := faulty.open(s, root); err == nil && b != nil {
+				text, _, _ := describeBuild(t, e, broken, raw)
+				_, err := e.Apply(broken, b)
+				log = append(log, "with faults: "+text, fmt.Sprintf("apply: %v, invalid %t", err, IsInvalidBlock(err)))
+			}
+			s = next
+		}
+		return log, nodes
+	}
+	var all string
+	for seed := range uint64(3) {
+		want, wantNodes := run(seed, parallel.Workers{Count: 1})
+		all += strings.Join(want, "\n")
+		for _, workers := range []parallel.Workers{{Count: 2, MinPart: 16}, {Count: 16, MinPart: 1}} {
+			got, nodes := run(seed, workers)
+			for i := range want {
+				if got[i] != want[i] {
+					t.Fatalf("seed %d, %+v, step %d:\n%s\nwant\n%s", seed, workers, i, got[i], want[i])
+				}
+			}
+			if !maps.EqualFunc(nodes, wantNodes, bytes.Equal) {
+				t.Fatalf("seed %d, %+v: the stored nodes differ", seed, workers)
+			}
+		}
+	}
+	for _, outcome := range []string{"with faults: block", "corrupt true", "corrupt false", "apply: <nil>"} {
+		if !strings.Contains(all, outcome) {
+			t.Errorf("no block had the outcome %q", outcome)
+		}
+	}
+}
+
+// preloadRecorder is a Meter that counts the preloaded accounts of each candidate.
+type preloadRecorder struct {
+	meter
+	mu    sync.Mutex
+	reads map[int]int
+}
+
+func (r *preloadRecorder) Preload(candidate int, read func()) {
+	read()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.reads[candidate]++
+}
+
+// preloaded returns the overlay after preloading, and the number of accounts that were read for each transaction.
+func preloaded(s *State, workers parallel.Workers, txs []*Tx) (*overlay, map[int]int) {
+	o, r := newOverlay(s.tree), &preloadRecorder{reads: map[int]int{}}
+	o.workers = workers
+	o.preload(len(txs), func(i int) *Tx { return txs[i] }, r)
+	return o, r.reads
+}
+
+func TestPreloadReadsEachAccountOnce(t *testing.T) {
+	ws := newWallets(4)
+	e, s := newChain(t, testGenesis(ws[:3]))
+	txs := mustParse(t, e, ws[0].transfer(0, ws[1].pub, "1"), ws[1].transfer(0, ws[0].pub, "1"),
+		ws[0].transfer(1, ws[3].pub, "1"))
+	o, reads := preloaded(s, parallel.Workers{Count: 2, MinPart: 1}, txs)
+	if want := map[int]int{0: 2, 2: 1}; !maps.Equal(reads, want) || len(o.accounts) != 3 {
+		t.Errorf("reads by transaction: %v, want %v; %d accounts are cached", reads, want, len(o.accounts))
+	}
+	if _, reads := preloaded(s, parallel.Workers{Count: 16, MinPart: 16}, txs); len(reads) > 0 {
+		t.Errorf("reads for a small block: %v", reads)
+	}
+}
+
+// A transaction that names many huge accounts causes a bounded number of reads, and the block keeps a bounded number of
+// bytes.
+func TestPreloadIsBoundedInBytes(t *testing.T) {
+	const workers = 2
+	ws := newWallets(chain.MaxMessages)
+	e, s := newChain(t, testGenesis(ws))
+	var huge account
+	for i := range 4000 {
+		huge.holdings = append(huge.holdings, holding{fmt.Sprintf("%060d", i), chain.NewAmount(1)})
+	}
+	value := huge.encode()
+	var changes []merkle.Change
+	var messages []string
+	for _, w := range ws {
+		changes = append(changes, merkle.Change{Key: AccountKey(w.pub), Value: value})
+		messages = append(messages, transferJSON(w.pub, chain.NativeAsset, "1"))
+	}
+	var err error
+	if s.tree, err = s.tree.Update(changes); err != nil {
+		t.Fatal(err)
+	}
+	txs := mustParse(t, e, ws[0].messages(0, 0, strings.Join(messages, ",")))
+	o, reads := preloaded(s, parallel.Workers{Count: workers, MinPart: 1}, txs)
+	fit := maxPreloadBytes / len(value)
+	if len(o.accounts) != fit || reads[0] > fit+workers {
+		t.Errorf("read %d accounts and kept %d, but %d fit", reads[0], len(o.accounts), fit)
+	}
+	for _, cell := range o.accounts {
+		if !slices.Equal(cell.account.holdings, huge.holdings) {
+			t.Errorf("account %s was not read completely", cell.key)
+		}
+	}
+}
