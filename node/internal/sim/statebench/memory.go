@@ -5,8 +5,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/gctune"
 )
 
-// tuneMemory sizes the state cache and configures the garbage collector as `baton run` does. run.sh replaces this file
-// for commits that lack these functions.
+// tuneMemory sizes the state cache and configures the garbage collector as `baton run` does.
 func tuneMemory(limits *settings.Limits) {
 	limits.StateCacheBytes, _ = limits.StateCache()
 	gctune.Start(limits.StateCacheBytes)

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Runs statebench for `make bench-state`, and passes its arguments on. If BEFORE names a commit, it also builds the
 # current benchmark against that commit, and runs both at the same time, so that the machine's noise affects both.
+# That commit must contain package statemachine.
 set -euo pipefail
 cd "$(dirname "$0")/../../../.."
 go=${GO:-go}
@@ -13,9 +14,6 @@ old=$(mktemp -d)
 trap 'rm -rf "$old"' EXIT
 git archive "$BEFORE" | tar -x -C "$old" --exclude "$package"
 cp -R "$package" "$old/$package"
-if [[ ! -d $old/node/internal/gctune ]]; then # such a commit has a fixed cache size, and lets a large heap double
-	echo 'package main; func tuneMemory(any) {}' >"$old/$package/memory.go"
-fi
 "$go" -C "$old" build -o statebench "./$package"
 
 "$old/statebench" "$@" >"$old/result" &
