@@ -54,8 +54,8 @@ func readOptional[T any](db pebble.Reader, op, key string, decode func([]byte) (
 // decodeOpaque is the decoder for records that this package stores without interpreting. It returns b unchanged.
 func decodeOpaque(b []byte) ([]byte, error) { return b, nil }
 
-// checkFormat checks the format version stored inside the database. Unlike the format file, that version is updated
-// atomically with the data.
+// checkFormat checks the format version stored inside the database, which also protects a directory that has lost its
+// format file.
 func checkFormat(db pebble.Reader) error {
 	format, err := read(db, "load format", []byte(metaFormat), decodeUint64)
 	if errors.Is(err, ErrNotFound) {

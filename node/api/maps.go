@@ -9,7 +9,7 @@ import (
 // Maps is the response to GET /v1/maps. It lists what clients can read from the application.
 type Maps struct {
 	Maps []MapInfo `json:"maps" null:"never"`
-	// Queries lists the application's typed queries, which are served under /v1/app/.
+	// Queries lists the application's queries, which are served under /v1/app/.
 	Queries []QueryInfo `json:"queries" null:"never"`
 	// Height is the height of the final block whose state was read.
 	Height block.Height `json:"height"`

@@ -270,7 +270,7 @@ func (f *keyField) parse(text string) (v any, want string, ok bool) {
 }
 
 // keyLayoutOfSchema returns the key layout in a map's stored schema, such as "key (string, uint desc), index …". The
-// layout has no Go types, so it supports only parse and format.
+// layout has no Go types, so it can only convert keys to and from JSON.
 func keyLayoutOfSchema(schema string) (l keyLayout, ok bool) {
 	list, _, _ := strings.Cut(strings.TrimPrefix(schema, "key ("), ")")
 	for name := range strings.SplitSeq(list, ", ") {

@@ -4,5 +4,6 @@
 // audit every node's chain against the clients' receipts; see testCluster. The others follow the guides for backups
 // and disasters, or mix releases and architectures in one cluster.
 //
-// The subpackages check the guides (doctest) and the metrics, alerts and dashboards (monitoring).
+// The subpackages check the guides (doctest) and the metrics, alerts and dashboards (monitoring). The command
+// wallettest starts the chains for the browser wallet test.
 package e2e

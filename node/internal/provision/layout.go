@@ -250,8 +250,7 @@ func randomBytes(n int) []byte {
 
 func nodeName(i int) string { return numberedName("node", i) }
 
-// numberedName appends a one-based number to name for the zero-based index i. For example, numbered("node", 0) is
-// "node1".
+// numberedName appends a one-based number to name for the zero-based index i. For example, "node" and 0 yield "node1".
 func numberedName(name string, i int) string { return name + strconv.Itoa(i+1) }
 
 func publicKeyHex(key ed25519.PrivateKey) string { return hex.EncodeToString(config.PublicKey(key)) }
