@@ -3,7 +3,7 @@
 //
 //	Snapshot ──▶ Detector ──▶ problems ──▶ Monitor ──▶ log, alarms, metrics, the report to the other members
 //	                                                                                 │
-//	      Evaluate (the verdict), CheckStop, CheckRemove ◀── Assess ◀── api.Cluster ◀┘
+//	       Evaluate (the verdict), CheckStop, CheckVoter ◀── Assess ◀── api.Cluster ◀┘
 //
 // [Assess] alone decides which failures a cluster can survive, by counting both votes and copies of old blocks.
 //

@@ -167,7 +167,9 @@ func TestMissingHistoryBlocksNothing(t *testing.T) {
 	if got := Evaluate(c); !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
-	for _, check := range []func(*api.Cluster, string) error{CheckStop, CheckVoter, CheckWipe, CheckRemove, CheckHistoryRedundant} {
+	for _, check := range []func(*api.Cluster, string) error{
+		CheckStop, CheckVoter, CheckQuorumAfterWipe, CheckQuorumAfterRemoval, CheckHistoryRedundant,
+	} {
 		if err := check(c, "n1"); err != nil {
 			t.Error(err)
 		}

@@ -154,7 +154,7 @@ func (c *cluster) replaceDataDir(m *machine, allowFewerCopies bool) {
 	other := c.processorsExcept(m)[0]
 	c.await("the chain has a checkpoint", func() bool { return other.height() > snapshotHeight })
 	view := other.node().PollCluster(context.Background())
-	err := cmp.Or(health.CheckWipe(&view, m.id), health.CheckHistoryRedundant(&view, m.id))
+	err := cmp.Or(health.CheckQuorumAfterWipe(&view, m.id), health.CheckHistoryRedundant(&view, m.id))
 	if !allowFewerCopies {
 		err = cmp.Or(err, health.CheckCopiesAfterWipe(&view, m.id))
 	}

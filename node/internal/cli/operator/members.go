@@ -63,7 +63,7 @@ func (n *Node) checkLoss(ctx context.Context, id string) error {
 		if _, member := health.FindMember(view, id); !member || health.Assess(view).Voters <= 2 {
 			return nil // leave these cases to the leader, which gives a more specific error
 		}
-		if err := health.CheckRemove(view, id); err != nil {
+		if err := health.CheckQuorumAfterRemoval(view, id); err != nil {
 			return fmt.Errorf("without %s there would be no majority: %w", id, err)
 		}
 		return nil
