@@ -59,7 +59,7 @@ func (n *Node) ChangeMembers(ctx context.Context, req adminapi.MemberRequest, aw
 // checkLoss returns an error if the remaining voters could not form a working majority without member id. The leader
 // separately checks that they are responsive.
 func (n *Node) checkLoss(ctx context.Context, id string) error {
-	_, err := n.AwaitSafe(ctx, settleTime, func(view *api.Cluster) error {
+	_, err := n.AwaitSafe(ctx, convergeTimeout, func(view *api.Cluster) error {
 		if _, member := health.FindMember(view, id); !member || health.Assess(view).Voters <= 2 {
 			return nil // leave these cases to the leader, which gives a more specific error
 		}

@@ -40,7 +40,7 @@ func (n *Node) Move(ctx context.Context, host string, force bool) (move *provisi
 
 // announceMove checks that the node can be stopped safely, and registers its new addresses with the cluster.
 func (n *Node) announceMove(ctx context.Context, move *provision.Move, force bool) error {
-	c, err := n.AwaitSafe(ctx, settleTime, func(c *api.Cluster) error {
+	c, err := n.AwaitSafe(ctx, convergeTimeout, func(c *api.Cluster) error {
 		if err := health.CheckStop(c, move.ID); err != nil && !force {
 			return fmt.Errorf("%w; use --force to accept that the chain stalls during the move", err)
 		}

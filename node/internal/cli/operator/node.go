@@ -26,8 +26,9 @@ import (
 const (
 	// pollInterval is how often a procedure polls the cluster while it waits.
 	pollInterval = 200 * time.Millisecond
-	// settleTime is how long a procedure that stops or removes a node waits for an election in progress to finish.
-	settleTime = 3 * time.Second
+	// convergeTimeout is how long a procedure waits for an election in progress to finish, or for a membership change
+	// to reach the local node.
+	convergeTimeout = 3 * time.Second
 )
 
 var errReplica = errors.New("a replica is not a member of the cluster: use the config of a processor")
