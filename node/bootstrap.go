@@ -143,7 +143,7 @@ func (n *Node) checkGenesisState() error {
 // Bootstrap implements server.Operator. The proposer stores the permission to bootstrap, and any other node forwards
 // the request to the proposer.
 func (n *Node) Bootstrap(ctx context.Context) error {
-	view := n.peerStatus.Collect(ctx)
+	view := n.peerStatus.PollCluster(ctx)
 	if reason := n.evidenceOfChain(&view); reason != "" {
 		return apierror.Rejected(fmt.Sprintf("%v: %s", ErrChainExists, reason))
 	}

@@ -71,7 +71,7 @@ func (o loopObserver) recordLeader(v *replication.View) {
 		o.node.base.Leaders.SetReason(v.Term, o.node.recorder.ElectionCause())
 	}
 	o.node.base.Monitor.CheckNow()
-	o.node.peerStatus.Poll()
+	o.node.peerStatus.TriggerPoll()
 }
 
 // Event updates the metrics and the log for an event from the replication core.

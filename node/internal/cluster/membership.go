@@ -41,13 +41,13 @@ type MembershipConfig struct {
 	Client   *peerapi.Client
 	Peers    *PeerList
 	View     *pubsub.Value[replication.View] // published by the owner loop
-	Reports  Collector
+	Reports  ClusterPoller
 	Events   Publisher
 }
 
-// Collector polls the members for their current status. [StatusPoller] implements it.
-type Collector interface {
-	Collect(ctx context.Context) api.Cluster
+// ClusterPoller polls the members for their current status. [StatusPoller] implements it.
+type ClusterPoller interface {
+	PollCluster(ctx context.Context) api.Cluster
 }
 
 // Publisher publishes events to the subscribers of the API.
@@ -116,7 +116,7 @@ func (m *Membership) changeAsLeader(ctx context.Context, req adminapi.MemberRequ
 	case adminapi.MemberRemove, adminapi.MemberLeave:
 		var reports api.Cluster
 		if req.Op == adminapi.MemberRemove && !req.Force {
-			reports = m.cfg.Reports.Collect(ctx)
+			reports = m.cfg.Reports.PollCluster(ctx)
 		}
 		// The election runs this check just before it applies the change, because other members may have been removed
 		// while the request was queued (PROTOCOL R14).

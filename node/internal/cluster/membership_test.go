@@ -112,7 +112,7 @@ func (b bases) Cluster() (c api.Cluster) {
 	return c
 }
 
-func (b bases) Collect(context.Context) api.Cluster { return b.Cluster() }
+func (b bases) PollCluster(context.Context) api.Cluster { return b.Cluster() }
 
 // newMembership returns the Membership of node1, which leads a cluster of n voters.
 func newMembership(n int) (*Membership, *fakeElection, *replication.View, *testLink) {
