@@ -114,14 +114,18 @@ func (m *Membership) changeAsLeader(ctx context.Context, req adminapi.MemberRequ
 	case adminapi.MemberAdd, adminapi.MemberReplace:
 		return m.add(ctx, req)
 	case adminapi.MemberRemove, adminapi.MemberLeave:
+		mustKeepHistory := req.Op == adminapi.MemberRemove && !req.Force
 		var reports api.Cluster
-		if req.Op == adminapi.MemberRemove && !req.Force {
+		if mustKeepHistory {
 			reports = m.cfg.Reports.PollCluster(ctx)
 		}
 		// The election runs this check just before it applies the change, because other members may have been removed
 		// while the request was queued (PROTOCOL R14).
 		check := func(cfg core.Configuration) error {
-			return cmp.Or(checkHistoryKept(cfg, reports, req), checkRemovable(cfg, req))
+			if mustKeepHistory {
+				return cmp.Or(checkHistoryKept(cfg, reports, req), checkRemovable(cfg, req))
+			}
+			return checkRemovable(cfg, req)
 		}
 		if req.Op == adminapi.MemberLeave {
 			return m.cfg.Election.LeaveMember(ctx, id, check)
@@ -133,12 +137,9 @@ func (m *Membership) changeAsLeader(ctx context.Context, req adminapi.MemberRequ
 	return apierror.Malformed(fmt.Sprintf("unknown operation %.32q", req.Op))
 }
 
-// checkHistoryKept refuses the unforced removal of a member that may store history that the other members of cfg lack.
+// checkHistoryKept refuses the removal of a member that may store history that the other members of cfg lack.
 // Unless the member is down, they can still copy its blocks, so a quorum of them must have done so.
 func checkHistoryKept(cfg core.Configuration, reports api.Cluster, req adminapi.MemberRequest) error {
-	if req.Op != adminapi.MemberRemove || req.Force {
-		return nil
-	}
 	reports.Members = slices.DeleteFunc(slices.Clone(reports.Members), func(m api.ClusterMember) bool {
 		_, isMember := cfg.Member(core.NodeID(m.ID))
 		return !isMember
