@@ -24,6 +24,7 @@ const (
 	HoldLifetime = 15 * time.Minute
 	// MaxHeldHeights is the maximum number of heights that are held at the same time. It exceeds the number of
 	// checkpoints that readers can cause within [HoldLifetime], so that one reader cannot easily lock out the others.
+	// If the chain writes frequent checkpoints anyway, a single reader can still reach the limit.
 	MaxHeldHeights = 512
 )
 
@@ -119,9 +120,9 @@ func (s *heldStates) lowest(limit block.Height) block.Height {
 }
 
 // HoldHeight chooses a height at or above the final height atLeast, and keeps its state available to
-// [FinalChain.StateAt] until [HoldIdleTimeout] or [HoldLifetime] expires. The state is read from a checkpoint, so a
-// hold needs almost no memory. HoldHeight returns [ErrTooManyHolds], an error of [FinalChain.AwaitCheckpoint], or an
-// error of the store.
+// [FinalChain.StateAt] until [HoldIdleTimeout] or [HoldLifetime] expires, or a full disk forces the node to prune the
+// state. The state is read from a checkpoint, so a hold needs almost no memory. HoldHeight returns [ErrTooManyHolds],
+// an error of [FinalChain.AwaitCheckpoint], or an error of the store.
 func (f *FinalChain) HoldHeight(ctx context.Context, atLeast block.Height) (block.Height, error) {
 	if err := f.AwaitCheckpoint(ctx, atLeast); err != nil {
 		return 0, err

@@ -18,7 +18,8 @@ const (
 	// entries.
 	recentBlocks = 256
 	recentBytes  = 32 << 20
-	// blocksAfterRequest is the number of blocks for which a call of [FinalChain.StateAt] extends the retention.
+	// blocksAfterRequest is how long the longer retention lasts. After a call of [FinalChain.StateAt], the node
+	// retains up to [recentBlocks] old states until the chain has grown by this many blocks.
 	blocksAfterRequest = 10_000
 )
 
