@@ -83,7 +83,7 @@ func newRouter(log zerolog.Logger, m *metrics, writeTimeout time.Duration, route
 					return methodNotAllowed(r.Method, allow)
 				}
 				if err := found.checkQuery(r); err != nil {
-					if found.path == pathTransactions && method == http.MethodPost {
+					if found.retryableQueryErrors {
 						return requestFault(err)
 					}
 					return err

@@ -41,6 +41,8 @@ type route struct {
 	// moreParams is set.
 	params     []param
 	moreParams bool
+	// retryableQueryErrors marks the errors for invalid query parameters as retryable; see [requestFault].
+	retryableQueryErrors bool
 	// request and response are zero values of the JSON types of the request and response bodies; nil means no body.
 	// accepted is the body of a 202 response.
 	request, response, accepted any
@@ -99,8 +101,8 @@ func (s *Server) routes(scrape http.Handler) []route {
 	return []route{{
 		method: http.MethodPost, path: pathTransactions, pool: s.submits, handle: s.postTransaction,
 		needs:  []any{b.Submitter},
-		scopes: settings.ScopeSubmit,
-		name:   "submit", summary: "Submits a transaction or a batch. Resending the same bytes is safe.",
+		scopes: settings.ScopeSubmit, retryableQueryErrors: true,
+		name: "submit", summary: "Submits a transaction or a batch. Resending the same bytes is safe.",
 		params: []param{
 			{
 				name: "wait", value: enumSchema("final", "accepted"),
