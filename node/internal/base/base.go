@@ -96,6 +96,8 @@ type Role struct {
 		Ready() error
 		CheckFork() error
 		Cluster() api.Cluster
+		// Disabled returns the message types that operators have disabled for the given application version.
+		Disabled(version string) []string
 		// Submit submits a transaction, and returns when it is final.
 		Submit(ctx context.Context, tx *block.Tx) (api.Receipt, error)
 	}
