@@ -60,7 +60,7 @@ func (e *Executor) Record(parent *State, b *block.Block) (*Recording, error) {
 		if fault == nil && consumesNonce(tx.messages[0].builtin) {
 			rec.work = append(rec.work, Work{
 				Call: cmp.Or(call, recorded.types), Accesses: accesses, PayloadBytes: len(raw.Payload),
-				Writes: len(recorded.changes),
+				Changes: len(recorded.changes),
 			})
 		}
 		if fault != nil {

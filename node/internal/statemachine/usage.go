@@ -34,8 +34,8 @@ type Work struct {
 	Call string
 	// Accesses is the number of state accesses, and PayloadBytes is the size of the transaction's payload.
 	Accesses, PayloadBytes int
-	// Writes is the number of state keys that the transaction changed.
-	Writes int
+	// Changes is the number of state keys that the transaction changed, plus the number of events that it emitted.
+	Changes int
 }
 
 // Work returns the work of each successful transaction, including scheduled messages and migrations. It omits the
