@@ -19,16 +19,16 @@ func testEvents() *Events {
 
 func TestEventsRoundTrip(t *testing.T) {
 	e := testEvents()
-	got, err := DecodeEvents(7, e.Encode())
+	got, err := decodeEvents(7, e.Encode())
 	if err != nil || !reflect.DeepEqual(got, e) {
 		t.Fatalf("%+v %v", got, err)
 	}
 	for n := range e.Encode() {
-		if _, err := DecodeEvents(7, e.Encode()[:n]); !errors.Is(err, ErrMalformed) {
+		if _, err := decodeEvents(7, e.Encode()[:n]); !errors.Is(err, ErrMalformed) {
 			t.Errorf("the first %d bytes: %v", n, err)
 		}
 	}
-	if _, err := DecodeEvents(7, append(e.Encode(), 0)); !errors.Is(err, ErrMalformed) {
+	if _, err := decodeEvents(7, append(e.Encode(), 0)); !errors.Is(err, ErrMalformed) {
 		t.Errorf("a trailing byte: %v", err)
 	}
 }
@@ -36,8 +36,8 @@ func TestEventsRoundTrip(t *testing.T) {
 func TestOnlyStoredEventsSkipJSONValidation(t *testing.T) {
 	e := testEvents()
 	e.List[len(e.List)-1].Fields = json.RawMessage(`{"a":`)
-	if _, err := DecodeEvents(7, e.Encode()); !errors.Is(err, ErrMalformed) {
-		t.Errorf("DecodeEvents: %v, want ErrMalformed", err)
+	if _, err := decodeEvents(7, e.Encode()); !errors.Is(err, ErrMalformed) {
+		t.Errorf("decodeEvents: %v, want ErrMalformed", err)
 	}
 	if got, err := DecodeStoredEvents(7, e.Encode()); err != nil || !reflect.DeepEqual(got, e) {
 		t.Errorf("DecodeStoredEvents: %+v, %v", got, err)
@@ -80,7 +80,7 @@ func TestEventsHashCoversEverything(t *testing.T) {
 func FuzzDecodeEvents(f *testing.F) {
 	f.Add(testEvents().Encode())
 	f.Fuzz(func(t *testing.T, data []byte) {
-		e, err := DecodeEvents(1, data)
+		e, err := decodeEvents(1, data)
 		if err == nil && string(e.Encode()) != string(data) {
 			t.Errorf("%x is encoded as %x", data, e.Encode())
 		}
