@@ -19,8 +19,8 @@ const (
 	payloadBytesPerAccess = 100
 )
 
-// roundBudget decides how many rounds a call gets. It maps each [statemachine.Work.Call] to the number of keys and events
-// that its large calls have written so far.
+// roundBudget decides how many rounds a call gets. It maps each [statemachine.Work.Call] to the number of keys and
+// events that its large calls have written so far.
 //
 // A small call always gets [fullRounds]. A large call gets [largeBudget] divided by the sum of its cost and that
 // number. The chunks of a fixture therefore get 10, 6, 5 and eventually 0 rounds, whereas a handler that mostly reads
