@@ -45,9 +45,14 @@ func blocks(t *testing.T, document, kind string) (out []string) {
 }
 
 // commandsOf returns the commands of all console blocks of a document.
-func commandsOf(t *testing.T, document string) (commands []command) {
+func commandsOf(t *testing.T, document string) []command {
 	t.Helper()
-	for line := range strings.Lines(strings.Join(blocks(t, document, "console"), "")) {
+	return parseCommands(strings.Join(blocks(t, document, "console"), ""))
+}
+
+// parseCommands splits the contents of console blocks into commands and their output.
+func parseCommands(console string) (commands []command) {
+	for line := range strings.Lines(console) {
 		if text, is := strings.CutPrefix(line, "$ "); is {
 			commands = append(commands, command{text: text})
 		} else if text, is := strings.CutPrefix(line, "> "); is {
