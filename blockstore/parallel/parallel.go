@@ -12,7 +12,7 @@ import (
 
 // Workers says how far a job may be split. The zero value keeps every job on the calling goroutine.
 type Workers struct {
-	// Count is the number of goroutines that one job may use.
+	// Count is the number of cores that one job should keep busy.
 	Count int
 	// MinPart is the smallest amount of work that is worth a goroutine, in units of 10 to 20 µs. One unit is a
 	// signature, a KiB of payload, or two keys of the state. Tests lower it, so that small blocks are split too.
@@ -32,19 +32,21 @@ func (w Workers) ForKeys(keys int) int { return w.For(keys / 2) }
 // Run calls do(i) for i from 0 to n-1, on up to the given number of goroutines including the caller's. It starts the
 // calls in ascending order, and returns when all have finished. A panic is raised again on the caller's goroutine,
 // with its original stack trace, so that it has the same effect as without Run: for example, it fails a client's
-// request instead of crashing the node.
+// request instead of crashing the node. do must not call [runtime.Goexit].
 func Run(n, goroutines int, do func(i int)) {
 	var next atomic.Int64
 	var panicked atomic.Value
 	work := func() {
+		finished := false
 		defer func() {
-			if v := recover(); v != nil {
-				panicked.CompareAndSwap(nil, fmt.Sprintf("%v\n\n%s", v, debug.Stack()))
+			if !finished { // also after Goexit, because the caller would otherwise use an incomplete result
+				panicked.CompareAndSwap(nil, fmt.Sprintf("%v\n\n%s", recover(), debug.Stack()))
 			}
 		}()
 		for i := int(next.Add(1)) - 1; i < n; i = int(next.Add(1)) - 1 {
 			do(i)
 		}
+		finished = true
 	}
 	var wg sync.WaitGroup
 	for range min(goroutines, n) - 1 {

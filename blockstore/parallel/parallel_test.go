@@ -2,6 +2,8 @@ package parallel
 
 import (
 	"fmt"
+	"runtime"
+	"runtime/debug"
 	"strings"
 	"sync"
 	"testing"
@@ -23,6 +25,23 @@ func TestSmallJobsStayOnOneGoroutine(t *testing.T) {
 			t.Errorf("%+v for %d units: %d goroutines, want %d", c.workers, c.units, got, c.want)
 		}
 	}
+}
+
+func TestRunPanicsIfAWorkerExits(t *testing.T) {
+	defer func() {
+		if got := fmt.Sprint(recover()); !strings.Contains(got, "runtime.Goexit") {
+			t.Errorf("recovered %q", got)
+		}
+	}()
+	var started sync.WaitGroup
+	started.Add(2)
+	Run(2, 2, func(int) {
+		started.Done()
+		started.Wait()
+		if !strings.Contains(string(debug.Stack()), "testing.tRunner") { // not the caller's goroutine
+			runtime.Goexit()
+		}
+	})
 }
 
 func TestRunPanicsInCaller(t *testing.T) {

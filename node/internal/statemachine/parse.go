@@ -64,6 +64,9 @@ func (e *Executor) parseAll(raw []*block.Tx, how verifyMode) []ParseResult {
 		e.parsePart(raw, out, how)
 		return out
 	}
+	if how == verifyShared { // the parts would queue behind each other
+		how = verifyNow
+	}
 	cuts := splitForParsing(raw, e.workers)
 	parallel.Run(len(cuts)-1, e.workers.Count, func(i int) {
 		from, to := cuts[i], cuts[i+1]

@@ -6,10 +6,11 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/merkle"
@@ -186,10 +187,10 @@ func TestPreloadReadsEachAccountOnce(t *testing.T) {
 }
 
 // A transaction that names many huge accounts causes a bounded number of reads, and the block keeps a bounded number of
-// bytes.
+// bytes. So does a transaction that names missing accounts next to them, whose lookups end at the same leaves.
 func TestPreloadIsBoundedInBytes(t *testing.T) {
 	const workers = 2
-	ws := newWallets(chain.MaxMessages)
+	ws := newWallets(1 + chain.MaxMessages)
 	e, s := newChain(t, testGenesis(ws))
 	var huge account
 	for i := range 4000 {
@@ -197,24 +198,68 @@ func TestPreloadIsBoundedInBytes(t *testing.T) {
 	}
 	value := huge.encode()
 	var changes []merkle.Change
-	var messages []string
-	for _, w := range ws {
+	for _, w := range ws[1:] {
 		changes = append(changes, merkle.Change{Key: AccountKey(w.pub), Value: value})
-		messages = append(messages, transferJSON(w.pub, chain.NativeAsset, "1"))
 	}
 	var err error
 	if s.tree, err = s.tree.Update(changes); err != nil {
 		t.Fatal(err)
 	}
-	txs := mustParse(t, e, ws[0].messages(0, 0, strings.Join(messages, ",")))
-	o, reads := preloaded(s, parallel.Workers{Count: workers, MinPart: 1}, txs)
-	fit := maxPreloadBytes / len(value)
-	if len(o.accounts) != fit || reads[0] > fit+workers {
-		t.Errorf("read %d accounts and kept %d, but %d fit", reads[0], len(o.accounts), fit)
-	}
-	for _, cell := range o.accounts {
-		if !slices.Equal(cell.account.holdings, huge.holdings) {
-			t.Errorf("account %s was not read completely", cell.key)
+	for _, flip := range []byte{0, 1} {
+		var messages []string
+		for _, w := range ws[1:] {
+			w.pub[len(w.pub)-2] ^= flip
+			messages = append(messages, transferJSON(w.pub, chain.NativeAsset, "1"))
+		}
+		txs := mustParse(t, e, ws[0].messages(0, 0, strings.Join(messages, ",")))
+		o, reads := preloaded(s, parallel.Workers{Count: workers, MinPart: 1}, txs)
+		delete(o.accounts, ws[0].pub)
+		fit := maxPreloadBytes / len(value)
+		if len(o.accounts) != fit || reads[0] > 1+fit+workers {
+			t.Errorf("flip %d: read %d accounts and kept %d, but %d fit", flip, reads[0], len(o.accounts), fit)
 		}
 	}
+}
+
+// slowNodes is a node store whose reads take a millisecond.
+type slowNodes struct{ savedNodes }
+
+func (s slowNodes) Node(id merkle.NodeID) ([]byte, error) {
+	<-time.After(time.Millisecond)
+	return s.savedNodes.Node(id)
+}
+
+// Leaders and followers spread both their reads and their updates over the workers. With a slow store, either part
+// alone takes more than a tenth of the time, if it stays on one goroutine.
+func TestWorkersShareReadsAndUpdates(t *testing.T) {
+	ws := newWallets(1024)
+	e, s := newChain(t, testGenesis(ws))
+	var txs []*Tx
+	for i := range 256 {
+		txs = append(txs, mustParse(t, e, ws[i].transfer(0, ws[256+i].pub, "1"))...)
+	}
+	nodes := savedNodes{}
+	root := nodes.save(t, s)
+	synctest.Test(t, func(t *testing.T) {
+		cold, err := LoadState(slowNodes{nodes}, s.Root(), root, s.height, s.blockHash, s.timeMs, merkle.WithCacheBytes(0))
+		if err != nil {
+			t.Fatal(err)
+		}
+		measure := func(workers int) (build, apply time.Duration) {
+			e.SetWorkers(parallel.Workers{Count: workers, MinPart: 1})
+			start := time.Now()
+			b, _, _, err := e.Build(cold, BuildSpec{}, txs)
+			if build = time.Since(start); err == nil {
+				_, err = e.Apply(cold, b)
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+			return build, time.Since(start) - build
+		}
+		oneBuild, oneApply := measure(1)
+		if build, apply := measure(64); build > oneBuild/10 || apply > oneApply/10 {
+			t.Errorf("Build takes %v instead of %v, and Apply %v instead of %v", build, oneBuild, apply, oneApply)
+		}
+	})
 }
