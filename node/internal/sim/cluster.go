@@ -19,6 +19,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/parallel"
 	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/chain"
@@ -199,9 +200,17 @@ func (c *cluster) newMachine(id string, i int) *machine {
 		c: c, id: id, addr: netip.AddrFrom4([4]byte{10, 0, 0, byte(i + 1)}), apps: []chain.App{c.version(0)},
 		random: rng.Uint64(), history: c.history, traces: map[*checker.History][]*bytes.Buffer{},
 		clock: simulated.NewClock(rng.Int64N(2*c.plan.Drift+1) - c.plan.Drift), disk: simulated.NewDisk(rng),
+		workers: randomWorkers(rand.New(rand.NewPCG(c.seed, 1<<32+uint64(i)))),
 	}
 	_ = errors.Join(m.disk.MkdirAll(dataDir, 0), m.disk.MkdirAll(metaDir, 0)) // cannot fail on an empty disk
 	return m
+}
+
+// randomWorkers chooses how a machine splits the work of a block. Simulated blocks are small, so half of the machines
+// split even the smallest jobs.
+func randomWorkers(rng *rand.Rand) parallel.Workers {
+	counts, minParts := []int{1, 2, 4, 16}, []int{1, 1, 4, parallel.Default().MinPart}
+	return parallel.Workers{Count: counts[rng.IntN(len(counts))], MinPart: minParts[rng.IntN(len(minParts))]}
 }
 
 // smallLimits shrinks the caches and the checkpoint interval, so that even a short run takes checkpoints and installs
@@ -216,11 +225,13 @@ func (c *cluster) smallLimits(s *settings.Sections) {
 	}
 }
 
-// configure returns cfg with the application versions and the simulated network, disk, clock and random source of this
-// process.
+// configure returns cfg with the application versions and the simulated network, disk, clock, random source and workers
+// of this process.
 func (p *process) configure(cfg node.Config) node.Config {
 	cfg.Apps = p.apps
-	cfg.Machine = node.Machine{Net: p.host, Disk: p.disk, Clock: p.clock, Rand: newRandom(p.m.random, p.number).int64N}
+	cfg.Machine = node.Machine{
+		Net: p.host, Disk: p.disk, Clock: p.clock, Rand: newRandom(p.m.random, p.number).int64N, Workers: p.m.workers,
+	}
 	return cfg
 }
 
@@ -254,7 +265,7 @@ func (c *cluster) openNode(p *process, cfg node.Config) (server, error) {
 
 func (c *cluster) openReplica(p *process, i int, cfg replica.Config) (server, error) {
 	cfg.Apps = p.apps
-	cfg.Machine = node.Machine{Net: p.host, Disk: p.disk, WrapArchive: p.m.wrapArchive}
+	cfg.Machine = node.Machine{Net: p.host, Disk: p.disk, Workers: p.m.workers, WrapArchive: p.m.wrapArchive}
 	r, err := replica.New(cfg)
 	if err != nil {
 		return nil, err

@@ -12,6 +12,10 @@
 //
 // The first replica also runs the indexer. Its SQLite database is a real file, and no faults are injected into it.
 //
+// The seed also chooses each machine's number of workers, and how large a job must be before the machine splits it.
+// Even small blocks are therefore preloaded, updated in parallel and built early, although a run uses only one thread.
+// A quarter of the ordinary runs have the short round trips and frequent bursts that early building requires.
+//
 // A run with one virtual minute of faults takes four seconds of CPU time on average. `make sim SIMS=nodes` runs
 // many seeds.
 //

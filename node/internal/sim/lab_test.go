@@ -19,6 +19,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/parallel"
 	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/api"
@@ -131,8 +132,10 @@ func inLabWith(t *testing.T, o Options, fund map[string]uint64, roundTrip time.D
 	})
 }
 
-// install gives a machine the lab's application and a disk with timed fsyncs.
+// install gives a machine the lab's application and a disk with timed fsyncs. It also gives all machines the same
+// workers, so that batching and latency do not depend on which machine leads.
 func (l *lab) install(m *machine) {
+	m.workers = parallel.Workers{Count: 2, MinPart: parallel.Default().MinPart}
 	took := &atomic.Int64{}
 	l.work[m] = took
 	a := newApp(1)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/parallel"
 	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
@@ -28,6 +29,7 @@ type machine struct {
 	c       *cluster
 	id      string
 	addr    netip.Addr
+	workers parallel.Workers
 	open    func(*process) (server, error)
 	config  *node.Config     // nil for a replica
 	history *checker.History // history of the cluster that the next process will belong to
@@ -101,7 +103,7 @@ func (m *machine) start() {
 	m.run = p
 	m.startedIn.Store(m.history)
 	m.traces[m.history] = append(m.traces[m.history], p.trace)
-	m.c.logf("%s starts", m.id)
+	m.c.logf("%s starts with the workers %+v", m.id, m.workers)
 	go m.execute(ctx, p)
 }
 

@@ -87,6 +87,21 @@ func RandomPlan(seed uint64, d time.Duration, without ...string) *Plan {
 	return p
 }
 
+// maybeCrowd changes a quarter of the plans: it moves the machines into one site, and adds a small burst of payments
+// about once a second. A leader builds blocks early only if the round trip is short and several transactions are ready,
+// which [RandomPlan] rarely combines.
+func (p *Plan) maybeCrowd(seed uint64) {
+	rng := rand.New(rand.NewPCG(seed, 11))
+	if rng.IntN(4) > 0 {
+		return
+	}
+	p.Distance /= 10
+	for at := between(rng, 0, time.Second); at < p.For; at += between(rng, 0, 2*time.Second) {
+		p.Faults = append(p.Faults, Fault{ID: len(p.Faults) + 1, At: at, Kind: "burst", Force: rng.Float64() / 5})
+	}
+	slices.SortStableFunc(p.Faults, func(a, b Fault) int { return cmp.Compare(a.At, b.At) })
+}
+
 // RandomOperatorPlan generates a short plan of manual operations: one or two recoveries or other operator actions, each
 // right after an ordinary fault, and up to two processor key rotations at random times. Half of the plans end with an
 // operator who does what the verdict allows.

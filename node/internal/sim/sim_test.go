@@ -92,6 +92,7 @@ type run struct {
 // plan returns the plan of the run.
 func (r run) plan() *Plan {
 	plan := RandomPlan(r.seed, *virtual)
+	plan.maybeCrowd(r.seed)
 	// Exclude the newer fault kinds, which would change the plans of the seeds that are known to catch each mutation.
 	if r.rules != "" {
 		plan = RandomPlan(r.seed, *virtual, "clock-years-ahead", "late-client")
