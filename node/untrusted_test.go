@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"slices"
 	"strings"
@@ -17,7 +18,10 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
+
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/parallel"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
@@ -40,61 +44,143 @@ func untrustedTx(n, nonce uint64, messages string) *block.Tx {
 		pub(key), nonce, messages))
 }
 
+// slowReadDisk is a disk on which each read from one of the database's tables takes 10 ms, once slow is set.
+type slowReadDisk struct {
+	vfs.FS
+	slow  atomic.Bool
+	reads atomic.Int64 // the number of slow reads
+}
+
+func (d *slowReadDisk) Open(name string, options ...vfs.OpenOption) (vfs.File, error) {
+	f, err := d.FS.Open(name, options...)
+	if err == nil && strings.HasSuffix(name, ".sst") {
+		f = slowReadFile{f, d}
+	}
+	return f, err
+}
+
+type slowReadFile struct {
+	vfs.File
+	disk *slowReadDisk
+}
+
+func (f slowReadFile) ReadAt(p []byte, offset int64) (int, error) {
+	if f.disk.slow.Load() {
+		f.disk.reads.Add(1)
+		<-time.After(10 * time.Millisecond)
+	}
+	return f.File.ReadAt(p, offset)
+}
+
+// hugeAccounts is the number of accounts of about 64 KiB that [largeState] contains.
+const hugeAccounts = 2 * chain.MaxMessages
+
+// largeState returns genesis balances, and the messages of transactions that together pay all of their huge accounts.
+// The other accounts fill a state cache of 1 MiB, so that a node does not prefetch the huge accounts when it starts.
+func largeState() (balances map[chain.PublicKey]map[string]chain.Amount, transactions []string) {
+	const smallAccounts = 30_000
+	small, huge := map[string]chain.Amount{chain.NativeAsset: chain.NewAmount(1)}, map[string]chain.Amount{}
+	for i := range 1000 {
+		huge[fmt.Sprintf("%064d", i)] = chain.NewAmount(1)
+	}
+	balances = map[chain.PublicKey]map[string]chain.Amount{}
+	var transfers []string
+	for i := range smallAccounts + hugeAccounts {
+		key := chain.PublicKey{0xff, byte(i >> 8), byte(i)} // the common prefix keeps other accounts' reads cheap
+		if i < smallAccounts {
+			balances[key] = small
+			continue
+		}
+		balances[key] = huge
+		transfers = append(transfers, fmt.Sprintf(`{"type":"transfer","to":"%s","asset":"native","amount":"1"}`, key))
+	}
+	for messages := range slices.Chunk(transfers, chain.MaxMessages) {
+		transactions = append(transactions, strings.Join(messages, ","))
+	}
+	return balances, transactions
+}
+
+// untrustedAttack describes the transactions with which a stranger floods a cluster.
+type untrustedAttack struct {
+	nonce    uint64
+	messages []string // the transactions use these in turn
+	pending  int      // per-node limit; the leader's mempool holds 200
+	count    int      // transactions per batch
+	// onDisk contains the genesis balances of accounts that the nodes have to read from a slow disk.
+	onDisk map[chain.PublicKey]map[string]chain.Amount
+}
+
 // TestUntrustedClientsCauseNoDelay attacks all nodes from one address with an unlimited number of accounts. An honest
-// client, which uses a follower, must never be refused, and must get each response within 100 ms (S2, S3).
+// client, which uses a follower, must never be refused, and must get each response within 100 ms (S2, S3). The leader
+// preloads accounts with either number of workers, but builds blocks early only with four.
 func TestUntrustedClientsCauseNoDelay(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
 	slow := fmt.Sprintf(`{"type":"transfer","to":"%s","asset":"slow","amount":"1"}`, pub(testKey(1)))
 	const keys = `{"type":"set_threshold","threshold":1}`
-	for name, attack := range map[string]struct {
-		nonce    uint64
-		messages string
-		pending  int // per-node limit; the leader's mempool holds 200
-		count    int // transactions per batch
-	}{
-		"slow rejections":            {0, slow, 1000, 150},
-		"high nonces fill the pool":  {9, keys, 1000, 150},
-		"high nonces fill the nodes": {9, keys, 50, 100},
-		"large transactions":         {9, strings.Repeat(keys+",", 63) + keys, 1000, 100},
+	balances, payHuge := largeState()
+	for name, attack := range map[string]untrustedAttack{
+		"slow rejections":                     {0, []string{slow}, 1000, 150, nil},
+		"high nonces fill the pool":           {9, []string{keys}, 1000, 150, nil},
+		"high nonces fill the nodes":          {9, []string{keys}, 50, 100, nil},
+		"large transactions":                  {9, []string{strings.Repeat(keys+",", 63) + keys}, 1000, 100, nil},
+		"rejected transfers to huge accounts": {0, payHuge, 1000, 100, balances},
 	} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				c, leader := running(t, 3, func(cfg *Config) {
-					cfg.Apps = []chain.App{slowApp()}
-					cfg.Limits.MempoolTxs = 200
-					cfg.Limits.PendingTxs = attack.pending
-				})
-				c.pay(leader, 1)
-				ctx, stop := context.WithCancel(within(t))
-				var attackers sync.WaitGroup
-				var accounts atomic.Uint64
-				defer attackers.Wait()
-				defer stop()
-				from := client.NewHTTP(c.machine("stranger", "127.0.2.1").Net.DialContext)
-				for i := range c.nodes {
-					stranger, _ := client.New([]string{c.url(i)}, client.Options{HTTP: from})
-					attackers.Go(func() {
-						defer stranger.Close()
-						for ctx.Err() == nil {
-							list := make([]*block.Tx, attack.count)
-							for i := range list {
-								list[i] = untrustedTx(accounts.Add(1), attack.nonce, attack.messages)
-							}
-							ctx, cancel := context.WithTimeout(ctx, 200*time.Millisecond)
-							stranger.SubmitAll(ctx, list, api.WaitAccepted)
-							<-ctx.Done()
-							cancel()
-						}
-					})
-				}
-				payWithin(t, c, c.url((leader+1)%3), 100*time.Millisecond)
-				if accounts.Load() < 500 {
-					t.Errorf("the attack had only %d transactions", accounts.Load())
-				}
+		for _, workers := range []int{2, 4} {
+			t.Run(fmt.Sprintf("%s, %d workers", name, workers), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) { attack.run(t, workers) })
 			})
+		}
+	}
+}
+
+func (a untrustedAttack) run(t *testing.T, workers int) {
+	t.Helper()
+	disk := &slowReadDisk{}
+	c, leader := running(t, 3, func(cfg *Config) {
+		cfg.Apps = []chain.App{slowApp()}
+		cfg.Limits.MempoolTxs = 200
+		cfg.Limits.PendingTxs = a.pending
+		cfg.Limits.StateCacheBytes = 1 << 20
+		cfg.Machine.Workers = parallel.Workers{Count: workers, MinPart: parallel.Default().MinPart}
+		maps.Copy(cfg.Genesis.Balances, a.onDisk)
+		disk.FS = cfg.Machine.Disk // all nodes share one disk
+		cfg.Machine.Disk = disk
+	})
+	c.pay(leader, 1)
+	disk.slow.Store(a.onDisk != nil)
+	defer disk.slow.Store(false)
+
+	ctx, stop := context.WithCancel(within(t))
+	var attackers sync.WaitGroup
+	var accounts atomic.Uint64
+	defer attackers.Wait()
+	defer stop()
+	from := client.NewHTTP(c.machine("stranger", "127.0.2.1").Net.DialContext)
+	for i := range c.nodes {
+		stranger, _ := client.New([]string{c.url(i)}, client.Options{HTTP: from})
+		attackers.Go(func() {
+			defer stranger.Close()
+			for ctx.Err() == nil {
+				list := make([]*block.Tx, a.count)
+				for i := range list {
+					list[i] = untrustedTx(accounts.Add(1), a.nonce, a.messages[i%len(a.messages)])
+				}
+				ctx, cancel := context.WithTimeout(ctx, 200*time.Millisecond)
+				stranger.SubmitAll(ctx, list, api.WaitAccepted)
+				<-ctx.Done()
+				cancel()
+			}
 		})
+	}
+	payWithin(t, c, c.url((leader+1)%3), 100*time.Millisecond)
+	if accounts.Load() < 500 {
+		t.Errorf("the attack had only %d transactions", accounts.Load())
+	}
+	// The senders have no funds, so execution reads only the first recipient, and preloading reads the others.
+	if reads := disk.reads.Load(); a.onDisk != nil && reads < hugeAccounts/8 {
+		t.Errorf("the attack caused only %d reads from the disk", reads)
 	}
 }
 
