@@ -51,7 +51,7 @@ func (b *burstAccount) release() {
 	b.l.idle = append(b.l.idle, b)
 }
 
-// burstAccount is one of the Config.Bursts accounts, which are reserved for Burst and PayLate.
+// burstAccount is one of the Config.Bursts accounts, which are reserved for Burst, SendBatch and PayLate.
 type burstAccount struct {
 	l       *Load
 	ctx     context.Context

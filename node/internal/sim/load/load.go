@@ -28,7 +28,7 @@ type Config struct {
 	Groups  int
 	Members int // accounts in each group
 	Readers int // readers in each group
-	Bursts  int // extra accounts for Burst, in their own group: 0, or at least 2
+	Bursts  int // extra accounts for Burst and SendBatch, in their own group: 0, or at least 2
 	// Rate is the total number of operations per second that the clients attempt. A rate of 0 is for benchmarks: the
 	// clients never pause, use the default timeouts, and send no out-of-order or duplicate payments.
 	Rate float64
@@ -126,6 +126,7 @@ type Load struct {
 
 	mu         sync.Mutex
 	ops        []Op
+	batchOps   []Op
 	ackAt      []time.Duration // times of acknowledgements
 	violations []string
 	idle       []*burstAccount

@@ -124,7 +124,8 @@ func (c *Cluster) addProcessors() error {
 			o.Binary, "run", "--config", file, o.versionsFlag(), "--trace", n.Trace)
 		n.Host = h
 		n.Log = filepath.Join(o.Dir, id+".log")
-		n.Env = append(slices.Clone(o.Env), "BATON_CLOCK="+n.clockFile(), "BATON_DISK="+n.diskFaultFile())
+		n.Env = append(slices.Clone(o.Env), "BATON_CLOCK="+n.clockFile(), "BATON_DISK="+n.diskFaultFile(),
+			"GOMAXPROCS="+strconv.Itoa(maxProcs(i)))
 		c.Nodes = append(c.Nodes, n)
 		if err := n.mount(o.DiskBytes); err != nil {
 			return err
@@ -136,6 +137,13 @@ func (c *Cluster) addProcessors() error {
 		}
 	}
 	return nil
+}
+
+// maxProcs returns GOMAXPROCS for processor i. A leader builds blocks early only with four or more, so every cluster
+// mixes both kinds of nodes, regardless of this machine's cores.
+func maxProcs(i int) int {
+	procs := []int{4, 2, 8, 3}
+	return procs[i%len(procs)]
 }
 
 // Baton runs the baton binary with args in the sandbox's initial namespace, and returns its stdout. If the command
