@@ -171,7 +171,7 @@ func handlerStacks() string {
 	buf := make([]byte, 1<<20)
 	var found []string
 	for stack := range strings.SplitSeq(string(buf[:runtime.Stack(buf, true)]), "\n\n") {
-		if strings.Contains(stack, "chain.(*execution).callApp") {
+		if strings.Contains(stack, "statemachine.(*execution).callApp") {
 			found = append(found, stack)
 		}
 	}
