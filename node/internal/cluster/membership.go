@@ -41,12 +41,12 @@ type MembershipConfig struct {
 	Client   *peerapi.Client
 	Peers    *PeerList
 	View     *pubsub.Value[replication.View] // published by the owner loop
-	Reports  ClusterPoller
+	Reports  Poller
 	Events   Publisher
 }
 
-// ClusterPoller polls the members for their current status. [StatusPoller] implements it.
-type ClusterPoller interface {
+// Poller polls the members for their current status. [StatusPoller] implements it.
+type Poller interface {
 	PollCluster(ctx context.Context) api.Cluster
 }
 

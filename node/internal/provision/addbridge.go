@@ -328,7 +328,7 @@ func (b *bridgeLayout) writeTokens() error {
 	if len(b.newTokens) == 0 {
 		return nil
 	}
-	var added string
+	var added strings.Builder
 	for _, id := range b.newTokens {
 		token, secret, err := settings.NewToken(id, settings.ScopeSubmit|settings.ScopeRead|settings.ScopeMonitor)
 		if err == nil {
@@ -337,11 +337,11 @@ func (b *bridgeLayout) writeTokens() error {
 		if err != nil {
 			return err
 		}
-		added += token.String() + "\n"
+		added.WriteString(token.String() + "\n")
 	}
 	var errs []error
 	write := func(path, old string) {
-		errs = append(errs, config.ReplaceFile(path, []byte(strings.TrimRight(old, "\n")+"\n"+added), 0o644))
+		errs = append(errs, config.ReplaceFile(path, []byte(strings.TrimRight(old, "\n")+"\n"+added.String()), 0o644))
 	}
 	paths := slices.Sorted(maps.Keys(b.authFiles))
 	for _, path := range paths {
