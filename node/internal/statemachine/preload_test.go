@@ -230,7 +230,7 @@ func (s slowNodes) Node(id merkle.NodeID) ([]byte, error) {
 }
 
 // Leaders and followers spread both their reads and their updates over the workers. With a slow store, either part
-// alone takes more than a tenth of the time, if it stays on one goroutine.
+// alone takes at least a twelfth of the time if it stays on one goroutine.
 func TestWorkersShareReadsAndUpdates(t *testing.T) {
 	ws := newWallets(1024)
 	e, s := newChain(t, testGenesis(ws))
@@ -258,7 +258,7 @@ func TestWorkersShareReadsAndUpdates(t *testing.T) {
 			return build, time.Since(start) - build
 		}
 		oneBuild, oneApply := measure(1)
-		if build, apply := measure(64); build > oneBuild/10 || apply > oneApply/10 {
+		if build, apply := measure(64); build > oneBuild/25 || apply > oneApply/25 {
 			t.Errorf("Build takes %v instead of %v, and Apply %v instead of %v", build, oneBuild, apply, oneApply)
 		}
 	})
