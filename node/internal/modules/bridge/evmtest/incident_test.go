@@ -124,8 +124,8 @@ func TestRolesOutlastAnInvalidBlock(t *testing.T) {
 			})
 		}
 		r.start(r.honest, r.submitter)
-		r.steal(1, 60)
-		r.steal(2, 900)
+		r.steal(payoutID(1), 60)
+		r.steal(payoutID(2), 900)
 		for _, n := range roles {
 			r.awaitMetric(n, "held_seconds", `[1-9]\d*`)
 			r.awaitMetric(n, "surplus", "-60")
@@ -142,7 +142,7 @@ func TestFullBlock(t *testing.T) {
 	call := contract.EncodeDeposit(accountOf(stranger), ether, chain.NewAmount(1))
 	data := slices.Concat(contract.Selector("repeat(address,bytes)"), contract.Address(r.domain.Contract),
 		contract.Uint(64), contract.Uint(uint64(len(call))), call)
-	r.mining(100*time.Millisecond, func() { r.steal(1, 500) }) // held, so `bridge waiting` reads logs
+	r.mining(100*time.Millisecond, func() { r.steal(payoutID(1), 500) }) // held, so `bridge waiting` reads logs
 	for nonce := range uint64(txs) {
 		tx := ethwire.Tx{
 			ChainID: devchain.ChainID, Nonce: nonce, Tip: 1e9, MaxFee: 50e9, Gas: 16_000_000, To: &flooder,

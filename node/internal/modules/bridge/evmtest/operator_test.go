@@ -114,22 +114,22 @@ func (r *testnet) payers() []*launch.Node {
 	return []*launch.Node{r.processors[0], r.approvers[0], r.approvers[1]}
 }
 
-// payout returns the payout ID of a withdrawal, or an unused one if the withdrawal does not exist.
+// payout returns the payout ID of a withdrawal.
 func (r *testnet) payout(id uint64) block.Hash {
-	if w, err := r.api.Withdrawal(r.Context(), "eth", id); err == nil {
-		return w.Payout
-	}
-	return payoutID(id)
+	r.Helper()
+	w, err := r.api.Withdrawal(r.Context(), "eth", id)
+	r.check(err)
+	return w.Payout
 }
 
-// steal uses stolen keys to make a payment to the address fresh, under the payout ID of withdrawal id.
-func (r *testnet) steal(id, amount uint64) {
+// steal uses stolen keys to make a payment to the address fresh. It needs no running node.
+func (r *testnet) steal(payout block.Hash, amount uint64) {
 	r.Helper()
 	var keys []*ethsig.PrivateKey
 	for _, n := range r.payers() {
 		keys = append(keys, r.key(n))
 	}
-	w := ledger.Withdrawal{Payout: r.payout(id), To: fresh, Amount: chain.NewAmount(amount)}
+	w := ledger.Withdrawal{Payout: payout, To: fresh, Amount: chain.NewAmount(amount)}
 	_, err := r.client(stranger).Call(r.Context(), contract.EncodeWithdraw(signOrder(&r.domain, w, keys...)))
 	r.check(err)
 }

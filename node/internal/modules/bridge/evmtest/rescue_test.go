@@ -69,8 +69,8 @@ func TestStopATheft(t *testing.T) {
 		r.submitter.Kill()
 		r.withdraw(user, user.Address(), 50)
 		x := r.newAttacker()
-		r.steal(1, 70) // the ID of the open withdrawal
-		r.steal(3, 800)
+		r.steal(r.payout(1), 70) // the ID of the open withdrawal
+		r.steal(payoutID(3), 800)
 		r.await(1, api.WithdrawalConflict)
 		r.awaitMetric(r.listener, "surplus", "-70")
 		r.awaitMetric(r.listener, "held_seconds", `[1-9]\d*`)
