@@ -354,6 +354,8 @@ async function main() {
       assert.match(list[0][0], /^\d{4}-\d\d-\d\d \d\d:/);
       await until('the reason is shown', async () => (await rows(page, 'changes'))[0][5] !== '', timeoutMs);
       await waitForText(page, 'verdict-text', new RegExp(`^WARNING: 2 of 3 voters, no more may fail. Not responding: ${old} `));
+      await waitForText(page, 'verdict-next', /^[^`]*baton [^`]*$/);
+      assert.match(await page.locator('#verdict-next code').last().textContent(), /^baton /);
       assert.ok(await page.locator('.span:visible').count() >= 2, 'each leader has a bar');
       receipt = await cluster.transfer(here, receiver, 11);
       await until('the next block is shown', async () => {
@@ -371,8 +373,7 @@ async function main() {
       await waitForText(page, 'lease-left', 'no lease');
       await waitForText(page, 'quorum', '1 of 3');
       await waitForText(page, 'verdict-text', /^NO LEADER for .*: 1 of 3 voters responding, 2 needed/);
-      await waitForText(page, 'verdict-next', /^[^`]*baton recover[^`]*$/);
-      assert.match(await page.locator('#verdict-next code').last().textContent(), /^baton recover/);
+      await waitForText(page, 'verdict-next', /^Next: Check the network.*RECOVERY\.md/);
       await waitForColours(page, '#quorum', 'ill');
       await waitForColours(page, '.member progress', 'warn', 'ill', 'ill');
       const nextFrame = () => new Promise((done) => {
