@@ -469,6 +469,7 @@ async function main() {
       collectErrors(there);
       await until('the node answers', () => there.goto(`${guarded.url}/`), timeoutMs);
       await waitForText(there, 'leader', await cluster.leader(guarded.id));
+      await waitForText(there, 'verdict-text', /^OK/);
       await there.reload(); // while the node starts, messages come and go, and move the rest of the page
       await waitForText(there, 'link-text', 'Live');
       receipt = await cluster.transfer(here, receiver, 13);
