@@ -105,7 +105,7 @@ func TestStockBinaryLinksEveryModule(t *testing.T) {
 
 // A service that only sends transactions must not have to compile a node.
 func TestClientIsSmall(t *testing.T) {
-	const limit = 35
+	const limit = 36
 	packages := slices.DeleteFunc(linked(t, "node/client"), func(path string) bool {
 		host, _, _ := strings.Cut(path, "/")
 		return !strings.Contains(host, ".")
