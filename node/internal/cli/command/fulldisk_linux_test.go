@@ -277,6 +277,8 @@ func TestFullDisksStayReadable(t *testing.T) {
 		}
 
 		c.restart()
+		c.wantRows(c.processors...)
+		c.leaveFree(50 * mib) // the restart can free enough space to restore the reserve
 		c.awaitFull(true)
 		c.wantRows(c.processors...)
 
