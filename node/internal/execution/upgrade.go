@@ -222,7 +222,7 @@ func (e *Engine) awaitActivation(
 			return r, watch.Context.Err() == nil
 		case <-hung:
 			e.recordMigrationFailure(parent, fmt.Errorf("the migration has been running for over %v", hungAfter), 0)
-			e.cfg.Logger.Error().Str("stack", handlerStacks()).Msg("the migration appears to be hung")
+			e.cfg.Logger.Error().Str("stack", statemachine.AppStacks()).Msg("the migration appears to be hung")
 		case <-time.After(watchdogInterval):
 			// Returning is safe although the store is about to close: the migration is aborted before its next read.
 			if watch.Context.Err() != nil && watch.InApp.Load() {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"runtime"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -157,23 +156,11 @@ func (e *Engine) abandonHungBuild(work *statemachine.RunningTx, done <-chan buil
 	e.poison.add(work.PoisonID, reason)
 	e.cfg.Monitor.Note(name, health.NewProblem(api.ReasonHandler, "the application hung while executing %s", name),
 		ProblemTTL)
-	e.cfg.Logger.Error().Stringer("tx", work.Tx).Str("stack", handlerStacks()).
+	e.cfg.Logger.Error().Stringer("tx", work.Tx).Str("stack", statemachine.AppStacks()).
 		Msgf("the application hung while executing %s; skipping the message and restarting this node", name)
 	time.AfterFunc(restartAfter, func() {
 		if len(done) == 0 {
 			e.cfg.Supervisor.Restart(work.PoisonID, name)
 		}
 	})
-}
-
-// handlerStacks returns the stack traces of the goroutines that are running an application handler.
-func handlerStacks() string {
-	buf := make([]byte, 1<<20)
-	var found []string
-	for stack := range strings.SplitSeq(string(buf[:runtime.Stack(buf, true)]), "\n\n") {
-		if strings.Contains(stack, "statemachine.(*execution).callApp") {
-			found = append(found, stack)
-		}
-	}
-	return strings.Join(found, "\n\n")
 }

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"reflect"
+	"runtime"
 	"runtime/debug"
 	"strings"
 
@@ -95,6 +97,19 @@ func (ex *execution) callApp(method func() error) error {
 	err := recoverPanic(ex.overlay, method)
 	returned = true
 	return cmp.Or(ex.overlay.fatal, err)
+}
+
+// AppStacks returns the stack traces of the goroutines that are running a handler, a hook or a migration.
+func AppStacks() string {
+	caller := runtime.FuncForPC(reflect.ValueOf((*execution).callApp).Pointer()).Name()
+	buf := make([]byte, 1<<20)
+	var found []string
+	for stack := range strings.SplitSeq(string(buf[:runtime.Stack(buf, true)]), "\n\n") {
+		if strings.Contains(stack, caller) {
+			found = append(found, stack)
+		}
+	}
+	return strings.Join(found, "\n\n")
 }
 
 // forEach calls do(i) for i from 0 to n-1, stopping at the first error. do runs on a separate goroutine, because the
