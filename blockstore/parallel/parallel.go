@@ -10,6 +10,9 @@ import (
 	"sync/atomic"
 )
 
+// bytesPerUnit is the amount of payload in one unit of [Workers.MinPart].
+const bytesPerUnit = 1 << 10
+
 // Workers says how far a job may be split. The zero value keeps every job on the calling goroutine.
 type Workers struct {
 	// Count is the number of cores that one job should keep busy.
@@ -28,6 +31,12 @@ func (w Workers) For(units int) int { return max(1, min(w.Count, units/max(1, w.
 
 // ForKeys is like [Workers.For], for a job that reads or updates the given number of state keys.
 func (w Workers) ForKeys(keys int) int { return w.For(keys / 2) }
+
+// ForBytes is like [Workers.For], for a job that parses the given number of payload bytes.
+func (w Workers) ForBytes(n int) int { return w.For(n / bytesPerUnit) }
+
+// MinPartBytes returns [Workers.MinPart] as a number of payload bytes.
+func (w Workers) MinPartBytes() int { return w.MinPart * bytesPerUnit }
 
 // Run calls do(i) for i from 0 to n-1, on up to the given number of goroutines including the caller's. It starts the
 // calls in ascending order, and returns when all have finished. A panic is raised again on the caller's goroutine,

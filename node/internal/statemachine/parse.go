@@ -60,7 +60,7 @@ const (
 // parseAll splits the transactions into parts, and parses the parts in parallel.
 func (e *Executor) parseAll(raw []*block.Tx, how verifyMode) []ParseResult {
 	out := make([]ParseResult, len(raw))
-	if len(raw) <= block.MaxBatch && e.workers.For(max(len(raw), totalPayloadBytes(raw)>>10)) == 1 {
+	if len(raw) <= block.MaxBatch && e.workers.For(len(raw)) == 1 && e.workers.ForBytes(totalPayloadBytes(raw)) == 1 {
 		e.parsePart(raw, out, how)
 		return out
 	}
@@ -80,7 +80,7 @@ func (e *Executor) parseAll(raw []*block.Tx, how verifyMode) []ParseResult {
 // further if it contains a large share of the bytes.
 func splitForParsing(raw []*block.Tx, workers parallel.Workers) []int {
 	const partsPerWorker = 4 // lets the other workers take over if one starts late
-	minPartBytes := workers.MinPart << 10
+	minPartBytes := workers.MinPartBytes()
 	partBytes := max(minPartBytes, totalPayloadBytes(raw)/(partsPerWorker*max(1, workers.Count)))
 	batches := max((len(raw)+block.MaxBatch-1)/block.MaxBatch, workers.For(len(raw)))
 	cuts := []int{0}
