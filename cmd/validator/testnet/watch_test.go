@@ -21,6 +21,11 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
+// noSlashing is the application for tests in which the old node signs alongside the cluster. The kvstore application
+// removes a validator that double signs. If that happens before a commit contains one of the old node's votes, nobody
+// votes with the key again, and the watchers have nothing to detect.
+const noSlashing = "noop"
+
 // startHostileRPC starts a hostile RPC endpoint and returns its URL. Every machine in a testnet lists it as its second
 // rpc entry. The endpoint claims to be millions of blocks ahead and to have a vote by the validator at every height,
 // and its commits are nested thousands of levels deep. It offers only its latest block, to limit the CPU load of the
@@ -50,7 +55,7 @@ func (n *testnet) startHostileRPC(t *testing.T) string {
 // returned, so that a test can delay or partition that node.
 func withOldLink(t *testing.T) (*testnet, *network) {
 	t.Helper()
-	n := newTestnet(t, "kvstore", build(t, signer))
+	n := newTestnet(t, noSlashing, build(t, signer))
 	link, ip := &network{cut: map[string]chan struct{}{}}, n.ip(validators-1)
 	n.oldNode = n.node(t, validators-1, link.connect(t, ip, n.nodes[:validators]), "--p2p.laddr", "tcp://"+ip+":26655")
 	return n, link
@@ -103,6 +108,9 @@ func (n *testnet) oldVotes(t *testing.T) map[hrs]string {
 // they stopped before the first conflicting vote depends on timing, so it is only logged.
 func (n *testnet) closes(t *testing.T, machines ...*machine) {
 	t.Helper()
+	// A commit contains whichever of the validator's two precommits arrived first, so let the old node win that race.
+	n.network.extraDelay.Store(int64(30 * time.Millisecond))
+	defer n.network.extraDelay.Store(0)
 	var foreign, last hrs
 	for _, m := range machines {
 		_, err := fmt.Sscanf(m.reports(t, "foreign_signature", ""),
@@ -211,7 +219,7 @@ func TestReturnFromOneNode(t *testing.T) {
 // single node without an export, and two of the machines then boot again.
 func TestWatchReturningMajority(t *testing.T) {
 	t.Parallel()
-	n := newTestnet(t, "kvstore", build(t, signer))
+	n := newTestnet(t, noSlashing, build(t, signer))
 	n.moveIn(t)
 	for _, m := range n.machines {
 		m.both(func(s *service) { s.end(syscall.SIGKILL) })
