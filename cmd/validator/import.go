@@ -35,9 +35,9 @@ func importCommand() *cobra.Command {
 			"file on one of the machines. The file contains the last signed height/round/step (HRS), and the\n" +
 			"cluster will sign only above it. CometBFT, horcrux and tmkms files are accepted unmodified.\n\n" +
 			"The command watches the chain for about four blocks. It fails if the file is older than the\n" +
-			"validator's last vote, if the file is ahead of the chain, or if another signer is still voting.\n" +
-			"The cluster never signs at a height that already had a block during the import. If you imported\n" +
-			"a height that the chain has not reached, import again to correct it.\n\n" +
+			"validator's last vote, if the file is ahead of the chain, or if those blocks show that another\n" +
+			"signer is still voting. The cluster never signs at a height that already had a block during the\n" +
+			"import. If you imported a height that the chain has not reached, import again to correct it.\n\n" +
 			"For a new chain, import the genesis file, preferably before the chain starts. Also use import to\n" +
 			"resume signing after the cluster has stopped because another signer used the key.",
 		Args: cobra.NoArgs,
